@@ -48,13 +48,13 @@ type Role struct {
 // Permissions are part of the replicated state. A change applies to all writes after its log index,
 // and to all reads of the state from that index on.
 func (c Cluster) Grant(ctx context.Context, role string, r Rights) error {
-	return c.changeRights(ctx, "grant", changesOf(access.Grant, role, r))
+	return c.changeRights(ctx, "grant", rightsChanges(access.Grant, role, r))
 }
 
 // Revoke removes permissions from a role. It ignores permissions that the role does not have.
 // Revoking the permission of the last admin fails with [ErrRejected].
 func (c Cluster) Revoke(ctx context.Context, role string, r Rights) error {
-	return c.changeRights(ctx, "revoke", changesOf(access.Revoke, role, r))
+	return c.changeRights(ctx, "revoke", rightsChanges(access.Revoke, role, r))
 }
 
 // RemoveRole removes a role and its access tokens. Removing the last admin fails with
@@ -83,7 +83,7 @@ func (c Cluster) RevokeTokens(ctx context.Context, role string) error {
 // Roles returns all roles, sorted by name. Like all changes to permissions, it requires the admin
 // permission; otherwise the error is [ErrDenied].
 func (c Cluster) Roles(ctx context.Context) ([]Role, error) {
-	if err := c.db.ok(); err != nil {
+	if err := c.db.checkOpen(); err != nil {
 		return nil, err
 	}
 	table, err := requestRights.send(ctx, c.db.backend, nil)
@@ -97,7 +97,7 @@ func (c Cluster) Roles(ctx context.Context) ([]Role, error) {
 	return roles, nil
 }
 
-func changesOf(op access.Op, role string, r Rights) (changes []access.Change) {
+func rightsChanges(op access.Op, role string, r Rights) (changes []access.Change) {
 	for _, p := range r.Read {
 		changes = append(changes, access.Change{Op: op, Role: role, Right: access.Read, Prefix: p})
 	}
@@ -114,11 +114,11 @@ func changesOf(op access.Op, role string, r Rights) (changes []access.Change) {
 }
 
 func (c Cluster) changeRights(ctx context.Context, op string, changes []access.Change) error {
-	if err := c.db.ok(); err != nil {
+	if err := c.db.checkOpen(); err != nil {
 		return err
 	}
 	if slices.ContainsFunc(changes, func(c access.Change) bool { return c.Right == access.Create }) {
-		if err := c.db.require(ctx, command.LevelCreate); err != nil {
+		if err := c.db.requireLevel(ctx, command.LevelCreate); err != nil {
 			return c.db.wrap(ctx, op, err)
 		}
 	}
@@ -134,9 +134,9 @@ func (c Cluster) changeRights(ctx context.Context, op string, changes []access.C
 // Each role uses its own writer session in the cluster. On a client ([Dial]), each role also uses
 // its own connection.
 func (db *DB) As(role string) *DB {
-	view := *db
-	view.backend, view.hasRole = db.backend.as(role), true
-	return &view
+	derived := *db
+	derived.backend, derived.hasRole = db.backend.as(role), true
+	return &derived
 }
 
 // AsToken is like [DB.As], but uses the permissions of an access token ([Cluster.NewToken]). It is
@@ -147,7 +147,7 @@ func (db *DB) As(role string) *DB {
 // A token can be revoked later, so call AsToken again periodically for a long-lived caller. On a
 // client ([Dial]), the node must run version 0.7.0 or later; older nodes do not check the token.
 func (db *DB) AsToken(ctx context.Context, token string) (*DB, error) {
-	if err := db.ok(); err != nil {
+	if err := db.checkOpen(); err != nil {
 		return nil, err
 	}
 	hash := access.HashToken(token)
@@ -157,9 +157,9 @@ func (db *DB) AsToken(ctx context.Context, token string) (*DB, error) {
 	return db.As(access.RoleOfToken(hash)), nil
 }
 
-// mayAffectOthers returns an error if the handle comes from As and lacks the admin permission. It
+// checkMayAffectOthers returns an error if the handle comes from As and lacks the admin permission. It
 // guards operations that affect other handles.
-func (db *DB) mayAffectOthers() error {
+func (db *DB) checkMayAffectOthers() error {
 	if !db.hasRole {
 		return nil
 	}

@@ -48,7 +48,7 @@ type RangeHash struct {
 // MiB. The first trim bytes of each key are excluded from the hash. keys.Start must have at least
 // trim bytes, and all keys in the range must share that prefix.
 func (s *Snapshot) HashRange(ctx context.Context, keys util.Range, trim int, size int64) (RangeHash, error) {
-	if err := s.ok(); err != nil {
+	if err := s.checkOpen(); err != nil {
 		return RangeHash{}, err
 	}
 	defer runtime.KeepAlive(s)
@@ -73,7 +73,7 @@ func HashPairs(it iterator.Iterator, trim int, size int64) (RangeHash, error) {
 // call. It reads the whole database from the disk, bypassing caches, without blocking writes.
 func (n *Node) Checksum(ctx context.Context) (Checksum, error) {
 	c, err := n.checksum(ctx, 0)
-	return c, n.wrapNil(ctx, "checksum", err)
+	return c, n.wrapIfError(ctx, "checksum", err)
 }
 
 // checksum hashes the state at a log index (see viewAt), or the current state if index is 0.
@@ -103,11 +103,11 @@ func (n *Node) checksum(ctx context.Context, index uint64) (Checksum, error) {
 // viewAt returns the state at a log index. If the node has passed the index, or does not reach it
 // within RPCTimeout, it returns the current state.
 func (n *Node) viewAt(ctx context.Context, index uint64) (*storage.Snapshot, error) {
-	at, cancel := n.fsm.ViewAt(index)
+	reached, cancel := n.fsm.ViewAt(index)
 	defer cancel()
 	if n.fsm.Applied() < index {
 		select {
-		case view := <-at:
+		case view := <-reached:
 			if view != nil {
 				return view, nil
 			}

@@ -33,7 +33,7 @@ func (db *DB) Cluster() Cluster { return Cluster{db} }
 // Limits returns the effective size limits for writes: the lower of the node's and this handle's
 // limits. All other fields are zero.
 func (c Cluster) Limits(ctx context.Context) (Limits, error) {
-	if err := c.db.ok(); err != nil {
+	if err := c.db.checkOpen(); err != nil {
 		return Limits{}, err
 	}
 	l, err := requestLimits.send(ctx, c.db.backend, nil)
@@ -46,17 +46,17 @@ func (c Cluster) Limits(ctx context.Context) (Limits, error) {
 
 // Join adds a node to the cluster; see [Node.Join].
 func (c Cluster) Join(ctx context.Context, address string, options ...JoinOption) error {
-	return c.do(ctx, "join "+address, joinChange(address, options))
+	return c.requestChange(ctx, "join "+address, joinChange(address, options))
 }
 
 // Leave removes a member from the cluster; see [Node.Leave].
 func (c Cluster) Leave(ctx context.Context, address string, options ...LeaveOption) error {
-	return c.do(ctx, "leave "+address, leaveChange(address, options))
+	return c.requestChange(ctx, "leave "+address, leaveChange(address, options))
 }
 
 // TransferLeadership makes the voter at address the leader; see [Node.TransferLeadership].
 func (c Cluster) TransferLeadership(ctx context.Context, address string) error {
-	return c.do(ctx, "transfer leadership", membership.Change{Op: membership.OpTransfer, Address: address})
+	return c.requestChange(ctx, "transfer leadership", membership.Change{Op: membership.OpTransfer, Address: address})
 }
 
 // Weaken keeps the node at address from becoming the leader for the duration d; see [Node.Weaken].
@@ -65,12 +65,12 @@ func (c Cluster) Weaken(ctx context.Context, address string, d time.Duration) er
 	if d < 0 {
 		return &OptionError{"d", fmt.Sprintf("%v is negative", d)}
 	}
-	return c.do(ctx, "weaken "+address, membership.Change{Op: membership.OpWeaken, Address: address, For: d})
+	return c.requestChange(ctx, "weaken "+address, membership.Change{Op: membership.OpWeaken, Address: address, For: d})
 }
 
 // WaitFor calls [Node.WaitFor] on the node that serves this handle.
 func (c Cluster) WaitFor(ctx context.Context, address string) error {
-	return c.do(ctx, "wait for "+address, membership.Change{Op: membership.OpWaitFor, Address: address})
+	return c.requestChange(ctx, "wait for "+address, membership.Change{Op: membership.OpWaitFor, Address: address})
 }
 
 // Peers calls [Node.Peers] on the node that serves this handle. A node has no member list before
@@ -78,7 +78,7 @@ func (c Cluster) WaitFor(ctx context.Context, address string) error {
 // its other nodes and the leader. The result is never empty: without a list the error is
 // [ErrNotMember].
 func (c Cluster) Peers(ctx context.Context) ([]MemberStatus, error) {
-	if err := c.db.ok(); err != nil {
+	if err := c.db.checkOpen(); err != nil {
 		return nil, err
 	}
 	peers, err := c.db.askPeers(ctx)
@@ -109,8 +109,8 @@ func (db *DB) noMembersError(ctx context.Context) error {
 	return withCause(ErrNotMember, fmt.Errorf("the node has no member list yet%s; use another node, or try again later", why))
 }
 
-func (c Cluster) do(ctx context.Context, op string, ch membership.Change) error {
-	if err := c.db.ok(); err != nil {
+func (c Cluster) requestChange(ctx context.Context, op string, ch membership.Change) error {
+	if err := c.db.checkOpen(); err != nil {
 		return err
 	}
 	if ch.Address != "" || ch.Op != membership.OpTransfer {
@@ -201,7 +201,7 @@ type statusAnswer struct {
 // own log, so Peers works without a leader. It is empty on a node that is not a member yet.
 func (n *Node) Peers(ctx context.Context) ([]MemberStatus, error) {
 	peers, err := n.memberPeers(ctx)
-	return peers, n.wrapNil(ctx, "list peers", err)
+	return peers, n.wrapIfError(ctx, "list peers", err)
 }
 
 func (n *Node) memberPeers(ctx context.Context) ([]MemberStatus, error) {
@@ -267,14 +267,14 @@ func describePeers(answers []statusAnswer, log *raftlog.Log) []MemberStatus {
 			LastContact: -1, Lag: -1, LagBytes: -1,
 		}
 		if a.err != nil {
-			p.fail(a.err)
+			p.setError(a.err)
 		}
 		if a.status != nil {
 			p.Connected, p.Stats = true, &a.status.Stats
 			p.Role, p.Version, p.LastContact = p.Stats.State, p.Stats.Version, a.status.LastContact
 		}
 		if leader != nil {
-			p.compare(leader, log)
+			p.setLag(leader, log)
 		}
 		peers[i] = p
 	}
@@ -294,9 +294,9 @@ func leaderStatus(answers []statusAnswer) (leader *status) {
 	return leader
 }
 
-// fail records the error of a status request. A node that replied with an error counts as
+// setError records the error of a status request. A node that replied with an error counts as
 // connected.
-func (p *MemberStatus) fail(err error) {
+func (p *MemberStatus) setError(err error) {
 	p.Connected = rpc.Answered(err)
 	err = protocol.DecodeError(err)
 	p.Error = err.Error()
@@ -310,25 +310,25 @@ func (p *MemberStatus) fail(err error) {
 
 // setLocation sets the member's region, zone, tags and standby flag. It prefers the member's own
 // report to the location in the replicated state.
-func (p *MemberStatus) setLocation(known command.Location) {
-	p.Region, p.Zone, p.Standby = known.Region, known.Zone, known.Standby && !p.Voter
+func (p *MemberStatus) setLocation(stored command.Location) {
+	p.Region, p.Zone, p.Standby = stored.Region, stored.Zone, stored.Standby && !p.Voter
 	if p.Stats != nil {
 		p.Region, p.Zone, p.Tags = p.Stats.Region, p.Stats.Zone, p.Stats.Tags
 	}
 }
 
-// compare sets the member's lag behind the leader. The two were not queried at exactly the same
+// setLag sets the member's lag behind the leader. The two were not queried at exactly the same
 // time, so the member can appear to be ahead; the lag is then 0.
-func (p *MemberStatus) compare(leader *status, log *raftlog.Log) {
+func (p *MemberStatus) setLag(leader *status, log *raftlog.Log) {
 	if contact, ok := leader.Contacts[p.Address]; ok {
 		p.LastContact = contact
 	}
 	if p.Stats == nil {
 		return
 	}
-	last, end := p.Stats.LastIndex, leader.Stats.LastIndex
-	p.Lag = int64(max(end, last) - last)
-	if bytes, known := log.SizeOf(last+1, end); known {
+	memberLast, leaderLast := p.Stats.LastIndex, leader.Stats.LastIndex
+	p.Lag = int64(max(leaderLast, memberLast) - memberLast)
+	if bytes, known := log.SizeOf(memberLast+1, leaderLast); known {
 		p.LagBytes = bytes
 	}
 }
@@ -354,33 +354,33 @@ type BackupReport struct {
 // [ErrViewLost]; call Backup again with an empty file. The error is [ErrUnsupported] if the node's
 // version cannot make backups.
 func (c Cluster) Backup(ctx context.Context, w io.Writer) (BackupReport, error) {
-	if err := c.db.ok(); err != nil {
+	if err := c.db.checkOpen(); err != nil {
 		return BackupReport{}, err
 	}
 	r, err := c.backup(ctx, w)
 	return r, c.db.wrap(ctx, "back up", err)
 }
 
-func (c Cluster) backup(ctx context.Context, w io.Writer) (r BackupReport, err error) {
+func (c Cluster) backup(ctx context.Context, w io.Writer) (report BackupReport, err error) {
 	v, err := openView(ctx, c.db.backend, LinearizableReads)
 	if err != nil {
-		return r, err
+		return report, err
 	}
 	defer v.Release()
 	defer keepViewOpen(ctx, v, nil)()
-	m, err := backup.Write(ctx, w, func(ctx context.Context, after []byte) (backup.Piece, error) {
+	manifest, err := backup.Write(ctx, w, func(ctx context.Context, after []byte) (backup.Piece, error) {
 		if ctx.Err() != nil {
 			return backup.Piece{}, contextError(ctx)
 		}
-		p, err := v.Backup(ctx, after)
-		r.Keys += p.Part.Keys
-		return p, explainUnsupportedBackup(err)
+		piece, err := v.Backup(ctx, after)
+		report.Keys += piece.Part.Keys
+		return piece, explainUnsupportedBackup(err)
 	})
 	if err != nil {
 		return BackupReport{}, err
 	}
-	r.ClusterID, r.Version, r.Time = m.ClusterID, m.Index, time.UnixMicro(m.Made)
-	return r, nil
+	report.ClusterID, report.Version, report.Time = manifest.ClusterID, manifest.Index, time.UnixMicro(manifest.Made)
+	return report, nil
 }
 
 // explainUnsupportedBackup turns the "unknown method" reply of an old node (commit d00be48 or

@@ -153,7 +153,7 @@ func newEndpointIn(t *testing.T, net *memnet.Network, addr string, m *machine, c
 		},
 	})
 	n.Serve()
-	return &endpoint{n, newBareTransport(raftNetwork{network: n, progress: func(string) {}, timeout: time.Minute}, m.log)}
+	return &endpoint{n, newBareTransport(raftNetwork{network: n, onProgress: func(string) {}, timeout: time.Minute}, m.log)}
 }
 
 // damagedLog panics when one entry is read, as bbolt does for a damaged page.

@@ -441,7 +441,7 @@ func (s *crashLeader) sendWithoutRestore(t *testing.T) {
 	t.Helper()
 	out, err := s.m.snapshots.transfers.Open()
 	require.NoError(t, err)
-	_, err = s.transport.SendSnapshot(realNode, outgoing{out})
+	_, err = s.transport.SendSnapshot(realNode, outgoingSnapshot{out})
 	require.NoError(t, errors.Join(err, out.Close()))
 }
 

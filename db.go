@@ -62,14 +62,14 @@ type DB struct {
 // handle is the state shared by a DB and the handles derived from it.
 type handle struct {
 	*sharedState
-	open      context.Context // canceled by Close
-	close     context.CancelFunc
-	closed    atomic.Bool
-	readOnly  atomic.Bool
-	deadlines *syncutil.Deadlines
-	hotKeys   txn.HotKeys
-	ownWrites txn.OwnWrites
-	level     atomic.Uint64 // cached lower bound of the cluster's feature level
+	ctx        context.Context // canceled by Close
+	cancel     context.CancelFunc
+	closed     atomic.Bool
+	readOnly   atomic.Bool
+	deadlines  *syncutil.Deadlines
+	hotKeys    txn.HotKeys
+	ownWrites  txn.OwnWrites
+	knownLevel atomic.Uint64 // cached lower bound of the cluster's feature level
 }
 
 // sharedState is the state shared by all DBs of one node, or of one client.
@@ -93,7 +93,7 @@ func newSharedState(warn func(error, string, ...any), background func(func(conte
 
 func newDB(b backend, s *sharedState, o Options) *DB {
 	h := &handle{sharedState: s, deadlines: syncutil.NewDeadlines(o.RequestTimeout)}
-	h.open, h.close = context.WithCancel(context.Background())
+	h.ctx, h.cancel = context.WithCancel(context.Background())
 	return &DB{backend: b, owner: b, space: keyspace.Users, handle: h, limits: o.limits(), levels: o.levels}
 }
 
@@ -101,17 +101,17 @@ func newDB(b backend, s *sharedState, o Options) *DB {
 // [Options.RequestTimeout]. Methods that take their own context ignore ctx. Iterators, snapshots
 // and transactions opened through the handle use ctx for all their calls.
 func (db *DB) WithContext(ctx context.Context) *DB {
-	view := *db
-	view.ctx = ctx
-	return &view
+	derived := *db
+	derived.ctx = ctx
+	return &derived
 }
 
 // WithConsistency returns a handle whose reads, iterators and snapshots have the given
 // consistency.
 func (db *DB) WithConsistency(c Consistency) *DB {
-	view := *db
-	view.consistency = c
-	return &view
+	derived := *db
+	derived.consistency = c
+	return &derived
 }
 
 // InBackground returns a handle whose writes have low priority. Use it for bulk data that can wait,
@@ -125,9 +125,9 @@ func (db *DB) WithConsistency(c Consistency) *DB {
 // must keep up with normal writes, because it would fall behind. Reads are not affected. A leader
 // that runs version 0.1 ignores the priority.
 func (db *DB) InBackground() *DB {
-	view := *db
-	view.background = true
-	return &view
+	derived := *db
+	derived.background = true
+	return &derived
 }
 
 // callContext returns the context for one call.
@@ -138,15 +138,15 @@ func (db *DB) callContext() context.Context {
 	return db.handle.deadlines.Context()
 }
 
-func (db *DB) ok() error {
+func (db *DB) checkOpen() error {
 	if db.handle.closed.Load() {
 		return leveldb.ErrClosed
 	}
 	return nil
 }
 
-func (db *DB) writable() error {
-	if err := db.ok(); err != nil {
+func (db *DB) checkWritable() error {
+	if err := db.checkOpen(); err != nil {
 		return err
 	}
 	if db.handle.readOnly.Load() {
@@ -195,7 +195,7 @@ func innerError(err error) *Error {
 // Get returns the value of key, or leveldb.ErrNotFound. The caller owns the
 // value.
 func (db *DB) Get(key []byte, ro *opt.ReadOptions) (value []byte, err error) {
-	if err := db.ok(); err != nil {
+	if err := db.checkOpen(); err != nil {
 		return nil, err
 	}
 	ctx := db.callContext()
@@ -205,7 +205,7 @@ func (db *DB) Get(key []byte, ro *opt.ReadOptions) (value []byte, err error) {
 
 // Has reports whether key exists.
 func (db *DB) Has(key []byte, ro *opt.ReadOptions) (ret bool, err error) {
-	if err := db.ok(); err != nil {
+	if err := db.checkOpen(); err != nil {
 		return false, err
 	}
 	ctx := db.callContext()
@@ -226,7 +226,7 @@ func (db *DB) Delete(key []byte, wo *opt.WriteOptions) error {
 // Write applies a batch atomically: no reader on any node sees a partial batch.
 func (db *DB) Write(batch *leveldb.Batch, wo *opt.WriteOptions) error {
 	if batch == nil || batch.Len() == 0 {
-		return db.ok()
+		return db.checkOpen()
 	}
 	ops, err := opsOf(batch, db.space)
 	if err != nil {
@@ -247,23 +247,23 @@ func opsOf(batch *leveldb.Batch, space keyspace.Space) ([]command.Op, error) {
 
 // opCollector implements leveldb.BatchReplay.
 type opCollector struct {
-	space keyspace.Space
-	ops   []command.Op
-	names []byte // buffer that backs the prefixed keys, to save allocations
+	space     keyspace.Space
+	ops       []command.Op
+	keyBuffer []byte // buffer that backs the prefixed keys, to save allocations
 }
 
 func (c *opCollector) Put(key, value []byte) {
-	c.ops = append(c.ops, command.Op{Key: c.name(key), Value: value})
+	c.ops = append(c.ops, command.Op{Key: c.prefixKey(key), Value: value})
 }
 
 func (c *opCollector) Delete(key []byte) {
-	c.ops = append(c.ops, command.Op{Key: c.name(key), Kind: command.OpDelete})
+	c.ops = append(c.ops, command.Op{Key: c.prefixKey(key), Kind: command.OpDelete})
 }
 
-func (c *opCollector) name(key []byte) []byte {
-	begin := len(c.names)
-	c.names = c.space.AppendName(c.names, key)
-	return c.names[begin:len(c.names):len(c.names)]
+func (c *opCollector) prefixKey(key []byte) []byte {
+	begin := len(c.keyBuffer)
+	c.keyBuffer = c.space.AppendName(c.keyBuffer, key)
+	return c.keyBuffer[begin:len(c.keyBuffer):len(c.keyBuffer)]
 }
 
 func (db *DB) write(op string, w command.Write) error {
@@ -281,14 +281,14 @@ func (db *DB) propose(ctx context.Context, op string, w *session.Write) (session
 	if db.while != nil {
 		return db.proposeWhile(ctx, op, w)
 	}
-	if err := db.writable(); err != nil {
+	if err := db.checkWritable(); err != nil {
 		return session.Receipt{}, err
 	}
 	if err := db.limits.Check(w.Write); err != nil {
-		return session.Receipt{}, db.tooLarge(op, err)
+		return session.Receipt{}, db.tooLargeError(op, err)
 	}
 	if level := db.levels.Needed(command.KindWrite, w.Write); level > 1 {
-		if err := db.require(ctx, level); err != nil {
+		if err := db.requireLevel(ctx, level); err != nil {
 			return session.Receipt{}, db.wrap(ctx, op, err)
 		}
 	}
@@ -297,14 +297,14 @@ func (db *DB) propose(ctx context.Context, op string, w *session.Write) (session
 	if db.commit != nil {
 		write = db.writeWithCommit
 	}
-	r, err := write(ctx, w)
+	receipt, err := write(ctx, w)
 	if err == nil {
 		db.handle.ownWrites.Wrote(op == commitOp, w.Ops)
 	}
-	return r, db.wrap(ctx, op, err)
+	return receipt, db.wrap(ctx, op, err)
 }
 
-func (db *DB) tooLarge(op string, err error) error {
+func (db *DB) tooLargeError(op string, err error) error {
 	return &Error{Op: op, Node: db.backend.Node(), Kind: ErrTooLarge, Err: err}
 }
 
@@ -332,7 +332,7 @@ func (db *DB) NewKeyIterator(slice *util.Range, ro *opt.ReadOptions) iterator.It
 }
 
 func (db *DB) openView() (database.View, error) {
-	if err := db.ok(); err != nil {
+	if err := db.checkOpen(); err != nil {
 		return nil, err
 	}
 	ctx := db.callContext()
@@ -353,7 +353,7 @@ func (db *DB) GetSnapshot() (*Snapshot, error) {
 // GetProperty returns a goleveldb property, such as "leveldb.stats", from the node that serves this
 // handle.
 func (db *DB) GetProperty(name string) (value string, err error) {
-	if err := db.ok(); err != nil {
+	if err := db.checkOpen(); err != nil {
 		return "", err
 	}
 	ctx := db.callContext()
@@ -363,7 +363,7 @@ func (db *DB) GetProperty(name string) (value string, err error) {
 
 // Stats fills s with goleveldb's statistics from the node that serves this handle.
 func (db *DB) Stats(s *leveldb.DBStats) error {
-	if err := db.ok(); err != nil {
+	if err := db.checkOpen(); err != nil {
 		return err
 	}
 	ctx := db.callContext()
@@ -377,22 +377,22 @@ func (db *DB) Stats(s *leveldb.DBStats) error {
 // SizeOf estimates how many bytes each key range occupies on the disk of the node that serves this
 // handle. Recent writes that are not yet flushed to an SSTable are not counted.
 func (db *DB) SizeOf(ranges []util.Range) (leveldb.Sizes, error) {
-	if err := db.ok(); err != nil {
+	if err := db.checkOpen(); err != nil {
 		return nil, err
 	}
 	ctx := db.callContext()
-	names := make([]util.Range, len(ranges))
+	prefixed := make([]util.Range, len(ranges))
 	for i := range ranges {
-		names[i] = *db.space.Range(&ranges[i])
+		prefixed[i] = *db.space.Range(&ranges[i])
 	}
-	sizes, err := requestSizeOf.send(ctx, db.backend, names)
+	sizes, err := requestSizeOf.send(ctx, db.backend, prefixed)
 	return sizes, db.wrap(ctx, "size", err)
 }
 
 // CompactRange compacts a range of keys on the node that serves this handle. The zero range
 // means all keys.
 func (db *DB) CompactRange(r util.Range) error {
-	if err := db.writable(); err != nil {
+	if err := db.checkWritable(); err != nil {
 		return err
 	}
 	ctx := db.callContext()
@@ -403,10 +403,10 @@ func (db *DB) CompactRange(r util.Range) error {
 // SetReadOnly makes all later writes and compactions fail with leveldb.ErrReadOnly. It affects this
 // handle and all handles that share its connection.
 func (db *DB) SetReadOnly() error {
-	if err := db.writable(); err != nil {
+	if err := db.checkWritable(); err != nil {
 		return err
 	}
-	if err := db.mayAffectOthers(); err != nil {
+	if err := db.checkMayAffectOthers(); err != nil {
 		return db.wrap(db.ctx, "set read-only", err)
 	}
 	db.handle.readOnly.Store(true)
@@ -417,22 +417,22 @@ func (db *DB) SetReadOnly() error {
 // leveldb.ErrClosed. Their leases and locks are no longer renewed, and expire. Close does not stop
 // the node. A second Close returns leveldb.ErrClosed.
 func (db *DB) Close() error {
-	if err := db.ok(); err != nil {
+	if err := db.checkOpen(); err != nil {
 		return err
 	}
-	if err := db.mayAffectOthers(); err != nil {
+	if err := db.checkMayAffectOthers(); err != nil {
 		return db.wrap(db.ctx, "close", err)
 	}
 	if !db.handle.closed.CompareAndSwap(false, true) {
 		return leveldb.ErrClosed
 	}
-	db.handle.close()
+	db.handle.cancel()
 	return db.wrap(db.ctx, "close", db.owner.close())
 }
 
 // NodeStats returns [Node.Stats] of the node that serves this handle.
 func (db *DB) NodeStats(ctx context.Context) (Stats, error) {
-	if err := db.ok(); err != nil {
+	if err := db.checkOpen(); err != nil {
 		return Stats{}, err
 	}
 	s, err := requestStats.send(ctx, db.backend, nil)
@@ -449,7 +449,7 @@ func (db *DB) Checksum(ctx context.Context) (Checksum, error) {
 // node has already passed the index, or does not reach it within [Timing.RPCTimeout], ChecksumAt
 // hashes the current state instead. [Checksum.Index] reports the index that was used.
 func (db *DB) ChecksumAt(ctx context.Context, index uint64) (Checksum, error) {
-	if err := db.ok(); err != nil {
+	if err := db.checkOpen(); err != nil {
 		return Checksum{}, err
 	}
 	c, err := db.backend.checksum(ctx, index)
@@ -474,17 +474,17 @@ type snapshotState struct {
 // String returns a description for logs.
 func (s *Snapshot) String() string { return "skiff.Snapshot on " + s.db.backend.Node() }
 
-func (s *Snapshot) ok() error {
+func (s *Snapshot) checkOpen() error {
 	if s.state.released.Load() {
 		return leveldb.ErrSnapshotReleased
 	}
-	return s.db.ok()
+	return s.db.checkOpen()
 }
 
 // Get returns the value of key, or leveldb.ErrNotFound. The caller owns the
 // value.
 func (s *Snapshot) Get(key []byte, ro *opt.ReadOptions) (value []byte, err error) {
-	if err := s.ok(); err != nil {
+	if err := s.checkOpen(); err != nil {
 		return nil, err
 	}
 	defer runtime.KeepAlive(s)
@@ -495,7 +495,7 @@ func (s *Snapshot) Get(key []byte, ro *opt.ReadOptions) (value []byte, err error
 
 // Has reports whether key exists.
 func (s *Snapshot) Has(key []byte, ro *opt.ReadOptions) (ret bool, err error) {
-	if err := s.ok(); err != nil {
+	if err := s.checkOpen(); err != nil {
 		return false, err
 	}
 	defer runtime.KeepAlive(s)
@@ -507,7 +507,7 @@ func (s *Snapshot) Has(key []byte, ro *opt.ReadOptions) (ret bool, err error) {
 // NewIterator returns an iterator over the keys in slice, or over all keys if it is nil. The
 // caller must release it. It stays valid after the snapshot is released.
 func (s *Snapshot) NewIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Iterator {
-	if err := s.ok(); err != nil {
+	if err := s.checkOpen(); err != nil {
 		return iterator.NewEmptyIterator(err)
 	}
 	defer runtime.KeepAlive(s)
@@ -516,7 +516,7 @@ func (s *Snapshot) NewIterator(slice *util.Range, ro *opt.ReadOptions) iterator.
 
 // NewKeyIterator is like [Snapshot.NewIterator], but returns keys only; see [DB.NewKeyIterator].
 func (s *Snapshot) NewKeyIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Iterator {
-	if err := s.ok(); err != nil {
+	if err := s.checkOpen(); err != nil {
 		return iterator.NewEmptyIterator(err)
 	}
 	defer runtime.KeepAlive(s)
@@ -526,7 +526,7 @@ func (s *Snapshot) NewKeyIterator(slice *util.Range, ro *opt.ReadOptions) iterat
 // Version returns the index of the last log entry that the snapshot includes. No key in the
 // snapshot has a greater version. Every later write has a greater version.
 func (s *Snapshot) Version() (uint64, error) {
-	if err := s.ok(); err != nil {
+	if err := s.checkOpen(); err != nil {
 		return 0, err
 	}
 	defer runtime.KeepAlive(s)
@@ -537,7 +537,7 @@ func (s *Snapshot) Version() (uint64, error) {
 // GetVersioned is like [DB.GetVersioned], but reads the snapshot. Use it to read several keys
 // consistently, and then write only if some of them are unchanged; see [IfVersion].
 func (s *Snapshot) GetVersioned(ctx context.Context, key []byte) (value []byte, version uint64, err error) {
-	if err := s.ok(); err != nil {
+	if err := s.checkOpen(); err != nil {
 		return nil, 0, err
 	}
 	defer runtime.KeepAlive(s)
@@ -550,7 +550,7 @@ func (s *Snapshot) GetVersioned(ctx context.Context, key []byte) (value []byte, 
 // iteration stops after an error.
 func (s *Snapshot) ScanVersioned(ctx context.Context, slice *util.Range) iter.Seq2[Change, error] {
 	return func(yield func(Change, error) bool) {
-		if err := s.ok(); err != nil {
+		if err := s.checkOpen(); err != nil {
 			yield(Change{}, err)
 			return
 		}
@@ -573,7 +573,7 @@ func (s *Snapshot) ScanVersioned(ctx context.Context, slice *util.Range) iter.Se
 // cursor returns all changes since the snapshot. The cursor lacks its hash (see [Cursor]) if the
 // node no longer has that part of the history, or if the caller may not read all keys.
 func (s *Snapshot) Cursor(ctx context.Context) (Cursor, error) {
-	if err := s.ok(); err != nil {
+	if err := s.checkOpen(); err != nil {
 		return "", err
 	}
 	defer runtime.KeepAlive(s)
@@ -585,15 +585,15 @@ func (s *Snapshot) Cursor(ctx context.Context) (Cursor, error) {
 	if err != nil {
 		return "", s.db.wrap(ctx, "get cursor", err)
 	}
-	at := feed.Position{Index: version}
+	position := feed.Position{Index: version}
 	changes := s.db.backend.watch(protocol.WatchRequest{Ranges: []util.Range{*s.db.space.Range(nil)}})
 	defer changes.Close()
-	if hashed, err := changes.Begin(ctx, at, false); err == nil {
-		at = hashed
+	if hashed, err := changes.Begin(ctx, position, false); err == nil {
+		position = hashed
 	} else if ctx.Err() != nil {
 		return "", s.db.wrap(ctx, "get cursor", contextError(ctx))
 	}
-	return cursorAt(hex.EncodeToString(cluster[:])+":", at), nil
+	return cursorAt(hex.EncodeToString(cluster[:])+":", position), nil
 }
 
 // Release releases the snapshot. Later reads return leveldb.ErrSnapshotReleased. Release may be
@@ -612,20 +612,20 @@ func (s *Snapshot) Release() {
 // Each method therefore keeps the receiver alive until its call on keys has returned. Slices from
 // Key and Value stay valid after the release, because they are copies that are never reused.
 type dbIterator struct {
-	keys     *keyspace.Iterator
-	db       *DB
-	keysOnly bool // hides values, which local iterators and older nodes still return
-	guard    leakGuard
-	failures *uncheckedErrors // nil outside a transaction
+	keys      *keyspace.Iterator
+	db        *DB
+	keysOnly  bool // hides values, which local iterators and older nodes still return
+	guard     leakGuard
+	unchecked *uncheckedErrors // nil outside a transaction
 }
 
 // newIterator wraps an iterator over prefixed keys, and strips the key space prefix. If guarded is
 // set, the leak tracker releases the iterator when it becomes unreachable. Iterators of [DB.Update]
 // and [DB.View] need no guard, because their transaction releases them.
-func (db *DB) newIterator(space keyspace.Space, names iterator.Iterator, guarded bool) *dbIterator {
-	it := &dbIterator{keys: space.Iterator(names), db: db}
+func (db *DB) newIterator(space keyspace.Space, prefixed iterator.Iterator, guarded bool) *dbIterator {
+	it := &dbIterator{keys: space.Iterator(prefixed), db: db}
 	if guarded {
-		it.guard = guardAgainstLeak(&db.handle.leaks, it, "an iterator", names.Release)
+		it.guard = guardAgainstLeak(&db.handle.leaks, it, "an iterator", prefixed.Release)
 	}
 	return it
 }
@@ -635,15 +635,15 @@ func (it *dbIterator) withoutValues() *dbIterator {
 	return it
 }
 
-func (it *dbIterator) First() bool          { return it.moved(it.keys.First()) }
-func (it *dbIterator) Last() bool           { return it.moved(it.keys.Last()) }
-func (it *dbIterator) Next() bool           { return it.moved(it.keys.Next()) }
-func (it *dbIterator) Prev() bool           { return it.moved(it.keys.Prev()) }
-func (it *dbIterator) Seek(key []byte) bool { return it.moved(it.keys.Seek(key)) }
+func (it *dbIterator) First() bool          { return it.afterMove(it.keys.First()) }
+func (it *dbIterator) Last() bool           { return it.afterMove(it.keys.Last()) }
+func (it *dbIterator) Next() bool           { return it.afterMove(it.keys.Next()) }
+func (it *dbIterator) Prev() bool           { return it.afterMove(it.keys.Prev()) }
+func (it *dbIterator) Seek(key []byte) bool { return it.afterMove(it.keys.Seek(key)) }
 
-func (it *dbIterator) moved(ok bool) bool {
-	if !ok && it.failures != nil {
-		it.failures.add(it.keys, it.keys.Error())
+func (it *dbIterator) afterMove(ok bool) bool {
+	if !ok && it.unchecked != nil {
+		it.unchecked.add(it.keys, it.keys.Error())
 	}
 	runtime.KeepAlive(it)
 	return ok
@@ -671,8 +671,8 @@ func (it *dbIterator) Value() []byte {
 }
 
 func (it *dbIterator) Error() error {
-	if it.failures != nil {
-		it.failures.checked(it.keys)
+	if it.unchecked != nil {
+		it.unchecked.markChecked(it.keys)
 	}
 	err := it.keys.Error()
 	runtime.KeepAlive(it)
@@ -739,5 +739,5 @@ func (c Consistency) String() string {
 // these writes.
 func (n *Node) ReadConsensus(ctx context.Context) error {
 	err := n.database.Await(ctx, protocol.LinearizableReads)
-	return n.wrapNil(ctx, "read consensus", err)
+	return n.wrapIfError(ctx, "read consensus", err)
 }

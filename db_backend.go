@@ -49,14 +49,14 @@ type backend interface {
 	admin(ctx context.Context, c membership.Change) error
 	// call sends a msgpack-encoded request and decodes the reply. The local backend skips the
 	// encoding and runs the function here instead; see [request].
-	call(ctx context.Context, method byte, request, reply any, here func(*local) error) error
+	call(ctx context.Context, method byte, request, reply any, runLocally func(*local) error) error
 	as(role string) backend
 	close() error
 }
 
 // watch is a backend's stream of changes to some key ranges. It is not safe for concurrent use.
 type watch interface {
-	Begin(ctx context.Context, after feed.Position, now bool) (feed.Position, error)
+	Begin(ctx context.Context, after feed.Position, fromNow bool) (feed.Position, error)
 	Next(ctx context.Context) (c feed.Commit, stale bool, err error)
 	Close()
 }
@@ -68,8 +68,8 @@ type request[Q, R any] struct {
 	handler func(*local, context.Context, Q) (R, error)
 }
 
-func newRequest[Q, R any](method byte, answer func(*local, context.Context, Q) (R, error)) request[Q, R] {
-	return request[Q, R]{method, answer}
+func newRequest[Q, R any](method byte, handler func(*local, context.Context, Q) (R, error)) request[Q, R] {
+	return request[Q, R]{method, handler}
 }
 
 var (
@@ -139,8 +139,8 @@ func (l *local) admin(ctx context.Context, c membership.Change) error {
 	return l.n.administer(ctx, c)
 }
 
-func (l *local) call(_ context.Context, _ byte, _, _ any, here func(*local) error) error {
-	return here(l)
+func (l *local) call(_ context.Context, _ byte, _, _ any, runLocally func(*local) error) error {
+	return runLocally(l)
 }
 
 func (l *local) as(role string) backend { return &local{l.As(role), l.n} }
@@ -186,29 +186,29 @@ func (r *remote) close() error {
 	return nil
 }
 
-// view wraps a backend's read view, so that its iterators return errors of type [*Error].
-type view struct{ database.View }
+// wrappedView wraps a backend's read view, so that its iterators return errors of type [*Error].
+type wrappedView struct{ database.View }
 
 func openView(ctx context.Context, b backend, c Consistency) (database.View, error) {
-	return publicView(b.View(ctx, byte(c)))
+	return wrapView(b.View(ctx, byte(c)))
 }
 
 func awaitView(ctx context.Context, b backend, c Consistency) (database.View, error) {
-	return publicView(b.AwaitView(ctx, byte(c)))
+	return wrapView(b.AwaitView(ctx, byte(c)))
 }
 
-func publicView(v database.View, err error) (database.View, error) {
+func wrapView(v database.View, err error) (database.View, error) {
 	if err != nil {
 		return nil, err
 	}
-	return view{v}, nil
+	return wrappedView{v}, nil
 }
 
-func (v view) Iterator(ctx func() context.Context, slice *util.Range, ro *opt.ReadOptions) txn.VersionedIterator {
+func (v wrappedView) Iterator(ctx func() context.Context, slice *util.Range, ro *opt.ReadOptions) txn.VersionedIterator {
 	return viewIterator{v.View.Iterator(ctx, slice, ro), ctx, v.Node()}
 }
 
-func (v view) Keys(ctx func() context.Context, slice *util.Range, ro *opt.ReadOptions) txn.VersionedIterator {
+func (v wrappedView) Keys(ctx func() context.Context, slice *util.Range, ro *opt.ReadOptions) txn.VersionedIterator {
 	return viewIterator{v.View.Keys(ctx, slice, ro), ctx, v.Node()}
 }
 
@@ -227,12 +227,12 @@ func (it viewIterator) Error() error {
 
 // keepViewOpen periodically reads the key name from a view, so that the node does not close the
 // view as idle. It runs until stop is called.
-func keepViewOpen(ctx context.Context, v database.View, name []byte) (stop func()) {
+func keepViewOpen(ctx context.Context, v database.View, key []byte) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var reading sync.WaitGroup
 	reading.Go(func() {
 		for range syncutil.Every(ctx, client.RenewView) {
-			_, _ = v.Has(ctx, name, nil) // the caller's next read reports any error
+			_, _ = v.Has(ctx, key, nil) // the caller's next read reports any error
 		}
 	})
 	return func() { cancel(); reading.Wait() }

@@ -64,10 +64,10 @@ const (
 // [ErrNotEverywhere]; do not repeat the write. A [*CommitError] lists the missing members. Invalid
 // arguments make every write fail with [ErrRejected] and an [*OptionError].
 func (db *DB) WithCommit(c CommitLevel, members ...string) *DB {
-	view := *db
-	view.commit = nil
+	derived := *db
+	derived.commit = nil
 	if c == CommitQuorum && len(members) == 0 {
-		return &view
+		return &derived
 	}
 	goal := &commitGoal{querySlots: make(chan struct{}, maxCommitQueries), Goal: commitlevel.Goal{All: c == CommitAll}}
 	if c > 0 {
@@ -87,8 +87,8 @@ func (db *DB) WithCommit(c CommitLevel, members ...string) *DB {
 		}
 		goal.Members = append(goal.Members, canonical)
 	}
-	view.commit = goal
-	return &view
+	derived.commit = goal
+	return &derived
 }
 
 // CommitError lists the members that kept a write from reaching the level set by [DB.WithCommit].
@@ -132,50 +132,50 @@ func (db *DB) writeWithCommit(ctx context.Context, w *session.Write) (session.Re
 	case errors.Is(err, ErrUnsupported):
 		return session.Receipt{}, err
 	case err != nil:
-		return session.Receipt{}, beforeWrite(err)
+		return session.Receipt{}, errorBeforeWrite(err)
 	}
 	w.Keep = true
-	r, err := db.backend.Write(ctx, w)
+	receipt, err := db.backend.Write(ctx, w)
 	if err != nil {
-		return r, err
+		return receipt, err
 	}
 	if db.onApplied != nil {
 		db.onApplied()
 	}
-	if err := db.awaitGoal(ctx, r.Version, needed); err != nil {
+	if err := db.awaitCommitLevel(ctx, receipt.Version, needed); err != nil {
 		if w.Token != nil {
-			return r, session.NotEverywhere(*w.Token, err)
+			return receipt, session.NotEverywhere(*w.Token, err)
 		}
-		return r, session.NotEverywhere(r.Kept.Token, err)
+		return receipt, session.NotEverywhere(receipt.Kept.Token, err)
 	}
-	if r.Kept != nil {
-		r.Kept.Forget()
+	if receipt.Kept != nil {
+		receipt.Kept.Forget()
 	}
-	return r, nil
+	return receipt, nil
 }
 
 // checkReachable returns the members that must apply a write. It fails if the commit level cannot
 // be met, for example because one of these members is known to be unreachable.
 func (db *DB) checkReachable(ctx context.Context) (needed []string, err error) {
 	if db.commit.Regions > 0 { // older members would ignore the regions
-		if err := db.require(ctx, command.LevelRegions); err != nil {
+		if err := db.requireLevel(ctx, command.LevelRegions); err != nil {
 			return nil, err
 		}
 	}
-	able, err := db.commit.query(ctx, db.backend, 0, 0)
+	reply, err := db.commit.query(ctx, db.backend, 0, 0)
 	switch {
-	case err != nil || able.Reached:
-		return able.Needed, err
-	case able.Never != "":
-		return nil, &CommitError{able.Missing, able.Never}
+	case err != nil || reply.Reached:
+		return reply.Needed, err
+	case reply.Never != "":
+		return nil, &CommitError{reply.Missing, reply.Never}
 	}
-	return nil, fmt.Errorf("%w: %w", ErrUnreachable, &CommitError{able.Missing, "required for the commit level"})
+	return nil, fmt.Errorf("%w: %w", ErrUnreachable, &CommitError{reply.Missing, "required for the commit level"})
 }
 
-// awaitGoal waits until a version has reached the commit level. It polls, so that the error can
+// awaitCommitLevel waits until a version has reached the commit level. It polls, so that the error can
 // list the members that still lack the version when ctx expires. Until the first reply, all needed
 // members count as missing.
-func (db *DB) awaitGoal(ctx context.Context, version uint64, needed []string) error {
+func (db *DB) awaitCommitLevel(ctx context.Context, version uint64, needed []string) error {
 	missing := &CommitError{needed, "missing at"}
 	for try := 0; ; try++ {
 		wait := time.Second
@@ -214,10 +214,10 @@ func (g *commitGoal) query(ctx context.Context, b backend, version uint64, wait 
 
 // stillMissing returns the members that both replies report as missing, or now if there are no such
 // members. Close to the deadline, a member may be reported only because it had no time to respond.
-func stillMissing(before, now []string) []string {
-	still := slices.DeleteFunc(slices.Clone(now), func(m string) bool { return !slices.Contains(before, m) })
+func stillMissing(earlier, latest []string) []string {
+	still := slices.DeleteFunc(slices.Clone(latest), func(m string) bool { return !slices.Contains(earlier, m) })
 	if len(still) == 0 {
-		return now
+		return latest
 	}
 	return still
 }

@@ -45,7 +45,7 @@ func IfVersion(key []byte, version uint64) Condition {
 // between. If the key does not exist, the error is leveldb.ErrNotFound and the version is 0. The
 // caller owns the value.
 func (db *DB) GetVersioned(ctx context.Context, key []byte) (value []byte, version uint64, err error) {
-	if err := db.ok(); err != nil {
+	if err := db.checkOpen(); err != nil {
 		return nil, 0, err
 	}
 	value, version, err = db.backend.Get(ctx, byte(db.consistency), db.space.Name(key), nil)
@@ -60,7 +60,7 @@ func (db *DB) GetVersioned(ctx context.Context, key []byte) (value []byte, versi
 // thirtieth of their age. If the version does not exist or its time is unknown, the error is
 // leveldb.ErrNotFound.
 func (db *DB) TimeOf(ctx context.Context, version uint64) (time.Time, error) {
-	if err := db.ok(); err != nil {
+	if err := db.checkOpen(); err != nil {
 		return time.Time{}, err
 	}
 	written, err := db.backend.TimeOf(ctx, byte(db.consistency), version)
@@ -92,39 +92,39 @@ func (db *DB) WriteIf(ctx context.Context, batch *leveldb.Batch, conditions ...C
 // The condition refers to keys in the key space of db. If c comes from [WithToken], or carries a
 // batch from [DB.Also], every write fails with [ErrRejected].
 func (db *DB) While(c Condition) *DB {
-	view := *db
-	view.while = append(slices.Clone(db.while), db.Also(nil, c))
-	return &view
+	derived := *db
+	derived.while = append(slices.Clone(db.while), db.Also(nil, c))
+	return &derived
 }
 
 // proposeWhile proposes a write with the handle's [DB.While] conditions added.
 func (db *DB) proposeWhile(ctx context.Context, op string, w *session.Write) (session.Receipt, error) {
-	var own conditionalWrite
-	err := own.add(db.space, db.while)
-	if err == nil && (own.token != nil || len(own.Ops) > 0) {
+	var fencing conditionalWrite
+	err := fencing.add(db.space, db.while)
+	if err == nil && (fencing.token != nil || len(fencing.Ops) > 0) {
 		err = withCause(ErrRejected, errors.New("the condition of While must not have a token or a batch"))
 	}
 	if err != nil {
 		return session.Receipt{}, db.wrap(ctx, op, err)
 	}
-	own.Conditions = distinct(own.Conditions)
+	fencing.Conditions = distinctConditions(fencing.Conditions)
 	// The state machine reports the first condition that fails. The While conditions go first, so
 	// that a transaction conflict cannot mask their failure.
-	write := session.NewWrite(command.Write{Conditions: slices.Concat(own.Conditions, w.Conditions), Ops: w.Ops})
+	write := session.NewWrite(command.Write{Conditions: slices.Concat(fencing.Conditions, w.Conditions), Ops: w.Ops})
 	write.Versioned, write.Keep, write.Token, write.Background = w.Versioned, w.Keep, w.Token, w.Background
 	plain := *db
 	plain.while = nil
 	r, err := plain.propose(ctx, op, write)
 	conflict := new(session.Conflict)
-	if errors.Is(err, ErrConflict) && errors.As(err, &conflict) && conflict.Condition < len(own.Conditions) {
+	if errors.Is(err, ErrConflict) && errors.As(err, &conflict) && conflict.Condition < len(fencing.Conditions) {
 		err = &Error{Op: op, Node: db.backend.Node(), Kind: ErrConditionEnded, Err: conflict}
 	}
 	return r, err
 }
 
-// distinct removes duplicate conditions. The handles in one transaction often share a condition,
+// distinctConditions removes duplicate conditions. The handles in one transaction often share a condition,
 // and a write may compare each key's value only once.
-func distinct(conditions []command.Condition) []command.Condition {
+func distinctConditions(conditions []command.Condition) []command.Condition {
 	type identity struct {
 		kind       command.ConditionKind
 		key, value string
@@ -173,9 +173,9 @@ func (db *DB) writeIf(ctx context.Context, op string, ops []command.Op, conditio
 	if err := w.add(db.space, conditions); err != nil {
 		return 0, db.wrap(ctx, op, err)
 	}
-	p := session.NewWrite(w.Write)
-	p.Versioned, p.Token = true, w.token
-	r, err := db.propose(ctx, op, p)
+	write := session.NewWrite(w.Write)
+	write.Versioned, write.Token = true, w.token
+	r, err := db.propose(ctx, op, write)
 	return r.Version, err
 }
 
@@ -209,13 +209,13 @@ func (w *conditionalWrite) add(space keyspace.Space, conditions []Condition) err
 	return nil
 }
 
-func (w *conditionalWrite) addSpaceWrite(p *spaceWrite) error {
-	ops, err := opsOf(p.batch, p.space)
+func (w *conditionalWrite) addSpaceWrite(part *spaceWrite) error {
+	ops, err := opsOf(part.batch, part.space)
 	if err != nil {
 		return withCause(ErrNotApplied, err)
 	}
 	w.Ops = append(w.Ops, ops...)
-	return w.add(p.space, p.conditions)
+	return w.add(part.space, part.conditions)
 }
 
 // Token identifies a write whose outcome is unknown; see [Error.Token]. Pass it to [DB.Resolve] to
@@ -256,7 +256,7 @@ func WithToken(token Token) Condition { return Condition{hasToken: true, token: 
 // The version is unique per key if the write came from [DB.WriteIf], [DB.PutIfAbsent] or
 // [DB.CompareAndSwap].
 func (db *DB) Resolve(ctx context.Context, token Token) (version uint64, err error) {
-	if err := db.ok(); err != nil {
+	if err := db.checkOpen(); err != nil {
 		return 0, err
 	}
 	r, err := db.backend.Resolve(ctx, session.Token(token))

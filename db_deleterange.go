@@ -35,16 +35,16 @@ func (db *DB) DeleteRange(ctx context.Context, keys *util.Range) (deleted int64,
 	if err != nil {
 		return 0, err
 	}
-	if _, ttl := db.lease.(ttlLease); ttl {
+	if _, hasTTL := db.lease.(ttlLease); hasTTL {
 		db.lease = nil // deletions need no TTL
 	}
-	maxSize := min(db.limits.Batch, limits.MaxBatchSize) - db.overhead()
-	batch, next, err := db.deletions(rest, maxSize)
+	maxSize := min(db.limits.Batch, limits.MaxBatchSize) - db.writeOverhead()
+	batch, next, err := db.nextDeleteBatch(rest, maxSize)
 	if next != nil {
 		db, maxSize = db.InBackground(), min(deleteBatchSize, maxSize)
-		batch, next, err = db.deletions(rest, maxSize)
+		batch, next, err = db.nextDeleteBatch(rest, maxSize)
 	}
-	for ; err == nil && batch.Len() > 0; batch, next, err = db.deletions(rest, maxSize) {
+	for ; err == nil && batch.Len() > 0; batch, next, err = db.nextDeleteBatch(rest, maxSize) {
 		err := db.Write(batch, nil)
 		if errors.Is(err, ErrNoSpace) && errors.Is(err, ErrNotApplied) && len(batch.Dump()) > fullDiskDeleteBatchSize && maxSize > fullDiskDeleteBatchSize {
 			db, maxSize = db.InBackground(), fullDiskDeleteBatchSize
@@ -54,30 +54,31 @@ func (db *DB) DeleteRange(ctx context.Context, keys *util.Range) (deleted int64,
 			return deleted, err
 		}
 		deleted += int64(batch.Len())
-		if rest.Start = next; next == nil {
+		rest.Start = next
+		if next == nil {
 			break
 		}
 	}
 	return deleted, err
 }
 
-// overhead returns how many bytes the handle's conditions and lease add to each write. They count
+// writeOverhead returns how many bytes the handle's conditions and lease add to each write. They count
 // towards [Limits.MaxBatchSize].
-func (db *DB) overhead() int {
+func (db *DB) writeOverhead() int {
 	var w conditionalWrite
 	_ = w.add(db.space, db.while) // the write itself reports any error
 	if db.lease != nil {
 		w.Ops = []command.Op{{Key: db.space.Name(nil)}}
-		return session.Size(attach(session.NewWrite(w.Write), []attachment{{ops: w.Ops}}).Write)
+		return session.Size(withAttachments(session.NewWrite(w.Write), []attachment{{ops: w.Ops}}).Write)
 	}
 	return session.Size(w.Write)
 }
 
-// deletions returns a batch that deletes the first keys of a range: as many as fit into size bytes,
+// nextDeleteBatch returns a batch that deletes the first keys of a range: as many as fit into size bytes,
 // but at least one. next is the first key that did not fit, or nil if all keys did.
-func (db *DB) deletions(keys util.Range, size int) (batch *leveldb.Batch, next []byte, err error) {
+func (db *DB) nextDeleteBatch(keys util.Range, size int) (batch *leveldb.Batch, next []byte, err error) {
 	for {
-		batch, next, err = db.readDeletions(keys, size)
+		batch, next, err = db.readDeleteBatch(keys, size)
 		if !isNodeLost(err) {
 			return batch, next, err
 		}
@@ -88,7 +89,7 @@ func (db *DB) deletions(keys util.Range, size int) (batch *leveldb.Batch, next [
 // open a new view on another node. It returns false if the client has too many open views.
 func isNodeLost(err error) bool { return errors.Is(err, ErrViewLost) && !errors.Is(err, ErrRejected) }
 
-func (db *DB) readDeletions(keys util.Range, size int) (batch *leveldb.Batch, next []byte, err error) {
+func (db *DB) readDeleteBatch(keys util.Range, size int) (batch *leveldb.Batch, next []byte, err error) {
 	perKey := 16 + len(db.space.Name(nil)) // see Limits.MaxBatchSize
 	if db.lease != nil {
 		size /= 2 // see Lease.DB
@@ -97,7 +98,8 @@ func (db *DB) readDeletions(keys util.Range, size int) (batch *leveldb.Batch, ne
 	defer it.Release()
 	batch = new(leveldb.Batch)
 	for it.Next() {
-		if size -= len(it.Key()) + perKey; size < 0 && batch.Len() > 0 {
+		size -= len(it.Key()) + perKey
+		if size < 0 && batch.Len() > 0 {
 			return batch, append([]byte{}, it.Key()...), nil
 		}
 		batch.Delete(it.Key())

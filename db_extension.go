@@ -22,9 +22,9 @@ import (
 // To write application keys and extension keys atomically, use [DB.Also] or [Tx.Extension]. The
 // handle shares the connection of db, so closing either handle closes both.
 func (db *DB) Extension(name string) *DB {
-	view := *db
-	view.space = keyspace.Extension(name)
-	return &view
+	derived := *db
+	derived.space = keyspace.Extension(name)
+	return &derived
 }
 
 // Owners returns a handle for the table of key owners, which write-protects key prefixes. Each key
@@ -41,9 +41,9 @@ func (db *DB) Extension(name string) *DB {
 // changes. Like other extensions, the table requires the admin permission. Ownership does not apply
 // to extension keys.
 func (db *DB) Owners() *DB {
-	view := *db
-	view.space = keyspace.Owners
-	return &view
+	derived := *db
+	derived.space = keyspace.Owners
+	return &derived
 }
 
 // Extension returns a handle to the same transaction for an extension's key space; see
@@ -53,7 +53,7 @@ func (tx *Tx) Extension(name string) *Tx { return &Tx{tx.tr.Extension(name), tx.
 // Extension returns a handle to the same transaction for an extension's key space; see
 // [DB.Extension]. Commit and Discard finish the transaction for all its handles.
 func (tr *Transaction) Extension(name string) *Transaction {
-	return &Transaction{tr.db, keyspace.Extension(name), tr.options, tr.sharedTxn}
+	return &Transaction{tr.db, keyspace.Extension(name), tr.writeDB, tr.sharedTxn}
 }
 
 // Extension returns a handle to the same snapshot for an extension's key space; see [DB.Extension].

@@ -11,8 +11,8 @@ import (
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
-// reapEvery is the interval at which leaks found by the garbage collector are released.
-const reapEvery = 2 * time.Second
+// reapInterval is the interval at which leaks found by the garbage collector are released.
+const reapInterval = 2 * time.Second
 
 // leakTracker releases the iterators, snapshots and transactions that callers of a node or client
 // have dropped without releasing them. It corresponds to goleveldb's finalizers.
@@ -23,7 +23,7 @@ const reapEvery = 2 * time.Second
 type leakTracker struct {
 	warn       func(err error, msg string, args ...any)
 	background func(func(context.Context))
-	start      sync.Once
+	startOnce  sync.Once
 	warned     atomic.Bool
 
 	// dropped is allocated separately, and is all that cleanups refer to. The runtime retains a
@@ -69,7 +69,7 @@ type leakGuard struct {
 // guardAgainstLeak arranges for release to be called once holder is unreachable, unless the guard
 // is stopped first. release must not refer to holder. what describes the object in the warning.
 func guardAgainstLeak[T any](l *leakTracker, holder *T, what string, release func()) leakGuard {
-	l.start.Do(func() {
+	l.startOnce.Do(func() {
 		l.dropped, l.open = new(droppedIDs), map[uint64]leak{}
 		l.background(l.run)
 	})
@@ -89,30 +89,30 @@ func (g *leakGuard) stop() {
 	}
 }
 
-func (l *leakTracker) remove(id uint64) (one leak, open bool) {
+func (l *leakTracker) remove(id uint64) (entry leak, open bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	one, open = l.open[id]
+	entry, open = l.open[id]
 	delete(l.open, id)
-	return one, open
+	return entry, open
 }
 
 func (l *leakTracker) run(ctx context.Context) {
-	for range syncutil.Every(ctx, reapEvery) {
+	for range syncutil.Every(ctx, reapInterval) {
 		l.reap()
 	}
 }
 
 func (l *leakTracker) reap() {
 	for _, id := range l.dropped.take() {
-		one, open := l.remove(id)
+		entry, open := l.remove(id)
 		if !open {
 			continue
 		}
-		one.release()
+		entry.release()
 		if !l.warned.Swap(true) {
 			l.warn(fmt.Errorf("%s was garbage collected while it was open. Until then it pins memory and old data on disk; "+
-				"call Release, or Commit or Discard", one.what), "missing Release")
+				"call Release, or Commit or Discard", entry.what), "missing Release")
 		}
 	}
 }

@@ -55,7 +55,7 @@ type Lease struct {
 // the error is [ErrTooManyLeases]. Leases require feature level 4; see [LevelError].
 func (db *DB) NewLease(ctx context.Context, ttl time.Duration) (*Lease, error) {
 	sent := time.Now()
-	granted, err := db.grant(ctx, lease.Request{TTL: ttl})
+	granted, err := db.grantLease(ctx, lease.Request{TTL: ttl})
 	if err != nil {
 		return nil, err
 	}
@@ -67,16 +67,16 @@ func (db *DB) NewLease(ctx context.Context, ttl time.Duration) (*Lease, error) {
 func (db *DB) AppendLeased(ctx context.Context, ttl time.Duration, prefix, value []byte) (l *Lease, key []byte, err error) {
 	ops := []command.Op{{Kind: command.OpAppend, Key: db.space.Name(prefix), Value: value}}
 	sent, id := time.Now(), lease.NewID(ops[0].Key, value)
-	q := lease.Request{TTL: ttl, ID: id}
+	req := lease.Request{TTL: ttl, ID: id}
 	if db.while == nil && db.commit == nil {
 		if err := db.limits.Check(command.Write{Ops: ops}); err != nil {
-			return nil, nil, db.tooLarge("append", err)
+			return nil, nil, db.tooLargeError("append", err)
 		}
-		q.Name, q.Value = ops[0].Key, value
+		req.Name, req.Value = ops[0].Key, value
 	}
-	granted, err := db.grant(ctx, q)
+	granted, err := db.grantLease(ctx, req)
 	if err != nil {
-		if len(q.Name) > 0 && !errors.Is(err, ErrRejected) {
+		if len(req.Name) > 0 && !errors.Is(err, ErrRejected) {
 			_ = db.startKeepAlive(id, ttl, sent).Close(ctx) // the leader may have granted it
 		}
 		return nil, nil, err
@@ -104,7 +104,7 @@ func (db *DB) startKeepAlive(id uint64, ttl time.Duration, sent time.Time) *Leas
 	renewing, stop := context.WithCancel(l.ctx)
 	l.stopRenewal = stop
 	l.renewal.Go(func() {
-		defer context.AfterFunc(db.handle.open, stop)()
+		defer context.AfterFunc(db.handle.ctx, stop)()
 		l.keepAlive(renewing)
 	})
 	return l
@@ -117,21 +117,21 @@ func checkTTL(ttl time.Duration) error {
 	return nil
 }
 
-func (db *DB) grant(ctx context.Context, q lease.Request) (lease.Lease, error) {
-	if err := checkTTL(q.TTL); err != nil {
+func (db *DB) grantLease(ctx context.Context, req lease.Request) (lease.Lease, error) {
+	if err := checkTTL(req.TTL); err != nil {
 		return lease.Lease{}, err
 	}
-	if err := db.writable(); err != nil {
+	if err := db.checkWritable(); err != nil {
 		return lease.Lease{}, err
 	}
-	if err := db.require(ctx, command.LevelLeases); err != nil {
+	if err := db.requireLevel(ctx, command.LevelLeases); err != nil {
 		return lease.Lease{}, db.wrap(ctx, "begin lease", err)
 	}
-	first := lease.FirstCheckOf(ctx)
-	q.Op, q.CheckFirst = lease.Grant, first != nil
-	reply, err := requestLease.send(ctx, db.backend, q)
-	if first != nil {
-		*first = reply.First
+	isFirst := lease.FirstCheckOf(ctx)
+	req.Op, req.CheckFirst = lease.Grant, isFirst != nil
+	reply, err := requestLease.send(ctx, db.backend, req)
+	if isFirst != nil {
+		*isFirst = reply.First
 	}
 	return reply.Lease, db.wrap(ctx, "begin lease", err)
 }
@@ -142,13 +142,13 @@ func (db *DB) grant(ctx context.Context, q lease.Request) (lease.Lease, error) {
 func (l *Lease) validUntil(sent time.Time) time.Time { return sent.Add(l.ttl - l.ttl/10) }
 
 func (l *Lease) keepAlive(ctx context.Context) {
-	every := lease.RenewEvery(l.ttl)
-	wait := every
+	interval := lease.RenewEvery(l.ttl)
+	wait := interval
 	for {
 		if !syncutil.Sleep(ctx, wait) {
 			return
 		}
-		wait = every
+		wait = interval
 		sent := time.Now()
 		_, err := requestLease.send(ctx, l.db.backend, lease.Request{Op: lease.Renew, ID: l.id})
 		switch {
@@ -160,7 +160,7 @@ func (l *Lease) keepAlive(ctx context.Context) {
 		case errors.Is(err, leveldb.ErrClosed), errors.Is(err, ErrNotRunning):
 			return // l.expiry will cancel l.ctx
 		default:
-			wait = every / 10
+			wait = interval / 10
 		}
 	}
 }
@@ -211,13 +211,13 @@ type leaseProvider interface {
 	current(ctx context.Context) (id uint64, err error)
 	// replace discards a lease that no longer exists, so that current returns a different lease. It
 	// returns [ErrLeaseEnded] if the provider cannot switch leases.
-	replace(ctx context.Context, ended uint64) error
+	replace(ctx context.Context, expired uint64) error
 }
 
 // fixedLease is a leaseProvider that always returns the same lease ID.
 type fixedLease uint64
 
-func (g fixedLease) current(context.Context) (uint64, error) { return uint64(g), nil }
+func (l fixedLease) current(context.Context) (uint64, error) { return uint64(l), nil }
 func (fixedLease) replace(context.Context, uint64) error     { return ErrLeaseEnded }
 
 // leasedOps is the subset of a write's operations whose keys get their lease from one provider.
@@ -250,7 +250,7 @@ func (db *DB) proposeAttached(ctx context.Context, op string, w *session.Write, 
 		if err != nil {
 			return session.Receipt{}, db.wrap(ctx, op, err)
 		}
-		r, err := db.propose(ctx, op, attach(w, attachments))
+		r, err := db.propose(ctx, op, withAttachments(w, attachments))
 		conflict := new(session.Conflict)
 		if !errors.Is(err, ErrConflict) || !errors.As(err, &conflict) {
 			return r, err
@@ -281,9 +281,9 @@ func currentLeases(ctx context.Context, leased []leasedOps) ([]attachment, error
 	return attachments, nil
 }
 
-// attach returns a copy of w that also attaches keys to leases, on the condition that all these
+// withAttachments returns a copy of w that also attaches keys to leases, on the condition that all these
 // leases still exist. Several attachments may use the same lease.
-func attach(w *session.Write, attachments []attachment) *session.Write {
+func withAttachments(w *session.Write, attachments []attachment) *session.Write {
 	leased := command.Write{Conditions: slices.Clip(w.Conditions), Ops: slices.Clip(w.Ops)}
 	checked, used := map[uint64]bool{}, map[uint64]bool{}
 	for _, a := range attachments {
@@ -325,27 +325,27 @@ type LeaseStatus struct {
 
 // DB returns a handle whose writes are attached to the lease with the given ID; see [Lease.DB].
 func (l Leases) DB(id uint64) *DB {
-	view := *l.db
-	view.lease = fixedLease(id)
-	return &view
+	derived := *l.db
+	derived.lease = fixedLease(id)
+	return &derived
 }
 
 // Grant creates a lease. Unlike [DB.NewLease], it does not renew the lease in the background.
 func (l Leases) Grant(ctx context.Context, ttl time.Duration) (LeaseStatus, error) {
-	granted, err := l.db.grant(ctx, lease.Request{TTL: ttl})
-	return statusOf(granted), err
+	granted, err := l.db.grantLease(ctx, lease.Request{TTL: ttl})
+	return leaseStatusOf(granted), err
 }
 
 // Renew restarts the TTL of a lease. The error is [ErrLeaseEnded] if the lease has expired or was
 // revoked.
 func (l Leases) Renew(ctx context.Context, id uint64) (LeaseStatus, error) {
-	return l.ask(ctx, "renew lease", lease.Request{Op: lease.Renew, ID: id})
+	return l.send(ctx, "renew lease", lease.Request{Op: lease.Renew, ID: id})
 }
 
 // Status returns the TTL and the remaining time of a lease. The error is [ErrLeaseEnded] if the
 // lease has expired or was revoked.
 func (l Leases) Status(ctx context.Context, id uint64) (LeaseStatus, error) {
-	return l.ask(ctx, "get lease", lease.Request{Op: lease.TimeToLive, ID: id})
+	return l.send(ctx, "get lease", lease.Request{Op: lease.TimeToLive, ID: id})
 }
 
 // End revokes a lease and deletes its keys, like [Lease.Close]. The holder notices at its next
@@ -355,22 +355,22 @@ func (l Leases) Status(ctx context.Context, id uint64) (LeaseStatus, error) {
 // Keys written with [DB.WithTTL] share leases, so End can delete other writers' keys. To remove one
 // key, use [DB.Delete].
 func (l Leases) End(ctx context.Context, id uint64) error {
-	_, err := l.ask(ctx, "end lease", lease.Request{Op: lease.Revoke, ID: id})
+	_, err := l.send(ctx, "end lease", lease.Request{Op: lease.Revoke, ID: id})
 	return err
 }
 
-func (l Leases) ask(ctx context.Context, op string, q lease.Request) (LeaseStatus, error) {
-	if err := l.db.ok(); err != nil {
+func (l Leases) send(ctx context.Context, op string, req lease.Request) (LeaseStatus, error) {
+	if err := l.db.checkOpen(); err != nil {
 		return LeaseStatus{}, err
 	}
-	if err := l.db.require(ctx, command.LevelLeases); err != nil {
+	if err := l.db.requireLevel(ctx, command.LevelLeases); err != nil {
 		return LeaseStatus{}, l.db.wrap(ctx, op, err)
 	}
-	reply, err := requestLease.send(ctx, l.db.backend, q)
-	return statusOf(reply.Lease), l.db.wrap(ctx, op, err)
+	reply, err := requestLease.send(ctx, l.db.backend, req)
+	return leaseStatusOf(reply.Lease), l.db.wrap(ctx, op, err)
 }
 
-func statusOf(l lease.Lease) LeaseStatus {
+func leaseStatusOf(l lease.Lease) LeaseStatus {
 	s := LeaseStatus{ID: l.ID, TTL: l.TTL, Left: l.Left, MoreKeys: l.MoreKeys}
 	if l.Key != nil {
 		s.Key = keyspace.Describe(l.Key)
@@ -384,9 +384,9 @@ func (l Leases) All(ctx context.Context) iter.Seq2[LeaseStatus, error] {
 	return func(yield func(LeaseStatus, error) bool) {
 		var after uint64
 		for {
-			err := l.db.ok()
+			err := l.db.checkOpen()
 			if err == nil {
-				err = l.db.require(ctx, command.LevelLeases)
+				err = l.db.requireLevel(ctx, command.LevelLeases)
 			}
 			var page lease.Reply
 			if err == nil {
@@ -399,8 +399,9 @@ func (l Leases) All(ctx context.Context) iter.Seq2[LeaseStatus, error] {
 			if len(page.Leases) == 0 {
 				return
 			}
-			for _, one := range page.Leases {
-				if after = one.ID; !yield(statusOf(one), nil) {
+			for _, entry := range page.Leases {
+				after = entry.ID
+				if !yield(leaseStatusOf(entry), nil) {
 					return
 				}
 			}
@@ -418,9 +419,9 @@ func (l Leases) All(ctx context.Context) iter.Seq2[LeaseStatus, error] {
 // Writes through one node or client share a lease if they expire at about the same time. Each key
 // counts twice towards [Limits.MaxBatchSize].
 func (db *DB) WithTTL(ttl time.Duration) *DB {
-	view := *db
-	view.lease = ttlLease{db, ttl}
-	return &view
+	derived := *db
+	derived.lease = ttlLease{db, ttl}
+	return &derived
 }
 
 // ttlLease is the leaseProvider of WithTTL. It takes its leases from the ttlLeasePool.
@@ -429,12 +430,12 @@ type ttlLease struct {
 	ttl time.Duration
 }
 
-func (e ttlLease) current(ctx context.Context) (uint64, error) {
-	return e.db.handle.ttlLeases.lease(ctx, e.db, e.ttl)
+func (l ttlLease) current(ctx context.Context) (uint64, error) {
+	return l.db.handle.ttlLeases.leaseFor(ctx, l.db, l.ttl)
 }
 
-func (e ttlLease) replace(ctx context.Context, ended uint64) error {
-	return e.db.handle.ttlLeases.forget(ctx, ended)
+func (l ttlLease) replace(ctx context.Context, expired uint64) error {
+	return l.db.handle.ttlLeases.forget(ctx, expired)
 }
 
 // ttlLeasePool caches the leases of one node or client, so that writes with similar expiry times
@@ -453,60 +454,60 @@ type pooledLease struct {
 // maxPooledLeases bounds the size of the pool. A few hundred leases cover all TTLs up to a century.
 const maxPooledLeases = 1 << 10
 
-// lease returns the ID of a lease that expires between ttl and 1.1*ttl from now. If the pool has no
+// leaseFor returns the ID of a lease that expires between ttl and 1.1*ttl from now. If the pool has no
 // such lease, it grants a new lease for 1.05*ttl.
 //
 // For example, a write with a TTL of 100 s grants a lease for 105 s, which writes with the same TTL
 // reuse for the next 5 s. Writes that all expire at midnight also need only a few leases, although
 // each write has a shorter TTL than the previous write.
-func (e *ttlLeasePool) lease(ctx context.Context, db *DB, ttl time.Duration) (uint64, error) {
+func (p *ttlLeasePool) leaseFor(ctx context.Context, db *DB, ttl time.Duration) (uint64, error) {
 	if err := checkTTL(ttl); err != nil {
 		return 0, err
 	}
-	unlock, err := e.lock(ctx)
+	unlock, err := p.lock(ctx)
 	if err != nil {
 		return 0, err
 	}
 	defer unlock()
 	now := time.Now()
-	first, last := now.Add(ttl), now.Add(ttl+ttl/10)
-	e.leases = slices.DeleteFunc(e.leases, func(l pooledLease) bool { return l.expiry.Before(now) })
-	if i := slices.IndexFunc(e.leases, func(l pooledLease) bool {
+	earliest, latest := now.Add(ttl), now.Add(ttl+ttl/10)
+	p.leases = slices.DeleteFunc(p.leases, func(l pooledLease) bool { return l.expiry.Before(now) })
+	if i := slices.IndexFunc(p.leases, func(l pooledLease) bool {
 		// Check the wall clock too: the monotonic clock stops while the machine is suspended.
-		return !l.expiry.Before(first) && !l.expiry.Round(0).Before(first.Round(0)) && !l.expiry.After(last)
+		return !l.expiry.Before(earliest) && !l.expiry.Round(0).Before(earliest.Round(0)) && !l.expiry.After(latest)
 	}); i >= 0 {
-		return e.leases[i].id, nil
+		return p.leases[i].id, nil
 	}
 	unrestricted := *db
 	unrestricted.ctx, unrestricted.lease, unrestricted.backend, unrestricted.hasRole = nil, nil, db.owner, false // any writer may grant leases
 	leaseTTL := min(ttl+ttl/20, lease.MaxTTL)
-	granted, err := unrestricted.grant(ctx, lease.Request{TTL: leaseTTL})
+	granted, err := unrestricted.grantLease(ctx, lease.Request{TTL: leaseTTL})
 	if err != nil {
 		return 0, err
 	}
-	if len(e.leases) >= maxPooledLeases {
-		e.leases = nil
+	if len(p.leases) >= maxPooledLeases {
+		p.leases = nil
 	}
-	e.leases = append(e.leases, pooledLease{granted.ID, now.Add(leaseTTL)})
+	p.leases = append(p.leases, pooledLease{granted.ID, now.Add(leaseTTL)})
 	return granted.ID, nil
 }
 
 // forget removes a lease that was revoked or has expired, so that writes use a different lease.
-func (e *ttlLeasePool) forget(ctx context.Context, id uint64) error {
-	unlock, err := e.lock(ctx)
+func (p *ttlLeasePool) forget(ctx context.Context, id uint64) error {
+	unlock, err := p.lock(ctx)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	e.leases = slices.DeleteFunc(e.leases, func(l pooledLease) bool { return l.id == id })
+	p.leases = slices.DeleteFunc(p.leases, func(l pooledLease) bool { return l.id == id })
 	return nil
 }
 
 // lock acquires the pool's lock, or fails when ctx is done. The caller must call unlock.
-func (e *ttlLeasePool) lock(ctx context.Context) (unlock func(), err error) {
+func (p *ttlLeasePool) lock(ctx context.Context) (unlock func(), err error) {
 	select {
-	case e.sem <- struct{}{}:
-		return func() { <-e.sem }, nil
+	case p.sem <- struct{}{}:
+		return func() { <-p.sem }, nil
 	case <-ctx.Done():
 		return nil, withCause(ErrNotApplied, contextError(ctx))
 	}

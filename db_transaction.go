@@ -32,7 +32,7 @@ import (
 type Transaction struct {
 	db      *DB // the handle that opened the transaction
 	space   keyspace.Space
-	options *DB // supplies the write options: db, or the argument of Tx.WithDB
+	writeDB *DB // supplies the write options: db, or the argument of Tx.WithDB
 	*sharedTxn
 }
 
@@ -40,11 +40,11 @@ type Transaction struct {
 // tracker discards the transaction when sharedTxn becomes unreachable. Methods therefore call
 // runtime.KeepAlive while they use txn.
 type sharedTxn struct {
-	txn      *txn.Transaction
-	commit   *commitOptions
-	managed  bool // run by Update or View, which also release its iterators
-	guard    leakGuard
-	failures uncheckedErrors
+	txn           *txn.Transaction
+	commitOptions *commitOptions
+	managed       bool // run by Update or View, which also release its iterators
+	guard         leakGuard
+	unchecked     uncheckedErrors
 }
 
 // uncheckedErrors tracks a transaction's iterators that failed without the caller calling Error
@@ -66,7 +66,7 @@ func (u *uncheckedErrors) add(it *keyspace.Iterator, err error) {
 	u.failed[it] = err
 }
 
-func (u *uncheckedErrors) checked(it *keyspace.Iterator) {
+func (u *uncheckedErrors) markChecked(it *keyspace.Iterator) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	delete(u.failed, it)
@@ -84,7 +84,7 @@ func (u *uncheckedErrors) err() error {
 
 // OpenTransaction opens a transaction. The caller must commit or discard it.
 func (db *DB) OpenTransaction() (*Transaction, error) {
-	if err := db.writable(); err != nil {
+	if err := db.checkWritable(); err != nil {
 		return nil, err
 	}
 	v, err := db.openView()
@@ -100,7 +100,7 @@ func (db *DB) newTransaction(v txn.View, maxReadSet int) *Transaction {
 	// options is allocated separately from sharedTxn. txn refers to options, and a pointer into
 	// sharedTxn would keep a leaked transaction reachable.
 	options := &commitOptions{commit: db.commit}
-	shared := &sharedTxn{txn: txn.New(committer{transactor{db}, options}, v, maxReadSet), commit: options}
+	shared := &sharedTxn{txn: txn.New(committer{transactor{db}, options}, v, maxReadSet), commitOptions: options}
 	return &Transaction{db, db.space, db, shared}
 }
 
@@ -128,7 +128,7 @@ func (tr *Transaction) Has(key []byte, ro *opt.ReadOptions) (bool, error) {
 // goleveldb, it stays valid after Commit or Discard.
 func (tr *Transaction) NewIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Iterator {
 	it := tr.db.newIterator(tr.space, tr.txn.NewIterator(tr.space.Range(slice), ro), !tr.managed)
-	it.failures = &tr.failures
+	it.unchecked = &tr.unchecked
 	return it
 }
 
@@ -157,9 +157,9 @@ func (tr *Transaction) Write(b *leveldb.Batch, wo *opt.WriteOptions) error {
 func (tr *Transaction) write(ops ...command.Op) error {
 	defer runtime.KeepAlive(tr)
 	if err := tr.db.limits.Check(command.Write{Ops: ops}); err != nil && !tr.txn.Done() {
-		return tr.db.tooLarge("write in transaction", err)
+		return tr.db.tooLargeError("write in transaction", err)
 	}
-	return tr.db.wrap(tr.db.ctx, "write in transaction", tr.commit.write(tr, ops))
+	return tr.db.wrap(tr.db.ctx, "write in transaction", tr.commitOptions.write(tr, ops))
 }
 
 // Commit applies the transaction's writes atomically. The transaction is finished afterwards,
@@ -169,18 +169,18 @@ func (tr *Transaction) write(ops ...command.Op) error {
 //   - [ErrNotApplied] if a read failed. In a transaction without writes, only a failed iterator
 //     counts, and only if its Error method was not called afterwards.
 func (tr *Transaction) Commit() error {
-	if err := tr.db.ok(); err != nil {
+	if err := tr.db.checkOpen(); err != nil {
 		return err
 	}
 	defer runtime.KeepAlive(tr)
 	tr.guard.stop()
-	if failed := tr.failures.err(); failed != nil && !tr.txn.Done() {
+	if failed := tr.unchecked.err(); failed != nil && !tr.txn.Done() {
 		tr.txn.Discard()
 		return tr.db.wrap(tr.db.ctx, "commit", withCause(ErrNotApplied, failed))
 	}
 	err := tr.txn.Commit()
 	if err == txn.ErrReadSetTooLarge {
-		return tr.db.tooLarge("commit", tr.db.limits.ReadTooMuch())
+		return tr.db.tooLargeError("commit", tr.db.limits.ReadTooMuch())
 	}
 	return tr.db.wrap(tr.db.ctx, "commit", err)
 }
@@ -196,7 +196,7 @@ func (tr *Transaction) Discard() {
 type transactor struct{ db *DB }
 
 func (t transactor) Context() context.Context { return t.db.callContext() }
-func (t transactor) Writable() error          { return t.db.writable() }
+func (t transactor) Writable() error          { return t.db.checkWritable() }
 
 func (t transactor) View(ctx context.Context) (txn.View, error) {
 	return awaitView(ctx, t.db.backend, LinearizableReads)
@@ -207,8 +207,8 @@ const commitOp = "commit"
 
 func (t transactor) Wrap(op string, err error) error { return t.db.wrap(t.db.ctx, op, err) }
 
-func (t transactor) LockKey(ctx context.Context, name []byte) (id uint64, err error) {
-	return t.db.backend.LockKey(ctx, name)
+func (t transactor) LockKey(ctx context.Context, key []byte) (id uint64, err error) {
+	return t.db.backend.LockKey(ctx, key)
 }
 
 func (t transactor) UnlockKey(ctx context.Context, id uint64) { t.db.backend.UnlockKey(ctx, id) }
@@ -289,10 +289,10 @@ func (tx *Tx) Delete(key []byte) error {
 // Other errors are the same as for [DB.Write]. Update does not retry after [ErrUnknownOutcome];
 // [DB.Resolve] reports whether the last attempt was applied.
 func (db *DB) Update(ctx context.Context, fn func(tx *Tx) error) error {
-	if err := db.writable(); err != nil {
+	if err := db.checkWritable(); err != nil {
 		return err
 	}
-	return db.run(ctx, txnRunner{op: "update", fn: fn})
+	return db.runTransaction(ctx, txnRunner{op: "update", fn: fn})
 }
 
 // View runs fn in a read-only transaction on one snapshot of the database. If a client loses its
@@ -300,7 +300,7 @@ func (db *DB) Update(ctx context.Context, fn func(tx *Tx) error) error {
 // iterator failed and fn returns nil without having called its Error method, View returns the
 // iterator's error. A client with too many open transactions waits, as in [DB.Update].
 func (db *DB) View(ctx context.Context, fn func(tx *Tx) error) error {
-	return db.run(ctx, txnRunner{op: "view", readOnly: true, fn: fn})
+	return db.runTransaction(ctx, txnRunner{op: "view", readOnly: true, fn: fn})
 }
 
 // txnRunner holds the retry state of one call of Update or View.
@@ -310,7 +310,7 @@ type txnRunner struct {
 	readOnly bool
 	fn       func(*Tx) error
 
-	failed        int   // number of attempts that needed a retry
+	retries       int   // number of attempts that needed a retry
 	reason        error // why the last attempt failed: ErrConflict or ErrViewLost
 	retryLock     txn.RetryLock
 	selfConflicts txn.OwnConflicts
@@ -320,120 +320,120 @@ type txnRunner struct {
 // grows to about a dozen.
 var conflictRetry = session.RetryPolicy{Wait: 4 * time.Millisecond}
 
-// run calls a.fn in new transactions until an attempt needs no retry, or ctx is done.
-func (db *DB) run(ctx context.Context, a txnRunner) error {
-	a.db = db.WithContext(ctx)
-	a.retryLock = txn.NewRetryLock(transactor{a.db}, &db.handle.hotKeys)
-	defer a.retryLock.End()
-	a.db.onApplied = a.retryLock.End // the per-key queue need not wait for the commit level
-	for ; ; a.failed++ {
-		again, err := a.attempt()
-		if !again {
+// runTransaction calls a.fn in new transactions until an attempt needs no retry, or ctx is done.
+func (db *DB) runTransaction(ctx context.Context, r txnRunner) error {
+	r.db = db.WithContext(ctx)
+	r.retryLock = txn.NewRetryLock(transactor{r.db}, &db.handle.hotKeys)
+	defer r.retryLock.End()
+	r.db.onApplied = r.retryLock.End // the per-key queue need not wait for the commit level
+	for ; ; r.retries++ {
+		retry, err := r.attempt()
+		if !retry {
 			return err
 		}
-		a.reason = err
-		hadTurn, wait := a.retryLock.Held(), a.failed
-		if a.retryLock.Take(a.db.ctx, err) {
-			if !hadTurn {
+		r.reason = err
+		hadLock, backoffStep := r.retryLock.Held(), r.retries
+		if r.retryLock.Take(r.db.ctx, err) {
+			if !hadLock {
 				continue
 			}
-			wait = 0 // another transaction bypassed the queue, or the read was stale
+			backoffStep = 0 // another transaction bypassed the queue, or the read was stale
 		}
-		if conflictRetry.Pause(a.db.ctx, wait, nil) != nil {
-			return a.gaveUp()
+		if conflictRetry.Pause(r.db.ctx, backoffStep, nil) != nil {
+			return r.giveUpError()
 		}
 	}
 }
 
 // attempt runs fn in one transaction, and commits it unless it is read-only. again reports whether
 // the transaction must be retried.
-func (a *txnRunner) attempt() (again bool, err error) {
-	tx, err := a.begin()
+func (r *txnRunner) attempt() (retry bool, err error) {
+	tx, err := r.begin()
 	if err != nil {
-		return false, a.explainContextError(err)
+		return false, r.explainContextError(err)
 	}
 	defer tx.tr.txn.Close() // also releases iterators that fn has left open
-	written, err := a.call(tx)
+	written, err := r.callFn(tx)
 	lost := tx.tr.txn.LostView()
 	switch {
 	case lost != nil: // retry regardless of fn's result
 		return true, lost
-	case err != nil && a.selfConflicts.Err() != nil:
-		return false, a.explainContextError(err) // a self-conflicting fn is likely to be running when ctx expires
+	case err != nil && r.selfConflicts.Err() != nil:
+		return false, r.explainContextError(err) // a self-conflicting fn is likely to be running when ctx expires
 	case err != nil:
 		return false, err
-	case a.readOnly:
-		return false, tx.tr.failures.err()
+	case r.readOnly:
+		return false, tx.tr.unchecked.err()
 	}
-	if err := a.retryLock.Needed(tx.tr.txn); err != nil {
+	if err := r.retryLock.Needed(tx.tr.txn); err != nil {
 		return true, err
 	}
 	err = tx.tr.Commit()
 	if errors.Is(err, ErrConflict) {
-		if a.selfConflicts.Conflicted(tx.tr.txn, written) {
-			a.db.handle.warn(a.selfConflicts.Err(), "Update keeps conflicting and retrying")
+		if r.selfConflicts.Conflicted(tx.tr.txn, written) {
+			r.db.handle.warn(r.selfConflicts.Err(), "Update keeps conflicting and retrying")
 		}
 		return true, err
 	}
-	return false, a.explainContextError(err)
+	return false, r.explainContextError(err)
 }
 
-// call runs fn. On a retry, it also records the keys that were written through the DB while fn ran,
+// callFn runs fn. On a retry, it also records the keys that were written through the DB while fn ran,
 // to detect an fn that conflicts with itself. Commits of other transactions are recorded only while
 // this transaction is first in the per-key queue, when they rarely come from other callers.
-func (a *txnRunner) call(tx *Tx) (written *txn.OwnWatch, err error) {
-	written = &txn.OwnWatch{Commits: a.retryLock.Held()}
-	if a.failed > 0 && !a.readOnly {
-		a.db.handle.ownWrites.Watch(written)
-		defer a.db.handle.ownWrites.End(written)
+func (r *txnRunner) callFn(tx *Tx) (written *txn.OwnWatch, err error) {
+	written = &txn.OwnWatch{Commits: r.retryLock.Held()}
+	if r.retries > 0 && !r.readOnly {
+		r.db.handle.ownWrites.Watch(written)
+		defer r.db.handle.ownWrites.End(written)
 	}
-	return written, a.fn(tx)
+	return written, r.fn(tx)
 }
 
-func (a *txnRunner) begin() (*Tx, error) {
-	maxReadSet := a.db.limits.Reads
-	if a.readOnly {
+func (r *txnRunner) begin() (*Tx, error) {
+	maxReadSet := r.db.limits.Reads
+	if r.readOnly {
 		maxReadSet = 0 // a read-only transaction needs no read set
 	}
-	if err := a.db.ok(); err != nil {
+	if err := r.db.checkOpen(); err != nil {
 		return nil, err
 	}
-	v, err := awaitView(a.db.ctx, a.db.backend, a.db.consistency)
+	v, err := awaitView(r.db.ctx, r.db.backend, r.db.consistency)
 	if err == nil {
-		tr := a.db.newTransaction(v, maxReadSet)
+		tr := r.db.newTransaction(v, maxReadSet)
 		tr.managed = true
-		return &Tx{tr, a.readOnly}, nil
+		return &Tx{tr, r.readOnly}, nil
 	}
-	if !a.readOnly && !protocol.IsLevelDB(err) {
-		err = beforeWrite(err)
+	if !r.readOnly && !protocol.IsLevelDB(err) {
+		err = errorBeforeWrite(err)
 	}
-	return nil, a.db.wrap(a.db.ctx, a.op, err)
+	return nil, r.db.wrap(r.db.ctx, r.op, err)
 }
 
 // explainContextError replaces a plain context error with the reason why the previous attempt
 // failed. It returns other errors, and all errors of the first attempt, unchanged.
-func (a *txnRunner) explainContextError(err error) error {
-	if a.failed > 0 && a.db.ctx.Err() != nil && errors.Is(err, contextError(a.db.ctx)) && !errors.Is(err, ErrUnknownOutcome) && !errors.Is(err, ErrNotEverywhere) {
-		return a.gaveUp()
+func (r *txnRunner) explainContextError(err error) error {
+	if r.retries > 0 && r.db.ctx.Err() != nil && errors.Is(err, contextError(r.db.ctx)) && !errors.Is(err, ErrUnknownOutcome) && !errors.Is(err, ErrNotEverywhere) {
+		return r.giveUpError()
 	}
 	return err
 }
 
-// gaveUp returns the error for a call whose context is done. It combines the reason why the last
+// giveUpError returns the error for a call whose context is done. It combines the reason why the last
 // attempt failed with the context's cause.
-func (a *txnRunner) gaveUp() error {
-	cause := errs.Foreign(fmt.Errorf("given up: %w", contextError(a.db.ctx)))
-	if own := a.selfConflicts.Err(); own != nil {
-		cause = errs.Foreign(fmt.Errorf("given up: %w; %w", contextError(a.db.ctx), own))
+func (r *txnRunner) giveUpError() error {
+	cause := errs.Foreign(fmt.Errorf("given up: %w", contextError(r.db.ctx)))
+	if selfConflict := r.selfConflicts.Err(); selfConflict != nil {
+		cause = errs.Foreign(fmt.Errorf("given up: %w; %w", contextError(r.db.ctx), selfConflict))
 	}
-	e := &Error{Op: a.op, Node: a.db.backend.Node(), Kind: ErrConflict, Err: cause}
+	e := &Error{Op: r.op, Node: r.db.backend.Node(), Kind: ErrConflict, Err: cause}
 	switch {
-	case errors.Is(a.reason, ErrConflict):
-	case a.readOnly:
+	case errors.Is(r.reason, ErrConflict):
+	case r.readOnly:
 		e.Kind = ErrViewLost
 	default:
 		e.Kind, e.Err = ErrNotApplied, withCause(ErrViewLost, cause)
 	}
-	e.Err = errs.MatchContext(a.db.ctx, e.Err)
+	e.Err = errs.MatchContext(r.db.ctx, e.Err)
 	return e
 }

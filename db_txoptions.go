@@ -29,7 +29,7 @@ import (
 // comes from another node or another call of [Dial], or if db has a role ([DB.As]) that differs
 // from the transaction's role.
 func (tx *Tx) WithDB(db *DB) (*Tx, error) {
-	if err := db.ok(); err != nil {
+	if err := db.checkOpen(); err != nil {
 		return nil, err
 	}
 	if err := tx.tr.db.checkSameCaller(db); err != nil {
@@ -78,14 +78,14 @@ type commitOptions struct {
 func (o *commitOptions) write(tr *Transaction, ops []command.Op) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	db := tr.options
+	db := tr.writeDB
 	if db == tr.db {
 		for _, op := range ops {
 			delete(o.leases, string(op.Key))
 		}
 		return tr.txn.Write(ops...)
 	}
-	if err := db.writable(); err != nil {
+	if err := db.checkWritable(); err != nil {
 		return err
 	}
 	if db.commit != nil && o.commit != nil && !sameGoal(db.commit, o.commit) {
@@ -94,11 +94,11 @@ func (o *commitOptions) write(tr *Transaction, ops []command.Op) error {
 	if err := tr.txn.Write(ops...); err != nil {
 		return err
 	}
-	o.add(db, ops)
+	o.recordOptions(db, ops)
 	return nil
 }
 
-func (o *commitOptions) add(db *DB, ops []command.Op) {
+func (o *commitOptions) recordOptions(db *DB, ops []command.Op) {
 	if o.leases == nil {
 		o.leases, o.added = map[string]leaseProvider{}, map[*spaceWrite]bool{}
 	}
@@ -119,9 +119,9 @@ func sameGoal(a, b *commitGoal) bool {
 	return a == b || a.invalid == nil && b.invalid == nil && reflect.DeepEqual(a.Goal, b.Goal)
 }
 
-// apply returns a handle with the merged options for the commit, and groups the operations by
+// mergeInto returns a handle with the merged options for the commit, and groups the operations by
 // lease. db is the handle that started the transaction.
-func (o *commitOptions) apply(db *DB, ops []command.Op) (*DB, []leasedOps) {
+func (o *commitOptions) mergeInto(db *DB, ops []command.Op) (*DB, []leasedOps) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	merged := *db
@@ -129,21 +129,21 @@ func (o *commitOptions) apply(db *DB, ops []command.Op) (*DB, []leasedOps) {
 
 	var leased []leasedOps
 	index := map[leaseProvider]int{}
-	if _, fences := db.lease.(fixedLease); fences { // fences the commit even if no key is attached to it
+	if _, isFixed := db.lease.(fixedLease); isFixed { // fences the commit even if no key is attached to it
 		leased, index[db.lease] = append(leased, leasedOps{provider: db.lease}), 0
 	}
 	for _, op := range ops {
-		holder, own := o.leases[string(op.Key)]
-		if !own {
-			holder = db.lease
+		provider, overridden := o.leases[string(op.Key)]
+		if !overridden {
+			provider = db.lease
 		}
-		if holder == nil {
+		if provider == nil {
 			continue
 		}
-		i, known := index[holder]
+		i, known := index[provider]
 		if !known {
-			i, index[holder] = len(leased), len(leased)
-			leased = append(leased, leasedOps{provider: holder})
+			i, index[provider] = len(leased), len(leased)
+			leased = append(leased, leasedOps{provider: provider})
 		}
 		leased[i].ops = append(leased[i].ops, op)
 	}
@@ -157,7 +157,7 @@ type committer struct {
 }
 
 func (c committer) Propose(ctx context.Context, w command.Write) error {
-	db, leased := c.options.apply(c.db, w.Ops)
+	db, leased := c.options.mergeInto(c.db, w.Ops)
 	_, err := db.proposeAttached(ctx, commitOp, session.NewWrite(w), leased)
 	return err
 }
@@ -184,21 +184,21 @@ func (tx *Tx) ignoredOption(db *DB) error {
 	if err := tx.tr.db.checkSameCaller(db); err != nil {
 		return err
 	}
-	used := tx.tr.options
+	writeDB := tx.tr.writeDB
 	unchecked := func(c Condition) bool {
 		same := func(other Condition) bool { return reflect.DeepEqual(c, other) }
-		return !slices.ContainsFunc(used.while, same) && !slices.ContainsFunc(tx.tr.db.while, same)
+		return !slices.ContainsFunc(writeDB.while, same) && !slices.ContainsFunc(tx.tr.db.while, same)
 	}
 	switch {
 	case db.space != tx.tr.space:
 		return errors.New("the table's key space (Extension) differs from the transaction's")
 	case tx.readOnly:
 		return nil
-	case !sameLifetime(db.lease, used.lease):
+	case !sameLifetime(db.lease, writeDB.lease):
 		return errors.New("rows get the TTL or lease of the transaction, which differs from the table's")
 	case slices.ContainsFunc(db.while, unchecked):
 		return errors.New("the table's condition (While) is not checked")
-	case db.commit != nil && (used.commit == nil || !sameGoal(db.commit, used.commit)):
+	case db.commit != nil && (writeDB.commit == nil || !sameGoal(db.commit, writeDB.commit)):
 		return errors.New("the table's commit level (WithCommit) is not awaited")
 	}
 	return nil

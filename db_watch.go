@@ -76,34 +76,34 @@ type Change struct {
 type Cursor string
 
 // cursorAt formats a feed position as a cursor. prefix is the cluster ID followed by a colon.
-func cursorAt(prefix string, at feed.Position) Cursor {
+func cursorAt(prefix string, pos feed.Position) Cursor {
 	text := make([]byte, 0, len(prefix)+40)
-	text = strconv.AppendUint(append(text, prefix...), at.Index, 10)
-	if at.Hash != 0 {
-		text = strconv.AppendUint(append(text, ':'), at.Hash, 16)
+	text = strconv.AppendUint(append(text, prefix...), pos.Index, 10)
+	if pos.Hash != 0 {
+		text = strconv.AppendUint(append(text, ':'), pos.Hash, 16)
 	}
 	return Cursor(text)
 }
 
 // position parses the cursor. It returns ErrCursor if the cursor is malformed, belongs to another
 // cluster, or points into a resync snapshot.
-func (c Cursor) position(cluster wire.ClusterID) (at feed.Position, err error) {
+func (c Cursor) position(cluster wire.ClusterID) (pos feed.Position, err error) {
 	id, rest, ok := strings.Cut(string(c), ":")
-	version, hash, hashed := strings.Cut(rest, ":")
-	at.Index, err = strconv.ParseUint(version, 10, 63)
-	if err == nil && hashed {
-		at.Hash, err = strconv.ParseUint(hash, 16, 64)
+	version, hash, hasHash := strings.Cut(rest, ":")
+	pos.Index, err = strconv.ParseUint(version, 10, 63)
+	if err == nil && hasHash {
+		pos.Hash, err = strconv.ParseUint(hash, 16, 64)
 	}
-	if _, _, within := c.cutNext(); within {
-		return at, fmt.Errorf("%w: %s points into an unfinished snapshot; resume it with WithResync", ErrCursor, c)
+	if _, _, inSnapshot := c.cutNextKey(); inSnapshot {
+		return pos, fmt.Errorf("%w: %s points into an unfinished snapshot; resume it with WithResync", ErrCursor, c)
 	}
 	if !ok || err != nil || len(id) != 2*len(cluster) {
-		return at, fmt.Errorf("%w: %.100q is not a cursor, which is CLUSTER:VERSION or CLUSTER:VERSION:HASH", ErrCursor, string(c))
+		return pos, fmt.Errorf("%w: %.100q is not a cursor, which is CLUSTER:VERSION or CLUSTER:VERSION:HASH", ErrCursor, string(c))
 	}
 	if id != hex.EncodeToString(cluster[:]) {
-		return at, fmt.Errorf("%w: %s belongs to another cluster", ErrCursor, c)
+		return pos, fmt.Errorf("%w: %s belongs to another cluster", ErrCursor, c)
 	}
-	return at, nil
+	return pos, nil
 }
 
 // ErrCursor means that a [Cursor] is malformed, or belongs to another cluster or to a history that
@@ -155,14 +155,14 @@ func WithPrevious() WatchOption { return func(o *watchOptions) { o.previous = tr
 // prefixes disables retention. Every write to these keys must then read the old value first. The
 // most recent 64 MiB of previous values are retained.
 func (c Cluster) KeepPrevious(ctx context.Context, prefixes ...[]byte) error {
-	if err := c.db.ok(); err != nil {
+	if err := c.db.checkOpen(); err != nil {
 		return err
 	}
-	names := make([][]byte, len(prefixes))
+	prefixed := make([][]byte, len(prefixes))
 	for i, p := range prefixes {
-		names[i] = c.db.space.Name(p)
+		prefixed[i] = c.db.space.Name(p)
 	}
-	_, err := requestKeepPrevious.send(ctx, c.db.backend, names)
+	_, err := requestKeepPrevious.send(ctx, c.db.backend, prefixed)
 	return c.db.wrap(ctx, "keep previous values", err)
 }
 
@@ -210,7 +210,7 @@ func (db *DB) Watch(ctx context.Context, keys *util.Range, options ...WatchOptio
 		}
 		running, cancel := context.WithCancel(ctx)
 		defer cancel()
-		defer context.AfterFunc(db.handle.open, cancel)()
+		defer context.AfterFunc(db.handle.ctx, cancel)()
 		switch err := w.run(running); {
 		case err == nil, errors.Is(err, errLoopExited):
 		case ctx.Err() == context.DeadlineExceeded && errors.Is(err, ErrNoLeader):
@@ -218,7 +218,7 @@ func (db *DB) Watch(ctx context.Context, keys *util.Range, options ...WatchOptio
 		case ctx.Err() != nil:
 			yield(Commit{}, db.wrap(ctx, "watch", contextError(ctx))) // drops the errors of earlier retries
 		default:
-			yield(Commit{}, db.wrap(ctx, "watch", cmp.Or(db.ok(), err)))
+			yield(Commit{}, db.wrap(ctx, "watch", cmp.Or(db.checkOpen(), err)))
 		}
 	}
 }
@@ -228,16 +228,16 @@ var errLoopExited = errors.New("loop left")
 
 // watchLoop is the state of one range loop over [DB.Watch].
 type watchLoop struct {
-	db      *DB
-	options watchOptions
-	ranges  []util.Range // with the key space prefix
-	yield   func(Commit, error) bool
-	prefix  string // cursor prefix: the cluster ID and a colon
-	latest  int64  // highest commit time so far, in Unix microseconds
+	db           *DB
+	options      watchOptions
+	ranges       []util.Range // with the key space prefix
+	yield        func(Commit, error) bool
+	cursorPrefix string // cursor prefix: the cluster ID and a colon
+	latestTime   int64  // highest commit time so far, in Unix microseconds
 }
 
 func (w *watchLoop) run(ctx context.Context) (err error) {
-	if err := w.db.ok(); err != nil {
+	if err := w.db.checkOpen(); err != nil {
 		return err
 	}
 	if err := protocol.CheckRanges(w.ranges); err != nil {
@@ -247,40 +247,40 @@ func (w *watchLoop) run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	w.prefix = hex.EncodeToString(cluster[:]) + ":"
+	w.cursorPrefix = hex.EncodeToString(cluster[:]) + ":"
 	if w.options.resync {
 		return w.runWithResync(ctx, cluster)
 	}
 	if w.options.cursor == "" && w.options.state {
 		return w.runWithState(ctx)
 	}
-	after, now := feed.Position{}, w.options.cursor == ""
-	if !now {
+	after, fromNow := feed.Position{}, w.options.cursor == ""
+	if !fromNow {
 		if after, err = w.options.cursor.position(cluster); err != nil {
 			return err
 		}
 	}
-	return w.runAfter(ctx, after, now)
+	return w.runAfter(ctx, after, fromNow)
 }
 
 // runAfter delivers a progress notification, and then all changes after the given position. If now
 // is set, it starts at the current position instead.
-func (w *watchLoop) runAfter(ctx context.Context, after feed.Position, now bool) error {
-	changes, after, err := w.begin(ctx, after, now)
+func (w *watchLoop) runAfter(ctx context.Context, after feed.Position, fromNow bool) error {
+	changes, after, err := w.openWatch(ctx, after, fromNow)
 	if err != nil {
 		return err
 	}
 	defer changes.Close()
-	if err := w.deliver(w.commit(feed.Commit{Index: after.Index, Hash: after.Hash}, false)); err != nil {
+	if err := w.deliver(w.toCommit(feed.Commit{Index: after.Index, Hash: after.Hash}, false)); err != nil {
 		return err
 	}
 	return w.follow(ctx, changes)
 }
 
-// begin opens a backend watch, and returns it with its starting position.
-func (w *watchLoop) begin(ctx context.Context, after feed.Position, now bool) (watch, feed.Position, error) {
+// openWatch opens a backend watch, and returns it with its starting position.
+func (w *watchLoop) openWatch(ctx context.Context, after feed.Position, fromNow bool) (watch, feed.Position, error) {
 	changes := w.db.backend.watch(protocol.WatchRequest{Ranges: w.ranges, Progress: w.options.progress, Previous: w.options.previous})
-	after, err := changes.Begin(ctx, after, now)
+	after, err := changes.Begin(ctx, after, fromNow)
 	if err != nil {
 		changes.Close()
 	}
@@ -292,7 +292,7 @@ func (w *watchLoop) follow(ctx context.Context, changes watch) error {
 	for {
 		c, stale, err := changes.Next(ctx)
 		if err == nil {
-			err = w.deliver(w.commit(c, stale))
+			err = w.deliver(w.toCommit(c, stale))
 		}
 		if err != nil {
 			return err
@@ -302,7 +302,7 @@ func (w *watchLoop) follow(ctx context.Context, changes watch) error {
 
 // deliver yields a commit to the caller's loop.
 func (w *watchLoop) deliver(c Commit) error {
-	if err := w.db.ok(); err != nil {
+	if err := w.db.checkOpen(); err != nil {
 		return err
 	}
 	if !w.yield(c, nil) {
@@ -311,12 +311,13 @@ func (w *watchLoop) deliver(c Commit) error {
 	return nil
 }
 
-// commit converts a feed commit to the public type.
-func (w *watchLoop) commit(c feed.Commit, stale bool) Commit {
-	commit := Commit{Version: c.Index, Stale: stale, Cursor: cursorAt(w.prefix, c.Position())}
+// toCommit converts a feed commit to the public type.
+func (w *watchLoop) toCommit(c feed.Commit, stale bool) Commit {
+	commit := Commit{Version: c.Index, Stale: stale, Cursor: cursorAt(w.cursorPrefix, c.Position())}
 	if len(c.Changes) > 0 {
-		if w.latest = max(w.latest, c.Time); w.latest > 0 { // monotonic, like the state machine's time
-			commit.Time = time.UnixMicro(w.latest)
+		w.latestTime = max(w.latestTime, c.Time) // monotonic, like the state machine's time
+		if w.latestTime > 0 {
+			commit.Time = time.UnixMicro(w.latestTime)
 		}
 		commit.Changes = make([]Change, len(c.Changes))
 		for i, ch := range c.Changes {
@@ -334,42 +335,42 @@ func (w *watchLoop) commit(c feed.Commit, stale bool) Commit {
 // runWithState delivers the initial snapshot, then the changes that were buffered during the
 // snapshot, and then all later changes.
 func (w *watchLoop) runWithState(ctx context.Context) error {
-	g, err := w.copyState(ctx)
+	buffer, err := w.deliverInitialSnapshot(ctx)
 	if err != nil {
 		return err
 	}
-	defer g.stop()
-	if err := g.drainTo(w.deliver); err != nil {
-		return g.explain(err)
+	defer buffer.stop()
+	if err := buffer.drainTo(w.deliver); err != nil {
+		return buffer.explainOverflow(err)
 	}
-	changes, _, err := w.begin(ctx, g.reached, false)
+	changes, _, err := w.openWatch(ctx, buffer.reached, false)
 	if err != nil {
 		return err
 	}
 	defer changes.Close()
 	next, stale, err := changes.Next(ctx)
 	if err == nil {
-		err = w.deliver(w.commit(next, stale))
+		err = w.deliver(w.toCommit(next, stale))
 	}
 	if err != nil {
-		return g.explain(err)
+		return buffer.explainOverflow(err)
 	}
 	return w.follow(ctx, changes)
 }
 
-// copyState delivers the initial snapshot and the progress notification that completes it. It
+// deliverInitialSnapshot delivers the initial snapshot and the progress notification that completes it. It
 // returns the buffer with the changes since the snapshot. If the serving node is lost, the snapshot
 // starts over.
-func (w *watchLoop) copyState(ctx context.Context) (*changeBuffer, error) {
-	for again := false; ; again = true {
-		g, err := w.copyView(ctx, again)
+func (w *watchLoop) deliverInitialSnapshot(ctx context.Context) (*changeBuffer, error) {
+	for restarted := false; ; restarted = true {
+		buffer, err := w.deliverView(ctx, restarted)
 		if !isNodeLost(err) {
-			return g, err
+			return buffer, err
 		}
 	}
 }
 
-func (w *watchLoop) copyView(ctx context.Context, again bool) (copied *changeBuffer, err error) {
+func (w *watchLoop) deliverView(ctx context.Context, restarted bool) (copied *changeBuffer, err error) {
 	v, err := openView(ctx, w.db.backend, LinearizableReads)
 	if err != nil {
 		return nil, err
@@ -379,25 +380,25 @@ func (w *watchLoop) copyView(ctx context.Context, again bool) (copied *changeBuf
 	if err != nil {
 		return nil, err
 	}
-	changes, at, err := w.begin(ctx, feed.Position{Index: version}, false)
+	changes, start, err := w.openWatch(ctx, feed.Position{Index: version}, false)
 	if err != nil {
 		return nil, err
 	}
-	g := w.bufferChanges(ctx, changes, at)
-	defer g.stopUnless(&copied)
-	if again { // signals the restart even if the new snapshot has no keys
+	buffer := w.bufferChanges(ctx, changes, start)
+	defer buffer.stopUnlessReturned(&copied)
+	if restarted { // signals the restart even if the new snapshot has no keys
 		err = w.deliver(Commit{Version: version, Copy: true})
 	}
 	for i := 0; i < len(w.ranges) && err == nil; i++ {
-		err = w.copyRange(ctx, v, &w.ranges[i], version)
+		err = w.deliverViewRange(ctx, v, &w.ranges[i], version)
 	}
 	if err == nil {
-		err = w.deliver(w.commit(feed.Commit{Index: at.Index, Hash: at.Hash}, false))
+		err = w.deliver(w.toCommit(feed.Commit{Index: start.Index, Hash: start.Hash}, false))
 	}
 	if err != nil {
 		return nil, err
 	}
-	return g, nil
+	return buffer, nil
 }
 
 // maxBufferedBytes bounds the changes that are buffered while the caller processes a snapshot.
@@ -413,80 +414,80 @@ type changeBuffer struct {
 	// These fields are valid once done is closed. All changes up to reached were queued. err is why
 	// the buffer stopped, or nil if it was canceled. full is set if the queue ever ran out of
 	// space.
-	reached feed.Position
-	err     error
-	full    bool
+	reached    feed.Position
+	err        error
+	overflowed bool
 }
 
 func (w *watchLoop) bufferChanges(ctx context.Context, changes watch, after feed.Position) *changeBuffer {
 	ctx, cancel := context.WithCancel(ctx)
-	g := &changeBuffer{queue: backlog.New(maxBufferedBytes, sizeOfCommit), cancel: cancel, done: make(chan struct{}), reached: after}
+	buffer := &changeBuffer{queue: backlog.New(maxBufferedBytes, sizeOfCommit), cancel: cancel, done: make(chan struct{}), reached: after}
 	go func() {
-		defer close(g.done)
+		defer close(buffer.done)
 		defer changes.Close()
-		if err := g.run(ctx, w, changes); ctx.Err() == nil {
-			g.err = err
+		if err := buffer.run(ctx, w, changes); ctx.Err() == nil {
+			buffer.err = err
 		}
 	}()
-	return g
+	return buffer
 }
 
-func (g *changeBuffer) run(ctx context.Context, w *watchLoop, changes watch) error {
+func (b *changeBuffer) run(ctx context.Context, w *watchLoop, changes watch) error {
 	for {
 		c, _, err := changes.Next(ctx)
 		if err != nil {
 			return err
 		}
 		if len(c.Changes) > 0 { // progress notifications would be outdated on delivery
-			commit := w.commit(c, false)
-			g.full = g.full || !g.queue.HasCapacity(commit)
-			if err := g.queue.Put(ctx, commit); err != nil {
+			commit := w.toCommit(c, false)
+			b.overflowed = b.overflowed || !b.queue.HasCapacity(commit)
+			if err := b.queue.Put(ctx, commit); err != nil {
 				return err
 			}
 		}
-		g.reached = c.Position()
+		b.reached = c.Position()
 	}
 }
 
 // drainTo delivers buffered commits until the queue is empty. It then stops the buffer, and
 // delivers any commits that arrived before the buffer stopped.
-func (g *changeBuffer) drainTo(pass func(Commit) error) error {
-	for over := false; !over; {
-		commits := g.queue.TakeAll()
+func (b *changeBuffer) drainTo(deliver func(Commit) error) error {
+	for stopped := false; !stopped; {
+		commits := b.queue.TakeAll()
 		if len(commits) == 0 {
-			g.stop()
-			commits, over = g.queue.TakeAll(), true
+			b.stop()
+			commits, stopped = b.queue.TakeAll(), true
 		}
 		for _, c := range commits {
-			if err := pass(c); err != nil {
+			if err := deliver(c); err != nil {
 				return err
 			}
 		}
 	}
-	return g.err
+	return b.err
 }
 
-// explain replaces ErrCompacted with ErrRejected if the buffer overflowed because the caller was
+// explainOverflow replaces ErrCompacted with ErrRejected if the buffer overflowed because the caller was
 // too slow. Callers respond to ErrCompacted by starting over, which would loop forever. If err is
 // ErrCompacted, the buffer must have stopped.
-func (g *changeBuffer) explain(err error) error {
-	if errors.Is(err, ErrCompacted) && g.full {
+func (b *changeBuffer) explainOverflow(err error) error {
+	if errors.Is(err, ErrCompacted) && b.overflowed {
 		return withCause(ErrRejected, fmt.Errorf("the watch's consumer was too slow for the initial snapshot: more than %d MiB of changes piled up, and the Raft log no longer has all of them", maxBufferedBytes>>20))
 	}
 	return err
 }
 
 // stop stops buffering, and waits for the goroutine. Queued commits remain available.
-func (g *changeBuffer) stop() {
-	g.cancel()
-	<-g.done
+func (b *changeBuffer) stop() {
+	b.cancel()
+	<-b.done
 }
 
-// stopUnless stops the buffer unless the deferring function returns it. This also covers a panic in
+// stopUnlessReturned stops the buffer unless the deferring function returns it. This also covers a panic in
 // the caller's loop.
-func (g *changeBuffer) stopUnless(returned **changeBuffer) {
+func (b *changeBuffer) stopUnlessReturned(returned **changeBuffer) {
 	if *returned == nil {
-		g.stop()
+		b.stop()
 	}
 }
 
@@ -505,15 +506,15 @@ const (
 	chunkTimeout = time.Hour
 )
 
-func (w *watchLoop) copyRange(ctx context.Context, v database.View, names *util.Range, version uint64) error {
-	it := v.Iterator(func() context.Context { return ctx }, names, nil)
+func (w *watchLoop) deliverViewRange(ctx context.Context, v database.View, keyRange *util.Range, version uint64) error {
+	it := v.Iterator(func() context.Context { return ctx }, keyRange, nil)
 	defer it.Release()
 	for {
-		part := Commit{Version: version, Copy: true, Changes: w.readChunk(it)}
-		if err := it.Error(); err != nil || len(part.Changes) == 0 {
+		chunk := Commit{Version: version, Copy: true, Changes: w.readChunk(it)}
+		if err := it.Error(); err != nil || len(chunk.Changes) == 0 {
 			return cmp.Or(err, ctx.Err())
 		}
-		if err := w.deliverChunk(ctx, v, part, names.Start); err != nil {
+		if err := w.deliverChunk(ctx, v, chunk, keyRange.Start); err != nil {
 			return err
 		}
 		if err := ctx.Err(); err != nil {
@@ -524,22 +525,22 @@ func (w *watchLoop) copyRange(ctx context.Context, v database.View, names *util.
 
 // readChunk reads the next snapshot chunk from an iterator. The iterator remains valid only if the
 // chunk is full.
-func (w *watchLoop) readChunk(it txn.VersionedIterator) (part []Change) {
-	for size := 0; len(part) < chunkKeys && size < chunkBytes && it.Next(); {
+func (w *watchLoop) readChunk(it txn.VersionedIterator) (chunk []Change) {
+	for size := 0; len(chunk) < chunkKeys && size < chunkBytes && it.Next(); {
 		key, value := append([]byte{}, w.db.space.Key(it.Key())...), append([]byte{}, it.Value()...)
-		part = append(part, Change{Key: key, Value: value, Version: it.Version()})
+		chunk = append(chunk, Change{Key: key, Value: value, Version: it.Version()})
 		size += len(key) + len(value)
 	}
-	return part
+	return chunk
 }
 
 // deliverChunk delivers a snapshot chunk, and keeps the view open while the caller processes it.
 // name is any key that the caller has permission to read.
-func (w *watchLoop) deliverChunk(ctx context.Context, v database.View, part Commit, name []byte) error {
+func (w *watchLoop) deliverChunk(ctx context.Context, v database.View, chunk Commit, readableKey []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, chunkTimeout)
 	defer cancel()
-	defer keepViewOpen(ctx, v, name)()
-	err := w.deliver(part)
+	defer keepViewOpen(ctx, v, readableKey)()
+	err := w.deliver(chunk)
 	if err == nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		err = withCause(ErrRejected, fmt.Errorf("the watch's consumer took more than %v for one chunk of the initial snapshot", chunkTimeout))
 	}

@@ -45,10 +45,10 @@ func (w *watchLoop) runWithResync(ctx context.Context, cluster wire.ClusterID) e
 	r := &resync{watchLoop: w}
 	err := r.resume(ctx, cluster)
 	for errors.Is(err, ErrCompacted) || errors.Is(err, ErrCursor) {
-		if end := r.mayRepeat(err); end != nil {
-			return end
+		if fatal := r.checkRestart(err); fatal != nil {
+			return fatal
 		}
-		r.next = nil
+		r.nextKey = nil
 		err = r.run(ctx)
 	}
 	return err
@@ -62,27 +62,29 @@ func (w *watchLoop) runWithResync(ctx context.Context, cluster wire.ClusterID) e
 // then continues at g with the new view.
 type resync struct {
 	*watchLoop
-	at   feed.Position
-	next []byte // with the key space prefix; nil before the snapshot starts
+	position feed.Position
+	nextKey  []byte // with the key space prefix; nil before the snapshot starts
 
-	buffer *changeBuffer // the snapshot's most recent buffer
-	slow   int           // consecutive snapshots that failed because the caller was too slow
+	buffer        *changeBuffer // the snapshot's most recent buffer
+	slowSnapshots int           // consecutive snapshots that failed because the caller was too slow
 }
 
 // maxSlowSnapshots is how many consecutive snapshots may fail because the caller is too slow.
 // Without a limit, the snapshot could restart forever and never complete.
 const maxSlowSnapshots = 3
 
-// mayRepeat returns nil if the snapshot may restart after err. Otherwise it returns the error with
+// checkRestart returns nil if the snapshot may restart after err. Otherwise it returns the error with
 // which the watch fails.
-func (r *resync) mayRepeat(err error) error {
-	g := r.buffer
-	switch r.buffer = nil; {
+func (r *resync) checkRestart(err error) error {
+	buffer := r.buffer
+	r.buffer = nil
+	switch {
 	case r.complete():
-		r.slow = 0
-	case g != nil && g.full && errors.Is(err, ErrCompacted):
-		if r.slow++; r.slow == maxSlowSnapshots {
-			return g.explain(err)
+		r.slowSnapshots = 0
+	case buffer != nil && buffer.overflowed && errors.Is(err, ErrCompacted):
+		r.slowSnapshots++
+		if r.slowSnapshots == maxSlowSnapshots {
+			return buffer.explainOverflow(err)
 		}
 	}
 	return nil
@@ -93,26 +95,26 @@ func (r *resync) resume(ctx context.Context, cluster wire.ClusterID) error {
 	if r.options.cursor == "" {
 		return r.run(ctx)
 	}
-	cursor, next, within := r.options.cursor.cutNext()
-	at, err := cursor.position(cluster)
+	cursor, next, inSnapshot := r.options.cursor.cutNextKey()
+	pos, err := cursor.position(cluster)
 	if err != nil {
 		return err
 	}
-	if !within {
-		return r.runAfter(ctx, at, false)
+	if !inSnapshot {
+		return r.runAfter(ctx, pos, false)
 	}
-	r.at, r.next = at, r.db.space.Name(next)
+	r.position, r.nextKey = pos, r.db.space.Name(next)
 	return r.run(ctx)
 }
 
 // run delivers the rest of the snapshot, and then all later changes.
 func (r *resync) run(ctx context.Context) error {
 	for !r.complete() {
-		if err := r.copyMore(ctx); err != nil {
+		if err := r.advanceSnapshot(ctx); err != nil {
 			return err
 		}
 	}
-	changes, _, err := r.begin(ctx, r.at, false)
+	changes, _, err := r.openWatch(ctx, r.position, false)
 	if err != nil {
 		return err
 	}
@@ -121,32 +123,32 @@ func (r *resync) run(ctx context.Context) error {
 }
 
 func (r *resync) complete() bool {
-	return r.next != nil && bytes.Compare(r.next, r.ranges[len(r.ranges)-1].Limit) >= 0
+	return r.nextKey != nil && bytes.Compare(r.nextKey, r.ranges[len(r.ranges)-1].Limit) >= 0
 }
 
-// copyMore delivers chunks from one read view, and then the changes that were buffered during that
+// advanceSnapshot delivers chunks from one read view, and then the changes that were buffered during that
 // time.
-func (r *resync) copyMore(ctx context.Context) error {
-	g, err := r.copyChunks(ctx)
+func (r *resync) advanceSnapshot(ctx context.Context) error {
+	buffer, err := r.deliverFromNewView(ctx)
 	if err != nil {
 		return err
 	}
-	defer g.stop()
+	defer buffer.stop()
 	if r.complete() {
-		if err := r.deliver(r.progress()); err != nil {
+		if err := r.deliver(r.progressNotification()); err != nil {
 			return err
 		}
 	}
-	if err := g.drainTo(r.deliverChanges); err != nil {
+	if err := buffer.drainTo(r.deliverChanges); err != nil {
 		return err
 	}
-	r.at = g.reached
+	r.position = buffer.reached
 	return nil
 }
 
-// copyChunks opens a read view, brings the keys delivered so far up to the view's version, and
+// deliverFromNewView opens a read view, brings the keys delivered so far up to the view's version, and
 // delivers more chunks from the view. It returns the buffer with the changes after that version.
-func (r *resync) copyChunks(ctx context.Context) (copied *changeBuffer, err error) {
+func (r *resync) deliverFromNewView(ctx context.Context) (copied *changeBuffer, err error) {
 	v, err := openView(ctx, r.db.backend, LinearizableReads)
 	if err != nil {
 		return nil, err
@@ -159,31 +161,31 @@ func (r *resync) copyChunks(ctx context.Context) (copied *changeBuffer, err erro
 	if err := r.catchUp(ctx, version); err != nil {
 		return nil, err
 	}
-	changes, at, err := r.begin(ctx, feed.Position{Index: version}, false)
+	changes, start, err := r.openWatch(ctx, feed.Position{Index: version}, false)
 	if err != nil {
 		return nil, err
 	}
-	r.at = at
-	g := r.bufferChanges(ctx, changes, at)
-	defer g.stopUnless(&copied)
-	r.buffer = g
+	r.position = start
+	buffer := r.bufferChanges(ctx, changes, start)
+	defer buffer.stopUnlessReturned(&copied)
+	r.buffer = buffer
 	if err := r.deliverChunks(ctx, v); err != nil && !isNodeLost(err) { // the next view continues
 		return nil, err
 	}
-	return g, nil
+	return buffer, nil
 }
 
 // catchUp delivers the changes to already delivered keys, up to a version.
 func (r *resync) catchUp(ctx context.Context, version uint64) error {
-	if r.next == nil {
+	if r.nextKey == nil {
 		return nil
 	}
 	changes := r.db.backend.watch(protocol.WatchRequest{Ranges: r.ranges, Progress: minProgress, Previous: r.options.previous})
 	defer changes.Close()
-	if _, err := changes.Begin(ctx, r.at, false); err != nil {
+	if _, err := changes.Begin(ctx, r.position, false); err != nil {
 		return err
 	}
-	for r.at.Index < version {
+	for r.position.Index < version {
 		c, _, err := changes.Next(ctx)
 		if err != nil {
 			return err
@@ -191,10 +193,10 @@ func (r *resync) catchUp(ctx context.Context, version uint64) error {
 		if c.Index > version {
 			return nil
 		}
-		if err := r.deliverChanges(r.commit(c, false)); err != nil {
+		if err := r.deliverChanges(r.toCommit(c, false)); err != nil {
 			return err
 		}
-		r.at = c.Position()
+		r.position = c.Position()
 	}
 	return nil
 }
@@ -203,72 +205,73 @@ func (r *resync) catchUp(ctx context.Context, version uint64) error {
 // drops changes to other keys, because later chunks will include them.
 func (r *resync) deliverChanges(c Commit) error {
 	if !r.complete() {
-		next := r.db.space.Key(r.next)
+		next := r.db.space.Key(r.nextKey)
 		c.Changes = slices.DeleteFunc(c.Changes, func(ch Change) bool { return bytes.Compare(ch.Key, next) >= 0 })
 		if len(c.Changes) == 0 {
 			return nil
 		}
-		c.Copy, c.Cursor = true, c.Cursor.withNext(next)
+		c.Copy, c.Cursor = true, c.Cursor.withNextKey(next)
 	}
 	return r.deliver(c)
 }
 
-// viewTime limits how long a snapshot uses one read view. Concurrent changes are held in memory and
+// maxViewTime limits how long a snapshot uses one read view. Concurrent changes are held in memory and
 // in the Raft log, which cannot hold all changes made during a large snapshot.
-const viewTime = 10 * time.Second
+const maxViewTime = 10 * time.Second
 
 // deliverChunks delivers chunks from a view until the snapshot is complete or viewTime has passed.
 func (r *resync) deliverChunks(ctx context.Context, v database.View) error {
-	end := time.Now().Add(viewTime)
-	for _, names := range r.ranges {
-		if bytes.Compare(names.Limit, r.next) <= 0 {
+	deadline := time.Now().Add(maxViewTime)
+	for _, keyRange := range r.ranges {
+		if bytes.Compare(keyRange.Limit, r.nextKey) <= 0 {
 			continue // already delivered
 		}
-		if bytes.Compare(names.Start, r.next) < 0 {
-			names.Start = r.next
+		if bytes.Compare(keyRange.Start, r.nextKey) < 0 {
+			keyRange.Start = r.nextKey
 		}
-		if err := r.deliverRange(ctx, v, names, end); err != nil {
+		if err := r.deliverRange(ctx, v, keyRange, deadline); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (r *resync) deliverRange(ctx context.Context, v database.View, names util.Range, end time.Time) error {
-	it := v.Iterator(func() context.Context { return ctx }, &names, nil)
+func (r *resync) deliverRange(ctx context.Context, v database.View, keyRange util.Range, deadline time.Time) error {
+	it := v.Iterator(func() context.Context { return ctx }, &keyRange, nil)
 	defer it.Release()
-	for more := true; more && time.Now().Before(end); {
-		part := r.progress()
-		part.Copy, part.Changes = true, r.readChunk(it)
+	for more := true; more && time.Now().Before(deadline); {
+		chunk := r.progressNotification()
+		chunk.Copy, chunk.Changes = true, r.readChunk(it)
 		if err := it.Error(); err != nil {
 			return err
 		}
-		r.next = names.Limit
-		if more = it.Valid(); more {
-			r.next = append(bytes.Clone(it.Key()), 0)
+		r.nextKey = keyRange.Limit
+		more = it.Valid()
+		if more {
+			r.nextKey = append(bytes.Clone(it.Key()), 0)
 		}
-		part.Covers = r.keys(util.Range{Start: names.Start, Limit: r.next})
+		chunk.Covers = r.stripRangePrefix(util.Range{Start: keyRange.Start, Limit: r.nextKey})
 		if !r.complete() {
-			part.Cursor = part.Cursor.withNext(r.db.space.Key(r.next))
+			chunk.Cursor = chunk.Cursor.withNextKey(r.db.space.Key(r.nextKey))
 		}
-		if err := r.deliver(part); err != nil {
+		if err := r.deliver(chunk); err != nil {
 			return err
 		}
-		names.Start = r.next
+		keyRange.Start = r.nextKey
 	}
 	return ctx.Err()
 }
 
-// progress returns a progress notification for the snapshot's current feed position.
-func (r *resync) progress() Commit {
-	return r.commit(feed.Commit{Index: r.at.Index, Hash: r.at.Hash}, false)
+// progressNotification returns a progress notification for the snapshot's current feed position.
+func (r *resync) progressNotification() Commit {
+	return r.toCommit(feed.Commit{Index: r.position.Index, Hash: r.position.Hash}, false)
 }
 
-// keys strips the key space prefix from a range.
-func (r *resync) keys(names util.Range) *util.Range {
-	keys := &util.Range{Start: bytes.Clone(r.db.space.Key(names.Start))}
-	if r.db.space.Has(names.Limit) { // otherwise the range extends to the end of the key space
-		keys.Limit = bytes.Clone(r.db.space.Key(names.Limit))
+// stripRangePrefix strips the key space prefix from a range.
+func (r *resync) stripRangePrefix(prefixed util.Range) *util.Range {
+	keys := &util.Range{Start: bytes.Clone(r.db.space.Key(prefixed.Start))}
+	if r.db.space.Has(prefixed.Limit) { // otherwise the range extends to the end of the key space
+		keys.Limit = bytes.Clone(r.db.space.Key(prefixed.Limit))
 	}
 	return keys
 }
@@ -287,18 +290,18 @@ func mergeRanges(ranges []util.Range) (ordered []util.Range) {
 	return ordered
 }
 
-// withNext returns a cursor within a snapshot that has delivered all keys before next. It appends
+// withNextKey returns a cursor within a snapshot that has delivered all keys before next. It appends
 // next as a fourth field. The field is base64-encoded, because a cursor must be text, and short
 // enough for an environment variable.
-func (c Cursor) withNext(next []byte) Cursor {
+func (c Cursor) withNextKey(next []byte) Cursor {
 	if strings.Count(string(c), ":") < 2 {
 		c += ":0" // placeholder for an unknown hash
 	}
 	return c + ":" + Cursor(base64.RawURLEncoding.EncodeToString(next))
 }
 
-// cutNext is the inverse of withNext. within is false if the cursor does not point into a snapshot.
-func (c Cursor) cutNext() (at Cursor, next []byte, within bool) {
+// cutNextKey is the inverse of withNext. within is false if the cursor does not point into a snapshot.
+func (c Cursor) cutNextKey() (base Cursor, next []byte, inSnapshot bool) {
 	i := strings.LastIndexByte(string(c), ':')
 	next, err := base64.RawURLEncoding.DecodeString(string(c[i+1:]))
 	if err != nil || strings.Count(string(c), ":") != 3 {

@@ -208,7 +208,7 @@ func FuzzRaftRequest(f *testing.F) {
 	ctx, cancel := context.WithCancel(context.Background())
 	n := rpc.New(rpc.Config{Address: self, Listener: arriving, Timeout: time.Minute, Node: rpctest.InNoCluster})
 	n.Serve()
-	transport := newBareTransport(raftNetwork{network: n, progress: func(string) {}, timeout: time.Second}, memoryLog())
+	transport := newBareTransport(raftNetwork{network: n, onProgress: func(string) {}, timeout: time.Second}, memoryLog())
 	f.Cleanup(func() {
 		cancel()
 		_ = n.Close()

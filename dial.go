@@ -77,7 +77,7 @@ type DialOptions struct {
 // ctx applies to the initial connection only. If no node is usable, the error lists the reason for
 // each address. The caller must close the DB.
 func Dial(ctx context.Context, addresses []string, o DialOptions) (*DB, error) {
-	opts, canonical, err := o.complete(addresses)
+	opts, canonical, err := o.toOptions(addresses)
 	if err != nil {
 		return nil, err
 	}
@@ -101,9 +101,9 @@ func Dial(ctx context.Context, addresses []string, o DialOptions) (*DB, error) {
 	return newDB(&remote{c}, newSharedState(warn, c.Go), opts), nil
 }
 
-// complete converts the options to a node's Options, fills in the defaults, and validates them. It
+// toOptions converts the options to a node's Options, fills in the defaults, and validates them. It
 // also returns the canonical addresses without duplicates.
-func (o DialOptions) complete(addresses []string) (Options, []string, error) {
+func (o DialOptions) toOptions(addresses []string) (Options, []string, error) {
 	opts := Options{
 		InMemory: true, Peers: addresses, Transport: o.Transport, TLS: o.TLS,
 		Timing: Timing{RPCTimeout: o.RPCTimeout, InactivityTimeout: o.InactivityTimeout, RetryWait: o.RetryWait, RetryCount: o.RetryCount}, RequestTimeout: o.RequestTimeout, Logger: o.Logger,

@@ -43,16 +43,16 @@ func checkDiscoverer(d Discoverer, t *TLS) error {
 //
 // An address in another group is an error, because that group is a different database. An address
 // without a group matches any group, because a cluster can move into a group node by node.
-func addressFinder(d Discoverer, own string) func(context.Context) ([]string, error) {
+func addressFinder(d Discoverer, ownGroup string) func(context.Context) ([]string, error) {
 	if d == nil {
 		return nil
 	}
 	calling := make(chan struct{}, 1)
 	return func(ctx context.Context) ([]string, error) {
-		all, err := discover(ctx, d, calling)
+		discovered, err := callDiscoverer(ctx, d, calling)
 		var addresses []string
-		wanted := own
-		for _, a := range all {
+		wantedGroup := ownGroup
+		for _, a := range discovered {
 			canonical, invalid := address.Canonical(a)
 			if invalid != nil {
 				err = invalid
@@ -61,12 +61,12 @@ func addressFinder(d Discoverer, own string) func(context.Context) ([]string, er
 			_, group := address.SplitGroup(canonical)
 			switch {
 			case group == "":
-				canonical = address.WithGroup(canonical, own)
-			case wanted == "":
-				wanted = group
-			case group != wanted:
-				err = fmt.Errorf("%s is not in the group %s; each group is a separate database", address.Short(canonical), wanted)
-				if own == "" {
+				canonical = address.WithGroup(canonical, ownGroup)
+			case wantedGroup == "":
+				wantedGroup = group
+			case group != wantedGroup:
+				err = fmt.Errorf("%s is not in the group %s; each group is a separate database", address.Short(canonical), wantedGroup)
+				if ownGroup == "" {
 					return nil, err // ambiguous: either group could be meant
 				}
 				continue
@@ -77,10 +77,10 @@ func addressFinder(d Discoverer, own string) func(context.Context) ([]string, er
 	}
 }
 
-// discover calls a Discoverer, which is application code and may hang. discover returns when ctx is
+// callDiscoverer calls a Discoverer, which is application code and may hang. discover returns when ctx is
 // done even if the call is still running. calling is a semaphore of capacity 1 that prevents a
 // second call until the first has returned.
-func discover(ctx context.Context, d Discoverer, calling chan struct{}) ([]string, error) {
+func callDiscoverer(ctx context.Context, d Discoverer, calling chan struct{}) ([]string, error) {
 	select {
 	case calling <- struct{}{}:
 	case <-ctx.Done():
@@ -106,24 +106,24 @@ func discover(ctx context.Context, d Discoverer, calling chan struct{}) ([]strin
 
 // Introduce implements membership.Network. It connects as a client, because a node refuses node
 // connections from peers that do not know its advertised address.
-func (m memberNetwork) Introduce(ctx context.Context, addr string) (i membership.Introduction, err error) {
-	asker := rpc.NewClientPool(rpc.ClientConfig{
+func (m memberNetwork) Introduce(ctx context.Context, addr string) (intro membership.Introduction, err error) {
+	pool := rpc.NewClientPool(rpc.ClientConfig{
 		Transport: m.n.options.Transport, Security: m.n.security, Timeout: m.n.options.RPCTimeout, Cause: contextError,
 		ClusterID: func() wire.ClusterID { return wire.ClusterID{} }, Elsewhere: func() bool { return true },
 	})
-	defer asker.Close()
-	reply, err := asker.Call(ctx, addr, protocol.MethodCluster, protocol.WithDeadline(ctx, nil))
+	defer pool.Close()
+	reply, err := pool.Call(ctx, addr, protocol.MethodCluster, protocol.WithDeadline(ctx, nil))
 	if err != nil {
-		return i, protocol.DecodeError(err)
+		return intro, protocol.DecodeError(err)
 	}
-	var v protocol.ClusterView
-	if err := msgpackutil.Unmarshal(reply, &v); err != nil {
-		return i, err
+	var cluster protocol.ClusterView
+	if err := msgpackutil.Unmarshal(reply, &cluster); err != nil {
+		return intro, err
 	}
-	if canonical, err := address.Canonical(v.Node); v.Node != "" && (err != nil || canonical != v.Node) {
-		return i, fmt.Errorf("%w: address %q", protocol.ErrMalformed, v.Node)
+	if canonical, err := address.Canonical(cluster.Node); cluster.Node != "" && (err != nil || canonical != cluster.Node) {
+		return intro, fmt.Errorf("%w: address %q", protocol.ErrMalformed, cluster.Node)
 	}
-	return membership.Introduction{Address: v.Node, Cluster: v.ClusterID, Members: v.Members}, nil
+	return membership.Introduction{Address: cluster.Node, Cluster: cluster.ClusterID, Members: cluster.Members}, nil
 }
 
 // resolveBootstrap decides whether the node at addr bootstraps or joins, and checks the options

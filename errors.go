@@ -315,9 +315,9 @@ func stateError(err error) error { return database.StateError(err) }
 
 func withCause(kind, cause error) error { return errs.WithCause(kind, cause) }
 
-// beforeWrite classifies the error of a request that precedes a write. A retry can help, unless the
+// errorBeforeWrite classifies the error of a request that precedes a write. A retry can help, unless the
 // caller lacks a permission.
-func beforeWrite(err error) error {
+func errorBeforeWrite(err error) error {
 	if errors.Is(err, ErrDenied) {
 		return err
 	}

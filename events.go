@@ -363,7 +363,7 @@ type Subscription struct {
 	c      chan Event
 	kinds  []EventKind
 	missed atomic.Uint64
-	from   *events
+	source *events
 }
 
 // Subscribe delivers events of the given kinds, or all events if no kind is given, until the
@@ -378,20 +378,20 @@ func (n *Node) Subscribe(buffer int, kinds ...EventKind) *Subscription {
 func (s *Subscription) Missed() uint64 { return s.missed.Load() }
 
 // Close cancels the subscription and closes C. It may be called more than once.
-func (s *Subscription) Close() { s.from.end(s) }
+func (s *Subscription) Close() { s.source.unsubscribe(s) }
 
 // events delivers the node's events to its subscribers. It is safe for concurrent use.
 type events struct {
 	mu     sync.Mutex
 	subs   []*Subscription
-	early  []Event // emitted before open
+	queued []Event // emitted before open
 	opened bool
 	closed bool
 }
 
 func (e *events) subscribe(buffer int, kinds []EventKind) *Subscription {
 	c := make(chan Event, max(buffer, 1))
-	s := &Subscription{C: c, c: c, kinds: slices.Clone(kinds), from: e}
+	s := &Subscription{C: c, c: c, kinds: slices.Clone(kinds), source: e}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.closed {
@@ -402,7 +402,7 @@ func (e *events) subscribe(buffer int, kinds []EventKind) *Subscription {
 	return s
 }
 
-func (e *events) end(s *Subscription) {
+func (e *events) unsubscribe(s *Subscription) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if i := slices.Index(e.subs, s); i >= 0 {
@@ -418,14 +418,14 @@ func (e *events) open(first Event) {
 	defer e.mu.Unlock()
 	e.deliver(first)
 	e.opened = true
-	e.deliverEarly()
+	e.deliverQueued()
 }
 
-func (e *events) deliverEarly() {
-	for _, event := range e.early {
+func (e *events) deliverQueued() {
+	for _, event := range e.queued {
 		e.deliver(event)
 	}
-	e.early = nil
+	e.queued = nil
 }
 
 func (e *events) emit(event Event) {
@@ -434,7 +434,7 @@ func (e *events) emit(event Event) {
 	if e.opened {
 		e.deliver(event)
 	} else {
-		e.early = append(e.early, event)
+		e.queued = append(e.queued, event)
 	}
 }
 
@@ -456,7 +456,7 @@ func (e *events) deliver(event Event) {
 func (e *events) close(last Event) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.deliverEarly() // non-empty only if Start has failed
+	e.deliverQueued() // non-empty only if Start has failed
 	e.deliver(last)
 	for _, s := range e.subs {
 		close(s.c)

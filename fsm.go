@@ -22,7 +22,7 @@ type fsm struct {
 	ctx            context.Context // the node's context; cancels all waits
 	snapshots      *snapshotStore
 	latencyHistory *latency.History // nil in offline tools
-	leads          func() bool      // nil in offline tools
+	isLeader       func() bool      // nil in offline tools
 
 	longestPause time.Duration // maximum backpressure delay while compactions are behind
 
@@ -70,7 +70,7 @@ func (f *fsm) apply(logs []*raft.Log) ([]command.Result, error) {
 	}
 	results, err := f.Machine.Apply(f.entries)
 	clear(f.entries) // lets the entries' data be garbage collected
-	f.Store().Throttle(f.ctx, f.leads != nil && f.leads(), f.longestPause)
+	f.Store().Throttle(f.ctx, f.isLeader != nil && f.isLeader(), f.longestPause)
 	if f.latencyHistory != nil && len(logs) > 0 {
 		f.latencyHistory.Applied(logs[0].Index, logs[len(logs)-1].Index, logs[0].AppendedAt, start)
 	}

@@ -36,7 +36,7 @@ type Network struct {
 	logger     *slog.Logger
 	logHandler *logutil.AsyncHandler // backs logger
 	security   *secure.Layer         // nil without TLS
-	bound      net.Addr              // the listener's address
+	listenAddr net.Addr              // the listener's address
 	port       *rpc.Port
 	memory     *server.Shared
 
@@ -90,7 +90,7 @@ func NewNetwork(addr string, o NetworkOptions) (*Network, error) {
 	if n.security, l, err = full.listen(ctx, canonical, n.logger); err != nil {
 		return nil, &Error{Op: "open network", Node: canonical, Err: err}
 	}
-	n.bound = l.Addr()
+	n.listenAddr = l.Addr()
 	n.port = rpc.NewPort(rpc.PortConfig{
 		Address: canonical, Listener: l, Timeout: full.RPCTimeout, Security: n.security,
 		Shared: true, MaxClients: full.MaxClients, LargestRequest: maxClientMessage, Logger: n.logger,
@@ -126,8 +126,8 @@ func (n *Network) Close() error {
 	return nil
 }
 
-// descriptors returns how many open files a node on a Network may need.
-func (o *Options) descriptors() int {
+// maxOpenFiles returns how many open files a node on a Network may need.
+func (o *Options) maxOpenFiles() int {
 	return descriptors.PerNode + max(o.StateOptions.OpenFilesCacheCapacity, 0)
 }
 
@@ -142,9 +142,9 @@ func (n *Network) register(node *Node) error {
 	case n.nodes[node.address] != nil:
 		return errors.New("another node runs at this address on the same Network; stop it first")
 	}
-	files := node.options.descriptors()
+	files := node.options.maxOpenFiles()
 	for _, other := range n.nodes {
-		files += other.options.descriptors()
+		files += other.options.maxOpenFiles()
 	}
 	if limit := descriptors.Plan().Tables; files > limit && len(n.nodes) > 0 {
 		return fmt.Errorf("%d nodes need %d open files, but this process has only %d available for them; raise its limit (ulimit -n): %w", len(n.nodes)+1, files, limit, syscall.EMFILE)
@@ -167,9 +167,9 @@ func (n *Network) unregister(node *Node) {
 	}
 }
 
-// onNetwork returns a node's options with the settings of its Network filled in, if it has a
+// withNetworkSettings returns a node's options with the settings of its Network filled in, if it has a
 // Network.
-func (o Options) onNetwork(addr string) (Options, error) {
+func (o Options) withNetworkSettings(addr string) (Options, error) {
 	if o.Network == nil {
 		return o, nil
 	}
@@ -190,7 +190,7 @@ func (o Options) onNetwork(addr string) (Options, error) {
 	shared := o.Network.options
 	o.Listen, o.TLS, o.Transport = shared.Listen, shared.TLS, shared.Transport
 	o.MaxClients, o.ClientMemory = (shared.MaxClients+1)/2, max(shared.ClientMemory/2, minClientMemory)
-	state := smallState()
+	state := smallStateOptions()
 	if o.StateOptions != nil {
 		*state = *o.StateOptions
 	}
@@ -205,8 +205,8 @@ func (o Options) onNetwork(addr string) (Options, error) {
 // join that group's cluster, and its clients would see the wrong data. A node with MovedFrom is
 // exempt, because it may still refer to its former group.
 func (o *Options) checkGroup(addr string) error {
-	_, own := address.SplitGroup(addr)
-	if own == "" || o.MovedFrom != "" {
+	_, ownGroup := address.SplitGroup(addr)
+	if ownGroup == "" || o.MovedFrom != "" {
 		return nil
 	}
 	for _, list := range []struct {
@@ -214,7 +214,7 @@ func (o *Options) checkGroup(addr string) error {
 		all   []string
 	}{{"Peers", o.Peers}, {"Join", o.Join}} {
 		for i, a := range list.all {
-			if _, group := address.SplitGroup(a); group != "" && group != own {
+			if _, group := address.SplitGroup(a); group != "" && group != ownGroup {
 				return &OptionError{fmt.Sprintf("%s[%d]", list.field, i), fmt.Sprintf("%s is not in the same group as %s; each group is a separate database", a, addr)}
 			}
 		}
@@ -222,9 +222,9 @@ func (o *Options) checkGroup(addr string) error {
 	return nil
 }
 
-// smallState returns the default state store options for a node that shares its process with other
+// smallStateOptions returns the default state store options for a node that shares its process with other
 // nodes.
-func smallState() *opt.Options {
+func smallStateOptions() *opt.Options {
 	o := storage.Defaults()
 	o.WriteBuffer, o.BlockCacheCapacity, o.OpenFilesCacheCapacity = 1<<20, 8<<20, 0
 	o.CompactionTableSize, o.CompactionTotalSize = o.CompactionTableSize/8, o.CompactionTotalSize/8

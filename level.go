@@ -51,17 +51,17 @@ func (e *LevelError) Error() string {
 
 func (e *LevelError) Unwrap() error { return ErrUnsupported }
 
-// require waits until the cluster has reached a feature level. Every feature that needs a level
+// requireLevel waits until the cluster has reached a feature level. Every feature that needs a level
 // calls it before writing. The error is a [*LevelError] if some members do not support the level or
 // are unreachable.
-func (db *DB) require(ctx context.Context, level uint64) error {
-	for try := 0; db.handle.level.Load() < level; try++ {
+func (db *DB) requireLevel(ctx context.Context, level uint64) error {
+	for try := 0; db.handle.knownLevel.Load() < level; try++ {
 		current, behind, err := db.askLevel(ctx, level)
 		switch {
 		case err != nil:
-			return beforeWrite(err)
+			return errorBeforeWrite(err)
 		case current >= level:
-			db.handle.level.Store(current)
+			db.handle.knownLevel.Store(current)
 			return nil
 		case len(behind) > 0:
 			return &LevelError{level, db.levels[level-1].Since, current, behind}
@@ -113,7 +113,7 @@ func (n *Node) watchLevel() {
 // raiseLevel runs on the leader. It raises the feature level to the highest level that all
 // responding members support. It fails if fewer than enough members respond, and does nothing if
 // the membership changes during the call.
-func (n *Node) raiseLevel(ctx context.Context, members []Member, enough int) error {
+func (n *Node) raiseLevel(ctx context.Context, members []Member, minAnswers int) error {
 	lowest, answered := n.options.levels.Latest().Number, 0
 	if n.fsm.Level() >= lowest {
 		return nil
@@ -125,7 +125,7 @@ func (n *Node) raiseLevel(ctx context.Context, members []Member, enough int) err
 		}
 	}
 	switch {
-	case answered < enough:
+	case answered < minAnswers:
 		return fmt.Errorf("%w: only %d of %d members responded", ErrUnreachable, answered, len(members))
 	case lowest <= n.fsm.Level():
 		return nil

@@ -94,7 +94,7 @@ func (n *Node) leave(ctx context.Context, c membership.Change) error {
 // acknowledged anywhere in the cluster before the call.
 func (n *Node) WaitFor(ctx context.Context, address string) error {
 	err := n.waitFor(ctx, address)
-	return n.wrapNil(ctx, "wait for "+address, err)
+	return n.wrapIfError(ctx, "wait for "+address, err)
 }
 
 func (n *Node) waitFor(ctx context.Context, addr string) error {
@@ -152,7 +152,7 @@ func (n *Node) administer(ctx context.Context, c membership.Change) error {
 	case membership.OpTransfer:
 		return n.TransferLeadership(ctx, c.Address)
 	case membership.OpWeaken:
-		return n.weakenAt(ctx, c.Address, c.For)
+		return n.weakenMember(ctx, c.Address, c.For)
 	case membership.OpWaitFor:
 		return n.WaitFor(ctx, c.Address)
 	}

@@ -104,21 +104,21 @@ type Transport interface {
 func (n *Node) listen(ctx context.Context) (err error) {
 	config := rpc.Config{
 		Address: n.address, Transport: n.options.Transport,
-		Timeout: n.options.RPCTimeout, Silence: 2 * n.raftIdle(),
+		Timeout: n.options.RPCTimeout, Silence: 2 * n.raftIdleTimeout(),
 		MaxClients: n.options.MaxClients, LargestRequest: maxClientMessage,
 		Node: n.member.RollbackDetector, Services: n.services, Founders: n.member.Bootstrapper.InitialMembers,
 		Observe: n.emitConnection, Warn: n.warn, Logger: n.logger, Cause: contextError,
 	}
 	if network := n.options.Network; network != nil {
 		n.security, config.Port = network.security, network.port
-		n.warnIfLocal(network.bound)
+		n.warnIfLoopback(network.listenAddr)
 	} else {
 		n.security, config.Listener, err = n.options.listen(ctx, n.address, n.logger)
 		if err != nil {
 			return err
 		}
 		config.Security = n.security
-		n.warnIfLocal(config.Listener.Addr())
+		n.warnIfLoopback(config.Listener.Addr())
 	}
 	n.network = rpc.New(config)
 	n.peers = n.network.NewPool(n.options.InactivityTimeout)
@@ -149,11 +149,11 @@ func (o *Options) listen(ctx context.Context, addr string, logger *slog.Logger) 
 	return security, l, nil
 }
 
-// warnIfLocal warns if the node listens on a host name that resolves to a loopback address,
+// warnIfLoopback warns if the node listens on a host name that resolves to a loopback address,
 // although it has peers on other machines. Debian and Ubuntu map the host name to a loopback
 // address in /etc/hosts. The node must not widen its listen address automatically, because that
 // would expose a node without TLS.
-func (n *Node) warnIfLocal(bound net.Addr) {
+func (n *Node) warnIfLoopback(bound net.Addr) {
 	tcp, ok := bound.(*net.TCPAddr)
 	host, o := address.Host(n.address), n.options
 	if !ok || !tcp.IP.IsLoopback() || address.IsLocal(n.address) || len(o.Listen) != 1 || address.Host(o.Listen[0]) != host {
@@ -162,8 +162,8 @@ func (n *Node) warnIfLocal(bound net.Addr) {
 	if _, err := netip.ParseAddr(host); err == nil {
 		return
 	}
-	elsewhere := func(a string) bool { return !address.IsLocal(a) && address.Host(a) != host }
-	if o.Discover != nil || slices.ContainsFunc(slices.Concat(o.Peers, o.Join), elsewhere) {
+	onOtherHost := func(a string) bool { return !address.IsLocal(a) && address.Host(a) != host }
+	if o.Discover != nil || slices.ContainsFunc(slices.Concat(o.Peers, o.Join), onOtherHost) {
 		n.warn(fmt.Errorf("%s resolves to %s on this machine, so other machines cannot reach the node: add --listen :%d", host, tcp.IP, tcp.Port), "this node listens on the loopback interface only")
 	}
 }
@@ -175,9 +175,9 @@ func (n *Node) serve(context.Context) error {
 	return nil
 }
 
-// certificateCheck is the interval at which a node checks its own certificate. The same Warning is
+// certificateCheckInterval is the interval at which a node checks its own certificate. The same Warning is
 // repeated once a day.
-const certificateCheck = 30 * time.Second
+const certificateCheckInterval = 30 * time.Second
 
 // watchCertificates emits a Warning before the node's certificate expires, or if changed
 // certificate files cannot be loaded. It also disconnects clients that authenticated with a former
@@ -186,16 +186,16 @@ func (n *Node) watchCertificates() {
 	if n.security == nil {
 		return
 	}
-	ticker := time.NewTicker(certificateCheck)
+	ticker := time.NewTicker(certificateCheckInterval)
 	defer ticker.Stop()
 	var warned logutil.RepeatFilter
-	for until := n.security.Until(); ; {
+	for expiry := n.security.Until(); ; {
 		if err := n.security.Check(); err != nil && warned.First(err.Error(), 24*time.Hour) {
 			n.warn(err, "problem with the TLS certificate")
 		}
-		if now := n.security.Until(); !now.Equal(until) {
-			until = now
-			n.logger.Info("new certificate in use", "until", until)
+		if current := n.security.Until(); !current.Equal(expiry) {
+			expiry = current
+			n.logger.Info("new certificate in use", "until", expiry)
 		}
 		select {
 		case <-ticker.C:
@@ -207,9 +207,9 @@ func (n *Node) watchCertificates() {
 	}
 }
 
-// raftIdle returns the idle timeout of Raft connections. It is at least RPCTimeout, because a
+// raftIdleTimeout returns the idle timeout of Raft connections. It is at least RPCTimeout, because a
 // request may take that long.
-func (n *Node) raftIdle() time.Duration {
+func (n *Node) raftIdleTimeout() time.Duration {
 	return max(n.options.InactivityTimeout, n.options.RPCTimeout)
 }
 

@@ -54,7 +54,7 @@ type Node struct {
 
 	// Start sets these fields before the node enters the running phase.
 	volume    disk.Volume
-	states    storage.Root
+	stateRoot storage.Root
 	log       *raftlog.Log
 	fence     *membership.Fence
 	member    *membership.Member
@@ -70,21 +70,21 @@ type Node struct {
 	database *database.Database // Start sets its Parts
 	shared   *sharedState
 
-	cluster          membership.ClusterID
-	weakness         membership.Weakness
-	controller       placement.Controller
-	reporter         *stateReporter
-	readiness        *readiness
-	events           events
-	placementChanges atomic.Uint64        // number of changes made by the placement policy
-	logLimiter       logutil.RepeatFilter // rate-limits repeated log messages
-	slow             *slowRequestReporter
-	clients          *server.Server // serves client connections
-	clientRecheck    chan struct{}  // signaled when clients' credentials may have become invalid
-	wallClock        func() int64   // this machine's wall clock
-	clusterClock     *clock.Cluster // cluster time, used to timestamp commands
-	damage           *damageMonitor
-	repairer         *repairer
+	clusterID           membership.ClusterID
+	weakness            membership.Weakness
+	placementController placement.Controller
+	reporter            *stateReporter
+	readiness           *readiness
+	events              events
+	placementChanges    atomic.Uint64        // number of changes made by the placement policy
+	logLimiter          logutil.RepeatFilter // rate-limits repeated log messages
+	slowRequests        *slowRequestReporter
+	clients             *server.Server // serves client connections
+	clientRecheck       chan struct{}  // signaled when clients' credentials may have become invalid
+	wallClock           func() int64   // this machine's wall clock
+	clusterClock        *clock.Cluster // cluster time, used to timestamp commands
+	damage              *damageMonitor
+	repairer            *repairer
 }
 
 // New returns a node that other nodes reach at addr. The address is either host:port, such as
@@ -100,7 +100,7 @@ func New(addr string, o Options) (*Node, error) {
 	if err != nil {
 		return nil, &OptionError{"address", err.Error()}
 	}
-	if o, err = o.onNetwork(canonical); err != nil {
+	if o, err = o.withNetworkSettings(canonical); err != nil {
 		return nil, err
 	}
 	o = o.withDefaults(canonical)
@@ -121,7 +121,7 @@ func New(addr string, o Options) (*Node, error) {
 		logHandler: logHandler,
 	}
 	n.life = lifecycle.New(n.reportFailure, classifyFailure)
-	n.slow = &slowRequestReporter{logger: n.logger, emit: n.emit}
+	n.slowRequests = &slowRequestReporter{logger: n.logger, emit: n.emit}
 	n.database = n.newDatabase()
 	n.shared = newSharedState(n.warn, func(run func(context.Context)) { n.life.Tasks.Go(func() { run(n.life.Context) }) })
 	n.clients = n.newServer()
@@ -136,7 +136,7 @@ func New(addr string, o Options) (*Node, error) {
 	n.wallClock = clock.Wall
 	n.raft = n.newRaft()
 	n.reporter = &stateReporter{raft: n.raft, stateOf: n.stateOf, emit: n.emit, onLeader: n.logLeader}
-	n.readiness = newReadiness(n.life, o.ElectionTimeout, n.notReady, n.emit)
+	n.readiness = newReadiness(n.life, o.ElectionTimeout, n.notReadyReason, n.emit)
 	return n, nil
 }
 
@@ -146,7 +146,7 @@ func (n *Node) newDatabase() *database.Database {
 		Address: n.address, Life: n.life, Limits: n.options.limits(), RPCTimeout: n.options.RPCTimeout, TLS: n.options.TLS != nil,
 		ClusterID: n.knownClusterID, Members: n.members,
 		MayServeStale: n.mayServeStale, MayHaveRights: n.requireTLS, Denied: n.logDenied,
-		SlowAfter: n.options.slowAfter(), Slow: n.slow.report,
+		SlowAfter: n.options.slowAfter(), Slow: n.slowRequests.report,
 		Answer: func(ctx context.Context, caller *database.Handle, method byte, payload []byte) ([]byte, error) {
 			return clientRequests.Answer(ctx, &local{caller, n}, method, payload)
 		},
@@ -186,13 +186,13 @@ func (n *Node) Start(ctx context.Context) (err error) {
 		n.life.Close(nil)
 		return err
 	}
-	n.run()
+	n.enterRunning()
 	n.logger.Info("started", "dir", n.options.Dir, "applied", n.fsm.Applied())
 	return nil
 }
 
-// run makes the node accept operations, and emits Started.
-func (n *Node) run() {
+// enterRunning makes the node accept operations, and emits Started.
+func (n *Node) enterRunning() {
 	n.life.Run(func() { n.events.open(n.stamp(Started{})) })
 }
 
@@ -200,9 +200,9 @@ func (n *Node) start(ctx context.Context) error {
 	if wall := clock.From(ctx); wall != nil {
 		n.wallClock = wall
 	}
-	test := testhook.From(ctx)
-	if test != nil && test.Change != nil {
-		test.Change(&n.services)
+	hook := testhook.From(ctx)
+	if hook != nil && hook.Change != nil {
+		hook.Change(&n.services)
 	}
 	if network := n.options.Network; network != nil {
 		if err := network.register(n); err != nil {
@@ -219,8 +219,8 @@ func (n *Node) start(ctx context.Context) error {
 			return err
 		}
 	}
-	if test != nil {
-		test.Parts = n.parts()
+	if hook != nil {
+		hook.Parts = n.parts()
 	}
 	return nil
 }
@@ -229,7 +229,7 @@ func (n *Node) start(ctx context.Context) error {
 func (n *Node) parts() testhook.Parts {
 	return testhook.Parts{
 		Raft: n.raft, Replica: n.replica, Machine: n.fsm.Machine, Log: n.log, Feed: n.database.Feed, Transfers: n.snapshots.transfers,
-		Member: n.member, Admin: n.admin, Cluster: &n.cluster, Time: n.clusterClock,
+		Member: n.member, Admin: n.admin, Cluster: &n.clusterID, Time: n.clusterClock,
 		Clients: n.clients, Network: n.network, Pool: n.peers, Services: n.services,
 	}
 }
@@ -265,7 +265,7 @@ func (n *Node) openDisk(ctx context.Context) (err error) {
 }
 
 func (n *Node) openState(ctx context.Context) (err error) {
-	if n.states, err = n.volume.State(); err != nil {
+	if n.stateRoot, err = n.volume.State(); err != nil {
 		return err
 	}
 	if err := n.repairer.loadOrRepair(ctx); err != nil {
@@ -284,12 +284,12 @@ func (n *Node) openState(ctx context.Context) (err error) {
 // loadState opens the current state store and the Raft log, and checks that there is no gap between
 // them.
 func (n *Node) loadState() error {
-	store, err := storage.OpenCurrent(n.states, n.options.StateOptions)
+	store, err := storage.OpenCurrent(n.stateRoot, n.options.StateOptions)
 	if err != nil {
 		return stateError(err)
 	}
-	for _, cut := range store.TruncatedFiles() {
-		n.warn(cut, "state store has a torn tail; replaying the Raft log")
+	for _, truncation := range store.TruncatedFiles() {
+		n.warn(truncation, "state store has a torn tail; replaying the Raft log")
 	}
 	machine, err := newStateMachine(store, statemachine.Config{
 		OnClusterID: n.clusterIDApplied, OnMembership: n.membershipChanged, OnFailure: n.life.Fail,
@@ -302,12 +302,12 @@ func (n *Node) loadState() error {
 		return errors.Join(stateError(err), store.Close())
 	}
 	n.snapshots = newSnapshotStore(snapshot.Config{
-		Machine: machine, Log: n.log, Root: n.states,
+		Machine: machine, Log: n.log, Root: n.stateRoot,
 		StateOptions: n.options.StateOptions, ChunkSize: n.options.TransferChunkSize, Rate: n.options.TransferRate,
 	}, n.emit)
 	n.fsm = &fsm{
-		Machine: machine, ctx: n.life.Context, snapshots: n.snapshots, latencyHistory: &n.slow.history,
-		leads:        n.raft.IsLeader,
+		Machine: machine, ctx: n.life.Context, snapshots: n.snapshots, latencyHistory: &n.slowRequests.history,
+		isLeader:     n.raft.IsLeader,
 		longestPause: min(2*n.options.HeartbeatTimeout, time.Second), // a leader that applies nothing for twice as long counts as hung
 	}
 	if err := disk.CheckContinuity(store, n.log); err != nil {
@@ -326,7 +326,7 @@ func (n *Node) openLog() (err error) {
 		Retention: n.options.retention(), Observer: n.fence,
 		Leads: n.raft.IsLeader, OnlyVoter: n.raft.IsOnlyVoter,
 		MayTruncate: n.mayTruncate, Stored: n.raft.Transport.Stored,
-		Failed: n.life.Fail, Muted: n.failMuted,
+		Failed: n.life.Fail, Muted: n.failAndMuteRaft,
 	})
 	return err
 }
@@ -343,7 +343,7 @@ func (n *Node) startBackground() {
 	n.life.Tasks.Go(n.watchHungDisk)
 	n.life.Tasks.Go(n.damage.run)
 	n.life.Tasks.Go(n.damage.scrub)
-	n.life.Tasks.Go(func() { n.admin.Run(n.life.Context, &n.controller) })
+	n.life.Tasks.Go(func() { n.admin.Run(n.life.Context, &n.placementController) })
 	n.life.Tasks.Go(n.watchCertificates)
 	n.life.Tasks.Go(n.grantInitialAdmin)
 }
@@ -358,7 +358,7 @@ func (n *Node) wrap(op string, kind, err error) error {
 	return &Error{Op: op, Node: n.address, Kind: kind, Err: err}
 }
 
-func (n *Node) wrapNil(ctx context.Context, op string, err error) error {
+func (n *Node) wrapIfError(ctx context.Context, op string, err error) error {
 	if err == nil {
 		return nil
 	}

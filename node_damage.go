@@ -23,15 +23,15 @@ type stateDamage struct {
 // mayClear reports whether the damage can disappear without a repair: a read error can be
 // transient, and an operator can restore a file between two runs.
 func (d *stateDamage) mayClear() bool {
-	return storage.IsUnreadable(d.err) || errors.Is(d.err, errRecorded)
+	return storage.IsUnreadable(d.err) || errors.Is(d.err, errRecordedDamage)
 }
 
 const (
-	// damageReminder is the interval at which a damaged node repeats [Repairable], and at which a
+	// damageReminderInterval is the interval at which a damaged node repeats [Repairable], and at which a
 	// damaged leader tries to transfer its leadership.
-	damageReminder = time.Minute
+	damageReminderInterval = time.Minute
 	// The delay between verifications of the tables doubles from firstRecheck to lastRecheck.
-	firstRecheck, lastRecheck = time.Second, time.Hour
+	minRecheckDelay, maxRecheckDelay = time.Second, time.Hour
 )
 
 // damageMonitor tracks corruption in a node's state store, and reacts to it while the node runs.
@@ -64,8 +64,8 @@ func (m *damageMonitor) report(state string, err error) {
 	syncutil.Signal(m.found)
 }
 
-// text returns [Stats.Damage].
-func (m *damageMonitor) text() string {
+// description returns [Stats.Damage].
+func (m *damageMonitor) description() string {
 	if d := m.current.Load(); d != nil {
 		return d.err.Error()
 	}
@@ -116,7 +116,7 @@ func (m *damageMonitor) run() {
 // all replicas as damaged, and each would wait forever for a healthy source. It returns when ctx is
 // done.
 func (m *damageMonitor) recheck(ctx context.Context) {
-	for wait := firstRecheck; ; wait = min(2*wait, lastRecheck) {
+	for wait := minRecheckDelay; ; wait = min(2*wait, maxRecheckDelay) {
 		if !syncutil.Sleep(ctx, wait) {
 			return
 		}
@@ -131,7 +131,7 @@ func (m *damageMonitor) recheck(ctx context.Context) {
 // emits Repairable. It returns when ctx is done or the damage is gone.
 func (m *damageMonitor) whileDamaged(ctx context.Context) {
 	n := m.node
-	var transferred, announced time.Time
+	var lastTransfer, lastRepairable time.Time
 	plan := repairPlan{node: n}
 	for range syncutil.Every(ctx, 2*n.options.HeartbeatTimeout) {
 		d := m.current.Load()
@@ -141,17 +141,17 @@ func (m *damageMonitor) whileDamaged(ctx context.Context) {
 			return
 		}
 		leads := n.raft.IsLeader()
-		if len(n.raft.OtherVoters()) > 0 && (leads && time.Since(transferred) >= damageReminder || !leads && !n.weakness.Active()) {
+		if len(n.raft.OtherVoters()) > 0 && (leads && time.Since(lastTransfer) >= damageReminderInterval || !leads && !n.weakness.Active()) {
 			if leads {
-				transferred = time.Now()
+				lastTransfer = time.Now()
 			}
 			m.weaken(ctx)
 		}
-		if time.Since(announced) < damageReminder {
+		if time.Since(lastRepairable) < damageReminderInterval {
 			continue
 		}
 		if source := plan.source(ctx); source != "" {
-			announced = time.Now()
+			lastRepairable = time.Now()
 			m.repairable.Store(true)
 			n.emit(Repairable{Source: source})
 		}
@@ -168,22 +168,22 @@ func (m *damageMonitor) weaken(ctx context.Context) {
 
 // repairPlan decides when a running node asks for the restart that repairs it.
 type repairPlan struct {
-	node     *Node
-	yielding time.Time // when the other voters were first seen to have quorum; zero if they lack it
-	obstacle string    // the last logged reason for postponing the repair
+	node        *Node
+	quorumSince time.Time // when the other voters were first seen to have quorum; zero if they lack it
+	lastReason  string    // the last logged reason for postponing the repair
 }
 
 // maxYield is how long a damaged node lets other damaged nodes restart first. They may never
 // restart: they may have reached their repair limit, or their program may ignore Repairable.
-const maxYield = 2 * damageReminder
+const maxYield = 2 * damageReminderInterval
 
 // source returns a member from which a restart would repair this node now. Otherwise it returns "",
 // and logs each new reason.
 func (p *repairPlan) source(ctx context.Context) string {
 	source, err := p.findSource(ctx)
-	if err != nil && ctx.Err() == nil && err.Error() != p.obstacle {
-		p.obstacle = err.Error()
-		p.node.logger.Warn("the repair of the damaged state is postponed", "reason", p.obstacle)
+	if err != nil && ctx.Err() == nil && err.Error() != p.lastReason {
+		p.lastReason = err.Error()
+		p.node.logger.Warn("the repair of the damaged state is postponed", "reason", p.lastReason)
 	}
 	return source
 }
@@ -210,7 +210,7 @@ func (p *repairPlan) findSource(ctx context.Context) (string, error) {
 		if m.Self || m.Stats == nil || !m.Stats.Ready || m.Stats.Damage != "" {
 			continue
 		}
-		if free, known := n.states.Free(); known && m.Stats.StateSize > free {
+		if free, known := n.stateRoot.Free(); known && m.Stats.StateSize > free {
 			err = errors.New("the disk has no space for a second copy of the state")
 		} else if conn, refused := n.network.Dial(ctx, m.Address, wire.KindRepair); refused == nil { // older versions refuse
 			_ = conn.Close() // only a probe
@@ -223,26 +223,28 @@ func (p *repairPlan) findSource(ctx context.Context) (string, error) {
 // checkQuorum returns an error unless the other voters keep quorum while this node restarts.
 // Damaged nodes restart in address order, so that two of them do not rely on each other for quorum.
 func (p *repairPlan) checkQuorum(members []MemberStatus) error {
-	voters, ready, first := 0, 0, 0
+	voters, ready, damagedAhead := 0, 0, 0
 	for _, m := range members {
 		if !m.Voter {
 			continue
 		}
-		if voters++; m.Self || m.Stats == nil || !m.Stats.Ready {
+		voters++
+		if m.Self || m.Stats == nil || !m.Stats.Ready {
 			continue
 		}
-		if ready++; m.Stats.Damage != "" && m.Address < p.node.address {
-			first++
+		ready++
+		if m.Stats.Damage != "" && m.Address < p.node.address {
+			damagedAhead++
 		}
 	}
 	if ready <= voters/2 {
-		p.yielding = time.Time{}
+		p.quorumSince = time.Time{}
 		return errors.New("the other voters have no quorum without this node")
 	}
-	if p.yielding.IsZero() {
-		p.yielding = time.Now()
+	if p.quorumSince.IsZero() {
+		p.quorumSince = time.Now()
 	}
-	if ready-first <= voters/2 && time.Since(p.yielding) < maxYield {
+	if ready-damagedAhead <= voters/2 && time.Since(p.quorumSince) < maxYield {
 		return errors.New("waiting for another damaged node to restart first")
 	}
 	return nil

@@ -10,26 +10,26 @@ import (
 	"github.com/skiffdb/skiff/internal/node/diskspace"
 )
 
-// diskInterval is how often a node checks its free space, in addition to the checks that the leader
+// spaceCheckInterval is how often a node checks its free space, in addition to the checks that the leader
 // requests.
-const diskInterval = 10 * time.Second
+const spaceCheckInterval = 10 * time.Second
 
 // spaceMonitor reports a node's free disk space, warns when it is low, and truncates the log when
 // it is below the reserve. It is safe for concurrent use.
 type spaceMonitor struct {
-	node  *Node
-	share *diskspace.Share
-	low   atomic.Bool   // DiskLow was emitted, and the disk has not recovered since
-	short chan struct{} // signaled when the free space is below the reserve
+	node         *Node
+	share        *diskspace.Share
+	low          atomic.Bool   // DiskLow was emitted, and the disk has not recovered since
+	belowReserve chan struct{} // signaled when the free space is below the reserve
 }
 
 // newSpaceMonitor returns the monitor of a node whose state is open. The caller must close it.
 func newSpaceMonitor(n *Node) *spaceMonitor {
-	dir := n.states.Path("")
-	if _, known := n.states.Free(); !known {
+	dir := n.stateRoot.Path("")
+	if _, known := n.stateRoot.Free(); !known {
 		dir = ""
 	}
-	return &spaceMonitor{node: n, share: diskspace.NewShare(dir), short: make(chan struct{}, 1)}
+	return &spaceMonitor{node: n, share: diskspace.NewShare(dir), belowReserve: make(chan struct{}, 1)}
 }
 
 func (m *spaceMonitor) close() error {
@@ -40,18 +40,18 @@ func (m *spaceMonitor) close() error {
 // report returns the node's free space and reserve. Both are 0 if the free space is unknown.
 func (m *spaceMonitor) report() diskspace.Report {
 	n := m.node
-	free, known := n.states.Free()
+	free, known := n.stateRoot.Free()
 	if !known || n.options.DiskReserve < 0 {
 		return diskspace.Report{Free: free}
 	}
-	state, step := n.fsm.Store(), n.log.NextGrowth()
+	state, logGrowth := n.fsm.Store(), n.log.NextGrowth()
 	r := diskspace.Report{
-		Free: free, Reserve: diskspace.Reserve(step, state.DiskUsage()),
-		Floor: diskspace.Floor(step, state.Unflushed()), Compaction: state.CompactionSpace(),
+		Free: free, Reserve: diskspace.Reserve(logGrowth, state.DiskUsage()),
+		Floor: diskspace.Floor(logGrowth, state.Unflushed()), Compaction: state.CompactionSpace(),
 	}
-	if own := n.options.DiskReserve; own > 0 { // a small reserve must still leave space for deletions
-		r.Reserve, r.Floor = own, min(r.Floor, own/2)
-		r.Compaction = min(r.Compaction, own*3/4-r.Floor)
+	if configured := n.options.DiskReserve; configured > 0 { // a small reserve must still leave space for deletions
+		r.Reserve, r.Floor = configured, min(r.Floor, configured/2)
+		r.Compaction = min(r.Compaction, configured*3/4-r.Floor)
 	}
 	return m.share.Total(r)
 }
@@ -69,7 +69,7 @@ func (m *spaceMonitor) check() diskspace.Report {
 		m.low.Store(false)
 	}
 	if r.Free < r.Reserve {
-		syncutil.Signal(m.short)
+		syncutil.Signal(m.belowReserve)
 	}
 	return r
 }
@@ -77,13 +77,14 @@ func (m *spaceMonitor) check() diskspace.Report {
 // run checks the free space until the node stops.
 func (m *spaceMonitor) run() {
 	ctx := m.node.life.Context
-	ticker := time.NewTicker(diskInterval)
+	ticker := time.NewTicker(spaceCheckInterval)
 	defer ticker.Stop()
-	for m.check(); ; {
+	m.check()
+	for {
 		select {
 		case <-ticker.C:
 			m.check()
-		case <-m.short:
+		case <-m.belowReserve:
 			m.truncateLog(ctx)
 		case <-ctx.Done():
 			return

@@ -83,7 +83,7 @@ const weakenedElectionDelay = 4
 //   - [ErrNoLeader] if ctx was done before the node could determine whether it is a member.
 //   - An [*OptionError] if d is negative.
 func (n *Node) Weaken(ctx context.Context, d time.Duration) error {
-	return n.wrapNil(ctx, "weaken", n.weaken(ctx, d))
+	return n.wrapIfError(ctx, "weaken", n.weaken(ctx, d))
 }
 
 func (n *Node) weaken(ctx context.Context, d time.Duration) error {
@@ -140,13 +140,13 @@ func (n *Node) awaitMembership(ctx context.Context) error {
 
 // watchWeakness clears the weakened state at the time until, or when a node other than leader and
 // this node is elected. It returns early if ended is closed.
-func (n *Node) watchWeakness(leader string, until time.Time, ended <-chan struct{}) {
+func (n *Node) watchWeakness(oldLeader string, until time.Time, ended <-chan struct{}) {
 	defer n.reporter.stateChanged()
 	timer := time.NewTimer(time.Until(until))
 	defer timer.Stop()
 	for {
 		changed := n.replica.LeaderChanged()
-		if now := n.leader(); now != "" && now != leader && now != n.address {
+		if current := n.leader(); current != "" && current != oldLeader && current != n.address {
 			n.weakness.End(ended)
 		}
 		select {
@@ -161,8 +161,8 @@ func (n *Node) watchWeakness(leader string, until time.Time, ended <-chan struct
 	}
 }
 
-// weakenAt weakens the node at addr, which may be this node.
-func (n *Node) weakenAt(ctx context.Context, addr string, d time.Duration) (err error) {
+// weakenMember weakens the node at addr, which may be this node.
+func (n *Node) weakenMember(ctx context.Context, addr string, d time.Duration) (err error) {
 	defer matchContext(ctx, &err)
 	peer, err := address.Canonical(addr)
 	if err != nil {
@@ -177,7 +177,7 @@ func (n *Node) weakenAt(ctx context.Context, addr string, d time.Duration) (err 
 	}
 	defer done()
 	ms := uint64((max(d, 0) + time.Millisecond - 1).Milliseconds()) // rounds up, because 0 cancels
-	return n.wrapNil(context.Background(), "weaken "+peer, n.replica.Notify(ctx, peer, protocol.MethodWeaken, binary.BigEndian.AppendUint64(nil, ms)))
+	return n.wrapIfError(context.Background(), "weaken "+peer, n.replica.Notify(ctx, peer, protocol.MethodWeaken, binary.BigEndian.AppendUint64(nil, ms)))
 }
 
 func (n *Node) serveWeaken(ctx context.Context, payload []byte) ([]byte, error) {

@@ -37,7 +37,7 @@ func (n *Node) openMembership() (err error) {
 		Level: o.levels.Latest().Number, Version: Version,
 		HeartbeatTimeout: o.HeartbeatTimeout, ElectionTimeout: o.ElectionTimeout, RPCTimeout: o.RPCTimeout,
 		Pause:   session.RetryPolicy{Wait: o.RetryWait}.Pause,
-		Cluster: &n.cluster, Directory: n.volume, Log: n.log, Fence: n.fence, State: n.fsm,
+		Cluster: &n.clusterID, Directory: n.volume, Log: n.log, Fence: n.fence, State: n.fsm,
 		Raft: memberRaft{n.raft, n}, Network: memberNetwork{n}, Node: &memberNode{n: n}, Logger: n.logger,
 	})
 	if errors.Is(err, membership.ErrJoinsItself) {
@@ -61,8 +61,8 @@ func (m memberRaft) ReadApplied(ctx context.Context) (uint64, error) {
 }
 
 func (m memberRaft) Match(peer string) (term, index uint64) {
-	known := m.Transport.Match.Latest(raft.ServerID(peer))
-	return known.Term, known.Index
+	match := m.Transport.Match.Latest(raft.ServerID(peer))
+	return match.Term, match.Index
 }
 
 func (m memberRaft) LatestLeader() (leader string, term uint64) { return m.Transport.LatestLeader() }
@@ -77,19 +77,19 @@ func (m memberRaft) Promised(peer string, stickiness time.Duration) {
 type memberNetwork struct{ n *Node }
 
 func (m memberNetwork) Hello(ctx context.Context, peer string) (membership.Hello, error) {
-	return hello(ctx, m.n.peers, peer, "")
+	return requestHello(ctx, m.n.peers, peer, "")
 }
 
 // HelloToStranger implements membership.Network.
 func (m memberNetwork) HelloToStranger(ctx context.Context, peer string) (membership.Hello, error) {
-	strangers := m.n.network.NewPoolForStrangers()
-	defer strangers.Close()
-	return hello(ctx, strangers, peer, m.n.address)
+	pool := m.n.network.NewPoolForStrangers()
+	defer pool.Close()
+	return requestHello(ctx, pool, peer, m.n.address)
 }
 
-// hello requests a node's Hello. from is normally empty. It is this node's address if this node has
+// requestHello requests a node's Hello. from is normally empty. It is this node's address if this node has
 // data and checks whether peer is in another cluster; see [membership.Bootstrapper.ServeHello].
-func hello(ctx context.Context, peers *rpc.Pool, peer, from string) (h membership.Hello, err error) {
+func requestHello(ctx context.Context, peers *rpc.Pool, peer, from string) (h membership.Hello, err error) {
 	reply, err := peers.Call(ctx, peer, protocol.MethodHello, []byte(from))
 	if err != nil {
 		return h, protocol.DecodeError(err)
@@ -99,8 +99,8 @@ func hello(ctx context.Context, peers *rpc.Pool, peer, from string) (h membershi
 	return h, err
 }
 
-func (m memberNetwork) Status(ctx context.Context, peer string, of membership.Process) (s membership.Status, err error) {
-	return s, m.call(ctx, peer, protocol.MethodMember, of, &s)
+func (m memberNetwork) Status(ctx context.Context, peer string, process membership.Process) (s membership.Status, err error) {
+	return s, m.call(ctx, peer, protocol.MethodMember, process, &s)
 }
 
 // Compare implements membership.Network. It waits for a node that is starting.
@@ -135,8 +135,8 @@ func (m memberNetwork) RequestJoin(ctx context.Context, leader string, p members
 
 // memberNode implements membership.Node, which receives changes of the node's own membership.
 type memberNode struct {
-	n    *Node
-	gone sync.Once // emits Removed once
+	n           *Node
+	removedOnce sync.Once // emits Removed once
 }
 
 func (m *memberNode) Warn(err error, msg string, args ...any) { m.n.warn(err, msg, args...) }
@@ -144,7 +144,7 @@ func (m *memberNode) Changed() {
 	m.n.reporter.stateChanged()
 	m.n.readiness.checkSoon()
 }
-func (m *memberNode) Removed()              { m.gone.Do(func() { m.n.emit(Removed{}) }) }
+func (m *memberNode) Removed()              { m.removedOnce.Do(func() { m.n.emit(Removed{}) }) }
 func (m *memberNode) Diverged(index uint64) { _ = m.n.stopDiverged(index) }
 func (m *memberNode) Fail(err error)        { m.n.life.Fail(err) }
 func (m *memberNode) Failed() bool          { return m.n.life.Failure() != nil }
@@ -160,28 +160,28 @@ func (n *Node) helloNow(ctx context.Context, peer string) (membership.Hello, err
 	n.network.RetryNow(peer)
 	ctx, cancel := context.WithTimeout(ctx, n.options.RPCTimeout)
 	defer cancel()
-	h, err := hello(ctx, n.peers, peer, "")
+	h, err := requestHello(ctx, n.peers, peer, "")
 	if errors.Is(err, wire.ErrConnLost) { // the connection may have been to a previous process
-		h, err = hello(ctx, n.peers, peer, "")
+		h, err = requestHello(ctx, n.peers, peer, "")
 	}
 	return h, err
 }
 
-// permit returns an error if an incoming Raft request must be withheld from raft, or if an outgoing
+// permitRaftRequest returns an error if an incoming Raft request must be withheld from raft, or if an outgoing
 // vote request must not be sent.
-func (n *Node) permit(request any) error {
+func (n *Node) permitRaftRequest(request any) error {
 	me := n.member.Identity()
 	if err := n.member.Permit(request); err != nil {
 		return err
 	}
 	if r, ok := request.(*raft.AppendEntriesRequest); ok {
-		return errors.Join(n.checkBase(r), n.member.RollbackDetector.StopIfReplaced(me, r.Entries))
+		return errors.Join(n.checkSnapshotConflict(r), n.member.RollbackDetector.StopIfReplaced(me, r.Entries))
 	}
 	return nil
 }
 
 // knownClusterID returns the cluster ID, or zero while it is unknown.
-func (n *Node) knownClusterID() wire.ClusterID { return n.cluster.Known() }
+func (n *Node) knownClusterID() wire.ClusterID { return n.clusterID.Known() }
 
 // clusterIDApplied is called by the state machine when it applies the entry that sets the cluster
 // ID.

@@ -46,7 +46,7 @@ func (n *Node) startRaft(context.Context) error {
 	n.admin = n.newAdmin()
 	err := n.raft.Start(consensus.Stores{
 		Network: raftNetwork{
-			network: n.network, progress: n.raft.Progressed, timeout: n.options.RPCTimeout, idle: n.raftIdle(), delay: n.options.LeaderLease / 8,
+			network: n.network, onProgress: n.raft.Progressed, timeout: n.options.RPCTimeout, idleTimeout: n.raftIdleTimeout(), maxHeartbeatDelay: n.options.LeaderLease / 8,
 		},
 		Log: n.log, State: n.fsm, Snapshots: n.snapshots,
 	})
@@ -85,7 +85,7 @@ func (n *Node) initCluster(ctx context.Context) error {
 // raftNode implements consensus.Node, the callbacks from the Raft layer to the node.
 type raftNode struct{ n *Node }
 
-func (r raftNode) Permit(request any) error { return r.n.permit(request) }
+func (r raftNode) Permit(request any) error { return r.n.permitRaftRequest(request) }
 
 func (r raftNode) MayCampaign() error {
 	return r.n.weakness.Check(r.n.raft.Transport.HeardLeader(), weakenedElectionDelay*r.n.options.ElectionTimeout)
@@ -119,14 +119,14 @@ func (r raftNode) AskToCampaign(ctx context.Context, voter string, term uint64) 
 
 func (r raftNode) StateChanged(s raft.RaftState) {
 	r.n.reporter.stateChanged(s)
-	r.n.slow.history.Leader(r.n.raft.Leader() != "") // raft reports no leader change when this node steps down
+	r.n.slowRequests.history.Leader(r.n.raft.Leader() != "") // raft reports no leader change when this node steps down
 	r.n.readiness.checkSoon()
 }
 
 func (r raftNode) LeaderChanged(leader string) {
 	r.n.member.Established() // records that the cluster has had a leader
 	r.n.reporter.leaderChanged(leader)
-	r.n.slow.history.Leader(r.n.raft.Leader() != "")
+	r.n.slowRequests.history.Leader(r.n.raft.Leader() != "")
 	r.n.readiness.checkSoon()
 }
 
@@ -161,11 +161,11 @@ func (r raftNode) Warn(err error, msg string, args ...any) { r.n.warn(err, msg, 
 // timed out. These connections therefore ignore raft's timeout, and fail only when a message makes
 // no progress; see internal/rpc/flowcontrol.
 type raftNetwork struct {
-	network  *rpc.Endpoint
-	progress func(to string) // called when a member acknowledges part of a message
-	timeout  time.Duration   // for the dial, and for a message that makes no progress
-	idle     time.Duration   // time after which an idle connection is closed; 0: never
-	delay    time.Duration   // how long log entries may delay heartbeats on the same link
+	network           *rpc.Endpoint
+	onProgress        func(to string) // called when a member acknowledges part of a message
+	timeout           time.Duration   // for the dial, and for a message that makes no progress
+	idleTimeout       time.Duration   // time after which an idle connection is closed; 0: never
+	maxHeartbeatDelay time.Duration   // how long log entries may delay heartbeats on the same link
 }
 
 func (r raftNetwork) Accept() (net.Conn, error) {
@@ -177,11 +177,11 @@ func (r raftNetwork) Accept() (net.Conn, error) {
 }
 
 func (r raftNetwork) Dial(ctx context.Context, to string) (net.Conn, error) {
-	dial := func() (net.Conn, error) { return r.open(ctx, to, wire.KindRaft, r.timeout) }
-	if r.idle == 0 {
+	dial := func() (net.Conn, error) { return r.dialFlowControlled(ctx, to, wire.KindRaft, r.timeout) }
+	if r.idleTimeout == 0 {
 		return dial()
 	}
-	return rpc.DialIdleClosing(r.idle, dial)
+	return rpc.DialIdleClosing(r.idleTimeout, dial)
 }
 
 // DialProbe implements consensus.ProbeDialer.
@@ -196,17 +196,17 @@ func (r raftNetwork) DialProbe(ctx context.Context, to string) (net.Conn, error)
 // DialSnapshot uses a longer timeout, because the follower sends its last reply only after it has
 // synced the state.
 func (r raftNetwork) DialSnapshot(ctx context.Context, to string) (net.Conn, error) {
-	return r.open(ctx, to, wire.KindSnapshot, snapshot.StallTimeout)
+	return r.dialFlowControlled(ctx, to, wire.KindSnapshot, snapshot.StallTimeout)
 }
 
-// open dials a flow-controlled connection for large messages. The connection fails if a message
+// dialFlowControlled dials a flow-controlled connection for large messages. The connection fails if a message
 // makes no progress for stallTimeout.
-func (r raftNetwork) open(ctx context.Context, to string, kind wire.Kind, stallTimeout time.Duration) (net.Conn, error) {
+func (r raftNetwork) dialFlowControlled(ctx context.Context, to string, kind wire.Kind, stallTimeout time.Duration) (net.Conn, error) {
 	c, err := r.network.Dial(ctx, to, kind)
 	if err != nil {
 		return nil, err
 	}
-	return flowcontrol.Sender(c, stallTimeout, r.delay, func() { r.progress(to) }), nil
+	return flowcontrol.Sender(c, stallTimeout, r.maxHeartbeatDelay, func() { r.onProgress(to) }), nil
 }
 
 func (r raftNetwork) Disconnect() { r.network.Disconnect() }
@@ -221,9 +221,9 @@ func decodeMembers(data []byte) ([]statemachine.Member, error) {
 	return members, err
 }
 
-// committed returns the highest index that this node knows to be committed, because it has applied
+// committedIndex returns the highest index that this node knows to be committed, because it has applied
 // the entry or is about to. No leader may have different entries up to this index.
-func (n *Node) committed() uint64 { return max(n.fsm.Applied(), n.raft.AppliedIndex()) }
+func (n *Node) committedIndex() uint64 { return max(n.fsm.Applied(), n.raft.AppliedIndex()) }
 
 // stopDiverged stops the node because it has applied an entry, at index or before, that a majority
 // does not have.
@@ -248,16 +248,16 @@ func (n *Node) recordDivergence(failure error) {
 // different entries. The node detects that case by querying the leader; see
 // [membership.RollbackDetector.MayFollow].
 func (n *Node) mayTruncate(first uint64) error {
-	if first <= n.committed() {
+	if first <= n.committedIndex() {
 		return fmt.Errorf("log entry %d is committed, but the leader has a different entry at that index", first)
 	}
 	return nil
 }
 
-// checkBase applies mayTruncate to an AppendEntries request whose previous entry conflicts with the
+// checkSnapshotConflict applies mayTruncate to an AppendEntries request whose previous entry conflicts with the
 // snapshot at which this node's log starts. Without this check, raft would request earlier entries
 // forever.
-func (n *Node) checkBase(r *raft.AppendEntriesRequest) error {
+func (n *Node) checkSnapshotConflict(r *raft.AppendEntriesRequest) error {
 	if r.Term >= n.raft.CurrentTerm() && n.log.ContradictsBase(r.PrevLogEntry, r.PrevLogTerm) {
 		return n.mayTruncate(r.PrevLogEntry)
 	}

@@ -21,10 +21,10 @@ import (
 // readiness tracks whether the cluster is usable from this node, and emits Ready and NotReady. It
 // is safe for concurrent use.
 type readiness struct {
-	ctx    context.Context // the node's context
-	emit   func(Event)
-	checks *syncutil.Coalescer[struct{}] // concurrent callers share one check
-	due    chan struct{}                 // signaled when watchReady should check again
+	ctx      context.Context // the node's context
+	emit     func(Event)
+	checks   *syncutil.Coalescer[struct{}] // concurrent callers share one check
+	checkDue chan struct{}                 // signaled when watchReady should check again
 
 	grace time.Duration // how long a leader change may take before NotReady is emitted
 
@@ -44,7 +44,7 @@ func (e *incompleteError) Unwrap() error { return e.error }
 // newReadiness returns a node's readiness tracker. reason returns why the node is not ready, or nil
 // if it is ready. During a leader change, a ready node stays ready for the duration grace.
 func newReadiness(l *lifecycle.Life, grace time.Duration, reason func(context.Context) error, emit func(Event)) *readiness {
-	r := &readiness{ctx: l.Context, grace: grace, emit: emit, due: make(chan struct{}, 1)}
+	r := &readiness{ctx: l.Context, grace: grace, emit: emit, checkDue: make(chan struct{}, 1)}
 	r.checks = syncutil.NewCoalescer(l.Context, &l.Tasks, contextError, func(ctx context.Context) (struct{}, error) {
 		err := reason(ctx)
 		r.report(err)
@@ -61,7 +61,7 @@ func (r *readiness) check(ctx context.Context) error {
 
 // checkSoon makes watchReady check again. It does not block.
 func (r *readiness) checkSoon() {
-	syncutil.Signal(r.due)
+	syncutil.Signal(r.checkDue)
 }
 
 // report records the result of a check, and emits an event if the readiness has changed. reason is
@@ -93,8 +93,8 @@ func isLeaderChange(reason error) bool {
 	return behind || errors.Is(reason, ErrNoLeader)
 }
 
-// reported returns the last reported readiness.
-func (r *readiness) reported() bool {
+// isReady returns the last reported readiness.
+func (r *readiness) isReady() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.ready
@@ -123,7 +123,7 @@ func (n *Node) WaitReady(ctx context.Context) (err error) {
 	}
 	defer done()
 	var incomplete *incompleteError // the most recent reason, if it is of this type
-	late := ctx.Err() != nil
+	alreadyDone := ctx.Err() != nil
 	for try := 0; ; try++ {
 		changed := n.replica.LeaderChanged()
 		if err := n.member.Bootstrapper.Problem(); err != nil {
@@ -144,7 +144,7 @@ func (n *Node) WaitReady(ctx context.Context) (err error) {
 				n.warn(n.waitingFor(), "WaitReady timed out, and the node is still catching up")
 				return nil
 			}
-			if late && n.leader() != "" {
+			if alreadyDone && n.leader() != "" {
 				return n.wrap("wait until ready", nil, stop)
 			}
 			if errors.Is(err, ErrNoLeader) {
@@ -164,28 +164,28 @@ func (n *Node) watchReady() {
 		defer ticker.Stop()
 		tick = ticker.C
 	}
-	var again <-chan time.Time
+	var retry <-chan time.Time
 	changed := n.replica.LeaderChanged()
 	pause := firstReadyPause
 	for {
 		select {
-		case <-n.readiness.due:
+		case <-n.readiness.checkDue:
 			pause = firstReadyPause
 		case <-changed: // also fires when this node becomes ready to lead
 			pause = firstReadyPause
 		case <-tick:
-		case <-again:
+		case <-retry:
 		case <-n.life.Context.Done():
 			n.readiness.report(n.life.Context.Err())
 			return
 		}
-		again, changed = nil, n.replica.LeaderChanged()
+		retry, changed = nil, n.replica.LeaderChanged()
 		err := n.readiness.check(n.life.Context)
 		if _, incomplete := errors.AsType[*incompleteError](err); incomplete {
-			again = time.After(n.options.HeartbeatTimeout / 10)
-			n.agreesWithLeader(n.life.Context) // a diverged node may never catch up
-		} else if err != nil || !n.agreesWithLeader(n.life.Context) {
-			again = time.After(min(pause, n.options.HeartbeatTimeout))
+			retry = time.After(n.options.HeartbeatTimeout / 10)
+			n.compareWithLeader(n.life.Context) // a diverged node may never catch up
+		} else if err != nil || !n.compareWithLeader(n.life.Context) {
+			retry = time.After(min(pause, n.options.HeartbeatTimeout))
 			pause = min(2*pause, n.options.HeartbeatTimeout)
 		}
 	}
@@ -196,11 +196,11 @@ func (n *Node) watchReady() {
 // HeartbeatTimeout.
 const firstReadyPause = 2 * time.Millisecond
 
-// agreesWithLeader compares this node's history with the leader's by requesting a read index, so
+// compareWithLeader compares this node's history with the leader's by requesting a read index, so
 // that even an idle node detects divergence. If the histories differ, the node stops; see
 // [ErrDiverged]. The result reports whether the comparison was possible: a leader replies only
 // after it has confirmed its leadership.
-func (n *Node) agreesWithLeader(ctx context.Context) bool {
+func (n *Node) compareWithLeader(ctx context.Context) bool {
 	index, err := n.replica.TryReadIndex(ctx, replica.ByHeartbeats)
 	if err != nil || n.fsm.Applied() >= index {
 		return err == nil
@@ -215,10 +215,10 @@ func (n *Node) agreesWithLeader(ctx context.Context) bool {
 	return false
 }
 
-// notReady returns why this node is not ready, or nil if it is ready; see [Node.WaitReady]. Having
+// notReadyReason returns why this node is not ready, or nil if it is ready; see [Node.WaitReady]. Having
 // a leader implies quorum: raft forgets a leader that sends no heartbeats, and a leader without
 // quorum steps down. ReadyVoters can require more than a quorum.
-func (n *Node) notReady(ctx context.Context) error {
+func (n *Node) notReadyReason(ctx context.Context) error {
 	if err := n.raft.Hung(); err != nil {
 		return err
 	}
@@ -236,7 +236,7 @@ func (n *Node) notReady(ctx context.Context) error {
 		if want == 0 {
 			return nil
 		}
-		reached, err := n.askReach(ctx, leader)
+		reached, err := n.askReachedVoters(ctx, leader)
 		return check(leader, reached, err)
 	})
 	if err != nil {
@@ -252,8 +252,8 @@ func (n *Node) notReady(ctx context.Context) error {
 	return err
 }
 
-// askReach asks the leader, which is another node, how many voters it reaches.
-func (n *Node) askReach(ctx context.Context, leader string) (int, error) {
+// askReachedVoters asks the leader, which is another node, how many voters it reaches.
+func (n *Node) askReachedVoters(ctx context.Context, leader string) (int, error) {
 	ctx, cancel := context.WithTimeout(ctx, n.options.RPCTimeout)
 	defer cancel()
 	reply, err := n.peers.Call(ctx, leader, protocol.MethodReach, nil)
@@ -266,7 +266,7 @@ func (n *Node) askReach(ctx context.Context, leader string) (int, error) {
 	return int(binary.BigEndian.Uint32(reply)), nil
 }
 
-func (n *Node) serveReach(context.Context, []byte) ([]byte, error) {
+func (n *Node) serveReachedVoters(context.Context, []byte) ([]byte, error) {
 	reached, err := n.reachedVoters()
 	return binary.BigEndian.AppendUint32(nil, uint32(reached)), err
 }
@@ -300,33 +300,33 @@ func (n *Node) catchUpProgress() string {
 	for _, t := range n.snapshotTransfers() {
 		if t.Receiving {
 			total := max(t.Total, t.Bytes)
-			return fmt.Sprintf("it has received %d of about %d MiB%s", t.Bytes>>20, total>>20, n.readiness.eta.left(t.Bytes, total))
+			return fmt.Sprintf("it has received %d of about %d MiB%s", t.Bytes>>20, total>>20, n.readiness.eta.remaining(t.Bytes, total))
 		}
 	}
 	done, total := behind.Applied-behind.First, behind.Last-behind.First
-	return fmt.Sprintf("it has applied %d of %d log entries%s", done, total, n.readiness.eta.left(int64(done), int64(total)))
+	return fmt.Sprintf("it has applied %d of %d log entries%s", done, total, n.readiness.eta.remaining(int64(done), int64(total)))
 }
 
 // etaEstimator estimates the remaining time of a task from its average rate so far. The zero value
 // is ready for use. It is safe for concurrent use.
 type etaEstimator struct {
-	mu          sync.Mutex
-	since       time.Time
-	from, total int64
+	mu               sync.Mutex
+	startTime        time.Time
+	startDone, total int64
 }
 
-// left returns the estimate as a suffix for a progress message, or "" while there is no estimate. A
+// remaining returns the estimate as a suffix for a progress message, or "" while there is no estimate. A
 // different total counts as a new task, and resets the estimator.
-func (p *etaEstimator) left(done, total int64) string {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if total != p.total || done < p.from {
-		p.since, p.from, p.total = time.Now(), done, total
+func (e *etaEstimator) remaining(done, total int64) string {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if total != e.total || done < e.startDone {
+		e.startTime, e.startDone, e.total = time.Now(), done, total
 	}
-	if done == p.from {
+	if done == e.startDone {
 		return ""
 	}
-	left := time.Duration(float64(time.Since(p.since)) / float64(done-p.from) * float64(total-done))
+	left := time.Duration(float64(time.Since(e.startTime)) / float64(done-e.startDone) * float64(total-done))
 	return fmt.Sprintf(", and needs %v more at this speed", max(left.Round(time.Second), time.Second))
 }
 
@@ -335,8 +335,8 @@ func (p *etaEstimator) left(done, total int64) string {
 func (n *Node) warnWhileWaiting() {
 	var reminder membership.WaitLogLimiter
 	for range syncutil.Every(n.life.Context, 2*n.options.ElectionTimeout) {
-		if n.readiness.reported() || !n.life.IsRunning() {
-			if reminder.Stop() && n.readiness.reported() {
+		if n.readiness.isReady() || !n.life.IsRunning() {
+			if reminder.Stop() && n.readiness.isReady() {
 				n.logger.Info("ready", "leader", n.leader())
 			}
 		} else if err := n.waitingFor(); reminder.Due(err.Error()) {

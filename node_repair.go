@@ -22,10 +22,10 @@ const repairBackoff = time.Hour
 // recordedDamage is corruption that an earlier run of the node recorded in the data directory.
 type recordedDamage string
 
-var errRecorded = errors.New("found by an earlier run")
+var errRecordedDamage = errors.New("found by an earlier run")
 
 func (d recordedDamage) Error() string   { return string(d) }
-func (d recordedDamage) Unwrap() []error { return []error{storage.ErrCorrupt, errRecorded} }
+func (d recordedDamage) Unwrap() []error { return []error{storage.ErrCorrupt, errRecordedDamage} }
 
 // repairer replaces a corrupt state store with a copy from another member while the node starts. It
 // also sends this node's state to members that repair themselves.
@@ -106,7 +106,7 @@ func (r *repairer) damageAtStart(loadErr error) *stateDamage {
 func (r *repairer) newRepair() *repair.Repair {
 	n := r.node
 	job := &repair.Repair{
-		Volume: n.volume, Root: n.states, Log: n.log, StateOptions: n.options.StateOptions, Dial: r.dial,
+		Volume: n.volume, Root: n.stateRoot, Log: n.log, StateOptions: n.options.StateOptions, Dial: r.dial,
 		Load: func(s *storage.Store) error {
 			_, err := newStateMachine(s, statemachine.Config{Levels: n.options.levels})
 			return err

@@ -40,11 +40,11 @@ var nodeRequests = protocol.Table[*Node]{
 	protocol.MethodHello:    (*Node).serveHello,
 	protocol.MethodNotice:   (*Node).serveNotice,
 	protocol.MethodClock:    (*Node).serveClock,
-	protocol.MethodReach:    (*Node).serveReach,
+	protocol.MethodReach:    (*Node).serveReachedVoters,
 	protocol.MethodStatus:   protocol.Typed(protocol.NoRequest((*Node).serveStatus)),
-	protocol.MethodAdmit:    protocol.Typed((*Node).admit),
-	protocol.MethodMember:   protocol.Typed((*Node).memberStatus),
-	protocol.MethodCompare:  protocol.Typed((*Node).compareLog),
+	protocol.MethodAdmit:    protocol.Typed((*Node).serveAdmit),
+	protocol.MethodMember:   protocol.Typed((*Node).serveMemberStatus),
+	protocol.MethodCompare:  protocol.Typed((*Node).serveCompare),
 	protocol.MethodHistory:  protocol.Typed((*Node).serveHistory),
 	protocol.MethodChange:   protocol.Typed(protocol.NoReply((*Node).serveChange)),
 	protocol.MethodHung:     (*Node).serveHung,
@@ -74,7 +74,7 @@ func (n *Node) serveClock(context.Context, []byte) ([]byte, error) {
 
 func (n *Node) serveStatus(context.Context) (*status, error) { return n.status(), nil }
 
-func (n *Node) admit(ctx context.Context, p membership.Process) (storage.Position, error) {
+func (n *Node) serveAdmit(ctx context.Context, p membership.Process) (storage.Position, error) {
 	return n.admin.Admit(ctx, p)
 }
 
@@ -91,11 +91,11 @@ func (n *Node) serveChange(ctx context.Context, c membership.Change) error {
 	return n.admin.Apply(ctx, c)
 }
 
-func (n *Node) memberStatus(ctx context.Context, p membership.Process) (membership.Status, error) {
+func (n *Node) serveMemberStatus(ctx context.Context, p membership.Process) (membership.Status, error) {
 	return n.member.StatusOf(ctx, p)
 }
 
-func (n *Node) compareLog(_ context.Context, e membership.Entry) (membership.Comparison, error) {
+func (n *Node) serveCompare(_ context.Context, e membership.Entry) (membership.Comparison, error) {
 	_, err := n.raft.Term()
 	return n.member.RollbackDetector.ServeCompare(e, err == nil)
 }

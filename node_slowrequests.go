@@ -84,9 +84,9 @@ func (s *slowRequestReporter) report(r database.SlowRequest) {
 		log = log.With("err", r.Err)
 	}
 	log.Warn("slow request")
-	shown := times
-	shown.Error = "" // the error can contain a key, and every role may read Stats
-	s.last.Store(&slowRequest{shown, time.Now()})
+	redacted := times
+	redacted.Error = "" // the error can contain a key, and every role may read Stats
+	s.last.Store(&slowRequest{redacted, time.Now()})
 	s.emit(SlowRequest{Times: times, Others: others})
 }
 

@@ -56,7 +56,7 @@ func (n *Node) stop(ctx context.Context) {
 	n.prepareToStop(ctx)
 	n.life.Change(lifecycle.HandingOver, lifecycle.Stopping)
 	n.life.Drain(ctx, n.options.RPCTimeout)
-	err := n.wrapNil(ctx, "stop", n.close())
+	err := n.wrapIfError(ctx, "stop", n.close())
 	n.logger.Info("stopped")
 	n.logHandler.Flush(time.Second)
 	n.life.Close(err)
@@ -180,9 +180,9 @@ func classifyFailure(failure error) error {
 	return fmt.Errorf("%w: %w", ErrFailed, failure)
 }
 
-// failMuted is like [lifecycle.Life.Fail], for an error that also terminates one of raft's
+// failAndMuteRaft is like [lifecycle.Life.Fail], for an error that also terminates one of raft's
 // goroutines, possibly the main goroutine. raft may then stop responding to calls.
-func (n *Node) failMuted(err error) {
+func (n *Node) failAndMuteRaft(err error) {
 	n.life.Fail(err)
 	n.raft.Mute()
 }

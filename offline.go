@@ -147,18 +147,18 @@ type RecoverReport struct {
 // different format; [ErrCorrupt]; and [ErrNotMember] if there is neither a log nor a state, or the
 // node was never a member.
 func Recover(ctx context.Context, dir string) (RecoverReport, error) {
-	address, done, err := offline.Recover(ctx, dir, newRaftFSM)
+	address, recovery, err := offline.Recover(ctx, dir, newRaftFSM)
 	if err != nil {
 		return RecoverReport{}, offlineError(ctx, "recover "+dir, err)
 	}
-	return recoverReport(dir, address, done), nil
+	return recoverReport(dir, address, recovery), nil
 }
 
-func recoverReport(dir, address string, done datadir.Recovery) RecoverReport {
+func recoverReport(dir, address string, recovery datadir.Recovery) RecoverReport {
 	return RecoverReport{
 		Dir: dir, Address: address,
-		ClusterID: done.ClusterID, OldClusterID: done.OldClusterID, OldMembers: done.Members,
-		LastIndex: done.Last(), LastTerm: done.LastTerm, AppliedIndex: done.Applied, Unapplied: done.Unapplied,
+		ClusterID: recovery.ClusterID, OldClusterID: recovery.OldClusterID, OldMembers: recovery.Members,
+		LastIndex: recovery.Last(), LastTerm: recovery.LastTerm, AppliedIndex: recovery.Applied, Unapplied: recovery.Unapplied,
 	}
 }
 
@@ -196,14 +196,14 @@ type RelocateReport struct {
 // an [*OptionError] if the moves are invalid.
 func Relocate(ctx context.Context, dir string, moves map[string]string) (RelocateReport, error) {
 	m, err := offline.ParseMoves(moves)
-	var done datadir.Relocation
+	var relocation datadir.Relocation
 	if err == nil {
-		done, err = offline.Relocate(ctx, dir, m)
+		relocation, err = offline.Relocate(ctx, dir, m)
 	}
 	if err != nil {
 		return RelocateReport{}, offlineError(ctx, "relocate "+dir, err)
 	}
-	return RelocateReport{Dir: dir, Address: done.Address, Members: done.Members, ClusterID: done.ClusterID}, nil
+	return RelocateReport{Dir: dir, Address: relocation.Address, Members: relocation.Members, ClusterID: relocation.ClusterID}, nil
 }
 
 // offlineError converts an error of package offline to an *Error that matches the public sentinel

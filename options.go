@@ -511,7 +511,8 @@ func (o *Options) validateLocation() error {
 	}
 	size := 0
 	for name, value := range o.Tags {
-		if size += len(name) + len(value); name == "" {
+		size += len(name) + len(value)
+		if name == "" {
 			return &OptionError{"Tags", "must not have an empty name"}
 		}
 	}

@@ -213,11 +213,11 @@ func (n *Node) placementPlan() *PlacementPlan {
 	if !set {
 		return nil
 	}
-	votes := map[string]bool{}
+	isVoter := map[string]bool{}
 	for _, m := range n.memberList() {
-		votes[m.Address] = m.Voter
+		isVoter[m.Address] = m.Voter
 	}
-	p := n.controller.Plan(policy, votes)
+	p := n.placementController.Plan(policy, isVoter)
 	return &PlacementPlan{Change: string(p.Kind), Address: p.Address, Reason: p.Reason, Degraded: p.Degraded, Waiting: p.Waiting, Lost: p.Lost}
 }
 

@@ -30,7 +30,7 @@ func (n *Node) Snapshot(ctx context.Context) (err error) {
 		return n.wrap("snapshot", nil, err)
 	}
 	defer done()
-	return n.wrapNil(context.Background(), "snapshot", n.raft.Snapshot(ctx))
+	return n.wrapIfError(context.Background(), "snapshot", n.raft.Snapshot(ctx))
 }
 
 // SnapshotTransfer describes a snapshot transfer in progress. The leader sends a snapshot to a
@@ -69,8 +69,8 @@ type snapshotStore struct {
 	transfers *snapshot.Transfers
 	emit      func(Event)
 
-	mu       sync.Mutex
-	accepted map[string][]byte // tokens of received snapshots, by raft's snapshot ID
+	mu             sync.Mutex
+	receivedTokens map[string][]byte // tokens of received snapshots, by raft's snapshot ID
 }
 
 // newSnapshotStore returns the store for the snapshots of c.Machine.
@@ -96,7 +96,7 @@ func (s *snapshotStore) take() markerSnapshot {
 // Persist syncs the state to disk and writes the marker. Entries may be applied concurrently; the
 // marker does not cover them.
 func (m markerSnapshot) Persist(to raft.SnapshotSink) error {
-	s, ok := to.(*sink)
+	s, ok := to.(*snapshotSink)
 	if !ok {
 		return fmt.Errorf("cannot persist a snapshot to a sink of type %T", to)
 	}
@@ -114,9 +114,9 @@ func (m markerSnapshot) Persist(to raft.SnapshotSink) error {
 // Release implements raft.FSMSnapshot; there is nothing to release.
 func (markerSnapshot) Release() {}
 
-// sink implements raft.SnapshotSink. raft uses it in two ways: Persist sets the marker and
+// snapshotSink implements raft.SnapshotSink. raft uses it in two ways: Persist sets the marker and
 // writes nothing, and a snapshot transfer writes its token.
-type sink struct {
+type snapshotSink struct {
 	store  *snapshotStore
 	id     string
 	marker storage.Marker
@@ -124,32 +124,32 @@ type sink struct {
 }
 
 // Create implements raft.SnapshotStore.
-func (s *snapshotStore) Create(_ raft.SnapshotVersion, index, term uint64, c raft.Configuration, cIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
-	return &sink{store: s, id: fmt.Sprintf("%d-%d-%s", term, index, rand.Text()), marker: storage.Marker{
+func (s *snapshotStore) Create(_ raft.SnapshotVersion, index, term uint64, c raft.Configuration, configIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
+	return &snapshotSink{store: s, id: fmt.Sprintf("%d-%d-%s", term, index, rand.Text()), marker: storage.Marker{
 		Position:      storage.Position{Index: index, Term: term},
-		Configuration: storage.Configuration{Index: cIndex, Data: raft.EncodeConfiguration(c)},
+		Configuration: storage.Configuration{Index: configIndex, Data: raft.EncodeConfiguration(c)},
 	}}, nil
 }
 
-func (s *sink) ID() string { return s.id }
+func (s *snapshotSink) ID() string { return s.id }
 
-func (s *sink) Write(b []byte) (int, error) {
+func (s *snapshotSink) Write(b []byte) (int, error) {
 	if s.token.Len()+len(b) > consensus.MaxToken {
 		return 0, errors.New("raft must carry the token of a snapshot, not data")
 	}
 	return s.token.Write(b)
 }
 
-func (s *sink) Close() error {
+func (s *snapshotSink) Close() error {
 	if s.token.Len() > 0 {
 		s.store.mu.Lock()
 		defer s.store.mu.Unlock()
-		s.store.accepted = map[string][]byte{s.id: s.token.Bytes()}
+		s.store.receivedTokens = map[string][]byte{s.id: s.token.Bytes()}
 	}
 	return nil
 }
 
-func (s *sink) Cancel() error { return nil }
+func (s *snapshotSink) Cancel() error { return nil }
 
 // List implements raft.SnapshotStore. It returns the marker of the current state.
 func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
@@ -186,10 +186,10 @@ func snapshotMeta(id string, m storage.Marker) (*raft.SnapshotMeta, error) {
 // the follower needs afterwards.
 func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	s.mu.Lock()
-	token, accepted := s.accepted[id]
-	delete(s.accepted, id)
+	token, received := s.receivedTokens[id]
+	delete(s.receivedTokens, id)
 	s.mu.Unlock()
-	if accepted {
+	if received {
 		return &raft.SnapshotMeta{ID: id, Size: int64(len(token))}, io.NopCloser(bytes.NewReader(token)), nil
 	}
 	out, err := s.transfers.Open()
@@ -200,19 +200,19 @@ func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 	if err != nil {
 		return nil, nil, errors.Join(err, out.Close())
 	}
-	return meta, outgoing{out}, nil
+	return meta, outgoingSnapshot{out}, nil
 }
 
-// outgoing is a snapshot to send. It implements consensus.Snapshot.
-type outgoing struct{ *snapshot.Outgoing }
+// outgoingSnapshot is a snapshot to send. It implements consensus.Snapshot.
+type outgoingSnapshot struct{ *snapshot.Outgoing }
 
 // Read is not used, because consensus.Transport sends the snapshot by itself.
-func (outgoing) Read([]byte) (int, error) {
+func (outgoingSnapshot) Read([]byte) (int, error) {
 	return 0, errors.New("only skiff's own transport sends a snapshot")
 }
 
 // TakeHold implements consensus.Snapshot.
-func (o outgoing) TakeHold() consensus.Hold { return o.Outgoing.TakeHold() }
+func (o outgoingSnapshot) TakeHold() consensus.Hold { return o.Outgoing.TakeHold() }
 
 // restore replaces the state with a received snapshot. raft calls it on its FSM goroutine, while
 // its main goroutine waits.

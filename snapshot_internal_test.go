@@ -180,7 +180,7 @@ func TestSentSnapshotHasItsOwnMetadata(t *testing.T) {
 		}
 		meta, src, err := i.snapshots.Open("any")
 		require.NoError(t, err)
-		m := src.(outgoing).Marker
+		m := src.(outgoingSnapshot).Marker
 		if meta.Index != test.want.Index || meta.Term != test.want.Term || m.Position != test.want || m.Applied != 7 || meta.ID != "any" || meta.ConfigurationIndex != 1 || len(meta.Configuration.Servers) != 2 {
 			t.Errorf("%s: raft gets the metadata %+v, the follower the marker %+v", test.name, meta, m)
 		}
@@ -221,7 +221,7 @@ func TestSnapshotTokenIsUsedOnce(t *testing.T) {
 	require.NoError(t, r.Close())
 	_, r, err = i.snapshots.Open(s.ID())
 	require.NoError(t, err)
-	if _, ok := r.(outgoing); !ok {
+	if _, ok := r.(outgoingSnapshot); !ok {
 		t.Errorf("the second Open returned a %T", r)
 	}
 	require.NoError(t, r.Close())
@@ -233,7 +233,7 @@ func TestSnapshotTokenIsUsedOnce(t *testing.T) {
 	require.NoError(t, cancelled.Cancel())
 	_, r, err = i.snapshots.Open(cancelled.ID())
 	require.NoError(t, err)
-	if _, ok := r.(outgoing); !ok {
+	if _, ok := r.(outgoingSnapshot); !ok {
 		t.Errorf("Open of a canceled sink returned a %T", r)
 	}
 	require.NoError(t, r.Close())

@@ -153,13 +153,13 @@ func (n *Node) Stats() Stats {
 	s := Stats{
 		Address: n.address, State: n.State(), LogStore: n.options.LogStore,
 		Writes: writeStatsOf(n.database.Counters), Reads: readStatsOf(n.database.Counters),
-		Damage:         n.damage.text(),
+		Damage:         n.damage.description(),
 		LogDropped:     n.logHandler.Dropped(),
 		Views:          viewStatsOf(n.database),
 		Watches:        n.database.Feed.Watchers(),
 		Clients:        ClientStats{Denied: n.database.Counters.Denied.Load()},
 		SupportedLevel: n.options.levels.Latest().Number,
-		SlowRequest:    n.slow.latest(),
+		SlowRequest:    n.slowRequests.latest(),
 		Region:         n.options.Region, Zone: n.options.Zone, Tags: n.options.Tags,
 		Placed:  n.placementChanges.Load(),
 		Version: Version, GoVersion: goVersion(), Uptime: n.life.Uptime(),
@@ -174,7 +174,8 @@ func (n *Node) Stats() Stats {
 	}
 	s.Term = n.raft.CurrentTerm()
 	s.Leader = n.leader()
-	if s.Ready = n.readiness.reported(); !s.Ready {
+	s.Ready = n.readiness.isReady()
+	if !s.Ready {
 		s.WaitingFor = n.waitingFor().Error()
 	}
 	s.Peers = n.memberList()

@@ -25,12 +25,12 @@ var ErrNotBackup = backup.ErrNotBackup
 // or the error of ctx or r.
 func Verify(ctx context.Context, r io.Reader) (skiff.BackupReport, error) {
 	var report skiff.BackupReport
-	b, err := backup.NewReader(reader{ctx, r})
+	backupReader, err := backup.NewReader(contextReader{ctx, r})
 	if err != nil {
 		return report, wrap("verify backup", err)
 	}
 	for err == nil {
-		err = b.Next(func(key, _ []byte) error {
+		err = backupReader.Next(func(key, _ []byte) error {
 			if keyspace.Users.Has(key) {
 				report.Keys++
 			}
@@ -40,19 +40,19 @@ func Verify(ctx context.Context, r io.Reader) (skiff.BackupReport, error) {
 	if !errors.Is(err, io.EOF) {
 		return skiff.BackupReport{}, wrap("verify backup", err)
 	}
-	m := &b.Manifest
+	m := &backupReader.Manifest
 	report.ClusterID, report.Version, report.Time = m.ClusterID, m.Index, time.UnixMicro(m.Made)
 	return report, nil
 }
 
-// reader is an io.Reader that fails once its context is done.
-type reader struct {
+// contextReader is an io.Reader that fails once its context is done.
+type contextReader struct {
 	ctx context.Context
 	r   io.Reader
 }
 
 // Read implements io.Reader.
-func (r reader) Read(b []byte) (int, error) {
+func (r contextReader) Read(b []byte) (int, error) {
 	if r.ctx.Err() != nil {
 		return 0, errs.ContextCause(r.ctx)
 	}

@@ -8,8 +8,8 @@ import (
 	"os"
 )
 
-// replace renames dir to path, which must be missing or an empty directory.
-func replace(dir, path string) error {
+// replaceDir renames dir to path, which must be missing or an empty directory.
+func replaceDir(dir, path string) error {
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

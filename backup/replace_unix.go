@@ -9,9 +9,9 @@ import (
 	"syscall"
 )
 
-// replace atomically renames dir to path, which must be missing or an empty directory. [os.Rename]
+// replaceDir atomically renames dir to path, which must be missing or an empty directory. [os.Rename]
 // would refuse to replace a directory.
-func replace(dir, path string) error {
+func replaceDir(dir, path string) error {
 	err := syscall.Rename(dir, path)
 	switch {
 	case err == nil:

@@ -47,31 +47,31 @@ func Restore(ctx context.Context, r io.Reader, address, dir string) (RestoreRepo
 	return report, wrap("restore "+dir, err)
 }
 
-func restore(ctx context.Context, r io.Reader, at, dir string) (report RestoreReport, err error) {
-	at, err = address.Canonical(at)
+func restore(ctx context.Context, r io.Reader, addr, dir string) (report RestoreReport, err error) {
+	addr, err = address.Canonical(addr)
 	if err != nil {
 		return report, &skiff.OptionError{Field: "address", Reason: err.Error()}
 	}
-	b, err := backup.NewReader(reader{ctx, r})
+	backupReader, err := backup.NewReader(contextReader{ctx, r})
 	if err != nil {
 		return report, err
 	}
-	s, err := openStaging(dir)
+	stage, err := openStaging(dir)
 	if err != nil {
 		return report, err
 	}
-	defer func() { err = errors.Join(err, s.close()) }()
-	if err := offline.Restore(ctx, s.data(), at, b); err != nil {
+	defer func() { err = errors.Join(err, stage.close()) }()
+	if err := offline.Restore(ctx, stage.dataDir(), addr, backupReader); err != nil {
 		return report, err
 	}
-	report = RestoreReport{Dir: s.target, Address: at, Version: b.Manifest.Index, Links: []string{}, Mirrors: []string{}}
-	if err := report.detach(ctx, s.data()); err != nil {
+	report = RestoreReport{Dir: stage.target, Address: addr, Version: backupReader.Manifest.Index, Links: []string{}, Mirrors: []string{}}
+	if err := report.detach(ctx, stage.dataDir()); err != nil {
 		return report, fmt.Errorf("start the restored node: %w", err)
 	}
-	if err := datadir.SetUntried(s.data()); err != nil {
+	if err := datadir.SetUntried(stage.dataDir()); err != nil {
 		return report, err
 	}
-	return report, s.finish()
+	return report, stage.finish()
 }
 
 // detach pauses the restored cluster's links and mirrors, and keeps link partners from mistaking it

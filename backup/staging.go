@@ -16,7 +16,7 @@ import (
 // until close.
 type staging struct {
 	target, path string
-	old          fs.FileInfo // the target if it is an existing empty directory, otherwise nil
+	oldTarget    fs.FileInfo // the target if it is an existing empty directory, otherwise nil
 	lock         *flock.Flock
 }
 
@@ -31,17 +31,17 @@ func openStaging(dir string) (*staging, error) {
 		target = real
 	}
 	s := &staging{target: target, path: target + ".restoring"}
-	s.old, err = os.Lstat(target)
+	s.oldTarget, err = os.Lstat(target)
 	if err == nil {
-		if !s.old.IsDir() {
+		if !s.oldTarget.IsDir() {
 			return nil, fmt.Errorf("%w: %s is not a directory", fs.ErrExist, target)
 		}
 		if entries, err := os.ReadDir(target); err != nil || len(entries) > 0 {
-			return nil, s.explain(err)
+			return nil, s.explainUnusableTarget(err)
 		}
 	}
 	if err := datadir.MakeDir(s.path); err != nil {
-		return nil, s.explain(err)
+		return nil, s.explainUnusableTarget(err)
 	}
 	s.lock = flock.New(filepath.Join(s.path, "LOCK"))
 	locked, err := s.lock.TryLock()
@@ -61,30 +61,30 @@ func openStaging(dir string) (*staging, error) {
 // the final rename: it replaces the target with an empty directory of the same owner and mode. So a
 // mount point or a missing permission fails now, and not after hours of restoring.
 func (s *staging) prepare() error {
-	if err := os.RemoveAll(s.data()); err != nil || s.old == nil {
+	if err := os.RemoveAll(s.dataDir()); err != nil || s.oldTarget == nil {
 		return err
 	}
-	datadir.GiveTo(s.path, s.old) // the data inherits the owner of the target
-	if err := os.Mkdir(s.data(), 0o700); err != nil {
+	datadir.GiveTo(s.path, s.oldTarget) // the data inherits the owner of the target
+	if err := os.Mkdir(s.dataDir(), 0o700); err != nil {
 		return err
 	}
-	datadir.GiveTo(s.data(), s.old)
-	if err := errors.Join(os.Chmod(s.data(), s.old.Mode()), replace(s.data(), s.target)); err != nil {
-		return s.explain(err)
+	datadir.GiveTo(s.dataDir(), s.oldTarget)
+	if err := errors.Join(os.Chmod(s.dataDir(), s.oldTarget.Mode()), replaceDir(s.dataDir(), s.target)); err != nil {
+		return s.explainUnusableTarget(err)
 	}
 	return nil
 }
 
-// explain adds to err why the target cannot be replaced, and suggests another directory.
-func (s *staging) explain(err error) error {
-	other := filepath.Join(s.target, "restored") // works for a mount point, and for a read-only parent
+// explainUnusableTarget adds to err why the target cannot be replaced, and suggests another directory.
+func (s *staging) explainUnusableTarget(err error) error {
+	suggestion := filepath.Join(s.target, "restored") // works for a mount point, and for a read-only parent
 	if entries, _ := os.ReadDir(s.target); len(entries) > 0 {
 		err = fmt.Errorf("%w: the directory contains %q", fs.ErrExist, entries[0].Name())
 	}
-	if _, isData := os.Stat(filepath.Join(s.target, "skiff.json")); isData == nil {
-		other = s.target + "-restored"
+	if _, statErr := os.Stat(filepath.Join(s.target, "skiff.json")); statErr == nil {
+		suggestion = s.target + "-restored"
 	}
-	return fmt.Errorf("%w; name a new directory, such as %s", err, other)
+	return fmt.Errorf("%w; name a new directory, such as %s", err, suggestion)
 }
 
 // hasLock reports whether the locked file is still at its path. Another restore may have just
@@ -94,16 +94,16 @@ func (s *staging) hasLock() bool {
 	if err != nil {
 		return false
 	}
-	there, err := os.Stat(s.lock.Path())
-	return err == nil && os.SameFile(locked, there)
+	atPath, err := os.Stat(s.lock.Path())
+	return err == nil && os.SameFile(locked, atPath)
 }
 
-// data returns the path of the data directory that becomes the target.
-func (s *staging) data() string { return filepath.Join(s.path, "data") }
+// dataDir returns the path of the data directory that becomes the target.
+func (s *staging) dataDir() string { return filepath.Join(s.path, "data") }
 
 // finish renames the complete data directory to the target, and syncs the parent directory.
 func (s *staging) finish() error {
-	if err := replace(s.data(), s.target); err != nil {
+	if err := replaceDir(s.dataDir(), s.target); err != nil {
 		return err
 	}
 	return datadir.SyncDir(filepath.Dir(s.target))

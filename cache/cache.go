@@ -93,10 +93,10 @@ func (c *Cache) Status() Status {
 func (c *Cache) Wait(ctx context.Context, version uint64) error {
 	for {
 		c.mu.RLock()
-		has, err, changed := c.version >= version, c.err, c.changed
+		caughtUp, err, changed := c.version >= version, c.err, c.changed
 		c.mu.RUnlock()
 		switch {
-		case has:
+		case caughtUp:
 			return nil
 		case err != nil:
 			return err
@@ -119,24 +119,24 @@ func (c *Cache) follow(ctx context.Context, db *skiff.DB, keys *util.Range) erro
 	if keys == nil {
 		keys = &util.Range{}
 	}
-	var copied map[string]string // the snapshot received so far; nil outside a snapshot
-	begun := time.Now()          // a snapshot includes all writes before this time
+	var snapshot map[string]string // the snapshot received so far; nil outside a snapshot
+	freshAsOf := time.Now()        // a snapshot includes all writes before this time
 	for commit, err := range db.Watch(ctx, keys, skiff.WithResync(), skiff.ProgressEvery(progressInterval)) {
 		if err != nil {
 			return err
 		}
 		if commit.Covers != nil && bytes.Equal(commit.Covers.Start, keys.Start) { // a snapshot starts or restarts
-			copied = map[string]string{}
+			snapshot = map[string]string{}
 		}
 		if commit.Copy {
-			apply(copied, commit.Changes)
+			apply(snapshot, commit.Changes)
 			continue
 		}
-		if copied == nil {
-			begun = time.Now()
+		if snapshot == nil {
+			freshAsOf = time.Now()
 		}
-		c.update(commit, copied, begun)
-		copied = nil
+		c.update(commit, snapshot, freshAsOf)
+		snapshot = nil
 	}
 	return leveldb.ErrClosed
 }
@@ -153,17 +153,17 @@ func apply(values map[string]string, changes []skiff.Change) {
 
 // update applies a commit. A non-nil copied first replaces all values. A progress notification that
 // is not stale proves that the cache contains all writes before now.
-func (c *Cache) update(commit skiff.Commit, copied map[string]string, now time.Time) {
+func (c *Cache) update(commit skiff.Commit, snapshot map[string]string, freshAsOf time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if copied != nil {
-		c.values = copied
+	if snapshot != nil {
+		c.values = snapshot
 	}
 	apply(c.values, commit.Changes)
 	if len(commit.Changes) == 0 && !commit.Stale {
-		c.current = now
+		c.current = freshAsOf
 	}
-	if commit.Version > c.version || copied != nil { // a snapshot of another history can have a lower version
+	if commit.Version > c.version || snapshot != nil { // a snapshot of another history can have a lower version
 		c.version = commit.Version
 		c.notify()
 	}

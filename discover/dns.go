@@ -20,7 +20,7 @@ var (
 	hostAddresses = dnscache.New(func(ctx context.Context, host string) ([]netip.Addr, error) {
 		return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	})
-	services = dnscache.New(func(ctx context.Context, name string) ([]*net.SRV, error) {
+	srvRecords = dnscache.New(func(ctx context.Context, name string) ([]*net.SRV, error) {
 		_, records, err := net.DefaultResolver.LookupSRV(ctx, "", "", name)
 		if len(records) > 0 {
 			err = nil // the error only reports other, invalid records
@@ -67,7 +67,7 @@ type srv struct{ name, group string }
 
 // Discover implements skiff.Discoverer.
 func (s srv) Discover(ctx context.Context) ([]string, error) {
-	records, err := services.Get(ctx, s.name)
+	records, err := srvRecords.Get(ctx, s.name)
 	var all []string
 	for _, r := range records {
 		if r.Target != "." { // RFC 2782: the name offers no service

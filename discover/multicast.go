@@ -62,47 +62,47 @@ func (m multicast) CheckTLS(t *skiff.TLS) error {
 
 // Discover implements skiff.Discoverer.
 func (m multicast) Discover(ctx context.Context) ([]string, error) {
-	all, err := interfaces()
+	ifaces, err := multicastInterfaces()
 	if err != nil {
 		return nil, err
 	}
 	var found []string
-	var failed error
-	asked := 0
+	var firstErr error
+	succeeded := 0
 	var mu sync.Mutex
-	var asking sync.WaitGroup
-	for _, i := range all {
+	var queries sync.WaitGroup
+	for _, iface := range ifaces {
 		for _, network := range []string{"udp4", "udp6"} {
-			if !i.has(network) {
+			if !iface.hasAddressFor(network) {
 				continue
 			}
-			asking.Go(func() {
-				answers, err := sendQuery(ctx, network, &i.Interface)
+			queries.Go(func() {
+				answers, err := sendQuery(ctx, network, &iface.Interface)
 				mu.Lock()
 				defer mu.Unlock()
 				if err != nil {
-					failed = cmp.Or(failed, err)
+					firstErr = cmp.Or(firstErr, err)
 					return
 				}
-				asked++
+				succeeded++
 				for _, a := range answers {
 					found = append(found, m.addressesIn(a)...)
 				}
 			})
 		}
 	}
-	asking.Wait()
-	if asked > 0 {
-		failed = nil // ignore interfaces that failed if any query worked
+	queries.Wait()
+	if succeeded > 0 {
+		firstErr = nil // ignore interfaces that failed if any query worked
 	}
 	slices.Sort(found)
-	return slices.Compact(found), failed
+	return slices.Compact(found), firstErr
 }
 
 // sendQuery sends a query on one interface, and returns the responses that arrive within
 // queryTimeout. It sends from an ephemeral port, so the nodes respond by unicast (RFC 6762, section
 // 6.7), and no multicast route is needed.
-func sendQuery(ctx context.Context, network string, on *net.Interface) (answers []*dns.Msg, err error) {
+func sendQuery(ctx context.Context, network string, iface *net.Interface) (answers []*dns.Msg, err error) {
 	conn, err := net.ListenUDP(network, nil)
 	if err != nil {
 		return nil, err
@@ -110,10 +110,10 @@ func sendQuery(ctx context.Context, network string, on *net.Interface) (answers 
 	defer func() { _ = conn.Close() }()
 	group := &net.UDPAddr{IP: net.IPv4(224, 0, 0, 251), Port: 5353}
 	if network == "udp4" {
-		err = ipv4.NewPacketConn(conn).SetMulticastInterface(on)
+		err = ipv4.NewPacketConn(conn).SetMulticastInterface(iface)
 	} else {
-		group = &net.UDPAddr{IP: net.ParseIP("ff02::fb"), Port: 5353, Zone: on.Name}
-		err = ipv6.NewPacketConn(conn).SetMulticastInterface(on)
+		group = &net.UDPAddr{IP: net.ParseIP("ff02::fb"), Port: 5353, Zone: iface.Name}
+		err = ipv6.NewPacketConn(conn).SetMulticastInterface(iface)
 	}
 	if err != nil {
 		return nil, err
@@ -146,15 +146,15 @@ func sendQuery(ctx context.Context, network string, on *net.Interface) (answers 
 
 // addressesIn returns the addresses in a node's response, or nil if the node announces another
 // name.
-func (m multicast) addressesIn(answer *dns.Msg) (all []string) {
+func (m multicast) addressesIn(answer *dns.Msg) (addresses []string) {
 	var ips []net.IP
-	port, named := 0, false
+	port, nameMatches := 0, false
 	for _, record := range slices.Concat(answer.Answer, answer.Extra) {
 		switch r := record.(type) {
 		case *dns.SRV:
 			port = int(r.Port)
 		case *dns.TXT:
-			named = named || slices.Contains(r.Txt, nameField+m.name)
+			nameMatches = nameMatches || slices.Contains(r.Txt, nameField+m.name)
 		case *dns.A:
 			ips = append(ips, r.A)
 		case *dns.AAAA:
@@ -162,11 +162,11 @@ func (m multicast) addressesIn(answer *dns.Msg) (all []string) {
 		}
 	}
 	for _, ip := range ips {
-		if named && canBeDialled(ip) {
-			all = append(all, net.JoinHostPort(ip.String(), strconv.Itoa(port))+m.group)
+		if nameMatches && canBeDialled(ip) {
+			addresses = append(addresses, net.JoinHostPort(ip.String(), strconv.Itoa(port))+m.group)
 		}
 	}
-	return all
+	return addresses
 }
 
 // canBeDialled reports whether an IP address identifies the same host throughout a network. A
@@ -179,19 +179,19 @@ type networkInterface struct {
 	ips []net.IP
 }
 
-// has reports whether the interface has an address for a network, udp4 or udp6.
-func (i *networkInterface) has(network string) bool {
+// hasAddressFor reports whether the interface has an address for a network, udp4 or udp6.
+func (i *networkInterface) hasAddressFor(network string) bool {
 	return slices.ContainsFunc(i.ips, func(ip net.IP) bool { return (ip.To4() != nil) == (network == "udp4") })
 }
 
-func interfaces() (all []networkInterface, err error) {
-	known, err := net.Interfaces()
+func multicastInterfaces() (all []networkInterface, err error) {
+	system, err := net.Interfaces()
 	if err != nil {
 		return nil, err
 	}
-	for _, i := range known {
-		addresses, err := i.Addrs()
-		if err != nil || i.Flags&net.FlagUp == 0 || i.Flags&net.FlagMulticast == 0 || i.Flags&net.FlagLoopback != 0 {
+	for _, iface := range system {
+		addresses, err := iface.Addrs()
+		if err != nil || iface.Flags&net.FlagUp == 0 || iface.Flags&net.FlagMulticast == 0 || iface.Flags&net.FlagLoopback != 0 {
 			continue
 		}
 		var ips []net.IP
@@ -201,7 +201,7 @@ func interfaces() (all []networkInterface, err error) {
 			}
 		}
 		if len(ips) > 0 {
-			all = append(all, networkInterface{i, ips})
+			all = append(all, networkInterface{iface, ips})
 		}
 	}
 	if len(all) == 0 {
@@ -226,12 +226,12 @@ func Announce(ctx context.Context, name, addr string) error {
 	defer func() { _ = a.update(nil) }() // stops all servers
 	ticker := time.NewTicker(interfaceInterval)
 	defer ticker.Stop()
-	for begun := false; ; begun = true {
-		all, err := interfaces()
+	for started := false; ; started = true {
+		ifaces, err := multicastInterfaces()
 		if err == nil {
-			err = a.update(all)
+			err = a.update(ifaces)
 		}
-		if err != nil && !begun {
+		if err != nil && !started {
 			return fmt.Errorf("announce %s: %w", name, err)
 		}
 		select {
@@ -247,8 +247,8 @@ func portOf(addr string) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	port, _ := address.SplitGroup(canonical)
-	_, digits, err := net.SplitHostPort(address.Short(port))
+	withoutGroup, _ := address.SplitGroup(canonical)
+	_, digits, err := net.SplitHostPort(address.Short(withoutGroup))
 	if err != nil {
 		return 0, fmt.Errorf("%s has no port", addr)
 	}
@@ -265,17 +265,17 @@ type announcer struct {
 
 // update starts and stops servers, so that each interface in all has one. It returns an interface's
 // error only if no server is running.
-func (a *announcer) update(all []networkInterface) (failed error) {
+func (a *announcer) update(all []networkInterface) (firstErr error) {
 	wanted := map[string]bool{}
-	for _, i := range all {
-		key := fmt.Sprint(i.Name, i.ips)
+	for _, iface := range all {
+		key := fmt.Sprint(iface.Name, iface.ips)
 		wanted[key] = true
 		if a.servers[key] != nil {
 			continue
 		}
-		server, err := a.serve(i)
+		server, err := a.serve(iface)
 		if err != nil {
-			failed = cmp.Or(failed, err)
+			firstErr = cmp.Or(firstErr, err)
 			continue
 		}
 		a.servers[key] = server
@@ -289,7 +289,7 @@ func (a *announcer) update(all []networkInterface) (failed error) {
 	if len(a.servers) > 0 {
 		return nil
 	}
-	return failed
+	return firstErr
 }
 
 // serve answers queries on one interface. The instance and host names are random, because two

@@ -63,17 +63,17 @@ func (c *linkCollector) Collect(ch chan<- prometheus.Metric) {
 		return // for example, the node is not ready, which skiff_ready reports
 	}
 	for _, p := range partners {
-		gauge(ch, c.up, number(p.Running()), p.Name)
+		sendGauge(ch, c.up, boolValue(p.Running()), p.Name)
 		for direction, progress := range map[string]link.Progress{"sent": p.Status.A, "received": p.Status.B} {
 			if !progress.Current.IsZero() {
-				gauge(ch, c.delay, p.Delay(progress).Seconds(), p.Name, direction)
+				sendGauge(ch, c.delay, p.Delay(progress).Seconds(), p.Name, direction)
 			}
 		}
-		gauge(ch, c.behind, float64(p.Status.A.Latest-min(p.Status.A.Version, p.Status.A.Latest)), p.Name)
-		gauge(ch, c.deletions, float64(p.Status.A.Deletions), p.Name)
-		gauge(ch, c.conflicts, float64(p.Status.Conflicts), p.Name)
-		gauge(ch, c.refused, float64(p.Status.Refused), p.Name)
-		gauge(ch, c.clocks, p.Status.Clocks.Seconds(), p.Name)
-		gauge(ch, c.compare, number(p.Compare), p.Name)
+		sendGauge(ch, c.behind, float64(p.Status.A.Latest-min(p.Status.A.Version, p.Status.A.Latest)), p.Name)
+		sendGauge(ch, c.deletions, float64(p.Status.A.Deletions), p.Name)
+		sendGauge(ch, c.conflicts, float64(p.Status.Conflicts), p.Name)
+		sendGauge(ch, c.refused, float64(p.Status.Refused), p.Name)
+		sendGauge(ch, c.clocks, p.Status.Clocks.Seconds(), p.Name)
+		sendGauge(ch, c.compare, boolValue(p.Compare), p.Name)
 	}
 }

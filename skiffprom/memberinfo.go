@@ -13,7 +13,7 @@ import (
 // is not part of New, because a program that adds a label called member could not register it.
 func NewMemberInfo(node *skiff.Node) prometheus.Collector {
 	return &memberInfo{node, prometheus.NewDesc("skiff_member_info", "A member that this node knows; the value is 1.",
-		[]string{"member", "voter"}, prometheus.Labels{"node": label(node.Address())})}
+		[]string{"member", "voter"}, prometheus.Labels{"node": labelValue(node.Address())})}
 }
 
 type memberInfo struct {
@@ -26,9 +26,9 @@ func (c *memberInfo) Describe(ch chan<- *prometheus.Desc) { ch <- c.desc }
 
 // Collect implements prometheus.Collector.
 func (c *memberInfo) Collect(ch chan<- prometheus.Metric) {
-	if s := c.node.Stats(); running(s) {
+	if s := c.node.Stats(); isRunning(s) {
 		for _, m := range s.Peers {
-			gauge(ch, c.desc, 1, m.Address, strconv.FormatBool(m.Voter))
+			sendGauge(ch, c.desc, 1, m.Address, strconv.FormatBool(m.Voter))
 		}
 	}
 }

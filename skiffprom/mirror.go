@@ -77,17 +77,17 @@ func (c *mirrorCollector) Describe(ch chan<- *prometheus.Desc) {
 func (c *mirrorCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, s := range c.statuses() {
 		into := string(s.Into)
-		gauge(ch, c.version, float64(s.Version), into)
-		gauge(ch, c.behind, float64(max(s.Latest, s.Version)-s.Version), into)
+		sendGauge(ch, c.version, float64(s.Version), into)
+		sendGauge(ch, c.behind, float64(max(s.Latest, s.Version)-s.Version), into)
 		if !s.Current.IsZero() {
-			gauge(ch, c.delay, max(time.Since(s.Current).Seconds(), 0), into)
+			sendGauge(ch, c.delay, max(time.Since(s.Current).Seconds(), 0), into)
 		}
-		gauge(ch, c.copying, number(s.Copying), into)
+		sendGauge(ch, c.copying, boolValue(s.Copying), into)
 		if c.copied != nil {
-			gauge(ch, c.copied, float64(s.Bytes), into)
+			sendGauge(ch, c.copied, float64(s.Bytes), into)
 		}
 		if c.up != nil {
-			gauge(ch, c.up, number(s.Stopped.IsZero() && s.Trouble == nil), into)
+			sendGauge(ch, c.up, boolValue(s.Stopped.IsZero() && s.Trouble == nil), into)
 		}
 	}
 }

@@ -115,7 +115,7 @@ type descriptions struct {
 func newDescriptions(node string) *descriptions {
 	d := &descriptions{}
 	describe := func(name, help string, labels ...string) *prometheus.Desc {
-		desc := prometheus.NewDesc("skiff_"+name, help, labels, prometheus.Labels{"node": label(node)})
+		desc := prometheus.NewDesc("skiff_"+name, help, labels, prometheus.Labels{"node": labelValue(node)})
 		d.all = append(d.all, desc)
 		return desc
 	}
@@ -174,26 +174,26 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	c.collectStatus(ch, s)
 	c.collectCounts(ch, s)
 	c.collectHistograms(ch)
-	if running(s) {
+	if isRunning(s) {
 		c.collectData(ch, s)
 		c.collectResources(ch, s)
 	}
 }
 
-func running(s skiff.Stats) bool {
+func isRunning(s skiff.Stats) bool {
 	return s.State != skiff.StateStopped && s.State != skiff.StateFailed && s.State != skiff.StateRemoved
 }
 
-func gauge(ch chan<- prometheus.Metric, d *prometheus.Desc, value float64, labels ...string) {
+func sendGauge(ch chan<- prometheus.Metric, d *prometheus.Desc, value float64, labels ...string) {
 	for i, l := range labels {
-		labels[i] = label(l)
+		labels[i] = labelValue(l)
 	}
 	ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
 }
 
-// label returns the label value for a user-supplied text, such as a key prefix. It quotes invalid
+// labelValue returns the label value for a user-supplied text, such as a key prefix. It quotes invalid
 // UTF-8, which would make Prometheus refuse all metrics.
-func label(text string) string {
+func labelValue(text string) string {
 	if utf8.ValidString(text) {
 		return text
 	}
@@ -201,16 +201,16 @@ func label(text string) string {
 }
 
 func (c *collector) collectStatus(ch chan<- prometheus.Metric, s skiff.Stats) {
-	gauge(ch, c.build, 1, s.Version, s.GoVersion)
+	sendGauge(ch, c.build, 1, s.Version, s.GoVersion)
 	for _, state := range skiff.States() {
-		gauge(ch, c.state, number(s.State == state), string(state))
+		sendGauge(ch, c.state, boolValue(s.State == state), string(state))
 	}
-	gauge(ch, c.ready, number(s.Ready))
-	gauge(ch, c.damaged, number(s.Damage != ""))
-	gauge(ch, c.uptime, s.Uptime.Seconds())
+	sendGauge(ch, c.ready, boolValue(s.Ready))
+	sendGauge(ch, c.damaged, boolValue(s.Damage != ""))
+	sendGauge(ch, c.uptime, s.Uptime.Seconds())
 }
 
-func number(b bool) float64 {
+func boolValue(b bool) float64 {
 	if b {
 		return 1
 	}
@@ -234,7 +234,7 @@ func (c *collector) collectCounts(ch chan<- prometheus.Metric, s skiff.Stats) {
 		counter(c.reads, counts.Failed, consistency.String(), "failed")
 	}
 	summary := func(d *prometheus.Desc, count uint64, l skiff.Latency) {
-		quantiles := map[float64]float64{0.5: seconds(l.P50), 0.99: seconds(l.P99)}
+		quantiles := map[float64]float64{0.5: quantileSeconds(l.P50), 0.99: quantileSeconds(l.P99)}
 		ch <- prometheus.MustNewConstSummary(d, count, l.Sum.Seconds(), quantiles)
 	}
 	summary(c.writeTime, s.Writes.OK+s.Writes.Conflict, s.Writes.Latency)
@@ -252,8 +252,8 @@ func (c *collector) collectHistograms(ch chan<- prometheus.Metric) {
 	}
 }
 
-// seconds returns a quantile in seconds, or NaN if it has no samples.
-func seconds(d time.Duration) float64 {
+// quantileSeconds returns a quantile in seconds, or NaN if it has no samples.
+func quantileSeconds(d time.Duration) float64 {
 	if d == 0 {
 		return math.NaN()
 	}
@@ -261,36 +261,36 @@ func seconds(d time.Duration) float64 {
 }
 
 func (c *collector) collectData(ch chan<- prometheus.Metric, s skiff.Stats) {
-	gauge(ch, c.term, float64(s.Term))
-	gauge(ch, c.level, float64(s.FeatureLevel))
+	sendGauge(ch, c.term, float64(s.Term))
+	sendGauge(ch, c.level, float64(s.FeatureLevel))
 	members := map[bool]int{}
 	for _, m := range s.Peers {
 		members[m.Voter]++
-		gauge(ch, c.peer, 1, m.Address, strconv.FormatBool(m.Voter))
+		sendGauge(ch, c.peer, 1, m.Address, strconv.FormatBool(m.Voter))
 	}
 	for _, voter := range []bool{true, false} {
-		gauge(ch, c.members, float64(members[voter]), strconv.FormatBool(voter))
+		sendGauge(ch, c.members, float64(members[voter]), strconv.FormatBool(voter))
 	}
 	if s.State == skiff.StateLeader {
-		gauge(ch, c.reached, float64(s.ReachedVoters))
+		sendGauge(ch, c.reached, float64(s.ReachedVoters))
 	}
 	if s.Placement != nil {
-		gauge(ch, c.degraded, number(s.Placement.Degraded != ""))
+		sendGauge(ch, c.degraded, boolValue(s.Placement.Degraded != ""))
 	}
-	gauge(ch, c.last, float64(s.LastIndex))
-	gauge(ch, c.commit, float64(s.CommitIndex))
-	gauge(ch, c.applied, float64(s.AppliedIndex))
-	gauge(ch, c.snapshot, float64(s.SnapshotIndex))
-	gauge(ch, c.logSize, float64(s.LogSize))
-	gauge(ch, c.stateSize, float64(s.StateSize))
+	sendGauge(ch, c.last, float64(s.LastIndex))
+	sendGauge(ch, c.commit, float64(s.CommitIndex))
+	sendGauge(ch, c.applied, float64(s.AppliedIndex))
+	sendGauge(ch, c.snapshot, float64(s.SnapshotIndex))
+	sendGauge(ch, c.logSize, float64(s.LogSize))
+	sendGauge(ch, c.stateSize, float64(s.StateSize))
 	for holder, views := range map[string]skiff.OpenViews{"process": s.Views.Process, "client": s.Views.Clients} {
-		gauge(ch, c.views, float64(views.Open), holder)
-		gauge(ch, c.oldestView, views.Oldest.Seconds(), holder)
+		sendGauge(ch, c.views, float64(views.Open), holder)
+		sendGauge(ch, c.oldestView, views.Oldest.Seconds(), holder)
 	}
-	gauge(ch, c.watches, float64(s.Watches))
-	gauge(ch, c.connections, float64(s.Connections))
-	gauge(ch, c.clients, float64(s.Clients.Connections))
-	gauge(ch, c.clientMemory, float64(s.Clients.Memory))
+	sendGauge(ch, c.watches, float64(s.Watches))
+	sendGauge(ch, c.connections, float64(s.Connections))
+	sendGauge(ch, c.clients, float64(s.Clients.Connections))
+	sendGauge(ch, c.clientMemory, float64(s.Clients.Memory))
 	ch <- prometheus.MustNewConstMetric(c.clientsRefused, prometheus.CounterValue, float64(s.Clients.Refused))
 	ch <- prometheus.MustNewConstMetric(c.clientsDenied, prometheus.CounterValue, float64(s.Clients.Denied))
 	c.collectTransfers(ch, s.SnapshotTransfers)
@@ -301,28 +301,28 @@ func (c *collector) collectResources(ch chan<- prometheus.Metric, s skiff.Stats)
 	// DiskFree is 0 both if it is unknown and if the disk is full. The gauge must not disappear in
 	// the second case, or its alert would resolve.
 	if s.DiskFree > 0 || runtime.GOOS == "linux" && s.LogStore != "memory" {
-		gauge(ch, c.diskFree, float64(s.DiskFree))
-		gauge(ch, c.reserve, float64(s.DiskReserve))
+		sendGauge(ch, c.diskFree, float64(s.DiskFree))
+		sendGauge(ch, c.reserve, float64(s.DiskReserve))
 	}
 	if !s.CertificateExpiry.IsZero() {
-		gauge(ch, c.certificateExpiry, float64(s.CertificateExpiry.Unix()))
+		sendGauge(ch, c.certificateExpiry, float64(s.CertificateExpiry.Unix()))
 	}
 }
 
 // collectTransfers exports only the latest transfer for each peer and direction, because two
 // metrics must not have the same labels.
 func (c *collector) collectTransfers(ch chan<- prometheus.Metric, transfers []skiff.SnapshotTransfer) {
-	type end struct{ peer, direction string }
-	latest := map[end]skiff.SnapshotTransfer{}
+	type transferKey struct{ peer, direction string }
+	latest := map[transferKey]skiff.SnapshotTransfer{}
 	for _, t := range transfers {
 		direction := "sending"
 		if t.Receiving {
 			direction = "receiving"
 		}
-		latest[end{t.Peer, direction}] = t
+		latest[transferKey{t.Peer, direction}] = t
 	}
-	for at, t := range latest {
-		gauge(ch, c.transferred, float64(t.Bytes), at.peer, at.direction)
-		gauge(ch, c.transferSize, float64(t.Total), at.peer, at.direction)
+	for key, t := range latest {
+		sendGauge(ch, c.transferred, float64(t.Bytes), key.peer, key.direction)
+		sendGauge(ch, c.transferSize, float64(t.Total), key.peer, key.direction)
 	}
 }

@@ -19,8 +19,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
-// heartbeat is short, to make elections fast.
-const heartbeat = 100 * time.Millisecond
+// heartbeatTimeout is short, to make elections fast.
+const heartbeatTimeout = 100 * time.Millisecond
 
 // operationTimeout returns how long an operation may take before the test fails. A healthy cluster
 // needs far less. The limit is shorter in a synctest bubble, whose fake clock is not affected by a
@@ -48,15 +48,15 @@ type Cluster struct {
 // machines is the simulated environment that clusters run in. Only NewGroups runs several clusters
 // on the same machines.
 type machines struct {
-	t        testing.TB
-	seed     uint64
-	rnd      *rand.Rand // generates further seeds
-	net      *memnet.Network
-	change   []func(i int, o *skiff.Options)
-	tls      *tlsFiles // nil without TLS
-	leaks    leakDetector
-	clusters []*Cluster
-	ports    map[int]*skiff.Network // by machine; nil unless NewGroups was used
+	t              testing.TB
+	seed           uint64
+	rnd            *rand.Rand // generates further seeds
+	net            *memnet.Network
+	optionFuncs    []func(i int, o *skiff.Options)
+	tls            *tlsFiles // nil without TLS
+	leaks          leakDetector
+	clusters       []*Cluster
+	sharedNetworks map[int]*skiff.Network // by machine; nil unless NewGroups was used
 }
 
 // Option configures a cluster.
@@ -65,7 +65,7 @@ type Option func(*Cluster)
 // WithOptions changes a node's options before each start. change receives Skiff's defaults, except
 // for a HeartbeatTimeout of 100 ms. Dir, InMemory and Transport are overwritten afterwards.
 func WithOptions(change func(i int, o *skiff.Options)) Option {
-	return func(c *Cluster) { c.change = append(c.change, change) }
+	return func(c *Cluster) { c.optionFuncs = append(c.optionFuncs, change) }
 }
 
 // WithSeed sets the seed of all random decisions. The default is the environment variable
@@ -107,11 +107,11 @@ func (m *machines) bootstrap(n int, group string) *Cluster {
 		c.members.add(c.newDisk())
 	}
 	for i := range n {
-		c.members.get(i).peers = c.others(i)
+		c.members.get(i).peers = c.otherAddresses(i)
 		c.start(i)
 	}
 	c.WaitReady()
-	c.dial(c.others(Client))
+	c.dialClient(c.otherAddresses(Client))
 	return c
 }
 
@@ -128,8 +128,8 @@ func newSeed(t testing.TB) uint64 {
 	return seed
 }
 
-// dial creates the client.
-func (c *Cluster) dial(addresses []string) {
+// dialClient creates the client.
+func (c *Cluster) dialClient(addresses []string) {
 	c.t.Helper()
 	ctx, cancel := operationContext()
 	defer cancel()
@@ -160,10 +160,10 @@ func (m *machines) cleanup() {
 			m.kill(i, m.clusters)
 		}
 	}
-	for i := range m.ports { // machines whose members were all removed
+	for i := range m.sharedNetworks { // machines whose members were all removed
 		m.kill(i, m.clusters)
 	}
-	if err := m.leaks.find(time.Minute); err != nil {
+	if err := m.leaks.waitForExit(time.Minute); err != nil {
 		m.t.Error(err)
 	}
 }
@@ -176,10 +176,10 @@ func (c *Cluster) Seed() uint64 { return c.seed }
 func (c *Cluster) Members() []int { return c.members.numbers() }
 
 // Address returns the address of a node.
-func (c *Cluster) Address(i int) string { return address.WithGroup(machine(i), c.group) }
+func (c *Cluster) Address(i int) string { return address.WithGroup(machineAddress(i), c.group) }
 
-// others returns the addresses of all members except i. The result is never nil.
-func (c *Cluster) others(i int) []string {
+// otherAddresses returns the addresses of all members except i. The result is never nil.
+func (c *Cluster) otherAddresses(i int) []string {
 	addresses := []string{}
 	for _, j := range c.Members() {
 		if j != i {
@@ -189,15 +189,15 @@ func (c *Cluster) others(i int) []string {
 	return addresses
 }
 
-// machine returns the address of a machine, which is also its name in the network.
-func machine(i int) string { return fmt.Sprintf("/ip4/10.0.%d.%d/tcp/9490", i/250, i%250+1) }
+// machineAddress returns the address of a machine, which is also its name in the network.
+func machineAddress(i int) string { return fmt.Sprintf("/ip4/10.0.%d.%d/tcp/9490", i/250, i%250+1) }
 
 // Node returns a node, or nil while it is down. Each start creates a new [skiff.Node]. A node that
 // has stopped itself is returned until it is killed or restarted; [skiff.Node.Err] returns the
 // reason.
 func (c *Cluster) Node(i int) *skiff.Node {
-	if l := c.instance(i); l != nil {
-		return l.node
+	if running := c.instance(i); running != nil {
+		return running.node
 	}
 	return nil
 }
@@ -213,8 +213,8 @@ func (c *Cluster) instance(i int) *instance {
 // stops, and each start creates a new one. [Cluster.Client] returns a handle that survives
 // restarts.
 func (c *Cluster) DB(i int) *skiff.DB {
-	if l := c.instance(i); l != nil {
-		return l.db
+	if running := c.instance(i); running != nil {
+		return running.db
 	}
 	return nil
 }
@@ -267,7 +267,7 @@ func (c *Cluster) WaitLeader() int {
 	ctx, cancel := operationContext()
 	defer cancel()
 	for ctx.Err() == nil {
-		leader := c.anyReady(ctx)
+		leader := c.leaderOfAnyReadyNode(ctx)
 		for _, i := range c.Members() {
 			if c.Address(i) == leader && c.Node(i) != nil {
 				return i
@@ -279,9 +279,9 @@ func (c *Cluster) WaitLeader() int {
 	return -1
 }
 
-// anyReady waits until any node is ready, and returns the leader that this node knows. Partitioned
+// leaderOfAnyReadyNode waits until any node is ready, and returns the leader that this node knows. Partitioned
 // nodes do not become ready.
-func (c *Cluster) anyReady(ctx context.Context) (leader string) {
+func (c *Cluster) leaderOfAnyReadyNode(ctx context.Context) (leader string) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	leaders, asked := make(chan string), 0
@@ -320,7 +320,7 @@ func (c *Cluster) Settle(i int) {
 		err = n.ReadConsensus(ctx)
 	}
 	if err == nil && m.wiped && !m.nonvoter {
-		err = c.throughLeader().Join(ctx, c.Address(i)) // returns when it is a voter
+		err = c.leaderAdmin().Join(ctx, c.Address(i)) // returns when it is a voter
 	}
 	if err != nil {
 		c.t.Fatalf("node %d did not catch up: %v", i, errors.Join(err, n.Err()))
@@ -335,10 +335,10 @@ func (c *Cluster) WantSame() {
 	ctx, cancel := operationContext()
 	defer cancel()
 	sums := map[int]skiff.Checksum{}
-	for last := uint64(0); ; {
+	for target := uint64(0); ; {
 		for _, i := range c.running() {
-			if sums[i].Index < max(last, 1) {
-				sum, err := c.DB(i).ChecksumAt(ctx, last)
+			if sums[i].Index < max(target, 1) {
+				sum, err := c.DB(i).ChecksumAt(ctx, target)
 				if err != nil {
 					c.t.Fatalf("checksum of node %d: %v", i, err)
 				}
@@ -350,15 +350,15 @@ func (c *Cluster) WantSame() {
 		for _, sum := range sums {
 			newest = max(newest, sum.Index)
 		}
-		if newest == last {
+		if newest == target {
 			break
 		}
-		last = newest
+		target = newest
 	}
-	all := slices.Sorted(maps.Keys(sums))
-	for _, i := range all {
-		if first := sums[all[0]]; sums[i].Sum != first.Sum {
-			c.t.Errorf("the nodes %d and %d differ at index %d: %s and %s", all[0], i, first.Index, first, sums[i])
+	nodes := slices.Sorted(maps.Keys(sums))
+	for _, i := range nodes {
+		if first := sums[nodes[0]]; sums[i].Sum != first.Sum {
+			c.t.Errorf("the nodes %d and %d differ at index %d: %s and %s", nodes[0], i, first.Index, first, sums[i])
 		}
 	}
 }

@@ -22,40 +22,40 @@ import (
 func NewGroups(t testing.TB, n int, names []string, options ...Option) (groups []*Cluster) {
 	t.Helper()
 	m := newMachines(t, options)
-	m.ports = map[int]*skiff.Network{}
+	m.sharedNetworks = map[int]*skiff.Network{}
 	for _, name := range names {
 		groups = append(groups, m.bootstrap(n, name))
 	}
 	return groups
 }
 
-// share makes a node of NewGroups use its machine's Network, and clears the options in o that
+// useSharedNetwork makes a node of NewGroups use its machine's Network, and clears the options in o that
 // belong to the Network. If the machine has no Network yet, share opens one with those options.
-func (m *machines) share(i int, o *skiff.Options) (err error) {
-	if m.ports == nil {
+func (m *machines) useSharedNetwork(i int, o *skiff.Options) (err error) {
+	if m.sharedNetworks == nil {
 		return nil
 	}
-	if m.ports[i] == nil {
+	if m.sharedNetworks[i] == nil {
 		shared := skiff.NetworkOptions{
 			Listen: o.Listen, TLS: o.TLS, Transport: o.Transport, Logger: o.Logger, MaxClients: o.MaxClients, ClientMemory: o.ClientMemory,
 		}
-		var port *skiff.Network
-		m.leaks.run(func() { port, err = skiff.NewNetwork(machine(i), shared) })
+		var network *skiff.Network
+		m.leaks.run(func() { network, err = skiff.NewNetwork(machineAddress(i), shared) })
 		if err != nil {
 			return err
 		}
-		m.ports[i] = port
+		m.sharedNetworks[i] = network
 	}
-	o.Network = m.ports[i]
+	o.Network = m.sharedNetworks[i]
 	o.Listen, o.TLS, o.Transport, o.MaxClients, o.ClientMemory = nil, nil, nil, 0, 0
 	return nil
 }
 
-// startKilled restarts the nodes that were killed together with machine i.
-func (m *machines) startKilled(i int) {
+// restartKilled restarts the nodes that were killed together with machine i.
+func (m *machines) restartKilled(i int) {
 	m.t.Helper()
 	for _, c := range m.clusters {
-		if node := c.members.get(i); node != nil && node.killed {
+		if member := c.members.get(i); member != nil && member.killedWithMachine {
 			c.start(i)
 		}
 	}

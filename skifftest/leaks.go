@@ -21,23 +21,23 @@ func (l leakDetector) run(fn func()) {
 	pprof.Do(context.Background(), pprof.Labels(leakLabel, l.id), func(context.Context) { fn() })
 }
 
-// find returns an error with the stacks of the labeled goroutines that have not exited within
+// waitForExit returns an error with the stacks of the labeled goroutines that have not exited within
 // timeout.
-func (l leakDetector) find(timeout time.Duration) error {
+func (l leakDetector) waitForExit(timeout time.Duration) error {
 	for begun, wait := time.Now(), time.Millisecond; ; wait *= 2 {
-		left := l.left()
-		if len(left) == 0 {
+		stacks := l.remainingStacks()
+		if len(stacks) == 0 {
 			return nil
 		}
 		if time.Since(begun) > timeout {
-			return fmt.Errorf("goroutines leaked by %s, or by a Logger or Transport passed to it:\n%s", l.id, strings.Join(left, "\n"))
+			return fmt.Errorf("goroutines leaked by %s, or by a Logger or Transport passed to it:\n%s", l.id, strings.Join(stacks, "\n"))
 		}
 		time.Sleep(wait)
 	}
 }
 
-// left returns the stacks with the label in the goroutine profile, each with a count.
-func (l leakDetector) left() (stacks []string) {
+// remainingStacks returns the stacks with the label in the goroutine profile, each with a count.
+func (l leakDetector) remainingStacks() (stacks []string) {
 	var profile bytes.Buffer
 	if err := pprof.Lookup("goroutine").WriteTo(&profile, 1); err != nil {
 		return []string{err.Error()}

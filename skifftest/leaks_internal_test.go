@@ -14,11 +14,11 @@ func TestLeaks(t *testing.T) {
 	others.run(func() { go leave(run, done) })
 	<-run
 	<-run
-	if err := mine.find(50 * time.Millisecond); err == nil || !strings.Contains(err.Error(), "skifftest.leave") {
+	if err := mine.waitForExit(50 * time.Millisecond); err == nil || !strings.Contains(err.Error(), "skifftest.leave") {
 		t.Errorf("found: %v", err)
 	}
 	close(done)
-	if err := mine.find(time.Minute); err != nil {
+	if err := mine.waitForExit(time.Minute); err != nil {
 		t.Error(err)
 	}
 }

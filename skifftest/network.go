@@ -40,7 +40,7 @@ func (c *Cluster) host(i int) string {
 		return clientHost
 	}
 	c.mustMember(i)
-	return machine(i)
+	return machineAddress(i)
 }
 
 // Partition cuts all links between nodes of different groups, in both directions, and all links of
@@ -50,22 +50,22 @@ func (c *Cluster) Partition(groups ...[]int) {
 	c.t.Helper()
 	var hosts []string
 	for _, i := range c.Members() {
-		hosts = append(hosts, machine(i))
+		hosts = append(hosts, machineAddress(i))
 	}
-	named, seen := make([][]string, len(groups)), map[int]bool{}
+	groupHosts, seen := make([][]string, len(groups)), map[int]bool{}
 	for g, nodes := range groups {
 		for _, i := range nodes {
 			if seen[i] {
 				c.t.Fatalf("%d is in two groups", i)
 			}
 			seen[i] = true
-			named[g] = append(named[g], c.host(i))
+			groupHosts[g] = append(groupHosts[g], c.host(i))
 		}
 	}
 	if seen[Client] {
 		hosts = append(hosts, clientHost)
 	}
-	c.net.Partition(hosts, named...)
+	c.net.Partition(hosts, groupHosts...)
 }
 
 // Cut cuts one direction of a link, in addition to earlier cuts: packets are lost silently. Either

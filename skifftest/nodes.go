@@ -21,12 +21,12 @@ func (c *Cluster) start(i int) {
 func (c *Cluster) tryStart(i int, o skiff.Options) error {
 	c.t.Helper()
 	m := c.mustMember(i)
-	c.net.Up(machine(i))
-	if err := c.share(i, &o); err != nil {
+	c.net.Up(machineAddress(i))
+	if err := c.useSharedNetwork(i, &o); err != nil {
 		return err
 	}
-	m.killed = false
-	defer c.startKilled(i)
+	m.killedWithMachine = false
+	defer c.restartKilled(i)
 	n, err := skiff.New(c.Address(i), o)
 	if err != nil {
 		return err
@@ -43,16 +43,16 @@ func (c *Cluster) tryStart(i int, o skiff.Options) error {
 
 func (c *Cluster) options(i int) skiff.Options {
 	m := c.mustMember(i)
-	o := skiff.Options{Timing: skiff.Timing{HeartbeatTimeout: heartbeat}}
+	o := skiff.Options{Timing: skiff.Timing{HeartbeatTimeout: heartbeatTimeout}}
 	switch {
 	case m.peers == nil && !m.wiped:
 		o.AwaitJoin = true // until it is added; no effect on later starts
 	case m.peers == nil || m.wiped && len(c.Members()) > 1:
-		o.Join = c.others(i)
+		o.Join = c.otherAddresses(i)
 	default:
 		o.Peers = m.peers
 	}
-	for _, change := range c.change {
+	for _, change := range c.optionFuncs {
 		change(i, &o)
 	}
 	m.nonvoter = o.Nonvoter
@@ -78,14 +78,14 @@ func (c *Cluster) Stop(i int) {
 	c.t.Helper()
 	m := c.mustMember(i)
 	c.Resume(i)
-	l := m.instance.Swap(nil)
-	if l == nil {
+	running := m.instance.Swap(nil)
+	if running == nil {
 		return
 	}
 	ctx, cancel := operationContext()
 	defer cancel()
 	// Any other Err means that the node had already failed.
-	if err := l.node.Stop(ctx); err != nil && l.node.Err() == skiff.ErrNotRunning {
+	if err := running.node.Stop(ctx); err != nil && running.node.Err() == skiff.ErrNotRunning {
 		c.t.Fatalf("stop node %d: %v", i, err)
 	}
 }
@@ -99,41 +99,42 @@ func (c *Cluster) Kill(i int) {
 	c.kill(i, c.clusters)
 }
 
-// discard kills a node that has failed or was removed. Other nodes on its machine keep running.
-func (c *Cluster) discard(i int) { c.kill(i, []*Cluster{c}) }
+// killNodeOnly kills a node that has failed or was removed. Other nodes on its machine keep running.
+func (c *Cluster) killNodeOnly(i int) { c.kill(i, []*Cluster{c}) }
 
 // kill kills the nodes of the given clusters on machine i. If all clusters are given, the machine
 // itself crashes.
 func (m *machines) kill(i int, clusters []*Cluster) {
 	m.t.Helper()
-	crash, port := len(clusters) == len(m.clusters), m.ports[i]
+	machineCrashes := len(clusters) == len(m.clusters)
+	network := m.sharedNetworks[i]
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	var stop []func()
+	var stops []func()
 	for _, c := range clusters {
-		node := c.members.get(i)
-		if node == nil {
+		member := c.members.get(i)
+		if member == nil {
 			continue
 		}
-		if l := node.instance.Swap(nil); l != nil {
-			node.disk.Crash()
-			node.killed = crash
-			stop = append(stop, func() {
-				node.disk.Thaw()
-				_ = l.node.Stop(ctx) // expected to fail after the disk crash, with varying errors
+		if running := member.instance.Swap(nil); running != nil {
+			member.disk.Crash()
+			member.killedWithMachine = machineCrashes
+			stops = append(stops, func() {
+				member.disk.Thaw()
+				_ = running.node.Stop(ctx) // expected to fail after the disk crash, with varying errors
 			})
 		}
 	}
-	if crash && (len(stop) > 0 || port != nil) {
-		m.net.Down(machine(i))
-		m.net.Thaw(machine(i))
+	if machineCrashes && (len(stops) > 0 || network != nil) {
+		m.net.Down(machineAddress(i))
+		m.net.Thaw(machineAddress(i))
 	}
-	for _, end := range stop {
-		end()
+	for _, stop := range stops {
+		stop()
 	}
-	if crash && port != nil {
-		delete(m.ports, i)
-		if err := port.Close(); err != nil {
+	if machineCrashes && network != nil {
+		delete(m.sharedNetworks, i)
+		if err := network.Close(); err != nil {
 			m.t.Errorf("machine %d: %v", i, err)
 		}
 	}
@@ -148,7 +149,7 @@ func (c *Cluster) Restart(i int) {
 		if n.Err() == nil {
 			return
 		}
-		c.discard(i)
+		c.killNodeOnly(i)
 	}
 	c.start(i)
 }
@@ -170,10 +171,10 @@ func (c *Cluster) RestartWith(i int, change func(*skiff.Options)) error {
 func (c *Cluster) Pause(i int) {
 	c.t.Helper()
 	c.mustMember(i)
-	for _, all := range c.clusters {
-		if node := all.members.get(i); node != nil && node.instance.Load() != nil {
-			c.net.Freeze(machine(i))
-			node.disk.Freeze()
+	for _, group := range c.clusters {
+		if member := group.members.get(i); member != nil && member.instance.Load() != nil {
+			c.net.Freeze(machineAddress(i))
+			member.disk.Freeze()
 		}
 	}
 }
@@ -182,12 +183,12 @@ func (c *Cluster) Pause(i int) {
 func (c *Cluster) Resume(i int) {
 	c.t.Helper()
 	c.mustMember(i)
-	for _, all := range c.clusters {
-		if node := all.members.get(i); node != nil {
-			node.disk.Thaw()
+	for _, group := range c.clusters {
+		if member := group.members.get(i); member != nil {
+			member.disk.Thaw()
 		}
 	}
-	c.net.Thaw(machine(i))
+	c.net.Thaw(machineAddress(i))
 }
 
 // Wipe empties the disk of a node that is down or has stopped itself. After a restart the node asks
@@ -210,7 +211,7 @@ func (c *Cluster) stoppedMember(i int) *member {
 		if n.Err() == nil {
 			c.t.Fatalf("node %d is running; call Stop or Kill before replacing its disk", i)
 		}
-		c.discard(i)
+		c.killNodeOnly(i)
 	}
 	return m
 }
@@ -220,7 +221,7 @@ func (c *Cluster) stoppedMember(i int) *member {
 func (c *Cluster) CopyDisk(i int) {
 	c.t.Helper()
 	m := c.mustMember(i)
-	m.copy, m.copied = m.disk.Copy(), true
+	m.diskCopy, m.hasDiskCopy = m.disk.Copy(), true
 }
 
 // PutBackDisk rolls back the disk of a node that is down or has stopped itself, to the last copy
@@ -229,10 +230,10 @@ func (c *Cluster) CopyDisk(i int) {
 func (c *Cluster) PutBackDisk(i int) {
 	c.t.Helper()
 	m := c.stoppedMember(i)
-	if !m.copied {
+	if !m.hasDiskCopy {
 		c.t.Fatalf("the disk of node %d was not copied", i)
 	}
-	m.disk.PutBack(m.copy)
+	m.disk.PutBack(m.diskCopy)
 	m.wiped = true
 }
 
@@ -248,7 +249,7 @@ func (c *Cluster) Add() (i int) {
 	}
 	ctx, cancel := operationContext()
 	defer cancel()
-	if err := c.throughLeader().Join(ctx, c.Address(i), options...); err != nil {
+	if err := c.leaderAdmin().Join(ctx, c.Address(i), options...); err != nil {
 		c.t.Fatalf("add node %d: %v", i, err)
 	}
 	return i
@@ -260,16 +261,16 @@ func (c *Cluster) Remove(i int) {
 	c.mustMember(i)
 	ctx, cancel := operationContext()
 	defer cancel()
-	if err := c.throughLeader().Leave(ctx, c.Address(i)); err != nil {
+	if err := c.leaderAdmin().Leave(ctx, c.Address(i)); err != nil {
 		c.t.Fatalf("remove node %d: %v", i, err)
 	}
-	c.discard(i)
+	c.killNodeOnly(i)
 	c.members.remove(i)
 }
 
-// throughLeader returns the leader's handle for membership changes, which works regardless of
+// leaderAdmin returns the leader's handle for membership changes, which works regardless of
 // partitioned links to other nodes.
-func (c *Cluster) throughLeader() skiff.Cluster {
+func (c *Cluster) leaderAdmin() skiff.Cluster {
 	c.t.Helper()
 	return c.DB(c.WaitLeader()).Cluster()
 }
@@ -297,7 +298,7 @@ func (c *Cluster) tryOnLeader(what string, ask func(context.Context, skiff.Clust
 		c.t.Logf("%s: no leader", what)
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 10*heartbeat)
+	ctx, cancel := context.WithTimeout(context.Background(), 10*heartbeatTimeout)
 	defer cancel()
 	if err := ask(ctx, db.Cluster()); err != nil {
 		c.t.Logf("%s: %v", what, err)

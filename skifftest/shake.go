@@ -23,7 +23,7 @@ import (
 // Shake supports only clusters from [New], not from [NewGroups].
 func (c *Cluster) Shake(d time.Duration) {
 	c.t.Helper()
-	if c.ports != nil {
+	if c.sharedNetworks != nil {
 		c.t.Fatalf("Shake is for a cluster that New has started; inject faults into groups one by one, with Kill or Partition for example")
 	}
 	for _, i := range c.Members() {
@@ -31,13 +31,13 @@ func (c *Cluster) Shake(d time.Duration) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	defer cancel()
-	s := system{c}
-	n := nemesis.Nemesis{System: s, Unit: heartbeat, Log: c.t.Logf, Wrong: c.t.Errorf}
+	s := nemesisSystem{c}
+	n := nemesis.Nemesis{System: s, Unit: heartbeatTimeout, Log: c.t.Logf, Wrong: c.t.Errorf}
 	n.Run(ctx, nemesis.NewSchedule(c.rnd.Uint64(), nemesis.Possible(s, nemesis.All())))
 	c.t.Logf("injected faults and recovery times:\n%s", n.Report())
 }
 
-// system adapts a Cluster to nemesis.System.
-type system struct{ *Cluster }
+// nemesisSystem adapts a Cluster to nemesis.System.
+type nemesisSystem struct{ *Cluster }
 
-func (s system) Degrade(l nemesis.Link) { s.SetLinks(Link(l)) }
+func (s nemesisSystem) Degrade(l nemesis.Link) { s.SetLinks(Link(l)) }

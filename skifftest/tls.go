@@ -31,10 +31,10 @@ func WithTLS() Option {
 			c.t.Fatal(err)
 		}
 		c.tls = &tlsFiles{dir: c.t.TempDir(), ca: authority}
-		c.write("ca.pem", pair.Cert)
+		c.writeTLSFile("ca.pem", pair.Cert)
 		c.ReplaceCertificates()
 		options := c.tls.options(memberName)
-		c.change = append(c.change, func(_ int, o *skiff.Options) { o.TLS = options })
+		c.optionFuncs = append(c.optionFuncs, func(_ int, o *skiff.Options) { o.TLS = options })
 	}
 }
 
@@ -43,8 +43,8 @@ func (f *tlsFiles) options(name string) *skiff.TLS {
 	return &skiff.TLS{CAFile: filepath.Join(f.dir, "ca.pem"), CertFile: pair, KeyFile: pair, MemberName: memberName}
 }
 
-// write replaces a file atomically.
-func (c *Cluster) write(name string, content []byte) {
+// writeTLSFile replaces a file atomically.
+func (c *Cluster) writeTLSFile(name string, content []byte) {
 	c.t.Helper()
 	path := filepath.Join(c.tls.dir, name)
 	if err := errors.Join(os.WriteFile(path+".new", content, 0o600), os.Rename(path+".new", path)); err != nil {
@@ -60,7 +60,7 @@ func (c *Cluster) ReplaceCertificates() {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	c.write(memberName+".pem", slices.Concat(pair.Cert, pair.Key))
+	c.writeTLSFile(memberName+".pem", slices.Concat(pair.Cert, pair.Key))
 }
 
 // TLS returns the options for a client with a role, see [skiff.DialOptions]. They are nil for a
@@ -80,6 +80,6 @@ func (c *Cluster) TLS(role string) *skiff.TLS {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	c.write("client-"+role+".pem", slices.Concat(pair.Cert, pair.Key))
+	c.writeTLSFile("client-"+role+".pem", slices.Concat(pair.Cert, pair.Key))
 	return options
 }

@@ -26,7 +26,7 @@ func (c *Cluster) InZone(zone string) []int {
 	c.t.Helper()
 	return slices.DeleteFunc(c.Members(), func(i int) bool {
 		o := c.options(i)
-		in := strings.TrimPrefix(o.Region+"/"+o.Zone, "/")
-		return in != zone && (!strings.HasSuffix(zone, "/") || !strings.HasPrefix(in, zone))
+		location := strings.TrimPrefix(o.Region+"/"+o.Zone, "/")
+		return location != zone && (!strings.HasSuffix(zone, "/") || !strings.HasPrefix(location, zone))
 	})
 }
