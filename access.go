@@ -97,6 +97,7 @@ func (c Cluster) Roles(ctx context.Context) ([]Role, error) {
 	return roles, nil
 }
 
+// rightsChanges returns one change with the operation op for each permission in r.
 func rightsChanges(op access.Op, role string, r Rights) (changes []access.Change) {
 	for _, p := range r.Read {
 		changes = append(changes, access.Change{Op: op, Role: role, Right: access.Read, Prefix: p})
@@ -113,6 +114,7 @@ func rightsChanges(op access.Op, role string, r Rights) (changes []access.Change
 	return changes
 }
 
+// changeRights sends changes to the cluster's permission table. op names the operation in errors.
 func (c Cluster) changeRights(ctx context.Context, op string, changes []access.Change) error {
 	if err := c.db.checkOpen(); err != nil {
 		return err
@@ -157,13 +159,13 @@ func (db *DB) AsToken(ctx context.Context, token string) (*DB, error) {
 	return db.As(access.RoleOfToken(hash)), nil
 }
 
-// checkMayAffectOthers returns an error if the handle comes from As and lacks the admin permission. It
-// guards operations that affect other handles.
+// checkMayAffectOthers returns an error if the handle comes from As and lacks the admin permission.
+// It guards operations that affect other handles.
 func (db *DB) checkMayAffectOthers() error {
 	if !db.hasRole {
 		return nil
 	}
-	_, err := requestRights.send(db.callContext(), db.backend, nil)
+	_, err := requestRights.send(db.callContext(), db.backend, nil) // reading the table needs the admin permission
 	return err
 }
 
@@ -195,7 +197,7 @@ func (n *Node) grantInitialAdmin() {
 	defer ticker.Stop()
 	grant := []access.Change{{Op: access.Grant, Role: n.options.Administrator, Right: access.Administer}}
 	for reported := false; !n.fsm.Rights().On(); {
-		if _, err := n.raft.Term(); err == nil {
+		if _, err := n.raft.Term(); err == nil { // this node leads, and is ready to serve
 			err := n.database.As("", nil).ChangeRights(n.life.Context, grant)
 			if err != nil && !reported && n.life.Context.Err() == nil {
 				reported = true

@@ -109,6 +109,8 @@ func (db *DB) noMembersError(ctx context.Context) error {
 	return withCause(ErrNotMember, fmt.Errorf("the node has no member list yet%s; use another node, or try again later", why))
 }
 
+// requestChange canonicalizes the address of a membership or leadership request, and sends the
+// request to the node. Only a leadership transfer may have an empty address, which means any voter.
 func (c Cluster) requestChange(ctx context.Context, op string, ch membership.Change) error {
 	if err := c.db.checkOpen(); err != nil {
 		return err
@@ -204,6 +206,7 @@ func (n *Node) Peers(ctx context.Context) ([]MemberStatus, error) {
 	return peers, n.wrapIfError(ctx, "list peers", err)
 }
 
+// memberPeers implements [Node.Peers], without wrapping the error.
 func (n *Node) memberPeers(ctx context.Context) ([]MemberStatus, error) {
 	ctx, done, err := n.life.Enter(ctx)
 	if err != nil {
@@ -234,6 +237,7 @@ func (n *Node) askMembers(ctx context.Context, members []Member) []statusAnswer 
 	return answers
 }
 
+// askStatus requests the status of one member, which may be this node, and waits up to RPCTimeout.
 func (n *Node) askStatus(ctx context.Context, m Member) statusAnswer {
 	a := statusAnswer{member: m}
 	if m.Address == n.address {
@@ -317,8 +321,9 @@ func (p *MemberStatus) setLocation(stored command.Location) {
 	}
 }
 
-// setLag sets the member's lag behind the leader. The two were not queried at exactly the same
-// time, so the member can appear to be ahead; the lag is then 0.
+// setLag sets the member's lag behind the leader, and its last contact as the leader has measured
+// it. The two were not queried at exactly the same time, so the member can appear to be ahead; the
+// lag is then 0.
 func (p *MemberStatus) setLag(leader *status, log *raftlog.Log) {
 	if contact, ok := leader.Contacts[p.Address]; ok {
 		p.LastContact = contact
@@ -361,6 +366,7 @@ func (c Cluster) Backup(ctx context.Context, w io.Writer) (BackupReport, error) 
 	return r, c.db.wrap(ctx, "back up", err)
 }
 
+// backup opens a read view, and copies it to w piece by piece.
 func (c Cluster) backup(ctx context.Context, w io.Writer) (report BackupReport, err error) {
 	v, err := openView(ctx, c.db.backend, LinearizableReads)
 	if err != nil {

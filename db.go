@@ -44,19 +44,19 @@ import (
 // derived handles that share its connection. Closing any of these handles closes all of them.
 type DB struct {
 	backend     backend
-	space       keyspace.Space
+	space       keyspace.Space // the prefix that is added to all keys; see Extension
 	handle      *handle
 	ctx         context.Context // nil: calls get their deadlines from handle.deadlines
 	consistency Consistency
 	limits      session.Limits
-	levels      command.Levels
-	commit      *commitGoal   // nil means CommitQuorum
-	onApplied   func()        // optional; called once a write is applied, before waiting for commit
-	background  bool          // see InBackground
-	lease       leaseProvider // nil: written keys do not expire; see WithTTL
-	while       []Condition   // added to every write; see While
-	hasRole     bool          // true for handles returned by As
-	owner       backend       // the original backend, unchanged by As; Close closes it
+	levels      command.Levels // the feature levels that this version supports
+	commit      *commitGoal    // nil means CommitQuorum
+	onApplied   func()         // optional; called once a write is applied, before the wait for its commit level
+	background  bool           // see InBackground
+	lease       leaseProvider  // nil: written keys do not expire; see WithTTL
+	while       []Condition    // added to every write; see While
+	hasRole     bool           // true for handles returned by As
+	owner       backend        // the original backend, unchanged by As; Close closes it
 }
 
 // handle is the state shared by a DB and the handles derived from it.
@@ -66,10 +66,10 @@ type handle struct {
 	cancel     context.CancelFunc
 	closed     atomic.Bool
 	readOnly   atomic.Bool
-	deadlines  *syncutil.Deadlines
-	hotKeys    txn.HotKeys
-	ownWrites  txn.OwnWrites
-	knownLevel atomic.Uint64 // cached lower bound of the cluster's feature level
+	deadlines  *syncutil.Deadlines // shared contexts that expire after RequestTimeout
+	hotKeys    txn.HotKeys         // keys on which transactions recently had to queue
+	ownWrites  txn.OwnWrites       // detects an Update that conflicts with its own callback
+	knownLevel atomic.Uint64       // cached lower bound of the cluster's feature level
 }
 
 // sharedState is the state shared by all DBs of one node, or of one client.
@@ -138,6 +138,7 @@ func (db *DB) callContext() context.Context {
 	return db.handle.deadlines.Context()
 }
 
+// checkOpen returns leveldb.ErrClosed after Close.
 func (db *DB) checkOpen() error {
 	if db.handle.closed.Load() {
 		return leveldb.ErrClosed
@@ -145,6 +146,7 @@ func (db *DB) checkOpen() error {
 	return nil
 }
 
+// checkWritable is like checkOpen, but also returns leveldb.ErrReadOnly after SetReadOnly.
 func (db *DB) checkWritable() error {
 	if err := db.checkOpen(); err != nil {
 		return err
@@ -161,6 +163,8 @@ func (db *DB) wrap(ctx context.Context, op string, err error) error {
 	return wrapError(ctx, op, db.backend.Node(), err)
 }
 
+// wrapError wraps err in an [*Error] with the operation, the node's address and the write's retry
+// token, if it has one. It returns nil, goleveldb's errors and an *Error unchanged.
 func wrapError(ctx context.Context, op, node string, err error) error {
 	if err == nil || protocol.IsLevelDB(err) {
 		return err
@@ -245,7 +249,8 @@ func opsOf(batch *leveldb.Batch, space keyspace.Space) ([]command.Op, error) {
 	return c.ops, err
 }
 
-// opCollector implements leveldb.BatchReplay.
+// opCollector implements leveldb.BatchReplay. It converts a batch's records to operations on a key
+// space.
 type opCollector struct {
 	space     keyspace.Space
 	ops       []command.Op
@@ -260,12 +265,15 @@ func (c *opCollector) Delete(key []byte) {
 	c.ops = append(c.ops, command.Op{Key: c.prefixKey(key), Kind: command.OpDelete})
 }
 
+// prefixKey returns a copy of key with the key space prefix. The copy's capacity is clipped, so
+// that an append cannot overwrite the next key in keyBuffer.
 func (c *opCollector) prefixKey(key []byte) []byte {
 	begin := len(c.keyBuffer)
 	c.keyBuffer = c.space.AppendName(c.keyBuffer, key)
 	return c.keyBuffer[begin:len(c.keyBuffer):len(c.keyBuffer)]
 }
 
+// write proposes a write under the handle's context, and discards its version.
 func (db *DB) write(op string, w command.Write) error {
 	ctx := db.callContext()
 	_, err := db.propose(ctx, op, session.NewWrite(w))
@@ -273,7 +281,8 @@ func (db *DB) write(op string, w command.Write) error {
 }
 
 // propose submits a write with the handle's options, and waits for its result. op names the
-// operation in errors.
+// operation in errors. proposeLeased and proposeWhile each add one option to the write, and then
+// call propose again on a handle without that option.
 func (db *DB) propose(ctx context.Context, op string, w *session.Write) (session.Receipt, error) {
 	if db.lease != nil {
 		return db.proposeLeased(ctx, op, w)
@@ -287,7 +296,7 @@ func (db *DB) propose(ctx context.Context, op string, w *session.Write) (session
 	if err := db.limits.Check(w.Write); err != nil {
 		return session.Receipt{}, db.tooLargeError(op, err)
 	}
-	if level := db.levels.Needed(command.KindWrite, w.Write); level > 1 {
+	if level := db.levels.Needed(command.KindWrite, w.Write); level > 1 { // every cluster has level 1
 		if err := db.requireLevel(ctx, level); err != nil {
 			return session.Receipt{}, db.wrap(ctx, op, err)
 		}
@@ -317,7 +326,7 @@ func (db *DB) NewIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Itera
 		return iterator.NewEmptyIterator(db.wrap(db.ctx, "iterate", err))
 	}
 	defer v.Release() // the iterator holds its own reference
-	return db.newIterator(db.space, v.Iterator(db.callContext, db.space.Range(slice), ro), true)
+	return db.newIterator(db.space, v.Iterator(db.callContext, db.space.Range(slice), ro), true /* guarded */)
 }
 
 // NewKeyIterator is like [DB.NewIterator], but returns keys only: the iterator's Value method
@@ -328,9 +337,11 @@ func (db *DB) NewKeyIterator(slice *util.Range, ro *opt.ReadOptions) iterator.It
 		return iterator.NewEmptyIterator(db.wrap(db.ctx, "iterate", err))
 	}
 	defer v.Release() // the iterator holds its own reference
-	return db.newIterator(db.space, v.Keys(db.callContext, db.space.Range(slice), ro), true).withoutValues()
+	return db.newIterator(db.space, v.Keys(db.callContext, db.space.Range(slice), ro), true /* guarded */).withoutValues()
 }
 
+// openView opens a read view, which is a snapshot of one node's state, with the handle's context
+// and consistency. The caller must release it.
 func (db *DB) openView() (database.View, error) {
 	if err := db.checkOpen(); err != nil {
 		return nil, err
@@ -511,7 +522,7 @@ func (s *Snapshot) NewIterator(slice *util.Range, ro *opt.ReadOptions) iterator.
 		return iterator.NewEmptyIterator(err)
 	}
 	defer runtime.KeepAlive(s)
-	return s.db.newIterator(s.db.space, s.view.Iterator(s.db.callContext, s.db.space.Range(slice), ro), true)
+	return s.db.newIterator(s.db.space, s.view.Iterator(s.db.callContext, s.db.space.Range(slice), ro), true /* guarded */)
 }
 
 // NewKeyIterator is like [Snapshot.NewIterator], but returns keys only; see [DB.NewKeyIterator].
@@ -520,7 +531,7 @@ func (s *Snapshot) NewKeyIterator(slice *util.Range, ro *opt.ReadOptions) iterat
 		return iterator.NewEmptyIterator(err)
 	}
 	defer runtime.KeepAlive(s)
-	return s.db.newIterator(s.db.space, s.view.Keys(s.db.callContext, s.db.space.Range(slice), ro), true).withoutValues()
+	return s.db.newIterator(s.db.space, s.view.Keys(s.db.callContext, s.db.space.Range(slice), ro), true /* guarded */).withoutValues()
 }
 
 // Version returns the index of the last log entry that the snapshot includes. No key in the
@@ -585,10 +596,11 @@ func (s *Snapshot) Cursor(ctx context.Context) (Cursor, error) {
 	if err != nil {
 		return "", s.db.wrap(ctx, "get cursor", err)
 	}
+	// Starting a watch at the version looks up the hash of the history up to that version.
 	position := feed.Position{Index: version}
 	changes := s.db.backend.watch(protocol.WatchRequest{Ranges: []util.Range{*s.db.space.Range(nil)}})
 	defer changes.Close()
-	if hashed, err := changes.Begin(ctx, position, false); err == nil {
+	if hashed, err := changes.Begin(ctx, position, false /* fromNow */); err == nil {
 		position = hashed
 	} else if ctx.Err() != nil {
 		return "", s.db.wrap(ctx, "get cursor", contextError(ctx))
@@ -641,6 +653,8 @@ func (it *dbIterator) Next() bool           { return it.afterMove(it.keys.Next()
 func (it *dbIterator) Prev() bool           { return it.afterMove(it.keys.Prev()) }
 func (it *dbIterator) Seek(key []byte) bool { return it.afterMove(it.keys.Seek(key)) }
 
+// afterMove passes through ok, the result of a move. In a transaction it records a failed move, so
+// that the commit fails unless the caller has checked Error; see uncheckedErrors.
 func (it *dbIterator) afterMove(ok bool) bool {
 	if !ok && it.unchecked != nil {
 		it.unchecked.add(it.keys, it.keys.Error())

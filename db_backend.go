@@ -25,9 +25,11 @@ import (
 // client connection. goleveldb's errors are returned unwrapped. Keys include their key space prefix
 // (package keyspace calls them names). Consistency arguments are byte(Consistency).
 type backend interface {
+	// Node returns the address of the node that currently serves the requests.
 	Node() string
 	Get(ctx context.Context, consistency byte, key []byte, ro *opt.ReadOptions) (value []byte, version uint64, err error)
 	Has(ctx context.Context, consistency byte, key []byte, ro *opt.ReadOptions) (bool, error)
+	// View opens a read view: a snapshot of the node's state. The caller must release it.
 	View(ctx context.Context, consistency byte) (database.View, error)
 	// AwaitView is like View, but blocks while a client has too many open views. Transactions use
 	// it.
@@ -37,26 +39,35 @@ type backend interface {
 	TimeOf(ctx context.Context, consistency byte, version uint64) (int64, error)
 	Write(ctx context.Context, w *session.Write) (session.Receipt, error)
 	Resolve(ctx context.Context, token session.Token) (session.Receipt, error)
-	// LockKey waits in the per-key queue until the caller is first. UnlockKey leaves the queue.
+	// LockKey waits until the caller is first in the leader's queue for a key, in which conflicting
+	// transactions take turns to retry. UnlockKey leaves the queue.
 	LockKey(ctx context.Context, key []byte) (id uint64, err error)
 	UnlockKey(ctx context.Context, id uint64)
 	Property(ctx context.Context, name string) (string, error)
 	// CheckToken returns ErrDenied unless the access token belongs to a role.
 	CheckToken(ctx context.Context, hash access.Token) error
 
+	// watch returns a stream of changes that has not begun yet.
 	watch(r protocol.WatchRequest) watch
+	// checksum hashes the node's state at a log index, or its current state if index is 0.
 	checksum(ctx context.Context, index uint64) (Checksum, error)
+	// admin executes a membership or leadership request.
 	admin(ctx context.Context, c membership.Change) error
-	// call sends a msgpack-encoded request and decodes the reply. The local backend skips the
-	// encoding and runs the function here instead; see [request].
+	// call executes a request on the node. The remote backend sends it in msgpack, and decodes the
+	// reply. The local backend skips the encoding, and calls runLocally instead; see [request].
 	call(ctx context.Context, method byte, request, reply any, runLocally func(*local) error) error
+	// as returns a backend that is restricted to the permissions of a role; see [DB.As].
 	as(role string) backend
 	close() error
 }
 
 // watch is a backend's stream of changes to some key ranges. It is not safe for concurrent use.
 type watch interface {
+	// Begin starts the stream after the given position, or at the latest version if fromNow is set.
+	// It returns the starting position.
 	Begin(ctx context.Context, after feed.Position, fromNow bool) (feed.Position, error)
+	// Next blocks until the next commit with changes, or the next progress notification. stale is
+	// [Commit.Stale].
 	Next(ctx context.Context) (c feed.Commit, stale bool, err error)
 	Close()
 }
@@ -107,6 +118,7 @@ type local struct {
 
 func (l *local) watch(r protocol.WatchRequest) watch { return l.Watch(r) }
 
+// AwaitView is the same as View, because only clients have a limit on open views.
 func (l *local) AwaitView(ctx context.Context, consistency byte) (database.View, error) {
 	return l.View(ctx, consistency)
 }
@@ -189,6 +201,8 @@ func (r *remote) close() error {
 // wrappedView wraps a backend's read view, so that its iterators return errors of type [*Error].
 type wrappedView struct{ database.View }
 
+// openView opens a read view whose iterators return errors of type [*Error]. awaitView does the
+// same, but waits while a client has too many open views.
 func openView(ctx context.Context, b backend, c Consistency) (database.View, error) {
 	return wrapView(b.View(ctx, byte(c)))
 }
@@ -212,6 +226,7 @@ func (v wrappedView) Keys(ctx func() context.Context, slice *util.Range, ro *opt
 	return viewIterator{v.View.Keys(ctx, slice, ro), ctx, v.Node()}
 }
 
+// viewIterator is an iterator of a wrappedView. It wraps its error in an [*Error].
 type viewIterator struct {
 	txn.VersionedIterator
 	ctx  func() context.Context
@@ -225,8 +240,8 @@ func (it viewIterator) Error() error {
 	return nil
 }
 
-// keepViewOpen periodically reads the key name from a view, so that the node does not close the
-// view as idle. It runs until stop is called.
+// keepViewOpen periodically reads a key from a view, so that the node does not close the view as
+// idle. key includes its key space prefix. The reads continue until stop is called or ctx is done.
 func keepViewOpen(ctx context.Context, v database.View, key []byte) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var reading sync.WaitGroup

@@ -111,7 +111,7 @@ func (e *CommitError) Error() string {
 // commitGoal is the parsed form of the arguments of [DB.WithCommit].
 type commitGoal struct {
 	commitlevel.Goal
-	invalid error
+	invalid error // if set, the arguments were invalid, and each write fails with this error
 	// querySlots is a semaphore that limits concurrent replication queries. Each query is a long
 	// poll, and a client's connection initially allows only 64 requests in flight.
 	querySlots chan struct{}
@@ -134,7 +134,7 @@ func (db *DB) writeWithCommit(ctx context.Context, w *session.Write) (session.Re
 	case err != nil:
 		return session.Receipt{}, errorBeforeWrite(err)
 	}
-	w.Keep = true
+	w.Keep = true // the cluster retains the result, so that Resolve works after ErrNotEverywhere
 	receipt, err := db.backend.Write(ctx, w)
 	if err != nil {
 		return receipt, err
@@ -149,7 +149,7 @@ func (db *DB) writeWithCommit(ctx context.Context, w *session.Write) (session.Re
 		return receipt, session.NotEverywhere(receipt.Kept.Token, err)
 	}
 	if receipt.Kept != nil {
-		receipt.Kept.Forget()
+		receipt.Kept.Forget() // the level was reached, so the caller will not call Resolve
 	}
 	return receipt, nil
 }
@@ -162,19 +162,19 @@ func (db *DB) checkReachable(ctx context.Context) (needed []string, err error) {
 			return nil, err
 		}
 	}
-	reply, err := db.commit.query(ctx, db.backend, 0, 0)
+	reply, err := db.commit.query(ctx, db.backend, 0, 0) // version 0: asks about a future write
 	switch {
 	case err != nil || reply.Reached:
 		return reply.Needed, err
-	case reply.Never != "":
+	case reply.Never != "": // waiting cannot help
 		return nil, &CommitError{reply.Missing, reply.Never}
 	}
 	return nil, fmt.Errorf("%w: %w", ErrUnreachable, &CommitError{reply.Missing, "required for the commit level"})
 }
 
-// awaitCommitLevel waits until a version has reached the commit level. It polls, so that the error can
-// list the members that still lack the version when ctx expires. Until the first reply, all needed
-// members count as missing.
+// awaitCommitLevel waits until a version has reached the commit level. It polls, so that the error
+// can list the members that still lack the version when ctx expires. Until the first reply, all
+// needed members count as missing.
 func (db *DB) awaitCommitLevel(ctx context.Context, version uint64, needed []string) error {
 	missing := &CommitError{needed, "missing at"}
 	for try := 0; ; try++ {
@@ -200,8 +200,8 @@ func (db *DB) awaitCommitLevel(ctx context.Context, version uint64, needed []str
 	}
 }
 
-// query asks the node which required members lack a version. With version 0, it asks which are
-// unreachable.
+// query asks the node which required members have not applied a version. The node waits up to the
+// duration wait for them. With version 0, query asks which required members are unreachable.
 func (g *commitGoal) query(ctx context.Context, b backend, version uint64, wait time.Duration) (commitlevel.Reply, error) {
 	select {
 	case g.querySlots <- struct{}{}:
@@ -212,8 +212,9 @@ func (g *commitGoal) query(ctx context.Context, b backend, version uint64, wait 
 	return requestReached.send(ctx, b, commitlevel.Request{Goal: g.Goal, Version: version, Wait: wait})
 }
 
-// stillMissing returns the members that both replies report as missing, or now if there are no such
-// members. Close to the deadline, a member may be reported only because it had no time to respond.
+// stillMissing returns the members that both the earlier and the latest reply report as missing. If
+// there are none, it returns latest. Close to the deadline, the latest reply may list a member only
+// because that member had no time to respond.
 func stillMissing(earlier, latest []string) []string {
 	still := slices.DeleteFunc(slices.Clone(latest), func(m string) bool { return !slices.Contains(earlier, m) })
 	if len(still) == 0 {

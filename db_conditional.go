@@ -93,6 +93,7 @@ func (db *DB) WriteIf(ctx context.Context, batch *leveldb.Batch, conditions ...C
 // batch from [DB.Also], every write fails with [ErrRejected].
 func (db *DB) While(c Condition) *DB {
 	derived := *db
+	// Also binds c to this key space, even if a derived handle uses another one.
 	derived.while = append(slices.Clone(db.while), db.Also(nil, c))
 	return &derived
 }
@@ -122,8 +123,8 @@ func (db *DB) proposeWhile(ctx context.Context, op string, w *session.Write) (se
 	return r, err
 }
 
-// distinctConditions removes duplicate conditions. The handles in one transaction often share a condition,
-// and a write may compare each key's value only once.
+// distinctConditions removes duplicate conditions in place. The handles in one transaction often
+// share a condition, and a write may compare each key's value only once.
 func distinctConditions(conditions []command.Condition) []command.Condition {
 	type identity struct {
 		kind       command.ConditionKind
@@ -179,7 +180,8 @@ func (db *DB) writeIf(ctx context.Context, op string, ops []command.Op, conditio
 	return r.Version, err
 }
 
-// conditionalWrite collects the operations and conditions of a write, and its [WithToken] token.
+// conditionalWrite collects the operations and conditions of a write, and its retry token
+// ([WithToken]), if it has one.
 type conditionalWrite struct {
 	command.Write
 	token *session.Token
@@ -209,6 +211,7 @@ func (w *conditionalWrite) add(space keyspace.Space, conditions []Condition) err
 	return nil
 }
 
+// addSpaceWrite adds the batch and the conditions of a [DB.Also] call, in their own key space.
 func (w *conditionalWrite) addSpaceWrite(part *spaceWrite) error {
 	ops, err := opsOf(part.batch, part.space)
 	if err != nil {

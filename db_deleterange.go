@@ -40,7 +40,7 @@ func (db *DB) DeleteRange(ctx context.Context, keys *util.Range) (deleted int64,
 	}
 	maxSize := min(db.limits.Batch, limits.MaxBatchSize) - db.writeOverhead()
 	batch, next, err := db.nextDeleteBatch(rest, maxSize)
-	if next != nil {
+	if next != nil { // the range needs several batches, so use small, low-priority batches
 		db, maxSize = db.InBackground(), min(deleteBatchSize, maxSize)
 		batch, next, err = db.nextDeleteBatch(rest, maxSize)
 	}
@@ -62,20 +62,22 @@ func (db *DB) DeleteRange(ctx context.Context, keys *util.Range) (deleted int64,
 	return deleted, err
 }
 
-// writeOverhead returns how many bytes the handle's conditions and lease add to each write. They count
-// towards [Limits.MaxBatchSize].
+// writeOverhead returns how many bytes the handle's conditions and lease add to each write. They
+// count towards [Limits.MaxBatchSize].
 func (db *DB) writeOverhead() int {
 	var w conditionalWrite
 	_ = w.add(db.space, db.while) // the write itself reports any error
 	if db.lease != nil {
+		// Measure a leased write of one empty key. readDeleteBatch accounts for the cost per key.
 		w.Ops = []command.Op{{Key: db.space.Name(nil)}}
 		return session.Size(withAttachments(session.NewWrite(w.Write), []attachment{{ops: w.Ops}}).Write)
 	}
 	return session.Size(w.Write)
 }
 
-// nextDeleteBatch returns a batch that deletes the first keys of a range: as many as fit into size bytes,
-// but at least one. next is the first key that did not fit, or nil if all keys did.
+// nextDeleteBatch returns a batch that deletes the first keys of a range: as many as fit into size
+// bytes, but at least one. next is the first key that did not fit, or nil if all keys did. If a
+// client loses its node, the keys are read again from another node.
 func (db *DB) nextDeleteBatch(keys util.Range, size int) (batch *leveldb.Batch, next []byte, err error) {
 	for {
 		batch, next, err = db.readDeleteBatch(keys, size)
@@ -89,10 +91,11 @@ func (db *DB) nextDeleteBatch(keys util.Range, size int) (batch *leveldb.Batch, 
 // open a new view on another node. It returns false if the client has too many open views.
 func isNodeLost(err error) bool { return errors.Is(err, ErrViewLost) && !errors.Is(err, ErrRejected) }
 
+// readDeleteBatch is one attempt of nextDeleteBatch.
 func (db *DB) readDeleteBatch(keys util.Range, size int) (batch *leveldb.Batch, next []byte, err error) {
-	perKey := 16 + len(db.space.Name(nil)) // see Limits.MaxBatchSize
+	perKey := 16 + len(db.space.Name(nil)) // the batch overhead per key (see Limits), and the key space prefix
 	if db.lease != nil {
-		size /= 2 // see Lease.DB
+		size /= 2 // each key counts twice; see Lease.DB
 	}
 	it := db.NewKeyIterator(&keys, nil)
 	defer it.Release()

@@ -22,8 +22,8 @@ const reapInterval = 2 * time.Second
 // they belong to a synctest bubble.
 type leakTracker struct {
 	warn       func(err error, msg string, args ...any)
-	background func(func(context.Context))
-	startOnce  sync.Once
+	background func(func(context.Context)) // starts a goroutine; see newSharedState
+	startOnce  sync.Once                   // the first guard starts run
 	warned     atomic.Bool
 
 	// dropped is allocated separately, and is all that cleanups refer to. The runtime retains a
@@ -32,9 +32,10 @@ type leakTracker struct {
 
 	mu     sync.Mutex
 	lastID uint64
-	open   map[uint64]leak
+	open   map[uint64]leak // the guarded objects, by guard ID
 }
 
+// leak describes a guarded object: its description for the warning, and how to release it.
 type leak struct {
 	what    string
 	release func()
@@ -82,6 +83,7 @@ func guardAgainstLeak[T any](l *leakTracker, holder *T, what string, release fun
 	return leakGuard{l, id, runtime.AddCleanup(holder, l.dropped.add, id)}
 }
 
+// stop unregisters the object, because its owner is releasing it.
 func (g *leakGuard) stop() {
 	if g.leaks != nil {
 		g.cleanup.Stop()
@@ -103,6 +105,8 @@ func (l *leakTracker) run(ctx context.Context) {
 	}
 }
 
+// reap releases the guarded objects that have been garbage collected. It warns about the first leak
+// only.
 func (l *leakTracker) reap() {
 	for _, id := range l.dropped.take() {
 		entry, open := l.remove(id)

@@ -68,6 +68,8 @@ func (db *DB) AppendLeased(ctx context.Context, ttl time.Duration, prefix, value
 	ops := []command.Op{{Kind: command.OpAppend, Key: db.space.Name(prefix), Value: value}}
 	sent, id := time.Now(), lease.NewID(ops[0].Key, value)
 	req := lease.Request{TTL: ttl, ID: id}
+	// The grant can append the key in the same write, but cannot carry conditions or a commit
+	// level.
 	if db.while == nil && db.commit == nil {
 		if err := db.limits.Check(command.Write{Ops: ops}); err != nil {
 			return nil, nil, db.tooLargeError("append", err)
@@ -82,8 +84,8 @@ func (db *DB) AppendLeased(ctx context.Context, ttl time.Duration, prefix, value
 		return nil, nil, err
 	}
 	l = db.startKeepAlive(granted.ID, ttl, sent)
-	if len(granted.Key) > 0 {
-		db.handle.ownWrites.Wrote(false, ops)
+	if len(granted.Key) > 0 { // the grant has appended the key
+		db.handle.ownWrites.Wrote(false /* commit */, ops)
 		return l, slices.Clone(db.space.Key(granted.Key)), nil
 	}
 	if key, err = l.DB().Append(ctx, prefix, value); err != nil {
@@ -117,6 +119,9 @@ func checkTTL(ttl time.Duration) error {
 	return nil
 }
 
+// grantLease validates the TTL, and asks the leader for a new lease. If ctx comes from
+// [lease.WithFirstCheck], it also reports there whether the appended key is the first with its
+// prefix.
 func (db *DB) grantLease(ctx context.Context, req lease.Request) (lease.Lease, error) {
 	if err := checkTTL(req.TTL); err != nil {
 		return lease.Lease{}, err
@@ -141,6 +146,9 @@ func (db *DB) grantLease(ctx context.Context, req lease.Request) (lease.Lease, e
 // The margin of a tenth gives the holder time to stop its work.
 func (l *Lease) validUntil(sent time.Time) time.Time { return sent.Add(l.ttl - l.ttl/10) }
 
+// keepAlive renews the lease periodically, and postpones l.expiry after each renewal. It retries a
+// failed renewal after a tenth of the interval. It returns when ctx is done, the lease no longer
+// exists, the handle is closed or the node has stopped.
 func (l *Lease) keepAlive(ctx context.Context) {
 	interval := lease.RenewEvery(l.ttl)
 	wait := interval
@@ -281,8 +289,9 @@ func currentLeases(ctx context.Context, leased []leasedOps) ([]attachment, error
 	return attachments, nil
 }
 
-// withAttachments returns a copy of w that also attaches keys to leases, on the condition that all these
-// leases still exist. Several attachments may use the same lease.
+// withAttachments returns a copy of w that also attaches keys to leases, on the condition that all
+// these leases still exist. For each key it writes an attachment record, by which the cluster finds
+// the keys to delete when the lease expires. Several attachments may use the same lease.
 func withAttachments(w *session.Write, attachments []attachment) *session.Write {
 	leased := command.Write{Conditions: slices.Clip(w.Conditions), Ops: slices.Clip(w.Ops)}
 	checked, used := map[uint64]bool{}, map[uint64]bool{}
@@ -359,6 +368,7 @@ func (l Leases) End(ctx context.Context, id uint64) error {
 	return err
 }
 
+// send sends a request about one existing lease to the leader. op names the operation in errors.
 func (l Leases) send(ctx context.Context, op string, req lease.Request) (LeaseStatus, error) {
 	if err := l.db.checkOpen(); err != nil {
 		return LeaseStatus{}, err
@@ -454,8 +464,8 @@ type pooledLease struct {
 // maxPooledLeases bounds the size of the pool. A few hundred leases cover all TTLs up to a century.
 const maxPooledLeases = 1 << 10
 
-// leaseFor returns the ID of a lease that expires between ttl and 1.1*ttl from now. If the pool has no
-// such lease, it grants a new lease for 1.05*ttl.
+// leaseFor returns the ID of a lease that expires between ttl and 1.1*ttl from now. If the pool has
+// no such lease, it grants a new lease for 1.05*ttl.
 //
 // For example, a write with a TTL of 100 s grants a lease for 105 s, which writes with the same TTL
 // reuse for the next 5 s. Writes that all expire at midnight also need only a few leases, although
@@ -478,8 +488,9 @@ func (p *ttlLeasePool) leaseFor(ctx context.Context, db *DB, ttl time.Duration) 
 	}); i >= 0 {
 		return p.leases[i].id, nil
 	}
+	// The pool is shared by all roles, and any writer may grant leases. So grant without db's role.
 	unrestricted := *db
-	unrestricted.ctx, unrestricted.lease, unrestricted.backend, unrestricted.hasRole = nil, nil, db.owner, false // any writer may grant leases
+	unrestricted.ctx, unrestricted.lease, unrestricted.backend, unrestricted.hasRole = nil, nil, db.owner, false
 	leaseTTL := min(ttl+ttl/20, lease.MaxTTL)
 	granted, err := unrestricted.grantLease(ctx, lease.Request{TTL: leaseTTL})
 	if err != nil {

@@ -54,6 +54,7 @@ type uncheckedErrors struct {
 	failed map[*keyspace.Iterator]error
 }
 
+// add records the error of an iterator, if it has failed.
 func (u *uncheckedErrors) add(it *keyspace.Iterator, err error) {
 	if err == nil || err == leveldb.ErrIterReleased {
 		return
@@ -66,6 +67,7 @@ func (u *uncheckedErrors) add(it *keyspace.Iterator, err error) {
 	u.failed[it] = err
 }
 
+// markChecked forgets an iterator's error, because the caller has called Error.
 func (u *uncheckedErrors) markChecked(it *keyspace.Iterator) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -96,6 +98,8 @@ func (db *DB) OpenTransaction() (*Transaction, error) {
 	return tr, nil
 }
 
+// newTransaction returns a transaction that reads from v, and releases v when it finishes.
+// maxReadSet limits its read set in bytes; a read-only transaction passes 0.
 func (db *DB) newTransaction(v txn.View, maxReadSet int) *Transaction {
 	// options is allocated separately from sharedTxn. txn refers to options, and a pointer into
 	// sharedTxn would keep a leaked transaction reachable.
@@ -154,6 +158,7 @@ func (tr *Transaction) Write(b *leveldb.Batch, wo *opt.WriteOptions) error {
 	return tr.write(ops...)
 }
 
+// write checks the size of the operations, and buffers them until the commit.
 func (tr *Transaction) write(ops ...command.Op) error {
 	defer runtime.KeepAlive(tr)
 	if err := tr.db.limits.Check(command.Write{Ops: ops}); err != nil && !tr.txn.Done() {
@@ -310,17 +315,17 @@ type txnRunner struct {
 	readOnly bool
 	fn       func(*Tx) error
 
-	retries       int   // number of attempts that needed a retry
-	reason        error // why the last attempt failed: ErrConflict or ErrViewLost
-	retryLock     txn.RetryLock
-	selfConflicts txn.OwnConflicts
+	retries       int              // number of attempts that needed a retry
+	reason        error            // why the last attempt failed: ErrConflict or ErrViewLost
+	retryLock     txn.RetryLock    // the position in the per-key queue of conflicting transactions
+	selfConflicts txn.OwnConflicts // counts conflicts with writes that fn itself made through the DB
 }
 
 // conflictRetry is the backoff after a conflict. It starts at about the duration of one commit, and
 // grows to about a dozen.
 var conflictRetry = session.RetryPolicy{Wait: 4 * time.Millisecond}
 
-// runTransaction calls a.fn in new transactions until an attempt needs no retry, or ctx is done.
+// runTransaction calls r.fn in new transactions until an attempt needs no retry, or ctx is done.
 func (db *DB) runTransaction(ctx context.Context, r txnRunner) error {
 	r.db = db.WithContext(ctx)
 	r.retryLock = txn.NewRetryLock(transactor{r.db}, &db.handle.hotKeys)
@@ -333,11 +338,12 @@ func (db *DB) runTransaction(ctx context.Context, r txnRunner) error {
 		}
 		r.reason = err
 		hadLock, backoffStep := r.retryLock.Held(), r.retries
+		// After a conflict on a key, wait in that key's queue instead of backing off.
 		if r.retryLock.Take(r.db.ctx, err) {
 			if !hadLock {
 				continue
 			}
-			backoffStep = 0 // another transaction bypassed the queue, or the read was stale
+			backoffStep = 0 // a conflict despite the lock: a writer bypassed the queue, or the read was stale
 		}
 		if conflictRetry.Pause(r.db.ctx, backoffStep, nil) != nil {
 			return r.giveUpError()
@@ -345,7 +351,7 @@ func (db *DB) runTransaction(ctx context.Context, r txnRunner) error {
 	}
 }
 
-// attempt runs fn in one transaction, and commits it unless it is read-only. again reports whether
+// attempt runs fn in one transaction, and commits it unless it is read-only. retry reports whether
 // the transaction must be retried.
 func (r *txnRunner) attempt() (retry bool, err error) {
 	tx, err := r.begin()
@@ -365,6 +371,8 @@ func (r *txnRunner) attempt() (retry bool, err error) {
 	case r.readOnly:
 		return false, tx.tr.unchecked.err()
 	}
+	// A transaction that has read a hot key must queue before it commits. Otherwise it would make
+	// the transaction at the head of the queue fail.
 	if err := r.retryLock.Needed(tx.tr.txn); err != nil {
 		return true, err
 	}
@@ -378,9 +386,10 @@ func (r *txnRunner) attempt() (retry bool, err error) {
 	return false, r.explainContextError(err)
 }
 
-// callFn runs fn. On a retry, it also records the keys that were written through the DB while fn ran,
-// to detect an fn that conflicts with itself. Commits of other transactions are recorded only while
-// this transaction is first in the per-key queue, when they rarely come from other callers.
+// callFn runs fn. On a retry, it also records the keys that were written through the DB while fn
+// ran, to detect an fn that conflicts with itself. Commits of other transactions are recorded only
+// while this transaction holds the retry lock. Other callers then wait in the queue, so such a
+// commit probably comes from a nested Update in fn.
 func (r *txnRunner) callFn(tx *Tx) (written *txn.OwnWatch, err error) {
 	written = &txn.OwnWatch{Commits: r.retryLock.Held()}
 	if r.retries > 0 && !r.readOnly {
@@ -390,6 +399,7 @@ func (r *txnRunner) callFn(tx *Tx) (written *txn.OwnWatch, err error) {
 	return written, r.fn(tx)
 }
 
+// begin opens the transaction for one attempt. It waits while a client has too many open views.
 func (r *txnRunner) begin() (*Tx, error) {
 	maxReadSet := r.db.limits.Reads
 	if r.readOnly {
@@ -419,8 +429,8 @@ func (r *txnRunner) explainContextError(err error) error {
 	return err
 }
 
-// giveUpError returns the error for a call whose context is done. It combines the reason why the last
-// attempt failed with the context's cause.
+// giveUpError returns the error for a call whose context is done. It combines the reason why the
+// last attempt failed with the context's cause.
 func (r *txnRunner) giveUpError() error {
 	cause := errs.Foreign(fmt.Errorf("given up: %w", contextError(r.db.ctx)))
 	if selfConflict := r.selfConflicts.Err(); selfConflict != nil {

@@ -67,14 +67,18 @@ func sameRole(a, b backend) bool {
 // commitOptions collects the leases, conditions and commit level that writes through [Tx.WithDB]
 // add to a transaction's commit.
 type commitOptions struct {
-	mu     sync.Mutex               // held during each write, so that leases matches the write set
-	leases map[string]leaseProvider // by prefixed key, if last written through WithDB; nil: no expiry
+	mu sync.Mutex // held during each write, so that leases matches the write set
+	// leases maps each prefixed key that was last written through WithDB to its lease. A nil lease
+	// means that the key does not expire.
+	leases map[string]leaseProvider
 	while  []Condition
 	added  map[*spaceWrite]bool // the conditions that are already in while
 	commit *commitGoal
 }
 
-// write adds operations to a transaction, and records the options of the writing handle.
+// write adds operations to a transaction, and records the options of the writing handle. A write
+// through the handle that started the transaction adds no options, and resets its keys to that
+// handle's lease.
 func (o *commitOptions) write(tr *Transaction, ops []command.Op) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -98,6 +102,8 @@ func (o *commitOptions) write(tr *Transaction, ops []command.Op) error {
 	return nil
 }
 
+// recordOptions records db's lease for the keys of ops, and adds db's conditions and commit level
+// to the commit. The caller holds o.mu.
 func (o *commitOptions) recordOptions(db *DB, ops []command.Op) {
 	if o.leases == nil {
 		o.leases, o.added = map[string]leaseProvider{}, map[*spaceWrite]bool{}
@@ -129,7 +135,7 @@ func (o *commitOptions) mergeInto(db *DB, ops []command.Op) (*DB, []leasedOps) {
 
 	var leased []leasedOps
 	index := map[leaseProvider]int{}
-	if _, isFixed := db.lease.(fixedLease); isFixed { // fences the commit even if no key is attached to it
+	if _, isFixed := db.lease.(fixedLease); isFixed { // the commit must fail if this lease has expired, even without attached keys
 		leased, index[db.lease] = append(leased, leasedOps{provider: db.lease}), 0
 	}
 	for _, op := range ops {
@@ -156,12 +162,15 @@ type committer struct {
 	options *commitOptions
 }
 
+// Propose commits the transaction's write, with the leases, conditions and commit level of all its
+// handles.
 func (c committer) Propose(ctx context.Context, w command.Write) error {
 	db, leased := c.options.mergeInto(c.db, w.Ops)
 	_, err := db.proposeAttached(ctx, commitOp, session.NewWrite(w), leased)
 	return err
 }
 
+// init gives package table access to warnIgnoredOptions, without making it public API.
 func init() {
 	txn.WarnIgnoredOptions = func(tx, db any, table string) {
 		tx.(*Tx).warnIgnoredOptions(db.(*DB), table)
@@ -204,6 +213,7 @@ func (tx *Tx) ignoredOption(db *DB) error {
 	return nil
 }
 
+// sameLifetime reports whether two providers use the same lease or the same TTL, or are both nil.
 func sameLifetime(a, b leaseProvider) bool {
 	ttlA, okA := a.(ttlLease)
 	ttlB, okB := b.(ttlLease)

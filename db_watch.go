@@ -48,8 +48,9 @@ type Commit struct {
 	// Covers is set in the snapshot chunks of [WithResync]. The chunk contains all existing keys in
 	// this range.
 	Covers *util.Range
-	// Stale is set in a progress notification if the node cannot reach a leader, so that the
-	// cluster may have newer changes. The watch resumes automatically.
+	// Stale is set in a progress notification if the cluster may have newer changes: the node
+	// cannot reach a leader, cannot catch up in time, or cannot fetch the next change from another
+	// member. The watch resumes automatically.
 	Stale bool
 }
 
@@ -190,10 +191,10 @@ func ProgressEvery(d time.Duration) WatchOption { return func(o *watchOptions) {
 //		cursor = commit.Cursor
 //	}
 //
-// Without [After], the watch starts when the loop does. The first commit is a progress notification
-// with the starting version. The watch fails when ctx is done, the node stops, the caller loses its
-// read permission, or the history was truncated ([ErrCompacted]). A client that loses its node
-// resumes on another node without an error.
+// Without [After], the watch starts when the loop does. Unless [WithState] or [WithResync] is set,
+// the first commit is a progress notification with the starting version. The watch fails when ctx
+// is done, the node stops, the caller loses its read permission, or the history was truncated
+// ([ErrCompacted]). A client that loses its node resumes on another node without an error.
 //
 // The history is the Raft log. A slow watch never blocks writes; it catches up from the log. The
 // read consistency of db has no effect.
@@ -236,6 +237,8 @@ type watchLoop struct {
 	latestTime   int64  // highest commit time so far, in Unix microseconds
 }
 
+// run delivers commits to the caller's loop until the watch fails or the loop exits. The options
+// decide where it starts: with a snapshot, after a cursor, or at the current position.
 func (w *watchLoop) run(ctx context.Context) (err error) {
 	if err := w.db.checkOpen(); err != nil {
 		return err
@@ -263,21 +266,22 @@ func (w *watchLoop) run(ctx context.Context) (err error) {
 	return w.runAfter(ctx, after, fromNow)
 }
 
-// runAfter delivers a progress notification, and then all changes after the given position. If now
-// is set, it starts at the current position instead.
+// runAfter delivers a progress notification, and then all changes after the given position. If
+// fromNow is set, it starts at the current position instead.
 func (w *watchLoop) runAfter(ctx context.Context, after feed.Position, fromNow bool) error {
 	changes, after, err := w.openWatch(ctx, after, fromNow)
 	if err != nil {
 		return err
 	}
 	defer changes.Close()
-	if err := w.deliver(w.toCommit(feed.Commit{Index: after.Index, Hash: after.Hash}, false)); err != nil {
+	if err := w.deliver(w.toCommit(feed.Commit{Index: after.Index, Hash: after.Hash}, false /* stale */)); err != nil {
 		return err
 	}
 	return w.follow(ctx, changes)
 }
 
-// openWatch opens a backend watch, and returns it with its starting position.
+// openWatch opens a backend watch, and returns it with its starting position: after, or the current
+// position if fromNow is set.
 func (w *watchLoop) openWatch(ctx context.Context, after feed.Position, fromNow bool) (watch, feed.Position, error) {
 	changes := w.db.backend.watch(protocol.WatchRequest{Ranges: w.ranges, Progress: w.options.progress, Previous: w.options.previous})
 	after, err := changes.Begin(ctx, after, fromNow)
@@ -343,7 +347,9 @@ func (w *watchLoop) runWithState(ctx context.Context) error {
 	if err := buffer.drainTo(w.deliver); err != nil {
 		return buffer.explainOverflow(err)
 	}
-	changes, _, err := w.openWatch(ctx, buffer.reached, false)
+	// Continue where the buffer stopped. If the buffer overflowed, the log may no longer have the
+	// next change, so the error of the first read also goes through explainOverflow.
+	changes, _, err := w.openWatch(ctx, buffer.reached, false /* fromNow */)
 	if err != nil {
 		return err
 	}
@@ -358,9 +364,9 @@ func (w *watchLoop) runWithState(ctx context.Context) error {
 	return w.follow(ctx, changes)
 }
 
-// deliverInitialSnapshot delivers the initial snapshot and the progress notification that completes it. It
-// returns the buffer with the changes since the snapshot. If the serving node is lost, the snapshot
-// starts over.
+// deliverInitialSnapshot delivers the initial snapshot and the progress notification that completes
+// it. It returns the buffer with the changes since the snapshot. If the serving node is lost, the
+// snapshot starts over.
 func (w *watchLoop) deliverInitialSnapshot(ctx context.Context) (*changeBuffer, error) {
 	for restarted := false; ; restarted = true {
 		buffer, err := w.deliverView(ctx, restarted)
@@ -370,6 +376,9 @@ func (w *watchLoop) deliverInitialSnapshot(ctx context.Context) (*changeBuffer, 
 	}
 }
 
+// deliverView is one attempt of deliverInitialSnapshot. It opens a read view, starts buffering the
+// changes after the view's version, and delivers all watched keys from the view. restarted means
+// that an earlier attempt has failed, so the caller must discard its chunks.
 func (w *watchLoop) deliverView(ctx context.Context, restarted bool) (copied *changeBuffer, err error) {
 	v, err := openView(ctx, w.db.backend, LinearizableReads)
 	if err != nil {
@@ -380,7 +389,7 @@ func (w *watchLoop) deliverView(ctx context.Context, restarted bool) (copied *ch
 	if err != nil {
 		return nil, err
 	}
-	changes, start, err := w.openWatch(ctx, feed.Position{Index: version}, false)
+	changes, start, err := w.openWatch(ctx, feed.Position{Index: version}, false /* fromNow */)
 	if err != nil {
 		return nil, err
 	}
@@ -393,7 +402,7 @@ func (w *watchLoop) deliverView(ctx context.Context, restarted bool) (copied *ch
 		err = w.deliverViewRange(ctx, v, &w.ranges[i], version)
 	}
 	if err == nil {
-		err = w.deliver(w.toCommit(feed.Commit{Index: start.Index, Hash: start.Hash}, false))
+		err = w.deliver(w.toCommit(feed.Commit{Index: start.Index, Hash: start.Hash}, false /* stale */))
 	}
 	if err != nil {
 		return nil, err
@@ -412,13 +421,15 @@ type changeBuffer struct {
 	done   chan struct{}
 
 	// These fields are valid once done is closed. All changes up to reached were queued. err is why
-	// the buffer stopped, or nil if it was canceled. full is set if the queue ever ran out of
+	// the buffer stopped, or nil if it was canceled. overflowed is set if the queue ever ran out of
 	// space.
 	reached    feed.Position
 	err        error
 	overflowed bool
 }
 
+// bufferChanges starts a goroutine that queues the commits of changes, a watch that has begun at
+// the position after. The goroutine closes the watch when it exits.
 func (w *watchLoop) bufferChanges(ctx context.Context, changes watch, after feed.Position) *changeBuffer {
 	ctx, cancel := context.WithCancel(ctx)
 	buffer := &changeBuffer{queue: backlog.New(maxBufferedBytes, sizeOfCommit), cancel: cancel, done: make(chan struct{}), reached: after}
@@ -432,6 +443,7 @@ func (w *watchLoop) bufferChanges(ctx context.Context, changes watch, after feed
 	return buffer
 }
 
+// run queues commits until ctx is done or the watch fails. It blocks while the queue is full.
 func (b *changeBuffer) run(ctx context.Context, w *watchLoop, changes watch) error {
 	for {
 		c, _, err := changes.Next(ctx)
@@ -439,7 +451,7 @@ func (b *changeBuffer) run(ctx context.Context, w *watchLoop, changes watch) err
 			return err
 		}
 		if len(c.Changes) > 0 { // progress notifications would be outdated on delivery
-			commit := w.toCommit(c, false)
+			commit := w.toCommit(c, false /* stale */)
 			b.overflowed = b.overflowed || !b.queue.HasCapacity(commit)
 			if err := b.queue.Put(ctx, commit); err != nil {
 				return err
@@ -467,9 +479,9 @@ func (b *changeBuffer) drainTo(deliver func(Commit) error) error {
 	return b.err
 }
 
-// explainOverflow replaces ErrCompacted with ErrRejected if the buffer overflowed because the caller was
-// too slow. Callers respond to ErrCompacted by starting over, which would loop forever. If err is
-// ErrCompacted, the buffer must have stopped.
+// explainOverflow replaces ErrCompacted with ErrRejected if the buffer overflowed because the
+// caller was too slow. Callers respond to ErrCompacted by starting over, which would loop forever.
+// If err is ErrCompacted, the buffer must have stopped.
 func (b *changeBuffer) explainOverflow(err error) error {
 	if errors.Is(err, ErrCompacted) && b.overflowed {
 		return withCause(ErrRejected, fmt.Errorf("the watch's consumer was too slow for the initial snapshot: more than %d MiB of changes piled up, and the Raft log no longer has all of them", maxBufferedBytes>>20))
@@ -483,14 +495,15 @@ func (b *changeBuffer) stop() {
 	<-b.done
 }
 
-// stopUnlessReturned stops the buffer unless the deferring function returns it. This also covers a panic in
-// the caller's loop.
+// stopUnlessReturned stops the buffer unless the deferring function returns it; returned points to
+// that function's result. This also covers a panic in the caller's loop.
 func (b *changeBuffer) stopUnlessReturned(returned **changeBuffer) {
 	if *returned == nil {
 		b.stop()
 	}
 }
 
+// sizeOfCommit estimates a commit's memory in bytes, with 128 bytes of overhead per change.
 func sizeOfCommit(c Commit) (n int) {
 	for _, ch := range c.Changes {
 		n += len(ch.Key) + len(ch.Value) + len(ch.Previous) + 128
@@ -506,6 +519,8 @@ const (
 	chunkTimeout = time.Hour
 )
 
+// deliverViewRange delivers one range of prefixed keys from a view, in chunks. version is the
+// view's version.
 func (w *watchLoop) deliverViewRange(ctx context.Context, v database.View, keyRange *util.Range, version uint64) error {
 	it := v.Iterator(func() context.Context { return ctx }, keyRange, nil)
 	defer it.Release()
@@ -535,7 +550,7 @@ func (w *watchLoop) readChunk(it txn.VersionedIterator) (chunk []Change) {
 }
 
 // deliverChunk delivers a snapshot chunk, and keeps the view open while the caller processes it.
-// name is any key that the caller has permission to read.
+// readableKey is any prefixed key that the caller has permission to read.
 func (w *watchLoop) deliverChunk(ctx context.Context, v database.View, chunk Commit, readableKey []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, chunkTimeout)
 	defer cancel()

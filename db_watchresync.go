@@ -34,8 +34,8 @@ import (
 // A cursor from within a snapshot resumes that snapshot. This requires WithResync and the same key
 // ranges. If the changes since the cursor are no longer available, the snapshot restarts at the
 // first key. It also restarts if the caller takes so long for one chunk that more than 64 MiB of
-// changes pile up, and the Raft log no longer has the rest. After three such restarts in a row, the
-// watch fails with [ErrRejected].
+// changes pile up, and the Raft log no longer has the rest. The third time in a row, the watch
+// fails with [ErrRejected] instead.
 func WithResync() WatchOption { return func(o *watchOptions) { o.resync = true } }
 
 // runWithResync delivers all changes after the cursor, and a snapshot wherever the history has a
@@ -55,7 +55,8 @@ func (w *watchLoop) runWithResync(ctx context.Context, cluster wire.ClusterID) e
 }
 
 // resync is the state of a resumable snapshot. Invariant: the caller has received all keys before
-// next, as of the feed position at. A cursor within a snapshot encodes exactly these two values.
+// nextKey, as of position in the change feed. A cursor within a snapshot encodes exactly these two
+// values.
 //
 // For example, a view at version 10 delivers the keys a to f before its time is up. The next view
 // is at version 15. The resync first delivers the changes to a to f from versions 11 to 15, and
@@ -69,12 +70,13 @@ type resync struct {
 	slowSnapshots int           // consecutive snapshots that failed because the caller was too slow
 }
 
-// maxSlowSnapshots is how many consecutive snapshots may fail because the caller is too slow.
-// Without a limit, the snapshot could restart forever and never complete.
+// maxSlowSnapshots is the number of consecutive snapshots that fail because the caller is too slow
+// before the watch gives up. Without a limit, the snapshot could restart forever and never
+// complete.
 const maxSlowSnapshots = 3
 
-// checkRestart returns nil if the snapshot may restart after err. Otherwise it returns the error with
-// which the watch fails.
+// checkRestart returns nil if the snapshot may restart after err. Otherwise it returns the error
+// with which the watch fails.
 func (r *resync) checkRestart(err error) error {
 	buffer := r.buffer
 	r.buffer = nil
@@ -101,7 +103,7 @@ func (r *resync) resume(ctx context.Context, cluster wire.ClusterID) error {
 		return err
 	}
 	if !inSnapshot {
-		return r.runAfter(ctx, pos, false)
+		return r.runAfter(ctx, pos, false /* fromNow */)
 	}
 	r.position, r.nextKey = pos, r.db.space.Name(next)
 	return r.run(ctx)
@@ -114,7 +116,7 @@ func (r *resync) run(ctx context.Context) error {
 			return err
 		}
 	}
-	changes, _, err := r.openWatch(ctx, r.position, false)
+	changes, _, err := r.openWatch(ctx, r.position, false /* fromNow */)
 	if err != nil {
 		return err
 	}
@@ -122,12 +124,13 @@ func (r *resync) run(ctx context.Context) error {
 	return r.follow(ctx, changes)
 }
 
+// complete reports whether the snapshot has delivered all watched keys.
 func (r *resync) complete() bool {
 	return r.nextKey != nil && bytes.Compare(r.nextKey, r.ranges[len(r.ranges)-1].Limit) >= 0
 }
 
-// advanceSnapshot delivers chunks from one read view, and then the changes that were buffered during that
-// time.
+// advanceSnapshot delivers chunks from one read view, and then the changes that were buffered
+// during that time.
 func (r *resync) advanceSnapshot(ctx context.Context) error {
 	buffer, err := r.deliverFromNewView(ctx)
 	if err != nil {
@@ -146,8 +149,9 @@ func (r *resync) advanceSnapshot(ctx context.Context) error {
 	return nil
 }
 
-// deliverFromNewView opens a read view, brings the keys delivered so far up to the view's version, and
-// delivers more chunks from the view. It returns the buffer with the changes after that version.
+// deliverFromNewView opens a read view, brings the keys delivered so far up to the view's version,
+// and delivers more chunks from the view. It returns the buffer with the changes after that
+// version.
 func (r *resync) deliverFromNewView(ctx context.Context) (copied *changeBuffer, err error) {
 	v, err := openView(ctx, r.db.backend, LinearizableReads)
 	if err != nil {
@@ -161,7 +165,7 @@ func (r *resync) deliverFromNewView(ctx context.Context) (copied *changeBuffer, 
 	if err := r.catchUp(ctx, version); err != nil {
 		return nil, err
 	}
-	changes, start, err := r.openWatch(ctx, feed.Position{Index: version}, false)
+	changes, start, err := r.openWatch(ctx, feed.Position{Index: version}, false /* fromNow */)
 	if err != nil {
 		return nil, err
 	}
@@ -182,7 +186,7 @@ func (r *resync) catchUp(ctx context.Context, version uint64) error {
 	}
 	changes := r.db.backend.watch(protocol.WatchRequest{Ranges: r.ranges, Progress: minProgress, Previous: r.options.previous})
 	defer changes.Close()
-	if _, err := changes.Begin(ctx, r.position, false); err != nil {
+	if _, err := changes.Begin(ctx, r.position, false /* fromNow */); err != nil {
 		return err
 	}
 	for r.position.Index < version {
@@ -193,7 +197,7 @@ func (r *resync) catchUp(ctx context.Context, version uint64) error {
 		if c.Index > version {
 			return nil
 		}
-		if err := r.deliverChanges(r.toCommit(c, false)); err != nil {
+		if err := r.deliverChanges(r.toCommit(c, false /* stale */)); err != nil {
 			return err
 		}
 		r.position = c.Position()
@@ -215,11 +219,12 @@ func (r *resync) deliverChanges(c Commit) error {
 	return r.deliver(c)
 }
 
-// maxViewTime limits how long a snapshot uses one read view. Concurrent changes are held in memory and
-// in the Raft log, which cannot hold all changes made during a large snapshot.
+// maxViewTime limits how long a snapshot uses one read view. Concurrent changes are held in memory
+// and in the Raft log, which cannot hold all changes made during a large snapshot.
 const maxViewTime = 10 * time.Second
 
-// deliverChunks delivers chunks from a view until the snapshot is complete or viewTime has passed.
+// deliverChunks delivers chunks from a view until the snapshot is complete or maxViewTime has
+// passed.
 func (r *resync) deliverChunks(ctx context.Context, v database.View) error {
 	deadline := time.Now().Add(maxViewTime)
 	for _, keyRange := range r.ranges {
@@ -236,6 +241,8 @@ func (r *resync) deliverChunks(ctx context.Context, v database.View) error {
 	return nil
 }
 
+// deliverRange delivers chunks of one range of prefixed keys from a view, until the range is
+// exhausted or the deadline has passed. It advances r.nextKey with each chunk.
 func (r *resync) deliverRange(ctx context.Context, v database.View, keyRange util.Range, deadline time.Time) error {
 	it := v.Iterator(func() context.Context { return ctx }, &keyRange, nil)
 	defer it.Release()
@@ -248,7 +255,7 @@ func (r *resync) deliverRange(ctx context.Context, v database.View, keyRange uti
 		r.nextKey = keyRange.Limit
 		more = it.Valid()
 		if more {
-			r.nextKey = append(bytes.Clone(it.Key()), 0)
+			r.nextKey = append(bytes.Clone(it.Key()), 0) // the smallest key after the chunk's last key
 		}
 		chunk.Covers = r.stripRangePrefix(util.Range{Start: keyRange.Start, Limit: r.nextKey})
 		if !r.complete() {
@@ -264,7 +271,7 @@ func (r *resync) deliverRange(ctx context.Context, v database.View, keyRange uti
 
 // progressNotification returns a progress notification for the snapshot's current feed position.
 func (r *resync) progressNotification() Commit {
-	return r.toCommit(feed.Commit{Index: r.position.Index, Hash: r.position.Hash}, false)
+	return r.toCommit(feed.Commit{Index: r.position.Index, Hash: r.position.Hash}, false /* stale */)
 }
 
 // stripRangePrefix strips the key space prefix from a range.
@@ -290,9 +297,9 @@ func mergeRanges(ranges []util.Range) (ordered []util.Range) {
 	return ordered
 }
 
-// withNextKey returns a cursor within a snapshot that has delivered all keys before next. It appends
-// next as a fourth field. The field is base64-encoded, because a cursor must be text, and short
-// enough for an environment variable.
+// withNextKey returns a cursor within a snapshot that has delivered all keys before next. It
+// appends next as a fourth field. The field is base64-encoded, because a cursor must be text, and
+// short enough for an environment variable.
 func (c Cursor) withNextKey(next []byte) Cursor {
 	if strings.Count(string(c), ":") < 2 {
 		c += ":0" // placeholder for an unknown hash
@@ -300,7 +307,8 @@ func (c Cursor) withNextKey(next []byte) Cursor {
 	return c + ":" + Cursor(base64.RawURLEncoding.EncodeToString(next))
 }
 
-// cutNextKey is the inverse of withNext. within is false if the cursor does not point into a snapshot.
+// cutNextKey is the inverse of withNextKey. inSnapshot is false if the cursor does not point into a
+// snapshot.
 func (c Cursor) cutNextKey() (base Cursor, next []byte, inSnapshot bool) {
 	i := strings.LastIndexByte(string(c), ':')
 	next, err := base64.RawURLEncoding.DecodeString(string(c[i+1:]))

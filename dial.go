@@ -104,6 +104,7 @@ func Dial(ctx context.Context, addresses []string, o DialOptions) (*DB, error) {
 // toOptions converts the options to a node's Options, fills in the defaults, and validates them. It
 // also returns the canonical addresses without duplicates.
 func (o DialOptions) toOptions(addresses []string) (Options, []string, error) {
+	// InMemory and the loopback address are placeholders that let a node's validation pass.
 	opts := Options{
 		InMemory: true, Peers: addresses, Transport: o.Transport, TLS: o.TLS,
 		Timing: Timing{RPCTimeout: o.RPCTimeout, InactivityTimeout: o.InactivityTimeout, RetryWait: o.RetryWait, RetryCount: o.RetryCount}, RequestTimeout: o.RequestTimeout, Logger: o.Logger,

@@ -38,8 +38,9 @@ func checkDiscoverer(d Discoverer, t *TLS) error {
 	return nil
 }
 
-// addressFinder wraps a Discoverer in a function that returns canonical addresses in the group own.
-// It returns nil if d is nil. The function can return the valid addresses together with an error.
+// addressFinder wraps a Discoverer in a function that returns canonical addresses in ownGroup, the
+// Raft group of the node or client (see [Network]). It returns nil if d is nil. The function can
+// return the valid addresses together with an error.
 //
 // An address in another group is an error, because that group is a different database. An address
 // without a group matches any group, because a cluster can move into a group node by node.
@@ -77,9 +78,9 @@ func addressFinder(d Discoverer, ownGroup string) func(context.Context) ([]strin
 	}
 }
 
-// callDiscoverer calls a Discoverer, which is application code and may hang. discover returns when ctx is
-// done even if the call is still running. calling is a semaphore of capacity 1 that prevents a
-// second call until the first has returned.
+// callDiscoverer calls a Discoverer, which is application code and may hang. callDiscoverer returns
+// when ctx is done even if the call is still running. calling is a semaphore of capacity 1 that
+// prevents a second call until the first has returned.
 func callDiscoverer(ctx context.Context, d Discoverer, calling chan struct{}) ([]string, error) {
 	select {
 	case calling <- struct{}{}:
@@ -104,8 +105,9 @@ func callDiscoverer(ctx context.Context, d Discoverer, calling chan struct{}) ([
 	}
 }
 
-// Introduce implements membership.Network. It connects as a client, because a node refuses node
-// connections from peers that do not know its advertised address.
+// Introduce asks the node at a discovered address for its advertised address, its cluster ID and
+// its members. It connects as a client, because a node refuses node connections from peers that do
+// not know its advertised address.
 func (m memberNetwork) Introduce(ctx context.Context, addr string) (intro membership.Introduction, err error) {
 	pool := rpc.NewClientPool(rpc.ClientConfig{
 		Transport: m.n.options.Transport, Security: m.n.security, Timeout: m.n.options.RPCTimeout, Cause: contextError,

@@ -27,8 +27,9 @@
 //   - Compare-and-swap: [DB.PutIfAbsent], [DB.CompareAndSwap], [DB.WriteIf].
 //   - Change feed: [DB.Watch].
 //   - Expiry: [DB.WithTTL], and [DB.NewLease] for keys that live as long as a process.
-//   - Commit levels, zones and regions: [DB.WithCommit], [Placement].
-//   - Membership: [Node.Join], [Node.Leave], [Node.Weaken].
+//   - Commit levels, which make a write wait for more members than a majority: [DB.WithCommit].
+//   - Automatic choice of the voters and the leader across zones and regions: [Placement].
+//   - Membership: [Node.Join], [Node.Leave]. [Node.Weaken] keeps a node from leading for a while.
 //   - Backups: [Cluster.Backup]. Tools for a stopped node: [Check], [Recover], [Relocate].
 //   - Mutual TLS and role-based access control: [TLS], [Cluster.Grant].
 //   - Several Raft groups on one port: [NewNetwork].
@@ -41,7 +42,8 @@
 // at most once. [Guarantees] has the details and the limits.
 //
 // A failed write reports whether it was applied. Its error matches [ErrNotApplied], [ErrRejected],
-// [ErrUnknownOutcome] or, only with [DB.WithCommit], [ErrNotEverywhere].
+// [ErrUnknownOutcome] or, only with [DB.WithCommit], [ErrNotEverywhere]. goleveldb's errors, such
+// as leveldb.ErrClosed, match none of these, and mean that the write was not applied.
 //
 // # Other packages
 //

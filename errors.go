@@ -44,7 +44,8 @@ import (
 //
 // goleveldb's errors (leveldb.ErrNotFound, ErrClosed, ErrReadOnly, ErrSnapshotReleased,
 // ErrIterReleased, …) are returned unwrapped, so that code written for goleveldb can compare them
-// with ==. A write that returns one of them was not applied. All other errors are wrapped in an
+// with ==. A write that returns one of them was not applied. They match none of the four outcomes.
+// An invalid option or argument can be a plain [*OptionError]. All other errors are wrapped in an
 // [*Error].
 var (
 	// ErrNotFound means that a key does not exist. It is goleveldb's own leveldb.ErrNotFound.
@@ -311,12 +312,16 @@ func (e *divergedError) Unwrap() error { return ErrDiverged }
 
 // Short names for functions that most files of this package use.
 
+// stateError makes corruption of the state store match ErrCorrupt, and adds repair advice. It
+// returns other errors unchanged.
 func stateError(err error) error { return database.StateError(err) }
 
+// withCause returns an error that matches the sentinel error kind, and wraps cause.
 func withCause(kind, cause error) error { return errs.WithCause(kind, cause) }
 
-// errorBeforeWrite classifies the error of a request that precedes a write. A retry can help, unless the
-// caller lacks a permission.
+// errorBeforeWrite classifies the error of a request that precedes a write, such as a feature level
+// check. The write was not sent, so the result matches ErrNotApplied, which allows a retry.
+// ErrDenied is returned unchanged, because a retry would be denied too.
 func errorBeforeWrite(err error) error {
 	if errors.Is(err, ErrDenied) {
 		return err
@@ -324,6 +329,8 @@ func errorBeforeWrite(err error) error {
 	return withCause(ErrNotApplied, err)
 }
 
+// gaveUp returns the error of a retry loop that has stopped. reason is why it stopped, and last is
+// the last attempt's error, which may be nil.
 func gaveUp(reason, last error) error { return session.GaveUp(reason, last) }
 
 func contextError(ctx context.Context) error { return errs.ContextError(ctx) }

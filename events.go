@@ -384,7 +384,7 @@ func (s *Subscription) Close() { s.source.unsubscribe(s) }
 type events struct {
 	mu     sync.Mutex
 	subs   []*Subscription
-	queued []Event // emitted before open
+	queued []Event // emitted before open, and not delivered yet
 	opened bool
 	closed bool
 }
@@ -411,8 +411,8 @@ func (e *events) unsubscribe(s *Subscription) {
 	}
 }
 
-// open starts the delivery. It delivers the event first, followed by the events that were queued
-// during startup.
+// open starts the delivery. The argument is delivered first, followed by the events that were
+// queued during startup.
 func (e *events) open(first Event) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -428,6 +428,7 @@ func (e *events) deliverQueued() {
 	e.queued = nil
 }
 
+// emit delivers an event, or queues it if open has not been called yet.
 func (e *events) emit(event Event) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -467,6 +468,7 @@ func (e *events) close(last Event) {
 // emit delivers an event with the current time, address and term.
 func (n *Node) emit(e Event) { n.events.emit(n.stamp(e)) }
 
+// stamp returns a copy of e with its EventInfo filled in.
 func (n *Node) stamp(e Event) Event {
 	return e.stamped(EventInfo{Time: time.Now(), Node: n.address, Term: n.raft.CurrentTerm()})
 }

@@ -58,6 +58,8 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 	return responses
 }
 
+// apply passes committed entries to the state machine. Afterwards it sleeps if the state store's
+// compactions are behind (backpressure), and records the timing for slow request reports.
 func (f *fsm) apply(logs []*raft.Log) ([]command.Result, error) {
 	start := time.Now()
 	f.entries = f.entries[:0]
@@ -77,7 +79,8 @@ func (f *fsm) apply(logs []*raft.Log) ([]command.Result, error) {
 	return results, machineError(err)
 }
 
-// Snapshot implements raft.FSM.
+// Snapshot implements raft.FSM. It only captures the applied index, and copies no data; see
+// snapshotStore.
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	if err := f.Failure(); err != nil {
 		return nil, machineError(err)
@@ -86,7 +89,7 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 }
 
 // Restore implements raft.FSM. It replaces the state with a snapshot that was already received.
-// raft passes only the token that identifies the snapshot.
+// raft passes only the snapshot's token, a short ID; the data has arrived on a separate connection.
 func (f *fsm) Restore(token io.ReadCloser) error {
 	return errors.Join(f.snapshots.restore(token), token.Close())
 }

@@ -38,11 +38,11 @@ type Network struct {
 	security   *secure.Layer         // nil without TLS
 	listenAddr net.Addr              // the listener's address
 	port       *rpc.Port
-	memory     *server.Shared
+	memory     *server.Shared // the ClientMemory budget that all nodes share
 
 	mu     sync.Mutex
 	closed bool
-	nodes  map[string]*Node // the running nodes, by address
+	nodes  map[string]*Node // the starting and running nodes, by address
 }
 
 // NetworkOptions configures a [Network]. The fields and their defaults are the same as in
@@ -167,8 +167,8 @@ func (n *Network) unregister(node *Node) {
 	}
 }
 
-// withNetworkSettings returns a node's options with the settings of its Network filled in, if it has a
-// Network.
+// withNetworkSettings returns a node's options with the settings of its Network filled in, if it
+// has a Network.
 func (o Options) withNetworkSettings(addr string) (Options, error) {
 	if o.Network == nil {
 		return o, nil
@@ -222,8 +222,8 @@ func (o *Options) checkGroup(addr string) error {
 	return nil
 }
 
-// smallStateOptions returns the default state store options for a node that shares its process with other
-// nodes.
+// smallStateOptions returns the default state store options for a node that shares its process with
+// other nodes.
 func smallStateOptions() *opt.Options {
 	o := storage.Defaults()
 	o.WriteBuffer, o.BlockCacheCapacity, o.OpenFilesCacheCapacity = 1<<20, 8<<20, 0

@@ -51,9 +51,9 @@ func (e *LevelError) Error() string {
 
 func (e *LevelError) Unwrap() error { return ErrUnsupported }
 
-// requireLevel waits until the cluster has reached a feature level. Every feature that needs a level
-// calls it before writing. The error is a [*LevelError] if some members do not support the level or
-// are unreachable.
+// requireLevel waits until the cluster has reached a feature level. Every feature that needs a
+// level calls it before writing. The error is a [*LevelError] if some members do not support the
+// level or are unreachable.
 func (db *DB) requireLevel(ctx context.Context, level uint64) error {
 	for try := 0; db.handle.knownLevel.Load() < level; try++ {
 		current, behind, err := db.askLevel(ctx, level)
@@ -100,7 +100,7 @@ func (n *Node) watchLevel() {
 		if n.fsm.Level() >= n.options.levels.Latest().Number {
 			return
 		}
-		if _, err := n.raft.Term(); err != nil {
+		if _, err := n.raft.Term(); err != nil { // this node does not lead, or is not ready to serve
 			continue
 		}
 		members := n.memberList()
@@ -111,8 +111,8 @@ func (n *Node) watchLevel() {
 }
 
 // raiseLevel runs on the leader. It raises the feature level to the highest level that all
-// responding members support. It fails if fewer than enough members respond, and does nothing if
-// the membership changes during the call.
+// responding members support. It fails if fewer than minAnswers members respond, and does nothing
+// if the membership changes during the call.
 func (n *Node) raiseLevel(ctx context.Context, members []Member, minAnswers int) error {
 	lowest, answered := n.options.levels.Latest().Number, 0
 	if n.fsm.Level() >= lowest {
@@ -142,7 +142,8 @@ func (n *Node) raiseLevel(ctx context.Context, members []Member, minAnswers int)
 	return err
 }
 
-// levelRaised is called by the state machine, and must not block.
+// levelRaised logs a new feature level, and emits LevelRaised. The state machine calls it, so it
+// must not block.
 func (n *Node) levelRaised(level uint64) {
 	n.logger.Info("feature level raised", "level", level, "brings", n.options.levels[level-1].Brings)
 	n.emit(LevelRaised{Level: level})

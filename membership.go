@@ -64,6 +64,8 @@ func leaveChange(address string, options []LeaveOption) membership.Change {
 	return membership.Change{Op: membership.OpLeave, Address: address, Force: slices.Contains(options, ForceLeave)}
 }
 
+// leave removes a member. If that member is this node, leave marks it as leaving during the
+// request, so that it refuses leadership, and stops it once the removal is committed.
 func (n *Node) leave(ctx context.Context, c membership.Change) error {
 	canonical, err := address.Canonical(c.Address)
 	self := err == nil && canonical == n.address

@@ -168,15 +168,16 @@ func (n *Node) warnIfLoopback(bound net.Addr) {
 	}
 }
 
-// serve accepts connections, and starts the background work. Requests fail with ErrNotRunning until the node has started.
+// serve accepts connections, and starts the background work. Requests fail with ErrNotRunning until
+// the node has started.
 func (n *Node) serve(context.Context) error {
 	n.network.Serve()
 	n.startBackground() // must follow Serve: the leader dials back before it answers a join request
 	return nil
 }
 
-// certificateCheckInterval is the interval at which a node checks its own certificate. The same Warning is
-// repeated once a day.
+// certificateCheckInterval is the interval at which a node checks its own certificate. The same
+// Warning is repeated once a day.
 const certificateCheckInterval = 30 * time.Second
 
 // watchCertificates emits a Warning before the node's certificate expires, or if changed
@@ -207,8 +208,8 @@ func (n *Node) watchCertificates() {
 	}
 }
 
-// raftIdleTimeout returns the idle timeout of Raft connections. It is at least RPCTimeout, because a
-// request may take that long.
+// raftIdleTimeout returns the idle timeout of Raft connections. It is at least RPCTimeout, because
+// a request may take that long.
 func (n *Node) raftIdleTimeout() time.Duration {
 	return max(n.options.InactivityTimeout, n.options.RPCTimeout)
 }

@@ -46,32 +46,32 @@ type Node struct {
 	logger     *slog.Logger
 	logHandler *logutil.AsyncHandler // backs logger; never blocks on Options.Logger
 
-	life           *lifecycle.Life
-	failureWatcher sync.WaitGroup // runs watchFailure, which cannot be in life.Tasks because it waits for them
+	life           *lifecycle.Life // lifecycle phase, context, goroutines and in-flight operations
+	failureWatcher sync.WaitGroup  // runs watchFailure, which cannot be in life.Tasks because it waits for them
 
 	raft     *consensus.Raft // started by Start
 	services rpc.Services    // handlers for incoming connections
 
 	// Start sets these fields before the node enters the running phase.
-	volume    disk.Volume
-	stateRoot storage.Root
+	volume    disk.Volume  // the data directory
+	stateRoot storage.Root // the parent directory of the current state store and of received copies
 	log       *raftlog.Log
-	fence     *membership.Fence
-	member    *membership.Member
+	fence     *membership.Fence  // rejects processes that were replaced at a member's address
+	member    *membership.Member // bootstraps or joins the cluster, and tracks this node's membership
 	fsm       *fsm
 	snapshots *snapshotStore
 	space     *spaceMonitor
 	security  *secure.Layer // nil without TLS
 	network   *rpc.Endpoint
-	peers     *rpc.Pool // for requests to other nodes
-	replica   *replica.Replica
-	admin     *admin.Leader
+	peers     *rpc.Pool        // for requests to other nodes
+	replica   *replica.Replica // routes reads and writes through the leader
+	admin     *admin.Leader    // executes membership and leadership changes
 
 	database *database.Database // Start sets its Parts
 	shared   *sharedState
 
 	clusterID           membership.ClusterID
-	weakness            membership.Weakness
+	weakness            membership.Weakness // keeps the node from leading; see Weaken
 	placementController placement.Controller
 	reporter            *stateReporter
 	readiness           *readiness
@@ -196,6 +196,8 @@ func (n *Node) enterRunning() {
 	n.life.Run(func() { n.events.open(n.stamp(Started{})) })
 }
 
+// start opens and starts the node's components in dependency order. After an error, the caller must
+// close the components that were opened.
 func (n *Node) start(ctx context.Context) error {
 	if wall := clock.From(ctx); wall != nil {
 		n.wallClock = wall
@@ -247,6 +249,8 @@ func (n *Node) disk(ctx context.Context) disk.Disk {
 	return disk.Directory(n.options.Dir)
 }
 
+// openDisk opens the data directory, and upgrades it if it has an older format. If MovedFrom is
+// set, it first binds the directory to the node's new address.
 func (n *Node) openDisk(ctx context.Context) (err error) {
 	d := n.disk(ctx)
 	if from := n.options.MovedFrom; from != "" {
@@ -264,6 +268,8 @@ func (n *Node) openDisk(ctx context.Context) (err error) {
 	return stateError(offline.Upgrade(ctx, n.volume, n.logger))
 }
 
+// openState loads the state store and the Raft log, repairs the state store if it is corrupt, and
+// opens the membership. It then syncs the directories, so that newly created files survive a crash.
 func (n *Node) openState(ctx context.Context) (err error) {
 	if n.stateRoot, err = n.volume.State(); err != nil {
 		return err
@@ -316,6 +322,8 @@ func (n *Node) loadState() error {
 	return nil
 }
 
+// openLog opens the Raft log. The log passes its entries to n.fence, which closes the connections
+// with a process once an entry has admitted a newer process at the same address.
 func (n *Node) openLog() (err error) {
 	n.fence = membership.NewFence(func() {
 		if n.network != nil { // nil while Start reads the log
@@ -351,13 +359,17 @@ func (n *Node) startBackground() {
 // DB returns a new handle to the replicated database, served by this node. Closing the handle
 // affects neither the node nor handles from other calls of DB.
 func (n *Node) DB() *DB {
+	// The empty caller is the node's own process, which has full access.
 	return newDB(&local{n.database.As("", &n.database.ProcessViews), n}, n.shared, n.options)
 }
 
+// wrap returns an [*Error] for the operation op on this node. kind is a sentinel error, or nil.
 func (n *Node) wrap(op string, kind, err error) error {
 	return &Error{Op: op, Node: n.address, Kind: kind, Err: err}
 }
 
+// wrapIfError is like wrap, but returns nil if err is nil. It also makes the error match the public
+// sentinel errors and, if ctx caused it, the errors of ctx.
 func (n *Node) wrapIfError(ctx context.Context, op string, err error) error {
 	if err == nil {
 		return nil

@@ -27,10 +27,11 @@ func (d *stateDamage) mayClear() bool {
 }
 
 const (
-	// damageReminderInterval is the interval at which a damaged node repeats [Repairable], and at which a
-	// damaged leader tries to transfer its leadership.
+	// damageReminderInterval is the interval at which a damaged node repeats [Repairable], and at
+	// which a damaged leader tries to transfer its leadership.
 	damageReminderInterval = time.Minute
-	// The delay between verifications of the tables doubles from firstRecheck to lastRecheck.
+	// The delay between verifications of the tables doubles from minRecheckDelay to
+	// maxRecheckDelay.
 	minRecheckDelay, maxRecheckDelay = time.Second, time.Hour
 )
 
@@ -48,10 +49,13 @@ func newDamageMonitor(n *Node) *damageMonitor {
 	return &damageMonitor{node: n, found: make(chan struct{}, 1)}
 }
 
-// report is called for each read or write that finds damage. It does not block.
+// report records corruption in the state store with the given name. It warns and emits Damaged,
+// unless damage is already known. It is called for each read or write that finds damage, and does
+// not block.
 //
-// Each new report replaces damage that may clear (see mayClear). A verification that started before
-// the report therefore cannot clear the damage, and a checksum error makes it permanent.
+// A new report replaces known damage that may be transient (see mayClear). So recheck cannot clear
+// damage that was reported during its verification, and a checksum error makes the damage
+// permanent.
 func (m *damageMonitor) report(state string, err error) {
 	next := &stateDamage{state, err}
 	for !m.current.CompareAndSwap(nil, next) {
@@ -92,7 +96,8 @@ func (m *damageMonitor) scrub() {
 	}
 }
 
-// run acts on damage until the node stops.
+// run waits for damage, records it in the data directory, and runs recheck and whileDamaged until
+// the damage is gone. It repeats this until the node stops.
 func (m *damageMonitor) run() {
 	for {
 		select {
@@ -135,11 +140,13 @@ func (m *damageMonitor) whileDamaged(ctx context.Context) {
 	plan := repairPlan{node: n}
 	for range syncutil.Every(ctx, 2*n.options.HeartbeatTimeout) {
 		d := m.current.Load()
-		if d == nil || d.state != n.fsm.Store().Name() { // a snapshot has replaced the state
+		if d == nil || d.state != n.fsm.Store().Name() { // recheck has cleared it, or a snapshot has replaced the state
 			m.current.CompareAndSwap(d, nil)
 			n.weakness.End(nil)
 			return
 		}
+		// A leader retries the leadership transfer once per interval. A follower is weakened again
+		// as soon as its previous period is over.
 		leads := n.raft.IsLeader()
 		if len(n.raft.OtherVoters()) > 0 && (leads && time.Since(lastTransfer) >= damageReminderInterval || !leads && !n.weakness.Active()) {
 			if leads {
@@ -158,6 +165,7 @@ func (m *damageMonitor) whileDamaged(ctx context.Context) {
 	}
 }
 
+// weaken keeps the node from leading for an hour, and transfers its leadership if it leads.
 func (m *damageMonitor) weaken(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, m.node.options.RequestTimeout)
 	defer cancel()
@@ -188,6 +196,8 @@ func (p *repairPlan) source(ctx context.Context) string {
 	return source
 }
 
+// findSource returns a ready member with a healthy state that accepts repair connections. The error
+// explains why the node should not restart now, for example because it would cost the quorum.
 func (p *repairPlan) findSource(ctx context.Context) (string, error) {
 	n := p.node
 	if time.Now().Before(n.repairer.retryAt) {
@@ -223,6 +233,8 @@ func (p *repairPlan) findSource(ctx context.Context) (string, error) {
 // checkQuorum returns an error unless the other voters keep quorum while this node restarts.
 // Damaged nodes restart in address order, so that two of them do not rely on each other for quorum.
 func (p *repairPlan) checkQuorum(members []MemberStatus) error {
+	// ready counts the other voters that are ready. damagedAhead counts those among them that are
+	// damaged too, and restart before this node.
 	voters, ready, damagedAhead := 0, 0, 0
 	for _, m := range members {
 		if !m.Voter {

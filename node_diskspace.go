@@ -10,17 +10,17 @@ import (
 	"github.com/skiffdb/skiff/internal/node/diskspace"
 )
 
-// spaceCheckInterval is how often a node checks its free space, in addition to the checks that the leader
-// requests.
+// spaceCheckInterval is how often a node checks its free space, in addition to the checks that the
+// leader requests.
 const spaceCheckInterval = 10 * time.Second
 
 // spaceMonitor reports a node's free disk space, warns when it is low, and truncates the log when
 // it is below the reserve. It is safe for concurrent use.
 type spaceMonitor struct {
 	node         *Node
-	share        *diskspace.Share
-	low          atomic.Bool   // DiskLow was emitted, and the disk has not recovered since
-	belowReserve chan struct{} // signaled when the free space is below the reserve
+	share        *diskspace.Share // adds the reserves of this process's other nodes on the same file system
+	low          atomic.Bool      // DiskLow was emitted, and the disk has not recovered since
+	belowReserve chan struct{}    // signaled when the free space is below the reserve
 }
 
 // newSpaceMonitor returns the monitor of a node whose state is open. The caller must close it.
@@ -37,7 +37,8 @@ func (m *spaceMonitor) close() error {
 	return nil
 }
 
-// report returns the node's free space and reserve. Both are 0 if the free space is unknown.
+// report returns the node's free space and reserve. Both are 0 if the free space is unknown, and
+// the reserve is 0 if it is disabled.
 func (m *spaceMonitor) report() diskspace.Report {
 	n := m.node
 	free, known := n.stateRoot.Free()

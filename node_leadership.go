@@ -138,8 +138,9 @@ func (n *Node) awaitMembership(ctx context.Context) error {
 	return nil
 }
 
-// watchWeakness clears the weakened state at the time until, or when a node other than leader and
-// this node is elected. It returns early if ended is closed.
+// watchWeakness clears the weakened state at the time until, or when a node other than oldLeader
+// and this node is elected. It returns once ended is closed, which means that this period of
+// weakness was canceled or replaced.
 func (n *Node) watchWeakness(oldLeader string, until time.Time, ended <-chan struct{}) {
 	defer n.reporter.stateChanged()
 	timer := time.NewTimer(time.Until(until))
@@ -180,6 +181,8 @@ func (n *Node) weakenMember(ctx context.Context, addr string, d time.Duration) (
 	return n.wrapIfError(context.Background(), "weaken "+peer, n.replica.Notify(ctx, peer, protocol.MethodWeaken, binary.BigEndian.AppendUint64(nil, ms)))
 }
 
+// serveWeaken weakens this node at another node's request. The payload is the duration in
+// milliseconds, which is capped so that it cannot overflow a time.Duration.
 func (n *Node) serveWeaken(ctx context.Context, payload []byte) ([]byte, error) {
 	if len(payload) != 8 {
 		return nil, protocol.ErrMalformed

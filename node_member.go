@@ -46,12 +46,14 @@ func (n *Node) openMembership() (err error) {
 	return err
 }
 
-// memberRaft implements membership.Raft.
+// memberRaft implements membership.Raft: it gives package membership access to the node's Raft
+// state.
 type memberRaft struct {
 	*consensus.Raft
 	n *Node
 }
 
+// ReadApplied gets a read index from the leader, and waits until this node has applied it.
 func (m memberRaft) ReadApplied(ctx context.Context) (uint64, error) {
 	index, err := m.n.replica.TryReadIndex(ctx, replica.ByHeartbeats)
 	if err == nil {
@@ -60,6 +62,7 @@ func (m memberRaft) ReadApplied(ctx context.Context) (uint64, error) {
 	return index, err
 }
 
+// Match returns a peer's match index, and the term of the leader whose log that index refers to.
 func (m memberRaft) Match(peer string) (term, index uint64) {
 	match := m.Transport.Match.Latest(raft.ServerID(peer))
 	return match.Term, match.Index
@@ -69,26 +72,32 @@ func (m memberRaft) LatestLeader() (leader string, term uint64) { return m.Trans
 
 func (m memberRaft) ForgetMatch(peer string) { m.Transport.Match.Forget(raft.ServerID(peer)) }
 
+// Promised records a peer's leader stickiness: how long after a leader's request the peer refuses
+// to vote for other candidates. The leader lease must not outlast that time.
 func (m memberRaft) Promised(peer string, stickiness time.Duration) {
 	m.Transport.Acks.Promise(peer, stickiness)
 }
 
-// memberNetwork implements membership.Network.
+// memberNetwork implements membership.Network: it sends the RPCs of package membership to other
+// nodes.
 type memberNetwork struct{ n *Node }
 
+// Hello asks a peer to describe itself, for example its version and the cluster that it is in.
 func (m memberNetwork) Hello(ctx context.Context, peer string) (membership.Hello, error) {
 	return requestHello(ctx, m.n.peers, peer, "")
 }
 
-// HelloToStranger implements membership.Network.
+// HelloToStranger is Hello for a peer that may belong to another cluster. Such a peer refuses
+// connections with a different cluster ID, so the request uses a temporary pool that sends none.
 func (m memberNetwork) HelloToStranger(ctx context.Context, peer string) (membership.Hello, error) {
 	pool := m.n.network.NewPoolForStrangers()
 	defer pool.Close()
 	return requestHello(ctx, pool, peer, m.n.address)
 }
 
-// requestHello requests a node's Hello. from is normally empty. It is this node's address if this node has
-// data and checks whether peer is in another cluster; see [membership.Bootstrapper.ServeHello].
+// requestHello asks a peer for its Hello, the message in which a node describes itself. from is
+// normally empty. It is this node's address if this node has data and checks whether peer is in
+// another cluster; see [membership.Bootstrapper.ServeHello].
 func requestHello(ctx context.Context, peers *rpc.Pool, peer, from string) (h membership.Hello, err error) {
 	reply, err := peers.Call(ctx, peer, protocol.MethodHello, []byte(from))
 	if err != nil {
@@ -99,11 +108,13 @@ func requestHello(ctx context.Context, peers *rpc.Pool, peer, from string) (h me
 	return h, err
 }
 
+// Status asks a peer for its view of the membership of process.
 func (m memberNetwork) Status(ctx context.Context, peer string, process membership.Process) (s membership.Status, err error) {
 	return s, m.call(ctx, peer, protocol.MethodMember, process, &s)
 }
 
-// Compare implements membership.Network. It waits for a node that is starting.
+// Compare asks a peer whether its log has the entry e. It retries while the peer reports that it is
+// not running, which it does during its startup.
 func (m memberNetwork) Compare(ctx context.Context, peer string, e membership.Entry) (c membership.Comparison, err error) {
 	for try := 0; ; try++ {
 		err = m.call(ctx, peer, protocol.MethodCompare, e, &c)
@@ -113,10 +124,13 @@ func (m memberNetwork) Compare(ctx context.Context, peer string, e membership.En
 	}
 }
 
+// Admit asks the leader to commit a log entry that makes p the current process at its member's
+// address. A node needs that after it has lost its disk, for example.
 func (m memberNetwork) Admit(ctx context.Context, leader string, p membership.Process) (entry storage.Position, err error) {
 	return entry, m.call(ctx, leader, protocol.MethodAdmit, p, &entry)
 }
 
+// call sends a msgpack-encoded request to a peer, and decodes the reply.
 func (m memberNetwork) call(ctx context.Context, peer string, method byte, request, reply any) error {
 	payload, err := msgpack.Marshal(request)
 	if err != nil {
@@ -167,8 +181,9 @@ func (n *Node) helloNow(ctx context.Context, peer string) (membership.Hello, err
 	return h, err
 }
 
-// permitRaftRequest returns an error if an incoming Raft request must be withheld from raft, or if an outgoing
-// vote request must not be sent.
+// permitRaftRequest returns an error if an incoming Raft request must be withheld from raft, or if
+// an outgoing vote request must not be sent. It also stops the node if an AppendEntries request
+// admits another process at this node's address.
 func (n *Node) permitRaftRequest(request any) error {
 	me := n.member.Identity()
 	if err := n.member.Permit(request); err != nil {
@@ -183,11 +198,12 @@ func (n *Node) permitRaftRequest(request any) error {
 // knownClusterID returns the cluster ID, or zero while it is unknown.
 func (n *Node) knownClusterID() wire.ClusterID { return n.clusterID.Known() }
 
-// clusterIDApplied is called by the state machine when it applies the entry that sets the cluster
-// ID.
+// clusterIDApplied passes the cluster ID to the membership. The state machine calls it when it
+// applies the entry that sets the ID.
 func (n *Node) clusterIDApplied(id []byte) error { return n.member.SetClusterID(id) }
 
-// membershipChanged is called by the state machine, and must not block.
+// membershipChanged emits an event for each applied membership change, and drops connections that
+// the changes have invalidated. The state machine calls it, so it must not block.
 func (n *Node) membershipChanged(changes []statemachine.MemberChange) {
 	for _, c := range changes {
 		n.emit(n.membershipEvent(c))

@@ -39,6 +39,7 @@ func (n *Node) newRaft() *consensus.Raft {
 	})
 }
 
+// startRaft creates the components that need the open log and state store, and starts Raft.
 func (n *Node) startRaft(context.Context) error {
 	n.clusterClock = clock.New(n.wallClock)
 	n.replica = n.newReplica()
@@ -87,14 +88,19 @@ type raftNode struct{ n *Node }
 
 func (r raftNode) Permit(request any) error { return r.n.permitRaftRequest(request) }
 
+// MayCampaign returns an error while the node is weakened (see [Node.Weaken]), unless it has not
+// heard from a leader for weakenedElectionDelay election timeouts.
 func (r raftNode) MayCampaign() error {
 	return r.n.weakness.Check(r.n.raft.Transport.HeardLeader(), weakenedElectionDelay*r.n.options.ElectionTimeout)
 }
 
+// InCluster reports whether the node knows its cluster's ID, at least from an unapplied log entry.
 func (r raftNode) InCluster() bool {
 	return !r.n.knownClusterID().IsZero() || !r.n.member.LoggedClusterID().IsZero()
 }
 
+// MayLead returns an error while the node must not send requests as a leader, because of its
+// membership or because it has failed.
 func (r raftNode) MayLead() error {
 	if err := r.n.member.MayLead(); err != nil {
 		return err
@@ -105,7 +111,8 @@ func (r raftNode) MayLead() error {
 	return nil
 }
 
-// MayFollow implements consensus.Node.
+// MayFollow returns an error unless the leader has the last entry that this node has applied. A
+// leader of an earlier term than this node's must also prove that a majority follows it.
 func (r raftNode) MayFollow(ctx context.Context, leader string, term uint64) error {
 	if term < r.n.raft.CurrentTerm() {
 		return r.n.replica.ProvesHistory(ctx, leader)
@@ -113,6 +120,7 @@ func (r raftNode) MayFollow(ctx context.Context, leader string, term uint64) err
 	return r.n.member.RollbackDetector.MayFollow(ctx, leader, term)
 }
 
+// AskToCampaign asks a voter to start an election, to transfer leadership; see serveCampaign.
 func (r raftNode) AskToCampaign(ctx context.Context, voter string, term uint64) error {
 	return r.n.replica.Notify(ctx, voter, protocol.MethodStandNow, binary.BigEndian.AppendUint64(nil, term))
 }
@@ -146,6 +154,8 @@ func (r raftNode) Leading(term uint64) {
 	r.n.emit(Leading{}) // must precede Ready
 }
 
+// Weaken is called when this leader steps aside by itself. It keeps the node from campaigning for
+// the duration d, or until another node is elected.
 func (r raftNode) Weaken(d time.Duration) {
 	n, until := r.n, time.Now().Add(d)
 	ended := n.weakness.Begin(until)
@@ -176,6 +186,7 @@ func (r raftNetwork) Accept() (net.Conn, error) {
 	return flowcontrol.Receiver(c), nil
 }
 
+// Dial opens a Raft connection that is closed while it is idle, and reopened on demand.
 func (r raftNetwork) Dial(ctx context.Context, to string) (net.Conn, error) {
 	dial := func() (net.Conn, error) { return r.dialFlowControlled(ctx, to, wire.KindRaft, r.timeout) }
 	if r.idleTimeout == 0 {
@@ -184,7 +195,8 @@ func (r raftNetwork) Dial(ctx context.Context, to string) (net.Conn, error) {
 	return rpc.DialIdleClosing(r.idleTimeout, dial)
 }
 
-// DialProbe implements consensus.ProbeDialer.
+// DialProbe implements consensus.ProbeDialer. It dials a Raft connection for short messages, which
+// need no flow control.
 func (r raftNetwork) DialProbe(ctx context.Context, to string) (net.Conn, error) {
 	c, err := r.network.Dial(ctx, to, wire.KindRaft)
 	if err != nil {
@@ -199,8 +211,8 @@ func (r raftNetwork) DialSnapshot(ctx context.Context, to string) (net.Conn, err
 	return r.dialFlowControlled(ctx, to, wire.KindSnapshot, snapshot.StallTimeout)
 }
 
-// dialFlowControlled dials a flow-controlled connection for large messages. The connection fails if a message
-// makes no progress for stallTimeout.
+// dialFlowControlled dials a flow-controlled connection for large messages. The connection fails if
+// a message makes no progress for stallTimeout.
 func (r raftNetwork) dialFlowControlled(ctx context.Context, to string, kind wire.Kind, stallTimeout time.Duration) (net.Conn, error) {
 	c, err := r.network.Dial(ctx, to, kind)
 	if err != nil {
@@ -221,8 +233,8 @@ func decodeMembers(data []byte) ([]statemachine.Member, error) {
 	return members, err
 }
 
-// committedIndex returns the highest index that this node knows to be committed, because it has applied
-// the entry or is about to. No leader may have different entries up to this index.
+// committedIndex returns the highest index that this node knows to be committed, because it has
+// applied the entry or is about to. No leader may have different entries up to this index.
 func (n *Node) committedIndex() uint64 { return max(n.fsm.Applied(), n.raft.AppliedIndex()) }
 
 // stopDiverged stops the node because it has applied an entry, at index or before, that a majority
@@ -254,9 +266,9 @@ func (n *Node) mayTruncate(first uint64) error {
 	return nil
 }
 
-// checkSnapshotConflict applies mayTruncate to an AppendEntries request whose previous entry conflicts with the
-// snapshot at which this node's log starts. Without this check, raft would request earlier entries
-// forever.
+// checkSnapshotConflict applies mayTruncate to an AppendEntries request whose previous entry
+// conflicts with the snapshot at which this node's log starts. Without this check, raft would
+// request earlier entries forever.
 func (n *Node) checkSnapshotConflict(r *raft.AppendEntriesRequest) error {
 	if r.Term >= n.raft.CurrentTerm() && n.log.ContradictsBase(r.PrevLogEntry, r.PrevLogTerm) {
 		return n.mayTruncate(r.PrevLogEntry)

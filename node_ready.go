@@ -53,7 +53,8 @@ func newReadiness(l *lifecycle.Life, grace time.Duration, reason func(context.Co
 	return r
 }
 
-// check returns nil if the node is ready. It emits an event if the readiness has changed.
+// check returns nil if the node is ready now, and otherwise the reason. It also passes the result
+// to report, which may emit an event.
 func (r *readiness) check(ctx context.Context) error {
 	_, err := r.checks.Do(ctx)
 	return err
@@ -65,7 +66,8 @@ func (r *readiness) checkSoon() {
 }
 
 // report records the result of a check, and emits an event if the readiness has changed. reason is
-// nil if the node is ready.
+// nil if the node is ready. During a leader change, NotReady is delayed until the change has lasted
+// for r.grace.
 func (r *readiness) report(reason error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -155,8 +157,9 @@ func (n *Node) WaitReady(ctx context.Context) (err error) {
 	}
 }
 
-// watchReady runs the checks that emit Ready and NotReady. Leader changes trigger a check. If
-// ReadyVoters is set, it also polls how many voters the leader reaches.
+// watchReady runs the checks that emit Ready and NotReady. Leader changes and checkSoon trigger a
+// check, and a failed check is retried. If ReadyVoters is set, it also polls how many voters the
+// leader reaches.
 func (n *Node) watchReady() {
 	var tick <-chan time.Time
 	if n.options.ReadyVoters > 0 {
@@ -198,8 +201,8 @@ const firstReadyPause = 2 * time.Millisecond
 
 // compareWithLeader compares this node's history with the leader's by requesting a read index, so
 // that even an idle node detects divergence. If the histories differ, the node stops; see
-// [ErrDiverged]. The result reports whether the comparison was possible: a leader replies only
-// after it has confirmed its leadership.
+// [ErrDiverged]. The result is false if the caller should try again: no leader has confirmed its
+// leadership, or this node has not applied the read index yet.
 func (n *Node) compareWithLeader(ctx context.Context) bool {
 	index, err := n.replica.TryReadIndex(ctx, replica.ByHeartbeats)
 	if err != nil || n.fsm.Applied() >= index {
@@ -215,9 +218,9 @@ func (n *Node) compareWithLeader(ctx context.Context) bool {
 	return false
 }
 
-// notReadyReason returns why this node is not ready, or nil if it is ready; see [Node.WaitReady]. Having
-// a leader implies quorum: raft forgets a leader that sends no heartbeats, and a leader without
-// quorum steps down. ReadyVoters can require more than a quorum.
+// notReadyReason returns why this node is not ready, or nil if it is ready; see [Node.WaitReady].
+// Having a leader implies quorum: raft forgets a leader that sends no heartbeats, and a leader
+// without quorum steps down. ReadyVoters can require more than a quorum.
 func (n *Node) notReadyReason(ctx context.Context) error {
 	if err := n.raft.Hung(); err != nil {
 		return err
@@ -266,6 +269,7 @@ func (n *Node) askReachedVoters(ctx context.Context, leader string) (int, error)
 	return int(binary.BigEndian.Uint32(reply)), nil
 }
 
+// serveReachedVoters tells a follower how many voters this leader reaches; see askReachedVoters.
 func (n *Node) serveReachedVoters(context.Context, []byte) ([]byte, error) {
 	reached, err := n.reachedVoters()
 	return binary.BigEndian.AppendUint32(nil, uint32(reached)), err
@@ -311,12 +315,12 @@ func (n *Node) catchUpProgress() string {
 // is ready for use. It is safe for concurrent use.
 type etaEstimator struct {
 	mu               sync.Mutex
-	startTime        time.Time
-	startDone, total int64
+	startTime        time.Time // when the estimator first saw the current task
+	startDone, total int64     // the progress at startTime, and the task's size
 }
 
-// remaining returns the estimate as a suffix for a progress message, or "" while there is no estimate. A
-// different total counts as a new task, and resets the estimator.
+// remaining returns the estimate as a suffix for a progress message, or "" while there is no
+// estimate. A different total counts as a new task, and resets the estimator.
 func (e *etaEstimator) remaining(done, total int64) string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -330,8 +334,8 @@ func (e *etaEstimator) remaining(done, total int64) string {
 	return fmt.Sprintf(", and needs %v more at this speed", max(left.Round(time.Second), time.Second))
 }
 
-// warnWhileWaiting emits a Warning with the reason while the node is not ready, see
-// membership.WaitLogLimiter.
+// warnWhileWaiting periodically emits a Warning with the reason while the node is not ready, and
+// logs when it has become ready. membership.WaitLogLimiter limits the rate.
 func (n *Node) warnWhileWaiting() {
 	var reminder membership.WaitLogLimiter
 	for range syncutil.Every(n.life.Context, 2*n.options.ElectionTimeout) {
@@ -363,6 +367,8 @@ func (n *Node) watchHungDisk() {
 	}
 }
 
+// serveHung records a follower's report that its disk is hung. The payload is the follower's
+// address.
 func (n *Node) serveHung(_ context.Context, from []byte) ([]byte, error) {
 	n.raft.PeerHangs(string(from))
 	return nil, nil

@@ -58,7 +58,7 @@ func (r *repairer) loadOrRepair(ctx context.Context) error {
 	}
 	n.logger.Warn("the state is damaged; fetching a copy from another member", "damage", damage.err)
 	source, index, err := r.newRepair().Run(ctx)
-	if _, undecided := errors.AsType[*repair.InstallError](err); undecided {
+	if _, undecided := errors.AsType[*repair.InstallError](err); undecided { // either store may be current now
 		return err
 	}
 	if err != nil {
@@ -95,7 +95,7 @@ func (r *repairer) damageAtStart(loadErr error) *stateDamage {
 	switch id := n.volume.Identity(); {
 	case errors.Is(loadErr, storage.ErrCorrupt):
 		return &stateDamage{state, loadErr}
-	case errors.Is(loadErr, ErrCorrupt) && n.fsm != nil && repair.HasGap(n.fsm.Store(), n.log):
+	case errors.Is(loadErr, ErrCorrupt) && n.fsm != nil && repair.HasGap(n.fsm.Store(), n.log): // the state ends before the log starts
 		return &stateDamage{"", loadErr}
 	case loadErr == nil && id.DamagedState == state:
 		return &stateDamage{state, recordedDamage(id.Damage)}
@@ -103,6 +103,8 @@ func (r *repairer) damageAtStart(loadErr error) *stateDamage {
 	return nil
 }
 
+// newRepair prepares the job that fetches a copy of the state. Its candidate sources are all other
+// nodes that the log, the options or the old state store name.
 func (r *repairer) newRepair() *repair.Repair {
 	n := r.node
 	job := &repair.Repair{

@@ -16,6 +16,7 @@ import (
 
 // serveNode handles a request from another node.
 func (n *Node) serveNode(ctx context.Context, method byte, payload []byte) ([]byte, error) {
+	// MethodCommitted is a long poll, for which Stop does not wait.
 	ctx, done, err := n.life.BeginRequest(ctx, method == protocol.MethodCommitted)
 	if err != nil {
 		if method == protocol.MethodPropose || method == protocol.MethodProposeFor {
@@ -59,11 +60,13 @@ func (n *Node) serveHello(_ context.Context, from []byte) ([]byte, error) {
 	return protocol.Encode(n.member.Bootstrapper.ServeHello(string(from)), nil)
 }
 
+// serveNotice handles another node's notice that this node's membership has changed.
 func (n *Node) serveNotice(_ context.Context, from []byte) ([]byte, error) {
 	n.member.Bootstrapper.Notice(string(from))
 	return nil, nil
 }
 
+// serveHistory returns past changes for a watch on a node whose own log no longer has them.
 func (n *Node) serveHistory(ctx context.Context, r protocol.HistoryRequest) (protocol.HistoryReply, error) {
 	return n.database.History(ctx, r)
 }
@@ -74,19 +77,24 @@ func (n *Node) serveClock(context.Context, []byte) ([]byte, error) {
 
 func (n *Node) serveStatus(context.Context) (*status, error) { return n.status(), nil }
 
+// serveAdmit runs on the leader, and makes p the current process at its member's address.
 func (n *Node) serveAdmit(ctx context.Context, p membership.Process) (storage.Position, error) {
 	return n.admin.Admit(ctx, p)
 }
 
+// serveConnections returns those of the given addresses to which this node can connect.
 func (n *Node) serveConnections(ctx context.Context, to []string) ([]string, error) {
 	return n.admin.Connections(ctx, to, slices.Concat(n.options.Peers, n.options.Join))
 }
 
+// serveAdmitted accepts an admission that the leader has sent unasked, because this node cannot
+// connect to the leader to request it.
 func (n *Node) serveAdmitted(_ context.Context, a membership.Admission) error {
 	n.member.Bootstrapper.Offer(a)
 	return nil
 }
 
+// serveChange runs on the leader, and executes a membership or leadership change for another node.
 func (n *Node) serveChange(ctx context.Context, c membership.Change) error {
 	return n.admin.Apply(ctx, c)
 }
@@ -95,11 +103,15 @@ func (n *Node) serveMemberStatus(ctx context.Context, p membership.Process) (mem
 	return n.member.StatusOf(ctx, p)
 }
 
+// serveCompare compares another node's log entry with this node's log, so that the other node can
+// detect a diverged history.
 func (n *Node) serveCompare(_ context.Context, e membership.Entry) (membership.Comparison, error) {
-	_, err := n.raft.Term()
+	_, err := n.raft.Term() // nil only on a leader that is ready, whose log a majority has
 	return n.member.RollbackDetector.ServeCompare(e, err == nil)
 }
 
+// clusterView returns what a client needs to route its requests: the cluster ID, the leader and the
+// members. A node that is waiting to join also says why.
 func (n *Node) clusterView() (v protocol.ClusterView) {
 	v.ClusterID, v.Leader, v.Members, v.Node = n.knownClusterID(), n.leader(), n.members(), n.address
 	if n.State() == StateWaiting {
@@ -148,6 +160,8 @@ var clientRequests = protocol.Table[*local]{
 	protocol.MethodAdmin:    protocol.Typed(protocol.NoReply((*local).serveAdmin)),
 }
 
+// serveChecksum returns the checksum of the state at the log index in the payload, or of the
+// current state if the payload has no index.
 func (l *local) serveChecksum(ctx context.Context, payload []byte) ([]byte, error) {
 	var index uint64
 	switch len(payload) {

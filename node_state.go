@@ -43,8 +43,8 @@ func (n *Node) State() State {
 	return n.stateOf(n.raft.State())
 }
 
-// stateOf maps the Raft state s to the node's state. Stopped and failed are final, and take
-// precedence.
+// stateOf maps the Raft state s to the node's state. Stopped, failed and removed are final, and
+// take precedence.
 func (n *Node) stateOf(s raft.RaftState) State {
 	switch failure := n.life.Failure(); {
 	case failure != nil:
@@ -90,9 +90,9 @@ type stateReporter struct {
 	leader string // last reported; empty before the first leader
 }
 
-// stateChanged reports the observed Raft states, and then the current state, because two
-// observations may arrive out of order. Any other code that changes the result of stateOf must call
-// it too.
+// stateChanged emits StateChanged for the Raft states in seen, and then for the current state,
+// because two observations may arrive out of order. Any other code that changes the result of
+// stateOf must call it too.
 func (r *stateReporter) stateChanged(seen ...raft.RaftState) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -110,8 +110,8 @@ func (r *stateReporter) stateChanged(seen ...raft.RaftState) {
 	}
 }
 
-// leaderChanged reports the observed leaders, and then the current leader. The loss of a leader is
-// reported by NotReady instead.
+// leaderChanged emits NewLeader for the leaders in seen, and then for the current leader. The loss
+// of a leader is reported by NotReady instead.
 func (r *stateReporter) leaderChanged(seen ...string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

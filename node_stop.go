@@ -71,13 +71,13 @@ func (n *Node) prepareToStop(ctx context.Context) {
 	}
 	defer done()
 	switch {
-	case !n.options.LeaveOnStop || ctx.Err() != nil || !n.member.Admitted():
+	case !n.options.LeaveOnStop || ctx.Err() != nil || !n.member.Admitted(): // the node stays a member
 	case n.damage.repairable.Load():
 		n.warn(errors.New("only a member can repair its state"), "stopping without leaving the cluster")
 	case n.leaveOnStop(ctx):
 		return
 	}
-	n.admin.GiveUp(ctx)
+	n.admin.GiveUp(ctx) // transfers leadership if this node leads
 	if ctx.Err() == nil {
 		saved := make(chan struct{})
 		n.life.Tasks.Go(func() {
@@ -181,12 +181,15 @@ func classifyFailure(failure error) error {
 }
 
 // failAndMuteRaft is like [lifecycle.Life.Fail], for an error that also terminates one of raft's
-// goroutines, possibly the main goroutine. raft may then stop responding to calls.
+// goroutines, possibly the main goroutine. raft may then stop responding to calls, so it is marked
+// as muted, and the shutdown does not wait for its callers.
 func (n *Node) failAndMuteRaft(err error) {
 	n.life.Fail(err)
 	n.raft.Mute()
 }
 
+// watchFailure waits until the node fails or stops. After a failure, it logs the cause, cancels the
+// node's context and starts shutting down Raft, without waiting for a call of Stop.
 func (n *Node) watchFailure() {
 	select {
 	case <-n.life.Failed():

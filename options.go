@@ -464,6 +464,8 @@ func (o *Options) validateStorage() error {
 	return nil
 }
 
+// validateAddresses canonicalizes Listen, Peers, Join and MovedFrom. It also checks the other
+// options that concern membership: discovery, Nonvoter, Administrator and the node's location.
 func (o *Options) validateAddresses() error {
 	for _, list := range []struct {
 		field string
@@ -503,6 +505,7 @@ func (o *Options) validateAddresses() error {
 // them.
 const maxTags = 4 << 10
 
+// validateLocation checks Region, Zone and Tags.
 func (o *Options) validateLocation() error {
 	for _, name := range []string{o.Region, o.Zone} {
 		if len(name) > 64 || strings.ContainsAny(name, "/, \t\n") {

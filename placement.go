@@ -232,7 +232,8 @@ func (n *Node) reportPlacement(c placement.Change) {
 // all versions can store it.
 const pendingVotersKey = "newcomers"
 
-// pendingVoters reads the list of pending voters from this node's local state.
+// pendingVoters reads the members that are waiting for promotion to voter from this node's local
+// state. The result maps each address to the log index of that member's admission.
 func (n *Node) pendingVoters() map[string]uint64 {
 	stored, _, err := n.fsm.Get(keyspace.Extension(placementExtension).Name([]byte(pendingVotersKey)), nil)
 	return n.decodePendingVoters(stored, err)

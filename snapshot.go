@@ -63,7 +63,8 @@ func (n *Node) receiveSnapshot(from string, c net.Conn) error {
 
 // snapshotStore implements raft.SnapshotStore. The state machine is already on disk, so a snapshot
 // is only a marker in the state store; see internal/node/snapshot. List returns only the marker of
-// the current state. A received snapshot is not listed until it is restored.
+// the current state. A received snapshot is not listed until it is restored. Its data arrives on a
+// separate connection, and raft carries only a token: a short ID of the received data.
 type snapshotStore struct {
 	machine   *statemachine.Machine
 	transfers *snapshot.Transfers
@@ -81,7 +82,8 @@ func newSnapshotStore(c snapshot.Config, emit func(Event)) *snapshotStore {
 	return &snapshotStore{machine: c.Machine, transfers: snapshot.New(c), emit: emit}
 }
 
-// markerSnapshot implements raft.FSMSnapshot.
+// markerSnapshot implements raft.FSMSnapshot. It holds no data, only the index that the state store
+// had applied when the snapshot was taken.
 type markerSnapshot struct {
 	store   *storage.Store
 	applied uint64
@@ -140,6 +142,7 @@ func (s *snapshotSink) Write(b []byte) (int, error) {
 	return s.token.Write(b)
 }
 
+// Close stores the token of a received snapshot for Open, and drops any earlier token.
 func (s *snapshotSink) Close() error {
 	if s.token.Len() > 0 {
 		s.store.mu.Lock()
@@ -164,6 +167,7 @@ func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 	return []*raft.SnapshotMeta{meta}, nil
 }
 
+// snapshotMeta converts a snapshot marker of the state store to raft's metadata.
 func snapshotMeta(id string, m storage.Marker) (*raft.SnapshotMeta, error) {
 	c, err := consensus.DecodeConfiguration(m.Configuration.Data)
 	if err != nil {

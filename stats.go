@@ -310,7 +310,8 @@ type Histogram struct {
 	Within map[time.Duration]uint64
 }
 
-// Latencies returns the node's histograms. It does not block. LogSyncs is empty until the node has started.
+// Latencies returns the node's histograms. It does not block. LogSyncs is empty while the node is
+// not running.
 func (n *Node) Latencies() Latencies {
 	l := Latencies{Writes: histogramOf(&n.database.Counters.WriteTimes.Histogram), Reads: histogramOf(&n.database.Counters.ReadTimes.Histogram)}
 	syncs := new(latency.Histogram)

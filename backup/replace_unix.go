@@ -9,8 +9,8 @@ import (
 	"syscall"
 )
 
-// replaceDir atomically renames dir to path, which must be missing or an empty directory. [os.Rename]
-// would refuse to replace a directory.
+// replaceDir atomically renames dir to path, which must be missing or an empty directory.
+// [os.Rename] would refuse to replace a directory.
 func replaceDir(dir, path string) error {
 	err := syscall.Rename(dir, path)
 	switch {

@@ -68,6 +68,7 @@ func restore(ctx context.Context, r io.Reader, addr, dir string) (report Restore
 	if err := report.detach(ctx, stage.dataDir()); err != nil {
 		return report, fmt.Errorf("start the restored node: %w", err)
 	}
+	// Make the node check at its first start that no other cluster has a member at its address.
 	if err := datadir.SetUntried(stage.dataDir()); err != nil {
 		return report, err
 	}
@@ -100,6 +101,7 @@ func (r *RestoreReport) detach(ctx context.Context, dir string) (err error) {
 	return r.pauseMirrors(ctx, node.DB())
 }
 
+// pauseMirrors pauses all mirrors that are not paused yet, and lists them in the report.
 func (r *RestoreReport) pauseMirrors(ctx context.Context, db *skiff.DB) error {
 	mirrors, err := mirror.List(ctx, db)
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 // staging is a sibling of the target directory, in which a restore builds the data. It is locked
 // until close.
 type staging struct {
-	target, path string
+	target, path string      // the directory to restore into, and the staging directory
 	oldTarget    fs.FileInfo // the target if it is an existing empty directory, otherwise nil
 	lock         *flock.Flock
 }
@@ -75,13 +75,14 @@ func (s *staging) prepare() error {
 	return nil
 }
 
-// explainUnusableTarget adds to err why the target cannot be replaced, and suggests another directory.
+// explainUnusableTarget adds to err why the target cannot be replaced, and suggests another
+// directory.
 func (s *staging) explainUnusableTarget(err error) error {
 	suggestion := filepath.Join(s.target, "restored") // works for a mount point, and for a read-only parent
 	if entries, _ := os.ReadDir(s.target); len(entries) > 0 {
 		err = fmt.Errorf("%w: the directory contains %q", fs.ErrExist, entries[0].Name())
 	}
-	if _, statErr := os.Stat(filepath.Join(s.target, "skiff.json")); statErr == nil {
+	if _, statErr := os.Stat(filepath.Join(s.target, "skiff.json")); statErr == nil { // the target is a data directory
 		suggestion = s.target + "-restored"
 	}
 	return fmt.Errorf("%w; name a new directory, such as %s", err, suggestion)

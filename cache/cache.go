@@ -151,8 +151,8 @@ func apply(values map[string]string, changes []skiff.Change) {
 	}
 }
 
-// update applies a commit. A non-nil copied first replaces all values. A progress notification that
-// is not stale proves that the cache contains all writes before now.
+// update applies a commit. If snapshot is not nil, it first replaces all values. A progress
+// notification that is not stale proves that the cache contains all writes before freshAsOf.
 func (c *Cache) update(commit skiff.Commit, snapshot map[string]string, freshAsOf time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -60,7 +60,8 @@ func (m multicast) CheckTLS(t *skiff.TLS) error {
 	return nil
 }
 
-// Discover implements skiff.Discoverer.
+// Discover queries all multicast interfaces in parallel, over IPv4 and IPv6, and returns the
+// addresses of the nodes that announce the name. It fails only if no query could be sent.
 func (m multicast) Discover(ctx context.Context) ([]string, error) {
 	ifaces, err := multicastInterfaces()
 	if err != nil {
@@ -184,6 +185,8 @@ func (i *networkInterface) hasAddressFor(network string) bool {
 	return slices.ContainsFunc(i.ips, func(ip net.IP) bool { return (ip.To4() != nil) == (network == "udp4") })
 }
 
+// multicastInterfaces returns the interfaces that are up, support multicast, are not loopback, and
+// have an address that other hosts can dial. If there are none, the error is errNoMulticast.
 func multicastInterfaces() (all []networkInterface, err error) {
 	system, err := net.Interfaces()
 	if err != nil {

@@ -7,8 +7,9 @@
 // It is a separate package, so that Prometheus' client is linked only if you import it. The metrics
 // are taken from [skiff.Node.Stats], which documents them in detail.
 //
-// All metrics have the label node, the node's address, so that one registry can have several nodes.
-// Labels that later versions add begin with skiff_, so they cannot collide with labels of your own.
+// All metrics of [New] have the label node, the node's address, so that one registry can have
+// several nodes. Labels that later versions add begin with skiff_, so they cannot collide with
+// labels of your own.
 //
 //	skiff_build_info{version,go_version}       1
 //	skiff_state{state}                         1 for the current state, else 0 (see skiff.States)
@@ -28,7 +29,7 @@
 //	skiff_log_size_bytes                       size of the log's files
 //	skiff_state_size_bytes                     size of the state store's tables
 //	skiff_state_damaged                        1 if the node has found corruption in its state
-//	skiff_disk_reserve_bytes                   free space below which the disk counts as full
+//	skiff_disk_reserve_bytes                   free space below which the disk counts as full; only on Linux
 //	skiff_disk_free_bytes                      free space on the disk of the data directory; only on Linux
 //	skiff_certificate_expiry_timestamp_seconds Unix time at which the node's certificate or its CA expires; only with TLS
 //	skiff_writes_total{outcome}                writes: ok, conflict, not_applied, unknown
@@ -50,7 +51,7 @@
 //	skiff_snapshot_transfer_bytes{peer,direction}       bytes so far; direction="sending" or "receiving"
 //	skiff_snapshot_transfer_size_bytes{peer,direction}  approximate total size
 //
-// [NewMirror] exports the metrics of a mirror:
+// [NewMirror] exports the metrics of a mirror, each with the label into:
 //
 //	skiff_mirror_version           the source version that the copy reflects
 //	skiff_mirror_behind_versions   versions of the source that the copy does not have yet
@@ -58,13 +59,14 @@
 //	skiff_mirror_copying           1 during the initial copy or a repair, else 0
 //	skiff_mirror_copied_bytes      bytes that this run has copied
 //
-// The quantiles, 0.5 and 0.99, cover about the last minute, and are NaN if it had no operations. Only histograms can be added
-// up over nodes:
+// The quantiles, 0.5 and 0.99, cover about the last minute, and are NaN if it had no operations.
+// Only histograms can be added up over nodes:
 //
 //	histogram_quantile(0.99, sum by (le) (rate(skiff_write_latency_seconds_bucket[5m])))
 //
-// Counters start at 0 when the [skiff.Node] is created. A node that is not running only has the
-// build, state, readiness, uptime and the counters.
+// Counters start at 0 when the [skiff.Node] is created. A node that is not running exports only its
+// build, state, readiness, damage and uptime, its latencies, and its counters except the client
+// counters.
 //
 // The repository has alerting rules in deploy/alerts.yaml, each with a link to its runbook, a
 // dashboard in deploy/grafana.json, and a scrape configuration in deploy/prometheus.yaml. They tell
@@ -95,6 +97,7 @@ type collector struct {
 	*descriptions
 }
 
+// descriptions holds the descriptors of a node's metrics. all lists them for Describe.
 type descriptions struct {
 	build, state, ready, uptime, term, level, members *prometheus.Desc
 	placed, degraded                                  *prometheus.Desc
@@ -191,8 +194,8 @@ func sendGauge(ch chan<- prometheus.Metric, d *prometheus.Desc, value float64, l
 	ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
 }
 
-// labelValue returns the label value for a user-supplied text, such as a key prefix. It quotes invalid
-// UTF-8, which would make Prometheus refuse all metrics.
+// labelValue returns the label value for a user-supplied text, such as a key prefix. It quotes
+// invalid UTF-8, which would make Prometheus refuse all metrics.
 func labelValue(text string) string {
 	if utf8.ValidString(text) {
 		return text
@@ -260,6 +263,8 @@ func quantileSeconds(d time.Duration) float64 {
 	return d.Seconds()
 }
 
+// collectData exports the metrics that only a running node has: Raft state, membership, sizes,
+// views, connections and snapshot transfers.
 func (c *collector) collectData(ch chan<- prometheus.Metric, s skiff.Stats) {
 	sendGauge(ch, c.term, float64(s.Term))
 	sendGauge(ch, c.level, float64(s.FeatureLevel))

@@ -36,7 +36,7 @@ func operationTimeout() time.Duration {
 //
 // The methods call t.Fatal if an operation fails unexpectedly or hangs. The timeout is 30 s in a
 // synctest bubble, and otherwise 3 minutes, to allow for busy machines. So call the methods from
-// the test's own goroutine. Only [Cluster.Node], [Cluster.DB], [Cluster.Client] and
+// the test's own goroutine. Only [Cluster.Node], [Cluster.DB], [Cluster.Client], [Cluster.TLS] and
 // [Cluster.Transport] can be called from any goroutine.
 type Cluster struct {
 	*machines
@@ -52,8 +52,8 @@ type machines struct {
 	seed           uint64
 	rnd            *rand.Rand // generates further seeds
 	net            *memnet.Network
-	optionFuncs    []func(i int, o *skiff.Options)
-	tls            *tlsFiles // nil without TLS
+	optionFuncs    []func(i int, o *skiff.Options) // applied to a node's options before each start
+	tls            *tlsFiles                       // nil without TLS
 	leaks          leakDetector
 	clusters       []*Cluster
 	sharedNetworks map[int]*skiff.Network // by machine; nil unless NewGroups was used
@@ -62,8 +62,9 @@ type machines struct {
 // Option configures a cluster.
 type Option func(*Cluster)
 
-// WithOptions changes a node's options before each start. change receives Skiff's defaults, except
-// for a HeartbeatTimeout of 100 ms. Dir, InMemory and Transport are overwritten afterwards.
+// WithOptions changes a node's options before each start. change receives options in which only a
+// HeartbeatTimeout of 100 ms, and Peers, Join or AwaitJoin are set. Dir, InMemory and Transport are
+// overwritten afterwards.
 func WithOptions(change func(i int, o *skiff.Options)) Option {
 	return func(c *Cluster) { c.optionFuncs = append(c.optionFuncs, change) }
 }
@@ -81,6 +82,8 @@ func New(t testing.TB, n int, options ...Option) *Cluster {
 	return newMachines(t, options).bootstrap(n, "")
 }
 
+// newMachines creates the simulated network, applies the options, and registers the test's
+// clean-up.
 func newMachines(t testing.TB, options []Option) *machines {
 	t.Helper()
 	m := &machines{t: t, seed: newSeed(t)}
@@ -111,10 +114,11 @@ func (m *machines) bootstrap(n int, group string) *Cluster {
 		c.start(i)
 	}
 	c.WaitReady()
-	c.dialClient(c.otherAddresses(Client))
+	c.dialClient(c.otherAddresses(Client)) // all members, since Client is not a member's number
 	return c
 }
 
+// newSeed returns the value of SKIFFTEST_SEED, or a random seed if the variable is not set.
 func newSeed(t testing.TB) uint64 {
 	t.Helper()
 	s := os.Getenv("SKIFFTEST_SEED")
@@ -202,6 +206,7 @@ func (c *Cluster) Node(i int) *skiff.Node {
 	return nil
 }
 
+// instance returns the current run of node i, or nil if it is down or does not exist.
 func (c *Cluster) instance(i int) *instance {
 	if m := c.members.get(i); m != nil {
 		return m.instance.Load()
@@ -279,8 +284,8 @@ func (c *Cluster) WaitLeader() int {
 	return -1
 }
 
-// leaderOfAnyReadyNode waits until any node is ready, and returns the leader that this node knows. Partitioned
-// nodes do not become ready.
+// leaderOfAnyReadyNode waits until any node is ready, and returns the leader that this node knows.
+// Partitioned nodes do not become ready.
 func (c *Cluster) leaderOfAnyReadyNode(ctx context.Context) (leader string) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -334,6 +339,7 @@ func (c *Cluster) WantSame() {
 	c.t.Helper()
 	ctx, cancel := operationContext()
 	defer cancel()
+	// Ask the nodes that are behind again, until all checksums are at the same index, target.
 	sums := map[int]skiff.Checksum{}
 	for target := uint64(0); ; {
 		for _, i := range c.running() {

@@ -29,8 +29,9 @@ func NewGroups(t testing.TB, n int, names []string, options ...Option) (groups [
 	return groups
 }
 
-// useSharedNetwork makes a node of NewGroups use its machine's Network, and clears the options in o that
-// belong to the Network. If the machine has no Network yet, share opens one with those options.
+// useSharedNetwork makes a node of NewGroups use its machine's Network, and clears the options in o
+// that belong to the Network. If the machine has no Network yet, share opens one with those
+// options.
 func (m *machines) useSharedNetwork(i int, o *skiff.Options) (err error) {
 	if m.sharedNetworks == nil {
 		return nil

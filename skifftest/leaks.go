@@ -21,8 +21,8 @@ func (l leakDetector) run(fn func()) {
 	pprof.Do(context.Background(), pprof.Labels(leakLabel, l.id), func(context.Context) { fn() })
 }
 
-// waitForExit returns an error with the stacks of the labeled goroutines that have not exited within
-// timeout.
+// waitForExit returns an error with the stacks of the labeled goroutines that have not exited
+// within timeout.
 func (l leakDetector) waitForExit(timeout time.Duration) error {
 	for begun, wait := time.Now(), time.Millisecond; ; wait *= 2 {
 		stacks := l.remainingStacks()

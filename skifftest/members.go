@@ -16,12 +16,12 @@ type member struct {
 	clockOffset atomic.Int64
 
 	// Used only by the test's own goroutine.
-	diskCopy          simdisk.Copy
+	diskCopy          simdisk.Copy // made by CopyDisk; valid if hasDiskCopy is set
 	hasDiskCopy       bool
 	peers             []string // initial members except itself; nil if it was added later
 	wiped             bool     // its disk was wiped or rolled back, and Settle has not returned since
-	nonvoter          bool
-	killedWithMachine bool // killed with its machine, and not restarted since
+	nonvoter          bool     // its options ask for a read replica
+	killedWithMachine bool     // killed with its machine, and not restarted since
 }
 
 // instance is one run of a node, from a start until it is stopped or killed.

@@ -34,6 +34,7 @@ func (c *Cluster) Transport(host string) skiff.Transport {
 	return c.net.Host(name)
 }
 
+// host returns the name of node i, or of [Client], in the simulated network.
 func (c *Cluster) host(i int) string {
 	c.t.Helper()
 	if i == Client {

@@ -18,6 +18,8 @@ func (c *Cluster) start(i int) {
 	}
 }
 
+// tryStart starts node i with the given options, on its simulated disk and clock. It also restarts
+// the nodes of other groups that were killed together with the machine.
 func (c *Cluster) tryStart(i int, o skiff.Options) error {
 	c.t.Helper()
 	m := c.mustMember(i)
@@ -41,6 +43,9 @@ func (c *Cluster) tryStart(i int, o skiff.Options) error {
 	return err
 }
 
+// options returns the options for the next start of node i. An initial member gets Peers, a node
+// from Add gets AwaitJoin, and a node whose disk was wiped gets Join if there are other members. It
+// also records whether the node is meant to be a nonvoter.
 func (c *Cluster) options(i int) skiff.Options {
 	m := c.mustMember(i)
 	o := skiff.Options{Timing: skiff.Timing{HeartbeatTimeout: heartbeatTimeout}}
@@ -99,17 +104,21 @@ func (c *Cluster) Kill(i int) {
 	c.kill(i, c.clusters)
 }
 
-// killNodeOnly kills a node that has failed or was removed. Other nodes on its machine keep running.
+// killNodeOnly kills a node that has failed or was removed. Other nodes on its machine keep
+// running.
 func (c *Cluster) killNodeOnly(i int) { c.kill(i, []*Cluster{c}) }
 
-// kill kills the nodes of the given clusters on machine i. If all clusters are given, the machine
-// itself crashes.
+// kill kills the nodes of the given clusters on machine i: it crashes their disks, and then stops
+// them. If all clusters are given, the machine itself crashes too: its connections are reset, and
+// its shared Network is closed.
 func (m *machines) kill(i int, clusters []*Cluster) {
 	m.t.Helper()
 	machineCrashes := len(clusters) == len(m.clusters)
 	network := m.sharedNetworks[i]
 	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
+	cancel() // with a canceled context, Stop skips the graceful steps
+	// Crash all disks and the network before any node stops, so that no node can still write or
+	// send.
 	var stops []func()
 	for _, c := range clusters {
 		member := c.members.get(i)
@@ -118,9 +127,9 @@ func (m *machines) kill(i int, clusters []*Cluster) {
 		}
 		if running := member.instance.Swap(nil); running != nil {
 			member.disk.Crash()
-			member.killedWithMachine = machineCrashes
+			member.killedWithMachine = machineCrashes // if set, restartKilled restarts it with the machine
 			stops = append(stops, func() {
-				member.disk.Thaw()
+				member.disk.Thaw()         // a paused node could not stop
 				_ = running.node.Stop(ctx) // expected to fail after the disk crash, with varying errors
 			})
 		}
@@ -291,6 +300,8 @@ func (c *Cluster) Weaken(i int, d time.Duration) {
 	})
 }
 
+// tryOnLeader runs an administrative request on the current leader, with a short timeout. It logs a
+// failure or a missing leader, and does not fail the test.
 func (c *Cluster) tryOnLeader(what string, ask func(context.Context, skiff.Cluster) error) {
 	c.t.Helper()
 	db := c.DB(c.Leader())

@@ -16,7 +16,7 @@ import (
 type tlsFiles struct {
 	dir string
 	ca  *secure.Authority
-	mu  sync.Mutex // held while files are written
+	mu  sync.Mutex // held while a client's certificate is looked up or created
 }
 
 // memberName is in the certificate of all nodes.
@@ -38,12 +38,13 @@ func WithTLS() Option {
 	}
 }
 
+// options returns the TLS options that use the certificate file with the given name.
 func (f *tlsFiles) options(name string) *skiff.TLS {
 	pair := filepath.Join(f.dir, name+".pem") // certificate and key share a file, to be replaced atomically
 	return &skiff.TLS{CAFile: filepath.Join(f.dir, "ca.pem"), CertFile: pair, KeyFile: pair, MemberName: memberName}
 }
 
-// writeTLSFile replaces a file atomically.
+// writeTLSFile atomically replaces a file in the directory of the certificates.
 func (c *Cluster) writeTLSFile(name string, content []byte) {
 	c.t.Helper()
 	path := filepath.Join(c.tls.dir, name)
