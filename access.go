@@ -48,13 +48,13 @@ type Role struct {
 // Permissions are part of the replicated state. A change applies to all writes after its log index,
 // and to all reads of the state from that index on.
 func (c Cluster) Grant(ctx context.Context, role string, r Rights) error {
-	return c.changeRights(ctx, "grant", changesOf(access.Grant, role, r))
+	return c.changeRights(ctx, "grant", rightsChanges(access.Grant, role, r))
 }
 
 // Revoke removes permissions from a role. It ignores permissions that the role does not have.
 // Revoking the permission of the last admin fails with [ErrRejected].
 func (c Cluster) Revoke(ctx context.Context, role string, r Rights) error {
-	return c.changeRights(ctx, "revoke", changesOf(access.Revoke, role, r))
+	return c.changeRights(ctx, "revoke", rightsChanges(access.Revoke, role, r))
 }
 
 // RemoveRole removes a role and its access tokens. Removing the last admin fails with
@@ -83,7 +83,7 @@ func (c Cluster) RevokeTokens(ctx context.Context, role string) error {
 // Roles returns all roles, sorted by name. Like all changes to permissions, it requires the admin
 // permission; otherwise the error is [ErrDenied].
 func (c Cluster) Roles(ctx context.Context) ([]Role, error) {
-	if err := c.db.ok(); err != nil {
+	if err := c.db.checkOpen(); err != nil {
 		return nil, err
 	}
 	table, err := requestRights.send(ctx, c.db.backend, nil)
@@ -97,7 +97,8 @@ func (c Cluster) Roles(ctx context.Context) ([]Role, error) {
 	return roles, nil
 }
 
-func changesOf(op access.Op, role string, r Rights) (changes []access.Change) {
+// rightsChanges returns one change with the operation op for each permission in r.
+func rightsChanges(op access.Op, role string, r Rights) (changes []access.Change) {
 	for _, p := range r.Read {
 		changes = append(changes, access.Change{Op: op, Role: role, Right: access.Read, Prefix: p})
 	}
@@ -113,12 +114,13 @@ func changesOf(op access.Op, role string, r Rights) (changes []access.Change) {
 	return changes
 }
 
+// changeRights sends changes to the cluster's permission table. op names the operation in errors.
 func (c Cluster) changeRights(ctx context.Context, op string, changes []access.Change) error {
-	if err := c.db.ok(); err != nil {
+	if err := c.db.checkOpen(); err != nil {
 		return err
 	}
 	if slices.ContainsFunc(changes, func(c access.Change) bool { return c.Right == access.Create }) {
-		if err := c.db.require(ctx, command.LevelCreate); err != nil {
+		if err := c.db.requireLevel(ctx, command.LevelCreate); err != nil {
 			return c.db.wrap(ctx, op, err)
 		}
 	}
@@ -134,9 +136,9 @@ func (c Cluster) changeRights(ctx context.Context, op string, changes []access.C
 // Each role uses its own writer session in the cluster. On a client ([Dial]), each role also uses
 // its own connection.
 func (db *DB) As(role string) *DB {
-	view := *db
-	view.backend, view.hasRole = db.backend.as(role), true
-	return &view
+	derived := *db
+	derived.backend, derived.hasRole = db.backend.as(role), true
+	return &derived
 }
 
 // AsToken is like [DB.As], but uses the permissions of an access token ([Cluster.NewToken]). It is
@@ -147,7 +149,7 @@ func (db *DB) As(role string) *DB {
 // A token can be revoked later, so call AsToken again periodically for a long-lived caller. On a
 // client ([Dial]), the node must run version 0.7.0 or later; older nodes do not check the token.
 func (db *DB) AsToken(ctx context.Context, token string) (*DB, error) {
-	if err := db.ok(); err != nil {
+	if err := db.checkOpen(); err != nil {
 		return nil, err
 	}
 	hash := access.HashToken(token)
@@ -157,13 +159,13 @@ func (db *DB) AsToken(ctx context.Context, token string) (*DB, error) {
 	return db.As(access.RoleOfToken(hash)), nil
 }
 
-// mayAffectOthers returns an error if the handle comes from As and lacks the admin permission. It
-// guards operations that affect other handles.
-func (db *DB) mayAffectOthers() error {
+// checkMayAffectOthers returns an error if the handle comes from As and lacks the admin permission.
+// It guards operations that affect other handles.
+func (db *DB) checkMayAffectOthers() error {
 	if !db.hasRole {
 		return nil
 	}
-	_, err := requestRights.send(db.callContext(), db.backend, nil)
+	_, err := requestRights.send(db.callContext(), db.backend, nil) // reading the table needs the admin permission
 	return err
 }
 
@@ -195,7 +197,7 @@ func (n *Node) grantInitialAdmin() {
 	defer ticker.Stop()
 	grant := []access.Change{{Op: access.Grant, Role: n.options.Administrator, Right: access.Administer}}
 	for reported := false; !n.fsm.Rights().On(); {
-		if _, err := n.raft.Term(); err == nil {
+		if _, err := n.raft.Term(); err == nil { // this node leads, and is ready to serve
 			err := n.database.As("", nil).ChangeRights(n.life.Context, grant)
 			if err != nil && !reported && n.life.Context.Err() == nil {
 				reported = true

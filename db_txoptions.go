@@ -29,7 +29,7 @@ import (
 // comes from another node or another call of [Dial], or if db has a role ([DB.As]) that differs
 // from the transaction's role.
 func (tx *Tx) WithDB(db *DB) (*Tx, error) {
-	if err := db.ok(); err != nil {
+	if err := db.checkOpen(); err != nil {
 		return nil, err
 	}
 	if err := tx.tr.db.checkSameCaller(db); err != nil {
@@ -67,25 +67,29 @@ func sameRole(a, b backend) bool {
 // commitOptions collects the leases, conditions and commit level that writes through [Tx.WithDB]
 // add to a transaction's commit.
 type commitOptions struct {
-	mu     sync.Mutex               // held during each write, so that leases matches the write set
-	leases map[string]leaseProvider // by prefixed key, if last written through WithDB; nil: no expiry
+	mu sync.Mutex // held during each write, so that leases matches the write set
+	// leases maps each prefixed key that was last written through WithDB to its lease. A nil lease
+	// means that the key does not expire.
+	leases map[string]leaseProvider
 	while  []Condition
 	added  map[*spaceWrite]bool // the conditions that are already in while
 	commit *commitGoal
 }
 
-// write adds operations to a transaction, and records the options of the writing handle.
+// write adds operations to a transaction, and records the options of the writing handle. A write
+// through the handle that started the transaction adds no options, and resets its keys to that
+// handle's lease.
 func (o *commitOptions) write(tr *Transaction, ops []command.Op) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	db := tr.options
+	db := tr.writeDB
 	if db == tr.db {
 		for _, op := range ops {
 			delete(o.leases, string(op.Key))
 		}
 		return tr.txn.Write(ops...)
 	}
-	if err := db.writable(); err != nil {
+	if err := db.checkWritable(); err != nil {
 		return err
 	}
 	if db.commit != nil && o.commit != nil && !sameGoal(db.commit, o.commit) {
@@ -94,11 +98,13 @@ func (o *commitOptions) write(tr *Transaction, ops []command.Op) error {
 	if err := tr.txn.Write(ops...); err != nil {
 		return err
 	}
-	o.add(db, ops)
+	o.recordOptions(db, ops)
 	return nil
 }
 
-func (o *commitOptions) add(db *DB, ops []command.Op) {
+// recordOptions records db's lease for the keys of ops, and adds db's conditions and commit level
+// to the commit. The caller holds o.mu.
+func (o *commitOptions) recordOptions(db *DB, ops []command.Op) {
 	if o.leases == nil {
 		o.leases, o.added = map[string]leaseProvider{}, map[*spaceWrite]bool{}
 	}
@@ -119,9 +125,9 @@ func sameGoal(a, b *commitGoal) bool {
 	return a == b || a.invalid == nil && b.invalid == nil && reflect.DeepEqual(a.Goal, b.Goal)
 }
 
-// apply returns a handle with the merged options for the commit, and groups the operations by
+// mergeInto returns a handle with the merged options for the commit, and groups the operations by
 // lease. db is the handle that started the transaction.
-func (o *commitOptions) apply(db *DB, ops []command.Op) (*DB, []leasedOps) {
+func (o *commitOptions) mergeInto(db *DB, ops []command.Op) (*DB, []leasedOps) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	merged := *db
@@ -129,21 +135,21 @@ func (o *commitOptions) apply(db *DB, ops []command.Op) (*DB, []leasedOps) {
 
 	var leased []leasedOps
 	index := map[leaseProvider]int{}
-	if _, fences := db.lease.(fixedLease); fences { // fences the commit even if no key is attached to it
+	if _, isFixed := db.lease.(fixedLease); isFixed { // the commit must fail if this lease has expired, even without attached keys
 		leased, index[db.lease] = append(leased, leasedOps{provider: db.lease}), 0
 	}
 	for _, op := range ops {
-		holder, own := o.leases[string(op.Key)]
-		if !own {
-			holder = db.lease
+		provider, overridden := o.leases[string(op.Key)]
+		if !overridden {
+			provider = db.lease
 		}
-		if holder == nil {
+		if provider == nil {
 			continue
 		}
-		i, known := index[holder]
+		i, known := index[provider]
 		if !known {
-			i, index[holder] = len(leased), len(leased)
-			leased = append(leased, leasedOps{provider: holder})
+			i, index[provider] = len(leased), len(leased)
+			leased = append(leased, leasedOps{provider: provider})
 		}
 		leased[i].ops = append(leased[i].ops, op)
 	}
@@ -156,12 +162,15 @@ type committer struct {
 	options *commitOptions
 }
 
+// Propose commits the transaction's write, with the leases, conditions and commit level of all its
+// handles.
 func (c committer) Propose(ctx context.Context, w command.Write) error {
-	db, leased := c.options.apply(c.db, w.Ops)
+	db, leased := c.options.mergeInto(c.db, w.Ops)
 	_, err := db.proposeAttached(ctx, commitOp, session.NewWrite(w), leased)
 	return err
 }
 
+// init gives package table access to warnIgnoredOptions, without making it public API.
 func init() {
 	txn.WarnIgnoredOptions = func(tx, db any, table string) {
 		tx.(*Tx).warnIgnoredOptions(db.(*DB), table)
@@ -184,26 +193,27 @@ func (tx *Tx) ignoredOption(db *DB) error {
 	if err := tx.tr.db.checkSameCaller(db); err != nil {
 		return err
 	}
-	used := tx.tr.options
+	writeDB := tx.tr.writeDB
 	unchecked := func(c Condition) bool {
 		same := func(other Condition) bool { return reflect.DeepEqual(c, other) }
-		return !slices.ContainsFunc(used.while, same) && !slices.ContainsFunc(tx.tr.db.while, same)
+		return !slices.ContainsFunc(writeDB.while, same) && !slices.ContainsFunc(tx.tr.db.while, same)
 	}
 	switch {
 	case db.space != tx.tr.space:
 		return errors.New("the table's key space (Extension) differs from the transaction's")
 	case tx.readOnly:
 		return nil
-	case !sameLifetime(db.lease, used.lease):
+	case !sameLifetime(db.lease, writeDB.lease):
 		return errors.New("rows get the TTL or lease of the transaction, which differs from the table's")
 	case slices.ContainsFunc(db.while, unchecked):
 		return errors.New("the table's condition (While) is not checked")
-	case db.commit != nil && (used.commit == nil || !sameGoal(db.commit, used.commit)):
+	case db.commit != nil && (writeDB.commit == nil || !sameGoal(db.commit, writeDB.commit)):
 		return errors.New("the table's commit level (WithCommit) is not awaited")
 	}
 	return nil
 }
 
+// sameLifetime reports whether two providers use the same lease or the same TTL, or are both nil.
 func sameLifetime(a, b leaseProvider) bool {
 	ttlA, okA := a.(ttlLease)
 	ttlB, okB := b.(ttlLease)

@@ -363,7 +363,7 @@ type Subscription struct {
 	c      chan Event
 	kinds  []EventKind
 	missed atomic.Uint64
-	from   *events
+	source *events
 }
 
 // Subscribe delivers events of the given kinds, or all events if no kind is given, until the
@@ -378,20 +378,20 @@ func (n *Node) Subscribe(buffer int, kinds ...EventKind) *Subscription {
 func (s *Subscription) Missed() uint64 { return s.missed.Load() }
 
 // Close cancels the subscription and closes C. It may be called more than once.
-func (s *Subscription) Close() { s.from.end(s) }
+func (s *Subscription) Close() { s.source.unsubscribe(s) }
 
 // events delivers the node's events to its subscribers. It is safe for concurrent use.
 type events struct {
 	mu     sync.Mutex
 	subs   []*Subscription
-	early  []Event // emitted before open
+	queued []Event // emitted before open, and not delivered yet
 	opened bool
 	closed bool
 }
 
 func (e *events) subscribe(buffer int, kinds []EventKind) *Subscription {
 	c := make(chan Event, max(buffer, 1))
-	s := &Subscription{C: c, c: c, kinds: slices.Clone(kinds), from: e}
+	s := &Subscription{C: c, c: c, kinds: slices.Clone(kinds), source: e}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.closed {
@@ -402,7 +402,7 @@ func (e *events) subscribe(buffer int, kinds []EventKind) *Subscription {
 	return s
 }
 
-func (e *events) end(s *Subscription) {
+func (e *events) unsubscribe(s *Subscription) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if i := slices.Index(e.subs, s); i >= 0 {
@@ -411,30 +411,31 @@ func (e *events) end(s *Subscription) {
 	}
 }
 
-// open starts the delivery. It delivers the event first, followed by the events that were queued
-// during startup.
+// open starts the delivery. The argument is delivered first, followed by the events that were
+// queued during startup.
 func (e *events) open(first Event) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.deliver(first)
 	e.opened = true
-	e.deliverEarly()
+	e.deliverQueued()
 }
 
-func (e *events) deliverEarly() {
-	for _, event := range e.early {
+func (e *events) deliverQueued() {
+	for _, event := range e.queued {
 		e.deliver(event)
 	}
-	e.early = nil
+	e.queued = nil
 }
 
+// emit delivers an event, or queues it if open has not been called yet.
 func (e *events) emit(event Event) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.opened {
 		e.deliver(event)
 	} else {
-		e.early = append(e.early, event)
+		e.queued = append(e.queued, event)
 	}
 }
 
@@ -456,7 +457,7 @@ func (e *events) deliver(event Event) {
 func (e *events) close(last Event) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.deliverEarly() // non-empty only if Start has failed
+	e.deliverQueued() // non-empty only if Start has failed
 	e.deliver(last)
 	for _, s := range e.subs {
 		close(s.c)
@@ -467,6 +468,7 @@ func (e *events) close(last Event) {
 // emit delivers an event with the current time, address and term.
 func (n *Node) emit(e Event) { n.events.emit(n.stamp(e)) }
 
+// stamp returns a copy of e with its EventInfo filled in.
 func (n *Node) stamp(e Event) Event {
 	return e.stamped(EventInfo{Time: time.Now(), Node: n.address, Term: n.raft.CurrentTerm()})
 }

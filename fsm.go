@@ -22,7 +22,7 @@ type fsm struct {
 	ctx            context.Context // the node's context; cancels all waits
 	snapshots      *snapshotStore
 	latencyHistory *latency.History // nil in offline tools
-	leads          func() bool      // nil in offline tools
+	isLeader       func() bool      // nil in offline tools
 
 	longestPause time.Duration // maximum backpressure delay while compactions are behind
 
@@ -58,6 +58,8 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 	return responses
 }
 
+// apply passes committed entries to the state machine. Afterwards it sleeps if the state store's
+// compactions are behind (backpressure), and records the timing for slow request reports.
 func (f *fsm) apply(logs []*raft.Log) ([]command.Result, error) {
 	start := time.Now()
 	f.entries = f.entries[:0]
@@ -70,14 +72,15 @@ func (f *fsm) apply(logs []*raft.Log) ([]command.Result, error) {
 	}
 	results, err := f.Machine.Apply(f.entries)
 	clear(f.entries) // lets the entries' data be garbage collected
-	f.Store().Throttle(f.ctx, f.leads != nil && f.leads(), f.longestPause)
+	f.Store().Throttle(f.ctx, f.isLeader != nil && f.isLeader(), f.longestPause)
 	if f.latencyHistory != nil && len(logs) > 0 {
 		f.latencyHistory.Applied(logs[0].Index, logs[len(logs)-1].Index, logs[0].AppendedAt, start)
 	}
 	return results, machineError(err)
 }
 
-// Snapshot implements raft.FSM.
+// Snapshot implements raft.FSM. It only captures the applied index, and copies no data; see
+// snapshotStore.
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	if err := f.Failure(); err != nil {
 		return nil, machineError(err)
@@ -86,7 +89,7 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 }
 
 // Restore implements raft.FSM. It replaces the state with a snapshot that was already received.
-// raft passes only the token that identifies the snapshot.
+// raft passes only the snapshot's token, a short ID; the data has arrived on a separate connection.
 func (f *fsm) Restore(token io.ReadCloser) error {
 	return errors.Join(f.snapshots.restore(token), token.Close())
 }

@@ -46,45 +46,45 @@ type Node struct {
 	logger     *slog.Logger
 	logHandler *logutil.AsyncHandler // backs logger; never blocks on Options.Logger
 
-	life           *lifecycle.Life
-	failureWatcher sync.WaitGroup // runs watchFailure, which cannot be in life.Tasks because it waits for them
+	life           *lifecycle.Life // lifecycle phase, context, goroutines and in-flight operations
+	failureWatcher sync.WaitGroup  // runs watchFailure, which cannot be in life.Tasks because it waits for them
 
 	raft     *consensus.Raft // started by Start
 	services rpc.Services    // handlers for incoming connections
 
 	// Start sets these fields before the node enters the running phase.
-	volume    disk.Volume
-	states    storage.Root
+	volume    disk.Volume  // the data directory
+	stateRoot storage.Root // the parent directory of the current state store and of received copies
 	log       *raftlog.Log
-	fence     *membership.Fence
-	member    *membership.Member
+	fence     *membership.Fence  // rejects processes that were replaced at a member's address
+	member    *membership.Member // bootstraps or joins the cluster, and tracks this node's membership
 	fsm       *fsm
 	snapshots *snapshotStore
 	space     *spaceMonitor
 	security  *secure.Layer // nil without TLS
 	network   *rpc.Endpoint
-	peers     *rpc.Pool // for requests to other nodes
-	replica   *replica.Replica
-	admin     *admin.Leader
+	peers     *rpc.Pool        // for requests to other nodes
+	replica   *replica.Replica // routes reads and writes through the leader
+	admin     *admin.Leader    // executes membership and leadership changes
 
 	database *database.Database // Start sets its Parts
 	shared   *sharedState
 
-	cluster          membership.ClusterID
-	weakness         membership.Weakness
-	controller       placement.Controller
-	reporter         *stateReporter
-	readiness        *readiness
-	events           events
-	placementChanges atomic.Uint64        // number of changes made by the placement policy
-	logLimiter       logutil.RepeatFilter // rate-limits repeated log messages
-	slow             *slowRequestReporter
-	clients          *server.Server // serves client connections
-	clientRecheck    chan struct{}  // signaled when clients' credentials may have become invalid
-	wallClock        func() int64   // this machine's wall clock
-	clusterClock     *clock.Cluster // cluster time, used to timestamp commands
-	damage           *damageMonitor
-	repairer         *repairer
+	clusterID           membership.ClusterID
+	weakness            membership.Weakness // keeps the node from leading; see Weaken
+	placementController placement.Controller
+	reporter            *stateReporter
+	readiness           *readiness
+	events              events
+	placementChanges    atomic.Uint64        // number of changes made by the placement policy
+	logLimiter          logutil.RepeatFilter // rate-limits repeated log messages
+	slowRequests        *slowRequestReporter
+	clients             *server.Server // serves client connections
+	clientRecheck       chan struct{}  // signaled when clients' credentials may have become invalid
+	wallClock           func() int64   // this machine's wall clock
+	clusterClock        *clock.Cluster // cluster time, used to timestamp commands
+	damage              *damageMonitor
+	repairer            *repairer
 }
 
 // New returns a node that other nodes reach at addr. The address is either host:port, such as
@@ -100,7 +100,7 @@ func New(addr string, o Options) (*Node, error) {
 	if err != nil {
 		return nil, &OptionError{"address", err.Error()}
 	}
-	if o, err = o.onNetwork(canonical); err != nil {
+	if o, err = o.withNetworkSettings(canonical); err != nil {
 		return nil, err
 	}
 	o = o.withDefaults(canonical)
@@ -121,7 +121,7 @@ func New(addr string, o Options) (*Node, error) {
 		logHandler: logHandler,
 	}
 	n.life = lifecycle.New(n.reportFailure, classifyFailure)
-	n.slow = &slowRequestReporter{logger: n.logger, emit: n.emit}
+	n.slowRequests = &slowRequestReporter{logger: n.logger, emit: n.emit}
 	n.database = n.newDatabase()
 	n.shared = newSharedState(n.warn, func(run func(context.Context)) { n.life.Tasks.Go(func() { run(n.life.Context) }) })
 	n.clients = n.newServer()
@@ -136,7 +136,7 @@ func New(addr string, o Options) (*Node, error) {
 	n.wallClock = clock.Wall
 	n.raft = n.newRaft()
 	n.reporter = &stateReporter{raft: n.raft, stateOf: n.stateOf, emit: n.emit, onLeader: n.logLeader}
-	n.readiness = newReadiness(n.life, o.ElectionTimeout, n.notReady, n.emit)
+	n.readiness = newReadiness(n.life, o.ElectionTimeout, n.notReadyReason, n.emit)
 	return n, nil
 }
 
@@ -146,7 +146,7 @@ func (n *Node) newDatabase() *database.Database {
 		Address: n.address, Life: n.life, Limits: n.options.limits(), RPCTimeout: n.options.RPCTimeout, TLS: n.options.TLS != nil,
 		ClusterID: n.knownClusterID, Members: n.members,
 		MayServeStale: n.mayServeStale, MayHaveRights: n.requireTLS, Denied: n.logDenied,
-		SlowAfter: n.options.slowAfter(), Slow: n.slow.report,
+		SlowAfter: n.options.slowAfter(), Slow: n.slowRequests.report,
 		Answer: func(ctx context.Context, caller *database.Handle, method byte, payload []byte) ([]byte, error) {
 			return clientRequests.Answer(ctx, &local{caller, n}, method, payload)
 		},
@@ -186,23 +186,25 @@ func (n *Node) Start(ctx context.Context) (err error) {
 		n.life.Close(nil)
 		return err
 	}
-	n.run()
+	n.enterRunning()
 	n.logger.Info("started", "dir", n.options.Dir, "applied", n.fsm.Applied())
 	return nil
 }
 
-// run makes the node accept operations, and emits Started.
-func (n *Node) run() {
+// enterRunning makes the node accept operations, and emits Started.
+func (n *Node) enterRunning() {
 	n.life.Run(func() { n.events.open(n.stamp(Started{})) })
 }
 
+// start opens and starts the node's components in dependency order. After an error, the caller must
+// close the components that were opened.
 func (n *Node) start(ctx context.Context) error {
 	if wall := clock.From(ctx); wall != nil {
 		n.wallClock = wall
 	}
-	test := testhook.From(ctx)
-	if test != nil && test.Change != nil {
-		test.Change(&n.services)
+	hook := testhook.From(ctx)
+	if hook != nil && hook.Change != nil {
+		hook.Change(&n.services)
 	}
 	if network := n.options.Network; network != nil {
 		if err := network.register(n); err != nil {
@@ -219,8 +221,8 @@ func (n *Node) start(ctx context.Context) error {
 			return err
 		}
 	}
-	if test != nil {
-		test.Parts = n.parts()
+	if hook != nil {
+		hook.Parts = n.parts()
 	}
 	return nil
 }
@@ -229,7 +231,7 @@ func (n *Node) start(ctx context.Context) error {
 func (n *Node) parts() testhook.Parts {
 	return testhook.Parts{
 		Raft: n.raft, Replica: n.replica, Machine: n.fsm.Machine, Log: n.log, Feed: n.database.Feed, Transfers: n.snapshots.transfers,
-		Member: n.member, Admin: n.admin, Cluster: &n.cluster, Time: n.clusterClock,
+		Member: n.member, Admin: n.admin, Cluster: &n.clusterID, Time: n.clusterClock,
 		Clients: n.clients, Network: n.network, Pool: n.peers, Services: n.services,
 	}
 }
@@ -247,6 +249,8 @@ func (n *Node) disk(ctx context.Context) disk.Disk {
 	return disk.Directory(n.options.Dir)
 }
 
+// openDisk opens the data directory, and upgrades it if it has an older format. If MovedFrom is
+// set, it first binds the directory to the node's new address.
 func (n *Node) openDisk(ctx context.Context) (err error) {
 	d := n.disk(ctx)
 	if from := n.options.MovedFrom; from != "" {
@@ -264,8 +268,10 @@ func (n *Node) openDisk(ctx context.Context) (err error) {
 	return stateError(offline.Upgrade(ctx, n.volume, n.logger))
 }
 
+// openState loads the state store and the Raft log, repairs the state store if it is corrupt, and
+// opens the membership. It then syncs the directories, so that newly created files survive a crash.
 func (n *Node) openState(ctx context.Context) (err error) {
-	if n.states, err = n.volume.State(); err != nil {
+	if n.stateRoot, err = n.volume.State(); err != nil {
 		return err
 	}
 	if err := n.repairer.loadOrRepair(ctx); err != nil {
@@ -284,12 +290,12 @@ func (n *Node) openState(ctx context.Context) (err error) {
 // loadState opens the current state store and the Raft log, and checks that there is no gap between
 // them.
 func (n *Node) loadState() error {
-	store, err := storage.OpenCurrent(n.states, n.options.StateOptions)
+	store, err := storage.OpenCurrent(n.stateRoot, n.options.StateOptions)
 	if err != nil {
 		return stateError(err)
 	}
-	for _, cut := range store.TruncatedFiles() {
-		n.warn(cut, "state store has a torn tail; replaying the Raft log")
+	for _, truncation := range store.TruncatedFiles() {
+		n.warn(truncation, "state store has a torn tail; replaying the Raft log")
 	}
 	machine, err := newStateMachine(store, statemachine.Config{
 		OnClusterID: n.clusterIDApplied, OnMembership: n.membershipChanged, OnFailure: n.life.Fail,
@@ -302,12 +308,12 @@ func (n *Node) loadState() error {
 		return errors.Join(stateError(err), store.Close())
 	}
 	n.snapshots = newSnapshotStore(snapshot.Config{
-		Machine: machine, Log: n.log, Root: n.states,
+		Machine: machine, Log: n.log, Root: n.stateRoot,
 		StateOptions: n.options.StateOptions, ChunkSize: n.options.TransferChunkSize, Rate: n.options.TransferRate,
 	}, n.emit)
 	n.fsm = &fsm{
-		Machine: machine, ctx: n.life.Context, snapshots: n.snapshots, latencyHistory: &n.slow.history,
-		leads:        n.raft.IsLeader,
+		Machine: machine, ctx: n.life.Context, snapshots: n.snapshots, latencyHistory: &n.slowRequests.history,
+		isLeader:     n.raft.IsLeader,
 		longestPause: min(2*n.options.HeartbeatTimeout, time.Second), // a leader that applies nothing for twice as long counts as hung
 	}
 	if err := disk.CheckContinuity(store, n.log); err != nil {
@@ -316,6 +322,8 @@ func (n *Node) loadState() error {
 	return nil
 }
 
+// openLog opens the Raft log. The log passes its entries to n.fence, which closes the connections
+// with a process once an entry has admitted a newer process at the same address.
 func (n *Node) openLog() (err error) {
 	n.fence = membership.NewFence(func() {
 		if n.network != nil { // nil while Start reads the log
@@ -326,7 +334,7 @@ func (n *Node) openLog() (err error) {
 		Retention: n.options.retention(), Observer: n.fence,
 		Leads: n.raft.IsLeader, OnlyVoter: n.raft.IsOnlyVoter,
 		MayTruncate: n.mayTruncate, Stored: n.raft.Transport.Stored,
-		Failed: n.life.Fail, Muted: n.failMuted,
+		Failed: n.life.Fail, Muted: n.failAndMuteRaft,
 	})
 	return err
 }
@@ -343,7 +351,7 @@ func (n *Node) startBackground() {
 	n.life.Tasks.Go(n.watchHungDisk)
 	n.life.Tasks.Go(n.damage.run)
 	n.life.Tasks.Go(n.damage.scrub)
-	n.life.Tasks.Go(func() { n.admin.Run(n.life.Context, &n.controller) })
+	n.life.Tasks.Go(func() { n.admin.Run(n.life.Context, &n.placementController) })
 	n.life.Tasks.Go(n.watchCertificates)
 	n.life.Tasks.Go(n.grantInitialAdmin)
 }
@@ -351,14 +359,18 @@ func (n *Node) startBackground() {
 // DB returns a new handle to the replicated database, served by this node. Closing the handle
 // affects neither the node nor handles from other calls of DB.
 func (n *Node) DB() *DB {
+	// The empty caller is the node's own process, which has full access.
 	return newDB(&local{n.database.As("", &n.database.ProcessViews), n}, n.shared, n.options)
 }
 
+// wrap returns an [*Error] for the operation op on this node. kind is a sentinel error, or nil.
 func (n *Node) wrap(op string, kind, err error) error {
 	return &Error{Op: op, Node: n.address, Kind: kind, Err: err}
 }
 
-func (n *Node) wrapNil(ctx context.Context, op string, err error) error {
+// wrapIfError is like wrap, but returns nil if err is nil. It also makes the error match the public
+// sentinel errors and, if ctx caused it, the errors of ctx.
+func (n *Node) wrapIfError(ctx context.Context, op string, err error) error {
 	if err == nil {
 		return nil
 	}

@@ -23,15 +23,16 @@ type stateDamage struct {
 // mayClear reports whether the damage can disappear without a repair: a read error can be
 // transient, and an operator can restore a file between two runs.
 func (d *stateDamage) mayClear() bool {
-	return storage.IsUnreadable(d.err) || errors.Is(d.err, errRecorded)
+	return storage.IsUnreadable(d.err) || errors.Is(d.err, errRecordedDamage)
 }
 
 const (
-	// damageReminder is the interval at which a damaged node repeats [Repairable], and at which a
-	// damaged leader tries to transfer its leadership.
-	damageReminder = time.Minute
-	// The delay between verifications of the tables doubles from firstRecheck to lastRecheck.
-	firstRecheck, lastRecheck = time.Second, time.Hour
+	// damageReminderInterval is the interval at which a damaged node repeats [Repairable], and at
+	// which a damaged leader tries to transfer its leadership.
+	damageReminderInterval = time.Minute
+	// The delay between verifications of the tables doubles from minRecheckDelay to
+	// maxRecheckDelay.
+	minRecheckDelay, maxRecheckDelay = time.Second, time.Hour
 )
 
 // damageMonitor tracks corruption in a node's state store, and reacts to it while the node runs.
@@ -48,10 +49,13 @@ func newDamageMonitor(n *Node) *damageMonitor {
 	return &damageMonitor{node: n, found: make(chan struct{}, 1)}
 }
 
-// report is called for each read or write that finds damage. It does not block.
+// report records corruption in the state store with the given name. It warns and emits Damaged,
+// unless damage is already known. It is called for each read or write that finds damage, and does
+// not block.
 //
-// Each new report replaces damage that may clear (see mayClear). A verification that started before
-// the report therefore cannot clear the damage, and a checksum error makes it permanent.
+// A new report replaces known damage that may be transient (see mayClear). So recheck cannot clear
+// damage that was reported during its verification, and a checksum error makes the damage
+// permanent.
 func (m *damageMonitor) report(state string, err error) {
 	next := &stateDamage{state, err}
 	for !m.current.CompareAndSwap(nil, next) {
@@ -64,8 +68,8 @@ func (m *damageMonitor) report(state string, err error) {
 	syncutil.Signal(m.found)
 }
 
-// text returns [Stats.Damage].
-func (m *damageMonitor) text() string {
+// description returns [Stats.Damage].
+func (m *damageMonitor) description() string {
 	if d := m.current.Load(); d != nil {
 		return d.err.Error()
 	}
@@ -92,7 +96,8 @@ func (m *damageMonitor) scrub() {
 	}
 }
 
-// run acts on damage until the node stops.
+// run waits for damage, records it in the data directory, and runs recheck and whileDamaged until
+// the damage is gone. It repeats this until the node stops.
 func (m *damageMonitor) run() {
 	for {
 		select {
@@ -116,7 +121,7 @@ func (m *damageMonitor) run() {
 // all replicas as damaged, and each would wait forever for a healthy source. It returns when ctx is
 // done.
 func (m *damageMonitor) recheck(ctx context.Context) {
-	for wait := firstRecheck; ; wait = min(2*wait, lastRecheck) {
+	for wait := minRecheckDelay; ; wait = min(2*wait, maxRecheckDelay) {
 		if !syncutil.Sleep(ctx, wait) {
 			return
 		}
@@ -131,33 +136,36 @@ func (m *damageMonitor) recheck(ctx context.Context) {
 // emits Repairable. It returns when ctx is done or the damage is gone.
 func (m *damageMonitor) whileDamaged(ctx context.Context) {
 	n := m.node
-	var transferred, announced time.Time
+	var lastTransfer, lastRepairable time.Time
 	plan := repairPlan{node: n}
 	for range syncutil.Every(ctx, 2*n.options.HeartbeatTimeout) {
 		d := m.current.Load()
-		if d == nil || d.state != n.fsm.Store().Name() { // a snapshot has replaced the state
+		if d == nil || d.state != n.fsm.Store().Name() { // recheck has cleared it, or a snapshot has replaced the state
 			m.current.CompareAndSwap(d, nil)
 			n.weakness.End(nil)
 			return
 		}
+		// A leader retries the leadership transfer once per interval. A follower is weakened again
+		// as soon as its previous period is over.
 		leads := n.raft.IsLeader()
-		if len(n.raft.OtherVoters()) > 0 && (leads && time.Since(transferred) >= damageReminder || !leads && !n.weakness.Active()) {
+		if len(n.raft.OtherVoters()) > 0 && (leads && time.Since(lastTransfer) >= damageReminderInterval || !leads && !n.weakness.Active()) {
 			if leads {
-				transferred = time.Now()
+				lastTransfer = time.Now()
 			}
 			m.weaken(ctx)
 		}
-		if time.Since(announced) < damageReminder {
+		if time.Since(lastRepairable) < damageReminderInterval {
 			continue
 		}
 		if source := plan.source(ctx); source != "" {
-			announced = time.Now()
+			lastRepairable = time.Now()
 			m.repairable.Store(true)
 			n.emit(Repairable{Source: source})
 		}
 	}
 }
 
+// weaken keeps the node from leading for an hour, and transfers its leadership if it leads.
 func (m *damageMonitor) weaken(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, m.node.options.RequestTimeout)
 	defer cancel()
@@ -168,26 +176,28 @@ func (m *damageMonitor) weaken(ctx context.Context) {
 
 // repairPlan decides when a running node asks for the restart that repairs it.
 type repairPlan struct {
-	node     *Node
-	yielding time.Time // when the other voters were first seen to have quorum; zero if they lack it
-	obstacle string    // the last logged reason for postponing the repair
+	node        *Node
+	quorumSince time.Time // when the other voters were first seen to have quorum; zero if they lack it
+	lastReason  string    // the last logged reason for postponing the repair
 }
 
 // maxYield is how long a damaged node lets other damaged nodes restart first. They may never
 // restart: they may have reached their repair limit, or their program may ignore Repairable.
-const maxYield = 2 * damageReminder
+const maxYield = 2 * damageReminderInterval
 
 // source returns a member from which a restart would repair this node now. Otherwise it returns "",
 // and logs each new reason.
 func (p *repairPlan) source(ctx context.Context) string {
 	source, err := p.findSource(ctx)
-	if err != nil && ctx.Err() == nil && err.Error() != p.obstacle {
-		p.obstacle = err.Error()
-		p.node.logger.Warn("the repair of the damaged state is postponed", "reason", p.obstacle)
+	if err != nil && ctx.Err() == nil && err.Error() != p.lastReason {
+		p.lastReason = err.Error()
+		p.node.logger.Warn("the repair of the damaged state is postponed", "reason", p.lastReason)
 	}
 	return source
 }
 
+// findSource returns a ready member with a healthy state that accepts repair connections. The error
+// explains why the node should not restart now, for example because it would cost the quorum.
 func (p *repairPlan) findSource(ctx context.Context) (string, error) {
 	n := p.node
 	if time.Now().Before(n.repairer.retryAt) {
@@ -210,7 +220,7 @@ func (p *repairPlan) findSource(ctx context.Context) (string, error) {
 		if m.Self || m.Stats == nil || !m.Stats.Ready || m.Stats.Damage != "" {
 			continue
 		}
-		if free, known := n.states.Free(); known && m.Stats.StateSize > free {
+		if free, known := n.stateRoot.Free(); known && m.Stats.StateSize > free {
 			err = errors.New("the disk has no space for a second copy of the state")
 		} else if conn, refused := n.network.Dial(ctx, m.Address, wire.KindRepair); refused == nil { // older versions refuse
 			_ = conn.Close() // only a probe
@@ -223,26 +233,30 @@ func (p *repairPlan) findSource(ctx context.Context) (string, error) {
 // checkQuorum returns an error unless the other voters keep quorum while this node restarts.
 // Damaged nodes restart in address order, so that two of them do not rely on each other for quorum.
 func (p *repairPlan) checkQuorum(members []MemberStatus) error {
-	voters, ready, first := 0, 0, 0
+	// ready counts the other voters that are ready. damagedAhead counts those among them that are
+	// damaged too, and restart before this node.
+	voters, ready, damagedAhead := 0, 0, 0
 	for _, m := range members {
 		if !m.Voter {
 			continue
 		}
-		if voters++; m.Self || m.Stats == nil || !m.Stats.Ready {
+		voters++
+		if m.Self || m.Stats == nil || !m.Stats.Ready {
 			continue
 		}
-		if ready++; m.Stats.Damage != "" && m.Address < p.node.address {
-			first++
+		ready++
+		if m.Stats.Damage != "" && m.Address < p.node.address {
+			damagedAhead++
 		}
 	}
 	if ready <= voters/2 {
-		p.yielding = time.Time{}
+		p.quorumSince = time.Time{}
 		return errors.New("the other voters have no quorum without this node")
 	}
-	if p.yielding.IsZero() {
-		p.yielding = time.Now()
+	if p.quorumSince.IsZero() {
+		p.quorumSince = time.Now()
 	}
-	if ready-first <= voters/2 && time.Since(p.yielding) < maxYield {
+	if ready-damagedAhead <= voters/2 && time.Since(p.quorumSince) < maxYield {
 		return errors.New("waiting for another damaged node to restart first")
 	}
 	return nil

@@ -39,6 +39,7 @@ func (n *Node) newRaft() *consensus.Raft {
 	})
 }
 
+// startRaft creates the components that need the open log and state store, and starts Raft.
 func (n *Node) startRaft(context.Context) error {
 	n.clusterClock = clock.New(n.wallClock)
 	n.replica = n.newReplica()
@@ -46,7 +47,7 @@ func (n *Node) startRaft(context.Context) error {
 	n.admin = n.newAdmin()
 	err := n.raft.Start(consensus.Stores{
 		Network: raftNetwork{
-			network: n.network, progress: n.raft.Progressed, timeout: n.options.RPCTimeout, idle: n.raftIdle(), delay: n.options.LeaderLease / 8,
+			network: n.network, onProgress: n.raft.Progressed, timeout: n.options.RPCTimeout, idleTimeout: n.raftIdleTimeout(), maxHeartbeatDelay: n.options.LeaderLease / 8,
 		},
 		Log: n.log, State: n.fsm, Snapshots: n.snapshots,
 	})
@@ -85,16 +86,21 @@ func (n *Node) initCluster(ctx context.Context) error {
 // raftNode implements consensus.Node, the callbacks from the Raft layer to the node.
 type raftNode struct{ n *Node }
 
-func (r raftNode) Permit(request any) error { return r.n.permit(request) }
+func (r raftNode) Permit(request any) error { return r.n.permitRaftRequest(request) }
 
+// MayCampaign returns an error while the node is weakened (see [Node.Weaken]), unless it has not
+// heard from a leader for weakenedElectionDelay election timeouts.
 func (r raftNode) MayCampaign() error {
 	return r.n.weakness.Check(r.n.raft.Transport.HeardLeader(), weakenedElectionDelay*r.n.options.ElectionTimeout)
 }
 
+// InCluster reports whether the node knows its cluster's ID, at least from an unapplied log entry.
 func (r raftNode) InCluster() bool {
 	return !r.n.knownClusterID().IsZero() || !r.n.member.LoggedClusterID().IsZero()
 }
 
+// MayLead returns an error while the node must not send requests as a leader, because of its
+// membership or because it has failed.
 func (r raftNode) MayLead() error {
 	if err := r.n.member.MayLead(); err != nil {
 		return err
@@ -105,7 +111,8 @@ func (r raftNode) MayLead() error {
 	return nil
 }
 
-// MayFollow implements consensus.Node.
+// MayFollow returns an error unless the leader has the last entry that this node has applied. A
+// leader of an earlier term than this node's must also prove that a majority follows it.
 func (r raftNode) MayFollow(ctx context.Context, leader string, term uint64) error {
 	if term < r.n.raft.CurrentTerm() {
 		return r.n.replica.ProvesHistory(ctx, leader)
@@ -113,20 +120,21 @@ func (r raftNode) MayFollow(ctx context.Context, leader string, term uint64) err
 	return r.n.member.RollbackDetector.MayFollow(ctx, leader, term)
 }
 
+// AskToCampaign asks a voter to start an election, to transfer leadership; see serveCampaign.
 func (r raftNode) AskToCampaign(ctx context.Context, voter string, term uint64) error {
 	return r.n.replica.Notify(ctx, voter, protocol.MethodStandNow, binary.BigEndian.AppendUint64(nil, term))
 }
 
 func (r raftNode) StateChanged(s raft.RaftState) {
 	r.n.reporter.stateChanged(s)
-	r.n.slow.history.Leader(r.n.raft.Leader() != "") // raft reports no leader change when this node steps down
+	r.n.slowRequests.history.Leader(r.n.raft.Leader() != "") // raft reports no leader change when this node steps down
 	r.n.readiness.checkSoon()
 }
 
 func (r raftNode) LeaderChanged(leader string) {
 	r.n.member.Established() // records that the cluster has had a leader
 	r.n.reporter.leaderChanged(leader)
-	r.n.slow.history.Leader(r.n.raft.Leader() != "")
+	r.n.slowRequests.history.Leader(r.n.raft.Leader() != "")
 	r.n.readiness.checkSoon()
 }
 
@@ -146,6 +154,8 @@ func (r raftNode) Leading(term uint64) {
 	r.n.emit(Leading{}) // must precede Ready
 }
 
+// Weaken is called when this leader steps aside by itself. It keeps the node from campaigning for
+// the duration d, or until another node is elected.
 func (r raftNode) Weaken(d time.Duration) {
 	n, until := r.n, time.Now().Add(d)
 	ended := n.weakness.Begin(until)
@@ -161,11 +171,11 @@ func (r raftNode) Warn(err error, msg string, args ...any) { r.n.warn(err, msg, 
 // timed out. These connections therefore ignore raft's timeout, and fail only when a message makes
 // no progress; see internal/rpc/flowcontrol.
 type raftNetwork struct {
-	network  *rpc.Endpoint
-	progress func(to string) // called when a member acknowledges part of a message
-	timeout  time.Duration   // for the dial, and for a message that makes no progress
-	idle     time.Duration   // time after which an idle connection is closed; 0: never
-	delay    time.Duration   // how long log entries may delay heartbeats on the same link
+	network           *rpc.Endpoint
+	onProgress        func(to string) // called when a member acknowledges part of a message
+	timeout           time.Duration   // for the dial, and for a message that makes no progress
+	idleTimeout       time.Duration   // time after which an idle connection is closed; 0: never
+	maxHeartbeatDelay time.Duration   // how long log entries may delay heartbeats on the same link
 }
 
 func (r raftNetwork) Accept() (net.Conn, error) {
@@ -176,15 +186,17 @@ func (r raftNetwork) Accept() (net.Conn, error) {
 	return flowcontrol.Receiver(c), nil
 }
 
+// Dial opens a Raft connection that is closed while it is idle, and reopened on demand.
 func (r raftNetwork) Dial(ctx context.Context, to string) (net.Conn, error) {
-	dial := func() (net.Conn, error) { return r.open(ctx, to, wire.KindRaft, r.timeout) }
-	if r.idle == 0 {
+	dial := func() (net.Conn, error) { return r.dialFlowControlled(ctx, to, wire.KindRaft, r.timeout) }
+	if r.idleTimeout == 0 {
 		return dial()
 	}
-	return rpc.DialIdleClosing(r.idle, dial)
+	return rpc.DialIdleClosing(r.idleTimeout, dial)
 }
 
-// DialProbe implements consensus.ProbeDialer.
+// DialProbe implements consensus.ProbeDialer. It dials a Raft connection for short messages, which
+// need no flow control.
 func (r raftNetwork) DialProbe(ctx context.Context, to string) (net.Conn, error) {
 	c, err := r.network.Dial(ctx, to, wire.KindRaft)
 	if err != nil {
@@ -196,17 +208,17 @@ func (r raftNetwork) DialProbe(ctx context.Context, to string) (net.Conn, error)
 // DialSnapshot uses a longer timeout, because the follower sends its last reply only after it has
 // synced the state.
 func (r raftNetwork) DialSnapshot(ctx context.Context, to string) (net.Conn, error) {
-	return r.open(ctx, to, wire.KindSnapshot, snapshot.StallTimeout)
+	return r.dialFlowControlled(ctx, to, wire.KindSnapshot, snapshot.StallTimeout)
 }
 
-// open dials a flow-controlled connection for large messages. The connection fails if a message
-// makes no progress for stallTimeout.
-func (r raftNetwork) open(ctx context.Context, to string, kind wire.Kind, stallTimeout time.Duration) (net.Conn, error) {
+// dialFlowControlled dials a flow-controlled connection for large messages. The connection fails if
+// a message makes no progress for stallTimeout.
+func (r raftNetwork) dialFlowControlled(ctx context.Context, to string, kind wire.Kind, stallTimeout time.Duration) (net.Conn, error) {
 	c, err := r.network.Dial(ctx, to, kind)
 	if err != nil {
 		return nil, err
 	}
-	return flowcontrol.Sender(c, stallTimeout, r.delay, func() { r.progress(to) }), nil
+	return flowcontrol.Sender(c, stallTimeout, r.maxHeartbeatDelay, func() { r.onProgress(to) }), nil
 }
 
 func (r raftNetwork) Disconnect() { r.network.Disconnect() }
@@ -221,9 +233,9 @@ func decodeMembers(data []byte) ([]statemachine.Member, error) {
 	return members, err
 }
 
-// committed returns the highest index that this node knows to be committed, because it has applied
-// the entry or is about to. No leader may have different entries up to this index.
-func (n *Node) committed() uint64 { return max(n.fsm.Applied(), n.raft.AppliedIndex()) }
+// committedIndex returns the highest index that this node knows to be committed, because it has
+// applied the entry or is about to. No leader may have different entries up to this index.
+func (n *Node) committedIndex() uint64 { return max(n.fsm.Applied(), n.raft.AppliedIndex()) }
 
 // stopDiverged stops the node because it has applied an entry, at index or before, that a majority
 // does not have.
@@ -248,16 +260,16 @@ func (n *Node) recordDivergence(failure error) {
 // different entries. The node detects that case by querying the leader; see
 // [membership.RollbackDetector.MayFollow].
 func (n *Node) mayTruncate(first uint64) error {
-	if first <= n.committed() {
+	if first <= n.committedIndex() {
 		return fmt.Errorf("log entry %d is committed, but the leader has a different entry at that index", first)
 	}
 	return nil
 }
 
-// checkBase applies mayTruncate to an AppendEntries request whose previous entry conflicts with the
-// snapshot at which this node's log starts. Without this check, raft would request earlier entries
-// forever.
-func (n *Node) checkBase(r *raft.AppendEntriesRequest) error {
+// checkSnapshotConflict applies mayTruncate to an AppendEntries request whose previous entry
+// conflicts with the snapshot at which this node's log starts. Without this check, raft would
+// request earlier entries forever.
+func (n *Node) checkSnapshotConflict(r *raft.AppendEntriesRequest) error {
 	if r.Term >= n.raft.CurrentTerm() && n.log.ContradictsBase(r.PrevLogEntry, r.PrevLogTerm) {
 		return n.mayTruncate(r.PrevLogEntry)
 	}

@@ -22,10 +22,10 @@ const repairBackoff = time.Hour
 // recordedDamage is corruption that an earlier run of the node recorded in the data directory.
 type recordedDamage string
 
-var errRecorded = errors.New("found by an earlier run")
+var errRecordedDamage = errors.New("found by an earlier run")
 
 func (d recordedDamage) Error() string   { return string(d) }
-func (d recordedDamage) Unwrap() []error { return []error{storage.ErrCorrupt, errRecorded} }
+func (d recordedDamage) Unwrap() []error { return []error{storage.ErrCorrupt, errRecordedDamage} }
 
 // repairer replaces a corrupt state store with a copy from another member while the node starts. It
 // also sends this node's state to members that repair themselves.
@@ -58,7 +58,7 @@ func (r *repairer) loadOrRepair(ctx context.Context) error {
 	}
 	n.logger.Warn("the state is damaged; fetching a copy from another member", "damage", damage.err)
 	source, index, err := r.newRepair().Run(ctx)
-	if _, undecided := errors.AsType[*repair.InstallError](err); undecided {
+	if _, undecided := errors.AsType[*repair.InstallError](err); undecided { // either store may be current now
 		return err
 	}
 	if err != nil {
@@ -95,7 +95,7 @@ func (r *repairer) damageAtStart(loadErr error) *stateDamage {
 	switch id := n.volume.Identity(); {
 	case errors.Is(loadErr, storage.ErrCorrupt):
 		return &stateDamage{state, loadErr}
-	case errors.Is(loadErr, ErrCorrupt) && n.fsm != nil && repair.HasGap(n.fsm.Store(), n.log):
+	case errors.Is(loadErr, ErrCorrupt) && n.fsm != nil && repair.HasGap(n.fsm.Store(), n.log): // the state ends before the log starts
 		return &stateDamage{"", loadErr}
 	case loadErr == nil && id.DamagedState == state:
 		return &stateDamage{state, recordedDamage(id.Damage)}
@@ -103,10 +103,12 @@ func (r *repairer) damageAtStart(loadErr error) *stateDamage {
 	return nil
 }
 
+// newRepair prepares the job that fetches a copy of the state. Its candidate sources are all other
+// nodes that the log, the options or the old state store name.
 func (r *repairer) newRepair() *repair.Repair {
 	n := r.node
 	job := &repair.Repair{
-		Volume: n.volume, Root: n.states, Log: n.log, StateOptions: n.options.StateOptions, Dial: r.dial,
+		Volume: n.volume, Root: n.stateRoot, Log: n.log, StateOptions: n.options.StateOptions, Dial: r.dial,
 		Load: func(s *storage.Store) error {
 			_, err := newStateMachine(s, statemachine.Config{Levels: n.options.levels})
 			return err

@@ -464,6 +464,8 @@ func (o *Options) validateStorage() error {
 	return nil
 }
 
+// validateAddresses canonicalizes Listen, Peers, Join and MovedFrom. It also checks the other
+// options that concern membership: discovery, Nonvoter, Administrator and the node's location.
 func (o *Options) validateAddresses() error {
 	for _, list := range []struct {
 		field string
@@ -503,6 +505,7 @@ func (o *Options) validateAddresses() error {
 // them.
 const maxTags = 4 << 10
 
+// validateLocation checks Region, Zone and Tags.
 func (o *Options) validateLocation() error {
 	for _, name := range []string{o.Region, o.Zone} {
 		if len(name) > 64 || strings.ContainsAny(name, "/, \t\n") {
@@ -511,7 +514,8 @@ func (o *Options) validateLocation() error {
 	}
 	size := 0
 	for name, value := range o.Tags {
-		if size += len(name) + len(value); name == "" {
+		size += len(name) + len(value)
+		if name == "" {
 			return &OptionError{"Tags", "must not have an empty name"}
 		}
 	}

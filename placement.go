@@ -213,11 +213,11 @@ func (n *Node) placementPlan() *PlacementPlan {
 	if !set {
 		return nil
 	}
-	votes := map[string]bool{}
+	isVoter := map[string]bool{}
 	for _, m := range n.memberList() {
-		votes[m.Address] = m.Voter
+		isVoter[m.Address] = m.Voter
 	}
-	p := n.controller.Plan(policy, votes)
+	p := n.placementController.Plan(policy, isVoter)
 	return &PlacementPlan{Change: string(p.Kind), Address: p.Address, Reason: p.Reason, Degraded: p.Degraded, Waiting: p.Waiting, Lost: p.Lost}
 }
 
@@ -232,7 +232,8 @@ func (n *Node) reportPlacement(c placement.Change) {
 // all versions can store it.
 const pendingVotersKey = "newcomers"
 
-// pendingVoters reads the list of pending voters from this node's local state.
+// pendingVoters reads the members that are waiting for promotion to voter from this node's local
+// state. The result maps each address to the log index of that member's admission.
 func (n *Node) pendingVoters() map[string]uint64 {
 	stored, _, err := n.fsm.Get(keyspace.Extension(placementExtension).Name([]byte(pendingVotersKey)), nil)
 	return n.decodePendingVoters(stored, err)

@@ -7,8 +7,9 @@
 // It is a separate package, so that Prometheus' client is linked only if you import it. The metrics
 // are taken from [skiff.Node.Stats], which documents them in detail.
 //
-// All metrics have the label node, the node's address, so that one registry can have several nodes.
-// Labels that later versions add begin with skiff_, so they cannot collide with labels of your own.
+// All metrics of [New] have the label node, the node's address, so that one registry can have
+// several nodes. Labels that later versions add begin with skiff_, so they cannot collide with
+// labels of your own.
 //
 //	skiff_build_info{version,go_version}       1
 //	skiff_state{state}                         1 for the current state, else 0 (see skiff.States)
@@ -28,7 +29,7 @@
 //	skiff_log_size_bytes                       size of the log's files
 //	skiff_state_size_bytes                     size of the state store's tables
 //	skiff_state_damaged                        1 if the node has found corruption in its state
-//	skiff_disk_reserve_bytes                   free space below which the disk counts as full
+//	skiff_disk_reserve_bytes                   free space below which the disk counts as full; only on Linux
 //	skiff_disk_free_bytes                      free space on the disk of the data directory; only on Linux
 //	skiff_certificate_expiry_timestamp_seconds Unix time at which the node's certificate or its CA expires; only with TLS
 //	skiff_writes_total{outcome}                writes: ok, conflict, not_applied, unknown
@@ -50,7 +51,7 @@
 //	skiff_snapshot_transfer_bytes{peer,direction}       bytes so far; direction="sending" or "receiving"
 //	skiff_snapshot_transfer_size_bytes{peer,direction}  approximate total size
 //
-// [NewMirror] exports the metrics of a mirror:
+// [NewMirror] exports the metrics of a mirror, each with the label into:
 //
 //	skiff_mirror_version           the source version that the copy reflects
 //	skiff_mirror_behind_versions   versions of the source that the copy does not have yet
@@ -58,13 +59,14 @@
 //	skiff_mirror_copying           1 during the initial copy or a repair, else 0
 //	skiff_mirror_copied_bytes      bytes that this run has copied
 //
-// The quantiles, 0.5 and 0.99, cover about the last minute, and are NaN if it had no operations. Only histograms can be added
-// up over nodes:
+// The quantiles, 0.5 and 0.99, cover about the last minute, and are NaN if it had no operations.
+// Only histograms can be added up over nodes:
 //
 //	histogram_quantile(0.99, sum by (le) (rate(skiff_write_latency_seconds_bucket[5m])))
 //
-// Counters start at 0 when the [skiff.Node] is created. A node that is not running only has the
-// build, state, readiness, uptime and the counters.
+// Counters start at 0 when the [skiff.Node] is created. A node that is not running exports only its
+// build, state, readiness, damage and uptime, its latencies, and its counters except the client
+// counters.
 //
 // The repository has alerting rules in deploy/alerts.yaml, each with a link to its runbook, a
 // dashboard in deploy/grafana.json, and a scrape configuration in deploy/prometheus.yaml. They tell
@@ -95,6 +97,7 @@ type collector struct {
 	*descriptions
 }
 
+// descriptions holds the descriptors of a node's metrics. all lists them for Describe.
 type descriptions struct {
 	build, state, ready, uptime, term, level, members *prometheus.Desc
 	placed, degraded                                  *prometheus.Desc
@@ -115,7 +118,7 @@ type descriptions struct {
 func newDescriptions(node string) *descriptions {
 	d := &descriptions{}
 	describe := func(name, help string, labels ...string) *prometheus.Desc {
-		desc := prometheus.NewDesc("skiff_"+name, help, labels, prometheus.Labels{"node": label(node)})
+		desc := prometheus.NewDesc("skiff_"+name, help, labels, prometheus.Labels{"node": labelValue(node)})
 		d.all = append(d.all, desc)
 		return desc
 	}
@@ -174,26 +177,26 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	c.collectStatus(ch, s)
 	c.collectCounts(ch, s)
 	c.collectHistograms(ch)
-	if running(s) {
+	if isRunning(s) {
 		c.collectData(ch, s)
 		c.collectResources(ch, s)
 	}
 }
 
-func running(s skiff.Stats) bool {
+func isRunning(s skiff.Stats) bool {
 	return s.State != skiff.StateStopped && s.State != skiff.StateFailed && s.State != skiff.StateRemoved
 }
 
-func gauge(ch chan<- prometheus.Metric, d *prometheus.Desc, value float64, labels ...string) {
+func sendGauge(ch chan<- prometheus.Metric, d *prometheus.Desc, value float64, labels ...string) {
 	for i, l := range labels {
-		labels[i] = label(l)
+		labels[i] = labelValue(l)
 	}
 	ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
 }
 
-// label returns the label value for a user-supplied text, such as a key prefix. It quotes invalid
-// UTF-8, which would make Prometheus refuse all metrics.
-func label(text string) string {
+// labelValue returns the label value for a user-supplied text, such as a key prefix. It quotes
+// invalid UTF-8, which would make Prometheus refuse all metrics.
+func labelValue(text string) string {
 	if utf8.ValidString(text) {
 		return text
 	}
@@ -201,16 +204,16 @@ func label(text string) string {
 }
 
 func (c *collector) collectStatus(ch chan<- prometheus.Metric, s skiff.Stats) {
-	gauge(ch, c.build, 1, s.Version, s.GoVersion)
+	sendGauge(ch, c.build, 1, s.Version, s.GoVersion)
 	for _, state := range skiff.States() {
-		gauge(ch, c.state, number(s.State == state), string(state))
+		sendGauge(ch, c.state, boolValue(s.State == state), string(state))
 	}
-	gauge(ch, c.ready, number(s.Ready))
-	gauge(ch, c.damaged, number(s.Damage != ""))
-	gauge(ch, c.uptime, s.Uptime.Seconds())
+	sendGauge(ch, c.ready, boolValue(s.Ready))
+	sendGauge(ch, c.damaged, boolValue(s.Damage != ""))
+	sendGauge(ch, c.uptime, s.Uptime.Seconds())
 }
 
-func number(b bool) float64 {
+func boolValue(b bool) float64 {
 	if b {
 		return 1
 	}
@@ -234,7 +237,7 @@ func (c *collector) collectCounts(ch chan<- prometheus.Metric, s skiff.Stats) {
 		counter(c.reads, counts.Failed, consistency.String(), "failed")
 	}
 	summary := func(d *prometheus.Desc, count uint64, l skiff.Latency) {
-		quantiles := map[float64]float64{0.5: seconds(l.P50), 0.99: seconds(l.P99)}
+		quantiles := map[float64]float64{0.5: quantileSeconds(l.P50), 0.99: quantileSeconds(l.P99)}
 		ch <- prometheus.MustNewConstSummary(d, count, l.Sum.Seconds(), quantiles)
 	}
 	summary(c.writeTime, s.Writes.OK+s.Writes.Conflict, s.Writes.Latency)
@@ -252,45 +255,47 @@ func (c *collector) collectHistograms(ch chan<- prometheus.Metric) {
 	}
 }
 
-// seconds returns a quantile in seconds, or NaN if it has no samples.
-func seconds(d time.Duration) float64 {
+// quantileSeconds returns a quantile in seconds, or NaN if it has no samples.
+func quantileSeconds(d time.Duration) float64 {
 	if d == 0 {
 		return math.NaN()
 	}
 	return d.Seconds()
 }
 
+// collectData exports the metrics that only a running node has: Raft state, membership, sizes,
+// views, connections and snapshot transfers.
 func (c *collector) collectData(ch chan<- prometheus.Metric, s skiff.Stats) {
-	gauge(ch, c.term, float64(s.Term))
-	gauge(ch, c.level, float64(s.FeatureLevel))
+	sendGauge(ch, c.term, float64(s.Term))
+	sendGauge(ch, c.level, float64(s.FeatureLevel))
 	members := map[bool]int{}
 	for _, m := range s.Peers {
 		members[m.Voter]++
-		gauge(ch, c.peer, 1, m.Address, strconv.FormatBool(m.Voter))
+		sendGauge(ch, c.peer, 1, m.Address, strconv.FormatBool(m.Voter))
 	}
 	for _, voter := range []bool{true, false} {
-		gauge(ch, c.members, float64(members[voter]), strconv.FormatBool(voter))
+		sendGauge(ch, c.members, float64(members[voter]), strconv.FormatBool(voter))
 	}
 	if s.State == skiff.StateLeader {
-		gauge(ch, c.reached, float64(s.ReachedVoters))
+		sendGauge(ch, c.reached, float64(s.ReachedVoters))
 	}
 	if s.Placement != nil {
-		gauge(ch, c.degraded, number(s.Placement.Degraded != ""))
+		sendGauge(ch, c.degraded, boolValue(s.Placement.Degraded != ""))
 	}
-	gauge(ch, c.last, float64(s.LastIndex))
-	gauge(ch, c.commit, float64(s.CommitIndex))
-	gauge(ch, c.applied, float64(s.AppliedIndex))
-	gauge(ch, c.snapshot, float64(s.SnapshotIndex))
-	gauge(ch, c.logSize, float64(s.LogSize))
-	gauge(ch, c.stateSize, float64(s.StateSize))
+	sendGauge(ch, c.last, float64(s.LastIndex))
+	sendGauge(ch, c.commit, float64(s.CommitIndex))
+	sendGauge(ch, c.applied, float64(s.AppliedIndex))
+	sendGauge(ch, c.snapshot, float64(s.SnapshotIndex))
+	sendGauge(ch, c.logSize, float64(s.LogSize))
+	sendGauge(ch, c.stateSize, float64(s.StateSize))
 	for holder, views := range map[string]skiff.OpenViews{"process": s.Views.Process, "client": s.Views.Clients} {
-		gauge(ch, c.views, float64(views.Open), holder)
-		gauge(ch, c.oldestView, views.Oldest.Seconds(), holder)
+		sendGauge(ch, c.views, float64(views.Open), holder)
+		sendGauge(ch, c.oldestView, views.Oldest.Seconds(), holder)
 	}
-	gauge(ch, c.watches, float64(s.Watches))
-	gauge(ch, c.connections, float64(s.Connections))
-	gauge(ch, c.clients, float64(s.Clients.Connections))
-	gauge(ch, c.clientMemory, float64(s.Clients.Memory))
+	sendGauge(ch, c.watches, float64(s.Watches))
+	sendGauge(ch, c.connections, float64(s.Connections))
+	sendGauge(ch, c.clients, float64(s.Clients.Connections))
+	sendGauge(ch, c.clientMemory, float64(s.Clients.Memory))
 	ch <- prometheus.MustNewConstMetric(c.clientsRefused, prometheus.CounterValue, float64(s.Clients.Refused))
 	ch <- prometheus.MustNewConstMetric(c.clientsDenied, prometheus.CounterValue, float64(s.Clients.Denied))
 	c.collectTransfers(ch, s.SnapshotTransfers)
@@ -301,28 +306,28 @@ func (c *collector) collectResources(ch chan<- prometheus.Metric, s skiff.Stats)
 	// DiskFree is 0 both if it is unknown and if the disk is full. The gauge must not disappear in
 	// the second case, or its alert would resolve.
 	if s.DiskFree > 0 || runtime.GOOS == "linux" && s.LogStore != "memory" {
-		gauge(ch, c.diskFree, float64(s.DiskFree))
-		gauge(ch, c.reserve, float64(s.DiskReserve))
+		sendGauge(ch, c.diskFree, float64(s.DiskFree))
+		sendGauge(ch, c.reserve, float64(s.DiskReserve))
 	}
 	if !s.CertificateExpiry.IsZero() {
-		gauge(ch, c.certificateExpiry, float64(s.CertificateExpiry.Unix()))
+		sendGauge(ch, c.certificateExpiry, float64(s.CertificateExpiry.Unix()))
 	}
 }
 
 // collectTransfers exports only the latest transfer for each peer and direction, because two
 // metrics must not have the same labels.
 func (c *collector) collectTransfers(ch chan<- prometheus.Metric, transfers []skiff.SnapshotTransfer) {
-	type end struct{ peer, direction string }
-	latest := map[end]skiff.SnapshotTransfer{}
+	type transferKey struct{ peer, direction string }
+	latest := map[transferKey]skiff.SnapshotTransfer{}
 	for _, t := range transfers {
 		direction := "sending"
 		if t.Receiving {
 			direction = "receiving"
 		}
-		latest[end{t.Peer, direction}] = t
+		latest[transferKey{t.Peer, direction}] = t
 	}
-	for at, t := range latest {
-		gauge(ch, c.transferred, float64(t.Bytes), at.peer, at.direction)
-		gauge(ch, c.transferSize, float64(t.Total), at.peer, at.direction)
+	for key, t := range latest {
+		sendGauge(ch, c.transferred, float64(t.Bytes), key.peer, key.direction)
+		sendGauge(ch, c.transferSize, float64(t.Total), key.peer, key.direction)
 	}
 }
