@@ -21,15 +21,15 @@ const RequestTimeout = 10 * time.Second
 
 // Client holds the connection settings of a command, and connects it to a running cluster.
 type Client struct {
-	Open        Opener
-	Nodes       []string
-	Timeout     time.Duration
-	consistency Choice
-	commit      []string // values of --commit, see NewWriter
-	TLS         skiff.TLS
-	TokenFile   string
-	getenv      func(string) string
-	report      func(waitsFor string) // called if connecting takes more than a second
+	Open          Opener
+	Nodes         []string
+	Timeout       time.Duration
+	consistency   Choice
+	commit        []string // values of --commit, see NewWriter
+	TLS           skiff.TLS
+	TokenFile     string
+	getenv        func(string) string
+	reportWaiting func(waitsFor string) // called if connecting takes more than a second
 
 	defaultTimeout time.Duration
 	wantsJSON      func() bool
@@ -50,7 +50,7 @@ func NewClient(e *Env, cmd *cobra.Command, timeout time.Duration) *Client {
 // BareClient returns a client for cmd without adding any flags.
 func BareClient(e *Env, cmd *cobra.Command) *Client {
 	wantsJSON := func() bool { return WantsJSON(cmd) }
-	return &Client{Open: e.Open, getenv: e.Getenv, wantsJSON: wantsJSON, report: func(waitsFor string) {
+	return &Client{Open: e.Open, getenv: e.Getenv, wantsJSON: wantsJSON, reportWaiting: func(waitsFor string) {
 		if !wantsJSON() { // with JSON output, stderr must contain only JSON errors
 			fmt.Fprintf(e.Stderr, "skiff: waiting for %s\n", waitsFor)
 		}
@@ -78,21 +78,21 @@ func NewWriter(e *Env, cmd *cobra.Command) *Client {
 func (c *Client) withCommitLevel(db *skiff.DB) (*skiff.DB, error) {
 	level, members := skiff.CommitQuorum, []string(nil)
 	for _, word := range commitWords(c.commit) {
-		places, number, _ := strings.Cut(word, "=")
-		spread := map[string]func(int) skiff.CommitLevel{"zones": skiff.CommitZones, "regions": skiff.CommitRegions}[places]
-		if level != skiff.CommitQuorum && (word == "all" || word == "quorum" || spread != nil) {
+		domain, number, _ := strings.Cut(word, "=")
+		levelFor := map[string]func(int) skiff.CommitLevel{"zones": skiff.CommitZones, "regions": skiff.CommitRegions}[domain]
+		if level != skiff.CommitQuorum && (word == "all" || word == "quorum" || levelFor != nil) {
 			return nil, Usagef("--commit has two levels")
 		}
 		switch {
 		case word == "quorum":
 		case word == "all":
 			level = skiff.CommitAll
-		case spread != nil:
+		case levelFor != nil:
 			n, err := strconv.Atoi(number)
 			if err != nil || n < 1 {
-				return nil, Usagef("--commit %s: %q is not a valid number of %s", word, number, places)
+				return nil, Usagef("--commit %s: %q is not a valid number of %s", word, number, domain)
 			}
-			level = spread(n)
+			level = levelFor(n)
 		case !strings.Contains(word, ":") && !strings.HasPrefix(word, "/"):
 			return nil, Usagef("--commit %s: want quorum, all, zones=N, regions=N, or addresses of members", word)
 		default:
@@ -128,7 +128,7 @@ func (c *Client) Request(ctx context.Context, do func(context.Context, *skiff.DB
 
 // wasNotApplied reports whether err proves that a write had no effect.
 func wasNotApplied(err error) bool {
-	return is(skiff.ErrNotApplied, skiff.ErrRejected)(err) && !is(skiff.ErrUnknownOutcome, skiff.ErrNotEverywhere)(err)
+	return matchesAny(skiff.ErrNotApplied, skiff.ErrRejected)(err) && !matchesAny(skiff.ErrUnknownOutcome, skiff.ErrNotEverywhere)(err)
 }
 
 // Session connects and runs do, with no overall deadline. The timeout applies to connecting, and to
@@ -150,16 +150,16 @@ func (c *Client) Check() error {
 	return nil
 }
 
-// At runs do with a connection pinned to one member. It fails fast if the member is down. The
+// DialPinned runs do with a connection pinned to one member. It fails fast if the member is down. The
 // default request timeout is only 10 ms, so do must pass its own context to each call.
-func (c *Client) At(ctx context.Context, node string, do func(*skiff.DB) error) error {
+func (c *Client) DialPinned(ctx context.Context, node string, do func(*skiff.DB) error) error {
 	return c.Dial(ctx, []string{node}, skiff.DialOptions{Pin: true, RequestTimeout: 10 * time.Millisecond}, do)
 }
 
 // Dial connects to the first node that responds, and runs do. If no node is reachable yet, Dial
 // keeps trying, and prints a notice after one second.
 func (c *Client) Dial(ctx context.Context, nodes []string, o skiff.DialOptions, do func(*skiff.DB) error) error {
-	o, err := c.Complete(o)
+	o, err := c.CompleteOptions(o)
 	if err != nil {
 		return err
 	}
@@ -168,12 +168,12 @@ func (c *Client) Dial(ctx context.Context, nodes []string, o skiff.DialOptions, 
 		dialTimeout = min(dialTimeout, RequestTimeout)
 	}
 	dialCtx, cancel := context.WithTimeout(ctx, dialTimeout)
-	connected := func() {}
+	stopNotice := func() {}
 	if !o.Pin { // no notice if pinned: other nodes have already responded
-		connected = c.ReportWaiting(strings.Join(nodes, ", "))
+		stopNotice = c.ReportWaiting(strings.Join(nodes, ", "))
 	}
 	db, release, err := c.Open(dialCtx, nodes, o)
-	connected()
+	stopNotice()
 	cancel()
 	if err != nil {
 		return err
@@ -195,9 +195,9 @@ func (c *Client) Dial(ctx context.Context, nodes []string, o skiff.DialOptions, 
 	return withVoters(ctx, db, c.Timeout, err)
 }
 
-// Complete returns o with the TLS settings, token and request timeout from the flags.
-func (c *Client) Complete(o skiff.DialOptions) (skiff.DialOptions, error) {
-	token, err := c.token()
+// CompleteOptions returns o with the TLS settings, token and request timeout from the flags.
+func (c *Client) CompleteOptions(o skiff.DialOptions) (skiff.DialOptions, error) {
+	token, err := c.accessToken()
 	if err != nil {
 		return o, err
 	}
@@ -208,21 +208,21 @@ func (c *Client) Complete(o skiff.DialOptions) (skiff.DialOptions, error) {
 
 // ReportWaiting prints a "waiting for" notice after one second, unless stop is called first.
 func (c *Client) ReportWaiting(nodes string) (stop func()) {
-	over := make(chan struct{})
+	stopped := make(chan struct{})
 	var reporting sync.WaitGroup
 	reporting.Go(func() {
 		select {
 		case <-time.After(time.Second):
-			c.report(nodes)
-		case <-over:
+			c.reportWaiting(nodes)
+		case <-stopped:
 		}
 	})
-	return func() { close(over); reporting.Wait() }
+	return func() { close(stopped); reporting.Wait() }
 }
 
-// token returns the access token from --token-file or SKIFF_TOKEN. No flag takes the token itself,
+// accessToken returns the access token from --token-file or SKIFF_TOKEN. No flag takes the token itself,
 // because other users can see the arguments of a process.
-func (c *Client) token() (string, error) {
+func (c *Client) accessToken() (string, error) {
 	if c.TokenFile == "" {
 		return c.getenv("SKIFF_TOKEN"), nil
 	}
@@ -244,15 +244,15 @@ func (c *Client) NodeStats(ctx context.Context, node string) (skiff.Stats, error
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	var stats skiff.Stats
-	err := c.At(ctx, node, func(db *skiff.DB) (err error) {
+	err := c.DialPinned(ctx, node, func(db *skiff.DB) (err error) {
 		stats, err = db.NodeStats(ctx)
 		return err
 	})
 	return stats, err
 }
 
-// ClusterStats returns the statistics of any of the nodes.
-func (c *Client) ClusterStats(ctx context.Context) (skiff.Stats, error) {
+// AnyNodeStats returns the statistics of any of the nodes.
+func (c *Client) AnyNodeStats(ctx context.Context) (skiff.Stats, error) {
 	var stats skiff.Stats
 	err := c.Request(ctx, func(ctx context.Context, db *skiff.DB) (err error) {
 		stats, err = db.NodeStats(ctx)
@@ -261,7 +261,7 @@ func (c *Client) ClusterStats(ctx context.Context) (skiff.Stats, error) {
 	return stats, err
 }
 
-// MemberStats is like ClusterStats, but guarantees that Peers is not empty. It is for commands that
+// MemberStats is like AnyNodeStats, but guarantees that Peers is not empty. It is for commands that
 // work on all members.
 func (c *Client) MemberStats(ctx context.Context) (stats skiff.Stats, err error) {
 	err = c.Request(ctx, func(ctx context.Context, db *skiff.DB) error {
@@ -282,9 +282,9 @@ func (c *Client) Cluster(ctx context.Context, do func(context.Context, skiff.Clu
 	return c.Request(ctx, func(ctx context.Context, db *skiff.DB) error { return do(ctx, db.Cluster()) })
 }
 
-// With returns a copy of c that uses the TLS settings o and no access token. If o is nil, it
+// WithTLS returns a copy of c that uses the TLS settings o and no access token. If o is nil, it
 // returns c.
-func (c *Client) With(o *skiff.TLS) *Client {
+func (c *Client) WithTLS(o *skiff.TLS) *Client {
 	if o == nil {
 		return c
 	}

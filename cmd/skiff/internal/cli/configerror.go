@@ -15,49 +15,49 @@ const wantObject = `the settings have to be a JSON object, as in {"timeout": "5s
 func explainConfig(content string, err error) string {
 	var syntax *json.SyntaxError
 	var mismatch *json.UnmarshalTypeError
-	at, cause := 0, ""
+	offset, cause := 0, ""
 	switch name, unknown := strings.CutPrefix(err.Error(), "json: unknown field "); {
 	case errors.Is(err, io.EOF):
 		return "the file is empty: " + wantObject
 	case errors.Is(err, io.ErrUnexpectedEOF):
-		at, cause = len(strings.TrimRight(content, blanks)), `the file ends too early: a closing ", ] or } is missing`
+		offset, cause = len(strings.TrimRight(content, blanks)), `the file ends too early: a closing ", ] or } is missing`
 	case errors.As(err, &mismatch):
-		at, cause = int(mismatch.Offset)-1, explainType(mismatch.Field)
+		offset, cause = int(mismatch.Offset)-1, explainType(mismatch.Field)
 	case errors.As(err, &syntax):
-		at, cause = explainSyntax(content, syntax)
+		offset, cause = explainSyntax(content, syntax)
 	case unknown: // encoding/json has neither a type nor an offset for this error
-		at, cause = strings.Index(content, name), "unknown field "+name+": 'skiff help settings' lists the names"
+		offset, cause = strings.Index(content, name), "unknown field "+name+": 'skiff help settings' lists the names"
 	default:
 		return err.Error()
 	}
-	if at < 0 {
+	if offset < 0 {
 		return cause
 	}
-	before := strings.ReplaceAll(content[:at], "\r\n", "\n")
+	before := strings.ReplaceAll(content[:offset], "\r\n", "\n")
 	return fmt.Sprintf("line %d: %s", 1+strings.Count(before, "\n")+strings.Count(before, "\r"), cause)
 }
 
 // explainSyntax returns the offset of a syntax error, and its likely cause.
-func explainSyntax(content string, err *json.SyntaxError) (at int, cause string) {
-	at = max(int(err.Offset)-1, 0)
-	before, rest := strings.TrimRight(content[:at], blanks), content[at:]
+func explainSyntax(content string, err *json.SyntaxError) (offset int, cause string) {
+	offset = max(int(err.Offset)-1, 0)
+	before, rest := strings.TrimRight(content[:offset], blanks), content[offset:]
 	switch {
 	case strings.Contains(err.Error(), "escape"):
-		return at, `a backslash in a JSON string has to be doubled, as in "C:\\certs\\ca.pem"`
+		return offset, `a backslash in a JSON string has to be doubled, as in "C:\\certs\\ca.pem"`
 	case strings.Contains(err.Error(), "in string literal"):
-		return at, "a string is not closed, or has a tab or another control character"
+		return offset, "a string is not closed, or has a tab or another control character"
 	case hasAnyPrefix(rest, "#", "//", "/*"):
-		return at, "JSON has no comments: remove this one"
+		return offset, "JSON has no comments: remove this one"
 	case !strings.HasPrefix(strings.TrimLeft(content, blanks), "{"):
-		return at, "this is not JSON, and YAML, TOML and NAME=VALUE are not supported: " + wantObject
+		return offset, "this is not JSON, and YAML, TOML and NAME=VALUE are not supported: " + wantObject
 	case strings.HasSuffix(before, ",") && hasAnyPrefix(rest, "}", "]"):
 		return len(before), "JSON allows no trailing comma: remove the one before " + rest[:1]
 	case strings.Contains(err.Error(), " after ") && strings.HasPrefix(rest, `"`):
 		return len(before), "a comma or colon is missing"
 	case strings.Contains(err.Error(), "looking for beginning"):
-		return at, fmt.Sprintf(`unexpected %.1q: names and strings need straight double quotes, as in {"timeout": "5s"}`, rest)
+		return offset, fmt.Sprintf(`unexpected %.1q: names and strings need straight double quotes, as in {"timeout": "5s"}`, rest)
 	}
-	return at, err.Error()
+	return offset, err.Error()
 }
 
 func hasAnyPrefix(s string, prefixes ...string) bool {

@@ -23,10 +23,10 @@ func Confirm(ctx context.Context, e *Env) error {
 	}()
 	select {
 	case a := <-answers:
-		switch said := strings.TrimSpace(a.line); {
-		case said == "yes":
+		switch reply := strings.TrimSpace(a.line); {
+		case reply == "yes":
 			return nil
-		case said == "" && errors.Is(a.err, io.EOF):
+		case reply == "" && errors.Is(a.err, io.EOF):
 			return Usagef("no answer on standard input; nothing was changed. Use --yes to skip the question")
 		case a.err != nil && !errors.Is(a.err, io.EOF):
 			return a.err

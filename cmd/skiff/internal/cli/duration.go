@@ -14,7 +14,8 @@ func AcceptDays(cmd *cobra.Command) {
 		if _, wrapped := f.Value.(withDays); wrapped || f.Value.Type() != "duration" {
 			return
 		}
-		if f.Value = (withDays{f.Value}); f.DefValue == "0s" {
+		f.Value = withDays{f.Value}
+		if f.DefValue == "0s" {
 			f.DefValue = "0" // keeps it out of the help: pflag omits "0s" only for its own type
 		}
 	}

@@ -30,22 +30,22 @@ var apiName = regexp.MustCompile(`"(?:[^"\\]|\\.)*"` +
 // useFlagNames replaces the Go API names in a line of an error message with the equivalent flags
 // and commands.
 func useFlagNames(line string) string {
-	return apiName.ReplaceAllStringFunc(line, func(found string) string {
-		name, flag, beside := strings.Cut(found, "--")
+	return apiName.ReplaceAllStringFunc(line, func(match string) string {
+		name, flag, hasFlag := strings.Cut(match, "--")
 		switch {
-		case found[0] == '"', strings.HasSuffix(found, "iB"):
-			return found
-		case strings.HasPrefix(found, " (Max"), found == "Options.Accept, ":
+		case match[0] == '"', strings.HasSuffix(match, "iB"):
+			return match
+		case strings.HasPrefix(match, " (Max"), match == "Options.Accept, ":
 			return ""
-		case found == "AsNonvoter":
+		case match == "AsNonvoter":
 			return "'skiff join --nonvoter'"
-		case found == "Cluster.KeepPrevious":
+		case match == "Cluster.KeepPrevious":
 			return "'skiff keep-previous'"
-		case found == "WithResync":
+		case match == "WithResync":
 			return "--resync"
-		case beside:
-			return found[:len(found)-len(strings.TrimLeft(found, " ("))] + "--" + strings.TrimSuffix(flag, ")")
+		case hasFlag:
+			return match[:len(match)-len(strings.TrimLeft(match, " ("))] + "--" + strings.TrimSuffix(flag, ")")
 		}
-		return found[:1] + FlagOf(strings.TrimPrefix(name[1:], "Options."))
+		return match[:1] + FlagOf(strings.TrimPrefix(name[1:], "Options."))
 	})
 }

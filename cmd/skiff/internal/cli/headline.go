@@ -23,19 +23,19 @@ var headlines = []struct {
 	matches func(error) bool
 	summary func(error) string
 }{
-	{is(skiff.ErrUnknownOutcome), unknownOutcome},
-	{is(skiff.ErrNotEverywhere), func(error) string { return "" }}, // the write was applied
-	{is(leveldb.ErrNotFound), keyNotFound},
-	{is(skiff.ErrDenied), withReason("permission denied", skiff.ErrDenied)},
-	{is(skiff.ErrConflict), withReason("conflict", skiff.ErrConflict)},
-	{is(skiff.ErrTooLarge), withReason("too large", skiff.ErrTooLarge)},
-	{is(skiff.ErrInUse), directoryInUse},
-	{is(skiff.ErrNoSpace), noSpace},
-	{is(syscall.ENOSPC, syscall.EDQUOT), diskFull},
+	{matchesAny(skiff.ErrUnknownOutcome), unknownOutcome},
+	{matchesAny(skiff.ErrNotEverywhere), func(error) string { return "" }}, // the write was applied
+	{matchesAny(leveldb.ErrNotFound), keyNotFound},
+	{matchesAny(skiff.ErrDenied), withReason("permission denied", skiff.ErrDenied)},
+	{matchesAny(skiff.ErrConflict), withReason("conflict", skiff.ErrConflict)},
+	{matchesAny(skiff.ErrTooLarge), withReason("too large", skiff.ErrTooLarge)},
+	{matchesAny(skiff.ErrInUse), directoryInUse},
+	{matchesAny(skiff.ErrNoSpace), noSpace},
+	{matchesAny(syscall.ENOSPC, syscall.EDQUOT), diskFull},
 	{failedOnFullDisk, nodeDiskFull},
-	{is(skiff.ErrNoLeader), noLeader},
-	{is(skiff.ErrUnreachable), unreachable},
-	{is(skiff.ErrPeerRefused), wrongCertificate},
+	{matchesAny(skiff.ErrNoLeader), noLeader},
+	{matchesAny(skiff.ErrUnreachable), unreachable},
+	{matchesAny(skiff.ErrPeerRefused), wrongCertificate},
 }
 
 // headline returns a one-line summary of err, or "" if err is not a common error.
@@ -65,14 +65,14 @@ func summarySuffices(err error) bool {
 	}
 	switch err.(type) { //nolint:errorlint // as above
 	case *KeyError, *skiff.Error:
-		rejected := is(leveldb.ErrNotFound, skiff.ErrDenied, skiff.ErrConflict, skiff.ErrTooLarge)
+		rejected := matchesAny(leveldb.ErrNotFound, skiff.ErrDenied, skiff.ErrConflict, skiff.ErrTooLarge)
 		return rejected(err) && !errors.Is(err, skiff.ErrUnknownOutcome) && len(Messages(err)) == 1
 	}
 	return false
 }
 
-// is returns a function that reports whether an error matches any of the targets.
-func is(targets ...error) func(error) bool {
+// matchesAny returns a function that reports whether an error matches any of the targets.
+func matchesAny(targets ...error) func(error) bool {
 	return func(err error) bool {
 		return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
 	}
@@ -108,12 +108,12 @@ func unknownOutcome(err error) string {
 	return summary + " Check its effect before you retry."
 }
 
-var quoted = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
+var quotedText = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
 
 // withoutQuoted blanks out quoted text, so that a key is never mistaken for part of the message. It
 // preserves offsets.
 func withoutQuoted(text string) string {
-	return quoted.ReplaceAllStringFunc(text, func(q string) string { return strings.Repeat("_", len(q)) })
+	return quotedText.ReplaceAllStringFunc(text, func(q string) string { return strings.Repeat("_", len(q)) })
 }
 
 // withReason returns a summary function that appends to title the text after the sentinel's
@@ -184,7 +184,7 @@ func nodeDiskFull(err error) string {
 var refusedBy = regexp.MustCompile(`refused(?: by|:) (/\S+?):? `)
 
 // certificateProblems maps substrings of connection errors to summaries. %s is the node's address.
-var certificateProblems = []struct{ sign, summary string }{
+var certificateProblems = []struct{ substring, summary string }{
 	{"only connections with TLS", "certificate required: %s accepts only TLS connections."},
 	{"only connections without TLS", "TLS mismatch: %s does not use TLS."},
 	{"does not accept this certificate", "wrong certificate: %s rejects the client certificate as untrusted or expired."},
@@ -200,7 +200,7 @@ func wrongCertificate(err error) string {
 	for line := range strings.Lines(err.Error()) {
 		node := refusedBy.FindStringSubmatch(line)
 		for _, p := range certificateProblems {
-			if node != nil && strings.Contains(line, p.sign) {
+			if node != nil && strings.Contains(line, p.substring) {
 				return fmt.Sprintf(p.summary, address.Short(node[1]))
 			}
 		}

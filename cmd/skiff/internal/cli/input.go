@@ -17,13 +17,13 @@ import (
 // so they do not block on a terminal.
 func OpenInput(ctx context.Context, e *Env, name string) (io.ReadCloser, error) {
 	if name == "-" {
-		out, in := io.Pipe()
+		reader, writer := io.Pipe()
 		go func() {
-			_, err := io.Copy(in, e.Stdin)
-			in.CloseWithError(err)
+			_, err := io.Copy(writer, e.Stdin)
+			writer.CloseWithError(err)
 		}()
-		context.AfterFunc(ctx, func() { in.CloseWithError(context.Cause(ctx)) })
-		return out, nil
+		context.AfterFunc(ctx, func() { writer.CloseWithError(context.Cause(ctx)) })
+		return reader, nil
 	}
 	f, err := os.Open(name)
 	if err != nil {
@@ -90,7 +90,7 @@ func (l *Lines) Next() ([]byte, error) {
 		case err == nil:
 			return nil, io.EOF
 		case errors.Is(err, bufio.ErrTooLong):
-			err = l.explain(fmt.Errorf("line is longer than %d bytes", l.max))
+			err = l.addBareCRHint(fmt.Errorf("line is longer than %d bytes", l.max))
 		}
 		return nil, &lineError{l.Name, l.Number + l.lineBreaks + 1, err}
 	}
@@ -109,12 +109,12 @@ func (l *Lines) Fail(err error) error {
 	if errors.Is(err, io.EOF) { // from a decoder, not the end of the input
 		err = errors.New(err.Error())
 	}
-	return &lineError{l.Name, l.Number, l.explain(err)}
+	return &lineError{l.Name, l.Number, l.addBareCRHint(err)}
 }
 
-// explain adds a hint to err if the current line contains a bare CR, which is then the likely
+// addBareCRHint adds a hint to err if the current line contains a bare CR, which is then the likely
 // cause. A bare CR is not an error by itself, since a value may contain a CR.
-func (l *Lines) explain(err error) error {
+func (l *Lines) addBareCRHint(err error) error {
 	if !textfile.HasBareCR(l.current) || errors.Is(err, textfile.ErrBareCR) || errors.Is(err, textfile.ErrUTF16) {
 		return err
 	}
@@ -129,7 +129,8 @@ func (l *Lines) Warn(w io.Writer, warning string) {
 	if warning == "" {
 		return
 	}
-	switch l.warned++; {
+	l.warned++
+	switch {
 	case l.warned <= maxWarnings:
 		fmt.Fprintf(w, "warning: %s:%d: %s\n", l.Name, l.Number, warning)
 	case l.warned == maxWarnings+1:

@@ -25,11 +25,11 @@ func UseAsyncLog(e *Env, cmd *cobra.Command) {
 
 // NewLog returns an asynchronous log that writes to w. gap is the format of the line that reports
 // dropped lines; see [logutil.NewAsyncWriter].
-func (e *Env) NewLog(w io.Writer, gap string) io.Writer {
+func (e *Env) NewLog(w io.Writer, droppedFormat string) io.Writer {
 	if f, ok := w.(*os.File); ok {
 		w = withoutSIGPIPE(f)
 	}
-	l := logutil.NewAsyncWriter(w, gap)
+	l := logutil.NewAsyncWriter(w, droppedFormat)
 	e.logs = append(e.logs, l)
 	return l
 }

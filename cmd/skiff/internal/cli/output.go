@@ -19,14 +19,14 @@ import (
 // OutputFormat returns the output format of cmd. has lists the formats that cmd supports, with the
 // default first. An unsupported format is an error if it comes from --output. It is ignored if it
 // comes from SKIFF_OUTPUT or the config file, which apply to all commands.
-func OutputFormat(cmd *cobra.Command, has ...string) (string, error) {
+func OutputFormat(cmd *cobra.Command, supported ...string) (string, error) {
 	format := cmd.Flag("output").Value.String()
-	known := slices.Contains(has, format)
+	isSupported := slices.Contains(supported, format)
 	switch {
-	case format == "", !known && !cmd.Flag("output").Changed:
-		return has[0], nil
-	case !known:
-		return "", Usagef("%s has no output format %s, only %s", cmd.Name(), format, strings.Join(has, ", "))
+	case format == "", !isSupported && !cmd.Flag("output").Changed:
+		return supported[0], nil
+	case !isSupported:
+		return "", Usagef("%s has no output format %s, only %s", cmd.Name(), format, strings.Join(supported, ", "))
 	}
 	return format, nil
 }
@@ -55,14 +55,14 @@ func PrintRows[T any](w io.Writer, format string, rows []T, header string, cells
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, header)
 	for _, row := range rows {
-		fmt.Fprintln(t, controls.ReplaceAllStringFunc(cells(row), func(c string) string { return strings.Trim(strconv.Quote(c), `"`) }))
+		fmt.Fprintln(t, controlChars.ReplaceAllStringFunc(cells(row), func(c string) string { return strings.Trim(strconv.Quote(c), `"`) }))
 	}
 	return t.Flush()
 }
 
-// controls matches characters that would break a table row, such as a newline in a name. U+FFFD
+// controlChars matches characters that would break a table row, such as a newline in a name. U+FFFD
 // also matches invalid UTF-8, including 0xff, which is tabwriter.Escape.
-var controls = regexp.MustCompile(`[\x00-\x08\x0a-\x1f\x7f\x{fffd}]`)
+var controlChars = regexp.MustCompile(`[\x00-\x08\x0a-\x1f\x7f\x{fffd}]`)
 
 // RecordWriter writes records one by one in an output format.
 type RecordWriter struct {

@@ -27,10 +27,10 @@ type OutputFile struct {
 func removeLeftovers(path string) {
 	dir, name := filepath.Split(path)
 	entries, _ := os.ReadDir(cmp.Or(dir, ".")) // creating the file returns the error
-	ours := regexp.MustCompile(`^` + regexp.QuoteMeta(name) + `\.\d+\.tmp$`)
+	tempName := regexp.MustCompile(`^` + regexp.QuoteMeta(name) + `\.\d+\.tmp$`)
 	for _, e := range entries {
 		info, err := e.Info()
-		if err == nil && ours.MatchString(e.Name()) && time.Since(info.ModTime()) > time.Hour {
+		if err == nil && tempName.MatchString(e.Name()) && time.Since(info.ModTime()) > time.Hour {
 			_ = os.Remove(dir + e.Name())
 		}
 	}

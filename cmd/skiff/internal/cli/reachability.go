@@ -30,8 +30,8 @@ func (e *noLeaderError) Unwrap() error { return e.error }
 // status cannot be derived from the error: a client also tries nonvoters, and may time out before
 // it has tried all nodes.
 func withVoters(ctx context.Context, db *skiff.DB, timeout time.Duration, err error) error {
-	_, counted := errors.AsType[*noLeaderError](err)
-	if counted || OutcomeOf(err).Kind != "no_leader" || errors.Is(ctx.Err(), context.Canceled) {
+	_, hasVoters := errors.AsType[*noLeaderError](err)
+	if hasVoters || OutcomeOf(err).Kind != "no_leader" || errors.Is(ctx.Err(), context.Canceled) {
 		return err
 	}
 	// The request has usually used up the deadline of ctx.
@@ -90,7 +90,7 @@ func unreachable(err error) string {
 }
 
 // causes maps substrings of request errors to short descriptions. The first match wins.
-var causes = []struct{ sign, cause string }{
+var causes = []struct{ substring, cause string }{
 	{"connection refused", "connection refused"},
 	{"actively refused", "connection refused"}, // Windows
 	{"no such host", "unknown host"},
@@ -112,7 +112,7 @@ func causeOf(text string) string {
 		return "disk full"
 	}
 	for _, c := range causes {
-		if strings.Contains(text, c.sign) {
+		if strings.Contains(text, c.substring) {
 			return c.cause
 		}
 	}

@@ -24,8 +24,8 @@ func withoutSIGPIPE(f *os.File) *os.File {
 }
 
 // setOwner gives f the owner and group of another file. Only root may set arbitrary owners.
-func setOwner(f *os.File, of fs.FileInfo) error {
-	stat, ok := of.Sys().(*syscall.Stat_t)
+func setOwner(f *os.File, other fs.FileInfo) error {
+	stat, ok := other.Sys().(*syscall.Stat_t)
 	if !ok {
 		return nil
 	}

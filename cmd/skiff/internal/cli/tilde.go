@@ -25,7 +25,7 @@ func CheckTilde(e *Env, cmd *cobra.Command) (err error) {
 			home = "/home/NAME"
 		}
 		full := filepath.Join(home, rest)
-		if _, missing := os.Lstat(path); missing != nil {
+		if _, statErr := os.Lstat(path); statErr != nil {
 			err = Usagef("--%s=%s: the shell does not replace ~ there; use --%s=%s", f.Name, path, f.Name, ShellWord(full))
 			return
 		}

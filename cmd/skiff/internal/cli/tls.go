@@ -21,17 +21,17 @@ func AddTLSFlags(flags *pflag.FlagSet, o *skiff.TLS) {
 
 // TLSOptions validates the TLS flags and returns o, or nil if no flag is set. A client with an
 // access token needs no certificate.
-func TLSOptions(o *skiff.TLS, token bool) (*skiff.TLS, error) {
+func TLSOptions(o *skiff.TLS, hasToken bool) (*skiff.TLS, error) {
 	switch {
-	case *o == (skiff.TLS{}) && token:
+	case *o == (skiff.TLS{}) && hasToken:
 		return nil, Usagef("an access token needs TLS: use --tls-ca")
 	case *o == (skiff.TLS{}):
 		return nil, nil
 	case o.CAFile == "":
 		return nil, Usagef("--tls-ca (SKIFF_TLS_CA) is missing")
-	case token && o.AllowPlain:
+	case hasToken && o.AllowPlain:
 		return nil, Usagef("an access token is not sent without TLS: leave out --tls-allow-plain")
-	case o.CertFile == "" && o.KeyFile == "" && token:
+	case o.CertFile == "" && o.KeyFile == "" && hasToken:
 	case o.CertFile == "":
 		return nil, Usagef("--tls-cert (SKIFF_TLS_CERT) is missing")
 	case o.KeyFile == "":

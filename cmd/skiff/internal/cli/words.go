@@ -46,7 +46,7 @@ func LineWarning(line string) string {
 // ExplainJSON adds the JSON syntax error to err if line contains a word that is invalid JSON.
 func ExplainJSON(line string, err error) error {
 	var s splitter
-	if _, failed := s.split(line); failed != nil || s.badJSON == nil { // SplitWords explains its own errors
+	if _, splitErr := s.split(line); splitErr != nil || s.badJSON == nil { // SplitWords explains its own errors
 		return err
 	}
 	return fmt.Errorf("%w; %w", s.badJSON, err)
@@ -63,7 +63,8 @@ func (s *splitter) split(line string) ([]string, error) {
 	for {
 		rest := strings.TrimLeft(line, blanks)
 		skipped := line[:len(line)-len(rest)]
-		switch line = rest; {
+		line = rest
+		switch {
 		case line == "":
 			return words, nil
 		case len(words) > 0 && strings.Contains(skipped, "\r"), line[0] == '#' && textfile.HasBareCR([]byte(line)):
@@ -84,15 +85,15 @@ func (s *splitter) split(line string) ([]string, error) {
 
 // firstWord returns the first word of line, and the number of bytes consumed.
 func (s *splitter) firstWord(line string) (word string, size int, err error) {
-	size, invalid := jsonSize(line)
+	size, jsonErr := jsonSize(line)
 	if size > 0 {
 		return line[:size], size, nil
 	}
 	word, size, err = s.unquote(line)
 	// Words such as {user}:1 and [info] are not JSON, but are kept verbatim and need no warning.
 	asTyped := err == nil && word == line[:size] && strings.ContainsAny(word, "}]")
-	if invalid != nil && !asTyped && s.badJSON == nil {
-		s.badJSON = fmt.Errorf("the text that begins with %c is not valid JSON: %w", line[0], invalid)
+	if jsonErr != nil && !asTyped && s.badJSON == nil {
+		s.badJSON = fmt.Errorf("the text that begins with %c is not valid JSON: %w", line[0], jsonErr)
 	}
 	return word, size, err
 }

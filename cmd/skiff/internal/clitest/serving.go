@@ -51,11 +51,11 @@ func (s *Serving) AwaitReady(t *testing.T, address string) {
 
 // AwaitLine returns the first log line that starts with begin. It discards the rest of the log in
 // the background.
-func (s *Serving) AwaitLine(t *testing.T, begin string) string {
+func (s *Serving) AwaitLine(t *testing.T, prefix string) string {
 	t.Helper()
 	defer time.AfterFunc(Timeout, s.Mute).Stop()
 	for s.Log.Scan() {
-		if line := s.Log.Text(); strings.HasPrefix(line, begin) {
+		if line := s.Log.Text(); strings.HasPrefix(line, prefix) {
 			go func() {
 				for s.Log.Scan() {
 				}
@@ -63,19 +63,19 @@ func (s *Serving) AwaitLine(t *testing.T, begin string) string {
 			return line
 		}
 	}
-	t.Fatalf("the log never shows %q", begin)
+	t.Fatalf("the log never shows %q", prefix)
 	return ""
 }
 
 // AwaitLines reads the log until it has seen a line with each of the prefixes, in any order.
-func (s *Serving) AwaitLines(t *testing.T, begins ...string) {
+func (s *Serving) AwaitLines(t *testing.T, prefixes ...string) {
 	t.Helper()
 	defer time.AfterFunc(Timeout, s.Mute).Stop()
-	for len(begins) > 0 && s.Log.Scan() {
-		begins = slices.DeleteFunc(begins, func(begin string) bool { return strings.HasPrefix(s.Log.Text(), begin) })
+	for len(prefixes) > 0 && s.Log.Scan() {
+		prefixes = slices.DeleteFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(s.Log.Text(), prefix) })
 	}
-	if len(begins) > 0 {
-		t.Fatalf("the log never shows %q", begins)
+	if len(prefixes) > 0 {
+		t.Fatalf("the log never shows %q", prefixes)
 	}
 }
 

@@ -85,9 +85,9 @@ func (r *rightsFlags) rights() (skiff.Rights, error) {
 	return rights, nil
 }
 
-// reportAll warns that an empty prefix means all keys. The prefix may come from an unset shell
+// warnEmptyPrefixes warns that an empty prefix means all keys. The prefix may come from an unset shell
 // variable.
-func (r *rightsFlags) reportAll(e *cli.Env, role string) {
+func (r *rightsFlags) warnEmptyPrefixes(e *cli.Env, role string) {
 	for _, f := range []struct {
 		name     string
 		prefixes []string
@@ -120,9 +120,9 @@ func newRightsCmd(e *cli.Env, name, short string, change func(skiff.Cluster, con
 				return err
 			}
 			if name == "grant" {
-				flags.reportAll(e, args[0])
+				flags.warnEmptyPrefixes(e, args[0])
 			}
-			if name == "grant" && rights.Administer && !enforced(roles) {
+			if name == "grant" && rights.Administer && !isEnforced(roles) {
 				fmt.Fprintln(e.Stderr, "warning: permissions are enforced from now on: clients need a role with the required permission; `skiff access list` shows the roles")
 				return nil
 			}
@@ -133,13 +133,13 @@ func newRightsCmd(e *cli.Env, name, short string, change func(skiff.Cluster, con
 	return cmd
 }
 
-// enforced reports whether a cluster with these roles checks permissions.
-func enforced(roles []skiff.Role) bool {
+// isEnforced reports whether a cluster with these roles checks permissions.
+func isEnforced(roles []skiff.Role) bool {
 	return slices.ContainsFunc(roles, func(r skiff.Role) bool { return r.Administer })
 }
 
 func warnUnlessEnforced(e *cli.Env, roles []skiff.Role) {
-	if !enforced(roles) {
+	if !isEnforced(roles) {
 		fmt.Fprintln(e.Stderr, "warning: permissions are not enforced until a role has --administer; until then, every client may do everything")
 	}
 }
@@ -166,12 +166,12 @@ func revoke(cluster skiff.Cluster, ctx context.Context, name string, rights skif
 		return err
 	}
 	for _, r := range []struct {
-		right     string
-		has, gone [][]byte
+		right        string
+		has, revoked [][]byte
 	}{{"read", role.Read, rights.Read}, {"write", role.Write, rights.Write}, {"create", role.Create, rights.Create}} {
-		for _, p := range r.gone {
+		for _, p := range r.revoked {
 			if !slices.ContainsFunc(r.has, func(has []byte) bool { return bytes.Equal(has, p) }) {
-				return fmt.Errorf("%w: role %q has no permission to %s %q; it has %s", cli.ErrNoSuchPermission, name, r.right, p, quoted(texts(r.has)))
+				return fmt.Errorf("%w: role %q has no permission to %s %q; it has %s", cli.ErrNoSuchPermission, name, r.right, p, quotePrefixes(toStrings(r.has)))
 			}
 		}
 	}
@@ -242,10 +242,10 @@ func newAccessListCmd(e *cli.Env) *cobra.Command {
 		}
 		rows := make([]RoleRow, len(roles))
 		for i, r := range roles {
-			rows[i] = RoleRow{r.Name, texts(r.Read), texts(r.Write), r.Administer, r.Tokens, texts(r.Create)}
+			rows[i] = RoleRow{r.Name, toStrings(r.Read), toStrings(r.Write), r.Administer, r.Tokens, toStrings(r.Create)}
 		}
 		return cli.PrintRows(e.Stdout, format, rows, "ROLE\tREAD\tWRITE\tADMINISTER\tTOKENS\tCREATE", func(r RoleRow) string {
-			return fmt.Sprintf("%s\t%s\t%s\t%t\t%d\t%s", r.Role, quoted(r.Read), quoted(r.Write), r.Administer, r.Tokens, quoted(r.Create))
+			return fmt.Sprintf("%s\t%s\t%s\t%t\t%d\t%s", r.Role, quotePrefixes(r.Read), quotePrefixes(r.Write), r.Administer, r.Tokens, quotePrefixes(r.Create))
 		})
 	}
 	return cmd
@@ -259,7 +259,7 @@ func listRoles(ctx context.Context, c *cli.Client) (roles []skiff.Role, err erro
 	return roles, err
 }
 
-func texts(prefixes [][]byte) []string {
+func toStrings(prefixes [][]byte) []string {
 	all := make([]string, len(prefixes))
 	for i, p := range prefixes {
 		all[i] = string(p)
@@ -267,7 +267,7 @@ func texts(prefixes [][]byte) []string {
 	return all
 }
 
-func quoted(prefixes []string) string {
+func quotePrefixes(prefixes []string) string {
 	if len(prefixes) == 0 {
 		return "-"
 	}
@@ -287,7 +287,7 @@ Otherwise the exit code is 9.`,
 	}
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		need, err := needOf(args[1:])
+		need, err := parsePermission(args[1:])
 		if err != nil {
 			return err
 		}
@@ -309,7 +309,7 @@ Otherwise the exit code is 9.`,
 	return cmd
 }
 
-func needOf(args []string) (access.Need, error) {
+func parsePermission(args []string) (access.Need, error) {
 	rights := map[string]access.Right{"read": access.Read, "write": access.Write, "create": access.Create}
 	switch right, needsKey := rights[args[0]]; {
 	case args[0] == "administer" && len(args) == 1:

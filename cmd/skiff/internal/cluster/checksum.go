@@ -58,43 +58,43 @@ node is unreachable.`,
 }
 
 // compareMembers requests checksums from all peers, and retries until they are for the same index.
-func compareMembers(ctx context.Context, c *cli.Client, cluster string, peers []skiff.Member) ([]cli.Answer[skiff.Checksum], error) {
+func compareMembers(ctx context.Context, c *cli.Client, clusterID string, peers []skiff.Member) ([]cli.Answer[skiff.Checksum], error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	nodes := make([]string, len(peers))
 	for i, p := range peers {
 		nodes[i] = p.Address
 	}
-	ahead := minLeadTime
-	for index := uint64(0); ; ahead = min(2*ahead, maxLeadTime) {
-		answers := cli.AskAll(nodes, func(node string) (skiff.Checksum, error) { return checksumOf(ctx, c, cluster, node, index) })
+	leadTime := minLeadTime
+	for index := uint64(0); ; leadTime = min(2*leadTime, maxLeadTime) {
+		answers := cli.AskAll(nodes, func(node string) (skiff.Checksum, error) { return checksumOf(ctx, c, clusterID, node, index) })
 		verdict, final := compareChecksums(answers)
 		if final {
 			return answers, verdict
 		}
 		var err error
-		if index, err = indexAhead(ctx, c, nodes, ahead); err != nil {
+		if index, err = predictIndex(ctx, c, nodes, leadTime); err != nil {
 			return answers, errors.Join(verdict, err)
 		}
 	}
 }
 
-// indexAhead estimates the log index that the nodes will have applied after the duration ahead,
+// predictIndex estimates the log index that the nodes will have applied after the duration ahead,
 // from the current write rate.
-func indexAhead(ctx context.Context, c *cli.Client, nodes []string, ahead time.Duration) (uint64, error) {
+func predictIndex(ctx context.Context, c *cli.Client, nodes []string, leadTime time.Duration) (uint64, error) {
 	before, err := newestIndex(ctx, c, nodes)
 	if err != nil {
 		return 0, err
 	}
 	start := time.Now()
-	if !syncutil.Sleep(ctx, ahead/4) {
+	if !syncutil.Sleep(ctx, leadTime/4) {
 		return 0, context.Cause(ctx)
 	}
 	after, err := newestIndex(ctx, c, nodes)
 	if err != nil {
 		return 0, err
 	}
-	return after + 1 + uint64(float64(after-before)*ahead.Seconds()/time.Since(start).Seconds()), nil
+	return after + 1 + uint64(float64(after-before)*leadTime.Seconds()/time.Since(start).Seconds()), nil
 }
 
 // newestIndex returns the highest applied index of all nodes.
@@ -112,14 +112,14 @@ func newestIndex(ctx context.Context, c *cli.Client, nodes []string) (index uint
 // errOtherCluster means that a member holds the data of a different cluster.
 var errOtherCluster = errors.New("another cluster")
 
-func checksumOf(ctx context.Context, c *cli.Client, cluster, node string, index uint64) (sum skiff.Checksum, err error) {
-	err = c.At(ctx, node, func(db *skiff.DB) error {
+func checksumOf(ctx context.Context, c *cli.Client, clusterID, node string, index uint64) (sum skiff.Checksum, err error) {
+	err = c.DialPinned(ctx, node, func(db *skiff.DB) error {
 		stats, err := db.NodeStats(ctx)
 		if err != nil {
 			return err
 		}
-		if cluster != "" && stats.ClusterID != "" && stats.ClusterID != cluster {
-			return fmt.Errorf("%w: %s has the data of cluster %s, not %s; its log says what to do", errOtherCluster, node, stats.ClusterID, cluster)
+		if clusterID != "" && stats.ClusterID != "" && stats.ClusterID != clusterID {
+			return fmt.Errorf("%w: %s has the data of cluster %s, not %s; its log says what to do", errOtherCluster, node, stats.ClusterID, clusterID)
 		}
 		sum, err = db.ChecksumAt(ctx, index)
 		return err
@@ -130,18 +130,18 @@ func checksumOf(ctx context.Context, c *cli.Client, cluster, node string, index 
 // compareChecksums compares the answers. If final is false, the nodes were at different indexes,
 // and a retry may succeed.
 func compareChecksums(answers []cli.Answer[skiff.Checksum]) (verdict error, final bool) {
-	first := map[uint64]skiff.Checksum{}
+	byIndex := map[uint64]skiff.Checksum{}
 	for _, a := range answers {
 		if a.Err != nil {
 			continue
 		}
-		other, found := first[a.Value.Index]
+		other, found := byIndex[a.Value.Index]
 		if found && other.Sum != a.Value.Sum {
 			return fmt.Errorf("%w: %s and %s differ at index %d", cli.ErrUnhealthy, other.Address, a.Address, a.Value.Index), true
 		}
-		first[a.Value.Index] = a.Value
+		byIndex[a.Value.Index] = a.Value
 	}
-	if len(first) > 1 {
+	if len(byIndex) > 1 {
 		return fmt.Errorf("%w: the nodes are at different indices and cannot be compared", cli.ErrUnhealthy), false
 	}
 	for _, a := range answers {
@@ -177,11 +177,11 @@ func printChecksums(e *cli.Env, format string, answers []cli.Answer[skiff.Checks
 		}
 	}
 	// Truncate the checksums if the terminal is too narrow. A prefix is enough to compare them.
-	before := 0
+	leftWidth := 0
 	for _, r := range rows {
-		before = max(before, len(fmt.Sprintf("%s  %5d  ", r.Address, r.Index)))
+		leftWidth = max(leftWidth, len(fmt.Sprintf("%s  %5d  ", r.Address, r.Index)))
 	}
-	room := max(terminalWidth(e.Stdout)-before, 8)
+	sumWidth := max(terminalWidth(e.Stdout)-leftWidth, 8)
 	return cli.PrintRows(e.Stdout, format, rows, "ADDRESS\tINDEX\tSHA-256", func(r ChecksumRow) string {
 		if r.Differs {
 			return r.Address + "\t-\tdiffers"
@@ -192,6 +192,6 @@ func printChecksums(e *cli.Env, format string, answers []cli.Answer[skiff.Checks
 		if r.Error != "" {
 			return r.Address + "\t-\tno answer"
 		}
-		return fmt.Sprintf("%s\t%d\t%s", r.Address, r.Index, r.Sum[:min(room, len(r.Sum))])
+		return fmt.Sprintf("%s\t%d\t%s", r.Address, r.Index, r.Sum[:min(sumWidth, len(r.Sum))])
 	})
 }

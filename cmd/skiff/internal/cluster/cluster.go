@@ -46,7 +46,7 @@ damaged or full disks, and what to do about a joined node that is still waiting 
 		if err != nil {
 			return err
 		}
-		header, cells := fit(peerColumns, peers, terminalWidth(e.Stdout))
+		header, cells := fitColumns(peerColumns, peers, terminalWidth(e.Stdout))
 		if err := cli.PrintRows(e.Stdout, format, peers, header, cells); err != nil || format != "table" {
 			return err
 		}
@@ -76,18 +76,18 @@ func printPeerNotes(w io.Writer, peers []skiff.MemberStatus) {
 // peerColumns are the columns of peers from left to right.
 var peerColumns = []column[skiff.MemberStatus]{
 	{"ADDRESS", 0, func(p skiff.MemberStatus) string { return p.Address }},
-	{"ROLE", 0, role},
-	{"SUFFRAGE", 0, suffrage},
+	{"ROLE", 0, roleCell},
+	{"SUFFRAGE", 0, suffrageCell},
 	{"ZONE", 2, zoneCell},
 	{"CONTACT", 1, func(p skiff.MemberStatus) string { return cli.TimeCell(p.LastContact) }},
 	{"LAG", 1, func(p skiff.MemberStatus) string { return cli.NumberCell(p.Lag) }},
 	{"LAG BYTES", 5, func(p skiff.MemberStatus) string { return cli.SizeCell(p.LagBytes) }},
-	{"LATENCY", 4, latencyOf},
+	{"LATENCY", 4, peerLatencyCell},
 	{"TLS", 2, tlsCell},
 	{"VERSION", 3, func(p skiff.MemberStatus) string { return cmp.Or(p.Version, "-") }},
 }
 
-func latencyOf(p skiff.MemberStatus) string {
+func peerLatencyCell(p skiff.MemberStatus) string {
 	if !p.Connected {
 		return "-"
 	}
@@ -101,8 +101,8 @@ func tlsCell(p skiff.MemberStatus) string {
 	return string(p.Stats.TLS)
 }
 
-// role returns the role of a member, or the reason why it is unknown.
-func role(p skiff.MemberStatus) string {
+// roleCell returns the role of a member, or the reason why it is unknown.
+func roleCell(p skiff.MemberStatus) string {
 	switch {
 	case p.Role != "":
 		return string(p.Role)
@@ -112,7 +112,7 @@ func role(p skiff.MemberStatus) string {
 	return "unreachable"
 }
 
-func suffrage(p skiff.MemberStatus) string {
+func suffrageCell(p skiff.MemberStatus) string {
 	switch {
 	case p.Voter:
 		return "voter"
@@ -159,7 +159,7 @@ func NewLeaderCmd(e *cli.Env) *cobra.Command {
 
 // leaderStats returns the statistics of a node that knows the leader.
 func leaderStats(ctx context.Context, c *cli.Client) (skiff.Stats, error) {
-	stats, err := c.ClusterStats(ctx)
+	stats, err := c.AnyNodeStats(ctx)
 	if err == nil && stats.Leader == "" {
 		err = fmt.Errorf("%w is known to %s", skiff.ErrNoLeader, stats.Address)
 	}

@@ -14,9 +14,9 @@ type column[T any] struct {
 	cell func(T) string
 }
 
-// fit selects the columns that fit into width, and returns the header and cell function for
+// fitColumns selects the columns that fit into width, and returns the header and cell function for
 // cli.PrintRows.
-func fit[T any](columns []column[T], rows []T, width int) (header string, cells func(T) string) {
+func fitColumns[T any](columns []column[T], rows []T, width int) (header string, cells func(T) string) {
 	order := make([]int, len(columns))
 	for i := range order {
 		order[i] = i

@@ -26,20 +26,20 @@ func (m *measurement) run(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	start := time.Now()
-	var begun atomic.Int64
+	var started atomic.Int64
 	more := func() bool {
 		switch {
 		case ctx.Err() != nil:
 			return false
 		case m.count > 0:
-			return begun.Add(1) <= m.count
+			return started.Add(1) <= m.count
 		}
 		return time.Since(start) < m.duration
 	}
 	var clients sync.WaitGroup
 	for range m.clients {
 		clients.Go(func() {
-			if err := m.client(more); err != nil {
+			if err := m.runClient(more); err != nil {
 				cancel()
 			}
 		})
@@ -48,8 +48,8 @@ func (m *measurement) run(ctx context.Context) {
 	m.took = time.Since(start)
 }
 
-// client runs the operation as long as more returns true.
-func (m *measurement) client(more func() bool) error {
+// runClient runs the operation as long as more returns true.
+func (m *measurement) runClient(more func() bool) error {
 	var latencies latency.Distribution
 	var err error
 	for err == nil && more() {

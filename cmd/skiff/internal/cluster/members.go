@@ -82,14 +82,14 @@ Removing a member needs a leader. After a permanent loss of quorum, see
 		Args:    cobra.ExactArgs(1),
 	}
 	force := cmd.Flags().Bool("force", false, "remove the member even if the cluster loses its quorum")
-	sure := cmd.Flags().Bool("yes", false, "do not ask for confirmation")
+	yes := cmd.Flags().Bool("yes", false, "do not ask for confirmation")
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var options []skiff.LeaveOption
 		if *force {
 			options = append(options, skiff.ForceLeave)
 		}
-		if *force && !*sure {
+		if *force && !*yes {
 			fmt.Fprintf(e.Stderr, `This removes %s even if the remaining live members are not a quorum. The
 cluster then has no leader and accepts no writes until other members return.
 `, args[0])
@@ -98,7 +98,7 @@ cluster then has no leader and accepts no writes until other members return.
 			}
 		}
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
-			before := voters(ctx, db)
+			before := countVoters(ctx, db)
 			err := db.Cluster().Leave(ctx, args[0], options...)
 			if err == nil {
 				warnIfLessTolerant(ctx, e, db, before)

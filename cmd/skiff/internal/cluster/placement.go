@@ -45,8 +45,8 @@ and 'skiff placement plan' shows what is missing.`,
 	voters := cmd.Flags().Int("voters", 0, "number of voters; other members are standbys (default: the current count, rounded down to an odd number, at least 3)")
 	var prefer []string
 	cli.AddList(cmd.Flags(), &prefer, "prefer", "", "preferred `regions` for the leader, best first; '' for none")
-	after := cmd.Flags().Duration("replace-after", 0, "how long a member must be unreachable before it is replaced (default 10s)")
-	remove := cmd.Flags().Duration("remove-after", 0, "how long a member must be unreachable before it is removed; 0 for never")
+	replaceAfter := cmd.Flags().Duration("replace-after", 0, "how long a member must be unreachable before it is replaced (default 10s)")
+	removeAfter := cmd.Flags().Duration("remove-after", 0, "how long a member must be unreachable before it is removed; 0 for never")
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		return c.Cluster(cmd.Context(), func(ctx context.Context, cluster skiff.Cluster) error {
@@ -62,7 +62,7 @@ and 'skiff placement plan' shows what is missing.`,
 			for flag, change := range map[string]func(){
 				"voters": func() { p.Voters = *voters }, "survive": func() { p.Survive = survive.Value },
 				"prefer":        func() { p.Prefer = prefer },
-				"replace-after": func() { p.ReplaceAfter = *after }, "remove-after": func() { p.RemoveAfter = *remove },
+				"replace-after": func() { p.ReplaceAfter = *replaceAfter }, "remove-after": func() { p.RemoveAfter = *removeAfter },
 			} {
 				if cmd.Flags().Changed(flag) {
 					change()

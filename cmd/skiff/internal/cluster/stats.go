@@ -72,12 +72,12 @@ func printStats(e *cli.Env, format string, answers []cli.Answer[skiff.Stats]) er
 		return cli.PrintRows(e.Stdout, format, rows, "", nil)
 	}
 	t := tabwriter.NewWriter(e.Stdout, 0, 0, 2, ' ', 0)
-	for _, figure := range statsLines {
-		fmt.Fprint(t, figure.name)
+	for _, stat := range statsLines {
+		fmt.Fprint(t, stat.name)
 		for _, r := range rows {
 			cell := "-"
-			if r.Error == "" || figure.always {
-				cell = figure.cell(r.Stats)
+			if r.Error == "" || stat.always {
+				cell = stat.cell(r.Stats)
 			}
 			fmt.Fprintf(t, "\t%s", cell)
 		}

@@ -8,8 +8,8 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 )
 
-// voters returns the number of voters, or 0 if the request fails.
-func voters(ctx context.Context, db *skiff.DB) (n int) {
+// countVoters returns the number of voters, or 0 if the request fails.
+func countVoters(ctx context.Context, db *skiff.DB) (n int) {
 	stats, err := db.NodeStats(ctx)
 	if err != nil {
 		return 0
@@ -25,7 +25,7 @@ func voters(ctx context.Context, db *skiff.DB) (n int) {
 // warnIfLessTolerant prints a warning if the cluster now tolerates fewer failures than it did with
 // the previous number of voters, before.
 func warnIfLessTolerant(ctx context.Context, e *cli.Env, db *skiff.DB, before int) {
-	n := voters(ctx, db)
+	n := countVoters(ctx, db)
 	if failures := (n - 1) / 2; n > 0 && failures < (before-1)/2 {
 		fmt.Fprintf(e.Stderr, "%d voters are left: the cluster now loses its quorum if it loses %d of them\n", n, failures+1)
 	}

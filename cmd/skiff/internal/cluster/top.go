@@ -57,7 +57,7 @@ prints successive tables, separated by an empty line.`,
 // after errors. With --count, the last request determines the exit code.
 func top(ctx context.Context, c *cli.Client, e *cli.Env, db *skiff.DB, o topOptions) error {
 	s := newScreen(e, o.format)
-	ctx, restore, err := s.quitKeys(ctx)
+	ctx, restore, err := s.cancelOnQuitKey(ctx)
 	if err != nil {
 		return err
 	}

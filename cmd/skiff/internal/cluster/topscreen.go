@@ -19,12 +19,12 @@ import (
 // topColumns are the columns of top from left to right.
 var topColumns = []column[TopRow]{
 	{"ADDRESS", 0, func(r TopRow) string { return r.Address }},
-	{"ROLE", 0, func(r TopRow) string { return role(r.MemberStatus) }},
+	{"ROLE", 0, func(r TopRow) string { return roleCell(r.MemberStatus) }},
 	{"ZONE", 6, func(r TopRow) string { return zoneCell(r.MemberStatus) }},
 	{"CONTACT", 4, func(r TopRow) string { return cli.TimeCell(r.LastContact) }},
 	{"LAG", 1, func(r TopRow) string { return cli.NumberCell(r.Lag) }},
 	{"LAG BYTES", 8, func(r TopRow) string { return cli.SizeCell(r.LagBytes) }},
-	{"LATENCY", 5, func(r TopRow) string { return latencyOf(r.MemberStatus) }},
+	{"LATENCY", 5, func(r TopRow) string { return peerLatencyCell(r.MemberStatus) }},
 	{"WRITES/S", 1, func(r TopRow) string { return cli.RateCell(r.WritesPerSecond) }},
 	{"WRITE P50", 7, statsCell(func(s *skiff.Stats) string { return cli.TimeCell(s.Writes.Latency.P50) })},
 	{"WRITE P99", 2, statsCell(func(s *skiff.Stats) string { return cli.TimeCell(s.Writes.Latency.P99) })},
@@ -69,9 +69,9 @@ func terminalWidth(stream any) int {
 	return math.MaxInt
 }
 
-// quitKeys puts the terminal into raw mode, and returns a context that is canceled when the user
+// cancelOnQuitKey puts the terminal into raw mode, and returns a context that is canceled when the user
 // types q, Ctrl-C or Ctrl-D. Until restore is called, output lines must end with "\r\n".
-func (s *screen) quitKeys(ctx context.Context) (_ context.Context, restore func(), err error) {
+func (s *screen) cancelOnQuitKey(ctx context.Context) (_ context.Context, restore func(), err error) {
 	if !s.live || !cli.IsTerminal(s.e.Stdin) {
 		return ctx, func() {}, nil
 	}
@@ -108,19 +108,19 @@ func (s *screen) show(rows []TopRow, failure error) error {
 		if s.used && !s.live && s.format == "table" {
 			fmt.Fprintln(&text)
 		}
-		header, cells := fit(topColumns, rows, s.columns())
+		header, cells := fitColumns(topColumns, rows, s.maxWidth())
 		if err := cli.PrintRows(&text, s.format, rows, header, cells); err != nil {
 			return err
 		}
 		if slow := slowLine(rows); slow != "" && s.format == "table" {
-			fmt.Fprintf(&text, "%.*s\n", min(s.columns(), maxLine), slow)
+			fmt.Fprintf(&text, "%.*s\n", min(s.maxWidth(), maxLine), slow)
 		}
 		s.showProblems(&text, rows)
 	}
 	s.used = true
 	out := text.String()
 	if s.live {
-		out = inPlace(out, rows)
+		out = redrawInPlace(out, rows)
 	}
 	_, err := io.WriteString(s.e.Stdout, out)
 	return err
@@ -136,7 +136,7 @@ func (s *screen) showProblems(text io.Writer, rows []TopRow) {
 	}
 	for _, r := range rows {
 		for _, line := range diskProblems(r.Stats) {
-			fmt.Fprintf(text, "%.*s\n", min(s.columns(), maxLine), line)
+			fmt.Fprintf(text, "%.*s\n", min(s.maxWidth(), maxLine), line)
 		}
 	}
 }
@@ -147,30 +147,30 @@ const maxLine = 1000
 // slowLine describes the most recent slow request on any member, including its slowest phase. It
 // returns "" if no request was slow.
 func slowLine(rows []TopRow) string {
-	var at string
+	var address string
 	var latest *skiff.LatestSlowRequest
 	for _, r := range rows {
 		if r.Stats != nil && r.Stats.SlowRequest != nil && (latest == nil || r.Stats.SlowRequest.Ago < latest.Ago) {
-			at, latest = r.Address, r.Stats.SlowRequest
+			address, latest = r.Address, r.Stats.SlowRequest
 		}
 	}
 	if latest == nil {
 		return ""
 	}
-	part, most := "leader", latest.Leader
+	phase, longest := "leader", latest.Leader
 	for _, p := range []struct {
 		name string
 		took time.Duration
 	}{{"queue", latest.Queue}, {"commit", latest.Commit}, {"apply", latest.Apply}} {
-		if p.took > most {
-			part, most = p.name, p.took
+		if p.took > longest {
+			phase, longest = p.name, p.took
 		}
 	}
-	return fmt.Sprintf("slow %s: %s (%s), %s ago at %s", latest.Request, cli.TimeCell(latest.Total), part, latest.Ago.Round(time.Second), at)
+	return fmt.Sprintf("slow %s: %s (%s), %s ago at %s", latest.Request, cli.TimeCell(latest.Total), phase, latest.Ago.Round(time.Second), address)
 }
 
-// columns returns the width to fill.
-func (s *screen) columns() int {
+// maxWidth returns the width to fill.
+func (s *screen) maxWidth() int {
 	if !s.live {
 		return math.MaxInt
 	}
@@ -179,20 +179,20 @@ func (s *screen) columns() int {
 
 // Escape sequences for terminals (ECMA-48).
 const (
-	home       = "\x1b[H"
+	cursorHome = "\x1b[H"
 	clearLine  = "\x1b[K" // from the cursor to the end of the line
 	clearBelow = "\x1b[J"
 	bold       = "\x1b[1m"
 	green      = "\x1b[32m"
 	yellow     = "\x1b[33m"
 	red        = "\x1b[31m"
-	plain      = "\x1b[0m"
+	resetStyle = "\x1b[0m"
 )
 
-// inPlace adds colours to table, and the escape sequences that overwrite the previous table.
-func inPlace(table string, rows []TopRow) string {
+// redrawInPlace adds colours to table, and the escape sequences that overwrite the previous table.
+func redrawInPlace(table string, rows []TopRow) string {
 	var b strings.Builder
-	b.WriteString(home)
+	b.WriteString(cursorHome)
 	for i, line := range strings.Split(strings.TrimSuffix(table, "\n"), "\n") {
 		colour := ""
 		switch {
@@ -202,7 +202,7 @@ func inPlace(table string, rows []TopRow) string {
 			colour = rowColour(rows[i-1])
 		}
 		if colour != "" {
-			line = colour + line + plain
+			line = colour + line + resetStyle
 		}
 		b.WriteString(line + clearLine + "\r\n")
 	}

@@ -66,11 +66,11 @@ func TestTopInPlace(t *testing.T) {
 		if !live {
 			continue
 		}
-		if got := strings.Count(out.String(), home); got != 3 {
+		if got := strings.Count(out.String(), cursorHome); got != 3 {
 			t.Errorf("%d views", got)
 		}
 		view := strings.Split(out.String(), "\r\n")
-		for i, colour := range []string{home + bold, green, "b", yellow, red} {
+		for i, colour := range []string{cursorHome + bold, green, "b", yellow, red} {
 			if !strings.HasPrefix(view[i], colour) {
 				t.Errorf("line %d: %q", i, view[i])
 			}
@@ -98,7 +98,7 @@ func TestTopColumns(t *testing.T) {
 	}
 	maps.Copy(wide, narrow)
 	for width, want := range map[int]map[string]string{80: narrow, math.MaxInt: wide} {
-		header, cells := fit(topColumns, []TopRow{row}, width)
+		header, cells := fitColumns(topColumns, []TopRow{row}, width)
 		values := strings.Split(cells(row), "\t")
 		got := map[string]string{}
 		for i, name := range strings.Split(header, "\t") {

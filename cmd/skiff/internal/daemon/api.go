@@ -29,25 +29,25 @@ func AddAPIFlags(flags *pflag.FlagSet) *APIOptions {
 
 // Check validates the flags. It rejects a non-loopback address without TLS, unless insecure is set.
 // It also lowers node.MaxClients by the number of connections reserved for the API.
-func (o *APIOptions) Check(node *skiff.Options, groups bool, insecure bool) error {
+func (o *APIOptions) Check(node *skiff.Options, hasGroups bool, insecure bool) error {
 	switch {
 	case o.Address == "" && len(o.Origins) > 0:
 		return cli.Usagef("--api-origin needs --api")
 	case o.Address == "":
 		return nil
-	case groups:
+	case hasGroups:
 		return cli.Usagef("--api serves the keys of one node, and --group runs several: use package web in a program of your own")
 	case !hasPort(o.Address):
 		return cli.Usagef("--api: %q is not host:port", o.Address)
-	case !o.Local() && node.TLS == nil && !insecure:
+	case !o.IsLoopback() && node.TLS == nil && !insecure:
 		return cli.Usagef("everybody who can reach %s could read and write all keys: use TLS, or --insecure", o.Address)
 	}
-	for _, given := range o.Origins {
-		sent, _ := httputil.NormalizeOrigin(given) // Publish prints its warning
-		if err := http.NewCrossOriginProtection().AddTrustedOrigin(sent); err != nil {
+	for _, origin := range o.Origins {
+		normalized, _ := httputil.NormalizeOrigin(origin) // Publish prints its warning
+		if err := http.NewCrossOriginProtection().AddTrustedOrigin(normalized); err != nil {
 			return cli.Usagef("--api-origin: %w", err)
 		}
-		o.corsOrigins = append(o.corsOrigins, sent)
+		o.corsOrigins = append(o.corsOrigins, normalized)
 	}
 	o.MaxStreams = max(o.Conns/2, 1) // leave the other half for short requests
 	node.MaxClients = max(descriptors.Plan().Clients-o.Conns, 1)
@@ -61,23 +61,23 @@ func hasPort(address string) bool {
 
 // Publish serves the HTTP API of node until the caller calls end. Without --api it does nothing.
 // The port is closed while the node waits for a restart, so that clients fail over to another node.
-func (o *APIOptions) Publish(e *cli.Env, security *skiff.TLS, node *skiff.Node) (end func() error, err error) {
+func (o *APIOptions) Publish(e *cli.Env, tlsOptions *skiff.TLS, node *skiff.Node) (stop func() error, err error) {
 	if o.Address == "" {
 		return func() error { return nil }, nil
 	}
-	for _, given := range o.Origins {
-		if _, err := httputil.NormalizeOrigin(given); err != nil {
+	for _, origin := range o.Origins {
+		if _, err := httputil.NormalizeOrigin(origin); err != nil {
 			fmt.Fprintf(e.Stderr, "warning: --api-origin: %v\n", err)
 		}
 	}
-	server, err := o.Listen(e, probesOr(node, web.Handler(node.DB(), o.Options)), security)
+	server, err := o.Listen(e, withProbes(node, web.Handler(node.DB(), o.Options)), tlsOptions)
 	return server.Close, err
 }
 
-// probesOr serves /healthz and /readyz, and passes all other requests to keys. Load balancers probe
+// withProbes serves /healthz and /readyz, and passes all other requests to keys. Load balancers probe
 // the port that they send traffic to. Probes need no token, and may use any Host header. A ServeMux
 // is not used, because it would redirect PUT /kv/a//b to a different key.
-func probesOr(node ProbeTarget, keys http.Handler) http.Handler {
+func withProbes(node ProbeTarget, keys http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		probe := Probes["GET "+r.URL.Path]
 		if probe == nil || r.Method != http.MethodGet && r.Method != http.MethodHead {

@@ -29,16 +29,16 @@ const (
 // restarts. After bootTimeout the error is returned. Other errors are returned immediately.
 func RetryDuringBoot(ctx context.Context, e *cli.Env, o *skiff.TLS, addr string, serve func() error) error {
 	begun := time.Now() // monotonic, so unaffected when the wall clock is set
-	told := ""
+	lastReported := ""
 	for {
 		err := serve()
-		lacks := bootProblem(err, o, addr)
-		if lacks == "" || time.Since(begun) >= bootTimeout {
+		problem := bootProblem(err, o, addr)
+		if problem == "" || time.Since(begun) >= bootTimeout {
 			return err
 		}
-		if lacks != told {
-			fmt.Fprintf(e.Stderr, "warning: %s: %s; trying again for %v\n", lacks, strings.Join(cli.Messages(err), "; "), bootTimeout)
-			told = lacks
+		if problem != lastReported {
+			fmt.Fprintf(e.Stderr, "warning: %s: %s; trying again for %v\n", problem, strings.Join(cli.Messages(err), "; "), bootTimeout)
+			lastReported = problem
 		}
 		if !syncutil.Sleep(ctx, bootRetryInterval) {
 			return nil // stopped by a signal
@@ -65,7 +65,7 @@ func bootProblem(err error, o *skiff.TLS, addr string) string {
 func certificateNotYetValid(o *skiff.TLS, addr string) bool {
 	layer, err := secure.New(secure.Config(*o))
 	if err == nil {
-		if a, parsed := address.Parse(addr); parsed == nil {
+		if a, parseErr := address.Parse(addr); parseErr == nil {
 			err = layer.Identify(a.String())
 		}
 	}

@@ -32,7 +32,7 @@ type HTTPOptions struct {
 	flag    string // name of the address flag; empty means --http
 	Address string
 	pprof   bool
-	hosts   []string // see needTrustedHost
+	hosts   []string // see requireTrustedHost
 	Conns   int      // connection limit; 0 derives it from the file descriptor budget
 
 	Protocols   []string // ALPN protocols in addition to HTTP/1.1
@@ -50,14 +50,14 @@ func AddHTTPFlags(flags *pflag.FlagSet) *HTTPOptions {
 // CheckExposure returns an error if other machines could read the pprof profiles, which expose
 // memory contents. allowed disables the check.
 func (o *HTTPOptions) CheckExposure(allowed bool) error {
-	if _, _, err := net.SplitHostPort(o.Address); o.pprof && err == nil && !o.Local() && !allowed {
+	if _, _, err := net.SplitHostPort(o.Address); o.pprof && err == nil && !o.IsLoopback() && !allowed {
 		return cli.Usagef("everybody who can reach %s could read the profiles, which expose memory contents: use TLS, or --insecure", o.Address)
 	}
 	return nil
 }
 
-// Local reports whether only this machine can reach the address.
-func (o *HTTPOptions) Local() bool {
+// IsLoopback reports whether only this machine can reach the address.
+func (o *HTTPOptions) IsLoopback() bool {
 	host, _, _ := net.SplitHostPort(o.Address)
 	ip := net.ParseIP(host)
 	return host == "localhost" || ip != nil && ip.IsLoopback()
@@ -71,7 +71,7 @@ type HTTPServer struct {
 }
 
 // Listen starts the server. Without --http, it returns nil.
-func (o *HTTPOptions) Listen(e *cli.Env, handler http.Handler, security *skiff.TLS) (*HTTPServer, error) {
+func (o *HTTPOptions) Listen(e *cli.Env, handler http.Handler, tlsOptions *skiff.TLS) (*HTTPServer, error) {
 	switch _, _, err := net.SplitHostPort(o.Address); {
 	case o.Address == "" && o.pprof:
 		return nil, cli.Usagef("--pprof needs --http")
@@ -84,8 +84,8 @@ func (o *HTTPOptions) Listen(e *cli.Env, handler http.Handler, security *skiff.T
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", cmp.Or(o.flag, "--http"), err)
 	}
-	if security != nil {
-		layer, err := secure.New(secure.Config(*security))
+	if tlsOptions != nil {
+		layer, err := secure.New(secure.Config(*tlsOptions))
 		if err != nil {
 			return nil, errors.Join(err, l.Close())
 		}
@@ -100,7 +100,7 @@ func (o *HTTPOptions) Listen(e *cli.Env, handler http.Handler, security *skiff.T
 func (o *HTTPOptions) NewServer(e *cli.Env, handler http.Handler) *http.Server {
 	conns := newHTTPConns(cmp.Or(o.Conns, descriptors.Plan().HTTP), o.corsOrigins...)
 	return &http.Server{
-		Handler:           conns.limited(handler),
+		Handler:           conns.limitRequests(handler),
 		ReadHeaderTimeout: 5 * time.Second,
 		ReadTimeout:       10 * time.Second,
 		WriteTimeout:      2 * time.Minute, // a CPU profile takes 30 s by default
@@ -114,11 +114,11 @@ func (o *HTTPOptions) NewServer(e *cli.Env, handler http.Handler) *http.Server {
 	}
 }
 
-// Await is like Listen, but retries while the booting machine does not have the address yet. The
+// ListenWithRetry is like Listen, but retries while the booting machine does not have the address yet. The
 // server decompresses request bodies, such as batches of events.
-func (o *HTTPOptions) Await(ctx context.Context, e *cli.Env, handler http.Handler, security *skiff.TLS) (s *HTTPServer, err error) {
+func (o *HTTPOptions) ListenWithRetry(ctx context.Context, e *cli.Env, handler http.Handler, tlsOptions *skiff.TLS) (s *HTTPServer, err error) {
 	err = RetryDuringBoot(ctx, e, nil, "", func() error {
-		s, err = o.Listen(e, httputil.Decompress(handler), security)
+		s, err = o.Listen(e, httputil.Decompress(handler), tlsOptions)
 		return err
 	})
 	return s, err
@@ -155,8 +155,8 @@ func (o *HTTPOptions) Handler(node *skiff.Node) http.Handler {
 // TLS, private requires a trusted Host header.
 func (o *HTTPOptions) Mux(metrics http.Handler) (mux, private *http.ServeMux) {
 	mux, private = http.NewServeMux(), http.NewServeMux()
-	mux.Handle("/", needCertificate(o.needTrustedHost(private)))
-	mux.Handle("GET /metrics", needCertificate(metrics))
+	mux.Handle("/", requireCertificate(o.requireTrustedHost(private)))
+	mux.Handle("GET /metrics", requireCertificate(metrics))
 	if o.pprof {
 		private.HandleFunc("/debug/pprof/", pprof.Index)
 		private.HandleFunc("/debug/pprof/cmdline", pprof.Cmdline)
@@ -181,8 +181,8 @@ func MetricsHandler(c ...prometheus.Collector) http.Handler {
 	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{})
 }
 
-// needCertificate rejects TLS requests that have no verified client certificate.
-func needCertificate(h http.Handler) http.Handler {
+// requireCertificate rejects TLS requests that have no verified client certificate.
+func requireCertificate(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.TLS != nil && len(r.TLS.VerifiedChains) == 0 {
 			http.Error(w, "this needs a client certificate", http.StatusForbidden)

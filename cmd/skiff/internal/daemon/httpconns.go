@@ -31,9 +31,9 @@ func newHTTPConns(max int, origins ...string) *httpConns {
 	return &httpConns{max: max, origins: origins, conns: map[net.Conn]time.Time{}}
 }
 
-// limited wraps handler so that it refuses requests while max requests are running. Probes are
+// limitRequests wraps handler so that it refuses requests while max requests are running. Probes are
 // exempt, because a supervisor would otherwise restart a node that is merely busy.
-func (h *httpConns) limited(handler http.Handler) http.Handler {
+func (h *httpConns) limitRequests(handler http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		defer h.running.Add(-1)
 		switch {

@@ -114,7 +114,7 @@ func TestHTTPConnectionsAreBounded(t *testing.T) {
 func TestHTTPRequestsAreBounded(t *testing.T) {
 	const most = 4
 	conns, holds, release := newHTTPConns(most), make(chan struct{}, most), make(chan struct{})
-	server := httptest.NewUnstartedServer(conns.limited(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+	server := httptest.NewUnstartedServer(conns.limitRequests(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/long" {
 			holds <- struct{}{}
 			<-release

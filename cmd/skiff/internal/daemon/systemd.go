@@ -12,9 +12,9 @@ import (
 
 // Messages for the service manager, see sd_notify(3).
 const (
-	ServiceReady    = "READY=1"
-	ServiceStopping = "STOPPING=1"
-	ServiceSlow     = "EXTEND_TIMEOUT_USEC=60000000"
+	ServiceReady         = "READY=1"
+	ServiceStopping      = "STOPPING=1"
+	ServiceExtendTimeout = "EXTEND_TIMEOUT_USEC=60000000"
 )
 
 // WhileCatchingUp checks the node every ten seconds until ctx is done, and calls extend if the node

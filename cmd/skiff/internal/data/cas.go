@@ -57,7 +57,7 @@ does not exist. If the comparison fails, nothing is written and the exit code is
 			batch.Put(key, value)
 			version, err := db.WriteIf(ctx, batch, expected)
 			if err != nil {
-				return atKey(key, err)
+				return withKey(key, err)
 			}
 			return printVersion(e.Stdout, format, version)
 		})

@@ -85,22 +85,23 @@ func (t *csvTable) split(row []byte) ([]string, error) {
 		cell, rest, more := bytes.Cut(row, []byte{t.delimiter})
 		if bytes.HasPrefix(row, []byte{'"'}) {
 			var err error
-			if cell, rest, more, err = t.quoted(row[1:]); err != nil {
+			if cell, rest, more, err = t.cutQuotedCell(row[1:]); err != nil {
 				return nil, err
 			}
 		} else if bytes.IndexByte(cell, '"') >= 0 {
 			return nil, fmt.Errorf("%.100q has a quote, but does not begin with one", cell)
 		}
-		if cells = append(cells, string(cell)); !more {
+		cells = append(cells, string(cell))
+		if !more {
 			return cells, nil
 		}
 		row = rest
 	}
 }
 
-// quoted parses a quoted cell. row starts after the opening quote. The results are like those of
+// cutQuotedCell parses a quoted cell. row starts after the opening quote. The results are like those of
 // [bytes.Cut] at the delimiter that follows the cell.
-func (t *csvTable) quoted(row []byte) (cell, rest []byte, more bool, err error) {
+func (t *csvTable) cutQuotedCell(row []byte) (cell, rest []byte, more bool, err error) {
 	for {
 		part, after, closed := bytes.Cut(row, []byte{'"'})
 		cell = append(cell, part...)

@@ -29,7 +29,7 @@ func FuzzDump(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		accepted := 0
 		d := newDumpLines(cli.NewLines("f", bytes.NewReader(data), 1000), func(dumpOrigin) error { accepted++; return nil })
-		if err := d.check(); err == nil && d.isDump && (!d.complete || accepted != 1) {
+		if err := d.verifyAll(); err == nil && d.isDump && (!d.complete || accepted != 1) {
 			t.Errorf("%q is taken for complete", data)
 		}
 	})

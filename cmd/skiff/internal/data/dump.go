@@ -80,7 +80,7 @@ func dump(ctx context.Context, db *skiff.DB, w io.Writer, format string, compres
 	if err != nil {
 		return 0, err
 	}
-	if err := writeRecords(ctx, out.RecordWriter, it, direction(false), 0, false); err != nil {
+	if err := writeRecords(ctx, out.RecordWriter, it, newScanDirection(false), 0, false); err != nil {
 		return out.Written, err
 	}
 	return out.Written, out.Close()

@@ -47,8 +47,8 @@ var (
 	trailerPrefix = []byte(`{"skiff_dump_end":`)
 )
 
-func isMarker(line, start []byte) bool {
-	return bytes.HasPrefix(line, start) && !bytes.ContainsRune(line, '\t')
+func isHeaderOrTrailer(line, prefix []byte) bool {
+	return bytes.HasPrefix(line, prefix) && !bytes.ContainsRune(line, '\t')
 }
 
 // dumpLines reads the lines of an input, and verifies the input if it is a dump. It returns the
@@ -56,15 +56,15 @@ func isMarker(line, start []byte) bool {
 // records.
 type dumpLines struct {
 	*cli.Lines
-	accept func(dumpOrigin) error // called with the header of a dump
+	checkOrigin func(dumpOrigin) error // called with the header of a dump
 
 	isDump, complete bool
 	records          int
 	sum              hash.Hash
 }
 
-func newDumpLines(in *cli.Lines, accept func(dumpOrigin) error) *dumpLines {
-	return &dumpLines{Lines: in, accept: accept, sum: sha256.New()}
+func newDumpLines(in *cli.Lines, checkOrigin func(dumpOrigin) error) *dumpLines {
+	return &dumpLines{Lines: in, checkOrigin: checkOrigin, sum: sha256.New()}
 }
 
 // Next is like Lines.Next, but also verifies dumps.
@@ -79,53 +79,53 @@ func (d *dumpLines) Next() ([]byte, error) {
 		return nil, fmt.Errorf("%w, and make dumps with 'skiff dump FILE'", err)
 	case err != nil:
 		return nil, err
-	case d.Number == 1 && isMarker(line, headerPrefix):
+	case d.Number == 1 && isHeaderOrTrailer(line, headerPrefix):
 		return nil, d.readHeader(line)
 	case !d.isDump, d.complete && len(line) == 0:
 		return line, nil
 	case d.complete:
 		return nil, d.Fail(errors.New("unexpected data after the end of the dump"))
-	case isMarker(line, trailerPrefix):
+	case isHeaderOrTrailer(line, trailerPrefix):
 		return nil, d.readTrailer(line)
 	}
-	d.add(line)
+	d.addToChecksum(line)
 	d.records++
 	return line, nil
 }
 
-func (d *dumpLines) add(line []byte) {
+func (d *dumpLines) addToChecksum(line []byte) {
 	d.sum.Write(line) // neither Write can fail
 	d.sum.Write([]byte{'\n'})
 }
 
 func (d *dumpLines) readHeader(line []byte) error {
-	var first dumpHeader
-	if err := json.Unmarshal(line, &first); err != nil || first.Dump == nil {
+	var header dumpHeader
+	if err := json.Unmarshal(line, &header); err != nil || header.Dump == nil {
 		return d.Fail(errors.New("not the first line of a dump"))
 	}
-	if first.Dump.Format != dumpFormat {
-		return d.Fail(fmt.Errorf("a dump of format %d, which a later version of Skiff has made; this one reads format %d", first.Dump.Format, dumpFormat))
+	if header.Dump.Format != dumpFormat {
+		return d.Fail(fmt.Errorf("a dump of format %d, which a later version of Skiff has made; this one reads format %d", header.Dump.Format, dumpFormat))
 	}
 	d.isDump = true
-	d.add(line)
-	return d.accept(*first.Dump)
+	d.addToChecksum(line)
+	return d.checkOrigin(*header.Dump)
 }
 
 func (d *dumpLines) readTrailer(line []byte) error {
-	var last dumpTrailer
-	if err := json.Unmarshal(line, &last); err != nil || last.End == nil {
+	var trailer dumpTrailer
+	if err := json.Unmarshal(line, &trailer); err != nil || trailer.End == nil {
 		return d.Fail(errors.New("not the last line of a dump"))
 	}
-	if found := (dumpEnd{d.records, hex.EncodeToString(d.sum.Sum(nil))}); *last.End != found {
+	if found := (dumpEnd{d.records, hex.EncodeToString(d.sum.Sum(nil))}); *trailer.End != found {
 		return d.Fail(fmt.Errorf("the dump was changed since it was made: it had %d records with checksum %s, and has %d with %s; "+
-			"without its first and last line it is loaded as it is", last.End.Records, last.End.SHA256, found.Records, found.SHA256))
+			"without its first and last line it is loaded as it is", trailer.End.Records, trailer.End.SHA256, found.Records, found.SHA256))
 	}
 	d.complete = true
 	return nil
 }
 
-// check reads and verifies a whole dump. It stops after the first line if the input is not a dump.
-func (d *dumpLines) check() error {
+// verifyAll reads and verifies a whole dump. It stops after the first line if the input is not a dump.
+func (d *dumpLines) verifyAll() error {
 	for {
 		_, err := d.Next()
 		switch {

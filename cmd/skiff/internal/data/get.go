@@ -51,7 +51,7 @@ less precise for older versions.`,
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
 			value, version, err := db.GetVersioned(ctx, key)
 			if err != nil && (!*versions || !errors.Is(err, leveldb.ErrNotFound)) {
-				return atKey(key, err)
+				return withKey(key, err)
 			}
 			r := records.Record{Key: key, Value: value, Versioned: *versions, Version: version}
 			if *versions && strings.HasPrefix(format, "json") {
@@ -64,7 +64,7 @@ less precise for older versions.`,
 			if printErr := printValue(e.Stdout, format, r, newline); printErr != nil {
 				return printErr
 			}
-			return atKey(key, err)
+			return withKey(key, err)
 		})
 	}
 	return cmd
@@ -79,8 +79,8 @@ func timeOf(ctx context.Context, db *skiff.DB, version uint64) (time.Time, error
 	return written, err
 }
 
-// atKey adds the key to a not-found or conflict error.
-func atKey(key []byte, err error) error {
+// withKey adds the key to a not-found or conflict error.
+func withKey(key []byte, err error) error {
 	if errors.Is(err, leveldb.ErrNotFound) || errors.Is(err, skiff.ErrConflict) {
 		return &cli.KeyError{Key: key, Err: err}
 	}

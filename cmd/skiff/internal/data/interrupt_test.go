@@ -51,7 +51,7 @@ func TestInterruptedWatch(t *testing.T) {
 			ctx, interrupt := context.WithCancel(t.Context())
 			p := commitPrinter{e: &cli.Env{Stdin: strings.NewReader(""), Stdout: in, Stderr: io.Discard}, command: "FIFO=" + fifo + "; " + test.command, gracePeriod: test.patience}
 			done := make(chan error, 1)
-			go func() { done <- p.run(ctx, skiff.Commit{Version: 7}); in.Close() }()
+			go func() { done <- p.runCommand(ctx, skiff.Commit{Version: 7}); in.Close() }()
 			lines := bufio.NewReader(out)
 			if line, err := lines.ReadString('\n'); line != "begun\n" {
 				t.Fatal(line, err)

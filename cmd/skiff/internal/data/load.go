@@ -22,22 +22,22 @@ import (
 
 // loadOptions are the flags of load.
 type loadOptions struct {
-	format         cli.Choice
-	formatGiven    bool // if false, the file extension decides; see chooseFormat
-	records, bytes int
-	parallel       int
-	maxLine        int
-	state          string
-	newVersions    bool
-	ifAbsent       bool
-	timeout        time.Duration
-	ttl            time.Duration // TTL of all loaded keys; 0 means no expiry
+	format                   cli.Choice
+	formatGiven              bool // if false, the file extension decides; see chooseFormat
+	batchRecords, batchBytes int
+	parallel                 int
+	maxLine                  int
+	resumePath               string
+	newVersions              bool
+	ifAbsent                 bool
+	timeout                  time.Duration
+	ttl                      time.Duration // TTL of all loaded keys; 0 means no expiry
 
 	levelDB string // goleveldb directory to load instead of a file
 	name    string
 
-	owned   func() ([][]byte, error) // returns the prefixes that only their owner may write
-	skipped int                      // keys of a backup that were skipped because of an owned prefix
+	listOwned func() ([][]byte, error) // returns the prefixes that only their owner may write
+	skipped   int                      // keys of a backup that were skipped because of an owned prefix
 }
 
 func NewLoadCmd(e *cli.Env) *cobra.Command {
@@ -106,13 +106,13 @@ With access control enabled, this requires the admin permission.`,
 		return cobra.ExactArgs(1)(cmd, args)
 	}
 	cli.AddChoice(cmd, cmd.Flags(), &o.format, "format", "", "line format")
-	cmd.Flags().IntVar(&o.records, "batch", 500, "at most `n` records per batch")
-	cmd.Flags().IntVar(&o.bytes, "batch-bytes", 1<<20, "at most `n` bytes per batch, unless it has a single record")
+	cmd.Flags().IntVar(&o.batchRecords, "batch", 500, "at most `n` records per batch")
+	cmd.Flags().IntVar(&o.batchBytes, "batch-bytes", 1<<20, "at most `n` bytes per batch, unless it has a single record")
 	cmd.Flags().IntVar(&o.parallel, "parallel", 4, "at most `n` concurrent batches")
 	cmd.Flags().IntVar(&o.maxLine, "max-line", 64<<20, "at most `n` bytes per line")
 	cmd.Flags().BoolVar(&o.newVersions, "new-versions", false, "load a dump even if versions will be reused; safe if no client depends on old versions or appended keys")
 	cmd.Flags().BoolVar(&o.ifAbsent, "if-absent", false, "write only keys that do not exist")
-	cmd.Flags().StringVar(&o.state, "resume", "", "record progress in this state `file`, and resume from it")
+	cmd.Flags().StringVar(&o.resumePath, "resume", "", "record progress in this state `file`, and resume from it")
 	cmd.Flags().DurationVar(&o.ttl, "ttl", 0, "expire all loaded keys after this `time` (at least 1s, up to 10% late), unless they are overwritten")
 	cmd.Flags().StringVar(&o.levelDB, "leveldb", "", "import the plain goleveldb in this `directory`")
 	cmd.Flags().StringVar(&o.name, "name", "", "`name` of the import in the cluster, if two machines import the same path concurrently (default: the directory's path)")
@@ -137,7 +137,7 @@ With access control enabled, this requires the admin permission.`,
 
 func (o *loadOptions) validate() error {
 	for name, n := range map[string]int{
-		"batch": o.records, "batch-bytes": o.bytes, "parallel": o.parallel, "max-line": o.maxLine,
+		"batch": o.batchRecords, "batch-bytes": o.batchBytes, "parallel": o.parallel, "max-line": o.maxLine,
 	} {
 		if n < 1 {
 			return cli.Usagef("--%s %d is not positive", name, n)
@@ -165,32 +165,32 @@ func load(ctx context.Context, e *cli.Env, db *skiff.DB, name string, o *loadOpt
 	if err := o.chooseFormat(in, name); err != nil {
 		return err
 	}
-	o.owned = func() ([][]byte, error) { return ownedPrefixes(ctx, db) }
-	want, err := describeLoad(ctx, db, name, in, o)
+	o.listOwned = func() ([][]byte, error) { return ownedPrefixes(ctx, db) }
+	identity, err := describeLoad(ctx, db, name, in, o)
 	if err != nil {
 		return err
 	}
-	accept := func(from dumpOrigin) error { return o.accept(ctx, db, cli.InputName(name), from) }
-	if err := o.checkFile(in, cli.InputName(name), accept); err != nil {
+	checkOrigin := func(from dumpOrigin) error { return o.checkDumpVersion(ctx, db, cli.InputName(name), from) }
+	if err := o.verifyDumpFile(in, cli.InputName(name), checkOrigin); err != nil {
 		return err
 	}
-	resume, err := openResumeFile(o.state, want)
+	resume, err := openResumeFile(o.resumePath, identity)
 	if err != nil {
 		return err
 	}
-	bar := cli.NewProgress(e.Stderr, want.Size)
-	text, err := o.text(io.TeeReader(in, bar))
+	bar := cli.NewProgress(e.Stderr, identity.Size)
+	text, err := o.openText(io.TeeReader(in, bar))
 	if err != nil {
 		return fmt.Errorf("%s: %w", cli.InputName(name), err)
 	}
 	start := time.Now()
 	l := newLoader(db.InBackground(), o, resume, cancel, e.Stderr)
-	input := newDumpLines(o.lines(cli.InputName(name), text), accept)
+	input := newDumpLines(o.newLines(cli.InputName(name), text), checkOrigin)
 	err = l.load(ctx, input)
 	bar.Done()
 	switch {
 	case err == nil:
-		fmt.Fprintln(e.Stderr, summary(l.records, l.bytes, time.Since(start)))
+		fmt.Fprintln(e.Stderr, loadSummary(l.records, l.bytes, time.Since(start)))
 		if o.ifAbsent {
 			fmt.Fprintf(e.Stderr, "%d of them were skipped, since their keys exist\n", l.existed)
 		}
@@ -203,7 +203,7 @@ func load(ctx context.Context, e *cli.Env, db *skiff.DB, name string, o *loadOpt
 		if o.skipped > 0 {
 			fmt.Fprintf(e.Stderr, "skipped %d keys that only their owner can change, such as a mirror's replica\n", o.skipped)
 		}
-		l.appended.warn(ctx, e, db, o.timeout)
+		l.appended.warnIfAhead(ctx, e, db, o.timeout)
 	case l.records > 0:
 		return fmt.Errorf("%w\n%s", err, resumeAdvice(cli.InputName(name), resume))
 	}
@@ -221,7 +221,7 @@ func (o *loadOptions) chooseFormat(in io.Reader, name string) error {
 	if text, err := cli.Gunzip(f); err == nil { // the load itself reports the error
 		in := cli.NewLines(name, text, o.maxLine)
 		line, err := in.Next()
-		for err == nil && (len(line) == 0 || isMarker(line, headerPrefix)) {
+		for err == nil && (len(line) == 0 || isHeaderOrTrailer(line, headerPrefix)) {
 			line, err = in.Next()
 		}
 		if _, notJSON := records.DecodeJSON(line); notJSON != nil {
@@ -242,7 +242,7 @@ func regularFile(in io.Reader) (f *os.File, regular bool, err error) {
 	return f, err == nil && info.Mode().IsRegular(), err
 }
 
-func (o *loadOptions) lines(name string, text io.Reader) *cli.Lines {
+func (o *loadOptions) newLines(name string, text io.Reader) *cli.Lines {
 	l := cli.NewLines(name, text, o.maxLine)
 	if o.format.Value == "csv" {
 		l.Split(splitRows())
@@ -250,9 +250,9 @@ func (o *loadOptions) lines(name string, text io.Reader) *cli.Lines {
 	return l
 }
 
-// accept rejects a dump whose version is ahead of the cluster's, because the cluster would reuse
+// checkDumpVersion rejects a dump whose version is ahead of the cluster's, because the cluster would reuse
 // version numbers that clients may have seen. --new-versions disables the check.
-func (o *loadOptions) accept(ctx context.Context, db *skiff.DB, name string, from dumpOrigin) error {
+func (o *loadOptions) checkDumpVersion(ctx context.Context, db *skiff.DB, name string, from dumpOrigin) error {
 	if o.newVersions {
 		return nil
 	}
@@ -280,9 +280,9 @@ func (a *latestAppended) add(key []byte) {
 	}
 }
 
-// warn prints a warning if 'skiff append' may create keys that sort before the loaded keys. This
+// warnIfAhead prints a warning if 'skiff append' may create keys that sort before the loaded keys. This
 // covers dumps from older Skiff versions, which have no header for accept to check.
-func (a *latestAppended) warn(ctx context.Context, e *cli.Env, db *skiff.DB, timeout time.Duration) {
+func (a *latestAppended) warnIfAhead(ctx context.Context, e *cli.Env, db *skiff.DB, timeout time.Duration) {
 	if a.version == 0 {
 		return
 	}
@@ -296,18 +296,18 @@ func (a *latestAppended) warn(ctx context.Context, e *cli.Env, db *skiff.DB, tim
 		"reached that version, new keys sort before such keys, and can be equal to deleted ones; append under another prefix\n", a.key, a.version)
 }
 
-// checkFile verifies a dump in a regular file, and rewinds the file. It skips other inputs, which
+// verifyDumpFile verifies a dump in a regular file, and rewinds the file. It skips other inputs, which
 // can be read only once.
-func (o *loadOptions) checkFile(in io.Reader, name string, accept func(dumpOrigin) error) error {
+func (o *loadOptions) verifyDumpFile(in io.Reader, name string, checkOrigin func(dumpOrigin) error) error {
 	f, regular, err := regularFile(in)
 	if err != nil || !regular {
 		return err
 	}
-	text, err := o.text(f)
+	text, err := o.openText(f)
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
-	if err := newDumpLines(o.lines(name, text), accept).check(); err != nil {
+	if err := newDumpLines(o.newLines(name, text), checkOrigin).verifyAll(); err != nil {
 		return err
 	}
 	_, err = f.Seek(0, io.SeekStart)
@@ -329,7 +329,7 @@ func describeLoad(ctx context.Context, db *skiff.DB, name string, in io.Reader, 
 			return state, err
 		}
 	}
-	if o.state == "" {
+	if o.resumePath == "" {
 		return state, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
@@ -352,7 +352,7 @@ func clusterID(ctx context.Context, db *skiff.DB) (string, error) {
 	}
 }
 
-func summary(records, bytes int64, took time.Duration) string {
+func loadSummary(records, bytes int64, took time.Duration) string {
 	seconds := max(took.Seconds(), 0.001)
 	return fmt.Sprintf("loaded %d records, %s in %s (%.0f records/s, %s/s)", records, formatBytes(float64(bytes)),
 		took.Round(time.Millisecond), float64(records)/seconds, formatBytes(float64(bytes)/seconds))

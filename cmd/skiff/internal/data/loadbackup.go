@@ -26,9 +26,9 @@ type backupText struct {
 	err   error        // returned once text is drained
 }
 
-// text returns a reader for the lines of an input. It decompresses gzip, and converts a backup to a
+// openText returns a reader for the lines of an input. It decompresses gzip, and converts a backup to a
 // jsonl dump.
-func (o *loadOptions) text(r io.Reader) (io.Reader, error) {
+func (o *loadOptions) openText(r io.Reader) (io.Reader, error) {
 	plain, err := cli.Gunzip(r)
 	if err != nil {
 		return nil, err
@@ -41,7 +41,7 @@ func (o *loadOptions) text(r io.Reader) (io.Reader, error) {
 	o.skipped = 0
 	t := &backupText{o: o}
 	if t.in, err = backup.NewReader(buffered); err == nil {
-		t.owned, err = o.owned()
+		t.owned, err = o.listOwned()
 	}
 	if err != nil {
 		return nil, err
@@ -57,7 +57,7 @@ func (t *backupText) Read(b []byte) (int, error) {
 		if t.err != nil {
 			return 0, t.err
 		}
-		t.err = t.in.Next(t.add)
+		t.err = t.in.Next(t.convertRecord)
 		if errors.Is(t.err, io.EOF) {
 			if err := t.out.Close(); err != nil {
 				t.err = err
@@ -69,7 +69,7 @@ func (t *backupText) Read(b []byte) (int, error) {
 	return t.text.Read(b)
 }
 
-func (t *backupText) add(key, value []byte) error {
+func (t *backupText) convertRecord(key, value []byte) error {
 	if !keyspace.Users.Has(key) {
 		return nil
 	}

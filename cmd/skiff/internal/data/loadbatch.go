@@ -28,7 +28,7 @@ func newLoadBatch(input string) *loadBatch {
 
 // full reports whether r must go into another batch. A single record always fits.
 func (b *loadBatch) full(r records.Record, o *loadOptions) bool {
-	return b.Len() > 0 && (b.Len() >= o.records || b.bytes+len(r.Key)+len(r.Value) > o.bytes)
+	return b.Len() > 0 && (b.Len() >= o.batchRecords || b.bytes+len(r.Key)+len(r.Value) > o.batchBytes)
 }
 
 func (b *loadBatch) add(r records.Record, line int64) {
@@ -50,8 +50,8 @@ func (b *loadBatch) overlaps(other *loadBatch) bool {
 	return false
 }
 
-// wrap adds the line numbers of the batch to an error.
-func (b *loadBatch) wrap(err error) error {
+// withLineNumbers adds the line numbers of the batch to an error.
+func (b *loadBatch) withLineNumbers(err error) error {
 	if b.first == b.last {
 		return cli.AtLine(b.input, b.first, err)
 	}

@@ -46,12 +46,12 @@ func newLoader(db *skiff.DB, o *loadOptions, resume *resumeFile, cancel func(), 
 // load writes all records after the resume point. If a line is invalid, the records before it are
 // still written.
 func (l *loader) load(ctx context.Context, in *dumpLines) error {
-	err := l.begin(in)
+	err := l.selectDecoder(in)
 	if err == nil {
-		err = l.skip(in)
+		err = l.skipLoaded(in)
 	}
 	if err == nil {
-		err = l.read(ctx, in)
+		err = l.submitAll(ctx, in)
 	}
 	l.writers.Wait()
 	if l.err != nil {
@@ -60,9 +60,9 @@ func (l *loader) load(ctx context.Context, in *dumpLines) error {
 	return errors.Join(err, l.resume.save())
 }
 
-// begin selects the decoder. For CSV it reads the header row, even if the load resumes at a later
+// selectDecoder selects the decoder. For CSV it reads the header row, even if the load resumes at a later
 // line.
-func (l *loader) begin(in *dumpLines) error {
+func (l *loader) selectDecoder(in *dumpLines) error {
 	switch l.o.format.Value {
 	case "tsv":
 		l.decode = cli.DecodeTSV
@@ -82,8 +82,8 @@ func (l *loader) begin(in *dumpLines) error {
 	return nil
 }
 
-// skip skips the lines that are already acknowledged.
-func (l *loader) skip(in *dumpLines) error {
+// skipLoaded skips the lines that are already acknowledged.
+func (l *loader) skipLoaded(in *dumpLines) error {
 	done := l.resume.state.Line
 	for in.Number < done {
 		_, err := in.Next()
@@ -97,11 +97,11 @@ func (l *loader) skip(in *dumpLines) error {
 	return nil
 }
 
-// read splits the input into batches and submits them.
-func (l *loader) read(ctx context.Context, in *dumpLines) error {
+// submitAll splits the input into batches and submits them.
+func (l *loader) submitAll(ctx context.Context, in *dumpLines) error {
 	batch := newLoadBatch(in.Name)
 	for {
-		r, err := l.next(in)
+		r, err := l.nextRecord(in)
 		switch {
 		case errors.Is(err, io.EOF):
 			return l.submit(ctx, batch)
@@ -117,8 +117,8 @@ func (l *loader) read(ctx context.Context, in *dumpLines) error {
 	}
 }
 
-// next returns the next record, or io.EOF.
-func (l *loader) next(in *dumpLines) (records.Record, error) {
+// nextRecord returns the next record, or io.EOF.
+func (l *loader) nextRecord(in *dumpLines) (records.Record, error) {
 	for {
 		line, err := in.Next()
 		if err != nil {
@@ -181,7 +181,7 @@ func (l *loader) submit(ctx context.Context, b *loadBatch) error {
 	if b.Len() == 0 {
 		return nil
 	}
-	for _, earlier := range l.conflicts(b) {
+	for _, earlier := range l.overlapping(b) {
 		select {
 		case <-earlier.done:
 		case <-ctx.Done():
@@ -196,12 +196,12 @@ func (l *loader) submit(ctx context.Context, b *loadBatch) error {
 	l.mu.Lock()
 	l.inFlight = append(l.inFlight, b)
 	l.mu.Unlock()
-	l.writers.Go(func() { l.finish(b, l.write(ctx, b)) })
+	l.writers.Go(func() { l.finish(b, l.writeWithRetry(ctx, b)) })
 	return nil
 }
 
-// conflicts returns the in-flight batches that share a key with b.
-func (l *loader) conflicts(b *loadBatch) []*loadBatch {
+// overlapping returns the in-flight batches that share a key with b.
+func (l *loader) overlapping(b *loadBatch) []*loadBatch {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var found []*loadBatch
@@ -213,14 +213,14 @@ func (l *loader) conflicts(b *loadBatch) []*loadBatch {
 	return found
 }
 
-// write retries a batch until it is acknowledged, fails permanently, or times out. Writing the same
+// writeWithRetry retries a batch until it is acknowledged, fails permanently, or times out. Writing the same
 // values twice is harmless.
-func (l *loader) write(ctx context.Context, b *loadBatch) error {
+func (l *loader) writeWithRetry(ctx context.Context, b *loadBatch) error {
 	ctx, cancel := context.WithTimeout(ctx, l.o.timeout)
 	defer cancel()
 	db := l.db.WithContext(ctx)
 	for {
-		err := l.put(ctx, db, b)
+		err := l.writeOnce(ctx, db, b)
 		if err == nil || !isRetryable(err) {
 			return err
 		}
@@ -230,7 +230,7 @@ func (l *loader) write(ctx context.Context, b *loadBatch) error {
 	}
 }
 
-func (l *loader) put(ctx context.Context, db *skiff.DB, b *loadBatch) (err error) {
+func (l *loader) writeOnce(ctx context.Context, db *skiff.DB, b *loadBatch) (err error) {
 	if l.o.ifAbsent {
 		b.existed, err = writeAbsent(ctx, db, &b.Batch)
 		return err
@@ -257,7 +257,7 @@ func (l *loader) finish(b *loadBatch, err error) {
 		b.acked = true
 		err = l.advance()
 	} else {
-		err = b.wrap(err)
+		err = b.withLineNumbers(err)
 	}
 	if err != nil {
 		l.cancel()

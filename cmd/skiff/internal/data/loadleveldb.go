@@ -54,6 +54,6 @@ func loadLevelDB(ctx context.Context, e *cli.Env, db *skiff.DB, o *loadOptions) 
 	if err != nil {
 		return err
 	}
-	fmt.Fprintln(e.Stderr, summary(p.Keys-first.Keys, p.Bytes-first.Bytes, time.Since(begun)))
+	fmt.Fprintln(e.Stderr, loadSummary(p.Keys-first.Keys, p.Bytes-first.Bytes, time.Since(begun)))
 	return nil
 }

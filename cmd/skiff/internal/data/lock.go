@@ -19,7 +19,7 @@ import (
 	"github.com/skiffdb/skiff/lock"
 )
 
-const lockTTL = 15 * time.Second
+const defaultLockTTL = 15 * time.Second
 
 func NewLockCmd(e *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
@@ -56,13 +56,13 @@ continues without the lock.
   skiff lock nightly --try -- echo 'nobody else was running it'
   skiff lock nightly --holders`,
 		Args: func(cmd *cobra.Command, args []string) error {
-			asks, _ := cmd.Flags().GetBool("holders")
+			listHolders, _ := cmd.Flags().GetBool("holders")
 			switch {
 			case len(args) > 0 && args[0] == "":
 				return cli.Usagef("the name of a lock is not empty")
-			case asks && len(args) != 1:
+			case listHolders && len(args) != 1:
 				return cli.Usagef("--holders runs no command: name one lock")
-			case !asks && (cmd.ArgsLenAtDash() != 1 || len(args) < 2):
+			case !listHolders && (cmd.ArgsLenAtDash() != 1 || len(args) < 2):
 				return cli.Usagef("name one lock, and the command after --")
 			}
 			return nil
@@ -70,7 +70,7 @@ continues without the lock.
 	}
 	flags := cmd.Flags()
 	var o lock.Options
-	flags.DurationVar(&o.TTL, "ttl", lockTTL, "how long the lock stays held after this process dies")
+	flags.DurationVar(&o.TTL, "ttl", defaultLockTTL, "how long the lock stays held after this process dies")
 	flags.IntVar(&o.Places, "places", 1, "`number` of semaphore permits; use the same on every machine")
 	holders := flags.Bool("holders", false, "print the --value of each holder, and run nothing")
 	value := flags.String("value", "", "`text` that --holders prints for this holder")
@@ -86,7 +86,7 @@ continues without the lock.
 		if err := checkOnce(cmd, *once, o.Places); err != nil {
 			return err
 		}
-		o.TTL, o.Value = cmp.Or(o.TTL, lockTTL), []byte(*value)
+		o.TTL, o.Value = cmp.Or(o.TTL, defaultLockTTL), []byte(*value)
 		if *holders {
 			return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error { return printHolders(ctx, e, db, args[0]) })
 		}
@@ -97,13 +97,13 @@ continues without the lock.
 		defer stop()
 		return c.Session(ctx, func(db *skiff.DB) error {
 			record := newOnceRecord(db, args[0])
-			held, err := locker{o, *wait, *try, c.Timeout}.take(ctx, db, args[0])
+			held, err := locker{o, *wait, *try, c.Timeout}.acquire(ctx, db, args[0])
 			if err != nil {
 				return fmt.Errorf("lock %q: %w", args[0], err)
 			}
 			run := func() error { return runLocked(ctx, e, held, o.TTL/20, args[1:]) }
 			if *once > 0 {
-				err = record.once(ctx, e, held, *once, c.Timeout, run)
+				err = record.runOnce(ctx, e, held, *once, c.Timeout, run)
 			} else {
 				err = run()
 			}
@@ -113,8 +113,8 @@ continues without the lock.
 			}
 			releaseCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 			defer cancel()
-			if failed := held.Close(releaseCtx); failed != nil && err == nil {
-				err = fmt.Errorf("the lock stays held for up to %v: %w", o.TTL, failed)
+			if closeErr := held.Close(releaseCtx); closeErr != nil && err == nil {
+				err = fmt.Errorf("the lock stays held for up to %v: %w", o.TTL, closeErr)
 			}
 			return err
 		})
@@ -131,7 +131,7 @@ func runLocked(ctx context.Context, e *cli.Env, held *lock.Lock, grace time.Dura
 	cmd := exec.Command(args[0], args[1:]...) //nolint:noctx // it is ended below
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = e.ChildStdin(), e.Stdout, e.ChildStderr()
 	cmd.Env = append(cmd.Environ(), fmt.Sprintf("SKIFF_LOCK_TOKEN=%d", held.Token()))
-	grouped := inOwnGroup(e, cmd)
+	ownGroup := setProcessGroup(e, cmd)
 	signals := make(chan os.Signal, 10)
 	signal.Notify(signals, append(cli.ShutdownSignals(), syscall.SIGQUIT)...)
 	defer signal.Stop(signals)
@@ -163,7 +163,7 @@ func runLocked(ctx context.Context, e *cli.Env, held *lock.Lock, grace time.Dura
 			return err
 		case s := <-signals:
 			switch {
-			case !grouped && s != syscall.SIGTERM: // the terminal signals the command too, which may choose to continue
+			case !ownGroup && s != syscall.SIGTERM: // the terminal signals the command too, which may choose to continue
 			case interrupted && s == os.Interrupt:
 				sendSignal(syscall.SIGKILL)
 			default:

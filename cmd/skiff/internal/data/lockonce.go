@@ -29,9 +29,9 @@ func newOnceRecord(db *skiff.DB, name string) onceRecord {
 	return onceRecord{db.Extension(keyspace.OnceExtension), name, time.Now()}
 }
 
-// last returns the time and version of the last success, or zero values if no command has
+// lastSuccess returns the time and version of the last success, or zero values if no command has
 // succeeded.
-func (r onceRecord) last(ctx context.Context) (ended time.Time, version uint64, err error) {
+func (r onceRecord) lastSuccess(ctx context.Context) (ended time.Time, version uint64, err error) {
 	value, version, err := r.db.GetVersioned(ctx, []byte(r.name))
 	if errors.Is(err, leveldb.ErrNotFound) {
 		return time.Time{}, 0, nil
@@ -43,10 +43,10 @@ func (r onceRecord) last(ctx context.Context) (ended time.Time, version uint64, 
 	return ended, version, err
 }
 
-// now returns the cluster's time. The cluster's clock only advances with the log, so now makes an
+// clusterTime returns the cluster's time. The cluster's clock only advances with the log, so now makes an
 // empty write. The time of the fencing token is too old: the token dates from when the caller
 // joined the queue.
-func (r onceRecord) now(ctx context.Context) (time.Time, error) {
+func (r onceRecord) clusterTime(ctx context.Context) (time.Time, error) {
 	version, err := r.db.WriteIf(ctx, nil)
 	if errors.Is(err, skiff.ErrUnknownOutcome) {
 		//nolint:errorlint // the write is not the user's, so there is no outcome to resolve
@@ -58,8 +58,8 @@ func (r onceRecord) now(ctx context.Context) (time.Time, error) {
 	return r.db.TimeOf(ctx, version)
 }
 
-// set records ended as the time of the last success, if the conditions hold.
-func (r onceRecord) set(ctx context.Context, ended time.Time, conditions ...skiff.Condition) error {
+// recordSuccess records ended as the time of the last success, if the conditions hold.
+func (r onceRecord) recordSuccess(ctx context.Context, ended time.Time, conditions ...skiff.Condition) error {
 	var b leveldb.Batch
 	b.Put([]byte(r.name), []byte(ended.UTC().Format(time.RFC3339Nano)))
 	_, err := r.db.WriteIf(ctx, &b, conditions...)
@@ -70,23 +70,23 @@ func (r onceRecord) set(ctx context.Context, ended time.Time, conditions ...skif
 // the command would run on every machine. The probe write changes nothing, since its conditions
 // contradict each other.
 func (r onceRecord) checkSpace(ctx context.Context, now time.Time) error {
-	err := r.set(ctx, now, skiff.IfAbsent([]byte(r.name)), skiff.IfPresent([]byte(r.name)))
+	err := r.recordSuccess(ctx, now, skiff.IfAbsent([]byte(r.name)), skiff.IfPresent([]byte(r.name)))
 	if errors.Is(err, skiff.ErrNoSpace) {
 		return fmt.Errorf("the command is not run, since its success could not be recorded: %w", err)
 	}
 	return nil
 }
 
-// once calls run and records its success, unless another run succeeded during the last period of
+// runOnce calls run and records its success, unless another run succeeded during the last period of
 // length within. timeout limits the requests to the cluster.
-func (r onceRecord) once(ctx context.Context, e *cli.Env, held *lock.Lock, within, timeout time.Duration, run func() error) error {
+func (r onceRecord) runOnce(ctx context.Context, e *cli.Env, held *lock.Lock, within, timeout time.Duration, run func() error) error {
 	requestCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	now, err := r.now(requestCtx)
+	now, err := r.clusterTime(requestCtx)
 	if err != nil {
 		return err
 	}
-	last, version, err := r.last(requestCtx)
+	last, version, err := r.lastSuccess(requestCtx)
 	if err != nil {
 		return err
 	}
@@ -107,7 +107,7 @@ func (r onceRecord) once(ctx context.Context, e *cli.Env, held *lock.Lock, withi
 	}
 	recordCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()
-	if err := r.set(recordCtx, now.Add(time.Since(began)), held.Condition()); err != nil {
+	if err := r.recordSuccess(recordCtx, now.Add(time.Since(began)), held.Condition()); err != nil {
 		return fmt.Errorf("the command has succeeded, but another machine may run it again, since that is not recorded: %w", err)
 	}
 	return nil

@@ -37,7 +37,7 @@ func (c onceCaller) run(t *testing.T, db *skiff.DB, within time.Duration, runs *
 		t.Error(err)
 		return
 	}
-	err = record.once(t.Context(), &cli.Env{Stderr: io.Discard}, held, within, time.Minute, func() error {
+	err = record.runOnce(t.Context(), &cli.Env{Stderr: io.Discard}, held, within, time.Minute, func() error {
 		runs.Add(1)
 		if time.Sleep(c.job); c.fails {
 			return errJob
@@ -105,7 +105,7 @@ func TestOnceOnFullDisks(t *testing.T) {
 				for range 3 {
 					held, err := lock.Take(t.Context(), db, "a job with a long name", lock.Options{})
 					require.NoError(t, err)
-					err = newOnceRecord(db, "a job with a long name").once(t.Context(), &cli.Env{Stderr: io.Discard}, held, time.Hour, time.Minute,
+					err = newOnceRecord(db, "a job with a long name").runOnce(t.Context(), &cli.Env{Stderr: io.Discard}, held, time.Hour, time.Minute,
 						func() error { runs++; return nil })
 					if errors.Is(err, skiff.ErrNoSpace) != test.floods {
 						t.Errorf("once: %v", err)

@@ -18,30 +18,30 @@ type locker struct {
 	timeout time.Duration // request timeout
 }
 
-// take acquires the lock. It returns [skiff.ErrConflict] only if it has confirmed that the lock is
+// acquire acquires the lock. It returns [skiff.ErrConflict] only if it has confirmed that the lock is
 // held, which is impossible without a quorum.
-func (l locker) take(ctx context.Context, db *skiff.DB, name string) (*lock.Lock, error) {
+func (l locker) acquire(ctx context.Context, db *skiff.DB, name string) (*lock.Lock, error) {
 	if l.wait == 0 && !l.try {
 		return lock.Take(ctx, db, name, l.options)
 	}
 	if l.wait > 0 {
-		waiting, cancel := context.WithTimeout(ctx, l.wait)
+		waitCtx, cancel := context.WithTimeout(ctx, l.wait)
 		defer cancel()
-		held, err := lock.Take(waiting, db, name, l.options)
+		held, err := lock.Take(waitCtx, db, name, l.options)
 		switch {
-		case err == nil || waiting.Err() == nil || ctx.Err() != nil:
+		case err == nil || waitCtx.Err() == nil || ctx.Err() != nil:
 			return held, err
 		case errors.Is(err, skiff.ErrNoLeader):
 			return nil, holdersUnknownError(err)
 		}
 	}
-	trying, cancel := context.WithTimeout(ctx, l.timeout)
+	tryCtx, cancel := context.WithTimeout(ctx, l.timeout)
 	defer cancel()
-	held, err := lock.Try(trying, db, name, l.options)
+	held, err := lock.Try(tryCtx, db, name, l.options)
 	switch {
 	case errors.Is(err, lock.ErrTaken):
 		return nil, fmt.Errorf("%w: others have it", skiff.ErrConflict)
-	case err != nil && trying.Err() != nil && ctx.Err() == nil:
+	case err != nil && tryCtx.Err() != nil && ctx.Err() == nil:
 		return nil, holdersUnknownError(err)
 	}
 	return held, err

@@ -11,7 +11,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 )
 
-func inOwnGroup(*cli.Env, *exec.Cmd) bool { return true }
+func setProcessGroup(*cli.Env, *exec.Cmd) bool { return true }
 
 func signalGroup(cmd *exec.Cmd, _ syscall.Signal) error {
 	if err := cmd.Process.Kill(); !errors.Is(err, os.ErrProcessDone) {

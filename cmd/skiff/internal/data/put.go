@@ -50,7 +50,7 @@ With --if-absent, an existing key is not changed and the exit code is 4. With
 			put := func(db *skiff.DB) error {
 				if *ifAbsent {
 					_, err := db.PutIfAbsent(ctx, key, value)
-					return atKey(key, err)
+					return withKey(key, err)
 				}
 				return db.Put(key, value, nil)
 			}
@@ -122,21 +122,21 @@ the batches. After an interruption, run the command again to delete the rest.
 }
 
 func deletePrefix(ctx context.Context, e *cli.Env, c *cli.Client, keys *cli.KeyParser, prefix string) error {
-	begin, err := keys.Parse(prefix)
+	keyPrefix, err := keys.Parse(prefix)
 	if err != nil {
 		return err
 	}
 	return c.Session(ctx, func(db *skiff.DB) error {
-		all, err := int64(0), error(nil)
+		total, err := int64(0), error(nil)
 		for progress := true; progress; {
-			limited, cancel := context.WithTimeout(ctx, c.Timeout) // per round, not for the whole prefix
+			roundCtx, cancel := context.WithTimeout(ctx, c.Timeout) // per round, not for the whole prefix
 			var deleted int64
-			deleted, err = db.DeleteRange(limited, util.BytesPrefix(begin))
+			deleted, err = db.DeleteRange(roundCtx, util.BytesPrefix(keyPrefix))
 			cancel()
-			all += deleted
+			total += deleted
 			progress = errors.Is(err, context.DeadlineExceeded) && deleted > 0
 		}
-		fmt.Fprintln(e.Stdout, all)
+		fmt.Fprintln(e.Stdout, total)
 		return err
 	})
 }

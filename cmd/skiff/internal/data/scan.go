@@ -66,7 +66,7 @@ To paginate, pass the last key of a page as --after, or as --to with --reverse.`
 			}
 			it := iterate(slice, nil)
 			defer it.Release()
-			if err := writeRecords(cmd.Context(), out, it, direction(*reverse), *limit, *keysOnly); err != nil {
+			if err := writeRecords(cmd.Context(), out, it, newScanDirection(*reverse), *limit, *keysOnly); err != nil {
 				return err
 			}
 			return out.Close()
@@ -79,7 +79,7 @@ To paginate, pass the last key of a page as --after, or as --to with --reverse.`
 // next record.
 type scanDirection struct{ first, next func(iterator.Iterator) bool }
 
-func direction(reverse bool) scanDirection {
+func newScanDirection(reverse bool) scanDirection {
 	if reverse {
 		return scanDirection{iterator.Iterator.Last, iterator.Iterator.Prev}
 	}

@@ -56,7 +56,7 @@ applies the changes. COMMAND also runs for empty parts.`,
 	}
 	flags := cmd.Flags()
 	after := flags.String("after", "", "resume after this `cursor`")
-	state := flags.Bool("with-state", false, "start with an initial snapshot of the keys; ignored with a cursor")
+	withState := flags.Bool("with-state", false, "start with an initial snapshot of the keys; ignored with a cursor")
 	resync := flags.Bool("resync", false, "send a snapshot when changes are no longer available; needs --exec or -o jsonl")
 	command := flags.String("exec", "", "run `command` for each commit")
 	previous := flags.Bool("previous", false, "include previous values, see 'skiff keep-previous'")
@@ -69,7 +69,7 @@ applies the changes. COMMAND also runs for empty parts.`,
 		}
 		p := commitPrinter{e: e, jsonl: format == "jsonl", command: *command, gracePeriod: commandGracePeriod}
 		options := []skiff.WatchOption{skiff.After(skiff.Cursor(*after))}
-		if *state {
+		if *withState {
 			options = append(options, skiff.WithState())
 		}
 		if *resync {
@@ -105,7 +105,8 @@ applies the changes. COMMAND also runs for empty parts.`,
 					return err
 				}
 				if len(commit.Changes) > 0 && !commit.Copy {
-					if left--; left == 0 {
+					left--
+					if left == 0 {
 						return nil
 					}
 				}
@@ -136,7 +137,7 @@ func (p *commitPrinter) print(ctx context.Context, c skiff.Commit) error {
 		if len(c.Changes) == 0 && c.Covers == nil {
 			return nil
 		}
-		return p.run(ctx, c)
+		return p.runCommand(ctx, c)
 	case p.jsonl:
 		p.buf = records.AppendCommit(p.buf, c)
 	case c.Stale:
@@ -156,19 +157,19 @@ func (p *commitPrinter) print(ctx context.Context, c skiff.Commit) error {
 	return err
 }
 
-// run runs the --exec command for a commit. If the command does not finish, a restarted watch
+// runCommand runs the --exec command for a commit. If the command does not finish, a restarted watch
 // repeats the same commit, so no process of this run may survive until then.
-func (p *commitPrinter) run(ctx context.Context, c skiff.Commit) error {
+func (p *commitPrinter) runCommand(ctx context.Context, c skiff.Commit) error {
 	cmd := exec.Command("sh", "-c", p.command) //nolint:noctx // it is ended below
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(records.AppendCommit(p.buf, c)), p.e.Stdout, p.e.ChildStderr()
 	cmd.Env = append(os.Environ(), "SKIFF_CURSOR="+string(c.Cursor))
 	cmd.WaitDelay = time.Second
-	inOwnGroup(p.e, cmd)
+	setProcessGroup(p.e, cmd)
 	runtime.LockOSThread() // Pdeathsig fires when the starting thread exits
 	defer runtime.UnlockOSThread()
 	err := cmd.Start()
 	if err == nil {
-		err = p.await(ctx, cmd)
+		err = p.awaitExit(ctx, cmd)
 	}
 	if err != nil {
 		return fmt.Errorf("--exec for version %d: %w", c.Version, err)
@@ -176,9 +177,9 @@ func (p *commitPrinter) run(ctx context.Context, c skiff.Commit) error {
 	return nil
 }
 
-// await waits for cmd to exit. Once ctx is done, cmd has the grace period to finish. Then cmd and
+// awaitExit waits for cmd to exit. Once ctx is done, cmd has the grace period to finish. Then cmd and
 // its process group get SIGTERM, and SIGKILL after another grace period.
-func (p *commitPrinter) await(ctx context.Context, cmd *exec.Cmd) (err error) {
+func (p *commitPrinter) awaitExit(ctx context.Context, cmd *exec.Cmd) (err error) {
 	exited := make(chan error, 1)
 	go func() { exited <- cmd.Wait() }()
 	select {

@@ -75,14 +75,15 @@ func writeBackup(ctx context.Context, e *cli.Env, db *skiff.DB, name string, per
 		return r, err
 	}
 	s.Release()
-	for again := true; again; {
+	for retry := true; retry; {
 		err = cli.WriteOutput(e, name, func(w io.Writer) (err error) {
-			r, err = db.Cluster().Backup(ctx, limited(ctx, w, perSecond))
+			r, err = db.Cluster().Backup(ctx, rateLimited(ctx, w, perSecond))
 			return err
 		})
 		// Retry if the node's state is corrupt. The loop is finite: the client reports this pair of
 		// errors at most once per node.
-		if again = name != "-" && errors.Is(err, skiff.ErrCorrupt) && errors.Is(err, skiff.ErrViewLost); again {
+		retry = name != "-" && errors.Is(err, skiff.ErrCorrupt) && errors.Is(err, skiff.ErrViewLost)
+		if retry {
 			fmt.Fprintf(e.Stderr, "warning: %v; restarting the backup at another node\n", err)
 		}
 	}
@@ -127,25 +128,25 @@ func openBackup(ctx context.Context, e *cli.Env, name string) (io.ReadCloser, er
 	}{plain, in}, nil
 }
 
-// limited returns a writer that writes at most perSecond bytes per second to w. 0 means no limit.
-func limited(ctx context.Context, w io.Writer, perSecond int64) io.Writer {
+// rateLimited returns a writer that writes at most perSecond bytes per second to w. 0 means no limit.
+func rateLimited(ctx context.Context, w io.Writer, perSecond int64) io.Writer {
 	if perSecond == 0 {
 		return w
 	}
-	piece := int(min(max(perSecond/10, 1), 1<<20))
-	return &limitedWriter{ctx, w, rate.NewLimiter(rate.Limit(perSecond), piece), piece}
+	chunkSize := int(min(max(perSecond/10, 1), 1<<20))
+	return &limitedWriter{ctx, w, rate.NewLimiter(rate.Limit(perSecond), chunkSize), chunkSize}
 }
 
 type limitedWriter struct {
-	ctx     context.Context
-	w       io.Writer
-	limiter *rate.Limiter
-	piece   int // maximum bytes per write to w
+	ctx       context.Context
+	w         io.Writer
+	limiter   *rate.Limiter
+	chunkSize int // maximum bytes per write to w
 }
 
 func (l *limitedWriter) Write(b []byte) (written int, err error) {
 	for written < len(b) {
-		next := b[written:min(len(b), written+l.piece)]
+		next := b[written:min(len(b), written+l.chunkSize)]
 		if err := l.limiter.WaitN(l.ctx, len(next)); err != nil {
 			return written, err
 		}

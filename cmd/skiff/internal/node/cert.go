@@ -51,7 +51,7 @@ nodes: anyone who has it can issue certificates.`,
 			Example: "  skiff cert ca --dir certs",
 			RunE: func(*cobra.Command, []string) error {
 				_, pair, err := secure.NewAuthority("Skiff authority", f.lifetime(3650))
-				return f.write(e, "ca", pair, err)
+				return f.writePair(e, "ca", pair, err)
 			},
 		},
 		&cobra.Command{
@@ -63,24 +63,24 @@ nodes: anyone who has it can issue certificates.`,
 						return cli.Usagef("%q is not a host name or an IP address", host)
 					}
 				}
-				a, err := f.authority()
+				ca, err := f.loadCA()
 				if err != nil {
 					return err
 				}
-				pair, err := a.Member(hosts, f.lifetime(365))
-				return f.write(e, hosts[0], pair, err)
+				pair, err := ca.Member(hosts, f.lifetime(365))
+				return f.writePair(e, hosts[0], pair, err)
 			},
 		},
 		&cobra.Command{
 			Use: "client NAME", Short: "Create a client certificate", Args: cobra.ExactArgs(1),
 			Example: "  skiff cert client app --days 90",
 			RunE: func(_ *cobra.Command, args []string) error {
-				a, err := f.authority()
+				ca, err := f.loadCA()
 				if err != nil {
 					return err
 				}
-				pair, err := a.Client(args[0], f.lifetime(365))
-				return f.write(e, args[0], pair, err)
+				pair, err := ca.Client(args[0], f.lifetime(365))
+				return f.writePair(e, args[0], pair, err)
 			},
 		},
 	)
@@ -94,12 +94,12 @@ func (f *certFiles) lifetime(days int) time.Duration {
 	return time.Duration(days) * 24 * time.Hour
 }
 
-func (f *certFiles) names(name string) (cert, key string) {
+func (f *certFiles) paths(name string) (cert, key string) {
 	return filepath.Join(f.dir, name+".pem"), filepath.Join(f.dir, name+"-key.pem")
 }
 
-func (f *certFiles) authority() (*secure.Authority, error) {
-	certFile, keyFile := f.names("ca")
+func (f *certFiles) loadCA() (*secure.Authority, error) {
+	certFile, keyFile := f.paths("ca")
 	cert, err := secure.ReadPEM(certFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%w; create a CA first, with \"skiff cert ca --dir %s\"", err, f.dir)
@@ -115,9 +115,9 @@ func (f *certFiles) authority() (*secure.Authority, error) {
 	return a, nil
 }
 
-// write writes a certificate and its key, and prints the file names. If err is not nil, write
+// writePair writes a certificate and its key, and prints the file names. If err is not nil, write
 // returns it instead.
-func (f *certFiles) write(e *cli.Env, name string, pair secure.Pair, err error) error {
+func (f *certFiles) writePair(e *cli.Env, name string, pair secure.Pair, err error) error {
 	if err != nil {
 		return err
 	}
@@ -130,7 +130,7 @@ func (f *certFiles) write(e *cli.Env, name string, pair secure.Pair, err error) 
 	if f.days < 0 {
 		return cli.Usagef("--days %d is negative", f.days)
 	}
-	certFile, keyFile := f.names(name)
+	certFile, keyFile := f.paths(name)
 	for _, file := range []string{certFile, keyFile} {
 		if _, err := os.Lstat(file); err == nil && !f.replace {
 			return fmt.Errorf("%s exists; use --replace to replace it", file)

@@ -28,7 +28,7 @@ gigabytes. Members keep serving requests.`,
 		}
 		var failed []error
 		for _, m := range stats.Peers {
-			err := c.At(cmd.Context(), m.Address, func(db *skiff.DB) error {
+			err := c.DialPinned(cmd.Context(), m.Address, func(db *skiff.DB) error {
 				return db.WithContext(cmd.Context()).CompactRange(util.Range{})
 			})
 			if err == nil {

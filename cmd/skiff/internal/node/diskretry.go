@@ -43,7 +43,8 @@ func keepServing(ctx context.Context, e *cli.Env, address string, serve func(con
 		begun := time.Now()
 		started, err := serve(ctx)
 		cause := restartableCause(err)
-		if everStarted = everStarted || started; !everStarted || cause == nil || ctx.Err() != nil {
+		everStarted = everStarted || started
+		if !everStarted || cause == nil || ctx.Err() != nil {
 			return err
 		}
 		if time.Since(begun) >= maxRestartBackoff {
@@ -72,9 +73,9 @@ func keepServing(ctx context.Context, e *cli.Env, address string, serve func(con
 // restartableCause returns the cause of err if a restart may fix it: a full or broken disk, a
 // damaged state store, too many open files, or a lack of memory. Otherwise it returns nil.
 func restartableCause(err error) error {
-	for _, disk := range []error{errRepairable, syscall.ENOSPC, syscall.EDQUOT, syscall.EROFS, syscall.EIO, syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM} {
-		if errors.Is(err, disk) {
-			return disk
+	for _, cause := range []error{errRepairable, syscall.ENOSPC, syscall.EDQUOT, syscall.EROFS, syscall.EIO, syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM} {
+		if errors.Is(err, cause) {
+			return cause
 		}
 	}
 	return nil

@@ -14,16 +14,16 @@ const eventBuffer = 1024
 
 // printEvents prints the events of a node as JSON lines until the node stops.
 func printEvents(e *cli.Env, events *skiff.Subscription) {
-	var missed uint64
+	var reported uint64
 	for event := range events.C {
 		if err := PrintEvent(e.Stdout, event); err != nil {
 			fmt.Fprintf(e.Stderr, "skiff: events: %v\n", err)
 			events.Close()
 			return
 		}
-		if now := events.Missed(); now > missed {
-			fmt.Fprintf(e.Stderr, "skiff: events: %d missed\n", now-missed)
-			missed = now
+		if total := events.Missed(); total > reported {
+			fmt.Fprintf(e.Stderr, "skiff: events: %d missed\n", total-reported)
+			reported = total
 		}
 	}
 }

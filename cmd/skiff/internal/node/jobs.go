@@ -14,10 +14,10 @@ import (
 // remoteDialer returns a function that connects to another cluster. The function uses the TLS
 // settings in files or, if files is nil, the node's own settings, security. flag names the flag
 // that sets files, for a hint in errors.
-func remoteDialer(e *cli.Env, security *skiff.TLS, flag string) func(ctx context.Context, nodes []string, files *skiff.TLS) (*skiff.DB, error) {
-	return func(ctx context.Context, nodes []string, files *skiff.TLS) (*skiff.DB, error) {
-		db, _, err := e.Open(ctx, nodes, skiff.DialOptions{TLS: cmp.Or(files, security)})
-		if files == nil {
+func remoteDialer(e *cli.Env, nodeTLS *skiff.TLS, flag string) func(ctx context.Context, nodes []string, remoteTLS *skiff.TLS) (*skiff.DB, error) {
+	return func(ctx context.Context, nodes []string, remoteTLS *skiff.TLS) (*skiff.DB, error) {
+		db, _, err := e.Open(ctx, nodes, skiff.DialOptions{TLS: cmp.Or(remoteTLS, nodeTLS)})
+		if remoteTLS == nil {
 			err = cli.WithOtherCertificate(err, flag)
 		}
 		return db, err
@@ -25,13 +25,13 @@ func remoteDialer(e *cli.Env, security *skiff.TLS, flag string) func(ctx context
 }
 
 // serveLinks runs the links of a node's cluster until ctx is done.
-func serveLinks(ctx context.Context, e *cli.Env, node *skiff.Node, security *skiff.TLS, logger *slog.Logger) error {
-	dial := remoteDialer(e, security, "--partner-cert")
+func serveLinks(ctx context.Context, e *cli.Env, node *skiff.Node, nodeTLS *skiff.TLS, logger *slog.Logger) error {
+	dial := remoteDialer(e, nodeTLS, "--partner-cert")
 	return link.ServePartners(ctx, node, func(ctx context.Context, p link.Partner) (*skiff.DB, error) { return dial(ctx, p.Nodes, p.TLS) }, logger)
 }
 
 // serveMirrors runs the mirrors stored in a node's cluster until ctx is done.
-func serveMirrors(ctx context.Context, e *cli.Env, node *skiff.Node, security *skiff.TLS, logger *slog.Logger) error {
-	dial := remoteDialer(e, security, "--from-cert")
+func serveMirrors(ctx context.Context, e *cli.Env, node *skiff.Node, nodeTLS *skiff.TLS, logger *slog.Logger) error {
+	dial := remoteDialer(e, nodeTLS, "--from-cert")
 	return mirror.ServeStored(ctx, node, func(ctx context.Context, m mirror.Stored) (*skiff.DB, error) { return dial(ctx, m.Nodes, m.TLS) }, logger)
 }

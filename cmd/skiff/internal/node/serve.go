@@ -117,20 +117,20 @@ Until then, warnings name the nodes that this node is waiting for.`,
 	var tls skiff.TLS
 	cli.AddTLSFlags(flags, &tls)
 	insecure := flags.Bool("insecure", false, "allow a non-loopback address without TLS")
-	h, api := daemon.AddHTTPFlags(flags), daemon.AddAPIFlags(flags)
+	httpOptions, api := daemon.AddHTTPFlags(flags), daemon.AddAPIFlags(flags)
 	addDeprecatedFlags(e, flags, &o)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var level slog.Level
 		if err := level.UnmarshalText([]byte(logLevel.Value)); err != nil {
 			return err
 		}
-		security, err := cli.TLSOptions(&tls, false)
+		tlsOptions, err := cli.TLSOptions(&tls, false)
 		if err != nil {
 			return err
 		}
-		o.TLS = security
+		o.TLS = tlsOptions
 		address := args[0]
-		announced := announcedNames(o.Join)
+		mdnsNames := announcedNames(o.Join)
 		if o.Join, o.Discover, err = sources.Split(o.Join); err != nil {
 			return cli.Usagef("%w", err)
 		}
@@ -142,10 +142,10 @@ Until then, warnings name the nodes that this node is waiting for.`,
 		if err := checkExposure(address, o, *insecure); err != nil {
 			return err
 		}
-		if err := h.CheckExposure(o.TLS != nil || *insecure); err != nil {
+		if err := httpOptions.CheckExposure(o.TLS != nil || *insecure); err != nil {
 			return err
 		}
-		if err := h.CheckHosts(); err != nil {
+		if err := httpOptions.CheckHosts(); err != nil {
 			return err
 		}
 		if err := api.Check(&o, len(groups) > 0, *insecure); err != nil {
@@ -163,28 +163,28 @@ Until then, warnings name the nodes that this node is waiting for.`,
 		defer announcing.Wait()
 		ctx, cancel := context.WithCancel(cmd.Context())
 		defer cancel()
-		for _, name := range announced {
+		for _, name := range mdnsNames {
 			announcing.Go(func() { announce(ctx, e, name, address) })
 		}
 		s := nodeServer{e: e, address: address, options: o, tls: o.TLS, events: events}
 		if len(groups) > 0 {
-			return daemon.RetryDuringBoot(ctx, e, o.TLS, address, func() error { return serveGroups(ctx, s, groups, h) })
+			return daemon.RetryDuringBoot(ctx, e, o.TLS, address, func() error { return serveGroups(ctx, s, groups, httpOptions) })
 		}
-		return daemon.RetryDuringBoot(ctx, e, o.TLS, address, func() error { return serveNode(ctx, s, h, api) })
+		return daemon.RetryDuringBoot(ctx, e, o.TLS, address, func() error { return serveNode(ctx, s, httpOptions, api) })
 	}
 	return cmd
 }
 
 // serveNode runs one node, and restarts it after disk failures. The --http server runs throughout.
-func serveNode(ctx context.Context, s nodeServer, h *daemon.HTTPOptions, api *daemon.APIOptions) (err error) {
+func serveNode(ctx context.Context, s nodeServer, httpOptions *daemon.HTTPOptions, api *daemon.APIOptions) (err error) {
 	if _, err := skiff.New(s.address, s.options); err != nil {
 		return err // validate the options before opening a port
 	}
-	s.monitor = &monitor{handlerOf: h.Handler}
+	s.monitor = &monitor{handlerOf: httpOptions.Handler}
 	s.publish = func(node *skiff.Node) (func() error, error) { return api.Publish(s.e, s.tls, node) }
-	s.ready = func() { daemon.NotifyService(s.e, daemon.ServiceReady) }
-	s.stopping = func() { daemon.NotifyService(s.e, daemon.ServiceStopping) }
-	server, err := h.Listen(s.e, s.monitor, s.tls)
+	s.notifyReady = func() { daemon.NotifyService(s.e, daemon.ServiceReady) }
+	s.notifyStopping = func() { daemon.NotifyService(s.e, daemon.ServiceStopping) }
+	server, err := httpOptions.Listen(s.e, s.monitor, s.tls)
 	if err != nil {
 		return err
 	}
@@ -249,9 +249,9 @@ type nodeServer struct {
 	replicated bool // the cluster had other members during the node's latest run
 	monitor    *monitor
 	// publish exposes one run of the node, for example by the HTTP API, until the caller calls end.
-	publish func(*skiff.Node) (end func() error, err error)
-	// ready and stopping notify the service manager. They may be called several times.
-	ready, stopping func()
+	publish func(*skiff.Node) (unpublish func() error, err error)
+	// notifyReady and stopping notify the service manager. They may be called several times.
+	notifyReady, notifyStopping func()
 }
 
 // serve runs a node until ctx is done or the node fails. It reports whether the node started.
@@ -261,12 +261,12 @@ func (s *nodeServer) serve(ctx context.Context) (started bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	report := s.monitor.prepare(node)
-	end, err := s.publish(node)
+	makeCurrent := s.monitor.prepare(node)
+	unpublish, err := s.publish(node)
 	if err != nil {
 		return false, errors.Join(err, node.Stop(ctx)) // never started, but Stop closes its subscriptions
 	}
-	defer func() { err = errors.Join(err, end()) }()
+	defer func() { err = errors.Join(err, unpublish()) }()
 	if s.events {
 		var printer sync.WaitGroup
 		subscription := node.Subscribe(eventBuffer)
@@ -284,21 +284,21 @@ func (s *nodeServer) serve(ctx context.Context) (started bool, err error) {
 	case err != nil:
 		return false, err
 	}
-	report()
+	makeCurrent()
 	s.replicated = len(node.Stats().Peers) > 1
 	if o.AwaitJoin {
 		fmt.Fprintf(e.Stderr, "waiting %s\n", node.Address())
 	}
-	linking, endLinks := context.WithCancel(ctx)
-	var links sync.WaitGroup
-	links.Go(func() { _ = serveLinks(linking, e, node, s.tls, o.Logger) }) // both return when linking is canceled
-	links.Go(func() { _ = serveMirrors(linking, e, node, s.tls, o.Logger) })
-	err = s.watch(ctx, node)
+	jobsCtx, cancelJobs := context.WithCancel(ctx)
+	var jobs sync.WaitGroup
+	jobs.Go(func() { _ = serveLinks(jobsCtx, e, node, s.tls, o.Logger) }) // both return when linking is canceled
+	jobs.Go(func() { _ = serveMirrors(jobsCtx, e, node, s.tls, o.Logger) })
+	err = s.superviseNode(ctx, node)
 	if ctx.Err() != nil {
-		s.stopping()
+		s.notifyStopping()
 	}
-	endLinks()
-	links.Wait()
+	cancelJobs()
+	jobs.Wait()
 	stopCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 	defer cancel()
 	return true, errors.Join(err, node.Stop(stopCtx))
@@ -323,19 +323,21 @@ func waitReady(ctx context.Context, e *cli.Env, node *skiff.Node) error {
 	}
 }
 
-// watch prints the "ready" line once the node is ready, and then waits. It returns nil when ctx is
+// superviseNode prints the "ready" line once the node is ready, and then waits. It returns nil when ctx is
 // done or the node is removed from its cluster, and an error when the node fails.
-func (s *nodeServer) watch(ctx context.Context, node *skiff.Node) error {
+func (s *nodeServer) superviseNode(ctx context.Context, node *skiff.Node) error {
 	e := s.e
-	starting, started := context.WithCancel(ctx)
+	startupCtx, cancelStartup := context.WithCancel(ctx)
 	var catchingUp sync.WaitGroup
-	catchingUp.Go(func() { daemon.WhileCatchingUp(starting, node, func() { daemon.NotifyService(e, daemon.ServiceSlow) }) })
+	catchingUp.Go(func() {
+		daemon.WhileCatchingUp(startupCtx, node, func() { daemon.NotifyService(e, daemon.ServiceExtendTimeout) })
+	})
 	err := waitReady(ctx, e, node)
-	started()
+	cancelStartup()
 	catchingUp.Wait()
 	if err == nil {
 		fmt.Fprintf(e.Stderr, "ready %s\n", node.Address())
-		s.ready()
+		s.notifyReady()
 		err = s.awaitStop(ctx, node)
 	}
 	if errors.Is(err, skiff.ErrDiverged) {

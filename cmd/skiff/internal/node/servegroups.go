@@ -58,18 +58,18 @@ type groupServer struct {
 // serveGroups runs one node per group, all on one port. common holds the settings that all groups
 // share. It returns when ctx is done, or when every group's node has been removed from its cluster
 // or has failed permanently. The error joins the errors of all failed groups.
-func serveGroups(ctx context.Context, common nodeServer, names []string, h *daemon.HTTPOptions) (err error) {
+func serveGroups(ctx context.Context, common nodeServer, names []string, httpOptions *daemon.HTTPOptions) (err error) {
 	o := common.options
 	network, err := skiff.NewNetwork(common.address, groupopts.Network(o))
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, network.Close()) }()
-	groups := newGroupServers(common, network, names, h.WebUI)
+	groups := newGroupServers(common, network, names, httpOptions.WebUI)
 	if _, err := skiff.New(groups[0].address, groups[0].options); err != nil {
 		return err // a wrong option is reported once, not for each group
 	}
-	server, err := h.Listen(common.e, groupsHandler(h, groups), o.TLS)
+	server, err := httpOptions.Listen(common.e, groupsHandler(httpOptions, groups), o.TLS)
 	if err != nil {
 		return err
 	}
@@ -81,7 +81,8 @@ func serveGroups(ctx context.Context, common nodeServer, names []string, h *daem
 	var running sync.WaitGroup
 	for i, g := range groups {
 		running.Go(func() {
-			if errs[i] = g.run(ctx); descriptors.Exhausted(errs[i]) {
+			errs[i] = g.run(ctx)
+			if descriptors.Exhausted(errs[i]) {
 				stop() // too few file descriptors for this many groups
 			}
 		})
@@ -94,7 +95,7 @@ func serveGroups(ctx context.Context, common nodeServer, names []string, h *daem
 func newGroupServers(common nodeServer, network *skiff.Network, names []string, webUI func(*skiff.Node) http.Handler) []*groupServer {
 	var unready atomic.Int64
 	unready.Store(int64(len(names)))
-	common.stopping = sync.OnceFunc(func() { daemon.NotifyService(common.e, daemon.ServiceStopping) })
+	common.notifyStopping = sync.OnceFunc(func() { daemon.NotifyService(common.e, daemon.ServiceStopping) })
 	groups := make([]*groupServer, len(names))
 	for i, name := range names {
 		g := &groupServer{nodeServer: common, name: name}
@@ -104,7 +105,7 @@ func newGroupServers(common nodeServer, network *skiff.Network, names []string, 
 			g.node.Store(node)
 			return func() error { g.node.Store(nil); return nil }, nil
 		}
-		g.ready = sync.OnceFunc(func() {
+		g.notifyReady = sync.OnceFunc(func() {
 			if unready.Add(-1) == 0 {
 				daemon.NotifyService(g.e, daemon.ServiceReady)
 			}
@@ -122,13 +123,13 @@ func (g *groupServer) run(ctx context.Context) error {
 		if ctx.Err() == nil {
 			fmt.Fprintf(g.e.Stderr, "failed %s: %v\n", g.address, err)
 			g.failed.Store(true)
-			g.ready() // so that this group does not block readiness
+			g.notifyReady() // so that this group does not block readiness
 		}
 		return fmt.Errorf("group %s: %w", g.name, err)
 	}
 	if alreadyRemoved || ctx.Err() == nil {
 		g.removed.Store(true)
-		g.ready()
+		g.notifyReady()
 	}
 	if alreadyRemoved {
 		fmt.Fprintf(g.e.Stderr, "removed %s: %v\n", g.address, err)
@@ -153,12 +154,12 @@ func groupsHandler(o *daemon.HTTPOptions, groups []*groupServer) http.Handler {
 	addGroupUIs(private, groups)
 	for path, probe := range daemon.Probes {
 		mux.HandleFunc(path, func(w http.ResponseWriter, _ *http.Request) {
-			all, lines := true, make([]string, len(groups))
+			allOK, lines := true, make([]string, len(groups))
 			for i, g := range groups {
 				ok, line := g.probe(probe)
-				all, lines[i] = all && ok, g.name+": "+line
+				allOK, lines[i] = allOK && ok, g.name+": "+line
 			}
-			daemon.AnswerProbe(w, all, strings.Join(lines, "\n"))
+			daemon.AnswerProbe(w, allOK, strings.Join(lines, "\n"))
 		})
 	}
 	return mux

@@ -34,7 +34,7 @@ standard input.`,
 	}
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		s := &clusterShell{outer: e, flags: cmd, client: c}
+		s := &clusterShell{outer: e, shellCmd: cmd, client: c}
 		if err := c.Session(cmd.Context(), func(*skiff.DB) error { return nil }); err != nil {
 			return err
 		}
@@ -49,17 +49,17 @@ standard input.`,
 
 // clusterShell runs command lines on a running cluster.
 type clusterShell struct {
-	outer    *cli.Env
-	flags    *cobra.Command // the shell command, whose flags apply to all commands
-	client   *cli.Client
-	stdin    io.Reader         // standard input for commands
-	terminal liner.ModeApplier // terminal mode to restore for commands; nil for a script
+	outer        *cli.Env
+	shellCmd     *cobra.Command // the shell command, whose flags apply to all commands
+	client       *cli.Client
+	stdin        io.Reader         // standard input for commands
+	terminalMode liner.ModeApplier // terminal mode to restore for commands; nil for a script
 }
 
 // runInteractive prompts for commands until the user quits.
 func (s *clusterShell) runInteractive(ctx context.Context) error {
 	var err error
-	if s.terminal, err = liner.TerminalMode(); err != nil {
+	if s.terminalMode, err = liner.TerminalMode(); err != nil {
 		return err
 	}
 	s.stdin = s.outer.Stdin
@@ -81,31 +81,31 @@ func (s *clusterShell) run(ctx context.Context, line string) error {
 	if len(words) == 0 {
 		return nil
 	}
-	if s.terminal != nil {
-		prompting, err := liner.TerminalMode()
+	if s.terminalMode != nil {
+		promptMode, err := liner.TerminalMode()
 		if err != nil {
 			return err
 		}
-		defer func() { _ = prompting.ApplyMode() }() // the next prompt reports any error
-		if err := s.terminal.ApplyMode(); err != nil {
+		defer func() { _ = promptMode.ApplyMode() }() // the next prompt reports any error
+		if err := s.terminalMode.ApplyMode(); err != nil {
 			return err
 		}
 	}
 	out := &lineTerminator{to: s.outer.Stdout}
-	e := s.env(out)
-	if s.terminal != nil {
+	e := s.newEnv(out)
+	if s.terminalMode != nil {
 		e.Stdout = s.outer.Stdout // on a terminal, commands print the final newline themselves
 	}
-	_, err = execute(ctx, e, s.rootOf(e), words)
+	_, err = execute(ctx, e, s.commandTree(e), words)
 	e.FlushLogs()
-	return errors.Join(err, out.end())
+	return errors.Join(err, out.terminateLine())
 }
 
-func (s *clusterShell) newRootCmd() *cobra.Command { return s.rootOf(s.env(io.Discard)) }
+func (s *clusterShell) newRootCmd() *cobra.Command { return s.commandTree(s.newEnv(io.Discard)) }
 
-// rootOf returns the command tree of the shell: all commands except demo, serve and shell, plus
+// commandTree returns the command tree of the shell: all commands except demo, serve and shell, plus
 // quit.
-func (s *clusterShell) rootOf(e *cli.Env) *cobra.Command {
+func (s *clusterShell) commandTree(e *cli.Env) *cobra.Command {
 	root := newRootCmd(e)
 	for _, cmd := range root.Commands() {
 		if slices.Contains([]string{"demo", "serve", "shell"}, cmd.Name()) {
@@ -118,7 +118,7 @@ func (s *clusterShell) rootOf(e *cli.Env) *cobra.Command {
 	return root
 }
 
-func (s *clusterShell) env(stdout io.Writer) *cli.Env {
+func (s *clusterShell) newEnv(stdout io.Writer) *cli.Env {
 	return &cli.Env{Stdin: s.stdin, Stdout: stdout, Stderr: s.outer.Stderr, Getenv: s.getenv, Open: s.outer.Open}
 }
 
@@ -133,7 +133,7 @@ func (s *clusterShell) getenv(name string) string {
 	if name == "SKIFF_NODES" {
 		flag = "node"
 	}
-	if f := s.flags.Flag(flag); isSetting && f != nil && f.Changed {
+	if f := s.shellCmd.Flag(flag); isSetting && f != nil && f.Changed {
 		return f.Value.String()
 	}
 	return s.outer.Getenv(name)
@@ -142,19 +142,19 @@ func (s *clusterShell) getenv(name string) string {
 // lineTerminator adds a missing newline after the output of a command in a script, so that the next
 // command's output starts on a new line. Values need not end with a newline.
 type lineTerminator struct {
-	to   io.Writer
-	open bool // the output so far does not end with a newline
+	to      io.Writer
+	midLine bool // the output so far does not end with a newline
 }
 
 func (l *lineTerminator) Write(b []byte) (int, error) {
 	if len(b) > 0 {
-		l.open = !bytes.HasSuffix(b, []byte("\n"))
+		l.midLine = !bytes.HasSuffix(b, []byte("\n"))
 	}
 	return l.to.Write(b)
 }
 
-func (l *lineTerminator) end() error {
-	if !l.open {
+func (l *lineTerminator) terminateLine() error {
+	if !l.midLine {
 		return nil
 	}
 	_, err := l.to.Write([]byte("\n"))

@@ -65,13 +65,13 @@ runs a short tour: write, kill the leader, read, restart, compare checksums.`,
 	cli.AddTLSFlags(cmd.Flags(), &tls)
 	cmd.Flags().BoolVar(&o.keepGoing, "keep-going", false, "continue after a failed command in a script")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		security, err := cli.TLSOptions(&tls, false)
+		tlsOptions, err := cli.TLSOptions(&tls, false)
 		if err != nil {
 			return err
 		}
 		o.tour = o.script == "" && *dir == ""
 		return withDemoDir(*dir, func(dir string) error {
-			return demo(cmd.Context(), e, dir, security, o)
+			return demo(cmd.Context(), e, dir, tlsOptions, o)
 		})
 	}
 	return cmd
@@ -124,12 +124,12 @@ func demo(ctx context.Context, e *cli.Env, dir string, tls *skiff.TLS, o demoOpt
 
 // runScript runs the commands of a script.
 func runScript(ctx context.Context, e *cli.Env, r runner, in *cli.Lines, keepGoing bool) error {
-	var first error
-	for first == nil || keepGoing {
+	var firstErr error
+	for firstErr == nil || keepGoing {
 		line, err := in.Next()
 		switch {
 		case errors.Is(err, io.EOF):
-			return first
+			return firstErr
 		case err != nil:
 			return err
 		}
@@ -137,15 +137,15 @@ func runScript(ctx context.Context, e *cli.Env, r runner, in *cli.Lines, keepGoi
 		err = r.run(ctx, string(line))
 		switch {
 		case errors.Is(err, errQuit):
-			return first
+			return firstErr
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case err != nil:
 			fmt.Fprintf(e.Stderr, "skiff: %s:%d: %s\n", in.Name, in.Number, strings.Join(cli.Messages(err), "; "))
-			if first == nil {
-				first = cli.AlreadyReported(err)
+			if firstErr == nil {
+				firstErr = cli.AlreadyReported(err)
 			}
 		}
 	}
-	return first
+	return firstErr
 }

@@ -33,9 +33,9 @@ type demoNode struct {
 	address string
 	options skiff.Options
 
-	changing sync.Mutex                 // held while the node stops or starts
-	current  atomic.Pointer[skiff.Node] // replaced on each start
-	killed   atomic.Bool
+	lifecycleMu sync.Mutex                 // held while the node stops or starts
+	current     atomic.Pointer[skiff.Node] // replaced on each start
+	killed      atomic.Bool
 }
 
 // Node returns the node of the latest start, which may have been killed.
@@ -116,16 +116,16 @@ func (n *demoNode) start(ctx context.Context) error {
 
 // kill stops the node like a crash, without a leadership transfer.
 func (n *demoNode) kill() error {
-	n.changing.Lock()
-	defer n.changing.Unlock()
+	n.lifecycleMu.Lock()
+	defer n.lifecycleMu.Unlock()
 	n.killed.Store(true)
 	return n.Node().Stop(canceledContext())
 }
 
 // restart starts the node if it was killed.
 func (n *demoNode) restart(ctx context.Context) error {
-	n.changing.Lock()
-	defer n.changing.Unlock()
+	n.lifecycleMu.Lock()
+	defer n.lifecycleMu.Unlock()
 	if !n.killed.Load() {
 		return nil
 	}
@@ -155,8 +155,8 @@ func canceledContext() context.Context {
 // leader waits until any node knows a leader, and returns the leader. It asks all nodes
 // concurrently, since some may be partitioned from the leader.
 func (c *DemoCluster) leader(ctx context.Context) (*demoNode, error) {
-	ctx, found := context.WithCancel(ctx)
-	defer found()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	var leader atomic.Pointer[demoNode]
 	errs := make([]error, len(c.nodes))
 	var asking sync.WaitGroup
@@ -168,9 +168,9 @@ func (c *DemoCluster) leader(ctx context.Context) (*demoNode, error) {
 			if errs[i] = n.Node().WaitReady(ctx); errs[i] != nil {
 				return
 			}
-			if l := c.at(n.Node().Leader()); l != nil {
+			if l := c.nodeAt(n.Node().Leader()); l != nil {
 				leader.Store(l)
-				found()
+				cancel()
 			}
 		})
 	}
@@ -181,8 +181,8 @@ func (c *DemoCluster) leader(ctx context.Context) (*demoNode, error) {
 	return nil, cmp.Or(append(errs, skiff.ErrNoLeader)...)
 }
 
-// at returns the node at an address, or nil.
-func (c *DemoCluster) at(address string) *demoNode {
+// nodeAt returns the node at an address, or nil.
+func (c *DemoCluster) nodeAt(address string) *demoNode {
 	for _, n := range c.nodes {
 		if n.address == address {
 			return n

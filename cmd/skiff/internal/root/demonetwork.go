@@ -25,24 +25,24 @@ type demoNetwork struct {
 }
 
 // Cuts implements console.Playground.
-func (l *demoNetwork) Cuts() [][2]int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return slices.Collect(maps.Keys(l.cut))
+func (n *demoNetwork) Cuts() [][2]int {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return slices.Collect(maps.Keys(n.cut))
 }
 
 // Cut implements console.Playground.
-func (l *demoNetwork) Cut(a, b int, cut bool) {
-	line := [2]int{a, b}
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (n *demoNetwork) Cut(a, b int, cut bool) {
+	link := [2]int{a, b}
+	n.mu.Lock()
+	defer n.mu.Unlock()
 	if !cut {
-		delete(l.cut, line)
+		delete(n.cut, link)
 		return
 	}
-	l.cut[line] = true
-	for c := range l.open {
-		if c.link == line {
+	n.cut[link] = true
+	for c := range n.open {
+		if c.link == link {
 			_ = c.Conn.Close() // both nodes notice the close
 		}
 	}

@@ -42,14 +42,14 @@ const inputNoticeDelay = time.Second
 // awaitInput waits for the first byte of standard input, or EOF. After inputNoticeDelay, it starts
 // the web UI, and prints a notice to standard error. The caller must call stop.
 func (s *shell) awaitInput(in *bufio.Reader, hasTour bool) (stop func() error) {
-	begun := make(chan struct{})
+	hasInput := make(chan struct{})
 	go func() {
-		defer close(begun)
+		defer close(hasInput)
 		_, _ = in.Peek(1) // a pipe returns its error again to the next read
 	}()
 	defer s.failOverIfKilled()
 	select {
-	case <-begun:
+	case <-hasInput:
 		return func() error { return nil }
 	case <-time.After(inputNoticeDelay):
 	}
@@ -62,6 +62,6 @@ func (s *shell) awaitInput(in *bufio.Reader, hasTour bool) (stop func() error) {
 		hint += "; close the input for a short tour"
 	}
 	fmt.Fprintf(s.outer.Stderr, "skiff: waiting for commands on standard input (%s). Web UI: %s\n", hint, url)
-	<-begun
+	<-hasInput
 	return stop
 }

@@ -34,7 +34,7 @@ func (p demoPlayground) Start(ctx context.Context, i int) error { return p.nodes
 
 // ServeDemo serves the web UI of a demo until the caller calls end. It listens on loopback, unless
 // SKIFF_DEMO_HTTP sets another host:port, which is necessary in a container.
-func ServeDemo(e *cli.Env, c *DemoCluster) (url string, end func() error, err error) {
+func ServeDemo(e *cli.Env, c *DemoCluster) (url string, stop func() error, err error) {
 	l, err := net.Listen("tcp", cmp.Or(e.Getenv("SKIFF_DEMO_HTTP"), "127.0.0.1:0"))
 	if err != nil {
 		return "", nil, fmt.Errorf("serve the web UI (SKIFF_DEMO_HTTP sets its host:port): %w", err)
@@ -48,8 +48,8 @@ func ServeDemo(e *cli.Env, c *DemoCluster) (url string, end func() error, err er
 	go func() { served <- server.Serve(l) }()
 	return "http://" + address, func() error {
 		err := server.Close()
-		if stopped := <-served; !errors.Is(stopped, http.ErrServerClosed) {
-			err = errors.Join(err, stopped)
+		if serveErr := <-served; !errors.Is(serveErr, http.ErrServerClosed) {
+			err = errors.Join(err, serveErr)
 		}
 		return err
 	}, nil

@@ -103,7 +103,7 @@ func addHelp(root *cobra.Command) {
 		&cobra.Command{Use: "exit-codes", Short: "Exit codes", Long: exitCodesHelp},
 		&cobra.Command{Use: "json", Short: "JSON output, and errors in JSON", Long: jsonHelp},
 	)
-	ofCommand := root.HelpFunc()
+	defaultHelp := root.HelpFunc()
 	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
 		switch {
 		case cmd == root:
@@ -111,13 +111,13 @@ func addHelp(root *cobra.Command) {
 		case cmd.Parent() == root && cmd.Name() == "commands":
 			printCommands(root)
 		default:
-			ofCommand(cmd, args)
+			defaultHelp(cmd, args)
 		}
 	})
 }
 
-// checkTopics makes "skiff help" fail for an argument that is neither a command nor a topic.
-func checkTopics(root *cobra.Command) {
+// rejectUnknownHelpTopics makes "skiff help" fail for an argument that is neither a command nor a topic.
+func rejectUnknownHelpTopics(root *cobra.Command) {
 	root.InitDefaultHelpCmd()
 	for _, c := range root.Commands() {
 		if c.Name() == "help" {

@@ -41,10 +41,10 @@ func suggestCommands(root *cobra.Command) {
 // explainUsage rewrites a command line parsing error so that it says what to type instead.
 func explainUsage(cmd *cobra.Command, err error) error {
 	text := err.Error()
-	surplus := regexp.MustCompile(`^unknown command (".*") for `).FindStringSubmatch(text)
-	dashed := regexp.MustCompile(`^unknown shorthand flag: .* in (-.+)`).FindStringSubmatch(text)
-	isValue := dashed != nil && (dashed[1][1] >= '0' && dashed[1][1] <= '9' || strings.Contains(cmd.Use, "VALUE") && cmd.Flags().NArg() == 1)
-	count := regexp.MustCompile(`^(?:accepts|requires) .* arg\(s\), (?:only )?received (\d+)$`).FindStringSubmatch(text)
+	extraArg := regexp.MustCompile(`^unknown command (".*") for `).FindStringSubmatch(text)
+	dashArg := regexp.MustCompile(`^unknown shorthand flag: .* in (-.+)`).FindStringSubmatch(text)
+	isValue := dashArg != nil && (dashArg[1][1] >= '0' && dashArg[1][1] <= '9' || strings.Contains(cmd.Use, "VALUE") && cmd.Flags().NArg() == 1)
+	argCount := regexp.MustCompile(`^(?:accepts|requires) .* arg\(s\), (?:only )?received (\d+)$`).FindStringSubmatch(text)
 	switch {
 	case text == "unknown flag: --prefix" && strings.Contains(cmd.Use, "PREFIX"):
 		return fmt.Errorf("'%s' takes PREFIX as an argument, without --prefix", cmd.CommandPath())
@@ -55,17 +55,17 @@ func explainUsage(cmd *cobra.Command, err error) error {
 		for _, word := range cmd.Flags().Args() {
 			line += " " + cli.ShellWord(word)
 		}
-		return fmt.Errorf("%w; arguments that begin with - come after --, as in: %s -- %s", err, line, cli.ShellWord(dashed[1]))
-	case count != nil && cmd.HasParent():
-		return fmt.Errorf("got %s arguments, want: %s %s", count[1], cmd.Parent().CommandPath(), cmd.Use)
+		return fmt.Errorf("%w; arguments that begin with - come after --, as in: %s -- %s", err, line, cli.ShellWord(dashArg[1]))
+	case argCount != nil && cmd.HasParent():
+		return fmt.Errorf("got %s arguments, want: %s %s", argCount[1], cmd.Parent().CommandPath(), cmd.Use)
 	case strings.Contains(text, "missing unit in duration"):
 		return fmt.Errorf("%w; a duration needs a unit, as in 5s or 10m", err)
 	case strings.Contains(text, didYouMean):
 		return errors.New(synonymsFirst(text))
-	case surplus != nil && cmd.HasParent() && !cmd.HasSubCommands() && cmd.Flag("prefix") != nil:
-		return fmt.Errorf("'%s' takes no argument %s; for the keys that begin with it, use --prefix", cmd.CommandPath(), surplus[1])
-	case surplus != nil && cmd.HasParent() && !cmd.HasSubCommands():
-		return fmt.Errorf("'%s' takes no argument %s", cmd.CommandPath(), surplus[1])
+	case extraArg != nil && cmd.HasParent() && !cmd.HasSubCommands() && cmd.Flag("prefix") != nil:
+		return fmt.Errorf("'%s' takes no argument %s; for the keys that begin with it, use --prefix", cmd.CommandPath(), extraArg[1])
+	case extraArg != nil && cmd.HasParent() && !cmd.HasSubCommands():
+		return fmt.Errorf("'%s' takes no argument %s", cmd.CommandPath(), extraArg[1])
 	}
 	return err
 }
@@ -78,14 +78,14 @@ const didYouMean = "Did you mean this?\n"
 func synonymsFirst(text string) string {
 	problem, list, _ := strings.Cut(text, didYouMean)
 	typed := strings.Split(problem, `"`)[1]
-	similar := func(name string) int {
+	rank := func(name string) int {
 		if slices.Contains(commandSynonyms[name], typed) {
 			return 0
 		}
 		return 1
 	}
 	names := strings.Fields(list)
-	slices.SortStableFunc(names, func(a, b string) int { return similar(a) - similar(b) })
+	slices.SortStableFunc(names, func(a, b string) int { return rank(a) - rank(b) })
 	return problem + didYouMean + "\t" + strings.Join(names, "\n\t") + "\n"
 }
 

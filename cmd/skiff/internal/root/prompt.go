@@ -16,11 +16,11 @@ import (
 
 // runInteractive serves the web UI, and runs the commands that the user types.
 func (s *shell) runInteractive(ctx context.Context) (err error) {
-	url, end, err := ServeDemo(s.outer, s.cluster)
+	url, stopWebUI, err := ServeDemo(s.outer, s.cluster)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, end()) }()
+	defer func() { err = errors.Join(err, stopWebUI()) }()
 	s.welcome(url)
 	return runInteractive(ctx, s.outer, s)
 }
@@ -91,11 +91,11 @@ func completeLine(r runner, line string) []string {
 	if len(words) == 0 || strings.HasSuffix(line, " ") {
 		words = append(words, "")
 	}
-	begun := words[len(words)-1]
+	partial := words[len(words)-1]
 	var lines []string
 	for _, candidate := range completeWords(r, words) {
-		if strings.HasPrefix(candidate, begun) {
-			lines = append(lines, strings.TrimSuffix(line, begun)+candidate+" ")
+		if strings.HasPrefix(candidate, partial) {
+			lines = append(lines, strings.TrimSuffix(line, partial)+candidate+" ")
 		}
 	}
 	return lines

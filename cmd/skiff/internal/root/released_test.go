@@ -106,7 +106,7 @@ func offeredSettings(t *testing.T) (lines []string) {
 			t.Fatal(err)
 		}
 	}
-	if _, err := cli.NewClient(&cli.Env{Getenv: getenv}, &cobra.Command{}, cli.RequestTimeout).Complete(skiff.DialOptions{}); err != nil {
+	if _, err := cli.NewClient(&cli.Env{Getenv: getenv}, &cobra.Command{}, cli.RequestTimeout).CompleteOptions(skiff.DialOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	c := clitest.Single(t)

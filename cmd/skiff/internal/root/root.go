@@ -44,18 +44,18 @@ func Run(ctx context.Context, e *cli.Env, args []string) int {
 
 // execute runs the command in args. Errors before the command itself runs are usage errors.
 func execute(ctx context.Context, e *cli.Env, root *cobra.Command, args []string) (*cobra.Command, error) {
-	reached := false
-	noteReached(root, &reached)
+	ranCommand := false
+	trackRunE(root, &ranCommand)
 	root.SetIn(e.Stdin)
 	root.SetOut(e.Stdout)
 	root.SetErr(e.Stderr)
 	root.SetArgs(args)
-	checkTopics(root)
+	rejectUnknownHelpTopics(root)
 	cli.AcceptDays(root)
 	cmd, err := root.ExecuteContextC(ctx)
 	var invalid *skiff.OptionError
 	switch {
-	case err != nil && !reached:
+	case err != nil && !ranCommand:
 		err = cli.Usagef("%w", explainUsage(cmd, err))
 	case errors.As(err, &invalid):
 		err = cli.Usagef("%w", errors.New(strings.Replace(err.Error(), invalid.Error(), optionErrorText(cmd, invalid), 1)))
@@ -63,13 +63,13 @@ func execute(ctx context.Context, e *cli.Env, root *cobra.Command, args []string
 	return cmd, err
 }
 
-func noteReached(cmd *cobra.Command, reached *bool) {
+func trackRunE(cmd *cobra.Command, ranCommand *bool) {
 	for _, c := range cmd.Commands() {
-		noteReached(c, reached)
+		trackRunE(c, ranCommand)
 	}
 	if runE := cmd.RunE; runE != nil {
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
-			*reached = true
+			*ranCommand = true
 			return runE(cmd, args)
 		}
 	}

@@ -51,7 +51,7 @@ func (s *shell) getenv(name string) string {
 // addresses.
 func (s *shell) open(ctx context.Context, nodes []string, o skiff.DialOptions) (*skiff.DB, func(), error) {
 	for _, address := range nodes {
-		n := s.cluster.at(address)
+		n := s.cluster.nodeAt(address)
 		if n == nil {
 			return cli.Dial(ctx, nodes, o)
 		}
@@ -88,9 +88,9 @@ func (s *shell) run(ctx context.Context, line string) error {
 func (s *shell) execute(ctx context.Context, words []string) error {
 	root := s.newRootCmd()
 	_, err := execute(ctx, s.inner, root, words)
-	if _, _, unknown := root.Find(words); unknown != nil {
-		if other, _, elsewhere := newRootCmd(s.inner).Find(words); elsewhere == nil {
-			return cli.Usagef("'%s' is not in the demo: run it in another shell", other.CommandPath())
+	if _, _, demoErr := root.Find(words); demoErr != nil {
+		if fullCmd, _, fullErr := newRootCmd(s.inner).Find(words); fullErr == nil {
+			return cli.Usagef("'%s' is not in the demo: run it in another shell", fullCmd.CommandPath())
 		}
 	}
 	return err

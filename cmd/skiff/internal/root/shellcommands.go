@@ -39,7 +39,7 @@ func (s *shell) printNodes(format string) error {
 		rows = append(rows, nodeRow{n.number, n.address, n.Node().State(), n == s.current})
 	}
 	return cli.PrintRows(s.inner.Stdout, format, rows, "NODE\tADDRESS\tSTATE\tCURRENT", func(r nodeRow) string {
-		return fmt.Sprintf("%d\t%s\t%s\t%s", r.Number, r.Address, r.State, yes(r.Current))
+		return fmt.Sprintf("%d\t%s\t%s\t%s", r.Number, r.Address, r.State, yesOrEmpty(r.Current))
 	})
 }
 
@@ -214,7 +214,7 @@ func (s *shell) completeNode(_ *cobra.Command, args []string, _ string) ([]strin
 	return s.cluster.names(), cobra.ShellCompDirectiveNoFileComp
 }
 
-func yes(b bool) string {
+func yesOrEmpty(b bool) string {
 	if b {
 		return "yes"
 	}

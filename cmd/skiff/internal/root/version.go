@@ -27,7 +27,7 @@ archive"; for "go run", add -buildvcs=true. It is unknown in a linked git
 worktree, in a plain copy of the files, and with -buildvcs=false (see "go env
 GOFLAGS"). To set it in those cases:
 
-  ` + setCommit,
+  ` + buildWithCommit,
 		Example: `  skiff version -o json`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -46,7 +46,7 @@ GOFLAGS"). To set it in those cases:
 				}{skiff.Version, runtime.Version(), platform, commit})
 			}
 			if commit == "" {
-				fmt.Fprintf(e.Stderr, "this build does not have its commit; to name it: %s\n", setCommit)
+				fmt.Fprintf(e.Stderr, "this build does not have its commit; to name it: %s\n", buildWithCommit)
 			}
 			_, err = fmt.Fprintf(e.Stdout, "skiff %s %s %s commit %s\n", skiff.Version, runtime.Version(), platform, cmp.Or(commit, "unknown"))
 			return err
@@ -54,10 +54,10 @@ GOFLAGS"). To set it in those cases:
 	}
 }
 
-// setCommit is the build command to use where Go cannot determine the commit.
-const setCommit = `go build -ldflags "-X main.commit=$(git rev-parse --short=12 HEAD)" ./cmd/skiff`
+// buildWithCommit is the build command to use where Go cannot determine the commit.
+const buildWithCommit = `go build -ldflags "-X main.commit=$(git rev-parse --short=12 HEAD)" ./cmd/skiff`
 
-// linkedCommit is the value of main.commit; see setCommit.
+// linkedCommit is the value of main.commit; see buildWithCommit.
 var linkedCommit string
 
 // archiveCommitFile is the content of commit.txt. "git archive" replaces the placeholder in that

@@ -54,11 +54,11 @@ func addRemoteTLSFlags(flags *pflag.FlagSet, prefix, cluster string) *remoteTLS 
 }
 
 // options returns nil if no flag is set. A client with an access token needs no certificate.
-func (o *remoteTLS) options(token bool) (*skiff.TLS, error) {
+func (o *remoteTLS) options(hasToken bool) (*skiff.TLS, error) {
 	switch {
 	case o.TLS == skiff.TLS{}:
 		return nil, nil
-	case o.CAFile != "" && token && o.CertFile == "" && o.KeyFile == "":
+	case o.CAFile != "" && hasToken && o.CertFile == "" && o.KeyFile == "":
 	case o.CAFile == "" || o.CertFile == "" || o.KeyFile == "":
 		return nil, cli.Usagef("%s-ca, %[1]s-cert and %[1]s-key belong together", o.prefix)
 	}
@@ -86,7 +86,7 @@ there and copy it to all nodes of this cluster. See --partner-cert.`,
 	resolve := cli.Choice{Words: names}
 	cli.AddChoice(cmd, cmd.Flags(), &resolve, "resolve", "", "conflict resolution: which value to keep (default latest)")
 	accept := cmd.Flags().Bool("accept", false, "start even if the clusters have different values for some keys")
-	files := addRemoteTLSFlags(cmd.Flags(), "partner", "partner")
+	tlsFlags := addRemoteTLSFlags(cmd.Flags(), "partner", "partner")
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		nodes, err := canonicalNodes(args[1:])
@@ -96,7 +96,7 @@ there and copy it to all nodes of this cluster. See --partner-cert.`,
 		if len(nodes) == 0 {
 			return cli.Usagef("no node of %s is named", args[0])
 		}
-		security, err := files.options(false)
+		tlsOptions, err := tlsFlags.options(false)
 		if err != nil {
 			return err
 		}
@@ -107,7 +107,7 @@ there and copy it to all nodes of this cluster. See --partner-cert.`,
 			} else if !errors.Is(err, link.ErrNoPartner) {
 				return err
 			}
-			p.Nodes, p.Accept, p.TLS = nodes, *accept, cmp.Or(security, p.TLS)
+			p.Nodes, p.Accept, p.TLS = nodes, *accept, cmp.Or(tlsOptions, p.TLS)
 			if cmd.Flags().Changed("prefix") {
 				p.Prefix = []byte(*prefix)
 			}
@@ -162,7 +162,7 @@ A link that another cluster added is listed on that cluster.`,
 				rows[i] = linkRowOf(p)
 			}
 			return cli.PrintRows(e.Stdout, format, rows, "NAME\tPREFIX\tRESOLVE\tSENT\tRECEIVED\tCONFLICTS\tNODES\tSTATE", func(r LinkRow) string {
-				return fmt.Sprintf("%s\t%q\t%s\t%s\t%s\t%d\t%s\t%s", r.Name, r.Prefix, r.Resolve, age(r.Sent), age(r.Received), r.Conflicts, strings.Join(r.Nodes, ","), r.State)
+				return fmt.Sprintf("%s\t%q\t%s\t%s\t%s\t%d\t%s\t%s", r.Name, r.Prefix, r.Resolve, formatSeconds(r.Sent), formatSeconds(r.Received), r.Conflicts, strings.Join(r.Nodes, ","), r.State)
 			})
 		})
 	}
@@ -188,11 +188,11 @@ type LinkRow struct {
 
 func linkRowOf(p link.PartnerStatus) LinkRow {
 	r := LinkRow{Name: p.Name, Prefix: string(p.Prefix), Resolve: cmp.Or(p.Resolve, "latest"), Nodes: p.Nodes, Conflicts: p.Status.Conflicts, Refused: p.Status.Refused, State: "running"}
-	seconds := func(of link.Progress) *float64 {
-		if of.Current.IsZero() {
+	seconds := func(direction link.Progress) *float64 {
+		if direction.Current.IsZero() {
 			return nil
 		}
-		s := p.Delay(of).Seconds()
+		s := p.Delay(direction).Seconds()
 		return &s
 	}
 	r.Sent, r.Received = seconds(p.Status.A), seconds(p.Status.B)
@@ -208,9 +208,9 @@ func linkRowOf(p link.PartnerStatus) LinkRow {
 	case !p.Running():
 		r.State = "not running"
 	case p.Status.A.Hot != nil:
-		r.State = waitingState(r.Waiting, p.Status.A.Hot, "sent")
+		r.State = hotKeyState(r.Waiting, p.Status.A.Hot, "sent")
 	case p.Status.B.Hot != nil:
-		r.State = waitingState(r.Waiting, p.Status.B.Hot, "received")
+		r.State = hotKeyState(r.Waiting, p.Status.B.Hot, "received")
 	case r.Refused > 0 && p.Status.Refusal != nil:
 		refusal := *p.Status.Refusal
 		r.State = fmt.Sprintf("running, but keys are refused: %d, such as %.100q %s: %s", r.Refused, refusal.Key, sideOf(refusal), refusal.Reason)
@@ -220,12 +220,12 @@ func linkRowOf(p link.PartnerStatus) LinkRow {
 	return r
 }
 
-func waitingState(count int64, hot *link.HotKey, direction string) string {
+func hotKeyState(count int64, hot *link.HotKey, direction string) string {
 	return fmt.Sprintf("running, but hot keys wait for a pause in their writes: %d, such as %.100q, which cannot be %s", count, hot.Key, direction)
 }
 
-// age formats seconds as a duration, or as "-" if seconds is nil.
-func age(seconds *float64) string {
+// formatSeconds formats seconds as a duration, or as "-" if seconds is nil.
+func formatSeconds(seconds *float64) string {
 	if seconds == nil {
 		return "-"
 	}
@@ -233,7 +233,7 @@ func age(seconds *float64) string {
 }
 
 // withPartner runs do with connections to this cluster and to the named partner.
-func withPartner(ctx context.Context, c *cli.Client, name string, do func(db, there *skiff.DB, p link.Partner) error) error {
+func withPartner(ctx context.Context, c *cli.Client, name string, do func(db, remote *skiff.DB, p link.Partner) error) error {
 	return c.Session(ctx, func(db *skiff.DB) error {
 		if err := checkQuorum(db); err != nil {
 			return err
@@ -242,17 +242,17 @@ func withPartner(ctx context.Context, c *cli.Client, name string, do func(db, th
 		if err != nil {
 			return err
 		}
-		return withRemote(ctx, c, p.TLS, p.Nodes, func(there *skiff.DB) error { return do(db, there, p) })
+		return withRemote(ctx, c, p.TLS, p.Nodes, func(remote *skiff.DB) error { return do(db, remote, p) })
 	})
 }
 
 // withRemote connects to another cluster, checks that it has a quorum, and runs do.
-func withRemote(ctx context.Context, c *cli.Client, o *skiff.TLS, nodes []string, do func(there *skiff.DB) error) error {
-	err := c.With(o).Dial(ctx, nodes, skiff.DialOptions{}, func(there *skiff.DB) error {
-		if err := checkQuorum(there); err != nil {
+func withRemote(ctx context.Context, c *cli.Client, o *skiff.TLS, nodes []string, do func(remote *skiff.DB) error) error {
+	err := c.WithTLS(o).Dial(ctx, nodes, skiff.DialOptions{}, func(remote *skiff.DB) error {
+		if err := checkQuorum(remote); err != nil {
 			return err
 		}
-		return do(there)
+		return do(remote)
 	})
 	if o == nil {
 		err = cli.WithOtherCertificate(err, "--partner-cert")
@@ -284,10 +284,10 @@ owns and values that are too large. The link would skip those.`,
 		Args:    cobra.MinimumNArgs(1),
 	}
 	prefix := cmd.Flags().String("prefix", "", "compare the keys with this `prefix`")
-	files := addRemoteTLSFlags(cmd.Flags(), "partner", "partner")
+	tlsFlags := addRemoteTLSFlags(cmd.Flags(), "partner", "partner")
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		security, err := files.options(false)
+		tlsOptions, err := tlsFlags.options(false)
 		if err != nil {
 			return err
 		}
@@ -295,8 +295,8 @@ owns and values that are too large. The link would skip those.`,
 			if err := checkQuorum(db); err != nil {
 				return err
 			}
-			return withRemote(cmd.Context(), c, security, args, func(there *skiff.DB) error {
-				p, err := link.Compare(cmd.Context(), db, there, []byte(*prefix))
+			return withRemote(cmd.Context(), c, tlsOptions, args, func(remote *skiff.DB) error {
+				p, err := link.Compare(cmd.Context(), db, remote, []byte(*prefix))
 				if err != nil {
 					return err
 				}
@@ -315,7 +315,7 @@ owns and values that are too large. The link would skip those.`,
 }
 
 func newLinkPauseCmd(e *cli.Env) *cobra.Command {
-	return newLinkPausedCmd(e, true, &cobra.Command{
+	return newLinkSetPausedCmd(e, true, &cobra.Command{
 		Use:   "pause NAME",
 		Short: "Pause a link",
 		Long: `Pause the link with a partner until 'skiff link resume'. It stops within a
@@ -325,7 +325,7 @@ second or two.`,
 }
 
 func newLinkResumeCmd(e *cli.Env) *cobra.Command {
-	return newLinkPausedCmd(e, false, &cobra.Command{
+	return newLinkSetPausedCmd(e, false, &cobra.Command{
 		Use:   "resume NAME",
 		Short: "Resume a paused link",
 		Long: `Resume a paused link. It catches up on all writes that both clusters accepted
@@ -334,7 +334,7 @@ meanwhile.`,
 	})
 }
 
-func newLinkPausedCmd(e *cli.Env, paused bool, cmd *cobra.Command) *cobra.Command {
+func newLinkSetPausedCmd(e *cli.Env, paused bool, cmd *cobra.Command) *cobra.Command {
 	cmd.Args = cobra.ExactArgs(1)
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -362,8 +362,8 @@ to be merged; 'skiff link status' names them.`,
 	}
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return withPartner(cmd.Context(), c, args[0], func(db, there *skiff.DB, p link.Partner) error {
-			return link.SyncPartner(cmd.Context(), db, there, p)
+		return withPartner(cmd.Context(), c, args[0], func(db, remote *skiff.DB, p link.Partner) error {
+			return link.SyncPartner(cmd.Context(), db, remote, p)
 		})
 	}
 	return cmd
@@ -509,22 +509,22 @@ func printLost(w io.Writer, format string, l link.Lost) error {
 		kept = "a deletion"
 	}
 	// Truncate long values only on a terminal.
-	shown := -1
+	maxBytes := -1
 	if cli.IsTerminal(w) {
-		shown = 100
+		maxBytes = 100
 	}
-	_, err := fmt.Fprintf(w, "%q\tlost %s of %s\tkept %s of %s\n", row.Key, describeVersion(l.Lost, shown), row.Written.Format(time.DateTime), kept, row.Kept.Format(time.DateTime))
+	_, err := fmt.Fprintf(w, "%q\tlost %s of %s\tkept %s of %s\n", row.Key, describeVersion(l.Lost, maxBytes), row.Written.Format(time.DateTime), kept, row.Kept.Format(time.DateTime))
 	return err
 }
 
 // describeVersion formats a value or a deletion. It truncates the value to most bytes; -1 means no
 // limit.
-func describeVersion(v link.Version, most int) string {
+func describeVersion(v link.Version, maxBytes int) string {
 	switch {
 	case v.Deleted:
 		return "a deletion"
-	case most >= 0 && len(v.Value) > most:
-		return fmt.Sprintf("%q...", v.Value[:most])
+	case maxBytes >= 0 && len(v.Value) > maxBytes:
+		return fmt.Sprintf("%q...", v.Value[:maxBytes])
 	}
 	return fmt.Sprintf("%q", v.Value)
 }

@@ -62,29 +62,29 @@ func (m *mirrorEndpoints) addSourceFlags(flags *pflag.FlagSet) {
 	m.fromTLS = addRemoteTLSFlags(flags, "from", "source")
 }
 
-// source connects to the source.
-func (m *mirrorEndpoints) source(ctx context.Context, do func(*skiff.DB) error) error {
+// withSource connects to the source.
+func (m *mirrorEndpoints) withSource(ctx context.Context, do func(*skiff.DB) error) error {
 	if len(m.from.Nodes) == 0 {
 		return cli.Usagef("no source is named: use --from")
 	}
-	token := m.from.TokenFile
-	security, err := m.fromTLS.options(token != "")
+	tokenFile := m.from.TokenFile
+	tlsOptions, err := m.fromTLS.options(tokenFile != "")
 	if err != nil {
 		return err
 	}
 	m.from.Timeout, m.from.TLS = m.to.Timeout, m.to.TLS
-	from := m.from.With(security)
-	from.TokenFile = token
+	from := m.from.WithTLS(tlsOptions)
+	from.TokenFile = tokenFile
 	connected := false
 	err = from.Session(ctx, func(db *skiff.DB) error { connected = true; return do(db) })
-	if security == nil && !connected {
+	if tlsOptions == nil && !connected {
 		err = cli.WithOtherCertificate(err, "--from-cert")
 	}
 	return err
 }
 
-// target opens the target.
-func (m *mirrorEndpoints) target(ctx context.Context, create bool, do func(mirror.Target) error) error {
+// withTarget opens the target.
+func (m *mirrorEndpoints) withTarget(ctx context.Context, create bool, do func(mirror.Target) error) error {
 	if m.dir == "" && !m.toFlag.Changed {
 		m.to.Nodes = m.node
 	}
@@ -138,7 +138,8 @@ func (m *mirrorEndpoints) selectMirror(ctx context.Context, target mirror.Target
 	}
 	names := make([]string, len(all))
 	for i, s := range all {
-		if names[i] = strconv.Quote(string(s.Into)); m.intoFlag.Changed && string(s.Into) == m.into {
+		names[i] = strconv.Quote(string(s.Into))
+		if m.intoFlag.Changed && string(s.Into) == m.into {
 			return s, nil
 		}
 	}
@@ -151,9 +152,9 @@ func (m *mirrorEndpoints) selectMirror(ctx context.Context, target mirror.Target
 	return mirror.Status{}, cli.Usagef("name one mirror with --into; the target has %s", strings.Join(names, ", "))
 }
 
-func (m *mirrorEndpoints) both(ctx context.Context, create bool, do func(*skiff.DB, mirror.Target) error) error {
-	return m.source(ctx, func(source *skiff.DB) error {
-		return m.target(ctx, create, func(target mirror.Target) error { return do(source, target) })
+func (m *mirrorEndpoints) withSourceAndTarget(ctx context.Context, create bool, do func(*skiff.DB, mirror.Target) error) error {
+	return m.withSource(ctx, func(source *skiff.DB) error {
+		return m.withTarget(ctx, create, func(target mirror.Target) error { return do(source, target) })
 	})
 }
 
@@ -178,9 +179,9 @@ of the target's keys, or lacks keys that no mirror wrote. Restart it with
 		Args: cobra.NoArgs,
 	}
 	flags := cmd.Flags()
-	ends := addTargetFlags(e, cmd)
-	ends.addSourceFlags(flags)
-	r := mirrorRun{e: e, ends: ends, selected: addSelectionFlags(flags)}
+	endpoints := addTargetFlags(e, cmd)
+	endpoints.addSourceFlags(flags)
+	r := mirrorRun{e: e, endpoints: endpoints, selection: addSelectionFlags(flags)}
 	flags.BoolVar(&r.options.Once, "once", false, "exit when the target has everything that the source had at the start")
 	flags.DurationVar(&r.every, "every", 0, "connect at this `interval`, catch up, and disconnect")
 	flags.BoolVar(&r.options.Compare, "compare", false, "compare source and target at the start; required to change --prefix or --exclude")
@@ -234,28 +235,28 @@ func (s *mirrorSelection) apply(o *mirror.Options) error {
 
 // mirrorRun is a run of "skiff mirror".
 type mirrorRun struct {
-	e        *cli.Env
-	ends     *mirrorEndpoints
-	selected *mirrorSelection
-	options  mirror.Options
-	every    time.Duration
-	http     string
+	e         *cli.Env
+	endpoints *mirrorEndpoints
+	selection *mirrorSelection
+	options   mirror.Options
+	every     time.Duration
+	http      string
 
 	status atomic.Pointer[mirror.Status]
 }
 
 func (r *mirrorRun) run(ctx context.Context) error {
 	o := &r.options
-	if err := r.selected.apply(o); err != nil {
+	if err := r.selection.apply(o); err != nil {
 		return err
 	}
-	if r.ends.intoFlag.Changed {
-		o.Into = []byte(r.ends.into)
+	if r.endpoints.intoFlag.Changed {
+		o.Into = []byte(r.endpoints.into)
 	}
 	if r.every < 0 || r.every > 0 && o.Once {
 		return cli.Usagef("--every needs a positive interval, and contradicts --once")
 	}
-	server, err := (&daemon.HTTPOptions{Address: r.http}).Await(ctx, r.e, daemon.MetricsHandler(skiffprom.NewMirror(r.latest)), nil)
+	server, err := (&daemon.HTTPOptions{Address: r.http}).ListenWithRetry(ctx, r.e, daemon.MetricsHandler(skiffprom.NewMirror(r.latestStatus)), nil)
 	if err != nil {
 		return err
 	}
@@ -266,7 +267,7 @@ func (r *mirrorRun) run(ctx context.Context) error {
 	return errors.Join(err, server.Close())
 }
 
-func (r *mirrorRun) latest() mirror.Status {
+func (r *mirrorRun) latestStatus() mirror.Status {
 	if s := r.status.Load(); s != nil {
 		return *s
 	}
@@ -277,7 +278,7 @@ func (r *mirrorRun) latest() mirror.Status {
 func (r *mirrorRun) repeat(ctx context.Context) error {
 	for {
 		r.options.Once, r.options.Every = r.options.Once || r.every > 0, r.every
-		err := r.once(ctx)
+		err := r.runOnce(ctx)
 		switch {
 		case r.every == 0:
 			return err
@@ -292,19 +293,20 @@ func (r *mirrorRun) repeat(ctx context.Context) error {
 	}
 }
 
-func (r *mirrorRun) once(ctx context.Context) error {
-	return r.ends.both(ctx, true, func(source *skiff.DB, target mirror.Target) error {
+func (r *mirrorRun) runOnce(ctx context.Context) error {
+	return r.endpoints.withSourceAndTarget(ctx, true, func(source *skiff.DB, target mirror.Target) error {
 		o := r.options
 		bar := cli.NewProgress(r.e.Stderr, -1)
 		defer bar.Done()
 		copying, lastError := false, ""
 		o.OnProgress = func(s mirror.Status) {
 			r.status.Store(&s)
-			if now := fmt.Sprint(s.Trouble); (s.Trouble == nil) != (lastError == "") {
-				if lastError = now; s.Trouble == nil {
-					lastError, now = "", "it continues"
+			if message := fmt.Sprint(s.Trouble); (s.Trouble == nil) != (lastError == "") {
+				lastError = message
+				if s.Trouble == nil {
+					lastError, message = "", "it continues"
 				}
-				fmt.Fprintf(r.e.Stderr, "%s %s\n", time.Now().Format(time.DateTime), now)
+				fmt.Fprintf(r.e.Stderr, "%s %s\n", time.Now().Format(time.DateTime), message)
 			}
 			if s.Copying {
 				bar.Show(s.Bytes, s.Expected)
@@ -336,24 +338,24 @@ to show.`,
 		Example: `  skiff mirror status --to 10.1.0.1:9490`,
 		Args:    cobra.NoArgs,
 	}
-	ends := addTargetFlags(e, cmd)
-	ends.addNodeFlag(cmd.Flags())
+	endpoints := addTargetFlags(e, cmd)
+	endpoints.addNodeFlag(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		format, err := cli.OutputFormat(cmd, "table", "json", "jsonl")
 		if err != nil {
 			return err
 		}
-		return ends.target(cmd.Context(), false, func(target mirror.Target) error {
-			statuses, err := ends.statuses(cmd.Context(), target)
+		return endpoints.withTarget(cmd.Context(), false, func(target mirror.Target) error {
+			statuses, err := endpoints.statuses(cmd.Context(), target)
 			if err != nil {
 				return err
 			}
 			rows := make([]MirrorRow, len(statuses))
 			for i, s := range statuses {
-				rows[i] = rowOf(s)
+				rows[i] = mirrorRowOf(s)
 			}
 			return cli.PrintRows(e.Stdout, format, rows, "INTO\tPREFIX\tWITHOUT\tSOURCE\tVERSION\tDELAY\tSTATE\tNAME\tREASON", func(r MirrorRow) string {
-				return fmt.Sprintf("%q\t%q\t%q\t%s\t%d\t%s\t%s\t%s\t%s", r.Into, r.Prefix, r.Exclude, cmp.Or(r.Source, "-"), r.Version, age(r.Delay), r.State, cmp.Or(r.Name, "-"), cmp.Or(r.Reason, "-"))
+				return fmt.Sprintf("%q\t%q\t%q\t%s\t%d\t%s\t%s\t%s\t%s", r.Into, r.Prefix, r.Exclude, cmp.Or(r.Source, "-"), r.Version, formatSeconds(r.Delay), r.State, cmp.Or(r.Name, "-"), cmp.Or(r.Reason, "-"))
 			})
 		})
 	}
@@ -379,7 +381,7 @@ type MirrorRow struct {
 // maxDelay is the replication lag above which a mirror that reports an error counts as stopped.
 const maxDelay = 30 * time.Second
 
-func rowOf(s mirror.Status) MirrorRow {
+func mirrorRowOf(s mirror.Status) MirrorRow {
 	r := MirrorRow{Into: string(s.Into), Prefix: string(s.Prefix), Exclude: []string{}, Source: s.Source, Version: s.Version, State: "following"}
 	for _, x := range s.Exclude {
 		r.Exclude = append(r.Exclude, string(x))
@@ -427,23 +429,23 @@ replicated keys. Stop the mirror first, or it starts a new copy.`,
   skiff mirror promote --to-dir reports --yes`,
 		Args: cobra.NoArgs,
 	}
-	ends := addTargetFlags(e, cmd)
-	ends.addNodeFlag(cmd.Flags())
+	endpoints := addTargetFlags(e, cmd)
+	endpoints.addNodeFlag(cmd.Flags())
 	yes := cmd.Flags().Bool("yes", false, "do not ask for confirmation")
 	force := cmd.Flags().Bool("force", false, "promote even if the replica is incomplete")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		return ends.target(cmd.Context(), false, func(target mirror.Target) error {
-			s, err := ends.selectMirror(cmd.Context(), target)
+		return endpoints.withTarget(cmd.Context(), false, func(target mirror.Target) error {
+			s, err := endpoints.selectMirror(cmd.Context(), target)
 			if err != nil {
 				return err
 			}
 			if !*yes {
-				fmt.Fprintf(e.Stderr, "The copy %q (%s, with everything up to %s) will no longer follow its source.\n", s.Into, rowOf(s).State, s.Current.Format(time.DateTime))
+				fmt.Fprintf(e.Stderr, "The copy %q (%s, with everything up to %s) will no longer follow its source.\n", s.Into, mirrorRowOf(s).State, s.Current.Format(time.DateTime))
 				if err := cli.Confirm(cmd.Context(), e); err != nil {
 					return err
 				}
 			}
-			ctx, cancel := context.WithTimeout(cmd.Context(), ends.to.Timeout)
+			ctx, cancel := context.WithTimeout(cmd.Context(), endpoints.to.Timeout)
 			defer cancel()
 			if err := mirror.Promote(ctx, target, s.Into, *force); err != nil {
 				return err
@@ -465,16 +467,16 @@ changed in the source and are not replicated yet; they are not compared.`,
 		Example: `  skiff mirror verify --from 10.0.0.1:9490 --to 10.1.0.1:9490 --into berlin/sales/`,
 		Args:    cobra.NoArgs,
 	}
-	ends := addTargetFlags(e, cmd)
-	ends.addNodeFlag(cmd.Flags())
-	ends.addSourceFlags(cmd.Flags())
+	endpoints := addTargetFlags(e, cmd)
+	endpoints.addNodeFlag(cmd.Flags())
+	endpoints.addSourceFlags(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		format, err := cli.OutputFormat(cmd, "table", "json")
 		if err != nil {
 			return err
 		}
-		return ends.both(cmd.Context(), false, func(source *skiff.DB, target mirror.Target) error {
-			s, err := ends.selectMirror(cmd.Context(), target)
+		return endpoints.withSourceAndTarget(cmd.Context(), false, func(source *skiff.DB, target mirror.Target) error {
+			s, err := endpoints.selectMirror(cmd.Context(), target)
 			if err != nil {
 				return err
 			}

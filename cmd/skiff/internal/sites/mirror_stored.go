@@ -81,8 +81,8 @@ To update a mirror, add it again. Omitted flags keep their values, except
 	flags := cmd.Flags()
 	var from []string
 	cli.AddList(flags, &from, "from", "", "node `addresses` of the source cluster")
-	files := addRemoteTLSFlags(flags, "from", "source")
-	selected := addSelectionFlags(flags)
+	tlsFlags := addRemoteTLSFlags(flags, "from", "source")
+	selection := addSelectionFlags(flags)
 	into := flags.String("into", "", "key `prefix` in the target (default: the same as in the source)")
 	rate := flags.Int64("rate", 0, "rate limit in `bytes` per second (0: no limit)")
 	return onTarget(e, cmd, func(ctx context.Context, db *skiff.DB, args []string) error {
@@ -90,22 +90,22 @@ To update a mirror, add it again. Omitted flags keep their values, except
 		if err != nil {
 			return err
 		}
-		security, err := files.options(false)
+		tlsOptions, err := tlsFlags.options(false)
 		if err != nil {
 			return err
 		}
-		m, known, err := mirrorNamed(ctx, db, args[0])
+		m, exists, err := mirrorNamed(ctx, db, args[0])
 		if err != nil {
 			return err
 		}
-		m.TLS = cmp.Or(security, m.TLS)
+		m.TLS = cmp.Or(tlsOptions, m.TLS)
 		if len(nodes) > 0 {
 			m.Nodes = nodes
-		} else if !known {
+		} else if !exists {
 			return cli.Usagef("no source is named for %s: use --from", args[0])
 		}
 		o := mirror.Options{Prefix: m.Prefix, Exclude: m.Exclude}
-		if err := selected.apply(&o); err != nil {
+		if err := selection.apply(&o); err != nil {
 			return err
 		}
 		m.Prefix, m.Exclude, m.OnDifference = o.Prefix, o.Exclude, o.OnDifference
@@ -132,7 +132,7 @@ func newMirrorRemoveCmd(e *cli.Env) *cobra.Command {
 }
 
 func newMirrorPauseCmd(e *cli.Env) *cobra.Command {
-	return newMirrorPausedCmd(e, true, &cobra.Command{
+	return newMirrorSetPausedCmd(e, true, &cobra.Command{
 		Use:   "pause NAME",
 		Short: "Pause a stored mirror",
 		Long: `Pause a stored mirror until 'skiff mirror resume'. It stops within a second or
@@ -142,7 +142,7 @@ two.`,
 }
 
 func newMirrorResumeCmd(e *cli.Env) *cobra.Command {
-	return newMirrorPausedCmd(e, false, &cobra.Command{
+	return newMirrorSetPausedCmd(e, false, &cobra.Command{
 		Use:   "resume NAME",
 		Short: "Resume a paused mirror",
 		Long: `Resume a paused mirror. It catches up on all writes that the source accepted
@@ -151,11 +151,11 @@ meanwhile.`,
 	})
 }
 
-func newMirrorPausedCmd(e *cli.Env, paused bool, cmd *cobra.Command) *cobra.Command {
+func newMirrorSetPausedCmd(e *cli.Env, paused bool, cmd *cobra.Command) *cobra.Command {
 	cmd.Args = cobra.ExactArgs(1)
 	return onTarget(e, cmd, func(ctx context.Context, db *skiff.DB, args []string) error {
-		m, known, err := mirrorNamed(ctx, db, args[0])
-		if err == nil && !known {
+		m, exists, err := mirrorNamed(ctx, db, args[0])
+		if err == nil && !exists {
 			err = fmt.Errorf("%w: %s", mirror.ErrNoMirror, args[0])
 		}
 		if err != nil || m.Paused == paused {

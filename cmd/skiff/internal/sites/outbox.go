@@ -70,9 +70,9 @@ const (
 	// openTimeout is how long a command waits for a single holder to close the outbox. The timeout
 	// restarts whenever another process opens the outbox.
 	openTimeout = 3 * time.Second
-	// openRetry is the polling interval for opening the outbox. There is no way to wait for a file
+	// openRetryInterval is the polling interval for opening the outbox. There is no way to wait for a file
 	// lock with a timeout.
-	openRetry = 20 * time.Millisecond
+	openRetryInterval = 20 * time.Millisecond
 	// flushTimeSlice is how long "outbox flush" keeps the outbox while other commands wait. It lets
 	// the flush make progress over a slow connection.
 	flushTimeSlice = 2 * time.Second
@@ -111,23 +111,23 @@ func (o *outboxDir) Open(ctx context.Context, create bool, connect func(context.
 	if o.flags.Changed("prefix") {
 		o.options.Prefix = []byte(o.prefix)
 	}
-	waiting := filepath.Join(o.dir, waitingFile)
-	defer func() { _ = os.Remove(waiting) }() // other waiters recreate it
+	waitingPath := filepath.Join(o.dir, waitingFile)
+	defer func() { _ = os.Remove(waitingPath) }() // other waiters recreate it
 	for begun, opened := time.Now(), o.lastOpened(); ; {
 		box, err := outbox.Open(o.dir, connect, o.options)
 		if !errors.Is(err, skiff.ErrInUse) {
 			return box, err
 		}
-		if at := o.lastOpened(); !at.Equal(opened) { // the holder has changed
-			begun, opened = time.Now(), at
+		if latest := o.lastOpened(); !latest.Equal(opened) { // the holder has changed
+			begun, opened = time.Now(), latest
 		}
 		if time.Since(begun) > openTimeout {
 			return nil, fmt.Errorf("%w; while 'skiff outbox serve' has it open, POST events to its --http address, and GET /status there", err)
 		}
 		if !o.yields {
-			_ = os.WriteFile(waiting, nil, 0o600) // best effort: the holder just keeps the outbox longer
+			_ = os.WriteFile(waitingPath, nil, 0o600) // best effort: the holder just keeps the outbox longer
 		}
-		if !syncutil.Sleep(ctx, openRetry) {
+		if !syncutil.Sleep(ctx, openRetryInterval) {
 			return nil, ctx.Err()
 		}
 	}
@@ -135,7 +135,7 @@ func (o *outboxDir) Open(ctx context.Context, create bool, connect func(context.
 
 // connect connects to the cluster for deliveries.
 func (o *outboxDir) connect(ctx context.Context, options skiff.DialOptions) (*skiff.DB, error) {
-	options, err := o.Complete(options)
+	options, err := o.CompleteOptions(options)
 	if err != nil {
 		return nil, err
 	}
@@ -173,17 +173,17 @@ next put, 'skiff outbox flush' or 'skiff outbox serve' delivers the rest.`,
 		if format == "json" && !*lines {
 			format = "jsonl" // one object, not an array
 		}
-		if _, err := o.Complete(skiff.DialOptions{}); err != nil {
+		if _, err := o.CompleteOptions(skiff.DialOptions{}); err != nil {
 			return err
 		}
-		connected, offline := context.WithCancelCause(cmd.Context())
-		defer offline(nil)
+		onlineCtx, markOffline := context.WithCancelCause(cmd.Context())
+		defer markOffline(nil)
 		box, err := o.Open(cmd.Context(), true, func(ctx context.Context) (*skiff.DB, error) {
 			ctx, cancel := context.WithTimeout(ctx, putDeliveryTime)
 			defer cancel()
 			db, err := o.connect(ctx, skiff.DialOptions{RequestTimeout: 10 * time.Millisecond}) // does not wait for nodes that are down
 			if err != nil {
-				offline(err)
+				markOffline(err)
 			}
 			return db, err
 		})
@@ -198,7 +198,7 @@ next put, 'skiff outbox flush' or 'skiff outbox serve' delivers the rest.`,
 		}
 		err = errors.Join(err, p.out.Close())
 		if len(o.Nodes) > 0 {
-			if reason := o.deliverSome(connected, box); reason != nil && !cli.WantsJSON(cmd) {
+			if reason := o.deliverSome(onlineCtx, box); reason != nil && !cli.WantsJSON(cmd) {
 				fmt.Fprintf(e.Stderr, "skiff: stored, and not delivered yet: %s\n", strings.Join(cli.Messages(reason), "; "))
 			}
 		}
@@ -215,8 +215,8 @@ const putDeliveryTime = time.Second
 // delivery is stalled, unless the cluster is simply unreachable.
 func (o *outboxDir) deliverSome(ctx context.Context, box *outbox.Outbox) error {
 	for begun := time.Now(); time.Since(begun) < putDeliveryTime && ctx.Err() == nil && !o.hasWaiter(); {
-		limited, cancel := context.WithTimeout(ctx, openRetry)
-		err := box.Flush(limited)
+		flushCtx, cancel := context.WithTimeout(ctx, openRetryInterval)
+		err := box.Flush(flushCtx)
 		cancel()
 		if err == nil {
 			return nil
@@ -255,18 +255,19 @@ func (p *eventPutter) putValue(ctx context.Context, e *cli.Env, args []string) e
 }
 
 // putLines stores each line of standard input.
-func (p *eventPutter) putLines(ctx context.Context, e *cli.Env, most int) error {
+func (p *eventPutter) putLines(ctx context.Context, e *cli.Env, maxEvent int) error {
 	in, err := cli.OpenInput(ctx, e, "-")
 	if err != nil {
 		return err
 	}
 	defer func() { _ = in.Close() }()
 	r := &lineStorer{eventPutter: p, ctx: ctx, in: in}
-	for all := cli.NewLines(cli.InputName("-"), r, most+len("\r\n")+1); ; {
-		line, err := all.Next()
+	for lines := cli.NewLines(cli.InputName("-"), r, maxEvent+len("\r\n")+1); ; {
+		line, err := lines.Next()
 		switch {
 		case err != nil:
-			if r.store(); r.err != nil {
+			r.storePending()
+			if r.err != nil {
 				err = r.err
 			}
 			if errors.Is(err, io.EOF) {
@@ -275,10 +276,10 @@ func (p *eventPutter) putLines(ctx context.Context, e *cli.Env, most int) error 
 			return err
 		case len(line) > 0:
 			if textfile.HasBareCR(line) {
-				all.Warn(e.Stderr, "stored as one event; "+textfile.ErrBareCR.Error())
+				lines.Warn(e.Stderr, "stored as one event; "+textfile.ErrBareCR.Error())
 			}
 			r.events = append(r.events, slices.Clone(line))
-			r.numbers = append(r.numbers, all.Number)
+			r.numbers = append(r.numbers, lines.Number)
 		}
 	}
 }
@@ -296,7 +297,8 @@ type lineStorer struct {
 }
 
 func (r *lineStorer) Read(b []byte) (int, error) {
-	if r.store(); r.err != nil {
+	r.storePending()
+	if r.err != nil {
 		return 0, r.err
 	}
 	n, err := r.in.Read(b)
@@ -306,7 +308,7 @@ func (r *lineStorer) Read(b []byte) (int, error) {
 	return n, err
 }
 
-func (r *lineStorer) store() {
+func (r *lineStorer) storePending() {
 	if r.err != nil || len(r.events) == 0 {
 		return
 	}
@@ -345,17 +347,17 @@ the outbox.`,
 // flush delivers all events, or stops at the first error. It periodically closes the outbox if
 // other commands are waiting for it.
 func (o *outboxDir) flush(ctx context.Context, e *cli.Env) error {
-	var lost time.Time // when the current connection attempts started; zero after a success
+	var dialingSince time.Time // when the current connection attempts started; zero after a success
 	connect := func(ctx context.Context) (*skiff.DB, error) {
 		defer o.ReportWaiting(strings.Join(o.Nodes, ", "))()
-		if lost.IsZero() {
-			lost = time.Now()
+		if dialingSince.IsZero() {
+			dialingSince = time.Now()
 		}
-		ctx, cancel := context.WithDeadline(ctx, lost.Add(o.Timeout)) // the deadline spans interrupted attempts
+		ctx, cancel := context.WithDeadline(ctx, dialingSince.Add(o.Timeout)) // the deadline spans interrupted attempts
 		defer cancel()
 		db, err := o.connect(ctx, skiff.DialOptions{})
 		if err == nil {
-			lost = time.Time{}
+			dialingSince = time.Time{}
 		}
 		return db, err
 	}
@@ -368,7 +370,7 @@ func (o *outboxDir) flush(ctx context.Context, e *cli.Env) error {
 		if err = errors.Join(err, box.Close()); complete || err != nil {
 			return err
 		}
-		if !syncutil.Sleep(ctx, 5*openRetry) { // let the waiters open the outbox first
+		if !syncutil.Sleep(ctx, 5*openRetryInterval) { // let the waiters open the outbox first
 			return ctx.Err()
 		}
 	}
@@ -379,9 +381,9 @@ func (o *outboxDir) flush(ctx context.Context, e *cli.Env) error {
 func (o *outboxDir) deliverAll(ctx context.Context, e *cli.Env, box *outbox.Outbox) (complete bool, err error) {
 	bar := cli.NewProgress(e.Stderr, -1)
 	defer bar.Done()
-	for all, begun := box.Status().Bytes, time.Now(); ; {
-		limited, cancel := context.WithTimeout(ctx, cli.ProgressInterval)
-		err := box.Flush(limited)
+	for totalBytes, begun := box.Status().Bytes, time.Now(); ; {
+		flushCtx, cancel := context.WithTimeout(ctx, cli.ProgressInterval)
+		err := box.Flush(flushCtx)
 		cancel()
 		if err == nil || ctx.Err() != nil {
 			return true, err
@@ -390,7 +392,7 @@ func (o *outboxDir) deliverAll(ctx context.Context, e *cli.Env, box *outbox.Outb
 		if s.Trouble != nil || o.hasWaiter() && time.Since(begun) > flushTimeSlice {
 			return false, s.Trouble
 		}
-		bar.Show(all-s.Bytes, all)
+		bar.Show(totalBytes-s.Bytes, totalBytes)
 	}
 }
 

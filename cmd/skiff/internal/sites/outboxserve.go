@@ -56,15 +56,15 @@ Other addresses need one of these:
 	}
 	o := addOutboxDir(e, cmd)
 	o.addEventFlags()
-	h := &daemon.HTTPOptions{Conns: min(descriptors.Plan().Clients, maxPosts)}
-	cmd.Flags().StringVar(&h.Address, "http", "", "accept events at this `host:port`")
+	httpOptions := &daemon.HTTPOptions{Conns: min(descriptors.Plan().Clients, maxOutboxConns)}
+	cmd.Flags().StringVar(&httpOptions.Address, "http", "", "accept events at this `host:port`")
 	tokenFile := cmd.Flags().String("http-token-file", "", "`file` with the bearer token that clients must send")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		s := &outboxServer{maxEvent: o.options.MaxEvent}
 		if err := o.Check(); err != nil {
 			return err
 		}
-		if h.Address == "" {
+		if httpOptions.Address == "" {
 			return cli.Usagef("--http is missing: it names the address that takes events, as in --http 127.0.0.1:9480")
 		}
 		if *tokenFile != "" {
@@ -73,7 +73,7 @@ Other addresses need one of these:
 				return err
 			}
 		}
-		security, err := s.security(o.Client, h)
+		tlsOptions, err := s.serverTLS(o.Client, httpOptions)
 		if err != nil {
 			return err
 		}
@@ -82,7 +82,7 @@ Other addresses need one of these:
 		if err != nil {
 			return err
 		}
-		server, err := h.Await(cmd.Context(), e, s.handler(), security)
+		server, err := httpOptions.ListenWithRetry(cmd.Context(), e, s.handler(), tlsOptions)
 		if err == nil {
 			daemon.NotifyService(e, daemon.ServiceReady)
 			<-cmd.Context().Done()
@@ -95,8 +95,8 @@ Other addresses need one of these:
 	return cmd
 }
 
-// maxPosts bounds the connections of "outbox serve". Each can hold an event in memory.
-const maxPosts = 256
+// maxOutboxConns bounds the connections of "outbox serve". Each can hold an event in memory.
+const maxOutboxConns = 256
 
 // outboxServer accepts events over HTTP.
 type outboxServer struct {
@@ -105,14 +105,14 @@ type outboxServer struct {
 	token    string // bearer token; "" if not required
 }
 
-// security returns the TLS settings for HTTPS, or nil for plain HTTP. It returns an error if the
+// serverTLS returns the TLS settings for HTTPS, or nil for plain HTTP. It returns an error if the
 // address is not loopback, and clients would need neither a certificate nor a token.
-func (s *outboxServer) security(c *cli.Client, h *daemon.HTTPOptions) (*skiff.TLS, error) {
+func (s *outboxServer) serverTLS(c *cli.Client, h *daemon.HTTPOptions) (*skiff.TLS, error) {
 	if _, _, err := net.SplitHostPort(h.Address); err != nil {
 		return nil, cli.Usagef("--http: %w", err)
 	}
-	o, err := c.Complete(skiff.DialOptions{})
-	if err != nil || h.Local() {
+	o, err := c.CompleteOptions(skiff.DialOptions{})
+	if err != nil || h.IsLoopback() {
 		return nil, err // local programs need no certificates
 	}
 	if o.TLS != nil && o.TLS.CertFile != "" {
@@ -171,7 +171,7 @@ func isIPOrLocalhost(host string) bool {
 
 func (s *outboxServer) post(w http.ResponseWriter, r *http.Request) {
 	event, err := io.ReadAll(http.MaxBytesReader(w, r.Body, int64(s.maxEvent)))
-	if _, large := errors.AsType[*http.MaxBytesError](err); large {
+	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
 		respondError(w, http.StatusRequestEntityTooLarge, fmt.Errorf("an event may have %d bytes", s.maxEvent))
 		return
 	}

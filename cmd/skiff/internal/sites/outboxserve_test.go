@@ -83,7 +83,7 @@ func TestOutboxServeIsProtected(t *testing.T) {
 	} {
 		c := cli.NewClient(&cli.Env{Getenv: func(string) string { return "" }}, &cobra.Command{}, cli.RequestTimeout)
 		c.TLS = test.tls
-		security, err := (&outboxServer{token: test.token}).security(c, &daemon.HTTPOptions{Address: test.address})
+		security, err := (&outboxServer{token: test.token}).serverTLS(c, &daemon.HTTPOptions{Address: test.address})
 		if (err != nil) != test.refused || (security != nil) != test.https {
 			t.Errorf("%+v: %v, %v", test, security, err)
 		}
