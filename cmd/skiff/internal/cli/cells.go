@@ -8,7 +8,6 @@ import (
 
 // TimeCell formats a duration for a table. Like the other cell functions, it returns "-" for a
 // negative value, which means unknown.
-
 func TimeCell(d time.Duration) string {
 	if d < 0 {
 		return "-"
@@ -27,6 +26,7 @@ func NumberCell(n int64) string {
 	return strconv.FormatInt(n, 10)
 }
 
+// SizeCell formats a size in binary units, as in "1.5 MiB".
 func SizeCell(bytes int64) string {
 	const units = "KMGTPE"
 	switch {

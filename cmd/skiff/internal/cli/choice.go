@@ -12,7 +12,7 @@ import (
 // Choice is a flag with a fixed list of values.
 type Choice struct {
 	Value string
-	Words []string
+	Words []string // the allowed values
 }
 
 func (c *Choice) String() string { return c.Value }

@@ -31,12 +31,12 @@ type Client struct {
 	getenv        func(string) string
 	reportWaiting func(waitsFor string) // called if connecting takes more than a second
 
-	defaultTimeout time.Duration
-	wantsJSON      func() bool
-	oneWrite       bool // each Request is a single write, see NewWriter
+	defaultTimeout time.Duration // default of --timeout, see Dial
+	wantsJSON      func() bool   // whether the command prints JSON
+	oneWrite       bool          // each Request is a single write, see NewWriter
 }
 
-// NewClient adds the flags of a client to cmd, with a default timeout.
+// NewClient returns a client, and adds its flags to cmd. timeout is the default of --timeout.
 func NewClient(e *Env, cmd *cobra.Command, timeout time.Duration) *Client {
 	c := BareClient(e, cmd)
 	c.defaultTimeout = timeout
@@ -57,7 +57,8 @@ func BareClient(e *Env, cmd *cobra.Command) *Client {
 	}}
 }
 
-// NewReader adds the flags of a client that reads, with --consistency.
+// NewReader returns a client for a command that reads keys, and adds its flags to cmd, including
+// --consistency.
 func NewReader(e *Env, cmd *cobra.Command) *Client {
 	c := NewClient(e, cmd, RequestTimeout)
 	c.consistency.Words = []string{"linearizable", "lease", "stale"}
@@ -65,8 +66,9 @@ func NewReader(e *Env, cmd *cobra.Command) *Client {
 	return c
 }
 
-// NewWriter adds the flags of a client that writes, including --commit. Each [Client.Request] on
-// this client must make at most one write, so that a failure can be reported as "not applied".
+// NewWriter returns a client for a command that writes keys, and adds its flags to cmd, including
+// --commit. Each [Client.Request] on this client must write keys at most once, so that a failure
+// can be reported as "not applied".
 func NewWriter(e *Env, cmd *cobra.Command) *Client {
 	c := NewClient(e, cmd, RequestTimeout)
 	c.oneWrite = true
@@ -132,7 +134,8 @@ func wasNotApplied(err error) bool {
 }
 
 // Session connects and runs do, with no overall deadline. The timeout applies to connecting, and to
-// each database call that do makes.
+// each database call without a context, such as Put. Calls that take a context have only that
+// context's deadline.
 func (c *Client) Session(ctx context.Context, do func(*skiff.DB) error) error {
 	if err := c.Check(); err != nil {
 		return err
@@ -140,6 +143,8 @@ func (c *Client) Session(ctx context.Context, do func(*skiff.DB) error) error {
 	return c.Dial(ctx, c.Nodes, skiff.DialOptions{}, do)
 }
 
+// Check returns a usage error if no node is given or the timeout is not positive. Commands call it
+// before they read their input, to fail early.
 func (c *Client) Check() error {
 	switch {
 	case len(c.Nodes) == 0:
@@ -150,14 +155,17 @@ func (c *Client) Check() error {
 	return nil
 }
 
-// DialPinned runs do with a connection pinned to one member. It fails fast if the member is down. The
-// default request timeout is only 10 ms, so do must pass its own context to each call.
+// DialPinned runs do with a connection to one node, without failover to other members. To fail fast
+// if the node is down, it sets a request timeout of only 10 ms, so do must pass its own context to
+// each call.
 func (c *Client) DialPinned(ctx context.Context, node string, do func(*skiff.DB) error) error {
 	return c.Dial(ctx, []string{node}, skiff.DialOptions{Pin: true, RequestTimeout: 10 * time.Millisecond}, do)
 }
 
-// Dial connects to the first node that responds, and runs do. If no node is reachable yet, Dial
-// keeps trying, and prints a notice after one second.
+// Dial connects to the first node that responds, and runs do with a handle that applies
+// --consistency and --commit. While no node is reachable, Dial keeps trying until the timeout, and
+// prints a notice after one second. If do fails with ErrNoLeader, Dial adds the status of the
+// voters to the error, for its summary line.
 func (c *Client) Dial(ctx context.Context, nodes []string, o skiff.DialOptions, do func(*skiff.DB) error) error {
 	o, err := c.CompleteOptions(o)
 	if err != nil {
@@ -189,7 +197,7 @@ func (c *Client) Dial(ctx context.Context, nodes []string, o skiff.DialOptions, 
 		return err
 	}
 	err = do(db)
-	if o.Pin || c.wantsJSON() { // single-node request, or no headline is printed
+	if o.Pin || c.wantsJSON() { // a single-node request, or JSON, which has no summary line
 		return err
 	}
 	return withVoters(ctx, db, c.Timeout, err)
@@ -220,8 +228,8 @@ func (c *Client) ReportWaiting(nodes string) (stop func()) {
 	return func() { close(stopped); reporting.Wait() }
 }
 
-// accessToken returns the access token from --token-file or SKIFF_TOKEN. No flag takes the token itself,
-// because other users can see the arguments of a process.
+// accessToken returns the access token from --token-file or SKIFF_TOKEN. No flag takes the token
+// itself, because other users can see the arguments of a process.
 func (c *Client) accessToken() (string, error) {
 	if c.TokenFile == "" {
 		return c.getenv("SKIFF_TOKEN"), nil
@@ -251,7 +259,7 @@ func (c *Client) NodeStats(ctx context.Context, node string) (skiff.Stats, error
 	return stats, err
 }
 
-// AnyNodeStats returns the statistics of any of the nodes.
+// AnyNodeStats returns the statistics of whichever node the client connects to.
 func (c *Client) AnyNodeStats(ctx context.Context) (skiff.Stats, error) {
 	var stats skiff.Stats
 	err := c.Request(ctx, func(ctx context.Context, db *skiff.DB) (err error) {
@@ -277,7 +285,7 @@ func (c *Client) MemberStats(ctx context.Context) (stats skiff.Stats, err error)
 	return stats, err
 }
 
-// Cluster connects and runs do, both within the timeout.
+// Cluster is like Request, but passes do the cluster's administration API.
 func (c *Client) Cluster(ctx context.Context, do func(context.Context, skiff.Cluster) error) error {
 	return c.Request(ctx, func(ctx context.Context, db *skiff.DB) error { return do(ctx, db.Cluster()) })
 }

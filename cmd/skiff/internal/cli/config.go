@@ -26,6 +26,7 @@ type Config struct {
 	TLSAllowPlain bool   `json:"tls_allow_plain"`
 }
 
+// ReadConfig parses the config file at path. An empty path yields an empty Config.
 func ReadConfig(path string) (Config, error) {
 	var c Config
 	if path == "" {

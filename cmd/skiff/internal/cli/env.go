@@ -26,10 +26,13 @@ type Env struct {
 // Opener connects to the database at the given nodes. The caller must call release.
 type Opener func(ctx context.Context, nodes []string, o skiff.DialOptions) (db *skiff.DB, release func(), err error)
 
+// ProcessEnv returns the Env of this process.
 func ProcessEnv() *Env {
 	return &Env{Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Getenv: os.Getenv, Open: Dial}
 }
 
+// Dial is the default [Opener]. Besides addresses, nodes may list discovery sources such as
+// dns:HOST:PORT.
 func Dial(ctx context.Context, nodes []string, o skiff.DialOptions) (*skiff.DB, func(), error) {
 	addresses, discoverer, err := sources.Split(nodes)
 	if err != nil {
@@ -43,6 +46,7 @@ func Dial(ctx context.Context, nodes []string, o skiff.DialOptions) (*skiff.DB, 
 	return db, func() { _ = db.Close() }, nil
 }
 
+// IsTerminal reports whether a reader or writer is a terminal.
 func IsTerminal(stream any) bool {
 	f := fileOf(stream)
 	return f != nil && term.IsTerminal(int(f.Fd()))

@@ -20,6 +20,8 @@ type Outcome struct {
 	Kind string
 }
 
+// OutcomeOf maps an error to its exit code and kind, as "skiff help exit-codes" lists them. If err
+// matches several cases, the first one wins.
 func OutcomeOf(err error) Outcome {
 	var usage *usageError
 	var option *skiff.OptionError
@@ -55,8 +57,8 @@ func OutcomeOf(err error) Outcome {
 	return Outcome{1, "error"}
 }
 
-// ErrUnhealthy means that the nodes of a cluster have different data, or that their data cannot be
-// compared.
+// ErrUnhealthy means that replicas have different data, or that their data cannot be compared. The
+// replicas are the nodes of a cluster, or a mirror's source and target.
 var ErrUnhealthy = errors.New("cluster is unhealthy")
 
 // usageError is an error in the command line or the configuration.
@@ -65,6 +67,7 @@ type usageError struct{ err error }
 func (e *usageError) Error() string { return e.err.Error() }
 func (e *usageError) Unwrap() error { return e.err }
 
+// Usagef formats an error in the command line or the configuration. Its exit code is 2.
 func Usagef(format string, args ...any) error {
 	return &usageError{fmt.Errorf(format, args...)}
 }
@@ -112,8 +115,9 @@ func Report(w io.Writer, err error, asJSON bool) {
 		_ = json.NewEncoder(w).Encode(jsonError{
 			Error: strings.Join(Messages(err), "; "), Kind: o.Kind, Exit: o.Code,
 			UnknownOutcome: unknown,
-			NotApplied:     errors.Is(err, skiff.ErrNotApplied) && !unknown, // ErrUnknownOutcome wins if one attempt was not applied
-			Token:          tokenOf(err),
+			// An error that joins several attempts can match both. Then the outcome is unknown.
+			NotApplied: errors.Is(err, skiff.ErrNotApplied) && !unknown,
+			Token:      tokenOf(err),
 		})
 		return
 	}
@@ -140,7 +144,8 @@ func Messages(err error) []string {
 	return lines
 }
 
-// tokenOf returns the first write token in the chain of err, or "".
+// tokenOf returns the first write token in the chain of err, or "". A write token identifies a
+// write, so that "skiff resolve" can look up its outcome.
 func tokenOf(err error) skiff.Token {
 	var e *skiff.Error
 	for errors.As(err, &e) {
@@ -152,5 +157,6 @@ func tokenOf(err error) skiff.Token {
 	return ""
 }
 
-// ErrNoSuchPermission means that the role or permission to revoke does not exist.
+// ErrNoSuchPermission means that a "skiff access" command names a role or permission that does not
+// exist.
 var ErrNoSuchPermission = errors.New("not found")

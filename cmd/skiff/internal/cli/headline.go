@@ -93,6 +93,7 @@ type KeyError struct {
 func (e *KeyError) Error() string { return fmt.Sprintf("%.100q: %v", e.Key, e.Err) }
 func (e *KeyError) Unwrap() error { return e.Err }
 
+// keyNotFound summarizes ErrNotFound. It returns "" if err does not name the key.
 func keyNotFound(err error) string {
 	if e, ok := errors.AsType[*KeyError](err); ok {
 		return fmt.Sprintf("not found: key %.100q does not exist.", e.Key)
@@ -100,6 +101,8 @@ func keyNotFound(err error) string {
 	return ""
 }
 
+// unknownOutcome summarizes ErrUnknownOutcome, and suggests "skiff resolve" if the cluster can
+// still look up the write.
 func unknownOutcome(err error) string {
 	summary := "unknown outcome: the write may or may not have been applied."
 	if token := tokenOf(err); token != "" && !errors.Is(err, skiff.ErrSessionExpired) {
@@ -131,6 +134,7 @@ func withReason(title string, sentinel error) func(error) string {
 	}
 }
 
+// directoryInUse summarizes ErrInUse, and names the process that holds the lock if err does.
 func directoryInUse(err error) string {
 	e, ok := errors.AsType[*datadir.InUseError](err)
 	if !ok {
@@ -176,6 +180,7 @@ func mentionsDiskFull(text string) bool {
 
 func failedOnFullDisk(err error) bool { return nodeWithFullDisk(err) != "" }
 
+// nodeDiskFull summarizes the error of a node that has stopped because its disk is full.
 func nodeDiskFull(err error) string {
 	return fmt.Sprintf("disk full: %s has stopped because it has no space left. Free some space there.", nodeWithFullDisk(err))
 }
@@ -196,6 +201,8 @@ var certificateProblems = []struct{ substring, summary string }{
 	{"certificate", "wrong certificate: the TLS handshake with %s failed."},
 }
 
+// wrongCertificate summarizes a connection that was refused because of TLS. It returns "" if the
+// connection was refused for another reason.
 func wrongCertificate(err error) string {
 	for line := range strings.Lines(err.Error()) {
 		node := refusedBy.FindStringSubmatch(line)

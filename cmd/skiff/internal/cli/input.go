@@ -57,15 +57,16 @@ func Gunzip(r io.Reader) (io.Reader, error) {
 // in memory. It drops a carriage return before the newline. It also drops a byte-order mark at the
 // start of any line, because concatenated files contain several.
 type Lines struct {
-	Name       string
-	Number     int64 // line on which the current item starts; a CSV row can span several lines
-	lineBreaks int64 // line breaks inside the current item
+	Name       string // name of the input in messages
+	Number     int64  // line on which the current item starts; a CSV row can span several lines
+	lineBreaks int64  // line breaks inside the current item
 	max        int
-	warned     int
+	warned     int // warnings so far, see Warn
 	scanner    *bufio.Scanner
 	current    []byte // the current item, or the start of a line that is too long
 }
 
+// NewLines returns a reader for the lines of r. max is the size limit of a line in bytes.
 func NewLines(name string, r io.Reader, max int) *Lines {
 	s := bufio.NewScanner(r)
 	s.Buffer(nil, max)
@@ -151,6 +152,9 @@ func AtLine(name string, line int64, err error) error { return &lineError{name, 
 func (e *lineError) Error() string { return fmt.Sprintf("%s:%d: %v", e.name, e.line, e.err) }
 func (e *lineError) Unwrap() error { return e.err }
 
+// ReadValue returns the value that a command is to store. If fromFile is set (by --file), it reads
+// file, and args must be empty. Otherwise args must have one element: the value itself, or "-" for
+// standard input.
 func ReadValue(ctx context.Context, e *Env, args []string, file string, fromFile bool) ([]byte, error) {
 	switch {
 	case fromFile == (len(args) == 1):

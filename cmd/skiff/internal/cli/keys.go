@@ -11,12 +11,14 @@ import (
 // KeyParser reads keys from the command line.
 type KeyParser struct{ Hex bool }
 
+// NewKeyParser adds --hex-keys to cmd, and returns a parser that obeys it.
 func NewKeyParser(cmd *cobra.Command) *KeyParser {
 	p := &KeyParser{}
 	cmd.Flags().BoolVar(&p.Hex, "hex-keys", false, "keys on the command line are hexadecimal")
 	return p
 }
 
+// Parse returns the key that an argument stands for.
 func (p *KeyParser) Parse(arg string) ([]byte, error) {
 	if !p.Hex {
 		return []byte(arg), nil
@@ -35,6 +37,7 @@ type KeyRange struct {
 	prefix, from, after, to string
 }
 
+// NewKeyRange adds --prefix, --from, --after, --to and --hex-keys to cmd.
 func NewKeyRange(cmd *cobra.Command) *KeyRange {
 	r := &KeyRange{KeyParser: NewKeyParser(cmd), cmd: cmd}
 	cmd.Flags().StringVar(&r.prefix, "prefix", "", "only keys with this `prefix`")
@@ -44,6 +47,7 @@ func NewKeyRange(cmd *cobra.Command) *KeyRange {
 	return r
 }
 
+// Parse returns the range of the keys that satisfy all of the flags.
 func (r *KeyRange) Parse() (*util.Range, error) {
 	prefix, err := r.KeyParser.Parse(r.prefix)
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 // [pflag.FlagSet.StringSlice], it does not drop the text after the first line.
 type list struct {
 	items *[]string
-	given bool
+	given bool // Set has been called, and has replaced the default
 }
 
 // AddList adds a list flag that is stored in items. The initial content of items is the default.

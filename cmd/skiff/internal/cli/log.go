@@ -23,8 +23,8 @@ func UseAsyncLog(e *Env, cmd *cobra.Command) {
 	}
 }
 
-// NewLog returns an asynchronous log that writes to w. gap is the format of the line that reports
-// dropped lines; see [logutil.NewAsyncWriter].
+// NewLog returns an asynchronous log that writes to w. droppedFormat is the format of the line that
+// reports dropped lines; see [logutil.NewAsyncWriter].
 func (e *Env) NewLog(w io.Writer, droppedFormat string) io.Writer {
 	if f, ok := w.(*os.File); ok {
 		w = withoutSIGPIPE(f)

@@ -16,7 +16,7 @@ import (
 	"github.com/skiffdb/skiff/internal/addon/records"
 )
 
-// OutputFormat returns the output format of cmd. has lists the formats that cmd supports, with the
+// OutputFormat returns the output format of cmd. supported lists the formats of cmd, with the
 // default first. An unsupported format is an error if it comes from --output. It is ignored if it
 // comes from SKIFF_OUTPUT or the config file, which apply to all commands.
 func OutputFormat(cmd *cobra.Command, supported ...string) (string, error) {
@@ -70,10 +70,12 @@ type RecordWriter struct {
 	encode  func([]byte, records.Record) []byte
 	array   bool // the records are the elements of a JSON array
 	End     byte // record terminator, unless array is set
-	Written int
+	Written int  // number of records so far
 	buf     []byte
 }
 
+// NewRecordWriter returns a buffered writer for one of the formats table, tsv, raw, hex, json and
+// jsonl. The caller must call Close.
 func NewRecordWriter(w io.Writer, format string) *RecordWriter {
 	encode := map[string]func([]byte, records.Record) []byte{
 		"table": AppendTSV, "tsv": AppendTSV, "raw": appendRaw, "hex": appendHex, "json": records.AppendJSON, "jsonl": records.AppendJSON,

@@ -39,6 +39,7 @@ func removeLeftovers(path string) {
 // maxLinks is the number of symbolic links that Linux follows.
 const maxLinks = 40
 
+// OutputName returns the name of an output for messages.
 func OutputName(name string) string {
 	if name == "-" {
 		return "standard output"
@@ -84,6 +85,8 @@ func CreateOutput(path string) (*OutputFile, error) {
 		f, err := os.OpenFile(path, os.O_WRONLY, 0)
 		return &OutputFile{File: f}, err
 	}
+	// Follow symlinks, so that the rename replaces the target and not the link. The target need not
+	// exist yet.
 	for range maxLinks {
 		target, err := os.Readlink(path)
 		if err != nil {
@@ -144,6 +147,8 @@ func (f *OutputFile) Commit() error {
 	return datadir.SyncDir(filepath.Dir(f.Path))
 }
 
+// Discard closes the file, and removes it if it is a temporary file. The old file at Path is left
+// unchanged.
 func (f *OutputFile) Discard() {
 	_ = f.Close()
 	if f.Path != "" {

@@ -10,10 +10,10 @@ import (
 // ProgressInterval is the time between two updates of a progress bar.
 const ProgressInterval = 250 * time.Millisecond
 
-// Progress shows how much of an input has been read, on a terminal only.
+// Progress is a progress bar that counts bytes or steps. It is shown only on a terminal.
 type Progress struct {
 	bar     *progressbar.ProgressBar
-	started bool
+	started bool // Step has been called
 }
 
 // NewProgress shows the progress of an input of size bytes; -1 means unknown.
@@ -29,7 +29,8 @@ func NewProgress(w io.Writer, size int64) *Progress {
 	)}
 }
 
-// newOutputProgress shows the progress of an output of unknown size. It shows nothing if the output itself is on the terminal.
+// newOutputProgress shows the progress of an output of unknown size. It shows nothing if the output
+// itself is on the terminal.
 func newOutputProgress(e *Env, out io.Writer) *Progress {
 	if IsTerminal(out) {
 		return NewProgress(io.Discard, -1)
@@ -69,4 +70,5 @@ func (p *Progress) Show(read, size int64) {
 	_ = p.bar.Set64(read)
 }
 
+// Done completes the bar and erases it.
 func (p *Progress) Done() { _ = p.bar.Finish() }

@@ -39,7 +39,8 @@ func withVoters(ctx context.Context, db *skiff.DB, timeout time.Duration, err er
 	defer cancel()
 	members, peersErr := db.Cluster().Peers(ctx)
 	voters := slices.DeleteFunc(members, func(m skiff.MemberStatus) bool { return !m.Voter })
-	// If this cluster has a leader, the election is over, or err is about a link's or mirror's other cluster.
+	// If this cluster has a leader, then either the election is over, or err came from the other
+	// cluster of a link or mirror. In both cases these voters do not explain err.
 	hasLeader := slices.ContainsFunc(voters, func(m skiff.MemberStatus) bool { return m.Role == skiff.StateLeader })
 	if peersErr != nil || len(voters) == 0 || hasLeader {
 		return err
@@ -47,6 +48,8 @@ func withVoters(ctx context.Context, db *skiff.DB, timeout time.Duration, err er
 	return &noLeaderError{err, voters}
 }
 
+// noLeader summarizes ErrNoLeader. If withVoters has added the status of the voters, the summary
+// tells a lost quorum from an election in progress.
 func noLeader(err error) string {
 	e, ok := errors.AsType[*noLeaderError](err)
 	if !ok {
@@ -75,6 +78,8 @@ func noLeader(err error) string {
 // unreachableNode matches the error of one connection attempt, and captures address and cause.
 var unreachableNode = regexp.MustCompile(`unreachable: (/[^\n;]+?): ([^\n;]+)`)
 
+// unreachable summarizes ErrUnreachable by listing the nodes that were tried, with their causes. It
+// returns "" if err names no node.
 func unreachable(err error) string {
 	var down []nodeProblem
 	for _, match := range unreachableNode.FindAllStringSubmatch(withoutQuoted(err.Error()), -1) {

@@ -17,6 +17,7 @@ func CheckTilde(e *Env, cmd *cobra.Command) (err error) {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		path := f.Value.String()
 		rest, isTilde := strings.CutPrefix(path, "~/")
+		// A path flag is recognized by the placeholder in its usage text.
 		if kind, _ := pflag.UnquoteUsage(f); err != nil || !isTilde || kind != "directory" && kind != "file" {
 			return
 		}

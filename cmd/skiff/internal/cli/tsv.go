@@ -65,6 +65,7 @@ func DecodeTSV(line []byte) (records.Record, error) {
 	return records.Record{Key: key, Value: value}, nil
 }
 
+// Unescape decodes the backslash escapes that AppendTSV writes.
 func Unescape(text []byte) ([]byte, error) {
 	content := make([]byte, 0, len(text))
 	for {

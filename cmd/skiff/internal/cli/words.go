@@ -55,9 +55,10 @@ func ExplainJSON(line string, err error) error {
 // splitter divides one line into words.
 type splitter struct {
 	needlessEscape string // the first escape sequence whose character needs no backslash
-	badJSON        error  // for the first word that looks like JSON, is invalid, and is not kept verbatim
+	badJSON        error  // why the first malformed JSON word is invalid; see firstWord
 }
 
+// split returns the words of line, and records the causes for warnings in s.
 func (s *splitter) split(line string) ([]string, error) {
 	var words []string
 	for {
@@ -68,7 +69,7 @@ func (s *splitter) split(line string) ([]string, error) {
 		case line == "":
 			return words, nil
 		case len(words) > 0 && strings.Contains(skipped, "\r"), line[0] == '#' && textfile.HasBareCR([]byte(line)):
-			return nil, textfile.ErrBareCR // or the following lines would become arguments or comment
+			return nil, textfile.ErrBareCR // lines that end in a bare CR would be read as one line
 		case line[0] == '#':
 			return words, nil
 		}

@@ -34,6 +34,7 @@ func On(nodes ...string) *CLI {
 	return &CLI{Getenv: map[string]string{"SKIFF_NODES": strings.Join(nodes, ","), "SKIFF_TIMEOUT": Timeout.String()}}
 }
 
+// Run runs a command line in this process, and returns when it has finished.
 func (c *CLI) Run(t testing.TB, args ...string) Result {
 	t.Helper()
 	var stdout, stderr bytes.Buffer
@@ -63,7 +64,7 @@ func (c *CLI) Transfer(t testing.TB, to string) {
 		switch r := c.Run(t, "transfer", to); r.Code {
 		case 0:
 			return
-		case 5, 7:
+		case 5, 7: // no leader, or refused
 		default:
 			t.Fatalf("transfer to %s: exit code %d: %s", to, r.Code, r.Stderr)
 		}
@@ -78,7 +79,7 @@ func (c *CLI) Leader(t testing.TB) string {
 		switch r := c.Run(t, "leader"); r.Code {
 		case 0:
 			return strings.TrimSpace(r.Stdout)
-		case 5:
+		case 5: // no leader
 		default:
 			t.Fatalf("leader: exit code %d: %s", r.Code, r.Stderr)
 		}
@@ -108,6 +109,7 @@ func StartNodes(t testing.TB, n int) []*skiff.Node {
 	return nodes
 }
 
+// StartNode starts a node, and stops it when the test ends.
 func StartNode(t testing.TB, address string, o skiff.Options) *skiff.Node {
 	t.Helper()
 	node, err := skiff.New(address, o)
@@ -135,6 +137,7 @@ func Single(t testing.TB) *CLI {
 // only a hung test reaches it.
 const Timeout = 5 * time.Minute
 
+// Bounded returns a context that is done after Timeout, or when the test ends.
 func Bounded(t testing.TB) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
 	t.Cleanup(cancel)
@@ -167,6 +170,7 @@ func MakeCertificates(t *testing.T) (dir string, node, client []string) {
 	return dir, flags("127.0.0.1"), flags("app")
 }
 
+// Write writes a file, and fails the test on an error.
 func Write(t *testing.T, path, content string) {
 	t.Helper()
 	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {

@@ -16,10 +16,10 @@ import (
 
 // Serving is a running server command.
 type Serving struct {
-	Stop func() // stops the command, as a signal would
-	Code chan int
-	Log  *bufio.Scanner
-	Mute func() // closes the read end of the log
+	Stop func()         // stops the command, as a signal would
+	Code chan int       // receives the exit code
+	Log  *bufio.Scanner // standard error
+	Mute func()         // closes the read end of the log
 }
 
 func StartServe(t *testing.T, args ...string) *Serving { return (&CLI{}).StartServe(t, args...) }
@@ -49,7 +49,7 @@ func (s *Serving) AwaitReady(t *testing.T, address string) {
 	s.AwaitLine(t, "ready "+address)
 }
 
-// AwaitLine returns the first log line that starts with begin. It discards the rest of the log in
+// AwaitLine returns the first log line that starts with prefix. It discards the rest of the log in
 // the background.
 func (s *Serving) AwaitLine(t *testing.T, prefix string) string {
 	t.Helper()
@@ -79,6 +79,7 @@ func (s *Serving) AwaitLines(t *testing.T, prefixes ...string) {
 	}
 }
 
+// AwaitCode waits for the command to exit, and returns its exit code.
 func (s *Serving) AwaitCode(t *testing.T) int {
 	t.Helper()
 	select {
@@ -103,6 +104,7 @@ func (s *Serving) HTTPAddress(t *testing.T) string {
 	return ""
 }
 
+// Fetch sends a GET request, and returns the response.
 func Fetch(t *testing.T, url string) (status int, body string) {
 	t.Helper()
 	response, err := http.Get(url)

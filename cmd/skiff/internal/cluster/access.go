@@ -59,6 +59,8 @@ func addRightsFlags(flags *pflag.FlagSet) *rightsFlags {
 	return r
 }
 
+// rights converts the flags to permissions. The empty prefix stands for all keys. It is a usage
+// error if no permission is named.
 func (r *rightsFlags) rights() (skiff.Rights, error) {
 	rights := skiff.Rights{Administer: r.administer}
 	if r.readAll {
@@ -85,8 +87,8 @@ func (r *rightsFlags) rights() (skiff.Rights, error) {
 	return rights, nil
 }
 
-// warnEmptyPrefixes warns that an empty prefix means all keys. The prefix may come from an unset shell
-// variable.
+// warnEmptyPrefixes warns that an empty prefix means all keys. The prefix may come from an unset
+// shell variable.
 func (r *rightsFlags) warnEmptyPrefixes(e *cli.Env, role string) {
 	for _, f := range []struct {
 		name     string
@@ -99,6 +101,8 @@ func (r *rightsFlags) warnEmptyPrefixes(e *cli.Env, role string) {
 	}
 }
 
+// newRightsCmd returns the command "grant" or "revoke". change applies the permissions from the
+// flags to the role.
 func newRightsCmd(e *cli.Env, name, short string, change func(skiff.Cluster, context.Context, string, skiff.Rights) error) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: name + " ROLE", Short: short, Args: cobra.ExactArgs(1),
@@ -133,7 +137,8 @@ func newRightsCmd(e *cli.Env, name, short string, change func(skiff.Cluster, con
 	return cmd
 }
 
-// isEnforced reports whether a cluster with these roles checks permissions.
+// isEnforced reports whether a cluster with these roles checks permissions. It does so once any
+// role has the admin permission.
 func isEnforced(roles []skiff.Role) bool {
 	return slices.ContainsFunc(roles, func(r skiff.Role) bool { return r.Administer })
 }
@@ -144,7 +149,7 @@ func warnUnlessEnforced(e *cli.Env, roles []skiff.Role) {
 	}
 }
 
-// changeRoles runs change, and warns if the cluster does not enforce the result.
+// changeRoles runs change, and then warns if the cluster was not enforcing permissions before it.
 func changeRoles(ctx context.Context, e *cli.Env, c *cli.Client, change func(context.Context, skiff.Cluster) error) error {
 	return c.Cluster(ctx, func(ctx context.Context, cluster skiff.Cluster) error {
 		roles, err := cluster.Roles(ctx) // before the change: the caller may remove its own role
@@ -181,6 +186,7 @@ func revoke(cluster skiff.Cluster, ctx context.Context, name string, rights skif
 	return cluster.Revoke(ctx, name, rights)
 }
 
+// roleNamed returns the role with the given name, or cli.ErrNoSuchPermission.
 func roleNamed(ctx context.Context, cluster skiff.Cluster, name string) (skiff.Role, error) {
 	roles, err := cluster.Roles(ctx)
 	if err != nil {
@@ -267,6 +273,7 @@ func toStrings(prefixes [][]byte) []string {
 	return all
 }
 
+// quotePrefixes formats prefixes for a table cell: quoted, or "-" if there are none.
 func quotePrefixes(prefixes []string) string {
 	if len(prefixes) == 0 {
 		return "-"
@@ -309,6 +316,7 @@ Otherwise the exit code is 9.`,
 	return cmd
 }
 
+// parsePermission parses the arguments of "access check" that follow the role, such as "write KEY".
 func parsePermission(args []string) (access.Need, error) {
 	rights := map[string]access.Right{"read": access.Read, "write": access.Write, "create": access.Create}
 	switch right, needsKey := rights[args[0]]; {

@@ -76,6 +76,7 @@ func (o *benchOptions) validate() error {
 			return cli.Usagef("--operations: %q is not one of %q", operation, workloadOperations())
 		}
 	}
+	// Each value must be at least 1. --count and --value-size may be 0, so 1 is added to them.
 	for name, n := range map[string]int{
 		"clients": slices.Min(append(o.clients, 1)), "duration": int(o.duration), "keys": o.workload.keys,
 		"batch": o.workload.batch, "scan": o.workload.scan, "count": int(o.count) + 1, "value-size": o.workload.valueSize + 1,
@@ -104,7 +105,7 @@ func benchTargets(stats skiff.Stats) []benchTarget {
 // BenchRow is one measurement.
 type BenchRow struct {
 	Operation string  `json:"operation"`
-	At        string  `json:"at"`
+	At        string  `json:"at"` // "leader" or "follower"
 	Address   string  `json:"address"`
 	Clients   int     `json:"clients"`
 	Count     int64   `json:"count"`

@@ -15,10 +15,10 @@ import (
 
 // The lead time is the time between requesting a checksum at a future log index and the nodes
 // reaching that index. The request must arrive within it. It starts at minLeadTime, and doubles
-// with each attempt.
+// with each attempt, up to maxLeadTime.
 const (
 	minLeadTime = 250 * time.Millisecond
-	maxLeadTime = time.Second // nodes wait up to twice as long for the index
+	maxLeadTime = time.Second // a node waits for the index for RPCTimeout, by default 2 s
 )
 
 func NewChecksumCmd(e *cli.Env) *cobra.Command {
@@ -57,7 +57,9 @@ node is unreachable.`,
 	return cmd
 }
 
-// compareMembers requests checksums from all peers, and retries until they are for the same index.
+// compareMembers requests checksums from all peers, and retries until they are for the same log
+// index. The first attempt uses index 0, which means each node's current state, and suffices on an
+// idle cluster. Later attempts ask for a predicted future index.
 func compareMembers(ctx context.Context, c *cli.Client, clusterID string, peers []skiff.Member) ([]cli.Answer[skiff.Checksum], error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
@@ -79,8 +81,8 @@ func compareMembers(ctx context.Context, c *cli.Client, clusterID string, peers 
 	}
 }
 
-// predictIndex estimates the log index that the nodes will have applied after the duration ahead,
-// from the current write rate.
+// predictIndex estimates the log index that the nodes will have applied after leadTime. It measures
+// the write rate for a quarter of that time.
 func predictIndex(ctx context.Context, c *cli.Client, nodes []string, leadTime time.Duration) (uint64, error) {
 	before, err := newestIndex(ctx, c, nodes)
 	if err != nil {
@@ -97,7 +99,8 @@ func predictIndex(ctx context.Context, c *cli.Client, nodes []string, leadTime t
 	return after + 1 + uint64(float64(after-before)*leadTime.Seconds()/time.Since(start).Seconds()), nil
 }
 
-// newestIndex returns the highest applied index of all nodes.
+// newestIndex returns the highest applied index among the nodes that respond. It fails only if none
+// of them reports an index.
 func newestIndex(ctx context.Context, c *cli.Client, nodes []string) (index uint64, err error) {
 	answers := cli.AskAll(nodes, func(node string) (skiff.Stats, error) { return c.NodeStats(ctx, node) })
 	for _, a := range answers {
@@ -112,6 +115,8 @@ func newestIndex(ctx context.Context, c *cli.Client, nodes []string) (index uint
 // errOtherCluster means that a member holds the data of a different cluster.
 var errOtherCluster = errors.New("another cluster")
 
+// checksumOf returns one node's checksum at a log index. It returns errOtherCluster if the node's
+// data belongs to a cluster other than clusterID.
 func checksumOf(ctx context.Context, c *cli.Client, clusterID, node string, index uint64) (sum skiff.Checksum, err error) {
 	err = c.DialPinned(ctx, node, func(db *skiff.DB) error {
 		stats, err := db.NodeStats(ctx)
@@ -127,8 +132,8 @@ func checksumOf(ctx context.Context, c *cli.Client, clusterID, node string, inde
 	return sum, err
 }
 
-// compareChecksums compares the answers. If final is false, the nodes were at different indexes,
-// and a retry may succeed.
+// compareChecksums compares the answers. verdict is nil if all nodes have answered and agree. If
+// final is false, the nodes were at different indexes, and a retry may succeed.
 func compareChecksums(answers []cli.Answer[skiff.Checksum]) (verdict error, final bool) {
 	byIndex := map[uint64]skiff.Checksum{}
 	for _, a := range answers {

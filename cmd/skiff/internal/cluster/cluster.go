@@ -157,7 +157,8 @@ func NewLeaderCmd(e *cli.Env) *cobra.Command {
 	return cmd
 }
 
-// leaderStats returns the statistics of a node that knows the leader.
+// leaderStats returns the statistics of the node that c connects to. It returns ErrNoLeader if that
+// node knows no leader.
 func leaderStats(ctx context.Context, c *cli.Client) (skiff.Stats, error) {
 	stats, err := c.AnyNodeStats(ctx)
 	if err == nil && stats.Leader == "" {

@@ -22,6 +22,8 @@ type measurement struct {
 	took      time.Duration
 }
 
+// run runs all clients until the count or the duration is reached, an operation fails, or ctx is
+// done. The results are in m.latencies, m.took and m.err.
 func (m *measurement) run(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

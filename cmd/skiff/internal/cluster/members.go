@@ -53,6 +53,7 @@ has enough voters, the node becomes a standby.`,
 // startTimeout is how long "join" retries an unreachable node, which may still be starting.
 const startTimeout = 5 * time.Second
 
+// retryUntilStarted calls join, and retries for up to startTimeout while the node is unreachable.
 func retryUntilStarted(ctx context.Context, join func() error) error {
 	for begin := time.Now(); ; {
 		err := join()

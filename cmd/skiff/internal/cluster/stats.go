@@ -60,6 +60,8 @@ type StatsRow struct {
 	Error string `json:"error,omitempty"`
 }
 
+// printStats prints the statistics. The table has one column per node, and disk problems follow on
+// standard error.
 func printStats(e *cli.Env, format string, answers []cli.Answer[skiff.Stats]) error {
 	rows := make([]StatsRow, len(answers))
 	for i, a := range answers {

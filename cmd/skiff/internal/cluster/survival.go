@@ -22,8 +22,8 @@ func countVoters(ctx context.Context, db *skiff.DB) (n int) {
 	return n
 }
 
-// warnIfLessTolerant prints a warning if the cluster now tolerates fewer failures than it did with
-// the previous number of voters, before.
+// warnIfLessTolerant prints a warning if the cluster tolerates fewer failures than before a member
+// left. before is the number of voters at that time.
 func warnIfLessTolerant(ctx context.Context, e *cli.Env, db *skiff.DB, before int) {
 	n := countVoters(ctx, db)
 	if failures := (n - 1) / 2; n > 0 && failures < (before-1)/2 {

@@ -23,7 +23,7 @@ func faultTolerance(peers []skiff.MemberStatus) string {
 	case readOnly(peers):
 		return fmt.Sprintf("warning: the cluster is read-only, because too many disks are full (%s)", count)
 	}
-	full := fullVoters(peers) // they do not count: a quorum that needs them is read-only
+	full := fullVoters(peers) // count as failed: a quorum that needs them cannot accept writes
 	if full > 0 {
 		count += fmt.Sprintf(", %d with a full disk", full)
 	}
@@ -41,8 +41,9 @@ func knowsLeader(p skiff.MemberStatus) bool {
 	return p.Role == skiff.StateLeader || p.Stats != nil && p.Stats.Leader != ""
 }
 
-// availableVoters counts the voters that can take part in a commit. It prefers the leader's count,
-// because a voter may be reachable from the connected node but not from the leader, or vice versa.
+// availableVoters returns the number of voters that can take part in a commit, and the number of
+// all voters. For the former it prefers the leader's count, because a voter may be reachable from
+// the connected node but not from the leader, or vice versa.
 func availableVoters(peers []skiff.MemberStatus) (up, all int) {
 	var leader *skiff.Stats
 	for _, p := range peers {

@@ -49,9 +49,9 @@ func statsCell(cell func(*skiff.Stats) string) func(TopRow) string {
 type screen struct {
 	e      *cli.Env
 	format string
-	live   bool // a table on a terminal, which is updated in place
+	live   bool // update the table in place: a terminal, and NO_COLOR is not set
 	width  func() int
-	used   bool
+	used   bool // show has printed to standard output before
 }
 
 func newScreen(e *cli.Env, format string) *screen {
@@ -69,8 +69,8 @@ func terminalWidth(stream any) int {
 	return math.MaxInt
 }
 
-// cancelOnQuitKey puts the terminal into raw mode, and returns a context that is canceled when the user
-// types q, Ctrl-C or Ctrl-D. Until restore is called, output lines must end with "\r\n".
+// cancelOnQuitKey puts the terminal into raw mode, and returns a context that is canceled when the
+// user types q, Ctrl-C or Ctrl-D. Until restore is called, output lines must end with "\r\n".
 func (s *screen) cancelOnQuitKey(ctx context.Context) (_ context.Context, restore func(), err error) {
 	if !s.live || !cli.IsTerminal(s.e.Stdin) {
 		return ctx, func() {}, nil
@@ -169,7 +169,7 @@ func slowLine(rows []TopRow) string {
 	return fmt.Sprintf("slow %s: %s (%s), %s ago at %s", latest.Request, cli.TimeCell(latest.Total), phase, latest.Ago.Round(time.Second), address)
 }
 
-// maxWidth returns the width to fill.
+// maxWidth returns the terminal's width on a live screen, and math.MaxInt otherwise.
 func (s *screen) maxWidth() int {
 	if !s.live {
 		return math.MaxInt
@@ -210,6 +210,8 @@ func redrawInPlace(table string, rows []TopRow) string {
 	return b.String()
 }
 
+// rowColour returns green for the leader, no colour for a healthy follower, yellow for a candidate
+// or for a follower with an unknown lag or a snapshot transfer, and red for any other member.
 func rowColour(r TopRow) string {
 	switch {
 	case r.Role == skiff.StateLeader:

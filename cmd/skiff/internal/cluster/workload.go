@@ -15,7 +15,7 @@ import (
 type workload struct {
 	prefix          string
 	keys, valueSize int
-	batch, scan     int
+	batch, scan     int // puts per batch, and records per scan
 }
 
 // workloadOperations returns the names that operation accepts.
@@ -65,18 +65,19 @@ func (w *workload) scanFrom(db *skiff.DB, key []byte) error {
 	return it.Error()
 }
 
-// fill writes a value to every key.
+// fill writes a value to each of the workload's keys.
 func (w *workload) fill(ctx context.Context, db *skiff.DB) error {
 	value := w.value()
 	return w.writeAll(ctx, db, func(b *leveldb.Batch, key []byte) { b.Put(key, value) })
 }
 
-// clear deletes every key.
+// clear deletes the workload's keys. Other keys under the prefix are left alone.
 func (w *workload) clear(ctx context.Context, db *skiff.DB) error {
 	return w.writeAll(ctx, db, (*leveldb.Batch).Delete)
 }
 
-// writeAll calls add for every key, and writes the results in batches of about 1 MiB.
+// writeAll calls add for each of the workload's keys, and writes the results in batches of about 1
+// MiB.
 func (w *workload) writeAll(ctx context.Context, db *skiff.DB, add func(*leveldb.Batch, []byte)) error {
 	step := 1 + (1<<20)/(w.valueSize+len(w.prefix)+20)
 	for from := 0; from < w.keys; from += step {

@@ -20,6 +20,8 @@ type APIOptions struct {
 	web.Options
 }
 
+// AddAPIFlags adds --api and --api-origin. The API gets a quarter of the connections that the file
+// descriptor limit allows for clients, and at least 16.
 func AddAPIFlags(flags *pflag.FlagSet) *APIOptions {
 	o := &APIOptions{HTTPOptions: HTTPOptions{flag: "--api", Conns: max(descriptors.Plan().Clients/4, 16), Protocols: []string{"h2"}}}
 	flags.StringVar(&o.Address, "api", "", "serve the HTTP key-value API at this `host:port`; with TLS, clients need a certificate or an access token")
@@ -59,7 +61,7 @@ func hasPort(address string) bool {
 	return err == nil
 }
 
-// Publish serves the HTTP API of node until the caller calls end. Without --api it does nothing.
+// Publish serves the HTTP API of node until the caller calls stop. Without --api it does nothing.
 // The port is closed while the node waits for a restart, so that clients fail over to another node.
 func (o *APIOptions) Publish(e *cli.Env, tlsOptions *skiff.TLS, node *skiff.Node) (stop func() error, err error) {
 	if o.Address == "" {
@@ -74,9 +76,9 @@ func (o *APIOptions) Publish(e *cli.Env, tlsOptions *skiff.TLS, node *skiff.Node
 	return server.Close, err
 }
 
-// withProbes serves /healthz and /readyz, and passes all other requests to keys. Load balancers probe
-// the port that they send traffic to. Probes need no token, and may use any Host header. A ServeMux
-// is not used, because it would redirect PUT /kv/a//b to a different key.
+// withProbes serves /healthz and /readyz, and passes all other requests to keys. Load balancers
+// probe the port that they send traffic to. Probes need no token, and may use any Host header. A
+// ServeMux is not used, because it would redirect PUT /kv/a//b to a different key.
 func withProbes(node ProbeTarget, keys http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		probe := Probes["GET "+r.URL.Path]

@@ -26,8 +26,9 @@ func (o *HTTPOptions) CheckHosts() error {
 	return nil
 }
 
-// requireTrustedHost refuses requests that may come from DNS rebinding. A server on a public address
-// is normally opened by name, so there the check applies only if --http-host lists the names.
+// requireTrustedHost refuses requests that may come from DNS rebinding. A server on a public
+// address is normally opened by name, so there the check applies only if --http-host lists the
+// names.
 func (o *HTTPOptions) requireTrustedHost(h http.Handler) http.Handler {
 	if !o.IsLoopback() && len(o.hosts) == 0 {
 		return h

@@ -27,7 +27,8 @@ import (
 	"github.com/skiffdb/skiff/web"
 )
 
-// HTTPOptions are the flags of serve for its HTTP server.
+// HTTPOptions configures an HTTP server of a command: --http of serve, mirror and outbox serve, or
+// --api of serve.
 type HTTPOptions struct {
 	flag    string // name of the address flag; empty means --http
 	Address string
@@ -39,6 +40,7 @@ type HTTPOptions struct {
 	corsOrigins []string // normalized origins that may read why a request was refused (CORS)
 }
 
+// AddHTTPFlags adds the flags of serve for its monitoring server: --http, --http-host and --pprof.
 func AddHTTPFlags(flags *pflag.FlagSet) *HTTPOptions {
 	o := &HTTPOptions{}
 	flags.StringVar(&o.Address, "http", "", "`host:port` that serves the web UI at /, /metrics, /healthz and /readyz; with TLS, all but the last two need a client certificate")
@@ -70,7 +72,8 @@ type HTTPServer struct {
 	served chan error // the result of Serve
 }
 
-// Listen starts the server. Without --http, it returns nil.
+// Listen starts a server for handler, with HTTPS if tlsOptions is not nil, and prints its address.
+// If no address is set, it returns a nil server.
 func (o *HTTPOptions) Listen(e *cli.Env, handler http.Handler, tlsOptions *skiff.TLS) (*HTTPServer, error) {
 	switch _, _, err := net.SplitHostPort(o.Address); {
 	case o.Address == "" && o.pprof:
@@ -97,6 +100,7 @@ func (o *HTTPOptions) Listen(e *cli.Env, handler http.Handler, tlsOptions *skiff
 	return s, nil
 }
 
+// NewServer returns an unstarted server for handler, with timeouts and a connection limit.
 func (o *HTTPOptions) NewServer(e *cli.Env, handler http.Handler) *http.Server {
 	conns := newHTTPConns(cmp.Or(o.Conns, descriptors.Plan().HTTP), o.corsOrigins...)
 	return &http.Server{
@@ -114,8 +118,8 @@ func (o *HTTPOptions) NewServer(e *cli.Env, handler http.Handler) *http.Server {
 	}
 }
 
-// ListenWithRetry is like Listen, but retries while the booting machine does not have the address yet. The
-// server decompresses request bodies, such as batches of events.
+// ListenWithRetry is like Listen, but retries while the booting machine does not have the address
+// yet. The server decompresses request bodies, such as batches of events.
 func (o *HTTPOptions) ListenWithRetry(ctx context.Context, e *cli.Env, handler http.Handler, tlsOptions *skiff.TLS) (s *HTTPServer, err error) {
 	err = RetryDuringBoot(ctx, e, nil, "", func() error {
 		s, err = o.Listen(e, httputil.Decompress(handler), tlsOptions)
@@ -209,6 +213,8 @@ func addProbes(mux *http.ServeMux, node ProbeTarget) {
 	}
 }
 
+// Probes maps the ServeMux pattern of each health probe to its check, which returns the result and
+// the response text. See addProbes.
 var Probes = map[string]func(ProbeTarget) (ok bool, line string){
 	"GET /healthz": func(node ProbeTarget) (bool, string) {
 		state := node.State()
@@ -223,6 +229,8 @@ var Probes = map[string]func(ProbeTarget) (ok bool, line string){
 	},
 }
 
+// AnswerProbe sends line as the response to a probe, with status 200 if ok is set and 503
+// otherwise.
 func AnswerProbe(w http.ResponseWriter, ok bool, line string) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Header().Set("Cache-Control", "no-store")

@@ -31,8 +31,8 @@ func newHTTPConns(max int, origins ...string) *httpConns {
 	return &httpConns{max: max, origins: origins, conns: map[net.Conn]time.Time{}}
 }
 
-// limitRequests wraps handler so that it refuses requests while max requests are running. Probes are
-// exempt, because a supervisor would otherwise restart a node that is merely busy.
+// limitRequests wraps handler so that it refuses requests while max requests are running. Probes
+// are exempt, because a supervisor would otherwise restart a node that is merely busy.
 func (h *httpConns) limitRequests(handler http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		defer h.running.Add(-1)
@@ -54,7 +54,8 @@ func (h *httpConns) limitRequests(handler http.Handler) http.Handler {
 	})
 }
 
-// onStateChange is the http.Server.ConnState hook.
+// onStateChange is the http.Server.ConnState hook. It tracks which connections are idle, and
+// enforces the limit when a connection arrives.
 func (h *httpConns) onStateChange(c net.Conn, state http.ConnState) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -14,7 +14,7 @@ import (
 const (
 	ServiceReady         = "READY=1"
 	ServiceStopping      = "STOPPING=1"
-	ServiceExtendTimeout = "EXTEND_TIMEOUT_USEC=60000000"
+	ServiceExtendTimeout = "EXTEND_TIMEOUT_USEC=60000000" // allow another minute for the start
 )
 
 // WhileCatchingUp checks the node every ten seconds until ctx is done, and calls extend if the node

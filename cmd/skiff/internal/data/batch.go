@@ -66,7 +66,7 @@ func newTransaction(conditional bool) *transaction {
 }
 
 // readTransaction parses args or, if args is empty, the lines of a file. An error in an argument is
-// a usage error.
+// a usage error. conditional allows "if" lines, which "txn" accepts and "batch" does not.
 func readTransaction(ctx context.Context, e *cli.Env, args []string, file string, conditional bool) (*transaction, error) {
 	t := newTransaction(conditional)
 	if len(args) > 0 {
@@ -83,6 +83,8 @@ func readTransaction(ctx context.Context, e *cli.Env, args []string, file string
 	return t, t.decode(cli.NewLines(cli.InputName(file), in, maxBatchLine), e.Stderr)
 }
 
+// decode adds the operations and conditions of all lines to t. It warns about lines that are
+// probably quoted wrongly.
 func (t *transaction) decode(in *cli.Lines, warnings io.Writer) error {
 	for {
 		line, err := in.Next()

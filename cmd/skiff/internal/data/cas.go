@@ -65,6 +65,7 @@ does not exist. If the comparison fails, nothing is written and the exit code is
 	return cmd
 }
 
+// versionFormat returns the output format for printVersion.
 func versionFormat(cmd *cobra.Command) (string, error) {
 	return cli.OutputFormat(cmd, "table", "raw", "json", "jsonl")
 }

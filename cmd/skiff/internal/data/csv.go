@@ -40,7 +40,7 @@ func newCSVTable(header []byte) (*csvTable, error) {
 		if t.key < 0 || t.value < 0 {
 			continue
 		}
-		if spaced { // the rows may have it too, where it would become part of the data
+		if spaced { // the rows probably have that space too, and it would become part of the data
 			return nil, fmt.Errorf("%q has a space after the delimiter: remove it, there and in the rows", header)
 		}
 		for i, name := range names {
@@ -99,8 +99,8 @@ func (t *csvTable) split(row []byte) ([]string, error) {
 	}
 }
 
-// cutQuotedCell parses a quoted cell. row starts after the opening quote. The results are like those of
-// [bytes.Cut] at the delimiter that follows the cell.
+// cutQuotedCell parses a quoted cell. row starts after the opening quote. The results are like
+// those of [bytes.Cut] at the delimiter that follows the cell.
 func (t *csvTable) cutQuotedCell(row []byte) (cell, rest []byte, more bool, err error) {
 	for {
 		part, after, closed := bytes.Cut(row, []byte{'"'})

@@ -80,6 +80,7 @@ func dump(ctx context.Context, db *skiff.DB, w io.Writer, format string, compres
 	if err != nil {
 		return 0, err
 	}
+	// Ascending order, no limit, keys with values.
 	if err := writeRecords(ctx, out.RecordWriter, it, newScanDirection(false), 0, false); err != nil {
 		return out.Written, err
 	}

@@ -47,6 +47,8 @@ var (
 	trailerPrefix = []byte(`{"skiff_dump_end":`)
 )
 
+// isHeaderOrTrailer reports whether line is the header or trailer that starts with prefix. A line
+// with a tab is a TSV record whose key happens to start the same way.
 func isHeaderOrTrailer(line, prefix []byte) bool {
 	return bytes.HasPrefix(line, prefix) && !bytes.ContainsRune(line, '\t')
 }
@@ -58,8 +60,8 @@ type dumpLines struct {
 	*cli.Lines
 	checkOrigin func(dumpOrigin) error // called with the header of a dump
 
-	isDump, complete bool
-	records          int
+	isDump, complete bool // the header has been read; the trailer has been read and verified
+	records          int  // records read so far
 	sum              hash.Hash
 }
 
@@ -98,6 +100,7 @@ func (d *dumpLines) addToChecksum(line []byte) {
 	d.sum.Write([]byte{'\n'})
 }
 
+// readHeader parses the first line of a dump, and passes its origin to checkOrigin.
 func (d *dumpLines) readHeader(line []byte) error {
 	var header dumpHeader
 	if err := json.Unmarshal(line, &header); err != nil || header.Dump == nil {
@@ -111,6 +114,8 @@ func (d *dumpLines) readHeader(line []byte) error {
 	return d.checkOrigin(*header.Dump)
 }
 
+// readTrailer parses the last line of a dump, and compares its record count and checksum with the
+// lines that were read.
 func (d *dumpLines) readTrailer(line []byte) error {
 	var trailer dumpTrailer
 	if err := json.Unmarshal(line, &trailer); err != nil || trailer.End == nil {
@@ -124,7 +129,8 @@ func (d *dumpLines) readTrailer(line []byte) error {
 	return nil
 }
 
-// verifyAll reads and verifies a whole dump. It stops after the first line if the input is not a dump.
+// verifyAll reads and verifies a whole dump. It stops after the first line if the input is not a
+// dump.
 func (d *dumpLines) verifyAll() error {
 	for {
 		_, err := d.Next()
@@ -140,10 +146,11 @@ func (d *dumpLines) verifyAll() error {
 // dumpWriter writes a dump.
 type dumpWriter struct {
 	*cli.RecordWriter
-	to  io.Writer
+	to  io.Writer // the output, bypassing sum
 	sum hash.Hash
 }
 
+// newDumpWriter writes the header to w, and returns a writer for the records.
 func newDumpWriter(w io.Writer, format string, origin dumpOrigin) (*dumpWriter, error) {
 	d := &dumpWriter{to: w, sum: sha256.New()}
 	origin.Format = dumpFormat

@@ -50,6 +50,8 @@ less precise for older versions.`,
 		}
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
 			value, version, err := db.GetVersioned(ctx, key)
+			// With --versions, a missing key is printed as version 0, and its error is returned
+			// last.
 			if err != nil && (!*versions || !errors.Is(err, leveldb.ErrNotFound)) {
 				return withKey(key, err)
 			}
@@ -87,6 +89,7 @@ func withKey(key []byte, err error) error {
 	return err
 }
 
+// printValue prints the result of "get". newline adds a newline after a raw value.
 func printValue(w io.Writer, format string, r records.Record, newline bool) error {
 	var out []byte
 	if r.Versioned {
@@ -138,6 +141,8 @@ func NewHasCmd(e *cli.Env) *cobra.Command {
 	return cmd
 }
 
+// printFound prints the result of "has". For a missing key, it returns an error that only sets the
+// exit code.
 func printFound(w io.Writer, format string, key []byte, found bool) error {
 	out := "false\n"
 	if found {

@@ -27,14 +27,14 @@ type loadOptions struct {
 	batchRecords, batchBytes int
 	parallel                 int
 	maxLine                  int
-	resumePath               string
+	resumePath               string // --resume
 	newVersions              bool
 	ifAbsent                 bool
 	timeout                  time.Duration
 	ttl                      time.Duration // TTL of all loaded keys; 0 means no expiry
 
 	levelDB string // goleveldb directory to load instead of a file
-	name    string
+	name    string // --name: identifies a --leveldb import in the cluster
 
 	listOwned func() ([][]byte, error) // returns the prefixes that only their owner may write
 	skipped   int                      // keys of a backup that were skipped because of an owned prefix
@@ -149,6 +149,8 @@ func (o *loadOptions) validate() error {
 	return nil
 }
 
+// load imports the named file, or standard input for "-". It prints a summary at the end. If it
+// fails after some records were written, the error says how to continue.
 func load(ctx context.Context, e *cli.Env, db *skiff.DB, name string, o *loadOptions) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -242,6 +244,7 @@ func regularFile(in io.Reader) (f *os.File, regular bool, err error) {
 	return f, err == nil && info.Mode().IsRegular(), err
 }
 
+// newLines splits text into lines or, for CSV, into rows.
 func (o *loadOptions) newLines(name string, text io.Reader) *cli.Lines {
 	l := cli.NewLines(name, text, o.maxLine)
 	if o.format.Value == "csv" {
@@ -250,8 +253,8 @@ func (o *loadOptions) newLines(name string, text io.Reader) *cli.Lines {
 	return l
 }
 
-// checkDumpVersion rejects a dump whose version is ahead of the cluster's, because the cluster would reuse
-// version numbers that clients may have seen. --new-versions disables the check.
+// checkDumpVersion rejects a dump whose version is ahead of the cluster's, because the cluster
+// would reuse version numbers that clients may have seen. --new-versions disables the check.
 func (o *loadOptions) checkDumpVersion(ctx context.Context, db *skiff.DB, name string, from dumpOrigin) error {
 	if o.newVersions {
 		return nil
@@ -280,8 +283,9 @@ func (a *latestAppended) add(key []byte) {
 	}
 }
 
-// warnIfAhead prints a warning if 'skiff append' may create keys that sort before the loaded keys. This
-// covers dumps from older Skiff versions, which have no header for accept to check.
+// warnIfAhead prints a warning if a loaded key was appended at a version that this cluster has not
+// reached. New keys from 'skiff append' would then sort before the loaded keys. The warning is for
+// inputs without a dump header, whose version checkDumpVersion cannot check.
 func (a *latestAppended) warnIfAhead(ctx context.Context, e *cli.Env, db *skiff.DB, timeout time.Duration) {
 	if a.version == 0 {
 		return
@@ -296,8 +300,8 @@ func (a *latestAppended) warnIfAhead(ctx context.Context, e *cli.Env, db *skiff.
 		"reached that version, new keys sort before such keys, and can be equal to deleted ones; append under another prefix\n", a.key, a.version)
 }
 
-// verifyDumpFile verifies a dump in a regular file, and rewinds the file. It skips other inputs, which
-// can be read only once.
+// verifyDumpFile verifies a dump in a regular file, and rewinds the file. It skips other inputs,
+// which can be read only once.
 func (o *loadOptions) verifyDumpFile(in io.Reader, name string, checkOrigin func(dumpOrigin) error) error {
 	f, regular, err := regularFile(in)
 	if err != nil || !regular {
@@ -314,7 +318,8 @@ func (o *loadOptions) verifyDumpFile(in io.Reader, name string, checkOrigin func
 	return err
 }
 
-// describeLoad returns the state that identifies this load, at line 0.
+// describeLoad returns the resume state at line 0. It identifies the input and, with --resume, the
+// cluster, so that the state file of another load is refused.
 func describeLoad(ctx context.Context, db *skiff.DB, name string, in io.Reader, o *loadOptions) (resumeState, error) {
 	state := resumeState{Input: name, Size: -1, Format: o.format.Value}
 	if f, ok := in.(*os.File); ok {
@@ -352,6 +357,7 @@ func clusterID(ctx context.Context, db *skiff.DB) (string, error) {
 	}
 }
 
+// loadSummary returns the final line of a load, with its size and throughput.
 func loadSummary(records, bytes int64, took time.Duration) string {
 	seconds := max(took.Seconds(), 0.001)
 	return fmt.Sprintf("loaded %d records, %s in %s (%.0f records/s, %s/s)", records, formatBytes(float64(bytes)),

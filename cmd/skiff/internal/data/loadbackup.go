@@ -19,15 +19,15 @@ import (
 // backupText is an io.Reader that converts the user keys in a backup to a dump in jsonl format.
 type backupText struct {
 	o     *loadOptions
-	owned [][]byte
+	owned [][]byte // prefixes whose keys are skipped, see ownedPrefixes
 	in    *backup.Reader
 	out   *dumpWriter
 	text  bytes.Buffer // converted output that has not been read yet
 	err   error        // returned once text is drained
 }
 
-// openText returns a reader for the lines of an input. It decompresses gzip, and converts a backup to a
-// jsonl dump.
+// openText returns a reader for the lines of an input. It decompresses gzip, and converts a backup
+// to a jsonl dump.
 func (o *loadOptions) openText(r io.Reader) (io.Reader, error) {
 	plain, err := cli.Gunzip(r)
 	if err != nil {
@@ -51,7 +51,7 @@ func (o *loadOptions) openText(r io.Reader) (io.Reader, error) {
 	return t, err
 }
 
-// Read implements io.Reader.
+// Read converts further records of the backup whenever the buffered text is used up.
 func (t *backupText) Read(b []byte) (int, error) {
 	for t.text.Len() == 0 {
 		if t.err != nil {
@@ -69,6 +69,8 @@ func (t *backupText) Read(b []byte) (int, error) {
 	return t.text.Read(b)
 }
 
+// convertRecord adds one record of the backup to the dump. It skips the cluster's internal keys,
+// and user keys under an owned prefix.
 func (t *backupText) convertRecord(key, value []byte) error {
 	if !keyspace.Users.Has(key) {
 		return nil
@@ -82,8 +84,8 @@ func (t *backupText) convertRecord(key, value []byte) error {
 	return t.out.Write(records.Record{Key: key, Value: plain})
 }
 
-// ownedPrefixes returns the key prefixes that have an owner. It returns nil if the caller lacks the
-// permission to list them.
+// ownedPrefixes returns the key prefixes that only their owner may write, such as the replica of a
+// mirror; see [skiff.DB.Owners]. It returns nil if the caller lacks the permission to list them.
 func ownedPrefixes(ctx context.Context, db *skiff.DB) (prefixes [][]byte, err error) {
 	it := db.Owners().WithContext(ctx).NewIterator(nil, nil)
 	defer it.Release()

@@ -12,9 +12,9 @@ import (
 // loadBatch is a part of the input that is written atomically.
 type loadBatch struct {
 	leveldb.Batch
-	input       string
-	first, last int64 // line numbers
-	bytes       int
+	input       string // name of the input, for errors
+	first, last int64  // line numbers
+	bytes       int    // total size of keys and values
 	keys        map[string]struct{}
 
 	done    chan struct{} // closed when the batch is acknowledged or has failed
@@ -41,6 +41,7 @@ func (b *loadBatch) add(r records.Record, line int64) {
 	b.Put(r.Key, r.Value)
 }
 
+// overlaps reports whether the two batches share a key.
 func (b *loadBatch) overlaps(other *loadBatch) bool {
 	for key := range other.keys {
 		if _, both := b.keys[key]; both {

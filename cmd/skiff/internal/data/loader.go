@@ -25,7 +25,7 @@ type loader struct {
 	o       *loadOptions
 	decode  func([]byte) (records.Record, error)
 	cancel  func()        // cancels the context of load on the first failure
-	slots   chan struct{} // semaphore with one token per batch in inFlight
+	slots   chan struct{} // semaphore: holds one element per batch in inFlight
 	writers sync.WaitGroup
 
 	appended latestAppended // used only by the goroutine of load
@@ -55,13 +55,13 @@ func (l *loader) load(ctx context.Context, in *dumpLines) error {
 	}
 	l.writers.Wait()
 	if l.err != nil {
-		err = l.err // the root cause; read only saw the cancellation
+		err = l.err // the root cause; submitAll only saw the cancellation
 	}
 	return errors.Join(err, l.resume.save())
 }
 
-// selectDecoder selects the decoder. For CSV it reads the header row, even if the load resumes at a later
-// line.
+// selectDecoder sets l.decode for the input format. For CSV it reads the header row, even if the
+// load resumes at a later line.
 func (l *loader) selectDecoder(in *dumpLines) error {
 	switch l.o.format.Value {
 	case "tsv":
@@ -117,7 +117,8 @@ func (l *loader) submitAll(ctx context.Context, in *dumpLines) error {
 	}
 }
 
-// nextRecord returns the next record, or io.EOF.
+// nextRecord returns the next record, or io.EOF. It skips blank lines, and warns about a row that
+// looks like a header.
 func (l *loader) nextRecord(in *dumpLines) (records.Record, error) {
 	for {
 		line, err := in.Next()
@@ -137,7 +138,7 @@ func (l *loader) nextRecord(in *dumpLines) (records.Record, error) {
 		if err != nil {
 			return records.Record{}, in.Fail(err)
 		}
-		if !in.isDump { // for a dump, accept has checked the version
+		if !in.isDump { // for a dump, checkDumpVersion has checked the version
 			l.appended.add(r.Key)
 		}
 		if !in.isDump && l.o.format.Value != "jsonl" && isHeader(r) {
@@ -213,8 +214,8 @@ func (l *loader) overlapping(b *loadBatch) []*loadBatch {
 	return found
 }
 
-// writeWithRetry retries a batch until it is acknowledged, fails permanently, or times out. Writing the same
-// values twice is harmless.
+// writeWithRetry retries a batch until it is acknowledged, fails permanently, or times out. Writing
+// the same values twice is harmless.
 func (l *loader) writeWithRetry(ctx context.Context, b *loadBatch) error {
 	ctx, cancel := context.WithTimeout(ctx, l.o.timeout)
 	defer cancel()
@@ -230,6 +231,7 @@ func (l *loader) writeWithRetry(ctx context.Context, b *loadBatch) error {
 	}
 }
 
+// writeOnce makes one attempt to write a batch.
 func (l *loader) writeOnce(ctx context.Context, db *skiff.DB, b *loadBatch) (err error) {
 	if l.o.ifAbsent {
 		b.existed, err = writeAbsent(ctx, db, &b.Batch)
@@ -248,7 +250,7 @@ func isRetryable(err error) bool {
 	return false
 }
 
-// finish records the result of a batch.
+// finish records the result of a batch. A failure cancels the whole load.
 func (l *loader) finish(b *loadBatch, err error) {
 	defer close(b.done)
 	l.mu.Lock()

@@ -101,6 +101,8 @@ continues without the lock.
 			if err != nil {
 				return fmt.Errorf("lock %q: %w", args[0], err)
 			}
+			// The lock's context is canceled a tenth of the TTL before the lock can expire. A grace
+			// period of half that time leaves the other half for SIGKILL.
 			run := func() error { return runLocked(ctx, e, held, o.TTL/20, args[1:]) }
 			if *once > 0 {
 				err = record.runOnce(ctx, e, held, *once, c.Timeout, run)
@@ -126,7 +128,11 @@ continues without the lock.
 var errLockLost = errors.New("the lock was lost before the command exited")
 
 // runLocked runs a command, and waits for it to exit. If the lock is lost, the command gets
-// SIGTERM, and SIGKILL after grace. A shutdown signal to this process also terminates the command.
+// SIGTERM, and SIGKILL after grace.
+//
+// A shutdown signal to this process is passed on as SIGTERM, and a second SIGINT as SIGKILL. If the
+// command shares the terminal's process group, only SIGTERM is passed on, because the terminal
+// sends the other signals to the command itself.
 func runLocked(ctx context.Context, e *cli.Env, held *lock.Lock, grace time.Duration, args []string) error {
 	cmd := exec.Command(args[0], args[1:]...) //nolint:noctx // it is ended below
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = e.ChildStdin(), e.Stdout, e.ChildStderr()
@@ -157,7 +163,7 @@ func runLocked(ctx context.Context, e *cli.Env, held *lock.Lock, grace time.Dura
 			if code := exitCode(cmd.ProcessState); code != 0 {
 				return cli.ExitWith(code)
 			}
-			if lost == nil {
+			if lost == nil { // set to nil below when the lock is lost
 				return errLockLost
 			}
 			return err
@@ -180,7 +186,7 @@ func runLocked(ctx context.Context, e *cli.Env, held *lock.Lock, grace time.Dura
 	}
 }
 
-// printHolders prints the holders of a lock.
+// printHolders prints the value of each current holder of a lock.
 func printHolders(ctx context.Context, e *cli.Env, db *skiff.DB, name string) error {
 	for holders, err := range lock.Holders(ctx, db, name) {
 		if err != nil && ctx.Err() != nil {
@@ -196,7 +202,7 @@ func printHolders(ctx context.Context, e *cli.Env, db *skiff.DB, name string) er
 			}
 			fmt.Fprintf(e.Stdout, "%s\n", h.Value)
 		}
-		break
+		break // the later results would report changes
 	}
 	return nil
 }

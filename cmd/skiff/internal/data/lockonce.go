@@ -43,9 +43,9 @@ func (r onceRecord) lastSuccess(ctx context.Context) (ended time.Time, version u
 	return ended, version, err
 }
 
-// clusterTime returns the cluster's time. The cluster's clock only advances with the log, so now makes an
-// empty write. The time of the fencing token is too old: the token dates from when the caller
-// joined the queue.
+// clusterTime returns the cluster's current time. The cluster's clock only advances with the log,
+// so clusterTime makes an empty write and returns its time. The time of the fencing token would be
+// too old: the token dates from when the caller joined the lock's queue.
 func (r onceRecord) clusterTime(ctx context.Context) (time.Time, error) {
 	version, err := r.db.WriteIf(ctx, nil)
 	if errors.Is(err, skiff.ErrUnknownOutcome) {
@@ -68,7 +68,7 @@ func (r onceRecord) recordSuccess(ctx context.Context, ended time.Time, conditio
 
 // checkSpace returns an error if the disks are too full to store the record. Without the record,
 // the command would run on every machine. The probe write changes nothing, since its conditions
-// contradict each other.
+// contradict each other. All other errors are ignored.
 func (r onceRecord) checkSpace(ctx context.Context, now time.Time) error {
 	err := r.recordSuccess(ctx, now, skiff.IfAbsent([]byte(r.name)), skiff.IfPresent([]byte(r.name)))
 	if errors.Is(err, skiff.ErrNoSpace) {
@@ -77,8 +77,9 @@ func (r onceRecord) checkSpace(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// runOnce calls run and records its success, unless another run succeeded during the last period of
-// length within. timeout limits the requests to the cluster.
+// runOnce calls run and records its success. It skips run if another run has succeeded within the
+// given time, or while this process was waiting for the lock. timeout limits the requests to the
+// cluster.
 func (r onceRecord) runOnce(ctx context.Context, e *cli.Env, held *lock.Lock, within, timeout time.Duration, run func() error) error {
 	requestCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -90,9 +91,10 @@ func (r onceRecord) runOnce(ctx context.Context, e *cli.Env, held *lock.Lock, wi
 	if err != nil {
 		return err
 	}
-	// A success while this process was waiting always counts. A version above the fencing token
-	// proves that without clocks. If the caller lost its queue entry and got a newer token, the
-	// comparison with the waiting time covers that case. A record far in the future is ignored.
+	// The fencing token is the version at which this process joined the lock's queue. A record with
+	// a higher version was thus written during the wait, whatever the clocks say. If the process
+	// lost its queue entry and rejoined, its token is newer, so the record's age is also compared
+	// with the waiting time. A time far in the future does not count as recent.
 	ago := now.Sub(last)
 	if version > held.Token() || ago > -within && ago < max(within, time.Since(r.queued)) {
 		fmt.Fprintf(e.Stderr, "skiff: the command is not run: a command under the lock %q succeeded %v ago\n", r.name, max(ago, 0).Round(time.Second))

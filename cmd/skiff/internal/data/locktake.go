@@ -18,8 +18,9 @@ type locker struct {
 	timeout time.Duration // request timeout
 }
 
-// acquire acquires the lock. It returns [skiff.ErrConflict] only if it has confirmed that the lock is
-// held, which is impossible without a quorum.
+// acquire takes the lock, and waits for it as --wait and --try allow. It returns
+// [skiff.ErrConflict] only if it has confirmed that the lock is held, which is impossible without a
+// quorum.
 func (l locker) acquire(ctx context.Context, db *skiff.DB, name string) (*lock.Lock, error) {
 	if l.wait == 0 && !l.try {
 		return lock.Take(ctx, db, name, l.options)
@@ -35,6 +36,7 @@ func (l locker) acquire(ctx context.Context, db *skiff.DB, name string) (*lock.L
 			return nil, holdersUnknownError(err)
 		}
 	}
+	// With --try, or after --wait has expired: one attempt shows whether the lock is held.
 	tryCtx, cancel := context.WithTimeout(ctx, l.timeout)
 	defer cancel()
 	held, err := lock.Try(tryCtx, db, name, l.options)

@@ -11,6 +11,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 )
 
+// Without process groups and signals, signalGroup can only kill the command itself.
 func setProcessGroup(*cli.Env, *exec.Cmd) bool { return true }
 
 func signalGroup(cmd *exec.Cmd, _ syscall.Signal) error {

@@ -11,9 +11,10 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 )
 
-// setProcessGroup puts cmd into its own process group, so that signalGroup also reaches its descendants.
-// If standard input is a terminal, it leaves cmd in this process's group and returns false: only
-// the foreground group can read from the terminal.
+// setProcessGroup configures cmd to start in its own process group, so that signalGroup also
+// reaches its descendants. If standard input is a terminal, it leaves cmd in this process's group
+// and returns false: only the foreground group can read from the terminal. In both cases, Linux
+// kills cmd if this process dies.
 func setProcessGroup(e *cli.Env, cmd *exec.Cmd) bool {
 	own := !cli.IsTerminal(e.Stdin)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: own}

@@ -121,6 +121,8 @@ the batches. After an interruption, run the command again to delete the rest.
 	return cmd
 }
 
+// deletePrefix deletes all keys with a prefix, and prints their number, also after an error. A
+// DeleteRange call that times out is repeated as long as it has deleted some keys.
 func deletePrefix(ctx context.Context, e *cli.Env, c *cli.Client, keys *cli.KeyParser, prefix string) error {
 	keyPrefix, err := keys.Parse(prefix)
 	if err != nil {

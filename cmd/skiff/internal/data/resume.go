@@ -12,7 +12,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 )
 
-// saveInterval is the minimum time between two writes of a load's state to disk.
+// saveInterval is the minimum time between two saves of the state file while a load advances.
 const saveInterval = 250 * time.Millisecond
 
 // resumeState is the content of a --resume file. It identifies the input and the cluster, and holds
@@ -29,7 +29,7 @@ type resumeState struct {
 type resumeFile struct {
 	path  string
 	state resumeState
-	saved time.Time
+	saved time.Time // time of the last save
 }
 
 // openResumeFile reads the state file, if it exists, and checks that it belongs to the load that

@@ -46,6 +46,8 @@ type sizedRange struct {
 	bytes int64
 }
 
+// run searches until it has found the q.top largest prefixes, has measured all prefixes, or has
+// measured maxPrefixes of them.
 func (q sizeQuery) run(ctx context.Context, db sizeSource) (diskUsage, error) {
 	all := util.BytesPrefix(q.prefix)
 	it := db.NewKeyIterator(all, nil)

@@ -91,7 +91,7 @@ applies the changes. COMMAND also runs for empty parts.`,
 			fmt.Fprintln(e.Stderr, "the cursor is empty: only changes from now on")
 		}
 		return c.Session(cmd.Context(), func(db *skiff.DB) error {
-			left := *limit
+			left := *limit // a limit of 0 goes negative, and so never stops the watch
 			for commit, err := range db.Watch(cmd.Context(), util.BytesPrefix([]byte(args[0])), options...) {
 				if err == nil {
 					if err := p.print(cmd.Context(), commit); err != nil {
@@ -124,12 +124,14 @@ const commandGracePeriod = 10 * time.Second
 type commitPrinter struct {
 	e       *cli.Env
 	jsonl   bool
-	command string
+	command string // --exec; if set, nothing is printed
 	// gracePeriod is the time from an interrupt to SIGTERM, and from SIGTERM to SIGKILL.
 	gracePeriod time.Duration
 	buf         []byte
 }
 
+// print prints one commit, or runs the --exec command for it. The command does not run for a
+// progress notification, which has no changes and is not part of a snapshot.
 func (p *commitPrinter) print(ctx context.Context, c skiff.Commit) error {
 	p.buf = p.buf[:0]
 	switch {
@@ -157,8 +159,9 @@ func (p *commitPrinter) print(ctx context.Context, c skiff.Commit) error {
 	return err
 }
 
-// runCommand runs the --exec command for a commit. If the command does not finish, a restarted watch
-// repeats the same commit, so no process of this run may survive until then.
+// runCommand runs the --exec command for a commit. If the command is interrupted, a restarted watch
+// delivers the same commit again. Processes of this run must not still be working on it then, so
+// the command gets its own process group, which awaitExit terminates.
 func (p *commitPrinter) runCommand(ctx context.Context, c skiff.Commit) error {
 	cmd := exec.Command("sh", "-c", p.command) //nolint:noctx // it is ended below
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(records.AppendCommit(p.buf, c)), p.e.Stdout, p.e.ChildStderr()
@@ -177,8 +180,8 @@ func (p *commitPrinter) runCommand(ctx context.Context, c skiff.Commit) error {
 	return nil
 }
 
-// awaitExit waits for cmd to exit. Once ctx is done, cmd has the grace period to finish. Then cmd and
-// its process group get SIGTERM, and SIGKILL after another grace period.
+// awaitExit waits for cmd to exit. Once ctx is done, cmd has the grace period to finish. Then cmd
+// and its process group get SIGTERM, and SIGKILL after another grace period.
 func (p *commitPrinter) awaitExit(ctx context.Context, cmd *exec.Cmd) (err error) {
 	exited := make(chan error, 1)
 	go func() { exited <- cmd.Wait() }()

@@ -69,6 +69,9 @@ modified.`,
 	return cmd
 }
 
+// writeBackup writes a backup to the named file, or to standard output for "-". If a node's state
+// turns out to be corrupt, it starts over at another node. That is impossible on standard output,
+// where part of the backup is already written.
 func writeBackup(ctx context.Context, e *cli.Env, db *skiff.DB, name string, perSecond int64) (r skiff.BackupReport, err error) {
 	s, err := db.GetSnapshot() // fails within --timeout if there is no leader
 	if err != nil {
@@ -80,8 +83,7 @@ func writeBackup(ctx context.Context, e *cli.Env, db *skiff.DB, name string, per
 			r, err = db.Cluster().Backup(ctx, rateLimited(ctx, w, perSecond))
 			return err
 		})
-		// Retry if the node's state is corrupt. The loop is finite: the client reports this pair of
-		// errors at most once per node.
+		// The loop is finite: the client reports this pair of errors at most once per node.
 		retry = name != "-" && errors.Is(err, skiff.ErrCorrupt) && errors.Is(err, skiff.ErrViewLost)
 		if retry {
 			fmt.Fprintf(e.Stderr, "warning: %v; restarting the backup at another node\n", err)
@@ -93,8 +95,9 @@ func writeBackup(ctx context.Context, e *cli.Env, db *skiff.DB, name string, per
 	return r, err
 }
 
+// verifyBackup checks a backup file offline, and prints its report.
 func verifyBackup(ctx context.Context, e *cli.Env, name, format string) error {
-	datadir.DropCache(name)
+	datadir.DropCache(name) // verify the disk, not the page cache
 	in, err := openBackup(ctx, e, name)
 	if err != nil {
 		return err
@@ -128,7 +131,8 @@ func openBackup(ctx context.Context, e *cli.Env, name string) (io.ReadCloser, er
 	}{plain, in}, nil
 }
 
-// rateLimited returns a writer that writes at most perSecond bytes per second to w. 0 means no limit.
+// rateLimited returns a writer that writes at most perSecond bytes per second to w. 0 means no
+// limit.
 func rateLimited(ctx context.Context, w io.Writer, perSecond int64) io.Writer {
 	if perSecond == 0 {
 		return w
@@ -137,6 +141,7 @@ func rateLimited(ctx context.Context, w io.Writer, perSecond int64) io.Writer {
 	return &limitedWriter{ctx, w, rate.NewLimiter(rate.Limit(perSecond), chunkSize), chunkSize}
 }
 
+// limitedWriter is the writer that rateLimited returns.
 type limitedWriter struct {
 	ctx       context.Context
 	w         io.Writer

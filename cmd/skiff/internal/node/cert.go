@@ -87,6 +87,7 @@ nodes: anyone who has it can issue certificates.`,
 	return cli.AsGroup(cmd)
 }
 
+// lifetime returns the validity of a new certificate: --days if it is set, otherwise days.
 func (f *certFiles) lifetime(days int) time.Duration {
 	if f.days != 0 {
 		days = f.days
@@ -94,10 +95,12 @@ func (f *certFiles) lifetime(days int) time.Duration {
 	return time.Duration(days) * 24 * time.Hour
 }
 
+// paths returns the file names of the certificate and the key with the given name.
 func (f *certFiles) paths(name string) (cert, key string) {
 	return filepath.Join(f.dir, name+".pem"), filepath.Join(f.dir, name+"-key.pem")
 }
 
+// loadCA reads the certificate authority from ca.pem and ca-key.pem.
 func (f *certFiles) loadCA() (*secure.Authority, error) {
 	certFile, keyFile := f.paths("ca")
 	cert, err := secure.ReadPEM(certFile)
@@ -115,8 +118,8 @@ func (f *certFiles) loadCA() (*secure.Authority, error) {
 	return a, nil
 }
 
-// writePair writes a certificate and its key, and prints the file names. If err is not nil, write
-// returns it instead.
+// writePair writes a certificate and its key, and prints the file names. err is the error from
+// creating the pair. If it is not nil, writePair only returns it.
 func (f *certFiles) writePair(e *cli.Env, name string, pair secure.Pair, err error) error {
 	if err != nil {
 		return err

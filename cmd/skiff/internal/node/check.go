@@ -65,6 +65,7 @@ the directory, which may be the last copy, and restore a backup.`,
 	return cmd
 }
 
+// printReport prints the result of "check". In table format, the problems go to standard error.
 func printReport(e *cli.Env, format string, r skiff.CheckReport) error {
 	if format != "table" {
 		return cli.PrintJSON(e.Stdout, r)

@@ -31,9 +31,10 @@ var errRepairable = errors.New("the state is damaged, and a restart repairs it f
 // state store, or a lack of file descriptors or memory. The backoff is reset once a node has run
 // for maxRestartBackoff.
 //
-// keepServing returns when ctx is done, and after any other error. It does not retry a node that
-// has never started, so that the user sees the error. It prints the cause of each failure, but does
-// not repeat the same cause while the node keeps failing to start.
+// keepServing returns when ctx is done, when serve returns nil or any other error, and when memory
+// has been short for outOfMemoryTimeout. It does not retry a node that has never started, so that
+// the user sees the error. It prints the cause of each failure, but does not repeat the same cause
+// while the node keeps failing to start.
 func keepServing(ctx context.Context, e *cli.Env, address string, serve func(context.Context) (started bool, err error)) error {
 	var everStarted bool
 	var lastReported error

@@ -28,6 +28,7 @@ func printEvents(e *cli.Env, events *skiff.Subscription) {
 	}
 }
 
+// PrintEvent prints an event as one line of JSON, with its kind in the field "Event".
 func PrintEvent(w io.Writer, event skiff.Event) error {
 	text, err := json.Marshal(event)
 	if err != nil {

@@ -11,9 +11,9 @@ import (
 	"github.com/skiffdb/skiff/mirror"
 )
 
-// remoteDialer returns a function that connects to another cluster. The function uses the TLS
-// settings in files or, if files is nil, the node's own settings, security. flag names the flag
-// that sets files, for a hint in errors.
+// remoteDialer returns a function that connects to the other cluster of a link or mirror. The
+// function uses that cluster's TLS settings, remoteTLS, or the node's own if remoteTLS is nil. flag
+// names the flag that sets remoteTLS, for a hint in errors.
 func remoteDialer(e *cli.Env, nodeTLS *skiff.TLS, flag string) func(ctx context.Context, nodes []string, remoteTLS *skiff.TLS) (*skiff.DB, error) {
 	return func(ctx context.Context, nodes []string, remoteTLS *skiff.TLS) (*skiff.DB, error) {
 		db, _, err := e.Open(ctx, nodes, skiff.DialOptions{TLS: cmp.Or(remoteTLS, nodeTLS)})

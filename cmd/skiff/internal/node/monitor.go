@@ -15,14 +15,15 @@ type monitor struct {
 	current   atomic.Pointer[monitorTarget]
 }
 
+// monitorTarget is one run of the node, with its HTTP handler.
 type monitorTarget struct {
 	node    *skiff.Node
 	handler http.Handler
 }
 
-// prepare must be called before node starts, so that the web UI receives the startup events. The
-// first node becomes current immediately. A later node becomes current when the caller calls
-// started.
+// prepare creates the HTTP handler for node. It must be called before node starts, so that the web
+// UI receives the startup events. The first node becomes current immediately. A later node becomes
+// current when the caller calls started.
 func (m *monitor) prepare(node *skiff.Node) (started func()) {
 	next := &monitorTarget{node, m.handlerOf(node)}
 	m.current.CompareAndSwap(nil, next)
@@ -37,7 +38,8 @@ func (m *monitor) node() *skiff.Node {
 	return nil
 }
 
-// ServeHTTP implements http.Handler.
+// ServeHTTP passes a request to the current node's handler, or responds 503 if there is no node
+// yet.
 func (m *monitor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	current := m.current.Load()
 	if current == nil {

@@ -21,6 +21,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
+// stopTimeout bounds a node's graceful shutdown, including its leadership transfer.
 const stopTimeout = 10 * time.Second
 
 func NewServeCmd(e *cli.Env) *cobra.Command {
@@ -243,14 +244,15 @@ type nodeServer struct {
 	e       *cli.Env
 	address string
 	options skiff.Options
-	tls     *skiff.TLS // for links and mirrors; options.TLS is nil if the node shares a Network
+	tls     *skiff.TLS // for links, mirrors and HTTP; options.TLS is nil on a shared Network
 	events  bool       // print events
 
 	replicated bool // the cluster had other members during the node's latest run
 	monitor    *monitor
-	// publish exposes one run of the node, for example by the HTTP API, until the caller calls end.
+	// publish exposes one run of the node, for example by the HTTP API, until the caller calls
+	// unpublish.
 	publish func(*skiff.Node) (unpublish func() error, err error)
-	// notifyReady and stopping notify the service manager. They may be called several times.
+	// notifyReady and notifyStopping inform systemd. They may be called several times.
 	notifyReady, notifyStopping func()
 }
 
@@ -273,7 +275,7 @@ func (s *nodeServer) serve(ctx context.Context) (started bool, err error) {
 		printer.Go(func() { printEvents(e, subscription) })
 		defer printer.Wait()
 	}
-	defer func() { // a restart repairs the state from another member
+	defer func() { // mark a damaged state as repairable, so that keepServing restarts the node
 		if damaged := node.Stats().Damage != ""; damaged && s.replicated && errors.Is(err, skiff.ErrCorrupt) {
 			err = fmt.Errorf("%w: %w", errRepairable, err)
 		}
@@ -291,7 +293,7 @@ func (s *nodeServer) serve(ctx context.Context) (started bool, err error) {
 	}
 	jobsCtx, cancelJobs := context.WithCancel(ctx)
 	var jobs sync.WaitGroup
-	jobs.Go(func() { _ = serveLinks(jobsCtx, e, node, s.tls, o.Logger) }) // both return when linking is canceled
+	jobs.Go(func() { _ = serveLinks(jobsCtx, e, node, s.tls, o.Logger) }) // both run until jobsCtx is canceled
 	jobs.Go(func() { _ = serveMirrors(jobsCtx, e, node, s.tls, o.Logger) })
 	err = s.superviseNode(ctx, node)
 	if ctx.Err() != nil {
@@ -304,14 +306,14 @@ func (s *nodeServer) serve(ctx context.Context) (started bool, err error) {
 	return true, errors.Join(err, node.Stop(stopCtx))
 }
 
-// waitReady is like Node.WaitReady, but keeps waiting in two cases: a majority of the data
-// directories was rolled back, or this node is one of several single-node clusters. The node must
-// stay up so that the other nodes can see it. waitReady prints the error once, since it describes
-// the repair.
+// waitReady is like Node.WaitReady, but keeps waiting after two errors: this node's data directory
+// was rolled back (ErrRolledBack), or this node is a single-node cluster that conflicts with
+// another cluster (ErrPeersDisagree). The node must stay up so that the other nodes can see it.
+// waitReady prints the error once, since it describes the repair.
 func waitReady(ctx context.Context, e *cli.Env, node *skiff.Node) error {
 	for reported := false; ; reported = true {
 		err := node.WaitReady(ctx)
-		// A leader that is not ready must be the only member of its cluster.
+		// A leader can get ErrPeersDisagree only if it is the sole member of its cluster.
 		alone := errors.Is(err, skiff.ErrPeersDisagree) && node.Leader() == node.Address()
 		if !alone && !errors.Is(err, skiff.ErrRolledBack) || ctx.Err() != nil || errors.Is(err, skiff.ErrFailed) {
 			return err
@@ -323,8 +325,10 @@ func waitReady(ctx context.Context, e *cli.Env, node *skiff.Node) error {
 	}
 }
 
-// superviseNode prints the "ready" line once the node is ready, and then waits. It returns nil when ctx is
-// done or the node is removed from its cluster, and an error when the node fails.
+// superviseNode prints the "ready" line once the node is ready, and then waits for a reason to stop
+// it. It returns nil when ctx is done or the node is removed from its cluster, and an error when
+// the node fails or needs a restart. If the node has diverged, it returns that error only once ctx
+// is done.
 func (s *nodeServer) superviseNode(ctx context.Context, node *skiff.Node) error {
 	e := s.e
 	startupCtx, cancelStartup := context.WithCancel(ctx)
@@ -360,6 +364,7 @@ func (s *nodeServer) superviseNode(ctx context.Context, node *skiff.Node) error 
 // awaitStop waits for a reason to stop the node. It returns nil when ctx is done, the node's error
 // if the node stopped itself, and errRepairable when a restart would repair the node.
 func (s *nodeServer) awaitStop(ctx context.Context, node *skiff.Node) error {
+	// A Joined event only wakes the loop, so that it updates s.replicated.
 	events := node.Subscribe(16, skiff.KindRepairable, skiff.KindJoined)
 	defer events.Close()
 	for {

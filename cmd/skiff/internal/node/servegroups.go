@@ -91,7 +91,8 @@ func serveGroups(ctx context.Context, common nodeServer, names []string, httpOpt
 	return errors.Join(errs...)
 }
 
-// newGroupServers returns a server for each group.
+// newGroupServers returns a server for each group. systemd is told that the process is ready once
+// every group is ready, removed or permanently failed.
 func newGroupServers(common nodeServer, network *skiff.Network, names []string, webUI func(*skiff.Node) http.Handler) []*groupServer {
 	var unready atomic.Int64
 	unready.Store(int64(len(names)))
@@ -165,6 +166,8 @@ func groupsHandler(o *daemon.HTTPOptions, groups []*groupServer) http.Handler {
 	return mux
 }
 
+// probe answers a health probe for this group. A removed group passes, so that it does not fail the
+// probe of the whole process.
 func (g *groupServer) probe(probe func(daemon.ProbeTarget) (bool, string)) (ok bool, line string) {
 	switch {
 	case g.removed.Load():

@@ -49,7 +49,7 @@ standard input.`,
 
 // clusterShell runs command lines on a running cluster.
 type clusterShell struct {
-	outer        *cli.Env
+	outer        *cli.Env       // the environment of the shell itself
 	shellCmd     *cobra.Command // the shell command, whose flags apply to all commands
 	client       *cli.Client
 	stdin        io.Reader         // standard input for commands
@@ -69,7 +69,8 @@ func (s *clusterShell) runInteractive(ctx context.Context) error {
 
 func (s *clusterShell) prompt() string { return "skiff> " }
 
-// run executes a line.
+// run splits a line into words, and executes it as a skiff command. At a prompt, the terminal
+// leaves the line editor's raw mode while the command runs.
 func (s *clusterShell) run(ctx context.Context, line string) error {
 	words, err := cli.SplitWords(line)
 	if err != nil {
@@ -103,8 +104,8 @@ func (s *clusterShell) run(ctx context.Context, line string) error {
 
 func (s *clusterShell) newRootCmd() *cobra.Command { return s.commandTree(s.newEnv(io.Discard)) }
 
-// commandTree returns the command tree of the shell: all commands except demo, serve and shell, plus
-// quit.
+// commandTree returns the command tree of the shell: all commands except demo, serve and shell,
+// plus quit.
 func (s *clusterShell) commandTree(e *cli.Env) *cobra.Command {
 	root := newRootCmd(e)
 	for _, cmd := range root.Commands() {
@@ -118,6 +119,7 @@ func (s *clusterShell) commandTree(e *cli.Env) *cobra.Command {
 	return root
 }
 
+// newEnv returns the environment for one command.
 func (s *clusterShell) newEnv(stdout io.Writer) *cli.Env {
 	return &cli.Env{Stdin: s.stdin, Stdout: stdout, Stderr: s.outer.Stderr, Getenv: s.getenv, Open: s.outer.Open}
 }
@@ -153,6 +155,7 @@ func (l *lineTerminator) Write(b []byte) (int, error) {
 	return l.to.Write(b)
 }
 
+// terminateLine writes a newline if the output so far does not end with one.
 func (l *lineTerminator) terminateLine() error {
 	if !l.midLine {
 		return nil

@@ -91,6 +91,8 @@ func withDemoDir(dir string, do func(dir string) error) (err error) {
 	return do(dir)
 }
 
+// demo starts a cluster in dir, and runs commands on it: from a prompt, from a script, or the tour
+// if the input has no command.
 func demo(ctx context.Context, e *cli.Env, dir string, tls *skiff.TLS, o demoOptions) (err error) {
 	script := cmp.Or(o.script, "-")
 	interactive := o.script == "" && cli.IsTerminal(e.Stdin) && cli.IsTerminal(e.Stdout)
@@ -122,7 +124,8 @@ func demo(ctx context.Context, e *cli.Env, dir string, tls *skiff.TLS, o demoOpt
 	return s.runTour(ctx)
 }
 
-// runScript runs the commands of a script.
+// runScript runs the commands of a script, and prints each failure with its line number. It stops
+// at the first failure unless keepGoing is set, and returns the first error.
 func runScript(ctx context.Context, e *cli.Env, r runner, in *cli.Lines, keepGoing bool) error {
 	var firstErr error
 	for firstErr == nil || keepGoing {

@@ -101,6 +101,7 @@ func demoAddresses(dir string) ([]string, error) {
 	return addresses, os.WriteFile(path, data, 0o600)
 }
 
+// start creates and starts a new skiff.Node, and makes it the current one.
 func (n *demoNode) start(ctx context.Context) error {
 	node, err := skiff.New(n.address, n.options)
 	if err != nil {
@@ -191,7 +192,7 @@ func (c *DemoCluster) nodeAt(address string) *demoNode {
 	return nil
 }
 
-// find returns the node with the given name; see names.
+// find returns the node with the given name: "leader", "follower", or a node's number.
 func (c *DemoCluster) find(ctx context.Context, name string) (*demoNode, error) {
 	switch name {
 	case "leader":

@@ -20,18 +20,19 @@ type demoNetwork struct {
 	addresses []string
 
 	mu   sync.Mutex
-	cut  map[[2]int]bool
+	cut  map[[2]int]bool // partitioned links
 	open map[*demoConn]struct{}
 }
 
-// Cuts implements console.Playground.
+// Cuts returns the partitioned links. It implements console.Playground.
 func (n *demoNetwork) Cuts() [][2]int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return slices.Collect(maps.Keys(n.cut))
 }
 
-// Cut implements console.Playground.
+// Cut partitions the link between nodes a and b and closes its connections, or heals the link if
+// cut is false. a must be lower than b. It implements console.Playground.
 func (n *demoNetwork) Cut(a, b int, cut bool) {
 	link := [2]int{a, b}
 	n.mu.Lock()
@@ -52,7 +53,7 @@ func (n *demoNetwork) Cut(a, b int, cut bool) {
 type demoTransport struct {
 	sockets.Transport
 	*demoNetwork
-	node int
+	node int // index in addresses
 }
 
 // demoConn is a connection from one node to another.
@@ -62,7 +63,8 @@ type demoConn struct {
 	link    [2]int
 }
 
-// Dial implements skiff.Transport.
+// Dial connects to another node, unless the link is partitioned. It registers the connection, so
+// that Cut can close it.
 func (t demoTransport) Dial(ctx context.Context, address multiaddr.Multiaddr) (net.Conn, error) {
 	conn, err := t.Transport.Dial(ctx, address)
 	if err != nil {
@@ -79,7 +81,7 @@ func (t demoTransport) Dial(ctx context.Context, address multiaddr.Multiaddr) (n
 	return c, nil
 }
 
-// Close implements net.Conn.
+// Close unregisters the connection and closes it.
 func (c *demoConn) Close() error {
 	c.network.mu.Lock()
 	defer c.network.mu.Unlock()

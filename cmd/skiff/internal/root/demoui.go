@@ -32,7 +32,7 @@ func (p demoPlayground) Nodes() (nodes []*skiff.Node) {
 func (p demoPlayground) Stop(i int) error                       { return p.nodes[i].kill() }
 func (p demoPlayground) Start(ctx context.Context, i int) error { return p.nodes[i].restart(ctx) }
 
-// ServeDemo serves the web UI of a demo until the caller calls end. It listens on loopback, unless
+// ServeDemo serves the web UI of a demo until the caller calls stop. It listens on loopback, unless
 // SKIFF_DEMO_HTTP sets another host:port, which is necessary in a container.
 func ServeDemo(e *cli.Env, c *DemoCluster) (url string, stop func() error, err error) {
 	l, err := net.Listen("tcp", cmp.Or(e.Getenv("SKIFF_DEMO_HTTP"), "127.0.0.1:0"))

@@ -116,7 +116,8 @@ func addHelp(root *cobra.Command) {
 	})
 }
 
-// rejectUnknownHelpTopics makes "skiff help" fail for an argument that is neither a command nor a topic.
+// rejectUnknownHelpTopics makes "skiff help" fail for an argument that is neither a command nor a
+// topic.
 func rejectUnknownHelpTopics(root *cobra.Command) {
 	root.InitDefaultHelpCmd()
 	for _, c := range root.Commands() {
@@ -131,6 +132,7 @@ func rejectUnknownHelpTopics(root *cobra.Command) {
 	}
 }
 
+// printOverview prints the top-level help, which lists the commands of each group by name only.
 func printOverview(root *cobra.Command) {
 	out := root.OutOrStdout()
 	_, _ = io.WriteString(out, overviewHead)
@@ -148,6 +150,7 @@ func printOverview(root *cobra.Command) {
 	_, _ = io.WriteString(out, overviewTail)
 }
 
+// printCommands prints "skiff help commands": one line per command, by group.
 func printCommands(root *cobra.Command) {
 	out := root.OutOrStdout()
 	eachGroup(root, func(title string, commands []*cobra.Command) {

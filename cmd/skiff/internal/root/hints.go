@@ -41,8 +41,11 @@ func suggestCommands(root *cobra.Command) {
 // explainUsage rewrites a command line parsing error so that it says what to type instead.
 func explainUsage(cmd *cobra.Command, err error) error {
 	text := err.Error()
+	// Cobra's errors have no types, so they are recognized by their text.
 	extraArg := regexp.MustCompile(`^unknown command (".*") for `).FindStringSubmatch(text)
 	dashArg := regexp.MustCompile(`^unknown shorthand flag: .* in (-.+)`).FindStringSubmatch(text)
+	// An unknown short flag is probably a value if it is a negative number, or stands where the
+	// command expects VALUE.
 	isValue := dashArg != nil && (dashArg[1][1] >= '0' && dashArg[1][1] <= '9' || strings.Contains(cmd.Use, "VALUE") && cmd.Flags().NArg() == 1)
 	argCount := regexp.MustCompile(`^(?:accepts|requires) .* arg\(s\), (?:only )?received (\d+)$`).FindStringSubmatch(text)
 	switch {
@@ -102,7 +105,7 @@ func optionErrorText(cmd *cobra.Command, invalid *skiff.OptionError) string {
 	field, _, _ := strings.Cut(invalid.Field, "[") // strip the index of a list element
 	name := flagOf(field)
 	switch {
-	case name == "" && (strings.ToLower(field) == field || field == "Discover"): // an argument, which the reason names
+	case name == "" && (strings.ToLower(field) == field || field == "Discover"): // a positional argument, not a flag; the reason names it
 		return invalid.Reason
 	case name == "":
 		return invalid.Error()

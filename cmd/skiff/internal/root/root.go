@@ -63,6 +63,8 @@ func execute(ctx context.Context, e *cli.Env, root *cobra.Command, args []string
 	return cmd, err
 }
 
+// trackRunE wraps the RunE of cmd and all its subcommands, so that it sets *ranCommand. execute
+// uses this to tell parsing errors from the errors of a command.
 func trackRunE(cmd *cobra.Command, ranCommand *bool) {
 	for _, c := range cmd.Commands() {
 		trackRunE(c, ranCommand)
@@ -75,6 +77,7 @@ func trackRunE(cmd *cobra.Command, ranCommand *bool) {
 	}
 }
 
+// newRootCmd returns the complete command tree of skiff.
 func newRootCmd(e *cli.Env) *cobra.Command {
 	root := newBaseCmd(e)
 	root.Use = "skiff"

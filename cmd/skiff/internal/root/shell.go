@@ -19,12 +19,12 @@ var errQuit = errors.New("quit")
 // shell runs command lines in a demo. It offers skiff's commands, which run on the current node,
 // and commands that control the demo.
 type shell struct {
-	outer   *cli.Env
+	outer   *cli.Env // environment of the demo itself
 	cluster *DemoCluster
 	current *demoNode
-	inner   *cli.Env // environment of the commands
-	out     bytes.Buffer
-	used    bool // a command has run
+	inner   *cli.Env     // environment of the commands
+	out     bytes.Buffer // output of the current line, which "expect" inspects
+	used    bool         // a command has run
 }
 
 func newShell(e *cli.Env, c *DemoCluster) *shell {
@@ -85,6 +85,8 @@ func (s *shell) run(ctx context.Context, line string) error {
 	return errors.Join(err, writeErr)
 }
 
+// execute runs one command, with its output in s.out. For a command that skiff has but the demo
+// lacks, it returns an error that says so.
 func (s *shell) execute(ctx context.Context, words []string) error {
 	root := s.newRootCmd()
 	_, err := execute(ctx, s.inner, root, words)
@@ -96,6 +98,7 @@ func (s *shell) execute(ctx context.Context, words []string) error {
 	return err
 }
 
+// newRootCmd returns the demo's command tree.
 func (s *shell) newRootCmd() *cobra.Command {
 	root := newBaseCmd(s.inner)
 	root.Use = "skiff"

@@ -115,7 +115,9 @@ func (s *shell) newFailsCmd() *cobra.Command {
 		})
 }
 
-// newPrefixCmd returns a command whose arguments are a value and another command.
+// newPrefixCmd returns a command that wraps another command, as in "on 2 get k". run receives the
+// first argument and the words of the wrapped command. complete completes the first argument, and
+// may be nil.
 func (s *shell) newPrefixCmd(use, short string, complete cobra.CompletionFunc, run func(ctx context.Context, arg string, command []string) error) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: use, Short: short, Args: cobra.MinimumNArgs(2),
@@ -187,6 +189,7 @@ func (s *shell) newRestartCmd() *cobra.Command {
 	}
 }
 
+// restart restarts those of the nodes that are killed, and prints a line for each.
 func (s *shell) restart(ctx context.Context, nodes []*demoNode) error {
 	for _, n := range nodes {
 		if !n.killed.Load() {

@@ -44,6 +44,8 @@ type remoteTLS struct {
 }
 
 // addRemoteTLSFlags adds the TLS flags for connections to a link's partner or a mirror's source.
+// Their names start with prefix, as in --partner-ca. cluster is the word for that cluster in the
+// help.
 func addRemoteTLSFlags(flags *pflag.FlagSet, prefix, cluster string) *remoteTLS {
 	o := &remoteTLS{prefix: "--" + prefix}
 	flags.StringVar(&o.CAFile, prefix+"-ca", "", "`file` with the CA certificate of the "+cluster)
@@ -53,7 +55,8 @@ func addRemoteTLSFlags(flags *pflag.FlagSet, prefix, cluster string) *remoteTLS 
 	return o
 }
 
-// options returns nil if no flag is set. A client with an access token needs no certificate.
+// options validates the flags, and returns the TLS settings, or nil if no flag is set. A client
+// with an access token needs no certificate.
 func (o *remoteTLS) options(hasToken bool) (*skiff.TLS, error) {
 	switch {
 	case o.TLS == skiff.TLS{}:
@@ -120,6 +123,7 @@ there and copy it to all nodes of this cluster. See --partner-cert.`,
 	return cmd
 }
 
+// partnerNamed returns the stored partner with the given name, or link.ErrNoPartner.
 func partnerNamed(ctx context.Context, db *skiff.DB, name string) (link.Partner, error) {
 	partners, err := link.Partners(ctx, db)
 	if err != nil {
@@ -178,14 +182,16 @@ type LinkRow struct {
 	Prefix    string   `json:"prefix"`
 	Resolve   string   `json:"resolve"`
 	Nodes     []string `json:"nodes"`
-	Sent      *float64 `json:"sent"`      // seconds, nil if not known
-	Received  *float64 `json:"received"`  // seconds, nil if not known
+	Sent      *float64 `json:"sent"`      // lag to the partner in seconds, nil if not known
+	Received  *float64 `json:"received"`  // lag from the partner in seconds, nil if not known
 	Conflicts int64    `json:"conflicts"` // since the link started running
 	Refused   int64    `json:"refused"`   // number of refused keys
-	Waiting   int64    `json:"waiting"`   // hot keys, in both directions
+	Waiting   int64    `json:"waiting"`   // keys written too often to be merged, in both directions
 	State     string   `json:"state"`
 }
 
+// linkRowOf converts a partner's status to a row. State names the most serious problem. In
+// p.Status, A is the direction from this cluster to the partner, and B is the reverse.
 func linkRowOf(p link.PartnerStatus) LinkRow {
 	r := LinkRow{Name: p.Name, Prefix: string(p.Prefix), Resolve: cmp.Or(p.Resolve, "latest"), Nodes: p.Nodes, Conflicts: p.Status.Conflicts, Refused: p.Status.Refused, State: "running"}
 	seconds := func(direction link.Progress) *float64 {
@@ -220,6 +226,8 @@ func linkRowOf(p link.PartnerStatus) LinkRow {
 	return r
 }
 
+// hotKeyState returns the state of a link in which count keys are written too often to be merged.
+// hot is one of them, and direction is "sent" or "received".
 func hotKeyState(count int64, hot *link.HotKey, direction string) string {
 	return fmt.Sprintf("running, but hot keys wait for a pause in their writes: %d, such as %.100q, which cannot be %s", count, hot.Key, direction)
 }
@@ -246,7 +254,8 @@ func withPartner(ctx context.Context, c *cli.Client, name string, do func(db, re
 	})
 }
 
-// withRemote connects to another cluster, checks that it has a quorum, and runs do.
+// withRemote connects to another cluster, checks that it has a quorum, and runs do. o is the TLS
+// settings for that cluster; nil means those of c.
 func withRemote(ctx context.Context, c *cli.Client, o *skiff.TLS, nodes []string, do func(remote *skiff.DB) error) error {
 	err := c.WithTLS(o).Dial(ctx, nodes, skiff.DialOptions{}, func(remote *skiff.DB) error {
 		if err := checkQuorum(remote); err != nil {
@@ -334,6 +343,7 @@ meanwhile.`,
 	})
 }
 
+// newLinkSetPausedCmd completes cmd as "link pause" or, if paused is false, as "link resume".
 func newLinkSetPausedCmd(e *cli.Env, paused bool, cmd *cobra.Command) *cobra.Command {
 	cmd.Args = cobra.ExactArgs(1)
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
@@ -471,9 +481,9 @@ missing. Refused keys are retried every minute; all other keys keep replicating.
 
 // RefusedRow is a line of "link refused".
 type RefusedRow struct {
-	Partner string    `json:"partner"`
+	Partner string    `json:"partner"` // its name, or its site ID if it has no name here
 	Key     string    `json:"key"`
-	Group   bool      `json:"group"`
+	Group   bool      `json:"group"`   // Key is the prefix of a group of keys
 	Refused string    `json:"refused"` // see sideOf
 	Since   time.Time `json:"since"`
 	Reason  string    `json:"reason"`
@@ -490,11 +500,12 @@ func sideOf(r link.Refusal) string {
 // LostRow is a line of "link conflicts".
 type LostRow struct {
 	Key     string    `json:"key"`
-	Lost    *string   `json:"lost"` // nil for a deletion
-	Written time.Time `json:"written"`
-	Kept    time.Time `json:"kept"` // write time of the winning value
+	Lost    *string   `json:"lost"`    // nil for a deletion
+	Written time.Time `json:"written"` // write time of the losing value
+	Kept    time.Time `json:"kept"`    // write time of the winning value
 }
 
+// printLost prints one conflict: the value that lost, and when both values were written.
 func printLost(w io.Writer, format string, l link.Lost) error {
 	row := LostRow{Key: string(l.Key), Written: l.Lost.Time, Kept: l.Kept.Time}
 	if !l.Lost.Deleted {
@@ -517,7 +528,7 @@ func printLost(w io.Writer, format string, l link.Lost) error {
 	return err
 }
 
-// describeVersion formats a value or a deletion. It truncates the value to most bytes; -1 means no
+// describeVersion formats a value or a deletion. It truncates the value to maxBytes; -1 means no
 // limit.
 func describeVersion(v link.Version, maxBytes int) string {
 	switch {

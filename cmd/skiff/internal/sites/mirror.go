@@ -29,9 +29,9 @@ import (
 type mirrorEndpoints struct {
 	from, to *cli.Client
 	fromTLS  *remoteTLS
-	node     []string // the target, unless --to or --to-dir is given
+	node     []string // --node: the target, unless --to or --to-dir is given
 	dir      string   // directory of a goleveldb target
-	into     string
+	into     string   // --into: key prefix in the target
 
 	toFlag, intoFlag *pflag.Flag
 }
@@ -56,13 +56,15 @@ func (m *mirrorEndpoints) addNodeFlag(flags *pflag.FlagSet) {
 	cli.AddList(flags, &m.node, "node", "n", "alias for --to; also SKIFF_NODES")
 }
 
+// addSourceFlags adds --from, and the flags for the source's access token and TLS settings.
 func (m *mirrorEndpoints) addSourceFlags(flags *pflag.FlagSet) {
 	cli.AddList(flags, &m.from.Nodes, "from", "", "node `addresses` of the source cluster")
 	flags.StringVar(&m.from.TokenFile, "from-token-file", "", "`file` with an access token for the source")
 	m.fromTLS = addRemoteTLSFlags(flags, "from", "source")
 }
 
-// withSource connects to the source.
+// withSource connects to the source cluster, and runs do. The connection uses the target's timeout,
+// and also its TLS settings unless --from-ca is given.
 func (m *mirrorEndpoints) withSource(ctx context.Context, do func(*skiff.DB) error) error {
 	if len(m.from.Nodes) == 0 {
 		return cli.Usagef("no source is named: use --from")
@@ -83,7 +85,8 @@ func (m *mirrorEndpoints) withSource(ctx context.Context, do func(*skiff.DB) err
 	return err
 }
 
-// withTarget opens the target.
+// withTarget connects to the target cluster or opens the goleveldb in --to-dir, and runs do. create
+// allows a directory that is missing or empty.
 func (m *mirrorEndpoints) withTarget(ctx context.Context, create bool, do func(mirror.Target) error) error {
 	if m.dir == "" && !m.toFlag.Changed {
 		m.to.Nodes = m.node
@@ -152,6 +155,7 @@ func (m *mirrorEndpoints) selectMirror(ctx context.Context, target mirror.Target
 	return mirror.Status{}, cli.Usagef("name one mirror with --into; the target has %s", strings.Join(names, ", "))
 }
 
+// withSourceAndTarget runs do with both ends of the mirror. create is as in withTarget.
 func (m *mirrorEndpoints) withSourceAndTarget(ctx context.Context, create bool, do func(*skiff.DB, mirror.Target) error) error {
 	return m.withSource(ctx, func(source *skiff.DB) error {
 		return m.withTarget(ctx, create, func(target mirror.Target) error { return do(source, target) })
@@ -239,12 +243,13 @@ type mirrorRun struct {
 	endpoints *mirrorEndpoints
 	selection *mirrorSelection
 	options   mirror.Options
-	every     time.Duration
-	http      string
+	every     time.Duration // interval between runs; 0 means a single run
+	http      string        // address for /metrics
 
-	status atomic.Pointer[mirror.Status]
+	status atomic.Pointer[mirror.Status] // the latest one, for the metrics
 }
 
+// run validates the flags, serves the metrics, and runs the mirror. An interrupt is not an error.
 func (r *mirrorRun) run(ctx context.Context) error {
 	o := &r.options
 	if err := r.selection.apply(o); err != nil {
@@ -274,7 +279,8 @@ func (r *mirrorRun) latestStatus() mirror.Status {
 	return mirror.Status{}
 }
 
-// repeat runs the mirror once or, with --every, periodically.
+// repeat runs the mirror once or, with --every, periodically. With --every, an unreachable or
+// leaderless cluster is only reported, and the next run tries again.
 func (r *mirrorRun) repeat(ctx context.Context) error {
 	for {
 		r.options.Once, r.options.Every = r.options.Once || r.every > 0, r.every
@@ -293,6 +299,8 @@ func (r *mirrorRun) repeat(ctx context.Context) error {
 	}
 }
 
+// runOnce connects to source and target, and calls mirror.Run. It shows a progress bar while keys
+// are copied, and prints a line when replication stalls and when it continues.
 func (r *mirrorRun) runOnce(ctx context.Context) error {
 	return r.endpoints.withSourceAndTarget(ctx, true, func(source *skiff.DB, target mirror.Target) error {
 		o := r.options
@@ -301,6 +309,7 @@ func (r *mirrorRun) runOnce(ctx context.Context) error {
 		copying, lastError := false, ""
 		o.OnProgress = func(s mirror.Status) {
 			r.status.Store(&s)
+			// Print only the transitions between stalled and running.
 			if message := fmt.Sprint(s.Trouble); (s.Trouble == nil) != (lastError == "") {
 				lastError = message
 				if s.Trouble == nil {
@@ -372,8 +381,8 @@ type MirrorRow struct {
 	Delay   *float64 `json:"delay"` // seconds, nil before the first copy is complete
 	State   string   `json:"state"`
 
-	Name    string     `json:"name"`    // name of a stored mirror, otherwise ""
-	Nodes   []string   `json:"nodes"`   // addresses of a stored mirror's source
+	Name    string     `json:"name"`    // name from "mirror add", otherwise ""
+	Nodes   []string   `json:"nodes"`   // source addresses from "mirror add"
 	Stopped *time.Time `json:"stopped"` // since when no process has run the mirror; nil while it runs
 	Reason  string     `json:"reason"`  // explains State; "" if nothing is wrong
 }
@@ -381,6 +390,7 @@ type MirrorRow struct {
 // maxDelay is the replication lag above which a mirror that reports an error counts as stopped.
 const maxDelay = 30 * time.Second
 
+// mirrorRowOf converts a mirror's status to a row, and derives its state.
 func mirrorRowOf(s mirror.Status) MirrorRow {
 	r := MirrorRow{Into: string(s.Into), Prefix: string(s.Prefix), Exclude: []string{}, Source: s.Source, Version: s.Version, State: "following"}
 	for _, x := range s.Exclude {
@@ -490,6 +500,8 @@ changed in the source and are not replicated yet; they are not compared.`,
 	return cmd
 }
 
+// PrintMirrorReport prints the result of "mirror verify". If the replica differs from its source,
+// it returns an error that only sets the exit code.
 func PrintMirrorReport(e *cli.Env, format string, r *mirror.Report) error {
 	examples := make([]string, len(r.Examples))
 	for i, k := range r.Examples {

@@ -30,7 +30,8 @@ func onTarget(e *cli.Env, cmd *cobra.Command, do func(ctx context.Context, db *s
 	return cmd
 }
 
-// mirrorNamed returns the stored mirror with the given name, and whether it exists.
+// mirrorNamed returns the mirror that "mirror add" has stored under name, and whether it exists. If
+// it does not, the result has only its name set.
 func mirrorNamed(ctx context.Context, db *skiff.DB, name string) (mirror.Stored, bool, error) {
 	all, err := mirror.List(ctx, db)
 	i := slices.IndexFunc(all, func(m mirror.Stored) bool { return m.Name == name })
@@ -151,6 +152,7 @@ meanwhile.`,
 	})
 }
 
+// newMirrorSetPausedCmd completes cmd as "mirror pause" or, if paused is false, as "mirror resume".
 func newMirrorSetPausedCmd(e *cli.Env, paused bool, cmd *cobra.Command) *cobra.Command {
 	cmd.Args = cobra.ExactArgs(1)
 	return onTarget(e, cmd, func(ctx context.Context, db *skiff.DB, args []string) error {

@@ -49,7 +49,7 @@ type outboxDir struct {
 	dir, prefix string
 	options     outbox.Options
 	flags       *pflag.FlagSet
-	yields      bool // the command yields the outbox to waiting commands, and never asks for it
+	yields      bool // Open does not create waitingFile, so it never interrupts the holder
 }
 
 // addOutboxDir adds --dir and the client flags to cmd.
@@ -70,8 +70,8 @@ const (
 	// openTimeout is how long a command waits for a single holder to close the outbox. The timeout
 	// restarts whenever another process opens the outbox.
 	openTimeout = 3 * time.Second
-	// openRetryInterval is the polling interval for opening the outbox. There is no way to wait for a file
-	// lock with a timeout.
+	// openRetryInterval is the polling interval for opening the outbox. There is no way to wait for
+	// a file lock with a timeout.
 	openRetryInterval = 20 * time.Millisecond
 	// flushTimeSlice is how long "outbox flush" keeps the outbox while other commands wait. It lets
 	// the flush make progress over a slow connection.
@@ -96,8 +96,9 @@ func (o *outboxDir) hasWaiter() bool {
 	return err == nil
 }
 
-// Open opens the outbox, and waits if another command has it open. With create, it creates a
-// missing outbox.
+// Open opens the outbox. Only one process can have it open, so Open polls while another command
+// holds it, and creates waitingFile to ask that command to finish. With create, it creates a
+// missing outbox. The outbox calls connect when it needs a connection to the cluster.
 func (o *outboxDir) Open(ctx context.Context, create bool, connect func(context.Context) (*skiff.DB, error)) (*outbox.Outbox, error) {
 	if o.dir == "" {
 		return nil, cli.Usagef("--dir is missing: it names the directory of the outbox")
@@ -235,6 +236,7 @@ type eventPutter struct {
 	out *cli.RecordWriter
 }
 
+// put stores one event, and prints its key.
 func (p *eventPutter) put(ctx context.Context, event []byte) error {
 	if len(event) == 0 {
 		return cli.Usagef("the event is empty")
@@ -246,6 +248,7 @@ func (p *eventPutter) put(ctx context.Context, event []byte) error {
 	return p.out.Write(records.Record{Key: key, KeyOnly: true})
 }
 
+// putValue stores the event in args, or standard input for "-".
 func (p *eventPutter) putValue(ctx context.Context, e *cli.Env, args []string) error {
 	event, err := cli.ReadValue(ctx, e, args, "", false)
 	if err != nil {
@@ -254,7 +257,8 @@ func (p *eventPutter) putValue(ctx context.Context, e *cli.Env, args []string) e
 	return p.put(ctx, event)
 }
 
-// putLines stores each line of standard input.
+// putLines stores each non-empty line of standard input as an event. maxEvent is the size limit of
+// an event in bytes.
 func (p *eventPutter) putLines(ctx context.Context, e *cli.Env, maxEvent int) error {
 	in, err := cli.OpenInput(ctx, e, "-")
 	if err != nil {
@@ -291,9 +295,9 @@ type lineStorer struct {
 	*eventPutter
 	ctx     context.Context
 	in      io.Reader
-	events  [][]byte
-	numbers []int64 // line numbers of events
-	err     error   // nothing is stored after an error, since the last line may be incomplete
+	events  [][]byte // lines that are parsed, but not stored yet
+	numbers []int64  // line numbers of events
+	err     error    // nothing is stored after an error, since the last line may be incomplete
 }
 
 func (r *lineStorer) Read(b []byte) (int, error) {
@@ -308,6 +312,7 @@ func (r *lineStorer) Read(b []byte) (int, error) {
 	return n, err
 }
 
+// storePending stores r.events in the outbox, and prints their keys. It records a failure in r.err.
 func (r *lineStorer) storePending() {
 	if r.err != nil || len(r.events) == 0 {
 		return
@@ -344,8 +349,8 @@ the outbox.`,
 	return cmd
 }
 
-// flush delivers all events, or stops at the first error. It periodically closes the outbox if
-// other commands are waiting for it.
+// flush delivers all events, or stops at the first error. While other commands wait for the outbox,
+// it closes the outbox after each flushTimeSlice, so that they can open it.
 func (o *outboxDir) flush(ctx context.Context, e *cli.Env) error {
 	var dialingSince time.Time // when the current connection attempts started; zero after a success
 	connect := func(ctx context.Context) (*skiff.DB, error) {
@@ -377,7 +382,7 @@ func (o *outboxDir) flush(ctx context.Context, e *cli.Env) error {
 }
 
 // deliverAll delivers all events. It stops early after an error, or if another command is waiting
-// and flushTimeSlice has passed.
+// and flushTimeSlice has passed. complete is true if no event is left, and also if ctx is done.
 func (o *outboxDir) deliverAll(ctx context.Context, e *cli.Env, box *outbox.Outbox) (complete bool, err error) {
 	bar := cli.NewProgress(e.Stderr, -1)
 	defer bar.Done()
@@ -443,7 +448,7 @@ type OutboxRow struct {
 	Prefix   string    `json:"prefix"`
 	Name     string    `json:"name"`
 	Pending  int64     `json:"pending"`
-	Until    time.Time `json:"until"`
+	Until    time.Time `json:"until"` // all events up to this time are delivered
 	Reported time.Time `json:"reported"`
 }
 
@@ -452,8 +457,8 @@ type OutboxRow struct {
 type OutboxState struct {
 	Pending int64      `json:"pending"`
 	Bytes   int64      `json:"bytes"`
-	Oldest  *time.Time `json:"oldest"` // nil if no event is pending
-	Trouble string     `json:"trouble"`
+	Oldest  *time.Time `json:"oldest"`  // nil if no event is pending
+	Trouble string     `json:"trouble"` // why delivery is stalled, or ""
 }
 
 func stateOfOutbox(box *outbox.Outbox) OutboxState {

@@ -129,6 +129,7 @@ func (s *outboxServer) serverTLS(c *cli.Client, h *daemon.HTTPOptions) (*skiff.T
 	return nil, nil
 }
 
+// handler returns the HTTP API of "outbox serve", behind authorization and CSRF protection.
 func (s *outboxServer) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /{$}", s.post)
@@ -169,6 +170,7 @@ func isIPOrLocalhost(host string) bool {
 	return host == "" || host == "localhost" || net.ParseIP(strings.Trim(host, "[]")) != nil
 }
 
+// post stores the request body as an event, and responds with the event's key.
 func (s *outboxServer) post(w http.ResponseWriter, r *http.Request) {
 	event, err := io.ReadAll(http.MaxBytesReader(w, r.Body, int64(s.maxEvent)))
 	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
