@@ -17,13 +17,13 @@ import (
 // so they do not block on a terminal.
 func OpenInput(ctx context.Context, e *Env, name string) (io.ReadCloser, error) {
 	if name == "-" {
-		out, in := io.Pipe()
+		reader, writer := io.Pipe()
 		go func() {
-			_, err := io.Copy(in, e.Stdin)
-			in.CloseWithError(err)
+			_, err := io.Copy(writer, e.Stdin)
+			writer.CloseWithError(err)
 		}()
-		context.AfterFunc(ctx, func() { in.CloseWithError(context.Cause(ctx)) })
-		return out, nil
+		context.AfterFunc(ctx, func() { writer.CloseWithError(context.Cause(ctx)) })
+		return reader, nil
 	}
 	f, err := os.Open(name)
 	if err != nil {
@@ -57,15 +57,16 @@ func Gunzip(r io.Reader) (io.Reader, error) {
 // in memory. It drops a carriage return before the newline. It also drops a byte-order mark at the
 // start of any line, because concatenated files contain several.
 type Lines struct {
-	Name       string
-	Number     int64 // line on which the current item starts; a CSV row can span several lines
-	lineBreaks int64 // line breaks inside the current item
+	Name       string // name of the input in messages
+	Number     int64  // line on which the current item starts; a CSV row can span several lines
+	lineBreaks int64  // line breaks inside the current item
 	max        int
-	warned     int
+	warned     int // warnings so far, see Warn
 	scanner    *bufio.Scanner
 	current    []byte // the current item, or the start of a line that is too long
 }
 
+// NewLines returns a reader for the lines of r. max is the size limit of a line in bytes.
 func NewLines(name string, r io.Reader, max int) *Lines {
 	s := bufio.NewScanner(r)
 	s.Buffer(nil, max)
@@ -90,7 +91,7 @@ func (l *Lines) Next() ([]byte, error) {
 		case err == nil:
 			return nil, io.EOF
 		case errors.Is(err, bufio.ErrTooLong):
-			err = l.explain(fmt.Errorf("line is longer than %d bytes", l.max))
+			err = l.addBareCRHint(fmt.Errorf("line is longer than %d bytes", l.max))
 		}
 		return nil, &lineError{l.Name, l.Number + l.lineBreaks + 1, err}
 	}
@@ -109,12 +110,12 @@ func (l *Lines) Fail(err error) error {
 	if errors.Is(err, io.EOF) { // from a decoder, not the end of the input
 		err = errors.New(err.Error())
 	}
-	return &lineError{l.Name, l.Number, l.explain(err)}
+	return &lineError{l.Name, l.Number, l.addBareCRHint(err)}
 }
 
-// explain adds a hint to err if the current line contains a bare CR, which is then the likely
+// addBareCRHint adds a hint to err if the current line contains a bare CR, which is then the likely
 // cause. A bare CR is not an error by itself, since a value may contain a CR.
-func (l *Lines) explain(err error) error {
+func (l *Lines) addBareCRHint(err error) error {
 	if !textfile.HasBareCR(l.current) || errors.Is(err, textfile.ErrBareCR) || errors.Is(err, textfile.ErrUTF16) {
 		return err
 	}
@@ -129,7 +130,8 @@ func (l *Lines) Warn(w io.Writer, warning string) {
 	if warning == "" {
 		return
 	}
-	switch l.warned++; {
+	l.warned++
+	switch {
 	case l.warned <= maxWarnings:
 		fmt.Fprintf(w, "warning: %s:%d: %s\n", l.Name, l.Number, warning)
 	case l.warned == maxWarnings+1:
@@ -150,6 +152,9 @@ func AtLine(name string, line int64, err error) error { return &lineError{name, 
 func (e *lineError) Error() string { return fmt.Sprintf("%s:%d: %v", e.name, e.line, e.err) }
 func (e *lineError) Unwrap() error { return e.err }
 
+// ReadValue returns the value that a command is to store. If fromFile is set (by --file), it reads
+// file, and args must be empty. Otherwise args must have one element: the value itself, or "-" for
+// standard input.
 func ReadValue(ctx context.Context, e *Env, args []string, file string, fromFile bool) ([]byte, error) {
 	switch {
 	case fromFile == (len(args) == 1):

@@ -16,17 +16,17 @@ import (
 	"github.com/skiffdb/skiff/internal/addon/records"
 )
 
-// OutputFormat returns the output format of cmd. has lists the formats that cmd supports, with the
+// OutputFormat returns the output format of cmd. supported lists the formats of cmd, with the
 // default first. An unsupported format is an error if it comes from --output. It is ignored if it
 // comes from SKIFF_OUTPUT or the config file, which apply to all commands.
-func OutputFormat(cmd *cobra.Command, has ...string) (string, error) {
+func OutputFormat(cmd *cobra.Command, supported ...string) (string, error) {
 	format := cmd.Flag("output").Value.String()
-	known := slices.Contains(has, format)
+	isSupported := slices.Contains(supported, format)
 	switch {
-	case format == "", !known && !cmd.Flag("output").Changed:
-		return has[0], nil
-	case !known:
-		return "", Usagef("%s has no output format %s, only %s", cmd.Name(), format, strings.Join(has, ", "))
+	case format == "", !isSupported && !cmd.Flag("output").Changed:
+		return supported[0], nil
+	case !isSupported:
+		return "", Usagef("%s has no output format %s, only %s", cmd.Name(), format, strings.Join(supported, ", "))
 	}
 	return format, nil
 }
@@ -55,14 +55,14 @@ func PrintRows[T any](w io.Writer, format string, rows []T, header string, cells
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, header)
 	for _, row := range rows {
-		fmt.Fprintln(t, controls.ReplaceAllStringFunc(cells(row), func(c string) string { return strings.Trim(strconv.Quote(c), `"`) }))
+		fmt.Fprintln(t, controlChars.ReplaceAllStringFunc(cells(row), func(c string) string { return strings.Trim(strconv.Quote(c), `"`) }))
 	}
 	return t.Flush()
 }
 
-// controls matches characters that would break a table row, such as a newline in a name. U+FFFD
+// controlChars matches characters that would break a table row, such as a newline in a name. U+FFFD
 // also matches invalid UTF-8, including 0xff, which is tabwriter.Escape.
-var controls = regexp.MustCompile(`[\x00-\x08\x0a-\x1f\x7f\x{fffd}]`)
+var controlChars = regexp.MustCompile(`[\x00-\x08\x0a-\x1f\x7f\x{fffd}]`)
 
 // RecordWriter writes records one by one in an output format.
 type RecordWriter struct {
@@ -70,10 +70,12 @@ type RecordWriter struct {
 	encode  func([]byte, records.Record) []byte
 	array   bool // the records are the elements of a JSON array
 	End     byte // record terminator, unless array is set
-	Written int
+	Written int  // number of records so far
 	buf     []byte
 }
 
+// NewRecordWriter returns a buffered writer for one of the formats table, tsv, raw, hex, json and
+// jsonl. The caller must call Close.
 func NewRecordWriter(w io.Writer, format string) *RecordWriter {
 	encode := map[string]func([]byte, records.Record) []byte{
 		"table": AppendTSV, "tsv": AppendTSV, "raw": appendRaw, "hex": appendHex, "json": records.AppendJSON, "jsonl": records.AppendJSON,

@@ -30,8 +30,8 @@ func (e *noLeaderError) Unwrap() error { return e.error }
 // status cannot be derived from the error: a client also tries nonvoters, and may time out before
 // it has tried all nodes.
 func withVoters(ctx context.Context, db *skiff.DB, timeout time.Duration, err error) error {
-	_, counted := errors.AsType[*noLeaderError](err)
-	if counted || OutcomeOf(err).Kind != "no_leader" || errors.Is(ctx.Err(), context.Canceled) {
+	_, hasVoters := errors.AsType[*noLeaderError](err)
+	if hasVoters || OutcomeOf(err).Kind != "no_leader" || errors.Is(ctx.Err(), context.Canceled) {
 		return err
 	}
 	// The request has usually used up the deadline of ctx.
@@ -39,7 +39,8 @@ func withVoters(ctx context.Context, db *skiff.DB, timeout time.Duration, err er
 	defer cancel()
 	members, peersErr := db.Cluster().Peers(ctx)
 	voters := slices.DeleteFunc(members, func(m skiff.MemberStatus) bool { return !m.Voter })
-	// If this cluster has a leader, the election is over, or err is about a link's or mirror's other cluster.
+	// If this cluster has a leader, then either the election is over, or err came from the other
+	// cluster of a link or mirror. In both cases these voters do not explain err.
 	hasLeader := slices.ContainsFunc(voters, func(m skiff.MemberStatus) bool { return m.Role == skiff.StateLeader })
 	if peersErr != nil || len(voters) == 0 || hasLeader {
 		return err
@@ -47,6 +48,8 @@ func withVoters(ctx context.Context, db *skiff.DB, timeout time.Duration, err er
 	return &noLeaderError{err, voters}
 }
 
+// noLeader summarizes ErrNoLeader. If withVoters has added the status of the voters, the summary
+// tells a lost quorum from an election in progress.
 func noLeader(err error) string {
 	e, ok := errors.AsType[*noLeaderError](err)
 	if !ok {
@@ -75,6 +78,8 @@ func noLeader(err error) string {
 // unreachableNode matches the error of one connection attempt, and captures address and cause.
 var unreachableNode = regexp.MustCompile(`unreachable: (/[^\n;]+?): ([^\n;]+)`)
 
+// unreachable summarizes ErrUnreachable by listing the nodes that were tried, with their causes. It
+// returns "" if err names no node.
 func unreachable(err error) string {
 	var down []nodeProblem
 	for _, match := range unreachableNode.FindAllStringSubmatch(withoutQuoted(err.Error()), -1) {
@@ -90,7 +95,7 @@ func unreachable(err error) string {
 }
 
 // causes maps substrings of request errors to short descriptions. The first match wins.
-var causes = []struct{ sign, cause string }{
+var causes = []struct{ substring, cause string }{
 	{"connection refused", "connection refused"},
 	{"actively refused", "connection refused"}, // Windows
 	{"no such host", "unknown host"},
@@ -112,7 +117,7 @@ func causeOf(text string) string {
 		return "disk full"
 	}
 	for _, c := range causes {
-		if strings.Contains(text, c.sign) {
+		if strings.Contains(text, c.substring) {
 			return c.cause
 		}
 	}

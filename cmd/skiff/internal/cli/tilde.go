@@ -17,6 +17,7 @@ func CheckTilde(e *Env, cmd *cobra.Command) (err error) {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		path := f.Value.String()
 		rest, isTilde := strings.CutPrefix(path, "~/")
+		// A path flag is recognized by the placeholder in its usage text.
 		if kind, _ := pflag.UnquoteUsage(f); err != nil || !isTilde || kind != "directory" && kind != "file" {
 			return
 		}
@@ -25,7 +26,7 @@ func CheckTilde(e *Env, cmd *cobra.Command) (err error) {
 			home = "/home/NAME"
 		}
 		full := filepath.Join(home, rest)
-		if _, missing := os.Lstat(path); missing != nil {
+		if _, statErr := os.Lstat(path); statErr != nil {
 			err = Usagef("--%s=%s: the shell does not replace ~ there; use --%s=%s", f.Name, path, f.Name, ShellWord(full))
 			return
 		}

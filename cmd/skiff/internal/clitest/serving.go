@@ -16,10 +16,10 @@ import (
 
 // Serving is a running server command.
 type Serving struct {
-	Stop func() // stops the command, as a signal would
-	Code chan int
-	Log  *bufio.Scanner
-	Mute func() // closes the read end of the log
+	Stop func()         // stops the command, as a signal would
+	Code chan int       // receives the exit code
+	Log  *bufio.Scanner // standard error
+	Mute func()         // closes the read end of the log
 }
 
 func StartServe(t *testing.T, args ...string) *Serving { return (&CLI{}).StartServe(t, args...) }
@@ -49,13 +49,13 @@ func (s *Serving) AwaitReady(t *testing.T, address string) {
 	s.AwaitLine(t, "ready "+address)
 }
 
-// AwaitLine returns the first log line that starts with begin. It discards the rest of the log in
+// AwaitLine returns the first log line that starts with prefix. It discards the rest of the log in
 // the background.
-func (s *Serving) AwaitLine(t *testing.T, begin string) string {
+func (s *Serving) AwaitLine(t *testing.T, prefix string) string {
 	t.Helper()
 	defer time.AfterFunc(Timeout, s.Mute).Stop()
 	for s.Log.Scan() {
-		if line := s.Log.Text(); strings.HasPrefix(line, begin) {
+		if line := s.Log.Text(); strings.HasPrefix(line, prefix) {
 			go func() {
 				for s.Log.Scan() {
 				}
@@ -63,22 +63,23 @@ func (s *Serving) AwaitLine(t *testing.T, begin string) string {
 			return line
 		}
 	}
-	t.Fatalf("the log never shows %q", begin)
+	t.Fatalf("the log never shows %q", prefix)
 	return ""
 }
 
 // AwaitLines reads the log until it has seen a line with each of the prefixes, in any order.
-func (s *Serving) AwaitLines(t *testing.T, begins ...string) {
+func (s *Serving) AwaitLines(t *testing.T, prefixes ...string) {
 	t.Helper()
 	defer time.AfterFunc(Timeout, s.Mute).Stop()
-	for len(begins) > 0 && s.Log.Scan() {
-		begins = slices.DeleteFunc(begins, func(begin string) bool { return strings.HasPrefix(s.Log.Text(), begin) })
+	for len(prefixes) > 0 && s.Log.Scan() {
+		prefixes = slices.DeleteFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(s.Log.Text(), prefix) })
 	}
-	if len(begins) > 0 {
-		t.Fatalf("the log never shows %q", begins)
+	if len(prefixes) > 0 {
+		t.Fatalf("the log never shows %q", prefixes)
 	}
 }
 
+// AwaitCode waits for the command to exit, and returns its exit code.
 func (s *Serving) AwaitCode(t *testing.T) int {
 	t.Helper()
 	select {
@@ -103,6 +104,7 @@ func (s *Serving) HTTPAddress(t *testing.T) string {
 	return ""
 }
 
+// Fetch sends a GET request, and returns the response.
 func Fetch(t *testing.T, url string) (status int, body string) {
 	t.Helper()
 	response, err := http.Get(url)

@@ -27,18 +27,20 @@ import (
 	"github.com/skiffdb/skiff/web"
 )
 
-// HTTPOptions are the flags of serve for its HTTP server.
+// HTTPOptions configures an HTTP server of a command: --http of serve, mirror and outbox serve, or
+// --api of serve.
 type HTTPOptions struct {
 	flag    string // name of the address flag; empty means --http
 	Address string
 	pprof   bool
-	hosts   []string // see needTrustedHost
+	hosts   []string // see requireTrustedHost
 	Conns   int      // connection limit; 0 derives it from the file descriptor budget
 
 	Protocols   []string // ALPN protocols in addition to HTTP/1.1
 	corsOrigins []string // normalized origins that may read why a request was refused (CORS)
 }
 
+// AddHTTPFlags adds the flags of serve for its monitoring server: --http, --http-host and --pprof.
 func AddHTTPFlags(flags *pflag.FlagSet) *HTTPOptions {
 	o := &HTTPOptions{}
 	flags.StringVar(&o.Address, "http", "", "`host:port` that serves the web UI at /, /metrics, /healthz and /readyz; with TLS, all but the last two need a client certificate")
@@ -50,14 +52,14 @@ func AddHTTPFlags(flags *pflag.FlagSet) *HTTPOptions {
 // CheckExposure returns an error if other machines could read the pprof profiles, which expose
 // memory contents. allowed disables the check.
 func (o *HTTPOptions) CheckExposure(allowed bool) error {
-	if _, _, err := net.SplitHostPort(o.Address); o.pprof && err == nil && !o.Local() && !allowed {
+	if _, _, err := net.SplitHostPort(o.Address); o.pprof && err == nil && !o.IsLoopback() && !allowed {
 		return cli.Usagef("everybody who can reach %s could read the profiles, which expose memory contents: use TLS, or --insecure", o.Address)
 	}
 	return nil
 }
 
-// Local reports whether only this machine can reach the address.
-func (o *HTTPOptions) Local() bool {
+// IsLoopback reports whether only this machine can reach the address.
+func (o *HTTPOptions) IsLoopback() bool {
 	host, _, _ := net.SplitHostPort(o.Address)
 	ip := net.ParseIP(host)
 	return host == "localhost" || ip != nil && ip.IsLoopback()
@@ -70,8 +72,9 @@ type HTTPServer struct {
 	served chan error // the result of Serve
 }
 
-// Listen starts the server. Without --http, it returns nil.
-func (o *HTTPOptions) Listen(e *cli.Env, handler http.Handler, security *skiff.TLS) (*HTTPServer, error) {
+// Listen starts a server for handler, with HTTPS if tlsOptions is not nil, and prints its address.
+// If no address is set, it returns a nil server.
+func (o *HTTPOptions) Listen(e *cli.Env, handler http.Handler, tlsOptions *skiff.TLS) (*HTTPServer, error) {
 	switch _, _, err := net.SplitHostPort(o.Address); {
 	case o.Address == "" && o.pprof:
 		return nil, cli.Usagef("--pprof needs --http")
@@ -84,8 +87,8 @@ func (o *HTTPOptions) Listen(e *cli.Env, handler http.Handler, security *skiff.T
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", cmp.Or(o.flag, "--http"), err)
 	}
-	if security != nil {
-		layer, err := secure.New(secure.Config(*security))
+	if tlsOptions != nil {
+		layer, err := secure.New(secure.Config(*tlsOptions))
 		if err != nil {
 			return nil, errors.Join(err, l.Close())
 		}
@@ -97,10 +100,11 @@ func (o *HTTPOptions) Listen(e *cli.Env, handler http.Handler, security *skiff.T
 	return s, nil
 }
 
+// NewServer returns an unstarted server for handler, with timeouts and a connection limit.
 func (o *HTTPOptions) NewServer(e *cli.Env, handler http.Handler) *http.Server {
 	conns := newHTTPConns(cmp.Or(o.Conns, descriptors.Plan().HTTP), o.corsOrigins...)
 	return &http.Server{
-		Handler:           conns.limited(handler),
+		Handler:           conns.limitRequests(handler),
 		ReadHeaderTimeout: 5 * time.Second,
 		ReadTimeout:       10 * time.Second,
 		WriteTimeout:      2 * time.Minute, // a CPU profile takes 30 s by default
@@ -114,11 +118,11 @@ func (o *HTTPOptions) NewServer(e *cli.Env, handler http.Handler) *http.Server {
 	}
 }
 
-// Await is like Listen, but retries while the booting machine does not have the address yet. The
-// server decompresses request bodies, such as batches of events.
-func (o *HTTPOptions) Await(ctx context.Context, e *cli.Env, handler http.Handler, security *skiff.TLS) (s *HTTPServer, err error) {
+// ListenWithRetry is like Listen, but retries while the booting machine does not have the address
+// yet. The server decompresses request bodies, such as batches of events.
+func (o *HTTPOptions) ListenWithRetry(ctx context.Context, e *cli.Env, handler http.Handler, tlsOptions *skiff.TLS) (s *HTTPServer, err error) {
 	err = RetryDuringBoot(ctx, e, nil, "", func() error {
-		s, err = o.Listen(e, httputil.Decompress(handler), security)
+		s, err = o.Listen(e, httputil.Decompress(handler), tlsOptions)
 		return err
 	})
 	return s, err
@@ -155,8 +159,8 @@ func (o *HTTPOptions) Handler(node *skiff.Node) http.Handler {
 // TLS, private requires a trusted Host header.
 func (o *HTTPOptions) Mux(metrics http.Handler) (mux, private *http.ServeMux) {
 	mux, private = http.NewServeMux(), http.NewServeMux()
-	mux.Handle("/", needCertificate(o.needTrustedHost(private)))
-	mux.Handle("GET /metrics", needCertificate(metrics))
+	mux.Handle("/", requireCertificate(o.requireTrustedHost(private)))
+	mux.Handle("GET /metrics", requireCertificate(metrics))
 	if o.pprof {
 		private.HandleFunc("/debug/pprof/", pprof.Index)
 		private.HandleFunc("/debug/pprof/cmdline", pprof.Cmdline)
@@ -181,8 +185,8 @@ func MetricsHandler(c ...prometheus.Collector) http.Handler {
 	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{})
 }
 
-// needCertificate rejects TLS requests that have no verified client certificate.
-func needCertificate(h http.Handler) http.Handler {
+// requireCertificate rejects TLS requests that have no verified client certificate.
+func requireCertificate(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.TLS != nil && len(r.TLS.VerifiedChains) == 0 {
 			http.Error(w, "this needs a client certificate", http.StatusForbidden)
@@ -209,6 +213,8 @@ func addProbes(mux *http.ServeMux, node ProbeTarget) {
 	}
 }
 
+// Probes maps the ServeMux pattern of each health probe to its check, which returns the result and
+// the response text. See addProbes.
 var Probes = map[string]func(ProbeTarget) (ok bool, line string){
 	"GET /healthz": func(node ProbeTarget) (bool, string) {
 		state := node.State()
@@ -223,6 +229,8 @@ var Probes = map[string]func(ProbeTarget) (ok bool, line string){
 	},
 }
 
+// AnswerProbe sends line as the response to a probe, with status 200 if ok is set and 503
+// otherwise.
 func AnswerProbe(w http.ResponseWriter, ok bool, line string) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Header().Set("Cache-Control", "no-store")

@@ -40,7 +40,7 @@ func newCSVTable(header []byte) (*csvTable, error) {
 		if t.key < 0 || t.value < 0 {
 			continue
 		}
-		if spaced { // the rows may have it too, where it would become part of the data
+		if spaced { // the rows probably have that space too, and it would become part of the data
 			return nil, fmt.Errorf("%q has a space after the delimiter: remove it, there and in the rows", header)
 		}
 		for i, name := range names {
@@ -85,22 +85,23 @@ func (t *csvTable) split(row []byte) ([]string, error) {
 		cell, rest, more := bytes.Cut(row, []byte{t.delimiter})
 		if bytes.HasPrefix(row, []byte{'"'}) {
 			var err error
-			if cell, rest, more, err = t.quoted(row[1:]); err != nil {
+			if cell, rest, more, err = t.cutQuotedCell(row[1:]); err != nil {
 				return nil, err
 			}
 		} else if bytes.IndexByte(cell, '"') >= 0 {
 			return nil, fmt.Errorf("%.100q has a quote, but does not begin with one", cell)
 		}
-		if cells = append(cells, string(cell)); !more {
+		cells = append(cells, string(cell))
+		if !more {
 			return cells, nil
 		}
 		row = rest
 	}
 }
 
-// quoted parses a quoted cell. row starts after the opening quote. The results are like those of
-// [bytes.Cut] at the delimiter that follows the cell.
-func (t *csvTable) quoted(row []byte) (cell, rest []byte, more bool, err error) {
+// cutQuotedCell parses a quoted cell. row starts after the opening quote. The results are like
+// those of [bytes.Cut] at the delimiter that follows the cell.
+func (t *csvTable) cutQuotedCell(row []byte) (cell, rest []byte, more bool, err error) {
 	for {
 		part, after, closed := bytes.Cut(row, []byte{'"'})
 		cell = append(cell, part...)

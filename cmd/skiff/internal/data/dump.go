@@ -80,7 +80,8 @@ func dump(ctx context.Context, db *skiff.DB, w io.Writer, format string, compres
 	if err != nil {
 		return 0, err
 	}
-	if err := writeRecords(ctx, out.RecordWriter, it, direction(false), 0, false); err != nil {
+	// Ascending order, no limit, keys with values.
+	if err := writeRecords(ctx, out.RecordWriter, it, newScanDirection(false), 0, false); err != nil {
 		return out.Written, err
 	}
 	return out.Written, out.Close()

@@ -50,8 +50,10 @@ less precise for older versions.`,
 		}
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
 			value, version, err := db.GetVersioned(ctx, key)
+			// With --versions, a missing key is printed as version 0, and its error is returned
+			// last.
 			if err != nil && (!*versions || !errors.Is(err, leveldb.ErrNotFound)) {
-				return atKey(key, err)
+				return withKey(key, err)
 			}
 			r := records.Record{Key: key, Value: value, Versioned: *versions, Version: version}
 			if *versions && strings.HasPrefix(format, "json") {
@@ -64,7 +66,7 @@ less precise for older versions.`,
 			if printErr := printValue(e.Stdout, format, r, newline); printErr != nil {
 				return printErr
 			}
-			return atKey(key, err)
+			return withKey(key, err)
 		})
 	}
 	return cmd
@@ -79,14 +81,15 @@ func timeOf(ctx context.Context, db *skiff.DB, version uint64) (time.Time, error
 	return written, err
 }
 
-// atKey adds the key to a not-found or conflict error.
-func atKey(key []byte, err error) error {
+// withKey adds the key to a not-found or conflict error.
+func withKey(key []byte, err error) error {
 	if errors.Is(err, leveldb.ErrNotFound) || errors.Is(err, skiff.ErrConflict) {
 		return &cli.KeyError{Key: key, Err: err}
 	}
 	return err
 }
 
+// printValue prints the result of "get". newline adds a newline after a raw value.
 func printValue(w io.Writer, format string, r records.Record, newline bool) error {
 	var out []byte
 	if r.Versioned {
@@ -138,6 +141,8 @@ func NewHasCmd(e *cli.Env) *cobra.Command {
 	return cmd
 }
 
+// printFound prints the result of "has". For a missing key, it returns an error that only sets the
+// exit code.
 func printFound(w io.Writer, format string, key []byte, found bool) error {
 	out := "false\n"
 	if found {

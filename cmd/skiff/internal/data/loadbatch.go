@@ -12,9 +12,9 @@ import (
 // loadBatch is a part of the input that is written atomically.
 type loadBatch struct {
 	leveldb.Batch
-	input       string
-	first, last int64 // line numbers
-	bytes       int
+	input       string // name of the input, for errors
+	first, last int64  // line numbers
+	bytes       int    // total size of keys and values
 	keys        map[string]struct{}
 
 	done    chan struct{} // closed when the batch is acknowledged or has failed
@@ -28,7 +28,7 @@ func newLoadBatch(input string) *loadBatch {
 
 // full reports whether r must go into another batch. A single record always fits.
 func (b *loadBatch) full(r records.Record, o *loadOptions) bool {
-	return b.Len() > 0 && (b.Len() >= o.records || b.bytes+len(r.Key)+len(r.Value) > o.bytes)
+	return b.Len() > 0 && (b.Len() >= o.batchRecords || b.bytes+len(r.Key)+len(r.Value) > o.batchBytes)
 }
 
 func (b *loadBatch) add(r records.Record, line int64) {
@@ -41,6 +41,7 @@ func (b *loadBatch) add(r records.Record, line int64) {
 	b.Put(r.Key, r.Value)
 }
 
+// overlaps reports whether the two batches share a key.
 func (b *loadBatch) overlaps(other *loadBatch) bool {
 	for key := range other.keys {
 		if _, both := b.keys[key]; both {
@@ -50,8 +51,8 @@ func (b *loadBatch) overlaps(other *loadBatch) bool {
 	return false
 }
 
-// wrap adds the line numbers of the batch to an error.
-func (b *loadBatch) wrap(err error) error {
+// withLineNumbers adds the line numbers of the batch to an error.
+func (b *loadBatch) withLineNumbers(err error) error {
 	if b.first == b.last {
 		return cli.AtLine(b.input, b.first, err)
 	}

@@ -11,10 +11,11 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 )
 
-// inOwnGroup puts cmd into its own process group, so that signalGroup also reaches its descendants.
-// If standard input is a terminal, it leaves cmd in this process's group and returns false: only
-// the foreground group can read from the terminal.
-func inOwnGroup(e *cli.Env, cmd *exec.Cmd) bool {
+// setProcessGroup configures cmd to start in its own process group, so that signalGroup also
+// reaches its descendants. If standard input is a terminal, it leaves cmd in this process's group
+// and returns false: only the foreground group can read from the terminal. In both cases, Linux
+// kills cmd if this process dies.
+func setProcessGroup(e *cli.Env, cmd *exec.Cmd) bool {
 	own := !cli.IsTerminal(e.Stdin)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: own}
 	killOnParentDeath(cmd.SysProcAttr)

@@ -56,7 +56,7 @@ applies the changes. COMMAND also runs for empty parts.`,
 	}
 	flags := cmd.Flags()
 	after := flags.String("after", "", "resume after this `cursor`")
-	state := flags.Bool("with-state", false, "start with an initial snapshot of the keys; ignored with a cursor")
+	withState := flags.Bool("with-state", false, "start with an initial snapshot of the keys; ignored with a cursor")
 	resync := flags.Bool("resync", false, "send a snapshot when changes are no longer available; needs --exec or -o jsonl")
 	command := flags.String("exec", "", "run `command` for each commit")
 	previous := flags.Bool("previous", false, "include previous values, see 'skiff keep-previous'")
@@ -69,7 +69,7 @@ applies the changes. COMMAND also runs for empty parts.`,
 		}
 		p := commitPrinter{e: e, jsonl: format == "jsonl", command: *command, gracePeriod: commandGracePeriod}
 		options := []skiff.WatchOption{skiff.After(skiff.Cursor(*after))}
-		if *state {
+		if *withState {
 			options = append(options, skiff.WithState())
 		}
 		if *resync {
@@ -91,7 +91,7 @@ applies the changes. COMMAND also runs for empty parts.`,
 			fmt.Fprintln(e.Stderr, "the cursor is empty: only changes from now on")
 		}
 		return c.Session(cmd.Context(), func(db *skiff.DB) error {
-			left := *limit
+			left := *limit // a limit of 0 goes negative, and so never stops the watch
 			for commit, err := range db.Watch(cmd.Context(), util.BytesPrefix([]byte(args[0])), options...) {
 				if err == nil {
 					if err := p.print(cmd.Context(), commit); err != nil {
@@ -105,7 +105,8 @@ applies the changes. COMMAND also runs for empty parts.`,
 					return err
 				}
 				if len(commit.Changes) > 0 && !commit.Copy {
-					if left--; left == 0 {
+					left--
+					if left == 0 {
 						return nil
 					}
 				}
@@ -123,12 +124,14 @@ const commandGracePeriod = 10 * time.Second
 type commitPrinter struct {
 	e       *cli.Env
 	jsonl   bool
-	command string
+	command string // --exec; if set, nothing is printed
 	// gracePeriod is the time from an interrupt to SIGTERM, and from SIGTERM to SIGKILL.
 	gracePeriod time.Duration
 	buf         []byte
 }
 
+// print prints one commit, or runs the --exec command for it. The command does not run for a
+// progress notification, which has no changes and is not part of a snapshot.
 func (p *commitPrinter) print(ctx context.Context, c skiff.Commit) error {
 	p.buf = p.buf[:0]
 	switch {
@@ -136,7 +139,7 @@ func (p *commitPrinter) print(ctx context.Context, c skiff.Commit) error {
 		if len(c.Changes) == 0 && c.Covers == nil {
 			return nil
 		}
-		return p.run(ctx, c)
+		return p.runCommand(ctx, c)
 	case p.jsonl:
 		p.buf = records.AppendCommit(p.buf, c)
 	case c.Stale:
@@ -156,19 +159,20 @@ func (p *commitPrinter) print(ctx context.Context, c skiff.Commit) error {
 	return err
 }
 
-// run runs the --exec command for a commit. If the command does not finish, a restarted watch
-// repeats the same commit, so no process of this run may survive until then.
-func (p *commitPrinter) run(ctx context.Context, c skiff.Commit) error {
+// runCommand runs the --exec command for a commit. If the command is interrupted, a restarted watch
+// delivers the same commit again. Processes of this run must not still be working on it then, so
+// the command gets its own process group, which awaitExit terminates.
+func (p *commitPrinter) runCommand(ctx context.Context, c skiff.Commit) error {
 	cmd := exec.Command("sh", "-c", p.command) //nolint:noctx // it is ended below
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(records.AppendCommit(p.buf, c)), p.e.Stdout, p.e.ChildStderr()
 	cmd.Env = append(os.Environ(), "SKIFF_CURSOR="+string(c.Cursor))
 	cmd.WaitDelay = time.Second
-	inOwnGroup(p.e, cmd)
+	setProcessGroup(p.e, cmd)
 	runtime.LockOSThread() // Pdeathsig fires when the starting thread exits
 	defer runtime.UnlockOSThread()
 	err := cmd.Start()
 	if err == nil {
-		err = p.await(ctx, cmd)
+		err = p.awaitExit(ctx, cmd)
 	}
 	if err != nil {
 		return fmt.Errorf("--exec for version %d: %w", c.Version, err)
@@ -176,9 +180,9 @@ func (p *commitPrinter) run(ctx context.Context, c skiff.Commit) error {
 	return nil
 }
 
-// await waits for cmd to exit. Once ctx is done, cmd has the grace period to finish. Then cmd and
-// its process group get SIGTERM, and SIGKILL after another grace period.
-func (p *commitPrinter) await(ctx context.Context, cmd *exec.Cmd) (err error) {
+// awaitExit waits for cmd to exit. Once ctx is done, cmd has the grace period to finish. Then cmd
+// and its process group get SIGTERM, and SIGKILL after another grace period.
+func (p *commitPrinter) awaitExit(ctx context.Context, cmd *exec.Cmd) (err error) {
 	exited := make(chan error, 1)
 	go func() { exited <- cmd.Wait() }()
 	select {

@@ -31,9 +31,10 @@ var errRepairable = errors.New("the state is damaged, and a restart repairs it f
 // state store, or a lack of file descriptors or memory. The backoff is reset once a node has run
 // for maxRestartBackoff.
 //
-// keepServing returns when ctx is done, and after any other error. It does not retry a node that
-// has never started, so that the user sees the error. It prints the cause of each failure, but does
-// not repeat the same cause while the node keeps failing to start.
+// keepServing returns when ctx is done, when serve returns nil or any other error, and when memory
+// has been short for outOfMemoryTimeout. It does not retry a node that has never started, so that
+// the user sees the error. It prints the cause of each failure, but does not repeat the same cause
+// while the node keeps failing to start.
 func keepServing(ctx context.Context, e *cli.Env, address string, serve func(context.Context) (started bool, err error)) error {
 	var everStarted bool
 	var lastReported error
@@ -43,7 +44,8 @@ func keepServing(ctx context.Context, e *cli.Env, address string, serve func(con
 		begun := time.Now()
 		started, err := serve(ctx)
 		cause := restartableCause(err)
-		if everStarted = everStarted || started; !everStarted || cause == nil || ctx.Err() != nil {
+		everStarted = everStarted || started
+		if !everStarted || cause == nil || ctx.Err() != nil {
 			return err
 		}
 		if time.Since(begun) >= maxRestartBackoff {
@@ -72,9 +74,9 @@ func keepServing(ctx context.Context, e *cli.Env, address string, serve func(con
 // restartableCause returns the cause of err if a restart may fix it: a full or broken disk, a
 // damaged state store, too many open files, or a lack of memory. Otherwise it returns nil.
 func restartableCause(err error) error {
-	for _, disk := range []error{errRepairable, syscall.ENOSPC, syscall.EDQUOT, syscall.EROFS, syscall.EIO, syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM} {
-		if errors.Is(err, disk) {
-			return disk
+	for _, cause := range []error{errRepairable, syscall.ENOSPC, syscall.EDQUOT, syscall.EROFS, syscall.EIO, syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM} {
+		if errors.Is(err, cause) {
+			return cause
 		}
 	}
 	return nil

@@ -21,6 +21,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
+// stopTimeout bounds a node's graceful shutdown, including its leadership transfer.
 const stopTimeout = 10 * time.Second
 
 func NewServeCmd(e *cli.Env) *cobra.Command {
@@ -117,20 +118,20 @@ Until then, warnings name the nodes that this node is waiting for.`,
 	var tls skiff.TLS
 	cli.AddTLSFlags(flags, &tls)
 	insecure := flags.Bool("insecure", false, "allow a non-loopback address without TLS")
-	h, api := daemon.AddHTTPFlags(flags), daemon.AddAPIFlags(flags)
+	httpOptions, api := daemon.AddHTTPFlags(flags), daemon.AddAPIFlags(flags)
 	addDeprecatedFlags(e, flags, &o)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var level slog.Level
 		if err := level.UnmarshalText([]byte(logLevel.Value)); err != nil {
 			return err
 		}
-		security, err := cli.TLSOptions(&tls, false)
+		tlsOptions, err := cli.TLSOptions(&tls, false)
 		if err != nil {
 			return err
 		}
-		o.TLS = security
+		o.TLS = tlsOptions
 		address := args[0]
-		announced := announcedNames(o.Join)
+		mdnsNames := announcedNames(o.Join)
 		if o.Join, o.Discover, err = sources.Split(o.Join); err != nil {
 			return cli.Usagef("%w", err)
 		}
@@ -142,10 +143,10 @@ Until then, warnings name the nodes that this node is waiting for.`,
 		if err := checkExposure(address, o, *insecure); err != nil {
 			return err
 		}
-		if err := h.CheckExposure(o.TLS != nil || *insecure); err != nil {
+		if err := httpOptions.CheckExposure(o.TLS != nil || *insecure); err != nil {
 			return err
 		}
-		if err := h.CheckHosts(); err != nil {
+		if err := httpOptions.CheckHosts(); err != nil {
 			return err
 		}
 		if err := api.Check(&o, len(groups) > 0, *insecure); err != nil {
@@ -163,28 +164,28 @@ Until then, warnings name the nodes that this node is waiting for.`,
 		defer announcing.Wait()
 		ctx, cancel := context.WithCancel(cmd.Context())
 		defer cancel()
-		for _, name := range announced {
+		for _, name := range mdnsNames {
 			announcing.Go(func() { announce(ctx, e, name, address) })
 		}
 		s := nodeServer{e: e, address: address, options: o, tls: o.TLS, events: events}
 		if len(groups) > 0 {
-			return daemon.RetryDuringBoot(ctx, e, o.TLS, address, func() error { return serveGroups(ctx, s, groups, h) })
+			return daemon.RetryDuringBoot(ctx, e, o.TLS, address, func() error { return serveGroups(ctx, s, groups, httpOptions) })
 		}
-		return daemon.RetryDuringBoot(ctx, e, o.TLS, address, func() error { return serveNode(ctx, s, h, api) })
+		return daemon.RetryDuringBoot(ctx, e, o.TLS, address, func() error { return serveNode(ctx, s, httpOptions, api) })
 	}
 	return cmd
 }
 
 // serveNode runs one node, and restarts it after disk failures. The --http server runs throughout.
-func serveNode(ctx context.Context, s nodeServer, h *daemon.HTTPOptions, api *daemon.APIOptions) (err error) {
+func serveNode(ctx context.Context, s nodeServer, httpOptions *daemon.HTTPOptions, api *daemon.APIOptions) (err error) {
 	if _, err := skiff.New(s.address, s.options); err != nil {
 		return err // validate the options before opening a port
 	}
-	s.monitor = &monitor{handlerOf: h.Handler}
+	s.monitor = &monitor{handlerOf: httpOptions.Handler}
 	s.publish = func(node *skiff.Node) (func() error, error) { return api.Publish(s.e, s.tls, node) }
-	s.ready = func() { daemon.NotifyService(s.e, daemon.ServiceReady) }
-	s.stopping = func() { daemon.NotifyService(s.e, daemon.ServiceStopping) }
-	server, err := h.Listen(s.e, s.monitor, s.tls)
+	s.notifyReady = func() { daemon.NotifyService(s.e, daemon.ServiceReady) }
+	s.notifyStopping = func() { daemon.NotifyService(s.e, daemon.ServiceStopping) }
+	server, err := httpOptions.Listen(s.e, s.monitor, s.tls)
 	if err != nil {
 		return err
 	}
@@ -243,15 +244,16 @@ type nodeServer struct {
 	e       *cli.Env
 	address string
 	options skiff.Options
-	tls     *skiff.TLS // for links and mirrors; options.TLS is nil if the node shares a Network
+	tls     *skiff.TLS // for links, mirrors and HTTP; options.TLS is nil on a shared Network
 	events  bool       // print events
 
 	replicated bool // the cluster had other members during the node's latest run
 	monitor    *monitor
-	// publish exposes one run of the node, for example by the HTTP API, until the caller calls end.
-	publish func(*skiff.Node) (end func() error, err error)
-	// ready and stopping notify the service manager. They may be called several times.
-	ready, stopping func()
+	// publish exposes one run of the node, for example by the HTTP API, until the caller calls
+	// unpublish.
+	publish func(*skiff.Node) (unpublish func() error, err error)
+	// notifyReady and notifyStopping inform systemd. They may be called several times.
+	notifyReady, notifyStopping func()
 }
 
 // serve runs a node until ctx is done or the node fails. It reports whether the node started.
@@ -261,19 +263,19 @@ func (s *nodeServer) serve(ctx context.Context) (started bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	report := s.monitor.prepare(node)
-	end, err := s.publish(node)
+	makeCurrent := s.monitor.prepare(node)
+	unpublish, err := s.publish(node)
 	if err != nil {
 		return false, errors.Join(err, node.Stop(ctx)) // never started, but Stop closes its subscriptions
 	}
-	defer func() { err = errors.Join(err, end()) }()
+	defer func() { err = errors.Join(err, unpublish()) }()
 	if s.events {
 		var printer sync.WaitGroup
 		subscription := node.Subscribe(eventBuffer)
 		printer.Go(func() { printEvents(e, subscription) })
 		defer printer.Wait()
 	}
-	defer func() { // a restart repairs the state from another member
+	defer func() { // mark a damaged state as repairable, so that keepServing restarts the node
 		if damaged := node.Stats().Damage != ""; damaged && s.replicated && errors.Is(err, skiff.ErrCorrupt) {
 			err = fmt.Errorf("%w: %w", errRepairable, err)
 		}
@@ -284,34 +286,34 @@ func (s *nodeServer) serve(ctx context.Context) (started bool, err error) {
 	case err != nil:
 		return false, err
 	}
-	report()
+	makeCurrent()
 	s.replicated = len(node.Stats().Peers) > 1
 	if o.AwaitJoin {
 		fmt.Fprintf(e.Stderr, "waiting %s\n", node.Address())
 	}
-	linking, endLinks := context.WithCancel(ctx)
-	var links sync.WaitGroup
-	links.Go(func() { _ = serveLinks(linking, e, node, s.tls, o.Logger) }) // both return when linking is canceled
-	links.Go(func() { _ = serveMirrors(linking, e, node, s.tls, o.Logger) })
-	err = s.watch(ctx, node)
+	jobsCtx, cancelJobs := context.WithCancel(ctx)
+	var jobs sync.WaitGroup
+	jobs.Go(func() { _ = serveLinks(jobsCtx, e, node, s.tls, o.Logger) }) // both run until jobsCtx is canceled
+	jobs.Go(func() { _ = serveMirrors(jobsCtx, e, node, s.tls, o.Logger) })
+	err = s.superviseNode(ctx, node)
 	if ctx.Err() != nil {
-		s.stopping()
+		s.notifyStopping()
 	}
-	endLinks()
-	links.Wait()
+	cancelJobs()
+	jobs.Wait()
 	stopCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 	defer cancel()
 	return true, errors.Join(err, node.Stop(stopCtx))
 }
 
-// waitReady is like Node.WaitReady, but keeps waiting in two cases: a majority of the data
-// directories was rolled back, or this node is one of several single-node clusters. The node must
-// stay up so that the other nodes can see it. waitReady prints the error once, since it describes
-// the repair.
+// waitReady is like Node.WaitReady, but keeps waiting after two errors: this node's data directory
+// was rolled back (ErrRolledBack), or this node is a single-node cluster that conflicts with
+// another cluster (ErrPeersDisagree). The node must stay up so that the other nodes can see it.
+// waitReady prints the error once, since it describes the repair.
 func waitReady(ctx context.Context, e *cli.Env, node *skiff.Node) error {
 	for reported := false; ; reported = true {
 		err := node.WaitReady(ctx)
-		// A leader that is not ready must be the only member of its cluster.
+		// A leader can get ErrPeersDisagree only if it is the sole member of its cluster.
 		alone := errors.Is(err, skiff.ErrPeersDisagree) && node.Leader() == node.Address()
 		if !alone && !errors.Is(err, skiff.ErrRolledBack) || ctx.Err() != nil || errors.Is(err, skiff.ErrFailed) {
 			return err
@@ -323,19 +325,23 @@ func waitReady(ctx context.Context, e *cli.Env, node *skiff.Node) error {
 	}
 }
 
-// watch prints the "ready" line once the node is ready, and then waits. It returns nil when ctx is
-// done or the node is removed from its cluster, and an error when the node fails.
-func (s *nodeServer) watch(ctx context.Context, node *skiff.Node) error {
+// superviseNode prints the "ready" line once the node is ready, and then waits for a reason to stop
+// it. It returns nil when ctx is done or the node is removed from its cluster, and an error when
+// the node fails or needs a restart. If the node has diverged, it returns that error only once ctx
+// is done.
+func (s *nodeServer) superviseNode(ctx context.Context, node *skiff.Node) error {
 	e := s.e
-	starting, started := context.WithCancel(ctx)
+	startupCtx, cancelStartup := context.WithCancel(ctx)
 	var catchingUp sync.WaitGroup
-	catchingUp.Go(func() { daemon.WhileCatchingUp(starting, node, func() { daemon.NotifyService(e, daemon.ServiceSlow) }) })
+	catchingUp.Go(func() {
+		daemon.WhileCatchingUp(startupCtx, node, func() { daemon.NotifyService(e, daemon.ServiceExtendTimeout) })
+	})
 	err := waitReady(ctx, e, node)
-	started()
+	cancelStartup()
 	catchingUp.Wait()
 	if err == nil {
 		fmt.Fprintf(e.Stderr, "ready %s\n", node.Address())
-		s.ready()
+		s.notifyReady()
 		err = s.awaitStop(ctx, node)
 	}
 	if errors.Is(err, skiff.ErrDiverged) {
@@ -358,6 +364,7 @@ func (s *nodeServer) watch(ctx context.Context, node *skiff.Node) error {
 // awaitStop waits for a reason to stop the node. It returns nil when ctx is done, the node's error
 // if the node stopped itself, and errRepairable when a restart would repair the node.
 func (s *nodeServer) awaitStop(ctx context.Context, node *skiff.Node) error {
+	// A Joined event only wakes the loop, so that it updates s.replicated.
 	events := node.Subscribe(16, skiff.KindRepairable, skiff.KindJoined)
 	defer events.Close()
 	for {

@@ -29,9 +29,9 @@ import (
 type mirrorEndpoints struct {
 	from, to *cli.Client
 	fromTLS  *remoteTLS
-	node     []string // the target, unless --to or --to-dir is given
+	node     []string // --node: the target, unless --to or --to-dir is given
 	dir      string   // directory of a goleveldb target
-	into     string
+	into     string   // --into: key prefix in the target
 
 	toFlag, intoFlag *pflag.Flag
 }
@@ -56,35 +56,38 @@ func (m *mirrorEndpoints) addNodeFlag(flags *pflag.FlagSet) {
 	cli.AddList(flags, &m.node, "node", "n", "alias for --to; also SKIFF_NODES")
 }
 
+// addSourceFlags adds --from, and the flags for the source's access token and TLS settings.
 func (m *mirrorEndpoints) addSourceFlags(flags *pflag.FlagSet) {
 	cli.AddList(flags, &m.from.Nodes, "from", "", "node `addresses` of the source cluster")
 	flags.StringVar(&m.from.TokenFile, "from-token-file", "", "`file` with an access token for the source")
 	m.fromTLS = addRemoteTLSFlags(flags, "from", "source")
 }
 
-// source connects to the source.
-func (m *mirrorEndpoints) source(ctx context.Context, do func(*skiff.DB) error) error {
+// withSource connects to the source cluster, and runs do. The connection uses the target's timeout,
+// and also its TLS settings unless --from-ca is given.
+func (m *mirrorEndpoints) withSource(ctx context.Context, do func(*skiff.DB) error) error {
 	if len(m.from.Nodes) == 0 {
 		return cli.Usagef("no source is named: use --from")
 	}
-	token := m.from.TokenFile
-	security, err := m.fromTLS.options(token != "")
+	tokenFile := m.from.TokenFile
+	tlsOptions, err := m.fromTLS.options(tokenFile != "")
 	if err != nil {
 		return err
 	}
 	m.from.Timeout, m.from.TLS = m.to.Timeout, m.to.TLS
-	from := m.from.With(security)
-	from.TokenFile = token
+	from := m.from.WithTLS(tlsOptions)
+	from.TokenFile = tokenFile
 	connected := false
 	err = from.Session(ctx, func(db *skiff.DB) error { connected = true; return do(db) })
-	if security == nil && !connected {
+	if tlsOptions == nil && !connected {
 		err = cli.WithOtherCertificate(err, "--from-cert")
 	}
 	return err
 }
 
-// target opens the target.
-func (m *mirrorEndpoints) target(ctx context.Context, create bool, do func(mirror.Target) error) error {
+// withTarget connects to the target cluster or opens the goleveldb in --to-dir, and runs do. create
+// allows a directory that is missing or empty.
+func (m *mirrorEndpoints) withTarget(ctx context.Context, create bool, do func(mirror.Target) error) error {
 	if m.dir == "" && !m.toFlag.Changed {
 		m.to.Nodes = m.node
 	}
@@ -138,7 +141,8 @@ func (m *mirrorEndpoints) selectMirror(ctx context.Context, target mirror.Target
 	}
 	names := make([]string, len(all))
 	for i, s := range all {
-		if names[i] = strconv.Quote(string(s.Into)); m.intoFlag.Changed && string(s.Into) == m.into {
+		names[i] = strconv.Quote(string(s.Into))
+		if m.intoFlag.Changed && string(s.Into) == m.into {
 			return s, nil
 		}
 	}
@@ -151,9 +155,10 @@ func (m *mirrorEndpoints) selectMirror(ctx context.Context, target mirror.Target
 	return mirror.Status{}, cli.Usagef("name one mirror with --into; the target has %s", strings.Join(names, ", "))
 }
 
-func (m *mirrorEndpoints) both(ctx context.Context, create bool, do func(*skiff.DB, mirror.Target) error) error {
-	return m.source(ctx, func(source *skiff.DB) error {
-		return m.target(ctx, create, func(target mirror.Target) error { return do(source, target) })
+// withSourceAndTarget runs do with both ends of the mirror. create is as in withTarget.
+func (m *mirrorEndpoints) withSourceAndTarget(ctx context.Context, create bool, do func(*skiff.DB, mirror.Target) error) error {
+	return m.withSource(ctx, func(source *skiff.DB) error {
+		return m.withTarget(ctx, create, func(target mirror.Target) error { return do(source, target) })
 	})
 }
 
@@ -178,9 +183,9 @@ of the target's keys, or lacks keys that no mirror wrote. Restart it with
 		Args: cobra.NoArgs,
 	}
 	flags := cmd.Flags()
-	ends := addTargetFlags(e, cmd)
-	ends.addSourceFlags(flags)
-	r := mirrorRun{e: e, ends: ends, selected: addSelectionFlags(flags)}
+	endpoints := addTargetFlags(e, cmd)
+	endpoints.addSourceFlags(flags)
+	r := mirrorRun{e: e, endpoints: endpoints, selection: addSelectionFlags(flags)}
 	flags.BoolVar(&r.options.Once, "once", false, "exit when the target has everything that the source had at the start")
 	flags.DurationVar(&r.every, "every", 0, "connect at this `interval`, catch up, and disconnect")
 	flags.BoolVar(&r.options.Compare, "compare", false, "compare source and target at the start; required to change --prefix or --exclude")
@@ -234,28 +239,29 @@ func (s *mirrorSelection) apply(o *mirror.Options) error {
 
 // mirrorRun is a run of "skiff mirror".
 type mirrorRun struct {
-	e        *cli.Env
-	ends     *mirrorEndpoints
-	selected *mirrorSelection
-	options  mirror.Options
-	every    time.Duration
-	http     string
+	e         *cli.Env
+	endpoints *mirrorEndpoints
+	selection *mirrorSelection
+	options   mirror.Options
+	every     time.Duration // interval between runs; 0 means a single run
+	http      string        // address for /metrics
 
-	status atomic.Pointer[mirror.Status]
+	status atomic.Pointer[mirror.Status] // the latest one, for the metrics
 }
 
+// run validates the flags, serves the metrics, and runs the mirror. An interrupt is not an error.
 func (r *mirrorRun) run(ctx context.Context) error {
 	o := &r.options
-	if err := r.selected.apply(o); err != nil {
+	if err := r.selection.apply(o); err != nil {
 		return err
 	}
-	if r.ends.intoFlag.Changed {
-		o.Into = []byte(r.ends.into)
+	if r.endpoints.intoFlag.Changed {
+		o.Into = []byte(r.endpoints.into)
 	}
 	if r.every < 0 || r.every > 0 && o.Once {
 		return cli.Usagef("--every needs a positive interval, and contradicts --once")
 	}
-	server, err := (&daemon.HTTPOptions{Address: r.http}).Await(ctx, r.e, daemon.MetricsHandler(skiffprom.NewMirror(r.latest)), nil)
+	server, err := (&daemon.HTTPOptions{Address: r.http}).ListenWithRetry(ctx, r.e, daemon.MetricsHandler(skiffprom.NewMirror(r.latestStatus)), nil)
 	if err != nil {
 		return err
 	}
@@ -266,18 +272,19 @@ func (r *mirrorRun) run(ctx context.Context) error {
 	return errors.Join(err, server.Close())
 }
 
-func (r *mirrorRun) latest() mirror.Status {
+func (r *mirrorRun) latestStatus() mirror.Status {
 	if s := r.status.Load(); s != nil {
 		return *s
 	}
 	return mirror.Status{}
 }
 
-// repeat runs the mirror once or, with --every, periodically.
+// repeat runs the mirror once or, with --every, periodically. With --every, an unreachable or
+// leaderless cluster is only reported, and the next run tries again.
 func (r *mirrorRun) repeat(ctx context.Context) error {
 	for {
 		r.options.Once, r.options.Every = r.options.Once || r.every > 0, r.every
-		err := r.once(ctx)
+		err := r.runOnce(ctx)
 		switch {
 		case r.every == 0:
 			return err
@@ -292,19 +299,23 @@ func (r *mirrorRun) repeat(ctx context.Context) error {
 	}
 }
 
-func (r *mirrorRun) once(ctx context.Context) error {
-	return r.ends.both(ctx, true, func(source *skiff.DB, target mirror.Target) error {
+// runOnce connects to source and target, and calls mirror.Run. It shows a progress bar while keys
+// are copied, and prints a line when replication stalls and when it continues.
+func (r *mirrorRun) runOnce(ctx context.Context) error {
+	return r.endpoints.withSourceAndTarget(ctx, true, func(source *skiff.DB, target mirror.Target) error {
 		o := r.options
 		bar := cli.NewProgress(r.e.Stderr, -1)
 		defer bar.Done()
 		copying, lastError := false, ""
 		o.OnProgress = func(s mirror.Status) {
 			r.status.Store(&s)
-			if now := fmt.Sprint(s.Trouble); (s.Trouble == nil) != (lastError == "") {
-				if lastError = now; s.Trouble == nil {
-					lastError, now = "", "it continues"
+			// Print only the transitions between stalled and running.
+			if message := fmt.Sprint(s.Trouble); (s.Trouble == nil) != (lastError == "") {
+				lastError = message
+				if s.Trouble == nil {
+					lastError, message = "", "it continues"
 				}
-				fmt.Fprintf(r.e.Stderr, "%s %s\n", time.Now().Format(time.DateTime), now)
+				fmt.Fprintf(r.e.Stderr, "%s %s\n", time.Now().Format(time.DateTime), message)
 			}
 			if s.Copying {
 				bar.Show(s.Bytes, s.Expected)
@@ -336,24 +347,24 @@ to show.`,
 		Example: `  skiff mirror status --to 10.1.0.1:9490`,
 		Args:    cobra.NoArgs,
 	}
-	ends := addTargetFlags(e, cmd)
-	ends.addNodeFlag(cmd.Flags())
+	endpoints := addTargetFlags(e, cmd)
+	endpoints.addNodeFlag(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		format, err := cli.OutputFormat(cmd, "table", "json", "jsonl")
 		if err != nil {
 			return err
 		}
-		return ends.target(cmd.Context(), false, func(target mirror.Target) error {
-			statuses, err := ends.statuses(cmd.Context(), target)
+		return endpoints.withTarget(cmd.Context(), false, func(target mirror.Target) error {
+			statuses, err := endpoints.statuses(cmd.Context(), target)
 			if err != nil {
 				return err
 			}
 			rows := make([]MirrorRow, len(statuses))
 			for i, s := range statuses {
-				rows[i] = rowOf(s)
+				rows[i] = mirrorRowOf(s)
 			}
 			return cli.PrintRows(e.Stdout, format, rows, "INTO\tPREFIX\tWITHOUT\tSOURCE\tVERSION\tDELAY\tSTATE\tNAME\tREASON", func(r MirrorRow) string {
-				return fmt.Sprintf("%q\t%q\t%q\t%s\t%d\t%s\t%s\t%s\t%s", r.Into, r.Prefix, r.Exclude, cmp.Or(r.Source, "-"), r.Version, age(r.Delay), r.State, cmp.Or(r.Name, "-"), cmp.Or(r.Reason, "-"))
+				return fmt.Sprintf("%q\t%q\t%q\t%s\t%d\t%s\t%s\t%s\t%s", r.Into, r.Prefix, r.Exclude, cmp.Or(r.Source, "-"), r.Version, formatSeconds(r.Delay), r.State, cmp.Or(r.Name, "-"), cmp.Or(r.Reason, "-"))
 			})
 		})
 	}
@@ -370,8 +381,8 @@ type MirrorRow struct {
 	Delay   *float64 `json:"delay"` // seconds, nil before the first copy is complete
 	State   string   `json:"state"`
 
-	Name    string     `json:"name"`    // name of a stored mirror, otherwise ""
-	Nodes   []string   `json:"nodes"`   // addresses of a stored mirror's source
+	Name    string     `json:"name"`    // name from "mirror add", otherwise ""
+	Nodes   []string   `json:"nodes"`   // source addresses from "mirror add"
 	Stopped *time.Time `json:"stopped"` // since when no process has run the mirror; nil while it runs
 	Reason  string     `json:"reason"`  // explains State; "" if nothing is wrong
 }
@@ -379,7 +390,8 @@ type MirrorRow struct {
 // maxDelay is the replication lag above which a mirror that reports an error counts as stopped.
 const maxDelay = 30 * time.Second
 
-func rowOf(s mirror.Status) MirrorRow {
+// mirrorRowOf converts a mirror's status to a row, and derives its state.
+func mirrorRowOf(s mirror.Status) MirrorRow {
 	r := MirrorRow{Into: string(s.Into), Prefix: string(s.Prefix), Exclude: []string{}, Source: s.Source, Version: s.Version, State: "following"}
 	for _, x := range s.Exclude {
 		r.Exclude = append(r.Exclude, string(x))
@@ -427,23 +439,23 @@ replicated keys. Stop the mirror first, or it starts a new copy.`,
   skiff mirror promote --to-dir reports --yes`,
 		Args: cobra.NoArgs,
 	}
-	ends := addTargetFlags(e, cmd)
-	ends.addNodeFlag(cmd.Flags())
+	endpoints := addTargetFlags(e, cmd)
+	endpoints.addNodeFlag(cmd.Flags())
 	yes := cmd.Flags().Bool("yes", false, "do not ask for confirmation")
 	force := cmd.Flags().Bool("force", false, "promote even if the replica is incomplete")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		return ends.target(cmd.Context(), false, func(target mirror.Target) error {
-			s, err := ends.selectMirror(cmd.Context(), target)
+		return endpoints.withTarget(cmd.Context(), false, func(target mirror.Target) error {
+			s, err := endpoints.selectMirror(cmd.Context(), target)
 			if err != nil {
 				return err
 			}
 			if !*yes {
-				fmt.Fprintf(e.Stderr, "The copy %q (%s, with everything up to %s) will no longer follow its source.\n", s.Into, rowOf(s).State, s.Current.Format(time.DateTime))
+				fmt.Fprintf(e.Stderr, "The copy %q (%s, with everything up to %s) will no longer follow its source.\n", s.Into, mirrorRowOf(s).State, s.Current.Format(time.DateTime))
 				if err := cli.Confirm(cmd.Context(), e); err != nil {
 					return err
 				}
 			}
-			ctx, cancel := context.WithTimeout(cmd.Context(), ends.to.Timeout)
+			ctx, cancel := context.WithTimeout(cmd.Context(), endpoints.to.Timeout)
 			defer cancel()
 			if err := mirror.Promote(ctx, target, s.Into, *force); err != nil {
 				return err
@@ -465,16 +477,16 @@ changed in the source and are not replicated yet; they are not compared.`,
 		Example: `  skiff mirror verify --from 10.0.0.1:9490 --to 10.1.0.1:9490 --into berlin/sales/`,
 		Args:    cobra.NoArgs,
 	}
-	ends := addTargetFlags(e, cmd)
-	ends.addNodeFlag(cmd.Flags())
-	ends.addSourceFlags(cmd.Flags())
+	endpoints := addTargetFlags(e, cmd)
+	endpoints.addNodeFlag(cmd.Flags())
+	endpoints.addSourceFlags(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		format, err := cli.OutputFormat(cmd, "table", "json")
 		if err != nil {
 			return err
 		}
-		return ends.both(cmd.Context(), false, func(source *skiff.DB, target mirror.Target) error {
-			s, err := ends.selectMirror(cmd.Context(), target)
+		return endpoints.withSourceAndTarget(cmd.Context(), false, func(source *skiff.DB, target mirror.Target) error {
+			s, err := endpoints.selectMirror(cmd.Context(), target)
 			if err != nil {
 				return err
 			}
@@ -488,6 +500,8 @@ changed in the source and are not replicated yet; they are not compared.`,
 	return cmd
 }
 
+// PrintMirrorReport prints the result of "mirror verify". If the replica differs from its source,
+// it returns an error that only sets the exit code.
 func PrintMirrorReport(e *cli.Env, format string, r *mirror.Report) error {
 	examples := make([]string, len(r.Examples))
 	for i, k := range r.Examples {

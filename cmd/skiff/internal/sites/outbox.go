@@ -49,7 +49,7 @@ type outboxDir struct {
 	dir, prefix string
 	options     outbox.Options
 	flags       *pflag.FlagSet
-	yields      bool // the command yields the outbox to waiting commands, and never asks for it
+	yields      bool // Open does not create waitingFile, so it never interrupts the holder
 }
 
 // addOutboxDir adds --dir and the client flags to cmd.
@@ -70,9 +70,9 @@ const (
 	// openTimeout is how long a command waits for a single holder to close the outbox. The timeout
 	// restarts whenever another process opens the outbox.
 	openTimeout = 3 * time.Second
-	// openRetry is the polling interval for opening the outbox. There is no way to wait for a file
-	// lock with a timeout.
-	openRetry = 20 * time.Millisecond
+	// openRetryInterval is the polling interval for opening the outbox. There is no way to wait for
+	// a file lock with a timeout.
+	openRetryInterval = 20 * time.Millisecond
 	// flushTimeSlice is how long "outbox flush" keeps the outbox while other commands wait. It lets
 	// the flush make progress over a slow connection.
 	flushTimeSlice = 2 * time.Second
@@ -96,8 +96,9 @@ func (o *outboxDir) hasWaiter() bool {
 	return err == nil
 }
 
-// Open opens the outbox, and waits if another command has it open. With create, it creates a
-// missing outbox.
+// Open opens the outbox. Only one process can have it open, so Open polls while another command
+// holds it, and creates waitingFile to ask that command to finish. With create, it creates a
+// missing outbox. The outbox calls connect when it needs a connection to the cluster.
 func (o *outboxDir) Open(ctx context.Context, create bool, connect func(context.Context) (*skiff.DB, error)) (*outbox.Outbox, error) {
 	if o.dir == "" {
 		return nil, cli.Usagef("--dir is missing: it names the directory of the outbox")
@@ -111,23 +112,23 @@ func (o *outboxDir) Open(ctx context.Context, create bool, connect func(context.
 	if o.flags.Changed("prefix") {
 		o.options.Prefix = []byte(o.prefix)
 	}
-	waiting := filepath.Join(o.dir, waitingFile)
-	defer func() { _ = os.Remove(waiting) }() // other waiters recreate it
+	waitingPath := filepath.Join(o.dir, waitingFile)
+	defer func() { _ = os.Remove(waitingPath) }() // other waiters recreate it
 	for begun, opened := time.Now(), o.lastOpened(); ; {
 		box, err := outbox.Open(o.dir, connect, o.options)
 		if !errors.Is(err, skiff.ErrInUse) {
 			return box, err
 		}
-		if at := o.lastOpened(); !at.Equal(opened) { // the holder has changed
-			begun, opened = time.Now(), at
+		if latest := o.lastOpened(); !latest.Equal(opened) { // the holder has changed
+			begun, opened = time.Now(), latest
 		}
 		if time.Since(begun) > openTimeout {
 			return nil, fmt.Errorf("%w; while 'skiff outbox serve' has it open, POST events to its --http address, and GET /status there", err)
 		}
 		if !o.yields {
-			_ = os.WriteFile(waiting, nil, 0o600) // best effort: the holder just keeps the outbox longer
+			_ = os.WriteFile(waitingPath, nil, 0o600) // best effort: the holder just keeps the outbox longer
 		}
-		if !syncutil.Sleep(ctx, openRetry) {
+		if !syncutil.Sleep(ctx, openRetryInterval) {
 			return nil, ctx.Err()
 		}
 	}
@@ -135,7 +136,7 @@ func (o *outboxDir) Open(ctx context.Context, create bool, connect func(context.
 
 // connect connects to the cluster for deliveries.
 func (o *outboxDir) connect(ctx context.Context, options skiff.DialOptions) (*skiff.DB, error) {
-	options, err := o.Complete(options)
+	options, err := o.CompleteOptions(options)
 	if err != nil {
 		return nil, err
 	}
@@ -173,17 +174,17 @@ next put, 'skiff outbox flush' or 'skiff outbox serve' delivers the rest.`,
 		if format == "json" && !*lines {
 			format = "jsonl" // one object, not an array
 		}
-		if _, err := o.Complete(skiff.DialOptions{}); err != nil {
+		if _, err := o.CompleteOptions(skiff.DialOptions{}); err != nil {
 			return err
 		}
-		connected, offline := context.WithCancelCause(cmd.Context())
-		defer offline(nil)
+		onlineCtx, markOffline := context.WithCancelCause(cmd.Context())
+		defer markOffline(nil)
 		box, err := o.Open(cmd.Context(), true, func(ctx context.Context) (*skiff.DB, error) {
 			ctx, cancel := context.WithTimeout(ctx, putDeliveryTime)
 			defer cancel()
 			db, err := o.connect(ctx, skiff.DialOptions{RequestTimeout: 10 * time.Millisecond}) // does not wait for nodes that are down
 			if err != nil {
-				offline(err)
+				markOffline(err)
 			}
 			return db, err
 		})
@@ -198,7 +199,7 @@ next put, 'skiff outbox flush' or 'skiff outbox serve' delivers the rest.`,
 		}
 		err = errors.Join(err, p.out.Close())
 		if len(o.Nodes) > 0 {
-			if reason := o.deliverSome(connected, box); reason != nil && !cli.WantsJSON(cmd) {
+			if reason := o.deliverSome(onlineCtx, box); reason != nil && !cli.WantsJSON(cmd) {
 				fmt.Fprintf(e.Stderr, "skiff: stored, and not delivered yet: %s\n", strings.Join(cli.Messages(reason), "; "))
 			}
 		}
@@ -215,8 +216,8 @@ const putDeliveryTime = time.Second
 // delivery is stalled, unless the cluster is simply unreachable.
 func (o *outboxDir) deliverSome(ctx context.Context, box *outbox.Outbox) error {
 	for begun := time.Now(); time.Since(begun) < putDeliveryTime && ctx.Err() == nil && !o.hasWaiter(); {
-		limited, cancel := context.WithTimeout(ctx, openRetry)
-		err := box.Flush(limited)
+		flushCtx, cancel := context.WithTimeout(ctx, openRetryInterval)
+		err := box.Flush(flushCtx)
 		cancel()
 		if err == nil {
 			return nil
@@ -235,6 +236,7 @@ type eventPutter struct {
 	out *cli.RecordWriter
 }
 
+// put stores one event, and prints its key.
 func (p *eventPutter) put(ctx context.Context, event []byte) error {
 	if len(event) == 0 {
 		return cli.Usagef("the event is empty")
@@ -246,6 +248,7 @@ func (p *eventPutter) put(ctx context.Context, event []byte) error {
 	return p.out.Write(records.Record{Key: key, KeyOnly: true})
 }
 
+// putValue stores the event in args, or standard input for "-".
 func (p *eventPutter) putValue(ctx context.Context, e *cli.Env, args []string) error {
 	event, err := cli.ReadValue(ctx, e, args, "", false)
 	if err != nil {
@@ -254,19 +257,21 @@ func (p *eventPutter) putValue(ctx context.Context, e *cli.Env, args []string) e
 	return p.put(ctx, event)
 }
 
-// putLines stores each line of standard input.
-func (p *eventPutter) putLines(ctx context.Context, e *cli.Env, most int) error {
+// putLines stores each non-empty line of standard input as an event. maxEvent is the size limit of
+// an event in bytes.
+func (p *eventPutter) putLines(ctx context.Context, e *cli.Env, maxEvent int) error {
 	in, err := cli.OpenInput(ctx, e, "-")
 	if err != nil {
 		return err
 	}
 	defer func() { _ = in.Close() }()
 	r := &lineStorer{eventPutter: p, ctx: ctx, in: in}
-	for all := cli.NewLines(cli.InputName("-"), r, most+len("\r\n")+1); ; {
-		line, err := all.Next()
+	for lines := cli.NewLines(cli.InputName("-"), r, maxEvent+len("\r\n")+1); ; {
+		line, err := lines.Next()
 		switch {
 		case err != nil:
-			if r.store(); r.err != nil {
+			r.storePending()
+			if r.err != nil {
 				err = r.err
 			}
 			if errors.Is(err, io.EOF) {
@@ -275,10 +280,10 @@ func (p *eventPutter) putLines(ctx context.Context, e *cli.Env, most int) error 
 			return err
 		case len(line) > 0:
 			if textfile.HasBareCR(line) {
-				all.Warn(e.Stderr, "stored as one event; "+textfile.ErrBareCR.Error())
+				lines.Warn(e.Stderr, "stored as one event; "+textfile.ErrBareCR.Error())
 			}
 			r.events = append(r.events, slices.Clone(line))
-			r.numbers = append(r.numbers, all.Number)
+			r.numbers = append(r.numbers, lines.Number)
 		}
 	}
 }
@@ -290,13 +295,14 @@ type lineStorer struct {
 	*eventPutter
 	ctx     context.Context
 	in      io.Reader
-	events  [][]byte
-	numbers []int64 // line numbers of events
-	err     error   // nothing is stored after an error, since the last line may be incomplete
+	events  [][]byte // lines that are parsed, but not stored yet
+	numbers []int64  // line numbers of events
+	err     error    // nothing is stored after an error, since the last line may be incomplete
 }
 
 func (r *lineStorer) Read(b []byte) (int, error) {
-	if r.store(); r.err != nil {
+	r.storePending()
+	if r.err != nil {
 		return 0, r.err
 	}
 	n, err := r.in.Read(b)
@@ -306,7 +312,8 @@ func (r *lineStorer) Read(b []byte) (int, error) {
 	return n, err
 }
 
-func (r *lineStorer) store() {
+// storePending stores r.events in the outbox, and prints their keys. It records a failure in r.err.
+func (r *lineStorer) storePending() {
 	if r.err != nil || len(r.events) == 0 {
 		return
 	}
@@ -342,20 +349,20 @@ the outbox.`,
 	return cmd
 }
 
-// flush delivers all events, or stops at the first error. It periodically closes the outbox if
-// other commands are waiting for it.
+// flush delivers all events, or stops at the first error. While other commands wait for the outbox,
+// it closes the outbox after each flushTimeSlice, so that they can open it.
 func (o *outboxDir) flush(ctx context.Context, e *cli.Env) error {
-	var lost time.Time // when the current connection attempts started; zero after a success
+	var dialingSince time.Time // when the current connection attempts started; zero after a success
 	connect := func(ctx context.Context) (*skiff.DB, error) {
 		defer o.ReportWaiting(strings.Join(o.Nodes, ", "))()
-		if lost.IsZero() {
-			lost = time.Now()
+		if dialingSince.IsZero() {
+			dialingSince = time.Now()
 		}
-		ctx, cancel := context.WithDeadline(ctx, lost.Add(o.Timeout)) // the deadline spans interrupted attempts
+		ctx, cancel := context.WithDeadline(ctx, dialingSince.Add(o.Timeout)) // the deadline spans interrupted attempts
 		defer cancel()
 		db, err := o.connect(ctx, skiff.DialOptions{})
 		if err == nil {
-			lost = time.Time{}
+			dialingSince = time.Time{}
 		}
 		return db, err
 	}
@@ -368,20 +375,20 @@ func (o *outboxDir) flush(ctx context.Context, e *cli.Env) error {
 		if err = errors.Join(err, box.Close()); complete || err != nil {
 			return err
 		}
-		if !syncutil.Sleep(ctx, 5*openRetry) { // let the waiters open the outbox first
+		if !syncutil.Sleep(ctx, 5*openRetryInterval) { // let the waiters open the outbox first
 			return ctx.Err()
 		}
 	}
 }
 
 // deliverAll delivers all events. It stops early after an error, or if another command is waiting
-// and flushTimeSlice has passed.
+// and flushTimeSlice has passed. complete is true if no event is left, and also if ctx is done.
 func (o *outboxDir) deliverAll(ctx context.Context, e *cli.Env, box *outbox.Outbox) (complete bool, err error) {
 	bar := cli.NewProgress(e.Stderr, -1)
 	defer bar.Done()
-	for all, begun := box.Status().Bytes, time.Now(); ; {
-		limited, cancel := context.WithTimeout(ctx, cli.ProgressInterval)
-		err := box.Flush(limited)
+	for totalBytes, begun := box.Status().Bytes, time.Now(); ; {
+		flushCtx, cancel := context.WithTimeout(ctx, cli.ProgressInterval)
+		err := box.Flush(flushCtx)
 		cancel()
 		if err == nil || ctx.Err() != nil {
 			return true, err
@@ -390,7 +397,7 @@ func (o *outboxDir) deliverAll(ctx context.Context, e *cli.Env, box *outbox.Outb
 		if s.Trouble != nil || o.hasWaiter() && time.Since(begun) > flushTimeSlice {
 			return false, s.Trouble
 		}
-		bar.Show(all-s.Bytes, all)
+		bar.Show(totalBytes-s.Bytes, totalBytes)
 	}
 }
 
@@ -441,7 +448,7 @@ type OutboxRow struct {
 	Prefix   string    `json:"prefix"`
 	Name     string    `json:"name"`
 	Pending  int64     `json:"pending"`
-	Until    time.Time `json:"until"`
+	Until    time.Time `json:"until"` // all events up to this time are delivered
 	Reported time.Time `json:"reported"`
 }
 
@@ -450,8 +457,8 @@ type OutboxRow struct {
 type OutboxState struct {
 	Pending int64      `json:"pending"`
 	Bytes   int64      `json:"bytes"`
-	Oldest  *time.Time `json:"oldest"` // nil if no event is pending
-	Trouble string     `json:"trouble"`
+	Oldest  *time.Time `json:"oldest"`  // nil if no event is pending
+	Trouble string     `json:"trouble"` // why delivery is stalled, or ""
 }
 
 func stateOfOutbox(box *outbox.Outbox) OutboxState {
