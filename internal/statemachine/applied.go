@@ -19,7 +19,7 @@ func (m *Machine) Applied() uint64 { return m.applied.value() }
 
 // Advanced returns a channel that is closed the next time the applied index grows, even if it is
 // then still below index. If index is already applied, the channel is already closed.
-func (m *Machine) Advanced(index uint64) <-chan struct{} { return m.applied.next(index) }
+func (m *Machine) Advanced(index uint64) <-chan struct{} { return m.applied.whenAdvanced(index) }
 
 func (a *appliedIndex) value() uint64 { return a.current.Load() }
 
@@ -43,7 +43,7 @@ var closedChan = func() chan struct{} {
 	return c
 }()
 
-func (a *appliedIndex) next(index uint64) <-chan struct{} {
+func (a *appliedIndex) whenAdvanced(index uint64) <-chan struct{} {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.current.Load() >= index {

@@ -11,23 +11,23 @@ import (
 // batch accumulates the effects of log entries for one atomic write to the state store. One call of
 // Apply uses one or more batches.
 type batch struct {
-	m           *Machine
-	store       *storage.Store
-	changes     storage.Batch
-	after       uint64                      // the applied index before this batch
-	last        storage.Position            // the last entry in the batch, if any
-	history     storage.History             // as of last
-	points      []storage.Point             // the history after each entry of the batch
-	newTerm     bool                        // the batch contains the first entry of a term
-	touched     map[uint64]*command.Session // sessions to be written
-	level       uint64                      // the feature level as of last
-	permissions *access.Table               // as of last
-	owners      *owners                     // as of last
-	configured  Members                     // as of last; zero unless this batch changes the configuration
-	caller      access.Caller               // the caller of the entry at last
-	cluster     []byte                      // the cluster's id, if an entry of this batch sets it
-	members     []func(*membership)         // membership changes to publish after the write
-	rows        []storage.VersionTime       // new rows of the time table
+	m             *Machine
+	store         *storage.Store
+	changes       storage.Batch
+	appliedBefore uint64                      // the applied index before this batch
+	last          storage.Position            // the last entry in the batch, if any
+	history       storage.History             // as of last
+	points        []storage.Point             // the history after each entry of the batch
+	newTerm       bool                        // the batch contains the first entry of a term
+	dirtySessions map[uint64]*command.Session // sessions to be written
+	level         uint64                      // the feature level as of last
+	permissions   *access.Table               // as of last
+	owners        *owners                     // as of last
+	configured    Members                     // as of last; zero unless this batch changes the configuration
+	caller        access.Caller               // the caller of the entry at last
+	clusterID     []byte                      // the cluster's id, if an entry of this batch sets it
+	memberUpdates []func(*membership)         // membership changes to publish after the write
+	timeRows      []storage.VersionTime       // new rows of the time table
 
 	// pending is an overlay of this batch's writes, against which conditions are evaluated. It is
 	// built lazily from writes, when it is first needed.
@@ -45,33 +45,33 @@ const maxKeptOps = 4096
 
 // begin returns an empty batch. Only one batch exists at a time, and it reuses the memory of the
 // previous batch.
-func (m *Machine) begin() *batch {
+func (m *Machine) newBatch() *batch {
 	b := m.reusableBatch
 	if b == nil {
-		b = &batch{m: m, touched: map[uint64]*command.Session{}}
+		b = &batch{m: m, dirtySessions: map[uint64]*command.Session{}}
 		m.reusableBatch = b
 	}
 	m.Store().Reset(&b.changes)
-	clear(b.touched)
+	clear(b.dirtySessions)
 	if cap(b.writes) > maxKeptOps {
 		b.writes = nil
 	}
 	clear(b.writes)
 	*b = batch{
-		m: m, store: m.store.Load(), changes: b.changes, after: m.applied.value(), history: m.history, level: m.level.Load(),
+		m: m, store: m.store.Load(), changes: b.changes, appliedBefore: m.applied.value(), history: m.history, level: m.level.Load(),
 		permissions: m.permissions.current(), owners: m.owners,
-		touched: b.touched, writes: b.writes[:0], points: b.points[:0],
+		dirtySessions: b.dirtySessions, writes: b.writes[:0], points: b.points[:0],
 	}
 	return b
 }
 
 // entry applies one log entry to the batch. After an error the machine must stop.
-func (b *batch) entry(e Entry) (command.Result, error) {
-	if e.Index <= b.after {
+func (b *batch) applyEntry(e Entry) (command.Result, error) {
+	if e.Index <= b.appliedBefore {
 		return command.Result{}, nil // already applied; raft is replaying the log
 	}
 	b.last = storage.Position{Index: e.Index, Term: e.Term}
-	b.m.effects.advance(e.Index, &b.changes)
+	b.m.skipped.advance(e.Index, &b.changes)
 	b.extendHistory(e)
 	stamp, err := command.DecodeStamp(e.Stamp)
 	if err != nil {
@@ -91,7 +91,7 @@ func (b *batch) entry(e Entry) (command.Result, error) {
 	}
 	switch c.Kind {
 	case command.KindInit:
-		return command.Result{Index: e.Index}, b.init(c.ClusterID)
+		return command.Result{Index: e.Index}, b.initClusterID(c.ClusterID)
 	case command.KindRegister:
 		return b.register(c, e.Index), nil
 	case command.KindLevel:
@@ -127,12 +127,12 @@ func (b *batch) extendHistory(e Entry) {
 }
 
 // init sets the cluster's id, unless it is already set.
-func (b *batch) init(id []byte) error {
-	known, err := b.store.ClusterID()
-	if err != nil || known != nil || b.cluster != nil {
+func (b *batch) initClusterID(id []byte) error {
+	stored, err := b.store.ClusterID()
+	if err != nil || stored != nil || b.clusterID != nil {
 		return err
 	}
-	b.cluster = id
+	b.clusterID = id
 	b.changes.SetClusterID(id)
 	return nil
 }
@@ -152,24 +152,24 @@ func (b *batch) configure(c storage.Configuration) error {
 		}
 	}
 	b.configured = next
-	b.members = append(b.members, func(m *membership) { m.configure(next) })
+	b.memberUpdates = append(b.memberUpdates, func(m *membership) { m.configure(next) })
 	return b.changes.SetConfiguration(c)
 }
 
 func (b *batch) admit(address string, a Admission) {
-	b.members = append(b.members, func(m *membership) { m.admit(address, a) })
+	b.memberUpdates = append(b.memberUpdates, func(m *membership) { m.admit(address, a) })
 	b.changes.SetAdmitted(address, a.Encode())
 }
 
 func (b *batch) recordLocation(address string, l command.Location) error {
-	b.members = append(b.members, func(m *membership) { m.recordLocation(address, l) })
+	b.memberUpdates = append(b.memberUpdates, func(m *membership) { m.recordLocation(address, l) })
 	return b.changes.SetLocation(address, storage.Location(l))
 }
 
 // applyWrite applies a write if the caller has permission, the write respects owned prefixes, and
 // all its conditions hold. Otherwise it returns the first reason for rejection. An append has the
 // implicit condition that its key does not exist.
-func (b *batch) applyWrite(w command.Write, seq, index uint64) (violated *command.Rejection, err error) {
+func (b *batch) applyWrite(w command.Write, seq, index uint64) (rejection *command.Rejection, err error) {
 	conditions := w.Conditions
 	for i, op := range w.Ops {
 		if op.Kind == command.OpAppend {
@@ -181,22 +181,22 @@ func (b *batch) applyWrite(w command.Write, seq, index uint64) (violated *comman
 	if denied := b.checkPermissions(w.Ops, conditions); denied != nil {
 		return denied, nil
 	}
-	if op, readOnly := b.owners.readOnly(w.Ops, conditions); readOnly {
+	if op, readOnly := b.owners.firstRejected(w.Ops, conditions); readOnly {
 		return command.ReadOnly(op), nil
 	}
-	if violated, err = b.checkConditions(w.Conditions); err != nil || violated != nil {
-		return violated, err
+	if rejection, err = b.checkConditions(w.Conditions); err != nil || rejection != nil {
+		return rejection, err
 	}
 	for _, op := range w.Ops {
 		if err := b.recordPrevious(op.Key); err != nil {
 			return nil, err
 		}
-		b.op(op, index)
+		b.applyOp(op, index)
 	}
 	return nil, nil
 }
 
-func (b *batch) op(op command.Op, version uint64) {
+func (b *batch) applyOp(op command.Op, version uint64) {
 	if op.Kind == command.OpAppend {
 		b.m.versions.forget(op.Key) // the key is new, and conditions rarely refer to appended keys
 	}
@@ -213,14 +213,14 @@ func (b *batch) op(op command.Op, version uint64) {
 	}
 	w := versionedOp{op, version}
 	if b.pending != nil {
-		w.record(b.pending)
+		w.addTo(b.pending)
 	} else {
 		b.writes = append(b.writes, w)
 	}
 }
 
 // record adds a write to an overlay, with the value in its stored form.
-func (w versionedOp) record(o *overlay.Overlay) {
+func (w versionedOp) addTo(o *overlay.Overlay) {
 	if w.Kind == command.OpDelete {
 		o.Delete(w.Key)
 	} else {
@@ -251,7 +251,7 @@ func (b *batch) flush() error {
 	if err := b.changes.SetHistory(b.history, b.newTerm); err != nil {
 		return err
 	}
-	for id, s := range b.touched {
+	for id, s := range b.dirtySessions {
 		b.changes.SetSession(id, s.Encode())
 	}
 	b.m.recent.Save(&b.changes)
@@ -274,20 +274,20 @@ func (b *batch) flush() error {
 	} else if err := write(); err != nil {
 		return err
 	}
-	if b.cluster != nil {
-		if err := b.m.reportClusterID(b.cluster); err != nil {
+	if b.clusterID != nil {
+		if err := b.m.reportClusterID(b.clusterID); err != nil {
 			return err
 		}
 	}
-	for _, change := range b.members {
+	for _, change := range b.memberUpdates {
 		change(&b.m.membership)
 	}
-	before := b.m.level.Swap(b.level)
-	b.m.times.advance(b.history.Time, b.rows)
+	oldLevel := b.m.level.Swap(b.level)
+	b.m.times.advance(b.history.Time, b.timeRows)
 	b.m.history, b.m.owners = b.history, b.owners
 	b.m.applied.advance(b.last.Index)
-	b.m.levelChanged(before)
-	if len(b.members) > 0 {
+	b.m.levelChanged(oldLevel)
+	if len(b.memberUpdates) > 0 {
 		b.m.membershipChanged()
 	}
 	if newPermissions {

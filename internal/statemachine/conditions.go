@@ -53,7 +53,7 @@ func (b *batch) pendingWrites() *overlay.Overlay {
 	if b.pending == nil {
 		b.pending = overlay.New()
 		for _, w := range b.writes {
-			w.record(b.pending)
+			w.addTo(b.pending)
 		}
 		b.writes = nil
 	}
@@ -77,32 +77,32 @@ func (b *batch) get(key []byte) (value []byte, version uint64, err error) {
 
 // version returns the version of a key, like get, but tries the version cache first.
 func (b *batch) version(key []byte) (uint64, error) {
-	s, known := b.m.versions.get(key)
+	info, known := b.m.versions.get(key)
 	if known {
-		return s.version, nil
+		return info.version, nil
 	}
 	pending, known, err := b.pendingWrites().Get(key)
 	switch {
 	case !known:
-		s.version, s.size, err = b.store.Version(key)
+		info.version, info.size, err = b.store.Version(key)
 	case err == nil:
 		var value []byte
-		value, s.version = storage.DecodeValue(pending)
-		s.size = len(value)
+		value, info.version = storage.DecodeValue(pending)
+		info.size = len(value)
 	}
 	if err != nil && !errors.Is(err, leveldb.ErrNotFound) {
 		return 0, err
 	}
-	b.m.versions.add(key, s)
-	return s.version, nil
+	b.m.versions.add(key, info)
+	return info.version, nil
 }
 
 // hasValue reports whether a key exists and its value equals want. A value of a different size is
 // read at most once, because its size is cached. So the cost is proportional to the size of the
 // condition.
 func (b *batch) hasValue(key, want []byte) (bool, error) {
-	s, known := b.m.versions.get(key)
-	if known && (s.version == 0 || s.size != len(want)) {
+	info, known := b.m.versions.get(key)
+	if known && (info.version == 0 || info.size != len(want)) {
 		return false, nil
 	}
 	value, version, err := b.get(key)

@@ -24,7 +24,7 @@ type skippedWrites struct {
 	latest   *atomic.Uint64             // no entry after this index has a record
 }
 
-func loadEffects(store *storage.Store, applied uint64, latest *atomic.Uint64) (*skippedWrites, error) {
+func loadSkippedWrites(store *storage.Store, applied uint64, latest *atomic.Uint64) (*skippedWrites, error) {
 	e := &skippedWrites{upTo: applied, latest: latest}
 	return e, store.EachNoEffect(applied-min(applied, HistoryLength-1), func(index uint64) { e.set(index) })
 }
@@ -71,13 +71,13 @@ func dropPositions(writes []command.Write, b []byte) error {
 		clear(writes)
 		return nil
 	}
-	for at := uint64(0); len(b) > 0; {
-		distance, width := binary.Uvarint(b)
-		if width <= 0 || distance >= uint64(len(writes)) || at+distance >= uint64(len(writes)) {
+	for position := uint64(0); len(b) > 0; {
+		delta, width := binary.Uvarint(b)
+		if width <= 0 || delta >= uint64(len(writes)) || position+delta >= uint64(len(writes)) {
 			return fmt.Errorf("%w: invalid record of skipped writes", storage.ErrCorrupt)
 		}
-		at += distance
-		writes[at] = command.Write{}
+		position += delta
+		writes[position] = command.Write{}
 		b = b[width:]
 	}
 	return nil

@@ -21,9 +21,9 @@ func TestGoldenState(t *testing.T) {
 	log := []Entry{
 		membershipEntry(1, "a*"),
 		entry(2, command.EncodeInit([]byte("0123456789abcdef"))),
-		stamped(registerEntry(3), 1_700_000_000*second),
+		stamped(registerEntry(3), 1_700_000_000*microsPerSecond),
 		admitEntry(4, "a", 1),
-		stamped(write(5, 1, ops(putOp("\x01k", "v"))), 1_700_000_001*second),
+		stamped(write(5, 1, ops(putOp("\x01k", "v"))), 1_700_000_001*microsPerSecond),
 		write(6, 2, command.Write{Conditions: []command.Condition{unchanged(first, end, 5)}, Ops: []command.Op{putOp("\x01l", "w")}}),
 		write(7, 3, command.Write{Conditions: []command.Condition{unchanged(first, end, 6)}, Ops: []command.Op{putOp("\x02\x01em", "x")}}),
 		write(8, 4, command.Write{Ops: []command.Op{{Kind: command.OpAppend, Key: []byte("\x01q"), Value: []byte("y")}, deleteOp("\x01l")}}),

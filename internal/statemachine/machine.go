@@ -98,7 +98,7 @@ type Machine struct {
 	// Used only by Apply and Replace.
 	recent        *conflict.Record
 	history       storage.History
-	effects       *skippedWrites
+	skipped       *skippedWrites
 	previous      *previousValues
 	owners        *owners
 	versions      *versionCache
@@ -173,7 +173,7 @@ func (m *Machine) load(store *storage.Store) error {
 	if err != nil {
 		return fmt.Errorf("read previous values: %w", err)
 	}
-	effects, err := loadEffects(store, history.Applied.Index, &m.lastSkipped)
+	skipped, err := loadSkippedWrites(store, history.Applied.Index, &m.lastSkipped)
 	if err != nil {
 		return fmt.Errorf("read records of skipped writes: %w", err)
 	}
@@ -190,7 +190,7 @@ func (m *Machine) load(store *storage.Store) error {
 	}
 	m.sessions.Replace(sessions)
 	m.recent, m.history = recent, history
-	m.effects, m.previous, m.owners = effects, previous, owners
+	m.skipped, m.previous, m.owners = skipped, previous, owners
 	m.versions = newVersionCache(versionsLimit)
 	m.prevConfig.Store(previous.saved)
 	m.times.replace(history.Time, rows)
@@ -225,15 +225,15 @@ func (m *Machine) Apply(entries []Entry) ([]command.Result, error) {
 }
 
 func (m *Machine) apply(entries []Entry, results []command.Result) (err error) {
-	b := m.begin()
+	b := m.newBatch()
 	for i, e := range entries {
 		if m.views.due(e.Index) {
 			if err := b.commit(e.Index); err != nil {
 				return fmt.Errorf("write state: %w", err)
 			}
-			b = m.begin()
+			b = m.newBatch()
 		}
-		if results[i], err = b.entry(e); err != nil {
+		if results[i], err = b.applyEntry(e); err != nil {
 			return fmt.Errorf("apply log entry %d of term %d: %w", e.Index, e.Term, err)
 		}
 		if b.changes.Size() < MaxBatch && i < len(entries)-1 {
@@ -242,7 +242,7 @@ func (m *Machine) apply(entries []Entry, results []command.Result) (err error) {
 		if err := b.commit(e.Index + 1); err != nil {
 			return fmt.Errorf("write state: %w", err)
 		}
-		b = m.begin()
+		b = m.newBatch()
 	}
 	return nil
 }

@@ -487,7 +487,7 @@ func TestRangeConditionReadsNoState(t *testing.T) {
 		writeEntry(3, 1, 2, 0, ops(putOp("job/1", ""))),
 		writeEntry(4, 1, 3, 0, ops(deleteOp("job/1"))))
 	require.NoError(t, m.Store().Close())
-	b := m.begin()
+	b := m.newBatch()
 	b.last.Index = 5
 	for since, want := range map[uint64]bool{4: true, 3: false} {
 		violated, err := b.checkConditions([]command.Condition{unchanged("job/", end, since)})

@@ -79,12 +79,12 @@ const (
 // membership is the applied, and therefore committed, membership. raft's own configuration may be
 // ahead of it. Only the machine modifies it; it may be read concurrently.
 type membership struct {
-	mu       sync.Mutex
-	members  Members
-	past     []Members // consecutive earlier configurations, oldest first; not persisted
-	admitted map[string]Admission
-	located  map[string]command.Location
-	changes  []MemberChange // not yet reported
+	mu        sync.Mutex
+	members   Members
+	past      []Members // consecutive earlier configurations, oldest first; not persisted
+	admitted  map[string]Admission
+	locations map[string]command.Location
+	changes   []MemberChange // not yet reported
 }
 
 // Members returns the membership that the machine has applied.
@@ -115,7 +115,7 @@ func (m *Machine) MembersAt(index uint64) (at Members, known bool) {
 func (m *Machine) Location(address string) command.Location {
 	m.membership.mu.Lock()
 	defer m.membership.mu.Unlock()
-	return m.membership.located[address]
+	return m.membership.locations[address]
 }
 
 // Admitted returns the latest admission at an address, if there was one.
@@ -153,15 +153,15 @@ func (m *membership) load(store *storage.Store, decode func([]byte) ([]Member, e
 	if err != nil {
 		return err
 	}
-	located := map[string]command.Location{}
-	err = store.Locations(func(address string, l storage.Location) { located[address] = command.Location(l) })
+	locations := map[string]command.Location{}
+	err = store.Locations(func(address string, l storage.Location) { locations[address] = command.Location(l) })
 	if err != nil {
 		return err
 	}
 	m.configure(Members{c.Index, members})
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.admitted, m.located = admitted, located
+	m.admitted, m.locations = admitted, locations
 	m.past = nil // configurations may have been skipped
 	return nil
 }
@@ -173,17 +173,17 @@ func (m *membership) configure(next Members) {
 	for _, member := range next.List {
 		switch old, known := m.members.Find(member.Address); {
 		case !known:
-			m.changed(Joined, member)
+			m.addChange(Joined, member)
 		case member.Voter && !old.Voter:
-			m.changed(Promoted, member)
+			m.addChange(Promoted, member)
 		case old.Voter && !member.Voter:
-			m.changed(Demoted, member)
+			m.addChange(Demoted, member)
 		}
 	}
 	for _, old := range m.members.List {
 		if _, still := next.Find(old.Address); !still {
-			m.changed(Left, old)
-			delete(m.located, old.Address)
+			m.addChange(Left, old)
+			delete(m.locations, old.Address)
 		}
 	}
 	m.past = append(m.past, m.members)
@@ -196,10 +196,10 @@ func (m *membership) configure(next Members) {
 func (m *membership) recordLocation(address string, l command.Location) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.located == nil {
-		m.located = map[string]command.Location{}
+	if m.locations == nil {
+		m.locations = map[string]command.Location{}
 	}
-	m.located[address] = l
+	m.locations[address] = l
 }
 
 // admit records an admission. The first admission of a nonvoter is a normal part of joining, and is
@@ -210,7 +210,7 @@ func (m *membership) admit(address string, a Admission) {
 	old, known := m.admitted[address]
 	member, found := m.members.Find(address)
 	if found && old.Incarnation != a.Incarnation && (known || member.Voter) {
-		m.changed(Readmitted, member)
+		m.addChange(Readmitted, member)
 	}
 	if m.admitted == nil {
 		m.admitted = map[string]Admission{}
@@ -219,7 +219,7 @@ func (m *membership) admit(address string, a Admission) {
 }
 
 // changed adds a change. The caller holds mu.
-func (m *membership) changed(kind MemberChangeKind, member Member) {
+func (m *membership) addChange(kind MemberChangeKind, member Member) {
 	m.changes = append(m.changes, MemberChange{kind, member})
 }
 

@@ -251,7 +251,7 @@ func drawLog(t *rapid.T) (logs []Entry, results []string, m *stateModel) {
 		}
 		l.Term = term
 		if l.Kind == Command && rapid.Bool().Draw(t, "stamped") {
-			l = stamped(l, rapid.Int64Range(0, 1000*second).Draw(t, "time"))
+			l = stamped(l, rapid.Int64Range(0, 1000*microsPerSecond).Draw(t, "time"))
 		}
 		logs = append(logs, l)
 		results = append(results, m.apply(t, l))

@@ -32,7 +32,7 @@ func loadOwners(store *storage.Store) (*owners, error) {
 
 // ownedPrefix converts a key in keyspace.Owners to the internal prefix of the user keys that it
 // protects.
-func ownedPrefix(name []byte) []byte { return keyspace.Users.Name(keyspace.Owners.Key(name)) }
+func ownedPrefix(ownerKey []byte) []byte { return keyspace.Users.Name(keyspace.Owners.Key(ownerKey)) }
 
 func (o *owners) clone() *owners {
 	c := &owners{make(map[string]bool, len(o.prefixes)), make(map[int]int, len(o.lengths))}
@@ -56,7 +56,8 @@ func (o *owners) apply(op command.Op) {
 		o.lengths[len(prefix)]++
 	default:
 		delete(o.prefixes, string(prefix))
-		if o.lengths[len(prefix)]--; o.lengths[len(prefix)] == 0 {
+		o.lengths[len(prefix)]--
+		if o.lengths[len(prefix)] == 0 {
 			delete(o.lengths, len(prefix))
 		}
 	}
@@ -70,14 +71,15 @@ func (b *batch) changeOwner(op command.Op) {
 	b.owners.apply(op)
 }
 
-// readOnly returns the position of the first operation that must be rejected, and whether there is
+// firstRejected returns the position of the first operation that must be rejected, and whether there is
 // such an operation. An operation is rejected if its key is under an owned prefix for which the
 // write does not prove ownership, or if it would exceed maxOwners.
-func (o *owners) readOnly(ops []command.Op, conditions []command.Condition) (int, bool) {
+func (o *owners) firstRejected(ops []command.Op, conditions []command.Condition) (int, bool) {
 	count := len(o.prefixes)
 	for i, op := range ops {
 		if keyspace.Owners.Has(op.Key) && op.Kind != command.OpDelete && !o.prefixes[string(ownedPrefix(op.Key))] {
-			if count++; count > maxOwners {
+			count++
+			if count > maxOwners {
 				return i, true
 			}
 		}

@@ -16,16 +16,16 @@ func TestOwnersAreBounded(t *testing.T) {
 	for i := range maxOwners + 1 {
 		ops = append(ops, command.Op{Key: keyspace.Owners.Name(fmt.Append(nil, i))})
 	}
-	if i, refused := o.readOnly(ops, nil); !refused || i != maxOwners {
+	if i, refused := o.firstRejected(ops, nil); !refused || i != maxOwners {
 		t.Errorf("operation %d is refused: %t", i, refused)
 	}
-	if i, refused := o.readOnly(ops[:maxOwners], nil); refused {
+	if i, refused := o.firstRejected(ops[:maxOwners], nil); refused {
 		t.Errorf("operation %d is refused", i)
 	}
 	for _, op := range ops[:maxOwners] {
 		o.apply(op)
 	}
-	if _, refused := o.readOnly(ops[:1], nil); refused {
+	if _, refused := o.firstRejected(ops[:1], nil); refused {
 		t.Error("an owner that exists cannot be changed")
 	}
 	for _, op := range ops[:maxOwners] {

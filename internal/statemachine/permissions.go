@@ -26,41 +26,41 @@ type permissionTables struct {
 	next  *access.Table // the new table while it is being written to the store; otherwise nil
 }
 
-func (r *permissionTables) check(c access.Caller, n access.Need) error {
-	err := r.table.Check(c, n)
-	if err == nil && r.next != nil {
-		err = r.next.Check(c, n)
+func (p *permissionTables) check(c access.Caller, n access.Need) error {
+	err := p.table.Check(c, n)
+	if err == nil && p.next != nil {
+		err = p.next.Check(c, n)
 	}
 	return err
 }
 
-func (r *permissions) current() *access.Table {
-	if u := r.inUse.Load(); u != nil {
-		return u.table
+func (p *permissions) current() *access.Table {
+	if tables := p.inUse.Load(); tables != nil {
+		return tables.table
 	}
 	return &access.Table{}
 }
 
 // change replaces the table. It calls write to make the corresponding change to the store, and
 // enforces both tables until write returns.
-func (r *permissions) change(table *access.Table, write func() error) error {
-	r.inUse.Store(&permissionTables{r.current(), table})
+func (p *permissions) change(table *access.Table, write func() error) error {
+	p.inUse.Store(&permissionTables{p.current(), table})
 	if err := write(); err != nil {
 		return err
 	}
-	r.inUse.Store(&permissionTables{table, nil})
+	p.inUse.Store(&permissionTables{table, nil})
 	return nil
 }
 
 // read calls fn, which reads the store, and checks the caller's permission before and after the
 // call. If the second check fails, the data that fn has read must not be used.
-func (r *permissions) read(c access.Caller, n access.Need, fn func() error) error {
-	before := r.inUse.Load()
+func (p *permissions) read(c access.Caller, n access.Need, fn func() error) error {
+	before := p.inUse.Load()
 	if err := before.check(c, n); err != nil {
 		return err
 	}
 	err := fn()
-	if after := r.inUse.Load(); after != before { // the table changed while fn was reading
+	if after := p.inUse.Load(); after != before { // the table changed while fn was reading
 		if denied := after.check(c, n); denied != nil {
 			return denied
 		}

@@ -43,11 +43,11 @@ type previousRow struct {
 }
 
 func (m *Machine) loadPrevious(store *storage.Store) (*previousValues, error) {
-	kept, err := store.PrevValueConfig()
+	config, err := store.PrevValueConfig()
 	if err != nil {
 		return nil, err
 	}
-	p := &previousValues{config: &m.prevConfig, saved: &kept}
+	p := &previousValues{config: &m.prevConfig, saved: &config}
 	return p, store.EachPrevious(func(index uint64, size int) { p.add(index, size) })
 }
 
@@ -62,32 +62,33 @@ func (p *previousValues) set(prefixes [][]byte, index uint64) {
 }
 
 // keeps reports whether previous values are retained for all internal keys with a prefix.
-func keeps(k *storage.PrevValueConfig, prefix []byte) bool {
+func retainsPrefix(k *storage.PrevValueConfig, prefix []byte) bool {
 	return slices.ContainsFunc(k.Prefixes, func(p []byte) bool { return bytes.HasPrefix(prefix, p) })
 }
 
 // recordPrevious records the value that the entry's next change overwrites, if it is to be
 // retained. It must be called for every change, because it also numbers the changes.
-func (b *batch) recordPrevious(name []byte) error {
+func (b *batch) recordPrevious(key []byte) error {
 	p := b.m.previous
 	change := p.changes
 	p.changes++
-	if !keeps(p.config.Load(), name) {
+	if !retainsPrefix(p.config.Load(), key) {
 		return nil
 	}
 	var value []byte
 	var version uint64
 	var err error
 	if p.size < maxPreviousEntry {
-		value, version, err = b.get(name)
+		value, version, err = b.get(key)
 	} else {
-		version, err = b.version(name)
+		version, err = b.version(key)
 	}
 	if err != nil || version == 0 {
 		return err
 	}
 	sizePlusOne := 0 // 0 means that the value is omitted
-	if p.size += len(value); p.size <= maxPreviousEntry && value != nil {
+	p.size += len(value)
+	if p.size <= maxPreviousEntry && value != nil {
 		sizePlusOne = len(value) + 1
 	} else {
 		value = nil
@@ -111,20 +112,20 @@ func (p *previousValues) endEntry(index uint64, changes *storage.Batch) {
 		oldest := p.rows[0]
 		changes.DeletePrevious(oldest.index)
 		p.rows, p.bytes = p.rows[1:], p.bytes-oldest.size
-		if kept := p.config.Load(); oldest.index > kept.Since {
-			p.config.Store(&storage.PrevValueConfig{Prefixes: kept.Prefixes, Since: oldest.index})
+		if config := p.config.Load(); oldest.index > config.Since {
+			p.config.Store(&storage.PrevValueConfig{Prefixes: config.Prefixes, Since: oldest.index})
 		}
 	}
 }
 
 // save adds the configuration to a batch if it has changed.
 func (p *previousValues) save(changes *storage.Batch) error {
-	kept := p.config.Load()
-	if kept == p.saved {
+	config := p.config.Load()
+	if config == p.saved {
 		return nil
 	}
-	p.saved = kept
-	return changes.SetPrevValueConfig(*kept)
+	p.saved = config
+	return changes.SetPrevValueConfig(*config)
 }
 
 // setPrevious sets the prefixes whose previous values are retained. The caller must be an admin.
@@ -163,7 +164,9 @@ func (m *Machine) Previous(index uint64) (values map[int]Previous, known bool, e
 }
 
 // KeepsPrevious reports whether previous values are retained for all internal keys with a prefix.
-func (m *Machine) KeepsPrevious(prefix []byte) bool { return keeps(m.prevConfig.Load(), prefix) }
+func (m *Machine) KeepsPrevious(prefix []byte) bool {
+	return retainsPrefix(m.prevConfig.Load(), prefix)
+}
 
 // PreviousSince returns the log index after which previous values are available.
 func (m *Machine) PreviousSince() uint64 { return m.prevConfig.Load().Since }
@@ -171,7 +174,7 @@ func (m *Machine) PreviousSince() uint64 { return m.prevConfig.Load().Since }
 func decodePrevious(b []byte) (map[int]Previous, error) {
 	values := map[int]Previous{}
 	change := uint64(0)
-	for number := func() uint64 {
+	number := func() uint64 {
 		n, width := binary.Uvarint(b)
 		if width <= 0 {
 			b = nil
@@ -179,7 +182,8 @@ func decodePrevious(b []byte) (map[int]Previous, error) {
 		}
 		b = b[width:]
 		return n
-	}; len(b) > 0; {
+	}
+	for len(b) > 0 {
 		change += number()
 		version, size := number(), number()
 		if change >= 1<<31 || size > uint64(len(b))+1 {

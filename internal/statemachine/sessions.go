@@ -36,8 +36,8 @@ func (m *Machine) HasSession(id uint64) bool {
 // CloseIdleCommands returns commands that close the sessions that have been idle since a log index,
 // least recently used first. The parameter most limits the number of commands, and keep is the
 // number of sessions that must remain. The cost does not depend on the total number of sessions.
-func (m *Machine) CloseIdleCommands(index uint64, keep, most int) (ends [][]byte) {
-	return m.sessions.CloseIdleCommands(index, keep, most)
+func (m *Machine) CloseIdleCommands(index uint64, keep, limit int) (commands [][]byte) {
+	return m.sessions.CloseIdleCommands(index, keep, limit)
 }
 
 // register opens a session whose id is the entry's index. It first deletes expired sessions. It
@@ -56,13 +56,13 @@ func (b *batch) register(c *command.Command, index uint64) command.Result {
 	}
 	s := &command.Session{LastIndex: index, Secret: c.Proof}
 	sessions.Add(index, s)
-	b.touched[index] = s
+	b.dirtySessions[index] = s
 	return command.Result{Index: index}
 }
 
 func (b *batch) deleteSession(id uint64) {
 	b.m.sessions.Remove(id)
-	delete(b.touched, id)
+	delete(b.dirtySessions, id)
 	b.changes.DeleteSession(id)
 }
 
@@ -84,7 +84,7 @@ func (b *batch) session(c *command.Command, index uint64) (s *command.Session, o
 		return nil, false
 	}
 	b.m.sessions.Use(s, index)
-	b.touched[c.Session] = s
+	b.dirtySessions[c.Session] = s
 	return s, owner
 }
 
@@ -112,7 +112,7 @@ func (b *batch) write(c *command.Command, index uint64) (command.Result, error) 
 	s, owner := b.session(c, index)
 	if s == nil {
 		r.Status = command.StatusNoSession
-		b.m.effects.record(index, nil, &b.changes)
+		b.m.skipped.record(index, nil, &b.changes)
 		return r, nil
 	}
 	defer b.m.sessions.Account(s)
@@ -143,7 +143,7 @@ func (b *batch) write(c *command.Command, index uint64) (command.Result, error) 
 	}
 	b.m.previous.endEntry(index, &b.changes)
 	if len(skipped) > 0 {
-		b.m.effects.record(index, skipped, &b.changes)
+		b.m.skipped.record(index, skipped, &b.changes)
 	}
 	return r, nil
 }
@@ -152,13 +152,13 @@ func (b *batch) write(c *command.Command, index uint64) (command.Result, error) 
 // rejections.
 func (b *batch) applyWrites(writes []command.Write, seq, index uint64) (rejected []command.Rejection, err error) {
 	for i, w := range writes {
-		violated, err := b.applyWrite(w, seq+uint64(i), index)
+		rejection, err := b.applyWrite(w, seq+uint64(i), index)
 		if err != nil {
 			return nil, err
 		}
-		if violated != nil {
-			violated.Write = seq + uint64(i)
-			rejected = append(rejected, *violated)
+		if rejection != nil {
+			rejection.Write = seq + uint64(i)
+			rejected = append(rejected, *rejection)
 		}
 	}
 	return rejected, nil

@@ -267,7 +267,7 @@ func benchSessions(b *testing.B, group, entries int, sessions bool) {
 	index := uint64(1)
 	b.ResetTimer()
 	for done := 0; done < b.N; {
-		batch := m.begin()
+		batch := m.newBatch()
 		for i := range entries {
 			index++
 			var encoded [][]byte
@@ -296,7 +296,7 @@ func benchSessions(b *testing.B, group, entries int, sessions bool) {
 // benchEntry applies an entry. If sessions is false, it skips all session bookkeeping.
 func benchEntry(b *batch, e Entry, sessions bool) error {
 	if sessions {
-		_, err := b.entry(e)
+		_, err := b.applyEntry(e)
 		return err
 	}
 	b.last = storage.Position{Index: e.Index, Term: e.Term}

@@ -20,8 +20,8 @@ import (
 // about 1/30 of the version's age.
 
 const (
-	second       = 1_000_000 // microseconds
-	rowsPerLevel = 32        // 32 levels suffice until the year 2106
+	microsPerSecond = 1_000_000 // microseconds
+	rowsPerLevel    = 32        // 32 levels suffice until the year 2106
 )
 
 // timeTable is an in-memory copy of the state's time and of the time table. Reading the rows from
@@ -41,12 +41,12 @@ func (b *batch) advanceTime(stamped int64, index uint64) {
 		return
 	}
 	b.history.Time = stamped
-	if now, before := uint64(stamped/second), uint64(last/second); now > before {
+	if now, before := uint64(stamped/microsPerSecond), uint64(last/microsPerSecond); now > before {
 		level := bits.Len64(now^before) - 1
 		ring := now >> (level + 1) % rowsPerLevel // bit number level is set in all rows of the level, so skip it
 		row := storage.VersionTime{Place: uint64(level)*rowsPerLevel + ring, Version: index, Time: stamped}
 		b.changes.SetVersionTime(row)
-		b.rows = append(b.rows, row)
+		b.timeRows = append(b.timeRows, row)
 	}
 }
 
@@ -62,13 +62,13 @@ func (t *timeTable) advance(now int64, rows []storage.VersionTime) {
 
 // replace replaces the time and all rows, when a store is loaded.
 func (t *timeTable) replace(now int64, rows []storage.VersionTime) {
-	byPlace := make(map[uint64]storage.VersionTime, len(rows))
+	bySlot := make(map[uint64]storage.VersionTime, len(rows))
 	for _, row := range rows {
-		byPlace[row.Place] = row
+		bySlot[row.Place] = row
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.now, t.rows = now, byPlace
+	t.now, t.rows = now, bySlot
 }
 
 // last returns the row with the highest version among the rows for which ok returns true.
@@ -93,11 +93,11 @@ func (m *Machine) Time() int64 {
 // TimeOf returns approximately when an applied version was written, or 0 if that is unknown. The
 // result is too early by at most one second plus 1/30 of the version's age.
 func (m *Machine) TimeOf(version uint64) int64 {
-	return m.times.last(func(w storage.VersionTime) bool { return w.Version <= version }).Time
+	return m.times.last(func(row storage.VersionTime) bool { return row.Version <= version }).Time
 }
 
 // VersionAt approximates the last version that was written at or before a time. The result may be
 // an earlier version, by at most one second plus 1/30 of that version's age.
 func (m *Machine) VersionAt(time int64) uint64 {
-	return m.times.last(func(w storage.VersionTime) bool { return w.Time <= time }).Version
+	return m.times.last(func(row storage.VersionTime) bool { return row.Time <= time }).Version
 }

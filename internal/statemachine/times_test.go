@@ -44,7 +44,7 @@ func TestTimeNeverDecreases(t *testing.T) {
 // The time table stays small, and approximates the time of every version, more precisely for recent
 // versions.
 func TestTimesOfVersions(t *testing.T) {
-	const begin = 1_700_000_000 * second
+	const begin = 1_700_000_000 * microsPerSecond
 	r := rand.New(rand.NewPCG(1, 1))
 	m := freshMachine(t)
 	times := []int64{0} // by version
@@ -53,9 +53,9 @@ func TestTimesOfVersions(t *testing.T) {
 	for index := uint64(1); index <= 50_000; index++ {
 		switch r.IntN(5000) {
 		case 0:
-			now += r.Int64N(100 * 24 * 3600 * second) // no writes for a long time
+			now += r.Int64N(100 * 24 * 3600 * microsPerSecond) // no writes for a long time
 		default:
-			now += r.Int64N(3 * second)
+			now += r.Int64N(3 * microsPerSecond)
 		}
 		times = append(times, now)
 		log = append(log, stamped(resolveEntry(index, 1, 1), now)) // an entry without effect
@@ -75,7 +75,7 @@ func TestTimesOfVersions(t *testing.T) {
 	}
 	check := func(asked string, got, want int64) {
 		t.Helper()
-		if got > want || want-got > second+(now-want)/30 {
+		if got > want || want-got > microsPerSecond+(now-want)/30 {
 			t.Fatalf("%s: the table says %d, want %d, which was %d µs ago", asked, got, want, now-want)
 		}
 	}

@@ -32,22 +32,23 @@ func newVersionCache(limit int) *versionCache {
 	return &versionCache{limit: limit, newer: map[string]keyInfo{}}
 }
 
-func (v *versionCache) get(key []byte) (s keyInfo, known bool) {
-	if s, known = v.newer[string(key)]; known {
-		return s, true
+func (v *versionCache) get(key []byte) (info keyInfo, known bool) {
+	if info, known = v.newer[string(key)]; known {
+		return info, true
 	}
-	if s, known = v.older[string(key)]; known {
-		v.add(key, s)
+	if info, known = v.older[string(key)]; known {
+		v.add(key, info)
 	}
-	return s, known
+	return info, known
 }
 
 // add caches a key that is not in the newer generation.
-func (v *versionCache) add(key []byte, s keyInfo) {
-	if v.size += len(key) + versionCost; v.size > v.limit {
+func (v *versionCache) add(key []byte, info keyInfo) {
+	v.size += len(key) + versionCost
+	if v.size > v.limit {
 		v.older, v.newer, v.size = v.newer, map[string]keyInfo{}, len(key)+versionCost
 	}
-	v.newer[string(key)] = s
+	v.newer[string(key)] = info
 }
 
 // forget removes a key.
@@ -57,10 +58,10 @@ func (v *versionCache) forget(key []byte) {
 }
 
 // wrote updates the cache. It must be called for every write of a key.
-func (v *versionCache) wrote(key []byte, s keyInfo) {
+func (v *versionCache) wrote(key []byte, info keyInfo) {
 	if _, known := v.newer[string(key)]; known {
-		v.newer[string(key)] = s
-	} else if _, known := v.older[string(key)]; known || s.size >= largeValue {
-		v.add(key, s)
+		v.newer[string(key)] = info
+	} else if _, known := v.older[string(key)]; known || info.size >= largeValue {
+		v.add(key, info)
 	}
 }

@@ -21,28 +21,28 @@ type viewRequests struct {
 // machine has reached the index, or nil if the machine is already past it. The caller must call
 // cancel, and must release a view that it has received.
 func (m *Machine) ViewAt(index uint64) (view <-chan *storage.Snapshot, cancel func()) {
-	return m.views.wait(index)
+	return m.views.add(index)
 }
 
-func (v *viewRequests) wait(index uint64) (view <-chan *storage.Snapshot, cancel func()) {
+func (v *viewRequests) add(index uint64) (view <-chan *storage.Snapshot, cancel func()) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	at := make(chan *storage.Snapshot, 1)
+	reply := make(chan *storage.Snapshot, 1)
 	if v.waiting == nil {
 		v.waiting = map[chan *storage.Snapshot]uint64{}
 	}
-	v.waiting[at] = index
-	v.update()
-	return at, func() { v.cancel(at) }
+	v.waiting[reply] = index
+	v.updateLowest()
+	return reply, func() { v.cancel(reply) }
 }
 
-func (v *viewRequests) cancel(at chan *storage.Snapshot) {
+func (v *viewRequests) cancel(reply chan *storage.Snapshot) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	delete(v.waiting, at)
-	v.update()
+	delete(v.waiting, reply)
+	v.updateLowest()
 	select {
-	case view := <-at: // the caller never received it
+	case view := <-reply: // the caller never received it
 		if view != nil {
 			view.Release()
 		}
@@ -51,7 +51,7 @@ func (v *viewRequests) cancel(at chan *storage.Snapshot) {
 }
 
 // update recomputes lowest. The caller holds mu.
-func (v *viewRequests) update() {
+func (v *viewRequests) updateLowest() {
 	lowest := uint64(0)
 	for _, index := range v.waiting {
 		if lowest == 0 || index < lowest {
@@ -72,7 +72,7 @@ func (v *viewRequests) due(next uint64) bool {
 func (v *viewRequests) serve(store *storage.Store, last, next uint64) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	for at, index := range v.waiting {
+	for reply, index := range v.waiting {
 		if index >= next {
 			continue
 		}
@@ -80,8 +80,8 @@ func (v *viewRequests) serve(store *storage.Store, last, next uint64) {
 		if index >= last {
 			view, _ = store.Snapshot() // on error the caller gets nil, as for a late request
 		}
-		at <- view // does not block: the channel is buffered
-		delete(v.waiting, at)
+		reply <- view // does not block: the channel is buffered
+		delete(v.waiting, reply)
 	}
-	v.update()
+	v.updateLowest()
 }

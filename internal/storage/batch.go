@@ -56,22 +56,22 @@ func (b *Batch) SetClusterID(id []byte) { b.b.Put(keyCluster, id) }
 
 // SetAdmitted records the identity of the process that was most recently admitted at an address.
 func (b *Batch) SetAdmitted(address string, identity []byte) {
-	b.b.Put(append(append([]byte(nil), admitted...), address...), identity)
+	b.b.Put(append(append([]byte(nil), prefixAdmitted...), address...), identity)
 }
 
 // DeleteAdmitted deletes the admission record of an address.
 func (b *Batch) DeleteAdmitted(address string) {
-	b.b.Delete(append(append([]byte(nil), admitted...), address...))
+	b.b.Delete(append(append([]byte(nil), prefixAdmitted...), address...))
 }
 
 // SetLocation records the location of the member at an address.
 func (b *Batch) SetLocation(address string, l Location) error {
-	return b.setSystem(slices.Concat(locations, []byte(address)), &l)
+	return b.setSystem(slices.Concat(prefixLocations, []byte(address)), &l)
 }
 
 // DeleteLocation deletes the location of the member at an address.
 func (b *Batch) DeleteLocation(address string) {
-	b.b.Delete(slices.Concat(locations, []byte(address)))
+	b.b.Delete(slices.Concat(prefixLocations, []byte(address)))
 }
 
 // SetSession records an encoded session.
@@ -91,10 +91,12 @@ func (b *Batch) SetRecentHead(data []byte) {
 }
 
 // SetRecentEntry records the keys that a log entry has written.
-func (b *Batch) SetRecentEntry(index uint64, data []byte) { b.b.Put(numbered(recent, index), data) }
+func (b *Batch) SetRecentEntry(index uint64, data []byte) {
+	b.b.Put(numberedKey(prefixRecent, index), data)
+}
 
 // DeleteRecentEntry deletes the record that [Batch.SetRecentEntry] stored for a log entry.
-func (b *Batch) DeleteRecentEntry(index uint64) { b.b.Delete(numbered(recent, index)) }
+func (b *Batch) DeleteRecentEntry(index uint64) { b.b.Delete(numberedKey(prefixRecent, index)) }
 
 // SetPrevValueConfig records for which keys, and since when, previous values are stored.
 func (b *Batch) SetPrevValueConfig(k PrevValueConfig) error {
@@ -102,16 +104,20 @@ func (b *Batch) SetPrevValueConfig(k PrevValueConfig) error {
 }
 
 // SetPrevious records the values that a log entry has overwritten.
-func (b *Batch) SetPrevious(index uint64, data []byte) { b.b.Put(numbered(previous, index), data) }
+func (b *Batch) SetPrevious(index uint64, data []byte) {
+	b.b.Put(numberedKey(prefixPrevious, index), data)
+}
 
 // DeletePrevious deletes the record that [Batch.SetPrevious] stored for a log entry.
-func (b *Batch) DeletePrevious(index uint64) { b.b.Delete(numbered(previous, index)) }
+func (b *Batch) DeletePrevious(index uint64) { b.b.Delete(numberedKey(prefixPrevious, index)) }
 
 // SetNoEffect records which writes of a log entry had no effect.
-func (b *Batch) SetNoEffect(index uint64, data []byte) { b.b.Put(numbered(noEffect, index), data) }
+func (b *Batch) SetNoEffect(index uint64, data []byte) {
+	b.b.Put(numberedKey(prefixNoEffect, index), data)
+}
 
 // DeleteNoEffect deletes the record that [Batch.SetNoEffect] stored for a log entry.
-func (b *Batch) DeleteNoEffect(index uint64) { b.b.Delete(numbered(noEffect, index)) }
+func (b *Batch) DeleteNoEffect(index uint64) { b.b.Delete(numberedKey(prefixNoEffect, index)) }
 
 func (b *Batch) setSystem(key []byte, value any) error {
 	data, err := msgpack.Marshal(value)
@@ -126,7 +132,7 @@ func (b *Batch) setSystem(key []byte, value any) error {
 // It is for a state store whose Raft log is about to be emptied.
 func (s *Store) DeleteEntryRecords() error {
 	var b Batch // at most a million short keys
-	for _, prefix := range [][]byte{noEffect, previous} {
+	for _, prefix := range [][]byte{prefixNoEffect, prefixPrevious} {
 		err := s.eachSystem(prefix, nil, func(rest, _ []byte) error {
 			b.b.Delete(slices.Concat(prefix, rest))
 			return nil
@@ -149,7 +155,7 @@ func (s *Store) Write(b *Batch) error { return s.writeBatch(b, nil) }
 func (s *Store) WriteSynced(b *Batch) error { return s.writeBatch(b, &opt.WriteOptions{Sync: true}) }
 
 func (s *Store) writeBatch(b *Batch, wo *opt.WriteOptions) error {
-	if err := s.enter(); err != nil {
+	if err := s.rlockIfOpen(); err != nil {
 		return err
 	}
 	defer s.mu.RUnlock()
@@ -176,7 +182,7 @@ func (s *Store) WriteMarked(b *Batch, m Marker) error {
 	if err := b.setSystem(keyMarker, &m); err != nil {
 		return err
 	}
-	if err := s.enter(); err != nil {
+	if err := s.rlockIfOpen(); err != nil {
 		return err
 	}
 	defer s.mu.RUnlock()

@@ -86,7 +86,7 @@ func TestDefaultCacheGrowsWithTheState(t *testing.T) {
 
 func TestExplicitCacheSizeIsFixed(t *testing.T) {
 	for _, o := range []*opt.Options{WithBlockCache(nil, 1<<20), WithBlockCache(Defaults(), 1<<20), {BlockCacheCapacity: 1 << 20}} {
-		if o = options(o); newGrowingCache(o) != nil || o.GetBlockCacheCapacity() != 1<<20 {
+		if o = effectiveOptions(o); newGrowingCache(o) != nil || o.GetBlockCacheCapacity() != 1<<20 {
 			t.Errorf("the cache is not fixed at 1 MiB: %+v", o)
 		}
 	}

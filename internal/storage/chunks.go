@@ -32,30 +32,30 @@ const (
 // corruption.
 func chunksEnd(data []byte) (end int, torn bool, problem error) {
 	inRecord := false
-	for at := 0; at < len(data); {
-		left := chunkBlock - at%chunkBlock
+	for offset := 0; offset < len(data); {
+		left := chunkBlock - offset%chunkBlock
 		if left < chunkHeader { // padding at the end of a block
-			at += left
+			offset += left
 			continue
 		}
-		if allZero(data[min(len(data), at+chunkHeader-1):]) { // the type is the header's last byte
-			return end, true, fmt.Errorf("torn at offset %d", at)
+		if allZero(data[min(len(data), offset+chunkHeader-1):]) { // the type is the header's last byte
+			return end, true, fmt.Errorf("torn at offset %d", offset)
 		}
-		if firstSectorUnwritten(data, at) {
-			return end, true, fmt.Errorf("torn at offset %d: the record's first sector is missing", at)
+		if firstSectorUnwritten(data, offset) {
+			return end, true, fmt.Errorf("torn at offset %d: the record's first sector is missing", offset)
 		}
-		size, torn, err := nextChunk(data[at:min(len(data), at+left)], at, len(data)-at <= left)
+		size, torn, err := nextChunk(data[offset:min(len(data), offset+left)], offset, len(data)-offset <= left)
 		if err != nil {
 			return end, torn, err
 		}
-		kind := data[at+6]
+		kind := data[offset+6]
 		if begins := kind == fullChunk || kind == firstChunk; begins == inRecord {
-			return end, false, fmt.Errorf("chunk of type %d at offset %d is out of sequence", kind, at)
+			return end, false, fmt.Errorf("chunk of type %d at offset %d is out of sequence", kind, offset)
 		}
 		inRecord = kind == firstChunk || kind == middleChunk
-		at += size
+		offset += size
 		if !inRecord {
-			end = at
+			end = offset
 		}
 	}
 	if inRecord {
@@ -89,9 +89,9 @@ func nextChunk(rest []byte, offset int, last bool) (size int, torn bool, err err
 // firstSectorUnwritten reports whether the record at offset at is the file's last record, and its
 // first sector is all zeros. A crash can cause that even if later sectors were written, because a
 // disk may write sectors in any order.
-func firstSectorUnwritten(data []byte, at int) bool {
-	sector := at + max(chunkHeader, sectorSize-at%sectorSize)
-	if sector > len(data) || !allZero(data[at:sector]) {
+func firstSectorUnwritten(data []byte, offset int) bool {
+	sector := offset + max(chunkHeader, sectorSize-offset%sectorSize)
+	if sector > len(data) || !allZero(data[offset:sector]) {
 		return false
 	}
 	for ; sector+chunkHeader <= len(data); sector++ {
@@ -117,7 +117,8 @@ func checksumMatches(chunk []byte, size int) bool {
 func hasValidPrefix(rest []byte) bool {
 	var sum util.CRC
 	for i := chunkHeader - 1; i < len(rest); i++ {
-		if sum = sum.Update(rest[i : i+1]); sum.Value() == binary.LittleEndian.Uint32(rest) {
+		sum = sum.Update(rest[i : i+1])
+		if sum.Value() == binary.LittleEndian.Uint32(rest) {
 			return true
 		}
 	}
@@ -127,8 +128,8 @@ func hasValidPrefix(rest []byte) bool {
 // hasZeroSector reports whether a sector of the chunk, or the chunk's part of its last sector, is
 // all zeros, which means that it was never written.
 func hasZeroSector(chunk []byte, offset int) bool {
-	const least = 16 // bytes; more zeros than a valid record ends with
-	for at := (sectorSize - offset%sectorSize) % sectorSize; at+least <= len(chunk); at += sectorSize {
+	const minZeros = 16 // bytes; more zeros than a valid record ends with
+	for at := (sectorSize - offset%sectorSize) % sectorSize; at+minZeros <= len(chunk); at += sectorSize {
 		if allZero(chunk[at:min(len(chunk), at+sectorSize)]) {
 			return true
 		}

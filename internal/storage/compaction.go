@@ -13,10 +13,10 @@ import (
 // compacts a part it runs no other table compaction, so writes may stall.
 func (s *Store) CompactRange(r util.Range) error { return s.compactInParts(r, maxCompaction) }
 
-func (s *Store) compactInParts(r util.Range, most int64) error {
+func (s *Store) compactInParts(r util.Range, maxBytes int64) error {
 	for rest, more := *withoutSystem(&r), true; more; {
 		part := rest
-		part.Limit, more = s.endOfPart(rest, most)
+		part.Limit, more = s.endOfPart(rest, maxBytes)
 		if err := s.compactKeys(part); err != nil {
 			return s.checkDamage(err)
 		}
@@ -42,7 +42,7 @@ type manualCompactions struct {
 }
 
 // wrote counts a write, and returns how many bytes were written during the current compaction.
-func (m *manualCompactions) wrote(bytes int) int {
+func (m *manualCompactions) addWritten(bytes int) int {
 	if m.running.Load() == 0 {
 		return 0
 	}
@@ -72,7 +72,7 @@ const maxCompaction = 32 << 20
 
 // endOfPart splits a range for compaction. It returns the limit of the first part, and whether more
 // parts follow. It aims at a part of between most/2 and most bytes.
-func (s *Store) endOfPart(r util.Range, most int64) (limit []byte, more bool) {
+func (s *Store) endOfPart(r util.Range, maxBytes int64) (limit []byte, more bool) {
 	s.compacting.RLock()
 	defer s.compacting.RUnlock()
 	size := func(limit []byte) int64 {
@@ -85,7 +85,7 @@ func (s *Store) endOfPart(r util.Range, most int64) (limit []byte, more bool) {
 		}
 		return sizes.Sum()
 	}
-	if size(r.Limit) <= most {
+	if size(r.Limit) <= maxBytes {
 		return r.Limit, false
 	}
 	// Binary search: the part up to low is too small, and the part up to high is too large. If a
@@ -94,9 +94,9 @@ func (s *Store) endOfPart(r util.Range, most int64) (limit []byte, more bool) {
 	for range 1024 {
 		middle := keyBetween(low, high)
 		switch n := size(middle); {
-		case n < most/2:
+		case n < maxBytes/2:
 			low = middle
-		case n > most:
+		case n > maxBytes:
 			high = middle
 		default:
 			return middle, true

@@ -241,7 +241,7 @@ func openOn(d *disk, over layer, o *opt.Options) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	return wrap(db, stor), nil
+	return wrapDB(db, stor), nil
 }
 
 // history generates the batches of a test. The resulting keys show which entries were applied.

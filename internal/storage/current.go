@@ -33,11 +33,11 @@ func OpenCurrent(root Root, o *opt.Options) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, left := range states {
-		if left == current {
+	for _, name := range states {
+		if name == current {
 			continue
 		}
-		if err := root.Remove(left); err != nil {
+		if err := root.Remove(name); err != nil {
 			return nil, err
 		}
 	}

@@ -22,26 +22,26 @@ func (e *DamageError) Unwrap() []error { return []error{ErrCorrupt, e.Err} }
 
 // asDamageError converts goleveldb's corruption errors to a [*DamageError]. place is the store's
 // directory. Other errors are returned unchanged.
-func asDamageError(place string, err error) error {
+func asDamageError(dir string, err error) error {
 	if err == nil || err == leveldb.ErrNotFound { // fast path
 		return err
 	}
-	var known *DamageError
-	var ldb *ldberrors.ErrCorrupted
-	var stor *storage.ErrCorrupted
+	var converted *DamageError
+	var dbErr *ldberrors.ErrCorrupted
+	var storageErr *storage.ErrCorrupted
 	switch {
-	case errors.As(err, &known):
+	case errors.As(err, &converted):
 		return err
-	case errors.As(err, &ldb):
+	case errors.As(err, &dbErr):
 		var missing *ldberrors.ErrMissingFiles
-		if errors.As(ldb.Err, &missing) && len(missing.Fds) > 0 {
-			return &DamageError{filepath.Join(place, missing.Fds[0].String()), errMissing}
+		if errors.As(dbErr.Err, &missing) && len(missing.Fds) > 0 {
+			return &DamageError{filepath.Join(dir, missing.Fds[0].String()), errMissing}
 		}
-		return &DamageError{fileOf(place, ldb.Fd), ldb.Err}
-	case errors.As(err, &stor):
-		return &DamageError{fileOf(place, stor.Fd), stor.Err}
+		return &DamageError{filePath(dir, dbErr.Fd), dbErr.Err}
+	case errors.As(err, &storageErr):
+		return &DamageError{filePath(dir, storageErr.Fd), storageErr.Err}
 	case errors.Is(err, ErrCorrupt):
-		return &DamageError{place, err}
+		return &DamageError{dir, err}
 	}
 	return err
 }
@@ -71,9 +71,9 @@ func (s *Store) checkDamage(err error) error {
 	return err
 }
 
-func fileOf(place string, fd storage.FileDesc) string {
+func filePath(dir string, fd storage.FileDesc) string {
 	if fd.Zero() {
-		return place
+		return dir
 	}
-	return filepath.Join(place, fd.String())
+	return filepath.Join(dir, fd.String())
 }

@@ -34,7 +34,7 @@ func FuzzCheckPair(f *testing.F) {
 	f.Add(keyMarker, encoded(&sampleMarker), uint64(300))
 	f.Add(keyCluster, []byte("id"), uint64(300))
 	f.Add(sessionKey(5), []byte("session"), uint64(300))
-	f.Add(append(bytes.Clone(admitted), "address"...), []byte("identity"), uint64(300))
+	f.Add(append(bytes.Clone(prefixAdmitted), "address"...), []byte("identity"), uint64(300))
 	f.Add([]byte("k"), EncodeValue([]byte("v"), 300), uint64(300))
 	f.Fuzz(func(t *testing.T, key, value []byte, applied uint64) {
 		err := CheckPair(key, value, applied)
@@ -81,7 +81,7 @@ func sameSystemValue[T any](t *testing.T, data []byte, checked error) {
 	}
 }
 
-// intactPrefix returns consecutive records from the start of a journal, and goleveldb can read all
+// intactJournal returns consecutive records from the start of a journal, and goleveldb can read all
 // of them. It is idempotent.
 func FuzzIntactPrefix(f *testing.F) {
 	d := newDisk(nil, image{files: map[storage.FileDesc]*file{}})
@@ -143,7 +143,7 @@ func withChunkSums(data []byte) []byte {
 func intactRecords(t tb, data []byte) (whole []byte, cut []error) {
 	t.Helper()
 	s := &crashSafeStorage{}
-	whole, err := s.intactPrefix(storage.FileDesc{Type: storage.TypeJournal, Num: 1}, data)
+	whole, err := s.intactJournal(storage.FileDesc{Type: storage.TypeJournal, Num: 1}, data)
 	require.NoError(t, err)
 	return whole, s.truncated
 }

@@ -71,16 +71,18 @@ func (d *deletionCollector) Delete(key []byte) {
 	}
 	d.count.Add(1)
 	d.stride = max(d.stride, 1)
-	if d.skipped++; d.skipped < d.stride {
+	d.skipped++
+	if d.skipped < d.stride {
 		return
 	}
 	d.skipped = 0
-	if d.keys = append(d.keys, string(key)); len(d.keys) == maxDeletionKeys {
-		d.keys, d.stride = everySecond(d.keys), 2*d.stride
+	d.keys = append(d.keys, string(key))
+	if len(d.keys) == maxDeletionKeys {
+		d.keys, d.stride = dropEverySecond(d.keys), 2*d.stride
 	}
 }
 
-func everySecond(keys []string) []string {
+func dropEverySecond(keys []string) []string {
 	for i := range len(keys) / 2 {
 		keys[i] = keys[2*i]
 	}
@@ -89,7 +91,7 @@ func everySecond(keys []string) []string {
 
 // take returns the sample and clears it. It returns nothing if more than half of the deletions
 // happened after the oldest open snapshot was opened, because compaction cannot drop those
-// tombstones yet. oldest is the result of oldestView.
+// tombstones yet. oldest is the result of deletionsAtOldestSnapshot.
 func (d *deletionSample) take(oldest uint64) (keys []string, stride int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -106,13 +108,14 @@ func (d *deletionSample) restore(keys []string, stride int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for d.stride < stride {
-		d.keys, d.stride = everySecond(d.keys), 2*d.stride
+		d.keys, d.stride = dropEverySecond(d.keys), 2*d.stride
 	}
 	for ; stride < d.stride; stride *= 2 {
-		keys = everySecond(keys)
+		keys = dropEverySecond(keys)
 	}
-	if d.keys = append(keys, d.keys...); len(d.keys) >= maxDeletionKeys {
-		d.keys, d.stride = everySecond(d.keys), 2*d.stride
+	d.keys = append(keys, d.keys...)
+	if len(d.keys) >= maxDeletionKeys {
+		d.keys, d.stride = dropEverySecond(d.keys), 2*d.stride
 	}
 }
 
@@ -149,7 +152,7 @@ func (s *Store) sweep() {
 // background.
 func (s *Store) rangesToSweep() (ranges []util.Range) {
 	var stats leveldb.DBStats
-	oldest := s.oldestView()
+	oldest := s.deletionsAtOldestSnapshot()
 	if s.Stats(&stats) != nil {
 		return nil
 	}
@@ -185,9 +188,9 @@ func (s *Store) rangesToSweep() (ranges []util.Range) {
 	return ranges
 }
 
-// oldestView returns the store's deletion count at the time when the oldest open snapshot was
+// deletionsAtOldestSnapshot returns the store's deletion count at the time when the oldest open snapshot was
 // opened, or the current count if no snapshot is open.
-func (s *Store) oldestView() uint64 {
+func (s *Store) deletionsAtOldestSnapshot() uint64 {
 	oldest := s.deletions.count.Load()
 	s.viewsMu.Lock()
 	defer s.viewsMu.Unlock()

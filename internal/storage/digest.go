@@ -41,7 +41,7 @@ func (v *Snapshot) ChecksumEach(ctx context.Context, fn func(key, value []byte))
 	for ctx.Err() == nil && it.Next() {
 		key, value := it.key, it.value
 		fn(key, value)
-		if isPosition(key) {
+		if isPositionKey(key) {
 			continue
 		}
 		hashPair(h, key, value)
@@ -53,9 +53,9 @@ func (v *Snapshot) ChecksumEach(ctx context.Context, fn func(key, value []byte))
 	return sum, nil
 }
 
-// isPosition reports whether a system key describes the store's position in the log rather than its
+// isPositionKey reports whether a system key describes the store's position in the log rather than its
 // content.
-func isPosition(key []byte) bool {
+func isPositionKey(key []byte) bool {
 	return slices.ContainsFunc([][]byte{keyMarker, keyApplied, keyConfig, keyTerms, keyHistoryHead}, func(k []byte) bool {
 		return bytes.Equal(k, key)
 	})

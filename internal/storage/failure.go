@@ -35,10 +35,10 @@ func (f *failure) record(err error) {
 	if first {
 		f.first = err
 	}
-	tell := f.notify
+	notify := f.notify
 	f.mu.Unlock()
-	if first && tell != nil {
-		tell(err)
+	if first && notify != nil {
+		notify(err)
 	}
 }
 

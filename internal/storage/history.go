@@ -98,16 +98,16 @@ func (s *Store) History() (h History, err error) {
 	if h.Applied.Position, err = s.Applied(); err != nil {
 		return h, err
 	}
-	r, err := s.historyHead()
-	h.Applied.Sum, h.Time = r.sum, r.time
+	head, err := s.historyHead()
+	h.Applied.Sum, h.Time = head.sum, head.time
 	return h, err
 }
 
 // SetHistory records the position of the last entry in the batch, and the history's hash and time.
 // Pass ends as true if History.Ends has changed; only then is it written.
-func (b *Batch) SetHistory(h History, ends bool) error {
+func (b *Batch) SetHistory(h History, endsChanged bool) error {
 	b.b.Put(keyHistoryHead, historyHead{h.Applied.Sum, h.Time}.encode())
-	if ends {
+	if endsChanged {
 		if err := b.setSystem(keyTerms, &h.Ends); err != nil {
 			return err
 		}

@@ -41,9 +41,9 @@ type crashSafeStorage struct {
 
 	// These fields track goleveldb's recovery, which reads the journals in order. next is the
 	// expected sequence number, or 0 if it is unknown. stopped is set at the first bad record.
-	next    uint64
-	first   bool // next comes from the manifest
-	stopped bool
+	nextSeq         uint64
+	seqFromManifest bool // next comes from the manifest
+	recoveryStopped bool
 	// truncated lists an error for each journal or manifest whose tail was ignored.
 	truncated []error
 }
@@ -71,14 +71,14 @@ func (s *crashSafeStorage) Open(fd storage.FileDesc) (storage.Reader, error) {
 	}
 	intact := s.intactManifest
 	if fd.Type == storage.TypeJournal {
-		intact = s.intactPrefix
+		intact = s.intactJournal
 	}
 	data, err = intact(fd, data)
 	if err != nil {
 		return nil, err
 	}
 	if fd.Type == storage.TypeManifest {
-		s.next, s.first = sequenceAfter(data), true
+		s.nextSeq, s.seqFromManifest = firstUnflushedSequence(data), true
 	}
 	return memoryReader{bytes.NewReader(data)}, nil
 }
@@ -98,7 +98,7 @@ func (s *crashSafeStorage) intactManifest(fd storage.FileDesc, data []byte) ([]b
 }
 
 func (s *crashSafeStorage) recordTruncation(fd storage.FileDesc, problem error) {
-	s.truncated = append(s.truncated, &DamageError{fileOf(s.path, fd), problem})
+	s.truncated = append(s.truncated, &DamageError{filePath(s.path, fd), problem})
 }
 
 // memoryReader is a file that was read into memory. A journal is about as large as one write
@@ -113,19 +113,19 @@ func (memoryReader) Close() error { return nil }
 // first write, and the number of writes (goleveldb's batch.go).
 const batchHeader = 8 + 4
 
-// intactPrefix returns a copy of a journal that stops before the first corrupt or out-of-sequence
+// intactJournal returns a copy of a journal that stops before the first corrupt or out-of-sequence
 // record.
-func (s *crashSafeStorage) intactPrefix(fd storage.FileDesc, data []byte) ([]byte, error) {
+func (s *crashSafeStorage) intactJournal(fd storage.FileDesc, data []byte) ([]byte, error) {
 	var intact bytes.Buffer
 	w := journal.NewWriter(&intact)
 	r := journal.NewReader(bytes.NewReader(data), nil, true, true)
-	for !s.stopped {
+	for !s.recoveryStopped {
 		record, err := nextRecord(r)
 		if errors.Is(err, io.EOF) {
 			break
 		}
 		if err != nil {
-			s.stopped = true
+			s.recoveryStopped = true
 			_, _, problem := chunksEnd(data)
 			if problem == nil {
 				problem = err
@@ -137,12 +137,12 @@ func (s *crashSafeStorage) intactPrefix(fd storage.FileDesc, data []byte) ([]byt
 		// When goleveldb recovers several journals, it records a sequence number in the manifest
 		// that is too high by one. Tolerating that hides no lost batch, because every batch of the
 		// state store has more than one key.
-		if s.next != 0 && seq != s.next && (!s.first || seq+1 != s.next) {
-			s.stopped = true
-			s.recordTruncation(fd, fmt.Errorf("record has sequence number %d, expected %d", seq, s.next))
+		if s.nextSeq != 0 && seq != s.nextSeq && (!s.seqFromManifest || seq+1 != s.nextSeq) {
+			s.recoveryStopped = true
+			s.recordTruncation(fd, fmt.Errorf("record has sequence number %d, expected %d", seq, s.nextSeq))
 			break
 		}
-		s.next, s.first = seq+uint64(binary.LittleEndian.Uint32(record[8:])), false
+		s.nextSeq, s.seqFromManifest = seq+uint64(binary.LittleEndian.Uint32(record[8:])), false
 		if err := appendRecord(w, record); err != nil {
 			return nil, err
 		}

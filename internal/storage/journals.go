@@ -79,10 +79,10 @@ const (
 	fieldFormerJournal
 )
 
-// sequenceAfter returns the first sequence number that, according to a manifest, has not been
+// firstUnflushedSequence returns the first sequence number that, according to a manifest, has not been
 // flushed to a table. The first journal record must have this number. It returns 0 if the manifest
 // has no sequence number.
-func sequenceAfter(manifest []byte) (next uint64) {
+func firstUnflushedSequence(manifest []byte) (next uint64) {
 	for r := journal.NewReader(bytes.NewReader(manifest), nil, true, true); ; {
 		from, err := r.Next()
 		if err != nil {
@@ -92,15 +92,15 @@ func sequenceAfter(manifest []byte) (next uint64) {
 		if _, err := record.ReadFrom(from); err != nil {
 			return next
 		}
-		if sequence, ok := sequenceIn(record.Bytes()); ok {
+		if sequence, ok := lastSequenceIn(record.Bytes()); ok {
 			next = sequence + 1
 		}
 	}
 }
 
-// sequenceIn returns the "last sequence number" field of a manifest record, if the record has that
+// lastSequenceIn returns the "last sequence number" field of a manifest record, if the record has that
 // field.
-func sequenceIn(record []byte) (sequence uint64, found bool) {
+func lastSequenceIn(record []byte) (sequence uint64, found bool) {
 	number := func() uint64 {
 		n, width := binary.Uvarint(record)
 		record = record[max(width, 0):]

@@ -59,12 +59,12 @@ func TestManifestRotationLosesKeys(t *testing.T) {
 		t.Logf("plain goleveldb lost no keys this time")
 	}
 
-	ours := options(user)
+	ours := effectiveOptions(user)
 	ours.DisableLargeBatchTransaction = false // the limit alone is enough
 	if found := keysAfterReopening(t, ours, n); found != n {
 		t.Errorf("with our limit %d of %d keys are left", found, n)
 	}
-	ours = options(user)
+	ours = effectiveOptions(user)
 	if found := keysAfterReopening(t, ours, n); found != n {
 		t.Errorf("with our options %d of %d keys are left", found, n)
 	}
@@ -80,7 +80,7 @@ func TestOptionsThatTheStateDependsOn(t *testing.T) {
 		if user != nil {
 			before = *user
 		}
-		o := options(user)
+		o := effectiveOptions(user)
 		if o.GetMaxManifestFileSize() != math.MaxInt64 {
 			t.Errorf("%s: MaxManifestFileSize is %d", name, o.GetMaxManifestFileSize())
 		}

@@ -65,7 +65,7 @@ func (s *Store) mergeLevel0() error {
 	var b Batch
 	b.b.Delete(keyFirst)
 	b.b.Delete(keyLast)
-	if err := s.enter(); err != nil {
+	if err := s.rlockIfOpen(); err != nil {
 		return err
 	}
 	err := s.write(&b, nil)

@@ -29,7 +29,7 @@ func openReadOnlyDB(layer func() storage.Storage, o *opt.Options) (*leveldb.DB, 
 	stor := &oneJournal{Storage: layer()}
 	db, err := openDB(stor, o)
 	if err == io.EOF && !stor.first.Zero() {
-		return openDB(&oneJournal{layer(), stor.first, true}, o)
+		return openDB(&oneJournal{Storage: layer(), first: stor.first, join: true}, o)
 	}
 	return db, err
 }

@@ -24,13 +24,13 @@ func TestReadOnlyOpenAfterCrash(t *testing.T) {
 				onDisk := newDisk(t, left)
 				fds, _ := onDisk.List(storage.TypeJournal)
 				journals[len(fds)]++
-				readOnly := options(h.o)
+				readOnly := effectiveOptions(h.o)
 				readOnly.ReadOnly = true
 				db, err := openReadOnlyDB(func() storage.Storage { return asSkiffDoes(onDisk) }, readOnly)
 				if err != nil {
 					t.Fatalf("crash after %d changes, %s, which leaves %d journals: %v", moment, loss, len(fds), err)
 				}
-				looked := wrap(db, onDisk)
+				looked := wrapDB(db, onDisk)
 				got := checksum(t, looked)
 				require.NoError(t, looked.Close())
 				if onDisk.moments() > 0 {

@@ -25,8 +25,8 @@ func DirFiles(path string) (Files, error) {
 // OpenDB opens a goleveldb database that is not a node's state store, with the same options and
 // crash safety as a state store. The caller closes the files after the database. place is the
 // directory of the files, for corruption errors.
-func OpenDB(files Files, place string, o *opt.Options) (*leveldb.DB, error) {
-	stor := &crashSafeStorage{Files: files, path: place}
+func OpenDB(files Files, dir string, o *opt.Options) (*leveldb.DB, error) {
+	stor := &crashSafeStorage{Files: files, path: dir}
 	db, err := openDB(stor, o)
-	return db, asDamageError(place, stor.failure.withCause(err))
+	return db, asDamageError(dir, stor.failure.withCause(err))
 }

@@ -34,7 +34,7 @@ const partSize = 1 << 20
 // backupExcluded lists the system key prefixes that a backup omits, because only the original
 // cluster can use them: sessions, member records, and per-entry records. The latter can contain
 // deleted values.
-var backupExcluded = [][]byte{sessions, admitted, locations, noEffect, previous}
+var backupExcluded = [][]byte{prefixSessions, prefixAdmitted, prefixLocations, prefixNoEffect, prefixPrevious}
 
 // Part returns the next part after the internal key after, or the first part if after is nil. It
 // omits the keys in backupExcluded, and the snapshot marker, which describes one node's disk.
@@ -108,7 +108,8 @@ func WriteParts(w io.Writer, next func(after []byte) (Part, error)) error {
 			}
 		}
 		pairs += p.Pairs
-		if after = p.Last; len(after) == 0 {
+		after = p.Last
+		if len(after) == 0 {
 			return out.end(pairs)
 		}
 	}

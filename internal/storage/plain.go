@@ -18,17 +18,17 @@ import (
 //
 // Like goleveldb, OpenPlain ignores a torn tail of a journal. Any other corruption is an error,
 // whereas goleveldb would skip the unreadable records.
-func OpenPlain(files storage.Storage, place string) (*leveldb.DB, error) {
+func OpenPlain(files storage.Storage, dir string) (*leveldb.DB, error) {
 	db, err := openReadOnlyDB(
 		func() storage.Storage { return plainFiles{files} },
 		&opt.Options{ReadOnly: true, BlockCacher: opt.NoCacher}, // each block is read once
 	)
-	return db, asDamageError(place, err)
+	return db, asDamageError(dir, err)
 }
 
 // Damaged converts one of goleveldb's corruption errors to a [*DamageError] that names the file in
 // the directory place. Other errors are returned unchanged.
-func Damaged(place string, err error) error { return asDamageError(place, err) }
+func Damaged(dir string, err error) error { return asDamageError(dir, err) }
 
 // IsState reports whether a goleveldb database is a node's state store.
 func IsState(db *leveldb.DB) (bool, error) { return db.Has(keyApplied, nil) }

@@ -27,7 +27,7 @@ func OpenReadOnly(path string, o *opt.Options) (*Store, error) {
 	if interrupted {
 		return OpenMemory(o)
 	}
-	readOnly := *options(o)
+	readOnly := *effectiveOptions(o)
 	readOnly.ReadOnly = true
 	readOnly.BlockCacher = opt.NoCacher // each block is read once
 	var stor *crashSafeStorage
@@ -38,7 +38,7 @@ func OpenReadOnly(path string, o *opt.Options) (*Store, error) {
 	if err != nil {
 		return nil, asDamageError(path, err)
 	}
-	s := wrap(db, files)
+	s := wrapDB(db, files)
 	s.path, s.truncated = path, stor.truncated
 	return s, nil
 }
@@ -110,43 +110,43 @@ func (s *Store) Name() string { return filepath.Base(s.path) }
 // CheckPair validates a key and its value as stored, for a store whose applied index is applied. It
 // does not decode values that other packages encode, such as sessions.
 func CheckPair(key, value []byte, applied uint64) error {
-	var decoded error
+	var problem error
 	switch {
 	case !keyspace.IsSystem(key):
 		_, version, err := splitValue(value)
 		if err == nil && (version == 0 || version > applied) {
 			err = fmt.Errorf("%w: invalid version %d in a state store at log index %d", ErrCorrupt, version, applied)
 		}
-		decoded = err
+		problem = err
 	case bytes.Equal(key, keyApplied):
-		decoded = msgpackutil.Unmarshal(value, new(Position))
+		problem = msgpackutil.Unmarshal(value, new(Position))
 	case bytes.Equal(key, keyTerms):
-		decoded = msgpackutil.Unmarshal(value, new([]Point))
+		problem = msgpackutil.Unmarshal(value, new([]Point))
 	case bytes.Equal(key, keyLevel):
-		decoded = msgpackutil.Unmarshal(value, new(Level))
+		problem = msgpackutil.Unmarshal(value, new(Level))
 	case bytes.Equal(key, keyConfig):
-		decoded = msgpackutil.Unmarshal(value, new(Configuration))
+		problem = msgpackutil.Unmarshal(value, new(Configuration))
 	case bytes.Equal(key, keyMarker):
-		decoded = msgpackutil.Unmarshal(value, new(Marker))
+		problem = msgpackutil.Unmarshal(value, new(Marker))
 	case bytes.Equal(key, keyCluster), bytes.Equal(key, keyAccess):
 	case bytes.Equal(key, keyHistoryHead) && len(value) == historyHeadLen:
-	case bytes.HasPrefix(key, versionTimes) && len(key) == len(versionTimes)+8:
-		_, decoded = decodeVersionTime(0, value)
-	case bytes.HasPrefix(key, sessions) && len(key) == len(sessions)+8:
-	case bytes.HasPrefix(key, locations):
-		decoded = msgpackutil.Unmarshal(value, new(Location))
-	case bytes.HasPrefix(key, admitted):
+	case bytes.HasPrefix(key, prefixVersionTimes) && len(key) == len(prefixVersionTimes)+8:
+		_, problem = decodeVersionTime(0, value)
+	case bytes.HasPrefix(key, prefixSessions) && len(key) == len(prefixSessions)+8:
+	case bytes.HasPrefix(key, prefixLocations):
+		problem = msgpackutil.Unmarshal(value, new(Location))
+	case bytes.HasPrefix(key, prefixAdmitted):
 	case bytes.Equal(key, keyRecent):
 	case bytes.Equal(key, keyPrevValueConfig):
-		decoded = msgpackutil.Unmarshal(value, new(PrevValueConfig))
-	case bytes.HasPrefix(key, previous) && len(key) == len(previous)+8:
-	case bytes.HasPrefix(key, recent) && len(key) == len(recent)+8:
-	case bytes.HasPrefix(key, noEffect) && len(key) == len(noEffect)+8:
+		problem = msgpackutil.Unmarshal(value, new(PrevValueConfig))
+	case bytes.HasPrefix(key, prefixPrevious) && len(key) == len(prefixPrevious)+8:
+	case bytes.HasPrefix(key, prefixRecent) && len(key) == len(prefixRecent)+8:
+	case bytes.HasPrefix(key, prefixNoEffect) && len(key) == len(prefixNoEffect)+8:
 	default:
-		decoded = fmt.Errorf("%w: unknown key", ErrCorrupt)
+		problem = fmt.Errorf("%w: unknown key", ErrCorrupt)
 	}
-	if decoded != nil {
-		return fmt.Errorf("key %.100q: %w", key, decoded)
+	if problem != nil {
+		return fmt.Errorf("key %.100q: %w", key, problem)
 	}
 	return nil
 }

@@ -24,7 +24,7 @@ func TestReusedFileNumberReturnsOldBlocks(t *testing.T) {
 	} else {
 		t.Logf("plain goleveldb found all keys this time")
 	}
-	if lost := keysBehindOldBlocks(t, options(user), rounds); lost > 0 {
+	if lost := keysBehindOldBlocks(t, effectiveOptions(user), rounds); lost > 0 {
 		t.Errorf("with our options a key is not found in %d of %d rounds", lost, rounds)
 	}
 }

@@ -51,10 +51,10 @@ const statePrefix = "state-"
 // IsStateName reports whether name is a valid name for a state store. A corrupt CURRENT file may
 // not even contain a valid path.
 func IsStateName(name string) bool {
-	strange := func(r rune) bool {
+	invalid := func(r rune) bool {
 		return !strings.ContainsRune("0123456789abcdefghijklmnopqrstuvwxyz-", r)
 	}
-	return strings.HasPrefix(name, statePrefix) && !strings.ContainsFunc(name, strange)
+	return strings.HasPrefix(name, statePrefix) && !strings.ContainsFunc(name, invalid)
 }
 
 // dirRoot is a [Root] on the file system, with one subdirectory per store.

@@ -38,12 +38,12 @@ func (s *Store) Tables() (tables []Table) {
 
 // VerifyTables reads every block of every live table from the disk. It calls found with an error
 // for each table that is corrupt or unreadable.
-func (s *Store) VerifyTables(ctx context.Context, found func(error)) error {
+func (s *Store) VerifyTables(ctx context.Context, report func(error)) error {
 	for _, t := range s.Tables() {
 		if err := s.verifyLive(ctx, t, rate.Inf); ctx.Err() != nil {
 			return context.Cause(ctx)
 		} else if err != nil {
-			found(err)
+			report(err)
 		}
 	}
 	return nil
@@ -69,7 +69,7 @@ func (s *Store) verifyLive(ctx context.Context, t Table, bytesPerSecond rate.Lim
 // verifyTable bypasses the block cache and the page cache. Either may hold a good copy of a sector
 // that is bad on the disk.
 func (s *Store) verifyTable(ctx context.Context, fd storage.FileDesc, t Table, bytesPerSecond rate.Limit) error {
-	file := fileOf(s.path, fd)
+	file := filePath(s.path, fd)
 	datadir.DropCache(file)
 	f, err := s.files.Open(fd)
 	if err != nil {

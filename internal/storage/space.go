@@ -23,7 +23,7 @@ func (s *Store) Unflushed() int64 { return s.unflushed.Load() }
 // with the tables that it overlaps in the next level. Compactions split their output so that a
 // table overlaps about levelRatio tables.
 func (s *Store) CompactionSpace() int64 {
-	if s.enter() != nil {
+	if s.rlockIfOpen() != nil {
 		return 0
 	}
 	defer s.mu.RUnlock()
@@ -49,7 +49,8 @@ func (s *Store) checkSpace() error {
 		return nil
 	}
 	need, err := s.compactionSpace()
-	if need += s.Unflushed(); err == nil && need > free {
+	need += s.Unflushed()
+	if err == nil && need > free {
 		return fmt.Errorf("%w: one step of the compaction needs up to %d MiB in %s, which has %d MiB free; "+
 			"close open snapshots and iterators, lower --trailing-bytes, or free other space on that disk", errs.ErrNoSpace, need>>20+1, s.path, free>>20)
 	}

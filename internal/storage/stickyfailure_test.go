@@ -19,7 +19,7 @@ func TestLaterSyncDoesNotHideLostWrites(t *testing.T) {
 	broken := false
 	s, err := openOn(d, func(d *disk) storage.Storage {
 		return &crashSafeStorage{Files: brokenSync{d, &broken}}
-	}, options(nil))
+	}, effectiveOptions(nil))
 	require.NoError(t, err)
 	put := func(key string, index uint64) *Batch {
 		var b Batch
@@ -55,7 +55,7 @@ func TestLaterSyncDoesNotHideLostWrites(t *testing.T) {
 	left := newDisk(t, d.image.crash(rand.New(rand.NewPCG(1, 2)), losses["all that was not synced is lost"]))
 	d.mu.Unlock()
 	require.NoError(t, s.Close())
-	s, err = openOn(left, asSkiffDoes, options(nil))
+	s, err = openOn(left, asSkiffDoes, effectiveOptions(nil))
 	require.NoError(t, err)
 	defer s.Close()
 	if m, err := s.Marker(); err != nil || m.Index != 1 {

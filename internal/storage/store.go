@@ -97,18 +97,18 @@ func OpenDir(path string, o *opt.Options) (*Store, error) {
 	return Open(dirRoot(filepath.Dir(path)), filepath.Base(path), o)
 }
 
-func openFiles(files Files, place string, o *opt.Options) (*Store, error) {
-	stor := &crashSafeStorage{Files: files, path: place}
-	o = options(o)
+func openFiles(files Files, dir string, o *opt.Options) (*Store, error) {
+	stor := &crashSafeStorage{Files: files, path: dir}
+	o = effectiveOptions(o)
 	blocks := newGrowingCache(o)
 	db, err := openDB(stor, o)
 	if err != nil {
-		return nil, asDamageError(place, stor.failure.withCause(err))
+		return nil, asDamageError(dir, stor.failure.withCause(err))
 	}
-	s := wrap(db, files)
+	s := wrapDB(db, files)
 	s.blocks = blocks
 	blockCaches.resize(blocks, s.Size())
-	s.path, s.truncated, s.failure, s.throttle = place, stor.truncated, &stor.failure, newWriteThrottle(o)
+	s.path, s.truncated, s.failure, s.throttle = dir, stor.truncated, &stor.failure, newWriteThrottle(o)
 	s.onDamage = &stor.onDamage
 	s.unflushed, s.tableSize = &stor.unflushed, int64(o.GetCompactionTableSize(0))
 	return s, nil
@@ -118,10 +118,10 @@ func openDB(stor storage.Storage, o *opt.Options) (*leveldb.DB, error) {
 	if err := removeOrphanManifests(stor); err != nil {
 		return nil, err
 	}
-	return goleveldb.Open(stor, options(o))
+	return goleveldb.Open(stor, effectiveOptions(o))
 }
 
-func wrap(db *leveldb.DB, files storage.Storage) *Store {
+func wrapDB(db *leveldb.DB, files storage.Storage) *Store {
 	s := &Store{db: db, files: files, failure: new(failure), onDamage: new(damageHook), remove: func() error { return nil }, views: map[view]struct{}{}}
 	s.free, s.unflushed = func() (int64, bool) { return 0, false }, new(atomic.Int64)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
@@ -167,7 +167,7 @@ const (
 	blockCache = 32 << 20
 	// block is the block size, four times goleveldb's default: moving to the next block costs as
 	// much as iterating over about twenty keys. In return, reading an uncached key costs 20% more.
-	block = 16 << 10
+	blockSize = 16 << 10
 	// level1Size is the maximum size of level 1. Each compaction of level 0 rewrites most of level
 	// 1, and blocks all other compactions. That is true even for ascending keys, because each table
 	// in level 0 also contains system keys, which sort before user keys. goleveldb's default is 100
@@ -201,7 +201,7 @@ func Defaults() *opt.Options {
 		BlockCacher:            growingCacher,
 		BlockCacheCapacity:     blockCache,
 		OpenFilesCacheCapacity: min(openTables, descriptors.Plan().Tables),
-		BlockSize:              block,
+		BlockSize:              blockSize,
 		CompactionTotalSize:    level1Size / levelRatio, CompactionTotalSizeMultiplier: levelRatio,
 		CompactionTableSize: tableSize,
 		CompactionL0Trigger: l0CompactionTrigger, WriteL0SlowdownTrigger: l0SlowdownTrigger, WriteL0PauseTrigger: l0StopTrigger,
@@ -213,7 +213,7 @@ func Defaults() *opt.Options {
 
 // options returns the user's options or the defaults, overriding the settings that the store
 // depends on.
-func options(user *opt.Options) *opt.Options {
+func effectiveOptions(user *opt.Options) *opt.Options {
 	if user == nil {
 		user = Defaults()
 	}
@@ -296,10 +296,10 @@ func (s *Store) track(v view) {
 	s.viewsMu.Unlock()
 }
 
-// trackFirst is like track, for a view that is opened directly on the store and not from a
+// trackUnlessRetired is like track, for a view that is opened directly on the store and not from a
 // snapshot. It returns false if the store is retired, because the store could close while the view
 // is in use.
-func (s *Store) trackFirst(v view) bool {
+func (s *Store) trackUnlessRetired(v view) bool {
 	s.viewsMu.Lock()
 	defer s.viewsMu.Unlock()
 	if s.retired {
@@ -312,9 +312,9 @@ func (s *Store) trackFirst(v view) bool {
 // untrack removes a released view.
 func (s *Store) untrack(v view) {
 	s.viewsMu.Lock()
-	_, known := s.views[v]
+	_, tracked := s.views[v]
 	delete(s.views, v)
-	last := known && s.retired && len(s.views) == 0
+	last := tracked && s.retired && len(s.views) == 0
 	s.viewsMu.Unlock()
 	if last {
 		// There is no caller to return an error to. The next start removes leftover files.
@@ -323,7 +323,7 @@ func (s *Store) untrack(v view) {
 }
 
 // enter read-locks s.mu. If the store is closed, it returns leveldb.ErrClosed without the lock.
-func (s *Store) enter() error {
+func (s *Store) rlockIfOpen() error {
 	s.mu.RLock()
 	if s.closed {
 		s.mu.RUnlock()
@@ -334,7 +334,7 @@ func (s *Store) enter() error {
 
 // Get returns a copy of a value and its version, or leveldb.ErrNotFound.
 func (s *Store) Get(key []byte, ro *opt.ReadOptions) ([]byte, uint64, error) {
-	if err := s.enter(); err != nil {
+	if err := s.rlockIfOpen(); err != nil {
 		return nil, 0, err
 	}
 	defer s.mu.RUnlock()
@@ -348,7 +348,7 @@ func (s *Store) Get(key []byte, ro *opt.ReadOptions) ([]byte, uint64, error) {
 // Version returns the version and the size of a value, or leveldb.ErrNotFound. Unlike Get, it does not copy
 // the value.
 func (s *Store) Version(key []byte) (version uint64, size int, err error) {
-	if err := s.enter(); err != nil {
+	if err := s.rlockIfOpen(); err != nil {
 		return 0, 0, err
 	}
 	defer s.mu.RUnlock()
@@ -363,7 +363,7 @@ func (s *Store) Version(key []byte) (version uint64, size int, err error) {
 
 // Has reports whether key exists.
 func (s *Store) Has(key []byte, ro *opt.ReadOptions) (bool, error) {
-	if err := s.enter(); err != nil {
+	if err := s.rlockIfOpen(); err != nil {
 		return false, err
 	}
 	defer s.mu.RUnlock()
@@ -377,7 +377,7 @@ func (s *Store) Has(key []byte, ro *opt.ReadOptions) (bool, error) {
 
 // GetProperty returns a property of goleveldb, such as "leveldb.stats".
 func (s *Store) GetProperty(name string) (string, error) {
-	if err := s.enter(); err != nil {
+	if err := s.rlockIfOpen(); err != nil {
 		return "", err
 	}
 	defer s.mu.RUnlock()
@@ -390,7 +390,7 @@ func (s *Store) GetProperty(name string) (string, error) {
 
 // Stats fills in goleveldb's statistics.
 func (s *Store) Stats(stats *leveldb.DBStats) error {
-	if err := s.enter(); err != nil {
+	if err := s.rlockIfOpen(); err != nil {
 		return err
 	}
 	defer s.mu.RUnlock()
@@ -408,7 +408,7 @@ func (s *Store) Size() int64 {
 
 // SizeOf estimates the size on disk of each key range, in bytes.
 func (s *Store) SizeOf(ranges []util.Range) (leveldb.Sizes, error) {
-	if err := s.enter(); err != nil {
+	if err := s.rlockIfOpen(); err != nil {
 		return nil, err
 	}
 	defer s.mu.RUnlock()
@@ -427,18 +427,18 @@ const versionSize = 8
 // withoutSystem clips a range so that it excludes the system keys. A nil range means all other
 // keys. Methods that take a key or a range behave as if system keys did not exist.
 func withoutSystem(r *util.Range) *util.Range {
-	callers := &util.Range{Start: []byte{keyspace.System + 1}}
+	clipped := &util.Range{Start: []byte{keyspace.System + 1}}
 	if r == nil {
-		return callers
+		return clipped
 	}
 	if !keyspace.IsSystem(r.Start) {
-		callers.Start = r.Start
+		clipped.Start = r.Start
 	}
 	if r.Limit != nil {
 		// goleveldb panics if the limit is below the start.
-		callers.Limit = slices.MaxFunc([][]byte{callers.Start, r.Limit}, bytes.Compare)
+		clipped.Limit = slices.MaxFunc([][]byte{clipped.Start, r.Limit}, bytes.Compare)
 	}
-	return callers
+	return clipped
 }
 
 // splitGet splits the result of a goleveldb Get into value and version, and copies the value. With

@@ -301,7 +301,7 @@ func TestDamagedValuesAreErrors(t *testing.T) {
 		}},
 		{"an applied position that does not decode", keyApplied, []byte{0xc1}, func(s *Store) error { _, err := s.Applied(); return err }},
 		{"a marker that does not decode", keyMarker, []byte{0xc1}, func(s *Store) error { _, err := s.Marker(); return err }},
-		{"a session key of another length", append(slices.Clone(sessions), 1), nil, func(s *Store) error { return s.Sessions(func(uint64, []byte) error { return nil }) }},
+		{"a session key of another length", append(slices.Clone(prefixSessions), 1), nil, func(s *Store) error { return s.Sessions(func(uint64, []byte) error { return nil }) }},
 	} {
 		s := newStore(t, "")
 		require.NoError(t, s.db.Put(test.key, test.value, nil))

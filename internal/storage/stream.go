@@ -81,7 +81,7 @@ func (c *chunkWriter) writePacked(packed []byte, sum uint32) error {
 }
 
 func (c *chunkWriter) end(pairs uint64) error {
-	_, err := c.w.Write(binary.BigEndian.AppendUint64(make([]byte, chunkHead), pairs))
+	_, err := c.w.Write(binary.BigEndian.AppendUint64(make([]byte, streamChunkHeader), pairs))
 	return err
 }
 
@@ -99,7 +99,7 @@ func Import(root Root, name string, o *opt.Options, r io.Reader, m Marker) (*Sto
 	}
 	err = s.importPairs(r)
 	if err == nil {
-		err = s.checkAgainst(m)
+		err = s.checkMarker(m)
 	}
 	if err == nil {
 		err = s.Mark(m)
@@ -110,7 +110,7 @@ func Import(root Root, name string, o *opt.Options, r io.Reader, m Marker) (*Sto
 	return s, nil
 }
 
-func (s *Store) checkAgainst(m Marker) error {
+func (s *Store) checkMarker(m Marker) error {
 	applied, err := s.Applied()
 	if err != nil {
 		return err
@@ -151,8 +151,8 @@ func (s *Store) importPairs(r io.Reader) error {
 	return tr.Commit()
 }
 
-// chunkHead is the length of a chunk's header.
-const chunkHead = 4 + 4
+// streamChunkHeader is the length of a chunk's header.
+const streamChunkHeader = 4 + 4
 
 // chunkReader reads and verifies the chunks of a stream.
 type chunkReader struct {
@@ -166,7 +166,7 @@ type chunkReader struct {
 // next returns the content of the next chunk, which is valid until the next call, or io.EOF at the
 // end of a complete stream. It allocates memory as bytes arrive, not for the announced length.
 func (c *chunkReader) next() ([]byte, error) {
-	var head [chunkHead]byte
+	var head [streamChunkHeader]byte
 	if _, err := io.ReadFull(c.r, head[:]); err != nil {
 		return nil, fmt.Errorf("chunk header: %w", noEOF(err))
 	}
@@ -189,7 +189,7 @@ func (c *chunkReader) next() ([]byte, error) {
 
 func (c *chunkReader) unpack() ([]byte, error) {
 	size, err := snappy.DecodedLen(c.packed.Bytes())
-	if err == nil && size > min(maxChunk, maxUnpacked*c.packed.Len()) {
+	if err == nil && size > min(maxChunk, maxCompressionRatio*c.packed.Len()) {
 		err = fmt.Errorf("implausible decoded size of %d bytes for %d compressed bytes", size, c.packed.Len())
 	}
 	if err == nil {
@@ -201,8 +201,8 @@ func (c *chunkReader) unpack() ([]byte, error) {
 	return c.content, nil
 }
 
-// maxUnpacked is snappy's highest compression ratio: a 3-byte element encodes a copy of 64 bytes.
-const maxUnpacked = 22
+// maxCompressionRatio is snappy's highest compression ratio: a 3-byte element encodes a copy of 64 bytes.
+const maxCompressionRatio = 22
 
 func (c *chunkReader) end() error {
 	var pairs [8]byte

@@ -174,7 +174,9 @@ func packedChunk(packed ...byte) []byte {
 
 func TestImportRefusesInvalidStreams(t *testing.T) {
 	testmode.OnlyDeep(t)
-	end := func(pairs uint64) []byte { return binary.BigEndian.AppendUint64(make([]byte, chunkHead), pairs) }
+	end := func(pairs uint64) []byte {
+		return binary.BigEndian.AppendUint64(make([]byte, streamChunkHeader), pairs)
+	}
 	for name, stream := range map[string][]byte{
 		"a chunk above the limit":     append(binary.BigEndian.AppendUint32(nil, uint32(snappy.MaxEncodedLen(maxChunk)+1)), 0, 0, 0, 0),
 		"a block of 4 GB":             packedChunk(0xff, 0xff, 0xff, 0xff, 0x0f),
@@ -252,7 +254,7 @@ func FuzzImport(f *testing.F) {
 	require.NoError(f, s.Close())
 	f.Add(stream)
 	f.Add(stream[:len(stream)-1])
-	f.Add(make([]byte, chunkHead+8))
+	f.Add(make([]byte, streamChunkHeader+8))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if len(b) > 1<<16 {
 			return

@@ -24,22 +24,22 @@ var (
 	keyAccess          = systemKey("access")  // the roles and their permissions
 	keyTerms           = systemKey("terms")   // History.Ends
 	keyHistoryHead     = systemKey("reached") // History.Applied.Sum and History.Time
-	sessions           = systemKey("session/")
-	admitted           = systemKey("admitted/") // incarnations of members, by address
-	locations          = systemKey("location/") // Locations of members, by address
+	prefixSessions     = systemKey("session/")
+	prefixAdmitted     = systemKey("admitted/") // incarnations of members, by address
+	prefixLocations    = systemKey("location/") // Locations of members, by address
 	keyRecent          = systemKey("recent")    // header of the recent-writes record, see package conflict
-	recent             = systemKey("recent/")   // the keys that a log entry has written, by index
-	versionTimes       = systemKey("written/")  // VersionTime rows, by slot
+	prefixRecent       = systemKey("recent/")   // the keys that a log entry has written, by index
+	prefixVersionTimes = systemKey("written/")  // VersionTime rows, by slot
 	keyPrevValueConfig = systemKey("kept")      // PrevValueConfig
-	previous           = systemKey("previous/") // the values that a log entry has overwritten, by index
-	noEffect           = systemKey("noeffect/") // the writes of a log entry that had no effect, by index
+	prefixPrevious     = systemKey("previous/") // the values that a log entry has overwritten, by index
+	prefixNoEffect     = systemKey("noeffect/") // the writes of a log entry that had no effect, by index
 )
 
 func systemKey(name string) []byte { return append([]byte{keyspace.System}, name...) }
 
-func sessionKey(id uint64) []byte { return numbered(sessions, id) }
+func sessionKey(id uint64) []byte { return numberedKey(prefixSessions, id) }
 
-func numbered(prefix []byte, n uint64) []byte {
+func numberedKey(prefix []byte, n uint64) []byte {
 	return binary.BigEndian.AppendUint64(append([]byte(nil), prefix...), n)
 }
 
@@ -117,7 +117,7 @@ func (s *Store) optionalSystem(key []byte) ([]byte, error) {
 
 // Sessions calls fn with each encoded session.
 func (s *Store) Sessions(fn func(id uint64, data []byte) error) error {
-	return s.eachNumbered(sessions, 0, fn)
+	return s.eachNumbered(prefixSessions, 0, fn)
 }
 
 // Session returns an encoded session, or nil if the session does not exist.
@@ -129,13 +129,13 @@ func (s *Store) RecentHead() ([]byte, error) { return s.optionalSystem(keyRecent
 // RecentEntries calls fn with each record that [Batch.SetRecentEntry] stored, in log order,
 // starting at index first.
 func (s *Store) RecentEntries(first uint64, fn func(index uint64, data []byte) error) error {
-	return s.eachNumbered(recent, first, fn)
+	return s.eachNumbered(prefixRecent, first, fn)
 }
 
 // NoEffect returns the record that [Batch.SetNoEffect] stored for a log entry, and whether it
 // exists.
 func (s *Store) NoEffect(index uint64) (data []byte, found bool, err error) {
-	data, err = s.getSystem(numbered(noEffect, index))
+	data, err = s.getSystem(numberedKey(prefixNoEffect, index))
 	if errors.Is(err, leveldb.ErrNotFound) {
 		return nil, false, nil
 	}
@@ -149,29 +149,29 @@ func (s *Store) PrevValueConfig() (PrevValueConfig, error) {
 
 // Previous returns the record that [Batch.SetPrevious] stored for a log entry, or nil.
 func (s *Store) Previous(index uint64) ([]byte, error) {
-	return s.optionalSystem(numbered(previous, index))
+	return s.optionalSystem(numberedKey(prefixPrevious, index))
 }
 
 // EachPrevious calls fn with the log index and the size of each record that [Batch.SetPrevious]
 // stored.
 func (s *Store) EachPrevious(fn func(index uint64, size int)) error {
-	return s.eachNumbered(previous, 0, func(index uint64, data []byte) error { fn(index, len(data)); return nil })
+	return s.eachNumbered(prefixPrevious, 0, func(index uint64, data []byte) error { fn(index, len(data)); return nil })
 }
 
 // EachNoEffect calls fn with the log index of each record that [Batch.SetNoEffect] stored, starting
 // at index first.
 func (s *Store) EachNoEffect(first uint64, fn func(index uint64)) error {
-	return s.eachNumbered(noEffect, first, func(index uint64, _ []byte) error { fn(index); return nil })
+	return s.eachNumbered(prefixNoEffect, first, func(index uint64, _ []byte) error { fn(index); return nil })
 }
 
 // Admitted calls fn with the address of each admitted member, and its recorded identity.
 func (s *Store) Admitted(fn func(address string, identity []byte) error) error {
-	return s.eachSystem(admitted, nil, func(rest, value []byte) error { return fn(string(rest), value) })
+	return s.eachSystem(prefixAdmitted, nil, func(rest, value []byte) error { return fn(string(rest), value) })
 }
 
 // Locations calls fn with the address of each member that has a location, and the location.
 func (s *Store) Locations(fn func(address string, l Location)) error {
-	return s.eachSystem(locations, nil, func(address, value []byte) error {
+	return s.eachSystem(prefixLocations, nil, func(address, value []byte) error {
 		var l Location
 		if err := msgpackutil.Unmarshal(value, &l); err != nil {
 			return fmt.Errorf("%w: the location of %q: %w", ErrCorrupt, address, err)
@@ -184,7 +184,7 @@ func (s *Store) Locations(fn func(address string, l Location)) error {
 // eachNumbered iterates over the system keys that consist of prefix and a number, starting at the
 // number first. It calls fn with the number and the value. fn must not keep the value.
 func (s *Store) eachNumbered(prefix []byte, first uint64, fn func(n uint64, value []byte) error) error {
-	return s.eachSystem(prefix, numbered(nil, first), func(rest, value []byte) error {
+	return s.eachSystem(prefix, numberedKey(nil, first), func(rest, value []byte) error {
 		if len(rest) != 8 {
 			return fmt.Errorf("%w: system key %q", ErrCorrupt, slices.Concat(prefix, rest))
 		}
@@ -195,7 +195,7 @@ func (s *Store) eachNumbered(prefix []byte, first uint64, fn func(n uint64, valu
 // eachSystem iterates over the system keys with a prefix, starting at prefix+first. It calls fn
 // with the rest of the key and the value. fn must not keep either slice.
 func (s *Store) eachSystem(prefix, first []byte, fn func(rest, value []byte) error) error {
-	if err := s.enter(); err != nil {
+	if err := s.rlockIfOpen(); err != nil {
 		return err
 	}
 	defer s.mu.RUnlock()
@@ -212,7 +212,7 @@ func (s *Store) eachSystem(prefix, first []byte, fn func(rest, value []byte) err
 }
 
 func (s *Store) getSystem(key []byte) ([]byte, error) {
-	if err := s.enter(); err != nil {
+	if err := s.rlockIfOpen(); err != nil {
 		return nil, err
 	}
 	defer s.mu.RUnlock()
@@ -259,7 +259,7 @@ func (v *Snapshot) optionalSystem(key []byte) ([]byte, error) {
 func (v *Snapshot) Marker() (Marker, error) { return getSystem[Marker](v.getSystem, keyMarker) }
 
 func (v *Snapshot) getSystem(key []byte) ([]byte, error) {
-	if err := v.enter(); err != nil {
+	if err := v.rlockIfOpen(); err != nil {
 		return nil, err
 	}
 	defer v.mu.RUnlock()

@@ -18,20 +18,21 @@ import (
 // goleveldb verifies neither a table's footer, which has no checksum, nor its filter blocks. This
 // file verifies both. For the layout, see goleveldb's table package.
 const (
-	tableFooter  = 48
-	blockTrailer = 5 // type, CRC-32C
-	maxMeta      = 1 << 20
+	tableFooter      = 48
+	blockTrailer     = 5 // type, CRC-32C
+	maxMetaindexSize = 1 << 20
 )
 
 // handle is the position of a block.
-type handle struct{ offset, length uint64 }
+type blockHandle struct{ offset, length uint64 }
 
 // cutHandle decodes a block handle from the start of b, and checks that the block lies within a
 // file of size bytes.
-func cutHandle(b []byte, size int64) (h handle, rest []byte, err error) {
+func cutHandle(b []byte, size int64) (h blockHandle, rest []byte, err error) {
 	for _, v := range []*uint64{&h.offset, &h.length} {
 		n := 0
-		if *v, n = binary.Uvarint(b); n <= 0 || *v > uint64(size) {
+		*v, n = binary.Uvarint(b)
+		if n <= 0 || *v > uint64(size) {
 			return h, nil, errors.New("bad block handle")
 		}
 		b = b[n:]
@@ -44,7 +45,7 @@ func cutHandle(b []byte, size int64) (h handle, rest []byte, err error) {
 
 // readFooter verifies both block handles in a table's footer, and returns the metaindex handle.
 // goleveldb would allocate whatever length a corrupt handle specifies.
-func readFooter(r io.ReaderAt, size int64) (metaindex handle, err error) {
+func readFooter(r io.ReaderAt, size int64) (metaindex blockHandle, err error) {
 	footer := make([]byte, tableFooter)
 	if size < tableFooter {
 		return metaindex, fmt.Errorf("table of %d bytes", size)
@@ -82,7 +83,7 @@ func checkFooter(r storage.Reader, fd storage.FileDesc) error {
 func verifyFilters(r io.ReaderAt, fd storage.FileDesc, size int64) error {
 	metaindex, err := readFooter(r, size)
 	var content []byte
-	if err == nil && metaindex.length > maxMeta {
+	if err == nil && metaindex.length > maxMetaindexSize {
 		err = fmt.Errorf("metaindex block of %d bytes", metaindex.length)
 	}
 	if err == nil {
@@ -107,7 +108,7 @@ func verifyFilters(r io.ReaderAt, fd storage.FileDesc, size int64) error {
 }
 
 // verifyBlock verifies the checksum of a block, with constant memory.
-func verifyBlock(r io.ReaderAt, h handle) error {
+func verifyBlock(r io.ReaderAt, h blockHandle) error {
 	var sum util.CRC
 	var trailer [blockTrailer]byte
 	buf := make([]byte, 64<<10)
@@ -129,7 +130,7 @@ func verifyBlock(r io.ReaderAt, h handle) error {
 }
 
 // readBlock returns the content of a block.
-func readBlock(r io.ReaderAt, h handle) ([]byte, error) {
+func readBlock(r io.ReaderAt, h blockHandle) ([]byte, error) {
 	if err := verifyBlock(r, h); err != nil {
 		return nil, err
 	}
@@ -141,7 +142,7 @@ func readBlock(r io.ReaderAt, h handle) ([]byte, error) {
 	if !compressed {
 		return content, nil
 	}
-	if n, err := snappy.DecodedLen(content); err == nil && n > maxMeta {
+	if n, err := snappy.DecodedLen(content); err == nil && n > maxMetaindexSize {
 		return nil, fmt.Errorf("block of %d bytes", n)
 	}
 	return snappy.Decode(nil, content)

@@ -8,8 +8,8 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
 
-// tablePart is how many bytes of a table are passed to the kernel at a time.
-const tablePart = 256 << 10
+// tableBufferSize is how many bytes of a table are passed to the kernel at a time.
+const tableBufferSize = 256 << 10
 
 // tableWriter buffers a table file that a flush or a compaction writes block by block. Large,
 // aligned writes are cheaper for the kernel. Buffering is safe, because goleveldb reads a table
@@ -21,7 +21,7 @@ type tableWriter struct {
 }
 
 func newTableWriter(file storage.Writer) storage.Writer {
-	return &tableWriter{file: file, buffer: bufio.NewWriterSize(file, tablePart)}
+	return &tableWriter{file: file, buffer: bufio.NewWriterSize(file, tableBufferSize)}
 }
 
 // Write implements storage.Writer.

@@ -32,16 +32,16 @@ func (f *limitedFile) Close() error { f.closed = true; return nil }
 // reported, but never by Close.
 func TestTableWriter(t *testing.T) {
 	const rest = 1000
-	content := bytes.Repeat([]byte("0123456789"), tablePart)[:2*tablePart+rest]
+	content := bytes.Repeat([]byte("0123456789"), tableBufferSize)[:2*tableBufferSize+rest]
 	for name, c := range map[string]struct {
 		room    int
 		dropped bool // closed without a sync
 		fails   string
 	}{
 		"enough room":                    {room: len(content)},
-		"no room for a part":             {room: tablePart, fails: "Write"},
-		"no room for the rest":           {room: 2 * tablePart, fails: "Sync"},
-		"dropped, with no room for more": {room: 2 * tablePart, dropped: true},
+		"no room for a part":             {room: tableBufferSize, fails: "Write"},
+		"no room for the rest":           {room: 2 * tableBufferSize, fails: "Sync"},
+		"dropped, with no room for more": {room: 2 * tableBufferSize, dropped: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			file := &limitedFile{room: c.room}
@@ -67,7 +67,7 @@ func TestTableWriter(t *testing.T) {
 			if failed != "" || c.dropped {
 				return
 			}
-			if !bytes.Equal(file.data, content) || !slices.Equal(file.writes, []int{tablePart, tablePart, rest}) {
+			if !bytes.Equal(file.data, content) || !slices.Equal(file.writes, []int{tableBufferSize, tableBufferSize, rest}) {
 				t.Errorf("the file differs, or was written in parts of %v", file.writes)
 			}
 			if file.synced != len(content) {

@@ -65,32 +65,32 @@ func newWriteThrottle(o *opt.Options) writeThrottle {
 // delay returns how long to sleep for the bytes written since the last call, and starts the next
 // interval. tables is the number of tables in level 0. flushes is the number of flushes during the
 // running manual compaction, if any.
-func (p *writeThrottle) delay(tables, flushes int, leads bool, longest time.Duration) time.Duration {
-	written, slow := p.written, p.slow
-	p.written, p.interval = 0, p.buffer/checksPerBuffer
-	if !leads {
-		slow = max(slow, (slow+p.stop)/2)
+func (t *writeThrottle) delay(tables, flushes int, isLeader bool, maxDelay time.Duration) time.Duration {
+	written, slow := t.written, t.slow
+	t.written, t.interval = 0, t.buffer/checksPerBuffer
+	if !isLeader {
+		slow = max(slow, (slow+t.stop)/2)
 	}
 	if tables < slow && flushes == 0 {
 		return 0
 	}
-	part := min(max(float64(tables-slow+1)/float64(max(p.stop-slow, 1)), float64(flushes)/flushesToMinRate), 1)
-	rate := minWriteRate * math.Pow(maxRateFactor, 1-part)
-	p.interval = min(p.interval, int(rate*throttlePause.Seconds()))
-	return min(time.Duration(float64(written)/rate*float64(time.Second)), longest)
+	pressure := min(max(float64(tables-slow+1)/float64(max(t.stop-slow, 1)), float64(flushes)/flushesToMinRate), 1)
+	rate := minWriteRate * math.Pow(maxRateFactor, 1-pressure)
+	t.interval = min(t.interval, int(rate*throttlePause.Seconds()))
+	return min(time.Duration(float64(written)/rate*float64(time.Second)), maxDelay)
 }
 
 // Throttle sleeps if compactions are falling behind the writes, for at most longest or until ctx is
 // done. The writer calls it after its writes have become visible. leads reports whether this node
 // is the leader.
-func (s *Store) Throttle(ctx context.Context, leads bool, longest time.Duration) {
+func (s *Store) Throttle(ctx context.Context, isLeader bool, maxDelay time.Duration) {
 	if s.throttle.written < s.throttle.interval {
 		return
 	}
 	// An error means that the store is closed. That counts as 0 tables.
 	count, _ := s.GetProperty("leveldb.num-files-at-level0")
 	tables, _ := strconv.Atoi(count)
-	delay := s.throttle.delay(tables, s.manual.wrote(s.throttle.written)/max(s.throttle.buffer, 1), leads, longest)
+	delay := s.throttle.delay(tables, s.manual.addWritten(s.throttle.written)/max(s.throttle.buffer, 1), isLeader, maxDelay)
 	if delay == 0 {
 		return
 	}

@@ -32,7 +32,7 @@ func TestThrottleDelay(t *testing.T) {
 		{"a follower with one more", (l0SlowdownTrigger + l0StopTrigger) / 2, false, time.Second / 32, time.Second / 16},
 		{"a follower just before the stop", l0StopTrigger - 1, false, 4 * time.Second, 4 * time.Second},
 	} {
-		p := newWriteThrottle(options(nil))
+		p := newWriteThrottle(effectiveOptions(nil))
 		p.written = written
 		if got := p.delay(test.tables, 0, test.leads, time.Minute); got < test.fastest || got > test.slowest {
 			t.Errorf("%s: %v for a MiB with %d tables, want %v to %v", test.name, got, test.tables, test.fastest, test.slowest)
@@ -49,7 +49,7 @@ func TestThrottleWithCustomOptions(t *testing.T) {
 	for _, o := range []*opt.Options{
 		{}, {WriteBuffer: 1}, {CompactionL0Trigger: 10}, {WriteL0SlowdownTrigger: 1}, {WriteL0SlowdownTrigger: -1, WriteL0PauseTrigger: 5},
 	} {
-		p := newWriteThrottle(options(o))
+		p := newWriteThrottle(effectiveOptions(o))
 		p.written = 1 << 20
 		if got := p.delay(o.GetCompactionL0Trigger()-1, 0, true, time.Second); got != 0 {
 			t.Errorf("%+v: %v while no compaction is due", *o, got)

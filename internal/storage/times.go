@@ -18,24 +18,24 @@ const versionTimeLen = 8 + 8
 // SetVersionTime stores a row of the time table, replacing any row in the same slot.
 func (b *Batch) SetVersionTime(w VersionTime) {
 	value := binary.BigEndian.AppendUint64(make([]byte, 0, versionTimeLen), w.Version)
-	b.b.Put(numbered(versionTimes, w.Place), binary.BigEndian.AppendUint64(value, uint64(w.Time)))
+	b.b.Put(numberedKey(prefixVersionTimes, w.Place), binary.BigEndian.AppendUint64(value, uint64(w.Time)))
 }
 
 // VersionTimes returns all rows of the time table.
 func (s *Store) VersionTimes() (rows []VersionTime, err error) {
-	err = s.eachNumbered(versionTimes, 0, func(place uint64, value []byte) error {
-		w, err := decodeVersionTime(place, value)
+	err = s.eachNumbered(prefixVersionTimes, 0, func(slot uint64, value []byte) error {
+		w, err := decodeVersionTime(slot, value)
 		rows = append(rows, w)
 		return err
 	})
 	return rows, err
 }
 
-func decodeVersionTime(place uint64, value []byte) (VersionTime, error) {
+func decodeVersionTime(slot uint64, value []byte) (VersionTime, error) {
 	if len(value) != versionTimeLen {
 		return VersionTime{}, fmt.Errorf("%w: time table row has an invalid length of %d bytes", ErrCorrupt, len(value))
 	}
-	return VersionTime{place, binary.BigEndian.Uint64(value), int64(binary.BigEndian.Uint64(value[8:]))}, nil
+	return VersionTime{slot, binary.BigEndian.Uint64(value), int64(binary.BigEndian.Uint64(value[8:]))}, nil
 }
 
 // historyHead is the running hash and the time of a [History]. It is stored with every batch of

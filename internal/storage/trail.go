@@ -40,9 +40,9 @@ func (t *Trail) Add(points []Point) (ok bool) {
 	if t.pending.Index == 0 || t.pending.Index > t.latest.Index {
 		return true
 	}
-	wanted := t.pending
+	pending := t.pending
 	t.pending = Point{}
-	return t.has(wanted)
+	return t.has(pending)
 }
 
 // has reports whether the trail contains a point, which must not be ahead of latest. It also

@@ -26,12 +26,12 @@ func isMediumError(err error) bool {
 
 // asReadDamage converts an error from opening or reading a file to a [DamageError] if it means that
 // data is lost. Other errors, such as running out of file descriptors, are returned unchanged.
-func asReadDamage(place string, fd storage.FileDesc, err error) error {
+func asReadDamage(dir string, fd storage.FileDesc, err error) error {
 	switch {
 	case isMediumError(err):
-		return &DamageError{fileOf(place, fd), err}
+		return &DamageError{filePath(dir, fd), err}
 	case fd.Type == storage.TypeTable && errors.Is(err, fs.ErrNotExist):
-		return &DamageError{fileOf(place, fd), errMissing}
+		return &DamageError{filePath(dir, fd), errMissing}
 	}
 	return err
 }

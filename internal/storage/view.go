@@ -23,7 +23,7 @@ type Snapshot struct {
 
 // Snapshot opens a read view of the store's current content.
 func (s *Store) Snapshot() (*Snapshot, error) {
-	if err := s.enter(); err != nil {
+	if err := s.rlockIfOpen(); err != nil {
 		return nil, err
 	}
 	defer s.mu.RUnlock()
@@ -33,14 +33,14 @@ func (s *Store) Snapshot() (*Snapshot, error) {
 		return nil, err
 	}
 	v := &Snapshot{store: s, snap: snap, deletions: deletions}
-	if !s.trackFirst(v) {
+	if !s.trackUnlessRetired(v) {
 		snap.Release()
 		return nil, leveldb.ErrClosed
 	}
 	return v, nil
 }
 
-func (v *Snapshot) enter() error {
+func (v *Snapshot) rlockIfOpen() error {
 	v.mu.RLock()
 	if v.abandoned {
 		v.mu.RUnlock()
@@ -51,7 +51,7 @@ func (v *Snapshot) enter() error {
 
 // Get returns a copy of a value and its version, or leveldb.ErrNotFound.
 func (v *Snapshot) Get(key []byte, ro *opt.ReadOptions) ([]byte, uint64, error) {
-	if err := v.enter(); err != nil {
+	if err := v.rlockIfOpen(); err != nil {
 		return nil, 0, err
 	}
 	defer v.mu.RUnlock()
@@ -64,7 +64,7 @@ func (v *Snapshot) Get(key []byte, ro *opt.ReadOptions) ([]byte, uint64, error) 
 
 // Has reports whether key exists.
 func (v *Snapshot) Has(key []byte, ro *opt.ReadOptions) (bool, error) {
-	if err := v.enter(); err != nil {
+	if err := v.rlockIfOpen(); err != nil {
 		return false, err
 	}
 	defer v.mu.RUnlock()
@@ -84,11 +84,11 @@ func (v *Snapshot) NewIterator(slice *util.Range, ro *opt.ReadOptions) *Iterator
 
 func (v *Snapshot) newIterator(stored *util.Range, ro *opt.ReadOptions) *Iterator {
 	// Hold the store's lock too, so that it does not close before the iterator is tracked.
-	if err := v.store.enter(); err != nil {
+	if err := v.store.rlockIfOpen(); err != nil {
 		return &Iterator{store: v.store, Iterator: iterator.NewEmptyIterator(err)}
 	}
 	defer v.store.mu.RUnlock()
-	if err := v.enter(); err != nil {
+	if err := v.rlockIfOpen(); err != nil {
 		return &Iterator{store: v.store, Iterator: iterator.NewEmptyIterator(err)}
 	}
 	defer v.mu.RUnlock()
@@ -118,12 +118,12 @@ func (v *Snapshot) abandon() {
 // NewIterator returns an iterator over the store's current content in the range slice. A nil slice
 // means all keys.
 func (s *Store) NewIterator(slice *util.Range, ro *opt.ReadOptions) *Iterator {
-	if err := s.enter(); err != nil {
+	if err := s.rlockIfOpen(); err != nil {
 		return &Iterator{store: s, Iterator: iterator.NewEmptyIterator(err)}
 	}
 	defer s.mu.RUnlock()
 	it := &Iterator{store: s, Iterator: s.db.NewIterator(withoutSystem(slice), readOptions(ro))}
-	if !s.trackFirst(it) {
+	if !s.trackUnlessRetired(it) {
 		it.Iterator.Release()
 		return &Iterator{store: s, Iterator: iterator.NewEmptyIterator(leveldb.ErrClosed)}
 	}

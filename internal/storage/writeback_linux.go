@@ -26,7 +26,7 @@ func writeBack(w storage.Writer, fd storage.FileDesc) storage.Writer {
 	file, ok := w.(interface{ Fd() uintptr })
 	switch {
 	case ok && fd.Type == storage.TypeJournal: // writes to the store must not wait for the disk
-		return &writeBackWriter{Writer: w, file: file, syncFileRange: unix.SyncFileRange, supported: true, from: time.Now().Add(journalWriteBackDelay)}
+		return &writeBackWriter{Writer: w, file: file, syncFileRange: unix.SyncFileRange, supported: true, notBefore: time.Now().Add(journalWriteBackDelay)}
 	case ok && fd.Type == storage.TypeTable:
 		return &writeBackWriter{Writer: w, file: file, syncFileRange: unix.SyncFileRange, supported: true, waits: true}
 	}
@@ -40,24 +40,24 @@ type writeBackWriter struct {
 
 	supported bool // cleared if sync_file_range turns out to be unsupported
 	waits     bool // wait for the previous range after submitting the next
-	from      time.Time
+	notBefore time.Time
 
-	before, done, size int64 // file offsets; the range from before to done was submitted last
+	prevStart, submitted, size int64 // file offsets; the range from before to done was submitted last
 }
 
 // Write implements storage.Writer.
 func (w *writeBackWriter) Write(b []byte) (int, error) {
 	n, err := w.Writer.Write(b)
 	w.size += int64(n)
-	if err != nil || !w.supported || w.size-w.done < writeBackSize || time.Now().Before(w.from) {
+	if err != nil || !w.supported || w.size-w.submitted < writeBackSize || time.Now().Before(w.notBefore) {
 		return n, err
 	}
-	err = w.syncRange(w.done, w.size, unix.SYNC_FILE_RANGE_WRITE)
-	if err == nil && w.supported && w.waits && w.done > 0 {
+	err = w.syncRange(w.submitted, w.size, unix.SYNC_FILE_RANGE_WRITE)
+	if err == nil && w.supported && w.waits && w.submitted > 0 {
 		// gVisor refuses WAIT_BEFORE without WAIT_AFTER.
-		err = w.syncRange(w.before, w.done, unix.SYNC_FILE_RANGE_WAIT_BEFORE|unix.SYNC_FILE_RANGE_WAIT_AFTER)
+		err = w.syncRange(w.prevStart, w.submitted, unix.SYNC_FILE_RANGE_WAIT_BEFORE|unix.SYNC_FILE_RANGE_WAIT_AFTER)
 	}
-	w.before, w.done = w.done, w.size
+	w.prevStart, w.submitted = w.submitted, w.size
 	return n, err // the kernel reports a write-back error only once, so Sync would miss it
 }
 

@@ -27,7 +27,7 @@ func TestWriteBack(t *testing.T) {
 		go func() { _, _ = io.Copy(io.Discard, r) }() // returns when the pipe is closed
 		for _, file := range []*os.File{f, pipe} {
 			w := writeBack(file, storage.FileDesc{Type: kind})
-			w.(*writeBackWriter).from = time.Time{} // skip journalWriteBackDelay
+			w.(*writeBackWriter).notBefore = time.Time{} // skip journalWriteBackDelay
 			for rest := content; len(rest) > 0; {
 				n, err := w.Write(rest[:min(len(rest), 100_000)])
 				require.NoError(t, err)

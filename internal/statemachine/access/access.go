@@ -85,19 +85,19 @@ type Caller string
 const Separator = "\x00"
 
 const (
-	client = "client:" // prefix of every nonempty Caller
-	token  = "token:"  // prefix of a pseudo-role that stands for a token, followed by the token's hash
+	clientPrefix = "client:" // prefix of every nonempty Caller
+	tokenPrefix  = "token:"  // prefix of a pseudo-role that stands for a token, followed by the token's hash
 )
 
 // Client returns the Caller for a client with a role.
-func Client(role string) Caller { return Caller(client + role) }
+func Client(role string) Caller { return Caller(clientPrefix + role) }
 
 // ClientWithToken returns the Caller for a client with an access token. The token is resolved to a
 // role at each check.
 func ClientWithToken(hash Token) Caller { return Client(RoleOfToken(hash)) }
 
 // RoleOfToken returns the pseudo-role that stands for an access token, for use with [Caller.As].
-func RoleOfToken(hash Token) string { return token + hex.EncodeToString(hash[:]) }
+func RoleOfToken(hash Token) string { return tokenPrefix + hex.EncodeToString(hash[:]) }
 
 // As returns a Caller that is allowed only the operations that both c and the role allow.
 func (c Caller) As(role string) Caller {
@@ -113,7 +113,7 @@ func (c Caller) As(role string) Caller {
 
 // roles returns the roles of a Caller that is not empty.
 func (c Caller) roles() []string {
-	return strings.Split(strings.TrimPrefix(string(c), client), Separator)
+	return strings.Split(strings.TrimPrefix(string(c), clientPrefix), Separator)
 }
 
 // String returns the Caller for messages.
@@ -126,7 +126,7 @@ func (c Caller) String() string {
 		switch {
 		case r == "":
 			roles[i] = "a client without a name"
-		case strings.HasPrefix(r, token):
+		case strings.HasPrefix(r, tokenPrefix):
 			roles[i] = "a client with an access token"
 		default:
 			roles[i] = fmt.Sprintf("role %q", r)
@@ -149,12 +149,12 @@ var Any Need
 var Administration = Need{Right: Administer}
 
 // Key returns the Need for a permission on one internal key.
-func Key(r Right, name []byte) Need {
-	return Need{r, util.Range{Start: name, Limit: append(slices.Clip(name), 0)}}
+func Key(r Right, key []byte) Need {
+	return Need{r, util.Range{Start: key, Limit: append(slices.Clip(key), 0)}}
 }
 
 // Range returns the Need for a permission on a range of internal keys.
-func Range(r Right, names util.Range) Need { return Need{r, names} }
+func Range(r Right, keys util.Range) Need { return Need{r, keys} }
 
 func (n Need) String() string {
 	switch {
@@ -163,8 +163,8 @@ func (n Need) String() string {
 	case n.Right == Administer:
 		return "administer the cluster"
 	case n.isKey():
-		if name, ok := keyspace.Attached(n.Names.Start); ok {
-			return fmt.Sprintf("%v key %s, which a lease or a TTL would delete", n.Right, keyspace.Describe(name))
+		if key, ok := keyspace.Attached(n.Names.Start); ok {
+			return fmt.Sprintf("%v key %s, which a lease or a TTL would delete", n.Right, keyspace.Describe(key))
 		}
 		return fmt.Sprintf("%v key %s", n.Right, keyspace.Describe(n.Names.Start))
 	}
@@ -195,7 +195,7 @@ func (t *Table) Check(c Caller, n Need) error {
 // role looks up a role by name, or by token if name is a result of RoleOfToken. It returns nil if
 // no role matches.
 func (t *Table) role(name string) *Role {
-	if hash, ok := strings.CutPrefix(name, token); ok {
+	if hash, ok := strings.CutPrefix(name, tokenPrefix); ok {
 		return t.roleOfToken(hash)
 	}
 	i, found := t.find(name)
@@ -254,8 +254,8 @@ func (r *Role) allows(n Need) bool {
 
 // allowsInExtension reports whether a role that is not an admin may access keys of an extension.
 func (r *Role) allowsInExtension(n Need) bool {
-	if name, ok := keyspace.Attached(n.Names.Start); ok { // a lease attachment needs the permission for the attached key
-		return n.isKey() && !keyspace.Leases.Has(name) && r.allows(Key(n.Right, name))
+	if key, ok := keyspace.Attached(n.Names.Start); ok { // a lease attachment needs the permission for the attached key
+		return n.isKey() && !keyspace.Leases.Has(key) && r.allows(Key(n.Right, key))
 	}
 	if n.isKey() && (n.Right == Read && keyspace.IsLease(n.Names.Start) || keyspace.IsLeaseUsed(n.Names.Start)) {
 		return true // any client that knows a lease's id may use the lease

@@ -52,7 +52,7 @@ func CheckName(name string) error {
 	switch {
 	case name == "" || len(name) > maxName:
 		return fmt.Errorf("%w: the name of a role has 1 to %d bytes", ErrInvalid, maxName)
-	case !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl) || strings.HasPrefix(name, token):
+	case !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl) || strings.HasPrefix(name, tokenPrefix):
 		return fmt.Errorf("%w: %q cannot be the name of a role", ErrInvalid, name)
 	}
 	return nil

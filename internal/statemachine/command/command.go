@@ -170,7 +170,8 @@ func AppendedAt(key []byte) (index uint64) {
 	if err != nil || len(suffix) < SuffixLen || sortable.EncodeToString(b) != suffix || strings.Trim(suffix, "0123456789") == "" {
 		return 0
 	}
-	if index = binary.BigEndian.Uint64(b); index < 1<<40 || 1<<49 < index && index < 1<<52 { // until the year 2112
+	index = binary.BigEndian.Uint64(b)
+	if index < 1<<40 || 1<<49 < index && index < 1<<52 { // until the year 2112
 		return index
 	}
 	return 0

@@ -54,13 +54,13 @@ func newDecoder(b []byte) *decoder {
 }
 
 // left returns the number of unread bytes. msgpack does not buffer a bytes.Reader.
-func (d *decoder) left() int { return d.src.Len() }
+func (d *decoder) remaining() int { return d.src.Len() }
 
 // end releases the decoder, and returns the first error. Unread input is an error too.
 func (d *decoder) end() error {
 	d.release()
-	if d.err == nil && d.left() != 0 {
-		d.fail("%d bytes left over", d.left())
+	if d.err == nil && d.remaining() != 0 {
+		d.fail("%d bytes left over", d.remaining())
 	}
 	return d.err
 }
@@ -168,10 +168,10 @@ func (d *decoder) write() Write {
 func (d *decoder) op() Op {
 	op := Op{Key: d.key()}
 	switch {
-	case d.next(msgpcode.Nil):
+	case d.skipIf(msgpcode.Nil):
 		op.Kind = OpDelete
 		return op
-	case d.next(byte(OpAppend)):
+	case d.skipIf(byte(OpAppend)):
 		op.Kind = OpAppend
 	}
 	op.Value = d.bytes()
@@ -226,8 +226,8 @@ func (d *decoder) arrayLen() int {
 	switch {
 	case err != nil:
 		d.fail("array: %v", err)
-	case n < 0 || n > d.left():
-		d.fail("array of %d in %d bytes", n, d.left())
+	case n < 0 || n > d.remaining():
+		d.fail("array of %d in %d bytes", n, d.remaining())
 	default:
 		return n
 	}
@@ -248,11 +248,11 @@ func (d *decoder) bytes() []byte {
 		return nil
 	}
 	n, err := d.mp.DecodeBytesLen()
-	if err != nil || n < 0 || n > d.left() {
-		d.fail("bytes of length %d in %d (%v)", n, d.left(), err)
+	if err != nil || n < 0 || n > d.remaining() {
+		d.fail("bytes of length %d in %d (%v)", n, d.remaining(), err)
 		return nil
 	}
-	at := len(d.input) - d.left()
+	at := len(d.input) - d.remaining()
 	if _, err := d.src.Seek(int64(n), io.SeekCurrent); err != nil {
 		d.fail("bytes: %v", err)
 	}
@@ -269,7 +269,7 @@ func (d *decoder) proof() (p Proof) {
 }
 
 // next reports whether the next element is the given single byte, and skips it if so.
-func (d *decoder) next(element byte) bool {
+func (d *decoder) skipIf(element byte) bool {
 	if d.err != nil {
 		return false
 	}

@@ -27,8 +27,8 @@ const (
 	// bytesPerCost is the number of bytes that take as long to process as one operation or
 	// condition.
 	bytesPerCost = 256
-	// smallestPart is the minimum encoded size of an operation or a condition, in bytes.
-	smallestPart = 4
+	// minOpSize is the minimum encoded size of an operation or a condition, in bytes.
+	minOpSize = 4
 )
 
 // Cost estimates how long a write occupies the leader, and so delays other writes. The arguments
@@ -38,7 +38,7 @@ func Cost(conditions, ops, bytes int) int { return conditions + ops + bytes/byte
 // LargeCost returns the total cost of a command's writes if at least one of them is [Large], and
 // otherwise 0.
 func LargeCost(cmd []byte) (cost int) {
-	if len(cmd) < Large*smallestPart || cmd[0] != Version {
+	if len(cmd) < Large*minOpSize || cmd[0] != Version {
 		return 0
 	}
 	d := newDecoder(cmd[1:])
@@ -65,17 +65,17 @@ func LargeCost(cmd []byte) (cost int) {
 // cost returns the cost of the next write. For the last write of a command, it skips decoding the
 // operations.
 func (d *decoder) cost(last bool) int {
-	begin := d.left()
+	remainingAtStart := d.remaining()
 	conditions := d.arrayLen()
 	for i := 0; i < conditions && d.err == nil; i++ {
 		d.condition()
 	}
 	ops := d.arrayLen()
 	if last {
-		return Cost(conditions, ops, begin)
+		return Cost(conditions, ops, remainingAtStart)
 	}
 	for i := 0; i < ops && d.err == nil; i++ {
 		d.op()
 	}
-	return Cost(conditions, ops, begin-d.left())
+	return Cost(conditions, ops, remainingAtStart-d.remaining())
 }

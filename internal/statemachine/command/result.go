@@ -144,9 +144,9 @@ func DecodeResult(b []byte) (Result, error) {
 // and Index is relative to last, which must be at least as high as every Index.
 func encodeOutcomes(e *msgpack.Encoder, outcomes []Outcome, last uint64) {
 	must(e.EncodeArrayLen(len(outcomes)))
-	var before uint64
+	var prevEnd uint64
 	for _, o := range outcomes {
-		must(e.EncodeUint(o.First - before))
+		must(e.EncodeUint(o.First - prevEnd))
 		must(e.EncodeUint(o.Count))
 		must(e.EncodeUint(uint64(o.Status)))
 		must(e.EncodeUint(last - o.Index))
@@ -155,7 +155,7 @@ func encodeOutcomes(e *msgpack.Encoder, outcomes []Outcome, last uint64) {
 			must(e.EncodeUint(r.Write - o.First))
 			must(e.EncodeUint(r.reason()))
 		}
-		before = o.End()
+		prevEnd = o.End()
 	}
 }
 
@@ -169,25 +169,25 @@ func (r Rejection) reason() uint64 {
 }
 
 func (d *decoder) outcomes(last uint64) (outcomes []Outcome) {
-	var before uint64
+	var prevEnd uint64
 	n := d.arrayLen()
 	for i := 0; i < n && d.err == nil; i++ {
-		o := Outcome{Span: d.span(before), Status: Status(d.uintUpTo(math.MaxUint8)), Index: last - d.uintUpTo(last)}
+		o := Outcome{Span: d.span(prevEnd), Status: Status(d.uintUpTo(math.MaxUint8)), Index: last - d.uintUpTo(last)}
 		o.Rejected = d.rejections(o.Span)
 		outcomes = append(outcomes, o)
-		before = o.End()
+		prevEnd = o.End()
 	}
 	return outcomes
 }
 
-func (d *decoder) rejections(of Span) (rejected []Rejection) {
+func (d *decoder) rejections(span Span) (rejected []Rejection) {
 	n := d.arrayLen()
 	for i := 0; i < n && d.err == nil; i++ {
-		r := Rejection{Write: of.First + d.uintUpTo(of.Count)}
+		r := Rejection{Write: span.First + d.uintUpTo(span.Count)}
 		reason := d.uintUpTo(math.MaxUint32<<1 | 1)
 		r.Condition, r.TooOld = uint32(reason>>1), reason&1 != 0
-		if r.Write >= of.End() || i > 0 && r.Write <= rejected[i-1].Write {
-			d.fail("rejected write %d of %d from %d", r.Write, of.Count, of.First)
+		if r.Write >= span.End() || i > 0 && r.Write <= rejected[i-1].Write {
+			d.fail("rejected write %d of %d from %d", r.Write, span.Count, span.First)
 		}
 		rejected = append(rejected, r)
 	}
@@ -195,8 +195,8 @@ func (d *decoder) rejections(of Span) (rejected []Rejection) {
 }
 
 // span reads a span whose first number is encoded relative to before. It rejects an empty span.
-func (d *decoder) span(before uint64) Span {
-	s := Span{First: before + d.uintUpTo(math.MaxUint64-before)}
+func (d *decoder) span(prevEnd uint64) Span {
+	s := Span{First: prevEnd + d.uintUpTo(math.MaxUint64-prevEnd)}
 	s.Count = d.uintUpTo(math.MaxUint64 - s.First)
 	if s.Count == 0 {
 		d.fail("empty span")

@@ -62,14 +62,14 @@ func (s *Session) Lookup(span Span) (o Outcome, seen bool) {
 	if i < len(s.outcomes) {
 		span.Count = min(span.Count, s.outcomes[i].First-span.First)
 	}
-	known := s.retained()
-	i, found = slices.BinarySearchFunc(known, span.First, Span.compare)
+	retained := s.retained()
+	i, found = slices.BinarySearchFunc(retained, span.First, Span.compare)
 	if found {
-		span.Count = min(span.Count, known[i].End()-span.First)
+		span.Count = min(span.Count, retained[i].End()-span.First)
 		return Outcome{Span: span}, false
 	}
-	if i < len(known) {
-		span.Count = min(span.Count, known[i].First-span.First)
+	if i < len(retained) {
+		span.Count = min(span.Count, retained[i].First-span.First)
 	}
 	return Outcome{Span: span, Status: StatusForgotten}, true
 }
@@ -95,14 +95,14 @@ func (s Span) compare(seq uint64) int {
 func (s *Session) Record(o Outcome) {
 	i, _ := slices.BinarySearchFunc(s.outcomes, o.First, func(o Outcome, seq uint64) int { return o.compare(seq) })
 	s.outcomes = slices.Insert(s.outcomes, i, o)
-	s.join(i)
-	s.join(i - 1)
+	s.mergeCanceled(i)
+	s.mergeCanceled(i - 1)
 	s.trim(MaxRemembered)
 }
 
 // join merges the outcomes at i and i+1 if they are adjacent and both canceled. So canceling all
 // writes of a command, one at a time, leaves a single outcome.
-func (s *Session) join(i int) {
+func (s *Session) mergeCanceled(i int) {
 	if i < 0 || i+1 >= len(s.outcomes) {
 		return
 	}
@@ -120,23 +120,23 @@ func (s *Session) Advance(low uint64, kept []Span) {
 	if low < s.low {
 		return
 	}
-	known := append(slices.Clone(s.kept), Span{First: s.low, Count: low - s.low})
+	retained := append(slices.Clone(s.kept), Span{First: s.low, Count: low - s.low})
 	s.kept = nil
 	for _, k := range kept {
-		s.kept = append(s.kept, k.within(known)...)
+		s.kept = append(s.kept, k.intersect(retained)...)
 	}
 	s.kept = s.kept[max(0, len(s.kept)-MaxKept):]
 	s.low = low
-	s.restrict()
+	s.dropUnretained()
 	s.trim(MaxRemembered)
 }
 
 // restrict drops the outcomes that are outside the retained sequence numbers.
-func (s *Session) restrict() {
-	known := s.retained()
+func (s *Session) dropUnretained() {
+	retained := s.retained()
 	var outcomes []Outcome
 	for _, o := range s.outcomes {
-		for _, span := range o.within(known) {
+		for _, span := range o.intersect(retained) {
 			outcomes = append(outcomes, o.Slice(span))
 		}
 	}
@@ -165,16 +165,16 @@ func (s *Session) trim(maxWeight int) {
 	s.low = max(s.low, end)
 	var kept []Span
 	for _, k := range s.kept {
-		kept = append(kept, k.within([]Span{{First: end, Count: math.MaxUint64 - end}})...)
+		kept = append(kept, k.intersect([]Span{{First: end, Count: math.MaxUint64 - end}})...)
 	}
 	s.kept = kept
-	s.restrict()
+	s.dropUnretained()
 }
 
 func (o Outcome) weight() int { return max(1, len(o.Rejected)) }
 
 // within returns the parts of s that are in spans, which are ascending.
-func (s Span) within(spans []Span) (parts []Span) {
+func (s Span) intersect(spans []Span) (parts []Span) {
 	for _, other := range spans {
 		first, end := max(s.First, other.First), min(s.End(), other.End())
 		if first < end {
@@ -209,27 +209,27 @@ func DecodeSession(b []byte) (*Session, error) {
 
 func encodeSpans(e *msgpack.Encoder, spans []Span) {
 	must(e.EncodeArrayLen(len(spans)))
-	var before uint64
+	var prevEnd uint64
 	for _, s := range spans {
-		must(e.EncodeUint(s.First - before))
+		must(e.EncodeUint(s.First - prevEnd))
 		must(e.EncodeUint(s.Count))
-		before = s.End()
+		prevEnd = s.End()
 	}
 }
 
 func (d *decoder) spansBelow(low uint64) (spans []Span) {
-	var before uint64
+	var prevEnd uint64
 	n := d.arrayLen()
 	if n > MaxKept {
 		d.fail("%d kept spans exceed the limit of %d", n, MaxKept)
 	}
 	for i := 0; i < n && d.err == nil; i++ {
-		s := d.span(before)
+		s := d.span(prevEnd)
 		if s.End() > low {
 			d.fail("the numbers %d to %d are not below %d", s.First, s.End(), low)
 		}
 		spans = append(spans, s)
-		before = s.End()
+		prevEnd = s.End()
 	}
 	return spans
 }

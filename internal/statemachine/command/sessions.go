@@ -58,9 +58,9 @@ func (t *Sessions) Add(id uint64, s *Session) {
 	t.mu.Lock()
 	s.id = id
 	t.byID[id] = s
-	t.append(s)
+	t.linkNewest(s)
 	t.mu.Unlock()
-	t.count(s)
+	t.updateWeight(s)
 }
 
 // Use marks a session as the most recently used, by the command at a log index.
@@ -69,7 +69,7 @@ func (t *Sessions) Use(s *Session, index uint64) {
 	defer t.mu.Unlock()
 	s.LastIndex = index
 	s.unlink()
-	t.append(s)
+	t.linkNewest(s)
 }
 
 // Remove deletes a session.
@@ -92,33 +92,33 @@ func (t *Sessions) Oldest() (id, lastIndex uint64, ok bool) {
 // CloseIdleCommands returns commands that close the sessions that have been idle since a log index,
 // least recently used first. The parameter most limits the number of commands, and keep is the
 // number of sessions that must remain.
-func (t *Sessions) CloseIdleCommands(index uint64, keep, most int) (ends [][]byte) {
+func (t *Sessions) CloseIdleCommands(index uint64, keep, limit int) (commands [][]byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	most = min(most, len(t.byID)-keep)
-	for s := t.sentinel.newer; len(ends) < most && s.LastIndex <= index; s = s.newer {
-		ends = append(ends, EncodeEnd(s.id, s.Secret))
+	limit = min(limit, len(t.byID)-keep)
+	for s := t.sentinel.newer; len(commands) < limit && s.LastIndex <= index; s = s.newer {
+		commands = append(commands, EncodeEnd(s.id, s.Secret))
 	}
-	return ends
+	return commands
 }
 
 // Account updates the total weight after a command has changed a session. If the total is too high,
 // it trims the session to its share.
 func (t *Sessions) Account(s *Session) {
-	t.count(s)
+	t.updateWeight(s)
 	if t.weight > MaxAllRemembered {
 		s.trim(MaxAllRemembered / len(t.byID))
-		t.count(s)
+		t.updateWeight(s)
 	}
 }
 
-func (t *Sessions) count(s *Session) {
+func (t *Sessions) updateWeight(s *Session) {
 	weight := s.weight()
 	t.weight += weight - s.accounted
 	s.accounted = weight
 }
 
-func (t *Sessions) append(s *Session) {
+func (t *Sessions) linkNewest(s *Session) {
 	last := t.sentinel.older
 	last.newer, s.older, s.newer, t.sentinel.older = s, last, &t.sentinel, s
 }

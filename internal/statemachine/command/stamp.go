@@ -21,13 +21,13 @@ type Stamp struct {
 // MaxCaller is the maximum length of a caller's name, in bytes.
 const MaxCaller = 255
 
-const stampedTime = 8 // bytes
+const stampTimeLen = 8 // bytes
 
 // EncodeStamp encodes a stamp: the time, the length of the caller's name in one byte, and the name.
 // A later version may append more data, which earlier versions ignore. No decision may depend on
 // such data without a new feature level.
 func EncodeStamp(s Stamp) []byte {
-	b := binary.BigEndian.AppendUint64(make([]byte, 0, stampedTime+1+len(s.Caller)), uint64(s.Time))
+	b := binary.BigEndian.AppendUint64(make([]byte, 0, stampTimeLen+1+len(s.Caller)), uint64(s.Time))
 	return append(append(b, byte(len(s.Caller))), s.Caller...)
 }
 
@@ -36,9 +36,9 @@ func DecodeStamp(b []byte) (Stamp, error) {
 	if len(b) == 0 {
 		return Stamp{}, nil
 	}
-	if len(b) <= stampedTime || len(b) <= stampedTime+int(b[stampedTime]) {
+	if len(b) <= stampTimeLen || len(b) <= stampTimeLen+int(b[stampTimeLen]) {
 		return Stamp{}, fmt.Errorf("%w: stamp of %d bytes", ErrMalformed, len(b))
 	}
-	caller := b[stampedTime+1:][:b[stampedTime]]
+	caller := b[stampTimeLen+1:][:b[stampTimeLen]]
 	return Stamp{int64(binary.BigEndian.Uint64(b)), string(caller)}, nil
 }

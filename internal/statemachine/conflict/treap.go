@@ -18,15 +18,15 @@ type node struct {
 
 func (n *node) update() {
 	n.newest = n.version
-	for _, below := range []*node{n.left, n.right} {
-		if below != nil {
-			n.newest = max(n.newest, below.newest)
+	for _, child := range []*node{n.left, n.right} {
+		if child != nil {
+			n.newest = max(n.newest, child.newest)
 		}
 	}
 }
 
 // put sets the version of a key, and returns its previous version, or 0 if the key is new.
-func put(root **node, key string, version uint64) (before uint64) {
+func put(root **node, key string, version uint64) (oldVersion uint64) {
 	n := *root
 	if n == nil {
 		*root = &node{key: key, version: version, newest: version, priority: rand.Uint32()}
@@ -34,21 +34,21 @@ func put(root **node, key string, version uint64) (before uint64) {
 	}
 	switch c := strings.Compare(key, n.key); {
 	case c < 0:
-		before = put(&n.left, key, version)
-		if up := n.left; up.priority > n.priority {
-			n.left, up.right, *root = up.right, n, up
+		oldVersion = put(&n.left, key, version)
+		if child := n.left; child.priority > n.priority {
+			n.left, child.right, *root = child.right, n, child
 		}
 	case c > 0:
-		before = put(&n.right, key, version)
-		if up := n.right; up.priority > n.priority {
-			n.right, up.left, *root = up.left, n, up
+		oldVersion = put(&n.right, key, version)
+		if child := n.right; child.priority > n.priority {
+			n.right, child.left, *root = child.left, n, child
 		}
 	default:
-		before, n.version = n.version, version
+		oldVersion, n.version = n.version, version
 	}
 	n.update()
 	(*root).update()
-	return before
+	return oldVersion
 }
 
 // newestIn returns the highest version of the keys in [lo, hi). A nil bound means unbounded.

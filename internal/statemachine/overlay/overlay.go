@@ -42,7 +42,7 @@ func (o *Overlay) set(key []byte, flag byte, value []byte) {
 // Get returns the overlay's value for key. known is false if the overlay contains no write of key.
 // The error is leveldb.ErrNotFound if the overlay deletes key. The value must not be modified.
 func (o *Overlay) Get(key []byte) (value []byte, known bool, err error) {
-	n := o.root.at(key)
+	n := o.root.find(key)
 	switch {
 	case n == nil:
 		return nil, false, nil
@@ -87,7 +87,7 @@ type child struct {
 	ok bool
 }
 
-func (c *child) on(key []byte) bool { return c.ok && bytes.Equal(c.Key(), key) }
+func (c *child) isAt(key []byte) bool { return c.ok && bytes.Equal(c.Key(), key) }
 
 // seekBefore moves to the last key below key.
 func (c *child) seekBefore(key []byte) {
@@ -153,7 +153,7 @@ func (m *mergeIterator) Next() bool {
 		m.base.ok, m.over.ok = m.base.Seek(m.key), m.over.Seek(m.key)
 	}
 	for _, c := range []*child{&m.base, &m.over} {
-		if c.on(m.key) {
+		if c.isAt(m.key) {
 			c.ok = c.Next()
 		}
 	}
@@ -174,7 +174,7 @@ func (m *mergeIterator) Prev() bool {
 		return m.findVisible(true)
 	}
 	for _, c := range []*child{&m.base, &m.over} {
-		if c.on(m.key) {
+		if c.isAt(m.key) {
 			c.ok = c.Prev()
 		}
 	}
@@ -221,7 +221,7 @@ func (m *mergeIterator) skipDeleted() {
 	if m.backward {
 		move = iterator.Iterator.Prev
 	}
-	if m.base.on(m.over.Key()) {
+	if m.base.isAt(m.over.Key()) {
 		m.base.ok = move(m.base.Iterator)
 	}
 	m.over.ok = move(m.over.Iterator)

@@ -26,8 +26,8 @@ func (n *node) insert(epoch uint64, key, value []byte) *node {
 		return &node{epoch: epoch, level: 1, key: append([]byte{}, key...), value: value}
 	}
 	if n.epoch != epoch {
-		own := *n
-		own.epoch, n = epoch, &own
+		clone := *n
+		clone.epoch, n = epoch, &clone
 	}
 	switch c := bytes.Compare(key, n.key); {
 	case c < 0:
@@ -65,7 +65,7 @@ func (n *node) split() *node {
 }
 
 // at returns the node with a key, or nil.
-func (n *node) at(key []byte) *node {
+func (n *node) find(key []byte) *node {
 	for n != nil {
 		switch c := bytes.Compare(key, n.key); {
 		case c < 0:
@@ -80,9 +80,9 @@ func (n *node) at(key []byte) *node {
 }
 
 // from returns the first node whose key is greater than key, or equal to it if including is set.
-func (n *node) from(key []byte, including bool) (found *node) {
+func (n *node) firstFrom(key []byte, inclusive bool) (found *node) {
 	for n != nil {
-		if c := bytes.Compare(n.key, key); c > 0 || c == 0 && including {
+		if c := bytes.Compare(n.key, key); c > 0 || c == 0 && inclusive {
 			found, n = n, n.left
 		} else {
 			n = n.right
@@ -92,7 +92,7 @@ func (n *node) from(key []byte, including bool) (found *node) {
 }
 
 // before returns the last node before a key.
-func (n *node) before(key []byte) (found *node) {
+func (n *node) lastBefore(key []byte) (found *node) {
 	for n != nil {
 		if bytes.Compare(n.key, key) < 0 {
 			found, n = n, n.right
@@ -145,24 +145,24 @@ func (it *treeIterator) moveTo(n *node) bool {
 	return it.current != nil
 }
 
-func (it *treeIterator) First() bool { return it.moveTo(it.root.from(it.slice.Start, true)) }
+func (it *treeIterator) First() bool { return it.moveTo(it.root.firstFrom(it.slice.Start, true)) }
 
 func (it *treeIterator) Last() bool {
 	if it.slice.Limit == nil {
 		return it.moveTo(it.root.last())
 	}
-	return it.moveTo(it.root.before(it.slice.Limit))
+	return it.moveTo(it.root.lastBefore(it.slice.Limit))
 }
 
 func (it *treeIterator) Seek(key []byte) bool {
 	if bytes.Compare(key, it.slice.Start) < 0 {
 		key = it.slice.Start
 	}
-	return it.moveTo(it.root.from(key, true))
+	return it.moveTo(it.root.firstFrom(key, true))
 }
 
-func (it *treeIterator) Next() bool { return it.moveTo(it.root.from(it.current.key, false)) }
-func (it *treeIterator) Prev() bool { return it.moveTo(it.root.before(it.current.key)) }
+func (it *treeIterator) Next() bool { return it.moveTo(it.root.firstFrom(it.current.key, false)) }
+func (it *treeIterator) Prev() bool { return it.moveTo(it.root.lastBefore(it.current.key)) }
 
 func (it *treeIterator) Valid() bool   { return it.current != nil }
 func (it *treeIterator) Key() []byte   { return it.current.key }

@@ -63,7 +63,7 @@ func Open(path, address, logStore string) (*Dir, error) {
 	if err := refuseForeign(path); err != nil {
 		return nil, err
 	}
-	lock, err := acquire(path, address)
+	lock, err := lockDir(path, address)
 	if err != nil {
 		return nil, err
 	}
@@ -123,7 +123,7 @@ func Move(path, from, to string) error {
 	if _, err := os.Stat(filepath.Join(path, identityName)); err != nil {
 		return fmt.Errorf("data directory: %w", err)
 	}
-	lock, err := acquire(path, to)
+	lock, err := lockDir(path, to)
 	if err != nil {
 		return err
 	}
@@ -166,17 +166,17 @@ func (d *Dir) load(address, logStore string) error {
 	if err := os.Remove(file + tempSuffix); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove temporary file: %w", err)
 	}
-	have, err := ReadIdentity(d.path)
+	stored, err := ReadIdentity(d.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return d.create(address, logStore)
 	}
 	if err != nil {
 		return err
 	}
-	if err := have.Check(d.path, address, logStore); err != nil {
+	if err := stored.Check(d.path, address, logStore); err != nil {
 		return err
 	}
-	d.identity = have
+	d.identity = stored
 	return nil
 }
 
@@ -199,7 +199,7 @@ func (d *Dir) write(id Identity) error {
 
 // acquire locks the directory, and writes this process's pid and address into LOCK. The file is
 // never removed: another process could be about to lock the removed file.
-func acquire(dir, address string) (*flock.Flock, error) {
+func lockDir(dir, address string) (*flock.Flock, error) {
 	file := filepath.Join(dir, lockName)
 	lock := flock.New(file)
 	locked, err := lock.TryLock()
@@ -266,13 +266,13 @@ func refuseForeign(dir string) error {
 	if foreign == "" {
 		return nil
 	}
-	below := filepath.Join(dir, foreign)
-	_, errBelow := os.Lstat(filepath.Join(below, identityName))
+	child := filepath.Join(dir, foreign)
+	_, errChild := os.Lstat(filepath.Join(child, identityName))
 	// Checked last, since another process may be creating the directory.
 	switch _, err := os.Lstat(filepath.Join(dir, identityName)); {
-	case errors.Is(err, fs.ErrNotExist) && errBelow == nil:
+	case errors.Is(err, fs.ErrNotExist) && errChild == nil:
 		return fmt.Errorf("data directory %s: %w: it is a folder with data directories of nodes, such as %s; name one of them, or serve the groups that they belong to (skiff serve --group)",
-			dir, ErrForeign, below)
+			dir, ErrForeign, child)
 	case errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("data directory %s: %w: it holds %q but no %s; name an empty or a new directory, such as %s (if it was skiff's, that file is lost: %s)",
 			dir, ErrForeign, foreign, identityName, filepath.Join(dir, "skiff"), errs.RepairAdvice)

@@ -23,7 +23,7 @@ const (
 	upgradingFormat = -format
 )
 
-func isKnown(f int) bool { return f == format || f == olderFormat || f == upgradingFormat }
+func isKnownFormat(f int) bool { return f == format || f == olderFormat || f == upgradingFormat }
 
 const incarnationSize = 16
 
@@ -229,7 +229,7 @@ func decode(data []byte) (Identity, error) {
 	if err := json.Unmarshal(raw.Bytes(), &version); err != nil {
 		return Identity{}, err
 	}
-	if !isKnown(version.Format) {
+	if !isKnownFormat(version.Format) {
 		return Identity{Format: version.Format}, nil
 	}
 	var id Identity

@@ -51,7 +51,7 @@ func ReadIdentity(path string) (Identity, error) {
 	switch {
 	case err != nil:
 		return Identity{}, &CorruptError{File: file, Err: err}
-	case !isKnown(id.Format):
+	case !isKnownFormat(id.Format):
 		return id, &MismatchError{Dir: path, Field: "format", Have: strconv.Itoa(id.Format), Want: strconv.Itoa(format)}
 	}
 	return id, nil

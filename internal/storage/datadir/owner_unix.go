@@ -43,9 +43,9 @@ func KeepOwner(dir string) {
 
 // GiveTo changes the owner of a new file or directory to the owner of the file of, if this process
 // runs as root.
-func GiveTo(path string, of fs.FileInfo) {
-	if needsChown(of) {
-		_ = os.Lchown(path, int(owner(of).Uid), int(owner(of).Gid))
+func GiveTo(path string, reference fs.FileInfo) {
+	if needsChown(reference) {
+		_ = os.Lchown(path, int(owner(reference).Uid), int(owner(reference).Gid))
 	}
 }
 

@@ -48,7 +48,7 @@ func OpenExisting(path string) (*Dir, error) {
 	if _, err := ReadIdentity(path); err != nil {
 		return nil, err // before LOCK is created
 	}
-	lock, err := acquire(path, "being recovered")
+	lock, err := lockDir(path, "being recovered")
 	if err != nil {
 		return nil, err
 	}

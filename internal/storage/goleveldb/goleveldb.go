@@ -15,26 +15,26 @@ import (
 
 // Open opens or creates a database in a storage.
 func Open(stor storage.Storage, o *opt.Options) (*leveldb.DB, error) {
-	return leveldb.Open(stor, safe(o))
+	return leveldb.Open(stor, withWorkarounds(o))
 }
 
 // OpenFile opens or creates a database in a directory.
 func OpenFile(path string, o *opt.Options) (*leveldb.DB, error) {
-	return leveldb.OpenFile(path, safe(o))
+	return leveldb.OpenFile(path, withWorkarounds(o))
 }
 
 // Recover rebuilds the manifest of a database in a storage, and opens it.
 func Recover(stor storage.Storage, o *opt.Options) (*leveldb.DB, error) {
-	return leveldb.Recover(stor, safe(o))
+	return leveldb.Recover(stor, withWorkarounds(o))
 }
 
 // RecoverFile rebuilds the manifest of a database in a directory, and opens it.
 func RecoverFile(path string, o *opt.Options) (*leveldb.DB, error) {
-	return leveldb.RecoverFile(path, safe(o))
+	return leveldb.RecoverFile(path, withWorkarounds(o))
 }
 
 // safe returns a copy of the options with the workarounds.
-func safe(user *opt.Options) *opt.Options {
+func withWorkarounds(user *opt.Options) *opt.Options {
 	var o opt.Options
 	if user != nil {
 		o = *user

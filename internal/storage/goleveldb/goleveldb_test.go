@@ -25,7 +25,7 @@ func TestSafeOptions(t *testing.T) {
 		{&opt.Options{MaxManifestFileSize: -1}, math.MaxInt64}, // goleveldb's default, too
 		{&opt.Options{MaxManifestFileSize: 1 << 30}, 1 << 30},
 	} {
-		got := safe(test.user)
+		got := withWorkarounds(test.user)
 		if got.MaxManifestFileSize != test.want || !got.BlockCacheEvictRemoved {
 			t.Errorf("%+v becomes %+v", test.user, got)
 		}

@@ -23,7 +23,7 @@ const System = 0x00
 
 // IsSystem reports whether an internal key is a system key or empty. No caller's key maps to
 // either.
-func IsSystem(name []byte) bool { return len(name) == 0 || name[0] == System }
+func IsSystem(internalKey []byte) bool { return len(internalKey) == 0 || internalKey[0] == System }
 
 // Space is the prefix of all internal keys in a key space. No key space's prefix starts with the
 // prefix of another key space.
@@ -72,7 +72,9 @@ var Owners = Extension("skiff/owners")
 
 // IsReserved reports whether an internal key sorts after all defined key spaces. A later version
 // may give such keys a meaning, so they must not be written until then.
-func IsReserved(name []byte) bool { return len(name) > 0 && name[0] > extensions[0] }
+func IsReserved(internalKey []byte) bool {
+	return len(internalKey) > 0 && internalKey[0] > extensions[0]
+}
 
 // Name returns the internal key for a key in this space.
 func (s Space) Name(key []byte) []byte {
@@ -83,10 +85,10 @@ func (s Space) Name(key []byte) []byte {
 func (s Space) AppendName(buf, key []byte) []byte { return append(append(buf, s...), key...) }
 
 // Key strips the space's prefix from an internal key. The result aliases name.
-func (s Space) Key(name []byte) []byte { return name[len(s):] }
+func (s Space) Key(internalKey []byte) []byte { return internalKey[len(s):] }
 
 // Has reports whether an internal key is in the space.
-func (s Space) Has(name []byte) bool { return bytes.HasPrefix(name, []byte(s)) }
+func (s Space) Has(internalKey []byte) bool { return bytes.HasPrefix(internalKey, []byte(s)) }
 
 // Covers reports whether r lies entirely within the space. That is true for every result of
 // [Space.Range].
@@ -103,19 +105,19 @@ func (s Space) Range(r *util.Range) *util.Range {
 	if r == nil {
 		r = &util.Range{}
 	}
-	names := &util.Range{Start: s.Name(r.Start)}
+	internal := &util.Range{Start: s.Name(r.Start)}
 	if r.Limit == nil {
-		names.Limit = util.BytesPrefix([]byte(s)).Limit
+		internal.Limit = util.BytesPrefix([]byte(s)).Limit
 	} else {
-		names.Limit = s.Name(slices.MaxFunc([][]byte{r.Start, r.Limit}, bytes.Compare))
+		internal.Limit = s.Name(slices.MaxFunc([][]byte{r.Start, r.Limit}, bytes.Compare))
 	}
-	return names
+	return internal
 }
 
 // Iterator wraps an iterator over internal keys, and strips the space's prefix from them. names
 // must be limited to a range within the space. Releasing the result releases names.
-func (s Space) Iterator(names iterator.Iterator) *Iterator {
-	return &Iterator{Iterator: names, space: s}
+func (s Space) Iterator(internal iterator.Iterator) *Iterator {
+	return &Iterator{Iterator: internal, space: s}
 }
 
 // Iterator iterates over the keys of a space.
@@ -133,24 +135,24 @@ func (k *Iterator) Seek(key []byte) bool {
 
 // Key returns the current key, without the prefix of its space.
 func (k *Iterator) Key() []byte {
-	name := k.Iterator.Key()
-	if name == nil {
+	internalKey := k.Iterator.Key()
+	if internalKey == nil {
 		return nil
 	}
-	return k.space.Key(name)
+	return k.space.Key(internalKey)
 }
 
 // Describe formats an internal key for messages: the quoted key, and its extension if any.
-func Describe(name []byte) string {
-	if Users.Has(name) {
-		return fmt.Sprintf("%.100q", Users.Key(name))
+func Describe(internalKey []byte) string {
+	if Users.Has(internalKey) {
+		return fmt.Sprintf("%.100q", Users.Key(internalKey))
 	}
-	if rest, ok := bytes.CutPrefix(name, []byte(extensions)); ok {
+	if rest, ok := bytes.CutPrefix(internalKey, []byte(extensions)); ok {
 		n, width := binary.Uvarint(rest)
 		if width > 0 && n <= uint64(len(rest)-width) {
 			rest = rest[width:]
 			return fmt.Sprintf("%.100q of extension %.100q", rest[n:], rest[:n])
 		}
 	}
-	return fmt.Sprintf("%.100q", name)
+	return fmt.Sprintf("%.100q", internalKey)
 }

@@ -35,13 +35,13 @@ func LeaseUsedOf(record []byte) []byte {
 }
 
 // IsLease reports whether an internal key is a [Lease] key.
-func IsLease(name []byte) bool { return isLeaseKey(name, leaseRecord) }
+func IsLease(internalKey []byte) bool { return isLeaseKey(internalKey, leaseRecord) }
 
 // IsLeaseUsed reports whether an internal key is a [LeaseUsed] key.
-func IsLeaseUsed(name []byte) bool { return isLeaseKey(name, leaseUsed) }
+func IsLeaseUsed(internalKey []byte) bool { return isLeaseKey(internalKey, leaseUsed) }
 
-func isLeaseKey(name []byte, kind Space) bool {
-	return len(name) == len(Leases)+len(kind)+leaseIDLen && (Leases + kind).Has(name)
+func isLeaseKey(internalKey []byte, kind Space) bool {
+	return len(internalKey) == len(Leases)+len(kind)+leaseIDLen && (Leases + kind).Has(internalKey)
 }
 
 // AllLeases returns the range of the records of all leases whose id is greater than after.
@@ -50,8 +50,8 @@ func AllLeases(after uint64) *util.Range {
 }
 
 // Attachment returns the internal key of the record that attaches the internal key name to a lease.
-func Attachment(id uint64, name []byte) []byte {
-	return append(binary.BigEndian.AppendUint64(Leases.Name([]byte(leaseAttached)), id), name...)
+func Attachment(id uint64, internalKey []byte) []byte {
+	return append(binary.BigEndian.AppendUint64(Leases.Name([]byte(leaseAttached)), id), internalKey...)
 }
 
 // Attachments returns the range of all attachments of a lease.
@@ -59,7 +59,7 @@ func Attachments(id uint64) *util.Range { return util.BytesPrefix(Attachment(id,
 
 // Attached returns the internal key that an attachment refers to. ok is false if the argument is
 // not an attachment.
-func Attached(attachment []byte) (name []byte, ok bool) {
+func Attached(attachment []byte) (internalKey []byte, ok bool) {
 	rest, ok := bytes.CutPrefix(attachment, []byte(Leases+leaseAttached))
 	if !ok || len(rest) < leaseIDLen {
 		return nil, false

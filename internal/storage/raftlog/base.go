@@ -35,7 +35,7 @@ type basedLog struct {
 // snapshot the base. Call it before raft starts, or, with running set, while raft waits for the
 // snapshot to be installed. Once it has returned nil, the installation must not fail, because the
 // log relies on the snapshot.
-func (l *basedLog) ReconcileSnapshot(at Position, running bool) error {
+func (l *basedLog) ReconcileSnapshot(snapshot Position, raftRunning bool) error {
 	first, err := l.FirstIndex()
 	if err != nil {
 		return err
@@ -47,14 +47,15 @@ func (l *basedLog) ReconcileSnapshot(at Position, running bool) error {
 	stale := false
 	switch {
 	case last == 0:
-	case first > at.Index+1:
-		return errs.Corruptf("the snapshot is at log index %d, and the log begins after that, at %d", at.Index, first)
-	case last < at.Index:
+	case first > snapshot.Index+1:
+		return errs.Corruptf("the snapshot is at log index %d, and the log begins after that, at %d", snapshot.Index, first)
+	case last < snapshot.Index:
 		// The snapshot covers all entries. raft-wal would reject the gap before the next entry.
 		err = l.LogStore.DeleteRange(first, last)
-	case first <= at.Index:
+	case first <= snapshot.Index:
 		var conflict bool
-		if conflict, err = l.Conflicts(at); conflict && running && last > at.Index {
+		conflict, err = l.Conflicts(snapshot)
+		if conflict && raftRunning && last > snapshot.Index {
 			stale = true
 		} else if conflict {
 			err = l.LogStore.DeleteRange(first, last)
@@ -65,7 +66,7 @@ func (l *basedLog) ReconcileSnapshot(at Position, running bool) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.base, l.stale = at, stale
+	l.base, l.stale = snapshot, stale
 	return nil
 }
 
@@ -114,14 +115,14 @@ func (l *basedLog) DeleteRange(first, last uint64) error {
 		return err // raft may compact a log that has become empty, which InmemStore does not support
 	}
 	l.mu.Lock()
-	whole := l.stale && first == l.base.Index+1
+	dropAll := l.stale && first == l.base.Index+1
 	l.mu.Unlock()
-	if whole {
+	if dropAll {
 		if first, err = l.FirstIndex(); err != nil {
 			return err
 		}
 	}
-	if err := l.LogStore.DeleteRange(first, last); err != nil || !whole {
+	if err := l.LogStore.DeleteRange(first, last); err != nil || !dropAll {
 		return err
 	}
 	l.mu.Lock()

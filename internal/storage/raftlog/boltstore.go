@@ -70,13 +70,13 @@ func (b *boltStore) update(bucket string, write func(*bbolt.Bucket) error) error
 func indexKey(index uint64) []byte { return binary.BigEndian.AppendUint64(nil, index) }
 
 // FirstIndex implements raft.LogStore.
-func (b *boltStore) FirstIndex() (uint64, error) { return b.end((*bbolt.Cursor).First) }
+func (b *boltStore) FirstIndex() (uint64, error) { return b.indexAt((*bbolt.Cursor).First) }
 
 // LastIndex implements raft.LogStore.
-func (b *boltStore) LastIndex() (uint64, error) { return b.end((*bbolt.Cursor).Last) }
+func (b *boltStore) LastIndex() (uint64, error) { return b.indexAt((*bbolt.Cursor).Last) }
 
 // end returns the index at one end of the log, 0 if the log is empty.
-func (b *boltStore) end(move func(*bbolt.Cursor) (key, value []byte)) (index uint64, err error) {
+func (b *boltStore) indexAt(move func(*bbolt.Cursor) (key, value []byte)) (index uint64, err error) {
 	err = b.view(bucketLogs, func(logs *bbolt.Bucket) error {
 		if key, _ := move(logs.Cursor()); key != nil {
 			index = binary.BigEndian.Uint64(key)

@@ -16,9 +16,9 @@ import (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// sealSize is the size of the checksum that is appended to an entry's Extensions, or to a value in
+// checksumSize is the size of the checksum that is appended to an entry's Extensions, or to a value in
 // the stable store.
-const sealSize = 4
+const checksumSize = 4
 
 // checkedLog adds a checksum to each entry when it is stored, and verifies it when the entry is
 // read, because bbolt does not checksum its data. The checksum is appended to the entry's
@@ -32,12 +32,12 @@ type checkedLog struct {
 }
 
 // FirstIndex implements raft.LogStore.
-func (c checkedLog) FirstIndex() (uint64, error) { return c.end(c.LogStore.FirstIndex) }
+func (c checkedLog) FirstIndex() (uint64, error) { return c.readIndex(c.LogStore.FirstIndex) }
 
 // LastIndex implements raft.LogStore.
-func (c checkedLog) LastIndex() (uint64, error) { return c.end(c.LogStore.LastIndex) }
+func (c checkedLog) LastIndex() (uint64, error) { return c.readIndex(c.LogStore.LastIndex) }
 
-func (c checkedLog) end(read func() (uint64, error)) (index uint64, err error) {
+func (c checkedLog) readIndex(read func() (uint64, error)) (index uint64, err error) {
 	err = errs.CatchCorruption(func() (err error) {
 		index, err = read()
 		return err
@@ -50,11 +50,11 @@ func (c checkedLog) StoreLog(l *raft.Log) error { return c.StoreLogs([]*raft.Log
 
 // StoreLogs implements raft.LogStore.
 func (c checkedLog) StoreLogs(logs []*raft.Log) error {
-	sealed := make([]*raft.Log, len(logs))
+	checksummed := make([]*raft.Log, len(logs))
 	for i, l := range logs {
-		sealed[i] = sealEntry(l)
+		checksummed[i] = appendEntryChecksum(l)
 	}
-	return inFile(c.file, errs.CatchCorruption(func() error { return c.LogStore.StoreLogs(sealed) }))
+	return inFile(c.file, errs.CatchCorruption(func() error { return c.LogStore.StoreLogs(checksummed) }))
 }
 
 // DeleteRange implements raft.LogStore.
@@ -102,24 +102,24 @@ func (c checkedLog) GetLog(index uint64, l *raft.Log) error {
 	case err != nil:
 		return inFile(c.file, err)
 	}
-	if !unsealEntry(l) || l.Index != index {
+	if !stripEntryChecksum(l) || l.Index != index {
 		return errs.Corruptf("%s: entry %d does not match its checksum", c.file, index)
 	}
 	return nil
 }
 
-// sealEntry returns a copy of an entry with its checksum appended. It copies because other
+// appendEntryChecksum returns a copy of an entry with its checksum appended. It copies because other
 // goroutines may be reading the entry.
-func sealEntry(l *raft.Log) *raft.Log {
+func appendEntryChecksum(l *raft.Log) *raft.Log {
 	s := *l
-	s.Extensions = append(make([]byte, 0, len(l.Extensions)+sealSize), l.Extensions...)
+	s.Extensions = append(make([]byte, 0, len(l.Extensions)+checksumSize), l.Extensions...)
 	s.Extensions = binary.BigEndian.AppendUint32(s.Extensions, entryChecksum(l))
 	return &s
 }
 
-// unsealEntry strips the checksum from an entry, and reports whether it matches.
-func unsealEntry(l *raft.Log) bool {
-	end := len(l.Extensions) - sealSize
+// stripEntryChecksum strips the checksum from an entry, and reports whether it matches.
+func stripEntryChecksum(l *raft.Log) bool {
+	end := len(l.Extensions) - checksumSize
 	if end < 0 {
 		return false
 	}
@@ -128,7 +128,7 @@ func unsealEntry(l *raft.Log) bool {
 	if end == 0 {
 		l.Extensions = nil // restore the original nil
 	}
-	return sum == entryChecksum(l) || end == 0 && sum == olderChecksum(l)
+	return sum == entryChecksum(l) || end == 0 && sum == oldFormatChecksum(l)
 }
 
 // entryChecksum returns the CRC-32C of the entry's fields that are equal on all nodes.
@@ -146,15 +146,15 @@ type checkedStable struct {
 	file string // for error messages
 }
 
-func sealed(key, value []byte) []byte {
+func appendValueChecksum(key, value []byte) []byte {
 	sum := crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, value)
 	return binary.BigEndian.AppendUint32(bytes.Clone(value), sum)
 }
 
 // unseal is the inverse of sealed. It returns an error if the checksum does not match.
-func unseal(file string, key, stored []byte) ([]byte, error) {
-	value := stored[:max(0, len(stored)-sealSize)]
-	if !bytes.Equal(stored, sealed(key, value)) {
+func stripValueChecksum(file string, key, stored []byte) ([]byte, error) {
+	value := stored[:max(0, len(stored)-checksumSize)]
+	if !bytes.Equal(stored, appendValueChecksum(key, value)) {
 		return nil, errs.Corruptf("%s: %q does not match its checksum", file, key)
 	}
 	return value, nil
@@ -162,7 +162,7 @@ func unseal(file string, key, stored []byte) ([]byte, error) {
 
 // Set implements raft.StableStore.
 func (c checkedStable) Set(key, value []byte) error {
-	return inFile(c.file, errs.CatchCorruption(func() error { return c.StableStore.Set(key, sealed(key, value)) }))
+	return inFile(c.file, errs.CatchCorruption(func() error { return c.StableStore.Set(key, appendValueChecksum(key, value)) }))
 }
 
 // SetUint64 implements raft.StableStore.
@@ -181,7 +181,7 @@ func (c checkedStable) Get(key []byte) (value []byte, err error) {
 	if err != nil {
 		return nil, err
 	}
-	return unseal(c.file, key, stored)
+	return stripValueChecksum(c.file, key, stored)
 }
 
 // GetUint64 implements raft.StableStore.

@@ -113,14 +113,14 @@ func asBolt(data []byte, l *raft.Log) error {
 // Whatever the files contain, a read returns either the stored entry or a corruption error. The
 // same holds for the term and the vote.
 func FuzzStoredEntry(f *testing.F) {
-	entry := sealEntry(&raft.Log{Index: 7, Term: 1, Data: []byte("entry"), Extensions: []byte("stamp")})
+	entry := appendEntryChecksum(&raft.Log{Index: 7, Term: 1, Data: []byte("entry"), Extensions: []byte("stamp")})
 	var bolt bytes.Buffer
 	wal, err := walfile.AppendEntry(nil, entry)
 	require.NoError(f, err)
 	require.NoError(f, codec.NewEncoder(&bolt, &codec.MsgpackHandle{}).Encode(entry))
 	f.Add(wal)
 	f.Add(bolt.Bytes())
-	f.Add(sealed([]byte("key"), []byte("value")))
+	f.Add(appendValueChecksum([]byte("key"), []byte("value")))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		for name, decode := range map[string]func([]byte, *raft.Log) error{"wal": asWAL, "bolt": asBolt} {
 			var l raft.Log
@@ -132,8 +132,8 @@ func FuzzStoredEntry(f *testing.F) {
 				t.Errorf("%s: %x is taken for %+v", name, data, l)
 			}
 		}
-		value, err := unseal("file", []byte("key"), data)
-		if err == nil && !bytes.Equal(sealed([]byte("key"), value), data) {
+		value, err := stripValueChecksum("file", []byte("key"), data)
+		if err == nil && !bytes.Equal(appendValueChecksum([]byte("key"), value), data) {
 			t.Errorf("%x is taken for %x", data, value)
 		}
 	})

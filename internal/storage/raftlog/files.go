@@ -204,7 +204,7 @@ func verifyStable(ctx context.Context, path string) error {
 		if bucket != bucketConf {
 			return fmt.Errorf("unexpected key %x in bucket %q", key, bucket)
 		}
-		_, err := unseal(path, key, stored)
+		_, err := stripValueChecksum(path, key, stored)
 		return err
 	})
 }

@@ -39,14 +39,14 @@ func (l *Log) StartRaft(start func(raft.LogStore, raft.StableStore) error) error
 		l.raft.running.Store(true)
 		return nil
 	}
-	if cause := l.readEnds(); cause != nil {
+	if cause := l.probeReads(); cause != nil {
 		return cause
 	}
 	return err
 }
 
-// readEnds reads the term, and the first and the last entry. It returns the first error.
-func (l *Log) readEnds() error {
+// probeReads reads the term, and the first and the last entry. It returns the first error.
+func (l *Log) probeReads() error {
 	_, err := l.Term()
 	if err != nil {
 		return err
@@ -175,7 +175,7 @@ func newGuardedStable(store raft.StableStore, failed func(error)) *guardedStable
 
 // Set implements raft.StableStore.
 func (s *guardedStable) Set(key, value []byte) error {
-	return s.check(s.StableStore.Set(key, value))
+	return s.exitOnError(s.StableStore.Set(key, value))
 }
 
 // SetUint64 implements raft.StableStore. It also terminates the calling goroutine if the term would
@@ -193,10 +193,10 @@ func (s *guardedStable) SetUint64(key []byte, value uint64) error {
 		}
 		s.term = value
 	}
-	return s.check(s.StableStore.SetUint64(key, value))
+	return s.exitOnError(s.StableStore.SetUint64(key, value))
 }
 
-func (s *guardedStable) check(err error) error {
+func (s *guardedStable) exitOnError(err error) error {
 	if err != nil {
 		s.failed(fmt.Errorf("store term or vote: %w", err))
 		runtime.Goexit()

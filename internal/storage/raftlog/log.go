@@ -127,7 +127,7 @@ func Open(open func() (*Stores, error), c Config) (*Log, error) {
 	if err != nil {
 		return nil, err
 	}
-	log, err := cachedAndChecked(stores)
+	log, err := withCacheAndChecksums(stores)
 	if err != nil {
 		return nil, errors.Join(err, stores.Close())
 	}
@@ -153,7 +153,7 @@ func (l *Log) Close() error {
 // Size returns the log's size in bytes.
 func (l *Log) Size() int64 {
 	if l.stores.InMemory {
-		return l.retained.total()
+		return l.retained.totalSize()
 	}
 	return l.stores.Size()
 }
@@ -179,7 +179,7 @@ func (l *Log) AwaitStored(cancel <-chan struct{}, index uint64) error {
 // WriteTimes returns how long the current write has been running, or 0 if the log is idle, and the
 // duration of the longest completed write. Both exclude an allowance for the write's size, see
 // [Stopwatch].
-func (l *Log) WriteTimes() (now, longest time.Duration) { return l.parallel.writing.Times() }
+func (l *Log) WriteTimes() (current, longest time.Duration) { return l.parallel.writing.Times() }
 
 // WriteLatency returns how long the last write of entries took, excluding an allowance for its
 // size.
@@ -191,7 +191,7 @@ func (l *Log) SyncLatency() *latency.Histogram { return &l.parallel.synced }
 // CheckTerm returns an error if the stored term is lower than the term of the log's last entry, or
 // than seen, the state store's term. That means that the term and the vote were lost, so the node
 // could vote twice in a term.
-func (l *Log) CheckTerm(seen uint64) error {
+func (l *Log) CheckTerm(minTerm uint64) error {
 	last, err := l.LastIndex()
 	if err != nil {
 		return err
@@ -201,11 +201,11 @@ func (l *Log) CheckTerm(seen uint64) error {
 		if err := l.GetLog(last, &entry); err != nil {
 			return err
 		}
-		seen = max(seen, entry.Term)
+		minTerm = max(minTerm, entry.Term)
 	}
 	term, err := l.Term()
-	if err == nil && term < seen {
-		err = errs.Corruptf("%s: the stored term is %d, but there are entries of term %d", stableFile, term, seen)
+	if err == nil && term < minTerm {
+		err = errs.Corruptf("%s: the stored term is %d, but there are entries of term %d", stableFile, term, minTerm)
 	}
 	return err
 }

@@ -51,8 +51,8 @@ type parallelLog struct {
 	progress chan struct{}
 }
 
-func newParallelLog(store raft.LogStore, leads, alone func() bool, failed func(error)) *parallelLog {
-	return &parallelLog{LogStore: store, leads: leads, onlyVoter: alone, failed: failed, progress: make(chan struct{})}
+func newParallelLog(store raft.LogStore, leads, onlyVoter func() bool, failed func(error)) *parallelLog {
+	return &parallelLog{LogStore: store, leads: leads, onlyVoter: onlyVoter, failed: failed, progress: make(chan struct{})}
 }
 
 // StoreLog implements raft.LogStore.
@@ -91,16 +91,16 @@ func (l *parallelLog) mayReturnEarly(logs []*raft.Log) bool {
 // run stores queued entries until the queue is empty or a write fails.
 func (l *parallelLog) run() {
 	syncutil.GrowStack()
-	for logs := l.next(); logs != nil; logs = l.next() {
+	for logs := l.nextBatch(); logs != nil; logs = l.nextBatch() {
 		err := l.store(logs)
 		if err != nil {
 			l.failed(err) // report the error before waiters see it
 		}
-		l.done(logs, err)
+		l.finishBatch(logs, err)
 	}
 }
 
-func (l *parallelLog) next() []*raft.Log {
+func (l *parallelLog) nextBatch() []*raft.Log {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.running = len(l.unstored) > 0 && l.err == nil
@@ -110,10 +110,11 @@ func (l *parallelLog) next() []*raft.Log {
 	return slices.Clone(l.unstored)
 }
 
-func (l *parallelLog) done(logs []*raft.Log, err error) {
+func (l *parallelLog) finishBatch(logs []*raft.Log, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.err = err; err == nil {
+	l.err = err
+	if err == nil {
 		l.unstored = slices.Delete(l.unstored, 0, len(logs))
 		l.bytes -= sizeOfEntries(logs)
 	}
@@ -164,10 +165,10 @@ func (l *parallelLog) unstoredRange() (first, last uint64) {
 func (l *parallelLog) waitUntil(cancel <-chan struct{}, ok func() bool) error {
 	for {
 		l.mu.Lock()
-		now, err, progress := ok(), l.err, l.progress
+		satisfied, err, progress := ok(), l.err, l.progress
 		l.mu.Unlock()
 		switch {
-		case now:
+		case satisfied:
 			return nil
 		case err != nil:
 			return err
@@ -181,7 +182,7 @@ func (l *parallelLog) waitUntil(cancel <-chan struct{}, ok func() bool) error {
 }
 
 // find returns the queued entry at index, or nil if that entry is not in the queue.
-func (l *parallelLog) find(index uint64) *raft.Log {
+func (l *parallelLog) queuedEntry(index uint64) *raft.Log {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.unstored) == 0 || index < l.unstored[0].Index || index > l.unstored[len(l.unstored)-1].Index {
@@ -192,7 +193,7 @@ func (l *parallelLog) find(index uint64) *raft.Log {
 
 // GetLog implements raft.LogStore.
 func (l *parallelLog) GetLog(index uint64, out *raft.Log) error {
-	if entry := l.find(index); entry != nil {
+	if entry := l.queuedEntry(index); entry != nil {
 		if l.leads() {
 			*out = *entry
 			return nil

@@ -13,7 +13,7 @@ import (
 // OpenReadOnly opens the log of a stopped node without modifying anything on disk; DeleteRange has
 // no effect. It does not open the stable store, see [ReadTerm]. found is called for each problem
 // that bbolt's consistency check finds in a file that could be opened.
-func OpenReadOnly(ctx context.Context, dir string, kind Kind, found func(file string, err error)) (*Log, error) {
+func OpenReadOnly(ctx context.Context, dir string, kind Kind, report func(file string, err error)) (*Log, error) {
 	path := LogPath(dir, kind)
 	empty, err := isEmpty(path)
 	if err != nil {
@@ -31,7 +31,7 @@ func OpenReadOnly(ctx context.Context, dir string, kind Kind, found func(file st
 		if kind == WAL {
 			file = filepath.Join(path, metadb.FileName)
 		}
-		checkBolt(file, found)
+		checkBolt(file, report)
 		return &Stores{Log: frozenLog{log}, LogPlace: path, Size: func() int64 { return sizeOf(path) }, Close: closeLog}, nil
 	}, Config{})
 }
@@ -43,12 +43,12 @@ func (frozenLog) DeleteRange(uint64, uint64) error { return nil }
 
 // ReadTerm verifies the stable store of a stopped node, and returns the term. For found, see
 // [OpenReadOnly].
-func ReadTerm(ctx context.Context, dir string, found func(file string, err error)) (uint64, error) {
+func ReadTerm(ctx context.Context, dir string, report func(file string, err error)) (uint64, error) {
 	path := StablePath(dir)
 	if err := verifyStable(ctx, path); err != nil {
 		return 0, err
 	}
-	checkBolt(path, found)
+	checkBolt(path, report)
 	stable, err := openVerified(path, true)
 	if stable == nil {
 		return 0, err
@@ -59,7 +59,7 @@ func ReadTerm(ctx context.Context, dir string, found func(file string, err error
 
 // checkBolt runs bbolt's consistency check. The file must already have been verified, or bbolt
 // could panic.
-func checkBolt(path string, found func(file string, err error)) {
+func checkBolt(path string, report func(file string, err error)) {
 	if empty, err := isEmpty(path); empty || err != nil {
 		return
 	}
@@ -67,12 +67,12 @@ func checkBolt(path string, found func(file string, err error)) {
 	if err == nil {
 		err = errors.Join(db.View(func(tx *bbolt.Tx) error {
 			for problem := range tx.Check() {
-				found(path, problem)
+				report(path, problem)
 			}
 			return nil
 		}), db.Close())
 	}
 	if err != nil {
-		found(path, err)
+		report(path, err)
 	}
 }

@@ -49,13 +49,13 @@ type retainedLog struct {
 	// raftOnly is the set of indexes of entries that raft does not pass to the state machine.
 	raftOnly map[uint64]bool
 	holds    map[*Hold]struct{}
-	shed     uint64 // the policy is overridden for entries up to this index, see Log.Shed
+	shedUpTo uint64 // the policy is overridden for entries up to this index, see Log.Shed
 }
 
 // entryInfo is the data size and the append time of an entry.
 type entryInfo struct {
-	size int
-	at   time.Duration // since the log was opened; 0 for older entries
+	size       int
+	appendedAt time.Duration // since the log was opened; 0 for older entries
 }
 
 func newRetainedLog(store raft.LogStore, policy Retention) *retainedLog {
@@ -106,11 +106,11 @@ func (l *retainedLog) DeleteRange(first, last uint64) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	switch known := l.first + uint64(len(l.entries)); {
+	switch trackedEnd := l.first + uint64(len(l.entries)); {
 	case last < end && len(l.entries) > 0 && last >= l.first:
 		l.entries = append([]entryInfo(nil), l.entries[last+1-l.first:]...)
 		l.first = last + 1
-	case last >= end && first > l.first && first < known:
+	case last >= end && first > l.first && first < trackedEnd:
 		l.entries = l.entries[:first-l.first]
 	case last >= end:
 		l.first, l.entries = 0, nil
@@ -143,25 +143,26 @@ func (l *retainedLog) forState(index uint64) (bool, error) {
 // lastRemovable returns the last index, at most last, that compaction may remove under the
 // retention policy and the holds. first and end are the first and the last index of the log.
 func (l *retainedLog) lastRemovable(first, last, end uint64) (uint64, error) {
-	kept, bytes := end, int64(0)                   // the first entry to keep
-	recent := time.Since(l.opened) - l.policy.Time // entries appended after this are young
+	firstKept, bytes := end, int64(0)              // the first entry to keep
+	cutoff := time.Since(l.opened) - l.policy.Time // entries appended after this are young
 	for index := end; index >= first; index-- {
-		entry, err := l.entry(index)
+		entry, err := l.infoAt(index)
 		if err != nil {
 			return 0, err
 		}
-		if end-index >= l.policy.Entries && (l.policy.Time == 0 || entry.at <= recent) {
+		if end-index >= l.policy.Entries && (l.policy.Time == 0 || entry.appendedAt <= cutoff) {
 			break
 		}
-		if bytes += int64(entry.size); bytes > l.policy.Bytes && index < end {
+		bytes += int64(entry.size)
+		if bytes > l.policy.Bytes && index < end {
 			break
 		}
-		kept = index
+		firstKept = index
 	}
 	l.mu.Lock()
-	kept = max(kept, min(l.shed+1, end))
+	firstKept = max(firstKept, min(l.shedUpTo+1, end))
 	l.mu.Unlock()
-	return l.applyHolds(first, min(last, kept-1), end)
+	return l.applyHolds(first, min(last, firstKept-1), end)
 }
 
 // entryOverhead is the approximate size of an entry on disk in addition to its data, in bytes.
@@ -177,7 +178,7 @@ func (l *Log) Shed(bytes, keep int64) bool {
 		return false
 	}
 	size := func(index uint64) int64 {
-		entry, _ := l.retained.entry(index) // the entry was just removed, or raft will report the error
+		entry, _ := l.retained.infoAt(index) // the entry was just removed, or raft will report the error
 		return int64(entry.size) + entryOverhead
 	}
 	for ; end > first && keep > size(end); end-- {
@@ -192,7 +193,7 @@ func (l *Log) Shed(bytes, keep int64) bool {
 	}
 	l.retained.mu.Lock()
 	defer l.retained.mu.Unlock()
-	l.retained.shed = next - 1
+	l.retained.shedUpTo = next - 1
 	return true
 }
 
@@ -205,18 +206,19 @@ func (l *retainedLog) applyHolds(first, last, end uint64) (uint64, error) {
 	}
 	var bytes int64
 	for index := end; index >= max(from, first); index-- {
-		entry, err := l.entry(index)
+		entry, err := l.infoAt(index)
 		if err != nil {
 			return 0, err
 		}
-		if bytes += int64(entry.size); bytes > maxHoldFactor*l.policy.Bytes {
+		bytes += int64(entry.size)
+		if bytes > maxHoldFactor*l.policy.Bytes {
 			return last, nil
 		}
 	}
 	return from - 1, nil
 }
 
-func (l *retainedLog) entry(index uint64) (entryInfo, error) {
+func (l *retainedLog) infoAt(index uint64) (entryInfo, error) {
 	l.mu.Lock()
 	if index >= l.first && index < l.first+uint64(len(l.entries)) {
 		defer l.mu.Unlock()
@@ -250,7 +252,7 @@ func (l *retainedLog) sizeOfRange(first, last uint64) (bytes int64, ok bool) {
 }
 
 // total returns the data size, in bytes, of the log's entries that were stored since it was opened.
-func (l *retainedLog) total() (bytes int64) {
+func (l *retainedLog) totalSize() (bytes int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, s := range l.entries {
@@ -304,16 +306,16 @@ func (h *Hold) Release() {
 // expired, or whose entries are gone: this node may itself have received a snapshot, which replaced
 // its log. The entry at a hold's index is covered by the snapshot, so only the entries after it
 // must exist.
-func (l *retainedLog) lowestHold(first uint64) (lowest uint64, any bool) {
+func (l *retainedLog) lowestHold(first uint64) (lowest uint64, held bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for h := range l.holds {
 		switch {
 		case time.Since(h.used) > l.policy.HoldTimeout || h.index+1 < first:
 			delete(l.holds, h)
-		case !any || h.index < lowest:
-			lowest, any = h.index, true
+		case !held || h.index < lowest:
+			lowest, held = h.index, true
 		}
 	}
-	return lowest, any
+	return lowest, held
 }

@@ -56,7 +56,7 @@ func TestTrailingLogs(t *testing.T) {
 			l := newRetainedLog(store, test.policy)
 			storeSizes(t, l, test.sizes...)
 			for i := range l.entries { // as if a minute had passed between them
-				l.entries[i].at = time.Duration(i+1) * time.Minute
+				l.entries[i].appendedAt = time.Duration(i+1) * time.Minute
 			}
 			l.opened = l.opened.Add(-time.Duration(len(l.entries))*time.Minute - time.Second)
 			if test.reopen {
@@ -207,7 +207,7 @@ func TestRetainingLogModel(t *testing.T) {
 					if err := store.GetLog(i, &entry); err != nil {
 						t.Fatal(err)
 					}
-					if known, err := l.entry(i); err != nil || known.size != len(entry.Data) {
+					if known, err := l.infoAt(i); err != nil || known.size != len(entry.Data) {
 						t.Fatalf("entry %d is %+v, %v, want %d bytes", i, known, err, len(entry.Data))
 					}
 				}

@@ -12,36 +12,36 @@ import (
 // look like a hung disk. It may be read concurrently.
 type Stopwatch struct {
 	since   atomic.Pointer[time.Time] // start of the current batch; nil if idle
-	allowed atomic.Int64              // the current batch's allowance: its size at writeRate
+	allowed atomic.Int64              // the current batch's allowance: its size at minDiskRate
 	longest atomic.Int64              // duration of the longest completed batch
 	latest  atomic.Int64              // duration of the last completed batch
 }
 
-// writeRate is the throughput of the slowest disk that still counts as working, in bytes per
+// minDiskRate is the throughput of the slowest disk that still counts as working, in bytes per
 // second.
-const writeRate = 4 << 20
+const minDiskRate = 4 << 20
 
 // Start is called before a batch of entries.
 func (s *Stopwatch) Start(logs []*raft.Log) {
-	s.allowed.Store(int64(sizeOfEntries(logs)) * int64(time.Second) / writeRate)
+	s.allowed.Store(int64(sizeOfEntries(logs)) * int64(time.Second) / minDiskRate)
 	now := time.Now()
 	s.since.Store(&now)
 }
 
 // Stop is called after the batch.
 func (s *Stopwatch) Stop() {
-	now, longest := s.Times()
-	s.longest.Store(int64(max(now, longest)))
-	s.latest.Store(int64(max(now, 0)))
+	current, longest := s.Times()
+	s.longest.Store(int64(max(current, longest)))
+	s.latest.Store(int64(max(current, 0)))
 	s.since.Store(nil)
 }
 
 // Times returns how long the current batch has been running, or 0 if no batch is, and the duration
 // of the longest completed batch. Both exclude the allowance for the batch's size, so now can be
 // negative.
-func (s *Stopwatch) Times() (now, longest time.Duration) {
+func (s *Stopwatch) Times() (current, longest time.Duration) {
 	if since := s.since.Load(); since != nil {
-		now = time.Since(*since) - time.Duration(s.allowed.Load())
+		current = time.Since(*since) - time.Duration(s.allowed.Load())
 	}
-	return now, time.Duration(s.longest.Load())
+	return current, time.Duration(s.longest.Load())
 }

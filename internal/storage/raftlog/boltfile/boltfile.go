@@ -46,10 +46,10 @@ func Verify(ctx context.Context, path string, buckets []string, visit Visitor) e
 
 // The layout of a file. Numbers are in the byte order of the machine.
 const (
-	pageHeader = 16 // id, flags, count, overflow
-	metaSize   = 64
-	element    = 16 // of a branch or leaf page
-	bucketHead = 16 // root, sequence
+	pageHeader  = 16 // id, flags, count, overflow
+	metaSize    = 64
+	elementSize = 16 // of a branch or leaf page
+	bucketHead  = 16 // root, sequence
 
 	branchPage   = 0x01
 	leafPage     = 0x02
@@ -63,7 +63,7 @@ const (
 
 	minPageSize, maxPageSize = 1 << 10, 16 << 20
 	maxDepth                 = 64
-	maxRun                   = 256 << 20 // bytes of a page with its overflow pages
+	maxPageBytes             = 256 << 20 // bytes of a page with its overflow pages
 	maxReported              = 10
 )
 
@@ -105,9 +105,9 @@ func verify(ctx context.Context, file io.ReaderAt, size int64, buckets []string,
 	}
 	v.used = make([]bool, v.meta.pages)
 	v.used[0], v.used[1] = true, true
-	v.top(buckets)
+	v.walkRoot(buckets)
 	if v.meta.freelist != noFreelist {
-		v.freelist()
+		v.checkFreelist()
 	}
 	if len(v.problems) == 0 {
 		return nil
@@ -135,14 +135,14 @@ func (v *verifier) readMeta() error {
 	first, err := v.metaAt(0)
 	if err == nil {
 		second, err := v.metaAt(int64(v.pageSize))
-		return v.choose(first, second, 0, err)
+		return v.chooseMeta(first, second, 0, err)
 	}
 	// The first meta page is unreadable, so the page size, and with it the offset of the second
 	// meta page, is unknown. Try every size.
 	for size := minPageSize; size <= maxPageSize; size *= 2 {
 		second, secondErr := v.metaAt(int64(size))
 		if secondErr == nil && v.pageSize == size {
-			return v.choose(second, meta{}, 1, err)
+			return v.chooseMeta(second, meta{}, 1, err)
 		}
 	}
 	return damaged("no meta page: %w", err)
@@ -150,9 +150,9 @@ func (v *verifier) readMeta() error {
 
 // choose selects the newer of the two meta pages. m is the valid meta page, and which is its page
 // number. err is the error from reading the other meta page.
-func (v *verifier) choose(m, other meta, which uint64, err error) error {
+func (v *verifier) chooseMeta(m, other meta, which uint64, err error) error {
 	switch {
-	case err != nil && (m.txid > 1 || !v.blank(1-which)):
+	case err != nil && (m.txid > 1 || !v.isBlank(1-which)):
 		return damaged("meta page %d: %w", 1-which, err)
 	case err != nil: // the file's creation was interrupted, and it contains no data
 	case m.txid+1 != other.txid && other.txid+1 != m.txid:
@@ -168,7 +168,7 @@ func (v *verifier) choose(m, other meta, which uint64, err error) error {
 }
 
 // blank reports whether a page was never written.
-func (v *verifier) blank(page uint64) bool {
+func (v *verifier) isBlank(page uint64) bool {
 	b := make([]byte, v.pageSize)
 	n, _ := v.file.ReadAt(b, int64(page)*int64(v.pageSize))
 	return len(bytes.Trim(b[:n], "\x00")) == 0
@@ -210,7 +210,7 @@ type page struct {
 }
 
 // read reads a page and marks it as used. A second reference to a page is a problem.
-func (v *verifier) read(id uint64) (page, bool) {
+func (v *verifier) readPage(id uint64) (page, bool) {
 	if v.ctx.Err() != nil {
 		if len(v.problems) == 0 || !errors.Is(v.problems[len(v.problems)-1], context.Cause(v.ctx)) {
 			v.add(context.Cause(v.ctx))
@@ -227,7 +227,7 @@ func (v *verifier) read(id uint64) (page, bool) {
 		return page{}, false
 	}
 	overflow := uint64(order.Uint32(head[12:]))
-	if order.Uint64(head) != id || overflow >= v.meta.pages-id || overflow >= uint64(maxRun/v.pageSize) {
+	if order.Uint64(head) != id || overflow >= v.meta.pages-id || overflow >= uint64(maxPageBytes/v.pageSize) {
 		v.reportf("page %d has id %d and %d more pages", id, order.Uint64(head), overflow)
 		return page{}, false
 	}
@@ -247,8 +247,8 @@ func (v *verifier) read(id uint64) (page, bool) {
 }
 
 // freelist checks that each page is either in use or free.
-func (v *verifier) freelist() {
-	p, ok := v.read(v.meta.freelist)
+func (v *verifier) checkFreelist() {
+	p, ok := v.readPage(v.meta.freelist)
 	if !ok {
 		return
 	}
@@ -278,23 +278,23 @@ func (v *verifier) freelist() {
 }
 
 // top walks the root bucket, which contains the top-level buckets.
-func (v *verifier) top(buckets []string) {
-	tree := walk{v: v, leaf: func(flags uint32, key, value []byte) {
+func (v *verifier) walkRoot(buckets []string) {
+	tree := walker{v: v, leaf: func(flags uint32, key, value []byte) {
 		switch {
 		case flags&isBucket == 0 || !slices.Contains(buckets, string(key)):
 			v.reportf("unexpected key %q in the root bucket", key)
 		case len(value) < bucketHead:
 			v.reportf("bucket %q of %d bytes", key, len(value))
 		default:
-			v.bucket(string(key), value)
+			v.walkBucket(string(key), value)
 		}
 	}}
-	tree.page(v.meta.root, nil, nil, 0)
+	tree.walkPage(v.meta.root, nil, nil, 0)
 }
 
 // bucket walks a bucket, whose root is a page of its own, or inline in its value.
-func (v *verifier) bucket(name string, value []byte) {
-	tree := walk{v: v, leaf: func(flags uint32, key, value []byte) {
+func (v *verifier) walkBucket(name string, value []byte) {
+	tree := walker{v: v, leaf: func(flags uint32, key, value []byte) {
 		if flags&isBucket != 0 {
 			v.reportf("a bucket inside bucket %q", name)
 		} else if err := v.visit(name, key, value); err != nil {
@@ -302,7 +302,7 @@ func (v *verifier) bucket(name string, value []byte) {
 		}
 	}}
 	if root := order.Uint64(value); root != 0 {
-		tree.page(root, nil, nil, 0)
+		tree.walkPage(root, nil, nil, 0)
 		return
 	}
 	inline := value[bucketHead:]
@@ -310,39 +310,39 @@ func (v *verifier) bucket(name string, value []byte) {
 		v.reportf("bucket %q has an invalid inline page", name)
 		return
 	}
-	tree.leaves(page{flags: leafPage, count: int(order.Uint16(inline[10:])), data: inline}, nil, nil)
+	tree.walkLeaf(page{flags: leafPage, count: int(order.Uint16(inline[10:])), data: inline}, nil, nil)
 }
 
 // walk walks the tree of one bucket.
-type walk struct {
+type walker struct {
 	v    *verifier
 	leaf func(flags uint32, key, value []byte)
 }
 
 // page walks the subtree of a page. All its keys must be at least low, and below limit unless limit
 // is nil.
-func (w walk) page(id uint64, low, limit []byte, depth int) {
-	p, ok := w.v.read(id)
+func (w walker) walkPage(id uint64, low, limit []byte, depth int) {
+	p, ok := w.v.readPage(id)
 	switch {
 	case !ok:
 	case depth > maxDepth:
 		w.v.reportf("page %d is nested too deeply (%d levels)", id, depth)
 	case p.flags == leafPage:
-		w.leaves(p, low, limit)
+		w.walkLeaf(p, low, limit)
 	case p.flags == branchPage && p.count > 0:
-		w.branches(p, low, limit, depth)
+		w.walkBranch(p, low, limit, depth)
 	default:
 		w.v.reportf("page %d has flags %#x and %d entries", id, p.flags, p.count)
 	}
 }
 
-func (w walk) branches(p page, low, limit []byte, depth int) {
+func (w walker) walkBranch(p page, low, limit []byte, depth int) {
 	type branch struct {
 		key []byte
 		id  uint64
 	}
 	var all []branch
-	ok := w.each(p, low, limit, func(head, key, _ []byte) {
+	ok := w.eachEntry(p, low, limit, func(head, key, _ []byte) {
 		all = append(all, branch{key, order.Uint64(head[8:])})
 	})
 	if !ok {
@@ -353,29 +353,29 @@ func (w walk) branches(p page, low, limit []byte, depth int) {
 		if i+1 < len(all) {
 			next = all[i+1].key
 		}
-		w.page(b.id, b.key, next, depth+1)
+		w.walkPage(b.id, b.key, next, depth+1)
 	}
 }
 
-func (w walk) leaves(p page, low, limit []byte) {
-	w.each(p, low, limit, func(head, key, value []byte) {
+func (w walker) walkLeaf(p page, low, limit []byte) {
+	w.eachEntry(p, low, limit, func(head, key, value []byte) {
 		w.leaf(order.Uint32(head), key, value)
 	})
 }
 
 // each calls fn with the entries of a page, and reports whether the page is valid. Keys and values
 // are stored back to back, so a gap or an overlap reveals a corrupt length or count.
-func (w walk) each(p page, low, limit []byte, fn func(head, key, value []byte)) bool {
+func (w walker) eachEntry(p page, low, limit []byte, fn func(head, key, value []byte)) bool {
 	place := fmt.Sprintf("page %d", p.id)
-	end := pageHeader + p.count*element
+	end := pageHeader + p.count*elementSize
 	if end > len(p.data) {
 		w.v.reportf("%s has %d entries", place, p.count)
 		return false
 	}
 	var last []byte
 	for i := range p.count {
-		at := pageHeader + i*element
-		head := p.data[at : at+element]
+		at := pageHeader + i*elementSize
+		head := p.data[at : at+elementSize]
 		pos, ksize, vsize := order.Uint32(head), order.Uint32(head[4:]), uint32(0)
 		if p.flags == leafPage {
 			pos, ksize, vsize = order.Uint32(head[4:]), order.Uint32(head[8:]), order.Uint32(head[12:])

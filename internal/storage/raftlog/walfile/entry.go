@@ -29,21 +29,21 @@ func DecodeEntry(data []byte, entry *raft.Log) error {
 	d := decoder{data: data}
 	entry.Index, entry.Term, entry.Type = d.number(), d.number(), raft.LogType(d.number())
 	entry.Data, entry.Extensions = d.bytes(), d.bytes()
-	if d.short {
+	if d.truncated {
 		return io.ErrUnexpectedEOF
 	}
 	return entry.AppendedAt.UnmarshalBinary(d.data)
 }
 
 type decoder struct {
-	data  []byte
-	short bool
+	data      []byte
+	truncated bool
 }
 
 func (d *decoder) number() uint64 {
 	v, n := binary.Uvarint(d.data)
 	if n <= 0 {
-		d.short = true
+		d.truncated = true
 		return 0
 	}
 	d.data = d.data[n:]
@@ -53,9 +53,9 @@ func (d *decoder) number() uint64 {
 func (d *decoder) bytes() []byte {
 	n := d.number()
 	if n > uint64(len(d.data)) {
-		d.short = true
+		d.truncated = true
 	}
-	if n == 0 || d.short {
+	if n == 0 || d.truncated {
 		return nil
 	}
 	b := append([]byte(nil), d.data[:n]...)

@@ -218,7 +218,7 @@ func (r *failureRun) open() {
 	if err := errors.Join(r.disk.VerifyEnd(last), r.disk.RewriteTail(last)); err != nil {
 		r.t.Fatal(err)
 	}
-	if last != r.disk.closed && r.disk.tail != "" {
+	if last != r.disk.lastAtClose && r.disk.tail != "" {
 		r.disk.sync(filepath.Base(r.disk.tail))
 	}
 	if r.possible != nil && !slices.ContainsFunc(r.possible, r.now.equal) {

@@ -210,21 +210,21 @@ func (l *Log) StoreLogs(entries []*raft.Log) error {
 		return nil
 	}
 	l.writeMu.Lock()
-	full, index, err := l.append(entries)
+	full, indexOffset, err := l.append(entries)
 	if err != nil || !full {
 		l.writeMu.Unlock()
 		return err
 	}
 	go func() {
 		defer l.writeMu.Unlock()
-		_ = l.seal(index) // the next append returns the error
+		_ = l.seal(indexOffset) // the next append returns the error
 	}()
 	return nil
 }
 
 // append appends entries to the tail. It reports whether the tail is now full, and if so returns
 // the file offset of the segment's index.
-func (l *Log) append(entries []*raft.Log) (full bool, index uint64, err error) {
+func (l *Log) append(entries []*raft.Log) (full bool, indexOffset uint64, err error) {
 	_, last, err := l.bounds()
 	if err != nil {
 		return false, 0, err
@@ -318,10 +318,10 @@ func (l *Log) deleteAfter(last uint64) error {
 
 // seal seals the tail and adds a new tail. index is the file offset of the segment's index, or 0 if
 // the segment has no index.
-func (l *Log) seal(index uint64) error {
+func (l *Log) seal(indexOffset uint64) error {
 	segments := slices.Clone(l.segments)
 	end := &segments[len(segments)-1]
-	end.SealTime, end.MaxIndex, end.IndexStart = time.Now(), l.tail.LastIndex(), index
+	end.SealTime, end.MaxIndex, end.IndexStart = time.Now(), l.tail.LastIndex(), indexOffset
 	return l.addSegment(segments, end.MaxIndex+1)
 }
 

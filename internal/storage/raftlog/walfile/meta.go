@@ -60,9 +60,9 @@ type Meta struct {
 	// ReadOnly prevents all changes on disk.
 	ReadOnly bool
 
-	db     *bbolt.DB
-	tail   string // path of the last segment
-	closed uint64
+	db          *bbolt.DB
+	tail        string // path of the last segment
+	lastAtClose uint64
 }
 
 // Load implements types.MetaStore.
@@ -87,9 +87,9 @@ func (m *Meta) Load(dir string) (state types.PersistentState, err error) {
 		return state, err
 	}
 	if data == nil {
-		return state, noSegments(dir, file)
+		return state, checkNoSegments(dir, file)
 	}
-	if state, m.closed, err = decodeState(data, sum, closed); err != nil {
+	if state, m.lastAtClose, err = decodeState(data, sum, closed); err != nil {
 		return state, &DamageError{file, err}
 	}
 	for _, s := range state.Segments {
@@ -101,7 +101,7 @@ func (m *Meta) Load(dir string) (state types.PersistentState, err error) {
 			return state, err
 		}
 	}
-	if m.ReadOnly || m.closed != 0 {
+	if m.ReadOnly || m.lastAtClose != 0 {
 		return state, nil
 	}
 	// The last commit may have been interrupted during its sync. It is then readable from the page
@@ -114,11 +114,11 @@ func (m *Meta) Load(dir string) (state types.PersistentState, err error) {
 // decodeState verifies and decodes the segment list. last is the log's last index at its last clean
 // close, or 0 if it was not closed cleanly.
 func decodeState(data, sum, closed []byte) (state types.PersistentState, last uint64, err error) {
-	if !bytes.Equal(sum, seal(keySum, data)) {
+	if !bytes.Equal(sum, checksum(keySum, data)) {
 		return state, 0, errors.New("the segment list does not match its checksum")
 	}
 	if len(closed) > 0 {
-		if len(closed) != 12 || !bytes.Equal(closed[8:], seal(keyClosed, closed[:8])) {
+		if len(closed) != 12 || !bytes.Equal(closed[8:], checksum(keyClosed, closed[:8])) {
 			return state, 0, errors.New("the last index does not match its checksum")
 		}
 		last = binary.BigEndian.Uint64(closed)
@@ -127,7 +127,7 @@ func decodeState(data, sum, closed []byte) (state types.PersistentState, last ui
 }
 
 func (m *Meta) open(dir, file string) error {
-	err := boltfile.Verify(context.Background(), file, []string{metadb.MetaBucket, metadb.StableBucket}, knownKey)
+	err := boltfile.Verify(context.Background(), file, []string{metadb.MetaBucket, metadb.StableBucket}, checkKey)
 	if err != nil {
 		return fileError(file, err)
 	}
@@ -137,7 +137,7 @@ func (m *Meta) open(dir, file string) error {
 	case err != nil && !errors.Is(err, os.ErrNotExist):
 		return err
 	default:
-		if err := noSegments(dir, file); err != nil || m.ReadOnly {
+		if err := checkNoSegments(dir, file); err != nil || m.ReadOnly {
 			return err
 		}
 		// BoltMetaDB creates the file in a crash-safe way.
@@ -160,7 +160,7 @@ func fileError(file string, err error) error {
 	return fmt.Errorf("%s: %w", file, err)
 }
 
-func knownKey(bucket string, key, _ []byte) error {
+func checkKey(bucket string, key, _ []byte) error {
 	for _, known := range [][]byte{keyState, keySum, keyClosed} {
 		if bucket == metadb.MetaBucket && bytes.Equal(key, known) {
 			return nil
@@ -169,9 +169,9 @@ func knownKey(bucket string, key, _ []byte) error {
 	return fmt.Errorf("%w: key %q in bucket %q", ErrDamaged, key, bucket)
 }
 
-// noSegments is called when the metadata is empty. It returns an error if dir contains segment
+// checkNoSegments is called when the metadata is empty. It returns an error if dir contains segment
 // files nevertheless, which would otherwise be deleted as leftovers.
-func noSegments(dir, file string) error {
+func checkNoSegments(dir, file string) error {
 	segments, err := filepath.Glob(filepath.Join(dir, "*.wal"))
 	if err == nil && len(segments) > 0 {
 		err = damaged(file, "the metadata does not list segment %s", segments[0])
@@ -180,7 +180,7 @@ func noSegments(dir, file string) error {
 }
 
 // seal returns the checksum of a key and its value.
-func seal(key, value []byte) []byte {
+func checksum(key, value []byte) []byte {
 	return binary.BigEndian.AppendUint32(nil, crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, value))
 }
 
@@ -193,9 +193,9 @@ func (m *Meta) CommitState(state types.PersistentState) error {
 	if err != nil {
 		return err
 	}
-	m.closed = 0
+	m.lastAtClose = 0
 	return m.update(func(b *bbolt.Bucket) error {
-		return errors.Join(b.Put(keyState, data), b.Put(keySum, seal(keySum, data)), b.Delete(keyClosed))
+		return errors.Join(b.Put(keyState, data), b.Put(keySum, checksum(keySum, data)), b.Delete(keyClosed))
 	})
 }
 
@@ -206,8 +206,8 @@ func (m *Meta) update(fn func(*bbolt.Bucket) error) error {
 // VerifyEnd returns an error if last, the log's last index, is lower than it was at the last clean
 // close.
 func (m *Meta) VerifyEnd(last uint64) error {
-	if last < m.closed {
-		return damaged(m.tail, "the log ends at entry %d, but ended at entry %d when it was closed", last, m.closed)
+	if last < m.lastAtClose {
+		return damaged(m.tail, "the log ends at entry %d, but ended at entry %d when it was closed", last, m.lastAtClose)
 	}
 	return nil
 }
@@ -217,7 +217,7 @@ func (m *Meta) VerifyEnd(last uint64) error {
 // the data then stays readable in the page cache, but it is not on disk, and later syncs do not
 // write it. Load does the same for the segment list. The log must not be written concurrently.
 func (m *Meta) RewriteTail(last uint64) error {
-	if m.ReadOnly || m.tail == "" || last == m.closed {
+	if m.ReadOnly || m.tail == "" || last == m.lastAtClose {
 		return nil
 	}
 	return rewrite(m.tail)
@@ -226,11 +226,11 @@ func (m *Meta) RewriteTail(last uint64) error {
 // SetClosed records the log's last index at a clean close. The record is valid until the next
 // CommitState, which precedes every truncation.
 func (m *Meta) SetClosed(last uint64) error {
-	if m.ReadOnly || last == m.closed {
+	if m.ReadOnly || last == m.lastAtClose {
 		return nil
 	}
 	value := binary.BigEndian.AppendUint64(nil, last)
-	return m.update(func(b *bbolt.Bucket) error { return b.Put(keyClosed, append(value, seal(keyClosed, value)...)) })
+	return m.update(func(b *bbolt.Bucket) error { return b.Put(keyClosed, append(value, checksum(keyClosed, value)...)) })
 }
 
 // GetStable implements types.MetaStore. Term and vote are stored elsewhere.

@@ -46,8 +46,8 @@ func VerifyTail(file string) error {
 	if err != nil {
 		return err
 	}
-	later, err := batchAfter(io.NewSectionReader(f, end, 1<<62))
-	if err == nil && later {
+	batchFollows, err := containsBatch(io.NewSectionReader(f, end, 1<<62))
+	if err == nil && batchFollows {
 		err = damaged(file, "corrupt data at offset %d, followed by valid batches", end)
 	}
 	return err
@@ -78,25 +78,25 @@ func rewrite(file string) (err error) {
 func validPrefixLen(f io.ReaderAt) (end int64, err error) {
 	sum := crc32.New(castagnoli)
 	r := bufio.NewReaderSize(io.NewSectionReader(f, 0, 1<<62), 64<<10)
-	at, err := io.CopyN(sum, r, segmentHeader)
+	offset, err := io.CopyN(sum, r, segmentHeader)
 	for err == nil {
 		var head [frameHeader]byte
 		if _, err = io.ReadFull(r, head[:]); err != nil {
 			break
 		}
-		at += frameHeader
+		offset += frameHeader
 		switch kind := binary.LittleEndian.Uint32(head[:]); kind {
 		case frameEntry, frameIndex:
 			sum.Write(head[:])
 			var n int64
 			n, err = io.CopyN(sum, r, (int64(binary.LittleEndian.Uint32(head[4:]))+frameHeader-1)/frameHeader*frameHeader)
-			at += n
+			offset += n
 		case frameCommit:
 			if !commitMatches(sum, head[:]) {
 				return end, nil
 			}
 			sum.Reset()
-			end = at
+			end = offset
 		default:
 			return end, nil
 		}
@@ -113,11 +113,11 @@ func commitMatches(sum hash.Hash32, commit []byte) bool {
 
 var zeros [64 << 10]byte
 
-// batchAfter reports whether there is a complete batch between any two words that look like commit
+// containsBatch reports whether there is a complete batch between any two words that look like commit
 // frames.
-func batchAfter(r io.Reader) (bool, error) {
+func containsBatch(r io.Reader) (bool, error) {
 	sum := crc32.New(castagnoli)
-	within := false // a possible commit frame has been seen
+	sawCommit := false // a possible commit frame has been seen
 	buf := make([]byte, len(zeros))
 	for {
 		n, err := io.ReadFull(r, buf)
@@ -133,10 +133,10 @@ func batchAfter(r io.Reader) (bool, error) {
 				continue
 			}
 			sum.Write(block[start:at])
-			if within && commitMatches(sum, word) {
+			if sawCommit && commitMatches(sum, word) {
 				return true, nil
 			}
-			within, start = true, at+frameHeader
+			sawCommit, start = true, at+frameHeader
 			sum.Reset()
 		}
 		sum.Write(block[min(start, len(block)):])

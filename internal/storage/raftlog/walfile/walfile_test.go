@@ -323,8 +323,8 @@ func TestClosedAfterAChange(t *testing.T) {
 	o.close(t)
 	o = mustOpen(t, dir, false)
 	defer o.close(t)
-	if o.meta.closed != 10 {
-		t.Errorf("closed at %d, want 10", o.meta.closed)
+	if o.meta.lastAtClose != 10 {
+		t.Errorf("closed at %d, want 10", o.meta.lastAtClose)
 	}
 }
 
@@ -411,7 +411,7 @@ func FuzzVerifyTail(f *testing.F) {
 		if err != nil || end < 0 || end > int64(len(data)) {
 			t.Fatalf("whole up to %d of %d, %v", end, len(data), err)
 		}
-		if _, err := batchAfter(io.NewSectionReader(bytes.NewReader(data), end, 1<<40)); err != nil {
+		if _, err := containsBatch(io.NewSectionReader(bytes.NewReader(data), end, 1<<40)); err != nil {
 			t.Fatal(err)
 		}
 	})
@@ -425,17 +425,17 @@ func FuzzDecodeState(f *testing.F) {
 		f.Fatal(err)
 	}
 	last := binary.BigEndian.AppendUint64(nil, 9)
-	f.Add(data, seal(keySum, data), []byte{})
-	f.Add(data, seal(keySum, data), append(last, seal(keyClosed, last)...))
+	f.Add(data, checksum(keySum, data), []byte{})
+	f.Add(data, checksum(keySum, data), append(last, checksum(keyClosed, last)...))
 	f.Fuzz(func(t *testing.T, data, sum, closed []byte) {
-		if _, _, err := decodeState(data, sum, closed); err == nil && !bytes.Equal(sum, seal(keySum, data)) {
+		if _, _, err := decodeState(data, sum, closed); err == nil && !bytes.Equal(sum, checksum(keySum, data)) {
 			t.Errorf("%q was taken with checksum %x", data, sum)
 		}
 		closed = bytes.Clone(closed[:min(8, len(closed))])
 		if len(closed) == 8 {
-			closed = append(closed, seal(keyClosed, closed)...)
+			closed = append(closed, checksum(keyClosed, closed)...)
 		}
-		state, last, err := decodeState(data, seal(keySum, data), closed)
+		state, last, err := decodeState(data, checksum(keySum, data), closed)
 		if err != nil {
 			return
 		}
@@ -446,7 +446,7 @@ func FuzzDecodeState(f *testing.F) {
 		if err != nil {
 			t.Skip() // a time that JSON cannot encode
 		}
-		again, _, err := decodeState(encoded, seal(keySum, encoded), nil)
+		again, _, err := decodeState(encoded, checksum(keySum, encoded), nil)
 		if got, _ := json.Marshal(again); err != nil || !bytes.Equal(got, encoded) {
 			t.Errorf("%s became %s, %v", encoded, got, err)
 		}
