@@ -23,6 +23,7 @@ func (m *Machine) Advanced(index uint64) <-chan struct{} { return m.applied.when
 
 func (a *appliedIndex) value() uint64 { return a.current.Load() }
 
+// advance raises the index, and wakes all waiters. It ignores a lower or equal index.
 func (a *appliedIndex) advance(to uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -43,6 +44,7 @@ var closedChan = func() chan struct{} {
 	return c
 }()
 
+// whenAdvanced implements [Machine.Advanced].
 func (a *appliedIndex) whenAdvanced(index uint64) <-chan struct{} {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -35,6 +35,7 @@ type batch struct {
 	writes  []versionedOp
 }
 
+// versionedOp is an operation with the log index at which it was applied.
 type versionedOp struct {
 	command.Op
 	version uint64
@@ -43,7 +44,7 @@ type versionedOp struct {
 // maxKeptOps is the largest capacity of batch.writes that is reused for the next batch.
 const maxKeptOps = 4096
 
-// begin returns an empty batch. Only one batch exists at a time, and it reuses the memory of the
+// newBatch returns an empty batch. Only one batch exists at a time, and it reuses the memory of the
 // previous batch.
 func (m *Machine) newBatch() *batch {
 	b := m.reusableBatch
@@ -65,7 +66,7 @@ func (m *Machine) newBatch() *batch {
 	return b
 }
 
-// entry applies one log entry to the batch. After an error the machine must stop.
+// applyEntry applies one log entry to the batch. After an error the machine must stop.
 func (b *batch) applyEntry(e Entry) (command.Result, error) {
 	if e.Index <= b.appliedBefore {
 		return command.Result{}, nil // already applied; raft is replaying the log
@@ -115,8 +116,8 @@ func (b *batch) applyEntry(e Entry) (command.Result, error) {
 }
 
 // extendHistory adds an entry to the history. The hash omits the data of entries that contain
-// member addresses or the cluster id, because a relocation rewrites those, so they can differ
-// between the logs of replicas.
+// member addresses or the cluster id, because a relocation (an offline change of all addresses)
+// rewrites those, so they can differ between the logs of replicas.
 func (b *batch) extendHistory(e Entry) {
 	data := e.Data
 	if e.Kind == Membership || command.IsAdmit(data) || command.IsLocation(data) || command.IsInit(data) {
@@ -126,7 +127,7 @@ func (b *batch) extendHistory(e Entry) {
 	b.points = append(b.points, b.history.Applied)
 }
 
-// init sets the cluster's id, unless it is already set.
+// initClusterID sets the cluster's id, unless it is already set.
 func (b *batch) initClusterID(id []byte) error {
 	stored, err := b.store.ClusterID()
 	if err != nil || stored != nil || b.clusterID != nil {
@@ -137,6 +138,8 @@ func (b *batch) initClusterID(id []byte) error {
 	return nil
 }
 
+// configure applies a new Raft configuration, and deletes the locations of the members that it
+// removes.
 func (b *batch) configure(c storage.Configuration) error {
 	members, err := b.m.config.DecodeMembers(c.Data)
 	if err != nil {
@@ -156,6 +159,7 @@ func (b *batch) configure(c storage.Configuration) error {
 	return b.changes.SetConfiguration(c)
 }
 
+// admit records that a process was admitted as the member at an address, see [Admission].
 func (b *batch) admit(address string, a Admission) {
 	b.memberUpdates = append(b.memberUpdates, func(m *membership) { m.admit(address, a) })
 	b.changes.SetAdmitted(address, a.Encode())
@@ -168,9 +172,10 @@ func (b *batch) recordLocation(address string, l command.Location) error {
 
 // applyWrite applies a write if the caller has permission, the write respects owned prefixes, and
 // all its conditions hold. Otherwise it returns the first reason for rejection. An append has the
-// implicit condition that its key does not exist.
+// implicit condition that its key does not exist. seq is the write's sequence number in its
+// session, and index is the log index.
 func (b *batch) applyWrite(w command.Write, seq, index uint64) (rejection *command.Rejection, err error) {
-	conditions := w.Conditions
+	conditions := w.Conditions // the caller's own, without the implicit conditions of appends
 	for i, op := range w.Ops {
 		if op.Kind == command.OpAppend {
 			w.Ops[i].Key = append(op.Key, command.AppendSuffix(index, seq)...)
@@ -196,6 +201,8 @@ func (b *batch) applyWrite(w command.Write, seq, index uint64) (rejection *comma
 	return nil, nil
 }
 
+// applyOp adds a put, an append or a deletion to the batch. It also updates the version cache, the
+// record of recent writes, the owned prefixes and the pending writes.
 func (b *batch) applyOp(op command.Op, version uint64) {
 	if op.Kind == command.OpAppend {
 		b.m.versions.forget(op.Key) // the key is new, and conditions rarely refer to appended keys
@@ -219,7 +226,7 @@ func (b *batch) applyOp(op command.Op, version uint64) {
 	}
 }
 
-// record adds a write to an overlay, with the value in its stored form.
+// addTo adds a write to an overlay, with the value in its stored form.
 func (w versionedOp) addTo(o *overlay.Overlay) {
 	if w.Kind == command.OpDelete {
 		o.Delete(w.Key)
@@ -242,7 +249,7 @@ func (b *batch) commit(next uint64) error {
 
 // flush writes the batch to the store, and then publishes its changes to readers and callbacks.
 func (b *batch) flush() error {
-	if b.last.Index == 0 {
+	if b.last.Index == 0 { // the batch has no entries
 		return nil
 	}
 	if !b.m.trail.Add(b.points) {

@@ -30,6 +30,8 @@ func (b *batch) checkConditions(conditions []command.Condition) (*command.Reject
 	return nil, nil
 }
 
+// holds evaluates one condition. tooOld means that a range condition fails because the record of
+// recent writes does not reach back to its version.
 func (b *batch) holds(c command.Condition) (holds, tooOld bool, err error) {
 	switch c.Kind {
 	case command.CondRange:
@@ -60,7 +62,8 @@ func (b *batch) pendingWrites() *overlay.Overlay {
 	return b.pending
 }
 
-// get returns the value and the version of a key. The version is 0 if the key does not exist.
+// get returns the value and the version of a key, including the batch's own writes. The version is
+// 0 if the key does not exist.
 func (b *batch) get(key []byte) (value []byte, version uint64, err error) {
 	pending, known, err := b.pendingWrites().Get(key)
 	switch {

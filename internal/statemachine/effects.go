@@ -24,11 +24,14 @@ type skippedWrites struct {
 	latest   *atomic.Uint64             // no entry after this index has a record
 }
 
+// loadSkippedWrites finds the records of the last HistoryLength entries in a store. latest points
+// to Machine.lastSkipped.
 func loadSkippedWrites(store *storage.Store, applied uint64, latest *atomic.Uint64) (*skippedWrites, error) {
 	e := &skippedWrites{upTo: applied, latest: latest}
 	return e, store.EachNoEffect(applied-min(applied, HistoryLength-1), func(index uint64) { e.set(index) })
 }
 
+// set notes that the entry at index has a record.
 func (e *skippedWrites) set(index uint64) {
 	e.recorded[index%HistoryLength/64] |= 1 << (index % 64)
 	e.latest.Store(max(index, e.latest.Load())) // never decrease: readers use it while a new store is loaded

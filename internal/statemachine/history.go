@@ -19,9 +19,10 @@ func (e *DivergedError) Error() string {
 // Latest returns the last point of the machine's history, which other replicas pass to Compare.
 func (m *Machine) Latest() storage.Point { return m.trail.Latest() }
 
-// Compare returns false if a point from another replica contradicts this machine's history. If the
-// machine has not reached the point yet, Compare returns true, and the machine fails with a
-// [DivergedError] if it later applies different entries. See [storage.Trail.Compare].
+// Compare reports whether a point from another replica is consistent with this machine's history;
+// false means that the replicas have diverged. If the machine has not reached the point yet,
+// Compare returns true, and the machine fails with a [DivergedError] if it later applies different
+// entries. See [storage.Trail.Compare].
 func (m *Machine) Compare(other storage.Point) bool { return m.trail.Compare(other) }
 
 // CheckSuccessor returns an error if next must not replace the machine's store. The error is a

@@ -33,6 +33,7 @@ func LevelOf(store *storage.Store, supported command.Levels) (uint64, error) {
 	return max(level.Number, 1), checkSupport(level, supported)
 }
 
+// checkSupport returns an [OutdatedError] if level is above all supported levels.
 func checkSupport(level storage.Level, supported command.Levels) error {
 	if latest := supported.Latest().Number; level.Number > latest {
 		return &OutdatedError{level.Number, level.Since, latest}

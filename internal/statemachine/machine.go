@@ -84,7 +84,7 @@ type Config struct {
 type Machine struct {
 	config      Config
 	applied     appliedIndex
-	trail       *storage.Trail
+	trail       *storage.Trail // recent points of the history, to detect divergence
 	views       viewRequests
 	membership  membership
 	times       timeTable
@@ -96,7 +96,7 @@ type Machine struct {
 	sessions    *command.Sessions
 
 	// Used only by Apply and Replace.
-	recent        *conflict.Record
+	recent        *conflict.Record // recently written keys, for range conditions
 	history       storage.History
 	skipped       *skippedWrites
 	previous      *previousValues
@@ -143,6 +143,8 @@ func (m *Machine) Replace(store *storage.Store) error {
 	return nil
 }
 
+// load reads the machine's in-memory state from a store, and makes that store the current store.
+// After an error the old store stays current.
 func (m *Machine) load(store *storage.Store) error {
 	level, err := LevelOf(store, m.config.Levels)
 	if err != nil {
@@ -224,6 +226,8 @@ func (m *Machine) Apply(entries []Entry) ([]command.Result, error) {
 	return results, nil
 }
 
+// apply applies entries, and fills in results. It commits a batch when it reaches MaxBatch, when a
+// ViewAt request is due, and after the last entry.
 func (m *Machine) apply(entries []Entry, results []command.Result) (err error) {
 	b := m.newBatch()
 	for i, e := range entries {

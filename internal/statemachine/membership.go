@@ -31,9 +31,9 @@ func (m Members) Find(address string) (Member, bool) {
 	return m.List[i], true
 }
 
-// Admission identifies the log entry that admitted a process at a member's address. A process with
-// a different incarnation, such as an earlier process with another data directory, is no longer a
-// member.
+// Admission identifies the log entry that admitted a process at a member's address. An incarnation
+// is the random id of a data directory. A process with a different incarnation, such as an earlier
+// process with another data directory, is no longer a member.
 type Admission struct {
 	Incarnation [16]byte
 	Term, Index uint64
@@ -218,7 +218,7 @@ func (m *membership) admit(address string, a Admission) {
 	m.admitted[address] = a
 }
 
-// changed adds a change. The caller holds mu.
+// addChange queues a change for OnMembership. The caller holds mu.
 func (m *membership) addChange(kind MemberChangeKind, member Member) {
 	m.changes = append(m.changes, MemberChange{kind, member})
 }

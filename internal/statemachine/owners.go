@@ -71,9 +71,9 @@ func (b *batch) changeOwner(op command.Op) {
 	b.owners.apply(op)
 }
 
-// firstRejected returns the position of the first operation that must be rejected, and whether there is
-// such an operation. An operation is rejected if its key is under an owned prefix for which the
-// write does not prove ownership, or if it would exceed maxOwners.
+// firstRejected returns the position of the first operation that must be rejected, and whether
+// there is such an operation. An operation is rejected if its key is under an owned prefix for
+// which the write does not prove ownership, or if it would exceed maxOwners.
 func (o *owners) firstRejected(ops []command.Op, conditions []command.Condition) (int, bool) {
 	count := len(o.prefixes)
 	for i, op := range ops {

@@ -26,6 +26,7 @@ type permissionTables struct {
 	next  *access.Table // the new table while it is being written to the store; otherwise nil
 }
 
+// check returns an error unless all tables in the set allow the caller the permission n.
 func (p *permissionTables) check(c access.Caller, n access.Need) error {
 	err := p.table.Check(c, n)
 	if err == nil && p.next != nil {
@@ -34,6 +35,7 @@ func (p *permissionTables) check(c access.Caller, n access.Need) error {
 	return err
 }
 
+// current returns the table that is in effect, which during a change is still the old table.
 func (p *permissions) current() *access.Table {
 	if tables := p.inUse.Load(); tables != nil {
 		return tables.table
@@ -68,6 +70,7 @@ func (p *permissions) read(c access.Caller, n access.Need, fn func() error) erro
 	return err
 }
 
+// loadPermissions reads the access control table from a store or a read view.
 func loadPermissions(store interface{ Access() ([]byte, error) }) (*access.Table, error) {
 	data, err := store.Access()
 	if err != nil {
@@ -90,8 +93,8 @@ func (m *Machine) permissionsChanged() {
 	}
 }
 
-// ReadAs is like Read, but checks that the caller has the permission n. After an error, the data
-// that fn has read must not be used.
+// ReadAs is like Read, but checks that the caller has the permission n. The empty caller is the
+// node itself, and is not checked. After an error, the data that fn has read must not be used.
 func (m *Machine) ReadAs(c access.Caller, n access.Need, fn func(*storage.Store) error) error {
 	if c == "" {
 		return m.Read(fn)
@@ -155,6 +158,7 @@ func (b *batch) checkPermissions(ops []command.Op, conditions []command.Conditio
 		return nil
 	}
 	for i, n := range access.Needs(ops, conditions) {
+		// Below the feature level that relaxed a rule, apply the stricter rule of earlier versions.
 		if b.level < command.LevelUserExtensions && keyspace.InExtensions(n.Names) ||
 			b.level < command.LevelLeases && keyspace.Leases.Covers(n.Names) {
 			n = access.Administration

@@ -28,15 +28,16 @@ type previousValues struct {
 	config *atomic.Pointer[storage.PrevValueConfig] // points to Machine.prevConfig
 	saved  *storage.PrevValueConfig                 // the configuration that was last saved
 	rows   []previousRow                            // the stored records, by ascending index
-	bytes  int
+	bytes  int                                      // total size of rows
 
 	// These fields describe the entry that is being applied.
-	changes int // number of changes so far
-	size    int
-	values  []byte
-	last    int // number of the last change in values
+	changes int    // number of changes so far
+	size    int    // bytes of previous values so far, including omitted values that were read
+	values  []byte // the encoded record so far
+	last    int    // number of the last change in values
 }
 
+// previousRow describes a stored record: its log index, and its size including previousCost.
 type previousRow struct {
 	index uint64
 	size  int
@@ -61,7 +62,7 @@ func (p *previousValues) set(prefixes [][]byte, index uint64) {
 	p.config.Store(&storage.PrevValueConfig{Prefixes: prefixes, Since: index})
 }
 
-// keeps reports whether previous values are retained for all internal keys with a prefix.
+// retainsPrefix reports whether previous values are retained for all internal keys with a prefix.
 func retainsPrefix(k *storage.PrevValueConfig, prefix []byte) bool {
 	return slices.ContainsFunc(k.Prefixes, func(p []byte) bool { return bytes.HasPrefix(prefix, p) })
 }
@@ -171,6 +172,7 @@ func (m *Machine) KeepsPrevious(prefix []byte) bool {
 // PreviousSince returns the log index after which previous values are available.
 func (m *Machine) PreviousSince() uint64 { return m.prevConfig.Load().Since }
 
+// decodePrevious decodes the record of one log entry. For the format, see previousValues.
 func decodePrevious(b []byte) (map[int]Previous, error) {
 	values := map[int]Previous{}
 	change := uint64(0)
@@ -178,7 +180,7 @@ func decodePrevious(b []byte) (map[int]Previous, error) {
 		n, width := binary.Uvarint(b)
 		if width <= 0 {
 			b = nil
-			return 1 << 62
+			return 1 << 62 // too large for a change number or a size
 		}
 		b = b[width:]
 		return n

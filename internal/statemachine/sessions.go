@@ -34,8 +34,8 @@ func (m *Machine) HasSession(id uint64) bool {
 }
 
 // CloseIdleCommands returns commands that close the sessions that have been idle since a log index,
-// least recently used first. The parameter most limits the number of commands, and keep is the
-// number of sessions that must remain. The cost does not depend on the total number of sessions.
+// least recently used first. It returns at most limit commands, and leaves at least keep sessions
+// open. The cost does not depend on the total number of sessions.
 func (m *Machine) CloseIdleCommands(index uint64, keep, limit int) (commands [][]byte) {
 	return m.sessions.CloseIdleCommands(index, keep, limit)
 }
@@ -88,8 +88,9 @@ func (b *batch) session(c *command.Command, index uint64) (s *command.Session, o
 	return s, owner
 }
 
-// hasToken reports whether a command concerns exactly one write, and carries that write's token
-// (see [command.Proof.ForWrite]).
+// hasToken reports whether a command concerns exactly one write, and carries that write's
+// single-write token, which is derived from the session's secret (see [command.Proof.ForWrite]). It
+// has nothing to do with access tokens.
 func hasToken(c *command.Command, secret command.Proof) bool {
 	single := c.Kind == command.KindResolve || c.Kind == command.KindWrite && len(c.Writes) == 1
 	return single && c.Proof.Equal(secret.ForWrite(c.Session, c.Seq))
@@ -112,7 +113,7 @@ func (b *batch) write(c *command.Command, index uint64) (command.Result, error) 
 	s, owner := b.session(c, index)
 	if s == nil {
 		r.Status = command.StatusNoSession
-		b.m.skipped.record(index, nil, &b.changes)
+		b.m.skipped.record(index, nil, &b.changes) // nil: all writes were skipped
 		return r, nil
 	}
 	defer b.m.sessions.Account(s)

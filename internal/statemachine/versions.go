@@ -32,6 +32,7 @@ func newVersionCache(limit int) *versionCache {
 	return &versionCache{limit: limit, newer: map[string]keyInfo{}}
 }
 
+// get looks up a key, and moves a hit in the older generation to the newer generation.
 func (v *versionCache) get(key []byte) (info keyInfo, known bool) {
 	if info, known = v.newer[string(key)]; known {
 		return info, true
@@ -57,7 +58,8 @@ func (v *versionCache) forget(key []byte) {
 	delete(v.older, string(key))
 }
 
-// wrote updates the cache. It must be called for every write of a key.
+// wrote updates a key if it is cached, and adds it if its value is large. It must be called for
+// every write of a key.
 func (v *versionCache) wrote(key []byte, info keyInfo) {
 	if _, known := v.newer[string(key)]; known {
 		v.newer[string(key)] = info

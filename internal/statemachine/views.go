@@ -18,12 +18,14 @@ type viewRequests struct {
 }
 
 // ViewAt requests a read view of the state at a log index. The channel receives the view when the
-// machine has reached the index, or nil if the machine is already past it. The caller must call
-// cancel, and must release a view that it has received.
+// machine has reached the index, or nil if the machine is already past it. Only Apply answers
+// requests, so a request for an index that is already applied waits for the next entry. The caller
+// must call cancel, and must release a view that it has received.
 func (m *Machine) ViewAt(index uint64) (view <-chan *storage.Snapshot, cancel func()) {
 	return m.views.add(index)
 }
 
+// add registers a request, see [Machine.ViewAt].
 func (v *viewRequests) add(index uint64) (view <-chan *storage.Snapshot, cancel func()) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -36,6 +38,7 @@ func (v *viewRequests) add(index uint64) (view <-chan *storage.Snapshot, cancel 
 	return reply, func() { v.cancel(reply) }
 }
 
+// cancel removes a request, and releases its view if the caller has not received it.
 func (v *viewRequests) cancel(reply chan *storage.Snapshot) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -50,7 +53,7 @@ func (v *viewRequests) cancel(reply chan *storage.Snapshot) {
 	}
 }
 
-// update recomputes lowest. The caller holds mu.
+// updateLowest recomputes lowest. The caller holds mu.
 func (v *viewRequests) updateLowest() {
 	lowest := uint64(0)
 	for _, index := range v.waiting {

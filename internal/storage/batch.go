@@ -111,7 +111,8 @@ func (b *Batch) SetPrevious(index uint64, data []byte) {
 // DeletePrevious deletes the record that [Batch.SetPrevious] stored for a log entry.
 func (b *Batch) DeletePrevious(index uint64) { b.b.Delete(numberedKey(prefixPrevious, index)) }
 
-// SetNoEffect records which writes of a log entry had no effect.
+// SetNoEffect records which writes of a log entry had no effect, because they were rejected or were
+// duplicates. Watches must not report such writes.
 func (b *Batch) SetNoEffect(index uint64, data []byte) {
 	b.b.Put(numberedKey(prefixNoEffect, index), data)
 }
@@ -119,6 +120,7 @@ func (b *Batch) SetNoEffect(index uint64, data []byte) {
 // DeleteNoEffect deletes the record that [Batch.SetNoEffect] stored for a log entry.
 func (b *Batch) DeleteNoEffect(index uint64) { b.b.Delete(numberedKey(prefixNoEffect, index)) }
 
+// setSystem stores a value under a system key, encoded as msgpack.
 func (b *Batch) setSystem(key []byte, value any) error {
 	data, err := msgpack.Marshal(value)
 	if err != nil {
@@ -131,7 +133,7 @@ func (b *Batch) setSystem(key []byte, value any) error {
 // DeleteEntryRecords deletes the per-entry records of previous values and of writes without effect.
 // It is for a state store whose Raft log is about to be emptied.
 func (s *Store) DeleteEntryRecords() error {
-	var b Batch // at most a million short keys
+	var b Batch // at most about a million short keys
 	for _, prefix := range [][]byte{prefixNoEffect, prefixPrevious} {
 		err := s.eachSystem(prefix, nil, func(rest, _ []byte) error {
 			b.b.Delete(slices.Concat(prefix, rest))
@@ -154,6 +156,8 @@ func (s *Store) Write(b *Batch) error { return s.writeBatch(b, nil) }
 // WriteSynced is like [Store.Write], but the batch is durable when it returns nil.
 func (s *Store) WriteSynced(b *Batch) error { return s.writeBatch(b, &opt.WriteOptions{Sync: true}) }
 
+// writeBatch writes a batch, and counts it for the throttle, the merging of level 0 and the
+// sweeping of tombstones.
 func (s *Store) writeBatch(b *Batch, wo *opt.WriteOptions) error {
 	if err := s.rlockIfOpen(); err != nil {
 		return err
@@ -168,6 +172,8 @@ func (s *Store) writeBatch(b *Batch, wo *opt.WriteOptions) error {
 	return err
 }
 
+// write passes a batch to goleveldb, unless an earlier write has failed. The caller holds s.mu for
+// reading.
 func (s *Store) write(b *Batch, wo *opt.WriteOptions) error {
 	return s.failure.write(func() error { return s.checkDamage(s.db.Write(&b.b, wo)) })
 }

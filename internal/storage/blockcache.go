@@ -41,7 +41,7 @@ func WithBlockCache(o *opt.Options, capacity int) *opt.Options {
 // growingCache is the block cache of a store with default options.
 type growingCache struct {
 	cache.Cacher
-	initial int64 // its least capacity
+	initial int64 // initial and minimum capacity, in bytes
 }
 
 // newGrowingCache makes o use a new growing cache, if o asks for one. Otherwise it returns nil.
@@ -65,6 +65,7 @@ type cacheBudget struct {
 // blockCaches is the budget of this process.
 var blockCaches = cacheBudget{limit: cacheLimit, growth: map[*growingCache]int64{}}
 
+// cacheLimit returns how many bytes the growing caches of this process may take together.
 func cacheLimit() int64 {
 	return min(maxBlockCaches, min(debug.SetMemoryLimit(-1), machineMemory())/memoryPerCache)
 }
@@ -98,6 +99,7 @@ func (b *cacheBudget) remove(c *growingCache) {
 }
 
 // divide gives each cache its initial capacity, and the same fraction of the growth that it wants.
+// The caller holds mu.
 func (b *cacheBudget) divide() {
 	var initial, wanted int64
 	for c, growth := range b.growth {

@@ -107,6 +107,8 @@ func firstSectorUnwritten(data []byte, offset int) bool {
 	return true
 }
 
+// checksumMatches verifies the CRC of the chunk in chunk[:size], which covers the type and the
+// data.
 func checksumMatches(chunk []byte, size int) bool {
 	return binary.LittleEndian.Uint32(chunk) == util.NewCRC(chunk[6:size]).Value()
 }
@@ -126,7 +128,7 @@ func hasValidPrefix(rest []byte) bool {
 }
 
 // hasZeroSector reports whether a sector of the chunk, or the chunk's part of its last sector, is
-// all zeros, which means that it was never written.
+// all zeros, which means that it was never written. offset is the chunk's position in the file.
 func hasZeroSector(chunk []byte, offset int) bool {
 	const minZeros = 16 // bytes; more zeros than a valid record ends with
 	for at := (sectorSize - offset%sectorSize) % sectorSize; at+minZeros <= len(chunk); at += sectorSize {

@@ -9,7 +9,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// CompactRange compacts a range of keys, in parts of up to maxCompaction bytes. While goleveldb
+// CompactRange compacts a range of keys, in parts of about maxCompaction bytes. While goleveldb
 // compacts a part it runs no other table compaction, so writes may stall.
 func (s *Store) CompactRange(r util.Range) error { return s.compactInParts(r, maxCompaction) }
 
@@ -41,7 +41,8 @@ type manualCompactions struct {
 	written atomic.Int64 // bytes written since the current compaction started
 }
 
-// wrote counts a write, and returns how many bytes were written during the current compaction.
+// addWritten counts a write, and returns how many bytes were written during the current compaction,
+// or 0 if no manual compaction is running.
 func (m *manualCompactions) addWritten(bytes int) int {
 	if m.running.Load() == 0 {
 		return 0
@@ -71,7 +72,7 @@ func (s *Store) compact(r util.Range) error {
 const maxCompaction = 32 << 20
 
 // endOfPart splits a range for compaction. It returns the limit of the first part, and whether more
-// parts follow. It aims at a part of between most/2 and most bytes.
+// parts follow. It aims at a part of between maxBytes/2 and maxBytes.
 func (s *Store) endOfPart(r util.Range, maxBytes int64) (limit []byte, more bool) {
 	s.compacting.RLock()
 	defer s.compacting.RUnlock()

@@ -20,7 +20,7 @@ type DamageError struct {
 func (e *DamageError) Error() string   { return fmt.Sprintf("%s: %v", e.File, e.Err) }
 func (e *DamageError) Unwrap() []error { return []error{ErrCorrupt, e.Err} }
 
-// asDamageError converts goleveldb's corruption errors to a [*DamageError]. place is the store's
+// asDamageError converts goleveldb's corruption errors to a [*DamageError]. dir is the store's
 // directory. Other errors are returned unchanged.
 func asDamageError(dir string, err error) error {
 	if err == nil || err == leveldb.ErrNotFound { // fast path
@@ -71,6 +71,7 @@ func (s *Store) checkDamage(err error) error {
 	return err
 }
 
+// filePath returns the path of a goleveldb file in dir, or dir itself if fd is zero.
 func filePath(dir string, fd storage.FileDesc) string {
 	if fd.Zero() {
 		return dir

@@ -42,11 +42,11 @@ const (
 type deletionSample struct {
 	mu       sync.Mutex
 	keys     []string // every stride-th deleted key
-	stride   int      // 0 means 1
+	stride   int      // number of deletions that each sampled key stands for; 0 means 1
 	skipped  int      // deletions since the last sampled key
-	sweeping bool
+	sweeping bool     // a sweep goroutine is running
 
-	count atomic.Uint64 // all deletions since the store was opened
+	count atomic.Uint64 // deletions since the store was opened, except of system keys
 }
 
 // recordDeletions samples the deletions of a written batch, and starts a sweep if there are enough.
@@ -61,6 +61,8 @@ func (s *Store) recordDeletions(b *leveldb.Batch) {
 	}
 }
 
+// deletionCollector implements leveldb.BatchReplay. It adds the keys that a batch deletes to the
+// sample.
 type deletionCollector deletionSample
 
 func (*deletionCollector) Put(_, _ []byte) {}
@@ -82,6 +84,7 @@ func (d *deletionCollector) Delete(key []byte) {
 	}
 }
 
+// dropEverySecond halves a sample in place.
 func dropEverySecond(keys []string) []string {
 	for i := range len(keys) / 2 {
 		keys[i] = keys[2*i]
@@ -188,8 +191,8 @@ func (s *Store) rangesToSweep() (ranges []util.Range) {
 	return ranges
 }
 
-// deletionsAtOldestSnapshot returns the store's deletion count at the time when the oldest open snapshot was
-// opened, or the current count if no snapshot is open.
+// deletionsAtOldestSnapshot returns the store's deletion count at the time when the oldest open
+// snapshot was opened, or the current count if no snapshot is open.
 func (s *Store) deletionsAtOldestSnapshot() uint64 {
 	oldest := s.deletions.count.Load()
 	s.viewsMu.Lock()

@@ -53,8 +53,8 @@ func (v *Snapshot) ChecksumEach(ctx context.Context, fn func(key, value []byte))
 	return sum, nil
 }
 
-// isPositionKey reports whether a system key describes the store's position in the log rather than its
-// content.
+// isPositionKey reports whether a system key describes the store's position in the log rather than
+// its content.
 func isPositionKey(key []byte) bool {
 	return slices.ContainsFunc([][]byte{keyMarker, keyApplied, keyConfig, keyTerms, keyHistoryHead}, func(k []byte) bool {
 		return bytes.Equal(k, key)

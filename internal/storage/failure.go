@@ -96,12 +96,13 @@ func (s *Store) OnFailure(fn func(error)) {
 	}
 }
 
-// SetMeta implements storage.Storage.
+// SetMeta implements storage.Storage. It points CURRENT at a manifest. Its error is sticky.
 func (s *crashSafeStorage) SetMeta(fd storage.FileDesc) error {
 	return s.failure.write(func() error { return s.Files.SetMeta(fd) })
 }
 
-// Create implements storage.Storage.
+// Create implements storage.Storage. It wraps the new file in a safeWriter. A new journal becomes
+// the current journal.
 func (s *crashSafeStorage) Create(fd storage.FileDesc) (w storage.Writer, err error) {
 	err = s.failure.write(func() error { w, err = s.Files.Create(fd); return err })
 	if err != nil {
@@ -120,7 +121,8 @@ func (s *crashSafeStorage) Create(fd storage.FileDesc) (w storage.Writer, err er
 	return created, nil
 }
 
-// Remove implements storage.Storage.
+// Remove implements storage.Storage. If the file is a full journal that is still open, Remove
+// closes it first, without a sync.
 func (s *crashSafeStorage) Remove(fd storage.FileDesc) error {
 	if err := s.journals.discard(fd); err != nil {
 		return err
@@ -146,7 +148,8 @@ func (w *safeWriter) Write(b []byte) (n int, err error) {
 	return n, err
 }
 
-// Sync makes the file's content and name durable.
+// Sync makes the file's content and directory entry durable. Before a journal, it syncs all earlier
+// journals, so that a crash cannot keep a later write and lose an earlier write.
 func (w *safeWriter) Sync() error {
 	if w.fd.Type == storage.TypeJournal {
 		if err := w.stor.journals.syncFull(); err != nil {
@@ -156,6 +159,7 @@ func (w *safeWriter) Sync() error {
 	return w.sync()
 }
 
+// sync syncs this file alone and, the first time, its directory.
 func (w *safeWriter) sync() error {
 	return w.stor.failure.write(func() error {
 		if err := w.Writer.Sync(); err != nil || w.dirSynced {
@@ -169,7 +173,8 @@ func (w *safeWriter) sync() error {
 	})
 }
 
-// Close implements storage.Writer.
+// Close implements storage.Writer. It syncs the current journal before closing it. A full journal
+// stays open, see journals.
 func (w *safeWriter) Close() error {
 	if w.fd.Type == storage.TypeJournal && w.stor.journals.deferClose(w) {
 		return nil // syncFull or discard closes it later

@@ -28,11 +28,12 @@ type History struct {
 const maxEnds = 256
 
 // Follow extends the history by the next applied entry, and reports whether that changed Ends.
+// stamp and data are the entry's encoded command.Stamp and its data; both go into the hash.
 func (h *History) Follow(next Position, stamp, data []byte) (changed bool) {
 	last := h.Applied
 	h.Applied = Point{next, last.Sum}
 	if last.Index == 0 {
-		h.Applied.Sum = 1
+		h.Applied.Sum = 1 // the seed of the hash; 0 would mean "unknown"
 	}
 	h.Applied.add(stamp, data)
 	if last.Term == next.Term || last.Index == 0 {
@@ -43,6 +44,8 @@ func (h *History) Follow(next Position, stamp, data []byte) (changed bool) {
 	return true
 }
 
+// add mixes the point's position and its entry's stamp and data into the running hash. An unknown
+// hash (0) stays unknown, and a known hash never becomes 0.
 func (p *Point) add(stamp, data []byte) {
 	if p.Sum == 0 {
 		return
@@ -55,7 +58,8 @@ func (p *Point) add(stamp, data []byte) {
 	p.Sum = max(p.Sum, 1)
 }
 
-// Differs reports whether two points at the same index belong to different histories.
+// Differs reports whether two points at the same index belong to different histories. If either
+// hash is unknown, it compares only the terms.
 func (p Point) Differs(other Point) bool {
 	return p.Term != other.Term || p.Sum != other.Sum && p.Sum != 0 && other.Sum != 0
 }
@@ -104,7 +108,7 @@ func (s *Store) History() (h History, err error) {
 }
 
 // SetHistory records the position of the last entry in the batch, and the history's hash and time.
-// Pass ends as true if History.Ends has changed; only then is it written.
+// It writes History.Ends only if endsChanged is set.
 func (b *Batch) SetHistory(h History, endsChanged bool) error {
 	b.b.Put(keyHistoryHead, historyHead{h.Applied.Sum, h.Time}.encode())
 	if endsChanged {

@@ -25,7 +25,8 @@ import (
 //     corrupt records and continues after them. crashSafeStorage stops recovery, across all
 //     journals, at the first record that is corrupt or missing. The manifest gives the sequence
 //     number of the first record.
-//   - goleveldb does not sync the directory in which it creates files. crashSafeStorage does.
+//   - goleveldb syncs the directory for a manifest, but not for a new journal or table.
+//     crashSafeStorage syncs it with the first sync of every new file.
 //
 // In a manifest, crashSafeStorage drops only a torn last record, and any other corruption is an
 // error. goleveldb would skip corrupt records there, and lose tables.
@@ -39,16 +40,16 @@ type crashSafeStorage struct {
 	journals  journals
 	unflushed atomic.Int64 // bytes in the current journal
 
-	// These fields track goleveldb's recovery, which reads the journals in order. next is the
-	// expected sequence number, or 0 if it is unknown. stopped is set at the first bad record.
-	nextSeq         uint64
-	seqFromManifest bool // next comes from the manifest
-	recoveryStopped bool
+	// These fields track goleveldb's recovery, which reads the journals in order.
+	nextSeq         uint64 // the next record's expected sequence number; 0 if unknown
+	seqFromManifest bool   // nextSeq comes from the manifest, not from a journal record
+	recoveryStopped bool   // a bad record was found; all later records are ignored
 	// truncated lists an error for each journal or manifest whose tail was ignored.
 	truncated []error
 }
 
-// Open implements storage.Storage.
+// Open implements storage.Storage. It checks the footer of a table. It reads a journal or a
+// manifest into memory, and returns only its intact part.
 func (s *crashSafeStorage) Open(fd storage.FileDesc) (storage.Reader, error) {
 	r, err := s.Files.Open(fd)
 	if err != nil {
@@ -97,6 +98,7 @@ func (s *crashSafeStorage) intactManifest(fd storage.FileDesc, data []byte) ([]b
 	return nil, ldberrors.NewErrCorrupted(fd, problem)
 }
 
+// recordTruncation notes that a file's tail is ignored, for [Store.TruncatedFiles].
 func (s *crashSafeStorage) recordTruncation(fd storage.FileDesc, problem error) {
 	s.truncated = append(s.truncated, &DamageError{filePath(s.path, fd), problem})
 }
@@ -114,7 +116,7 @@ func (memoryReader) Close() error { return nil }
 const batchHeader = 8 + 4
 
 // intactJournal returns a copy of a journal that stops before the first corrupt or out-of-sequence
-// record.
+// record. After such a record, all later journals are returned empty.
 func (s *crashSafeStorage) intactJournal(fd storage.FileDesc, data []byte) ([]byte, error) {
 	var intact bytes.Buffer
 	w := journal.NewWriter(&intact)

@@ -17,7 +17,7 @@ import (
 // twice.
 type journals struct {
 	mu   sync.Mutex
-	last *safeWriter
+	last *safeWriter   // the current journal
 	full []*safeWriter // closed by goleveldb, but neither synced nor removed; oldest first
 }
 
@@ -79,9 +79,9 @@ const (
 	fieldFormerJournal
 )
 
-// firstUnflushedSequence returns the first sequence number that, according to a manifest, has not been
-// flushed to a table. The first journal record must have this number. It returns 0 if the manifest
-// has no sequence number.
+// firstUnflushedSequence returns the first sequence number that, according to a manifest, has not
+// been flushed to a table. The first journal record must have this number. It returns 0 if the
+// manifest has no sequence number.
 func firstUnflushedSequence(manifest []byte) (next uint64) {
 	for r := journal.NewReader(bytes.NewReader(manifest), nil, true, true); ; {
 		from, err := r.Next()
@@ -98,8 +98,8 @@ func firstUnflushedSequence(manifest []byte) (next uint64) {
 	}
 }
 
-// lastSequenceIn returns the "last sequence number" field of a manifest record, if the record has that
-// field.
+// lastSequenceIn returns the "last sequence number" field of a manifest record, if the record has
+// that field.
 func lastSequenceIn(record []byte) (sequence uint64, found bool) {
 	number := func() uint64 {
 		n, width := binary.Uvarint(record)
@@ -109,7 +109,7 @@ func lastSequenceIn(record []byte) (sequence uint64, found bool) {
 		}
 		return n
 	}
-	skip := func() {
+	skip := func() { // skips a length-prefixed byte string
 		n := number()
 		record = record[min(n, uint64(len(record))):]
 	}

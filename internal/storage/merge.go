@@ -10,8 +10,8 @@ import (
 // Every read checks the Bloom filter of each table in level 0. goleveldb's seek compaction merges a
 // table into level 1 after a few hundred reads that checked more than one table. Under write load
 // that rewrites level 1 after every flush, which can cost far more than the reads save. So seek
-// compaction is disabled (see options). Instead, the store merges level 0 itself if enough reads
-// are expected before the next flush. A read-mostly store thus has no tables in level 0.
+// compaction is disabled (see effectiveOptions). Instead, the store merges level 0 itself if enough
+// reads are expected before the next flush. A read-mostly store thus has no tables in level 0.
 const (
 	// bytesPerRead is the compaction budget: how many bytes of tables may be compacted for each
 	// read and each table that the read checks.
@@ -39,6 +39,8 @@ func (s *Store) countRead() {
 	}
 }
 
+// maybeMergeLevel0 merges level 0 into level 1 if the reads that are expected before the next flush
+// would save more than the merge costs.
 func (s *Store) maybeMergeLevel0() {
 	written := s.readStats.written.Swap(0)
 	var stats leveldb.DBStats

@@ -54,7 +54,7 @@ func (s *oneJournal) journals() ([]storage.FileDesc, error) {
 	return fds, err
 }
 
-// Open implements storage.Storage.
+// Open implements storage.Storage. If join is set, opening any journal returns the concatenation.
 func (s *oneJournal) Open(fd storage.FileDesc) (storage.Reader, error) {
 	switch {
 	case fd.Type != storage.TypeJournal:
@@ -66,6 +66,7 @@ func (s *oneJournal) Open(fd storage.FileDesc) (storage.Reader, error) {
 	return s.Storage.Open(fd)
 }
 
+// joined concatenates the records of s.first and all later journals into one in-memory journal.
 func (s *oneJournal) joined() (storage.Reader, error) {
 	fds, err := s.journals()
 	if err != nil {

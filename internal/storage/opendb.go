@@ -23,7 +23,7 @@ func DirFiles(path string) (Files, error) {
 }
 
 // OpenDB opens a goleveldb database that is not a node's state store, with the same options and
-// crash safety as a state store. The caller closes the files after the database. place is the
+// crash safety as a state store. The caller closes the files after the database. dir is the
 // directory of the files, for corruption errors.
 func OpenDB(files Files, dir string, o *opt.Options) (*leveldb.DB, error) {
 	stor := &crashSafeStorage{Files: files, path: dir}

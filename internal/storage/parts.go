@@ -32,8 +32,8 @@ type Part struct {
 const partSize = 1 << 20
 
 // backupExcluded lists the system key prefixes that a backup omits, because only the original
-// cluster can use them: sessions, member records, and per-entry records. The latter can contain
-// deleted values.
+// cluster can use them: sessions, member records, and the per-entry records for watches (skipped
+// writes and previous values). Previous values can also contain deleted data.
 var backupExcluded = [][]byte{prefixSessions, prefixAdmitted, prefixLocations, prefixNoEffect, prefixPrevious}
 
 // Part returns the next part after the internal key after, or the first part if after is nil. It

@@ -13,7 +13,7 @@ import (
 )
 
 // OpenPlain opens a goleveldb database that another program wrote, read-only. The caller closes the
-// files after the database. place is the directory of the files, for corruption errors; see
+// files after the database. dir is the directory of the files, for corruption errors; see
 // [Damaged].
 //
 // Like goleveldb, OpenPlain ignores a torn tail of a journal. Any other corruption is an error,
@@ -27,16 +27,17 @@ func OpenPlain(files storage.Storage, dir string) (*leveldb.DB, error) {
 }
 
 // Damaged converts one of goleveldb's corruption errors to a [*DamageError] that names the file in
-// the directory place. Other errors are returned unchanged.
+// dir. Other errors are returned unchanged.
 func Damaged(dir string, err error) error { return asDamageError(dir, err) }
 
 // IsState reports whether a goleveldb database is a node's state store.
 func IsState(db *leveldb.DB) (bool, error) { return db.Has(keyApplied, nil) }
 
-// plainFiles verifies the files that goleveldb opens.
+// plainFiles is the storage for [OpenPlain]. It verifies each file that goleveldb opens.
 type plainFiles struct{ storage.Storage }
 
-// Open implements storage.Storage.
+// Open implements storage.Storage. It checks the footer of a table. It reads a journal or a
+// manifest into memory, and cuts off a torn tail.
 func (f plainFiles) Open(fd storage.FileDesc) (storage.Reader, error) {
 	r, err := f.Storage.Open(fd)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -108,7 +108,7 @@ func (s *Store) Path() string { return s.path }
 func (s *Store) Name() string { return filepath.Base(s.path) }
 
 // CheckPair validates a key and its value as stored, for a store whose applied index is applied. It
-// does not decode values that other packages encode, such as sessions.
+// does not decode values that other packages encode, such as sessions; their cases below are empty.
 func CheckPair(key, value []byte, applied uint64) error {
 	var problem error
 	switch {

@@ -39,13 +39,15 @@ type Root interface {
 // Files is the goleveldb storage of one state store.
 type Files interface {
 	storage.Storage
-	// SyncNames syncs the directory, which makes the names of its files durable.
+	// SyncNames fsyncs the store's directory, so that the directory entries of new files survive a
+	// crash.
 	SyncNames() error
 }
 
 // CurrentFile is the file in a [Root] that contains the name of the current store.
 const CurrentFile = "CURRENT"
 
+// statePrefix starts the name of every state store, see [NewStateName].
 const statePrefix = "state-"
 
 // IsStateName reports whether name is a valid name for a state store. A corrupt CURRENT file may
@@ -110,7 +112,8 @@ func openDirFiles(path string) (Files, error) {
 	return dirFiles{stor, path}, err
 }
 
-// Create implements storage.Storage.
+// Create implements storage.Storage. It waits if no file descriptor is free. It adds incremental
+// write-back to journals and tables, and buffering to tables.
 func (f dirFiles) Create(fd storage.FileDesc) (storage.Writer, error) {
 	w, err := descriptors.Await(func() (storage.Writer, error) { return f.Storage.Create(fd) })
 	if err != nil {
@@ -123,7 +126,7 @@ func (f dirFiles) Create(fd storage.FileDesc) (storage.Writer, error) {
 	return w, nil
 }
 
-// Open implements storage.Storage.
+// Open implements storage.Storage. It waits if no file descriptor is free.
 func (f dirFiles) Open(fd storage.FileDesc) (storage.Reader, error) {
 	return descriptors.Await(func() (storage.Reader, error) { return f.Storage.Open(fd) })
 }

@@ -36,7 +36,7 @@ func (s *Store) Tables() (tables []Table) {
 	return tables
 }
 
-// VerifyTables reads every block of every live table from the disk. It calls found with an error
+// VerifyTables reads every block of every live table from the disk. It calls report with an error
 // for each table that is corrupt or unreadable.
 func (s *Store) VerifyTables(ctx context.Context, report func(error)) error {
 	for _, t := range s.Tables() {
@@ -66,8 +66,8 @@ func (s *Store) verifyLive(ctx context.Context, t Table, bytesPerSecond rate.Lim
 	return s.checkDamage(asReadDamage(s.path, fd, err))
 }
 
-// verifyTable bypasses the block cache and the page cache. Either may hold a good copy of a sector
-// that is bad on the disk.
+// verifyTable checks the size and all blocks of a table file. It bypasses the block cache and the
+// page cache. Either may hold a good copy of a sector that is bad on the disk.
 func (s *Store) verifyTable(ctx context.Context, fd storage.FileDesc, t Table, bytesPerSecond rate.Limit) error {
 	file := filePath(s.path, fd)
 	datadir.DropCache(file)
@@ -87,6 +87,8 @@ func (s *Store) verifyTable(ctx context.Context, fd storage.FileDesc, t Table, b
 	return cmp.Or(r.err, asDamageError(s.path, err))
 }
 
+// verifyBlocks verifies the checksums of a table's blocks: first the filters, then the index and
+// the data, by iterating over all keys.
 func verifyBlocks(f io.ReaderAt, fd storage.FileDesc, size int64) error {
 	if err := verifyFilters(f, fd, size); err != nil {
 		return err

@@ -31,13 +31,14 @@ func (s *Store) CompactionSpace() int64 {
 	return need
 }
 
+// compactionSpace implements [Store.CompactionSpace]. The caller keeps the store open.
 func (s *Store) compactionSpace() (int64, error) {
 	var stats leveldb.DBStats
 	if err := s.db.Stats(&stats); err != nil {
 		return 0, err
 	}
-	upper := stats.LevelSizes[:min(2, len(stats.LevelSizes))].Sum()
-	lower := min(stats.LevelSizes.Sum(), (levelRatio+3)*s.tableSize)
+	upper := stats.LevelSizes[:min(2, len(stats.LevelSizes))].Sum()  // the first step
+	lower := min(stats.LevelSizes.Sum(), (levelRatio+3)*s.tableSize) // any later step
 	return max(upper, lower), nil
 }
 

@@ -37,8 +37,8 @@ import (
 // may write.
 type Store struct {
 	db        *leveldb.DB
-	path      string // the store's directory, for errors
-	truncated []error
+	path      string  // the store's directory, for errors
+	truncated []error // see TruncatedFiles
 	files     storage.Storage
 	remove    func() error // removes the files after they were closed
 
@@ -48,8 +48,8 @@ type Store struct {
 
 	free      func() (bytes int64, known bool) // free space on the store's disk
 	unflushed *atomic.Int64                    // bytes in the current journal
-	tableSize int64
-	blocks    *growingCache // nil if the block cache has a fixed size
+	tableSize int64                            // target size of a table, in bytes
+	blocks    *growingCache                    // nil if the block cache has a fixed size
 
 	onDamage *damageHook
 	failure  *failure
@@ -97,6 +97,8 @@ func OpenDir(path string, o *opt.Options) (*Store, error) {
 	return Open(dirRoot(filepath.Dir(path)), filepath.Base(path), o)
 }
 
+// openFiles opens a store on files, with crashSafeStorage in between. dir is the directory of the
+// files, for errors.
 func openFiles(files Files, dir string, o *opt.Options) (*Store, error) {
 	stor := &crashSafeStorage{Files: files, path: dir}
 	o = effectiveOptions(o)
@@ -114,6 +116,7 @@ func openFiles(files Files, dir string, o *opt.Options) (*Store, error) {
 	return s, nil
 }
 
+// openDB opens goleveldb with the effective options, after cleaning up an interrupted creation.
 func openDB(stor storage.Storage, o *opt.Options) (*leveldb.DB, error) {
 	if err := removeOrphanManifests(stor); err != nil {
 		return nil, err
@@ -121,6 +124,8 @@ func openDB(stor storage.Storage, o *opt.Options) (*leveldb.DB, error) {
 	return goleveldb.Open(stor, effectiveOptions(o))
 }
 
+// wrapDB returns a Store for an open database. Its callbacks and counters are placeholders, which
+// the caller may replace.
 func wrapDB(db *leveldb.DB, files storage.Storage) *Store {
 	s := &Store{db: db, files: files, failure: new(failure), onDamage: new(damageHook), remove: func() error { return nil }, views: map[view]struct{}{}}
 	s.free, s.unflushed = func() (int64, bool) { return 0, false }, new(atomic.Int64)
@@ -165,8 +170,9 @@ const (
 	// blockCache is four times goleveldb's default: decoding a block costs more than
 	// finding a key in it.
 	blockCache = 32 << 20
-	// block is the block size, four times goleveldb's default: moving to the next block costs as
-	// much as iterating over about twenty keys. In return, reading an uncached key costs 20% more.
+	// blockSize is the size of a table block, four times goleveldb's default: moving to the next
+	// block costs as much as iterating over about twenty keys. In return, reading an uncached key
+	// costs 20% more.
 	blockSize = 16 << 10
 	// level1Size is the maximum size of level 1. Each compaction of level 0 rewrites most of level
 	// 1, and blocks all other compactions. That is true even for ascending keys, because each table
@@ -211,8 +217,8 @@ func Defaults() *opt.Options {
 	}
 }
 
-// options returns the user's options or the defaults, overriding the settings that the store
-// depends on.
+// effectiveOptions returns the user's options or the defaults, overriding the settings that the
+// store depends on.
 func effectiveOptions(user *opt.Options) *opt.Options {
 	if user == nil {
 		user = Defaults()
@@ -322,7 +328,8 @@ func (s *Store) untrack(v view) {
 	}
 }
 
-// enter read-locks s.mu. If the store is closed, it returns leveldb.ErrClosed without the lock.
+// rlockIfOpen read-locks s.mu, which the caller must unlock. If the store is closed, it returns
+// leveldb.ErrClosed without the lock.
 func (s *Store) rlockIfOpen() error {
 	s.mu.RLock()
 	if s.closed {
@@ -345,8 +352,8 @@ func (s *Store) Get(key []byte, ro *opt.ReadOptions) ([]byte, uint64, error) {
 	return s.splitGet(s.db.Get(key, ro))
 }
 
-// Version returns the version and the size of a value, or leveldb.ErrNotFound. Unlike Get, it does not copy
-// the value.
+// Version returns the version and the size of a value, or leveldb.ErrNotFound. Unlike Get, it does
+// not copy the value, and key must not be a system key.
 func (s *Store) Version(key []byte) (version uint64, size int, err error) {
 	if err := s.rlockIfOpen(); err != nil {
 		return 0, 0, err
@@ -425,7 +432,7 @@ func (s *Store) SizeOf(ranges []util.Range) (leveldb.Sizes, error) {
 const versionSize = 8
 
 // withoutSystem clips a range so that it excludes the system keys. A nil range means all other
-// keys. Methods that take a key or a range behave as if system keys did not exist.
+// keys. The exported methods that take a range use it to hide the system keys, as Get and Has do.
 func withoutSystem(r *util.Range) *util.Range {
 	clipped := &util.Range{Start: []byte{keyspace.System + 1}}
 	if r == nil {

@@ -66,11 +66,13 @@ type chunkWriter struct {
 	packed []byte // scratch buffer
 }
 
+// write compresses content, and writes it as one chunk.
 func (c *chunkWriter) write(content []byte) error {
 	c.packed = snappy.Encode(c.packed[:cap(c.packed)], content)
 	return c.writePacked(c.packed, crc32.Checksum(c.packed, castagnoli))
 }
 
+// writePacked writes a chunk that is already compressed. sum is its CRC-32C.
 func (c *chunkWriter) writePacked(packed []byte, sum uint32) error {
 	head := binary.BigEndian.AppendUint32(nil, uint32(len(packed)))
 	if _, err := c.w.Write(binary.BigEndian.AppendUint32(head, sum)); err != nil {
@@ -80,11 +82,13 @@ func (c *chunkWriter) writePacked(packed []byte, sum uint32) error {
 	return err
 }
 
+// end writes the trailer: an empty chunk header, and the total number of pairs.
 func (c *chunkWriter) end(pairs uint64) error {
 	_, err := c.w.Write(binary.BigEndian.AppendUint64(make([]byte, streamChunkHeader), pairs))
 	return err
 }
 
+// appendBytes appends b, preceded by its length as a uvarint.
 func appendBytes(to, b []byte) []byte {
 	return append(binary.AppendUvarint(to, uint64(len(b))), b...)
 }
@@ -110,6 +114,7 @@ func Import(root Root, name string, o *opt.Options, r io.Reader, m Marker) (*Sto
 	return s, nil
 }
 
+// checkMarker returns an error unless the imported state is at the applied index that m announces.
 func (s *Store) checkMarker(m Marker) error {
 	applied, err := s.Applied()
 	if err != nil {
@@ -187,6 +192,7 @@ func (c *chunkReader) next() ([]byte, error) {
 	return c.unpack()
 }
 
+// unpack decompresses the chunk in c.packed. It rejects an implausible size before allocating.
 func (c *chunkReader) unpack() ([]byte, error) {
 	size, err := snappy.DecodedLen(c.packed.Bytes())
 	if err == nil && size > min(maxChunk, maxCompressionRatio*c.packed.Len()) {
@@ -201,9 +207,11 @@ func (c *chunkReader) unpack() ([]byte, error) {
 	return c.content, nil
 }
 
-// maxCompressionRatio is snappy's highest compression ratio: a 3-byte element encodes a copy of 64 bytes.
+// maxCompressionRatio is snappy's highest compression ratio: a 3-byte element encodes a copy of 64
+// bytes.
 const maxCompressionRatio = 22
 
+// end reads the number of pairs from the stream's trailer, and returns io.EOF on success.
 func (c *chunkReader) end() error {
 	var pairs [8]byte
 	if _, err := io.ReadFull(c.r, pairs[:]); err != nil {
@@ -240,6 +248,8 @@ func eachPair(b []byte, fn func(key, value []byte) error) (pairs uint64, err err
 	return pairs, nil
 }
 
+// cutBytes is the inverse of appendBytes: it splits a length-prefixed byte string off the start of
+// b.
 func cutBytes(b []byte) (head, tail []byte, ok bool) {
 	n, width := binary.Uvarint(b)
 	if width <= 0 || n > uint64(len(b)-width) {

@@ -14,18 +14,19 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// The system keys.
+// The system keys, which hold the state machine's own records. A prefix is followed by a member's
+// address or by a number (see numberedKey).
 var (
-	keyApplied         = systemKey("applied") // Position of the last applied entry
-	keyCluster         = systemKey("cluster") // the cluster's id
-	keyConfig          = systemKey("config")  // Configuration: the latest membership
-	keyMarker          = systemKey("marker")  // Marker: the latest snapshot
-	keyLevel           = systemKey("level")   // Level: the feature level
-	keyAccess          = systemKey("access")  // the roles and their permissions
-	keyTerms           = systemKey("terms")   // History.Ends
-	keyHistoryHead     = systemKey("reached") // History.Applied.Sum and History.Time
-	prefixSessions     = systemKey("session/")
-	prefixAdmitted     = systemKey("admitted/") // incarnations of members, by address
+	keyApplied         = systemKey("applied")   // Position of the last applied entry
+	keyCluster         = systemKey("cluster")   // the cluster's id
+	keyConfig          = systemKey("config")    // Configuration: the latest membership
+	keyMarker          = systemKey("marker")    // Marker: the latest snapshot
+	keyLevel           = systemKey("level")     // Level: the feature level
+	keyAccess          = systemKey("access")    // the roles and their permissions
+	keyTerms           = systemKey("terms")     // History.Ends
+	keyHistoryHead     = systemKey("reached")   // History.Applied.Sum and History.Time
+	prefixSessions     = systemKey("session/")  // client sessions, by id
+	prefixAdmitted     = systemKey("admitted/") // admissions (incarnations) of members, by address
 	prefixLocations    = systemKey("location/") // Locations of members, by address
 	keyRecent          = systemKey("recent")    // header of the recent-writes record, see package conflict
 	prefixRecent       = systemKey("recent/")   // the keys that a log entry has written, by index
@@ -39,6 +40,7 @@ func systemKey(name string) []byte { return append([]byte{keyspace.System}, name
 
 func sessionKey(id uint64) []byte { return numberedKey(prefixSessions, id) }
 
+// numberedKey returns prefix followed by n in big-endian order, so that such keys sort by number.
 func numberedKey(prefix []byte, n uint64) []byte {
 	return binary.BigEndian.AppendUint64(append([]byte(nil), prefix...), n)
 }
@@ -107,6 +109,7 @@ func (s *Store) ClusterID() ([]byte, error) {
 	return s.optionalSystem(keyCluster)
 }
 
+// optionalSystem returns the value of a system key, or nil if the key does not exist.
 func (s *Store) optionalSystem(key []byte) ([]byte, error) {
 	value, err := s.getSystem(key)
 	if errors.Is(err, leveldb.ErrNotFound) {
@@ -211,6 +214,7 @@ func (s *Store) eachSystem(prefix, first []byte, fn func(rest, value []byte) err
 	return s.checkDamage(it.Error())
 }
 
+// getSystem returns a copy of the value of a system key, or leveldb.ErrNotFound.
 func (s *Store) getSystem(key []byte) ([]byte, error) {
 	if err := s.rlockIfOpen(); err != nil {
 		return nil, err
@@ -267,6 +271,8 @@ func (v *Snapshot) getSystem(key []byte) ([]byte, error) {
 	return bytes.Clone(value), v.store.checkDamage(err) // see splitGet
 }
 
+// getSystem reads a system key with get, and decodes its msgpack value. A missing key yields the
+// zero value.
 func getSystem[T any](get func([]byte) ([]byte, error), key []byte) (value T, err error) {
 	data, err := get(key)
 	switch {

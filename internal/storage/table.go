@@ -19,11 +19,11 @@ import (
 // file verifies both. For the layout, see goleveldb's table package.
 const (
 	tableFooter      = 48
-	blockTrailer     = 5 // type, CRC-32C
-	maxMetaindexSize = 1 << 20
+	blockTrailer     = 5       // type, CRC-32C
+	maxMetaindexSize = 1 << 20 // bytes; a larger metaindex block counts as corrupt
 )
 
-// handle is the position of a block.
+// blockHandle is the position of a block in a table file. length excludes the trailer.
 type blockHandle struct{ offset, length uint64 }
 
 // cutHandle decodes a block handle from the start of b, and checks that the block lies within a
@@ -129,7 +129,7 @@ func verifyBlock(r io.ReaderAt, h blockHandle) error {
 	return nil
 }
 
-// readBlock returns the content of a block.
+// readBlock verifies a metaindex block, and returns its decompressed content.
 func readBlock(r io.ReaderAt, h blockHandle) ([]byte, error) {
 	if err := verifyBlock(r, h); err != nil {
 		return nil, err

@@ -50,6 +50,6 @@ func (w *tableWriter) Sync() error {
 }
 
 // Close implements storage.Writer. It discards buffered data instead of flushing it. goleveldb
-// syncs every table that it keeps (see options). It removes an unfinished table only if Close
-// succeeds, so Close must succeed on a full disk.
+// syncs every table that it keeps (see effectiveOptions). It removes an unfinished table only if
+// Close succeeds, so Close must succeed on a full disk.
 func (w *tableWriter) Close() error { return w.file.Close() }

@@ -74,15 +74,16 @@ func (t *writeThrottle) delay(tables, flushes int, isLeader bool, maxDelay time.
 	if tables < slow && flushes == 0 {
 		return 0
 	}
+	// pressure rises from 0 to 1, and lowers the rate exponentially to minWriteRate.
 	pressure := min(max(float64(tables-slow+1)/float64(max(t.stop-slow, 1)), float64(flushes)/flushesToMinRate), 1)
 	rate := minWriteRate * math.Pow(maxRateFactor, 1-pressure)
 	t.interval = min(t.interval, int(rate*throttlePause.Seconds()))
 	return min(time.Duration(float64(written)/rate*float64(time.Second)), maxDelay)
 }
 
-// Throttle sleeps if compactions are falling behind the writes, for at most longest or until ctx is
-// done. The writer calls it after its writes have become visible. leads reports whether this node
-// is the leader.
+// Throttle sleeps if compactions are falling behind the writes, for at most maxDelay or until ctx
+// is done. The writer calls it after its writes have become visible. Followers start to throttle
+// later than the leader.
 func (s *Store) Throttle(ctx context.Context, isLeader bool, maxDelay time.Duration) {
 	if s.throttle.written < s.throttle.interval {
 		return

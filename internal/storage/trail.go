@@ -68,9 +68,9 @@ func (t *Trail) Latest() Point {
 	return t.latest
 }
 
-// Compare returns false if another replica's point contradicts this history. If the point is ahead
-// of this replica, Compare returns true, and Add checks the point later, unless another point is
-// already pending.
+// Compare reports whether another replica's point is consistent with this history; false means that
+// the replicas have diverged. If the point is ahead of this replica, Compare returns true, and Add
+// checks the point later, unless another point is already pending.
 func (t *Trail) Compare(other Point) (ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -17,7 +17,7 @@ type Snapshot struct {
 
 	mu        sync.RWMutex // read-locked while snap is in use, write-locked to release it
 	snap      *leveldb.Snapshot
-	abandoned bool
+	abandoned bool   // the store has closed, and has released snap
 	deletions uint64 // the store's count of deletions when the snapshot was opened
 }
 
@@ -40,6 +40,8 @@ func (s *Store) Snapshot() (*Snapshot, error) {
 	return v, nil
 }
 
+// rlockIfOpen read-locks v.mu, which the caller must unlock. If the store has closed, it returns
+// leveldb.ErrClosed without the lock.
 func (v *Snapshot) rlockIfOpen() error {
 	v.mu.RLock()
 	if v.abandoned {
@@ -82,6 +84,7 @@ func (v *Snapshot) NewIterator(slice *util.Range, ro *opt.ReadOptions) *Iterator
 	return v.newIterator(withoutSystem(slice), ro)
 }
 
+// newIterator is like NewIterator, but does not hide the system keys.
 func (v *Snapshot) newIterator(stored *util.Range, ro *opt.ReadOptions) *Iterator {
 	// Hold the store's lock too, so that it does not close before the iterator is tracked.
 	if err := v.store.rlockIfOpen(); err != nil {
@@ -144,8 +147,8 @@ type Iterator struct {
 	// mu is held during calls of the goleveldb iterator, so that the store cannot close during a
 	// call.
 	mu        sync.Mutex
-	abandoned bool
-	released  bool
+	abandoned bool // the store has closed, and has released the goleveldb iterator
+	released  bool // Release has been called
 	releaser  util.Releaser
 }
 

@@ -33,16 +33,19 @@ func writeBack(w storage.Writer, fd storage.FileDesc) storage.Writer {
 	return w
 }
 
+// writeBackWriter is a file that starts write-back after every writeBackSize bytes, see writeBack.
 type writeBackWriter struct {
 	storage.Writer
 	file          interface{ Fd() uintptr }
 	syncFileRange func(fd int, offset, size int64, flags int) error
 
-	supported bool // cleared if sync_file_range turns out to be unsupported
-	waits     bool // wait for the previous range after submitting the next
-	notBefore time.Time
+	supported bool      // cleared if sync_file_range turns out to be unsupported
+	waits     bool      // wait for the previous range after submitting the next
+	notBefore time.Time // write-back does not start before this time
 
-	prevStart, submitted, size int64 // file offsets; the range from before to done was submitted last
+	// File offsets. The range from prevStart to submitted was the last to be submitted for
+	// write-back. size is the end of the file.
+	prevStart, submitted, size int64
 }
 
 // Write implements storage.Writer.

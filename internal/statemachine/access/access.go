@@ -50,9 +50,11 @@ func (r Right) String() string {
 type Role struct {
 	Name        string
 	Read, Write [][]byte // prefixes of user keys, sorted; an empty prefix means all keys
-	Create      [][]byte `msgpack:",omitempty"` // likewise; omitted if empty, to match earlier versions' encoding
-	Administer  bool
-	Tokens      []Token // access tokens that grant the role to clients without a certificate
+	// Create lists the prefixes under which the role may add keys, in the same form as Read and
+	// Write. It is omitted if empty, to match the encoding of earlier versions.
+	Create     [][]byte `msgpack:",omitempty"`
+	Administer bool
+	Tokens     []Token // access tokens that grant the role to clients without a certificate
 }
 
 // Token is the hash of an access token.
@@ -138,8 +140,8 @@ func (c Caller) String() string {
 // Need is the permission that an operation requires. For Read, Write and Create, it includes a
 // range of internal keys (see package keyspace).
 type Need struct {
-	Right Right
-	Names util.Range // a nil Limit means no upper bound
+	Right Right      // 0 means that any role suffices, see Any
+	Names util.Range // internal keys; a nil Limit means no upper bound
 }
 
 // Any is the Need of an operation that every role may perform.
@@ -179,7 +181,8 @@ type DeniedError struct {
 
 func (e *DeniedError) Error() string { return fmt.Sprintf("%v may not %v", e.Caller, e.Need) }
 
-// Check returns a [*DeniedError] if the caller lacks the permission n.
+// Check returns a [*DeniedError] if the caller lacks the permission n. It allows everything while
+// access control is off, see [Table.On].
 func (t *Table) Check(c Caller, n Need) error {
 	if c == "" || len(t.Roles) == 0 {
 		return nil
@@ -205,10 +208,12 @@ func (t *Table) role(name string) *Role {
 	return &t.Roles[i]
 }
 
+// find returns the position of a role, or where it would be inserted, and whether it exists.
 func (t *Table) find(name string) (int, bool) {
 	return slices.BinarySearchFunc(t.Roles, name, func(r Role, name string) int { return strings.Compare(r.Name, name) })
 }
 
+// roleOfToken returns the role that has the access token with a hexadecimal hash, or nil.
 func (t *Table) roleOfToken(hash string) *Role {
 	b, err := hex.DecodeString(hash)
 	if err != nil || len(b) != len(Token{}) {
@@ -222,11 +227,14 @@ func (t *Table) roleOfToken(hash string) *Role {
 	return nil
 }
 
-// hasToken compares in constant time, so that response times do not reveal part of a hash.
+// hasToken reports whether the role has an access token. It compares in constant time, so that
+// response times do not reveal part of a hash.
 func (r *Role) hasToken(hash Token) bool {
 	return slices.ContainsFunc(r.Tokens, func(t Token) bool { return subtle.ConstantTimeCompare(t[:], hash[:]) == 1 })
 }
 
+// allows reports whether the role grants the permission n. A range of user keys must lie within a
+// single prefix of the role.
 func (r *Role) allows(n Need) bool {
 	switch {
 	case n.Right == 0:
@@ -270,7 +278,7 @@ func (n Need) isKey() bool {
 	return len(next) == len(key)+1 && next[len(key)] == 0 && bytes.HasPrefix(next, key)
 }
 
-// covers reports whether all keys in [start, limit) have a prefix. A nil limit means no upper
+// covers reports whether all keys in [start, limit) start with prefix. A nil limit means no upper
 // bound. It does not allocate.
 func covers(prefix, start, limit []byte) bool {
 	if !bytes.HasPrefix(start, prefix) {
@@ -303,7 +311,8 @@ func usesLease(op command.Op, conditions []command.Condition) bool {
 // Needs returns the permissions that a write requires: first Write for the key of each operation,
 // then Read for the keys of each condition, because a condition's result reveals data. If the write
 // can only create a user key, both the operation and its "must not exist" condition require just
-// Create.
+// Create. Writing a lease's usage marker requires the admin permission, except as usesLease
+// describes.
 func Needs(ops []command.Op, conditions []command.Condition) []Need {
 	needs := make([]Need, 0, len(ops)+len(conditions))
 	created := createdBy(ops, conditions)

@@ -78,6 +78,7 @@ func (t *Table) Apply(changes []Change) (*Table, error) {
 	return next, nil
 }
 
+// apply applies one change in place. t must be a copy that only Apply has seen.
 func (t *Table) apply(c Change) error {
 	i, found := t.find(c.Role)
 	switch {

@@ -38,8 +38,9 @@ const (
 	KindRegister Kind = 2
 	// KindWrite applies writes under a session, each atomically.
 	KindWrite Kind = 3
-	// KindAdmit admits an incarnation of a member, for example after the member restarted with an
-	// empty disk. From this entry on, it replaces the member's previous incarnation.
+	// KindAdmit admits an incarnation of a member (the random id of its data directory), for
+	// example after the member restarted with an empty disk. From this entry on, it replaces the
+	// member's previous incarnation.
 	KindAdmit Kind = 4
 	// KindResolve returns the outcome of one of a session's writes. If the write has not arrived
 	// yet, it is canceled.
@@ -72,7 +73,7 @@ type Command struct {
 
 	Incarnation []byte // KindAdmit: 16 bytes
 
-	Location Location
+	Location Location // KindLocation
 
 	// KindLevel: the level's number, and the first version of Skiff that supports it.
 	Level uint64
@@ -207,9 +208,9 @@ const (
 type Condition struct {
 	Kind    ConditionKind
 	Key     []byte
-	Version uint64
-	Value   []byte
-	Limit   []byte
+	Version uint64 // CondVersion and CondRange
+	Value   []byte // CondValue
+	Limit   []byte // CondRange: the exclusive upper bound
 }
 
 // EncodeInit encodes the command that sets the cluster's id.
@@ -285,7 +286,8 @@ func IsAdmit(entry []byte) bool {
 	return len(entry) > 1 && entry[0] == Version && entry[1] == byte(KindAdmit)
 }
 
-// EncodeWrites assembles a write command from writes encoded by EncodeWrite.
+// EncodeWrites assembles a write command from writes encoded by EncodeWrite. For the other
+// arguments, see the fields of [Command].
 func EncodeWrites(session uint64, proof Proof, seq, low uint64, kept []Span, writes [][]byte) []byte {
 	size := 64 + 18*len(kept)
 	for _, w := range writes {
@@ -385,6 +387,7 @@ func encodeBytes(e *msgpack.Encoder, b []byte) error {
 	return e.EncodeBytes(b)
 }
 
+// encode returns a log entry: the version byte, the kind, and whatever body encodes.
 func encode(k Kind, body func(*msgpack.Encoder) error) []byte {
 	var buf bytes.Buffer
 	buf.WriteByte(Version)

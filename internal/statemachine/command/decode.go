@@ -53,7 +53,7 @@ func newDecoder(b []byte) *decoder {
 	return d
 }
 
-// left returns the number of unread bytes. msgpack does not buffer a bytes.Reader.
+// remaining returns the number of unread bytes. msgpack does not buffer a bytes.Reader.
 func (d *decoder) remaining() int { return d.src.Len() }
 
 // end releases the decoder, and returns the first error. Unread input is an error too.
@@ -71,12 +71,14 @@ func (d *decoder) release() {
 	d.mp = nil
 }
 
+// fail records an [ErrMalformed], unless there is an earlier error.
 func (d *decoder) fail(format string, args ...any) {
 	if d.err == nil {
 		d.err = fmt.Errorf("%w: %s", ErrMalformed, fmt.Sprintf(format, args...))
 	}
 }
 
+// unknown records an [ErrUnknown], unless there is an earlier error.
 func (d *decoder) unknown(what string, number uint8) {
 	if d.err == nil {
 		d.err = fmt.Errorf("%w: %s %d", ErrUnknown, what, number)
@@ -243,6 +245,7 @@ func (d *decoder) key() []byte {
 	return key
 }
 
+// bytes reads a byte string. The result aliases the input, and has no spare capacity.
 func (d *decoder) bytes() []byte {
 	if d.err != nil {
 		return nil
@@ -268,7 +271,7 @@ func (d *decoder) proof() (p Proof) {
 	return p
 }
 
-// next reports whether the next element is the given single byte, and skips it if so.
+// skipIf reports whether the next element is the given single byte, and skips it if so.
 func (d *decoder) skipIf(element byte) bool {
 	if d.err != nil {
 		return false

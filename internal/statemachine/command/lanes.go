@@ -48,8 +48,8 @@ func LargeCost(cmd []byte) (cost int) {
 	}
 	d.uint() // session
 	d.proof()
-	d.uint() // sequence number
-	d.spansBelow(d.uint())
+	d.uint()               // sequence number
+	d.spansBelow(d.uint()) // low-water mark and kept spans
 	large := false
 	for left := d.arrayLen(); left > 0 && d.err == nil; left-- {
 		c := d.cost(left == 1)

@@ -40,7 +40,8 @@ var SupportedLevels = Levels{
 const LevelHashes = 2
 
 // LevelUserExtensions is the first level at which a key in an extension named user/… requires only
-// the permissions for the user key that is spelled the same, and not the admin permission.
+// the permissions for the user key with the same bytes, and not the admin permission. See
+// keyspace.UserExtension.
 const LevelUserExtensions = 3
 
 // LevelLeases is the first level at which every leader expires leases, and at which attaching a key

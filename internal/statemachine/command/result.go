@@ -53,7 +53,7 @@ type Outcome struct {
 	Span
 	Status Status
 	// Index is the log index at which the writes were applied, and thus the version of the keys
-	// that they wrote. It is 0 for canceled writes.
+	// that they wrote. It is 0 for canceled and forgotten writes.
 	Index uint64
 	// Rejected lists the rejected writes, by ascending sequence number.
 	Rejected []Rejection
@@ -77,8 +77,9 @@ func (r Rejection) Missing() (missing int, denied bool) {
 	return int(math.MaxUint32 - r.Condition), r.Condition > math.MaxUint32/2
 }
 
-// ReadOnly returns the Rejection for a write to a key under an owned prefix. op is the position of
-// the first such operation.
+// ReadOnly returns the Rejection for a write to a key under a prefix that another writer owns, or
+// for a write that would create too many owned prefixes. op is the position of the first such
+// operation.
 func ReadOnly(op int) *Rejection { return &Rejection{Condition: math.MaxUint32/2 - uint32(op)} }
 
 // Owned reports whether r was created by [ReadOnly], and if so returns ReadOnly's argument.
@@ -168,6 +169,7 @@ func (r Rejection) reason() uint64 {
 	return reason
 }
 
+// outcomes is the inverse of encodeOutcomes.
 func (d *decoder) outcomes(last uint64) (outcomes []Outcome) {
 	var prevEnd uint64
 	n := d.arrayLen()
@@ -180,6 +182,7 @@ func (d *decoder) outcomes(last uint64) (outcomes []Outcome) {
 	return outcomes
 }
 
+// rejections reads the rejections of an outcome. They must be ascending, and lie within span.
 func (d *decoder) rejections(span Span) (rejected []Rejection) {
 	n := d.arrayLen()
 	for i := 0; i < n && d.err == nil; i++ {
@@ -194,7 +197,7 @@ func (d *decoder) rejections(span Span) (rejected []Rejection) {
 	return rejected
 }
 
-// span reads a span whose first number is encoded relative to before. It rejects an empty span.
+// span reads a span whose first number is encoded relative to prevEnd. It rejects an empty span.
 func (d *decoder) span(prevEnd uint64) Span {
 	s := Span{First: prevEnd + d.uintUpTo(math.MaxUint64-prevEnd)}
 	s.Count = d.uintUpTo(math.MaxUint64 - s.First)

@@ -47,8 +47,8 @@ type Session struct {
 
 	// These fields belong to the [Sessions] table that contains this session.
 	id           uint64
-	older, newer *Session
-	accounted    int
+	older, newer *Session // neighbors in the LRU list
+	accounted    int      // the weight that is included in Sessions.weight
 }
 
 // Lookup returns the outcome of the longest prefix of span whose writes share one outcome. If seen
@@ -80,6 +80,8 @@ func (s *Session) retained() []Span {
 	return append(slices.Clone(s.kept), Span{First: s.low, Count: math.MaxUint64 - s.low})
 }
 
+// compare orders the span relative to seq, for binary search. It returns 0 if the span contains
+// seq.
 func (s Span) compare(seq uint64) int {
 	switch {
 	case s.End() <= seq:
@@ -100,8 +102,8 @@ func (s *Session) Record(o Outcome) {
 	s.trim(MaxRemembered)
 }
 
-// join merges the outcomes at i and i+1 if they are adjacent and both canceled. So canceling all
-// writes of a command, one at a time, leaves a single outcome.
+// mergeCanceled merges the outcomes at i and i+1 if they are adjacent and both canceled. So
+// canceling all writes of a command, one at a time, leaves a single outcome.
 func (s *Session) mergeCanceled(i int) {
 	if i < 0 || i+1 >= len(s.outcomes) {
 		return
@@ -131,7 +133,7 @@ func (s *Session) Advance(low uint64, kept []Span) {
 	s.trim(MaxRemembered)
 }
 
-// restrict drops the outcomes that are outside the retained sequence numbers.
+// dropUnretained drops the outcomes that are outside the retained sequence numbers.
 func (s *Session) dropUnretained() {
 	retained := s.retained()
 	var outcomes []Outcome
@@ -173,7 +175,7 @@ func (s *Session) trim(maxWeight int) {
 
 func (o Outcome) weight() int { return max(1, len(o.Rejected)) }
 
-// within returns the parts of s that are in spans, which are ascending.
+// intersect returns the parts of s that are in spans, which are ascending.
 func (s Span) intersect(spans []Span) (parts []Span) {
 	for _, other := range spans {
 		first, end := max(s.First, other.First), min(s.End(), other.End())
@@ -207,6 +209,7 @@ func DecodeSession(b []byte) (*Session, error) {
 	return s, d.end()
 }
 
+// encodeSpans encodes ascending spans. Each First is relative to the end of the previous span.
 func encodeSpans(e *msgpack.Encoder, spans []Span) {
 	must(e.EncodeArrayLen(len(spans)))
 	var prevEnd uint64
@@ -217,6 +220,7 @@ func encodeSpans(e *msgpack.Encoder, spans []Span) {
 	}
 }
 
+// spansBelow is the inverse of encodeSpans. It accepts at most MaxKept spans, all below low.
 func (d *decoder) spansBelow(low uint64) (spans []Span) {
 	var prevEnd uint64
 	n := d.arrayLen()

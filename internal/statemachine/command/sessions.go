@@ -6,9 +6,10 @@ import (
 	"sync"
 )
 
-// MaxAllRemembered limits the total weight of all sessions, as MaxRemembered does for one session.
-// Above the limit, each session that changes is trimmed to an equal share. So the total never
-// exceeds twice the limit.
+// MaxAllRemembered is a soft limit on the total weight of all sessions; see MaxRemembered for the
+// weight. Above the limit, each session that changes is trimmed to an equal share. Idle sessions
+// keep the larger shares that they got when there were fewer sessions, so the total can reach
+// several times the limit.
 const MaxAllRemembered = 1 << 19
 
 // Sessions is the state machine's session table, kept in least-recently-used order. The cost of an
@@ -90,8 +91,8 @@ func (t *Sessions) Oldest() (id, lastIndex uint64, ok bool) {
 }
 
 // CloseIdleCommands returns commands that close the sessions that have been idle since a log index,
-// least recently used first. The parameter most limits the number of commands, and keep is the
-// number of sessions that must remain.
+// least recently used first. It returns at most limit commands, and leaves at least keep sessions
+// open.
 func (t *Sessions) CloseIdleCommands(index uint64, keep, limit int) (commands [][]byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -112,12 +113,14 @@ func (t *Sessions) Account(s *Session) {
 	}
 }
 
+// updateWeight brings the table's total up to date with the session's current weight.
 func (t *Sessions) updateWeight(s *Session) {
 	weight := s.weight()
 	t.weight += weight - s.accounted
 	s.accounted = weight
 }
 
+// linkNewest inserts a session at the most recently used end of the list.
 func (t *Sessions) linkNewest(s *Session) {
 	last := t.sentinel.older
 	last.newer, s.older, s.newer, t.sentinel.older = s, last, &t.sentinel, s

@@ -31,7 +31,7 @@ const MaxIdleEntries = 1 << 20
 // query, and stops after MaxIdleEntries entries without a query. While it is off, writes have no
 // overhead. It is not safe for concurrent use.
 type Record struct {
-	maxKeys int
+	maxKeys int // MaxKeys, except in tests
 	head
 	older, newer generation
 
@@ -41,6 +41,7 @@ type Record struct {
 	dropped   []uint64 // saved entries that the next Save deletes
 }
 
+// head is the header of a record. It is stored as three big-endian numbers.
 type head struct {
 	horizon   uint64 // all writes after this log index are recorded
 	olderEnd  uint64 // the last log entry of the older generation
@@ -54,6 +55,7 @@ type generation struct {
 	latest      *node // the keys with their latest versions
 }
 
+// entry lists the distinct keys that one log entry has written, and their total size.
 type entry struct {
 	index uint64
 	keys  []string
@@ -131,7 +133,7 @@ func (h head) encode() (data []byte) {
 // Write records that the log entry at index writes key. The index must not decrease from one call
 // to the next.
 func (r *Record) Write(key []byte, index uint64) {
-	if r.lastQuery == 0 {
+	if r.lastQuery == 0 { // recording is off
 		return
 	}
 	if index-r.lastQuery > MaxIdleEntries {
@@ -144,6 +146,7 @@ func (r *Record) Write(key []byte, index uint64) {
 	}
 	g := &r.newer
 	if last := len(g.entries) - 1; (g.keys >= r.maxKeys || g.bytes >= MaxBytes) && g.entries[last].index != index {
+		// The newer generation is full, and this is a new log entry: rotate the generations.
 		r.drop(&r.older)
 		r.horizon, r.olderEnd = r.olderEnd, g.entries[last].index
 		r.older, r.newer = r.newer, generation{}
@@ -160,6 +163,7 @@ func (r *Record) restart(index uint64) {
 	r.horizon, r.olderEnd = index, index
 }
 
+// drop empties a generation, and queues its saved entries for deletion from the store.
 func (r *Record) drop(g *generation) {
 	for _, e := range g.entries {
 		if e.index <= r.saved {
@@ -200,7 +204,7 @@ const (
 // Since reports whether any key in [start, limit) was written after version. index is the log entry
 // that makes the query. Its own earlier writes count too.
 func (r *Record) Since(version uint64, start, limit []byte, index uint64) Answer {
-	if r.lastQuery == 0 {
+	if r.lastQuery == 0 { // recording is off; start it
 		r.restart(index)
 	}
 	r.lastQuery = index

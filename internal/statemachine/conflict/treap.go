@@ -16,6 +16,7 @@ type node struct {
 	left, right *node
 }
 
+// update recomputes newest from the node's version and its children.
 func (n *node) update() {
 	n.newest = n.version
 	for _, child := range []*node{n.left, n.right} {

@@ -103,13 +103,14 @@ func (c *child) seekBefore(key []byte) {
 // of the last move.
 type mergeIterator struct {
 	util.BasicReleaser
-	base, over child
+	base, over child // the database's iterator, and the overlay's
 	pos        position
-	backward   bool
+	backward   bool // the direction of the last move
 	key, value []byte
 	err        error
 }
 
+// usable reports whether the iterator may move: it has neither failed nor been released.
 func (m *mergeIterator) usable() bool {
 	if m.Released() {
 		m.err = leveldb.ErrIterReleased
@@ -122,7 +123,7 @@ func (m *mergeIterator) First() bool {
 		return false
 	}
 	m.base.ok, m.over.ok = m.base.First(), m.over.First()
-	return m.findVisible(false)
+	return m.findVisible(false /* backward */)
 }
 
 func (m *mergeIterator) Last() bool {
@@ -130,7 +131,7 @@ func (m *mergeIterator) Last() bool {
 		return false
 	}
 	m.base.ok, m.over.ok = m.base.Last(), m.over.Last()
-	return m.findVisible(true)
+	return m.findVisible(true /* backward */)
 }
 
 func (m *mergeIterator) Seek(key []byte) bool {
@@ -138,7 +139,7 @@ func (m *mergeIterator) Seek(key []byte) bool {
 		return false
 	}
 	m.base.ok, m.over.ok = m.base.Seek(key), m.over.Seek(key)
-	return m.findVisible(false)
+	return m.findVisible(false /* backward */)
 }
 
 func (m *mergeIterator) Next() bool {
@@ -157,7 +158,7 @@ func (m *mergeIterator) Next() bool {
 			c.ok = c.Next()
 		}
 	}
-	return m.findVisible(false)
+	return m.findVisible(false /* backward */)
 }
 
 func (m *mergeIterator) Prev() bool {
@@ -171,14 +172,14 @@ func (m *mergeIterator) Prev() bool {
 	case !m.backward:
 		m.base.seekBefore(m.key)
 		m.over.seekBefore(m.key)
-		return m.findVisible(true)
+		return m.findVisible(true /* backward */)
 	}
 	for _, c := range []*child{&m.base, &m.over} {
 		if c.isAt(m.key) {
 			c.ok = c.Prev()
 		}
 	}
-	return m.findVisible(true)
+	return m.findVisible(true /* backward */)
 }
 
 // findVisible moves to the nearest key that is not deleted, starting from the children's positions.
@@ -216,6 +217,7 @@ func (m *mergeIterator) overIsNearest() bool {
 	return c <= 0
 }
 
+// skipDeleted moves past the deletion that the overlay is on, and past the same key in base.
 func (m *mergeIterator) skipDeleted() {
 	move := iterator.Iterator.Next
 	if m.backward {
@@ -232,6 +234,8 @@ func (m *mergeIterator) setCurrent(key, value []byte) bool {
 	return true
 }
 
+// end records that no key is left in the current direction, takes over base's error, and returns
+// false.
 func (m *mergeIterator) end() bool {
 	m.err = m.base.Error()
 	m.value = nil

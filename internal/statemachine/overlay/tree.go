@@ -64,7 +64,7 @@ func (n *node) split() *node {
 	return r
 }
 
-// at returns the node with a key, or nil.
+// find returns the node with a key, or nil.
 func (n *node) find(key []byte) *node {
 	for n != nil {
 		switch c := bytes.Compare(key, n.key); {
@@ -79,7 +79,8 @@ func (n *node) find(key []byte) *node {
 	return nil
 }
 
-// from returns the first node whose key is greater than key, or equal to it if including is set.
+// firstFrom returns the first node whose key is greater than key, or equal to it if inclusive is
+// set.
 func (n *node) firstFrom(key []byte, inclusive bool) (found *node) {
 	for n != nil {
 		if c := bytes.Compare(n.key, key); c > 0 || c == 0 && inclusive {
@@ -91,7 +92,7 @@ func (n *node) firstFrom(key []byte, inclusive bool) (found *node) {
 	return found
 }
 
-// before returns the last node before a key.
+// lastBefore returns the last node whose key is less than key, or nil.
 func (n *node) lastBefore(key []byte) (found *node) {
 	for n != nil {
 		if bytes.Compare(n.key, key) < 0 {
@@ -119,7 +120,8 @@ func (n *node) each(fn func(*node)) {
 	}
 }
 
-// treeIterator iterates over the part of a tree that is in slice. Next and Prev need a valid position.
+// treeIterator iterates over the part of a tree that is in slice. Next and Prev need a valid
+// position.
 type treeIterator struct {
 	util.BasicReleaser
 	root    *node
@@ -145,7 +147,9 @@ func (it *treeIterator) moveTo(n *node) bool {
 	return it.current != nil
 }
 
-func (it *treeIterator) First() bool { return it.moveTo(it.root.firstFrom(it.slice.Start, true)) }
+func (it *treeIterator) First() bool {
+	return it.moveTo(it.root.firstFrom(it.slice.Start, true /* inclusive */))
+}
 
 func (it *treeIterator) Last() bool {
 	if it.slice.Limit == nil {
@@ -158,10 +162,12 @@ func (it *treeIterator) Seek(key []byte) bool {
 	if bytes.Compare(key, it.slice.Start) < 0 {
 		key = it.slice.Start
 	}
-	return it.moveTo(it.root.firstFrom(key, true))
+	return it.moveTo(it.root.firstFrom(key, true /* inclusive */))
 }
 
-func (it *treeIterator) Next() bool { return it.moveTo(it.root.firstFrom(it.current.key, false)) }
+func (it *treeIterator) Next() bool {
+	return it.moveTo(it.root.firstFrom(it.current.key, false /* inclusive */))
+}
 func (it *treeIterator) Prev() bool { return it.moveTo(it.root.lastBefore(it.current.key)) }
 
 func (it *treeIterator) Valid() bool   { return it.current != nil }

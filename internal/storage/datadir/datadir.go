@@ -5,8 +5,8 @@
 //	raft/       the raft log, term and vote
 //	state/      the database
 //
-// This package only reads and writes LOCK and skiff.json. [Dir.Path] returns the paths of the
-// others.
+// Of these, this package reads and writes only LOCK and skiff.json. [Dir.Path] returns the paths of
+// the others. The package also has helpers for durable writes, file ownership and free space.
 package datadir
 
 import (
@@ -94,6 +94,7 @@ func (d *Dir) Update(change func(*Identity)) error {
 }
 
 // change applies a function to the identity, and rewrites skiff.json if the identity has changed.
+// what names the change in errors.
 func (d *Dir) change(what string, change func(*Identity) error) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -197,7 +198,7 @@ func (d *Dir) write(id Identity) error {
 	return WriteFileAtomic(d.Path(identityName), data)
 }
 
-// acquire locks the directory, and writes this process's pid and address into LOCK. The file is
+// lockDir locks the directory, and writes this process's pid and address into LOCK. The file is
 // never removed: another process could be about to lock the removed file.
 func lockDir(dir, address string) (*flock.Flock, error) {
 	file := filepath.Join(dir, lockName)

@@ -197,6 +197,7 @@ func (id *Identity) SetClusterID(dir, cluster string) error {
 	return nil
 }
 
+// encode returns the content of skiff.json: the identity in an envelope with its checksum.
 func encode(id Identity) ([]byte, error) {
 	raw, err := json.Marshal(id)
 	if err != nil {

@@ -9,10 +9,11 @@ import (
 	"syscall"
 )
 
-// KeepOwner changes the owner of all root-owned files below dir to the owner of dir. Call it
-// wherever root may have created files: an operator repairs a directory with sudo, and the service
-// must be able to open it afterwards. It does nothing unless the process runs as root. Errors are
-// ignored; the service will report any file that it cannot open.
+// KeepOwner changes the owner of root-owned files below dir to the owner of dir. It skips files
+// with several hard links, and the file system's own entries, such as lost+found. Call it wherever
+// root may have created files: an operator repairs a directory with sudo, and the service must be
+// able to open it afterwards. It does nothing unless the process runs as root. Errors are ignored;
+// the service will report any file that it cannot open.
 func KeepOwner(dir string) {
 	info, err := os.Stat(dir)
 	if err != nil || !needsChown(info) {
@@ -41,7 +42,7 @@ func KeepOwner(dir string) {
 	})
 }
 
-// GiveTo changes the owner of a new file or directory to the owner of the file of, if this process
+// GiveTo changes the owner of a new file or directory to the owner of reference, if this process
 // runs as root.
 func GiveTo(path string, reference fs.FileInfo) {
 	if needsChown(reference) {

@@ -31,7 +31,7 @@ func CheckContinuity(store *storage.Store, log *raftlog.Log) error {
 			return errs.Corruptf("the state is at log index %d of term %d, and the log does not have that entry", applied.Index, applied.Term)
 		}
 	}
-	return log.ReconcileSnapshot(raftlog.Position(marker.Position), false)
+	return log.ReconcileSnapshot(raftlog.Position(marker.Position), false /* raftRunning */)
 }
 
 // Reached returns the last log position that a store covers: its applied position or its snapshot

@@ -32,7 +32,7 @@ func (v Dir) Raft() (*raftlog.Stores, error) {
 	return raftlog.OpenDir(v.Path("raft"), raftlog.Kind(v.Identity().LogStore))
 }
 
-// SyncNames implements Volume.
+// SyncNames implements Volume. It fsyncs the data directory and its two subdirectories.
 func (v Dir) SyncNames() error {
 	for _, d := range []string{v.Path(), v.Path("raft"), v.Path("state")} {
 		if err := datadir.SyncDir(d); err != nil {

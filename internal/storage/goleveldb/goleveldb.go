@@ -1,5 +1,5 @@
 // Package goleveldb opens goleveldb databases with options that avoid two upstream bugs, see
-// docs/internals/upstream.md. No other package in this module opens a goleveldb database directly.
+// docs/internals/upstream.md. Skiff itself opens every goleveldb database through this package.
 //
 // The functions have the same signatures as goleveldb's. They do not modify the caller's options,
 // which may be nil.
@@ -33,7 +33,7 @@ func RecoverFile(path string, o *opt.Options) (*leveldb.DB, error) {
 	return leveldb.RecoverFile(path, withWorkarounds(o))
 }
 
-// safe returns a copy of the options with the workarounds.
+// withWorkarounds returns a copy of the options that avoids both bugs.
 func withWorkarounds(user *opt.Options) *opt.Options {
 	var o opt.Options
 	if user != nil {

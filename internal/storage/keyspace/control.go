@@ -9,11 +9,12 @@ const (
 
 // ControlRecords lists the prefixes of small records that may still be written when the disks are
 // full. That keeps leases and locks working, and lets operators stop whatever is filling the disks.
-// The first matching prefix applies. A link's per-key records and conflicts grow with the data, and
-// must never be listed here.
+// Each prefix has its own budget (see package diskspace), and a key is charged to the first prefix
+// that matches. A link's per-key records and conflicts grow with the data, and must never be listed
+// here.
 var ControlRecords = []Space{
 	Leases + leaseRecord, Leases + leaseUsed, Leases + leaseAttached, Leases,
 	Extension(LockExtension), Extension(OnceExtension), Extension(PlacementExtension),
-	Owners, Extension("mirror"), Extension("mirrors"),
-	Extension("link") + "partner/", Extension("link") + "status/",
+	Owners, Extension("mirror"), Extension("mirrors"), // the records of package mirror
+	Extension("link") + "partner/", Extension("link") + "status/", // package link's partners and their status
 }

@@ -2,9 +2,10 @@
 // one for each extension.
 //
 // Only the public API sees keys as callers pass them. Commands, conditions, read sets and the state
-// store use internal keys, which identifiers call "names". An internal key is the prefix of a key
-// space followed by the caller's key; for example, the user key "a" is stored as "\x01a". So all
-// keys take the same code path, and a range within one key space never contains keys of another.
+// store use internal keys, which identifiers such as [Space.Name] call "names". An internal key is
+// the prefix of a key space followed by the caller's key; for example, the user key "a" is stored
+// as "\x01a". So all keys take the same code path, and a range within one key space never contains
+// keys of another.
 package keyspace
 
 import (
@@ -18,7 +19,7 @@ import (
 )
 
 // System is the first byte of the system keys, which hold the state machine's own records. No
-// caller's key maps to a system key, and only the state machine reads or writes them.
+// caller's key maps to a system key, and no command may refer to one.
 const System = 0x00
 
 // IsSystem reports whether an internal key is a system key or empty. No caller's key maps to
@@ -43,8 +44,8 @@ func Extension(name string) Space {
 	return Space(append(prefix, name...))
 }
 
-// UserExtension is the name prefix of extensions whose keys require the same permissions as the
-// user keys that are spelled the same.
+// UserExtension is the name prefix of extensions that need no admin permission. Access to key k in
+// such an extension is checked against the permissions for the user key k.
 const UserExtension = "user/"
 
 // AsUsers maps a range within a user extension (see [UserExtension]) to the range of user keys that
@@ -84,7 +85,7 @@ func (s Space) Name(key []byte) []byte {
 // AppendName appends the internal key for key to buf.
 func (s Space) AppendName(buf, key []byte) []byte { return append(append(buf, s...), key...) }
 
-// Key strips the space's prefix from an internal key. The result aliases name.
+// Key strips the space's prefix from an internal key. The result aliases internalKey.
 func (s Space) Key(internalKey []byte) []byte { return internalKey[len(s):] }
 
 // Has reports whether an internal key is in the space.
@@ -114,8 +115,8 @@ func (s Space) Range(r *util.Range) *util.Range {
 	return internal
 }
 
-// Iterator wraps an iterator over internal keys, and strips the space's prefix from them. names
-// must be limited to a range within the space. Releasing the result releases names.
+// Iterator wraps an iterator over internal keys, and strips the space's prefix from them. The
+// wrapped iterator must be limited to a range within the space, and is released with the result.
 func (s Space) Iterator(internal iterator.Iterator) *Iterator {
 	return &Iterator{Iterator: internal, space: s}
 }

@@ -12,9 +12,9 @@ import (
 var Leases = Extension("skiff/leases")
 
 const (
-	leaseRecord   = "a" // followed by an id
-	leaseUsed     = "u" // followed by an id
-	leaseAttached = "n" // followed by an id and an internal key
+	leaseRecord   = "a" // a lease's record; followed by the lease's id
+	leaseUsed     = "u" // its usage marker; followed by the id
+	leaseAttached = "n" // an attachment; followed by the id and an internal key
 	leaseIDLen    = 8
 )
 
@@ -49,7 +49,7 @@ func AllLeases(after uint64) *util.Range {
 	return &util.Range{Start: append(Lease(after), 0), Limit: util.BytesPrefix(Leases.Name([]byte(leaseRecord))).Limit}
 }
 
-// Attachment returns the internal key of the record that attaches the internal key name to a lease.
+// Attachment returns the internal key of the record that attaches a key to a lease.
 func Attachment(id uint64, internalKey []byte) []byte {
 	return append(binary.BigEndian.AppendUint64(Leases.Name([]byte(leaseAttached)), id), internalKey...)
 }

@@ -31,10 +31,10 @@ type basedLog struct {
 	stale bool
 }
 
-// ReconcileSnapshot removes log entries that conflict with a snapshot at a position, and makes the
-// snapshot the base. Call it before raft starts, or, with running set, while raft waits for the
-// snapshot to be installed. Once it has returned nil, the installation must not fail, because the
-// log relies on the snapshot.
+// ReconcileSnapshot removes log entries that conflict with a snapshot, given the position of its
+// last entry, and makes the snapshot the base. Call it before raft starts, or, with raftRunning
+// set, while raft waits for the snapshot to be installed. Once it has returned nil, the
+// installation must not fail, because the log relies on the snapshot.
 func (l *basedLog) ReconcileSnapshot(snapshot Position, raftRunning bool) error {
 	first, err := l.FirstIndex()
 	if err != nil {

@@ -75,7 +75,7 @@ func (b *boltStore) FirstIndex() (uint64, error) { return b.indexAt((*bbolt.Curs
 // LastIndex implements raft.LogStore.
 func (b *boltStore) LastIndex() (uint64, error) { return b.indexAt((*bbolt.Cursor).Last) }
 
-// end returns the index at one end of the log, 0 if the log is empty.
+// indexAt returns the index of the entry that move puts a cursor on, or 0 if the log is empty.
 func (b *boltStore) indexAt(move func(*bbolt.Cursor) (key, value []byte)) (index uint64, err error) {
 	err = b.view(bucketLogs, func(logs *bbolt.Bucket) error {
 		if key, _ := move(logs.Cursor()); key != nil {

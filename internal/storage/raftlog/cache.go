@@ -6,7 +6,8 @@ import "github.com/hashicorp/raft"
 // followers does not read the log store.
 const cacheSize = 128
 
-// withCacheAndChecksums wraps the log store with checksums and a cache, unless the store is in memory.
+// withCacheAndChecksums wraps the log store with checksums and a cache, unless the store is in
+// memory.
 func withCacheAndChecksums(s *Stores) (raft.LogStore, error) {
 	if s.InMemory {
 		return s.Log, nil

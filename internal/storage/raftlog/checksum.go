@@ -16,8 +16,8 @@ import (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// checksumSize is the size of the checksum that is appended to an entry's Extensions, or to a value in
-// the stable store.
+// checksumSize is the size of the checksum that is appended to an entry's Extensions, or to a value
+// in the stable store.
 const checksumSize = 4
 
 // checkedLog adds a checksum to each entry when it is stored, and verifies it when the entry is
@@ -37,6 +37,8 @@ func (c checkedLog) FirstIndex() (uint64, error) { return c.readIndex(c.LogStore
 // LastIndex implements raft.LogStore.
 func (c checkedLog) LastIndex() (uint64, error) { return c.readIndex(c.LogStore.LastIndex) }
 
+// readIndex calls read, which is FirstIndex or LastIndex of the underlying store, and converts a
+// panic or a memory fault to an error.
 func (c checkedLog) readIndex(read func() (uint64, error)) (index uint64, err error) {
 	err = errs.CatchCorruption(func() (err error) {
 		index, err = read()
@@ -93,7 +95,8 @@ type textError struct {
 
 func (e textError) Unwrap() []error { return []error{e.error, e.errno} }
 
-// GetLog implements raft.LogStore.
+// GetLog implements raft.LogStore. It verifies and strips the checksum, and returns an
+// [errs.ErrCorrupt] for an entry that does not decode or match.
 func (c checkedLog) GetLog(index uint64, l *raft.Log) error {
 	err := errs.CatchCorruption(func() error { return c.LogStore.GetLog(index, l) })
 	switch {
@@ -108,8 +111,8 @@ func (c checkedLog) GetLog(index uint64, l *raft.Log) error {
 	return nil
 }
 
-// appendEntryChecksum returns a copy of an entry with its checksum appended. It copies because other
-// goroutines may be reading the entry.
+// appendEntryChecksum returns a copy of an entry with its checksum appended. It copies because
+// other goroutines may be reading the entry.
 func appendEntryChecksum(l *raft.Log) *raft.Log {
 	s := *l
 	s.Extensions = append(make([]byte, 0, len(l.Extensions)+checksumSize), l.Extensions...)
@@ -146,12 +149,14 @@ type checkedStable struct {
 	file string // for error messages
 }
 
+// appendValueChecksum returns a copy of value, followed by the CRC-32C of key and value.
 func appendValueChecksum(key, value []byte) []byte {
 	sum := crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, value)
 	return binary.BigEndian.AppendUint32(bytes.Clone(value), sum)
 }
 
-// unseal is the inverse of sealed. It returns an error if the checksum does not match.
+// stripValueChecksum is the inverse of appendValueChecksum. It returns an error if the checksum
+// does not match.
 func stripValueChecksum(file string, key, stored []byte) ([]byte, error) {
 	value := stored[:max(0, len(stored)-checksumSize)]
 	if !bytes.Equal(stored, appendValueChecksum(key, value)) {

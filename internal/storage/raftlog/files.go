@@ -55,7 +55,7 @@ func OpenDir(dir string, kind Kind) (*Stores, error) {
 	if err != nil {
 		return nil, err
 	}
-	log, closeLog, err := openLogStore(context.Background(), s.LogPlace, kind, false)
+	log, closeLog, err := openLogStore(context.Background(), s.LogPlace, kind, false /* readOnly */)
 	if err != nil {
 		return nil, errors.Join(err, stable.Close())
 	}
@@ -128,6 +128,7 @@ func undecodable(err error) bool {
 	return true
 }
 
+// openBolt verifies and opens a log store of kind Bolt, and returns it with its close function.
 func openBolt(ctx context.Context, path string, readOnly bool) (raft.LogStore, func() error, error) {
 	if err := verifyBoltLog(ctx, path); err != nil {
 		return nil, nil, err
@@ -159,6 +160,7 @@ func boltOptions() *bbolt.Options { return &bbolt.Options{FreelistType: bbolt.Fr
 // boltReadOnly returns the options for reading a stopped node's file.
 func boltReadOnly() *bbolt.Options { return &bbolt.Options{ReadOnly: true, Timeout: time.Second} }
 
+// isEmpty reports whether path is missing, or is a file of size 0.
 func isEmpty(path string) (bool, error) {
 	info, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -190,7 +192,7 @@ func openStable(path string) (stable *boltStore, err error) {
 		if err := verifyStable(context.Background(), path); err != nil {
 			return err
 		}
-		stable, err = openVerified(path, false)
+		stable, err = openVerified(path, false /* readOnly */)
 		return err
 	})
 	if err != nil {
@@ -199,6 +201,7 @@ func openStable(path string) (stable *boltStore, err error) {
 	return stable, nil
 }
 
+// verifyStable verifies the structure of the stable store's file, and the checksum of each value.
 func verifyStable(ctx context.Context, path string) error {
 	return boltfile.Verify(ctx, path, []string{bucketLogs, bucketConf}, func(bucket string, key, stored []byte) error {
 		if bucket != bucketConf {
@@ -209,6 +212,8 @@ func verifyStable(ctx context.Context, path string) error {
 	})
 }
 
+// openWAL opens a log store of kind WAL, and returns it with its close function. It checks that no
+// entries were lost since the last clean close, and makes the tail durable.
 func openWAL(_ context.Context, path string, readOnly bool) (raft.LogStore, func() error, error) {
 	meta := &walfile.Meta{ReadOnly: readOnly}
 	log, err := walfile.OpenLog(path, meta, walfile.NewFiler(path, readOnly), walfile.DefaultSegmentSize)
@@ -229,6 +234,8 @@ func openWAL(_ context.Context, path string, readOnly bool) (raft.LogStore, func
 	return w, w.close, nil
 }
 
+// walLog is the log store of kind WAL. It tracks write failures, so that close records a clean
+// close only if there was none.
 type walLog struct {
 	*walfile.Log
 	meta *walfile.Meta

@@ -137,6 +137,7 @@ func (g *guardedLog) DeleteRange(first, last uint64) error {
 	return g.write("truncate the log", func() error { return g.basedLog.DeleteRange(first, last) })
 }
 
+// write calls do, unless an earlier write has failed. what names the operation in errors.
 func (g *guardedLog) write(what string, do func() error) error {
 	if err := g.writeErr.Load(); err != nil {
 		return *err
@@ -196,6 +197,8 @@ func (s *guardedStable) SetUint64(key []byte, value uint64) error {
 	return s.exitOnError(s.StableStore.SetUint64(key, value))
 }
 
+// exitOnError returns nil if err is nil. Otherwise it reports err, and terminates the calling
+// goroutine.
 func (s *guardedStable) exitOnError(err error) error {
 	if err != nil {
 		s.failed(fmt.Errorf("store term or vote: %w", err))

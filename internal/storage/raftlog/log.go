@@ -77,8 +77,8 @@ type Config struct {
 	Stored func()
 
 	// Failed is called when the log cannot be written, or raft cannot read it. Muted is called
-	// instead if the error terminates one of raft's goroutines, after which raft may be
-	// unresponsive.
+	// instead if the error terminates one of raft's goroutines (see guard.go), after which raft may
+	// no longer answer calls. A nil Muted defaults to Failed.
 	Failed, Muted func(error)
 }
 
@@ -189,8 +189,8 @@ func (l *Log) WriteLatency() time.Duration { return time.Duration(l.parallel.wri
 func (l *Log) SyncLatency() *latency.Histogram { return &l.parallel.synced }
 
 // CheckTerm returns an error if the stored term is lower than the term of the log's last entry, or
-// than seen, the state store's term. That means that the term and the vote were lost, so the node
-// could vote twice in a term.
+// than minTerm, the state store's term. That means that the term and the vote were lost, so the
+// node could vote twice in a term.
 func (l *Log) CheckTerm(minTerm uint64) error {
 	last, err := l.LastIndex()
 	if err != nil {

@@ -7,8 +7,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// oldFormatChecksum returns an entry's checksum in the format of commit 12eff52, whose entries had no
-// other Extensions. offline.Upgrade reads such entries, and leaves trailing no-op and barrier
+// oldFormatChecksum returns an entry's checksum in the format of commit 12eff52, whose entries had
+// no other Extensions. offline.Upgrade reads such entries, and leaves trailing no-op and barrier
 // entries in the log.
 func oldFormatChecksum(l *raft.Log) uint32 {
 	head := binary.BigEndian.AppendUint64(nil, l.Index)

@@ -24,7 +24,7 @@ const maxUnstored = 4 << 20
 // acknowledgement until this node has stored the entry too, see [Log.AwaitStored]. So a committed
 // entry is on the disks of a majority that includes this node. StoreLogs does wait for the disk in
 // three cases: this node is not the leader, it is the only voter, or an entry changes the
-// configuration.
+// configuration. It also blocks while the queue is full, see maxUnstored.
 //
 // A leader may be deposed before an entry reaches its disk. It must not acknowledge that entry to
 // the new leader. It must not apply the entry either: after a crash, its state store would be ahead
@@ -44,11 +44,11 @@ type parallelLog struct {
 	wg      sync.WaitGroup
 
 	mu       sync.Mutex
-	unstored []*raft.Log // queued entries that follow the last entry in LogStore, in order
-	bytes    int         // size of their data
-	running  bool        // whether run is active
-	err      error       // the first write error; nothing is stored after it
-	progress chan struct{}
+	unstored []*raft.Log   // queued entries that follow the last entry in LogStore, in order
+	bytes    int           // size of their data
+	running  bool          // whether run is active
+	err      error         // the first write error; nothing is stored after it
+	progress chan struct{} // closed and replaced after each background write
 }
 
 func newParallelLog(store raft.LogStore, leads, onlyVoter func() bool, failed func(error)) *parallelLog {
@@ -58,7 +58,8 @@ func newParallelLog(store raft.LogStore, leads, onlyVoter func() bool, failed fu
 // StoreLog implements raft.LogStore.
 func (l *parallelLog) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
 
-// StoreLogs implements raft.LogStore.
+// StoreLogs implements raft.LogStore. It queues the entries for a background write if
+// mayReturnEarly allows that. Otherwise it waits for the queue, and writes them itself.
 func (l *parallelLog) StoreLogs(logs []*raft.Log) error {
 	if !l.mayReturnEarly(logs) {
 		if err := l.flush(); err != nil {
@@ -83,6 +84,7 @@ func (l *parallelLog) StoreLogs(logs []*raft.Log) error {
 	return nil
 }
 
+// mayReturnEarly reports whether StoreLogs may return before the entries are on disk.
 func (l *parallelLog) mayReturnEarly(logs []*raft.Log) bool {
 	votersChange := func(entry *raft.Log) bool { return entry.Type == raft.LogConfiguration }
 	return l.leads() && !l.onlyVoter() && !slices.ContainsFunc(logs, votersChange)
@@ -100,6 +102,8 @@ func (l *parallelLog) run() {
 	}
 }
 
+// nextBatch returns all queued entries, which stay in the queue until finishBatch. It returns nil,
+// and marks run as stopped, if the queue is empty or a write has failed.
 func (l *parallelLog) nextBatch() []*raft.Log {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -110,6 +114,8 @@ func (l *parallelLog) nextBatch() []*raft.Log {
 	return slices.Clone(l.unstored)
 }
 
+// finishBatch removes written entries from the queue, or records the write error, and wakes all
+// waiters.
 func (l *parallelLog) finishBatch(logs []*raft.Log, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -181,7 +187,7 @@ func (l *parallelLog) waitUntil(cancel <-chan struct{}, ok func() bool) error {
 	}
 }
 
-// find returns the queued entry at index, or nil if that entry is not in the queue.
+// queuedEntry returns the queued entry at index, or nil if that entry is not in the queue.
 func (l *parallelLog) queuedEntry(index uint64) *raft.Log {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -191,7 +197,8 @@ func (l *parallelLog) queuedEntry(index uint64) *raft.Log {
 	return l.unstored[index-l.unstored[0].Index]
 }
 
-// GetLog implements raft.LogStore.
+// GetLog implements raft.LogStore. A leader reads a queued entry from the queue. Any other node
+// waits until the entry is on disk, see parallelLog.
 func (l *parallelLog) GetLog(index uint64, out *raft.Log) error {
 	if entry := l.queuedEntry(index); entry != nil {
 		if l.leads() {

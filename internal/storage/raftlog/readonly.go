@@ -11,7 +11,7 @@ import (
 )
 
 // OpenReadOnly opens the log of a stopped node without modifying anything on disk; DeleteRange has
-// no effect. It does not open the stable store, see [ReadTerm]. found is called for each problem
+// no effect. It does not open the stable store, see [ReadTerm]. report is called for each problem
 // that bbolt's consistency check finds in a file that could be opened.
 func OpenReadOnly(ctx context.Context, dir string, kind Kind, report func(file string, err error)) (*Log, error) {
 	path := LogPath(dir, kind)
@@ -23,7 +23,7 @@ func OpenReadOnly(ctx context.Context, dir string, kind Kind, report func(file s
 		if empty {
 			return &Stores{Log: raft.NewInmemStore(), InMemory: true, Close: func() error { return nil }}, nil
 		}
-		log, closeLog, err := openLogStore(ctx, path, kind, true)
+		log, closeLog, err := openLogStore(ctx, path, kind, true /* readOnly */)
 		if err != nil {
 			return nil, err
 		}
@@ -41,7 +41,7 @@ type frozenLog struct{ raft.LogStore }
 
 func (frozenLog) DeleteRange(uint64, uint64) error { return nil }
 
-// ReadTerm verifies the stable store of a stopped node, and returns the term. For found, see
+// ReadTerm verifies the stable store of a stopped node, and returns the term. For report, see
 // [OpenReadOnly].
 func ReadTerm(ctx context.Context, dir string, report func(file string, err error)) (uint64, error) {
 	path := StablePath(dir)
@@ -49,7 +49,7 @@ func ReadTerm(ctx context.Context, dir string, report func(file string, err erro
 		return 0, err
 	}
 	checkBolt(path, report)
-	stable, err := openVerified(path, true)
+	stable, err := openVerified(path, true /* readOnly */)
 	if stable == nil {
 		return 0, err
 	}

@@ -41,7 +41,7 @@ type retainedLog struct {
 	due    chan struct{} // signaled when the log has grown enough for a snapshot
 
 	mu    sync.Mutex
-	grown int64
+	grown int64 // bytes of entry data that were stored since due was last signaled
 	// entries describes the entries from index first to the end of the log. It does not cover
 	// entries that were stored before the log was opened.
 	first   uint64
@@ -65,7 +65,8 @@ func newRetainedLog(store raft.LogStore, policy Retention) *retainedLog {
 // StoreLog implements raft.LogStore.
 func (l *retainedLog) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
 
-// StoreLogs implements raft.LogStore.
+// StoreLogs implements raft.LogStore. It records each entry's size and time, and signals when a
+// snapshot is due.
 func (l *retainedLog) StoreLogs(logs []*raft.Log) error {
 	if err := l.LogStore.StoreLogs(logs); err != nil || len(logs) == 0 {
 		return err
@@ -90,7 +91,8 @@ func (l *retainedLog) StoreLogs(logs []*raft.Log) error {
 	return nil
 }
 
-// DeleteRange implements raft.LogStore.
+// DeleteRange implements raft.LogStore. It shortens a compaction (a range that stops before the end
+// of the log) according to the policy and the holds.
 func (l *retainedLog) DeleteRange(first, last uint64) error {
 	end, err := l.LastIndex()
 	if err != nil {
@@ -107,12 +109,12 @@ func (l *retainedLog) DeleteRange(first, last uint64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch trackedEnd := l.first + uint64(len(l.entries)); {
-	case last < end && len(l.entries) > 0 && last >= l.first:
+	case last < end && len(l.entries) > 0 && last >= l.first: // a prefix was removed
 		l.entries = append([]entryInfo(nil), l.entries[last+1-l.first:]...)
 		l.first = last + 1
-	case last >= end && first > l.first && first < trackedEnd:
+	case last >= end && first > l.first && first < trackedEnd: // a suffix was removed
 		l.entries = l.entries[:first-l.first]
-	case last >= end:
+	case last >= end: // forget all tracked entries
 		l.first, l.entries = 0, nil
 	}
 	maps.DeleteFunc(l.raftOnly, func(index uint64, _ bool) bool { return first <= index && index <= last })
@@ -144,7 +146,7 @@ func (l *retainedLog) forState(index uint64) (bool, error) {
 // retention policy and the holds. first and end are the first and the last index of the log.
 func (l *retainedLog) lastRemovable(first, last, end uint64) (uint64, error) {
 	firstKept, bytes := end, int64(0)              // the first entry to keep
-	cutoff := time.Since(l.opened) - l.policy.Time // entries appended after this are young
+	cutoff := time.Since(l.opened) - l.policy.Time // Retention.Time keeps entries after this
 	for index := end; index >= first; index-- {
 		entry, err := l.infoAt(index)
 		if err != nil {
@@ -218,6 +220,8 @@ func (l *retainedLog) applyHolds(first, last, end uint64) (uint64, error) {
 	return from - 1, nil
 }
 
+// infoAt returns the size and the append time of an entry. It reads the entry only if the entry was
+// stored before the log was opened.
 func (l *retainedLog) infoAt(index uint64) (entryInfo, error) {
 	l.mu.Lock()
 	if index >= l.first && index < l.first+uint64(len(l.entries)) {
@@ -251,7 +255,8 @@ func (l *retainedLog) sizeOfRange(first, last uint64) (bytes int64, ok bool) {
 	return bytes, true
 }
 
-// total returns the data size, in bytes, of the log's entries that were stored since it was opened.
+// totalSize returns the data size, in bytes, of the log's entries that were stored since it was
+// opened.
 func (l *retainedLog) totalSize() (bytes int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

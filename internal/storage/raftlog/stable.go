@@ -56,6 +56,6 @@ func (l *Log) Note(key []byte) ([]byte, error) {
 	return value, err
 }
 
-// SetNote stores a value of the node's own in the stable store. It may be called while raft is
-// running.
+// SetNote stores a value in the stable store that belongs to Skiff and not to raft, such as the
+// rollback detector's record of its peers. It may be called while raft is running.
 func (l *Log) SetNote(key, value []byte) error { return l.stable.Set(key, value) }

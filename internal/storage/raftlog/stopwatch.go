@@ -37,8 +37,8 @@ func (s *Stopwatch) Stop() {
 }
 
 // Times returns how long the current batch has been running, or 0 if no batch is, and the duration
-// of the longest completed batch. Both exclude the allowance for the batch's size, so now can be
-// negative.
+// of the longest completed batch. Both exclude the allowance for the batch's size, so current can
+// be negative.
 func (s *Stopwatch) Times() (current, longest time.Duration) {
 	if since := s.since.Load(); since != nil {
 		current = time.Since(*since) - time.Duration(s.allowed.Load())

@@ -62,9 +62,9 @@ const (
 	isBucket   = 0x01
 
 	minPageSize, maxPageSize = 1 << 10, 16 << 20
-	maxDepth                 = 64
+	maxDepth                 = 64        // of a B+tree
 	maxPageBytes             = 256 << 20 // bytes of a page with its overflow pages
-	maxReported              = 10
+	maxReported              = 10        // problems per file
 )
 
 var order = binary.NativeEndian
@@ -94,6 +94,8 @@ func (p problems) Error() string {
 	return strings.Join(texts, "; ")
 }
 
+// meta is the content of a meta page: the page ids of the root bucket and the freelist, the number
+// of pages, and the transaction id.
 type meta struct {
 	root, freelist, pages, txid uint64
 }
@@ -148,8 +150,8 @@ func (v *verifier) readMeta() error {
 	return damaged("no meta page: %w", err)
 }
 
-// choose selects the newer of the two meta pages. m is the valid meta page, and which is its page
-// number. err is the error from reading the other meta page.
+// chooseMeta selects the newer of the two meta pages. m is the valid meta page, and which is its
+// page number. err is the error from reading the other meta page.
 func (v *verifier) chooseMeta(m, other meta, which uint64, err error) error {
 	switch {
 	case err != nil && (m.txid > 1 || !v.isBlank(1-which)):
@@ -167,13 +169,14 @@ func (v *verifier) chooseMeta(m, other meta, which uint64, err error) error {
 	return nil
 }
 
-// blank reports whether a page was never written.
+// isBlank reports whether a page was never written.
 func (v *verifier) isBlank(page uint64) bool {
 	b := make([]byte, v.pageSize)
 	n, _ := v.file.ReadAt(b, int64(page)*int64(v.pageSize))
 	return len(bytes.Trim(b[:n], "\x00")) == 0
 }
 
+// metaAt reads and validates the meta page at a file offset. On success it sets v.pageSize.
 func (v *verifier) metaAt(offset int64) (m meta, err error) {
 	b := make([]byte, pageHeader+metaSize)
 	if _, err := v.file.ReadAt(b, offset); err != nil {
@@ -209,7 +212,7 @@ type page struct {
 	data  []byte
 }
 
-// read reads a page and marks it as used. A second reference to a page is a problem.
+// readPage reads a page and marks it as used. A second reference to a page is a problem.
 func (v *verifier) readPage(id uint64) (page, bool) {
 	if v.ctx.Err() != nil {
 		if len(v.problems) == 0 || !errors.Is(v.problems[len(v.problems)-1], context.Cause(v.ctx)) {
@@ -246,7 +249,7 @@ func (v *verifier) readPage(id uint64) (page, bool) {
 	return p, true
 }
 
-// freelist checks that each page is either in use or free.
+// checkFreelist checks that each page is either in use or free.
 func (v *verifier) checkFreelist() {
 	p, ok := v.readPage(v.meta.freelist)
 	if !ok {
@@ -277,7 +280,7 @@ func (v *verifier) checkFreelist() {
 	}
 }
 
-// top walks the root bucket, which contains the top-level buckets.
+// walkRoot walks the root bucket, which contains the top-level buckets.
 func (v *verifier) walkRoot(buckets []string) {
 	tree := walker{v: v, leaf: func(flags uint32, key, value []byte) {
 		switch {
@@ -292,7 +295,7 @@ func (v *verifier) walkRoot(buckets []string) {
 	tree.walkPage(v.meta.root, nil, nil, 0)
 }
 
-// bucket walks a bucket, whose root is a page of its own, or inline in its value.
+// walkBucket walks a bucket, whose root is a page of its own, or inline in its value.
 func (v *verifier) walkBucket(name string, value []byte) {
 	tree := walker{v: v, leaf: func(flags uint32, key, value []byte) {
 		if flags&isBucket != 0 {
@@ -313,14 +316,14 @@ func (v *verifier) walkBucket(name string, value []byte) {
 	tree.walkLeaf(page{flags: leafPage, count: int(order.Uint16(inline[10:])), data: inline}, nil, nil)
 }
 
-// walk walks the tree of one bucket.
+// walker walks the B+tree of one bucket, and calls leaf with each pair.
 type walker struct {
 	v    *verifier
 	leaf func(flags uint32, key, value []byte)
 }
 
-// page walks the subtree of a page. All its keys must be at least low, and below limit unless limit
-// is nil.
+// walkPage walks the subtree of a page. All its keys must be at least low, and below limit unless
+// limit is nil.
 func (w walker) walkPage(id uint64, low, limit []byte, depth int) {
 	p, ok := w.v.readPage(id)
 	switch {
@@ -336,6 +339,8 @@ func (w walker) walkPage(id uint64, low, limit []byte, depth int) {
 	}
 }
 
+// walkBranch walks the children of a branch page. A child's keys must lie between its own key and
+// the next child's key.
 func (w walker) walkBranch(p page, low, limit []byte, depth int) {
 	type branch struct {
 		key []byte
@@ -363,8 +368,8 @@ func (w walker) walkLeaf(p page, low, limit []byte) {
 	})
 }
 
-// each calls fn with the entries of a page, and reports whether the page is valid. Keys and values
-// are stored back to back, so a gap or an overlap reveals a corrupt length or count.
+// eachEntry calls fn with the entries of a page, and reports whether the page is valid. Keys and
+// values are stored back to back, so a gap or an overlap reveals a corrupt length or count.
 func (w walker) eachEntry(p page, low, limit []byte, fn func(head, key, value []byte)) bool {
 	place := fmt.Sprintf("page %d", p.id)
 	end := pageHeader + p.count*elementSize

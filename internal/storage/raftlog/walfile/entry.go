@@ -35,6 +35,8 @@ func DecodeEntry(data []byte, entry *raft.Log) error {
 	return entry.AppendedAt.UnmarshalBinary(d.data)
 }
 
+// decoder consumes the fields of an encoded entry from data. It sets truncated if a field is
+// incomplete.
 type decoder struct {
 	data      []byte
 	truncated bool

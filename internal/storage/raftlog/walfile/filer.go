@@ -31,6 +31,7 @@ func (f filer) Open(info types.SegmentInfo) (types.SegmentReader, error) {
 	return f.Filer.Open(info)
 }
 
+// readOnlyFS is a file system on which creating and deleting files has no effect, and writes fail.
 type readOnlyFS struct{ types.VFS }
 
 func (readOnlyFS) Create(string, string, uint64) (types.WritableFile, error) {

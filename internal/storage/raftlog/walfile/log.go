@@ -19,8 +19,8 @@ import (
 // DefaultSegmentSize is the maximum size of a segment in bytes, unless a batch needs more. The
 // first segment is firstSegmentSize bytes, and each later segment is twice as large as its
 // predecessor: segments are preallocated, and a process can have hundreds of logs that hardly grow.
-// A segment also takes at most 1/freeFraction of the free space, so that the log grows in small
-// steps on a nearly full disk.
+// A segment also takes at most 1/freeFraction of the free space, but no less than firstSegmentSize,
+// so that the log grows in small steps on a nearly full disk.
 const (
 	DefaultSegmentSize = 64 << 20
 	firstSegmentSize   = 1 << 20
@@ -57,6 +57,7 @@ type Log struct {
 	closed   bool
 }
 
+// logSegment is a segment's metadata together with its open file.
 type logSegment struct {
 	types.SegmentInfo
 	reader types.SegmentReader
@@ -72,6 +73,8 @@ func OpenLog(dir string, meta types.MetaStore, filer types.SegmentFiler, segment
 	return l, nil
 }
 
+// open opens the segments that the metadata lists, adds a tail if there is none, and deletes
+// leftover files.
 func (l *Log) open(dir string) error {
 	state, err := l.meta.Load(dir)
 	if err != nil {
@@ -107,6 +110,8 @@ func (l *Log) open(dir string) error {
 	return nil
 }
 
+// openSegment opens a segment, and appends it to l.segments. An unsealed segment becomes the tail,
+// and its file is created if it is missing.
 func (l *Log) openSegment(info types.SegmentInfo) error {
 	if !info.SealTime.IsZero() {
 		reader, err := l.filer.Open(info)
@@ -141,7 +146,7 @@ func (l *Log) completeTail() error {
 		last := len(l.segments) - 1
 		return l.addSegment(l.segments[:last], l.segments[last].BaseIndex)
 	}
-	return l.seal(0)
+	return l.seal(0 /* no index */)
 }
 
 // FirstIndex implements raft.LogStore.
@@ -283,6 +288,8 @@ func (l *Log) DeleteRange(from, to uint64) error {
 	return fmt.Errorf("entries %d to %d are in the middle of the log", from, to)
 }
 
+// deleteBefore removes the entries before index first. last is the log's last index. It drops whole
+// segments, and hides the rest by raising the MinIndex of the first remaining segment.
 func (l *Log) deleteBefore(first, last uint64) error {
 	kept := slices.Clone(l.segments)
 	for len(kept) > 0 {
@@ -303,6 +310,8 @@ func (l *Log) deleteBefore(first, last uint64) error {
 	return l.addSegment(nil, last+1)
 }
 
+// deleteAfter removes the entries after index last. It drops later segments, seals the segment that
+// contains last, and starts a new tail.
 func (l *Log) deleteAfter(last uint64) error {
 	kept := slices.Clone(l.segments)
 	for kept[len(kept)-1].BaseIndex > last {
@@ -316,8 +325,8 @@ func (l *Log) deleteAfter(last uint64) error {
 	return l.addSegment(kept, last+1)
 }
 
-// seal seals the tail and adds a new tail. index is the file offset of the segment's index, or 0 if
-// the segment has no index.
+// seal seals the tail and adds a new tail. indexOffset is the file offset of the segment's index,
+// or 0 if the segment has no index.
 func (l *Log) seal(indexOffset uint64) error {
 	segments := slices.Clone(l.segments)
 	end := &segments[len(segments)-1]

@@ -62,10 +62,11 @@ type Meta struct {
 
 	db          *bbolt.DB
 	tail        string // path of the last segment
-	lastAtClose uint64
+	lastAtClose uint64 // the stored value of keyClosed; 0 if there is none
 }
 
-// Load implements types.MetaStore.
+// Load implements types.MetaStore. It opens and verifies the metadata, verifies the segments
+// without an index, and returns the segment list.
 func (m *Meta) Load(dir string) (state types.PersistentState, err error) {
 	file := filepath.Join(dir, metadb.FileName)
 	if err := m.open(dir, file); err != nil {
@@ -126,6 +127,8 @@ func decodeState(data, sum, closed []byte) (state types.PersistentState, last ui
 	return state, last, json.Unmarshal(data, &state)
 }
 
+// open verifies and opens the metadata file, and creates it if it is missing or empty. With
+// ReadOnly it leaves m.db nil instead of creating the file.
 func (m *Meta) open(dir, file string) error {
 	err := boltfile.Verify(context.Background(), file, []string{metadb.MetaBucket, metadb.StableBucket}, checkKey)
 	if err != nil {
@@ -160,6 +163,7 @@ func fileError(file string, err error) error {
 	return fmt.Errorf("%s: %w", file, err)
 }
 
+// checkKey is a [boltfile.Visitor] that rejects all keys other than those that Meta writes.
 func checkKey(bucket string, key, _ []byte) error {
 	for _, known := range [][]byte{keyState, keySum, keyClosed} {
 		if bucket == metadb.MetaBucket && bytes.Equal(key, known) {
@@ -179,12 +183,13 @@ func checkNoSegments(dir, file string) error {
 	return err
 }
 
-// seal returns the checksum of a key and its value.
+// checksum returns the CRC-32C of a key and its value.
 func checksum(key, value []byte) []byte {
 	return binary.BigEndian.AppendUint32(nil, crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, value))
 }
 
-// CommitState implements types.MetaStore.
+// CommitState implements types.MetaStore. It stores the segment list durably with its checksum, and
+// deletes the record of the last clean close.
 func (m *Meta) CommitState(state types.PersistentState) error {
 	if m.ReadOnly {
 		return nil

@@ -113,8 +113,8 @@ func commitMatches(sum hash.Hash32, commit []byte) bool {
 
 var zeros [64 << 10]byte
 
-// containsBatch reports whether there is a complete batch between any two words that look like commit
-// frames.
+// containsBatch reports whether there is a complete batch between any two words that look like
+// commit frames.
 func containsBatch(r io.Reader) (bool, error) {
 	sum := crc32.New(castagnoli)
 	sawCommit := false // a possible commit frame has been seen
