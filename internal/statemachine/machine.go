@@ -84,7 +84,7 @@ type Config struct {
 type Machine struct {
 	config      Config
 	applied     appliedIndex
-	trail       *storage.Trail
+	trail       *storage.Trail // recent points of the history, to detect divergence
 	views       viewRequests
 	membership  membership
 	times       timeTable
@@ -96,9 +96,9 @@ type Machine struct {
 	sessions    *command.Sessions
 
 	// Used only by Apply and Replace.
-	recent        *conflict.Record
+	recent        *conflict.Record // recently written keys, for range conditions
 	history       storage.History
-	effects       *skippedWrites
+	skipped       *skippedWrites
 	previous      *previousValues
 	owners        *owners
 	versions      *versionCache
@@ -143,6 +143,8 @@ func (m *Machine) Replace(store *storage.Store) error {
 	return nil
 }
 
+// load reads the machine's in-memory state from a store, and makes that store the current store.
+// After an error the old store stays current.
 func (m *Machine) load(store *storage.Store) error {
 	level, err := LevelOf(store, m.config.Levels)
 	if err != nil {
@@ -173,7 +175,7 @@ func (m *Machine) load(store *storage.Store) error {
 	if err != nil {
 		return fmt.Errorf("read previous values: %w", err)
 	}
-	effects, err := loadEffects(store, history.Applied.Index, &m.lastSkipped)
+	skipped, err := loadSkippedWrites(store, history.Applied.Index, &m.lastSkipped)
 	if err != nil {
 		return fmt.Errorf("read records of skipped writes: %w", err)
 	}
@@ -190,7 +192,7 @@ func (m *Machine) load(store *storage.Store) error {
 	}
 	m.sessions.Replace(sessions)
 	m.recent, m.history = recent, history
-	m.effects, m.previous, m.owners = effects, previous, owners
+	m.skipped, m.previous, m.owners = skipped, previous, owners
 	m.versions = newVersionCache(versionsLimit)
 	m.prevConfig.Store(previous.saved)
 	m.times.replace(history.Time, rows)
@@ -224,16 +226,18 @@ func (m *Machine) Apply(entries []Entry) ([]command.Result, error) {
 	return results, nil
 }
 
+// apply applies entries, and fills in results. It commits a batch when it reaches MaxBatch, when a
+// ViewAt request is due, and after the last entry.
 func (m *Machine) apply(entries []Entry, results []command.Result) (err error) {
-	b := m.begin()
+	b := m.newBatch()
 	for i, e := range entries {
 		if m.views.due(e.Index) {
 			if err := b.commit(e.Index); err != nil {
 				return fmt.Errorf("write state: %w", err)
 			}
-			b = m.begin()
+			b = m.newBatch()
 		}
-		if results[i], err = b.entry(e); err != nil {
+		if results[i], err = b.applyEntry(e); err != nil {
 			return fmt.Errorf("apply log entry %d of term %d: %w", e.Index, e.Term, err)
 		}
 		if b.changes.Size() < MaxBatch && i < len(entries)-1 {
@@ -242,7 +246,7 @@ func (m *Machine) apply(entries []Entry, results []command.Result) (err error) {
 		if err := b.commit(e.Index + 1); err != nil {
 			return fmt.Errorf("write state: %w", err)
 		}
-		b = m.begin()
+		b = m.newBatch()
 	}
 	return nil
 }

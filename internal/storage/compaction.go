@@ -9,14 +9,14 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// CompactRange compacts a range of keys, in parts of up to maxCompaction bytes. While goleveldb
+// CompactRange compacts a range of keys, in parts of about maxCompaction bytes. While goleveldb
 // compacts a part it runs no other table compaction, so writes may stall.
 func (s *Store) CompactRange(r util.Range) error { return s.compactInParts(r, maxCompaction) }
 
-func (s *Store) compactInParts(r util.Range, most int64) error {
+func (s *Store) compactInParts(r util.Range, maxBytes int64) error {
 	for rest, more := *withoutSystem(&r), true; more; {
 		part := rest
-		part.Limit, more = s.endOfPart(rest, most)
+		part.Limit, more = s.endOfPart(rest, maxBytes)
 		if err := s.compactKeys(part); err != nil {
 			return s.checkDamage(err)
 		}
@@ -41,8 +41,9 @@ type manualCompactions struct {
 	written atomic.Int64 // bytes written since the current compaction started
 }
 
-// wrote counts a write, and returns how many bytes were written during the current compaction.
-func (m *manualCompactions) wrote(bytes int) int {
+// addWritten counts a write, and returns how many bytes were written during the current compaction,
+// or 0 if no manual compaction is running.
+func (m *manualCompactions) addWritten(bytes int) int {
 	if m.running.Load() == 0 {
 		return 0
 	}
@@ -71,8 +72,8 @@ func (s *Store) compact(r util.Range) error {
 const maxCompaction = 32 << 20
 
 // endOfPart splits a range for compaction. It returns the limit of the first part, and whether more
-// parts follow. It aims at a part of between most/2 and most bytes.
-func (s *Store) endOfPart(r util.Range, most int64) (limit []byte, more bool) {
+// parts follow. It aims at a part of between maxBytes/2 and maxBytes.
+func (s *Store) endOfPart(r util.Range, maxBytes int64) (limit []byte, more bool) {
 	s.compacting.RLock()
 	defer s.compacting.RUnlock()
 	size := func(limit []byte) int64 {
@@ -85,7 +86,7 @@ func (s *Store) endOfPart(r util.Range, most int64) (limit []byte, more bool) {
 		}
 		return sizes.Sum()
 	}
-	if size(r.Limit) <= most {
+	if size(r.Limit) <= maxBytes {
 		return r.Limit, false
 	}
 	// Binary search: the part up to low is too small, and the part up to high is too large. If a
@@ -94,9 +95,9 @@ func (s *Store) endOfPart(r util.Range, most int64) (limit []byte, more bool) {
 	for range 1024 {
 		middle := keyBetween(low, high)
 		switch n := size(middle); {
-		case n < most/2:
+		case n < maxBytes/2:
 			low = middle
-		case n > most:
+		case n > maxBytes:
 			high = middle
 		default:
 			return middle, true

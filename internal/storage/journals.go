@@ -17,7 +17,7 @@ import (
 // twice.
 type journals struct {
 	mu   sync.Mutex
-	last *safeWriter
+	last *safeWriter   // the current journal
 	full []*safeWriter // closed by goleveldb, but neither synced nor removed; oldest first
 }
 
@@ -79,10 +79,10 @@ const (
 	fieldFormerJournal
 )
 
-// sequenceAfter returns the first sequence number that, according to a manifest, has not been
-// flushed to a table. The first journal record must have this number. It returns 0 if the manifest
-// has no sequence number.
-func sequenceAfter(manifest []byte) (next uint64) {
+// firstUnflushedSequence returns the first sequence number that, according to a manifest, has not
+// been flushed to a table. The first journal record must have this number. It returns 0 if the
+// manifest has no sequence number.
+func firstUnflushedSequence(manifest []byte) (next uint64) {
 	for r := journal.NewReader(bytes.NewReader(manifest), nil, true, true); ; {
 		from, err := r.Next()
 		if err != nil {
@@ -92,15 +92,15 @@ func sequenceAfter(manifest []byte) (next uint64) {
 		if _, err := record.ReadFrom(from); err != nil {
 			return next
 		}
-		if sequence, ok := sequenceIn(record.Bytes()); ok {
+		if sequence, ok := lastSequenceIn(record.Bytes()); ok {
 			next = sequence + 1
 		}
 	}
 }
 
-// sequenceIn returns the "last sequence number" field of a manifest record, if the record has that
-// field.
-func sequenceIn(record []byte) (sequence uint64, found bool) {
+// lastSequenceIn returns the "last sequence number" field of a manifest record, if the record has
+// that field.
+func lastSequenceIn(record []byte) (sequence uint64, found bool) {
 	number := func() uint64 {
 		n, width := binary.Uvarint(record)
 		record = record[max(width, 0):]
@@ -109,7 +109,7 @@ func sequenceIn(record []byte) (sequence uint64, found bool) {
 		}
 		return n
 	}
-	skip := func() {
+	skip := func() { // skips a length-prefixed byte string
 		n := number()
 		record = record[min(n, uint64(len(record))):]
 	}

@@ -23,7 +23,7 @@ func (s *Store) Unflushed() int64 { return s.unflushed.Load() }
 // with the tables that it overlaps in the next level. Compactions split their output so that a
 // table overlaps about levelRatio tables.
 func (s *Store) CompactionSpace() int64 {
-	if s.enter() != nil {
+	if s.rlockIfOpen() != nil {
 		return 0
 	}
 	defer s.mu.RUnlock()
@@ -31,13 +31,14 @@ func (s *Store) CompactionSpace() int64 {
 	return need
 }
 
+// compactionSpace implements [Store.CompactionSpace]. The caller keeps the store open.
 func (s *Store) compactionSpace() (int64, error) {
 	var stats leveldb.DBStats
 	if err := s.db.Stats(&stats); err != nil {
 		return 0, err
 	}
-	upper := stats.LevelSizes[:min(2, len(stats.LevelSizes))].Sum()
-	lower := min(stats.LevelSizes.Sum(), (levelRatio+3)*s.tableSize)
+	upper := stats.LevelSizes[:min(2, len(stats.LevelSizes))].Sum()  // the first step
+	lower := min(stats.LevelSizes.Sum(), (levelRatio+3)*s.tableSize) // any later step
 	return max(upper, lower), nil
 }
 
@@ -49,7 +50,8 @@ func (s *Store) checkSpace() error {
 		return nil
 	}
 	need, err := s.compactionSpace()
-	if need += s.Unflushed(); err == nil && need > free {
+	need += s.Unflushed()
+	if err == nil && need > free {
 		return fmt.Errorf("%w: one step of the compaction needs up to %d MiB in %s, which has %d MiB free; "+
 			"close open snapshots and iterators, lower --trailing-bytes, or free other space on that disk", errs.ErrNoSpace, need>>20+1, s.path, free>>20)
 	}

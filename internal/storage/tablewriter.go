@@ -8,8 +8,8 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
 
-// tablePart is how many bytes of a table are passed to the kernel at a time.
-const tablePart = 256 << 10
+// tableBufferSize is how many bytes of a table are passed to the kernel at a time.
+const tableBufferSize = 256 << 10
 
 // tableWriter buffers a table file that a flush or a compaction writes block by block. Large,
 // aligned writes are cheaper for the kernel. Buffering is safe, because goleveldb reads a table
@@ -21,7 +21,7 @@ type tableWriter struct {
 }
 
 func newTableWriter(file storage.Writer) storage.Writer {
-	return &tableWriter{file: file, buffer: bufio.NewWriterSize(file, tablePart)}
+	return &tableWriter{file: file, buffer: bufio.NewWriterSize(file, tableBufferSize)}
 }
 
 // Write implements storage.Writer.
@@ -50,6 +50,6 @@ func (w *tableWriter) Sync() error {
 }
 
 // Close implements storage.Writer. It discards buffered data instead of flushing it. goleveldb
-// syncs every table that it keeps (see options). It removes an unfinished table only if Close
-// succeeds, so Close must succeed on a full disk.
+// syncs every table that it keeps (see effectiveOptions). It removes an unfinished table only if
+// Close succeeds, so Close must succeed on a full disk.
 func (w *tableWriter) Close() error { return w.file.Close() }

@@ -17,13 +17,13 @@ type Snapshot struct {
 
 	mu        sync.RWMutex // read-locked while snap is in use, write-locked to release it
 	snap      *leveldb.Snapshot
-	abandoned bool
+	abandoned bool   // the store has closed, and has released snap
 	deletions uint64 // the store's count of deletions when the snapshot was opened
 }
 
 // Snapshot opens a read view of the store's current content.
 func (s *Store) Snapshot() (*Snapshot, error) {
-	if err := s.enter(); err != nil {
+	if err := s.rlockIfOpen(); err != nil {
 		return nil, err
 	}
 	defer s.mu.RUnlock()
@@ -33,14 +33,16 @@ func (s *Store) Snapshot() (*Snapshot, error) {
 		return nil, err
 	}
 	v := &Snapshot{store: s, snap: snap, deletions: deletions}
-	if !s.trackFirst(v) {
+	if !s.trackUnlessRetired(v) {
 		snap.Release()
 		return nil, leveldb.ErrClosed
 	}
 	return v, nil
 }
 
-func (v *Snapshot) enter() error {
+// rlockIfOpen read-locks v.mu, which the caller must unlock. If the store has closed, it returns
+// leveldb.ErrClosed without the lock.
+func (v *Snapshot) rlockIfOpen() error {
 	v.mu.RLock()
 	if v.abandoned {
 		v.mu.RUnlock()
@@ -51,7 +53,7 @@ func (v *Snapshot) enter() error {
 
 // Get returns a copy of a value and its version, or leveldb.ErrNotFound.
 func (v *Snapshot) Get(key []byte, ro *opt.ReadOptions) ([]byte, uint64, error) {
-	if err := v.enter(); err != nil {
+	if err := v.rlockIfOpen(); err != nil {
 		return nil, 0, err
 	}
 	defer v.mu.RUnlock()
@@ -64,7 +66,7 @@ func (v *Snapshot) Get(key []byte, ro *opt.ReadOptions) ([]byte, uint64, error) 
 
 // Has reports whether key exists.
 func (v *Snapshot) Has(key []byte, ro *opt.ReadOptions) (bool, error) {
-	if err := v.enter(); err != nil {
+	if err := v.rlockIfOpen(); err != nil {
 		return false, err
 	}
 	defer v.mu.RUnlock()
@@ -82,13 +84,14 @@ func (v *Snapshot) NewIterator(slice *util.Range, ro *opt.ReadOptions) *Iterator
 	return v.newIterator(withoutSystem(slice), ro)
 }
 
+// newIterator is like NewIterator, but does not hide the system keys.
 func (v *Snapshot) newIterator(stored *util.Range, ro *opt.ReadOptions) *Iterator {
 	// Hold the store's lock too, so that it does not close before the iterator is tracked.
-	if err := v.store.enter(); err != nil {
+	if err := v.store.rlockIfOpen(); err != nil {
 		return &Iterator{store: v.store, Iterator: iterator.NewEmptyIterator(err)}
 	}
 	defer v.store.mu.RUnlock()
-	if err := v.enter(); err != nil {
+	if err := v.rlockIfOpen(); err != nil {
 		return &Iterator{store: v.store, Iterator: iterator.NewEmptyIterator(err)}
 	}
 	defer v.mu.RUnlock()
@@ -118,12 +121,12 @@ func (v *Snapshot) abandon() {
 // NewIterator returns an iterator over the store's current content in the range slice. A nil slice
 // means all keys.
 func (s *Store) NewIterator(slice *util.Range, ro *opt.ReadOptions) *Iterator {
-	if err := s.enter(); err != nil {
+	if err := s.rlockIfOpen(); err != nil {
 		return &Iterator{store: s, Iterator: iterator.NewEmptyIterator(err)}
 	}
 	defer s.mu.RUnlock()
 	it := &Iterator{store: s, Iterator: s.db.NewIterator(withoutSystem(slice), readOptions(ro))}
-	if !s.trackFirst(it) {
+	if !s.trackUnlessRetired(it) {
 		it.Iterator.Release()
 		return &Iterator{store: s, Iterator: iterator.NewEmptyIterator(leveldb.ErrClosed)}
 	}
@@ -144,8 +147,8 @@ type Iterator struct {
 	// mu is held during calls of the goleveldb iterator, so that the store cannot close during a
 	// call.
 	mu        sync.Mutex
-	abandoned bool
-	released  bool
+	abandoned bool // the store has closed, and has released the goleveldb iterator
+	released  bool // Release has been called
 	releaser  util.Releaser
 }
 

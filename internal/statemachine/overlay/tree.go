@@ -26,8 +26,8 @@ func (n *node) insert(epoch uint64, key, value []byte) *node {
 		return &node{epoch: epoch, level: 1, key: append([]byte{}, key...), value: value}
 	}
 	if n.epoch != epoch {
-		own := *n
-		own.epoch, n = epoch, &own
+		clone := *n
+		clone.epoch, n = epoch, &clone
 	}
 	switch c := bytes.Compare(key, n.key); {
 	case c < 0:
@@ -64,8 +64,8 @@ func (n *node) split() *node {
 	return r
 }
 
-// at returns the node with a key, or nil.
-func (n *node) at(key []byte) *node {
+// find returns the node with a key, or nil.
+func (n *node) find(key []byte) *node {
 	for n != nil {
 		switch c := bytes.Compare(key, n.key); {
 		case c < 0:
@@ -79,10 +79,11 @@ func (n *node) at(key []byte) *node {
 	return nil
 }
 
-// from returns the first node whose key is greater than key, or equal to it if including is set.
-func (n *node) from(key []byte, including bool) (found *node) {
+// firstFrom returns the first node whose key is greater than key, or equal to it if inclusive is
+// set.
+func (n *node) firstFrom(key []byte, inclusive bool) (found *node) {
 	for n != nil {
-		if c := bytes.Compare(n.key, key); c > 0 || c == 0 && including {
+		if c := bytes.Compare(n.key, key); c > 0 || c == 0 && inclusive {
 			found, n = n, n.left
 		} else {
 			n = n.right
@@ -91,8 +92,8 @@ func (n *node) from(key []byte, including bool) (found *node) {
 	return found
 }
 
-// before returns the last node before a key.
-func (n *node) before(key []byte) (found *node) {
+// lastBefore returns the last node whose key is less than key, or nil.
+func (n *node) lastBefore(key []byte) (found *node) {
 	for n != nil {
 		if bytes.Compare(n.key, key) < 0 {
 			found, n = n, n.right
@@ -119,7 +120,8 @@ func (n *node) each(fn func(*node)) {
 	}
 }
 
-// treeIterator iterates over the part of a tree that is in slice. Next and Prev need a valid position.
+// treeIterator iterates over the part of a tree that is in slice. Next and Prev need a valid
+// position.
 type treeIterator struct {
 	util.BasicReleaser
 	root    *node
@@ -145,24 +147,28 @@ func (it *treeIterator) moveTo(n *node) bool {
 	return it.current != nil
 }
 
-func (it *treeIterator) First() bool { return it.moveTo(it.root.from(it.slice.Start, true)) }
+func (it *treeIterator) First() bool {
+	return it.moveTo(it.root.firstFrom(it.slice.Start, true /* inclusive */))
+}
 
 func (it *treeIterator) Last() bool {
 	if it.slice.Limit == nil {
 		return it.moveTo(it.root.last())
 	}
-	return it.moveTo(it.root.before(it.slice.Limit))
+	return it.moveTo(it.root.lastBefore(it.slice.Limit))
 }
 
 func (it *treeIterator) Seek(key []byte) bool {
 	if bytes.Compare(key, it.slice.Start) < 0 {
 		key = it.slice.Start
 	}
-	return it.moveTo(it.root.from(key, true))
+	return it.moveTo(it.root.firstFrom(key, true /* inclusive */))
 }
 
-func (it *treeIterator) Next() bool { return it.moveTo(it.root.from(it.current.key, false)) }
-func (it *treeIterator) Prev() bool { return it.moveTo(it.root.before(it.current.key)) }
+func (it *treeIterator) Next() bool {
+	return it.moveTo(it.root.firstFrom(it.current.key, false /* inclusive */))
+}
+func (it *treeIterator) Prev() bool { return it.moveTo(it.root.lastBefore(it.current.key)) }
 
 func (it *treeIterator) Valid() bool   { return it.current != nil }
 func (it *treeIterator) Key() []byte   { return it.current.key }

@@ -23,7 +23,7 @@ const (
 	upgradingFormat = -format
 )
 
-func isKnown(f int) bool { return f == format || f == olderFormat || f == upgradingFormat }
+func isKnownFormat(f int) bool { return f == format || f == olderFormat || f == upgradingFormat }
 
 const incarnationSize = 16
 
@@ -197,6 +197,7 @@ func (id *Identity) SetClusterID(dir, cluster string) error {
 	return nil
 }
 
+// encode returns the content of skiff.json: the identity in an envelope with its checksum.
 func encode(id Identity) ([]byte, error) {
 	raw, err := json.Marshal(id)
 	if err != nil {
@@ -229,7 +230,7 @@ func decode(data []byte) (Identity, error) {
 	if err := json.Unmarshal(raw.Bytes(), &version); err != nil {
 		return Identity{}, err
 	}
-	if !isKnown(version.Format) {
+	if !isKnownFormat(version.Format) {
 		return Identity{Format: version.Format}, nil
 	}
 	var id Identity

@@ -39,14 +39,14 @@ func (l *Log) StartRaft(start func(raft.LogStore, raft.StableStore) error) error
 		l.raft.running.Store(true)
 		return nil
 	}
-	if cause := l.readEnds(); cause != nil {
+	if cause := l.probeReads(); cause != nil {
 		return cause
 	}
 	return err
 }
 
-// readEnds reads the term, and the first and the last entry. It returns the first error.
-func (l *Log) readEnds() error {
+// probeReads reads the term, and the first and the last entry. It returns the first error.
+func (l *Log) probeReads() error {
 	_, err := l.Term()
 	if err != nil {
 		return err
@@ -137,6 +137,7 @@ func (g *guardedLog) DeleteRange(first, last uint64) error {
 	return g.write("truncate the log", func() error { return g.basedLog.DeleteRange(first, last) })
 }
 
+// write calls do, unless an earlier write has failed. what names the operation in errors.
 func (g *guardedLog) write(what string, do func() error) error {
 	if err := g.writeErr.Load(); err != nil {
 		return *err
@@ -175,7 +176,7 @@ func newGuardedStable(store raft.StableStore, failed func(error)) *guardedStable
 
 // Set implements raft.StableStore.
 func (s *guardedStable) Set(key, value []byte) error {
-	return s.check(s.StableStore.Set(key, value))
+	return s.exitOnError(s.StableStore.Set(key, value))
 }
 
 // SetUint64 implements raft.StableStore. It also terminates the calling goroutine if the term would
@@ -193,10 +194,12 @@ func (s *guardedStable) SetUint64(key []byte, value uint64) error {
 		}
 		s.term = value
 	}
-	return s.check(s.StableStore.SetUint64(key, value))
+	return s.exitOnError(s.StableStore.SetUint64(key, value))
 }
 
-func (s *guardedStable) check(err error) error {
+// exitOnError returns nil if err is nil. Otherwise it reports err, and terminates the calling
+// goroutine.
+func (s *guardedStable) exitOnError(err error) error {
 	if err != nil {
 		s.failed(fmt.Errorf("store term or vote: %w", err))
 		runtime.Goexit()

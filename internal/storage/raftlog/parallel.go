@@ -24,7 +24,7 @@ const maxUnstored = 4 << 20
 // acknowledgement until this node has stored the entry too, see [Log.AwaitStored]. So a committed
 // entry is on the disks of a majority that includes this node. StoreLogs does wait for the disk in
 // three cases: this node is not the leader, it is the only voter, or an entry changes the
-// configuration.
+// configuration. It also blocks while the queue is full, see maxUnstored.
 //
 // A leader may be deposed before an entry reaches its disk. It must not acknowledge that entry to
 // the new leader. It must not apply the entry either: after a crash, its state store would be ahead
@@ -44,21 +44,22 @@ type parallelLog struct {
 	wg      sync.WaitGroup
 
 	mu       sync.Mutex
-	unstored []*raft.Log // queued entries that follow the last entry in LogStore, in order
-	bytes    int         // size of their data
-	running  bool        // whether run is active
-	err      error       // the first write error; nothing is stored after it
-	progress chan struct{}
+	unstored []*raft.Log   // queued entries that follow the last entry in LogStore, in order
+	bytes    int           // size of their data
+	running  bool          // whether run is active
+	err      error         // the first write error; nothing is stored after it
+	progress chan struct{} // closed and replaced after each background write
 }
 
-func newParallelLog(store raft.LogStore, leads, alone func() bool, failed func(error)) *parallelLog {
-	return &parallelLog{LogStore: store, leads: leads, onlyVoter: alone, failed: failed, progress: make(chan struct{})}
+func newParallelLog(store raft.LogStore, leads, onlyVoter func() bool, failed func(error)) *parallelLog {
+	return &parallelLog{LogStore: store, leads: leads, onlyVoter: onlyVoter, failed: failed, progress: make(chan struct{})}
 }
 
 // StoreLog implements raft.LogStore.
 func (l *parallelLog) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
 
-// StoreLogs implements raft.LogStore.
+// StoreLogs implements raft.LogStore. It queues the entries for a background write if
+// mayReturnEarly allows that. Otherwise it waits for the queue, and writes them itself.
 func (l *parallelLog) StoreLogs(logs []*raft.Log) error {
 	if !l.mayReturnEarly(logs) {
 		if err := l.flush(); err != nil {
@@ -83,6 +84,7 @@ func (l *parallelLog) StoreLogs(logs []*raft.Log) error {
 	return nil
 }
 
+// mayReturnEarly reports whether StoreLogs may return before the entries are on disk.
 func (l *parallelLog) mayReturnEarly(logs []*raft.Log) bool {
 	votersChange := func(entry *raft.Log) bool { return entry.Type == raft.LogConfiguration }
 	return l.leads() && !l.onlyVoter() && !slices.ContainsFunc(logs, votersChange)
@@ -91,16 +93,18 @@ func (l *parallelLog) mayReturnEarly(logs []*raft.Log) bool {
 // run stores queued entries until the queue is empty or a write fails.
 func (l *parallelLog) run() {
 	syncutil.GrowStack()
-	for logs := l.next(); logs != nil; logs = l.next() {
+	for logs := l.nextBatch(); logs != nil; logs = l.nextBatch() {
 		err := l.store(logs)
 		if err != nil {
 			l.failed(err) // report the error before waiters see it
 		}
-		l.done(logs, err)
+		l.finishBatch(logs, err)
 	}
 }
 
-func (l *parallelLog) next() []*raft.Log {
+// nextBatch returns all queued entries, which stay in the queue until finishBatch. It returns nil,
+// and marks run as stopped, if the queue is empty or a write has failed.
+func (l *parallelLog) nextBatch() []*raft.Log {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.running = len(l.unstored) > 0 && l.err == nil
@@ -110,10 +114,13 @@ func (l *parallelLog) next() []*raft.Log {
 	return slices.Clone(l.unstored)
 }
 
-func (l *parallelLog) done(logs []*raft.Log, err error) {
+// finishBatch removes written entries from the queue, or records the write error, and wakes all
+// waiters.
+func (l *parallelLog) finishBatch(logs []*raft.Log, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.err = err; err == nil {
+	l.err = err
+	if err == nil {
 		l.unstored = slices.Delete(l.unstored, 0, len(logs))
 		l.bytes -= sizeOfEntries(logs)
 	}
@@ -164,10 +171,10 @@ func (l *parallelLog) unstoredRange() (first, last uint64) {
 func (l *parallelLog) waitUntil(cancel <-chan struct{}, ok func() bool) error {
 	for {
 		l.mu.Lock()
-		now, err, progress := ok(), l.err, l.progress
+		satisfied, err, progress := ok(), l.err, l.progress
 		l.mu.Unlock()
 		switch {
-		case now:
+		case satisfied:
 			return nil
 		case err != nil:
 			return err
@@ -180,8 +187,8 @@ func (l *parallelLog) waitUntil(cancel <-chan struct{}, ok func() bool) error {
 	}
 }
 
-// find returns the queued entry at index, or nil if that entry is not in the queue.
-func (l *parallelLog) find(index uint64) *raft.Log {
+// queuedEntry returns the queued entry at index, or nil if that entry is not in the queue.
+func (l *parallelLog) queuedEntry(index uint64) *raft.Log {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.unstored) == 0 || index < l.unstored[0].Index || index > l.unstored[len(l.unstored)-1].Index {
@@ -190,9 +197,10 @@ func (l *parallelLog) find(index uint64) *raft.Log {
 	return l.unstored[index-l.unstored[0].Index]
 }
 
-// GetLog implements raft.LogStore.
+// GetLog implements raft.LogStore. A leader reads a queued entry from the queue. Any other node
+// waits until the entry is on disk, see parallelLog.
 func (l *parallelLog) GetLog(index uint64, out *raft.Log) error {
-	if entry := l.find(index); entry != nil {
+	if entry := l.queuedEntry(index); entry != nil {
 		if l.leads() {
 			*out = *entry
 			return nil

@@ -41,7 +41,7 @@ type retainedLog struct {
 	due    chan struct{} // signaled when the log has grown enough for a snapshot
 
 	mu    sync.Mutex
-	grown int64
+	grown int64 // bytes of entry data that were stored since due was last signaled
 	// entries describes the entries from index first to the end of the log. It does not cover
 	// entries that were stored before the log was opened.
 	first   uint64
@@ -49,13 +49,13 @@ type retainedLog struct {
 	// raftOnly is the set of indexes of entries that raft does not pass to the state machine.
 	raftOnly map[uint64]bool
 	holds    map[*Hold]struct{}
-	shed     uint64 // the policy is overridden for entries up to this index, see Log.Shed
+	shedUpTo uint64 // the policy is overridden for entries up to this index, see Log.Shed
 }
 
 // entryInfo is the data size and the append time of an entry.
 type entryInfo struct {
-	size int
-	at   time.Duration // since the log was opened; 0 for older entries
+	size       int
+	appendedAt time.Duration // since the log was opened; 0 for older entries
 }
 
 func newRetainedLog(store raft.LogStore, policy Retention) *retainedLog {
@@ -65,7 +65,8 @@ func newRetainedLog(store raft.LogStore, policy Retention) *retainedLog {
 // StoreLog implements raft.LogStore.
 func (l *retainedLog) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
 
-// StoreLogs implements raft.LogStore.
+// StoreLogs implements raft.LogStore. It records each entry's size and time, and signals when a
+// snapshot is due.
 func (l *retainedLog) StoreLogs(logs []*raft.Log) error {
 	if err := l.LogStore.StoreLogs(logs); err != nil || len(logs) == 0 {
 		return err
@@ -90,7 +91,8 @@ func (l *retainedLog) StoreLogs(logs []*raft.Log) error {
 	return nil
 }
 
-// DeleteRange implements raft.LogStore.
+// DeleteRange implements raft.LogStore. It shortens a compaction (a range that stops before the end
+// of the log) according to the policy and the holds.
 func (l *retainedLog) DeleteRange(first, last uint64) error {
 	end, err := l.LastIndex()
 	if err != nil {
@@ -106,13 +108,13 @@ func (l *retainedLog) DeleteRange(first, last uint64) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	switch known := l.first + uint64(len(l.entries)); {
-	case last < end && len(l.entries) > 0 && last >= l.first:
+	switch trackedEnd := l.first + uint64(len(l.entries)); {
+	case last < end && len(l.entries) > 0 && last >= l.first: // a prefix was removed
 		l.entries = append([]entryInfo(nil), l.entries[last+1-l.first:]...)
 		l.first = last + 1
-	case last >= end && first > l.first && first < known:
+	case last >= end && first > l.first && first < trackedEnd: // a suffix was removed
 		l.entries = l.entries[:first-l.first]
-	case last >= end:
+	case last >= end: // forget all tracked entries
 		l.first, l.entries = 0, nil
 	}
 	maps.DeleteFunc(l.raftOnly, func(index uint64, _ bool) bool { return first <= index && index <= last })
@@ -143,25 +145,26 @@ func (l *retainedLog) forState(index uint64) (bool, error) {
 // lastRemovable returns the last index, at most last, that compaction may remove under the
 // retention policy and the holds. first and end are the first and the last index of the log.
 func (l *retainedLog) lastRemovable(first, last, end uint64) (uint64, error) {
-	kept, bytes := end, int64(0)                   // the first entry to keep
-	recent := time.Since(l.opened) - l.policy.Time // entries appended after this are young
+	firstKept, bytes := end, int64(0)              // the first entry to keep
+	cutoff := time.Since(l.opened) - l.policy.Time // Retention.Time keeps entries after this
 	for index := end; index >= first; index-- {
-		entry, err := l.entry(index)
+		entry, err := l.infoAt(index)
 		if err != nil {
 			return 0, err
 		}
-		if end-index >= l.policy.Entries && (l.policy.Time == 0 || entry.at <= recent) {
+		if end-index >= l.policy.Entries && (l.policy.Time == 0 || entry.appendedAt <= cutoff) {
 			break
 		}
-		if bytes += int64(entry.size); bytes > l.policy.Bytes && index < end {
+		bytes += int64(entry.size)
+		if bytes > l.policy.Bytes && index < end {
 			break
 		}
-		kept = index
+		firstKept = index
 	}
 	l.mu.Lock()
-	kept = max(kept, min(l.shed+1, end))
+	firstKept = max(firstKept, min(l.shedUpTo+1, end))
 	l.mu.Unlock()
-	return l.applyHolds(first, min(last, kept-1), end)
+	return l.applyHolds(first, min(last, firstKept-1), end)
 }
 
 // entryOverhead is the approximate size of an entry on disk in addition to its data, in bytes.
@@ -177,7 +180,7 @@ func (l *Log) Shed(bytes, keep int64) bool {
 		return false
 	}
 	size := func(index uint64) int64 {
-		entry, _ := l.retained.entry(index) // the entry was just removed, or raft will report the error
+		entry, _ := l.retained.infoAt(index) // the entry was just removed, or raft will report the error
 		return int64(entry.size) + entryOverhead
 	}
 	for ; end > first && keep > size(end); end-- {
@@ -192,7 +195,7 @@ func (l *Log) Shed(bytes, keep int64) bool {
 	}
 	l.retained.mu.Lock()
 	defer l.retained.mu.Unlock()
-	l.retained.shed = next - 1
+	l.retained.shedUpTo = next - 1
 	return true
 }
 
@@ -205,18 +208,21 @@ func (l *retainedLog) applyHolds(first, last, end uint64) (uint64, error) {
 	}
 	var bytes int64
 	for index := end; index >= max(from, first); index-- {
-		entry, err := l.entry(index)
+		entry, err := l.infoAt(index)
 		if err != nil {
 			return 0, err
 		}
-		if bytes += int64(entry.size); bytes > maxHoldFactor*l.policy.Bytes {
+		bytes += int64(entry.size)
+		if bytes > maxHoldFactor*l.policy.Bytes {
 			return last, nil
 		}
 	}
 	return from - 1, nil
 }
 
-func (l *retainedLog) entry(index uint64) (entryInfo, error) {
+// infoAt returns the size and the append time of an entry. It reads the entry only if the entry was
+// stored before the log was opened.
+func (l *retainedLog) infoAt(index uint64) (entryInfo, error) {
 	l.mu.Lock()
 	if index >= l.first && index < l.first+uint64(len(l.entries)) {
 		defer l.mu.Unlock()
@@ -249,8 +255,9 @@ func (l *retainedLog) sizeOfRange(first, last uint64) (bytes int64, ok bool) {
 	return bytes, true
 }
 
-// total returns the data size, in bytes, of the log's entries that were stored since it was opened.
-func (l *retainedLog) total() (bytes int64) {
+// totalSize returns the data size, in bytes, of the log's entries that were stored since it was
+// opened.
+func (l *retainedLog) totalSize() (bytes int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, s := range l.entries {
@@ -304,16 +311,16 @@ func (h *Hold) Release() {
 // expired, or whose entries are gone: this node may itself have received a snapshot, which replaced
 // its log. The entry at a hold's index is covered by the snapshot, so only the entries after it
 // must exist.
-func (l *retainedLog) lowestHold(first uint64) (lowest uint64, any bool) {
+func (l *retainedLog) lowestHold(first uint64) (lowest uint64, held bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for h := range l.holds {
 		switch {
 		case time.Since(h.used) > l.policy.HoldTimeout || h.index+1 < first:
 			delete(l.holds, h)
-		case !any || h.index < lowest:
-			lowest, any = h.index, true
+		case !held || h.index < lowest:
+			lowest, held = h.index, true
 		}
 	}
-	return lowest, any
+	return lowest, held
 }
