@@ -58,7 +58,7 @@ type Client struct {
 	writer           *session.Writer
 	largeWriter      *session.Writer // for large writes, which the leader queues
 	backgroundWriter *session.Writer // for background (low-priority) writes
-	turnCalls        protocol.LockCalls
+	lockCalls        protocol.LockCalls
 	timeout          time.Duration // see Config.Timeout
 	pinned           bool
 	seeds            []string         // Config.Nodes
@@ -68,37 +68,37 @@ type Client struct {
 	progress         *progressPoller
 	slots            viewSlots
 
-	mu           sync.Mutex
-	nodes        []string             // known addresses; the first is the current node
-	foreign      map[string]bool      // nodes that belonged to another cluster at the last dial
-	damaged      map[string]time.Time // when a view read corrupt data, by node
-	lastUsed     string               // node of the latest request; "" after a failover from it
-	leader       string               // receives writes; "" if unknown
-	dialLeaderAt time.Time            // earliest time to dial the leader, see Spread
-	dials        map[string]*dialAttempt
-	children     map[string]*Client // created by As, by role
+	mu             sync.Mutex
+	nodes          []string             // known addresses; the first is the current node
+	inOtherCluster map[string]bool      // nodes that belonged to another cluster at the last dial
+	corruptSince   map[string]time.Time // when a view read corrupt data, by node
+	lastUsed       string               // node of the latest request; "" after a failover from it
+	leader         string               // receives writes; "" if unknown
+	dialLeaderAt   time.Time            // earliest time to dial the leader, see Spread
+	dials          map[string]*dialAttempt
+	children       map[string]*Client // created by As, by role
 
 	lastID    atomic.Uint64 // last ID that the client assigned to a view or watch
 	roundTrip atomic.Int64  // latest round-trip time, as a time.Duration
 }
 
 // New returns a client that is not connected yet, see [Client.Connect].
-func New(o Config) *Client {
+func New(config Config) *Client {
 	c := &Client{
-		config: o, damaged: map[string]time.Time{},
-		nodes: o.Nodes, seeds: o.Nodes, pinned: o.Pinned, refresh: make(chan struct{}, 1), dials: map[string]*dialAttempt{},
-		retry:   session.RetryPolicy{Wait: o.RetryWait, Count: o.RetryCount, Polling: true},
-		timeout: o.Timeout, cluster: &clusterIdentity{}, foreign: map[string]bool{},
+		config: config, corruptSince: map[string]time.Time{},
+		nodes: config.Nodes, seeds: config.Nodes, pinned: config.Pinned, refresh: make(chan struct{}, 1), dials: map[string]*dialAttempt{},
+		retry:   session.RetryPolicy{Wait: config.RetryWait, Count: config.RetryCount, Polling: true},
+		timeout: config.Timeout, cluster: &clusterIdentity{}, inOtherCluster: map[string]bool{},
 	}
 	c.progress = newProgressPoller(c)
 	c.slots.free = semaphore.NewWeighted(protocol.MaxViews)
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	c.peers = rpc.NewClientPool(rpc.ClientConfig{
-		Transport: o.Transport, Security: o.Security, Timeout: o.Timeout, Idle: o.Idle,
-		ClusterID: func() wire.ClusterID { return c.cluster.known() }, Elsewhere: c.hasOthers, Cause: errs.ContextError,
-		Token: o.Token, As: o.As,
+		Transport: config.Transport, Security: config.Security, Timeout: config.Timeout, Idle: config.Idle,
+		ClusterID: func() wire.ClusterID { return c.cluster.get() }, Elsewhere: c.hasOtherNodes, Cause: errs.ContextError,
+		Token: config.Token, As: config.As,
 	})
-	c.turnCalls = make(protocol.LockCalls, protocol.MaxLockCalls)
+	c.lockCalls = make(protocol.LockCalls, protocol.MaxLockCalls)
 	c.writer, c.largeWriter = c.newWriter(c.send), c.newWriter(c.send)
 	c.backgroundWriter = c.newWriter(func(ctx context.Context, cmd []byte) (command.Result, error) {
 		return c.send(ctx, command.InBackground(cmd))
@@ -175,9 +175,9 @@ func (c *Client) endSession(w *session.Writer) {
 	}
 }
 
-// start runs fn in a goroutine that Close waits for. It returns false, without running fn, if the
+// goUnlessClosed runs fn in a goroutine that Close waits for. It returns false, without running fn, if the
 // client is closed.
-func (c *Client) start(fn func()) bool {
+func (c *Client) goUnlessClosed(fn func()) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.ctx.Err() != nil {
@@ -189,12 +189,12 @@ func (c *Client) start(fn func()) bool {
 
 // Go runs fn in a goroutine, unless the client is closed. Close cancels fn's context and waits for
 // fn.
-func (c *Client) Go(fn func(context.Context)) { c.start(func() { fn(c.ctx) }) }
+func (c *Client) Go(fn func(context.Context)) { c.goUnlessClosed(func() { fn(c.ctx) }) }
 
-// background is like Go for a short request: fn's context also expires after Config.Timeout. It
+// goWithTimeout is like Go for a short request: fn's context also expires after Config.Timeout. It
 // returns false if the client is closed.
-func (c *Client) background(fn func(context.Context)) bool {
-	return c.start(func() {
+func (c *Client) goWithTimeout(fn func(context.Context)) bool {
+	return c.goUnlessClosed(func() {
 		ctx, cancel := context.WithTimeout(c.ctx, c.timeout)
 		defer cancel()
 		fn(ctx)
@@ -204,7 +204,7 @@ func (c *Client) background(fn func(context.Context)) bool {
 // tokenClusterID returns the cluster ID for write tokens. If the ID is not known yet, it returns
 // zero and triggers a refresh in the background.
 func (c *Client) tokenClusterID() wire.ClusterID {
-	id := c.cluster.known()
+	id := c.cluster.get()
 	if id.IsZero() {
 		syncutil.Signal(c.refresh)
 	}

@@ -18,8 +18,8 @@ type clusterIdentity struct {
 	id atomic.Pointer[wire.ClusterID]
 }
 
-// known returns the ID, or zero if it is not known yet.
-func (c *clusterIdentity) known() wire.ClusterID {
+// get returns the ID, or zero if it is not known yet.
+func (c *clusterIdentity) get() wire.ClusterID {
 	if id := c.id.Load(); id != nil {
 		return *id
 	}
@@ -34,7 +34,7 @@ func (c *clusterIdentity) accepts(id wire.ClusterID) bool {
 		return true
 	}
 	c.id.CompareAndSwap(nil, &id)
-	return c.known() == id
+	return c.get() == id
 }
 
 // classifyDialError marks a dial error as permanent if no retry can succeed. That is the case if
@@ -43,12 +43,12 @@ func (c *Client) classifyDialError(node string, err error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !errors.Is(err, rpc.ErrOtherCluster) {
-		delete(c.foreign, node)
-		return denied(err)
+		delete(c.inOtherCluster, node)
+		return deniedIfTokenRefused(err)
 	}
-	c.foreign[node] = true
+	c.inOtherCluster[node] = true
 	for _, other := range c.nodes {
-		if !c.foreign[other] {
+		if !c.inOtherCluster[other] {
 			return err
 		}
 	}

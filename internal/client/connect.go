@@ -45,7 +45,7 @@ func (c *Client) Connect(ctx context.Context) error {
 func (c *Client) findNode(ctx context.Context) (addrs []string, found int, answer protocol.ClusterView, err error) {
 	begun := time.Now()
 	for try := 0; ; try++ {
-		discovered, failed := c.discover(ctx)
+		discovered, discoverErr := c.discover(ctx)
 		addrs = slices.Concat(c.seeds, discovered)
 		found, answer, failures := c.firstAnswer(ctx, addrs)
 		switch {
@@ -54,7 +54,7 @@ func (c *Client) findNode(ctx context.Context) (addrs []string, found int, answe
 		case ctx.Err() != nil && err != nil: // this attempt's errors only repeat ctx's error
 			return nil, 0, answer, fmt.Errorf("%w; last attempt: %w", errs.ContextError(ctx), err)
 		}
-		err = errors.Join(append(failures, failed)...)
+		err = errors.Join(append(failures, discoverErr)...)
 		if ctx.Err() != nil || len(addrs) > 0 && !mayBeStarting(failures) || time.Since(begun) >= c.config.Patience {
 			return nil, 0, answer, err
 		}
@@ -117,12 +117,12 @@ func (c *Client) firstAnswer(ctx context.Context, addrs []string) (found int, an
 	found = -1
 	failures = make([]error, len(addrs))
 	rpc.First(ctx, addrs, func(ctx context.Context, i int, node string) bool {
-		d, err := c.probe(ctx, node)
+		view, err := c.probe(ctx, node)
 		if err != nil {
 			failures[i] = err
 			return false
 		}
-		first.Do(func() { found, answer = i, d })
+		first.Do(func() { found, answer = i, view })
 		return true
 	})
 	return found, answer, failures
@@ -131,11 +131,11 @@ func (c *Client) firstAnswer(ctx context.Context, addrs []string) (found int, an
 // probe requests a node's view of its cluster. The error explains why the client cannot use the
 // node.
 func (c *Client) probe(ctx context.Context, node string) (protocol.ClusterView, error) {
-	d, err := c.askCluster(ctx, node)
-	if err == nil && d.Waiting != "" && !c.pinned {
-		err = fmt.Errorf("%w: %s is %s", errs.ErrNotMember, node, d.Waiting)
+	view, err := c.askCluster(ctx, node)
+	if err == nil && view.Waiting != "" && !c.pinned {
+		err = fmt.Errorf("%w: %s is %s", errs.ErrNotMember, node, view.Waiting)
 	}
-	return d, err
+	return view, err
 }
 
 func (c *Client) askCluster(ctx context.Context, node string) (v protocol.ClusterView, err error) {
@@ -145,7 +145,7 @@ func (c *Client) askCluster(ctx context.Context, node string) (v protocol.Cluste
 	reply, err := c.peers.Call(ctx, node, protocol.MethodCluster, protocol.WithDeadline(ctx, nil))
 	if err != nil {
 		if errors.Is(err, errs.ErrPeerRefused) || errors.Is(err, errs.ErrUnreachable) {
-			return v, denied(err)
+			return v, deniedIfTokenRefused(err)
 		}
 		return v, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, node, protocol.DecodeError(err))
 	}

@@ -1,53 +1,53 @@
 package client
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
-	"context"
-
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// damageMemory is how long a client remembers that a view read corrupt data at a node.
-const damageMemory = time.Hour
+// corruptionExpiry is how long a client remembers that a view read corrupt data at a node.
+const corruptionExpiry = time.Hour
 
 // readWithFailover is like withFailover, but also retries after ErrCorrupt, once per node.
 func (c *Client) readWithFailover(ctx context.Context, attempt func(ctx context.Context, node string) error) error {
 	var damaged []string
 	for {
-		var asked string
+		var lastNode string
 		err := c.withFailover(ctx, func(ctx context.Context, node string) error {
-			asked = node
+			lastNode = node
 			return attempt(ctx, node)
 		})
-		if err == nil || ctx.Err() != nil || !errors.Is(err, errs.ErrCorrupt) || slices.Contains(damaged, asked) {
+		if err == nil || ctx.Err() != nil || !errors.Is(err, errs.ErrCorrupt) || slices.Contains(damaged, lastNode) {
 			return err
 		}
-		c.failOver(asked)
-		if damaged = append(damaged, asked); len(damaged) >= c.nodeCount() {
+		c.failOver(lastNode)
+		damaged = append(damaged, lastNode)
+		if len(damaged) >= c.nodeCount() {
 			return err
 		}
 	}
 }
 
-// viewDamaged fails over from a node at which a view has read corrupt data, and returns the read's
+// handleViewCorruption fails over from a node at which a view has read corrupt data, and returns the read's
 // error. opened is when the view was opened.
 //
 // If a node without known corruption remains, the error also matches ErrViewLost, which makes
 // callers retry with a new view. That happens once per node: if the view was opened after the
 // corruption was known, the client had no better node.
-func (c *Client) viewDamaged(node string, opened time.Time, err error) error {
+func (c *Client) handleViewCorruption(node string, opened time.Time, err error) error {
 	c.failOver(node)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	known := func(node string) bool { return time.Since(c.damaged[node]) < damageMemory }
-	if !known(node) {
-		c.damaged[node] = time.Now()
+	knownCorrupt := func(node string) bool { return time.Since(c.corruptSince[node]) < corruptionExpiry }
+	if !knownCorrupt(node) {
+		c.corruptSince[node] = time.Now()
 	}
-	if opened.After(c.damaged[node]) || !slices.ContainsFunc(c.nodes, func(n string) bool { return !known(n) }) {
+	if opened.After(c.corruptSince[node]) || !slices.ContainsFunc(c.nodes, func(n string) bool { return !knownCorrupt(n) }) {
 		return err
 	}
 	return fmt.Errorf("%w with %s: %w", errs.ErrViewLost, node, err)

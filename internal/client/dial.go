@@ -43,21 +43,21 @@ func (c *Client) connTo(ctx context.Context, node string, wait time.Duration) (*
 	default:
 	}
 	if wait <= 0 {
-		return nil, notYetReached(node)
+		return nil, errNotConnectedYet(node)
 	}
-	enough := time.NewTimer(wait)
-	defer enough.Stop()
+	timeout := time.NewTimer(wait)
+	defer timeout.Stop()
 	select {
 	case <-a.done:
 		return a.conn, a.err
-	case <-enough.C:
-		return nil, notYetReached(node)
+	case <-timeout.C:
+		return nil, errNotConnectedYet(node)
 	case <-ctx.Done():
 		return nil, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, node, errs.ContextError(ctx))
 	}
 }
 
-func notYetReached(node string) error {
+func errNotConnectedYet(node string) error {
 	return fmt.Errorf("%w: %s: no connection yet", errs.ErrUnreachable, node)
 }
 
@@ -79,16 +79,17 @@ func (c *Client) currentDial(node string) *dialAttempt {
 	c.wg.Go(func() {
 		defer close(a.done)
 		a.conn, a.err = c.peers.Conn(c.ctx, node) // has its own timeout
-		if a.err = c.classifyDialError(node, a.err); a.err == nil {
+		a.err = c.classifyDialError(node, a.err)
+		if a.err == nil {
 			a.poll = &sharedPoll{client: c, node: node, conn: a.conn, waiting: map[uint64]chan<- answer{}}
 		}
 	})
 	return a
 }
 
-// denied converts a refused access token to ErrDenied. All nodes know the same tokens, so a retry
+// deniedIfTokenRefused converts a refused access token to ErrDenied. All nodes know the same tokens, so a retry
 // cannot succeed.
-func denied(err error) error {
+func deniedIfTokenRefused(err error) error {
 	if errors.Is(err, rpc.ErrToken) {
 		return errs.WithCause(errs.ErrDenied, err)
 	}

@@ -28,13 +28,13 @@ type iterator struct {
 	keysOnly bool // request keys without values
 
 	// page holds consecutive pairs in ascending order. at is the index of the current pair.
-	page        []protocol.Pair
-	first, last bool // whether the page contains the range's first and last pair
-	at          int
-	where       iteratorPosition
-	pageBytes   int
-	ahead       *prefetch // request for the next page; nil if none is in flight
-	err         error
+	page              []protocol.Pair
+	hasFirst, hasLast bool // whether the page contains the range's first and last pair
+	pos               int
+	state             iteratorPosition
+	pageBytes         int
+	prefetch          *prefetch // request for the next page; nil if none is in flight
+	err               error
 }
 
 // scanResult is the result of a request for one page.
@@ -65,40 +65,40 @@ func (it *iterator) usable() bool {
 	return it.err == nil
 }
 
-// fetch loads a page from the start of r, or from its end if backward is set, and moves to the
+// fetchPage loads a page from the start of r, or from its end if backward is set, and moves to the
 // first pair in that direction.
-func (it *iterator) fetch(r util.Range, backward bool) bool {
+func (it *iterator) fetchPage(r util.Range, backward bool) bool {
 	it.cancelPrefetch()
-	return it.enter(it.scan(it.context(), r, backward, it.pageBytes), r, backward)
+	return it.setPage(it.scan(it.context(), r, backward, it.pageBytes), r, backward)
 }
 
 // fetchNext moves to the first pair after the current page. Once pages have reached their maximum
 // size, it also prefetches the following page. Prefetching earlier would often waste a read,
 // because many callers stop early.
 func (it *iterator) fetchNext() bool {
-	r, long := it.rest(), it.pageBytes == protocol.MaxScanBytes
-	s, ok := it.prefetched()
+	r, atMaxPageSize := it.remainingRange(), it.pageBytes == protocol.MaxScanBytes
+	page, ok := it.awaitPrefetch()
 	if !ok {
-		s = it.scan(it.context(), r, false, it.pageBytes)
+		page = it.scan(it.context(), r, false, it.pageBytes)
 	}
-	ok = it.enter(s, r, false)
-	if ok && long && !it.last {
+	ok = it.setPage(page, r, false)
+	if ok && atMaxPageSize && !it.hasLast {
 		it.beginPrefetch()
 	}
 	return ok
 }
 
-// rest returns the part of the iterator's range that follows the current page.
-func (it *iterator) rest() util.Range {
+// remainingRange returns the part of the iterator's range that follows the current page.
+func (it *iterator) remainingRange() util.Range {
 	return util.Range{Start: append(slices.Clone(it.page[len(it.page)-1].Key), 0), Limit: it.slice.Limit}
 }
 
 func (it *iterator) beginPrefetch() {
 	ctx, cancel := context.WithCancel(it.context())
-	r, result := it.rest(), make(chan scanResult, 1)
-	it.ahead = &prefetch{cancel, result}
+	r, result := it.remainingRange(), make(chan scanResult, 1)
+	it.prefetch = &prefetch{cancel, result}
 	client := it.view.client
-	started := client.start(func() {
+	started := client.goUnlessClosed(func() {
 		defer context.AfterFunc(client.ctx, cancel)() // Close waits for this goroutine before it closes the connection
 		result <- it.scan(ctx, r, false, protocol.MaxScanBytes)
 	})
@@ -107,54 +107,54 @@ func (it *iterator) beginPrefetch() {
 	}
 }
 
-// prefetched waits for the prefetched page. ok is false if there was no prefetch or it failed. The
+// awaitPrefetch waits for the prefetched page. ok is false if there was no prefetch or it failed. The
 // caller then sends the request again, so that any error is current.
-func (it *iterator) prefetched() (s scanResult, ok bool) {
-	if it.ahead == nil {
+func (it *iterator) awaitPrefetch() (s scanResult, ok bool) {
+	if it.prefetch == nil {
 		return s, false
 	}
 	defer it.cancelPrefetch()
-	s = <-it.ahead.result
+	s = <-it.prefetch.result
 	return s, s.err == nil && it.context().Err() == nil
 }
 
 func (it *iterator) cancelPrefetch() {
-	if it.ahead != nil {
-		it.ahead.cancel()
-		it.ahead = nil
+	if it.prefetch != nil {
+		it.prefetch.cancel()
+		it.prefetch = nil
 	}
 }
 
-// enter makes a page of r the current page, and moves to its first pair in the scan direction.
-func (it *iterator) enter(s scanResult, r util.Range, backward bool) bool {
+// setPage makes a page of r the current page, and moves to its first pair in the scan direction.
+func (it *iterator) setPage(s scanResult, r util.Range, backward bool) bool {
 	if s.err != nil {
 		it.err = s.err
-		return it.leave(afterLast)
+		return it.moveOutside(afterLast)
 	}
-	it.page, it.where, it.at = s.pairs, onPair, 0
+	it.page, it.state, it.pos = s.pairs, onPair, 0
 	it.pageBytes = min(2*it.pageBytes, protocol.MaxScanBytes)
-	it.first, it.last = bytes.Equal(r.Start, it.slice.Start), !s.more
+	it.hasFirst, it.hasLast = bytes.Equal(r.Start, it.slice.Start), !s.more
 	end := afterLast
 	if backward {
 		slices.Reverse(it.page)
-		it.at = len(it.page) - 1
-		it.first, it.last = !s.more, bytes.Equal(r.Limit, it.slice.Limit)
+		it.pos = len(it.page) - 1
+		it.hasFirst, it.hasLast = !s.more, bytes.Equal(r.Limit, it.slice.Limit)
 		end = beforeFirst
 	}
-	return len(it.page) > 0 || it.leave(end)
+	return len(it.page) > 0 || it.moveOutside(end)
 }
 
-// take moves to a pair of the current page.
-func (it *iterator) take(at int) bool {
-	it.view.renew()
-	it.at, it.where = at, onPair
+// moveTo moves to a pair of the current page.
+func (it *iterator) moveTo(pos int) bool {
+	it.view.renewIfDue()
+	it.pos, it.state = pos, onPair
 	return true
 }
 
-// leave moves before the first pair or after the last pair.
-func (it *iterator) leave(to iteratorPosition) bool {
+// moveOutside moves before the first pair or after the last pair.
+func (it *iterator) moveOutside(to iteratorPosition) bool {
 	it.cancelPrefetch()
-	it.page, it.where = nil, to
+	it.page, it.state = nil, to
 	return false
 }
 
@@ -187,10 +187,10 @@ func (it *iterator) First() bool {
 	switch {
 	case !it.usable():
 		return false
-	case len(it.page) > 0 && it.first:
-		return it.take(0)
+	case len(it.page) > 0 && it.hasFirst:
+		return it.moveTo(0)
 	}
-	return it.fetch(it.slice, false)
+	return it.fetchPage(it.slice, false)
 }
 
 func (it *iterator) Last() bool {
@@ -198,10 +198,10 @@ func (it *iterator) Last() bool {
 	switch {
 	case !it.usable():
 		return false
-	case len(it.page) > 0 && it.last:
-		return it.take(len(it.page) - 1)
+	case len(it.page) > 0 && it.hasLast:
+		return it.moveTo(len(it.page) - 1)
 	}
-	return it.fetch(it.slice, true)
+	return it.fetchPage(it.slice, true)
 }
 
 func (it *iterator) Seek(key []byte) bool {
@@ -211,52 +211,52 @@ func (it *iterator) Seek(key []byte) bool {
 	it.pageBytes = firstPageBytes
 	i, found := slices.BinarySearchFunc(it.page, key, func(p protocol.Pair, key []byte) int { return bytes.Compare(p.Key, key) })
 	if found || i > 0 && i < len(it.page) { // the pairs are consecutive
-		return it.take(i)
+		return it.moveTo(i)
 	}
 	r := it.slice
 	if bytes.Compare(key, r.Start) > 0 {
 		r.Start = slices.Clone(key)
 	}
-	return it.fetch(r, false)
+	return it.fetchPage(r, false)
 }
 
 func (it *iterator) Next() bool {
 	switch {
-	case !it.usable() || it.where == afterLast:
+	case !it.usable() || it.state == afterLast:
 		return false
-	case it.where == beforeFirst:
+	case it.state == beforeFirst:
 		return it.First()
-	case it.at+1 < len(it.page):
-		return it.take(it.at + 1)
-	case it.last:
-		return it.leave(afterLast)
+	case it.pos+1 < len(it.page):
+		return it.moveTo(it.pos + 1)
+	case it.hasLast:
+		return it.moveOutside(afterLast)
 	}
 	return it.fetchNext()
 }
 
 func (it *iterator) Prev() bool {
 	switch {
-	case !it.usable() || it.where == beforeFirst:
+	case !it.usable() || it.state == beforeFirst:
 		return false
-	case it.where == afterLast:
+	case it.state == afterLast:
 		return it.Last()
-	case it.at > 0:
-		return it.take(it.at - 1)
-	case it.first:
-		return it.leave(beforeFirst)
+	case it.pos > 0:
+		return it.moveTo(it.pos - 1)
+	case it.hasFirst:
+		return it.moveOutside(beforeFirst)
 	}
-	return it.fetch(util.Range{Start: it.slice.Start, Limit: it.page[it.at].Key}, true)
+	return it.fetchPage(util.Range{Start: it.slice.Start, Limit: it.page[it.pos].Key}, true)
 }
 
 func (it *iterator) Valid() bool {
-	return it.err == nil && it.where == onPair && !it.Released()
+	return it.err == nil && it.state == onPair && !it.Released()
 }
 
 func (it *iterator) current() protocol.Pair {
 	if !it.Valid() {
 		return protocol.Pair{}
 	}
-	return it.page[it.at]
+	return it.page[it.pos]
 }
 
 func (it *iterator) Key() []byte { return it.current().Key }

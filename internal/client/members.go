@@ -28,30 +28,31 @@ const bootstrapInterval = time.Second
 // followMembers refreshes the member list while the client is in use. It also fails over from an
 // unresponsive node, because the callers' deadlines may be too short to detect one.
 func (c *Client) followMembers() {
-	var seen uint64 // peers.Uses after the last refresh
+	var lastUses uint64 // peers.Uses after the last refresh
 	interval := FollowEvery/2 + rand.N(FollowEvery/2)
-	var discovered time.Time // time of the last rediscover
+	var lastDiscovery time.Time // time of the last rediscover
 	for failures, unanswered := 0, 0; ; {
 		wait := interval
-		if c.cluster.known().IsZero() {
+		if c.cluster.get().IsZero() {
 			wait = bootstrapInterval
 		}
 		select {
 		case <-time.After(wait):
-			if c.peers.Uses() == seen {
+			if c.peers.Uses() == lastUses {
 				continue // let the idle connection be closed
 			}
 		case <-c.refresh:
 		case <-c.ctx.Done():
 			return
 		}
-		node := c.inUse()
+		node := c.lastUsedNode()
 		v, err := c.askCluster(c.ctx, node)
-		if unanswered++; err == nil {
+		unanswered++
+		if err == nil {
 			unanswered = 0
-		} else if c.config.Discover != nil && unanswered >= c.nodeCount() && time.Since(discovered) > time.Second {
+		} else if c.config.Discover != nil && unanswered >= c.nodeCount() && time.Since(lastDiscovery) > time.Second {
 			c.rediscover()
-			unanswered, discovered = 0, time.Now()
+			unanswered, lastDiscovery = 0, time.Now()
 		}
 		switch {
 		case err == nil && c.updateMembers(v):
@@ -64,7 +65,7 @@ func (c *Client) followMembers() {
 			_ = session.RetryPolicy{Wait: c.retry.Wait}.Pause(c.ctx, failures, nil)
 			failures++
 		}
-		seen = c.peers.Uses()
+		lastUses = c.peers.Uses()
 	}
 }
 
@@ -109,9 +110,9 @@ func (c *Client) FindMembers(ctx context.Context) bool {
 
 // switchFrom switches from the node empty, which has no usable member list, to another known node
 // or the leader. It reports whether it found a node with a usable list.
-func (c *Client) switchFrom(ctx context.Context, empty, leader string) (switched bool) {
+func (c *Client) switchFrom(ctx context.Context, from, leader string) (switched bool) {
 	c.mu.Lock()
-	others := slices.DeleteFunc(slices.Clone(c.nodes), func(a string) bool { return a == empty })
+	others := slices.DeleteFunc(slices.Clone(c.nodes), func(a string) bool { return a == from })
 	c.mu.Unlock()
 	if leader != "" && !c.pinned && !slices.Contains(others, leader) {
 		others = append(others, leader)
@@ -122,14 +123,14 @@ func (c *Client) switchFrom(ctx context.Context, empty, leader string) (switched
 		if err != nil || !knowsMembers(v) || !c.cluster.accepts(v.ClusterID) {
 			return false
 		}
-		first.Do(func() { c.prefer(node); switched = c.updateMembers(v) })
+		first.Do(func() { c.setCurrentNode(node); switched = c.updateMembers(v) })
 		return true
 	})
 	return switched
 }
 
-// prefer makes node the current node.
-func (c *Client) prefer(node string) {
+// setCurrentNode makes node the current node.
+func (c *Client) setCurrentNode(node string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	others := slices.DeleteFunc(slices.Clone(c.nodes), func(a string) bool { return a == node })
@@ -143,9 +144,9 @@ func (c *Client) Node() string {
 	return c.nodes[0]
 }
 
-// inUse returns the node of the latest request. For a client that only writes, that is the leader,
+// lastUsedNode returns the node of the latest request. For a client that only writes, that is the leader,
 // so refreshing the member list needs no second connection.
-func (c *Client) inUse() string {
+func (c *Client) lastUsedNode() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return cmp.Or(c.lastUsed, c.nodes[0])
@@ -183,8 +184,8 @@ func (c *Client) nodeCount() int {
 	return len(c.nodes)
 }
 
-// hasOthers reports whether the client knows more than one node.
-func (c *Client) hasOthers() bool {
+// hasOtherNodes reports whether the client knows more than one node.
+func (c *Client) hasOtherNodes() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.nodes) > 1

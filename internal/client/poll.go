@@ -80,17 +80,18 @@ func (p *sharedPoll) startRequest() {
 	if p.starting || len(p.unsent.IDs) == 0 && p.requests >= min(len(p.waiting), protocol.MaxPolls) {
 		return
 	}
-	if p.starting = p.client.start(p.request); p.starting {
+	p.starting = p.client.goUnlessClosed(p.runRequest)
+	if p.starting {
 		p.requests++
 	} else {
 		p.failAll()
 	}
 }
 
-// request sends one request, and passes the results to their watches.
-func (p *sharedPoll) request() {
+// runRequest sends one request, and passes the results to their watches.
+func (p *sharedPoll) runRequest() {
 	runtime.Gosched() // let the other watches that the same reply has woken resume too
-	reply, replies, err := p.call(p.takeUnsent())
+	reply, replies, err := p.roundTrip(p.takeUnsent())
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.requests--
@@ -126,8 +127,8 @@ func (p *sharedPoll) takeUnsent() (r protocol.PollRequest) {
 	return r
 }
 
-// call returns the reply to a request, and the decoded form of each of its results.
-func (p *sharedPoll) call(r protocol.PollRequest) (reply protocol.PollReply, replies []protocol.WatchReply, err error) {
+// roundTrip returns the reply to a request, and the decoded form of each of its results.
+func (p *sharedPoll) roundTrip(r protocol.PollRequest) (reply protocol.PollReply, replies []protocol.WatchReply, err error) {
 	payload, err := msgpack.Marshal(&r)
 	if err != nil {
 		return reply, nil, err

@@ -47,158 +47,158 @@ func newProgressPoller(c *Client) *progressPoller {
 }
 
 // add fetches notifications for a watch until remove is called. It returns the number of watches.
-func (m *progressPoller) add(w *Watch) int {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if _, known := m.watches[w]; known {
-		return len(m.watches)
+func (p *progressPoller) add(w *Watch) int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if _, known := p.watches[w]; known {
+		return len(p.watches)
 	}
-	m.watches[w] = struct{}{}
-	if !m.running {
-		m.running = m.client.start(m.run)
+	p.watches[w] = struct{}{}
+	if !p.running {
+		p.running = p.client.goUnlessClosed(p.run)
 	}
-	syncutil.Signal(m.changed)
-	return len(m.watches)
+	syncutil.Signal(p.changed)
+	return len(p.watches)
 }
 
-func (m *progressPoller) remove(w *Watch) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	delete(m.watches, w)
+func (p *progressPoller) remove(w *Watch) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.watches, w)
 }
 
 // run requests notifications until no watch is left.
-func (m *progressPoller) run() {
+func (p *progressPoller) run() {
 	for {
-		wait, ok := m.untilDue()
+		wait, ok := p.untilDue()
 		if !ok {
 			return
 		}
 		due := time.NewTimer(wait)
 		select {
 		case <-due.C:
-			for node, idle := range m.due() {
-				m.client.start(func() {
-					defer m.answered(node)
-					m.request(node, idle)
+			for node, idle := range p.takeDue() {
+				p.client.goUnlessClosed(func() {
+					defer p.finishRequest(node)
+					p.request(node, idle)
 				})
 			}
-		case <-m.changed: // a new watch may have a shorter interval
-		case <-m.client.ctx.Done():
+		case <-p.changed: // a new watch may have a shorter interval
+		case <-p.client.ctx.Done():
 		}
 		due.Stop()
 	}
 }
 
 // untilDue returns the time until the next watch may be due. ok is false if run must exit.
-func (m *progressPoller) untilDue() (wait time.Duration, ok bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.running = len(m.watches) > 0 && m.client.ctx.Err() == nil
+func (p *progressPoller) untilDue() (wait time.Duration, ok bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.running = len(p.watches) > 0 && p.client.ctx.Err() == nil
 	wait = time.Hour
-	for w := range m.watches {
-		wait = min(wait, w.untilDue(m.inFlight))
+	for w := range p.watches {
+		wait = min(wait, w.untilDue(p.inFlight))
 	}
-	return wait, m.running
+	return wait, p.running
 }
 
-// due returns the watches that need a notification, by node, and marks those nodes as having a
+// takeDue returns the watches that need a notification, by node, and marks those nodes as having a
 // request in flight. A node's watches that are due within half their interval are included, so that
 // their schedules converge.
-func (m *progressPoller) due() map[string][]idleWatch {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+func (p *progressPoller) takeDue() map[string][]idleWatch {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	now, nodes := time.Now(), map[string]bool{}
-	for w := range m.watches {
-		if node := w.nodeIfDue(now); node != "" && !m.inFlight[node] {
+	for w := range p.watches {
+		if node := w.nodeIfDue(now); node != "" && !p.inFlight[node] {
 			nodes[node] = true
 		}
 	}
 	due := map[string][]idleWatch{}
-	for w := range m.watches {
+	for w := range p.watches {
 		if node := w.nodeIfDue(now.Add(w.progress / 2)); nodes[node] {
 			due[node] = append(due[node], w.beginNotification(now))
-			m.inFlight[node] = true
+			p.inFlight[node] = true
 		}
 	}
 	return due
 }
 
-// answered records that the request to a node has completed.
-func (m *progressPoller) answered(node string) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	delete(m.inFlight, node)
-	syncutil.Signal(m.changed) // the node's other watches may be due already
+// finishRequest records that the request to a node has completed.
+func (p *progressPoller) finishRequest(node string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.inFlight, node)
+	syncutil.Signal(p.changed) // the node's other watches may be due already
 }
 
 // request fetches the notifications for the watches at one node. Nodes before version 0.7.0 reject
 // the request, and send notifications in reply to the long polls instead.
-func (m *progressPoller) request(node string, watches []idleWatch) {
+func (p *progressPoller) request(node string, watches []idleWatch) {
 	var request protocol.MarksRequest
 	interval := time.Hour
-	for _, i := range watches {
-		request.IDs = append(request.IDs, i.id)
-		interval = min(interval, i.watch.progress)
+	for _, idle := range watches {
+		request.IDs = append(request.IDs, idle.id)
+		interval = min(interval, idle.watch.progress)
 	}
-	ctx, cancel := context.WithTimeout(m.client.ctx, max(interval, m.client.timeout))
+	ctx, cancel := context.WithTimeout(p.client.ctx, max(interval, p.client.timeout))
 	defer cancel()
 	payload, err := msgpack.Marshal(&request)
 	if err != nil {
 		return
 	}
-	data, err := m.client.callNode(ctx, node, protocol.MethodMarks, payload)
+	data, err := p.client.callNode(ctx, node, protocol.MethodMarks, payload)
 	var reply protocol.MarksReply
 	if err != nil || msgpackutil.Unmarshal(data, &reply) != nil || !reply.Stale && len(reply.States) != len(watches) {
 		return // the long polls detect a failed node themselves
 	}
-	for n, i := range watches {
+	for i, idle := range watches {
 		result := notification{node: node, stale: reply.Stale, position: feed.Position{Index: reply.Index, Hash: reply.Hash}}
 		if !reply.Stale {
-			result.state = reply.States[n]
+			result.state = reply.States[i]
 		}
 		if result.stale || result.state != protocol.WatchBehind {
-			i.watch.notify(i.wait, result)
+			idle.watch.notify(idle.wait, result)
 		}
 	}
 }
 
 // untilDue returns the time until the watch may need a notification. It returns the full interval
 // if the watch is not waiting, or if a request to its node is in flight.
-func (w *Watch) untilDue(asked map[string]bool) time.Duration {
+func (w *Watch) untilDue(inFlight map[string]bool) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if !w.idle || asked[w.at] {
+	if !w.waiting || inFlight[w.polledNode] {
 		return w.progress
 	}
-	return time.Until(w.due)
+	return time.Until(w.notifyDue)
 }
 
 // nodeIfDue returns the watch's node if the watch needs a notification by the given time, and
 // otherwise "".
-func (w *Watch) nodeIfDue(by time.Time) string {
+func (w *Watch) nodeIfDue(deadline time.Time) string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if !w.idle || w.due.After(by) {
+	if !w.waiting || w.notifyDue.After(deadline) {
 		return ""
 	}
-	return w.at
+	return w.polledNode
 }
 
 // beginNotification schedules the next notification, and returns the current wait.
 func (w *Watch) beginNotification(now time.Time) idleWatch {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.due = now.Add(w.progress)
-	return idleWatch{w, w.id, w.waits}
+	w.notifyDue = now.Add(w.progress)
+	return idleWatch{w, w.id, w.waitSeq}
 }
 
 // notify completes a wait with a notification, unless the wait is over.
-func (w *Watch) notify(wait uint64, m notification) {
+func (w *Watch) notify(wait uint64, n notification) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.idle && w.waits == wait {
-		w.idle = false
-		w.notified <- m // does not block: wait has drained the channel
+	if w.waiting && w.waitSeq == wait {
+		w.waiting = false
+		w.notified <- n // does not block: wait has drained the channel
 	}
 }

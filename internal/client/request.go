@@ -52,9 +52,9 @@ func (c *Client) Ask(ctx context.Context, method byte, request, reply any) error
 // Change changes the membership or transfers the leadership. After an attempt that may have taken
 // effect, it sets ch.Again, so that the retry succeeds if the change is already made.
 func (c *Client) Change(ctx context.Context, ch membership.Change) error {
-	again := false
+	mayHaveApplied := false
 	return c.withFailover(ctx, func(ctx context.Context, node string) error {
-		ch.Again = again
+		ch.Again = mayHaveApplied
 		payload, err := ch.Encode()
 		if err != nil {
 			return err
@@ -62,8 +62,8 @@ func (c *Client) Change(ctx context.Context, ch membership.Change) error {
 		_, err = c.callNode(ctx, node, protocol.MethodAdmin, payload)
 		// A node that still waits for admission has changed nothing, so Again stays unset.
 		answer := protocol.DecodeError(err)
-		waits := errors.Is(answer, errs.ErrNotMember) && errors.Is(answer, errs.ErrNoLeader)
-		again = again || !waits && !errors.Is(err, errs.ErrUnreachable) && !errors.Is(err, errs.ErrPeerRefused)
+		awaitsAdmission := errors.Is(answer, errs.ErrNotMember) && errors.Is(answer, errs.ErrNoLeader)
+		mayHaveApplied = mayHaveApplied || !awaitsAdmission && !errors.Is(err, errs.ErrUnreachable) && !errors.Is(err, errs.ErrPeerRefused)
 		return err
 	})
 }
@@ -71,14 +71,14 @@ func (c *Client) Change(ctx context.Context, ch membership.Change) error {
 // callNode sends a request to one node, without failover. It redials once if the connection was
 // closed before the request was sent.
 func (c *Client) callNode(ctx context.Context, node string, method byte, payload []byte) ([]byte, error) {
-	for again := false; ; again = true {
+	for redialled := false; ; redialled = true {
 		conn, err := c.connTo(ctx, node, c.dialWait())
 		if err != nil {
 			return nil, err
 		}
 		c.setLastUsed(node)
 		reply, closed, err := c.peers.CallOn(ctx, conn, node, method, protocol.WithDeadline(ctx, payload))
-		if !closed || again {
+		if !closed || redialled {
 			return reply, err
 		}
 	}

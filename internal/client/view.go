@@ -27,30 +27,30 @@ import (
 // View is the client's handle for a read view that a node holds open. It implements txn.View and is
 // safe for concurrent use.
 type View struct {
-	client *Client
-	node   string
-	conn   *rpc.Conn // the node closes the view with this connection
-	id     uint64
-	opened time.Time
-	index  uint64       // last log index in the view
-	users  atomic.Int64 // reference count: iterators, and the snapshot or transaction
-	slot   bool         // whether the view holds one of client.slots
+	client    *Client
+	node      string
+	conn      *rpc.Conn // the node closes the view with this connection
+	id        uint64
+	opened    time.Time
+	index     uint64       // last log index in the view
+	refs      atomic.Int64 // reference count: iterators, and the snapshot or transaction
+	holdsSlot bool         // whether the view holds one of client.slots
 
 	renewTimer *time.Timer // sets due after RenewView
-	due        atomic.Bool // the next call of renew sends a request
+	renewDue   atomic.Bool // the next call of renew sends a request
 }
 
 // RenewView is the interval of keep-alive requests for a view while an iterator reads buffered
 // pairs. Without them, the node would close the view as idle.
 const RenewView = 10 * time.Second
 
-// renew sends a keep-alive if one is due. An iterator calls it for each buffered pair.
-func (v *View) renew() {
-	if !v.due.Load() || !v.due.CompareAndSwap(true, false) { // cheaper than reading the clock
+// renewIfDue sends a keep-alive if one is due. An iterator calls it for each buffered pair.
+func (v *View) renewIfDue() {
+	if !v.renewDue.Load() || !v.renewDue.CompareAndSwap(true, false) { // cheaper than reading the clock
 		return
 	}
 	v.renewTimer.Reset(RenewView)
-	v.client.background(func(ctx context.Context) {
+	v.client.goWithTimeout(func(ctx context.Context) {
 		_, _ = v.conn.Call(ctx, protocol.MethodViewHas, protocol.WithDeadline(ctx, v.withID(nil))) // any read renews the view
 	})
 }
@@ -75,8 +75,8 @@ func (c *Client) openView(ctx context.Context, node string, cons byte) (*View, e
 		return nil, err
 	}
 	v := &View{client: c, node: node, conn: conn, id: c.lastID.Add(1), opened: time.Now()}
-	v.renewTimer = time.AfterFunc(RenewView, func() { v.due.Store(true) })
-	v.users.Store(1)
+	v.renewTimer = time.AfterFunc(RenewView, func() { v.renewDue.Store(true) })
+	v.refs.Store(1)
 	reply, err := conn.Call(ctx, protocol.MethodOpenView, protocol.WithDeadline(ctx, v.withID([]byte{cons})))
 	switch {
 	case err == nil && len(reply) != 8:
@@ -124,7 +124,7 @@ func (v *View) call(ctx context.Context, method byte, payload []byte) ([]byte, e
 		switch err = protocol.DecodeError(err); {
 		case protocol.HasStopped(err):
 		case errors.Is(err, errs.ErrCorrupt):
-			return nil, v.client.viewDamaged(v.node, v.opened, err)
+			return nil, v.client.handleViewCorruption(v.node, v.opened, err)
 		default:
 			return nil, err
 		}
@@ -149,8 +149,8 @@ func (v *View) Has(ctx context.Context, key []byte, _ *opt.ReadOptions) (bool, e
 }
 
 // Hash returns a hash of the first pairs in a range of names, see package rangehash.
-func (v *View) Hash(ctx context.Context, names util.Range, trim int, size int64) (h rangehash.Hash, err error) {
-	request, err := msgpack.Marshal(&protocol.HashRequest{View: v.id, Range: names, Trim: trim, Size: size})
+func (v *View) Hash(ctx context.Context, keys util.Range, trim int, size int64) (h rangehash.Hash, err error) {
+	request, err := msgpack.Marshal(&protocol.HashRequest{View: v.id, Range: keys, Trim: trim, Size: size})
 	if err != nil {
 		return h, err
 	}
@@ -180,9 +180,9 @@ func (v *View) Keys(ctx func() context.Context, slice *util.Range, _ *opt.ReadOp
 	return v.iterate(ctx, slice, true)
 }
 
-func (v *View) iterate(ctx func() context.Context, slice *util.Range, keys bool) *iterator {
-	v.users.Add(1)
-	it := &iterator{view: v, context: ctx, keysOnly: keys, pageBytes: firstPageBytes}
+func (v *View) iterate(ctx func() context.Context, slice *util.Range, keysOnly bool) *iterator {
+	v.refs.Add(1)
+	it := &iterator{view: v, context: ctx, keysOnly: keysOnly, pageBytes: firstPageBytes}
 	if slice != nil {
 		it.slice = util.Range{Start: slices.Clone(slice.Start), Limit: slices.Clone(slice.Limit)}
 	}
@@ -192,16 +192,16 @@ func (v *View) iterate(ctx func() context.Context, slice *util.Range, keys bool)
 // Release drops a reference, and closes the view after the last one. It does not wait for the
 // node's reply. If the request fails, the node closes the view with the connection.
 func (v *View) Release() {
-	if v.users.Add(-1) > 0 {
+	if v.refs.Add(-1) > 0 {
 		return
 	}
 	v.renewTimer.Stop()
-	started := v.client.background(func(ctx context.Context) {
-		defer v.client.slots.closed(v)
+	started := v.client.goWithTimeout(func(ctx context.Context) {
+		defer v.client.slots.noteClosed(v)
 		defer v.conn.Release()
 		_, _ = v.conn.Call(ctx, protocol.MethodCloseView, protocol.WithDeadline(ctx, v.withID(nil)))
 	})
 	if !started {
-		v.client.slots.closed(v) // wakes the next waiter, which finds the client closed
+		v.client.slots.noteClosed(v) // wakes the next waiter, which finds the client closed
 	}
 }

@@ -29,18 +29,18 @@ var errNoSlot = fmt.Errorf("waiting for one of this client's %d open snapshots, 
 // the views' owners may be waiting for this caller.
 func (c *Client) AwaitView(ctx context.Context, cons byte) (*View, error) {
 	begun := time.Now()
-	left := func() time.Duration {
+	timeLeft := func() time.Duration {
 		if closed := c.slots.lastClosed.Load(); closed != nil && closed.After(begun) {
 			return c.config.Patience - time.Since(*closed)
 		}
 		return c.config.Patience - time.Since(begun)
 	}
-	slot := c.slots.free.TryAcquire(1) || c.slots.await(ctx, left)
-	v, err := c.viewUnlessFull(ctx, cons, left)
+	gotSlot := c.slots.free.TryAcquire(1) || c.slots.acquire(ctx, timeLeft)
+	v, err := c.openViewWithRetry(ctx, cons, timeLeft)
 	switch {
 	case err == nil:
-		v.slot = slot
-	case slot:
+		v.holdsSlot = gotSlot
+	case gotSlot:
 		c.slots.free.Release(1)
 	case ctx.Err() != nil:
 		err = session.GaveUp(errs.ContextError(ctx), errNoSlot)
@@ -48,13 +48,13 @@ func (c *Client) AwaitView(ctx context.Context, cons byte) (*View, error) {
 	return v, err
 }
 
-// await acquires a slot, in FIFO order. It returns false if ctx is done or no time is left.
-func (s *viewSlots) await(ctx context.Context, left func() time.Duration) bool {
+// acquire acquires a slot, in FIFO order. It returns false if ctx is done or no time is left.
+func (s *viewSlots) acquire(ctx context.Context, timeLeft func() time.Duration) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	taken := make(chan bool)
 	go func() { taken <- s.free.Acquire(ctx, 1) == nil }()
-	for wait := left(); wait > 0; wait = left() {
+	for wait := timeLeft(); wait > 0; wait = timeLeft() {
 		select {
 		case ok := <-taken:
 			return ok
@@ -65,12 +65,12 @@ func (s *viewSlots) await(ctx context.Context, left func() time.Duration) bool {
 	return <-taken
 }
 
-// viewUnlessFull opens a view, and retries while the node refuses it and time is left.
-func (c *Client) viewUnlessFull(ctx context.Context, cons byte, left func() time.Duration) (*View, error) {
+// openViewWithRetry opens a view, and retries while the node refuses it and time is left.
+func (c *Client) openViewWithRetry(ctx context.Context, cons byte, timeLeft func() time.Duration) (*View, error) {
 	retry := session.RetryPolicy{Wait: c.config.RetryWait, Polling: true}
 	for try := 0; ; try++ {
 		v, err := c.View(ctx, cons)
-		if full := errors.Is(err, errs.ErrViewLost) && errors.Is(err, errs.ErrRejected); !full || left() <= 0 {
+		if full := errors.Is(err, errs.ErrViewLost) && errors.Is(err, errs.ErrRejected); !full || timeLeft() <= 0 {
 			return v, err
 		}
 		if stop := retry.Pause(ctx, try, c.ctx.Done()); stop != nil {
@@ -79,11 +79,11 @@ func (c *Client) viewUnlessFull(ctx context.Context, cons byte, left func() time
 	}
 }
 
-// closed records that the node has closed a view, or that it never will.
-func (s *viewSlots) closed(v *View) {
+// noteClosed records that the node has closed a view, or that it never will.
+func (s *viewSlots) noteClosed(v *View) {
 	now := time.Now()
 	s.lastClosed.Store(&now)
-	if v.slot {
+	if v.holdsSlot {
 		s.free.Release(1)
 	}
 }

@@ -24,25 +24,25 @@ type Watch struct {
 	client   *Client
 	progress time.Duration
 	buffered []feed.Commit
-	// cancelPoll cancels the request for the next changes, which can outlast a call of Next. It is
+	// cancelPending cancels the request for the next changes, which can outlast a call of Next. It is
 	// nil if there is no such request. Each request, cancelled or not, sends one value to answers.
-	cancelPoll func()
-	answers    chan answer
-	sharing    bool // the request is part of a sharedPoll
-	notified   chan notification
+	cancelPending func()
+	answers       chan answer
+	inSharedPoll  bool // the request is part of a sharedPoll
+	notified      chan notification
 
 	// While a separate request is in flight, only its goroutine uses these fields:
 	request protocol.WatchRequest
 	node    string      // holds the watch open; "" if no node does
 	shared  *sharedPoll // nil if the next request must be a separate one
 
-	mu       sync.Mutex
-	position feed.Position // position after the buffered commits
-	waits    uint64        // number of waits that Next has started
-	idle     bool          // whether Next is waiting
-	due      time.Time     // when the next progress notification is due
-	at       string        // copy of node for the progressPoller
-	id       uint64        // copy of request.ID for the progressPoller
+	mu         sync.Mutex
+	position   feed.Position // position after the buffered commits
+	waitSeq    uint64        // number of waits that Next has started
+	waiting    bool          // whether Next is waiting
+	notifyDue  time.Time     // when the next progress notification is due
+	polledNode string        // copy of node for the progressPoller
+	id         uint64        // copy of request.ID for the progressPoller
 }
 
 type answer struct {
@@ -60,7 +60,7 @@ func (c *Client) Watch(r protocol.WatchRequest) *Watch {
 // start position.
 func (w *Watch) Begin(ctx context.Context, after feed.Position, now bool) (feed.Position, error) {
 	w.position, w.request.Now, w.request.Begin = after, now, true
-	reply, err := w.call(ctx)
+	reply, err := w.callWithFailover(ctx)
 	w.request.Now, w.request.Begin = false, false
 	return w.advance(reply.Position()), err
 }
@@ -81,59 +81,60 @@ func (w *Watch) advance(p feed.Position) feed.Position {
 // context.
 func (w *Watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error) {
 	if len(w.buffered) == 0 {
-		reply, err := w.await(ctx)
+		reply, err := w.awaitReply(ctx)
 		if err != nil {
 			return c, false, err
 		}
 		feed.SetHashes(reply.Commits, reply.Hashes)
 		w.buffered = reply.Commits
-		at := w.advance(reply.Position())
+		position := w.advance(reply.Position())
 		if len(w.buffered) == 0 {
-			return feed.Commit{Index: at.Index, Hash: at.Hash}, reply.Stale, nil
+			return feed.Commit{Index: position.Index, Hash: position.Hash}, reply.Stale, nil
 		}
 	}
 	c, w.buffered[0], w.buffered = w.buffered[0], feed.Commit{}, w.buffered[1:] // do not retain a large commit
 	return c, false, nil
 }
 
-// await returns the next changes or the next progress notification, whichever comes first.
-func (w *Watch) await(ctx context.Context) (protocol.WatchReply, error) {
+// awaitReply returns the next changes or the next progress notification, whichever comes first.
+func (w *Watch) awaitReply(ctx context.Context) (protocol.WatchReply, error) {
 	for {
-		watches := w.client.progress.add(w)
-		if w.cancelPoll == nil {
-			w.startRequest(ctx, watches > 1)
+		watchCount := w.client.progress.add(w)
+		if w.cancelPending == nil {
+			w.startRequest(ctx, watchCount > 1)
 		}
-		var done <-chan struct{} // a separate request watches ctx itself, and reports more detail
-		if w.sharing {
-			done = ctx.Done()
+		var ctxDone <-chan struct{} // a separate request watches ctx itself, and reports more detail
+		if w.inSharedPoll {
+			ctxDone = ctx.Done()
 		}
-		w.wait()
+		w.markWaiting()
 		select {
-		case <-done:
+		case <-ctxDone:
 			w.cancelRequest()
 			w.closeAtNode()
 			return protocol.WatchReply{}, errs.ContextError(ctx)
 		case a := <-w.answers:
 			w.endWait(a.err == nil && len(a.reply.Commits) == 0)
-			if w.cancelPoll = nil; w.accept(a) {
+			w.cancelPending = nil
+			if w.handleAnswer(a) {
 				return a.reply, a.err
 			}
-		case m := <-w.notified:
-			if m.state != protocol.WatchEnded && !m.stale {
-				return protocol.WatchReply{Index: m.position.Index, Hashes: []uint64{m.position.Hash}}, nil
+		case note := <-w.notified:
+			if note.state != protocol.WatchEnded && !note.stale {
+				return protocol.WatchReply{Index: note.position.Index, Hashes: []uint64{note.position.Hash}}, nil
 			}
 			w.cancelRequest()
 			w.closeAtNode()
-			if m.stale {
-				w.client.failOver(m.node)
+			if note.stale {
+				w.client.failOver(note.node)
 				return protocol.WatchReply{Index: w.position.Index, Stale: true}, nil
 			}
 		}
 	}
 }
 
-// accept processes the answer to a request. It returns false if another request is needed.
-func (w *Watch) accept(a answer) bool {
+// handleAnswer processes the answer to a request. It returns false if another request is needed.
+func (w *Watch) handleAnswer(a answer) bool {
 	if !a.reply.Shared {
 		w.shared = nil
 	}
@@ -149,14 +150,14 @@ func (w *Watch) accept(a answer) bool {
 	return true
 }
 
-// wait starts a wait for changes or a progress notification.
-func (w *Watch) wait() {
+// markWaiting starts a wait for changes or a progress notification.
+func (w *Watch) markWaiting() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.waits++
-	w.idle = true
-	if w.due.IsZero() {
-		w.due = time.Now().Add(w.progress)
+	w.waitSeq++
+	w.waiting = true
+	if w.notifyDue.IsZero() {
+		w.notifyDue = time.Now().Add(w.progress)
 	}
 	select {
 	case <-w.notified: // left over from an earlier wait
@@ -167,47 +168,48 @@ func (w *Watch) wait() {
 func (w *Watch) endWait(notified bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.idle = false
+	w.waiting = false
 	if notified {
-		w.due = time.Now().Add(w.progress)
+		w.notifyDue = time.Now().Add(w.progress)
 	}
 }
 
 // startRequest requests the next changes. If share is set, it uses the sharedPoll where possible. A
 // client's only watch is faster with a separate request.
 func (w *Watch) startRequest(ctx context.Context, share bool) {
-	if w.sharing = share && w.shared != nil && w.node == w.client.Node() && ctx.Err() == nil; w.sharing {
+	w.inSharedPoll = share && w.shared != nil && w.node == w.client.Node() && ctx.Err() == nil
+	if w.inSharedPoll {
 		shared, id := w.shared, w.request.ID
-		w.cancelPoll = func() { shared.cancel(id) }
+		w.cancelPending = func() { shared.cancel(id) }
 		shared.resume(id, w.position.Index, w.answers)
 		return
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	w.cancelPoll = cancel
+	w.cancelPending = cancel
 	go func() { // await or cancelRequest waits for its answer
 		defer cancel()
-		reply, err := w.call(ctx)
+		reply, err := w.callWithFailover(ctx)
 		w.answers <- answer{reply, err}
 	}()
 }
 
 // cancelRequest cancels the request for the next changes, if there is one.
 func (w *Watch) cancelRequest() {
-	if w.cancelPoll != nil {
-		w.cancelPoll()
+	if w.cancelPending != nil {
+		w.cancelPending()
 		<-w.answers
-		w.cancelPoll = nil
+		w.cancelPending = nil
 	}
 }
 
-func (w *Watch) call(ctx context.Context) (reply protocol.WatchReply, err error) {
+func (w *Watch) callWithFailover(ctx context.Context) (reply protocol.WatchReply, err error) {
 	err = w.client.withFailover(ctx, func(ctx context.Context, node string) error {
 		if node != w.node {
 			w.closeAtNode()
 			w.node, w.request.ID = node, w.client.lastID.Add(1)
 		}
 		w.mu.Lock()
-		w.at, w.id = w.node, w.request.ID
+		w.polledNode, w.id = w.node, w.request.ID
 		w.request.After, w.request.Hash = w.position.Index, w.position.Hash
 		w.mu.Unlock()
 		payload, err := msgpack.Marshal(&w.request)
@@ -247,7 +249,7 @@ func (w *Watch) Close() {
 
 // ClusterID returns the cluster's ID, and requests it if it is not known yet.
 func (c *Client) ClusterID(ctx context.Context) (wire.ClusterID, error) {
-	if id := c.cluster.known(); !id.IsZero() {
+	if id := c.cluster.get(); !id.IsZero() {
 		return id, nil
 	}
 	var v protocol.ClusterView
@@ -268,5 +270,5 @@ func (c *Client) ClusterID(ctx context.Context) (wire.ClusterID, error) {
 		return wire.ClusterID{}, err
 	}
 	c.updateMembers(v)
-	return c.cluster.known(), nil
+	return c.cluster.get(), nil
 }

@@ -35,16 +35,16 @@ func (c *Client) Resolve(ctx context.Context, token session.Token) (session.Rece
 // leader, whose address may be unreachable from the client.
 func (c *Client) send(ctx context.Context, cmd []byte) (command.Result, error) {
 	c.mu.Lock()
-	to, leader, early := c.nodes[0], c.leader, time.Now().Before(c.dialLeaderAt)
+	to, leader, tooEarlyToDial := c.nodes[0], c.leader, time.Now().Before(c.dialLeaderAt)
 	c.mu.Unlock()
-	if leader != "" && leader != to && !c.pinned && !early {
+	if leader != "" && leader != to && !c.pinned && !tooEarlyToDial {
 		if _, err := c.connTo(ctx, leader, 0); err == nil {
 			to = leader
 		}
 	}
 	reply, err := c.callNode(ctx, to, protocol.MethodSubmit, cmd)
 	if err != nil {
-		return command.Result{}, c.failedAt(to, err)
+		return command.Result{}, c.handleWriteFailure(to, err)
 	}
 	leader, result, err := protocol.CutLeader(reply)
 	if err != nil {
@@ -73,9 +73,9 @@ func (c *Client) setLeader(leader string) {
 	}
 }
 
-// failedAt handles a failed write attempt. It fails over if another node may succeed, and returns
+// handleWriteFailure handles a failed write attempt. It fails over if another node may succeed, and returns
 // the attempt's error.
-func (c *Client) failedAt(to string, err error) error {
+func (c *Client) handleWriteFailure(to string, err error) error {
 	c.mu.Lock()
 	if c.leader == to {
 		c.leader = "" // until a node reports it again
@@ -94,7 +94,7 @@ func (c *Client) failedAt(to string, err error) error {
 // LockKey waits in the per-key queue of a hot key, and returns the ID of the caller's turn. See
 // internal/kv/txn/keyqueue.
 func (c *Client) LockKey(ctx context.Context, key []byte) (uint64, error) {
-	return c.turnCalls.Take(ctx, func() (uint64, error) {
+	return c.lockCalls.Take(ctx, func() (uint64, error) {
 		return protocol.DecodeLockID(c.callNode(ctx, c.Node(), protocol.MethodLockKey, key))
 	})
 }

@@ -62,12 +62,12 @@ func (q *Queue[T]) TakeAll() (items []T) {
 
 // Take blocks until the queue is not empty. It removes and returns the first items, up to a total
 // size of most, but at least one item.
-func (q *Queue[T]) Take(ctx context.Context, most int) (items []T, err error) {
+func (q *Queue[T]) Take(ctx context.Context, maxSize int) (items []T, err error) {
 	err = q.waitUntil(ctx, func() bool {
 		n, total := 0, 0
 		for ; n < len(q.items); n++ {
 			size := q.size(q.items[n])
-			if n > 0 && total+size > most {
+			if n > 0 && total+size > maxSize {
 				break
 			}
 			total += size

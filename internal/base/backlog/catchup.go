@@ -26,12 +26,12 @@ func NewCatchUp() *CatchUp { return &CatchUp{cutoff: time.Now(), current: true} 
 
 // Includes reports whether a change with the timestamp made belongs to a backlog. It must be called
 // for every change, in order, just before the change is written.
-func (c *CatchUp) Includes(made time.Time) bool {
+func (c *CatchUp) Includes(written time.Time) bool {
 	switch now := time.Now(); {
-	case now.Sub(made) < Late:
+	case now.Sub(written) < Late:
 		c.current = true
 	case c.current:
 		c.cutoff, c.current = now, false
 	}
-	return !made.After(c.cutoff)
+	return !written.After(c.cutoff)
 }

@@ -57,18 +57,18 @@ func (s *MemoryShare) Acquire(ctx context.Context, n int) error {
 	if s.takeExempt(n) {
 		return nil
 	}
-	return s.of(n).Acquire(ctx, n+perMessage)
+	return s.shareFor(n).Acquire(ctx, n+perMessage)
 }
 
 // TryAcquire is like Acquire, but returns false instead of blocking.
 func (s *MemoryShare) TryAcquire(n int) bool {
-	return s.takeExempt(n) || s.of(n).TryAcquire(n+perMessage)
+	return s.takeExempt(n) || s.shareFor(n).TryAcquire(n+perMessage)
 }
 
 // Release releases the memory of a message of n bytes.
 func (s *MemoryShare) Release(n int) {
 	if !s.releaseExempt(n) {
-		s.of(n).Release(n + perMessage)
+		s.shareFor(n).Release(n + perMessage)
 	}
 }
 
@@ -94,7 +94,7 @@ func (s *MemoryShare) releaseExempt(n int) bool {
 	return true
 }
 
-func (s *MemoryShare) of(n int) *Share {
+func (s *MemoryShare) shareFor(n int) *Share {
 	if n <= Small {
 		return s.small
 	}

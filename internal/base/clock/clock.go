@@ -76,7 +76,7 @@ func (c *Cluster) Measure(others []string, ask func(voter string) (int64, error)
 		asking.Go(func() {
 			sent := c.elapsed()
 			if now, err := ask(voter); err == nil {
-				c.note(voter, now-(sent+c.elapsed())/2)
+				c.recordOffset(voter, now-(sent+c.elapsed())/2)
 				c.update(others)
 			}
 		})
@@ -84,7 +84,7 @@ func (c *Cluster) Measure(others []string, ask func(voter string) (int64, error)
 	asking.Wait()
 }
 
-func (c *Cluster) note(voter string, offset int64) {
+func (c *Cluster) recordOffset(voter string, offset int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.others[voter] = offset

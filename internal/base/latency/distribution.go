@@ -32,7 +32,8 @@ func (d *Distribution) Count() int64 { return d.total }
 func (d *Distribution) Quantile(q float64) time.Duration {
 	rank := int64(q * float64(d.total))
 	for i, n := range d.counts {
-		if rank -= n; rank < 0 {
+		rank -= n
+		if rank < 0 {
 			return time.Duration(bucketLimit(i))
 		}
 	}

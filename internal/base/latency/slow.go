@@ -35,7 +35,8 @@ func (h *History) Leader(known bool) {
 		return
 	}
 	now := time.Now()
-	if h.hasLeader = known; known {
+	h.hasLeader = known
+	if known {
 		h.last = (h.last + 1) % len(h.periods)
 		h.periods[h.last] = span{from: now}
 	} else {
@@ -64,7 +65,7 @@ type Times struct {
 // request's entry, or 0 if there is no known entry. logged reports whether the request may have an
 // entry anyway. Time that the history cannot attribute counts as Commit if logged is true, and as
 // Queue otherwise.
-func (h *History) Of(took time.Duration, index uint64, logged bool) Times {
+func (h *History) Of(took time.Duration, index uint64, mayBeLogged bool) Times {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	now := time.Now()
@@ -80,7 +81,7 @@ func (h *History) Of(took time.Duration, index uint64, logged bool) Times {
 			return t
 		}
 	}
-	if logged {
+	if mayBeLogged {
 		t.Commit = rest
 	} else {
 		t.Queue = rest

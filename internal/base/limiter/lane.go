@@ -59,40 +59,40 @@ func NewLane(c LaneConfig) *Lane {
 	return &Lane{config: c, slots: semaphore.NewWeighted(int64(c.Slots)), start: time.Now()}
 }
 
-// Other must be called whenever a foreground operation starts, which is any operation outside the
+// NoteForeground must be called whenever a foreground operation starts, which is any operation outside the
 // lane.
-func (l *Lane) Other() { l.lastForeground.Store(max(int64(time.Since(l.start)), 1)) }
+func (l *Lane) NoteForeground() { l.lastForeground.Store(max(int64(time.Since(l.start)), 1)) }
 
-func (l *Lane) idle() bool {
-	others := l.lastForeground.Load()
-	return others == 0 || time.Since(l.start)-time.Duration(others) >= idleAfter
+func (l *Lane) foregroundIdle() bool {
+	last := l.lastForeground.Load()
+	return last == 0 || time.Since(l.start)-time.Duration(last) >= idleAfter
 }
 
 // Begin blocks until an operation may start. size counts towards LaneConfig.MaxQueued during the wait.
 // The operation acquires the given number of slots, or all slots if the lane has fewer. The caller
 // must call end when the operation has finished. The error is ErrFull or the context's error.
 func (l *Lane) Begin(ctx context.Context, size, slots int) (end func(), err error) {
-	if l.idle() {
+	if l.foregroundIdle() {
 		return func() {}, nil
 	}
 	taken, arrived := int64(min(slots, l.config.Slots)), time.Now()
-	if err := l.wait(ctx, size, taken); err != nil {
+	if err := l.acquireSlots(ctx, size, taken); err != nil {
 		return nil, err
 	}
 	release := sync.OnceFunc(func() { l.slots.Release(taken) })
-	if l.idle() { // throttling has stopped, so let the other waiters start too
+	if l.foregroundIdle() { // throttling has stopped, so let the other waiters start too
 		release()
 		return func() {}, nil
 	}
-	late := l.config.MaxWait > 0 && time.Since(arrived) >= l.config.MaxWait
+	waitedTooLong := l.config.MaxWait > 0 && time.Since(arrived) >= l.config.MaxWait
 	begun := time.Since(l.start)
-	stuck := time.AfterFunc(time.Duration(max(slots, l.config.Slots))*l.config.MaxHold, release)
+	holdTimer := time.AfterFunc(time.Duration(max(slots, l.config.Slots))*l.config.MaxHold, release)
 	return func() {
-		if !stuck.Stop() {
+		if !holdTimer.Stop() {
 			return
 		}
 		pause := time.Duration(l.config.Pause) * (time.Since(l.start) - begun)
-		if late || time.Duration(l.lastForeground.Load()) < begun {
+		if waitedTooLong || time.Duration(l.lastForeground.Load()) < begun {
 			pause = 0
 		}
 		l.releaseAfter(pause, release)
@@ -101,7 +101,7 @@ func (l *Lane) Begin(ctx context.Context, size, slots int) (end func(), err erro
 
 // releaseAfter calls release after d, or earlier if the foreground operations have stopped.
 func (l *Lane) releaseAfter(d time.Duration, release func()) {
-	if d <= 0 || l.idle() {
+	if d <= 0 || l.foregroundIdle() {
 		release()
 		return
 	}
@@ -109,15 +109,15 @@ func (l *Lane) releaseAfter(d time.Duration, release func()) {
 	time.AfterFunc(next, func() { l.releaseAfter(d-next, release) })
 }
 
-func (l *Lane) wait(ctx context.Context, size int, slots int64) error {
-	if !l.enter(size) {
+func (l *Lane) acquireSlots(ctx context.Context, size int, slots int64) error {
+	if !l.enqueue(size) {
 		return ErrFull
 	}
-	defer l.leave(size)
+	defer l.dequeue(size)
 	return l.slots.Acquire(ctx, slots)
 }
 
-func (l *Lane) enter(size int) bool {
+func (l *Lane) enqueue(size int) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.waiting > 0 && l.waiting+size > l.config.MaxQueued {
@@ -127,7 +127,7 @@ func (l *Lane) enter(size int) bool {
 	return true
 }
 
-func (l *Lane) leave(size int) {
+func (l *Lane) dequeue(size int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.waiting -= size

@@ -35,13 +35,13 @@ func run(t *testing.T, l *Lane, operations int) time.Duration {
 // others simulates a foreground operation every millisecond, until stop is called.
 func others(l *Lane) (stop func()) {
 	done, stopped := make(chan struct{}), make(chan struct{})
-	l.Other()
+	l.NoteForeground()
 	go func() {
 		defer close(stopped)
 		for {
 			select {
 			case <-time.After(time.Millisecond):
-				l.Other()
+				l.NoteForeground()
 			case <-done:
 				return
 			}

@@ -50,20 +50,20 @@ func (l *Limiter) Begin(ctx context.Context) error {
 		case <-granted:
 			return nil
 		case <-ctx.Done():
-			return l.leave(waiter, ctx.Err())
+			return l.abandonWait(waiter, ctx.Err())
 		case <-check.C:
 			now := l.Ended()
 			if now == ended {
-				return l.leave(waiter, ErrStuck)
+				return l.abandonWait(waiter, ErrStuck)
 			}
 			ended = now
 		}
 	}
 }
 
-// leave removes a waiter from the queue, and returns why. If the waiter has just been granted a
+// abandonWait removes a waiter from the queue, and returns why. If the waiter has just been granted a
 // slot, leave returns nil instead.
-func (l *Limiter) leave(waiter *list.Element, why error) error {
+func (l *Limiter) abandonWait(waiter *list.Element, why error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	select {

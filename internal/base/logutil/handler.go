@@ -27,7 +27,9 @@ type AsyncHandler struct {
 }
 
 // NewAsyncHandler returns a handler that passes records to the handler to.
-func NewAsyncHandler(to slog.Handler) *AsyncHandler { return &AsyncHandler{to, &queue{idle: closed()}} }
+func NewAsyncHandler(to slog.Handler) *AsyncHandler {
+	return &AsyncHandler{to, &queue{idle: closedChan()}}
+}
 
 // queue is shared by a handler and those derived from it.
 type queue struct {
@@ -41,7 +43,7 @@ type queue struct {
 // entry is a queued record or line.
 type entry interface {
 	write()
-	missing(entries uint64) // logs how many entries were dropped after this entry
+	reportDropped(entries uint64) // logs how many entries were dropped after this entry
 }
 
 type line struct {
@@ -52,13 +54,13 @@ type line struct {
 
 func (l line) write() { _ = l.to.Handle(l.ctx, l.record) } // ignores the error, as slog.Logger does
 
-func (l line) missing(lines uint64) {
+func (l line) reportDropped(lines uint64) {
 	r := slog.NewRecord(time.Now(), slog.LevelWarn, "log lines were dropped: the log handler was too slow", 0)
 	r.AddAttrs(slog.Uint64("lines", lines))
 	_ = l.to.Handle(l.ctx, r)
 }
 
-func closed() chan struct{} {
+func closedChan() chan struct{} {
 	c := make(chan struct{})
 	close(c)
 	return c
@@ -130,29 +132,29 @@ func freeze(a slog.Attr) slog.Attr {
 // run writes entries until the queue is empty.
 func (q *queue) run() {
 	for {
-		entries, missing := q.take()
+		entries, dropped := q.take()
 		if entries == nil {
 			return
 		}
 		for _, e := range entries {
 			e.write()
 		}
-		if missing > 0 {
-			entries[len(entries)-1].missing(missing)
+		if dropped > 0 {
+			entries[len(entries)-1].reportDropped(dropped)
 		}
 	}
 }
 
 // take returns the waiting entries, and how many were dropped after them.
-func (q *queue) take() (entries []entry, missing uint64) {
+func (q *queue) take() (entries []entry, dropped uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	entries, q.waiting = q.waiting, nil
 	if entries == nil {
 		close(q.idle)
 	}
-	missing, q.reported = q.dropped-q.reported, q.dropped
-	return entries, missing
+	dropped, q.reported = q.dropped-q.reported, q.dropped
+	return entries, dropped
 }
 
 // Dropped returns the number of dropped entries.

@@ -11,32 +11,32 @@ const maxRemembered = 1000
 // RepeatFilter rate-limits repeated log messages by key. It is safe for concurrent use. The zero
 // value is ready to use.
 type RepeatFilter struct {
-	mu       sync.Mutex
-	reported map[string]time.Time // time until which each key is suppressed
+	mu              sync.Mutex
+	suppressedUntil map[string]time.Time // time until which each key is suppressed
 }
 
 // First reports whether the message with the key what should be logged. If so, it suppresses that
 // key for interval. While the filter is full, First returns false for all new keys.
-func (f *RepeatFilter) First(what string, interval time.Duration) bool {
+func (f *RepeatFilter) First(key string, interval time.Duration) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()
-	if now.Before(f.reported[what]) {
+	if now.Before(f.suppressedUntil[key]) {
 		return false
 	}
-	if len(f.reported) >= maxRemembered {
-		for k, until := range f.reported {
+	if len(f.suppressedUntil) >= maxRemembered {
+		for k, until := range f.suppressedUntil {
 			if !now.Before(until) {
-				delete(f.reported, k)
+				delete(f.suppressedUntil, k)
 			}
 		}
-		if len(f.reported) >= maxRemembered {
+		if len(f.suppressedUntil) >= maxRemembered {
 			return false
 		}
 	}
-	if f.reported == nil {
-		f.reported = map[string]time.Time{}
+	if f.suppressedUntil == nil {
+		f.suppressedUntil = map[string]time.Time{}
 	}
-	f.reported[what] = now.Add(interval)
+	f.suppressedUntil[key] = now.Add(interval)
 	return true
 }

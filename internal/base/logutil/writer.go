@@ -10,16 +10,16 @@ import (
 // underlying writer, and keeps using that writer, because a full disk may have free space again
 // later.
 type AsyncWriter struct {
-	to  io.Writer
-	gap string
+	to            io.Writer
+	droppedFormat string
 	*queue
 }
 
 // NewAsyncWriter returns a writer that passes each call of Write on, in order. If the underlying
 // writer is too slow, writes are dropped. gap is the printf format that reports the number of
 // dropped writes.
-func NewAsyncWriter(to io.Writer, gap string) *AsyncWriter {
-	return &AsyncWriter{to, gap, &queue{idle: closed()}}
+func NewAsyncWriter(to io.Writer, droppedFormat string) *AsyncWriter {
+	return &AsyncWriter{to, droppedFormat, &queue{idle: closedChan()}}
 }
 
 // Unwrap returns the underlying writer.
@@ -39,4 +39,4 @@ type text struct {
 
 func (t text) write() { _, _ = t.to.to.Write(t.content) }
 
-func (t text) missing(calls uint64) { fmt.Fprintf(t.to.to, t.to.gap, calls) }
+func (t text) reportDropped(calls uint64) { fmt.Fprintf(t.to.to, t.to.droppedFormat, calls) }

@@ -39,7 +39,8 @@ func checkShape(b []byte) error {
 		}
 		open[last]--
 		n, err := nextItem(d, src)
-		switch items++; {
+		items++
+		switch {
 		case err != nil:
 			return err
 		case n < 0 || n > src.Len() || items > maxItems: // each item takes at least one byte

@@ -21,9 +21,9 @@ type sharedDeadline struct {
 	renewal time.Time
 }
 
-// sharing sets the granularity: one context is handed out for 1/64 of the timeout. A call may get
+// shareFraction sets the granularity: one context is handed out for 1/64 of the timeout. A call may get
 // that much more than the timeout, but never less.
-const sharing = 64
+const shareFraction = 64
 
 // NewDeadlines returns a source of contexts with a timeout.
 func NewDeadlines(timeout time.Duration) *Deadlines {
@@ -36,8 +36,8 @@ func (s *Deadlines) Context() context.Context {
 	if c := s.current.Load(); c != nil && now.Before(c.renewal) {
 		return c.ctx
 	}
-	renewal := now.Add(s.timeout / sharing)
-	ctx, end := context.WithDeadline(context.Background(), renewal.Add(s.timeout))
-	s.current.Store(&sharedDeadline{ctx, end, renewal})
+	renewal := now.Add(s.timeout / shareFraction)
+	ctx, cancel := context.WithDeadline(context.Background(), renewal.Add(s.timeout))
+	s.current.Store(&sharedDeadline{ctx, cancel, renewal})
 	return ctx
 }

@@ -13,7 +13,7 @@ func TestDeadlines(t *testing.T) {
 		for time.Since(begun) < 3*d.timeout {
 			ctx := d.Context()
 			deadline, ok := ctx.Deadline()
-			if left := time.Until(deadline); !ok || left < d.timeout || left > d.timeout+d.timeout/sharing {
+			if left := time.Until(deadline); !ok || left < d.timeout || left > d.timeout+d.timeout/shareFraction {
 				t.Fatalf("a call has %v, want %v or a little more", left, d.timeout)
 			}
 			if ctx.Err() != nil {

@@ -25,14 +25,14 @@ func (l *Leader) Admit(ctx context.Context, p membership.Process) (entry storage
 	if err != nil {
 		return entry, err
 	}
-	there, err := l.Hello(ctx, p.Address)
+	hello, err := l.Hello(ctx, p.Address)
 	if errors.Is(err, errs.ErrUnreachable) && ctx.Err() == nil && l.warned.First(p.Address, time.Hour) {
 		l.config.Warn(membership.CannotReach(p.Address, err), "a member cannot be reached")
 	}
 	if err != nil {
 		return entry, err
 	}
-	if there.Incarnation != p.Identity.Incarnation {
+	if hello.Incarnation != p.Identity.Incarnation {
 		return entry, fmt.Errorf("%w: another process runs at %s", errs.ErrPeerRefused, p.Address)
 	}
 	// Holding the configuration ensures that another process at the same address can be admitted
@@ -42,7 +42,7 @@ func (l *Leader) Admit(ctx context.Context, p membership.Process) (entry storage
 		return entry, err
 	}
 	defer done()
-	if err := l.CheckLevel(there); err != nil {
+	if err := l.CheckLevel(hello); err != nil {
 		return entry, err
 	}
 	if err := l.Propose(ctx, command.EncodeAdmit(p.Address, p.Identity.Incarnation[:])); err != nil {
@@ -59,14 +59,14 @@ func (l *Leader) Admit(ctx context.Context, p membership.Process) (entry storage
 
 // mayAdmit returns an error unless the leader of the cluster own, with these members, may admit
 // process p. A new leader may briefly not know its cluster's ID; the process then retries.
-func mayAdmit(p membership.Process, own wire.ClusterID, members []string) error {
+func mayAdmit(p membership.Process, clusterID wire.ClusterID, members []string) error {
 	switch {
 	case !slices.Contains(members, p.Address):
 		return fmt.Errorf("%w: %s", errs.ErrNotMember, p.Address)
-	case own.IsZero():
+	case clusterID.IsZero():
 		return consensus.ErrNotLeading
-	case own != p.Cluster:
-		return fmt.Errorf("%w: this is cluster %s, not %s", errs.ErrPeerRefused, own, p.Cluster)
+	case clusterID != p.Cluster:
+		return fmt.Errorf("%w: this is cluster %s, not %s", errs.ErrPeerRefused, clusterID, p.Cluster)
 	}
 	return nil
 }

@@ -48,38 +48,38 @@ func (l *Leader) add(ctx context.Context, c membership.Change) error {
 		}
 		return l.rejoin(ctx, c.Address)
 	}
-	at := l.config.State.Location(c.Address)
-	var h membership.Hello
+	location := l.config.State.Location(c.Address)
+	var hello membership.Hello
 	if !member {
 		err := checkGroup(c.Address, l.Servers())
 		if err != nil {
 			return err
 		}
-		if h, err = l.HelloToJoin(ctx, c.Address); err == nil {
-			err = mayJoin(h)
+		if hello, err = l.HelloToJoiner(ctx, c.Address); err == nil {
+			err = mayJoin(hello)
 		}
 		if err != nil {
 			return err
 		}
-		at.Region, at.Zone = h.Region, h.Zone
+		location.Region, location.Zone = hello.Region, hello.Zone
 	}
-	placed, _ := l.Placed(c.Address, at)
-	at.Standby = placed && !c.Nonvoter
-	if err := l.recordLocation(ctx, c.Address, at); err != nil {
+	hasPolicy, _ := l.Placed(c.Address, location)
+	location.Standby = hasPolicy && !c.Nonvoter
+	if err := l.recordLocation(ctx, c.Address, location); err != nil {
 		return err
 	}
 	if !member {
-		if err := l.addNonvoter(ctx, h); err != nil {
+		if err := l.addNonvoter(ctx, hello); err != nil {
 			return err
 		}
 	}
 	if err := l.CatchUp(ctx, c.Address); err != nil || c.Nonvoter {
 		return err
 	}
-	switch placed, votes := l.Placed(c.Address, at); {
-	case placed && !votes:
+	switch hasPolicy, wantsVoter := l.Placed(c.Address, location); {
+	case hasPolicy && !wantsVoter:
 		return nil
-	case !placed && c.OnStartup:
+	case !hasPolicy && c.OnStartup:
 		return l.promoteOrDefer(ctx, c.Address)
 	}
 	return l.promote(ctx, c.Address)
@@ -171,7 +171,7 @@ func (l *Leader) CatchUp(ctx context.Context, address string) error {
 		start := time.Now()
 		err := l.Notify(ctx, address)
 		if err == nil {
-			err = l.Replicated(ctx, address)
+			err = l.AwaitReplicated(ctx, address)
 		}
 		if err == nil && time.Since(start) < l.config.ElectionTimeout {
 			err = l.awaitCanVote(ctx, address)
@@ -196,7 +196,7 @@ func (l *Leader) awaitCanVote(ctx context.Context, address string) error {
 	if err := l.Barrier(ctx); err != nil {
 		return err
 	}
-	return l.Replicated(ctx, address)
+	return l.AwaitReplicated(ctx, address)
 }
 
 // remove removes a member. If the member is this leader, remove transfers leadership instead, and
@@ -233,16 +233,16 @@ func (l *Leader) remove(ctx context.Context, c membership.Change) error {
 // checkQuorumWithout returns ErrQuorum unless a quorum of the voters other than c.Address is
 // responsive. With c.Force, it only requires that another voter exists.
 func (l *Leader) checkQuorumWithout(ctx context.Context, servers []raft.Server, c membership.Change) error {
-	left := votersWithout(servers, c.Address)
-	if len(left) == 0 {
+	remaining := votersWithout(servers, c.Address)
+	if len(remaining) == 0 {
 		return fmt.Errorf("%w: %s is the only voter", errs.ErrQuorum, c.Address)
 	}
 	if c.Force {
 		return nil
 	}
-	silent, err := l.Unresponsive(ctx, left, len(left)/2+1)
-	if err == nil && votesMissing(len(left), len(left)-len(silent)) > 0 {
-		err = fmt.Errorf("%w: without %s there are %d voters, and too few of them are responsive", errs.ErrQuorum, c.Address, len(left))
+	unresponsive, err := l.Unresponsive(ctx, remaining, len(remaining)/2+1)
+	if err == nil && votesMissing(len(remaining), len(remaining)-len(unresponsive)) > 0 {
+		err = fmt.Errorf("%w: without %s there are %d voters, and too few of them are responsive", errs.ErrQuorum, c.Address, len(remaining))
 	}
 	return err
 }
@@ -251,19 +251,19 @@ func (l *Leader) checkQuorumWithout(ctx context.Context, servers []raft.Server, 
 // address. That node has the member's data directory, so the old node must not be running.
 func (l *Leader) move(ctx context.Context, c membership.Change) error {
 	servers := l.Servers()
-	_, isOld := consensus.Find(servers, c.From)
-	s, isNew := consensus.Find(servers, c.Address)
+	_, oldIsMember := consensus.Find(servers, c.From)
+	s, newIsMember := consensus.Find(servers, c.Address)
 	switch {
-	case isNew && !isOld && (s.Suffrage == raft.Voter || c.Nonvoter):
+	case newIsMember && !oldIsMember && (s.Suffrage == raft.Voter || c.Nonvoter):
 		return l.Barrier(ctx)
-	case !isNew && !isOld, c.From == l.config.Address:
+	case !newIsMember && !oldIsMember, c.From == l.config.Address:
 		return fmt.Errorf("%w: %s", errs.ErrNotMember, c.From)
-	case isOld:
+	case oldIsMember:
 		if _, err := l.Hello(ctx, c.From); !errors.Is(err, errs.ErrUnreachable) {
 			return fmt.Errorf("%w: a node is still running at %s", errs.ErrPeerRefused, c.From)
 		}
 	}
-	if !isNew {
+	if !newIsMember {
 		if err := l.addMoved(ctx, c); err != nil {
 			return err
 		}
@@ -296,9 +296,9 @@ func (l *Leader) addMoved(ctx context.Context, c membership.Change) error {
 	if err := l.Propose(ctx, command.EncodeAdmit(c.Address, h.Incarnation[:])); err != nil {
 		return err
 	}
-	at := l.config.State.Location(c.From)
-	at.Region, at.Zone = h.Region, h.Zone
-	if err := l.recordLocation(ctx, c.Address, at); err != nil {
+	location := l.config.State.Location(c.From)
+	location.Region, location.Zone = h.Region, h.Zone
+	if err := l.recordLocation(ctx, c.Address, location); err != nil {
 		return err
 	}
 	return l.addNonvoter(ctx, h)

@@ -117,13 +117,13 @@ func (l *simulatedLeader) Hello(_ context.Context, peer string) (membership.Hell
 	return h, nil
 }
 
-func (l *simulatedLeader) HelloToJoin(ctx context.Context, peer string) (membership.Hello, error) {
+func (l *simulatedLeader) HelloToJoiner(ctx context.Context, peer string) (membership.Hello, error) {
 	return l.Hello(ctx, peer)
 }
 
 func (l *simulatedLeader) Notify(context.Context, string) error { return nil }
 
-func (l *simulatedLeader) Replicated(ctx context.Context, peer string) error {
+func (l *simulatedLeader) AwaitReplicated(ctx context.Context, peer string) error {
 	if peer == l.stuck {
 		<-ctx.Done()
 		return ctx.Err()

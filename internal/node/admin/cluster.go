@@ -41,12 +41,12 @@ type cluster interface {
 
 	// Hello sends a hello request to a node, even if recent connections to it have failed.
 	Hello(ctx context.Context, peer string) (membership.Hello, error)
-	// HelloToJoin is Hello for a node that is about to join. An error is errs.ErrUnreachable or
+	// HelloToJoiner is Hello for a node that is about to join. An error is errs.ErrUnreachable or
 	// errs.ErrPeerRefused, unless the node is still starting.
-	HelloToJoin(ctx context.Context, peer string) (membership.Hello, error)
+	HelloToJoiner(ctx context.Context, peer string) (membership.Hello, error)
 	// Placed reports whether a placement policy chooses the voters (placed), and whether that
 	// policy now wants the member with this address and location to be a voter (votes).
-	Placed(address string, at command.Location) (placed, votes bool)
+	Placed(address string, at command.Location) (hasPolicy, wantsVoter bool)
 	// StoredPendingVoters returns the pending voters in the replicated state. It maps each address
 	// to the log index of that node's admission.
 	StoredPendingVoters() map[string]uint64
@@ -61,9 +61,9 @@ type cluster interface {
 	// NotifyRemoved is Notify for a node that was removed. It does not wait for the reply, because
 	// a node that misses the notification detects its removal by itself.
 	NotifyRemoved(peer string)
-	// Replicated blocks until a peer has applied everything that this node had applied before the
+	// AwaitReplicated blocks until a peer has applied everything that this node had applied before the
 	// call.
-	Replicated(ctx context.Context, peer string) error
+	AwaitReplicated(ctx context.Context, peer string) error
 }
 
 // liveCluster implements cluster with the node's raft and connections.
@@ -85,7 +85,7 @@ func (l liveCluster) Hello(ctx context.Context, peer string) (membership.Hello, 
 	return l.config.Hello(ctx, peer)
 }
 
-func (l liveCluster) HelloToJoin(ctx context.Context, peer string) (membership.Hello, error) {
+func (l liveCluster) HelloToJoiner(ctx context.Context, peer string) (membership.Hello, error) {
 	h, err := l.config.Hello(ctx, peer)
 	switch {
 	case err == nil:
@@ -108,9 +108,9 @@ func (l liveCluster) UpdatePendingVoters(ctx context.Context, change func(all ma
 	return l.config.UpdatePendingVoters(ctx, change)
 }
 
-func (l liveCluster) Placed(address string, at command.Location) (placed, votes bool) {
-	p, placed := l.config.Policy()
-	if !placed {
+func (l liveCluster) Placed(address string, at command.Location) (hasPolicy, wantsVoter bool) {
+	p, hasPolicy := l.config.Policy()
+	if !hasPolicy {
 		return false, false
 	}
 	members := []placement.Member{{Address: address, Region: at.Region, Zone: at.Zone, Standby: true, Healthy: true}}
@@ -139,6 +139,6 @@ func (l liveCluster) NotifyRemoved(peer string) {
 	})
 }
 
-func (l liveCluster) Replicated(ctx context.Context, peer string) error {
+func (l liveCluster) AwaitReplicated(ctx context.Context, peer string) error {
 	return l.config.Replica.WaitAppliedAt(ctx, peer, l.config.State.Applied())
 }

@@ -46,7 +46,7 @@ func (l *Leader) Connections(ctx context.Context, addresses, known []string) ([]
 	}
 	ctx, cancel := context.WithTimeout(ctx, l.config.RPCTimeout)
 	defer cancel()
-	return gather(addresses, func(to string) []string {
+	return collectConcurrently(addresses, func(to string) []string {
 		_, err := l.config.Peers.Call(ctx, to, protocol.MethodPing, nil)
 		if err == nil || rpc.Answered(err) || errors.Is(err, errs.ErrPeerRefused) {
 			return []string{to}
@@ -55,8 +55,8 @@ func (l *Leader) Connections(ctx context.Context, addresses, known []string) ([]
 	}), nil
 }
 
-// gather calls fn concurrently for all addresses, and concatenates the results in any order.
-func gather[T any](addresses []string, fn func(string) []T) (all []T) {
+// collectConcurrently calls fn concurrently for all addresses, and concatenates the results in any order.
+func collectConcurrently[T any](addresses []string, fn func(string) []T) (all []T) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, a := range addresses {
@@ -82,7 +82,7 @@ type connections struct {
 func (l *Leader) askConnections(ctx context.Context, voters, addresses []string) []connections {
 	ctx, cancel := context.WithTimeout(ctx, 2*l.config.RPCTimeout) // each voter may itself wait for RPCTimeout
 	defer cancel()
-	return gather(voters, func(voter string) []connections {
+	return collectConcurrently(voters, func(voter string) []connections {
 		others := slices.DeleteFunc(slices.Clone(addresses), func(a string) bool { return a == voter })
 		payload, err := msgpack.Marshal(others)
 		if err != nil {
@@ -114,10 +114,10 @@ func blockedMajority(leader string, voters int, answers []connections) (by []str
 
 // successor returns the candidate in among that can connect to the most other voters, provided that
 // it forms a quorum with them. Otherwise it returns "".
-func successor(among []string, voters int, answers []connections) (best string) {
+func successor(candidates []string, voters int, answers []connections) (best string) {
 	most := voters / 2
 	for _, c := range answers {
-		if slices.Contains(among, c.from) && 1+len(c.to) > most {
+		if slices.Contains(candidates, c.from) && 1+len(c.to) > most {
 			best, most = c.from, 1+len(c.to)
 		}
 	}
@@ -126,17 +126,17 @@ func successor(among []string, voters int, answers []connections) (best string) 
 
 // watchInbound makes the leader step down if a majority of the voters cannot connect to it.
 func (l *Leader) watchInbound(ctx context.Context) {
-	var since, gaveWay time.Time // since: start of the problem, or zero
+	var since, lastStepDown time.Time // since: start of the problem, or zero
 	for range syncutil.Every(ctx, inboundCheckInterval) {
-		by, next := l.checkInbound(ctx)
+		blocked, next := l.checkInbound(ctx)
 		switch now := time.Now(); {
-		case len(by) == 0:
+		case len(blocked) == 0:
 			since = time.Time{}
 		case since.IsZero():
 			since = now
-		case next != "" && now.Sub(since) >= unreachedTime && (gaveWay.IsZero() || now.Sub(gaveWay) >= stepDownInterval):
-			gaveWay = now
-			l.stepDownFor(ctx, by, next)
+		case next != "" && now.Sub(since) >= unreachedTime && (lastStepDown.IsZero() || now.Sub(lastStepDown) >= stepDownInterval):
+			lastStepDown = now
+			l.stepDownFor(ctx, blocked, next)
 		}
 	}
 }
@@ -144,50 +144,51 @@ func (l *Leader) watchInbound(ctx context.Context) {
 // checkInbound returns the voters that cannot connect to this node, and the voter that should take
 // over, if any. It returns nothing unless this node is the leader and those voters are a majority.
 // It also admits any of those voters that is waiting for admission.
-func (l *Leader) checkInbound(ctx context.Context) (by []string, next string) {
+func (l *Leader) checkInbound(ctx context.Context) (blocked []string, next string) {
 	if _, err := l.Term(); err != nil {
 		return nil, ""
 	}
-	var voters, away []string
+	var voters, unreachable []string
 	for _, s := range consensus.Voters(l.Servers()) {
 		switch {
 		case string(s.ID) == l.config.Address:
 		case l.config.Raft.Transport.Unreachable(s.ID):
-			away = append(away, string(s.ID))
+			unreachable = append(unreachable, string(s.ID))
 		default:
 			voters = append(voters, string(s.ID))
 		}
 	}
-	all := len(voters) + len(away) + 1
-	if all < 3 {
+	total := len(voters) + len(unreachable) + 1
+	if total < 3 {
 		return nil, "" // no other voter could form a quorum without this node
 	}
-	here := []string{l.config.Address}
-	answers := l.askConnections(ctx, voters, here)
+	self := []string{l.config.Address}
+	answers := l.askConnections(ctx, voters, self)
 	if len(blockedMajority(l.config.Address, 1, answers)) == 0 {
 		return nil, "" // no problem reported, so skip the voters that may be down
 	}
-	answers = append(answers, l.askConnections(ctx, away, here)...)
-	voters = append(voters, away...)
-	if by = blockedMajority(l.config.Address, all, answers); len(by) == 0 {
+	answers = append(answers, l.askConnections(ctx, unreachable, self)...)
+	voters = append(voters, unreachable...)
+	blocked = blockedMajority(l.config.Address, total, answers)
+	if len(blocked) == 0 {
 		return nil, ""
 	}
-	for _, voter := range by {
+	for _, voter := range blocked {
 		if err := l.offerAdmission(ctx, voter); err != nil {
 			l.config.Logger.Debug("cannot admit a voter that cannot connect to this node", "voter", voter, "err", err)
 		}
 	}
-	return by, successor(by, all, l.askConnections(ctx, by, voters))
+	return blocked, successor(blocked, total, l.askConnections(ctx, blocked, voters))
 }
 
 // offerAdmission admits a voter that is waiting for admission, but cannot connect to request it.
 // The voter must be admitted so that it can vote for the next leader.
 func (l *Leader) offerAdmission(ctx context.Context, voter string) error {
-	there, err := l.Hello(ctx, voter)
-	if err != nil || there.Start.Number > 0 {
+	hello, err := l.Hello(ctx, voter)
+	if err != nil || hello.Start.Number > 0 {
 		return err
 	}
-	p := membership.Process{Address: voter, Identity: wire.Identity{Incarnation: there.Incarnation}, Cluster: l.config.ClusterID()}
+	p := membership.Process{Address: voter, Identity: wire.Identity{Incarnation: hello.Incarnation}, Cluster: l.config.ClusterID()}
 	entry, err := l.Admit(ctx, p)
 	if err != nil {
 		return err
@@ -201,9 +202,9 @@ func (l *Leader) offerAdmission(ctx context.Context, voter string) error {
 
 // stepDownFor transfers leadership to next, and logs the reason. It does not wait to hear from the
 // new leader, which cannot connect to this node.
-func (l *Leader) stepDownFor(ctx context.Context, by []string, next string) {
-	short := make([]string, len(by))
-	for i, a := range by {
+func (l *Leader) stepDownFor(ctx context.Context, blocked []string, next string) {
+	short := make([]string, len(blocked))
+	for i, a := range blocked {
 		short[i] = address.Short(a)
 	}
 	why := fmt.Errorf("%s cannot connect to %s, though this node reaches them: open that port, as in the firewall. This node gets no data until the port is open",

@@ -99,22 +99,22 @@ func (l *Leader) Do(ctx context.Context, c membership.Change) error {
 			}
 			c.From = l.config.Raft.Leader()
 		}
-		err := l.try(ctx, c)
+		err := l.tryChange(ctx, c)
 		if err == nil {
 			return nil
 		}
-		var again retryableError
-		if !errors.As(err, &again) {
+		var retryable retryableError
+		if !errors.As(err, &retryable) {
 			return err
 		}
-		c.Again = c.Again || !again.untouched
+		c.Again = c.Again || !retryable.untouched
 		stop := l.config.Replica.PauseForLeader(ctx, try, changed)
 		switch {
 		case stop == nil:
 		case c.Op == membership.OpLeave && c.Address == l.config.Address && errors.Is(context.Cause(l.config.Life.Context), errs.ErrNodeRemoved):
 			return nil // this node learned of its removal before the reply arrived
 		default:
-			return session.GaveUp(stop, again.error)
+			return session.GaveUp(stop, retryable.error)
 		}
 	}
 }
@@ -128,21 +128,21 @@ type retryableError struct {
 
 func (e retryableError) Unwrap() error { return e.error }
 
-// try makes one attempt.
-func (l *Leader) try(ctx context.Context, c membership.Change) error {
+// tryChange makes one attempt.
+func (l *Leader) tryChange(ctx context.Context, c membership.Change) error {
 	if c.Op == membership.OpTransfer && c.Address == "" && c.From == "" {
-		return retryableError{errs.ErrNoLeader, true}
+		return retryableError{error: errs.ErrNoLeader, untouched: true}
 	}
 	err := l.config.Replica.AtLeader(ctx, func(ctx context.Context) error {
 		return markRetryable(l.Apply(ctx, c))
-	}, func(whileItLeads context.Context, leader string) error {
+	}, func(leaderCtx context.Context, leader string) error {
 		if c.Op == membership.OpTransfer { // a transfer changes the leader, which must not cancel the request
 			return l.send(ctx, leader, c)
 		}
-		return l.send(whileItLeads, leader, c)
+		return l.send(leaderCtx, leader, c)
 	})
 	if err == replica.ErrUnknownLeader {
-		return retryableError{err, true}
+		return retryableError{error: err, untouched: true}
 	}
 	return err
 }
@@ -170,7 +170,7 @@ func (l *Leader) send(ctx context.Context, leader string, c membership.Change) e
 func markRetryable(err error) error {
 	switch {
 	case errors.Is(err, errs.ErrNoLeader), protocol.HasStopped(err):
-		return retryableError{err, false}
+		return retryableError{error: err, untouched: false}
 	}
 	return err
 }

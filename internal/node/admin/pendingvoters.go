@@ -34,7 +34,7 @@ func responsesNeeded(voters int) int { return min(voters, (voters+1)/2+1) }
 
 // votesMissing returns how many responsive voters must be added until the responsive voters are a
 // majority.
-func votesMissing(voters, answer int) int { return max(0, voters-2*answer+1) }
+func votesMissing(voters, responsive int) int { return max(0, voters-2*responsive+1) }
 
 // votersWithout returns the voters that are not at these addresses.
 func votersWithout(servers []raft.Server, addresses ...string) []raft.Server {
@@ -50,15 +50,15 @@ func (l *Leader) promoteOrDefer(ctx context.Context, address string) error {
 			return promote, err
 		}
 		voters := consensus.Voters(servers)
-		silent, err := l.Unresponsive(ctx, voters, responsesNeeded(len(voters)))
-		if err != nil || len(voters)-len(silent) >= responsesNeeded(len(voters)) {
+		unresponsive, err := l.Unresponsive(ctx, voters, responsesNeeded(len(voters)))
+		if err != nil || len(voters)-len(unresponsive) >= responsesNeeded(len(voters)) {
 			return promote, err
 		}
-		return consensus.Change{}, l.recordPending(ctx, address, silent)
+		return consensus.Change{}, l.recordPending(ctx, address, unresponsive)
 	})
 }
 
-func (l *Leader) recordPending(ctx context.Context, address string, silent []string) error {
+func (l *Leader) recordPending(ctx context.Context, address string, unresponsive []string) error {
 	if slices.Contains(l.Waiting(), address) {
 		return nil
 	}
@@ -67,7 +67,7 @@ func (l *Leader) recordPending(ctx context.Context, address string, silent []str
 	if err != nil {
 		return err
 	}
-	l.config.Warn(VotePending(silent), "a node has joined as a nonvoter; its promotion is deferred", "member", address)
+	l.config.Warn(VotePending(unresponsive), "a node has joined as a nonvoter; its promotion is deferred", "member", address)
 	return nil
 }
 
@@ -114,52 +114,52 @@ func (l *Leader) clearPending(ctx context.Context, address string) error {
 // promotePending promotes the responsive pending voters, if enough voters are responsive now. If a
 // placement policy has been set, the policy decides instead. It returns the unresponsive pending
 // voters.
-func (l *Leader) promotePending(ctx context.Context) (silent []string) {
-	newcomers := l.Waiting()
-	if len(newcomers) == 0 {
+func (l *Leader) promotePending(ctx context.Context) (unresponsive []string) {
+	pending := l.Waiting()
+	if len(pending) == 0 {
 		return nil
 	}
 	servers := l.Servers()
-	away, err := l.Unresponsive(ctx, servers, len(servers))
+	down, err := l.Unresponsive(ctx, servers, len(servers))
 	if err != nil {
 		return nil
 	}
-	allowed := len(votersWithout(servers, away...)) >= responsesNeeded(len(consensus.Voters(servers)))
+	allowed := len(votersWithout(servers, down...)) >= responsesNeeded(len(consensus.Voters(servers)))
 	var ready []string
-	for _, address := range newcomers {
-		placed, _ := l.Placed(address, l.config.State.Location(address))
-		if slices.Contains(away, address) {
-			silent = append(silent, address)
-		} else if allowed || placed {
+	for _, address := range pending {
+		hasPolicy, _ := l.Placed(address, l.config.State.Location(address))
+		if slices.Contains(down, address) {
+			unresponsive = append(unresponsive, address)
+		} else if allowed || hasPolicy {
 			ready = append(ready, address)
 		}
 	}
-	l.addAgain(ctx, ready, true)
-	return silent
+	l.retryAdd(ctx, ready, true)
+	return unresponsive
 }
 
 // promoteToReplace promotes pending voters if the remaining voters would otherwise have no quorum
 // after the voter leaving is removed.
 func (l *Leader) promoteToReplace(ctx context.Context, leaving string) {
-	newcomers, servers := l.Waiting(), l.Servers()
-	if s, _ := consensus.Find(servers, leaving); len(newcomers) == 0 || s.Suffrage != raft.Voter {
+	pending, servers := l.Waiting(), l.Servers()
+	if s, _ := consensus.Find(servers, leaving); len(pending) == 0 || s.Suffrage != raft.Voter {
 		return
 	}
-	away, err := l.Unresponsive(ctx, servers, len(servers))
+	down, err := l.Unresponsive(ctx, servers, len(servers))
 	if err != nil {
 		return
 	}
-	newcomers = slices.DeleteFunc(newcomers, func(n string) bool { return slices.Contains(away, n) })
-	missing := votesMissing(len(votersWithout(servers, leaving)), len(votersWithout(servers, append(away, leaving)...)))
-	if missing <= len(newcomers) { // otherwise promoting them would not restore the quorum
-		l.addAgain(ctx, newcomers[:missing], false)
+	pending = slices.DeleteFunc(pending, func(n string) bool { return slices.Contains(down, n) })
+	missing := votesMissing(len(votersWithout(servers, leaving)), len(votersWithout(servers, append(down, leaving)...)))
+	if missing <= len(pending) { // otherwise promoting them would not restore the quorum
+		l.retryAdd(ctx, pending[:missing], false)
 	}
 }
 
-// addAgain repeats add for pending voters, in order to promote them. A pending voter can be
+// retryAdd repeats add for pending voters, in order to promote them. A pending voter can be
 // responsive and still fail to catch up, so the whole call has a timeout: the caller may be 'skiff
 // leave', whose member is already removed. The leader retries later.
-func (l *Leader) addAgain(ctx context.Context, pending []string, onStartup bool) {
+func (l *Leader) retryAdd(ctx context.Context, pending []string, onStartup bool) {
 	ctx, cancel := context.WithTimeout(ctx, 2*l.config.RPCTimeout)
 	defer cancel()
 	var adding sync.WaitGroup

@@ -43,24 +43,24 @@ func (p *placer) Observe(ctx context.Context) (seen []placement.Observation, lea
 		return nil, false
 	}
 	needed := p.committedEarlier(time.Now())
-	contacts, answering := l.config.Raft.Transport.Acks.Contacts(), []string(nil)
+	contacts, responsive := l.config.Raft.Transport.Acks.Contacts(), []string(nil)
 	p.servers = l.Servers()
 	for _, s := range p.servers {
 		address := string(s.ID)
 		contact, known := contacts[address]
-		answers := address == l.config.Address || known && contact < 2*l.config.HeartbeatTimeout
-		if answers {
-			answering = append(answering, address)
+		responds := address == l.config.Address || known && contact < 2*l.config.HeartbeatTimeout
+		if responds {
+			responsive = append(responsive, address)
 		}
 		at := l.config.State.Location(address)
 		seen = append(seen, placement.Observation{
 			Address: address, Region: at.Region, Zone: at.Zone, Standby: at.Standby, Voter: s.Suffrage == raft.Voter, Leader: address == l.config.Address,
-			Answers: answers && (address == l.config.Address || l.config.Raft.Transport.Match.Index(s.ID, term) >= needed),
+			Answers: responds && (address == l.config.Address || l.config.Raft.Transport.Match.Index(s.ID, term) >= needed),
 		})
 	}
 	ctx, cancel := context.WithTimeout(ctx, l.config.RPCTimeout)
 	defer cancel()
-	if err := p.locations.Update(ctx, l, answering); err != nil {
+	if err := p.locations.Update(ctx, l, responsive); err != nil {
 		l.config.Logger.Debug("the location of a member is not known yet", "err", err)
 	}
 	return seen, true
@@ -138,10 +138,10 @@ func (l *Leader) Run(ctx context.Context, c *placement.Controller) {
 }
 
 func (l *Leader) watchPendingVoters(ctx context.Context) {
-	var newcomers PendingVoters
+	var pending PendingVoters
 	for range syncutil.Every(ctx, 10*l.config.HeartbeatTimeout) {
 		ctx, cancel := l.config.Raft.WhileLeading(ctx)
-		newcomers.Update(ctx, l)
+		pending.Update(ctx, l)
 		cancel()
 	}
 }

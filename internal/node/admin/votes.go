@@ -43,9 +43,9 @@ func (l *Leader) Demote(ctx context.Context, address string, seen []raft.Server)
 	if s, member := consensus.Find(l.Servers(), address); !member || s.Suffrage != raft.Voter {
 		return nil // a read replica must not become a standby
 	}
-	at := l.config.State.Location(address)
-	at.Standby = true
-	if err := l.recordLocation(ctx, address, at); err != nil {
+	location := l.config.State.Location(address)
+	location.Standby = true
+	if err := l.recordLocation(ctx, address, location); err != nil {
 		return err
 	}
 	return l.Reconfigure(ctx, func(servers []raft.Server) (consensus.Change, error) {
@@ -67,36 +67,36 @@ func (l *Leader) handOver(ctx context.Context) error {
 }
 
 // recordLocation records the location of a member in the replicated state, if it differs.
-func (l *Leader) recordLocation(ctx context.Context, address string, at command.Location) error {
-	if l.config.State.Location(address) == at {
+func (l *Leader) recordLocation(ctx context.Context, address string, location command.Location) error {
+	if l.config.State.Location(address) == location {
 		return nil
 	}
-	return l.Propose(ctx, command.EncodeLocation(address, at))
+	return l.Propose(ctx, command.EncodeLocation(address, location))
 }
 
 // Locations keeps the members' regions and zones in the replicated state up to date. It runs on the
 // leader. A member's location can change at each restart. The zero value is ready to use.
 type Locations struct {
-	asked map[string]wire.Progress // per member, the process start whose location is recorded
+	recorded map[string]wire.Progress // per member, the process start whose location is recorded
 }
 
 // Update records the location of each member in addresses that is new or has restarted since the
 // last call. addresses should contain only responsive members.
 func (u *Locations) Update(ctx context.Context, l *Leader, addresses []string) (err error) {
-	before := u.asked
-	u.asked = make(map[string]wire.Progress, len(addresses))
+	before := u.recorded
+	u.recorded = make(map[string]wire.Progress, len(addresses))
 	for _, address := range addresses {
-		now := l.config.Progress(address)
-		now.Term, now.Index = 0, 0
-		if start, asked := before[address]; asked && start == now && address != l.config.Address {
-			u.asked[address] = now
+		current := l.config.Progress(address)
+		current.Term, current.Index = 0, 0
+		if start, known := before[address]; known && start == current && address != l.config.Address {
+			u.recorded[address] = current
 			continue
 		}
-		if failed := l.updateLocation(ctx, address); failed != nil {
-			err = errors.Join(err, fmt.Errorf("%s: %w", address, failed))
+		if updateErr := l.updateLocation(ctx, address); updateErr != nil {
+			err = errors.Join(err, fmt.Errorf("%s: %w", address, updateErr))
 			continue
 		}
-		u.asked[address] = now
+		u.recorded[address] = current
 	}
 	return err
 }
@@ -106,9 +106,9 @@ func (l *Leader) updateLocation(ctx context.Context, address string) error {
 	if err != nil {
 		return err
 	}
-	at := l.config.State.Location(address)
-	at.Region, at.Zone = h.Region, h.Zone
-	return l.recordLocation(ctx, address, at)
+	location := l.config.State.Location(address)
+	location.Region, location.Zone = h.Region, h.Zone
+	return l.recordLocation(ctx, address, location)
 }
 
 func (l *Leader) helloForLocation(ctx context.Context, address string) (membership.Hello, error) {

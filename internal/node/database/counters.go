@@ -120,9 +120,9 @@ func (c *Counters) Read(begun time.Time, consistency byte, err error) {
 	}
 }
 
-// slowWrite reports a write that took at least slowAfter, unless it is a background write.
-func (c *Counters) slowWrite(begun time.Time, background bool, index uint64, err error) {
-	if took := time.Since(begun); took >= c.slowAfter && !background {
+// reportIfSlowWrite reports a write that took at least slowAfter, unless it is a background write.
+func (c *Counters) reportIfSlowWrite(begun time.Time, exempt bool, index uint64, err error) {
+	if took := time.Since(begun); took >= c.slowAfter && !exempt {
 		c.slow(SlowRequest{Write: true, Took: took, Index: index, Err: err})
 	}
 }

@@ -100,11 +100,11 @@ func (d *Database) Await(ctx context.Context, consistency byte) error {
 	if consistency == protocol.StaleReads {
 		return d.config.MayServeStale()
 	}
-	proof := replica.ByHeartbeats
+	mode := replica.ByHeartbeats
 	if consistency == protocol.LeaseReads {
-		proof = replica.ByLease
+		mode = replica.ByLease
 	}
-	return d.Replica.AwaitReadable(ctx, proof)
+	return d.Replica.AwaitReadable(ctx, mode)
 }
 
 // ReadError translates an error of the state store into a public error. leveldb.ErrClosed becomes

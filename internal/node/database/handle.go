@@ -41,15 +41,15 @@ func (h *Handle) read(ctx context.Context, consistency byte, need access.Need, f
 	if err := h.Await(ctx, consistency); err != nil {
 		return err
 	}
-	return h.checked(h.State.ReadAs(h.caller, need, fn))
+	return h.translateError(h.State.ReadAs(h.caller, need, fn))
 }
 
-// unchecked returns a handle with all permissions, for operations that are authorized separately.
-func (h *Handle) unchecked() *Handle { return &Handle{Database: h.Database} }
+// unrestricted returns a handle with all permissions, for operations that are authorized separately.
+func (h *Handle) unrestricted() *Handle { return &Handle{Database: h.Database} }
 
-// checked is like ReadError, but also counts and logs a permission error, and wraps it in
+// translateError is like ReadError, but also counts and logs a permission error, and wraps it in
 // errs.ErrDenied.
-func (h *Handle) checked(err error) error {
+func (h *Handle) translateError(err error) error {
 	if _, denied := errors.AsType[*access.DeniedError](err); denied {
 		h.Deny(h.caller, err)
 		return errs.WithCause(errs.ErrDenied, err)
@@ -76,7 +76,7 @@ func (h *Handle) May(ctx context.Context, need access.Need) error {
 	if err := h.Await(ctx, protocol.LinearizableReads); err != nil {
 		return err
 	}
-	return h.checked(h.State.Rights().Check(h.caller, need))
+	return h.translateError(h.State.Rights().Check(h.caller, need))
 }
 
 // appliedPermissions returns the permission table in this node's state. It fails unless the node is
@@ -110,7 +110,7 @@ func (h *Handle) Get(ctx context.Context, consistency byte, key []byte, ro *opt.
 	var readErr error
 	read := func() { value, version, readErr = h.State.GetAs(h.caller, key, ro) }
 	if err = h.readWhenCurrent(ctx, consistency, read); err == nil {
-		err = h.checked(readErr)
+		err = h.translateError(readErr)
 	} else {
 		value, version = nil, 0
 	}
@@ -118,7 +118,7 @@ func (h *Handle) Get(ctx context.Context, consistency byte, key []byte, ro *opt.
 	return value, version, err
 }
 
-// readWhenCurrent calls read, and may call it twice, see [replica.Replica.ReadDuringProof]. If it
+// readWhenCurrent calls read, and may call it twice, see [replica.Replica.ReadSpeculatively]. If it
 // returns nil, the last call saw a state that is recent enough for the consistency level.
 func (h *Handle) readWhenCurrent(ctx context.Context, consistency byte, read func()) (err error) {
 	slot, done := budget.SlotOf(ctx), false
@@ -127,7 +127,7 @@ func (h *Handle) readWhenCurrent(ctx context.Context, consistency byte, read fun
 			return err
 		}
 		defer h.config.Life.Done()
-		done, err = h.Replica.ReadDuringProof(ctx, read)
+		done, err = h.Replica.ReadSpeculatively(ctx, read)
 	} else if err = h.Await(ctx, consistency); err == nil {
 		err = slot.Take(ctx)
 	}
@@ -141,7 +141,7 @@ func (h *Handle) readWhenCurrent(ctx context.Context, consistency byte, read fun
 // CountRead afterwards.
 func (h *Handle) GetApplied(key []byte) ([]byte, uint64, error) {
 	value, version, err := h.State.GetAs(h.caller, key, nil)
-	return value, version, h.checked(err)
+	return value, version, h.translateError(err)
 }
 
 // CountRead records a read's result and latency in the metrics.
@@ -198,7 +198,7 @@ func (h *Handle) Property(ctx context.Context, name string) (value string, err e
 	if err := h.MayAdminister(ctx); err != nil {
 		return "", err
 	}
-	err = h.unchecked().read(ctx, protocol.StaleReads, access.Any, func(s *storage.Store) (err error) {
+	err = h.unrestricted().read(ctx, protocol.StaleReads, access.Any, func(s *storage.Store) (err error) {
 		value, err = s.GetProperty(name)
 		return err
 	})
@@ -210,7 +210,7 @@ func (h *Handle) DBStats(ctx context.Context) (stats leveldb.DBStats, err error)
 	if err := h.May(ctx, access.Any); err != nil {
 		return stats, err
 	}
-	err = h.unchecked().read(ctx, protocol.StaleReads, access.Any, func(s *storage.Store) error { return s.Stats(&stats) })
+	err = h.unrestricted().read(ctx, protocol.StaleReads, access.Any, func(s *storage.Store) error { return s.Stats(&stats) })
 	return stats, err
 }
 
@@ -224,7 +224,7 @@ func (h *Handle) SizeOf(ctx context.Context, ranges []util.Range) (sizes leveldb
 	if err := h.May(ctx, access.Any); err != nil {
 		return nil, err
 	}
-	err = h.unchecked().read(ctx, protocol.StaleReads, access.Any, func(s *storage.Store) (err error) {
+	err = h.unrestricted().read(ctx, protocol.StaleReads, access.Any, func(s *storage.Store) (err error) {
 		sizes, err = s.SizeOf(ranges)
 		return err
 	})
@@ -236,5 +236,5 @@ func (h *Handle) CompactRange(ctx context.Context, r util.Range) error {
 	if err := h.MayAdminister(ctx); err != nil {
 		return err
 	}
-	return h.unchecked().read(ctx, protocol.StaleReads, access.Any, func(s *storage.Store) error { return s.CompactRange(r) })
+	return h.unrestricted().read(ctx, protocol.StaleReads, access.Any, func(s *storage.Store) error { return s.CompactRange(r) })
 }

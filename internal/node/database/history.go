@@ -87,8 +87,8 @@ func (h history) Fetch(ctx context.Context, index uint64, ranges []util.Range) (
 	var mu sync.Mutex
 	var found protocol.HistoryReply
 	compacted := &feed.CompactedError{Wanted: index}
-	var last error
-	answers, behind := 0, false
+	var lastErr error
+	compactedReplies, behind := 0, false
 	request := protocol.HistoryRequest{From: index, Ranges: ranges}
 	rpc.First(ctx, h.others(), func(ctx context.Context, _ int, member string) bool {
 		reply, err := h.fetchFrom(ctx, member, request)
@@ -97,13 +97,13 @@ func (h history) Fetch(ctx context.Context, index uint64, ranges []util.Range) (
 		switch {
 		case found.Next > index: // another member was faster
 		case err != nil:
-			last = fmt.Errorf("ask %s for the history: %w", member, err)
+			lastErr = fmt.Errorf("ask %s for the history: %w", member, err)
 		case reply.Next > index:
 			found = reply
 		case reply.Oldest == 0: // the member has not applied the entry yet
 			behind = true
 		default:
-			answers++
+			compactedReplies++
 			if compacted.Oldest == 0 || reply.Oldest < compacted.Oldest {
 				compacted.Oldest = reply.Oldest
 			}
@@ -116,10 +116,10 @@ func (h history) Fetch(ctx context.Context, index uint64, ranges []util.Range) (
 		return found.Commits, found.Next, nil
 	case behind:
 		return nil, 0, errs.WithCause(errs.ErrUnreachable, fmt.Errorf("the other members are behind version %d", index))
-	case answers > 0 || last == nil:
+	case compactedReplies > 0 || lastErr == nil:
 		return nil, 0, compacted
 	}
-	return nil, 0, errs.WithCause(errs.ErrUnreachable, last)
+	return nil, 0, errs.WithCause(errs.ErrUnreachable, lastErr)
 }
 
 // others returns the other members.
@@ -174,11 +174,11 @@ func (h history) hashAt(index uint64) (uint64, error) {
 		return 0, err
 	}
 	defer h.config.Life.Done()
-	known := h.lastPosition.Load() // an idle node is asked for the same position repeatedly
+	cached := h.lastPosition.Load() // an idle node is asked for the same position repeatedly
 	hash := uint64(0)
 	for i := index; i > 0 && hash == 0; i-- {
-		if known != nil && known.Index == i {
-			hash = known.Hash
+		if cached != nil && cached.Index == i {
+			hash = cached.Hash
 			break
 		}
 		var entry raft.Log
@@ -205,12 +205,12 @@ func (h history) verify(ctx context.Context, at feed.Position) error {
 	if here == 0 {
 		ctx, cancel := context.WithTimeout(ctx, h.config.RPCTimeout/4) // an unresponsive member must not delay every watch
 		defer cancel()
-		var known atomic.Uint64
+		var remoteHash atomic.Uint64
 		rpc.First(ctx, h.others(), func(ctx context.Context, _ int, member string) bool {
 			reply, _ := h.fetchFrom(ctx, member, protocol.HistoryRequest{From: at.Index + 1, OnlyHash: true})
-			return reply.Before != 0 && known.CompareAndSwap(0, reply.Before)
+			return reply.Before != 0 && remoteHash.CompareAndSwap(0, reply.Before)
 		})
-		here = known.Load()
+		here = remoteHash.Load()
 	}
 	if here != 0 && here != at.Hash {
 		return fmt.Errorf("%w: the history up to version %d differs from the cursor's; the cluster's data was rolled back", feed.ErrUnknownVersion, at.Index)
@@ -222,7 +222,7 @@ func (h history) verify(ctx context.Context, at feed.Position) error {
 // node has no such entries, reply.Next equals r.From. With r.OnlyHash, it returns only the hash of
 // the last write before r.From.
 func (d *Database) History(ctx context.Context, r protocol.HistoryRequest) (reply protocol.HistoryReply, err error) {
-	const most = 10_000 // entries per reply, which take well below RPCTimeout to read
+	const maxEntries = 10_000 // entries per reply, which take well below RPCTimeout to read
 	reply.Next = r.From
 	if r.OnlyHash {
 		if r.From > 0 && r.From-1 <= d.State.Applied() {
@@ -231,7 +231,7 @@ func (d *Database) History(ctx context.Context, r protocol.HistoryRequest) (repl
 		}
 		return reply, nil
 	}
-	for size := 0; size < protocol.MaxScanBytes && reply.Next < r.From+most && reply.Next <= d.State.Applied() && ctx.Err() == nil; reply.Next++ {
+	for size := 0; size < protocol.MaxScanBytes && reply.Next < r.From+maxEntries && reply.Next <= d.State.Applied() && ctx.Err() == nil; reply.Next++ {
 		c, err := (history{d}).Read(reply.Next)
 		if errors.Is(err, feed.ErrCompacted) {
 			first, err := d.Log.FirstIndex()

@@ -19,7 +19,7 @@ func (h *Handle) Rights(ctx context.Context) (*access.Table, error) {
 		return nil, err
 	}
 	table := h.State.Rights()
-	return table, h.checked(table.Check(h.caller, access.Administration))
+	return table, h.translateError(table.Check(h.caller, access.Administration))
 }
 
 // ChangeRights changes the permissions of roles.
@@ -34,16 +34,16 @@ func (h *Handle) ChangeRights(ctx context.Context, changes []access.Change) erro
 			return err
 		}
 	}
-	status, err := h.change(ctx, command.EncodeAccess(access.EncodeChanges(changes)))
+	status, err := h.sendIdempotent(ctx, command.EncodeAccess(access.EncodeChanges(changes)))
 	if err != nil {
 		return err
 	}
 	return h.rightsError(status, changes)
 }
 
-// change applies an idempotent command. It retries without a session, so the command may be applied
+// sendIdempotent applies an idempotent command. It retries without a session, so the command may be applied
 // more than once.
-func (h *Handle) change(ctx context.Context, cmd []byte) (command.Status, error) {
+func (h *Handle) sendIdempotent(ctx context.Context, cmd []byte) (command.Status, error) {
 	for try := 0; ; try++ {
 		changed := h.Replica.LeaderChanged()
 		r, err := h.Replica.Send(ctx, h.caller, cmd)

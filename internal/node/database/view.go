@@ -26,7 +26,7 @@ type View interface {
 	Keys(ctx func() context.Context, slice *util.Range, ro *opt.ReadOptions) txn.VersionedIterator
 	Has(ctx context.Context, key []byte, ro *opt.ReadOptions) (bool, error)
 	// Hash hashes the first key-value pairs of a range, see [rangehash.Of].
-	Hash(ctx context.Context, names util.Range, trim int, size int64) (rangehash.Hash, error)
+	Hash(ctx context.Context, keys util.Range, trim int, size int64) (rangehash.Hash, error)
 	// Backup returns the piece of a backup that follows the stored key after. It requires the admin
 	// permission.
 	Backup(ctx context.Context, after []byte) (backup.Piece, error)
@@ -36,7 +36,7 @@ type View interface {
 func (h *Handle) View(ctx context.Context, consistency byte) (View, error) {
 	begun := h.Counters.now()
 	var snap *storage.Snapshot
-	err := h.unchecked().read(ctx, consistency, access.Any, func(s *storage.Store) (err error) {
+	err := h.unrestricted().read(ctx, consistency, access.Any, func(s *storage.Store) (err error) {
 		snap, err = s.Snapshot()
 		return err
 	})
@@ -51,7 +51,7 @@ func (h *Handle) View(ctx context.Context, consistency byte) (View, error) {
 		}
 		if err != nil {
 			snap.Release()
-			return nil, h.checked(err)
+			return nil, h.translateError(err)
 		}
 	}
 	v.open = h.views.Open()
@@ -72,7 +72,7 @@ func (v *view) mayRead(need access.Need) error {
 	if v.handle.caller == "" {
 		return nil
 	}
-	return v.handle.checked(v.rights.Check(v.handle.caller, need))
+	return v.handle.translateError(v.rights.Check(v.handle.caller, need))
 }
 
 func (v *view) Node() string { return v.handle.Node() }
@@ -112,8 +112,8 @@ func (v *view) Keys(ctx func() context.Context, slice *util.Range, ro *opt.ReadO
 	return v.Iterator(ctx, slice, ro)
 }
 
-func (v *view) Hash(ctx context.Context, names util.Range, trim int, size int64) (rangehash.Hash, error) {
-	it := v.Iterator(nil, &names, nil)
+func (v *view) Hash(ctx context.Context, keys util.Range, trim int, size int64) (rangehash.Hash, error) {
+	it := v.Iterator(nil, &keys, nil)
 	defer it.Release()
 	return rangehash.Of(ctx, it, trim, min(size, protocol.MaxHashBytes))
 }

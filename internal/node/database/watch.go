@@ -151,7 +151,7 @@ func (w *watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error)
 		return c, false, nil
 	}
 	for {
-		due := w.due()
+		due := w.untilNotification()
 		if w.notifyAt == 0 && due <= 0 && !w.scheduleNotification(ctx) {
 			c, err = w.notification(w.changes.Position(), w.contextError(ctx))
 			return c, true, err
@@ -165,7 +165,7 @@ func (w *watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error)
 		c, err = w.changes.Next(ctx, due, w.notifyAt)
 		switch {
 		case errors.Is(err, errs.ErrUnreachable) && w.contextError(ctx) == nil: // only other members have the next change
-			w.pause(ctx)
+			w.sleepOneInterval(ctx)
 			c, err = w.notification(w.changes.Position(), w.contextError(ctx))
 			return c, true, err
 		case err != nil:
@@ -201,13 +201,13 @@ const (
 	notificationAlignment  = 100 * time.Millisecond
 )
 
-// due returns the time until the next progress notification.
-func (w *watch) due() time.Duration {
+// untilNotification returns the time until the next progress notification.
+func (w *watch) untilNotification() time.Duration {
 	now, every := time.Since(w.created), w.interval()
-	if proved := w.lastNotified.Load(); now-time.Duration(proved) > every/10 {
-		w.lastDelivered = time.Duration(proved)
+	if notified := w.lastNotified.Load(); now-time.Duration(notified) > every/10 {
+		w.lastDelivered = time.Duration(notified)
 	} else { // a recent notification from Current is lost if a change overtakes it
-		w.lastNotified.CompareAndSwap(proved, int64(w.lastDelivered))
+		w.lastNotified.CompareAndSwap(notified, int64(w.lastDelivered))
 	}
 	at := w.lastDelivered + every
 	switch {
@@ -225,8 +225,8 @@ func (w *watch) interval() time.Duration {
 	if w.progress < DefaultProgress {
 		return w.progress
 	}
-	crowded := time.Duration(w.Feed.Watchers()) * time.Second / notificationsPerSecond
-	return max(w.progress, min(crowded, longestInterval))
+	throttled := time.Duration(w.Feed.Watchers()) * time.Second / notificationsPerSecond
+	return max(w.progress, min(throttled, longestInterval))
 }
 
 // noteNotified records that Next or Begin is returning a progress notification.
@@ -254,8 +254,8 @@ func (w *watch) scheduleNotification(ctx context.Context) bool {
 func (w *watch) notification(index uint64, err error) (feed.Commit, error) {
 	w.notifyAt = 0
 	w.noteNotified()
-	place, failed := history{w.Database}.positionAt(index)
-	return feed.Commit{Index: index, Hash: place.Hash}, cmp.Or(err, failed)
+	position, hashErr := history{w.Database}.positionAt(index)
+	return feed.Commit{Index: index, Hash: position.Hash}, cmp.Or(err, hashErr)
 }
 
 func (w *watch) Current(ctx context.Context, index uint64) (bool, error) {
@@ -282,7 +282,7 @@ func (w *watch) contextError(ctx context.Context) error {
 	return nil
 }
 
-func (w *watch) pause(ctx context.Context) {
+func (w *watch) sleepOneInterval(ctx context.Context) {
 	timer := time.NewTimer(w.progress)
 	defer timer.Stop()
 	select {
@@ -306,7 +306,8 @@ func (w *watch) Gather(ctx context.Context, c feed.Commit) (commits []feed.Commi
 			break
 		}
 		commits = append(commits, c)
-		if size += c.Size(); size >= protocol.MaxScanBytes {
+		size += c.Size()
+		if size >= protocol.MaxScanBytes {
 			break
 		}
 		c, err = w.changes.Next(ctx, 0, 0)

@@ -22,7 +22,7 @@ func (h *Handle) Write(ctx context.Context, w *session.Write) (r session.Receipt
 	begun := time.Now()
 	defer func() {
 		h.Counters.countWrite(begun, err)
-		h.Counters.slowWrite(begun, w.Background, r.Version, err)
+		h.Counters.reportIfSlowWrite(begun, w.Background, r.Version, err)
 	}()
 	if err := h.config.Life.Begin(); err != nil {
 		if w.Token != nil {
@@ -53,7 +53,7 @@ func (h *Handle) Submit(ctx context.Context, cmd []byte, writes int) (command.Re
 	begun := time.Now()
 	res, err := h.Replica.SendForClient(ctx, h.caller, cmd)
 	h.Counters.countCommand(begun, writes, res, err)
-	h.Counters.slowWrite(begun, writes == 0 || command.IsInBackground(cmd), res.Index, err)
+	h.Counters.reportIfSlowWrite(begun, writes == 0 || command.IsInBackground(cmd), res.Index, err)
 	return res, err
 }
 
@@ -107,7 +107,7 @@ func (h *Handle) Lease(ctx context.Context, q lease.Request) (lease.Reply, error
 	if q.Op == lease.List {
 		need = access.Administration
 	}
-	if err := cmp.Or(h.May(ctx, need), h.mayAppend(q)); err != nil {
+	if err := cmp.Or(h.May(ctx, need), h.checkGrantKey(q)); err != nil {
 		return lease.Reply{}, err
 	}
 	ctx, done, err := h.config.Life.Enter(ctx)
@@ -129,9 +129,9 @@ func (h *Handle) Lease(ctx context.Context, q lease.Request) (lease.Reply, error
 	return h.Replica.Lease(ctx, q)
 }
 
-// mayAppend validates a grant with a key. It returns an error if the lease ID is out of range, or
+// checkGrantKey validates a grant with a key. It returns an error if the lease ID is out of range, or
 // if the key is reserved or exceeds the limits.
-func (h *Handle) mayAppend(q lease.Request) error {
+func (h *Handle) checkGrantKey(q lease.Request) error {
 	if len(q.Name) == 0 {
 		return nil
 	}
@@ -155,7 +155,7 @@ func (h *Handle) KeepPrevious(ctx context.Context, prefixes [][]byte) error {
 		return err
 	}
 	defer done()
-	status, err := h.change(ctx, command.EncodePrevious(prefixes))
+	status, err := h.sendIdempotent(ctx, command.EncodePrevious(prefixes))
 	if err == nil && status == command.StatusDenied {
 		err = errs.WithCause(errs.ErrDenied, errors.New("it requires the admin permission"))
 	}

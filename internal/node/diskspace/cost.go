@@ -28,11 +28,12 @@ type Cost struct {
 var DataCost = Cost{writes: true, data: true}
 
 // CostOf returns the cost of a command. stored returns the size of a key's value, if the key exists.
-func CostOf(c *command.Command, stored func(name []byte) (size int, exists bool)) Cost {
+func CostOf(c *command.Command, storedSize func(key []byte) (size int, exists bool)) Cost {
 	cost := Cost{growth: map[keyspace.Space]int64{}}
 	for _, w := range c.Writes {
 		for _, op := range w.Ops {
-			if cost.writes = true; op.Kind == command.OpDelete {
+			cost.writes = true
+			if op.Kind == command.OpDelete {
 				continue
 			}
 			size := len(op.Key) + len(op.Value)
@@ -42,7 +43,7 @@ func CostOf(c *command.Command, stored func(name []byte) (size int, exists bool)
 			}
 			if op.Kind == command.OpAppend {
 				size += command.SuffixLen
-			} else if before, exists := stored(op.Key); exists {
+			} else if before, exists := storedSize(op.Key); exists {
 				size = max(len(op.Value)-before, 0)
 			}
 			cost.growth[keyspace.ControlRecords[i]] += int64(size)

@@ -52,8 +52,8 @@ type Guard struct {
 	changed chan struct{} // closed when a poll finishes
 	// Fast path: commands are admitted without checking the voters until logged reaches limit, or
 	// until the time due.
-	limit int64
-	due   time.Time
+	fastPathLimit int64
+	fastPathUntil time.Time
 
 	spent   budget
 	renewed time.Time // when spent was cleared
@@ -85,7 +85,7 @@ func NewGuard(c Config) *Guard {
 // Admit accounts for a command of size bytes that is about to be logged, or returns an
 // [errs.ErrNoSpace]. cost is called only when space is short.
 func (g *Guard) Admit(ctx context.Context, size int, cost func() Cost) error {
-	if _, full := g.try(int64(size), reserve); full == nil {
+	if _, full := g.tryAdmit(int64(size), reserve); full == nil {
 		return nil
 	}
 	switch c := cost(); {
@@ -106,7 +106,7 @@ func (g *Guard) admitData(ctx context.Context, size int64) error {
 	timeout := time.NewTimer(maxWait)
 	defer timeout.Stop()
 	for {
-		pending, full := g.try(size, reserve)
+		pending, full := g.tryAdmit(size, reserve)
 		if full == nil {
 			return nil
 		}
@@ -126,12 +126,12 @@ func (g *Guard) admitData(ctx context.Context, size int64) error {
 // admitExempt admits deletions and control records, which may use the reserve. It waits up to
 // floorWait until they fit above the floor.
 func (g *Guard) admitExempt(ctx context.Context, size int64) error {
-	least := floor
+	minFree := floor
 	if size >= bulkSize {
-		least = bulkFloor
+		minFree = bulkFloor
 	}
 	for begun := time.Now(); ; {
-		pending, full := g.try(size, least)
+		pending, full := g.tryAdmit(size, minFree)
 		if full == nil {
 			return nil
 		}
@@ -161,21 +161,21 @@ func (g *Guard) spend(c Cost) bool {
 	return g.spent.spend(c)
 }
 
-// try admits a command if a majority of voters stays above a threshold. Otherwise it returns
+// tryAdmit admits a command if a majority of voters stays above a threshold. Otherwise it returns
 // descriptions of the full voters. If a running poll may change the result, pending is a channel
 // that is closed when any poll finishes.
-func (g *Guard) try(size int64, least threshold) (pending <-chan struct{}, full []string) {
+func (g *Guard) tryAdmit(size int64, minFree threshold) (pending <-chan struct{}, full []string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now := time.Now()
-	if g.logged+size < g.limit && now.Before(g.due) {
+	if g.logged+size < g.fastPathLimit && now.Before(g.fastPathUntil) {
 		g.logged += size
 		return nil, nil
 	}
-	g.track(g.config.Voters())
-	g.limit, g.due = math.MaxInt64, now.Add(pollInterval)
+	g.syncVoters(g.config.Voters())
+	g.fastPathLimit, g.fastPathUntil = math.MaxInt64, now.Add(pollInterval)
 	for address, v := range g.voters {
-		g.pollIfDue(address, v, now, size, least)
+		g.pollIfDue(address, v, now, size, minFree)
 		if v.polling && (!v.unreachable || now.Sub(v.polledAt) < maxWait) { // an unreachable voter may have recovered
 			pending = g.changed
 		}
@@ -183,9 +183,10 @@ func (g *Guard) try(size int64, least threshold) (pending <-chan struct{}, full 
 	if g.fullVoters(size, reserve) == nil {
 		clear(g.spent)
 	} else {
-		g.limit = 0
+		g.fastPathLimit = 0
 	}
-	if full = g.fullVoters(size, least); full == nil {
+	full = g.fullVoters(size, minFree)
+	if full == nil {
 		g.logged += size
 	}
 	return pending, full
@@ -194,12 +195,12 @@ func (g *Guard) try(size int64, least threshold) (pending <-chan struct{}, full 
 // fullVoters describes the voters that would fall below a threshold if size more bytes were logged.
 // It returns nil if a majority stays above the threshold. It also returns nil if no reachable voter
 // is full, because reporting a lost quorum is raft's job. The caller holds mu.
-func (g *Guard) fullVoters(size int64, least threshold) (full []string) {
+func (g *Guard) fullVoters(size int64, minFree threshold) (full []string) {
 	withSpace := 0
 	for address, v := range g.voters {
 		switch {
 		case v.unreachable: // its last report may be outdated
-		case v.belowThreshold(g.logged+size, least):
+		case v.belowThreshold(g.logged+size, minFree):
 			full = append(full, fmt.Sprintf("%s has %v", address, v.report))
 		default:
 			withSpace++
@@ -215,8 +216,8 @@ func (g *Guard) fullVoters(size int64, least threshold) (full []string) {
 // Remedies is advice on how to free space, for error messages.
 const Remedies = "delete keys ('skiff del') and run 'skiff compact', lower --trailing-bytes, close open snapshots and iterators, or enlarge the disks"
 
-// track makes g.voters match the configuration. The caller holds mu.
-func (g *Guard) track(addresses []string) {
+// syncVoters makes g.voters match the configuration. The caller holds mu.
+func (g *Guard) syncVoters(addresses []string) {
 	maps.DeleteFunc(g.voters, func(address string, _ *voter) bool { return !slices.Contains(addresses, address) })
 	for _, address := range addresses {
 		if g.voters[address] == nil {
@@ -227,28 +228,28 @@ func (g *Guard) track(addresses []string) {
 
 // belowThreshold estimates whether the voter would be below a threshold once Guard.logged has
 // reached logged.
-func (v *voter) belowThreshold(logged int64, least threshold) bool {
-	return least(v.report) > 0 && v.report.Free-copies*(logged-v.loggedAtReport) < least(v.report)
+func (v *voter) belowThreshold(logged int64, minFree threshold) bool {
+	return minFree(v.report) > 0 && v.report.Free-copies*(logged-v.loggedAtReport) < minFree(v.report)
 }
 
 // pollIfDue polls a voter in the background if its report is old, or too many bytes were logged
 // since the last poll. It lowers g.limit and g.due to the point at which the next poll is due. The
 // caller holds mu.
-func (g *Guard) pollIfDue(address string, v *voter, now time.Time, size int64, least threshold) {
+func (g *Guard) pollIfDue(address string, v *voter, now time.Time, size int64, minFree threshold) {
 	step := int64(math.MaxInt64 / 2)
-	if spare := v.report.Free - least(v.report); least(v.report) > 0 && spare > 0 && !v.unreachable {
+	if spare := v.report.Free - minFree(v.report); minFree(v.report) > 0 && spare > 0 && !v.unreachable {
 		step = spare/pollFraction/int64(max(v.report.Others, 0)+1) + 1 // other nodes share the disk
 	}
 	unreported := g.logged - v.loggedAtPoll
 	due := now.Sub(v.polledAt) >= pollInterval || unreported >= step ||
-		unreported > 0 && !v.unreachable && v.report.Free > least(v.report) && v.belowThreshold(g.logged+size, least)
+		unreported > 0 && !v.unreachable && v.report.Free > minFree(v.report) && v.belowThreshold(g.logged+size, minFree)
 	if due && !v.polling {
 		v.polledAt, v.loggedAtPoll = now, g.logged
 		v.polling = g.config.Tasks.Go(func() { g.poll(address, v) })
 	}
-	g.limit = min(g.limit, v.loggedAtPoll+step)
-	if next := v.polledAt.Add(pollInterval); !v.polling && next.Before(g.due) {
-		g.due = next
+	g.fastPathLimit = min(g.fastPathLimit, v.loggedAtPoll+step)
+	if next := v.polledAt.Add(pollInterval); !v.polling && next.Before(g.fastPathUntil) {
+		g.fastPathUntil = next
 	}
 }
 
@@ -256,10 +257,11 @@ func (g *Guard) poll(address string, v *voter) {
 	report, err := g.config.Ask(address)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if v.polling, v.unreachable = false, err != nil; err == nil {
+	v.polling, v.unreachable = false, err != nil
+	if err == nil {
 		v.report, v.loggedAtReport = report, v.loggedAtPoll
 	}
-	g.limit = 0
+	g.fastPathLimit = 0
 	close(g.changed)
 	g.changed = make(chan struct{})
 }

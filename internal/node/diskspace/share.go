@@ -23,7 +23,8 @@ type Share struct {
 // NewShare returns the share of a node whose data is in dir. The caller must close it.
 func NewShare(dir string) *Share {
 	s := new(Share)
-	if s.device, s.known = datadir.Device(dir); s.known {
+	s.device, s.known = datadir.Device(dir)
+	if s.known {
 		shares.Lock()
 		defer shares.Unlock()
 		shares.reports[s] = Report{}

@@ -32,7 +32,7 @@ type Life struct {
 	failed   chan struct{}         // closed when the failure is reported
 	failOnce sync.Once
 	report   func(failure error)
-	kind     func(failure error) error
+	classify func(failure error) error
 }
 
 // Phase is a stage of a node's lifecycle. A node never returns to an earlier phase.
@@ -50,8 +50,8 @@ const (
 
 // New returns a lifecycle in the phase Created. If the node fails, report is called once, and kind
 // converts the failure into the error that operations return.
-func New(report func(failure error), kind func(failure error) error) *Life {
-	l := &Life{closed: make(chan struct{}), failed: make(chan struct{}), report: report, kind: kind}
+func New(report func(failure error), classify func(failure error) error) *Life {
+	l := &Life{closed: make(chan struct{}), failed: make(chan struct{}), report: report, classify: classify}
 	l.Context, l.End = context.WithCancelCause(context.Background())
 	l.SetClosing("operations in flight")
 	return l
@@ -126,13 +126,13 @@ func (l *Life) Close(result error) {
 
 // AwaitClose waits until the node has stopped, and returns the result of Stop. It gives up, with
 // closed false, once ctx is done and the time least has passed.
-func (l *Life) AwaitClose(ctx context.Context, least time.Time) (result error, closed bool) { //nolint:staticcheck // the error is no failure of AwaitClose
+func (l *Life) AwaitClose(ctx context.Context, notBefore time.Time) (result error, closed bool) { //nolint:staticcheck // the error is no failure of AwaitClose
 	select {
 	case <-l.closed:
 		return l.result, true
 	case <-ctx.Done():
 	}
-	timer := time.NewTimer(time.Until(least))
+	timer := time.NewTimer(time.Until(notBefore))
 	defer timer.Stop()
 	select {
 	case <-l.closed:
@@ -174,7 +174,7 @@ func (l *Life) Begin() error {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	if failure := l.Failure(); failure != nil {
-		return l.kind(failure)
+		return l.classify(failure)
 	}
 	if l.phase != Running && l.phase != HandingOver {
 		return errs.ErrNotRunning

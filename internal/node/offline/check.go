@@ -101,10 +101,10 @@ func (c *checker) run() error {
 
 // examine checks the whole directory, which the caller has locked.
 func (c *checker) examine() error {
-	if err := c.identity(); err != nil || c.relocating {
+	if err := c.checkIdentity(); err != nil || c.relocating {
 		return err // during a relocation, the store and the log may belong to different clusters
 	}
-	c.guard(c.path("state"), c.state)
+	c.runCheck(c.path("state"), c.checkState)
 	defer func() {
 		if c.store != nil {
 			_ = c.store.Close()
@@ -115,16 +115,16 @@ func (c *checker) examine() error {
 	}
 	dir, kind := c.path("raft"), c.report.LogStore
 	log := raftlog.LogPath(dir, kind)
-	c.guard(log, func() (err error) {
+	c.runCheck(log, func() (err error) {
 		c.log, err = raftlog.OpenReadOnly(c.ctx, dir, kind, c.addProblem)
 		return err
 	})
 	if c.log != nil {
 		defer func() { _ = c.log.Close() }()
-		c.guard(log, func() error { return c.entries(log) })
+		c.runCheck(log, func() error { return c.checkEntries(log) })
 	}
-	c.guard(raftlog.StablePath(dir), func() error { return c.term(dir) })
-	c.continuity()
+	c.runCheck(raftlog.StablePath(dir), func() error { return c.checkTerm(dir) })
+	c.checkContinuity()
 	if c.oldFormat && !slices.ContainsFunc(c.report.Problems, func(p Problem) bool { return !p.Repairable }) {
 		return refuseUnapplied(c.dir, c.store, c.log)
 	}
@@ -135,8 +135,8 @@ func (c *checker) path(elem ...string) string {
 	return filepath.Join(append([]string{c.dir}, elem...)...)
 }
 
-// guard calls check, and records its error or panic as a problem with the file.
-func (c *checker) guard(file string, check func() error) {
+// runCheck calls check, and records its error or panic as a problem with the file.
+func (c *checker) runCheck(file string, check func() error) {
 	if err := errs.CatchCorruption(check); err != nil {
 		c.addProblem(file, err)
 	}
@@ -178,7 +178,7 @@ func (c *checker) record(file string, err error, repairable bool) {
 	c.report.Problems = append(c.report.Problems, p)
 }
 
-func (c *checker) identity() error {
+func (c *checker) checkIdentity() error {
 	id, err := datadir.ReadIdentity(c.dir)
 	var damage *datadir.CorruptError
 	switch {
@@ -193,10 +193,12 @@ func (c *checker) identity() error {
 	if c.oldFormat && id.Recovery != nil {
 		return &UpgradeError{c.dir, interruptedRecovery}
 	}
-	if c.recovery = id.Recovery; c.recovery != nil {
+	c.recovery = id.Recovery
+	if c.recovery != nil {
 		r.Problems = append(r.Problems, Problem{File: c.path("skiff.json"), Text: datadir.ErrRecovering.Error(), Recovering: true})
 	}
-	if c.relocating = id.Relocation != nil; c.relocating {
+	c.relocating = id.Relocation != nil
+	if c.relocating {
 		r.Problems = append(r.Problems, Problem{File: c.path("skiff.json"), Text: datadir.ErrRelocating.Error(), Recovering: true})
 	}
 	if r.LogStore == "" {
@@ -208,19 +210,19 @@ func (c *checker) identity() error {
 	return nil
 }
 
-// state opens the current state store and verifies all of it.
-func (c *checker) state() (err error) {
-	place, err := c.currentState()
+// checkState opens the current state store and verifies all of it.
+func (c *checker) checkState() (err error) {
+	storePath, err := c.currentState()
 	if err != nil {
 		return err
 	}
-	if place == "" {
+	if storePath == "" {
 		c.store, err = storage.OpenMemory(nil)
 		return err
 	}
-	store, err := storage.OpenReadOnly(place, nil)
+	store, err := storage.OpenReadOnly(storePath, nil)
 	if err != nil {
-		c.addProblem(place, err)
+		c.addProblem(storePath, err)
 		return nil
 	}
 	c.store = store
@@ -228,15 +230,15 @@ func (c *checker) state() (err error) {
 		c.outdated = err
 		return nil
 	}
-	if err := store.VerifyTables(c.ctx, func(err error) { c.addProblem(place, err) }); err != nil {
+	if err := store.VerifyTables(c.ctx, func(err error) { c.addProblem(storePath, err) }); err != nil {
 		return err
 	}
-	c.guard(place, c.positions)
-	c.guard(place, c.content)
-	c.guard(place, func() error {
+	c.runCheck(storePath, c.checkPositions)
+	c.runCheck(storePath, c.checkContent)
+	c.runCheck(storePath, func() error {
 		return store.Sessions(func(id uint64, data []byte) error {
 			if _, err := command.DecodeSession(data); err != nil && !c.oldFormat {
-				c.addProblem(place, fmt.Errorf("session %d: %w", id, err))
+				c.addProblem(storePath, fmt.Errorf("session %d: %w", id, err))
 			}
 			return nil
 		})
@@ -263,7 +265,7 @@ func (c *checker) currentState() (string, error) {
 	return root.Path(name), nil
 }
 
-func (c *checker) positions() error {
+func (c *checker) checkPositions() error {
 	applied, err := c.store.Applied()
 	if err != nil {
 		return err
@@ -295,7 +297,7 @@ func (c *checker) isRecoveryID(id []byte) bool {
 	return c.recovery != nil && c.recovery.ClusterID == hex.EncodeToString(id)
 }
 
-func (c *checker) content() error {
+func (c *checker) checkContent() error {
 	view, err := c.store.Snapshot()
 	if err != nil {
 		return err
@@ -317,20 +319,20 @@ func (c *checker) content() error {
 	return nil
 }
 
-// continuity checks that the store, its marker and the log are consistent, as a node does at
+// checkContinuity checks that the store, its marker and the log are consistent, as a node does at
 // startup.
-func (c *checker) continuity() {
-	whole := c.store != nil && c.log != nil
-	if whole {
+func (c *checker) checkContinuity() {
+	continuous := c.store != nil && c.log != nil
+	if continuous {
 		if err := disk.CheckContinuity(c.store, c.log); err != nil {
-			whole = false
+			continuous = false
 			c.addProblem(c.dir, err)
 		}
 	}
 	if c.store == nil {
 		return
 	}
-	for _, cut := range c.store.TruncatedFiles() {
-		c.record(c.dir, cut, whole) // repairable only if the log still contains the lost writes
+	for _, truncated := range c.store.TruncatedFiles() {
+		c.record(c.dir, truncated, continuous) // repairable only if the log still contains the lost writes
 	}
 }

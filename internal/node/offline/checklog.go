@@ -8,8 +8,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// entries reads all log entries in order, and checks that their terms never decrease.
-func (c *checker) entries(path string) error {
+// checkEntries reads all log entries in order, and checks that their terms never decrease.
+func (c *checker) checkEntries(path string) error {
 	first, err := c.log.FirstIndex()
 	if err != nil {
 		return err
@@ -36,8 +36,8 @@ func (c *checker) entries(path string) error {
 	return nil
 }
 
-// term reads the stored term, and checks that it is not below the term of the log's last entry.
-func (c *checker) term(dir string) error {
+// checkTerm reads the stored term, and checks that it is not below the term of the log's last entry.
+func (c *checker) checkTerm(dir string) error {
 	inLog := c.report.Term
 	term, err := raftlog.ReadTerm(c.ctx, dir, c.addProblem)
 	if err != nil {

@@ -52,8 +52,8 @@ func ParseMoves(given map[string]string) (Moves, error) {
 	return m, nil
 }
 
-// of returns the address of a member after the moves.
-func (m Moves) of(address string) string {
+// newAddress returns the address of a member after the moves.
+func (m Moves) newAddress(address string) string {
 	if next, moved := m[address]; moved {
 		return next
 	}
@@ -68,9 +68,9 @@ func (m Moves) String() string {
 	return strings.Join(all, " ")
 }
 
-// cluster derives the cluster's id after the moves. Applying the reverse moves restores the
+// newClusterID derives the cluster's id after the moves. Applying the reverse moves restores the
 // original id.
-func (m Moves) cluster(id wire.ClusterID) wire.ClusterID {
+func (m Moves) newClusterID(id wire.ClusterID) wire.ClusterID {
 	pairs := make([]string, 0, len(m))
 	for from, to := range m {
 		pairs = append(pairs, min(from, to)+"="+max(from, to))
@@ -83,7 +83,7 @@ func (m Moves) cluster(id wire.ClusterID) wire.ClusterID {
 	return id
 }
 
-func (m Moves) configuration(data []byte) ([]byte, error) {
+func (m Moves) rewriteConfiguration(data []byte) ([]byte, error) {
 	if len(data) == 0 {
 		return nil, nil // no configuration yet
 	}
@@ -92,18 +92,18 @@ func (m Moves) configuration(data []byte) ([]byte, error) {
 		return nil, err
 	}
 	for i, s := range c.Servers {
-		to := m.of(string(s.ID))
+		to := m.newAddress(string(s.ID))
 		c.Servers[i].ID, c.Servers[i].Address = raft.ServerID(to), raft.ServerAddress(to)
 	}
 	return raft.EncodeConfiguration(c), nil
 }
 
-// entry returns a log entry as if the members had always had their new addresses.
-func (m Moves) entry(l raft.Log) (*raft.Log, error) {
+// rewriteEntry returns a log entry as if the members had always had their new addresses.
+func (m Moves) rewriteEntry(l raft.Log) (*raft.Log, error) {
 	var err error
 	switch l.Type {
 	case raft.LogConfiguration:
-		l.Data, err = m.configuration(l.Data)
+		l.Data, err = m.rewriteConfiguration(l.Data)
 	case raft.LogCommand:
 		var c *command.Command
 		if c, err = command.Decode(l.Data); err != nil {
@@ -111,11 +111,11 @@ func (m Moves) entry(l raft.Log) (*raft.Log, error) {
 		}
 		switch c.Kind {
 		case command.KindAdmit:
-			l.Data = command.EncodeAdmit(m.of(c.Address), c.Incarnation[:])
+			l.Data = command.EncodeAdmit(m.newAddress(c.Address), c.Incarnation[:])
 		case command.KindLocation:
-			l.Data = command.EncodeLocation(m.of(c.Address), c.Location)
+			l.Data = command.EncodeLocation(m.newAddress(c.Address), c.Location)
 		case command.KindInit:
-			id := m.cluster(wire.ClusterID(c.ClusterID))
+			id := m.newClusterID(wire.ClusterID(c.ClusterID))
 			l.Data = command.EncodeInit(id[:])
 		}
 	}
@@ -124,23 +124,23 @@ func (m Moves) entry(l raft.Log) (*raft.Log, error) {
 
 // plan returns the relocation of a node's directory.
 func (m Moves) plan(s *survey) (plan datadir.Relocation, err error) {
-	now := s.address
+	listed := s.address
 	if s.movedFrom != "" && slices.Contains(s.members, s.movedFrom) {
-		now = s.movedFrom
+		listed = s.movedFrom
 	}
 	id, err := wire.ParseClusterID(s.clusterID)
 	switch {
-	case err != nil || !slices.Contains(s.members, now):
-		return plan, notMember("the known members (%s) do not include %s", strings.Join(s.members, ", "), now)
-	case now != s.address && m.of(now) != s.address:
-		return plan, fmt.Errorf("%w: the node has already moved from %s to %s, but the moves give it the address %s", errs.ErrMismatch, now, s.address, m.of(now))
+	case err != nil || !slices.Contains(s.members, listed):
+		return plan, notMember("the known members (%s) do not include %s", strings.Join(s.members, ", "), listed)
+	case listed != s.address && m.newAddress(listed) != s.address:
+		return plan, fmt.Errorf("%w: the node has already moved from %s to %s, but the moves give it the address %s", errs.ErrMismatch, listed, s.address, m.newAddress(listed))
 	}
 	if err := m.check(s); err != nil {
 		return plan, err
 	}
-	plan = datadir.Relocation{Moves: m.String(), ClusterID: m.cluster(id).String(), Address: m.of(now)}
+	plan = datadir.Relocation{Moves: m.String(), ClusterID: m.newClusterID(id).String(), Address: m.newAddress(listed)}
 	for _, member := range s.members {
-		plan.Members = append(plan.Members, m.of(member))
+		plan.Members = append(plan.Members, m.newAddress(member))
 	}
 	slices.Sort(plan.Members)
 	return plan, nil

@@ -89,7 +89,7 @@ func TestPlanOfARelocation(t *testing.T) {
 		if !strings.Contains(got, test.want) {
 			t.Errorf("%s: got %q, want %q", test.name, got, test.want)
 		}
-		if err == nil && (plan.ClusterID == id.String() || plan.ClusterID != test.moves.cluster(id).String()) {
+		if err == nil && (plan.ClusterID == id.String() || plan.ClusterID != test.moves.newClusterID(id).String()) {
 			t.Errorf("%s: the cluster is %s then", test.name, plan.ClusterID)
 		}
 	}
@@ -99,7 +99,7 @@ func TestPlanOfARelocation(t *testing.T) {
 func TestReverseMovesRestoreClusterID(t *testing.T) {
 	id := wire.ClusterID{1}
 	moves, back := Moves{"a": "x", "b": "c", "c": "b"}, Moves{"x": "a", "b": "c", "c": "b"}
-	if got := back.cluster(moves.cluster(id)); got != id {
+	if got := back.newClusterID(moves.newClusterID(id)); got != id {
 		t.Errorf("it is %s, and was %s", got, id)
 	}
 }
@@ -107,7 +107,7 @@ func TestReverseMovesRestoreClusterID(t *testing.T) {
 // A relocation keeps the stamps of entries: nodes that apply them again must get the same state.
 func TestMovedEntriesKeepTheirStamps(t *testing.T) {
 	for _, data := range [][]byte{command.EncodeAdmit("a", make([]byte, 16)), command.EncodeInit(make([]byte, 16)), command.EncodeResolve(1, command.Proof{}, 1)} {
-		moved, err := Moves{"a": "b"}.entry(raft.Log{Index: 1, Term: 1, Data: data, Extensions: []byte("stamp")})
+		moved, err := Moves{"a": "b"}.rewriteEntry(raft.Log{Index: 1, Term: 1, Data: data, Extensions: []byte("stamp")})
 		if err != nil || string(moved.Extensions) != "stamp" {
 			t.Errorf("%x became %+v, %v", data, moved, err)
 		}

@@ -155,15 +155,15 @@ const indexGap = 1_000_000_000_000
 // Steps returns the steps of the recovery, in order. After a crash, all steps must be repeated.
 func (r *Recovery) Steps() []func(context.Context) error {
 	return []func(context.Context) error{
-		r.begin, r.raiseTerm, r.applyLog, r.bootstrap, r.emptyLog, r.end,
+		r.savePlan, r.raiseTerm, r.applyLog, r.bootstrap, r.emptyLog, r.clearPlan,
 	}
 }
 
-func (r *Recovery) begin(context.Context) error {
+func (r *Recovery) savePlan(context.Context) error {
 	return r.volume.Update(func(id *datadir.Identity) { id.BeginRecovery(r.Plan) })
 }
 
-func (r *Recovery) end(context.Context) error {
+func (r *Recovery) clearPlan(context.Context) error {
 	return r.volume.Update((*datadir.Identity).EndRecovery)
 }
 

@@ -46,13 +46,13 @@ type relocation struct {
 
 func (r *relocation) run(ctx context.Context) (done datadir.Relocation, err error) {
 	id := r.dir.Identity()
-	begun := id.Relocation
+	interrupted := id.Relocation
 	switch {
 	case id.Recovery != nil:
 		return done, datadir.ErrRecovering
-	case begun != nil && begun.Moves != r.moves.String():
-		return done, fmt.Errorf("%w: %s", datadir.ErrRelocating, begun.Moves)
-	case begun == nil:
+	case interrupted != nil && interrupted.Moves != r.moves.String():
+		return done, fmt.Errorf("%w: %s", datadir.ErrRelocating, interrupted.Moves)
+	case interrupted == nil:
 		if err := refuseDamaged(ctx, r.dir.Path()); err != nil {
 			return done, err
 		}
@@ -61,7 +61,7 @@ func (r *relocation) run(ctx context.Context) (done datadir.Relocation, err erro
 			return done, err
 		}
 		fallthrough
-	case !begun.Written:
+	case !interrupted.Written:
 		if err := r.write(ctx); err != nil {
 			return done, err
 		}
@@ -91,13 +91,13 @@ func (r *relocation) write(ctx context.Context) (err error) {
 	if r.plan, err = r.prepare(store, old); err != nil {
 		return err
 	}
-	if err := r.begin(); err != nil {
+	if err := r.savePlan(); err != nil {
 		return err
 	}
 	for _, step := range []func() error{
 		func() error { return r.writeRaft(ctx, old) },
 		func() error { return r.writeState(store) },
-		func() error { r.plan.Written = true; return r.begin() },
+		func() error { r.plan.Written = true; return r.savePlan() },
 	} {
 		if err := r.step(step); err != nil {
 			return err
@@ -119,8 +119,8 @@ func (r *relocation) prepare(store *storage.Store, log *raftlog.Log) (datadir.Re
 	return r.moves.plan(s)
 }
 
-// begin records the plan in skiff.json.
-func (r *relocation) begin() error {
+// savePlan records the plan in skiff.json.
+func (r *relocation) savePlan() error {
 	return r.dir.Update(func(id *datadir.Identity) { id.BeginRelocation(r.plan) })
 }
 
@@ -169,13 +169,13 @@ func (r *relocation) copyVote(old, next *raftlog.Log) error {
 	if err != nil || voted == 0 {
 		return err
 	}
-	return next.SetVote(voted, []byte(r.moves.of(string(candidate))))
+	return next.SetVote(voted, []byte(r.moves.newAddress(string(candidate))))
 }
 
 func (r *relocation) copyLog(ctx context.Context, old, next raft.LogStore) error {
 	var batch []*raft.Log
 	size := 0
-	store := func() error {
+	flush := func() error {
 		if len(batch) == 0 {
 			return nil
 		}
@@ -186,7 +186,7 @@ func (r *relocation) copyLog(ctx context.Context, old, next raft.LogStore) error
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		moved, err := r.moves.entry(*l)
+		moved, err := r.moves.rewriteEntry(*l)
 		if err != nil {
 			return fmt.Errorf("log entry %d: %w", l.Index, err)
 		}
@@ -194,12 +194,12 @@ func (r *relocation) copyLog(ctx context.Context, old, next raft.LogStore) error
 		if size < statemachine.MaxBatch && len(batch) < 1024 {
 			return nil
 		}
-		return store()
+		return flush()
 	})
 	if err != nil {
 		return err
 	}
-	return store()
+	return flush()
 }
 
 func (r *relocation) writeState(store *storage.Store) error {
@@ -221,18 +221,18 @@ func (r *relocation) writeState(store *storage.Store) error {
 	}
 	var b storage.Batch
 	b.SetClusterID(cluster)
-	latest.Data, err = r.moves.configuration(latest.Data)
+	latest.Data, err = r.moves.rewriteConfiguration(latest.Data)
 	if err != nil {
 		return err
 	}
-	marker.Configuration.Data, err = r.moves.configuration(marker.Configuration.Data)
+	marker.Configuration.Data, err = r.moves.rewriteConfiguration(marker.Configuration.Data)
 	if err != nil {
 		return err
 	}
 	admitted := map[string][]byte{}
 	err = store.Admitted(func(address string, identity []byte) error {
 		b.DeleteAdmitted(address)
-		admitted[r.moves.of(address)] = bytes.Clone(identity)
+		admitted[r.moves.newAddress(address)] = bytes.Clone(identity)
 		return nil
 	})
 	if err != nil {
@@ -244,7 +244,7 @@ func (r *relocation) writeState(store *storage.Store) error {
 	located := map[string]storage.Location{}
 	err = store.Locations(func(address string, l storage.Location) {
 		b.DeleteLocation(address)
-		located[r.moves.of(address)] = l
+		located[r.moves.newAddress(address)] = l
 	})
 	if err != nil {
 		return err

@@ -33,8 +33,8 @@ type survey struct {
 	term      uint64           // the highest term that the node has seen
 	time      int64            // the state's time, see [storage.History]
 
-	configuration uint64           // log index of the latest configuration
-	reached       storage.Position // see disk.Reached
+	configIndex uint64           // log index of the latest configuration
+	reached     storage.Position // see disk.Reached
 }
 
 // inspect surveys the store and the log. It returns an error if this version cannot apply the log.
@@ -109,9 +109,9 @@ func (s *survey) addConfiguration(c storage.Configuration) error {
 		members = append(members, string(server.ID))
 	}
 	s.wasMember = s.wasMember || slices.Contains(members, s.address) || slices.Contains(members, s.movedFrom)
-	if c.Index >= s.configuration {
+	if c.Index >= s.configIndex {
 		slices.Sort(members)
-		s.configuration, s.members = c.Index, members
+		s.configIndex, s.members = c.Index, members
 	}
 	return nil
 }

@@ -71,7 +71,7 @@ func (e *UpgradeError) Unwrap() error { return errs.ErrMismatch }
 
 // The reasons of an UpgradeError.
 const (
-	unapplied = "its state lacks the log entries from %d on: start all nodes that have this format with that commit, wait until they are ready, " +
+	unappliedReason = "its state lacks the log entries from %d on: start all nodes that have this format with that commit, wait until they are ready, " +
 		"stop all writers, and a second later the nodes, before you start this version; if too few of the nodes are left for a leader, " +
 		"run \"skiff recover\" of that commit; if the cluster already has a leader with this version, move the directory away instead"
 	interruptedRecovery = `a recovery was interrupted here: run "skiff recover" of that commit again`
@@ -110,14 +110,14 @@ func verifyUpgrade(ctx context.Context, d disk.Dir, refuse func(*survey) error) 
 
 // openState opens the store at a path read-only, or an empty store if the path is "". A non-nil err
 // is returned as is.
-func openState(place string, err error) (*storage.Store, error) {
+func openState(path string, err error) (*storage.Store, error) {
 	switch {
 	case err != nil:
 		return nil, err
-	case place == "":
+	case path == "":
 		return storage.OpenMemory(nil)
 	}
-	return storage.OpenReadOnly(place, nil)
+	return storage.OpenReadOnly(path, nil)
 }
 
 // refuseUnapplied returns an [*UpgradeError] if the log contains entries that the store has not
@@ -133,7 +133,7 @@ func refuseUnapplied(dir string, store *storage.Store, log *raftlog.Log) error {
 	}
 	for i := reached.Index + 1; i <= last; i++ {
 		if forState, err := log.ForState(i); err != nil || forState {
-			return cmp.Or(err, error(&UpgradeError{dir, fmt.Sprintf(unapplied, i)}))
+			return cmp.Or(err, error(&UpgradeError{dir, fmt.Sprintf(unappliedReason, i)}))
 		}
 	}
 	return nil

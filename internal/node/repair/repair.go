@@ -65,7 +65,7 @@ func (r *Repair) Run(ctx context.Context) (source string, index uint64, err erro
 	}
 	var failures []error
 	answered := false
-	for _, source := range r.rank(ctx) {
+	for _, source := range r.rankSources(ctx) {
 		answered = answered || source.reachable
 		if source.err == nil {
 			var state snapshot.Fetched
@@ -92,9 +92,9 @@ type candidate struct {
 	err       error
 }
 
-// rank asks all sources for their index, and returns them with the highest index first. The state
+// rankSources asks all sources for their index, and returns them with the highest index first. The state
 // of a lagging source would make this node's stale reads go back in time.
-func (r *Repair) rank(ctx context.Context) []candidate {
+func (r *Repair) rankSources(ctx context.Context) []candidate {
 	candidates := make([]candidate, len(r.Sources))
 	var asking sync.WaitGroup
 	for i, source := range r.Sources {

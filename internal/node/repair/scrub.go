@@ -30,15 +30,15 @@ func (s Scrubber) Run(ctx context.Context) {
 	for {
 		select {
 		case <-timer.C:
-			timer.Reset(s.step(ctx))
+			timer.Reset(s.scrubNext(ctx))
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// step verifies the next table, and returns how long to wait before the following table.
-func (s Scrubber) step(ctx context.Context) (wait time.Duration) {
+// scrubNext verifies the next table, and returns how long to wait before the following table.
+func (s Scrubber) scrubNext(ctx context.Context) (wait time.Duration) {
 	state, id := s.State(), s.Volume.Identity()
 	tables := state.Tables()
 	if len(tables) == 0 {

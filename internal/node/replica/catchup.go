@@ -23,9 +23,9 @@ func (b *Behind) Error() string {
 // catchUp caches the log index that this node must apply to be caught up with its leader. The zero
 // value is ready to use.
 type catchUp struct {
-	mu   sync.Mutex
-	term uint64 // the leader's term
-	to   Behind
+	mu     sync.Mutex
+	term   uint64 // the leader's term
+	target Behind
 }
 
 // CatchUp returns a [*Behind] until this node has caught up with its leader, and nil afterwards. It
@@ -33,7 +33,7 @@ type catchUp struct {
 func (r *Replica) CatchUp(ctx context.Context) error {
 	return r.AtLeader(ctx, func(context.Context) error { return nil }, func(ctx context.Context, leader string) error {
 		term := r.raft.CurrentTerm()
-		if b, known := r.catchUp.of(leader, term, r.state.Applied()); known {
+		if b, known := r.catchUp.progress(leader, term, r.state.Applied()); known {
 			return b.orNil()
 		}
 		first := r.state.Applied()
@@ -42,9 +42,9 @@ func (r *Replica) CatchUp(ctx context.Context) error {
 			return err
 		}
 		r.catchUp.mu.Lock()
-		r.catchUp.term, r.catchUp.to = term, Behind{Leader: leader, First: min(first, index), Last: index}
+		r.catchUp.term, r.catchUp.target = term, Behind{Leader: leader, First: min(first, index), Last: index}
 		r.catchUp.mu.Unlock()
-		b, _ := r.catchUp.of(leader, term, r.state.Applied())
+		b, _ := r.catchUp.progress(leader, term, r.state.Applied())
 		return b.orNil()
 	})
 }
@@ -52,17 +52,17 @@ func (r *Replica) CatchUp(ctx context.Context) error {
 // Behind is like CatchUp, but uses only the cached target. It returns nil if the node has caught
 // up, or if the target for the current leader is unknown.
 func (r *Replica) Behind() *Behind {
-	b, known := r.catchUp.of(r.raft.Leader(), r.raft.CurrentTerm(), r.state.Applied())
+	b, known := r.catchUp.progress(r.raft.Leader(), r.raft.CurrentTerm(), r.state.Applied())
 	if !known || b.Applied >= b.Last {
 		return nil
 	}
 	return &b
 }
 
-func (c *catchUp) of(leader string, term, applied uint64) (b Behind, known bool) {
+func (c *catchUp) progress(leader string, term, applied uint64) (b Behind, known bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	b = c.to
+	b = c.target
 	b.Applied = max(applied, b.First)
 	return b, c.term == term && b.Leader == leader && leader != ""
 }

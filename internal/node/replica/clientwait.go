@@ -73,8 +73,8 @@ func (r *Replica) leaderWaitDeadline(client *clientRequest) time.Time {
 	if atLeast := client.arrived.Add(5 * r.config.Retry.Wait); end.Before(atLeast) {
 		end = atLeast
 	}
-	if share := r.failoverDeadline(client); share.Before(end) {
-		return share
+	if failover := r.failoverDeadline(client); failover.Before(end) {
+		return failover
 	}
 	return end
 }
@@ -83,9 +83,9 @@ func (r *Replica) leaderWaitDeadline(client *clientRequest) time.Time {
 // request stops waiting for a leader or for log entries, which another node may already have. A
 // request without a deadline is assumed to have the default timeout.
 func (r *Replica) failoverDeadline(client *clientRequest) time.Time {
-	whole := r.config.RequestTimeout
+	timeout := r.config.RequestTimeout
 	if deadline, ok := client.Deadline(); ok {
-		whole = deadline.Sub(client.arrived)
+		timeout = deadline.Sub(client.arrived)
 	}
-	return client.arrived.Add(whole / 2)
+	return client.arrived.Add(timeout / 2)
 }

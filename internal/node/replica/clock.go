@@ -12,10 +12,10 @@ import (
 // time follows soon after a majority of the clocks are adjusted.
 const measureEvery = time.Minute
 
-// watchClocks reads the other voters' clocks periodically while this node is the leader. A follower
+// measureClocksLoop reads the other voters' clocks periodically while this node is the leader. A follower
 // reads them once after each leader change: if it is elected next, it must stamp its first entries
 // before a new measurement completes.
-func (r *Replica) watchClocks() {
+func (r *Replica) measureClocksLoop() {
 	for {
 		changed, due := r.LeaderChanged(), (<-chan time.Time)(nil)
 		if r.raft.Leader() != "" { // without a leader, this node may not have the list of voters yet

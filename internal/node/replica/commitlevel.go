@@ -16,43 +16,43 @@ import (
 
 // Reached reports whether the write with a version has reached a commit level, and which members
 // have not applied it. For version 0, it reports whether a new write could reach the level now.
-func (r *Replica) Reached(ctx context.Context, q commitlevel.Request) (commitlevel.Reply, error) {
-	if len(q.Members) > commitlevel.MaxMembers {
-		return commitlevel.Reply{}, fmt.Errorf("%w: %d members are named", protocol.ErrMalformed, len(q.Members))
+func (r *Replica) Reached(ctx context.Context, req commitlevel.Request) (commitlevel.Reply, error) {
+	if len(req.Members) > commitlevel.MaxMembers {
+		return commitlevel.Reply{}, fmt.Errorf("%w: %d members are named", protocol.ErrMalformed, len(req.Members))
 	}
-	nobody := func(string) bool { return false }
-	if q.Version == 0 {
+	noneApplied := func(string) bool { return false }
+	if req.Version == 0 {
 		members := r.withLocations(r.state.Members())
-		reply := q.Await(ctx, members, r.canReach)
-		reply.Needed = q.Check(members, nobody).Missing
+		reply := req.Await(ctx, members, r.canReach)
+		reply.Needed = req.Check(members, noneApplied).Missing
 		return reply, nil
 	}
-	ctx, expire := context.WithTimeout(ctx, min(q.Wait, commitlevel.MaxWait))
-	defer expire()
-	if r.applyCommitted(ctx, q.Version) != nil { // the voters at that version are still unknown here
-		return q.Check(r.withLocations(r.state.Members()), nobody), nil
+	ctx, cancel := context.WithTimeout(ctx, min(req.Wait, commitlevel.MaxWait))
+	defer cancel()
+	if r.applyCommitted(ctx, req.Version) != nil { // the voters at that version are still unknown here
+		return req.Check(r.withLocations(r.state.Members()), noneApplied), nil
 	}
-	members, known := r.state.MembersAt(q.Version)
+	members, known := r.state.MembersAt(req.Version)
 	if !known {
-		return commitlevel.Reply{}, fmt.Errorf("the voters at log index %d are not known any more", q.Version)
+		return commitlevel.Reply{}, fmt.Errorf("the voters at log index %d are not known any more", req.Version)
 	}
-	reply := q.Await(ctx, r.withLocations(members), r.appliedAt)
+	reply := req.Await(ctx, r.withLocations(members), r.awaitPeerApplied)
 	for _, m := range reply.Missing {
-		if _, still := r.state.Members().Find(m); !still && (q.All || slices.Contains(q.Members, m)) {
+		if _, isMember := r.state.Members().Find(m); !isMember && (req.All || slices.Contains(req.Members, m)) {
 			reply.Never = "not a member any more"
 		}
 	}
 	return reply, nil
 }
 
-// appliedAt waits until peer has applied everything that this node had applied at the time of the
+// awaitPeerApplied waits until peer has applied everything that this node had applied at the time of the
 // call. It retries, because the peer may restart.
-func (r *Replica) appliedAt(ctx context.Context, peer string) error {
+func (r *Replica) awaitPeerApplied(ctx context.Context, peer string) error {
 	if peer == r.config.Address {
 		return nil
 	}
 	for try := 0; ; try++ {
-		_, err := r.progress.of(r, peer).Do(ctx)
+		_, err := r.progress.coalescerFor(r, peer).Do(ctx)
 		if err == nil || r.config.Retry.Pause(ctx, try, nil) != nil {
 			return err
 		}
@@ -67,7 +67,7 @@ type progressPoller struct {
 	peers map[string]*syncutil.Coalescer[struct{}]
 }
 
-func (p *progressPoller) of(r *Replica, peer string) *syncutil.Coalescer[struct{}] {
+func (p *progressPoller) coalescerFor(r *Replica, peer string) *syncutil.Coalescer[struct{}] {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	calls := p.peers[peer]

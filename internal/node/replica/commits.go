@@ -11,43 +11,43 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// betweenCommits, times the number of members, is how long a follower without watches waits between
+// commitPollPerMember, times the number of members, is how long a follower without watches waits between
 // requests for the commit index. The leader thus receives about 300 such requests per second,
 // however many followers there are.
-const betweenCommits = 3 * time.Millisecond
+const commitPollPerMember = 3 * time.Millisecond
 
-// dense is the interval between entries below which a follower need not request the commit index,
+// denseInterval is the interval between entries below which a follower need not request the commit index,
 // because each AppendEntries request carries it.
-const dense = 2 * time.Millisecond
+const denseInterval = 2 * time.Millisecond
 
-// eager is how long a follower requests every commit after a pause during which no entry was
+// eagerPeriod is how long a follower requests every commit after a pause during which no entry was
 // applied. The writers are then probably waiting for this node's watchers, so each pause would
 // delay them.
-const eager = time.Second
+const eagerPeriod = time.Second
 
 // followCommits long-polls the leader for the commit index. With watches, this node applies entries
 // as soon as they are committed. Without watches, it applies them soon after, for stale reads. A
 // follower would otherwise learn that the last entries are committed only from the leader's next
 // message, 100 ms or more later.
 func (r *Replica) followCommits() {
-	var asked, eagerSince time.Time
+	var lastRequest, eagerSince time.Time
 	for try := 0; r.ctx.Err() == nil; {
 		switch {
 		case r.config.Feed.Watchers() == 0:
 			select {
 			case <-r.config.Feed.FirstWatcher():
-			case <-time.After(time.Duration(len(r.raft.Servers())) * betweenCommits):
+			case <-time.After(time.Duration(len(r.raft.Servers())) * commitPollPerMember):
 			case <-r.ctx.Done():
 			}
-		case time.Since(asked) < dense && time.Since(eagerSince) >= eager:
-			if !r.awaitPause() {
+		case time.Since(lastRequest) < denseInterval && time.Since(eagerSince) >= eagerPeriod:
+			if !r.awaitApplyPause() {
 				eagerSince = time.Now()
 			}
 		}
-		asked = time.Now()
+		lastRequest = time.Now()
 		changed := r.LeaderChanged()
-		leads := func(context.Context) error { return ErrUnknownLeader } // a leader has no leader to follow
-		switch r.AtLeader(r.ctx, leads, r.awaitCommit) {
+		onLeader := func(context.Context) error { return ErrUnknownLeader } // a leader has no leader to follow
+		switch r.AtLeader(r.ctx, onLeader, r.awaitCommit) {
 		case nil:
 			try = 0
 		case ErrUnknownLeader:
@@ -56,20 +56,21 @@ func (r *Replica) followCommits() {
 			case <-r.ctx.Done():
 			}
 		default:
-			if try++; r.PauseForLeader(r.ctx, try, changed) != nil {
+			try++
+			if r.PauseForLeader(r.ctx, try, changed) != nil {
 				try = 0
 			}
 		}
 	}
 }
 
-// awaitPause waits until no entry has been applied for the time dense. It reports whether any entry
+// awaitApplyPause waits until no entry has been applied for the time dense. It reports whether any entry
 // was applied during the call.
-func (r *Replica) awaitPause() bool {
+func (r *Replica) awaitApplyPause() bool {
 	first := r.state.Applied()
 	for before := uint64(0); before < r.state.Applied() && r.ctx.Err() == nil; {
 		before = r.state.Applied()
-		time.Sleep(dense)
+		time.Sleep(denseInterval)
 	}
 	return r.state.Applied() > first
 }
@@ -86,15 +87,15 @@ func (r *Replica) awaitCommit(ctx context.Context, leader string) error {
 	case err != nil:
 		return err
 	}
-	known, err := decodeCommitment(reply)
-	if err == nil && known.term == 0 { // the leader has changed, or no longer has that entry
+	commit, err := decodeCommitment(reply)
+	if err == nil && commit.term == 0 { // the leader has changed, or no longer has that entry
 		err = errs.ErrNoLeader
 	}
 	if err != nil {
 		return err
 	}
-	r.raft.Transport.Commit(known.by(leader))
-	return r.AwaitApplied(waiting, known.entry.Index)
+	r.raft.Transport.Commit(commit.toCommitted(leader))
+	return r.AwaitApplied(waiting, commit.entry.Index)
 }
 
 // serveCommitted serves MethodCommitted at the leader. It replies once the requested index is
@@ -126,8 +127,8 @@ type commitment struct {
 	applied storage.Point
 }
 
-// by returns the commitment in the form that package consensus takes. c.term must not be 0.
-func (c commitment) by(leader string) consensus.Committed {
+// toCommitted returns the commitment in the form that package consensus takes. c.term must not be 0.
+func (c commitment) toCommitted(leader string) consensus.Committed {
 	return consensus.Committed{Leader: leader, Term: c.term, Index: c.entry.Index, EntryTerm: c.entry.Term}
 }
 

@@ -63,9 +63,9 @@ func newLanes(maxHold time.Duration, clientMemory int64) lanes {
 	}
 }
 
-// forward blocks until a follower may send a command to the leader. The caller must call end after
+// beginForward blocks until a follower may send a command to the leader. The caller must call end after
 // the reply.
-func (l *lanes) forward(ctx context.Context, cmd []byte) (end func(), err error) {
+func (l *lanes) beginForward(ctx context.Context, cmd []byte) (end func(), err error) {
 	if !command.IsInBackground(cmd) {
 		return func() {}, nil
 	}
@@ -80,14 +80,15 @@ func (l *lanes) forward(ctx context.Context, cmd []byte) (end func(), err error)
 	return func() { l.forwarded.Release(size); l.held.Release(size) }, nil
 }
 
-// begin blocks until the leader may propose a command. The caller must call end after the command
+// beginPropose blocks until the leader may propose a command. The caller must call end after the command
 // is applied.
-func (l *lanes) begin(ctx context.Context, leader *consensus.Raft, cmd []byte) (end func(), err error) {
+func (l *lanes) beginPropose(ctx context.Context, leader *consensus.Raft, cmd []byte) (end func(), err error) {
 	lane, slots := l.background, 1
 	if !command.IsInBackground(cmd) {
-		l.background.Other()
-		if slots = command.LargeCost(cmd); slots == 0 {
-			l.large.Other()
+		l.background.NoteForeground()
+		slots = command.LargeCost(cmd)
+		if slots == 0 {
+			l.large.NoteForeground()
 			return func() {}, nil
 		}
 		lane = l.large
@@ -97,7 +98,8 @@ func (l *lanes) begin(ctx context.Context, leader *consensus.Raft, cmd []byte) (
 	if _, err := leader.Term(); err != nil { // check after Epoch, so that no leader change is missed
 		return nil, err
 	}
-	if end, err = lane.Begin(ctx, len(cmd), slots); ctx.Err() != nil && err != nil {
+	end, err = lane.Begin(ctx, len(cmd), slots)
+	if ctx.Err() != nil && err != nil {
 		err = errs.ContextError(ctx)
 	}
 	return end, err

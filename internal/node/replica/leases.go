@@ -64,12 +64,12 @@ func (r *Replica) awaitLevel(ctx context.Context, level uint64) error {
 
 // Lease sends a lease request to the leader. It retries until the request succeeds or is rejected,
 // ctx is done, or the node stops.
-func (r *Replica) Lease(ctx context.Context, q lease.Request) (lease.Reply, error) {
+func (r *Replica) Lease(ctx context.Context, req lease.Request) (lease.Reply, error) {
 	ctx, cancel := r.config.UntilStopped(ctx)
 	defer cancel()
 	for try := 0; ; try++ {
 		changed := r.LeaderChanged()
-		reply, err := r.tryLease(ctx, q)
+		reply, err := r.tryLease(ctx, req)
 		if err == nil || errors.Is(err, errs.ErrRejected) || errors.Is(err, errs.ErrNoSpace) {
 			return reply, err
 		}
@@ -82,12 +82,12 @@ func (r *Replica) Lease(ctx context.Context, q lease.Request) (lease.Reply, erro
 	}
 }
 
-func (r *Replica) tryLease(ctx context.Context, q lease.Request) (reply lease.Reply, err error) {
+func (r *Replica) tryLease(ctx context.Context, req lease.Request) (reply lease.Reply, err error) {
 	err = r.AtLeader(ctx, func(ctx context.Context) (err error) {
-		reply, err = r.serveLease(ctx, q)
+		reply, err = r.serveLease(ctx, req)
 		return err
 	}, func(ctx context.Context, leader string) error {
-		payload, err := protocol.Encode(q, nil)
+		payload, err := protocol.Encode(req, nil)
 		if err != nil {
 			return err
 		}
@@ -104,10 +104,10 @@ func (r *Replica) tryLease(ctx context.Context, q lease.Request) (reply lease.Re
 }
 
 // serveLease serves a lease request on this node, which is the leader.
-func (r *Replica) serveLease(ctx context.Context, q lease.Request) (lease.Reply, error) {
+func (r *Replica) serveLease(ctx context.Context, req lease.Request) (lease.Reply, error) {
 	ctx, cancel := r.raft.WhileLeading(ctx)
 	defer cancel()
-	reply, err := r.leases.Do(ctx, q)
+	reply, err := r.leases.Do(ctx, req)
 	if errors.Is(err, lease.ErrNotKeeper) {
 		err = fmt.Errorf("%w: %w", consensus.ErrNotLeading, err)
 	}

@@ -13,7 +13,7 @@ const (
 )
 
 // missRate estimates how often the state is behind the read index, which is called a miss. After a
-// miss, the speculative read of ReadDuringProof must be repeated, so speculation pays off only
+// miss, the speculative read of ReadSpeculatively must be repeated, so speculation pays off only
 // while misses are rare. It is safe for concurrent use. The zero value has seen no misses.
 type missRate struct{ score atomic.Int32 }
 

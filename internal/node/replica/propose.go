@@ -47,7 +47,7 @@ func (r *Replica) SendForClient(ctx context.Context, caller access.Caller, cmd [
 		changed := r.LeaderChanged()
 		res, err := r.Send(ctx, caller, cmd)
 		if !errors.Is(err, errs.ErrNotApplied) || !errors.Is(err, errs.ErrNoLeader) && !errors.Is(err, errs.ErrUnreachable) {
-			return res, outcome(err)
+			return res, withOutcome(err)
 		}
 		// No event reports that a new leader is ready to serve, so the pauses stay short.
 		if r.PauseForLeader(ctx, min(try, 2), changed) != nil {
@@ -59,7 +59,7 @@ func (r *Replica) SendForClient(ctx context.Context, caller access.Caller, cmd [
 // forward sends a command to the leader. It has no timeout of its own, because retries would only
 // add load to a slow leader. It fails when the connection is lost or the leader changes.
 func (r *Replica) forward(ctx context.Context, leader string, caller access.Caller, cmd []byte) (command.Result, error) {
-	end, err := r.lanes.forward(ctx, cmd)
+	end, err := r.lanes.beginForward(ctx, cmd)
 	if err != nil {
 		return command.Result{}, errs.WithCause(errs.ErrNotApplied, err)
 	}
@@ -96,18 +96,18 @@ func (r *Replica) Propose(ctx context.Context, cmd []byte) (command.Result, erro
 // cluster time. The stamp is never earlier than the state's time, so that a watch, which reads the
 // time from the entry, agrees with TimeOf, which reads it from the state.
 func (r *Replica) proposeFor(ctx context.Context, caller access.Caller, cmd []byte) (command.Result, error) {
-	end, err := r.lanes.begin(ctx, r.raft, cmd)
+	end, err := r.lanes.beginPropose(ctx, r.raft, cmd)
 	if err != nil {
 		return command.Result{}, errs.WithCause(errs.ErrNotApplied, err)
 	}
 	defer end()
-	if err := r.admit(ctx, cmd); err != nil {
+	if err := r.checkSpace(ctx, cmd); err != nil {
 		return command.Result{}, errs.WithCause(errs.ErrNotApplied, err)
 	}
 	stamp := command.EncodeStamp(command.Stamp{Time: max(r.config.Time.Now(), r.state.Time()), Caller: string(caller)})
 	response, err := r.raft.Propose(ctx, raft.Log{Data: cmd, Extensions: stamp})
-	if not := new(consensus.NotProposedError); errors.As(err, &not) {
-		return command.Result{}, errs.WithCause(errs.ErrNotApplied, not.Err)
+	if notProposed := new(consensus.NotProposedError); errors.As(err, &notProposed) {
+		return command.Result{}, errs.WithCause(errs.ErrNotApplied, notProposed.Err)
 	}
 	if err != nil {
 		return command.Result{}, err
@@ -122,21 +122,21 @@ func (r *Replica) proposeFor(ctx context.Context, caller access.Caller, cmd []by
 	}
 }
 
-// applyFor validates and applies a command that another node has forwarded, and returns the encoded
+// applyForwarded validates and applies a command that another node has forwarded, and returns the encoded
 // result.
-func (r *Replica) applyFor(ctx context.Context, caller access.Caller, cmd []byte) ([]byte, error) {
+func (r *Replica) applyForwarded(ctx context.Context, caller access.Caller, cmd []byte) ([]byte, error) {
 	if _, err := r.Decode(cmd); err != nil {
 		return nil, err
 	}
 	res, err := r.apply(ctx, caller, cmd)
 	if err != nil {
-		return nil, outcome(err)
+		return nil, withOutcome(err)
 	}
 	return command.EncodeResult(res), nil
 }
 
-// outcome wraps an error of Send in [errs.ErrUnknownOutcome], unless it is [errs.ErrNotApplied].
-func outcome(err error) error {
+// withOutcome wraps an error of Send in [errs.ErrUnknownOutcome], unless it is [errs.ErrNotApplied].
+func withOutcome(err error) error {
 	if err == nil || errors.Is(err, errs.ErrNotApplied) {
 		return err
 	}

@@ -27,18 +27,18 @@ const (
 
 // AwaitReadable blocks until this node's state includes every write that was acknowledged anywhere
 // in the cluster before the call.
-func (r *Replica) AwaitReadable(ctx context.Context, by ReadMode) error {
-	index, err := r.ReadIndex(ctx, by)
+func (r *Replica) AwaitReadable(ctx context.Context, mode ReadMode) error {
+	index, err := r.ReadIndex(ctx, mode)
 	if err != nil {
 		return err
 	}
 	return r.AwaitApplied(ctx, index)
 }
 
-// ReadDuringProof is like AwaitReadable with ByHeartbeats, but may call read speculatively while it
+// ReadSpeculatively is like AwaitReadable with ByHeartbeats, but may call read speculatively while it
 // waits for the read index. valid is true if read was called and its result is linearizable,
 // because the state had already reached the read index. Otherwise the caller must read again.
-func (r *Replica) ReadDuringProof(ctx context.Context, read func()) (valid bool, err error) {
+func (r *Replica) ReadSpeculatively(ctx context.Context, read func()) (valid bool, err error) {
 	applied := r.state.Applied()
 	index, err := r.readIndex(ctx, ByHeartbeats, func() {
 		if r.readMisses.isLow() {
@@ -56,17 +56,17 @@ func (r *Replica) ReadDuringProof(ctx context.Context, read func()) (valid bool,
 // ReadIndex returns the log index that this node must apply before a linearizable read. It retries
 // until the leader responds, ctx is done, or the node stops. The first attempt nearly always
 // succeeds, so that path allocates as little as possible.
-func (r *Replica) ReadIndex(ctx context.Context, by ReadMode) (uint64, error) {
-	return r.readIndex(ctx, by, nil)
+func (r *Replica) ReadIndex(ctx context.Context, mode ReadMode) (uint64, error) {
+	return r.readIndex(ctx, mode, nil)
 }
 
-func (r *Replica) readIndex(ctx context.Context, by ReadMode, beforeWait func()) (uint64, error) {
-	changed, late := r.LeaderChanged(), ctx.Err() != nil
-	index, err := r.tryReadIndex(ctx, by, beforeWait)
+func (r *Replica) readIndex(ctx context.Context, mode ReadMode, beforeWait func()) (uint64, error) {
+	changed, alreadyDone := r.LeaderChanged(), ctx.Err() != nil
+	index, err := r.tryReadIndex(ctx, mode, beforeWait)
 	switch {
 	case err == nil:
 		return index, nil
-	case late: // ctx was done before the attempt, so the leader is not to blame
+	case alreadyDone: // ctx was done before the attempt, so the leader is not to blame
 		return 0, errs.ContextError(ctx)
 	}
 	ctx, cancel := r.config.UntilStopped(ctx)
@@ -82,7 +82,7 @@ func (r *Replica) readIndex(ctx context.Context, by ReadMode, beforeWait func())
 			return 0, session.GaveUp(stop, err)
 		}
 		changed = r.LeaderChanged()
-		if index, err = r.TryReadIndex(ctx, by); err == nil {
+		if index, err = r.TryReadIndex(ctx, mode); err == nil {
 			return index, nil
 		}
 	}
@@ -91,13 +91,13 @@ func (r *Replica) readIndex(ctx context.Context, by ReadMode, beforeWait func())
 // TryReadIndex makes one attempt to get a read index. With ByHeartbeats, all reads that are waiting
 // on this node share one request to the leader. At the leader, the requests of all nodes share one
 // round of heartbeats.
-func (r *Replica) TryReadIndex(ctx context.Context, by ReadMode) (uint64, error) {
-	return r.tryReadIndex(ctx, by, nil)
+func (r *Replica) TryReadIndex(ctx context.Context, mode ReadMode) (uint64, error) {
+	return r.tryReadIndex(ctx, mode, nil)
 }
 
-func (r *Replica) tryReadIndex(ctx context.Context, by ReadMode, beforeWait func()) (uint64, error) {
+func (r *Replica) tryReadIndex(ctx context.Context, mode ReadMode, beforeWait func()) (uint64, error) {
 	switch {
-	case by == ByLease:
+	case mode == ByLease:
 	case r.raft.Leader() == r.config.Address:
 		return r.raft.ReadIndexWhile(ctx, beforeWait)
 	case r.reads.Claim(): // no other read is in flight, so ask the leader directly
@@ -107,17 +107,17 @@ func (r *Replica) tryReadIndex(ctx context.Context, by ReadMode, beforeWait func
 	}
 	ctx, cancel := r.config.UntilStopped(ctx)
 	defer cancel()
-	return r.askIndex(ctx, by)
+	return r.fetchReadIndex(ctx, mode)
 }
 
-func (r *Replica) askIndex(ctx context.Context, by ReadMode) (index uint64, err error) {
+func (r *Replica) fetchReadIndex(ctx context.Context, mode ReadMode) (index uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, r.config.RPCTimeout)
 	defer cancel()
 	err = r.AtLeader(ctx, func(ctx context.Context) (err error) {
-		index, err = r.readIndexFunc(by)(ctx)
+		index, err = r.readIndexFunc(mode)(ctx)
 		return err
 	}, func(ctx context.Context, leader string) (err error) {
-		index, err = r.requestIndex(ctx, leader, by)
+		index, err = r.requestReadIndex(ctx, leader, mode)
 		return err
 	})
 	return index, err
@@ -127,33 +127,33 @@ func (r *Replica) askIndex(ctx context.Context, by ReadMode) (index uint64, err 
 // history with this node's history. If the histories differ, this node stops with errs.ErrDiverged.
 // If leadership is not confirmed, the error is consensus.ErrUnanswered.
 func (r *Replica) ProvesHistory(ctx context.Context, leader string) error {
-	_, err := r.requestIndex(ctx, leader, ByHeartbeats)
+	_, err := r.requestReadIndex(ctx, leader, ByHeartbeats)
 	if err != nil && !errors.Is(err, errs.ErrDiverged) {
 		return fmt.Errorf("%w: %w", consensus.ErrUnanswered, err)
 	}
 	return err
 }
 
-// requestIndex requests a read index from the leader, which is another node.
-func (r *Replica) requestIndex(ctx context.Context, leader string, by ReadMode) (uint64, error) {
+// requestReadIndex requests a read index from the leader, which is another node.
+func (r *Replica) requestReadIndex(ctx context.Context, leader string, mode ReadMode) (uint64, error) {
 	applied := r.state.Applied()
-	request := binary.BigEndian.AppendUint64([]byte{byte(by)}, applied)
+	request := binary.BigEndian.AppendUint64([]byte{byte(mode)}, applied)
 	reply, err := r.peers.Call(ctx, leader, protocol.MethodReadIndex, request)
 	if err != nil {
 		return 0, fmt.Errorf("%w: ask %s for a read index: %w", errs.ErrNoLeader, leader, err)
 	}
-	known, err := decodeCommitment(reply)
+	commit, err := decodeCommitment(reply)
 	if err != nil {
 		return 0, fmt.Errorf("%w: %s answers with a read index of %d bytes", err, leader, len(reply))
 	}
 	// This node has applied only committed entries, so the leader must have committed them too.
-	if known.entry.Index < applied || !r.state.Compare(known.applied) {
-		return 0, r.config.Diverged(known.applied.Index)
+	if commit.entry.Index < applied || !r.state.Compare(commit.applied) {
+		return 0, r.config.Diverged(commit.applied.Index)
 	}
-	if known.term != 0 {
-		r.raft.Transport.Commit(known.by(leader))
+	if commit.term != 0 {
+		r.raft.Transport.Commit(commit.toCommitted(leader))
 	}
-	return known.entry.Index, nil
+	return commit.entry.Index, nil
 }
 
 // serveReadIndex serves a follower's request for a read index. The payload is the ReadMode and the
@@ -171,8 +171,8 @@ func (r *Replica) serveReadIndex(ctx context.Context, payload []byte) ([]byte, e
 }
 
 // readIndexFunc returns the function with which the leader gets a read index in this mode.
-func (r *Replica) readIndexFunc(by ReadMode) func(context.Context) (uint64, error) {
-	if by == ByLease {
+func (r *Replica) readIndexFunc(mode ReadMode) func(context.Context) (uint64, error) {
+	if mode == ByLease {
 		return r.raft.LeaseIndex
 	}
 	return r.raft.ReadIndex

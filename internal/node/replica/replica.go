@@ -72,7 +72,7 @@ type Replica struct {
 	lanes      lanes
 	space      *diskspace.Guard
 	retryLocks keyqueue.Queues
-	turnCalls  protocol.LockCalls
+	lockCalls  protocol.LockCalls
 	progress   progressPoller // waits for other members to apply the log
 	leases     *lease.Keeper
 	catchUp    catchUp
@@ -83,12 +83,12 @@ type Replica struct {
 func New(ctx context.Context, wg *syncutil.Group, c Config) *Replica {
 	r := &Replica{config: c, raft: c.Raft, peers: c.Peers, state: c.State, ctx: ctx}
 	r.reads = syncutil.NewCoalescer(ctx, wg, errs.ContextError, func(ctx context.Context) (uint64, error) {
-		return r.askIndex(ctx, ByHeartbeats)
+		return r.fetchReadIndex(ctx, ByHeartbeats)
 	})
 	r.writers = r.newWriters()
 	r.lanes = newLanes(c.RPCTimeout, c.ClientMemory)
 	r.space = r.newSpaceGuard(wg)
-	r.turnCalls = make(protocol.LockCalls, protocol.MaxLockCalls)
+	r.lockCalls = make(protocol.LockCalls, protocol.MaxLockCalls)
 	r.progress.wg = wg
 	r.leases = r.newKeeper()
 	return r
@@ -98,7 +98,7 @@ func New(ctx context.Context, wg *syncutil.Group, c Config) *Replica {
 func (r *Replica) Run() {
 	var running sync.WaitGroup
 	defer running.Wait()
-	running.Go(r.watchClocks)
+	running.Go(r.measureClocksLoop)
 	running.Go(r.expireIdleSessions)
 	running.Go(r.followCommits)
 	running.Go(r.keepLeases)
@@ -112,17 +112,17 @@ var ErrUnknownLeader = fmt.Errorf("%w", errs.ErrNoLeader)
 // AtLeader runs a request at the leader. If this node is the leader, it calls here. Otherwise it
 // calls there, which sends the request; the context of there is canceled when the leader changes.
 // If no leader is known, AtLeader calls neither, and returns [ErrUnknownLeader].
-func (r *Replica) AtLeader(ctx context.Context, here func(context.Context) error, there func(ctx context.Context, leader string) error) error {
+func (r *Replica) AtLeader(ctx context.Context, local func(context.Context) error, remote func(ctx context.Context, leader string) error) error {
 	epoch := r.raft.Epoch() // before Leader, so that no leader change is missed
 	switch leader := r.raft.Leader(); leader {
 	case "":
 		return ErrUnknownLeader
 	case r.config.Address:
-		return here(ctx)
+		return local(ctx)
 	default:
 		ctx, cancel := untilLeaderChanges(ctx, epoch)
 		defer cancel()
-		return there(ctx, leader)
+		return remote(ctx, leader)
 	}
 }
 

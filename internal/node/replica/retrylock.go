@@ -16,7 +16,7 @@ func (r *Replica) LockKey(ctx context.Context, key []byte) (id uint64, err error
 		id, err = r.retryLocks.Take(ctx, keyqueue.HashKey(key))
 		return err
 	}, func(ctx context.Context, leader string) (err error) {
-		id, err = r.turnCalls.Take(ctx, func() (uint64, error) {
+		id, err = r.lockCalls.Take(ctx, func() (uint64, error) {
 			return protocol.DecodeLockID(r.peers.Call(ctx, leader, protocol.MethodLockKey, key))
 		})
 		return err

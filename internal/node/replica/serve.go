@@ -22,7 +22,7 @@ var Requests = protocol.Table[*Replica]{
 }
 
 func (r *Replica) servePropose(ctx context.Context, cmd []byte) ([]byte, error) {
-	return r.applyFor(ctx, "", cmd)
+	return r.applyForwarded(ctx, "", cmd)
 }
 
 func (r *Replica) serveProposeFor(ctx context.Context, payload []byte) ([]byte, error) {
@@ -30,5 +30,5 @@ func (r *Replica) serveProposeFor(ctx context.Context, payload []byte) ([]byte, 
 	if err != nil {
 		return nil, errs.WithCause(errs.ErrNotApplied, err)
 	}
-	return r.applyFor(ctx, access.Caller(caller), cmd)
+	return r.applyForwarded(ctx, access.Caller(caller), cmd)
 }

@@ -17,15 +17,15 @@ func (r *Replica) newSpaceGuard(wg *syncutil.Group) *diskspace.Guard {
 	return diskspace.NewGuard(diskspace.Config{Voters: r.voters, Ask: r.askSpace, Tasks: wg})
 }
 
-// admit returns an [errs.ErrNoSpace] if too few voters have disk space for a command.
-func (r *Replica) admit(ctx context.Context, cmd []byte) error {
+// checkSpace returns an [errs.ErrNoSpace] if too few voters have disk space for a command.
+func (r *Replica) checkSpace(ctx context.Context, cmd []byte) error {
 	return r.space.Admit(ctx, len(cmd), func() diskspace.Cost {
 		c, err := command.Decode(cmd)
 		if err != nil {
 			return diskspace.DataCost
 		}
-		return diskspace.CostOf(c, func(name []byte) (int, bool) {
-			_, size, err := r.state.Store().Version(name)
+		return diskspace.CostOf(c, func(key []byte) (int, bool) {
+			_, size, err := r.state.Store().Version(key)
 			return size, err == nil
 		})
 	})

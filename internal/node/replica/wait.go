@@ -42,11 +42,11 @@ func (r *Replica) AwaitApplied(ctx context.Context, index uint64) error {
 // nextLeaderCheck returns when a lagging node should next check that it still has a leader to send
 // the missing entries.
 func (r *Replica) nextLeaderCheck(client *clientRequest) time.Time {
-	look := time.Now().Add(r.config.HeartbeatTimeout + r.config.ElectionTimeout)
-	if share := r.failoverDeadline(client); share.Before(look) {
-		return share
+	next := time.Now().Add(r.config.HeartbeatTimeout + r.config.ElectionTimeout)
+	if failover := r.failoverDeadline(client); failover.Before(next) {
+		return failover
 	}
-	return look
+	return next
 }
 
 func (r *Replica) awaitAppliedUntil(ctx context.Context, index uint64, end time.Time) error {

@@ -13,22 +13,22 @@ import (
 
 // callerOf returns the identity under which a client's requests run. The empty caller has all
 // permissions.
-func (s *Server) callerOf(g rpc.ClientInfo) access.Caller {
+func (s *Server) callerOf(info rpc.ClientInfo) access.Caller {
 	var c access.Caller
 	switch {
-	case g.Secured == nil || g.Secured.Plain():
+	case info.Secured == nil || info.Secured.Plain():
 		c = access.Client("")
-	case s.isMember(g.Secured):
+	case s.isMember(info.Secured):
 		c = ""
-	case g.Token != "":
-		c = access.ClientWithToken(access.HashToken(g.Token))
-	case access.CheckName(g.Secured.Name()) == nil:
-		c = access.Client(g.Secured.Name())
+	case info.Token != "":
+		c = access.ClientWithToken(access.HashToken(info.Token))
+	case access.CheckName(info.Secured.Name()) == nil:
+		c = access.Client(info.Secured.Name())
 	default:
 		c = access.Client("")
 	}
-	if g.As != "" {
-		for role := range strings.SplitSeq(g.As, access.Separator) {
+	if info.As != "" {
+		for role := range strings.SplitSeq(info.As, access.Separator) {
 			c = c.As(role)
 		}
 	}
@@ -56,35 +56,35 @@ func (s *Server) isMember(c *secure.Accepted) bool {
 // valid. The zero value is empty.
 type credentialChecks struct {
 	mu    sync.Mutex
-	conns map[*secure.Accepted]func() (holds bool)
+	conns map[*secure.Accepted]func() (valid bool)
 }
 
 // trackCredential registers a connection for Distrust if its credential can become invalid. That
 // applies to a member's certificate, and to an access token in a cluster without access control.
-func (s *Server) trackCredential(g rpc.ClientInfo, c access.Caller) {
+func (s *Server) trackCredential(info rpc.ClientInfo, c access.Caller) {
 	var valid func() bool
 	switch {
 	case c == "":
-		valid = func() bool { return s.isMember(g.Secured) }
-	case g.Secured != nil && !g.Secured.Plain() && !g.Secured.HasCertificate():
-		token := access.HashToken(g.Token)
+		valid = func() bool { return s.isMember(info.Secured) }
+	case info.Secured != nil && !info.Secured.Plain() && !info.Secured.HasCertificate():
+		token := access.HashToken(info.Token)
 		valid = func() bool { return s.node.Admits(token) }
 	default:
 		return
 	}
-	s.credentials.add(g.Secured, valid)
+	s.credentials.add(info.Secured, valid)
 	if !valid() { // it may have become invalid since the handshake
-		_ = g.Secured.Close()
+		_ = info.Secured.Close()
 	}
 }
 
-func (t *credentialChecks) add(c *secure.Accepted, holds func() bool) {
+func (t *credentialChecks) add(c *secure.Accepted, valid func() bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.conns == nil {
 		t.conns = map[*secure.Accepted]func() bool{}
 	}
-	t.conns[c] = holds
+	t.conns[c] = valid
 }
 
 func (t *credentialChecks) remove(c *secure.Accepted) {

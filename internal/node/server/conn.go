@@ -27,25 +27,25 @@ type conn struct {
 	watches   *registry[*remoteWatch]
 	shared    *sharedPoll
 	sessions  session.ConnQuota
-	turnCalls protocol.LockCalls
+	lockCalls protocol.LockCalls
 
-	mu   sync.Mutex
-	busy int       // requests whose reply is not queued yet, except pings
-	used time.Time // when the last such request completed
+	mu       sync.Mutex
+	busy     int       // requests whose reply is not queued yet, except pings
+	lastUsed time.Time // when the last such request completed
 }
 
-// begin counts a request as busy until end is called.
-func (c *conn) begin() {
+// beginRequest counts a request as busy until end is called.
+func (c *conn) beginRequest() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.busy++
 }
 
-func (c *conn) end() {
+func (c *conn) endRequest() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.busy--
-	c.used = time.Now()
+	c.lastUsed = time.Now()
 }
 
 // Idle implements rpc.Session. A connection with open views or watches is never idle, because
@@ -53,10 +53,10 @@ func (c *conn) end() {
 func (c *conn) Idle() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.busy > 0 || c.views.any() || c.watches.any() {
+	if c.busy > 0 || c.views.hasOpen() || c.watches.hasOpen() {
 		return 0
 	}
-	return time.Since(c.used)
+	return time.Since(c.lastUsed)
 }
 
 // Close implements rpc.Session.
@@ -78,7 +78,7 @@ func (c *conn) sent(method byte, reply []byte) {
 	if method == protocol.MethodScan {
 		protocol.ReuseScan(reply)
 	}
-	c.end()
+	c.endRequest()
 }
 
 // serve handles a request. It returns errors in their wire encoding.
@@ -86,17 +86,17 @@ func (c *conn) serve(ctx context.Context, method byte, payload []byte) (reply []
 	if method == protocol.MethodPing {
 		return nil, nil
 	}
-	c.begin()
+	c.beginRequest()
 	defer func() {
 		if err != nil {
-			c.end()
+			c.endRequest()
 		}
 	}()
-	ctx, expire, payload, err := protocol.CutDeadline(ctx, payload)
+	ctx, cancel, payload, err := protocol.CutDeadline(ctx, payload)
 	if err != nil {
 		return nil, err
 	}
-	defer expire()
+	defer cancel()
 	ctx, end, err := c.node.Begin(ctx, isLongPoll(method))
 	if err != nil {
 		if method == protocol.MethodSubmit {
@@ -118,11 +118,11 @@ func (c *conn) dispatch(ctx context.Context, method byte, payload []byte) (reply
 	// A client's request must not crash the node, even if goleveldb panics.
 	defer func() {
 		if p := recover(); p != nil {
-			reply, err = nil, c.panicked(method, p)
+			reply, err = nil, c.reportPanic(method, p)
 		}
 	}()
-	if answer := requests[method]; answer != nil {
-		return answer(c, ctx, payload)
+	if handler := requests[method]; handler != nil {
+		return handler(c, ctx, payload)
 	}
 	return c.db.Answer(ctx, method, payload)
 }
@@ -146,23 +146,23 @@ var requests = protocol.Table[*conn]{
 	protocol.MethodMarks:      protocol.Typed((*conn).marks),
 	protocol.MethodCloseWatch: (*conn).closeWatch,
 
-	protocol.MethodLockKey:   (*conn).takeTurn,
-	protocol.MethodUnlockKey: (*conn).endTurn,
+	protocol.MethodLockKey:   (*conn).lockKey,
+	protocol.MethodUnlockKey: (*conn).unlockKey,
 }
 
 // withMemory wraps a handler so that its reply is charged to the connection's quota.
-func withMemory(wait func(*quota, context.Context, func() ([]byte, error)) ([]byte, error), answer protocol.Handler[*conn]) protocol.Handler[*conn] {
+func withMemory(charge func(*quota, context.Context, func() ([]byte, error)) ([]byte, error), handler protocol.Handler[*conn]) protocol.Handler[*conn] {
 	return func(c *conn, ctx context.Context, payload []byte) ([]byte, error) {
-		return wait(c.quota, ctx, func() ([]byte, error) { return answer(c, ctx, payload) })
+		return charge(c.quota, ctx, func() ([]byte, error) { return handler(c, ctx, payload) })
 	}
 }
 
-func (c *conn) takeTurn(ctx context.Context, key []byte) ([]byte, error) {
-	id, err := c.turnCalls.Take(ctx, func() (uint64, error) { return c.db.LockKey(ctx, key) })
+func (c *conn) lockKey(ctx context.Context, key []byte) ([]byte, error) {
+	id, err := c.lockCalls.Take(ctx, func() (uint64, error) { return c.db.LockKey(ctx, key) })
 	return protocol.EncodeLockID(id), err
 }
 
-func (c *conn) endTurn(ctx context.Context, payload []byte) ([]byte, error) {
+func (c *conn) unlockKey(ctx context.Context, payload []byte) ([]byte, error) {
 	id, err := protocol.DecodeLockID(payload, nil)
 	if err == nil {
 		c.db.UnlockKey(ctx, id)
@@ -170,8 +170,8 @@ func (c *conn) endTurn(ctx context.Context, payload []byte) ([]byte, error) {
 	return nil, err
 }
 
-// panicked logs a panic, and returns the error for the client.
-func (c *conn) panicked(method byte, p any) error {
+// reportPanic logs a panic, and returns the error for the client.
+func (c *conn) reportPanic(method byte, p any) error {
 	c.node.Logger.Error("panic while serving a client", "method", method, "panic", p, "stack", string(debug.Stack()))
 	return fmt.Errorf("%s: internal error: %v", c.node.Address, p)
 }

@@ -95,12 +95,12 @@ const smallReply = 4 << 10
 // fn must have no side effects. If the reply does not fit, read drops it, waits for memory and
 // calls fn again, so that waiting requests hold no values.
 func (q *quota) read(ctx context.Context, fn func() ([]byte, error)) ([]byte, error) {
-	return q.fit(ctx, q.reads, fn)
+	return q.buildWithinBudget(ctx, q.reads, fn)
 }
 
 // scan is like read for a reply that can be slow to build.
 func (q *quota) scan(ctx context.Context, fn func() ([]byte, error)) ([]byte, error) {
-	return q.fit(ctx, q.scans, fn)
+	return q.buildWithinBudget(ctx, q.scans, fn)
 }
 
 // sent releases the charge for a reply of n bytes that read or scan has returned.
@@ -110,9 +110,9 @@ func (q *quota) sent(n int) {
 	}
 }
 
-func (q *quota) fit(ctx context.Context, building *budget.Share, fn func() ([]byte, error)) ([]byte, error) {
+func (q *quota) buildWithinBudget(ctx context.Context, building *budget.Share, fn func() ([]byte, error)) ([]byte, error) {
 	for reserved := 0; ; {
-		reply, fits, err := q.try(ctx, building, reserved, fn)
+		reply, fits, err := q.tryBuild(ctx, building, reserved, fn)
 		if reserved > 0 && (err != nil || len(reply) != reserved) {
 			q.replies.Release(reserved) // the reply's size has changed
 		}
@@ -127,9 +127,9 @@ func (q *quota) fit(ctx context.Context, building *budget.Share, fn func() ([]by
 	}
 }
 
-// try builds a reply, and reports whether it fits into the budget. reserved is the number of bytes
+// tryBuild builds a reply, and reports whether it fits into the budget. reserved is the number of bytes
 // that the caller has already acquired.
-func (q *quota) try(ctx context.Context, building *budget.Share, reserved int, fn func() ([]byte, error)) (reply []byte, fits bool, err error) {
+func (q *quota) tryBuild(ctx context.Context, building *budget.Share, reserved int, fn func() ([]byte, error)) (reply []byte, fits bool, err error) {
 	if err := building.Acquire(ctx, 1); err != nil {
 		return nil, false, errs.ContextError(ctx)
 	}

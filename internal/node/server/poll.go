@@ -127,7 +127,7 @@ func (c *conn) nextResult(w *remoteWatch, after uint64) (reply []byte) {
 	defer w.mu.Unlock()
 	defer func() {
 		if p := recover(); p != nil {
-			w.failure = c.panicked(protocol.MethodPoll, p)
+			w.failure = c.reportPanic(protocol.MethodPoll, p)
 		}
 	}()
 	reply, w.failure = w.pollSmall(after, c.quota)

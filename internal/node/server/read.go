@@ -19,13 +19,13 @@ func (c *conn) get(ctx context.Context, payload []byte) (reply []byte, err error
 	}
 	begun := time.Now()
 	if err = c.db.Await(ctx, consistency); err == nil {
-		reply, err = c.quota.read(ctx, func() ([]byte, error) { return c.value(key) })
+		reply, err = c.quota.read(ctx, func() ([]byte, error) { return c.readValue(key) })
 	}
 	c.db.CountRead(begun, consistency, err)
 	return reply, err
 }
 
-func (c *conn) value(key []byte) ([]byte, error) {
+func (c *conn) readValue(key []byte) ([]byte, error) {
 	value, version, err := c.db.GetApplied(key)
 	if err != nil {
 		return nil, err
@@ -37,11 +37,11 @@ func (c *conn) value(key []byte) ([]byte, error) {
 // one wait for a recent state. If that wait takes too long, or a reply does not fit into the
 // budget, the request is left to get, which applies the request's own deadline.
 func (c *conn) getTogether(ctx context.Context, requests [][]byte, answer func(int, []byte, error)) {
-	c.begin()
-	defer c.end()
+	c.beginRequest()
+	defer c.endRequest()
 	defer func() {
 		if p := recover(); p != nil {
-			_ = c.panicked(protocol.MethodGet, p)
+			_ = c.reportPanic(protocol.MethodGet, p)
 		}
 	}()
 	var gets [protocol.MaxConsistency + 1][]batchedGet
@@ -69,25 +69,25 @@ type batchedGet struct {
 
 func (c *conn) getWithConsistency(ctx context.Context, consistency byte, gets []batchedGet, answer func(int, []byte, error)) {
 	begun := time.Now()
-	if len(gets) == 0 || c.await(ctx, consistency) != nil {
+	if len(gets) == 0 || c.awaitReadable(ctx, consistency) != nil {
 		return
 	}
 	for _, g := range gets {
-		reply, fits, err := c.quota.try(ctx, c.quota.reads, 0, func() ([]byte, error) { return c.value(g.key) })
+		reply, fits, err := c.quota.tryBuild(ctx, c.quota.reads, 0, func() ([]byte, error) { return c.readValue(g.key) })
 		if err == nil && !fits || errors.Is(err, leveldb.ErrClosed) || ctx.Err() != nil {
 			continue
 		}
 		c.db.CountRead(begun, consistency, err)
 		if err == nil {
-			c.begin() // until sent
+			c.beginRequest() // until sent
 		}
 		answer(g.i, reply, protocol.EncodeError(err))
 	}
 }
 
-// await blocks until the node's state is recent enough. Only this part of getTogether delays a
+// awaitReadable blocks until the node's state is recent enough. Only this part of getTogether delays a
 // stopping node. Otherwise a client that does not read its replies could block the shutdown.
-func (c *conn) await(ctx context.Context, consistency byte) error {
+func (c *conn) awaitReadable(ctx context.Context, consistency byte) error {
 	if consistency == protocol.StaleReads {
 		return c.db.Await(ctx, consistency)
 	}

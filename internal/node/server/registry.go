@@ -47,7 +47,7 @@ func newRegistry[V any](limit int, timeout time.Duration, release func(V)) *regi
 // add registers a value. After an error, the caller must release the value. add fails if ctx is
 // done: either the node is stopping, or the client has cancelled the request and may already have
 // asked to close the ID.
-func (s *registry[V]) add(ctx context.Context, id uint64, view V) error {
+func (s *registry[V]) add(ctx context.Context, id uint64, value V) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -59,9 +59,9 @@ func (s *registry[V]) add(ctx context.Context, id uint64, view V) error {
 		// ErrRejected keeps the client from treating this as a node failure and failing over.
 		return fmt.Errorf("%w: %w: a client may have %d snapshots and iterators open", errs.ErrRejected, errs.ErrViewLost, s.limit)
 	}
-	h := &entry[V]{value: view, expiry: time.Now().Add(s.timeout)}
-	h.idleTimer = time.AfterFunc(s.timeout, func() { s.expire(h) })
-	s.byID[id] = h
+	e := &entry[V]{value: value, expiry: time.Now().Add(s.timeout)}
+	e.idleTimer = time.AfterFunc(s.timeout, func() { s.expire(e) })
+	s.byID[id] = e
 	return nil
 }
 
@@ -73,59 +73,60 @@ func (s *registry[V]) evictIdle(idle time.Duration) {
 	if len(s.byID) < s.limit {
 		return
 	}
-	var oldest uint64
-	var found *entry[V]
-	for id, h := range s.byID {
-		if h.readers == 0 && (found == nil || h.expiry.Before(found.expiry)) {
-			oldest, found = id, h
+	var oldestID uint64
+	var oldest *entry[V]
+	for id, e := range s.byID {
+		if e.readers == 0 && (oldest == nil || e.expiry.Before(oldest.expiry)) {
+			oldestID, oldest = id, e
 		}
 	}
-	if found != nil && time.Until(found.expiry) < s.timeout-idle {
-		s.releaseEntry(found)
-		delete(s.byID, oldest)
+	if oldest != nil && time.Until(oldest.expiry) < s.timeout-idle {
+		s.releaseEntry(oldest)
+		delete(s.byID, oldestID)
 	}
 }
 
 // expire releases an entry, unless it has been read since the timer was set.
-func (s *registry[V]) expire(h *entry[V]) {
+func (s *registry[V]) expire(e *entry[V]) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if h.readers == 0 && !time.Now().Before(h.expiry) {
-		s.releaseEntry(h)
+	if e.readers == 0 && !time.Now().Before(e.expiry) {
+		s.releaseEntry(e)
 	}
 }
 
 // read calls fn with an entry's value. The entry does not expire during the call.
 func (s *registry[V]) read(id uint64, fn func(V) error) error {
-	h, err := s.beginRead(id)
+	e, err := s.beginRead(id)
 	if err != nil {
 		return err
 	}
-	defer s.endRead(h)
-	return fn(h.value)
+	defer s.endRead(e)
+	return fn(e.value)
 }
 
 func (s *registry[V]) beginRead(id uint64) (*entry[V], error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	h := s.byID[id]
+	e := s.byID[id]
 	switch {
-	case h == nil:
+	case e == nil:
 		return nil, errUnknown
-	case h.released:
+	case e.released:
 		return nil, fmt.Errorf("%w: it was idle for %v", errs.ErrViewLost, s.timeout)
 	}
-	h.readers++
-	h.idleTimer.Stop()
-	return h, nil
+	e.readers++
+	e.idleTimer.Stop()
+	return e, nil
 }
 
-func (s *registry[V]) endRead(h *entry[V]) {
+func (s *registry[V]) endRead(e *entry[V]) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if h.readers--; h.readers == 0 && !h.released {
-		h.expiry = time.Now().Add(s.timeout)
-		h.idleTimer.Reset(s.timeout)
+	e.readers--
+	if e.readers == 0 && !e.released {
+		e.expiry = time.Now().Add(s.timeout)
+		e.idleTimer.Reset(s.timeout)
 	}
 }
 
@@ -133,18 +134,18 @@ func (s *registry[V]) endRead(h *entry[V]) {
 func (s *registry[V]) close(id uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if h := s.byID[id]; h != nil {
-		s.releaseEntry(h)
+	if e := s.byID[id]; e != nil {
+		s.releaseEntry(e)
 		delete(s.byID, id)
 	}
 }
 
-// any reports whether any entry is still open.
-func (s *registry[V]) any() bool {
+// hasOpen reports whether any entry is still open.
+func (s *registry[V]) hasOpen() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, h := range s.byID {
-		if !h.released {
+	for _, e := range s.byID {
+		if !e.released {
 			return true
 		}
 	}
@@ -156,15 +157,15 @@ func (s *registry[V]) closeAll() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closed = true
-	for _, h := range s.byID {
-		s.releaseEntry(h)
+	for _, e := range s.byID {
+		s.releaseEntry(e)
 	}
 }
 
-func (s *registry[V]) releaseEntry(h *entry[V]) {
-	h.idleTimer.Stop()
-	if !h.released {
-		h.released = true
-		s.release(h.value)
+func (s *registry[V]) releaseEntry(e *entry[V]) {
+	e.idleTimer.Stop()
+	if !e.released {
+		e.released = true
+		s.release(e.value)
 	}
 }

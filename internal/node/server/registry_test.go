@@ -46,8 +46,8 @@ func TestIdleViewTimesOut(t *testing.T) {
 		})
 		time.Sleep(timeout + time.Second)
 		synctest.Wait() // for the timer's goroutine, which releases the view
-		if !slices.Equal(*released, []string{"unread", "read"}) || h.any() {
-			t.Errorf("released are %q, and any is %v", *released, h.any())
+		if !slices.Equal(*released, []string{"unread", "read"}) || h.hasOpen() {
+			t.Errorf("released are %q, and any is %v", *released, h.hasOpen())
 		}
 		// Closing an expired view does not release it again.
 		h.close(1)
@@ -74,8 +74,8 @@ func TestRegistryIsLimited(t *testing.T) {
 	}
 	h.close(1)
 	h.closeAll()
-	if len(*released) != 2 || h.any() {
-		t.Errorf("released are %q, and any is %v", *released, h.any())
+	if len(*released) != 2 || h.hasOpen() {
+		t.Errorf("released are %q, and any is %v", *released, h.hasOpen())
 	}
 	if err := h.add(t.Context(), 1, "late"); !errors.Is(err, errs.ErrViewLost) {
 		t.Errorf("a view after the end: %v", err)

@@ -52,18 +52,18 @@ func (s *Server) MemoryHeld() int64 { return s.memory.held() }
 const maxRequests = 1024
 
 // Accept returns the handlers for a new connection from a client.
-func (s *Server) Accept(g rpc.ClientInfo) (wire.Config, rpc.Session) {
-	caller := s.callerOf(g)
-	s.trackCredential(g, caller)
+func (s *Server) Accept(info rpc.ClientInfo) (wire.Config, rpc.Session) {
+	caller := s.callerOf(info)
+	s.trackCredential(info, caller)
 	quota := s.memory.newQuota()
 	c := &conn{
-		Server: s, secured: g.Secured, caller: caller, db: s.node.Database(caller),
+		Server: s, secured: info.Secured, caller: caller, db: s.node.Database(caller),
 		quota:     quota,
 		views:     newRegistry(protocol.MaxViews, s.node.ViewTimeout, database.View.Release),
 		watches:   newRegistry(maxWatches, s.node.ViewTimeout, func(w *remoteWatch) { w.Close(); quota.watches.Release(w.units) }),
 		shared:    newSharedPoll(),
-		turnCalls: make(protocol.LockCalls, protocol.MaxLockCallsEach),
-		used:      time.Now(),
+		lockCalls: make(protocol.LockCalls, protocol.MaxLockCallsEach),
+		lastUsed:  time.Now(),
 	}
 	return wire.Config{
 		Handler: c.serve, Batch: c.getTogether, TogetherMethod: protocol.MethodGet, Sent: c.sent, Budget: c.quota.requests,

@@ -35,12 +35,12 @@ type remoteWatch struct {
 	startWorker sync.Once
 	resumed     chan uint64 // receives the index after which the client wants the next changes
 
-	mu        sync.Mutex // one request at a time
-	sentUpTo  uint64     // all changes up to this index were sent to the client
-	quietUpTo uint64     // if above sentUpTo, the watch has no changes between the two
-	dropped   bool       // the last request failed, so its commits must be read again
-	failure   error      // the error that the worker has left for the next request
-	unshared  int        // how many more replies tell the client to use separate requests
+	mu           sync.Mutex // one request at a time
+	sentUpTo     uint64     // all changes up to this index were sent to the client
+	quietUpTo    uint64     // if above sentUpTo, the watch has no changes between the two
+	dropped      bool       // the last request failed, so its commits must be read again
+	failure      error      // the error that the worker has left for the next request
+	separateLeft int        // how many more replies tell the client to use separate requests
 }
 
 // unsharedReplies is the number of replies for which a watch keeps using separate requests after a
@@ -122,7 +122,7 @@ func (c *conn) beginWatch(ctx context.Context, r protocol.WatchRequest) ([]byte,
 // marks serves MethodMarks: it reports which watches have delivered all changes up to the latest
 // entry. That costs a tenth of a reply and a new long poll for each watch.
 func (c *conn) marks(ctx context.Context, r protocol.MarksRequest) (reply protocol.MarksReply, err error) {
-	if len(r.IDs) > maxWatches || !c.watches.any() {
+	if len(r.IDs) > maxWatches || !c.watches.hasOpen() {
 		return reply, protocol.ErrMalformed
 	}
 	latest, err := c.db.Latest(ctx)
@@ -171,9 +171,9 @@ func (w *remoteWatch) poll(ctx context.Context, after uint64, q *quota) ([]byte,
 		return nil, err
 	}
 	var index uint64
-	again := false
+	rebuilding := false
 	reply, err := q.scan(ctx, func() ([]byte, error) {
-		if again { // the first reply did not fit, and was dropped
+		if rebuilding { // the first reply did not fit, and was dropped
 			if err := w.Rewind(first.Index - 1); err != nil {
 				return nil, err
 			}
@@ -181,18 +181,18 @@ func (w *remoteWatch) poll(ctx context.Context, after uint64, q *quota) ([]byte,
 				return nil, err
 			}
 		}
-		again = true
+		rebuilding = true
 		commits, err := w.Gather(ctx, first)
 		if err != nil {
 			return nil, err
 		}
 		r := replyWith(commits, stale)
 		if !isSmall(commits) {
-			w.unshared = unsharedReplies
-		} else if w.unshared > 0 {
-			w.unshared--
+			w.separateLeft = unsharedReplies
+		} else if w.separateLeft > 0 {
+			w.separateLeft--
 		}
-		index, r.Shared = r.Index, w.unshared == 0
+		index, r.Shared = r.Index, w.separateLeft == 0
 		return msgpack.Marshal(&r)
 	})
 	if err != nil {
@@ -205,7 +205,8 @@ func (w *remoteWatch) poll(ctx context.Context, after uint64, q *quota) ([]byte,
 // nextAfter waits for the first commit after an index. The caller holds mu, and clears dropped
 // unless it drops the commit.
 func (w *remoteWatch) nextAfter(ctx context.Context, after uint64) (c feed.Commit, stale bool, err error) {
-	if err, w.failure = w.failure, nil; err != nil {
+	err, w.failure = w.failure, nil
+	if err != nil {
 		return c, false, err
 	}
 	if w.dropped || after < w.sentUpTo || after > max(w.sentUpTo, w.quietUpTo) {

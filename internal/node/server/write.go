@@ -21,27 +21,27 @@ func (c *conn) submit(ctx context.Context, cmd []byte) ([]byte, error) {
 	if err := c.node.Limits.CheckAll(decoded.Writes); err != nil {
 		return nil, errs.WithCause(errs.ErrTooLarge, err)
 	}
-	opened := func(uint64) {}
+	sessionOpened := func(uint64) {}
 	if decoded.Kind == command.KindRegister {
 		if !c.db.HasRights(ctx) {
-			return c.result(command.Result{Status: command.StatusDenied}), nil
+			return c.encodeResult(command.Result{Status: command.StatusDenied}), nil
 		}
-		if opened, err = c.sessions.Begin(c.node.HasSession); err != nil {
+		if sessionOpened, err = c.sessions.Begin(c.node.HasSession); err != nil {
 			return nil, err
 		}
 	}
 	res, err := c.db.Submit(ctx, cmd, len(decoded.Writes))
-	opened(res.Index)
+	sessionOpened(res.Index)
 	if err != nil {
 		return nil, err
 	}
 	c.countDenied(decoded, res)
-	return c.result(res), nil
+	return c.encodeResult(res), nil
 }
 
-// result encodes a result with the leader's address, to which the client can send its next
+// encodeResult encodes a result with the leader's address, to which the client can send its next
 // commands.
-func (c *conn) result(r command.Result) []byte {
+func (c *conn) encodeResult(r command.Result) []byte {
 	return protocol.WithLeader(c.node.Leader(), command.EncodeResult(r))
 }
 

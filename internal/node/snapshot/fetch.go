@@ -35,7 +35,7 @@ type Fetched struct {
 // If accept returns nil, Fetch imports the state into root. After an error, the partial store is
 // removed.
 func Fetch(conn net.Conn, root storage.Root, o *opt.Options, accept func(m storage.Marker, size int64) error) (Fetched, error) {
-	conn, r, h, err := request(conn)
+	conn, r, h, err := requestTransfer(conn)
 	if err == nil {
 		err = accept(h.Marker, h.Size)
 	}
@@ -56,13 +56,13 @@ func Fetch(conn net.Conn, root storage.Root, o *opt.Options, accept func(m stora
 // Peek returns the marker of the state that another member would send. The caller then closes the
 // connection, which aborts the transfer.
 func Peek(conn net.Conn) (storage.Marker, error) {
-	_, _, h, err := request(conn)
+	_, _, h, err := requestTransfer(conn)
 	return h.Marker, explainEOF(err)
 }
 
-// request starts a transfer and reads its header. The caller reads the rest from r, and writes
+// requestTransfer starts a transfer and reads its header. The caller reads the rest from r, and writes
 // replies to the returned connection.
-func request(conn net.Conn) (_ net.Conn, r *bufio.Reader, h head, err error) {
+func requestTransfer(conn net.Conn) (_ net.Conn, r *bufio.Reader, h head, err error) {
 	conn = flowcontrol.WithTimeout(conn, StallTimeout)
 	if _, err := conn.Write([]byte{fetchRequest}); err != nil {
 		return nil, nil, h, err

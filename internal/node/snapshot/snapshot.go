@@ -26,12 +26,11 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"golang.org/x/time/rate"
-
-	"sync/atomic"
 
 	"github.com/skiffdb/skiff/internal/statemachine"
 	"github.com/skiffdb/skiff/internal/storage"
@@ -115,8 +114,8 @@ func (t *Transfers) setReceived(next *receivedState) error {
 	return old.store.Retire()
 }
 
-// take returns the received state if its token matches, and passes its ownership to the caller.
-func (t *Transfers) take(token string) (*receivedState, error) {
+// takeReceived returns the received state if its token matches, and passes its ownership to the caller.
+func (t *Transfers) takeReceived(token string) (*receivedState, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	next := t.received
@@ -136,7 +135,7 @@ type Restored struct {
 // Restore switches the state machine to the received store that a token identifies. After an error,
 // the machine either still uses the old store, or has failed.
 func (t *Transfers) Restore(token string) (Restored, error) {
-	next, err := t.take(token)
+	next, err := t.takeReceived(token)
 	if err != nil {
 		return Restored{}, err
 	}
