@@ -38,45 +38,48 @@ type Config struct {
 	Pinned    bool // optional: use only Nodes, and send writes to the current node
 	Transport rpc.Transport
 	Security  *secure.Layer // nil without TLS
-	Token, As string        // see wire.Preface; may be empty
+	Token, As string        // access token and restricting roles; may be empty, see wire.Preface
 	Timeout   time.Duration // for a dial, and for a request without data
 	Idle      time.Duration // idle time after which a connection is closed
-	Patience  time.Duration // how long Connect retries unreachable nodes, and AwaitView waits for a view to close
-	RetryWait time.Duration // see session.RetryPolicy
+	// Patience is how long Connect retries unreachable nodes, and how long AwaitView waits for a
+	// view to close.
+	Patience  time.Duration
+	RetryWait time.Duration // initial backoff, see session.RetryPolicy
 	// RetryCount is the maximum number of retries, 0 for no limit.
 	RetryCount int
 }
 
-// Client is a client of a cluster. Its keys are stored names, see package keyspace. It returns the
-// errors of goleveldb and of packages errs, session and protocol. It is safe for concurrent use.
+// Client is a client of a cluster. The keys that it takes and returns include their key space
+// prefix, see package keyspace. It returns the errors of goleveldb and of packages errs, session
+// and protocol. It is safe for concurrent use.
 type Client struct {
 	config           Config
 	ctx              context.Context
 	cancel           context.CancelCauseFunc
 	peers            *rpc.Pool
 	retry            session.RetryPolicy
-	writer           *session.Writer
-	largeWriter      *session.Writer // for large writes, which the leader queues
-	backgroundWriter *session.Writer // for background (low-priority) writes
-	lockCalls        protocol.LockCalls
-	timeout          time.Duration // see Config.Timeout
-	pinned           bool
-	seeds            []string         // Config.Nodes
-	refresh          chan struct{}    // signalled to make followMembers refresh the member list
-	wg               sync.WaitGroup   // background goroutines; add to it only under mu
-	cluster          *clusterIdentity // shared with the clients that As returns
+	writer           *session.Writer    // for all other writes
+	largeWriter      *session.Writer    // for large writes, which the leader queues
+	backgroundWriter *session.Writer    // for background (low-priority) writes
+	lockCalls        protocol.LockCalls // limits the concurrent LockKey requests
+	timeout          time.Duration      // see Config.Timeout
+	pinned           bool               // see Config.Pinned
+	seeds            []string           // Config.Nodes
+	refresh          chan struct{}      // signalled to make followMembers refresh the member list
+	wg               sync.WaitGroup     // background goroutines; add to it only under mu
+	cluster          *clusterIdentity   // shared with the clients that As returns
 	progress         *progressPoller
 	slots            viewSlots
 
 	mu             sync.Mutex
-	nodes          []string             // known addresses; the first is the current node
-	inOtherCluster map[string]bool      // nodes that belonged to another cluster at the last dial
-	corruptSince   map[string]time.Time // when a view read corrupt data, by node
-	lastUsed       string               // node of the latest request; "" after a failover from it
-	leader         string               // receives writes; "" if unknown
-	dialLeaderAt   time.Time            // earliest time to dial the leader, see Spread
-	dials          map[string]*dialAttempt
-	children       map[string]*Client // created by As, by role
+	nodes          []string                // known addresses; the first is the current node
+	inOtherCluster map[string]bool         // nodes that belonged to another cluster at the last dial
+	corruptSince   map[string]time.Time    // when a view first read corrupt data, by node
+	lastUsed       string                  // node of the latest request; "" after a failover from it
+	leader         string                  // receives writes; "" if unknown
+	dialLeaderAt   time.Time               // earliest time to dial the leader, see Spread
+	dials          map[string]*dialAttempt // latest dial, by node
+	children       map[string]*Client      // created by As, by role
 
 	lastID    atomic.Uint64 // last ID that the client assigned to a view or watch
 	roundTrip atomic.Int64  // latest round-trip time, as a time.Duration
@@ -106,6 +109,8 @@ func New(config Config) *Client {
 	return c
 }
 
+// newWriter returns a session writer that sends its commands with send. A client is not told about
+// leader changes, so the writer retries by polling.
 func (c *Client) newWriter(send func(context.Context, []byte) (command.Result, error)) *session.Writer {
 	return session.New(c.ctx, session.Config{
 		Send: send, LeaderChanged: func() <-chan struct{} { return nil }, ClusterID: c.tokenClusterID, Retry: c.retry,
@@ -175,8 +180,8 @@ func (c *Client) endSession(w *session.Writer) {
 	}
 }
 
-// goUnlessClosed runs fn in a goroutine that Close waits for. It returns false, without running fn, if the
-// client is closed.
+// goUnlessClosed runs fn in a goroutine that Close waits for. It returns false, without running fn,
+// if the client is closed.
 func (c *Client) goUnlessClosed(fn func()) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -201,8 +206,8 @@ func (c *Client) goWithTimeout(fn func(context.Context)) bool {
 	})
 }
 
-// tokenClusterID returns the cluster ID for write tokens. If the ID is not known yet, it returns
-// zero and triggers a refresh in the background.
+// tokenClusterID returns the cluster ID that is embedded in retry tokens (session.Token). If the ID
+// is not known yet, it returns zero and triggers a refresh in the background.
 func (c *Client) tokenClusterID() wire.ClusterID {
 	id := c.cluster.get()
 	if id.IsZero() {

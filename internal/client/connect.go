@@ -85,8 +85,8 @@ func (c *Client) discover(ctx context.Context) ([]string, error) {
 	return all[:min(len(all), maxDiscovered)], nil
 }
 
-// rediscover fetches the member list from a discovered address. It ignores a reply from another
-// cluster.
+// rediscover looks up addresses with Config.Discover, and makes the first node that answers the
+// current node. It ignores a reply from another cluster.
 func (c *Client) rediscover() {
 	addrs, err := c.discover(c.ctx)
 	if err != nil {
@@ -138,6 +138,8 @@ func (c *Client) probe(ctx context.Context, node string) (protocol.ClusterView, 
 	return view, err
 }
 
+// askCluster requests a node's view of its cluster, without failover, and records the round-trip
+// time.
 func (c *Client) askCluster(ctx context.Context, node string) (v protocol.ClusterView, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()

@@ -33,12 +33,12 @@ func (c *Client) readWithFailover(ctx context.Context, attempt func(ctx context.
 	}
 }
 
-// handleViewCorruption fails over from a node at which a view has read corrupt data, and returns the read's
-// error. opened is when the view was opened.
+// handleViewCorruption fails over from a node at which a view has read corrupt data, and returns
+// the read's error. opened is when the view was opened.
 //
 // If a node without known corruption remains, the error also matches ErrViewLost, which makes
-// callers retry with a new view. That happens once per node: if the view was opened after the
-// corruption was known, the client had no better node.
+// callers retry with a new view. A view that was opened after its node's corruption was known gets
+// the plain error, because the client has evidently found no better node.
 func (c *Client) handleViewCorruption(node string, opened time.Time, err error) error {
 	c.failOver(node)
 	c.mu.Lock()

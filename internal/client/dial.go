@@ -87,8 +87,8 @@ func (c *Client) currentDial(node string) *dialAttempt {
 	return a
 }
 
-// deniedIfTokenRefused converts a refused access token to ErrDenied. All nodes know the same tokens, so a retry
-// cannot succeed.
+// deniedIfTokenRefused converts a refused access token to ErrDenied. All nodes know the same
+// tokens, so a retry cannot succeed.
 func deniedIfTokenRefused(err error) error {
 	if errors.Is(err, rpc.ErrToken) {
 		return errs.WithCause(errs.ErrDenied, err)

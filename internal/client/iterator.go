@@ -18,21 +18,25 @@ import (
 // and a full scan are cheap.
 const firstPageBytes = 16 << 10
 
+// Values for the parameter backward.
+const scanForward, scanBackward = false, true
+
 // iterator iterates over a remote view, one page at a time. It behaves like goleveldb's iterators,
-// and is not safe for concurrent use.
+// and is not safe for concurrent use. Its methods that move return whether it is on a pair
+// afterwards.
 type iterator struct {
 	util.BasicReleaser
 	view     *View
-	context  func() context.Context
-	slice    util.Range
-	keysOnly bool // request keys without values
+	context  func() context.Context // returns the context for the next request
+	slice    util.Range             // the range to iterate over
+	keysOnly bool                   // request keys without values
 
-	// page holds consecutive pairs in ascending order. at is the index of the current pair.
+	// page holds consecutive key-value pairs in ascending order.
 	page              []protocol.Pair
-	hasFirst, hasLast bool // whether the page contains the range's first and last pair
-	pos               int
+	hasFirst, hasLast bool // whether page contains the first and the last pair of slice
+	pos               int  // index of the current pair in page
 	state             iteratorPosition
-	pageBytes         int
+	pageBytes         int       // size of the next page to request
 	prefetch          *prefetch // request for the next page; nil if none is in flight
 	err               error
 }
@@ -50,6 +54,7 @@ type prefetch struct {
 	result chan scanResult // buffered
 }
 
+// iteratorPosition says whether an iterator is on a pair, or outside its range.
 type iteratorPosition uint8
 
 const (
@@ -58,6 +63,7 @@ const (
 	afterLast
 )
 
+// usable reports whether the iterator has no error. It sets the error if the iterator was released.
 func (it *iterator) usable() bool {
 	if it.Released() {
 		it.err = leveldb.ErrIterReleased
@@ -79,9 +85,9 @@ func (it *iterator) fetchNext() bool {
 	r, atMaxPageSize := it.remainingRange(), it.pageBytes == protocol.MaxScanBytes
 	page, ok := it.awaitPrefetch()
 	if !ok {
-		page = it.scan(it.context(), r, false, it.pageBytes)
+		page = it.scan(it.context(), r, scanForward, it.pageBytes)
 	}
-	ok = it.setPage(page, r, false)
+	ok = it.setPage(page, r, scanForward)
 	if ok && atMaxPageSize && !it.hasLast {
 		it.beginPrefetch()
 	}
@@ -93,6 +99,7 @@ func (it *iterator) remainingRange() util.Range {
 	return util.Range{Start: append(slices.Clone(it.page[len(it.page)-1].Key), 0), Limit: it.slice.Limit}
 }
 
+// beginPrefetch requests the page after the current page in the background.
 func (it *iterator) beginPrefetch() {
 	ctx, cancel := context.WithCancel(it.context())
 	r, result := it.remainingRange(), make(chan scanResult, 1)
@@ -100,15 +107,15 @@ func (it *iterator) beginPrefetch() {
 	client := it.view.client
 	started := client.goUnlessClosed(func() {
 		defer context.AfterFunc(client.ctx, cancel)() // Close waits for this goroutine before it closes the connection
-		result <- it.scan(ctx, r, false, protocol.MaxScanBytes)
+		result <- it.scan(ctx, r, scanForward, protocol.MaxScanBytes)
 	})
 	if !started {
 		it.cancelPrefetch()
 	}
 }
 
-// awaitPrefetch waits for the prefetched page. ok is false if there was no prefetch or it failed. The
-// caller then sends the request again, so that any error is current.
+// awaitPrefetch waits for the prefetched page. ok is false if there was no prefetch or it failed.
+// The caller then sends the request again, so that any error is current.
 func (it *iterator) awaitPrefetch() (s scanResult, ok bool) {
 	if it.prefetch == nil {
 		return s, false
@@ -125,7 +132,8 @@ func (it *iterator) cancelPrefetch() {
 	}
 }
 
-// setPage makes a page of r the current page, and moves to its first pair in the scan direction.
+// setPage makes s, the result of a scan of r, the current page, and moves to its first pair in the
+// scan direction. It returns false if the scan has failed or found nothing.
 func (it *iterator) setPage(s scanResult, r util.Range, backward bool) bool {
 	if s.err != nil {
 		it.err = s.err
@@ -144,14 +152,15 @@ func (it *iterator) setPage(s scanResult, r util.Range, backward bool) bool {
 	return len(it.page) > 0 || it.moveOutside(end)
 }
 
-// moveTo moves to a pair of the current page.
+// moveTo moves to a pair of the current page, and returns true.
 func (it *iterator) moveTo(pos int) bool {
 	it.view.renewIfDue()
 	it.pos, it.state = pos, onPair
 	return true
 }
 
-// moveOutside moves before the first pair or after the last pair.
+// moveOutside drops the current page, moves before the first pair or after the last pair, and
+// returns false.
 func (it *iterator) moveOutside(to iteratorPosition) bool {
 	it.cancelPrefetch()
 	it.page, it.state = nil, to
@@ -179,7 +188,9 @@ func (it *iterator) scan(ctx context.Context, r util.Range, backward bool, size 
 		}
 		size -= protocol.ScanSize(p.Key, p.Value)
 	}
-	return scanResult{pairs: pairs, more: size <= 0 || it.keysOnly} // omitted values count towards size, and their lengths are unknown
+	// A full page means that more pairs may follow. With keysOnly, the client cannot tell whether
+	// the page was full, because the node also counts the omitted values.
+	return scanResult{pairs: pairs, more: size <= 0 || it.keysOnly}
 }
 
 func (it *iterator) First() bool {
@@ -190,7 +201,7 @@ func (it *iterator) First() bool {
 	case len(it.page) > 0 && it.hasFirst:
 		return it.moveTo(0)
 	}
-	return it.fetchPage(it.slice, false)
+	return it.fetchPage(it.slice, scanForward)
 }
 
 func (it *iterator) Last() bool {
@@ -201,7 +212,7 @@ func (it *iterator) Last() bool {
 	case len(it.page) > 0 && it.hasLast:
 		return it.moveTo(len(it.page) - 1)
 	}
-	return it.fetchPage(it.slice, true)
+	return it.fetchPage(it.slice, scanBackward)
 }
 
 func (it *iterator) Seek(key []byte) bool {
@@ -217,7 +228,7 @@ func (it *iterator) Seek(key []byte) bool {
 	if bytes.Compare(key, r.Start) > 0 {
 		r.Start = slices.Clone(key)
 	}
-	return it.fetchPage(r, false)
+	return it.fetchPage(r, scanForward)
 }
 
 func (it *iterator) Next() bool {
@@ -245,7 +256,7 @@ func (it *iterator) Prev() bool {
 	case it.hasFirst:
 		return it.moveOutside(beforeFirst)
 	}
-	return it.fetchPage(util.Range{Start: it.slice.Start, Limit: it.page[it.pos].Key}, true)
+	return it.fetchPage(util.Range{Start: it.slice.Start, Limit: it.page[it.pos].Key}, scanBackward)
 }
 
 func (it *iterator) Valid() bool {

@@ -31,6 +31,8 @@ func (c *Client) followMembers() {
 	var lastUses uint64 // peers.Uses after the last refresh
 	interval := FollowEvery/2 + rand.N(FollowEvery/2)
 	var lastDiscovery time.Time // time of the last rediscover
+	// failures sets the backoff. unanswered counts consecutive failed requests: once it reaches the
+	// number of known nodes, the client discovers new addresses.
 	for failures, unanswered := 0, 0; ; {
 		wait := interval
 		if c.cluster.get().IsZero() {
@@ -108,8 +110,8 @@ func (c *Client) FindMembers(ctx context.Context) bool {
 	return err == nil && knowsMembers(v) || c.switchFrom(ctx, node, v.Leader)
 }
 
-// switchFrom switches from the node empty, which has no usable member list, to another known node
-// or the leader. It reports whether it found a node with a usable list.
+// switchFrom replaces the current node from, which has no usable member list, with another known
+// node or the leader. It reports whether it found a node with a usable list.
 func (c *Client) switchFrom(ctx context.Context, from, leader string) (switched bool) {
 	c.mu.Lock()
 	others := slices.DeleteFunc(slices.Clone(c.nodes), func(a string) bool { return a == from })
@@ -144,8 +146,8 @@ func (c *Client) Node() string {
 	return c.nodes[0]
 }
 
-// lastUsedNode returns the node of the latest request. For a client that only writes, that is the leader,
-// so refreshing the member list needs no second connection.
+// lastUsedNode returns the node of the latest request. For a client that only writes, that is the
+// leader, so refreshing the member list needs no second connection.
 func (c *Client) lastUsedNode() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -158,8 +160,8 @@ func (c *Client) setLastUsed(node string) {
 	c.lastUsed = node
 }
 
-// failOver makes the next node the current node, unless another request has already left the failed
-// node.
+// failOver stops using a failed node. If that is still the current node, the next known node
+// becomes current. So concurrent requests that fail at the same node switch only once.
 func (c *Client) failOver(node string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

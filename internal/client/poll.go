@@ -14,8 +14,10 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// sharedPoll waits for the changes of many watches on one connection with a few MethodPoll
-// requests. See [protocol.PollRequest] for the protocol. It is safe for concurrent use.
+// sharedPoll multiplexes the long polls of many watches on one connection over a few MethodPoll
+// requests. A watch "resumes" when it asks for its next changes. The alternative is a "separate
+// request": a MethodWatch long poll for one watch. See [protocol.PollRequest] for the protocol. It
+// is safe for concurrent use.
 //
 // A connection has at most one sharedPoll, because any request may return any watch's result.
 type sharedPoll struct {
@@ -95,7 +97,8 @@ func (p *sharedPoll) runRequest() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.requests--
-	// A connection that was closed before the request, for example as idle, is not the node's fault.
+	// A connection that was closed before the request, for example as idle, is not the node's
+	// fault.
 	if len(p.waiting) > 0 && (errors.Is(err, wire.ErrConnLost) || protocol.RetryElsewhere(err)) {
 		p.client.failOver(p.node)
 	}
@@ -116,6 +119,8 @@ func (p *sharedPoll) runRequest() {
 	p.startRequest()
 }
 
+// takeUnsent returns a request with up to maxResumed of the queued resumptions, and starts another
+// request if one is needed.
 func (p *sharedPoll) takeUnsent() (r protocol.PollRequest) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -127,7 +132,8 @@ func (p *sharedPoll) takeUnsent() (r protocol.PollRequest) {
 	return r
 }
 
-// roundTrip returns the reply to a request, and the decoded form of each of its results.
+// roundTrip sends a request. It returns the reply, and in replies the decoded form of each of
+// reply.Results.
 func (p *sharedPoll) roundTrip(r protocol.PollRequest) (reply protocol.PollReply, replies []protocol.WatchReply, err error) {
 	payload, err := msgpack.Marshal(&r)
 	if err != nil {

@@ -14,24 +14,25 @@ import (
 )
 
 // progressPoller fetches progress notifications for a client's idle watches, with one request per
-// node for all watches that are due. The watches' long polls stay open. A notification thus costs a
-// tenth of what a reply and a new long poll would cost.
+// node for all watches that are due. The watches' long polls stay open meanwhile. That costs a
+// tenth of answering each long poll with a notification, after which the watch would have to send a
+// new one.
 type progressPoller struct {
 	client *Client
 
 	mu       sync.Mutex
 	watches  map[*Watch]struct{}
 	inFlight map[string]bool // nodes with a request in flight; an unresponsive node delays only its own watches
-	running  bool
-	changed  chan struct{} // signalled when a watch may be due earlier than run expects
+	running  bool            // whether the goroutine of run exists
+	changed  chan struct{}   // signalled when a watch may be due earlier than run expects
 }
 
 // notification is a node's report on the progress of one watch.
 type notification struct {
 	node     string
 	position feed.Position
-	state    byte // see protocol.MarksReply
-	stale    bool
+	state    byte // protocol.WatchCurrent or WatchEnded; not set if stale
+	stale    bool // the node cannot confirm that it is up to date
 }
 
 // idleWatch identifies one wait of a watch for changes. A notification is valid only for that wait:
@@ -39,14 +40,15 @@ type notification struct {
 type idleWatch struct {
 	watch *Watch
 	id    uint64 // the watch's ID at the node
-	wait  uint64
+	wait  uint64 // Watch.waitSeq of that wait
 }
 
 func newProgressPoller(c *Client) *progressPoller {
 	return &progressPoller{client: c, watches: map[*Watch]struct{}{}, inFlight: map[string]bool{}, changed: make(chan struct{}, 1)}
 }
 
-// add fetches notifications for a watch until remove is called. It returns the number of watches.
+// add makes the poller fetch notifications for a watch until remove is called. It may be called
+// repeatedly. It returns the number of registered watches.
 func (p *progressPoller) add(w *Watch) int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -185,7 +187,8 @@ func (w *Watch) nodeIfDue(deadline time.Time) string {
 	return w.polledNode
 }
 
-// beginNotification schedules the next notification, and returns the current wait.
+// beginNotification is called when a notification is requested for the watch. It schedules the
+// following notification, and returns the identity of the current wait.
 func (w *Watch) beginNotification(now time.Time) idleWatch {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -193,12 +196,12 @@ func (w *Watch) beginNotification(now time.Time) idleWatch {
 	return idleWatch{w, w.id, w.waitSeq}
 }
 
-// notify completes a wait with a notification, unless the wait is over.
+// notify passes a notification to Next, unless the wait with this sequence number is already over.
 func (w *Watch) notify(wait uint64, n notification) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.waiting && w.waitSeq == wait {
 		w.waiting = false
-		w.notified <- n // does not block: wait has drained the channel
+		w.notified <- n // does not block: markWaiting has drained the channel
 	}
 }

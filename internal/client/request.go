@@ -50,7 +50,7 @@ func (c *Client) Ask(ctx context.Context, method byte, request, reply any) error
 }
 
 // Change changes the membership or transfers the leadership. After an attempt that may have taken
-// effect, it sets ch.Again, so that the retry succeeds if the change is already made.
+// effect, it sets ch.Again, so that the retry also succeeds if the change is already made.
 func (c *Client) Change(ctx context.Context, ch membership.Change) error {
 	mayHaveApplied := false
 	return c.withFailover(ctx, func(ctx context.Context, node string) error {

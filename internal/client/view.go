@@ -36,8 +36,8 @@ type View struct {
 	refs      atomic.Int64 // reference count: iterators, and the snapshot or transaction
 	holdsSlot bool         // whether the view holds one of client.slots
 
-	renewTimer *time.Timer // sets due after RenewView
-	renewDue   atomic.Bool // the next call of renew sends a request
+	renewTimer *time.Timer // sets renewDue after RenewView
+	renewDue   atomic.Bool // the next call of renewIfDue sends a request
 }
 
 // RenewView is the interval of keep-alive requests for a view while an iterator reads buffered
@@ -69,6 +69,7 @@ func (c *Client) View(ctx context.Context, cons byte) (*View, error) {
 	return v, nil
 }
 
+// openView makes one attempt to open a view at a node. The reply is the view's log index.
 func (c *Client) openView(ctx context.Context, node string, cons byte) (*View, error) {
 	conn, err := c.useConn(ctx, node)
 	if err != nil {
@@ -111,9 +112,12 @@ func (c *Client) useConn(ctx context.Context, node string) (*rpc.Conn, error) {
 // Node returns the address of the node that holds the view.
 func (v *View) Node() string { return v.node }
 
-// Version implements txn.View.
+// Version returns the last log index that the view includes.
 func (v *View) Version() (uint64, error) { return v.index, nil }
 
+// call sends a request over the view's connection. It cannot fail over, because the view exists
+// only at that node. If the node has stopped or the connection is lost, the error is
+// errs.ErrViewLost.
 func (v *View) call(ctx context.Context, method byte, payload []byte) ([]byte, error) {
 	reply, err := v.conn.Call(ctx, method, protocol.WithDeadline(ctx, payload))
 	var remote *wire.RemoteError
@@ -121,8 +125,9 @@ func (v *View) call(ctx context.Context, method byte, payload []byte) ([]byte, e
 	case err == nil:
 		return reply, nil
 	case errors.As(err, &remote):
-		switch err = protocol.DecodeError(err); {
-		case protocol.HasStopped(err):
+		err = protocol.DecodeError(err)
+		switch {
+		case protocol.HasStopped(err): // the view is lost, see below
 		case errors.Is(err, errs.ErrCorrupt):
 			return nil, v.client.handleViewCorruption(v.node, v.opened, err)
 		default:
@@ -134,11 +139,12 @@ func (v *View) call(ctx context.Context, method byte, payload []byte) ([]byte, e
 	return nil, fmt.Errorf("%w with %s: %w", errs.ErrViewLost, v.node, err)
 }
 
+// withID returns a request payload: the view's ID, followed by tail.
 func (v *View) withID(tail []byte) []byte {
 	return append(binary.BigEndian.AppendUint64(make([]byte, 0, 8+len(tail)), v.id), tail...)
 }
 
-// Get implements txn.View.
+// Get returns the value and the version of a key.
 func (v *View) Get(ctx context.Context, key []byte, _ *opt.ReadOptions) ([]byte, uint64, error) {
 	return protocol.DecodeVersioned(v.call(ctx, protocol.MethodViewGet, v.withID(key)))
 }
@@ -148,7 +154,8 @@ func (v *View) Has(ctx context.Context, key []byte, _ *opt.ReadOptions) (bool, e
 	return protocol.DecodeBool(v.call(ctx, protocol.MethodViewHas, v.withID(key)))
 }
 
-// Hash returns a hash of the first pairs in a range of names, see package rangehash.
+// Hash hashes the first pairs of a key range, about size bytes of them. It ignores the first trim
+// bytes of each key. See [rangehash.Of].
 func (v *View) Hash(ctx context.Context, keys util.Range, trim int, size int64) (h rangehash.Hash, err error) {
 	request, err := msgpack.Marshal(&protocol.HashRequest{View: v.id, Range: keys, Trim: trim, Size: size})
 	if err != nil {
@@ -161,7 +168,8 @@ func (v *View) Hash(ctx context.Context, keys util.Range, trim int, size int64) 
 	return h, msgpackutil.Unmarshal(reply, &h)
 }
 
-// Backup returns the piece of a backup that follows a stored key.
+// Backup returns the next piece of a backup of the view. The piece starts after the stored key
+// after.
 func (v *View) Backup(ctx context.Context, after []byte) (p backup.Piece, err error) {
 	reply, err := v.call(ctx, protocol.MethodBackup, v.withID(after))
 	if err != nil {
@@ -170,7 +178,8 @@ func (v *View) Backup(ctx context.Context, after []byte) (p backup.Piece, err er
 	return p, msgpackutil.Unmarshal(reply, &p)
 }
 
-// Iterator implements txn.View.
+// Iterator returns an iterator over a key range, or over all keys if slice is nil. The iterator
+// calls ctx to get the context for each request.
 func (v *View) Iterator(ctx func() context.Context, slice *util.Range, _ *opt.ReadOptions) txn.VersionedIterator {
 	return v.iterate(ctx, slice, false)
 }

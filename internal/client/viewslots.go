@@ -36,6 +36,7 @@ func (c *Client) AwaitView(ctx context.Context, cons byte) (*View, error) {
 		return c.config.Patience - time.Since(begun)
 	}
 	gotSlot := c.slots.free.TryAcquire(1) || c.slots.acquire(ctx, timeLeft)
+	// Try even without a slot, so that the caller gets either a view or the node's own refusal.
 	v, err := c.openViewWithRetry(ctx, cons, timeLeft)
 	switch {
 	case err == nil:
@@ -65,7 +66,8 @@ func (s *viewSlots) acquire(ctx context.Context, timeLeft func() time.Duration) 
 	return <-taken
 }
 
-// openViewWithRetry opens a view, and retries while the node refuses it and time is left.
+// openViewWithRetry opens a view. While the node refuses it because too many views are open, it
+// retries until no time is left.
 func (c *Client) openViewWithRetry(ctx context.Context, cons byte, timeLeft func() time.Duration) (*View, error) {
 	retry := session.RetryPolicy{Wait: c.config.RetryWait, Polling: true}
 	for try := 0; ; try++ {
@@ -79,7 +81,8 @@ func (c *Client) openViewWithRetry(ctx context.Context, cons byte, timeLeft func
 	}
 }
 
-// noteClosed records that the node has closed a view, or that it never will.
+// noteClosed frees a view's slot, if it has one, and restarts the timeout of the callers that wait
+// in AwaitView. It is called after the request to close the view, whether or not that succeeded.
 func (s *viewSlots) noteClosed(v *View) {
 	now := time.Now()
 	s.lastClosed.Store(&now)

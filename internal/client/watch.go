@@ -20,39 +20,44 @@ import (
 // Watch is the client's side of a watch. It fetches changes by long polling, and the node keeps the
 // watch open between requests. If the node fails or loses contact with the cluster, the watch
 // resumes at the next node, after the last change received. It is not safe for concurrent use.
+//
+// A long poll is either a separate MethodWatch request for this watch alone, or part of the
+// connection's sharedPoll. Progress notifications come from the client's progressPoller.
 type Watch struct {
 	client   *Client
-	progress time.Duration
-	buffered []feed.Commit
-	// cancelPending cancels the request for the next changes, which can outlast a call of Next. It is
-	// nil if there is no such request. Each request, cancelled or not, sends one value to answers.
+	progress time.Duration // interval between progress notifications
+	buffered []feed.Commit // received, but not yet returned by Next
+	// cancelPending cancels the request for the next changes, which can outlast a call of Next. It
+	// is nil if there is no such request. Each request, cancelled or not, sends one value to
+	// answers.
 	cancelPending func()
 	answers       chan answer
-	inSharedPoll  bool // the request is part of a sharedPoll
-	notified      chan notification
+	inSharedPoll  bool              // the pending request is part of a sharedPoll
+	notified      chan notification // receives progress notifications from the progressPoller
 
 	// While a separate request is in flight, only its goroutine uses these fields:
 	request protocol.WatchRequest
-	node    string      // holds the watch open; "" if no node does
+	node    string      // the node at which the watch is open; "" if none
 	shared  *sharedPoll // nil if the next request must be a separate one
 
 	mu         sync.Mutex
 	position   feed.Position // position after the buffered commits
-	waitSeq    uint64        // number of waits that Next has started
+	waitSeq    uint64        // sequence number of the latest wait, see markWaiting
 	waiting    bool          // whether Next is waiting
 	notifyDue  time.Time     // when the next progress notification is due
 	polledNode string        // copy of node for the progressPoller
 	id         uint64        // copy of request.ID for the progressPoller
 }
 
+// answer is the result of one request for changes.
 type answer struct {
 	reply protocol.WatchReply
 	err   error
 }
 
-// Watch returns a watch for the ranges of names in a request. The caller must close it.
+// Watch returns a watch for the key ranges in a request. The caller must close it.
 func (c *Client) Watch(r protocol.WatchRequest) *Watch {
-	r.Marks = true
+	r.Marks = true // the progressPoller fetches the progress notifications
 	return &Watch{client: c, progress: r.Progress, answers: make(chan answer, 1), notified: make(chan notification, 1), request: r}
 }
 
@@ -96,14 +101,18 @@ func (w *Watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error)
 	return c, false, nil
 }
 
-// awaitReply returns the next changes or the next progress notification, whichever comes first.
+// awaitReply returns the next changes or the next progress notification, whichever comes first. It
+// starts a long poll unless one is still pending from an earlier call.
 func (w *Watch) awaitReply(ctx context.Context) (protocol.WatchReply, error) {
 	for {
 		watchCount := w.client.progress.add(w)
 		if w.cancelPending == nil {
-			w.startRequest(ctx, watchCount > 1)
+			share := watchCount > 1
+			w.startRequest(ctx, share)
 		}
-		var ctxDone <-chan struct{} // a separate request watches ctx itself, and reports more detail
+		// A sharedPoll does not know ctx, so select on it here. A separate request runs with ctx,
+		// and fails with a more detailed error when ctx is done.
+		var ctxDone <-chan struct{}
 		if w.inSharedPoll {
 			ctxDone = ctx.Done()
 		}
@@ -114,7 +123,8 @@ func (w *Watch) awaitReply(ctx context.Context) (protocol.WatchReply, error) {
 			w.closeAtNode()
 			return protocol.WatchReply{}, errs.ContextError(ctx)
 		case a := <-w.answers:
-			w.endWait(a.err == nil && len(a.reply.Commits) == 0)
+			isNotification := a.err == nil && len(a.reply.Commits) == 0
+			w.endWait(isNotification)
 			w.cancelPending = nil
 			if w.handleAnswer(a) {
 				return a.reply, a.err
@@ -123,6 +133,8 @@ func (w *Watch) awaitReply(ctx context.Context) (protocol.WatchReply, error) {
 			if note.state != protocol.WatchEnded && !note.stale {
 				return protocol.WatchReply{Index: note.position.Index, Hashes: []uint64{note.position.Hash}}, nil
 			}
+			// The node has ended the watch, or cannot confirm that it is up to date. The next
+			// request reopens the watch; in the second case, after a failover.
 			w.cancelRequest()
 			w.closeAtNode()
 			if note.stale {
@@ -150,7 +162,8 @@ func (w *Watch) handleAnswer(a answer) bool {
 	return true
 }
 
-// markWaiting starts a wait for changes or a progress notification.
+// markWaiting tells the progressPoller that Next is about to wait, so the watch may need a progress
+// notification. It does not block.
 func (w *Watch) markWaiting() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -165,6 +178,8 @@ func (w *Watch) markWaiting() {
 	}
 }
 
+// endWait records that an answer has ended the wait. notified means that the answer is itself a
+// progress notification, which restarts the interval.
 func (w *Watch) endWait(notified bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -174,8 +189,8 @@ func (w *Watch) endWait(notified bool) {
 	}
 }
 
-// startRequest requests the next changes. If share is set, it uses the sharedPoll where possible. A
-// client's only watch is faster with a separate request.
+// startRequest requests the next changes. If share is set, it uses the sharedPoll where possible.
+// Otherwise it sends a separate request, which is faster if the client has only one watch.
 func (w *Watch) startRequest(ctx context.Context, share bool) {
 	w.inSharedPoll = share && w.shared != nil && w.node == w.client.Node() && ctx.Err() == nil
 	if w.inSharedPoll {
@@ -186,7 +201,7 @@ func (w *Watch) startRequest(ctx context.Context, share bool) {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	w.cancelPending = cancel
-	go func() { // await or cancelRequest waits for its answer
+	go func() { // awaitReply or cancelRequest waits for its answer
 		defer cancel()
 		reply, err := w.callWithFailover(ctx)
 		w.answers <- answer{reply, err}
@@ -202,6 +217,8 @@ func (w *Watch) cancelRequest() {
 	}
 }
 
+// callWithFailover sends a separate MethodWatch request for the changes after w.position. If the
+// current node is not the watch's node, the request reopens the watch there under a new ID.
 func (w *Watch) callWithFailover(ctx context.Context) (reply protocol.WatchReply, err error) {
 	err = w.client.withFailover(ctx, func(ctx context.Context, node string) error {
 		if node != w.node {

@@ -73,8 +73,8 @@ func (c *Client) setLeader(leader string) {
 	}
 }
 
-// handleWriteFailure handles a failed write attempt. It fails over if another node may succeed, and returns
-// the attempt's error.
+// handleWriteFailure handles a failed write attempt. It fails over if another node may succeed, and
+// returns the attempt's error.
 func (c *Client) handleWriteFailure(to string, err error) error {
 	c.mu.Lock()
 	if c.leader == to {
@@ -91,15 +91,16 @@ func (c *Client) handleWriteFailure(to string, err error) error {
 	return &session.NodeError{Node: to, Err: protocol.SendError(err)}
 }
 
-// LockKey waits in the per-key queue of a hot key, and returns the ID of the caller's turn. See
-// internal/kv/txn/keyqueue.
+// LockKey blocks until the caller holds the advisory retry lock for a key, and returns the lock's
+// ID. Transactions that conflict on a key use the lock to retry one at a time, see package
+// keyqueue.
 func (c *Client) LockKey(ctx context.Context, key []byte) (uint64, error) {
 	return c.lockCalls.Take(ctx, func() (uint64, error) {
 		return protocol.DecodeLockID(c.callNode(ctx, c.Node(), protocol.MethodLockKey, key))
 	})
 }
 
-// UnlockKey leaves a per-key queue, and admits the next caller.
+// UnlockKey releases a retry lock. It ignores errors, because the lock also expires.
 func (c *Client) UnlockKey(ctx context.Context, id uint64) {
 	_, _ = c.callNode(ctx, c.Node(), protocol.MethodUnlockKey, protocol.EncodeLockID(id))
 }

@@ -20,8 +20,8 @@ type Queue[T any] struct {
 	changed chan struct{} // closed when items changes
 }
 
-// New returns a queue with the given capacity, in the unit of size. An empty queue accepts an item
-// of any size.
+// New returns a queue with the given capacity, measured by the function size. An empty queue
+// accepts an item of any size.
 func New[T any](capacity int, size func(T) int) *Queue[T] {
 	return &Queue[T]{capacity: capacity, size: size, changed: make(chan struct{})}
 }
@@ -61,7 +61,7 @@ func (q *Queue[T]) TakeAll() (items []T) {
 }
 
 // Take blocks until the queue is not empty. It removes and returns the first items, up to a total
-// size of most, but at least one item.
+// size of maxSize, but at least one item.
 func (q *Queue[T]) Take(ctx context.Context, maxSize int) (items []T, err error) {
 	err = q.waitUntil(ctx, func() bool {
 		n, total := 0, 0

@@ -24,8 +24,8 @@ type CatchUp struct {
 // NewCatchUp returns the CatchUp for a replication that starts now.
 func NewCatchUp() *CatchUp { return &CatchUp{cutoff: time.Now(), current: true} }
 
-// Includes reports whether a change with the timestamp made belongs to a backlog. It must be called
-// for every change, in order, just before the change is written.
+// Includes reports whether a change that was written at the given time belongs to a backlog. It
+// must be called for every change, in order, just before the replica applies the change.
 func (c *CatchUp) Includes(written time.Time) bool {
 	switch now := time.Now(); {
 	case now.Sub(written) < Late:

@@ -72,6 +72,7 @@ func (s *MemoryShare) Release(n int) {
 	}
 }
 
+// takeExempt reports whether a message of n bytes gets the client's one exempt slot.
 func (s *MemoryShare) takeExempt(n int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -94,6 +95,7 @@ func (s *MemoryShare) releaseExempt(n int) bool {
 	return true
 }
 
+// shareFor returns the share that a message of n bytes is charged to.
 func (s *MemoryShare) shareFor(n int) *Share {
 	if n <= Small {
 		return s.small

@@ -2,12 +2,12 @@ package budget
 
 import "context"
 
-// Slot is one read's claim on one unit of a pool. The local node takes the slot only once its state
-// is recent enough, so a read that waits for a leader does not hold a slot. It is not safe for
-// concurrent use.
+// Slot is one read's place in a pool that limits concurrent reads. The node takes the slot only
+// once its state is recent enough, so a read that waits for a leader does not hold a slot. It is
+// not safe for concurrent use.
 //
-// The claim belongs to the request, like its deadline: it crosses the public API in the context,
-// and applies to every derived context.
+// The slot belongs to the request, like its deadline: it crosses the public API in the context, and
+// applies to every derived context.
 type Slot struct {
 	share *Share
 	taken bool

@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// Wall returns this machine's time in microseconds since 1970. The clock can be set at any moment, so
-// do not use it to measure durations.
+// Wall returns this machine's time in microseconds since 1970. The clock can be set at any moment,
+// so do not use it to measure durations.
 func Wall() int64 { return time.Now().UnixMicro() }
 
 type contextKey struct{}
@@ -64,6 +64,7 @@ func (c *Cluster) Now() int64 {
 	return 0
 }
 
+// elapsed returns the microseconds since start, by the monotonic clock.
 func (c *Cluster) elapsed() int64 { return time.Since(c.start).Microseconds() }
 
 // Measure reads the other voters' clocks, and updates cluster time. ask returns a voter's clock in
@@ -76,6 +77,7 @@ func (c *Cluster) Measure(others []string, ask func(voter string) (int64, error)
 		asking.Go(func() {
 			sent := c.elapsed()
 			if now, err := ask(voter); err == nil {
+				// Assume that the voter read its clock halfway through the round trip.
 				c.recordOffset(voter, now-(sent+c.elapsed())/2)
 				c.update(others)
 			}

@@ -18,7 +18,8 @@ type Limits struct {
 	Tables   int // table files that the state store keeps open
 }
 
-// reserve is for the files that a node always has open, and for its connections with other members.
+// reserve is the number of descriptors set aside for the files that a node always has open, and for
+// its connections with other members.
 const reserve = 40
 
 // maxArriving caps Limits.Arriving when the descriptor limit is very high, because each such
@@ -28,9 +29,11 @@ const maxArriving = 1 << 10
 // maxHTTP is enough for monitoring: each client needs one connection, and only from time to time.
 const maxHTTP = 1 << 6
 
-// Plan returns the limits for this process. Clients get half of the descriptors that the reserve leaves.
+// Plan returns the limits for this process. Clients get half of the descriptors that the reserve
+// leaves.
 func Plan() Limits { return plan(limit()) }
 
+// plan divides a descriptor limit. The table files get what the connections leave.
 func plan(limit int) Limits {
 	free := max(limit-reserve, 16)
 	arriving := min(free/8, maxArriving)

@@ -33,11 +33,11 @@ func WithCause(kind, cause error) error {
 	return fmt.Errorf("%w: %w", kind, cause)
 }
 
-// WithToken returns an error of the kind ErrUnknownOutcome or ErrNotEverywhere, with the token of
-// the write.
+// WithToken returns an error of the kind ErrUnknownOutcome or ErrNotEverywhere, that carries the
+// write's retry token, with which the caller can resolve the outcome later.
 func WithToken(kind, cause error, token string) error { return &writeError{kind, cause, token} }
 
-// TokenOf returns the token that err carries, or "".
+// TokenOf returns the retry token that err carries, or "".
 func TokenOf(err error) string {
 	var e *writeError
 	if errors.As(err, &e) {
@@ -55,6 +55,7 @@ type writeError struct {
 
 func (e *writeError) Error() string { return fmt.Sprintf("%v: %v", e.kind, e.cause) }
 
+// Is matches the write's kind, and anything in the cause except the cause's own kind.
 func (e *writeError) Is(target error) bool {
 	return errors.Is(e.kind, target) || (&foreign{e.cause}).Is(target)
 }
@@ -66,6 +67,7 @@ func (e *writeError) As(target any) bool { return (&foreign{e.cause}).As(target)
 // so only errors.Is and errors.As can look inside.
 func Foreign(err error) error { return &foreign{err} }
 
+// foreign is the wrapper that Foreign returns.
 type foreign struct{ err error }
 
 func (e *foreign) Error() string        { return e.err.Error() }
@@ -108,6 +110,8 @@ func ContextError(ctx context.Context) error {
 // cause must not be mistaken for a node's reply or for a connection error.
 type contextCause struct{ foreign }
 
+// Is looks inside the cause, but never matches a kind of write error, a sentinel from NewControl,
+// or leveldb.ErrNotFound.
 func (e *contextCause) Is(target error) bool {
 	if other, ok := target.(*contextCause); ok {
 		return errors.Is(e.err, other.err)
@@ -118,9 +122,9 @@ func (e *contextCause) Is(target error) bool {
 	return e.foreign.Is(target)
 }
 
-// MatchContext prepares the error of a public call. ctx is the caller's own context, and may be
-// nil. If err matches either context.Cause(ctx) or ctx.Err(), the result matches both. The text is
-// unchanged.
+// MatchContext lets the caller of a public method test its error against either ctx.Err() or the
+// context's cause. ctx is the caller's own context, and may be nil. If err matches either
+// context.Cause(ctx) or ctx.Err(), the result matches both. The text is unchanged.
 //
 // [ContextError] cannot do this, because it also sees derived contexts, whose cancellation implies
 // nothing about the caller's context.
@@ -139,11 +143,12 @@ func MatchContext(ctx context.Context, err error) error {
 	return err
 }
 
+// alsoMatches has the text of err, and matches both err and also.
 type alsoMatches struct{ err, also error }
 
 func (e *alsoMatches) Error() string   { return e.err.Error() }
 func (e *alsoMatches) Unwrap() []error { return []error{e.err, e.also} }
 
-// ContextCause returns the cancellation cause of a caller's context, wrapped so that it also matches
-// ctx.Err(). It returns nil if ctx is not done.
+// ContextCause returns the cancellation cause of a caller's context, wrapped so that it also
+// matches ctx.Err(). It returns nil if ctx is not done.
 func ContextCause(ctx context.Context) error { return MatchContext(ctx, context.Cause(ctx)) }

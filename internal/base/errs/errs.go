@@ -2,7 +2,9 @@ package errs
 
 import "errors"
 
-// The four kinds of write errors. The error of a failed write matches exactly one of them.
+// The four kinds of write errors. The error of a failed write matches exactly one of them, except
+// for goleveldb's own errors, such as leveldb.ErrClosed, which match none. Package skiff documents
+// each kind.
 var (
 	ErrNotApplied     = errors.New("not applied")
 	ErrUnknownOutcome = errors.New("outcome unknown")
@@ -69,7 +71,7 @@ var (
 	ErrInUse      = errors.New("data directory in use")
 	ErrMismatch   = errors.New("data directory does not match")
 	ErrRecovering = errors.New("data directory is being recovered")
-	// ErrCorrupt is about this node's disk. Package storage has an error of its own, since it also
+	// ErrCorrupt is about this node's disk. Package storage has its own ErrCorrupt, because it also
 	// decodes snapshot transfers, which may have been damaged on the network.
 	ErrCorrupt = errors.New("data is damaged")
 )
@@ -77,6 +79,7 @@ var (
 // NewRejection returns an error that implies ErrRejected.
 func NewRejection(text string) error { return &rejection{text} }
 
+// rejection is the type of the errors from NewRejection.
 type rejection struct{ text string }
 
 func (r *rejection) Error() string { return r.text }
@@ -87,6 +90,7 @@ func (r *rejection) Unwrap() error { return ErrRejected }
 // matches such a sentinel.
 func NewControl(text string) error { return &control{text} }
 
+// control is the type of the errors from NewControl.
 type control struct{ text string }
 
 func (c *control) Error() string { return c.text }

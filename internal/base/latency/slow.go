@@ -10,11 +10,11 @@ import (
 // to use, and starts without a leader.
 type History struct {
 	mu        sync.Mutex
-	periods   [32]span // ring of periods with a leader; the newest, at last, may be open
-	last      int
+	periods   [32]span // ring of the periods in which the node had a leader
+	last      int      // index of the newest period, which is open while hasLeader is set
 	hasLeader bool
-	batches   [128]batch
-	next      int // next index to write in the ring batches
+	batches   [128]batch // ring of the most recently applied batches
+	next      int        // next index to write in batches
 }
 
 type span struct{ from, to time.Time }
@@ -62,9 +62,9 @@ type Times struct {
 }
 
 // Of breaks down the duration of a request that has just finished. index is the log index of the
-// request's entry, or 0 if there is no known entry. logged reports whether the request may have an
-// entry anyway. Time that the history cannot attribute counts as Commit if logged is true, and as
-// Queue otherwise.
+// request's entry, or 0 if there is no known entry. mayBeLogged says whether the request may have
+// reached the log. Time that the history cannot attribute counts as Commit if mayBeLogged is true,
+// and as Queue otherwise.
 func (h *History) Of(took time.Duration, index uint64, mayBeLogged bool) Times {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -19,8 +19,8 @@ type Limiter struct {
 	timeout time.Duration
 
 	mu      sync.Mutex
-	free    int
-	ended   uint64
+	free    int       // unused slots
+	ended   uint64    // number of finished operations
 	waiting list.List // of chan struct{}; each is closed when its waiter may start
 }
 
@@ -61,8 +61,8 @@ func (l *Limiter) Begin(ctx context.Context) error {
 	}
 }
 
-// abandonWait removes a waiter from the queue, and returns why. If the waiter has just been granted a
-// slot, leave returns nil instead.
+// abandonWait removes a waiter from the queue, and returns the error why. If the waiter has just
+// been granted a slot, leave returns nil instead.
 func (l *Limiter) abandonWait(waiter *list.Element, why error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

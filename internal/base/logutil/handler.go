@@ -19,8 +19,8 @@ import (
 // QueueSize is the maximum number of waiting records or lines.
 const QueueSize = 1024
 
-// AsyncHandler is an slog.Handler whose Handle does not block. Enabled, WithAttrs and WithGroup call the
-// underlying handler directly. The goroutine exists only while records are waiting.
+// AsyncHandler is an slog.Handler whose Handle does not block. Enabled, WithAttrs and WithGroup
+// call the underlying handler directly. The goroutine exists only while records are waiting.
 type AsyncHandler struct {
 	to slog.Handler
 	*queue
@@ -46,6 +46,7 @@ type entry interface {
 	reportDropped(entries uint64) // logs how many entries were dropped after this entry
 }
 
+// line is a queued slog record.
 type line struct {
 	to     slog.Handler
 	ctx    context.Context
@@ -90,6 +91,8 @@ func (h *AsyncHandler) Handle(ctx context.Context, r slog.Record) error {
 	return nil
 }
 
+// add queues an entry, or drops it if the queue is full. It starts the writing goroutine if none is
+// running.
 func (q *queue) add(e entry) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -145,7 +148,8 @@ func (q *queue) run() {
 	}
 }
 
-// take returns the waiting entries, and how many were dropped after them.
+// take returns the waiting entries, and how many were dropped after them. If there are none, it
+// marks the queue as idle.
 func (q *queue) take() (entries []entry, dropped uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

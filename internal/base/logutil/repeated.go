@@ -15,8 +15,8 @@ type RepeatFilter struct {
 	suppressedUntil map[string]time.Time // time until which each key is suppressed
 }
 
-// First reports whether the message with the key what should be logged. If so, it suppresses that
-// key for interval. While the filter is full, First returns false for all new keys.
+// First reports whether the message with this key should be logged. If so, it suppresses that key
+// for interval. While the filter is full, First returns false for all new keys.
 func (f *RepeatFilter) First(key string, interval time.Duration) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -16,8 +16,8 @@ type AsyncWriter struct {
 }
 
 // NewAsyncWriter returns a writer that passes each call of Write on, in order. If the underlying
-// writer is too slow, writes are dropped. gap is the printf format that reports the number of
-// dropped writes.
+// writer is too slow, writes are dropped. droppedFormat is the printf format that reports the
+// number of dropped writes.
 func NewAsyncWriter(to io.Writer, droppedFormat string) *AsyncWriter {
 	return &AsyncWriter{to, droppedFormat, &queue{idle: closedChan()}}
 }

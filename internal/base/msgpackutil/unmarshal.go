@@ -27,6 +27,8 @@ func Unmarshal(b []byte, v any) error {
 	return msgpack.Unmarshal(b, v)
 }
 
+// checkShape walks the first msgpack value in b without decoding it. It returns an error if the
+// value is truncated, or exceeds maxNesting or maxItems.
 func checkShape(b []byte) error {
 	src := bytes.NewReader(b) // the decoder does not read ahead in a bytes.Reader
 	d := msgpack.NewDecoder(src)
@@ -76,7 +78,8 @@ func nextItem(d *msgpack.Decoder, src *bytes.Reader) (int, error) {
 	return 0, d.Skip()
 }
 
-// skip skips n bytes. The decoder's own Skip would allocate memory for them.
+// skip skips n bytes, unless err, the error from reading n, is set. The decoder's own Skip would
+// allocate memory for them.
 func skip(src *bytes.Reader, n int, err error) error {
 	if err == nil && (n < 0 || n > src.Len()) {
 		err = io.ErrUnexpectedEOF

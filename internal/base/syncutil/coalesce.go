@@ -17,9 +17,10 @@ type Coalescer[T any] struct {
 
 	mu      sync.Mutex
 	next    *call[T] // the run that new callers join; it has not started
-	running bool
+	running bool     // work is running, or a caller holds a Claim
 }
 
+// call is one run of the function, and its result.
 type call[T any] struct {
 	done  chan struct{} // closed when value and err are set
 	value T
@@ -62,9 +63,9 @@ func (s *Coalescer[T]) DoWhile(ctx context.Context, beforeWait func()) (T, error
 	}
 }
 
-// Claim reports whether no run is in progress or pending. If so, the caller can do the work itself,
-// which saves two goroutine switches. It must then call Release soon, because calls of Do wait
-// until then.
+// Claim reserves the Coalescer if no run is in progress or pending, and reports whether it did. If
+// so, the caller can do the work itself, which saves two goroutine switches. It must then call
+// Release soon, because calls of Do wait until then.
 func (s *Coalescer[T]) Claim() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

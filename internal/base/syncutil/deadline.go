@@ -21,8 +21,8 @@ type sharedDeadline struct {
 	renewal time.Time
 }
 
-// shareFraction sets the granularity: one context is handed out for 1/64 of the timeout. A call may get
-// that much more than the timeout, but never less.
+// shareFraction sets the granularity: one context is handed out for 1/64 of the timeout. A call may
+// get that much more than the timeout, but never less.
 const shareFraction = 64
 
 // NewDeadlines returns a source of contexts with a timeout.

@@ -11,5 +11,7 @@ func GrowStack() {
 	keep(frame[:])
 }
 
+// keep prevents the compiler from optimizing GrowStack's frame away.
+//
 //go:noinline
 func keep([]byte) {}

@@ -14,7 +14,8 @@ const ByteOrderMark = "\ufeff"
 // ErrUTF16 means that a text is encoded in UTF-16 instead of UTF-8.
 var ErrUTF16 = errors.New(`encoded in UTF-16, as Windows PowerShell writes it for ">": save it as UTF-8`)
 
-// IsUTF16 reports whether a file with this first line is encoded in UTF-16, with or without a byte-order mark.
+// IsUTF16 reports whether a file with this first line is encoded in UTF-16, with or without a
+// byte-order mark.
 func IsUTF16(line []byte) bool {
 	if bytes.HasPrefix(line, []byte("\xff\xfe")) || bytes.HasPrefix(line, []byte("\xfe\xff")) {
 		return bytes.IndexByte(line, 0) >= 0 // otherwise a binary key
@@ -24,7 +25,8 @@ func IsUTF16(line []byte) bool {
 		line[0] == 0 && ascii(line[1]) && line[2] == 0 && ascii(line[3]))
 }
 
-// ErrBareCR means that a text has the line ends of classic Mac OS, as Excel's "CSV (Macintosh)" does.
+// ErrBareCR means that a text has the line ends of classic Mac OS, as Excel's "CSV (Macintosh)"
+// does.
 var ErrBareCR = errors.New(`a carriage return (CR) alone does not end a line: convert the line ends to LF, as with tr '\r' '\n'`)
 
 // HasBareCR reports whether a line contains a carriage return without a following line feed, other

@@ -15,8 +15,9 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// Admit commits the log entry that admits a process as a member's current incarnation. It runs on
-// the leader. It returns the position of the end of the Raft log after that entry.
+// Admit commits the log entry that admits a process as a member's current incarnation, which
+// identifies its data directory. A process takes no part in Raft before it is admitted. Admit runs
+// on the leader. It returns the position of the end of the Raft log after that entry.
 func (l *Leader) Admit(ctx context.Context, p membership.Process) (entry storage.Position, err error) {
 	if err := mayAdmit(p, l.config.ClusterID(), consensus.Addresses(l.Servers())); err != nil {
 		return entry, err
@@ -35,7 +36,7 @@ func (l *Leader) Admit(ctx context.Context, p membership.Process) (entry storage
 	if hello.Incarnation != p.Identity.Incarnation {
 		return entry, fmt.Errorf("%w: another process runs at %s", errs.ErrPeerRefused, p.Address)
 	}
-	// Holding the configuration ensures that another process at the same address can be admitted
+	// Blocking membership changes ensures that another process at the same address can be admitted
 	// only after the position that Admit returns, see wire.Identity.
 	done, err := l.HoldConfiguration(ctx)
 	if err != nil {
@@ -57,8 +58,8 @@ func (l *Leader) Admit(ctx context.Context, p membership.Process) (entry storage
 	return entry, nil
 }
 
-// mayAdmit returns an error unless the leader of the cluster own, with these members, may admit
-// process p. A new leader may briefly not know its cluster's ID; the process then retries.
+// mayAdmit returns an error unless the leader of the cluster with this ID and these members may
+// admit process p. A new leader may briefly not know its cluster's ID; the process then retries.
 func mayAdmit(p membership.Process, clusterID wire.ClusterID, members []string) error {
 	switch {
 	case !slices.Contains(members, p.Address):

@@ -36,10 +36,11 @@ func (l *Leader) Change(ctx context.Context, c membership.Change) error {
 }
 
 // add adds a node as a nonvoter, and promotes it when it has caught up. If a placement policy does
-// not need its vote, the node stays a standby. Without a policy, a node that joins on startup may
-// become a pending voter, see promoteOrDefer.
+// not need its vote, the node stays a standby: a nonvoter that the policy may promote later.
+// Without a policy, a node that joins on startup may become a pending voter, see promoteOrDefer.
 func (l *Leader) add(ctx context.Context, c membership.Change) error {
 	s, member := consensus.Find(l.Servers(), c.Address)
+	// A voter is never demoted here, and a read replica that asks to be one needs no change.
 	if member && (s.Suffrage == raft.Voter || c.Nonvoter && !l.config.State.Location(c.Address).Standby) {
 		if c.Nonvoter {
 			if err := l.clearPending(ctx, c.Address); err != nil {
@@ -126,7 +127,7 @@ func checkGroup(node string, members []raft.Server) error {
 	return fmt.Errorf("%w: %s belongs to another group than the members of this cluster; ask a member of that group to add it", errs.ErrPeerRefused, address.Short(node))
 }
 
-// addNonvoter adds the node that has sent h.
+// addNonvoter adds the node that has sent h as a nonvoter, unless it is already a member.
 func (l *Leader) addNonvoter(ctx context.Context, h membership.Hello) error {
 	return l.Reconfigure(ctx, func(servers []raft.Server) (consensus.Change, error) {
 		if _, member := consensus.Find(servers, h.Address); member {
@@ -139,6 +140,7 @@ func (l *Leader) addNonvoter(ctx context.Context, h membership.Hello) error {
 	})
 }
 
+// promote makes a member a voter, unless it already is one.
 func (l *Leader) promote(ctx context.Context, address string) error {
 	return l.Reconfigure(ctx, func(servers []raft.Server) (consensus.Change, error) { return promotion(servers, address) })
 }
@@ -204,7 +206,7 @@ func (l *Leader) awaitCanVote(ctx context.Context, address string) error {
 func (l *Leader) remove(ctx context.Context, c membership.Change) error {
 	_, member := consensus.Find(l.Servers(), c.Address)
 	switch {
-	case !member && c.Again:
+	case !member && c.Again: // an earlier attempt has removed it; wait until that is committed
 		return l.Barrier(ctx)
 	case !member:
 		return fmt.Errorf("%w: %s", errs.ErrNotMember, c.Address)
@@ -254,7 +256,7 @@ func (l *Leader) move(ctx context.Context, c membership.Change) error {
 	_, oldIsMember := consensus.Find(servers, c.From)
 	s, newIsMember := consensus.Find(servers, c.Address)
 	switch {
-	case newIsMember && !oldIsMember && (s.Suffrage == raft.Voter || c.Nonvoter):
+	case newIsMember && !oldIsMember && (s.Suffrage == raft.Voter || c.Nonvoter): // already done
 		return l.Barrier(ctx)
 	case !newIsMember && !oldIsMember, c.From == l.config.Address:
 		return fmt.Errorf("%w: %s", errs.ErrNotMember, c.From)

@@ -32,20 +32,21 @@ type cluster interface {
 	HoldConfiguration(ctx context.Context) (done func(), err error)
 	// Reconfigure makes the change that next chooses from the current configuration.
 	Reconfigure(ctx context.Context, next func([]raft.Server) (consensus.Change, error)) error
-	// Unresponsive probes servers, and returns the addresses of the servers that have not responded. It
-	// returns early once enough servers have responded.
+	// Unresponsive probes servers, and returns the addresses of the servers that have not
+	// responded. It returns early once enough servers have responded.
 	Unresponsive(ctx context.Context, servers []raft.Server, enough int) ([]string, error)
 	// HandOver transfers leadership to another voter, and waits until that voter is the leader. The
 	// error is errs.ErrQuorum if there is no other voter.
 	HandOver(ctx context.Context) error
 
-	// Hello sends a hello request to a node, even if recent connections to it have failed.
+	// Hello requests a node's identity and status, even if recent connections to it have failed.
 	Hello(ctx context.Context, peer string) (membership.Hello, error)
-	// HelloToJoiner is Hello for a node that is about to join. An error is errs.ErrUnreachable or
-	// errs.ErrPeerRefused, unless the node is still starting.
+	// HelloToJoiner is Hello for a node that is about to join. An error matches errs.ErrUnreachable
+	// or errs.ErrPeerRefused. If the node is still starting, it also matches errs.ErrNotRunning, so
+	// that the change is retried.
 	HelloToJoiner(ctx context.Context, peer string) (membership.Hello, error)
-	// Placed reports whether a placement policy chooses the voters (placed), and whether that
-	// policy now wants the member with this address and location to be a voter (votes).
+	// Placed reports whether a placement policy chooses the voters, and whether that policy now
+	// wants the member with this address and location to be a voter.
 	Placed(address string, at command.Location) (hasPolicy, wantsVoter bool)
 	// StoredPendingVoters returns the pending voters in the replicated state. It maps each address
 	// to the log index of that node's admission.
@@ -61,12 +62,13 @@ type cluster interface {
 	// NotifyRemoved is Notify for a node that was removed. It does not wait for the reply, because
 	// a node that misses the notification detects its removal by itself.
 	NotifyRemoved(peer string)
-	// AwaitReplicated blocks until a peer has applied everything that this node had applied before the
-	// call.
+	// AwaitReplicated blocks until a peer has applied everything that this node had applied before
+	// the call.
 	AwaitReplicated(ctx context.Context, peer string) error
 }
 
-// liveCluster implements cluster with the node's raft and connections.
+// liveCluster implements cluster with the node's raft and connections. The interface documents the
+// methods.
 type liveCluster struct {
 	*consensus.Raft
 	*Leader
@@ -108,6 +110,7 @@ func (l liveCluster) UpdatePendingVoters(ctx context.Context, change func(all ma
 	return l.config.UpdatePendingVoters(ctx, change)
 }
 
+// Placed asks the policy about the member as if it were a standby, and all members were healthy.
 func (l liveCluster) Placed(address string, at command.Location) (hasPolicy, wantsVoter bool) {
 	p, hasPolicy := l.config.Policy()
 	if !hasPolicy {

@@ -55,7 +55,8 @@ func (l *Leader) Connections(ctx context.Context, addresses, known []string) ([]
 	}), nil
 }
 
-// collectConcurrently calls fn concurrently for all addresses, and concatenates the results in any order.
+// collectConcurrently calls fn concurrently for all addresses, and concatenates the results in any
+// order.
 func collectConcurrently[T any](addresses []string, fn func(string) []T) (all []T) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
@@ -112,8 +113,8 @@ func blockedMajority(leader string, voters int, answers []connections) (by []str
 	return by
 }
 
-// successor returns the candidate in among that can connect to the most other voters, provided that
-// it forms a quorum with them. Otherwise it returns "".
+// successor returns the candidate that can connect to the most other voters, provided that it forms
+// a quorum with them. voters is the total number of voters. Otherwise it returns "".
 func successor(candidates []string, voters int, answers []connections) (best string) {
 	most := voters / 2
 	for _, c := range answers {
@@ -126,7 +127,7 @@ func successor(candidates []string, voters int, answers []connections) (best str
 
 // watchInbound makes the leader step down if a majority of the voters cannot connect to it.
 func (l *Leader) watchInbound(ctx context.Context) {
-	var since, lastStepDown time.Time // since: start of the problem, or zero
+	var since, lastStepDown time.Time // since is when the problem began; zero if there is none
 	for range syncutil.Every(ctx, inboundCheckInterval) {
 		blocked, next := l.checkInbound(ctx)
 		switch now := time.Now(); {
@@ -164,6 +165,7 @@ func (l *Leader) checkInbound(ctx context.Context) (blocked []string, next strin
 	}
 	self := []string{l.config.Address}
 	answers := l.askConnections(ctx, voters, self)
+	// With a voter count of 1, a single blocked voter counts as a majority.
 	if len(blockedMajority(l.config.Address, 1, answers)) == 0 {
 		return nil, "" // no problem reported, so skip the voters that may be down
 	}
@@ -185,7 +187,7 @@ func (l *Leader) checkInbound(ctx context.Context) (blocked []string, next strin
 // The voter must be admitted so that it can vote for the next leader.
 func (l *Leader) offerAdmission(ctx context.Context, voter string) error {
 	hello, err := l.Hello(ctx, voter)
-	if err != nil || hello.Start.Number > 0 {
+	if err != nil || hello.Start.Number > 0 { // only an admitted node has a Start
 		return err
 	}
 	p := membership.Process{Address: voter, Identity: wire.Identity{Incarnation: hello.Incarnation}, Cluster: l.config.ClusterID()}

@@ -34,8 +34,8 @@ type Config struct {
 
 	HeartbeatTimeout, ElectionTimeout, RPCTimeout time.Duration
 
-	// Pause backs off before retry number try, and returns early when early is closed. It returns
-	// an error when ctx is done.
+	// Pause backs off before retry number try. It returns sooner if the channel early is closed. It
+	// returns an error when ctx is done.
 	Pause func(ctx context.Context, try int, early <-chan struct{}) error
 
 	Life    *lifecycle.Life
@@ -45,11 +45,11 @@ type Config struct {
 	State   State
 	Logger  *slog.Logger
 
-	ClusterID func() wire.ClusterID              // zero while unknown
-	Progress  func(address string) wire.Progress // a member's recorded progress
-	Warn      func(err error, msg string, args ...any)
-	Placed    func(placement.Change)                // called after the placement policy has made a change
-	Policy    func() (p placement.Policy, set bool) // returns the placement policy, if one is set
+	ClusterID func() wire.ClusterID                    // zero while unknown
+	Progress  func(address string) wire.Progress       // a member's latest known incarnation, run and log position
+	Warn      func(err error, msg string, args ...any) // reports a problem to the operator
+	Placed    func(placement.Change)                   // called after the placement policy has made a change
+	Policy    func() (p placement.Policy, set bool)    // returns the placement policy, if one is set
 
 	// Hello requests a node's identity and status. It dials immediately, even if earlier
 	// connections to the node have failed.
@@ -57,8 +57,8 @@ type Config struct {
 	// CheckLevel returns an error if a node does not support the cluster's feature level.
 	CheckLevel func(membership.Hello) error
 
-	// PendingVoters returns the pending voters in the replicated state, and UpdatePendingVoters modifies
-	// them. See cluster.StoredPendingVoters and cluster.UpdatePendingVoters.
+	// PendingVoters returns the pending voters in the replicated state, and UpdatePendingVoters
+	// modifies them. See cluster.StoredPendingVoters and cluster.UpdatePendingVoters.
 	PendingVoters       func() map[string]uint64
 	UpdatePendingVoters func(ctx context.Context, change func(all map[string]uint64)) error
 }
@@ -128,7 +128,8 @@ type retryableError struct {
 
 func (e retryableError) Unwrap() error { return e.error }
 
-// tryChange makes one attempt.
+// tryChange makes one attempt at a change, on this node or by a request to the leader. It returns a
+// retryableError if another attempt may succeed.
 func (l *Leader) tryChange(ctx context.Context, c membership.Change) error {
 	if c.Op == membership.OpTransfer && c.Address == "" && c.From == "" {
 		return retryableError{error: errs.ErrNoLeader, untouched: true}
@@ -175,8 +176,8 @@ func markRetryable(err error) error {
 	return err
 }
 
-// RequestJoin asks a leader to add this node to its cluster, or to change this node's address if p.From
-// is set. The error is errs.ErrNoLeader if that node is unreachable or no longer the leader.
+// RequestJoin asks a leader to add this node to its cluster, or to change this node's address if
+// p.From is set. The error is errs.ErrNoLeader if that node is unreachable or no longer the leader.
 func (l *Leader) RequestJoin(ctx context.Context, leader string, p membership.JoinRequest) error {
 	c := membership.Change{Op: membership.OpJoin, Address: p.Address, Nonvoter: p.Nonvoter, Again: p.Again, OnStartup: true}
 	if p.From != "" {
@@ -189,7 +190,8 @@ func (l *Leader) RequestJoin(ctx context.Context, leader string, p membership.Jo
 	return err
 }
 
-// Apply makes a change on this node, the leader.
+// Apply validates a membership change or leadership transfer, and makes it on this node, which must
+// be the leader.
 func (l *Leader) Apply(ctx context.Context, c membership.Change) error {
 	if _, err := l.Term(); err != nil {
 		return err

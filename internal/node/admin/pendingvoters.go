@@ -21,7 +21,7 @@ import (
 // get a new address and an empty disk at each start. If every such node became a voter, the dead
 // voters would soon be a majority, and without a leader they could not be removed. So the node
 // stays a nonvoter for as long as the cluster could not tolerate losing it as a voter. Such a
-// member is a pending voter; Config calls it a newcomer.
+// member is a pending voter.
 
 // pendingVoterTimeout is how long a pending voter may be unresponsive before the leader removes it.
 const pendingVoterTimeout = 24 * time.Hour
@@ -58,6 +58,8 @@ func (l *Leader) promoteOrDefer(ctx context.Context, address string) error {
 	})
 }
 
+// recordPending stores a member as a pending voter, and warns about the unresponsive voters that
+// delay its promotion. It does nothing if the member is already pending.
 func (l *Leader) recordPending(ctx context.Context, address string, unresponsive []string) error {
 	if slices.Contains(l.Waiting(), address) {
 		return nil
@@ -112,8 +114,8 @@ func (l *Leader) clearPending(ctx context.Context, address string) error {
 }
 
 // promotePending promotes the responsive pending voters, if enough voters are responsive now. If a
-// placement policy has been set, the policy decides instead. It returns the unresponsive pending
-// voters.
+// placement policy has been set, the policy decides instead. promotePending returns the
+// unresponsive pending voters.
 func (l *Leader) promotePending(ctx context.Context) (unresponsive []string) {
 	pending := l.Waiting()
 	if len(pending) == 0 {
@@ -134,12 +136,13 @@ func (l *Leader) promotePending(ctx context.Context) (unresponsive []string) {
 			ready = append(ready, address)
 		}
 	}
-	l.retryAdd(ctx, ready, true)
+	const onStartup = true
+	l.retryAdd(ctx, ready, onStartup)
 	return unresponsive
 }
 
 // promoteToReplace promotes pending voters if the remaining voters would otherwise have no quorum
-// after the voter leaving is removed.
+// after the voter at the address leaving is removed.
 func (l *Leader) promoteToReplace(ctx context.Context, leaving string) {
 	pending, servers := l.Waiting(), l.Servers()
 	if s, _ := consensus.Find(servers, leaving); len(pending) == 0 || s.Suffrage != raft.Voter {
@@ -152,13 +155,15 @@ func (l *Leader) promoteToReplace(ctx context.Context, leaving string) {
 	pending = slices.DeleteFunc(pending, func(n string) bool { return slices.Contains(down, n) })
 	missing := votesMissing(len(votersWithout(servers, leaving)), len(votersWithout(servers, append(down, leaving)...)))
 	if missing <= len(pending) { // otherwise promoting them would not restore the quorum
-		l.retryAdd(ctx, pending[:missing], false)
+		const onStartup = false // promote them although voters are unresponsive
+		l.retryAdd(ctx, pending[:missing], onStartup)
 	}
 }
 
-// retryAdd repeats add for pending voters, in order to promote them. A pending voter can be
-// responsive and still fail to catch up, so the whole call has a timeout: the caller may be 'skiff
-// leave', whose member is already removed. The leader retries later.
+// retryAdd repeats add for pending voters, in order to promote them. With onStartup, add promotes a
+// member only if enough voters are responsive, see promoteOrDefer. A pending voter can be
+// responsive and still fail to catch up, so the whole call has a timeout. Otherwise it could block
+// 'skiff leave'. The leader retries later.
 func (l *Leader) retryAdd(ctx context.Context, pending []string, onStartup bool) {
 	ctx, cancel := context.WithTimeout(ctx, 2*l.config.RPCTimeout)
 	defer cancel()

@@ -15,7 +15,8 @@ import (
 	"github.com/skiffdb/skiff/internal/membership/placement"
 )
 
-// placer implements placement.Leader on a node.
+// placer implements placement.Leader: it shows the placement controller the members' state, and
+// carries out the controller's changes.
 type placer struct {
 	leader    *Leader
 	locations Locations
@@ -29,12 +30,13 @@ type commitAt struct {
 	index uint64
 }
 
-// Policy implements placement.Leader.
+// Policy returns the placement policy, and whether one is set.
 func (p *placer) Policy() (placement.Policy, bool) { return p.leader.config.Policy() }
 
-// Observe implements placement.Leader. A member counts as responsive if it has acknowledged a
-// heartbeat within two heartbeat timeouts, and its log is not far behind. The second check is
-// needed because a voter with a hung disk still acknowledges heartbeats.
+// Observe returns the state of all members, and refreshes their recorded locations. leads is false
+// if this node is not the leader. A member counts as responsive if it has acknowledged a heartbeat
+// within two heartbeat timeouts, and its log is not far behind. The second check is needed because
+// a voter with a hung disk still acknowledges heartbeats.
 func (p *placer) Observe(ctx context.Context) (seen []placement.Observation, leads bool) {
 	l := p.leader
 	term, err := l.Term()
@@ -67,8 +69,9 @@ func (p *placer) Observe(ctx context.Context) (seen []placement.Observation, lea
 }
 
 // committedEarlier records the current commit index, and returns the commit index of half the
-// policy's ReplaceAfter ago, or 0 if the samples do not go back that far. A member without that
-// entry counts as far behind. A member that is merely slow may lag by less.
+// policy's ReplaceAfter ago, or 0 if the samples do not go back that far. A member that lacks that
+// entry counts as far behind. The delay keeps a member that is merely slow from counting as
+// unresponsive.
 func (p *placer) committedEarlier(now time.Time) (index uint64) {
 	policy, _ := p.leader.config.Policy()
 	p.commits = append(p.commits, commitAt{now, p.leader.config.Raft.CommitIndex()})
@@ -81,7 +84,7 @@ func (p *placer) committedEarlier(now time.Time) (index uint64) {
 	return p.commits[0].index
 }
 
-// Apply implements placement.Leader.
+// Apply makes a change that the controller has chosen, with a timeout, and logs the result.
 func (p *placer) Apply(ctx context.Context, c placement.Change) error {
 	l := p.leader
 	ctx, cancel := context.WithTimeout(ctx, 2*l.config.RPCTimeout)
@@ -118,7 +121,7 @@ func (p *placer) place(ctx context.Context, c placement.Change) error {
 			}
 		}
 		return l.Demote(ctx, c.Address, p.servers)
-	default:
+	default: // remove the member
 		if _, err := l.Hello(ctx, c.Address); err == nil {
 			return fmt.Errorf("%s is reachable, so it is not removed", c.Address)
 		}
@@ -137,6 +140,7 @@ func (l *Leader) Run(ctx context.Context, c *placement.Controller) {
 	loops.Wait()
 }
 
+// watchPendingVoters periodically promotes or removes pending voters, until ctx is done.
 func (l *Leader) watchPendingVoters(ctx context.Context) {
 	var pending PendingVoters
 	for range syncutil.Every(ctx, 10*l.config.HeartbeatTimeout) {

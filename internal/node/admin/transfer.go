@@ -43,7 +43,7 @@ func (l *Leader) TransferTo(ctx context.Context, to, from string) error {
 	for {
 		changed := l.config.Replica.LeaderChanged()
 		switch leader := l.config.Raft.Leader(); {
-		case leader == "" || leader == l.config.Address && !l.config.Raft.IsLeader():
+		case leader == "" || leader == l.config.Address && !l.config.Raft.IsLeader(): // keep waiting
 		case leader == l.config.Address:
 			return fmt.Errorf("%w: %s was elected again", errs.ErrNoLeader, leader)
 		case to != "" && leader != to:

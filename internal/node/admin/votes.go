@@ -32,10 +32,10 @@ func (l *Leader) Promote(ctx context.Context, address string, seen []raft.Server
 	})
 }
 
-// Demote turns a voter into a standby. It fails if the configuration no longer equals seen. The
-// error is errs.ErrQuorum if the remaining responsive voters would not be a quorum. To demote
-// itself, the leader transfers leadership and returns consensus.ErrNotLeading; the new leader must
-// then make the change.
+// Demote turns a voter into a standby. It fails if the configuration no longer equals seen, on
+// which the decision was based. The error is errs.ErrQuorum if the remaining responsive voters
+// would not be a quorum. To demote itself, the leader transfers leadership and returns
+// consensus.ErrNotLeading; the new leader must then make the change.
 func (l *Leader) Demote(ctx context.Context, address string, seen []raft.Server) error {
 	if address == l.config.Address {
 		return l.handOver(ctx)
@@ -56,8 +56,8 @@ func (l *Leader) Demote(ctx context.Context, address string, seen []raft.Server)
 	})
 }
 
-// handOver transfers the leadership before this node is demoted or removed. The next leader makes the
-// change, because a leader that removes itself does not learn whether the change was committed.
+// handOver transfers the leadership before this node is demoted or removed. The next leader makes
+// the change, because a leader that removes itself does not learn whether the change was committed.
 func (l *Leader) handOver(ctx context.Context) error {
 	err := l.HandOver(ctx)
 	if errors.Is(err, errs.ErrQuorum) {
@@ -87,7 +87,7 @@ func (u *Locations) Update(ctx context.Context, l *Leader, addresses []string) (
 	u.recorded = make(map[string]wire.Progress, len(addresses))
 	for _, address := range addresses {
 		current := l.config.Progress(address)
-		current.Term, current.Index = 0, 0
+		current.Term, current.Index = 0, 0 // compare only the fields that change with a restart
 		if start, known := before[address]; known && start == current && address != l.config.Address {
 			u.recorded[address] = current
 			continue
@@ -101,6 +101,7 @@ func (u *Locations) Update(ctx context.Context, l *Leader, addresses []string) (
 	return err
 }
 
+// updateLocation asks a member for its region and zone, and records them.
 func (l *Leader) updateLocation(ctx context.Context, address string) error {
 	h, err := l.helloForLocation(ctx, address)
 	if err != nil {

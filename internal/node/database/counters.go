@@ -15,10 +15,11 @@ import (
 
 // Counters holds a node's request metrics. Each operation updates them without a lock.
 type Counters struct {
+	// Numbers of writes, by outcome.
 	Written, Conflicts, NotApplied, Unknown atomic.Uint64
-	Denied                                  atomic.Uint64
+	Denied                                  atomic.Uint64 // requests refused for lack of permission
 
-	Reads [protocol.MaxConsistency + 1]struct{ OK, Failed atomic.Uint64 }
+	Reads [protocol.MaxConsistency + 1]struct{ OK, Failed atomic.Uint64 } // by consistency level
 
 	WriteTimes, ReadTimes *latency.Window
 	created               time.Time
@@ -88,12 +89,16 @@ func (c *Counters) countOutcomes(begun time.Time, outcomes []command.Outcome) {
 	}
 }
 
+// writesApplied counts writes that the state machine has processed. rejected of them had a
+// conflict.
 func (c *Counters) writesApplied(begun time.Time, writes, rejected int) {
 	c.Written.Add(uint64(writes - rejected))
 	c.Conflicts.Add(uint64(rejected))
 	c.WriteTimes.Since(begun, uint32(writes))
 }
 
+// writesFailed counts writes as not applied if err says so, and otherwise as having an unknown
+// outcome.
 func (c *Counters) writesFailed(writes int, err error) {
 	count := &c.Unknown
 	if errors.Is(err, errs.ErrNotApplied) {
@@ -120,7 +125,8 @@ func (c *Counters) Read(begun time.Time, consistency byte, err error) {
 	}
 }
 
-// reportIfSlowWrite reports a write that took at least slowAfter, unless it is a background write.
+// reportIfSlowWrite reports a write that took at least slowAfter, unless it is exempt. Background
+// writes are exempt, because they are throttled on purpose.
 func (c *Counters) reportIfSlowWrite(begun time.Time, exempt bool, index uint64, err error) {
 	if took := time.Since(begun); took >= c.slowAfter && !exempt {
 		c.slow(SlowRequest{Write: true, Took: took, Index: index, Err: err})

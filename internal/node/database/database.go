@@ -43,8 +43,8 @@ type Config struct {
 	// MayServeStale returns an error while the node is waiting to join a cluster. Such a node may
 	// still have data from before it was removed.
 	MayServeStale func() error
-	// MayHaveRights returns an error unless all members can authenticate callers, which access
-	// control requires.
+	// MayHaveRights returns an error unless access control may be turned on: all members must
+	// require TLS.
 	MayHaveRights func(context.Context) error
 	Denied        func(access.Caller, error) // logs a denied request
 

@@ -20,8 +20,8 @@ import (
 )
 
 // Handle accesses a database with the permissions of one caller. A read is authorized against the
-// same state that it reads. A write is authorized by the state machine when it is applied. Keys are
-// names, which include the key space prefix (see package keyspace). It is safe for concurrent use.
+// same state that it reads. A write is authorized by the state machine when it is applied. Keys
+// include their key space prefix, see package keyspace. It is safe for concurrent use.
 type Handle struct {
 	*Database
 	views  *openviews.Set // tracks the views that this handle opens
@@ -44,7 +44,8 @@ func (h *Handle) read(ctx context.Context, consistency byte, need access.Need, f
 	return h.translateError(h.State.ReadAs(h.caller, need, fn))
 }
 
-// unrestricted returns a handle with all permissions, for operations that are authorized separately.
+// unrestricted returns a handle with all permissions, for operations that are authorized
+// separately.
 func (h *Handle) unrestricted() *Handle { return &Handle{Database: h.Database} }
 
 // translateError is like ReadError, but also counts and logs a permission error, and wraps it in
@@ -57,14 +58,15 @@ func (h *Handle) translateError(err error) error {
 	return ReadError(err)
 }
 
-// Deny counts and logs a denied request.
+// Deny counts and logs a request that has been denied. It does not reject anything itself.
 func (d *Database) Deny(c access.Caller, err error) {
 	d.Counters.Denied.Add(1)
 	d.config.Denied(c, err)
 }
 
-// May returns an error unless the caller has the permission need. Before it denies a request, it
-// catches up with the leader and checks again, because the permission may have just been granted.
+// May returns an error unless the caller has the permission need; access.Any stands for any
+// permission at all. Before it denies a request, it catches up with the leader and checks again,
+// because the permission may have just been granted.
 func (h *Handle) May(ctx context.Context, need access.Need) error {
 	if h.caller == "" {
 		return nil
@@ -121,8 +123,10 @@ func (h *Handle) Get(ctx context.Context, consistency byte, key []byte, ro *opt.
 // readWhenCurrent calls read, and may call it twice, see [replica.Replica.ReadSpeculatively]. If it
 // returns nil, the last call saw a state that is recent enough for the consistency level.
 func (h *Handle) readWhenCurrent(ctx context.Context, consistency byte, read func()) (err error) {
+	// A slot limits concurrent reads; most reads have none. It must be taken after the wait and
+	// before the read, which rules out a speculative read.
 	slot, done := budget.SlotOf(ctx), false
-	if consistency == protocol.LinearizableReads && slot == nil { // a read with a slot takes it only after the wait
+	if consistency == protocol.LinearizableReads && slot == nil {
 		if err := h.config.Life.Begin(); err != nil {
 			return err
 		}

@@ -29,7 +29,9 @@ type history struct{ *Database }
 func (h history) Applied() uint64                       { return h.State.Applied() }
 func (h history) Advanced(index uint64) <-chan struct{} { return h.State.Advanced(index) }
 
-// Read implements feed.Source.
+// Read returns the changes of the applied log entry at index, or nil if it has changed no key. It
+// returns a *feed.CompactedError if the log no longer has the entry, or if the state no longer
+// records which of its writes had an effect.
 func (h history) Read(index uint64) (*feed.Commit, error) {
 	if err := h.config.Life.Begin(); err != nil {
 		return nil, err
@@ -81,8 +83,10 @@ func (h history) Read(index uint64) (*feed.Commit, error) {
 	return commit, nil
 }
 
-// Fetch implements feed.Source. It requests entries that this node's log no longer has from the
-// other members.
+// Fetch asks the other members for the commits from index on, which this node's log no longer has.
+// It returns the commits that affect ranges, and the index at which to continue. The error is a
+// *feed.CompactedError if the members that answered have compacted the entry too, and
+// errs.ErrUnreachable if a later attempt may succeed.
 func (h history) Fetch(ctx context.Context, index uint64, ranges []util.Range) ([]feed.Commit, uint64, error) {
 	var mu sync.Mutex
 	var found protocol.HistoryReply
@@ -122,11 +126,12 @@ func (h history) Fetch(ctx context.Context, index uint64, ranges []util.Range) (
 	return nil, 0, errs.WithCause(errs.ErrUnreachable, lastErr)
 }
 
-// others returns the other members.
+// others returns the addresses of the other members.
 func (h history) others() []string {
 	return slices.DeleteFunc(h.config.Members(), func(member string) bool { return member == h.config.Address })
 }
 
+// fetchFrom sends a history request to one member, see Database.History.
 func (h history) fetchFrom(ctx context.Context, member string, request protocol.HistoryRequest) (r protocol.HistoryReply, err error) {
 	ctx, cancel := context.WithTimeout(ctx, h.config.RPCTimeout)
 	defer cancel()
@@ -167,8 +172,8 @@ func (h history) positionAt(index uint64) (feed.Position, error) {
 	return feed.Position{Index: index, Hash: hash}, err
 }
 
-// hashAt returns the hash of the last write at or before the applied entry at index. It returns 0
-// if the log no longer has that write.
+// hashAt returns the hash of the last write at or before the applied entry at index. Here, a write
+// is any entry that has a hash, see hashOf. It returns 0 if the log no longer has that write.
 func (h history) hashAt(index uint64) (uint64, error) {
 	if err := h.config.Life.Begin(); err != nil {
 		return 0, err
@@ -202,7 +207,7 @@ func (h history) verify(ctx context.Context, at feed.Position) error {
 	if err != nil {
 		return err
 	}
-	if here == 0 {
+	if here == 0 { // this node's log no longer has that write, so ask the other members
 		ctx, cancel := context.WithTimeout(ctx, h.config.RPCTimeout/4) // an unresponsive member must not delay every watch
 		defer cancel()
 		var remoteHash atomic.Uint64

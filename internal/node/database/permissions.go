@@ -41,8 +41,8 @@ func (h *Handle) ChangeRights(ctx context.Context, changes []access.Change) erro
 	return h.rightsError(status, changes)
 }
 
-// sendIdempotent applies an idempotent command. It retries without a session, so the command may be applied
-// more than once.
+// sendIdempotent applies an idempotent command. It retries without a session, so the command may be
+// applied more than once.
 func (h *Handle) sendIdempotent(ctx context.Context, cmd []byte) (command.Status, error) {
 	for try := 0; ; try++ {
 		changed := h.Replica.LeaderChanged()
@@ -56,6 +56,8 @@ func (h *Handle) sendIdempotent(ctx context.Context, cmd []byte) (command.Status
 	}
 }
 
+// rightsError converts the state machine's status for a change of permissions into an error, or
+// nil.
 func (h *Handle) rightsError(s command.Status, changes []access.Change) error {
 	switch s {
 	case command.StatusOK:

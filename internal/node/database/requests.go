@@ -16,6 +16,8 @@ func (h *Handle) Answer(ctx context.Context, method byte, payload []byte) ([]byt
 	return h.config.Answer(ctx, h, method, payload)
 }
 
+// requests holds the handlers for the client requests about the data. Config.Answer serves the
+// rest.
 var requests = protocol.Table[*Handle]{
 	protocol.MethodHas:          (*Handle).serveHas,
 	protocol.MethodTimeOf:       (*Handle).serveTimeOf,

@@ -107,7 +107,8 @@ func (v *view) Iterator(_ func() context.Context, slice *util.Range, ro *opt.Rea
 	return &viewIterator{Iterator: v.snap.NewIterator(slice, ro), view: v}
 }
 
-// Keys implements View. goleveldb reads keys together with their values.
+// Keys returns an ordinary iterator, because goleveldb reads keys together with their values
+// anyway.
 func (v *view) Keys(ctx func() context.Context, slice *util.Range, ro *opt.ReadOptions) txn.VersionedIterator {
 	return v.Iterator(ctx, slice, ro)
 }

@@ -30,8 +30,8 @@ type Watch interface {
 	// changes.
 	Next(ctx context.Context) (c feed.Commit, stale bool, err error)
 	// Gather returns first, which Next has just returned, and the commits that are immediately
-	// available after it, up to a size limit. Afterwards the watch buffers no changes until the
-	// next call of Next.
+	// available after it, up to a size limit. If first is a progress notification, Gather returns
+	// only first. Afterwards the watch buffers no changes until the next call of Next.
 	Gather(ctx context.Context, first feed.Commit) ([]feed.Commit, error)
 	// Current reports whether a call of Next is blocked, and the watch has no changes up to the
 	// applied entry at index. If so, the caller can send a progress notification. After an error,
@@ -51,12 +51,12 @@ type Watch interface {
 type watch struct {
 	*Handle
 	ranges   []util.Range
-	progress time.Duration
+	progress time.Duration // requested interval between progress notifications
 	previous bool          // the caller wants previous values
 	polled   bool          // the caller polls Current for notifications while Next blocks
 	changes  *feed.Watcher // nil before Begin
 
-	lastNotified  atomic.Int64  // time of the last notification, since Database.created
+	lastNotified  atomic.Int64  // time of the last notification, from Next or Current, since Database.created
 	lastDelivered time.Duration // time of the last notification that was certainly delivered
 	notifyAt      uint64        // if not 0, notify once all changes up to this index are returned
 	deferred      *feed.Commit  // commit to return after the notification
@@ -144,7 +144,8 @@ func (w *watch) checkApplied(index uint64) error {
 	return nil
 }
 
-// Next implements Watch.
+// Next returns the next commit with changes, or a progress notification. The comment on type watch
+// has an example.
 func (w *watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error) {
 	if w.deferred != nil {
 		c, w.deferred = *w.deferred, nil
@@ -157,9 +158,9 @@ func (w *watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error)
 			return c, true, err
 		}
 		switch {
-		case w.notifyAt > 0:
+		case w.notifyAt > 0: // a notification is pending, so do not wait for new changes
 			due = 0
-		case w.polled:
+		case w.polled: // Current provides the notifications while Next blocks
 			due = feed.Never
 		}
 		c, err = w.changes.Next(ctx, due, w.notifyAt)
@@ -206,12 +207,16 @@ func (w *watch) untilNotification() time.Duration {
 	now, every := time.Since(w.created), w.interval()
 	if notified := w.lastNotified.Load(); now-time.Duration(notified) > every/10 {
 		w.lastDelivered = time.Duration(notified)
-	} else { // a recent notification from Current is lost if a change overtakes it
+	} else {
+		// The client discards a notification from Current if a change arrives first. A very recent
+		// notification therefore does not count as delivered.
 		w.lastNotified.CompareAndSwap(notified, int64(w.lastDelivered))
 	}
 	at := w.lastDelivered + every
 	switch {
-	case w.polled: // polling yields no notifications while changes keep arriving
+	case w.polled:
+		// Current yields no notification while changes keep arriving. Next then sends one itself, a
+		// quarter of an interval late.
 		return at + every/4 - now
 	case w.progress < DefaultProgress:
 		return at - now
@@ -258,6 +263,8 @@ func (w *watch) notification(index uint64, err error) (feed.Commit, error) {
 	return feed.Commit{Index: index, Hash: position.Hash}, cmp.Or(err, hashErr)
 }
 
+// Current reports whether the caller may send a progress notification for index, see [Watch]. It
+// returns false if the node throttles notifications and the next one is not due yet.
 func (w *watch) Current(ctx context.Context, index uint64) (bool, error) {
 	if err := cmp.Or(w.mayRead(ctx), w.checkPrevious(feed.Commit{})); err != nil {
 		return false, err
@@ -282,6 +289,7 @@ func (w *watch) contextError(ctx context.Context) error {
 	return nil
 }
 
+// sleepOneInterval waits for the progress interval, or until ctx is done or the node stops.
 func (w *watch) sleepOneInterval(ctx context.Context) {
 	timer := time.NewTimer(w.progress)
 	defer timer.Stop()
@@ -292,6 +300,7 @@ func (w *watch) sleepOneInterval(ctx context.Context) {
 	}
 }
 
+// Gather returns c and the commits that are available without waiting, see [Watch].
 func (w *watch) Gather(ctx context.Context, c feed.Commit) (commits []feed.Commit, err error) {
 	if len(c.Changes) == 0 {
 		commits = []feed.Commit{c}
@@ -318,7 +327,7 @@ func (w *watch) Gather(ctx context.Context, c feed.Commit) (commits []feed.Commi
 			return nil, err
 		}
 	}
-	if w.deferred != nil || w.changes.Holds() {
+	if w.deferred != nil || w.changes.Holds() { // drop buffered commits; Next reads them again
 		w.rewind(commits[len(commits)-1].Index)
 	}
 	return commits, nil

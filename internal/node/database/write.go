@@ -26,13 +26,16 @@ func (h *Handle) Write(ctx context.Context, w *session.Write) (r session.Receipt
 	}()
 	if err := h.config.Life.Begin(); err != nil {
 		if w.Token != nil {
-			return r, session.UnknownOutcome(*w.Token, err)
+			return r, session.UnknownOutcome(*w.Token, err) // an earlier attempt may have been applied
 		}
 		return r, errs.WithCause(errs.ErrNotApplied, err)
 	}
 	defer h.config.Life.Done()
-	if w.Token == nil { // with a token, the result may be known even if the role was deleted
-		err := h.May(ctx, access.Any) // bounds the writers by the existing roles and their combinations
+	// Reject unknown roles here: the replica keeps one session writer per set of roles, so this
+	// limits their number. Skip the check for a write with a retry token: it may already have been
+	// applied, and its result must be returned even if the role has since been deleted.
+	if w.Token == nil {
+		err := h.May(ctx, access.Any)
 		if err != nil && !errors.Is(err, errs.ErrDenied) {
 			err = errs.WithCause(errs.ErrNotApplied, err)
 		}
@@ -42,7 +45,7 @@ func (h *Handle) Write(ctx context.Context, w *session.Write) (r session.Receipt
 	}
 	r, err = h.Replica.Write(ctx, h.caller, w)
 	if errors.Is(err, errs.ErrDenied) {
-		h.Deny(h.caller, err)
+		h.Deny(h.caller, err) // only counts and logs
 	}
 	return r, err
 }
@@ -57,7 +60,8 @@ func (h *Handle) Submit(ctx context.Context, cmd []byte, writes int) (command.Re
 	return res, err
 }
 
-// Resolve returns the result of an earlier write. Knowing the token is sufficient authorization.
+// Resolve returns the result of an earlier write. Knowing the write's retry token is sufficient
+// authorization.
 func (h *Handle) Resolve(ctx context.Context, token session.Token) (session.Receipt, error) {
 	if err := h.config.Life.Begin(); err != nil {
 		return session.Receipt{}, session.UnknownOutcome(token, err)
@@ -81,7 +85,8 @@ func (h *Handle) Reached(ctx context.Context, r commitlevel.Request) (commitleve
 
 // LockKey blocks until the caller holds the advisory retry lock for a key, see package keyqueue.
 func (h *Handle) LockKey(ctx context.Context, key []byte) (id uint64, err error) {
-	if err := h.May(ctx, access.Key(access.Read, key)); err != nil { // the lock delays other callers
+	// The lock delays other callers, so it requires the permission to read the key.
+	if err := h.May(ctx, access.Key(access.Read, key)); err != nil {
 		return 0, err
 	}
 	ctx, done, err := h.config.Life.Enter(ctx)
@@ -115,9 +120,9 @@ func (h *Handle) Lease(ctx context.Context, q lease.Request) (lease.Reply, error
 		return lease.Reply{}, err
 	}
 	defer done()
-	// A grant with a key is one write, which the state machine authorizes for the caller. Only
-	// admins may write lease records. Other callers get the lease without the key, and append the
-	// key themselves.
+	// If q.Name is set, a grant also appends a key, in the same write as the lease record. The
+	// state machine authorizes that write for the caller, and only admins may write lease records.
+	// So other callers get the lease without the key, and append the key themselves.
 	q.Caller = h.caller
 	if len(q.Name) > 0 && h.State.Rights().Check(h.caller, access.Administration) == nil {
 		reply, err := h.Replica.Lease(ctx, q)
@@ -129,8 +134,8 @@ func (h *Handle) Lease(ctx context.Context, q lease.Request) (lease.Reply, error
 	return h.Replica.Lease(ctx, q)
 }
 
-// checkGrantKey validates a grant with a key. It returns an error if the lease ID is out of range, or
-// if the key is reserved or exceeds the limits.
+// checkGrantKey validates a lease grant that also appends a key (q.Name is set). It returns an
+// error if the lease ID is out of range, or if the key is reserved or exceeds the limits.
 func (h *Handle) checkGrantKey(q lease.Request) error {
 	if len(q.Name) == 0 {
 		return nil
@@ -145,7 +150,7 @@ func (h *Handle) checkGrantKey(q lease.Request) error {
 	return nil
 }
 
-// KeepPrevious sets the key name prefixes for which the state keeps previous values.
+// KeepPrevious sets the key prefixes for which the state keeps previous values.
 func (h *Handle) KeepPrevious(ctx context.Context, prefixes [][]byte) error {
 	if len(prefixes) > command.MaxPrefixes {
 		return errs.WithCause(errs.ErrRejected, fmt.Errorf("%d prefixes, the limit is %d", len(prefixes), command.MaxPrefixes))

@@ -15,7 +15,9 @@ const (
 	controlBudget = 256 << 10
 )
 
-// Cost describes how much data a command adds to the state store.
+// Cost describes how much data a command adds to the state store. It distinguishes user data from
+// control records: small internal keys, such as leases and locks, that may still be written when
+// the disks are full.
 type Cost struct {
 	writes bool // the command puts or deletes keys; other commands are tiny, and always admitted
 	data   bool // the command puts keys other than control records (keyspace.ControlRecords)
@@ -27,7 +29,8 @@ type Cost struct {
 // DataCost is the cost of a command that adds data.
 var DataCost = Cost{writes: true, data: true}
 
-// CostOf returns the cost of a command. stored returns the size of a key's value, if the key exists.
+// CostOf returns the cost of a command. storedSize returns the size of a key's value, if the key
+// exists.
 func CostOf(c *command.Command, storedSize func(key []byte) (size int, exists bool)) Cost {
 	cost := Cost{growth: map[keyspace.Space]int64{}}
 	for _, w := range c.Writes {
@@ -38,10 +41,10 @@ func CostOf(c *command.Command, storedSize func(key []byte) (size int, exists bo
 			}
 			size := len(op.Key) + len(op.Value)
 			i := slices.IndexFunc(keyspace.ControlRecords, func(s keyspace.Space) bool { return s.Has(op.Key) })
-			if i < 0 || size > maxControlRecord {
+			if i < 0 || size > maxControlRecord { // not a control record, or too large for one
 				return DataCost
 			}
-			if op.Kind == command.OpAppend {
+			if op.Kind == command.OpAppend { // creates a new key, with a generated suffix
 				size += command.SuffixLen
 			} else if before, exists := storedSize(op.Key); exists {
 				size = max(len(op.Value)-before, 0)

@@ -50,12 +50,12 @@ type Guard struct {
 	logged  int64 // total bytes of all admitted commands
 	voters  map[string]*voter
 	changed chan struct{} // closed when a poll finishes
-	// Fast path: commands are admitted without checking the voters until logged reaches limit, or
-	// until the time due.
+	// Fast path: commands are admitted without checking the voters until logged reaches
+	// fastPathLimit, or until the time fastPathUntil. A limit of 0 disables the fast path.
 	fastPathLimit int64
 	fastPathUntil time.Time
 
-	spent   budget
+	spent   budget    // growth of control records while the disks are full
 	renewed time.Time // when spent was cleared
 }
 
@@ -233,14 +233,16 @@ func (v *voter) belowThreshold(logged int64, minFree threshold) bool {
 }
 
 // pollIfDue polls a voter in the background if its report is old, or too many bytes were logged
-// since the last poll. It lowers g.limit and g.due to the point at which the next poll is due. The
-// caller holds mu.
+// since the last poll. It lowers g.fastPathLimit and g.fastPathUntil to the point at which the next
+// poll is due. The caller holds mu.
 func (g *Guard) pollIfDue(address string, v *voter, now time.Time, size int64, minFree threshold) {
+	// step is the number of logged bytes after which the voter is polled early.
 	step := int64(math.MaxInt64 / 2)
 	if spare := v.report.Free - minFree(v.report); minFree(v.report) > 0 && spare > 0 && !v.unreachable {
 		step = spare/pollFraction/int64(max(v.report.Others, 0)+1) + 1 // other nodes share the disk
 	}
 	unreported := g.logged - v.loggedAtPoll
+	// Also poll if the report showed enough space, and only the estimate since then says otherwise.
 	due := now.Sub(v.polledAt) >= pollInterval || unreported >= step ||
 		unreported > 0 && !v.unreachable && v.report.Free > minFree(v.report) && v.belowThreshold(g.logged+size, minFree)
 	if due && !v.polling {
@@ -253,6 +255,7 @@ func (g *Guard) pollIfDue(address string, v *voter, now time.Time, size int64, m
 	}
 }
 
+// poll fetches a voter's report, and wakes the commands that wait for it.
 func (g *Guard) poll(address string, v *voter) {
 	report, err := g.config.Ask(address)
 	g.mu.Lock()

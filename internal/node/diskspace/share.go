@@ -16,8 +16,8 @@ var shares = struct {
 // add up their reserves; otherwise each would count the same free bytes as its own. It is safe for
 // concurrent use.
 type Share struct {
-	device uint64
-	known  bool
+	device uint64 // identifies the file system
+	known  bool   // whether device could be determined
 }
 
 // NewShare returns the share of a node whose data is in dir. The caller must close it.

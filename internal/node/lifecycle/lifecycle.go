@@ -14,9 +14,9 @@ import (
 // Life tracks a node's lifecycle: its phase, its fatal error if there is one, and the operations
 // and goroutines that Stop must wait for. It is safe for concurrent use.
 type Life struct {
-	Context context.Context // canceled when the node stops or fails, with the reason as its cause
-	End     context.CancelCauseFunc
-	Tasks   syncutil.Group // the node's goroutines, which exit when Context is done
+	Context context.Context         // canceled when the node stops or fails, with the reason as its cause
+	End     context.CancelCauseFunc // cancels Context
+	Tasks   syncutil.Group          // the node's goroutines, which exit when Context is done
 
 	operations sync.WaitGroup // see Begin
 
@@ -48,8 +48,8 @@ const (
 	Stopped
 )
 
-// New returns a lifecycle in the phase Created. If the node fails, report is called once, and kind
-// converts the failure into the error that operations return.
+// New returns a lifecycle in the phase Created. If the node fails, report is called once, and
+// classify converts the failure into the error that operations return.
 func New(report func(failure error), classify func(failure error) error) *Life {
 	l := &Life{closed: make(chan struct{}), failed: make(chan struct{}), report: report, classify: classify}
 	l.Context, l.End = context.WithCancelCause(context.Background())
@@ -69,8 +69,8 @@ func (l *Life) Change(from, to Phase) bool {
 	return true
 }
 
-// Run enters the phase Running, in which the node accepts operations. It calls announce before the
-// first operation can start.
+// Run moves the node to the phase Running, in which it accepts operations, and returns. It calls
+// announce before the first operation can start.
 func (l *Life) Run(announce func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -125,7 +125,7 @@ func (l *Life) Close(result error) {
 }
 
 // AwaitClose waits until the node has stopped, and returns the result of Stop. It gives up, with
-// closed false, once ctx is done and the time least has passed.
+// closed false, once ctx is done and the time notBefore has passed.
 func (l *Life) AwaitClose(ctx context.Context, notBefore time.Time) (result error, closed bool) { //nolint:staticcheck // the error is no failure of AwaitClose
 	select {
 	case <-l.closed:

@@ -39,7 +39,7 @@ type Report struct {
 	LogFirst, LogLast uint64 // 0 if the log is empty
 	LogLastTerm       uint64 // of the entry at LogLast
 
-	Keys uint64
+	Keys uint64 // number of user keys
 	Sum  string // the checksum of the state, hexadecimal
 
 	Problems []Problem // empty if the directory is intact
@@ -81,10 +81,12 @@ type checker struct {
 	outdated error // set if the store's feature level is too new for this version to check
 
 	recovery   *datadir.Recovery // the interrupted recovery, or nil
-	relocating bool
-	oldFormat  bool // the directory needs an [Upgrade]
+	relocating bool              // a relocation was interrupted
+	oldFormat  bool              // the directory needs an [Upgrade]
 }
 
+// run locks the directory and checks it. It first drops the files from the page cache, so that the
+// check reads what is on the disk.
 func (c *checker) run() error {
 	release, err := datadir.Hold(c.dir)
 	if err != nil {
@@ -145,6 +147,8 @@ func (c *checker) runCheck(file string, check func() error) {
 // addProblem records a problem. It is attributed to the file that err names, or else to file.
 func (c *checker) addProblem(file string, err error) { c.record(file, err, false) }
 
+// record adds a problem to the report, unless it is a duplicate or the file already has
+// maxProblems. It strips the file name and the repair advice from the error's text.
 func (c *checker) record(file string, err error, repairable bool) {
 	if c.ctx.Err() != nil {
 		return // the error may be caused by the cancellation
@@ -178,6 +182,8 @@ func (c *checker) record(file string, err error, repairable bool) {
 	c.report.Problems = append(c.report.Problems, p)
 }
 
+// checkIdentity reads skiff.json into the report, and records an interrupted recovery or relocation
+// as a problem. If the file does not name the kind of log store, the files on disk decide.
 func (c *checker) checkIdentity() error {
 	id, err := datadir.ReadIdentity(c.dir)
 	var damage *datadir.CorruptError
@@ -265,6 +271,8 @@ func (c *checker) currentState() (string, error) {
 	return root.Path(name), nil
 }
 
+// checkPositions reads the store's applied position and snapshot marker into the report. It checks
+// the marker's configuration, and that the store belongs to the directory's cluster.
 func (c *checker) checkPositions() error {
 	applied, err := c.store.Applied()
 	if err != nil {
@@ -297,6 +305,8 @@ func (c *checker) isRecoveryID(id []byte) bool {
 	return c.recovery != nil && c.recovery.ClusterID == hex.EncodeToString(id)
 }
 
+// checkContent validates every key-value pair, counts the user keys, and computes the state's
+// checksum.
 func (c *checker) checkContent() error {
 	view, err := c.store.Snapshot()
 	if err != nil {

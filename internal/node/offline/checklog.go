@@ -36,7 +36,8 @@ func (c *checker) checkEntries(path string) error {
 	return nil
 }
 
-// checkTerm reads the stored term, and checks that it is not below the term of the log's last entry.
+// checkTerm reads the stored term, and checks that it is not below the term of the log's last
+// entry.
 func (c *checker) checkTerm(dir string) error {
 	inLog := c.report.Term
 	term, err := raftlog.ReadTerm(c.ctx, dir, c.addProblem)

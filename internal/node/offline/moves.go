@@ -83,6 +83,7 @@ func (m Moves) newClusterID(id wire.ClusterID) wire.ClusterID {
 	return id
 }
 
+// rewriteConfiguration returns an encoded Raft configuration with the new addresses.
 func (m Moves) rewriteConfiguration(data []byte) ([]byte, error) {
 	if len(data) == 0 {
 		return nil, nil // no configuration yet
@@ -122,9 +123,9 @@ func (m Moves) rewriteEntry(l raft.Log) (*raft.Log, error) {
 	return &l, err
 }
 
-// plan returns the relocation of a node's directory.
+// plan validates the moves against a node's directory, and returns the plan for its relocation.
 func (m Moves) plan(s *survey) (plan datadir.Relocation, err error) {
-	listed := s.address
+	listed := s.address // the address under which the cluster lists this node
 	if s.movedFrom != "" && slices.Contains(s.members, s.movedFrom) {
 		listed = s.movedFrom
 	}

@@ -1,7 +1,8 @@
-// Package offline checks, recovers, relocates and upgrades the data directories of stopped nodes.
+// Package offline checks, recovers, relocates and upgrades the data directories of stopped nodes,
+// and restores them from backups.
 //
 // Invariants:
-//   - Nothing is changed before the whole directory has been read and verified.
+//   - Recover and Relocate change nothing before the whole directory has been read and verified.
 //   - The first change records the plan in skiff.json, which keeps nodes from starting there until
 //     everything is done and durable. Each step is idempotent, so an interrupted operation is
 //     completed by running it again.
@@ -26,8 +27,8 @@ func notMember(format string, args ...any) error {
 	return &NotMemberError{fmt.Sprintf(format, args...)}
 }
 
-// refuseDamaged returns an error if a locked directory is corrupt. The error does not give the
-// usual advice to delete the directory, because here that would lose the data.
+// refuseDamaged returns an error if a locked directory is corrupt. The error omits
+// errs.RepairAdvice, because this directory may be the last copy of the data.
 func refuseDamaged(ctx context.Context, dir string) error {
 	c := &checker{ctx: ctx, dir: dir}
 	if err := c.examine(); err != nil {

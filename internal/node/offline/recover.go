@@ -35,6 +35,7 @@ func Recover(ctx context.Context, dir string, newFSM NewFSM) (address string, do
 	if err := refuseDamaged(ctx, dir); err != nil {
 		return "", done, err
 	}
+	// Upgrade an old format only if the recovery is possible. The trial plan is discarded.
 	refuse := func(s *survey) error { _, err := planRecovery(s, wire.ClusterID{}, 0); return err }
 	if err := upgradeFor(ctx, d, slog.New(slog.DiscardHandler), refuse); err != nil {
 		return "", done, err
@@ -103,6 +104,7 @@ func OpenRecovery(v disk.Volume, o *opt.Options, newFSM NewFSM) (*Recovery, erro
 // Close closes the state store and the log.
 func (r *Recovery) Close() error { return errors.Join(r.store.Close(), r.log.Close()) }
 
+// prepare computes the plan, or reuses the plan of an interrupted recovery.
 func (r *Recovery) prepare() error {
 	if r.self.Recovery != nil {
 		r.Plan = *r.self.Recovery
@@ -159,16 +161,18 @@ func (r *Recovery) Steps() []func(context.Context) error {
 	}
 }
 
+// savePlan records the plan in skiff.json, which keeps nodes from starting.
 func (r *Recovery) savePlan(context.Context) error {
 	return r.volume.Update(func(id *datadir.Identity) { id.BeginRecovery(r.Plan) })
 }
 
+// clearPlan completes the recovery in skiff.json, so that the node can start.
 func (r *Recovery) clearPlan(context.Context) error {
 	return r.volume.Update((*datadir.Identity).EndRecovery)
 }
 
-// raiseTerm must run before bootstrap: a node does not start if its state is ahead of the stored
-// term.
+// raiseTerm stores the new cluster's term. It must run before bootstrap: a node does not start if
+// its state is ahead of the stored term.
 func (r *Recovery) raiseTerm(context.Context) error { return r.log.SetTerm(r.Plan.Term) }
 
 // applyLog applies the rest of the log to the state, as raft does with committed entries.
@@ -227,7 +231,8 @@ func (r *Recovery) bootstrap(context.Context) error {
 	var b storage.Batch
 	b.SetClusterID(id)
 	b.SetAdmitted(self, admission.Encode())
-	if err := errors.Join(b.SetHistory(history, true), b.SetConfiguration(c)); err != nil {
+	const termEndsChanged = true
+	if err := errors.Join(b.SetHistory(history, termEndsChanged), b.SetConfiguration(c)); err != nil {
 		return err
 	}
 	return r.store.WriteMarked(&b, storage.Marker{Position: at, Applied: at.Index, Configuration: c})
@@ -238,6 +243,8 @@ func (r *Recovery) startPosition() storage.Position {
 	return storage.Position{Index: r.Plan.Index, Term: r.Plan.Term}
 }
 
+// emptyLog removes all log entries, which the store now covers.
 func (r *Recovery) emptyLog(context.Context) error {
-	return r.log.ReconcileSnapshot(raftlog.Position(r.startPosition()), false)
+	const raftRunning = false
+	return r.log.ReconcileSnapshot(raftlog.Position(r.startPosition()), raftRunning)
 }

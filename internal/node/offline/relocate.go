@@ -44,6 +44,7 @@ type relocation struct {
 	interrupt func() error // nil except in tests
 }
 
+// run carries out a new relocation, or continues an interrupted relocation from where it stopped.
 func (r *relocation) run(ctx context.Context) (done datadir.Relocation, err error) {
 	id := r.dir.Identity()
 	interrupted := id.Relocation
@@ -73,6 +74,8 @@ func (r *relocation) run(ctx context.Context) (done datadir.Relocation, err erro
 // movedRaft is the temporary name of the new raft directory.
 const movedRaft = "raft.moved"
 
+// write saves the plan, writes the new raft directory, updates the state store, and then marks the
+// plan as written.
 func (r *relocation) write(ctx context.Context) (err error) {
 	root, err := r.dir.State()
 	if err != nil {
@@ -155,8 +158,8 @@ func (r *relocation) writeRaft(ctx context.Context, old *raftlog.Log) (err error
 	return datadir.SyncDir(path)
 }
 
-// copyVote copies the term and the vote. It omits the node's notes about other members (see
-// [raftlog.Log.Note]).
+// copyVote copies the term and the vote. It omits the records that the node keeps about other
+// members (see [raftlog.Log.Note]).
 func (r *relocation) copyVote(old, next *raftlog.Log) error {
 	term, err := old.Term()
 	if err != nil || term == 0 {
@@ -172,6 +175,7 @@ func (r *relocation) copyVote(old, next *raftlog.Log) error {
 	return next.SetVote(voted, []byte(r.moves.newAddress(string(candidate))))
 }
 
+// copyLog copies all log entries in batches, with the addresses and the cluster ID rewritten.
 func (r *relocation) copyLog(ctx context.Context, old, next raft.LogStore) error {
 	var batch []*raft.Log
 	size := 0
@@ -202,6 +206,9 @@ func (r *relocation) copyLog(ctx context.Context, old, next raft.LogStore) error
 	return flush()
 }
 
+// writeState rewrites the store's cluster ID and all addresses in it, in one synced write: the
+// configuration, the snapshot marker, the admissions and the locations. It does nothing if the
+// store already has the new cluster ID.
 func (r *relocation) writeState(store *storage.Store) error {
 	cluster, err := hex.DecodeString(r.plan.ClusterID)
 	if err != nil {

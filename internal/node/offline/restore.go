@@ -57,6 +57,7 @@ func planRestore(m *backup.Manifest, now int64) datadir.Recovery {
 	}
 }
 
+// importBackup imports a backup into a new state store, and makes that the volume's current store.
 func importBackup(v disk.Volume, b *backup.Reader) (*storage.Store, error) {
 	root, err := v.State()
 	if err != nil {

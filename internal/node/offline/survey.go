@@ -34,7 +34,7 @@ type survey struct {
 	time      int64            // the state's time, see [storage.History]
 
 	configIndex uint64           // log index of the latest configuration
-	reached     storage.Position // see disk.Reached
+	reached     storage.Position // the last log position that the store covers, see disk.Reached
 }
 
 // inspect surveys the store and the log. It returns an error if this version cannot apply the log.
@@ -61,6 +61,7 @@ func inspectReadOnly(id datadir.Identity, store *storage.Store, log *raftlog.Log
 	return s, s.readLog(log)
 }
 
+// readState fills in what the state store knows. It must run before readLog.
 func (s *survey) readState(store *storage.Store) error {
 	applied, err := store.Applied()
 	if err != nil {
@@ -96,6 +97,8 @@ func (s *survey) readState(store *storage.Store) error {
 	}))
 }
 
+// addConfiguration takes a Raft configuration into account. The one with the highest index
+// determines the members.
 func (s *survey) addConfiguration(c storage.Configuration) error {
 	if c.Index == 0 {
 		return nil
@@ -125,6 +128,8 @@ func (s *survey) readLog(log raft.LogStore) error {
 	})
 }
 
+// addEntry takes a log entry into account. It returns an error if the entry is unapplied, and this
+// version could not apply it.
 func (s *survey) addEntry(entry *raft.Log) error {
 	if entry.Type == raft.LogConfiguration {
 		if err := s.addConfiguration(storage.Configuration{Index: entry.Index, Data: entry.Data}); err != nil {

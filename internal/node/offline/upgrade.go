@@ -14,8 +14,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// Upgrade converts a data directory from the format of commit 12eff52 to the current format. It
-// does nothing if the directory is already in the current format.
+// Upgrade converts a data directory from the old format of Skiff's Git commit 12eff52 to the
+// current format. It does nothing if the directory is already in the current format.
 //
 // Both formats store keys and values in the same way, but sessions and log entries differ. So
 // Upgrade deletes all sessions, takes a snapshot, and compacts the log up to the snapshot. To raft,
@@ -196,7 +196,8 @@ func (u *upgrade) takeSnapshot() error {
 	history.Follow(applied, nil, nil)
 	var b storage.Batch
 	err = u.store.Sessions(func(id uint64, _ []byte) error { b.DeleteSession(id); return nil })
-	if err := errors.Join(err, b.SetHistory(history, false)); err != nil {
+	const termEndsChanged = false
+	if err := errors.Join(err, b.SetHistory(history, termEndsChanged)); err != nil {
 		return err
 	}
 	return u.store.WriteMarked(&b, marker)

@@ -53,7 +53,7 @@ type Repair struct {
 	Load func(*storage.Store) error
 
 	history *storage.History // of Old; nil if it cannot be read
-	reached uint64           // the last log index in Old
+	reached uint64           // the last log index that Old covers; 0 if it cannot be read
 }
 
 // Run fetches a copy of the state, trying the most up-to-date source first, and makes it the
@@ -92,8 +92,8 @@ type candidate struct {
 	err       error
 }
 
-// rankSources asks all sources for their index, and returns them with the highest index first. The state
-// of a lagging source would make this node's stale reads go back in time.
+// rankSources asks all sources for their index, and returns them with the highest index first. The
+// state of a lagging source would make this node's stale reads go back in time.
 func (r *Repair) rankSources(ctx context.Context) []candidate {
 	candidates := make([]candidate, len(r.Sources))
 	var asking sync.WaitGroup
@@ -113,7 +113,8 @@ func (r *Repair) rankSources(ctx context.Context) []candidate {
 	return candidates
 }
 
-// withConn calls use with a connection to a source, which is closed when use returns or ctx is done.
+// withConn calls use with a connection to a source, which is closed when use returns or ctx is
+// done.
 func (r *Repair) withConn(ctx context.Context, source string, use func(net.Conn) error) error {
 	conn, err := r.Dial(ctx, source)
 	if err != nil {

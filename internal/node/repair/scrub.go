@@ -10,7 +10,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/disk"
 )
 
-// scrubDelay is the minimum delay after a start, when the disk is busy enough.
+// scrubDelay postpones the first scrub after a node starts, because the disk is busy then. A
+// shorter Scrubber.Interval takes precedence.
 const scrubDelay = time.Minute
 
 // Scrubber verifies all tables of the state store about once per Interval, one table at a time and
@@ -57,9 +58,10 @@ func (s Scrubber) scrubNext(ctx context.Context) (wait time.Duration) {
 	return wait
 }
 
-// nextTable returns the table that follows the table numbered last, and the number of the last
-// table in its pass. A pass stops at the table that was newest when the pass started. Otherwise a
-// busy store would never have its old tables verified again.
+// nextTable returns the table to verify after the table numbered last. end is the number of the
+// final table of the current pass; the second result is its new value. A pass stops at the table
+// that was newest when the pass started. Otherwise a busy store would never have its old tables
+// verified again.
 func nextTable(tables []storage.Table, last, end int64) (storage.Table, int64) {
 	if i := slices.IndexFunc(tables, func(t storage.Table) bool { return t.Number > last }); i >= 0 && tables[i].Number <= end {
 		return tables[i], end

@@ -59,6 +59,8 @@ func (r *Replica) Behind() *Behind {
 	return &b
 }
 
+// progress returns the cached target, with Applied filled in. known is false unless the target was
+// requested from this leader in this term.
 func (c *catchUp) progress(leader string, term, applied uint64) (b Behind, known bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -47,6 +47,7 @@ func clientOf(ctx context.Context) *clientRequest {
 	return c
 }
 
+// errTryOtherNode ends a remote client's wait for a leader, so that the client fails over.
 var errTryOtherNode = fmt.Errorf("%w here; another node may know one", errs.ErrNoLeader)
 
 // PauseForLeader backs off after attempt number try (counted from 0) has failed to reach a leader.
@@ -60,10 +61,11 @@ func (r *Replica) PauseForLeader(ctx context.Context, try int, changed <-chan st
 	return r.config.Retry.Pause(ctx, try, changed)
 }
 
-// leaderWaitDeadline returns how long a client's request may wait for a leader on this node. The
-// wait is counted from the loss of the last leader, so that later requests do not each wait for a
-// full election. But each request waits briefly: otherwise clients would spin through all nodes
-// during an election. The result is never later than failoverDeadline.
+// leaderWaitDeadline returns until when a client's request may wait for a leader on this node. The
+// wait lasts about one election. If no leader is known, it is counted from the loss of the last
+// leader, so that later requests do not each wait for a full election. But each request waits at
+// least briefly: otherwise clients would spin through all nodes during an election. The result is
+// never later than failoverDeadline.
 func (r *Replica) leaderWaitDeadline(client *clientRequest) time.Time {
 	since := client.arrived
 	if r.raft.Leader() == "" {

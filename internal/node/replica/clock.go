@@ -12,9 +12,9 @@ import (
 // time follows soon after a majority of the clocks are adjusted.
 const measureEvery = time.Minute
 
-// measureClocksLoop reads the other voters' clocks periodically while this node is the leader. A follower
-// reads them once after each leader change: if it is elected next, it must stamp its first entries
-// before a new measurement completes.
+// measureClocksLoop reads the other voters' clocks periodically while this node is the leader. A
+// follower reads them once after each leader change: if it is elected next, it must stamp its first
+// entries before a new measurement completes.
 func (r *Replica) measureClocksLoop() {
 	for {
 		changed, due := r.LeaderChanged(), (<-chan time.Time)(nil)

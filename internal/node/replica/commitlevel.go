@@ -15,7 +15,8 @@ import (
 )
 
 // Reached reports whether the write with a version has reached a commit level, and which members
-// have not applied it. For version 0, it reports whether a new write could reach the level now.
+// have not applied it. A commit level names the members that must have applied a write, in addition
+// to Raft's quorum. For version 0, it reports whether a new write could reach the level now.
 func (r *Replica) Reached(ctx context.Context, req commitlevel.Request) (commitlevel.Reply, error) {
 	if len(req.Members) > commitlevel.MaxMembers {
 		return commitlevel.Reply{}, fmt.Errorf("%w: %d members are named", protocol.ErrMalformed, len(req.Members))
@@ -45,8 +46,8 @@ func (r *Replica) Reached(ctx context.Context, req commitlevel.Request) (commitl
 	return reply, nil
 }
 
-// awaitPeerApplied waits until peer has applied everything that this node had applied at the time of the
-// call. It retries, because the peer may restart.
+// awaitPeerApplied waits until peer has applied everything that this node had applied at the time
+// of the call. It retries, because the peer may restart.
 func (r *Replica) awaitPeerApplied(ctx context.Context, peer string) error {
 	if peer == r.config.Address {
 		return nil
@@ -67,6 +68,8 @@ type progressPoller struct {
 	peers map[string]*syncutil.Coalescer[struct{}]
 }
 
+// coalescerFor returns the Coalescer whose runs wait until peer has applied what this node has
+// applied. When it creates one, it drops those of former members.
 func (p *progressPoller) coalescerFor(r *Replica, peer string) *syncutil.Coalescer[struct{}] {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -11,18 +11,18 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// commitPollPerMember, times the number of members, is how long a follower without watches waits between
-// requests for the commit index. The leader thus receives about 300 such requests per second,
-// however many followers there are.
+// commitPollPerMember, times the number of members, is how long a follower without watches waits
+// between requests for the commit index. The leader thus receives about 300 such requests per
+// second, however many followers there are.
 const commitPollPerMember = 3 * time.Millisecond
 
-// denseInterval is the interval between entries below which a follower need not request the commit index,
-// because each AppendEntries request carries it.
+// denseInterval is the interval between entries below which a follower need not request the commit
+// index, because each AppendEntries request carries it.
 const denseInterval = 2 * time.Millisecond
 
-// eagerPeriod is how long a follower requests every commit after a pause during which no entry was
-// applied. The writers are then probably waiting for this node's watchers, so each pause would
-// delay them.
+// eagerPeriod is how long a follower requests every commit, without awaitApplyPause, after a call
+// of awaitApplyPause has seen no entry applied. The writers are then probably waiting for this
+// node's watchers, so each such call would delay them.
 const eagerPeriod = time.Second
 
 // followCommits long-polls the leader for the commit index. With watches, this node applies entries
@@ -46,7 +46,8 @@ func (r *Replica) followCommits() {
 		}
 		lastRequest = time.Now()
 		changed := r.LeaderChanged()
-		onLeader := func(context.Context) error { return ErrUnknownLeader } // a leader has no leader to follow
+		// The leader has nobody to poll, so it waits for a leader change, as if none were known.
+		onLeader := func(context.Context) error { return ErrUnknownLeader }
 		switch r.AtLeader(r.ctx, onLeader, r.awaitCommit) {
 		case nil:
 			try = 0
@@ -64,8 +65,8 @@ func (r *Replica) followCommits() {
 	}
 }
 
-// awaitApplyPause waits until no entry has been applied for the time dense. It reports whether any entry
-// was applied during the call.
+// awaitApplyPause waits until no entry has been applied for denseInterval. It reports whether any
+// entry was applied during the call.
 func (r *Replica) awaitApplyPause() bool {
 	first := r.state.Applied()
 	for before := uint64(0); before < r.state.Applied() && r.ctx.Err() == nil; {
@@ -94,7 +95,7 @@ func (r *Replica) awaitCommit(ctx context.Context, leader string) error {
 	if err != nil {
 		return err
 	}
-	r.raft.Transport.Commit(commit.toCommitted(leader))
+	r.raft.Transport.Commit(commit.toCommitted(leader)) // advances raft's commit index
 	return r.AwaitApplied(waiting, commit.entry.Index)
 }
 
@@ -115,19 +116,22 @@ func (r *Replica) serveCommitted(ctx context.Context, payload []byte) ([]byte, e
 	return r.commitmentOf(c).encode(), nil
 }
 
+// commitmentOf adds this node's last applied entry to c, for the reply to a follower.
 func (r *Replica) commitmentOf(c consensus.Committed) commitment {
 	return commitment{term: c.Term, entry: storage.Position{Index: c.Index, Term: c.EntryTerm}, applied: r.state.Latest()}
 }
 
-// commitment is the leader's statement that an entry is committed.
+// commitment is the leader's statement that an entry is committed. It is the reply to
+// MethodReadIndex and MethodCommitted.
 type commitment struct {
-	term  uint64           // the leader's term; 0 if only entry.Index is set
-	entry storage.Position // the committed entry
+	term  uint64           // the leader's term; 0 if the follower is not behind, or the entry's term is unknown
+	entry storage.Position // the committed entry; its Term is 0 if term is 0
 	// applied is the leader's last applied entry, with the hash of its history.
 	applied storage.Point
 }
 
-// toCommitted returns the commitment in the form that package consensus takes. c.term must not be 0.
+// toCommitted returns the commitment in the form that package consensus takes. c.term must not be
+// 0.
 func (c commitment) toCommitted(leader string) consensus.Committed {
 	return consensus.Committed{Leader: leader, Term: c.term, Index: c.entry.Index, EntryTerm: c.entry.Term}
 }

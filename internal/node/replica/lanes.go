@@ -18,9 +18,8 @@ type lanes struct {
 	background *limiter.Lane // for background commands
 	large      *limiter.Lane // for commands with large writes
 
-	// Used on followers, in bytes of background commands. held counts all commands, including the
-	// commands that wait to be forwarded. forwarded counts the commands that are in flight to the
-	// leader.
+	// Used on followers, in bytes of background commands. forwarded counts the commands that are in
+	// flight to the leader. held also counts those that wait to be forwarded.
 	held, forwarded *budget.Share
 }
 
@@ -63,8 +62,8 @@ func newLanes(maxHold time.Duration, clientMemory int64) lanes {
 	}
 }
 
-// beginForward blocks until a follower may send a command to the leader. The caller must call end after
-// the reply.
+// beginForward blocks until a follower may send a command to the leader. Only background commands
+// wait. The caller must call end after the reply.
 func (l *lanes) beginForward(ctx context.Context, cmd []byte) (end func(), err error) {
 	if !command.IsInBackground(cmd) {
 		return func() {}, nil
@@ -80,14 +79,14 @@ func (l *lanes) beginForward(ctx context.Context, cmd []byte) (end func(), err e
 	return func() { l.forwarded.Release(size); l.held.Release(size) }, nil
 }
 
-// beginPropose blocks until the leader may propose a command. The caller must call end after the command
-// is applied.
+// beginPropose blocks until the leader may propose a command. Only background commands and large
+// commands wait. The caller must call end after the command is applied.
 func (l *lanes) beginPropose(ctx context.Context, leader *consensus.Raft, cmd []byte) (end func(), err error) {
 	lane, slots := l.background, 1
 	if !command.IsInBackground(cmd) {
 		l.background.NoteForeground()
 		slots = command.LargeCost(cmd)
-		if slots == 0 {
+		if slots == 0 { // not a large command
 			l.large.NoteForeground()
 			return func() {}, nil
 		}

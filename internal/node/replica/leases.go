@@ -17,6 +17,8 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
+// newKeeper returns the lease keeper, which grants, renews and expires leases while this node is
+// the leader.
 func (r *Replica) newKeeper() *lease.Keeper {
 	return lease.New(lease.Config{
 		Address: r.config.Address, Logger: r.config.Logger, Read: r.state.Read,
@@ -82,6 +84,7 @@ func (r *Replica) Lease(ctx context.Context, req lease.Request) (lease.Reply, er
 	}
 }
 
+// tryLease makes one attempt to serve a lease request at the leader, locally or by RPC.
 func (r *Replica) tryLease(ctx context.Context, req lease.Request) (reply lease.Reply, err error) {
 	err = r.AtLeader(ctx, func(ctx context.Context) (err error) {
 		reply, err = r.serveLease(ctx, req)

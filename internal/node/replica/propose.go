@@ -122,8 +122,8 @@ func (r *Replica) proposeFor(ctx context.Context, caller access.Caller, cmd []by
 	}
 }
 
-// applyForwarded validates and applies a command that another node has forwarded, and returns the encoded
-// result.
+// applyForwarded validates and applies a command that another node has forwarded, and returns the
+// encoded result.
 func (r *Replica) applyForwarded(ctx context.Context, caller access.Caller, cmd []byte) ([]byte, error) {
 	if _, err := r.Decode(cmd); err != nil {
 		return nil, err
@@ -135,7 +135,8 @@ func (r *Replica) applyForwarded(ctx context.Context, caller access.Caller, cmd 
 	return command.EncodeResult(res), nil
 }
 
-// withOutcome wraps an error of Send in [errs.ErrUnknownOutcome], unless it is [errs.ErrNotApplied].
+// withOutcome wraps an error of Send in [errs.ErrUnknownOutcome], unless it is
+// [errs.ErrNotApplied].
 func withOutcome(err error) error {
 	if err == nil || errors.Is(err, errs.ErrNotApplied) {
 		return err

@@ -35,8 +35,8 @@ func (r *Replica) AwaitReadable(ctx context.Context, mode ReadMode) error {
 	return r.AwaitApplied(ctx, index)
 }
 
-// ReadSpeculatively is like AwaitReadable with ByHeartbeats, but may call read speculatively while it
-// waits for the read index. valid is true if read was called and its result is linearizable,
+// ReadSpeculatively is like AwaitReadable with ByHeartbeats, but may call read speculatively while
+// it waits for the read index. valid is true if read was called and its result is linearizable,
 // because the state had already reached the read index. Otherwise the caller must read again.
 func (r *Replica) ReadSpeculatively(ctx context.Context, read func()) (valid bool, err error) {
 	applied := r.state.Applied()
@@ -60,6 +60,8 @@ func (r *Replica) ReadIndex(ctx context.Context, mode ReadMode) (uint64, error) 
 	return r.readIndex(ctx, mode, nil)
 }
 
+// readIndex implements ReadIndex. For beforeWait, see tryReadIndex; it is used only in the first
+// attempt.
 func (r *Replica) readIndex(ctx context.Context, mode ReadMode, beforeWait func()) (uint64, error) {
 	changed, alreadyDone := r.LeaderChanged(), ctx.Err() != nil
 	index, err := r.tryReadIndex(ctx, mode, beforeWait)
@@ -95,9 +97,11 @@ func (r *Replica) TryReadIndex(ctx context.Context, mode ReadMode) (uint64, erro
 	return r.tryReadIndex(ctx, mode, nil)
 }
 
+// tryReadIndex implements TryReadIndex. If the caller must wait for a request that another
+// goroutine sends, it first calls beforeWait, which may be nil.
 func (r *Replica) tryReadIndex(ctx context.Context, mode ReadMode, beforeWait func()) (uint64, error) {
 	switch {
-	case mode == ByLease:
+	case mode == ByLease: // lease reads do not share requests
 	case r.raft.Leader() == r.config.Address:
 		return r.raft.ReadIndexWhile(ctx, beforeWait)
 	case r.reads.Claim(): // no other read is in flight, so ask the leader directly
@@ -110,6 +114,7 @@ func (r *Replica) tryReadIndex(ctx context.Context, mode ReadMode, beforeWait fu
 	return r.fetchReadIndex(ctx, mode)
 }
 
+// fetchReadIndex gets a read index from the leader, which may be this node, within RPCTimeout.
 func (r *Replica) fetchReadIndex(ctx context.Context, mode ReadMode) (index uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, r.config.RPCTimeout)
 	defer cancel()
@@ -134,7 +139,8 @@ func (r *Replica) ProvesHistory(ctx context.Context, leader string) error {
 	return err
 }
 
-// requestReadIndex requests a read index from the leader, which is another node.
+// requestReadIndex requests a read index from the leader, which is another node. The reply also
+// shows whether this node's history has diverged from the leader's. If so, the node stops.
 func (r *Replica) requestReadIndex(ctx context.Context, leader string, mode ReadMode) (uint64, error) {
 	applied := r.state.Applied()
 	request := binary.BigEndian.AppendUint64([]byte{byte(mode)}, applied)
@@ -146,10 +152,13 @@ func (r *Replica) requestReadIndex(ctx context.Context, leader string, mode Read
 	if err != nil {
 		return 0, fmt.Errorf("%w: %s answers with a read index of %d bytes", err, leader, len(reply))
 	}
-	// This node has applied only committed entries, so the leader must have committed them too.
+	// This node has diverged if it has applied entries beyond the leader's read index, or if the
+	// leader's last applied entry contradicts this node's history (Compare returns false).
 	if commit.entry.Index < applied || !r.state.Compare(commit.applied) {
 		return 0, r.config.Diverged(commit.applied.Index)
 	}
+	// The leader sends its term only if this node is behind. Tell raft that the entry is committed,
+	// so that this node applies it without waiting for the next AppendEntries request.
 	if commit.term != 0 {
 		r.raft.Transport.Commit(commit.toCommitted(leader))
 	}
@@ -157,8 +166,9 @@ func (r *Replica) requestReadIndex(ctx context.Context, leader string, mode Read
 }
 
 // serveReadIndex serves a follower's request for a read index. The payload is the ReadMode and the
-// follower's applied index. If the follower is behind, the reply also carries the leader's commit
-// index, so that the follower can apply entries without waiting for the next heartbeat.
+// follower's applied index. If the follower is behind, the reply also carries the leader's term and
+// the entry's term. With those, the follower can treat the entry as committed without waiting for
+// the next AppendEntries request.
 func (r *Replica) serveReadIndex(ctx context.Context, payload []byte) ([]byte, error) {
 	if len(payload) != 9 {
 		return nil, protocol.ErrMalformed

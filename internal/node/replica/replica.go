@@ -41,7 +41,7 @@ type Config struct {
 	Feed    *feed.Feed     // change feed for the watches on this node
 	Logger  *slog.Logger
 
-	// These are the options of the node.
+	// The node's options of the same names.
 	HeartbeatTimeout, ElectionTimeout             time.Duration
 	RPCTimeout, RequestTimeout, InactivityTimeout time.Duration
 	ClientMemory                                  int64
@@ -70,10 +70,10 @@ type Replica struct {
 	readMisses missRate                    // how often the state is behind the read index
 	writers    writers
 	lanes      lanes
-	space      *diskspace.Guard
-	retryLocks keyqueue.Queues
-	lockCalls  protocol.LockCalls
-	progress   progressPoller // waits for other members to apply the log
+	space      *diskspace.Guard   // refuses commands when the disks are full
+	retryLocks keyqueue.Queues    // used while this node is the leader
+	lockCalls  protocol.LockCalls // limits the concurrent LockKey requests to the leader
+	progress   progressPoller     // waits for other members to apply the log
 	leases     *lease.Keeper
 	catchUp    catchUp
 }
@@ -109,8 +109,8 @@ func (r *Replica) Run() {
 // of an earlier request.
 var ErrUnknownLeader = fmt.Errorf("%w", errs.ErrNoLeader)
 
-// AtLeader runs a request at the leader. If this node is the leader, it calls here. Otherwise it
-// calls there, which sends the request; the context of there is canceled when the leader changes.
+// AtLeader runs a request at the leader. If this node is the leader, it calls local. Otherwise it
+// calls remote, which sends the request; the context of remote is canceled when the leader changes.
 // If no leader is known, AtLeader calls neither, and returns [ErrUnknownLeader].
 func (r *Replica) AtLeader(ctx context.Context, local func(context.Context) error, remote func(ctx context.Context, leader string) error) error {
 	epoch := r.raft.Epoch() // before Leader, so that no leader change is missed

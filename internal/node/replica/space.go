@@ -40,6 +40,8 @@ func (r *Replica) voters() (addresses []string) {
 	return addresses
 }
 
+// askSpace returns a voter's report on its disk space. A voter whose version has no such reports
+// yields the zero Report, which counts as having space.
 func (r *Replica) askSpace(voter string) (report diskspace.Report, err error) {
 	if voter == r.config.Address {
 		return r.config.Space(), nil

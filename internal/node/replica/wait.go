@@ -49,6 +49,8 @@ func (r *Replica) nextLeaderCheck(client *clientRequest) time.Time {
 	return next
 }
 
+// awaitAppliedUntil waits until this node has applied index. At the time end, it fails with
+// errLagging.
 func (r *Replica) awaitAppliedUntil(ctx context.Context, index uint64, end time.Time) error {
 	ctx, cancel := context.WithDeadlineCause(ctx, end, errLagging)
 	defer cancel()
@@ -57,8 +59,8 @@ func (r *Replica) awaitAppliedUntil(ctx context.Context, index uint64, end time.
 
 var errLagging = fmt.Errorf("%w: this node lags behind the leader", context.DeadlineExceeded)
 
-// WaitFor returns when this node and another member have applied everything that was acknowledged anywhere in the
-// cluster before the call.
+// WaitFor blocks until this node and another member have applied everything that was acknowledged
+// anywhere in the cluster before the call.
 func (r *Replica) WaitFor(ctx context.Context, peer string) error {
 	index, err := r.ReadIndex(ctx, ByHeartbeats)
 	if err == nil {
@@ -84,7 +86,7 @@ func (r *Replica) WaitFor(ctx context.Context, peer string) error {
 	}
 }
 
-// WaitAppliedAt returns when another node has applied the log up to index.
+// WaitAppliedAt blocks until another node has applied the log up to index.
 func (r *Replica) WaitAppliedAt(ctx context.Context, peer string, index uint64) error {
 	return r.Notify(ctx, peer, protocol.MethodWaitApplied, binary.BigEndian.AppendUint64(nil, index))
 }
@@ -108,8 +110,8 @@ func (r *Replica) applyCommitted(ctx context.Context, index uint64) error {
 	return r.config.WaitApplied(ctx, index)
 }
 
-// Notify sends a request to any node, and discards the reply's payload. It returns
-// [errs.ErrUnreachable] if that node has stopped or does not respond.
+// Notify sends a request to any node, waits for the reply, and discards the reply's payload. It
+// returns [errs.ErrUnreachable] if that node has stopped or does not respond.
 func (r *Replica) Notify(ctx context.Context, peer string, method byte, payload []byte) error {
 	_, err := r.peers.Call(ctx, peer, method, payload)
 	if rpc.Answered(err) {

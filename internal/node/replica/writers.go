@@ -10,10 +10,10 @@ import (
 
 // writers holds the node's session writers. Each writer has its own session in the cluster.
 type writers struct {
-	own        *session.Writer  // for callers without roles
-	byRole     *session.Writers // for callers with roles
+	own        *session.Writer  // for the embedding program, which has all permissions
+	byRole     *session.Writers // for all other callers
 	large      *session.Writers // for large writes, which are throttled, see lanes
-	background *session.Writers
+	background *session.Writers // for background writes, which are throttled too
 }
 
 func (r *Replica) newWriters() writers {
@@ -42,8 +42,9 @@ func (r *Replica) newWriterTo(send func(context.Context, []byte) (command.Result
 	})
 }
 
-// Write applies a write on behalf of caller c, see [session.Writer.Write]. A write without a token
-// creates a cached writer for c, so the caller of Write must first check that c has a valid role.
+// Write applies a write on behalf of caller c, see [session.Writer.Write]. Unless the write has a
+// retry token, Write creates a writer for c and keeps it. So the code that calls Write must first
+// check that c has a valid role; otherwise invented roles could create any number of writers.
 func (r *Replica) Write(ctx context.Context, c access.Caller, w *session.Write) (session.Receipt, error) {
 	writer, err := r.writers.own, error(nil)
 	switch {

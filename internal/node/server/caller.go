@@ -12,13 +12,13 @@ import (
 )
 
 // callerOf returns the identity under which a client's requests run. The empty caller has all
-// permissions.
+// permissions, whereas access.Client("") is an anonymous client.
 func (s *Server) callerOf(info rpc.ClientInfo) access.Caller {
 	var c access.Caller
 	switch {
 	case info.Secured == nil || info.Secured.Plain():
 		c = access.Client("")
-	case s.isMember(info.Secured):
+	case s.isMember(info.Secured): // a member's certificate grants all permissions
 		c = ""
 	case info.Token != "":
 		c = access.ClientWithToken(access.HashToken(info.Token))
@@ -27,7 +27,7 @@ func (s *Server) callerOf(info rpc.ClientInfo) access.Caller {
 	default:
 		c = access.Client("")
 	}
-	if info.As != "" {
+	if info.As != "" { // the client has asked to be restricted to these roles
 		for role := range strings.SplitSeq(info.As, access.Separator) {
 			c = c.As(role)
 		}

@@ -26,15 +26,15 @@ type conn struct {
 	views     *registry[database.View]
 	watches   *registry[*remoteWatch]
 	shared    *sharedPoll
-	sessions  session.ConnQuota
-	lockCalls protocol.LockCalls
+	sessions  session.ConnQuota  // limits the sessions that this connection opens
+	lockCalls protocol.LockCalls // limits its concurrent LockKey requests
 
 	mu       sync.Mutex
 	busy     int       // requests whose reply is not queued yet, except pings
 	lastUsed time.Time // when the last such request completed
 }
 
-// beginRequest counts a request as busy until end is called.
+// beginRequest counts a request as busy until endRequest is called.
 func (c *conn) beginRequest() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -48,8 +48,8 @@ func (c *conn) endRequest() {
 	c.lastUsed = time.Now()
 }
 
-// Idle implements rpc.Session. A connection with open views or watches is never idle, because
-// closing it would close them.
+// Idle returns how long the connection has been unused. A connection with open views or watches is
+// never idle, because closing it would close them.
 func (c *conn) Idle() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -59,7 +59,7 @@ func (c *conn) Idle() time.Duration {
 	return time.Since(c.lastUsed)
 }
 
-// Close implements rpc.Session.
+// Close releases the connection's views and watches, and waits for the watches' workers.
 func (c *conn) Close() {
 	c.credentials.remove(c.secured)
 	c.views.closeAll()
@@ -67,7 +67,8 @@ func (c *conn) Close() {
 	c.shared.workers.Wait()
 }
 
-// sent is called when a successful reply has been copied into the send queue, or was dropped.
+// sent completes a request, and releases its reply's memory. It is called when a successful reply
+// has been copied into the send queue, or was dropped.
 func (c *conn) sent(method byte, reply []byte) {
 	switch method {
 	case protocol.MethodPing:
@@ -88,7 +89,7 @@ func (c *conn) serve(ctx context.Context, method byte, payload []byte) (reply []
 	}
 	c.beginRequest()
 	defer func() {
-		if err != nil {
+		if err != nil { // after a successful reply, sent ends the request
 			c.endRequest()
 		}
 	}()
@@ -114,6 +115,7 @@ func isLongPoll(method byte) bool {
 	return method == protocol.MethodWatch || method == protocol.MethodPoll
 }
 
+// dispatch calls the handler of a method, and converts a panic into an error.
 func (c *conn) dispatch(ctx context.Context, method byte, payload []byte) (reply []byte, err error) {
 	// A client's request must not crash the node, even if goleveldb panics.
 	defer func() {
@@ -150,13 +152,15 @@ var requests = protocol.Table[*conn]{
 	protocol.MethodUnlockKey: (*conn).unlockKey,
 }
 
-// withMemory wraps a handler so that its reply is charged to the connection's quota.
+// withMemory wraps a handler so that its reply is charged to the connection's quota. charge is
+// quota.read or quota.scan.
 func withMemory(charge func(*quota, context.Context, func() ([]byte, error)) ([]byte, error), handler protocol.Handler[*conn]) protocol.Handler[*conn] {
 	return func(c *conn, ctx context.Context, payload []byte) ([]byte, error) {
 		return charge(c.quota, ctx, func() ([]byte, error) { return handler(c, ctx, payload) })
 	}
 }
 
+// lockKey serves MethodLockKey. It replies when the client holds the key's advisory retry lock.
 func (c *conn) lockKey(ctx context.Context, key []byte) ([]byte, error) {
 	id, err := c.lockCalls.Take(ctx, func() (uint64, error) { return c.db.LockKey(ctx, key) })
 	return protocol.EncodeLockID(id), err

@@ -30,8 +30,9 @@ const (
 // perRequest is an upper bound for the size of a request or reply, excluding its batch or value.
 const perRequest = 1 << 20
 
-// A watch is charged perWatch bytes of ClientMemory, plus perWatch for every perWatch bytes in its
-// ranges. As with requests, its actual memory use is three times the charge.
+// Watches are charged to ClientMemory in units of perWatch bytes. A watch costs one unit, plus one
+// for every perWatch bytes of keys in its ranges. As with requests, its actual memory use is three
+// times the charge.
 const (
 	perWatch      = 4 << 10
 	maxWatchUnits = 4 * maxWatches // per connection
@@ -110,6 +111,7 @@ func (q *quota) sent(n int) {
 	}
 }
 
+// buildWithinBudget implements read and scan. building limits the concurrent calls of fn.
 func (q *quota) buildWithinBudget(ctx context.Context, building *budget.Share, fn func() ([]byte, error)) ([]byte, error) {
 	for reserved := 0; ; {
 		reply, fits, err := q.tryBuild(ctx, building, reserved, fn)
@@ -127,8 +129,9 @@ func (q *quota) buildWithinBudget(ctx context.Context, building *budget.Share, f
 	}
 }
 
-// tryBuild builds a reply, and reports whether it fits into the budget. reserved is the number of bytes
-// that the caller has already acquired.
+// tryBuild builds a reply, and reports whether it fits into the budget. If it fits and exceeds
+// smallReply, it stays charged until sent is called. reserved is the number of bytes that the
+// caller has already acquired.
 func (q *quota) tryBuild(ctx context.Context, building *budget.Share, reserved int, fn func() ([]byte, error)) (reply []byte, fits bool, err error) {
 	if err := building.Acquire(ctx, 1); err != nil {
 		return nil, false, errs.ContextError(ctx)

@@ -37,13 +37,13 @@ type Node struct {
 	Members    func() []string                            // returns the members' addresses
 	Leader     func() string                              // returns the leader's address, or ""
 	Decode     func(cmd []byte) (*command.Command, error) // decodes a client's command; errors match errs.ErrNotApplied
-	HasSession func(id uint64) bool
-	Denied     func(access.Caller, error) // counts and logs a denied request
+	HasSession func(id uint64) bool                       // reports whether a session still exists
+	Denied     func(access.Caller, error)                 // counts and logs a denied request
 }
 
 // Database is the replicated database as this node serves it to one caller, with that caller's
-// permissions. A consistency is encoded as in the protocol, see skiff.Consistency. Keys are stored
-// names, see package keyspace.
+// permissions. A consistency is encoded as in the protocol, see skiff.Consistency. Keys include
+// their key space prefix, see package keyspace.
 type Database interface {
 	// Submit makes one attempt to apply a command that contains the given number of writes. The
 	// error is errs.ErrNotApplied or errs.ErrUnknownOutcome.

@@ -19,7 +19,8 @@ import (
 // the budget for small messages, which never wait for large ones.
 const maxPollBytes = 48 << 10
 
-// sharedPoll passes the results of a connection's watches to its MethodPoll requests. See
+// sharedPoll passes the results of a connection's watches to its MethodPoll requests, so that a few
+// long polls serve many watches. A client "resumes" a watch to ask for its next result. See
 // [protocol.PollRequest] for the protocol.
 //
 // Each watch has a worker goroutine, so a watch that reads old log entries delays no other watch.
@@ -35,6 +36,7 @@ type sharedPoll struct {
 	running int          // number of workers
 }
 
+// pollResult is the next result of the watch with this ID.
 type pollResult struct {
 	id    uint64
 	reply []byte // nil if the client has to send a separate request
@@ -68,7 +70,7 @@ func (c *conn) poll(ctx context.Context, payload []byte) ([]byte, error) {
 	select {
 	case c.shared.requests <- struct{}{}:
 		defer func() { <-c.shared.requests }() // also bounds the replies that wait for memory
-	default:
+	default: // MaxPolls requests are already waiting
 		return msgpack.Marshal(&reply)
 	}
 	data, err := protocol.Encode(c.shared.collect(ctx))
@@ -79,7 +81,7 @@ func (c *conn) poll(ctx context.Context, payload []byte) ([]byte, error) {
 }
 
 // resume makes a watch produce its next result, and reports whether it will. The watch counts as
-// being read until then, so it cannot expire without a result.
+// being read until it has produced the result, so that it cannot expire meanwhile.
 func (c *conn) resume(id, after uint64) bool {
 	if results, _ := c.shared.count(); results >= maxWatches {
 		return false // the client resumes watches without collecting their results
@@ -120,8 +122,8 @@ func (c *conn) runWorker(id uint64, e *entry[*remoteWatch]) {
 	}
 }
 
-// nextResult waits for the next reply of a watch. If that is large or an error, nextResult returns
-// nil and leaves it to the client's next separate request.
+// nextResult waits for the next reply of a watch. If the reply is large or an error, nextResult
+// returns nil, and the client fetches it with a separate MethodWatch request.
 func (c *conn) nextResult(w *remoteWatch, after uint64) (reply []byte) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -25,6 +25,7 @@ func (c *conn) get(ctx context.Context, payload []byte) (reply []byte, err error
 	return reply, err
 }
 
+// readValue reads a key from the local state without waiting, and returns the encoded reply.
 func (c *conn) readValue(key []byte) ([]byte, error) {
 	value, version, err := c.db.GetApplied(key)
 	if err != nil {
@@ -56,17 +57,20 @@ func (c *conn) getTogether(ctx context.Context, requests [][]byte, answer func(i
 	}
 	ctx, cancel := context.WithTimeout(ctx, protocol.ShortestLimit(requests, c.node.Patience)/4)
 	defer cancel()
-	for consistency := range byte(protocol.StaleReads) {
+	for consistency := range byte(protocol.StaleReads) { // linearizable reads and lease reads
 		c.getWithConsistency(ctx, consistency, gets[consistency], answer)
 	}
 }
 
 // batchedGet is one request of a batch.
 type batchedGet struct {
-	i   int
+	i   int // index in the batch
 	key []byte
 }
 
+// getWithConsistency waits once for a state that is recent enough, and then answers the gets. It
+// leaves a get unanswered if the wait fails or the reply does not fit into the budget; get then
+// serves that request on its own.
 func (c *conn) getWithConsistency(ctx context.Context, consistency byte, gets []batchedGet, answer func(int, []byte, error)) {
 	begun := time.Now()
 	if len(gets) == 0 || c.awaitReadable(ctx, consistency) != nil {
@@ -79,19 +83,21 @@ func (c *conn) getWithConsistency(ctx context.Context, consistency byte, gets []
 		}
 		c.db.CountRead(begun, consistency, err)
 		if err == nil {
-			c.beginRequest() // until sent
+			c.beginRequest() // conn.sent ends it
 		}
 		answer(g.i, reply, protocol.EncodeError(err))
 	}
 }
 
-// awaitReadable blocks until the node's state is recent enough. Only this part of getTogether delays a
-// stopping node. Otherwise a client that does not read its replies could block the shutdown.
+// awaitReadable blocks until the node's state is recent enough. Only this part of getTogether
+// delays a stopping node. Otherwise a client that does not read its replies could block the
+// shutdown.
 func (c *conn) awaitReadable(ctx context.Context, consistency byte) error {
 	if consistency == protocol.StaleReads {
 		return c.db.Await(ctx, consistency)
 	}
-	ctx, end, err := c.node.Begin(ctx, false)
+	const longPoll = false
+	ctx, end, err := c.node.Begin(ctx, longPoll)
 	if err != nil {
 		return err
 	}

@@ -105,6 +105,7 @@ func (s *registry[V]) read(id uint64, fn func(V) error) error {
 	return fn(e.value)
 }
 
+// beginRead returns an open entry, and keeps it from expiring until endRead is called.
 func (s *registry[V]) beginRead(id uint64) (*entry[V], error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -120,6 +121,7 @@ func (s *registry[V]) beginRead(id uint64) (*entry[V], error) {
 	return e, nil
 }
 
+// endRead undoes beginRead, and restarts the idle timeout after the last reader.
 func (s *registry[V]) endRead(e *entry[V]) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -162,6 +164,8 @@ func (s *registry[V]) closeAll() {
 	}
 }
 
+// releaseEntry releases an entry's value, at most once. The entry stays in byID. The caller holds
+// mu.
 func (s *registry[V]) releaseEntry(e *entry[V]) {
 	e.idleTimer.Stop()
 	if !e.released {

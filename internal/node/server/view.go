@@ -104,6 +104,7 @@ func (c *conn) hash(ctx context.Context, r protocol.HashRequest) (h rangehash.Ha
 	return h, err
 }
 
+// backup serves MethodBackup: it returns the piece of a view's backup that follows a key.
 func (c *conn) backup(ctx context.Context, payload []byte) (reply []byte, err error) {
 	id, after, err := cutID(payload)
 	if err != nil {
@@ -116,7 +117,7 @@ func (c *conn) backup(ctx context.Context, payload []byte) (reply []byte, err er
 	return reply, err
 }
 
-// scan answers a protocol.ScanRequest.
+// scan serves MethodScan: it returns one page of a view's pairs, for the client's iterator.
 func (c *conn) scan(ctx context.Context, payload []byte) (reply []byte, err error) {
 	var r protocol.ScanRequest
 	if err := msgpackutil.Unmarshal(payload, &r); err != nil {
@@ -129,6 +130,8 @@ func (c *conn) scan(ctx context.Context, payload []byte) (reply []byte, err erro
 	return reply, err
 }
 
+// scan returns the encoded page of pairs that r requests. The page ends with the pair that reaches
+// the size limit, so it has at least one pair unless the range is empty.
 func scan(ctx context.Context, v database.View, r protocol.ScanRequest) ([]byte, error) {
 	it := v.Iterator(nil, &r.Range, nil)
 	defer it.Release()

@@ -38,9 +38,9 @@ type remoteWatch struct {
 	mu           sync.Mutex // one request at a time
 	sentUpTo     uint64     // all changes up to this index were sent to the client
 	quietUpTo    uint64     // if above sentUpTo, the watch has no changes between the two
-	dropped      bool       // the last request failed, so its commits must be read again
+	dropped      bool       // the last request read commits without sending them, so read them again
 	failure      error      // the error that the worker has left for the next request
-	separateLeft int        // how many more replies tell the client to use separate requests
+	separateLeft int        // how many more replies tell the client not to use the sharedPoll
 }
 
 // unsharedReplies is the number of replies for which a watch keeps using separate requests after a
@@ -119,8 +119,9 @@ func (c *conn) beginWatch(ctx context.Context, r protocol.WatchRequest) ([]byte,
 	return msgpack.Marshal(&protocol.WatchReply{Index: after.Index, Hashes: []uint64{after.Hash}, Shared: true})
 }
 
-// marks serves MethodMarks: it reports which watches have delivered all changes up to the latest
-// entry. That costs a tenth of a reply and a new long poll for each watch.
+// marks serves MethodMarks, which fetches the progress notifications ("marks") of many watches at
+// once. It reports which watches have delivered all changes up to the latest entry. That costs a
+// tenth of answering each watch's long poll, after which the client would send a new one.
 func (c *conn) marks(ctx context.Context, r protocol.MarksRequest) (reply protocol.MarksReply, err error) {
 	if len(r.IDs) > maxWatches || !c.watches.hasOpen() {
 		return reply, protocol.ErrMalformed
@@ -144,6 +145,7 @@ func (c *conn) marks(ctx context.Context, r protocol.MarksRequest) (reply protoc
 	return reply, nil
 }
 
+// stateOf converts the result of database.Watch.Current to a state in a MarksReply.
 func stateOf(current bool, err error) byte {
 	switch {
 	case err != nil:
@@ -202,8 +204,9 @@ func (w *remoteWatch) poll(ctx context.Context, after uint64, q *quota) ([]byte,
 	return reply, nil
 }
 
-// nextAfter waits for the first commit after an index. The caller holds mu, and clears dropped
-// unless it drops the commit.
+// nextAfter waits for the first commit after an index, or for a progress notification. It first
+// rewinds the watch unless it already stands at that index, for example after a lost reply. It sets
+// dropped, which the caller clears once it has built a reply with the commit. The caller holds mu.
 func (w *remoteWatch) nextAfter(ctx context.Context, after uint64) (c feed.Commit, stale bool, err error) {
 	err, w.failure = w.failure, nil
 	if err != nil {
@@ -218,8 +221,8 @@ func (w *remoteWatch) nextAfter(ctx context.Context, after uint64) (c feed.Commi
 	return w.Next(ctx)
 }
 
-// pollSmall is poll for a sharedPoll. If the reply would be large, pollSmall returns nil and keeps
-// the commits for the next call of poll. The caller holds mu.
+// pollSmall is like poll, for the worker of a sharedPoll. If the reply would be large, pollSmall
+// returns nil and keeps the commits for the next call of poll. The caller holds mu.
 func (w *remoteWatch) pollSmall(after uint64, q *quota) ([]byte, error) {
 	first, stale, err := w.nextAfter(w.ctx, after)
 	if err != nil {

@@ -12,7 +12,8 @@ import (
 // submit makes one attempt to apply a client's command.
 func (c *conn) submit(ctx context.Context, cmd []byte) ([]byte, error) {
 	decoded, err := c.node.Decode(cmd)
-	if err == nil && (decoded.Kind == command.KindAccess || decoded.Kind == command.KindPrevious) { // these have their own methods
+	// For these kinds, clients must use MethodChangeRights and MethodKeepPrevious.
+	if err == nil && (decoded.Kind == command.KindAccess || decoded.Kind == command.KindPrevious) {
 		err = errs.WithCause(errs.ErrNotApplied, protocol.ErrMalformed)
 	}
 	if err != nil {
@@ -22,7 +23,7 @@ func (c *conn) submit(ctx context.Context, cmd []byte) ([]byte, error) {
 		return nil, errs.WithCause(errs.ErrTooLarge, err)
 	}
 	sessionOpened := func(uint64) {}
-	if decoded.Kind == command.KindRegister {
+	if decoded.Kind == command.KindRegister { // opens a session, whose ID is the entry's log index
 		if !c.db.HasRights(ctx) {
 			return c.encodeResult(command.Result{Status: command.StatusDenied}), nil
 		}

@@ -31,9 +31,9 @@ type Fetched struct {
 	Marker storage.Marker
 }
 
-// Fetch requests another member's state, and calls accept with its marker and its estimated size.
-// If accept returns nil, Fetch imports the state into root. After an error, the partial store is
-// removed.
+// Fetch requests another member's state, and calls accept with the state's snapshot marker (its log
+// position and configuration) and its estimated size. If accept returns nil, Fetch imports the
+// state into root. After an error, the partial store is removed.
 func Fetch(conn net.Conn, root storage.Root, o *opt.Options, accept func(m storage.Marker, size int64) error) (Fetched, error) {
 	conn, r, h, err := requestTransfer(conn)
 	if err == nil {
@@ -60,8 +60,8 @@ func Peek(conn net.Conn) (storage.Marker, error) {
 	return h.Marker, explainEOF(err)
 }
 
-// requestTransfer starts a transfer and reads its header. The caller reads the rest from r, and writes
-// replies to the returned connection.
+// requestTransfer starts a transfer and reads its header. The caller reads the rest from r, and
+// writes replies to the returned connection.
 func requestTransfer(conn net.Conn) (_ net.Conn, r *bufio.Reader, h head, err error) {
 	conn = flowcontrol.WithTimeout(conn, StallTimeout)
 	if _, err := conn.Write([]byte{fetchRequest}); err != nil {
@@ -73,6 +73,7 @@ func requestTransfer(conn net.Conn) (_ net.Conn, r *bufio.Reader, h head, err er
 	return conn, r, h, err
 }
 
+// explainEOF adds a hint to an error that means that the sender has closed the connection.
 func explainEOF(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return fmt.Errorf("the member closed the connection; see its log for the reason: %w", err)

@@ -58,7 +58,7 @@ func readHead(r io.Reader) (h head, err error) {
 // incomingTransfer is a running call of Receive.
 type incomingTransfer struct {
 	conn io.Closer
-	done chan struct{}
+	done chan struct{} // closed when the call returns
 }
 
 // preempt aborts the previous call of Receive, and waits until it has returned, because each call

@@ -45,6 +45,7 @@ func (t *Transfers) Open() (*Outgoing, error) {
 	return out, err
 }
 
+// open implements Open. The returned Outgoing takes ownership of hold.
 func (t *Transfers) open(hold *raftlog.Hold) (*Outgoing, error) {
 	store := t.config.Machine.Store()
 	view, err := store.Snapshot()

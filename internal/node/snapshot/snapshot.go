@@ -85,8 +85,8 @@ func New(c Config) *Transfers {
 	if c.OnProgress == nil {
 		c.OnProgress = func(Transfer) {}
 	}
-	// The sender pauses to read each chunk, and the receiver to sync each table. A burst of 1/8 s lets
-	// a transfer make up for those pauses.
+	// The sender pauses to read each chunk, and the receiver to sync each table. A burst of 1/8 s
+	// lets a transfer make up for those pauses.
 	burst := int(min(max(c.Rate/8, MinRate), math.MaxInt32))
 	return &Transfers{config: c, limiter: rate.NewLimiter(rate.Limit(c.Rate), burst)}
 }
@@ -114,7 +114,8 @@ func (t *Transfers) setReceived(next *receivedState) error {
 	return old.store.Retire()
 }
 
-// takeReceived returns the received state if its token matches, and passes its ownership to the caller.
+// takeReceived returns the received state if its token matches, and passes its ownership to the
+// caller.
 func (t *Transfers) takeReceived(token string) (*receivedState, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -173,7 +174,8 @@ func (t *Transfers) adopt(next *receivedState) error {
 	if err := t.config.Machine.Replace(next.store); err != nil {
 		return err
 	}
-	return t.config.Log.ReconcileSnapshot(raftlog.Position(next.marker.Position), true)
+	const raftRunning = true
+	return t.config.Log.ReconcileSnapshot(raftlog.Position(next.marker.Position), raftRunning)
 }
 
 // retire removes a replaced store in the background, because it can be large.
