@@ -38,67 +38,70 @@ type Config struct {
 	Pinned    bool // optional: use only Nodes, and send writes to the current node
 	Transport rpc.Transport
 	Security  *secure.Layer // nil without TLS
-	Token, As string        // see wire.Preface; may be empty
+	Token, As string        // access token and restricting roles; may be empty, see wire.Preface
 	Timeout   time.Duration // for a dial, and for a request without data
 	Idle      time.Duration // idle time after which a connection is closed
-	Patience  time.Duration // how long Connect retries unreachable nodes, and AwaitView waits for a view to close
-	RetryWait time.Duration // see session.RetryPolicy
+	// Patience is how long Connect retries unreachable nodes, and how long AwaitView waits for a
+	// view to close.
+	Patience  time.Duration
+	RetryWait time.Duration // initial backoff, see session.RetryPolicy
 	// RetryCount is the maximum number of retries, 0 for no limit.
 	RetryCount int
 }
 
-// Client is a client of a cluster. Its keys are stored names, see package keyspace. It returns the
-// errors of goleveldb and of packages errs, session and protocol. It is safe for concurrent use.
+// Client is a client of a cluster. The keys that it takes and returns include their key space
+// prefix, see package keyspace. It returns the errors of goleveldb and of packages errs, session
+// and protocol. It is safe for concurrent use.
 type Client struct {
 	config           Config
 	ctx              context.Context
 	cancel           context.CancelCauseFunc
 	peers            *rpc.Pool
 	retry            session.RetryPolicy
-	writer           *session.Writer
-	largeWriter      *session.Writer // for large writes, which the leader queues
-	backgroundWriter *session.Writer // for background (low-priority) writes
-	turnCalls        protocol.LockCalls
-	timeout          time.Duration // see Config.Timeout
-	pinned           bool
-	seeds            []string         // Config.Nodes
-	refresh          chan struct{}    // signalled to make followMembers refresh the member list
-	wg               sync.WaitGroup   // background goroutines; add to it only under mu
-	cluster          *clusterIdentity // shared with the clients that As returns
+	writer           *session.Writer    // for all other writes
+	largeWriter      *session.Writer    // for large writes, which the leader queues
+	backgroundWriter *session.Writer    // for background (low-priority) writes
+	lockCalls        protocol.LockCalls // limits the concurrent LockKey requests
+	timeout          time.Duration      // see Config.Timeout
+	pinned           bool               // see Config.Pinned
+	seeds            []string           // Config.Nodes
+	refresh          chan struct{}      // signalled to make followMembers refresh the member list
+	wg               sync.WaitGroup     // background goroutines; add to it only under mu
+	cluster          *clusterIdentity   // shared with the clients that As returns
 	progress         *progressPoller
 	slots            viewSlots
 
-	mu           sync.Mutex
-	nodes        []string             // known addresses; the first is the current node
-	foreign      map[string]bool      // nodes that belonged to another cluster at the last dial
-	damaged      map[string]time.Time // when a view read corrupt data, by node
-	lastUsed     string               // node of the latest request; "" after a failover from it
-	leader       string               // receives writes; "" if unknown
-	dialLeaderAt time.Time            // earliest time to dial the leader, see Spread
-	dials        map[string]*dialAttempt
-	children     map[string]*Client // created by As, by role
+	mu             sync.Mutex
+	nodes          []string                // known addresses; the first is the current node
+	inOtherCluster map[string]bool         // nodes that belonged to another cluster at the last dial
+	corruptSince   map[string]time.Time    // when a view first read corrupt data, by node
+	lastUsed       string                  // node of the latest request; "" after a failover from it
+	leader         string                  // receives writes; "" if unknown
+	dialLeaderAt   time.Time               // earliest time to dial the leader, see Spread
+	dials          map[string]*dialAttempt // latest dial, by node
+	children       map[string]*Client      // created by As, by role
 
 	lastID    atomic.Uint64 // last ID that the client assigned to a view or watch
 	roundTrip atomic.Int64  // latest round-trip time, as a time.Duration
 }
 
 // New returns a client that is not connected yet, see [Client.Connect].
-func New(o Config) *Client {
+func New(config Config) *Client {
 	c := &Client{
-		config: o, damaged: map[string]time.Time{},
-		nodes: o.Nodes, seeds: o.Nodes, pinned: o.Pinned, refresh: make(chan struct{}, 1), dials: map[string]*dialAttempt{},
-		retry:   session.RetryPolicy{Wait: o.RetryWait, Count: o.RetryCount, Polling: true},
-		timeout: o.Timeout, cluster: &clusterIdentity{}, foreign: map[string]bool{},
+		config: config, corruptSince: map[string]time.Time{},
+		nodes: config.Nodes, seeds: config.Nodes, pinned: config.Pinned, refresh: make(chan struct{}, 1), dials: map[string]*dialAttempt{},
+		retry:   session.RetryPolicy{Wait: config.RetryWait, Count: config.RetryCount, Polling: true},
+		timeout: config.Timeout, cluster: &clusterIdentity{}, inOtherCluster: map[string]bool{},
 	}
 	c.progress = newProgressPoller(c)
 	c.slots.free = semaphore.NewWeighted(protocol.MaxViews)
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	c.peers = rpc.NewClientPool(rpc.ClientConfig{
-		Transport: o.Transport, Security: o.Security, Timeout: o.Timeout, Idle: o.Idle,
-		ClusterID: func() wire.ClusterID { return c.cluster.known() }, Elsewhere: c.hasOthers, Cause: errs.ContextError,
-		Token: o.Token, As: o.As,
+		Transport: config.Transport, Security: config.Security, Timeout: config.Timeout, Idle: config.Idle,
+		ClusterID: func() wire.ClusterID { return c.cluster.get() }, Elsewhere: c.hasOtherNodes, Cause: errs.ContextError,
+		Token: config.Token, As: config.As,
 	})
-	c.turnCalls = make(protocol.LockCalls, protocol.MaxLockCalls)
+	c.lockCalls = make(protocol.LockCalls, protocol.MaxLockCalls)
 	c.writer, c.largeWriter = c.newWriter(c.send), c.newWriter(c.send)
 	c.backgroundWriter = c.newWriter(func(ctx context.Context, cmd []byte) (command.Result, error) {
 		return c.send(ctx, command.InBackground(cmd))
@@ -106,6 +109,8 @@ func New(o Config) *Client {
 	return c
 }
 
+// newWriter returns a session writer that sends its commands with send. A client is not told about
+// leader changes, so the writer retries by polling.
 func (c *Client) newWriter(send func(context.Context, []byte) (command.Result, error)) *session.Writer {
 	return session.New(c.ctx, session.Config{
 		Send: send, LeaderChanged: func() <-chan struct{} { return nil }, ClusterID: c.tokenClusterID, Retry: c.retry,
@@ -175,9 +180,9 @@ func (c *Client) endSession(w *session.Writer) {
 	}
 }
 
-// start runs fn in a goroutine that Close waits for. It returns false, without running fn, if the
-// client is closed.
-func (c *Client) start(fn func()) bool {
+// goUnlessClosed runs fn in a goroutine that Close waits for. It returns false, without running fn,
+// if the client is closed.
+func (c *Client) goUnlessClosed(fn func()) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.ctx.Err() != nil {
@@ -189,22 +194,22 @@ func (c *Client) start(fn func()) bool {
 
 // Go runs fn in a goroutine, unless the client is closed. Close cancels fn's context and waits for
 // fn.
-func (c *Client) Go(fn func(context.Context)) { c.start(func() { fn(c.ctx) }) }
+func (c *Client) Go(fn func(context.Context)) { c.goUnlessClosed(func() { fn(c.ctx) }) }
 
-// background is like Go for a short request: fn's context also expires after Config.Timeout. It
+// goWithTimeout is like Go for a short request: fn's context also expires after Config.Timeout. It
 // returns false if the client is closed.
-func (c *Client) background(fn func(context.Context)) bool {
-	return c.start(func() {
+func (c *Client) goWithTimeout(fn func(context.Context)) bool {
+	return c.goUnlessClosed(func() {
 		ctx, cancel := context.WithTimeout(c.ctx, c.timeout)
 		defer cancel()
 		fn(ctx)
 	})
 }
 
-// tokenClusterID returns the cluster ID for write tokens. If the ID is not known yet, it returns
-// zero and triggers a refresh in the background.
+// tokenClusterID returns the cluster ID that is embedded in retry tokens (session.Token). If the ID
+// is not known yet, it returns zero and triggers a refresh in the background.
 func (c *Client) tokenClusterID() wire.ClusterID {
-	id := c.cluster.known()
+	id := c.cluster.get()
 	if id.IsZero() {
 		syncutil.Signal(c.refresh)
 	}

@@ -14,8 +14,10 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// sharedPoll waits for the changes of many watches on one connection with a few MethodPoll
-// requests. See [protocol.PollRequest] for the protocol. It is safe for concurrent use.
+// sharedPoll multiplexes the long polls of many watches on one connection over a few MethodPoll
+// requests. A watch "resumes" when it asks for its next changes. The alternative is a "separate
+// request": a MethodWatch long poll for one watch. See [protocol.PollRequest] for the protocol. It
+// is safe for concurrent use.
 //
 // A connection has at most one sharedPoll, because any request may return any watch's result.
 type sharedPoll struct {
@@ -80,21 +82,23 @@ func (p *sharedPoll) startRequest() {
 	if p.starting || len(p.unsent.IDs) == 0 && p.requests >= min(len(p.waiting), protocol.MaxPolls) {
 		return
 	}
-	if p.starting = p.client.start(p.request); p.starting {
+	p.starting = p.client.goUnlessClosed(p.runRequest)
+	if p.starting {
 		p.requests++
 	} else {
 		p.failAll()
 	}
 }
 
-// request sends one request, and passes the results to their watches.
-func (p *sharedPoll) request() {
+// runRequest sends one request, and passes the results to their watches.
+func (p *sharedPoll) runRequest() {
 	runtime.Gosched() // let the other watches that the same reply has woken resume too
-	reply, replies, err := p.call(p.takeUnsent())
+	reply, replies, err := p.roundTrip(p.takeUnsent())
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.requests--
-	// A connection that was closed before the request, for example as idle, is not the node's fault.
+	// A connection that was closed before the request, for example as idle, is not the node's
+	// fault.
 	if len(p.waiting) > 0 && (errors.Is(err, wire.ErrConnLost) || protocol.RetryElsewhere(err)) {
 		p.client.failOver(p.node)
 	}
@@ -115,6 +119,8 @@ func (p *sharedPoll) request() {
 	p.startRequest()
 }
 
+// takeUnsent returns a request with up to maxResumed of the queued resumptions, and starts another
+// request if one is needed.
 func (p *sharedPoll) takeUnsent() (r protocol.PollRequest) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -126,8 +132,9 @@ func (p *sharedPoll) takeUnsent() (r protocol.PollRequest) {
 	return r
 }
 
-// call returns the reply to a request, and the decoded form of each of its results.
-func (p *sharedPoll) call(r protocol.PollRequest) (reply protocol.PollReply, replies []protocol.WatchReply, err error) {
+// roundTrip sends a request. It returns the reply, and in replies the decoded form of each of
+// reply.Results.
+func (p *sharedPoll) roundTrip(r protocol.PollRequest) (reply protocol.PollReply, replies []protocol.WatchReply, err error) {
 	payload, err := msgpack.Marshal(&r)
 	if err != nil {
 		return reply, nil, err

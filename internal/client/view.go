@@ -27,30 +27,30 @@ import (
 // View is the client's handle for a read view that a node holds open. It implements txn.View and is
 // safe for concurrent use.
 type View struct {
-	client *Client
-	node   string
-	conn   *rpc.Conn // the node closes the view with this connection
-	id     uint64
-	opened time.Time
-	index  uint64       // last log index in the view
-	users  atomic.Int64 // reference count: iterators, and the snapshot or transaction
-	slot   bool         // whether the view holds one of client.slots
+	client    *Client
+	node      string
+	conn      *rpc.Conn // the node closes the view with this connection
+	id        uint64
+	opened    time.Time
+	index     uint64       // last log index in the view
+	refs      atomic.Int64 // reference count: iterators, and the snapshot or transaction
+	holdsSlot bool         // whether the view holds one of client.slots
 
-	renewTimer *time.Timer // sets due after RenewView
-	due        atomic.Bool // the next call of renew sends a request
+	renewTimer *time.Timer // sets renewDue after RenewView
+	renewDue   atomic.Bool // the next call of renewIfDue sends a request
 }
 
 // RenewView is the interval of keep-alive requests for a view while an iterator reads buffered
 // pairs. Without them, the node would close the view as idle.
 const RenewView = 10 * time.Second
 
-// renew sends a keep-alive if one is due. An iterator calls it for each buffered pair.
-func (v *View) renew() {
-	if !v.due.Load() || !v.due.CompareAndSwap(true, false) { // cheaper than reading the clock
+// renewIfDue sends a keep-alive if one is due. An iterator calls it for each buffered pair.
+func (v *View) renewIfDue() {
+	if !v.renewDue.Load() || !v.renewDue.CompareAndSwap(true, false) { // cheaper than reading the clock
 		return
 	}
 	v.renewTimer.Reset(RenewView)
-	v.client.background(func(ctx context.Context) {
+	v.client.goWithTimeout(func(ctx context.Context) {
 		_, _ = v.conn.Call(ctx, protocol.MethodViewHas, protocol.WithDeadline(ctx, v.withID(nil))) // any read renews the view
 	})
 }
@@ -69,14 +69,15 @@ func (c *Client) View(ctx context.Context, cons byte) (*View, error) {
 	return v, nil
 }
 
+// openView makes one attempt to open a view at a node. The reply is the view's log index.
 func (c *Client) openView(ctx context.Context, node string, cons byte) (*View, error) {
 	conn, err := c.useConn(ctx, node)
 	if err != nil {
 		return nil, err
 	}
 	v := &View{client: c, node: node, conn: conn, id: c.lastID.Add(1), opened: time.Now()}
-	v.renewTimer = time.AfterFunc(RenewView, func() { v.due.Store(true) })
-	v.users.Store(1)
+	v.renewTimer = time.AfterFunc(RenewView, func() { v.renewDue.Store(true) })
+	v.refs.Store(1)
 	reply, err := conn.Call(ctx, protocol.MethodOpenView, protocol.WithDeadline(ctx, v.withID([]byte{cons})))
 	switch {
 	case err == nil && len(reply) != 8:
@@ -111,9 +112,12 @@ func (c *Client) useConn(ctx context.Context, node string) (*rpc.Conn, error) {
 // Node returns the address of the node that holds the view.
 func (v *View) Node() string { return v.node }
 
-// Version implements txn.View.
+// Version returns the last log index that the view includes.
 func (v *View) Version() (uint64, error) { return v.index, nil }
 
+// call sends a request over the view's connection. It cannot fail over, because the view exists
+// only at that node. If the node has stopped or the connection is lost, the error is
+// errs.ErrViewLost.
 func (v *View) call(ctx context.Context, method byte, payload []byte) ([]byte, error) {
 	reply, err := v.conn.Call(ctx, method, protocol.WithDeadline(ctx, payload))
 	var remote *wire.RemoteError
@@ -121,10 +125,11 @@ func (v *View) call(ctx context.Context, method byte, payload []byte) ([]byte, e
 	case err == nil:
 		return reply, nil
 	case errors.As(err, &remote):
-		switch err = protocol.DecodeError(err); {
-		case protocol.HasStopped(err):
+		err = protocol.DecodeError(err)
+		switch {
+		case protocol.HasStopped(err): // the view is lost, see below
 		case errors.Is(err, errs.ErrCorrupt):
-			return nil, v.client.viewDamaged(v.node, v.opened, err)
+			return nil, v.client.handleViewCorruption(v.node, v.opened, err)
 		default:
 			return nil, err
 		}
@@ -134,11 +139,12 @@ func (v *View) call(ctx context.Context, method byte, payload []byte) ([]byte, e
 	return nil, fmt.Errorf("%w with %s: %w", errs.ErrViewLost, v.node, err)
 }
 
+// withID returns a request payload: the view's ID, followed by tail.
 func (v *View) withID(tail []byte) []byte {
 	return append(binary.BigEndian.AppendUint64(make([]byte, 0, 8+len(tail)), v.id), tail...)
 }
 
-// Get implements txn.View.
+// Get returns the value and the version of a key.
 func (v *View) Get(ctx context.Context, key []byte, _ *opt.ReadOptions) ([]byte, uint64, error) {
 	return protocol.DecodeVersioned(v.call(ctx, protocol.MethodViewGet, v.withID(key)))
 }
@@ -148,9 +154,10 @@ func (v *View) Has(ctx context.Context, key []byte, _ *opt.ReadOptions) (bool, e
 	return protocol.DecodeBool(v.call(ctx, protocol.MethodViewHas, v.withID(key)))
 }
 
-// Hash returns a hash of the first pairs in a range of names, see package rangehash.
-func (v *View) Hash(ctx context.Context, names util.Range, trim int, size int64) (h rangehash.Hash, err error) {
-	request, err := msgpack.Marshal(&protocol.HashRequest{View: v.id, Range: names, Trim: trim, Size: size})
+// Hash hashes the first pairs of a key range, about size bytes of them. It ignores the first trim
+// bytes of each key. See [rangehash.Of].
+func (v *View) Hash(ctx context.Context, keys util.Range, trim int, size int64) (h rangehash.Hash, err error) {
+	request, err := msgpack.Marshal(&protocol.HashRequest{View: v.id, Range: keys, Trim: trim, Size: size})
 	if err != nil {
 		return h, err
 	}
@@ -161,7 +168,8 @@ func (v *View) Hash(ctx context.Context, names util.Range, trim int, size int64)
 	return h, msgpackutil.Unmarshal(reply, &h)
 }
 
-// Backup returns the piece of a backup that follows a stored key.
+// Backup returns the next piece of a backup of the view. The piece starts after the stored key
+// after.
 func (v *View) Backup(ctx context.Context, after []byte) (p backup.Piece, err error) {
 	reply, err := v.call(ctx, protocol.MethodBackup, v.withID(after))
 	if err != nil {
@@ -170,7 +178,8 @@ func (v *View) Backup(ctx context.Context, after []byte) (p backup.Piece, err er
 	return p, msgpackutil.Unmarshal(reply, &p)
 }
 
-// Iterator implements txn.View.
+// Iterator returns an iterator over a key range, or over all keys if slice is nil. The iterator
+// calls ctx to get the context for each request.
 func (v *View) Iterator(ctx func() context.Context, slice *util.Range, _ *opt.ReadOptions) txn.VersionedIterator {
 	return v.iterate(ctx, slice, false)
 }
@@ -180,9 +189,9 @@ func (v *View) Keys(ctx func() context.Context, slice *util.Range, _ *opt.ReadOp
 	return v.iterate(ctx, slice, true)
 }
 
-func (v *View) iterate(ctx func() context.Context, slice *util.Range, keys bool) *iterator {
-	v.users.Add(1)
-	it := &iterator{view: v, context: ctx, keysOnly: keys, pageBytes: firstPageBytes}
+func (v *View) iterate(ctx func() context.Context, slice *util.Range, keysOnly bool) *iterator {
+	v.refs.Add(1)
+	it := &iterator{view: v, context: ctx, keysOnly: keysOnly, pageBytes: firstPageBytes}
 	if slice != nil {
 		it.slice = util.Range{Start: slices.Clone(slice.Start), Limit: slices.Clone(slice.Limit)}
 	}
@@ -192,16 +201,16 @@ func (v *View) iterate(ctx func() context.Context, slice *util.Range, keys bool)
 // Release drops a reference, and closes the view after the last one. It does not wait for the
 // node's reply. If the request fails, the node closes the view with the connection.
 func (v *View) Release() {
-	if v.users.Add(-1) > 0 {
+	if v.refs.Add(-1) > 0 {
 		return
 	}
 	v.renewTimer.Stop()
-	started := v.client.background(func(ctx context.Context) {
-		defer v.client.slots.closed(v)
+	started := v.client.goWithTimeout(func(ctx context.Context) {
+		defer v.client.slots.noteClosed(v)
 		defer v.conn.Release()
 		_, _ = v.conn.Call(ctx, protocol.MethodCloseView, protocol.WithDeadline(ctx, v.withID(nil)))
 	})
 	if !started {
-		v.client.slots.closed(v) // wakes the next waiter, which finds the client closed
+		v.client.slots.noteClosed(v) // wakes the next waiter, which finds the client closed
 	}
 }

@@ -57,21 +57,22 @@ func (s *MemoryShare) Acquire(ctx context.Context, n int) error {
 	if s.takeExempt(n) {
 		return nil
 	}
-	return s.of(n).Acquire(ctx, n+perMessage)
+	return s.shareFor(n).Acquire(ctx, n+perMessage)
 }
 
 // TryAcquire is like Acquire, but returns false instead of blocking.
 func (s *MemoryShare) TryAcquire(n int) bool {
-	return s.takeExempt(n) || s.of(n).TryAcquire(n+perMessage)
+	return s.takeExempt(n) || s.shareFor(n).TryAcquire(n+perMessage)
 }
 
 // Release releases the memory of a message of n bytes.
 func (s *MemoryShare) Release(n int) {
 	if !s.releaseExempt(n) {
-		s.of(n).Release(n + perMessage)
+		s.shareFor(n).Release(n + perMessage)
 	}
 }
 
+// takeExempt reports whether a message of n bytes gets the client's one exempt slot.
 func (s *MemoryShare) takeExempt(n int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -94,7 +95,8 @@ func (s *MemoryShare) releaseExempt(n int) bool {
 	return true
 }
 
-func (s *MemoryShare) of(n int) *Share {
+// shareFor returns the share that a message of n bytes is charged to.
+func (s *MemoryShare) shareFor(n int) *Share {
 	if n <= Small {
 		return s.small
 	}

@@ -14,10 +14,10 @@ import (
 // concurrent use.
 //
 // A lane has a fixed number of slots, and each operation acquires some of them in FIFO order. If a
-// foreground operation (see [Lane.Other]) started while the operation ran, the slots stay blocked
-// afterwards for a multiple of the operation's duration. For example, with one slot and a Pause of
-// 9, an operation of 10 ms is followed by a pause of 90 ms, so the lane gets 10% of the time.
-// Without foreground operations, the lane delays nothing.
+// foreground operation (see [Lane.NoteForeground]) started while the operation ran, the slots stay
+// blocked afterwards for a multiple of the operation's duration. For example, with one slot and a
+// Pause of 9, an operation of 10 ms is followed by a pause of 90 ms, so the lane gets 10% of the
+// time. Without foreground operations, the lane delays nothing.
 type Lane struct {
 	config LaneConfig
 	slots  *semaphore.Weighted
@@ -35,19 +35,19 @@ const idleAfter = time.Second
 // ErrFull means that the operations waiting in a lane would exceed LaneConfig.MaxQueued.
 var ErrFull = errors.New("too many background or large writes are queued")
 
-// LaneConfig configures a Lane. Places is the number of slots.
+// LaneConfig configures a Lane.
 type LaneConfig struct {
-	Slots int
+	Slots int // number of slots in the lane
 	// Pause is how long the slots stay blocked after an operation, as a multiple of the operation's
 	// duration.
 	Pause int
-	// MaxHold limits how long a running operation blocks its slots. The limit is Patience times
-	// the lane's slots, or times the slots that the operation asked for if that is more. After
-	// that, the slots are released without a pause. This guarantees a minimum rate when operations
-	// are slow for another reason, such as network latency.
+	// MaxHold limits how long a running operation blocks its slots. The limit is MaxHold times
+	// Slots, or times the number of slots that the operation asked for if that is more. After that,
+	// the slots are released without a pause. This guarantees a minimum rate when operations are
+	// slow for another reason, such as network latency.
 	MaxHold time.Duration
-	// MaxQueued limits the total size of the waiting operations. One operation may always wait, whatever
-	// its size.
+	// MaxQueued limits the total size of the waiting operations. One operation may always wait,
+	// whatever its size.
 	MaxQueued int
 	// MaxWait is the waiting time from which an operation is no longer followed by a pause, so that
 	// the operations queued behind it can meet their deadlines. 0 disables this.
@@ -59,40 +59,42 @@ func NewLane(c LaneConfig) *Lane {
 	return &Lane{config: c, slots: semaphore.NewWeighted(int64(c.Slots)), start: time.Now()}
 }
 
-// Other must be called whenever a foreground operation starts, which is any operation outside the
-// lane.
-func (l *Lane) Other() { l.lastForeground.Store(max(int64(time.Since(l.start)), 1)) }
+// NoteForeground must be called whenever a foreground operation starts, which is any operation
+// outside the lane.
+func (l *Lane) NoteForeground() { l.lastForeground.Store(max(int64(time.Since(l.start)), 1)) }
 
-func (l *Lane) idle() bool {
-	others := l.lastForeground.Load()
-	return others == 0 || time.Since(l.start)-time.Duration(others) >= idleAfter
+// foregroundIdle reports whether no foreground operation has started within idleAfter.
+func (l *Lane) foregroundIdle() bool {
+	last := l.lastForeground.Load()
+	return last == 0 || time.Since(l.start)-time.Duration(last) >= idleAfter
 }
 
-// Begin blocks until an operation may start. size counts towards LaneConfig.MaxQueued during the wait.
-// The operation acquires the given number of slots, or all slots if the lane has fewer. The caller
-// must call end when the operation has finished. The error is ErrFull or the context's error.
+// Begin blocks until an operation may start. size counts towards LaneConfig.MaxQueued during the
+// wait. The operation acquires the given number of slots, or all slots if the lane has fewer. The
+// caller must call end when the operation has finished. The error is ErrFull or the context's
+// error.
 func (l *Lane) Begin(ctx context.Context, size, slots int) (end func(), err error) {
-	if l.idle() {
+	if l.foregroundIdle() {
 		return func() {}, nil
 	}
 	taken, arrived := int64(min(slots, l.config.Slots)), time.Now()
-	if err := l.wait(ctx, size, taken); err != nil {
+	if err := l.acquireSlots(ctx, size, taken); err != nil {
 		return nil, err
 	}
 	release := sync.OnceFunc(func() { l.slots.Release(taken) })
-	if l.idle() { // throttling has stopped, so let the other waiters start too
+	if l.foregroundIdle() { // throttling has stopped, so let the other waiters start too
 		release()
 		return func() {}, nil
 	}
-	late := l.config.MaxWait > 0 && time.Since(arrived) >= l.config.MaxWait
+	waitedTooLong := l.config.MaxWait > 0 && time.Since(arrived) >= l.config.MaxWait
 	begun := time.Since(l.start)
-	stuck := time.AfterFunc(time.Duration(max(slots, l.config.Slots))*l.config.MaxHold, release)
+	holdTimer := time.AfterFunc(time.Duration(max(slots, l.config.Slots))*l.config.MaxHold, release)
 	return func() {
-		if !stuck.Stop() {
+		if !holdTimer.Stop() { // MaxHold has already released the slots
 			return
 		}
 		pause := time.Duration(l.config.Pause) * (time.Since(l.start) - begun)
-		if late || time.Duration(l.lastForeground.Load()) < begun {
+		if waitedTooLong || time.Duration(l.lastForeground.Load()) < begun {
 			pause = 0
 		}
 		l.releaseAfter(pause, release)
@@ -101,7 +103,7 @@ func (l *Lane) Begin(ctx context.Context, size, slots int) (end func(), err erro
 
 // releaseAfter calls release after d, or earlier if the foreground operations have stopped.
 func (l *Lane) releaseAfter(d time.Duration, release func()) {
-	if d <= 0 || l.idle() {
+	if d <= 0 || l.foregroundIdle() {
 		release()
 		return
 	}
@@ -109,15 +111,18 @@ func (l *Lane) releaseAfter(d time.Duration, release func()) {
 	time.AfterFunc(next, func() { l.releaseAfter(d-next, release) })
 }
 
-func (l *Lane) wait(ctx context.Context, size int, slots int64) error {
-	if !l.enter(size) {
+// acquireSlots waits for slots. size counts towards MaxQueued during the wait.
+func (l *Lane) acquireSlots(ctx context.Context, size int, slots int64) error {
+	if !l.enqueue(size) {
 		return ErrFull
 	}
-	defer l.leave(size)
+	defer l.dequeue(size)
 	return l.slots.Acquire(ctx, slots)
 }
 
-func (l *Lane) enter(size int) bool {
+// enqueue adds size to the waiting total. It returns false if that would exceed MaxQueued while
+// other operations are waiting.
+func (l *Lane) enqueue(size int) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.waiting > 0 && l.waiting+size > l.config.MaxQueued {
@@ -127,7 +132,7 @@ func (l *Lane) enter(size int) bool {
 	return true
 }
 
-func (l *Lane) leave(size int) {
+func (l *Lane) dequeue(size int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.waiting -= size

@@ -19,15 +19,17 @@ import (
 // QueueSize is the maximum number of waiting records or lines.
 const QueueSize = 1024
 
-// AsyncHandler is an slog.Handler whose Handle does not block. Enabled, WithAttrs and WithGroup call the
-// underlying handler directly. The goroutine exists only while records are waiting.
+// AsyncHandler is an slog.Handler whose Handle does not block. Enabled, WithAttrs and WithGroup
+// call the underlying handler directly. The goroutine exists only while records are waiting.
 type AsyncHandler struct {
 	to slog.Handler
 	*queue
 }
 
 // NewAsyncHandler returns a handler that passes records to the handler to.
-func NewAsyncHandler(to slog.Handler) *AsyncHandler { return &AsyncHandler{to, &queue{idle: closed()}} }
+func NewAsyncHandler(to slog.Handler) *AsyncHandler {
+	return &AsyncHandler{to, &queue{idle: closedChan()}}
+}
 
 // queue is shared by a handler and those derived from it.
 type queue struct {
@@ -41,9 +43,10 @@ type queue struct {
 // entry is a queued record or line.
 type entry interface {
 	write()
-	missing(entries uint64) // logs how many entries were dropped after this entry
+	reportDropped(entries uint64) // logs how many entries were dropped after this entry
 }
 
+// line is a queued slog record.
 type line struct {
 	to     slog.Handler
 	ctx    context.Context
@@ -52,13 +55,13 @@ type line struct {
 
 func (l line) write() { _ = l.to.Handle(l.ctx, l.record) } // ignores the error, as slog.Logger does
 
-func (l line) missing(lines uint64) {
+func (l line) reportDropped(lines uint64) {
 	r := slog.NewRecord(time.Now(), slog.LevelWarn, "log lines were dropped: the log handler was too slow", 0)
 	r.AddAttrs(slog.Uint64("lines", lines))
 	_ = l.to.Handle(l.ctx, r)
 }
 
-func closed() chan struct{} {
+func closedChan() chan struct{} {
 	c := make(chan struct{})
 	close(c)
 	return c
@@ -88,6 +91,8 @@ func (h *AsyncHandler) Handle(ctx context.Context, r slog.Record) error {
 	return nil
 }
 
+// add queues an entry, or drops it if the queue is full. It starts the writing goroutine if none is
+// running.
 func (q *queue) add(e entry) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -130,29 +135,30 @@ func freeze(a slog.Attr) slog.Attr {
 // run writes entries until the queue is empty.
 func (q *queue) run() {
 	for {
-		entries, missing := q.take()
+		entries, dropped := q.take()
 		if entries == nil {
 			return
 		}
 		for _, e := range entries {
 			e.write()
 		}
-		if missing > 0 {
-			entries[len(entries)-1].missing(missing)
+		if dropped > 0 {
+			entries[len(entries)-1].reportDropped(dropped)
 		}
 	}
 }
 
-// take returns the waiting entries, and how many were dropped after them.
-func (q *queue) take() (entries []entry, missing uint64) {
+// take returns the waiting entries, and how many were dropped after them. If there are none, it
+// marks the queue as idle.
+func (q *queue) take() (entries []entry, dropped uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	entries, q.waiting = q.waiting, nil
 	if entries == nil {
 		close(q.idle)
 	}
-	missing, q.reported = q.dropped-q.reported, q.dropped
-	return entries, missing
+	dropped, q.reported = q.dropped-q.reported, q.dropped
+	return entries, dropped
 }
 
 // Dropped returns the number of dropped entries.

@@ -36,10 +36,11 @@ func (l *Leader) Change(ctx context.Context, c membership.Change) error {
 }
 
 // add adds a node as a nonvoter, and promotes it when it has caught up. If a placement policy does
-// not need its vote, the node stays a standby. Without a policy, a node that joins on startup may
-// become a pending voter, see promoteOrDefer.
+// not need its vote, the node stays a standby: a nonvoter that the policy may promote later.
+// Without a policy, a node that joins on startup may become a pending voter, see promoteOrDefer.
 func (l *Leader) add(ctx context.Context, c membership.Change) error {
 	s, member := consensus.Find(l.Servers(), c.Address)
+	// A voter is never demoted here, and a read replica that asks to be one needs no change.
 	if member && (s.Suffrage == raft.Voter || c.Nonvoter && !l.config.State.Location(c.Address).Standby) {
 		if c.Nonvoter {
 			if err := l.clearPending(ctx, c.Address); err != nil {
@@ -48,38 +49,38 @@ func (l *Leader) add(ctx context.Context, c membership.Change) error {
 		}
 		return l.rejoin(ctx, c.Address)
 	}
-	at := l.config.State.Location(c.Address)
-	var h membership.Hello
+	location := l.config.State.Location(c.Address)
+	var hello membership.Hello
 	if !member {
 		err := checkGroup(c.Address, l.Servers())
 		if err != nil {
 			return err
 		}
-		if h, err = l.HelloToJoin(ctx, c.Address); err == nil {
-			err = mayJoin(h)
+		if hello, err = l.HelloToJoiner(ctx, c.Address); err == nil {
+			err = mayJoin(hello)
 		}
 		if err != nil {
 			return err
 		}
-		at.Region, at.Zone = h.Region, h.Zone
+		location.Region, location.Zone = hello.Region, hello.Zone
 	}
-	placed, _ := l.Placed(c.Address, at)
-	at.Standby = placed && !c.Nonvoter
-	if err := l.recordLocation(ctx, c.Address, at); err != nil {
+	hasPolicy, _ := l.Placed(c.Address, location)
+	location.Standby = hasPolicy && !c.Nonvoter
+	if err := l.recordLocation(ctx, c.Address, location); err != nil {
 		return err
 	}
 	if !member {
-		if err := l.addNonvoter(ctx, h); err != nil {
+		if err := l.addNonvoter(ctx, hello); err != nil {
 			return err
 		}
 	}
 	if err := l.CatchUp(ctx, c.Address); err != nil || c.Nonvoter {
 		return err
 	}
-	switch placed, votes := l.Placed(c.Address, at); {
-	case placed && !votes:
+	switch hasPolicy, wantsVoter := l.Placed(c.Address, location); {
+	case hasPolicy && !wantsVoter:
 		return nil
-	case !placed && c.OnStartup:
+	case !hasPolicy && c.OnStartup:
 		return l.promoteOrDefer(ctx, c.Address)
 	}
 	return l.promote(ctx, c.Address)
@@ -126,7 +127,7 @@ func checkGroup(node string, members []raft.Server) error {
 	return fmt.Errorf("%w: %s belongs to another group than the members of this cluster; ask a member of that group to add it", errs.ErrPeerRefused, address.Short(node))
 }
 
-// addNonvoter adds the node that has sent h.
+// addNonvoter adds the node that has sent h as a nonvoter, unless it is already a member.
 func (l *Leader) addNonvoter(ctx context.Context, h membership.Hello) error {
 	return l.Reconfigure(ctx, func(servers []raft.Server) (consensus.Change, error) {
 		if _, member := consensus.Find(servers, h.Address); member {
@@ -139,6 +140,7 @@ func (l *Leader) addNonvoter(ctx context.Context, h membership.Hello) error {
 	})
 }
 
+// promote makes a member a voter, unless it already is one.
 func (l *Leader) promote(ctx context.Context, address string) error {
 	return l.Reconfigure(ctx, func(servers []raft.Server) (consensus.Change, error) { return promotion(servers, address) })
 }
@@ -171,7 +173,7 @@ func (l *Leader) CatchUp(ctx context.Context, address string) error {
 		start := time.Now()
 		err := l.Notify(ctx, address)
 		if err == nil {
-			err = l.Replicated(ctx, address)
+			err = l.AwaitReplicated(ctx, address)
 		}
 		if err == nil && time.Since(start) < l.config.ElectionTimeout {
 			err = l.awaitCanVote(ctx, address)
@@ -196,7 +198,7 @@ func (l *Leader) awaitCanVote(ctx context.Context, address string) error {
 	if err := l.Barrier(ctx); err != nil {
 		return err
 	}
-	return l.Replicated(ctx, address)
+	return l.AwaitReplicated(ctx, address)
 }
 
 // remove removes a member. If the member is this leader, remove transfers leadership instead, and
@@ -204,7 +206,7 @@ func (l *Leader) awaitCanVote(ctx context.Context, address string) error {
 func (l *Leader) remove(ctx context.Context, c membership.Change) error {
 	_, member := consensus.Find(l.Servers(), c.Address)
 	switch {
-	case !member && c.Again:
+	case !member && c.Again: // an earlier attempt has removed it; wait until that is committed
 		return l.Barrier(ctx)
 	case !member:
 		return fmt.Errorf("%w: %s", errs.ErrNotMember, c.Address)
@@ -233,16 +235,16 @@ func (l *Leader) remove(ctx context.Context, c membership.Change) error {
 // checkQuorumWithout returns ErrQuorum unless a quorum of the voters other than c.Address is
 // responsive. With c.Force, it only requires that another voter exists.
 func (l *Leader) checkQuorumWithout(ctx context.Context, servers []raft.Server, c membership.Change) error {
-	left := votersWithout(servers, c.Address)
-	if len(left) == 0 {
+	remaining := votersWithout(servers, c.Address)
+	if len(remaining) == 0 {
 		return fmt.Errorf("%w: %s is the only voter", errs.ErrQuorum, c.Address)
 	}
 	if c.Force {
 		return nil
 	}
-	silent, err := l.Unresponsive(ctx, left, len(left)/2+1)
-	if err == nil && votesMissing(len(left), len(left)-len(silent)) > 0 {
-		err = fmt.Errorf("%w: without %s there are %d voters, and too few of them are responsive", errs.ErrQuorum, c.Address, len(left))
+	unresponsive, err := l.Unresponsive(ctx, remaining, len(remaining)/2+1)
+	if err == nil && votesMissing(len(remaining), len(remaining)-len(unresponsive)) > 0 {
+		err = fmt.Errorf("%w: without %s there are %d voters, and too few of them are responsive", errs.ErrQuorum, c.Address, len(remaining))
 	}
 	return err
 }
@@ -251,19 +253,19 @@ func (l *Leader) checkQuorumWithout(ctx context.Context, servers []raft.Server, 
 // address. That node has the member's data directory, so the old node must not be running.
 func (l *Leader) move(ctx context.Context, c membership.Change) error {
 	servers := l.Servers()
-	_, isOld := consensus.Find(servers, c.From)
-	s, isNew := consensus.Find(servers, c.Address)
+	_, oldIsMember := consensus.Find(servers, c.From)
+	s, newIsMember := consensus.Find(servers, c.Address)
 	switch {
-	case isNew && !isOld && (s.Suffrage == raft.Voter || c.Nonvoter):
+	case newIsMember && !oldIsMember && (s.Suffrage == raft.Voter || c.Nonvoter): // already done
 		return l.Barrier(ctx)
-	case !isNew && !isOld, c.From == l.config.Address:
+	case !newIsMember && !oldIsMember, c.From == l.config.Address:
 		return fmt.Errorf("%w: %s", errs.ErrNotMember, c.From)
-	case isOld:
+	case oldIsMember:
 		if _, err := l.Hello(ctx, c.From); !errors.Is(err, errs.ErrUnreachable) {
 			return fmt.Errorf("%w: a node is still running at %s", errs.ErrPeerRefused, c.From)
 		}
 	}
-	if !isNew {
+	if !newIsMember {
 		if err := l.addMoved(ctx, c); err != nil {
 			return err
 		}
@@ -296,9 +298,9 @@ func (l *Leader) addMoved(ctx context.Context, c membership.Change) error {
 	if err := l.Propose(ctx, command.EncodeAdmit(c.Address, h.Incarnation[:])); err != nil {
 		return err
 	}
-	at := l.config.State.Location(c.From)
-	at.Region, at.Zone = h.Region, h.Zone
-	if err := l.recordLocation(ctx, c.Address, at); err != nil {
+	location := l.config.State.Location(c.From)
+	location.Region, location.Zone = h.Region, h.Zone
+	if err := l.recordLocation(ctx, c.Address, location); err != nil {
 		return err
 	}
 	return l.addNonvoter(ctx, h)

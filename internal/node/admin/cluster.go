@@ -32,21 +32,22 @@ type cluster interface {
 	HoldConfiguration(ctx context.Context) (done func(), err error)
 	// Reconfigure makes the change that next chooses from the current configuration.
 	Reconfigure(ctx context.Context, next func([]raft.Server) (consensus.Change, error)) error
-	// Unresponsive probes servers, and returns the addresses of the servers that have not responded. It
-	// returns early once enough servers have responded.
+	// Unresponsive probes servers, and returns the addresses of the servers that have not
+	// responded. It returns early once enough servers have responded.
 	Unresponsive(ctx context.Context, servers []raft.Server, enough int) ([]string, error)
 	// HandOver transfers leadership to another voter, and waits until that voter is the leader. The
 	// error is errs.ErrQuorum if there is no other voter.
 	HandOver(ctx context.Context) error
 
-	// Hello sends a hello request to a node, even if recent connections to it have failed.
+	// Hello requests a node's identity and status, even if recent connections to it have failed.
 	Hello(ctx context.Context, peer string) (membership.Hello, error)
-	// HelloToJoin is Hello for a node that is about to join. An error is errs.ErrUnreachable or
-	// errs.ErrPeerRefused, unless the node is still starting.
-	HelloToJoin(ctx context.Context, peer string) (membership.Hello, error)
-	// Placed reports whether a placement policy chooses the voters (placed), and whether that
-	// policy now wants the member with this address and location to be a voter (votes).
-	Placed(address string, at command.Location) (placed, votes bool)
+	// HelloToJoiner is Hello for a node that is about to join. An error matches errs.ErrUnreachable
+	// or errs.ErrPeerRefused. If the node is still starting, it also matches errs.ErrNotRunning, so
+	// that the change is retried.
+	HelloToJoiner(ctx context.Context, peer string) (membership.Hello, error)
+	// Placed reports whether a placement policy chooses the voters, and whether that policy now
+	// wants the member with this address and location to be a voter.
+	Placed(address string, at command.Location) (hasPolicy, wantsVoter bool)
 	// StoredPendingVoters returns the pending voters in the replicated state. It maps each address
 	// to the log index of that node's admission.
 	StoredPendingVoters() map[string]uint64
@@ -61,12 +62,13 @@ type cluster interface {
 	// NotifyRemoved is Notify for a node that was removed. It does not wait for the reply, because
 	// a node that misses the notification detects its removal by itself.
 	NotifyRemoved(peer string)
-	// Replicated blocks until a peer has applied everything that this node had applied before the
-	// call.
-	Replicated(ctx context.Context, peer string) error
+	// AwaitReplicated blocks until a peer has applied everything that this node had applied before
+	// the call.
+	AwaitReplicated(ctx context.Context, peer string) error
 }
 
-// liveCluster implements cluster with the node's raft and connections.
+// liveCluster implements cluster with the node's raft and connections. The interface documents the
+// methods.
 type liveCluster struct {
 	*consensus.Raft
 	*Leader
@@ -85,7 +87,7 @@ func (l liveCluster) Hello(ctx context.Context, peer string) (membership.Hello, 
 	return l.config.Hello(ctx, peer)
 }
 
-func (l liveCluster) HelloToJoin(ctx context.Context, peer string) (membership.Hello, error) {
+func (l liveCluster) HelloToJoiner(ctx context.Context, peer string) (membership.Hello, error) {
 	h, err := l.config.Hello(ctx, peer)
 	switch {
 	case err == nil:
@@ -108,9 +110,10 @@ func (l liveCluster) UpdatePendingVoters(ctx context.Context, change func(all ma
 	return l.config.UpdatePendingVoters(ctx, change)
 }
 
-func (l liveCluster) Placed(address string, at command.Location) (placed, votes bool) {
-	p, placed := l.config.Policy()
-	if !placed {
+// Placed asks the policy about the member as if it were a standby, and all members were healthy.
+func (l liveCluster) Placed(address string, at command.Location) (hasPolicy, wantsVoter bool) {
+	p, hasPolicy := l.config.Policy()
+	if !hasPolicy {
 		return false, false
 	}
 	members := []placement.Member{{Address: address, Region: at.Region, Zone: at.Zone, Standby: true, Healthy: true}}
@@ -139,6 +142,6 @@ func (l liveCluster) NotifyRemoved(peer string) {
 	})
 }
 
-func (l liveCluster) Replicated(ctx context.Context, peer string) error {
+func (l liveCluster) AwaitReplicated(ctx context.Context, peer string) error {
 	return l.config.Replica.WaitAppliedAt(ctx, peer, l.config.State.Applied())
 }

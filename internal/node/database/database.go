@@ -43,8 +43,8 @@ type Config struct {
 	// MayServeStale returns an error while the node is waiting to join a cluster. Such a node may
 	// still have data from before it was removed.
 	MayServeStale func() error
-	// MayHaveRights returns an error unless all members can authenticate callers, which access
-	// control requires.
+	// MayHaveRights returns an error unless access control may be turned on: all members must
+	// require TLS.
 	MayHaveRights func(context.Context) error
 	Denied        func(access.Caller, error) // logs a denied request
 
@@ -100,11 +100,11 @@ func (d *Database) Await(ctx context.Context, consistency byte) error {
 	if consistency == protocol.StaleReads {
 		return d.config.MayServeStale()
 	}
-	proof := replica.ByHeartbeats
+	mode := replica.ByHeartbeats
 	if consistency == protocol.LeaseReads {
-		proof = replica.ByLease
+		mode = replica.ByLease
 	}
-	return d.Replica.AwaitReadable(ctx, proof)
+	return d.Replica.AwaitReadable(ctx, mode)
 }
 
 // ReadError translates an error of the state store into a public error. leveldb.ErrClosed becomes

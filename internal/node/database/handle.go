@@ -20,8 +20,8 @@ import (
 )
 
 // Handle accesses a database with the permissions of one caller. A read is authorized against the
-// same state that it reads. A write is authorized by the state machine when it is applied. Keys are
-// names, which include the key space prefix (see package keyspace). It is safe for concurrent use.
+// same state that it reads. A write is authorized by the state machine when it is applied. Keys
+// include their key space prefix, see package keyspace. It is safe for concurrent use.
 type Handle struct {
 	*Database
 	views  *openviews.Set // tracks the views that this handle opens
@@ -41,15 +41,16 @@ func (h *Handle) read(ctx context.Context, consistency byte, need access.Need, f
 	if err := h.Await(ctx, consistency); err != nil {
 		return err
 	}
-	return h.checked(h.State.ReadAs(h.caller, need, fn))
+	return h.translateError(h.State.ReadAs(h.caller, need, fn))
 }
 
-// unchecked returns a handle with all permissions, for operations that are authorized separately.
-func (h *Handle) unchecked() *Handle { return &Handle{Database: h.Database} }
+// unrestricted returns a handle with all permissions, for operations that are authorized
+// separately.
+func (h *Handle) unrestricted() *Handle { return &Handle{Database: h.Database} }
 
-// checked is like ReadError, but also counts and logs a permission error, and wraps it in
+// translateError is like ReadError, but also counts and logs a permission error, and wraps it in
 // errs.ErrDenied.
-func (h *Handle) checked(err error) error {
+func (h *Handle) translateError(err error) error {
 	if _, denied := errors.AsType[*access.DeniedError](err); denied {
 		h.Deny(h.caller, err)
 		return errs.WithCause(errs.ErrDenied, err)
@@ -57,14 +58,15 @@ func (h *Handle) checked(err error) error {
 	return ReadError(err)
 }
 
-// Deny counts and logs a denied request.
+// Deny counts and logs a request that has been denied. It does not reject anything itself.
 func (d *Database) Deny(c access.Caller, err error) {
 	d.Counters.Denied.Add(1)
 	d.config.Denied(c, err)
 }
 
-// May returns an error unless the caller has the permission need. Before it denies a request, it
-// catches up with the leader and checks again, because the permission may have just been granted.
+// May returns an error unless the caller has the permission need; access.Any stands for any
+// permission at all. Before it denies a request, it catches up with the leader and checks again,
+// because the permission may have just been granted.
 func (h *Handle) May(ctx context.Context, need access.Need) error {
 	if h.caller == "" {
 		return nil
@@ -76,7 +78,7 @@ func (h *Handle) May(ctx context.Context, need access.Need) error {
 	if err := h.Await(ctx, protocol.LinearizableReads); err != nil {
 		return err
 	}
-	return h.checked(h.State.Rights().Check(h.caller, need))
+	return h.translateError(h.State.Rights().Check(h.caller, need))
 }
 
 // appliedPermissions returns the permission table in this node's state. It fails unless the node is
@@ -110,7 +112,7 @@ func (h *Handle) Get(ctx context.Context, consistency byte, key []byte, ro *opt.
 	var readErr error
 	read := func() { value, version, readErr = h.State.GetAs(h.caller, key, ro) }
 	if err = h.readWhenCurrent(ctx, consistency, read); err == nil {
-		err = h.checked(readErr)
+		err = h.translateError(readErr)
 	} else {
 		value, version = nil, 0
 	}
@@ -118,16 +120,18 @@ func (h *Handle) Get(ctx context.Context, consistency byte, key []byte, ro *opt.
 	return value, version, err
 }
 
-// readWhenCurrent calls read, and may call it twice, see [replica.Replica.ReadDuringProof]. If it
+// readWhenCurrent calls read, and may call it twice, see [replica.Replica.ReadSpeculatively]. If it
 // returns nil, the last call saw a state that is recent enough for the consistency level.
 func (h *Handle) readWhenCurrent(ctx context.Context, consistency byte, read func()) (err error) {
+	// A slot limits concurrent reads; most reads have none. It must be taken after the wait and
+	// before the read, which rules out a speculative read.
 	slot, done := budget.SlotOf(ctx), false
-	if consistency == protocol.LinearizableReads && slot == nil { // a read with a slot takes it only after the wait
+	if consistency == protocol.LinearizableReads && slot == nil {
 		if err := h.config.Life.Begin(); err != nil {
 			return err
 		}
 		defer h.config.Life.Done()
-		done, err = h.Replica.ReadDuringProof(ctx, read)
+		done, err = h.Replica.ReadSpeculatively(ctx, read)
 	} else if err = h.Await(ctx, consistency); err == nil {
 		err = slot.Take(ctx)
 	}
@@ -141,7 +145,7 @@ func (h *Handle) readWhenCurrent(ctx context.Context, consistency byte, read fun
 // CountRead afterwards.
 func (h *Handle) GetApplied(key []byte) ([]byte, uint64, error) {
 	value, version, err := h.State.GetAs(h.caller, key, nil)
-	return value, version, h.checked(err)
+	return value, version, h.translateError(err)
 }
 
 // CountRead records a read's result and latency in the metrics.
@@ -198,7 +202,7 @@ func (h *Handle) Property(ctx context.Context, name string) (value string, err e
 	if err := h.MayAdminister(ctx); err != nil {
 		return "", err
 	}
-	err = h.unchecked().read(ctx, protocol.StaleReads, access.Any, func(s *storage.Store) (err error) {
+	err = h.unrestricted().read(ctx, protocol.StaleReads, access.Any, func(s *storage.Store) (err error) {
 		value, err = s.GetProperty(name)
 		return err
 	})
@@ -210,7 +214,7 @@ func (h *Handle) DBStats(ctx context.Context) (stats leveldb.DBStats, err error)
 	if err := h.May(ctx, access.Any); err != nil {
 		return stats, err
 	}
-	err = h.unchecked().read(ctx, protocol.StaleReads, access.Any, func(s *storage.Store) error { return s.Stats(&stats) })
+	err = h.unrestricted().read(ctx, protocol.StaleReads, access.Any, func(s *storage.Store) error { return s.Stats(&stats) })
 	return stats, err
 }
 
@@ -224,7 +228,7 @@ func (h *Handle) SizeOf(ctx context.Context, ranges []util.Range) (sizes leveldb
 	if err := h.May(ctx, access.Any); err != nil {
 		return nil, err
 	}
-	err = h.unchecked().read(ctx, protocol.StaleReads, access.Any, func(s *storage.Store) (err error) {
+	err = h.unrestricted().read(ctx, protocol.StaleReads, access.Any, func(s *storage.Store) (err error) {
 		sizes, err = s.SizeOf(ranges)
 		return err
 	})
@@ -236,5 +240,5 @@ func (h *Handle) CompactRange(ctx context.Context, r util.Range) error {
 	if err := h.MayAdminister(ctx); err != nil {
 		return err
 	}
-	return h.unchecked().read(ctx, protocol.StaleReads, access.Any, func(s *storage.Store) error { return s.CompactRange(r) })
+	return h.unrestricted().read(ctx, protocol.StaleReads, access.Any, func(s *storage.Store) error { return s.CompactRange(r) })
 }

@@ -29,7 +29,9 @@ type history struct{ *Database }
 func (h history) Applied() uint64                       { return h.State.Applied() }
 func (h history) Advanced(index uint64) <-chan struct{} { return h.State.Advanced(index) }
 
-// Read implements feed.Source.
+// Read returns the changes of the applied log entry at index, or nil if it has changed no key. It
+// returns a *feed.CompactedError if the log no longer has the entry, or if the state no longer
+// records which of its writes had an effect.
 func (h history) Read(index uint64) (*feed.Commit, error) {
 	if err := h.config.Life.Begin(); err != nil {
 		return nil, err
@@ -81,14 +83,16 @@ func (h history) Read(index uint64) (*feed.Commit, error) {
 	return commit, nil
 }
 
-// Fetch implements feed.Source. It requests entries that this node's log no longer has from the
-// other members.
+// Fetch asks the other members for the commits from index on, which this node's log no longer has.
+// It returns the commits that affect ranges, and the index at which to continue. The error is a
+// *feed.CompactedError if the members that answered have compacted the entry too, and
+// errs.ErrUnreachable if a later attempt may succeed.
 func (h history) Fetch(ctx context.Context, index uint64, ranges []util.Range) ([]feed.Commit, uint64, error) {
 	var mu sync.Mutex
 	var found protocol.HistoryReply
 	compacted := &feed.CompactedError{Wanted: index}
-	var last error
-	answers, behind := 0, false
+	var lastErr error
+	compactedReplies, behind := 0, false
 	request := protocol.HistoryRequest{From: index, Ranges: ranges}
 	rpc.First(ctx, h.others(), func(ctx context.Context, _ int, member string) bool {
 		reply, err := h.fetchFrom(ctx, member, request)
@@ -97,13 +101,13 @@ func (h history) Fetch(ctx context.Context, index uint64, ranges []util.Range) (
 		switch {
 		case found.Next > index: // another member was faster
 		case err != nil:
-			last = fmt.Errorf("ask %s for the history: %w", member, err)
+			lastErr = fmt.Errorf("ask %s for the history: %w", member, err)
 		case reply.Next > index:
 			found = reply
 		case reply.Oldest == 0: // the member has not applied the entry yet
 			behind = true
 		default:
-			answers++
+			compactedReplies++
 			if compacted.Oldest == 0 || reply.Oldest < compacted.Oldest {
 				compacted.Oldest = reply.Oldest
 			}
@@ -116,17 +120,18 @@ func (h history) Fetch(ctx context.Context, index uint64, ranges []util.Range) (
 		return found.Commits, found.Next, nil
 	case behind:
 		return nil, 0, errs.WithCause(errs.ErrUnreachable, fmt.Errorf("the other members are behind version %d", index))
-	case answers > 0 || last == nil:
+	case compactedReplies > 0 || lastErr == nil:
 		return nil, 0, compacted
 	}
-	return nil, 0, errs.WithCause(errs.ErrUnreachable, last)
+	return nil, 0, errs.WithCause(errs.ErrUnreachable, lastErr)
 }
 
-// others returns the other members.
+// others returns the addresses of the other members.
 func (h history) others() []string {
 	return slices.DeleteFunc(h.config.Members(), func(member string) bool { return member == h.config.Address })
 }
 
+// fetchFrom sends a history request to one member, see Database.History.
 func (h history) fetchFrom(ctx context.Context, member string, request protocol.HistoryRequest) (r protocol.HistoryReply, err error) {
 	ctx, cancel := context.WithTimeout(ctx, h.config.RPCTimeout)
 	defer cancel()
@@ -167,18 +172,18 @@ func (h history) positionAt(index uint64) (feed.Position, error) {
 	return feed.Position{Index: index, Hash: hash}, err
 }
 
-// hashAt returns the hash of the last write at or before the applied entry at index. It returns 0
-// if the log no longer has that write.
+// hashAt returns the hash of the last write at or before the applied entry at index. Here, a write
+// is any entry that has a hash, see hashOf. It returns 0 if the log no longer has that write.
 func (h history) hashAt(index uint64) (uint64, error) {
 	if err := h.config.Life.Begin(); err != nil {
 		return 0, err
 	}
 	defer h.config.Life.Done()
-	known := h.lastPosition.Load() // an idle node is asked for the same position repeatedly
+	cached := h.lastPosition.Load() // an idle node is asked for the same position repeatedly
 	hash := uint64(0)
 	for i := index; i > 0 && hash == 0; i-- {
-		if known != nil && known.Index == i {
-			hash = known.Hash
+		if cached != nil && cached.Index == i {
+			hash = cached.Hash
 			break
 		}
 		var entry raft.Log
@@ -202,15 +207,15 @@ func (h history) verify(ctx context.Context, at feed.Position) error {
 	if err != nil {
 		return err
 	}
-	if here == 0 {
+	if here == 0 { // this node's log no longer has that write, so ask the other members
 		ctx, cancel := context.WithTimeout(ctx, h.config.RPCTimeout/4) // an unresponsive member must not delay every watch
 		defer cancel()
-		var known atomic.Uint64
+		var remoteHash atomic.Uint64
 		rpc.First(ctx, h.others(), func(ctx context.Context, _ int, member string) bool {
 			reply, _ := h.fetchFrom(ctx, member, protocol.HistoryRequest{From: at.Index + 1, OnlyHash: true})
-			return reply.Before != 0 && known.CompareAndSwap(0, reply.Before)
+			return reply.Before != 0 && remoteHash.CompareAndSwap(0, reply.Before)
 		})
-		here = known.Load()
+		here = remoteHash.Load()
 	}
 	if here != 0 && here != at.Hash {
 		return fmt.Errorf("%w: the history up to version %d differs from the cursor's; the cluster's data was rolled back", feed.ErrUnknownVersion, at.Index)
@@ -222,7 +227,7 @@ func (h history) verify(ctx context.Context, at feed.Position) error {
 // node has no such entries, reply.Next equals r.From. With r.OnlyHash, it returns only the hash of
 // the last write before r.From.
 func (d *Database) History(ctx context.Context, r protocol.HistoryRequest) (reply protocol.HistoryReply, err error) {
-	const most = 10_000 // entries per reply, which take well below RPCTimeout to read
+	const maxEntries = 10_000 // entries per reply, which take well below RPCTimeout to read
 	reply.Next = r.From
 	if r.OnlyHash {
 		if r.From > 0 && r.From-1 <= d.State.Applied() {
@@ -231,7 +236,7 @@ func (d *Database) History(ctx context.Context, r protocol.HistoryRequest) (repl
 		}
 		return reply, nil
 	}
-	for size := 0; size < protocol.MaxScanBytes && reply.Next < r.From+most && reply.Next <= d.State.Applied() && ctx.Err() == nil; reply.Next++ {
+	for size := 0; size < protocol.MaxScanBytes && reply.Next < r.From+maxEntries && reply.Next <= d.State.Applied() && ctx.Err() == nil; reply.Next++ {
 		c, err := (history{d}).Read(reply.Next)
 		if errors.Is(err, feed.ErrCompacted) {
 			first, err := d.Log.FirstIndex()

@@ -15,7 +15,9 @@ const (
 	controlBudget = 256 << 10
 )
 
-// Cost describes how much data a command adds to the state store.
+// Cost describes how much data a command adds to the state store. It distinguishes user data from
+// control records: small internal keys, such as leases and locks, that may still be written when
+// the disks are full.
 type Cost struct {
 	writes bool // the command puts or deletes keys; other commands are tiny, and always admitted
 	data   bool // the command puts keys other than control records (keyspace.ControlRecords)
@@ -27,22 +29,24 @@ type Cost struct {
 // DataCost is the cost of a command that adds data.
 var DataCost = Cost{writes: true, data: true}
 
-// CostOf returns the cost of a command. stored returns the size of a key's value, if the key exists.
-func CostOf(c *command.Command, stored func(name []byte) (size int, exists bool)) Cost {
+// CostOf returns the cost of a command. storedSize returns the size of a key's value, if the key
+// exists.
+func CostOf(c *command.Command, storedSize func(key []byte) (size int, exists bool)) Cost {
 	cost := Cost{growth: map[keyspace.Space]int64{}}
 	for _, w := range c.Writes {
 		for _, op := range w.Ops {
-			if cost.writes = true; op.Kind == command.OpDelete {
+			cost.writes = true
+			if op.Kind == command.OpDelete {
 				continue
 			}
 			size := len(op.Key) + len(op.Value)
 			i := slices.IndexFunc(keyspace.ControlRecords, func(s keyspace.Space) bool { return s.Has(op.Key) })
-			if i < 0 || size > maxControlRecord {
+			if i < 0 || size > maxControlRecord { // not a control record, or too large for one
 				return DataCost
 			}
-			if op.Kind == command.OpAppend {
+			if op.Kind == command.OpAppend { // creates a new key, with a generated suffix
 				size += command.SuffixLen
-			} else if before, exists := stored(op.Key); exists {
+			} else if before, exists := storedSize(op.Key); exists {
 				size = max(len(op.Value)-before, 0)
 			}
 			cost.growth[keyspace.ControlRecords[i]] += int64(size)

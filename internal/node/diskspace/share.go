@@ -16,14 +16,15 @@ var shares = struct {
 // add up their reserves; otherwise each would count the same free bytes as its own. It is safe for
 // concurrent use.
 type Share struct {
-	device uint64
-	known  bool
+	device uint64 // identifies the file system
+	known  bool   // whether device could be determined
 }
 
 // NewShare returns the share of a node whose data is in dir. The caller must close it.
 func NewShare(dir string) *Share {
 	s := new(Share)
-	if s.device, s.known = datadir.Device(dir); s.known {
+	s.device, s.known = datadir.Device(dir)
+	if s.known {
 		shares.Lock()
 		defer shares.Unlock()
 		shares.reports[s] = Report{}

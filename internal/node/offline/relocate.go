@@ -44,15 +44,16 @@ type relocation struct {
 	interrupt func() error // nil except in tests
 }
 
+// run carries out a new relocation, or continues an interrupted relocation from where it stopped.
 func (r *relocation) run(ctx context.Context) (done datadir.Relocation, err error) {
 	id := r.dir.Identity()
-	begun := id.Relocation
+	interrupted := id.Relocation
 	switch {
 	case id.Recovery != nil:
 		return done, datadir.ErrRecovering
-	case begun != nil && begun.Moves != r.moves.String():
-		return done, fmt.Errorf("%w: %s", datadir.ErrRelocating, begun.Moves)
-	case begun == nil:
+	case interrupted != nil && interrupted.Moves != r.moves.String():
+		return done, fmt.Errorf("%w: %s", datadir.ErrRelocating, interrupted.Moves)
+	case interrupted == nil:
 		if err := refuseDamaged(ctx, r.dir.Path()); err != nil {
 			return done, err
 		}
@@ -61,7 +62,7 @@ func (r *relocation) run(ctx context.Context) (done datadir.Relocation, err erro
 			return done, err
 		}
 		fallthrough
-	case !begun.Written:
+	case !interrupted.Written:
 		if err := r.write(ctx); err != nil {
 			return done, err
 		}
@@ -73,6 +74,8 @@ func (r *relocation) run(ctx context.Context) (done datadir.Relocation, err erro
 // movedRaft is the temporary name of the new raft directory.
 const movedRaft = "raft.moved"
 
+// write saves the plan, writes the new raft directory, updates the state store, and then marks the
+// plan as written.
 func (r *relocation) write(ctx context.Context) (err error) {
 	root, err := r.dir.State()
 	if err != nil {
@@ -91,13 +94,13 @@ func (r *relocation) write(ctx context.Context) (err error) {
 	if r.plan, err = r.prepare(store, old); err != nil {
 		return err
 	}
-	if err := r.begin(); err != nil {
+	if err := r.savePlan(); err != nil {
 		return err
 	}
 	for _, step := range []func() error{
 		func() error { return r.writeRaft(ctx, old) },
 		func() error { return r.writeState(store) },
-		func() error { r.plan.Written = true; return r.begin() },
+		func() error { r.plan.Written = true; return r.savePlan() },
 	} {
 		if err := r.step(step); err != nil {
 			return err
@@ -119,8 +122,8 @@ func (r *relocation) prepare(store *storage.Store, log *raftlog.Log) (datadir.Re
 	return r.moves.plan(s)
 }
 
-// begin records the plan in skiff.json.
-func (r *relocation) begin() error {
+// savePlan records the plan in skiff.json.
+func (r *relocation) savePlan() error {
 	return r.dir.Update(func(id *datadir.Identity) { id.BeginRelocation(r.plan) })
 }
 
@@ -155,8 +158,8 @@ func (r *relocation) writeRaft(ctx context.Context, old *raftlog.Log) (err error
 	return datadir.SyncDir(path)
 }
 
-// copyVote copies the term and the vote. It omits the node's notes about other members (see
-// [raftlog.Log.Note]).
+// copyVote copies the term and the vote. It omits the records that the node keeps about other
+// members (see [raftlog.Log.Note]).
 func (r *relocation) copyVote(old, next *raftlog.Log) error {
 	term, err := old.Term()
 	if err != nil || term == 0 {
@@ -169,13 +172,14 @@ func (r *relocation) copyVote(old, next *raftlog.Log) error {
 	if err != nil || voted == 0 {
 		return err
 	}
-	return next.SetVote(voted, []byte(r.moves.of(string(candidate))))
+	return next.SetVote(voted, []byte(r.moves.newAddress(string(candidate))))
 }
 
+// copyLog copies all log entries in batches, with the addresses and the cluster ID rewritten.
 func (r *relocation) copyLog(ctx context.Context, old, next raft.LogStore) error {
 	var batch []*raft.Log
 	size := 0
-	store := func() error {
+	flush := func() error {
 		if len(batch) == 0 {
 			return nil
 		}
@@ -186,7 +190,7 @@ func (r *relocation) copyLog(ctx context.Context, old, next raft.LogStore) error
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		moved, err := r.moves.entry(*l)
+		moved, err := r.moves.rewriteEntry(*l)
 		if err != nil {
 			return fmt.Errorf("log entry %d: %w", l.Index, err)
 		}
@@ -194,14 +198,17 @@ func (r *relocation) copyLog(ctx context.Context, old, next raft.LogStore) error
 		if size < statemachine.MaxBatch && len(batch) < 1024 {
 			return nil
 		}
-		return store()
+		return flush()
 	})
 	if err != nil {
 		return err
 	}
-	return store()
+	return flush()
 }
 
+// writeState rewrites the store's cluster ID and all addresses in it, in one synced write: the
+// configuration, the snapshot marker, the admissions and the locations. It does nothing if the
+// store already has the new cluster ID.
 func (r *relocation) writeState(store *storage.Store) error {
 	cluster, err := hex.DecodeString(r.plan.ClusterID)
 	if err != nil {
@@ -221,18 +228,18 @@ func (r *relocation) writeState(store *storage.Store) error {
 	}
 	var b storage.Batch
 	b.SetClusterID(cluster)
-	latest.Data, err = r.moves.configuration(latest.Data)
+	latest.Data, err = r.moves.rewriteConfiguration(latest.Data)
 	if err != nil {
 		return err
 	}
-	marker.Configuration.Data, err = r.moves.configuration(marker.Configuration.Data)
+	marker.Configuration.Data, err = r.moves.rewriteConfiguration(marker.Configuration.Data)
 	if err != nil {
 		return err
 	}
 	admitted := map[string][]byte{}
 	err = store.Admitted(func(address string, identity []byte) error {
 		b.DeleteAdmitted(address)
-		admitted[r.moves.of(address)] = bytes.Clone(identity)
+		admitted[r.moves.newAddress(address)] = bytes.Clone(identity)
 		return nil
 	})
 	if err != nil {
@@ -244,7 +251,7 @@ func (r *relocation) writeState(store *storage.Store) error {
 	located := map[string]storage.Location{}
 	err = store.Locations(func(address string, l storage.Location) {
 		b.DeleteLocation(address)
-		located[r.moves.of(address)] = l
+		located[r.moves.newAddress(address)] = l
 	})
 	if err != nil {
 		return err

@@ -33,8 +33,8 @@ type survey struct {
 	term      uint64           // the highest term that the node has seen
 	time      int64            // the state's time, see [storage.History]
 
-	configuration uint64           // log index of the latest configuration
-	reached       storage.Position // see disk.Reached
+	configIndex uint64           // log index of the latest configuration
+	reached     storage.Position // the last log position that the store covers, see disk.Reached
 }
 
 // inspect surveys the store and the log. It returns an error if this version cannot apply the log.
@@ -61,6 +61,7 @@ func inspectReadOnly(id datadir.Identity, store *storage.Store, log *raftlog.Log
 	return s, s.readLog(log)
 }
 
+// readState fills in what the state store knows. It must run before readLog.
 func (s *survey) readState(store *storage.Store) error {
 	applied, err := store.Applied()
 	if err != nil {
@@ -96,6 +97,8 @@ func (s *survey) readState(store *storage.Store) error {
 	}))
 }
 
+// addConfiguration takes a Raft configuration into account. The one with the highest index
+// determines the members.
 func (s *survey) addConfiguration(c storage.Configuration) error {
 	if c.Index == 0 {
 		return nil
@@ -109,9 +112,9 @@ func (s *survey) addConfiguration(c storage.Configuration) error {
 		members = append(members, string(server.ID))
 	}
 	s.wasMember = s.wasMember || slices.Contains(members, s.address) || slices.Contains(members, s.movedFrom)
-	if c.Index >= s.configuration {
+	if c.Index >= s.configIndex {
 		slices.Sort(members)
-		s.configuration, s.members = c.Index, members
+		s.configIndex, s.members = c.Index, members
 	}
 	return nil
 }
@@ -125,6 +128,8 @@ func (s *survey) readLog(log raft.LogStore) error {
 	})
 }
 
+// addEntry takes a log entry into account. It returns an error if the entry is unapplied, and this
+// version could not apply it.
 func (s *survey) addEntry(entry *raft.Log) error {
 	if entry.Type == raft.LogConfiguration {
 		if err := s.addConfiguration(storage.Configuration{Index: entry.Index, Data: entry.Data}); err != nil {

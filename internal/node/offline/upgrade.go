@@ -14,8 +14,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// Upgrade converts a data directory from the format of commit 12eff52 to the current format. It
-// does nothing if the directory is already in the current format.
+// Upgrade converts a data directory from the old format of Skiff's Git commit 12eff52 to the
+// current format. It does nothing if the directory is already in the current format.
 //
 // Both formats store keys and values in the same way, but sessions and log entries differ. So
 // Upgrade deletes all sessions, takes a snapshot, and compacts the log up to the snapshot. To raft,
@@ -71,7 +71,7 @@ func (e *UpgradeError) Unwrap() error { return errs.ErrMismatch }
 
 // The reasons of an UpgradeError.
 const (
-	unapplied = "its state lacks the log entries from %d on: start all nodes that have this format with that commit, wait until they are ready, " +
+	unappliedReason = "its state lacks the log entries from %d on: start all nodes that have this format with that commit, wait until they are ready, " +
 		"stop all writers, and a second later the nodes, before you start this version; if too few of the nodes are left for a leader, " +
 		"run \"skiff recover\" of that commit; if the cluster already has a leader with this version, move the directory away instead"
 	interruptedRecovery = `a recovery was interrupted here: run "skiff recover" of that commit again`
@@ -110,14 +110,14 @@ func verifyUpgrade(ctx context.Context, d disk.Dir, refuse func(*survey) error) 
 
 // openState opens the store at a path read-only, or an empty store if the path is "". A non-nil err
 // is returned as is.
-func openState(place string, err error) (*storage.Store, error) {
+func openState(path string, err error) (*storage.Store, error) {
 	switch {
 	case err != nil:
 		return nil, err
-	case place == "":
+	case path == "":
 		return storage.OpenMemory(nil)
 	}
-	return storage.OpenReadOnly(place, nil)
+	return storage.OpenReadOnly(path, nil)
 }
 
 // refuseUnapplied returns an [*UpgradeError] if the log contains entries that the store has not
@@ -133,7 +133,7 @@ func refuseUnapplied(dir string, store *storage.Store, log *raftlog.Log) error {
 	}
 	for i := reached.Index + 1; i <= last; i++ {
 		if forState, err := log.ForState(i); err != nil || forState {
-			return cmp.Or(err, error(&UpgradeError{dir, fmt.Sprintf(unapplied, i)}))
+			return cmp.Or(err, error(&UpgradeError{dir, fmt.Sprintf(unappliedReason, i)}))
 		}
 	}
 	return nil
@@ -196,7 +196,8 @@ func (u *upgrade) takeSnapshot() error {
 	history.Follow(applied, nil, nil)
 	var b storage.Batch
 	err = u.store.Sessions(func(id uint64, _ []byte) error { b.DeleteSession(id); return nil })
-	if err := errors.Join(err, b.SetHistory(history, false)); err != nil {
+	const termEndsChanged = false
+	if err := errors.Join(err, b.SetHistory(history, termEndsChanged)); err != nil {
 		return err
 	}
 	return u.store.WriteMarked(&b, marker)

@@ -10,7 +10,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/disk"
 )
 
-// scrubDelay is the minimum delay after a start, when the disk is busy enough.
+// scrubDelay postpones the first scrub after a node starts, because the disk is busy then. A
+// shorter Scrubber.Interval takes precedence.
 const scrubDelay = time.Minute
 
 // Scrubber verifies all tables of the state store about once per Interval, one table at a time and
@@ -30,15 +31,15 @@ func (s Scrubber) Run(ctx context.Context) {
 	for {
 		select {
 		case <-timer.C:
-			timer.Reset(s.step(ctx))
+			timer.Reset(s.scrubNext(ctx))
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// step verifies the next table, and returns how long to wait before the following table.
-func (s Scrubber) step(ctx context.Context) (wait time.Duration) {
+// scrubNext verifies the next table, and returns how long to wait before the following table.
+func (s Scrubber) scrubNext(ctx context.Context) (wait time.Duration) {
 	state, id := s.State(), s.Volume.Identity()
 	tables := state.Tables()
 	if len(tables) == 0 {
@@ -57,9 +58,10 @@ func (s Scrubber) step(ctx context.Context) (wait time.Duration) {
 	return wait
 }
 
-// nextTable returns the table that follows the table numbered last, and the number of the last
-// table in its pass. A pass stops at the table that was newest when the pass started. Otherwise a
-// busy store would never have its old tables verified again.
+// nextTable returns the table to verify after the table numbered last. end is the number of the
+// final table of the current pass; the second result is its new value. A pass stops at the table
+// that was newest when the pass started. Otherwise a busy store would never have its old tables
+// verified again.
 func nextTable(tables []storage.Table, last, end int64) (storage.Table, int64) {
 	if i := slices.IndexFunc(tables, func(t storage.Table) bool { return t.Number > last }); i >= 0 && tables[i].Number <= end {
 		return tables[i], end

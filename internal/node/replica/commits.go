@@ -11,43 +11,44 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// betweenCommits, times the number of members, is how long a follower without watches waits between
-// requests for the commit index. The leader thus receives about 300 such requests per second,
-// however many followers there are.
-const betweenCommits = 3 * time.Millisecond
+// commitPollPerMember, times the number of members, is how long a follower without watches waits
+// between requests for the commit index. The leader thus receives about 300 such requests per
+// second, however many followers there are.
+const commitPollPerMember = 3 * time.Millisecond
 
-// dense is the interval between entries below which a follower need not request the commit index,
-// because each AppendEntries request carries it.
-const dense = 2 * time.Millisecond
+// denseInterval is the interval between entries below which a follower need not request the commit
+// index, because each AppendEntries request carries it.
+const denseInterval = 2 * time.Millisecond
 
-// eager is how long a follower requests every commit after a pause during which no entry was
-// applied. The writers are then probably waiting for this node's watchers, so each pause would
-// delay them.
-const eager = time.Second
+// eagerPeriod is how long a follower requests every commit, without awaitApplyPause, after a call
+// of awaitApplyPause has seen no entry applied. The writers are then probably waiting for this
+// node's watchers, so each such call would delay them.
+const eagerPeriod = time.Second
 
 // followCommits long-polls the leader for the commit index. With watches, this node applies entries
 // as soon as they are committed. Without watches, it applies them soon after, for stale reads. A
 // follower would otherwise learn that the last entries are committed only from the leader's next
 // message, 100 ms or more later.
 func (r *Replica) followCommits() {
-	var asked, eagerSince time.Time
+	var lastRequest, eagerSince time.Time
 	for try := 0; r.ctx.Err() == nil; {
 		switch {
 		case r.config.Feed.Watchers() == 0:
 			select {
 			case <-r.config.Feed.FirstWatcher():
-			case <-time.After(time.Duration(len(r.raft.Servers())) * betweenCommits):
+			case <-time.After(time.Duration(len(r.raft.Servers())) * commitPollPerMember):
 			case <-r.ctx.Done():
 			}
-		case time.Since(asked) < dense && time.Since(eagerSince) >= eager:
-			if !r.awaitPause() {
+		case time.Since(lastRequest) < denseInterval && time.Since(eagerSince) >= eagerPeriod:
+			if !r.awaitApplyPause() {
 				eagerSince = time.Now()
 			}
 		}
-		asked = time.Now()
+		lastRequest = time.Now()
 		changed := r.LeaderChanged()
-		leads := func(context.Context) error { return ErrUnknownLeader } // a leader has no leader to follow
-		switch r.AtLeader(r.ctx, leads, r.awaitCommit) {
+		// The leader has nobody to poll, so it waits for a leader change, as if none were known.
+		onLeader := func(context.Context) error { return ErrUnknownLeader }
+		switch r.AtLeader(r.ctx, onLeader, r.awaitCommit) {
 		case nil:
 			try = 0
 		case ErrUnknownLeader:
@@ -56,20 +57,21 @@ func (r *Replica) followCommits() {
 			case <-r.ctx.Done():
 			}
 		default:
-			if try++; r.PauseForLeader(r.ctx, try, changed) != nil {
+			try++
+			if r.PauseForLeader(r.ctx, try, changed) != nil {
 				try = 0
 			}
 		}
 	}
 }
 
-// awaitPause waits until no entry has been applied for the time dense. It reports whether any entry
-// was applied during the call.
-func (r *Replica) awaitPause() bool {
+// awaitApplyPause waits until no entry has been applied for denseInterval. It reports whether any
+// entry was applied during the call.
+func (r *Replica) awaitApplyPause() bool {
 	first := r.state.Applied()
 	for before := uint64(0); before < r.state.Applied() && r.ctx.Err() == nil; {
 		before = r.state.Applied()
-		time.Sleep(dense)
+		time.Sleep(denseInterval)
 	}
 	return r.state.Applied() > first
 }
@@ -86,15 +88,15 @@ func (r *Replica) awaitCommit(ctx context.Context, leader string) error {
 	case err != nil:
 		return err
 	}
-	known, err := decodeCommitment(reply)
-	if err == nil && known.term == 0 { // the leader has changed, or no longer has that entry
+	commit, err := decodeCommitment(reply)
+	if err == nil && commit.term == 0 { // the leader has changed, or no longer has that entry
 		err = errs.ErrNoLeader
 	}
 	if err != nil {
 		return err
 	}
-	r.raft.Transport.Commit(known.by(leader))
-	return r.AwaitApplied(waiting, known.entry.Index)
+	r.raft.Transport.Commit(commit.toCommitted(leader)) // advances raft's commit index
+	return r.AwaitApplied(waiting, commit.entry.Index)
 }
 
 // serveCommitted serves MethodCommitted at the leader. It replies once the requested index is
@@ -114,20 +116,23 @@ func (r *Replica) serveCommitted(ctx context.Context, payload []byte) ([]byte, e
 	return r.commitmentOf(c).encode(), nil
 }
 
+// commitmentOf adds this node's last applied entry to c, for the reply to a follower.
 func (r *Replica) commitmentOf(c consensus.Committed) commitment {
 	return commitment{term: c.Term, entry: storage.Position{Index: c.Index, Term: c.EntryTerm}, applied: r.state.Latest()}
 }
 
-// commitment is the leader's statement that an entry is committed.
+// commitment is the leader's statement that an entry is committed. It is the reply to
+// MethodReadIndex and MethodCommitted.
 type commitment struct {
-	term  uint64           // the leader's term; 0 if only entry.Index is set
-	entry storage.Position // the committed entry
+	term  uint64           // the leader's term; 0 if the follower is not behind, or the entry's term is unknown
+	entry storage.Position // the committed entry; its Term is 0 if term is 0
 	// applied is the leader's last applied entry, with the hash of its history.
 	applied storage.Point
 }
 
-// by returns the commitment in the form that package consensus takes. c.term must not be 0.
-func (c commitment) by(leader string) consensus.Committed {
+// toCommitted returns the commitment in the form that package consensus takes. c.term must not be
+// 0.
+func (c commitment) toCommitted(leader string) consensus.Committed {
 	return consensus.Committed{Leader: leader, Term: c.term, Index: c.entry.Index, EntryTerm: c.entry.Term}
 }
 

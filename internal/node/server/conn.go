@@ -26,40 +26,40 @@ type conn struct {
 	views     *registry[database.View]
 	watches   *registry[*remoteWatch]
 	shared    *sharedPoll
-	sessions  session.ConnQuota
-	turnCalls protocol.LockCalls
+	sessions  session.ConnQuota  // limits the sessions that this connection opens
+	lockCalls protocol.LockCalls // limits its concurrent LockKey requests
 
-	mu   sync.Mutex
-	busy int       // requests whose reply is not queued yet, except pings
-	used time.Time // when the last such request completed
+	mu       sync.Mutex
+	busy     int       // requests whose reply is not queued yet, except pings
+	lastUsed time.Time // when the last such request completed
 }
 
-// begin counts a request as busy until end is called.
-func (c *conn) begin() {
+// beginRequest counts a request as busy until endRequest is called.
+func (c *conn) beginRequest() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.busy++
 }
 
-func (c *conn) end() {
+func (c *conn) endRequest() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.busy--
-	c.used = time.Now()
+	c.lastUsed = time.Now()
 }
 
-// Idle implements rpc.Session. A connection with open views or watches is never idle, because
-// closing it would close them.
+// Idle returns how long the connection has been unused. A connection with open views or watches is
+// never idle, because closing it would close them.
 func (c *conn) Idle() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.busy > 0 || c.views.any() || c.watches.any() {
+	if c.busy > 0 || c.views.hasOpen() || c.watches.hasOpen() {
 		return 0
 	}
-	return time.Since(c.used)
+	return time.Since(c.lastUsed)
 }
 
-// Close implements rpc.Session.
+// Close releases the connection's views and watches, and waits for the watches' workers.
 func (c *conn) Close() {
 	c.credentials.remove(c.secured)
 	c.views.closeAll()
@@ -67,7 +67,8 @@ func (c *conn) Close() {
 	c.shared.workers.Wait()
 }
 
-// sent is called when a successful reply has been copied into the send queue, or was dropped.
+// sent completes a request, and releases its reply's memory. It is called when a successful reply
+// has been copied into the send queue, or was dropped.
 func (c *conn) sent(method byte, reply []byte) {
 	switch method {
 	case protocol.MethodPing:
@@ -78,7 +79,7 @@ func (c *conn) sent(method byte, reply []byte) {
 	if method == protocol.MethodScan {
 		protocol.ReuseScan(reply)
 	}
-	c.end()
+	c.endRequest()
 }
 
 // serve handles a request. It returns errors in their wire encoding.
@@ -86,17 +87,17 @@ func (c *conn) serve(ctx context.Context, method byte, payload []byte) (reply []
 	if method == protocol.MethodPing {
 		return nil, nil
 	}
-	c.begin()
+	c.beginRequest()
 	defer func() {
-		if err != nil {
-			c.end()
+		if err != nil { // after a successful reply, sent ends the request
+			c.endRequest()
 		}
 	}()
-	ctx, expire, payload, err := protocol.CutDeadline(ctx, payload)
+	ctx, cancel, payload, err := protocol.CutDeadline(ctx, payload)
 	if err != nil {
 		return nil, err
 	}
-	defer expire()
+	defer cancel()
 	ctx, end, err := c.node.Begin(ctx, isLongPoll(method))
 	if err != nil {
 		if method == protocol.MethodSubmit {
@@ -114,15 +115,16 @@ func isLongPoll(method byte) bool {
 	return method == protocol.MethodWatch || method == protocol.MethodPoll
 }
 
+// dispatch calls the handler of a method, and converts a panic into an error.
 func (c *conn) dispatch(ctx context.Context, method byte, payload []byte) (reply []byte, err error) {
 	// A client's request must not crash the node, even if goleveldb panics.
 	defer func() {
 		if p := recover(); p != nil {
-			reply, err = nil, c.panicked(method, p)
+			reply, err = nil, c.reportPanic(method, p)
 		}
 	}()
-	if answer := requests[method]; answer != nil {
-		return answer(c, ctx, payload)
+	if handler := requests[method]; handler != nil {
+		return handler(c, ctx, payload)
 	}
 	return c.db.Answer(ctx, method, payload)
 }
@@ -146,23 +148,25 @@ var requests = protocol.Table[*conn]{
 	protocol.MethodMarks:      protocol.Typed((*conn).marks),
 	protocol.MethodCloseWatch: (*conn).closeWatch,
 
-	protocol.MethodLockKey:   (*conn).takeTurn,
-	protocol.MethodUnlockKey: (*conn).endTurn,
+	protocol.MethodLockKey:   (*conn).lockKey,
+	protocol.MethodUnlockKey: (*conn).unlockKey,
 }
 
-// withMemory wraps a handler so that its reply is charged to the connection's quota.
-func withMemory(wait func(*quota, context.Context, func() ([]byte, error)) ([]byte, error), answer protocol.Handler[*conn]) protocol.Handler[*conn] {
+// withMemory wraps a handler so that its reply is charged to the connection's quota. charge is
+// quota.read or quota.scan.
+func withMemory(charge func(*quota, context.Context, func() ([]byte, error)) ([]byte, error), handler protocol.Handler[*conn]) protocol.Handler[*conn] {
 	return func(c *conn, ctx context.Context, payload []byte) ([]byte, error) {
-		return wait(c.quota, ctx, func() ([]byte, error) { return answer(c, ctx, payload) })
+		return charge(c.quota, ctx, func() ([]byte, error) { return handler(c, ctx, payload) })
 	}
 }
 
-func (c *conn) takeTurn(ctx context.Context, key []byte) ([]byte, error) {
-	id, err := c.turnCalls.Take(ctx, func() (uint64, error) { return c.db.LockKey(ctx, key) })
+// lockKey serves MethodLockKey. It replies when the client holds the key's advisory retry lock.
+func (c *conn) lockKey(ctx context.Context, key []byte) ([]byte, error) {
+	id, err := c.lockCalls.Take(ctx, func() (uint64, error) { return c.db.LockKey(ctx, key) })
 	return protocol.EncodeLockID(id), err
 }
 
-func (c *conn) endTurn(ctx context.Context, payload []byte) ([]byte, error) {
+func (c *conn) unlockKey(ctx context.Context, payload []byte) ([]byte, error) {
 	id, err := protocol.DecodeLockID(payload, nil)
 	if err == nil {
 		c.db.UnlockKey(ctx, id)
@@ -170,8 +174,8 @@ func (c *conn) endTurn(ctx context.Context, payload []byte) ([]byte, error) {
 	return nil, err
 }
 
-// panicked logs a panic, and returns the error for the client.
-func (c *conn) panicked(method byte, p any) error {
+// reportPanic logs a panic, and returns the error for the client.
+func (c *conn) reportPanic(method byte, p any) error {
 	c.node.Logger.Error("panic while serving a client", "method", method, "panic", p, "stack", string(debug.Stack()))
 	return fmt.Errorf("%s: internal error: %v", c.node.Address, p)
 }

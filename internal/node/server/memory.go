@@ -30,8 +30,9 @@ const (
 // perRequest is an upper bound for the size of a request or reply, excluding its batch or value.
 const perRequest = 1 << 20
 
-// A watch is charged perWatch bytes of ClientMemory, plus perWatch for every perWatch bytes in its
-// ranges. As with requests, its actual memory use is three times the charge.
+// Watches are charged to ClientMemory in units of perWatch bytes. A watch costs one unit, plus one
+// for every perWatch bytes of keys in its ranges. As with requests, its actual memory use is three
+// times the charge.
 const (
 	perWatch      = 4 << 10
 	maxWatchUnits = 4 * maxWatches // per connection
@@ -95,12 +96,12 @@ const smallReply = 4 << 10
 // fn must have no side effects. If the reply does not fit, read drops it, waits for memory and
 // calls fn again, so that waiting requests hold no values.
 func (q *quota) read(ctx context.Context, fn func() ([]byte, error)) ([]byte, error) {
-	return q.fit(ctx, q.reads, fn)
+	return q.buildWithinBudget(ctx, q.reads, fn)
 }
 
 // scan is like read for a reply that can be slow to build.
 func (q *quota) scan(ctx context.Context, fn func() ([]byte, error)) ([]byte, error) {
-	return q.fit(ctx, q.scans, fn)
+	return q.buildWithinBudget(ctx, q.scans, fn)
 }
 
 // sent releases the charge for a reply of n bytes that read or scan has returned.
@@ -110,9 +111,10 @@ func (q *quota) sent(n int) {
 	}
 }
 
-func (q *quota) fit(ctx context.Context, building *budget.Share, fn func() ([]byte, error)) ([]byte, error) {
+// buildWithinBudget implements read and scan. building limits the concurrent calls of fn.
+func (q *quota) buildWithinBudget(ctx context.Context, building *budget.Share, fn func() ([]byte, error)) ([]byte, error) {
 	for reserved := 0; ; {
-		reply, fits, err := q.try(ctx, building, reserved, fn)
+		reply, fits, err := q.tryBuild(ctx, building, reserved, fn)
 		if reserved > 0 && (err != nil || len(reply) != reserved) {
 			q.replies.Release(reserved) // the reply's size has changed
 		}
@@ -127,9 +129,10 @@ func (q *quota) fit(ctx context.Context, building *budget.Share, fn func() ([]by
 	}
 }
 
-// try builds a reply, and reports whether it fits into the budget. reserved is the number of bytes
-// that the caller has already acquired.
-func (q *quota) try(ctx context.Context, building *budget.Share, reserved int, fn func() ([]byte, error)) (reply []byte, fits bool, err error) {
+// tryBuild builds a reply, and reports whether it fits into the budget. If it fits and exceeds
+// smallReply, it stays charged until sent is called. reserved is the number of bytes that the
+// caller has already acquired.
+func (q *quota) tryBuild(ctx context.Context, building *budget.Share, reserved int, fn func() ([]byte, error)) (reply []byte, fits bool, err error) {
 	if err := building.Acquire(ctx, 1); err != nil {
 		return nil, false, errs.ContextError(ctx)
 	}

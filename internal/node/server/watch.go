@@ -35,12 +35,12 @@ type remoteWatch struct {
 	startWorker sync.Once
 	resumed     chan uint64 // receives the index after which the client wants the next changes
 
-	mu        sync.Mutex // one request at a time
-	sentUpTo  uint64     // all changes up to this index were sent to the client
-	quietUpTo uint64     // if above sentUpTo, the watch has no changes between the two
-	dropped   bool       // the last request failed, so its commits must be read again
-	failure   error      // the error that the worker has left for the next request
-	unshared  int        // how many more replies tell the client to use separate requests
+	mu           sync.Mutex // one request at a time
+	sentUpTo     uint64     // all changes up to this index were sent to the client
+	quietUpTo    uint64     // if above sentUpTo, the watch has no changes between the two
+	dropped      bool       // the last request read commits without sending them, so read them again
+	failure      error      // the error that the worker has left for the next request
+	separateLeft int        // how many more replies tell the client not to use the sharedPoll
 }
 
 // unsharedReplies is the number of replies for which a watch keeps using separate requests after a
@@ -119,10 +119,11 @@ func (c *conn) beginWatch(ctx context.Context, r protocol.WatchRequest) ([]byte,
 	return msgpack.Marshal(&protocol.WatchReply{Index: after.Index, Hashes: []uint64{after.Hash}, Shared: true})
 }
 
-// marks serves MethodMarks: it reports which watches have delivered all changes up to the latest
-// entry. That costs a tenth of a reply and a new long poll for each watch.
+// marks serves MethodMarks, which fetches the progress notifications ("marks") of many watches at
+// once. It reports which watches have delivered all changes up to the latest entry. That costs a
+// tenth of answering each watch's long poll, after which the client would send a new one.
 func (c *conn) marks(ctx context.Context, r protocol.MarksRequest) (reply protocol.MarksReply, err error) {
-	if len(r.IDs) > maxWatches || !c.watches.any() {
+	if len(r.IDs) > maxWatches || !c.watches.hasOpen() {
 		return reply, protocol.ErrMalformed
 	}
 	latest, err := c.db.Latest(ctx)
@@ -144,6 +145,7 @@ func (c *conn) marks(ctx context.Context, r protocol.MarksRequest) (reply protoc
 	return reply, nil
 }
 
+// stateOf converts the result of database.Watch.Current to a state in a MarksReply.
 func stateOf(current bool, err error) byte {
 	switch {
 	case err != nil:
@@ -171,9 +173,9 @@ func (w *remoteWatch) poll(ctx context.Context, after uint64, q *quota) ([]byte,
 		return nil, err
 	}
 	var index uint64
-	again := false
+	rebuilding := false
 	reply, err := q.scan(ctx, func() ([]byte, error) {
-		if again { // the first reply did not fit, and was dropped
+		if rebuilding { // the first reply did not fit, and was dropped
 			if err := w.Rewind(first.Index - 1); err != nil {
 				return nil, err
 			}
@@ -181,18 +183,18 @@ func (w *remoteWatch) poll(ctx context.Context, after uint64, q *quota) ([]byte,
 				return nil, err
 			}
 		}
-		again = true
+		rebuilding = true
 		commits, err := w.Gather(ctx, first)
 		if err != nil {
 			return nil, err
 		}
 		r := replyWith(commits, stale)
 		if !isSmall(commits) {
-			w.unshared = unsharedReplies
-		} else if w.unshared > 0 {
-			w.unshared--
+			w.separateLeft = unsharedReplies
+		} else if w.separateLeft > 0 {
+			w.separateLeft--
 		}
-		index, r.Shared = r.Index, w.unshared == 0
+		index, r.Shared = r.Index, w.separateLeft == 0
 		return msgpack.Marshal(&r)
 	})
 	if err != nil {
@@ -202,10 +204,12 @@ func (w *remoteWatch) poll(ctx context.Context, after uint64, q *quota) ([]byte,
 	return reply, nil
 }
 
-// nextAfter waits for the first commit after an index. The caller holds mu, and clears dropped
-// unless it drops the commit.
+// nextAfter waits for the first commit after an index, or for a progress notification. It first
+// rewinds the watch unless it already stands at that index, for example after a lost reply. It sets
+// dropped, which the caller clears once it has built a reply with the commit. The caller holds mu.
 func (w *remoteWatch) nextAfter(ctx context.Context, after uint64) (c feed.Commit, stale bool, err error) {
-	if err, w.failure = w.failure, nil; err != nil {
+	err, w.failure = w.failure, nil
+	if err != nil {
 		return c, false, err
 	}
 	if w.dropped || after < w.sentUpTo || after > max(w.sentUpTo, w.quietUpTo) {
@@ -217,8 +221,8 @@ func (w *remoteWatch) nextAfter(ctx context.Context, after uint64) (c feed.Commi
 	return w.Next(ctx)
 }
 
-// pollSmall is poll for a sharedPoll. If the reply would be large, pollSmall returns nil and keeps
-// the commits for the next call of poll. The caller holds mu.
+// pollSmall is like poll, for the worker of a sharedPoll. If the reply would be large, pollSmall
+// returns nil and keeps the commits for the next call of poll. The caller holds mu.
 func (w *remoteWatch) pollSmall(after uint64, q *quota) ([]byte, error) {
 	first, stale, err := w.nextAfter(w.ctx, after)
 	if err != nil {
