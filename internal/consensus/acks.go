@@ -71,15 +71,15 @@ func (a *Acks) Changed() <-chan struct{} {
 }
 
 // record stores that a peer has accepted a request.
-func (a *Acks) record(peer raft.ServerID, answered Ack) {
+func (a *Acks) record(peer raft.ServerID, ack Ack) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.latest == nil {
 		a.latest = map[raft.ServerID]Ack{}
 	}
-	if answered.Number > a.latest[peer].Number {
-		answered.Stickiness = a.stickiness[peer]
-		a.latest[peer] = answered
+	if ack.Number > a.latest[peer].Number {
+		ack.Stickiness = a.stickiness[peer]
+		a.latest[peer] = ack
 	}
 	if a.next != nil {
 		close(a.next)
@@ -103,8 +103,8 @@ func (a *Acks) Count(self raft.ServerID, servers []raft.Server, ok func(Ack) boo
 			continue
 		}
 		voters++
-		answered, known := a.latest[s.ID]
-		if s.ID == self || known && ok(answered) {
+		ack, known := a.latest[s.ID]
+		if s.ID == self || known && ok(ack) {
 			agree++
 		}
 	}
@@ -113,15 +113,15 @@ func (a *Acks) Count(self raft.ServerID, servers []raft.Server, ok func(Ack) boo
 
 // Unresponsive returns the addresses of the servers, other than self, that have not accepted any
 // request with a sequence number above asked.
-func (a *Acks) Unresponsive(self raft.ServerID, servers []raft.Server, asked uint64) (silent []string) {
+func (a *Acks) Unresponsive(self raft.ServerID, servers []raft.Server, after uint64) (unresponsive []string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, s := range servers {
-		if s.ID != self && a.latest[s.ID].Number <= asked {
-			silent = append(silent, string(s.ID))
+		if s.ID != self && a.latest[s.ID].Number <= after {
+			unresponsive = append(unresponsive, string(s.ID))
 		}
 	}
-	return silent
+	return unresponsive
 }
 
 // Freshest returns the servers sorted by their latest accepted request, most recent first.
@@ -133,8 +133,8 @@ func (a *Acks) Freshest(servers []raft.Server) []raft.Server {
 	})
 }
 
-// since reports whether a peer has accepted a request that was sent after the given request.
-func (a *Acks) since(peer raft.ServerID, request Ack) bool {
+// acceptedAfter reports whether a peer has accepted a request that was sent after the given request.
+func (a *Acks) acceptedAfter(peer raft.ServerID, request Ack) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.latest[peer].Number > request.Number
@@ -152,8 +152,8 @@ func (a *Acks) Contacts() map[string]time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	ages := make(map[string]time.Duration, len(a.latest))
-	for peer, answered := range a.latest {
-		ages[string(peer)] = time.Since(answered.Sent)
+	for peer, ack := range a.latest {
+		ages[string(peer)] = time.Since(ack.Sent)
 	}
 	return ages
 }

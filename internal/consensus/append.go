@@ -14,7 +14,7 @@ const maxAppendBytes = 1 << 20
 // AppendEntries implements raft.Transport.
 func (t *Transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	if isHeartbeat(args) {
-		t.pace(id)
+		t.awaitHeartbeatDue(id)
 	}
 	return t.appendEntries(id, to, args, resp)
 }
@@ -23,7 +23,7 @@ func (t *Transport) appendEntries(id raft.ServerID, to raft.ServerAddress, args 
 	if err := t.member.MayLead(args.Term); err != nil {
 		return err
 	}
-	trim(args)
+	trimEntries(args)
 	heartbeat := isHeartbeat(args)
 	if !heartbeat {
 		if err := t.awaitPeer(id, args.Term); err != nil {
@@ -35,8 +35,8 @@ func (t *Transport) appendEntries(id raft.ServerID, to raft.ServerAddress, args 
 	if err == nil && !resp.Success && !heartbeat {
 		t.skipAhead(id, to, args, resp)
 	}
-	if heartbeat && t.ctx.Err() == nil && (err == nil || !t.Acks.since(id, request)) {
-		t.liveness.note(id, args.Term, err)
+	if heartbeat && t.ctx.Err() == nil && (err == nil || !t.Acks.acceptedAfter(id, request)) {
+		t.liveness.recordHeartbeat(id, args.Term, err)
 	}
 	if err != nil || !resp.Success {
 		return err
@@ -101,8 +101,8 @@ func (t *Transport) firstSkip(id raft.ServerID, to Match) bool {
 	return !tried
 }
 
-// trim shortens a request to maxAppendBytes. raft continues after the last remaining entry.
-func trim(args *raft.AppendEntriesRequest) {
+// trimEntries shortens a request to maxAppendBytes. raft continues after the last remaining entry.
+func trimEntries(args *raft.AppendEntriesRequest) {
 	size := 0
 	for i, l := range args.Entries {
 		size += len(l.Data)

@@ -18,7 +18,7 @@ func TestRequestSizeIsLimited(t *testing.T) {
 		for range test.entries {
 			r.Entries = append(r.Entries, &raft.Log{Data: make([]byte, test.size)})
 		}
-		if trim(r); len(r.Entries) != test.want {
+		if trimEntries(r); len(r.Entries) != test.want {
 			t.Errorf("%d entries of %d bytes: %d are sent, want %d", test.entries, test.size, len(r.Entries), test.want)
 		}
 	}

@@ -17,7 +17,7 @@ var ErrDeposed = errors.New("this node no longer leads")
 // RequestVote implements raft.Transport.
 func (t *Transport) RequestVote(id raft.ServerID, to raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
 	args = t.ownCandidacy(args)
-	election := t.elections.voting(args.Term)
+	election := t.elections.electionOfTerm(args.Term)
 	err := t.requestVote(id, to, args, resp)
 	t.elections.voteEnded(election, err == nil)
 	if err == nil {
@@ -54,7 +54,7 @@ const wakeDelay = 10 * time.Millisecond
 
 // RequestPreVote implements raft.WithPreVote.
 func (t *Transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	election := t.elections.preVoting(args)
+	election := t.elections.electionOfPreVote(args)
 	if err := errors.Join(t.member.Permit(args), t.member.MayCampaign(), t.elections.mayPreVote()); err != nil {
 		return err
 	}
@@ -90,14 +90,14 @@ func (t *Transport) Campaign(ctx context.Context, term uint64) error {
 	if err := errors.Join(t.member.Permit(request), t.member.MayCampaign()); err != nil {
 		return err
 	}
-	if now := t.member.Term(); now != term {
-		return fmt.Errorf("%w: the leader of term %d transfers its leadership, and this is term %d", ErrOtherTerm, term, now)
+	if current := t.member.Term(); current != term {
+		return fmt.Errorf("%w: the leader of term %d transfers its leadership, and this is term %d", ErrOtherTerm, term, current)
 	}
 	t.transferTerm.Store(term)
 	answer := make(chan raft.RPCResponse, 1)
-	for asked := t.rpcs; ; asked = nil {
+	for requests := t.rpcs; ; requests = nil {
 		select {
-		case asked <- raft.RPC{Command: request, RespChan: answer}:
+		case requests <- raft.RPC{Command: request, RespChan: answer}:
 		case a := <-answer:
 			return a.Error
 		case <-ctx.Done():
@@ -109,16 +109,16 @@ func (t *Transport) Campaign(ctx context.Context, term uint64) error {
 // CampaignNow starts an election without waiting for HeartbeatTimeout, unless raft has received a
 // request from a leader. It has no effect on a leader.
 func (r *Raft) CampaignNow() error {
-	r.reloading.Lock()
-	defer r.reloading.Unlock()
+	r.reloadMu.Lock()
+	defer r.reloadMu.Unlock()
 	started := r.raft.Load()
 	return reloadAndWake(started, started.ReloadableConfig())
 }
 
 // setElectionTimeout changes raft's election timeout, and restarts the timer of a candidate.
 func (r *Raft) setElectionTimeout(timeout time.Duration) {
-	r.reloading.Lock()
-	defer r.reloading.Unlock()
+	r.reloadMu.Lock()
+	defer r.reloadMu.Unlock()
 	started := r.raft.Load()
 	if started == nil || started.ReloadableConfig().ElectionTimeout == timeout {
 		return

@@ -65,7 +65,7 @@ func TestVoteAfterWeakening(t *testing.T) {
 // raft's own TimeoutNow carries no term, so a delayed request could come from any earlier leader.
 func TestStandNowNeedsTerm(t *testing.T) {
 	answers := make(chan raft.RPCResponse, 1)
-	if !newFollower(t).refused(raft.RPC{Command: &raft.TimeoutNowRequest{}, RespChan: answers}) {
+	if !newFollower(t).refuseOrAdjust(raft.RPC{Command: &raft.TimeoutNowRequest{}, RespChan: answers}) {
 		t.Fatal("raft sees it")
 	}
 	if a := <-answers; !errors.Is(a.Error, errNoTerm) {

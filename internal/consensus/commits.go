@@ -35,15 +35,15 @@ type commitNotifier struct {
 // Commit notifies raft that an entry is committed, unless a notification for a later entry is
 // pending. It does not block.
 func (t *Transport) Commit(c Committed) {
-	l := &t.commits
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.next == nil || l.next.Index < c.Index {
-		l.next = &c
+	n := &t.commits
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.next == nil || n.next.Index < c.Index {
+		n.next = &c
 	}
-	if !l.running {
-		l.running = true
-		t.wg.Go(l.run)
+	if !n.running {
+		n.running = true
+		t.wg.Go(n.run)
 	}
 }
 
@@ -54,39 +54,39 @@ func (t *Transport) Stored() {
 	}
 }
 
-func (l *commitNotifier) run() {
-	for c := l.take(); c != nil; c = l.take() {
-		l.t.commit(*c)
+func (n *commitNotifier) run() {
+	for c := n.take(); c != nil; c = n.take() {
+		n.t.injectCommit(*c)
 	}
 }
 
 // take removes and returns the pending notification. If it returns nil, run must exit.
-func (l *commitNotifier) take() *Committed {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	c := l.next
-	if l.t.ctx.Err() != nil {
+func (n *commitNotifier) take() *Committed {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	c := n.next
+	if n.t.ctx.Err() != nil {
 		c = nil
 	}
-	l.next, l.running = nil, c != nil
+	n.next, n.running = nil, c != nil
 	return c
 }
 
-// has reports whether the log has an entry with this index and term.
-func (t *Transport) has(index, term uint64) bool {
+// hasEntry reports whether the log has an entry with this index and term.
+func (t *Transport) hasEntry(index, term uint64) bool {
 	var entry raft.Log
 	return t.log.GetLog(index, &entry) == nil && entry.Term == term
 }
 
-// commit sends c to raft and returns when raft has accepted it. If the log does not have the entry
+// injectCommit sends c to raft and returns when raft has accepted it. If the log does not have the entry
 // yet, Stored repeats the call.
-func (t *Transport) commit(c Committed) {
-	if !t.has(c.Index, c.EntryTerm) {
+func (t *Transport) injectCommit(c Committed) {
+	if !t.hasEntry(c.Index, c.EntryTerm) {
 		if first, err := t.log.FirstIndex(); err != nil || first > c.Index {
 			return // the entry was compacted into a snapshot
 		}
 		t.commits.early.Store(&c)
-		if !t.has(c.Index, c.EntryTerm) || t.commits.early.Swap(nil) == nil { // still missing, or Stored repeats the call
+		if !t.hasEntry(c.Index, c.EntryTerm) || t.commits.early.Swap(nil) == nil { // still missing, or Stored repeats the call
 			return
 		}
 	}

@@ -37,7 +37,7 @@ type completeness struct {
 	leader  string // the leader that was asked last
 	term    uint64 // that leader's term
 	err     error  // that leader's reply
-	asked   time.Time
+	askedAt time.Time
 	asking  bool
 	ready   chan struct{} // closed after the first reply in a term, or after timeout
 	proceed func()        // closes ready
@@ -51,11 +51,11 @@ var ErrUnanswered = errors.New("the member has not answered")
 // errIncomplete rejects requests from leaders and candidates that lack the entry.
 var errIncomplete = errors.New("the sender lacks entries that this member has applied")
 
-// ask queries the leader of a term, unless it has already confirmed the entry or was asked
+// askLeader queries the leader of a term, unless it has already confirmed the entry or was asked
 // recently. It returns a channel that is closed when raft may receive that leader's requests. It
 // returns nil for a deposed leader: raft will reject its requests, and its successor's reply must
 // not be lost. run starts a goroutine.
-func (c *completeness) ask(ctx context.Context, run func(func()) bool, leader string, term uint64) <-chan struct{} {
+func (c *completeness) askLeader(ctx context.Context, spawn func(func()) bool, leader string, term uint64) <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if term < c.term {
@@ -65,12 +65,12 @@ func (c *completeness) ask(ctx context.Context, run func(func()) bool, leader st
 		ready := make(chan struct{})
 		c.leader, c.term, c.err, c.asking = leader, term, ErrUnanswered, false
 		c.ready, c.proceed = ready, sync.OnceFunc(func() { close(ready) })
-	} else if c.asking || c.err == nil || time.Since(c.asked) < c.timeout {
+	} else if c.asking || c.err == nil || time.Since(c.askedAt) < c.timeout {
 		return c.ready
 	}
-	c.asking, c.asked = true, time.Now()
+	c.asking, c.askedAt = true, time.Now()
 	proceed := c.proceed
-	run(func() {
+	spawn(func() {
 		defer proceed()
 		defer time.AfterFunc(c.timeout, proceed).Stop()
 		err := c.query(ctx, leader, term)
@@ -89,12 +89,12 @@ func (c *completeness) ask(ctx context.Context, run func(func()) bool, leader st
 
 // askCandidate queries a candidate again if it lacked the entry. It may have received the entry
 // since.
-func (c *completeness) askCandidate(ctx context.Context, run func(func()) bool, candidate string, term uint64) {
+func (c *completeness) askCandidate(ctx context.Context, spawn func(func()) bool, candidate string, term uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if asked, lacks := c.incomplete[candidate]; lacks && time.Since(asked) >= c.timeout {
 		c.incomplete[candidate] = time.Now()
-		run(func() { _ = c.query(ctx, candidate, term) })
+		spawn(func() { _ = c.query(ctx, candidate, term) })
 	}
 }
 
@@ -171,12 +171,12 @@ func (t *Transport) askSender(request any) (ready <-chan struct{}) {
 	if term < t.member.Term() {
 		return nil // raft rejects it
 	}
-	return t.completeness.ask(t.ctx, t.wg.Go, string(from.Addr), term)
+	return t.completeness.askLeader(t.ctx, t.wg.Go, string(from.Addr), term)
 }
 
-// awaitLeader passes rpc to the callback then, as soon as raft may receive it. It does not block on
+// afterSenderCheck passes rpc to the callback then, as soon as raft may receive it. It does not block on
 // the query.
-func (t *Transport) awaitLeader(rpc raft.RPC, then func(raft.RPC)) {
+func (t *Transport) afterSenderCheck(rpc raft.RPC, then func(raft.RPC)) {
 	ready := t.askSender(rpc.Command)
 	if ready == nil {
 		then(rpc)

@@ -119,7 +119,7 @@ func (w *fakeCompleteness) answer(leader string, err error) {
 
 // request returns the error for a request of the leader of a term.
 func (w *fakeCompleteness) request(leader string, term uint64) error {
-	<-w.ask(w.t.Context(), w.wg.Go, leader, term)
+	<-w.askLeader(w.t.Context(), w.wg.Go, leader, term)
 	return w.check(&raft.AppendEntriesRequest{RPCHeader: headerFrom(leader), Term: term})
 }
 
@@ -138,8 +138,8 @@ func TestReplacedLeaderHidesNoAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newQuestioned(t)
 		w.answer("incomplete", errors.New("lacks entry 7"))
-		answered := w.ask(t.Context(), w.wg.Go, "incomplete", 3)
-		w.ask(t.Context(), w.wg.Go, "replaced", 2)
+		answered := w.askLeader(t.Context(), w.wg.Go, "incomplete", 3)
+		w.askLeader(t.Context(), w.wg.Go, "replaced", 2)
 		<-answered
 		if w.check(&raft.AppendEntriesRequest{RPCHeader: headerFrom("incomplete"), Term: 3}) == nil {
 			t.Error("it follows a leader that lacks entries")

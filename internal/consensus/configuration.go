@@ -96,24 +96,24 @@ func (r *Raft) Reconfigure(ctx context.Context, next func([]raft.Server) (Change
 		if r.Transferring() {
 			return ErrTransferring
 		}
-		return r.change(c)
+		return r.commitChange(c)
 	})
 }
 
-// change makes a configuration change, and returns when it is committed.
+// commitChange makes a configuration change, and returns when it is committed.
 //
 // raft counts a new voter's replies only after it has written the change to its own log. If the
 // reply arrives first, and the other voters are not a majority, the change stays uncommitted until
 // the next entry. So change appends a barrier entry if the commit takes longer than
 // HeartbeatTimeout.
-func (r *Raft) change(c Change) error {
+func (r *Raft) commitChange(c Change) error {
 	leader := r.raft.Load()
-	changing := r.beginChange(leader, c)
-	if changing == nil {
+	future := r.beginChange(leader, c)
+	if future == nil {
 		return nil
 	}
 	changed := make(chan error, 1)
-	go func() { changed <- changing.Error() }()
+	go func() { changed <- future.Error() }()
 	late := time.NewTimer(r.config.HeartbeatTimeout)
 	defer late.Stop()
 	select {
@@ -144,8 +144,8 @@ func (r *Raft) beginChange(leader *raft.Raft, c Change) raft.IndexFuture {
 // further changes until done is called.
 func (r *Raft) HoldConfiguration(ctx context.Context) (done func(), err error) {
 	select {
-	case r.changing <- struct{}{}:
-		return func() { <-r.changing }, nil
+	case r.changeLock <- struct{}{}:
+		return func() { <-r.changeLock }, nil
 	case <-ctx.Done():
 		return nil, r.config.Cause(ctx)
 	}

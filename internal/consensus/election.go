@@ -45,23 +45,23 @@ type candidate interface {
 func (r *Raft) voters() int                 { return len(Voters(r.Servers())) }
 func (r *Raft) writeLatency() time.Duration { return r.stores.Log.WriteLatency() }
 
-// detached is a no-op candidate for a [Transport] without a [Raft].
-type detached struct{}
+// noopCandidate is a no-op candidate for a [Transport] without a [Raft].
+type noopCandidate struct{}
 
-func (detached) voters() int                      { return 0 }
-func (detached) writeLatency() time.Duration      { return 0 }
-func (detached) setElectionTimeout(time.Duration) {}
+func (noopCandidate) voters() int                      { return 0 }
+func (noopCandidate) writeLatency() time.Duration      { return 0 }
+func (noopCandidate) setElectionTimeout(time.Duration) {}
 
 // electionTimer decides the timeout of this member's elections. It is safe for concurrent use.
 type electionTimer struct {
 	configured time.Duration
 	member     candidate
 
-	mu       sync.Mutex
-	answered time.Duration // how long a majority took to reply, in the last election in which it did
-	current  *election
-	stored   time.Duration // duration of the last write of term or vote
-	quiet    time.Time     // no pre-votes until this time
+	mu              sync.Mutex
+	majorityLatency time.Duration // how long a majority took to reply, in the last election in which it did
+	current         *election
+	lastWriteTook   time.Duration // duration of the last write of term or vote
+	quietUntil      time.Time     // no pre-votes until this time
 }
 
 // election is one attempt to be elected: an optional pre-vote round, then the votes of one term.
@@ -74,8 +74,8 @@ type election struct {
 	preVotes, answers, failures int
 }
 
-// preVoting returns the election to which a pre-vote request belongs.
-func (t *electionTimer) preVoting(r *raft.RequestPreVoteRequest) *election {
+// electionOfPreVote returns the election to which a pre-vote request belongs.
+func (t *electionTimer) electionOfPreVote(r *raft.RequestPreVoteRequest) *election {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.current == nil || t.current.preVote != r {
@@ -100,8 +100,8 @@ func (t *electionTimer) preVoteGranted(e *election) (extended bool) {
 	return t.backOff() > t.configured
 }
 
-// voting returns the election of a term.
-func (t *electionTimer) voting(term uint64) *election {
+// electionOfTerm returns the election of a term.
+func (t *electionTimer) electionOfTerm(term uint64) *election {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.current == nil || t.current.term != term || t.current.began.IsZero() { // a leadership transfer
@@ -121,7 +121,7 @@ func (t *electionTimer) voteEnded(e *election, answered bool) {
 			t.member.setElectionTimeout(t.configured)
 		}
 	} else if e.answers++; e.answers == voters/2 {
-		t.answered = time.Since(e.began)
+		t.majorityLatency = time.Since(e.began)
 		if !t.current.began.IsZero() { // not in the next pre-vote round
 			t.backOff()
 		}
@@ -130,7 +130,7 @@ func (t *electionTimer) voteEnded(e *election, answered bool) {
 
 // backOff sets and returns the timeout for votes. The caller holds mu.
 func (t *electionTimer) backOff() time.Duration {
-	timeout := max(writeMargin*t.member.writeLatency(), writeMargin/2*t.stored, answerMargin*t.answered)
+	timeout := max(writeMargin*t.member.writeLatency(), writeMargin/2*t.lastWriteTook, answerMargin*t.majorityLatency)
 	timeout = max(min(timeout, maxElectionTimeout), t.configured)
 	t.member.setElectionTimeout(timeout)
 	return timeout
@@ -142,11 +142,11 @@ func (t *electionTimer) recordWrite(start time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	took := time.Since(start)
-	t.quiet = time.Time{}
-	if quiet := min(quietMargin*min(took, t.stored), maxElectionTimeout); quiet > t.configured {
-		t.quiet = time.Now().Add(quiet)
+	t.quietUntil = time.Time{}
+	if quiet := min(quietMargin*min(took, t.lastWriteTook), maxElectionTimeout); quiet > t.configured {
+		t.quietUntil = time.Now().Add(quiet)
 	}
-	t.stored = took
+	t.lastWriteTook = took
 }
 
 var errQuiet = errors.New("an election on slow disks may still be running")
@@ -155,7 +155,7 @@ var errQuiet = errors.New("an election on slow disks may still be running")
 func (t *electionTimer) mayPreVote() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if time.Now().Before(t.quiet) {
+	if time.Now().Before(t.quietUntil) {
 		return errQuiet
 	}
 	return nil

@@ -17,8 +17,8 @@ const maxHeartbeat = 1 << 10
 // and encoding. After the first input of any other kind, it passes everything to raft's transport.
 type heartbeatConn struct {
 	net.Conn
-	t      *Transport
-	passes bool // all input goes to raft's transport
+	t           *Transport
+	passThrough bool // all input goes to raft's transport
 
 	input   []byte // the last heartbeat, encoded
 	request raft.AppendEntriesRequest
@@ -31,7 +31,7 @@ func (c *heartbeatConn) Read(b []byte) (int, error) {
 	for {
 		n, err := c.Conn.Read(b)
 		handle := c.t.handleHeartbeat.Load()
-		if c.passes = c.passes || err != nil || handle == nil || !c.isHeartbeat(b[:n]); c.passes {
+		if c.passThrough = c.passThrough || err != nil || handle == nil || !c.isHeartbeat(b[:n]); c.passThrough {
 			return n, err
 		}
 		request := c.request
@@ -45,7 +45,7 @@ func (c *heartbeatConn) Read(b []byte) (int, error) {
 			err = net.ErrClosed
 		}
 		if err != nil {
-			c.passes = true
+			c.passThrough = true
 			return 0, err
 		}
 	}

@@ -43,8 +43,8 @@ func (h idleIntervals) betweenAppends(ago time.Duration) time.Duration {
 	return h.appends
 }
 
-// pace delays one of raft's heartbeats until it is due.
-func (t *Transport) pace(to raft.ServerID) {
+// awaitHeartbeatDue delays one of raft's heartbeats until it is due.
+func (t *Transport) awaitHeartbeatDue(to raft.ServerID) {
 	wait := t.intervals.interval - t.Acks.age(to)
 	if wait <= 0 {
 		return

@@ -51,9 +51,9 @@ func leaderOf(started *raft.Raft, self string) string {
 	return string(id)
 }
 
-// followLeader starts a new epoch whenever raft's leader changes, and prepares this member to serve
+// watchLeader starts a new epoch whenever raft's leader changes, and prepares this member to serve
 // when it is elected.
-func (r *Raft) followLeader() {
+func (r *Raft) watchLeader() {
 	started := r.raft.Load()
 	observations := make(chan raft.Observation, 16)
 	observer := raft.NewObserver(observations, false, func(o *raft.Observation) bool {
@@ -97,9 +97,9 @@ func (r *Raft) prepareToLead() {
 // serveAs makes this member serve as the leader of a term. It notifies the node before that becomes
 // visible, and only once per term: raft may announce one election twice.
 func (r *Raft) serveAs(term uint64) {
-	if r.ready.Load() != term {
+	if r.readyTerm.Load() != term {
 		r.config.Node.Leading(term)
-		r.ready.Store(term)
+		r.readyTerm.Store(term)
 	}
 }
 
@@ -132,7 +132,7 @@ func (r *Raft) LastChange() time.Time {
 // [ErrNotLeading].
 func (r *Raft) Term() (uint64, error) {
 	term := r.CurrentTerm()
-	if !r.IsLeader() || r.ready.Load() != term || r.leaderStalled.Load() {
+	if !r.IsLeader() || r.readyTerm.Load() != term || r.leaderStalled.Load() {
 		return 0, ErrNotLeading
 	}
 	return term, nil

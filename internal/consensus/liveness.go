@@ -35,48 +35,48 @@ type peerLiveness struct {
 	logged time.Time // when the outage was last logged; zero if never
 }
 
-// at returns the entry of a peer; the caller holds the lock.
-func (p *liveness) at(peer raft.ServerID) *peerLiveness {
+// stateOf returns the entry of a peer; the caller holds the lock.
+func (p *liveness) stateOf(peer raft.ServerID) *peerLiveness {
 	if p.peers == nil {
 		p.peers = map[raft.ServerID]*peerLiveness{}
 	}
-	a := p.peers[peer]
-	if a == nil {
-		a = &peerLiveness{next: make(chan struct{})}
-		p.peers[peer] = a
+	state := p.peers[peer]
+	if state == nil {
+		state = &peerLiveness{next: make(chan struct{})}
+		p.peers[peer] = state
 	}
-	return a
+	return state
 }
 
-// note records the result of a heartbeat. err is nil if the peer replied.
-func (p *liveness) note(peer raft.ServerID, term uint64, err error) {
+// recordHeartbeat records the result of a heartbeat. err is nil if the peer replied.
+func (p *liveness) recordHeartbeat(peer raft.ServerID, term uint64, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	a := p.at(peer)
-	a.unreachable = err != nil
-	close(a.next)
-	a.next = make(chan struct{})
-	if term != a.term { // discard the outage of an earlier term
-		a.term, a.since, a.logged = term, time.Time{}, time.Time{}
+	state := p.stateOf(peer)
+	state.unreachable = err != nil
+	close(state.next)
+	state.next = make(chan struct{})
+	if term != state.term { // discard the outage of an earlier term
+		state.term, state.since, state.logged = term, time.Time{}, time.Time{}
 	}
-	p.logChange(peer, a, err)
+	p.logChange(peer, state, err)
 }
 
 // logChange logs the start of an outage, a reminder every remindAfter, and the recovery. The caller
 // holds the lock.
-func (p *liveness) logChange(peer raft.ServerID, a *peerLiveness, err error) {
+func (p *liveness) logChange(peer raft.ServerID, state *peerLiveness, err error) {
 	now := time.Now()
 	switch {
 	case err == nil:
-		if !a.logged.IsZero() {
-			p.logger.Info("peer answers again", "peer", peer, "away", now.Sub(a.since).Round(time.Millisecond))
+		if !state.logged.IsZero() {
+			p.logger.Info("peer answers again", "peer", peer, "away", now.Sub(state.since).Round(time.Millisecond))
 		}
-		a.since, a.logged = time.Time{}, time.Time{}
-	case a.since.IsZero():
-		a.since = now
-	case now.Sub(a.since) >= p.logAfter && (a.logged.IsZero() || now.Sub(a.logged) >= remindAfter):
-		a.logged = now
-		p.logger.Warn("peer does not answer", "peer", peer, "away", now.Sub(a.since).Round(time.Millisecond), "err", err)
+		state.since, state.logged = time.Time{}, time.Time{}
+	case state.since.IsZero():
+		state.since = now
+	case now.Sub(state.since) >= p.logAfter && (state.logged.IsZero() || now.Sub(state.logged) >= remindAfter):
+		state.logged = now
+		p.logger.Warn("peer does not answer", "peer", peer, "away", now.Sub(state.since).Round(time.Millisecond), "err", err)
 	}
 }
 
@@ -85,8 +85,8 @@ func (p *liveness) logChange(peer raft.ServerID, a *peerLiveness, err error) {
 func (p *liveness) unreachable(peer raft.ServerID) (bool, <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	a := p.at(peer)
-	return a.unreachable, a.next
+	state := p.stateOf(peer)
+	return state.unreachable, state.next
 }
 
 // Unreachable reports whether the latest heartbeat to a peer got no reply.

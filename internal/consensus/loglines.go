@@ -20,7 +20,7 @@ const remindAfter = 10 * time.Minute
 // while a peer is down, while there is no quorum, or during shutdown. Messages with detail set are
 // always demoted to the debug level, because liveness logs each outage and recovery. The other
 // messages keep their level once per remindAfter, and are demoted otherwise.
-var noisyMessages = map[string]struct{ detail bool }{
+var noisyMessages = map[string]struct{ debugOnly bool }{
 	"failed to heartbeat to":                    {true},
 	"failed to appendEntries to":                {true},
 	"failed to pipeline appendEntries":          {true},
@@ -82,13 +82,13 @@ type repeatFilter struct {
 
 // level returns the level at which to log one of raft's messages now.
 func (r *repeatFilter) level(level hclog.Level, msg string) hclog.Level {
-	known, repeated := noisyMessages[msg]
-	if !repeated || level <= hclog.Debug {
+	rule, noisy := noisyMessages[msg]
+	if !noisy || level <= hclog.Debug {
 		return level
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if latest, logged := r.latest[msg]; known.detail || logged && time.Since(latest) < remindAfter {
+	if latest, logged := r.latest[msg]; rule.debugOnly || logged && time.Since(latest) < remindAfter {
 		return hclog.Debug
 	}
 	r.latest[msg] = time.Now()

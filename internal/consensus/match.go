@@ -21,14 +21,14 @@ type Match struct{ Term, Index uint64 }
 func (m *MatchIndex) record(peer raft.ServerID, r *raft.AppendEntriesRequest) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	now, before := Match{r.Term, r.PrevLogEntry + uint64(len(r.Entries))}, m.peers[peer]
-	if now.Term < before.Term || now.Term == before.Term && now.Index <= before.Index {
+	next, before := Match{r.Term, r.PrevLogEntry + uint64(len(r.Entries))}, m.peers[peer]
+	if next.Term < before.Term || next.Term == before.Term && next.Index <= before.Index {
 		return
 	}
 	if m.peers == nil {
 		m.peers = map[raft.ServerID]Match{}
 	}
-	m.peers[peer] = now
+	m.peers[peer] = next
 	if m.changed != nil {
 		close(m.changed)
 		m.changed = nil
@@ -50,8 +50,8 @@ func (m *MatchIndex) Latest(peer raft.ServerID) Match {
 
 // Index returns the match index of a peer in a term, 0 if unknown.
 func (m *MatchIndex) Index(peer raft.ServerID, term uint64) uint64 {
-	if has := m.Latest(peer); has.Term == term {
-		return has.Index
+	if match := m.Latest(peer); match.Term == term {
+		return match.Index
 	}
 	return 0
 }

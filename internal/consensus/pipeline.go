@@ -63,7 +63,7 @@ type latestAppend struct {
 	// keepalive returns the interval at which even a redundant request is sent; see idleIntervals.
 	keepalive func() time.Duration
 
-	at                 time.Time
+	sentAt             time.Time
 	last, term, commit uint64 // the follower's last entry, the leader's term, and the commit index
 }
 
@@ -74,7 +74,7 @@ func (l *latestAppend) isRedundant(args *raft.AppendEntriesRequest) bool {
 	next := latestAppend{l.keepalive, now, args.PrevLogEntry, args.Term, args.LeaderCommitIndex}
 	if n := len(args.Entries); n > 0 {
 		next.last = args.Entries[n-1].Index
-	} else if now.Sub(l.at) < l.keepalive() && next.last == l.last && next.term == l.term && next.commit == l.commit {
+	} else if now.Sub(l.sentAt) < l.keepalive() && next.last == l.last && next.term == l.term && next.commit == l.commit {
 		return true
 	}
 	*l = next
@@ -86,7 +86,7 @@ func (p *leaderPipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *ra
 	if err := p.mayLead(args.Term); err != nil {
 		return nil, err
 	}
-	trim(args)
+	trimEntries(args)
 	if p.latest.isRedundant(args) {
 		return nil, nil // raft uses only the error (replication.go, pipelineSend)
 	}

@@ -41,44 +41,44 @@ func (p *prober) ask(peers []raft.Server, term uint64) {
 		if p.unreachable(peer.ID) {
 			continue
 		}
-		s := p.at(peer.ID)
-		s.next = term
-		if !s.running {
-			s.running = true
-			p.wg.Go(func() { p.run(peer, s) })
+		state := p.stateOf(peer.ID)
+		state.next = term
+		if !state.running {
+			state.running = true
+			p.wg.Go(func() { p.run(peer, state) })
 		}
 	}
 }
 
-// at returns the probe of a peer; the caller holds the lock.
-func (p *prober) at(peer raft.ServerID) *probe {
+// stateOf returns the probe of a peer; the caller holds the lock.
+func (p *prober) stateOf(peer raft.ServerID) *probe {
 	if p.peers == nil {
 		p.peers = map[raft.ServerID]*probe{}
 	}
-	s := p.peers[peer]
-	if s == nil {
-		s = &probe{}
-		p.peers[peer] = s
+	state := p.peers[peer]
+	if state == nil {
+		state = &probe{}
+		p.peers[peer] = state
 	}
-	return s
+	return state
 }
 
 // run sends heartbeats as long as they are requested.
-func (p *prober) run(peer raft.Server, s *probe) {
-	for term := p.next(s); term != 0; term = p.next(s) {
+func (p *prober) run(peer raft.Server, state *probe) {
+	for term := p.takeTerm(state); term != 0; term = p.takeTerm(state) {
 		p.heartbeat(peer, term)
 	}
 }
 
-// next returns the term of the next heartbeat. If it returns 0, run must exit.
-func (p *prober) next(s *probe) uint64 {
+// takeTerm returns the term of the next heartbeat. If it returns 0, run must exit.
+func (p *prober) takeTerm(state *probe) uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	term := s.next
+	term := state.next
 	if p.ctx.Err() != nil {
 		term = 0
 	}
-	s.next, s.running = 0, term != 0
+	state.next, state.running = 0, term != 0
 	return term
 }
 

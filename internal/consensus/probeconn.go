@@ -40,11 +40,11 @@ var errNotFollowing = errors.New("the heartbeat was not accepted")
 type probeConn struct {
 	net.Conn
 
-	renew    time.Time // when the deadlines have to be set again
-	request  []byte    // the encoded heartbeat for sent.Term
-	sent     Ack       // the latest heartbeat
-	input    []byte    // the bytes of its reply received so far
-	accepted []byte    // the last successful reply; an identical reply skips decoding
+	deadlinesDue time.Time // when the deadlines have to be set again
+	request      []byte    // the encoded heartbeat for sent.Term
+	sent         Ack       // the latest heartbeat
+	input        []byte    // the bytes of its reply received so far
+	accepted     []byte    // the last successful reply; an identical reply skips decoding
 }
 
 // send writes a heartbeat for a.Term, and remembers a as the request in flight.
@@ -57,9 +57,9 @@ func (c *probeConn) send(header raft.RPCHeader, a Ack) error {
 		c.request = request.Bytes()
 	}
 	c.sent = a
-	if !a.Sent.Before(c.renew) { // reuse recent deadlines: setting a deadline may wake a thread
-		c.renew = a.Sent.Add(probeWait)
-		if err := errors.Join(c.SetReadDeadline(c.renew.Add(probeWait)), c.SetWriteDeadline(a.Sent.Add(probeWriteTimeout))); err != nil {
+	if !a.Sent.Before(c.deadlinesDue) { // reuse recent deadlines: setting a deadline may wake a thread
+		c.deadlinesDue = a.Sent.Add(probeWait)
+		if err := errors.Join(c.SetReadDeadline(c.deadlinesDue.Add(probeWait)), c.SetWriteDeadline(a.Sent.Add(probeWriteTimeout))); err != nil {
 			return err
 		}
 	}
@@ -67,9 +67,9 @@ func (c *probeConn) send(header raft.RPCHeader, a Ack) error {
 	return err
 }
 
-// extend gives the pending reply more time.
-func (c *probeConn) extend(timeout time.Duration) error {
-	c.renew = time.Time{}
+// extendDeadline gives the pending reply more time.
+func (c *probeConn) extendDeadline(timeout time.Duration) error {
+	c.deadlinesDue = time.Time{}
 	return c.SetReadDeadline(time.Now().Add(timeout))
 }
 

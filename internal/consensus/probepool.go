@@ -43,26 +43,26 @@ type ProbeDialer interface {
 type probePool struct {
 	t *Transport
 
-	mu     sync.Mutex
-	slots  map[raft.ServerID]*probeSlot
-	rounds int         // total number of rounds
-	swept  int         // the value of rounds at the last sweep
-	busy   bool        // the last sweep interval had at least BusyRounds rounds
-	sweeps *time.Timer // nil while there are no rounds
+	mu            sync.Mutex
+	slots         map[raft.ServerID]*probeSlot
+	rounds        int         // total number of rounds
+	roundsAtSweep int         // the value of rounds at the last sweep
+	busy          bool        // the last sweep interval had at least BusyRounds rounds
+	sweepTimer    *time.Timer // nil while there are no rounds
 }
 
 // probeSlot is the pool's state for one follower. While taken is set, the fields after it belong to
 // the goroutine that set it. Otherwise the pool's lock guards them.
 type probeSlot struct {
-	peer  raft.Server
-	seen  int // the latest round in which the peer was a voter
-	taken bool
+	peer       raft.Server
+	voterRound int // the latest round in which the peer was a voter
+	taken      bool
 
-	conn      *probeConn    // nil if it is closed
-	latency   time.Duration // moving average of the round trip
-	used      int           // the latest round in which it was chosen
-	late      int           // consecutive late replies
-	notBefore time.Time     // backoff: do not use or dial until then
+	conn        *probeConn    // nil if it is closed
+	latency     time.Duration // moving average of the round trip
+	usedRound   int           // the latest round in which it was chosen
+	lateReplies int           // consecutive late replies
+	notBefore   time.Time     // backoff: do not use or dial until then
 }
 
 // ask sends a heartbeat to just enough other voters for a majority, and waits up to twice probeWait
@@ -87,7 +87,7 @@ func (p *probePool) ask(servers []raft.Server, term uint64) bool {
 	for _, s := range chosen {
 		err := p.receive(s)
 		if !errors.Is(err, os.ErrDeadlineExceeded) || !p.t.wg.Go(func() { p.receiveLate(s) }) {
-			s.late = 0
+			s.lateReplies = 0
 			p.release(s, err)
 		}
 	}
@@ -111,12 +111,12 @@ func (p *probePool) receive(s *probeSlot) error {
 // receiveLate waits in the background for a reply that missed its round. The slot then backs off
 // exponentially, so a distant follower delays at most one round per sweepInterval.
 func (p *probePool) receiveLate(s *probeSlot) {
-	err := s.conn.extend(p.t.config.Timeout)
+	err := s.conn.extendDeadline(p.t.config.Timeout)
 	if err == nil {
 		err = p.receive(s)
 	}
-	s.notBefore = time.Now().Add(min(probeWait<<(2*s.late), sweepInterval))
-	s.late = min(s.late+1, maxBackoffSteps)
+	s.notBefore = time.Now().Add(min(probeWait<<(2*s.lateReplies), sweepInterval))
+	s.lateReplies = min(s.lateReplies+1, maxBackoffSteps)
 	p.release(s, err)
 }
 
@@ -127,31 +127,31 @@ func (p *probePool) take(buffer []*probeSlot, servers []raft.Server) []*probeSlo
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.rounds++
-	if p.sweeps == nil {
-		p.sweeps = time.AfterFunc(sweepInterval, p.sweep)
+	if p.sweepTimer == nil {
+		p.sweepTimer = time.AfterFunc(sweepInterval, p.sweep)
 	}
-	if !p.busy && p.rounds-p.swept < BusyRounds {
+	if !p.busy && p.rounds-p.roundsAtSweep < BusyRounds {
 		return nil
 	}
-	ready, needed := p.ready(buffer, servers)
+	ready, needed := p.usableSlots(buffer, servers)
 	if len(ready) < needed {
 		return nil
 	}
 	slices.SortFunc(ready, func(a, b *probeSlot) int {
 		if p.rounds%trialInterval == 0 {
-			return cmp.Compare(a.used, b.used)
+			return cmp.Compare(a.usedRound, b.usedRound)
 		}
 		return cmp.Compare(a.latency, b.latency)
 	})
 	for _, s := range ready[:needed] {
-		s.taken, s.used = true, p.rounds
+		s.taken, s.usedRound = true, p.rounds
 	}
 	return ready[:needed]
 }
 
-// ready appends the usable slots to buffer, and returns how many replies a majority needs. It opens
+// usableSlots appends the usable slots to buffer, and returns how many replies a majority needs. It opens
 // missing connections in the background. The caller holds the lock.
-func (p *probePool) ready(buffer []*probeSlot, servers []raft.Server) (ready []*probeSlot, needed int) {
+func (p *probePool) usableSlots(buffer []*probeSlot, servers []raft.Server) (ready []*probeSlot, needed int) {
 	now, voters, self := time.Now(), 0, 0
 	for _, server := range servers {
 		if server.Suffrage != raft.Voter {
@@ -164,7 +164,7 @@ func (p *probePool) ready(buffer []*probeSlot, servers []raft.Server) (ready []*
 		switch s := p.slot(server); {
 		case s.taken || now.Before(s.notBefore):
 		case s.conn == nil:
-			s.taken = p.t.wg.Go(func() { p.open(s) })
+			s.taken = p.t.wg.Go(func() { p.connect(s) })
 		default:
 			buffer = append(buffer, s)
 		}
@@ -182,11 +182,11 @@ func (p *probePool) slot(peer raft.Server) *probeSlot {
 		s = &probeSlot{peer: peer}
 		p.slots[peer.ID] = s
 	}
-	s.seen = p.rounds
+	s.voterRound = p.rounds
 	return s
 }
 
-func (p *probePool) open(s *probeSlot) {
+func (p *probePool) connect(s *probeSlot) {
 	dialer, ok := p.t.network.(ProbeDialer)
 	if !ok || p.t.Unreachable(s.peer.ID) {
 		p.release(s, errors.ErrUnsupported)
@@ -216,16 +216,16 @@ func (p *probePool) sweep() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for id, s := range p.slots {
-		if !s.taken && s.seen <= p.swept {
+		if !s.taken && s.voterRound <= p.roundsAtSweep {
 			p.disconnect(s)
 			delete(p.slots, id)
 		}
 	}
-	p.busy, p.swept = p.rounds-p.swept >= BusyRounds, p.rounds
+	p.busy, p.roundsAtSweep = p.rounds-p.roundsAtSweep >= BusyRounds, p.rounds
 	if len(p.slots) > 0 && p.t.ctx.Err() == nil {
-		p.sweeps.Reset(sweepInterval)
+		p.sweepTimer.Reset(sweepInterval)
 	} else {
-		p.sweeps, p.busy = nil, false
+		p.sweepTimer, p.busy = nil, false
 	}
 }
 

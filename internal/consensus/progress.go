@@ -45,7 +45,7 @@ func (r *Raft) Progressed(peer string) {
 	r.pieces.count[raft.ServerID(peer)]++
 }
 
-func (p *ackedPieces) of(peer raft.ServerID) uint64 {
+func (p *ackedPieces) countOf(peer raft.ServerID) uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.count[peer]
@@ -109,16 +109,16 @@ func (r *Raft) stuckVoters(seen *replication) (stuck []string) {
 	// Entries of earlier terms commit only together with an entry of this term. So until the leader
 	// is ready, a follower needs the whole log.
 	needed := commit + 1
-	if r.ready.Load() != term {
+	if r.readyTerm.Load() != term {
 		needed = r.LastIndex()
 	}
 	for _, s := range r.OtherVoters() {
-		now := peerProgress{r.Transport.Match.Index(s.ID, term), r.pieces.of(s.ID), time.Now()}
+		current := peerProgress{r.Transport.Match.Index(s.ID, term), r.pieces.countOf(s.ID), time.Now()}
 		before, known := seen.peers[s.ID]
 		switch {
-		case !known || now.match != before.match || now.pieces != before.pieces:
-			seen.peers[s.ID] = now
-		case now.match < needed && time.Since(before.since) >= r.progressTimeout():
+		case !known || current.match != before.match || current.pieces != before.pieces:
+			seen.peers[s.ID] = current
+		case current.match < needed && time.Since(before.since) >= r.progressTimeout():
 			stuck = append(stuck, string(s.ID))
 		}
 	}

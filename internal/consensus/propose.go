@@ -79,9 +79,9 @@ func (r *Raft) apply(ctx context.Context, entry raft.Log) (any, error) {
 // awaitWhileLeading is like await, but also returns when another member becomes the leader, or when
 // this leader stalls. raft would eventually respond too, but may first write the new leader's
 // entries to disk, or wait for the state machine.
-func (r *Raft) awaitWhileLeading(ctx context.Context, ask func() error) error {
+func (r *Raft) awaitWhileLeading(ctx context.Context, call func() error) error {
 	done := make(chan error, 1)
-	if !r.pending.Go(func() { done <- ask() }) {
+	if !r.pending.Go(func() { done <- call() }) {
 		return errNotSubmitted
 	}
 	for {

@@ -30,14 +30,14 @@ func (r *Raft) Reached(servers []raft.Server) (int, error) {
 // soon as the number of responsive servers reaches enough, or after HeartbeatTimeout.
 func (r *Raft) Unresponsive(ctx context.Context, servers []raft.Server, enough int) ([]string, error) {
 	acks := &r.Transport.Acks
-	asked, deadline := acks.Latest(), time.Now().Add(r.config.HeartbeatTimeout)
+	lastSent, deadline := acks.Latest(), time.Now().Add(r.config.HeartbeatTimeout)
 	for {
 		if _, err := r.ReadIndex(ctx); err != nil { // sends heartbeats
 			return nil, err
 		}
-		silent := acks.Unresponsive(raft.ServerID(r.config.Self), servers, asked)
-		if len(servers)-len(silent) >= enough || time.Now().After(deadline) {
-			return silent, nil
+		unresponsive := acks.Unresponsive(raft.ServerID(r.config.Self), servers, lastSent)
+		if len(servers)-len(unresponsive) >= enough || time.Now().After(deadline) {
+			return unresponsive, nil
 		}
 		if err := r.pause(ctx, r.config.RetryWait); err != nil {
 			return nil, err

@@ -127,22 +127,22 @@ type Raft struct {
 	// shutdown shuts raft down. Only the first call of raft's Shutdown returns a future that waits.
 	shutdown func() raft.Future
 
-	applying      raftlog.Stopwatch           // times the state machine's batches
+	applyWatch    raftlog.Stopwatch           // times the state machine's batches
 	leaderStalled atomic.Bool                 // this leader is stalled, and other voters exist
 	proposals     *limiter.Limiter            // limits the proposals in flight
-	changing      chan struct{}               // mutex, held during a configuration change
+	changeLock    chan struct{}               // mutex, held during a configuration change
 	reads         *syncutil.Coalescer[uint64] // batches leadership confirmations for ReadIndex
 
-	reloading sync.Mutex // held during raft's ReloadConfig
+	reloadMu sync.Mutex // held during raft's ReloadConfig
 
 	pieces         ackedPieces
 	hung           hungPeers
 	steppedAsideIn atomic.Uint64 // the latest term in which this leader stepped aside
 
-	// ready is the latest term in which this member, as the leader, has applied all entries of
+	// readyTerm is the latest term in which this member, as the leader, has applied all entries of
 	// earlier terms, or 0. Only then does its applied index include everything that was ever
 	// acknowledged (Ongaro's thesis, section 6.4, step 1).
-	ready atomic.Uint64
+	readyTerm atomic.Uint64
 	// transferTerm is the latest term in which this leader started a leadership transfer. In that
 	// term, another member may be elected before the lease expires.
 	transferTerm atomic.Uint64
@@ -169,7 +169,7 @@ func New(ctx context.Context, c Config) *Raft {
 	}
 	r := &Raft{
 		config: c, ctx: ctx, muted: make(chan struct{}),
-		proposals: limiter.New(maxProposals, c.Timeout), changing: make(chan struct{}, 1),
+		proposals: limiter.New(maxProposals, c.Timeout), changeLock: make(chan struct{}, 1),
 	}
 	r.Transport = newTransport(TransportConfig{
 		Self: c.Self, Member: member{r},
@@ -191,7 +191,7 @@ func (r *Raft) Start(s Stores) error {
 	var started *raft.Raft
 	err := s.Log.StartRaft(func(entries raft.LogStore, stable raft.StableStore) (err error) {
 		stable = timedStable{stable, &r.Transport.elections}
-		started, err = raft.NewRaft(r.raftConfig(), timedState{s.State, &r.applying}, entries, stable, s.Snapshots, r.Transport)
+		started, err = raft.NewRaft(r.raftConfig(), timedState{s.State, &r.applyWatch}, entries, stable, s.Snapshots, r.Transport)
 		return err
 	})
 	if err != nil {
@@ -200,7 +200,7 @@ func (r *Raft) Start(s Stores) error {
 	r.shutdown = sync.OnceValue(started.Shutdown)
 	r.raft.Store(started)
 	r.observe(started)
-	r.wg.Go(r.followLeader)
+	r.wg.Go(r.watchLeader)
 	r.wg.Go(r.compactLog)
 	r.wg.Go(r.watchStalls)
 	r.wg.Go(r.watchProgress)
@@ -281,9 +281,9 @@ var errNotSubmitted = lostLeadership(raft.ErrRaftShutdown)
 // await runs ask, a call into raft, on another goroutine. It returns the result, or an error as
 // soon as ctx is done. The goroutine is needed because raft may block even before it accepts a
 // request.
-func (r *Raft) await(ctx context.Context, ask func() error) error {
+func (r *Raft) await(ctx context.Context, call func() error) error {
 	done := make(chan error, 1)
-	if !r.pending.Go(func() { done <- ask() }) {
+	if !r.pending.Go(func() { done <- call() }) {
 		return errNotSubmitted
 	}
 	select {
@@ -382,9 +382,9 @@ func (r *Raft) CommitIndex() uint64 { return r.index((*raft.Raft).CommitIndex) }
 // about to.
 func (r *Raft) AppliedIndex() uint64 { return r.index((*raft.Raft).AppliedIndex) }
 
-func (r *Raft) index(of func(*raft.Raft) uint64) uint64 {
+func (r *Raft) index(get func(*raft.Raft) uint64) uint64 {
 	if r := r.raft.Load(); r != nil {
-		return of(r)
+		return get(r)
 	}
 	return 0
 }

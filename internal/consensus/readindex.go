@@ -54,8 +54,8 @@ func (r *Raft) indexByProbes() (index uint64, ok bool) {
 	if !t.probes.ask(r.Servers(), term) || !r.followed(term, asked) {
 		return 0, false
 	}
-	now, err := r.Term()
-	return index, err == nil && now == term
+	current, err := r.Term()
+	return index, err == nil && current == term
 }
 
 // singleNodeIndex is readIndex for a single-node cluster, which needs no heartbeats. Like
@@ -71,8 +71,8 @@ func (r *Raft) singleNodeIndex() (index uint64, alone bool) {
 	if index, err = r.lastCommittedWrite(); err != nil || !r.isSingleNodeLeader() {
 		return 0, false
 	}
-	now, err := r.Term()
-	return index, err == nil && now == term
+	current, err := r.Term()
+	return index, err == nil && current == term
 }
 
 // isSingleNodeLeader reports whether this leader is the only member of its cluster. It caches the
@@ -113,7 +113,7 @@ func (r *Raft) readIndex(ctx context.Context) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
-	if err := r.confirm(ctx, term); err != nil {
+	if err := r.confirmLeadership(ctx, term); err != nil {
 		return 0, err
 	}
 	return index, nil
@@ -153,15 +153,15 @@ func (r *Raft) leaseIndex() (index uint64, leased bool, err error) {
 	if index, err = r.lastCommittedWrite(); err != nil {
 		return 0, false, err
 	}
-	leased = r.majority(func(a Ack) bool { return a.Term == term && time.Since(a.Sent) < r.lease(a.Stickiness) })
+	leased = r.majority(func(a Ack) bool { return a.Term == term && time.Since(a.Sent) < r.leaseDuration(a.Stickiness) })
 	return index, leased && r.transferTerm.Load() != term, nil // checked last: a transfer may have just started
 }
 
-// lease returns how long a leader may rely on a follower's heartbeat reply. stickiness is the
+// leaseDuration returns how long a leader may rely on a follower's heartbeat reply. stickiness is the
 // follower's HeartbeatTimeout, during which it votes for no other candidate. It may be shorter than
 // this member's HeartbeatTimeout, and the lease then shrinks in proportion. That preserves the
 // margin for clock drift.
-func (r *Raft) lease(stickiness time.Duration) time.Duration {
+func (r *Raft) leaseDuration(stickiness time.Duration) time.Duration {
 	part := float64(r.config.LeaderLease) / float64(r.config.HeartbeatTimeout)
 	return min(r.config.LeaderLease, time.Duration(part*float64(stickiness)))
 }
@@ -188,9 +188,9 @@ func (r *Raft) lastCommittedWrite() (uint64, error) {
 	return applied, nil
 }
 
-// confirm waits until a majority has accepted heartbeats of this term that were sent after the
+// confirmLeadership waits until a majority has accepted heartbeats of this term that were sent after the
 // call.
-func (r *Raft) confirm(ctx context.Context, term uint64) error {
+func (r *Raft) confirmLeadership(ctx context.Context, term uint64) error {
 	t := r.Transport
 	asked, epoch := t.Acks.Latest(), r.Epoch()
 	t.Probe(r.OtherVoters(), term)
@@ -212,7 +212,7 @@ func (r *Raft) confirm(ctx context.Context, term uint64) error {
 		}
 	}
 	// Check the term again: the only voter of a cluster has sent no heartbeats.
-	if now, err := r.Term(); err != nil || now != term {
+	if current, err := r.Term(); err != nil || current != term {
 		return ErrNotLeading
 	}
 	return nil

@@ -29,10 +29,10 @@ func (t *Transport) receive() {
 }
 
 // Receive handles a request as if it had come from the network.
-func (t *Transport) Receive(rpc raft.RPC) { t.awaitLeader(rpc, t.handle) }
+func (t *Transport) Receive(rpc raft.RPC) { t.afterSenderCheck(rpc, t.handle) }
 
 func (t *Transport) handle(rpc raft.RPC) {
-	if t.refused(rpc) {
+	if t.refuseOrAdjust(rpc) {
 		return
 	}
 	t.nameVoter(rpc.Command)
@@ -78,7 +78,7 @@ func (t *Transport) SetHeartbeatHandler(handle func(raft.RPC)) {
 	checked := func(rpc raft.RPC) {
 		t.askSender(rpc.Command) // a heartbeat does not change the log, so it need not wait for the reply
 		switch r, ok := rpc.Command.(*raft.AppendEntriesRequest); {
-		case t.refused(rpc):
+		case t.refuseOrAdjust(rpc):
 		case ok && r.Term > t.member.Term():
 			t.toRaft(rpc)
 		default:
@@ -89,9 +89,9 @@ func (t *Transport) SetHeartbeatHandler(handle func(raft.RPC)) {
 	t.NetworkTransport.SetHeartbeatHandler(checked)
 }
 
-// refused responds with an error to a request that raft must not see, and reports whether it did.
+// refuseOrAdjust responds with an error to a request that raft must not see, and reports whether it did.
 // It also adjusts accepted AppendEntries requests to work around raft.
-func (t *Transport) refused(rpc raft.RPC) bool {
+func (t *Transport) refuseOrAdjust(rpc raft.RPC) bool {
 	err := CheckRequest(rpc.Command)
 	if err == nil {
 		err = t.member.Permit(rpc.Command)

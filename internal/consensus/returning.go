@@ -40,14 +40,14 @@ func (t *Transport) mayDepose(request any) error {
 	if _, followed := t.LatestLeader(); followed > 0 || t.member.Leader() != "" {
 		return nil
 	}
-	c, leader := &t.deposeGuard, string(r.Addr)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.leader != leader || c.term != r.Term {
-		c.leader, c.term, c.err = leader, r.Term, errUnproven
+	guard, leader := &t.deposeGuard, string(r.Addr)
+	guard.mu.Lock()
+	defer guard.mu.Unlock()
+	if guard.leader != leader || guard.term != r.Term {
+		guard.leader, guard.term, guard.err = leader, r.Term, errUnproven
 		t.wg.Go(func() { t.askForProof(leader, r.Term) })
 	}
-	return c.err
+	return guard.err
 }
 
 func (t *Transport) askForProof(leader string, term uint64) {
@@ -57,10 +57,10 @@ func (t *Transport) askForProof(leader string, term uint64) {
 	if errors.Is(err, ErrUnanswered) {
 		err = nil
 	}
-	c := &t.deposeGuard
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.leader == leader && c.term == term {
-		c.err = err
+	guard := &t.deposeGuard
+	guard.mu.Lock()
+	defer guard.mu.Unlock()
+	if guard.leader == leader && guard.term == term {
+		guard.err = err
 	}
 }

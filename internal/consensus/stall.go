@@ -30,11 +30,11 @@ func maxStall(heartbeatTimeout, longest time.Duration) time.Duration {
 
 // stalled returns an error while this member cannot write to its log or its state.
 func (r *Raft) stalled() error {
-	if now, longest := r.stores.Log.WriteTimes(); now > maxStall(r.config.HeartbeatTimeout, longest) {
-		return fmt.Errorf("a write to the log has not completed after %v", now.Round(time.Millisecond))
+	if elapsed, longest := r.stores.Log.WriteTimes(); elapsed > maxStall(r.config.HeartbeatTimeout, longest) {
+		return fmt.Errorf("a write to the log has not completed after %v", elapsed.Round(time.Millisecond))
 	}
-	if now, longest := r.applying.Times(); now > maxStall(r.config.HeartbeatTimeout, longest) {
-		return fmt.Errorf("a write to the state has not completed after %v", now.Round(time.Millisecond))
+	if elapsed, longest := r.applyWatch.Times(); elapsed > maxStall(r.config.HeartbeatTimeout, longest) {
+		return fmt.Errorf("a write to the state has not completed after %v", elapsed.Round(time.Millisecond))
 	}
 	return nil
 }
@@ -42,13 +42,13 @@ func (r *Raft) stalled() error {
 // timedState measures how long a state machine takes to apply entries.
 type timedState struct {
 	StateMachine
-	applying *raftlog.Stopwatch
+	applyWatch *raftlog.Stopwatch
 }
 
 // ApplyBatch implements raft.BatchingFSM.
 func (s timedState) ApplyBatch(logs []*raft.Log) []any {
-	s.applying.Start(logs)
-	defer s.applying.Stop()
+	s.applyWatch.Start(logs)
+	defer s.applyWatch.Stop()
 	return s.StateMachine.ApplyBatch(logs)
 }
 
@@ -87,7 +87,7 @@ const (
 // Hung returns an error while a write to the log or the state has taken longer than hungAfter.
 func (r *Raft) Hung() error {
 	log, _ := r.stores.Log.WriteTimes()
-	state, _ := r.applying.Times()
+	state, _ := r.applyWatch.Times()
 	if max(log, state) < hungAfter {
 		return nil
 	}

@@ -35,7 +35,7 @@ func TestStallDetection(t *testing.T) {
 					store := log.StoreLogs
 					if written == "state" {
 						r.stores.Log = inMemoryLog(t, raft.NewInmemStore())
-						state := timedState{slowState{disk}, &r.applying}
+						state := timedState{slowState{disk}, &r.applyWatch}
 						store = func(logs []*raft.Log) error { state.ApplyBatch(logs); return nil }
 					}
 					write := func(index uint64, bytes int) {

@@ -27,12 +27,12 @@ import (
 type stickiness struct {
 	timeout time.Duration
 
-	mu       sync.Mutex
-	received time.Time // when the latest request from a leader arrived; zero if never
-	from     string    // the address of the leader of the latest term
-	term     uint64    // that term
-	promised uint64    // leader requests of earlier terms are refused
-	votes    int       // vote requests pending in raft under the promise; at 0 the promise is released
+	mu           sync.Mutex
+	receivedAt   time.Time // when the latest request from a leader arrived; zero if never
+	leader       string    // the address of the leader of the latest term
+	term         uint64    // that term
+	promisedTerm uint64    // leader requests of earlier terms are refused
+	pendingVotes int       // vote requests pending in raft under the promise; at 0 the promise is released
 }
 
 // recordLeader records a request of a leader. It must be called before raft sees the request. If it returns
@@ -40,12 +40,12 @@ type stickiness struct {
 func (s *stickiness) recordLeader(from string, term uint64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if term < s.promised {
-		return fmt.Errorf("this member is voting in term %d, and the request is from term %d", s.promised, term)
+	if term < s.promisedTerm {
+		return fmt.Errorf("this member is voting in term %d, and the request is from term %d", s.promisedTerm, term)
 	}
-	s.received = time.Now()
+	s.receivedAt = time.Now()
 	if term >= s.term { // a delayed request must not restore an earlier leader
-		s.from, s.term = from, term
+		s.leader, s.term = from, term
 	}
 	return nil
 }
@@ -54,7 +54,7 @@ func (s *stickiness) recordLeader(from string, term uint64) error {
 func (s *stickiness) lastRequest() time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.received
+	return s.receivedAt
 }
 
 // expired reports whether the member may campaign, and vote for any candidate.
@@ -65,13 +65,13 @@ func (s *stickiness) expired() bool {
 }
 
 // expiredLocked is expired for callers that hold the lock.
-func (s *stickiness) expiredLocked() bool { return time.Since(s.received) >= s.timeout }
+func (s *stickiness) expiredLocked() bool { return time.Since(s.receivedAt) >= s.timeout }
 
 // allows reports whether the member may vote for a candidate. It may always vote for its leader.
 func (s *stickiness) allows(candidate string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.expiredLocked() || candidate == s.from
+	return s.expiredLocked() || candidate == s.leader
 }
 
 // consider reports whether raft may see a vote request. If the timeout has passed, the member also
@@ -81,10 +81,10 @@ func (s *stickiness) consider(candidate string, term uint64, transfer bool) (may
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.expiredLocked() {
-		return transfer || candidate == s.from, false
+		return transfer || candidate == s.leader, false
 	}
-	s.promised = max(s.promised, term)
-	s.votes++
+	s.promisedTerm = max(s.promisedTerm, term)
+	s.pendingVotes++
 	return true, true
 }
 
@@ -93,8 +93,8 @@ func (s *stickiness) consider(candidate string, term uint64, transfer bool) (may
 func (s *stickiness) releasePromise() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.votes--; s.votes == 0 {
-		s.promised = 0
+	if s.pendingVotes--; s.pendingVotes == 0 {
+		s.promisedTerm = 0
 	}
 }
 
@@ -122,7 +122,7 @@ func (t *Transport) HeardLeader() time.Time { return t.stickiness.lastRequest() 
 func (t *Transport) LatestLeader() (leader string, term uint64) {
 	t.stickiness.mu.Lock()
 	defer t.stickiness.mu.Unlock()
-	return t.stickiness.from, t.stickiness.term
+	return t.stickiness.leader, t.stickiness.term
 }
 
 func (t *Transport) recordLeader(h raft.RPCHeader, term uint64) error {

@@ -127,7 +127,7 @@ func (r *Raft) awaitElection(ctx context.Context, term uint64, campaign func(con
 	r.transferTerm.Store(term)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	answer, asked := campaign(ctx), 1
+	answer, attempts := campaign(ctx), 1
 	again := time.NewTicker(r.config.ElectionTimeout / 4)
 	defer again.Stop()
 	for {
@@ -137,13 +137,13 @@ func (r *Raft) awaitElection(ctx context.Context, term uint64, campaign func(con
 		}
 		select {
 		case err := <-answer:
-			if err != nil && asked == 1 && r.leadsIn(term) { // a repeated request may fail because the voter is already a candidate
+			if err != nil && attempts == 1 && r.leadsIn(term) { // a repeated request may fail because the voter is already a candidate
 				return err
 			}
 			answer = nil
 		case <-again.C:
 			if answer == nil {
-				answer, asked = campaign(ctx), asked+1
+				answer, attempts = campaign(ctx), attempts+1
 			}
 		case <-epoch.Done():
 		case <-ctx.Done():

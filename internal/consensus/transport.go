@@ -158,7 +158,7 @@ func newTransport(c TransportConfig) *Transport {
 		config: c, member: c.Member, rpcs: make(chan raft.RPC), catchUps: map[raft.ServerID]Hold{},
 		intervals:  newIdleIntervals(c.HeartbeatTimeout, c.LeaderLease),
 		stickiness: stickiness{timeout: c.HeartbeatTimeout},
-		elections:  electionTimer{member: detached{}},
+		elections:  electionTimer{member: noopCandidate{}},
 		liveness:   liveness{logger: c.Logger, logAfter: c.HeartbeatTimeout},
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())

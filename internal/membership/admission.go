@@ -29,7 +29,7 @@ import (
 //
 // A node that first starts after the cluster was bootstrapped is indistinguishable from a node that
 // lost its disk, and is admitted in the same way. So is a removed node that returns. The initial
-// members need no admission; see [Bootstrapper.form].
+// members need no admission; see [Bootstrapper.becomeMember].
 //
 // The admission entry carries the incarnation of the node's data directory. It fences off any older
 // process at the same address, whether that process was admitted earlier or was an initial member.
@@ -91,8 +91,8 @@ func (a *admission) resume(peer string) {
 func (a *admission) suspendingPeers() (peers []string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for peer, open := range a.suspendedBy {
-		if open {
+	for peer, suspended := range a.suspendedBy {
+		if suspended {
 			peers = append(peers, peer)
 		}
 	}
@@ -129,8 +129,8 @@ func (a *admission) isGranted() bool {
 func (a *admission) check(request any) error {
 	a.mu.Lock()
 	granted, entry := a.granted, a.entry
-	for _, open := range a.suspendedBy {
-		granted = granted && !open
+	for _, suspended := range a.suspendedBy {
+		granted = granted && !suspended
 	}
 	a.mu.Unlock()
 	if !granted {

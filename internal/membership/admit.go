@@ -34,7 +34,7 @@ func (m *Bootstrapper) Offer(a Admission) {
 	m.offered = a
 }
 
-func (m *Bootstrapper) offer() Admission {
+func (m *Bootstrapper) latestOffer() Admission {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.offered
@@ -51,7 +51,7 @@ func (m *Bootstrapper) seekAdmission(ctx context.Context, answers []Hello) error
 	defer cancel()
 	self := Process{m.config.Address, m.Identity(), cluster}
 	entry, err := m.config.Network.Admit(ctx, leader, self)
-	if offer := m.offer(); errors.Is(err, errs.ErrUnreachable) && offer.Process == self {
+	if offer := m.latestOffer(); errors.Is(err, errs.ErrUnreachable) && offer.Process == self {
 		entry, err = offer.Entry, nil
 	}
 	if err != nil {

@@ -37,9 +37,9 @@ func shortList(addresses []string) string {
 	return strings.Join(all, ", ")
 }
 
-// loadList sets the initial members: the list that the node has agreed to, if any, or else the
+// loadInitialMembers sets the initial members: the list that the node has agreed to, if any, or else the
 // configured list. empty means that the node has neither a log nor a state.
-func (m *Bootstrapper) loadList(id datadir.Identity, empty bool) error {
+func (m *Bootstrapper) loadInitialMembers(id datadir.Identity, empty bool) error {
 	list := m.config.initialMembers()
 	if m.discoversInitialMembers() {
 		list = []string{}
@@ -55,7 +55,7 @@ func (m *Bootstrapper) loadList(id datadir.Identity, empty bool) error {
 		list = agreed
 		m.agreed.Store(true)
 	}
-	m.list.Store(&list)
+	m.initialList.Store(&list)
 	return nil
 }
 
@@ -86,7 +86,7 @@ type discoveryChoice struct {
 // the nodes that it discovered, or waits. An error describes a conflict that prevents both joining
 // and bootstrapping.
 func chooseInitialMembers(self Hello, answers []Hello) (c discoveryChoice, problem error) {
-	empty, agreedElsewhere, clusterExists := []string{self.Address}, false, false
+	emptyNodes, agreedElsewhere, clusterExists := []string{self.Address}, false, false
 	var conflict error // between other nodes; matters only if no other list is usable
 	if self.Agreed {
 		c.initial = self.Initial
@@ -118,9 +118,9 @@ func chooseInitialMembers(self Hello, answers []Hello) (c discoveryChoice, probl
 				c.initial = a.Initial
 			}
 		}
-		empty = append(empty, a.Address)
+		emptyNodes = append(emptyNodes, a.Address)
 	}
-	slices.Sort(empty)
+	slices.Sort(emptyNodes)
 	switch {
 	case c.joins:
 		return discoveryChoice{joins: true}, nil
@@ -132,8 +132,8 @@ func chooseInitialMembers(self Hello, answers []Hello) (c discoveryChoice, probl
 		return c, nil
 	case conflict != nil:
 		return discoveryChoice{}, conflict
-	case len(empty) == self.Expect && !agreedElsewhere:
-		return discoveryChoice{initial: empty}, nil
+	case len(emptyNodes) == self.Expect && !agreedElsewhere:
+		return discoveryChoice{initial: emptyNodes}, nil
 	}
 	return discoveryChoice{}, nil // see waitState.forInitialMembers
 }
@@ -177,10 +177,10 @@ func decideDiscovered(self Hello, answers []Hello) (c discoveryChoice, next Step
 	return c, next, err
 }
 
-// join switches a node that could have bootstrapped a cluster to joining an existing cluster.
-func (m *Bootstrapper) join() {
+// switchToJoining switches a node that could have bootstrapped a cluster to joining an existing cluster.
+func (m *Bootstrapper) switchToJoining() {
 	if m.joining.CompareAndSwap(false, true) {
-		close(m.joins)
+		close(m.switchedToJoin)
 		m.config.Node.Changed()
 	}
 }

@@ -10,17 +10,17 @@ import (
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
-// ask concurrently sends a hello request to all nodes that may know this node's cluster. It returns
+// askPeers concurrently sends a hello request to all nodes that may know this node's cluster. It returns
 // the replies that arrive within RPCTimeout, and the error of a node that refused, if any. If this
 // node has no cluster ID yet and the seed nodes belong to different clusters, ask returns only an
 // error.
-func (m *Bootstrapper) ask(ctx context.Context) (answers []Hello, refused error) {
+func (m *Bootstrapper) askPeers(ctx context.Context) (answers []Hello, refused error) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	given := m.seeds(ctx)
-	for _, peer := range m.peersToAsk(given) {
+	seeds := m.seeds(ctx)
+	for _, peer := range m.peersToAsk(seeds) {
 		wg.Go(func() {
-			h, err := m.helloOf(ctx, peer)
+			h, err := m.requestHello(ctx, peer)
 			mu.Lock()
 			defer mu.Unlock()
 			switch {
@@ -35,14 +35,14 @@ func (m *Bootstrapper) ask(ctx context.Context) (answers []Hello, refused error)
 	}
 	wg.Wait()
 	if m.config.Cluster.Known().IsZero() {
-		if err := oneCluster(given, answers); err != nil {
+		if err := checkOneCluster(seeds, answers); err != nil {
 			return nil, err
 		}
 	}
 	return answers, refused
 }
 
-func (m *Bootstrapper) helloOf(ctx context.Context, peer string) (Hello, error) {
+func (m *Bootstrapper) requestHello(ctx context.Context, peer string) (Hello, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
 	defer cancel()
 	return m.config.Network.Hello(ctx, peer)
@@ -58,22 +58,22 @@ func (m *Bootstrapper) seeds(ctx context.Context) []string {
 	return slices.Concat(m.initialMembers(), m.config.Peers, m.config.Join, found)
 }
 
-func (m *Bootstrapper) peersToAsk(given []string) []string {
+func (m *Bootstrapper) peersToAsk(seeds []string) []string {
 	if !m.Admitted() && !m.joining.Load() && !m.RolledBack() {
-		return peersToAsk(m.config.Address, given, nil)
+		return peersToAsk(m.config.Address, seeds, nil)
 	}
 	m.mu.Lock()
-	callers := slices.Clone(m.notifiers)
+	notifiers := slices.Clone(m.notifiers)
 	m.mu.Unlock()
-	return peersToAsk(m.config.Address, given, append(callers, addresses(m.config.Raft.Servers())...))
+	return peersToAsk(m.config.Address, seeds, append(notifiers, addresses(m.config.Raft.Servers())...))
 }
 
 // peersToAsk returns the nodes that may know the cluster of the node at self: the seed nodes
 // (given), and nodes that it learned of in other ways (found). For a node that bootstraps a
 // cluster, found must be empty: an unknown node that connects may belong to another cluster, which
 // has or had a member at this address.
-func peersToAsk(self string, given, found []string) []string {
-	all := slices.Concat(given, found)
+func peersToAsk(self string, seeds, found []string) []string {
+	all := slices.Concat(seeds, found)
 	slices.Sort(all)
 	return without(slices.Compact(all), self)
 }
@@ -87,15 +87,15 @@ func (m *Bootstrapper) Notice(from string) {
 	if !slices.Contains(m.notifiers, from) && len(m.notifiers) < enough {
 		m.notifiers = append(m.notifiers, from)
 	}
-	close(m.woken)
-	m.woken = make(chan struct{})
+	close(m.nextNotice)
+	m.nextNotice = make(chan struct{})
 	syncutil.Signal(m.notices)
 }
 
 // pause waits before a retry. A call of Notice cuts the wait short.
 func (m *Bootstrapper) pause(ctx context.Context, try int) error {
 	m.mu.Lock()
-	woken := m.woken
+	woken := m.nextNotice
 	m.mu.Unlock()
 	return m.config.Pause(ctx, try, woken)
 }

@@ -37,11 +37,11 @@ const (
 // A node that an established cluster already lists may have lost its disk. It must be admitted,
 // because it may have voted before.
 func DecideBootstrap(self Hello, answers []Hello) (Step, error) {
-	agree, agreed, member, anyBootstrapped := 1, 1, false, false
+	sameList, agreed, listed, anyBootstrapped := 1, 1, false, false
 	for _, a := range answers {
 		switch {
 		case a.Established && a.lists(self.Address):
-			member = true
+			listed = true
 		case self.Waiting:
 		case len(a.Members) > 0 && !a.lists(self.Address):
 			return Wait, fmt.Errorf("%w: %s belongs to a cluster of %s already; to become a member of that, start this node with Join (--join %s) instead of Peers; "+
@@ -53,22 +53,22 @@ func DecideBootstrap(self Hello, answers []Hello) (Step, error) {
 		case a.Expect != self.Expect:
 			return Wait, expectMismatch(self, a)
 		default:
-			agree++
+			sameList++
 			anyBootstrapped = anyBootstrapped || len(a.Members) > 0
 			if a.Agreed {
 				agreed++
 			}
 		}
 	}
-	all := len(self.Initial)
+	total := len(self.Initial)
 	switch {
-	case member:
+	case listed:
 		return AskAdmission, nil
 	case self.Established || self.Waiting:
 		return Wait, nil
-	case self.Expect == 0 && agree > all/2, self.Agreed && (anyBootstrapped || agreed == all):
+	case self.Expect == 0 && sameList > total/2, self.Agreed && (anyBootstrapped || agreed == total):
 		return Bootstrap, nil
-	case self.Expect > 0 && !self.Agreed && agree == all && !anyBootstrapped:
+	case self.Expect > 0 && !self.Agreed && sameList == total && !anyBootstrapped:
 		return Agree, nil
 	}
 	return Wait, nil
@@ -81,10 +81,10 @@ type Bootstrapper struct {
 
 	// joining means that the node must be added to an existing cluster, and will not bootstrap. A
 	// node that could do either sets it later, when it finds a cluster.
-	joining atomic.Bool
-	joins   chan struct{}            // closed when the node switches to joining
-	list    atomic.Pointer[[]string] // see initialMembers
-	agreed  atomic.Bool              // list is stored in the data directory
+	joining        atomic.Bool
+	switchedToJoin chan struct{}            // closed when the node switches to joining
+	initialList    atomic.Pointer[[]string] // see initialMembers
+	agreed         atomic.Bool              // list is stored in the data directory
 
 	role         atomic.Int32 // roleBootstrap or roleNoBootstrap; 0 until decided
 	serves       atomic.Bool  // the node serves as the only member of its cluster
@@ -97,12 +97,12 @@ type Bootstrapper struct {
 
 	mu            sync.Mutex
 	problem       error           // why the node cannot become a member; nil if it only has to wait
-	refusal       error           // the leader's latest error for the join request
+	joinErr       error           // the leader's latest error for the join request
 	answers       []Hello         // the peers' latest replies; never modified in place
-	answered      time.Time       // when those replies arrived
+	answeredAt    time.Time       // when those replies arrived
 	notifiers     []string        // nodes that have called Notice
-	woken         chan struct{}   // closed by the next Notice
-	claimWarnedAt time.Time       // when claimedBy last warned
+	nextNotice    chan struct{}   // closed by the next Notice
+	claimWarnedAt time.Time       // when recordClaim last warned
 	claimer       string          // the latest foreign node that treated this node as a member
 	discovered    discoveryResult // cached by discover
 	offered       Admission       // the latest unsolicited admission; see Offer
@@ -131,18 +131,18 @@ func (m *Bootstrapper) ServeHello(from string) Hello {
 	return m.Hello()
 }
 
-// form makes this node part of a cluster if it has no log, or was removed. It returns when the node
+// becomeMember makes this node part of a cluster if it has no log, or was removed. It returns when the node
 // is admitted and has a Raft configuration, or when ctx is done.
-func (m *Bootstrapper) form(ctx context.Context) {
+func (m *Bootstrapper) becomeMember(ctx context.Context) {
 	if m.RolledBack() {
 		return // see seekReadmission
 	}
-	for try := 0; !m.formed(); try++ {
-		answers, refused := m.ask(ctx)
+	for try := 0; !m.isAdmittedAndConfigured(); try++ {
+		answers, refused := m.askPeers(ctx)
 		if slices.ContainsFunc(answers, func(h Hello) bool { return h.Established && (m.config.Discover == nil || h.lists(m.config.Address)) }) {
 			m.established.Store(true)
 		}
-		next, problem := m.decide(answers)
+		next, problem := m.decideStep(answers)
 		switch {
 		case next == Wait && problem == nil && len(answers) == 0:
 			problem = refused
@@ -154,28 +154,30 @@ func (m *Bootstrapper) form(ctx context.Context) {
 		case next == AskAdmission:
 			problem = m.tryAdmission(ctx, answers)
 		}
-		m.report(problem, answers)
-		if !m.formed() && m.pause(ctx, try) != nil {
+		m.setProblem(problem, answers)
+		if !m.isAdmittedAndConfigured() && m.pause(ctx, try) != nil {
 			return
 		}
 	}
-	m.report(nil, nil) // replies from before the cluster was formed are outdated
+	m.setProblem(nil, nil) // replies from before the cluster was formed are outdated
 	m.campaignAlone()
 }
 
-func (m *Bootstrapper) formed() bool { return m.Admitted() && len(m.config.Raft.Servers()) > 0 }
+func (m *Bootstrapper) isAdmittedAndConfigured() bool {
+	return m.Admitted() && len(m.config.Raft.Servers()) > 0
+}
 
-// decide returns this node's next step, given the replies of its peers.
-func (m *Bootstrapper) decide(answers []Hello) (next Step, err error) {
+// decideStep returns this node's next step, given the replies of its peers.
+func (m *Bootstrapper) decideStep(answers []Hello) (next Step, err error) {
 	if m.discoversInitialMembers() && !m.joining.Load() {
 		c, next, err := decideDiscovered(m.Hello(), answers)
 		if list := append([]string{}, c.initial...); !m.agreed.Load() {
-			m.list.Store(&list)
+			m.initialList.Store(&list)
 		}
 		if !c.joins {
 			return next, err
 		}
-		m.join()
+		m.switchToJoining()
 	}
 	if initial := m.initialMembers(); !m.joining.Load() { // ignore nodes that only wait to join
 		answers = slices.DeleteFunc(slices.Clone(answers), func(a Hello) bool { return !a.Established && !slices.Contains(initial, a.Address) })
@@ -183,7 +185,7 @@ func (m *Bootstrapper) decide(answers []Hello) (next Step, err error) {
 	next, err = DecideBootstrap(m.Hello(), answers)
 	if errors.Is(err, errs.ErrNotMember) && m.config.joins() { // the node was removed, and has since lost its data
 		if slices.ContainsFunc(answers, func(a Hello) bool { return a.Established && a.Leader != "" }) {
-			m.join()
+			m.switchToJoining()
 		}
 		return Wait, nil
 	}
@@ -226,4 +228,4 @@ func (m *Bootstrapper) InitialMembers() []string {
 
 // initialMembers returns the sorted list of nodes that this node bootstraps with, itself included.
 // The list is empty, but not nil, while discovery has not found enough nodes.
-func (m *Bootstrapper) initialMembers() []string { return *m.list.Load() }
+func (m *Bootstrapper) initialMembers() []string { return *m.initialList.Load() }

@@ -26,12 +26,12 @@ import (
 //   - A node logs a warning when it is contacted by a member of another cluster that lists its
 //     address. It keeps running, because a foreign node must not be able to stop it.
 
-// oneCluster returns an error if the nodes in given report different cluster IDs.
-func oneCluster(given []string, answers []Hello) error {
+// checkOneCluster returns an error if the nodes in given report different cluster IDs.
+func checkOneCluster(seeds []string, answers []Hello) error {
 	var first Hello
 	for _, a := range answers {
 		switch {
-		case a.Cluster.IsZero() || !slices.Contains(given, a.Address):
+		case a.Cluster.IsZero() || !slices.Contains(seeds, a.Address):
 		case first.Cluster.IsZero():
 			first = a
 		case first.Cluster != a.Cluster:
@@ -102,9 +102,9 @@ func (m *Bootstrapper) holdsCluster() bool { return m.Admitted() && m.movedFrom(
 func (m *Bootstrapper) refuseSecondCluster(ctx context.Context, checks []splitBrainCheck) error {
 	ctx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
 	defer cancel()
-	for _, q := range checks {
-		if others := m.inOtherCluster(ctx, q); len(others) > 0 {
-			return fmt.Errorf("%w: this node has data, of cluster %s, %s", errs.ErrPeersDisagree, m.config.Cluster.Known(), q.describe(strings.Join(others, ", ")))
+	for _, check := range checks {
+		if others := m.peersInOtherCluster(ctx, check); len(others) > 0 {
+			return fmt.Errorf("%w: this node has data, of cluster %s, %s", errs.ErrPeersDisagree, m.config.Cluster.Known(), check.describe(strings.Join(others, ", ")))
 		}
 	}
 	return nil
@@ -117,31 +117,31 @@ func (m *Bootstrapper) watchClusters(ctx context.Context) {
 	for range syncutil.Every(ctx, splitBrainInterval) {
 		m.warnOfForeignNodes(ctx)
 		if isOnly(m.config.Address, addresses(m.config.Raft.Servers())) && m.Problem() == nil {
-			if err := m.otherClusters(ctx); err != nil {
+			if err := m.checkOtherClusters(ctx); err != nil {
 				m.config.Node.Warn(err, "split brain: two clusters accept writes")
 			}
 		}
 	}
 }
 
-// inOtherCluster returns the peers of q that belong to a second cluster, sorted.
-func (m *Bootstrapper) inOtherCluster(ctx context.Context, q splitBrainCheck) (others []string) {
+// peersInOtherCluster returns the peers of q that belong to a second cluster, sorted.
+func (m *Bootstrapper) peersInOtherCluster(ctx context.Context, check splitBrainCheck) (others []string) {
 	hello := m.config.Network.HelloToStranger
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	for _, peer := range q.peers {
+	for _, peer := range check.peers {
 		wg.Go(func() {
 			// A cluster without an ID may still turn out to be this node's cluster, so ask again. A
 			// peer that has not bootstrapped yet will not do so after this request; see ServeHello.
 			h, err := hello(ctx, peer)
-			for try := 0; err == nil && (q.conflicts(h) && h.Cluster.IsZero() || q.override != nil && h.isStarting()); try++ {
+			for try := 0; err == nil && (check.conflicts(h) && h.Cluster.IsZero() || check.override != nil && h.isStarting()); try++ {
 				if err = m.config.Pause(ctx, try, nil); err == nil {
 					h, err = hello(ctx, peer)
 				}
 			}
-			second := err == nil && q.conflicts(h) && isForeign(h.Cluster, m.config.Cluster.Known(), m.config.Directory.Identity().RecoveredFrom)
-			if q.override != nil {
-				second = q.override(peer, h, err, second)
+			second := err == nil && check.conflicts(h) && isForeign(h.Cluster, m.config.Cluster.Known(), m.config.Directory.Identity().RecoveredFrom)
+			if check.override != nil {
+				second = check.override(peer, h, err, second)
 			}
 			if second {
 				mu.Lock()
@@ -165,10 +165,10 @@ func isForeign(other, own wire.ClusterID, recoveredFrom string) bool {
 // another cluster lists this node's address.
 const splitBrainInterval = time.Minute
 
-// claimedBy is called when a peer treats this node as a member of the cluster other, whose ID may
+// recordClaim is called when a peer treats this node as a member of the cluster other, whose ID may
 // still be zero. It logs a rate-limited warning. A member of this node's own cluster that sends no
 // ID has merely not received the ID yet, and is passed to watchPeersWithoutID instead.
-func (m *Bootstrapper) claimedBy(peer string, other wire.ClusterID) {
+func (m *Bootstrapper) recordClaim(peer string, other wire.ClusterID) {
 	if other.IsZero() && slices.Contains(addresses(m.config.Raft.Servers()), peer) {
 		select {
 		case m.peersWithoutID <- peer:
@@ -178,12 +178,12 @@ func (m *Bootstrapper) claimedBy(peer string, other wire.ClusterID) {
 	}
 	m.mu.Lock()
 	m.claimer = peer
-	again := m.claimWarnedAt.IsZero() || time.Since(m.claimWarnedAt) >= splitBrainInterval
-	if again {
+	due := m.claimWarnedAt.IsZero() || time.Since(m.claimWarnedAt) >= splitBrainInterval
+	if due {
 		m.claimWarnedAt = time.Now()
 	}
 	m.mu.Unlock()
-	if !again {
+	if !due {
 		return
 	}
 	name := "which has no ID yet"

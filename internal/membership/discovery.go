@@ -24,9 +24,9 @@ type Introduction struct {
 
 // discoveryResult is the cached result of a discovery round.
 type discoveryResult struct {
-	at    time.Time // when the round started
-	nodes []string
-	err   error // why nodes may be missing
+	startedAt time.Time // when the round started
+	nodes     []string
+	err       error // why nodes may be missing
 }
 
 const (
@@ -46,29 +46,29 @@ func (m *Bootstrapper) discover(ctx context.Context) []string {
 	m.mu.Lock()
 	last := m.discovered
 	m.mu.Unlock()
-	if m.config.Discover == nil || time.Since(last.at) < discoverInterval {
+	if m.config.Discover == nil || time.Since(last.startedAt) < discoverInterval {
 		return last.nodes
 	}
-	now := discoveryResult{at: time.Now()}
+	result := discoveryResult{startedAt: time.Now()}
 	introductions, err := m.introductions(ctx)
-	for addr, i := range introductions {
-		nodes := i.Members
-		if i.Address != "" {
-			nodes = []string{i.Address}
+	for addr, intro := range introductions {
+		nodes := intro.Members
+		if intro.Address != "" {
+			nodes = []string{intro.Address}
 		} else if len(nodes) == 0 {
 			nodes = []string{addr}
 		}
-		now.nodes = append(now.nodes, nodes...)
+		result.nodes = append(result.nodes, nodes...)
 	}
-	if now.err = err; err != nil && len(now.nodes) == 0 {
-		now.nodes = last.nodes // the previous result may still be valid
+	if result.err = err; err != nil && len(result.nodes) == 0 {
+		result.nodes = last.nodes // the previous result may still be valid
 	}
-	slices.Sort(now.nodes)
-	now.nodes = without(slices.Compact(now.nodes), m.config.Address)
+	slices.Sort(result.nodes)
+	result.nodes = without(slices.Compact(result.nodes), m.config.Address)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.discovered = now
-	return now.nodes
+	m.discovered = result
+	return result.nodes
 }
 
 // introductions calls Config.Discover and queries each address. It returns the replies by
@@ -91,14 +91,14 @@ func (m *Bootstrapper) introductions(ctx context.Context) (map[string]Introducti
 		asking.Go(func() error {
 			ctx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
 			defer cancel()
-			i, err := m.config.Network.Introduce(ctx, addr)
+			intro, err := m.config.Network.Introduce(ctx, addr)
 			if err != nil {
 				m.config.Logger.Debug("discovered address is unreachable", "address", addr, "err", err)
 				return nil
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			all[addr] = i
+			all[addr] = intro
 			return nil
 		})
 	}
@@ -115,10 +115,10 @@ func (m *Bootstrapper) warnOfForeignNodes(ctx context.Context) {
 	if err != nil {
 		m.config.Logger.Debug("some addresses were not discovered", "err", err)
 	}
-	for addr, i := range introductions {
-		if own := m.config.Cluster.Known(); !i.Cluster.IsZero() && !own.IsZero() && isForeign(i.Cluster, own, m.config.Directory.Identity().RecoveredFrom) {
+	for addr, intro := range introductions {
+		if own := m.config.Cluster.Known(); !intro.Cluster.IsZero() && !own.IsZero() && isForeign(intro.Cluster, own, m.config.Directory.Identity().RecoveredFrom) {
 			m.config.Node.Warn(fmt.Errorf("%w: %s belongs to cluster %s, and this is cluster %s; make discovery return only one cluster",
-				errs.ErrPeersDisagree, address.Short(addr), i.Cluster, own), "discovery returns a node of another cluster")
+				errs.ErrPeersDisagree, address.Short(addr), intro.Cluster, own), "discovery returns a node of another cluster")
 			return
 		}
 	}

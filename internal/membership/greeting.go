@@ -25,7 +25,7 @@ func (m *RollbackDetector) Self() rpc.Self {
 func (m *RollbackDetector) Greeting(peer string) wire.Greeting {
 	g := wire.Greeting{Stickiness: uint64(m.config.HeartbeatTimeout), Start: m.admittedStart()}
 	if m.config.Directory.Identity().Diverged == 0 {
-		m.noteMatch(peer)
+		m.recordMatch(peer)
 		g.Recalled = m.peers.of(peer)
 	}
 	return g
@@ -42,31 +42,31 @@ func (m *RollbackDetector) PrefaceReceived(p wire.Preface, reply wire.PrefaceRep
 			m.Bootstrapper.Notice(p.From)
 		}
 	case reply.Refused == wire.RefusedCluster && !reply.ClusterID.IsZero():
-		m.Bootstrapper.claimedBy(p.From, p.ClusterID)
+		m.Bootstrapper.recordClaim(p.From, p.ClusterID)
 	}
 }
 
 // PeerConnected implements rpc.Node. It compares this node's progress with the progress that the
 // peer has recorded for it, and records the peer's start.
-func (m *RollbackDetector) PeerConnected(peer string, is rpc.Self, g wire.Greeting, dialled bool) {
+func (m *RollbackDetector) PeerConnected(peer string, remote rpc.Self, g wire.Greeting, dialled bool) {
 	if dialled {
 		m.config.Raft.Promised(peer, time.Duration(g.Stickiness))
 	}
-	if is.ClusterID.IsZero() || is.ClusterID != m.config.Cluster.Known() {
+	if remote.ClusterID.IsZero() || remote.ClusterID != m.config.Cluster.Known() {
 		return
 	}
-	if own, known := m.progressNow(); known && isBehind(own, g.Recalled) {
+	if own, known := m.ownProgress(); known && isBehind(own, g.Recalled) {
 		m.suspectRollback(peer)
 	}
 	m.stopIfMemoryRolledBack(peer, g.Recalled)
-	if !m.Replaced(peer, is) {
-		m.recordPeerStart(peer, is.Identity.Incarnation, g.Start)
+	if !m.Replaced(peer, remote) {
+		m.recordPeerStart(peer, remote.Identity.Incarnation, g.Start)
 	}
 }
 
 func (m *RollbackDetector) recordPeerStart(peer string, i wire.Incarnation, s wire.Start) {
-	known := m.peers.of(peer).Incarnation
-	if s.Number > 0 && known != i && known != (wire.Incarnation{}) {
+	recorded := m.peers.of(peer).Incarnation
+	if s.Number > 0 && recorded != i && recorded != (wire.Incarnation{}) {
 		m.config.Raft.ForgetMatch(peer) // the match index was for another data directory
 	}
 	if m.peers.recordStart(peer, i, s) {
@@ -77,8 +77,8 @@ func (m *RollbackDetector) recordPeerStart(peer string, i wire.Incarnation, s wi
 // IncarnationChanged reports whether this node has recorded an incarnation other than i for the
 // peer. If so, the peer's data directory has since been lost or rolled back.
 func (m *RollbackDetector) IncarnationChanged(peer string, i wire.Incarnation) bool {
-	known := m.peers.of(peer)
-	return known.Start.Number > 0 && known.Incarnation != i
+	recorded := m.peers.of(peer)
+	return recorded.Start.Number > 0 && recorded.Incarnation != i
 }
 
 // collectPeerStarts asks members for their wire.Start if they did not report it in a handshake.
@@ -94,7 +94,7 @@ func (m *RollbackDetector) collectPeerStarts(ctx context.Context) {
 		if peer == m.config.Address || m.peers.of(peer).Start.Number > 0 {
 			continue
 		}
-		if h, err := m.Bootstrapper.helloOf(ctx, peer); err == nil && h.lists(m.config.Address) {
+		if h, err := m.Bootstrapper.requestHello(ctx, peer); err == nil && h.lists(m.config.Address) {
 			m.recordPeerStart(peer, h.Incarnation, h.Start)
 		}
 	}

@@ -51,13 +51,13 @@ func sumOf(entry *raft.Log) uint64 {
 
 // relate compares e with have, the local entry at the same index. have is nil if the log has no
 // entry there. last is the last index of the log.
-func relate(e Entry, last uint64, have *raft.Log) Relation {
+func relate(e Entry, last uint64, local *raft.Log) Relation {
 	switch {
-	case have == nil && last < e.Index:
+	case local == nil && last < e.Index:
 		return Missing
-	case have == nil:
+	case local == nil:
 		return Unknown
-	case have.Term != e.Term || e.Sum != 0 && e.Sum != sumOf(have):
+	case local.Term != e.Term || e.Sum != 0 && e.Sum != sumOf(local):
 		return Other
 	}
 	return Same

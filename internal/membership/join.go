@@ -43,7 +43,7 @@ func (m *Bootstrapper) requestJoin(ctx context.Context) {
 	if !wanted {
 		m.setJoinGranted(true)
 		select {
-		case <-m.joins:
+		case <-m.switchedToJoin:
 			m.setJoinGranted(false)
 			request = JoinRequest{Address: m.config.Address, Nonvoter: m.config.Nonvoter}
 		case <-ctx.Done():
@@ -58,7 +58,7 @@ func (m *Bootstrapper) requestJoin(ctx context.Context) {
 		}
 		if !errors.Is(err, errs.ErrNoLeader) { // ErrNoLeader: no leader replied
 			m.mu.Lock()
-			m.refusal = err
+			m.joinErr = err
 			m.mu.Unlock()
 			if err == nil {
 				m.setJoinGranted(true)
@@ -75,8 +75,8 @@ func (m *Bootstrapper) requestJoin(ctx context.Context) {
 	}
 }
 
-func (m *Bootstrapper) setJoinGranted(placed bool) {
-	m.joinGranted.Store(placed)
+func (m *Bootstrapper) setJoinGranted(granted bool) {
+	m.joinGranted.Store(granted)
 	m.config.Node.Changed()
 }
 
@@ -92,14 +92,14 @@ func (m *Bootstrapper) Incomplete() error {
 	return nil
 }
 
-func (m *Bootstrapper) sendJoinRequest(ctx context.Context, p JoinRequest) error {
-	answers, refused := m.ask(ctx)
+func (m *Bootstrapper) sendJoinRequest(ctx context.Context, request JoinRequest) error {
+	answers, refused := m.askPeers(ctx)
 	i := slices.IndexFunc(answers, func(h Hello) bool { return h.Leader != "" })
 	switch {
 	case i >= 0:
-		err := m.config.Network.RequestJoin(ctx, answers[i].Leader, p)
+		err := m.config.Network.RequestJoin(ctx, answers[i].Leader, request)
 		if errors.Is(err, errs.ErrUnreachable) && !errors.Is(err, errs.ErrNoLeader) && !errors.Is(err, errs.ErrPeerRefused) {
-			return &dialBackError{leader: answers[i].Leader, self: p.Address, cause: err}
+			return &dialBackError{leader: answers[i].Leader, self: request.Address, cause: err}
 		}
 		return err
 	case len(answers) == 0 && refused != nil:

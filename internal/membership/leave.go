@@ -54,11 +54,11 @@ func (m *Member) whileLeaderKnown(ctx context.Context) (context.Context, context
 	timeout := 2*m.config.HeartbeatTimeout + m.config.ElectionTimeout
 	var watch sync.WaitGroup
 	watch.Go(func() {
-		led := time.Now()
+		leaderSeenAt := time.Now()
 		for range syncutil.Every(ctx, timeout/10) {
 			if m.config.Raft.Leader() != "" {
-				led = time.Now()
-			} else if time.Since(led) >= timeout {
+				leaderSeenAt = time.Now()
+			} else if time.Since(leaderSeenAt) >= timeout {
 				cancel(errLeaderless)
 			}
 		}

@@ -18,21 +18,21 @@ import (
 // progressReports holds the progress that each peer has reported for this process. The zero value
 // is empty. It is safe for concurrent use.
 type progressReports struct {
-	mu sync.Mutex
-	by map[string]wire.Progress // by address
+	mu     sync.Mutex
+	byPeer map[string]wire.Progress // by address
 }
 
-// note records a peer's report, and returns the most advanced of the peer's earlier reports.
-func (r *progressReports) note(peer string, p wire.Progress) (before wire.Progress, known bool) {
+// record records a peer's report, and returns the most advanced of the peer's earlier reports.
+func (r *progressReports) record(peer string, p wire.Progress) (before wire.Progress, known bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if before, known = r.by[peer]; known && !isAhead(p, before) {
+	if before, known = r.byPeer[peer]; known && !isAhead(p, before) {
 		return before, known
 	}
-	if r.by == nil {
-		r.by = map[string]wire.Progress{}
+	if r.byPeer == nil {
+		r.byPeer = map[string]wire.Progress{}
 	}
-	r.by[peer] = p
+	r.byPeer[peer] = p
 	return before, known
 }
 
@@ -43,23 +43,23 @@ var errMemoryRolledBack = errors.New("the memory of this process was rolled back
 //
 // A report counts only if it is ahead of the peer's earlier reports. The first report can predate
 // this process, and refer to a history that a majority has since replaced.
-func (m *RollbackDetector) stopIfMemoryRolledBack(peer string, remembered wire.Progress) {
-	before, known := m.reports.note(peer, remembered)
+func (m *RollbackDetector) stopIfMemoryRolledBack(peer string, recorded wire.Progress) {
+	before, known := m.reports.record(peer, recorded)
 	r := m.config.Raft
 	own := wire.Progress{Index: r.LastIndex()}
 	own.Term = r.CurrentTerm() // read last: a later term may have truncated the log
-	if !known || r.CommitIndex() == 0 || remembered.Incarnation != m.Identity().Incarnation || remembered.Start != m.thisStart ||
-		!isAhead(remembered, before) || !isAhead(remembered, own) || m.isOwnLog(remembered, own) {
+	if !known || r.CommitIndex() == 0 || recorded.Incarnation != m.Identity().Incarnation || recorded.Start != m.thisStart ||
+		!isAhead(recorded, before) || !isAhead(recorded, own) || m.isOwnLog(recorded, own) {
 		return
 	}
-	if m.admission.revoke(remembered.Incarnation) { // revoke immediately: the peer may be a candidate
-		m.config.Node.Fail(fmt.Errorf("%w: %s has seen entry %d of term %d in its log, which ends at %d in term %d", errMemoryRolledBack, peer, remembered.Index, remembered.Term, own.Index, own.Term))
+	if m.admission.revoke(recorded.Incarnation) { // revoke immediately: the peer may be a candidate
+		m.config.Node.Fail(fmt.Errorf("%w: %s has seen entry %d of term %d in its log, which ends at %d in term %d", errMemoryRolledBack, peer, recorded.Index, recorded.Term, own.Index, own.Term))
 	}
 }
 
 // isOwnLog reports whether the peer's record may refer to entries that this node wrote as the
 // leader. A candidate of version 0.3 records these entries under its own term, which this node does
 // not know yet.
-func (m *RollbackDetector) isOwnLog(remembered, own wire.Progress) bool {
-	return m.config.Raft.Leader() == m.config.Address && remembered.Term == own.Term+1 && remembered.Index <= own.Index
+func (m *RollbackDetector) isOwnLog(recorded, own wire.Progress) bool {
+	return m.config.Raft.Leader() == m.config.Address && recorded.Term == own.Term+1 && recorded.Index <= own.Index
 }

@@ -19,7 +19,7 @@ func (m *Bootstrapper) watchPeersWithoutID(ctx context.Context) {
 	for {
 		select {
 		case peer := <-m.peersWithoutID:
-			_, err := m.helloOf(ctx, peer)
+			_, err := m.requestHello(ctx, peer)
 			if errors.Is(err, errs.ErrUnreachable) && ctx.Err() == nil && warned.First(peer, time.Hour) {
 				m.config.Node.Warn(CannotReach(peer, err), "a member cannot be reached")
 			}

@@ -33,13 +33,13 @@ func (m *Bootstrapper) MayServeAlone(ctx context.Context) error {
 	}
 	err := m.refuseClaimed(ctx)
 	if err == nil {
-		err = m.otherClusters(ctx)
+		err = m.checkOtherClusters(ctx)
 	}
 	if err == nil {
 		err = m.config.Directory.Update(func(i *datadir.Identity) { i.YieldsTo, i.Untried = "", false })
 	}
 	m.serves.Store(err == nil)
-	m.report(err, nil)
+	m.setProblem(err, nil)
 	return err
 }
 
@@ -90,7 +90,7 @@ func (m *Bootstrapper) isClaimedBy(ctx context.Context, peer string) bool {
 	return err == nil && h.Leader != "" && h.lists(m.config.Address)
 }
 
-func (m *Bootstrapper) otherClusters(ctx context.Context) error {
+func (m *Bootstrapper) checkOtherClusters(ctx context.Context) error {
 	peers := without(slices.Concat(m.config.Peers, m.discover(ctx)), m.config.Address)
 	if !m.holdsCluster() {
 		return nil
@@ -104,7 +104,7 @@ func (m *Bootstrapper) otherClusters(ctx context.Context) error {
 func (m *Bootstrapper) onlyMemberCheck(peers []string) splitBrainCheck {
 	self := m.config.Address
 	return splitBrainCheck{
-		peers: peers, override: m.yields,
+		peers: peers, override: m.mustYieldTo,
 		conflicts: func(h Hello) bool {
 			// A peer's cluster with several members also conflicts, but only if this node's data
 			// was recovered. Otherwise this node's cluster has merely shrunk.
@@ -120,12 +120,12 @@ func (m *Bootstrapper) onlyMemberCheck(peers []string) splitBrainCheck {
 	}
 }
 
-// yields reports whether peer keeps this node from serving. It is the override of onlyMemberCheck:
+// mustYieldTo reports whether peer keeps this node from serving. It is the override of onlyMemberCheck:
 // h and err are the peer's reply, and second means that the reply came from a second cluster. An
 // unreachable peer counts only if it is recorded in YieldsTo. Unless this node already serves,
-// yields adds the peer to YieldsTo when its second cluster accepts writes, and removes the peer
+// mustYieldTo adds the peer to YieldsTo when its second cluster accepts writes, and removes the peer
 // when the conflict is gone.
-func (m *Bootstrapper) yields(peer string, h Hello, err error, second bool) bool {
+func (m *Bootstrapper) mustYieldTo(peer string, h Hello, err error, second bool) bool {
 	recorded := slices.Contains(strings.Fields(m.config.Directory.Identity().YieldsTo), peer)
 	if err != nil {
 		return recorded

@@ -18,7 +18,7 @@ func TestRestoredNodeWaitsForRareCalls(t *testing.T) {
 		w.identity.Untried, w.hellos[addrB] = true, follower()
 		m := w.open(Config{})
 		m.config.HeartbeatTimeout = 20 * time.Second
-		time.AfterFunc(15*time.Second, func() { m.Bootstrapper.claimedBy(addrB, wire.ClusterID{1}) })
+		time.AfterFunc(15*time.Second, func() { m.Bootstrapper.recordClaim(addrB, wire.ClusterID{1}) })
 		if err := m.Bootstrapper.refuseClaimed(t.Context()); !errors.Is(err, errs.ErrPeersDisagree) {
 			t.Errorf("it serves beside the cluster: %v", err)
 		}

@@ -23,14 +23,14 @@ import (
 
 // isBehind reports whether a node's own progress is less than the progress that a peer has recorded
 // for it.
-func isBehind(own, remembered wire.Progress) bool {
+func isBehind(own, recorded wire.Progress) bool {
 	switch {
-	case remembered.Start.Number == 0 || remembered.Incarnation != own.Incarnation:
+	case recorded.Start.Number == 0 || recorded.Incarnation != own.Incarnation:
 		return false // nothing recorded, or recorded for another data directory
-	case remembered.Start.Number == own.Start.Number && remembered.Start != own.Start:
+	case recorded.Start.Number == own.Start.Number && recorded.Start != own.Start:
 		return true
 	}
-	return remembered.Start.Number > own.Start.Number || isAhead(remembered, own)
+	return recorded.Start.Number > own.Start.Number || isAhead(recorded, own)
 }
 
 // isAhead reports whether a has a later term than b, or the same term and a higher index.
@@ -50,15 +50,15 @@ type peerProgress struct {
 func (p *peerProgress) recordStart(address string, incarnation wire.Incarnation, s wire.Start) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	known := p.members[address]
-	if s.Number == 0 || known.Incarnation == incarnation && s.Number <= known.Start.Number {
+	recorded := p.members[address]
+	if s.Number == 0 || recorded.Incarnation == incarnation && s.Number <= recorded.Start.Number {
 		return false
 	}
-	if known.Incarnation != incarnation {
-		known = wire.Progress{Incarnation: incarnation}
+	if recorded.Incarnation != incarnation {
+		recorded = wire.Progress{Incarnation: incarnation}
 	}
-	known.Start = s
-	p.set(address, known)
+	recorded.Start = s
+	p.set(address, recorded)
 	return true
 }
 
@@ -67,10 +67,10 @@ func (p *peerProgress) recordStart(address string, incarnation wire.Incarnation,
 func (p *peerProgress) recordIndex(address string, term, index uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	known, met := p.members[address]
-	next := known
+	recorded, found := p.members[address]
+	next := recorded
 	next.Term, next.Index = term, index
-	if met && isAhead(next, known) {
+	if found && isAhead(next, recorded) {
 		p.set(address, next)
 	}
 }

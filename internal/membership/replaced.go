@@ -35,8 +35,8 @@ func (m *RollbackDetector) hasLostData(address string, process rpc.Self) bool {
 	if m.config.Cluster.Known().IsZero() || !process.ClusterID.IsZero() {
 		return false
 	}
-	met := m.peers.of(address).Incarnation
-	return met != wire.Incarnation{} && met != process.Identity.Incarnation
+	recorded := m.peers.of(address).Incarnation
+	return recorded != wire.Incarnation{} && recorded != process.Identity.Incarnation
 }
 
 // replacedInState is like Replaced, but considers only applied admissions. Unapplied log entries

@@ -27,9 +27,9 @@ type RollbackDetector struct {
 	needsReadmission chan struct{} // signaled when the node needs readmission after a rollback
 }
 
-// progressNow returns this node's progress. known is false before raft has started, and while the
+// ownProgress returns this node's progress. known is false before raft has started, and while the
 // disk is unreadable.
-func (m *RollbackDetector) progressNow() (p wire.Progress, known bool) {
+func (m *RollbackDetector) ownProgress() (p wire.Progress, known bool) {
 	last, err := m.lastIndex()
 	term := m.config.Raft.CurrentTerm() // read last: a later term may have truncated the log
 	return wire.Progress{Incarnation: m.Identity().Incarnation, Start: m.thisStart, Term: term, Index: last}, term > 0 && err == nil
@@ -60,16 +60,16 @@ func (m *RollbackDetector) watchSuspicions(ctx context.Context) {
 		}
 		for _, peer := range m.admission.suspendingPeers() {
 			if !m.contradicts(ctx, peer) && m.config.Raft.CommitIndex() == 0 {
-				m.rollBack(peer)
+				m.markRolledBack(peer)
 			}
 			m.admission.resume(peer)
 		}
 	}
 }
 
-// rollBack revokes the node's admission, as if it had lost its disk; see admission. The node keeps
+// markRolledBack revokes the node's admission, as if it had lost its disk; see admission. The node keeps
 // its log and state, which are part of the cluster's committed history.
-func (m *RollbackDetector) rollBack(peer string) {
+func (m *RollbackDetector) markRolledBack(peer string) {
 	id := datadir.NewIdentity(m.config.Address, "")
 	if !m.admission.revoke(incarnationOf(id)) {
 		return
@@ -99,16 +99,16 @@ func (m *RollbackDetector) watchRollback(ctx context.Context) {
 	if m.RolledBack() {
 		syncutil.Signal(m.needsReadmission)
 	} else if m.hasOtherVoters() {
-		_, _ = m.Bootstrapper.ask(ctx) // the handshakes carry the recorded progress
+		_, _ = m.Bootstrapper.askPeers(ctx) // the handshakes carry the recorded progress
 	}
-	bound := time.After(m.stickiness)
+	stickinessExpired := time.After(m.stickiness)
 	tick := time.NewTimer(time.Second)
 	defer tick.Stop()
 	for {
 		select {
 		case <-m.needsReadmission:
 			m.seekReadmission(ctx)
-		case <-bound: // the stickiness of the previous run has expired
+		case <-stickinessExpired: // the stickiness of the previous run has expired
 			err := m.config.Directory.Update(func(i *datadir.Identity) { i.Stickiness = m.config.HeartbeatTimeout })
 			if err != nil {
 				m.config.Node.Warn(err, "cannot record the heartbeat timeout in the data directory")
@@ -152,7 +152,7 @@ func (m *RollbackDetector) SaveProgress() {
 	}
 	members := addresses(r.Servers())
 	for _, peer := range members {
-		m.noteMatch(peer)
+		m.recordMatch(peer)
 	}
 	if len(members) > 0 {
 		m.peers.retain(members)
@@ -166,7 +166,7 @@ func (m *RollbackDetector) SaveProgress() {
 	}
 }
 
-func (m *RollbackDetector) noteMatch(peer string) {
+func (m *RollbackDetector) recordMatch(peer string) {
 	term, index := m.config.Raft.Match(peer)
 	m.peers.recordIndex(peer, term, index)
 }
@@ -175,8 +175,8 @@ func (m *RollbackDetector) noteMatch(peer string) {
 // the node turns out to have been removed, or when ctx is done.
 func (m *RollbackDetector) seekReadmission(ctx context.Context) {
 	for try := 0; !m.Admitted(); try++ {
-		answers, _ := m.Bootstrapper.ask(ctx)
-		if s, err := m.statusAmong(ctx, answers, m.Identity()); err == nil && !s.Member && m.movedFrom() == "" {
+		answers, _ := m.Bootstrapper.askPeers(ctx)
+		if s, err := m.requestStatus(ctx, answers, m.Identity()); err == nil && !s.Member && m.movedFrom() == "" {
 			m.Expel(errs.ErrNodeRemoved)
 			return
 		}
@@ -190,12 +190,12 @@ func (m *RollbackDetector) seekReadmission(ctx context.Context) {
 				m.config.Node.Warn(problem, "no member can readmit this node")
 			}
 		}
-		m.Bootstrapper.report(problem, answers)
+		m.Bootstrapper.setProblem(problem, answers)
 		if m.Bootstrapper.pause(ctx, try) != nil {
 			return
 		}
 	}
-	m.Bootstrapper.report(nil, nil)
+	m.Bootstrapper.setProblem(nil, nil)
 }
 
 // ProgressOf returns the progress that this node has recorded for another member.

@@ -34,7 +34,7 @@ func Open(c Config) (*Member, error) {
 	c.Join = join
 	m := newMember(c)
 	m.Bootstrapper.joining.Store(joining)
-	if err := m.Bootstrapper.loadList(id, empty); err != nil {
+	if err := m.Bootstrapper.loadInitialMembers(id, empty); err != nil {
 		return nil, err
 	}
 	m.leaving.Store(id.Gone == datadir.Leaving)
@@ -53,7 +53,7 @@ func Open(c Config) (*Member, error) {
 	if empty || joining {
 		err = errors.Join(err, m.forgetMove()) // there is nothing to move
 	}
-	for _, step := range []func() error{m.beginStart, m.RollbackDetector.loadPeers, m.beginMove, m.loadClusterID} {
+	for _, step := range []func() error{m.recordNewStart, m.RollbackDetector.loadPeers, m.beginMove, m.loadClusterID} {
 		if err == nil {
 			err = step()
 		}
@@ -63,7 +63,7 @@ func Open(c Config) (*Member, error) {
 
 func newMember(c Config) *Member {
 	m := &Member{config: c, applied: make(chan struct{}, 1), clusterIDSet: make(chan struct{}, 1)}
-	m.Bootstrapper = &Bootstrapper{Member: m, joins: make(chan struct{}), notices: make(chan struct{}, 1), peersWithoutID: make(chan string, 1), woken: make(chan struct{})}
+	m.Bootstrapper = &Bootstrapper{Member: m, switchedToJoin: make(chan struct{}), notices: make(chan struct{}, 1), peersWithoutID: make(chan string, 1), nextNotice: make(chan struct{})}
 	m.RollbackDetector = &RollbackDetector{Member: m, saveDue: make(chan struct{}, 1), suspected: make(chan struct{}, 1), needsReadmission: make(chan struct{}, 1)}
 	return m
 }
@@ -115,9 +115,9 @@ func decideJoining(id datadir.Identity, empty bool, c Config) (joining bool, joi
 // joins reports whether the node is configured to join a cluster.
 func (c *Config) joins() bool { return len(c.Join) > 0 || c.Discover != nil }
 
-// beginStart increments the start number and stores a new nonce. From then on the data directory
+// recordNewStart increments the start number and stores a new nonce. From then on the data directory
 // differs from all earlier copies of it.
-func (m *Member) beginStart() error {
+func (m *Member) recordNewStart() error {
 	var nonce [8]byte
 	rand.Read(nonce[:]) // never fails
 	err := m.config.Directory.Update(func(i *datadir.Identity) {

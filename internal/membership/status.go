@@ -44,7 +44,7 @@ func (m *Member) watchStatus(ctx context.Context) {
 	m.checkState() // covers changes applied before this call
 	ticker := time.NewTicker(2 * m.config.ElectionTimeout)
 	defer ticker.Stop()
-	alone := false
+	wasLeaderless := false
 	for {
 		ask := false
 		select {
@@ -55,7 +55,7 @@ func (m *Member) watchStatus(ctx context.Context) {
 		case <-ticker.C:
 			m.forgetLeaving()
 			leaderless := m.config.Raft.Leader() == ""
-			ask, alone = alone && leaderless, leaderless
+			ask, wasLeaderless = wasLeaderless && leaderless, leaderless
 		case <-ctx.Done():
 			return
 		}
@@ -70,34 +70,34 @@ func (m *Member) checkState() {
 	m.finishMove()
 	me, members := m.Identity(), m.config.State.Members()
 	_, member := members.Find(m.config.Address)
-	m.check(me, Status{member, m.RollbackDetector.replacedInState(m.config.Address, me), members.Index})
+	m.expelIfDue(me, Status{member, m.RollbackDetector.replacedInState(m.config.Address, me), members.Index})
 }
 
 // checkWithPeers asks another node for this node's status, and checks it.
 func (m *Member) checkWithPeers(ctx context.Context) {
-	answers, _ := m.Bootstrapper.ask(ctx)
+	answers, _ := m.Bootstrapper.askPeers(ctx)
 	m.Bootstrapper.mu.Lock()
-	m.Bootstrapper.answers, m.Bootstrapper.answered = answers, time.Now()
+	m.Bootstrapper.answers, m.Bootstrapper.answeredAt = answers, time.Now()
 	m.Bootstrapper.mu.Unlock()
 	me := m.Identity()
-	s, err := m.statusAmong(ctx, answers, me)
+	s, err := m.requestStatus(ctx, answers, me)
 	if err != nil {
 		m.config.Logger.Debug("cannot check whether this node is still a member", "err", err)
 		return
 	}
-	m.check(me, s)
+	m.expelIfDue(me, s)
 }
 
-// check stops the node if s requires that. me is the process that s refers to. check does nothing
+// expelIfDue stops the node if s requires that. me is the process that s refers to. check does nothing
 // if the node's identity has changed since, through a readmission or a detected rollback.
-func (m *Member) check(me wire.Identity, s Status) {
+func (m *Member) expelIfDue(me wire.Identity, s Status) {
 	if why := s.expulsion(me.Index); why != nil && m.isRemovable() && me == m.Identity() {
 		m.Expel(why)
 	}
 }
 
-// statusAmong requests this process's status from a node that statusSource picks from the replies.
-func (m *Member) statusAmong(ctx context.Context, answers []Hello, me wire.Identity) (Status, error) {
+// requestStatus requests this process's status from a node that statusSource picks from the replies.
+func (m *Member) requestStatus(ctx context.Context, answers []Hello, me wire.Identity) (Status, error) {
 	peer := statusSource(m.config.Address, m.config.Raft.Leader(), answers)
 	if peer == "" {
 		return Status{}, errs.ErrNoLeader

@@ -18,13 +18,13 @@ import (
 
 // waitState holds the facts that explain why a node is not ready.
 type waitState struct {
-	Self        Hello
-	Admitted    bool
-	RolledBack  bool     // the data directory was rolled back
-	Join        []string // the nodes that receive this node's join request, if any
-	Discovers   bool     // discovery is configured
-	Undiscovers error    // the latest discovery error, if any
-	ReadyVoters int      // how many voters the leader must reach; 0 means a majority
+	Self         Hello
+	Admitted     bool
+	RolledBack   bool     // the data directory was rolled back
+	Join         []string // the nodes that receive this node's join request, if any
+	Discovers    bool     // discovery is configured
+	DiscoveryErr error    // the latest discovery error, if any
+	ReadyVoters  int      // how many voters the leader must reach; 0 means a majority
 
 	Problem error   // why the node cannot become a member, if known
 	Answers []Hello // the peers' latest replies
@@ -45,35 +45,35 @@ func waitingFor(s waitState) error {
 	self := s.Self
 	switch {
 	case s.RolledBack:
-		return fmt.Errorf("%w: %w", errs.ErrRolledBack, s.among("a majority of others has to readmit it; waiting for", without(self.Voters, self.Address), "voters"))
-	case s.Discovers && !s.Admitted && len(s.Join) == 0 && s.Undiscovers != nil:
-		return fmt.Errorf("waiting for other nodes, and their addresses are not known: %w", s.Undiscovers)
+		return fmt.Errorf("%w: %w", errs.ErrRolledBack, s.describeNodes("a majority of others has to readmit it; waiting for", without(self.Voters, self.Address), "voters"))
+	case s.Discovers && !s.Admitted && len(s.Join) == 0 && s.DiscoveryErr != nil:
+		return fmt.Errorf("waiting for other nodes, and their addresses are not known: %w", s.DiscoveryErr)
 	case self.Waiting && len(s.Join) == 0 && s.Discovers:
 		return errors.New("waiting to be added by a member, and no node answers at the discovered addresses")
 	case self.Waiting && len(s.Join) == 0:
 		return fmt.Errorf("waiting until a member adds this node (skiff join %s)", address.Short(self.Address))
 	case self.Waiting && self.Expect > 0:
-		return fmt.Errorf("%w; if the cluster that this node has found is gone, restart the node", s.among("waiting to be added by", s.Join, "members"))
+		return fmt.Errorf("%w; if the cluster that this node has found is gone, restart the node", s.describeNodes("waiting to be added by", s.Join, "members"))
 	case self.Waiting:
-		return s.among("waiting to be added by", s.Join, "members")
+		return s.describeNodes("waiting to be added by", s.Join, "members")
 	case s.Discovers && len(self.Initial) == 0 && len(self.Voters) == 0:
 		return s.forInitialMembers()
 	case (len(self.Voters) == 0 || !s.Admitted) && self.Expect > 0 && !self.Agreed && s.Discovers:
-		return fmt.Errorf("%w; each of them has to find all others%s%s", s.among("waiting for", self.Initial, "initial members"), s.discoveryHint(), dataLossHint(self.Expect))
+		return fmt.Errorf("%w; each of them has to find all others%s%s", s.describeNodes("waiting for", self.Initial, "initial members"), s.discoveryHint(), dataLossHint(self.Expect))
 	case (len(self.Voters) == 0 || !s.Admitted) && self.Expect > 0 && !self.Agreed:
 		return fmt.Errorf("%w; all have to answer once, see Expect (--expect): at the first start, if one will not come, leave it out of Peers (--peer) everywhere, and join it later%s",
-			s.among("waiting for", self.Initial, "initial members"), dataLossHint(self.Expect))
+			s.describeNodes("waiting for", self.Initial, "initial members"), dataLossHint(self.Expect))
 	case (len(self.Voters) == 0 || !s.Admitted) && self.Agreed:
 		return fmt.Errorf("%w; all have agreed to bootstrap the cluster: if one will never come, move away the data directories of the others, which have no data, and start them again",
-			s.among("waiting for", self.Initial, "initial members"))
+			s.describeNodes("waiting for", self.Initial, "initial members"))
 	case len(self.Voters) == 0 || !s.Admitted:
-		return s.among("waiting for", self.Initial, "initial members")
+		return s.describeNodes("waiting for", self.Initial, "initial members")
 	case self.Leader != "" && s.ReadyVoters > 0:
 		return fmt.Errorf("waiting until %d voters answer the leader, %s (ReadyVoters)", s.ReadyVoters, address.Short(self.Leader))
 	case self.Leader != "":
 		return fmt.Errorf("waiting until the leader, %s, is ready", address.Short(self.Leader))
 	}
-	err := s.among("waiting for", self.Voters, "voters")
+	err := s.describeNodes("waiting for", self.Voters, "voters")
 	if other := s.inOtherCluster(self.Voters); other != "" {
 		err = fmt.Errorf("%w; %s is in another cluster, which lacks the data here; to make this data the cluster again, and lose what is there only, %s; "+
 			"to join the cluster of %s, and lose what is here only, move this node's directory away and start it with Join (--join %s)",
@@ -88,7 +88,7 @@ func waitingFor(s waitState) error {
 // forInitialMembers returns the error for a node that is still discovering its initial members. The
 // error lists the nodes found so far.
 func (s waitState) forInitialMembers() error {
-	here, others := []string{address.Short(s.Self.Address)}, ""
+	emptyNodes, others := []string{address.Short(s.Self.Address)}, ""
 	for _, a := range s.Answers {
 		switch {
 		case a.Waiting && a.Expect > 0:
@@ -101,15 +101,15 @@ func (s waitState) forInitialMembers() error {
 		case len(a.Members) > 0:
 			others += fmt.Sprintf("; %s is in a cluster without a leader", address.Short(a.Address))
 		default:
-			here = append(here, address.Short(a.Address))
+			emptyNodes = append(emptyNodes, address.Short(a.Address))
 		}
 	}
-	if n := s.Self.Expect; len(here) > n {
+	if n := s.Self.Expect; len(emptyNodes) > n {
 		return fmt.Errorf("%d nodes without data are here, %s, and %d are expected to bootstrap a cluster (--expect): stop the others until it has a leader, then they join it%s%s",
-			len(here), strings.Join(here, ", "), n, others, dataLossHint(n))
+			len(emptyNodes), strings.Join(emptyNodes, ", "), n, others, dataLossHint(n))
 	}
 	return fmt.Errorf("waiting until %d nodes without data find each other (--expect), or a cluster; so far: %s%s%s%s",
-		s.Self.Expect, strings.Join(here, ", "), others, s.discoveryHint(), dataLossHint(s.Self.Expect))
+		s.Self.Expect, strings.Join(emptyNodes, ", "), others, s.discoveryHint(), dataLossHint(s.Self.Expect))
 }
 
 // dataLossHint returns a suffix for the errors of empty nodes that wait for initial members. If a
@@ -122,10 +122,10 @@ func dataLossHint(expect int) string {
 
 // discoveryHint returns an error suffix that describes the discovery error, or "".
 func (s waitState) discoveryHint() string {
-	if s.Undiscovers == nil {
+	if s.DiscoveryErr == nil {
 		return ""
 	}
-	return "; addresses may be missing: " + s.Undiscovers.Error()
+	return "; addresses may be missing: " + s.DiscoveryErr.Error()
 }
 
 // recoverAsSingleHint returns instructions for creating a new cluster from the data of the node at
@@ -134,12 +134,12 @@ func recoverAsSingleHint(address string) string {
 	return "stop all nodes, run 'skiff recover DIR --as-single' on this node's directory, start it, move the others' directories away, and let them join it (--join " + address + ")"
 }
 
-// among returns an error that lists which of nodes are unreachable or cannot help. what is the
+// describeNodes returns an error that lists which of nodes are unreachable or cannot help. what is the
 // start of the message, and kind is the plural noun for the nodes.
-func (s waitState) among(what string, nodes []string, kind string) error {
+func (s waitState) describeNodes(what string, nodes []string, kind string) error {
 	var missing []string
 	for _, peer := range nodes {
-		if why := s.missing(peer); why != "" {
+		if why := s.obstacle(peer); why != "" {
 			missing = append(missing, address.Short(peer)+" "+why)
 		}
 	}
@@ -166,13 +166,13 @@ func (s waitState) unheardLeader() string {
 	return ""
 }
 
-// missing returns why a peer cannot help this node, or "" if it can.
-func (s waitState) missing(peer string) string {
+// obstacle returns why a peer cannot help this node, or "" if it can.
+func (s waitState) obstacle(peer string) string {
 	if peer == s.Self.Address {
 		return ""
 	}
 	if err := s.Failure(peer); err != nil {
-		return reason(err)
+		return describeDialError(err)
 	}
 	if s.Admitted {
 		return ""
@@ -200,8 +200,8 @@ func (s waitState) inOtherCluster(nodes []string) string {
 	return ""
 }
 
-// reason returns a short description of a connection error.
-func reason(err error) string {
+// describeDialError returns a short description of a connection error.
+func describeDialError(err error) string {
 	var name *net.DNSError
 	var errno syscall.Errno
 	switch {
@@ -221,12 +221,12 @@ func without(all []string, one string) []string {
 	return slices.DeleteFunc(slices.Clone(all), func(s string) bool { return s == one })
 }
 
-// report stores the peers' replies, and why the node cannot become a member. problem is nil if the
+// setProblem stores the peers' replies, and why the node cannot become a member. problem is nil if the
 // node only has to wait.
-func (m *Bootstrapper) report(problem error, answers []Hello) {
+func (m *Bootstrapper) setProblem(problem error, answers []Hello) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.problem, m.answers, m.answered = problem, answers, time.Now()
+	m.problem, m.answers, m.answeredAt = problem, answers, time.Now()
 }
 
 // Problem returns the error that keeps the node from becoming a member, or nil if waiting may be
@@ -234,8 +234,8 @@ func (m *Bootstrapper) report(problem error, answers []Hello) {
 func (m *Bootstrapper) Problem() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if _, temporary := errors.AsType[*dialBackError](m.refusal); m.refusal != nil && !temporary {
-		return m.refusal
+	if _, temporary := errors.AsType[*dialBackError](m.joinErr); m.joinErr != nil && !temporary {
+		return m.joinErr
 	}
 	return m.problem
 }
@@ -245,13 +245,13 @@ func (m *Bootstrapper) Problem() error {
 // peer.
 func (m *Bootstrapper) WaitingFor(readyVoters int, failure func(peer string) error) error {
 	m.mu.Lock()
-	answers, found, refusal := m.answers, m.discovered, m.refusal
-	recent := time.Since(m.answered) < 4*m.config.ElectionTimeout+m.config.RPCTimeout
+	answers, discovered, joinErr := m.answers, m.discovered, m.joinErr
+	recent := time.Since(m.answeredAt) < 4*m.config.ElectionTimeout+m.config.RPCTimeout
 	m.mu.Unlock()
 	return waitingFor(waitState{
 		Self: m.Hello(), Admitted: m.Admitted(), RolledBack: m.RolledBack(), ReadyVoters: readyVoters,
-		Join: slices.Concat(m.config.Join, found.nodes), Discovers: m.config.Discover != nil, Undiscovers: found.err,
-		Problem: cmp.Or(m.Problem(), refusal), Answers: answers, Recent: recent, Failure: failure,
+		Join: slices.Concat(m.config.Join, discovered.nodes), Discovers: m.config.Discover != nil, DiscoveryErr: discovered.err,
+		Problem: cmp.Or(m.Problem(), joinErr), Answers: answers, Recent: recent, Failure: failure,
 	})
 }
 
@@ -265,14 +265,14 @@ const (
 // WaitLogLimiter rate-limits log messages about why a node is waiting. The zero value is ready for
 // use.
 type WaitLogLimiter struct {
-	last string
-	at   time.Time
+	lastReason string
+	loggedAt   time.Time
 }
 
 // Due reports whether reason should be logged now. If so, Due records it as logged.
 func (r *WaitLogLimiter) Due(reason string) bool {
-	since := time.Since(r.at)
-	due := r.last == "" || since >= sameReasonEvery || since >= newReasonEvery && reason != r.last
+	since := time.Since(r.loggedAt)
+	due := r.lastReason == "" || since >= sameReasonEvery || since >= newReasonEvery && reason != r.lastReason
 	if due {
 		*r = WaitLogLimiter{reason, time.Now()}
 	}
@@ -281,7 +281,7 @@ func (r *WaitLogLimiter) Due(reason string) bool {
 
 // Stop resets the limiter, and reports whether any reason was logged.
 func (r *WaitLogLimiter) Stop() (logged bool) {
-	logged = r.last != ""
+	logged = r.lastReason != ""
 	*r = WaitLogLimiter{}
 	return logged
 }

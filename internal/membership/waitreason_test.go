@@ -60,14 +60,14 @@ func TestWaitingFor(t *testing.T) {
 		{"while there are too many initial members", waitState{Self: Hello{Address: addrA, Expect: 2}, Discovers: true, Answers: []Hello{{Address: addrB}, {Address: addrC}}}, nil,
 			"3 nodes without data are here, 10.0.0.1:9490, 10.0.0.2:9490, 10.0.0.3:9490, and 2 are expected to bootstrap a cluster (--expect): stop the others until it has a leader, then they join it; " +
 				"if there was data before, add no spare machine: any 2 nodes without data bootstrap a new, empty cluster; start a machine that still has the data, or run 'skiff recover' there"},
-		{"while an address has a typo", waitState{Self: Hello{Address: addrA, Initial: threeAddrs, Expect: 3}, Discovers: true, Undiscovers: io.EOF, Join: threeAddrs[1:2], Answers: []Hello{{Address: addrB}}}, nil,
+		{"while an address has a typo", waitState{Self: Hello{Address: addrA, Initial: threeAddrs, Expect: 3}, Discovers: true, DiscoveryErr: io.EOF, Join: threeAddrs[1:2], Answers: []Hello{{Address: addrB}}}, nil,
 			"waiting for 1 of 3 initial members: 10.0.0.3:9490 has not answered yet; each of them has to find all others; addresses may be missing: EOF; " + hadData},
 		{"for voters, after it has joined", waitState{Self: member(Hello{Expect: 3}), Admitted: true, Discovers: true}, nil, "waiting for 3 voters: all are reachable, but there is no leader yet"},
 		{"after initial members have lost their disks", waitState{
 			Self: Hello{Address: addrA, Initial: threeAddrs, Members: threeAddrs, Voters: threeAddrs, Expect: 3, Agreed: true}, Admitted: true,
 			Answers: []Hello{{Address: addrB, Initial: threeAddrs, Expect: 3}, {Address: addrC, Initial: threeAddrs, Expect: 3}},
 		}, nil, "10.0.0.2:9490, 10.0.0.3:9490 have lost their disks while the cluster was bootstrapped, and there is no data yet…"},
-		{"for addresses", waitState{Self: Hello{Address: addrA, Waiting: true}, Discovers: true, Undiscovers: io.EOF}, nil,
+		{"for addresses", waitState{Self: Hello{Address: addrA, Waiting: true}, Discovers: true, DiscoveryErr: io.EOF}, nil,
 			"waiting for other nodes, and their addresses are not known: EOF"},
 		{"for anybody at them", waitState{Self: Hello{Address: addrA, Waiting: true}, Discovers: true}, nil,
 			"waiting to be added by a member, and no node answers at the discovered addresses"},
@@ -173,7 +173,7 @@ func TestOneCluster(t *testing.T) {
 		{"one has no name yet", []Hello{in(addrB, one), in(addrC, wire.ClusterID{})}, true},
 		{"the other was not named by the operator", []Hello{in(addrB, one), in("elsewhere", other)}, true},
 	} {
-		if err := oneCluster(threeAddrs, test.answers); errors.Is(err, errs.ErrPeersDisagree) == test.ok {
+		if err := checkOneCluster(threeAddrs, test.answers); errors.Is(err, errs.ErrPeersDisagree) == test.ok {
 			t.Errorf("%s: %v", test.name, err)
 		}
 	}

@@ -28,8 +28,8 @@ type clientCount struct {
 // minIdle is how long a connection must have been idle before it can be evicted.
 const minIdle = 200 * time.Millisecond
 
-func newClientLimit(max, each int) *clientLimit {
-	return &clientLimit{max: max, perNode: each, conns: map[*trackedConn]func() time.Duration{}}
+func newClientLimit(max, perNode int) *clientLimit {
+	return &clientLimit{max: max, perNode: perNode, conns: map[*trackedConn]func() time.Duration{}}
 }
 
 // admit counts a connection until leave is called. It returns false if the limit is reached and no
@@ -62,18 +62,18 @@ func (l *clientLimit) admit(t *trackedConn) bool {
 // takeIdle removes the connection that has been idle the longest from the count, and returns it for
 // the caller to close. It returns nil if no connection is idle. It considers only the connections
 // of the endpoint of, or all connections if of is nil. The caller holds the lock.
-func (l *clientLimit) takeIdle(of *Endpoint) *trackedConn {
-	among := &l.all
-	if of != nil {
-		among = &of.clients
+func (l *clientLimit) takeIdle(only *Endpoint) *trackedConn {
+	count := &l.all
+	if only != nil {
+		count = &only.clients
 	}
-	if time.Since(among.noneIdleAt) < minIdle/2 {
+	if time.Since(count.noneIdleAt) < minIdle/2 {
 		return nil
 	}
 	var idlest *trackedConn
 	longest := minIdle
 	for t, idle := range l.conns {
-		if idle == nil || of != nil && t.endpoint != of {
+		if idle == nil || only != nil && t.endpoint != only {
 			continue
 		}
 		if i := idle(); i >= longest {
@@ -81,10 +81,10 @@ func (l *clientLimit) takeIdle(of *Endpoint) *trackedConn {
 		}
 	}
 	if idlest == nil {
-		among.noneIdleAt = time.Now()
+		count.noneIdleAt = time.Now()
 		return nil
 	}
-	l.forget(idlest)
+	l.removeLocked(idlest)
 	return idlest
 }
 
@@ -97,8 +97,8 @@ func (l *clientLimit) evictIdle() {
 	idle.hangUp()
 }
 
-// serve registers the function that reports a connection's idle time.
-func (l *clientLimit) serve(t *trackedConn, idle func() time.Duration) {
+// setIdleFunc registers the function that reports a connection's idle time.
+func (l *clientLimit) setIdleFunc(t *trackedConn, idle func() time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if _, ok := l.conns[t]; ok {
@@ -106,15 +106,15 @@ func (l *clientLimit) serve(t *trackedConn, idle func() time.Duration) {
 	}
 }
 
-// leave stops counting a connection.
-func (l *clientLimit) leave(t *trackedConn) {
+// remove stops counting a connection.
+func (l *clientLimit) remove(t *trackedConn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.forget(t)
+	l.removeLocked(t)
 }
 
-// forget is leave for a caller that holds the lock.
-func (l *clientLimit) forget(t *trackedConn) {
+// removeLocked is leave for a caller that holds the lock.
+func (l *clientLimit) removeLocked(t *trackedConn) {
 	if _, counted := l.conns[t]; counted {
 		delete(l.conns, t)
 		t.endpoint.clients.open--
@@ -122,8 +122,8 @@ func (l *clientLimit) forget(t *trackedConn) {
 	}
 }
 
-// of returns the number of open and of rejected client connections of a node.
-func (l *clientLimit) of(e *Endpoint) (open int, refused uint64) {
+// countsOf returns the number of open and of rejected client connections of a node.
+func (l *clientLimit) countsOf(e *Endpoint) (open int, refused uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return e.clients.open, e.clients.refused

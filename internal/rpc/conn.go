@@ -44,14 +44,14 @@ type Conn struct {
 // NewConn wraps a connection whose handshake has succeeded. window is the initial limit of requests
 // in flight. cause returns why a context is done, for use in errors.
 func NewConn(c net.Conn, window int, cause func(context.Context) error) *Conn {
-	l := &Conn{
+	conn := &Conn{
 		Conn: wire.NewConn(c, wire.Config{}), cause: cause, slots: make(chan struct{}, MaxRequests),
 		closedSlots: MaxRequests - window, idleSince: time.Now(),
 	}
-	for range l.closedSlots {
-		l.slots <- struct{}{}
+	for range conn.closedSlots {
+		conn.slots <- struct{}{}
 	}
-	return l
+	return conn
 }
 
 // Call waits for a free slot, sends a request, and waits for the reply. It returns the same errors
@@ -159,7 +159,7 @@ func (c *Conn) retire(idle time.Duration) (left time.Duration, retired bool) {
 }
 
 // waiting reports whether any request is waiting for its reply, and when the last call finished.
-func (c *Conn) waiting() (any bool, ended time.Time) {
+func (c *Conn) waiting() (pending bool, lastFinished time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.slots) > c.closedSlots, c.idleSince

@@ -52,7 +52,7 @@ func (d *dialer) dial(ctx context.Context, to string, kind wire.Kind) (net.Conn,
 		return nil, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, d.cause(ctx))
 	}
 	d.peers.dialling(to)
-	c, is, err := d.open(ctx, to, kind)
+	c, remote, err := d.open(ctx, to, kind)
 	switch {
 	case err != nil && forRaft(kind) && errors.Is(err, errs.ErrPeerRefused):
 		return nil, err // the node is reachable, and may accept other connections
@@ -65,7 +65,7 @@ func (d *dialer) dial(ctx context.Context, to string, kind wire.Kind) (net.Conn,
 		d.peers.reset(to)
 		return c, nil
 	}
-	peer := peerInfo{to, is, kind}
+	peer := peerInfo{to, remote, kind}
 	t, err := d.endpoint.track(c, peer)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, err)
@@ -85,15 +85,15 @@ func (d *dialer) open(ctx context.Context, to string, kind wire.Kind) (net.Conn,
 	if err != nil {
 		return nil, Self{}, err
 	}
-	is, err := d.introduce(ctx, c, to, kind)
+	remote, err := d.sendPreface(ctx, c, to, kind)
 	if err != nil {
 		_ = c.Close() // the handshake error is more useful
-		return nil, is, err
+		return nil, remote, err
 	}
 	if kind == wire.KindRPC {
 		limitSendBuffer(c)
 	}
-	return c, is, nil
+	return c, remote, nil
 }
 
 // requestBuffer is the kernel send buffer size, in bytes, for node-to-node request connections.

@@ -217,7 +217,7 @@ func (e *Endpoint) Connections() int {
 // Clients returns the number of open client connections, and how many were rejected because of the
 // connection limit.
 func (e *Endpoint) Clients() (open int, refused uint64) {
-	return e.port.clients.of(e)
+	return e.port.clients.countsOf(e)
 }
 
 // Dial opens a raw connection to another node. Use a Pool for requests. The error is ErrUnreachable
@@ -261,7 +261,7 @@ func (e *Endpoint) handle(t *trackedConn, secured *secure.Accepted, p wire.Prefa
 		e.serve(t, wire.Config{Handler: e.config.Services.Node, Budget: e.memory.NewShare()}, func() {})
 	case wire.KindClient:
 		cfg, session := e.config.Services.Client(ClientInfo{p.Token, p.As, secured})
-		e.port.clients.serve(t, session.Idle)
+		e.port.clients.setIdleFunc(t, session.Idle)
 		e.serve(t, cfg, session.Close)
 	case wire.KindSnapshot:
 		if err := e.config.Services.Snapshot(p.From, t); err != nil {

@@ -17,24 +17,24 @@ const Stagger = 150 * time.Millisecond
 func First(ctx context.Context, nodes []string, ask func(ctx context.Context, i int, node string) bool) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	var asked sync.WaitGroup
-	defer asked.Wait()
+	var calls sync.WaitGroup
+	defer calls.Wait()
 	for i, node := range nodes {
 		if i > 0 && ctx.Err() != nil {
 			return // a call succeeded, or the caller canceled
 		}
 		done := make(chan struct{})
-		asked.Go(func() {
+		calls.Go(func() {
 			defer close(done)
 			if ask(ctx, i, node) {
 				cancel()
 			}
 		})
-		enough := time.NewTimer(Stagger)
+		stagger := time.NewTimer(Stagger)
 		select {
 		case <-done:
-		case <-enough.C:
+		case <-stagger.C:
 		}
-		enough.Stop()
+		stagger.Stop()
 	}
 }

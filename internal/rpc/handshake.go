@@ -26,7 +26,7 @@ type Node interface {
 
 	// Replaced reports whether a process is no longer the member at its address, because a newer
 	// process replaced it or because it lost its data.
-	Replaced(address string, is Self) bool
+	Replaced(address string, remote Self) bool
 
 	// Greeting returns the handshake data for a peer, other than the identity.
 	Greeting(peer string) wire.Greeting
@@ -38,7 +38,7 @@ type Node interface {
 
 	// PeerConnected is called with a peer's identity and greeting after a successful handshake.
 	// dialled is true if this node opened the connection.
-	PeerConnected(peer string, is Self, greeting wire.Greeting, dialled bool)
+	PeerConnected(peer string, remote Self, greeting wire.Greeting, dialled bool)
 }
 
 // Self identifies a node or a client.
@@ -86,9 +86,9 @@ func checkPreface(p wire.Preface, c listenerState) (why wire.Refusal, text strin
 	return wire.Accepted, ""
 }
 
-// answer registers an inbound connection and replies to its preface. If it returns an error, it has
+// answerPreface registers an inbound connection and replies to its preface. If it returns an error, it has
 // closed the connection. secured is nil without TLS.
-func (e *Endpoint) answer(c net.Conn, secured *secure.Accepted, p wire.Preface) (*trackedConn, error) {
+func (e *Endpoint) answerPreface(c net.Conn, secured *secure.Accepted, p wire.Preface) (*trackedConn, error) {
 	defer e.pendingReplies.Add(-1)
 	if e.pendingReplies.Add(1) > e.port.maxPendingReplies() {
 		reply := wire.PrefaceReply{Refused: wire.RefusedYet, Message: "too many connections wait for the node's answer; its disk may hang"}
@@ -100,7 +100,7 @@ func (e *Endpoint) answer(c net.Conn, secured *secure.Accepted, p wire.Preface) 
 	}
 	reply := e.checkSecurity(t, secured, p)
 	if reply.Refused == wire.Accepted {
-		reply = e.reply(t, p)
+		reply = e.decideReply(t, p)
 	}
 	if err = wire.WritePrefaceReply(t, reply); err == nil && reply.Refused != wire.Accepted {
 		err = fmt.Errorf("%w: %s: %s", errs.ErrPeerRefused, reply.Refused, reply.Message)
@@ -118,8 +118,8 @@ func (e *Endpoint) answer(c net.Conn, secured *secure.Accepted, p wire.Preface) 
 	return t, err
 }
 
-// reply returns the reply to a preface.
-func (e *Endpoint) reply(t *trackedConn, p wire.Preface) wire.PrefaceReply {
+// decideReply returns the reply to a preface.
+func (e *Endpoint) decideReply(t *trackedConn, p wire.Preface) wire.PrefaceReply {
 	self := e.config.Node.Self()
 	reply := wire.PrefaceReply{ClusterID: self.ClusterID, Identity: self.Identity}
 	var initial []string
@@ -144,9 +144,9 @@ func (e *Endpoint) reply(t *trackedConn, p wire.Preface) wire.PrefaceReply {
 	return reply
 }
 
-// introduce sends the preface on a dialled connection, and reads the reply. The error is
+// sendPreface sends the preface on a dialled connection, and reads the reply. The error is
 // ErrUnreachable or ErrPeerRefused.
-func (d *dialer) introduce(ctx context.Context, c net.Conn, to string, kind wire.Kind) (is Self, err error) {
+func (d *dialer) sendPreface(ctx context.Context, c net.Conn, to string, kind wire.Kind) (remote Self, err error) {
 	// Abort the handshake when ctx is done.
 	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
 	defer func() {
@@ -155,41 +155,41 @@ func (d *dialer) introduce(ctx context.Context, c net.Conn, to string, kind wire
 		}
 	}()
 	if err := wire.WritePreface(c, d.preface(to, kind)); err != nil {
-		return is, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, err)
+		return remote, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, err)
 	}
 	reply, err := wire.ReadPrefaceReply(c)
 	_, group := address.SplitGroup(to)
-	is = Self{reply.ClusterID, reply.Identity}
+	remote = Self{reply.ClusterID, reply.Identity}
 	var version wire.ErrVersion
 	switch {
 	case errors.Is(err, wire.ErrBadMagic):
-		return is, fmt.Errorf("%w: %s: the peer does not speak Skiff's protocol", errs.ErrPeerRefused, to)
+		return remote, fmt.Errorf("%w: %s: the peer does not speak Skiff's protocol", errs.ErrPeerRefused, to)
 	case errors.As(err, &version):
-		return is, fmt.Errorf("%w: %s: %w", errs.ErrPeerRefused, to, err)
+		return remote, fmt.Errorf("%w: %s: %w", errs.ErrPeerRefused, to, err)
 	case err != nil && secure.Refused(err):
-		return is, fmt.Errorf("%w: %s does not accept this certificate: %w", errs.ErrPeerRefused, to, err)
+		return remote, fmt.Errorf("%w: %s does not accept this certificate: %w", errs.ErrPeerRefused, to, err)
 	case err != nil:
-		return is, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, err)
+		return remote, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, err)
 	case reply.Refused == wire.RefusedCluster:
-		return is, fmt.Errorf("%w by %s: %w: %s", errs.ErrPeerRefused, to, ErrOtherCluster, reply.Message)
+		return remote, fmt.Errorf("%w by %s: %w: %s", errs.ErrPeerRefused, to, ErrOtherCluster, reply.Message)
 	case reply.Refused == wire.RefusedToken:
-		return is, fmt.Errorf("%w by %s: %w: %s", errs.ErrPeerRefused, to, ErrToken, reply.Message)
+		return remote, fmt.Errorf("%w by %s: %w: %s", errs.ErrPeerRefused, to, ErrToken, reply.Message)
 	case reply.Refused == wire.RefusedGroup: // treat like a closed port
-		return is, fmt.Errorf("%w: %s: %s", errs.ErrUnreachable, to, reply.Message)
+		return remote, fmt.Errorf("%w: %s: %s", errs.ErrUnreachable, to, reply.Message)
 	case reply.Refused == wire.RefusedYet:
-		return is, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, notConnected{errors.New(reply.Message)})
+		return remote, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, notConnected{errors.New(reply.Message)})
 	case reply.Refused != wire.Accepted:
-		return is, fmt.Errorf("%w by %s: %s: %s", errs.ErrPeerRefused, to, reply.Refused, reply.Message)
+		return remote, fmt.Errorf("%w by %s: %s: %s", errs.ErrPeerRefused, to, reply.Refused, reply.Message)
 	case group != "" && reply.Message != group:
 		// Versions without groups accept a client for any address, but hold different data.
-		return is, fmt.Errorf("%w: %s: the peer runs a version of Skiff without groups", errs.ErrPeerRefused, to)
+		return remote, fmt.Errorf("%w: %s: the peer runs a version of Skiff without groups", errs.ErrPeerRefused, to)
 	case d.endpoint == nil:
-		return is, d.checkCluster(to, reply.ClusterID)
-	case d.endpoint.isStalePeer(peerInfo{to, is, kind}):
-		return is, fmt.Errorf("%w: %s: peer is not admitted, or was replaced by a newer process", errs.ErrPeerRefused, to)
+		return remote, d.checkCluster(to, reply.ClusterID)
+	case d.endpoint.isStalePeer(peerInfo{to, remote, kind}):
+		return remote, fmt.Errorf("%w: %s: peer is not admitted, or was replaced by a newer process", errs.ErrPeerRefused, to)
 	}
-	d.endpoint.config.Node.PeerConnected(to, is, reply.Greeting, true)
-	return is, nil
+	d.endpoint.config.Node.PeerConnected(to, remote, reply.Greeting, true)
+	return remote, nil
 }
 
 // checkCluster returns an error if the node that accepted a client is not in the client's cluster.

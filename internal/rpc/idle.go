@@ -31,7 +31,7 @@ type idleClosingConn struct {
 	idleClosed bool
 	closed     bool
 	users      int       // calls of Read and Write in progress
-	since      time.Time // when the last call started or returned
+	lastUsed   time.Time // when the last call started or returned
 	timer      *time.Timer
 }
 
@@ -42,7 +42,7 @@ func DialIdleClosing(idle time.Duration, dial func() (net.Conn, error)) (net.Con
 	if err != nil {
 		return nil, err
 	}
-	r := &idleClosingConn{dial: dial, idle: idle, conn: c, since: time.Now()}
+	r := &idleClosingConn{dial: dial, idle: idle, conn: c, lastUsed: time.Now()}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.timer = time.AfterFunc(idle, r.closeIfIdle)
@@ -53,7 +53,7 @@ func DialIdleClosing(idle time.Duration, dial func() (net.Conn, error)) (net.Con
 func (r *idleClosingConn) closeIfIdle() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	switch left := r.idle - time.Since(r.since); {
+	switch left := r.idle - time.Since(r.lastUsed); {
 	case r.closed:
 	case r.users > 0:
 		r.timer.Reset(r.idle)
@@ -78,7 +78,7 @@ func (r *idleClosingConn) SetDeadline(t time.Time) error {
 		r.conn, r.idleClosed = c, false
 		r.timer.Reset(r.idle)
 	}
-	r.since = time.Now()
+	r.lastUsed = time.Now()
 	return r.conn.SetDeadline(t)
 }
 
@@ -94,25 +94,25 @@ func (r *idleClosingConn) current() net.Conn {
 	return r.conn
 }
 
-// use adds more to the count of reads and writes in progress, and returns the current connection.
-func (r *idleClosingConn) use(more int) net.Conn {
+// addUsers adds more to the count of reads and writes in progress, and returns the current connection.
+func (r *idleClosingConn) addUsers(more int) net.Conn {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.users += more
-	r.since = time.Now()
+	r.lastUsed = time.Now()
 	return r.conn
 }
 
 // Read implements net.Conn.
 func (r *idleClosingConn) Read(b []byte) (int, error) {
-	defer r.use(-1)
-	return r.use(1).Read(b)
+	defer r.addUsers(-1)
+	return r.addUsers(1).Read(b)
 }
 
 // Write implements net.Conn.
 func (r *idleClosingConn) Write(b []byte) (int, error) {
-	defer r.use(-1)
-	return r.use(1).Write(b)
+	defer r.addUsers(-1)
+	return r.addUsers(1).Write(b)
 }
 
 // LocalAddr implements net.Conn.

@@ -22,11 +22,11 @@ type idleDetector struct {
 	pool *Pool
 	conn *Conn
 
-	received int64     // bytes received so far
-	heard    time.Time // when received last grew
-	pinged   time.Time // when the node was pinged; zero if not since heard
-	ended    time.Time // when the last call finished; see Conn.waiting
-	since    time.Time // since when requests have been pending without any finishing
+	received     int64     // bytes received so far
+	heardAt      time.Time // when received last grew
+	pingedAt     time.Time // when the node was pinged; zero if not since heard
+	lastFinished time.Time // when the last call finished; see Conn.waiting
+	pendingSince time.Time // since when requests have been pending without any finishing
 }
 
 // checksPerTimeout is how often a client checks a connection per ClientConfig.Timeout.
@@ -34,28 +34,28 @@ const checksPerTimeout = 8
 
 func (p *Pool) newIdleDetector(conn *Conn) *idleDetector {
 	now := time.Now()
-	return &idleDetector{pool: p, conn: conn, heard: now, since: now}
+	return &idleDetector{pool: p, conn: conn, heardAt: now, pendingSince: now}
 }
 
-// check pings the node if needed, and reports whether the client should keep waiting for it.
-func (s *idleDetector) check() bool {
+// keepWaiting pings the node if needed, and reports whether the client should keep waiting for it.
+func (d *idleDetector) keepWaiting() bool {
 	now := time.Now()
-	if received := s.conn.Received(); received != s.received {
-		if s.pinged.IsZero() || now.Sub(s.pinged) < s.pool.dialer.timeout/2 {
-			s.pool.abandoned.Store(0)
+	if received := d.conn.Received(); received != d.received {
+		if d.pingedAt.IsZero() || now.Sub(d.pingedAt) < d.pool.dialer.timeout/2 {
+			d.pool.abandoned.Store(0)
 		}
-		s.received, s.heard, s.pinged = received, now, time.Time{}
+		d.received, d.heardAt, d.pingedAt = received, now, time.Time{}
 	}
-	waiting, ended := s.conn.waiting()
-	if !waiting || ended != s.ended {
-		s.ended, s.since = ended, now
+	waiting, lastFinished := d.conn.waiting()
+	if !waiting || lastFinished != d.lastFinished {
+		d.lastFinished, d.pendingSince = lastFinished, now
 	}
 	switch {
-	case s.pinged.IsZero() && now.Sub(s.heard) >= s.pingDelay(waiting):
-		s.pinged = now
-		s.pool.wg.Go(s.ping)
-	case !s.pinged.IsZero() && now.Sub(s.pinged) >= s.pool.pingTimeout():
-		s.pool.abandoned.Add(1)
+	case d.pingedAt.IsZero() && now.Sub(d.heardAt) >= d.pingDelay(waiting):
+		d.pingedAt = now
+		d.pool.wg.Go(d.ping)
+	case !d.pingedAt.IsZero() && now.Sub(d.pingedAt) >= d.pool.pingTimeout():
+		d.pool.abandoned.Add(1)
 		return false
 	}
 	return true
@@ -63,18 +63,18 @@ func (s *idleDetector) check() bool {
 
 // pingDelay returns how long the connection may receive nothing before the node is pinged. The
 // delay grows while requests stay pending at a node that replies to its pings.
-func (s *idleDetector) pingDelay(waiting bool) time.Duration {
-	timeout := s.pool.dialer.timeout
+func (d *idleDetector) pingDelay(waiting bool) time.Duration {
+	timeout := d.pool.dialer.timeout
 	if !waiting {
 		return timeout
 	}
-	return min(max(s.heard.Sub(s.since), timeout/4), timeout)
+	return min(max(d.heardAt.Sub(d.pendingSince), timeout/4), timeout)
 }
 
-func (s *idleDetector) ping() {
-	ctx, cancel := context.WithTimeout(context.Background(), s.pool.dialer.timeout)
+func (d *idleDetector) ping() {
+	ctx, cancel := context.WithTimeout(context.Background(), d.pool.dialer.timeout)
 	defer cancel()
-	_ = s.conn.Ping(ctx) // check sees the reply as received bytes
+	_ = d.conn.Ping(ctx) // check sees the reply as received bytes
 }
 
 // pingTimeout returns how long a client waits for any data after a ping. If another node is known,

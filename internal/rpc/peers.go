@@ -44,10 +44,10 @@ type peerState struct {
 	open int // connections
 
 	// These fields are reset by each successful connection.
-	failures uint      // failed dials
-	tries    int       // redials after a failure
-	failure  error     // the last dial error
-	until    time.Time // earliest time of the next dial
+	failures   uint      // failed dials
+	redials    int       // redials after a failure
+	failure    error     // the last dial error
+	nextDialAt time.Time // earliest time of the next dial
 }
 
 func newPeerTable(observe func(Event)) *peerTable {
@@ -56,77 +56,77 @@ func newPeerTable(observe func(Event)) *peerTable {
 
 // Connected reports whether a connection with a peer is open.
 func (e *Endpoint) Connected(peer string) bool {
-	l := e.peers
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	k := l.peers[peer]
-	return k != nil && k.open > 0
+	table := e.peers
+	table.mu.Lock()
+	defer table.mu.Unlock()
+	state := table.peers[peer]
+	return state != nil && state.open > 0
 }
 
 // Failure returns the error of the last dial to a peer. It returns nil if that dial succeeded, or
 // if a connection is open.
 func (e *Endpoint) Failure(peer string) error {
-	l := e.peers
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if k := l.peers[peer]; k != nil && k.open == 0 {
-		return k.failure
+	table := e.peers
+	table.mu.Lock()
+	defer table.mu.Unlock()
+	if state := table.peers[peer]; state != nil && state.open == 0 {
+		return state.failure
 	}
 	return nil
 }
 
 // RetryNow clears the dial backoff for a peer.
 func (e *Endpoint) RetryNow(peer string) {
-	l := e.peers
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if k := l.peers[peer]; k != nil {
-		k.until = time.Time{}
+	table := e.peers
+	table.mu.Lock()
+	defer table.mu.Unlock()
+	if state := table.peers[peer]; state != nil {
+		state.nextDialAt = time.Time{}
 	}
 }
 
-// at returns the entry of a peer; the caller holds the lock.
-func (l *peerTable) at(peer string) *peerState {
-	k := l.peers[peer]
-	if k == nil {
-		k = &peerState{}
-		l.peers[peer] = k
+// stateOf returns the entry of a peer; the caller holds the lock.
+func (table *peerTable) stateOf(peer string) *peerState {
+	state := table.peers[peer]
+	if state == nil {
+		state = &peerState{}
+		table.peers[peer] = state
 	}
-	return k
+	return state
 }
 
 // opened counts a connection.
-func (l *peerTable) opened(peer string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	k := l.at(peer)
-	*k = peerState{open: k.open + 1}
-	if k.open == 1 {
-		l.observe(Event{Kind: Connected, Peer: peer})
+func (table *peerTable) opened(peer string) {
+	table.mu.Lock()
+	defer table.mu.Unlock()
+	state := table.stateOf(peer)
+	*state = peerState{open: state.open + 1}
+	if state.open == 1 {
+		table.observe(Event{Kind: Connected, Peer: peer})
 	}
 }
 
 // closed stops counting a connection.
-func (l *peerTable) closed(peer string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	k := l.at(peer)
-	if k.open--; k.open > 0 {
+func (table *peerTable) closed(peer string) {
+	table.mu.Lock()
+	defer table.mu.Unlock()
+	state := table.stateOf(peer)
+	if state.open--; state.open > 0 {
 		return
 	}
-	l.observe(Event{Kind: Disconnected, Peer: peer})
-	if k.failure == nil {
-		delete(l.peers, peer)
+	table.observe(Event{Kind: Disconnected, Peer: peer})
+	if state.failure == nil {
+		delete(table.peers, peer)
 	}
 }
 
 // dialling is called when a dial starts.
-func (l *peerTable) dialling(peer string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if k := l.peers[peer]; k != nil && k.failure != nil {
-		k.tries++
-		l.observe(Event{Kind: Reconnecting, Peer: peer, Try: k.tries})
+func (table *peerTable) dialling(peer string) {
+	table.mu.Lock()
+	defer table.mu.Unlock()
+	if state := table.peers[peer]; state != nil && state.failure != nil {
+		state.redials++
+		table.observe(Event{Kind: Reconnecting, Peer: peer, Try: state.redials})
 	}
 }
 
@@ -139,35 +139,35 @@ const (
 )
 
 // failed records a failed dial, and starts the backoff.
-func (l *peerTable) failed(peer string, err error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	k := l.at(peer)
-	wait := min(minDialWait<<min(k.failures, 10), maxDialWait)
-	k.failures++
-	k.failure = err
-	k.until = time.Now().Add(wait/2 + rand.N(wait/2+1))
-	l.observe(Event{Kind: Failed, Peer: peer, Err: err})
+func (table *peerTable) failed(peer string, err error) {
+	table.mu.Lock()
+	defer table.mu.Unlock()
+	state := table.stateOf(peer)
+	wait := min(minDialWait<<min(state.failures, 10), maxDialWait)
+	state.failures++
+	state.failure = err
+	state.nextDialAt = time.Now().Add(wait/2 + rand.N(wait/2+1))
+	table.observe(Event{Kind: Failed, Peer: peer, Err: err})
 }
 
 // reset clears a peer's state after a successful dial whose connection is not counted.
-func (l *peerTable) reset(peer string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	delete(l.peers, peer)
+func (table *peerTable) reset(peer string) {
+	table.mu.Lock()
+	defer table.mu.Unlock()
+	delete(table.peers, peer)
 }
 
 // backoffError returns the last dial error while the backoff is active, and otherwise nil.
-func (l *peerTable) backoffError(peer string) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if k := l.peers[peer]; k != nil && k.failure != nil && time.Now().Before(k.until) {
-		return k.failure
+func (table *peerTable) backoffError(peer string) error {
+	table.mu.Lock()
+	defer table.mu.Unlock()
+	if state := table.peers[peer]; state != nil && state.failure != nil && time.Now().Before(state.nextDialAt) {
+		return state.failure
 	}
 	return nil
 }
 
 // pinged reports the round-trip time of a ping.
-func (l *peerTable) pinged(peer string, d time.Duration) {
-	l.observe(Event{Kind: Pinged, Peer: peer, Took: d})
+func (table *peerTable) pinged(peer string, d time.Duration) {
+	table.observe(Event{Kind: Pinged, Peer: peer, Took: d})
 }

@@ -88,13 +88,13 @@ func NewClientPool(c ClientConfig) *Pool {
 // the node has definitely not received the request. After wire.ErrConnLost or a context error, it
 // may have. A *wire.RemoteError is the error of the node's handler.
 func (p *Pool) Call(ctx context.Context, to string, method byte, payload []byte) ([]byte, error) {
-	for again := false; ; again = true {
+	for retried := false; ; retried = true {
 		conn, err := p.Conn(ctx, to)
 		if err != nil {
 			return nil, err
 		}
 		reply, closed, err := p.CallOn(ctx, conn, to, method, payload)
-		if !closed || again {
+		if !closed || retried {
 			return reply, err
 		}
 	}
@@ -121,52 +121,52 @@ func (p *Pool) CountUse() { p.uses.Add(1) }
 // Conn returns the connection to a node, and dials if necessary. The error is ErrUnreachable or
 // ErrPeerRefused.
 func (p *Pool) Conn(ctx context.Context, to string) (*Conn, error) {
-	node, err := p.node(to)
+	entry, err := p.entryOf(to)
 	if err != nil {
 		return nil, err
 	}
 	select {
-	case node.lock <- struct{}{}:
-		defer func() { <-node.lock }()
+	case entry.lock <- struct{}{}:
+		defer func() { <-entry.lock }()
 	case <-ctx.Done():
 		return nil, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, p.dialer.cause(ctx))
 	}
-	if node.conn != nil && node.conn.Usable() {
-		return node.conn, nil
+	if entry.conn != nil && entry.conn.Usable() {
+		return entry.conn, nil
 	}
 	if err := p.dialer.peers.backoffError(to); err != nil {
 		return nil, err
 	}
-	node.conn, err = p.redial(ctx, to, node.conn)
-	return node.conn, err
+	entry.conn, err = p.redial(ctx, to, entry.conn)
+	return entry.conn, err
 }
 
-// node returns a node's entry.
-func (p *Pool) node(to string) (*poolEntry, error) {
+// entryOf returns a node's entry.
+func (p *Pool) entryOf(to string) (*poolEntry, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
 		return nil, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, net.ErrClosed)
 	}
-	node := p.nodes[to]
-	if node == nil {
-		node = &poolEntry{lock: make(chan struct{}, 1)}
-		p.nodes[to] = node
+	entry := p.nodes[to]
+	if entry == nil {
+		entry = &poolEntry{lock: make(chan struct{}, 1)}
+		p.nodes[to] = entry
 	}
-	return node, nil
+	return entry, nil
 }
 
 // HangUp closes the connection to a node, if any. Calls in flight on it fail, and the next call
 // redials.
 func (p *Pool) HangUp(to string) {
-	node, err := p.node(to)
+	entry, err := p.entryOf(to)
 	if err != nil {
 		return // the Pool is closed
 	}
-	node.lock <- struct{}{}
-	defer func() { <-node.lock }()
-	if node.conn != nil {
-		_ = node.conn.Close() // the error does not matter
+	entry.lock <- struct{}{}
+	defer func() { <-entry.lock }()
+	if entry.conn != nil {
+		_ = entry.conn.Close() // the error does not matter
 	}
 }
 
@@ -188,12 +188,12 @@ func (p *Pool) redial(ctx context.Context, to string, old *Conn) (*Conn, error) 
 // watch closes conn when the peer becomes unresponsive, so that callers can try another node, or
 // when conn is idle. It does not limit how long a request takes.
 func (p *Pool) watch(to string, conn *Conn) {
-	every, alive := p.dialer.timeout, func() bool { return p.ping(to, conn) }
+	interval, alive := p.dialer.timeout, func() bool { return p.ping(to, conn) }
 	if p.kind == wire.KindClient {
-		every, alive = p.dialer.timeout/checksPerTimeout, p.newIdleDetector(conn).check
+		interval, alive = p.dialer.timeout/checksPerTimeout, p.newIdleDetector(conn).keepWaiting
 	}
-	look := time.NewTicker(every)
-	defer look.Stop()
+	ticker := time.NewTicker(interval)
+	defer ticker.Stop()
 	var idle <-chan time.Time
 	if p.idle > 0 {
 		idle = time.After(p.idle)
@@ -201,7 +201,7 @@ func (p *Pool) watch(to string, conn *Conn) {
 	for {
 		ok := true
 		select {
-		case <-look.C:
+		case <-ticker.C:
 			ok = alive()
 		case <-idle:
 			left, retired := conn.retire(p.idle)
@@ -238,10 +238,10 @@ func (p *Pool) Close() {
 	nodes := p.nodes
 	p.nodes = nil
 	p.mu.Unlock()
-	for _, node := range nodes {
-		node.lock <- struct{}{} // waits for a dial in progress, at most until its timeout
-		if node.conn != nil {
-			_ = node.conn.Close() // the error does not matter
+	for _, entry := range nodes {
+		entry.lock <- struct{}{} // waits for a dial in progress, at most until its timeout
+		if entry.conn != nil {
+			_ = entry.conn.Close() // the error does not matter
 		}
 	}
 	p.wg.Wait()

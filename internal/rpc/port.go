@@ -77,14 +77,14 @@ func NewPort(c PortConfig) *Port {
 	if c.MaxClients == 0 {
 		c.MaxClients = descriptors.Plan().Clients
 	}
-	each := c.MaxClients
+	perNode := c.MaxClients
 	if c.Shared {
-		each = (each + 1) / 2
+		perNode = (perNode + 1) / 2
 	}
 	p := &Port{
 		config:          c,
 		memory:          budget.NewMemory(nodeMemory, c.LargestRequest),
-		clients:         newClientLimit(c.MaxClients, each),
+		clients:         newClientLimit(c.MaxClients, perNode),
 		handshakes:      make(chan struct{}, descriptors.Plan().Arriving),
 		nodes:           map[string]*Endpoint{},
 		awaitingPreface: map[net.Conn]struct{}{},
@@ -144,9 +144,9 @@ func (p *Port) Remove(group string) {
 	delete(p.nodes, group)
 }
 
-// find returns the Endpoint of a group. It returns nil if the group is unknown, or if its node is
+// acquireEndpoint returns the Endpoint of a group. It returns nil if the group is unknown, or if its node is
 // starting. If e is not nil, the caller must call e.wg.Done; the Endpoint's Close waits for that.
-func (p *Port) find(group string) (e *Endpoint, starts bool) {
+func (p *Port) acquireEndpoint(group string) (e *Endpoint, starting bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	e, known := p.nodes[group]
@@ -193,7 +193,7 @@ func (p *Port) handle(c net.Conn) {
 		secured = p.config.Security.Accept(c)
 		c = secured
 	}
-	preface, node, err := p.receive(c, secured)
+	preface, node, err := p.readPreface(c, secured)
 	if err != nil {
 		<-p.handshakes
 		p.config.Logger.Debug("connection refused", "remote", c.RemoteAddr(), "err", err)
@@ -201,16 +201,16 @@ func (p *Port) handle(c net.Conn) {
 		return
 	}
 	defer node.wg.Done()
-	t, err := node.answer(c, secured, preface)
+	t, err := node.answerPreface(c, secured, preface)
 	<-p.handshakes
 	if err == nil {
 		node.handle(t, secured, preface)
 	}
 }
 
-// receive reads the preface of a connection, and returns the addressed node. If it fails, it has
+// readPreface reads the preface of a connection, and returns the addressed node. If it fails, it has
 // already sent any refusal that is due. secured is nil without TLS.
-func (p *Port) receive(c net.Conn, secured *secure.Accepted) (preface wire.Preface, node *Endpoint, err error) {
+func (p *Port) readPreface(c net.Conn, secured *secure.Accepted) (preface wire.Preface, node *Endpoint, err error) {
 	p.mu.Lock()
 	p.awaitingPreface[c] = struct{}{}
 	p.mu.Unlock()
@@ -244,16 +244,16 @@ func (p *Port) receive(c net.Conn, secured *secure.Accepted) (preface wire.Prefa
 		return preface, nil, err
 	}
 	_, group := address.SplitGroup(preface.To)
-	node, starts := p.find(group)
+	node, starting := p.acquireEndpoint(group)
 	if node == nil {
-		err = p.refuseGroup(c, secured, preface, starts)
+		err = p.refuseGroup(c, secured, preface, starting)
 	}
 	return preface, node, err
 }
 
 // refuseGroup refuses a connection to a group that is unknown or still starting. With TLS, it does
 // not reveal the reason to dialers without a certificate or a token.
-func (p *Port) refuseGroup(c net.Conn, secured *secure.Accepted, preface wire.Preface, starts bool) error {
+func (p *Port) refuseGroup(c net.Conn, secured *secure.Accepted, preface wire.Preface, starting bool) error {
 	_, group := address.SplitGroup(preface.To)
 	if _, from := address.SplitGroup(preface.From); group == "" && from == "" && preface.Kind != wire.KindClient {
 		return fmt.Errorf("%w: there is no node without a group", errs.ErrPeerRefused) // no reply: older versions then treat the node as unreachable
@@ -261,7 +261,7 @@ func (p *Port) refuseGroup(c net.Conn, secured *secure.Accepted, preface wire.Pr
 	reply := p.fallback.checkSecurity(c, secured, preface)
 	switch {
 	case reply.Refused != wire.Accepted:
-	case starts:
+	case starting:
 		reply.Refused, reply.Message = wire.RefusedYet, "the node starts"
 	case group == "":
 		reply.Refused, reply.Message = wire.RefusedGroup, "only groups are served there; name one, as in HOST:PORT/GROUP"
@@ -275,7 +275,7 @@ func (p *Port) refuseGroup(c net.Conn, secured *secure.Accepted, preface wire.Pr
 // be parsed.
 func (p *Port) refuseVersion(c net.Conn) error {
 	reply := wire.PrefaceReply{Refused: wire.RefusedVersion, Message: fmt.Sprintf("%s speaks protocol version %d", p.config.Address, wire.Version)}
-	if node, _ := p.find(""); node != nil {
+	if node, _ := p.acquireEndpoint(""); node != nil {
 		defer node.wg.Done()
 		self := node.config.Node.Self()
 		reply.ClusterID, reply.Identity = self.ClusterID, self.Identity
@@ -303,17 +303,17 @@ func (p *Port) refuseTLS(c net.Conn) {
 
 // linger drains the peer's data before a refused connection is closed. Closing with unread data
 // would reset the TCP connection, and the peer could lose the refusal.
-func (p *Port) linger(below net.Conn) {
-	const most, longest = 64 << 10, time.Second
-	if secured, ok := below.(*secure.Accepted); ok {
-		below = secured.Conn
+func (p *Port) linger(c net.Conn) {
+	const maxBytes, maxWait = 64 << 10, time.Second
+	if secured, ok := c.(*secure.Accepted); ok {
+		c = secured.Conn
 	}
-	wait := min(longest, p.config.Timeout)
+	wait := min(maxWait, p.config.Timeout)
 	if p.backlogged() {
 		wait /= 32
 	}
-	if below.SetDeadline(time.Now().Add(wait)) == nil {
-		_, _ = io.CopyN(io.Discard, below, most) // usually stops with io.EOF
+	if c.SetDeadline(time.Now().Add(wait)) == nil {
+		_, _ = io.CopyN(io.Discard, c, maxBytes) // usually stops with io.EOF
 	}
 }
 

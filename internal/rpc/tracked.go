@@ -75,7 +75,7 @@ func (t *trackedConn) Close() error {
 		}
 	}
 	e.mu.Unlock()
-	e.port.clients.leave(t)
+	e.port.clients.remove(t)
 	return t.Conn.Close()
 }
 

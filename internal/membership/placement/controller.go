@@ -56,50 +56,50 @@ type memberHistory struct {
 
 // Run observes the members at each interval, and makes the changes that the policy requires, one at
 // a time. It returns when ctx is done.
-func (k *Controller) Run(ctx context.Context, l Leader, interval time.Duration) {
+func (ctl *Controller) Run(ctx context.Context, l Leader, interval time.Duration) {
 	for range syncutil.Every(ctx, interval) {
-		for k.step(ctx, l) { // replacing a voter takes two steps; do not pause between them
+		for ctl.step(ctx, l) { // replacing a voter takes two steps; do not pause between them
 		}
 	}
 }
 
 // step observes the members and makes the next change. It reports whether it made a change.
-func (k *Controller) step(ctx context.Context, l Leader) (changed bool) {
+func (ctl *Controller) step(ctx context.Context, l Leader) (changed bool) {
 	seen, leads := l.Observe(ctx)
 	if !leads {
-		k.forget()
+		ctl.forget()
 		return false
 	}
 	p, set := l.Policy()
 	if !set {
-		k.forget()
+		ctl.forget()
 		return false
 	}
-	k.observe(time.Now(), p, seen)
-	plan := k.Plan(p, nil)
-	if plan.Kind == None || k.mustWait(p) {
+	ctl.observe(time.Now(), p, seen)
+	plan := ctl.Plan(p, nil)
+	if plan.Kind == None || ctl.mustWait(p) {
 		return false
 	}
 	err := l.Apply(ctx, plan.Change)
-	k.recordResult(time.Now(), p, plan.Change, err)
+	ctl.recordResult(time.Now(), p, plan.Change, err)
 	return err == nil
 }
 
-func (k *Controller) forget() {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.members, k.latest, k.since, k.retryAt = nil, nil, time.Time{}, time.Time{}
+func (ctl *Controller) forget() {
+	ctl.mu.Lock()
+	defer ctl.mu.Unlock()
+	ctl.members, ctl.latest, ctl.since, ctl.retryAt = nil, nil, time.Time{}, time.Time{}
 }
 
 // observe updates the members' histories from a new observation.
-func (k *Controller) observe(now time.Time, p Policy, seen []Observation) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.since.IsZero() || !sameVoters(k.latest, seen) { // an external change to the voters may still be in progress
-		k.since = now
+func (ctl *Controller) observe(now time.Time, p Policy, seen []Observation) {
+	ctl.mu.Lock()
+	defer ctl.mu.Unlock()
+	if ctl.since.IsZero() || !sameVoters(ctl.latest, seen) { // an external change to the voters may still be in progress
+		ctl.since = now
 	}
-	before := k.members
-	k.members, k.latest = make(map[string]*memberHistory, len(seen)), seen
+	before := ctl.members
+	ctl.members, ctl.latest = make(map[string]*memberHistory, len(seen)), seen
 	for _, s := range seen {
 		h := before[s.Address]
 		if h == nil {
@@ -111,32 +111,32 @@ func (k *Controller) observe(now time.Time, p Policy, seen []Observation) {
 		if now.Sub(h.since) >= p.ReplaceAfter {
 			h.live = h.answers
 		}
-		k.members[s.Address] = h
+		ctl.members[s.Address] = h
 	}
 }
 
 // recordResult records the outcome of a change. After a failure, the member that was to be promoted
 // or become the leader must be healthy for another ReplaceAfter. That gives other members a chance
 // to be chosen.
-func (k *Controller) recordResult(now time.Time, p Policy, c Change, err error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (ctl *Controller) recordResult(now time.Time, p Policy, c Change, err error) {
+	ctl.mu.Lock()
+	defer ctl.mu.Unlock()
 	if err == nil {
-		k.latest = after(c, k.latest)
+		ctl.latest = expectedAfter(c, ctl.latest)
 		return
 	}
-	k.retryAt = now.Add(p.ReplaceAfter / 4)
+	ctl.retryAt = now.Add(p.ReplaceAfter / 4)
 	chosen := c.By
 	if c.Kind == Promote || c.Kind == Transfer {
 		chosen = c.Address
 	}
-	if h := k.members[chosen]; h != nil {
+	if h := ctl.members[chosen]; h != nil {
 		h.since = now
 	}
 }
 
-// after returns the observations that are expected once c is applied.
-func after(c Change, seen []Observation) []Observation {
+// expectedAfter returns the observations that are expected once c is applied.
+func expectedAfter(c Change, seen []Observation) []Observation {
 	seen = slices.Clone(seen)
 	for i, s := range seen {
 		switch {
@@ -170,36 +170,36 @@ func (p Policy) settleTime() time.Duration { return p.ReplaceAfter * 7 / 4 }
 
 // mustWait reports whether it is too early for a change, because of settleTime or the backoff after
 // a failure.
-func (k *Controller) mustWait(p Policy) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (ctl *Controller) mustWait(p Policy) bool {
+	ctl.mu.Lock()
+	defer ctl.mu.Unlock()
 	now := time.Now()
-	return now.Sub(k.since) < p.settleTime() || now.Before(k.retryAt)
+	return now.Sub(ctl.since) < p.settleTime() || now.Before(ctl.retryAt)
 }
 
 // Plan returns the node's next change. The zero Plan means that there is nothing to do. votes maps
 // each current member to whether it is a voter. If votes differs from the latest observation, the
 // Plan only reports that it is waiting. A nil votes skips this check.
-func (k *Controller) Plan(p Policy, votes map[string]bool) Plan {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.since.IsZero() || votes != nil && !k.hasSeen(votes) {
+func (ctl *Controller) Plan(p Policy, votes map[string]bool) Plan {
+	ctl.mu.Lock()
+	defer ctl.mu.Unlock()
+	if ctl.since.IsZero() || votes != nil && !ctl.hasSeen(votes) {
 		return Plan{Waiting: []string{"the leader has not observed these members yet"}}
 	}
 	now := time.Now()
-	members := make([]Member, len(k.latest))
-	for i, s := range k.latest {
-		members[i] = k.members[s.Address].member(now, p, s)
+	members := make([]Member, len(ctl.latest))
+	for i, s := range ctl.latest {
+		members[i] = ctl.members[s.Address].member(now, p, s)
 	}
 	plan := Plan{Decision: Next(p, members)}
 	if plan.Degraded == "" {
 		plan.Degraded = p.Misplaced(members)
 	}
-	if watched := now.Sub(k.since); watched < p.settleTime() {
+	if watched := now.Sub(ctl.since); watched < p.settleTime() {
 		plan.Waiting = append(plan.Waiting, fmt.Sprintf("the leader has watched the members for %v, and makes no change before %v", round(watched), p.settleTime()))
 	}
-	for _, s := range k.latest {
-		h := k.members[s.Address]
+	for _, s := range ctl.latest {
+		h := ctl.members[s.Address]
 		if why := h.unsettled(now, p, s); why != "" {
 			plan.Waiting = append(plan.Waiting, why)
 		} else if !h.live && !h.answers {
@@ -210,8 +210,8 @@ func (k *Controller) Plan(p Policy, votes map[string]bool) Plan {
 	return plan
 }
 
-func (k *Controller) hasSeen(votes map[string]bool) bool {
-	return len(votes) == len(k.latest) && !slices.ContainsFunc(k.latest, func(s Observation) bool {
+func (ctl *Controller) hasSeen(votes map[string]bool) bool {
+	return len(votes) == len(ctl.latest) && !slices.ContainsFunc(ctl.latest, func(s Observation) bool {
 		voter, member := votes[s.Address]
 		return !member || voter != s.Voter
 	})
@@ -219,25 +219,25 @@ func (k *Controller) hasSeen(votes map[string]bool) bool {
 
 // member combines an observation with the member's history into the debounced input for Next.
 func (h *memberHistory) member(now time.Time, p Policy, s Observation) Member {
-	held := now.Sub(h.since)
-	stable := h.answers && held >= p.ReplaceAfter
+	unchangedFor := now.Sub(h.since)
+	stable := h.answers && unchangedFor >= p.ReplaceAfter
 	return Member{
 		Address: s.Address, Region: s.Region, Zone: s.Zone, Voter: s.Voter, Leader: s.Leader, Standby: s.Standby,
 		Healthy: s.Voter && h.live || stable, Stable: stable,
-		Expired: p.RemoveAfter > 0 && !h.answers && held >= p.RemoveAfter,
+		Expired: p.RemoveAfter > 0 && !h.answers && unchangedFor >= p.RemoveAfter,
 	}
 }
 
 // unsettled describes a state of the member that has not yet lasted long enough to count. It
 // returns "" if there is no such state.
 func (h *memberHistory) unsettled(now time.Time, p Policy, s Observation) string {
-	switch held := now.Sub(h.since); {
-	case h.live == h.answers && (h.live || held >= p.ReplaceAfter) || !s.Voter && !s.Standby:
+	switch unchangedFor := now.Sub(h.since); {
+	case h.live == h.answers && (h.live || unchangedFor >= p.ReplaceAfter) || !s.Voter && !s.Standby:
 		return ""
 	case h.answers:
-		return fmt.Sprintf("%s has been reachable for %v, and counts as healthy after %v", s.Address, round(held), p.ReplaceAfter)
+		return fmt.Sprintf("%s has been reachable for %v, and counts as healthy after %v", s.Address, round(unchangedFor), p.ReplaceAfter)
 	default:
-		return fmt.Sprintf("%s has been unreachable for %v, and counts as lost after %v", s.Address, round(held), p.ReplaceAfter)
+		return fmt.Sprintf("%s has been unreachable for %v, and counts as lost after %v", s.Address, round(unchangedFor), p.ReplaceAfter)
 	}
 }
 

@@ -101,7 +101,7 @@ func Next(p Policy, members []Member) Decision {
 	slices.SortFunc(members, func(a, b Member) int { return cmp.Compare(a.Address, b.Address) })
 	voters := filter(members, func(m Member) bool { return m.Voter })
 	d := Decision{Degraded: p.degraded(voters)}
-	wanted := p.choose(members)
+	wanted := p.chooseVoters(members)
 	missing := filter(wanted, func(m Member) bool { return !m.Voter })
 	surplus := filter(voters, func(m Member) bool { return !slices.Contains(wanted, m) && hasQuorum(without(voters, m)) })
 	slices.SortStableFunc(surplus, func(a, b Member) int { return compareBool(a.Healthy, b.Healthy) }) // lost voters first
@@ -124,7 +124,7 @@ func Next(p Policy, members []Member) Decision {
 			return d
 		}
 	}
-	d.Change = p.lead(voters)
+	d.Change = p.leaderTransfer(voters)
 	return d
 }
 
@@ -132,12 +132,12 @@ func Next(p Policy, members []Member) Decision {
 // members that should vote.
 func (p Policy) Wants(members []Member, address string) bool {
 	voters := filter(members, func(m Member) bool { return m.Voter })
-	return len(voters) < p.Voters && slices.Contains(addresses(p.choose(members)), address)
+	return len(voters) < p.Voters && slices.Contains(addresses(p.chooseVoters(members)), address)
 }
 
-// lead returns the leadership transfer to the most preferred region with a stable voter, or the
+// leaderTransfer returns the leadership transfer to the most preferred region with a stable voter, or the
 // zero Change if no transfer is needed.
-func (p Policy) lead(voters []Member) Change {
+func (p Policy) leaderTransfer(voters []Member) Change {
 	leader := slices.IndexFunc(voters, func(m Member) bool { return m.Leader })
 	for _, region := range p.Prefer {
 		if leader < 0 || voters[leader].Region == region {
@@ -152,13 +152,13 @@ func (p Policy) lead(voters []Member) Change {
 	return Change{}
 }
 
-// choose returns the members that should vote. It keeps a lost voter if there is no replacement.
-func (p Policy) choose(members []Member) []Member {
-	able := filter(members, func(m Member) bool { return m.Voter || m.Healthy && m.Standby })
-	well := filter(able, func(m Member) bool { return m.Healthy })
-	n := p.voterCount(able)
-	chosen := p.spread(well, min(n, len(well)))
-	for _, m := range able {
+// chooseVoters returns the members that should vote. It keeps a lost voter if there is no replacement.
+func (p Policy) chooseVoters(members []Member) []Member {
+	candidates := filter(members, func(m Member) bool { return m.Voter || m.Healthy && m.Standby })
+	healthy := filter(candidates, func(m Member) bool { return m.Healthy })
+	n := p.voterCount(candidates)
+	chosen := p.spread(healthy, min(n, len(healthy)))
+	for _, m := range candidates {
 		if !m.Healthy && len(chosen) < n {
 			chosen = append(chosen, m)
 		}
@@ -168,17 +168,17 @@ func (p Policy) choose(members []Member) []Member {
 
 // voterCount returns how many members should vote: the count, at most Voters, that survives the
 // most failures.
-func (p Policy) voterCount(able []Member) int {
-	able = slices.Clone(able)
-	for i := range able {
-		able[i].Healthy = true // assume that it returns or is replaced
+func (p Policy) voterCount(candidates []Member) int {
+	candidates = slices.Clone(candidates)
+	for i := range candidates {
+		candidates[i].Healthy = true // assume that it returns or is replaced
 	}
-	best, fatal, spare := 0, 0, 0
-	for n := min(len(able), p.Voters); n >= min(2, len(able)); n-- { // a single voter tolerates no failure, and holds the only copy
-		voters := p.spread(able, n)
-		f, s := len(p.fatalLosses(voters)), (n-1)/2
-		if best == 0 || f < fatal || f == fatal && s > spare {
-			best, fatal, spare = n, f, s
+	best, bestFatal, bestTolerated := 0, 0, 0
+	for n := min(len(candidates), p.Voters); n >= min(2, len(candidates)); n-- { // a single voter tolerates no failure, and holds the only copy
+		voters := p.spread(candidates, n)
+		fatal, tolerated := len(p.fatalLosses(voters)), (n-1)/2
+		if best == 0 || fatal < bestFatal || fatal == bestFatal && tolerated > bestTolerated {
+			best, bestFatal, bestTolerated = n, fatal, tolerated
 		}
 	}
 	return best
@@ -189,14 +189,14 @@ func (p Policy) voterCount(able []Member) int {
 // region and per zone are the independent sets of a laminar matroid (Edmonds, Matroids and the
 // greedy algorithm, 1971).
 func (p Policy) spread(members []Member, n int) []Member {
-	inRegion, inZone := n, n
+	perRegion, perZone := n, n
 	if p.Survive == Region {
-		inRegion = fewest(n, func(most int) bool { return capacity(members, most, n) >= n })
+		perRegion = fewest(n, func(limit int) bool { return capacity(members, limit, n) >= n })
 	}
 	if p.Survive != Node {
-		inZone = fewest(n, func(most int) bool { return capacity(members, inRegion, most) >= n })
+		perZone = fewest(n, func(limit int) bool { return capacity(members, perRegion, limit) >= n })
 	}
-	return p.pick(members, n, inRegion, inZone)
+	return p.pick(members, n, perRegion, perZone)
 }
 
 // fewest returns the smallest number in [1, n) for which enough is true, or else n.
@@ -209,13 +209,13 @@ func fewest(n int, enough func(int) bool) int {
 	return n
 }
 
-// capacity returns how many members can be chosen with at most inRegion per region and inZone per
+// capacity returns how many members can be chosen with at most perRegion per region and perZone per
 // zone.
-func capacity(members []Member, inRegion, inZone int) (n int) {
+func capacity(members []Member, perRegion, perZone int) (n int) {
 	zones, regions := map[[2]string]int{}, map[string]int{}
 	for _, m := range members {
 		zone := [2]string{m.Region, m.Zone}
-		if zones[zone] < inZone && regions[m.Region] < inRegion {
+		if zones[zone] < perZone && regions[m.Region] < perRegion {
 			zones[zone]++
 			regions[m.Region]++
 			n++
@@ -224,14 +224,14 @@ func capacity(members []Member, inRegion, inZone int) (n int) {
 	return n
 }
 
-// pick greedily chooses up to n members, with at most inRegion per region and inZone per zone. The
+// pick greedily chooses up to n members, with at most perRegion per region and perZone per zone. The
 // first member comes from the leader's most preferred region. Any first choice is safe, because
 // every one-member set can be extended to the full size.
-func (p Policy) pick(members []Member, n, inRegion, inZone int) (picked []Member) {
+func (p Policy) pick(members []Member, n, perRegion, perZone int) (picked []Member) {
 	left := slices.Clone(members)
 	for len(picked) < n {
 		eligible := filter(left, func(m Member) bool {
-			return countInDomain(picked, Region, m) < inRegion && countInDomain(picked, Zone, m) < inZone
+			return countInDomain(picked, Region, m) < perRegion && countInDomain(picked, Zone, m) < perZone
 		})
 		if len(eligible) == 0 {
 			break
@@ -319,13 +319,13 @@ func (p Policy) degraded(voters []Member) string {
 // Misplaced returns why the policy may not have its intended effect: a member has no zone or
 // region, or a preferred region has no member. It returns "" if nothing is wrong.
 func (p Policy) Misplaced(members []Member) string {
-	regions := filter(members, func(m Member) bool { return m.Region != "" })
+	withRegion := filter(members, func(m Member) bool { return m.Region != "" })
 	for _, m := range members {
 		switch {
 		case !m.Voter && !m.Standby:
 		case p.Survive == Zone && m.Zone == "":
 			return m.Address + " has no zone"
-		case m.Region == "" && (p.Survive == Region || p.Survive == Zone && len(regions) > 0):
+		case m.Region == "" && (p.Survive == Region || p.Survive == Zone && len(withRegion) > 0):
 			return m.Address + " has no region"
 		}
 	}

@@ -58,9 +58,9 @@ func New[T any](resolve func(ctx context.Context, name string) (T, error)) *Look
 // any. A "no such host" error is always returned.
 func (l *Lookups[T]) Get(ctx context.Context, name string) (T, error) {
 	running, latest := l.begin(name)
-	var enough <-chan time.Time
+	var useCached <-chan time.Time
 	if latest != nil {
-		enough = time.After(freshWait)
+		useCached = time.After(freshWait)
 	}
 	select {
 	case <-running.done:
@@ -68,7 +68,7 @@ func (l *Lookups[T]) Get(ctx context.Context, name string) (T, error) {
 			return latest.answer, nil
 		}
 		return running.answer, running.err
-	case <-enough:
+	case <-useCached:
 		return latest.answer, nil
 	case <-ctx.Done():
 		return *new(T), fmt.Errorf("no name server has answered yet for %s: %w", name, ctx.Err())

@@ -29,7 +29,7 @@ const (
 // receiver supports one reader and several concurrent writers.
 type receiver struct {
 	net.Conn
-	unreported int // bytes read but not yet acknowledged
+	unacked int // bytes read but not yet acknowledged
 
 	mu sync.Mutex // held while writing
 }
@@ -39,11 +39,11 @@ func Receiver(c net.Conn) net.Conn { return &receiver{Conn: c} }
 
 func (r *receiver) Read(b []byte) (int, error) {
 	n, err := r.Conn.Read(b[:min(len(b), pieceSize*maxFrame)])
-	r.unreported += n
-	if pieces := r.unreported / pieceSize; pieces > 0 {
-		r.unreported %= pieceSize
+	r.unacked += n
+	if pieces := r.unacked / pieceSize; pieces > 0 {
+		r.unacked %= pieceSize
 		// A write error also surfaces in the next Read or Write.
-		_ = r.frame(ackFlag|uint16(pieces), nil)
+		_ = r.writeFrame(ackFlag|uint16(pieces), nil)
 	}
 	return n, err
 }
@@ -51,7 +51,7 @@ func (r *receiver) Read(b []byte) (int, error) {
 func (r *receiver) Write(b []byte) (written int, err error) {
 	for written < len(b) {
 		part := b[written:min(len(b), written+maxFrame)]
-		if err := r.frame(uint16(len(part)), part); err != nil {
+		if err := r.writeFrame(uint16(len(part)), part); err != nil {
 			return written, err
 		}
 		written += len(part)
@@ -59,7 +59,7 @@ func (r *receiver) Write(b []byte) (written int, err error) {
 	return written, nil
 }
 
-func (r *receiver) frame(head uint16, b []byte) error {
+func (r *receiver) writeFrame(head uint16, b []byte) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	_, err := r.Conn.Write(append(binary.BigEndian.AppendUint16(make([]byte, 0, 2+len(b)), head), b...))

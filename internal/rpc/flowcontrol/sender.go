@@ -48,7 +48,7 @@ type sender struct {
 	partial  int           // bytes sent since the last whole piece
 	minRTT   time.Duration // lowest round-trip time of a piece since inFlight was last empty
 
-	message, prevMessage int // sizes of the current and the previous message, capped at maxMessage
+	messageSize, prevMessageSize int // sizes of the current and the previous message, capped at maxMessage
 }
 
 // Sender wraps the end that writes large messages. Reads and writes fail if the peer neither
@@ -70,7 +70,7 @@ func Sender(c net.Conn, timeout, delay time.Duration, progress func()) net.Conn 
 func (s *sender) SetDeadline(time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.prevMessage, s.message = s.message, 0
+	s.prevMessageSize, s.messageSize = s.messageSize, 0
 	return nil
 }
 
@@ -112,7 +112,7 @@ func (s *sender) recordSent(n int, now time.Time) {
 	if len(s.inFlight) == 0 {
 		s.minRTT = 0
 	}
-	s.message = min(s.message+n, maxMessage)
+	s.messageSize = min(s.messageSize+n, maxMessage)
 	for s.partial += n; s.partial >= pieceSize; s.partial -= pieceSize {
 		s.inFlight = append(s.inFlight, now)
 	}
@@ -149,11 +149,11 @@ func (s *sender) await(ok func() bool) error {
 
 // read reads from the connection once. It releases the lock during the read.
 func (s *sender) read() error {
-	atWork := int64(s.prevMessage) // bytes that the peer may be busy processing
+	processing := int64(s.prevMessageSize) // bytes that the peer may be busy processing
 	if len(s.inFlight) == 0 {
-		atWork += int64(s.message)
+		processing += int64(s.messageSize)
 	}
-	timeout := s.timeout + time.Duration(atWork)*time.Second/minDiskRate
+	timeout := s.timeout + time.Duration(processing)*time.Second/minDiskRate
 	s.mu.Unlock()
 	err := s.Conn.SetReadDeadline(time.Now().Add(timeout))
 	n := 0
@@ -192,7 +192,7 @@ func (s *sender) parse() {
 // takes minRTT plus delay. The window grows only while it is full.
 func (s *sender) onAck(pieces int) {
 	// Heartbeats also add up to whole pieces, but do not prove that large packets get through.
-	if s.progress != nil && max(s.message, s.prevMessage) >= pieceSize {
+	if s.progress != nil && max(s.messageSize, s.prevMessageSize) >= pieceSize {
 		s.progress()
 	}
 	now := time.Now()

@@ -16,10 +16,10 @@ const first, end = 12000, 32768
 
 var (
 	mu sync.Mutex
-	// held contains the UDP sockets that reserve the returned ports until the process exits. A UDP
+	// reservations contains the UDP sockets that reserve the returned ports until the process exits. A UDP
 	// socket does not block the TCP port of the same number, but makes Find skip that port in every
 	// process on this machine.
-	held []net.PacketConn
+	reservations []net.PacketConn
 )
 
 // Find returns n TCP ports that were free on all interfaces, including loopback, at the time of the
@@ -29,7 +29,7 @@ func Find(n int) ([]int, error) {
 	var ports []int
 	for tries := 0; len(ports) < n; tries++ {
 		port := first + rand.IntN(end-first)
-		switch err := hold(port); {
+		switch err := reserve(port); {
 		case err == nil:
 			ports = append(ports, port)
 		case !errors.Is(err, syscall.EADDRINUSE) || tries == end-first:
@@ -39,7 +39,7 @@ func Find(n int) ([]int, error) {
 	return ports, nil
 }
 
-func hold(port int) error {
+func reserve(port int) error {
 	holder, err := net.ListenPacket("udp4", fmt.Sprintf("127.0.0.1:%d", port))
 	if err != nil {
 		return err
@@ -53,7 +53,7 @@ func hold(port int) error {
 	}
 	mu.Lock()
 	defer mu.Unlock()
-	held = append(held, holder)
+	reservations = append(reservations, holder)
 	return nil
 }
 

@@ -17,7 +17,7 @@ const handshakeRecord = 0x16
 type Accepted struct {
 	net.Conn // the raw connection, below TLS
 	layer    *Layer
-	above    io.ReadWriter
+	stream   io.ReadWriter
 	tls      *tls.Conn // nil for a plaintext connection
 }
 
@@ -31,18 +31,18 @@ func (a *Accepted) Handshake() error {
 	if _, err := io.ReadFull(a.Conn, first); err != nil {
 		return err
 	}
-	begun := &prefixed{Conn: a.Conn, prefix: first}
+	replay := &prefixed{Conn: a.Conn, prefix: first}
 	if first[0] != handshakeRecord {
-		a.above = begun
+		a.stream = replay
 		return nil
 	}
-	m := a.layer.current()
-	a.tls = tls.Server(begun, &tls.Config{
-		MinVersion: tls.VersionTLS13, Certificates: m.certificates,
-		ClientAuth: tls.VerifyClientCertIfGiven, ClientCAs: m.authorities,
+	creds := a.layer.current()
+	a.tls = tls.Server(replay, &tls.Config{
+		MinVersion: tls.VersionTLS13, Certificates: creds.certificates,
+		ClientAuth: tls.VerifyClientCertIfGiven, ClientCAs: creds.authorities,
 		SessionTicketsDisabled: true, // verify the certificate on every connection
 	})
-	a.above = a.tls
+	a.stream = a.tls
 	if err := a.tls.Handshake(); err != nil {
 		return fmt.Errorf("TLS: %w", err)
 	}
@@ -76,12 +76,12 @@ func (a *Accepted) CheckMember(addr string) error {
 
 // Read implements net.Conn.
 func (a *Accepted) Read(b []byte) (int, error) {
-	n, err := a.above.Read(b)
+	n, err := a.stream.Read(b)
 	return n, normalizeEOF(err)
 }
 
 // Write implements net.Conn.
-func (a *Accepted) Write(b []byte) (int, error) { return a.above.Write(b) }
+func (a *Accepted) Write(b []byte) (int, error) { return a.stream.Write(b) }
 
 // normalizeEOF maps io.ErrUnexpectedEOF to io.EOF, so that a closed TLS connection looks like a
 // closed plaintext connection.
@@ -112,7 +112,7 @@ func (p *prefixed) Read(b []byte) (int, error) {
 // get it.
 func (l *Layer) HTTP(protocols ...string) *tls.Config {
 	return &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		m := l.current()
+		creds := l.current()
 		var chosen []string // nil without a common protocol, so that a client that offers only http/1.0 is accepted
 		for _, p := range protocols {
 			if slices.Contains(hello.SupportedProtos, p) {
@@ -121,8 +121,8 @@ func (l *Layer) HTTP(protocols ...string) *tls.Config {
 		}
 		return &tls.Config{
 			NextProtos: chosen,
-			MinVersion: tls.VersionTLS12, Certificates: m.certificates,
-			ClientAuth: tls.VerifyClientCertIfGiven, ClientCAs: m.authorities, SessionTicketsDisabled: true,
+			MinVersion: tls.VersionTLS12, Certificates: creds.certificates,
+			ClientAuth: tls.VerifyClientCertIfGiven, ClientCAs: creds.authorities, SessionTicketsDisabled: true,
 		}, nil
 	}}
 }

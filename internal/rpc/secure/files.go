@@ -16,14 +16,14 @@ import (
 type credentials struct {
 	certificates []tls.Certificate // at most one
 	authorities  *x509.CertPool
-	versions     [3]version
+	versions     [3]fileVersion
 	expiry       time.Time // see Layer.Expiry
 }
 
-// version identifies one version of a file, by inode, size and modification time.
-type version struct{ os.FileInfo }
+// fileVersion identifies one version of a file, by inode, size and modification time.
+type fileVersion struct{ os.FileInfo }
 
-func (v version) is(other version) bool {
+func (v fileVersion) is(other fileVersion) bool {
 	if v.FileInfo == nil || other.FileInfo == nil {
 		return v == other
 	}
@@ -32,7 +32,7 @@ func (v version) is(other version) bool {
 
 func (c Config) files() [3]string { return [3]string{c.CertFile, c.KeyFile, c.CAFile} }
 
-func (c Config) versions() (v [3]version, err error) {
+func (c Config) versions() (v [3]fileVersion, err error) {
 	for i, name := range c.files() {
 		if name == "" {
 			continue
@@ -41,7 +41,7 @@ func (c Config) versions() (v [3]version, err error) {
 		if err != nil {
 			return v, err
 		}
-		v[i] = version{info}
+		v[i] = fileVersion{info}
 	}
 	return v, nil
 }
@@ -64,11 +64,11 @@ func (c Config) load() (*credentials, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", c.CAFile, err)
 	}
-	m := &credentials{certificates: certificates, authorities: authorities, versions: versions}
+	creds := &credentials{certificates: certificates, authorities: authorities, versions: versions}
 	if len(certificates) > 0 {
-		m.expiry = chainExpiry(certificates[0], authorities)
+		creds.expiry = chainExpiry(certificates[0], authorities)
 	}
-	return m, nil
+	return creds, nil
 }
 
 // ReadPEM reads a file in PEM format. It removes a byte-order mark, which would hide the first block.
@@ -106,7 +106,7 @@ func loadAuthorities(name string) (*x509.CertPool, error) {
 	if err != nil {
 		return nil, err
 	}
-	pool, n := x509.NewCertPool(), 0
+	pool, parsed := x509.NewCertPool(), 0
 	for block, rest := pem.Decode(content); block != nil; block, rest = pem.Decode(rest) {
 		if block.Type != "CERTIFICATE" {
 			continue
@@ -116,13 +116,13 @@ func loadAuthorities(name string) (*x509.CertPool, error) {
 			return nil, err
 		}
 		pool.AddCert(c)
-		n++
+		parsed++
 	}
-	switch begun := bytes.Count(content, []byte("-----BEGIN CERTIFICATE-----")); {
-	case begun == 0:
+	switch total := bytes.Count(content, []byte("-----BEGIN CERTIFICATE-----")); {
+	case total == 0:
 		return nil, errNoAuthority
-	case n < begun:
-		return nil, fmt.Errorf("%d of %d certificates are damaged", begun-n, begun)
+	case parsed < total:
+		return nil, fmt.Errorf("%d of %d certificates are damaged", total-parsed, total)
 	}
 	return pool, nil
 }
@@ -146,13 +146,13 @@ func (l *Layer) current() *credentials {
 	l.checking = true
 	l.mu.Unlock()
 
-	m, err := l.reload(before, member)
+	creds, err := l.reload(before, member)
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.checking, l.checked, l.failure = false, time.Now(), err
 	if err == nil {
-		l.creds = m
+		l.creds = creds
 	}
 	return l.creds
 }
@@ -163,21 +163,21 @@ func (l *Layer) reload(before *credentials, member string) (*credentials, error)
 	if err != nil {
 		return nil, err
 	}
-	if slices.EqualFunc(versions[:], before.versions[:], version.is) {
+	if slices.EqualFunc(versions[:], before.versions[:], fileVersion.is) {
 		return before, nil
 	}
-	m, err := l.config.load()
+	creds, err := l.config.load()
 	if err != nil {
 		return nil, err
 	}
-	return m, l.checkMember(m, member)
+	return creds, l.checkMember(creds, member)
 }
 
 // Check returns an error if this process's certificate needs attention: the changed files cannot be
 // used, or the certificate or its CA expires soon.
 func (l *Layer) Check() error {
-	m := l.current()
-	certificates := m.certificates
+	creds := l.current()
+	certificates := creds.certificates
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.failure != nil {
@@ -189,7 +189,7 @@ func (l *Layer) Check() error {
 	leaf := certificates[0].Leaf
 	left, lifetime := time.Until(leaf.NotAfter), leaf.NotAfter.Sub(leaf.NotBefore)
 	if soon := min(lifetime/4, expiresSoon); left > soon {
-		if err := verifyAt(time.Now().Add(soon), certificates[0], m.authorities, "", x509.ExtKeyUsageAny); err != nil {
+		if err := verifyAt(time.Now().Add(soon), certificates[0], creds.authorities, "", x509.ExtKeyUsageAny); err != nil {
 			return fmt.Errorf("the certificate %s will not be accepted in %v, because a CA certificate expires: %w", l.config.CertFile, soon, err)
 		}
 		return nil
@@ -199,11 +199,11 @@ func (l *Layer) Check() error {
 
 // Until returns when the certificate in use expires, or zero if there is no certificate.
 func (l *Layer) Until() time.Time {
-	m := l.current()
-	if len(m.certificates) == 0 {
+	creds := l.current()
+	if len(creds.certificates) == 0 {
 		return time.Time{}
 	}
-	return m.certificates[0].Leaf.NotAfter
+	return creds.certificates[0].Leaf.NotAfter
 }
 
 // Expiry returns when the certificate in use expires, or a CA certificate that it depends on,

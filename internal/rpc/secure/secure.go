@@ -46,10 +46,10 @@ type Layer struct {
 // New loads the files and returns a Layer.
 func New(c Config) (*Layer, error) {
 	for try := 0; ; try++ {
-		m, err := c.load()
+		creds, err := c.load()
 		switch {
 		case err == nil:
-			return &Layer{config: c, creds: m, checked: time.Now()}, nil
+			return &Layer{config: c, creds: creds, checked: time.Now()}, nil
 		case try == 5:
 			return nil, fmt.Errorf("TLS: %w", err)
 		}
@@ -69,11 +69,11 @@ func (l *Layer) Identify(addr string) error {
 
 // checkMember returns an error if other members would reject the certificate for the address
 // member. It ignores the certificate's expiry, which Check reports.
-func (l *Layer) checkMember(m *credentials, member string) error {
-	if member == "" || len(m.certificates) == 0 {
+func (l *Layer) checkMember(creds *credentials, member string) error {
+	if member == "" || len(creds.certificates) == 0 {
 		return nil
 	}
-	leaf := m.certificates[0].Leaf
+	leaf := creds.certificates[0].Leaf
 	when := time.Now()
 	if when.After(leaf.NotAfter) {
 		when = leaf.NotAfter
@@ -82,7 +82,7 @@ func (l *Layer) checkMember(m *credentials, member string) error {
 		name  string // the host name to verify, or ""
 		usage x509.ExtKeyUsage
 	}{{"", x509.ExtKeyUsageServerAuth}, {"", x509.ExtKeyUsageClientAuth}, {l.memberName(member), x509.ExtKeyUsageAny}} {
-		err := verifyAt(when, m.certificates[0], m.authorities, use.name, use.usage)
+		err := verifyAt(when, creds.certificates[0], creds.authorities, use.name, use.usage)
 		if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.IncompatibleUsage {
 			return fmt.Errorf("the certificate %s is not for server and client authentication, as a member's must be", l.config.CertFile)
 		}
@@ -107,21 +107,21 @@ func (l *Layer) memberName(addr string) string {
 // Client performs the TLS handshake on an outbound connection to the node at to. On failure it
 // closes the connection.
 func (l *Layer) Client(ctx context.Context, c net.Conn, to string) (net.Conn, error) {
-	m := l.current()
+	creds := l.current()
 	t := tls.Client(c, &tls.Config{
-		MinVersion: tls.VersionTLS13, ServerName: l.memberName(to), RootCAs: m.authorities,
+		MinVersion: tls.VersionTLS13, ServerName: l.memberName(to), RootCAs: creds.authorities,
 		// Send the certificate even if the node does not list its CA, so that the node's refusal
 		// states the real reason.
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			if len(m.certificates) == 0 {
+			if len(creds.certificates) == 0 {
 				return &tls.Certificate{}, nil
 			}
-			return &m.certificates[0], nil
+			return &creds.certificates[0], nil
 		},
 	})
 	err := t.HandshakeContext(ctx)
 	if err == nil {
-		return &conn{Conn: t, below: c}, nil
+		return &conn{Conn: t, raw: c}, nil
 	}
 	_ = c.Close() // the handshake error is more useful
 	if header, ok := errors.AsType[tls.RecordHeaderError](err); ok && string(header.RecordHeader[:]) == plainReply {
@@ -151,10 +151,10 @@ func Refused(err error) bool {
 // could block Close. The framing above TLS already detects truncation.
 type conn struct {
 	*tls.Conn
-	below net.Conn
+	raw net.Conn
 }
 
-func (c *conn) Close() error { return c.below.Close() }
+func (c *conn) Close() error { return c.raw.Close() }
 
 func (c *conn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)

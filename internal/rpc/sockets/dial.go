@@ -12,9 +12,9 @@ import (
 )
 
 // lookups holds one DNS cache per network. All connections of the process share the caches.
-var lookups = map[string]*dnscache.Lookups[[]netip.Addr]{"tcp": addressesOf("ip"), "tcp4": addressesOf("ip4"), "tcp6": addressesOf("ip6")}
+var lookups = map[string]*dnscache.Lookups[[]netip.Addr]{"tcp": newLookups("ip"), "tcp4": newLookups("ip4"), "tcp6": newLookups("ip6")}
 
-func addressesOf(family string) *dnscache.Lookups[[]netip.Addr] {
+func newLookups(family string) *dnscache.Lookups[[]netip.Addr] {
 	return dnscache.New(func(ctx context.Context, host string) ([]netip.Addr, error) {
 		return net.DefaultResolver.LookupNetIP(ctx, family, host)
 	})

@@ -23,10 +23,10 @@ const maxBatch = 16
 // addToBatch holds a request until the next flushBatch. Like startServing, it waits for a slot and
 // for memory.
 func (c *Conn) addToBatch(f frame) error {
-	if err := c.admit(f, len(f.payload)); err != nil {
+	if err := c.acquireSlot(f, len(f.payload)); err != nil {
 		return err
 	}
-	if err := c.reserve(f, len(f.payload), nil); err != nil {
+	if err := c.reserveID(f, len(f.payload), nil); err != nil {
 		return err
 	}
 	c.batch = append(c.batch, f)
@@ -55,7 +55,7 @@ func (c *Conn) serveBatch(requests []frame) {
 		answered[i] = true
 		answer := func() {
 			c.answer(c.ctx, requests[i], reply, err)
-			c.leave(requests[i])
+			c.releaseSlot(requests[i])
 		}
 		if len(reply) > maxPayload { // sending a large reply is slow
 			c.workers.run(answer)
@@ -87,7 +87,7 @@ func (c *Conn) serveAlone(f frame) {
 	if wanted {
 		c.serve(ctx, f)
 	}
-	c.leave(f)
+	c.releaseSlot(f)
 }
 
 // holdsFrame reports whether r has all of the next frame, so that the reader can continue without waiting.

@@ -24,7 +24,7 @@ const (
 
 	readBuffer = 16 << 10
 
-	maxWaiting = 4 << 10 // size limit, in bytes, of a small request for Config.Waits
+	maxLongPollSize = 4 << 10 // size limit, in bytes, of a small request for Config.Waits
 )
 
 var (
@@ -158,9 +158,9 @@ type Conn struct {
 	batch []frame // requests collected for the BatchHandler; used only by the reader
 
 	// State of large messages; see large.go.
-	asked    map[uint64]chan struct{} // this side's requests that wait for permission
-	replies  map[uint64]*body         // partial replies to this side's requests
-	requests map[uint64]*body         // the peer's partial requests
+	awaitingPermit map[uint64]chan struct{} // this side's requests that wait for permission
+	replies        map[uint64]*body         // partial replies to this side's requests
+	requests       map[uint64]*body         // the peer's partial requests
 }
 
 // outcome is the result of a call. It is sent by the goroutine that removed the call's channel from
@@ -186,9 +186,9 @@ func NewConn(nc net.Conn, cfg Config) *Conn {
 		pending: make(map[uint64]chan outcome),
 		serving: make(map[uint64]context.CancelFunc),
 
-		asked:    make(map[uint64]chan struct{}),
-		replies:  make(map[uint64]*body),
-		requests: make(map[uint64]*body),
+		awaitingPermit: make(map[uint64]chan struct{}),
+		replies:        make(map[uint64]*body),
+		requests:       make(map[uint64]*body),
 	}
 	c.workers = workers{wg: &c.wg, done: ctx.Done(), next: make(chan func())}
 	c.outcomes.New = func() any { return make(chan outcome, 1) }
@@ -269,9 +269,9 @@ func (c *Conn) Call(ctx context.Context, method byte, payload []byte) ([]byte, e
 		return nil, fmt.Errorf("%w: %w", ErrNotSent, err)
 	}
 	request.id = id
-	at, err := c.sendRequest(ctx, request)
+	position, err := c.sendRequest(ctx, request)
 	if err != nil {
-		c.forget(id)
+		c.dropPending(id)
 		if errors.Is(err, errQueueClosed) {
 			err = c.Err()
 		}
@@ -282,7 +282,7 @@ func (c *Conn) Call(ctx context.Context, method byte, payload []byte) ([]byte, e
 	select {
 	case o = <-ch:
 	case <-ctx.Done():
-		if c.forget(id) {
+		if c.dropPending(id) {
 			c.queue.putNow(frame{typ: frameCancel, id: id})
 			return nil, fmt.Errorf("wire: no reply yet: %w", ctx.Err())
 		}
@@ -290,15 +290,15 @@ func (c *Conn) Call(ctx context.Context, method byte, payload []byte) ([]byte, e
 	}
 	c.outcomes.Put(ch) // empty, and no longer pending
 	if o.err == errConnFailed {
-		return nil, c.lost(at)
+		return nil, c.failedCallError(position)
 	}
 	return o.reply, o.err
 }
 
-// lost returns the error for a call whose connection failed after its request was queued at
+// failedCallError returns the error for a call whose connection failed after its request was queued at
 // position at.
-func (c *Conn) lost(at int64) error {
-	if c.queue.mayBeSent(at) {
+func (c *Conn) failedCallError(position int64) error {
+	if c.queue.mayBeSent(position) {
 		return fmt.Errorf("%w: %w", ErrConnLost, c.Err())
 	}
 	return fmt.Errorf("%w: %w", ErrNotSent, c.Err())
@@ -317,21 +317,21 @@ func (c *Conn) register() (id uint64, ch chan outcome, err error) {
 	return c.lastID, ch, nil
 }
 
-// forget removes a request from the pending requests. It returns false if the request was already
+// dropPending removes a request from the pending requests. It returns false if the request was already
 // removed, which means that its outcome has been sent or is about to be.
-func (c *Conn) forget(id uint64) bool {
-	_, ok := c.take(id)
+func (c *Conn) dropPending(id uint64) bool {
+	_, ok := c.takePending(id)
 	return ok
 }
 
-// take removes a request from the pending requests, and returns its channel. Only the caller that
+// takePending removes a request from the pending requests, and returns its channel. Only the caller that
 // gets the channel may send on it.
-func (c *Conn) take(id uint64) (ch chan outcome, ok bool) {
+func (c *Conn) takePending(id uint64) (ch chan outcome, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	ch, ok = c.pending[id]
 	delete(c.pending, id)
-	delete(c.asked, id)
+	delete(c.awaitingPermit, id)
 	delete(c.replies, id)
 	return ch, ok
 }
@@ -389,7 +389,7 @@ func (c *Conn) dispatch(f frame) error {
 		}
 		return c.startServing(f, len(f.payload))
 	case frameAsk:
-		size, err := c.announced(f)
+		size, err := c.announcedSize(f)
 		if err != nil {
 			return err
 		}
@@ -416,7 +416,7 @@ func (c *Conn) dispatch(f frame) error {
 
 // deliver passes an outcome to its call, or drops it if the call is no longer pending.
 func (c *Conn) deliver(id uint64, o outcome) {
-	if ch, ok := c.take(id); ok {
+	if ch, ok := c.takePending(id); ok {
 		ch <- o
 	}
 }
@@ -424,11 +424,11 @@ func (c *Conn) deliver(id uint64, o outcome) {
 // startServing waits for a slot, and then runs the handler on a worker goroutine. For a small
 // request, it first waits for memory too. size is the size of the request's payload.
 func (c *Conn) startServing(f frame, size int) error {
-	if err := c.admit(f, size); err != nil {
+	if err := c.acquireSlot(f, size); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancel(c.ctx)
-	if err := c.reserve(f, size, cancel); err != nil {
+	if err := c.reserveID(f, size, cancel); err != nil {
 		cancel()
 		return err
 	}
@@ -437,7 +437,7 @@ func (c *Conn) startServing(f frame, size int) error {
 		switch {
 		case f.typ == frameAsk:
 			c.serveLarge(ctx, f, size)
-		case size <= maxWaiting && c.cfg.Waits != nil && c.cfg.Waits(f.method):
+		case size <= maxLongPollSize && c.cfg.Waits != nil && c.cfg.Waits(f.method):
 			c.cfg.Budget.Release(size)
 			c.serve(ctx, f)
 		default:
@@ -449,8 +449,8 @@ func (c *Conn) startServing(f frame, size int) error {
 	return nil
 }
 
-// reserve marks the ID of an admitted request as being served. A duplicate ID is a protocol error.
-func (c *Conn) reserve(f frame, size int, cancel context.CancelFunc) error {
+// reserveID marks the ID of an admitted request as being served. A duplicate ID is a protocol error.
+func (c *Conn) reserveID(f frame, size int, cancel context.CancelFunc) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if _, duplicate := c.serving[f.id]; duplicate {
@@ -463,15 +463,15 @@ func (c *Conn) reserve(f frame, size int, cancel context.CancelFunc) error {
 	return nil
 }
 
-// leave releases the slot and the memory of a single-frame request.
-func (c *Conn) leave(f frame) {
+// releaseSlot releases the slot and the memory of a single-frame request.
+func (c *Conn) releaseSlot(f frame) {
 	c.cfg.Budget.Release(len(f.payload))
 	<-c.slots
 }
 
-// admit waits for a slot and, for a small request, for memory. It fails only if the connection has
+// acquireSlot waits for a slot and, for a small request, for memory. It fails only if the connection has
 // failed, so it need not release the slot.
-func (c *Conn) admit(f frame, size int) error {
+func (c *Conn) acquireSlot(f frame, size int) error {
 	select {
 	case c.slots <- struct{}{}:
 	default:
@@ -510,8 +510,8 @@ func (c *Conn) cancelServing(id uint64) {
 	}
 }
 
-// served releases a request ID.
-func (c *Conn) served(id uint64) {
+// releaseID releases a request ID.
+func (c *Conn) releaseID(id uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.serving, id)
@@ -535,8 +535,8 @@ func (c *Conn) answer(ctx context.Context, request frame, reply []byte, err erro
 	case len(reply) > maxPayload:
 		f = c.sendLargeReply(ctx, f)
 	}
-	c.served(request.id)  // before the last frame, after which the peer may reuse the ID
-	if ctx.Err() == nil { // otherwise the caller has canceled
+	c.releaseID(request.id) // before the last frame, after which the peer may reuse the ID
+	if ctx.Err() == nil {   // otherwise the caller has canceled
 		_, _ = c.queue.put(c.ctx, f) // fails only if the connection has failed
 	}
 	if err == nil {
@@ -575,10 +575,10 @@ func (c *Conn) write(p []byte) error {
 				return err
 			}
 		}
-		signs := c.aliveFrames.Load()
+		aliveBefore := c.aliveFrames.Load()
 		n, err := c.nc.Write(p)
 		p = p[n:]
-		if err != nil && (n == 0 && signs == c.aliveFrames.Load() || !errors.Is(err, os.ErrDeadlineExceeded)) {
+		if err != nil && (n == 0 && aliveBefore == c.aliveFrames.Load() || !errors.Is(err, os.ErrDeadlineExceeded)) {
 			return err
 		}
 	}

@@ -123,7 +123,7 @@ func (f frame) checkPayload(n int) error {
 		}
 		return nil
 	case frameAsk, frameLargeReply:
-		if n != largeSize {
+		if n != sizeFieldLen {
 			return protocolErrorf("the size of message %d takes %d bytes", f.id, n)
 		}
 		return nil

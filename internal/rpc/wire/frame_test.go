@@ -21,10 +21,10 @@ func TestFrameRoundTrip(t *testing.T) {
 		{typ: frameRequest, id: 2, payload: []byte{}},
 		{typ: frameReply, id: 1<<64 - 1, payload: []byte("answer")},
 		{typ: frameReply, id: 3, payload: bytes.Repeat([]byte("0123456789"), 1000)},
-		{typ: frameAsk, id: 6, method: 7, payload: sizeOf(make([]byte, maxPayload+1))},
+		{typ: frameAsk, id: 6, method: 7, payload: encodeSize(make([]byte, maxPayload+1))},
 		{typ: frameGo, id: 6, payload: []byte{}},
 		{typ: frameRequestPart, id: 6, payload: []byte("que")},
-		{typ: frameLargeReply, id: 7, payload: sizeOf(nil)},
+		{typ: frameLargeReply, id: 7, payload: encodeSize(nil)},
 		{typ: frameReplyPart, id: 7, payload: []byte("ans")},
 		{typ: frameAlive, payload: []byte{}},
 		{typ: frameError, id: 4, payload: (&RemoteError{Code: 9, Message: "no"}).encode()},
@@ -138,7 +138,7 @@ func FuzzFrames(f *testing.F) {
 	for _, bad := range badFrames {
 		f.Add([]byte(bad.in))
 	}
-	size := sizeOf(make([]byte, maxPayload+1))
+	size := encodeSize(make([]byte, maxPayload+1))
 	part := []byte("part")
 	f.Add(slices.Concat(appendFrame(nil, frame{typ: frameAsk, id: 1, payload: size}), appendFrame(nil, frame{typ: frameRequestPart, id: 1, payload: part})))
 	f.Add(slices.Concat(appendFrame(nil, frame{typ: frameLargeReply, id: 1, payload: size}), appendFrame(nil, frame{typ: frameReplyPart, id: 1, payload: part})))

@@ -28,10 +28,10 @@ func TestGoldenProtocol(t *testing.T) {
 		{"reply", frame{typ: frameReply, id: 1, payload: []byte("ab")}},
 		{"error", frame{typ: frameError, id: 1, payload: (&RemoteError{Code: 0x0304, Message: "no", Detail: []byte("why")}).encode()}},
 		{"cancel", frame{typ: frameCancel, id: 1}},
-		{"large request", frame{typ: frameAsk, id: 1, method: 7, payload: sizeOf(make([]byte, 0x01020304))}},
+		{"large request", frame{typ: frameAsk, id: 1, method: 7, payload: encodeSize(make([]byte, 0x01020304))}},
 		{"permission to send it", frame{typ: frameGo, id: 1}},
 		{"part of it", frame{typ: frameRequestPart, id: 1, payload: []byte("ab")}},
-		{"large reply", frame{typ: frameLargeReply, id: 1, payload: sizeOf(make([]byte, 0x01020304))}},
+		{"large reply", frame{typ: frameLargeReply, id: 1, payload: encodeSize(make([]byte, 0x01020304))}},
 		{"part of a reply", frame{typ: frameReplyPart, id: 1, payload: []byte("ab")}},
 		{"alive", frame{typ: frameAlive}},
 	} {

@@ -15,14 +15,14 @@ import (
 // blocks no other request, and two requests cannot deadlock by each holding part of the memory that
 // they need. A large reply needs no permission, because its receiver asked for it.
 
-// largeSize is the length of the field that announces the size of such a payload.
-const largeSize = 4
+// sizeFieldLen is the length of the field that announces the size of such a payload.
+const sizeFieldLen = 4
 
 // body is a payload that arrives in parts. Only the reader accesses it until it is complete.
 type body struct {
-	bytes []byte
-	size  int
-	whole chan struct{} // closed when a request is complete; nil for a reply
+	bytes    []byte
+	size     int
+	complete chan struct{} // closed when a request is complete; nil for a reply
 }
 
 // next returns the buffer for n more bytes. It allocates memory as bytes arrive, because the
@@ -38,10 +38,12 @@ func (b *body) next(n int) []byte {
 	return b.bytes[have:]
 }
 
-func sizeOf(payload []byte) []byte { return binary.BigEndian.AppendUint32(nil, uint32(len(payload))) }
+func encodeSize(payload []byte) []byte {
+	return binary.BigEndian.AppendUint32(nil, uint32(len(payload)))
+}
 
-// announced returns the validated payload size from an ask or large reply frame.
-func (c *Conn) announced(f frame) (int, error) {
+// announcedSize returns the validated payload size from an ask or large reply frame.
+func (c *Conn) announcedSize(f frame) (int, error) {
 	size := binary.BigEndian.Uint32(f.payload)
 	if size <= maxPayload || int64(size) > int64(c.cfg.MaxMessage) {
 		return 0, protocolErrorf("message %d of %d bytes is not between %d and %d", f.id, size, maxPayload+1, c.cfg.MaxMessage)
@@ -51,20 +53,20 @@ func (c *Conn) announced(f frame) (int, error) {
 
 // sendRequest queues a request, and returns the queue position of its last frame. The peer cannot
 // have the whole request before that position is written.
-func (c *Conn) sendRequest(ctx context.Context, f frame) (at int64, err error) {
+func (c *Conn) sendRequest(ctx context.Context, f frame) (position int64, err error) {
 	if len(f.payload) <= maxPayload {
 		return c.queue.put(ctx, f)
 	}
 	permitted := make(chan struct{})
 	c.mu.Lock()
-	c.asked[f.id] = permitted
+	c.awaitingPermit[f.id] = permitted
 	c.mu.Unlock()
-	if _, err = c.queue.put(ctx, frame{typ: frameAsk, id: f.id, method: f.method, payload: sizeOf(f.payload)}); err != nil {
+	if _, err = c.queue.put(ctx, frame{typ: frameAsk, id: f.id, method: f.method, payload: encodeSize(f.payload)}); err != nil {
 		return 0, err
 	}
 	select {
 	case <-permitted:
-		at, err = c.sendParts(ctx, frameRequestPart, f.id, f.payload)
+		position, err = c.sendParts(ctx, frameRequestPart, f.id, f.payload)
 	case <-ctx.Done():
 		err = ctx.Err()
 	case <-c.ctx.Done():
@@ -73,24 +75,24 @@ func (c *Conn) sendRequest(ctx context.Context, f frame) (at int64, err error) {
 	if err != nil {
 		c.queue.putNow(frame{typ: frameCancel, id: f.id})
 	}
-	return at, err
+	return position, err
 }
 
 // sendParts queues a payload in parts, and returns the queue position of the last part.
-func (c *Conn) sendParts(ctx context.Context, typ frameType, id uint64, payload []byte) (at int64, err error) {
+func (c *Conn) sendParts(ctx context.Context, typ frameType, id uint64, payload []byte) (position int64, err error) {
 	for len(payload) > 0 && err == nil {
 		n := min(len(payload), maxPayload)
-		at, err = c.queue.put(ctx, frame{typ: typ, id: id, payload: payload[:n]})
+		position, err = c.queue.put(ctx, frame{typ: typ, id: id, payload: payload[:n]})
 		payload = payload[n:]
 	}
-	return at, err
+	return position, err
 }
 
 // sendLargeReply queues all parts of a reply except the last part, which it returns. It stops early
 // if the caller has canceled.
 func (c *Conn) sendLargeReply(ctx context.Context, f frame) (last frame) {
 	if ctx.Err() == nil {
-		_, _ = c.queue.put(ctx, frame{typ: frameLargeReply, id: f.id, payload: sizeOf(f.payload)})
+		_, _ = c.queue.put(ctx, frame{typ: frameLargeReply, id: f.id, payload: encodeSize(f.payload)})
 	}
 	f.typ = frameReplyPart
 	for ; len(f.payload) > maxPayload && ctx.Err() == nil; f.payload = f.payload[maxPayload:] {
@@ -103,15 +105,15 @@ func (c *Conn) sendLargeReply(ctx context.Context, f frame) (last frame) {
 func (c *Conn) permit(id uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if permitted := c.asked[id]; permitted != nil {
-		delete(c.asked, id)
+	if permitted := c.awaitingPermit[id]; permitted != nil {
+		delete(c.awaitingPermit, id)
 		close(permitted)
 	}
 }
 
 // expectReply prepares for a reply in parts, if its call is still pending.
 func (c *Conn) expectReply(f frame) error {
-	size, err := c.announced(f)
+	size, err := c.announcedSize(f)
 	if err != nil {
 		return err
 	}
@@ -126,7 +128,7 @@ func (c *Conn) expectReply(f frame) error {
 // serveLarge serves a request that has been announced, as soon as there is memory for it.
 func (c *Conn) serveLarge(ctx context.Context, request frame, size int) {
 	if c.cfg.Budget.Acquire(ctx, size) != nil {
-		c.served(request.id)
+		c.releaseID(request.id)
 		return
 	}
 	defer c.cfg.Budget.Release(size)
@@ -134,14 +136,14 @@ func (c *Conn) serveLarge(ctx context.Context, request frame, size int) {
 	if request.payload, ok = c.receiveRequest(ctx, request.id, size); ok {
 		c.serve(ctx, request)
 	} else {
-		c.served(request.id)
+		c.releaseID(request.id)
 	}
 }
 
 // receiveRequest permits a large request, and waits until it is complete. It returns false if the
 // caller has canceled or the connection has failed.
 func (c *Conn) receiveRequest(ctx context.Context, id uint64, size int) (payload []byte, ok bool) {
-	b := &body{size: size, whole: make(chan struct{})}
+	b := &body{size: size, complete: make(chan struct{})}
 	c.mu.Lock()
 	c.requests[id] = b
 	c.mu.Unlock()
@@ -157,7 +159,7 @@ func (c *Conn) receiveRequest(ctx context.Context, id uint64, size int) (payload
 	defer timeout.Stop()
 	for seen := c.progress(); ; {
 		select {
-		case <-b.whole:
+		case <-b.complete:
 			return b.bytes, true
 		case <-ctx.Done():
 			return nil, false
@@ -199,11 +201,11 @@ func (c *Conn) readPart(r *bufio.Reader, f frame, n int) error {
 	}
 	switch {
 	case len(b.bytes) < b.size:
-	case b.whole != nil:
+	case b.complete != nil:
 		c.mu.Lock()
 		delete(c.requests, f.id)
 		c.mu.Unlock()
-		close(b.whole)
+		close(b.complete)
 	default:
 		c.deliver(f.id, outcome{reply: b.bytes})
 	}

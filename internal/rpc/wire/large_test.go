@@ -96,7 +96,7 @@ func TestSmallRequestsPassLargeOnes(t *testing.T) {
 func TestReceiverReportsProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, peer := connAndPeer(t, Config{Handler: echo})
-		peer.send(frame{typ: frameAsk, id: 1, payload: sizeOf(make([]byte, 1<<20))})
+		peer.send(frame{typ: frameAsk, id: 1, payload: encodeSize(make([]byte, 1<<20))})
 		if f := peer.receive(); f.typ != frameGo || f.id != 1 {
 			t.Fatalf("got %+v, want permission", f)
 		}
@@ -123,15 +123,15 @@ func TestUnfinishedRequestTimesOut(t *testing.T) {
 	for name, send := range map[string]func(*rawPeer){
 		"frame": func(p *rawPeer) { _, _ = p.nc.Write(half) },
 		"nothing after permission": func(p *rawPeer) {
-			p.send(frame{typ: frameAsk, id: 1, payload: sizeOf(make([]byte, 1<<20))})
+			p.send(frame{typ: frameAsk, id: 1, payload: encodeSize(make([]byte, 1<<20))})
 		},
 		"more than are served": func(p *rawPeer) {
 			for id := range uint64(4) {
-				p.send(frame{typ: frameAsk, id: id, payload: sizeOf(make([]byte, 1<<20))})
+				p.send(frame{typ: frameAsk, id: id, payload: encodeSize(make([]byte, 1<<20))})
 			}
 		},
 		"some parts, and pings": func(p *rawPeer) {
-			p.send(frame{typ: frameAsk, id: 1, payload: sizeOf(make([]byte, 1<<20))})
+			p.send(frame{typ: frameAsk, id: 1, payload: encodeSize(make([]byte, 1<<20))})
 			p.send(frame{typ: frameRequestPart, id: 1, payload: make([]byte, 1000)})
 			for id := uint64(2); p.nc.SetWriteDeadline(time.Now().Add(time.Second)) == nil; id++ {
 				if _, err := p.nc.Write(appendFrame(nil, frame{typ: frameRequest, id: id})); err != nil {
@@ -361,7 +361,7 @@ func TestUnreadPermissions(t *testing.T) {
 	testmode.OnlyFull(t)
 	synctest.Test(t, func(t *testing.T) {
 		c, peer := connAndPeer(t, Config{Handler: echo})
-		size := sizeOf(make([]byte, maxPayload+1))
+		size := encodeSize(make([]byte, maxPayload+1))
 		for id := range uint64(30_000) {
 			peer.send(frame{typ: frameAsk, id: id, payload: size})
 			peer.send(frame{typ: frameCancel, id: id})

@@ -123,25 +123,25 @@ type Greeting struct {
 
 const greetingLen = 3*8 + 16 + 4*8
 
-func (b Greeting) append(buf []byte) []byte {
-	r := b.Recalled
-	for _, v := range [...]uint64{b.Start.Number, b.Start.Nonce, b.Stickiness, r.Start.Number, r.Start.Nonce, r.Term, r.Index} {
+func (g Greeting) append(buf []byte) []byte {
+	r := g.Recalled
+	for _, v := range [...]uint64{g.Start.Number, g.Start.Nonce, g.Stickiness, r.Start.Number, r.Start.Nonce, r.Term, r.Index} {
 		buf = binary.BigEndian.AppendUint64(buf, v)
 	}
 	return append(buf, r.Incarnation[:]...)
 }
 
-func readGreeting(r io.Reader) (b Greeting, err error) {
+func readGreeting(r io.Reader) (g Greeting, err error) {
 	var buf [greetingLen]byte
 	if err := readRest(r, buf[:]); err != nil {
-		return b, err
+		return g, err
 	}
-	p := &b.Recalled
-	for i, v := range [...]*uint64{&b.Start.Number, &b.Start.Nonce, &b.Stickiness, &p.Start.Number, &p.Start.Nonce, &p.Term, &p.Index} {
+	p := &g.Recalled
+	for i, v := range [...]*uint64{&g.Start.Number, &g.Start.Nonce, &g.Stickiness, &p.Start.Number, &p.Start.Nonce, &p.Term, &p.Index} {
 		*v = binary.BigEndian.Uint64(buf[8*i:])
 	}
 	copy(p.Incarnation[:], buf[greetingLen-len(p.Incarnation):])
-	return b, nil
+	return g, nil
 }
 
 // Kind is the purpose of a connection.

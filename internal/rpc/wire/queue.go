@@ -35,14 +35,14 @@ var errQueueClosed = errors.New("wire: connection closed")
 // later frame was not.
 type sendQueue struct {
 	done        <-chan struct{} // closed after close; unblocks waiting calls of put
-	run         func()          // starts the writer goroutine; must not block
+	startWriter func()          // starts the writer goroutine; must not block
 	firstWaiter chan struct{}   // held by the first of the waiting senders
 	drained     chan struct{}   // tells that sender that bytes have been written
 
 	mu      sync.Mutex
 	writing bool   // the writer goroutine is running
 	closed  bool   // nothing more is queued or handed out
-	waiting int    // senders in putLater
+	waiting int    // senders in putWhenFits
 	in      []byte // frames since the last swap
 	out     []byte // the buffer being written
 	rest    []byte // the part of out that next has not returned yet
@@ -51,10 +51,10 @@ type sendQueue struct {
 	written int64  // position up to which Write has returned
 }
 
-func newSendQueue(done <-chan struct{}, run func()) *sendQueue {
+func newSendQueue(done <-chan struct{}, startWriter func()) *sendQueue {
 	return &sendQueue{
 		done:        done,
-		run:         run,
+		startWriter: startWriter,
 		firstWaiter: make(chan struct{}, 1),
 		drained:     make(chan struct{}, 1),
 	}
@@ -62,18 +62,18 @@ func newSendQueue(done <-chan struct{}, run func()) *sendQueue {
 
 // put queues a copy of f, and returns the position of its first byte. If the queue is full, senders
 // wait in FIFO order. After an error the frame is not in the queue.
-func (q *sendQueue) put(ctx context.Context, f frame) (at int64, err error) {
+func (q *sendQueue) put(ctx context.Context, f frame) (position int64, err error) {
 	q.mu.Lock()
 	if q.waiting > 0 || !q.fits(f) {
 		q.waiting++
 		q.mu.Unlock()
-		return q.putLater(ctx, f)
+		return q.putWhenFits(ctx, f)
 	}
 	defer q.mu.Unlock()
 	return q.append(f)
 }
 
-func (q *sendQueue) putLater(ctx context.Context, f frame) (at int64, err error) {
+func (q *sendQueue) putWhenFits(ctx context.Context, f frame) (position int64, err error) {
 	defer func() {
 		q.mu.Lock()
 		q.waiting--
@@ -118,11 +118,11 @@ func (q *sendQueue) fits(f frame) bool {
 }
 
 // append adds f to the queue, and starts the writer goroutine if needed. Call with mu held.
-func (q *sendQueue) append(f frame) (at int64, err error) {
+func (q *sendQueue) append(f frame) (position int64, err error) {
 	if q.closed {
 		return 0, errQueueClosed
 	}
-	at = q.end
+	position = q.end
 	if q.in == nil {
 		if b, ok := buffers.Get().(*[]byte); ok {
 			q.in = *b
@@ -132,9 +132,9 @@ func (q *sendQueue) append(f frame) (at int64, err error) {
 	q.end += lengthSize + int64(f.size())
 	if !q.writing {
 		q.writing = true
-		q.run()
+		q.startWriter()
 	}
-	return at, nil
+	return position, nil
 }
 
 // next marks the previous chunk as written, and returns the next chunk. Only the writer goroutine
@@ -185,8 +185,8 @@ func (q *sendQueue) close() {
 
 // mayBeSent reports whether any byte of the frame at the given position may have been sent. The
 // result is final once the queue is closed.
-func (q *sendQueue) mayBeSent(at int64) bool {
+func (q *sendQueue) mayBeSent(position int64) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return at < q.handed
+	return position < q.handed
 }
