@@ -91,7 +91,8 @@ func (t *electionTimer) electionOfPreVote(r *raft.RequestPreVoteRequest) *electi
 func (t *electionTimer) preVoteGranted(e *election) (extended bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if e.preVotes++; e != t.current || e.preVotes < t.member.voters()/2 {
+	e.preVotes++
+	if e != t.current || e.preVotes < t.member.voters()/2 {
 		return false
 	}
 	if e.began.IsZero() {
@@ -117,10 +118,14 @@ func (t *electionTimer) voteEnded(e *election, answered bool) {
 	defer t.mu.Unlock()
 	voters := t.member.voters()
 	if !answered {
-		if e.failures++; e == t.current && voters-e.failures <= voters/2 { // no majority is left to wait for
+		e.failures++
+		if e == t.current && voters-e.failures <= voters/2 { // no majority is left to wait for
 			t.member.setElectionTimeout(t.configured)
 		}
-	} else if e.answers++; e.answers == voters/2 {
+		return
+	}
+	e.answers++
+	if e.answers == voters/2 { // with the candidate itself, a majority
 		t.majorityLatency = time.Since(e.began)
 		if !t.current.began.IsZero() { // not in the next pre-vote round
 			t.backOff()

@@ -31,7 +31,8 @@ func (c *heartbeatConn) Read(b []byte) (int, error) {
 	for {
 		n, err := c.Conn.Read(b)
 		handle := c.t.handleHeartbeat.Load()
-		if c.passThrough = c.passThrough || err != nil || handle == nil || !c.isHeartbeat(b[:n]); c.passThrough {
+		c.passThrough = c.passThrough || err != nil || handle == nil || !c.isHeartbeat(b[:n])
+		if c.passThrough {
 			return n, err
 		}
 		request := c.request

@@ -21,17 +21,17 @@ const remindAfter = 10 * time.Minute
 // always demoted to the debug level, because liveness logs each outage and recovery. The other
 // messages keep their level once per remindAfter, and are demoted otherwise.
 var noisyMessages = map[string]struct{ debugOnly bool }{
-	"failed to heartbeat to":                    {true},
-	"failed to appendEntries to":                {true},
-	"failed to pipeline appendEntries":          {true},
-	"failed to start pipeline replication to":   {true},
-	"failed to contact":                         {true},
-	"failed to make requestVote RPC":            {true},
-	"failed to flush response":                  {true},
-	"no known peers, aborting election":         {true}, // membership.waitingFor explains it
-	"pipelining replication":                    {true},
-	"aborting pipeline replication":             {true},
-	"peer has newer term, stopping replication": {true},
+	"failed to heartbeat to":                    {debugOnly: true},
+	"failed to appendEntries to":                {debugOnly: true},
+	"failed to pipeline appendEntries":          {debugOnly: true},
+	"failed to start pipeline replication to":   {debugOnly: true},
+	"failed to contact":                         {debugOnly: true},
+	"failed to make requestVote RPC":            {debugOnly: true},
+	"failed to flush response":                  {debugOnly: true},
+	"no known peers, aborting election":         {debugOnly: true}, // membership.waitingFor explains it
+	"pipelining replication":                    {debugOnly: true},
+	"aborting pipeline replication":             {debugOnly: true},
+	"peer has newer term, stopping replication": {debugOnly: true},
 
 	"heartbeat timeout reached, starting election":           {},
 	"Election timeout reached, restarting election":          {},

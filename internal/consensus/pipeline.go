@@ -16,7 +16,9 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddres
 	}
 	idle := func() time.Duration { return t.intervals.betweenAppends(t.Acks.age(id)) }
 	p := newLeaderPipeline(inner, leaderChecks{
-		t.member.MayLead, t.log.AwaitStored, func(r *raft.AppendEntriesRequest) { t.Match.record(id, r) },
+		mayLead:     t.member.MayLead,
+		awaitStored: t.log.AwaitStored,
+		recordMatch: func(r *raft.AppendEntriesRequest) { t.Match.record(id, r) },
 	}, idle)
 	t.wg.Go(p.relay)
 	return p, nil

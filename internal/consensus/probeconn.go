@@ -79,7 +79,8 @@ func (c *probeConn) receive() (Ack, error) {
 	for {
 		c.input = slices.Grow(c.input, 256)
 		n, err := c.Read(c.input[len(c.input):cap(c.input)])
-		if c.input = c.input[:len(c.input)+n]; err != nil {
+		c.input = c.input[:len(c.input)+n]
+		if err != nil {
 			return Ack{}, err
 		}
 		if n == 0 || !bytes.Equal(c.input, c.accepted) {

@@ -157,7 +157,8 @@ func (p *probePool) usableSlots(buffer []*probeSlot, servers []raft.Server) (rea
 		if server.Suffrage != raft.Voter {
 			continue
 		}
-		if voters++; string(server.ID) == p.t.config.Self {
+		voters++
+		if string(server.ID) == p.t.config.Self {
 			self = 1
 			continue
 		}

@@ -93,7 +93,8 @@ func (s *stickiness) consider(candidate string, term uint64, transfer bool) (may
 func (s *stickiness) releasePromise() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.pendingVotes--; s.pendingVotes == 0 {
+	s.pendingVotes--
+	if s.pendingVotes == 0 {
 		s.promisedTerm = 0
 	}
 }

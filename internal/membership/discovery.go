@@ -60,7 +60,8 @@ func (m *Bootstrapper) discover(ctx context.Context) []string {
 		}
 		result.nodes = append(result.nodes, nodes...)
 	}
-	if result.err = err; err != nil && len(result.nodes) == 0 {
+	result.err = err
+	if err != nil && len(result.nodes) == 0 {
 		result.nodes = last.nodes // the previous result may still be valid
 	}
 	slices.Sort(result.nodes)

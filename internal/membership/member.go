@@ -166,7 +166,11 @@ func (m *Member) Run(ctx context.Context) {
 	}
 	m.Bootstrapper.warnAlone()
 	var loops sync.WaitGroup
-	for _, loop := range []func(context.Context){m.Bootstrapper.becomeMember, m.Bootstrapper.requestJoin, m.watchStatus, m.RollbackDetector.watchSuspicions, m.RollbackDetector.watchRollback, m.Bootstrapper.watchClusters, m.Bootstrapper.watchPeersWithoutID} {
+	for _, loop := range []func(context.Context){
+		m.Bootstrapper.becomeMember, m.Bootstrapper.requestJoin, m.watchStatus,
+		m.RollbackDetector.watchSuspicions, m.RollbackDetector.watchRollback,
+		m.Bootstrapper.watchClusters, m.Bootstrapper.watchPeersWithoutID,
+	} {
 		loops.Go(func() { loop(ctx) })
 	}
 	loops.Wait()

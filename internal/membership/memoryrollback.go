@@ -26,7 +26,8 @@ type progressReports struct {
 func (r *progressReports) record(peer string, p wire.Progress) (before wire.Progress, known bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if before, known = r.byPeer[peer]; known && !isAhead(p, before) {
+	before, known = r.byPeer[peer]
+	if known && !isAhead(p, before) {
 		return before, known
 	}
 	if r.byPeer == nil {

@@ -70,7 +70,7 @@ func (m *Member) checkState() {
 	m.finishMove()
 	me, members := m.Identity(), m.config.State.Members()
 	_, member := members.Find(m.config.Address)
-	m.expelIfDue(me, Status{member, m.RollbackDetector.replacedInState(m.config.Address, me), members.Index})
+	m.expelIfDue(me, Status{Member: member, Replaced: m.RollbackDetector.replacedInState(m.config.Address, me), Index: members.Index})
 }
 
 // checkWithPeers asks another node for this node's status, and checks it.

@@ -106,7 +106,7 @@ func (e *Endpoint) answerPreface(c net.Conn, secured *secure.Accepted, p wire.Pr
 		err = fmt.Errorf("%w: %s: %s", errs.ErrPeerRefused, reply.Refused, reply.Message)
 	}
 	if err == nil && p.Kind != wire.KindClient {
-		e.config.Node.PeerConnected(p.From, Self{p.ClusterID, p.Identity}, p.Greeting, false)
+		e.config.Node.PeerConnected(p.From, Self{p.ClusterID, p.Identity}, p.Greeting, false /* dialled */)
 	}
 	if err == nil {
 		err = t.SetDeadline(time.Time{})
@@ -188,7 +188,7 @@ func (d *dialer) sendPreface(ctx context.Context, c net.Conn, to string, kind wi
 	case d.endpoint.isStalePeer(peerInfo{to, remote, kind}):
 		return remote, fmt.Errorf("%w: %s: peer is not admitted, or was replaced by a newer process", errs.ErrPeerRefused, to)
 	}
-	d.endpoint.config.Node.PeerConnected(to, remote, reply.Greeting, true)
+	d.endpoint.config.Node.PeerConnected(to, remote, reply.Greeting, true /* dialled */)
 	return remote, nil
 }
 

@@ -111,7 +111,8 @@ func (table *peerTable) closed(peer string) {
 	table.mu.Lock()
 	defer table.mu.Unlock()
 	state := table.stateOf(peer)
-	if state.open--; state.open > 0 {
+	state.open--
+	if state.open > 0 {
 		return
 	}
 	table.observe(Event{Kind: Disconnected, Peer: peer})

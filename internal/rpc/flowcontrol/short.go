@@ -31,7 +31,8 @@ func (s *Short) Read(b []byte) (int, error) {
 		default:
 			kept := copy(s.buffer[:], s.input)
 			n, err := s.Conn.Read(s.buffer[kept:])
-			if s.input = s.buffer[:kept+n]; n == 0 && err != nil {
+			s.input = s.buffer[:kept+n]
+			if n == 0 && err != nil {
 				return 0, err
 			}
 		}

@@ -133,7 +133,8 @@ func (c *Conn) serveLarge(ctx context.Context, request frame, size int) {
 	}
 	defer c.cfg.Budget.Release(size)
 	var ok bool
-	if request.payload, ok = c.receiveRequest(ctx, request.id, size); ok {
+	request.payload, ok = c.receiveRequest(ctx, request.id, size)
+	if ok {
 		c.serve(ctx, request)
 	} else {
 		c.releaseID(request.id)
