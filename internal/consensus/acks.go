@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Acks records the latest AppendEntries, including heartbeats, that each peer has accepted. It is
-// safe for concurrent use.
+// Acks records the latest AppendEntries, including heartbeats, that each peer has accepted.
+// Requests on a replication pipeline are not recorded. Acks is safe for concurrent use.
 //
 // A reply proves leadership at a given time only if its request was sent after that time. raft's
 // VerifyLeader counts every heartbeat reply that arrives after the call, even for a heartbeat that
@@ -112,7 +112,7 @@ func (a *Acks) Count(self raft.ServerID, servers []raft.Server, ok func(Ack) boo
 }
 
 // Unresponsive returns the addresses of the servers, other than self, that have not accepted any
-// request with a sequence number above asked.
+// request with a sequence number above after.
 func (a *Acks) Unresponsive(self raft.ServerID, servers []raft.Server, after uint64) (unresponsive []string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -133,7 +133,8 @@ func (a *Acks) Freshest(servers []raft.Server) []raft.Server {
 	})
 }
 
-// acceptedAfter reports whether a peer has accepted a request that was sent after the given request.
+// acceptedAfter reports whether a peer has accepted a request that was sent after the given
+// request.
 func (a *Acks) acceptedAfter(peer raft.ServerID, request Ack) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -11,7 +11,8 @@ import (
 // connection.
 const maxAppendBytes = 1 << 20
 
-// AppendEntries implements raft.Transport.
+// AppendEntries implements raft.Transport. It sends a heartbeat, or entries to a follower that is
+// not on a pipeline. It delays a heartbeat until it is due; see idleIntervals.
 func (t *Transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	if isHeartbeat(args) {
 		t.awaitHeartbeatDue(id)
@@ -19,6 +20,9 @@ func (t *Transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, args 
 	return t.appendEntries(id, to, args, resp)
 }
 
+// appendEntries sends a request if this member may still lead, and records the result in liveness,
+// Acks and Match. It holds back requests other than heartbeats while the follower is unreachable.
+// It reports accepted entries to raft only after they are on this member's disk too.
 func (t *Transport) appendEntries(id raft.ServerID, to raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	if err := t.member.MayLead(args.Term); err != nil {
 		return err
@@ -35,6 +39,7 @@ func (t *Transport) appendEntries(id raft.ServerID, to raft.ServerAddress, args 
 	if err == nil && !resp.Success && !heartbeat {
 		t.skipAhead(id, to, args, resp)
 	}
+	// Ignore a failed heartbeat if the follower has accepted a later request in the meantime.
 	if heartbeat && t.ctx.Err() == nil && (err == nil || !t.Acks.acceptedAfter(id, request)) {
 		t.liveness.recordHeartbeat(id, args.Term, err)
 	}
@@ -88,8 +93,8 @@ func (t *Transport) skipAhead(id raft.ServerID, to raft.ServerAddress, args *raf
 	}
 }
 
-// firstSkip reports whether skipAhead has not tried this position yet. A follower with conflicting
-// entries rejects many requests in a row.
+// firstSkip reports whether skipAhead has not just tried this position for the follower, and
+// records the attempt. A follower with conflicting entries rejects many requests in a row.
 func (t *Transport) firstSkip(id raft.ServerID, to Match) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -14,7 +14,8 @@ import (
 // ErrDeposed means that a node is not, or is no longer, the leader of a term.
 var ErrDeposed = errors.New("this node no longer leads")
 
-// RequestVote implements raft.Transport.
+// RequestVote implements raft.Transport. It requests a peer's vote, and reports the outcome to the
+// election timer.
 func (t *Transport) RequestVote(id raft.ServerID, to raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
 	args = t.ownCandidacy(args)
 	election := t.elections.electionOfTerm(args.Term)
@@ -52,7 +53,9 @@ func (t *Transport) timedOut(sent time.Time, err error) bool {
 // were pending, its select would choose at random.
 const wakeDelay = 10 * time.Millisecond
 
-// RequestPreVote implements raft.WithPreVote.
+// RequestPreVote implements raft.WithPreVote. It requests a peer's pre-vote, unless this member
+// must not campaign. Once a majority has granted pre-votes, it extends the election timeout if the
+// disks are slow; see election.go.
 func (t *Transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
 	election := t.elections.electionOfPreVote(args)
 	if err := errors.Join(t.member.Permit(args), t.member.MayCampaign(), t.elections.mayPreVote()); err != nil {
@@ -95,7 +98,7 @@ func (t *Transport) Campaign(ctx context.Context, term uint64) error {
 	}
 	t.transferTerm.Store(term)
 	answer := make(chan raft.RPCResponse, 1)
-	for requests := t.rpcs; ; requests = nil {
+	for requests := t.rpcs; ; requests = nil { // send the request once, then wait for the reply
 		select {
 		case requests <- raft.RPC{Command: request, RespChan: answer}:
 		case a := <-answer:

@@ -47,13 +47,15 @@ func (t *Transport) Commit(c Committed) {
 	}
 }
 
-// Stored must be called after entries from a leader have been written to the log.
+// Stored must be called after entries from a leader have been written to the log. It repeats a
+// Commit that came before its entry.
 func (t *Transport) Stored() {
 	if c := t.commits.early.Swap(nil); c != nil {
 		t.Commit(*c)
 	}
 }
 
+// run passes the pending notifications to raft, until there are no more.
 func (n *commitNotifier) run() {
 	for c := n.take(); c != nil; c = n.take() {
 		n.t.injectCommit(*c)
@@ -78,8 +80,8 @@ func (t *Transport) hasEntry(index, term uint64) bool {
 	return t.log.GetLog(index, &entry) == nil && entry.Term == term
 }
 
-// injectCommit sends c to raft and returns when raft has accepted it. If the log does not have the entry
-// yet, Stored repeats the call.
+// injectCommit passes c to raft as an empty AppendEntries, and does not wait for raft's reply. If
+// the log does not have the entry yet, it saves c for Stored to repeat.
 func (t *Transport) injectCommit(c Committed) {
 	if !t.hasEntry(c.Index, c.EntryTerm) {
 		if first, err := t.log.FirstIndex(); err != nil || first > c.Index {

@@ -27,8 +27,8 @@ import (
 //
 // It is safe for concurrent use.
 type completeness struct {
-	// mayFollow returns ErrUnanswered if there is no reply, and another error if the member lacks
-	// the entry.
+	// mayFollow asks another member whether it has this member's last applied entry. It returns
+	// ErrUnanswered if there is no reply, and another error if the entry is missing there.
 	mayFollow    func(ctx context.Context, member string, term uint64) error
 	timeout      time.Duration // how long raft's requests wait for a reply; also the retry interval
 	queryTimeout time.Duration // the timeout of one query
@@ -48,13 +48,14 @@ type completeness struct {
 // ErrUnanswered means that a member did not reply to the query whether it has an entry.
 var ErrUnanswered = errors.New("the member has not answered")
 
-// errIncomplete rejects requests from leaders and candidates that lack the entry.
+// errIncomplete rejects requests from leaders and candidates that lack this member's last applied
+// entry.
 var errIncomplete = errors.New("the sender lacks entries that this member has applied")
 
-// askLeader queries the leader of a term, unless it has already confirmed the entry or was asked
-// recently. It returns a channel that is closed when raft may receive that leader's requests. It
-// returns nil for a deposed leader: raft will reject its requests, and its successor's reply must
-// not be lost. run starts a goroutine.
+// askLeader asks the leader of a term whether it has this member's last applied entry, unless it
+// has already confirmed the entry or was asked recently. It returns a channel that is closed when
+// raft may receive that leader's requests. It returns nil for a deposed leader: raft will reject
+// its requests, and its successor's reply must not be lost. spawn starts a goroutine.
 func (c *completeness) askLeader(ctx context.Context, spawn func(func()) bool, leader string, term uint64) <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -87,8 +88,8 @@ func (c *completeness) askLeader(ctx context.Context, spawn func(func()) bool, l
 	return c.ready
 }
 
-// askCandidate queries a candidate again if it lacked the entry. It may have received the entry
-// since.
+// askCandidate queries a candidate again, at most once per timeout, if it lacked this member's last
+// applied entry. It may have received the entry since.
 func (c *completeness) askCandidate(ctx context.Context, spawn func(func()) bool, candidate string, term uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -98,7 +99,7 @@ func (c *completeness) askCandidate(ctx context.Context, spawn func(func()) bool
 	}
 }
 
-// query asks a member whether it has the entry, and records the reply.
+// query asks another member whether it has this member's last applied entry, and records the reply.
 func (c *completeness) query(ctx context.Context, member string, term uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, c.queryTimeout)
 	defer cancel()
@@ -117,7 +118,8 @@ func (c *completeness) query(ctx context.Context, member string, term uint64) er
 	return err
 }
 
-// check returns an error for a request of a leader or candidate that lacks the entry.
+// check returns an error for a request of a leader or candidate that is known to lack this member's
+// last applied entry.
 func (c *completeness) check(request any) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -148,9 +150,9 @@ func (c *completeness) checkCandidate(from raft.RPCHeader) error {
 	return nil
 }
 
-// askSender queries the leader or candidate that sent a request, if needed. raft must not receive
-// the request until the returned channel is closed. A nil channel means that there is no need to
-// wait.
+// askSender starts the completeness check of the leader or candidate that sent a request, if
+// needed. raft must not receive the request until the returned channel is closed. A nil channel
+// means that there is no need to wait.
 func (t *Transport) askSender(request any) (ready <-chan struct{}) {
 	var from raft.RPCHeader
 	var term uint64
@@ -174,8 +176,8 @@ func (t *Transport) askSender(request any) (ready <-chan struct{}) {
 	return t.completeness.askLeader(t.ctx, t.wg.Go, string(from.Addr), term)
 }
 
-// afterSenderCheck passes rpc to the callback then, as soon as raft may receive it. It does not block on
-// the query.
+// afterSenderCheck calls then with rpc once the completeness check of the sender allows raft to
+// receive it. If the check is still running, it returns at once, and another goroutine calls then.
 func (t *Transport) afterSenderCheck(rpc raft.RPC, then func(raft.RPC)) {
 	ready := t.askSender(rpc.Command)
 	if ready == nil {

@@ -125,6 +125,7 @@ func (r *Raft) commitChange(c Change) error {
 	}
 }
 
+// beginChange submits a change to raft. It returns nil for the zero Change.
 func (r *Raft) beginChange(leader *raft.Raft, c Change) raft.IndexFuture {
 	id, address := raft.ServerID(c.Server), raft.ServerAddress(c.Server)
 	switch c.Kind {

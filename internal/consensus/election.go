@@ -27,8 +27,8 @@ const (
 	writeMargin = 16
 	// answerMargin is the election timeout as a multiple of the time that a majority took to reply.
 	answerMargin = 4
-	// quietMargin is the time without pre-votes as a multiple of one write of term or vote. The last
-	// voter finishes three such writes after the candidate.
+	// quietMargin is the time without pre-votes as a multiple of one write of term or vote. The
+	// last voter finishes three such writes after the candidate.
 	quietMargin = 4
 	// maxElectionTimeout bounds the backoff.
 	maxElectionTimeout = 2 * time.Minute
@@ -74,7 +74,8 @@ type election struct {
 	preVotes, answers, failures int
 }
 
-// electionOfPreVote returns the election to which a pre-vote request belongs.
+// electionOfPreVote returns the election to which a pre-vote request belongs. The first request of
+// a round starts a new election, with the configured timeout.
 func (t *electionTimer) electionOfPreVote(r *raft.RequestPreVoteRequest) *election {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -85,9 +86,10 @@ func (t *electionTimer) electionOfPreVote(r *raft.RequestPreVoteRequest) *electi
 	return t.current
 }
 
-// preVoteGranted must be called before raft receives the pre-vote. With a majority, raft's main
-// goroutine starts its disk writes, and would then find the old timer expired. preVoteGranted
-// reports whether it extended the timer.
+// preVoteGranted counts a granted pre-vote, and must be called before raft receives it. With a
+// majority, raft's main goroutine starts its disk writes, and would then find the old timer
+// expired. So preVoteGranted applies the backoff at that point, and reports whether it extended the
+// timeout.
 func (t *electionTimer) preVoteGranted(e *election) (extended bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -101,7 +103,8 @@ func (t *electionTimer) preVoteGranted(e *election) (extended bool) {
 	return t.backOff() > t.configured
 }
 
-// electionOfTerm returns the election of a term.
+// electionOfTerm returns the election to which the vote requests of a term belong. It starts a new
+// election if no successful pre-vote round preceded them.
 func (t *electionTimer) electionOfTerm(term uint64) *election {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -133,7 +136,9 @@ func (t *electionTimer) voteEnded(e *election, answered bool) {
 	}
 }
 
-// backOff sets and returns the timeout for votes. The caller holds mu.
+// backOff sets and returns the election timeout for the voting round: the configured timeout, or
+// more if disks or voters were slow. A write of term or vote counts half, because it has two
+// fsyncs. The caller holds mu.
 func (t *electionTimer) backOff() time.Duration {
 	timeout := max(writeMargin*t.member.writeLatency(), writeMargin/2*t.lastWriteTook, answerMargin*t.majorityLatency)
 	timeout = max(min(timeout, maxElectionTimeout), t.configured)

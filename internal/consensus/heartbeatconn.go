@@ -27,6 +27,7 @@ type heartbeatConn struct {
 	output  []byte                      // that reply, encoded
 }
 
+// Read replies to heartbeats itself, and returns only the input that raft's transport must handle.
 func (c *heartbeatConn) Read(b []byte) (int, error) {
 	for {
 		n, err := c.Conn.Read(b)
@@ -87,6 +88,7 @@ func (c *heartbeatConn) encode(r raft.RPCResponse) error {
 	return err
 }
 
+// sameAnswer reports whether b, which may be nil, has the same encoding as a.
 func sameAnswer(a, b *raft.AppendEntriesResponse) bool {
 	return b != nil && a.Term == b.Term && a.LastLog == b.LastLog && a.Success == b.Success && a.NoRetryBackoff == b.NoRetryBackoff &&
 		a.ProtocolVersion == b.ProtocolVersion && bytes.Equal(a.ID, b.ID) && bytes.Equal(a.Addr, b.Addr)

@@ -20,11 +20,12 @@ type idleIntervals struct {
 	// interval is the time between heartbeats to one follower. 0 means raft's own interval, which
 	// can be longer than the lease.
 	interval time.Duration
-	// appends is the time between idle AppendEntries while heartbeats get no reply. The leader then
-	// relies on the replies to AppendEntries.
+	// appends is the time between idle AppendEntries while heartbeats get no reply. The replies to
+	// AppendEntries then keep raft from stepping down.
 	appends time.Duration
 }
 
+// newIdleIntervals returns the intervals for a HeartbeatTimeout and a LeaderLease.
 func newIdleIntervals(timeout, lease time.Duration) idleIntervals {
 	if lease <= timeout/2 { // a lease this short needs all of raft's heartbeats
 		return idleIntervals{appends: min(lease/4, maxInterval)}
@@ -32,10 +33,10 @@ func newIdleIntervals(timeout, lease time.Duration) idleIntervals {
 	return idleIntervals{interval: min(lease/3, maxInterval), appends: min(lease/2, maxInterval)}
 }
 
-// betweenAppends returns the time between idle AppendEntries to a follower whose latest Ack is ago
-// old. Heartbeats use a separate connection, so the replication connection needs an occasional
-// keep-alive even while heartbeats succeed. If raft's own heartbeats are too infrequent for the
-// lease, the leader always relies on the replies to AppendEntries.
+// betweenAppends returns the time between idle AppendEntries to a follower. ago is the age of that
+// follower's latest Ack. Heartbeats use a separate connection, so the replication connection needs
+// an occasional keep-alive even while heartbeats succeed. With a short lease (interval is 0), the
+// result is always appends.
 func (h idleIntervals) betweenAppends(ago time.Duration) time.Duration {
 	if h.interval > 0 && ago < h.appends {
 		return maxInterval

@@ -24,7 +24,7 @@ func (r *Raft) observe(started *raft.Raft) {
 	node.StateChanged(raft.Follower) // raft's initial state
 	// A filter receives every observation, whereas a channel could drop a short-lived state. raft
 	// calls the filter on its own goroutines, one of which may handle a heartbeat.
-	started.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
+	started.RegisterObserver(raft.NewObserver(nil, false /* blocking */, func(o *raft.Observation) bool {
 		switch seen := o.Data.(type) {
 		case raft.RaftState:
 			r.memberChanges.Add(1)
@@ -56,7 +56,7 @@ func leaderOf(started *raft.Raft, self string) string {
 func (r *Raft) watchLeader() {
 	started := r.raft.Load()
 	observations := make(chan raft.Observation, 16)
-	observer := raft.NewObserver(observations, false, func(o *raft.Observation) bool {
+	observer := raft.NewObserver(observations, false /* blocking */, func(o *raft.Observation) bool {
 		_, ok := o.Data.(raft.LeaderObservation)
 		return ok
 	})
@@ -104,7 +104,8 @@ func (r *Raft) serveAs(term uint64) {
 }
 
 // nextEpoch cancels the current epoch and starts the next. It is called when raft's leader changes
-// or is lost, and when this member becomes the leader or steps down.
+// or is lost, when this member becomes the leader or steps down, and when its stall as the leader
+// begins or ends.
 func (r *Raft) nextEpoch() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -26,6 +26,7 @@ type liveness struct {
 	peers map[raft.ServerID]*peerLiveness
 }
 
+// peerLiveness is the heartbeat state of one peer. It is guarded by liveness.mu.
 type peerLiveness struct {
 	unreachable bool
 	next        chan struct{} // closed when the next heartbeat completes
@@ -35,7 +36,7 @@ type peerLiveness struct {
 	logged time.Time // when the outage was last logged; zero if never
 }
 
-// stateOf returns the entry of a peer; the caller holds the lock.
+// stateOf returns the state of a peer, and creates it if needed. The caller holds the lock.
 func (p *liveness) stateOf(peer raft.ServerID) *peerLiveness {
 	if p.peers == nil {
 		p.peers = map[raft.ServerID]*peerLiveness{}

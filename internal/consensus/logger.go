@@ -30,6 +30,7 @@ func NewLogger(l *slog.Logger) hclog.Logger {
 	return &raftLogger{root: l.Handler(), handler: l.Handler(), repeats: &repeatFilter{latest: map[string]time.Time{}}}
 }
 
+// derive returns a logger with the same root handler, and another name and implied arguments.
 func (l *raftLogger) derive(name string, implied []any) hclog.Logger {
 	attrs := raftAttrs(implied)
 	if name != "" {
@@ -85,8 +86,8 @@ func (l *raftLogger) enabled(level hclog.Level) bool {
 	return level < hclog.Off && l.handler.Enabled(context.Background(), slogLevel(level))
 }
 
-// log must be called directly by the method that raft calls: the record's source is the caller's
-// caller.
+// log writes a record, at a lower level if the message is repetitive, harmless or routine. It must
+// be called directly by the method that raft calls: the record's source is the caller's caller.
 func (l *raftLogger) log(level hclog.Level, msg string, args []any) {
 	level = l.repeats.level(level, msg)
 	if level > hclog.Debug && slices.ContainsFunc(args, isHarmless) {
@@ -182,6 +183,7 @@ func (w lineWriter) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
+// splitLevel splits a line such as "[WARN] message". The level is Info if there is no valid prefix.
 func splitLevel(line string) (hclog.Level, string) {
 	if rest, ok := strings.CutPrefix(line, "["); ok {
 		if name, msg, ok := strings.Cut(rest, "]"); ok {

@@ -17,8 +17,8 @@ import (
 const remindAfter = 10 * time.Minute
 
 // noisyMessages lists the messages, some of them errors, that raft logs several times a second
-// while a peer is down, while there is no quorum, or during shutdown. Messages with detail set are
-// always demoted to the debug level, because liveness logs each outage and recovery. The other
+// while a peer is down, while there is no quorum, or during shutdown. Messages with debugOnly set
+// are always demoted to the debug level, because liveness logs each outage and recovery. The other
 // messages keep their level once per remindAfter, and are demoted otherwise.
 var noisyMessages = map[string]struct{ debugOnly bool }{
 	"failed to heartbeat to":                    {debugOnly: true},
@@ -57,8 +57,8 @@ var noisyMessages = map[string]struct{ debugOnly bool }{
 }
 
 // isHarmless reports whether arg is an error that raft logs although nothing is wrong: there was
-// nothing to do, a peer needs a snapshot or older entries, which it gets, or a peer or this node has
-// stopped in the middle of a message.
+// nothing to do, a peer needs a snapshot or older entries, which it gets, or a peer or this node
+// has stopped in the middle of a message.
 func isHarmless(arg any) bool {
 	err, ok := arg.(error)
 	return ok && slices.ContainsFunc([]error{

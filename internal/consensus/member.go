@@ -14,6 +14,7 @@ type member struct{ r *Raft }
 func (m member) Term() uint64             { return m.r.CurrentTerm() }
 func (m member) Permit(request any) error { return m.r.config.Node.Permit(request) }
 
+// MayCampaign returns an error if the node forbids campaigning, or its disk is stalled.
 func (m member) MayCampaign() error { return errors.Join(m.r.config.Node.MayCampaign(), m.r.stalled()) }
 
 func (m member) MayFollow(ctx context.Context, leader string, term uint64) error {
@@ -28,6 +29,8 @@ func (m member) Leader() raft.ServerAddress {
 	return raft.ServerAddress(leaderOf(started, m.r.config.Self))
 }
 
+// Voter returns the first voter of the configuration. It returns "" if there is none, or while the
+// node has no cluster ID.
 func (m member) Voter() raft.ServerID {
 	if !m.r.config.Node.InCluster() {
 		return ""
@@ -40,6 +43,7 @@ func (m member) Voter() raft.ServerID {
 	return ""
 }
 
+// MayWait reports whether this member still leads the term, and the peer is still a member.
 func (m member) MayWait(peer raft.ServerID, term uint64) bool {
 	_, known := Find(m.r.Servers(), string(peer))
 	return known && m.r.leadsIn(term)

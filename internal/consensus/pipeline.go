@@ -7,7 +7,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// AppendEntriesPipeline implements raft.Transport.
+// AppendEntriesPipeline implements raft.Transport. It opens a [leaderPipeline] to a follower that
+// has caught up.
 func (t *Transport) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddress) (raft.AppendPipeline, error) {
 	t.endCatchUp(id)
 	inner, err := t.NetworkTransport.AppendEntriesPipeline(id, to)
@@ -83,7 +84,8 @@ func (l *latestAppend) isRedundant(args *raft.AppendEntriesRequest) bool {
 	return false
 }
 
-// AppendEntries implements raft.AppendPipeline.
+// AppendEntries implements raft.AppendPipeline. It sends a request, unless this member may no
+// longer lead or the request is redundant.
 func (p *leaderPipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	if err := p.mayLead(args.Term); err != nil {
 		return nil, err

@@ -50,7 +50,7 @@ func (p *prober) ask(peers []raft.Server, term uint64) {
 	}
 }
 
-// stateOf returns the probe of a peer; the caller holds the lock.
+// stateOf returns the state of a peer, and creates it if needed. The caller holds the lock.
 func (p *prober) stateOf(peer raft.ServerID) *probe {
 	if p.peers == nil {
 		p.peers = map[raft.ServerID]*probe{}
@@ -70,7 +70,8 @@ func (p *prober) run(peer raft.Server, state *probe) {
 	}
 }
 
-// takeTerm returns the term of the next heartbeat. If it returns 0, run must exit.
+// takeTerm removes the pending heartbeat request, and returns its term. It returns 0 if there is no
+// request or the transport has stopped; run must then exit.
 func (p *prober) takeTerm(state *probe) uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -34,9 +34,10 @@ var msgpack = func() *codec.MsgpackHandle {
 
 var errNotFollowing = errors.New("the heartbeat was not accepted")
 
-// probeConn is the leader's end of a probe connection. It has at most one heartbeat in flight, so
-// each reply belongs to the latest heartbeat. It must be closed after any error except a timeout of
-// receive. It is not safe for concurrent use.
+// probeConn is the leader's end of a probe connection, which carries only the heartbeats of a
+// [probePool]. It has at most one heartbeat in flight, so each reply belongs to the latest
+// heartbeat. It must be closed after any error except a timeout of receive. It is not safe for
+// concurrent use.
 type probeConn struct {
 	net.Conn
 

@@ -19,6 +19,7 @@ import (
 var BusyRounds = 100
 
 const (
+	// sweepInterval is how often the pool measures the read load and closes unneeded connections.
 	sweepInterval = time.Second
 	// Every trialInterval-th round uses the least recently used connections instead of the fastest,
 	// to keep their latency estimates current.
@@ -28,7 +29,8 @@ const (
 )
 
 // ProbeDialer is an optional interface of a [Network]. It opens connections for short Raft
-// messages, on which deadlines have their usual meaning.
+// messages. Unlike those of Dial, they must honor deadlines as net.Conn specifies, and allow
+// another Read after a timeout.
 type ProbeDialer interface {
 	DialProbe(ctx context.Context, to string) (net.Conn, error)
 }
@@ -55,7 +57,7 @@ type probePool struct {
 // the goroutine that set it. Otherwise the pool's lock guards them.
 type probeSlot struct {
 	peer       raft.Server
-	voterRound int // the latest round in which the peer was a voter
+	voterRound int // the latest round under heavy load in which the peer was a voter
 	taken      bool
 
 	conn        *probeConn    // nil if it is closed
@@ -109,7 +111,7 @@ func (p *probePool) receive(s *probeSlot) error {
 }
 
 // receiveLate waits in the background for a reply that missed its round. The slot then backs off
-// exponentially, so a distant follower delays at most one round per sweepInterval.
+// exponentially, so a distant follower eventually delays at most one round per sweepInterval.
 func (p *probePool) receiveLate(s *probeSlot) {
 	err := s.conn.extendDeadline(p.t.config.Timeout)
 	if err == nil {
@@ -120,9 +122,9 @@ func (p *probePool) receiveLate(s *probeSlot) {
 	p.release(s, err)
 }
 
-// take starts a round. It returns the fastest slots, as many as a majority needs, or nil if the
-// leader is not busy or too few slots are ready. buffer is scratch space. The caller must release
-// the slots.
+// take starts a round, that is, one attempt to confirm leadership. It returns the fastest slots, as
+// many as a majority needs, or nil if the leader is not busy or too few slots are ready. buffer is
+// scratch space. The caller must release the slots.
 func (p *probePool) take(buffer []*probeSlot, servers []raft.Server) []*probeSlot {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -149,8 +151,8 @@ func (p *probePool) take(buffer []*probeSlot, servers []raft.Server) []*probeSlo
 	return ready[:needed]
 }
 
-// usableSlots appends the usable slots to buffer, and returns how many replies a majority needs. It opens
-// missing connections in the background. The caller holds the lock.
+// usableSlots appends the usable slots to buffer, and returns how many replies a majority needs. It
+// opens missing connections in the background. The caller holds the lock.
 func (p *probePool) usableSlots(buffer []*probeSlot, servers []raft.Server) (ready []*probeSlot, needed int) {
 	now, voters, self := time.Now(), 0, 0
 	for _, server := range servers {
@@ -187,6 +189,7 @@ func (p *probePool) slot(peer raft.Server) *probeSlot {
 	return s
 }
 
+// connect opens the probe connection of a taken slot, and then releases the slot.
 func (p *probePool) connect(s *probeSlot) {
 	dialer, ok := p.t.network.(ProbeDialer)
 	if !ok || p.t.Unreachable(s.peer.ID) {
@@ -212,7 +215,9 @@ func (p *probePool) release(s *probeSlot, err error) {
 	s.taken = false
 }
 
-// sweep closes the connections that were not needed since the last sweep.
+// sweep runs every sweepInterval while the pool is in use, and decides whether the leader is busy.
+// It closes the connections that no round has considered since the last sweep, because the load has
+// dropped or the peer is no longer a voter.
 func (p *probePool) sweep() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

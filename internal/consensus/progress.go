@@ -27,9 +27,9 @@ const (
 
 var errSteppedAside = errors.New("this leader has stepped aside, because it cannot replicate to a majority")
 
-// ackedPieces counts the pieces of large messages that each peer has acknowledged. It shows
-// progress on a slow link, where the match index can stay unchanged for much longer than
-// noProgressTimeout.
+// ackedPieces counts how often each peer has acknowledged pieces of large messages (see package
+// flowcontrol). It shows progress on a slow link, where the match index can stay unchanged for much
+// longer than noProgressTimeout.
 type ackedPieces struct {
 	mu    sync.Mutex
 	count map[raft.ServerID]uint64
@@ -95,8 +95,9 @@ func (r *Raft) progressTimeout() time.Duration {
 	return max(noProgressTimeout, min(writeMargin*r.writeLatency(), maxElectionTimeout))
 }
 
-// stuckVoters updates seen, and returns the voters that lack the oldest uncommitted entry and have
-// made no progress for progressTimeout. It returns nil if the remaining voters are a majority.
+// stuckVoters updates seen, the progress at the previous call, and returns the voters that lack the
+// oldest uncommitted entry and have made no progress for progressTimeout. It returns nil if the
+// remaining voters are a majority.
 func (r *Raft) stuckVoters(seen *replication) (stuck []string) {
 	term, commit := r.CurrentTerm(), r.CommitIndex()
 	if !r.IsLeader() || r.LastIndex() <= commit || r.stalled() != nil {

@@ -9,7 +9,7 @@
 //   - Only replies to requests that were sent after a read started can confirm leadership; see
 //     [Acks].
 //   - A member that has replied to a leader votes for no other candidate until HeartbeatTimeout has
-//     passed. Leases rely on that; see stickiness.go.
+//     passed, except in a leadership transfer. Leader leases rely on that; see stickiness.go.
 //   - A leader that was deposed, or whose disk is hung, sends nothing.
 //   - A member does not follow a leader that lacks entries that the member has applied; see
 //     completeness.go.
@@ -42,8 +42,10 @@ type Config struct {
 	Timeout          time.Duration // for confirming leadership, and for the reply to one Raft RPC
 	HeartbeatTimeout time.Duration // how long after a leader's request this member votes for no other candidate
 	ElectionTimeout  time.Duration
-	LeaderLease      time.Duration // shorter than HeartbeatTimeout
-	RetryWait        time.Duration // initial backoff for retries of Node.Prepare; doubles up to 16 times this value
+	// LeaderLease is how long a leader serves lease reads after a majority has confirmed its
+	// leadership. It is shorter than HeartbeatTimeout.
+	LeaderLease time.Duration
+	RetryWait   time.Duration // initial backoff for retries of Node.Prepare; doubles up to 16 times this value
 
 	MaxAppendEntries  int           // entries per request
 	SnapshotInterval  time.Duration // how often raft checks whether a snapshot is due
@@ -83,8 +85,8 @@ type Node interface {
 	Prepare(ctx context.Context) error
 	// Leading reports, once per term, that this member is ready to serve as its leader.
 	Leading(term uint64)
-	// Weaken is called when this leader steps aside. For the duration d, the node should campaign
-	// only if no other member gets elected.
+	// Weaken is called when this leader steps aside because it cannot replicate; see progress.go.
+	// For the duration d, the node should campaign only if no other member gets elected.
 	Weaken(d time.Duration)
 	// Warn reports a problem that does not stop the member. err is the cause, and msg the
 	// consequence.
@@ -135,8 +137,8 @@ type Raft struct {
 
 	reloadMu sync.Mutex // held during raft's ReloadConfig
 
-	pieces         ackedPieces
-	hung           hungPeers
+	pieces         ackedPieces   // progress of large messages to each follower
+	hung           hungPeers     // followers that report a hung disk
 	steppedAsideIn atomic.Uint64 // the latest term in which this leader stepped aside
 
 	// readyTerm is the latest term in which this member, as the leader, has applied all entries of
@@ -155,6 +157,7 @@ type Raft struct {
 	// member, and othersSince the last in which it was not. Both are 0 initially.
 	memberChanges, aloneSince, othersSince atomic.Uint64
 
+	// An epoch is a period in which this member sees no change of leader; see Epoch.
 	mu         sync.Mutex
 	epoch      context.Context // canceled when the leader may have changed or was lost
 	endEpoch   context.CancelFunc
@@ -207,6 +210,7 @@ func (r *Raft) Start(s Stores) error {
 	return nil
 }
 
+// raftConfig translates the Config into hashicorp/raft's configuration.
 func (r *Raft) raftConfig() *raft.Config {
 	o := r.config
 	c := raft.DefaultConfig()
@@ -278,8 +282,8 @@ func (r *Raft) Shutdown() error {
 // errNotSubmitted means that a call was not passed to raft, because raft is shutting down.
 var errNotSubmitted = lostLeadership(raft.ErrRaftShutdown)
 
-// await runs ask, a call into raft, on another goroutine. It returns the result, or an error as
-// soon as ctx is done. The goroutine is needed because raft may block even before it accepts a
+// await runs call, which calls into raft, on another goroutine. It returns the result, or an error
+// as soon as ctx is done. The goroutine is needed because raft may block even before it accepts a
 // request.
 func (r *Raft) await(ctx context.Context, call func() error) error {
 	done := make(chan error, 1)
@@ -382,6 +386,7 @@ func (r *Raft) CommitIndex() uint64 { return r.index((*raft.Raft).CommitIndex) }
 // about to.
 func (r *Raft) AppliedIndex() uint64 { return r.index((*raft.Raft).AppliedIndex) }
 
+// index returns the index that get reads from raft, or 0 before raft has started.
 func (r *Raft) index(get func(*raft.Raft) uint64) uint64 {
 	if r := r.raft.Load(); r != nil {
 		return get(r)

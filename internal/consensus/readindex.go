@@ -39,7 +39,8 @@ func (r *Raft) ReadIndexWhile(ctx context.Context, beforeWait func()) (uint64, e
 	return r.reads.DoWhile(ctx, beforeWait)
 }
 
-// indexByProbes is the fast path of readIndex; see [probePool]. If it fails, the slow path
+// indexByProbes is the fast path of readIndex: it confirms leadership on this goroutine, over probe
+// connections; see [probePool]. If ok is false, the caller must use the slow path, which also
 // determines the error.
 func (r *Raft) indexByProbes() (index uint64, ok bool) {
 	term, err := r.Term()
@@ -127,9 +128,9 @@ func (r *Raft) LeaseIndex(ctx context.Context) (uint64, error) {
 	return r.ReadIndex(ctx)
 }
 
-// IndexFor returns a read index for a follower whose applied index is applied. read is ReadIndex or
-// LeaseIndex. If the follower has not reached the read index, the result includes the terms that it
-// needs for [Transport.Commit]. Otherwise the terms are 0.
+// IndexFor returns a read index for a follower that has applied the entries up to applied. read is
+// ReadIndex or LeaseIndex. If the follower has not reached the read index, the result includes the
+// terms that it needs for [Transport.Commit]. Otherwise the terms are 0.
 func (r *Raft) IndexFor(ctx context.Context, applied uint64, read func(context.Context) (uint64, error)) (Committed, error) {
 	term := r.CurrentTerm() // before leadership is confirmed
 	index, err := read(ctx)
@@ -144,7 +145,9 @@ func (r *Raft) IndexFor(ctx context.Context, applied uint64, read func(context.C
 	return c, nil
 }
 
-// leaseIndex returns leased == false if there is no valid lease.
+// leaseIndex returns the read index without a heartbeat round. The index may be used only if leased
+// is true: a majority has accepted a request within the lease duration, and this leader has not
+// started a leadership transfer in its term.
 func (r *Raft) leaseIndex() (index uint64, leased bool, err error) {
 	term, err := r.Term()
 	if err != nil {
@@ -157,9 +160,9 @@ func (r *Raft) leaseIndex() (index uint64, leased bool, err error) {
 	return index, leased && r.transferTerm.Load() != term, nil // checked last: a transfer may have just started
 }
 
-// leaseDuration returns how long a leader may rely on a follower's heartbeat reply. stickiness is the
-// follower's HeartbeatTimeout, during which it votes for no other candidate. It may be shorter than
-// this member's HeartbeatTimeout, and the lease then shrinks in proportion. That preserves the
+// leaseDuration returns how long a leader may rely on a follower's heartbeat reply. stickiness is
+// the follower's HeartbeatTimeout, during which it votes for no other candidate. It may be shorter
+// than this member's HeartbeatTimeout, and the lease then shrinks in proportion. That preserves the
 // margin for clock drift.
 func (r *Raft) leaseDuration(stickiness time.Duration) time.Duration {
 	part := float64(r.config.LeaderLease) / float64(r.config.HeartbeatTimeout)
@@ -188,8 +191,8 @@ func (r *Raft) lastCommittedWrite() (uint64, error) {
 	return applied, nil
 }
 
-// confirmLeadership waits until a majority has accepted heartbeats of this term that were sent after the
-// call.
+// confirmLeadership waits until a majority has accepted heartbeats of this term that were sent
+// after the call.
 func (r *Raft) confirmLeadership(ctx context.Context, term uint64) error {
 	t := r.Transport
 	asked, epoch := t.Acks.Latest(), r.Epoch()
@@ -218,12 +221,13 @@ func (r *Raft) confirmLeadership(ctx context.Context, term uint64) error {
 	return nil
 }
 
-// followed reports whether a majority has accepted requests of this term with a sequence number
-// above asked.
+// followed reports whether a majority has accepted requests of this term that were sent after the
+// request with the sequence number asked; see [Acks.Latest].
 func (r *Raft) followed(term, asked uint64) bool {
 	return r.majority(func(a Ack) bool { return a.Term == term && a.Number > asked })
 }
 
+// majority reports whether ok is true for the latest Ack of a majority of the current voters.
 func (r *Raft) majority(ok func(Ack) bool) bool {
 	return r.Transport.Acks.Majority(raft.ServerID(r.config.Self), r.Servers(), ok)
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Consumer implements raft.Transport.
+// Consumer implements raft.Transport. It returns the inbound requests that have passed all checks.
 func (t *Transport) Consumer() <-chan raft.RPC { return t.rpcs }
 
 // receive passes requests from the network to raft, filtering out requests that raft must not see.
@@ -31,6 +31,8 @@ func (t *Transport) receive() {
 // Receive handles a request as if it had come from the network.
 func (t *Transport) Receive(rpc raft.RPC) { t.afterSenderCheck(rpc, t.handle) }
 
+// handle passes an inbound request to raft, unless the request is refused, or asks for a vote that
+// leader stickiness forbids.
 func (t *Transport) handle(rpc raft.RPC) {
 	if t.refuseOrAdjust(rpc) {
 		return
@@ -43,6 +45,7 @@ func (t *Transport) handle(rpc raft.RPC) {
 	t.toRaft(rpc)
 }
 
+// toRaft hands a request to raft's main goroutine, or fails it if the transport stops first.
 func (t *Transport) toRaft(rpc raft.RPC) {
 	select {
 	case t.rpcs <- rpc:
@@ -51,8 +54,9 @@ func (t *Transport) toRaft(rpc raft.RPC) {
 	}
 }
 
-// passSnapshot reads the token that follows the request. raft would read it on its main goroutine,
-// and a slow sender could block that.
+// passSnapshot reads the snapshot token (see [Snapshot]) that follows an InstallSnapshot request,
+// and then passes the request on. raft would read the token on its main goroutine, and a slow
+// sender could block that.
 func (t *Transport) passSnapshot(rpc raft.RPC) {
 	token, err := io.ReadAll(io.LimitReader(rpc.Reader, MaxToken))
 	if err == nil {
@@ -89,8 +93,8 @@ func (t *Transport) SetHeartbeatHandler(handle func(raft.RPC)) {
 	t.NetworkTransport.SetHeartbeatHandler(checked)
 }
 
-// refuseOrAdjust responds with an error to a request that raft must not see, and reports whether it did.
-// It also adjusts accepted AppendEntries requests to work around raft.
+// refuseOrAdjust responds with an error to a request that raft must not see, and reports whether it
+// did. It also adjusts accepted AppendEntries requests to work around raft.
 func (t *Transport) refuseOrAdjust(rpc raft.RPC) bool {
 	err := CheckRequest(rpc.Command)
 	if err == nil {

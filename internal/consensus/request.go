@@ -41,6 +41,7 @@ func CheckRequest(request any) error {
 	return nil
 }
 
+// checkEntry rejects an entry of an unknown type, or with a configuration that fails to decode.
 func checkEntry(l *raft.Log) error {
 	switch l.Type {
 	case raft.LogCommand, raft.LogNoop, raft.LogBarrier:

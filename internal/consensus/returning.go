@@ -50,6 +50,8 @@ func (t *Transport) mayDepose(request any) error {
 	return guard.err
 }
 
+// askForProof asks a leader of an earlier term to prove that a majority follows it, and stores the
+// result for mayDepose. A leader that does not reply may be deposed.
 func (t *Transport) askForProof(leader string, term uint64) {
 	ctx, cancel := context.WithTimeout(t.ctx, t.config.Timeout)
 	defer cancel()

@@ -30,8 +30,9 @@ type Hold interface {
 	Release()
 }
 
-// InstallSnapshot implements raft.Transport. raft calls it on the peer's replication goroutine.
-// Heartbeats continue during the transfer.
+// InstallSnapshot implements raft.Transport. It sends the state on a separate connection, and then
+// raft's request with the follower's token; see [Snapshot]. raft calls it on the peer's replication
+// goroutine. Heartbeats continue during the transfer.
 func (t *Transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	snapshot, ok := data.(Snapshot)
 	if !ok {
@@ -88,6 +89,7 @@ func (t *Transport) startCatchUp(id raft.ServerID, h Hold) {
 	t.catchUps[id] = h
 }
 
+// continueCatchUp renews the hold of startCatchUp, if there is one, so that it does not expire.
 func (t *Transport) continueCatchUp(id raft.ServerID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

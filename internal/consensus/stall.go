@@ -28,7 +28,7 @@ func maxStall(heartbeatTimeout, longest time.Duration) time.Duration {
 	return min(max(least, 2*longest), 8*least)
 }
 
-// stalled returns an error while this member cannot write to its log or its state.
+// stalled returns an error while a write to the log or the state has taken longer than maxStall.
 func (r *Raft) stalled() error {
 	if elapsed, longest := r.stores.Log.WriteTimes(); elapsed > maxStall(r.config.HeartbeatTimeout, longest) {
 		return fmt.Errorf("a write to the log has not completed after %v", elapsed.Round(time.Millisecond))
@@ -100,6 +100,7 @@ type hungPeers struct {
 	reported map[raft.ServerID]time.Time
 }
 
+// has reports whether a peer has reported a hung disk within the last 3*HungInterval.
 func (h *hungPeers) has(peer raft.ServerID) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -35,8 +35,8 @@ type stickiness struct {
 	pendingVotes int       // vote requests pending in raft under the promise; at 0 the promise is released
 }
 
-// recordLeader records a request of a leader. It must be called before raft sees the request. If it returns
-// an error, raft must not see it.
+// recordLeader records a request of a leader. It must be called before raft sees the request. If it
+// returns an error, raft must not see it.
 func (s *stickiness) recordLeader(from string, term uint64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -75,8 +75,9 @@ func (s *stickiness) allows(candidate string) bool {
 }
 
 // consider reports whether raft may see a vote request. If the timeout has passed, the member also
-// promises not to follow a leader of an earlier term. The caller must then call releasePromise
-// after raft has replied. transfer means that the election is part of a leadership transfer.
+// promises not to follow a leader of an earlier term, and promised is true. The caller must then
+// call releasePromise after raft has replied. transfer means that the election is part of a
+// leadership transfer.
 func (s *stickiness) consider(candidate string, term uint64, transfer bool) (may, promised bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -126,6 +127,7 @@ func (t *Transport) LatestLeader() (leader string, term uint64) {
 	return t.stickiness.leader, t.stickiness.term
 }
 
+// recordLeader records a leader's request in stickiness, unless it is from an earlier term.
 func (t *Transport) recordLeader(h raft.RPCHeader, term uint64) error {
 	if term < t.member.Term() {
 		return nil

@@ -62,8 +62,8 @@ type Member interface {
 	// Leader returns the leader that raft knows, or "". Term returns raft's current term.
 	Leader() raft.ServerAddress
 	Term() uint64
-	// Voter returns any voter of raft's latest configuration, or "" if raft must check itself
-	// whether a candidate is a voter, see nameVoter.
+	// Voter returns the ID of an arbitrary voter in raft's latest configuration, for nameVoter. If
+	// it returns "", raft votes only for candidates that are voters in that configuration.
 	Voter() raft.ServerID
 	// Permit returns an error for a request that this member must neither send nor receive.
 	Permit(request any) error
@@ -171,6 +171,7 @@ func newTransport(c TransportConfig) *Transport {
 // stream implements raft.StreamLayer with a [Network].
 type stream struct{ t *Transport }
 
+// Accept returns the next inbound Raft connection, with the fast path for heartbeats.
 func (s stream) Accept() (net.Conn, error) {
 	c, err := s.t.network.Accept()
 	if err != nil {
@@ -179,7 +180,7 @@ func (s stream) Accept() (net.Conn, error) {
 	return &heartbeatConn{Conn: c, t: s.t, answers: make(chan raft.RPCResponse, 1)}, nil
 }
 
-// Dial uses the network's timeout, which is also raft's.
+// Dial ignores raft's timeout argument, because the network applies the same timeout itself.
 func (s stream) Dial(to raft.ServerAddress, _ time.Duration) (net.Conn, error) {
 	return s.t.network.Dial(s.t.ctx, string(to))
 }

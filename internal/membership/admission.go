@@ -60,6 +60,7 @@ type admission struct {
 // the error.
 var ErrNotAdmitted = errors.New("this node has not been admitted to the cluster yet")
 
+// grant admits the node. entry is the position of its admission, or zero for an initial member.
 func (a *admission) grant(entry storage.Position) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -81,6 +82,7 @@ func (a *admission) suspend(peer string) bool {
 	return true
 }
 
+// resume lifts the suspension that a peer has caused. That peer cannot cause another one.
 func (a *admission) resume(peer string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -112,6 +114,7 @@ func (a *admission) revoke(next wire.Incarnation) (revoked bool) {
 	return true
 }
 
+// identity returns the node's incarnation, and the position of its admission.
 func (a *admission) identity() wire.Identity {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -124,8 +127,8 @@ func (a *admission) isGranted() bool {
 	return a.granted
 }
 
-// check implements [Member.Permit]. For a nil request, it only checks that the node is admitted and
-// not suspended.
+// check returns [ErrNotAdmitted] if the node's stage of admission does not allow a Raft RPC; see
+// admission. For a nil request, it only checks that the node is admitted and not suspended.
 func (a *admission) check(request any) error {
 	a.mu.Lock()
 	granted, entry := a.granted, a.entry
@@ -172,6 +175,8 @@ func (m *Member) reaches(p storage.Position) bool {
 	return p.Index == 0 || reaches(m.config.Raft.LastIndex(), m.config.Log.GetLog, p)
 }
 
+// reaches implements [Member.reaches] for a log whose last index is last, and whose entries the
+// function log reads.
 func reaches(last uint64, log func(index uint64, entry *raft.Log) error, p storage.Position) bool {
 	var entry raft.Log
 	if last < p.Index {

@@ -34,6 +34,7 @@ func (m *Bootstrapper) Offer(a Admission) {
 	m.offered = a
 }
 
+// latestOffer returns the latest admission that was passed to Offer, or zero.
 func (m *Bootstrapper) latestOffer() Admission {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -51,6 +52,7 @@ func (m *Bootstrapper) seekAdmission(ctx context.Context, answers []Hello) error
 	defer cancel()
 	self := Process{m.config.Address, m.Identity(), cluster}
 	entry, err := m.config.Network.Admit(ctx, leader, self)
+	// If this node cannot connect to the leader, use an admission that the leader has sent unasked.
 	if offer := m.latestOffer(); errors.Is(err, errs.ErrUnreachable) && offer.Process == self {
 		entry, err = offer.Entry, nil
 	}

@@ -29,6 +29,7 @@ func agreementConflict(self, other Hello) error {
 		errs.ErrPeersDisagree, address.Short(self.Address), shortList(self.Initial), address.Short(other.Address), shortList(other.Initial))
 }
 
+// shortList formats addresses for a message.
 func shortList(addresses []string) string {
 	all := make([]string, len(addresses))
 	for i, a := range addresses {
@@ -37,8 +38,8 @@ func shortList(addresses []string) string {
 	return strings.Join(all, ", ")
 }
 
-// loadInitialMembers sets the initial members: the list that the node has agreed to, if any, or else the
-// configured list. empty means that the node has neither a log nor a state.
+// loadInitialMembers sets the initial members: the list that the node has agreed to, if any, or
+// else the configured list. empty means that the node has neither a log nor a state.
 func (m *Bootstrapper) loadInitialMembers(id datadir.Identity, empty bool) error {
 	list := m.config.initialMembers()
 	if m.discoversInitialMembers() {
@@ -163,8 +164,9 @@ func expectMismatch(self, other Hello) error {
 	return fmt.Errorf("%w: %s, and %s; give all nodes the same --expect, and start them again", errs.ErrPeersDisagree, expects(self), expects(other))
 }
 
-// decideDiscovered is DecideBootstrap for a node that discovers its peers. Such a node may also
-// join an existing cluster.
+// decideDiscovered is DecideBootstrap for a node that discovers its peers. It first chooses the
+// initial members, and then considers only their replies. If c.joins is set, the node must join an
+// existing cluster instead.
 func decideDiscovered(self Hello, answers []Hello) (c discoveryChoice, next Step, err error) {
 	c, err = chooseInitialMembers(self, answers)
 	if err != nil || c.initial == nil {
@@ -177,7 +179,8 @@ func decideDiscovered(self Hello, answers []Hello) (c discoveryChoice, next Step
 	return c, next, err
 }
 
-// switchToJoining switches a node that could have bootstrapped a cluster to joining an existing cluster.
+// switchToJoining switches a node that could have bootstrapped a cluster to joining an existing
+// cluster.
 func (m *Bootstrapper) switchToJoining() {
 	if m.joining.CompareAndSwap(false, true) {
 		close(m.switchedToJoin)

@@ -10,10 +10,10 @@ import (
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
-// askPeers concurrently sends a hello request to all nodes that may know this node's cluster. It returns
-// the replies that arrive within RPCTimeout, and the error of a node that refused, if any. If this
-// node has no cluster ID yet and the seed nodes belong to different clusters, ask returns only an
-// error.
+// askPeers concurrently sends a hello request to all nodes that may know this node's cluster. It
+// returns the replies that arrive within RPCTimeout, and the error of a node that refused, if any.
+// If this node has no cluster ID yet and the seed nodes belong to different clusters, askPeers
+// returns only an error.
 func (m *Bootstrapper) askPeers(ctx context.Context) (answers []Hello, refused error) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
@@ -58,6 +58,9 @@ func (m *Bootstrapper) seeds(ctx context.Context) []string {
 	return slices.Concat(m.initialMembers(), m.config.Peers, m.config.Join, found)
 }
 
+// peersToAsk returns the nodes that askPeers asks. A node that may still bootstrap a cluster asks
+// only the seeds. Any other node also asks the members of its Raft configuration, and the senders
+// of notices.
 func (m *Bootstrapper) peersToAsk(seeds []string) []string {
 	if !m.Admitted() && !m.joining.Load() && !m.RolledBack() {
 		return peersToAsk(m.config.Address, seeds, nil)
@@ -68,10 +71,10 @@ func (m *Bootstrapper) peersToAsk(seeds []string) []string {
 	return peersToAsk(m.config.Address, seeds, append(notifiers, addresses(m.config.Raft.Servers())...))
 }
 
-// peersToAsk returns the nodes that may know the cluster of the node at self: the seed nodes
-// (given), and nodes that it learned of in other ways (found). For a node that bootstraps a
-// cluster, found must be empty: an unknown node that connects may belong to another cluster, which
-// has or had a member at this address.
+// peersToAsk returns the nodes that may know the cluster of the node at self: the seed nodes, and
+// nodes that it learned of in other ways (found). For a node that bootstraps a cluster, found must
+// be empty: an unknown node that connects may belong to another cluster, which has or had a member
+// at this address.
 func peersToAsk(self string, seeds, found []string) []string {
 	all := slices.Concat(seeds, found)
 	slices.Sort(all)
@@ -83,8 +86,8 @@ func peersToAsk(self string, seeds, found []string) []string {
 func (m *Bootstrapper) Notice(from string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	const enough = 16
-	if !slices.Contains(m.notifiers, from) && len(m.notifiers) < enough {
+	const maxNotifiers = 16
+	if !slices.Contains(m.notifiers, from) && len(m.notifiers) < maxNotifiers {
 		m.notifiers = append(m.notifiers, from)
 	}
 	close(m.nextNotice)

@@ -37,12 +37,14 @@ const (
 // A node that an established cluster already lists may have lost its disk. It must be admitted,
 // because it may have voted before.
 func DecideBootstrap(self Hello, answers []Hello) (Step, error) {
+	// sameList counts the nodes with this node's list, and agreed those of them that have stored
+	// it. Both counts include this node.
 	sameList, agreed, listed, anyBootstrapped := 1, 1, false, false
 	for _, a := range answers {
 		switch {
 		case a.Established && a.lists(self.Address):
 			listed = true
-		case self.Waiting:
+		case self.Waiting: // a joining node does not compare lists
 		case len(a.Members) > 0 && !a.lists(self.Address):
 			return Wait, fmt.Errorf("%w: %s belongs to a cluster of %s already; to become a member of that, start this node with Join (--join %s) instead of Peers; "+
 				"if that cluster has no data, and was bootstrapped by mistake, move the data directories of all nodes away, and give them the same Peers",
@@ -84,7 +86,7 @@ type Bootstrapper struct {
 	joining        atomic.Bool
 	switchedToJoin chan struct{}            // closed when the node switches to joining
 	initialList    atomic.Pointer[[]string] // see initialMembers
-	agreed         atomic.Bool              // list is stored in the data directory
+	agreed         atomic.Bool              // initialList is stored in the data directory
 
 	role         atomic.Int32 // roleBootstrap or roleNoBootstrap; 0 until decided
 	serves       atomic.Bool  // the node serves as the only member of its cluster
@@ -93,7 +95,7 @@ type Bootstrapper struct {
 
 	notices        chan struct{} // signaled when another node reports a membership change
 	peersWithoutID chan string   // members that lack the cluster ID; see watchPeersWithoutID
-	claimWaitStart time.Time     // used only by refuseClaimed
+	claimWaitStart time.Time     // when refuseClaimed started to wait; used only there
 
 	mu            sync.Mutex
 	problem       error           // why the node cannot become a member; nil if it only has to wait
@@ -121,9 +123,10 @@ func (m *Bootstrapper) decideRole(role int32) int32 {
 	return m.role.Load()
 }
 
-// ServeHello handles a hello request. A node with data sends its own address in from when it checks
-// whether a peer is in another cluster. If from is an initial member, this node will not bootstrap
-// after such a check, because the two nodes would end up in different clusters.
+// ServeHello handles a hello request, and returns this node's self-description. from is normally
+// empty. It is the sender's address if the sender has data, and checks whether this node is in
+// another cluster. If from is an initial member, this node will not bootstrap after such a check,
+// because the two nodes would end up in different clusters.
 func (m *Bootstrapper) ServeHello(from string) Hello {
 	if from != m.config.Address && slices.Contains(m.initialMembers(), from) {
 		m.decideRole(roleNoBootstrap)
@@ -131,8 +134,8 @@ func (m *Bootstrapper) ServeHello(from string) Hello {
 	return m.Hello()
 }
 
-// becomeMember makes this node part of a cluster if it has no log, or was removed. It returns when the node
-// is admitted and has a Raft configuration, or when ctx is done.
+// becomeMember makes this node part of a cluster if it has no log, or was removed. It returns when
+// the node is admitted and has a Raft configuration, or when ctx is done.
 func (m *Bootstrapper) becomeMember(ctx context.Context) {
 	if m.RolledBack() {
 		return // see seekReadmission
@@ -167,7 +170,8 @@ func (m *Bootstrapper) isAdmittedAndConfigured() bool {
 	return m.Admitted() && len(m.config.Raft.Servers()) > 0
 }
 
-// decideStep returns this node's next step, given the replies of its peers.
+// decideStep returns this node's next step, given the replies of its peers. It also updates the
+// discovered initial members, and switches the node to joining if it finds a cluster to join.
 func (m *Bootstrapper) decideStep(answers []Hello) (next Step, err error) {
 	if m.discoversInitialMembers() && !m.joining.Load() {
 		c, next, err := decideDiscovered(m.Hello(), answers)

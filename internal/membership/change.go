@@ -12,8 +12,8 @@ type Change struct {
 	Address  string        // the member to change
 	From     string        // OpMove: its old address; OpTransfer: the leader at the time of the request
 	Nonvoter bool          // OpJoin, OpMove: do not promote the member to voter
-	Force    bool          // OpLeave
-	For      time.Duration // OpWeaken
+	Force    bool          // OpLeave: do not check that the remaining voters have a quorum
+	For      time.Duration // OpWeaken: how long the member must not become the leader
 	// Again marks a retry: an earlier attempt may have taken effect.
 	Again bool
 	// OnStartup marks an OpJoin that the joining node sent itself; see Config.Join. Older versions
@@ -26,12 +26,12 @@ type ChangeOp uint8
 
 // The leader executes OpJoin, OpLeave, OpMove and OpTransfer.
 const (
-	OpJoin     ChangeOp = 1
-	OpLeave    ChangeOp = 2
-	OpTransfer ChangeOp = 3
-	OpMove     ChangeOp = 4
-	OpWeaken   ChangeOp = 5 // sent to the node itself
-	OpWaitFor  ChangeOp = 6 // sent to any node
+	OpJoin     ChangeOp = 1 // add a member
+	OpLeave    ChangeOp = 2 // remove a member
+	OpTransfer ChangeOp = 3 // transfer leadership
+	OpMove     ChangeOp = 4 // change a member's address
+	OpWeaken   ChangeOp = 5 // keep a member from leading (see Weakness); sent to that member
+	OpWaitFor  ChangeOp = 6 // wait until a member is in sync; sent to any node
 )
 
 // Encode encodes the change for a request.

@@ -16,8 +16,8 @@ import (
 // An address must belong to only one cluster. Wrong peer lists, a wrong start order or stale data
 // directories can put an address into two clusters (split brain). Both clusters then work, and each
 // lacks the other's writes. Four rules guard against that:
-//   - A node without data asks only the nodes in its configuration; see peersToAsk. Once admitted,
-//     it belongs to that cluster permanently.
+//   - A node without data asks only the nodes that it was configured with or has discovered; see
+//     peersToAsk. Once admitted, it belongs to that cluster permanently.
 //   - A node with data asks its Peers before it takes part in its own cluster; see
 //     [Bootstrapper.RefuseSecondCluster]. It refuses to start if they have bootstrapped another
 //     cluster.
@@ -26,7 +26,7 @@ import (
 //   - A node logs a warning when it is contacted by a member of another cluster that lists its
 //     address. It keeps running, because a foreign node must not be able to stop it.
 
-// checkOneCluster returns an error if the nodes in given report different cluster IDs.
+// checkOneCluster returns an error if the seed nodes report different cluster IDs.
 func checkOneCluster(seeds []string, answers []Hello) error {
 	var first Hello
 	for _, a := range answers {
@@ -44,16 +44,17 @@ func checkOneCluster(seeds []string, answers []Hello) error {
 
 // splitBrainCheck describes one check for a second cluster, made by a node that has data.
 type splitBrainCheck struct {
-	peers     []string
-	conflicts func(Hello) bool // whether the peer's cluster conflicts with this node's, if their IDs differ
-	describe  func(peers string) string
-	// override, if not nil, has the last word on whether a peer is in a second cluster.
+	peers     []string                  // the nodes to ask
+	conflicts func(Hello) bool          // whether the peer's cluster conflicts with this node's, if their IDs differ
+	describe  func(peers string) string // the end of the error message, given the conflicting peers
+	// override, if not nil, makes the final decision whether a peer is in a second cluster. It gets
+	// the peer's reply or the error, and the default decision in second.
 	override func(peer string, h Hello, err error, second bool) bool
 }
 
-// splitBrainChecks returns the checks that a node makes before it takes part in its cluster, whose
-// members are given. The members themselves are not checked: the node has no quorum without them
-// anyway.
+// splitBrainChecks returns the checks that a node makes before it takes part in its cluster.
+// members is its Raft configuration. The members themselves are not checked: the node has no quorum
+// without them anyway.
 func splitBrainChecks(c Config, members []string) (checks []splitBrainCheck) {
 	if isOnly(c.Address, members) {
 		// Otherwise the only member would keep running alone, and appear to have joined.
@@ -99,6 +100,8 @@ func (m *Bootstrapper) RefuseSecondCluster(ctx context.Context) error {
 // holdsCluster reports whether the node is an admitted member of a cluster at its current address.
 func (m *Bootstrapper) holdsCluster() bool { return m.Admitted() && m.movedFrom() == "" }
 
+// refuseSecondCluster runs the checks, within one RPCTimeout in total. It returns an error for the
+// first check that finds a second cluster.
 func (m *Bootstrapper) refuseSecondCluster(ctx context.Context, checks []splitBrainCheck) error {
 	ctx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
 	defer cancel()
@@ -124,7 +127,8 @@ func (m *Bootstrapper) watchClusters(ctx context.Context) {
 	}
 }
 
-// peersInOtherCluster returns the peers of q that belong to a second cluster, sorted.
+// peersInOtherCluster asks the peers of a check concurrently, and returns those that belong to a
+// second cluster, sorted.
 func (m *Bootstrapper) peersInOtherCluster(ctx context.Context, check splitBrainCheck) (others []string) {
 	hello := m.config.Network.HelloToStranger
 	var mu sync.Mutex
@@ -166,8 +170,9 @@ func isForeign(other, own wire.ClusterID, recoveredFrom string) bool {
 const splitBrainInterval = time.Minute
 
 // recordClaim is called when a peer treats this node as a member of the cluster other, whose ID may
-// still be zero. It logs a rate-limited warning. A member of this node's own cluster that sends no
-// ID has merely not received the ID yet, and is passed to watchPeersWithoutID instead.
+// still be zero. It remembers the peer for refuseClaimed, and logs a rate-limited warning. A member
+// of this node's own cluster that sends no ID has merely not received the ID yet, and is passed to
+// watchPeersWithoutID instead.
 func (m *Bootstrapper) recordClaim(peer string, other wire.ClusterID) {
 	if other.IsZero() && slices.Contains(addresses(m.config.Raft.Servers()), peer) {
 		select {

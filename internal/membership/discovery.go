@@ -39,9 +39,13 @@ const (
 	maxIntroductions = 32
 )
 
-// discover returns the advertised addresses of the nodes that respond at the addresses from
-// Config.Discover. A discovered address is only a contact point: the node there reports its own
-// advertised address.
+// discover returns the advertised addresses of the other nodes that respond at the addresses from
+// Config.Discover, sorted. It caches the result for discoverInterval, and keeps the previous result
+// if discovery fails and finds nothing.
+//
+// A discovered address is only a contact point: the node there reports its own advertised address.
+// Version 0.1 does not, so discover uses that node's member list instead, or the contact address if
+// the list is empty.
 func (m *Bootstrapper) discover(ctx context.Context) []string {
 	m.mu.Lock()
 	last := m.discovered

@@ -21,6 +21,7 @@ type Fence struct {
 	admitted map[uint64]admittedProcess // by log index
 }
 
+// admittedProcess is the process that an admission entry admits.
 type admittedProcess struct {
 	address  string
 	identity wire.Identity
@@ -32,7 +33,7 @@ func NewFence(changed func()) *Fence {
 	return &Fence{changed: changed, admitted: map[uint64]admittedProcess{}}
 }
 
-// Appending implements raftlog.Observer.
+// Appending implements raftlog.Observer. It records the admission entries among logs.
 func (f *Fence) Appending(logs []*raft.Log) {
 	found := false
 	for _, l := range logs {
@@ -63,7 +64,7 @@ func admissionIn(l *raft.Log) (a admittedProcess, ok bool) {
 	}}, true
 }
 
-// Removed implements raftlog.Observer.
+// Removed implements raftlog.Observer. It forgets the admissions from first to last, inclusive.
 func (f *Fence) Removed(first, last uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

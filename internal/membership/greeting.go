@@ -14,14 +14,15 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// Self implements rpc.Node.
+// Self implements rpc.Node. It returns the cluster ID and identity that this node sends in
+// handshakes.
 func (m *RollbackDetector) Self() rpc.Self {
 	return rpc.Self{ClusterID: m.config.Cluster.Known(), Identity: m.Identity()}
 }
 
-// Greeting implements rpc.Node. The greeting includes the progress that this node has recorded for
-// the peer. A diverged node omits the progress, because it refers to a log that the cluster no
-// longer has.
+// Greeting implements rpc.Node. It returns the handshake data for a peer: this node's leader
+// stickiness and current run, and the progress that it has recorded for the peer. A diverged node
+// omits the progress, because it refers to a log that the cluster no longer has.
 func (m *RollbackDetector) Greeting(peer string) wire.Greeting {
 	g := wire.Greeting{Stickiness: uint64(m.config.HeartbeatTimeout), Start: m.admittedStart()}
 	if m.config.Directory.Identity().Diverged == 0 {
@@ -31,7 +32,9 @@ func (m *RollbackDetector) Greeting(peer string) wire.Greeting {
 	return g
 }
 
-// PrefaceReceived implements rpc.Node.
+// PrefaceReceived implements rpc.Node. A peer that opens a Raft or snapshot connection regards this
+// node as a member. That tells a wiped node which cluster to ask for admission, and reveals another
+// cluster that lists this node's address.
 func (m *RollbackDetector) PrefaceReceived(p wire.Preface, reply wire.PrefaceReply) {
 	switch {
 	case p.Kind != wire.KindRaft && p.Kind != wire.KindSnapshot:
@@ -47,7 +50,8 @@ func (m *RollbackDetector) PrefaceReceived(p wire.Preface, reply wire.PrefaceRep
 }
 
 // PeerConnected implements rpc.Node. It compares this node's progress with the progress that the
-// peer has recorded for it, and records the peer's start.
+// peer has recorded for it, to detect a rollback of this node. It also records the peer's current
+// run and, if this node dialed, the peer's leader stickiness.
 func (m *RollbackDetector) PeerConnected(peer string, remote rpc.Self, g wire.Greeting, dialled bool) {
 	if dialled {
 		m.config.Raft.Promised(peer, time.Duration(g.Stickiness))
@@ -64,6 +68,8 @@ func (m *RollbackDetector) PeerConnected(peer string, remote rpc.Self, g wire.Gr
 	}
 }
 
+// recordPeerStart records that a peer is in run s of the data directory i, and schedules a save if
+// that run is new; see progress.go.
 func (m *RollbackDetector) recordPeerStart(peer string, i wire.Incarnation, s wire.Start) {
 	recorded := m.peers.of(peer).Incarnation
 	if s.Number > 0 && recorded != i && recorded != (wire.Incarnation{}) {

@@ -47,7 +47,8 @@ type Hello struct {
 
 	// Serves means that the node is the only member of its cluster, and accepts writes.
 	Serves bool `msgpack:",omitempty"`
-	// YieldsTo is datadir.Identity.YieldsTo.
+	// YieldsTo lists, separated by spaces, the nodes of other clusters in whose favor this node
+	// refuses writes; see onlymember.go.
 	YieldsTo string `msgpack:",omitempty"`
 }
 

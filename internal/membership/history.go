@@ -30,26 +30,27 @@ type Relation uint8
 // The relations. The result is Unknown if the log starts after the entry's index.
 const (
 	Unknown Relation = iota
-	Same
-	Other
-	Missing // the log is too short to contain the entry
+	Same             // the log has this entry
+	Other            // the log has a different entry at that index
+	Missing          // the log is too short to contain the entry
 )
 
 // Comparison is the reply to a request to compare an Entry.
 type Comparison struct {
-	Has     Relation
-	Applied Entry // the last entry that the replying node has applied
+	Has     Relation // whether the replying node has the entry
+	Applied Entry    // the last entry that the replying node has applied
 	// Committed means that the replying node is a leader that has committed an entry in its term. A
 	// majority therefore has its log.
 	Committed bool
 }
 
+// sumOf returns the Entry.Sum of a log entry. It is never 0.
 func sumOf(entry *raft.Log) uint64 {
 	table := crc32.MakeTable(crc32.Castagnoli)
 	return max(1, uint64(crc32.Checksum(entry.Extensions, table))<<32|uint64(crc32.Checksum(entry.Data, table)))
 }
 
-// relate compares e with have, the local entry at the same index. have is nil if the log has no
+// relate compares e with local, this node's entry at the same index. local is nil if the log has no
 // entry there. last is the last index of the log.
 func relate(e Entry, last uint64, local *raft.Log) Relation {
 	switch {
@@ -63,6 +64,7 @@ func relate(e Entry, last uint64, local *raft.Log) Relation {
 	return Same
 }
 
+// relate looks up another node's entry in this node's log.
 func (m *RollbackDetector) relate(e Entry) (Relation, error) {
 	last, err := m.lastIndex()
 	if err != nil {
@@ -92,8 +94,8 @@ func (m *RollbackDetector) lastApplied() (e Entry, err error) {
 	return e, err
 }
 
-// ServeCompare handles a request to compare e with this node's log. committed becomes
-// Comparison.Committed.
+// ServeCompare handles a request to compare e with this node's log. committed means that this node
+// is a leader that has committed an entry in its term.
 func (m *RollbackDetector) ServeCompare(e Entry, committed bool) (c Comparison, err error) {
 	c.Committed = committed
 	if c.Has, err = m.relate(e); err != nil {
@@ -133,7 +135,7 @@ func (m *RollbackDetector) MayFollow(ctx context.Context, leader string, term ui
 }
 
 // contradicts reports whether the peer and this node have different entries at an index that one of
-// them has applied.
+// them has applied. It returns false if they cannot be compared.
 func (m *RollbackDetector) contradicts(ctx context.Context, peer string) bool {
 	mine, err := m.lastApplied()
 	if err != nil || mine.Index == 0 {
@@ -145,7 +147,7 @@ func (m *RollbackDetector) contradicts(ctx context.Context, peer string) bool {
 	if err != nil {
 		return false
 	}
-	if c.Applied.Index < mine.Index {
+	if c.Applied.Index < mine.Index { // the peer is behind: compare its last applied entry instead
 		c.Has, err = m.relate(c.Applied)
 	}
 	return err == nil && c.Has == Other

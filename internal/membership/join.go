@@ -75,6 +75,7 @@ func (m *Bootstrapper) requestJoin(ctx context.Context) {
 	}
 }
 
+// setJoinGranted records whether the startup join request is settled, and notifies the node.
 func (m *Bootstrapper) setJoinGranted(granted bool) {
 	m.joinGranted.Store(granted)
 	m.config.Node.Changed()
@@ -92,6 +93,8 @@ func (m *Bootstrapper) Incomplete() error {
 	return nil
 }
 
+// sendJoinRequest asks the peers for the leader, and sends it the request. It returns
+// [errs.ErrNoLeader] if no reply names a leader.
 func (m *Bootstrapper) sendJoinRequest(ctx context.Context, request JoinRequest) error {
 	answers, refused := m.askPeers(ctx)
 	i := slices.IndexFunc(answers, func(h Hello) bool { return h.Leader != "" })
@@ -109,7 +112,8 @@ func (m *Bootstrapper) sendJoinRequest(ctx context.Context, request JoinRequest)
 }
 
 // dialBackError means that the leader has received this node's request to join, but cannot connect
-// to the node. Waiting can help: the DNS record of a new pod often appears after the pod has started.
+// to the node. Waiting can help: the DNS record of a new pod often appears after the pod has
+// started.
 type dialBackError struct {
 	leader, self string
 	cause        error // as reported by the leader

@@ -19,8 +19,8 @@ func (m *Member) Leaving() bool { return m.leaving.Load() }
 func (m *Member) SetLeaving(leaving bool) { m.leaving.Store(leaving) }
 
 // LeaveOnStop removes the node from the cluster before it stops. It calls remove to send the
-// request to the leader. If the error of remove matches refused, the node remains a member. After
-// any other error, the outcome is unknown until the node's next start.
+// request to the leader. refused is the error with which the leader rejects the removal; the node
+// then remains a member. After any other error, the outcome is unknown until the node's next start.
 //
 // The intent to leave is stored first, because the reply may be lost. If all members stop at once,
 // the last members have no quorum. LeaveOnStop therefore gives up when there has been no leader for
@@ -79,6 +79,8 @@ func (m *Member) forgetLeaving() {
 	m.leaving.Store(false)
 }
 
+// recordGone durably stores why the node is no longer a member: datadir.Leaving, Left or Removed.
+// "" means that it is a member.
 func (m *Member) recordGone(how string) error {
 	return m.config.Directory.Update(func(i *datadir.Identity) {
 		i.Gone = how

@@ -47,7 +47,7 @@ func quorumLost(self Hello, answers []Hello) error {
 		if len(voters) == 0 && slices.Contains(h.Voters, self.Address) {
 			voters = h.Voters
 		}
-		if h.Start.Number == 0 {
+		if h.Start.Number == 0 { // not admitted: its disk was lost or rolled back
 			lost = append(lost, h.Address)
 		}
 	}

@@ -21,7 +21,7 @@ import (
 // Config configures a Member. All pointers, functions and interfaces except Discover are required.
 type Config struct {
 	Address string   // this node's address
-	Peers   []string // the other initial members; empty to bootstrap alone
+	Peers   []string // the initial members, with or without this node; empty to bootstrap alone
 	Join    []string // members of the cluster to join
 
 	// Discover returns addresses at which nodes of the cluster to join may be running. With an
@@ -98,26 +98,31 @@ type Raft interface {
 	Match(peer string) (term, index uint64)
 	// ForgetMatch discards the match index of a peer whose data directory has changed.
 	ForgetMatch(peer string)
-	// Promised records a peer's stickiness: how long after a leader's request the peer refuses to
-	// vote for other candidates.
+	// Promised records the leader stickiness that a peer has announced in a handshake: how long
+	// after a leader's request the peer refuses to vote for other candidates. This node's leader
+	// lease must be shorter than that.
 	Promised(peer string, stickiness time.Duration)
 }
 
 // Network sends requests to other nodes. An error is either the remote handler's error,
 // [errs.ErrPeerRefused] or [errs.ErrUnreachable].
 type Network interface {
+	// Hello asks a peer for its self-description.
 	Hello(ctx context.Context, peer string) (Hello, error)
 	// Introduce asks the node at a discovered address to identify itself.
 	Introduce(ctx context.Context, addr string) (Introduction, error)
-	// HelloToStranger is Hello for a node that may belong to another cluster; see
-	// [Bootstrapper.ServeHello].
+	// HelloToStranger is Hello for a node that may belong to another cluster. It connects without a
+	// cluster ID, so that such a node does not refuse the connection. The request carries this
+	// node's address, which can keep the peer from bootstrapping; see [Bootstrapper.ServeHello].
 	HelloToStranger(ctx context.Context, peer string) (Hello, error)
+	// Status asks a peer whether a process is still a member; see [Member.StatusOf].
 	Status(ctx context.Context, peer string, of Process) (Status, error)
 	// Compare asks a peer to compare e with its log. It fails if the peer's version lacks this
 	// request.
 	Compare(ctx context.Context, peer string, e Entry) (Comparison, error)
-	// Admit and RequestJoin send a request to a leader. [errs.ErrNoLeader] means that the receiver
-	// is no longer the leader.
+	// Admit asks a leader to admit a process, and returns the log position of the admission.
+	// RequestJoin asks a leader to add this node. [errs.ErrNoLeader] means that the receiver is no
+	// longer the leader.
 	Admit(ctx context.Context, leader string, p Process) (storage.Position, error)
 	RequestJoin(ctx context.Context, leader string, p JoinRequest) error
 }
@@ -146,7 +151,7 @@ type Member struct {
 
 	config    Config
 	admission *admission
-	thisStart wire.Start
+	thisStart wire.Start // identifies this run of the node; see progress.go
 
 	established atomic.Bool // the cluster is known to have had a leader; never reset
 	leaving     atomic.Bool // the node has asked to be removed
@@ -232,6 +237,7 @@ func (m *Member) isRemovable() bool {
 // node has not moved.
 func (m *Member) movedFrom() string { return m.config.Directory.Identity().MovedFrom }
 
+// initialMembers returns Peers and this node's address, sorted and without duplicates.
 func (c *Config) initialMembers() []string {
 	all := append([]string{c.Address}, c.Peers...)
 	slices.Sort(all)

@@ -23,6 +23,7 @@ type progressReports struct {
 }
 
 // record records a peer's report, and returns the most advanced of the peer's earlier reports.
+// known is false for the peer's first report.
 func (r *progressReports) record(peer string, p wire.Progress) (before wire.Progress, known bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -90,6 +90,8 @@ func (m *Bootstrapper) isClaimedBy(ctx context.Context, peer string) bool {
 	return err == nil && h.Leader != "" && h.lists(m.config.Address)
 }
 
+// checkOtherClusters returns an error if a second cluster must keep this node, the only member of
+// its cluster, from serving. It asks the nodes in Peers and Join, and the discovered nodes.
 func (m *Bootstrapper) checkOtherClusters(ctx context.Context) error {
 	peers := without(slices.Concat(m.config.Peers, m.discover(ctx)), m.config.Address)
 	if !m.holdsCluster() {
@@ -120,11 +122,11 @@ func (m *Bootstrapper) onlyMemberCheck(peers []string) splitBrainCheck {
 	}
 }
 
-// mustYieldTo reports whether peer keeps this node from serving. It is the override of onlyMemberCheck:
-// h and err are the peer's reply, and second means that the reply came from a second cluster. An
-// unreachable peer counts only if it is recorded in YieldsTo. Unless this node already serves,
-// mustYieldTo adds the peer to YieldsTo when its second cluster accepts writes, and removes the peer
-// when the conflict is gone.
+// mustYieldTo reports whether peer keeps this node from serving. It is the override of
+// onlyMemberCheck: h and err are the peer's reply, and second means that the reply came from a
+// second cluster. An unreachable peer counts only if it is recorded in YieldsTo. Unless this node
+// already serves, mustYieldTo adds the peer to YieldsTo when its second cluster accepts writes, and
+// removes the peer when the conflict is gone.
 func (m *Bootstrapper) mustYieldTo(peer string, h Hello, err error, second bool) bool {
 	recorded := slices.Contains(strings.Fields(m.config.Directory.Identity().YieldsTo), peer)
 	if err != nil {
@@ -132,6 +134,8 @@ func (m *Bootstrapper) mustYieldTo(peer string, h Hello, err error, second bool)
 	}
 	second = second && !slices.Contains(strings.Fields(h.YieldsTo), m.config.Address)
 	takesWrites := h.Serves || len(h.Members) > 1 && h.Leader != ""
+	// YieldsTo must list the peer if it is in a second cluster that takes writes, or took them
+	// earlier.
 	if m.serves.Load() || recorded == (second && (recorded || takesWrites)) {
 		return second
 	}

@@ -88,6 +88,7 @@ func (p *peerProgress) retain(members []string) {
 	}
 }
 
+// set replaces the record of a node. The caller holds the lock.
 func (p *peerProgress) set(address string, to wire.Progress) {
 	if p.members == nil {
 		p.members = map[string]wire.Progress{}

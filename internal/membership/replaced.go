@@ -46,6 +46,7 @@ func (m *RollbackDetector) replacedInState(address string, process wire.Identity
 	return known && isReplaced(process, admitted)
 }
 
+// admittedAt returns the process at address with the latest applied admission, if there is one.
 func (m *RollbackDetector) admittedAt(address string) (wire.Identity, bool) {
 	a, admitted := m.config.State.Admitted(address)
 	return wire.Identity{Incarnation: a.Incarnation, Term: a.Term, Index: a.Index}, admitted

@@ -15,8 +15,8 @@ import (
 // member may have forgotten votes and acknowledged entries.
 type RollbackDetector struct {
 	*Member
-	peers   peerProgress
-	reports progressReports
+	peers   peerProgress    // what this node has recorded for its peers
+	reports progressReports // what the peers have recorded for this node
 
 	// stickiness is how long after its start this node may still be bound by leader stickiness from
 	// its previous run.
@@ -67,8 +67,9 @@ func (m *RollbackDetector) watchSuspicions(ctx context.Context) {
 	}
 }
 
-// markRolledBack revokes the node's admission, as if it had lost its disk; see admission. The node keeps
-// its log and state, which are part of the cluster's committed history.
+// markRolledBack handles a rollback of this node's data directory, which peer has revealed. It
+// revokes the node's admission and stores a new incarnation, as if the node had lost its disk; see
+// admission. The node keeps its log and state, which are part of the cluster's committed history.
 func (m *RollbackDetector) markRolledBack(peer string) {
 	id := datadir.NewIdentity(m.config.Address, "")
 	if !m.admission.revoke(incarnationOf(id)) {
@@ -130,6 +131,7 @@ func (m *RollbackDetector) watchRollback(ctx context.Context) {
 // keyPeers is the key of the peers' progress in the log's stable store.
 var keyPeers = []byte("Members")
 
+// loadPeers reads the peers' progress that SaveProgress has written.
 func (m *RollbackDetector) loadPeers() error {
 	saved, err := m.config.Log.Note(keyPeers)
 	if err != nil || len(saved) == 0 {
@@ -166,6 +168,7 @@ func (m *RollbackDetector) SaveProgress() {
 	}
 }
 
+// recordMatch copies a peer's match index into its recorded progress.
 func (m *RollbackDetector) recordMatch(peer string) {
 	term, index := m.config.Raft.Match(peer)
 	m.peers.recordIndex(peer, term, index)

@@ -115,8 +115,8 @@ func decideJoining(id datadir.Identity, empty bool, c Config) (joining bool, joi
 // joins reports whether the node is configured to join a cluster.
 func (c *Config) joins() bool { return len(c.Join) > 0 || c.Discover != nil }
 
-// recordNewStart increments the start number and stores a new nonce. From then on the data directory
-// differs from all earlier copies of it.
+// recordNewStart increments the start number and stores a new nonce. From then on the data
+// directory differs from all earlier copies of it.
 func (m *Member) recordNewStart() error {
 	var nonce [8]byte
 	rand.Read(nonce[:]) // never fails
@@ -139,6 +139,7 @@ func (m *Member) admittedStart() wire.Start {
 	return m.thisStart
 }
 
+// incarnationOf decodes the incarnation, the random ID of a data directory.
 func incarnationOf(id datadir.Identity) (i wire.Incarnation) {
 	_, _ = hex.Decode(i[:], []byte(id.Incarnation)) // validated by datadir
 	return i

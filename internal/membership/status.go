@@ -55,7 +55,7 @@ func (m *Member) watchStatus(ctx context.Context) {
 		case <-ticker.C:
 			m.forgetLeaving()
 			leaderless := m.config.Raft.Leader() == ""
-			ask, wasLeaderless = wasLeaderless && leaderless, leaderless
+			ask, wasLeaderless = wasLeaderless && leaderless, leaderless // ask after two ticks without a leader
 		case <-ctx.Done():
 			return
 		}
@@ -88,15 +88,17 @@ func (m *Member) checkWithPeers(ctx context.Context) {
 	m.expelIfDue(me, s)
 }
 
-// expelIfDue stops the node if s requires that. me is the process that s refers to. check does nothing
-// if the node's identity has changed since, through a readmission or a detected rollback.
+// expelIfDue stops the node if s says that it was removed or replaced. me is the process that s
+// refers to. It does nothing if the node's identity has changed since, through a readmission or a
+// detected rollback.
 func (m *Member) expelIfDue(me wire.Identity, s Status) {
 	if why := s.expulsion(me.Index); why != nil && m.isRemovable() && me == m.Identity() {
 		m.Expel(why)
 	}
 }
 
-// requestStatus requests this process's status from a node that statusSource picks from the replies.
+// requestStatus requests this process's status from a node that statusSource picks from the
+// replies.
 func (m *Member) requestStatus(ctx context.Context, answers []Hello, me wire.Identity) (Status, error) {
 	peer := statusSource(m.config.Address, m.config.Raft.Leader(), answers)
 	if peer == "" {
@@ -124,7 +126,8 @@ func statusSource(self, ownLeader string, answers []Hello) string {
 	return follower
 }
 
-// StatusOf handles a status request from the process p.
+// StatusOf handles a status request: it returns whether the process p is still a member, by a
+// linearizable read.
 func (m *Member) StatusOf(ctx context.Context, p Process) (Status, error) {
 	index, err := m.config.Raft.ReadApplied(ctx)
 	if err != nil {

@@ -134,8 +134,8 @@ func recoverAsSingleHint(address string) string {
 	return "stop all nodes, run 'skiff recover DIR --as-single' on this node's directory, start it, move the others' directories away, and let them join it (--join " + address + ")"
 }
 
-// describeNodes returns an error that lists which of nodes are unreachable or cannot help. what is the
-// start of the message, and kind is the plural noun for the nodes.
+// describeNodes returns an error that lists which of nodes are unreachable or cannot help. what is
+// the start of the message, and kind is the plural noun for the nodes.
 func (s waitState) describeNodes(what string, nodes []string, kind string) error {
 	var missing []string
 	for _, peer := range nodes {
@@ -221,8 +221,8 @@ func without(all []string, one string) []string {
 	return slices.DeleteFunc(slices.Clone(all), func(s string) bool { return s == one })
 }
 
-// setProblem stores the peers' replies, and why the node cannot become a member. problem is nil if the
-// node only has to wait.
+// setProblem stores the peers' replies, and why the node cannot become a member. problem is nil if
+// the node only has to wait.
 func (m *Bootstrapper) setProblem(problem error, answers []Hello) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

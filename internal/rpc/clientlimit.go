@@ -32,7 +32,7 @@ func newClientLimit(max, perNode int) *clientLimit {
 	return &clientLimit{max: max, perNode: perNode, conns: map[*trackedConn]func() time.Duration{}}
 }
 
-// admit counts a connection until leave is called. It returns false if the limit is reached and no
+// admit counts a connection until remove is called. It returns false if the limit is reached and no
 // connection can be evicted.
 func (l *clientLimit) admit(t *trackedConn) bool {
 	l.mu.Lock()
@@ -60,8 +60,8 @@ func (l *clientLimit) admit(t *trackedConn) bool {
 }
 
 // takeIdle removes the connection that has been idle the longest from the count, and returns it for
-// the caller to close. It returns nil if no connection is idle. It considers only the connections
-// of the endpoint of, or all connections if of is nil. The caller holds the lock.
+// the caller to close. It returns nil if no connection is idle. If only is not nil, it considers
+// just the connections of that endpoint. The caller holds the lock.
 func (l *clientLimit) takeIdle(only *Endpoint) *trackedConn {
 	count := &l.all
 	if only != nil {
@@ -113,7 +113,7 @@ func (l *clientLimit) remove(t *trackedConn) {
 	l.removeLocked(t)
 }
 
-// removeLocked is leave for a caller that holds the lock.
+// removeLocked is remove for a caller that holds the lock.
 func (l *clientLimit) removeLocked(t *trackedConn) {
 	if _, counted := l.conns[t]; counted {
 		delete(l.conns, t)

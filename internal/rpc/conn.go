@@ -32,7 +32,7 @@ const (
 type Conn struct {
 	*wire.Conn
 	cause func(context.Context) error
-	slots chan struct{}
+	slots chan struct{} // semaphore: one element per request in flight, and per closed slot
 
 	mu          sync.Mutex
 	closedSlots int       // slots that slow start has not opened yet

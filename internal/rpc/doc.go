@@ -20,12 +20,12 @@
 //   - A request that fails with [errs.ErrUnreachable] or [errs.ErrPeerRefused] was not served, and
 //     never will be. A request that may have been served fails with wire.ErrConnLost or with the
 //     context's error.
-//   - A process that was replaced at its address has no Raft or snapshot connections, in either
-//     direction. It can still send requests, so that it can learn of its replacement.
+//   - A process that was replaced at its address has no Raft, snapshot or repair connections, in
+//     either direction. It can still send requests, so that it can learn of its replacement.
 //   - The dialer closes an idle connection, without losing a request. The listener closes it only
 //     after twice the idle timeout.
-//   - An unreachable peer is dialed by one caller at a time, about once a second. Other callers get
-//     the error of that attempt.
+//   - A [Pool] dials an unreachable peer for one caller at a time, with a backoff of up to a
+//     second. Other callers get the error of that attempt.
 //   - Clients cannot use up the file descriptors that peer connections need, and no peer can make a
 //     node use more than its share of memory.
 package rpc

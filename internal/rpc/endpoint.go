@@ -35,18 +35,19 @@ type Endpoint struct {
 
 	ctx    context.Context
 	cancel context.CancelFunc
-	wg     sync.WaitGroup // counts served connections; Add is called in Port.find, or while the count is above 0
+	wg     sync.WaitGroup // counts served connections; Add is called in Port.acquireEndpoint, or while the count is above 0
 
 	memory         *budget.Memory // budget for requests from other nodes
 	clients        clientCount
-	pendingReplies atomic.Int64 // calls of answer in progress
+	pendingReplies atomic.Int64 // calls of answerPreface in progress
 	warned         logutil.RepeatFilter
 
 	mu    sync.Mutex
 	conns map[*trackedConn]struct{} // all open connections, for Close
 }
 
-// Config configures an Endpoint. Address, Port or Listener, Transport, Timeout and Node are required.
+// Config configures an Endpoint. Address, Port or Listener, Transport, Timeout and Node are
+// required.
 type Config struct {
 	Address   string // the node's advertised address, a canonical multiaddr
 	Transport Transport
@@ -64,16 +65,17 @@ type Config struct {
 	// this long is closed. 0 means no timeout.
 	Silence time.Duration
 
-	// Founders returns the initial members, or nil if this node does not bootstrap a cluster. Until
-	// the cluster has an ID, only the initial members may open Raft and snapshot connections.
-	// Founders may be nil.
+	// Founders returns the nodes that may open Raft, snapshot and repair connections while this
+	// node has no cluster ID: the initial members, and later members that they have reported. If
+	// Founders is nil or returns nil, as on a node that joins a cluster, there is no such
+	// restriction.
 	Founders func() []string
 
 	Node     Node
 	Services Services
 
-	// Observe receives the connection events for all peers, in order. It is called with a lock
-	// held, and must not call the Endpoint. It may be nil.
+	// Observe receives the connection events for all peers. Except for Pinged, it is called in
+	// order and with a lock held. It must not call the Endpoint. It may be nil.
 	Observe func(Event)
 
 	// Warn receives problems that do not stop the Endpoint. It may be nil.
@@ -95,8 +97,8 @@ type Services struct {
 	Client   func(ClientInfo) (wire.Config, Session) // sets up a new client connection
 	Snapshot func(from string, c net.Conn) error     // receives a snapshot from another node
 	Repair   func(from string, c net.Conn) error     // sends the state to a member under repair
-	Token    func(token string) error                // returns nil for a valid token, or ErrToken
-	Guarded  func() bool                             // whether members must use TLS despite AllowPlain
+	Token    func(token string) error                // checks a client's access token; ErrToken if it is invalid
+	Guarded  func() bool                             // access control is on: members need TLS despite AllowPlain
 }
 
 // ClientInfo holds the credentials of a client that has connected.
@@ -191,8 +193,8 @@ func (e *Endpoint) Disconnect() {
 	}
 }
 
-// CloseReplaced closes the Raft and snapshot connections with processes that were replaced. Call it
-// whenever the result of Node.Replaced may have changed.
+// CloseReplaced closes the Raft, snapshot and repair connections with processes that were replaced.
+// Call it whenever the result of Node.Replaced may have changed.
 func (e *Endpoint) CloseReplaced() {
 	e.mu.Lock()
 	var outdated []*trackedConn

@@ -27,8 +27,9 @@ type notConnected struct{ error }
 
 func (e notConnected) Unwrap() error { return e.error }
 
-// NotListening reports whether a dial failed because no process listens at the address, the host
-// name is unknown, or the node is starting. All of these are normal while a machine or a node
+// NotListening reports whether the Transport failed to connect for a reason other than a timeout or
+// a missing permission, or the node is not ready to accept connections. Typically no process
+// listens at the address, or the host name is unknown. That is normal while a machine or a node
 // starts.
 func NotListening(err error) bool {
 	_, ok := errors.AsType[notConnected](err)

@@ -31,9 +31,9 @@ type Node interface {
 	// Greeting returns the handshake data for a peer, other than the identity.
 	Greeting(peer string) wire.Greeting
 
-	// PrefaceReceived is called with the preface of each node that connects, and with the reply. It
-	// is called before the reply is sent, because the peer may disconnect as soon as it reads the
-	// reply.
+	// PrefaceReceived is called with the preface of each node that connects and passes
+	// checkSecurity, and with the reply. It is called before the reply is sent, because the peer
+	// may disconnect as soon as it reads the reply.
 	PrefaceReceived(p wire.Preface, reply wire.PrefaceReply)
 
 	// PeerConnected is called with a peer's identity and greeting after a successful handshake.
@@ -86,8 +86,8 @@ func checkPreface(p wire.Preface, c listenerState) (why wire.Refusal, text strin
 	return wire.Accepted, ""
 }
 
-// answerPreface registers an inbound connection and replies to its preface. If it returns an error, it has
-// closed the connection. secured is nil without TLS.
+// answerPreface registers an inbound connection and replies to its preface. If it returns an error,
+// it has closed the connection. secured is nil without TLS.
 func (e *Endpoint) answerPreface(c net.Conn, secured *secure.Accepted, p wire.Preface) (*trackedConn, error) {
 	defer e.pendingReplies.Add(-1)
 	if e.pendingReplies.Add(1) > e.port.maxPendingReplies() {
@@ -118,7 +118,8 @@ func (e *Endpoint) answerPreface(c net.Conn, secured *secure.Accepted, p wire.Pr
 	return t, err
 }
 
-// decideReply returns the reply to a preface.
+// decideReply accepts or refuses a preface, and returns the reply. It counts an accepted client
+// toward the connection limit, and reports a node's preface to Node.PrefaceReceived.
 func (e *Endpoint) decideReply(t *trackedConn, p wire.Preface) wire.PrefaceReply {
 	self := e.config.Node.Self()
 	reply := wire.PrefaceReply{ClusterID: self.ClusterID, Identity: self.Identity}
@@ -131,7 +132,7 @@ func (e *Endpoint) decideReply(t *trackedConn, p wire.Preface) wire.PrefaceReply
 		replaced: e.isStalePeer(peerInfo{p.From, Self{p.ClusterID, p.Identity}, p.Kind}),
 	})
 	if reply.Refused == wire.Accepted {
-		reply.Message = e.group // see introduce
+		reply.Message = e.group // confirms the group to the dialer; see sendPreface
 	}
 	if reply.Refused == wire.Accepted && p.Kind == wire.KindClient && !e.port.clients.admit(t) {
 		reply.Refused = wire.RefusedOther
@@ -144,8 +145,8 @@ func (e *Endpoint) decideReply(t *trackedConn, p wire.Preface) wire.PrefaceReply
 	return reply
 }
 
-// sendPreface sends the preface on a dialled connection, and reads the reply. The error is
-// ErrUnreachable or ErrPeerRefused.
+// sendPreface sends the preface on a dialled connection, reads the reply, and returns the peer's
+// identity. The error is ErrUnreachable or ErrPeerRefused.
 func (d *dialer) sendPreface(ctx context.Context, c net.Conn, to string, kind wire.Kind) (remote Self, err error) {
 	// Abort the handshake when ctx is done.
 	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })

@@ -10,8 +10,8 @@ import (
 )
 
 // Between nodes, the dialer closes a connection when it is idle. The listener closes it only after
-// a much longer idle time, when the dialer must be gone. If the listener closed the connection
-// first, the next request would be lost.
+// twice that idle time (Config.Silence), when the dialer must be gone. If the listener closed the
+// connection first, the next request would be lost.
 
 // idleClosingConn is an outbound Raft connection. raft keeps unused connections in a pool
 // indefinitely. idleClosingConn closes the underlying connection when it is idle, and redials for
@@ -94,11 +94,12 @@ func (r *idleClosingConn) current() net.Conn {
 	return r.conn
 }
 
-// addUsers adds more to the count of reads and writes in progress, and returns the current connection.
-func (r *idleClosingConn) addUsers(more int) net.Conn {
+// addUsers adds delta to the number of reads and writes in progress, and returns the current
+// connection.
+func (r *idleClosingConn) addUsers(delta int) net.Conn {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.users += more
+	r.users += delta
 	r.lastUsed = time.Now()
 	return r.conn
 }

@@ -17,14 +17,14 @@ import (
 // switching between nodes only makes things worse.
 
 // idleDetector measures how long a client's connection has received nothing. All its times are
-// sampled when Pool.watch calls check.
+// sampled when Pool.watch calls keepWaiting.
 type idleDetector struct {
 	pool *Pool
 	conn *Conn
 
 	received     int64     // bytes received so far
 	heardAt      time.Time // when received last grew
-	pingedAt     time.Time // when the node was pinged; zero if not since heard
+	pingedAt     time.Time // when the node was pinged; zero if not since heardAt
 	lastFinished time.Time // when the last call finished; see Conn.waiting
 	pendingSince time.Time // since when requests have been pending without any finishing
 }
@@ -74,7 +74,7 @@ func (d *idleDetector) pingDelay(waiting bool) time.Duration {
 func (d *idleDetector) ping() {
 	ctx, cancel := context.WithTimeout(context.Background(), d.pool.dialer.timeout)
 	defer cancel()
-	_ = d.conn.Ping(ctx) // check sees the reply as received bytes
+	_ = d.conn.Ping(ctx) // keepWaiting sees the reply as received bytes
 }
 
 // pingTimeout returns how long a client waits for any data after a ping. If another node is known,

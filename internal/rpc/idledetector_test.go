@@ -94,7 +94,7 @@ func TestNoPingDuringTraffic(t *testing.T) {
 			_, err := conn.Call(t.Context(), methodAny, nil)
 			require.NoError(t, err)
 			time.Sleep(p.dialer.timeout / checksPerTimeout)
-			if !quiet.keepWaiting() || !quiet.pinged.IsZero() {
+			if !quiet.keepWaiting() || !quiet.pingedAt.IsZero() {
 				t.Fatal("it has just answered")
 			}
 		}

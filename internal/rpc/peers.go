@@ -32,7 +32,7 @@ const (
 // in both directions, and the dial backoff. A client uses only the backoff. It is safe for
 // concurrent use.
 type peerTable struct {
-	observe func(Event) // called with the lock held
+	observe func(Event) // called with the lock held, except by pinged
 
 	mu    sync.Mutex // also keeps the events in order
 	peers map[string]*peerState
@@ -85,7 +85,7 @@ func (e *Endpoint) RetryNow(peer string) {
 	}
 }
 
-// stateOf returns the entry of a peer; the caller holds the lock.
+// stateOf returns the state of a peer, and creates it if needed. The caller holds the lock.
 func (table *peerTable) stateOf(peer string) *peerState {
 	state := table.peers[peer]
 	if state == nil {
@@ -95,7 +95,7 @@ func (table *peerTable) stateOf(peer string) *peerState {
 	return state
 }
 
-// opened counts a connection.
+// opened counts a new connection with a peer, and clears its dial failures and backoff.
 func (table *peerTable) opened(peer string) {
 	table.mu.Lock()
 	defer table.mu.Unlock()
@@ -121,7 +121,7 @@ func (table *peerTable) closed(peer string) {
 	}
 }
 
-// dialling is called when a dial starts.
+// dialling is called when a dial starts. It reports Reconnecting if the previous dial failed.
 func (table *peerTable) dialling(peer string) {
 	table.mu.Lock()
 	defer table.mu.Unlock()
@@ -139,7 +139,8 @@ const (
 	maxDialWait = time.Second
 )
 
-// failed records a failed dial, and starts the backoff.
+// failed records a failed dial, and starts the backoff. The wait doubles with each failure up to
+// maxDialWait, and is shortened at random by up to half.
 func (table *peerTable) failed(peer string, err error) {
 	table.mu.Lock()
 	defer table.mu.Unlock()
@@ -151,7 +152,8 @@ func (table *peerTable) failed(peer string, err error) {
 	table.observe(Event{Kind: Failed, Peer: peer, Err: err})
 }
 
-// reset clears a peer's state after a successful dial whose connection is not counted.
+// reset clears a peer's dial failures and backoff after a successful dial by a client. Clients do
+// not count their connections, so they do not call opened.
 func (table *peerTable) reset(peer string) {
 	table.mu.Lock()
 	defer table.mu.Unlock()

@@ -26,7 +26,7 @@ type Pool struct {
 	knowsOtherNode func() bool  // whether the client knows another node
 	abandoned      atomic.Int32 // unresponsive nodes abandoned since the last timely reply
 
-	uses atomic.Uint64
+	uses atomic.Uint64 // see Uses
 
 	wg sync.WaitGroup // one watch goroutine per connection
 
@@ -58,7 +58,8 @@ func (e *Endpoint) NewPoolForStrangers() *Pool {
 	return p
 }
 
-// ClientConfig configures a client's Pool. Transport, Timeout, ClusterID and Elsewhere are required.
+// ClientConfig configures a client's Pool. Transport, Timeout, ClusterID and Elsewhere are
+// required.
 type ClientConfig struct {
 	Transport Transport
 	Security  *secure.Layer               // nil without TLS
@@ -84,9 +85,10 @@ func NewClientPool(c ClientConfig) *Pool {
 	}
 }
 
-// Call sends a request to a node and waits for the reply. After ErrUnreachable or ErrPeerRefused,
-// the node has definitely not received the request. After wire.ErrConnLost or a context error, it
-// may have. A *wire.RemoteError is the error of the node's handler.
+// Call sends a request to a node and waits for the reply. It retries once if the connection was
+// closed before the request was sent. After ErrUnreachable or ErrPeerRefused, the node has
+// definitely not received the request. After wire.ErrConnLost or a context error, it may have. A
+// *wire.RemoteError is the error of the node's handler.
 func (p *Pool) Call(ctx context.Context, to string, method byte, payload []byte) ([]byte, error) {
 	for retried := false; ; retried = true {
 		conn, err := p.Conn(ctx, to)
@@ -141,7 +143,7 @@ func (p *Pool) Conn(ctx context.Context, to string) (*Conn, error) {
 	return entry.conn, err
 }
 
-// entryOf returns a node's entry.
+// entryOf returns a node's entry, and creates it if needed. It fails if the Pool is closed.
 func (p *Pool) entryOf(to string) (*poolEntry, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -217,7 +219,8 @@ func (p *Pool) watch(to string, conn *Conn) {
 }
 
 // ping reports whether the peer replies to a ping, or sends anything else. On a slow link, the
-// reply may be queued behind a large value.
+// reply may be queued behind a large value. ping also returns true if this process was itself
+// delayed.
 func (p *Pool) ping(to string, conn *Conn) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), p.dialer.timeout)
 	defer cancel()

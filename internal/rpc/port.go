@@ -36,7 +36,9 @@ type Port struct {
 	memory     *budget.Memory // budget for requests from other nodes
 	clients    *clientLimit
 	handshakes chan struct{} // semaphore for handshakes in progress
-	fallback   *Endpoint     // does the security checks and warnings when no node matches
+	// fallback stands in for a node's Endpoint in the security checks and warnings, for connections
+	// that reach no node.
+	fallback *Endpoint
 
 	mu              sync.Mutex
 	nodes           map[string]*Endpoint  // by group name; nil while the node is starting
@@ -54,9 +56,11 @@ type PortConfig struct {
 
 	// Shared means that several nodes use the Port. Each node can then use at most half of
 	// MaxClients and half of the request memory.
-	Shared         bool
-	MaxClients     int   // limit of client connections; 0: derived from the file descriptor limit
-	LargestRequest int64 // size limit of a peer's request, in bytes; 0: an eighth of the request memory
+	Shared     bool
+	MaxClients int // limit of client connections; 0: derived from the file descriptor limit
+	// LargestRequest is the size in bytes of the largest request that a peer must be able to send.
+	// Each connection may use an eighth of the request memory, or this much if that is more.
+	LargestRequest int64
 
 	Warn   func(err error, msg string, args ...any) // receives problems that do not stop the Port; may be nil
 	Logger *slog.Logger                             // nil discards logs
@@ -99,7 +103,8 @@ func NewPort(c PortConfig) *Port {
 // Serve starts to accept connections.
 func (p *Port) Serve() { p.wg.Go(p.acceptLoop) }
 
-// Close closes the listener, and waits for the Port's goroutines. The nodes must have closed their Endpoints.
+// Close closes the listener, and waits for the Port's goroutines. The nodes must have closed their
+// Endpoints.
 func (p *Port) Close() error {
 	err := p.stop()
 	p.wg.Wait()
@@ -144,8 +149,9 @@ func (p *Port) Remove(group string) {
 	delete(p.nodes, group)
 }
 
-// acquireEndpoint returns the Endpoint of a group. It returns nil if the group is unknown, or if its node is
-// starting. If e is not nil, the caller must call e.wg.Done; the Endpoint's Close waits for that.
+// acquireEndpoint returns the Endpoint of a group. It returns nil if the group is unknown, or if
+// its node is starting; starting is true in the second case. If e is not nil, the caller must call
+// e.wg.Done; the Endpoint's Close waits for that.
 func (p *Port) acquireEndpoint(group string) (e *Endpoint, starting bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -156,6 +162,8 @@ func (p *Port) acquireEndpoint(group string) (e *Endpoint, starting bool) {
 	return e, known && e == nil
 }
 
+// acceptLoop accepts connections until the Port stops. It waits for a handshake slot before each
+// Accept, and backs off after errors.
 func (p *Port) acceptLoop() {
 	const maxDelay = time.Second
 	delay := 5 * time.Millisecond
@@ -208,8 +216,8 @@ func (p *Port) handle(c net.Conn) {
 	}
 }
 
-// readPreface reads the preface of a connection, and returns the addressed node. If it fails, it has
-// already sent any refusal that is due. secured is nil without TLS.
+// readPreface reads the preface of a connection, and returns the addressed node. If it fails, it
+// has already sent any refusal that is due. secured is nil without TLS.
 func (p *Port) readPreface(c net.Conn, secured *secure.Accepted) (preface wire.Preface, node *Endpoint, err error) {
 	p.mu.Lock()
 	p.awaitingPreface[c] = struct{}{}

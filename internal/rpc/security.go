@@ -99,9 +99,9 @@ func (d *dialer) connectSecurely(ctx context.Context, to string, kind wire.Kind)
 	return nil, d.unreachable(to, err)
 }
 
-// mayFallBack reports whether a connection may be repeated in plaintext if the peer has no TLS.
-// With access control, members need a certificate. A repair always needs one: a damaged state
-// cannot tell whether access control is on, and the peer's data replaces it.
+// mayFallBack reports whether a dial may be retried in plaintext if the peer has no TLS. With
+// access control, members need a certificate. A repair always needs one: a damaged state cannot
+// tell whether access control is on, and the peer's data replaces it.
 func (d *dialer) mayFallBack(kind wire.Kind) bool {
 	if !d.security.AllowsPlain() || kind == wire.KindRepair {
 		return false
@@ -109,6 +109,7 @@ func (d *dialer) mayFallBack(kind wire.Kind) bool {
 	return d.endpoint == nil || !d.endpoint.config.Services.Guarded()
 }
 
+// unreachable wraps err in ErrUnreachable. It returns nil if err is nil.
 func (d *dialer) unreachable(to string, err error) error {
 	if err == nil {
 		return nil

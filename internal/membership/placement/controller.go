@@ -39,16 +39,16 @@ type Leader interface {
 // for use. It is safe for concurrent use.
 type Controller struct {
 	mu      sync.Mutex
-	members map[string]*memberHistory
-	latest  []Observation
-	since   time.Time // when observation of the current voters started; zero while not observing
-	retryAt time.Time // backoff after a failed change
+	members map[string]*memberHistory // by address
+	latest  []Observation             // the latest observation, updated for the change made since
+	since   time.Time                 // when observation of the current voters started; zero while not observing
+	retryAt time.Time                 // backoff after a failed change
 }
 
 // memberHistory tracks one member's responsiveness over time.
 type memberHistory struct {
-	answers bool
-	since   time.Time // when answers last changed
+	answers bool      // the latest Observation.Answers
+	since   time.Time // when answers last changed, or a change in favor of this member failed
 	// live is a debounced copy of answers: it follows answers only after that has been unchanged
 	// for Policy.ReplaceAfter. A flapping member therefore keeps its role.
 	live bool
@@ -85,6 +85,7 @@ func (ctl *Controller) step(ctx context.Context, l Leader) (changed bool) {
 	return err == nil
 }
 
+// forget discards all observations, so that the timers start again.
 func (ctl *Controller) forget() {
 	ctl.mu.Lock()
 	defer ctl.mu.Unlock()
@@ -210,6 +211,8 @@ func (ctl *Controller) Plan(p Policy, votes map[string]bool) Plan {
 	return plan
 }
 
+// hasSeen reports whether the latest observation has exactly the members and voters in votes. The
+// caller holds the lock.
 func (ctl *Controller) hasSeen(votes map[string]bool) bool {
 	return len(votes) == len(ctl.latest) && !slices.ContainsFunc(ctl.latest, func(s Observation) bool {
 		voter, member := votes[s.Address]

@@ -35,7 +35,7 @@ type Policy struct {
 	RemoveAfter  time.Duration
 }
 
-// Check returns an error if no set of members could fulfil the policy.
+// Check returns an error if the policy is invalid.
 func (p Policy) Check() error {
 	switch {
 	case p.Survive != Node && p.Survive != Zone && p.Survive != Region:
@@ -135,8 +135,8 @@ func (p Policy) Wants(members []Member, address string) bool {
 	return len(voters) < p.Voters && slices.Contains(addresses(p.chooseVoters(members)), address)
 }
 
-// leaderTransfer returns the leadership transfer to the most preferred region with a stable voter, or the
-// zero Change if no transfer is needed.
+// leaderTransfer returns the leadership transfer to the most preferred region with a stable voter,
+// or the zero Change if no transfer is needed.
 func (p Policy) leaderTransfer(voters []Member) Change {
 	leader := slices.IndexFunc(voters, func(m Member) bool { return m.Leader })
 	for _, region := range p.Prefer {
@@ -152,7 +152,8 @@ func (p Policy) leaderTransfer(voters []Member) Change {
 	return Change{}
 }
 
-// chooseVoters returns the members that should vote. It keeps a lost voter if there is no replacement.
+// chooseVoters returns the members that should vote. It keeps a lost voter if there is no
+// replacement.
 func (p Policy) chooseVoters(members []Member) []Member {
 	candidates := filter(members, func(m Member) bool { return m.Voter || m.Healthy && m.Standby })
 	healthy := filter(candidates, func(m Member) bool { return m.Healthy })
@@ -166,8 +167,9 @@ func (p Policy) chooseVoters(members []Member) []Member {
 	return chosen
 }
 
-// voterCount returns how many members should vote: the count, at most Voters, that survives the
-// most failures.
+// voterCount returns how many of the candidates should vote, at most Voters. It chooses the count
+// with the fewest domains whose loss would cost the quorum, then the count that tolerates the most
+// node failures, and then the larger count.
 func (p Policy) voterCount(candidates []Member) int {
 	candidates = slices.Clone(candidates)
 	for i := range candidates {
@@ -224,9 +226,9 @@ func capacity(members []Member, perRegion, perZone int) (n int) {
 	return n
 }
 
-// pick greedily chooses up to n members, with at most perRegion per region and perZone per zone. The
-// first member comes from the leader's most preferred region. Any first choice is safe, because
-// every one-member set can be extended to the full size.
+// pick greedily chooses up to n members, with at most perRegion per region and perZone per zone.
+// The first member comes from the best region in Prefer, so that the leader can be there. Any first
+// choice is safe, because every one-member set can be extended to the full size.
 func (p Policy) pick(members []Member, n, perRegion, perZone int) (picked []Member) {
 	left := slices.Clone(members)
 	for len(picked) < n {
@@ -301,6 +303,7 @@ func (p Policy) fatalLosses(voters []Member) (fatal []string) {
 	return slices.Compact(fatal)
 }
 
+// degraded returns why the voters do not meet the policy, or "" if they do.
 func (p Policy) degraded(voters []Member) string {
 	fatal := p.fatalLosses(voters)
 	why := ""
@@ -344,6 +347,7 @@ func addresses(members []Member) (all []string) {
 	return all
 }
 
+// whyPromote returns the Change.Reason for promoting m.
 func (p Policy) whyPromote(m Member, voters []Member) string {
 	lost := filter(voters, func(v Member) bool { return !v.Healthy })
 	switch {
@@ -364,6 +368,7 @@ func whyDemote(m Member, voters, wanted int) string {
 	return fmt.Sprintf("the cluster has %d voters, and needs %d", voters, wanted)
 }
 
+// hasQuorum reports whether a majority of the voters is healthy.
 func hasQuorum(voters []Member) bool {
 	return len(filter(voters, func(v Member) bool { return v.Healthy })) > len(voters)/2
 }

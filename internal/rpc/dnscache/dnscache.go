@@ -55,7 +55,8 @@ func New[T any](resolve func(ctx context.Context, name string) (T, error)) *Look
 }
 
 // Get looks up a name. If the lookup is slow or fails, Get returns the last successful result, if
-// any. A "no such host" error is always returned.
+// any. A "no such host" error is the exception: Get returns it if it arrives in time, and it clears
+// the cached result.
 func (l *Lookups[T]) Get(ctx context.Context, name string) (T, error) {
 	running, latest := l.begin(name)
 	var useCached <-chan time.Time
@@ -94,6 +95,7 @@ func (l *Lookups[T]) begin(name string) (running, latest *lookup[T]) {
 	return e.running, e.latest
 }
 
+// run performs the lookup r, and updates the cached result in e.
 func (l *Lookups[T]) run(name string, e *entry[T], r *lookup[T]) {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()

@@ -37,6 +37,7 @@ type receiver struct {
 // Receiver wraps the end that reads large messages.
 func Receiver(c net.Conn) net.Conn { return &receiver{Conn: c} }
 
+// Read reads the sender's data, and acknowledges each complete piece.
 func (r *receiver) Read(b []byte) (int, error) {
 	n, err := r.Conn.Read(b[:min(len(b), pieceSize*maxFrame)])
 	r.unacked += n
@@ -48,6 +49,7 @@ func (r *receiver) Read(b []byte) (int, error) {
 	return n, err
 }
 
+// Write sends reply bytes, split into frames.
 func (r *receiver) Write(b []byte) (written int, err error) {
 	for written < len(b) {
 		part := b[written:min(len(b), written+maxFrame)]

@@ -67,6 +67,7 @@ func Sender(c net.Conn, timeout, delay time.Duration, progress func()) net.Conn 
 	return s
 }
 
+// SetDeadline marks the start of a new message, and ignores the time; see [Sender].
 func (s *sender) SetDeadline(time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -77,6 +78,7 @@ func (s *sender) SetDeadline(time.Time) error {
 func (s *sender) SetWriteDeadline(t time.Time) error { return s.SetDeadline(t) }
 func (s *sender) SetReadDeadline(time.Time) error    { return nil }
 
+// Write sends b, and waits for acknowledgements whenever the window is full.
 func (s *sender) Write(b []byte) (written int, err error) {
 	for written < len(b) {
 		window, err := s.awaitWindow()
@@ -106,6 +108,7 @@ func (s *sender) awaitWindow() (int, error) {
 	return (int(s.window)-len(s.inFlight))*pieceSize - s.partial, err
 }
 
+// recordSent counts n bytes that are about to be sent, and adds each completed piece to inFlight.
 func (s *sender) recordSent(n int, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -118,6 +121,7 @@ func (s *sender) recordSent(n int, now time.Time) {
 	}
 }
 
+// Read returns the receiver's reply bytes, without the framing and the acknowledgements.
 func (s *sender) Read(b []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -147,7 +151,9 @@ func (s *sender) await(ok func() bool) error {
 	return nil
 }
 
-// read reads from the connection once. It releases the lock during the read.
+// read reads from the connection once, and handles the frames that have arrived. Its timeout
+// includes the time that the peer needs to write the latest messages to disk. It releases the lock
+// during the read.
 func (s *sender) read() error {
 	processing := int64(s.prevMessageSize) // bytes that the peer may be busy processing
 	if len(s.inFlight) == 0 {

@@ -10,15 +10,16 @@ import (
 	"syscall"
 )
 
-// The range lies below the ephemeral ports, which start at 32768 on Linux and at 49152 elsewhere.
-// Otherwise an outgoing connection could take a server's port while the server is down.
+// Find uses the ports from first up to end, exclusive. They lie below the default ephemeral ports
+// of Linux (from 32768), macOS and Windows (from 49152). Otherwise an outgoing connection could
+// take a server's port while the server is down.
 const first, end = 12000, 32768
 
 var (
 	mu sync.Mutex
-	// reservations contains the UDP sockets that reserve the returned ports until the process exits. A UDP
-	// socket does not block the TCP port of the same number, but makes Find skip that port in every
-	// process on this machine.
+	// reservations contains the UDP sockets that reserve the returned ports until the process
+	// exits. A UDP socket does not block the TCP port of the same number, but makes Find skip that
+	// port in every process on this machine.
 	reservations []net.PacketConn
 )
 
@@ -39,6 +40,7 @@ func Find(n int) ([]int, error) {
 	return ports, nil
 }
 
+// reserve checks that a TCP port is free, and reserves it with a UDP socket; see reservations.
 func reserve(port int) error {
 	holder, err := net.ListenPacket("udp4", fmt.Sprintf("127.0.0.1:%d", port))
 	if err != nil {

@@ -17,8 +17,8 @@ const handshakeRecord = 0x16
 type Accepted struct {
 	net.Conn // the raw connection, below TLS
 	layer    *Layer
-	stream   io.ReadWriter
-	tls      *tls.Conn // nil for a plaintext connection
+	stream   io.ReadWriter // what Read and Write use: TLS, or the plaintext connection
+	tls      *tls.Conn     // nil for a plaintext connection
 }
 
 // Accept wraps an inbound connection. It does no I/O.

@@ -16,8 +16,8 @@ import (
 type credentials struct {
 	certificates []tls.Certificate // at most one
 	authorities  *x509.CertPool
-	versions     [3]fileVersion
-	expiry       time.Time // see Layer.Expiry
+	versions     [3]fileVersion // in the order of Config.files
+	expiry       time.Time      // see Layer.Expiry
 }
 
 // fileVersion identifies one version of a file, by inode, size and modification time.
@@ -32,6 +32,7 @@ func (v fileVersion) is(other fileVersion) bool {
 
 func (c Config) files() [3]string { return [3]string{c.CertFile, c.KeyFile, c.CAFile} }
 
+// versions returns the current version of each file. It is zero for a file that is not configured.
 func (c Config) versions() (v [3]fileVersion, err error) {
 	for i, name := range c.files() {
 		if name == "" {
@@ -46,7 +47,7 @@ func (c Config) versions() (v [3]fileVersion, err error) {
 	return v, nil
 }
 
-// load reads the files.
+// load reads and parses the certificate, key and CA files.
 func (c Config) load() (*credentials, error) {
 	versions, err := c.versions() // before reading, so that a later change is noticed
 	if err != nil {
@@ -71,8 +72,8 @@ func (c Config) load() (*credentials, error) {
 	return creds, nil
 }
 
-// ReadPEM reads a file in PEM format. It removes a byte-order mark, which would hide the first block.
-// RFC 7468 allows CR as a line end, but encoding/pem does not.
+// ReadPEM reads a file in PEM format. It removes a byte-order mark, which would hide the first
+// block. RFC 7468 allows CR as a line end, but encoding/pem does not.
 func ReadPEM(name string) ([]byte, error) {
 	content, err := os.ReadFile(name)
 	if err != nil {
@@ -157,7 +158,8 @@ func (l *Layer) current() *credentials {
 	return l.creds
 }
 
-// reload loads the files if they have changed, and otherwise returns before.
+// reload loads the files if they have changed, and otherwise returns before. It fails if the new
+// certificate is not valid for the address member; see checkMember.
 func (l *Layer) reload(before *credentials, member string) (*credentials, error) {
 	versions, err := l.config.versions()
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 // lookups holds one DNS cache per network. All connections of the process share the caches.
 var lookups = map[string]*dnscache.Lookups[[]netip.Addr]{"tcp": newLookups("ip"), "tcp4": newLookups("ip4"), "tcp6": newLookups("ip6")}
 
+// newLookups returns a DNS cache for an address family: "ip", "ip4" or "ip6".
 func newLookups(family string) *dnscache.Lookups[[]netip.Addr] {
 	return dnscache.New(func(ctx context.Context, host string) ([]netip.Addr, error) {
 		return net.DefaultResolver.LookupNetIP(ctx, family, host)

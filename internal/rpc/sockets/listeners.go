@@ -15,6 +15,7 @@ func CloseAll(all []net.Listener) error {
 	return errors.Join(errs...)
 }
 
+// listeners is the merged listener that Join returns.
 type listeners struct {
 	all    []net.Listener
 	next   chan accepted
@@ -23,6 +24,7 @@ type listeners struct {
 	wg     sync.WaitGroup // one accept goroutine per listener
 }
 
+// accepted is the result of one call of Accept.
 type accepted struct {
 	conn net.Conn
 	err  error

@@ -64,8 +64,9 @@ func (t Transport) Dial(ctx context.Context, address multiaddr.Multiaddr) (net.C
 	return conn, nil
 }
 
-// listen retries for up to 200 ms if a TCP port is in use. Between fork and exec, a child of this
-// process holds copies of all sockets, including a listener that this process has since closed.
+// listen opens a listener, and retries for up to 200 ms if a TCP port is in use. Between fork and
+// exec, a child of this process holds copies of all sockets, including a listener that this process
+// has since closed.
 func (Transport) listen(ctx context.Context, network, host string) (l net.Listener, err error) {
 	lc := net.ListenConfig{KeepAlive: keepAlive}
 	for range 20 {

@@ -20,8 +20,8 @@ type BatchHandler func(ctx context.Context, requests [][]byte, answer func(i int
 // maxBatch limits the size of a batch, so that a burst of requests is spread over several cores.
 const maxBatch = 16
 
-// addToBatch holds a request until the next flushBatch. Like startServing, it waits for a slot and
-// for memory.
+// addToBatch holds a request until the next flushBatch. Like startServing, it waits for a serving
+// slot and for memory.
 func (c *Conn) addToBatch(f frame) error {
 	if err := c.acquireSlot(f, len(f.payload)); err != nil {
 		return err
@@ -45,6 +45,8 @@ func (c *Conn) flushBatch() {
 	}
 }
 
+// serveBatch passes requests to the BatchHandler, and then serves those that it skipped
+// individually.
 func (c *Conn) serveBatch(requests []frame) {
 	payloads := make([][]byte, len(requests))
 	for i, f := range requests {
@@ -90,7 +92,8 @@ func (c *Conn) serveAlone(f frame) {
 	c.releaseSlot(f)
 }
 
-// holdsFrame reports whether r has all of the next frame, so that the reader can continue without waiting.
+// holdsFrame reports whether r has all of the next frame, so that the reader can continue without
+// waiting.
 func holdsFrame(r *bufio.Reader) bool {
 	if r.Buffered() < lengthSize {
 		return false

@@ -66,12 +66,13 @@ type Config struct {
 	// Budget provides memory for each of the peer's requests. If nil, there is no limit.
 	Budget Budget
 
-	// Waits reports whether requests of a method can block indefinitely. A small request of such a
-	// method releases its memory budget before it is served. Waits may be nil.
+	// Waits reports whether requests of a method are long polls, which can block indefinitely. A
+	// small request of such a method releases its memory budget before it is served. Waits may be
+	// nil.
 	Waits func(method byte) bool
 
-	// Sent is called when the Conn no longer holds a reply that the Handler has returned for a method.
-	// It may be nil.
+	// Sent is called when the Conn no longer holds a reply that the Handler has returned for a
+	// method, so that its memory can be released. It may be nil.
 	Sent func(method byte, reply []byte)
 
 	// WriteTimeout fails the connection if the peer neither accepts a byte nor sends an alive frame
@@ -89,9 +90,9 @@ type Config struct {
 }
 
 // Budget limits the memory that a peer's requests use. Acquire is called before a request is
-// served, and Release after its reply has been queued, both with the request's size in bytes. A
-// request that holds memory must not wait for other requests on the same Conn, because they may not
-// be read before Release.
+// served, and Release after its reply has been queued, both with the request's size in bytes.
+// Config.Waits makes an exception. A request that holds memory must not wait for other requests on
+// the same Conn, because they may not be read before Release.
 type Budget interface {
 	Acquire(ctx context.Context, n int) error
 	TryAcquire(n int) bool // does not wait
@@ -146,7 +147,7 @@ type Conn struct {
 	outcomes sync.Pool
 
 	received    atomic.Int64 // bytes
-	pauses      atomic.Int64 // alive frames sent while waiting for request memory
+	pauses      atomic.Int64 // alive frames sent while waiting for request memory; see progress
 	aliveFrames atomic.Int64 // alive frames received
 
 	mu      sync.Mutex
@@ -295,8 +296,8 @@ func (c *Conn) Call(ctx context.Context, method byte, payload []byte) ([]byte, e
 	return o.reply, o.err
 }
 
-// failedCallError returns the error for a call whose connection failed after its request was queued at
-// position at.
+// failedCallError returns the error for a call whose connection failed after its request was queued
+// at position: ErrConnLost if the request may have been sent, and otherwise ErrNotSent.
 func (c *Conn) failedCallError(position int64) error {
 	if c.queue.mayBeSent(position) {
 		return fmt.Errorf("%w: %w", ErrConnLost, c.Err())
@@ -317,15 +318,15 @@ func (c *Conn) register() (id uint64, ch chan outcome, err error) {
 	return c.lastID, ch, nil
 }
 
-// dropPending removes a request from the pending requests. It returns false if the request was already
-// removed, which means that its outcome has been sent or is about to be.
+// dropPending removes a request from the pending requests. It returns false if the request was
+// already removed, which means that its outcome has been sent or is about to be.
 func (c *Conn) dropPending(id uint64) bool {
 	_, ok := c.takePending(id)
 	return ok
 }
 
-// takePending removes a request from the pending requests, and returns its channel. Only the caller that
-// gets the channel may send on it.
+// takePending removes a request from the pending requests, and returns its channel. Only the caller
+// that gets the channel may send on it.
 func (c *Conn) takePending(id uint64) (ch chan outcome, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -374,6 +375,7 @@ func (c *Conn) readNext(r *bufio.Reader) error {
 	return c.dispatch(f)
 }
 
+// readError wraps an error of the read loop, unless it is a *ProtocolError.
 func readError(err error) error {
 	if _, ok := errors.AsType[*ProtocolError](err); ok {
 		return err
@@ -381,6 +383,7 @@ func readError(err error) error {
 	return fmt.Errorf("wire: read: %w", err)
 }
 
+// dispatch handles a complete frame, other than a part of a large message.
 func (c *Conn) dispatch(f frame) error {
 	switch f.typ {
 	case frameRequest:
@@ -449,7 +452,8 @@ func (c *Conn) startServing(f frame, size int) error {
 	return nil
 }
 
-// reserveID marks the ID of an admitted request as being served. A duplicate ID is a protocol error.
+// reserveID marks the ID of a request as being served, after acquireSlot. cancel cancels its
+// handler, and is nil for a request in a batch. A duplicate ID is a protocol error.
 func (c *Conn) reserveID(f frame, size int, cancel context.CancelFunc) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -469,15 +473,16 @@ func (c *Conn) releaseSlot(f frame) {
 	<-c.slots
 }
 
-// acquireSlot waits for a slot and, for a small request, for memory. It fails only if the connection has
-// failed, so it need not release the slot.
+// acquireSlot waits for one of the Config.MaxServing slots and, for a single-frame request, for
+// memory. It fails only if the connection has failed, so it need not release the slot.
 func (c *Conn) acquireSlot(f frame, size int) error {
 	select {
 	case c.slots <- struct{}{}:
 	default:
 		c.flushBatch()
 		// Permitted large requests may hold all slots, and cannot finish until the reader
-		// continues. This wait must not count as a pause, so that ReadTimeout breaks that deadlock.
+		// continues. This wait must not count in Conn.pauses, so that ReadTimeout breaks that
+		// deadlock.
 		if err := c.whileSendingAlive(func() {}, func(ctx context.Context) error {
 			select {
 			case c.slots <- struct{}{}:
@@ -510,7 +515,7 @@ func (c *Conn) cancelServing(id uint64) {
 	}
 }
 
-// releaseID releases a request ID.
+// releaseID undoes reserveID, so that the peer may reuse the request's ID.
 func (c *Conn) releaseID(id uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -544,6 +549,7 @@ func (c *Conn) answer(ctx context.Context, request frame, reply []byte, err erro
 	}
 }
 
+// errorFrame returns the frame that reports a handler's error, truncated to fit into one frame.
 func (c *Conn) errorFrame(id uint64, err error) frame {
 	return frame{typ: frameError, id: id, payload: remoteError(err, min(c.cfg.MaxMessage, maxFrame)-headerSize).encode()}
 }

@@ -18,13 +18,13 @@ const (
 	frameCancel  frameType = 4
 
 	// Frames of messages that are sent in parts; see large.go.
-	frameAsk         frameType = 5
-	frameGo          frameType = 6
-	frameLargeReply  frameType = 7
+	frameAsk         frameType = 5 // announces a large request, and asks for permission to send it
+	frameGo          frameType = 6 // grants that permission
+	frameLargeReply  frameType = 7 // announces a large reply
 	frameRequestPart frameType = 8
 	frameReplyPart   frameType = 9
 
-	frameAlive frameType = 10
+	frameAlive frameType = 10 // shows that this side is receiving, or is applying backpressure
 )
 
 const (
@@ -131,6 +131,7 @@ func (f frame) checkPayload(n int) error {
 	return protocolErrorf("unknown frame type %d", f.typ)
 }
 
+// unexpectedEOF maps io.EOF to io.ErrUnexpectedEOF, for reads in the middle of a frame.
 func unexpectedEOF(err error) error {
 	if err == io.EOF {
 		return io.ErrUnexpectedEOF

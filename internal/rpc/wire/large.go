@@ -15,7 +15,7 @@ import (
 // blocks no other request, and two requests cannot deadlock by each holding part of the memory that
 // they need. A large reply needs no permission, because its receiver asked for it.
 
-// sizeFieldLen is the length of the field that announces the size of such a payload.
+// sizeFieldLen is the length of the field that announces the size of a large payload.
 const sizeFieldLen = 4
 
 // body is a payload that arrives in parts. Only the reader accesses it until it is complete.
@@ -38,6 +38,7 @@ func (b *body) next(n int) []byte {
 	return b.bytes[have:]
 }
 
+// encodeSize returns the payload of the ask or large reply frame that announces payload.
 func encodeSize(payload []byte) []byte {
 	return binary.BigEndian.AppendUint32(nil, uint32(len(payload)))
 }

@@ -75,7 +75,7 @@ func (i Identity) Later(other Identity) bool {
 	return i.Term > other.Term || i.Term == other.Term && i.Index > other.Index
 }
 
-const identityLen = 16 + 8 + 8
+const identityLen = 16 + 8 + 8 // incarnation, term and index
 
 // Append appends the encoded form.
 func (i Identity) Append(buf []byte) []byte {
@@ -121,7 +121,7 @@ type Greeting struct {
 	Recalled Progress
 }
 
-const greetingLen = 3*8 + 16 + 4*8
+const greetingLen = 3*8 + 16 + 4*8 // Start and Stickiness; the incarnation and the numbers of Recalled
 
 func (g Greeting) append(buf []byte) []byte {
 	r := g.Recalled
@@ -237,7 +237,9 @@ func (r Refusal) String() string {
 type PrefaceReply struct {
 	Refused   Refusal
 	ClusterID ClusterID
-	Message   string // human-readable; truncated to 1024 bytes
+	// Message explains a refusal, and is truncated to 1024 bytes. In an accepting reply, it is the
+	// name of the node's group.
+	Message string
 
 	Identity Identity // the listener's
 	Greeting Greeting

@@ -73,6 +73,8 @@ func (q *sendQueue) put(ctx context.Context, f frame) (position int64, err error
 	return q.append(f)
 }
 
+// putWhenFits is the slow path of put: it waits behind earlier senders until f fits. The caller has
+// incremented waiting.
 func (q *sendQueue) putWhenFits(ctx context.Context, f frame) (position int64, err error) {
 	defer func() {
 		q.mu.Lock()
@@ -112,7 +114,7 @@ func (q *sendQueue) putNow(f frame) {
 	_, _ = q.append(f) // a closed queue needs no such frames
 }
 
-// fits reports whether f fits. Call with mu held.
+// fits reports whether f can be queued without exceeding maxQueued. Call with mu held.
 func (q *sendQueue) fits(f frame) bool {
 	return q.end-q.written+lengthSize+int64(f.size()) <= maxQueued
 }

@@ -26,6 +26,7 @@ func (w *workers) run(f func()) {
 	}
 }
 
+// work runs f, and then further handlers until the worker has been idle for idleWorker.
 func (w *workers) work(f func()) {
 	idle := time.NewTimer(idleWorker)
 	defer idle.Stop()
