@@ -27,8 +27,8 @@ const (
 	writeMargin = 16
 	// answerMargin is the election timeout as a multiple of the time that a majority took to reply.
 	answerMargin = 4
-	// quietMargin is the time without pre-votes as a multiple of one write of term or vote. The last
-	// voter finishes three such writes after the candidate.
+	// quietMargin is the time without pre-votes as a multiple of one write of term or vote. The
+	// last voter finishes three such writes after the candidate.
 	quietMargin = 4
 	// maxElectionTimeout bounds the backoff.
 	maxElectionTimeout = 2 * time.Minute
@@ -45,23 +45,23 @@ type candidate interface {
 func (r *Raft) voters() int                 { return len(Voters(r.Servers())) }
 func (r *Raft) writeLatency() time.Duration { return r.stores.Log.WriteLatency() }
 
-// detached is a no-op candidate for a [Transport] without a [Raft].
-type detached struct{}
+// noopCandidate is a no-op candidate for a [Transport] without a [Raft].
+type noopCandidate struct{}
 
-func (detached) voters() int                      { return 0 }
-func (detached) writeLatency() time.Duration      { return 0 }
-func (detached) setElectionTimeout(time.Duration) {}
+func (noopCandidate) voters() int                      { return 0 }
+func (noopCandidate) writeLatency() time.Duration      { return 0 }
+func (noopCandidate) setElectionTimeout(time.Duration) {}
 
 // electionTimer decides the timeout of this member's elections. It is safe for concurrent use.
 type electionTimer struct {
 	configured time.Duration
 	member     candidate
 
-	mu       sync.Mutex
-	answered time.Duration // how long a majority took to reply, in the last election in which it did
-	current  *election
-	stored   time.Duration // duration of the last write of term or vote
-	quiet    time.Time     // no pre-votes until this time
+	mu              sync.Mutex
+	majorityLatency time.Duration // how long a majority took to reply, in the last election in which it did
+	current         *election
+	lastWriteTook   time.Duration // duration of the last write of term or vote
+	quietUntil      time.Time     // no pre-votes until this time
 }
 
 // election is one attempt to be elected: an optional pre-vote round, then the votes of one term.
@@ -74,8 +74,9 @@ type election struct {
 	preVotes, answers, failures int
 }
 
-// preVoting returns the election to which a pre-vote request belongs.
-func (t *electionTimer) preVoting(r *raft.RequestPreVoteRequest) *election {
+// electionOfPreVote returns the election to which a pre-vote request belongs. The first request of
+// a round starts a new election, with the configured timeout.
+func (t *electionTimer) electionOfPreVote(r *raft.RequestPreVoteRequest) *election {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.current == nil || t.current.preVote != r {
@@ -85,13 +86,15 @@ func (t *electionTimer) preVoting(r *raft.RequestPreVoteRequest) *election {
 	return t.current
 }
 
-// preVoteGranted must be called before raft receives the pre-vote. With a majority, raft's main
-// goroutine starts its disk writes, and would then find the old timer expired. preVoteGranted
-// reports whether it extended the timer.
+// preVoteGranted counts a granted pre-vote, and must be called before raft receives it. With a
+// majority, raft's main goroutine starts its disk writes, and would then find the old timer
+// expired. So preVoteGranted applies the backoff at that point, and reports whether it extended the
+// timeout.
 func (t *electionTimer) preVoteGranted(e *election) (extended bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if e.preVotes++; e != t.current || e.preVotes < t.member.voters()/2 {
+	e.preVotes++
+	if e != t.current || e.preVotes < t.member.voters()/2 {
 		return false
 	}
 	if e.began.IsZero() {
@@ -100,8 +103,9 @@ func (t *electionTimer) preVoteGranted(e *election) (extended bool) {
 	return t.backOff() > t.configured
 }
 
-// voting returns the election of a term.
-func (t *electionTimer) voting(term uint64) *election {
+// electionOfTerm returns the election to which the vote requests of a term belong. It starts a new
+// election if no successful pre-vote round preceded them.
+func (t *electionTimer) electionOfTerm(term uint64) *election {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.current == nil || t.current.term != term || t.current.began.IsZero() { // a leadership transfer
@@ -117,20 +121,26 @@ func (t *electionTimer) voteEnded(e *election, answered bool) {
 	defer t.mu.Unlock()
 	voters := t.member.voters()
 	if !answered {
-		if e.failures++; e == t.current && voters-e.failures <= voters/2 { // no majority is left to wait for
+		e.failures++
+		if e == t.current && voters-e.failures <= voters/2 { // no majority is left to wait for
 			t.member.setElectionTimeout(t.configured)
 		}
-	} else if e.answers++; e.answers == voters/2 {
-		t.answered = time.Since(e.began)
+		return
+	}
+	e.answers++
+	if e.answers == voters/2 { // with the candidate itself, a majority
+		t.majorityLatency = time.Since(e.began)
 		if !t.current.began.IsZero() { // not in the next pre-vote round
 			t.backOff()
 		}
 	}
 }
 
-// backOff sets and returns the timeout for votes. The caller holds mu.
+// backOff sets and returns the election timeout for the voting round: the configured timeout, or
+// more if disks or voters were slow. A write of term or vote counts half, because it has two
+// fsyncs. The caller holds mu.
 func (t *electionTimer) backOff() time.Duration {
-	timeout := max(writeMargin*t.member.writeLatency(), writeMargin/2*t.stored, answerMargin*t.answered)
+	timeout := max(writeMargin*t.member.writeLatency(), writeMargin/2*t.lastWriteTook, answerMargin*t.majorityLatency)
 	timeout = max(min(timeout, maxElectionTimeout), t.configured)
 	t.member.setElectionTimeout(timeout)
 	return timeout
@@ -142,11 +152,11 @@ func (t *electionTimer) recordWrite(start time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	took := time.Since(start)
-	t.quiet = time.Time{}
-	if quiet := min(quietMargin*min(took, t.stored), maxElectionTimeout); quiet > t.configured {
-		t.quiet = time.Now().Add(quiet)
+	t.quietUntil = time.Time{}
+	if quiet := min(quietMargin*min(took, t.lastWriteTook), maxElectionTimeout); quiet > t.configured {
+		t.quietUntil = time.Now().Add(quiet)
 	}
-	t.stored = took
+	t.lastWriteTook = took
 }
 
 var errQuiet = errors.New("an election on slow disks may still be running")
@@ -155,7 +165,7 @@ var errQuiet = errors.New("an election on slow disks may still be running")
 func (t *electionTimer) mayPreVote() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if time.Now().Before(t.quiet) {
+	if time.Now().Before(t.quietUntil) {
 		return errQuiet
 	}
 	return nil

@@ -17,8 +17,8 @@ const maxHeartbeat = 1 << 10
 // and encoding. After the first input of any other kind, it passes everything to raft's transport.
 type heartbeatConn struct {
 	net.Conn
-	t      *Transport
-	passes bool // all input goes to raft's transport
+	t           *Transport
+	passThrough bool // all input goes to raft's transport
 
 	input   []byte // the last heartbeat, encoded
 	request raft.AppendEntriesRequest
@@ -27,11 +27,13 @@ type heartbeatConn struct {
 	output  []byte                      // that reply, encoded
 }
 
+// Read replies to heartbeats itself, and returns only the input that raft's transport must handle.
 func (c *heartbeatConn) Read(b []byte) (int, error) {
 	for {
 		n, err := c.Conn.Read(b)
 		handle := c.t.handleHeartbeat.Load()
-		if c.passes = c.passes || err != nil || handle == nil || !c.isHeartbeat(b[:n]); c.passes {
+		c.passThrough = c.passThrough || err != nil || handle == nil || !c.isHeartbeat(b[:n])
+		if c.passThrough {
 			return n, err
 		}
 		request := c.request
@@ -45,7 +47,7 @@ func (c *heartbeatConn) Read(b []byte) (int, error) {
 			err = net.ErrClosed
 		}
 		if err != nil {
-			c.passes = true
+			c.passThrough = true
 			return 0, err
 		}
 	}
@@ -86,6 +88,7 @@ func (c *heartbeatConn) encode(r raft.RPCResponse) error {
 	return err
 }
 
+// sameAnswer reports whether b, which may be nil, has the same encoding as a.
 func sameAnswer(a, b *raft.AppendEntriesResponse) bool {
 	return b != nil && a.Term == b.Term && a.LastLog == b.LastLog && a.Success == b.Success && a.NoRetryBackoff == b.NoRetryBackoff &&
 		a.ProtocolVersion == b.ProtocolVersion && bytes.Equal(a.ID, b.ID) && bytes.Equal(a.Addr, b.Addr)

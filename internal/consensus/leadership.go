@@ -24,7 +24,7 @@ func (r *Raft) observe(started *raft.Raft) {
 	node.StateChanged(raft.Follower) // raft's initial state
 	// A filter receives every observation, whereas a channel could drop a short-lived state. raft
 	// calls the filter on its own goroutines, one of which may handle a heartbeat.
-	started.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
+	started.RegisterObserver(raft.NewObserver(nil, false /* blocking */, func(o *raft.Observation) bool {
 		switch seen := o.Data.(type) {
 		case raft.RaftState:
 			r.memberChanges.Add(1)
@@ -51,12 +51,12 @@ func leaderOf(started *raft.Raft, self string) string {
 	return string(id)
 }
 
-// followLeader starts a new epoch whenever raft's leader changes, and prepares this member to serve
+// watchLeader starts a new epoch whenever raft's leader changes, and prepares this member to serve
 // when it is elected.
-func (r *Raft) followLeader() {
+func (r *Raft) watchLeader() {
 	started := r.raft.Load()
 	observations := make(chan raft.Observation, 16)
-	observer := raft.NewObserver(observations, false, func(o *raft.Observation) bool {
+	observer := raft.NewObserver(observations, false /* blocking */, func(o *raft.Observation) bool {
 		_, ok := o.Data.(raft.LeaderObservation)
 		return ok
 	})
@@ -97,14 +97,15 @@ func (r *Raft) prepareToLead() {
 // serveAs makes this member serve as the leader of a term. It notifies the node before that becomes
 // visible, and only once per term: raft may announce one election twice.
 func (r *Raft) serveAs(term uint64) {
-	if r.ready.Load() != term {
+	if r.readyTerm.Load() != term {
 		r.config.Node.Leading(term)
-		r.ready.Store(term)
+		r.readyTerm.Store(term)
 	}
 }
 
 // nextEpoch cancels the current epoch and starts the next. It is called when raft's leader changes
-// or is lost, and when this member becomes the leader or steps down.
+// or is lost, when this member becomes the leader or steps down, and when its stall as the leader
+// begins or ends.
 func (r *Raft) nextEpoch() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -132,7 +133,7 @@ func (r *Raft) LastChange() time.Time {
 // [ErrNotLeading].
 func (r *Raft) Term() (uint64, error) {
 	term := r.CurrentTerm()
-	if !r.IsLeader() || r.ready.Load() != term || r.leaderStalled.Load() {
+	if !r.IsLeader() || r.readyTerm.Load() != term || r.leaderStalled.Load() {
 		return 0, ErrNotLeading
 	}
 	return term, nil

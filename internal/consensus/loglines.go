@@ -17,21 +17,21 @@ import (
 const remindAfter = 10 * time.Minute
 
 // noisyMessages lists the messages, some of them errors, that raft logs several times a second
-// while a peer is down, while there is no quorum, or during shutdown. Messages with detail set are
-// always demoted to the debug level, because liveness logs each outage and recovery. The other
+// while a peer is down, while there is no quorum, or during shutdown. Messages with debugOnly set
+// are always demoted to the debug level, because liveness logs each outage and recovery. The other
 // messages keep their level once per remindAfter, and are demoted otherwise.
-var noisyMessages = map[string]struct{ detail bool }{
-	"failed to heartbeat to":                    {true},
-	"failed to appendEntries to":                {true},
-	"failed to pipeline appendEntries":          {true},
-	"failed to start pipeline replication to":   {true},
-	"failed to contact":                         {true},
-	"failed to make requestVote RPC":            {true},
-	"failed to flush response":                  {true},
-	"no known peers, aborting election":         {true}, // membership.waitingFor explains it
-	"pipelining replication":                    {true},
-	"aborting pipeline replication":             {true},
-	"peer has newer term, stopping replication": {true},
+var noisyMessages = map[string]struct{ debugOnly bool }{
+	"failed to heartbeat to":                    {debugOnly: true},
+	"failed to appendEntries to":                {debugOnly: true},
+	"failed to pipeline appendEntries":          {debugOnly: true},
+	"failed to start pipeline replication to":   {debugOnly: true},
+	"failed to contact":                         {debugOnly: true},
+	"failed to make requestVote RPC":            {debugOnly: true},
+	"failed to flush response":                  {debugOnly: true},
+	"no known peers, aborting election":         {debugOnly: true}, // membership.waitingFor explains it
+	"pipelining replication":                    {debugOnly: true},
+	"aborting pipeline replication":             {debugOnly: true},
+	"peer has newer term, stopping replication": {debugOnly: true},
 
 	"heartbeat timeout reached, starting election":           {},
 	"Election timeout reached, restarting election":          {},
@@ -57,8 +57,8 @@ var noisyMessages = map[string]struct{ detail bool }{
 }
 
 // isHarmless reports whether arg is an error that raft logs although nothing is wrong: there was
-// nothing to do, a peer needs a snapshot or older entries, which it gets, or a peer or this node has
-// stopped in the middle of a message.
+// nothing to do, a peer needs a snapshot or older entries, which it gets, or a peer or this node
+// has stopped in the middle of a message.
 func isHarmless(arg any) bool {
 	err, ok := arg.(error)
 	return ok && slices.ContainsFunc([]error{
@@ -82,13 +82,13 @@ type repeatFilter struct {
 
 // level returns the level at which to log one of raft's messages now.
 func (r *repeatFilter) level(level hclog.Level, msg string) hclog.Level {
-	known, repeated := noisyMessages[msg]
-	if !repeated || level <= hclog.Debug {
+	rule, noisy := noisyMessages[msg]
+	if !noisy || level <= hclog.Debug {
 		return level
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if latest, logged := r.latest[msg]; known.detail || logged && time.Since(latest) < remindAfter {
+	if latest, logged := r.latest[msg]; rule.debugOnly || logged && time.Since(latest) < remindAfter {
 		return hclog.Debug
 	}
 	r.latest[msg] = time.Now()

@@ -7,7 +7,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// AppendEntriesPipeline implements raft.Transport.
+// AppendEntriesPipeline implements raft.Transport. It opens a [leaderPipeline] to a follower that
+// has caught up.
 func (t *Transport) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddress) (raft.AppendPipeline, error) {
 	t.endCatchUp(id)
 	inner, err := t.NetworkTransport.AppendEntriesPipeline(id, to)
@@ -16,7 +17,9 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddres
 	}
 	idle := func() time.Duration { return t.intervals.betweenAppends(t.Acks.age(id)) }
 	p := newLeaderPipeline(inner, leaderChecks{
-		t.member.MayLead, t.log.AwaitStored, func(r *raft.AppendEntriesRequest) { t.Match.record(id, r) },
+		mayLead:     t.member.MayLead,
+		awaitStored: t.log.AwaitStored,
+		recordMatch: func(r *raft.AppendEntriesRequest) { t.Match.record(id, r) },
 	}, idle)
 	t.wg.Go(p.relay)
 	return p, nil
@@ -63,7 +66,7 @@ type latestAppend struct {
 	// keepalive returns the interval at which even a redundant request is sent; see idleIntervals.
 	keepalive func() time.Duration
 
-	at                 time.Time
+	sentAt             time.Time
 	last, term, commit uint64 // the follower's last entry, the leader's term, and the commit index
 }
 
@@ -74,19 +77,20 @@ func (l *latestAppend) isRedundant(args *raft.AppendEntriesRequest) bool {
 	next := latestAppend{l.keepalive, now, args.PrevLogEntry, args.Term, args.LeaderCommitIndex}
 	if n := len(args.Entries); n > 0 {
 		next.last = args.Entries[n-1].Index
-	} else if now.Sub(l.at) < l.keepalive() && next.last == l.last && next.term == l.term && next.commit == l.commit {
+	} else if now.Sub(l.sentAt) < l.keepalive() && next.last == l.last && next.term == l.term && next.commit == l.commit {
 		return true
 	}
 	*l = next
 	return false
 }
 
-// AppendEntries implements raft.AppendPipeline.
+// AppendEntries implements raft.AppendPipeline. It sends a request, unless this member may no
+// longer lead or the request is redundant.
 func (p *leaderPipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	if err := p.mayLead(args.Term); err != nil {
 		return nil, err
 	}
-	trim(args)
+	trimEntries(args)
 	if p.latest.isRedundant(args) {
 		return nil, nil // raft uses only the error (replication.go, pipelineSend)
 	}

@@ -34,17 +34,18 @@ var msgpack = func() *codec.MsgpackHandle {
 
 var errNotFollowing = errors.New("the heartbeat was not accepted")
 
-// probeConn is the leader's end of a probe connection. It has at most one heartbeat in flight, so
-// each reply belongs to the latest heartbeat. It must be closed after any error except a timeout of
-// receive. It is not safe for concurrent use.
+// probeConn is the leader's end of a probe connection, which carries only the heartbeats of a
+// [probePool]. It has at most one heartbeat in flight, so each reply belongs to the latest
+// heartbeat. It must be closed after any error except a timeout of receive. It is not safe for
+// concurrent use.
 type probeConn struct {
 	net.Conn
 
-	renew    time.Time // when the deadlines have to be set again
-	request  []byte    // the encoded heartbeat for sent.Term
-	sent     Ack       // the latest heartbeat
-	input    []byte    // the bytes of its reply received so far
-	accepted []byte    // the last successful reply; an identical reply skips decoding
+	deadlinesDue time.Time // when the deadlines have to be set again
+	request      []byte    // the encoded heartbeat for sent.Term
+	sent         Ack       // the latest heartbeat
+	input        []byte    // the bytes of its reply received so far
+	accepted     []byte    // the last successful reply; an identical reply skips decoding
 }
 
 // send writes a heartbeat for a.Term, and remembers a as the request in flight.
@@ -57,9 +58,9 @@ func (c *probeConn) send(header raft.RPCHeader, a Ack) error {
 		c.request = request.Bytes()
 	}
 	c.sent = a
-	if !a.Sent.Before(c.renew) { // reuse recent deadlines: setting a deadline may wake a thread
-		c.renew = a.Sent.Add(probeWait)
-		if err := errors.Join(c.SetReadDeadline(c.renew.Add(probeWait)), c.SetWriteDeadline(a.Sent.Add(probeWriteTimeout))); err != nil {
+	if !a.Sent.Before(c.deadlinesDue) { // reuse recent deadlines: setting a deadline may wake a thread
+		c.deadlinesDue = a.Sent.Add(probeWait)
+		if err := errors.Join(c.SetReadDeadline(c.deadlinesDue.Add(probeWait)), c.SetWriteDeadline(a.Sent.Add(probeWriteTimeout))); err != nil {
 			return err
 		}
 	}
@@ -67,9 +68,9 @@ func (c *probeConn) send(header raft.RPCHeader, a Ack) error {
 	return err
 }
 
-// extend gives the pending reply more time.
-func (c *probeConn) extend(timeout time.Duration) error {
-	c.renew = time.Time{}
+// extendDeadline gives the pending reply more time.
+func (c *probeConn) extendDeadline(timeout time.Duration) error {
+	c.deadlinesDue = time.Time{}
 	return c.SetReadDeadline(time.Now().Add(timeout))
 }
 
@@ -79,7 +80,8 @@ func (c *probeConn) receive() (Ack, error) {
 	for {
 		c.input = slices.Grow(c.input, 256)
 		n, err := c.Read(c.input[len(c.input):cap(c.input)])
-		if c.input = c.input[:len(c.input)+n]; err != nil {
+		c.input = c.input[:len(c.input)+n]
+		if err != nil {
 			return Ack{}, err
 		}
 		if n == 0 || !bytes.Equal(c.input, c.accepted) {

@@ -27,9 +27,9 @@ const (
 
 var errSteppedAside = errors.New("this leader has stepped aside, because it cannot replicate to a majority")
 
-// ackedPieces counts the pieces of large messages that each peer has acknowledged. It shows
-// progress on a slow link, where the match index can stay unchanged for much longer than
-// noProgressTimeout.
+// ackedPieces counts how often each peer has acknowledged pieces of large messages (see package
+// flowcontrol). It shows progress on a slow link, where the match index can stay unchanged for much
+// longer than noProgressTimeout.
 type ackedPieces struct {
 	mu    sync.Mutex
 	count map[raft.ServerID]uint64
@@ -45,7 +45,7 @@ func (r *Raft) Progressed(peer string) {
 	r.pieces.count[raft.ServerID(peer)]++
 }
 
-func (p *ackedPieces) of(peer raft.ServerID) uint64 {
+func (p *ackedPieces) countOf(peer raft.ServerID) uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.count[peer]
@@ -95,8 +95,9 @@ func (r *Raft) progressTimeout() time.Duration {
 	return max(noProgressTimeout, min(writeMargin*r.writeLatency(), maxElectionTimeout))
 }
 
-// stuckVoters updates seen, and returns the voters that lack the oldest uncommitted entry and have
-// made no progress for progressTimeout. It returns nil if the remaining voters are a majority.
+// stuckVoters updates seen, the progress at the previous call, and returns the voters that lack the
+// oldest uncommitted entry and have made no progress for progressTimeout. It returns nil if the
+// remaining voters are a majority.
 func (r *Raft) stuckVoters(seen *replication) (stuck []string) {
 	term, commit := r.CurrentTerm(), r.CommitIndex()
 	if !r.IsLeader() || r.LastIndex() <= commit || r.stalled() != nil {
@@ -109,16 +110,16 @@ func (r *Raft) stuckVoters(seen *replication) (stuck []string) {
 	// Entries of earlier terms commit only together with an entry of this term. So until the leader
 	// is ready, a follower needs the whole log.
 	needed := commit + 1
-	if r.ready.Load() != term {
+	if r.readyTerm.Load() != term {
 		needed = r.LastIndex()
 	}
 	for _, s := range r.OtherVoters() {
-		now := peerProgress{r.Transport.Match.Index(s.ID, term), r.pieces.of(s.ID), time.Now()}
+		current := peerProgress{r.Transport.Match.Index(s.ID, term), r.pieces.countOf(s.ID), time.Now()}
 		before, known := seen.peers[s.ID]
 		switch {
-		case !known || now.match != before.match || now.pieces != before.pieces:
-			seen.peers[s.ID] = now
-		case now.match < needed && time.Since(before.since) >= r.progressTimeout():
+		case !known || current.match != before.match || current.pieces != before.pieces:
+			seen.peers[s.ID] = current
+		case current.match < needed && time.Since(before.since) >= r.progressTimeout():
 			stuck = append(stuck, string(s.ID))
 		}
 	}

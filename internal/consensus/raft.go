@@ -9,7 +9,7 @@
 //   - Only replies to requests that were sent after a read started can confirm leadership; see
 //     [Acks].
 //   - A member that has replied to a leader votes for no other candidate until HeartbeatTimeout has
-//     passed. Leases rely on that; see stickiness.go.
+//     passed, except in a leadership transfer. Leader leases rely on that; see stickiness.go.
 //   - A leader that was deposed, or whose disk is hung, sends nothing.
 //   - A member does not follow a leader that lacks entries that the member has applied; see
 //     completeness.go.
@@ -42,8 +42,10 @@ type Config struct {
 	Timeout          time.Duration // for confirming leadership, and for the reply to one Raft RPC
 	HeartbeatTimeout time.Duration // how long after a leader's request this member votes for no other candidate
 	ElectionTimeout  time.Duration
-	LeaderLease      time.Duration // shorter than HeartbeatTimeout
-	RetryWait        time.Duration // initial backoff for retries of Node.Prepare; doubles up to 16 times this value
+	// LeaderLease is how long a leader serves lease reads after a majority has confirmed its
+	// leadership. It is shorter than HeartbeatTimeout.
+	LeaderLease time.Duration
+	RetryWait   time.Duration // initial backoff for retries of Node.Prepare; doubles up to 16 times this value
 
 	MaxAppendEntries  int           // entries per request
 	SnapshotInterval  time.Duration // how often raft checks whether a snapshot is due
@@ -83,8 +85,8 @@ type Node interface {
 	Prepare(ctx context.Context) error
 	// Leading reports, once per term, that this member is ready to serve as its leader.
 	Leading(term uint64)
-	// Weaken is called when this leader steps aside. For the duration d, the node should campaign
-	// only if no other member gets elected.
+	// Weaken is called when this leader steps aside because it cannot replicate; see progress.go.
+	// For the duration d, the node should campaign only if no other member gets elected.
 	Weaken(d time.Duration)
 	// Warn reports a problem that does not stop the member. err is the cause, and msg the
 	// consequence.
@@ -127,22 +129,22 @@ type Raft struct {
 	// shutdown shuts raft down. Only the first call of raft's Shutdown returns a future that waits.
 	shutdown func() raft.Future
 
-	applying      raftlog.Stopwatch           // times the state machine's batches
+	applyWatch    raftlog.Stopwatch           // times the state machine's batches
 	leaderStalled atomic.Bool                 // this leader is stalled, and other voters exist
 	proposals     *limiter.Limiter            // limits the proposals in flight
-	changing      chan struct{}               // mutex, held during a configuration change
+	changeLock    chan struct{}               // mutex, held during a configuration change
 	reads         *syncutil.Coalescer[uint64] // batches leadership confirmations for ReadIndex
 
-	reloading sync.Mutex // held during raft's ReloadConfig
+	reloadMu sync.Mutex // held during raft's ReloadConfig
 
-	pieces         ackedPieces
-	hung           hungPeers
+	pieces         ackedPieces   // progress of large messages to each follower
+	hung           hungPeers     // followers that report a hung disk
 	steppedAsideIn atomic.Uint64 // the latest term in which this leader stepped aside
 
-	// ready is the latest term in which this member, as the leader, has applied all entries of
+	// readyTerm is the latest term in which this member, as the leader, has applied all entries of
 	// earlier terms, or 0. Only then does its applied index include everything that was ever
 	// acknowledged (Ongaro's thesis, section 6.4, step 1).
-	ready atomic.Uint64
+	readyTerm atomic.Uint64
 	// transferTerm is the latest term in which this leader started a leadership transfer. In that
 	// term, another member may be elected before the lease expires.
 	transferTerm atomic.Uint64
@@ -155,6 +157,7 @@ type Raft struct {
 	// member, and othersSince the last in which it was not. Both are 0 initially.
 	memberChanges, aloneSince, othersSince atomic.Uint64
 
+	// An epoch is a period in which this member sees no change of leader; see Epoch.
 	mu         sync.Mutex
 	epoch      context.Context // canceled when the leader may have changed or was lost
 	endEpoch   context.CancelFunc
@@ -169,7 +172,7 @@ func New(ctx context.Context, c Config) *Raft {
 	}
 	r := &Raft{
 		config: c, ctx: ctx, muted: make(chan struct{}),
-		proposals: limiter.New(maxProposals, c.Timeout), changing: make(chan struct{}, 1),
+		proposals: limiter.New(maxProposals, c.Timeout), changeLock: make(chan struct{}, 1),
 	}
 	r.Transport = newTransport(TransportConfig{
 		Self: c.Self, Member: member{r},
@@ -191,7 +194,7 @@ func (r *Raft) Start(s Stores) error {
 	var started *raft.Raft
 	err := s.Log.StartRaft(func(entries raft.LogStore, stable raft.StableStore) (err error) {
 		stable = timedStable{stable, &r.Transport.elections}
-		started, err = raft.NewRaft(r.raftConfig(), timedState{s.State, &r.applying}, entries, stable, s.Snapshots, r.Transport)
+		started, err = raft.NewRaft(r.raftConfig(), timedState{s.State, &r.applyWatch}, entries, stable, s.Snapshots, r.Transport)
 		return err
 	})
 	if err != nil {
@@ -200,13 +203,14 @@ func (r *Raft) Start(s Stores) error {
 	r.shutdown = sync.OnceValue(started.Shutdown)
 	r.raft.Store(started)
 	r.observe(started)
-	r.wg.Go(r.followLeader)
+	r.wg.Go(r.watchLeader)
 	r.wg.Go(r.compactLog)
 	r.wg.Go(r.watchStalls)
 	r.wg.Go(r.watchProgress)
 	return nil
 }
 
+// raftConfig translates the Config into hashicorp/raft's configuration.
 func (r *Raft) raftConfig() *raft.Config {
 	o := r.config
 	c := raft.DefaultConfig()
@@ -278,12 +282,12 @@ func (r *Raft) Shutdown() error {
 // errNotSubmitted means that a call was not passed to raft, because raft is shutting down.
 var errNotSubmitted = lostLeadership(raft.ErrRaftShutdown)
 
-// await runs ask, a call into raft, on another goroutine. It returns the result, or an error as
-// soon as ctx is done. The goroutine is needed because raft may block even before it accepts a
+// await runs call, which calls into raft, on another goroutine. It returns the result, or an error
+// as soon as ctx is done. The goroutine is needed because raft may block even before it accepts a
 // request.
-func (r *Raft) await(ctx context.Context, ask func() error) error {
+func (r *Raft) await(ctx context.Context, call func() error) error {
 	done := make(chan error, 1)
-	if !r.pending.Go(func() { done <- ask() }) {
+	if !r.pending.Go(func() { done <- call() }) {
 		return errNotSubmitted
 	}
 	select {
@@ -382,9 +386,10 @@ func (r *Raft) CommitIndex() uint64 { return r.index((*raft.Raft).CommitIndex) }
 // about to.
 func (r *Raft) AppliedIndex() uint64 { return r.index((*raft.Raft).AppliedIndex) }
 
-func (r *Raft) index(of func(*raft.Raft) uint64) uint64 {
+// index returns the index that get reads from raft, or 0 before raft has started.
+func (r *Raft) index(get func(*raft.Raft) uint64) uint64 {
 	if r := r.raft.Load(); r != nil {
-		return of(r)
+		return get(r)
 	}
 	return 0
 }

@@ -29,7 +29,7 @@ import (
 //
 // A node that first starts after the cluster was bootstrapped is indistinguishable from a node that
 // lost its disk, and is admitted in the same way. So is a removed node that returns. The initial
-// members need no admission; see [Bootstrapper.form].
+// members need no admission; see [Bootstrapper.becomeMember].
 //
 // The admission entry carries the incarnation of the node's data directory. It fences off any older
 // process at the same address, whether that process was admitted earlier or was an initial member.
@@ -60,6 +60,7 @@ type admission struct {
 // the error.
 var ErrNotAdmitted = errors.New("this node has not been admitted to the cluster yet")
 
+// grant admits the node. entry is the position of its admission, or zero for an initial member.
 func (a *admission) grant(entry storage.Position) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -81,6 +82,7 @@ func (a *admission) suspend(peer string) bool {
 	return true
 }
 
+// resume lifts the suspension that a peer has caused. That peer cannot cause another one.
 func (a *admission) resume(peer string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -91,8 +93,8 @@ func (a *admission) resume(peer string) {
 func (a *admission) suspendingPeers() (peers []string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for peer, open := range a.suspendedBy {
-		if open {
+	for peer, suspended := range a.suspendedBy {
+		if suspended {
 			peers = append(peers, peer)
 		}
 	}
@@ -112,6 +114,7 @@ func (a *admission) revoke(next wire.Incarnation) (revoked bool) {
 	return true
 }
 
+// identity returns the node's incarnation, and the position of its admission.
 func (a *admission) identity() wire.Identity {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -124,13 +127,13 @@ func (a *admission) isGranted() bool {
 	return a.granted
 }
 
-// check implements [Member.Permit]. For a nil request, it only checks that the node is admitted and
-// not suspended.
+// check returns [ErrNotAdmitted] if the node's stage of admission does not allow a Raft RPC; see
+// admission. For a nil request, it only checks that the node is admitted and not suspended.
 func (a *admission) check(request any) error {
 	a.mu.Lock()
 	granted, entry := a.granted, a.entry
-	for _, open := range a.suspendedBy {
-		granted = granted && !open
+	for _, suspended := range a.suspendedBy {
+		granted = granted && !suspended
 	}
 	a.mu.Unlock()
 	if !granted {
@@ -172,6 +175,8 @@ func (m *Member) reaches(p storage.Position) bool {
 	return p.Index == 0 || reaches(m.config.Raft.LastIndex(), m.config.Log.GetLog, p)
 }
 
+// reaches implements [Member.reaches] for a log whose last index is last, and whose entries the
+// function log reads.
 func reaches(last uint64, log func(index uint64, entry *raft.Log) error, p storage.Position) bool {
 	var entry raft.Log
 	if last < p.Index {

@@ -16,8 +16,8 @@ import (
 // An address must belong to only one cluster. Wrong peer lists, a wrong start order or stale data
 // directories can put an address into two clusters (split brain). Both clusters then work, and each
 // lacks the other's writes. Four rules guard against that:
-//   - A node without data asks only the nodes in its configuration; see peersToAsk. Once admitted,
-//     it belongs to that cluster permanently.
+//   - A node without data asks only the nodes that it was configured with or has discovered; see
+//     peersToAsk. Once admitted, it belongs to that cluster permanently.
 //   - A node with data asks its Peers before it takes part in its own cluster; see
 //     [Bootstrapper.RefuseSecondCluster]. It refuses to start if they have bootstrapped another
 //     cluster.
@@ -26,12 +26,12 @@ import (
 //   - A node logs a warning when it is contacted by a member of another cluster that lists its
 //     address. It keeps running, because a foreign node must not be able to stop it.
 
-// oneCluster returns an error if the nodes in given report different cluster IDs.
-func oneCluster(given []string, answers []Hello) error {
+// checkOneCluster returns an error if the seed nodes report different cluster IDs.
+func checkOneCluster(seeds []string, answers []Hello) error {
 	var first Hello
 	for _, a := range answers {
 		switch {
-		case a.Cluster.IsZero() || !slices.Contains(given, a.Address):
+		case a.Cluster.IsZero() || !slices.Contains(seeds, a.Address):
 		case first.Cluster.IsZero():
 			first = a
 		case first.Cluster != a.Cluster:
@@ -44,16 +44,17 @@ func oneCluster(given []string, answers []Hello) error {
 
 // splitBrainCheck describes one check for a second cluster, made by a node that has data.
 type splitBrainCheck struct {
-	peers     []string
-	conflicts func(Hello) bool // whether the peer's cluster conflicts with this node's, if their IDs differ
-	describe  func(peers string) string
-	// override, if not nil, has the last word on whether a peer is in a second cluster.
+	peers     []string                  // the nodes to ask
+	conflicts func(Hello) bool          // whether the peer's cluster conflicts with this node's, if their IDs differ
+	describe  func(peers string) string // the end of the error message, given the conflicting peers
+	// override, if not nil, makes the final decision whether a peer is in a second cluster. It gets
+	// the peer's reply or the error, and the default decision in second.
 	override func(peer string, h Hello, err error, second bool) bool
 }
 
-// splitBrainChecks returns the checks that a node makes before it takes part in its cluster, whose
-// members are given. The members themselves are not checked: the node has no quorum without them
-// anyway.
+// splitBrainChecks returns the checks that a node makes before it takes part in its cluster.
+// members is its Raft configuration. The members themselves are not checked: the node has no quorum
+// without them anyway.
 func splitBrainChecks(c Config, members []string) (checks []splitBrainCheck) {
 	if isOnly(c.Address, members) {
 		// Otherwise the only member would keep running alone, and appear to have joined.
@@ -99,12 +100,14 @@ func (m *Bootstrapper) RefuseSecondCluster(ctx context.Context) error {
 // holdsCluster reports whether the node is an admitted member of a cluster at its current address.
 func (m *Bootstrapper) holdsCluster() bool { return m.Admitted() && m.movedFrom() == "" }
 
+// refuseSecondCluster runs the checks, within one RPCTimeout in total. It returns an error for the
+// first check that finds a second cluster.
 func (m *Bootstrapper) refuseSecondCluster(ctx context.Context, checks []splitBrainCheck) error {
 	ctx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
 	defer cancel()
-	for _, q := range checks {
-		if others := m.inOtherCluster(ctx, q); len(others) > 0 {
-			return fmt.Errorf("%w: this node has data, of cluster %s, %s", errs.ErrPeersDisagree, m.config.Cluster.Known(), q.describe(strings.Join(others, ", ")))
+	for _, check := range checks {
+		if others := m.peersInOtherCluster(ctx, check); len(others) > 0 {
+			return fmt.Errorf("%w: this node has data, of cluster %s, %s", errs.ErrPeersDisagree, m.config.Cluster.Known(), check.describe(strings.Join(others, ", ")))
 		}
 	}
 	return nil
@@ -117,31 +120,32 @@ func (m *Bootstrapper) watchClusters(ctx context.Context) {
 	for range syncutil.Every(ctx, splitBrainInterval) {
 		m.warnOfForeignNodes(ctx)
 		if isOnly(m.config.Address, addresses(m.config.Raft.Servers())) && m.Problem() == nil {
-			if err := m.otherClusters(ctx); err != nil {
+			if err := m.checkOtherClusters(ctx); err != nil {
 				m.config.Node.Warn(err, "split brain: two clusters accept writes")
 			}
 		}
 	}
 }
 
-// inOtherCluster returns the peers of q that belong to a second cluster, sorted.
-func (m *Bootstrapper) inOtherCluster(ctx context.Context, q splitBrainCheck) (others []string) {
+// peersInOtherCluster asks the peers of a check concurrently, and returns those that belong to a
+// second cluster, sorted.
+func (m *Bootstrapper) peersInOtherCluster(ctx context.Context, check splitBrainCheck) (others []string) {
 	hello := m.config.Network.HelloToStranger
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	for _, peer := range q.peers {
+	for _, peer := range check.peers {
 		wg.Go(func() {
 			// A cluster without an ID may still turn out to be this node's cluster, so ask again. A
 			// peer that has not bootstrapped yet will not do so after this request; see ServeHello.
 			h, err := hello(ctx, peer)
-			for try := 0; err == nil && (q.conflicts(h) && h.Cluster.IsZero() || q.override != nil && h.isStarting()); try++ {
+			for try := 0; err == nil && (check.conflicts(h) && h.Cluster.IsZero() || check.override != nil && h.isStarting()); try++ {
 				if err = m.config.Pause(ctx, try, nil); err == nil {
 					h, err = hello(ctx, peer)
 				}
 			}
-			second := err == nil && q.conflicts(h) && isForeign(h.Cluster, m.config.Cluster.Known(), m.config.Directory.Identity().RecoveredFrom)
-			if q.override != nil {
-				second = q.override(peer, h, err, second)
+			second := err == nil && check.conflicts(h) && isForeign(h.Cluster, m.config.Cluster.Known(), m.config.Directory.Identity().RecoveredFrom)
+			if check.override != nil {
+				second = check.override(peer, h, err, second)
 			}
 			if second {
 				mu.Lock()
@@ -165,10 +169,11 @@ func isForeign(other, own wire.ClusterID, recoveredFrom string) bool {
 // another cluster lists this node's address.
 const splitBrainInterval = time.Minute
 
-// claimedBy is called when a peer treats this node as a member of the cluster other, whose ID may
-// still be zero. It logs a rate-limited warning. A member of this node's own cluster that sends no
-// ID has merely not received the ID yet, and is passed to watchPeersWithoutID instead.
-func (m *Bootstrapper) claimedBy(peer string, other wire.ClusterID) {
+// recordClaim is called when a peer treats this node as a member of the cluster other, whose ID may
+// still be zero. It remembers the peer for refuseClaimed, and logs a rate-limited warning. A member
+// of this node's own cluster that sends no ID has merely not received the ID yet, and is passed to
+// watchPeersWithoutID instead.
+func (m *Bootstrapper) recordClaim(peer string, other wire.ClusterID) {
 	if other.IsZero() && slices.Contains(addresses(m.config.Raft.Servers()), peer) {
 		select {
 		case m.peersWithoutID <- peer:
@@ -178,12 +183,12 @@ func (m *Bootstrapper) claimedBy(peer string, other wire.ClusterID) {
 	}
 	m.mu.Lock()
 	m.claimer = peer
-	again := m.claimWarnedAt.IsZero() || time.Since(m.claimWarnedAt) >= splitBrainInterval
-	if again {
+	due := m.claimWarnedAt.IsZero() || time.Since(m.claimWarnedAt) >= splitBrainInterval
+	if due {
 		m.claimWarnedAt = time.Now()
 	}
 	m.mu.Unlock()
-	if !again {
+	if !due {
 		return
 	}
 	name := "which has no ID yet"

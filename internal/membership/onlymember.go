@@ -33,13 +33,13 @@ func (m *Bootstrapper) MayServeAlone(ctx context.Context) error {
 	}
 	err := m.refuseClaimed(ctx)
 	if err == nil {
-		err = m.otherClusters(ctx)
+		err = m.checkOtherClusters(ctx)
 	}
 	if err == nil {
 		err = m.config.Directory.Update(func(i *datadir.Identity) { i.YieldsTo, i.Untried = "", false })
 	}
 	m.serves.Store(err == nil)
-	m.report(err, nil)
+	m.setProblem(err, nil)
 	return err
 }
 
@@ -90,7 +90,9 @@ func (m *Bootstrapper) isClaimedBy(ctx context.Context, peer string) bool {
 	return err == nil && h.Leader != "" && h.lists(m.config.Address)
 }
 
-func (m *Bootstrapper) otherClusters(ctx context.Context) error {
+// checkOtherClusters returns an error if a second cluster must keep this node, the only member of
+// its cluster, from serving. It asks the nodes in Peers and Join, and the discovered nodes.
+func (m *Bootstrapper) checkOtherClusters(ctx context.Context) error {
 	peers := without(slices.Concat(m.config.Peers, m.discover(ctx)), m.config.Address)
 	if !m.holdsCluster() {
 		return nil
@@ -104,7 +106,7 @@ func (m *Bootstrapper) otherClusters(ctx context.Context) error {
 func (m *Bootstrapper) onlyMemberCheck(peers []string) splitBrainCheck {
 	self := m.config.Address
 	return splitBrainCheck{
-		peers: peers, override: m.yields,
+		peers: peers, override: m.mustYieldTo,
 		conflicts: func(h Hello) bool {
 			// A peer's cluster with several members also conflicts, but only if this node's data
 			// was recovered. Otherwise this node's cluster has merely shrunk.
@@ -120,18 +122,20 @@ func (m *Bootstrapper) onlyMemberCheck(peers []string) splitBrainCheck {
 	}
 }
 
-// yields reports whether peer keeps this node from serving. It is the override of onlyMemberCheck:
-// h and err are the peer's reply, and second means that the reply came from a second cluster. An
-// unreachable peer counts only if it is recorded in YieldsTo. Unless this node already serves,
-// yields adds the peer to YieldsTo when its second cluster accepts writes, and removes the peer
-// when the conflict is gone.
-func (m *Bootstrapper) yields(peer string, h Hello, err error, second bool) bool {
+// mustYieldTo reports whether peer keeps this node from serving. It is the override of
+// onlyMemberCheck: h and err are the peer's reply, and second means that the reply came from a
+// second cluster. An unreachable peer counts only if it is recorded in YieldsTo. Unless this node
+// already serves, mustYieldTo adds the peer to YieldsTo when its second cluster accepts writes, and
+// removes the peer when the conflict is gone.
+func (m *Bootstrapper) mustYieldTo(peer string, h Hello, err error, second bool) bool {
 	recorded := slices.Contains(strings.Fields(m.config.Directory.Identity().YieldsTo), peer)
 	if err != nil {
 		return recorded
 	}
 	second = second && !slices.Contains(strings.Fields(h.YieldsTo), m.config.Address)
 	takesWrites := h.Serves || len(h.Members) > 1 && h.Leader != ""
+	// YieldsTo must list the peer if it is in a second cluster that takes writes, or took them
+	// earlier.
 	if m.serves.Load() || recorded == (second && (recorded || takesWrites)) {
 		return second
 	}

@@ -35,8 +35,8 @@ func (m *RollbackDetector) hasLostData(address string, process rpc.Self) bool {
 	if m.config.Cluster.Known().IsZero() || !process.ClusterID.IsZero() {
 		return false
 	}
-	met := m.peers.of(address).Incarnation
-	return met != wire.Incarnation{} && met != process.Identity.Incarnation
+	recorded := m.peers.of(address).Incarnation
+	return recorded != wire.Incarnation{} && recorded != process.Identity.Incarnation
 }
 
 // replacedInState is like Replaced, but considers only applied admissions. Unapplied log entries
@@ -46,6 +46,7 @@ func (m *RollbackDetector) replacedInState(address string, process wire.Identity
 	return known && isReplaced(process, admitted)
 }
 
+// admittedAt returns the process at address with the latest applied admission, if there is one.
 func (m *RollbackDetector) admittedAt(address string) (wire.Identity, bool) {
 	a, admitted := m.config.State.Admitted(address)
 	return wire.Identity{Incarnation: a.Incarnation, Term: a.Term, Index: a.Index}, admitted

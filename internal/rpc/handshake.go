@@ -26,19 +26,19 @@ type Node interface {
 
 	// Replaced reports whether a process is no longer the member at its address, because a newer
 	// process replaced it or because it lost its data.
-	Replaced(address string, is Self) bool
+	Replaced(address string, remote Self) bool
 
 	// Greeting returns the handshake data for a peer, other than the identity.
 	Greeting(peer string) wire.Greeting
 
-	// PrefaceReceived is called with the preface of each node that connects, and with the reply. It
-	// is called before the reply is sent, because the peer may disconnect as soon as it reads the
-	// reply.
+	// PrefaceReceived is called with the preface of each node that connects and passes
+	// checkSecurity, and with the reply. It is called before the reply is sent, because the peer
+	// may disconnect as soon as it reads the reply.
 	PrefaceReceived(p wire.Preface, reply wire.PrefaceReply)
 
 	// PeerConnected is called with a peer's identity and greeting after a successful handshake.
 	// dialled is true if this node opened the connection.
-	PeerConnected(peer string, is Self, greeting wire.Greeting, dialled bool)
+	PeerConnected(peer string, remote Self, greeting wire.Greeting, dialled bool)
 }
 
 // Self identifies a node or a client.
@@ -86,9 +86,9 @@ func checkPreface(p wire.Preface, c listenerState) (why wire.Refusal, text strin
 	return wire.Accepted, ""
 }
 
-// answer registers an inbound connection and replies to its preface. If it returns an error, it has
-// closed the connection. secured is nil without TLS.
-func (e *Endpoint) answer(c net.Conn, secured *secure.Accepted, p wire.Preface) (*trackedConn, error) {
+// answerPreface registers an inbound connection and replies to its preface. If it returns an error,
+// it has closed the connection. secured is nil without TLS.
+func (e *Endpoint) answerPreface(c net.Conn, secured *secure.Accepted, p wire.Preface) (*trackedConn, error) {
 	defer e.pendingReplies.Add(-1)
 	if e.pendingReplies.Add(1) > e.port.maxPendingReplies() {
 		reply := wire.PrefaceReply{Refused: wire.RefusedYet, Message: "too many connections wait for the node's answer; its disk may hang"}
@@ -100,13 +100,13 @@ func (e *Endpoint) answer(c net.Conn, secured *secure.Accepted, p wire.Preface) 
 	}
 	reply := e.checkSecurity(t, secured, p)
 	if reply.Refused == wire.Accepted {
-		reply = e.reply(t, p)
+		reply = e.decideReply(t, p)
 	}
 	if err = wire.WritePrefaceReply(t, reply); err == nil && reply.Refused != wire.Accepted {
 		err = fmt.Errorf("%w: %s: %s", errs.ErrPeerRefused, reply.Refused, reply.Message)
 	}
 	if err == nil && p.Kind != wire.KindClient {
-		e.config.Node.PeerConnected(p.From, Self{p.ClusterID, p.Identity}, p.Greeting, false)
+		e.config.Node.PeerConnected(p.From, Self{p.ClusterID, p.Identity}, p.Greeting, false /* dialled */)
 	}
 	if err == nil {
 		err = t.SetDeadline(time.Time{})
@@ -118,8 +118,9 @@ func (e *Endpoint) answer(c net.Conn, secured *secure.Accepted, p wire.Preface) 
 	return t, err
 }
 
-// reply returns the reply to a preface.
-func (e *Endpoint) reply(t *trackedConn, p wire.Preface) wire.PrefaceReply {
+// decideReply accepts or refuses a preface, and returns the reply. It counts an accepted client
+// toward the connection limit, and reports a node's preface to Node.PrefaceReceived.
+func (e *Endpoint) decideReply(t *trackedConn, p wire.Preface) wire.PrefaceReply {
 	self := e.config.Node.Self()
 	reply := wire.PrefaceReply{ClusterID: self.ClusterID, Identity: self.Identity}
 	var initial []string
@@ -131,7 +132,7 @@ func (e *Endpoint) reply(t *trackedConn, p wire.Preface) wire.PrefaceReply {
 		replaced: e.isStalePeer(peerInfo{p.From, Self{p.ClusterID, p.Identity}, p.Kind}),
 	})
 	if reply.Refused == wire.Accepted {
-		reply.Message = e.group // see introduce
+		reply.Message = e.group // confirms the group to the dialer; see sendPreface
 	}
 	if reply.Refused == wire.Accepted && p.Kind == wire.KindClient && !e.port.clients.admit(t) {
 		reply.Refused = wire.RefusedOther
@@ -144,9 +145,9 @@ func (e *Endpoint) reply(t *trackedConn, p wire.Preface) wire.PrefaceReply {
 	return reply
 }
 
-// introduce sends the preface on a dialled connection, and reads the reply. The error is
-// ErrUnreachable or ErrPeerRefused.
-func (d *dialer) introduce(ctx context.Context, c net.Conn, to string, kind wire.Kind) (is Self, err error) {
+// sendPreface sends the preface on a dialled connection, reads the reply, and returns the peer's
+// identity. The error is ErrUnreachable or ErrPeerRefused.
+func (d *dialer) sendPreface(ctx context.Context, c net.Conn, to string, kind wire.Kind) (remote Self, err error) {
 	// Abort the handshake when ctx is done.
 	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
 	defer func() {
@@ -155,41 +156,41 @@ func (d *dialer) introduce(ctx context.Context, c net.Conn, to string, kind wire
 		}
 	}()
 	if err := wire.WritePreface(c, d.preface(to, kind)); err != nil {
-		return is, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, err)
+		return remote, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, err)
 	}
 	reply, err := wire.ReadPrefaceReply(c)
 	_, group := address.SplitGroup(to)
-	is = Self{reply.ClusterID, reply.Identity}
+	remote = Self{reply.ClusterID, reply.Identity}
 	var version wire.ErrVersion
 	switch {
 	case errors.Is(err, wire.ErrBadMagic):
-		return is, fmt.Errorf("%w: %s: the peer does not speak Skiff's protocol", errs.ErrPeerRefused, to)
+		return remote, fmt.Errorf("%w: %s: the peer does not speak Skiff's protocol", errs.ErrPeerRefused, to)
 	case errors.As(err, &version):
-		return is, fmt.Errorf("%w: %s: %w", errs.ErrPeerRefused, to, err)
+		return remote, fmt.Errorf("%w: %s: %w", errs.ErrPeerRefused, to, err)
 	case err != nil && secure.Refused(err):
-		return is, fmt.Errorf("%w: %s does not accept this certificate: %w", errs.ErrPeerRefused, to, err)
+		return remote, fmt.Errorf("%w: %s does not accept this certificate: %w", errs.ErrPeerRefused, to, err)
 	case err != nil:
-		return is, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, err)
+		return remote, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, err)
 	case reply.Refused == wire.RefusedCluster:
-		return is, fmt.Errorf("%w by %s: %w: %s", errs.ErrPeerRefused, to, ErrOtherCluster, reply.Message)
+		return remote, fmt.Errorf("%w by %s: %w: %s", errs.ErrPeerRefused, to, ErrOtherCluster, reply.Message)
 	case reply.Refused == wire.RefusedToken:
-		return is, fmt.Errorf("%w by %s: %w: %s", errs.ErrPeerRefused, to, ErrToken, reply.Message)
+		return remote, fmt.Errorf("%w by %s: %w: %s", errs.ErrPeerRefused, to, ErrToken, reply.Message)
 	case reply.Refused == wire.RefusedGroup: // treat like a closed port
-		return is, fmt.Errorf("%w: %s: %s", errs.ErrUnreachable, to, reply.Message)
+		return remote, fmt.Errorf("%w: %s: %s", errs.ErrUnreachable, to, reply.Message)
 	case reply.Refused == wire.RefusedYet:
-		return is, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, notConnected{errors.New(reply.Message)})
+		return remote, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, notConnected{errors.New(reply.Message)})
 	case reply.Refused != wire.Accepted:
-		return is, fmt.Errorf("%w by %s: %s: %s", errs.ErrPeerRefused, to, reply.Refused, reply.Message)
+		return remote, fmt.Errorf("%w by %s: %s: %s", errs.ErrPeerRefused, to, reply.Refused, reply.Message)
 	case group != "" && reply.Message != group:
 		// Versions without groups accept a client for any address, but hold different data.
-		return is, fmt.Errorf("%w: %s: the peer runs a version of Skiff without groups", errs.ErrPeerRefused, to)
+		return remote, fmt.Errorf("%w: %s: the peer runs a version of Skiff without groups", errs.ErrPeerRefused, to)
 	case d.endpoint == nil:
-		return is, d.checkCluster(to, reply.ClusterID)
-	case d.endpoint.isStalePeer(peerInfo{to, is, kind}):
-		return is, fmt.Errorf("%w: %s: peer is not admitted, or was replaced by a newer process", errs.ErrPeerRefused, to)
+		return remote, d.checkCluster(to, reply.ClusterID)
+	case d.endpoint.isStalePeer(peerInfo{to, remote, kind}):
+		return remote, fmt.Errorf("%w: %s: peer is not admitted, or was replaced by a newer process", errs.ErrPeerRefused, to)
 	}
-	d.endpoint.config.Node.PeerConnected(to, is, reply.Greeting, true)
-	return is, nil
+	d.endpoint.config.Node.PeerConnected(to, remote, reply.Greeting, true /* dialled */)
+	return remote, nil
 }
 
 // checkCluster returns an error if the node that accepted a client is not in the client's cluster.

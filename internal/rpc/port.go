@@ -36,7 +36,9 @@ type Port struct {
 	memory     *budget.Memory // budget for requests from other nodes
 	clients    *clientLimit
 	handshakes chan struct{} // semaphore for handshakes in progress
-	fallback   *Endpoint     // does the security checks and warnings when no node matches
+	// fallback stands in for a node's Endpoint in the security checks and warnings, for connections
+	// that reach no node.
+	fallback *Endpoint
 
 	mu              sync.Mutex
 	nodes           map[string]*Endpoint  // by group name; nil while the node is starting
@@ -54,9 +56,11 @@ type PortConfig struct {
 
 	// Shared means that several nodes use the Port. Each node can then use at most half of
 	// MaxClients and half of the request memory.
-	Shared         bool
-	MaxClients     int   // limit of client connections; 0: derived from the file descriptor limit
-	LargestRequest int64 // size limit of a peer's request, in bytes; 0: an eighth of the request memory
+	Shared     bool
+	MaxClients int // limit of client connections; 0: derived from the file descriptor limit
+	// LargestRequest is the size in bytes of the largest request that a peer must be able to send.
+	// Each connection may use an eighth of the request memory, or this much if that is more.
+	LargestRequest int64
 
 	Warn   func(err error, msg string, args ...any) // receives problems that do not stop the Port; may be nil
 	Logger *slog.Logger                             // nil discards logs
@@ -77,14 +81,14 @@ func NewPort(c PortConfig) *Port {
 	if c.MaxClients == 0 {
 		c.MaxClients = descriptors.Plan().Clients
 	}
-	each := c.MaxClients
+	perNode := c.MaxClients
 	if c.Shared {
-		each = (each + 1) / 2
+		perNode = (perNode + 1) / 2
 	}
 	p := &Port{
 		config:          c,
 		memory:          budget.NewMemory(nodeMemory, c.LargestRequest),
-		clients:         newClientLimit(c.MaxClients, each),
+		clients:         newClientLimit(c.MaxClients, perNode),
 		handshakes:      make(chan struct{}, descriptors.Plan().Arriving),
 		nodes:           map[string]*Endpoint{},
 		awaitingPreface: map[net.Conn]struct{}{},
@@ -99,7 +103,8 @@ func NewPort(c PortConfig) *Port {
 // Serve starts to accept connections.
 func (p *Port) Serve() { p.wg.Go(p.acceptLoop) }
 
-// Close closes the listener, and waits for the Port's goroutines. The nodes must have closed their Endpoints.
+// Close closes the listener, and waits for the Port's goroutines. The nodes must have closed their
+// Endpoints.
 func (p *Port) Close() error {
 	err := p.stop()
 	p.wg.Wait()
@@ -144,9 +149,10 @@ func (p *Port) Remove(group string) {
 	delete(p.nodes, group)
 }
 
-// find returns the Endpoint of a group. It returns nil if the group is unknown, or if its node is
-// starting. If e is not nil, the caller must call e.wg.Done; the Endpoint's Close waits for that.
-func (p *Port) find(group string) (e *Endpoint, starts bool) {
+// acquireEndpoint returns the Endpoint of a group. It returns nil if the group is unknown, or if
+// its node is starting; starting is true in the second case. If e is not nil, the caller must call
+// e.wg.Done; the Endpoint's Close waits for that.
+func (p *Port) acquireEndpoint(group string) (e *Endpoint, starting bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	e, known := p.nodes[group]
@@ -156,6 +162,8 @@ func (p *Port) find(group string) (e *Endpoint, starts bool) {
 	return e, known && e == nil
 }
 
+// acceptLoop accepts connections until the Port stops. It waits for a handshake slot before each
+// Accept, and backs off after errors.
 func (p *Port) acceptLoop() {
 	const maxDelay = time.Second
 	delay := 5 * time.Millisecond
@@ -193,7 +201,7 @@ func (p *Port) handle(c net.Conn) {
 		secured = p.config.Security.Accept(c)
 		c = secured
 	}
-	preface, node, err := p.receive(c, secured)
+	preface, node, err := p.readPreface(c, secured)
 	if err != nil {
 		<-p.handshakes
 		p.config.Logger.Debug("connection refused", "remote", c.RemoteAddr(), "err", err)
@@ -201,16 +209,16 @@ func (p *Port) handle(c net.Conn) {
 		return
 	}
 	defer node.wg.Done()
-	t, err := node.answer(c, secured, preface)
+	t, err := node.answerPreface(c, secured, preface)
 	<-p.handshakes
 	if err == nil {
 		node.handle(t, secured, preface)
 	}
 }
 
-// receive reads the preface of a connection, and returns the addressed node. If it fails, it has
-// already sent any refusal that is due. secured is nil without TLS.
-func (p *Port) receive(c net.Conn, secured *secure.Accepted) (preface wire.Preface, node *Endpoint, err error) {
+// readPreface reads the preface of a connection, and returns the addressed node. If it fails, it
+// has already sent any refusal that is due. secured is nil without TLS.
+func (p *Port) readPreface(c net.Conn, secured *secure.Accepted) (preface wire.Preface, node *Endpoint, err error) {
 	p.mu.Lock()
 	p.awaitingPreface[c] = struct{}{}
 	p.mu.Unlock()
@@ -244,16 +252,16 @@ func (p *Port) receive(c net.Conn, secured *secure.Accepted) (preface wire.Prefa
 		return preface, nil, err
 	}
 	_, group := address.SplitGroup(preface.To)
-	node, starts := p.find(group)
+	node, starting := p.acquireEndpoint(group)
 	if node == nil {
-		err = p.refuseGroup(c, secured, preface, starts)
+		err = p.refuseGroup(c, secured, preface, starting)
 	}
 	return preface, node, err
 }
 
 // refuseGroup refuses a connection to a group that is unknown or still starting. With TLS, it does
 // not reveal the reason to dialers without a certificate or a token.
-func (p *Port) refuseGroup(c net.Conn, secured *secure.Accepted, preface wire.Preface, starts bool) error {
+func (p *Port) refuseGroup(c net.Conn, secured *secure.Accepted, preface wire.Preface, starting bool) error {
 	_, group := address.SplitGroup(preface.To)
 	if _, from := address.SplitGroup(preface.From); group == "" && from == "" && preface.Kind != wire.KindClient {
 		return fmt.Errorf("%w: there is no node without a group", errs.ErrPeerRefused) // no reply: older versions then treat the node as unreachable
@@ -261,7 +269,7 @@ func (p *Port) refuseGroup(c net.Conn, secured *secure.Accepted, preface wire.Pr
 	reply := p.fallback.checkSecurity(c, secured, preface)
 	switch {
 	case reply.Refused != wire.Accepted:
-	case starts:
+	case starting:
 		reply.Refused, reply.Message = wire.RefusedYet, "the node starts"
 	case group == "":
 		reply.Refused, reply.Message = wire.RefusedGroup, "only groups are served there; name one, as in HOST:PORT/GROUP"
@@ -275,7 +283,7 @@ func (p *Port) refuseGroup(c net.Conn, secured *secure.Accepted, preface wire.Pr
 // be parsed.
 func (p *Port) refuseVersion(c net.Conn) error {
 	reply := wire.PrefaceReply{Refused: wire.RefusedVersion, Message: fmt.Sprintf("%s speaks protocol version %d", p.config.Address, wire.Version)}
-	if node, _ := p.find(""); node != nil {
+	if node, _ := p.acquireEndpoint(""); node != nil {
 		defer node.wg.Done()
 		self := node.config.Node.Self()
 		reply.ClusterID, reply.Identity = self.ClusterID, self.Identity
@@ -303,17 +311,17 @@ func (p *Port) refuseTLS(c net.Conn) {
 
 // linger drains the peer's data before a refused connection is closed. Closing with unread data
 // would reset the TCP connection, and the peer could lose the refusal.
-func (p *Port) linger(below net.Conn) {
-	const most, longest = 64 << 10, time.Second
-	if secured, ok := below.(*secure.Accepted); ok {
-		below = secured.Conn
+func (p *Port) linger(c net.Conn) {
+	const maxBytes, maxWait = 64 << 10, time.Second
+	if secured, ok := c.(*secure.Accepted); ok {
+		c = secured.Conn
 	}
-	wait := min(longest, p.config.Timeout)
+	wait := min(maxWait, p.config.Timeout)
 	if p.backlogged() {
 		wait /= 32
 	}
-	if below.SetDeadline(time.Now().Add(wait)) == nil {
-		_, _ = io.CopyN(io.Discard, below, most) // usually stops with io.EOF
+	if c.SetDeadline(time.Now().Add(wait)) == nil {
+		_, _ = io.CopyN(io.Discard, c, maxBytes) // usually stops with io.EOF
 	}
 }
 

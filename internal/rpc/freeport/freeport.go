@@ -10,16 +10,17 @@ import (
 	"syscall"
 )
 
-// The range lies below the ephemeral ports, which start at 32768 on Linux and at 49152 elsewhere.
-// Otherwise an outgoing connection could take a server's port while the server is down.
+// Find uses the ports from first up to end, exclusive. They lie below the default ephemeral ports
+// of Linux (from 32768), macOS and Windows (from 49152). Otherwise an outgoing connection could
+// take a server's port while the server is down.
 const first, end = 12000, 32768
 
 var (
 	mu sync.Mutex
-	// held contains the UDP sockets that reserve the returned ports until the process exits. A UDP
-	// socket does not block the TCP port of the same number, but makes Find skip that port in every
-	// process on this machine.
-	held []net.PacketConn
+	// reservations contains the UDP sockets that reserve the returned ports until the process
+	// exits. A UDP socket does not block the TCP port of the same number, but makes Find skip that
+	// port in every process on this machine.
+	reservations []net.PacketConn
 )
 
 // Find returns n TCP ports that were free on all interfaces, including loopback, at the time of the
@@ -29,7 +30,7 @@ func Find(n int) ([]int, error) {
 	var ports []int
 	for tries := 0; len(ports) < n; tries++ {
 		port := first + rand.IntN(end-first)
-		switch err := hold(port); {
+		switch err := reserve(port); {
 		case err == nil:
 			ports = append(ports, port)
 		case !errors.Is(err, syscall.EADDRINUSE) || tries == end-first:
@@ -39,7 +40,8 @@ func Find(n int) ([]int, error) {
 	return ports, nil
 }
 
-func hold(port int) error {
+// reserve checks that a TCP port is free, and reserves it with a UDP socket; see reservations.
+func reserve(port int) error {
 	holder, err := net.ListenPacket("udp4", fmt.Sprintf("127.0.0.1:%d", port))
 	if err != nil {
 		return err
@@ -53,7 +55,7 @@ func hold(port int) error {
 	}
 	mu.Lock()
 	defer mu.Unlock()
-	held = append(held, holder)
+	reservations = append(reservations, holder)
 	return nil
 }
 

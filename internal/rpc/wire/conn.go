@@ -24,7 +24,7 @@ const (
 
 	readBuffer = 16 << 10
 
-	maxWaiting = 4 << 10 // size limit, in bytes, of a small request for Config.Waits
+	maxLongPollSize = 4 << 10 // size limit, in bytes, of a small request for Config.Waits
 )
 
 var (
@@ -66,12 +66,13 @@ type Config struct {
 	// Budget provides memory for each of the peer's requests. If nil, there is no limit.
 	Budget Budget
 
-	// Waits reports whether requests of a method can block indefinitely. A small request of such a
-	// method releases its memory budget before it is served. Waits may be nil.
+	// Waits reports whether requests of a method are long polls, which can block indefinitely. A
+	// small request of such a method releases its memory budget before it is served. Waits may be
+	// nil.
 	Waits func(method byte) bool
 
-	// Sent is called when the Conn no longer holds a reply that the Handler has returned for a method.
-	// It may be nil.
+	// Sent is called when the Conn no longer holds a reply that the Handler has returned for a
+	// method, so that its memory can be released. It may be nil.
 	Sent func(method byte, reply []byte)
 
 	// WriteTimeout fails the connection if the peer neither accepts a byte nor sends an alive frame
@@ -89,9 +90,9 @@ type Config struct {
 }
 
 // Budget limits the memory that a peer's requests use. Acquire is called before a request is
-// served, and Release after its reply has been queued, both with the request's size in bytes. A
-// request that holds memory must not wait for other requests on the same Conn, because they may not
-// be read before Release.
+// served, and Release after its reply has been queued, both with the request's size in bytes.
+// Config.Waits makes an exception. A request that holds memory must not wait for other requests on
+// the same Conn, because they may not be read before Release.
 type Budget interface {
 	Acquire(ctx context.Context, n int) error
 	TryAcquire(n int) bool // does not wait
@@ -146,7 +147,7 @@ type Conn struct {
 	outcomes sync.Pool
 
 	received    atomic.Int64 // bytes
-	pauses      atomic.Int64 // alive frames sent while waiting for request memory
+	pauses      atomic.Int64 // alive frames sent while waiting for request memory; see progress
 	aliveFrames atomic.Int64 // alive frames received
 
 	mu      sync.Mutex
@@ -158,9 +159,9 @@ type Conn struct {
 	batch []frame // requests collected for the BatchHandler; used only by the reader
 
 	// State of large messages; see large.go.
-	asked    map[uint64]chan struct{} // this side's requests that wait for permission
-	replies  map[uint64]*body         // partial replies to this side's requests
-	requests map[uint64]*body         // the peer's partial requests
+	awaitingPermit map[uint64]chan struct{} // this side's requests that wait for permission
+	replies        map[uint64]*body         // partial replies to this side's requests
+	requests       map[uint64]*body         // the peer's partial requests
 }
 
 // outcome is the result of a call. It is sent by the goroutine that removed the call's channel from
@@ -186,9 +187,9 @@ func NewConn(nc net.Conn, cfg Config) *Conn {
 		pending: make(map[uint64]chan outcome),
 		serving: make(map[uint64]context.CancelFunc),
 
-		asked:    make(map[uint64]chan struct{}),
-		replies:  make(map[uint64]*body),
-		requests: make(map[uint64]*body),
+		awaitingPermit: make(map[uint64]chan struct{}),
+		replies:        make(map[uint64]*body),
+		requests:       make(map[uint64]*body),
 	}
 	c.workers = workers{wg: &c.wg, done: ctx.Done(), next: make(chan func())}
 	c.outcomes.New = func() any { return make(chan outcome, 1) }
@@ -269,9 +270,9 @@ func (c *Conn) Call(ctx context.Context, method byte, payload []byte) ([]byte, e
 		return nil, fmt.Errorf("%w: %w", ErrNotSent, err)
 	}
 	request.id = id
-	at, err := c.sendRequest(ctx, request)
+	position, err := c.sendRequest(ctx, request)
 	if err != nil {
-		c.forget(id)
+		c.dropPending(id)
 		if errors.Is(err, errQueueClosed) {
 			err = c.Err()
 		}
@@ -282,7 +283,7 @@ func (c *Conn) Call(ctx context.Context, method byte, payload []byte) ([]byte, e
 	select {
 	case o = <-ch:
 	case <-ctx.Done():
-		if c.forget(id) {
+		if c.dropPending(id) {
 			c.queue.putNow(frame{typ: frameCancel, id: id})
 			return nil, fmt.Errorf("wire: no reply yet: %w", ctx.Err())
 		}
@@ -290,15 +291,15 @@ func (c *Conn) Call(ctx context.Context, method byte, payload []byte) ([]byte, e
 	}
 	c.outcomes.Put(ch) // empty, and no longer pending
 	if o.err == errConnFailed {
-		return nil, c.lost(at)
+		return nil, c.failedCallError(position)
 	}
 	return o.reply, o.err
 }
 
-// lost returns the error for a call whose connection failed after its request was queued at
-// position at.
-func (c *Conn) lost(at int64) error {
-	if c.queue.mayBeSent(at) {
+// failedCallError returns the error for a call whose connection failed after its request was queued
+// at position: ErrConnLost if the request may have been sent, and otherwise ErrNotSent.
+func (c *Conn) failedCallError(position int64) error {
+	if c.queue.mayBeSent(position) {
 		return fmt.Errorf("%w: %w", ErrConnLost, c.Err())
 	}
 	return fmt.Errorf("%w: %w", ErrNotSent, c.Err())
@@ -317,21 +318,21 @@ func (c *Conn) register() (id uint64, ch chan outcome, err error) {
 	return c.lastID, ch, nil
 }
 
-// forget removes a request from the pending requests. It returns false if the request was already
-// removed, which means that its outcome has been sent or is about to be.
-func (c *Conn) forget(id uint64) bool {
-	_, ok := c.take(id)
+// dropPending removes a request from the pending requests. It returns false if the request was
+// already removed, which means that its outcome has been sent or is about to be.
+func (c *Conn) dropPending(id uint64) bool {
+	_, ok := c.takePending(id)
 	return ok
 }
 
-// take removes a request from the pending requests, and returns its channel. Only the caller that
-// gets the channel may send on it.
-func (c *Conn) take(id uint64) (ch chan outcome, ok bool) {
+// takePending removes a request from the pending requests, and returns its channel. Only the caller
+// that gets the channel may send on it.
+func (c *Conn) takePending(id uint64) (ch chan outcome, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	ch, ok = c.pending[id]
 	delete(c.pending, id)
-	delete(c.asked, id)
+	delete(c.awaitingPermit, id)
 	delete(c.replies, id)
 	return ch, ok
 }
@@ -374,6 +375,7 @@ func (c *Conn) readNext(r *bufio.Reader) error {
 	return c.dispatch(f)
 }
 
+// readError wraps an error of the read loop, unless it is a *ProtocolError.
 func readError(err error) error {
 	if _, ok := errors.AsType[*ProtocolError](err); ok {
 		return err
@@ -381,6 +383,7 @@ func readError(err error) error {
 	return fmt.Errorf("wire: read: %w", err)
 }
 
+// dispatch handles a complete frame, other than a part of a large message.
 func (c *Conn) dispatch(f frame) error {
 	switch f.typ {
 	case frameRequest:
@@ -389,7 +392,7 @@ func (c *Conn) dispatch(f frame) error {
 		}
 		return c.startServing(f, len(f.payload))
 	case frameAsk:
-		size, err := c.announced(f)
+		size, err := c.announcedSize(f)
 		if err != nil {
 			return err
 		}
@@ -416,7 +419,7 @@ func (c *Conn) dispatch(f frame) error {
 
 // deliver passes an outcome to its call, or drops it if the call is no longer pending.
 func (c *Conn) deliver(id uint64, o outcome) {
-	if ch, ok := c.take(id); ok {
+	if ch, ok := c.takePending(id); ok {
 		ch <- o
 	}
 }
@@ -424,11 +427,11 @@ func (c *Conn) deliver(id uint64, o outcome) {
 // startServing waits for a slot, and then runs the handler on a worker goroutine. For a small
 // request, it first waits for memory too. size is the size of the request's payload.
 func (c *Conn) startServing(f frame, size int) error {
-	if err := c.admit(f, size); err != nil {
+	if err := c.acquireSlot(f, size); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancel(c.ctx)
-	if err := c.reserve(f, size, cancel); err != nil {
+	if err := c.reserveID(f, size, cancel); err != nil {
 		cancel()
 		return err
 	}
@@ -437,7 +440,7 @@ func (c *Conn) startServing(f frame, size int) error {
 		switch {
 		case f.typ == frameAsk:
 			c.serveLarge(ctx, f, size)
-		case size <= maxWaiting && c.cfg.Waits != nil && c.cfg.Waits(f.method):
+		case size <= maxLongPollSize && c.cfg.Waits != nil && c.cfg.Waits(f.method):
 			c.cfg.Budget.Release(size)
 			c.serve(ctx, f)
 		default:
@@ -449,8 +452,9 @@ func (c *Conn) startServing(f frame, size int) error {
 	return nil
 }
 
-// reserve marks the ID of an admitted request as being served. A duplicate ID is a protocol error.
-func (c *Conn) reserve(f frame, size int, cancel context.CancelFunc) error {
+// reserveID marks the ID of a request as being served, after acquireSlot. cancel cancels its
+// handler, and is nil for a request in a batch. A duplicate ID is a protocol error.
+func (c *Conn) reserveID(f frame, size int, cancel context.CancelFunc) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if _, duplicate := c.serving[f.id]; duplicate {
@@ -463,21 +467,22 @@ func (c *Conn) reserve(f frame, size int, cancel context.CancelFunc) error {
 	return nil
 }
 
-// leave releases the slot and the memory of a single-frame request.
-func (c *Conn) leave(f frame) {
+// releaseSlot releases the slot and the memory of a single-frame request.
+func (c *Conn) releaseSlot(f frame) {
 	c.cfg.Budget.Release(len(f.payload))
 	<-c.slots
 }
 
-// admit waits for a slot and, for a small request, for memory. It fails only if the connection has
-// failed, so it need not release the slot.
-func (c *Conn) admit(f frame, size int) error {
+// acquireSlot waits for one of the Config.MaxServing slots and, for a single-frame request, for
+// memory. It fails only if the connection has failed, so it need not release the slot.
+func (c *Conn) acquireSlot(f frame, size int) error {
 	select {
 	case c.slots <- struct{}{}:
 	default:
 		c.flushBatch()
 		// Permitted large requests may hold all slots, and cannot finish until the reader
-		// continues. This wait must not count as a pause, so that ReadTimeout breaks that deadlock.
+		// continues. This wait must not count in Conn.pauses, so that ReadTimeout breaks that
+		// deadlock.
 		if err := c.whileSendingAlive(func() {}, func(ctx context.Context) error {
 			select {
 			case c.slots <- struct{}{}:
@@ -510,8 +515,8 @@ func (c *Conn) cancelServing(id uint64) {
 	}
 }
 
-// served releases a request ID.
-func (c *Conn) served(id uint64) {
+// releaseID undoes reserveID, so that the peer may reuse the request's ID.
+func (c *Conn) releaseID(id uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.serving, id)
@@ -535,8 +540,8 @@ func (c *Conn) answer(ctx context.Context, request frame, reply []byte, err erro
 	case len(reply) > maxPayload:
 		f = c.sendLargeReply(ctx, f)
 	}
-	c.served(request.id)  // before the last frame, after which the peer may reuse the ID
-	if ctx.Err() == nil { // otherwise the caller has canceled
+	c.releaseID(request.id) // before the last frame, after which the peer may reuse the ID
+	if ctx.Err() == nil {   // otherwise the caller has canceled
 		_, _ = c.queue.put(c.ctx, f) // fails only if the connection has failed
 	}
 	if err == nil {
@@ -544,6 +549,7 @@ func (c *Conn) answer(ctx context.Context, request frame, reply []byte, err erro
 	}
 }
 
+// errorFrame returns the frame that reports a handler's error, truncated to fit into one frame.
 func (c *Conn) errorFrame(id uint64, err error) frame {
 	return frame{typ: frameError, id: id, payload: remoteError(err, min(c.cfg.MaxMessage, maxFrame)-headerSize).encode()}
 }
@@ -575,10 +581,10 @@ func (c *Conn) write(p []byte) error {
 				return err
 			}
 		}
-		signs := c.aliveFrames.Load()
+		aliveBefore := c.aliveFrames.Load()
 		n, err := c.nc.Write(p)
 		p = p[n:]
-		if err != nil && (n == 0 && signs == c.aliveFrames.Load() || !errors.Is(err, os.ErrDeadlineExceeded)) {
+		if err != nil && (n == 0 && aliveBefore == c.aliveFrames.Load() || !errors.Is(err, os.ErrDeadlineExceeded)) {
 			return err
 		}
 	}

@@ -75,7 +75,7 @@ func (i Identity) Later(other Identity) bool {
 	return i.Term > other.Term || i.Term == other.Term && i.Index > other.Index
 }
 
-const identityLen = 16 + 8 + 8
+const identityLen = 16 + 8 + 8 // incarnation, term and index
 
 // Append appends the encoded form.
 func (i Identity) Append(buf []byte) []byte {
@@ -121,27 +121,27 @@ type Greeting struct {
 	Recalled Progress
 }
 
-const greetingLen = 3*8 + 16 + 4*8
+const greetingLen = 3*8 + 16 + 4*8 // Start and Stickiness; the incarnation and the numbers of Recalled
 
-func (b Greeting) append(buf []byte) []byte {
-	r := b.Recalled
-	for _, v := range [...]uint64{b.Start.Number, b.Start.Nonce, b.Stickiness, r.Start.Number, r.Start.Nonce, r.Term, r.Index} {
+func (g Greeting) append(buf []byte) []byte {
+	r := g.Recalled
+	for _, v := range [...]uint64{g.Start.Number, g.Start.Nonce, g.Stickiness, r.Start.Number, r.Start.Nonce, r.Term, r.Index} {
 		buf = binary.BigEndian.AppendUint64(buf, v)
 	}
 	return append(buf, r.Incarnation[:]...)
 }
 
-func readGreeting(r io.Reader) (b Greeting, err error) {
+func readGreeting(r io.Reader) (g Greeting, err error) {
 	var buf [greetingLen]byte
 	if err := readRest(r, buf[:]); err != nil {
-		return b, err
+		return g, err
 	}
-	p := &b.Recalled
-	for i, v := range [...]*uint64{&b.Start.Number, &b.Start.Nonce, &b.Stickiness, &p.Start.Number, &p.Start.Nonce, &p.Term, &p.Index} {
+	p := &g.Recalled
+	for i, v := range [...]*uint64{&g.Start.Number, &g.Start.Nonce, &g.Stickiness, &p.Start.Number, &p.Start.Nonce, &p.Term, &p.Index} {
 		*v = binary.BigEndian.Uint64(buf[8*i:])
 	}
 	copy(p.Incarnation[:], buf[greetingLen-len(p.Incarnation):])
-	return b, nil
+	return g, nil
 }
 
 // Kind is the purpose of a connection.
@@ -237,7 +237,9 @@ func (r Refusal) String() string {
 type PrefaceReply struct {
 	Refused   Refusal
 	ClusterID ClusterID
-	Message   string // human-readable; truncated to 1024 bytes
+	// Message explains a refusal, and is truncated to 1024 bytes. In an accepting reply, it is the
+	// name of the node's group.
+	Message string
 
 	Identity Identity // the listener's
 	Greeting Greeting
