@@ -14,51 +14,51 @@ import (
 
 // change is the latest change of a unit in a batch, from a feed or from a comparison.
 type change struct {
-	version     uint64
-	time        time.Time // zero in a comparison
-	value       []byte    // of a single key; nil if it was deleted
-	deletion    *change   // the latest deletion up to and including this change
-	replaces    bool      // the batch has an earlier change of the unit
-	compared    bool      // it is from a comparison, and needs both directions
-	lowPriority bool      // it is from a comparison or a backlog, so other writes go first
-	retry       bool      // it is from the list of waiting units
-	offeredTo   *site     // the cluster that has an offer for it, or nil
+	version        uint64
+	time           time.Time // zero in a comparison
+	value          []byte    // of a single key; nil if it was deleted
+	deletion       *change   // the latest deletion up to and including this change
+	hasEarlier     bool      // the batch has an earlier change of the unit
+	fromComparison bool      // it is from a comparison, and needs both directions
+	lowPriority    bool      // it is from a comparison or a backlog, so other writes go first
+	isRetry        bool      // it is from the list of waiting units
+	offeredTo      *site     // the cluster that has an offer for it, or nil
 }
 
 // Concurrency limits for one batch. An exchange holds the values of both clusters in memory.
 const (
-	maxCopies    = 1024
-	maxExchanges = 64
+	maxFastCopies = 1024
+	maxExchanges  = 64
 )
 
 // mergeBatch merges changes of s into its peer. When it returns nil, each unit is merged, waiting
 // or refused.
 func (l *link) mergeBatch(ctx context.Context, s *side, changes map[unit]*change) error {
 	var mu sync.Mutex
-	rest := map[unit]*change{}
-	group, copying := errgroup.WithContext(ctx)
-	group.SetLimit(maxCopies)
+	slowPath := map[unit]*change{}
+	group, groupCtx := errgroup.WithContext(ctx)
+	group.SetLimit(maxFastCopies)
 	for u, c := range changes {
-		if !c.compared && !c.retry && s.isOwnWrite(u, c) {
+		if !c.fromComparison && !c.isRetry && s.isOwnWrite(u, c) {
 			continue
 		}
-		l.active.Store(true)
+		l.hadChanges.Store(true)
 		group.Go(func() error {
 			e := exchange{link: l, source: s, unit: u, change: c}
-			done, err := e.copy(copying)
+			done, err := e.tryFastCopy(groupCtx)
 			if done || ignore(err, skiff.ErrConflict) != nil && !isRefusal(err) {
 				return err
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			rest[u] = c
+			slowPath[u] = c
 			return nil
 		})
 	}
 	if err := group.Wait(); err != nil {
 		return err
 	}
-	return l.exchangeAll(ctx, s, rest)
+	return l.exchangeAll(ctx, s, slowPath)
 }
 
 // exchangeAll exchanges units. They share one snapshot of each cluster for their first attempt.
@@ -67,98 +67,98 @@ func (l *link) exchangeAll(ctx context.Context, s *side, changes map[unit]*chang
 		return nil
 	}
 	snapshots := map[*side]*skiff.Snapshot{}
-	for _, of := range []*side{s, s.peer} {
-		snapshot, err := of.db.WithContext(ctx).GetSnapshot()
+	for _, cluster := range []*side{s, s.peer} {
+		snapshot, err := cluster.db.WithContext(ctx).GetSnapshot()
 		if err != nil {
 			return err
 		}
 		defer snapshot.Release()
-		snapshots[of] = snapshot
+		snapshots[cluster] = snapshot
 	}
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxExchanges)
 	for u, c := range changes {
 		e := exchange{link: l, source: s, unit: u, change: c, snapshots: maps.Clone(snapshots)}
-		group.Go(func() error { return e.settle(ctx) })
+		group.Go(func() error { return e.runAndRecord(ctx) })
 	}
 	return group.Wait()
 }
 
-// settle runs the exchange, and updates the lists of waiting and refused units.
-func (e *exchange) settle(ctx context.Context) error {
+// runAndRecord runs the exchange, and updates the lists of waiting and refused units.
+func (e *exchange) runAndRecord(ctx context.Context) error {
 	refusal := e.refused.entry(e.unit)
-	equal, err := e.run(ctx)
+	bothMerged, err := e.run(ctx)
 	e.source.updateWaiting(e.unit, e.change, err)
 	// After a gap or a refusal, no feed is certain to name the peer's write.
-	if !equal && (err == nil || err == errHot) && (e.change.compared || refusal != nil) {
-		back := exchange{link: e.link, source: e.source.peer, unit: e.unit, change: &change{compared: true}}
-		_, backErr := back.run(ctx)
-		back.source.updateWaiting(e.unit, back.change, backErr)
-		err = cmp.Or(backErr, err)
+	if !bothMerged && (err == nil || err == errHotKey) && (e.change.fromComparison || refusal != nil) {
+		reverse := exchange{link: e.link, source: e.source.peer, unit: e.unit, change: &change{fromComparison: true}}
+		_, reverseErr := reverse.run(ctx)
+		reverse.source.updateWaiting(e.unit, reverse.change, reverseErr)
+		err = cmp.Or(reverseErr, err)
 	}
-	if err == errHot {
+	if err == errHotKey {
 		return nil
 	}
 	return e.updateRefusals(ctx, e.unit, refusal, err)
 }
 
-// copy is the fast path for a change of a single key that supersedes the target's state. It reads
+// tryFastCopy is the fast path for a change of a single key that supersedes the target's state. It reads
 // records only. Its writes are conditional on the keys having the versions that it assumes.
-func (e *exchange) copy(ctx context.Context) (done bool, err error) {
-	s, target, c, begun := e.source, e.source.peer, e.change, time.Now()
-	if e.unit.group || c.retry || e.refused.entry(e.unit) != nil {
+func (e *exchange) tryFastCopy(ctx context.Context) (done bool, err error) {
+	s, target, c, start := e.source, e.source.peer, e.change, time.Now()
+	if e.unit.group || c.isRetry || e.refused.entry(e.unit) != nil {
 		return false, nil
 	}
-	x, y := storedState{site: s.id}, storedState{site: target.id}
-	if x.record, x.recordVersion, err = readRecord(ctx, s.meta, recordKey(e.unit)); err != nil || x.overwrote(c.deletion) {
+	src, dst := storedState{site: s.id}, storedState{site: target.id}
+	if src.record, src.recordVersion, err = readRecord(ctx, s.meta, recordKey(e.unit)); err != nil || src.overwroteDeletion(c.deletion) {
 		return false, err
 	}
-	if x.value = c.value; c.value != nil {
-		x.version = c.version
+	if src.value = c.value; c.value != nil {
+		src.version = c.version
 	}
-	isNew := x.Version < c.version
-	if isNew {
-		if stamped, err := e.stampChange(ctx, &x); !stamped {
+	unstamped := src.Version < c.version
+	if unstamped {
+		if stamped, err := e.stampChange(ctx, &src); !stamped {
 			return false, err
 		}
 	}
-	if y.record, y.recordVersion, err = readRecord(ctx, target.meta, recordKey(e.unit)); err != nil {
+	if dst.record, dst.recordVersion, err = readRecord(ctx, target.meta, recordKey(e.unit)); err != nil {
 		return false, err
 	}
-	switch order := compareRecords(&x.record, &y.record); {
+	switch order := compareRecords(&src.record, &dst.record); {
 	case order == identical:
-		return e.targetMatches(ctx, &y.record)
-	case order != newer || x.Version != c.version || !isNew && !x.describes(x.value, x.version):
+		return e.targetMatches(ctx, &dst.record)
+	case order != newer || src.Version != c.version || !unstamped && !src.describes(src.value, src.version):
 		return false, nil
-	case y.recordVersion == 0 && (!isNew || time.Since(begun) > time.Second):
+	case dst.recordVersion == 0 && (!unstamped || time.Since(start) > time.Second):
 		// The target may have received the write by another path, and deleted it since.
-		var known versionMatrix
-		_, err := target.get(ctx, knowledgeKey(e.options.Prefix), &known)
-		if err != nil || known.includes(target.id, x.Writes) {
+		var knowledge versionMatrix
+		_, err := target.getJSON(ctx, knowledgeKey(e.options.Prefix), &knowledge)
+		if err != nil || knowledge.includes(target.id, src.Writes) {
 			return false, err
 		}
-	case !y.Deleted:
-		y.version = y.Version
+	case !dst.Deleted:
+		dst.version = dst.Version
 	}
-	err = e.store(ctx, target, &y, x.state, true)
+	err = e.store(ctx, target, &dst, src.state, true)
 	return err == nil, err
 }
 
 // stampChange stores the record of the change, if the key still has its value.
-func (e *exchange) stampChange(ctx context.Context, x *storedState) (stamped bool, err error) {
+func (e *exchange) stampChange(ctx context.Context, src *storedState) (stamped bool, err error) {
 	s, c := e.source, e.change
-	at, expired := s.timestamp(c.time), false
+	timestamp, tombstoneGone := s.timestamp(c.time), false
 	switch {
-	case c.compared:
-		at, err = e.timestampOf(ctx, s, e.unit, c.version, c.version)
-	case c.value == nil && (x.Deleted || x.recordVersion == 0):
-		expired, err = e.isExpired(ctx, c)
+	case c.fromComparison:
+		timestamp, err = e.timestampOf(ctx, s, e.unit, c.version, c.version)
+	case c.value == nil && (src.Deleted || src.recordVersion == 0):
+		tombstoneGone, err = e.tombstoneMayBeGone(ctx, c)
 	}
-	if expired || err != nil {
+	if tombstoneGone || err != nil {
 		return false, err
 	}
-	x.state = x.next(s.id, c.value, c.version, at)
-	_, err = s.write(ctx, e.unit, x, x.state, c)
+	src.state = src.afterWrite(s.id, c.value, c.version, timestamp)
+	_, err = s.writeUnit(ctx, e.unit, src, src.state, c)
 	return err == nil, err
 }
 
@@ -166,7 +166,7 @@ func (e *exchange) stampChange(ctx context.Context, x *storedState) (stamped boo
 // change in a gap. It misses keys that neither cluster had, so the feed looks for deletions.
 func (e *exchange) targetMatches(ctx context.Context, r *record) (bool, error) {
 	db, key := e.source.peer.db, []byte(e.unit.name)
-	if !e.change.compared {
+	if !e.change.fromComparison {
 		exists, err := db.WithContext(ctx).Has(key, nil)
 		return err == nil && exists != r.Deleted, err
 	}
@@ -195,5 +195,5 @@ func (s *side) isOwnWrite(u unit, c *change) bool {
 		return false
 	}
 	delete(s.ownWrites, u)
-	return !c.replaces // the earlier change may be a user's deletion that the copy has overwritten
+	return !c.hasEarlier // the earlier change may be a user's deletion that the copy has overwritten
 }

@@ -15,19 +15,19 @@ import (
 
 // compareAll is anti-entropy for sides without a usable cursor. It takes their new cursors first,
 // so that no deletion is missed, and stores them last, so that an interrupted comparison restarts.
-func (l *link) compareAll(ctx context.Context, unknown ...*side) (err error) {
-	begun := make([]skiff.Commit, len(unknown))
-	for i, s := range unknown {
-		if begun[i], err = s.currentPosition(ctx, l.options.Prefix); err != nil {
+func (l *link) compareAll(ctx context.Context, withoutCursor ...*side) (err error) {
+	starts := make([]skiff.Commit, len(withoutCursor))
+	for i, s := range withoutCursor {
+		if starts[i], err = s.currentPosition(ctx, l.options.Prefix); err != nil {
 			return err
 		}
-		l.index(s, begun[i]) // the lookahead skips the gap
+		l.addToLookahead(s, starts[i]) // the lookahead skips the gap
 	}
 	if err := l.compareKeys(ctx); err != nil {
 		return err
 	}
-	for i, s := range unknown {
-		if err := l.advance(ctx, s, positionOf(begun[i]), true, 0); err != nil {
+	for i, s := range withoutCursor {
+		if err := l.advance(ctx, s, positionOf(starts[i]), true, 0); err != nil {
 			return err
 		}
 	}
@@ -36,9 +36,9 @@ func (l *link) compareAll(ctx context.Context, unknown ...*side) (err error) {
 
 // currentPosition returns a progress notification for the cluster's latest version.
 func (s *side) currentPosition(ctx context.Context, prefix []byte) (skiff.Commit, error) {
-	asked := time.Now()
+	start := time.Now()
 	for commit, err := range s.db.Watch(ctx, util.BytesPrefix(prefix), skiff.ProgressEvery(0)) {
-		if commit.Time = asked; err != nil || commit.Cursor != "" {
+		if commit.Time = start; err != nil || commit.Cursor != "" {
 			return commit, err
 		}
 	}
@@ -66,8 +66,8 @@ func (l *link) compareKeys(ctx context.Context) error {
 
 // Limits for one range of a comparison.
 const (
-	partsPerRange = 16       // parts of a snapshot (see [skiff.Commit]) whose units stay in memory
-	maxLimit      = 64 << 10 // bytes of the end key: a watch's range cannot take the longest keys
+	partsPerRange   = 16       // parts of a snapshot (see [skiff.Commit]) whose units stay in memory
+	maxRangeEndSize = 64 << 10 // bytes of the end key: a watch's range cannot take the longest keys
 )
 
 // compareRange merges the units of s in a range that are not done. For b, it adds them to done, and
@@ -91,7 +91,7 @@ func (l *link) compareRange(ctx context.Context, s *side, keys util.Range, done 
 		}
 		if parts++; parts >= partsPerRange && hasChanges(part) {
 			limit = slices.Concat(part.Changes[len(part.Changes)-1].Key, []byte{0})
-			if limit = limit[:min(len(limit), maxLimit)]; bytes.Compare(limit, keys.Start) > 0 {
+			if limit = limit[:min(len(limit), maxRangeEndSize)]; bytes.Compare(limit, keys.Start) > 0 {
 				return limit, nil
 			}
 		}

@@ -41,30 +41,30 @@ type Lost struct {
 
 // logConflict logs the losers in both clusters. A value may be too large for one of them.
 func (l *link) logConflict(ctx context.Context, u unit, lost []state, kept state) error {
-	a, b := l.a.logConflict(ctx, u, lost, kept), l.b.logConflict(ctx, u, lost, kept)
-	if errors.Is(a, skiff.ErrTooLarge) && b == nil || errors.Is(b, skiff.ErrTooLarge) && a == nil {
+	errA, errB := l.a.logConflict(ctx, u, lost, kept), l.b.logConflict(ctx, u, lost, kept)
+	if errors.Is(errA, skiff.ErrTooLarge) && errB == nil || errors.Is(errB, skiff.ErrTooLarge) && errA == nil {
 		return nil
 	}
-	return errors.Join(a, b)
+	return errors.Join(errA, errB)
 }
 
 // logConflict logs the losers in one cluster. Resolving the same conflict again adds no entry.
 func (s *side) logConflict(ctx context.Context, u unit, lost []state, kept state) error {
-	for _, l := range lost {
-		entry := Lost{[]byte(u.name), u.group, versionOf(l), versionOf(kept), len(l.value), time.Time{}}
+	for _, loser := range lost {
+		entry := Lost{[]byte(u.name), u.group, versionOf(loser), versionOf(kept), len(loser.value), time.Time{}}
 		entry.Lost.Value, entry.Kept.Value = nil, nil
-		same, err := json.Marshal(&entry)
+		withoutTime, err := json.Marshal(&entry)
 		if err != nil {
 			return err
 		}
-		id := timeKey("", time.UnixMicro(kept.Time), hashOf(slices.Concat(same, l.value)))
+		id := timeKey("", time.UnixMicro(kept.Time), hashOf(slices.Concat(withoutTime, loser.value)))
 		entry.At = time.Now()
 		encoded, err := json.Marshal(&entry)
 		if err != nil {
 			return err
 		}
-		own := s.meta.WithContext(ctx)
-		if err := own.Put(slices.Concat([]byte(lostPrefix), id), l.value, nil); err != nil {
+		meta := s.meta.WithContext(ctx)
+		if err := meta.Put(slices.Concat([]byte(lostPrefix), id), loser.value, nil); err != nil {
 			return s.asRefusal(err)
 		}
 		if _, err := s.meta.PutIfAbsent(ctx, slices.Concat([]byte(conflictPrefix), id), encoded); err == nil {
@@ -82,8 +82,8 @@ func (s *side) logConflict(ctx context.Context, u unit, lost []state, kept state
 // key stay longest.
 func Conflicts(ctx context.Context, db *skiff.DB, follow bool) iter.Seq2[Lost, error] {
 	return func(yield func(Lost, error) bool) {
-		own, keys := db.Extension(extension), util.BytesPrefix([]byte(conflictPrefix))
-		for commit, err := range own.Watch(ctx, keys, skiff.WithState()) {
+		meta, keys := db.Extension(extension), util.BytesPrefix([]byte(conflictPrefix))
+		for commit, err := range meta.Watch(ctx, keys, skiff.WithState()) {
 			if err != nil {
 				yield(Lost{}, wrap("list conflicts", err))
 				return
@@ -92,7 +92,7 @@ func Conflicts(ctx context.Context, db *skiff.DB, follow bool) iter.Seq2[Lost, e
 				if ch.Deleted {
 					continue
 				}
-				l, err := readLost(ctx, own, ch.Key, ch.Value)
+				l, err := readLost(ctx, meta, ch.Key, ch.Value)
 				if errors.Is(err, leveldb.ErrNotFound) {
 					continue // the cleaner has removed it
 				}
@@ -107,11 +107,11 @@ func Conflicts(ctx context.Context, db *skiff.DB, follow bool) iter.Seq2[Lost, e
 	}
 }
 
-func readLost(ctx context.Context, own *skiff.DB, key, entry []byte) (l Lost, err error) {
+func readLost(ctx context.Context, meta *skiff.DB, key, entry []byte) (l Lost, err error) {
 	if err := json.Unmarshal(entry, &l); err != nil || l.Lost.Deleted {
 		return l, err
 	}
-	l.Lost.Value, _, err = own.GetVersioned(ctx, slices.Concat([]byte(lostPrefix), key[len(conflictPrefix):]))
+	l.Lost.Value, _, err = meta.GetVersioned(ctx, slices.Concat([]byte(lostPrefix), key[len(conflictPrefix):]))
 	return l, err
 }
 
@@ -129,25 +129,25 @@ func (l Lost) TakeBack(ctx context.Context, db *skiff.DB) error {
 		for it.Next() {
 			err = cmp.Or(err, tx.Delete(it.Key()))
 		}
-		malformed := decodePairs(l.Lost.Value, func(key, value []byte) { err = cmp.Or(err, tx.Put(key, value)) })
+		malformed := forEachPair(l.Lost.Value, func(key, value []byte) { err = cmp.Or(err, tx.Put(key, value)) })
 		return errors.Join(it.Error(), malformed, err)
 	}))
 }
 
 // cleanConflicts removes the entries before a time. While the log is too large, it then removes the
 // oldest ones: first of units with more than conflictsPerUnit, then of all.
-func (s *site) cleanConflicts(ctx context.Context, old time.Time) error {
+func (s *site) cleanConflicts(ctx context.Context, expiry time.Time) error {
 	var count, size int
 	perUnit := map[string]int{} // entries by the hash of a unit
 	hash := func(l *Lost) string { return unit{string(l.Key), l.Group}.hash() }
-	add := func(l *Lost, n int) {
+	adjustTotals := func(l *Lost, n int) {
 		count, size = count+n, size+n*l.Size
 		perUnit[hash(l)] += n
 	}
-	err := s.deleteConflictsIf(ctx, func(l *Lost) bool { add(l, 1); return false })
+	err := s.deleteConflictsIf(ctx, func(l *Lost) bool { adjustTotals(l, 1); return false })
 	tooMany := func() bool { return count > maxConflicts || size > maxConflictBytes }
 	for i, selected := range []func(l *Lost) bool{
-		func(l *Lost) bool { return !l.At.After(old) },
+		func(l *Lost) bool { return !l.At.After(expiry) },
 		func(l *Lost) bool { return tooMany() && perUnit[hash(l)] > conflictsPerUnit },
 		func(*Lost) bool { return tooMany() },
 	} {
@@ -158,7 +158,7 @@ func (s *site) cleanConflicts(ctx context.Context, old time.Time) error {
 			if !selected(l) {
 				return false
 			}
-			add(l, -1)
+			adjustTotals(l, -1)
 			return true
 		})
 	}
@@ -169,7 +169,7 @@ func (s *site) cleanConflicts(ctx context.Context, old time.Time) error {
 // own.
 func (s *site) deleteConflictsIf(ctx context.Context, selected func(*Lost) bool) error {
 	b := new(leveldb.Batch)
-	err := s.scan(ctx, conflictPrefix, func(rest, value []byte) error {
+	err := s.scanMetadata(ctx, conflictPrefix, func(rest, value []byte) error {
 		var l Lost
 		if err := json.Unmarshal(value, &l); err != nil {
 			return err

@@ -15,32 +15,32 @@ import (
 // to find the conflict, make the offer, lose to the Add that takes it, and change the record.
 const maxAttempts = 4
 
-// errHot means that a unit kept losing its compare-and-swap to other writers.
-var errHot = errors.New("the key is written too often to be merged")
+// errHotKey means that a unit kept losing its compare-and-swap to other writers.
+var errHotKey = errors.New("the key is written too often to be merged")
 
 // exchange merges one unit from a source cluster into the target, and writes the result back.
 // docs/internals/links.md has the rules, and the reasons why they converge.
 type exchange struct {
 	*link
-	source    *side
-	unit      unit
-	change    *change
-	snapshots map[*side]*skiff.Snapshot // of the batch; they serve the first read of each cluster
-	logged    record                    // the last logged loser; a retry saves the round trips to log it again
+	source     *side
+	unit       unit
+	change     *change
+	snapshots  map[*side]*skiff.Snapshot // of the batch; they serve the first read of each cluster
+	lastLogged record                    // the last logged loser; a retry saves the round trips to log it again
 }
 
 // run returns nil if the target has merged the change. equal means that the source also has merged
 // the target's state. Otherwise the source has changed, and its feed names the unit again.
-func (e *exchange) run(ctx context.Context) (equal bool, err error) {
+func (e *exchange) run(ctx context.Context) (bothMerged bool, err error) {
 	var delivered *storedState
 	for range maxAttempts {
-		x, err := e.read(ctx, e.source)
+		x, err := e.readState(ctx, e.source)
 		if err != nil || delivered != nil && (x.version != delivered.version || !bytes.Equal(x.value, delivered.value)) {
 			return false, err
 		}
 		var merged state
 		if err = e.stampSource(ctx, &x); err == nil {
-			merged, err = e.deliver(ctx, &x)
+			merged, err = e.mergeIntoTarget(ctx, &x)
 		}
 		if err == nil {
 			delivered = &x
@@ -50,14 +50,14 @@ func (e *exchange) run(ctx context.Context) (equal bool, err error) {
 			return err == nil, err
 		}
 	}
-	return false, errHot
+	return false, errHotKey
 }
 
-func (e *exchange) read(ctx context.Context, s *side) (storedState, error) {
+func (e *exchange) readState(ctx context.Context, s *side) (storedState, error) {
 	if shared := e.snapshots[s]; shared != nil {
 		delete(e.snapshots, s)
-		if h, err := s.read(ctx, shared, e.unit, e.options.Prefix); !isViewLost(err) {
-			return h, err
+		if stored, err := s.readUnit(ctx, shared, e.unit, e.options.Prefix); !isViewLost(err) {
+			return stored, err
 		}
 	}
 	for {
@@ -65,144 +65,144 @@ func (e *exchange) read(ctx context.Context, s *side) (storedState, error) {
 		if err != nil {
 			return storedState{}, err
 		}
-		h, err := s.read(ctx, snapshot, e.unit, e.options.Prefix)
+		stored, err := s.readUnit(ctx, snapshot, e.unit, e.options.Prefix)
 		if snapshot.Release(); !isViewLost(err) {
-			return h, err
+			return stored, err
 		}
 	}
 }
 
-// observe gives a user's write in h its dot and timestamp, without storing them. c is the unit's
+// assignDot gives a user's write in h its dot and timestamp, without storing them. c is the unit's
 // latest change from the feed of s, or nil.
-func (e *exchange) observe(ctx context.Context, s *side, h *storedState, c *change) error {
-	if h.seen != nil || h.describes(h.value, h.version) {
+func (e *exchange) assignDot(ctx context.Context, s *side, stored *storedState, c *change) error {
+	if stored.seen != nil || stored.describes(stored.value, stored.version) {
 		// Only the feed shows that an absent unit was put and deleted since its record.
-		if h.value != nil || c == nil || c.version <= h.Version {
+		if stored.value != nil || c == nil || c.version <= stored.Version {
 			return nil
 		}
-		if expired, err := e.isExpired(ctx, c); expired || err != nil {
+		if gone, err := e.tombstoneMayBeGone(ctx, c); gone || err != nil {
 			return err
 		}
 	}
-	dot := h.version
-	if e.unit.group || h.value == nil {
-		dot = h.index // the last change may be a deletion, which leaves no version
+	dot := stored.version
+	if e.unit.group || stored.value == nil {
+		dot = stored.index // the last change may be a deletion, which leaves no version
 	}
-	at, err := e.timestampOf(ctx, s, e.unit, h.version, dot)
+	timestamp, err := e.timestampOf(ctx, s, e.unit, stored.version, dot)
 	if c != nil {
-		at = max(at, s.timestamp(c.time))
+		timestamp = max(timestamp, s.timestamp(c.time))
 	}
-	h.state, h.seen, h.unstamped = h.next(s.id, h.value, dot, at), nil, true
+	stored.state, stored.seen, stored.unstamped = stored.afterWrite(s.id, stored.value, dot, timestamp), nil, true
 	return err
 }
 
-// isExpired reports whether the source may have had a tombstone for a change, and removed it. The
+// tombstoneMayBeGone reports whether the source may have had a tombstone for a change, and removed it. The
 // change may then be another link's write, which must not be stamped as a new deletion.
-func (e *exchange) isExpired(ctx context.Context, c *change) (bool, error) {
-	s, known := e.source, versionMatrix{}
+func (e *exchange) tombstoneMayBeGone(ctx context.Context, c *change) (bool, error) {
+	s, knowledge := e.source, versionMatrix{}
 	if time.Since(time.UnixMicro(s.timestamp(c.time))) >= e.options.KeepDeletions {
 		return true, nil
 	}
-	_, err := s.get(ctx, knowledgeKey(e.options.Prefix), &known)
-	return known[s.peer.id][s.id] >= c.version, err
+	_, err := s.getJSON(ctx, knowledgeKey(e.options.Prefix), &knowledge)
+	return knowledge[s.peer.id][s.id] >= c.version, err
 }
 
 // stampSource makes sure that a stored record includes x. It never waits for users. After
 // [skiff.ErrConflict], the caller must read the source again.
-func (e *exchange) stampSource(ctx context.Context, x *storedState) error {
+func (e *exchange) stampSource(ctx context.Context, src *storedState) error {
 	s := e.source
-	if err := e.observe(ctx, s, x, e.change); err != nil {
+	if err := e.assignDot(ctx, s, src, e.change); err != nil {
 		return err
 	}
-	if !e.unit.group && x.overwrote(e.change.deletion) {
-		return e.restoreDeletion(ctx, x)
+	if !e.unit.group && src.overwroteDeletion(e.change.deletion) {
+		return e.restoreDeletion(ctx, src)
 	}
-	if !x.unstamped {
+	if !src.unstamped {
 		return nil
 	}
-	x.unstamped = false
-	version, err := s.write(ctx, e.unit, x, x.state, e.change)
+	src.unstamped = false
+	version, err := s.writeUnit(ctx, e.unit, src, src.state, e.change)
 	if !errors.Is(err, skiff.ErrConflict) {
-		x.recordVersion = version
+		src.recordVersion = version
 		return err
 	}
 	other, version, err := readRecord(ctx, s.meta, recordKey(e.unit))
-	if err != nil || !other.Writes.includes(x.Writes) {
+	if err != nil || !other.Writes.includes(src.Writes) {
 		return cmp.Or(err, skiff.ErrConflict)
 	}
-	if other.sameValue(&x.record) { // use the other link's dot, so that one write has only one
-		x.record, x.recordVersion = other, version
+	if other.sameValue(&src.record) { // use the other link's dot, so that one write has only one
+		src.record, src.recordVersion = other, version
 	}
 	return nil
 }
 
 // restoreDeletion merges a deletion that a link has overwritten into the source.
-func (e *exchange) restoreDeletion(ctx context.Context, x *storedState) error {
-	s, d := e.source, e.change.deletion
-	if expired, err := e.isExpired(ctx, d); expired || err != nil {
+func (e *exchange) restoreDeletion(ctx context.Context, src *storedState) error {
+	s, deletion := e.source, e.change.deletion
+	if gone, err := e.tombstoneMayBeGone(ctx, deletion); gone || err != nil {
 		return err
 	}
-	v, err := e.merge(ctx, x.state, new(record).next(s.id, nil, d.version, s.timestamp(d.time)))
+	result, err := e.mergeAndLog(ctx, src.state, new(record).afterWrite(s.id, nil, deletion.version, s.timestamp(deletion.time)))
 	if err == nil {
-		err = e.store(ctx, s, x, v.state, false)
+		err = e.store(ctx, s, src, result.state, false)
 	}
 	return cmp.Or(err, skiff.ErrConflict)
 }
 
-// deliver merges x into the target, and returns the target's new state. x stays fixed, because a
+// mergeIntoTarget merges x into the target, and returns the target's new state. x stays fixed, because a
 // hot source would otherwise invalidate each attempt.
-func (e *exchange) deliver(ctx context.Context, x *storedState) (state, error) {
+func (e *exchange) mergeIntoTarget(ctx context.Context, src *storedState) (state, error) {
 	target := e.source.peer
 	for attempt, lostToUsers := 0, 0; attempt < 3*maxAttempts && lostToUsers < maxAttempts; attempt++ {
-		y, err := e.read(ctx, target)
+		dst, err := e.readState(ctx, target)
 		if err == nil {
-			err = e.observe(ctx, target, &y, nil)
+			err = e.assignDot(ctx, target, &dst, nil)
 		}
 		if err != nil {
 			return state{}, err
 		}
-		v, err := e.merge(ctx, x.versus(&y), y.versus(x))
+		result, err := e.mergeAndLog(ctx, src.mergeInput(&dst), dst.mergeInput(src))
 		if err == nil {
-			err = e.store(ctx, target, &y, v.state, compareRecords(&v.record, &x.record) == identical)
+			err = e.store(ctx, target, &dst, result.state, compareRecords(&result.record, &src.record) == identical)
 		}
 		if !errors.Is(err, skiff.ErrConflict) {
-			return v.state, err
+			return result.state, err
 		}
-		if y.keepsValue(&v.state) {
+		if dst.keepsValue(&result.state) {
 			continue // it lost to another link, which writes less often
 		}
-		if lostToUsers++; v.combined && !e.unit.group && v.value != nil && bytes.Equal(mergeCRDTs(x.value, y.value), v.value) {
-			if err := target.offer(ctx, e.unit, x.state); err != nil {
+		if lostToUsers++; result.combined && !e.unit.group && result.value != nil && bytes.Equal(mergeCRDTs(src.value, dst.value), result.value) {
+			if err := target.storeOffer(ctx, e.unit, src.state); err != nil {
 				return state{}, err
 			}
 			e.change.offeredTo = target.site
 		}
 	}
-	return state{}, errHot
+	return state{}, errHotKey
 }
 
-// merge merges two states with the link's resolver, and logs the loser before it is replaced.
-func (e *exchange) merge(ctx context.Context, x, y state) (verdict, error) {
-	v, err := merge(x, y, func(a, b Version) (Version, error) {
+// mergeAndLog merges two states with the link's resolver, and logs the loser before it is replaced.
+func (e *exchange) mergeAndLog(ctx context.Context, x, y state) (verdict, error) {
+	result, err := merge(x, y, func(a, b Version) (Version, error) {
 		return e.resolve(ctx, Conflict{[]byte(e.unit.name), e.unit.group, a, b})
 	})
-	lost := slices.DeleteFunc(v.lost, func(s state) bool { return compareRecords(&s.record, &e.logged) == identical })
+	lost := slices.DeleteFunc(result.lost, func(s state) bool { return compareRecords(&s.record, &e.lastLogged) == identical })
 	if err != nil || len(lost) == 0 {
-		return v, err
+		return result, err
 	}
-	e.logged = lost[0].record
-	return v, e.logConflict(ctx, e.unit, lost, v.state)
+	e.lastLogged = lost[0].record
+	return result, e.logConflict(ctx, e.unit, lost, result.state)
 }
 
 // store writes next to s unless s has it. isCopy means that the peer of s has stored exactly next.
 // Only then may the link skip this write in the feed of s.
 func (e *exchange) store(ctx context.Context, s *side, old *storedState, next state, isCopy bool) error {
-	if has := old.has(&next); has && e.change.offeredTo == s.site { // another exchange was faster
+	if has := old.alreadyHas(&next); has && e.change.offeredTo == s.site { // another exchange was faster
 		return s.meta.WithContext(ctx).Delete(offerKey(e.unit.id()), nil)
 	} else if has {
 		return nil
 	}
-	version, err := s.write(ctx, e.unit, old, next, e.change)
+	version, err := s.writeUnit(ctx, e.unit, old, next, e.change)
 	if err == nil && isCopy && !e.unit.group && !old.keepsValue(&next) {
 		s.noteOwnWrite(e.unit, version)
 	}

@@ -24,20 +24,20 @@ type side struct {
 	lookahead *lookahead
 	cleanFrom []byte // where the next pass over the tombstones starts; only the cleaner uses it
 
-	checkedAt  atomic.Uint64 // the cluster's version at the last restore check
-	tombstones atomic.Int64  // as last counted
-	conflicts  atomic.Int64  // entries that this run has added to the conflict log
+	checkedVersion atomic.Uint64 // the cluster's version at the last restore check
+	tombstones     atomic.Int64  // as last counted
+	conflicts      atomic.Int64  // entries that this run has added to the conflict log
 
-	mu          sync.Mutex
-	ownWrites   map[unit]uint64 // versions of the link's copies that the feed has not returned yet
-	waiting     map[unit]*waitingUnit
-	reached     position  // each change up to here is merged, waiting or refused
-	progress    progress  // the latest one, which may not be stored yet
-	saved       time.Time // when the progress was last stored
-	unsaved     bool      // there were changes since then
-	latest      uint64    // the cluster's latest known version
-	knowledge   versionMatrix
-	knowledgeAt uint64 // the version at which the cluster had that knowledge
+	mu               sync.Mutex
+	ownWrites        map[unit]uint64 // versions of the link's copies that the feed has not returned yet
+	waiting          map[unit]*waitingUnit
+	reached          position  // each change up to here is merged, waiting or refused
+	progress         progress  // the latest one, which may not be stored yet
+	savedAt          time.Time // when the progress was last stored
+	unsaved          bool      // there were changes since then
+	latest           uint64    // the cluster's latest known version
+	knowledge        versionMatrix
+	knowledgeVersion uint64 // the version at which the cluster had that knowledge
 }
 
 // Limits for the changes that are queued for the peer, and for one batch of them, in bytes.
@@ -46,7 +46,7 @@ const (
 	maxBatch  = 1 << 20
 )
 
-func sizeOf(c skiff.Commit) (size int) {
+func commitSize(c skiff.Commit) (size int) {
 	for _, ch := range c.Changes {
 		size += len(ch.Key) + len(ch.Value) + 16
 	}
@@ -58,9 +58,9 @@ const forever = math.MaxUint64
 
 // followBoth replicates in both directions, until each cluster's changes up to its goal are merged.
 func (l *link) followBoth(ctx context.Context, goal func(*side) uint64) error {
-	unknown := slices.DeleteFunc(l.sides(), func(s *side) bool { return s.at().Cursor != "" })
-	if len(unknown) > 0 {
-		if err := l.compareAll(ctx, unknown...); err != nil {
+	withoutCursor := slices.DeleteFunc(l.sides(), func(s *side) bool { return s.reachedPosition().Cursor != "" })
+	if len(withoutCursor) > 0 {
+		if err := l.compareAll(ctx, withoutCursor...); err != nil {
 			return err
 		}
 	}
@@ -71,19 +71,19 @@ func (l *link) followBoth(ctx context.Context, goal func(*side) uint64) error {
 	return group.Wait()
 }
 
-var errReached = errors.New("goal reached")
+var errGoalReached = errors.New("goal reached")
 
 func (l *link) follow(ctx context.Context, s *side, goal uint64) error {
 	for {
-		group, following := errgroup.WithContext(ctx)
-		q := backlog.New(maxQueued, sizeOf)
-		group.Go(func() error { return l.watch(following, s, q, goal != forever) })
-		group.Go(func() error { return l.drain(following, s, q, goal) })
+		group, groupCtx := errgroup.WithContext(ctx)
+		queue := backlog.New(maxQueued, commitSize)
+		group.Go(func() error { return l.queueFeed(groupCtx, s, queue, goal != forever) })
+		group.Go(func() error { return l.mergeQueued(groupCtx, s, queue, goal) })
 		switch err := group.Wait(); {
-		case errors.Is(err, errReached):
+		case errors.Is(err, errGoalReached):
 			return nil
 		case errors.Is(err, skiff.ErrCursor): // the cluster was restored, and lacks the cursor
-			return renewAndRestart(ctx, s.site)
+			return handleRollback(ctx, s.site)
 		case !errors.Is(err, skiff.ErrCompacted):
 			return err
 		}
@@ -93,19 +93,19 @@ func (l *link) follow(ctx context.Context, s *side, goal uint64) error {
 	}
 }
 
-// drain merges the queued commits in batches, and retries waiting units.
-func (l *link) drain(ctx context.Context, s *side, q *backlog.Queue[skiff.Commit], goal uint64) error {
+// mergeQueued merges the queued commits in batches, and retries waiting units.
+func (l *link) mergeQueued(ctx context.Context, s *side, queue *backlog.Queue[skiff.Commit], goal uint64) error {
 	for catchUp := backlog.NewCatchUp(); ; {
-		limited, cancel := ctx, func() {}
-		if _, waiting, _ := s.merged(); waiting > 0 {
-			limited, cancel = context.WithTimeout(ctx, retryInterval)
+		takeCtx, cancel := ctx, func() {}
+		if _, waiting, _ := s.mergedPosition(); waiting > 0 {
+			takeCtx, cancel = context.WithTimeout(ctx, retryInterval)
 		}
-		commits, _ := q.Take(limited, maxBatch) // it fails only if the context is done
+		commits, _ := queue.Take(takeCtx, maxBatch) // it fails only if the context is done
 		if cancel(); ctx.Err() != nil {
 			return errs.ContextCause(ctx)
 		}
-		first, reached := slices.IndexFunc(commits, hasChanges), s.at()
-		changes := l.changesOf(commits, first >= 0 && catchUp.Includes(time.UnixMicro(s.timestamp(commits[first].Time))))
+		firstChange, reached := slices.IndexFunc(commits, hasChanges), s.reachedPosition()
+		changes := l.changesOf(commits, firstChange >= 0 && catchUp.Includes(time.UnixMicro(s.timestamp(commits[firstChange].Time))))
 		s.addRetries(changes)
 		if err := l.mergeBatch(ctx, s, changes); err != nil {
 			return err
@@ -116,36 +116,36 @@ func (l *link) drain(ctx context.Context, s *side, q *backlog.Queue[skiff.Commit
 		if err := l.advance(ctx, s, reached, len(changes) > 0, goal); err != nil {
 			return err
 		}
-		if merged, _, _ := s.merged(); merged.Version >= goal {
-			return errReached
+		if merged, _, _ := s.mergedPosition(); merged.Version >= goal {
+			return errGoalReached
 		}
 	}
 }
 
 func hasChanges(c skiff.Commit) bool { return len(c.Changes) > 0 }
 
-// watch queues the feed of s. eager asks for frequent progress notifications.
-func (l *link) watch(ctx context.Context, s *side, q *backlog.Queue[skiff.Commit], eager bool) error {
-	interval, received := time.Second, time.Time{}
-	if eager {
+// queueFeed queues the feed of s. eager asks for frequent progress notifications.
+func (l *link) queueFeed(ctx context.Context, s *side, queue *backlog.Queue[skiff.Commit], frequentProgress bool) error {
+	interval, lastReceived := time.Second, time.Time{}
+	if frequentProgress {
 		interval = time.Second / 10
 	}
-	for commit, err := range s.db.Watch(ctx, util.BytesPrefix(l.options.Prefix), skiff.After(s.at().Cursor), skiff.ProgressEvery(interval)) {
+	for commit, err := range s.db.Watch(ctx, util.BytesPrefix(l.options.Prefix), skiff.After(s.reachedPosition().Cursor), skiff.ProgressEvery(interval)) {
 		if err != nil {
 			return err
 		}
 		// The first notification only repeats the cursor. Each later one was due an interval after
 		// its predecessor, and is no more recent than that if the network has delayed it.
 		if !hasChanges(commit) {
-			commit.Time = time.Now().Add(min(0, time.Until(received.Add(interval))))
+			commit.Time = time.Now().Add(min(0, time.Until(lastReceived.Add(interval))))
 		}
-		if !commit.Stale && !received.IsZero() {
-			l.index(s, commit)
-			if err := q.Put(ctx, commit); err != nil {
+		if !commit.Stale && !lastReceived.IsZero() {
+			l.addToLookahead(s, commit)
+			if err := queue.Put(ctx, commit); err != nil {
 				return err
 			}
 		}
-		received = time.Now()
+		lastReceived = time.Now()
 	}
 	return errs.ContextCause(ctx)
 }
@@ -155,9 +155,9 @@ func (l *link) changesOf(commits []skiff.Commit, lowPriority bool) map[unit]*cha
 	changes := map[unit]*change{}
 	for _, commit := range commits {
 		for _, ch := range commit.Changes {
-			u, c := l.unitOf(ch.Key), &change{version: ch.Version, time: commit.Time, compared: commit.Copy, lowPriority: lowPriority}
+			u, c := l.unitOf(ch.Key), &change{version: ch.Version, time: commit.Time, fromComparison: commit.Copy, lowPriority: lowPriority}
 			if earlier := changes[u]; earlier != nil {
-				c.replaces, c.deletion = true, earlier.deletion
+				c.hasEarlier, c.deletion = true, earlier.deletion
 			}
 			if changes[u] = c; ch.Deleted {
 				c.deletion = c

@@ -91,7 +91,7 @@ func FuzzPairs(f *testing.F) {
 	f.Add([]byte("\x01a\x011\x01b\x00"))
 	f.Fuzz(func(t *testing.T, value []byte) {
 		b := new(leveldb.Batch)
-		if decodePairs(value, b.Put) != nil {
+		if forEachPair(value, b.Put) != nil {
 			return
 		}
 		db, err := leveldb.Open(storage.NewMemStorage(), nil)
@@ -133,7 +133,7 @@ func TestSkewedClockOfThirdCluster(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		a, b, c := skifftest.New(t, 1).Client(), skifftest.New(t, 1).Client(), skifftest.New(t, 1).Client()
-		l, err := open(ctx, a, b, Options{})
+		l, err := openLink(ctx, a, b, Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -153,7 +153,7 @@ func TestSkewedClockIsMeasuredAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
-		l, err := open(ctx, skifftest.New(t, 1).Client(), skifftest.New(t, 1).Client(), Options{})
+		l, err := openLink(ctx, skifftest.New(t, 1).Client(), skifftest.New(t, 1).Client(), Options{})
 		if err != nil {
 			t.Fatal(err)
 		}

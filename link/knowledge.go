@@ -68,12 +68,12 @@ func knowledgeKey(prefix []byte) []byte { return []byte("knowledge/" + string(pr
 
 // loadKnowledge reads the knowledge that the cluster passes on next.
 func (s *side) loadKnowledge(ctx context.Context, prefix []byte) error {
-	k := versionMatrix{}
-	version, err := s.get(ctx, knowledgeKey(prefix), &k)
+	knowledge := versionMatrix{}
+	version, err := s.getJSON(ctx, knowledgeKey(prefix), &knowledge)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err == nil {
-		s.knowledge, s.knowledgeAt = k, version
+		s.knowledge, s.knowledgeVersion = knowledge, version
 	}
 	return err
 }
@@ -83,12 +83,12 @@ func (s *side) loadKnowledge(ctx context.Context, prefix []byte) error {
 func (s *side) hadID(id string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	_, before := s.knowledge[s.id][id]
-	return s.id == id || before
+	_, mergedItsWrites := s.knowledge[s.id][id]
+	return s.id == id || mergedItsWrites
 }
 
-// at returns the position up to which the link has read the cluster's feed.
-func (s *side) at() position {
+// reachedPosition returns the position up to which the link has read the cluster's feed.
+func (s *side) reachedPosition() position {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.reached
@@ -107,7 +107,7 @@ func (l *link) advance(ctx context.Context, s *side, reached position, changed b
 	s.mu.Lock()
 	s.reached, s.latest = reached, max(s.latest, reached.Version)
 	s.mu.Unlock()
-	merged, _, _ := s.merged()
+	merged, _, _ := s.mergedPosition()
 	prefix, refused := l.options.Prefix, l.refused.count() > 0
 	s.mu.Lock()
 	if refused {
@@ -116,18 +116,18 @@ func (l *link) advance(ctx context.Context, s *side, reached position, changed b
 		s.progress.position, s.progress.Ahead, s.progress.By = merged, nil, ""
 	}
 	s.unsaved = s.unsaved || changed
-	since := time.Since(s.saved)
-	due := merged.Version >= goal || since >= idleInterval || s.unsaved && since >= saveInterval
+	sinceSave := time.Since(s.savedAt)
+	due := merged.Version >= goal || sinceSave >= idleInterval || s.unsaved && sinceSave >= saveInterval
 	if due {
-		s.unsaved, s.saved = false, time.Now()
+		s.unsaved, s.savedAt = false, time.Now()
 	}
-	p, known, knownAt := s.progress, s.knowledge, s.knowledgeAt
+	toStore, knowledge, knownAt := s.progress, s.knowledge, s.knowledgeVersion
 	s.mu.Unlock()
 	if !due {
 		return nil
 	}
 	s.lookahead.dropUpTo(reached.Version)
-	if _, err := s.put(ctx, peerKey("progress", s.peer.id, prefix), &p); err != nil {
+	if _, err := s.putJSON(ctx, peerKey("progress", s.peer.id, prefix), &toStore); err != nil {
 		return err
 	}
 	// The peer inherits the knowledge of s once it has all that s had with it. Until then the link
@@ -135,8 +135,8 @@ func (l *link) advance(ctx context.Context, s *side, reached position, changed b
 	if refused || merged.Version < knownAt {
 		return nil
 	}
-	learned := known.union(versionMatrix{s.peer.id: known[s.id].with(s.id, merged.Version)})
-	if _, err := modify(ctx, s.peer.site, knowledgeKey(prefix), learned.union); err != nil {
+	inherited := knowledge.union(versionMatrix{s.peer.id: knowledge[s.id].with(s.id, merged.Version)})
+	if _, err := modifyJSON(ctx, s.peer.site, knowledgeKey(prefix), inherited.union); err != nil {
 		return err
 	}
 	return s.loadKnowledge(ctx, prefix)

@@ -120,7 +120,7 @@ func Sync(ctx context.Context, a, b *skiff.DB, o Options) error {
 // withLink opens a link and calls do. It starts over if a cluster turns out to be restored.
 func withLink(ctx context.Context, a, b *skiff.DB, o Options, do func(*link, context.Context) error) error {
 	for {
-		l, err := open(ctx, a, b, o)
+		l, err := openLink(ctx, a, b, o)
 		if err == nil {
 			err = do(l, ctx)
 		}
@@ -133,30 +133,30 @@ func withLink(ctx context.Context, a, b *skiff.DB, o Options, do func(*link, con
 		if l.linked { // the same clusters need no second acceptance
 			o.Accept, o.lastIDs = true, [2]string{l.a.id, l.b.id}
 		}
-		old := new(leveldb.Batch)
-		if err := errors.Join(l.a.deleteRefusals(ctx, l.b.id, o.Prefix, old), l.a.meta.WithContext(ctx).Write(old, nil)); err != nil {
+		deletions := new(leveldb.Batch)
+		if err := errors.Join(l.a.deleteRefusals(ctx, l.b.id, o.Prefix, deletions), l.a.meta.WithContext(ctx).Write(deletions, nil)); err != nil {
 			return err
 		}
 	}
 }
 
 func (l *link) run(ctx context.Context) error {
-	l.report(ctx)
+	l.reportStatus(ctx)
 	group, ctx := errgroup.WithContext(ctx)
 	for _, s := range l.sides() {
-		group.Go(func() error { return every(ctx, cleanInterval, func() error { return l.clean(ctx, s) }) })
+		group.Go(func() error { return runEvery(ctx, cleanInterval, func() error { return l.cleanMetadata(ctx, s) }) })
 	}
 	group.Go(func() error { return l.followBoth(ctx, func(*side) uint64 { return forever }) })
 	group.Go(func() error {
 		if err := l.retryRefused(ctx); err != nil {
 			return err
 		}
-		return every(ctx, refusalRetryInterval, func() error { return l.retryRefused(ctx) })
+		return runEvery(ctx, refusalRetryInterval, func() error { return l.retryRefused(ctx) })
 	})
-	group.Go(func() error { return every(ctx, time.Second, func() error { l.report(ctx); return nil }) })
+	group.Go(func() error { return runEvery(ctx, time.Second, func() error { l.reportStatus(ctx); return nil }) })
 	group.Go(func() error {
-		return every(ctx, restoreCheckInterval, func() error {
-			if !l.active.Swap(false) && !l.a.clockIsSkewed() && !l.b.clockIsSkewed() {
+		return runEvery(ctx, restoreCheckInterval, func() error {
+			if !l.hadChanges.Swap(false) && !l.a.clockIsSkewed() && !l.b.clockIsSkewed() {
 				return nil
 			}
 			return l.checkRestore(ctx)
@@ -165,8 +165,8 @@ func (l *link) run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// every calls do at an interval until ctx is done.
-func every(ctx context.Context, interval time.Duration, do func() error) error {
+// runEvery calls do at an interval until ctx is done.
+func runEvery(ctx context.Context, interval time.Duration, do func() error) error {
 	for range syncutil.Every(ctx, interval) {
 		if err := do(); err != nil {
 			return err
@@ -176,44 +176,46 @@ func every(ctx context.Context, interval time.Duration, do func() error) error {
 }
 
 func (l *link) sync(ctx context.Context) error {
-	group, running := errgroup.WithContext(ctx)
-	group.Go(func() error { return every(running, time.Second, func() error { l.report(running); return nil }) })
+	group, groupCtx := errgroup.WithContext(ctx)
 	group.Go(func() error {
-		if err := l.followBoth(running, func(s *side) uint64 { return s.checkedAt.Load() }); err != nil {
+		return runEvery(groupCtx, time.Second, func() error { l.reportStatus(groupCtx); return nil })
+	})
+	group.Go(func() error {
+		if err := l.followBoth(groupCtx, func(s *side) uint64 { return s.checkedVersion.Load() }); err != nil {
 			return err
 		}
-		return cmp.Or(l.retryRefused(running), errReached)
+		return cmp.Or(l.retryRefused(groupCtx), errGoalReached)
 	})
-	if err := group.Wait(); err != errReached {
+	if err := group.Wait(); err != errGoalReached {
 		for _, s := range l.sides() {
-			if _, _, hot := s.merged(); hot != nil {
+			if _, _, hot := s.mergedPosition(); hot != nil {
 				return fmt.Errorf("%w; hot key %.100q is not merged yet: pause the writes to it", err, hot.Key)
 			}
 		}
 		return err
 	}
-	l.report(ctx)
-	if some, total := l.refused.sample(1); total > 0 {
-		return fmt.Errorf("%w: %d keys, such as %.100q: %s", ErrRefused, total, some[0].Key, some[0].Reason)
+	l.reportStatus(ctx)
+	if sample, total := l.refused.sample(1); total > 0 {
+		return fmt.Errorf("%w: %d keys, such as %.100q: %s", ErrRefused, total, sample[0].Key, sample[0].Reason)
 	}
 	return nil
 }
 
-// report calls OnProgress. Only one goroutine calls it at a time.
-func (l *link) report(ctx context.Context) {
+// reportStatus calls OnProgress. Only one goroutine calls it at a time.
+func (l *link) reportStatus(ctx context.Context) {
 	if l.options.OnProgress == nil {
 		return
 	}
 	status := Status{Conflicts: max(l.a.conflicts.Load(), l.b.conflicts.Load()), Clocks: time.Duration(l.b.clockOffset.Load() - l.a.clockOffset.Load())}
-	if some, total := l.refused.sample(1); total > 0 {
-		status.Refused, status.Refusal = int64(total), &some[0]
+	if sample, total := l.refused.sample(1); total > 0 {
+		status.Refused, status.Refusal = int64(total), &sample[0]
 	}
 	progress := []*Progress{&status.A, &status.B}
 	for i, side := range l.sides() {
-		limited, cancel := context.WithTimeout(ctx, 5*time.Second)
-		stats, err := side.db.NodeStats(limited)
+		timeoutCtx, cancel := context.WithTimeout(ctx, 5*time.Second)
+		stats, err := side.db.NodeStats(timeoutCtx)
 		cancel()
-		merged, waiting, hot := side.merged()
+		merged, waiting, hot := side.mergedPosition()
 		side.mu.Lock()
 		side.latest = max(side.latest, stats.CommitIndex)
 		switch {
@@ -236,20 +238,20 @@ type link struct {
 	a, b    side
 	options Options
 
-	linked   bool        // the clusters were linked before, or linking them was accepted
-	maxValue int         // size limit of the stricter cluster
-	active   atomic.Bool // there were changes since the last restore check
-	refused  refusalList
+	linked       bool        // the clusters were linked before, or linking them was accepted
+	maxValueSize int         // size limit of the stricter cluster
+	hadChanges   atomic.Bool // there were changes since the last restore check
+	refused      refusalList
 }
 
 func (l *link) sides() []*side { return []*side{&l.a, &l.b} }
 
-func open(ctx context.Context, a, b *skiff.DB, o Options) (l *link, err error) {
+func openLink(ctx context.Context, a, b *skiff.DB, o Options) (l *link, err error) {
 	if o.Resolve == nil {
 		o.Resolve = Latest
 	}
 	o.KeepDeletions = cmp.Or(o.KeepDeletions, 30*24*time.Hour)
-	l = &link{options: o, maxValue: math.MaxInt}
+	l = &link{options: o, maxValueSize: math.MaxInt}
 	l.a.peer, l.b.peer = &l.b, &l.a
 	for i, db := range []*skiff.DB{a, b} {
 		if l.sides()[i].site, err = openSite(ctx, db); err != nil {
@@ -259,21 +261,21 @@ func open(ctx context.Context, a, b *skiff.DB, o Options) (l *link, err error) {
 		if err != nil {
 			return nil, err
 		}
-		l.maxValue = min(l.maxValue, limits.MaxValueSize)
+		l.maxValueSize = min(l.maxValueSize, limits.MaxValueSize)
 	}
 	if l.a.id == l.b.id {
 		return nil, errors.New("both clusters have the same site id: they are one cluster, or one is a clone; run 'skiff link renew' on a clone")
 	}
-	return l, l.load(ctx)
+	return l, l.loadState(ctx)
 }
 
-// load reads the link's stored state, and checks that the clusters may be linked.
-func (l *link) load(ctx context.Context) error {
+// loadState reads the link's stored state, and checks that the clusters may be linked.
+func (l *link) loadState(ctx context.Context) error {
 	if err := l.loadRefused(ctx); err != nil {
 		return err
 	}
 	for _, s := range l.sides() {
-		if _, err := s.get(ctx, peerKey("progress", s.peer.id, l.options.Prefix), &s.progress); err != nil {
+		if _, err := s.getJSON(ctx, peerKey("progress", s.peer.id, l.options.Prefix), &s.progress); err != nil {
 			return err
 		}
 		if err := s.loadKnowledge(ctx, l.options.Prefix); err != nil {
@@ -290,8 +292,8 @@ func (l *link) load(ctx context.Context) error {
 	}
 	for _, s := range l.sides() {
 		for _, received := range s.peer.knowledge {
-			if received[s.id] > s.checkedAt.Load() {
-				return renewAndRestart(ctx, s.site) // other clusters have writes that it has lost
+			if received[s.id] > s.checkedVersion.Load() {
+				return handleRollback(ctx, s.site) // other clusters have writes that it has lost
 			}
 		}
 	}
@@ -299,12 +301,12 @@ func (l *link) load(ctx context.Context) error {
 		return nil
 	}
 	for i, s := range l.sides() {
-		if last := l.options.lastIDs[i]; !l.linked && last != "" && !s.hadID(last) {
-			return fmt.Errorf("%w: its site id is %s, expected %s", ErrStranger, s.id, last)
+		if lastID := l.options.lastIDs[i]; !l.linked && lastID != "" && !s.hadID(lastID) {
+			return fmt.Errorf("%w: its site id is %s, expected %s", ErrStranger, s.id, lastID)
 		}
 	}
 	if !l.linked && !l.options.Accept {
-		p, err := plan(ctx, l.a.db, l.b.db, l.options.Prefix)
+		p, err := computePlan(ctx, l.a.db, l.b.db, l.options.Prefix)
 		if err == nil && p.Different > 0 {
 			err = &PlanError{*p}
 		}
@@ -314,7 +316,7 @@ func (l *link) load(ctx context.Context) error {
 	}
 	for _, s := range l.sides() {
 		s.progress.Linked = true
-		if _, err := s.put(ctx, peerKey("progress", s.peer.id, l.options.Prefix), &s.progress); err != nil {
+		if _, err := s.putJSON(ctx, peerKey("progress", s.peer.id, l.options.Prefix), &s.progress); err != nil {
 			return err
 		}
 	}

@@ -27,11 +27,11 @@ type lookahead struct {
 	extending *semaphore.Weighted // held while an extra watch extends the index
 	seed      maphash.Seed
 
-	mu        sync.Mutex
-	end       position
-	commits   []commitTime        // ascending
-	deletions map[uint64][]uint64 // ascending versions, by the hash of a unit
-	size      int                 // number of those versions
+	mu            sync.Mutex
+	end           position
+	commits       []commitTime        // ascending
+	deletions     map[uint64][]uint64 // ascending versions, by the hash of a unit
+	deletionCount int                 // number of those versions
 }
 
 type commitTime struct {
@@ -43,79 +43,79 @@ func newLookahead(from position) *lookahead {
 	return &lookahead{extending: semaphore.NewWeighted(1), seed: maphash.MakeSeed(), end: from, deletions: map[uint64][]uint64{}}
 }
 
-// index adds a commit or a progress notification of s to its lookahead.
-func (l *link) index(s *side, commit skiff.Commit) {
-	a, deleted := s.lookahead, []uint64(nil)
+// addToLookahead adds a commit or a progress notification of s to its lookahead.
+func (l *link) addToLookahead(s *side, commit skiff.Commit) {
+	ahead, deleted := s.lookahead, []uint64(nil)
 	for _, ch := range commit.Changes {
 		if ch.Deleted {
-			deleted = append(deleted, maphash.Comparable(a.seed, l.unitOf(ch.Key)))
+			deleted = append(deleted, maphash.Comparable(ahead.seed, l.unitOf(ch.Key)))
 		}
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if commit.Version <= a.end.Version {
+	ahead.mu.Lock()
+	defer ahead.mu.Unlock()
+	if commit.Version <= ahead.end.Version {
 		return
 	}
-	if a.end = (position{Cursor: commit.Cursor, Version: commit.Version}); hasChanges(commit) {
-		a.commits = append(a.commits, commitTime{commit.Version, commit.Time.UnixMicro()})
+	if ahead.end = (position{Cursor: commit.Cursor, Version: commit.Version}); hasChanges(commit) {
+		ahead.commits = append(ahead.commits, commitTime{commit.Version, commit.Time.UnixMicro()})
 	}
-	for _, hash := range deleted[:min(len(deleted), maxLookahead-a.size)] {
-		a.deletions[hash], a.size = append(a.deletions[hash], commit.Version), a.size+1
+	for _, hash := range deleted[:min(len(deleted), maxLookahead-ahead.deletionCount)] {
+		ahead.deletions[hash], ahead.deletionCount = append(ahead.deletions[hash], commit.Version), ahead.deletionCount+1
 	}
 }
 
-// search returns the position of a version in a.commits. The caller holds a.mu.
-func (a *lookahead) search(version uint64) (int, bool) {
-	return slices.BinarySearchFunc(a.commits, version, func(c commitTime, v uint64) int { return cmp.Compare(c.version, v) })
+// searchCommits returns the position of a version in a.commits. The caller holds a.mu.
+func (ahead *lookahead) searchCommits(version uint64) (int, bool) {
+	return slices.BinarySearchFunc(ahead.commits, version, func(c commitTime, v uint64) int { return cmp.Compare(c.version, v) })
 }
 
 // dropUpTo removes the entries up to a version.
-func (a *lookahead) dropUpTo(version uint64) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	n, _ := a.search(version + 1)
-	a.commits = a.commits[n:]
-	for hash, versions := range a.deletions {
+func (ahead *lookahead) dropUpTo(version uint64) {
+	ahead.mu.Lock()
+	defer ahead.mu.Unlock()
+	n, _ := ahead.searchCommits(version + 1)
+	ahead.commits = ahead.commits[n:]
+	for hash, versions := range ahead.deletions {
 		n, _ := slices.BinarySearch(versions, version+1)
-		if a.deletions[hash], a.size = versions[n:], a.size-n; n == len(versions) {
-			delete(a.deletions, hash)
+		if ahead.deletions[hash], ahead.deletionCount = versions[n:], ahead.deletionCount-n; n == len(versions) {
+			delete(ahead.deletions, hash)
 		}
 	}
 }
 
-// lastChange returns the time of a put, or of a later deletion up to a version. It is 0 if unknown.
-func (a *lookahead) lastChange(u unit, put, upTo uint64) time.Time {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	deletions := a.deletions[maphash.Comparable(a.seed, u)]
+// lastChangeTime returns the time of a put, or of a later deletion up to a version. It is 0 if unknown.
+func (ahead *lookahead) lastChangeTime(u unit, putVersion, upTo uint64) time.Time {
+	ahead.mu.Lock()
+	defer ahead.mu.Unlock()
+	deletions := ahead.deletions[maphash.Comparable(ahead.seed, u)]
 	if n, _ := slices.BinarySearch(deletions, upTo+1); n > 0 {
-		put = max(put, deletions[n-1])
+		putVersion = max(putVersion, deletions[n-1])
 	}
-	if i, found := a.search(put); found {
-		return time.UnixMicro(a.commits[i].micros)
+	if i, found := ahead.searchCommits(putVersion); found {
+		return time.UnixMicro(ahead.commits[i].micros)
 	}
 	return time.Time{}
 }
 
-func (a *lookahead) position() position {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.end
+func (ahead *lookahead) endPosition() position {
+	ahead.mu.Lock()
+	defer ahead.mu.Unlock()
+	return ahead.end
 }
 
-// extend makes the lookahead of s reach a version. The link's own watch has usually got there.
-func (l *link) extend(ctx context.Context, s *side, upTo uint64) error {
-	a := s.lookahead
-	if a.position().Version >= upTo {
+// extendLookahead makes the lookahead of s reach a version. The link's own watch has usually got there.
+func (l *link) extendLookahead(ctx context.Context, s *side, upTo uint64) error {
+	ahead := s.lookahead
+	if ahead.endPosition().Version >= upTo {
 		return nil
 	}
-	if err := a.extending.Acquire(ctx, 1); err != nil {
+	if err := ahead.extending.Acquire(ctx, 1); err != nil {
 		return err
 	}
-	defer a.extending.Release(1)
-	if from := a.position(); from.Version < upTo {
+	defer ahead.extending.Release(1)
+	if from := ahead.endPosition(); from.Version < upTo {
 		for commit, err := range s.db.Watch(ctx, util.BytesPrefix(l.options.Prefix), skiff.After(from.Cursor), skiff.ProgressEvery(0)) {
-			if l.index(s, commit); err != nil || a.position().Version >= upTo {
+			if l.addToLookahead(s, commit); err != nil || ahead.endPosition().Version >= upTo {
 				return err
 			}
 		}
@@ -126,16 +126,16 @@ func (l *link) extend(ctx context.Context, s *side, upTo uint64) error {
 // timestampOf returns the time of a unit's last change up to a version, in microseconds since 1970.
 // put is the version of its last put, or 0. If the history lacks the change, the result is too
 // early: a put gets an estimate, and a deletion gets 0.
-func (l *link) timestampOf(ctx context.Context, s *side, u unit, put, upTo uint64) (int64, error) {
-	switch err := l.extend(ctx, s, upTo); {
+func (l *link) timestampOf(ctx context.Context, s *side, u unit, putVersion, upTo uint64) (int64, error) {
+	switch err := l.extendLookahead(ctx, s, upTo); {
 	case errors.Is(err, skiff.ErrCursor): // the cluster was restored, and reuses versions
-		return 0, renewAndRestart(ctx, s.site)
+		return 0, handleRollback(ctx, s.site)
 	case err != nil && !errors.Is(err, skiff.ErrCompacted):
 		return 0, err
 	}
-	at, err := s.lookahead.lastChange(u, put, upTo), error(nil)
-	if at.IsZero() && put != 0 {
-		at, err = s.db.TimeOf(ctx, put)
+	at, err := s.lookahead.lastChangeTime(u, putVersion, upTo), error(nil)
+	if at.IsZero() && putVersion != 0 {
+		at, err = s.db.TimeOf(ctx, putVersion)
 	}
 	return max(s.timestamp(at), 0), ignore(err, leveldb.ErrNotFound)
 }

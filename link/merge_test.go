@@ -37,7 +37,7 @@ func TestMerge(t *testing.T) {
 		"absent, but received":               {absent(v{"A": 7}), stateAt(21, "", v{"A": 7, "B": 50}), 0},
 	} {
 		source := storedState{site: "A", state: x}
-		a, b := source.versus(&c.target), c.target.versus(&source)
+		a, b := source.mergeInput(&c.target), c.target.mergeInput(&source)
 		for _, inputs := range [][2]state{{a, b}, {b, a}} {
 			got, err := merge(inputs[0], inputs[1], func(a, b Version) (Version, error) { return Latest(t.Context(), Conflict{A: a, B: b}) })
 			if err != nil || compareRecords(&got.record, &c.want.record) != identical || string(got.value) != string(c.want.value) || len(got.lost) != c.lost {
@@ -59,10 +59,10 @@ func TestSnapshotHasNotSeenLaterWrites(t *testing.T) {
 		defer snapshot.Release()
 		version, err := s.db.PutIfAbsent(t.Context(), []byte("k"), []byte("v"))
 		require.NoError(t, err)
-		source, err := s.read(t.Context(), snapshot, unit{name: "k"}, nil)
+		source, err := s.readUnit(t.Context(), snapshot, unit{name: "k"}, nil)
 		require.NoError(t, err)
 		target := storedState{state: stateAt(1, "v", versionVector{s.id: version})}
-		if got := source.versus(&target); got.Deleted || len(got.Writes) != 0 {
+		if got := source.mergeInput(&target); got.Deleted || len(got.Writes) != 0 {
 			t.Errorf("the source counts as %+v", got)
 		}
 	})

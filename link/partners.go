@@ -49,10 +49,10 @@ var ErrNoPartner = errors.New("there is no such partner")
 func partnerKey(name string) []byte { return []byte("partner/" + name) }
 func statusKey(name string) []byte  { return []byte("status/" + name) }
 
-// partner returns a stored partner with its status, and the partner's version.
-func (s *site) partner(ctx context.Context, name string) (p PartnerStatus, version uint64, err error) {
-	if version, err = s.get(ctx, partnerKey(name), &p.Partner); err == nil {
-		_, err = s.get(ctx, statusKey(name), &p)
+// loadPartner returns a stored partner with its status, and the partner's version.
+func (s *site) loadPartner(ctx context.Context, name string) (p PartnerStatus, version uint64, err error) {
+	if version, err = s.getJSON(ctx, partnerKey(name), &p.Partner); err == nil {
+		_, err = s.getJSON(ctx, statusKey(name), &p)
 	}
 	return p, version, err
 }
@@ -75,7 +75,7 @@ func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 		}
 	}
 	s := siteOf(db)
-	err := s.scan(ctx, "partner/", func(_, value []byte) error {
+	err := s.scanMetadata(ctx, "partner/", func(_, value []byte) error {
 		var other Partner
 		if err := json.Unmarshal(value, &other); err != nil {
 			return err
@@ -93,7 +93,7 @@ func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 
 // setPartner stores a partner. To accept a new cluster, it deletes the status with the old site id.
 func (s *site) setPartner(ctx context.Context, p Partner) error {
-	before, _, err := s.partner(ctx, p.Name)
+	before, _, err := s.loadPartner(ctx, p.Name)
 	if err != nil {
 		return err
 	}
@@ -113,12 +113,12 @@ func (s *site) setPartner(ctx context.Context, p Partner) error {
 // RemovePartner removes a partner. Both clusters keep their data.
 func RemovePartner(ctx context.Context, db *skiff.DB, name string) error {
 	s := siteOf(db)
-	p, _, err := s.partner(ctx, name)
+	p, _, err := s.loadPartner(ctx, name)
 	b := new(leveldb.Batch)
 	b.Delete(partnerKey(name))
 	b.Delete(statusKey(name))
-	if there := p.Status.B.Site; err == nil && there != "" {
-		err = s.deleteRefusals(ctx, there, p.Prefix, b)
+	if peerID := p.Status.B.Site; err == nil && peerID != "" {
+		err = s.deleteRefusals(ctx, peerID, p.Prefix, b)
 	}
 	if err == nil {
 		_, err = s.meta.WriteIf(ctx, b, skiff.IfPresent(partnerKey(name)))
@@ -163,12 +163,12 @@ func (p *PartnerStatus) Delay(of Progress) time.Duration {
 func Partners(ctx context.Context, db *skiff.DB) ([]PartnerStatus, error) {
 	s := siteOf(db) // creates no id: the cluster may have no links
 	var all []PartnerStatus
-	err := s.scan(ctx, "partner/", func(_, value []byte) error {
+	err := s.scanMetadata(ctx, "partner/", func(_, value []byte) error {
 		var p PartnerStatus
 		if err := json.Unmarshal(value, &p.Partner); err != nil {
 			return err
 		}
-		_, err := s.get(ctx, statusKey(p.Name), &p)
+		_, err := s.getJSON(ctx, statusKey(p.Name), &p)
 		all = append(all, p)
 		return err
 	})
@@ -197,7 +197,7 @@ func Linked(ctx context.Context, a, b *skiff.DB) (prefixes [][]byte, err error) 
 			return nil, err
 		}
 		for _, p := range partners {
-			if id := p.Status.B.Site; id != "" && bytes.Equal(stored, identity(id)) {
+			if id := p.Status.B.Site; id != "" && bytes.Equal(stored, identityValue(id)) {
 				prefixes = append(prefixes, p.Prefix)
 			}
 		}
@@ -220,23 +220,23 @@ func Serve(ctx context.Context, node *skiff.Node, dial Dial, logger *slog.Logger
 // All nodes should call it. It applies changes to the partners within a second, and waits for
 // unreachable ones. It logs when a link starts, and why it stops; a nil logger logs nothing.
 func ServePartners(ctx context.Context, node *skiff.Node, dial DialPartner, logger *slog.Logger) error {
-	r := runner{siteOf(node.DB()), dial}
+	r := partnerRunner{siteOf(node.DB()), dial}
 	links := jobs.Runner[Partner]{
 		Kind: "link", Logger: logger,
 		Leads: func() bool { return node.State() == skiff.StateLeader },
-		List:  r.list, Run: r.run,
-		Failed: func(ctx context.Context, p Partner, err error) { r.save(ctx, p, nil, err) },
+		List:  r.listUnpaused, Run: r.run,
+		Failed: func(ctx context.Context, p Partner, err error) { r.saveStatus(ctx, p, nil, err) },
 	}
 	return links.Serve(ctx)
 }
 
-type runner struct {
+type partnerRunner struct {
 	*site
 	dial DialPartner
 }
 
-// list returns the partners that are not paused.
-func (r *runner) list(ctx context.Context) (map[string]Partner, error) {
+// listUnpaused returns the partners that are not paused.
+func (r *partnerRunner) listUnpaused(ctx context.Context) (map[string]Partner, error) {
 	all, err := Partners(ctx, r.db)
 	active := map[string]Partner{}
 	for _, p := range all {
@@ -247,40 +247,40 @@ func (r *runner) list(ctx context.Context) (map[string]Partner, error) {
 	return active, err
 }
 
-func (r *runner) run(ctx context.Context, p Partner) error {
-	there, err := sources.Connect(ctx, p.Nodes, func(ctx context.Context, nodes []string) (*skiff.DB, error) {
-		at := p
-		at.Nodes = nodes
-		there, err := r.dial(ctx, at)
+func (r *partnerRunner) run(ctx context.Context, p Partner) error {
+	remote, err := sources.Connect(ctx, p.Nodes, func(ctx context.Context, nodes []string) (*skiff.DB, error) {
+		resolved := p
+		resolved.Nodes = nodes
+		remote, err := r.dial(ctx, resolved)
 		if err != nil {
 			return nil, err
 		}
-		if _, err := openSite(ctx, there); err != nil { // Run would wait here without reporting why
-			return nil, errors.Join(err, there.Close())
+		if _, err := openSite(ctx, remote); err != nil { // Run would wait here without reporting why
+			return nil, errors.Join(err, remote.Close())
 		}
-		return there, nil
-	}, func(err error) { r.save(ctx, p, nil, err) })
+		return remote, nil
+	}, func(err error) { r.saveStatus(ctx, p, nil, err) })
 	if err != nil {
 		return err
 	}
-	defer func() { _ = there.Close() }() // the link has stopped
+	defer func() { _ = remote.Close() }() // the link has stopped
 	o, err := p.options(ctx, r.db)
 	if err != nil {
 		return err
 	}
-	saved, last := time.Time{}, error(nil)
+	savedAt, lastTrouble := time.Time{}, error(nil)
 	o.OnProgress = func(s Status) {
-		if time.Since(saved) >= 10*time.Second || (s.Trouble == nil) != (last == nil) {
-			saved, last = time.Now(), s.Trouble
-			r.save(ctx, p, &s, s.Trouble)
+		if time.Since(savedAt) >= 10*time.Second || (s.Trouble == nil) != (lastTrouble == nil) {
+			savedAt, lastTrouble = time.Now(), s.Trouble
+			r.saveStatus(ctx, p, &s, s.Trouble)
 		}
 	}
-	return Run(ctx, r.db, there, o)
+	return Run(ctx, r.db, remote, o)
 }
 
 func (p *Partner) options(ctx context.Context, db *skiff.DB) (Options, error) {
 	var last PartnerStatus
-	_, err := siteOf(db).get(ctx, statusKey(p.Name), &last)
+	_, err := siteOf(db).getJSON(ctx, statusKey(p.Name), &last)
 	return Options{Prefix: p.Prefix, Resolve: Resolvers[p.Resolve], Accept: p.Accept, lastIDs: [2]string{"", last.Status.B.Site}}, err
 }
 
@@ -293,25 +293,25 @@ func SyncPartner(ctx context.Context, db, there *skiff.DB, p Partner) error {
 	}
 	peerID := ""
 	o.OnProgress = func(s Status) { peerID = s.B.Site }
-	synced := Sync(ctx, db, there, o)
+	syncErr := Sync(ctx, db, there, o)
 	if peerID == "" || peerID == o.lastIDs[1] {
-		return synced
+		return syncErr
 	}
 	s, status := siteOf(db), PartnerStatus{}
-	version, err := s.get(ctx, statusKey(p.Name), &status)
+	version, err := s.getJSON(ctx, statusKey(p.Name), &status)
 	if err == nil {
 		status.Status.B.Site = peerID
-		_, err = s.put(ctx, statusKey(p.Name), &status, skiff.IfVersion(statusKey(p.Name), version), skiff.IfPresent(partnerKey(p.Name)))
+		_, err = s.putJSON(ctx, statusKey(p.Name), &status, skiff.IfVersion(statusKey(p.Name), version), skiff.IfPresent(partnerKey(p.Name)))
 	}
-	return errors.Join(synced, wrap("sync", ignore(err, skiff.ErrConflict))) // on a conflict, the running link has stored the id
+	return errors.Join(syncErr, wrap("sync", ignore(err, skiff.ErrConflict))) // on a conflict, the running link has stored the id
 }
 
-// mustCompare reports whether this cluster's history no longer reaches the partner's cursor.
-func (r *runner) mustCompare(ctx context.Context, p Partner, there string) bool {
+// cursorIsCompacted reports whether this cluster's history no longer reaches the partner's cursor.
+func (r *partnerRunner) cursorIsCompacted(ctx context.Context, p Partner, peerID string) bool {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	var stored progress
-	_, err := r.get(ctx, peerKey("progress", there, p.Prefix), &stored)
+	_, err := r.getJSON(ctx, peerKey("progress", peerID, p.Prefix), &stored)
 	from := cmp.Or(stored.Ahead, &stored.position)
 	if err != nil || from.Cursor == "" {
 		return false
@@ -324,11 +324,11 @@ func (r *runner) mustCompare(ctx context.Context, p Partner, there string) bool 
 	return false
 }
 
-// save tries to store a link's status and why it waits or has stopped. A nil status keeps the last.
-func (r *runner) save(ctx context.Context, p Partner, status *Status, trouble error) {
+// saveStatus tries to store a link's status and why it waits or has stopped. A nil status keeps the last.
+func (r *partnerRunner) saveStatus(ctx context.Context, p Partner, status *Status, trouble error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	last, set, err := r.partner(ctx, p.Name)
+	last, partnerVersion, err := r.loadPartner(ctx, p.Name)
 	if err != nil || !reflect.DeepEqual(last.Partner, p) {
 		return // the next save may succeed; a changed partner stops this link
 	}
@@ -337,7 +337,7 @@ func (r *runner) save(ctx context.Context, p Partner, status *Status, trouble er
 	}
 	last.At, last.Error, last.Compare = time.Now(), "", false
 	if trouble != nil {
-		last.Error, last.Compare = trouble.Error(), r.mustCompare(ctx, p, last.Status.B.Site)
+		last.Error, last.Compare = trouble.Error(), r.cursorIsCompacted(ctx, p, last.Status.B.Site)
 	}
-	_, _ = r.put(ctx, statusKey(p.Name), &last, skiff.IfVersion(partnerKey(p.Name), set))
+	_, _ = r.putJSON(ctx, statusKey(p.Name), &last, skiff.IfVersion(partnerKey(p.Name), partnerVersion))
 }

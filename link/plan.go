@@ -28,64 +28,64 @@ const maxExamples = 5
 
 // Compare is a dry run of linking two clusters. It changes nothing.
 func Compare(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, error) {
-	p, err := plan(ctx, a, b, prefix)
+	p, err := computePlan(ctx, a, b, prefix)
 	return p, wrap("compare", err)
 }
 
-// plan scans both clusters. It starts over if a scan loses its node.
-func plan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, error) {
+// computePlan scans both clusters. It starts over if a scan loses its node.
+func computePlan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, error) {
 	for {
-		if p, err := tryPlan(ctx, a, b, prefix); !isViewLost(err) {
+		if p, err := tryComputePlan(ctx, a, b, prefix); !isViewLost(err) {
 			return p, err
 		}
 	}
 }
 
-func tryPlan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, error) {
+func tryComputePlan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, error) {
 	p := &Plan{}
-	tooLargeHere, err := p.check(ctx, a, prefix, false)
+	checkFitsA, err := p.checkRefusals(ctx, a, prefix, false)
 	if err != nil {
 		return nil, err
 	}
-	tooLargeThere, err := p.check(ctx, b, prefix, true)
+	checkFitsB, err := p.checkRefusals(ctx, b, prefix, true)
 	if err != nil {
 		return nil, err
 	}
-	x := a.WithContext(ctx).NewIterator(util.BytesPrefix(prefix), nil)
-	defer x.Release()
-	y := b.WithContext(ctx).NewIterator(util.BytesPrefix(prefix), nil)
-	defer y.Release()
-	for hasX, hasY := x.Next(), y.Next(); hasX || hasY; {
-		switch order := bytes.Compare(x.Key(), y.Key()); {
-		case !hasY || hasX && order < 0:
+	itA := a.WithContext(ctx).NewIterator(util.BytesPrefix(prefix), nil)
+	defer itA.Release()
+	itB := b.WithContext(ctx).NewIterator(util.BytesPrefix(prefix), nil)
+	defer itB.Release()
+	for hasA, hasB := itA.Next(), itB.Next(); hasA || hasB; {
+		switch order := bytes.Compare(itA.Key(), itB.Key()); {
+		case !hasB || hasA && order < 0:
 			p.OnlyA++
-			tooLargeThere(x.Key(), x.Value())
-			hasX = x.Next()
-		case !hasX || order > 0:
+			checkFitsB(itA.Key(), itA.Value())
+			hasA = itA.Next()
+		case !hasA || order > 0:
 			p.OnlyB++
-			tooLargeHere(y.Key(), y.Value())
-			hasY = y.Next()
-		case bytes.Equal(x.Value(), y.Value()):
+			checkFitsA(itB.Key(), itB.Value())
+			hasB = itB.Next()
+		case bytes.Equal(itA.Value(), itB.Value()):
 			p.Same++
-			hasX, hasY = x.Next(), y.Next()
+			hasA, hasB = itA.Next(), itB.Next()
 		default:
-			tooLargeThere(x.Key(), x.Value())
-			tooLargeHere(y.Key(), y.Value())
+			checkFitsB(itA.Key(), itA.Value())
+			checkFitsA(itB.Key(), itB.Value())
 			if p.Different++; len(p.Examples) < maxExamples {
-				p.Examples = append(p.Examples, bytes.Clone(x.Key()))
+				p.Examples = append(p.Examples, bytes.Clone(itA.Key()))
 			}
-			hasX, hasY = x.Next(), y.Next()
+			hasA, hasB = itA.Next(), itB.Next()
 		}
 	}
-	if err := cmp.Or(x.Error(), y.Error()); err != nil {
+	if err := cmp.Or(itA.Error(), itB.Error()); err != nil {
 		return nil, err
 	}
 	return p, nil
 }
 
-// check adds a cluster's owned ranges to the refusals, and returns a function that adds large
+// checkRefusals adds a cluster's owned ranges to the refusals, and returns a function that adds large
 // values.
-func (p *Plan) check(ctx context.Context, db *skiff.DB, prefix []byte, there bool) (tooLarge func(key, value []byte), err error) {
+func (p *Plan) checkRefusals(ctx context.Context, db *skiff.DB, prefix []byte, isB bool) (checkSize func(key, value []byte), err error) {
 	limits, err := db.Cluster().Limits(ctx)
 	if err != nil {
 		return nil, err
@@ -94,18 +94,18 @@ func (p *Plan) check(ctx context.Context, db *skiff.DB, prefix []byte, there boo
 	defer it.Release()
 	for it.Next() {
 		if bytes.HasPrefix(it.Key(), prefix) || bytes.HasPrefix(prefix, it.Key()) {
-			p.Refusals = append(p.Refusals, Refusal{Key: bytes.Clone(it.Key()), Group: true, There: there, Reason: "read-only: a mirror owns the keys with this prefix"})
+			p.Refusals = append(p.Refusals, Refusal{Key: bytes.Clone(it.Key()), Group: true, There: isB, Reason: "read-only: a mirror owns the keys with this prefix"})
 		}
 	}
 	if err := it.Error(); err != nil && !errors.Is(err, skiff.ErrDenied) { // a read-only caller gets a plan too
 		return nil, err
 	}
-	left := maxExamples
+	examplesLeft := maxExamples
 	return func(key, value []byte) {
-		if left > 0 && (len(key) > limits.MaxKeySize || len(value) > limits.MaxValueSize) {
-			left--
+		if examplesLeft > 0 && (len(key) > limits.MaxKeySize || len(value) > limits.MaxValueSize) {
+			examplesLeft--
 			reason := fmt.Sprintf("too large: the key has %d bytes (limit %d), and the value %d (limit %d)", len(key), limits.MaxKeySize, len(value), limits.MaxValueSize)
-			p.Refusals = append(p.Refusals, Refusal{Key: bytes.Clone(key), There: there, Reason: reason})
+			p.Refusals = append(p.Refusals, Refusal{Key: bytes.Clone(key), There: isB, Reason: reason})
 		}
 	}, nil
 }

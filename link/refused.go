@@ -43,7 +43,7 @@ type Refusal struct {
 // Refusals returns the refusals of a cluster's links, oldest first. Each link has at most 10,000.
 func Refusals(ctx context.Context, db *skiff.DB) ([]Refusal, error) {
 	var all []Refusal
-	err := siteOf(db).scan(ctx, refusedPrefix, func(_, value []byte) error {
+	err := siteOf(db).scanMetadata(ctx, refusedPrefix, func(_, value []byte) error {
 		var r Refusal
 		err := json.Unmarshal(value, &r)
 		all = append(all, r)
@@ -55,8 +55,8 @@ func Refusals(ctx context.Context, db *skiff.DB) ([]Refusal, error) {
 
 // refusedError is a write's error that persists until an operator changes the cluster or the data.
 type refusedError struct {
-	by  *site
-	err error
+	refusedBy *site
+	err       error
 }
 
 func (e *refusedError) Error() string { return e.err.Error() }
@@ -105,15 +105,15 @@ func (r *refusalList) set(u unit, refusal *Refusal) (ok bool) {
 }
 
 // sample returns up to n entries at random, and the length of the list.
-func (r *refusalList) sample(n int) (some []Refusal, total int) {
+func (r *refusalList) sample(n int) (sample []Refusal, total int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, refusal := range r.entries {
-		if some = append(some, *refusal); len(some) == n {
+		if sample = append(sample, *refusal); len(sample) == n {
 			break
 		}
 	}
-	return some, len(r.entries)
+	return sample, len(r.entries)
 }
 
 // refusedKey returns the key of a stored refusal. An empty hash gives the prefix of a link's list.
@@ -124,7 +124,7 @@ func refusedKey(peer string, prefix []byte, hash string) []byte {
 // deleteRefusals adds the deletion of a link's list to a batch. Nothing is lost: without a list, a
 // link starts before the refused changes.
 func (s *site) deleteRefusals(ctx context.Context, peer string, prefix []byte, b *leveldb.Batch) error {
-	return s.scan(ctx, string(refusedKey(peer, prefix, "")), func(hash, _ []byte) error {
+	return s.scanMetadata(ctx, string(refusedKey(peer, prefix, "")), func(hash, _ []byte) error {
 		b.Delete(refusedKey(peer, prefix, string(hash)))
 		return nil
 	})
@@ -135,7 +135,7 @@ func (l *link) loadRefused(ctx context.Context) error {
 	for i := range l.refused.locks {
 		l.refused.locks[i] = semaphore.NewWeighted(1)
 	}
-	return l.a.scan(ctx, string(refusedKey(l.b.id, l.options.Prefix, "")), func(id, value []byte) error {
+	return l.a.scanMetadata(ctx, string(refusedKey(l.b.id, l.options.Prefix, "")), func(id, value []byte) error {
 		r := new(Refusal)
 		err := json.Unmarshal(value, r)
 		if u := (unit{string(r.Key), r.Group}); u.hash() == string(id) { // otherwise its link has a longer prefix
@@ -147,9 +147,9 @@ func (l *link) loadRefused(ctx context.Context) error {
 
 // updateRefusals records the result of an exchange that began when the unit's entry was before. It
 // returns nil if the link can continue.
-func (l *link) updateRefusals(ctx context.Context, u unit, before *Refusal, err error) error {
-	why, refused := errors.AsType[*refusedError](err)
-	if !refused && (err != nil || before == nil) {
+func (l *link) updateRefusals(ctx context.Context, u unit, entryAtStart *Refusal, err error) error {
+	cause, refused := errors.AsType[*refusedError](err)
+	if !refused && (err != nil || entryAtStart == nil) {
 		return err
 	}
 	id := u.hash()
@@ -159,9 +159,9 @@ func (l *link) updateRefusals(ctx context.Context, u unit, before *Refusal, err 
 	}
 	defer lock.Release(1)
 	if refused {
-		return l.addRefusal(ctx, u, why)
+		return l.addRefusal(ctx, u, cause)
 	}
-	if l.refused.entry(u) != before { // it was refused again
+	if l.refused.entry(u) != entryAtStart { // it was refused again
 		return nil
 	}
 	for _, s := range []*side{&l.b, &l.a} { // b lists it if a link runs the other way round
@@ -173,28 +173,28 @@ func (l *link) updateRefusals(ctx context.Context, u unit, before *Refusal, err 
 	return nil
 }
 
-func (l *link) addRefusal(ctx context.Context, u unit, why *refusedError) error {
+func (l *link) addRefusal(ctx context.Context, u unit, cause *refusedError) error {
 	old := cmp.Or(l.refused.entry(u), &Refusal{Since: time.Now()})
-	r := &Refusal{[]byte(u.name), u.group, why.by == l.b.site, l.b.id, strings.TrimPrefix(why.Error(), "skiff: "), old.Since}
+	r := &Refusal{[]byte(u.name), u.group, cause.refusedBy == l.b.site, l.b.id, strings.TrimPrefix(cause.Error(), "skiff: "), old.Since}
 	if !l.refused.set(u, r) {
-		return fmt.Errorf("%w: more than %d, such as %.100q: %w", ErrRefused, maxRefused, u.name, why)
+		return fmt.Errorf("%w: more than %d, such as %.100q: %w", ErrRefused, maxRefused, u.name, cause)
 	}
 	if r.Reason == old.Reason {
 		return nil
 	}
-	_, err := l.a.put(ctx, refusedKey(l.b.id, l.options.Prefix, u.hash()), r)
+	_, err := l.a.putJSON(ctx, refusedKey(l.b.id, l.options.Prefix, u.hash()), r)
 	return err
 }
 
 // retryRefused retries samples of the refused units, until at most half of a sample is accepted.
 func (l *link) retryRefused(ctx context.Context) error {
 	for {
-		some, total := l.refused.sample(maxRetried)
+		sample, total := l.refused.sample(maxRetried)
 		changes := map[unit]*change{}
-		for _, r := range some {
-			changes[unit{string(r.Key), r.Group}] = &change{compared: true, lowPriority: true}
+		for _, r := range sample {
+			changes[unit{string(r.Key), r.Group}] = &change{fromComparison: true, lowPriority: true}
 		}
-		if err := l.exchangeAll(ctx, &l.a, changes); err != nil || 2*(total-l.refused.count()) <= len(some) {
+		if err := l.exchangeAll(ctx, &l.a, changes); err != nil || 2*(total-l.refused.count()) <= len(sample) {
 			return err
 		}
 	}

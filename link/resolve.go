@@ -31,7 +31,7 @@ type Resolver func(ctx context.Context, c Conflict) (Version, error)
 
 // Latest keeps the later version (last-writer-wins). It is the default.
 func Latest(_ context.Context, c Conflict) (Version, error) {
-	if a, b := stateOf(c.A), stateOf(c.B); b.later(&a.record) {
+	if a, b := stateOf(c.A), stateOf(c.B); b.isLaterThan(&a.record) {
 		return c.B, nil
 	}
 	return c.A, nil
@@ -58,31 +58,31 @@ const resolverTimeout = 10 * time.Second
 // resolve calls the link's resolver. If the result is too large for a cluster, the later version
 // wins.
 func (l *link) resolve(ctx context.Context, c Conflict) (Version, error) {
-	v, err := resolve(ctx, l.options.Resolve, c)
-	if err == nil && !c.Group && len(v.Value) > l.maxValue {
+	v, err := callResolver(ctx, l.options.Resolve, c)
+	if err == nil && !c.Group && len(v.Value) > l.maxValueSize {
 		return Latest(ctx, c)
 	}
 	return v, err
 }
 
-// resolve calls a resolver, and turns a panic or a timeout into an error.
-func resolve(ctx context.Context, r Resolver, c Conflict) (Version, error) {
+// callResolver calls a resolver, and turns a panic or a timeout into an error.
+func callResolver(ctx context.Context, r Resolver, c Conflict) (Version, error) {
 	ctx, cancel := context.WithTimeout(ctx, resolverTimeout)
 	defer cancel()
 	var v Version
-	answered := make(chan error, 1)
+	done := make(chan error, 1)
 	go func() {
 		defer func() {
 			if p := recover(); p != nil {
-				answered <- fmt.Errorf("the resolver panics for key %.100q: %v", c.Key, p)
+				done <- fmt.Errorf("the resolver panics for key %.100q: %v", c.Key, p)
 			}
 		}()
 		var err error
 		v, err = r(ctx, c)
-		answered <- err
+		done <- err
 	}()
 	select {
-	case err := <-answered:
+	case err := <-done:
 		if v.Deleted {
 			v.Value = nil
 		} else if v.Value == nil {

@@ -36,44 +36,44 @@ func (l *link) checkRestore(ctx context.Context) error {
 	if first.id > second.id {
 		first, second = second, first
 	}
-	var read [3]restoreCheck
+	var counters [3]restoreCheck
 	for i, s := range []*side{first, second, first} { // in this order, since the counters only grow
-		if _, err := s.get(ctx, peerKey("met", s.peer.id, l.options.Prefix), &read[i]); err != nil {
+		if _, err := s.getJSON(ctx, peerKey("met", s.peer.id, l.options.Prefix), &counters[i]); err != nil {
 			return err
 		}
 	}
-	before, there, after := read[0], read[1], read[2]
+	firstBefore, secondNow, firstAfter := counters[0], counters[1], counters[2]
 	switch {
-	case there.Done < before.Done:
-		return renewAndRestart(ctx, second.site)
-	case after.Begun < there.Done:
-		return renewAndRestart(ctx, first.site)
+	case secondNow.Done < firstBefore.Done:
+		return handleRollback(ctx, second.site)
+	case firstAfter.Begun < secondNow.Done:
+		return handleRollback(ctx, first.site)
 	}
-	n := after.Begun + 1
+	round := firstAfter.Begun + 1
 	return errors.Join(
-		first.raiseCheck(ctx, l.options.Prefix, restoreCheck{Begun: n}),
-		second.raiseCheck(ctx, l.options.Prefix, restoreCheck{Done: n}),
-		first.raiseCheck(ctx, l.options.Prefix, restoreCheck{Done: n}),
+		first.raiseCounters(ctx, l.options.Prefix, restoreCheck{Begun: round}),
+		second.raiseCounters(ctx, l.options.Prefix, restoreCheck{Done: round}),
+		first.raiseCounters(ctx, l.options.Prefix, restoreCheck{Done: round}),
 	)
 }
 
-// raiseCheck raises the counters to m. It also measures the cluster's clock, unless the write is
+// raiseCounters raises the counters to m. It also measures the cluster's clock, unless the write is
 // slow.
-func (s *side) raiseCheck(ctx context.Context, prefix []byte, m restoreCheck) error {
-	var begun time.Time
-	version, err := modify(ctx, s.site, peerKey("met", s.peer.id, prefix), func(old restoreCheck) restoreCheck {
-		begun = time.Now()
-		return restoreCheck{max(old.Begun, m.Begun), max(old.Done, m.Done)}
+func (s *side) raiseCounters(ctx context.Context, prefix []byte, atLeast restoreCheck) error {
+	var start time.Time
+	version, err := modifyJSON(ctx, s.site, peerKey("met", s.peer.id, prefix), func(old restoreCheck) restoreCheck {
+		start = time.Now()
+		return restoreCheck{max(old.Begun, atLeast.Begun), max(old.Done, atLeast.Done)}
 	})
 	if err != nil {
 		return err
 	}
-	if s.checkedAt.Store(version); time.Since(begun) > time.Second {
+	if s.checkedVersion.Store(version); time.Since(start) > time.Second {
 		return nil
 	}
 	written, err := s.db.TimeOf(ctx, version)
 	if err == nil {
-		s.clockOffset.Store(int64(written.Sub(begun)))
+		s.clockOffset.Store(int64(written.Sub(start)))
 	}
 	return ignore(err, leveldb.ErrNotFound)
 }
@@ -100,49 +100,49 @@ func (s *site) timestamp(t time.Time) int64 {
 func Renew(ctx context.Context, db *skiff.DB) error {
 	s, err := openSite(ctx, db)
 	if err == nil {
-		err = renew(ctx, s)
+		err = replaceSiteID(ctx, s)
 	}
 	return wrap("renew", err)
 }
 
-func renewAndRestart(ctx context.Context, s *site) error {
-	return cmp.Or(ignore(renew(ctx, s), skiff.ErrConflict), errRestored) // conflict: another link was faster
+func handleRollback(ctx context.Context, s *site) error {
+	return cmp.Or(ignore(replaceSiteID(ctx, s), skiff.ErrConflict), errRestored) // conflict: another link was faster
 }
 
-func renew(ctx context.Context, s *site) error {
-	old, next := s.id, newID()
+func replaceSiteID(ctx context.Context, s *site) error {
+	oldID, newID := s.id, newSiteID()
 	b := new(leveldb.Batch)
-	b.Put([]byte(identityKey), identity(next))
-	upTo := map[string]uint64{} // by prefix: the last version that certainly belongs to the old id
-	err := s.scan(ctx, "progress/", func(key, value []byte) error {
+	b.Put([]byte(identityKey), identityValue(newID))
+	lastOldVersion := map[string]uint64{} // by prefix: the last version that certainly belongs to the old id
+	err := s.scanMetadata(ctx, "progress/", func(key, value []byte) error {
 		var p progress
 		if err := json.Unmarshal(value, &p); err != nil {
 			return err
 		}
 		_, prefix, _ := strings.Cut(string(key), "/")
-		upTo[prefix] = max(upTo[prefix], p.Version)
-		linked, err := json.Marshal(&progress{Linked: p.Linked}) // the partner may not know the new id yet
-		b.Put(slices.Concat([]byte("progress/"), key), linked)
+		lastOldVersion[prefix] = max(lastOldVersion[prefix], p.Version)
+		reset, err := json.Marshal(&progress{Linked: p.Linked}) // the partner may not know the new id yet
+		b.Put(slices.Concat([]byte("progress/"), key), reset)
 		return err
 	})
-	err = errors.Join(err, s.scan(ctx, "met/", func(key, _ []byte) error {
+	err = errors.Join(err, s.scanMetadata(ctx, "met/", func(key, _ []byte) error {
 		b.Delete(slices.Concat([]byte("met/"), key))
 		return nil
-	}), s.scan(ctx, "knowledge/", func(prefix, value []byte) error {
-		k := versionMatrix{}
-		if err := json.Unmarshal(value, &k); err != nil {
+	}), s.scanMetadata(ctx, "knowledge/", func(prefix, value []byte) error {
+		knowledge := versionMatrix{}
+		if err := json.Unmarshal(value, &knowledge); err != nil {
 			return err
 		}
-		k[next] = k[old].with(old, upTo[string(prefix)])
-		delete(k, old)
-		encoded, err := json.Marshal(k)
+		knowledge[newID] = knowledge[oldID].with(oldID, lastOldVersion[string(prefix)])
+		delete(knowledge, oldID)
+		encoded, err := json.Marshal(knowledge)
 		b.Put(knowledgeKey(prefix), encoded)
 		return err
 	}))
 	if err != nil {
 		return err
 	}
-	_, err = s.meta.WriteIf(ctx, b, skiff.IfValue([]byte(identityKey), identity(old)))
+	_, err = s.meta.WriteIf(ctx, b, skiff.IfValue([]byte(identityKey), identityValue(oldID)))
 	return err
 }
 
@@ -168,11 +168,11 @@ func Detach(ctx context.Context, db *skiff.DB) (paused []string, err error) {
 		}
 		paused = append(paused, p.Name)
 	}
-	own := db.Extension(extension)
+	meta := db.Extension(extension)
 	for _, prefix := range metadataPrefixes {
-		if _, err := own.DeleteRange(ctx, util.BytesPrefix([]byte(prefix))); err != nil {
+		if _, err := meta.DeleteRange(ctx, util.BytesPrefix([]byte(prefix))); err != nil {
 			return paused, wrap("detach", err)
 		}
 	}
-	return paused, wrap("detach", own.WithContext(ctx).Delete([]byte(identityKey), nil))
+	return paused, wrap("detach", meta.WithContext(ctx).Delete([]byte(identityKey), nil))
 }

@@ -42,10 +42,10 @@ const format = "1"
 // ErrFormat means that a newer release has stored a cluster's link metadata in an unknown format.
 var ErrFormat = errors.New("the cluster was linked by a newer release: upgrade this program")
 
-// identity returns the value of identityKey.
-func identity(id string) []byte { return []byte(format + "/" + id) }
+// identityValue returns the value of identityKey.
+func identityValue(id string) []byte { return []byte(format + "/" + id) }
 
-func newID() string { return rand.Text()[:16] } // 80 random bits
+func newSiteID() string { return rand.Text()[:16] } // 80 random bits
 
 // siteOf returns a site without an id.
 func siteOf(db *skiff.DB) *site { return &site{db: db, meta: db.Extension(extension)} }
@@ -64,14 +64,14 @@ func openSite(ctx context.Context, db *skiff.DB) (*site, error) {
 		if !errors.Is(err, leveldb.ErrNotFound) {
 			return nil, err
 		}
-		if _, err := s.meta.PutIfAbsent(ctx, []byte(identityKey), identity(newID())); err != nil && !errors.Is(err, skiff.ErrConflict) {
+		if _, err := s.meta.PutIfAbsent(ctx, []byte(identityKey), identityValue(newSiteID())); err != nil && !errors.Is(err, skiff.ErrConflict) {
 			return nil, err
 		}
 	}
 }
 
-// get decodes a metadata value, and returns its version. If it is absent, value stays unchanged.
-func (s *site) get(ctx context.Context, key []byte, value any) (version uint64, err error) {
+// getJSON decodes a metadata value, and returns its version. If it is absent, value stays unchanged.
+func (s *site) getJSON(ctx context.Context, key []byte, value any) (version uint64, err error) {
 	return readJSON(ctx, s.meta, key, value)
 }
 
@@ -86,7 +86,7 @@ func readJSON(ctx context.Context, from reader, key []byte, value any) (version 
 	return version, nil
 }
 
-func (s *site) put(ctx context.Context, key []byte, value any, conditions ...skiff.Condition) (uint64, error) {
+func (s *site) putJSON(ctx context.Context, key []byte, value any, conditions ...skiff.Condition) (uint64, error) {
 	encoded, err := json.Marshal(value)
 	if err != nil {
 		return 0, err
@@ -96,13 +96,13 @@ func (s *site) put(ctx context.Context, key []byte, value any, conditions ...ski
 	return s.meta.WriteIf(ctx, b, conditions...)
 }
 
-// modify changes a metadata value with a compare-and-swap, and returns its new version.
-func modify[T any](ctx context.Context, s *site, key []byte, change func(T) T) (uint64, error) {
+// modifyJSON changes a metadata value with a compare-and-swap, and returns its new version.
+func modifyJSON[T any](ctx context.Context, s *site, key []byte, change func(T) T) (uint64, error) {
 	for {
 		var value T
-		version, err := s.get(ctx, key, &value)
+		version, err := s.getJSON(ctx, key, &value)
 		if err == nil {
-			version, err = s.put(ctx, key, change(value), skiff.IfVersion(key, version))
+			version, err = s.putJSON(ctx, key, change(value), skiff.IfVersion(key, version))
 		}
 		if !errors.Is(err, skiff.ErrConflict) {
 			return version, err
@@ -110,13 +110,13 @@ func modify[T any](ctx context.Context, s *site, key []byte, change func(T) T) (
 	}
 }
 
-// scan calls do for each metadata key with a prefix, without the prefix. It survives a node
+// scanMetadata calls do for each metadata key with a prefix, without the prefix. It survives a node
 // failure.
-func (s *site) scan(ctx context.Context, prefix string, do func(rest, value []byte) error) error {
-	return s.scanFrom(ctx, prefix, nil, do)
+func (s *site) scanMetadata(ctx context.Context, prefix string, do func(rest, value []byte) error) error {
+	return s.scanMetadataFrom(ctx, prefix, nil, do)
 }
 
-func (s *site) scanFrom(ctx context.Context, prefix string, from []byte, do func(rest, value []byte) error) (err error) {
+func (s *site) scanMetadataFrom(ctx context.Context, prefix string, from []byte, do func(rest, value []byte) error) (err error) {
 	keys := util.BytesPrefix([]byte(prefix))
 	keys.Start = append(keys.Start, from...)
 	for {

@@ -72,9 +72,9 @@ func (r *record) describes(value []byte, version uint64) bool {
 	return r.Deleted == (value == nil) && version <= r.Version && bytes.Equal(r.Sum, hashOf(value))
 }
 
-// next returns the state after a site's write that follows r. The write's dot is (site, version).
+// afterWrite returns the state after a site's write that follows r. The write's dot is (site, version).
 // Dots and timestamps always increase, even if a clock or a restored cluster has gone back.
-func (r *record) next(site string, value []byte, version uint64, timestamp int64) state {
+func (r *record) afterWrite(site string, value []byte, version uint64, timestamp int64) state {
 	return state{value: value, record: record{
 		Writes:  r.Writes.with(site, max(version, r.Writes[site]+1)),
 		Time:    max(timestamp, r.Time+1),
@@ -87,8 +87,8 @@ func (r *record) sameValue(other *record) bool {
 	return r.Deleted == other.Deleted && bytes.Equal(r.Sum, other.Sum)
 }
 
-// later is the last-writer-wins order. It breaks ties in the same way in all clusters.
-func (r *record) later(other *record) bool {
+// isLaterThan is the last-writer-wins order. It breaks ties in the same way in all clusters.
+func (r *record) isLaterThan(other *record) bool {
 	switch {
 	case r.Time != other.Time:
 		return r.Time > other.Time
@@ -109,13 +109,13 @@ const (
 )
 
 func compareRecords(a, b *record) order {
-	x, y := a.Writes.includes(b.Writes), b.Writes.includes(a.Writes)
+	aIncludesB, bIncludesA := a.Writes.includes(b.Writes), b.Writes.includes(a.Writes)
 	switch {
-	case x && y && a.Time == b.Time && a.sameValue(b):
+	case aIncludesB && bIncludesA && a.Time == b.Time && a.sameValue(b):
 		return identical
-	case x && (!y || a.later(b)): // equal vectors are two verdicts on one conflict
+	case aIncludesB && (!bIncludesA || a.isLaterThan(b)): // equal vectors are two verdicts on one conflict
 		return newer
-	case y:
+	case bIncludesA:
 		return older
 	}
 	return concurrent

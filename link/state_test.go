@@ -20,7 +20,7 @@ type modelSite struct {
 func (s *modelSite) write(key string, now int64, value []byte) state {
 	s.version++
 	old := s.states[key]
-	s.states[key] = old.next(s.name, value, s.version, now+s.skew)
+	s.states[key] = old.afterWrite(s.name, value, s.version, now+s.skew)
 	return s.states[key]
 }
 
@@ -65,14 +65,14 @@ func checkModel(t *rapid.T, resolver string) {
 			n := int64(rapid.IntRange(-5, 5).Draw(t, "added"))
 			sums[key] += n
 			var err error
-			if value, _, err = addTo(sites[i].states[key].value, sites[i].name, n); err != nil {
+			if value, _, err = addToCounter(sites[i].states[key].value, sites[i].name, n); err != nil {
 				t.Fatal(err)
 			}
 		} else if rapid.IntRange(0, 3).Draw(t, "delete") == 0 {
 			value = nil
 		}
 		written[string(value)] = true
-		if w, l := sites[i].write(key, now, value), latest[key]; w.later(&l.record) {
+		if w, l := sites[i].write(key, now, value), latest[key]; w.isLaterThan(&l.record) {
 			latest[key] = w
 		}
 	}

@@ -18,13 +18,13 @@ import (
 // storedState is a unit as it was read from one cluster, with what a compare-and-swap needs.
 type storedState struct {
 	state
-	site          string
-	index         uint64            // version of the snapshot; 0 if only the record was read
-	version       uint64            // of the key, or the greatest in a group; 0 if absent
-	members       []skiff.Condition // hold while the keys of a group keep their versions
-	recordVersion uint64            // 0 if there is no record
-	seen          versionVector     // the cluster's knowledge, if it has neither value nor record
-	unstamped     bool              // state is a user's write whose record is not stored yet
+	site             string
+	index            uint64            // version of the snapshot; 0 if only the record was read
+	version          uint64            // of the key, or the greatest in a group; 0 if absent
+	memberConditions []skiff.Condition // hold while the keys of a group keep their versions
+	recordVersion    uint64            // 0 if there is no record
+	seen             versionVector     // the cluster's knowledge, if it has neither value nor record
+	unstamped        bool              // state is a user's write whose record is not stored yet
 }
 
 // reader is a [skiff.DB] or a [skiff.Snapshot].
@@ -54,8 +54,8 @@ func readRecord(ctx context.Context, meta reader, key []byte) (r record, version
 	return r, version, err
 }
 
-// read reads a unit's value, version and record from one snapshot.
-func (s *site) read(ctx context.Context, from *skiff.Snapshot, u unit, prefix []byte) (storedState, error) {
+// readUnit reads a unit's value, version and record from one snapshot.
+func (s *site) readUnit(ctx context.Context, from *skiff.Snapshot, u unit, prefix []byte) (storedState, error) {
 	h, meta := storedState{site: s.id}, from.Extension(extension)
 	var parallel errgroup.Group
 	parallel.Go(func() (err error) {
@@ -74,27 +74,27 @@ func (s *site) read(ctx context.Context, from *skiff.Snapshot, u unit, prefix []
 	return h, err
 }
 
-func (h *storedState) readValue(ctx context.Context, from *skiff.Snapshot, u unit) (err error) {
+func (stored *storedState) readValue(ctx context.Context, from *skiff.Snapshot, u unit) (err error) {
 	if !u.group {
-		h.value, h.version, err = readValue(ctx, from, []byte(u.name))
+		stored.value, stored.version, err = readValue(ctx, from, []byte(u.name))
 		return err
 	}
 	for member, err := range from.ScanVersioned(ctx, util.BytesPrefix([]byte(u.name))) {
 		if err != nil {
 			return err
 		}
-		h.value, h.version = appendPair(h.value, member.Key, member.Value), max(h.version, member.Version)
-		h.members = append(h.members, skiff.IfVersion(member.Key, member.Version))
+		stored.value, stored.version = appendPair(stored.value, member.Key, member.Value), max(stored.version, member.Version)
+		stored.memberConditions = append(stored.memberConditions, skiff.IfVersion(member.Key, member.Version))
 	}
 	return nil
 }
 
-// write replaces old by next with a compare-and-swap, and returns the version of the write, or 0 if
+// writeUnit replaces old by next with a compare-and-swap, and returns the version of the write, or 0 if
 // it changed a group. The error is [skiff.ErrConflict] if the swap lost, or a refusedError.
 //
 // If old is from a snapshot and its value stays, only the record must be unchanged. The merge then
 // counts as made at the snapshot, and whatever users have written since then follows it.
-func (s *site) write(ctx context.Context, u unit, old *storedState, next state, c *change) (version uint64, err error) {
+func (s *site) writeUnit(ctx context.Context, u unit, old *storedState, next state, c *change) (version uint64, err error) {
 	keepsValue := old.keepsValue(&next)
 	if next.Version, next.Gone = 0, old.Gone; keepsValue {
 		next.Version = max(old.Version, noVersion)
@@ -120,7 +120,7 @@ func (s *site) write(ctx context.Context, u unit, old *storedState, next state, 
 	case keepsValue && old.index != 0:
 		conditions = conditions[:1]
 	case u.group:
-		db = db.While(db.Also(nil, old.members...)).While(s.meta.Also(nil, sameRecord))
+		db = db.While(db.Also(nil, old.memberConditions...)).While(s.meta.Also(nil, sameRecord))
 		return 0, s.asRefusal(writeGroup(db.WithContext(ctx), u, old.value, next.value, meta))
 	case keepsValue:
 	case next.Deleted:
@@ -136,7 +136,7 @@ func (s *site) write(ctx context.Context, u unit, old *storedState, next state, 
 // transaction detects added ones.
 func writeGroup(db *skiff.DB, u unit, old, next []byte, meta *leveldb.Batch) error {
 	data := new(leveldb.Batch)
-	if err := errors.Join(decodePairs(old, func(key, _ []byte) { data.Delete(key) }), decodePairs(next, data.Put)); err != nil {
+	if err := errors.Join(forEachPair(old, func(key, _ []byte) { data.Delete(key) }), forEachPair(next, data.Put)); err != nil {
 		return err
 	}
 	tr, err := db.OpenTransaction()

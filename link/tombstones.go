@@ -28,20 +28,20 @@ const (
 
 var errStopScan = errors.New("scan stopped")
 
-// clean removes obsolete tombstones and conflicts. If it times out, the next pass continues.
-func (l *link) clean(ctx context.Context, s *side) error {
-	limited, cancel := context.WithTimeout(ctx, cleanInterval)
+// cleanMetadata removes obsolete tombstones and conflicts. If it times out, the next pass continues.
+func (l *link) cleanMetadata(ctx context.Context, s *side) error {
+	timeoutCtx, cancel := context.WithTimeout(ctx, cleanInterval)
 	defer cancel()
-	left, expiry := int64(0), time.Now().Add(-l.options.KeepDeletions)
-	err := s.cleanTombstones(limited, l.options.Prefix, expiry)
+	count, expiry := int64(0), time.Now().Add(-l.options.KeepDeletions)
+	err := s.cleanTombstones(timeoutCtx, l.options.Prefix, expiry)
 	if err == nil {
-		err = s.scanTombstones(limited, l.options.Prefix, nil, func([]byte) bool { left++; return left < maxCounted })
+		err = s.scanTombstones(timeoutCtx, l.options.Prefix, nil, func([]byte) bool { count++; return count < maxCounted })
 	}
 	if err == nil {
-		s.tombstones.Store(left)
-		err = s.cleanConflicts(limited, expiry)
+		s.tombstones.Store(count)
+		err = s.cleanConflicts(timeoutCtx, expiry)
 	}
-	if limited.Err() != nil {
+	if timeoutCtx.Err() != nil {
 		return nil
 	}
 	return err
@@ -49,7 +49,7 @@ func (l *link) clean(ctx context.Context, s *side) error {
 
 // scanTombstones calls do with the index entries of a link's tombstones, until it returns false.
 func (s *site) scanTombstones(ctx context.Context, prefix, from []byte, do func(entry []byte) bool) error {
-	return ignore(s.scanFrom(ctx, tombstonePrefix, from, func(entry, name []byte) error {
+	return ignore(s.scanMetadataFrom(ctx, tombstonePrefix, from, func(entry, name []byte) error {
 		if len(entry) > 8 && bytes.HasPrefix(name, prefix[:min(len(prefix), maxPlainID)]) && !do(entry) {
 			return errStopScan
 		}
@@ -60,8 +60,8 @@ func (s *site) scanTombstones(ctx context.Context, prefix, from []byte, do func(
 // cleanTombstones makes one pass. It starts where the last one stopped, so that retained tombstones
 // do not block the removal of others.
 func (s *side) cleanTombstones(ctx context.Context, prefix []byte, expiry time.Time) error {
-	var known versionMatrix
-	if _, err := s.get(ctx, knowledgeKey(prefix), &known); err != nil {
+	var knowledge versionMatrix
+	if _, err := s.getJSON(ctx, knowledgeKey(prefix), &knowledge); err != nil {
 		return err
 	}
 	var retained atomic.Int64
@@ -70,7 +70,7 @@ func (s *side) cleanTombstones(ctx context.Context, prefix []byte, expiry time.T
 	err := s.scanTombstones(ctx, prefix, s.cleanFrom, func(entry []byte) bool {
 		s.cleanFrom = entry
 		group.Go(func() error {
-			removed, err := s.removeTombstone(ctx, entry, known, expiry)
+			removed, err := s.removeTombstone(ctx, entry, knowledge, expiry)
 			if !removed {
 				retained.Add(1)
 			}
@@ -88,17 +88,17 @@ func (s *side) cleanTombstones(ctx context.Context, prefix []byte, expiry time.T
 // removeTombstone removes an obsolete tombstone with its index entry and offer. If the unit has a
 // live record again, it removes only the entry.
 func (s *side) removeTombstone(ctx context.Context, entry []byte, known versionMatrix, expiry time.Time) (removed bool, err error) {
-	stored, id := time.UnixMicro(int64(binary.BigEndian.Uint64(entry))), entry[8:]
+	storedAt, id := time.UnixMicro(int64(binary.BigEndian.Uint64(entry))), entry[8:]
 	key, b := slices.Concat([]byte(recordPrefix), id), new(leveldb.Batch)
 	r, version, err := readRecord(ctx, s.meta, key)
 	if err != nil {
 		return false, err
 	}
 	if b.Delete(slices.Concat([]byte(tombstonePrefix), entry)); r.Deleted {
-		received := known.allInclude(r.Writes.with(s.id, r.Gone)) // Gone: see exchange.isExpired
-		expired := !stored.After(expiry) && !time.UnixMicro(r.Time).After(expiry)
+		receivedByAll := known.allInclude(r.Writes.with(s.id, r.Gone)) // Gone: see exchange.isExpired
+		expired := !storedAt.After(expiry) && !time.UnixMicro(r.Time).After(expiry)
 		// Only the cluster's own knowledge can replace a tombstone, however old that is.
-		if !received && !expired || !known.includes(s.id, r.Writes) {
+		if !receivedByAll && !expired || !known.includes(s.id, r.Writes) {
 			return false, nil
 		}
 		b.Delete(key)

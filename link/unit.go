@@ -53,37 +53,39 @@ func encodePairs(it iterator.Iterator) (value []byte, err error) {
 	return value, it.Error()
 }
 
-func appendPair(pairs, key, value []byte) []byte { return appendPart(appendPart(pairs, key), value) }
+func appendPair(pairs, key, value []byte) []byte {
+	return appendLengthPrefixed(appendLengthPrefixed(pairs, key), value)
+}
 
-func appendPart(to, part []byte) []byte {
+func appendLengthPrefixed(to, part []byte) []byte {
 	return append(binary.AppendUvarint(to, uint64(len(part))), part...)
 }
 
-var errPairs = errors.New("malformed group value")
+var errMalformedGroup = errors.New("malformed group value")
 
-// cutPart splits a length-prefixed part from the rest.
-func cutPart(value []byte) (part, rest []byte, err error) {
+// cutLengthPrefixed splits a length-prefixed part from the rest.
+func cutLengthPrefixed(value []byte) (part, rest []byte, err error) {
 	n, width := binary.Uvarint(value)
 	if width <= 0 || width > 1 && value[width-1] == 0 || n > uint64(len(value)-width) { // only the shortest encoding is valid
-		return nil, nil, errPairs
+		return nil, nil, errMalformedGroup
 	}
 	end := width + int(n)
 	return value[width:end:end], value[end:], nil
 }
 
-// decodePairs calls do with each key and value of a group.
-func decodePairs(value []byte, do func(key, value []byte)) error {
+// forEachPair calls do with each key and value of a group.
+func forEachPair(value []byte, do func(key, value []byte)) error {
 	for last := []byte(nil); len(value) > 0; {
-		k, rest, err := cutPart(value)
+		k, rest, err := cutLengthPrefixed(value)
 		if err != nil {
 			return err
 		}
-		v, rest, err := cutPart(rest)
+		v, rest, err := cutLengthPrefixed(rest)
 		if err != nil {
 			return err
 		}
 		if last != nil && bytes.Compare(last, k) >= 0 {
-			return fmt.Errorf("%w: keys are not in order", errPairs)
+			return fmt.Errorf("%w: keys are not in order", errMalformedGroup)
 		}
 		do(k, v)
 		last, value = k, rest

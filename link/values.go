@@ -67,14 +67,14 @@ func Add(ctx context.Context, db *skiff.DB, key []byte, n int64) (sum int64, err
 	if err != nil {
 		return 0, wrap("add", err)
 	}
-	err = update(ctx, db, key, func(value []byte) (next []byte, err error) {
-		next, sum, err = addTo(value, s.id, n)
+	err = updateCRDT(ctx, db, key, func(value []byte) (next []byte, err error) {
+		next, sum, err = addToCounter(value, s.id, n)
 		return next, err
 	})
 	return sum, wrap("add", err)
 }
 
-func addTo(value []byte, site string, n int64) (next []byte, sum int64, err error) {
+func addToCounter(value []byte, site string, n int64) (next []byte, sum int64, err error) {
 	c, err := decodeCounter(value)
 	if err != nil {
 		return nil, 0, err
@@ -119,7 +119,7 @@ func (c counter) sum() (sum int64) {
 // Counters merges counters, so that the sum includes the additions of all clusters. A concurrent
 // deletion loses. For other values, it keeps the later one.
 func Counters(ctx context.Context, c Conflict) (Version, error) {
-	if v, one := survivor(c); one {
+	if v, oneDeleted := survivor(c); oneDeleted {
 		return v, nil
 	}
 	a, err := decodeCounter(c.A.Value)
@@ -164,7 +164,7 @@ func RemoveFrom(ctx context.Context, db *skiff.DB, key []byte, elements ...strin
 }
 
 func changeSet(ctx context.Context, db *skiff.DB, key []byte, removed bool, elements []string) error {
-	return update(ctx, db, key, func(value []byte) ([]byte, error) {
+	return updateCRDT(ctx, db, key, func(value []byte) ([]byte, error) {
 		s, err := decodeSet(value)
 		if err != nil {
 			return nil, err
@@ -191,7 +191,7 @@ func decodeSet(value []byte) (s set, err error) {
 // Sets merges sets: for each element, the later addition or removal wins. A concurrent deletion of
 // the whole set loses. For other values, it keeps the later one.
 func Sets(ctx context.Context, c Conflict) (Version, error) {
-	if v, one := survivor(c); one {
+	if v, oneDeleted := survivor(c); oneDeleted {
 		return v, nil
 	}
 	a, err := decodeSet(c.A.Value)
@@ -211,26 +211,26 @@ func Sets(ctx context.Context, c Conflict) (Version, error) {
 // KeepBoth keeps both values as siblings, for the application to decide later, see [Values]. It
 // encodes them in ascending order, each after its length as a uvarint.
 func KeepBoth(_ context.Context, c Conflict) (Version, error) {
-	if v, one := survivor(c); one {
+	if v, oneDeleted := survivor(c); oneDeleted {
 		return v, nil
 	}
 	all := slices.Concat(Values(c.A.Value), Values(c.B.Value))
 	slices.SortFunc(all, bytes.Compare)
 	value := []byte(siblingsMarker)
 	for _, v := range slices.CompactFunc(all, bytes.Equal) {
-		value = appendPart(value, v)
+		value = appendLengthPrefixed(value, v)
 	}
 	return Version{Value: value, Merged: true}, nil
 }
 
 // Values returns the siblings that [KeepBoth] has kept, or the value itself. Write one to decide.
 func Values(value []byte) (all [][]byte) {
-	rest, has := bytes.CutPrefix(value, []byte(siblingsMarker))
-	if !has {
+	rest, marked := bytes.CutPrefix(value, []byte(siblingsMarker))
+	if !marked {
 		return [][]byte{value}
 	}
 	for len(rest) > 0 {
-		v, after, err := cutPart(rest)
+		v, after, err := cutLengthPrefixed(rest)
 		if err != nil {
 			return [][]byte{value}
 		}
@@ -249,9 +249,9 @@ type offer struct {
 
 func offerKey(id []byte) []byte { return slices.Concat([]byte(offerPrefix), id) }
 
-// offer stores an offer, unless it is too large for the cluster.
-func (s *site) offer(ctx context.Context, u unit, x state) error {
-	_, err := s.put(ctx, offerKey(u.id()), offer{x.Writes, x.value})
+// storeOffer stores an offer, unless it is too large for the cluster.
+func (s *site) storeOffer(ctx context.Context, u unit, src state) error {
+	_, err := s.putJSON(ctx, offerKey(u.id()), offer{src.Writes, src.value})
 	return ignore(err, skiff.ErrTooLarge)
 }
 
@@ -289,9 +289,9 @@ func takeOffer(meta *skiff.Tx, key, value []byte) ([]byte, error) {
 	return value, meta.Delete(offerKey(u.id()))
 }
 
-// update changes a counter or set in a transaction, which also merges the key's offer. It does
+// updateCRDT changes a counter or set in a transaction, which also merges the key's offer. It does
 // without the offer if the caller may not read it, or if the result would be too large.
-func update(ctx context.Context, db *skiff.DB, key []byte, change func(value []byte) ([]byte, error)) (err error) {
+func updateCRDT(ctx context.Context, db *skiff.DB, key []byte, change func(value []byte) ([]byte, error)) (err error) {
 	for _, withOffer := range []bool{true, false} {
 		err = db.Update(ctx, func(tx *skiff.Tx) error {
 			value, err := tx.Get(key)

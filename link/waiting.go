@@ -7,16 +7,16 @@ import (
 
 const (
 	retryInterval = 400 * time.Millisecond // before a retry; its timer can add as much again
-	maxHotKey     = 256                    // bytes of HotKey.Key, to keep the stored status small
+	maxHotKeySize = 256                    // bytes of HotKey.Key, to keep the stored status small
 )
 
 // waitingUnit is a unit whose change the peer has not merged, because it kept losing the
 // compare-and-swap. The list is not stored: the stored cursor stays before the change instead. The
 // write rate bounds its length, since a unit stays only if it is written during each attempt.
 type waitingUnit struct {
-	from         position // the last position before the change
-	change       change
-	since, tried time.Time
+	from           position // the last position before the change
+	change         change
+	since, lastTry time.Time
 }
 
 // updateWaiting records the result of an exchange from s. Only a retry removes an entry: any other
@@ -25,12 +25,12 @@ func (s *side) updateWaiting(u unit, c *change, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch w := s.waiting[u]; {
-	case err == errHot && w == nil:
+	case err == errHotKey && w == nil:
 		s.waiting[u] = &waitingUnit{s.reached, *c, time.Now(), time.Now()}
 		s.waiting[u].change.value = nil
-	case err == errHot && c.retry:
-		w.tried, w.change.offeredTo = time.Now(), c.offeredTo
-	case c.retry && (err == nil || isRefusal(err)):
+	case err == errHotKey && c.isRetry:
+		w.lastTry, w.change.offeredTo = time.Now(), c.offeredTo
+	case c.isRetry && (err == nil || isRefusal(err)):
 		delete(s.waiting, u)
 	}
 }
@@ -42,23 +42,23 @@ func (s *side) addRetries(changes map[unit]*change) {
 	for u, w := range s.waiting {
 		if c := changes[u]; c != nil {
 			w.change.version, w.change.time, w.change.deletion = c.version, c.time, cmp.Or(c.deletion, w.change.deletion)
-		} else if time.Since(w.tried) < retryInterval {
+		} else if time.Since(w.lastTry) < retryInterval {
 			continue
 		}
-		w.change.retry, w.change.lowPriority = true, false
+		w.change.isRetry, w.change.lowPriority = true, false
 		changes[u] = new(w.change)
 	}
 }
 
-// merged returns the position up to which the peer has merged all changes of s, except refused
+// mergedPosition returns the position up to which the peer has merged all changes of s, except refused
 // ones. It also returns how many units wait, and the one that holds the position back.
-func (s *side) merged() (at position, waiting int, oldest *HotKey) {
+func (s *side) mergedPosition() (at position, waiting int, oldest *HotKey) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	at = s.reached
 	for u, w := range s.waiting {
 		if oldest == nil || w.since.Before(oldest.Since) {
-			oldest = &HotKey{[]byte(u.name[:min(len(u.name), maxHotKey)]), u.group, w.since}
+			oldest = &HotKey{[]byte(u.name[:min(len(u.name), maxHotKeySize)]), u.group, w.since}
 		}
 		if w.from.Version <= at.Version {
 			at = w.from

@@ -24,9 +24,9 @@ type Holder struct {
 // sequence stops after yielding an error, which includes ctx's error when ctx is done.
 func Holders(ctx context.Context, db *skiff.DB, name string) iter.Seq2[[]Holder, error] {
 	return func(yield func([]Holder, error) bool) {
-		f := holderWatcher{queue: queueOf(db), prefix: prefixOf(name)}
+		watcher := holderWatcher{queue: queueOf(db), prefix: prefixOf(name)}
 		for err := skiff.ErrCompacted; errors.Is(err, skiff.ErrCompacted); { // the node was offline for too long
-			if err = f.follow(ctx, yield); err != nil && !errors.Is(err, skiff.ErrCompacted) {
+			if err = watcher.follow(ctx, yield); err != nil && !errors.Is(err, skiff.ErrCompacted) {
 				yield(nil, err)
 			}
 		}
@@ -35,16 +35,16 @@ func Holders(ctx context.Context, db *skiff.DB, name string) iter.Seq2[[]Holder,
 
 // holderWatcher tracks the holders of a lock.
 type holderWatcher struct {
-	queue  *skiff.DB
-	prefix []byte
-	begun  bool
-	last   []Holder
+	queue   *skiff.DB
+	prefix  []byte
+	yielded bool
+	last    []Holder
 }
 
 // follow yields the holders after each change. It returns nil if the caller leaves the loop.
-func (f *holderWatcher) follow(ctx context.Context, yield func([]Holder, error) bool) error {
+func (w *holderWatcher) follow(ctx context.Context, yield func([]Holder, error) bool) error {
 	first := true
-	for commit, err := range f.queue.Watch(ctx, util.BytesPrefix(f.prefix)) {
+	for commit, err := range w.queue.Watch(ctx, util.BytesPrefix(w.prefix)) {
 		if err != nil {
 			return err
 		}
@@ -52,29 +52,29 @@ func (f *holderWatcher) follow(ctx context.Context, yield func([]Holder, error) 
 			continue
 		}
 		first = false
-		now, err := holders(ctx, f.queue, f.prefix)
+		current, err := readHolders(ctx, w.queue, w.prefix)
 		if err != nil {
 			return err
 		}
-		if f.begun && slices.EqualFunc(now, f.last, func(a, b Holder) bool { return a.key == b.key }) {
+		if w.yielded && slices.EqualFunc(current, w.last, func(a, b Holder) bool { return a.key == b.key }) {
 			continue // only the waiters have changed
 		}
-		if f.begun, f.last = true, now; !yield(now, nil) {
+		if w.yielded, w.last = true, current; !yield(current, nil) {
 			return nil
 		}
 	}
 	return ctx.Err()
 }
 
-func holders(ctx context.Context, queue *skiff.DB, prefix []byte) (now []Holder, err error) {
-	err = read(ctx, queue, util.BytesPrefix(prefix), func(it iterator.Iterator) error {
-		now, err = firstHolders(it, prefix)
+func readHolders(ctx context.Context, queue *skiff.DB, prefix []byte) (current []Holder, err error) {
+	err = iterateWithRetry(ctx, queue, util.BytesPrefix(prefix), func(it iterator.Iterator) error {
+		current, err = firstHolders(it, prefix)
 		return err
 	})
-	return now, err
+	return current, err
 }
 
-func firstHolders(it iterator.Iterator, prefix []byte) (now []Holder, err error) {
+func firstHolders(it iterator.Iterator, prefix []byte) (current []Holder, err error) {
 	for places := math.MaxInt; it.Next(); {
 		if !belongsTo(it.Key(), prefix) {
 			continue
@@ -83,10 +83,10 @@ func firstHolders(it iterator.Iterator, prefix []byte) (now []Holder, err error)
 		if err != nil {
 			return nil, err
 		}
-		if places = min(places, e.places); len(now) >= places {
+		if places = min(places, e.places); len(current) >= places {
 			break
 		}
-		now = append(now, Holder{e.value, string(it.Key())})
+		current = append(current, Holder{e.value, string(it.Key())})
 	}
-	return now, it.Error()
+	return current, it.Error()
 }

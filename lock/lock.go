@@ -93,7 +93,7 @@ func acquire(ctx context.Context, db *skiff.DB, name string, o Options, wait boo
 		return nil, errors.New("lock: the name must not be empty, and Options.Places must not be negative")
 	}
 	for {
-		l, err := take(ctx, db, name, o, wait)
+		l, err := acquireOnce(ctx, db, name, o, wait)
 		if !errors.Is(err, skiff.ErrLeaseEnded) || ctx.Err() != nil {
 			return l, err
 		}
@@ -102,19 +102,19 @@ func acquire(ctx context.Context, db *skiff.DB, name string, o Options, wait boo
 	}
 }
 
-func take(ctx context.Context, db *skiff.DB, name string, o Options, wait bool) (_ *Lock, err error) {
+func acquireOnce(ctx context.Context, db *skiff.DB, name string, o Options, wait bool) (_ *Lock, err error) {
 	// Stale reads may lack the key that is written below.
 	l := &Lock{queue: queueOf(db).WithConsistency(skiff.LinearizableReads)}
 	if !wait {
 		// A Try that cannot succeed must not enter the queue, or its entry would make the next Try
 		// fail too.
-		if now, err := holders(ctx, l.queue, prefixOf(name)); err != nil || len(now) >= o.Places {
+		if current, err := readHolders(ctx, l.queue, prefixOf(name)); err != nil || len(current) >= o.Places {
 			return nil, cmp.Or(err, ErrTaken)
 		}
 	}
 	entry := entry{o.Places, o.Value}
-	checked, first := lease.WithFirstCheck(ctx)
-	lease, key, err := queueOf(db).AppendLeased(checked, o.TTL, prefixOf(name), entry.encode())
+	checkCtx, isFirst := lease.WithFirstCheck(ctx)
+	lease, key, err := queueOf(db).AppendLeased(checkCtx, o.TTL, prefixOf(name), entry.encode())
 	if err != nil {
 		return nil, err
 	}
@@ -127,13 +127,13 @@ func take(ctx context.Context, db *skiff.DB, name string, o Options, wait bool) 
 		}
 	}()
 	l.lease, l.key, l.token = lease, key, command.VersionOf(key)
-	if *first { // later keys sort after this one, so it stays first
+	if *isFirst { // later keys sort after this one, so it stays first
 		return l, nil
 	}
-	waiting, cancel := context.WithCancelCause(ctx)
+	waitCtx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(lease.Context(), func() { cancel(context.Cause(lease.Context())) })()
-	if err := l.awaitTurn(waiting, prefixOf(name), o.Places, wait); err != nil {
+	if err := l.awaitTurn(waitCtx, prefixOf(name), o.Places, wait); err != nil {
 		return nil, err
 	}
 	return l, nil

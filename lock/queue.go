@@ -43,12 +43,12 @@ func (e entry) encode() []byte {
 	return append(binary.AppendUvarint(nil, uint64(e.places)), e.value...)
 }
 
-var errEntry = errors.New("lock: an entry in the queue is malformed")
+var errMalformedEntry = errors.New("lock: an entry in the queue is malformed")
 
 func decodeEntry(b []byte) (entry, error) {
 	places, n := binary.Uvarint(b)
 	if n <= 0 || places == 0 || places > 1<<31 {
-		return entry{}, errEntry
+		return entry{}, errMalformedEntry
 	}
 	return entry{int(places), bytes.Clone(b[n:])}, nil
 }
@@ -56,12 +56,12 @@ func decodeEntry(b []byte) (entry, error) {
 // awaitTurn waits until the caller holds the lock. If wait is false, it returns ErrTaken instead of
 // waiting.
 func (l *Lock) awaitTurn(ctx context.Context, prefix []byte, places int, wait bool) error {
-	first, err := l.blockerOptimistic(ctx, prefix, places)
-	for err == nil && first != nil {
+	blockerKey, err := l.blockerOptimistic(ctx, prefix, places)
+	for err == nil && blockerKey != nil {
 		if !wait {
 			return ErrTaken
 		}
-		first, err = l.awaitChange(ctx, prefix, places, first)
+		blockerKey, err = l.awaitChange(ctx, prefix, places, blockerKey)
 	}
 	return err
 }
@@ -69,9 +69,9 @@ func (l *Lock) awaitTurn(ctx context.Context, prefix []byte, places int, wait bo
 // blockerOptimistic is like blocker, but first tries a stale read, which needs no request to the
 // leader. If a stale state contains the caller's key and shows it as a holder, the caller is still
 // a holder, because new keys are only appended behind it.
-func (l *Lock) blockerOptimistic(ctx context.Context, prefix []byte, places int) (first []byte, err error) {
-	first, err = l.blockerIn(ctx, l.queue.WithConsistency(skiff.StaleReads), prefix, places)
-	if err != nil || first != nil {
+func (l *Lock) blockerOptimistic(ctx context.Context, prefix []byte, places int) (blockerKey []byte, err error) {
+	blockerKey, err = l.blockerIn(ctx, l.queue.WithConsistency(skiff.StaleReads), prefix, places)
+	if err != nil || blockerKey != nil {
 		return l.blocker(ctx, prefix, places)
 	}
 	return nil, nil
@@ -85,20 +85,20 @@ func (l *Lock) blockerOptimistic(ctx context.Context, prefix []byte, places int)
 // For example, with the queue a b c d and two permits each, the blocker of d is b.
 //
 // The error is [skiff.ErrLeaseEnded] if the caller's own key is gone.
-func (l *Lock) blocker(ctx context.Context, prefix []byte, places int) (first []byte, err error) {
+func (l *Lock) blocker(ctx context.Context, prefix []byte, places int) (blockerKey []byte, err error) {
 	return l.blockerIn(ctx, l.queue, prefix, places)
 }
 
 // blockerIn is like blocker, but reads through the given handle.
-func (l *Lock) blockerIn(ctx context.Context, queue *skiff.DB, prefix []byte, places int) (first []byte, err error) {
-	err = read(ctx, queue, &util.Range{Start: prefix, Limit: append(bytes.Clone(l.key), 0)}, func(it iterator.Iterator) error {
-		first, err = l.findBlocker(it, prefix, places)
+func (l *Lock) blockerIn(ctx context.Context, queue *skiff.DB, prefix []byte, places int) (blockerKey []byte, err error) {
+	err = iterateWithRetry(ctx, queue, &util.Range{Start: prefix, Limit: append(bytes.Clone(l.key), 0)}, func(it iterator.Iterator) error {
+		blockerKey, err = l.findBlocker(it, prefix, places)
 		return err
 	})
-	return first, err
+	return blockerKey, err
 }
 
-func (l *Lock) findBlocker(it iterator.Iterator, prefix []byte, places int) (first []byte, err error) {
+func (l *Lock) findBlocker(it iterator.Iterator, prefix []byte, places int) (blockerKey []byte, err error) {
 	// Former holders leave tombstones, which First skips several times as fast as Prev.
 	if it.First() && bytes.Equal(it.Key(), l.key) {
 		return nil, nil
@@ -122,10 +122,10 @@ func (l *Lock) findBlocker(it iterator.Iterator, prefix []byte, places int) (fir
 	return nil, it.Error()
 }
 
-// read calls fn with an iterator. It retries if the iterator's node fails, or if the client has too
+// iterateWithRetry calls fn with an iterator. It retries if the iterator's node fails, or if the client has too
 // many open iterators. In the second case, the client's lock calls wait for each other instead of
 // failing.
-func read(ctx context.Context, queue *skiff.DB, keys *util.Range, fn func(iterator.Iterator) error) error {
+func iterateWithRetry(ctx context.Context, queue *skiff.DB, keys *util.Range, fn func(iterator.Iterator) error) error {
 	for {
 		it := queue.WithContext(ctx).NewIterator(keys, nil)
 		err := fn(it)
@@ -142,24 +142,24 @@ func read(ctx context.Context, queue *skiff.DB, keys *util.Range, fn func(iterat
 // awaitChange waits until the result of blocker differs from first, and returns that result. It
 // watches only the keys from first up to the caller's key, so a release wakes only as many waiters
 // as the lock has permits.
-func (l *Lock) awaitChange(ctx context.Context, prefix []byte, places int, first []byte) ([]byte, error) {
-	begun := false
-	for commit, err := range l.queue.Watch(ctx, &util.Range{Start: first, Limit: l.key}) {
+func (l *Lock) awaitChange(ctx context.Context, prefix []byte, places int, blockerKey []byte) ([]byte, error) {
+	rechecked := false
+	for commit, err := range l.queue.Watch(ctx, &util.Range{Start: blockerKey, Limit: l.key}) {
 		if errors.Is(err, skiff.ErrCompacted) { // the node was offline for too long
 			return l.blocker(ctx, prefix, places)
 		}
 		if err != nil {
 			return nil, err
 		}
-		next := first
+		next := blockerKey
 		switch {
-		case !begun: // the watch does not return earlier changes
-			begun = true
+		case !rechecked: // the watch does not return earlier changes
+			rechecked = true
 			next, err = l.blocker(ctx, prefix, places)
 		case len(commit.Changes) > 0:
 			next, err = l.blockerOptimistic(ctx, prefix, places)
 		}
-		if err != nil || !bytes.Equal(next, first) {
+		if err != nil || !bytes.Equal(next, blockerKey) {
 			return next, err
 		}
 	}

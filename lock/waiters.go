@@ -50,7 +50,7 @@ type queueEntry struct {
 }
 
 func readQueue(ctx context.Context, queue *skiff.DB, prefix []byte) (entries []queueEntry, err error) {
-	err = read(ctx, queue, util.BytesPrefix(prefix), func(it iterator.Iterator) error {
+	err = iterateWithRetry(ctx, queue, util.BytesPrefix(prefix), func(it iterator.Iterator) error {
 		for entries = nil; it.Next(); {
 			if !belongsTo(it.Key(), prefix) {
 				continue

@@ -14,15 +14,15 @@ import (
 // comparison computes the operations that make the target equal to the source, from one snapshot of
 // each side.
 type comparison struct {
-	mapping  *keyMapping
-	from, to view
+	mapping        *keyMapping
+	source, target view
 	// lossesOnly reports only deletions and overwrites, and skips keys that are merely missing in
 	// the target. Less data has to be read then.
 	lossesOnly bool
-	// empty means that the target's range has no keys, so hashing is skipped.
-	empty bool
+	// targetEmpty means that the target's range has no keys, so hashing is skipped.
+	targetEmpty bool
 
-	keys int64 // number of target keys compared so far
+	targetKeys int64 // number of target keys compared so far
 }
 
 // Sizes in bytes of the parts whose hashes are compared. A part that differs is split by
@@ -33,15 +33,15 @@ const (
 	partDivisor  = 8
 )
 
-// each calls do with each operation that the target needs.
-func (c *comparison) each(ctx context.Context, do func(operation) error) error {
-	if c.mapping.mapped() {
-		return c.eachMapped(ctx, do)
+// eachDifference calls do with each operation that the target needs.
+func (c *comparison) eachDifference(ctx context.Context, do func(operation) error) error {
+	if c.mapping.hasMapFuncs() {
+		return c.eachMappedDifference(ctx, do)
 	}
 	for _, s := range c.mapping.sections() {
-		compare := func() error { return c.section(ctx, s, largestPart, do) }
-		if c.empty {
-			compare = func() error { return c.pairs(ctx, s, do) }
+		compare := func() error { return c.compareSection(ctx, s, largestPart, do) }
+		if c.targetEmpty {
+			compare = func() error { return c.comparePairs(ctx, s, do) }
 		}
 		if err := compare(); err != nil {
 			return err
@@ -50,38 +50,38 @@ func (c *comparison) each(ctx context.Context, do func(operation) error) error {
 	return nil
 }
 
-func (c *comparison) section(ctx context.Context, s section, size int64, do func(operation) error) error {
+func (c *comparison) compareSection(ctx context.Context, s section, partSize int64, do func(operation) error) error {
 	for more := true; more; {
-		part, from := s, skiff.RangeHash{}
+		part, sourceHash := s, skiff.RangeHash{}
 		var err error
 		if s.excluded {
-			from, err = skiff.HashPairs(emptyIterator, 0, 0)
+			sourceHash, err = skiff.HashPairs(emptyIterator, 0, 0)
 		} else {
-			from, err = c.from.Hash(ctx, s.keys, len(c.mapping.prefix), size)
+			sourceHash, err = c.source.Hash(ctx, s.keys, len(c.mapping.prefix), partSize)
 		}
 		if err != nil {
 			return err
 		}
-		if more = from.Next != nil; more {
-			part.keys.Limit, s.keys.Start = from.Next, from.Next
+		if more = sourceHash.Next != nil; more {
+			part.keys.Limit, s.keys.Start = sourceHash.Next, sourceHash.Next
 		}
-		copied := c.mapping.targetRange(part.keys)
-		to, err := hashAll(ctx, c.to, copied, len(c.mapping.into))
+		targetRange := c.mapping.targetRange(part.keys)
+		targetHash, err := hashAll(ctx, c.target, targetRange, len(c.mapping.into))
 		if err != nil {
 			return err
 		}
-		if size == largestPart {
-			c.keys += to.Keys
+		if partSize == largestPart {
+			c.targetKeys += targetHash.Keys
 		}
 		switch {
-		case from.Sum == to.Sum && to.Next == nil:
+		case sourceHash.Sum == targetHash.Sum && targetHash.Next == nil:
 			continue
-		case c.lossesOnly && to.Keys == 0:
+		case c.lossesOnly && targetHash.Keys == 0:
 			continue
-		case size > smallestPart && to.Keys > 0 && from.Keys > 1:
-			err = c.section(ctx, part, size/partDivisor, do)
+		case partSize > smallestPart && targetHash.Keys > 0 && sourceHash.Keys > 1:
+			err = c.compareSection(ctx, part, partSize/partDivisor, do)
 		default:
-			err = c.pairs(ctx, part, do)
+			err = c.comparePairs(ctx, part, do)
 		}
 		if err != nil {
 			return err
@@ -103,15 +103,15 @@ func hashAll(ctx context.Context, v view, r util.Range, trim int) (skiff.RangeHa
 	return first, err
 }
 
-// pairs compares a section pair by pair, as a merge join: both sides have the same key order.
-func (c *comparison) pairs(ctx context.Context, s section, do func(operation) error) error {
-	to := c.to.Iterator(c.mapping.targetRange(s.keys))
+// comparePairs compares a section pair by pair, as a merge join: both sides have the same key order.
+func (c *comparison) comparePairs(ctx context.Context, s section, do func(operation) error) error {
+	to := c.target.Iterator(c.mapping.targetRange(s.keys))
 	defer to.Release()
-	has := to.First()
+	toValid := to.First()
 	// deleteWhile advances over the target keys that are missing in the source, and emits a
 	// deletion for each.
 	deleteWhile := func(missing func(key []byte) bool) error {
-		for ; has && missing(to.Key()); has = to.Next() {
+		for ; toValid && missing(to.Key()); toValid = to.Next() {
 			if err := do(operation{key: bytes.Clone(to.Key()), deletes: true}); err != nil {
 				return err
 			}
@@ -119,14 +119,14 @@ func (c *comparison) pairs(ctx context.Context, s section, do func(operation) er
 		return to.Error()
 	}
 	if !s.excluded {
-		err := eachPair(ctx, c.from, s.keys, func(key, value []byte) error {
-			op, _ := c.mapping.operation(key, value, false)
+		err := eachPair(ctx, c.source, s.keys, func(key, value []byte) error {
+			op, _ := c.mapping.toOperation(key, value, false)
 			if err := deleteWhile(func(key []byte) bool { return bytes.Compare(key, op.key) < 0 }); err != nil {
 				return err
 			}
-			if has && bytes.Equal(to.Key(), op.key) {
+			if toValid && bytes.Equal(to.Key(), op.key) {
 				same := bytes.Equal(to.Value(), op.value)
-				has = to.Next()
+				toValid = to.Next()
 				if same {
 					return nil
 				}

@@ -18,8 +18,8 @@ import (
 )
 
 func splitCursor(c skiff.Cursor) (cluster string, version uint64, err error) {
-	cluster, place, _ := strings.Cut(string(c), ":")
-	number, _, _ := strings.Cut(place, ":") // a hash can follow
+	cluster, rest, _ := strings.Cut(string(c), ":")
+	number, _, _ := strings.Cut(rest, ":") // a hash can follow
 	if version, err = strconv.ParseUint(number, 10, 64); err != nil {
 		return "", 0, fmt.Errorf("cursor %q: %w", c, err)
 	}
@@ -42,17 +42,17 @@ const (
 // follow applies the source's commits after the record's cursor. Commits that arrive while the
 // target writes a batch are buffered, and form the next batch.
 func (m *replicator) follow(ctx context.Context) error {
-	g := m.buffered
-	if m.buffered = nil; g == nil {
-		g = m.bufferChanges(ctx, m.record.Cursor)
+	buffer := m.buffered
+	if m.buffered = nil; buffer == nil {
+		buffer = m.bufferChanges(ctx, m.record.Cursor)
 	}
-	defer g.close()
+	defer buffer.close()
 	group, ctx := errgroup.WithContext(ctx)
-	group.Go(func() error { return g.wait(ctx) })
+	group.Go(func() error { return buffer.wait(ctx) })
 	group.Go(func() error { return m.watchOrigins(ctx) })
 	group.Go(func() error {
 		for {
-			commits, err := g.queue.Take(ctx, min(m.limits.MaxBatchSize/2, batchSize))
+			commits, err := buffer.queue.Take(ctx, min(m.limits.MaxBatchSize/2, batchSize))
 			if err == nil {
 				err = m.applyWithSpace(ctx, commits)
 			}
@@ -67,9 +67,9 @@ func (m *replicator) follow(ctx context.Context) error {
 	return group.Wait()
 }
 
-// withHash adds the history hash to a snapshot's cursor, which lacks it. It takes the complete
+// addHistoryHash adds the history hash to a snapshot's cursor, which lacks it. It takes the complete
 // cursor from the first event of a watch that starts at c.
-func (m *replicator) withHash(ctx context.Context, c skiff.Cursor) (skiff.Cursor, error) {
+func (m *replicator) addHistoryHash(ctx context.Context, c skiff.Cursor) (skiff.Cursor, error) {
 	for commit, err := range m.source.Watch(ctx, &m.mapping.copiedSections()[0].keys, skiff.After(c)) {
 		return commit.Cursor, err
 	}
@@ -87,38 +87,38 @@ type changeBuffer struct {
 // bufferChanges starts to buffer the commits after a cursor. The caller must close the result.
 func (m *replicator) bufferChanges(ctx context.Context, after skiff.Cursor) *changeBuffer {
 	ctx, cancel := context.WithCancel(ctx)
-	g := &changeBuffer{queue: backlog.New(maxQueued, sizeOf), cancel: cancel, done: make(chan struct{})}
+	buffer := &changeBuffer{queue: backlog.New(maxQueued, commitSize), cancel: cancel, done: make(chan struct{})}
 	go func() {
-		defer close(g.done)
-		g.err = m.watch(ctx, after, g.queue)
+		defer close(buffer.done)
+		buffer.err = m.queueCommits(ctx, after, buffer.queue)
 	}()
-	return g
+	return buffer
 }
 
 // wait blocks until the watch stops or ctx is done, and returns the reason.
-func (g *changeBuffer) wait(ctx context.Context) error {
+func (b *changeBuffer) wait(ctx context.Context) error {
 	select {
-	case <-g.done:
-		return g.err
+	case <-b.done:
+		return b.err
 	case <-ctx.Done():
 		return errs.ContextCause(ctx)
 	}
 }
 
-func (g *changeBuffer) close() {
-	g.cancel()
-	<-g.done
+func (b *changeBuffer) close() {
+	b.cancel()
+	<-b.done
 }
 
-// watch passes all commits after a cursor to a queue.
-func (m *replicator) watch(ctx context.Context, after skiff.Cursor, q *backlog.Queue[skiff.Commit]) error {
+// queueCommits passes all commits after a cursor to a queue.
+func (m *replicator) queueCommits(ctx context.Context, after skiff.Cursor, q *backlog.Queue[skiff.Commit]) error {
 	options := []skiff.WatchOption{skiff.After(after), skiff.ProgressEvery(time.Second)}
 	if m.options.Once {
 		options = append(options, skiff.ProgressEvery(0))
 	}
 	sections := m.mapping.copiedSections()
 	if len(sections) > maxWatched { // keyMapping.operation filters excluded keys
-		sections = []section{{keys: *m.mapping.all()}}
+		sections = []section{{keys: *m.mapping.sourceRange()}}
 	}
 	for _, s := range sections[1:] {
 		options = append(options, skiff.AndRange(&s.keys))
@@ -148,14 +148,14 @@ func (m *replicator) watchOrigins(ctx context.Context) error {
 		if !syncutil.Sleep(ctx, originsInterval) {
 			return errs.ContextCause(ctx)
 		}
-		asked, cancel := context.WithTimeout(ctx, startTimeout)
-		o, err := m.origins(asked)
+		timeoutCtx, cancel := context.WithTimeout(ctx, startTimeout)
+		origins, err := m.findOrigins(timeoutCtx)
 		cancel()
 		if errors.Is(err, ErrOverlap) || errors.Is(err, skiff.ErrPeerRefused) { // one side was replaced by another cluster
 			return err
 		}
 		if err == nil {
-			m.currentOrigins.Store(&o)
+			m.currentOrigins.Store(&origins)
 		}
 	}
 }
@@ -168,7 +168,7 @@ func (m *replicator) apply(ctx context.Context, commits []skiff.Commit) error {
 	}
 	for _, c := range commits {
 		for _, ch := range c.Changes {
-			if op, ok := m.mapping.operation(ch.Key, ch.Value, ch.Deleted); ok {
+			if op, ok := m.mapping.toOperation(ch.Key, ch.Value, ch.Deleted); ok {
 				op.add(batch)
 				size += op.size()
 			}
@@ -183,12 +183,12 @@ func (m *replicator) apply(ctx context.Context, commits []skiff.Commit) error {
 			next.Time = c.Time
 		}
 	}
-	reached := m.options.Once && next.Version >= m.goal
-	if reached && next.Current.Before(m.startedAt) {
+	reachedGoal := m.options.Once && next.Version >= m.goal
+	if reachedGoal && next.Current.Before(m.startedAt) {
 		next.Current = m.startedAt
 	}
-	if changes == 0 && !reached && next.Current.Sub(m.record.Current) < idleInterval {
-		m.report(func(s *Status) { s.Version, s.Current = next.Version, next.Current })
+	if changes == 0 && !reachedGoal && next.Current.Sub(m.record.Current) < idleInterval {
+		m.updateStatus(func(s *Status) { s.Version, s.Current = next.Version, next.Current })
 		return nil // a later write of the record covers this progress
 	}
 	if err := m.throttle(ctx, size); err != nil {
@@ -214,8 +214,8 @@ func (m *replicator) throttle(ctx context.Context, size int) error {
 	return nil
 }
 
-// sizeOf returns the size of the operations for a commit.
-func sizeOf(c skiff.Commit) (size int) {
+// commitSize returns the size of the operations for a commit.
+func commitSize(c skiff.Commit) (size int) {
 	for _, ch := range c.Changes {
 		size += operation{key: ch.Key, value: ch.Value}.size()
 	}

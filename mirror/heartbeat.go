@@ -41,42 +41,42 @@ const (
 
 // startHeartbeats reports the run's status and stores heartbeats in the background. The returned
 // function stops both, and stores the final heartbeat.
-func (m *replicator) startHeartbeats(ctx context.Context) (end func()) {
-	living, cancel := context.WithCancel(ctx)
+func (m *replicator) startHeartbeats(ctx context.Context) (stop func()) {
+	runCtx, cancel := context.WithCancel(ctx)
 	// A heartbeat in flight is not canceled, because it could then arrive after the final one.
-	writing, abandon := context.WithCancel(context.WithoutCancel(ctx))
-	var signing sync.WaitGroup
-	signing.Go(func() { m.reportLatest(living) })
-	signing.Go(func() {
-		signed, last := time.Time{}, ""
-		for living.Err() == nil {
-			if l := m.newHeartbeat(); time.Since(signed) >= idleInterval || l.Trouble != last {
-				if m.target.storeHeartbeat(writing, m.initial.Into, &l) == nil { // fails until the run owns the range
-					signed, last = l.At, l.Trouble
+	writeCtx, cancelWrite := context.WithCancel(context.WithoutCancel(ctx))
+	var background sync.WaitGroup
+	background.Go(func() { m.pollStatus(runCtx) })
+	background.Go(func() {
+		lastStored, lastTrouble := time.Time{}, ""
+		for runCtx.Err() == nil {
+			if beat := m.newHeartbeat(); time.Since(lastStored) >= idleInterval || beat.Trouble != lastTrouble {
+				if m.target.storeHeartbeat(writeCtx, m.initialRecord.Into, &beat) == nil { // fails until the run owns the range
+					lastStored, lastTrouble = beat.At, beat.Trouble
 				}
 			}
-			syncutil.Sleep(living, time.Second)
+			syncutil.Sleep(runCtx, time.Second)
 		}
 	})
 	return func() {
 		cancel()
-		defer time.AfterFunc(finalHeartbeatTimeout, abandon).Stop()
-		signing.Wait()
-		l := m.newHeartbeat()
-		l.Ended, l.Trouble = true, ""
-		_ = m.target.storeHeartbeat(writing, m.initial.Into, &l) // on failure, heartbeatTimeout applies
-		abandon()
+		defer time.AfterFunc(finalHeartbeatTimeout, cancelWrite).Stop()
+		background.Wait()
+		beat := m.newHeartbeat()
+		beat.Ended, beat.Trouble = true, ""
+		_ = m.target.storeHeartbeat(writeCtx, m.initialRecord.Into, &beat) // on failure, heartbeatTimeout applies
+		cancelWrite()
 	}
 }
 
 func (m *replicator) newHeartbeat() heartbeat {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	l := heartbeat{Run: m.initial.Run, Name: m.options.stored, At: time.Now(), Latest: m.progress.Latest}
+	beat := heartbeat{Run: m.initialRecord.Run, Name: m.options.storedName, At: time.Now(), Latest: m.progress.Latest}
 	if m.progress.Trouble != nil {
-		l.Trouble = m.progress.Trouble.Error()
+		beat.Trouble = m.progress.Trouble.Error()
 	}
-	return l
+	return beat
 }
 
 // controlExtension is the extension that holds heartbeats (by Into) and stored mirrors. It is
@@ -87,30 +87,30 @@ const controlExtension = "mirrors"
 func heartbeatKey(into []byte) []byte { return append([]byte("life/"), into...) }
 
 // storeHeartbeat implements Target.
-func (c cluster) storeHeartbeat(ctx context.Context, into []byte, l *heartbeat) error {
-	encoded, err := json.Marshal(l)
+func (c cluster) storeHeartbeat(ctx context.Context, into []byte, beat *heartbeat) error {
+	encoded, err := json.Marshal(beat)
 	if err != nil {
 		return err
 	}
 	b := new(leveldb.Batch)
 	b.Put(heartbeatKey(into), encoded)
-	_, err = c.db.Extension(controlExtension).WriteIf(ctx, b, c.db.Owners().Also(nil, skiff.IfValue(into, []byte(l.Run))))
+	_, err = c.db.Extension(controlExtension).WriteIf(ctx, b, c.db.Owners().Also(nil, skiff.IfValue(into, []byte(beat.Run))))
 	return err
 }
 
 // lastHeartbeat implements Target.
-func (c cluster) lastHeartbeat(ctx context.Context, r *record) (l heartbeat, err error) {
+func (c cluster) lastHeartbeat(ctx context.Context, r *record) (beat heartbeat, err error) {
 	encoded, _, err := c.db.Extension(controlExtension).GetVersioned(ctx, heartbeatKey(r.Into))
 	if errors.Is(err, leveldb.ErrNotFound) {
 		return heartbeat{}, nil
 	}
 	if err == nil {
-		err = json.Unmarshal(encoded, &l)
+		err = json.Unmarshal(encoded, &beat)
 	}
-	if err == nil && l.Run != r.Run { // an earlier release runs the mirror
-		l = heartbeat{}
+	if err == nil && beat.Run != r.Run { // an earlier release runs the mirror
+		beat = heartbeat{}
 	}
-	return l, err
+	return beat, err
 }
 
 // hasStopped implements Target. It waits for the next heartbeat or write of the record, and so does
@@ -128,15 +128,15 @@ func (c cluster) hasStopped(ctx context.Context, r *record) (bool, error) {
 		if !syncutil.Sleep(ctx, time.Second) {
 			return false, errs.ContextCause(ctx)
 		}
-		now, err := c.load(ctx, r.Into)
+		current, err := c.load(ctx, r.Into)
 		if errors.Is(err, ErrNoMirror) {
 			return true, nil
 		}
 		if err != nil {
 			return false, err
 		}
-		last, err := c.lastHeartbeat(ctx, &now)
-		if err != nil || now.Writes != r.Writes || !last.At.Equal(first.At) {
+		last, err := c.lastHeartbeat(ctx, &current)
+		if err != nil || current.Writes != r.Writes || !last.At.Equal(first.At) {
 			return false, err
 		}
 	}
@@ -147,19 +147,19 @@ func (c cluster) hasStopped(ctx context.Context, r *record) (bool, error) {
 // while a mirror of another source is active there. A stored mirror also does not take over from an
 // active run that was started manually.
 func (m *replicator) checkTakeover(ctx context.Context, r *record) error {
-	other := r.Source != m.initial.Source
-	if !other && m.options.stored == "" {
+	otherSource := r.Source != m.initialRecord.Source
+	if !otherSource && m.options.storedName == "" {
 		return nil
 	}
-	l, err := m.target.lastHeartbeat(ctx, r)
-	if err != nil || !other && l.Name == m.options.stored {
+	beat, err := m.target.lastHeartbeat(ctx, r)
+	if err != nil || !otherSource && beat.Name == m.options.storedName {
 		return err
 	}
-	if free := l.At.Add(2 * r.Every); other && r.Every > 0 && time.Now().Before(free) { // At is from another machine's clock
+	if free := beat.At.Add(2 * r.Every); otherSource && r.Every > 0 && time.Now().Before(free) { // At is from another machine's clock
 		return fmt.Errorf("%w: a mirror of another cluster, %s, writes to %q every %v; copy into another prefix, or stop that mirror and start this one after %s; "+
 			"to start it at once, promote the copy, and choose to merge or to replace", ErrOverlap, r.Source, r.Into, r.Every, free.Format(time.RFC3339))
 	}
-	m.report(func(s *Status) {
+	m.updateStatus(func(s *Status) {
 		*s = r.status()
 		s.Trouble = fmt.Errorf("a mirror of cluster %s has written to %q: waiting to see whether it still runs", r.Source, r.Into)
 	})
@@ -168,9 +168,9 @@ func (m *replicator) checkTakeover(ctx context.Context, r *record) error {
 	case err != nil:
 		return err
 	case free:
-		m.report(func(s *Status) { s.Trouble = nil })
+		m.updateStatus(func(s *Status) { s.Trouble = nil })
 		return nil
-	case other:
+	case otherSource:
 		return fmt.Errorf("%w: a mirror of another cluster, %s, writes to %q; stop that mirror, or copy into another prefix", ErrOverlap, r.Source, r.Into)
 	}
 	return ErrTakenOver

@@ -18,42 +18,42 @@ type keyMapping struct {
 }
 
 func newKeyMapping(o Options) (keyMapping, error) {
-	n := keyMapping{prefix: o.Prefix, into: o.Into, mapKey: o.MapKey, mapValue: o.MapValue}
+	m := keyMapping{prefix: o.Prefix, into: o.Into, mapKey: o.MapKey, mapValue: o.MapValue}
 	sorted := slices.Clone(o.Exclude)
 	slices.SortFunc(sorted, bytes.Compare)
 	for _, e := range sorted {
-		if !bytes.HasPrefix(e, n.prefix) {
-			return n, fmt.Errorf("excluded prefix %q is outside the mirrored prefix %q", e, n.prefix)
+		if !bytes.HasPrefix(e, m.prefix) {
+			return m, fmt.Errorf("excluded prefix %q is outside the mirrored prefix %q", e, m.prefix)
 		}
-		if len(e) == len(n.prefix) {
-			return n, fmt.Errorf("excluded prefix %q covers the whole mirrored range", e)
+		if len(e) == len(m.prefix) {
+			return m, fmt.Errorf("excluded prefix %q covers the whole mirrored range", e)
 		}
-		if k := len(n.exclude); k == 0 || !bytes.HasPrefix(e, n.exclude[k-1]) {
-			n.exclude = append(n.exclude, e)
+		if k := len(m.exclude); k == 0 || !bytes.HasPrefix(e, m.exclude[k-1]) {
+			m.exclude = append(m.exclude, e)
 		}
 	}
-	return n, nil
+	return m, nil
 }
 
-// mapped reports whether MapKey or MapValue is set.
-func (n *keyMapping) mapped() bool { return n.mapKey != nil || n.mapValue != nil }
+// hasMapFuncs reports whether MapKey or MapValue is set.
+func (m *keyMapping) hasMapFuncs() bool { return m.mapKey != nil || m.mapValue != nil }
 
-func (n *keyMapping) excluded(key []byte) bool {
-	return slices.ContainsFunc(n.exclude, func(e []byte) bool { return bytes.HasPrefix(key, e) })
+func (m *keyMapping) excluded(key []byte) bool {
+	return slices.ContainsFunc(m.exclude, func(e []byte) bool { return bytes.HasPrefix(key, e) })
 }
 
-// key returns the target key for a source key, or nil if the key is not mirrored.
-func (n *keyMapping) key(key []byte) []byte {
-	if n.excluded(key) {
+// targetKey returns the target key for a source key, or nil if the key is not mirrored.
+func (m *keyMapping) targetKey(key []byte) []byte {
+	if m.excluded(key) {
 		return nil
 	}
-	rest := key[len(n.prefix):]
-	if n.mapKey != nil {
-		if rest = n.mapKey(rest); rest == nil {
+	rest := key[len(m.prefix):]
+	if m.mapKey != nil {
+		if rest = m.mapKey(rest); rest == nil {
 			return nil
 		}
 	}
-	return append(append([]byte{}, n.into...), rest...) // never nil
+	return append(append([]byte{}, m.into...), rest...) // never nil
 }
 
 // operation is a put or a deletion in the target.
@@ -63,15 +63,15 @@ type operation struct {
 	overwrites bool // the target has the key with a different value
 }
 
-// operation returns the target operation for a put or a deletion in the source. ok is false if the
+// toOperation returns the target operation for a put or a deletion in the source. ok is false if the
 // key is not mirrored.
-func (n *keyMapping) operation(key, value []byte, deleted bool) (op operation, ok bool) {
-	if op.key = n.key(key); op.key == nil {
+func (m *keyMapping) toOperation(key, value []byte, deleted bool) (op operation, ok bool) {
+	if op.key = m.targetKey(key); op.key == nil {
 		return op, false
 	}
 	op.value, op.deletes = value, deleted
-	if !deleted && n.mapValue != nil {
-		op.value = n.mapValue(key[len(n.prefix):], value)
+	if !deleted && m.mapValue != nil {
+		op.value = m.mapValue(key[len(m.prefix):], value)
 		op.deletes = op.value == nil
 	}
 	return op, true
@@ -86,33 +86,33 @@ type section struct {
 }
 
 // sections splits the source's range at the excluded prefixes, in key order.
-func (n *keyMapping) sections() (all []section) {
-	r := *n.all()
-	for _, e := range n.exclude {
-		out := util.BytesPrefix(e)
-		all = append(all, section{util.Range{Start: r.Start, Limit: e}, false}, section{*out, true})
-		if r.Start = out.Limit; r.Start == nil {
+func (m *keyMapping) sections() (all []section) {
+	rest := *m.sourceRange()
+	for _, e := range m.exclude {
+		excluded := util.BytesPrefix(e)
+		all = append(all, section{util.Range{Start: rest.Start, Limit: e}, false}, section{*excluded, true})
+		if rest.Start = excluded.Limit; rest.Start == nil {
 			break // the exclusion extends to the end of the key space
 		}
 	}
-	if r.Start != nil || len(n.exclude) == 0 {
-		all = append(all, section{r, false})
+	if rest.Start != nil || len(m.exclude) == 0 {
+		all = append(all, section{rest, false})
 	}
 	return slices.DeleteFunc(all, func(s section) bool { return s.keys.Limit != nil && bytes.Compare(s.keys.Start, s.keys.Limit) >= 0 })
 }
 
 // targetRange translates a source range to the target. It ignores MapKey.
-func (n *keyMapping) targetRange(r util.Range) util.Range {
-	c := util.Range{Start: slices.Concat(n.into, r.Start[len(n.prefix):]), Limit: util.BytesPrefix(n.into).Limit}
-	if r.Limit != nil && bytes.HasPrefix(r.Limit, n.prefix) {
-		c.Limit = slices.Concat(n.into, r.Limit[len(n.prefix):])
+func (m *keyMapping) targetRange(r util.Range) util.Range {
+	target := util.Range{Start: slices.Concat(m.into, r.Start[len(m.prefix):]), Limit: util.BytesPrefix(m.into).Limit}
+	if r.Limit != nil && bytes.HasPrefix(r.Limit, m.prefix) {
+		target.Limit = slices.Concat(m.into, r.Limit[len(m.prefix):])
 	}
-	return c
+	return target
 }
 
 // copiedSections returns the sections that are not excluded.
-func (n *keyMapping) copiedSections() []section {
-	return slices.DeleteFunc(n.sections(), func(s section) bool { return s.excluded })
+func (m *keyMapping) copiedSections() []section {
+	return slices.DeleteFunc(m.sections(), func(s section) bool { return s.excluded })
 }
 
 // add adds the operation to a batch.
@@ -124,5 +124,5 @@ func (op operation) add(b *leveldb.Batch) {
 	}
 }
 
-// all returns the source's range.
-func (n *keyMapping) all() *util.Range { return util.BytesPrefix(n.prefix) }
+// sourceRange returns the source's range.
+func (m *keyMapping) sourceRange() *util.Range { return util.BytesPrefix(m.prefix) }

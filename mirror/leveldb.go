@@ -58,17 +58,17 @@ func (l *levelTarget) save(_ context.Context, data *leveldb.Batch, last, next *r
 	if err != nil {
 		return err
 	}
-	if err := checkKeys(data); err != nil {
+	if err := checkNoReservedKeys(data); err != nil {
 		return err
 	}
 	data.Put(recordKey(next.Into), encoded)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	now, err := l.db.Get(recordKey(next.Into), nil)
+	current, err := l.db.Get(recordKey(next.Into), nil)
 	if err != nil && !errors.Is(err, leveldb.ErrNotFound) {
 		return err
 	}
-	if !bytes.Equal(now, stored) {
+	if !bytes.Equal(current, stored) {
 		return ErrTakenOver
 	}
 	return l.db.Write(data, nil) // no sync needed: data and record are in one atomic batch
@@ -80,9 +80,9 @@ func (l *levelTarget) remove(_ context.Context, last *record) error {
 	return l.db.Delete(recordKey(last.Into), nil)
 }
 
-// checkKeys returns an error if a batch contains a key under recordPrefix.
-func checkKeys(b *leveldb.Batch) error {
-	var c reservedKeys
+// checkNoReservedKeys returns an error if a batch contains a key under recordPrefix.
+func checkNoReservedKeys(b *leveldb.Batch) error {
+	var c reservedKeyFinder
 	if err := b.Replay(&c); err != nil {
 		return err
 	}
@@ -92,11 +92,11 @@ func checkKeys(b *leveldb.Batch) error {
 	return nil
 }
 
-type reservedKeys struct{ key []byte }
+type reservedKeyFinder struct{ key []byte }
 
-func (c *reservedKeys) Put(key, _ []byte) { c.Delete(key) }
+func (c *reservedKeyFinder) Put(key, _ []byte) { c.Delete(key) }
 
-func (c *reservedKeys) Delete(key []byte) {
+func (c *reservedKeyFinder) Delete(key []byte) {
 	if bytes.HasPrefix(key, []byte(recordPrefix)) {
 		c.key = bytes.Clone(key)
 	}
@@ -105,8 +105,8 @@ func (c *reservedKeys) Delete(key []byte) {
 func (l *levelTarget) promote(_ context.Context, last *record) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	now, err := l.db.Get(recordKey(last.Into), nil)
-	if err == nil && !bytes.Equal(now, last.stored) {
+	current, err := l.db.Get(recordKey(last.Into), nil)
+	if err == nil && !bytes.Equal(current, last.stored) {
 		err = ErrTakenOver
 	}
 	if err != nil {
@@ -116,13 +116,13 @@ func (l *levelTarget) promote(_ context.Context, last *record) error {
 }
 
 func (l *levelTarget) write(ctx context.Context, data *leveldb.Batch, r *record) error {
-	if err := checkKeys(data); err != nil {
+	if err := checkNoReservedKeys(data); err != nil {
 		return err
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	now, err := l.load(ctx, r.Into)
-	if errors.Is(err, ErrNoMirror) || err == nil && (now.Run != r.Run || now.Promoted) {
+	current, err := l.load(ctx, r.Into)
+	if errors.Is(err, ErrNoMirror) || err == nil && (current.Run != r.Run || current.Promoted) {
 		err = ErrTakenOver
 	}
 	if err != nil {
@@ -131,15 +131,15 @@ func (l *levelTarget) write(ctx context.Context, data *leveldb.Batch, r *record)
 	return l.db.Write(data, nil)
 }
 
-func (l *levelTarget) storeHeartbeat(ctx context.Context, into []byte, last *heartbeat) error {
+func (l *levelTarget) storeHeartbeat(ctx context.Context, into []byte, beat *heartbeat) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	r, err := l.load(ctx, into)
-	if err == nil && r.Run != last.Run {
+	if err == nil && r.Run != beat.Run {
 		err = ErrTakenOver
 	}
 	if err == nil {
-		l.heartbeats[string(into)] = *last
+		l.heartbeats[string(into)] = *beat
 	}
 	return err
 }
@@ -162,7 +162,7 @@ func (l *levelTarget) hasStopped(ctx context.Context, r *record) (bool, error) {
 	return last.Ended, err
 }
 
-func (l *levelTarget) stored(context.Context) ([]storedMirror, error) { return nil, nil }
+func (l *levelTarget) storedMirrors(context.Context) ([]storedMirror, error) { return nil, nil }
 
 func (l *levelTarget) view(context.Context) (targetView, error) {
 	s, err := l.db.GetSnapshot()
@@ -194,12 +194,12 @@ func (v levelView) Hash(_ context.Context, keys util.Range, trim int, size int64
 // withoutRecords is a forward iterator that skips the keys under recordPrefix.
 type withoutRecords struct{ iterator.Iterator }
 
-func (it withoutRecords) First() bool { return it.Iterator.First() && it.skip() }
-func (it withoutRecords) Next() bool  { return it.Iterator.Next() && it.skip() }
+func (it withoutRecords) First() bool { return it.Iterator.First() && it.skipRecords() }
+func (it withoutRecords) Next() bool  { return it.Iterator.Next() && it.skipRecords() }
 
-func (it withoutRecords) Seek(key []byte) bool { return it.Iterator.Seek(key) && it.skip() }
+func (it withoutRecords) Seek(key []byte) bool { return it.Iterator.Seek(key) && it.skipRecords() }
 
-func (it withoutRecords) skip() bool {
+func (it withoutRecords) skipRecords() bool {
 	if !bytes.HasPrefix(it.Key(), []byte(recordPrefix)) {
 		return true
 	}

@@ -41,25 +41,27 @@ func hashValue(value []byte) [8]byte {
 
 func (h keyHash) compare(other keyHash) int { return bytes.Compare(h[:], other[:]) }
 
-// in reports whether the hash falls into the given shard. of is the number of shards.
-func (h keyHash) in(shard, of uint64) bool { return binary.BigEndian.Uint64(h[:])%of == shard }
+// inShard reports whether the hash falls into the given shard. of is the number of shards.
+func (h keyHash) inShard(shard, shards uint64) bool {
+	return binary.BigEndian.Uint64(h[:])%shards == shard
+}
 
-// eachMapped implements each for a mirror with MapKey or MapValue. Range hashes are useless here,
+// eachMappedDifference implements each for a mirror with MapKey or MapValue. Range hashes are useless here,
 // because the values and the key order can differ between the two sides.
-func (c *comparison) eachMapped(ctx context.Context, do func(operation) error) error {
+func (c *comparison) eachMappedDifference(ctx context.Context, do func(operation) error) error {
 	largest := int64(0)
 	for _, side := range []struct {
 		view
 		keys util.Range
-	}{{c.from, *c.mapping.all()}, {c.to, *util.BytesPrefix(c.mapping.into)}} {
+	}{{c.source, *c.mapping.sourceRange()}, {c.target, *util.BytesPrefix(c.mapping.into)}} {
 		h, err := hashAll(ctx, side, side.keys, 0)
 		if err != nil {
 			return err
 		}
 		largest = max(largest, h.Keys)
 	}
-	for shard, of := uint64(0), uint64(largest/maxShardKeys+1); shard < of; shard++ {
-		if err := c.compareShard(ctx, shard, of, do); err != nil {
+	for shard, shards := uint64(0), uint64(largest/maxShardKeys+1); shard < shards; shard++ {
+		if err := c.compareShard(ctx, shard, shards, do); err != nil {
 			return err
 		}
 	}
@@ -68,34 +70,34 @@ func (c *comparison) eachMapped(ctx context.Context, do func(operation) error) e
 
 // compareShard compares the keys of one shard. It loads the hashes of the target's pairs, checks
 // each source pair against them, and then deletes the target keys that no source key maps to.
-func (c *comparison) compareShard(ctx context.Context, shard, of uint64, do func(operation) error) error {
-	var has []targetEntry
-	err := c.eachCopied(ctx, shard, of, func(key, value []byte) error {
-		has = append(has, targetEntry{key: hashKey(key), value: hashValue(value)})
+func (c *comparison) compareShard(ctx context.Context, shard, shards uint64, do func(operation) error) error {
+	var entries []targetEntry
+	err := c.eachTargetPair(ctx, shard, shards, func(key, value []byte) error {
+		entries = append(entries, targetEntry{key: hashKey(key), value: hashValue(value)})
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	c.keys += int64(len(has))
-	slices.SortFunc(has, func(a, b targetEntry) int { return a.key.compare(b.key) })
+	c.targetKeys += int64(len(entries))
+	slices.SortFunc(entries, func(a, b targetEntry) int { return a.key.compare(b.key) })
 	find := func(key keyHash) *targetEntry {
-		i, found := slices.BinarySearchFunc(has, key, func(p targetEntry, key keyHash) int { return p.key.compare(key) })
+		i, found := slices.BinarySearchFunc(entries, key, func(entry targetEntry, key keyHash) int { return entry.key.compare(key) })
 		if !found {
 			return nil
 		}
-		return &has[i]
+		return &entries[i]
 	}
-	var wanted []keyHash
+	var mappedKeys []keyHash
 	err = c.eachOperation(ctx, func(_ []byte, op operation) error {
 		h := hashKey(op.key)
-		if !h.in(shard, of) || op.deletes {
+		if !h.inShard(shard, shards) || op.deletes {
 			return nil
 		}
-		wanted = append(wanted, h)
-		p := find(h)
-		if p != nil {
-			if p.found = true; p.value == hashValue(op.value) {
+		mappedKeys = append(mappedKeys, h)
+		entry := find(h)
+		if entry != nil {
+			if entry.found = true; entry.value == hashValue(op.value) {
 				return nil
 			}
 			op.overwrites = true
@@ -108,16 +110,16 @@ func (c *comparison) compareShard(ctx context.Context, shard, of uint64, do func
 	if err != nil {
 		return err
 	}
-	slices.SortFunc(wanted, keyHash.compare)
-	for i := 1; i < len(wanted); i++ {
-		if wanted[i] == wanted[i-1] {
-			return c.collisionError(ctx, wanted[i])
+	slices.SortFunc(mappedKeys, keyHash.compare)
+	for i := 1; i < len(mappedKeys); i++ {
+		if mappedKeys[i] == mappedKeys[i-1] {
+			return c.collisionError(ctx, mappedKeys[i])
 		}
 	}
-	if !slices.ContainsFunc(has, func(p targetEntry) bool { return !p.found }) {
+	if !slices.ContainsFunc(entries, func(entry targetEntry) bool { return !entry.found }) {
 		return nil
 	}
-	return c.eachCopied(ctx, shard, of, func(key, _ []byte) error {
+	return c.eachTargetPair(ctx, shard, shards, func(key, _ []byte) error {
 		if find(hashKey(key)).found {
 			return nil
 		}
@@ -125,10 +127,10 @@ func (c *comparison) compareShard(ctx context.Context, shard, of uint64, do func
 	})
 }
 
-// eachCopied calls do with each pair of the target in one shard.
-func (c *comparison) eachCopied(ctx context.Context, shard, of uint64, do func(key, value []byte) error) error {
-	return eachPair(ctx, c.to, *util.BytesPrefix(c.mapping.into), func(key, value []byte) error {
-		if !hashKey(key).in(shard, of) {
+// eachTargetPair calls do with each pair of the target in one shard.
+func (c *comparison) eachTargetPair(ctx context.Context, shard, shards uint64, do func(key, value []byte) error) error {
+	return eachPair(ctx, c.target, *util.BytesPrefix(c.mapping.into), func(key, value []byte) error {
+		if !hashKey(key).inShard(shard, shards) {
 			return nil
 		}
 		return do(key, value)
@@ -138,8 +140,8 @@ func (c *comparison) eachCopied(ctx context.Context, shard, of uint64, do func(k
 // eachOperation calls do with each mirrored key of the source, and the target operation for it.
 func (c *comparison) eachOperation(ctx context.Context, do func(key []byte, op operation) error) error {
 	for _, s := range c.mapping.copiedSections() {
-		err := eachPair(ctx, c.from, s.keys, func(key, value []byte) error {
-			if op, ok := c.mapping.operation(key, value, false); ok {
+		err := eachPair(ctx, c.source, s.keys, func(key, value []byte) error {
+			if op, ok := c.mapping.toOperation(key, value, false); ok {
 				return do(key, op)
 			}
 			return nil

@@ -69,7 +69,7 @@ type Options struct {
 	// return quickly.
 	OnProgress func(Status)
 
-	stored string // Stored.Name if this run is a stored mirror, otherwise ""
+	storedName string // Stored.Name if this run is a stored mirror, otherwise ""
 }
 
 // Choice selects how a mirror treats target keys in its range that the source does not have. With
@@ -128,7 +128,7 @@ func Run(ctx context.Context, source *skiff.DB, target Target, o Options) error 
 	}
 	defer m.startHeartbeats(ctx)()
 	for {
-		if m.compare || m.record.Copying {
+		if m.needsComparison || m.record.Copying {
 			err := m.repair(ctx)
 			if errors.Is(err, ErrTakenOver) && !m.owned { // another process won the race to create the record
 				if err = m.resume(ctx); err == nil {
@@ -136,18 +136,18 @@ func Run(ctx context.Context, source *skiff.DB, target Target, o Options) error 
 				}
 			}
 			if err != nil {
-				return wrap("compare", m.explain(ctx, err))
+				return wrap("compare", m.detectPromotion(ctx, err))
 			}
-			m.compare = false
+			m.needsComparison = false
 		}
 		err := m.follow(ctx)
 		switch {
 		case errors.Is(err, skiff.ErrCompacted), errors.Is(err, skiff.ErrCursor):
-			m.compare = true // the changes since the cursor are unavailable
+			m.needsComparison = true // the changes since the cursor are unavailable
 		case errors.Is(err, errCaughtUp):
 			return nil
 		default:
-			return wrap("follow", m.explain(ctx, err))
+			return wrap("follow", m.detectPromotion(ctx, err))
 		}
 	}
 }

@@ -34,8 +34,8 @@ type Near struct {
 
 // nearState is shared by all handles of a Near.
 type nearState struct {
-	written atomic.Uint64              // version of the latest write that may touch mirrored keys
-	mapping atomic.Pointer[keyMapping] // the mirror's mapping; nil if unknown
+	lastWritten atomic.Uint64              // version of the latest write that may touch mirrored keys
+	mapping     atomic.Pointer[keyMapping] // the mirror's mapping; nil if unknown
 }
 
 // Patience is how long a read waits for the mirror to catch up before it falls back to the source.
@@ -76,10 +76,10 @@ func (n *Near) NewIterator(slice *util.Range, ro *opt.ReadOptions) (it iterator.
 	if slice == nil {
 		slice = &util.Range{}
 	}
-	err := n.read(*slice, func(s *skiff.Snapshot, r util.Range, cut int) error {
+	err := n.read(*slice, func(s *skiff.Snapshot, r util.Range, prefixLen int) error {
 		it = s.NewIterator(&r, ro)
-		if cut >= 0 {
-			it = &prefixIterator{Iterator: it, from: n.into, to: slice.Start[:cut:cut]}
+		if prefixLen >= 0 {
+			it = &prefixIterator{Iterator: it, from: n.into, to: slice.Start[:prefixLen:prefixLen]}
 		}
 		return nil
 	})
@@ -108,11 +108,11 @@ func (n *Near) Write(b *leveldb.Batch, _ *opt.WriteOptions) error {
 	ctx, cancel := context.WithTimeout(n.ctx, writeTimeout)
 	defer cancel()
 	version, err := n.source.WriteIf(ctx, b)
-	if mapping := n.shared.mapping.Load(); err != nil || mapping != nil && !mapping.copiesAny(b) {
+	if mapping := n.shared.mapping.Load(); err != nil || mapping != nil && !mapping.mirrorsAnyKey(b) {
 		return err
 	}
-	for last := n.shared.written.Load(); version > last && !n.shared.written.CompareAndSwap(last, version); {
-		last = n.shared.written.Load()
+	for last := n.shared.lastWritten.Load(); version > last && !n.shared.lastWritten.CompareAndSwap(last, version); {
+		last = n.shared.lastWritten.Load()
 	}
 	return err
 }
@@ -122,17 +122,17 @@ const writeTimeout = 10 * time.Second
 // read calls fn with a snapshot of the copy or of the source, and with keys translated for that
 // snapshot. For the copy, cut is the length of the source prefix that into replaces. For the
 // source, cut is -1.
-func (n *Near) read(keys util.Range, fn func(s *skiff.Snapshot, r util.Range, cut int) error) error {
+func (n *Near) read(keys util.Range, fn func(s *skiff.Snapshot, r util.Range, prefixLen int) error) error {
 	if keys.Limit != nil && bytes.Compare(keys.Start, keys.Limit) > 0 {
 		keys.Limit = keys.Start
 	}
-	if known := n.shared.mapping.Load(); known == nil || known.copies(keys) {
+	if cached := n.shared.mapping.Load(); cached == nil || cached.mirrorsRange(keys) {
 		ctx, cancel := context.WithTimeout(n.ctx, Patience)
 		s, mapping := n.freshSnapshot(ctx)
 		cancel()
 		if s != nil {
 			defer s.Release()
-			if mapping.copies(keys) {
+			if mapping.mirrorsRange(keys) {
 				return fn(s, mapping.targetRange(keys), len(mapping.prefix))
 			}
 		}
@@ -145,32 +145,32 @@ func (n *Near) read(keys util.Range, fn func(s *skiff.Snapshot, r util.Range, cu
 	return fn(s, keys, -1)
 }
 
-// copiesAny reports whether a batch contains a mirrored key.
-func (n *keyMapping) copiesAny(b *leveldb.Batch) bool {
-	c := copiedKeys{mapping: n}
-	return b.Replay(&c) != nil || c.any
+// mirrorsAnyKey reports whether a batch contains a mirrored key.
+func (m *keyMapping) mirrorsAnyKey(b *leveldb.Batch) bool {
+	c := mirroredKeyFinder{mapping: m}
+	return b.Replay(&c) != nil || c.found
 }
 
-type copiedKeys struct {
+type mirroredKeyFinder struct {
 	mapping *keyMapping
-	any     bool
+	found   bool
 }
 
-func (c *copiedKeys) Put(key, _ []byte) { c.Delete(key) }
+func (c *mirroredKeyFinder) Put(key, _ []byte) { c.Delete(key) }
 
-func (c *copiedKeys) Delete(key []byte) {
-	c.any = c.any || bytes.HasPrefix(key, c.mapping.prefix) && !c.mapping.excluded(key)
+func (c *mirroredKeyFinder) Delete(key []byte) {
+	c.found = c.found || bytes.HasPrefix(key, c.mapping.prefix) && !c.mapping.excluded(key)
 }
 
-// copies reports whether all keys in a range are mirrored.
-func (n *keyMapping) copies(r util.Range) bool {
-	all := n.all()
-	if !bytes.HasPrefix(r.Start, n.prefix) || all.Limit != nil && (r.Limit == nil || bytes.Compare(r.Limit, all.Limit) > 0) {
+// mirrorsRange reports whether all keys in a range are mirrored.
+func (m *keyMapping) mirrorsRange(r util.Range) bool {
+	all := m.sourceRange()
+	if !bytes.HasPrefix(r.Start, m.prefix) || all.Limit != nil && (r.Limit == nil || bytes.Compare(r.Limit, all.Limit) > 0) {
 		return false
 	}
-	return !slices.ContainsFunc(n.exclude, func(e []byte) bool {
-		out := util.BytesPrefix(e)
-		return (r.Limit == nil || bytes.Compare(out.Start, r.Limit) < 0) && (out.Limit == nil || bytes.Compare(r.Start, out.Limit) < 0)
+	return !slices.ContainsFunc(m.exclude, func(e []byte) bool {
+		excluded := util.BytesPrefix(e)
+		return (r.Limit == nil || bytes.Compare(excluded.Start, r.Limit) < 0) && (excluded.Limit == nil || bytes.Compare(r.Start, excluded.Limit) < 0)
 	})
 }
 
@@ -183,20 +183,20 @@ func (n *Near) freshSnapshot(ctx context.Context) (*skiff.Snapshot, *keyMapping)
 			n.shared.mapping.Store(nil)
 			return nil, nil
 		}
-		known := &keyMapping{prefix: r.Prefix, into: n.into, exclude: r.Exclude}
-		n.shared.mapping.Store(known)
-		if r.Version >= n.shared.written.Load() {
-			return n.snapshot(), known
+		cached := &keyMapping{prefix: r.Prefix, into: n.into, exclude: r.Exclude}
+		n.shared.mapping.Store(cached)
+		if r.Version >= n.shared.lastWritten.Load() {
+			return n.completeSnapshot(), cached
 		}
-		if n.wait(ctx) != nil {
+		if n.awaitLastWrite(ctx) != nil {
 			return nil, nil
 		}
 	}
 }
 
-// snapshot returns a snapshot of the copy, or nil if the copy is unreadable, incomplete or
+// completeSnapshot returns a snapshot of the copy, or nil if the copy is unreadable, incomplete or
 // promoted.
-func (n *Near) snapshot() *skiff.Snapshot {
+func (n *Near) completeSnapshot() *skiff.Snapshot {
 	s, err := n.copy.GetSnapshot()
 	if err != nil {
 		return nil
@@ -209,11 +209,11 @@ func (n *Near) snapshot() *skiff.Snapshot {
 	return s
 }
 
-// wait blocks until the mirror has copied the last write through this Near.
-func (n *Near) wait(ctx context.Context) error {
-	written := n.shared.written.Load()
+// awaitLastWrite blocks until the mirror has copied the last write through this Near.
+func (n *Near) awaitLastWrite(ctx context.Context) error {
+	written := n.shared.lastWritten.Load()
 	key := util.Range{Start: n.into, Limit: append(slices.Clip(n.into), 0)}
-	records := n.copy.Extension(records)
+	records := n.copy.Extension(recordExtension)
 	for _, err := range records.Watch(ctx, &key) {
 		if err != nil {
 			return err

@@ -89,10 +89,10 @@ func (r *record) status() Status {
 // overlap reports whether a key can begin with both prefixes.
 func overlap(a, b []byte) bool { return bytes.HasPrefix(a, b) || bytes.HasPrefix(b, a) }
 
-// checkInto returns an error if the target range of next overlaps the range of another mirror. into
+// checkTargetOverlap returns an error if the target range of next overlaps the range of another mirror. into
 // lists the target's records.
-func checkInto(next *record, into []record) error {
-	for _, r := range into {
+func checkTargetOverlap(next *record, targetRecords []record) error {
+	for _, r := range targetRecords {
 		if !r.Promoted && !bytes.Equal(r.Into, next.Into) && overlap(r.Into, next.Into) {
 			return fmt.Errorf("%w: a mirror of cluster %s writes to %q already; promote that copy if it is not needed any more", ErrOverlap, r.Source, r.Into)
 		}
@@ -118,9 +118,9 @@ func checkLinked(next *record, linked [][]byte) error {
 // originsOf returns the ranges that the mirrored keys come from, directly or through other mirrors.
 // from lists the records of the mirrors into the source. originsOf returns an error if the keys
 // come from the target range, which would be a cycle.
-func originsOf(next *record, target string, from []record) ([]origin, error) {
+func originsOf(next *record, targetID string, sourceRecords []record) ([]origin, error) {
 	origins := []origin{{next.Source, next.Prefix}}
-	for _, r := range from {
+	for _, r := range sourceRecords {
 		if r.Promoted || !overlap(r.Into, next.Prefix) {
 			continue
 		}
@@ -130,7 +130,7 @@ func originsOf(next *record, target string, from []record) ([]origin, error) {
 			}
 		}
 	}
-	if slices.ContainsFunc(origins, func(o origin) bool { return o.Cluster == target && overlap(o.Prefix, next.Into) }) {
+	if slices.ContainsFunc(origins, func(o origin) bool { return o.Cluster == targetID && overlap(o.Prefix, next.Into) }) {
 		return nil, fmt.Errorf("%w: the keys %q of the source are a copy of %q in the target", ErrOverlap, next.Prefix, next.Into)
 	}
 	return origins, nil

@@ -51,50 +51,50 @@ const maxExamples = 5
 func (m *replicator) repair(ctx context.Context) error {
 	for {
 		err := m.compareAndCopy(ctx)
-		if !lostNode(err) {
+		if !isViewLost(err) {
 			return err
 		}
 	}
 }
 
-// lostNode reports whether a read view was lost because its node failed or its replica is damaged,
+// isViewLost reports whether a read view was lost because its node failed or its replica is damaged,
 // so that a retry on another node can succeed. ErrViewLost together with ErrRejected means instead
 // that the client has too many open views.
-func lostNode(err error) bool {
+func isViewLost(err error) bool {
 	return errors.Is(err, skiff.ErrViewLost) && !errors.Is(err, skiff.ErrRejected)
 }
 
 func (m *replicator) compareAndCopy(ctx context.Context) error {
-	if err := m.reload(ctx); err != nil {
+	if err := m.reloadRecord(ctx); err != nil {
 		return err
 	}
 	begun := time.Now()
-	s, err := m.source.WithContext(ctx).GetSnapshot()
+	sourceSnapshot, err := m.source.WithContext(ctx).GetSnapshot()
 	if err != nil {
 		return err
 	}
-	defer s.Release()
-	cursor, err := s.Cursor(ctx)
+	defer sourceSnapshot.Release()
+	cursor, err := sourceSnapshot.Cursor(ctx)
 	if err != nil {
 		return err
 	}
-	cluster, version, err := splitCursor(cursor)
+	sourceID, version, err := splitCursor(cursor)
 	if err != nil {
 		return err
 	}
-	if cursor, err = m.withHash(ctx, cursor); err != nil {
+	if cursor, err = m.addHistoryHash(ctx, cursor); err != nil {
 		return err
 	}
-	if err := m.claim(ctx, snapshot{s}, cluster); err != nil {
+	if err := m.claimRange(ctx, snapshot{sourceSnapshot}, sourceID); err != nil {
 		return err
 	}
-	later := m.bufferChanges(ctx, cursor) // the log may be compacted during the copy
+	laterCommits := m.bufferChanges(ctx, cursor) // the log may be compacted during the copy
 	defer func() {
-		if m.buffered != later {
-			later.close()
+		if m.buffered != laterCommits {
+			laterCommits.close()
 		}
 	}()
-	kept, err := m.copy(ctx, snapshot{s})
+	kept, err := m.copyDifferences(ctx, snapshot{sourceSnapshot})
 	if err != nil {
 		return err
 	}
@@ -105,17 +105,17 @@ func (m *replicator) compareAndCopy(ctx context.Context) error {
 	if err := m.save(ctx, nil, next, false); err != nil {
 		return err
 	}
-	m.buffered = later
+	m.buffered = laterCommits
 	m.reportRecord(0, 0)
 	return nil
 }
 
-// reload reads the record again, because an interrupted save may still have been applied.
-func (m *replicator) reload(ctx context.Context) error {
+// reloadRecord reads the record again, because an interrupted save may still have been applied.
+func (m *replicator) reloadRecord(ctx context.Context) error {
 	if !m.owned {
 		return nil
 	}
-	r, err := m.target.load(ctx, m.initial.Into)
+	r, err := m.target.load(ctx, m.initialRecord.Into)
 	if err == nil && (r.Run != m.record.Run || r.Promoted) {
 		err = ErrTakenOver
 	}
@@ -125,84 +125,84 @@ func (m *replicator) reload(ctx context.Context) error {
 	return err
 }
 
-// claim checks what a repair would destroy, and makes this run the exclusive writer of the range.
+// claimRange checks what a repair would destroy, and makes this run the exclusive writer of the range.
 // Other clients can write until the claim succeeds, so claim repeats the check afterwards.
-func (m *replicator) claim(ctx context.Context, from view, cluster string) error {
-	never := m.record.stored == nil || m.record.Promoted
-	other := !never && (m.record.Source != cluster || !m.record.sameSelection(&m.initial))
+func (m *replicator) claimRange(ctx context.Context, source view, sourceID string) error {
+	notACopy := m.record.stored == nil || m.record.Promoted
+	otherSource := !notACopy && (m.record.Source != sourceID || !m.record.sameSelection(&m.initialRecord))
 	for {
-		if err := m.check(ctx, from, never, other); err != nil {
-			if never && m.owned {
+		if err := m.checkLosses(ctx, source, notACopy, otherSource); err != nil {
+			if notACopy && m.owned {
 				err = errors.Join(err, m.target.remove(ctx, &m.record))
 			}
 			return err
 		}
-		next := m.initial
-		next.Source, next.Version, next.Merged, next.Time = cluster, m.record.Version, m.record.Merged, time.Now()
-		next.Origins = append([]origin{{cluster, next.Prefix}}, next.Origins[1:]...)
-		owned := m.owned
-		if !owned || !m.record.Copying || m.record.Source != cluster || !m.record.sameSelection(&next) {
+		next := m.initialRecord
+		next.Source, next.Version, next.Merged, next.Time = sourceID, m.record.Version, m.record.Merged, time.Now()
+		next.Origins = append([]origin{{sourceID, next.Prefix}}, next.Origins[1:]...)
+		wasOwned := m.owned
+		if !wasOwned || !m.record.Copying || m.record.Source != sourceID || !m.record.sameSelection(&next) {
 			if err := m.save(ctx, nil, next, false); err != nil {
 				return err
 			}
 			m.reportRecord(0, 0)
 		}
-		if owned {
+		if wasOwned {
 			return nil
 		}
-		if err := m.checkOthers(ctx); err != nil {
+		if err := m.checkConcurrentClaims(ctx); err != nil {
 			return err
 		}
 	}
 }
 
-// checkOthers removes this run's record and returns an error if another mirror has concurrently
+// checkConcurrentClaims removes this run's record and returns an error if another mirror has concurrently
 // claimed an overlapping range.
-func (m *replicator) checkOthers(ctx context.Context) error {
-	into, err := m.target.loadAll(ctx)
+func (m *replicator) checkConcurrentClaims(ctx context.Context) error {
+	targetRecords, err := m.target.loadAll(ctx)
 	if err != nil {
 		return err
 	}
-	if err := checkInto(&m.record, into); err != nil {
+	if err := checkTargetOverlap(&m.record, targetRecords); err != nil {
 		return errors.Join(err, m.target.remove(ctx, &m.record))
 	}
 	return nil
 }
 
-// check returns a DifferenceError if a repair would destroy too much. never means that the range is
+// checkLosses returns a DifferenceError if a repair would destroy too much. never means that the range is
 // not a mirror's copy: it is new, or was promoted. other means that the range is a copy of another
 // source, or of another selection of keys.
-func (m *replicator) check(ctx context.Context, from view, never, other bool) error {
-	to, err := m.target.view(ctx)
+func (m *replicator) checkLosses(ctx context.Context, source view, notACopy, otherSource bool) error {
+	target, err := m.target.view(ctx)
 	if err != nil {
 		return err
 	}
-	defer to.Release()
-	if m.options.OnDifference != Stop || m.isEmpty(to) {
+	defer target.Release()
+	if m.options.OnDifference != Stop || m.targetIsEmpty(target) {
 		return nil
 	}
-	d := DifferenceError{Into: m.initial.Into, Foreign: never || m.record.Merged}
-	c := comparison{mapping: &m.mapping, from: from, to: to, lossesOnly: true}
-	err = c.each(ctx, func(op operation) error {
+	diff := DifferenceError{Into: m.initialRecord.Into, Foreign: notACopy || m.record.Merged}
+	c := comparison{mapping: &m.mapping, source: source, target: target, lossesOnly: true}
+	err = c.eachDifference(ctx, func(op operation) error {
 		switch {
 		case op.deletes:
-			d.Deletes++
-		case never || other:
-			d.Changes++
+			diff.Deletes++
+		case notACopy || otherSource:
+			diff.Changes++
 		default:
 			return nil
 		}
-		if len(d.Examples) < maxExamples {
-			d.Examples = append(d.Examples, op.key)
+		if len(diff.Examples) < maxExamples {
+			diff.Examples = append(diff.Examples, op.key)
 		}
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	d.Keys = c.keys
-	if d.Foreign && d.Deletes+d.Changes > 0 || float64(d.Deletes+d.Changes) > m.options.MaxDeleted*float64(d.Keys) {
-		return &d
+	diff.Keys = c.targetKeys
+	if diff.Foreign && diff.Deletes+diff.Changes > 0 || float64(diff.Deletes+diff.Changes) > m.options.MaxDeleted*float64(diff.Keys) {
+		return &diff
 	}
 	return nil
 }
@@ -222,8 +222,8 @@ func keepOpen(ctx context.Context, views ...view) (stop func()) {
 	return func() { cancel(); reading.Wait() }
 }
 
-func (m *replicator) isEmpty(to view) bool {
-	it := to.Iterator(*util.BytesPrefix(m.initial.Into))
+func (m *replicator) targetIsEmpty(target view) bool {
+	it := target.Iterator(*util.BytesPrefix(m.initialRecord.Into))
 	defer it.Release()
 	return !it.First() && it.Error() == nil
 }
@@ -231,25 +231,25 @@ func (m *replicator) isEmpty(to view) bool {
 const (
 	// batchSize is the approximate size of a batch, in bytes.
 	batchSize = 1 << 20
-	// writers is the number of batches that are written concurrently.
-	writers = 4
+	// maxConcurrentWrites is the number of batches that are written concurrently.
+	maxConcurrentWrites = 4
 )
 
-// copy writes the differences to the target. kept reports whether Merge has kept keys that the
+// copyDifferences writes the differences to the target. kept reports whether Merge has kept keys that the
 // source does not have.
-func (m *replicator) copy(ctx context.Context, from view) (kept bool, err error) {
-	to, err := m.target.view(ctx)
+func (m *replicator) copyDifferences(ctx context.Context, source view) (kept bool, err error) {
+	target, err := m.target.view(ctx)
 	if err != nil {
 		return false, err
 	}
-	defer to.Release()
+	defer target.Release()
 	expected, owner := m.estimateSize(ctx), m.record
-	m.report(func(s *Status) { s.Expected = expected })
+	m.updateStatus(func(s *Status) { s.Expected = expected })
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(writers)
+	group.SetLimit(maxConcurrentWrites)
 	batch, size := new(leveldb.Batch), 0
 	send := func() error {
-		defer keepOpen(ctx, from, to)()
+		defer keepOpen(ctx, source, target)()
 		if err := m.throttle(ctx, size); err != nil {
 			return err
 		}
@@ -261,14 +261,14 @@ func (m *replicator) copy(ctx context.Context, from view) (kept bool, err error)
 		batch, size = new(leveldb.Batch), 0
 		return nil
 	}
-	most := min(batchSize, m.limits.MaxBatchSize/2)
-	c := comparison{mapping: &m.mapping, from: from, to: to, empty: m.isEmpty(to)}
-	err = c.each(ctx, func(op operation) error {
+	maxSize := min(batchSize, m.limits.MaxBatchSize/2)
+	c := comparison{mapping: &m.mapping, source: source, target: target, targetEmpty: m.targetIsEmpty(target)}
+	err = c.eachDifference(ctx, func(op operation) error {
 		if op.deletes && m.options.OnDifference == Merge {
 			kept = true
 			return nil
 		}
-		if size > 0 && size+op.size() > most {
+		if size > 0 && size+op.size() > maxSize {
 			if err := send(); err != nil {
 				return err
 			}

@@ -18,16 +18,16 @@ func (m *replicator) retryWhileFull(ctx context.Context, write func() error) err
 	for {
 		err := write()
 		if !errors.Is(err, skiff.ErrNoSpace) || m.options.Once {
-			m.refused.Store(nil)
+			m.writeRefusal.Store(nil)
 			return err
 		}
-		m.refused.Store(new(fmt.Errorf("the target refuses writes: %w", err)))
+		m.writeRefusal.Store(new(fmt.Errorf("the target refuses writes: %w", err)))
 		if !syncutil.Sleep(ctx, time.Second) {
 			return errs.ContextCause(ctx)
 		}
 		// A full target refuses a write before it checks the owner, so a promotion would go unnoticed.
-		r, err := m.target.load(ctx, m.initial.Into)
-		if err == nil && (r.Run != m.initial.Run || r.Promoted) {
+		r, err := m.target.load(ctx, m.initialRecord.Into)
+		if err == nil && (r.Run != m.initialRecord.Run || r.Promoted) {
 			err = ErrTakenOver
 		}
 		if err != nil {
@@ -45,7 +45,7 @@ func (m *replicator) applyWithSpace(ctx context.Context, commits []skiff.Commit)
 		if !errors.Is(err, skiff.ErrNoSpace) {
 			return err
 		}
-		if n := slices.IndexFunc(commits, m.puts); n > 0 {
+		if n := slices.IndexFunc(commits, m.hasPut); n > 0 {
 			if err := m.apply(ctx, commits[:n]); err != nil {
 				return err
 			}
@@ -55,10 +55,10 @@ func (m *replicator) applyWithSpace(ctx context.Context, commits []skiff.Commit)
 	})
 }
 
-// puts reports whether a commit puts a key in the target.
-func (m *replicator) puts(c skiff.Commit) bool {
+// hasPut reports whether a commit puts a key in the target.
+func (m *replicator) hasPut(c skiff.Commit) bool {
 	return slices.ContainsFunc(c.Changes, func(ch skiff.Change) bool {
-		op, copied := m.mapping.operation(ch.Key, ch.Value, ch.Deleted)
+		op, copied := m.mapping.toOperation(ch.Key, ch.Value, ch.Deleted)
 		return copied && !op.deletes
 	})
 }

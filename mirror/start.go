@@ -26,20 +26,20 @@ type replicator struct {
 	limits  skiff.Limits // the target's limits
 	limiter *rate.Limiter
 
-	initial   record // template for the record when this run claims the range
-	record    record // the record that the target holds
-	owned     bool   // this run owns the range, and is its only writer
-	compare   bool   // a comparison must precede following
-	goal      uint64 // with Once: the source's version at the start of the run
-	startedAt time.Time
+	initialRecord   record // template for the record when this run claims the range
+	record          record // the record that the target holds
+	owned           bool   // this run owns the range, and is its only writer
+	needsComparison bool   // a comparison must precede following
+	goal            uint64 // with Once: the source's version at the start of the run
+	startedAt       time.Time
 
 	buffered *changeBuffer // commits since the last comparison; nil once follow has taken them
 	catchUp  *backlog.CatchUp
 
 	currentOrigins atomic.Pointer[[]origin] // latest result of watchOrigins
 
-	saving  atomic.Pointer[time.Time] // start of the save in progress; nil if idle
-	refused atomic.Pointer[error]     // why the target refuses writes; nil if it accepts them
+	saveStart    atomic.Pointer[time.Time] // start of the save in progress; nil if idle
+	writeRefusal atomic.Pointer[error]     // why the target refuses writes; nil if it accepts them
 
 	mu       sync.Mutex // guards progress; held during OnProgress
 	progress Status
@@ -67,12 +67,12 @@ func prepare(ctx context.Context, source *skiff.DB, target Target, o Options) (*
 		o.Into = o.Prefix
 	}
 	o.Compare = o.Compare || o.OnDifference != Stop
-	n, err := newKeyMapping(o)
+	mapping, err := newKeyMapping(o)
 	if err != nil {
 		return nil, err
 	}
 	m := &replicator{
-		source: source.WithConsistency(skiff.LinearizableReads), target: target, options: o, mapping: n, compare: o.Compare,
+		source: source.WithConsistency(skiff.LinearizableReads), target: target, options: o, mapping: mapping, needsComparison: o.Compare,
 		limiter: rate.NewLimiter(rate.Inf, 0), catchUp: backlog.NewCatchUp(),
 	}
 	if o.Rate > 0 {
@@ -84,28 +84,28 @@ func prepare(ctx context.Context, source *skiff.DB, target Target, o Options) (*
 	if err := m.checkLimits(ctx); err != nil {
 		return nil, err
 	}
-	id, err := m.position(ctx)
-	for lostNode(err) {
-		id, err = m.position(ctx)
+	id, err := m.probeSource(ctx)
+	for isViewLost(err) {
+		id, err = m.probeSource(ctx)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("source: %w", err)
 	}
-	m.initial = record{Source: id, Prefix: o.Prefix, Into: o.Into, Exclude: n.exclude, Every: o.Every, Run: rand.Text(), Copying: true}
-	into, err := target.loadAll(ctx)
+	m.initialRecord = record{Source: id, Prefix: o.Prefix, Into: o.Into, Exclude: mapping.exclude, Every: o.Every, Run: rand.Text(), Copying: true}
+	targetRecords, err := target.loadAll(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("target: %w", err)
 	}
-	if err := checkInto(&m.initial, into); err != nil {
+	if err := checkTargetOverlap(&m.initialRecord, targetRecords); err != nil {
 		return nil, err
 	}
-	m.initial.Origins, err = m.origins(ctx)
+	m.initialRecord.Origins, err = m.findOrigins(ctx)
 	return m, err
 }
 
-// position sets goal to the source's current version, and returns the source's cluster ID. It fails
+// probeSource sets goal to the source's current version, and returns the source's cluster ID. It fails
 // if any mirrored section is unreadable.
-func (m *replicator) position(ctx context.Context) (id string, err error) {
+func (m *replicator) probeSource(ctx context.Context) (id string, err error) {
 	m.startedAt = time.Now()
 	s, err := m.source.WithContext(ctx).GetSnapshot()
 	if err != nil {
@@ -137,15 +137,15 @@ func (m *replicator) checkLimits(ctx context.Context) error {
 	}
 	// The owner of a range may exceed the target's limits by some margins; see skiff.DB.Owners. A
 	// key-value pair takes at least 17 bytes.
-	const longer, larger, free, smallestPair, recordSize = 1 << 10, 8, 64, 17, 4 << 10
+	const keyMargin, batchMarginDivisor, uncountedGrowth, smallestPair, recordSize = 1 << 10, 8, 64, 17, 4 << 10
 	to, growth := m.limits, len(m.options.Into)-len(m.options.Prefix)
 	for _, l := range []struct {
 		name     string
 		from, to int
 	}{
-		{"MaxKeySize", from.MaxKeySize + growth, to.MaxKeySize + longer},
+		{"MaxKeySize", from.MaxKeySize + growth, to.MaxKeySize + keyMargin},
 		{"MaxValueSize", from.MaxValueSize, to.MaxValueSize},
-		{"MaxBatchSize", from.MaxBatchSize + from.MaxBatchSize/smallestPair*max(growth-free, 0) + recordSize, to.MaxBatchSize + to.MaxBatchSize/larger},
+		{"MaxBatchSize", from.MaxBatchSize + from.MaxBatchSize/smallestPair*max(growth-uncountedGrowth, 0) + recordSize, to.MaxBatchSize + to.MaxBatchSize/batchMarginDivisor},
 	} {
 		if l.from > l.to {
 			return fmt.Errorf("%w: the source accepts larger writes than the target; raise %s in the target by %d", skiff.ErrTooLarge, l.name, l.from-l.to)
@@ -159,9 +159,9 @@ func (m *replicator) checkLimits(ctx context.Context) error {
 func (m *replicator) resume(ctx context.Context) error {
 	for {
 		var err error
-		m.record, err = m.target.load(ctx, m.initial.Into)
+		m.record, err = m.target.load(ctx, m.initialRecord.Into)
 		if errors.Is(err, ErrNoMirror) {
-			m.compare = true
+			m.needsComparison = true
 			return nil
 		}
 		if err != nil {
@@ -170,10 +170,10 @@ func (m *replicator) resume(ctx context.Context) error {
 		if m.record.Promoted && m.options.OnDifference == Stop {
 			return fmt.Errorf("%w: %q; to make it a copy again, choose to merge (keep keys that the source lacks) or to replace (delete them)", ErrPromoted, m.record.Into)
 		}
-		if !m.record.sameSelection(&m.initial) && !m.options.Compare {
+		if !m.record.sameSelection(&m.initialRecord) && !m.options.Compare {
 			return fmt.Errorf("%w: %q without %q", ErrChanged, m.record.Prefix, m.record.Exclude)
 		}
-		m.compare = m.compare || m.record.Promoted || m.record.Source != m.initial.Source
+		m.needsComparison = m.needsComparison || m.record.Promoted || m.record.Source != m.initialRecord.Source
 		if m.record.Promoted { // not owned; claim takes the range later
 			return nil
 		}
@@ -181,21 +181,21 @@ func (m *replicator) resume(ctx context.Context) error {
 			return err
 		}
 		next := m.record
-		next.Run, next.Every, next.Origins = m.initial.Run, m.initial.Every, m.initial.Origins
+		next.Run, next.Every, next.Origins = m.initialRecord.Run, m.initialRecord.Every, m.initialRecord.Origins
 		if err := m.save(ctx, nil, next, false); !errors.Is(err, ErrTakenOver) {
 			return err
 		} // the previous run wrote concurrently; retry
 	}
 }
 
-// origins returns the ranges that the source's keys come from. It returns an error if they come
+// findOrigins returns the ranges that the source's keys come from. It returns an error if they come
 // from the target, through mirrors or through a link.
-func (m *replicator) origins(ctx context.Context) ([]origin, error) {
+func (m *replicator) findOrigins(ctx context.Context) ([]origin, error) {
 	id, err := m.target.id(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("target: %w", err)
 	}
-	from, err := Cluster(m.source).loadAll(ctx)
+	sourceRecords, err := Cluster(m.source).loadAll(ctx)
 	if err != nil && !errors.Is(err, skiff.ErrDenied) { // without this permission, cycles go undetected
 		return nil, fmt.Errorf("source: %w", err)
 	}
@@ -204,11 +204,11 @@ func (m *replicator) origins(ctx context.Context) ([]origin, error) {
 		if err != nil && !errors.Is(err, skiff.ErrDenied) {
 			return nil, err
 		}
-		if err := checkLinked(&m.initial, linked); err != nil {
+		if err := checkLinked(&m.initialRecord, linked); err != nil {
 			return nil, err
 		}
 	}
-	return originsOf(&m.initial, id, from)
+	return originsOf(&m.initialRecord, id, sourceRecords)
 }
 
 // save writes a batch, which may be nil, atomically with the next record; see Target.save.
@@ -221,8 +221,8 @@ func (m *replicator) save(ctx context.Context, batch *leveldb.Batch, next record
 		last = nil
 	}
 	begun := time.Now()
-	m.saving.Store(&begun)
-	defer m.saving.Store(nil)
+	m.saveStart.Store(&begun)
+	defer m.saveStart.Store(nil)
 	if err := m.target.save(ctx, batch, last, &next, lowPriority); err != nil {
 		return err
 	}
@@ -230,12 +230,12 @@ func (m *replicator) save(ctx context.Context, batch *leveldb.Batch, next record
 	return nil
 }
 
-// explain turns ErrTakenOver into ErrPromoted if a promotion caused it.
-func (m *replicator) explain(ctx context.Context, err error) error {
+// detectPromotion turns ErrTakenOver into ErrPromoted if a promotion caused it.
+func (m *replicator) detectPromotion(ctx context.Context, err error) error {
 	if errors.Is(err, ErrTakenOver) {
-		r, readErr := m.target.load(ctx, m.initial.Into)
+		r, readErr := m.target.load(ctx, m.initialRecord.Into)
 		if readErr == nil && r.Promoted || errors.Is(readErr, ErrNoMirror) { // promotion removes a LevelDB's record
-			return fmt.Errorf("%w: %q", ErrPromoted, m.initial.Into)
+			return fmt.Errorf("%w: %q", ErrPromoted, m.initialRecord.Into)
 		}
 	}
 	return err

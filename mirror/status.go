@@ -43,7 +43,7 @@ type Status struct {
 	Latest                uint64
 	Keys, Bytes, Expected int64
 
-	runner string // Name in the latest heartbeat
+	runnerName string // Name in the latest heartbeat
 }
 
 // Statuses returns the status of each mirror into a target, sorted by Into.
@@ -57,7 +57,7 @@ func statuses(ctx context.Context, target Target) ([]Status, error) {
 	if err != nil {
 		return nil, err
 	}
-	stored, err := target.stored(ctx)
+	stored, err := target.storedMirrors(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -86,16 +86,16 @@ func statuses(ctx context.Context, target Target) ([]Status, error) {
 
 // applyHeartbeat updates the status from the latest heartbeat.
 func (s *Status) applyHeartbeat(last heartbeat) {
-	seen := last.At
-	if s.Current.After(seen) { // earlier releases send no heartbeats
-		seen = s.Current
+	lastActive := last.At
+	if s.Current.After(lastActive) { // earlier releases send no heartbeats
+		lastActive = s.Current
 	}
-	s.Latest, s.runner = max(last.Latest, s.Version), last.Name
+	s.Latest, s.runnerName = max(last.Latest, s.Version), last.Name
 	switch {
 	case last.Ended:
 		s.Stopped = last.At
-	case !seen.IsZero() && time.Since(seen) > heartbeatTimeout:
-		s.Stopped = seen
+	case !lastActive.IsZero() && time.Since(lastActive) > heartbeatTimeout:
+		s.Stopped = lastActive
 	case last.Trouble != "":
 		s.Trouble = errors.New(last.Trouble)
 	}
@@ -103,11 +103,11 @@ func (s *Status) applyHeartbeat(last heartbeat) {
 
 func (s *Status) addStored(m *storedMirror) {
 	s.Name, s.Nodes, s.Paused = m.Name, m.Nodes, m.Paused
-	if s.Paused && s.Stopped.IsZero() && s.runner == m.Name {
+	if s.Paused && s.Stopped.IsZero() && s.runnerName == m.Name {
 		s.Stopped = m.Added // the leader stops it within seconds, or has crashed without a final heartbeat
 	}
-	runs := s.Stopped.IsZero() && s.runner == m.Name
-	if m.failure.Error != "" && !runs && !m.failure.At.Before(s.Stopped) {
+	running := s.Stopped.IsZero() && s.runnerName == m.Name
+	if m.failure.Error != "" && !running && !m.failure.At.Before(s.Stopped) {
 		s.Trouble = errors.New(m.failure.Error)
 	}
 }

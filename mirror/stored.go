@@ -44,7 +44,7 @@ type Stored struct {
 func (s *Stored) options() Options {
 	return Options{
 		Prefix: s.Prefix, Into: s.Into, Exclude: s.Exclude, Rate: s.Rate, Compare: s.Compare, OnDifference: s.OnDifference,
-		stored: s.Name,
+		storedName: s.Name,
 	}
 }
 
@@ -63,8 +63,8 @@ type storedMirror struct {
 	failure failure
 }
 
-// stored implements Target.
-func (c cluster) stored(ctx context.Context) ([]storedMirror, error) {
+// storedMirrors implements Target.
+func (c cluster) storedMirrors(ctx context.Context) ([]storedMirror, error) {
 	all, err := List(ctx, c.db)
 	mirrors := make([]storedMirror, len(all))
 	for i, m := range all {
@@ -155,22 +155,22 @@ func Serve(ctx context.Context, node *skiff.Node, dial Dial, logger *slog.Logger
 // ctx is done. Call it on every node. Changes to stored mirrors take effect within about two
 // seconds. It logs when a mirror starts and why it stops; a nil logger disables logging.
 func ServeStored(ctx context.Context, node *skiff.Node, dial DialSource, logger *slog.Logger) error {
-	s := server{node.DB(), dial}
+	s := storedRunner{node.DB(), dial}
 	runner := jobs.Runner[Stored]{
 		Kind: "mirror", Logger: logger,
 		Leads: func() bool { return node.State() == skiff.StateLeader },
-		List:  s.list, Run: s.run, Failed: s.failed,
+		List:  s.list, Run: s.run, Failed: s.saveFailure,
 	}
 	return runner.Serve(ctx)
 }
 
-type server struct {
+type storedRunner struct {
 	db   *skiff.DB
 	dial DialSource
 }
 
 // list returns the mirrors that should run.
-func (s *server) list(ctx context.Context) (map[string]Stored, error) {
+func (s *storedRunner) list(ctx context.Context) (map[string]Stored, error) {
 	all, err := List(ctx, s.db)
 	active := map[string]Stored{}
 	for _, m := range all {
@@ -181,11 +181,11 @@ func (s *server) list(ctx context.Context) (map[string]Stored, error) {
 	return active, err
 }
 
-func (s *server) run(ctx context.Context, m Stored) error {
+func (s *storedRunner) run(ctx context.Context, m Stored) error {
 	source, err := sources.Connect(ctx, m.Nodes, func(ctx context.Context, nodes []string) (*skiff.DB, error) {
-		at := m
-		at.Nodes = nodes
-		source, err := s.dial(ctx, at)
+		resolved := m
+		resolved.Nodes = nodes
+		source, err := s.dial(ctx, resolved)
 		if err != nil {
 			return nil, err
 		}
@@ -195,7 +195,7 @@ func (s *server) run(ctx context.Context, m Stored) error {
 		}
 		snapshot.Release()
 		return source, nil
-	}, func(err error) { s.failed(ctx, m, fmt.Errorf("connect to the source: %w", err)) })
+	}, func(err error) { s.saveFailure(ctx, m, fmt.Errorf("connect to the source: %w", err)) })
 	if err != nil {
 		return fmt.Errorf("connect to the source: %w", err)
 	}
@@ -210,18 +210,18 @@ func (s *server) run(ctx context.Context, m Stored) error {
 
 // clearFirstRunOptions resets Compare and OnDifference in the stored mirror after its first run.
 // This change of the configuration starts the next run.
-func (s *server) clearFirstRunOptions(ctx context.Context, m Stored) error {
+func (s *storedRunner) clearFirstRunOptions(ctx context.Context, m Stored) error {
 	key := storedKey(m.Name)
 	encoded, version, err := s.db.Extension(controlExtension).GetVersioned(ctx, key)
 	if err != nil {
 		return err
 	}
-	var now Stored
-	if err := json.Unmarshal(encoded, &now); err != nil || !now.Added.Equal(m.Added) { // the mirror was replaced during the run
+	var current Stored
+	if err := json.Unmarshal(encoded, &current); err != nil || !current.Added.Equal(m.Added) { // the mirror was replaced during the run
 		return err
 	}
-	now.Compare, now.OnDifference = false, Stop
-	if encoded, err = json.Marshal(&now); err != nil {
+	current.Compare, current.OnDifference = false, Stop
+	if encoded, err = json.Marshal(&current); err != nil {
 		return err
 	}
 	if _, err = s.db.Extension(controlExtension).CompareAndSwap(ctx, key, version, encoded); errors.Is(err, skiff.ErrConflict) {
@@ -230,8 +230,8 @@ func (s *server) clearFirstRunOptions(ctx context.Context, m Stored) error {
 	return err
 }
 
-// failed stores the last error of a stored mirror, on a best-effort basis.
-func (s *server) failed(ctx context.Context, m Stored, cause error) {
+// saveFailure stores the last error of a stored mirror, on a best-effort basis.
+func (s *storedRunner) saveFailure(ctx context.Context, m Stored, cause error) {
 	ctx, cancel := context.WithTimeout(ctx, heartbeatTimeout/3)
 	defer cancel()
 	f := failure{time.Now(), cause.Error()}

@@ -43,8 +43,8 @@ type Target interface {
 	lastHeartbeat(ctx context.Context, r *record) (heartbeat, error)
 	// hasStopped reports whether r.Run has stopped. It may wait up to heartbeatTimeout to find out.
 	hasStopped(ctx context.Context, r *record) (bool, error)
-	// stored returns the target's stored mirrors.
-	stored(ctx context.Context) ([]storedMirror, error)
+	// storedMirrors returns the target's stored mirrors.
+	storedMirrors(ctx context.Context) ([]storedMirror, error)
 }
 
 // targetView is a view that can also read mirror records.
@@ -71,10 +71,10 @@ func Cluster(db *skiff.DB) Target {
 
 type cluster struct{ db *skiff.DB }
 
-// records is the extension that holds the mirror records, keyed by Into.
-const records = "mirror"
+// recordExtension is the extension that holds the mirror records, keyed by Into.
+const recordExtension = "mirror"
 
-func (c cluster) records() *skiff.DB { return c.db.Extension(records) }
+func (c cluster) records() *skiff.DB { return c.db.Extension(recordExtension) }
 
 func (c cluster) id(ctx context.Context) (string, error) {
 	snapshot, err := c.db.WithContext(ctx).GetSnapshot()
@@ -138,24 +138,24 @@ func (c cluster) save(ctx context.Context, data *leveldb.Batch, last, next *reco
 			isOwner = skiff.IfValue(next.Into, []byte(last.Run))
 		}
 	}
-	written, owner := new(leveldb.Batch), new(leveldb.Batch)
-	written.Put(next.Into, encoded)
+	recordBatch, ownerBatch := new(leveldb.Batch), new(leveldb.Batch)
+	recordBatch.Put(next.Into, encoded)
 	if next.Promoted {
-		owner.Delete(next.Into)
+		ownerBatch.Delete(next.Into)
 	} else if last == nil || last.Promoted || last.Run != next.Run {
-		owner.Put(next.Into, []byte(next.Run))
+		ownerBatch.Put(next.Into, []byte(next.Run))
 	}
 	db := c.db
 	if lowPriority {
 		db = db.InBackground()
 	}
 	return retryUnknownOutcome(ctx, func() error {
-		_, err := db.WriteIf(ctx, data, c.records().Also(written, isLast), c.db.Owners().Also(owner, isOwner))
+		_, err := db.WriteIf(ctx, data, c.records().Also(recordBatch, isLast), c.db.Owners().Also(ownerBatch, isOwner))
 		if !errors.Is(err, skiff.ErrConflict) && !errors.Is(err, skiff.ErrNoSpace) {
 			return err
 		}
-		now, readErr := c.load(ctx, next.Into)
-		if readErr == nil && bytes.Equal(now.stored, encoded) { // an earlier attempt was applied
+		current, readErr := c.load(ctx, next.Into)
+		if readErr == nil && bytes.Equal(current.stored, encoded) { // an earlier attempt was applied
 			return nil
 		}
 		if errors.Is(err, skiff.ErrNoSpace) {
@@ -175,11 +175,11 @@ func (c cluster) promote(ctx context.Context, last *record) error {
 }
 
 func (c cluster) remove(ctx context.Context, last *record) error {
-	own, owner := new(leveldb.Batch), new(leveldb.Batch)
-	own.Delete(last.Into)
-	owner.Delete(last.Into)
+	recordBatch, ownerBatch := new(leveldb.Batch), new(leveldb.Batch)
+	recordBatch.Delete(last.Into)
+	ownerBatch.Delete(last.Into)
 	return retryUnknownOutcome(ctx, func() error {
-		_, err := c.db.WriteIf(ctx, nil, c.records().Also(own, skiff.IfValue(last.Into, last.stored)), c.db.Owners().Also(owner))
+		_, err := c.db.WriteIf(ctx, nil, c.records().Also(recordBatch, skiff.IfValue(last.Into, last.stored)), c.db.Owners().Also(ownerBatch))
 		return err
 	})
 }
@@ -207,7 +207,7 @@ func (c cluster) view(ctx context.Context) (targetView, error) {
 type snapshot struct{ *skiff.Snapshot }
 
 func (s snapshot) record(into []byte) (record, error) {
-	value, err := s.Extension(records).Get(into, nil)
+	value, err := s.Extension(recordExtension).Get(into, nil)
 	return recordFrom(into, value, err)
 }
 

@@ -28,12 +28,12 @@ func Verify(ctx context.Context, source *skiff.DB, target Target, o Options) (*R
 }
 
 func verify(ctx context.Context, source *skiff.DB, target Target, o Options) (*Report, error) {
-	to, err := target.view(ctx)
+	targetSnapshot, err := target.view(ctx)
 	if err != nil {
 		return nil, err
 	}
-	defer to.Release()
-	r, err := to.record(o.Into)
+	defer targetSnapshot.Release()
+	r, err := targetSnapshot.record(o.Into)
 	if err == nil && r.Copying {
 		err = ErrIncomplete
 	}
@@ -69,8 +69,8 @@ func verify(ctx context.Context, source *skiff.DB, target Target, o Options) (*R
 		return nil, err
 	}
 	report.Changing = int64(len(changing))
-	c := comparison{mapping: &mapping, from: snapshot{s}, to: to}
-	err = c.each(ctx, func(op operation) error {
+	c := comparison{mapping: &mapping, source: snapshot{s}, target: targetSnapshot}
+	err = c.eachDifference(ctx, func(op operation) error {
 		switch {
 		case changing[string(op.key)]:
 			return nil
@@ -84,16 +84,16 @@ func verify(ctx context.Context, source *skiff.DB, target Target, o Options) (*R
 		}
 		return nil
 	})
-	report.Keys = c.keys
+	report.Keys = c.targetKeys
 	return report, err
 }
 
 // changedSince returns the target keys for all source changes after a cursor, up to and including a
 // version.
-func changedSince(ctx context.Context, source *skiff.DB, n *keyMapping, after skiff.Cursor, upTo uint64) (map[string]bool, error) {
+func changedSince(ctx context.Context, source *skiff.DB, mapping *keyMapping, after skiff.Cursor, upTo uint64) (map[string]bool, error) {
 	changed := map[string]bool{}
 	options := []skiff.WatchOption{skiff.After(after), skiff.ProgressEvery(100 * time.Millisecond)}
-	for commit, err := range source.Watch(ctx, n.all(), options...) {
+	for commit, err := range source.Watch(ctx, mapping.sourceRange(), options...) {
 		if err != nil {
 			return nil, err
 		}
@@ -101,7 +101,7 @@ func changedSince(ctx context.Context, source *skiff.DB, n *keyMapping, after sk
 			break
 		}
 		for _, ch := range commit.Changes {
-			if key := n.key(ch.Key); key != nil {
+			if key := mapping.targetKey(ch.Key); key != nil {
 				changed[string(key)] = true
 			}
 		}

@@ -47,7 +47,7 @@ func BenchmarkPut(b *testing.B) {
 			b.Fatal(err)
 		}
 		defer db.Close()
-		callers(b, func(i int) error { return db.Put(numbered("", uint64(i)), event, &opt.WriteOptions{Sync: true}) })
+		callers(b, func(i int) error { return db.Put(numberedKey("", uint64(i)), event, &opt.WriteOptions{Sync: true}) })
 	})
 }
 
@@ -127,10 +127,10 @@ func BenchmarkDelivery(b *testing.B) {
 	b.Run("batches", func(b *testing.B) {
 		db := benchCluster(b)
 		var batch leveldb.Batch
-		part, begun := newPart(), time.Now()
+		part, begun := newPartName(), time.Now()
 		b.ResetTimer()
 		for i := range b.N {
-			batch.Put(keyOf(nil, begun.Add(time.Duration(i)), part), event)
+			batch.Put(eventKey(nil, begun.Add(time.Duration(i)), part), event)
 			if batch.Len() == batchBytes/350 || i == b.N-1 { // about the size of an outbox's batch
 				if err := db.Write(&batch, nil); err != nil {
 					b.Fatal(err)

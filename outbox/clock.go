@@ -35,10 +35,10 @@ func timeOf(ctx context.Context, db *skiff.DB, version uint64) (time.Time, error
 	return written, err
 }
 
-// isAhead reports whether t is more than maxAhead ahead of both the local clock and the cluster's
+// isFarAhead reports whether t is more than maxAhead ahead of both the local clock and the cluster's
 // clock. If so, now is the cluster's time. The local clock alone is not trusted: without a battery,
 // it starts in 1970.
-func (d *delivery) isAhead(ctx context.Context, t time.Time) (now time.Time, ahead bool, err error) {
+func (d *delivery) isFarAhead(ctx context.Context, t time.Time) (now time.Time, ahead bool, err error) {
 	if t.Before(d.spool.clock().Add(maxAhead)) {
 		return now, false, nil
 	}
@@ -59,17 +59,17 @@ func (d *delivery) isAhead(ctx context.Context, t time.Time) (now time.Time, ahe
 // otherwise have wrong times too.
 func (d *delivery) correctTime(ctx context.Context) (corrected bool, err error) {
 	last := d.spool.lastTime()
-	now, ahead, err := d.isAhead(ctx, last)
+	now, ahead, err := d.isFarAhead(ctx, last)
 	if !ahead || err != nil {
 		return false, err
 	}
 	d.options.Logger.Warn("local clock was far ahead and has been corrected; readers may have gone past the timestamps of new events",
 		"outbox", d.spool.dir, "was", last, "is", now)
 	d.position, d.prefetched = nil, nil
-	if err := d.spool.restartAt(now); err != nil {
+	if err := d.spool.resetTimestamps(now); err != nil {
 		return false, err
 	}
-	return true, d.removeReplaced(ctx)
+	return true, d.closeReplacedPosition(ctx)
 }
 
 func (s *spool) clock() time.Time {
@@ -85,11 +85,11 @@ func (s *spool) lastTime() time.Time {
 	return time.Unix(0, s.put.Time)
 }
 
-// restartAt starts a new part, and resets the lower bound for timestamps to t. Later events can
+// resetTimestamps starts a new part, and resets the lower bound for timestamps to t. Later events can
 // then sort before earlier events.
-func (s *spool) restartAt(t time.Time) error {
-	s.writer.Lock()
-	defer s.writer.Unlock()
+func (s *spool) resetTimestamps(t time.Time) error {
+	s.writeMu.Lock()
+	defer s.writeMu.Unlock()
 	s.mu.Lock()
 	next := s.put
 	s.mu.Unlock()
@@ -97,8 +97,8 @@ func (s *spool) restartAt(t time.Time) error {
 	if err := s.beginPart(next.Last+1, string(s.options.Prefix)); err != nil {
 		return err
 	}
-	return s.use(func(db *leveldb.DB) error {
-		err := db.Put(putKey, encode(next), nil)
+	return s.withDB(func(db *leveldb.DB) error {
+		err := db.Put(putKey, encodeCounters(next), nil)
 		if err == nil {
 			s.mu.Lock()
 			s.put = next

@@ -28,26 +28,26 @@ const (
 	reportEvery = time.Minute
 )
 
-// retry is the backoff after a delivery error: from 0.5 s to 16 s.
-var retry = session.RetryPolicy{Wait: time.Second}
+// retryPolicy is the backoff after a delivery error: from 0.5 s to 16 s.
+var retryPolicy = session.RetryPolicy{Wait: time.Second}
 
 // deliver delivers events until ctx is done, and reconnects after each error.
 func (b *Outbox) deliver(ctx context.Context) {
 	b.setAttemptStart(time.Now())
 	for try := 0; ; try++ {
-		err := b.deliverTo(ctx, func() { try = 0 })
+		err := b.connectAndDeliver(ctx, func() { try = 0 })
 		if ctx.Err() != nil {
 			return
 		}
-		b.report(err)
-		if retry.Pause(ctx, try, nil) != nil {
+		b.recordAttempt(err)
+		if retryPolicy.Pause(ctx, try, nil) != nil {
 			return
 		}
 	}
 }
 
-// report records the result of a delivery attempt, wakes Flush, and logs if the error has changed.
-func (b *Outbox) report(err error) {
+// recordAttempt records the result of a delivery attempt, wakes Flush, and logs if the error has changed.
+func (b *Outbox) recordAttempt(err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	before := b.lastErr
@@ -62,9 +62,9 @@ func (b *Outbox) report(err error) {
 	}
 }
 
-// deliverTo connects, and delivers events until an error occurs. It calls works after each
+// connectAndDeliver connects, and delivers events until an error occurs. It calls works after each
 // successful step.
-func (b *Outbox) deliverTo(ctx context.Context, works func()) (err error) {
+func (b *Outbox) connectAndDeliver(ctx context.Context, onSuccess func()) (err error) {
 	db, err := b.connect(ctx)
 	if err != nil {
 		return fmt.Errorf("connect: %w", err)
@@ -76,21 +76,21 @@ func (b *Outbox) deliverTo(ctx context.Context, works func()) (err error) {
 	d := &delivery{Outbox: b, db: db}
 	// ErrDenied is ignored here. The delivery then fails too, with an error text that is the same
 	// on every attempt.
-	if err := removeOld(ctx, db, b.options.Prefix); err != nil && !errors.Is(err, skiff.ErrDenied) {
+	if err := removeOldPositions(ctx, db, b.options.Prefix); err != nil && !errors.Is(err, skiff.ErrDenied) {
 		return err
 	}
 	if _, err := d.correctTime(ctx); err != nil {
 		return err
 	}
-	if err := d.removeReplaced(ctx); err != nil && !errors.Is(err, skiff.ErrDenied) {
+	if err := d.closeReplacedPosition(ctx); err != nil && !errors.Is(err, skiff.ErrDenied) {
 		return err
 	}
 	for {
 		if err := d.step(ctx); err != nil {
 			return err
 		}
-		works()
-		b.report(nil)
+		onSuccess()
+		b.recordAttempt(nil)
 	}
 }
 
@@ -112,10 +112,10 @@ func checkLeader(ctx context.Context, db *skiff.DB) error {
 // delivery is the state of delivering events over one connection.
 type delivery struct {
 	*Outbox
-	db       *skiff.DB
-	part     part
-	position *position // position of part; nil if it must be read
-	reported time.Time // when this connection last wrote a position
+	db         *skiff.DB
+	part       part
+	position   *position // position of part; nil if it must be read
+	reportedAt time.Time // when this connection last wrote a position
 
 	delivered  []spooledEvent // delivered, but not yet removed from the spool
 	prefetched *batch         // the next batch, read during the previous write; may be nil
@@ -124,29 +124,29 @@ type delivery struct {
 // batch holds events of one part, or the error from reading them.
 type batch struct {
 	events []spooledEvent
-	of     part
+	part   part
 	err    error
 }
 
-// next returns the next batch. It is empty if there are no events.
-func (d *delivery) next() batch {
+// nextBatch returns the next batch. It is empty if there are no events.
+func (d *delivery) nextBatch() batch {
 	if b := d.prefetched; b != nil {
 		d.prefetched = nil
 		return *b
 	}
-	if err := d.drop(); err != nil {
+	if err := d.dropDelivered(); err != nil {
 		return batch{err: err}
 	}
-	return d.read(d.spool.delivered(), d.batchLimit)
+	return d.readBatch(d.spool.lastDelivered(), d.batchLimit)
 }
 
-func (d *delivery) read(after uint64, most int) (b batch) {
-	b.events, b.of, b.err = d.spool.read(after, most, batchBytes)
+func (d *delivery) readBatch(after uint64, maxEvents int) (b batch) {
+	b.events, b.part, b.err = d.spool.read(after, maxEvents, batchBytes)
 	return b
 }
 
-// drop removes delivered events from the spool.
-func (d *delivery) drop() error {
+// dropDelivered removes delivered events from the spool.
+func (d *delivery) dropDelivered() error {
 	err := d.spool.drop(d.delivered)
 	if err == nil {
 		d.delivered = nil
@@ -157,68 +157,68 @@ func (d *delivery) drop() error {
 // step delivers a batch, or waits until there are events.
 func (d *delivery) step(ctx context.Context) error {
 	if first, complete := d.spool.firstPart(); complete {
-		return d.finish(ctx, first)
+		return d.finishPart(ctx, first)
 	}
 	watermark := d.spool.watermark()
-	next := d.next()
+	next := d.nextBatch()
 	events, err := next.events, next.err
-	if err == nil && (d.position == nil || d.part != next.of) {
-		err = d.loadPosition(ctx, next.of)
+	if err == nil && (d.position == nil || d.part != next.part) {
+		err = d.loadPosition(ctx, next.part)
 	}
 	if err != nil {
 		return err
 	}
 	if len(events) == 0 {
-		return d.idle(ctx, watermark)
+		return d.reportOrWait(ctx, watermark)
 	}
-	if d.cloned(events) {
+	if d.isCloned(events) {
 		return d.forkPart()
 	}
-	fresh := events
-	for len(fresh) > 0 && fresh[0].number <= d.position.Last {
-		fresh = fresh[1:]
+	undelivered := events
+	for len(undelivered) > 0 && undelivered[0].number <= d.position.Last {
+		undelivered = undelivered[1:]
 	}
-	if len(fresh) == 0 {
+	if len(undelivered) == 0 {
 		d.delivered = events
-		return d.drop()
+		return d.dropDelivered()
 	}
 	// Overlap disk and network: drop the previous batch and prefetch the next during the write.
-	var ahead batch
+	var prefetched batch
 	var reading sync.WaitGroup
-	most := d.batchLimit
+	maxEvents := d.batchLimit
 	reading.Go(func() {
-		if ahead.err = d.drop(); ahead.err == nil {
-			ahead = d.read(events[len(events)-1].number, most)
+		if prefetched.err = d.dropDelivered(); prefetched.err == nil {
+			prefetched = d.readBatch(events[len(events)-1].number, maxEvents)
 		}
 	})
-	delivered, err := d.write(ctx, fresh, watermark)
+	delivered, err := d.writeEvents(ctx, undelivered, watermark)
 	reading.Wait()
 	if !delivered {
 		return err
 	}
 	d.delivered = events
-	if ahead.err != nil {
-		return ahead.err
+	if prefetched.err != nil {
+		return prefetched.err
 	}
-	if len(ahead.events) > 0 && ahead.of == d.part {
-		d.prefetched = &ahead
+	if len(prefetched.events) > 0 && prefetched.part == d.part {
+		d.prefetched = &prefetched
 		return nil
 	}
-	return d.drop() // drop now: Flush may be waiting, or the part may be complete
+	return d.dropDelivered() // drop now: Flush may be waiting, or the part may be complete
 }
 
 // loadPosition reads a part's position from the cluster, and makes that part the current one.
-func (d *delivery) loadPosition(ctx context.Context, of part) error {
-	p, err := readPosition(ctx, d.db, of.positionKey())
+func (d *delivery) loadPosition(ctx context.Context, eventPart part) error {
+	p, err := readPosition(ctx, d.db, eventPart.positionKey())
 	if err == nil {
-		d.part, d.position = of, &p
+		d.part, d.position = eventPart, &p
 	}
 	return err
 }
 
-// write writes events and the new position atomically. It returns false without an error if the
+// writeEvents writes events and the new position atomically. It returns false without an error if the
 // step must be retried, with a reloaded position or a smaller batch.
-func (d *delivery) write(ctx context.Context, events []spooledEvent, watermark time.Time) (delivered bool, err error) {
+func (d *delivery) writeEvents(ctx context.Context, events []spooledEvent, watermark time.Time) (delivered bool, err error) {
 	var b leveldb.Batch
 	for _, e := range events {
 		b.Put(e.key, e.event)
@@ -232,15 +232,15 @@ func (d *delivery) write(ctx context.Context, events []spooledEvent, watermark t
 	if d.catchUp.Includes(time.Unix(0, events[0].time)) {
 		db = db.InBackground()
 	}
-	d.sent[string(last.key)] = true
-	d.reported = time.Now()
+	d.sentKeys[string(last.key)] = true
+	d.reportedAt = time.Now()
 	err = next.write(ctx, db, d.part.positionKey(), &b)
 	switch {
 	case err == nil:
 		d.position = &next
-		clear(d.sent)
-		d.sent[string(last.key)] = true
-		if time.Since(d.reported) < requestTimeout/8 {
+		clear(d.sentKeys)
+		d.sentKeys[string(last.key)] = true
+		if time.Since(d.reportedAt) < requestTimeout/8 {
 			d.batchLimit = min(2*d.batchLimit, batchEvents)
 		}
 		return true, nil
@@ -256,34 +256,34 @@ func (d *delivery) write(ctx context.Context, events []spooledEvent, watermark t
 	return false, fmt.Errorf("deliver %q: %w", events[0].key, err)
 }
 
-// idle handles an empty spool. If a report is due, idle writes a position which states that all
+// reportOrWait handles an empty spool. If a report is due, idle writes a position which states that all
 // events before now are delivered. Otherwise it waits for events, or until a report is due.
-func (d *delivery) idle(ctx context.Context, now time.Time) error {
+func (d *delivery) reportOrWait(ctx context.Context, watermark time.Time) error {
 	p := d.position
-	if time.Since(d.reported) >= reportEvery || p.version == 0 {
+	if time.Since(d.reportedAt) >= reportEvery || p.version == 0 {
 		if corrected, err := d.correctTime(ctx); corrected || err != nil {
 			return err
 		}
-		d.reported = time.Now()
+		d.reportedAt = time.Now()
 		if p.version == 0 {
-			if err := d.spool.setIdle(d.part); err != nil {
+			if err := d.spool.rememberIdlePart(d.part); err != nil {
 				return err
 			}
 		}
 		next := *p
-		next.Until, next.Reported, next.Pending, next.Done = now, now, 0, false
+		next.Until, next.Reported, next.Pending, next.Done = watermark, watermark, 0, false
 		err := next.write(ctx, d.db.InBackground(), d.part.positionKey(), nil)
 		if d.position = nil; errors.Is(err, skiff.ErrConflict) {
 			return nil
 		}
 		return err
 	}
-	timer := time.NewTimer(reportEvery - time.Since(d.reported))
+	timer := time.NewTimer(reportEvery - time.Since(d.reportedAt))
 	defer timer.Stop()
 	d.setAttemptStart(time.Time{})
 	defer func() { d.setAttemptStart(time.Now()) }()
 	select {
-	case <-d.spool.await():
+	case <-d.spool.pendingSignal():
 	case <-timer.C:
 	case <-ctx.Done():
 		return errs.ContextCause(ctx)
@@ -291,10 +291,10 @@ func (d *delivery) idle(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// removeReplaced closes the position of an earlier part that never had an event. Otherwise List
+// closeReplacedPosition closes the position of an earlier part that never had an event. Otherwise List
 // would return the outbox twice.
-func (d *delivery) removeReplaced(ctx context.Context) error {
-	key, err := d.spool.replaced()
+func (d *delivery) closeReplacedPosition(ctx context.Context) error {
+	key, err := d.spool.replacedPositionKey()
 	if err != nil || key == nil {
 		return err
 	}
@@ -308,13 +308,13 @@ func (d *delivery) removeReplaced(ctx context.Context) error {
 	return err
 }
 
-// finish marks a fully delivered part as done in the cluster, and removes the part from the spool.
-func (d *delivery) finish(ctx context.Context, of part) error {
-	if err := d.loadPosition(ctx, of); err != nil {
+// finishPart marks a fully delivered part as done in the cluster, and removes the part from the spool.
+func (d *delivery) finishPart(ctx context.Context, finished part) error {
+	if err := d.loadPosition(ctx, finished); err != nil {
 		return err
 	}
 	if d.position.version > 0 && !d.position.Done {
-		err := d.closePosition(ctx, of.positionKey(), *d.position)
+		err := d.closePosition(ctx, finished.positionKey(), *d.position)
 		if errors.Is(err, skiff.ErrConflict) {
 			return nil // the next step retries
 		}
@@ -323,51 +323,51 @@ func (d *delivery) finish(ctx context.Context, of part) error {
 		}
 	}
 	d.position = nil
-	return d.spool.forgetPart()
+	return d.spool.removeFirstPart()
 }
 
 // closePosition closes the position of a part, and creates the position of the next part in the
 // same write. So List always includes the outbox. If the connection failed between two separate
 // writes, readers would stop waiting for this outbox.
 func (d *delivery) closePosition(ctx context.Context, key []byte, p position) error {
-	to, now := d.spool.nextPart(), time.Now()
-	next, err := readPosition(ctx, d.db, to.positionKey())
+	nextPart, now := d.spool.nextPart(), time.Now()
+	next, err := readPosition(ctx, d.db, nextPart.positionKey())
 	if err != nil {
 		return err
 	}
-	var own leveldb.Batch
+	var positions leveldb.Batch
 	if p.Last > 0 { // keep it: a copy of the directory may still hold these events
-		last := p
-		last.Done, last.Reported, last.Pending = true, now, 0
-		own.Put(key, last.encode())
+		closed := p
+		closed.Done, closed.Reported, closed.Pending = true, now, 0
+		positions.Put(key, closed.encode())
 	} else {
-		own.Delete(key)
+		positions.Delete(key)
 	}
 	if next.version == 0 {
-		begun := position{Until: p.Until, Reported: now, Pending: d.spool.pending()}
-		_, ahead, err := d.isAhead(ctx, p.Until)
+		initial := position{Until: p.Until, Reported: now, Pending: d.spool.pending()}
+		_, ahead, err := d.isFarAhead(ctx, p.Until)
 		if err != nil {
 			return err
 		}
 		if ahead { // see correctTime
-			begun.Until = time.Time{}
+			initial.Until = time.Time{}
 		}
-		own.Put(to.positionKey(), begun.encode())
+		positions.Put(nextPart.positionKey(), initial.encode())
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	_, err = d.db.Extension(extension).InBackground().WriteIf(ctx, &own, skiff.IfVersion(key, p.version), skiff.IfVersion(to.positionKey(), next.version))
+	_, err = d.db.Extension(extension).InBackground().WriteIf(ctx, &positions, skiff.IfVersion(key, p.version), skiff.IfVersion(nextPart.positionKey(), next.version))
 	if err != nil {
 		return err
 	}
-	return d.spool.setIdle(to)
+	return d.spool.rememberIdlePart(nextPart)
 }
 
-// cloned reports whether another machine has delivered different events for this part. That happens
+// isCloned reports whether another machine has delivered different events for this part. That happens
 // if a running machine is cloned: both machines continue with the same part and the same sequence
 // numbers.
-func (d *delivery) cloned(events []spooledEvent) bool {
-	if d.position.Last > 0 && d.spool.isLastPart(d.part) && !d.sent[string(d.position.Key)] {
+func (d *delivery) isCloned(events []spooledEvent) bool {
+	if d.position.Last > 0 && d.spool.isLastPart(d.part) && !d.sentKeys[string(d.position.Key)] {
 		return true // the position has a key that this process never sent
 	}
 	for _, e := range events {
@@ -383,8 +383,8 @@ func (d *delivery) cloned(events []spooledEvent) bool {
 func (d *delivery) forkPart() error {
 	d.options.Logger.Warn("outbox was cloned while running; events that both machines hold may be delivered twice", "outbox", d.spool.dir, "name", d.part.name)
 	d.position, d.prefetched = nil, nil
-	if err := d.drop(); err != nil {
+	if err := d.dropDelivered(); err != nil {
 		return err
 	}
-	return d.spool.beginPart(d.spool.delivered()+1, d.part.prefix)
+	return d.spool.beginPart(d.spool.lastDelivered()+1, d.part.prefix)
 }

@@ -20,14 +20,14 @@ import (
 // full disk, so pending events could then be neither delivered nor removed.
 const diskReserve = 64 << 20
 
-// compactEvery is the minimum number of delivered bytes between two manual compactions, which
+// minCompactBytes is the minimum number of delivered bytes between two manual compactions, which
 // reclaim disk space. With a larger backlog the threshold is the backlog's size, because a
 // compaction may rewrite the pending events. goleveldb compacts by itself only after many writes.
-const compactEvery = 8 << 20
+const minCompactBytes = 8 << 20
 
-// checkNew returns an error unless the database is empty. It is called if there are no parts. An
+// checkEmpty returns an error unless the database is empty. It is called if there are no parts. An
 // outbox writes a part first, so any other key belongs to another program.
-func (s *spool) checkNew() error {
+func (s *spool) checkEmpty() error {
 	it := s.db.NewIterator(nil, nil)
 	defer it.Release()
 	if it.Next() {
@@ -38,7 +38,7 @@ func (s *spool) checkNew() error {
 
 // open opens the database. The caller holds s.disk, unless the spool is not shared yet.
 func (s *spool) open() error {
-	files, err := s.files()
+	files, err := s.openFiles()
 	if err != nil {
 		return err
 	}
@@ -47,7 +47,7 @@ func (s *spool) open() error {
 	if err != nil {
 		return errors.Join(err, files.Close())
 	}
-	s.db, s.opened = db, files
+	s.db, s.dbFiles = db, files
 	return nil
 }
 
@@ -55,19 +55,19 @@ func (s *spool) open() error {
 func (s *spool) closeDB() error {
 	s.compaction.Wait()
 	_ = s.reopen() // removes events whose Put has failed
-	s.disk.Lock()
-	defer s.disk.Unlock()
+	s.dbMu.Lock()
+	defer s.dbMu.Unlock()
 	if s.db == nil {
 		return nil
 	}
-	err := errors.Join(s.db.Close(), s.opened.Close())
+	err := errors.Join(s.db.Close(), s.dbFiles.Close())
 	s.db = nil
 	datadir.KeepOwner(s.dir)
 	return err
 }
 
-// get decodes the JSON value of key into v. If the key does not exist, v is unchanged.
-func get(db *leveldb.DB, key []byte, v any) error {
+// getJSON decodes the JSON value of key into v. If the key does not exist, v is unchanged.
+func getJSON(db *leveldb.DB, key []byte, v any) error {
 	text, err := db.Get(key, nil)
 	if errors.Is(err, leveldb.ErrNotFound) {
 		return nil
@@ -78,35 +78,35 @@ func get(db *leveldb.DB, key []byte, v any) error {
 	return err
 }
 
-func encode(c counters) []byte {
+func encodeCounters(c counters) []byte {
 	text, _ := json.Marshal(c) // cannot fail: only numbers
 	return text
 }
 
-// use calls do with the database. goleveldb refuses all writes after an error, so use then closes
+// withDB calls do with the database. goleveldb refuses all writes after an error, so use then closes
 // the database, and the next call reopens it.
-func (s *spool) use(do func(*leveldb.DB) error) error {
-	s.disk.RLock()
+func (s *spool) withDB(do func(*leveldb.DB) error) error {
+	s.dbMu.RLock()
 	if s.db == nil {
-		s.disk.RUnlock()
+		s.dbMu.RUnlock()
 		if err := s.reopen(); err != nil {
 			return err
 		}
-		s.disk.RLock()
+		s.dbMu.RLock()
 	}
 	db := s.db
 	err := leveldb.ErrClosed
 	if db != nil {
 		err = do(db)
 	}
-	s.disk.RUnlock()
+	s.dbMu.RUnlock()
 	if err == nil {
 		return nil
 	}
-	s.disk.Lock()
-	defer s.disk.Unlock()
+	s.dbMu.Lock()
+	defer s.dbMu.Unlock()
 	if s.db == db && db != nil {
-		_ = errors.Join(db.Close(), s.opened.Close()) // keep the original error
+		_ = errors.Join(db.Close(), s.dbFiles.Close()) // keep the original error
 		s.db = nil
 	}
 	return fmt.Errorf("outbox %s: %w", s.dir, err)
@@ -122,8 +122,8 @@ var errOtherDisk = errors.New("stored events are missing from the directory; if 
 //   - The removal of delivered events is not synced. It may have been lost, or applied despite an
 //     error. reopen repeats and syncs it before the events' part can be forgotten.
 func (s *spool) reopen() error {
-	s.disk.Lock()
-	defer s.disk.Unlock()
+	s.dbMu.Lock()
+	defer s.dbMu.Unlock()
 	if s.db != nil {
 		return nil
 	}
@@ -131,24 +131,24 @@ func (s *spool) reopen() error {
 		return fmt.Errorf("outbox %s: %w", s.dir, err)
 	}
 	s.mu.Lock()
-	made := len(s.parts) > 0
+	hasParts := len(s.parts) > 0
 	s.mu.Unlock()
-	if !made {
+	if !hasParts {
 		return nil // creation failed; writing keys without a part would make checkNew refuse it
 	}
-	if err := s.restore(); err != nil {
-		_ = errors.Join(s.db.Close(), s.opened.Close())
+	if err := s.reconcile(); err != nil {
+		_ = errors.Join(s.db.Close(), s.dbFiles.Close())
 		s.db = nil
 		return fmt.Errorf("outbox %s: %w", s.dir, err)
 	}
 	return nil
 }
 
-// restore makes the database match put, dropped and parts. The caller holds s.disk exclusively,
+// reconcile makes the database match put, dropped and parts. The caller holds s.disk exclusively,
 // which keeps other writers out.
-func (s *spool) restore() error {
+func (s *spool) reconcile() error {
 	var put, dropped counters // the values on disk
-	if err := errors.Join(get(s.db, putKey, &put), get(s.db, droppedKey, &dropped)); err != nil {
+	if err := errors.Join(getJSON(s.db, putKey, &put), getJSON(s.db, droppedKey, &dropped)); err != nil {
 		return err
 	}
 	s.mu.Lock()
@@ -163,16 +163,16 @@ func (s *spool) restore() error {
 	}
 	var b leveldb.Batch
 	for _, p := range parts {
-		b.Put(numbered(partPrefix, p.first), p.encode())
+		b.Put(numberedKey(partPrefix, p.first), p.encode())
 	}
-	b.Put(putKey, encode(put))
-	b.Put(droppedKey, encode(dropped))
+	b.Put(putKey, encodeCounters(put))
+	b.Put(droppedKey, encodeCounters(dropped))
 	it := s.db.NewIterator(util.BytesPrefix([]byte(eventPrefix)), nil)
 	defer it.Release()
-	for ok := it.First(); ok && bytes.Compare(it.Key(), numbered(eventPrefix, dropped.Last)) <= 0; ok = it.Next() {
+	for ok := it.First(); ok && bytes.Compare(it.Key(), numberedKey(eventPrefix, dropped.Last)) <= 0; ok = it.Next() {
 		b.Delete(it.Key())
 	}
-	for ok := it.Seek(numbered(eventPrefix, put.Last+1)); ok; ok = it.Next() {
+	for ok := it.Seek(numberedKey(eventPrefix, put.Last+1)); ok; ok = it.Next() {
 		b.Delete(it.Key())
 	}
 	err := it.Error()

@@ -97,7 +97,7 @@ func TestReclaimsDiskSpace(t *testing.T) {
 		closed(t, b)
 		b = p.open(Options{})
 		sizes, err := b.spool.db.SizeOf([]util.Range{{Limit: []byte{0xff}}})
-		if err != nil || sizes.Sum() > compactEvery {
+		if err != nil || sizes.Sum() > minCompactBytes {
 			t.Errorf("the tables have %d bytes, %v", sizes.Sum(), err)
 		}
 		closed(t, b)
@@ -300,10 +300,10 @@ func TestRemovalWithAnError(t *testing.T) {
 		defer closed(t, b)
 		put(t, b, "a", "b")
 		var removal leveldb.Batch
-		removal.Delete(numbered(eventPrefix, 1))
-		removal.Delete(numbered(eventPrefix, 2))
-		removal.Put(droppedKey, encode(counters{Last: 2, Count: 2, Bytes: 2}))
-		if err := b.spool.use(func(db *leveldb.DB) error { return errors.Join(db.Write(&removal, nil), syscall.EIO) }); !errors.Is(err, syscall.EIO) {
+		removal.Delete(numberedKey(eventPrefix, 1))
+		removal.Delete(numberedKey(eventPrefix, 2))
+		removal.Put(droppedKey, encodeCounters(counters{Last: 2, Count: 2, Bytes: 2}))
+		if err := b.spool.withDB(func(db *leveldb.DB) error { return errors.Join(db.Write(&removal, nil), syscall.EIO) }); !errors.Is(err, syscall.EIO) {
 			t.Fatal(err)
 		}
 		p.offline.Store(false)

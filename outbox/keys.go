@@ -15,12 +15,12 @@ const timeFormat = "2006-01-02T15:04:05.000000000Z"
 // partLength is the length of a part's name: 65 random bits.
 const partLength = 13
 
-// newPart returns a random part name. Each Open starts a new part, so copies of an outbox's
+// newPartName returns a random part name. Each Open starts a new part, so copies of an outbox's
 // directory generate different keys.
-func newPart() string { return strings.ToLower(rand.Text())[:partLength] }
+func newPartName() string { return strings.ToLower(rand.Text())[:partLength] }
 
-// keyOf returns the key of an event.
-func keyOf(prefix []byte, at time.Time, part string) []byte {
+// eventKey returns the key of an event.
+func eventKey(prefix []byte, at time.Time, part string) []byte {
 	key := slices.Grow(slices.Clone(prefix), len(timeFormat)+1+len(part))
 	return append(append(at.UTC().AppendFormat(key, timeFormat), '-'), part...)
 }

@@ -83,7 +83,7 @@ type Outbox struct {
 	//   - sent holds the last key of the latest acknowledged batch, and of each batch sent since.
 	catchUp    *backlog.CatchUp
 	batchLimit int
-	sent       map[string]bool
+	sentKeys   map[string]bool
 
 	mu           sync.Mutex
 	lastErr      error         // error of the latest delivery attempt; nil after a success
@@ -114,7 +114,7 @@ func dirFiles(dir string) (storage.Files, error) {
 	return files, err
 }
 
-func open(dir string, files func() (storage.Files, error), connect func(context.Context) (*skiff.DB, error), o Options) (*Outbox, error) {
+func open(dir string, openFiles func() (storage.Files, error), connect func(context.Context) (*skiff.DB, error), o Options) (*Outbox, error) {
 	if o.MaxBytes == 0 {
 		o.MaxBytes = 1 << 30
 	}
@@ -127,16 +127,16 @@ func open(dir string, files func() (storage.Files, error), connect func(context.
 	if o.MaxBytes < 0 || o.MaxEvent < 0 {
 		return nil, errors.New("outbox: MaxBytes and MaxEvent must not be negative")
 	}
-	s, err := openSpool(dir, files, o)
+	s, err := openSpool(dir, openFiles, o)
 	if err != nil {
 		return nil, fmt.Errorf("open outbox %s: %w", dir, err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	b := &Outbox{
 		options: s.options, connect: connect, spool: s, cancel: cancel,
-		catchUp: backlog.NewCatchUp(), batchLimit: batchEvents, sent: map[string]bool{}, changed: make(chan struct{}),
+		catchUp: backlog.NewCatchUp(), batchLimit: batchEvents, sentKeys: map[string]bool{}, changed: make(chan struct{}),
 	}
-	b.running.Go(s.run)
+	b.running.Go(s.runWriter)
 	b.running.Go(func() { b.deliver(ctx) })
 	return b, nil
 }
@@ -159,15 +159,15 @@ func (b *Outbox) Put(ctx context.Context, event []byte) (key []byte, err error) 
 // much faster than separate calls of [Outbox.Put]. After an error, only the first len(keys) events
 // are stored.
 func (b *Outbox) PutAll(ctx context.Context, events ...[]byte) (keys [][]byte, err error) {
-	var large error
+	var tooLargeErr error
 	if i := slices.IndexFunc(events, func(e []byte) bool { return len(e) > b.options.MaxEvent }); i >= 0 {
-		large = fmt.Errorf("%w: the event has %d bytes, and the limit is %d", ErrTooLarge, len(events[i]), b.options.MaxEvent)
+		tooLargeErr = fmt.Errorf("%w: the event has %d bytes, and the limit is %d", ErrTooLarge, len(events[i]), b.options.MaxEvent)
 		events = events[:i]
 	}
 	if len(events) > 0 {
-		keys, err = b.spool.add(ctx, events)
+		keys, err = b.spool.addEvents(ctx, events)
 	}
-	return keys, cmp.Or(err, large)
+	return keys, cmp.Or(err, tooLargeErr)
 }
 
 // Flush waits until all events put before the call are in the cluster. If ctx is done first, the
@@ -178,7 +178,7 @@ func (b *Outbox) Flush(ctx context.Context) error {
 		b.mu.Lock()
 		changed := b.changed
 		b.mu.Unlock()
-		if b.spool.delivered() >= last {
+		if b.spool.lastDelivered() >= last {
 			return nil
 		}
 		select {
@@ -215,8 +215,8 @@ func (b *Outbox) Status() Status {
 func (b *Outbox) deliveryError() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if waits := time.Since(b.attemptStart); b.lastErr == nil && !b.attemptStart.IsZero() && waits > slowAfter {
-		return fmt.Errorf("the cluster has not answered for %v", waits.Round(time.Second))
+	if elapsed := time.Since(b.attemptStart); b.lastErr == nil && !b.attemptStart.IsZero() && elapsed > slowAfter {
+		return fmt.Errorf("the cluster has not answered for %v", elapsed.Round(time.Second))
 	}
 	return b.lastErr
 }

@@ -485,9 +485,9 @@ func TestMissingEvents(t *testing.T) {
 		defer closed(t, b)
 		put(t, b, "a", "b")
 		var lost leveldb.Batch
-		lost.Delete(numbered(eventPrefix, 1))
-		lost.Delete(numbered(eventPrefix, 2))
-		if err := b.spool.use(func(db *leveldb.DB) error { return db.Write(&lost, nil) }); err != nil {
+		lost.Delete(numberedKey(eventPrefix, 1))
+		lost.Delete(numberedKey(eventPrefix, 2))
+		if err := b.spool.withDB(func(db *leveldb.DB) error { return db.Write(&lost, nil) }); err != nil {
 			t.Fatal(err)
 		}
 		if _, _, err := b.spool.read(0, 10, 1000); err == nil || !strings.Contains(err.Error(), "events 1 to 2 are missing") {

@@ -23,7 +23,7 @@ func (p part) encode() []byte { return []byte(p.prefix + p.name) }
 
 // partAt returns the part that contains a sequence number, and the part's last sequence number. For
 // the newest part, last is the maximum uint64. The caller holds mu.
-func (s *spool) partAt(number uint64) (of part, last uint64) {
+func (s *spool) partAt(number uint64) (p part, last uint64) {
 	i := len(s.parts) - 1
 	for i > 0 && s.parts[i].first > number {
 		i--
@@ -37,9 +37,9 @@ func (s *spool) partAt(number uint64) (of part, last uint64) {
 // beginPart starts a part at the sequence number first, which must be undelivered. It replaces a
 // part with the same start.
 func (s *spool) beginPart(first uint64, prefix string) error {
-	p := part{first, prefix, newPart()}
-	return s.use(func(db *leveldb.DB) error {
-		if err := db.Put(numbered(partPrefix, first), p.encode(), nil); err != nil {
+	p := part{first, prefix, newPartName()}
+	return s.withDB(func(db *leveldb.DB) error {
+		if err := db.Put(numberedKey(partPrefix, first), p.encode(), nil); err != nil {
 			return err
 		}
 		s.mu.Lock()
@@ -76,11 +76,11 @@ func (s *spool) firstPart() (first part, complete bool) {
 	return s.parts[0], len(s.parts) > 1 && s.parts[1].first <= s.dropped.Last+1
 }
 
-// forgetPart removes the first part, which must be complete.
-func (s *spool) forgetPart() error {
+// removeFirstPart removes the first part, which must be complete.
+func (s *spool) removeFirstPart() error {
 	first, _ := s.firstPart()
-	return s.use(func(db *leveldb.DB) error {
-		err := db.Delete(numbered(partPrefix, first.first), nil)
+	return s.withDB(func(db *leveldb.DB) error {
+		err := db.Delete(numberedKey(partPrefix, first.first), nil)
 		if err == nil {
 			s.mu.Lock()
 			s.parts = s.parts[1:]
@@ -90,17 +90,17 @@ func (s *spool) forgetPart() error {
 	})
 }
 
-// setIdle records that the cluster has a position for a part that may have no events. The next Open
+// rememberIdlePart records that the cluster has a position for a part that may have no events. The next Open
 // replaces an empty part, and this record lets removeReplaced find its position.
-func (s *spool) setIdle(p part) error {
-	return s.use(func(db *leveldb.DB) error { return db.Put(idleKey, p.positionKey(), &opt.WriteOptions{Sync: true}) })
+func (s *spool) rememberIdlePart(p part) error {
+	return s.withDB(func(db *leveldb.DB) error { return db.Put(idleKey, p.positionKey(), &opt.WriteOptions{Sync: true}) })
 }
 
-// replaced returns the position key that setIdle recorded, if the spool no longer has that part.
+// replacedPositionKey returns the position key that setIdle recorded, if the spool no longer has that part.
 // Otherwise it returns nil.
-func (s *spool) replaced() (position []byte, err error) {
-	err = s.use(func(db *leveldb.DB) error {
-		position, err = db.Get(idleKey, nil)
+func (s *spool) replacedPositionKey() (key []byte, err error) {
+	err = s.withDB(func(db *leveldb.DB) error {
+		key, err = db.Get(idleKey, nil)
 		if errors.Is(err, leveldb.ErrNotFound) {
 			return nil
 		}
@@ -108,8 +108,8 @@ func (s *spool) replaced() (position []byte, err error) {
 	})
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if slices.ContainsFunc(s.parts, func(p part) bool { return bytes.Equal(position, p.positionKey()) }) {
+	if slices.ContainsFunc(s.parts, func(p part) bool { return bytes.Equal(key, p.positionKey()) }) {
 		return nil, err
 	}
-	return position, err
+	return key, err
 }

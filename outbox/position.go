@@ -83,18 +83,18 @@ const positionRetention = 365 * 24 * time.Hour
 // never set: machines without a battery start in 1970 or 2000.
 var firstRelease = time.Date(2026, time.January, 1, 0, 0, 0, 0, time.UTC)
 
-// removeOld garbage-collects positions under a prefix that are older than positionRetention, by the
+// removeOldPositions garbage-collects positions under a prefix that are older than positionRetention, by the
 // cluster's clock. Thousands of outboxes can share a prefix, and each of them calls removeOld. So
 // it checks at most 100 positions, from a random starting point.
-func removeOld(ctx context.Context, db *skiff.DB, prefix []byte) error {
+func removeOldPositions(ctx context.Context, db *skiff.DB, prefix []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	now, err := clusterTime(ctx, db)
 	if err != nil || now.IsZero() {
 		return err
 	}
-	own := db.Extension(extension).WithContext(ctx)
-	it := own.NewIterator(&util.Range{Start: part{prefix: string(prefix), name: newPart()}.positionKey(), Limit: util.BytesPrefix(prefix).Limit}, nil)
+	positions := db.Extension(extension).WithContext(ctx)
+	it := positions.NewIterator(&util.Range{Start: part{prefix: string(prefix), name: newPartName()}.positionKey(), Limit: util.BytesPrefix(prefix).Limit}, nil)
 	defer it.Release()
 	for range 100 {
 		var p position
@@ -106,7 +106,7 @@ func removeOld(ctx context.Context, db *skiff.DB, prefix []byte) error {
 		}
 		var b leveldb.Batch
 		b.Delete(it.Key())
-		_, err := own.InBackground().WriteIf(ctx, &b, skiff.IfValue(slices.Clone(it.Key()), slices.Clone(it.Value())))
+		_, err := positions.InBackground().WriteIf(ctx, &b, skiff.IfValue(slices.Clone(it.Key()), slices.Clone(it.Value())))
 		if err != nil && !errors.Is(err, skiff.ErrConflict) {
 			return err
 		}
@@ -140,12 +140,12 @@ func List(ctx context.Context, db *skiff.DB, prefixes ...[]byte) (all []Info, er
 		for it.Next() {
 			var p position
 			key := it.Key()
-			name := len(key) - partLength
-			if name < 1 || key[name-1] != separator[0] || json.Unmarshal(it.Value(), &p) != nil {
+			nameStart := len(key) - partLength
+			if nameStart < 1 || key[nameStart-1] != separator[0] || json.Unmarshal(it.Value(), &p) != nil {
 				continue // any client with write permission can store other data here
 			}
 			if !p.Done {
-				all = append(all, Info{slices.Clone(key[:name-1]), string(key[name:]), p.Pending, p.Until, p.Reported})
+				all = append(all, Info{slices.Clone(key[:nameStart-1]), string(key[nameStart:]), p.Pending, p.Until, p.Reported})
 			}
 		}
 		it.Release()

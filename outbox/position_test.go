@@ -26,7 +26,7 @@ func TestOldPositions(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := removeOld(t.Context(), c.Client(), []byte("till/")); err != nil {
+		if err := removeOldPositions(t.Context(), c.Client(), []byte("till/")); err != nil {
 			t.Fatal(err)
 		}
 		var left []string

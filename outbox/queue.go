@@ -32,38 +32,38 @@ const groupBytes = 4 << 20
 const eventOverhead = 100
 
 // enqueue queues a request for run. It returns ErrClosed if the spool has stopped.
-func (s *spool) enqueue(e *putRequest) error {
-	s.queue.Lock()
-	defer s.queue.Unlock()
+func (s *spool) enqueue(request *putRequest) error {
+	s.queueMu.Lock()
+	defer s.queueMu.Unlock()
 	if s.stopped {
 		return ErrClosed
 	}
-	s.queued = append(s.queued, e)
-	s.signal()
+	s.queued = append(s.queued, request)
+	s.wakeWriter()
 	return nil
 }
 
-// signal wakes run.
-func (s *spool) signal() {
+// wakeWriter wakes run.
+func (s *spool) wakeWriter() {
 	syncutil.Signal(s.wake)
 }
 
-// add stores events, and returns their keys. After an error, only the events with a returned key
+// addEvents stores events, and returns their keys. After an error, only the events with a returned key
 // are stored, except that more may be stored if ctx is done.
-func (s *spool) add(ctx context.Context, events [][]byte) ([][]byte, error) {
-	e := &putRequest{done: make(chan struct{})}
+func (s *spool) addEvents(ctx context.Context, events [][]byte) ([][]byte, error) {
+	request := &putRequest{done: make(chan struct{})}
 	for _, event := range events {
-		e.events = append(e.events, bytes.Clone(event)) // the caller may reuse its buffer once ctx is done
-		e.size += len(event)
+		request.events = append(request.events, bytes.Clone(event)) // the caller may reuse its buffer once ctx is done
+		request.size += len(event)
 	}
-	if err := s.enqueue(e); err != nil {
+	if err := s.enqueue(request); err != nil {
 		return nil, err
 	}
 	select {
-	case <-e.done:
-		return e.keys, e.err
+	case <-request.done:
+		return request.keys, request.err
 	case <-ctx.Done():
-		if s.withdraw(e) {
+		if s.withdraw(request) {
 			return nil, fmt.Errorf("outbox %s: %w", s.dir, errs.ContextCause(ctx))
 		}
 		return nil, fmt.Errorf("outbox %s: %w; the event may be stored", s.dir, errs.ContextCause(ctx))
@@ -72,35 +72,35 @@ func (s *spool) add(ctx context.Context, events [][]byte) ([][]byte, error) {
 
 // withdraw removes a canceled request from the queue. It returns false if the writer has already
 // taken the request.
-func (s *spool) withdraw(e *putRequest) bool {
-	s.queue.Lock()
-	defer s.queue.Unlock()
-	i := slices.Index(s.queued, e)
+func (s *spool) withdraw(request *putRequest) bool {
+	s.queueMu.Lock()
+	defer s.queueMu.Unlock()
+	i := slices.Index(s.queued, request)
 	if i >= 0 {
 		s.queued = slices.Delete(slices.Clone(s.queued), i, i+1) // clone: take returns slices of the same array
 	}
 	return i >= 0
 }
 
-// run writes queued requests until the spool has stopped and the queue is empty.
-func (s *spool) run() {
+// runWriter writes queued requests until the spool has stopped and the queue is empty.
+func (s *spool) runWriter() {
 	for range s.wake {
-		for group := s.take(); len(group) > 0; group = s.take() {
-			s.write(group)
+		for group := s.takeGroup(); len(group) > 0; group = s.takeGroup() {
+			s.writeGroup(group)
 		}
-		s.queue.Lock()
-		ended := s.stopped && len(s.queued) == 0
-		s.queue.Unlock()
-		if ended {
+		s.queueMu.Lock()
+		drained := s.stopped && len(s.queued) == 0
+		s.queueMu.Unlock()
+		if drained {
 			return
 		}
 	}
 }
 
-// take removes the requests for the next group commit from the queue.
-func (s *spool) take() []*putRequest {
-	s.queue.Lock()
-	defer s.queue.Unlock()
+// takeGroup removes the requests for the next group commit from the queue.
+func (s *spool) takeGroup() []*putRequest {
+	s.queueMu.Lock()
+	defer s.queueMu.Unlock()
 	n := 0
 	for size := 0; n < len(s.queued) && (n == 0 || size+s.queued[n].size <= groupBytes); n++ {
 		size += s.queued[n].size
@@ -110,70 +110,70 @@ func (s *spool) take() []*putRequest {
 	return group
 }
 
-// write stores a group of requests with one sync, and completes them.
-func (s *spool) write(group []*putRequest) {
-	s.writer.Lock()
-	defer s.writer.Unlock()
+// writeGroup stores a group of requests with one sync, and completes them.
+func (s *spool) writeGroup(group []*putRequest) {
+	s.writeMu.Lock()
+	defer s.writeMu.Unlock()
 	s.mu.Lock()
-	next, name := s.put, s.parts[len(s.parts)-1].name
-	waiting := s.put.Bytes - s.dropped.Bytes + eventOverhead*(s.put.Count-s.dropped.Count)
-	s.writing = s.now()
-	now := s.writing.UnixNano()
+	next, partName := s.put, s.parts[len(s.parts)-1].name
+	pendingBytes := s.put.Bytes - s.dropped.Bytes + eventOverhead*(s.put.Count-s.dropped.Count)
+	s.writeStart = s.now()
+	now := s.writeStart.UnixNano()
 	s.mu.Unlock()
 	var b leveldb.Batch
-	for _, e := range group {
-		for _, event := range e.events {
+	for _, request := range group {
+		for _, event := range request.events {
 			size := int64(len(event))
-			if waiting+size+eventOverhead > s.options.MaxBytes {
-				e.err = fmt.Errorf("%w: %d bytes of events are pending", ErrFull, waiting)
+			if pendingBytes+size+eventOverhead > s.options.MaxBytes {
+				request.err = fmt.Errorf("%w: %d bytes of events are pending", ErrFull, pendingBytes)
 				break
 			}
-			waiting += size + eventOverhead
+			pendingBytes += size + eventOverhead
 			next.Last, next.Count, next.Bytes = next.Last+1, next.Count+1, next.Bytes+size
 			next.Time = max(now, next.Time+1) // keeps keys ordered if the clock goes back
-			key := keyOf(s.options.Prefix, time.Unix(0, next.Time), name)
-			e.keys = append(e.keys, key)
-			b.Put(numbered(eventPrefix, next.Last), encodeEvent(next.Time, key, event))
+			key := eventKey(s.options.Prefix, time.Unix(0, next.Time), partName)
+			request.keys = append(request.keys, key)
+			b.Put(numberedKey(eventPrefix, next.Last), encodeEvent(next.Time, key, event))
 		}
 	}
 	var err error
 	if free, known := s.freeSpace(s.dir); known && free < diskReserve {
 		err = fmt.Errorf("outbox %s: %w: the last %d MiB are reserved for delivering pending events", s.dir, syscall.ENOSPC, diskReserve>>20)
 	} else if b.Len() > 0 {
-		b.Put(putKey, encode(next))
-		err = s.use(func(db *leveldb.DB) error {
+		b.Put(putKey, encodeCounters(next))
+		err = s.withDB(func(db *leveldb.DB) error {
 			err := db.Write(&b, &opt.WriteOptions{Sync: true})
 			if err == nil { // update s.put before reopen can run, which removes later events
 				s.mu.Lock()
 				s.put = next
-				close(s.more)
-				s.more = make(chan struct{})
+				close(s.eventsStored)
+				s.eventsStored = make(chan struct{})
 				s.mu.Unlock()
 			}
 			return err
 		})
 	}
 	s.mu.Lock()
-	s.writing = time.Time{}
+	s.writeStart = time.Time{}
 	s.mu.Unlock()
-	for _, e := range group {
-		if len(e.keys) > 0 && err != nil {
-			e.keys, e.err = nil, err
+	for _, request := range group {
+		if len(request.keys) > 0 && err != nil {
+			request.keys, request.err = nil, err
 		}
-		close(e.done)
+		close(request.done)
 	}
 }
 
 // stopAccepting makes the spool refuse new events. It returns false if the spool had already
 // stopped.
 func (s *spool) stopAccepting() bool {
-	s.queue.Lock()
-	defer s.queue.Unlock()
+	s.queueMu.Lock()
+	defer s.queueMu.Unlock()
 	if s.stopped {
 		return false
 	}
 	s.stopped = true
 	close(s.closed)
-	s.signal()
+	s.wakeWriter()
 	return true
 }

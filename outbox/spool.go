@@ -19,35 +19,35 @@ import (
 // goroutine writes them with group commit: events that arrive during a sync share the next sync.
 type spool struct {
 	dir       string
-	files     func() (storage.Files, error)
+	openFiles func() (storage.Files, error)
 	options   Options
 	freeSpace func(dir string) (bytes int64, known bool) // replaced in tests
 	now       func() time.Time                           // replaced in tests
 
-	queue   sync.Mutex
+	queueMu sync.Mutex
 	queued  []*putRequest // guarded by queue
 	stopped bool          // guarded by queue; new events are refused
 	wake    chan struct{} // signals run after an enqueue or a stop
 	closed  chan struct{} // closed by stopAccepting
 
-	disk   sync.RWMutex // write-locked to open or close db, read-locked to use it
-	db     *leveldb.DB  // nil after an error, until reopen
-	opened storage.Files
+	dbMu    sync.RWMutex // write-locked to open or close db, read-locked to use it
+	db      *leveldb.DB  // nil after an error, until reopen
+	dbFiles storage.Files
 
 	compaction sync.WaitGroup // the goroutine of compact
 
-	writer sync.Mutex // serializes updates of put on disk
+	writeMu sync.Mutex // serializes updates of put on disk
 
-	mu      sync.Mutex
-	put     counters      // all events ever stored
-	dropped counters      // events that were delivered and removed
-	parts   []part        // contiguous, in ascending order
-	more    chan struct{} // closed and replaced when events are stored
+	mu           sync.Mutex
+	put          counters      // all events ever stored
+	dropped      counters      // events that were delivered and removed
+	parts        []part        // contiguous, in ascending order
+	eventsStored chan struct{} // closed and replaced when events are stored
 
-	writing time.Time // earliest timestamp of the write in progress; zero if idle
+	writeStart time.Time // earliest timestamp of the write in progress; zero if idle
 
-	compacting bool  // whether compact runs
-	compacted  int64 // dropped.Bytes at the last compaction
+	compacting     bool  // whether compact runs
+	compactedBytes int64 // dropped.Bytes at the last compaction
 }
 
 // counters are cumulative totals for the events from sequence number 1 to Last.
@@ -80,27 +80,27 @@ const (
 	partPrefix  = "n"
 )
 
-func numbered(prefix string, n uint64) []byte {
+func numberedKey(prefix string, n uint64) []byte {
 	return binary.BigEndian.AppendUint64([]byte(prefix), n)
 }
 
-func openSpool(dir string, files func() (storage.Files, error), o Options) (*spool, error) {
-	s := &spool{dir: dir, files: files, options: o, freeSpace: datadir.FreeSpace, now: time.Now, wake: make(chan struct{}, 1), closed: make(chan struct{}), more: make(chan struct{})}
+func openSpool(dir string, openFiles func() (storage.Files, error), o Options) (*spool, error) {
+	s := &spool{dir: dir, openFiles: openFiles, options: o, freeSpace: datadir.FreeSpace, now: time.Now, wake: make(chan struct{}, 1), closed: make(chan struct{}), eventsStored: make(chan struct{})}
 	if err := s.open(); err != nil {
 		return nil, err
 	}
-	err := errors.Join(get(s.db, putKey, &s.put), get(s.db, droppedKey, &s.dropped))
+	err := errors.Join(getJSON(s.db, putKey, &s.put), getJSON(s.db, droppedKey, &s.dropped))
 	it := s.db.NewIterator(util.BytesPrefix([]byte(partPrefix)), nil)
 	for it.Next() {
 		text := string(it.Value())
-		name := max(len(text)-partLength, 0)
-		s.parts = append(s.parts, part{binary.BigEndian.Uint64(it.Key()[1:]), text[:name], text[name:]})
+		nameStart := max(len(text)-partLength, 0)
+		s.parts = append(s.parts, part{binary.BigEndian.Uint64(it.Key()[1:]), text[:nameStart], text[nameStart:]})
 	}
 	it.Release()
 	if err = errors.Join(err, it.Error()); err == nil && len(s.parts) == 0 {
-		err = s.checkNew()
+		err = s.checkEmpty()
 	}
-	s.compacted = s.dropped.Bytes
+	s.compactedBytes = s.dropped.Bytes
 	if o.Prefix == nil && len(s.parts) > 0 {
 		s.options.Prefix = []byte(s.parts[len(s.parts)-1].prefix)
 	}
@@ -120,37 +120,37 @@ func encodeEvent(at int64, key, event []byte) []byte {
 	return append(append(buf, key...), event...)
 }
 
-func decodeEvent(name, value []byte) (e spooledEvent, err error) {
-	if len(name) == 1+8 && len(value) > 8 {
+func decodeEvent(spoolKey, value []byte) (e spooledEvent, err error) {
+	if len(spoolKey) == 1+8 && len(value) > 8 {
 		n, width := binary.Uvarint(value[8:])
 		if rest := value[8+max(width, 0):]; width > 0 && n <= uint64(len(rest)) {
 			return spooledEvent{
-				binary.BigEndian.Uint64(name[1:]), int64(binary.BigEndian.Uint64(value)), slices.Clone(rest[:n]), slices.Clone(rest[n:]),
+				binary.BigEndian.Uint64(spoolKey[1:]), int64(binary.BigEndian.Uint64(value)), slices.Clone(rest[:n]), slices.Clone(rest[n:]),
 			}, nil
 		}
 	}
-	return e, fmt.Errorf("the event %x is damaged", name)
+	return e, fmt.Errorf("the event %x is damaged", spoolKey)
 }
 
 // read returns the next events after the sequence number after, and their part. It stops at the end
 // of the part, or at the limits most and bytes.
-func (s *spool) read(after uint64, most, bytes int) (events []spooledEvent, of part, err error) {
+func (s *spool) read(after uint64, maxEvents, maxBytes int) (events []spooledEvent, eventPart part, err error) {
 	s.mu.Lock()
 	from, to := after+1, s.put.Last
-	of, until := s.partAt(from)
+	eventPart, partEnd := s.partAt(from)
 	s.mu.Unlock()
-	if to = min(to, until); from > to {
-		return nil, of, nil
+	if to = min(to, partEnd); from > to {
+		return nil, eventPart, nil
 	}
-	err = s.use(func(db *leveldb.DB) error {
-		it := db.NewIterator(&util.Range{Start: numbered(eventPrefix, from), Limit: numbered(eventPrefix, to+1)}, nil)
+	err = s.withDB(func(db *leveldb.DB) error {
+		it := db.NewIterator(&util.Range{Start: numberedKey(eventPrefix, from), Limit: numberedKey(eventPrefix, to+1)}, nil)
 		defer it.Release()
-		for size := 0; len(events) < most && size < bytes && it.Next(); {
+		for size := 0; len(events) < maxEvents && size < maxBytes && it.Next(); {
 			e, err := decodeEvent(it.Key(), it.Value())
 			if err != nil {
 				return err
 			}
-			if size += len(e.key) + len(e.event) + 16; size > bytes && len(events) > 0 {
+			if size += len(e.key) + len(e.event) + 16; size > maxBytes && len(events) > 0 {
 				break
 			}
 			events = append(events, e)
@@ -160,7 +160,7 @@ func (s *spool) read(after uint64, most, bytes int) (events []spooledEvent, of p
 		}
 		return fmt.Errorf("events %d to %d are missing on the disk", from, to)
 	})
-	return events, of, err
+	return events, eventPart, err
 }
 
 // drop removes delivered events, which must be the oldest events in the spool.
@@ -173,18 +173,18 @@ func (s *spool) drop(events []spooledEvent) error {
 	s.mu.Unlock()
 	var b leveldb.Batch
 	for _, e := range events {
-		b.Delete(numbered(eventPrefix, e.number))
+		b.Delete(numberedKey(eventPrefix, e.number))
 		dropped.Count, dropped.Bytes = dropped.Count+1, dropped.Bytes+int64(len(e.event))
 	}
 	dropped.Last = events[len(events)-1].number
-	b.Put(droppedKey, encode(dropped))
-	start := false
-	if err := s.use(func(db *leveldb.DB) error {
+	b.Put(droppedKey, encodeCounters(dropped))
+	startCompaction := false
+	if err := s.withDB(func(db *leveldb.DB) error {
 		err := db.Write(&b, nil)
 		if err == nil { // update s.dropped before reopen can run, which redoes unsynced removals
 			s.mu.Lock()
 			s.dropped = dropped
-			start = !s.compacting
+			startCompaction = !s.compacting
 			s.compacting = true
 			s.mu.Unlock()
 		}
@@ -192,7 +192,7 @@ func (s *spool) drop(events []spooledEvent) error {
 	}); err != nil {
 		return err // the events remain, but the position prevents a second delivery
 	}
-	if start {
+	if startCompaction {
 		s.compaction.Go(s.compact)
 	}
 	return nil
@@ -203,16 +203,16 @@ func (s *spool) drop(events []spooledEvent) error {
 func (s *spool) compact() {
 	for {
 		s.mu.Lock()
-		dropped, waiting := s.dropped, s.put.Bytes-s.dropped.Bytes
-		s.compacting = dropped.Bytes-s.compacted >= max(compactEvery, waiting)
+		dropped, pendingBytes := s.dropped, s.put.Bytes-s.dropped.Bytes
+		s.compacting = dropped.Bytes-s.compactedBytes >= max(minCompactBytes, pendingBytes)
 		if !s.compacting {
 			s.mu.Unlock()
 			return
 		}
-		s.compacted = dropped.Bytes
+		s.compactedBytes = dropped.Bytes
 		s.mu.Unlock()
-		_ = s.use(func(db *leveldb.DB) error { // may fail on a full disk; a later compaction covers this range
-			return db.CompactRange(util.Range{Start: []byte(eventPrefix), Limit: numbered(eventPrefix, dropped.Last+1)})
+		_ = s.withDB(func(db *leveldb.DB) error { // may fail on a full disk; a later compaction covers this range
+			return db.CompactRange(util.Range{Start: []byte(eventPrefix), Limit: numberedKey(eventPrefix, dropped.Last+1)})
 		})
 	}
 }
@@ -223,8 +223,8 @@ func (s *spool) compact() {
 func (s *spool) watermark() time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.writing.IsZero() {
-		return s.writing
+	if !s.writeStart.IsZero() {
+		return s.writeStart
 	}
 	now := s.now().UnixNano()
 	s.put.Time = max(s.put.Time, now-1) // the next event gets at least s.put.Time+1
@@ -237,14 +237,14 @@ func (s *spool) lastPut() uint64 {
 	return s.put.Last
 }
 
-func (s *spool) delivered() uint64 {
+func (s *spool) lastDelivered() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.dropped.Last
 }
 
-// await returns a channel that is closed as soon as the spool has pending events.
-func (s *spool) await() <-chan struct{} {
+// pendingSignal returns a channel that is closed as soon as the spool has pending events.
+func (s *spool) pendingSignal() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.put.Last > s.dropped.Last {
@@ -252,7 +252,7 @@ func (s *spool) await() <-chan struct{} {
 		close(ready)
 		return ready
 	}
-	return s.more
+	return s.eventsStored
 }
 
 func (s *spool) pending() int64 {
@@ -268,8 +268,8 @@ func (s *spool) status() Status {
 	if status.Pending == 0 {
 		return status
 	}
-	_ = s.use(func(db *leveldb.DB) error { // on a disk error, omit Oldest; the next Put reports it
-		value, err := db.Get(numbered(eventPrefix, first), nil)
+	_ = s.withDB(func(db *leveldb.DB) error { // on a disk error, omit Oldest; the next Put reports it
+		value, err := db.Get(numberedKey(eventPrefix, first), nil)
 		if errors.Is(err, leveldb.ErrNotFound) {
 			return nil // delivered concurrently
 		}

@@ -14,8 +14,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// port is the default port of a machine's address, as in [skiff.NewNetwork].
-const port = "9163"
+// defaultPort is the default port of a machine's address, as in [skiff.NewNetwork].
+const defaultPort = "9163"
 
 // Check returns the canonical address of a machine, and a copy of its options in which all addresses are canonical.
 func Check(addr string, o skiff.Options) (string, skiff.Options, error) {
@@ -33,7 +33,7 @@ func Check(addr string, o skiff.Options) (string, skiff.Options, error) {
 }
 
 func canonical(text string) (string, error) {
-	c, err := address.Canonical(address.WithPort(text, port))
+	c, err := address.Canonical(address.WithPort(text, defaultPort))
 	if err != nil {
 		return "", err
 	}

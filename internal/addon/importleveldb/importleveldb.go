@@ -89,17 +89,17 @@ func load(ctx context.Context, db *skiff.DB, dir string, o Options) (p Progress,
 	defer source.close()
 	r := newRecord(db, o, source.files.fingerprint)
 	l := &loader{source: source, record: r, progress: o.Progress}
-	start, cancel := r.withTimeout(ctx)
+	setupCtx, cancel := r.withTimeout(ctx)
 	defer cancel()
-	if l.limits, err = db.Cluster().Limits(start); err != nil {
+	if l.limits, err = db.Cluster().Limits(setupCtx); err != nil {
 		return p, err
 	}
-	if l.written, err = r.begin(start); err != nil {
+	if l.written, err = r.begin(setupCtx); err != nil {
 		return p, err
 	}
-	err = l.copy(ctx)
+	err = l.copyAll(ctx)
 	if err == nil {
-		err = source.unchanged()
+		err = source.checkUnchanged()
 	}
 	if err == nil {
 		err = r.remove(ctx)

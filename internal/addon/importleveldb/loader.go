@@ -38,7 +38,7 @@ type loader struct {
 	pending     []*batch // batches in flight, in key order
 	pendingSize int
 	written     position // covers everything before the first pending batch
-	reported    time.Time
+	reportedAt  time.Time
 }
 
 // batch is a batch that is being written.
@@ -63,8 +63,8 @@ func (b *batch) add(key, value []byte, size int) {
 	b.last = append(b.last[:0], key...)
 }
 
-// copy writes all pairs after l.written. When it returns, no write is in flight.
-func (l *loader) copy(ctx context.Context) error {
+// copyAll writes all pairs after l.written. When it returns, no write is in flight.
+func (l *loader) copyAll(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer func() {
 		cancel()
@@ -72,7 +72,7 @@ func (l *loader) copy(ctx context.Context) error {
 			<-b.done // ignore b.err; the first error is already being returned
 		}
 	}()
-	l.report()
+	l.reportProgress()
 	it := l.source.db.NewIterator(nil, nil)
 	defer it.Release()
 	more := it.First()
@@ -88,7 +88,7 @@ func (l *loader) copy(ctx context.Context) error {
 			return err
 		}
 		if next.Len() > 0 && next.size+size > min(batchSize, l.capacity()) {
-			if err := l.write(ctx, next); err != nil {
+			if err := l.startWrite(ctx, next); err != nil {
 				return err
 			}
 			next = newBatch()
@@ -99,12 +99,12 @@ func (l *loader) copy(ctx context.Context) error {
 		return l.source.explain(err)
 	}
 	if next.Len() > 0 {
-		if err := l.write(ctx, next); err != nil {
+		if err := l.startWrite(ctx, next); err != nil {
 			return err
 		}
 	}
 	for len(l.pending) > 0 {
-		if err := l.await(); err != nil {
+		if err := l.awaitOldest(); err != nil {
 			return err
 		}
 	}
@@ -133,25 +133,25 @@ func (l *loader) checkSize(key, value []byte, size int) error {
 	return nil
 }
 
-// write waits until the batch fits within maxPending, and then writes it asynchronously.
-func (l *loader) write(ctx context.Context, b *batch) error {
+// startWrite waits until the batch fits within maxPending, and then writes it asynchronously.
+func (l *loader) startWrite(ctx context.Context, b *batch) error {
 	for len(l.pending) > 0 && l.pendingSize+b.size > maxPending {
-		if err := l.await(); err != nil {
+		if err := l.awaitOldest(); err != nil {
 			return err
 		}
 	}
 	written := l.written
 	go func() {
 		defer close(b.done)
-		b.err = l.record.add(ctx, b, written, l.limits.MaxBatchSize)
+		b.err = l.record.writeBatch(ctx, b, written, l.limits.MaxBatchSize)
 	}()
 	l.pending = append(l.pending, b)
 	l.pendingSize += b.size
 	return nil
 }
 
-// await waits until the first pending batch is written.
-func (l *loader) await() error {
+// awaitOldest waits until the first pending batch is written.
+func (l *loader) awaitOldest() error {
 	b := l.pending[0]
 	l.pending = l.pending[1:]
 	l.pendingSize -= b.size
@@ -161,14 +161,14 @@ func (l *loader) await() error {
 	l.written.Keys += int64(b.Len())
 	l.written.Bytes += b.bytes
 	l.written.after = b.last
-	if time.Since(l.reported) >= reportInterval {
-		l.report()
+	if time.Since(l.reportedAt) >= reportInterval {
+		l.reportProgress()
 	}
 	return nil
 }
 
-func (l *loader) report() {
-	l.written.Total = l.source.estimate(l.written.Bytes, l.written.after)
-	l.reported = time.Now()
+func (l *loader) reportProgress() {
+	l.written.Total = l.source.estimateTotal(l.written.Bytes, l.written.after)
+	l.reportedAt = time.Now()
 	l.progress(l.written.Progress)
 }

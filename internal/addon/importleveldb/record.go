@@ -22,10 +22,10 @@ const extension = "load"
 // Several batches are in flight at once, and each is conditional on the version of runKey. So a
 // delayed batch has no effect after the load has completed, or after another run has taken over.
 type record struct {
-	db      *skiff.DB
-	timeout time.Duration
-	name    string
-	files   string
+	db          *skiff.DB
+	timeout     time.Duration
+	name        string
+	fingerprint string
 
 	runKey, checkpointKey []byte
 	version               uint64 // version of runKey, unique to this run
@@ -49,15 +49,15 @@ type position struct {
 	after []byte // last key written; nil before the first batch
 }
 
-func newRecord(db *skiff.DB, o Options, files string) *record {
+func newRecord(db *skiff.DB, o Options, fingerprint string) *record {
 	return &record{
 		db:      db.WithConsistency(skiff.LinearizableReads).WithCommit(skiff.CommitQuorum),
-		timeout: o.Timeout, name: o.Name, files: files,
+		timeout: o.Timeout, name: o.Name, fingerprint: fingerprint,
 		runKey: []byte("run/" + o.Name), checkpointKey: []byte("place/" + o.Name),
 	}
 }
 
-func (r *record) own() *skiff.DB { return r.db.Extension(extension) }
+func (r *record) metadata() *skiff.DB { return r.db.Extension(extension) }
 
 // begin takes over from any earlier run, and returns the position from which to resume.
 func (r *record) begin(ctx context.Context) (position, error) {
@@ -65,7 +65,7 @@ func (r *record) begin(ctx context.Context) (position, error) {
 	for {
 		last, version, err := r.lastRun(ctx)
 		if err == nil {
-			changed = changed || version != 0 && last.Files != r.files
+			changed = changed || version != 0 && last.Files != r.fingerprint
 			err = r.takeOver(ctx, last, version)
 		}
 		if errors.Is(err, skiff.ErrConflict) { // another run has started concurrently
@@ -77,15 +77,15 @@ func (r *record) begin(ctx context.Context) (position, error) {
 		if err != nil {
 			return position{}, err
 		}
-		w, err := r.readCheckpoint(ctx)
-		w.Changed = changed
-		return w, err
+		written, err := r.readCheckpoint(ctx)
+		written.Changed = changed
+		return written, err
 	}
 }
 
 // lastRun returns the previous run. version is 0 if there is no previous run.
 func (r *record) lastRun(ctx context.Context) (last run, version uint64, err error) {
-	stored, version, err := r.own().GetVersioned(ctx, r.runKey)
+	stored, version, err := r.metadata().GetVersioned(ctx, r.runKey)
 	if errors.Is(err, leveldb.ErrNotFound) {
 		return last, 0, nil
 	}
@@ -96,47 +96,47 @@ func (r *record) lastRun(ctx context.Context) (last run, version uint64, err err
 }
 
 func (r *record) takeOver(ctx context.Context, last run, version uint64) error {
-	encoded, err := json.Marshal(&run{r.files})
+	encoded, err := json.Marshal(&run{r.fingerprint})
 	if err != nil {
 		return err
 	}
-	own := new(leveldb.Batch)
-	own.Put(r.runKey, encoded)
-	if last.Files != r.files {
-		own.Delete(r.checkpointKey)
+	metadata := new(leveldb.Batch)
+	metadata.Put(r.runKey, encoded)
+	if last.Files != r.fingerprint {
+		metadata.Delete(r.checkpointKey)
 	}
-	r.version, err = r.write(ctx, nil, own, version)
+	r.version, err = r.write(ctx, nil, metadata, version)
 	return err
 }
 
 // readCheckpoint returns the progress of earlier runs.
-func (r *record) readCheckpoint(ctx context.Context) (w position, err error) {
-	stored, _, err := r.own().GetVersioned(ctx, r.checkpointKey)
+func (r *record) readCheckpoint(ctx context.Context) (written position, err error) {
+	stored, _, err := r.metadata().GetVersioned(ctx, r.checkpointKey)
 	if errors.Is(err, leveldb.ErrNotFound) {
-		return w, nil
+		return written, nil
 	}
-	var at checkpoint
+	var saved checkpoint
 	if err == nil {
-		err = json.Unmarshal(stored, &at)
+		err = json.Unmarshal(stored, &saved)
 	}
-	w.Resumed, w.Keys, w.Bytes, w.after = true, at.Keys, at.Bytes, append([]byte{}, at.After...)
-	return w, err
+	written.Resumed, written.Keys, written.Bytes, written.after = true, saved.Keys, saved.Bytes, append([]byte{}, saved.After...)
+	return written, err
 }
 
-// add writes a batch of the source's keys. w is the position up to which all batches have
+// writeBatch writes a batch of the source's keys. w is the position up to which all batches have
 // completed. It is stored as the checkpoint in the same write, if it fits within maxSize.
-func (r *record) add(ctx context.Context, b *batch, w position, maxSize int) error {
-	own := new(leveldb.Batch)
-	if w.after != nil {
-		encoded, err := json.Marshal(&checkpoint{w.after, w.Keys, w.Bytes})
+func (r *record) writeBatch(ctx context.Context, b *batch, written position, maxSize int) error {
+	metadata := new(leveldb.Batch)
+	if written.after != nil {
+		encoded, err := json.Marshal(&checkpoint{written.after, written.Keys, written.Bytes})
 		if err != nil {
 			return err
 		}
 		if b.size+2*r.keySize()+len(encoded) <= maxSize {
-			own.Put(r.checkpointKey, encoded)
+			metadata.Put(r.checkpointKey, encoded)
 		}
 	}
-	_, err := r.write(ctx, &b.Batch, own, r.version)
+	_, err := r.write(ctx, &b.Batch, metadata, r.version)
 	if errors.Is(err, skiff.ErrConflict) {
 		err = fmt.Errorf("another load with the name %q has started: %w", r.name, err)
 	}
@@ -148,12 +148,12 @@ func (r *record) keySize() int { return len(r.checkpointKey) + len(extension) + 
 
 // remove deletes the record of a completed load.
 func (r *record) remove(ctx context.Context) error {
-	own := new(leveldb.Batch)
-	own.Delete(r.runKey)
-	own.Delete(r.checkpointKey)
-	_, err := r.write(ctx, nil, own, r.version)
+	metadata := new(leveldb.Batch)
+	metadata.Delete(r.runKey)
+	metadata.Delete(r.checkpointKey)
+	_, err := r.write(ctx, nil, metadata, r.version)
 	if errors.Is(err, skiff.ErrConflict) {
-		if _, _, gone := r.own().GetVersioned(ctx, r.runKey); errors.Is(gone, leveldb.ErrNotFound) { // deleted by an earlier attempt
+		if _, _, readErr := r.metadata().GetVersioned(ctx, r.runKey); errors.Is(readErr, leveldb.ErrNotFound) { // deleted by an earlier attempt
 			return nil
 		}
 	}
@@ -172,13 +172,13 @@ func (r *record) withTimeout(ctx context.Context) (context.Context, context.Canc
 // given version. It returns the version of the write. It retries after ErrUnknownOutcome, unless
 // the timeout has expired. A version condition is cheap, whereas a value condition would make every
 // node index all keys of the batch.
-func (r *record) write(ctx context.Context, data, own *leveldb.Batch, version uint64) (uint64, error) {
+func (r *record) write(ctx context.Context, data, metadata *leveldb.Batch, version uint64) (uint64, error) {
 	for {
-		limited, cancel := r.withTimeout(ctx)
-		next, err := r.db.WriteIf(limited, data, r.own().Also(own, skiff.IfVersion(r.runKey, version)))
-		ended := limited.Err() != nil
+		timeoutCtx, cancel := r.withTimeout(ctx)
+		next, err := r.db.WriteIf(timeoutCtx, data, r.metadata().Also(metadata, skiff.IfVersion(r.runKey, version)))
+		ctxDone := timeoutCtx.Err() != nil
 		cancel()
-		if ended || !errors.Is(err, skiff.ErrUnknownOutcome) {
+		if ctxDone || !errors.Is(err, skiff.ErrUnknownOutcome) {
 			return next, err
 		}
 	}

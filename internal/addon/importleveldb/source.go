@@ -64,7 +64,7 @@ func checkDir(dir string) error {
 	isDB := false
 	for _, e := range entries {
 		if e.Name() == "skiff.json" {
-			return isNode()
+			return nodeDataError()
 		}
 		isDB = isDB || strings.HasPrefix(e.Name(), "CURRENT") || strings.HasPrefix(e.Name(), "MANIFEST-")
 	}
@@ -74,7 +74,7 @@ func checkDir(dir string) error {
 	return nil
 }
 
-func isNode() error {
+func nodeDataError() error {
 	return fmt.Errorf("%w: it has the data of a Skiff node; start the node, take a backup with 'skiff backup', and load that with 'skiff load'", ErrNotPlain)
 }
 
@@ -83,7 +83,7 @@ func explainLock(dir string, err error) error {
 	if errors.Is(err, syscall.EAGAIN) {
 		return fmt.Errorf("%w: a program has the goleveldb open; stop it first", skiff.ErrInUse)
 	}
-	if _, missing := os.Stat(filepath.Join(dir, "LOCK")); errors.Is(missing, fs.ErrNotExist) {
+	if _, statErr := os.Stat(filepath.Join(dir, "LOCK")); errors.Is(statErr, fs.ErrNotExist) {
 		return fmt.Errorf("%w; the directory has no file LOCK, and none can be created there: load a copy of the directory", err)
 	}
 	return err
@@ -105,9 +105,9 @@ func explain(err error) error {
 // checkPlain returns ErrNotPlain if the database is the state store of a Skiff node, or the target
 // of a mirror.
 func (s *source) checkPlain(ctx context.Context) error {
-	if state, err := storage.IsState(s.db); err != nil || state {
-		if state {
-			err = isNode()
+	if isState, err := storage.IsState(s.db); err != nil || isState {
+		if isState {
+			err = nodeDataError()
 		}
 		return s.explain(err)
 	}
@@ -124,18 +124,18 @@ func (s *source) checkPlain(ctx context.Context) error {
 // explain is like the function explain, but also names the damaged file in a read error.
 func (s *source) explain(err error) error { return explain(storage.Damaged(s.dir, err)) }
 
-// unchanged returns an error if the files have changed since the source was opened.
-func (s *source) unchanged() error {
-	now, err := listFiles(s.dir)
-	if err == nil && now.fingerprint != s.files.fingerprint {
+// checkUnchanged returns an error if the files have changed since the source was opened.
+func (s *source) checkUnchanged() error {
+	current, err := listFiles(s.dir)
+	if err == nil && current.fingerprint != s.files.fingerprint {
 		err = fmt.Errorf("%w: its files changed during the load; stop the program that writes there, and load it again", skiff.ErrInUse)
 	}
 	return err
 }
 
-// estimate extrapolates the total bytes of all keys and values, given that the pairs up to key add
+// estimateTotal extrapolates the total bytes of all keys and values, given that the pairs up to key add
 // up to bytes.
-func (s *source) estimate(bytes int64, key []byte) int64 {
+func (s *source) estimateTotal(bytes int64, key []byte) int64 {
 	before, err := s.db.SizeOf([]util.Range{{Limit: key}})
 	if err != nil || before.Sum() == 0 {
 		return max(bytes, s.files.tables+s.files.journals)

@@ -33,7 +33,7 @@ type Runner[J any] struct {
 type runningJob[J any] struct {
 	job    J
 	cancel context.CancelFunc
-	ended  sync.WaitGroup
+	exited sync.WaitGroup
 }
 
 const (
@@ -52,14 +52,14 @@ func (r *Runner[J]) Serve(ctx context.Context) error {
 		r.Logger = slog.New(slog.DiscardHandler)
 	}
 	r.running = map[string]*runningJob[J]{}
-	defer r.update(ctx, nil)
+	defer r.reconcile(ctx, nil)
 	ticker := time.NewTicker(listInterval)
 	defer ticker.Stop()
 	for {
 		if !r.Leads() {
-			r.update(ctx, nil)
+			r.reconcile(ctx, nil)
 		} else if jobs, err := r.list(ctx); err == nil { // on error, the current jobs keep running
-			r.update(ctx, jobs)
+			r.reconcile(ctx, jobs)
 		}
 		select {
 		case <-ticker.C:
@@ -75,42 +75,42 @@ func (r *Runner[J]) list(ctx context.Context) (map[string]J, error) {
 	return r.List(ctx)
 }
 
-// update starts and stops jobs, so that the given ones run.
-func (r *Runner[J]) update(ctx context.Context, jobs map[string]J) {
-	var over []*runningJob[J]
-	for name, l := range r.running {
-		if job, ok := jobs[name]; !ok || !reflect.DeepEqual(job, l.job) {
-			l.cancel()
-			over = append(over, l)
+// reconcile starts and stops jobs, so that the given ones run.
+func (r *Runner[J]) reconcile(ctx context.Context, jobs map[string]J) {
+	var stopping []*runningJob[J]
+	for name, running := range r.running {
+		if job, ok := jobs[name]; !ok || !reflect.DeepEqual(job, running.job) {
+			running.cancel()
+			stopping = append(stopping, running)
 			delete(r.running, name)
 		}
 	}
-	for _, l := range over {
-		l.ended.Wait()
+	for _, running := range stopping {
+		running.exited.Wait()
 	}
 	for name, job := range jobs {
 		if r.running[name] != nil {
 			continue
 		}
-		until, cancel := context.WithCancel(ctx)
-		l := &runningJob[J]{job: job, cancel: cancel}
-		l.ended.Go(func() { r.supervise(until, name, job) })
-		r.running[name] = l
+		jobCtx, cancel := context.WithCancel(ctx)
+		running := &runningJob[J]{job: job, cancel: cancel}
+		running.exited.Go(func() { r.supervise(jobCtx, name, job) })
+		r.running[name] = running
 	}
 }
 
 // supervise runs a job, and restarts it whenever it exits, until ctx is done.
 func (r *Runner[J]) supervise(ctx context.Context, name string, job J) {
 	r.Logger.Info(r.Kind+" started", "name", name)
-	logged := ""
+	lastLogged := ""
 	for ctx.Err() == nil {
 		err := r.Run(ctx, job)
 		if ctx.Err() != nil {
 			return
 		}
 		if err != nil {
-			if err.Error() != logged {
-				logged = err.Error()
+			if err.Error() != lastLogged {
+				lastLogged = err.Error()
 				r.Logger.Warn(r.Kind+" failed; restarting", "name", name, "err", err)
 			}
 			r.Failed(ctx, job, err)

@@ -22,15 +22,15 @@ type Encoder struct {
 }
 
 func (e Encoder) spill(dst []byte) []byte {
-	if e.Spill == nil || len(dst) < partSize {
+	if e.Spill == nil || len(dst) < chunkSize {
 		return dst
 	}
 	return e.Spill(dst)
 }
 
-// partSize is the chunk size for large values. It is a multiple of three, so that base64 chunks can
+// chunkSize is the chunk size for large values. It is a multiple of three, so that base64 chunks can
 // be concatenated without padding.
-const partSize = 48 << 10
+const chunkSize = 48 << 10
 
 // AppendJSON appends a record as [Encoder.AppendJSON] does.
 func AppendJSON(dst []byte, r Record) []byte { return Encoder{}.AppendJSON(dst, r) }
@@ -59,19 +59,19 @@ func (e Encoder) AppendJSON(dst []byte, r Record) []byte {
 // AppendField appends the name and the value of a field. Text that is not valid UTF-8 is in base64, and the name ends with _b64.
 func (e Encoder) AppendField(dst []byte, name string, content []byte) []byte {
 	dst = append(append(dst, '"'), name...)
-	appendPart, cut := appendText, lastRune
+	appendChunk, chunkEnd := appendText, textChunkEnd
 	if utf8.Valid(content) {
 		dst = append(dst, `":"`...)
 	} else {
 		dst = append(dst, `_b64":"`...)
-		appendPart, cut = base64.StdEncoding.AppendEncode, func([]byte) int { return partSize }
+		appendChunk, chunkEnd = base64.StdEncoding.AppendEncode, func([]byte) int { return chunkSize }
 	}
-	for len(content) > partSize {
-		n := cut(content)
-		dst = e.spill(appendPart(dst, content[:n]))
+	for len(content) > chunkSize {
+		n := chunkEnd(content)
+		dst = e.spill(appendChunk(dst, content[:n]))
 		content = content[n:]
 	}
-	return append(appendPart(dst, content), '"')
+	return append(appendChunk(dst, content), '"')
 }
 
 // appendText appends valid UTF-8 as the inside of a JSON string.
@@ -83,10 +83,10 @@ func appendText(dst, content []byte) []byte {
 	return append(dst, text.Bytes()[1:text.Len()-len("\"\n")]...)
 }
 
-// lastRune returns the largest offset up to partSize at which content can be cut without splitting
+// textChunkEnd returns the largest offset up to partSize at which content can be cut without splitting
 // a UTF-8 character.
-func lastRune(content []byte) int {
-	n := partSize
+func textChunkEnd(content []byte) int {
+	n := chunkSize
 	for !utf8.RuneStart(content[n]) {
 		n--
 	}
@@ -154,7 +154,7 @@ func (f Fields) decodeNext(d *json.Decoder) error {
 // hasLoneSurrogate reports whether a JSON string contains an unpaired UTF-16 surrogate escape,
 // which encoding/json would silently replace.
 func hasLoneSurrogate(raw []byte) bool {
-	unit := func(at int) rune {
+	escapeAt := func(at int) rune {
 		if at+6 > len(raw) || raw[at] != '\\' || raw[at+1] != 'u' {
 			return 0
 		}
@@ -168,8 +168,8 @@ func hasLoneSurrogate(raw []byte) bool {
 		if raw[i] != '\\' {
 			continue
 		}
-		if first := unit(i); utf16.IsSurrogate(first) {
-			if utf16.DecodeRune(first, unit(i+6)) == unicode.ReplacementChar {
+		if first := escapeAt(i); utf16.IsSurrogate(first) {
+			if utf16.DecodeRune(first, escapeAt(i+6)) == unicode.ReplacementChar {
 				return true
 			}
 			i += 10
@@ -197,11 +197,11 @@ func (f Fields) Record() (Record, error) {
 // compact JSON, with its numbers and field order unchanged.
 func (f Fields) Value() ([]byte, error) {
 	raw, found := f["value"]
-	_, coded := f["value_b64"]
+	_, hasBase64 := f["value_b64"]
 	switch {
 	case !found || raw[0] == '"':
 		return f.Take("value")
-	case coded:
+	case hasBase64:
 		return nil, errors.New(`both "value" and "value_b64"`)
 	case raw[0] == 'n': // jq writes null for a missing field, so storing it would hide a mistake
 		return nil, errors.New(`"value" is null: write "" for an empty value, or "null" for the JSON text`)
@@ -214,19 +214,19 @@ func (f Fields) Value() ([]byte, error) {
 
 // Take removes and returns the string field name, or its base64 variant with the suffix _b64.
 func (f Fields) Take(name string) ([]byte, error) {
-	text, plain, err := f.Text(name)
+	text, hasPlain, err := f.Text(name)
 	if err != nil {
 		return nil, err
 	}
-	encoded, coded, err := f.Text(name + "_b64")
+	encoded, hasBase64, err := f.Text(name + "_b64")
 	switch {
 	case err != nil:
 		return nil, err
-	case plain && coded:
+	case hasPlain && hasBase64:
 		return nil, fmt.Errorf("both %q and %q", name, name+"_b64")
-	case plain:
+	case hasPlain:
 		return []byte(text), nil
-	case !coded:
+	case !hasBase64:
 		return nil, fmt.Errorf("no %q", name)
 	}
 	content, err := base64.StdEncoding.Strict().DecodeString(encoded)

@@ -10,7 +10,7 @@ import (
 // Large values are encoded in parts, which give the same text.
 func TestLargeFields(t *testing.T) {
 	for name, unit := range map[string]string{"text": "aé€𝄞\n\"\u2028<", "bytes": "\xff\x00a"} {
-		for _, size := range []int{0, 20, partSize - 1, partSize, partSize + 20, 3*partSize + 20} {
+		for _, size := range []int{0, 20, chunkSize - 1, chunkSize, chunkSize + 20, 3*chunkSize + 20} {
 			content := []byte(strings.Repeat(unit, size/len(unit)))
 			var sent []byte
 			largest := 0
@@ -29,7 +29,7 @@ func TestLargeFields(t *testing.T) {
 			if got, err := fields.Take("value"); err != nil || !bytes.Equal(got, content) {
 				t.Errorf("%s of %d bytes: got %d bytes, %v", name, len(content), len(got), err)
 			}
-			if largest > 2*partSize+100 {
+			if largest > 2*chunkSize+100 {
 				t.Errorf("%s has a part of %d bytes", name, largest)
 			}
 			if whole, _ := json.Marshal(string(content)); name == "text" && !bytes.Contains(sent, bytes.ReplaceAll(whole, []byte(`\u003c`), []byte("<"))) {

@@ -28,11 +28,11 @@ func (t *Transaction) DecodeJSON(line []byte) error {
 	if _, conditional := fields["if"]; conditional {
 		return t.decodeJSONCondition(fields)
 	}
-	op, given, err := fields.Text("op")
+	op, hasOp, err := fields.Text("op")
 	switch {
 	case err != nil:
 		return err
-	case op == "put" || !given:
+	case op == "put" || !hasOp:
 		r, err := fields.Record()
 		if err != nil {
 			return err

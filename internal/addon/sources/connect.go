@@ -15,10 +15,10 @@ import (
 // If the first attempt times out after five seconds, Connect calls late with the error, and tries
 // again. This gives early feedback to an operator who checks the status of a job that was just set
 // up.
-func Connect(ctx context.Context, list []string, dial func(ctx context.Context, nodes []string) (*skiff.DB, error), late func(error)) (*skiff.DB, error) {
+func Connect(ctx context.Context, list []string, dial func(ctx context.Context, nodes []string) (*skiff.DB, error), onTimeout func(error)) (*skiff.DB, error) {
 	db, inTime, err := connect(ctx, 5*time.Second, list, dial)
 	if err != nil && !inTime && ctx.Err() == nil {
-		late(err)
+		onTimeout(err)
 		db, _, err = connect(ctx, 25*time.Second, list, dial)
 	}
 	return db, err

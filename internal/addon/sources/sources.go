@@ -17,7 +17,7 @@ import (
 // Split returns the plain addresses in list, and a Discoverer that queries the discovery sources in
 // list. The Discoverer is nil if list contains no sources.
 func Split(list []string) (addresses []string, d skiff.Discoverer, err error) {
-	var found multiSource
+	var discoverers multiSource
 	for _, item := range list {
 		if !address.IsSource(item) {
 			addresses = append(addresses, item)
@@ -27,12 +27,12 @@ func Split(list []string) (addresses []string, d skiff.Discoverer, err error) {
 		if err != nil {
 			return nil, nil, err
 		}
-		found = append(found, source)
+		discoverers = append(discoverers, source)
 	}
-	if len(found) == 0 {
+	if len(discoverers) == 0 {
 		return addresses, nil, nil
 	}
-	return addresses, &found, nil
+	return addresses, &discoverers, nil
 }
 
 // Resolve returns the plain addresses in list, plus the addresses that its discovery sources find.
@@ -55,18 +55,18 @@ type multiSource []skiff.Discoverer
 // Discover implements skiff.Discoverer. It queries all sources concurrently, and fails only if no
 // source returns an address. It uses at most 90% of the time until the deadline, so that the caller
 // can still use the other results if a source hangs.
-func (a *multiSource) Discover(ctx context.Context) ([]string, error) {
+func (m *multiSource) Discover(ctx context.Context) ([]string, error) {
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)*9/10)
 		defer cancel()
 	}
-	found, errs := make([][]string, len(*a)), make([]error, len(*a))
-	var asking sync.WaitGroup
-	for i, d := range *a {
-		asking.Go(func() { found[i], errs[i] = d.Discover(ctx) })
+	found, errs := make([][]string, len(*m)), make([]error, len(*m))
+	var queries sync.WaitGroup
+	for i, d := range *m {
+		queries.Go(func() { found[i], errs[i] = d.Discover(ctx) })
 	}
-	asking.Wait()
+	queries.Wait()
 	addresses := slices.Concat(found...)
 	if slices.Sort(addresses); len(addresses) > 0 {
 		return slices.Compact(addresses), nil
@@ -75,8 +75,8 @@ func (a *multiSource) Discover(ctx context.Context) ([]string, error) {
 }
 
 // CheckTLS is called by package skiff, see [skiff.Discoverer].
-func (a *multiSource) CheckTLS(t *skiff.TLS) error {
-	for _, d := range *a {
+func (m *multiSource) CheckTLS(t *skiff.TLS) error {
+	for _, d := range *m {
 		if c, ok := d.(interface{ CheckTLS(*skiff.TLS) error }); ok {
 			if err := c.CheckTLS(t); err != nil {
 				return err
