@@ -12,17 +12,17 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// change is the latest change of a unit in a batch, from a feed or from a comparison.
+// change is the latest change of a key or group in a batch, from a feed or from a full comparison.
 type change struct {
 	version        uint64
 	time           time.Time // zero in a comparison
 	value          []byte    // of a single key; nil if it was deleted
 	deletion       *change   // the latest deletion up to and including this change
 	hasEarlier     bool      // the batch has an earlier change of the unit
-	fromComparison bool      // it is from a comparison, and needs both directions
+	fromComparison bool      // not from a feed, so it may need an exchange in each direction
 	lowPriority    bool      // it is from a comparison or a backlog, so other writes go first
-	isRetry        bool      // it is from the list of waiting units
-	offeredTo      *site     // the cluster that has an offer for it, or nil
+	isRetry        bool      // it is from side.waiting
+	offeredTo      *site     // the cluster that stores an offer for it (see type offer), or nil
 }
 
 // Concurrency limits for one batch. An exchange holds the values of both clusters in memory.
@@ -31,8 +31,8 @@ const (
 	maxExchanges  = 64
 )
 
-// mergeBatch merges changes of s into its peer. When it returns nil, each unit is merged, waiting
-// or refused.
+// mergeBatch merges changes of s into its peer, by a fast copy if possible, otherwise by a full
+// exchange. When it returns nil, each unit is merged, waiting for a retry, or refused.
 func (l *link) mergeBatch(ctx context.Context, s *side, changes map[unit]*change) error {
 	var mu sync.Mutex
 	slowPath := map[unit]*change{}
@@ -61,7 +61,7 @@ func (l *link) mergeBatch(ctx context.Context, s *side, changes map[unit]*change
 	return l.exchangeAll(ctx, s, slowPath)
 }
 
-// exchangeAll exchanges units. They share one snapshot of each cluster for their first attempt.
+// exchangeAll runs an exchange for each change. Their first attempts share a snapshot per cluster.
 func (l *link) exchangeAll(ctx context.Context, s *side, changes map[unit]*change) error {
 	if len(changes) == 0 {
 		return nil
@@ -89,7 +89,7 @@ func (e *exchange) runAndRecord(ctx context.Context) error {
 	refusal := e.refused.entry(e.unit)
 	bothMerged, err := e.run(ctx)
 	e.source.updateWaiting(e.unit, e.change, err)
-	// After a gap or a refusal, no feed is certain to name the peer's write.
+	// After a gap or a refusal, the peer's feed may never report its write, so fetch that now.
 	if !bothMerged && (err == nil || err == errHotKey) && (e.change.fromComparison || refusal != nil) {
 		reverse := exchange{link: e.link, source: e.source.peer, unit: e.unit, change: &change{fromComparison: true}}
 		_, reverseErr := reverse.run(ctx)
@@ -102,8 +102,8 @@ func (e *exchange) runAndRecord(ctx context.Context) error {
 	return e.updateRefusals(ctx, e.unit, refusal, err)
 }
 
-// tryFastCopy is the fast path for a change of a single key that supersedes the target's state. It reads
-// records only. Its writes are conditional on the keys having the versions that it assumes.
+// tryFastCopy copies a single key's change if it supersedes the target's state. It reads records,
+// and writes conditionally on the versions that they imply. Unless done, a full exchange is needed.
 func (e *exchange) tryFastCopy(ctx context.Context) (done bool, err error) {
 	s, target, c, start := e.source, e.source.peer, e.change, time.Now()
 	if e.unit.group || c.isRetry || e.refused.entry(e.unit) != nil {
@@ -113,7 +113,8 @@ func (e *exchange) tryFastCopy(ctx context.Context) (done bool, err error) {
 	if src.record, src.recordVersion, err = readRecord(ctx, s.meta, recordKey(e.unit)); err != nil || src.overwroteDeletion(c.deletion) {
 		return false, err
 	}
-	if src.value = c.value; c.value != nil {
+	src.value = c.value
+	if c.value != nil {
 		src.version = c.version
 	}
 	unstamped := src.Version < c.version
@@ -140,11 +141,11 @@ func (e *exchange) tryFastCopy(ctx context.Context) (done bool, err error) {
 	case !dst.Deleted:
 		dst.version = dst.Version
 	}
-	err = e.store(ctx, target, &dst, src.state, true)
+	err = e.store(ctx, target, &dst, src.state, true /* isCopy */)
 	return err == nil, err
 }
 
-// stampChange stores the record of the change, if the key still has its value.
+// stampChange stores the source's record for the change, unless the key has changed again.
 func (e *exchange) stampChange(ctx context.Context, src *storedState) (stamped bool, err error) {
 	s, c := e.source, e.change
 	timestamp, tombstoneGone := s.timestamp(c.time), false
@@ -162,8 +163,8 @@ func (e *exchange) stampChange(ctx context.Context, src *storedState) (stamped b
 	return err == nil, err
 }
 
-// targetMatches reports whether the target's key agrees with its record. A comparison looks for any
-// change in a gap. It misses keys that neither cluster had, so the feed looks for deletions.
+// targetMatches reports whether the target's key agrees with its record r. A comparison checks the
+// value. For a feed's change it checks existence, as comparisons miss keys that both clusters lack.
 func (e *exchange) targetMatches(ctx context.Context, r *record) (bool, error) {
 	db, key := e.source.peer.db, []byte(e.unit.name)
 	if !e.change.fromComparison {
@@ -177,7 +178,7 @@ func (e *exchange) targetMatches(ctx context.Context, r *record) (bool, error) {
 // maxOwnWrites bounds side.ownWrites. A forgotten entry costs only three reads.
 const maxOwnWrites = 1 << 16
 
-// noteOwnWrite notes that the link has copied the peer's state to s at a version.
+// noteOwnWrite records that the link has copied the peer's state to s, to skip it in the feed.
 func (s *side) noteOwnWrite(u unit, version uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

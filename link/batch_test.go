@@ -22,7 +22,7 @@ func TestOwnWriteIsSkippedOnlyAlone(t *testing.T) {
 	} {
 		l, u := new(link), unit{name: "k"}
 		l.a.noteOwnWrite(u, 6)
-		if got := l.a.isOwnWrite(u, l.changesOf(c.batch, false)[u]); got != c.skipped {
+		if got := l.a.isOwnWrite(u, l.latestChanges(c.batch, false)[u]); got != c.skipped {
 			t.Errorf("%s: skipped is %v", name, got)
 		}
 	}

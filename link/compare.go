@@ -13,8 +13,8 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// compareAll is anti-entropy for sides without a usable cursor. It takes their new cursors first,
-// so that no deletion is missed, and stores them last, so that an interrupted comparison restarts.
+// compareAll merges all keys (anti-entropy) for sides without a usable cursor. It takes their new
+// cursors first, to miss no deletion, and stores them last, so an interrupted comparison restarts.
 func (l *link) compareAll(ctx context.Context, withoutCursor ...*side) (err error) {
 	starts := make([]skiff.Commit, len(withoutCursor))
 	for i, s := range withoutCursor {
@@ -27,7 +27,7 @@ func (l *link) compareAll(ctx context.Context, withoutCursor ...*side) (err erro
 		return err
 	}
 	for i, s := range withoutCursor {
-		if err := l.advance(ctx, s, positionOf(starts[i]), true, 0); err != nil {
+		if err := l.advance(ctx, s, positionOf(starts[i]), true, 0); err != nil { // goal 0: store it now
 			return err
 		}
 	}
@@ -38,7 +38,8 @@ func (l *link) compareAll(ctx context.Context, withoutCursor ...*side) (err erro
 func (s *side) currentPosition(ctx context.Context, prefix []byte) (skiff.Commit, error) {
 	start := time.Now()
 	for commit, err := range s.db.Watch(ctx, util.BytesPrefix(prefix), skiff.ProgressEvery(0)) {
-		if commit.Time = start; err != nil || commit.Cursor != "" {
+		commit.Time = start
+		if err != nil || commit.Cursor != "" {
 			return commit, err
 		}
 	}
@@ -64,21 +65,20 @@ func (l *link) compareKeys(ctx context.Context) error {
 	}
 }
 
-// Limits for one range of a comparison.
 const (
 	partsPerRange   = 16       // parts of a snapshot (see [skiff.Commit]) whose units stay in memory
 	maxRangeEndSize = 64 << 10 // bytes of the end key: a watch's range cannot take the longest keys
 )
 
-// compareRange merges the units of s in a range that are not done. For b, it adds them to done, and
-// can stop early. It returns the limit that it has reached.
+// compareRange merges the units of s in a range, except those in done. For cluster b, it adds them
+// to done, and stops after partsPerRange parts. It returns the end of the range that it covered.
 func (l *link) compareRange(ctx context.Context, s *side, keys util.Range, done map[unit]bool) (limit []byte, err error) {
 	parts := 0
 	for part, err := range s.db.Watch(ctx, &keys, skiff.WithState()) {
 		if err != nil || !part.Copy {
 			return keys.Limit, err
 		}
-		changes := l.changesOf([]skiff.Commit{part}, true)
+		changes := l.latestChanges([]skiff.Commit{part}, true /* lowPriority */)
 		maps.DeleteFunc(changes, func(u unit, _ *change) bool { return done[u] })
 		if err := l.mergeBatch(ctx, s, changes); err != nil {
 			return nil, err
@@ -89,9 +89,11 @@ func (l *link) compareRange(ctx context.Context, s *side, keys util.Range, done 
 		for u := range changes {
 			done[u] = true
 		}
-		if parts++; parts >= partsPerRange && hasChanges(part) {
+		parts++
+		if parts >= partsPerRange && hasChanges(part) {
 			limit = slices.Concat(part.Changes[len(part.Changes)-1].Key, []byte{0})
-			if limit = limit[:min(len(limit), maxRangeEndSize)]; bytes.Compare(limit, keys.Start) > 0 {
+			limit = limit[:min(len(limit), maxRangeEndSize)]
+			if bytes.Compare(limit, keys.Start) > 0 {
 				return limit, nil
 			}
 		}

@@ -39,7 +39,7 @@ type Lost struct {
 	At    time.Time // when the conflict was resolved
 }
 
-// logConflict logs the losers in both clusters. A value may be too large for one of them.
+// logConflict logs the losers in both clusters. It succeeds if only one finds a value too large.
 func (l *link) logConflict(ctx context.Context, u unit, lost []state, kept state) error {
 	errA, errB := l.a.logConflict(ctx, u, lost, kept), l.b.logConflict(ctx, u, lost, kept)
 	if errors.Is(errA, skiff.ErrTooLarge) && errB == nil || errors.Is(errB, skiff.ErrTooLarge) && errA == nil {
@@ -134,8 +134,8 @@ func (l Lost) TakeBack(ctx context.Context, db *skiff.DB) error {
 	}))
 }
 
-// cleanConflicts removes the entries before a time. While the log is too large, it then removes the
-// oldest ones: first of units with more than conflictsPerUnit, then of all.
+// cleanConflicts removes the conflicts logged before expiry. While the log is too large, it then
+// removes the oldest: first of units with more than conflictsPerUnit entries, then of all units.
 func (s *site) cleanConflicts(ctx context.Context, expiry time.Time) error {
 	var count, size int
 	perUnit := map[string]int{} // entries by the hash of a unit
@@ -144,7 +144,7 @@ func (s *site) cleanConflicts(ctx context.Context, expiry time.Time) error {
 		count, size = count+n, size+n*l.Size
 		perUnit[hash(l)] += n
 	}
-	err := s.deleteConflictsIf(ctx, func(l *Lost) bool { adjustTotals(l, 1); return false })
+	err := s.deleteConflictsIf(ctx, func(l *Lost) bool { adjustTotals(l, 1); return false }) // only counts
 	tooMany := func() bool { return count > maxConflicts || size > maxConflictBytes }
 	for i, selected := range []func(l *Lost) bool{
 		func(l *Lost) bool { return !l.At.After(expiry) },
@@ -165,8 +165,7 @@ func (s *site) cleanConflicts(ctx context.Context, expiry time.Time) error {
 	return err
 }
 
-// deleteConflictsIf removes the selected entries, oldest first. Their Size includes the entry's
-// own.
+// deleteConflictsIf removes selected entries, oldest first. It adds an entry's own size to Size.
 func (s *site) deleteConflictsIf(ctx context.Context, selected func(*Lost) bool) error {
 	b := new(leveldb.Batch)
 	err := s.scanMetadata(ctx, conflictPrefix, func(rest, value []byte) error {
@@ -174,7 +173,8 @@ func (s *site) deleteConflictsIf(ctx context.Context, selected func(*Lost) bool)
 		if err := json.Unmarshal(value, &l); err != nil {
 			return err
 		}
-		if l.Size += len(value); !selected(&l) {
+		l.Size += len(value)
+		if !selected(&l) {
 			return nil
 		}
 		b.Delete(slices.Concat([]byte(conflictPrefix), rest))

@@ -11,28 +11,29 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// maxAttempts is how often a unit may lose to users before it waits. A hot counter can need four:
-// to find the conflict, make the offer, lose to the Add that takes it, and change the record.
+// maxAttempts is how often an exchange may lose its compare-and-swap to users. A hot counter can
+// need four: find the conflict, store an offer, lose to the Add that takes it, change the record.
 const maxAttempts = 4
 
 // errHotKey means that a unit kept losing its compare-and-swap to other writers.
 var errHotKey = errors.New("the key is written too often to be merged")
 
-// exchange merges one unit from a source cluster into the target, and writes the result back.
-// docs/internals/links.md has the rules, and the reasons why they converge.
+// exchange merges one key or group from a source cluster into its peer, the target, and writes the
+// result back. docs/internals/links.md has the rules, and the reasons why they converge.
 type exchange struct {
 	*link
 	source     *side
 	unit       unit
 	change     *change
 	snapshots  map[*side]*skiff.Snapshot // of the batch; they serve the first read of each cluster
-	lastLogged record                    // the last logged loser; a retry saves the round trips to log it again
+	lastLogged record                    // the last loser written to the conflict log; a retry does not log it again
 }
 
-// run returns nil if the target has merged the change. equal means that the source also has merged
-// the target's state. Otherwise the source has changed, and its feed names the unit again.
+// run stamps the source's state, merges it into the target, and writes the result back. A nil error
+// means that the target has merged the change. bothMerged is false if the source changed before the
+// write-back; the source's feed then reports that change, which causes another exchange.
 func (e *exchange) run(ctx context.Context) (bothMerged bool, err error) {
-	var delivered *storedState
+	var delivered *storedState // the source state that the target has merged
 	for range maxAttempts {
 		x, err := e.readState(ctx, e.source)
 		if err != nil || delivered != nil && (x.version != delivered.version || !bytes.Equal(x.value, delivered.value)) {
@@ -44,6 +45,7 @@ func (e *exchange) run(ctx context.Context) (bothMerged bool, err error) {
 		}
 		if err == nil {
 			delivered = &x
+			// Write back. isCopy is true, because the target already has the merged state.
 			err = e.store(ctx, e.source, &x, merged, true)
 		}
 		if !errors.Is(err, skiff.ErrConflict) {
@@ -53,6 +55,7 @@ func (e *exchange) run(ctx context.Context) (bothMerged bool, err error) {
 	return false, errHotKey
 }
 
+// readState reads the unit from s: the first time from the batch's snapshot, later from a new one.
 func (e *exchange) readState(ctx context.Context, s *side) (storedState, error) {
 	if shared := e.snapshots[s]; shared != nil {
 		delete(e.snapshots, s)
@@ -72,8 +75,8 @@ func (e *exchange) readState(ctx context.Context, s *side) (storedState, error) 
 	}
 }
 
-// assignDot gives a user's write in h its dot and timestamp, without storing them. c is the unit's
-// latest change from the feed of s, or nil.
+// assignDot detects a user's write that has no record yet, and gives it a dot (its version vector
+// entry) and a timestamp, in memory only. c is the unit's latest change from the feed of s, or nil.
 func (e *exchange) assignDot(ctx context.Context, s *side, stored *storedState, c *change) error {
 	if stored.seen != nil || stored.describes(stored.value, stored.version) {
 		// Only the feed shows that an absent unit was put and deleted since its record.
@@ -96,8 +99,8 @@ func (e *exchange) assignDot(ctx context.Context, s *side, stored *storedState, 
 	return err
 }
 
-// tombstoneMayBeGone reports whether the source may have had a tombstone for a change, and removed it. The
-// change may then be another link's write, which must not be stamped as a new deletion.
+// tombstoneMayBeGone reports whether the source may have had a tombstone for c, and removed it. c
+// may then be another link's write, which must not be stamped as a new deletion.
 func (e *exchange) tombstoneMayBeGone(ctx context.Context, c *change) (bool, error) {
 	s, knowledge := e.source, versionMatrix{}
 	if time.Since(time.UnixMicro(s.timestamp(c.time))) >= e.options.KeepDeletions {
@@ -107,8 +110,8 @@ func (e *exchange) tombstoneMayBeGone(ctx context.Context, c *change) (bool, err
 	return knowledge[s.peer.id][s.id] >= c.version, err
 }
 
-// stampSource makes sure that a stored record includes x. It never waits for users. After
-// [skiff.ErrConflict], the caller must read the source again.
+// stampSource stamps src: if src is a user's write that the source's record lacks, it stores a new
+// record. Users' writes cannot fail that. After [skiff.ErrConflict], read the source again.
 func (e *exchange) stampSource(ctx context.Context, src *storedState) error {
 	s := e.source
 	if err := e.assignDot(ctx, s, src, e.change); err != nil {
@@ -136,7 +139,7 @@ func (e *exchange) stampSource(ctx context.Context, src *storedState) error {
 	return nil
 }
 
-// restoreDeletion merges a deletion that a link has overwritten into the source.
+// restoreDeletion merges an overwritten deletion into the source. ErrConflict then forces a reread.
 func (e *exchange) restoreDeletion(ctx context.Context, src *storedState) error {
 	s, deletion := e.source, e.change.deletion
 	if gone, err := e.tombstoneMayBeGone(ctx, deletion); gone || err != nil {
@@ -144,13 +147,13 @@ func (e *exchange) restoreDeletion(ctx context.Context, src *storedState) error 
 	}
 	result, err := e.mergeAndLog(ctx, src.state, new(record).afterWrite(s.id, nil, deletion.version, s.timestamp(deletion.time)))
 	if err == nil {
-		err = e.store(ctx, s, src, result.state, false)
+		err = e.store(ctx, s, src, result.state, false /* isCopy */)
 	}
 	return cmp.Or(err, skiff.ErrConflict)
 }
 
-// mergeIntoTarget merges x into the target, and returns the target's new state. x stays fixed, because a
-// hot source would otherwise invalidate each attempt.
+// mergeIntoTarget merges src into the target, and returns the target's new state. Retries reread
+// only the target, because a frequently written source would invalidate each attempt.
 func (e *exchange) mergeIntoTarget(ctx context.Context, src *storedState) (state, error) {
 	target := e.source.peer
 	for attempt, lostToUsers := 0, 0; attempt < 3*maxAttempts && lostToUsers < maxAttempts; attempt++ {
@@ -169,9 +172,10 @@ func (e *exchange) mergeIntoTarget(ctx context.Context, src *storedState) (state
 			return result.state, err
 		}
 		if dst.keepsValue(&result.state) {
-			continue // it lost to another link, which writes less often
+			continue // only the record was compared, so it lost to another link, not to a user
 		}
-		if lostToUsers++; result.combined && !e.unit.group && result.value != nil && bytes.Equal(mergeCRDTs(src.value, dst.value), result.value) {
+		lostToUsers++
+		if result.combined && !e.unit.group && result.value != nil && bytes.Equal(mergeCRDTs(src.value, dst.value), result.value) {
 			if err := target.storeOffer(ctx, e.unit, src.state); err != nil {
 				return state{}, err
 			}

@@ -29,21 +29,20 @@ type side struct {
 	conflicts      atomic.Int64  // entries that this run has added to the conflict log
 
 	mu               sync.Mutex
-	ownWrites        map[unit]uint64 // versions of the link's copies that the feed has not returned yet
-	waiting          map[unit]*waitingUnit
-	reached          position  // each change up to here is merged, waiting or refused
-	progress         progress  // the latest one, which may not be stored yet
-	savedAt          time.Time // when the progress was last stored
-	unsaved          bool      // there were changes since then
-	latest           uint64    // the cluster's latest known version
-	knowledge        versionMatrix
-	knowledgeVersion uint64 // the version at which the cluster had that knowledge
+	ownWrites        map[unit]uint64       // versions of the link's copies that the feed has not returned yet
+	waiting          map[unit]*waitingUnit // hot keys and groups whose exchange will be retried
+	reached          position              // each change up to here is merged, in waiting, or refused
+	progress         progress              // the latest cursor, which may not be stored yet
+	savedAt          time.Time             // when the progress was last stored
+	unsaved          bool                  // there were changes since then
+	latest           uint64                // the cluster's latest known version
+	knowledge        versionMatrix         // which writes each cluster has merged, as far as this one knows
+	knowledgeVersion uint64                // the version at which the cluster had that knowledge
 }
 
-// Limits for the changes that are queued for the peer, and for one batch of them, in bytes.
 const (
-	maxQueued = 16 << 20
-	maxBatch  = 1 << 20
+	maxQueued = 16 << 20 // bytes of changes that are queued for the peer
+	maxBatch  = 1 << 20  // bytes of one batch of them
 )
 
 func commitSize(c skiff.Commit) (size int) {
@@ -53,7 +52,7 @@ func commitSize(c skiff.Commit) (size int) {
 	return size
 }
 
-// forever is the goal of a direction that runs until it is canceled.
+// forever is the goal (the version to reach) of a direction that runs until it is canceled.
 const forever = math.MaxUint64
 
 // followBoth replicates in both directions, until each cluster's changes up to its goal are merged.
@@ -73,6 +72,7 @@ func (l *link) followBoth(ctx context.Context, goal func(*side) uint64) error {
 
 var errGoalReached = errors.New("goal reached")
 
+// follow merges the feed of s into its peer, up to version goal. After a gap it compares all keys.
 func (l *link) follow(ctx context.Context, s *side, goal uint64) error {
 	for {
 		group, groupCtx := errgroup.WithContext(ctx)
@@ -105,7 +105,7 @@ func (l *link) mergeQueued(ctx context.Context, s *side, queue *backlog.Queue[sk
 			return errs.ContextCause(ctx)
 		}
 		firstChange, reached := slices.IndexFunc(commits, hasChanges), s.reachedPosition()
-		changes := l.changesOf(commits, firstChange >= 0 && catchUp.Includes(time.UnixMicro(s.timestamp(commits[firstChange].Time))))
+		changes := l.latestChanges(commits, firstChange >= 0 && catchUp.Includes(time.UnixMicro(s.timestamp(commits[firstChange].Time))))
 		s.addRetries(changes)
 		if err := l.mergeBatch(ctx, s, changes); err != nil {
 			return err
@@ -124,7 +124,7 @@ func (l *link) mergeQueued(ctx context.Context, s *side, queue *backlog.Queue[sk
 
 func hasChanges(c skiff.Commit) bool { return len(c.Changes) > 0 }
 
-// queueFeed queues the feed of s. eager asks for frequent progress notifications.
+// queueFeed watches s from the reached position, and queues its commits and progress notifications.
 func (l *link) queueFeed(ctx context.Context, s *side, queue *backlog.Queue[skiff.Commit], frequentProgress bool) error {
 	interval, lastReceived := time.Second, time.Time{}
 	if frequentProgress {
@@ -134,8 +134,8 @@ func (l *link) queueFeed(ctx context.Context, s *side, queue *backlog.Queue[skif
 		if err != nil {
 			return err
 		}
-		// The first notification only repeats the cursor. Each later one was due an interval after
-		// its predecessor, and is no more recent than that if the network has delayed it.
+		// The first notification only repeats the cursor, and is skipped. A later one may have been
+		// delayed by the network, so date it at most one interval after the previous arrival.
 		if !hasChanges(commit) {
 			commit.Time = time.Now().Add(min(0, time.Until(lastReceived.Add(interval))))
 		}
@@ -150,8 +150,7 @@ func (l *link) queueFeed(ctx context.Context, s *side, queue *backlog.Queue[skif
 	return errs.ContextCause(ctx)
 }
 
-// changesOf returns the latest change of each unit.
-func (l *link) changesOf(commits []skiff.Commit, lowPriority bool) map[unit]*change {
+func (l *link) latestChanges(commits []skiff.Commit, lowPriority bool) map[unit]*change {
 	changes := map[unit]*change{}
 	for _, commit := range commits {
 		for _, ch := range commit.Changes {
@@ -159,7 +158,8 @@ func (l *link) changesOf(commits []skiff.Commit, lowPriority bool) map[unit]*cha
 			if earlier := changes[u]; earlier != nil {
 				c.hasEarlier, c.deletion = true, earlier.deletion
 			}
-			if changes[u] = c; ch.Deleted {
+			changes[u] = c
+			if ch.Deleted {
 				c.deletion = c
 			} else {
 				c.value = append([]byte{}, ch.Value...) // not nil

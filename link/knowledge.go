@@ -45,7 +45,7 @@ func (k versionMatrix) union(other versionMatrix) versionMatrix {
 	return all
 }
 
-// includes reports whether a site has made or merged some writes.
+// includes reports whether a site has made or merged all writes in w.
 func (k versionMatrix) includes(site string, w versionVector) bool {
 	return k[site].with(site, math.MaxUint64).includes(w)
 }
@@ -59,14 +59,13 @@ func (k versionMatrix) allInclude(w versionVector) bool {
 	return true
 }
 
-// peerKey returns the key under which a cluster stores something about its peer.
+// peerKey returns KIND/PEER/PREFIX, a metadata key of the link with a peer. kind ends with a slash.
 func peerKey(kind, peer string, prefix []byte) []byte {
-	return []byte(kind + "/" + peer + "/" + string(prefix))
+	return []byte(kind + peer + "/" + string(prefix))
 }
 
-func knowledgeKey(prefix []byte) []byte { return []byte("knowledge/" + string(prefix)) }
+func knowledgeKey(prefix []byte) []byte { return []byte(knowledgePrefix + string(prefix)) }
 
-// loadKnowledge reads the knowledge that the cluster passes on next.
 func (s *side) loadKnowledge(ctx context.Context, prefix []byte) error {
 	knowledge := versionMatrix{}
 	version, err := s.getJSON(ctx, knowledgeKey(prefix), &knowledge)
@@ -78,8 +77,8 @@ func (s *side) loadKnowledge(ctx context.Context, prefix []byte) error {
 	return err
 }
 
-// hadID reports whether the cluster has an id, or has merged the writes of that id, as after
-// [Renew]. A reinstalled cluster has merged nothing.
+// hadID reports whether id is the cluster's current id or an earlier one: after [Renew], its
+// knowledge lists the old id as merged. A reinstalled cluster has merged nothing.
 func (s *side) hadID(id string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -87,17 +86,15 @@ func (s *side) hadID(id string) bool {
 	return s.id == id || mergedItsWrites
 }
 
-// reachedPosition returns the position up to which the link has read the cluster's feed.
 func (s *side) reachedPosition() position {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.reached
 }
 
-// Intervals at which progress is stored, with and without changes.
 const (
-	saveInterval = time.Second
-	idleInterval = time.Minute
+	saveInterval = time.Second // between writes of the progress, while there are changes
+	idleInterval = time.Minute // the same, without changes
 )
 
 // advance notes that each change of s up to a position is merged, waiting or refused. It stores
@@ -127,11 +124,11 @@ func (l *link) advance(ctx context.Context, s *side, reached position, changed b
 		return nil
 	}
 	s.lookahead.dropUpTo(reached.Version)
-	if _, err := s.putJSON(ctx, peerKey("progress", s.peer.id, prefix), &toStore); err != nil {
+	if _, err := s.putJSON(ctx, peerKey(progressPrefix, s.peer.id, prefix), &toStore); err != nil {
 		return err
 	}
-	// The peer inherits the knowledge of s once it has all that s had with it. Until then the link
-	// keeps that copy, because a lagging direction would never catch up with the latest one.
+	// The peer inherits the knowledge of s once it has merged s up to knownAt. Until then, do not
+	// reload the knowledge: a lagging direction would never catch up with the latest knownAt.
 	if refused || merged.Version < knownAt {
 		return nil
 	}

@@ -34,12 +34,11 @@ type Options struct {
 	Group func(key []byte) []byte
 
 	// Accept lets the first run start although the clusters have different values for some keys;
-	// otherwise it returns a [*PlanError]. Unset it afterwards: it also accepts a reinstalled
-	// cluster.
+	// otherwise it returns a [*PlanError]. Unset it later: it also accepts a reinstalled cluster.
 	Accept bool
 
-	// KeepDeletions is how long conflicts, and tombstones that a cluster lacks, stay. Default 30
-	// days.
+	// KeepDeletions is how long the conflict log keeps its entries, and how long a tombstone is
+	// kept while some cluster has not received it. Default 30 days.
 	KeepDeletions time.Duration
 
 	lastIDs [2]string // the site ids of a and b in the last run; "" if unknown
@@ -66,7 +65,8 @@ type Progress struct {
 	Latest  uint64    // this cluster's latest known version
 	Current time.Time // the other cluster has merged all writes before this time
 
-	// Deletions counts this cluster's tombstones, up to 100,000. It is updated each minute.
+	// Deletions counts this cluster's tombstones under the link's prefix, up to 100,000. It is
+	// updated after each complete cleanup pass, normally once a minute.
 	Deletions int64
 
 	// Waiting counts the keys whose changes the other cluster has not merged, because they are
@@ -98,7 +98,6 @@ func wrap(op string, err error) error {
 	return &Error{op, err}
 }
 
-// ignore returns err, or nil if it is the expected error.
 func ignore(err, expected error) error {
 	if errors.Is(err, expected) {
 		return nil
@@ -117,7 +116,7 @@ func Sync(ctx context.Context, a, b *skiff.DB, o Options) error {
 	return wrap("sync", withLink(ctx, a, b, o, (*link).sync))
 }
 
-// withLink opens a link and calls do. It starts over if a cluster turns out to be restored.
+// withLink opens a link and calls do. It reopens the link if a cluster was rolled back.
 func withLink(ctx context.Context, a, b *skiff.DB, o Options, do func(*link, context.Context) error) error {
 	for {
 		l, err := openLink(ctx, a, b, o)
@@ -140,6 +139,7 @@ func withLink(ctx context.Context, a, b *skiff.DB, o Options, do func(*link, con
 	}
 }
 
+// run replicates in both directions and runs the periodic tasks, until ctx is done or one fails.
 func (l *link) run(ctx context.Context) error {
 	l.reportStatus(ctx)
 	group, ctx := errgroup.WithContext(ctx)
@@ -165,7 +165,6 @@ func (l *link) run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// runEvery calls do at an interval until ctx is done.
 func runEvery(ctx context.Context, interval time.Duration, do func() error) error {
 	for range syncutil.Every(ctx, interval) {
 		if err := do(); err != nil {
@@ -228,19 +227,19 @@ func (l *link) reportStatus(ctx context.Context) {
 		*progress[i] = Progress{side.id, merged.Version, side.latest, merged.Current, side.tombstones.Load(), int64(waiting), hot}
 		side.mu.Unlock()
 	}
-	if ctx.Err() == nil { // otherwise the clusters only seem not to answer
+	if ctx.Err() == nil { // after cancellation, the clusters would be reported as unreachable
 		l.options.OnProgress(status)
 	}
 }
 
-// link is a running link.
+// link replicates between the clusters a and b, in units: single keys, or groups of keys.
 type link struct {
 	a, b    side
 	options Options
 
 	linked       bool        // the clusters were linked before, or linking them was accepted
-	maxValueSize int         // size limit of the stricter cluster
-	hadChanges   atomic.Bool // there were changes since the last restore check
+	maxValueSize int         // the smaller MaxValueSize of the two clusters
+	hadChanges   atomic.Bool // since the last restore check
 	refused      refusalList
 }
 
@@ -275,19 +274,20 @@ func (l *link) loadState(ctx context.Context) error {
 		return err
 	}
 	for _, s := range l.sides() {
-		if _, err := s.getJSON(ctx, peerKey("progress", s.peer.id, l.options.Prefix), &s.progress); err != nil {
+		if _, err := s.getJSON(ctx, peerKey(progressPrefix, s.peer.id, l.options.Prefix), &s.progress); err != nil {
 			return err
 		}
 		if err := s.loadKnowledge(ctx, l.options.Prefix); err != nil {
 			return err
 		}
-		if s.reached = s.progress.position; s.progress.Ahead != nil && s.progress.By == l.a.id && l.refused.count() > 0 {
+		s.reached = s.progress.position
+		if s.progress.Ahead != nil && s.progress.By == l.a.id && l.refused.count() > 0 {
 			s.reached = *s.progress.Ahead
 		}
 		s.lookahead, s.waiting = newLookahead(s.reached), map[unit]*waitingUnit{}
 	}
 	l.linked = l.a.progress.Linked || l.b.progress.Linked // one of them may have a new id
-	if err := l.checkRestore(ctx); err != nil {           // its versions are later than the loaded knowledge
+	if err := l.checkRestore(ctx); err != nil {           // after loadKnowledge, so checkedVersion is newer
 		return err
 	}
 	for _, s := range l.sides() {
@@ -316,7 +316,7 @@ func (l *link) loadState(ctx context.Context) error {
 	}
 	for _, s := range l.sides() {
 		s.progress.Linked = true
-		if _, err := s.putJSON(ctx, peerKey("progress", s.peer.id, l.options.Prefix), &s.progress); err != nil {
+		if _, err := s.putJSON(ctx, peerKey(progressPrefix, s.peer.id, l.options.Prefix), &s.progress); err != nil {
 			return err
 		}
 	}
@@ -328,8 +328,7 @@ func (l *link) loadState(ctx context.Context) error {
 // To link it, add the [Partner] again, or call [Run] with a new handle.
 var ErrStranger = errors.New("another cluster answers there; to link it, add the partner again")
 
-// PlanError means that two unlinked clusters have different values for some keys. Nothing was
-// copied.
+// PlanError means that two unlinked clusters have different values for some keys. No key is copied.
 type PlanError struct{ Plan Plan }
 
 func (e *PlanError) Error() string {

@@ -16,8 +16,8 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// maxLookahead bounds the deletions in a lookahead, to about 60 MB. Further ones have no time. A
-// history has at most as many commits.
+// maxLookahead bounds the deletions in a lookahead, to about 60 MB; further ones get no timestamp.
+// Commits need no bound of their own, because a cluster's history has at most as many.
 const maxLookahead = 1 << 20
 
 // lookahead indexes a cluster's feed beyond the changes that the link has merged. A snapshot can
@@ -28,10 +28,10 @@ type lookahead struct {
 	seed      maphash.Seed
 
 	mu            sync.Mutex
-	end           position
+	end           position            // the index covers the feed up to here
 	commits       []commitTime        // ascending
 	deletions     map[uint64][]uint64 // ascending versions, by the hash of a unit
-	deletionCount int                 // number of those versions
+	deletionCount int                 // total number of versions in deletions
 }
 
 type commitTime struct {
@@ -43,7 +43,6 @@ func newLookahead(from position) *lookahead {
 	return &lookahead{extending: semaphore.NewWeighted(1), seed: maphash.MakeSeed(), end: from, deletions: map[uint64][]uint64{}}
 }
 
-// addToLookahead adds a commit or a progress notification of s to its lookahead.
 func (l *link) addToLookahead(s *side, commit skiff.Commit) {
 	ahead, deleted := s.lookahead, []uint64(nil)
 	for _, ch := range commit.Changes {
@@ -56,7 +55,8 @@ func (l *link) addToLookahead(s *side, commit skiff.Commit) {
 	if commit.Version <= ahead.end.Version {
 		return
 	}
-	if ahead.end = (position{Cursor: commit.Cursor, Version: commit.Version}); hasChanges(commit) {
+	ahead.end = position{Cursor: commit.Cursor, Version: commit.Version}
+	if hasChanges(commit) {
 		ahead.commits = append(ahead.commits, commitTime{commit.Version, commit.Time.UnixMicro()})
 	}
 	for _, hash := range deleted[:min(len(deleted), maxLookahead-ahead.deletionCount)] {
@@ -64,12 +64,11 @@ func (l *link) addToLookahead(s *side, commit skiff.Commit) {
 	}
 }
 
-// searchCommits returns the position of a version in a.commits. The caller holds a.mu.
+// searchCommits returns the index of a version in commits. The caller holds mu.
 func (ahead *lookahead) searchCommits(version uint64) (int, bool) {
 	return slices.BinarySearchFunc(ahead.commits, version, func(c commitTime, v uint64) int { return cmp.Compare(c.version, v) })
 }
 
-// dropUpTo removes the entries up to a version.
 func (ahead *lookahead) dropUpTo(version uint64) {
 	ahead.mu.Lock()
 	defer ahead.mu.Unlock()
@@ -77,13 +76,14 @@ func (ahead *lookahead) dropUpTo(version uint64) {
 	ahead.commits = ahead.commits[n:]
 	for hash, versions := range ahead.deletions {
 		n, _ := slices.BinarySearch(versions, version+1)
-		if ahead.deletions[hash], ahead.deletionCount = versions[n:], ahead.deletionCount-n; n == len(versions) {
+		ahead.deletions[hash], ahead.deletionCount = versions[n:], ahead.deletionCount-n
+		if n == len(versions) {
 			delete(ahead.deletions, hash)
 		}
 	}
 }
 
-// lastChangeTime returns the time of a put, or of a later deletion up to a version. It is 0 if unknown.
+// lastChangeTime returns the time of a put, or of a later deletion up to upTo; zero if unknown.
 func (ahead *lookahead) lastChangeTime(u unit, putVersion, upTo uint64) time.Time {
 	ahead.mu.Lock()
 	defer ahead.mu.Unlock()
@@ -103,7 +103,7 @@ func (ahead *lookahead) endPosition() position {
 	return ahead.end
 }
 
-// extendLookahead makes the lookahead of s reach a version. The link's own watch has usually got there.
+// extendLookahead watches s until its lookahead reaches upTo. Usually queueFeed has done that.
 func (l *link) extendLookahead(ctx context.Context, s *side, upTo uint64) error {
 	ahead := s.lookahead
 	if ahead.endPosition().Version >= upTo {
@@ -124,8 +124,8 @@ func (l *link) extendLookahead(ctx context.Context, s *side, upTo uint64) error 
 }
 
 // timestampOf returns the time of a unit's last change up to a version, in microseconds since 1970.
-// put is the version of its last put, or 0. If the history lacks the change, the result is too
-// early: a put gets an estimate, and a deletion gets 0.
+// putVersion is the version of its last put, or 0. If the history lacks the change, the result is
+// too early: a put gets an estimate, and a deletion gets 0.
 func (l *link) timestampOf(ctx context.Context, s *side, u unit, putVersion, upTo uint64) (int64, error) {
 	switch err := l.extendLookahead(ctx, s, upTo); {
 	case errors.Is(err, skiff.ErrCursor): // the cluster was restored, and reuses versions

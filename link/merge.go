@@ -35,8 +35,8 @@ func merge(x, y state, resolve func(a, b Version) (Version, error)) (verdict, er
 	return result, nil
 }
 
-// mergeInput returns the state with which h enters a merge with other. A cluster that has received the
-// other state, and has neither value nor record now, has deleted it and removed the tombstone.
+// mergeInput returns the state to merge with other. If the cluster has neither value nor record but
+// has received other, it has deleted that state and removed the tombstone: the input is a deletion.
 func (stored *storedState) mergeInput(other *storedState) state {
 	if stored.seen == nil || other.value == nil || !stored.seen.includes(other.Writes) {
 		return stored.state
@@ -44,7 +44,7 @@ func (stored *storedState) mergeInput(other *storedState) state {
 	return other.afterWrite(stored.site, nil, stored.index, 0)
 }
 
-// alreadyHas reports whether storing next would add nothing. Knowledge stands in for removed tombstones.
+// alreadyHas reports whether storing next adds nothing. A deletion that seen includes adds nothing.
 func (stored *storedState) alreadyHas(next *state) bool {
 	if len(next.Writes) == 0 || next.Deleted && stored.seen.includes(next.Writes) {
 		return true
@@ -60,8 +60,8 @@ func (stored *storedState) keepsValue(next *state) bool {
 	return stored.value != nil && bytes.Equal(stored.value, next.value)
 }
 
-// overwroteDeletion reports whether a link has written over a user's deletion that the record lacks. No
-// compare-and-swap prevents that: a key that was put and deleted looks as absent as before.
+// overwroteDeletion reports whether a link has written over a user's deletion that the record
+// lacks. Compare-and-swap cannot prevent that: a key that was put and deleted is absent as before.
 func (stored *storedState) overwroteDeletion(deletion *change) bool {
 	return deletion != nil && max(stored.Writes[stored.site], stored.Gone) < deletion.version && deletion.version < stored.Version
 }

@@ -49,7 +49,6 @@ var ErrNoPartner = errors.New("there is no such partner")
 func partnerKey(name string) []byte { return []byte("partner/" + name) }
 func statusKey(name string) []byte  { return []byte("status/" + name) }
 
-// loadPartner returns a stored partner with its status, and the partner's version.
 func (s *site) loadPartner(ctx context.Context, name string) (p PartnerStatus, version uint64, err error) {
 	if version, err = s.getJSON(ctx, partnerKey(name), &p.Partner); err == nil {
 		_, err = s.getJSON(ctx, statusKey(name), &p)
@@ -75,7 +74,7 @@ func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 		}
 	}
 	s := siteOf(db)
-	err := s.scanMetadata(ctx, "partner/", func(_, value []byte) error {
+	err := s.scanMetadata(ctx, string(partnerKey("")), func(_, value []byte) error {
 		var other Partner
 		if err := json.Unmarshal(value, &other); err != nil {
 			return err
@@ -91,7 +90,8 @@ func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 	return wrap("set partner", err)
 }
 
-// setPartner stores a partner. To accept a new cluster, it deletes the status with the old site id.
+// setPartner stores a partner. After a move or ErrStranger, it deletes the status, which holds the
+// old site id, so that the link accepts the new cluster.
 func (s *site) setPartner(ctx context.Context, p Partner) error {
 	before, _, err := s.loadPartner(ctx, p.Name)
 	if err != nil {
@@ -163,7 +163,7 @@ func (p *PartnerStatus) Delay(of Progress) time.Duration {
 func Partners(ctx context.Context, db *skiff.DB) ([]PartnerStatus, error) {
 	s := siteOf(db) // creates no id: the cluster may have no links
 	var all []PartnerStatus
-	err := s.scanMetadata(ctx, "partner/", func(_, value []byte) error {
+	err := s.scanMetadata(ctx, string(partnerKey("")), func(_, value []byte) error {
 		var p PartnerStatus
 		if err := json.Unmarshal(value, &p.Partner); err != nil {
 			return err
@@ -235,7 +235,6 @@ type partnerRunner struct {
 	dial DialPartner
 }
 
-// listUnpaused returns the partners that are not paused.
 func (r *partnerRunner) listUnpaused(ctx context.Context) (map[string]Partner, error) {
 	all, err := Partners(ctx, r.db)
 	active := map[string]Partner{}
@@ -247,6 +246,7 @@ func (r *partnerRunner) listUnpaused(ctx context.Context) (map[string]Partner, e
 	return active, err
 }
 
+// run connects to a partner and runs its link. It stores the link's status every ten seconds.
 func (r *partnerRunner) run(ctx context.Context, p Partner) error {
 	remote, err := sources.Connect(ctx, p.Nodes, func(ctx context.Context, nodes []string) (*skiff.DB, error) {
 		resolved := p
@@ -311,7 +311,7 @@ func (r *partnerRunner) cursorIsCompacted(ctx context.Context, p Partner, peerID
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	var stored progress
-	_, err := r.getJSON(ctx, peerKey("progress", peerID, p.Prefix), &stored)
+	_, err := r.getJSON(ctx, peerKey(progressPrefix, peerID, p.Prefix), &stored)
 	from := cmp.Or(stored.Ahead, &stored.position)
 	if err != nil || from.Cursor == "" {
 		return false
@@ -324,7 +324,7 @@ func (r *partnerRunner) cursorIsCompacted(ctx context.Context, p Partner, peerID
 	return false
 }
 
-// saveStatus tries to store a link's status and why it waits or has stopped. A nil status keeps the last.
+// saveStatus stores a link's status and error, best effort. A nil status keeps the previous one.
 func (r *partnerRunner) saveStatus(ctx context.Context, p Partner, status *Status, trouble error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()

@@ -19,8 +19,8 @@ type Plan struct {
 	Different    int64    // keys with different values, of which the later one would win
 	Examples     [][]byte // the first few of those keys
 
-	// Refusals lists the ranges that a mirror owns, and the first few values that are too large for
-	// a cluster. The link would skip them.
+	// Refusals lists the linked ranges that a mirror owns, and the first few keys or values that
+	// are too large for a cluster. The link would skip them.
 	Refusals []Refusal
 }
 
@@ -32,7 +32,6 @@ func Compare(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, error) 
 	return p, wrap("compare", err)
 }
 
-// computePlan scans both clusters. It starts over if a scan loses its node.
 func computePlan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, error) {
 	for {
 		if p, err := tryComputePlan(ctx, a, b, prefix); !isViewLost(err) {
@@ -43,11 +42,11 @@ func computePlan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, err
 
 func tryComputePlan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, error) {
 	p := &Plan{}
-	checkFitsA, err := p.checkRefusals(ctx, a, prefix, false)
+	checkFitsA, err := p.checkRefusals(ctx, a, prefix, false /* isB */)
 	if err != nil {
 		return nil, err
 	}
-	checkFitsB, err := p.checkRefusals(ctx, b, prefix, true)
+	checkFitsB, err := p.checkRefusals(ctx, b, prefix, true /* isB */)
 	if err != nil {
 		return nil, err
 	}
@@ -71,7 +70,8 @@ func tryComputePlan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, 
 		default:
 			checkFitsB(itA.Key(), itA.Value())
 			checkFitsA(itB.Key(), itB.Value())
-			if p.Different++; len(p.Examples) < maxExamples {
+			p.Different++
+			if len(p.Examples) < maxExamples {
 				p.Examples = append(p.Examples, bytes.Clone(itA.Key()))
 			}
 			hasA, hasB = itA.Next(), itB.Next()
@@ -83,8 +83,8 @@ func tryComputePlan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, 
 	return p, nil
 }
 
-// checkRefusals adds a cluster's owned ranges to the refusals, and returns a function that adds large
-// values.
+// checkRefusals adds a refusal for each range of db that a mirror owns and that overlaps prefix.
+// checkSize adds one if a key or value exceeds the limits of db, at most maxExamples times.
 func (p *Plan) checkRefusals(ctx context.Context, db *skiff.DB, prefix []byte, isB bool) (checkSize func(key, value []byte), err error) {
 	limits, err := db.Cluster().Limits(ctx)
 	if err != nil {

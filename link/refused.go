@@ -30,7 +30,7 @@ const (
 // ErrRefused means that a cluster refuses some keys of the other one, see [Refusal].
 var ErrRefused = errors.New("a cluster refuses keys")
 
-// Refusal is a key or group that a cluster refuses. The link skips it, and retries it each minute.
+// Refusal is a key or group that a cluster refuses. The link skips it, and retries it periodically.
 type Refusal struct {
 	Key    []byte
 	Group  bool   // Key is the prefix of a group
@@ -79,7 +79,7 @@ type refusalList struct {
 	locks [64]*semaphore.Weighted // by a unit's hash; held while its entry changes here and in the cluster
 
 	mu      sync.Mutex
-	entries map[unit]*Refusal // each refusal replaces the pointer
+	entries map[unit]*Refusal // a repeated refusal replaces the pointer, which updateRefusals compares
 }
 
 func (r *refusalList) count() int {
@@ -98,18 +98,19 @@ func (r *refusalList) entry(u unit) *Refusal {
 func (r *refusalList) set(u unit, refusal *Refusal) (ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if delete(r.entries, u); refusal != nil && len(r.entries) < maxRefused {
+	delete(r.entries, u)
+	if refusal != nil && len(r.entries) < maxRefused {
 		r.entries[u] = refusal
 	}
 	return r.entries[u] == refusal
 }
 
-// sample returns up to n entries at random, and the length of the list.
 func (r *refusalList) sample(n int) (sample []Refusal, total int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, refusal := range r.entries {
-		if sample = append(sample, *refusal); len(sample) == n {
+		sample = append(sample, *refusal)
+		if len(sample) == n {
 			break
 		}
 	}
@@ -138,15 +139,15 @@ func (l *link) loadRefused(ctx context.Context) error {
 	return l.a.scanMetadata(ctx, string(refusedKey(l.b.id, l.options.Prefix, "")), func(id, value []byte) error {
 		r := new(Refusal)
 		err := json.Unmarshal(value, r)
-		if u := (unit{string(r.Key), r.Group}); u.hash() == string(id) { // otherwise its link has a longer prefix
+		if u := (unit{string(r.Key), r.Group}); u.hash() == string(id) { // otherwise it belongs to a link with a longer prefix
 			l.refused.entries[u] = r
 		}
 		return err
 	})
 }
 
-// updateRefusals records the result of an exchange that began when the unit's entry was before. It
-// returns nil if the link can continue.
+// updateRefusals lists a unit if its exchange was refused (err), and unlists it after a success,
+// unless its entry is no longer entryAtStart. It returns nil if the link can continue.
 func (l *link) updateRefusals(ctx context.Context, u unit, entryAtStart *Refusal, err error) error {
 	cause, refused := errors.AsType[*refusedError](err)
 	if !refused && (err != nil || entryAtStart == nil) {

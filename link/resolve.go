@@ -24,9 +24,8 @@ type Conflict struct {
 	A, B  Version
 }
 
-// Resolver returns the version to keep: A, B or a new one. It can be called repeatedly and
-// concurrently for one conflict, by several links. If their verdicts differ, all clusters keep the
-// same.
+// Resolver returns the version to keep: A, B or a new one. Several links can call it, repeatedly
+// and concurrently, for one conflict. If the results differ, all clusters converge on one of them.
 type Resolver func(ctx context.Context, c Conflict) (Version, error)
 
 // Latest keeps the later version (last-writer-wins). It is the default.
@@ -55,8 +54,7 @@ func versionOf(s state) Version {
 
 const resolverTimeout = 10 * time.Second
 
-// resolve calls the link's resolver. If the result is too large for a cluster, the later version
-// wins.
+// resolve calls the link's resolver, and falls back to Latest if the result is too large to store.
 func (l *link) resolve(ctx context.Context, c Conflict) (Version, error) {
 	v, err := callResolver(ctx, l.options.Resolve, c)
 	if err == nil && !c.Group && len(v.Value) > l.maxValueSize {
@@ -65,7 +63,6 @@ func (l *link) resolve(ctx context.Context, c Conflict) (Version, error) {
 	return v, err
 }
 
-// callResolver calls a resolver, and turns a panic or a timeout into an error.
 func callResolver(ctx context.Context, r Resolver, c Conflict) (Version, error) {
 	ctx, cancel := context.WithTimeout(ctx, resolverTimeout)
 	defer cancel()

@@ -15,16 +15,16 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// restoreCheck detects a cluster that was rolled back. Such a cluster reuses versions, and lacks
-// keys that others would take as deleted, so it needs a new id. The cluster with the smaller id
-// stores Begun, then the second stores Done, then the first does. Even with concurrent checks, only
-// a rollback can break first.Done <= second.Done <= first.Begun.
+// restoreCheck holds the counters that detect a rolled-back cluster, which reuses versions and
+// lacks keys that others would take as deleted. Each check raises Begun in the first cluster (the
+// one with the smaller id), then Done in the second, then Done in the first. Even with concurrent
+// checks, only a rollback can break first.Done <= second.Done <= first.Begun.
 type restoreCheck struct {
 	Begun, Done uint64
 }
 
-// restoreCheckInterval applies while there are changes; a shorter rollback goes unnoticed. It also
-// applies while a clock is skewed, because the offset keeps shrinking after the clock is corrected.
+// restoreCheckInterval is the time between checks; a shorter rollback goes unnoticed. Checks run
+// while there are changes, and while a clock is skewed, to notice when it has been corrected.
 const restoreCheckInterval = 10 * time.Second
 
 // errRestored means that a cluster has a new id, and the link must restart.
@@ -38,7 +38,7 @@ func (l *link) checkRestore(ctx context.Context) error {
 	}
 	var counters [3]restoreCheck
 	for i, s := range []*side{first, second, first} { // in this order, since the counters only grow
-		if _, err := s.getJSON(ctx, peerKey("met", s.peer.id, l.options.Prefix), &counters[i]); err != nil {
+		if _, err := s.getJSON(ctx, peerKey(restoreCheckPrefix, s.peer.id, l.options.Prefix), &counters[i]); err != nil {
 			return err
 		}
 	}
@@ -57,18 +57,18 @@ func (l *link) checkRestore(ctx context.Context) error {
 	)
 }
 
-// raiseCounters raises the counters to m. It also measures the cluster's clock, unless the write is
-// slow.
+// raiseCounters raises the stored counters. If that write is fast, it also sets clockOffset.
 func (s *side) raiseCounters(ctx context.Context, prefix []byte, atLeast restoreCheck) error {
 	var start time.Time
-	version, err := modifyJSON(ctx, s.site, peerKey("met", s.peer.id, prefix), func(old restoreCheck) restoreCheck {
+	version, err := modifyJSON(ctx, s.site, peerKey(restoreCheckPrefix, s.peer.id, prefix), func(old restoreCheck) restoreCheck {
 		start = time.Now()
 		return restoreCheck{max(old.Begun, atLeast.Begun), max(old.Done, atLeast.Done)}
 	})
 	if err != nil {
 		return err
 	}
-	if s.checkedVersion.Store(version); time.Since(start) > time.Second {
+	s.checkedVersion.Store(version)
+	if time.Since(start) > time.Second {
 		return nil
 	}
 	written, err := s.db.TimeOf(ctx, version)
@@ -105,30 +105,33 @@ func Renew(ctx context.Context, db *skiff.DB) error {
 	return wrap("renew", err)
 }
 
+// handleRollback gives a rolled-back cluster a new id. Its errRestored makes withLink start over.
 func handleRollback(ctx context.Context, s *site) error {
 	return cmp.Or(ignore(replaceSiteID(ctx, s), skiff.ErrConflict), errRestored) // conflict: another link was faster
 }
 
+// replaceSiteID gives a cluster a new id. It atomically resets the cursors and rollback counters,
+// and moves the cluster's knowledge to the new id, which counts as having merged the old id.
 func replaceSiteID(ctx context.Context, s *site) error {
 	oldID, newID := s.id, newSiteID()
 	b := new(leveldb.Batch)
 	b.Put([]byte(identityKey), identityValue(newID))
 	lastOldVersion := map[string]uint64{} // by prefix: the last version that certainly belongs to the old id
-	err := s.scanMetadata(ctx, "progress/", func(key, value []byte) error {
+	err := s.scanMetadata(ctx, progressPrefix, func(key, value []byte) error {
 		var p progress
 		if err := json.Unmarshal(value, &p); err != nil {
 			return err
 		}
-		_, prefix, _ := strings.Cut(string(key), "/")
+		_, prefix, _ := strings.Cut(string(key), "/") // key is PEER/PREFIX, see peerKey
 		lastOldVersion[prefix] = max(lastOldVersion[prefix], p.Version)
-		reset, err := json.Marshal(&progress{Linked: p.Linked}) // the partner may not know the new id yet
-		b.Put(slices.Concat([]byte("progress/"), key), reset)
+		reset, err := json.Marshal(&progress{Linked: p.Linked}) // drop the cursor, but keep the link accepted
+		b.Put(slices.Concat([]byte(progressPrefix), key), reset)
 		return err
 	})
-	err = errors.Join(err, s.scanMetadata(ctx, "met/", func(key, _ []byte) error {
-		b.Delete(slices.Concat([]byte("met/"), key))
+	err = errors.Join(err, s.scanMetadata(ctx, restoreCheckPrefix, func(key, _ []byte) error {
+		b.Delete(slices.Concat([]byte(restoreCheckPrefix), key))
 		return nil
-	}), s.scanMetadata(ctx, "knowledge/", func(prefix, value []byte) error {
+	}), s.scanMetadata(ctx, knowledgePrefix, func(prefix, value []byte) error {
 		knowledge := versionMatrix{}
 		if err := json.Unmarshal(value, &knowledge); err != nil {
 			return err
@@ -147,7 +150,7 @@ func replaceSiteID(ctx context.Context, s *site) error {
 }
 
 // metadataPrefixes covers all link metadata except the id, partners, their status and conflicts.
-var metadataPrefixes = []string{"progress/", "met/", "knowledge/", recordPrefix, offerPrefix, tombstonePrefix, refusedPrefix}
+var metadataPrefixes = []string{progressPrefix, restoreCheckPrefix, knowledgePrefix, recordPrefix, offerPrefix, tombstonePrefix, refusedPrefix}
 
 // Detach pauses all partners of a cluster, returns the names of those that were not paused yet, and
 // deletes its replication metadata. Call it after restoring a backup, before the cluster accepts

@@ -19,19 +19,22 @@ import (
 
 // extension is the name of the key space for link metadata. docs/internals/links.md lists its keys.
 const (
-	extension       = "link"
-	identityKey     = "site"
-	recordPrefix    = "record/"  // followed by a unit's id
-	offerPrefix     = "offer/"   // followed by a unit's id
-	tombstonePrefix = "deleted/" // index of tombstones: followed by a time and a unit's id
-	refusedPrefix   = "refused/" // see refusedKey
+	extension          = "link"
+	identityKey        = "site"       // the format and the cluster's site id
+	recordPrefix       = "record/"    // followed by a unit's id
+	offerPrefix        = "offer/"     // followed by a unit's id
+	tombstonePrefix    = "deleted/"   // index of tombstones: followed by a time and a unit's id
+	refusedPrefix      = "refused/"   // see refusedKey
+	progressPrefix     = "progress/"  // cursors, see peerKey and type progress
+	restoreCheckPrefix = "met/"       // rollback counters, see peerKey and type restoreCheck
+	knowledgePrefix    = "knowledge/" // followed by a link's prefix; see type versionMatrix
 )
 
 // site is one of the two clusters of a link.
 type site struct {
 	db          *skiff.DB
-	meta        *skiff.DB // the link metadata
-	id          string
+	meta        *skiff.DB    // the link metadata
+	id          string       // random; identifies the cluster in version vectors
 	clockOffset atomic.Int64 // of the cluster from this process, in nanoseconds
 }
 
@@ -42,12 +45,11 @@ const format = "1"
 // ErrFormat means that a newer release has stored a cluster's link metadata in an unknown format.
 var ErrFormat = errors.New("the cluster was linked by a newer release: upgrade this program")
 
-// identityValue returns the value of identityKey.
 func identityValue(id string) []byte { return []byte(format + "/" + id) }
 
 func newSiteID() string { return rand.Text()[:16] } // 80 random bits
 
-// siteOf returns a site without an id.
+// siteOf returns a site whose id is not loaded. openSite loads the id, and creates it if needed.
 func siteOf(db *skiff.DB) *site { return &site{db: db, meta: db.Extension(extension)} }
 
 func openSite(ctx context.Context, db *skiff.DB) (*site, error) {
@@ -56,7 +58,8 @@ func openSite(ctx context.Context, db *skiff.DB) (*site, error) {
 		stored, _, err := s.meta.GetVersioned(ctx, []byte(identityKey))
 		if err == nil {
 			storedFormat, id, _ := strings.Cut(string(stored), "/")
-			if s.id = id; storedFormat != format {
+			s.id = id
+			if storedFormat != format {
 				return nil, fmt.Errorf("%w: the cluster has format %q, this program supports %q", ErrFormat, storedFormat, format)
 			}
 			return s, nil
@@ -70,7 +73,7 @@ func openSite(ctx context.Context, db *skiff.DB) (*site, error) {
 	}
 }
 
-// getJSON decodes a metadata value, and returns its version. If it is absent, value stays unchanged.
+// getJSON decodes a metadata value, and returns its version: 0 if absent, with value unchanged.
 func (s *site) getJSON(ctx context.Context, key []byte, value any) (version uint64, err error) {
 	return readJSON(ctx, s.meta, key, value)
 }
@@ -110,8 +113,7 @@ func modifyJSON[T any](ctx context.Context, s *site, key []byte, change func(T) 
 	}
 }
 
-// scanMetadata calls do for each metadata key with a prefix, without the prefix. It survives a node
-// failure.
+// scanMetadata calls do for each key under prefix, minus the prefix. It survives a node failure.
 func (s *site) scanMetadata(ctx context.Context, prefix string, do func(rest, value []byte) error) error {
 	return s.scanMetadataFrom(ctx, prefix, nil, do)
 }

@@ -40,14 +40,14 @@ type state struct {
 
 // record is the stored metadata of a unit. The record of a deletion is a tombstone.
 type record struct {
-	Writes  versionVector
-	Time    int64  `json:",omitempty"` // of the write, in microseconds since 1970
-	Deleted bool   `json:",omitempty"`
-	Sum     []byte `json:",omitempty"` // hash of the value
+	Writes  versionVector // the writes that this state is, or supersedes
+	Time    int64         `json:",omitempty"` // of the write, in microseconds since 1970
+	Deleted bool          `json:",omitempty"`
+	Sum     []byte        `json:",omitempty"` // hash of the value
 
-	// These two are local to a cluster. The record describes the unit as it was at Version, so any
-	// later change is a user's. 0 stands for the record's own version: a link wrote both together.
-	// Gone is the version of the latest deletion that a link made.
+	// Version and Gone are local to a cluster. The record describes the unit as it was at Version,
+	// so any later change is a user's. 0 means the record's own version: a link wrote value and
+	// record together. Gone is the version of the latest deletion that a link made.
 	Version uint64 `json:",omitempty"`
 	Gone    uint64 `json:",omitempty"`
 }
@@ -57,7 +57,6 @@ type record struct {
 // which are a tombstone without writes, or a live record without a Sum that matches no value.
 const noVersion = 1
 
-// hashOf returns the hash of a value, or nil for a deletion.
 func hashOf(value []byte) []byte {
 	if value == nil {
 		return nil
@@ -72,8 +71,8 @@ func (r *record) describes(value []byte, version uint64) bool {
 	return r.Deleted == (value == nil) && version <= r.Version && bytes.Equal(r.Sum, hashOf(value))
 }
 
-// afterWrite returns the state after a site's write that follows r. The write's dot is (site, version).
-// Dots and timestamps always increase, even if a clock or a restored cluster has gone back.
+// afterWrite returns the state after a site's write that follows r. The pair (site, version) is the
+// write's dot. Dots and timestamps always increase, even if a clock or a cluster was rolled back.
 func (r *record) afterWrite(site string, value []byte, version uint64, timestamp int64) state {
 	return state{value: value, record: record{
 		Writes:  r.Writes.with(site, max(version, r.Writes[site]+1)),
@@ -82,7 +81,6 @@ func (r *record) afterWrite(site string, value []byte, version uint64, timestamp
 	}}
 }
 
-// sameValue reports whether two records describe equal values, or are both tombstones.
 func (r *record) sameValue(other *record) bool {
 	return r.Deleted == other.Deleted && bytes.Equal(r.Sum, other.Sum)
 }
@@ -113,7 +111,7 @@ func compareRecords(a, b *record) order {
 	switch {
 	case aIncludesB && bIncludesA && a.Time == b.Time && a.sameValue(b):
 		return identical
-	case aIncludesB && (!bIncludesA || a.isLaterThan(b)): // equal vectors are two verdicts on one conflict
+	case aIncludesB && (!bIncludesA || a.isLaterThan(b)): // equal vectors: one conflict, resolved twice
 		return newer
 	case bIncludesA:
 		return older

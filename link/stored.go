@@ -15,15 +15,15 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// storedState is a unit as it was read from one cluster, with what a compare-and-swap needs.
+// storedState is a key or group as read from one cluster, with what a compare-and-swap needs.
 type storedState struct {
 	state
-	site             string
+	site             string            // id of the cluster
 	index            uint64            // version of the snapshot; 0 if only the record was read
 	version          uint64            // of the key, or the greatest in a group; 0 if absent
 	memberConditions []skiff.Condition // hold while the keys of a group keep their versions
 	recordVersion    uint64            // 0 if there is no record
-	seen             versionVector     // the cluster's knowledge, if it has neither value nor record
+	seen             versionVector     // all writes that the cluster has merged; nil if it has a value or record
 	unstamped        bool              // state is a user's write whose record is not stored yet
 }
 
@@ -32,11 +32,10 @@ type reader interface {
 	GetVersioned(ctx context.Context, key []byte) (value []byte, version uint64, err error)
 }
 
-// readValue returns a key's value, which is nil only if the key is absent.
 func readValue(ctx context.Context, from reader, key []byte) ([]byte, uint64, error) {
 	value, version, err := from.GetVersioned(ctx, key)
 	if err == nil && value == nil {
-		value = []byte{}
+		value = []byte{} // nil is reserved for an absent key
 	}
 	return value, version, ignore(err, leveldb.ErrNotFound)
 }
@@ -47,7 +46,8 @@ func recordKey(u unit) []byte { return slices.Concat([]byte(recordPrefix), u.id(
 func readRecord(ctx context.Context, meta reader, key []byte) (r record, version uint64, err error) {
 	version, err = readJSON(ctx, meta, key, &r)
 	if r.Version == 0 {
-		if r.Version = version; r.Deleted {
+		r.Version = version
+		if r.Deleted {
 			r.Gone = version
 		}
 	}
@@ -89,14 +89,15 @@ func (stored *storedState) readValue(ctx context.Context, from *skiff.Snapshot, 
 	return nil
 }
 
-// writeUnit replaces old by next with a compare-and-swap, and returns the version of the write, or 0 if
-// it changed a group. The error is [skiff.ErrConflict] if the swap lost, or a refusedError.
+// writeUnit replaces old by next with a compare-and-swap, and returns the version of the write, or
+// 0 if it changed a group. The error is [skiff.ErrConflict] if the swap lost, or a refusedError.
 //
 // If old is from a snapshot and its value stays, only the record must be unchanged. The merge then
 // counts as made at the snapshot, and whatever users have written since then follows it.
 func (s *site) writeUnit(ctx context.Context, u unit, old *storedState, next state, c *change) (version uint64, err error) {
 	keepsValue := old.keepsValue(&next)
-	if next.Version, next.Gone = 0, old.Gone; keepsValue {
+	next.Version, next.Gone = 0, old.Gone
+	if keepsValue {
 		next.Version = max(old.Version, noVersion)
 	}
 	encoded, err := json.Marshal(&next.record)
@@ -118,11 +119,11 @@ func (s *site) writeUnit(ctx context.Context, u unit, old *storedState, next sta
 	conditions := []skiff.Condition{s.meta.Also(meta, sameRecord), skiff.IfVersion([]byte(u.name), old.version)}
 	switch {
 	case keepsValue && old.index != 0:
-		conditions = conditions[:1]
+		conditions = conditions[:1] // check only the record
 	case u.group:
 		db = db.While(db.Also(nil, old.memberConditions...)).While(s.meta.Also(nil, sameRecord))
 		return 0, s.asRefusal(writeGroup(db.WithContext(ctx), u, old.value, next.value, meta))
-	case keepsValue:
+	case keepsValue: // check the key too, but do not write it
 	case next.Deleted:
 		data.Delete([]byte(u.name))
 	default:

@@ -22,13 +22,13 @@ func timeKey(prefix string, at time.Time, rest []byte) []byte {
 
 const (
 	cleanInterval = time.Minute // between passes over tombstones and conflicts
-	maxRetained   = 10_000      // tombstones that one pass reads in vain; the next pass continues
+	maxRetained   = 10_000      // a pass stops after this many that it cannot remove; the next one continues
 	maxCounted    = 100_000     // tombstones that the status counts
 )
 
 var errStopScan = errors.New("scan stopped")
 
-// cleanMetadata removes obsolete tombstones and conflicts. If it times out, the next pass continues.
+// cleanMetadata removes obsolete tombstones and conflicts. After a timeout, the next pass resumes.
 func (l *link) cleanMetadata(ctx context.Context, s *side) error {
 	timeoutCtx, cancel := context.WithTimeout(ctx, cleanInterval)
 	defer cancel()
@@ -47,7 +47,6 @@ func (l *link) cleanMetadata(ctx context.Context, s *side) error {
 	return err
 }
 
-// scanTombstones calls do with the index entries of a link's tombstones, until it returns false.
 func (s *site) scanTombstones(ctx context.Context, prefix, from []byte, do func(entry []byte) bool) error {
 	return ignore(s.scanMetadataFrom(ctx, tombstonePrefix, from, func(entry, name []byte) error {
 		if len(entry) > 8 && bytes.HasPrefix(name, prefix[:min(len(prefix), maxPlainID)]) && !do(entry) {
@@ -57,8 +56,8 @@ func (s *site) scanTombstones(ctx context.Context, prefix, from []byte, do func(
 	}), errStopScan)
 }
 
-// cleanTombstones makes one pass. It starts where the last one stopped, so that retained tombstones
-// do not block the removal of others.
+// cleanTombstones makes one pass over the tombstones, and removes the obsolete ones. It starts
+// where the last pass stopped, so that retained tombstones do not block the removal of others.
 func (s *side) cleanTombstones(ctx context.Context, prefix []byte, expiry time.Time) error {
 	var knowledge versionMatrix
 	if _, err := s.getJSON(ctx, knowledgeKey(prefix), &knowledge); err != nil {
@@ -88,16 +87,17 @@ func (s *side) cleanTombstones(ctx context.Context, prefix []byte, expiry time.T
 // removeTombstone removes an obsolete tombstone with its index entry and offer. If the unit has a
 // live record again, it removes only the entry.
 func (s *side) removeTombstone(ctx context.Context, entry []byte, known versionMatrix, expiry time.Time) (removed bool, err error) {
-	storedAt, id := time.UnixMicro(int64(binary.BigEndian.Uint64(entry))), entry[8:]
+	storedAt, id := time.UnixMicro(int64(binary.BigEndian.Uint64(entry))), entry[8:] // see timeKey
 	key, b := slices.Concat([]byte(recordPrefix), id), new(leveldb.Batch)
 	r, version, err := readRecord(ctx, s.meta, key)
 	if err != nil {
 		return false, err
 	}
-	if b.Delete(slices.Concat([]byte(tombstonePrefix), entry)); r.Deleted {
-		receivedByAll := known.allInclude(r.Writes.with(s.id, r.Gone)) // Gone: see exchange.isExpired
+	b.Delete(slices.Concat([]byte(tombstonePrefix), entry))
+	if r.Deleted {
+		receivedByAll := known.allInclude(r.Writes.with(s.id, r.Gone)) // Gone: see exchange.tombstoneMayBeGone
 		expired := !storedAt.After(expiry) && !time.UnixMicro(r.Time).After(expiry)
-		// Only the cluster's own knowledge can replace a tombstone, however old that is.
+		// Even an expired tombstone stays until the cluster's own knowledge includes its writes.
 		if !receivedByAll && !expired || !known.includes(s.id, r.Writes) {
 			return false, nil
 		}

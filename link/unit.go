@@ -9,9 +9,9 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/iterator"
 )
 
-// unit is the unit of replication and conflicts: a key, or a group of all keys with a prefix.
+// unit is what replicates and conflicts as a whole: a key, or the group of all keys with a prefix.
 type unit struct {
-	name  string
+	name  string // the key, or the prefix of the group
 	group bool
 }
 
@@ -27,7 +27,7 @@ func (l *link) unitOf(key []byte) unit {
 // maxPlainID is the length beyond which an id hashes the name, to stay within the key size limit.
 const maxPlainID = 1 << 10
 
-// id returns the unit's unique name in metadata keys.
+// id returns the unit's name in metadata keys: "k" (key) or "g" (group), "=" or "#" (hashed), name.
 func (u unit) id() []byte {
 	kind, name := "k", u.name
 	if u.group {
@@ -63,7 +63,6 @@ func appendLengthPrefixed(to, part []byte) []byte {
 
 var errMalformedGroup = errors.New("malformed group value")
 
-// cutLengthPrefixed splits a length-prefixed part from the rest.
 func cutLengthPrefixed(value []byte) (part, rest []byte, err error) {
 	n, width := binary.Uvarint(value)
 	if width <= 0 || width > 1 && value[width-1] == 0 || n > uint64(len(value)-width) { // only the shortest encoding is valid
@@ -73,7 +72,6 @@ func cutLengthPrefixed(value []byte) (part, rest []byte, err error) {
 	return value[width:end:end], value[end:], nil
 }
 
-// forEachPair calls do with each key and value of a group.
 func forEachPair(value []byte, do func(key, value []byte)) error {
 	for last := []byte(nil); len(value) > 0; {
 		k, rest, err := cutLengthPrefixed(value)

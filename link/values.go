@@ -29,7 +29,6 @@ func encodeMarked(marker string, value any) ([]byte, error) {
 	return append([]byte(marker), encoded...), err
 }
 
-// decodeMarked reverses encodeMarked. Empty input leaves value unchanged.
 func decodeMarked(marker string, encoded []byte, value any) error {
 	if len(encoded) == 0 {
 		return nil
@@ -47,8 +46,8 @@ type counter struct {
 	Added, Taken map[string]int64 // by entry, see entryOf; each only grows
 }
 
-// entryOf returns a site's entry. After a deletion it is a new one, since the old one must not
-// shrink.
+// entryOf returns a site's key in Added and Taken: its id and a random suffix. A deleted counter
+// restarts with a new suffix, because a merge would ignore a smaller number under the old key.
 func (c counter) entryOf(site string) string {
 	for _, entries := range []map[string]int64{c.Added, c.Taken} {
 		for entry := range entries {
@@ -136,7 +135,7 @@ func Counters(ctx context.Context, c Conflict) (Version, error) {
 	return Version{Value: value, Merged: true}, err
 }
 
-// survivor returns the other version if one is a deletion.
+// survivor reports whether one version is a deletion, and if so returns the other one.
 func survivor(c Conflict) (Version, bool) {
 	if c.A.Deleted {
 		return c.B, true
@@ -155,12 +154,12 @@ type member struct {
 // AddTo adds elements to a CRDT set. An absent key is an empty set. Use [Sets] as the resolver. If
 // the caller lacks the admin permission, a set that it changes without a pause is a [HotKey].
 func AddTo(ctx context.Context, db *skiff.DB, key []byte, elements ...string) error {
-	return wrap("add to set", changeSet(ctx, db, key, false, elements))
+	return wrap("add to set", changeSet(ctx, db, key, false /* removed */, elements))
 }
 
 // RemoveFrom removes elements from a set, see [AddTo].
 func RemoveFrom(ctx context.Context, db *skiff.DB, key []byte, elements ...string) error {
-	return wrap("remove from set", changeSet(ctx, db, key, true, elements))
+	return wrap("remove from set", changeSet(ctx, db, key, true /* removed */, elements))
 }
 
 func changeSet(ctx context.Context, db *skiff.DB, key []byte, removed bool, elements []string) error {
@@ -249,10 +248,9 @@ type offer struct {
 
 func offerKey(id []byte) []byte { return slices.Concat([]byte(offerPrefix), id) }
 
-// storeOffer stores an offer, unless it is too large for the cluster.
 func (s *site) storeOffer(ctx context.Context, u unit, src state) error {
 	_, err := s.putJSON(ctx, offerKey(u.id()), offer{src.Writes, src.value})
-	return ignore(err, skiff.ErrTooLarge)
+	return ignore(err, skiff.ErrTooLarge) // offers are optional
 }
 
 // mergeCRDTs merges two counters or two sets. It returns nil for any other values.

@@ -6,11 +6,11 @@ import (
 )
 
 const (
-	retryInterval = 400 * time.Millisecond // before a retry; its timer can add as much again
+	retryInterval = 400 * time.Millisecond // before a retry without a new change; it can take twice as long
 	maxHotKeySize = 256                    // bytes of HotKey.Key, to keep the stored status small
 )
 
-// waitingUnit is a unit whose change the peer has not merged, because it kept losing the
+// waitingUnit is a key or group whose change the peer has not merged, because it kept losing the
 // compare-and-swap. The list is not stored: the stored cursor stays before the change instead. The
 // write rate bounds its length, since a unit stays only if it is written during each attempt.
 type waitingUnit struct {
@@ -50,8 +50,8 @@ func (s *side) addRetries(changes map[unit]*change) {
 	}
 }
 
-// mergedPosition returns the position up to which the peer has merged all changes of s, except refused
-// ones. It also returns how many units wait, and the one that holds the position back.
+// mergedPosition returns the position up to which the peer has merged all changes of s, except
+// refused ones. It also returns how many units wait for a retry, and which has waited longest.
 func (s *side) mergedPosition() (at position, waiting int, oldest *HotKey) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

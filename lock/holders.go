@@ -16,7 +16,7 @@ import (
 // Holder is a process that holds a lock.
 type Holder struct {
 	Value []byte // see [Options.Value]
-	key   string
+	key   string // the holder's entry in the queue
 }
 
 // Holders yields the holders of a lock in the order in which they acquired it, first the current
@@ -37,7 +37,7 @@ func Holders(ctx context.Context, db *skiff.DB, name string) iter.Seq2[[]Holder,
 type holderWatcher struct {
 	queue   *skiff.DB
 	prefix  []byte
-	yielded bool
+	yielded bool // last has been yielded; it may be empty
 	last    []Holder
 }
 
@@ -59,7 +59,8 @@ func (w *holderWatcher) follow(ctx context.Context, yield func([]Holder, error) 
 		if w.yielded && slices.EqualFunc(current, w.last, func(a, b Holder) bool { return a.key == b.key }) {
 			continue // only the waiters have changed
 		}
-		if w.yielded, w.last = true, current; !yield(current, nil) {
+		w.yielded, w.last = true, current
+		if !yield(current, nil) {
 			return nil
 		}
 	}
@@ -74,6 +75,8 @@ func readHolders(ctx context.Context, queue *skiff.DB, prefix []byte) (current [
 	return current, err
 }
 
+// firstHolders returns the entries at the head of the queue that hold the lock. An entry holds it
+// if fewer entries precede it than the smallest number of permits among them and itself.
 func firstHolders(it iterator.Iterator, prefix []byte) (current []Holder, err error) {
 	for places := math.MaxInt; it.Next(); {
 		if !belongsTo(it.Key(), prefix) {
@@ -83,7 +86,8 @@ func firstHolders(it iterator.Iterator, prefix []byte) (current []Holder, err er
 		if err != nil {
 			return nil, err
 		}
-		if places = min(places, e.places); len(current) >= places {
+		places = min(places, e.places)
+		if len(current) >= places {
 			break
 		}
 		current = append(current, Holder{e.value, string(it.Key())})

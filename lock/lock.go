@@ -58,8 +58,8 @@ type Options struct {
 type Lock struct {
 	lease *skiff.Lease
 	queue *skiff.DB // not bound to the lease
-	key   []byte
-	token uint64
+	key   []byte    // this caller's entry in the queue
+	token uint64    // fencing token: the version of key
 }
 
 // Take blocks until it acquires the lock. Callers acquire it in the order of their calls. Take
@@ -72,16 +72,17 @@ type Lock struct {
 // Take may be called concurrently. On one connection of [skiff.Dial], 256 calls can wait; further
 // calls fail with [skiff.ErrRejected].
 func Take(ctx context.Context, db *skiff.DB, name string, o Options) (*Lock, error) {
-	return acquire(ctx, db, name, o, true)
+	return acquire(ctx, db, name, o, true /* wait */)
 }
 
 // Try acquires the lock if it is free. It returns [ErrTaken] if other processes hold the lock or
 // are ahead in its queue. Try does not wait for them, but it does wait for a Raft leader until ctx
 // is done. Its other errors are the same as for [Take].
 func Try(ctx context.Context, db *skiff.DB, name string, o Options) (*Lock, error) {
-	return acquire(ctx, db, name, o, false)
+	return acquire(ctx, db, name, o, false /* wait */)
 }
 
+// acquire implements Take and Try. It starts over if the lease expires before the lock is acquired.
 func acquire(ctx context.Context, db *skiff.DB, name string, o Options, wait bool) (*Lock, error) {
 	if o.TTL == 0 {
 		o.TTL = 15 * time.Second
@@ -102,6 +103,8 @@ func acquire(ctx context.Context, db *skiff.DB, name string, o Options, wait boo
 	}
 }
 
+// acquireOnce appends an entry with a new lease to the lock's queue, and waits until that entry is
+// a holder. If wait is false, it returns ErrTaken instead of waiting.
 func acquireOnce(ctx context.Context, db *skiff.DB, name string, o Options, wait bool) (_ *Lock, err error) {
 	// Stale reads may lack the key that is written below.
 	l := &Lock{queue: queueOf(db).WithConsistency(skiff.LinearizableReads)}
@@ -120,7 +123,7 @@ func acquireOnce(ctx context.Context, db *skiff.DB, name string, o Options, wait
 	}
 	defer func() {
 		if lease.Context().Err() != nil && ctx.Err() == nil {
-			err = skiff.ErrLeaseEnded // the cause of any other error
+			err = skiff.ErrLeaseEnded // any other error is only a consequence of the expiry
 		}
 		if err != nil {
 			_ = lease.Close(ctx) // so that later callers need not wait for it to expire

@@ -25,8 +25,10 @@ import (
 // suffixLen is the length of the suffix that [skiff.DB.Append] adds to a key.
 const suffixLen = 20
 
+// queueOf returns a handle for the key space that holds the queues of all locks.
 func queueOf(db *skiff.DB) *skiff.DB { return db.Extension(keyspace.LockExtension) }
 
+// prefixOf returns the prefix of the keys in a lock's queue.
 func prefixOf(name string) []byte { return append([]byte(name), 0) }
 
 // belongsTo reports whether a key with a lock's prefix belongs to that lock, and not to a lock with
@@ -35,8 +37,8 @@ func belongsTo(key, prefix []byte) bool { return len(key) == len(prefix)+suffixL
 
 // entry is the value of a key in the queue.
 type entry struct {
-	places int
-	value  []byte
+	places int    // the caller's Options.Places: the number of permits
+	value  []byte // the caller's Options.Value
 }
 
 func (e entry) encode() []byte {
@@ -98,6 +100,7 @@ func (l *Lock) blockerIn(ctx context.Context, queue *skiff.DB, prefix []byte, pl
 	return blockerKey, err
 }
 
+// findBlocker computes the result of blocker from an iterator that ends at the caller's key.
 func (l *Lock) findBlocker(it iterator.Iterator, prefix []byte, places int) (blockerKey []byte, err error) {
 	// Former holders leave tombstones, which First skips several times as fast as Prev.
 	if it.First() && bytes.Equal(it.Key(), l.key) {
@@ -122,9 +125,9 @@ func (l *Lock) findBlocker(it iterator.Iterator, prefix []byte, places int) (blo
 	return nil, it.Error()
 }
 
-// iterateWithRetry calls fn with an iterator. It retries if the iterator's node fails, or if the client has too
-// many open iterators. In the second case, the client's lock calls wait for each other instead of
-// failing.
+// iterateWithRetry calls fn with an iterator. It retries if the iterator's node fails, or if the
+// client has too many open iterators. In the second case, the client's lock calls wait for each
+// other instead of failing.
 func iterateWithRetry(ctx context.Context, queue *skiff.DB, keys *util.Range, fn func(iterator.Iterator) error) error {
 	for {
 		it := queue.WithContext(ctx).NewIterator(keys, nil)
@@ -139,9 +142,9 @@ func iterateWithRetry(ctx context.Context, queue *skiff.DB, keys *util.Range, fn
 	}
 }
 
-// awaitChange waits until the result of blocker differs from first, and returns that result. It
-// watches only the keys from first up to the caller's key, so a release wakes only as many waiters
-// as the lock has permits.
+// awaitChange waits until the result of blocker differs from blockerKey, and returns that result.
+// It watches only the keys from blockerKey up to the caller's key, so a release wakes only as many
+// waiters as the lock has permits.
 func (l *Lock) awaitChange(ctx context.Context, prefix []byte, places int, blockerKey []byte) ([]byte, error) {
 	rechecked := false
 	for commit, err := range l.queue.Watch(ctx, &util.Range{Start: blockerKey, Limit: l.key}) {

@@ -25,7 +25,7 @@ func RemoveWaiters(ctx context.Context, db *skiff.DB, name string, value []byte)
 	if err != nil {
 		return err
 	}
-	for i, e := range slices.Backward(entries) { // so that no deletion breaks the next condition
+	for i, e := range slices.Backward(entries) { // backwards, as conditions refer to earlier entries
 		blockers := blockersOf(entries[:i], e.places)
 		if len(blockers) == 0 || !bytes.Equal(e.value, value) {
 			continue
@@ -66,12 +66,14 @@ func readQueue(ctx context.Context, queue *skiff.DB, prefix []byte) (entries []q
 	return entries, err
 }
 
-// blockersOf returns the conditions under which the entry that follows ahead is still a waiter, or
-// nil if it is a holder. It applies the same rule as [Lock.blocker].
+// blockersOf takes the entries ahead of a queue entry, and that entry's number of permits. It
+// returns nil if the entry is a holder. Otherwise it returns conditions that hold while the entry
+// is certain to be a waiter. It applies the same rule as [Lock.blocker].
 func blockersOf(ahead []queueEntry, places int) (blockers []skiff.Condition) {
 	for _, e := range slices.Backward(ahead) {
 		blockers = append(blockers, skiff.IfPresent(e.key))
-		if places = min(places, e.places); len(blockers) >= places {
+		places = min(places, e.places)
+		if len(blockers) >= places {
 			return blockers
 		}
 	}

@@ -33,7 +33,7 @@ const (
 	partDivisor  = 8
 )
 
-// eachDifference calls do with each operation that the target needs.
+// eachDifference calls do with each operation that is needed to make the target equal the source.
 func (c *comparison) eachDifference(ctx context.Context, do func(operation) error) error {
 	if c.mapping.hasMapFuncs() {
 		return c.eachMappedDifference(ctx, do)
@@ -50,6 +50,9 @@ func (c *comparison) eachDifference(ctx context.Context, do func(operation) erro
 	return nil
 }
 
+// compareSection splits a section into parts of about partSize bytes, and compares their hashes. If
+// a part differs, it recurses with smaller parts, and finally compares pair by pair. An excluded
+// section counts as empty in the source.
 func (c *comparison) compareSection(ctx context.Context, s section, partSize int64, do func(operation) error) error {
 	for more := true; more; {
 		part, sourceHash := s, skiff.RangeHash{}
@@ -62,7 +65,8 @@ func (c *comparison) compareSection(ctx context.Context, s section, partSize int
 		if err != nil {
 			return err
 		}
-		if more = sourceHash.Next != nil; more {
+		more = sourceHash.Next != nil
+		if more {
 			part.keys.Limit, s.keys.Start = sourceHash.Next, sourceHash.Next
 		}
 		targetRange := c.mapping.targetRange(part.keys)
@@ -70,7 +74,7 @@ func (c *comparison) compareSection(ctx context.Context, s section, partSize int
 		if err != nil {
 			return err
 		}
-		if partSize == largestPart {
+		if partSize == largestPart { // count only at the top of the recursion
 			c.targetKeys += targetHash.Keys
 		}
 		switch {
@@ -103,7 +107,7 @@ func hashAll(ctx context.Context, v view, r util.Range, trim int) (skiff.RangeHa
 	return first, err
 }
 
-// comparePairs compares a section pair by pair, as a merge join: both sides have the same key order.
+// comparePairs compares a section pair by pair, as a merge join: both sides have the same order.
 func (c *comparison) comparePairs(ctx context.Context, s section, do func(operation) error) error {
 	to := c.target.Iterator(c.mapping.targetRange(s.keys))
 	defer to.Release()
@@ -120,7 +124,7 @@ func (c *comparison) comparePairs(ctx context.Context, s section, do func(operat
 	}
 	if !s.excluded {
 		err := eachPair(ctx, c.source, s.keys, func(key, value []byte) error {
-			op, _ := c.mapping.toOperation(key, value, false)
+			op, _ := c.mapping.toOperation(key, value, false /* deleted */)
 			if err := deleteWhile(func(key []byte) bool { return bytes.Compare(key, op.key) < 0 }); err != nil {
 				return err
 			}

@@ -17,9 +17,10 @@ import (
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
+// splitCursor parses a cursor, which has the form "CLUSTER:VERSION" or "CLUSTER:VERSION:HASH".
 func splitCursor(c skiff.Cursor) (cluster string, version uint64, err error) {
 	cluster, rest, _ := strings.Cut(string(c), ":")
-	number, _, _ := strings.Cut(rest, ":") // a hash can follow
+	number, _, _ := strings.Cut(rest, ":")
 	if version, err = strconv.ParseUint(number, 10, 64); err != nil {
 		return "", 0, fmt.Errorf("cursor %q: %w", c, err)
 	}
@@ -43,7 +44,8 @@ const (
 // target writes a batch are buffered, and form the next batch.
 func (m *replicator) follow(ctx context.Context) error {
 	buffer := m.buffered
-	if m.buffered = nil; buffer == nil {
+	m.buffered = nil
+	if buffer == nil {
 		buffer = m.bufferChanges(ctx, m.record.Cursor)
 	}
 	defer buffer.close()
@@ -67,8 +69,8 @@ func (m *replicator) follow(ctx context.Context) error {
 	return group.Wait()
 }
 
-// addHistoryHash adds the history hash to a snapshot's cursor, which lacks it. It takes the complete
-// cursor from the first event of a watch that starts at c.
+// addHistoryHash adds the history hash to a snapshot's cursor, which lacks it. It takes the
+// complete cursor from the first event of a watch that starts at c.
 func (m *replicator) addHistoryHash(ctx context.Context, c skiff.Cursor) (skiff.Cursor, error) {
 	for commit, err := range m.source.Watch(ctx, &m.mapping.copiedSections()[0].keys, skiff.After(c)) {
 		return commit.Cursor, err
@@ -110,14 +112,15 @@ func (b *changeBuffer) close() {
 	<-b.done
 }
 
-// queueCommits passes all commits after a cursor to a queue.
+// queueCommits watches the mirrored keys, and queues the commits and progress notifications after a
+// cursor. It drops notifications that are marked as stale.
 func (m *replicator) queueCommits(ctx context.Context, after skiff.Cursor, q *backlog.Queue[skiff.Commit]) error {
 	options := []skiff.WatchOption{skiff.After(after), skiff.ProgressEvery(time.Second)}
 	if m.options.Once {
 		options = append(options, skiff.ProgressEvery(0))
 	}
 	sections := m.mapping.copiedSections()
-	if len(sections) > maxWatched { // keyMapping.operation filters excluded keys
+	if len(sections) > maxWatched { // keyMapping.toOperation filters excluded keys
 		sections = []section{{keys: *m.mapping.sourceRange()}}
 	}
 	for _, s := range sections[1:] {
@@ -160,7 +163,9 @@ func (m *replicator) watchOrigins(ctx context.Context) error {
 	}
 }
 
-// apply writes the commits and the updated record to the target in one batch.
+// apply writes the commits and the updated record to the target in one batch. If the commits are
+// only progress notifications, it writes at most once per idleInterval, or when the goal is
+// reached.
 func (m *replicator) apply(ctx context.Context, commits []skiff.Commit) error {
 	next, batch, size, changes, lowPriority := m.record, new(leveldb.Batch), 0, 0, false
 	if o := m.currentOrigins.Load(); o != nil {
@@ -214,7 +219,7 @@ func (m *replicator) throttle(ctx context.Context, size int) error {
 	return nil
 }
 
-// commitSize returns the size of the operations for a commit.
+// commitSize returns the approximate number of bytes that a commit adds to a batch.
 func commitSize(c skiff.Commit) (size int) {
 	for _, ch := range c.Changes {
 		size += operation{key: ch.Key, value: ch.Value}.size()

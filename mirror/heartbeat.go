@@ -22,15 +22,15 @@ type heartbeat struct {
 	Run     string // record.Run
 	Name    string `json:",omitempty"` // Stored.Name, if the run is a stored mirror
 	At      time.Time
-	Ended   bool   `json:",omitempty"`
+	Ended   bool   `json:",omitempty"` // this is the final heartbeat of the run
 	Trouble string `json:",omitempty"` // why the run is stalled
 	Latest  uint64 `json:",omitempty"` // the source's latest version
 }
 
 const (
 	// heartbeatTimeout is how long a run can go without a heartbeat before it counts as stopped.
-	// Earlier releases send no heartbeats, but write their record as often, except during the
-	// initial copy.
+	// Earlier releases send no heartbeats, but write their record every idleInterval, except during
+	// the initial copy.
 	heartbeatTimeout = 30 * time.Second
 	// restartGrace is how long a mirror that stopped cleanly may take to restart before its range
 	// counts as free.
@@ -84,9 +84,9 @@ func (m *replicator) newHeartbeat() heartbeat {
 // record.
 const controlExtension = "mirrors"
 
+// heartbeatKey returns the key of a mirror's heartbeat in controlExtension.
 func heartbeatKey(into []byte) []byte { return append([]byte("life/"), into...) }
 
-// storeHeartbeat implements Target.
 func (c cluster) storeHeartbeat(ctx context.Context, into []byte, beat *heartbeat) error {
 	encoded, err := json.Marshal(beat)
 	if err != nil {
@@ -98,7 +98,6 @@ func (c cluster) storeHeartbeat(ctx context.Context, into []byte, beat *heartbea
 	return err
 }
 
-// lastHeartbeat implements Target.
 func (c cluster) lastHeartbeat(ctx context.Context, r *record) (beat heartbeat, err error) {
 	encoded, _, err := c.db.Extension(controlExtension).GetVersioned(ctx, heartbeatKey(r.Into))
 	if errors.Is(err, leveldb.ErrNotFound) {
@@ -113,8 +112,8 @@ func (c cluster) lastHeartbeat(ctx context.Context, r *record) (beat heartbeat, 
 	return beat, err
 }
 
-// hasStopped implements Target. It waits for the next heartbeat or write of the record, and so does
-// not compare the clocks of different machines.
+// hasStopped reports whether a timeout passes without a new heartbeat or write of the record. It
+// waits instead of looking at the heartbeat's age, to avoid comparing the clocks of two machines.
 func (c cluster) hasStopped(ctx context.Context, r *record) (bool, error) {
 	first, err := c.lastHeartbeat(ctx, r)
 	if err != nil {
@@ -155,19 +154,19 @@ func (m *replicator) checkTakeover(ctx context.Context, r *record) error {
 	if err != nil || !otherSource && beat.Name == m.options.storedName {
 		return err
 	}
-	if free := beat.At.Add(2 * r.Every); otherSource && r.Every > 0 && time.Now().Before(free) { // At is from another machine's clock
+	if freeAt := beat.At.Add(2 * r.Every); otherSource && r.Every > 0 && time.Now().Before(freeAt) { // At is from another machine's clock
 		return fmt.Errorf("%w: a mirror of another cluster, %s, writes to %q every %v; copy into another prefix, or stop that mirror and start this one after %s; "+
-			"to start it at once, promote the copy, and choose to merge or to replace", ErrOverlap, r.Source, r.Into, r.Every, free.Format(time.RFC3339))
+			"to start it at once, promote the copy, and choose to merge or to replace", ErrOverlap, r.Source, r.Into, r.Every, freeAt.Format(time.RFC3339))
 	}
 	m.updateStatus(func(s *Status) {
 		*s = r.status()
 		s.Trouble = fmt.Errorf("a mirror of cluster %s has written to %q: waiting to see whether it still runs", r.Source, r.Into)
 	})
-	free, err := m.target.hasStopped(ctx, r)
+	stopped, err := m.target.hasStopped(ctx, r)
 	switch {
 	case err != nil:
 		return err
-	case free:
+	case stopped:
 		m.updateStatus(func(s *Status) { s.Trouble = nil })
 		return nil
 	case otherSource:

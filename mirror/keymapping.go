@@ -35,7 +35,6 @@ func newKeyMapping(o Options) (keyMapping, error) {
 	return m, nil
 }
 
-// hasMapFuncs reports whether MapKey or MapValue is set.
 func (m *keyMapping) hasMapFuncs() bool { return m.mapKey != nil || m.mapValue != nil }
 
 func (m *keyMapping) excluded(key []byte) bool {
@@ -49,7 +48,8 @@ func (m *keyMapping) targetKey(key []byte) []byte {
 	}
 	rest := key[len(m.prefix):]
 	if m.mapKey != nil {
-		if rest = m.mapKey(rest); rest == nil {
+		rest = m.mapKey(rest)
+		if rest == nil {
 			return nil
 		}
 	}
@@ -63,10 +63,11 @@ type operation struct {
 	overwrites bool // the target has the key with a different value
 }
 
-// toOperation returns the target operation for a put or a deletion in the source. ok is false if the
-// key is not mirrored.
+// toOperation returns the target operation for a put or a deletion in the source. ok is false if
+// the key is not mirrored.
 func (m *keyMapping) toOperation(key, value []byte, deleted bool) (op operation, ok bool) {
-	if op.key = m.targetKey(key); op.key == nil {
+	op.key = m.targetKey(key)
+	if op.key == nil {
 		return op, false
 	}
 	op.value, op.deletes = value, deleted
@@ -77,6 +78,7 @@ func (m *keyMapping) toOperation(key, value []byte, deleted bool) (op operation,
 	return op, true
 }
 
+// size returns the bytes that the operation counts against the cluster's batch size limit.
 func (op operation) size() int { return len(op.key) + len(op.value) + 16 }
 
 // section is a subrange of the source's range that is either fully mirrored or fully excluded.
@@ -91,7 +93,8 @@ func (m *keyMapping) sections() (all []section) {
 	for _, e := range m.exclude {
 		excluded := util.BytesPrefix(e)
 		all = append(all, section{util.Range{Start: rest.Start, Limit: e}, false}, section{*excluded, true})
-		if rest.Start = excluded.Limit; rest.Start == nil {
+		rest.Start = excluded.Limit
+		if rest.Start == nil {
 			break // the exclusion extends to the end of the key space
 		}
 	}
@@ -124,5 +127,5 @@ func (op operation) add(b *leveldb.Batch) {
 	}
 }
 
-// sourceRange returns the source's range.
+// sourceRange returns the range of Prefix, including the excluded keys.
 func (m *keyMapping) sourceRange() *util.Range { return util.BytesPrefix(m.prefix) }

@@ -29,6 +29,7 @@ const recordPrefix = "\x00skiff/mirror/"
 // keys when it rotates its manifest.
 func LevelDB(db *leveldb.DB) Target { return &levelTarget{db: db, heartbeats: map[string]heartbeat{}} }
 
+// levelTarget is the Target for a local goleveldb.
 type levelTarget struct {
 	db *leveldb.DB
 	mu sync.Mutex // makes checking a record and writing atomic
@@ -92,6 +93,7 @@ func checkNoReservedKeys(b *leveldb.Batch) error {
 	return nil
 }
 
+// reservedKeyFinder is a leveldb.BatchReplay that notes a key under recordPrefix.
 type reservedKeyFinder struct{ key []byte }
 
 func (c *reservedKeyFinder) Put(key, _ []byte) { c.Delete(key) }
@@ -144,6 +146,8 @@ func (l *levelTarget) storeHeartbeat(ctx context.Context, into []byte, beat *hea
 	return err
 }
 
+// lastHeartbeat implements Target. Only one process can open a goleveldb, so a run without a
+// heartbeat in memory counts as ended, at the latest time in its record.
 func (l *levelTarget) lastHeartbeat(_ context.Context, r *record) (heartbeat, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -172,6 +176,8 @@ func (l *levelTarget) view(context.Context) (targetView, error) {
 	return levelView{s}, nil
 }
 
+// levelView is the targetView of a goleveldb. Its iterators and hashes leave out the mirror
+// records.
 type levelView struct{ *leveldb.Snapshot }
 
 func (v levelView) record(into []byte) (record, error) {
@@ -199,6 +205,7 @@ func (it withoutRecords) Next() bool  { return it.Iterator.Next() && it.skipReco
 
 func (it withoutRecords) Seek(key []byte) bool { return it.Iterator.Seek(key) && it.skipRecords() }
 
+// skipRecords moves past the records if the iterator is at one, and reports whether a key remains.
 func (it withoutRecords) skipRecords() bool {
 	if !bytes.HasPrefix(it.Key(), []byte(recordPrefix)) {
 		return true

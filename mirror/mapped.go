@@ -41,13 +41,12 @@ func hashValue(value []byte) [8]byte {
 
 func (h keyHash) compare(other keyHash) int { return bytes.Compare(h[:], other[:]) }
 
-// inShard reports whether the hash falls into the given shard. of is the number of shards.
 func (h keyHash) inShard(shard, shards uint64) bool {
 	return binary.BigEndian.Uint64(h[:])%shards == shard
 }
 
-// eachMappedDifference implements each for a mirror with MapKey or MapValue. Range hashes are useless here,
-// because the values and the key order can differ between the two sides.
+// eachMappedDifference is eachDifference for a mirror with MapKey or MapValue. Range hashes are
+// useless here, because the values and the key order can differ between the two sides.
 func (c *comparison) eachMappedDifference(ctx context.Context, do func(operation) error) error {
 	largest := int64(0)
 	for _, side := range []struct {
@@ -69,7 +68,8 @@ func (c *comparison) eachMappedDifference(ctx context.Context, do func(operation
 }
 
 // compareShard compares the keys of one shard. It loads the hashes of the target's pairs, checks
-// each source pair against them, and then deletes the target keys that no source key maps to.
+// each source pair against them, and then emits deletions for the target keys that no source key
+// maps to. It fails if two source keys map to the same target key.
 func (c *comparison) compareShard(ctx context.Context, shard, shards uint64, do func(operation) error) error {
 	var entries []targetEntry
 	err := c.eachTargetPair(ctx, shard, shards, func(key, value []byte) error {
@@ -97,7 +97,8 @@ func (c *comparison) compareShard(ctx context.Context, shard, shards uint64, do 
 		mappedKeys = append(mappedKeys, h)
 		entry := find(h)
 		if entry != nil {
-			if entry.found = true; entry.value == hashValue(op.value) {
+			entry.found = true
+			if entry.value == hashValue(op.value) {
 				return nil
 			}
 			op.overwrites = true
@@ -141,7 +142,7 @@ func (c *comparison) eachTargetPair(ctx context.Context, shard, shards uint64, d
 func (c *comparison) eachOperation(ctx context.Context, do func(key []byte, op operation) error) error {
 	for _, s := range c.mapping.copiedSections() {
 		err := eachPair(ctx, c.source, s.keys, func(key, value []byte) error {
-			if op, ok := c.mapping.toOperation(key, value, false); ok {
+			if op, ok := c.mapping.toOperation(key, value, false /* deleted */); ok {
 				return do(key, op)
 			}
 			return nil

@@ -70,8 +70,8 @@ func (n *Near) Has(key []byte, ro *opt.ReadOptions) (bool, error) {
 	return err == nil, err
 }
 
-// NewIterator returns an iterator over the keys in slice, or over all keys if it is nil. The caller must
-// release it.
+// NewIterator returns an iterator over the keys in slice, or over all keys if it is nil. The caller
+// must release it.
 func (n *Near) NewIterator(slice *util.Range, ro *opt.ReadOptions) (it iterator.Iterator) {
 	if slice == nil {
 		slice = &util.Range{}
@@ -111,6 +111,7 @@ func (n *Near) Write(b *leveldb.Batch, _ *opt.WriteOptions) error {
 	if mapping := n.shared.mapping.Load(); err != nil || mapping != nil && !mapping.mirrorsAnyKey(b) {
 		return err
 	}
+	// Raise lastWritten to version, unless a concurrent write has raised it further.
 	for last := n.shared.lastWritten.Load(); version > last && !n.shared.lastWritten.CompareAndSwap(last, version); {
 		last = n.shared.lastWritten.Load()
 	}
@@ -120,8 +121,8 @@ func (n *Near) Write(b *leveldb.Batch, _ *opt.WriteOptions) error {
 const writeTimeout = 10 * time.Second
 
 // read calls fn with a snapshot of the copy or of the source, and with keys translated for that
-// snapshot. For the copy, cut is the length of the source prefix that into replaces. For the
-// source, cut is -1.
+// snapshot. For the copy, prefixLen is the length of the source prefix that into replaces. For the
+// source, prefixLen is -1.
 func (n *Near) read(keys util.Range, fn func(s *skiff.Snapshot, r util.Range, prefixLen int) error) error {
 	if keys.Limit != nil && bytes.Compare(keys.Start, keys.Limit) > 0 {
 		keys.Limit = keys.Start
@@ -151,6 +152,7 @@ func (m *keyMapping) mirrorsAnyKey(b *leveldb.Batch) bool {
 	return b.Replay(&c) != nil || c.found
 }
 
+// mirroredKeyFinder is a leveldb.BatchReplay that notes whether a batch has a mirrored key.
 type mirroredKeyFinder struct {
 	mapping *keyMapping
 	found   bool

@@ -28,13 +28,13 @@ type record struct {
 	// compare-and-swap.
 	Writes uint64
 
-	Cursor  skiff.Cursor
-	Version uint64
-	Time    time.Time
-	Current time.Time
+	Cursor  skiff.Cursor // position in the source up to which changes are applied
+	Version uint64       // as in Status
+	Time    time.Time    // as in Status
+	Current time.Time    // as in Status
 
-	Copying  bool
-	Promoted bool
+	Copying  bool // the initial copy or a repair is in progress
+	Promoted bool // the range is writable again, see Promote
 	Merged   bool // Merge has kept target-only keys, which must not be lost
 
 	// Origins lists all ranges that the data comes from, directly or through other mirrors. It is
@@ -89,8 +89,8 @@ func (r *record) status() Status {
 // overlap reports whether a key can begin with both prefixes.
 func overlap(a, b []byte) bool { return bytes.HasPrefix(a, b) || bytes.HasPrefix(b, a) }
 
-// checkTargetOverlap returns an error if the target range of next overlaps the range of another mirror. into
-// lists the target's records.
+// checkTargetOverlap returns an error if the target range of next overlaps the range of another
+// mirror into the same target.
 func checkTargetOverlap(next *record, targetRecords []record) error {
 	for _, r := range targetRecords {
 		if !r.Promoted && !bytes.Equal(r.Into, next.Into) && overlap(r.Into, next.Into) {
@@ -105,7 +105,7 @@ func checkTargetOverlap(next *record, targetRecords []record) error {
 // with older values. linked lists the prefixes of all links between the source and the target.
 func checkLinked(next *record, linked [][]byte) error {
 	if slices.ContainsFunc(next.Exclude, func(x []byte) bool { return bytes.HasPrefix(next.Into, x) }) {
-		return nil
+		return nil // the mirror does not read the keys that a link would copy back
 	}
 	for _, prefix := range linked {
 		if overlap(prefix, next.Into) && overlap(prefix, next.Prefix) && overlap(next.Into, next.Prefix) {
@@ -116,8 +116,8 @@ func checkLinked(next *record, linked [][]byte) error {
 }
 
 // originsOf returns the ranges that the mirrored keys come from, directly or through other mirrors.
-// from lists the records of the mirrors into the source. originsOf returns an error if the keys
-// come from the target range, which would be a cycle.
+// sourceRecords are the records of the mirrors into the source. originsOf returns an error if the
+// keys come from the target range, which would be a cycle.
 func originsOf(next *record, targetID string, sourceRecords []record) ([]origin, error) {
 	origins := []origin{{next.Source, next.Prefix}}
 	for _, r := range sourceRecords {

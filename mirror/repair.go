@@ -57,13 +57,16 @@ func (m *replicator) repair(ctx context.Context) error {
 	}
 }
 
-// isViewLost reports whether a read view was lost because its node failed or its replica is damaged,
-// so that a retry on another node can succeed. ErrViewLost together with ErrRejected means instead
-// that the client has too many open views.
+// isViewLost reports whether a read view was lost because its node failed or its replica is
+// damaged, so that a retry on another node can succeed. ErrViewLost together with ErrRejected means
+// instead that the client has too many open views.
 func isViewLost(err error) bool {
 	return errors.Is(err, skiff.ErrViewLost) && !errors.Is(err, skiff.ErrRejected)
 }
 
+// compareAndCopy is one attempt of repair. It claims the target range, copies the differences from
+// a snapshot of the source, and stores the snapshot's cursor in the record. It leaves the commits
+// after that cursor in m.buffered, for follow.
 func (m *replicator) compareAndCopy(ctx context.Context) error {
 	if err := m.reloadRecord(ctx); err != nil {
 		return err
@@ -102,7 +105,7 @@ func (m *replicator) compareAndCopy(ctx context.Context) error {
 	next.Cursor, next.Version, next.Copying = cursor, version, false
 	next.Current, next.Time = begun, begun
 	next.Merged = kept || m.record.Merged && m.options.OnDifference != Replace
-	if err := m.save(ctx, nil, next, false); err != nil {
+	if err := m.save(ctx, nil, next, false /* lowPriority */); err != nil {
 		return err
 	}
 	m.buffered = laterCommits
@@ -125,8 +128,8 @@ func (m *replicator) reloadRecord(ctx context.Context) error {
 	return err
 }
 
-// claimRange checks what a repair would destroy, and makes this run the exclusive writer of the range.
-// Other clients can write until the claim succeeds, so claim repeats the check afterwards.
+// claimRange checks what a repair would destroy, and makes this run the exclusive writer of the
+// range. Other clients can write until the claim succeeds, so it repeats the check afterwards.
 func (m *replicator) claimRange(ctx context.Context, source view, sourceID string) error {
 	notACopy := m.record.stored == nil || m.record.Promoted
 	otherSource := !notACopy && (m.record.Source != sourceID || !m.record.sameSelection(&m.initialRecord))
@@ -142,7 +145,7 @@ func (m *replicator) claimRange(ctx context.Context, source view, sourceID strin
 		next.Origins = append([]origin{{sourceID, next.Prefix}}, next.Origins[1:]...)
 		wasOwned := m.owned
 		if !wasOwned || !m.record.Copying || m.record.Source != sourceID || !m.record.sameSelection(&next) {
-			if err := m.save(ctx, nil, next, false); err != nil {
+			if err := m.save(ctx, nil, next, false /* lowPriority */); err != nil {
 				return err
 			}
 			m.reportRecord(0, 0)
@@ -156,8 +159,8 @@ func (m *replicator) claimRange(ctx context.Context, source view, sourceID strin
 	}
 }
 
-// checkConcurrentClaims removes this run's record and returns an error if another mirror has concurrently
-// claimed an overlapping range.
+// checkConcurrentClaims removes this run's record and returns an error if another mirror has
+// concurrently claimed an overlapping range.
 func (m *replicator) checkConcurrentClaims(ctx context.Context) error {
 	targetRecords, err := m.target.loadAll(ctx)
 	if err != nil {
@@ -169,9 +172,9 @@ func (m *replicator) checkConcurrentClaims(ctx context.Context) error {
 	return nil
 }
 
-// checkLosses returns a DifferenceError if a repair would destroy too much. never means that the range is
-// not a mirror's copy: it is new, or was promoted. other means that the range is a copy of another
-// source, or of another selection of keys.
+// checkLosses returns a DifferenceError if a repair would destroy too much. notACopy means that the
+// range is new, or was promoted. otherSource means that the range is a copy of another source, or
+// of another selection of keys.
 func (m *replicator) checkLosses(ctx context.Context, source view, notACopy, otherSource bool) error {
 	target, err := m.target.view(ctx)
 	if err != nil {
@@ -235,8 +238,8 @@ const (
 	maxConcurrentWrites = 4
 )
 
-// copyDifferences writes the differences to the target. kept reports whether Merge has kept keys that the
-// source does not have.
+// copyDifferences writes the differences to the target. kept reports whether Merge has kept keys
+// that the source does not have.
 func (m *replicator) copyDifferences(ctx context.Context, source view) (kept bool, err error) {
 	target, err := m.target.view(ctx)
 	if err != nil {

@@ -25,7 +25,7 @@ func (m *replicator) retryWhileFull(ctx context.Context, write func() error) err
 		if !syncutil.Sleep(ctx, time.Second) {
 			return errs.ContextCause(ctx)
 		}
-		// A full target refuses a write before it checks the owner, so a promotion would go unnoticed.
+		// A full target refuses a write before it checks the owner, so check for a promotion here.
 		r, err := m.target.load(ctx, m.initialRecord.Into)
 		if err == nil && (r.Run != m.initialRecord.Run || r.Promoted) {
 			err = ErrTakenOver

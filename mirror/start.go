@@ -23,18 +23,18 @@ type replicator struct {
 	target  Target
 	options Options
 	mapping keyMapping
-	limits  skiff.Limits // the target's limits
-	limiter *rate.Limiter
+	limits  skiff.Limits  // the target's limits
+	limiter *rate.Limiter // enforces Options.Rate
 
-	initialRecord   record // template for the record when this run claims the range
-	record          record // the record that the target holds
-	owned           bool   // this run owns the range, and is its only writer
-	needsComparison bool   // a comparison must precede following
-	goal            uint64 // with Once: the source's version at the start of the run
-	startedAt       time.Time
+	initialRecord   record    // template for the record when this run claims the range
+	record          record    // the record that the target holds
+	owned           bool      // this run owns the range, and is its only writer
+	needsComparison bool      // a comparison must precede following
+	goal            uint64    // with Once: the source's version at the start of the run
+	startedAt       time.Time // taken just before goal was read
 
-	buffered *changeBuffer // commits since the last comparison; nil once follow has taken them
-	catchUp  *backlog.CatchUp
+	buffered *changeBuffer    // commits since the last comparison; nil once follow has taken them
+	catchUp  *backlog.CatchUp // selects old commits, which are written at low priority
 
 	currentOrigins atomic.Pointer[[]origin] // latest result of watchOrigins
 
@@ -57,6 +57,8 @@ func start(ctx context.Context, source *skiff.DB, target Target, o Options) (*re
 	return m, m.resume(ctx)
 }
 
+// prepare applies the defaults, and checks size limits, read access to the source, overlaps with
+// other mirrors, and replication cycles. It writes nothing.
 func prepare(ctx context.Context, source *skiff.DB, target Target, o Options) (*replicator, error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
@@ -103,8 +105,8 @@ func prepare(ctx context.Context, source *skiff.DB, target Target, o Options) (*
 	return m, err
 }
 
-// probeSource sets goal to the source's current version, and returns the source's cluster ID. It fails
-// if any mirrored section is unreadable.
+// probeSource returns the source's cluster ID, and sets startedAt and goal to the current time and
+// the source's current version. It fails if any mirrored section is unreadable.
 func (m *replicator) probeSource(ctx context.Context) (id string, err error) {
 	m.startedAt = time.Now()
 	s, err := m.source.WithContext(ctx).GetSnapshot()
@@ -174,7 +176,7 @@ func (m *replicator) resume(ctx context.Context) error {
 			return fmt.Errorf("%w: %q without %q", ErrChanged, m.record.Prefix, m.record.Exclude)
 		}
 		m.needsComparison = m.needsComparison || m.record.Promoted || m.record.Source != m.initialRecord.Source
-		if m.record.Promoted { // not owned; claim takes the range later
+		if m.record.Promoted { // not owned; claimRange takes the range later
 			return nil
 		}
 		if err := m.checkTakeover(ctx, &m.record); err != nil {
@@ -182,9 +184,10 @@ func (m *replicator) resume(ctx context.Context) error {
 		}
 		next := m.record
 		next.Run, next.Every, next.Origins = m.initialRecord.Run, m.initialRecord.Every, m.initialRecord.Origins
-		if err := m.save(ctx, nil, next, false); !errors.Is(err, ErrTakenOver) {
+		if err := m.save(ctx, nil, next, false /* lowPriority */); !errors.Is(err, ErrTakenOver) {
 			return err
-		} // the previous run wrote concurrently; retry
+		}
+		// The previous run wrote concurrently; retry.
 	}
 }
 
@@ -211,7 +214,8 @@ func (m *replicator) findOrigins(ctx context.Context) ([]origin, error) {
 	return originsOf(&m.initialRecord, id, sourceRecords)
 }
 
-// save writes a batch, which may be nil, atomically with the next record; see Target.save.
+// save writes a batch, which may be nil, atomically with the next record; see Target.save. After a
+// successful save, this run owns the range.
 func (m *replicator) save(ctx context.Context, batch *leveldb.Batch, next record, lowPriority bool) error {
 	if batch == nil {
 		batch = new(leveldb.Batch)

@@ -43,7 +43,7 @@ type Status struct {
 	Latest                uint64
 	Keys, Bytes, Expected int64
 
-	runnerName string // Name in the latest heartbeat
+	runnerName string // the stored mirror that sent the latest heartbeat; "" for a manual run
 }
 
 // Statuses returns the status of each mirror into a target, sorted by Into.
@@ -101,6 +101,8 @@ func (s *Status) applyHeartbeat(last heartbeat) {
 	}
 }
 
+// addStored adds a stored mirror's configuration to the status, and its last error unless the
+// mirror has run since.
 func (s *Status) addStored(m *storedMirror) {
 	s.Name, s.Nodes, s.Paused = m.Name, m.Nodes, m.Paused
 	if s.Paused && s.Stopped.IsZero() && s.runnerName == m.Name {

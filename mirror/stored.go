@@ -48,6 +48,7 @@ func (s *Stored) options() Options {
 	}
 }
 
+// Keys in controlExtension: the configuration of a stored mirror, and its last error.
 func storedKey(name string) []byte  { return []byte("mirror/" + name) }
 func failureKey(name string) []byte { return []byte("failure/" + name) }
 
@@ -63,7 +64,6 @@ type storedMirror struct {
 	failure failure
 }
 
-// storedMirrors implements Target.
 func (c cluster) storedMirrors(ctx context.Context) ([]storedMirror, error) {
 	all, err := List(ctx, c.db)
 	mirrors := make([]storedMirror, len(all))
@@ -164,6 +164,7 @@ func ServeStored(ctx context.Context, node *skiff.Node, dial DialSource, logger 
 	return runner.Serve(ctx)
 }
 
+// storedRunner provides the callbacks with which a jobs.Runner runs the stored mirrors of db.
 type storedRunner struct {
 	db   *skiff.DB
 	dial DialSource
@@ -181,6 +182,8 @@ func (s *storedRunner) list(ctx context.Context) (map[string]Stored, error) {
 	return active, err
 }
 
+// run connects to the source and runs a stored mirror. A first run with Compare or OnDifference
+// stops once it has caught up, so that these options can be cleared.
 func (s *storedRunner) run(ctx context.Context, m Stored) error {
 	source, err := sources.Connect(ctx, m.Nodes, func(ctx context.Context, nodes []string) (*skiff.DB, error) {
 		resolved := m
@@ -189,7 +192,7 @@ func (s *storedRunner) run(ctx context.Context, m Stored) error {
 		if err != nil {
 			return nil, err
 		}
-		snapshot, err := source.WithContext(ctx).GetSnapshot()
+		snapshot, err := source.WithContext(ctx).GetSnapshot() // checks that the source has a quorum
 		if err != nil {
 			return nil, errors.Join(err, source.Close())
 		}

@@ -22,6 +22,7 @@ type Target interface {
 	limits(ctx context.Context) (skiff.Limits, error)
 	// load returns the record of the mirror with the target prefix into, or ErrNoMirror.
 	load(ctx context.Context, into []byte) (record, error)
+	// loadAll returns the records of all mirrors into the target.
 	loadAll(ctx context.Context) ([]record, error)
 	// save atomically writes a batch and the record next, and sets next.Writes. It is a
 	// compare-and-swap: it returns ErrTakenOver unless the stored record is last. A nil last means
@@ -29,11 +30,13 @@ type Target interface {
 	save(ctx context.Context, data *leveldb.Batch, last, next *record, lowPriority bool) error
 	// remove deletes a record, and makes its range writable.
 	remove(ctx context.Context, last *record) error
-	// promote makes the range of a record writable. The error is ErrTakenOver if the stored record is not last.
+	// promote makes the range of a record writable. It returns ErrTakenOver unless the stored
+	// record equals last.
 	promote(ctx context.Context, last *record) error
 	// write writes a batch of the initial copy or of a repair, without changing the record. It
 	// returns ErrTakenOver if r.Run no longer owns the range.
 	write(ctx context.Context, data *leveldb.Batch, r *record) error
+	// view returns a snapshot of the target, which the caller must release.
 	view(ctx context.Context) (targetView, error)
 
 	// storeHeartbeat stores a heartbeat. It fails unless the heartbeat's run owns the range.
@@ -43,7 +46,7 @@ type Target interface {
 	lastHeartbeat(ctx context.Context, r *record) (heartbeat, error)
 	// hasStopped reports whether r.Run has stopped. It may wait up to heartbeatTimeout to find out.
 	hasStopped(ctx context.Context, r *record) (bool, error)
-	// storedMirrors returns the target's stored mirrors.
+	// storedMirrors returns the mirror configurations that [Add] has stored in the target.
 	storedMirrors(ctx context.Context) ([]storedMirror, error)
 }
 
@@ -69,6 +72,8 @@ func Cluster(db *skiff.DB) Target {
 	return cluster{db.WithConsistency(skiff.LinearizableReads).WithCommit(skiff.CommitQuorum)}
 }
 
+// cluster is the Target for a Skiff cluster. It write-protects a mirror's range by registering the
+// mirror's run as the owner of Into; see [skiff.DB.Owners].
 type cluster struct{ db *skiff.DB }
 
 // recordExtension is the extension that holds the mirror records, keyed by Into.
@@ -126,6 +131,8 @@ func allRecords(it iterator.Iterator) (records []record, err error) {
 	return records, it.Error()
 }
 
+// save implements Target. The same write updates the owner of the range: a new run becomes the
+// owner, and a promotion removes the owner.
 func (c cluster) save(ctx context.Context, data *leveldb.Batch, last, next *record, lowPriority bool) error {
 	stored, encoded, err := next.encodeAfter(last)
 	if err != nil {
@@ -171,7 +178,7 @@ func (c cluster) promote(ctx context.Context, last *record) error {
 	}
 	next := *last
 	next.Promoted = true
-	return c.save(ctx, new(leveldb.Batch), last, &next, false)
+	return c.save(ctx, new(leveldb.Batch), last, &next, false /* lowPriority */)
 }
 
 func (c cluster) remove(ctx context.Context, last *record) error {
@@ -203,7 +210,7 @@ func (c cluster) view(ctx context.Context) (targetView, error) {
 	return snapshot{s}, nil
 }
 
-// snapshot implements targetView.
+// snapshot adapts a cluster's snapshot to the interfaces view and targetView.
 type snapshot struct{ *skiff.Snapshot }
 
 func (s snapshot) record(into []byte) (record, error) {

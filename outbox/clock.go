@@ -35,9 +35,9 @@ func timeOf(ctx context.Context, db *skiff.DB, version uint64) (time.Time, error
 	return written, err
 }
 
-// isFarAhead reports whether t is more than maxAhead ahead of both the local clock and the cluster's
-// clock. If so, now is the cluster's time. The local clock alone is not trusted: without a battery,
-// it starts in 1970.
+// isFarAhead reports whether t is more than maxAhead ahead of both the local clock and the
+// cluster's clock. If so, now is the cluster's time. The local clock alone is not trusted: without
+// a battery, it starts in 1970.
 func (d *delivery) isFarAhead(ctx context.Context, t time.Time) (now time.Time, ahead bool, err error) {
 	if t.Before(d.spool.clock().Add(maxAhead)) {
 		return now, false, nil
@@ -85,8 +85,8 @@ func (s *spool) lastTime() time.Time {
 	return time.Unix(0, s.put.Time)
 }
 
-// resetTimestamps starts a new part, and resets the lower bound for timestamps to t. Later events can
-// then sort before earlier events.
+// resetTimestamps starts a new part, and resets the lower bound for timestamps to t. Later events
+// can then sort before earlier events.
 func (s *spool) resetTimestamps(t time.Time) error {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()

@@ -46,7 +46,8 @@ func (b *Outbox) deliver(ctx context.Context) {
 	}
 }
 
-// recordAttempt records the result of a delivery attempt, wakes Flush, and logs if the error has changed.
+// recordAttempt records the result of a delivery attempt, wakes Flush, and logs if the error has
+// changed.
 func (b *Outbox) recordAttempt(err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -62,8 +63,8 @@ func (b *Outbox) recordAttempt(err error) {
 	}
 }
 
-// connectAndDeliver connects, and delivers events until an error occurs. It calls works after each
-// successful step.
+// connectAndDeliver connects, and delivers events until an error occurs. It calls onSuccess after
+// each successful step.
 func (b *Outbox) connectAndDeliver(ctx context.Context, onSuccess func()) (err error) {
 	db, err := b.connect(ctx)
 	if err != nil {
@@ -113,7 +114,7 @@ func checkLeader(ctx context.Context, db *skiff.DB) error {
 type delivery struct {
 	*Outbox
 	db         *skiff.DB
-	part       part
+	part       part      // the part whose events are being delivered
 	position   *position // position of part; nil if it must be read
 	reportedAt time.Time // when this connection last wrote a position
 
@@ -154,7 +155,8 @@ func (d *delivery) dropDelivered() error {
 	return err
 }
 
-// step delivers a batch, or waits until there are events.
+// step does the next piece of work: it closes a fully delivered part, delivers a batch, or waits
+// until there are events. Events that the cluster's position already covers are dropped unsent.
 func (d *delivery) step(ctx context.Context) error {
 	if first, complete := d.spool.firstPart(); complete {
 		return d.finishPart(ctx, first)
@@ -187,7 +189,8 @@ func (d *delivery) step(ctx context.Context) error {
 	var reading sync.WaitGroup
 	maxEvents := d.batchLimit
 	reading.Go(func() {
-		if prefetched.err = d.dropDelivered(); prefetched.err == nil {
+		prefetched.err = d.dropDelivered()
+		if prefetched.err == nil {
 			prefetched = d.readBatch(events[len(events)-1].number, maxEvents)
 		}
 	})
@@ -216,8 +219,8 @@ func (d *delivery) loadPosition(ctx context.Context, eventPart part) error {
 	return err
 }
 
-// writeEvents writes events and the new position atomically. It returns false without an error if the
-// step must be retried, with a reloaded position or a smaller batch.
+// writeEvents writes events and the new position atomically. It returns false without an error if
+// the step must be retried, with a reloaded position or a smaller batch.
 func (d *delivery) writeEvents(ctx context.Context, events []spooledEvent, watermark time.Time) (delivered bool, err error) {
 	var b leveldb.Batch
 	for _, e := range events {
@@ -225,7 +228,8 @@ func (d *delivery) writeEvents(ctx context.Context, events []spooledEvent, water
 	}
 	last := events[len(events)-1]
 	next := position{Last: last.number, Key: last.key, Until: time.Unix(0, last.time), Reported: time.Now(), version: d.position.version}
-	if next.Pending = int64(d.spool.lastPut() - last.number); next.Pending == 0 && watermark.After(next.Until) {
+	next.Pending = int64(d.spool.lastPut() - last.number)
+	if next.Pending == 0 && watermark.After(next.Until) {
 		next.Until = watermark
 	}
 	db := d.db
@@ -256,8 +260,9 @@ func (d *delivery) writeEvents(ctx context.Context, events []spooledEvent, water
 	return false, fmt.Errorf("deliver %q: %w", events[0].key, err)
 }
 
-// reportOrWait handles an empty spool. If a report is due, idle writes a position which states that all
-// events before now are delivered. Otherwise it waits for events, or until a report is due.
+// reportOrWait handles an empty spool. If a report is due, it writes a position which states that
+// all events before watermark are delivered. Otherwise it waits for events, or until a report is
+// due.
 func (d *delivery) reportOrWait(ctx context.Context, watermark time.Time) error {
 	p := d.position
 	if time.Since(d.reportedAt) >= reportEvery || p.version == 0 {
@@ -273,7 +278,8 @@ func (d *delivery) reportOrWait(ctx context.Context, watermark time.Time) error 
 		next := *p
 		next.Until, next.Reported, next.Pending, next.Done = watermark, watermark, 0, false
 		err := next.write(ctx, d.db.InBackground(), d.part.positionKey(), nil)
-		if d.position = nil; errors.Is(err, skiff.ErrConflict) {
+		d.position = nil // the next step reads it again
+		if errors.Is(err, skiff.ErrConflict) {
 			return nil
 		}
 		return err
@@ -291,8 +297,8 @@ func (d *delivery) reportOrWait(ctx context.Context, watermark time.Time) error 
 	return nil
 }
 
-// closeReplacedPosition closes the position of an earlier part that never had an event. Otherwise List
-// would return the outbox twice.
+// closeReplacedPosition closes the position of an earlier part that never had an event, and that a
+// new part has replaced. Otherwise List would return the outbox twice.
 func (d *delivery) closeReplacedPosition(ctx context.Context) error {
 	key, err := d.spool.replacedPositionKey()
 	if err != nil || key == nil {
@@ -308,7 +314,7 @@ func (d *delivery) closeReplacedPosition(ctx context.Context) error {
 	return err
 }
 
-// finishPart marks a fully delivered part as done in the cluster, and removes the part from the spool.
+// finishPart marks a fully delivered part as done in the cluster, and removes it from the spool.
 func (d *delivery) finishPart(ctx context.Context, finished part) error {
 	if err := d.loadPosition(ctx, finished); err != nil {
 		return err
@@ -326,9 +332,9 @@ func (d *delivery) finishPart(ctx context.Context, finished part) error {
 	return d.spool.removeFirstPart()
 }
 
-// closePosition closes the position of a part, and creates the position of the next part in the
-// same write. So List always includes the outbox. If the connection failed between two separate
-// writes, readers would stop waiting for this outbox.
+// closePosition marks the position of a part as done, or deletes it if the part had no events. The
+// same write creates the position of the next part, so List always includes the outbox. If the
+// connection failed between two separate writes, readers would stop waiting for this outbox.
 func (d *delivery) closePosition(ctx context.Context, key []byte, p position) error {
 	nextPart, now := d.spool.nextPart(), time.Now()
 	next, err := readPosition(ctx, d.db, nextPart.positionKey())
@@ -363,9 +369,9 @@ func (d *delivery) closePosition(ctx context.Context, key []byte, p position) er
 	return d.spool.rememberIdlePart(nextPart)
 }
 
-// isCloned reports whether another machine has delivered different events for this part. That happens
-// if a running machine is cloned: both machines continue with the same part and the same sequence
-// numbers.
+// isCloned reports whether another machine has delivered different events for this part. That
+// happens if a running machine is cloned: both machines continue with the same part and the same
+// sequence numbers.
 func (d *delivery) isCloned(events []spooledEvent) bool {
 	if d.position.Last > 0 && d.spool.isLastPart(d.part) && !d.sentKeys[string(d.position.Key)] {
 		return true // the position has a key that this process never sent

@@ -36,7 +36,7 @@ func (s *spool) checkEmpty() error {
 	return it.Error()
 }
 
-// open opens the database. The caller holds s.disk, unless the spool is not shared yet.
+// open opens the database. The caller holds s.dbMu, unless the spool is not shared yet.
 func (s *spool) open() error {
 	files, err := s.openFiles()
 	if err != nil {
@@ -51,7 +51,7 @@ func (s *spool) open() error {
 	return nil
 }
 
-// closeDB closes the database.
+// closeDB waits for a running compaction, and closes the database.
 func (s *spool) closeDB() error {
 	s.compaction.Wait()
 	_ = s.reopen() // removes events whose Put has failed
@@ -83,8 +83,8 @@ func encodeCounters(c counters) []byte {
 	return text
 }
 
-// withDB calls do with the database. goleveldb refuses all writes after an error, so use then closes
-// the database, and the next call reopens it.
+// withDB calls do with the database. goleveldb refuses all writes after an error, so withDB closes
+// the database if do fails, and the next call reopens it.
 func (s *spool) withDB(do func(*leveldb.DB) error) error {
 	s.dbMu.RLock()
 	if s.db == nil {
@@ -134,7 +134,7 @@ func (s *spool) reopen() error {
 	hasParts := len(s.parts) > 0
 	s.mu.Unlock()
 	if !hasParts {
-		return nil // creation failed; writing keys without a part would make checkNew refuse it
+		return nil // creation failed; writing keys without a part would make checkEmpty refuse it
 	}
 	if err := s.reconcile(); err != nil {
 		_ = errors.Join(s.db.Close(), s.dbFiles.Close())
@@ -144,8 +144,8 @@ func (s *spool) reopen() error {
 	return nil
 }
 
-// reconcile makes the database match put, dropped and parts. The caller holds s.disk exclusively,
-// which keeps other writers out.
+// reconcile makes the database match s.put, s.dropped and s.parts; see reopen. The caller holds
+// s.dbMu exclusively, which keeps other writers out.
 func (s *spool) reconcile() error {
 	var put, dropped counters // the values on disk
 	if err := errors.Join(getJSON(s.db, putKey, &put), getJSON(s.db, droppedKey, &dropped)); err != nil {

@@ -15,11 +15,12 @@ const timeFormat = "2006-01-02T15:04:05.000000000Z"
 // partLength is the length of a part's name: 65 random bits.
 const partLength = 13
 
-// newPartName returns a random part name. Each Open starts a new part, so copies of an outbox's
-// directory generate different keys.
+// newPartName returns a random name for a part, which is a run of events with its own delivery
+// position. Each Open starts a part, so copies of an outbox's directory generate different keys.
 func newPartName() string { return strings.ToLower(rand.Text())[:partLength] }
 
-// eventKey returns the key of an event.
+// eventKey returns the key of an event in the cluster: the prefix, the time, "-" and the part's
+// name.
 func eventKey(prefix []byte, at time.Time, part string) []byte {
 	key := slices.Grow(slices.Clone(prefix), len(timeFormat)+1+len(part))
 	return append(append(at.UTC().AppendFormat(key, timeFormat), '-'), part...)

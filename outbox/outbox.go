@@ -80,7 +80,8 @@ type Outbox struct {
 	//     reconnect at once after an outage.
 	//   - batchLimit is the maximum number of events in the next batch. It shrinks after a
 	//     rejection or a timeout.
-	//   - sent holds the last key of the latest acknowledged batch, and of each batch sent since.
+	//   - sentKeys holds the last key of the latest acknowledged batch, and of each batch sent
+	//     since. See isCloned.
 	catchUp    *backlog.CatchUp
 	batchLimit int
 	sentKeys   map[string]bool
@@ -114,6 +115,7 @@ func dirFiles(dir string) (storage.Files, error) {
 	return files, err
 }
 
+// open is [Open] with a replaceable file system, for tests.
 func open(dir string, openFiles func() (storage.Files, error), connect func(context.Context) (*skiff.DB, error), o Options) (*Outbox, error) {
 	if o.MaxBytes == 0 {
 		o.MaxBytes = 1 << 30

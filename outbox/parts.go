@@ -90,14 +90,14 @@ func (s *spool) removeFirstPart() error {
 	})
 }
 
-// rememberIdlePart records that the cluster has a position for a part that may have no events. The next Open
-// replaces an empty part, and this record lets removeReplaced find its position.
+// rememberIdlePart records that the cluster has a position for a part that may have no events. The
+// next Open replaces an empty part, and this record lets closeReplacedPosition find its position.
 func (s *spool) rememberIdlePart(p part) error {
 	return s.withDB(func(db *leveldb.DB) error { return db.Put(idleKey, p.positionKey(), &opt.WriteOptions{Sync: true}) })
 }
 
-// replacedPositionKey returns the position key that setIdle recorded, if the spool no longer has that part.
-// Otherwise it returns nil.
+// replacedPositionKey returns the position key that rememberIdlePart recorded, if the spool no
+// longer has that part. Otherwise it returns nil.
 func (s *spool) replacedPositionKey() (key []byte, err error) {
 	err = s.withDB(func(db *leveldb.DB) error {
 		key, err = db.Get(idleKey, nil)

@@ -18,18 +18,19 @@ import (
 // extension holds the positions of all outboxes, keyed by event prefix and part name.
 const extension = "user/outbox"
 
-// position records how far a part has been delivered. It is written atomically with the events,
-// which deduplicates retries. The JSON is a stored format; new fields can be added.
+// position records in the cluster how far a part (normally the events of one Open) has been
+// delivered. It is written atomically with the events, which deduplicates retries. The JSON is a
+// stored format; new fields can be added.
 type position struct {
 	Last uint64 `json:"last"` // sequence number of the last delivered event
 	Key  []byte `json:"key"`  // key of that event; used to detect a clone of a running machine
 
-	Pending  int64     `json:"pending"`
+	Pending  int64     `json:"pending"`  // number of undelivered events
 	Until    time.Time `json:"until"`    // all events put before this time are delivered
 	Reported time.Time `json:"reported"` // when the position was written, by the outbox's clock
 	Done     bool      `json:"done"`     // the outbox has moved on to another part
 
-	version uint64
+	version uint64 // of the stored position; 0 if the cluster has none
 }
 
 // separator separates the prefix from the part name in a position's key. Without it, the key could
@@ -83,9 +84,9 @@ const positionRetention = 365 * 24 * time.Hour
 // never set: machines without a battery start in 1970 or 2000.
 var firstRelease = time.Date(2026, time.January, 1, 0, 0, 0, 0, time.UTC)
 
-// removeOldPositions garbage-collects positions under a prefix that are older than positionRetention, by the
-// cluster's clock. Thousands of outboxes can share a prefix, and each of them calls removeOld. So
-// it checks at most 100 positions, from a random starting point.
+// removeOldPositions garbage-collects positions under a prefix that are older than
+// positionRetention, by the cluster's clock. Thousands of outboxes can share a prefix, and each of
+// them calls it. So it checks at most 100 positions, from a random starting point.
 func removeOldPositions(ctx context.Context, db *skiff.DB, prefix []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()

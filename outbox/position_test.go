@@ -20,7 +20,7 @@ func TestOldPositions(t *testing.T) {
 		c.Restart(0)
 		for name, reported := range map[string]time.Time{
 			"zzzzzzzzzzzz2": now.Add(-positionRetention - time.Hour), "zzzzzzzzzzzz3": now.Add(-positionRetention + time.Hour), "zzzzzzzzzzzz4": time.Unix(0, 0),
-		} { // removeOld starts at a random name, which sorts before these
+		} { // removeOldPositions starts at a random name, which sorts before these
 			p := position{Last: 1, Reported: reported}
 			if err := p.write(t.Context(), c.Client(), part{prefix: "till/", name: name}.positionKey(), nil); err != nil {
 				t.Fatal(err)

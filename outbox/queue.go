@@ -31,7 +31,7 @@ const groupBytes = 4 << 20
 // to its size.
 const eventOverhead = 100
 
-// enqueue queues a request for run. It returns ErrClosed if the spool has stopped.
+// enqueue queues a request for runWriter. It returns ErrClosed if the spool has stopped.
 func (s *spool) enqueue(request *putRequest) error {
 	s.queueMu.Lock()
 	defer s.queueMu.Unlock()
@@ -43,13 +43,12 @@ func (s *spool) enqueue(request *putRequest) error {
 	return nil
 }
 
-// wakeWriter wakes run.
 func (s *spool) wakeWriter() {
 	syncutil.Signal(s.wake)
 }
 
-// addEvents stores events, and returns their keys. After an error, only the events with a returned key
-// are stored, except that more may be stored if ctx is done.
+// addEvents stores events, and returns their keys. After an error, only the events with a returned
+// key are stored, except that more may be stored if ctx is done.
 func (s *spool) addEvents(ctx context.Context, events [][]byte) ([][]byte, error) {
 	request := &putRequest{done: make(chan struct{})}
 	for _, event := range events {
@@ -77,7 +76,7 @@ func (s *spool) withdraw(request *putRequest) bool {
 	defer s.queueMu.Unlock()
 	i := slices.Index(s.queued, request)
 	if i >= 0 {
-		s.queued = slices.Delete(slices.Clone(s.queued), i, i+1) // clone: take returns slices of the same array
+		s.queued = slices.Delete(slices.Clone(s.queued), i, i+1) // clone: takeGroup returns slices of the same array
 	}
 	return i >= 0
 }
@@ -110,7 +109,8 @@ func (s *spool) takeGroup() []*putRequest {
 	return group
 }
 
-// writeGroup stores a group of requests with one sync, and completes them.
+// writeGroup assigns sequence numbers, timestamps and keys to the events of a group of requests,
+// stores them with one sync, and completes the requests.
 func (s *spool) writeGroup(group []*putRequest) {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()

@@ -25,14 +25,14 @@ type spool struct {
 	now       func() time.Time                           // replaced in tests
 
 	queueMu sync.Mutex
-	queued  []*putRequest // guarded by queue
-	stopped bool          // guarded by queue; new events are refused
-	wake    chan struct{} // signals run after an enqueue or a stop
+	queued  []*putRequest // guarded by queueMu
+	stopped bool          // guarded by queueMu; new events are refused
+	wake    chan struct{} // signals runWriter after an enqueue or a stop
 	closed  chan struct{} // closed by stopAccepting
 
-	dbMu    sync.RWMutex // write-locked to open or close db, read-locked to use it
-	db      *leveldb.DB  // nil after an error, until reopen
-	dbFiles storage.Files
+	dbMu    sync.RWMutex  // write-locked to open or close db, read-locked to use it
+	db      *leveldb.DB   // nil after an error, until reopen
+	dbFiles storage.Files // the files under db
 
 	compaction sync.WaitGroup // the goroutine of compact
 
@@ -66,24 +66,27 @@ type spooledEvent struct {
 	event  []byte
 }
 
+// Keys of the spool's metadata.
+//
 // droppedKey changes with each delivery and sorts before the events. putKey changes with each Put
 // and sorts after them. With any other order, each new goleveldb table would overlap all pending
 // events, and each compaction would rewrite them.
 var (
-	droppedKey = []byte("delivered")
-	idleKey    = []byte("idle")
-	putKey     = []byte("put")
+	droppedKey = []byte("delivered") // holds spool.dropped
+	idleKey    = []byte("idle")      // see rememberIdlePart
+	putKey     = []byte("put")       // holds spool.put
 )
 
 const (
-	eventPrefix = "e"
-	partPrefix  = "n"
+	eventPrefix = "e" // followed by the event's sequence number
+	partPrefix  = "n" // followed by the part's first sequence number
 )
 
 func numberedKey(prefix string, n uint64) []byte {
 	return binary.BigEndian.AppendUint64([]byte(prefix), n)
 }
 
+// openSpool opens or creates the spool in dir, loads its counters and parts, and starts a new part.
 func openSpool(dir string, openFiles func() (storage.Files, error), o Options) (*spool, error) {
 	s := &spool{dir: dir, openFiles: openFiles, options: o, freeSpace: datadir.FreeSpace, now: time.Now, wake: make(chan struct{}, 1), closed: make(chan struct{}), eventsStored: make(chan struct{})}
 	if err := s.open(); err != nil {
@@ -113,6 +116,8 @@ func openSpool(dir string, openFiles func() (storage.Files, error), o Options) (
 	return s, nil
 }
 
+// encodeEvent returns the stored form of an event: its timestamp (8 bytes), the length of its
+// cluster key (uvarint), that key, and the event.
 func encodeEvent(at int64, key, event []byte) []byte {
 	buf := make([]byte, 0, 8+binary.MaxVarintLen64+len(key)+len(event))
 	buf = binary.BigEndian.AppendUint64(buf, uint64(at))
@@ -133,13 +138,14 @@ func decodeEvent(spoolKey, value []byte) (e spooledEvent, err error) {
 }
 
 // read returns the next events after the sequence number after, and their part. It stops at the end
-// of the part, or at the limits most and bytes.
+// of the part, or at maxEvents or maxBytes. The first event may exceed maxBytes.
 func (s *spool) read(after uint64, maxEvents, maxBytes int) (events []spooledEvent, eventPart part, err error) {
 	s.mu.Lock()
 	from, to := after+1, s.put.Last
 	eventPart, partEnd := s.partAt(from)
 	s.mu.Unlock()
-	if to = min(to, partEnd); from > to {
+	to = min(to, partEnd)
+	if from > to {
 		return nil, eventPart, nil
 	}
 	err = s.withDB(func(db *leveldb.DB) error {
@@ -150,7 +156,8 @@ func (s *spool) read(after uint64, maxEvents, maxBytes int) (events []spooledEve
 			if err != nil {
 				return err
 			}
-			if size += len(e.key) + len(e.event) + 16; size > maxBytes && len(events) > 0 {
+			size += len(e.key) + len(e.event) + 16
+			if size > maxBytes && len(events) > 0 {
 				break
 			}
 			events = append(events, e)
@@ -199,7 +206,7 @@ func (s *spool) drop(events []spooledEvent) error {
 }
 
 // compact reclaims the disk space of delivered events, until less than the threshold remains; see
-// compactEvery.
+// minCompactBytes.
 func (s *spool) compact() {
 	for {
 		s.mu.Lock()
@@ -231,12 +238,14 @@ func (s *spool) watermark() time.Time {
 	return time.Unix(0, max(s.put.Time, now))
 }
 
+// lastPut returns the sequence number of the last stored event.
 func (s *spool) lastPut() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.put.Last
 }
 
+// lastDelivered returns the sequence number of the last event that was delivered and dropped.
 func (s *spool) lastDelivered() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -17,7 +17,8 @@ import (
 // defaultPort is the default port of a machine's address, as in [skiff.NewNetwork].
 const defaultPort = "9163"
 
-// Check returns the canonical address of a machine, and a copy of its options in which all addresses are canonical.
+// Check returns the canonical address of a machine, and a copy of its options in which MovedFrom,
+// Peers and Join are canonical. It fails if an address names a single group or a unix socket.
 func Check(addr string, o skiff.Options) (string, skiff.Options, error) {
 	addr, err := canonical(addr)
 	if err == nil && o.MovedFrom != "" {

@@ -16,9 +16,9 @@ var (
 	defaultPort = map[string]string{"http": "80", "https": "443"}
 )
 
-// NormalizeOrigin returns an origin as browsers send it: in lower case, without the default port,
-// and without a trailing slash. If no browser could send this origin, NormalizeOrigin returns it in
-// lower case, with an error.
+// NormalizeOrigin returns an HTTP or HTTPS origin as browsers send it: in lower case, without the
+// default port, and without a trailing slash. It returns any other text in lower case. It also does
+// so, with an error, if the origin has user info or a host that no browser could send.
 func NormalizeOrigin(origin string) (string, error) {
 	origin = strings.ToLower(origin)
 	u, _ := url.Parse(origin)

@@ -14,7 +14,8 @@ import (
 func Gzipped(h http.Header) (gzipped bool, err error) {
 	all := strings.Join(h.Values("Content-Encoding"), ",")
 	for coding := range strings.SplitSeq(all, ",") {
-		switch coding = strings.ToLower(strings.TrimSpace(coding)); {
+		coding = strings.ToLower(strings.TrimSpace(coding))
+		switch {
 		case coding == "", coding == "identity", coding == "utf-8": // some clients name the character set here
 		case !gzipped && (coding == "gzip" || coding == "x-gzip"):
 			gzipped = true

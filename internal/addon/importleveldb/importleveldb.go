@@ -81,6 +81,7 @@ func Load(ctx context.Context, db *skiff.DB, dir string, o Options) (Progress, e
 	return p, nil
 }
 
+// load implements [Load], with the defaults of o already applied.
 func load(ctx context.Context, db *skiff.DB, dir string, o Options) (p Progress, err error) {
 	source, err := openSource(ctx, dir)
 	if err != nil {

@@ -17,6 +17,6 @@ func Inspect(ctx context.Context, dir string) (Inspection, error) {
 	defer source.close()
 	it := source.db.NewIterator(nil, nil)
 	defer it.Release()
-	found := Inspection{it.First(), source.files.fingerprint}
+	found := Inspection{Keys: it.First(), Files: source.files.fingerprint}
 	return found, source.explain(it.Error())
 }

@@ -28,7 +28,7 @@ const (
 	reportInterval = time.Second
 )
 
-// loader copies the pairs of a source. Only the goroutine that calls copy uses it.
+// loader copies the pairs of a source. Only the goroutine that calls copyAll uses it.
 type loader struct {
 	source   *source
 	record   *record
@@ -77,7 +77,8 @@ func (l *loader) copyAll(ctx context.Context) error {
 	defer it.Release()
 	more := it.First()
 	if l.written.after != nil {
-		if more = it.Seek(l.written.after); more && bytes.Equal(it.Key(), l.written.after) {
+		more = it.Seek(l.written.after)
+		if more && bytes.Equal(it.Key(), l.written.after) {
 			more = it.Next()
 		}
 	}
@@ -150,12 +151,13 @@ func (l *loader) startWrite(ctx context.Context, b *batch) error {
 	return nil
 }
 
-// awaitOldest waits until the first pending batch is written.
+// awaitOldest waits until the oldest pending batch is written, and advances l.written past it.
 func (l *loader) awaitOldest() error {
 	b := l.pending[0]
 	l.pending = l.pending[1:]
 	l.pendingSize -= b.size
-	if <-b.done; b.err != nil {
+	<-b.done
+	if b.err != nil {
 		return fmt.Errorf("write up to key %.100q: %w", b.last, b.err)
 	}
 	l.written.Keys += int64(b.Len())

@@ -24,8 +24,8 @@ const extension = "load"
 type record struct {
 	db          *skiff.DB
 	timeout     time.Duration
-	name        string
-	fingerprint string
+	name        string // Options.Name
+	fingerprint string // of the source's files
 
 	runKey, checkpointKey []byte
 	version               uint64 // version of runKey, unique to this run
@@ -95,6 +95,8 @@ func (r *record) lastRun(ctx context.Context) (last run, version uint64, err err
 	return last, version, err
 }
 
+// takeOver makes this run the current one, if runKey still has the given version. It discards the
+// checkpoint if the files differ from those of the last run.
 func (r *record) takeOver(ctx context.Context, last run, version uint64) error {
 	encoded, err := json.Marshal(&run{r.fingerprint})
 	if err != nil {
@@ -123,8 +125,8 @@ func (r *record) readCheckpoint(ctx context.Context) (written position, err erro
 	return written, err
 }
 
-// writeBatch writes a batch of the source's keys. w is the position up to which all batches have
-// completed. It is stored as the checkpoint in the same write, if it fits within maxSize.
+// writeBatch writes a batch of the source's keys. written is the position up to which all batches
+// have completed. It is stored as the checkpoint in the same write, if it fits within maxSize.
 func (r *record) writeBatch(ctx context.Context, b *batch, written position, maxSize int) error {
 	metadata := new(leveldb.Batch)
 	if written.after != nil {
@@ -168,10 +170,10 @@ func (r *record) withTimeout(ctx context.Context) (context.Context, context.Canc
 	return context.WithCancel(ctx)
 }
 
-// write atomically writes the user keys in data and the record's keys in own, if runKey has the
-// given version. It returns the version of the write. It retries after ErrUnknownOutcome, unless
-// the timeout has expired. A version condition is cheap, whereas a value condition would make every
-// node index all keys of the batch.
+// write atomically writes the user keys in data and the record's keys in metadata, if runKey has
+// the given version. It returns the version of the write. It retries after ErrUnknownOutcome,
+// unless the timeout has expired. A version condition is cheap, whereas a value condition would
+// make every node index all keys of the batch.
 func (r *record) write(ctx context.Context, data, metadata *leveldb.Batch, version uint64) (uint64, error) {
 	for {
 		timeoutCtx, cancel := r.withTimeout(ctx)

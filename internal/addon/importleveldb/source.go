@@ -33,7 +33,7 @@ func openSource(ctx context.Context, dir string) (*source, error) {
 	if err := checkDir(dir); err != nil {
 		return nil, err
 	}
-	lock, err := ldbstorage.OpenFile(dir, true)
+	lock, err := ldbstorage.OpenFile(dir, true /* readOnly */)
 	if err != nil {
 		return nil, explainLock(dir, err)
 	}
@@ -133,8 +133,8 @@ func (s *source) checkUnchanged() error {
 	return err
 }
 
-// estimateTotal extrapolates the total bytes of all keys and values, given that the pairs up to key add
-// up to bytes.
+// estimateTotal extrapolates the total bytes of all keys and values, given that the pairs up to key
+// add up to bytes.
 func (s *source) estimateTotal(bytes int64, key []byte) int64 {
 	before, err := s.db.SizeOf([]util.Range{{Limit: key}})
 	if err != nil || before.Sum() == 0 {

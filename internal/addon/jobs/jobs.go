@@ -75,7 +75,7 @@ func (r *Runner[J]) list(ctx context.Context) (map[string]J, error) {
 	return r.List(ctx)
 }
 
-// reconcile starts and stops jobs, so that the given ones run.
+// reconcile starts and stops jobs, so that exactly the given ones run. nil stops all jobs.
 func (r *Runner[J]) reconcile(ctx context.Context, jobs map[string]J) {
 	var stopping []*runningJob[J]
 	for name, running := range r.running {

@@ -28,8 +28,8 @@ func (e Encoder) spill(dst []byte) []byte {
 	return e.Spill(dst)
 }
 
-// chunkSize is the chunk size for large values. It is a multiple of three, so that base64 chunks can
-// be concatenated without padding.
+// chunkSize is how many bytes of a large value are encoded at a time. It is a multiple of three, so
+// that base64 chunks can be concatenated without padding.
 const chunkSize = 48 << 10
 
 // AppendJSON appends a record as [Encoder.AppendJSON] does.
@@ -56,7 +56,8 @@ func (e Encoder) AppendJSON(dst []byte, r Record) []byte {
 	return append(dst, '}')
 }
 
-// AppendField appends the name and the value of a field. Text that is not valid UTF-8 is in base64, and the name ends with _b64.
+// AppendField appends the name and the value of a field. If content is not valid UTF-8, it is
+// encoded in base64, and the name gets the suffix _b64.
 func (e Encoder) AppendField(dst []byte, name string, content []byte) []byte {
 	dst = append(append(dst, '"'), name...)
 	appendChunk, chunkEnd := appendText, textChunkEnd
@@ -83,8 +84,8 @@ func appendText(dst, content []byte) []byte {
 	return append(dst, text.Bytes()[1:text.Len()-len("\"\n")]...)
 }
 
-// textChunkEnd returns the largest offset up to partSize at which content can be cut without splitting
-// a UTF-8 character.
+// textChunkEnd returns the largest offset up to chunkSize at which content can be cut without
+// splitting a UTF-8 character.
 func textChunkEnd(content []byte) int {
 	n := chunkSize
 	for !utf8.RuneStart(content[n]) {
@@ -131,6 +132,7 @@ func DecodeFields(line []byte) (Fields, error) {
 	return fields, nil
 }
 
+// decodeNext reads one field of an object from d, and adds it to f. A duplicate name is an error.
 func (f Fields) decodeNext(d *json.Decoder) error {
 	token, err := d.Token()
 	if err != nil {
@@ -154,6 +156,7 @@ func (f Fields) decodeNext(d *json.Decoder) error {
 // hasLoneSurrogate reports whether a JSON string contains an unpaired UTF-16 surrogate escape,
 // which encoding/json would silently replace.
 func hasLoneSurrogate(raw []byte) bool {
+	// escapeAt returns the UTF-16 code unit of the \uXXXX escape at an offset, or 0 without one.
 	escapeAt := func(at int) rune {
 		if at+6 > len(raw) || raw[at] != '\\' || raw[at+1] != 'u' {
 			return 0
@@ -172,7 +175,7 @@ func hasLoneSurrogate(raw []byte) bool {
 			if utf16.DecodeRune(first, escapeAt(i+6)) == unicode.ReplacementChar {
 				return true
 			}
-			i += 10
+			i += 10 // with i++ below and in the loop header, this skips both escapes
 		}
 		i++ // skips the escaped character, which may be a backslash
 	}
@@ -268,6 +271,7 @@ func (f Fields) Number(name string) (uint64, error) {
 	return n, nil
 }
 
+// Empty returns an error if a field remains. Call it after extracting all known fields.
 func (f Fields) Empty() error {
 	for name := range f {
 		return fmt.Errorf("unknown field %q", name)

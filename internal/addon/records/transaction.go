@@ -9,9 +9,9 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// Transaction is the content of a batch or, if Conditional, of a transaction.
+// Transaction collects the operations and conditions of a write from lines of JSON.
 type Transaction struct {
-	Conditional bool
+	Conditional bool // conditions are allowed; otherwise they cause ErrUnconditional
 	Conditions  []skiff.Condition
 	Batch       leveldb.Batch
 }
@@ -19,7 +19,7 @@ type Transaction struct {
 // ErrUnconditional means that a batch has a condition.
 var ErrUnconditional = errors.New(`a batch has no conditions: use "skiff txn"`)
 
-// DecodeJSON adds the operation or condition in a JSON object.
+// DecodeJSON decodes one JSON object, which is an operation or a condition, and adds it to t.
 func (t *Transaction) DecodeJSON(line []byte) error {
 	fields, err := DecodeFields(line)
 	if err != nil {

@@ -68,13 +68,15 @@ func (m *multiSource) Discover(ctx context.Context) ([]string, error) {
 	}
 	queries.Wait()
 	addresses := slices.Concat(found...)
-	if slices.Sort(addresses); len(addresses) > 0 {
+	slices.Sort(addresses)
+	if len(addresses) > 0 {
 		return slices.Compact(addresses), nil
 	}
 	return nil, errors.Join(errs...)
 }
 
-// CheckTLS is called by package skiff, see [skiff.Discoverer].
+// CheckTLS passes the TLS configuration to each source that can check it, and returns the first
+// error. Package skiff calls it; see [skiff.Discoverer].
 func (m *multiSource) CheckTLS(t *skiff.TLS) error {
 	for _, d := range *m {
 		if c, ok := d.(interface{ CheckTLS(*skiff.TLS) error }); ok {
