@@ -45,7 +45,7 @@ func (k versionMatrix) union(other versionMatrix) versionMatrix {
 	return all
 }
 
-// includes reports whether a site has made or merged some writes.
+// includes reports whether a site has made or merged all writes in w.
 func (k versionMatrix) includes(site string, w versionVector) bool {
 	return k[site].with(site, math.MaxUint64).includes(w)
 }
@@ -59,45 +59,42 @@ func (k versionMatrix) allInclude(w versionVector) bool {
 	return true
 }
 
-// peerKey returns the key under which a cluster stores something about its peer.
+// peerKey returns KIND/PEER/PREFIX, a metadata key of the link with a peer. kind ends with a slash.
 func peerKey(kind, peer string, prefix []byte) []byte {
-	return []byte(kind + "/" + peer + "/" + string(prefix))
+	return []byte(kind + peer + "/" + string(prefix))
 }
 
-func knowledgeKey(prefix []byte) []byte { return []byte("knowledge/" + string(prefix)) }
+func knowledgeKey(prefix []byte) []byte { return []byte(knowledgePrefix + string(prefix)) }
 
-// loadKnowledge reads the knowledge that the cluster passes on next.
 func (s *side) loadKnowledge(ctx context.Context, prefix []byte) error {
-	k := versionMatrix{}
-	version, err := s.get(ctx, knowledgeKey(prefix), &k)
+	knowledge := versionMatrix{}
+	version, err := s.getJSON(ctx, knowledgeKey(prefix), &knowledge)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err == nil {
-		s.knowledge, s.knowledgeAt = k, version
+		s.knowledge, s.knowledgeVersion = knowledge, version
 	}
 	return err
 }
 
-// hadID reports whether the cluster has an id, or has merged the writes of that id, as after
-// [Renew]. A reinstalled cluster has merged nothing.
+// hadID reports whether id is the cluster's current id or an earlier one: after [Renew], its
+// knowledge lists the old id as merged. A reinstalled cluster has merged nothing.
 func (s *side) hadID(id string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	_, before := s.knowledge[s.id][id]
-	return s.id == id || before
+	_, mergedItsWrites := s.knowledge[s.id][id]
+	return s.id == id || mergedItsWrites
 }
 
-// at returns the position up to which the link has read the cluster's feed.
-func (s *side) at() position {
+func (s *side) reachedPosition() position {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.reached
 }
 
-// Intervals at which progress is stored, with and without changes.
 const (
-	saveInterval = time.Second
-	idleInterval = time.Minute
+	saveInterval = time.Second // between writes of the progress, while there are changes
+	idleInterval = time.Minute // the same, without changes
 )
 
 // advance notes that each change of s up to a position is merged, waiting or refused. It stores
@@ -107,7 +104,7 @@ func (l *link) advance(ctx context.Context, s *side, reached position, changed b
 	s.mu.Lock()
 	s.reached, s.latest = reached, max(s.latest, reached.Version)
 	s.mu.Unlock()
-	merged, _, _ := s.merged()
+	merged, _, _ := s.mergedPosition()
 	prefix, refused := l.options.Prefix, l.refused.count() > 0
 	s.mu.Lock()
 	if refused {
@@ -116,27 +113,27 @@ func (l *link) advance(ctx context.Context, s *side, reached position, changed b
 		s.progress.position, s.progress.Ahead, s.progress.By = merged, nil, ""
 	}
 	s.unsaved = s.unsaved || changed
-	since := time.Since(s.saved)
-	due := merged.Version >= goal || since >= idleInterval || s.unsaved && since >= saveInterval
+	sinceSave := time.Since(s.savedAt)
+	due := merged.Version >= goal || sinceSave >= idleInterval || s.unsaved && sinceSave >= saveInterval
 	if due {
-		s.unsaved, s.saved = false, time.Now()
+		s.unsaved, s.savedAt = false, time.Now()
 	}
-	p, known, knownAt := s.progress, s.knowledge, s.knowledgeAt
+	toStore, knowledge, knownAt := s.progress, s.knowledge, s.knowledgeVersion
 	s.mu.Unlock()
 	if !due {
 		return nil
 	}
 	s.lookahead.dropUpTo(reached.Version)
-	if _, err := s.put(ctx, peerKey("progress", s.peer.id, prefix), &p); err != nil {
+	if _, err := s.putJSON(ctx, peerKey(progressPrefix, s.peer.id, prefix), &toStore); err != nil {
 		return err
 	}
-	// The peer inherits the knowledge of s once it has all that s had with it. Until then the link
-	// keeps that copy, because a lagging direction would never catch up with the latest one.
+	// The peer inherits the knowledge of s once it has merged s up to knownAt. Until then, do not
+	// reload the knowledge: a lagging direction would never catch up with the latest knownAt.
 	if refused || merged.Version < knownAt {
 		return nil
 	}
-	learned := known.union(versionMatrix{s.peer.id: known[s.id].with(s.id, merged.Version)})
-	if _, err := modify(ctx, s.peer.site, knowledgeKey(prefix), learned.union); err != nil {
+	inherited := knowledge.union(versionMatrix{s.peer.id: knowledge[s.id].with(s.id, merged.Version)})
+	if _, err := modifyJSON(ctx, s.peer.site, knowledgeKey(prefix), inherited.union); err != nil {
 		return err
 	}
 	return s.loadKnowledge(ctx, prefix)

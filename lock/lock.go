@@ -58,8 +58,8 @@ type Options struct {
 type Lock struct {
 	lease *skiff.Lease
 	queue *skiff.DB // not bound to the lease
-	key   []byte
-	token uint64
+	key   []byte    // this caller's entry in the queue
+	token uint64    // fencing token: the version of key
 }
 
 // Take blocks until it acquires the lock. Callers acquire it in the order of their calls. Take
@@ -72,16 +72,17 @@ type Lock struct {
 // Take may be called concurrently. On one connection of [skiff.Dial], 256 calls can wait; further
 // calls fail with [skiff.ErrRejected].
 func Take(ctx context.Context, db *skiff.DB, name string, o Options) (*Lock, error) {
-	return acquire(ctx, db, name, o, true)
+	return acquire(ctx, db, name, o, true /* wait */)
 }
 
 // Try acquires the lock if it is free. It returns [ErrTaken] if other processes hold the lock or
 // are ahead in its queue. Try does not wait for them, but it does wait for a Raft leader until ctx
 // is done. Its other errors are the same as for [Take].
 func Try(ctx context.Context, db *skiff.DB, name string, o Options) (*Lock, error) {
-	return acquire(ctx, db, name, o, false)
+	return acquire(ctx, db, name, o, false /* wait */)
 }
 
+// acquire implements Take and Try. It starts over if the lease expires before the lock is acquired.
 func acquire(ctx context.Context, db *skiff.DB, name string, o Options, wait bool) (*Lock, error) {
 	if o.TTL == 0 {
 		o.TTL = 15 * time.Second
@@ -93,7 +94,7 @@ func acquire(ctx context.Context, db *skiff.DB, name string, o Options, wait boo
 		return nil, errors.New("lock: the name must not be empty, and Options.Places must not be negative")
 	}
 	for {
-		l, err := take(ctx, db, name, o, wait)
+		l, err := acquireOnce(ctx, db, name, o, wait)
 		if !errors.Is(err, skiff.ErrLeaseEnded) || ctx.Err() != nil {
 			return l, err
 		}
@@ -102,38 +103,40 @@ func acquire(ctx context.Context, db *skiff.DB, name string, o Options, wait boo
 	}
 }
 
-func take(ctx context.Context, db *skiff.DB, name string, o Options, wait bool) (_ *Lock, err error) {
+// acquireOnce appends an entry with a new lease to the lock's queue, and waits until that entry is
+// a holder. If wait is false, it returns ErrTaken instead of waiting.
+func acquireOnce(ctx context.Context, db *skiff.DB, name string, o Options, wait bool) (_ *Lock, err error) {
 	// Stale reads may lack the key that is written below.
 	l := &Lock{queue: queueOf(db).WithConsistency(skiff.LinearizableReads)}
 	if !wait {
 		// A Try that cannot succeed must not enter the queue, or its entry would make the next Try
 		// fail too.
-		if now, err := holders(ctx, l.queue, prefixOf(name)); err != nil || len(now) >= o.Places {
+		if current, err := readHolders(ctx, l.queue, prefixOf(name)); err != nil || len(current) >= o.Places {
 			return nil, cmp.Or(err, ErrTaken)
 		}
 	}
 	entry := entry{o.Places, o.Value}
-	checked, first := lease.WithFirstCheck(ctx)
-	lease, key, err := queueOf(db).AppendLeased(checked, o.TTL, prefixOf(name), entry.encode())
+	checkCtx, isFirst := lease.WithFirstCheck(ctx)
+	lease, key, err := queueOf(db).AppendLeased(checkCtx, o.TTL, prefixOf(name), entry.encode())
 	if err != nil {
 		return nil, err
 	}
 	defer func() {
 		if lease.Context().Err() != nil && ctx.Err() == nil {
-			err = skiff.ErrLeaseEnded // the cause of any other error
+			err = skiff.ErrLeaseEnded // any other error is only a consequence of the expiry
 		}
 		if err != nil {
 			_ = lease.Close(ctx) // so that later callers need not wait for it to expire
 		}
 	}()
 	l.lease, l.key, l.token = lease, key, command.VersionOf(key)
-	if *first { // later keys sort after this one, so it stays first
+	if *isFirst { // later keys sort after this one, so it stays first
 		return l, nil
 	}
-	waiting, cancel := context.WithCancelCause(ctx)
+	waitCtx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(lease.Context(), func() { cancel(context.Cause(lease.Context())) })()
-	if err := l.awaitTurn(waiting, prefixOf(name), o.Places, wait); err != nil {
+	if err := l.awaitTurn(waitCtx, prefixOf(name), o.Places, wait); err != nil {
 		return nil, err
 	}
 	return l, nil

@@ -22,15 +22,15 @@ type Encoder struct {
 }
 
 func (e Encoder) spill(dst []byte) []byte {
-	if e.Spill == nil || len(dst) < partSize {
+	if e.Spill == nil || len(dst) < chunkSize {
 		return dst
 	}
 	return e.Spill(dst)
 }
 
-// partSize is the chunk size for large values. It is a multiple of three, so that base64 chunks can
-// be concatenated without padding.
-const partSize = 48 << 10
+// chunkSize is how many bytes of a large value are encoded at a time. It is a multiple of three, so
+// that base64 chunks can be concatenated without padding.
+const chunkSize = 48 << 10
 
 // AppendJSON appends a record as [Encoder.AppendJSON] does.
 func AppendJSON(dst []byte, r Record) []byte { return Encoder{}.AppendJSON(dst, r) }
@@ -56,22 +56,23 @@ func (e Encoder) AppendJSON(dst []byte, r Record) []byte {
 	return append(dst, '}')
 }
 
-// AppendField appends the name and the value of a field. Text that is not valid UTF-8 is in base64, and the name ends with _b64.
+// AppendField appends the name and the value of a field. If content is not valid UTF-8, it is
+// encoded in base64, and the name gets the suffix _b64.
 func (e Encoder) AppendField(dst []byte, name string, content []byte) []byte {
 	dst = append(append(dst, '"'), name...)
-	appendPart, cut := appendText, lastRune
+	appendChunk, chunkEnd := appendText, textChunkEnd
 	if utf8.Valid(content) {
 		dst = append(dst, `":"`...)
 	} else {
 		dst = append(dst, `_b64":"`...)
-		appendPart, cut = base64.StdEncoding.AppendEncode, func([]byte) int { return partSize }
+		appendChunk, chunkEnd = base64.StdEncoding.AppendEncode, func([]byte) int { return chunkSize }
 	}
-	for len(content) > partSize {
-		n := cut(content)
-		dst = e.spill(appendPart(dst, content[:n]))
+	for len(content) > chunkSize {
+		n := chunkEnd(content)
+		dst = e.spill(appendChunk(dst, content[:n]))
 		content = content[n:]
 	}
-	return append(appendPart(dst, content), '"')
+	return append(appendChunk(dst, content), '"')
 }
 
 // appendText appends valid UTF-8 as the inside of a JSON string.
@@ -83,10 +84,10 @@ func appendText(dst, content []byte) []byte {
 	return append(dst, text.Bytes()[1:text.Len()-len("\"\n")]...)
 }
 
-// lastRune returns the largest offset up to partSize at which content can be cut without splitting
-// a UTF-8 character.
-func lastRune(content []byte) int {
-	n := partSize
+// textChunkEnd returns the largest offset up to chunkSize at which content can be cut without
+// splitting a UTF-8 character.
+func textChunkEnd(content []byte) int {
+	n := chunkSize
 	for !utf8.RuneStart(content[n]) {
 		n--
 	}
@@ -131,6 +132,7 @@ func DecodeFields(line []byte) (Fields, error) {
 	return fields, nil
 }
 
+// decodeNext reads one field of an object from d, and adds it to f. A duplicate name is an error.
 func (f Fields) decodeNext(d *json.Decoder) error {
 	token, err := d.Token()
 	if err != nil {
@@ -154,7 +156,8 @@ func (f Fields) decodeNext(d *json.Decoder) error {
 // hasLoneSurrogate reports whether a JSON string contains an unpaired UTF-16 surrogate escape,
 // which encoding/json would silently replace.
 func hasLoneSurrogate(raw []byte) bool {
-	unit := func(at int) rune {
+	// escapeAt returns the UTF-16 code unit of the \uXXXX escape at an offset, or 0 without one.
+	escapeAt := func(at int) rune {
 		if at+6 > len(raw) || raw[at] != '\\' || raw[at+1] != 'u' {
 			return 0
 		}
@@ -168,11 +171,11 @@ func hasLoneSurrogate(raw []byte) bool {
 		if raw[i] != '\\' {
 			continue
 		}
-		if first := unit(i); utf16.IsSurrogate(first) {
-			if utf16.DecodeRune(first, unit(i+6)) == unicode.ReplacementChar {
+		if first := escapeAt(i); utf16.IsSurrogate(first) {
+			if utf16.DecodeRune(first, escapeAt(i+6)) == unicode.ReplacementChar {
 				return true
 			}
-			i += 10
+			i += 10 // with i++ below and in the loop header, this skips both escapes
 		}
 		i++ // skips the escaped character, which may be a backslash
 	}
@@ -197,11 +200,11 @@ func (f Fields) Record() (Record, error) {
 // compact JSON, with its numbers and field order unchanged.
 func (f Fields) Value() ([]byte, error) {
 	raw, found := f["value"]
-	_, coded := f["value_b64"]
+	_, hasBase64 := f["value_b64"]
 	switch {
 	case !found || raw[0] == '"':
 		return f.Take("value")
-	case coded:
+	case hasBase64:
 		return nil, errors.New(`both "value" and "value_b64"`)
 	case raw[0] == 'n': // jq writes null for a missing field, so storing it would hide a mistake
 		return nil, errors.New(`"value" is null: write "" for an empty value, or "null" for the JSON text`)
@@ -214,19 +217,19 @@ func (f Fields) Value() ([]byte, error) {
 
 // Take removes and returns the string field name, or its base64 variant with the suffix _b64.
 func (f Fields) Take(name string) ([]byte, error) {
-	text, plain, err := f.Text(name)
+	text, hasPlain, err := f.Text(name)
 	if err != nil {
 		return nil, err
 	}
-	encoded, coded, err := f.Text(name + "_b64")
+	encoded, hasBase64, err := f.Text(name + "_b64")
 	switch {
 	case err != nil:
 		return nil, err
-	case plain && coded:
+	case hasPlain && hasBase64:
 		return nil, fmt.Errorf("both %q and %q", name, name+"_b64")
-	case plain:
+	case hasPlain:
 		return []byte(text), nil
-	case !coded:
+	case !hasBase64:
 		return nil, fmt.Errorf("no %q", name)
 	}
 	content, err := base64.StdEncoding.Strict().DecodeString(encoded)
@@ -268,6 +271,7 @@ func (f Fields) Number(name string) (uint64, error) {
 	return n, nil
 }
 
+// Empty returns an error if a field remains. Call it after extracting all known fields.
 func (f Fields) Empty() error {
 	for name := range f {
 		return fmt.Errorf("unknown field %q", name)
