@@ -14,35 +14,35 @@ import (
 // addonSummary returns a label and a status for the cluster's mirrors, links, outboxes and leases.
 // It omits kinds that are unused or cannot be read in time.
 func addonSummary(ctx context.Context, node *skiff.Node) (lines [][2]string) {
-	const soon = 15 * time.Second // healthy mirrors and links report every 10 s
+	const maxDelay = 15 * time.Second // healthy mirrors and links report every 10 s
 	db := node.DB().WithConsistency(skiff.StaleReads).WithContext(ctx)
-	copies := func(what, command string, all, late int) {
-		how := "up to date"
-		if late > 0 {
-			how = fmt.Sprintf("%d behind, see %s", late, command)
+	addLine := func(label, command string, total, behind int) {
+		status := "up to date"
+		if behind > 0 {
+			status = fmt.Sprintf("%d behind, see %s", behind, command)
 		}
-		if all > 0 {
-			lines = append(lines, [2]string{fmt.Sprintf("%s: %d", what, all), how})
+		if total > 0 {
+			lines = append(lines, [2]string{fmt.Sprintf("%s: %d", label, total), status})
 		}
 	}
 
-	late := 0
+	behind := 0
 	mirrors, _ := mirror.Statuses(ctx, mirror.Cluster(db))
 	for _, m := range mirrors {
-		if !m.Paused && !m.Promoted && time.Since(m.Current) > soon {
-			late++
+		if !m.Paused && !m.Promoted && time.Since(m.Current) > maxDelay {
+			behind++
 		}
 	}
-	copies("mirrors", "skiff mirror status", len(mirrors), late)
+	addLine("mirrors", "skiff mirror status", len(mirrors), behind)
 
-	late = 0
+	behind = 0
 	partners, _ := link.Partners(ctx, db)
 	for _, p := range partners {
-		if !p.Paused && (!p.Running() || p.Delay(p.Status.A) > soon) {
-			late++
+		if !p.Paused && (!p.Running() || p.Delay(p.Status.A) > maxDelay) {
+			behind++
 		}
 	}
-	copies("links", "skiff link status", len(partners), late)
+	addLine("links", "skiff link status", len(partners), behind)
 
 	events := int64(0)
 	outboxes, _ := outbox.List(ctx, db)
@@ -50,13 +50,13 @@ func addonSummary(ctx context.Context, node *skiff.Node) (lines [][2]string) {
 		events += b.Pending
 	}
 	if len(outboxes) > 0 {
-		lines = append(lines, [2]string{fmt.Sprintf("outboxes: %d", len(outboxes)), count(events) + " events pending"})
+		lines = append(lines, [2]string{fmt.Sprintf("outboxes: %d", len(outboxes)), formatCount(events) + " events pending"})
 	}
 
-	const many = 1000
+	const maxLeases = 1000
 	leases := 0
 	for _, err := range db.Leases().All(ctx) {
-		if err != nil || leases == many {
+		if err != nil || leases == maxLeases {
 			break
 		}
 		leases++
@@ -64,7 +64,7 @@ func addonSummary(ctx context.Context, node *skiff.Node) (lines [][2]string) {
 	if leases > 0 {
 		lines = append(lines, [2]string{fmt.Sprintf("leases: %d", leases), ""})
 	}
-	if leases == many {
+	if leases == maxLeases {
 		lines[len(lines)-1][1] = "or more"
 	}
 	return lines

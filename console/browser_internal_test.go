@@ -198,7 +198,7 @@ func TestChartsAndFrozenNodeInBrowser(t *testing.T) {
 			writeJSON(w, v)
 			return
 		}
-		pages(nil).ServeHTTP(w, r)
+		pageHandler(nil).ServeHTTP(w, r)
 	}), watchDrawing)
 	says("Skiff: Healthy; icons 57,60,540; disk 62")
 	frozen.Store(true)
@@ -293,7 +293,7 @@ func TestPictures(t *testing.T) {
 			s := e.of()
 			v := newView(s, nil, exampleHistory(s), [][2]string{{"mirror archive", "up to date"}, {"12 leases", ""}})
 			server := func() *httptest.Server {
-				return watched(pages(nil), "", map[string]http.HandlerFunc{"/state": func(w http.ResponseWriter, _ *http.Request) { v.Written++; writeJSON(w, v) }})
+				return watched(pageHandler(nil), "", map[string]http.HandlerFunc{"/state": func(w http.ResponseWriter, _ *http.Request) { v.Written++; writeJSON(w, v) }})
 			}
 			file := filepath.Join(*picturesIn, strings.ReplaceAll(e.name, " ", "-"))
 			picture(t, server(), 1280, 900, "light", 2*time.Second, file+"-wide.png")

@@ -28,16 +28,16 @@ var files embed.FS
 // the node until the node stops, so call [skiff.Node.Stop] even for a node that never started.
 func Handler(node *skiff.Node) http.Handler {
 	o := newObserver(func(ctx context.Context) situation { return pollNode(ctx, node) })
-	o.extras = func(ctx context.Context) [][2]string { return addonSummary(ctx, node) }
+	o.pollAddons = func(ctx context.Context) [][2]string { return addonSummary(ctx, node) }
 	events := node.Subscribe(100)
 	go o.history.record(node, events)
-	return pages(o)
+	return pageHandler(o)
 }
 
 func pollNode(ctx context.Context, node *skiff.Node) situation {
 	s := situation{self: node.Stats()}
 	if err := node.Err(); err != nil {
-		s.problem = err.Error()
+		s.stopReason = err.Error()
 	}
 	peers, _ := node.Peers(ctx) // empty if the node is not running, which s.self shows
 	s.now = time.Now()
@@ -47,8 +47,8 @@ func pollNode(ctx context.Context, node *skiff.Node) situation {
 	return s
 }
 
-// pages serves the page, its assets and its JSON state, under any path prefix.
-func pages(o *observer) http.Handler {
+// pageHandler serves the page, its assets and its JSON state, under any path prefix.
+func pageHandler(o *observer) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodGet && r.Method != http.MethodHead {
 			http.Error(w, "the web UI is read-only", http.StatusMethodNotAllowed)
@@ -69,7 +69,7 @@ func pages(o *observer) http.Handler {
 			header.Set("Cache-Control", "no-store")
 			w.WriteHeader(http.StatusNoContent)
 		case name == "state":
-			writeJSON(w, o.currentView(r.Context(), false))
+			writeJSON(w, o.currentView(r.Context(), allowCached))
 		default:
 			http.NotFound(w, r)
 		}

@@ -31,7 +31,7 @@ func fetch(t *testing.T, h http.Handler) (v view) {
 func TestPollsOnceASecondForAllPages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked []time.Time
-		h := pages(newObserver(func(context.Context) situation {
+		h := pageHandler(newObserver(func(context.Context) situation {
 			time.Sleep(300 * time.Millisecond) // simulates the duration of a poll
 			asked = append(asked, time.Now())
 			return *example("a", "b", "c")
@@ -67,7 +67,7 @@ func TestPollsOnceASecondForAllPages(t *testing.T) {
 func TestPagesShareSlowPolls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const timeout = 2 * time.Second
-		h := pages(newObserver(func(context.Context) situation {
+		h := pageHandler(newObserver(func(context.Context) situation {
 			time.Sleep(timeout)
 			return *example("a", "b", "c")
 		}))
@@ -207,7 +207,7 @@ func (e skiffError) Error() string { return string(e) }
 
 // Under any mount path, the page loads only allowed resources, and is read-only.
 func TestPageIsServedBelowAnyPath(t *testing.T) {
-	h := pages(newObserver(func(context.Context) situation { return *three() }))
+	h := pageHandler(newObserver(func(context.Context) situation { return *three() }))
 	for _, test := range []struct {
 		method, path, kind string
 		status             int

@@ -25,7 +25,7 @@ func example(names ...string) *situation {
 			Term: 7, CommitIndex: 48211904, LogSize: 1 << 30, StateSize: 5 << 30, DiskFree: int64(38+3*i) << 30, DiskSize: 100 << 30,
 			Version: skiff.Version, State: skiff.StateFollower, Ready: true, Uptime: time.Hour,
 		}
-		s.members = append(s.members, member{received: 1, minLatency: 800 * time.Microsecond, MemberStatus: skiff.MemberStatus{
+		s.members = append(s.members, member{transferProgress: 1, minLatency: 800 * time.Microsecond, MemberStatus: skiff.MemberStatus{
 			Address: "/dns/" + name + "/tcp/9490", Voter: true, Role: skiff.StateFollower, Connected: true, Stats: &stats, Version: skiff.Version,
 		}})
 		names[i] = name + ":9490"
@@ -83,7 +83,7 @@ func nine() *situation {
 	s := example(names...).elect(3)
 	for i := range s.members {
 		m := &s.members[i]
-		m.Zone = m.short()[3:4]
+		m.Zone = m.shortName()[3:4]
 		m.Voter = !slices.Contains([]int{2, 4, 5, 8}, i)
 		m.Standby = !m.Voter
 	}
@@ -127,7 +127,7 @@ var examples = []struct {
 		return three().elect(-1).kill(0, 1).with(func(s *situation) { s.leaderlessSince = noon })
 	}, diagnosis{signWait, "Electing a leader: db-2 is unreachable.", "No action is needed. Writes wait for about a second.", ""}},
 	{"transfer", func() *situation {
-		return three().with(func(s *situation) { s.members[2].received, s.members[2].Lag = 0.4, 50000 })
+		return three().with(func(s *situation) { s.members[2].transferProgress, s.members[2].Lag = 0.4, 50000 })
 	}, diagnosis{signWait, "Catching up: db-3 is receiving a snapshot.", waitForIt, "skiff wait db-3.example:9490"}},
 	{"behind", func() *situation {
 		return three().with(func(s *situation) { s.members[2].Lag = 50000 })
@@ -168,13 +168,13 @@ var examples = []struct {
 		"A node repairs its state from a healthy replica when it restarts. Check its disk. Bad checksum in 000012.ldb at ….", "",
 	}},
 	{"low disk", func() *situation { return three().free(500, 2) }, diagnosis{
-		signWarn, "Low disk space on db-3.", "Writes are refused when no majority of the voters has more free space than its reserve. " + freeSpace, "skiff sizes",
+		signWarn, "Low disk space on db-3.", "Writes are refused when no majority of the voters has more free space than its reserve. " + freeSpaceAdvice, "skiff sizes",
 	}},
 	{"full disks", func() *situation { return three().free(0, 0).free(200, 2) }, diagnosis{
-		signBad, "Read-only: the disk is full on db-1 and db-3.", "Reads and deletions still work, and writes resume when there is space. " + freeSpace, "skiff sizes",
+		signBad, "Read-only: the disk is full on db-1 and db-3.", "Reads and deletions still work, and writes resume when there is space. " + freeSpaceAdvice, "skiff sizes",
 	}},
 	{"full disk and a voter down", func() *situation { return three().free(200, 0).kill(1, 2) }, diagnosis{
-		signBad, "Read-only: the disk is full on db-1.", "Reads and deletions still work, and writes resume when there is space. Restart db-3. " + freeSpace, "skiff sizes",
+		signBad, "Read-only: the disk is full on db-1.", "Reads and deletions still work, and writes resume when there is space. Restart db-3. " + freeSpaceAdvice, "skiff sizes",
 	}},
 	{"one member", func() *situation { return example("db-1.example") }, diagnosis{
 		signWarn, "No fault tolerance: db-1 is the only voter.", "It is healthy, but no node can take over. To survive a failure, add two voters:", "skiff join NEW_ADDRESS",
@@ -235,11 +235,11 @@ func exampleHistory(s *situation) *history {
 		h.samples = append(h.samples, sample{noon.Unix() - 600 + 3*int64(i), 300 + 40*math.Sin(x/17), i < 80, 1240 + 160*math.Sin(x/17) + 30*noise, 8600 + 2400*math.Sin(x/31+2), 1 + 0.1*noise, 4 + noise})
 	}
 	last := s.members[len(s.members)-1].Address
-	h.add(at(9), signJoin, last, "joined")
+	h.addNote(at(9), signJoin, last, "joined")
 	for _, m := range s.filter((*member).down) {
 		h.onUnreachable(m.Address, m.unreachableSince)
 	}
-	h.add(at(1), signOK, last, "is reachable again")
-	h.add(at(0.95), signCopy, last, "installed a snapshot")
+	h.addNote(at(1), signOK, last, "is reachable again")
+	h.addNote(at(0.95), signCopy, last, "installed a snapshot")
 	return h
 }

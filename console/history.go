@@ -22,13 +22,13 @@ type history struct {
 	mu               sync.Mutex
 	notes            []note
 	samples          []sample
-	counted          skiff.Stats // the node's stats at the latest sample
+	lastStats        skiff.Stats // the node's stats at the latest sample
 	term             uint64      // term of the latest leader
 	leaderSince      time.Time   // when that leader was elected; zero if unknown
 	termSeen         time.Time   // when that leader was first seen
 	peers            peerLoad
 	leaderlessSince  time.Time            // zero while there is a leader
-	waits            bool                 // a "no leader" note has been added for the current outage
+	leaderlessNoted  bool                 // a "no leader" note has been added for the current outage
 	unreachableSince map[string]time.Time // by member address
 }
 
@@ -57,7 +57,7 @@ func newHistory() *history { return &history{unreachableSince: map[string]time.T
 // record records events and samples until the node has stopped.
 func (h *history) record(node *skiff.Node, events *skiff.Subscription) {
 	h.mu.Lock()
-	h.counted = node.Stats()
+	h.lastStats = node.Stats()
 	h.mu.Unlock()
 	ticker := time.NewTicker(sampleEvery)
 	defer ticker.Stop()
@@ -91,34 +91,34 @@ func (h *history) onEvent(e skiff.Event) {
 	case skiff.Connected:
 		h.onReachable(e.Peer, at)
 	case skiff.Joined:
-		h.add(at, signJoin, e.Peer, "joined")
+		h.addNote(at, signJoin, e.Peer, "joined")
 	case skiff.Left:
 		delete(h.unreachableSince, e.Peer)
-		h.add(at, signLeave, e.Peer, "was removed")
+		h.addNote(at, signLeave, e.Peer, "was removed")
 	case skiff.Promoted:
-		h.add(at, signJoin, e.Peer, "was promoted to voter")
+		h.addNote(at, signJoin, e.Peer, "was promoted to voter")
 	case skiff.Demoted:
-		h.add(at, signLeave, e.Peer, "was demoted to nonvoter")
+		h.addNote(at, signLeave, e.Peer, "was demoted to nonvoter")
 	case skiff.Readmitted:
 		if e.HadData {
-			h.add(at, signCopy, e.Peer, "was readmitted with an empty disk")
+			h.addNote(at, signCopy, e.Peer, "was readmitted with an empty disk")
 		} else {
-			h.add(at, signJoin, e.Peer, "joined")
+			h.addNote(at, signJoin, e.Peer, "joined")
 		}
 	case skiff.SnapshotReceived:
-		h.add(at, signCopy, e.Node, "installed a snapshot")
+		h.addNote(at, signCopy, e.Node, "installed a snapshot")
 	case skiff.Repaired:
-		h.add(at, signOK, e.Node, "was repaired from "+hostPort(e.Source))
+		h.addNote(at, signOK, e.Node, "was repaired from "+hostPort(e.Source))
 	case skiff.Warning:
-		h.add(at, signWarn, "", withoutKeys(e.Err.Error()))
+		h.addNote(at, signWarn, "", withoutKeys(e.Err.Error()))
 	}
 }
 
-// quoted matches what warnings quote, which may be a key.
-var quoted = regexp.MustCompile(`"(?:[^"\\]|\\.)*"?`)
+// quotedText matches what warnings quote, which may be a key.
+var quotedText = regexp.MustCompile(`"(?:[^"\\]|\\.)*"?`)
 
 // withoutKeys shortens an error text, and drops what it quotes.
-func withoutKeys(text string) string { return clip(quoted.ReplaceAllString(text, "…"), 100) }
+func withoutKeys(text string) string { return clip(quotedText.ReplaceAllString(text, "…"), 100) }
 
 // The methods below record a change from a node event or from a poll of the members, whichever
 // reports it first. The caller holds h.mu.
@@ -128,7 +128,7 @@ func (h *history) onLeader(leader string, term uint64, at time.Time) {
 		return // stale or already recorded
 	}
 	h.term, h.leaderSince, h.termSeen = term, at, at
-	h.add(at, signLead, leader, fmt.Sprintf("is the leader in term %d", term))
+	h.addNote(at, signLead, leader, fmt.Sprintf("is the leader in term %d", term))
 }
 
 // trackLeader records the leader that a poll has found, and sets leaderSince, leaderlessSince and
@@ -145,7 +145,7 @@ func (h *history) trackLeader(s *situation) {
 		h.onLeader(leader.Address, leader.Stats.Term, s.now)
 		h.leaderlessSince = time.Time{}
 	}
-	h.noteWait(s.now)
+	h.noteLeaderless(s.now)
 	s.leaderSince, s.leaderlessSince, s.tenure = h.leaderSince, h.leaderlessSince, s.now.Sub(h.termSeen)
 }
 
@@ -155,7 +155,7 @@ func (h *history) onUnreachable(peer string, at time.Time) {
 		if len(h.unreachableSince) >= maxUnreachable {
 			clear(h.unreachableSince)
 		}
-		h.add(at, signBad, peer, "is unreachable")
+		h.addNote(at, signBad, peer, "is unreachable")
 	}
 	if !known || at.Before(before) {
 		h.unreachableSince[peer] = at
@@ -165,26 +165,26 @@ func (h *history) onUnreachable(peer string, at time.Time) {
 func (h *history) onReachable(peer string, at time.Time) {
 	if _, known := h.unreachableSince[peer]; known {
 		delete(h.unreachableSince, peer)
-		h.add(at, signOK, peer, "is reachable again")
+		h.addNote(at, signOK, peer, "is reachable again")
 	}
 }
 
-func (h *history) add(at time.Time, sign, peer, text string) {
+func (h *history) addNote(at time.Time, sign, peer, text string) {
 	h.notes = append(h.notes, note{at.Unix(), sign, peer, text})
 	h.notes = h.notes[max(0, len(h.notes)-maxNotes):]
 }
 
-// noteWait adds a note when there has been no leader for longer than a normal election, and another
+// noteLeaderless adds a note when there has been no leader for longer than a normal election, and another
 // note when a leader is back.
-func (h *history) noteWait(now time.Time) {
-	waits := !h.leaderlessSince.IsZero() && now.Sub(h.leaderlessSince) > 5*time.Second
+func (h *history) noteLeaderless(now time.Time) {
+	leaderless := !h.leaderlessSince.IsZero() && now.Sub(h.leaderlessSince) > 5*time.Second
 	switch {
-	case waits && !h.waits:
-		h.add(h.leaderlessSince, signBad, "", "no leader: writes are blocked")
-	case h.waits && h.leaderlessSince.IsZero():
-		h.add(now, signOK, "", "writes resumed")
+	case leaderless && !h.leaderlessNoted:
+		h.addNote(h.leaderlessSince, signBad, "", "no leader: writes are blocked")
+	case h.leaderlessNoted && h.leaderlessSince.IsZero():
+		h.addNote(now, signOK, "", "writes resumed")
 	}
-	h.waits = waits
+	h.leaderlessNoted = leaderless
 }
 
 // addSample adds a sample from the node's stats and the polled load of the other members.
@@ -194,14 +194,14 @@ func (h *history) addSample(now time.Time, s skiff.Stats) {
 	if s.Leader != "" { // any NotReady event had another cause
 		h.leaderlessSince = time.Time{}
 	}
-	h.noteWait(now)
+	h.noteLeaderless(now)
 	peers, polled := h.peers.take(now)
-	l := loadOf(h.counted, s).plus(peers)
+	l := loadOf(h.lastStats, s).plus(peers)
 	ms := func(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 	h.samples = append(h.samples, sample{
-		At: now.Unix(), Commits: commitRate(h.counted, s), Local: !polled && len(s.Peers) > 1,
+		At: now.Unix(), Commits: commitRate(h.lastStats, s), Local: !polled && len(s.Peers) > 1,
 		Writes: l.writes, Reads: l.reads, P50: ms(l.p50), P99: ms(l.p99),
 	})
 	h.samples = h.samples[max(0, len(h.samples)-maxSamples):]
-	h.counted = s
+	h.lastStats = s
 }

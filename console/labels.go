@@ -18,11 +18,11 @@ func (s *situation) roleAndState(m *member) (role, state string) {
 	case m.cutOffFromHere:
 		return "running", "unreachable from here"
 	case m.Role == skiff.StateFailed:
-		return "failed", strings.TrimSpace(s.since(m.unreachableSince))
-	case !m.runs():
-		return "unreachable", strings.TrimSpace(s.since(m.unreachableSince))
+		return "failed", strings.TrimSpace(s.sinceSuffix(m.unreachableSince))
+	case !m.isRunning():
+		return "unreachable", strings.TrimSpace(s.sinceSuffix(m.unreachableSince))
 	case m == leader:
-		return "leader", strings.TrimSpace(s.since(s.leaderSince))
+		return "leader", strings.TrimSpace(s.sinceSuffix(s.leaderSince))
 	case m.Role == skiff.StateCandidate && leader == nil:
 		return "candidate", "requesting votes"
 	}
@@ -34,22 +34,22 @@ func (s *situation) roleAndState(m *member) (role, state string) {
 		role = "read replica"
 	}
 	switch {
-	case m.received < 1:
+	case m.transferProgress < 1:
 		state = "receiving a snapshot"
 	case m.Stats.Damage != "":
 		state = "damaged"
 	case m.slow:
-		state = "slow: " + milliseconds(m.minLatency.Round(time.Millisecond))
+		state = "slow: " + formatMilliseconds(m.minLatency.Round(time.Millisecond))
 	case m.partitioned:
 		state = "partitioned"
 	case leader == nil:
 		state = "waiting for a leader"
-	case m.Lag > manyBehind:
-		state = "behind, lag " + count(m.Lag)
+	case m.Lag > behindThreshold:
+		state = "behind, lag " + formatCount(m.Lag)
 	case m.unready():
 		state = "not ready"
 	default:
-		state = "in sync, lag " + count(max(m.Lag, 0))
+		state = "in sync, lag " + formatCount(max(m.Lag, 0))
 	}
 	return role, state
 }
@@ -58,8 +58,8 @@ func (s *situation) roleAndState(m *member) (role, state string) {
 func (s *situation) caption() string {
 	all, need := len(s.voters()), s.majority()
 	for _, m := range s.members {
-		if m.received < 1 {
-			return m.short() + " needs entries that the leader's log no longer has, so the leader sends it a snapshot."
+		if m.transferProgress < 1 {
+			return m.shortName() + " needs entries that the leader's log no longer has, so the leader sends it a snapshot."
 		}
 	}
 	switch {
@@ -81,16 +81,16 @@ func (s *situation) caption() string {
 func (s *situation) hint() string {
 	down, leader := s.filter((*member).down), s.leader()
 	switch {
-	case s.spare() < 0:
+	case s.spareVoters() < 0:
 		return "Without a quorum, no write can commit. Start a node."
 	case leader == nil:
 		return "Nodes that can reach a majority elect a new leader."
 	case len(s.cuts) > 0:
 		return "Write a key: only nodes that are connected to the leader receive it."
 	case len(down) > 0 && !slices.Equal(down[0].keys.newest, leader.keys.newest):
-		return "Start " + down[0].short() + " again: it catches up."
+		return "Start " + down[0].shortName() + " again: it catches up."
 	case len(down) > 0:
-		return "Write a key: the others still have a quorum. Then start " + down[0].short() + " again."
+		return "Write a key: the others still have a quorum. Then start " + down[0].shortName() + " again."
 	}
 	return "Write a key and watch it replicate. Then stop the leader, or disconnect a link."
 }
@@ -98,7 +98,7 @@ func (s *situation) hint() string {
 // raftMetrics returns the cluster's Raft state as pairs of name and value. The commit index is the
 // highest that a member reports. So is the term if there is no leader.
 func (s *situation) raftMetrics() [][2]string {
-	running := s.filter((*member).runs)
+	running := s.filter((*member).isRunning)
 	if len(running) == 0 || len(s.voters()) == 0 {
 		return nil
 	}
@@ -110,21 +110,21 @@ func (s *situation) raftMetrics() [][2]string {
 		term = leader.Stats.Term // a partitioned candidate can have a higher one
 	}
 	return [][2]string{
-		{"Term", count(term)},
-		{"Commit index", count(commit)},
+		{"Term", formatCount(term)},
+		{"Commit index", formatCount(commit)},
 		{"Quorum", fmt.Sprintf("%d of %d", s.majority(), len(s.voters()))},
-		{"Failures tolerated", count(max(s.tolerance(), 0))},
+		{"Failures tolerated", formatCount(max(s.tolerance(), 0))},
 	}
 }
 
-// table returns the member table: a header row, and then a row for each member.
-func (s *situation) table(loads map[string]load) [][]string {
+// memberTable returns the member table: a header row, and then a row for each member.
+func (s *situation) memberTable(loads map[string]load) [][]string {
 	rows := [][]string{{"address", "role", "state", "zone", "term", "commit index", "lag", "latency", "writes/s", "reads/s", "disk free", "version", "tags"}}
 	for i := range s.members {
 		m := &s.members[i]
 		role, state := s.roleAndState(m)
 		row := []string{hostPort(m.Address), role, state, zone(m)}
-		if m.runs() {
+		if m.isRunning() {
 			row = append(row, m.cells(loads[m.Address])...)
 		}
 		rows = append(rows, append(row, make([]string, len(rows[0])-len(row))...))
@@ -136,10 +136,10 @@ func (s *situation) table(loads map[string]load) [][]string {
 func (m *member) cells(l load) []string {
 	var lag, free string
 	if m.Lag >= 0 {
-		lag = count(m.Lag)
+		lag = formatCount(m.Lag)
 	}
 	if m.knowsDisk() {
-		free = size(m.Stats.DiskFree)
+		free = formatSize(m.Stats.DiskFree)
 	}
 	var tags []string
 	for name, value := range m.Tags {
@@ -147,17 +147,17 @@ func (m *member) cells(l load) []string {
 	}
 	slices.Sort(tags)
 	return []string{
-		count(m.Stats.Term), count(m.Stats.CommitIndex), lag, milliseconds(m.minLatency.Round(100 * time.Microsecond)),
-		count(int64(math.Round(l.writes))), count(int64(math.Round(l.reads))), free, m.Version, strings.Join(tags, ", "),
+		formatCount(m.Stats.Term), formatCount(m.Stats.CommitIndex), lag, formatMilliseconds(m.minLatency.Round(100 * time.Microsecond)),
+		formatCount(int64(math.Round(l.writes))), formatCount(int64(math.Round(l.reads))), free, m.Version, strings.Join(tags, ", "),
 	}
 }
 
-func milliseconds(d time.Duration) string {
+func formatMilliseconds(d time.Duration) string {
 	return strconv.FormatFloat(float64(d)/float64(time.Millisecond), 'f', -1, 64) + " ms"
 }
 
-// count formats a number with thousands separators.
-func count[N int | int64 | uint64](n N) string {
+// formatCount formats a number with thousands separators.
+func formatCount[N int | int64 | uint64](n N) string {
 	text := fmt.Sprint(n)
 	for i := len(text) - 3; i > 0; i -= 3 {
 		text = text[:i] + "," + text[i:]

@@ -50,10 +50,10 @@ func (l load) plus(other load) load {
 // peerLoad averages the load of the other members from one sample to the next. It is known only
 // while a page is open, since nothing polls them otherwise.
 type peerLoad struct {
-	sum     load    // totals since the latest sample: operation counts, not rates
-	seconds float64 // the time that sum covers
-	average load    // the result of the latest take
-	polled  time.Time
+	sum      load    // totals since the latest sample: operation counts, not rates
+	seconds  float64 // the time that sum covers
+	average  load    // the result of the latest take
+	polledAt time.Time
 }
 
 // add records the load since the previous poll.
@@ -64,7 +64,7 @@ func (p *peerLoad) add(l load, previous, now time.Time) {
 	seconds := now.Sub(previous).Seconds()
 	p.sum = p.sum.plus(load{l.writes * seconds, l.reads * seconds, l.p50, l.p99})
 	p.seconds += seconds
-	p.polled = now
+	p.polledAt = now
 }
 
 // take returns the average since its last call, and whether a page is open. If no poll has finished
@@ -75,7 +75,7 @@ func (p *peerLoad) take(now time.Time) (l load, known bool) {
 		p.average = load{p.sum.writes / p.seconds, p.sum.reads / p.seconds, p.sum.p50, p.sum.p99}
 		p.sum, p.seconds = load{}, 0
 	}
-	if now.Sub(p.polled) > maxPollGap {
+	if now.Sub(p.polledAt) > maxPollGap {
 		return load{}, false
 	}
 	return p.average, true

@@ -32,34 +32,34 @@ var shortForms = []*regexp.Regexp{
 func shorten(names []string) [][3]string {
 	parts, shorts := make([][3]string, len(names)), make([]string, len(names))
 	for _, form := range shortForms {
-		different := map[string]bool{}
+		unique := map[string]bool{}
 		for i, name := range names {
 			if m := form.FindStringSubmatch(name); m != nil {
 				parts[i], shorts[i] = [3]string(m[1:]), m[2]
-				different[m[2]] = true
+				unique[m[2]] = true
 			}
 		}
-		if len(different) == len(names) {
+		if len(unique) == len(names) {
 			break
 		}
 	}
-	begin, shorts := clipNames(shorts)
+	prefixLen, shorts := clipNames(shorts)
 	for i, p := range parts {
-		parts[i] = [3]string{p[0] + p[1][:begin], shorts[i], p[2]}
+		parts[i] = [3]string{p[0] + p[1][:prefixLen], shorts[i], p[2]}
 	}
 	return parts
 }
 
 // clipNames shortens long names while keeping them unique. It drops their common prefix, whose
 // length in bytes is begin.
-func clipNames(names []string) (begin int, clipped []string) {
-	for _, begin := range []int{sharedWords(names), sharedPrefix(names)} {
+func clipNames(names []string) (prefixLen int, clipped []string) {
+	for _, prefixLen := range []int{sharedWords(names), sharedPrefix(names)} {
 		clipped = nil
 		for _, name := range names {
-			clipped = append(clipped, clip(name[begin:], 12))
+			clipped = append(clipped, clip(name[prefixLen:], 12))
 		}
 		if len(slices.Compact(slices.Sorted(slices.Values(clipped)))) == len(names) {
-			return begin, clipped
+			return prefixLen, clipped
 		}
 	}
 	return 0, names
@@ -81,11 +81,11 @@ func sharedPrefix(names []string) int {
 // sharedWords returns the length of the names' common prefix of whole words, up to a hyphen. It
 // returns 0 if that prefix is too short to be worth dropping.
 func sharedWords(names []string) int {
-	const long = 12
+	const minPrefixLen = 12
 	if len(names) < 2 {
 		return 0
 	}
-	for words := names[0]; len(words) > long; words = words[:len(words)-1] {
+	for words := names[0]; len(words) > minPrefixLen; words = words[:len(words)-1] {
 		if strings.HasSuffix(words, "-") && !slices.ContainsFunc(names, func(name string) bool {
 			return !strings.HasPrefix(name, words) || !strings.ContainsFunc(name[len(words):], unicode.IsLetter) // the remainder must be more than a number
 		}) {
@@ -96,17 +96,17 @@ func sharedWords(names []string) int {
 }
 
 // clip replaces the middle of a long text with "…", and keeps end runes on each side.
-func clip(text string, end int) string {
-	if runes := []rune(text); len(runes) > 2*end+4 {
-		return string(runes[:end]) + "…" + string(runes[len(runes)-end:])
+func clip(text string, keep int) string {
+	if runes := []rune(text); len(runes) > 2*keep+4 {
+		return string(runes[:keep]) + "…" + string(runes[len(runes)-keep:])
 	}
 	return text
 }
 
-// list joins names as in "a, b and c". last is the conjunction.
-func list(names []string, last string) string {
+// joinNames joins names as in "a, b and c". last is the conjunction.
+func joinNames(names []string, conjunction string) string {
 	if len(names) < 2 {
 		return strings.Join(names, "")
 	}
-	return strings.Join(names[:len(names)-1], ", ") + " " + last + " " + names[len(names)-1]
+	return strings.Join(names[:len(names)-1], ", ") + " " + conjunction + " " + names[len(names)-1]
 }

@@ -39,10 +39,10 @@ func TestObservesMembers(t *testing.T) {
 				s.now = noon.Add(time.Duration(second) * time.Second)
 				last = &s.members[2]
 				test.change(last, second)
-				o.remember(s)
+				o.recordPoll(s)
 			}
-			if last.slow != test.slow || last.failsToKeepUp() != test.late || last.received != test.received {
-				t.Errorf("slow %v, late %v, received %v", last.slow, last.failsToKeepUp(), last.received)
+			if last.slow != test.slow || last.failsToKeepUp() != test.late || last.transferProgress != test.received {
+				t.Errorf("slow %v, late %v, received %v", last.slow, last.failsToKeepUp(), last.transferProgress)
 			}
 		})
 	}

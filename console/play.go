@@ -36,7 +36,7 @@ type Playground interface {
 // that could come from DNS rebinding.
 func Play(p Playground) http.Handler {
 	o := newObserver(func(ctx context.Context) situation { return pollPlayground(ctx, p) })
-	show, origins := pages(o), http.NewCrossOriginProtection()
+	page, origins := pageHandler(o), http.NewCrossOriginProtection()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !httputil.TrustedHost(r, nil) {
 			http.Error(w, "this host name is refused to prevent DNS rebinding: use an IP address or localhost", http.StatusForbidden)
@@ -47,22 +47,22 @@ func Play(p Playground) http.Handler {
 			return
 		}
 		if r.Method != http.MethodPost || path.Base(r.URL.Path) != "change" {
-			show.ServeHTTP(w, r)
+			page.ServeHTTP(w, r)
 			return
 		}
 		r.Body = http.MaxBytesReader(w, r.Body, 64<<10)
 		ctx, cancel := context.WithTimeout(r.Context(), 5*time.Second)
 		defer cancel()
-		if err := change(ctx, p, r); err != nil {
+		if err := performAction(ctx, p, r); err != nil {
 			http.Error(w, sentence(err.Error()), http.StatusConflict)
 			return
 		}
-		writeJSON(w, o.currentView(r.Context(), true))
+		writeJSON(w, o.currentView(r.Context(), alwaysPoll))
 	})
 }
 
-// change performs the action of a button.
-func change(ctx context.Context, p Playground, r *http.Request) error {
+// performAction performs the action of a button.
+func performAction(ctx context.Context, p Playground, r *http.Request) error {
 	if err := r.ParseForm(); err != nil {
 		return err
 	}
@@ -70,24 +70,24 @@ func change(ctx context.Context, p Playground, r *http.Request) error {
 	node, err := strconv.Atoi(r.PostForm.Get("node"))
 	other, otherErr := strconv.Atoi(r.PostForm.Get("other"))
 	exists := func(i int, err error) bool { return err == nil && i >= 0 && i < len(nodes) }
-	switch what := r.PostForm.Get("do"); {
-	case what == "write":
-		return write(ctx, nodes, r.PostForm.Get("key"), r.PostForm.Get("value"))
-	case what == "stop" && exists(node, err):
+	switch action := r.PostForm.Get("do"); {
+	case action == "write":
+		return writeKey(ctx, nodes, r.PostForm.Get("key"), r.PostForm.Get("value"))
+	case action == "stop" && exists(node, err):
 		return p.Stop(node)
-	case what == "start" && exists(node, err):
+	case action == "start" && exists(node, err):
 		return p.Start(ctx, node)
-	case what == "cut" && exists(node, err) && exists(other, otherErr) && node < other:
+	case action == "cut" && exists(node, err) && exists(other, otherErr) && node < other:
 		p.Cut(node, other, !slices.Contains(p.Cuts(), [2]int{node, other}))
 		return nil
 	}
 	return errors.New("unknown action or node")
 }
 
-// write writes a key through the leader. Without a leader it uses any running node, which waits for
+// writeKey writes a key through the leader. Without a leader it uses any running node, which waits for
 // an election.
-func write(ctx context.Context, nodes []*skiff.Node, key, value string) error {
-	running := slices.DeleteFunc(slices.Clone(nodes), func(n *skiff.Node) bool { return !runs(n.State()) })
+func writeKey(ctx context.Context, nodes []*skiff.Node, key, value string) error {
+	running := slices.DeleteFunc(slices.Clone(nodes), func(n *skiff.Node) bool { return !isRunningState(n.State()) })
 	if len(running) == 0 {
 		return errors.New("no node is running: start one")
 	}
@@ -99,7 +99,7 @@ func write(ctx context.Context, nodes []*skiff.Node, key, value string) error {
 	return err
 }
 
-func runs(s skiff.State) bool {
+func isRunningState(s skiff.State) bool {
 	return s != skiff.StateStopped && s != skiff.StateFailed && s != skiff.StateRemoved
 }
 
@@ -111,7 +111,7 @@ func pollPlayground(ctx context.Context, p Playground) situation {
 	for i, n := range p.Nodes() {
 		m := member{name: [3]string{"", fmt.Sprintf("node %d", i+1), ""}}
 		m.Address, m.LastContact = n.Address(), -1
-		if stats := n.Stats(); runs(stats.State) {
+		if stats := n.Stats(); isRunningState(stats.State) {
 			m.Stats, m.Role, m.Version, m.Connected = &stats, stats.State, stats.Version, true
 			m.keys = newestKeys(ctx, n)
 			for _, peer := range stats.Peers {
@@ -124,7 +124,7 @@ func pollPlayground(ctx context.Context, p Playground) situation {
 	for i := range s.members {
 		m := &s.members[i]
 		m.Voter = !nonvoters[m.Address]
-		if m.runs() && leader != nil {
+		if m.isRunning() && leader != nil {
 			m.Lag = int64(max(leader.Stats.LastIndex, m.Stats.LastIndex) - m.Stats.LastIndex)
 		}
 	}
@@ -163,7 +163,8 @@ func newestKeys(ctx context.Context, n *skiff.Node) (l keyList) {
 	keys := db.NewKeyIterator(nil, nil)
 	defer keys.Release()
 	for keys.Next() {
-		if l.total++; l.total > keysRead {
+		l.total++
+		if l.total > keysRead {
 			break
 		}
 		if value, version, err := db.GetVersioned(ctx, keys.Key()); err == nil { // it may just have been deleted

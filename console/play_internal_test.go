@@ -142,7 +142,7 @@ func TestShowsKeysThatLookTheSame(t *testing.T) {
 			t.Errorf("got %q, %s", got.newest, got.note())
 		}
 		for i := range keysRead {
-			clustertest.MustPut(t, c.Node(0).DB(), count(i), "v")
+			clustertest.MustPut(t, c.Node(0).DB(), formatCount(i), "v")
 		}
 		if got := newestKeys(t.Context(), c.Nodes[0]).note(); got != "3 of over 100 keys" {
 			t.Errorf("got %q", got)

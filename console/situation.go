@@ -17,8 +17,8 @@ type situation struct {
 	leaderlessSince time.Time     // zero while there is a leader
 	tenure          time.Duration // lower bound for how long the leader has led
 
-	self    skiff.Stats // stats of the page's own node; not set in a playground
-	problem string      // why that node has stopped
+	self       skiff.Stats // stats of the page's own node; not set in a playground
+	stopReason string      // why that node has stopped
 
 	playground bool
 	cuts       [][2]int // partitioned network links of a playground
@@ -34,23 +34,23 @@ type member struct {
 	lagging          bool          // it is far behind, and is not catching up
 	partitioned      bool          // it is running, but the leader cannot reach it
 	cutOffFromHere   bool          // the page's node cannot reach it, but it is the leader or responds to the leader
-	received         float64       // progress of its snapshot transfer; 1 if there is no transfer
+	transferProgress float64       // progress of its snapshot transfer; 1 if there is no transfer
 	keys             keyList       // set only in a playground
 }
 
-func (m *member) short() string { return m.name[1] }
+func (m *member) shortName() string { return m.name[1] }
 
-// runs reports whether the member has responded to the poll of the page's node.
-func (m *member) runs() bool { return m.Stats != nil }
+// isRunning reports whether the member has responded to the poll of the page's node.
+func (m *member) isRunning() bool { return m.Stats != nil }
 
 // down reports whether neither the page's node nor, as far as is known, the leader can reach the
 // member.
-func (m *member) down() bool { return !m.runs() && !m.cutOffFromHere }
+func (m *member) down() bool { return !m.isRunning() && !m.cutOffFromHere }
 
-func shorts(members []*member) []string {
+func shortNames(members []*member) []string {
 	names := make([]string, len(members))
 	for i, m := range members {
-		names[i] = m.short()
+		names[i] = m.shortName()
 	}
 	return names
 }
@@ -81,7 +81,7 @@ func (s *situation) majority() int { return len(s.voters())/2 + 1 }
 // leader returns the leader, or nil. If two members claim to lead, the one with the lower term is a
 // deposed leader that has not noticed yet.
 func (s *situation) leader() *member {
-	leaders := s.filter(func(m *member) bool { return m.Role == skiff.StateLeader && m.runs() })
+	leaders := s.filter(func(m *member) bool { return m.Role == skiff.StateLeader && m.isRunning() })
 	if len(leaders) == 0 {
 		return nil
 	}
@@ -100,8 +100,8 @@ func (s *situation) isCut(a, b *member) bool {
 	return slices.Contains(s.cuts, pair)
 }
 
-// spare returns how many voters are reachable beyond a quorum. It is negative without a quorum.
-func (s *situation) spare() int { return len(s.voters()) - len(s.lostVoters()) - s.majority() }
+// spareVoters returns how many voters are reachable beyond a quorum. It is negative without a quorum.
+func (s *situation) spareVoters() int { return len(s.voters()) - len(s.lostVoters()) - s.majority() }
 
 // tolerance returns how many more voters can fail without a loss of the quorum. Unlike spare, it
 // counts only voters that take part in commits.
@@ -125,15 +125,17 @@ func (s *situation) downFor(m *member) time.Duration {
 	return min(m.LastContact, s.tenure)
 }
 
-func (m *member) unready() bool { return m.runs() && !m.Stats.Ready }
+func (m *member) unready() bool { return m.isRunning() && !m.Stats.Ready }
 
-// manyBehind is the lag, in log entries, above which a member counts as behind. A smaller lag can
+// behindThreshold is the lag, in log entries, above which a member counts as behind. A smaller lag can
 // be entries in flight.
-const manyBehind = 1000
+const behindThreshold = 1000
 
 // failsToKeepUp reports whether a member replicates writes more slowly than they arrive, as with a
 // slow disk. A member that is receiving a snapshot does not count.
-func (m *member) failsToKeepUp() bool { return m.lagging && m.received == 1 }
+func (m *member) failsToKeepUp() bool { return m.lagging && m.transferProgress == 1 }
 
-// catchesUp reports whether a running member is receiving a snapshot, or is far behind.
-func (m *member) catchesUp() bool { return m.runs() && (m.received < 1 || m.Lag > manyBehind) }
+// isCatchingUp reports whether a running member is receiving a snapshot, or is far behind.
+func (m *member) isCatchingUp() bool {
+	return m.isRunning() && (m.transferProgress < 1 || m.Lag > behindThreshold)
+}

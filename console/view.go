@@ -53,13 +53,13 @@ type diskView struct {
 	Text  string
 }
 
-func newView(s *situation, loads map[string]load, h *history, also [][2]string) *view {
+func newView(s *situation, loads map[string]load, h *history, addonLines [][2]string) *view {
 	leader := s.leader()
 	_, offset := s.now.Zone()
 	v := &view{
 		diagnosis: s.diagnose(), Now: s.now.Unix(), Offset: offset, Caption: s.caption(), Leader: s.indexOf(leader),
 		Voters: len(s.voters()), Majority: s.majority(), Cuts: s.cuts, Playground: s.playground,
-		Figures: s.raftMetrics(), Table: s.table(loads), Disk: s.disk(), Also: also,
+		Figures: s.raftMetrics(), Table: s.memberTable(loads), Disk: s.disk(), Also: addonLines,
 	}
 	v.Seen = "demo on this machine"
 	if !s.playground {
@@ -70,17 +70,17 @@ func newView(s *situation, loads map[string]load, h *history, also [][2]string) 
 	if leader != nil {
 		v.Term, v.Written = leader.Stats.Term, leader.Stats.CommitIndex
 	}
-	shown := map[string]string{}
+	displayNames := map[string]string{}
 	for i := range s.members {
 		m := &s.members[i]
-		shown[m.Address] = m.short()
+		displayNames[m.Address] = m.shortName()
 		v.Members = append(v.Members, s.memberView(m))
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	v.Samples = append([]sample{}, h.samples...)
 	for _, n := range h.notes {
-		n.Text = strings.TrimSpace(cmp.Or(shown[n.Peer], hostPort(n.Peer)) + " " + n.Text)
+		n.Text = strings.TrimSpace(cmp.Or(displayNames[n.Peer], hostPort(n.Peer)) + " " + n.Text)
 		v.Notes = append(v.Notes, n)
 	}
 	slices.SortStableFunc(v.Notes, func(a, b note) int { return cmp.Compare(a.At, b.At) }) // outages are backdated to their start
@@ -89,28 +89,28 @@ func newView(s *situation, loads map[string]load, h *history, also [][2]string) 
 
 func (s *situation) memberView(m *member) memberView {
 	role, state := s.roleAndState(m)
-	full := m.received
-	if m.runs() && m.received == 1 && m.Lag > manyBehind {
+	full := m.transferProgress
+	if m.isRunning() && m.transferProgress == 1 && m.Lag > behindThreshold {
 		full = max(0.1, 1-math.Log10(float64(m.Lag))/6)
 	}
 	return memberView{
-		Name: m.name, Title: hostPort(m.Address), Role: role, State: state, Zone: zone(m), Votes: m.Voter, Runs: m.runs() || m.cutOffFromHere,
-		Reached: !m.down() && !m.partitioned, Slow: m.slow || m.failsToKeepUp(), Full: full, Transfer: m.received < 1,
+		Name: m.name, Title: hostPort(m.Address), Role: role, State: state, Zone: zone(m), Votes: m.Voter, Runs: m.isRunning() || m.cutOffFromHere,
+		Reached: !m.down() && !m.partitioned, Slow: m.slow || m.failsToKeepUp(), Full: full, Transfer: m.transferProgress < 1,
 		Keys: m.keys.newest, KeysNote: m.keys.note(),
 	}
 }
 
 // disk describes the disk with the least free space.
 func (s *situation) disk() *diskView {
-	known := s.filter(func(m *member) bool { return m.runs() && m.knowsDisk() })
-	if len(known) == 0 || s.playground {
+	measured := s.filter(func(m *member) bool { return m.isRunning() && m.knowsDisk() })
+	if len(measured) == 0 || s.playground {
 		return nil
 	}
-	fullest := slices.MinFunc(known, func(a, b *member) int { return cmp.Compare(a.Stats.DiskFree, b.Stats.DiskFree) })
+	fullest := slices.MinFunc(measured, func(a, b *member) int { return cmp.Compare(a.Stats.DiskFree, b.Stats.DiskFree) })
 	stats := fullest.Stats
-	d := &diskView{Head: "Disk", Text: "log " + size(stats.LogSize) + ", state " + size(stats.StateSize)}
+	d := &diskView{Head: "Disk", Text: "log " + formatSize(stats.LogSize) + ", state " + formatSize(stats.StateSize)}
 	if len(s.members) > 1 {
-		d.Head = "Fullest disk: " + fullest.short()
+		d.Head = "Fullest disk: " + fullest.shortName()
 	}
 	if all := float64(stats.DiskSize); all > 0 {
 		used := max(stats.DiskSize-stats.DiskFree, 0)
@@ -119,8 +119,8 @@ func (s *situation) disk() *diskView {
 		log := min(stats.LogSize, used-state)
 		other := used - state - log
 		d.Parts = []float64{float64(log) / all, float64(state) / all, float64(other) / all}
-		d.Text = fmt.Sprintf("%.0f%% of %s used: %s, other files %s", math.Ceil(100*float64(used)/all), size(stats.DiskSize), d.Text, size(other))
+		d.Text = fmt.Sprintf("%.0f%% of %s used: %s, other files %s", math.Ceil(100*float64(used)/all), formatSize(stats.DiskSize), d.Text, formatSize(other))
 	}
-	d.Text += "; " + size(stats.DiskFree) + " free"
+	d.Text += "; " + formatSize(stats.DiskFree) + " free"
 	return d
 }

@@ -82,8 +82,8 @@ func (m *member) openExclusive(ctx context.Context, locks *skiff.DB, holder stri
 		m.log().Warn("could not remove this machine's old entries from the lock's queue; the next failover may take 20 s", "reason", err)
 	}
 	waiting, stop := context.WithCancel(ctx)
-	var telling sync.WaitGroup
-	telling.Go(func() {
+	var logging sync.WaitGroup
+	logging.Go(func() {
 		for holders, err := range lock.Holders(waiting, locks, lockName) {
 			if err == nil && len(holders) > 0 && string(holders[0].Value) != self {
 				logWait(string(holders[0].Value) + " has its lock")
@@ -92,7 +92,7 @@ func (m *member) openExclusive(ctx context.Context, locks *skiff.DB, holder stri
 	})
 	held, err := lock.Take(ctx, locks, lockName, lock.Options{TTL: lockTTL, Value: []byte(self)})
 	stop()
-	telling.Wait()
+	logging.Wait()
 	if err != nil {
 		return nil, err
 	}
@@ -103,10 +103,10 @@ func (m *member) openExclusive(ctx context.Context, locks *skiff.DB, holder stri
 	return a, nil
 }
 
-// checkOnly returns an error if, after ReplicateOne, the process has lost its database or opens a
+// checkExclusive returns an error if, after ReplicateOne, the process has lost its database or opens a
 // second path. Standby machines block in OpenFile for the first database, so they would never start
 // the members of a second.
-func (r *replica) checkOnly(path string) error {
+func (r *replica) checkExclusive(path string) error {
 	if !r.exclusive {
 		return nil
 	}
@@ -115,8 +115,9 @@ func (r *replica) checkOnly(path string) error {
 		return errors.New("this process has lost the database: stop it, and start it again")
 	default:
 	}
-	if r.only = cmp.Or(r.only, path); r.only != path {
-		return fmt.Errorf("this program already uses %s, and SKIFF_ACTIVE=one allows only one replicated database: list this path in SKIFF_LOCAL to keep it on this machine", r.only)
+	r.onlyPath = cmp.Or(r.onlyPath, path)
+	if r.onlyPath != path {
+		return fmt.Errorf("this program already uses %s, and SKIFF_ACTIVE=one allows only one replicated database: list this path in SKIFF_LOCAL to keep it on this machine", r.onlyPath)
 	}
 	return nil
 }
@@ -132,8 +133,8 @@ func holderOf(ctx context.Context, db *skiff.DB) (string, error) {
 	return "", ctx.Err()
 }
 
-// reason returns the likely reason why the lock was lost.
-func (a *activeMember) reason() error {
+// lossReason returns the likely reason why the lock was lost.
+func (a *activeMember) lossReason() error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	if err := a.node.WaitReady(ctx); err != nil {
@@ -149,9 +150,9 @@ func (a *activeMember) handleLockLoss() {
 		return
 	}
 	a.lost.Store(true)
-	a.log().Error("this machine has lost the database, and another machine may be active: stop this process, and start it again", "reason", a.reason())
+	a.log().Error("this machine has lost the database, and another machine may be active: stop this process, and start it again", "reason", a.lossReason())
 	close(a.replica.lost)
-	_ = a.release()
+	_ = a.releaseLock()
 }
 
 // Close implements backend. After the lock was lost, Close fails, and this machine's member keeps
@@ -161,13 +162,13 @@ func (a *activeMember) Close() error {
 	if err := a.DB.Close(); err != nil {
 		return err
 	}
-	if err := a.release(); err != nil {
+	if err := a.releaseLock(); err != nil {
 		a.log().Warn("could not release the lock; failover may take up to 20 s", "reason", err)
 	}
 	return a.stop()
 }
 
-func (a *activeMember) release() error {
+func (a *activeMember) releaseLock() error {
 	ctx, cancel := context.WithTimeout(context.Background(), releaseTimeout)
 	defer cancel()
 	return a.held.Close(ctx)

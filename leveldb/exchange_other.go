@@ -2,6 +2,6 @@
 
 package leveldb
 
-func exchange(notice, dir string) error { return exchangeByRenaming(notice, dir) }
+func exchange(markerPath, dir string) error { return exchangeByRenaming(markerPath, dir) }
 
 func isMount(string, string) bool { return false }

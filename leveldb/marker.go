@@ -26,11 +26,11 @@ type marker struct {
 // maxMarkerSize is an upper bound for the size of a marker file, in bytes.
 const maxMarkerSize = 64 << 10
 
-func (n marker) text() []byte {
-	line, _ := json.Marshal(n) // cannot fail: only strings
-	text := "The database at this path is in a Skiff cluster, as group " + n.Group + ". To read it: skiff scan --node " + n.Address + "\n"
-	if n.Before != "" {
-		text += "Its files from before that are in " + n.Before + ". The program does not use them.\n"
+func (mark marker) text() []byte {
+	line, _ := json.Marshal(mark) // cannot fail: only strings
+	text := "The database at this path is in a Skiff cluster, as group " + mark.Group + ". To read it: skiff scan --node " + mark.Address + "\n"
+	if mark.Before != "" {
+		text += "Its files from before that are in " + mark.Before + ". The program does not use them.\n"
 	}
 	return append([]byte(text), append(line, '\n')...)
 }
@@ -54,11 +54,11 @@ func readMarker(path string) (*marker, error) {
 	}
 	text := strings.TrimSpace(string(data)) // an editor may have added whitespace
 	line := text[strings.LastIndexByte(text, '\n')+1:]
-	var n marker
-	if json.Unmarshal([]byte(line), &n) != nil || n.ClusterID == "" {
+	var mark marker
+	if json.Unmarshal([]byte(line), &mark) != nil || mark.ClusterID == "" {
 		return nil, notAMarker(path)
 	}
-	return &n, nil
+	return &mark, nil
 }
 
 func notAMarker(path string) error {
@@ -110,19 +110,19 @@ func checkReplaceable(path string) error {
 }
 
 // putMarker creates a marker file at path, unless one exists. It moves an existing directory aside.
-func putMarker(path string, n marker) error {
+func putMarker(path string, mark marker) error {
 	if old, err := readMarker(path); err != nil || old != nil {
 		return err
 	}
 	_ = os.Remove(path) // succeeds only for an empty directory
-	written, replace := freeName(path+".before-skiff"), os.Rename
+	markerPath, replace := freeName(path+".before-skiff"), os.Rename
 	if isDir(path) {
-		n.Before, replace = written, exchange
+		mark.Before, replace = markerPath, exchange
 	}
-	if err := datadir.WriteFileAtomic(written, n.text()); err != nil {
+	if err := datadir.WriteFileAtomic(markerPath, mark.text()); err != nil {
 		return err
 	}
-	return errors.Join(replace(written, path), datadir.SyncDir(filepath.Dir(path)))
+	return errors.Join(replace(markerPath, path), datadir.SyncDir(filepath.Dir(path)))
 }
 
 // freeName returns name, with a numeric suffix if it is in use. A marker file left by an
@@ -133,7 +133,7 @@ func freeName(name string) string {
 		if _, err := os.Lstat(candidate); err != nil {
 			return candidate
 		}
-		if n, _ := readMarker(candidate); n != nil {
+		if mark, _ := readMarker(candidate); mark != nil {
 			return candidate
 		}
 		candidate = fmt.Sprint(name, "-", i)
@@ -144,12 +144,12 @@ func freeName(name string) string {
 // between, the database's path can be missing until the program restarts with its cluster
 // configuration.
 func exchangeByRenaming(markerPath, dir string) error {
-	between := markerPath + ".dir"
-	if err := os.Rename(dir, between); err != nil {
+	tempPath := markerPath + ".dir"
+	if err := os.Rename(dir, tempPath); err != nil {
 		return err
 	}
 	if err := os.Rename(markerPath, dir); err != nil {
-		return errors.Join(err, os.Rename(between, dir))
+		return errors.Join(err, os.Rename(tempPath, dir))
 	}
-	return os.Rename(between, markerPath)
+	return os.Rename(tempPath, markerPath)
 }

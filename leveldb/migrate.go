@@ -55,10 +55,10 @@ type origin struct {
 
 // migrationState is the content of the extension, read from one snapshot.
 type migrationState struct {
-	machines map[string]machineReport
-	origin   *origin
-	stored   []byte // the encoded origin; nil if it does not exist
-	keys     bool   // the group contains user keys
+	machines      map[string]machineReport
+	origin        *origin
+	encodedOrigin []byte // the encoded origin; nil if it does not exist
+	hasUserKeys   bool   // the group contains user keys
 }
 
 // step is a machine's next action in the migration.
@@ -72,9 +72,9 @@ const (
 	stepConflict             // data exists in more than one location
 )
 
-// next returns the next migration step for the machine self.
-func (k *migrationState) next(self string, initial []string) step {
-	if o := k.origin; o != nil {
+// nextStep returns the next migration step for the machine self.
+func (state *migrationState) nextStep(self string, initial []string) step {
+	if o := state.origin; o != nil {
 		switch {
 		case o.Done:
 			return stepUse
@@ -83,34 +83,34 @@ func (k *migrationState) next(self string, initial []string) step {
 		}
 		return stepWait
 	}
-	with := k.withData()
-	if len(k.unreported(initial)) > 0 && (!k.keys || len(with) > 0) {
+	sources := state.withData()
+	if len(state.unreported(initial)) > 0 && (!state.hasUserKeys || len(sources) > 0) {
 		return stepWait // plain Skiff nodes never report, but then the group already has keys
 	}
 	switch {
-	case len(with) == 0:
+	case len(sources) == 0:
 		return stepCreate
-	case len(with) > 1 || k.keys:
+	case len(sources) > 1 || state.hasUserKeys:
 		return stepConflict
-	case with[0] == self:
+	case sources[0] == self:
 		return stepImport
 	}
 	return stepWait
 }
 
 // unreported returns the initial members that have not reported yet.
-func (k *migrationState) unreported(initial []string) []string {
-	return slices.DeleteFunc(slices.Clone(initial), func(f string) bool { _, reported := k.machines[f]; return reported })
+func (state *migrationState) unreported(initial []string) []string {
+	return slices.DeleteFunc(slices.Clone(initial), func(machine string) bool { _, reported := state.machines[machine]; return reported })
 }
 
 // withData returns the machines that have data, sorted.
-func (k *migrationState) withData() (with []string) {
-	for _, machine := range slices.Sorted(maps.Keys(k.machines)) {
-		if k.machines[machine].Data {
-			with = append(with, machine)
+func (state *migrationState) withData() (sources []string) {
+	for _, machine := range slices.Sorted(maps.Keys(state.machines)) {
+		if state.machines[machine].Data {
+			sources = append(sources, machine)
 		}
 	}
-	return with
+	return sources
 }
 
 // initialMembers returns the addresses of the group's initial members, sorted.
@@ -140,14 +140,14 @@ func (m *member) ensureMigrated(ctx context.Context, o *opt.Options) error {
 		return err
 	}
 	cluster := m.node.Stats().ClusterID
-	old, err := readMarker(m.path)
+	existing, err := readMarker(m.path)
 	if err != nil {
 		return err
 	}
-	if old != nil {
+	if existing != nil {
 		switch {
-		case old.ClusterID != cluster:
-			return m.otherCluster(old, cluster)
+		case existing.ClusterID != cluster:
+			return m.otherClusterError(existing, cluster)
 		case o.GetErrorIfExist():
 			return os.ErrExist
 		}
@@ -160,24 +160,24 @@ func (m *member) ensureMigrated(ctx context.Context, o *opt.Options) error {
 	if err := m.checkOnlyPath(report, cluster); err != nil {
 		return err
 	}
-	here, err := inspect(ctx, m.path)
+	localDB, err := inspect(ctx, m.path)
 	if err != nil {
 		return err
 	}
-	if here.Keys && o.GetErrorIfExist() {
+	if localDB.Keys && o.GetErrorIfExist() {
 		return os.ErrExist
 	}
 	if err := checkReplaceable(m.path); err != nil {
 		return err
 	}
-	if err := m.migrate(ctx, here, o.GetErrorIfMissing() || o.GetReadOnly()); err != nil {
+	if err := m.migrate(ctx, localDB, o.GetErrorIfMissing() || o.GetReadOnly()); err != nil {
 		return err
 	}
-	if now, err := inspect(ctx, m.path); err != nil || now != here {
+	if now, err := inspect(ctx, m.path); err != nil || now != localDB {
 		return cmp.Or(err, fmt.Errorf("a program has written to %s since this one has started: stop it, and start this one again", m.path))
 	}
 	if report, err = m.loadReport(); err == nil && report.Path != m.path { // a machine that joined later has not reported yet
-		err = m.storeReport(here)
+		err = m.storeReport(localDB)
 	}
 	if err != nil {
 		return err
@@ -192,23 +192,23 @@ func (m *member) checkOnlyPath(report machineReport, cluster string) error {
 		return nil
 	}
 	isDB, _ := hasDatabase(report.Path) // an error means that the path now holds other files
-	if n, _ := readMarker(report.Path); isDB || n != nil && n.ClusterID == cluster {
+	if mark, _ := readMarker(report.Path); isDB || mark != nil && mark.ClusterID == cluster {
 		return fmt.Errorf("group %s has the database at %s: the last parts of all replicated paths must differ; "+
 			"to relocate the database, move %s to this path", m.group, report.Path, report.Path)
 	}
 	return nil
 }
 
-// otherCluster returns the error for a marker file that belongs to another cluster.
-func (m *member) otherCluster(old *marker, cluster string) error {
+// otherClusterError returns the error for a marker file that belongs to another cluster.
+func (m *member) otherClusterError(existing *marker, cluster string) error {
 	before := ""
-	if old.Before != "" {
-		before = "; the data from before the cluster is in " + old.Before
+	if existing.Before != "" {
+		before = "; the data from before the cluster is in " + existing.Before
 	}
 	return fmt.Errorf("the marker file %s belongs to cluster %s, but this node is in cluster %s%s. "+
 		"If the cluster was recovered or restored from a backup, delete the file and start again. "+
 		"If the path was renamed, undo that. "+
-		"Otherwise the cluster's data in %s is missing: put it back", m.path, old.ClusterID, cluster, before, m.replica.options.Dir)
+		"Otherwise the cluster's data in %s is missing: put it back", m.path, existing.ClusterID, cluster, before, m.replica.options.Dir)
 }
 
 // inspect examines the goleveldb in dir, if there is one, without modifying it.
@@ -223,60 +223,61 @@ func inspect(ctx context.Context, dir string) (found importleveldb.Inspection, e
 	return found, err
 }
 
-// maxConflict is how long a conflict may last before it is an error. A machine that was restarted
+// conflictGracePeriod is how long a conflict may last before it is an error. A machine that was restarted
 // without its data needs some time to update its report.
-const maxConflict = 3 * time.Second
+const conflictGracePeriod = 3 * time.Second
 
 // migrate runs the migration steps until the group has its data. With mustExist, it fails instead
 // of creating an empty database.
-func (m *member) migrate(ctx context.Context, here importleveldb.Inspection, mustExist bool) error {
+func (m *member) migrate(ctx context.Context, localDB importleveldb.Inspection, mustExist bool) error {
 	initial := m.members()
 	logWait := m.waitLogger()
 	reported := false
-	var conflicting error // while several machines have data
-	var since time.Time
+	var conflictErr error // while several machines have data
+	var conflictSince time.Time
 	for c, err := range m.metadata().Watch(ctx, nil, skiff.WithResync(), skiff.ProgressEvery(time.Second)) {
-		if conflicting != nil && err == nil && len(c.Changes) == 0 {
-			if time.Since(since) > maxConflict {
-				return conflicting
+		if conflictErr != nil && err == nil && len(c.Changes) == 0 {
+			if time.Since(conflictSince) > conflictGracePeriod {
+				return conflictErr
 			}
 			continue
 		}
-		k, err := m.read(err)
+		state, err := m.readMigrationState(err)
 		if err != nil {
 			return err
 		}
-		if !reported && k.origin == nil {
+		if !reported && state.origin == nil {
 			reported = true
-			if err := m.storeReport(here); err != nil {
+			if err := m.storeReport(localDB); err != nil {
 				return err
 			}
 			continue // the watch delivers this write
 		}
-		switch k.next(m.replica.address, initial) {
+		switch state.nextStep(m.replica.address, initial) {
 		case stepConflict:
-			conflicting, since = k.conflict(), time.Now()
+			conflictErr, conflictSince = state.conflictError(), time.Now()
 			continue
 		case stepUse:
-			return m.compare(here, k.origin)
+			return m.checkLocalData(localDB, state.origin)
 		case stepWait:
-			if initial = m.members(); k.origin != nil || len(k.unreported(initial)) > 0 {
-				logWait(k.waitingFor(initial))
+			initial = m.members()
+			if state.origin != nil || len(state.unreported(initial)) > 0 {
+				logWait(state.waitingFor(initial))
 			}
 		case stepImport:
-			if err = m.copy(ctx, k, here); err == nil {
+			if err = m.importData(ctx, state, localDB); err == nil {
 				return nil
 			}
 		case stepCreate:
-			if mustExist && !k.keys {
+			if mustExist && !state.hasUserKeys {
 				return os.ErrNotExist
 			}
-			err = m.setOrigin(ctx, k, origin{Done: true})
+			err = m.setOrigin(ctx, state, origin{Done: true})
 		}
 		if err != nil && !errors.Is(err, skiff.ErrConflict) { // on a conflict, another machine was faster
 			return err
 		}
-		conflicting = nil
+		conflictErr = nil
 	}
 	return ctx.Err()
 }
@@ -295,19 +296,19 @@ func (m *member) waitLogger() func(reason string) {
 
 func (m *member) log() *slog.Logger { return m.replica.logger.With("path", m.path, "group", m.group) }
 
-func (k *migrationState) waitingFor(initial []string) string {
-	if k.origin != nil {
-		return address.Short(k.origin.Machine) + " is copying its data into the cluster"
+func (state *migrationState) waitingFor(initial []string) string {
+	if state.origin != nil {
+		return address.Short(state.origin.Machine) + " is copying its data into the cluster"
 	}
-	missing := k.unreported(initial)
+	missing := state.unreported(initial)
 	for i := range missing {
 		missing[i] = address.Short(missing[i])
 	}
 	return "these machines have not reported whether they have data: " + strings.Join(missing, ", ")
 }
 
-// read returns the current migration state, or err if that is not nil.
-func (m *member) read(err error) (*migrationState, error) {
+// readMigrationState returns the current migration state, or err if that is not nil.
+func (m *member) readMigrationState(err error) (*migrationState, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -316,40 +317,40 @@ func (m *member) read(err error) (*migrationState, error) {
 		return nil, err
 	}
 	defer s.Release()
-	k := &migrationState{machines: map[string]machineReport{}}
+	state := &migrationState{machines: map[string]machineReport{}}
 	users := s.NewIterator(nil, nil)
-	k.keys = users.First()
+	state.hasUserKeys = users.First()
 	users.Release()
 	it := s.Extension(extension).NewIterator(nil, nil)
 	defer it.Release()
 	for it.Next() {
 		if name, ok := strings.CutPrefix(string(it.Key()), machinePrefix); ok {
-			var f machineReport
-			err = errors.Join(err, json.Unmarshal(it.Value(), &f))
-			k.machines[name] = f
+			var report machineReport
+			err = errors.Join(err, json.Unmarshal(it.Value(), &report))
+			state.machines[name] = report
 		} else if string(it.Key()) == originKey {
-			k.stored = slices.Clone(it.Value())
-			err = errors.Join(err, json.Unmarshal(it.Value(), &k.origin))
+			state.encodedOrigin = slices.Clone(it.Value())
+			err = errors.Join(err, json.Unmarshal(it.Value(), &state.origin))
 		}
 	}
-	return k, errors.Join(err, users.Error(), it.Error())
+	return state, errors.Join(err, users.Error(), it.Error())
 }
 
 // loadReport returns this machine's stored report, or the zero value.
-func (m *member) loadReport() (f machineReport, err error) {
+func (m *member) loadReport() (report machineReport, err error) {
 	text, err := m.metadata().Get([]byte(machinePrefix+m.replica.address), nil)
 	if errors.Is(err, ErrNotFound) {
-		return f, nil
+		return report, nil
 	}
 	if err == nil {
-		err = json.Unmarshal(text, &f)
+		err = json.Unmarshal(text, &report)
 	}
-	return f, err
+	return report, err
 }
 
 // storeReport stores this machine's report.
-func (m *member) storeReport(here importleveldb.Inspection) error {
-	text, err := json.Marshal(machineReport{m.path, here.Keys})
+func (m *member) storeReport(localDB importleveldb.Inspection) error {
+	text, err := json.Marshal(machineReport{m.path, localDB.Keys})
 	if err != nil {
 		return err
 	}
@@ -358,7 +359,7 @@ func (m *member) storeReport(here importleveldb.Inspection) error {
 
 // setOrigin stores the origin. It fails with ErrConflict if another machine has changed the origin
 // since k was read.
-func (m *member) setOrigin(ctx context.Context, k *migrationState, o origin) error {
+func (m *member) setOrigin(ctx context.Context, state *migrationState, o origin) error {
 	text, err := json.Marshal(o)
 	if err != nil {
 		return err
@@ -366,24 +367,24 @@ func (m *member) setOrigin(ctx context.Context, k *migrationState, o origin) err
 	var b Batch
 	b.Put([]byte(originKey), text)
 	unchanged := skiff.IfAbsent([]byte(originKey))
-	if k.stored != nil {
-		unchanged = skiff.IfValue([]byte(originKey), k.stored)
+	if state.encodedOrigin != nil {
+		unchanged = skiff.IfValue([]byte(originKey), state.encodedOrigin)
 	}
 	if _, err = m.metadata().WriteIf(ctx, &b, unchanged); err == nil {
-		k.origin, k.stored = &o, text
+		state.origin, state.encodedOrigin = &o, text
 	}
 	return err
 }
 
-// copy imports this machine's data into the cluster, or resumes an interrupted import.
-func (m *member) copy(ctx context.Context, k *migrationState, here importleveldb.Inspection) error {
-	if !here.Keys {
-		return fmt.Errorf("the import from %s is incomplete, and the data there is now missing; put it back, or move %s away on all machines to start with an empty database", k.origin.Path, m.replica.options.Dir)
+// importData imports this machine's data into the cluster, or resumes an interrupted import.
+func (m *member) importData(ctx context.Context, state *migrationState, localDB importleveldb.Inspection) error {
+	if !localDB.Keys {
+		return fmt.Errorf("the import from %s is incomplete, and the data there is now missing; put it back, or move %s away on all machines to start with an empty database", state.origin.Path, m.replica.options.Dir)
 	}
-	o := k.origin
-	if o == nil || o.Files != here.Files {
-		o = &origin{Machine: m.replica.address, Path: m.path, Files: here.Files, Attempt: rand.Text()}
-		if err := m.setOrigin(ctx, k, *o); err != nil {
+	o := state.origin
+	if o == nil || o.Files != localDB.Files {
+		o = &origin{Machine: m.replica.address, Path: m.path, Files: localDB.Files, Attempt: rand.Text()}
+		if err := m.setOrigin(ctx, state, *o); err != nil {
 			return err
 		}
 	}
@@ -392,16 +393,16 @@ func (m *member) copy(ctx context.Context, k *migrationState, here importleveldb
 			return err
 		}
 		o.Cleared = true
-		if err := m.setOrigin(ctx, k, *o); err != nil {
+		if err := m.setOrigin(ctx, state, *o); err != nil {
 			return err
 		}
 	}
 	log := m.log()
 	log.Info("copying the database into the cluster")
-	told := time.Now()
+	lastLogged := time.Now()
 	_, err := importleveldb.Load(ctx, m.DB, m.path, importleveldb.Options{Name: o.Attempt, Progress: func(p importleveldb.Progress) {
-		if time.Since(told) > 10*time.Second {
-			told = time.Now()
+		if time.Since(lastLogged) > 10*time.Second {
+			lastLogged = time.Now()
 			log.Info("copying the database into the cluster", "keys", p.Keys, "bytes", p.Bytes, "total_bytes", p.Total)
 		}
 	}})
@@ -409,17 +410,17 @@ func (m *member) copy(ctx context.Context, k *migrationState, here importleveldb
 		return err
 	}
 	o.Done = true
-	if err := m.setOrigin(ctx, k, *o); err != nil {
+	if err := m.setOrigin(ctx, state, *o); err != nil {
 		return err
 	}
 	log.Info("the database is in the cluster")
 	return nil
 }
 
-// compare returns an error if this machine has local data other than the data that the cluster
+// checkLocalData returns an error if this machine has local data other than the data that the cluster
 // imported.
-func (m *member) compare(here importleveldb.Inspection, o *origin) error {
-	if !here.Keys || o.Machine == m.replica.address && o.Files == here.Files {
+func (m *member) checkLocalData(localDB importleveldb.Inspection, o *origin) error {
+	if !localDB.Keys || o.Machine == m.replica.address && o.Files == localDB.Files {
 		return nil
 	}
 	from := "was created empty"
@@ -429,13 +430,13 @@ func (m *member) compare(here importleveldb.Inspection, o *origin) error {
 	return fmt.Errorf("the cluster %s, but %s on this machine has different data, which would be ignored: move it away. To overwrite the cluster's keys with it: skiff load --leveldb DIR --node %s", from, m.path, address.Short(m.node.Address()))
 }
 
-func (k *migrationState) conflict() error {
-	with := k.withData()
-	for i, machine := range with {
-		with[i] = k.machines[machine].Path + " on " + address.Short(machine)
+func (state *migrationState) conflictError() error {
+	sources := state.withData()
+	for i, machine := range sources {
+		sources[i] = state.machines[machine].Path + " on " + address.Short(machine)
 	}
-	if k.keys {
-		with = append(with, "the cluster")
+	if state.hasUserKeys {
+		sources = append(sources, "the cluster")
 	}
-	return fmt.Errorf("only one machine's data can be migrated, but there is data in %s; nothing was changed: move all but one away, and start again", strings.Join(with, " and in "))
+	return fmt.Errorf("only one machine's data can be migrated, but there is data in %s; nothing was changed: move all but one away, and start again", strings.Join(sources, " and in "))
 }

@@ -32,8 +32,8 @@ func Recover(stor storage.Storage, o *opt.Options) (db *DB, err error) {
 // After [ReplicateOne] it also waits until no other machine has the database open, unless o is
 // read-only.
 func OpenFile(path string, o *opt.Options) (db *DB, err error) {
-	if m := configured.Load(); m != nil && !m.staysLocal(path) {
-		return m.openFile(path, o)
+	if r := configured.Load(); r != nil && !r.staysLocal(path) {
+		return r.openFile(path, o)
 	}
 	return openLocal(path, o, goleveldb.OpenFile)
 }
@@ -41,8 +41,8 @@ func OpenFile(path string, o *opt.Options) (db *DB, err error) {
 // RecoverFile opens a damaged database at path, and recovers its readable tables. For a replicated
 // path, it first recovers any local goleveldb there, and then behaves like [OpenFile].
 func RecoverFile(path string, o *opt.Options) (db *DB, err error) {
-	m := configured.Load()
-	if m == nil || m.staysLocal(path) {
+	r := configured.Load()
+	if r == nil || r.staysLocal(path) {
 		return openLocal(path, o, goleveldb.RecoverFile)
 	}
 	if isDir(path) {
@@ -54,7 +54,7 @@ func RecoverFile(path string, o *opt.Options) (db *DB, err error) {
 			return nil, err
 		}
 	}
-	return m.openFile(path, o)
+	return r.openFile(path, o)
 }
 
 // ErrReplicated means that a database has been migrated into a cluster, but this process is not
@@ -64,8 +64,8 @@ var ErrReplicated = errors.New("the database has moved into a cluster")
 func openLocal(path string, o *opt.Options, open func(string, *opt.Options) (*leveldb.DB, error)) (*DB, error) {
 	db, err := open(path, o)
 	if err != nil {
-		if n, _ := readMarker(filepath.Clean(path)); n != nil {
-			return nil, fmt.Errorf("%w: %s is in group %s at %s; call Replicate before OpenFile, or set SKIFF_ADDRESS for ReplicateFromEnv", ErrReplicated, path, n.Group, n.Address)
+		if mark, _ := readMarker(filepath.Clean(path)); mark != nil {
+			return nil, fmt.Errorf("%w: %s is in group %s at %s; call Replicate before OpenFile, or set SKIFF_ADDRESS for ReplicateFromEnv", ErrReplicated, path, mark.Group, mark.Address)
 		}
 	}
 	return wrap(db, err)

@@ -39,7 +39,7 @@ var configured atomic.Pointer[replica]
 //
 // Replicate returns an [*skiff.OptionError] if an option is invalid.
 func Replicate(address string, o skiff.Options, local ...string) error {
-	return replicate(address, o, local, false)
+	return replicate(address, o, local, activeOnAll)
 }
 
 // ReplicateOne is [Replicate] with active/passive failover, for programs that were written to run
@@ -51,8 +51,14 @@ func Replicate(address string, o skiff.Options, local ...string) error {
 // A program can have only one such database. A process that loses the database must exit; see
 // [Lost].
 func ReplicateOne(address string, o skiff.Options, local ...string) error {
-	return replicate(address, o, local, true)
+	return replicate(address, o, local, activeOnOne)
 }
+
+// Values for the exclusive argument of replicate.
+const (
+	activeOnAll = false // see Replicate
+	activeOnOne = true  // see ReplicateOne
+)
 
 func replicate(address string, o skiff.Options, local []string, exclusive bool) error {
 	r, err := newReplica(address, o, local)
@@ -143,10 +149,10 @@ type replica struct {
 	exclusive bool          // see ReplicateOne
 	lost      chan struct{} // see Lost
 
-	mu      sync.Mutex
-	only    string            // if exclusive: the only path that may be opened
-	network *skiff.Network    // nil while no database is open
-	open    map[string]string // paths of open databases, by group
+	mu       sync.Mutex
+	onlyPath string            // if exclusive: the only path that may be opened
+	network  *skiff.Network    // nil while no database is open
+	open     map[string]string // paths of open databases, by group
 }
 
 func newReplica(addr string, o skiff.Options, local []string) (*replica, error) {
@@ -231,7 +237,7 @@ func (r *replica) openFile(path string, o *opt.Options) (*DB, error) {
 func (r *replica) register(group, path string) (*skiff.Network, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err := r.checkOnly(path); err != nil {
+	if err := r.checkExclusive(path); err != nil {
 		return nil, err
 	}
 	if other, ok := r.open[group]; ok && other == path {

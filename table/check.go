@@ -34,7 +34,7 @@ func (c valueCodec) encode(pointer any) ([]byte, error) {
 	}
 	bad := c.findDropped(v, 0)
 	if bad == nil {
-		if err := c.decodes(b, v.Type()); err != nil {
+		if err := c.tryDecode(b, v.Type()); err != nil {
 			bad = c.findUndecodable(v, err, 0)
 		}
 	}
@@ -67,7 +67,8 @@ func (p *badPart) within(s step) *badPart {
 // path names the part as a Go expression would, such as main.Job.Attempts[2].Err.
 func (p *badPart) path(root reflect.Type) string {
 	var b strings.Builder
-	if root = indirect(root); root.Name() != "" {
+	root = indirect(root)
+	if root.Name() != "" {
 		b.WriteString(root.String())
 	} else {
 		b.WriteString("value")
@@ -142,7 +143,7 @@ func (f *format) findDropped(v reflect.Value, depth int) *badPart {
 			part = part.Elem()
 		}
 		if err == nil && f.hasContent(part) {
-			return l.explain(v.Type(), s)
+			return l.droppedFieldError(v.Type(), s)
 		}
 	}
 	if l.marshaler != nil {
@@ -156,17 +157,17 @@ func (f *format) findDropped(v reflect.Value, depth int) *badPart {
 	return nil
 }
 
-// explain returns the error for a dropped field of t.
-func (l *layout) explain(t reflect.Type, s field) *badPart {
+// droppedFieldError returns the error for a dropped field of t.
+func (l *layout) droppedFieldError(t reflect.Type, fld field) *badPart {
 	const remedy = `export a field, add marshal and unmarshal methods, or omit it with the tag json:"-"`
 	switch {
 	case l.promoted != "":
-		return &badPart{[]step{{field: s.name}}, fmt.Errorf(
+		return &badPart{[]step{{field: fld.name}}, fmt.Errorf(
 			"would be lost, because the marshaler of the embedded %s encodes the whole struct; give that field a name", l.promoted)}
 	case len(l.stored) > 0:
-		return &badPart{[]step{{field: s.name}}, fmt.Errorf("would be lost, because no field of the embedded %v is stored; %s", s.typ, remedy)}
+		return &badPart{[]step{{field: fld.name}}, fmt.Errorf("would be lost, because no field of the embedded %v is stored; %s", fld.typ, remedy)}
 	}
-	return &badPart{err: fmt.Errorf("would be lost, because no field of %v is stored, such as %s; %s", t, s.name, remedy)}
+	return &badPart{err: fmt.Errorf("would be lost, because no field of %v is stored, such as %s; %s", t, fld.name, remedy)}
 }
 
 // hasContent reports whether a value differs from its zero value in more than the state of a lock,
@@ -188,8 +189,8 @@ func (f *format) hasContent(v reflect.Value) bool {
 	return !v.IsZero()
 }
 
-// decodes returns the error of decoding b as a t.
-func (c valueCodec) decodes(b []byte, t reflect.Type) error {
+// tryDecode returns the error of decoding b as a t.
+func (c valueCodec) tryDecode(b []byte, t reflect.Type) error {
 	return catchPanic(func() error { return c.unmarshal(b, reflect.New(t).Interface()) })
 }
 
@@ -239,5 +240,5 @@ func (c valueCodec) roundTrip(part reflect.Value) error {
 	if err != nil {
 		return err
 	}
-	return c.decodes(b, part.Type().Elem())
+	return c.tryDecode(b, part.Type().Elem())
 }

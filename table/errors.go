@@ -36,21 +36,21 @@ func (e *DecodeError) Unwrap() error { return e.Err }
 
 // updateError returns an error of Update that has exactly one outcome, whatever its cause is.
 func updateError(outcome, reason error) error {
-	return &skiff.Error{Op: "update", Kind: outcome, Err: cause{reason}}
+	return &skiff.Error{Op: "update", Kind: outcome, Err: foreignCause{reason}}
 }
 
 // contextCause returns an error that matches both the Err and the cause of a context that is done.
 func contextCause(ctx context.Context) error {
 	if reason := context.Cause(ctx); reason != ctx.Err() {
-		return cause{fmt.Errorf("%w: %w", ctx.Err(), reason)}
+		return foreignCause{fmt.Errorf("%w: %w", ctx.Err(), reason)}
 	}
 	return ctx.Err()
 }
 
-// cause wraps an error that may be the result of another operation, and hides that result.
-type cause struct{ error }
+// foreignCause wraps an error that may be the result of another operation, and hides that result.
+type foreignCause struct{ error }
 
-func (c cause) Is(target error) bool {
+func (c foreignCause) Is(target error) bool {
 	switch target {
 	case skiff.ErrNotApplied, skiff.ErrUnknownOutcome, skiff.ErrNotEverywhere, skiff.ErrNotFound:
 		return false
@@ -60,7 +60,7 @@ func (c cause) Is(target error) bool {
 
 // As matches everything except a *skiff.Error, whose outcome and token belong to the other
 // operation.
-func (c cause) As(target any) bool {
+func (c foreignCause) As(target any) bool {
 	_, result := target.(**skiff.Error)
 	return !result && errors.As(c.error, target)
 }

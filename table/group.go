@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// slowAfter is how long one function may delay the others.
-	slowAfter = 100 * time.Millisecond
+	// slowFuncTimeout is how long one function may delay the others.
+	slowFuncTimeout = 100 * time.Millisecond
 	// maxGroupTime and maxGroupSize bound one attempt. Without them, a long queue of functions that
 	// are just fast enough could commit nothing before its callers' deadlines.
 	maxGroupTime = 250 * time.Millisecond
@@ -56,7 +56,8 @@ func (g *group) cancel(ctx context.Context) {
 	if g.ctx.err != nil {
 		return
 	}
-	if g.ctx.err = ctx.Err(); g.ctx.err == nil {
+	g.ctx.err = ctx.Err()
+	if g.ctx.err == nil {
 		g.ctx.err = context.Canceled
 	}
 	g.ctx.cancel(context.Cause(ctx))
@@ -100,7 +101,7 @@ func (g *group) admit() (members []*call, grown bool) {
 
 // attempt passes the value through the functions of all members, and writes the last result.
 func (g *group) attempt(tx *skiff.Tx) error {
-	value, err := read(tx, g.key)
+	value, err := readRow(tx, g.key)
 	if err != nil {
 		return err
 	}
@@ -108,12 +109,12 @@ func (g *group) attempt(tx *skiff.Tx) error {
 	members, grown := g.admit() // after the read, so that calls which arrived during it are included
 	g.mu.Unlock()
 
-	changed, begun := false, time.Now()
+	changed, start := false, time.Now()
 	for i, c := range members {
-		if time.Since(begun) >= maxGroupTime && g.postpone(members[i:]) {
+		if time.Since(start) >= maxGroupTime && g.postpone(members[i:]) {
 			break
 		}
-		if next, ok := g.ask(c, value); ok {
+		if next, ok := g.runMember(c, value); ok {
 			value, changed = next, true
 		}
 	}
@@ -121,39 +122,41 @@ func (g *group) attempt(tx *skiff.Tx) error {
 	case g.ctx.Err() != nil:
 		return updateError(skiff.ErrNotApplied, contextCause(g.ctx))
 	case changed:
-		return write(tx, g.key, value)
+		return writeRow(tx, g.key, value)
 	case grown:
 		return errStaleRead
 	}
 	return nil
 }
 
-// ask makes a member run its function on value. ok is false if the function failed or timed out, or
+// runMember makes a member run its function on value. ok is false if the function failed or timed out, or
 // if the member has left.
-func (g *group) ask(c *call, value stored) (next stored, ok bool) {
-	timeout := time.NewTimer(slowAfter)
+func (g *group) runMember(c *call, value rowState) (next rowState, ok bool) {
+	timeout := time.NewTimer(slowFuncTimeout)
 	defer timeout.Stop()
 	c.input <- value
 	var r reply
 	state := slow
 	select {
 	case r = <-c.output:
-		if state = staged; r.err != nil {
+		state = staged
+		if r.err != nil {
 			state = failed
 		}
 	case <-timeout.C:
 	case <-c.done:
-		return stored{}, false
+		return rowState{}, false
 	case <-g.ctx.Done():
-		return stored{}, false
+		return rowState{}, false
 	}
 
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if c.element == nil { // it has left, and was told that it is not applied
-		return stored{}, false
+		return rowState{}, false
 	}
-	if c.state = state; state == slow && g.size == 1 {
+	c.state = state
+	if state == slow && g.size == 1 {
 		g.cancel(context.Background())
 	} else if state == slow {
 		c.finish(nil)

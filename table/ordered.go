@@ -69,7 +69,8 @@ func appendKey(dst []byte, v reflect.Value) ([]byte, error) {
 		return fmt.Appendf(dst, "-%019d", complement+uint64(v.Int())), nil // wraps around
 	case t.ConvertibleTo(timeType):
 		at, _ := reflect.TypeAssert[time.Time](v.Convert(timeType))
-		if at = at.UTC(); at.Year() < 0 || at.Year() > 9999 {
+		at = at.UTC()
+		if at.Year() < 0 || at.Year() > 9999 {
 			return nil, fmt.Errorf("year %d is not from 0 to 9999", at.Year())
 		}
 		return at.AppendFormat(dst, timeLayout), nil

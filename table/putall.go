@@ -27,16 +27,16 @@ const (
 func (t *Table[K, V]) PutAll(ctx context.Context, rows iter.Seq2[K, V]) (written int64, err error) {
 	w := batchWriter{db: t.db.WithContext(ctx)}
 	for key, value := range rows {
-		k, v, invalid := t.encodeRow(key, value)
-		if err = invalid; err == nil {
+		k, v, encodeErr := t.encodeRow(key, value)
+		if err = encodeErr; err == nil {
 			err = w.add(k, v)
 		}
 		if err != nil {
 			break
 		}
 	}
-	if failed := w.flush(); failed != nil { // also the rows before one that does not encode
-		err = failed
+	if flushErr := w.flush(); flushErr != nil { // also the rows before one that does not encode
+		err = flushErr
 	}
 	if err != nil {
 		return w.written, fmt.Errorf("table %q: %d rows written: %w", t.prefix, w.written, err)
@@ -55,7 +55,8 @@ type batchWriter struct {
 func (w *batchWriter) add(k, v []byte) error {
 	// Raw returns the caller's own slice, which an iterator may reuse for the next row.
 	w.pending = append(w.pending, Row[[]byte, []byte]{k, bytes.Clone(v)})
-	if w.size += len(k) + len(v); len(w.pending) < batchRows && w.size < batchBytes {
+	w.size += len(k) + len(v)
+	if len(w.pending) < batchRows && w.size < batchBytes {
 		return nil
 	}
 	return w.flush()
@@ -78,7 +79,7 @@ func (w *batchWriter) write(rows []Row[[]byte, []byte]) error {
 		batch.Put(row.Key, row.Value)
 	}
 	err := w.db.Write(&batch, nil)
-	if committed(err) {
+	if isCommitted(err) {
 		w.written += int64(len(rows))
 	}
 	if !errors.Is(err, skiff.ErrTooLarge) || len(rows) == 1 {

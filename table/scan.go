@@ -63,13 +63,13 @@ func (t *Table[K, V]) walk(ctx context.Context, r Range[K], after *K, open func(
 		if r.Reverse {
 			move, next = it.Last, it.Prev
 		}
-		at := cursor(it)
+		current := cursor(it)
 		for n := 0; (r.Limit == 0 || n < r.Limit) && move(); n, move = n+1, next {
 			if ctx.Err() != nil { // a node's own iterator does not check it
 				yield(nil, &skiff.Error{Op: "scan", Err: contextCause(ctx)})
 				return
 			}
-			if !yield(at, nil) {
+			if !yield(current, nil) {
 				return
 			}
 		}
@@ -82,10 +82,10 @@ func (t *Table[K, V]) walk(ctx context.Context, r Range[K], after *K, open func(
 // rows decodes the rows of a walk.
 func (t *Table[K, V]) rows(walk iter.Seq2[cursor, error]) iter.Seq2[Row[K, V], error] {
 	return func(yield func(Row[K, V], error) bool) {
-		for at, err := range walk {
+		for current, err := range walk {
 			var row Row[K, V]
 			if err == nil {
-				row, err = t.decodeRow(bytes.Clone(at.Key()), bytes.Clone(at.Value()))
+				row, err = t.decodeRow(bytes.Clone(current.Key()), bytes.Clone(current.Value()))
 			}
 			if !yield(row, err) {
 				return
@@ -94,7 +94,7 @@ func (t *Table[K, V]) rows(walk iter.Seq2[cursor, error]) iter.Seq2[Row[K, V], e
 	}
 }
 
-func count(walk iter.Seq2[cursor, error]) (n int64, _ error) {
+func countRows(walk iter.Seq2[cursor, error]) (n int64, _ error) {
 	for _, err := range walk {
 		if err != nil {
 			return 0, err

@@ -67,7 +67,8 @@ func (f *format) shapeOf(t reflect.Type) *shape {
 		return s
 	}
 	s := &shape{plain: f.isPlain(t, map[reflect.Type]bool{}), byPointer: f.layoutOf(t, reflect.PointerTo(t))}
-	if s.byValue = s.byPointer; f.needsAddress {
+	s.byValue = s.byPointer
+	if f.needsAddress {
 		s.byValue = f.layoutOf(t, t)
 	}
 	f.shapes.Store(t, s)
@@ -89,16 +90,16 @@ func (f *format) isPlain(t reflect.Type, seen map[reflect.Type]bool) bool {
 	case reflect.Map:
 		return f.isPlain(t.Key(), seen) && f.isPlain(t.Elem(), seen)
 	case reflect.Struct:
-		return !slices.ContainsFunc(l.stored, func(s field) bool { return behindPrivatePointer(t, s) || !f.isPlain(s.typ, seen) })
+		return !slices.ContainsFunc(l.stored, func(fld field) bool { return behindPrivatePointer(t, fld) || !f.isPlain(fld.typ, seen) })
 	}
 	return isScalar(t)
 }
 
 // behindPrivatePointer reports whether a field is promoted through an unexported pointer, which a
 // decoder cannot allocate.
-func behindPrivatePointer(t reflect.Type, s field) bool {
-	for n := range s.index {
-		if sf := t.FieldByIndex(s.index[:n+1]); !sf.IsExported() && sf.Type.Kind() == reflect.Pointer {
+func behindPrivatePointer(t reflect.Type, fld field) bool {
+	for n := range fld.index {
+		if sf := t.FieldByIndex(fld.index[:n+1]); !sf.IsExported() && sf.Type.Kind() == reflect.Pointer {
 			return true
 		}
 	}
@@ -121,9 +122,9 @@ func (f *format) layoutOf(t, receiver reflect.Type) (l layout) {
 	case l.marshaler != nil:
 		if origin := l.marshaler.origin(t); len(origin) > 0 {
 			l.promoted = t.FieldByIndex(origin).Name
-			l.dropped = slices.DeleteFunc(slices.Concat(stored, opaque), func(s field) bool {
-				n := min(len(s.index), len(origin))
-				return slices.Equal(s.index[:n], origin[:n])
+			l.dropped = slices.DeleteFunc(slices.Concat(stored, opaque), func(fld field) bool {
+				n := min(len(fld.index), len(origin))
+				return slices.Equal(fld.index[:n], origin[:n])
 			})
 		}
 	case len(stored) > 0:
@@ -138,21 +139,21 @@ func (f *format) layoutOf(t, receiver reflect.Type) (l layout) {
 // and the exported embedded structs that contribute no field.
 func (f *format) fieldsOf(t reflect.Type) (stored, opaque []field) {
 	var keys []string // of stored
-	var collect func(t reflect.Type, at []int, outer []reflect.Type)
-	collect = func(t reflect.Type, at []int, outer []reflect.Type) {
+	var collect func(t reflect.Type, path []int, outer []reflect.Type)
+	collect = func(t reflect.Type, path []int, outer []reflect.Type) {
 		for sf := range t.Fields() {
 			key, omitted := f.tagOf(sf)
-			s, inner := field{sf.Name, slices.Concat(at, sf.Index), sf.Type, sf.Anonymous}, indirect(sf.Type)
+			fld, inner := field{sf.Name, slices.Concat(path, sf.Index), sf.Type, sf.Anonymous}, indirect(sf.Type)
 			embedsStruct := sf.Anonymous && inner.Kind() == reflect.Struct
 			switch {
 			case omitted, !sf.IsExported() && !embedsStruct, f.skips != nil && f.skips(sf):
 			case !embedsStruct || key != "":
-				stored, keys = append(stored, s), append(keys, cmp.Or(key, sf.Name))
+				stored, keys = append(stored, fld), append(keys, cmp.Or(key, sf.Name))
 			case !slices.Contains(outer, inner):
 				before := len(stored) + len(opaque)
-				collect(inner, s.index, append(outer, inner))
+				collect(inner, fld.index, append(outer, inner))
 				if len(stored)+len(opaque) == before && sf.IsExported() && len(f.unstoredFields(inner)) > 0 {
-					opaque = append(opaque, s)
+					opaque = append(opaque, fld)
 				}
 			}
 		}
@@ -164,14 +165,14 @@ func (f *format) fieldsOf(t reflect.Type) (stored, opaque []field) {
 // withoutShadowed removes the fields for whose key there is a less deeply embedded one.
 func withoutShadowed(fields []field, keys []string) (visible []field) {
 	depths := map[string]int{}
-	for i, s := range fields {
-		if depth, known := depths[keys[i]]; !known || len(s.index) < depth {
-			depths[keys[i]] = len(s.index)
+	for i, fld := range fields {
+		if depth, known := depths[keys[i]]; !known || len(fld.index) < depth {
+			depths[keys[i]] = len(fld.index)
 		}
 	}
-	for i, s := range fields {
-		if len(s.index) == depths[keys[i]] {
-			visible = append(visible, s)
+	for i, fld := range fields {
+		if len(fld.index) == depths[keys[i]] {
+			visible = append(visible, fld)
 		}
 	}
 	return visible
@@ -206,17 +207,17 @@ func (f *format) tagOf(sf reflect.StructField) (name string, omitted bool) {
 func (m *marshaler) origin(t reflect.Type) []int {
 	seen := map[reflect.Type]bool{}
 	for queue := []field{{typ: t}}; len(queue) > 0; queue = queue[1:] { // the shallowest one wins
-		s := queue[0]
-		if m.declaredBy(s.typ) {
-			return s.index
+		fld := queue[0]
+		if m.declaredBy(fld.typ) {
+			return fld.index
 		}
-		if s.typ.Kind() != reflect.Struct || seen[s.typ] {
+		if fld.typ.Kind() != reflect.Struct || seen[fld.typ] {
 			continue
 		}
-		seen[s.typ] = true
-		for sf := range s.typ.Fields() {
+		seen[fld.typ] = true
+		for sf := range fld.typ.Fields() {
 			if sf.Anonymous {
-				queue = append(queue, field{index: slices.Concat(s.index, sf.Index), typ: indirect(sf.Type)})
+				queue = append(queue, field{index: slices.Concat(fld.index, sf.Index), typ: indirect(sf.Type)})
 			}
 		}
 	}

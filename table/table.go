@@ -65,7 +65,8 @@ func (t *Table[K, V]) WithDB(db *skiff.DB) *Table[K, V] {
 // their encoded keys. Equal keys must encode to equal bytes, and different keys to different ones.
 func (t *Table[K, V]) WithKeys(c Codec[K]) *Table[K, V] {
 	table := *t
-	if table.keys = c; c == nil {
+	table.keys = c
+	if c == nil {
 		table.keys = Ordered[K]{}
 	}
 	return &table
@@ -75,7 +76,8 @@ func (t *Table[K, V]) WithKeys(c Codec[K]) *Table[K, V] {
 // or [Raw]; nil means [JSON].
 func (t *Table[K, V]) WithValues(c Codec[V]) *Table[K, V] {
 	table := *t
-	if table.values = c; c == nil {
+	table.values = c
+	if c == nil {
 		table.values = JSON[V]{}
 	}
 	return &table
@@ -141,7 +143,7 @@ func (t *Table[K, V]) DeleteRange(ctx context.Context, r Range[K]) (deleted int6
 // one snapshot and decodes nothing, so it is faster than a scan, but its time still grows with the
 // number of rows.
 func (t *Table[K, V]) Count(ctx context.Context, r Range[K]) (int64, error) {
-	return count(t.walk(ctx, r, nil, func(keys *util.Range) iterator.Iterator {
+	return countRows(t.walk(ctx, r, nil, func(keys *util.Range) iterator.Iterator {
 		return t.db.WithContext(ctx).NewKeyIterator(keys, nil)
 	}))
 }
@@ -200,22 +202,22 @@ func (t *Table[K, V]) Update(ctx context.Context, key K, fn func(value V, found 
 	if err != nil {
 		return zero, err
 	}
-	var last stored // the input of the last run of fn
-	applied, err := t.updates.update(ctx, k, func(old stored) (stored, error) {
+	var last rowState // the input of the last run of fn
+	applied, err := t.updates.update(ctx, k, func(old rowState) (rowState, error) {
 		last = old
 		value, err := t.decodeStored(k, old)
 		if err != nil {
-			return stored{}, err
+			return rowState{}, err
 		}
 		switch result, err = fn(value, old.found); {
 		case err == Remove:
 			result = zero
-			return stored{}, nil
+			return rowState{}, nil
 		case err != nil:
-			return stored{}, err
+			return rowState{}, err
 		}
 		v, err := t.encodeValue(k, result)
-		return stored{string(v), true}, err
+		return rowState{string(v), true}, err
 	})
 	if err == Keep {
 		return t.decodeStored(k, last) // again, since fn may have modified its argument
@@ -226,7 +228,7 @@ func (t *Table[K, V]) Update(ctx context.Context, key K, fn func(value V, found 
 	return result, err
 }
 
-func (t *Table[K, V]) decodeStored(k []byte, s stored) (zero V, _ error) {
+func (t *Table[K, V]) decodeStored(k []byte, s rowState) (zero V, _ error) {
 	if !s.found {
 		return zero, nil
 	}

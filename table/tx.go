@@ -97,18 +97,18 @@ func (t Tx[K, V]) Delete(key K) error {
 // Scan is [Table.Scan] within the transaction. A loop does not see the writes made after it
 // started. Only the part of the range that the loop has covered can cause a conflict.
 func (t Tx[K, V]) Scan(r Range[K]) iter.Seq2[Row[K, V], error] {
-	return t.table.rows(t.table.walk(context.Background(), r, nil, t.open))
+	return t.table.rows(t.table.walk(context.Background(), r, nil, t.newIterator))
 }
 
 // ScanAfter is [Table.ScanAfter] within the transaction.
 func (t Tx[K, V]) ScanAfter(key K, r Range[K]) iter.Seq2[Row[K, V], error] {
-	return t.table.rows(t.table.walk(context.Background(), r, &key, t.open))
+	return t.table.rows(t.table.walk(context.Background(), r, &key, t.newIterator))
 }
 
 // Count returns the number of rows in a range, at most r.Limit if that is set. It decodes nothing,
 // but unlike in [Table.Count], a client receives the values.
 func (t Tx[K, V]) Count(r Range[K]) (int64, error) {
-	return count(t.table.walk(context.Background(), r, nil, t.open))
+	return countRows(t.table.walk(context.Background(), r, nil, t.newIterator))
 }
 
 // DeleteRange removes the rows in a range, and returns their number. It refuses r.Limit with
@@ -118,7 +118,7 @@ func (t Tx[K, V]) DeleteRange(r Range[K]) (deleted int64, err error) {
 	if err := r.refuseLimit(); err != nil {
 		return 0, err
 	}
-	for it, err := range t.table.walk(context.Background(), r, nil, t.open) {
+	for it, err := range t.table.walk(context.Background(), r, nil, t.newIterator) {
 		if err == nil {
 			err = t.tx.Delete(it.Key())
 		}
@@ -130,7 +130,7 @@ func (t Tx[K, V]) DeleteRange(r Range[K]) (deleted int64, err error) {
 	return deleted, nil
 }
 
-func (t Tx[K, V]) open(keys *util.Range) iterator.Iterator {
+func (t Tx[K, V]) newIterator(keys *util.Range) iterator.Iterator {
 	if t.err != nil {
 		return iterator.NewEmptyIterator(t.err)
 	}

@@ -16,14 +16,14 @@ import (
 // queue, with a goroutine that runs their transaction. That goroutine runs no user code. It sends
 // each member the current value, and the member's own goroutine replies with the next.
 
-// stored is the state of a key. The value is a string, so that no function can modify another's.
-type stored struct {
+// rowState is the state of a key. The value is a string, so that no function can modify another's.
+type rowState struct {
 	value string
 	found bool
 }
 
 // modifier decodes a value, calls the user's function and encodes its result.
-type modifier func(stored) (stored, error)
+type modifier func(rowState) (rowState, error)
 
 // updater holds a table's per-key queues of Update calls.
 type updater struct {
@@ -36,7 +36,7 @@ func newUpdater(db *skiff.DB) *updater { return &updater{db: db, queues: map[str
 
 // call is one call of Update.
 type call struct {
-	input  chan stored   // from the group; never blocks, since each input is answered before the next
+	input  chan rowState // from the group; never blocks, since each input is answered before the next
 	output chan reply    // to the group
 	done   chan struct{} // closed when the call is out of the queue; then the fields below are final
 
@@ -59,11 +59,11 @@ const (
 
 // reply is one run of a modifier.
 type reply struct {
-	from, to stored
+	from, to rowState
 	err      error
 }
 
-func (m modifier) run(from stored) *reply {
+func (m modifier) run(from rowState) *reply {
 	to, err := m(from)
 	return &reply{from: from, to: to, err: err}
 }
@@ -75,13 +75,13 @@ func (u *updater) update(ctx context.Context, key []byte, modify modifier) (appl
 		return false, updateError(skiff.ErrNotApplied, contextCause(ctx))
 	}
 	c := u.enqueue(key)
-	last := u.serve(ctx, c, modify)
+	last := u.serveGroup(ctx, c, modify)
 	switch {
 	case c.state == slow, errors.Is(c.err, skiff.ErrTooLarge):
 		return u.updateAlone(ctx, key, modify, last)
 	case c.state == staged:
-		return committed(c.err), c.err
-	case c.state == failed && committed(c.err):
+		return isCommitted(c.err), c.err
+	case c.state == failed && isCommitted(c.err):
 		return false, last.err
 	case c.state == failed && errors.Is(c.err, skiff.ErrUnknownOutcome):
 		// Do not return the function's error: it may be based on values that were never committed.
@@ -90,30 +90,33 @@ func (u *updater) update(ctx context.Context, key []byte, modify modifier) (appl
 	return false, c.err // not nil: no attempt commits while a member is pending
 }
 
-func committed(err error) bool { return err == nil || errors.Is(err, skiff.ErrNotEverywhere) }
+func isCommitted(err error) bool { return err == nil || errors.Is(err, skiff.ErrNotEverywhere) }
 
 func (u *updater) enqueue(key []byte) *call {
-	c := &call{input: make(chan stored, 1), output: make(chan reply, 1), done: make(chan struct{})}
+	c := &call{input: make(chan rowState, 1), output: make(chan reply, 1), done: make(chan struct{})}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if c.queue = u.queues[string(key)]; c.queue == nil {
+	c.queue = u.queues[string(key)]
+	if c.queue == nil {
 		c.queue = list.New()
 		u.queues[string(key)] = c.queue
 	}
-	if c.element = c.queue.PushBack(c); c.queue.Len() == 1 {
+	c.element = c.queue.PushBack(c)
+	if c.queue.Len() == 1 {
 		u.startGroup(key, c.queue)
 	}
 	return c
 }
 
-// serve runs modify whenever the group asks, until the call is done. It returns the last run, nil
+// serveGroup runs modify whenever the group asks, until the call is done. It returns the last run, nil
 // if there was none.
-func (u *updater) serve(ctx context.Context, c *call, modify modifier) (last *reply) {
-	defer u.leave(ctx, c) // also if modify panics or exits
+func (u *updater) serveGroup(ctx context.Context, c *call, modify modifier) (last *reply) {
+	defer u.leaveGroup(ctx, c) // also if modify panics or exits
 	for {
 		select {
 		case from := <-c.input:
-			if last = modify.run(from); ctx.Err() != nil {
+			last = modify.run(from)
+			if ctx.Err() != nil {
 				return last
 			}
 			c.output <- *last
@@ -125,10 +128,10 @@ func (u *updater) serve(ctx context.Context, c *call, modify modifier) (last *re
 	}
 }
 
-// leave returns when the call is done. The last member of a group cancels the transaction and waits
+// leaveGroup returns when the call is done. The last member of a group cancels the transaction and waits
 // for its result, so the group's goroutine always has an owner, and a caller that is alone gets the
 // same error as from DB.Update, with a token.
-func (u *updater) leave(ctx context.Context, c *call) {
+func (u *updater) leaveGroup(ctx context.Context, c *call) {
 	u.mu.Lock()
 	switch {
 	case c.element == nil:
@@ -158,36 +161,38 @@ func (c *call) finish(err error) {
 func (u *updater) updateAlone(ctx context.Context, key []byte, modify modifier, last *reply) (applied bool, err error) {
 	var modifyErr error
 	err = u.db.Update(ctx, func(tx *skiff.Tx) error {
-		from, err := read(tx, key)
+		from, err := readRow(tx, key)
 		if err != nil {
 			return err
 		}
 		run := last
-		if last = nil; run == nil || run.from != from {
+		last = nil
+		if run == nil || run.from != from {
 			run = modify.run(from)
 		}
-		if modifyErr = run.err; modifyErr != nil {
+		modifyErr = run.err
+		if modifyErr != nil {
 			return modifyErr
 		}
-		return write(tx, key, run.to)
+		return writeRow(tx, key, run.to)
 	})
-	return modifyErr == nil && committed(err), err
+	return modifyErr == nil && isCommitted(err), err
 }
 
-func write(tx *skiff.Tx, key []byte, s stored) error {
+func writeRow(tx *skiff.Tx, key []byte, s rowState) error {
 	if !s.found {
 		return tx.Delete(key)
 	}
 	return tx.Put(key, []byte(s.value))
 }
 
-func read(tx *skiff.Tx, key []byte) (stored, error) {
+func readRow(tx *skiff.Tx, key []byte) (rowState, error) {
 	value, err := tx.Get(key)
 	switch {
 	case err == skiff.ErrNotFound:
-		return stored{}, nil
+		return rowState{}, nil
 	case errors.As(err, new(*skiff.Error)) && !errors.Is(err, skiff.ErrRejected):
-		return stored{}, updateError(skiff.ErrNotApplied, err) // a read's error has no outcome
+		return rowState{}, updateError(skiff.ErrNotApplied, err) // a read's error has no outcome
 	}
-	return stored{string(value), true}, err
+	return rowState{string(value), true}, err
 }

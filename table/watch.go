@@ -104,7 +104,8 @@ func (t *Table[K, V]) yieldCommit(commit skiff.Commit, before skiff.Cursor, yiel
 	for i, raw := range commit.Changes {
 		c, err := t.decodeChange(raw)
 		c.Time, c.Copy, c.Cursor = commit.Time, commit.Copy, commit.Cursor
-		if c.More = i < len(commit.Changes)-1; c.More {
+		c.More = i < len(commit.Changes)-1
+		if c.More {
 			c.Cursor = before
 		}
 		if !yield(c, err) {
@@ -126,10 +127,10 @@ func (t *Table[K, V]) decodeChange(raw skiff.Change) (c Change[K, V], err error)
 		c.Value, err = t.decodeValue(raw.Key, raw.Value)
 	}
 	if raw.PreviousVersion != 0 && raw.Previous != nil {
-		if previous, invalid := t.values.Decode(raw.Previous); invalid == nil {
+		if previous, decodeErr := t.values.Decode(raw.Previous); decodeErr == nil {
 			c.Previous = &previous
 		} else if err == nil {
-			err = &DecodeError{Key: raw.Key, Err: fmt.Errorf("previous value: %w", invalid)}
+			err = &DecodeError{Key: raw.Key, Err: fmt.Errorf("previous value: %w", decodeErr)}
 		}
 	}
 	return c, err

@@ -14,8 +14,8 @@ import (
 	"github.com/skiffdb/skiff/internal/base/budget"
 )
 
-// firstPart is the initial buffer size for a request body. It is not charged to the memory budget.
-const firstPart = 4 << 10
+// initialBufferSize is the initial buffer size for a request body. It is not charged to the memory budget.
+const initialBufferSize = 4 << 10
 
 // body reads the request body. The caller must call release when it no longer needs the content.
 func (q *request) body(w http.ResponseWriter) (content []byte, release func(), err error) {
@@ -40,57 +40,58 @@ type bodyReader struct {
 	w      http.ResponseWriter
 	memory *allocation
 
-	before, after int  // bytes that the request needs for earlier and for later buffers
-	sharesWindow  bool // the body is being received, and is counted in service.windows
+	earlierBytes, laterBytes int  // bytes that the request needs for earlier and for later buffers
+	sharesWindow             bool // the body is being received, and is counted in service.windows
 }
 
 // read returns the body, decompressed.
 func (b *bodyReader) read(gzipped bool) ([]byte, error) {
-	most := int(b.s.options.Memory / 4)
+	limit := int(b.s.options.Memory / 4)
 	if !gzipped {
-		return b.receive(most)
+		return b.receive(limit)
 	}
 	// Decompress only after the whole body has arrived. A decompressor that waits for a slow client
 	// would use more memory than many bodies do.
-	b.after = most
-	packed, err := b.receive(most + most/64 + firstPart) // gzip expands incompressible data
-	if err != nil || len(packed) == 0 {
-		return packed, err
+	b.laterBytes = limit
+	compressed, err := b.receive(limit + limit/64 + initialBufferSize) // gzip expands incompressible data
+	if err != nil || len(compressed) == 0 {
+		return compressed, err
 	}
-	unpacked, err := gzip.NewReader(bytes.NewReader(packed))
+	decompressed, err := gzip.NewReader(bytes.NewReader(compressed))
 	if err != nil {
-		return nil, bodyError(err, most)
+		return nil, bodyError(err, limit)
 	}
-	b.before, b.after = cap(packed), 0
-	return b.collect(unpacked, -1, most)
+	b.earlierBytes, b.laterBytes = cap(compressed), 0
+	return b.readAll(decompressed, -1, limit)
 }
 
 // receive reads the body from the client, up to a limit of most bytes.
-func (b *bodyReader) receive(most int) ([]byte, error) {
-	if b.ContentLength > int64(most) {
-		return nil, tooLarge(most)
+func (b *bodyReader) receive(limit int) ([]byte, error) {
+	if b.ContentLength > int64(limit) {
+		return nil, tooLarge(limit)
 	}
-	if b.sharesWindow = sharesWindow(b.Request); b.sharesWindow {
+	b.sharesWindow = sharesWindow(b.Request)
+	if b.sharesWindow {
 		b.s.windows.add(b.RemoteAddr, 1)
 		defer func() {
 			b.s.windows.add(b.RemoteAddr, -1)
 			b.sharesWindow = false
 		}()
 	}
-	return b.collect(b.Body, int(b.ContentLength), most)
+	return b.readAll(b.Body, int(b.ContentLength), limit)
 }
 
-// collect reads up to most bytes into a buffer that grows as they arrive. announced is the expected
+// readAll reads up to most bytes into a buffer that grows as they arrive. announced is the expected
 // length, or -1 if it is unknown.
-func (b *bodyReader) collect(from io.ReadCloser, announced, most int) (content []byte, err error) {
-	in := http.MaxBytesReader(b.w, from, int64(most))
+func (b *bodyReader) readAll(from io.ReadCloser, announced, limit int) (content []byte, err error) {
+	in := http.MaxBytesReader(b.w, from, int64(limit))
 	for size := 0; ; {
-		size = nextSize(size, announced, most)
-		claim := most
+		size = nextSize(size, announced, limit)
+		claim := limit
 		if size <= announced+1 {
-			claim = min(announced+1, most)
+			claim = min(announced+1, limit)
 		}
-		err := b.allocate(b.before+size, b.before+claim+b.after)
+		err := b.allocate(b.earlierBytes+size, b.earlierBytes+claim+b.laterBytes)
 		_ = http.NewResponseController(b.w).SetReadDeadline(time.Now().Add(ioTimeout)) // not all writers support deadlines
 		b.s.extendWriteDeadline(b.w, ioTimeout)
 		if err != nil {
@@ -99,14 +100,14 @@ func (b *bodyReader) collect(from io.ReadCloser, announced, most int) (content [
 		larger := make([]byte, size)
 		n, err := fill(in, larger[copy(larger, content):])
 		content = larger[:len(content)+n]
-		if err == nil && len(content) == most {
+		if err == nil && len(content) == limit {
 			_, err = fill(in, make([]byte, 1)) // at the limit, so this returns EOF or an error
 		}
 		if err == io.EOF {
 			return content, nil
 		}
 		if err != nil {
-			return nil, bodyError(err, most)
+			return nil, bodyError(err, limit)
 		}
 	}
 }
@@ -153,12 +154,12 @@ func (b *bodyReader) allocate(size, claim int) error {
 // nextSize returns the next buffer size after size bytes have arrived. It doubles the size, but
 // stops at the announced length plus one byte, which is needed to detect EOF. A body can be longer
 // than announced if middleware has decompressed it.
-func nextSize(size, announced, most int) int {
-	next := max(2*size, firstPart)
+func nextSize(size, announced, limit int) int {
+	next := max(2*size, initialBufferSize)
 	if announced+1 > size {
 		next = min(next, announced+1)
 	}
-	return min(next, most)
+	return min(next, limit)
 }
 
 // fill reads until p is full, or returns the error of r. [io.ReadFull] does not fit here: it
@@ -172,13 +173,13 @@ func fill(r io.Reader, p []byte) (n int, err error) {
 	return n, err
 }
 
-func tooLarge(most int) error {
-	return &statusError{http.StatusRequestEntityTooLarge, fmt.Errorf("the request body must be at most %d bytes", most)}
+func tooLarge(limit int) error {
+	return &statusError{http.StatusRequestEntityTooLarge, fmt.Errorf("the request body must be at most %d bytes", limit)}
 }
 
-func bodyError(err error, most int) error {
+func bodyError(err error, limit int) error {
 	if _, large := errors.AsType[*http.MaxBytesError](err); large {
-		return tooLarge(most)
+		return tooLarge(limit)
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return &statusError{http.StatusRequestTimeout, fmt.Errorf("the request body is arriving too slowly: a part of it took more than %v", ioTimeout)}

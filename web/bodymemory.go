@@ -45,7 +45,7 @@ type allocation struct {
 // otherwise a channel that is closed when it has. admitted reports whether the wait is certain to
 // end; if not, the caller must bound it.
 func (a *allocation) grow(size, claim int64) (granted <-chan struct{}, admitted bool) {
-	if size <= firstPart { // no more than the request itself costs
+	if size <= initialBufferSize { // no more than the request itself costs
 		return nil, false
 	}
 	m := a.memory
@@ -69,9 +69,9 @@ func (a *allocation) grow(size, claim int64) (granted <-chan struct{}, admitted 
 
 // tryGrant grants the wanted step if that is safe. An admitted body may overtake others in the
 // queue, since they may be waiting for its memory. A new one may not: it could starve them.
-func (a *allocation) tryGrant(overtakes bool) bool {
+func (a *allocation) tryGrant(othersWaiting bool) bool {
 	m := a.memory
-	if overtakes && !a.admitted || a.claim-a.held > m.free {
+	if othersWaiting && !a.admitted || a.claim-a.held > m.free {
 		return false
 	}
 	m.free -= a.want - a.held

@@ -39,12 +39,12 @@ func TestBodyMemoryNeverDeadlocks(t *testing.T) {
 				b.release()
 				bodies = slices.Delete(bodies, i, i+1)
 			case !waits(b):
-				b.size = min(max(2*b.size, firstPart), b.claim)
+				b.size = min(max(2*b.size, initialBufferSize), b.claim)
 				b.granted, _ = b.grow(b.size, b.claim)
 			}
 			var used int64
 			for _, b := range bodies {
-				if b.size > firstPart && !waits(b) {
+				if b.size > initialBufferSize && !waits(b) {
 					used += b.size
 				}
 			}

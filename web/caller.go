@@ -31,11 +31,11 @@ func (q *request) identify() string {
 			return "name " + name
 		}
 	}
-	role, certified := roleOf(q.Request)
-	ownLogins := q.s.options.DB != nil
-	if token, ok := bearerToken(q.Request); ok && !ownLogins {
-		checked := q.TLS != nil && !certified // defaultDB has already verified the token
-		if hash := access.HashToken(token); checked || q.tokenExists(token, hash) {
+	role, hasCert := roleOf(q.Request)
+	customAuth := q.s.options.DB != nil
+	if token, ok := bearerToken(q.Request); ok && !customAuth {
+		verified := q.TLS != nil && !hasCert // defaultDB has already verified the token
+		if hash := access.HashToken(token); verified || q.tokenExists(token, hash) {
 			return "token " + access.RoleOfToken(hash)
 		}
 	}
@@ -46,7 +46,7 @@ func (q *request) identify() string {
 	switch {
 	case isLocal(q.Request, host):
 		return localCaller
-	case certified && !ownLogins:
+	case hasCert && !customAuth:
 		return "role " + role
 	}
 	return "address " + host

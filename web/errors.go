@@ -27,11 +27,11 @@ type errorResponse struct {
 // statusOf returns the HTTP status code for an error. 503 and 507 guarantee that nothing was
 // written.
 func statusOf(err error) int {
-	var known *statusError
+	var withStatus *statusError
 	var invalid *skiff.OptionError
 	switch {
-	case errors.As(err, &known):
-		return known.status
+	case errors.As(err, &withStatus):
+		return withStatus.status
 	case errors.As(err, &invalid):
 		return http.StatusBadRequest
 	case errors.Is(err, skiff.ErrSessionExpired):
@@ -54,9 +54,9 @@ func statusOf(err error) int {
 
 // writeError sends an error response.
 func writeError(w http.ResponseWriter, err error) {
-	f, status := errorResponse{Error: err.Error()}, statusOf(err)
+	response, status := errorResponse{Error: err.Error()}, statusOf(err)
 	if e, ok := errors.AsType[*skiff.Error](err); ok {
-		f.Token = e.Token
+		response.Token = e.Token
 	}
 	switch {
 	case status == http.StatusUnauthorized:
@@ -65,10 +65,10 @@ func writeError(w http.ResponseWriter, err error) {
 		w.Header().Set("Accept-Encoding", "gzip")
 	case status == http.StatusServiceUnavailable:
 		w.Header().Set("Retry-After", "1")
-	case status == http.StatusGatewayTimeout && f.Token != "":
-		f.Error = "the write may have been applied; check with GET /outcome/TOKEN: " + f.Error
+	case status == http.StatusGatewayTimeout && response.Token != "":
+		response.Error = "the write may have been applied; check with GET /outcome/TOKEN: " + response.Error
 	}
-	writeJSON(w, status, f)
+	writeJSON(w, status, response)
 }
 
 // writeJSON sends a response with a JSON body.

@@ -27,13 +27,15 @@ func versionOf(tag string) (uint64, error) {
 	return strconv.ParseUint(m[1], 10, 64)
 }
 
-// quoted normalizes an ETag from If-Match, where some clients omit the quotes.
-func quoted(tag string) string { return `"` + strings.Trim(strings.TrimPrefix(tag, "W/"), `"`) + `"` }
+// normalizeETag normalizes an ETag from If-Match, where some clients omit the quotes.
+func normalizeETag(tag string) string {
+	return `"` + strings.Trim(strings.TrimPrefix(tag, "W/"), `"`) + `"`
+}
 
-// matches reports whether a version satisfies the If-Match header of a read, which can be a list.
-func (q *request) matches(version uint64) bool {
+// ifMatchHolds reports whether a version satisfies the If-Match header of a read, which can be a list.
+func (q *request) ifMatchHolds(version uint64) bool {
 	list := strings.Join(q.Header.Values("If-Match"), ",")
-	return strings.TrimSpace(list) == "" || listMatches(list, version, quoted)
+	return strings.TrimSpace(list) == "" || listMatches(list, version, normalizeETag)
 }
 
 // notModified reports whether the If-None-Match header matches a version.
@@ -41,10 +43,10 @@ func (q *request) notModified(version uint64) bool {
 	return listMatches(strings.Join(q.Header.Values("If-None-Match"), ","), version, func(tag string) string { return tag })
 }
 
-func listMatches(list string, version uint64, form func(string) string) bool {
+func listMatches(list string, version uint64, normalize func(string) string) bool {
 	for tag := range strings.SplitSeq(list, ",") {
 		tag = strings.TrimSpace(tag)
-		if named, err := versionOf(form(tag)); tag == "*" || err == nil && named == version {
+		if tagVersion, err := versionOf(normalize(tag)); tag == "*" || err == nil && tagVersion == version {
 			return true
 		}
 	}
@@ -55,9 +57,9 @@ func listMatches(list string, version uint64, form func(string) string) bool {
 // empty header: the client has probably lost its ETag, and would overwrite a value that it has not
 // seen.
 func (q *request) conditions() (all []skiff.Condition, err error) {
-	key := []byte(q.name)
+	key := []byte(q.pathParam)
 	if match := q.Header.Values("If-Match"); len(match) > 0 {
-		tag := quoted(match[0])
+		tag := normalizeETag(match[0])
 		version, err := versionOf(tag)
 		switch {
 		case len(match) > 1, tag == `""`, strings.Contains(tag, ","):

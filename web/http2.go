@@ -56,7 +56,8 @@ func (s *sharedWindows) add(conn string, n int) int {
 	if s.bodies == nil {
 		s.bodies = map[string]int{}
 	}
-	if s.bodies[conn] += n; s.bodies[conn] == 0 {
+	s.bodies[conn] += n
+	if s.bodies[conn] == 0 {
 		delete(s.bodies, conn)
 	}
 	return s.bodies[conn]

@@ -17,8 +17,8 @@ import (
 	"github.com/skiffdb/skiff/internal/client"
 )
 
-// reader returns the database handle with the read consistency that the request asks for.
-func (q *request) reader() (*skiff.DB, error) {
+// readHandle returns the database handle with the read consistency that the request asks for.
+func (q *request) readHandle() (*skiff.DB, error) {
 	switch q.query.Get("read") {
 	case "", "linearizable":
 		return q.db, nil
@@ -29,20 +29,20 @@ func (q *request) reader() (*skiff.DB, error) {
 }
 
 func (q *request) get(w http.ResponseWriter) error {
-	db, err := q.reader()
+	db, err := q.readHandle()
 	if err != nil {
 		return err
 	}
-	ctx, cancel := q.timeoutContext(false)
+	ctx, cancel := q.readContext()
 	defer cancel()
-	found, err := q.read(ctx, db)
+	result, err := q.readShared(ctx, db)
 	if err != nil {
 		return err
 	}
-	defer q.s.responses.release(found)
-	value, version := found.changes[0].Value, found.changes[0].Version
+	defer q.s.responses.release(result)
+	value, version := result.changes[0].Value, result.changes[0].Version
 	w.Header().Set("ETag", etag(version))
-	if !q.matches(version) {
+	if !q.ifMatchHolds(version) {
 		return &statusError{http.StatusPreconditionFailed, fmt.Errorf("the key's ETag does not match %s", q.Header.Get("If-Match"))}
 	}
 	if q.notModified(version) {
@@ -67,13 +67,13 @@ func (q *request) put(w http.ResponseWriter) error {
 	}
 	defer release()
 	batch := new(leveldb.Batch)
-	batch.Put([]byte(q.name), value)
+	batch.Put([]byte(q.pathParam), value)
 	return q.write(w, batch)
 }
 
 func (q *request) remove(w http.ResponseWriter) error {
 	batch := new(leveldb.Batch)
-	batch.Delete([]byte(q.name))
+	batch.Delete([]byte(q.pathParam))
 	return q.write(w, batch)
 }
 
@@ -98,7 +98,7 @@ func (q *request) write(w http.ResponseWriter, batch *leveldb.Batch) error {
 		}
 		db = db.WithTTL(ttl)
 	}
-	ctx, cancel := q.timeoutContext(true)
+	ctx, cancel := q.writeContext()
 	defer cancel()
 	version, err := db.WriteIf(ctx, batch, conditions...)
 	if err != nil {
@@ -113,25 +113,25 @@ func (q *request) write(w http.ResponseWriter, batch *leveldb.Batch) error {
 
 // list streams the keys under a prefix and their values, from one snapshot.
 func (q *request) list(w http.ResponseWriter) error {
-	db, err := q.reader()
+	db, err := q.readHandle()
 	if err != nil {
 		return err
 	}
 	if !q.ProtoAtLeast(1, 1) { // an HTTP/1.0 client could not detect a truncated list
 		return &statusError{http.StatusHTTPVersionNotSupported, errors.New(`lists need HTTP/1.1; for nginx, set "proxy_http_version 1.1"`)}
 	}
-	keys, limit, err := q.keys()
+	keys, limit, err := q.listRange()
 	if err != nil {
 		return err
 	}
-	leave, err := q.s.streams.enter(q.caller(), true)
+	release, err := q.s.streams.acquire(q.caller(), forList)
 	if err != nil {
 		return err
 	}
-	defer leave()
+	defer release()
 	// The snapshot uses the request's context, so opening it would wait for a leader without a
 	// timeout. Wait for a leader first, with a read that has one.
-	ctx, cancel := q.timeoutContext(false)
+	ctx, cancel := q.readContext()
 	_, err = db.WithContext(ctx).Has([]byte(q.query.Get("prefix")), nil)
 	cancel()
 	if err != nil {
@@ -142,7 +142,7 @@ func (q *request) list(w http.ResponseWriter) error {
 		return err
 	}
 	defer snapshot.Release()
-	l := &listing{request: q, snapshot: snapshot, keys: keys, left: limit, out: newStream(w, "application/jsonl"), renewed: time.Now()}
+	l := &listing{request: q, snapshot: snapshot, keys: keys, left: limit, out: newStream(w, "application/jsonl"), keptAliveAt: time.Now()}
 	defer l.out.close()
 	if err := l.send(); err != nil {
 		return l.out.fail(err)
@@ -153,12 +153,12 @@ func (q *request) list(w http.ResponseWriter) error {
 // listing is the state of a list response.
 type listing struct {
 	*request
-	snapshot *skiff.Snapshot
-	keys     *util.Range // the range that remains to be sent
-	left     int         // remaining number of keys, or -1 for no limit
-	out      *stream
-	buf      []byte    // encoded output that is not sent yet
-	renewed  time.Time // when the snapshot was last kept alive
+	snapshot    *skiff.Snapshot
+	keys        *util.Range // the range that remains to be sent
+	left        int         // remaining number of keys, or -1 for no limit
+	out         *stream
+	buf         []byte    // encoded output that is not sent yet
+	keptAliveAt time.Time // when the snapshot was last kept alive
 }
 
 func (l *listing) send() error {
@@ -187,7 +187,8 @@ func (l *listing) sendUntilFull(reserved *reservation) (size int, err error) {
 	json := records.Encoder{Spill: l.spill}
 	for ; l.left != 0 && it.Next(); l.left-- {
 		if size := len(it.Value()); size > pieceSize && reserved == nil {
-			if reserved = l.s.responses.tryReserve(l.caller(), size); reserved == nil {
+			reserved = l.s.responses.tryReserve(l.caller(), size)
+			if reserved == nil {
 				l.keys.Start = bytes.Clone(it.Key())
 				return size, nil
 			}
@@ -207,8 +208,8 @@ func (l *listing) sendUntilFull(reserved *reservation) (size int, err error) {
 // spill sends part of a value, and keeps the snapshot alive. Sending one large value can take
 // longer than a node keeps a gateway's idle snapshot open.
 func (l *listing) spill(part []byte) []byte {
-	if time.Since(l.renewed) > client.RenewView {
-		l.renewed = time.Now()
+	if time.Since(l.keptAliveAt) > client.RenewView {
+		l.keptAliveAt = time.Now()
 		_, _ = l.snapshot.Has([]byte(l.query.Get("prefix")), nil) // the next real read returns any error
 	}
 	return l.out.spill(part)
@@ -225,8 +226,8 @@ func (l *listing) flush() error {
 	return l.out.write(part)
 }
 
-// keys returns the key range of a list request, and its limit, or -1 for no limit.
-func (q *request) keys() (*util.Range, int, error) {
+// listRange returns the key range of a list request, and its limit, or -1 for no limit.
+func (q *request) listRange() (*util.Range, int, error) {
 	keys, limit := util.BytesPrefix([]byte(q.query.Get("prefix"))), -1
 	if after := q.query.Get("after"); q.query.Has("after") && after >= string(keys.Start) {
 		keys.Start = append([]byte(after), 0)

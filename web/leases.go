@@ -43,7 +43,7 @@ func (q *request) grantLease(w http.ResponseWriter) error {
 	if err != nil {
 		return badRequest(errors.New("ttl must be a duration such as 30s"))
 	}
-	ctx, cancel := q.timeoutContext(true)
+	ctx, cancel := q.writeContext()
 	defer cancel()
 	l, err := q.db.Leases().Grant(ctx, ttl)
 	if err != nil {
@@ -53,16 +53,18 @@ func (q *request) grantLease(w http.ResponseWriter) error {
 	return nil
 }
 
-func (q *request) renewLease(w http.ResponseWriter) error { return q.useLease(w, skiff.Leases.Renew) }
+func (q *request) renewLease(w http.ResponseWriter) error { return q.callLease(w, skiff.Leases.Renew) }
 
-func (q *request) leaseStatus(w http.ResponseWriter) error { return q.useLease(w, skiff.Leases.Status) }
+func (q *request) leaseStatus(w http.ResponseWriter) error {
+	return q.callLease(w, skiff.Leases.Status)
+}
 
-func (q *request) useLease(w http.ResponseWriter, use func(skiff.Leases, context.Context, uint64) (skiff.LeaseStatus, error)) error {
-	id, err := leaseID(q.name)
+func (q *request) callLease(w http.ResponseWriter, use func(skiff.Leases, context.Context, uint64) (skiff.LeaseStatus, error)) error {
+	id, err := leaseID(q.pathParam)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := q.timeoutContext(true)
+	ctx, cancel := q.writeContext()
 	defer cancel()
 	l, err := use(q.db.Leases(), ctx, id)
 	if err != nil {
@@ -73,11 +75,11 @@ func (q *request) useLease(w http.ResponseWriter, use func(skiff.Leases, context
 }
 
 func (q *request) revokeLease(w http.ResponseWriter) error {
-	id, err := leaseID(q.name)
+	id, err := leaseID(q.pathParam)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := q.timeoutContext(true)
+	ctx, cancel := q.writeContext()
 	defer cancel()
 	if err := q.db.Leases().End(ctx, id); err != nil && !errors.Is(err, skiff.ErrLeaseEnded) {
 		return leaseError(err)

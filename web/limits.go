@@ -20,31 +20,38 @@ type streamLimiter struct {
 	byCaller                     map[string]int // streams per caller; mu guards this and the counts above
 }
 
-func newStreamLimiter(most int) *streamLimiter {
-	return &streamLimiter{limit: most, extra: min(max(most/8, 1), 64), byCaller: map[string]int{}}
+func newStreamLimiter(limit int) *streamLimiter {
+	return &streamLimiter{limit: limit, extra: min(max(limit/8, 1), 64), byCaller: map[string]int{}}
 }
 
-// enter takes a slot, or fails with 503. The caller must call leave.
-func (s *streamLimiter) enter(caller string, list bool) (leave func(), err error) {
+// Values for the list argument of [streamLimiter.acquire].
+const (
+	forList  = true
+	forWatch = false
+)
+
+// acquire takes a slot, or fails with 503. The caller must call leave.
+func (s *streamLimiter) acquire(caller string, list bool) (release func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	taken := &s.regular
+	pool := &s.regular
 	switch {
 	case s.regular < s.limit:
 	case list && s.lists < s.extra:
-		taken = &s.lists
+		pool = &s.lists
 	case s.byCaller[caller] == 0 && s.firstStreams < s.extra:
-		taken = &s.firstStreams
+		pool = &s.firstStreams
 	default:
 		return nil, &statusError{http.StatusServiceUnavailable, errors.New("too many lists and watches at a time: close some, or try again at another node")}
 	}
-	*taken++
+	*pool++
 	s.byCaller[caller]++
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		*taken--
-		if s.byCaller[caller]--; s.byCaller[caller] == 0 {
+		*pool--
+		s.byCaller[caller]--
+		if s.byCaller[caller] == 0 {
 			delete(s.byCaller, caller)
 		}
 	}, nil
@@ -66,26 +73,26 @@ type activeSnapshot struct {
 // snapshotPreemptAfter is how long an initial snapshot may run before a new one can take its slot.
 const snapshotPreemptAfter = 10 * time.Minute
 
-// begin takes a slot, and returns the context for the snapshot. If all slots are in use, it cancels
+// acquire takes a slot, and returns the context for the snapshot. If all slots are in use, it cancels
 // the oldest snapshot if that has run for snapshotPreemptAfter, and otherwise fails with 503. The
 // caller must call leave.
-func (c *snapshotLimiter) begin(ctx context.Context) (_ context.Context, leave func(), err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if len(c.running) == c.limit {
-		oldest := c.running[0]
+func (s *snapshotLimiter) acquire(ctx context.Context) (_ context.Context, release func(), err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.running) == s.limit {
+		oldest := s.running[0]
 		if time.Since(oldest.started) < snapshotPreemptAfter {
 			return nil, nil, &statusError{http.StatusServiceUnavailable, errors.New("too many watches are receiving an initial snapshot: try again, here or at another node")}
 		}
 		oldest.cancel()
-		c.running = c.running[1:]
+		s.running = s.running[1:]
 	}
-	ctx, end := context.WithCancel(ctx)
-	this := &activeSnapshot{time.Now(), end}
-	c.running = append(c.running, this)
+	ctx, cancel := context.WithCancel(ctx)
+	snapshot := &activeSnapshot{time.Now(), cancel}
+	s.running = append(s.running, snapshot)
 	return ctx, func() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		c.running = slices.DeleteFunc(c.running, func(other *activeSnapshot) bool { return other == this })
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.running = slices.DeleteFunc(s.running, func(other *activeSnapshot) bool { return other == snapshot })
 	}, nil
 }

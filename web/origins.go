@@ -16,19 +16,19 @@ import (
 type originPolicy struct {
 	origins []string
 	hosts   []string // host names of the origins
-	unsafe  *http.CrossOriginProtection
+	csrf    *http.CrossOriginProtection
 	invalid error // set if Options.Origins is invalid
 }
 
 func newOriginPolicy(origins []string) *originPolicy {
-	p := &originPolicy{unsafe: http.NewCrossOriginProtection()}
+	p := &originPolicy{csrf: http.NewCrossOriginProtection()}
 	for _, given := range origins {
-		sent, _ := httputil.NormalizeOrigin(given) // an origin that no browser sends has no effect
-		p.origins = append(p.origins, sent)
-		if err := p.unsafe.AddTrustedOrigin(sent); err != nil {
+		origin, _ := httputil.NormalizeOrigin(given) // an origin that no browser sends has no effect
+		p.origins = append(p.origins, origin)
+		if err := p.csrf.AddTrustedOrigin(origin); err != nil {
 			p.invalid = &statusError{http.StatusInternalServerError, fmt.Errorf("web.Options.Origins: %w", err)}
 		}
-		if u, err := url.Parse(sent); err == nil {
+		if u, err := url.Parse(origin); err == nil {
 			p.hosts = append(p.hosts, u.Hostname())
 		}
 	}
@@ -41,20 +41,20 @@ func (p *originPolicy) admit(w http.ResponseWriter, r *http.Request) error {
 	if p.invalid != nil {
 		return p.invalid
 	}
-	if !p.knowsHost(r) {
+	if !p.isSafeHost(r) {
 		return &statusError{http.StatusForbidden, fmt.Errorf("without TLS, host %q is refused to prevent DNS rebinding: use an IP address, or list the origin http://%s in Options.Origins (--api-origin)", r.Host, r.Host)}
 	}
 	httputil.AllowOrigin(w, r, p.origins)
-	if err := p.unsafe.Check(r); err != nil {
+	if err := p.csrf.Check(r); err != nil {
 		return &statusError{http.StatusForbidden, fmt.Errorf("cross-origin write refused: list the origin in Options.Origins (--api-origin): %w", err)}
 	}
 	return nil
 }
 
-// knowsHost reports whether the request's Host is safe from DNS rebinding. Without TLS, a foreign
+// isSafeHost reports whether the request's Host is safe from DNS rebinding. Without TLS, a foreign
 // page can point its own domain at this machine, and then counts as same-origin. Such a domain
 // always contains a dot.
-func (p *originPolicy) knowsHost(r *http.Request) bool {
+func (p *originPolicy) isSafeHost(r *http.Request) bool {
 	host := strings.ToLower(r.Host)
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name

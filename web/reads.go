@@ -12,9 +12,9 @@ import (
 	"github.com/skiffdb/skiff/internal/base/budget"
 )
 
-// maxRunning limits the concurrent reads per target. Further requests wait for up to two reads, so
+// maxRunningReads limits the concurrent reads per target. Further requests wait for up to two reads, so
 // the limit is higher than most small values ever reach.
-const maxRunning = 16
+const maxRunningReads = 16
 
 // readCoalescer lets requests for the same key with the same permissions share reads. A value that
 // many clients request at once is then read, and sent to a gateway, only a few times. A request
@@ -38,20 +38,20 @@ type target struct {
 
 type keyReads struct {
 	target
-	running int
-	next    *batch        // nil if no request waits for a read
-	full    chan struct{} // lock held by the one request that waits for memory; the others then share its value
+	running    int
+	next       *batch        // nil if no request waits for a read
+	memoryWait chan struct{} // lock held by the one request that waits for memory; the others then share its value
 }
 
 // batch is a group of requests that wait for a running read to finish, and then share the next
 // read.
 type batch struct {
 	waiting int           // includes the request that reads
-	read    chan struct{} // signals one of the requests to do the read
+	mayRead chan struct{} // signals one of the requests to do the read
 	done    chan struct{} // closed when found and err are set
 
-	found *payload // if both are nil, the reading request was canceled, and the others must retry
-	err   error
+	result *payload // if both are nil, the reading request was canceled, and the others must retry
+	err    error
 }
 
 func newReadCoalescer(slots int64) *readCoalescer {
@@ -63,54 +63,54 @@ func newReadCoalescer(slots int64) *readCoalescer {
 func (r *readCoalescer) join(t target) (*keyReads, *batch) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	k := r.keys[t]
-	if k == nil {
-		k = &keyReads{target: t, full: make(chan struct{}, 1)}
-		r.keys[t] = k
+	reads := r.keys[t]
+	if reads == nil {
+		reads = &keyReads{target: t, memoryWait: make(chan struct{}, 1)}
+		r.keys[t] = reads
 	}
-	if k.running < maxRunning {
-		k.running++
-		return k, nil
+	if reads.running < maxRunningReads {
+		reads.running++
+		return reads, nil
 	}
-	if k.next == nil {
-		k.next = &batch{read: make(chan struct{}, 1), done: make(chan struct{})}
+	if reads.next == nil {
+		reads.next = &batch{mayRead: make(chan struct{}, 1), done: make(chan struct{})}
 	}
-	k.next.waiting++
-	return k, k.next
+	reads.next.waiting++
+	return reads, reads.next
 }
 
 // finish releases a running read's slot, or passes it to the waiting batch. The caller holds r.mu.
-func (r *readCoalescer) finish(k *keyReads) {
+func (r *readCoalescer) finish(reads *keyReads) {
 	switch {
-	case k.next != nil:
-		k.next.read <- struct{}{}
-		k.next = nil
-	case k.running == 1:
-		delete(r.keys, k.target)
+	case reads.next != nil:
+		reads.next.mayRead <- struct{}{}
+		reads.next = nil
+	case reads.running == 1:
+		delete(r.keys, reads.target)
 	default:
-		k.running--
+		reads.running--
 	}
 }
 
 // leave removes a canceled request from its batch.
-func (r *readCoalescer) leave(k *keyReads, b *batch, responses *responseBudget) {
+func (r *readCoalescer) leave(reads *keyReads, b *batch, responses *responseBudget) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	b.waiting--
 	select {
 	case <-b.done:
-		if b.found != nil {
-			responses.release(b.found)
+		if b.result != nil {
+			responses.release(b.result)
 		}
 		return
 	default:
 	}
 	switch {
 	case b.waiting > 0:
-	case k.next == b:
-		k.next = nil
+	case reads.next == b:
+		reads.next = nil
 	default: // the batch was told to read, but has no request left
-		r.finish(k)
+		r.finish(reads)
 	}
 }
 
@@ -120,7 +120,7 @@ var (
 )
 
 func (q *request) target() target {
-	t := target{key: q.name, stale: q.query.Get("read") == "stale"}
+	t := target{key: q.pathParam, stale: q.query.Get("read") == "stale"}
 	if q.s.options.DB != nil {
 		t.db = q.db
 		return t
@@ -130,70 +130,70 @@ func (q *request) target() target {
 	return t
 }
 
-// read returns the key's value once the response budget can hold it. The caller must release the
+// readShared returns the key's value once the response budget can hold it. The caller must release the
 // payload after sending it.
-func (q *request) read(ctx context.Context, db *skiff.DB) (*payload, error) {
+func (q *request) readShared(ctx context.Context, db *skiff.DB) (*payload, error) {
 	if q.Method == http.MethodHead || q.Header.Get("If-None-Match") != "" { // such responses rarely have a body
 		return q.fetch(ctx, db, make(chan struct{}, 1))
 	}
 	for {
-		k, b := q.s.reads.join(q.target())
+		reads, b := q.s.reads.join(q.target())
 		if b == nil {
-			return q.readFor(ctx, db, k, nil)
+			return q.readForBatch(ctx, db, reads, nil)
 		}
 		select {
-		case <-b.read:
-			return q.readFor(ctx, db, k, b)
+		case <-b.mayRead:
+			return q.readForBatch(ctx, db, reads, b)
 		case <-b.done:
-			if b.found != nil || b.err != nil {
-				return b.found, b.err
+			if b.result != nil || b.err != nil {
+				return b.result, b.err
 			}
 		case <-ctx.Done():
-			q.s.reads.leave(k, b, q.s.responses)
+			q.s.reads.leave(reads, b, q.s.responses)
 			return nil, errBusy
 		}
 	}
 }
 
-// readFor reads the value for all requests in b, or only for this request if b is nil.
-func (q *request) readFor(ctx context.Context, db *skiff.DB, k *keyReads, b *batch) (found *payload, err error) {
+// readForBatch reads the value for all requests in b, or only for this request if b is nil.
+func (q *request) readForBatch(ctx context.Context, db *skiff.DB, reads *keyReads, b *batch) (result *payload, err error) {
 	defer func() {
 		r := q.s.reads
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.finish(k)
+		r.finish(reads)
 		if b == nil {
 			return
 		}
-		if err == nil && found != nil {
-			q.s.responses.addRefs(found, b.waiting-1)
-			b.found = found
+		if err == nil && result != nil {
+			q.s.responses.addRefs(result, b.waiting-1)
+			b.result = result
 		} else if ctx.Err() == nil {
 			b.err = err
 		}
 		close(b.done)
 	}()
-	return q.fetch(ctx, db, k.full)
+	return q.fetch(ctx, db, reads.memoryWait)
 }
 
 // fetch reads the value. If the response budget is exhausted, it waits for memory and reads again.
 // full is keyReads.full of the key.
-func (q *request) fetch(ctx context.Context, db *skiff.DB, full chan struct{}) (*payload, error) {
-	found, _, err := q.load(ctx, db, nil)
-	if found != nil || err != nil {
-		return found, err
+func (q *request) fetch(ctx context.Context, db *skiff.DB, memoryWait chan struct{}) (*payload, error) {
+	result, _, err := q.tryFetch(ctx, db, nil)
+	if result != nil || err != nil {
+		return result, err
 	}
 	select {
-	case full <- struct{}{}:
-		defer func() { <-full }()
+	case memoryWait <- struct{}{}:
+		defer func() { <-memoryWait }()
 	case <-ctx.Done():
 		return nil, errBusy
 	}
 	var reserved *reservation
 	for {
-		found, size, err := q.load(ctx, db, reserved)
-		if found != nil || err != nil {
-			return found, err
+		result, size, err := q.tryFetch(ctx, db, reserved)
+		if result != nil || err != nil {
+			return result, err
 		}
 		if reserved, err = q.s.responses.reserve(ctx, q.caller(), size); err != nil {
 			return nil, err
@@ -201,12 +201,12 @@ func (q *request) fetch(ctx context.Context, db *skiff.DB, full chan struct{}) (
 	}
 }
 
-// load reads the value once. If the response budget cannot hold the value, found is nil and size is
+// tryFetch reads the value once. If the response budget cannot hold the value, found is nil and size is
 // the memory needed. load takes ownership of reserved.
-func (q *request) load(ctx context.Context, db *skiff.DB, reserved *reservation) (found *payload, size int, err error) {
+func (q *request) tryFetch(ctx context.Context, db *skiff.DB, reserved *reservation) (result *payload, size int, err error) {
 	ctx, slot := q.s.reads.slots.WithSlot(ctx)
 	defer slot.Release()
-	value, version, err := db.GetVersioned(ctx, []byte(q.name))
+	value, version, err := db.GetVersioned(ctx, []byte(q.pathParam))
 	if errors.Is(err, leveldb.ErrNotFound) {
 		err = errNoKey
 	}
@@ -214,10 +214,10 @@ func (q *request) load(ctx context.Context, db *skiff.DB, reserved *reservation)
 		reserved.release()
 		return nil, 0, err
 	}
-	changes := []skiff.Change{{Key: []byte(q.name), Value: value, Version: version}}
-	found = q.s.responses.acquire(q.caller, payloadKey{q.name, q.name, version}, changes, reserved)
-	if found == nil && (q.Method == http.MethodHead || q.notModified(version)) { // the response has no body
-		found = &payload{changes: changes}
+	changes := []skiff.Change{{Key: []byte(q.pathParam), Value: value, Version: version}}
+	result = q.s.responses.acquire(q.caller, payloadKey{q.pathParam, q.pathParam, version}, changes, reserved)
+	if result == nil && (q.Method == http.MethodHead || q.notModified(version)) { // the response has no body
+		result = &payload{changes: changes}
 	}
-	return found, sizeOf(changes), nil
+	return result, sizeOf(changes), nil
 }

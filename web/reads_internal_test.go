@@ -72,7 +72,7 @@ func TestPollersShareReads(t *testing.T) {
 		before := c.Node(follower).Stats().Reads.Linearizable.OK
 		c.Isolate(follower)
 		var polling sync.WaitGroup
-		for range 10 * maxRunning {
+		for range 10 * maxRunningReads {
 			polling.Go(func() {
 				answer := httptest.NewRecorder()
 				handler.ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost/kv/missing", nil))
@@ -84,8 +84,8 @@ func TestPollersShareReads(t *testing.T) {
 		synctest.Wait()
 		c.Net.Heal()
 		polling.Wait()
-		if reads := c.Node(follower).Stats().Reads.Linearizable.OK - before; reads > maxRunning+1 {
-			t.Errorf("%d requests need %d reads", 10*maxRunning, reads)
+		if reads := c.Node(follower).Stats().Reads.Linearizable.OK - before; reads > maxRunningReads+1 {
+			t.Errorf("%d requests need %d reads", 10*maxRunningReads, reads)
 		}
 	})
 }
@@ -102,7 +102,7 @@ func TestSharedReadSurvivesCancellations(t *testing.T) {
 		c.Isolate(follower)
 		var staying sync.WaitGroup
 		var leave []context.CancelFunc
-		for i := range 5 * maxRunning {
+		for i := range 5 * maxRunningReads {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			stays := i%5 == 4 // the first requests read, and some of them are canceled

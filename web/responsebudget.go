@@ -54,36 +54,37 @@ type payload struct {
 	refs        int          // guarded by responseBudget.mu
 }
 
-// uncounted is the size up to which a payload is not charged to the budget. It costs no more than
+// maxUnchargedSize is the size up to which a payload is not charged to the budget. It costs no more than
 // the request itself.
-const uncounted = 4 << 10
+const maxUnchargedSize = 4 << 10
 
 // acquire returns a reference to the shared payload for changes, or nil if the budget cannot hold
 // them. It takes ownership of reserved, which may be nil. The caller must release the payload after
 // sending it. who is called only for payloads that are charged, because it can cost a round trip.
-func (r *responseBudget) acquire(who func() string, about payloadKey, changes []skiff.Change, reserved *reservation) *payload {
+func (r *responseBudget) acquire(callerOf func() string, key payloadKey, changes []skiff.Change, reserved *reservation) *payload {
 	size := sizeOf(changes)
-	if size <= uncounted {
+	if size <= maxUnchargedSize {
 		reserved.release()
 		return &payload{changes: changes}
 	}
-	caller := who()
+	caller := callerOf()
 	r.mu.Lock()
-	s := r.payloads[about]
-	if s == nil {
+	shared := r.payloads[key]
+	if shared == nil {
 		defer r.mu.Unlock()
-		if s = r.add(caller, changes, size, reserved); s != nil {
-			s.key, r.payloads[about] = about, s
+		shared = r.add(caller, changes, size, reserved)
+		if shared != nil {
+			shared.key, r.payloads[key] = key, shared
 		}
-		return s
+		return shared
 	}
-	s.refs++
+	shared.refs++
 	r.mu.Unlock()
-	if slices.EqualFunc(s.changes, changes, sameChange) {
+	if slices.EqualFunc(shared.changes, changes, sameChange) {
 		reserved.release()
-		return s
+		return shared
 	}
-	r.release(s)
+	r.release(shared)
 	return r.add(caller, changes, size, reserved)
 }
 
@@ -99,27 +100,28 @@ func (r *responseBudget) add(caller string, changes []skiff.Change, size int, re
 }
 
 // addRefs adds references to s for more responses. Each of them must call release.
-func (r *responseBudget) addRefs(s *payload, more int) {
+func (r *responseBudget) addRefs(shared *payload, more int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	s.refs += more
+	shared.refs += more
 }
 
 // release drops a reference, and frees the payload's memory after the last one.
-func (r *responseBudget) release(s *payload) {
-	if s.reservation == nil {
+func (r *responseBudget) release(p *payload) {
+	if p.reservation == nil {
 		return
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if s.refs--; s.refs > 0 {
+	p.refs--
+	if p.refs > 0 {
 		return
 	}
-	if r.payloads[s.key] == s {
-		delete(r.payloads, s.key)
+	if r.payloads[p.key] == p {
+		delete(r.payloads, p.key)
 	}
-	s.changes = nil
-	s.reservation.release()
+	p.changes = nil
+	p.reservation.release()
 }
 
 func sameChange(a, b skiff.Change) bool {
@@ -152,50 +154,51 @@ type reservation struct {
 func (r *responseBudget) newReservation(caller string, size int) *reservation {
 	r.quotaMu.Lock()
 	defer r.quotaMu.Unlock()
-	s := r.quotas[caller]
-	if s == nil {
-		s = &callerQuota{MemoryShare: r.memory.NewShare()}
+	quota := r.quotas[caller]
+	if quota == nil {
+		quota = &callerQuota{MemoryShare: r.memory.NewShare()}
 		if caller != localCaller { // localCaller gets a fresh quota for each reservation
-			r.quotas[caller] = s
+			r.quotas[caller] = quota
 		}
 	}
-	s.reservations++
-	return &reservation{r, caller, s, size}
+	quota.reservations++
+	return &reservation{r, caller, quota, size}
 }
 
 // drop discards a reservation that holds no memory.
-func (s *reservation) drop() {
-	s.owner.quotaMu.Lock()
-	defer s.owner.quotaMu.Unlock()
-	if s.quota.reservations--; s.quota.reservations == 0 {
-		delete(s.owner.quotas, s.caller)
+func (res *reservation) drop() {
+	res.owner.quotaMu.Lock()
+	defer res.owner.quotaMu.Unlock()
+	res.quota.reservations--
+	if res.quota.reservations == 0 {
+		delete(res.owner.quotas, res.caller)
 	}
 }
 
 // tryReserve returns a reservation, or nil if the memory is not available now.
 func (r *responseBudget) tryReserve(caller string, size int) *reservation {
-	s := r.newReservation(caller, size)
-	if !s.quota.TryAcquire(size) {
-		s.drop()
+	res := r.newReservation(caller, size)
+	if !res.quota.TryAcquire(size) {
+		res.drop()
 		return nil
 	}
-	return s
+	return res
 }
 
 // reserve waits for a reservation. The caller must hold no payload or reservation while it waits.
 func (r *responseBudget) reserve(ctx context.Context, caller string, size int) (*reservation, error) {
-	s := r.newReservation(caller, size)
-	if s.quota.Acquire(ctx, size) != nil {
-		s.drop()
+	res := r.newReservation(caller, size)
+	if res.quota.Acquire(ctx, size) != nil {
+		res.drop()
 		return nil, &statusError{http.StatusServiceUnavailable, fmt.Errorf("no memory for a response of %d KiB while others are being sent: try again, here or at another node", size>>10)}
 	}
-	return s, nil
+	return res, nil
 }
 
 // release frees the reservation. It is a no-op on nil.
-func (s *reservation) release() {
-	if s != nil {
-		s.quota.Release(s.size)
-		s.drop()
+func (res *reservation) release() {
+	if res != nil {
+		res.quota.Release(res.size)
+		res.drop()
 	}
 }

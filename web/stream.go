@@ -75,8 +75,8 @@ func (s *stream) send(piece []byte) {
 	}
 }
 
-// begin sends an SSE comment if nothing has been sent yet.
-func (s *stream) begin(comment string) {
+// sendIfNotStarted sends an SSE comment if nothing has been sent yet.
+func (s *stream) sendIfNotStarted(comment string) {
 	if !s.mu.TryLock() {
 		return // a write is in progress
 	}
@@ -88,7 +88,7 @@ func (s *stream) begin(comment string) {
 
 // close makes further writes fail, and reports whether anything was sent. net/http forbids writes
 // after the handler has returned.
-func (s *stream) close() (begun bool) {
+func (s *stream) close() (started bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closed = true

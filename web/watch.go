@@ -22,30 +22,30 @@ func (q *request) watch(w http.ResponseWriter) error {
 	if !canFlush(w) {
 		return &statusError{http.StatusInternalServerError, errors.New("cannot stream events: middleware hides the Flush method of the ResponseWriter; add an Unwrap method to its writer")}
 	}
-	leave, err := q.s.streams.enter(q.caller(), false)
+	release, err := q.s.streams.acquire(q.caller(), forWatch)
 	if err != nil {
 		return q.askToReconnect(w, err)
 	}
-	defer leave()
+	defer release()
 	out := newStream(w, "text/event-stream")
 	w.Header().Set("X-Accel-Buffering", "no") // keeps nginx from buffering events
 	// Without a leader, the first commit can take indefinitely. Send a comment early, so that a
 	// proxy does not time out.
 	defer out.close()
-	defer time.AfterFunc(ioTimeout/10, func() { out.begin(q.endComment(":")) }).Stop()
+	defer time.AfterFunc(ioTimeout/10, func() { out.sendIfNotStarted(q.endComment(":")) }).Stop()
 	cursor := cmp.Or(q.Header.Get("Last-Event-ID"), q.query.Get("lastEventId"), q.query.Get("after"))
-	v := &watchStream{request: q, keys: util.BytesPrefix([]byte(q.query.Get("prefix"))), out: out, checked: time.Now(), reached: skiff.Cursor(cursor)}
-	defer func() { v.reserved.release() }()
+	events := &watchStream{request: q, keys: util.BytesPrefix([]byte(q.query.Get("prefix"))), out: out, tokenCheckedAt: time.Now(), reached: skiff.Cursor(cursor)}
+	defer func() { events.reserved.release() }()
 	snapshot := cursor == resetID || cursor == "" && q.query.Has("state")
 	if !snapshot {
-		err = v.sendChanges()
+		err = events.sendChanges()
 	}
 	if snapshot || errors.Is(err, skiff.ErrCompacted) || errors.Is(err, skiff.ErrCursor) {
-		if err = v.sendState(); err == nil {
-			err = v.sendChanges()
+		if err = events.sendSnapshot(); err == nil {
+			err = events.sendChanges()
 		}
 	}
-	if begun := out.close(); begun || q.Context().Err() != nil {
+	if started := out.close(); started || q.Context().Err() != nil {
 		return nil // an EventSource reconnects
 	}
 	return q.askToReconnect(w, err)
@@ -87,49 +87,49 @@ const tokenRecheckInterval = 30 * time.Second
 // watchStream is the state of a watch response.
 type watchStream struct {
 	*request
-	keys     *util.Range
-	out      *stream
-	checked  time.Time    // when the caller's token was last checked
-	reached  skiff.Cursor // cursor of the last commit sent
-	reserved *reservation // memory for the next commit with changes, after one did not fit
+	keys           *util.Range
+	out            *stream
+	tokenCheckedAt time.Time    // when the caller's token was last checked
+	reached        skiff.Cursor // cursor of the last commit sent
+	reserved       *reservation // memory for the next commit with changes, after one did not fit
 }
 
 // resetID is the id of a reset event. A client that reconnects with it has an incomplete snapshot,
 // and gets a new one. Earlier versions do the same for any id that is not a cursor.
 const resetID = "reset"
 
-// reset tells the client to drop its keys, before a snapshot. The id comes first, so that a client
+// resetEvent tells the client to drop its keys, before a snapshot. The id comes first, so that a client
 // that reads line by line never drops its keys while it keeps its old id.
-var reset = []byte("id: " + resetID + "\nevent: reset\ndata: {}\n\n")
+var resetEvent = []byte("id: " + resetID + "\nevent: reset\ndata: {}\n\n")
 
-// sendState sends an initial snapshot, and then the changes made during the snapshot, which the
+// sendSnapshot sends an initial snapshot, and then the changes made during the snapshot, which the
 // Raft log may no longer contain. No event has a cursor as its id until the snapshot is complete.
 // So a client that reconnects earlier gets a new snapshot.
-func (w *watchStream) sendState() error {
-	ctx, leave, err := w.s.snapshots.begin(w.Context())
+func (w *watchStream) sendSnapshot() error {
+	ctx, release, err := w.s.snapshots.acquire(w.Context())
 	if err != nil {
 		return err
 	}
-	defer leave()
-	first, marks := reset, 0
+	defer release()
+	preamble, notifications := resetEvent, 0
 	for commit, err := range w.db.Watch(ctx, w.keys, skiff.WithState(), skiff.ProgressEvery(0)) { // 0: notify as soon as it has caught up
 		if err != nil {
 			return err
 		}
-		fits, err := w.send(ctx, &commit, first)
+		fits, err := w.send(ctx, &commit, preamble)
 		if err == nil && !fits { // a snapshot cannot be resumed, so wait here; snapshotLimiter bounds the waiters
 			if w.reserved, err = w.reserve(sizeOf(commit.Changes)); err == nil {
-				_, err = w.send(ctx, &commit, first)
+				_, err = w.send(ctx, &commit, preamble)
 			}
 		}
 		if err != nil {
 			return err
 		}
-		first = nil
+		preamble = nil
 		if !commit.Copy && len(commit.Changes) == 0 {
-			marks++
+			notifications++
 		}
-		if marks == 2 { // the first notification completes the snapshot, the second the catch-up
+		if notifications == 2 { // the first notification completes the snapshot, the second the catch-up
 			break
 		}
 	}
@@ -166,30 +166,30 @@ func (w *watchStream) sendUntilFull() (size int, err error) {
 
 // send sends a commit if its changes fit into the response budget. It replaces commit.Changes with
 // the copy that all watches share. The bytes in first are sent before the commit.
-func (w *watchStream) send(ctx context.Context, commit *skiff.Commit, first []byte) (fits bool, err error) {
-	if w.s.options.DB == nil && time.Since(w.checked) > tokenRecheckInterval {
-		w.checked = time.Now()
+func (w *watchStream) send(ctx context.Context, commit *skiff.Commit, preamble []byte) (fits bool, err error) {
+	if w.s.options.DB == nil && time.Since(w.tokenCheckedAt) > tokenRecheckInterval {
+		w.tokenCheckedAt = time.Now()
 		if _, err := w.s.defaultDB(w.Request); err != nil {
 			return false, err
 		}
 	}
 	if len(commit.Changes) > 0 { // a progress notification needs no memory
-		about := payloadKey{w.query.Get("prefix"), string(commit.Changes[0].Key), commit.Version}
-		kept := w.s.responses.acquire(w.caller, about, commit.Changes, w.reserved)
+		key := payloadKey{w.query.Get("prefix"), string(commit.Changes[0].Key), commit.Version}
+		shared := w.s.responses.acquire(w.caller, key, commit.Changes, w.reserved)
 		w.reserved = nil
-		if kept == nil {
+		if shared == nil {
 			return false, nil
 		}
-		defer w.s.responses.release(kept)
-		commit.Changes = kept.changes
+		defer w.s.responses.release(shared)
+		commit.Changes = shared.changes
 	}
 	w.reached = commit.Cursor
-	return true, w.sendCommit(ctx, *commit, first)
+	return true, w.sendCommit(ctx, *commit, preamble)
 }
 
 // sendCommit sends the bytes in first, and then the commit as an event.
-func (w *watchStream) sendCommit(ctx context.Context, commit skiff.Commit, first []byte) error {
-	event, id := slices.Clone(first), ""
+func (w *watchStream) sendCommit(ctx context.Context, commit skiff.Commit, preamble []byte) error {
+	event, id := slices.Clone(preamble), ""
 	if !commit.Copy {
 		id = fmt.Sprintf("id: %s\n", commit.Cursor)
 	}
@@ -201,7 +201,7 @@ func (w *watchStream) sendCommit(ctx context.Context, commit skiff.Commit, first
 	}}
 	switch {
 	case commit.Copy && len(commit.Changes) == 0: // the snapshot restarts
-		event = append(event, reset...)
+		event = append(event, resetEvent...)
 	case w.wantsEvents():
 		if len(commit.Changes) == 0 {
 			event = append(event, "event: progress\n"...)

@@ -120,9 +120,9 @@ func (s *service) database(r *http.Request) (*skiff.DB, error) {
 // defaultDB is the default for Options.DB.
 func (s *service) defaultDB(r *http.Request) (*skiff.DB, error) {
 	token, hasToken := bearerToken(r)
-	role, certified := roleOf(r)
+	role, hasCert := roleOf(r)
 	switch {
-	case r.TLS != nil && !certified:
+	case r.TLS != nil && !hasCert:
 		return s.withToken(r.Context(), token, hasToken)
 	case hasToken:
 		return s.db.As(access.RoleOfToken(access.HashToken(token))), nil
@@ -135,7 +135,7 @@ func (s *service) defaultDB(r *http.Request) (*skiff.DB, error) {
 }
 
 // roleOf returns the role in the certificate of a request's client, if it has one.
-func roleOf(r *http.Request) (role string, certified bool) {
+func roleOf(r *http.Request) (role string, hasCert bool) {
 	if r.TLS == nil || len(r.TLS.VerifiedChains) == 0 {
 		return "", false
 	}
@@ -144,8 +144,8 @@ func roleOf(r *http.Request) (role string, certified bool) {
 
 // withToken returns the handle for a TLS client without a certificate. Its token must exist: until
 // access control is enabled, even a role that does not exist has all permissions.
-func (s *service) withToken(ctx context.Context, token string, given bool) (*skiff.DB, error) {
-	if !given {
+func (s *service) withToken(ctx context.Context, token string, hasToken bool) (*skiff.DB, error) {
+	if !hasToken {
 		return nil, &statusError{http.StatusUnauthorized, errors.New("this needs an access token, or a client certificate whose common name is a role")}
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.options.Timeout)
@@ -174,10 +174,10 @@ type service struct {
 // request is an HTTP request with its parsed URL and its database handle.
 type request struct {
 	*http.Request
-	s     *service
-	db    *skiff.DB // has the caller's permissions
-	query url.Values
-	name  string // the key, lease ID or token in the path
+	s         *service
+	db        *skiff.DB // has the caller's permissions
+	query     url.Values
+	pathParam string // the key, lease ID or token in the path
 
 	callerName string // caches the result of caller
 }
@@ -227,8 +227,8 @@ func (s *service) serve(w http.ResponseWriter, r *http.Request) error {
 // extendWriteDeadline sets the write deadline to allow for toCome (the time to receive more of the
 // body), for Options.Timeout, and for sending the response. The server's WriteTimeout counts from
 // the start of the request, so it could drop the result of a slow write.
-func (s *service) extendWriteDeadline(w http.ResponseWriter, toCome time.Duration) {
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(toCome + s.options.Timeout + ioTimeout)) // not all writers support deadlines
+func (s *service) extendWriteDeadline(w http.ResponseWriter, bodyTime time.Duration) {
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(bodyTime + s.options.Timeout + ioTimeout)) // not all writers support deadlines
 }
 
 // endpoint lists the actions at a path by HTTP method, and the allowed query parameters. Other
@@ -257,21 +257,21 @@ func (q *request) route() (_ map[string]action, err error) {
 	if q.query, err = url.ParseQuery(q.URL.RawQuery); err != nil {
 		return nil, badRequest(err)
 	}
-	name, rest, below := strings.Cut(strings.TrimPrefix(q.URL.EscapedPath(), "/"), "/")
-	if q.name, err = url.PathUnescape(rest); err != nil {
+	name, rest, hasSubpath := strings.Cut(strings.TrimPrefix(q.URL.EscapedPath(), "/"), "/")
+	if q.pathParam, err = url.PathUnescape(rest); err != nil {
 		return nil, badRequest(err)
 	}
 	switch byQuery := q.query.Has("key"); {
-	case name != "kv" || !below && !byQuery:
+	case name != "kv" || !hasSubpath && !byQuery:
 	case byQuery == (rest != ""):
 		return nil, badRequest(errors.New("name one key: /kv/KEY or /kv?key=KEY"))
 	case byQuery:
-		q.name, below = q.query.Get("key"), true
+		q.pathParam, hasSubpath = q.query.Get("key"), true
 	}
-	if below {
+	if hasSubpath {
 		name += cmp.Or(map[string]string{"kv": "/KEY", "lease": "/ID", "outcome": "/TOKEN"}[name], "/")
 	}
-	at, ok := endpoints[name]
+	route, ok := endpoints[name]
 	if !ok {
 		return nil, &statusError{http.StatusNotFound, fmt.Errorf("unknown path; the endpoints are /%s", strings.Join(slices.Sorted(maps.Keys(endpoints)), ", /"))}
 	}
@@ -279,27 +279,29 @@ func (q *request) route() (_ map[string]action, err error) {
 		if len(values) > 1 {
 			return nil, badRequest(fmt.Errorf("%q is given twice", parameter))
 		}
-		if !slices.Contains(at.query, parameter) {
-			return nil, badRequest(fmt.Errorf("there is no %q here, only: %s", parameter, strings.Join(at.query, ", ")))
+		if !slices.Contains(route.query, parameter) {
+			return nil, badRequest(fmt.Errorf("there is no %q here, only: %s", parameter, strings.Join(route.query, ", ")))
 		}
 	}
-	return at.actions, nil
+	return route.actions, nil
 }
 
-// timeoutContext returns a context that expires after Options.Timeout. For a write, it ignores the
-// cancellation of the request: a client may half-close the connection after sending, which cancels
-// the request's context.
-func (q *request) timeoutContext(write bool) (context.Context, context.CancelFunc) {
-	ctx := q.Context()
-	if write {
-		ctx = context.WithoutCancel(ctx)
-	}
-	return context.WithTimeout(ctx, q.s.options.Timeout)
+// readContext returns the context for a read. It expires after Options.Timeout, and is canceled
+// with the request.
+func (q *request) readContext() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(q.Context(), q.s.options.Timeout)
+}
+
+// writeContext returns the context for a write or a lease request. It expires after
+// Options.Timeout, and ignores the cancellation of the request: a client may half-close the
+// connection after sending, which cancels the request's context.
+func (q *request) writeContext() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.WithoutCancel(q.Context()), q.s.options.Timeout)
 }
 
 // reserve waits up to Options.Timeout for size bytes of the response budget.
 func (q *request) reserve(size int) (*reservation, error) {
-	ctx, cancel := q.timeoutContext(false)
+	ctx, cancel := q.readContext()
 	defer cancel()
 	return q.s.responses.reserve(ctx, q.caller(), size)
 }

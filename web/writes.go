@@ -24,7 +24,8 @@ func (q *request) transact(w http.ResponseWriter) error {
 	number := 0
 	for line := range bytes.Lines(bytes.TrimPrefix(body, []byte("\ufeff"))) {
 		number++
-		if line = bytes.TrimSpace(line); len(line) == 0 {
+		line = bytes.TrimSpace(line)
+		if len(line) == 0 {
 			continue
 		}
 		if err := t.DecodeJSON(line); err != nil {
@@ -34,7 +35,7 @@ func (q *request) transact(w http.ResponseWriter) error {
 	if len(t.Conditions) == 0 && t.Batch.Len() == 0 {
 		return badRequest(errors.New("the body has no operations"))
 	}
-	ctx, cancel := q.timeoutContext(true)
+	ctx, cancel := q.writeContext()
 	defer cancel()
 	version, err := q.db.WriteIf(ctx, &t.Batch, t.Conditions...)
 	if err != nil {
@@ -54,7 +55,7 @@ func (q *request) appendValue(w http.ResponseWriter) error {
 		return err
 	}
 	defer release()
-	ctx, cancel := q.timeoutContext(true)
+	ctx, cancel := q.writeContext()
 	defer cancel()
 	key, err := q.db.Append(ctx, []byte(q.query.Get("prefix")), value)
 	if err != nil {
@@ -73,9 +74,9 @@ type writeResult struct {
 
 // outcome looks up the result of a write with an unknown outcome, by its token.
 func (q *request) outcome(w http.ResponseWriter) error {
-	ctx, cancel := q.timeoutContext(false)
+	ctx, cancel := q.readContext()
 	defer cancel()
-	version, err := q.db.Resolve(ctx, skiff.Token(q.name))
+	version, err := q.db.Resolve(ctx, skiff.Token(q.pathParam))
 	switch {
 	case err == nil:
 		writeJSON(w, http.StatusOK, writeResult{Applied: true, Version: version})

@@ -53,7 +53,7 @@ type Piece struct {
 // returns the first piece.
 func PieceOf(view *storage.Snapshot, after []byte) (p Piece, err error) {
 	if len(after) == 0 {
-		m, err := describe(view)
+		m, err := manifestOf(view)
 		if err == nil {
 			p.Manifest, err = json.Marshal(firstLine{m})
 		}
@@ -65,7 +65,7 @@ func PieceOf(view *storage.Snapshot, after []byte) (p Piece, err error) {
 	return p, err
 }
 
-func describe(view *storage.Snapshot) (*Manifest, error) {
+func manifestOf(view *storage.Snapshot) (*Manifest, error) {
 	applied, err := view.Applied()
 	if err != nil {
 		return nil, err
@@ -78,10 +78,10 @@ func describe(view *storage.Snapshot) (*Manifest, error) {
 	if err != nil {
 		return nil, err
 	}
-	at, err := view.Time()
+	clusterTime, err := view.Time()
 	return &Manifest{
 		Format: format, ClusterID: hex.EncodeToString(id), Index: applied.Index, Term: applied.Term,
-		Made: clock.Wall(), Time: at, Level: max(level.Number, 1), Needs: level.Since,
+		Made: clock.Wall(), Time: clusterTime, Level: max(level.Number, 1), Needs: level.Since,
 	}, err
 }
 
@@ -89,10 +89,10 @@ func describe(view *storage.Snapshot) (*Manifest, error) {
 // writes the current piece.
 func Write(ctx context.Context, w io.Writer, next func(ctx context.Context, after []byte) (Piece, error)) (m Manifest, err error) {
 	ctx, cancel := context.WithCancel(ctx)
-	a := prefetcher{next: func(after []byte) (Piece, error) { return next(ctx, after) }}
-	defer a.wait()
+	fetcher := prefetcher{next: func(after []byte) (Piece, error) { return next(ctx, after) }}
+	defer fetcher.wait()
 	defer cancel()
-	first, err := a.get(nil)
+	first, err := fetcher.get(nil)
 	if err != nil {
 		return m, err
 	}
@@ -103,15 +103,15 @@ func Write(ctx context.Context, w io.Writer, next func(ctx context.Context, afte
 		return m, fmt.Errorf("%w: the node makes backups of format %d, and this program knows format %d", errs.ErrOutdated, m.Format, format)
 	}
 	sum := sha256.New()
-	both := io.MultiWriter(w, sum)
-	if _, err := both.Write(append(first.Manifest, '\n')); err != nil {
+	hashed := io.MultiWriter(w, sum)
+	if _, err := hashed.Write(append(first.Manifest, '\n')); err != nil {
 		return m, err
 	}
-	err = storage.WriteParts(both, func(after []byte) (storage.Part, error) {
+	err = storage.WriteParts(hashed, func(after []byte) (storage.Part, error) {
 		if len(after) == 0 {
 			return first.Part, nil
 		}
-		p, err := a.get(after)
+		p, err := fetcher.get(after)
 		return p.Part, err
 	})
 	if err == nil {
@@ -123,39 +123,39 @@ func Write(ctx context.Context, w io.Writer, next func(ctx context.Context, afte
 // prefetcher fetches each piece in the background, before it is needed.
 type prefetcher struct {
 	next    func(after []byte) (Piece, error)
-	waiting chan struct{} // nil, or closed when piece and err are set
+	fetched chan struct{} // nil, or closed when piece and err are set
 	piece   Piece
 	err     error
 }
 
 // get returns the piece that follows the key after, and starts to fetch the next piece. after must
 // be the last key of the previous piece.
-func (a *prefetcher) get(after []byte) (Piece, error) {
-	if a.waiting == nil {
-		a.request(after)
+func (f *prefetcher) get(after []byte) (Piece, error) {
+	if f.fetched == nil {
+		f.startFetch(after)
 	}
-	a.wait()
-	p, err := a.piece, a.err
+	f.wait()
+	p, err := f.piece, f.err
 	if err == nil && len(p.Part.Last) > 0 {
-		a.request(p.Part.Last)
+		f.startFetch(p.Part.Last)
 	}
 	return p, err
 }
 
-func (a *prefetcher) request(after []byte) {
-	waiting := make(chan struct{})
-	a.waiting = waiting
+func (f *prefetcher) startFetch(after []byte) {
+	fetched := make(chan struct{})
+	f.fetched = fetched
 	go func() {
-		defer close(waiting)
-		a.piece, a.err = a.next(after)
+		defer close(fetched)
+		f.piece, f.err = f.next(after)
 	}()
 }
 
 // wait blocks until no request is in flight.
-func (a *prefetcher) wait() {
-	if a.waiting != nil {
-		<-a.waiting
-		a.waiting = nil
+func (f *prefetcher) wait() {
+	if f.fetched != nil {
+		<-f.fetched
+		f.fetched = nil
 	}
 }
 

@@ -43,7 +43,7 @@ func NewReader(r io.Reader) (*Reader, error) {
 	case !Is(line):
 		return nil, ErrNotBackup
 	case err != nil:
-		return nil, explain(noEOF(err))
+		return nil, explain(unexpectedEOF(err))
 	}
 	b.sum.Write(line)
 	if b.Manifest, err = decodeManifest(line); err != nil {
@@ -89,7 +89,7 @@ func (b *Reader) Next(fn func(key, value []byte) error) error {
 func (b *Reader) End() error {
 	want := make([]byte, sha256.Size)
 	if _, err := io.ReadFull(b.in, want); err != nil {
-		return explain(noEOF(err))
+		return explain(unexpectedEOF(err))
 	}
 	if !bytes.Equal(want, b.sum.Sum(nil)) {
 		return fmt.Errorf("%w: the backup was changed since it was made: it has another checksum", errs.ErrCorrupt)
@@ -114,7 +114,7 @@ func explain(err error) error {
 	return err
 }
 
-func noEOF(err error) error {
+func unexpectedEOF(err error) error {
 	if errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF
 	}

@@ -61,27 +61,27 @@ func (g Goal) Check(members []Member, has func(address string) bool) (r Reply) {
 			r.Missing, r.Never = append(r.Missing, named), "not a member"
 		}
 	}
-	g.spread(&r, "zones", g.Zones, members, func(m Member) string { return m.Zone }, has)
-	g.spread(&r, "regions", g.Regions, members, func(m Member) string { return m.Region }, has)
+	g.checkSpread(&r, "zones", g.Zones, members, func(m Member) string { return m.Zone }, has)
+	g.checkSpread(&r, "regions", g.Regions, members, func(m Member) string { return m.Region }, has)
 	slices.Sort(r.Missing)
 	r.Missing = slices.Compact(r.Missing)
 	r.Reached = len(r.Missing) == 0 && r.Never == ""
 	return r
 }
 
-// spread checks that the write is applied in want different zones or regions, and otherwise adds
+// checkSpread checks that the write is applied in want different zones or regions, and otherwise adds
 // the missing members to r. domainOf returns a member's zone or region, and unit is "zones" or
 // "regions".
-func (g Goal) spread(r *Reply, unit string, want int, members []Member, domainOf func(Member) string, has func(address string) bool) {
+func (g Goal) checkSpread(r *Reply, unit string, want int, members []Member, domainOf func(Member) string, has func(address string) bool) {
 	reached := map[string]bool{} // per zone or region: whether a member there has the write
 	for _, m := range members {
-		if at := domainOf(m); at != "" && g.counts(m) {
-			reached[at] = reached[at] || has(m.Address)
+		if domain := domainOf(m); domain != "" && g.canCount(m) {
+			reached[domain] = reached[domain] || has(m.Address)
 		}
 	}
 	count := 0
-	for _, there := range reached {
-		if there {
+	for _, applied := range reached {
+		if applied {
 			count++
 		}
 	}
@@ -92,14 +92,14 @@ func (g Goal) spread(r *Reply, unit string, want int, members []Member, domainOf
 		r.Never = fmt.Sprintf("there are voters in %d %s, and not in %d", len(reached), unit, want)
 	}
 	for _, m := range members {
-		if there, placed := reached[domainOf(m)]; placed && !there && g.counts(m) {
+		if applied, eligible := reached[domainOf(m)]; eligible && !applied && g.canCount(m) {
 			r.Missing = append(r.Missing, m.Address)
 		}
 	}
 }
 
-// counts reports whether a member can count towards the goal.
-func (g Goal) counts(m Member) bool { return m.Voter || slices.Contains(g.Members, m.Address) }
+// canCount reports whether a member can count towards the goal.
+func (g Goal) canCount(m Member) bool { return m.Voter || slices.Contains(g.Members, m.Address) }
 
 // Await calls ask concurrently for all members that can count towards the goal. ask returns nil
 // when the member has applied the write, and must return when its context is done. Await returns
@@ -113,7 +113,7 @@ func (g Goal) Await(ctx context.Context, members []Member, ask func(ctx context.
 	}
 	answers, waiting := make(chan answer), 0
 	for _, m := range members {
-		if g.counts(m) {
+		if g.canCount(m) {
 			waiting++
 			go func() { answers <- answer{m.Address, ask(ctx, m.Address)} }()
 		}

@@ -55,9 +55,9 @@ type Source interface {
 	Fetch(ctx context.Context, index uint64, ranges []util.Range) (commits []Commit, next uint64, err error)
 }
 
-// maxNear is the lag, in entries, that separates the two catch-up queues. Watchers that were
+// maxNearLag is the lag, in entries, that separates the two catch-up queues. Watchers that were
 // disconnected briefly thus do not wait for a scan that may take minutes.
-const maxNear = 100_000
+const maxNearLag = 100_000
 
 // maxDetachedReads limits concurrent log reads by detached watchers, so that they do not starve the
 // other watchers.
@@ -70,8 +70,8 @@ type Feed struct {
 	wg            *syncutil.Group // for the scanners' goroutines
 	detachedReads chan struct{}   // semaphore for reads by detached watchers
 
-	open  atomic.Int64 // number of open watchers
-	begun chan struct{}
+	openWatchers atomic.Int64 // number of open watchers
+	firstWatcher chan struct{}
 
 	mu        sync.Mutex
 	live      *logScanner  // follows the applied index; nil if no watcher needs it
@@ -85,27 +85,27 @@ type catchUpQueue struct{ running, following *logScanner }
 
 // New returns a feed that stops when ctx is done. It starts its goroutines on wg.
 func New(ctx context.Context, wg *syncutil.Group, source Source) *Feed {
-	return &Feed{source: source, ctx: ctx, wg: wg, detachedReads: make(chan struct{}, maxDetachedReads), begun: make(chan struct{}, 1)}
+	return &Feed{source: source, ctx: ctx, wg: wg, detachedReads: make(chan struct{}, maxDetachedReads), firstWatcher: make(chan struct{}, 1)}
 }
 
 // Watchers returns the number of watchers that are not closed.
-func (f *Feed) Watchers() int { return int(f.open.Load()) }
+func (f *Feed) Watchers() int { return int(f.openWatchers.Load()) }
 
 // FirstWatcher returns a channel that is signalled when the number of watchers rises from 0 to 1. The
 // signal may be outdated.
-func (f *Feed) FirstWatcher() <-chan struct{} { return f.begun }
+func (f *Feed) FirstWatcher() <-chan struct{} { return f.firstWatcher }
 
 // attach adds a watcher to a scanner that will read all entries that it needs. The caller holds mu.
 func (f *Feed) attach(w *Watcher) {
 	applied := f.source.Applied()
 	switch {
-	case f.live != nil && f.live.at < w.next:
+	case f.live != nil && f.live.delivered < w.next:
 		f.live.add(w)
 	case f.live == nil && applied < w.next:
-		f.live = &logScanner{at: applied}
+		f.live = &logScanner{delivered: applied}
 		f.live.add(w)
-		f.start(f.live)
-	case applied-w.next < maxNear:
+		f.startScanner(f.live)
+	case applied-w.next < maxNearLag:
 		f.catchUp(&f.near, w)
 	default:
 		f.catchUp(&f.far, w)
@@ -113,25 +113,25 @@ func (f *Feed) attach(w *Watcher) {
 }
 
 // catchUp adds a lagging watcher to a scanner of a catch-up queue. The caller holds mu.
-func (f *Feed) catchUp(l *catchUpQueue, w *Watcher) {
-	if l.running != nil && l.running.at < w.next {
-		l.running.add(w)
+func (f *Feed) catchUp(queue *catchUpQueue, w *Watcher) {
+	if queue.running != nil && queue.running.delivered < w.next {
+		queue.running.add(w)
 		return
 	}
-	if l.following == nil {
-		l.following = &logScanner{queue: l, at: w.next - 1}
+	if queue.following == nil {
+		queue.following = &logScanner{queue: queue, delivered: w.next - 1}
 	}
-	l.following.at = min(l.following.at, w.next-1)
-	l.following.add(w)
-	if l.running == nil {
-		f.next(l)
+	queue.following.delivered = min(queue.following.delivered, w.next-1)
+	queue.following.add(w)
+	if queue.running == nil {
+		f.startFollowing(queue)
 	}
 }
 
-// next starts the following scanner of a catch-up queue, if there is one. The caller holds mu.
-func (f *Feed) next(l *catchUpQueue) {
-	l.running, l.following = l.following, nil
-	if l.running != nil {
-		f.start(l.running)
+// startFollowing starts the following scanner of a catch-up queue, if there is one. The caller holds mu.
+func (f *Feed) startFollowing(queue *catchUpQueue) {
+	queue.running, queue.following = queue.following, nil
+	if queue.running != nil {
+		f.startScanner(queue.running)
 	}
 }

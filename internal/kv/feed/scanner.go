@@ -10,88 +10,88 @@ import (
 // logScanner reads the log from a start index, once for all attached watchers. Its fields are
 // guarded by [Feed].mu.
 type logScanner struct {
-	queue    *catchUpQueue // nil for the live scanner
-	at       uint64        // last index delivered; once started, only the scanner's goroutine changes it
-	attached watcherIndex
-	recent   commitCache
-	waiters  map[uint64]chan struct{} // by index, see reached
+	queue     *catchUpQueue // nil for the live scanner
+	delivered uint64        // last index delivered; once started, only the scanner's goroutine changes it
+	attached  watcherIndex
+	cache     commitCache
+	waiters   map[uint64]chan struct{} // by index, see reached
 }
 
-func (p *logScanner) add(w *Watcher) {
-	w.scanner = p
-	p.attached.add(w)
+func (s *logScanner) add(w *Watcher) {
+	w.scanner = s
+	s.attached.add(w)
 }
 
 // reached returns a channel that is closed when the scanner has delivered an index, or has stopped.
 // It returns nil if the index was already delivered.
-func (p *logScanner) reached(index uint64) <-chan struct{} {
-	if p.at >= index {
+func (s *logScanner) reached(index uint64) <-chan struct{} {
+	if s.delivered >= index {
 		return nil
 	}
-	if p.waiters == nil {
-		p.waiters = map[uint64]chan struct{}{}
+	if s.waiters == nil {
+		s.waiters = map[uint64]chan struct{}{}
 	}
-	mark := p.waiters[index]
-	if mark == nil {
-		mark = make(chan struct{})
-		p.waiters[index] = mark
+	waiter := s.waiters[index]
+	if waiter == nil {
+		waiter = make(chan struct{})
+		s.waiters[index] = waiter
 	}
-	return mark
+	return waiter
 }
 
-// start runs a scanner until it has no watchers, or has handed them to the live scanner.
-func (f *Feed) start(p *logScanner) {
+// startScanner runs a scanner until it has no watchers, or has handed them to the live scanner.
+func (f *Feed) startScanner(s *logScanner) {
 	f.wg.Go(func() {
-		var other fetchBuffer
-		for f.keepRunning(p) {
-			c, err := f.read(p, &other)
+		var fetched fetchBuffer
+		for f.keepRunning(s) {
+			c, err := f.readNext(s, &fetched)
 			if errors.Is(err, ErrCompacted) { // for example after a snapshot transfer
-				if f.detachIfFew(p) {
+				if f.detachIfFew(s) {
 					continue
 				}
-				c, err = other.fetch(f.ctx, f.source, p.at+1, everything)
+				c, err = fetched.fetch(f.ctx, f.source, s.delivered+1, allKeys)
 			}
-			f.deliver(p, c, err)
+			f.deliver(s, c, err)
 		}
 	})
 }
 
 // keepRunning reports whether a scanner is still needed, and retires it otherwise. A scanner that
 // has caught up becomes the live scanner, or hands its watchers to the existing one.
-func (f *Feed) keepRunning(p *logScanner) bool {
+func (f *Feed) keepRunning(s *logScanner) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	switch {
-	case p.queue == nil || len(p.attached.all) == 0:
-	case f.live == nil && p.at >= f.source.Applied():
-		l := p.queue
-		f.live, p.queue = p, nil
-		f.next(l)
-	case f.live != nil && p.at >= f.live.at:
-		for w := range p.attached.all {
+	case s.queue == nil || len(s.attached.all) == 0:
+	case f.live == nil && s.delivered >= f.source.Applied():
+		queue := s.queue
+		f.live, s.queue = s, nil
+		f.startFollowing(queue)
+	case f.live != nil && s.delivered >= f.live.delivered:
+		for w := range s.attached.all {
 			f.live.add(w)
 		}
-		p.attached = watcherIndex{}
+		s.attached = watcherIndex{}
 	}
-	if len(p.attached.all) > 0 {
+	if len(s.attached.all) > 0 {
 		return true
 	}
-	for _, mark := range p.waiters {
-		close(mark)
+	for _, waiter := range s.waiters {
+		close(waiter)
 	}
-	if p.queue != nil {
-		f.next(p.queue)
+	if s.queue != nil {
+		f.startFollowing(s.queue)
 	} else {
 		f.live = nil
 	}
 	return false
 }
 
-var everything = []util.Range{{}}
+var allKeys = []util.Range{{}}
 
-// read waits until a scanner's next entry is applied, and returns its changes.
-func (f *Feed) read(p *logScanner, other *fetchBuffer) (*Commit, error) {
-	index := p.at + 1
+// readNext waits until a scanner's next entry is applied, and returns its changes.
+func (f *Feed) readNext(s *logScanner, fetched *fetchBuffer) (*Commit, error) {
+	index := s.delivered + 1
 	for f.source.Applied() < index {
 		select {
 		case <-f.source.Advanced(index):
@@ -99,7 +99,7 @@ func (f *Feed) read(p *logScanner, other *fetchBuffer) (*Commit, error) {
 			return nil, f.ctx.Err()
 		}
 	}
-	if c, known := other.get(index); known {
+	if c, covered := fetched.get(index); covered {
 		return c, nil
 	}
 	return f.source.Read(index)
@@ -107,48 +107,48 @@ func (f *Feed) read(p *logScanner, other *fetchBuffer) (*Commit, error) {
 
 // detachIfFew detaches a scanner's watchers if there are only a few, and reports whether it did.
 // Detached watchers fetch only their own ranges from another member.
-func (f *Feed) detachIfFew(p *logScanner) bool {
+func (f *Feed) detachIfFew(s *logScanner) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if len(p.attached.all) > maxDetachedReads {
+	if len(s.attached.all) > maxDetachedReads {
 		return false
 	}
-	for w := range p.attached.all {
+	for w := range s.attached.all {
 		w.detach()
 	}
 	return true
 }
 
 // deliver passes a scanner's next entry, or the error from reading it, to the watchers.
-func (f *Feed) deliver(p *logScanner, c *Commit, err error) {
+func (f *Feed) deliver(s *logScanner, c *Commit, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if err != nil {
-		p.fail(err)
+		s.fail(err)
 		return
 	}
-	index := p.at + 1
-	p.at = index
-	if mark := p.waiters[index]; mark != nil {
-		close(mark)
-		delete(p.waiters, index)
+	index := s.delivered + 1
+	s.delivered = index
+	if waiter := s.waiters[index]; waiter != nil {
+		close(waiter)
+		delete(s.waiters, index)
 	}
 	if c == nil {
 		return
 	}
-	p.recent.add(c)
+	s.cache.add(c)
 	for _, ch := range c.Changes {
-		p.attached.each(ch.Name, func(w *Watcher) { w.push(index) })
+		s.attached.forEachWatcher(ch.Name, func(w *Watcher) { w.enqueue(index) })
 	}
 }
 
 // fail passes an error to the watchers that need the next entry. The scanner then skips to the
 // first entry that the remaining watchers need.
-func (p *logScanner) fail(err error) {
-	missing, at := p.at+1, uint64(math.MaxUint64)
-	for w := range p.attached.all {
+func (s *logScanner) fail(err error) {
+	missing, skipTo := s.delivered+1, uint64(math.MaxUint64)
+	for w := range s.attached.all {
 		if w.next > missing {
-			at = min(at, w.next-1)
+			skipTo = min(skipTo, w.next-1)
 			w.wake() // the skip may pass the index that it waits for
 			continue
 		}
@@ -158,7 +158,7 @@ func (p *logScanner) fail(err error) {
 		w.err = err
 		w.unsubscribe()
 	}
-	if len(p.attached.all) > 0 {
-		p.at = at
+	if len(s.attached.all) > 0 {
+		s.delivered = skipTo
 	}
 }

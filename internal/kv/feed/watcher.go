@@ -15,8 +15,8 @@ import (
 // and reads the log itself.
 const maxQueued = 256
 
-// maxTaken is roughly how many bytes of commits a watcher takes from its queue at a time.
-const maxTaken = 64 << 10
+// maxDequeueBytes is roughly how many bytes of commits a watcher takes from its queue at a time.
+const maxDequeueBytes = 64 << 10
 
 // Never is a timeout that never expires. It uses no timer, because tens of thousands of timers slow
 // down the Go scheduler.
@@ -30,9 +30,9 @@ type Watcher struct {
 	woken  chan struct{} // signalled when the fields guarded by feed.mu change
 
 	// Used by Next only:
-	taken   []Commit // dequeued, but not returned yet
-	fetched fetchBuffer
-	idle    *time.Timer
+	dequeued  []Commit // dequeued, but not returned yet
+	fetched   fetchBuffer
+	idleTimer *time.Timer
 
 	// Guarded by feed.mu.
 	scanner  *logScanner // fills the queue; nil if the watcher is not attached
@@ -46,8 +46,8 @@ type Watcher struct {
 
 // Watch returns a watcher for the entries after an index. The caller must close it.
 func (f *Feed) Watch(ranges []util.Range, after uint64) *Watcher {
-	if f.open.Add(1) == 1 {
-		syncutil.Signal(f.begun)
+	if f.openWatchers.Add(1) == 1 {
+		syncutil.Signal(f.firstWatcher)
 	}
 	return &Watcher{feed: f, ranges: ranges, next: after + 1, woken: make(chan struct{}, 1)}
 }
@@ -60,7 +60,7 @@ func (w *Watcher) Close() {
 	w.feed.mu.Lock()
 	defer w.feed.mu.Unlock()
 	if !w.closed {
-		w.feed.open.Add(-1)
+		w.feed.openWatchers.Add(-1)
 	}
 	w.closed, w.queue = true, nil
 	w.unsubscribe()
@@ -68,7 +68,7 @@ func (w *Watcher) Close() {
 
 // Rewind makes the watcher continue after an index, and drops its buffered commits.
 func (w *Watcher) Rewind(after uint64) {
-	w.taken, w.fetched = nil, fetchBuffer{}
+	w.dequeued, w.fetched = nil, fetchBuffer{}
 	w.feed.mu.Lock()
 	defer w.feed.mu.Unlock()
 	w.next, w.detached, w.waits, w.queue, w.err = after+1, false, false, nil, nil
@@ -76,12 +76,12 @@ func (w *Watcher) Rewind(after uint64) {
 }
 
 // Holds reports whether the watcher has buffered commits that Next has not returned yet.
-func (w *Watcher) Holds() bool { return len(w.taken)+len(w.fetched.commits) > 0 }
+func (w *Watcher) Holds() bool { return len(w.dequeued)+len(w.fetched.commits) > 0 }
 
 // Position returns the index up to which Next has returned everything.
 func (w *Watcher) Position() uint64 {
-	if len(w.taken) > 0 {
-		return w.taken[0].Index - 1
+	if len(w.dequeued) > 0 {
+		return w.dequeued[0].Index - 1
 	}
 	w.feed.mu.Lock()
 	defer w.feed.mu.Unlock()
@@ -102,8 +102,8 @@ func (w *Watcher) wake() {
 	syncutil.Signal(w.woken)
 }
 
-// push adds an entry to the queue. The caller holds feed.mu.
-func (w *Watcher) push(index uint64) {
+// enqueue adds an entry to the queue. The caller holds feed.mu.
+func (w *Watcher) enqueue(index uint64) {
 	switch last := len(w.queue) - 1; {
 	case w.scanner == nil || index < w.next:
 		return // already delivered
@@ -120,7 +120,7 @@ func (w *Watcher) push(index uint64) {
 // detach drops the queue, and makes the watcher read the queued and all later entries from the log
 // itself. The caller holds feed.mu.
 func (w *Watcher) detach() {
-	w.next = max(w.next, w.scanner.at+1)
+	w.next = max(w.next, w.scanner.delivered+1)
 	if len(w.queue) > 0 {
 		w.next = w.queue[0]
 	}
@@ -137,17 +137,17 @@ func (w *Watcher) detach() {
 func (w *Watcher) Next(ctx context.Context, timeout time.Duration, reach uint64) (Commit, error) {
 	var idle <-chan time.Time
 	for over := timeout <= 0; ; {
-		if len(w.taken) > 0 {
-			c := w.taken[0]
-			w.taken[0] = Commit{}
-			w.taken = w.taken[1:]
+		if len(w.dequeued) > 0 {
+			c := w.dequeued[0]
+			w.dequeued[0] = Commit{}
+			w.dequeued = w.dequeued[1:]
 			return c, nil
 		}
-		t, err := w.take(over, reach)
+		t, err := w.nextStep(over, reach)
 		switch {
 		case err != nil:
 			return Commit{}, err
-		case t.taken:
+		case t.dequeued:
 			continue
 		case t.read:
 			if c, err := w.read(ctx, t.index); err != nil || len(c.Changes) > 0 {
@@ -158,9 +158,9 @@ func (w *Watcher) Next(ctx context.Context, timeout time.Duration, reach uint64)
 			return Commit{Index: t.index}, nil
 		}
 		if idle == nil && !over && timeout != Never {
-			w.startIdle(timeout)
-			defer w.idle.Stop()
-			idle = w.idle.C
+			w.startIdleTimer(timeout)
+			defer w.idleTimer.Stop()
+			idle = w.idleTimer.C
 		}
 		select {
 		case <-w.woken:
@@ -179,7 +179,7 @@ func (w *Watcher) Next(ctx context.Context, timeout time.Duration, reach uint64)
 // be applied. It waits until the feed has read that entry. It may be called concurrently with Next.
 func (w *Watcher) Current(ctx context.Context, index uint64) bool {
 	for {
-		current, reached := w.current(index)
+		current, reached := w.checkCurrent(index)
 		if reached == nil {
 			return current
 		}
@@ -193,9 +193,9 @@ func (w *Watcher) Current(ctx context.Context, index uint64) bool {
 	}
 }
 
-// current is Current without waiting. If reached is not nil, the caller must wait for it and check
+// checkCurrent is Current without waiting. If reached is not nil, the caller must wait for it and check
 // again.
-func (w *Watcher) current(index uint64) (current bool, reached <-chan struct{}) {
+func (w *Watcher) checkCurrent(index uint64) (current bool, reached <-chan struct{}) {
 	w.feed.mu.Lock()
 	defer w.feed.mu.Unlock()
 	switch {
@@ -207,27 +207,27 @@ func (w *Watcher) current(index uint64) (current bool, reached <-chan struct{}) 
 	return true, w.scanner.reached(index)
 }
 
-func (w *Watcher) startIdle(timeout time.Duration) {
-	if w.idle == nil {
-		w.idle = time.NewTimer(timeout)
+func (w *Watcher) startIdleTimer(timeout time.Duration) {
+	if w.idleTimer == nil {
+		w.idleTimer = time.NewTimer(timeout)
 	} else {
-		w.idle.Reset(timeout)
+		w.idleTimer.Reset(timeout)
 	}
 }
 
 // step is the next action of Next. If no flag is set, Next waits.
 type step struct {
-	taken   bool            // return a dequeued commit
-	read    bool            // read the entry at index
-	over    bool            // return a progress notification for index
-	index   uint64          // unless read is set, the watcher has all changes up to here
-	reached <-chan struct{} // closed when the scanner has come to reach, see [logScanner.reached]
+	dequeued bool            // return a dequeued commit
+	read     bool            // read the entry at index
+	over     bool            // return a progress notification for index
+	index    uint64          // unless read is set, the watcher has all changes up to here
+	reached  <-chan struct{} // closed when the scanner has come to reach, see [logScanner.reached]
 }
 
-// take moves queued commits to taken, as far as they are still cached, and returns the next step.
+// nextStep moves queued commits to taken, as far as they are still cached, and returns the next step.
 // over means that the timeout has expired, so Next must not wait once the watcher has come to
 // reach.
-func (w *Watcher) take(over bool, reach uint64) (t step, err error) {
+func (w *Watcher) nextStep(over bool, reach uint64) (t step, err error) {
 	f := w.feed
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -238,18 +238,18 @@ func (w *Watcher) take(over bool, reach uint64) (t step, err error) {
 	case f.ctx.Err() != nil:
 		return t, context.Cause(f.ctx)
 	}
-	for size := 0; len(w.queue) > 0 && w.scanner != nil && size < maxTaken; {
-		c := w.scanner.recent.get(w.queue[0])
+	for size := 0; len(w.queue) > 0 && w.scanner != nil && size < maxDequeueBytes; {
+		c := w.scanner.cache.get(w.queue[0])
 		if c == nil {
 			break
 		}
 		size += c.Size()
-		w.taken = append(w.taken, c.Part(w.ranges))
+		w.dequeued = append(w.dequeued, c.Part(w.ranges))
 		w.next, w.queue = w.queue[0]+1, w.queue[1:]
 	}
 	switch {
-	case len(w.taken) > 0:
-		return step{taken: true}, nil
+	case len(w.dequeued) > 0:
+		return step{dequeued: true}, nil
 	case len(w.queue) > 0:
 		w.next, w.queue = w.queue[0]+1, w.queue[1:]
 		return step{read: true, index: w.next - 1}, nil
@@ -257,14 +257,15 @@ func (w *Watcher) take(over bool, reach uint64) (t step, err error) {
 		err, w.err = w.err, nil
 		return t, err
 	}
-	if w.detached = w.detached && w.next <= f.source.Applied(); w.detached {
+	w.detached = w.detached && w.next <= f.source.Applied()
+	if w.detached {
 		w.next++
 		return step{read: true, index: w.next - 1}, nil
 	}
 	if w.scanner == nil {
 		f.attach(w)
 	}
-	w.next = max(w.scanner.at+1, w.next) // so that Position never decreases
+	w.next = max(w.scanner.delivered+1, w.next) // so that Position never decreases
 	t = step{index: w.next - 1, reached: w.scanner.reached(reach)}
 	t.over = over && t.index >= reach
 	w.waits = !t.over // a result of Next may still be in transit, and a notification based on Current must not overtake it
@@ -286,7 +287,7 @@ func (w *Watcher) read(ctx context.Context, index uint64) (Commit, error) {
 }
 
 func (w *Watcher) readEntry(ctx context.Context, index uint64) (*Commit, error) {
-	if c, known := w.fetched.get(index); known {
+	if c, covered := w.fetched.get(index); covered {
 		return c, nil
 	}
 	select {

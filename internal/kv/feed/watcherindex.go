@@ -16,48 +16,50 @@ type watcherIndex struct {
 	lengths  map[int]int                      // number of prefixes, by length
 }
 
-func (i *watcherIndex) add(w *Watcher) {
-	if i.all == nil {
-		*i = watcherIndex{map[*Watcher]struct{}{}, map[string]map[*Watcher]struct{}{}, map[int]int{}}
+func (x *watcherIndex) add(w *Watcher) {
+	if x.all == nil {
+		*x = watcherIndex{map[*Watcher]struct{}{}, map[string]map[*Watcher]struct{}{}, map[int]int{}}
 	}
-	i.all[w] = struct{}{}
+	x.all[w] = struct{}{}
 	for _, r := range w.ranges {
 		prefix := CommonPrefix(r)
-		watchers := i.prefixes[string(prefix)]
+		watchers := x.prefixes[string(prefix)]
 		if watchers == nil {
 			watchers = map[*Watcher]struct{}{}
-			i.prefixes[string(prefix)] = watchers
-			i.lengths[len(prefix)]++
+			x.prefixes[string(prefix)] = watchers
+			x.lengths[len(prefix)]++
 		}
 		watchers[w] = struct{}{}
 	}
 }
 
-func (i *watcherIndex) remove(w *Watcher) {
-	delete(i.all, w)
+func (x *watcherIndex) remove(w *Watcher) {
+	delete(x.all, w)
 	for _, r := range w.ranges {
 		prefix := CommonPrefix(r)
-		watchers := i.prefixes[string(prefix)]
+		watchers := x.prefixes[string(prefix)]
 		if watchers == nil {
 			continue
 		}
-		if delete(watchers, w); len(watchers) > 0 {
+		delete(watchers, w)
+		if len(watchers) > 0 {
 			continue
 		}
-		delete(i.prefixes, string(prefix))
-		if i.lengths[len(prefix)]--; i.lengths[len(prefix)] == 0 {
-			delete(i.lengths, len(prefix))
+		delete(x.prefixes, string(prefix))
+		x.lengths[len(prefix)]--
+		if x.lengths[len(prefix)] == 0 {
+			delete(x.lengths, len(prefix))
 		}
 	}
 }
 
-// each calls fn for each watcher of a name, possibly more than once. fn may remove the watcher.
-func (i *watcherIndex) each(name []byte, fn func(*Watcher)) {
-	for length := range i.lengths {
+// forEachWatcher calls fn for each watcher of a name, possibly more than once. fn may remove the watcher.
+func (x *watcherIndex) forEachWatcher(name []byte, fn func(*Watcher)) {
+	for length := range x.lengths {
 		if length > len(name) {
 			continue
 		}
-		for w := range i.prefixes[string(name[:length])] {
+		for w := range x.prefixes[string(name[:length])] {
 			if containsAny(w.ranges, name) {
 				fn(w)
 			}

@@ -34,23 +34,30 @@ type Config struct {
 	Logger *slog.Logger
 }
 
+// Values for the background argument of Config.Write. The leader delays a low-priority write in
+// favor of other writes.
+const (
+	normalPriority = false
+	lowPriority    = true
+)
+
 // Keeper grants, renews and expires leases while its node is the leader, like etcd's lessor. It is
 // safe for concurrent use.
 type Keeper struct {
 	config Config
 
-	asked   chan struct{} // signals that requests may be waiting
-	waiting atomic.Int64  // number of requests that are waiting for a term
+	requested chan struct{} // signals that requests may be waiting
+	waiting   atomic.Int64  // number of requests that are waiting for a term
 
-	mu      sync.Mutex
-	term    *term         // nil unless this node has taken over the leases
-	refused error         // set if the latest takeover failed for lack of disk space
-	changed chan struct{} // closed when term or refused is set
+	mu          sync.Mutex
+	term        *term         // nil unless this node has taken over the leases
+	takeoverErr error         // set if the latest takeover failed for lack of disk space
+	changed     chan struct{} // closed when term or refused is set
 }
 
 // New returns a keeper.
 func New(c Config) *Keeper {
-	return &Keeper{config: c, asked: make(chan struct{}, 1), changed: make(chan struct{})}
+	return &Keeper{config: c, requested: make(chan struct{}, 1), changed: make(chan struct{})}
 }
 
 // Serve takes over the leases, expires them, and lets Do serve requests, until ctx is done. The
@@ -59,47 +66,47 @@ func (k *Keeper) Serve(ctx context.Context) {
 	for ctx.Err() == nil {
 		t, err := k.takeOver(ctx)
 		if err == nil && t == nil {
-			k.pause(ctx)
+			k.awaitRequest(ctx)
 			continue
 		}
 		if err == nil {
-			k.set(t, nil)
+			k.setTerm(t, nil)
 			t.run()
-			k.set(nil, nil)
+			k.setTerm(nil, nil)
 			t.running.Wait()
 			continue
 		}
 		if errors.Is(err, errs.ErrNoSpace) { // this can persist, so fail the waiting requests
-			k.set(nil, err)
+			k.setTerm(nil, err)
 		}
 		k.config.Logger.Debug("the leader cannot take over the leases yet", "err", err)
 		syncutil.Sleep(ctx, 100*time.Millisecond)
 	}
 }
 
-// checkEvery is how often a leader without leases checks whether there are any. The write that
+// leaseCheckInterval is how often a leader without leases checks whether there are any. The write that
 // grants a lease can be applied after the granting node has lost leadership.
-const checkEvery = time.Minute
+const leaseCheckInterval = time.Minute
 
-// pause waits until a request arrives, or until it is time to check for leases again.
-func (k *Keeper) pause(ctx context.Context) {
+// awaitRequest waits until a request arrives, or until it is time to check for leases again.
+func (k *Keeper) awaitRequest(ctx context.Context) {
 	select {
-	case <-time.After(checkEvery):
-	case <-k.asked:
+	case <-time.After(leaseCheckInterval):
+	case <-k.requested:
 	case <-ctx.Done():
 	}
 }
 
-func (k *Keeper) set(t *term, refused error) {
+func (k *Keeper) setTerm(t *term, takeoverErr error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.term, k.refused = t, refused
+	k.term, k.takeoverErr = t, takeoverErr
 	close(k.changed)
 	k.changed = make(chan struct{})
 }
 
 // Do serves a request on the leader.
-func (k *Keeper) Do(ctx context.Context, q Request) (r Reply, err error) {
+func (k *Keeper) Do(ctx context.Context, req Request) (r Reply, err error) {
 	t, err := k.awaitTerm(ctx)
 	if err != nil {
 		return r, err
@@ -107,22 +114,22 @@ func (k *Keeper) Do(ctx context.Context, q Request) (r Reply, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(t.ctx, func() { cancel(context.Cause(t.ctx)) })()
-	switch q.Op {
+	switch req.Op {
 	case Grant:
-		if len(q.Name) > 0 {
-			r.Lease, err = t.grantWithKey(ctx, q)
-			r.First = err == nil && q.CheckFirst && k.isFirst(q.Name, r.Lease.Key)
+		if len(req.Name) > 0 {
+			r.Lease, err = t.grantWithKey(ctx, req)
+			r.First = err == nil && req.CheckFirst && k.isFirst(req.Name, r.Lease.Key)
 		} else {
-			r.Lease, err = t.grant(ctx, q.TTL)
+			r.Lease, err = t.grant(ctx, req.TTL)
 		}
 	case Renew:
-		r.Lease, err = t.renew(ctx, q.ID)
+		r.Lease, err = t.renew(ctx, req.ID)
 	case TimeToLive:
-		r.Lease, err = t.timeToLive(ctx, q.ID)
+		r.Lease, err = t.timeToLive(ctx, req.ID)
 	case Revoke:
-		err = t.revokeNow(ctx, q.ID)
+		err = t.revokeNow(ctx, req.ID)
 	case List:
-		r.Leases, err = t.list(ctx, q.ID)
+		r.Leases, err = t.list(ctx, req.ID)
 	default:
 		err = errs.WithCause(errs.ErrRejected, errors.New("unknown lease operation"))
 	}
@@ -134,13 +141,13 @@ func (k *Keeper) Do(ctx context.Context, q Request) (r Reply, err error) {
 func (k *Keeper) awaitTerm(ctx context.Context) (*term, error) {
 	k.waiting.Add(1)
 	defer k.waiting.Add(-1)
-	syncutil.Signal(k.asked)
+	syncutil.Signal(k.requested)
 	for waited := false; ; waited = true {
 		k.mu.Lock()
-		t, refused, changed := k.term, k.refused, k.changed
+		t, takeoverErr, changed := k.term, k.takeoverErr, k.changed
 		k.mu.Unlock()
-		if t != nil || waited && refused != nil {
-			return t, refused
+		if t != nil || waited && takeoverErr != nil {
+			return t, takeoverErr
 		}
 		select {
 		case <-changed:
@@ -171,15 +178,15 @@ func (k *Keeper) takeOver(ctx context.Context) (*term, error) {
 	if needed, err := k.isNeeded(ctx); err != nil || !needed {
 		return nil, err
 	}
-	before, err := versionOf(k.config, keeperKey)
+	oldVersion, err := versionOf(k.config, keeperKey)
 	if err != nil {
 		return nil, err
 	}
 	// Without the condition, a delayed write of an earlier leader could overwrite this write.
 	version, err := k.config.Write(ctx, command.Write{
-		Conditions: []command.Condition{{Kind: command.CondVersion, Key: keeperKey, Version: before}},
+		Conditions: []command.Condition{{Kind: command.CondVersion, Key: keeperKey, Version: oldVersion}},
 		Ops:        []command.Op{{Key: keeperKey, Value: []byte(k.config.Address)}},
-	}, false)
+	}, normalPriority)
 	if err == nil {
 		err = k.config.Prove(ctx)
 	}

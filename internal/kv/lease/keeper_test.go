@@ -179,7 +179,7 @@ func TestLeaderWithoutLeases(t *testing.T) {
 		if err := c.put("k", 1); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(time.Minute + checkEvery)
+		time.Sleep(time.Minute + leaseCheckInterval)
 		synctest.Wait()
 		if c.has("k") {
 			t.Error("an earlier leader's lease does not expire")

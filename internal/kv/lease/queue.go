@@ -7,16 +7,16 @@ import "container/heap"
 type queue []*lease
 
 func (q queue) Len() int           { return len(q) }
-func (q queue) Less(i, j int) bool { return q[i].at.Before(q[j].at) }
+func (q queue) Less(i, j int) bool { return q[i].queuedDue.Before(q[j].queuedDue) }
 
 func (q queue) Swap(i, j int) {
 	q[i], q[j] = q[j], q[i]
-	q[i].index, q[j].index = i, j
+	q[i].heapIndex, q[j].heapIndex = i, j
 }
 
 // Push implements heap.Interface. Use add.
 func (q *queue) Push(l any) {
-	l.(*lease).index = len(*q)
+	l.(*lease).heapIndex = len(*q)
 	*q = append(*q, l.(*lease))
 }
 
@@ -30,11 +30,11 @@ func (q *queue) Pop() any {
 }
 
 func (q *queue) add(l *lease) {
-	l.at = l.due()
+	l.queuedDue = l.due()
 	heap.Push(q, l)
 }
 
-func (q *queue) remove(l *lease) { heap.Remove(q, l.index) }
+func (q *queue) remove(l *lease) { heap.Remove(q, l.heapIndex) }
 
 // first returns the lease that is due next, or nil. Renewals do not update the heap, so first moves
 // a renewed lease to its new position when that lease reaches the top.
@@ -42,10 +42,10 @@ func (q *queue) first() *lease {
 	for len(*q) > 0 {
 		l := (*q)[0]
 		due := l.due()
-		if !due.After(l.at) {
+		if !due.After(l.queuedDue) {
 			return l
 		}
-		l.at = due
+		l.queuedDue = due
 		heap.Fix(q, 0)
 	}
 	return nil

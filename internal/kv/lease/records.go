@@ -50,19 +50,19 @@ func revokingKey(id uint64) []byte {
 
 // each calls fn for each lease record in the range names, until fn returns false. The range covers
 // either live leases or leases that are being revoked.
-func each(s *storage.Store, names *util.Range, fn func(id uint64, r record) (more bool)) error {
-	it := s.NewIterator(names, nil)
+func each(s *storage.Store, keys *util.Range, fn func(id uint64, r record) (more bool)) error {
+	it := s.NewIterator(keys, nil)
 	defer it.Release()
 	for it.Next() {
-		name := it.Key()
+		key := it.Key()
 		r, err := decodeRecord(it.Value())
 		if err != nil {
 			return err
 		}
-		if len(name) != len(revokingPrefix)+8 {
-			return fmt.Errorf("%w: the record of a lease is called %x", storage.ErrCorrupt, name)
+		if len(key) != len(revokingPrefix)+8 {
+			return fmt.Errorf("%w: the record of a lease is called %x", storage.ErrCorrupt, key)
 		}
-		if !fn(binary.BigEndian.Uint64(name[len(revokingPrefix):]), r) {
+		if !fn(binary.BigEndian.Uint64(key[len(revokingPrefix):]), r) {
 			break
 		}
 	}
@@ -70,16 +70,16 @@ func each(s *storage.Store, names *util.Range, fn func(id uint64, r record) (mor
 }
 
 // versionOf returns the version of a key name, or 0 if the key does not exist.
-func versionOf(c Config, name []byte) (version uint64, err error) {
+func versionOf(c Config, key []byte) (version uint64, err error) {
 	err = c.Read(func(s *storage.Store) (err error) {
-		version, err = storedVersion(s, name)
+		version, err = storedVersion(s, key)
 		return err
 	})
 	return version, err
 }
 
-func storedVersion(s *storage.Store, name []byte) (uint64, error) {
-	version, _, err := s.Version(name)
+func storedVersion(s *storage.Store, key []byte) (uint64, error) {
+	version, _, err := s.Version(key)
 	if errors.Is(err, leveldb.ErrNotFound) {
 		return 0, nil
 	}

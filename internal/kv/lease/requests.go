@@ -17,16 +17,16 @@ import (
 )
 
 func (t *term) grant(ctx context.Context, ttl time.Duration) (Lease, error) {
-	l, err := t.add(NewID(), ttl)
+	l, err := t.addLease(NewID(), ttl)
 	if err != nil {
 		return Lease{}, err
 	}
-	defer t.release(l)
-	if _, err := t.Write(ctx, t.grantWrite(l), false); err != nil {
+	defer t.unlockLease(l)
+	if _, err := t.Write(ctx, t.grantWrite(l), normalPriority); err != nil {
 		if errors.Is(err, errs.ErrNoSpace) && errors.Is(err, errs.ErrNotApplied) {
-			t.forget(l) // there is nothing to revoke
+			t.removeLease(l) // there is nothing to revoke
 		}
-		return Lease{}, t.explain(err)
+		return Lease{}, t.translateConflict(err)
 	}
 	l.since, l.fullTTL = time.Now(), true
 	return l.status(), nil
@@ -34,9 +34,9 @@ func (t *term) grant(ctx context.Context, ttl time.Duration) (Lease, error) {
 
 var errExists = errors.New("the lease already exists")
 
-// add creates a lease in memory, and returns it held by the caller. This precedes the write of the
+// addLease creates a lease in memory, and returns it held by the caller. This precedes the write of the
 // record, so that the lease expires even if the write's result is lost.
-func (t *term) add(id uint64, ttl time.Duration) (*lease, error) {
+func (t *term) addLease(id uint64, ttl time.Duration) (*lease, error) {
 	if ttl < time.Millisecond || ttl > MaxTTL {
 		return nil, errs.WithCause(errs.ErrRejected, fmt.Errorf("a lease TTL of %v is out of range", ttl))
 	}
@@ -56,7 +56,7 @@ func (t *term) add(id uint64, ttl time.Duration) (*lease, error) {
 	}
 	t.leases[l.id] = l
 	t.queue.add(l)
-	t.hold(l)
+	t.lockLease(l)
 	return l, nil
 }
 
@@ -71,18 +71,18 @@ func (t *term) grantWrite(l *lease) command.Write {
 
 // grantWithKey grants a lease together with its first key. If an earlier attempt has already
 // granted the lease with this ID, grantWithKey returns that lease.
-func (t *term) grantWithKey(ctx context.Context, q Request) (status Lease, err error) {
-	l, err := t.add(q.ID, q.TTL)
+func (t *term) grantWithKey(ctx context.Context, req Request) (status Lease, err error) {
+	l, err := t.addLease(req.ID, req.TTL)
 	switch {
 	case err == nil:
-		status, err = t.writeGrantWithKey(l, q)
+		status, err = t.writeGrantWithKey(l, req)
 	case errors.Is(err, errExists):
-		status, err = t.timeToLive(ctx, q.ID)
+		status, err = t.timeToLive(ctx, req.ID)
 	}
 	if err != nil {
 		return Lease{}, err
 	}
-	err = t.Read(func(s *storage.Store) error { status.Key, _ = firstKey(s, q.ID); return nil })
+	err = t.Read(func(s *storage.Store) error { status.Key, _ = firstAttachedKey(s, req.ID); return nil })
 	if err == nil && status.Key == nil {
 		err = errs.ErrLeaseEnded
 	}
@@ -92,27 +92,27 @@ func (t *term) grantWithKey(ctx context.Context, q Request) (status Lease, err e
 // writeGrantWithKey writes the record and the first key of a lease that the caller holds, and
 // releases the lease. It waits for the result even if the requester gives up, because a later
 // revocation must see the key. Once the term is over, the write has no effect.
-func (t *term) writeGrantWithKey(l *lease, q Request) (Lease, error) {
-	defer t.release(l)
+func (t *term) writeGrantWithKey(l *lease, req Request) (Lease, error) {
+	defer t.unlockLease(l)
 	w := t.grantWrite(l)
-	w.Ops = append(w.Ops, command.Op{Kind: command.OpAppend, Key: q.Name, Value: q.Value},
-		command.Op{Kind: command.OpAppend, Key: keyspace.Attachment(l.id, q.Name)}, command.Op{Key: keyspace.LeaseUsed(l.id)})
-	if _, err := t.WriteFor(t.ctx, q.Caller, w); err != nil {
+	w.Ops = append(w.Ops, command.Op{Kind: command.OpAppend, Key: req.Name, Value: req.Value},
+		command.Op{Kind: command.OpAppend, Key: keyspace.Attachment(l.id, req.Name)}, command.Op{Key: keyspace.LeaseUsed(l.id)})
+	if _, err := t.WriteFor(t.ctx, req.Caller, w); err != nil {
 		if errors.Is(err, errs.ErrRejected) || errors.Is(err, errs.ErrNoSpace) && errors.Is(err, errs.ErrNotApplied) {
-			t.forget(l) // there is nothing to revoke
+			t.removeLease(l) // there is nothing to revoke
 		}
-		return Lease{}, t.explain(err)
+		return Lease{}, t.translateConflict(err)
 	}
 	l.since, l.fullTTL = time.Now(), true
 	return l.status(), nil
 }
 
-// explain returns ErrNotKeeper if err is a conflict and another leader has taken over the leases.
+// translateConflict returns ErrNotKeeper if err is a conflict and another leader has taken over the leases.
 // Other errors pass through.
-func (t *term) explain(err error) error {
+func (t *term) translateConflict(err error) error {
 	if errors.Is(err, errs.ErrConflict) {
-		if keeper := t.checkKeeper(); keeper != nil {
-			return keeper
+		if keeperErr := t.checkKeeper(); keeperErr != nil {
+			return keeperErr
 		}
 	}
 	return err
@@ -144,7 +144,7 @@ func IsID(id uint64) bool { return id != 0 && id>>idBits == 0 }
 
 func (t *term) renew(ctx context.Context, id uint64) (Lease, error) {
 	arrived := time.Now()
-	l, err := t.find(ctx, id)
+	l, err := t.awaitLease(ctx, id)
 	if err != nil {
 		return Lease{}, err
 	}
@@ -156,10 +156,10 @@ func (t *term) renew(ctx context.Context, id uint64) (Lease, error) {
 		t.mu.Unlock()
 		return t.timeToLive(ctx, id)
 	}
-	t.hold(l)
+	t.lockLease(l)
 	t.mu.Unlock()
-	defer t.release(l)
-	if err := t.checkpoint(ctx, l, l.ttl, false); err != nil {
+	defer t.unlockLease(l)
+	if err := t.checkpoint(ctx, l, l.ttl, normalPriority); err != nil {
 		return Lease{}, err
 	}
 	if l.since.Before(arrived) {
@@ -175,7 +175,7 @@ func (t *term) timeToLive(ctx context.Context, id uint64) (Lease, error) {
 	if err := t.confirm(ctx); err != nil {
 		return Lease{}, err
 	}
-	l, err := t.find(ctx, id) // after the confirmation, during which the lease may have expired
+	l, err := t.awaitLease(ctx, id) // after the confirmation, during which the lease may have expired
 	if err != nil {
 		return Lease{}, err
 	}
@@ -185,19 +185,19 @@ func (t *term) timeToLive(ctx context.Context, id uint64) (Lease, error) {
 
 // revokeNow serves a Revoke request.
 func (t *term) revokeNow(ctx context.Context, id uint64) error {
-	l, err := t.find(ctx, id)
+	l, err := t.awaitLease(ctx, id)
 	if err != nil {
 		return err
 	}
-	t.hold(l)
+	t.lockLease(l)
 	t.mu.Unlock()
-	defer t.release(l)
-	return t.revoke(ctx, l, false)
+	defer t.unlockLease(l)
+	return t.revoke(ctx, l, normalPriority)
 }
 
 // checkpoint writes the remaining time left to the record of a lease that the caller holds.
 func (t *term) checkpoint(ctx context.Context, l *lease, left time.Duration, background bool) error {
-	err := t.replace(ctx, l, background, command.Op{Key: keyspace.Lease(l.id), Value: record{l.ttl, left}.encode()})
+	err := t.updateRecord(ctx, l, background, command.Op{Key: keyspace.Lease(l.id), Value: record{l.ttl, left}.encode()})
 	if errors.Is(err, errs.ErrLeaseEnded) { // a revocation was interrupted; resume it at once
 		l.since, l.left = time.Now(), 0
 		t.markRevoking(l)
@@ -205,10 +205,10 @@ func (t *term) checkpoint(ctx context.Context, l *lease, left time.Duration, bac
 	return err
 }
 
-// replace applies ops, which change the record of a lease that the caller holds, on the condition
+// updateRecord applies ops, which change the record of a lease that the caller holds, on the condition
 // that the record is unchanged. This fences off any abandoned write for the lease that is still in
 // flight. The error is [errs.ErrLeaseEnded] if the record no longer exists.
-func (t *term) replace(ctx context.Context, l *lease, background bool, ops ...command.Op) error {
+func (t *term) updateRecord(ctx context.Context, l *lease, background bool, ops ...command.Op) error {
 	name := keyspace.Lease(l.id)
 	for {
 		version, err := versionOf(t.Config, name)
@@ -218,7 +218,7 @@ func (t *term) replace(ctx context.Context, l *lease, background bool, ops ...co
 		if version == 0 {
 			return cmp.Or(t.confirm(ctx), errs.ErrLeaseEnded)
 		}
-		err = t.write(ctx, command.Write{
+		err = t.writeFenced(ctx, command.Write{
 			Conditions: []command.Condition{{Kind: command.CondVersion, Key: name, Version: version}}, Ops: ops,
 		}, background)
 		if !errors.Is(err, errs.ErrConflict) {
@@ -235,7 +235,7 @@ func (t *term) list(ctx context.Context, after uint64) (list []Lease, err error)
 	err = t.Read(func(s *storage.Store) error {
 		list = nil
 		err := each(s, keyspace.AllLeases(after), func(id uint64, r record) bool {
-			key, more := firstKey(s, id)
+			key, more := firstAttachedKey(s, id)
 			list = append(list, Lease{ID: id, TTL: r.ttl, Left: r.left, Key: key, MoreKeys: more})
 			return len(list) < pageSize
 		})
@@ -244,15 +244,15 @@ func (t *term) list(ctx context.Context, after uint64) (list []Lease, err error)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for i := range list {
-		if l := t.leases[list[i].ID]; l != nil && l.held == nil {
+		if l := t.leases[list[i].ID]; l != nil && l.locked == nil {
 			list[i].Left = l.status().Left
 		}
 	}
 	return list, err
 }
 
-// firstKey returns the first name that is attached to a lease, and whether there are more.
-func firstKey(s *storage.Store, id uint64) (name []byte, more bool) {
+// firstAttachedKey returns the first name that is attached to a lease, and whether there are more.
+func firstAttachedKey(s *storage.Store, id uint64) (name []byte, more bool) {
 	it := s.NewIterator(keyspace.Attachments(id), nil)
 	defer it.Release()
 	if !it.First() {

@@ -14,62 +14,62 @@ import (
 const (
 	// maxDeleteKeys and maxBytes limit the number and total size of the keys that one write
 	// deletes.
-	maxDeleteKeys = 500
-	maxBytes      = 256 << 10
+	maxDeleteKeys  = 500
+	maxDeleteBytes = 256 << 10
 )
 
 // revoke deletes a lease and its keys, after a Revoke request or on expiry. The caller holds the
 // lease. A lease with few keys takes a single write. Otherwise a first write marks the lease as
 // revoking, so that no more keys can be attached, and background writes delete the keys in batches.
 func (t *term) revoke(ctx context.Context, l *lease, background bool) error {
-	all, complete, err := t.deletions(l.id, maxDeleteKeys)
+	w, complete, err := t.buildDeletions(l.id, maxDeleteKeys)
 	if err == nil && complete {
-		all.Ops = append(all.Ops, deletion(keyspace.Lease(l.id)), deletion(keyspace.LeaseUsed(l.id)), deletion(revokingKey(l.id)))
-		err = t.write(ctx, all, background)
+		w.Ops = append(w.Ops, deletion(keyspace.Lease(l.id)), deletion(keyspace.LeaseUsed(l.id)), deletion(revokingKey(l.id)))
+		err = t.writeFenced(ctx, w, background)
 	}
 	if err == nil && !complete || errors.Is(err, errs.ErrConflict) || errors.Is(err, errs.ErrReadOnly) {
 		err = t.revokeInBatches(ctx, l)
 	}
 	if err == nil {
-		t.forget(l)
+		t.removeLease(l)
 	}
 	return err
 }
 
-func (t *term) write(ctx context.Context, w command.Write, background bool) error {
+func (t *term) writeFenced(ctx context.Context, w command.Write, background bool) error {
 	w.Conditions = append(w.Conditions, t.whileKeeper())
 	_, err := t.Write(ctx, w, background)
-	return t.explain(err)
+	return t.translateConflict(err)
 }
 
 func (t *term) revokeInBatches(ctx context.Context, l *lease) error {
-	err := t.replace(ctx, l, false, deletion(keyspace.Lease(l.id)), command.Op{Key: revokingKey(l.id), Value: record{l.ttl, 0}.encode()})
+	err := t.updateRecord(ctx, l, normalPriority, deletion(keyspace.Lease(l.id)), command.Op{Key: revokingKey(l.id), Value: record{l.ttl, 0}.encode()})
 	if errors.Is(err, errs.ErrLeaseEnded) { // an earlier attempt has already marked the lease
 		err = nil
 	}
 	if err == nil {
 		t.markRevoking(l)
 	}
-	for most := maxDeleteKeys; err == nil; {
-		part, complete, failed := t.deletions(l.id, most)
-		if failed != nil {
-			return failed
+	for maxKeys := maxDeleteKeys; err == nil; {
+		batch, complete, readErr := t.buildDeletions(l.id, maxKeys)
+		if readErr != nil {
+			return readErr
 		}
 		if complete {
-			part.Ops = append(part.Ops, deletion(keyspace.LeaseUsed(l.id)), deletion(revokingKey(l.id)))
+			batch.Ops = append(batch.Ops, deletion(keyspace.LeaseUsed(l.id)), deletion(revokingKey(l.id)))
 		}
-		err = t.write(ctx, part, true)
+		err = t.writeFenced(ctx, batch, lowPriority)
 		switch {
 		case err == nil && complete:
 			return nil
 		case err == nil:
 		case errors.Is(err, errs.ErrConflict): // a key was written concurrently; read it again
 			err = nil
-		case errors.Is(err, errs.ErrReadOnly) && most > 1: // a key has an owner; continue key by key
-			most, err = 1, nil
+		case errors.Is(err, errs.ErrReadOnly) && maxKeys > 1: // a key has an owner; continue key by key
+			maxKeys, err = 1, nil
 		case errors.Is(err, errs.ErrReadOnly):
-			part.Ops = slices.DeleteFunc(part.Ops, func(op command.Op) bool { return !keyspace.Leases.Has(op.Key) })
-			if err = t.write(ctx, part, true); errors.Is(err, errs.ErrConflict) {
+			batch.Ops = slices.DeleteFunc(batch.Ops, func(op command.Op) bool { return !keyspace.Leases.Has(op.Key) })
+			if err = t.writeFenced(ctx, batch, lowPriority); errors.Is(err, errs.ErrConflict) {
 				err = nil
 			}
 		}
@@ -79,11 +79,11 @@ func (t *term) revokeInBatches(ctx context.Context, l *lease) error {
 
 func deletion(name []byte) command.Op { return command.Op{Kind: command.OpDelete, Key: name} }
 
-// deletions returns a write that deletes the first attachments of a lease, up to most, and their
+// buildDeletions returns a write that deletes the first attachments of a lease, up to most, and their
 // keys. A key that was overwritten since it was attached is not deleted. The write fails if one of
 // the keys to delete, or the lease, changes first. complete reports whether the write covers all
 // remaining attachments.
-func (t *term) deletions(id uint64, most int) (w command.Write, complete bool, err error) {
+func (t *term) buildDeletions(id uint64, maxKeys int) (w command.Write, complete bool, err error) {
 	err = t.Read(func(s *storage.Store) error {
 		w, complete = command.Write{}, true
 		used, err := storedVersion(s, keyspace.LeaseUsed(id)) // must precede the read of the attachments
@@ -100,7 +100,8 @@ func (t *term) deletions(id uint64, most int) (w command.Write, complete bool, e
 		defer it.Release()
 		for n, size := 0, 0; it.Next(); n++ {
 			attachment := slices.Clone(it.Key())
-			if size += len(attachment); n > 0 && (n == most || size > maxBytes) {
+			size += len(attachment)
+			if n > 0 && (n == maxKeys || size > maxDeleteBytes) {
 				complete = false
 				break
 			}

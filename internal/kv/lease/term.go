@@ -28,7 +28,7 @@ type term struct {
 	mu      sync.Mutex
 	leases  map[uint64]*lease
 	queue   queue         // the leases that are not held
-	working int           // number of goroutines in running, at most maxWorking
+	workers int           // number of goroutines in running, at most maxWorking
 	wake    chan struct{} // signals that the head of the queue may have changed
 }
 
@@ -49,27 +49,27 @@ type lease struct {
 	checkpointed bool          // this term has checkpointed left at since
 	revoking     bool          // no keys can be attached, but some may remain; written only under mu
 	retryAt      time.Time     // earliest retry after a failed write
-	held         chan struct{} // closed on release; nil if the lease is not held
+	locked       chan struct{} // closed on release; nil if the lease is not held
 
-	at    time.Time // sort key in the queue
-	index int       // index in the queue
+	queuedDue time.Time // sort key in the queue
+	heapIndex int       // index in the queue
 }
 
 func (l *lease) deadline() time.Time { return l.since.Add(l.left) }
 
 // due returns when the leader must next expire or checkpoint the lease.
 func (l *lease) due() time.Time {
-	at, every := l.deadline(), firstCheckpoint
+	due, interval := l.deadline(), firstCheckpoint
 	if l.checkpointed {
-		every = checkpointInterval(l.ttl)
+		interval = checkpointInterval(l.ttl)
 	}
-	if checkpoint := l.since.Add(every); checkpoint.Before(at) {
-		at = checkpoint
+	if checkpoint := l.since.Add(interval); checkpoint.Before(due) {
+		due = checkpoint
 	}
-	if at.Before(l.retryAt) {
+	if due.Before(l.retryAt) {
 		return l.retryAt
 	}
-	return at
+	return due
 }
 
 func (l *lease) status() Lease {
@@ -77,9 +77,9 @@ func (l *lease) status() Lease {
 }
 
 const (
-	// maxWorking limits how many leases are expired or checkpointed concurrently. Their writes
+	// maxWorkers limits how many leases are expired or checkpointed concurrently. Their writes
 	// share log entries.
-	maxWorking = 256
+	maxWorkers = 256
 	// retryAfter is the delay before a failed write is retried.
 	retryAfter = time.Second
 )
@@ -127,29 +127,30 @@ func (t *term) run() {
 func (t *term) dispatch() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for t.working < maxWorking {
+	for t.workers < maxWorkers {
 		l := t.queue.first()
 		if l == nil {
 			break
 		}
-		if wait := time.Until(l.at); wait > 0 {
+		if wait := time.Until(l.queuedDue); wait > 0 {
 			return wait
 		}
-		t.hold(l)
-		t.working++
-		t.running.Go(func() { t.process(l) })
+		t.lockLease(l)
+		t.workers++
+		t.running.Go(func() { t.expireOrCheckpoint(l) })
 	}
 	return time.Hour // or until wake is signaled
 }
 
-// process expires or checkpoints a due lease that the caller holds, and releases the lease.
-func (t *term) process(l *lease) {
+// expireOrCheckpoint expires or checkpoints a due lease that the caller holds, and releases the lease.
+func (t *term) expireOrCheckpoint(l *lease) {
 	var err error
 	if now := time.Now(); !now.Before(l.deadline()) {
-		err = t.revoke(t.ctx, l, !l.renewed)
+		background := !l.renewed // see lease.renewed
+		err = t.revoke(t.ctx, l, background)
 	} else {
 		left := l.deadline().Sub(now)
-		if err = t.checkpoint(t.ctx, l, left, true); err == nil {
+		if err = t.checkpoint(t.ctx, l, left, lowPriority); err == nil {
 			l.since, l.left, l.checkpointed = now, left, true
 		}
 	}
@@ -159,38 +160,38 @@ func (t *term) process(l *lease) {
 	if err != nil && !errors.Is(err, errs.ErrLeaseEnded) && t.ctx.Err() == nil {
 		t.Logger.Warn("failed to expire or checkpoint a lease; retrying", "lease", l.id, "err", err)
 	}
-	t.release(l)
+	t.unlockLease(l)
 	t.mu.Lock()
-	t.working--
+	t.workers--
 	t.mu.Unlock()
-	t.signal()
+	t.wakeDispatcher()
 }
 
-func (t *term) signal() {
+func (t *term) wakeDispatcher() {
 	syncutil.Signal(t.wake)
 }
 
-// hold locks a lease, and removes it from the queue. Other users of the lease wait until release.
+// lockLease locks a lease, and removes it from the queue. Other users of the lease wait until release.
 // The caller holds mu, and the lease must not be held.
-func (t *term) hold(l *lease) {
-	l.held, l.fullTTL = make(chan struct{}), false
+func (t *term) lockLease(l *lease) {
+	l.locked, l.fullTTL = make(chan struct{}), false
 	t.queue.remove(l)
 }
 
-// release unlocks a held lease, and returns it to the queue.
-func (t *term) release(l *lease) {
+// unlockLease unlocks a held lease, and returns it to the queue.
+func (t *term) unlockLease(l *lease) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	close(l.held)
-	l.held = nil
+	close(l.locked)
+	l.locked = nil
 	if t.leases[l.id] == l { // otherwise the lease was deleted
 		t.queue.add(l)
-		t.signal()
+		t.wakeDispatcher()
 	}
 }
 
-// forget removes a deleted lease from memory. The caller holds the lease.
-func (t *term) forget(l *lease) {
+// removeLease removes a deleted lease from memory. The caller holds the lease.
+func (t *term) removeLease(l *lease) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.leases, l.id)
@@ -204,13 +205,13 @@ func (t *term) markRevoking(l *lease) {
 	l.revoking = true
 }
 
-// find waits until a lease is not held, and returns it with mu locked. On error, mu is unlocked.
+// awaitLease waits until a lease is not held, and returns it with mu locked. On error, mu is unlocked.
 // The error is ErrLeaseEnded if the lease does not exist or is being revoked.
-func (t *term) find(ctx context.Context, id uint64) (*lease, error) {
+func (t *term) awaitLease(ctx context.Context, id uint64) (*lease, error) {
 	for {
 		t.mu.Lock()
 		l := t.leases[id]
-		if l != nil && l.held == nil && !l.revoking {
+		if l != nil && l.locked == nil && !l.revoking {
 			return l, nil
 		}
 		if l == nil || l.revoking {
@@ -220,10 +221,10 @@ func (t *term) find(ctx context.Context, id uint64) (*lease, error) {
 			}
 			return nil, errs.ErrLeaseEnded
 		}
-		held := l.held
+		unlocked := l.locked
 		t.mu.Unlock()
 		select {
-		case <-held:
+		case <-unlocked:
 		case <-ctx.Done():
 			return nil, errs.ContextError(ctx)
 		}

@@ -38,7 +38,8 @@ func (s *Set) Open() *View {
 func (v *View) Use() {
 	v.set.mu.Lock()
 	defer v.set.mu.Unlock()
-	if v.refs++; v.refs == 1 { // the view had been closed
+	v.refs++
+	if v.refs == 1 { // the view had been closed
 		v.element = v.set.open.PushFront(v)
 	}
 }
@@ -47,7 +48,8 @@ func (v *View) Use() {
 func (v *View) Release() {
 	v.set.mu.Lock()
 	defer v.set.mu.Unlock()
-	if v.refs--; v.refs == 0 {
+	v.refs--
+	if v.refs == 0 {
 		v.set.open.Remove(v.element)
 	}
 }

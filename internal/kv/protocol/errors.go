@@ -68,8 +68,8 @@ func EncodeError(err error) error {
 		return nil
 	}
 	remote := &wire.RemoteError{Message: err.Error()}
-	for code, known := range remoteErrors {
-		if known != nil && errors.Is(err, known) {
+	for code, sentinel := range remoteErrors {
+		if sentinel != nil && errors.Is(err, sentinel) {
 			remote.Detail = append(remote.Detail, byte(code))
 		}
 	}
@@ -87,8 +87,8 @@ func DecodeError(err error) error {
 		if code == 0 || int(code) >= len(remoteErrors) {
 			continue // from a newer version
 		}
-		if known := remoteErrors[code]; !slices.Contains(failure.kinds, known) {
-			failure.kinds = append(failure.kinds, known)
+		if sentinel := remoteErrors[code]; !slices.Contains(failure.kinds, sentinel) {
+			failure.kinds = append(failure.kinds, sentinel)
 		}
 	}
 	if len(failure.kinds) == 1 && IsLevelDB(failure.kinds[0]) {

@@ -75,32 +75,32 @@ func (n *Numbers) DecodeMsgpack(d *msgpack.Decoder) error {
 // AppendTo appends the reply's msgpack encoding to b. A node encodes a reply for each watch and
 // change, and the generic encoder would take almost half of the time for that.
 func (r *WatchReply) AppendTo(b []byte) []byte {
-	b = appendArray(appendField(append(b, msgpcode.FixedMapLow|5), "Commits"), len(r.Commits))
+	b = appendArrayHeader(appendFieldName(append(b, msgpcode.FixedMapLow|5), "Commits"), len(r.Commits))
 	for _, c := range r.Commits {
 		b = appendUint(append(b, msgpcode.FixedArrayLow|4), c.Index)
 		b = binary.BigEndian.AppendUint64(append(b, msgpcode.Int64), uint64(c.Time))
-		b = appendArray(b, len(c.Changes))
+		b = appendArrayHeader(b, len(c.Changes))
 		for _, ch := range c.Changes {
 			b = appendBytes(appendBytes(append(b, msgpcode.FixedArrayLow|5), ch.Name), ch.Value)
 			b = appendUint(appendBytes(appendBool(b, ch.Deleted), ch.Previous), ch.PreviousVersion)
 		}
 		b = appendBool(b, c.Previous)
 	}
-	b = appendArray(appendField(b, "Hashes"), len(r.Hashes))
+	b = appendArrayHeader(appendFieldName(b, "Hashes"), len(r.Hashes))
 	for _, h := range r.Hashes {
 		b = appendUint(b, h)
 	}
-	b = appendUint(appendField(b, "Index"), r.Index)
-	b = appendBool(appendField(b, "Stale"), r.Stale)
-	return appendBool(appendField(b, "Shared"), r.Shared)
+	b = appendUint(appendFieldName(b, "Index"), r.Index)
+	b = appendBool(appendFieldName(b, "Stale"), r.Stale)
+	return appendBool(appendFieldName(b, "Shared"), r.Shared)
 }
 
-// appendField appends a field name of at most 31 bytes.
-func appendField(b []byte, name string) []byte {
+// appendFieldName appends a field name of at most 31 bytes.
+func appendFieldName(b []byte, name string) []byte {
 	return append(append(b, msgpcode.FixedStrLow|byte(len(name))), name...)
 }
 
-func appendArray(b []byte, length int) []byte {
+func appendArrayHeader(b []byte, length int) []byte {
 	return binary.BigEndian.AppendUint32(append(b, msgpcode.Array32), uint32(length))
 }
 

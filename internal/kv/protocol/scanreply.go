@@ -110,9 +110,10 @@ func cutPairs(b []byte) ([]Pair, bool) {
 	if !ok || len(rest) < 4 {
 		return nil, false
 	}
-	const least = 1 + 1 + 1 + 9 // size of the smallest pair
+	const minPairSize = 1 + 1 + 1 + 9 // size of the smallest pair
 	n := int64(binary.BigEndian.Uint32(rest))
-	if rest = rest[4:]; n > int64(len(rest)/least) {
+	rest = rest[4:]
+	if n > int64(len(rest)/minPairSize) {
 		return nil, false
 	}
 	pairs := make([]Pair, n)

@@ -35,21 +35,21 @@ type group struct {
 // are used up, or an error makes retrying pointless.
 func (w *Writer) send(g *group) {
 	for n := 0; ; n++ {
-		changed := w.config.LeaderChanged()
+		leaderChanged := w.config.LeaderChanged()
 		err := w.attempt(g)
 		if err == nil {
 			return
 		}
 		w.mu.Lock()
 		g.lastErr = BetterError(g.lastErr, err)
-		last := g.lastErr
+		lastErr := g.lastErr
 		w.mu.Unlock()
 		if errors.Is(err, errs.ErrTooManyWriters) || errors.Is(err, errs.ErrNoSpace) || IsPermanent(err) {
-			w.fail(g, err)
+			w.failGroup(g, err)
 			return
 		}
-		if stop := w.config.Retry.Pause(g.ctx, n, changed); stop != nil {
-			w.fail(g, GaveUp(stop, last))
+		if stop := w.config.Retry.Pause(g.ctx, n, leaderChanged); stop != nil {
+			w.failGroup(g, GaveUp(stop, lastErr))
 			return
 		}
 	}
@@ -58,7 +58,7 @@ func (w *Writer) send(g *group) {
 // attempt sends a group once. If it returns nil, the group is finished: each write has its result,
 // or was queued again by split.
 func (w *Writer) attempt(g *group) error {
-	cmd, again, err := w.prepare(g)
+	cmd, again, err := w.prepareCommand(g)
 	if cmd == nil {
 		return err // nil if all callers have withdrawn their writes
 	}
@@ -66,32 +66,32 @@ func (w *Writer) attempt(g *group) error {
 	switch {
 	case err == nil:
 	case (errors.Is(err, errs.ErrTooLarge) || errors.Is(err, errs.ErrNoSpace)) && !again:
-		w.withdraw(g)
-		w.split(g, err)
+		w.withdrawNumbers(g)
+		w.splitGroup(g, err)
 		return nil
 	case (errors.Is(err, errs.ErrNotApplied) || IsPermanent(err)) && !again:
-		w.withdraw(g)
+		w.withdrawNumbers(g)
 		return err
 	default:
 		return err
 	}
-	if !forgotten(res) {
-		return w.deliver(g, res)
+	if !isForgotten(res) {
+		return w.deliverResults(g, res)
 	}
 	w.dropSession(g.session)
 	if !again {
-		w.withdraw(g)
+		w.withdrawNumbers(g)
 		return errs.ErrSessionExpired
 	}
 	// The session is gone. An earlier attempt may have been applied, but its result is lost.
-	w.fail(g, errs.ErrSessionExpired)
+	w.failGroup(g, errs.ErrSessionExpired)
 	return nil
 }
 
-// prepare returns the encoded command of a group. again reports whether an earlier attempt may have
+// prepareCommand returns the encoded command of a group. again reports whether an earlier attempt may have
 // reached the Raft log. prepare blocks while the group would be too far ahead of the oldest
 // outstanding group.
-func (w *Writer) prepare(g *group) (cmd []byte, again bool, err error) {
+func (w *Writer) prepareCommand(g *group) (cmd []byte, again bool, err error) {
 	for {
 		session, err := w.openSession(g.ctx)
 		if err != nil {
@@ -138,13 +138,14 @@ func (w *Writer) assignNumbers(g *group, session uint64) (cmd []byte, again bool
 	return g.cmd, false, nil, nil
 }
 
-// withdraw undoes assignNumbers after the only attempt with these sequence numbers certainly had no
+// withdrawNumbers undoes assignNumbers after the only attempt with these sequence numbers certainly had no
 // effect. The numbers are never reused, because callers that stopped waiting may hold tokens for
 // them.
-func (w *Writer) withdraw(g *group) {
+func (w *Writer) withdrawNumbers(g *group) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.numbers.retire(g.session, g.span, g.tokenIssued, false)
+	const delivered = false // no caller has a result
+	w.numbers.retire(g.session, g.span, g.tokenIssued, delivered)
 	g.sent, g.tokenIssued = false, false
 	g.cmd = nil
 	if g.abandoned > 0 { // drop the writes whose callers stopped waiting
@@ -153,9 +154,9 @@ func (w *Writer) withdraw(g *group) {
 	}
 }
 
-// deliver gives each caller the result of its write. It returns an error if res does not cover
+// deliverResults gives each caller the result of its write. It returns an error if res does not cover
 // exactly the group's sequence numbers.
-func (w *Writer) deliver(g *group, res command.Result) error {
+func (w *Writer) deliverResults(g *group, res command.Result) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !covers(res.Outcomes, g.span) {
@@ -187,15 +188,16 @@ func (w *Writer) retainResult(g *group, seq uint64) *Kept {
 	return &Kept{Token: id.token(), Forget: func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if g.retained--; g.released && g.retained == 0 && !g.tokenIssued {
+		g.retained--
+		if g.released && g.retained == 0 && !g.tokenIssued {
 			w.numbers.forget(g.session, g.span)
 		}
 	}}
 }
 
-// fail gives up on a group and fails its writes. The error is ErrUnknownOutcome if the command may
+// failGroup gives up on a group and fails its writes. The error is ErrUnknownOutcome if the command may
 // be in the Raft log. Otherwise it is ErrNotApplied, or cause itself for ErrDenied.
-func (w *Writer) fail(g *group, cause error) {
+func (w *Writer) failGroup(g *group, cause error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for i, p := range g.writes {
@@ -212,17 +214,17 @@ func (w *Writer) fail(g *group, cause error) {
 
 // unknownOutcome returns an ErrUnknownOutcome with the token for g.writes[at], and marks the group
 // so that the cluster retains its results. The caller holds mu.
-func (w *Writer) unknownOutcome(g *group, at int, cause error) error {
+func (w *Writer) unknownOutcome(g *group, index int, cause error) error {
 	g.tokenIssued = true
-	seq := g.span.First + uint64(at)
+	seq := g.span.First + uint64(index)
 	id := writeID{w.config.ClusterID(), g.session, seq, g.secret.ForWrite(g.session, seq)}
 	return UnknownOutcome(id.token(), cause)
 }
 
-// split handles a group that was refused because a write is too large, or because the disks are
+// splitGroup handles a group that was refused because a write is too large, or because the disks are
 // full. It queues the writes again, each for a group of its own, so that only the offending writes
 // fail. A group with a single write fails with cause.
-func (w *Writer) split(g *group, cause error) {
+func (w *Writer) splitGroup(g *group, cause error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if len(g.writes) == 1 {

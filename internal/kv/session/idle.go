@@ -39,22 +39,22 @@ const (
 // not decide anything, and a writer that could not send while there was no leader was not idle.
 func ExpireIdle(ctx context.Context, table Table, capacity int, propose func(ctx context.Context, cmd []byte) error) {
 	var applied []uint64 // applied index at each check, oldest first
-	idleFor := func(d time.Duration, keep int) [][]byte {
-		at := len(applied) - 1 - int(d/idleCheckInterval)
-		if at < 0 {
+	closeIdleFor := func(d time.Duration, keep int) [][]byte {
+		check := len(applied) - 1 - int(d/idleCheckInterval)
+		if check < 0 {
 			return nil
 		}
-		return table.CloseIdleCommands(applied[at], keep, maxExpireBatch)
+		return table.CloseIdleCommands(applied[check], keep, maxExpireBatch)
 	}
 	for range syncutil.Every(ctx, idleCheckInterval) {
 		applied = append(applied, table.Applied())
 		applied = applied[max(0, len(applied)-1-int(longIdle/idleCheckInterval)):]
-		for ended := true; ended; {
-			ends := idleFor(longIdle, capacity/2)
-			if len(ends) == 0 {
-				ends = idleFor(shortIdle, capacity/10*9)
+		for expired := true; expired; {
+			cmds := closeIdleFor(longIdle, capacity/2)
+			if len(cmds) == 0 {
+				cmds = closeIdleFor(shortIdle, capacity/10*9)
 			}
-			ended = len(ends) > 0 && proposeAll(ctx, ends, propose)
+			expired = len(cmds) > 0 && proposeAll(ctx, cmds, propose)
 		}
 	}
 }

@@ -58,7 +58,7 @@ func (l Limits) Check(w command.Write) error {
 	if ReadCost(w.Conditions) > l.Reads {
 		return l.ReadTooMuch()
 	}
-	if err := checkOnce(w.Conditions); err != nil {
+	if err := checkNoDuplicateValueConditions(w.Conditions); err != nil {
 		return err
 	}
 	if total := Size(w); total > l.Batch {
@@ -92,9 +92,9 @@ func keySize(op command.Op) int {
 	return size
 }
 
-// checkOnce returns an error if there are two conditions on the value of one key, which the state
+// checkNoDuplicateValueConditions returns an error if there are two conditions on the value of one key, which the state
 // machine would read twice.
-func checkOnce(conditions []command.Condition) error {
+func checkNoDuplicateValueConditions(conditions []command.Condition) error {
 	compared := map[string]bool{}
 	for _, c := range conditions {
 		if c.Kind != command.CondValue {

@@ -51,7 +51,7 @@ func TestOneComparisonPerKey(t *testing.T) {
 		{"one key's value twice", []command.Condition{value("a"), value("b"), value("a")}, false},
 		{"one key's version twice", []command.Condition{version("a", 1), version("a", 2)}, true},
 	} {
-		if err := checkOnce(test.conditions); (err == nil) != test.ok {
+		if err := checkNoDuplicateValueConditions(test.conditions); (err == nil) != test.ok {
 			t.Errorf("%s: %v", test.name, err)
 		}
 	}

@@ -24,20 +24,20 @@ type ConnQuota struct {
 // Begin reserves a slot for a new session, or returns ErrTooManyWriters. The caller must call done
 // with the session's ID, or with 0 if no session was opened. exists reports whether the state
 // machine still has a session; the slots of other sessions are freed.
-func (o *ConnQuota) Begin(exists func(id uint64) bool) (done func(id uint64), err error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.ids = slices.DeleteFunc(o.ids, func(id uint64) bool { return !exists(id) })
-	if o.opening+len(o.ids) >= MaxOpened {
+func (q *ConnQuota) Begin(exists func(id uint64) bool) (done func(id uint64), err error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.ids = slices.DeleteFunc(q.ids, func(id uint64) bool { return !exists(id) })
+	if q.opening+len(q.ids) >= MaxOpened {
 		return nil, fmt.Errorf("%w: this client has %d sessions", errs.ErrTooManyWriters, MaxOpened)
 	}
-	o.opening++
+	q.opening++
 	return func(id uint64) {
-		o.mu.Lock()
-		defer o.mu.Unlock()
-		o.opening--
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.opening--
 		if id != 0 {
-			o.ids = append(o.ids, id)
+			q.ids = append(q.ids, id)
 		}
 	}, nil
 }

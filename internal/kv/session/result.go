@@ -83,7 +83,7 @@ func conflictCause(encoded []byte, r command.Rejection) error {
 	case int(r.Condition) >= len(w.Conditions):
 		return errors.New("the generated key already exists")
 	}
-	return &Conflict{int(r.Condition), conflictKey(w.Conditions, int(r.Condition)), describe(w.Conditions[r.Condition])}
+	return &Conflict{int(r.Condition), conflictKey(w.Conditions, int(r.Condition)), describeViolation(w.Conditions[r.Condition])}
 }
 
 // deniedCause returns an error that names the missing permission, or nil if encoded is nil.
@@ -132,8 +132,8 @@ func conflictKey(conditions []command.Condition, violated int) string {
 	return string(c.Key)
 }
 
-// describe returns why a condition did not hold.
-func describe(c command.Condition) error {
+// describeViolation returns why a condition did not hold.
+func describeViolation(c command.Condition) error {
 	key := keyspace.Describe(c.Key)
 	switch {
 	case c.Kind == command.CondRange:
@@ -161,9 +161,9 @@ func covers(outcomes []command.Outcome, span command.Span) bool {
 	return next == span.End() && span.Count > 0
 }
 
-// forgotten reports whether a command applied nothing because the state machine has dropped its
+// isForgotten reports whether a command applied nothing because the state machine has dropped its
 // session, or all of its sequence numbers.
-func forgotten(res command.Result) bool {
+func isForgotten(res command.Result) bool {
 	if res.Status != command.StatusOK {
 		return true
 	}

@@ -29,15 +29,15 @@ var ErrRetriesUsedUp = errors.New("retries used up")
 // Pause sleeps before retry number (counted from 0), for between half and all of the backoff. It
 // returns early when early is closed. A non-nil error is the reason not to retry: ErrRetriesUsedUp,
 // or the context's error.
-func (p RetryPolicy) Pause(ctx context.Context, number int, early <-chan struct{}) error {
-	if p.Count > 0 && number >= p.Count {
+func (p RetryPolicy) Pause(ctx context.Context, retry int, early <-chan struct{}) error {
+	if p.Count > 0 && retry >= p.Count {
 		return ErrRetriesUsedUp
 	}
 	doublings := 4
 	if p.Polling {
 		doublings = 2
 	}
-	d := p.Wait << min(number, doublings)
+	d := p.Wait << min(retry, doublings)
 	timer := time.NewTimer(d/2 + rand.N(d/2+1))
 	defer timer.Stop()
 	select {

@@ -69,29 +69,29 @@ type outstandingSpan struct {
 
 type keptSpan struct {
 	command.Span
-	since time.Time
-	known bool // all callers have their results, so this span is evicted first
+	since     time.Time
+	delivered bool // all callers have their results, so this span is evicted first
 }
 
 // assign returns the sequence numbers for a group of n writes, after skipping gap numbers. The span
 // is outstanding until retire is called. ok is false if the group would be more than maxOvertaking
 // groups or command.MaxAhead writes ahead of the oldest outstanding group.
-func (ns *sequencer) assign(n int, gap uint32) (span command.Span, ok bool) {
-	low := ns.last + 1
+func (s *sequencer) assign(n int, gap uint32) (span command.Span, ok bool) {
+	low := s.last + 1
 	span = command.Span{First: low + uint64(gap), Count: uint64(n)}
 	if span.First>>32 != (span.End()-1)>>32 {
 		span.First = (span.End() - 1) >> 32 << 32 // appended keys sort by the low 32 bits, which must not wrap
 	}
-	if len(ns.outstanding) > 0 {
-		oldest := ns.outstanding[0]
-		if ns.groups-oldest.ordinal >= maxOvertaking || ns.writes+n-oldest.writes > command.MaxAhead {
+	if len(s.outstanding) > 0 {
+		oldest := s.outstanding[0]
+		if s.groups-oldest.ordinal >= maxOvertaking || s.writes+n-oldest.writes > command.MaxAhead {
 			return span, false
 		}
 	}
-	ns.last = span.End() - 1
-	ns.groups++
-	ns.outstanding = append(ns.outstanding, outstandingSpan{span, low, ns.groups, ns.writes})
-	ns.writes += n
+	s.last = span.End() - 1
+	s.groups++
+	s.outstanding = append(s.outstanding, outstandingSpan{span, low, s.groups, s.writes})
+	s.writes += n
 	return span, true
 }
 
@@ -111,17 +111,17 @@ func randomGap(writes [][]byte) uint32 {
 }
 
 // available returns a channel that is closed when assign may succeed again.
-func (ns *sequencer) available() <-chan struct{} {
-	if ns.retired == nil {
-		ns.retired = make(chan struct{})
+func (s *sequencer) available() <-chan struct{} {
+	if s.retired == nil {
+		s.retired = make(chan struct{})
 	}
-	return ns.retired
+	return s.retired
 }
 
-func (ns *sequencer) wake() {
-	if ns.retired != nil {
-		close(ns.retired)
-		ns.retired = nil
+func (s *sequencer) wakeWaiters() {
+	if s.retired != nil {
+		close(s.retired)
+		s.retired = nil
 	}
 }
 
@@ -129,31 +129,31 @@ func (ns *sequencer) wake() {
 // one of its writes, and the span becomes a kept span. known means that all callers have received
 // their results anyway. When there are command.MaxKept kept spans, the first known span is evicted,
 // or else the first span. Spans of an earlier session are ignored.
-func (ns *sequencer) retire(session uint64, span command.Span, keep, known bool) {
-	if session != ns.session {
+func (s *sequencer) retire(session uint64, span command.Span, keep, delivered bool) {
+	if session != s.session {
 		return
 	}
-	ns.wake()
-	ns.outstanding = slices.DeleteFunc(ns.outstanding, func(o outstandingSpan) bool { return o.Span == span })
+	s.wakeWaiters()
+	s.outstanding = slices.DeleteFunc(s.outstanding, func(o outstandingSpan) bool { return o.Span == span })
 	if !keep {
 		return
 	}
 	now := time.Now()
-	ns.kept = slices.DeleteFunc(ns.kept, func(k keptSpan) bool { return now.Sub(k.since) > resultRetention })
-	if len(ns.kept) >= command.MaxKept {
-		oldest := max(0, slices.IndexFunc(ns.kept, func(k keptSpan) bool { return k.known }))
-		ns.kept = slices.Delete(ns.kept, oldest, oldest+1)
+	s.kept = slices.DeleteFunc(s.kept, func(k keptSpan) bool { return now.Sub(k.since) > resultRetention })
+	if len(s.kept) >= command.MaxKept {
+		victim := max(0, slices.IndexFunc(s.kept, func(k keptSpan) bool { return k.delivered }))
+		s.kept = slices.Delete(s.kept, victim, victim+1)
 	}
-	at, _ := slices.BinarySearchFunc(ns.kept, span.First, func(k keptSpan, first uint64) int {
+	position, _ := slices.BinarySearchFunc(s.kept, span.First, func(k keptSpan, first uint64) int {
 		return cmp.Compare(k.First, first)
 	})
-	ns.kept = slices.Insert(ns.kept, at, keptSpan{span, now, known})
+	s.kept = slices.Insert(s.kept, position, keptSpan{span, now, delivered})
 }
 
 // forget removes a kept span, because no caller will ask for its results.
-func (ns *sequencer) forget(session uint64, span command.Span) {
-	if session == ns.session {
-		ns.kept = slices.DeleteFunc(ns.kept, func(k keptSpan) bool { return k.Span == span })
+func (s *sequencer) forget(session uint64, span command.Span) {
+	if session == s.session {
+		s.kept = slices.DeleteFunc(s.kept, func(k keptSpan) bool { return k.Span == span })
 	}
 }
 
@@ -163,12 +163,12 @@ func (ns *sequencer) forget(session uint64, span command.Span) {
 // low is the start of the gap before the oldest outstanding span, not the start of the span. The
 // state machine forgets all numbers below low, and a clone of this process may pick its next number
 // inside that gap.
-func (ns *sequencer) retention() (low uint64, kept []command.Span) {
-	low = ns.last + 1
-	if len(ns.outstanding) > 0 {
-		low = ns.outstanding[0].low
+func (s *sequencer) retention() (low uint64, kept []command.Span) {
+	low = s.last + 1
+	if len(s.outstanding) > 0 {
+		low = s.outstanding[0].low
 	}
-	for _, k := range ns.kept {
+	for _, k := range s.kept {
 		if k.First < low && time.Since(k.since) <= resultRetention {
 			kept = append(kept, k.Span)
 		}

@@ -88,9 +88,9 @@ func (w *Writer) sendWithToken(ctx context.Context, token Token, cmd func(writeI
 	defer cancel(nil)
 	defer context.AfterFunc(w.ctx, func() { cancel(context.Cause(w.ctx)) })()
 
-	var last error
+	var lastErr error
 	for n := 0; ; n++ {
-		changed := w.config.LeaderChanged()
+		leaderChanged := w.config.LeaderChanged()
 		o, err := w.sendWithTokenOnce(ctx, id, cmd(id))
 		switch {
 		case errors.Is(err, errOtherCluster):
@@ -104,29 +104,29 @@ func (w *Writer) sendWithToken(ctx context.Context, token Token, cmd func(writeI
 		case errors.Is(err, errs.ErrTooLarge), errors.Is(err, errs.ErrNoSpace), errors.Is(err, errs.ErrOtherCluster):
 			return Receipt{}, UnknownOutcome(token, err)
 		}
-		last = BetterError(last, err)
-		if stop := w.config.Retry.Pause(ctx, n, changed); stop != nil {
-			return Receipt{}, UnknownOutcome(token, GaveUp(stop, last))
+		lastErr = BetterError(lastErr, err)
+		if stop := w.config.Retry.Pause(ctx, n, leaderChanged); stop != nil {
+			return Receipt{}, UnknownOutcome(token, GaveUp(stop, lastErr))
 		}
 	}
 }
 
 func (w *Writer) sendWithTokenOnce(ctx context.Context, id writeID, cmd []byte) (command.Outcome, error) {
-	switch mine := w.config.ClusterID(); {
-	case id.cluster == mine, id.cluster.IsZero(): // zero: the ID was unknown when the token was made
-	case mine.IsZero():
+	switch ownCluster := w.config.ClusterID(); {
+	case id.cluster == ownCluster, id.cluster.IsZero(): // zero: the ID was unknown when the token was made
+	case ownCluster.IsZero():
 		return command.Outcome{}, errNoClusterID
 	default:
-		return command.Outcome{}, fmt.Errorf("%w: %s, this is %s", errOtherCluster, id.cluster, mine)
+		return command.Outcome{}, fmt.Errorf("%w: %s, this is %s", errOtherCluster, id.cluster, ownCluster)
 	}
-	one := command.Span{First: id.seq, Count: 1}
+	span := command.Span{First: id.seq, Count: 1}
 	res, err := w.config.Send(ctx, cmd)
 	switch {
 	case err != nil:
 		return command.Outcome{}, err
 	case res.Status == command.StatusNoSession:
-		return command.Outcome{Span: one, Status: command.StatusForgotten}, nil
-	case !covers(res.Outcomes, one):
+		return command.Outcome{Span: span, Status: command.StatusForgotten}, nil
+	case !covers(res.Outcomes, span):
 		return command.Outcome{}, fmt.Errorf("%w: it does not cover the token's write", errBadResult)
 	}
 	return res.Outcomes[0], nil

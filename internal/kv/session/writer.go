@@ -52,12 +52,12 @@ type Writer struct {
 	linger time.Duration // maxLinger, except in tests
 
 	mu             sync.Mutex // guards the fields below, and the mutable fields of groups
-	closed         error      // reason passed to Close; nil while open
+	closeReason    error      // reason passed to Close; nil while open
 	waiting        []*pendingWrite
 	lingerTimer    *time.Timer // calls next when the oldest waiting write has lingered enough
 	forming        bool        // a goroutine has started, but has not yet formed its group
-	inFlight       int         // number of groups, including a group that is forming
-	sending        int         // number of writes in those groups
+	groupsInFlight int         // number of groups, including a group that is forming
+	writesInFlight int         // number of writes in those groups
 	expectedWrites int         // size of the last finished group plus the writes waiting then
 	numbers        sequencer
 }
@@ -83,7 +83,7 @@ func New(ctx context.Context, c Config) *Writer {
 	w.lingerTimer = time.AfterFunc(maxLinger, func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		w.next()
+		w.maybeStartGroup()
 	})
 	w.lingerTimer.Stop()
 	return w
@@ -114,26 +114,26 @@ func (w *Writer) Write(ctx context.Context, write *Write) (Receipt, error) {
 func (w *Writer) enqueue(p *pendingWrite) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.closed != nil {
-		return errs.WithCause(errs.ErrNotApplied, w.closed)
+	if w.closeReason != nil {
+		return errs.WithCause(errs.ErrNotApplied, w.closeReason)
 	}
 	w.waiting = append(w.waiting, p)
-	w.next()
+	w.maybeStartGroup()
 	return nil
 }
 
-// next starts a goroutine that sends the waiting writes as a group, unless they should wait for
+// maybeStartGroup starts a goroutine that sends the waiting writes as a group, unless they should wait for
 // more writes (see maxLinger) or for a group to finish. The caller holds mu.
-func (w *Writer) next() {
-	if len(w.waiting) == 0 || w.forming || w.inFlight == maxInFlight {
+func (w *Writer) maybeStartGroup() {
+	if len(w.waiting) == 0 || w.forming || w.groupsInFlight == maxInFlight {
 		return
 	}
-	if early := w.linger - time.Since(w.waiting[0].since); early > 0 && len(w.waiting) < w.sending {
-		w.lingerTimer.Reset(early)
+	if remaining := w.linger - time.Since(w.waiting[0].since); remaining > 0 && len(w.waiting) < w.writesInFlight {
+		w.lingerTimer.Reset(remaining)
 		return
 	}
 	w.forming = true
-	w.inFlight++
+	w.groupsInFlight++
 	w.running.Go(w.sendGroup)
 }
 
@@ -153,15 +153,15 @@ func (w *Writer) abandon(ctx context.Context, p *pendingWrite) (Receipt, error) 
 		w.waiting = slices.DeleteFunc(w.waiting, func(other *pendingWrite) bool { return other == p })
 		return Receipt{}, errs.WithCause(errs.ErrNotApplied, errs.ContextError(ctx))
 	}
-	at := slices.Index(g.writes, p)
+	index := slices.Index(g.writes, p)
 	cause := GaveUp(errs.ContextError(ctx), g.lastErr)
 	err := errs.WithCause(errs.ErrNotApplied, cause)
 	if g.sent {
-		err = w.unknownOutcome(g, at, cause)
+		err = w.unknownOutcome(g, index, cause)
 		p.abandoned = true
 		g.abandoned++
 	} else {
-		g.writes = slices.Delete(g.writes, at, at+1)
+		g.writes = slices.Delete(g.writes, index, index+1)
 	}
 	if g.abandoned >= len(g.writes) {
 		g.cancel(context.Canceled)
@@ -176,7 +176,7 @@ func (w *Writer) sendGroup() {
 	if g.size > 0 {
 		w.send(g)
 	}
-	w.release(g)
+	w.releaseGroup(g)
 }
 
 // awaitCallers yields the processor a few times, so that the callers of the group that has just
@@ -198,9 +198,9 @@ func (w *Writer) awaitCallers() {
 func (w *Writer) nextGroup() *group {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	var members groupBuilder
+	var builder groupBuilder
 	n := 0
-	for n < len(w.waiting) && members.add(w.waiting[n]) {
+	for n < len(w.waiting) && builder.add(w.waiting[n]) {
 		n++
 	}
 	g := &group{writes: slices.Clone(w.waiting[:n]), size: n}
@@ -210,24 +210,25 @@ func (w *Writer) nextGroup() *group {
 		p.group = g
 	}
 	w.forming = false
-	w.sending += n
-	w.next() // for the writes that did not fit
+	w.writesInFlight += n
+	w.maybeStartGroup() // for the writes that did not fit
 	return g
 }
 
-// release finishes a group. Its sequence numbers are never sent again.
-func (w *Writer) release(g *group) {
+// releaseGroup finishes a group. Its sequence numbers are never sent again.
+func (w *Writer) releaseGroup(g *group) {
 	g.cancel(nil)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if g.sent {
-		w.numbers.retire(g.session, g.span, g.tokenIssued || g.retained > 0, !g.tokenIssued)
+		keep, delivered := g.tokenIssued || g.retained > 0, !g.tokenIssued
+		w.numbers.retire(g.session, g.span, keep, delivered)
 		g.released = true
 	}
-	w.inFlight--
-	w.sending -= g.size
+	w.groupsInFlight--
+	w.writesInFlight -= g.size
 	w.expectedWrites = g.size + len(w.waiting)
-	w.next()
+	w.maybeStartGroup()
 }
 
 // openSession returns the ID of the current session. It opens a new session if the writer has no
@@ -259,7 +260,7 @@ func (w *Writer) openSession(ctx context.Context) (uint64, error) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.numbers.wake()
+	w.numbers.wakeWaiters()
 	w.numbers = sequencer{session: res.Index, secret: secret}
 	return res.Index, nil
 }
@@ -270,7 +271,7 @@ func (w *Writer) dropSession(session uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.numbers.session == session {
-		w.numbers.wake()
+		w.numbers.wakeWaiters()
 		w.numbers = sequencer{}
 	}
 }
@@ -279,7 +280,7 @@ func (w *Writer) dropSession(session uint64) {
 // to finish. The context passed to New must be canceled first.
 func (w *Writer) Close(reason error) {
 	w.mu.Lock()
-	w.closed = reason
+	w.closeReason = reason
 	for _, p := range w.waiting {
 		p.done <- result{err: errs.WithCause(errs.ErrNotApplied, reason)}
 	}
@@ -294,7 +295,7 @@ func (w *Writer) Close(reason error) {
 func (w *Writer) Idle() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return len(w.waiting) == 0 && w.inFlight == 0
+	return len(w.waiting) == 0 && w.groupsInFlight == 0
 }
 
 // EndSession detaches the writer from its session, and returns the command that closes the session.

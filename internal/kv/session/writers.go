@@ -11,27 +11,27 @@ import (
 // Writers is an LRU cache of a node's writers, one per caller. Each caller needs its own writer and
 // session, because a command is authorized for a single caller. It is safe for concurrent use.
 type Writers struct {
-	open func(access.Caller) *Writer
+	newWriter func(access.Caller) *Writer
 
-	mu      sync.Mutex
-	closed  error
-	all     map[access.Caller]*lruWriter
-	uses    uint64
-	retired sync.WaitGroup // evicted writers that are closing their sessions
+	mu          sync.Mutex
+	closeReason error
+	byCaller    map[access.Caller]*lruWriter
+	useCount    uint64
+	retired     sync.WaitGroup // evicted writers that are closing their sessions
 }
 
 // lruWriter is a writer with the value of Writers.uses at its last use.
 type lruWriter struct {
 	*Writer
-	last uint64
+	lastUse uint64
 }
 
 // maxWriters limits the size of one Writers cache.
 const maxWriters = 1024
 
 // NewWriters returns an empty cache, which calls open to create a caller's writer.
-func NewWriters(open func(access.Caller) *Writer) *Writers {
-	return &Writers{open: open, all: map[access.Caller]*lruWriter{}}
+func NewWriters(newWriter func(access.Caller) *Writer) *Writers {
+	return &Writers{newWriter: newWriter, byCaller: map[access.Caller]*lruWriter{}}
 }
 
 // Of returns the writer of a caller, and creates it if necessary. If the cache is full, Of evicts
@@ -39,20 +39,20 @@ func NewWriters(open func(access.Caller) *Writer) *Writers {
 func (w *Writers) Of(c access.Caller) (*Writer, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	u := w.all[c]
+	cached := w.byCaller[c]
 	switch {
-	case u != nil:
-	case w.closed != nil:
-		return nil, errs.WithCause(errs.ErrNotApplied, w.closed)
-	case len(w.all) >= maxWriters && !w.evictIdle():
+	case cached != nil:
+	case w.closeReason != nil:
+		return nil, errs.WithCause(errs.ErrNotApplied, w.closeReason)
+	case len(w.byCaller) >= maxWriters && !w.evictIdle():
 		return nil, errs.WithCause(errs.ErrNotApplied, fmt.Errorf("%w: this node already has writes in flight for %d roles", errs.ErrTooManyWriters, maxWriters))
 	default:
-		u = &lruWriter{Writer: w.open(c)}
-		w.all[c] = u
+		cached = &lruWriter{Writer: w.newWriter(c)}
+		w.byCaller[c] = cached
 	}
-	w.uses++
-	u.last = w.uses
-	return u.Writer, nil
+	w.useCount++
+	cached.lastUse = w.useCount
+	return cached.Writer, nil
 }
 
 // evictIdle evicts the least recently used idle writer, and reports whether there was one. The
@@ -60,15 +60,15 @@ func (w *Writers) Of(c access.Caller) (*Writer, error) {
 func (w *Writers) evictIdle() bool {
 	var oldest access.Caller
 	var found *lruWriter
-	for c, u := range w.all {
-		if (found == nil || u.last < found.last) && u.Idle() {
-			oldest, found = c, u
+	for c, cached := range w.byCaller {
+		if (found == nil || cached.lastUse < found.lastUse) && cached.Idle() {
+			oldest, found = c, cached
 		}
 	}
 	if found == nil {
 		return false
 	}
-	delete(w.all, oldest)
+	delete(w.byCaller, oldest)
 	w.retired.Go(found.Retire)
 	return true
 }
@@ -76,11 +76,11 @@ func (w *Writers) evictIdle() bool {
 // Close closes all writers. Their context must be canceled first.
 func (w *Writers) Close(reason error) {
 	w.mu.Lock()
-	w.closed = reason
-	all := w.all
+	w.closeReason = reason
+	all := w.byCaller
 	w.mu.Unlock()
-	for _, u := range all {
-		u.Close(reason)
+	for _, cached := range all {
+		cached.Close(reason)
 	}
 	w.retired.Wait()
 }

@@ -45,8 +45,8 @@ func TestWriters(t *testing.T) {
 	if writer(0) != first || ended.Load() != 1 {
 		t.Errorf("the evicted writer was not the least recently used; %d sessions were closed", ended.Load())
 	}
-	for _, u := range w.all {
-		u.inFlight++ // simulate a write in flight
+	for _, u := range w.byCaller {
+		u.groupsInFlight++ // simulate a write in flight
 	}
 	if _, err := w.Of(access.Client("late")); !errors.Is(err, errs.ErrTooManyWriters) || !errors.Is(err, errs.ErrNotApplied) {
 		t.Errorf("one more, while all are busy: %v", err)

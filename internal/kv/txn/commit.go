@@ -55,8 +55,8 @@ func (t *Transaction) finish() (w command.Write, err error) {
 	switch {
 	case len(w.Ops) == 0:
 		return w, nil
-	case t.failed != nil:
-		return w, errs.WithCause(errs.ErrNotApplied, t.failed)
+	case t.readErr != nil:
+		return w, errs.WithCause(errs.ErrNotApplied, t.readErr)
 	case t.reads.tooLarge():
 		return w, ErrReadSetTooLarge
 	}
@@ -87,7 +87,7 @@ func (t *Transaction) refresh(ctx context.Context) ([]command.Condition, error) 
 		return nil, errs.WithCause(errs.ErrNotApplied, err)
 	}
 	defer v.Release()
-	same, err := t.reads.sameIn(func(r *util.Range) VersionedIterator {
+	same, err := t.reads.unchangedIn(func(r *util.Range) VersionedIterator {
 		return v.Iterator(func() context.Context { return ctx }, r, nil)
 	})
 	if err != nil {

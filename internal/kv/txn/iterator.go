@@ -13,8 +13,8 @@ import (
 // It is not safe for concurrent use, except for releaseBase.
 type txIterator struct {
 	util.BasicReleaser
-	t     *Transaction
-	slice interval
+	t      *Transaction
+	bounds interval
 
 	mu           sync.Mutex // held during calls to base
 	base         VersionedIterator
@@ -22,20 +22,20 @@ type txIterator struct {
 
 	valid      bool
 	key, value []byte // owned by base
-	at         string // copy of the last valid key
+	lastKey    string // copy of the last valid key
 	version    uint64
 	err        error
 }
 
 func newTxIterator(t *Transaction, base VersionedIterator, r *util.Range) *txIterator {
-	return &txIterator{t: t, base: base, slice: interval{lo: string(r.Start), hi: string(r.Limit)}}
+	return &txIterator{t: t, base: base, bounds: interval{lo: string(r.Start), hi: string(r.Limit)}}
 }
 
-func (it *txIterator) First() bool { return it.forward(it.slice, iterator.Iterator.First) }
-func (it *txIterator) Last() bool  { return it.backward(it.slice, iterator.Iterator.Last) }
+func (it *txIterator) First() bool { return it.forward(it.bounds, iterator.Iterator.First) }
+func (it *txIterator) Last() bool  { return it.backward(it.bounds, iterator.Iterator.Last) }
 
 func (it *txIterator) Seek(key []byte) bool {
-	ahead := it.slice
+	ahead := it.bounds
 	ahead.lo = max(ahead.lo, string(key))
 	return it.forward(ahead, func(base iterator.Iterator) bool { return base.Seek(key) })
 }
@@ -43,49 +43,49 @@ func (it *txIterator) Seek(key []byte) bool {
 // If the iterator is not positioned on a key, Next and Prev may cover the whole slice.
 
 func (it *txIterator) Next() bool {
-	ahead := it.slice
+	ahead := it.bounds
 	if it.valid {
-		ahead.lo = it.at
+		ahead.lo = it.lastKey
 	}
 	return it.forward(ahead, iterator.Iterator.Next)
 }
 
 func (it *txIterator) Prev() bool {
-	behind := it.slice
+	behind := it.bounds
 	if it.valid {
-		behind.hi = it.at
+		behind.hi = it.lastKey
 	}
 	return it.backward(behind, iterator.Iterator.Prev)
 }
 
 // forward moves to the first key in ahead. The recorded interval excludes that key, which is
 // recorded separately.
-func (it *txIterator) forward(ahead interval, to func(iterator.Iterator) bool) bool {
-	if it.move(to) {
-		ahead.hi = it.at
+func (it *txIterator) forward(ahead interval, step func(iterator.Iterator) bool) bool {
+	if it.move(step) {
+		ahead.hi = it.lastKey
 	}
 	return it.record(ahead)
 }
 
 // backward moves to the last key in behind.
-func (it *txIterator) backward(behind interval, to func(iterator.Iterator) bool) bool {
-	if it.move(to) {
-		behind.lo = it.at
+func (it *txIterator) backward(behind interval, step func(iterator.Iterator) bool) bool {
+	if it.move(step) {
+		behind.lo = it.lastKey
 	}
 	return it.record(behind)
 }
 
-func (it *txIterator) move(to func(iterator.Iterator) bool) bool {
+func (it *txIterator) move(step func(iterator.Iterator) bool) bool {
 	it.mu.Lock()
 	defer it.mu.Unlock()
 	if it.baseReleased {
-		it.valid, it.err = false, it.t.iteratorDone()
+		it.valid, it.err = false, it.t.iteratorDoneError()
 		return false
 	}
-	it.valid = to(it.base)
+	it.valid = step(it.base)
 	it.key, it.value, it.version, it.err = it.base.Key(), it.base.Value(), it.base.Version(), it.base.Error()
 	if it.valid {
-		it.at = string(it.key)
+		it.lastKey = string(it.key)
 	}
 	return it.valid
 }
@@ -94,9 +94,9 @@ func (it *txIterator) move(to func(iterator.Iterator) bool) bool {
 func (it *txIterator) record(seen interval) bool {
 	_ = it.t.recordRead(it.err, func(r *readSet) { // the iterator may outlive the transaction
 		if it.valid {
-			r.key(it.at, it.version)
+			r.addKey(it.lastKey, it.version)
 		}
-		r.interval(seen)
+		r.addInterval(seen)
 	})
 	return it.valid
 }
@@ -108,7 +108,7 @@ func (it *txIterator) Error() error  { return it.err }
 
 func (it *txIterator) Release() {
 	it.releaseBase()
-	it.t.forget(it)
+	it.t.removeIterator(it)
 	it.BasicReleaser.Release()
 }
 

@@ -24,7 +24,7 @@ type OwnWrites struct {
 // OwnWatch collects the names of the keys that are written through a DB while one function runs.
 type OwnWatch struct {
 	Commits bool // also record the commits of other transactions
-	names   [][]byte
+	keys    [][]byte
 }
 
 // maxOwnWrites limits the names in one OwnWatch.
@@ -58,9 +58,9 @@ func (o *OwnWrites) Wrote(commit bool, ops []command.Op) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for w := range o.watches {
-		for _, op := range ops[:min(len(ops), maxOwnWrites-len(w.names))] {
+		for _, op := range ops[:min(len(ops), maxOwnWrites-len(w.keys))] {
 			if !commit || w.Commits {
-				w.names = append(w.names, slices.Clone(op.Key))
+				w.keys = append(w.keys, slices.Clone(op.Key))
 			}
 		}
 	}
@@ -78,19 +78,19 @@ const (
 // OwnConflicts counts the consecutive conflicts that one Update appears to have with itself.
 type OwnConflicts struct {
 	count int
-	name  []byte // key name of the latest conflict
+	key   []byte // key name of the latest conflict
 }
 
 // Conflicted must be called after each conflict, with the writes that were recorded while the
 // function ran. It reports whether the caller should log a warning.
 func (c *OwnConflicts) Conflicted(tx *Transaction, written *OwnWatch) (warn bool) {
-	i := slices.IndexFunc(written.names, tx.HasRead)
+	i := slices.IndexFunc(written.keys, tx.HasRead)
 	if i < 0 {
 		c.count = 0
 		return false
 	}
 	c.count++
-	c.name = written.names[i]
+	c.key = written.keys[i]
 	return c.count == manyOwnConflicts
 }
 
@@ -102,5 +102,5 @@ func (c *OwnConflicts) Err() error {
 	}
 	return fmt.Errorf("key %s, which the function reads, was written through the same DB during each attempt. "+
 		"If the function writes it, that is a conflict with itself: write it through tx. "+
-		"If other goroutines do, they starve it: make the function shorter, or guard the key with a lock", keyspace.Describe(c.name))
+		"If other goroutines do, they starve it: make the function shorter, or guard the key with a lock", keyspace.Describe(c.key))
 }

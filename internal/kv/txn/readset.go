@@ -26,8 +26,8 @@ type interval struct {
 
 func (s *readSet) tooLarge() bool { return s.size > s.limit }
 
-// key records a key and its version, 0 meaning that it does not exist.
-func (s *readSet) key(key string, version uint64) {
+// addKey records a key and its version, 0 meaning that it does not exist.
+func (s *readSet) addKey(key string, version uint64) {
 	if _, known := s.versions[key]; known || s.tooLarge() {
 		return
 	}
@@ -41,37 +41,38 @@ func (s *readSet) key(key string, version uint64) {
 	s.versions[key] = version
 }
 
-// interval records that n was scanned, and merges it with adjacent intervals. The caller records
+// addInterval records that n was scanned, and merges it with adjacent intervals. The caller records
 // the keys in n separately, before or after this call.
-func (s *readSet) interval(n interval) {
-	if s.tooLarge() || n.lo >= n.hi {
+func (s *readSet) addInterval(span interval) {
+	if s.tooLarge() || span.lo >= span.hi {
 		return
 	}
 	// s.intervals[i:j] overlap or touch n.
-	i := sort.Search(len(s.intervals), func(i int) bool { return s.intervals[i].hi >= n.lo })
-	j := sort.Search(len(s.intervals), func(j int) bool { return s.intervals[j].lo > n.hi })
+	i := sort.Search(len(s.intervals), func(i int) bool { return s.intervals[i].hi >= span.lo })
+	j := sort.Search(len(s.intervals), func(j int) bool { return s.intervals[j].lo > span.hi })
 	grown := 0
 	for _, old := range s.intervals[i:j] {
 		grown -= old.cost()
-		n = n.join(old)
+		span = span.join(old)
 	}
-	s.grow(grown + n.cost())
+	s.grow(grown + span.cost())
 	if !s.tooLarge() {
-		s.intervals = slices.Replace(s.intervals, i, j, n)
+		s.intervals = slices.Replace(s.intervals, i, j, span)
 	}
 }
 
 // join returns the smallest interval that contains both.
-func (n interval) join(other interval) interval {
-	return interval{lo: min(n.lo, other.lo), hi: max(n.hi, other.hi)}
+func (span interval) join(other interval) interval {
+	return interval{lo: min(span.lo, other.lo), hi: max(span.hi, other.hi)}
 }
 
 // cost returns the size of the interval in the read set. Each bound counts like a key.
-func (n interval) cost() int { return len(n.lo) + len(n.hi) + 2*session.ReadOverhead }
+func (span interval) cost() int { return len(span.lo) + len(span.hi) + 2*session.ReadOverhead }
 
 // grow adds to the size. If that exceeds the limit, it drops everything that was recorded.
 func (s *readSet) grow(bytes int) {
-	if s.size += bytes; s.tooLarge() {
+	s.size += bytes
+	if s.tooLarge() {
 		s.versions, s.intervals = nil, nil
 	}
 }
@@ -82,58 +83,58 @@ func (s *readSet) grow(bytes int) {
 func (s *readSet) conditions(version uint64) []command.Condition {
 	var cs []command.Condition
 	keys := slices.Sorted(maps.Keys(s.versions))
-	single := func(keys []string) {
+	addKeyConditions := func(keys []string) {
 		for _, key := range keys {
 			cs = append(cs, command.Condition{Kind: command.CondVersion, Key: []byte(key), Version: s.versions[key]})
 		}
 	}
-	for _, n := range s.intervals {
-		before, _, after := n.split(keys)
-		single(before)
-		cs = append(cs, command.Condition{Kind: command.CondRange, Key: []byte(n.lo), Limit: []byte(n.hi), Version: version})
+	for _, span := range s.intervals {
+		before, _, after := span.split(keys)
+		addKeyConditions(before)
+		cs = append(cs, command.Condition{Kind: command.CondRange, Key: []byte(span.lo), Limit: []byte(span.hi), Version: version})
 		keys = after
 	}
-	single(keys)
+	addKeyConditions(keys)
 	return cs
 }
 
 // split divides sorted keys into the keys before, inside and after the interval.
-func (n interval) split(keys []string) (before, inside, after []string) {
-	from, _ := slices.BinarySearch(keys, n.lo)
-	to, _ := slices.BinarySearch(keys, n.hi)
+func (span interval) split(keys []string) (before, inside, after []string) {
+	from, _ := slices.BinarySearch(keys, span.lo)
+	to, _ := slices.BinarySearch(keys, span.hi)
 	return keys[:from], keys[from:to], keys[to:]
 }
 
-// beginsAt reports whether key was read, or is the start of a scanned interval.
-func (s *readSet) beginsAt(key string) bool {
+// hasKeyOrIntervalStart reports whether key was read, or is the start of a scanned interval.
+func (s *readSet) hasKeyOrIntervalStart(key string) bool {
 	_, read := s.versions[key]
-	return read || slices.ContainsFunc(s.intervals, func(n interval) bool { return n.lo == key })
+	return read || slices.ContainsFunc(s.intervals, func(span interval) bool { return span.lo == key })
 }
 
 // has reports whether key was read, or lies in a scanned interval.
 func (s *readSet) has(key string) bool {
 	_, read := s.versions[key]
-	return read || slices.ContainsFunc(s.intervals, func(n interval) bool { return n.lo <= key && key < n.hi })
+	return read || slices.ContainsFunc(s.intervals, func(span interval) bool { return span.lo <= key && key < span.hi })
 }
 
-// sameIn reports whether another view has the same keys and versions in all intervals.
-func (s *readSet) sameIn(iterate func(*util.Range) VersionedIterator) (bool, error) {
+// unchangedIn reports whether another view has the same keys and versions in all intervals.
+func (s *readSet) unchangedIn(iterate func(*util.Range) VersionedIterator) (bool, error) {
 	keys := slices.Sorted(maps.Keys(s.versions))
-	for _, n := range s.intervals {
-		_, inside, after := n.split(keys)
+	for _, span := range s.intervals {
+		_, inside, after := span.split(keys)
 		keys = after
 		inside = slices.DeleteFunc(slices.Clone(inside), func(key string) bool { return s.versions[key] == 0 })
-		r := &util.Range{Start: []byte(n.lo), Limit: []byte(n.hi)}
-		if same, err := s.same(inside, iterate(r)); !same || err != nil {
+		r := &util.Range{Start: []byte(span.lo), Limit: []byte(span.hi)}
+		if same, err := s.matchesIterator(inside, iterate(r)); !same || err != nil {
 			return false, err
 		}
 	}
 	return true, nil
 }
 
-// same reports whether an iterator returns exactly these keys, with the recorded versions. It
+// matchesIterator reports whether an iterator returns exactly these keys, with the recorded versions. It
 // releases the iterator.
-func (s *readSet) same(keys []string, it VersionedIterator) (bool, error) {
+func (s *readSet) matchesIterator(keys []string, it VersionedIterator) (bool, error) {
 	defer it.Release()
 	for it.Next() {
 		if len(keys) == 0 || keys[0] != string(it.Key()) || s.versions[keys[0]] != it.Version() {

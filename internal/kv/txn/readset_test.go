@@ -262,23 +262,23 @@ func perform(tr userTransaction, program []step) string {
 func TestReadSetIsBounded(t *testing.T) {
 	one, two := len("key 1")+session.ReadOverhead, len("ab")+2*session.ReadOverhead
 	r := readSet{limit: one + two}
-	r.key("key 1", 1)
-	r.key("key 1", 1) // counts once
-	r.interval(interval{lo: "a", hi: "b"})
-	r.interval(interval{lo: "a", hi: "b"})
-	r.interval(interval{lo: "b", hi: "a"}) // is empty
+	r.addKey("key 1", 1)
+	r.addKey("key 1", 1) // counts once
+	r.addInterval(interval{lo: "a", hi: "b"})
+	r.addInterval(interval{lo: "a", hi: "b"})
+	r.addInterval(interval{lo: "b", hi: "a"}) // is empty
 	if r.tooLarge() || r.size != r.limit || len(r.conditions(1)) != 2 {
 		t.Errorf("at the limit of %d: %+v", r.limit, r)
 	}
 	for name, more := range map[string]func(*readSet){
-		"a key":        func(r *readSet) { r.key("", 1) },
-		"a range":      func(r *readSet) { r.interval(interval{lo: "x", hi: "y"}) },
-		"a longer end": func(r *readSet) { r.interval(interval{lo: "a", hi: "bb"}) },
+		"a key":        func(r *readSet) { r.addKey("", 1) },
+		"a range":      func(r *readSet) { r.addInterval(interval{lo: "x", hi: "y"}) },
+		"a longer end": func(r *readSet) { r.addInterval(interval{lo: "a", hi: "bb"}) },
 	} {
 		r := r
 		more(&r)
-		r.key("key 2", 1)
-		r.interval(interval{lo: "", hi: "z"})
+		r.addKey("key 2", 1)
+		r.addInterval(interval{lo: "", hi: "z"})
 		if !r.tooLarge() || r.versions != nil || r.intervals != nil {
 			t.Errorf("after %s more: %+v", name, r)
 		}
@@ -304,7 +304,7 @@ func TestIntervalsMerge(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			r := readSet{limit: math.MaxInt}
 			for _, n := range test.add {
-				r.interval(n)
+				r.addInterval(n)
 			}
 			if !slices.Equal(r.intervals, test.want) {
 				t.Errorf("got %+v, want %+v", r.intervals, test.want)

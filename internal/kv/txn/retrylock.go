@@ -23,57 +23,58 @@ type Queue interface {
 // retry without competing with other retries. The key is the conflicting key, or the start of the
 // conflicting range. It is not safe for concurrent use.
 type RetryLock struct {
-	queue   Queue
-	hotKeys *HotKeys
-	id      uint64 // 0 if the lock is not held
-	expires time.Time
-	refused bool // the last attempt to take the lock failed
+	queue      Queue
+	hotKeys    *HotKeys
+	id         uint64 // 0 if the lock is not held
+	expires    time.Time
+	takeFailed bool // the last attempt to take the lock failed
 }
 
 // NewRetryLock returns a RetryLock that is not held. All transactions of a database share c.
-func NewRetryLock(q Queue, c *HotKeys) RetryLock { return RetryLock{queue: q, hotKeys: c} }
+func NewRetryLock(q Queue, hotKeys *HotKeys) RetryLock { return RetryLock{queue: q, hotKeys: hotKeys} }
 
 // Held reports whether the lock was taken and not released. It may have expired at the leader.
-func (t *RetryLock) Held() bool { return t.id != 0 }
+func (l *RetryLock) Held() bool { return l.id != 0 }
 
 // Take acquires the lock for the key of the conflict in reason. If a lock is already held and has
 // not expired, Take keeps that lock. It returns false if reason is not a conflict on a key, or if
 // the lock cannot be acquired.
-func (t *RetryLock) Take(ctx context.Context, reason error) bool {
-	if t.Held() && time.Now().Before(t.expires) {
+func (l *RetryLock) Take(ctx context.Context, reason error) bool {
+	if l.Held() && time.Now().Before(l.expires) {
 		return true
 	}
-	t.End()
-	var at *session.Conflict
-	if !errors.As(reason, &at) {
+	l.End()
+	var conflict *session.Conflict
+	if !errors.As(reason, &conflict) {
 		return false
 	}
-	id, err := t.queue.LockKey(ctx, []byte(at.Key))
-	if t.refused = err != nil; t.refused {
+	id, err := l.queue.LockKey(ctx, []byte(conflict.Key))
+	l.takeFailed = err != nil
+	if l.takeFailed {
 		return false
 	}
-	t.id, t.expires = id, time.Now().Add(keyqueue.Limit)
+	l.id, l.expires = id, time.Now().Add(keyqueue.Limit)
 	if keyqueue.Contended(id) {
-		t.hotKeys.add(at.Key)
+		l.hotKeys.add(conflict.Key)
 	}
 	return true
 }
 
 // End releases the lock if it is held.
-func (t *RetryLock) End() {
-	if t.Held() {
+func (l *RetryLock) End() {
+	if l.Held() {
 		ctx, cancel := context.WithTimeout(context.Background(), keyqueue.Limit)
 		defer cancel()
-		t.queue.UnlockKey(ctx, t.id)
-		t.id = 0
+		l.queue.UnlockKey(ctx, l.id)
+		l.id = 0
 	}
 }
 
 // Needed returns an ErrConflict if tx has writes and has read a hot key without holding the lock.
 // The caller then queues for the lock instead of committing, which would make another transaction
 // fail. Needed returns nil if the last attempt to take the lock failed.
-func (t *RetryLock) Needed(tx *Transaction) error {
-	if t.Held() || t.refused {
+func (l *RetryLock) Needed(tx *Transaction) error {
+	if l.Held() || l.takeFailed {
 		return nil
 	}
 	tx.mu.Lock()
@@ -81,14 +82,14 @@ func (t *RetryLock) Needed(tx *Transaction) error {
 	if tx.writes.Empty() {
 		return nil
 	}
-	return t.hotKeys.conflict(&tx.reads)
+	return l.hotKeys.conflict(&tx.reads)
 }
 
 // HotKeys is the set of keys on which a database's transactions recently had to queue. The zero
 // value is empty. It is safe for concurrent use.
 type HotKeys struct {
-	mu    sync.Mutex
-	until map[string]time.Time
+	mu       sync.Mutex
+	expiries map[string]time.Time
 }
 
 const (
@@ -98,29 +99,29 @@ const (
 )
 
 // add marks a key as hot. If the set is full, it evicts an arbitrary key.
-func (c *HotKeys) add(key string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.until == nil {
-		c.until = map[string]time.Time{}
+func (h *HotKeys) add(key string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.expiries == nil {
+		h.expiries = map[string]time.Time{}
 	}
-	for other := range c.until {
-		if len(c.until) >= maxHotKeys {
-			delete(c.until, other)
+	for other := range h.expiries {
+		if len(h.expiries) >= maxHotKeys {
+			delete(h.expiries, other)
 		}
 	}
-	c.until[key] = time.Now().Add(hotKeyTTL)
+	h.expiries[key] = time.Now().Add(hotKeyTTL)
 }
 
 // conflict returns an ErrConflict if the read set contains a hot key or an interval that starts at
 // a hot key. Otherwise it returns nil.
-func (c *HotKeys) conflict(reads *readSet) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for key, until := range c.until {
+func (h *HotKeys) conflict(reads *readSet) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for key, until := range h.expiries {
 		if time.Now().After(until) {
-			delete(c.until, key)
-		} else if reads.beginsAt(key) {
+			delete(h.expiries, key)
+		} else if reads.hasKeyOrIntervalStart(key) {
 			return errs.WithCause(errs.ErrConflict, &session.Conflict{Key: key, Reason: errHotKey})
 		}
 	}

@@ -118,7 +118,7 @@ func TestHotKeysAreBounded(t *testing.T) {
 	for i := range 3 * maxHotKeys {
 		c.add(fmt.Sprint(i))
 	}
-	if len(c.until) != maxHotKeys {
-		t.Errorf("%d hot keys are stored, want %d", len(c.until), maxHotKeys)
+	if len(c.expiries) != maxHotKeys {
+		t.Errorf("%d hot keys are stored, want %d", len(c.expiries), maxHotKeys)
 	}
 }

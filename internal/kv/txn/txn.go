@@ -58,7 +58,7 @@ type Transaction struct {
 	writes    *overlay.Overlay
 	reads     readSet // reads from view
 	iterators map[*txIterator]struct{}
-	failed    error // error of a read; the caller may have mistaken it for the end of a range
+	readErr   error // error of a read; the caller may have mistaken it for the end of a range
 	done      bool
 }
 
@@ -74,7 +74,7 @@ func New(db Database, view View, maxReadSet int) *Transaction {
 // Get returns the value of key as the transaction sees it, or leveldb.ErrNotFound. The caller owns
 // the value.
 func (t *Transaction) Get(key []byte, ro *opt.ReadOptions) ([]byte, error) {
-	if value, known, err := t.ownWrite(key); known || err != nil {
+	if value, written, err := t.ownWrite(key); written || err != nil {
 		return value, err
 	}
 	value, version, err := t.view.Get(t.db.Context(), key, ro)
@@ -82,7 +82,7 @@ func (t *Transaction) Get(key []byte, ro *opt.ReadOptions) ([]byte, error) {
 	if err == leveldb.ErrNotFound {
 		failure = nil
 	}
-	if done := t.recordRead(failure, func(r *readSet) { r.key(string(key), version) }); done != nil {
+	if done := t.recordRead(failure, func(r *readSet) { r.addKey(string(key), version) }); done != nil {
 		return nil, done
 	}
 	return value, err
@@ -90,17 +90,17 @@ func (t *Transaction) Get(key []byte, ro *opt.ReadOptions) ([]byte, error) {
 
 // ownWrite returns the transaction's buffered write of key. known is false if the transaction has
 // not written the key.
-func (t *Transaction) ownWrite(key []byte) (value []byte, known bool, err error) {
+func (t *Transaction) ownWrite(key []byte) (value []byte, written bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.isDone() {
 		return nil, false, errs.ErrTransactionDone
 	}
-	value, known, err = t.writes.Get(key)
-	if known && err == nil {
+	value, written, err = t.writes.Get(key)
+	if written && err == nil {
 		value = append([]byte{}, value...)
 	}
-	return value, known, err
+	return value, written, err
 }
 
 // recordRead calls record to add a successful read to the read set, or remembers the read's
@@ -116,8 +116,8 @@ func (t *Transaction) recordRead(failure error, record func(*readSet)) error {
 		record(&t.reads)
 	case failure == leveldb.ErrIterReleased, errors.Is(failure, errs.ErrTransactionDone):
 		// A released iterator has returned nothing.
-	case t.failed == nil || errors.Is(failure, errs.ErrViewLost):
-		t.failed = failure
+	case t.readErr == nil || errors.Is(failure, errs.ErrViewLost):
+		t.readErr = failure
 	}
 	return nil
 }
@@ -129,18 +129,18 @@ func (t *Transaction) NewIterator(r *util.Range, ro *opt.ReadOptions) iterator.I
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.isDone() {
-		return iterator.NewEmptyIterator(t.iteratorDone())
+		return iterator.NewEmptyIterator(t.iteratorDoneError())
 	}
 	it := newTxIterator(t, t.view.Iterator(t.db.Context, r, ro), r)
 	t.iterators[it] = struct{}{}
 	return t.writes.NewIterator(it, r)
 }
 
-func (t *Transaction) iteratorDone() error {
+func (t *Transaction) iteratorDoneError() error {
 	return t.db.Wrap("iterate in transaction", errs.ErrTransactionDone)
 }
 
-func (t *Transaction) forget(it *txIterator) {
+func (t *Transaction) removeIterator(it *txIterator) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.iterators, it)
@@ -189,8 +189,8 @@ func (t *Transaction) Close() {
 func (t *Transaction) LostView() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if errors.Is(t.failed, errs.ErrViewLost) {
-		return t.failed
+	if errors.Is(t.readErr, errs.ErrViewLost) {
+		return t.readErr
 	}
 	return nil
 }

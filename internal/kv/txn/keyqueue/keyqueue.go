@@ -29,7 +29,7 @@ var ErrFull = errors.New("too many transactions are queued on hot keys")
 // value is ready to use.
 type Queues struct {
 	mu      sync.Mutex
-	last    uint64
+	lastID  uint64
 	tickets map[uint64]*ticket    // by ID
 	byHash  map[uint64]*list.List // tickets by key hash, in FIFO order; the first holds the lock
 }
@@ -49,7 +49,7 @@ func Contended(id uint64) bool { return id%2 == 1 }
 // Take blocks until it has the lock for a key hash, or until ctx is done. The caller passes id to
 // End to release the lock.
 func (q *Queues) Take(ctx context.Context, keyHash uint64) (id uint64, err error) {
-	t, err := q.join(keyHash)
+	t, err := q.enqueue(keyHash)
 	if err != nil {
 		return 0, err
 	}
@@ -62,7 +62,7 @@ func (q *Queues) Take(ctx context.Context, keyHash uint64) (id uint64, err error
 	}
 }
 
-func (q *Queues) join(keyHash uint64) (*ticket, error) {
+func (q *Queues) enqueue(keyHash uint64) (*ticket, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(q.tickets) >= MaxWaiting {
@@ -71,8 +71,8 @@ func (q *Queues) join(keyHash uint64) (*ticket, error) {
 	if q.tickets == nil {
 		q.tickets, q.byHash = map[uint64]*ticket{}, map[uint64]*list.List{}
 	}
-	q.last += 2
-	t := &ticket{id: q.last, keyHash: keyHash, granted: make(chan struct{})}
+	q.lastID += 2
+	t := &ticket{id: q.lastID, keyHash: keyHash, granted: make(chan struct{})}
 	if q.byHash[keyHash] == nil {
 		q.byHash[keyHash] = list.New()
 	} else {
@@ -80,7 +80,7 @@ func (q *Queues) join(keyHash uint64) (*ticket, error) {
 	}
 	q.tickets[t.id] = t
 	t.element = q.byHash[keyHash].PushBack(t)
-	q.next(keyHash)
+	q.grantFirst(keyHash)
 	return t, nil
 }
 
@@ -98,12 +98,12 @@ func (q *Queues) End(id uint64) {
 	if t.expiry != nil {
 		t.expiry.Stop()
 	}
-	q.next(t.keyHash)
+	q.grantFirst(t.keyHash)
 }
 
-// next grants the lock to the first ticket in a queue, unless that ticket already holds it. It
+// grantFirst grants the lock to the first ticket in a queue, unless that ticket already holds it. It
 // deletes an empty queue. The caller holds mu.
-func (q *Queues) next(keyHash uint64) {
+func (q *Queues) grantFirst(keyHash uint64) {
 	first := q.byHash[keyHash].Front()
 	if first == nil {
 		delete(q.byHash, keyHash)

@@ -57,7 +57,7 @@ func TestTurnsAreFair(t *testing.T) {
 func TestCancelledWaiterLeavesQueue(t *testing.T) {
 	var q Queues
 	for range 1000 {
-		w, err := q.join(1)
+		w, err := q.enqueue(1)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -75,14 +75,14 @@ func TestCancelledWaiterLeavesQueue(t *testing.T) {
 func TestQueueIsBounded(t *testing.T) {
 	var q Queues
 	for range MaxWaiting {
-		if _, err := q.join(1); err != nil {
+		if _, err := q.enqueue(1); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if _, err := q.join(2); !errors.Is(err, ErrFull) {
+	if _, err := q.enqueue(2); !errors.Is(err, ErrFull) {
 		t.Errorf("one more: %v", err)
 	}
-	for id := range q.last + 2 {
+	for id := range q.lastID + 2 {
 		q.End(id)
 	}
 	if len(q.tickets)+len(q.byHash) != 0 {
@@ -94,12 +94,12 @@ func TestQueueIsBounded(t *testing.T) {
 func TestCancelledWaiterBehindOthersLeavesQueue(t *testing.T) {
 	var q Queues
 	for range 2 {
-		if _, err := q.join(1); err != nil {
+		if _, err := q.enqueue(1); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for range 1000 {
-		gone, err := q.join(1)
+		gone, err := q.enqueue(1)
 		if err != nil {
 			t.Fatal(err)
 		}
