@@ -12,7 +12,8 @@ import (
 )
 
 // addonSummary returns a label and a status for the cluster's mirrors, links, outboxes and leases.
-// It omits kinds that are unused or cannot be read in time.
+// It omits kinds that are unused or cannot be read in time. The count of leases stops at 1,000, and
+// is too low if ctx expires while they are listed.
 func addonSummary(ctx context.Context, node *skiff.Node) (lines [][2]string) {
 	const maxDelay = 15 * time.Second // healthy mirrors and links report every 10 s
 	db := node.DB().WithConsistency(skiff.StaleReads).WithContext(ctx)

@@ -13,26 +13,26 @@ import (
 // The icons of diagnoses and events. The page draws each with a distinct shape.
 const (
 	signOK    = "ok"
-	signWait  = "wait" // resolves without intervention
-	signWarn  = "warn" // works, but needs an operator
-	signBad   = "bad"  // does not work
-	signLead  = "lead"
-	signJoin  = "join"
-	signLeave = "leave"
-	signCopy  = "copy"
+	signWait  = "wait"  // resolves without intervention
+	signWarn  = "warn"  // works, but needs an operator
+	signBad   = "bad"   // does not work
+	signLead  = "lead"  // a new leader
+	signJoin  = "join"  // a member joined, or was promoted
+	signLeave = "leave" // a member was removed or demoted
+	signCopy  = "copy"  // a member needed a copy of the data
 )
 
 // diagnosis is the page's headline about the cluster's health, with advice for the operator. It
 // contains no frequently changing numbers, because screen readers announce each change.
 type diagnosis struct {
-	Sign    string
-	Head    string
-	Todo    string
+	Sign    string // the icon, such as signOK
+	Head    string // the headline; empty if a rule does not apply
+	Todo    string // the advice
 	Command string // a command line that is shown after Todo
 }
 
 // diagnose returns the most urgent diagnosis. Each rule returns the zero value if it does not
-// apply. The rules after withoutLeader assume that there is a leader.
+// apply. The rules after diagnoseNoLeader assume that there is a leader.
 func (s *situation) diagnose() diagnosis {
 	for _, rule := range []func() diagnosis{
 		s.diagnoseOwnNode, s.diagnoseNoLeader, s.diagnoseReadOnly, s.diagnoseDownMembers, s.diagnosePartition, s.diagnoseDamage, s.diagnoseLowDisk,
@@ -60,6 +60,8 @@ func (s *situation) diagnoseOwnNode() diagnosis {
 	return diagnosis{}
 }
 
+// diagnoseNoLeader applies if no reachable member is the leader. It distinguishes a partition, a
+// lost quorum and an election.
 func (s *situation) diagnoseNoLeader() diagnosis {
 	if s.leader() != nil {
 		return diagnosis{}
@@ -83,6 +85,7 @@ func (s *situation) diagnoseNoLeader() diagnosis {
 	return d
 }
 
+// diagnoseNoQuorum names the lost voters, and how many of them must be restarted for a quorum.
 func (s *situation) diagnoseNoQuorum(lost []*member) diagnosis {
 	names, missing := shortNames(lost), -s.spareVoters()
 	toRestart := joinNames(names, "or")
@@ -111,6 +114,8 @@ const slowElection = 10 * time.Second
 // shorter, and removing a voter lowers the fault tolerance for good.
 const replaceAfter = 10 * time.Minute
 
+// diagnoseDownMembers applies if members are down while the cluster has a leader. It mentions
+// nonvoters only if no voter is down.
 func (s *situation) diagnoseDownMembers() diagnosis {
 	lost, total, kind := s.lostVoters(), len(s.voters()), "voters"
 	if len(lost) == 0 {
@@ -142,6 +147,7 @@ func (s *situation) diagnoseDownMembers() diagnosis {
 	return d
 }
 
+// replaceCommand returns the command line that replaces a lost member with a new node.
 func replaceCommand(m *member) string {
 	join := "skiff join NEW_ADDRESS"
 	if !m.Voter && !m.Standby {
@@ -176,6 +182,7 @@ func connectionAdvice(from string, to *member) string {
 	return fmt.Sprintf("Check that %s can connect to %s.", from, hostPort(to.Address))
 }
 
+// diagnoseDamage applies if a running member reports corrupt data.
 func (s *situation) diagnoseDamage() diagnosis {
 	damaged := s.filter(func(m *member) bool { return m.isRunning() && m.Stats.Damage != "" })
 	if len(damaged) == 0 {
@@ -185,7 +192,8 @@ func (s *situation) diagnoseDamage() diagnosis {
 		"A node repairs its state from a healthy replica when it restarts. Check its disk. " + sentence(withoutKeys(damaged[0].Stats.Damage)), ""}
 }
 
-// diagnoseWarnings applies to a cluster that works, but needs an operator.
+// diagnoseWarnings applies to a cluster that works, but needs an operator: a member lags or is
+// slow, a promotion to voter is pending, or the placement policy is not met.
 func (s *situation) diagnoseWarnings() diagnosis {
 	const checkSlow = "Writes do not wait for it while the other voters are healthy. Check its disk, CPU load and network."
 	leader := s.leader()
@@ -208,6 +216,7 @@ func (s *situation) diagnoseWarnings() diagnosis {
 	return diagnosis{}
 }
 
+// diagnoseCatchUp applies if a member is receiving a snapshot, or is far behind.
 func (s *situation) diagnoseCatchUp() diagnosis {
 	m := s.first((*member).isCatchingUp)
 	if m == nil {
@@ -223,6 +232,8 @@ func (s *situation) diagnoseCatchUp() diagnosis {
 	return d
 }
 
+// diagnoseNotReady applies if a running member is not ready. It is a warning if the fault tolerance
+// is lower than the number of reachable voters suggests.
 func (s *situation) diagnoseNotReady() diagnosis {
 	m := s.first((*member).unready)
 	if m == nil {
@@ -255,7 +266,7 @@ func (s *situation) diagnoseHealthy() diagnosis {
 	return d
 }
 
-// toleranceText states the fault tolerance.
+// toleranceText returns a sentence that says how many more failures the cluster survives.
 func (s *situation) toleranceText() string {
 	switch n := s.tolerance(); {
 	case n <= 0:
@@ -287,6 +298,7 @@ func (s *situation) survivesZone() bool {
 	return true
 }
 
+// zone returns a member's location as "region/zone", without the parts that are not set.
 func zone(m *member) string { return strings.Trim(m.Region+"/"+m.Zone, "/") }
 
 // lastUnreachableSince returns when the last of the members became unreachable, or zero if that is unknown.

@@ -5,14 +5,18 @@ import "fmt"
 // lowSpaceThreshold is the free space, in bytes, below which a member without a reserve gets a warning.
 const lowSpaceThreshold = 256 << 20
 
+// freeSpaceAdvice precedes the command "skiff sizes" in a diagnosis.
 const freeSpaceAdvice = `Enlarge the disks, or delete keys and run "skiff compact". To find the largest prefixes:`
 
 // knowsDisk reports whether a running member has measured DiskFree. A value of 0 then means full,
 // not unknown.
 func (m *member) knowsDisk() bool { return m.Stats.DiskFree > 0 || m.Stats.DiskReserve > 0 }
 
+// diskFull reports whether a running member has less free space than its reserve.
 func (m *member) diskFull() bool { return m.isRunning() && m.Stats.DiskFree < m.Stats.DiskReserve }
 
+// diskLow reports whether a running member has less free space than twice its reserve, or than
+// lowSpaceThreshold if it has no reserve.
 func (m *member) diskLow() bool {
 	if !m.isRunning() || !m.knowsDisk() {
 		return false
@@ -37,6 +41,7 @@ func (s *situation) diagnoseReadOnly() diagnosis {
 	return diagnosis{signBad, fmt.Sprintf("Read-only: the disk is full on %s.", joinNames(shortNames(full), "and")), todo + freeSpaceAdvice, "skiff sizes"}
 }
 
+// diagnoseLowDisk applies if any running member is low on disk space.
 func (s *situation) diagnoseLowDisk() diagnosis {
 	low := s.filter((*member).diskLow)
 	if len(low) == 0 {

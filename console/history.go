@@ -22,11 +22,11 @@ type history struct {
 	mu               sync.Mutex
 	notes            []note
 	samples          []sample
-	lastStats        skiff.Stats // the node's stats at the latest sample
-	term             uint64      // term of the latest leader
-	leaderSince      time.Time   // when that leader was elected; zero if unknown
-	termSeen         time.Time   // when that leader was first seen
-	peers            peerLoad
+	lastStats        skiff.Stats          // the node's stats at the latest sample
+	term             uint64               // term of the latest leader
+	leaderSince      time.Time            // when that leader was elected; zero if unknown
+	termSeen         time.Time            // when that leader was first seen
+	peers            peerLoad             // load of the other members
 	leaderlessSince  time.Time            // zero while there is a leader
 	leaderlessNoted  bool                 // a "no leader" note has been added for the current outage
 	unreachableSince map[string]time.Time // by member address
@@ -43,7 +43,7 @@ type note struct {
 // sample holds the rates per second since the previous sample, and the latencies of the last
 // minute. Its JSON names are short, because the page receives 200 samples every second.
 type sample struct {
-	At      int64   `json:"t"`
+	At      int64   `json:"t"`           // Unix seconds
 	Commits float64 `json:"c"`           // log entries committed by the cluster
 	Local   bool    `json:"l,omitempty"` // the fields below cover only the page's node
 	Writes  float64 `json:"w"`
@@ -117,12 +117,14 @@ func (h *history) onEvent(e skiff.Event) {
 // quotedText matches what warnings quote, which may be a key.
 var quotedText = regexp.MustCompile(`"(?:[^"\\]|\\.)*"?`)
 
-// withoutKeys shortens an error text, and drops what it quotes.
+// withoutKeys removes the quoted strings from an error text, because they may be keys, which the
+// page must not show. It also clips a long text.
 func withoutKeys(text string) string { return clip(quotedText.ReplaceAllString(text, "…"), 100) }
 
 // The methods below record a change from a node event or from a poll of the members, whichever
 // reports it first. The caller holds h.mu.
 
+// onLeader records a new leader, unless its term is already known.
 func (h *history) onLeader(leader string, term uint64, at time.Time) {
 	if term <= h.term {
 		return // stale or already recorded
@@ -149,6 +151,7 @@ func (h *history) trackLeader(s *situation) {
 	s.leaderSince, s.leaderlessSince, s.tenure = h.leaderSince, h.leaderlessSince, s.now.Sub(h.termSeen)
 }
 
+// onUnreachable records that a member has been unreachable since at. The earliest report wins.
 func (h *history) onUnreachable(peer string, at time.Time) {
 	before, known := h.unreachableSince[peer]
 	if !known {
@@ -169,6 +172,7 @@ func (h *history) onReachable(peer string, at time.Time) {
 	}
 }
 
+// addNote appends an entry to the event list, which keeps the latest maxNotes.
 func (h *history) addNote(at time.Time, sign, peer, text string) {
 	h.notes = append(h.notes, note{at.Unix(), sign, peer, text})
 	h.notes = h.notes[max(0, len(h.notes)-maxNotes):]

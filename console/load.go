@@ -17,7 +17,8 @@ type load struct {
 	p50, p99      time.Duration // write latency in the last minute; the highest among the nodes
 }
 
-// loadOf returns the load between two reports of a node. It is zero if the node was restarted.
+// loadOf returns the load between two reports of a node. It is zero if the uptime has not grown, as
+// after a restart.
 func loadOf(before, now skiff.Stats) load {
 	seconds := (now.Uptime - before.Uptime).Seconds()
 	if seconds <= 0 {
@@ -40,6 +41,7 @@ func commitRate(before, now skiff.Stats) float64 {
 	return increase(before.CommitIndex, now.CommitIndex) / seconds
 }
 
+// increase returns how much a counter has grown, or 0 if it is lower than before.
 func increase(before, now uint64) float64 { return float64(now - min(before, now)) }
 
 // plus returns the load of both. Quantiles cannot be added, so it keeps the worse ones.

@@ -51,7 +51,7 @@ func shorten(names []string) [][3]string {
 }
 
 // clipNames shortens long names while keeping them unique. It drops their common prefix, whose
-// length in bytes is begin.
+// length in bytes is prefixLen.
 func clipNames(names []string) (prefixLen int, clipped []string) {
 	for _, prefixLen := range []int{sharedWords(names), sharedPrefix(names)} {
 		clipped = nil
@@ -95,7 +95,7 @@ func sharedWords(names []string) int {
 	return 0
 }
 
-// clip replaces the middle of a long text with "…", and keeps end runes on each side.
+// clip replaces the middle of a long text with "…", between its first and its last keep runes.
 func clip(text string, keep int) string {
 	if runes := []rune(text); len(runes) > 2*keep+4 {
 		return string(runes[:keep]) + "…" + string(runes[len(runes)-keep:])
@@ -103,7 +103,7 @@ func clip(text string, keep int) string {
 	return text
 }
 
-// joinNames joins names as in "a, b and c". last is the conjunction.
+// joinNames joins names as in "a, b and c". The conjunction precedes the last name.
 func joinNames(names []string, conjunction string) string {
 	if len(names) < 2 {
 		return strings.Join(names, "")

@@ -21,11 +21,11 @@ type observer struct {
 	history    *history
 
 	sem            chan struct{} // a cancellable lock for the fields below; all pages wait for the same poll
-	pollStartedAt  time.Time
-	polledAt       time.Time // time of the latest situation
+	pollStartedAt  time.Time     // start of the latest poll
+	polledAt       time.Time     // time of the latest situation
 	latest         *view
 	members        map[string]*memberHistory // by address
-	addonLines     [][2]string
+	addonLines     [][2]string               // the latest result of pollAddons
 	addonsPolledAt time.Time
 }
 
@@ -50,7 +50,7 @@ const (
 )
 
 // currentView returns a view that is at most pollInterval older than the call, or nil if ctx is
-// done. With now, it always polls, for example to show the effect of a button.
+// done. With forcePoll, it always polls, for example to show the effect of a button.
 func (o *observer) currentView(ctx context.Context, forcePoll bool) *view {
 	calledAt := time.Now()
 	select {
@@ -96,7 +96,7 @@ func (o *observer) recordPoll(s *situation) map[string]load {
 			past = &memberHistory{}
 		}
 		o.members[m.Address] = past
-		m.transferProgress = 1
+		m.transferProgress = 1 // no transfer, unless findTransfers finds one
 		if !m.isRunning() {
 			m.keys, past.latencies = past.keys, nil
 			if m.LastContact >= 0 || past.stats != nil {
@@ -172,6 +172,8 @@ func (s *situation) findSlow() {
 	}
 }
 
+// findTransfers sets transferProgress for the members that are receiving a snapshot. Either end can
+// report a transfer. The progress stays below 1, which means no transfer.
 func (s *situation) findTransfers() {
 	for _, from := range s.filter((*member).isRunning) {
 		for _, t := range from.Stats.SnapshotTransfers {

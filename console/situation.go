@@ -103,8 +103,8 @@ func (s *situation) isCut(a, b *member) bool {
 // spareVoters returns how many voters are reachable beyond a quorum. It is negative without a quorum.
 func (s *situation) spareVoters() int { return len(s.voters()) - len(s.lostVoters()) - s.majority() }
 
-// tolerance returns how many more voters can fail without a loss of the quorum. Unlike spare, it
-// counts only voters that take part in commits.
+// tolerance returns how many more voters can fail without a loss of the quorum. Unlike spareVoters,
+// it counts only voters that take part in commits.
 func (s *situation) tolerance() int {
 	up := len(s.filter(func(m *member) bool { return m.Voter && !m.down() && !m.partitioned && m.Role != skiff.StateWaiting }))
 	// The leader's own count also covers a hung disk. It dips with each late heartbeat, so it is

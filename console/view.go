@@ -12,10 +12,10 @@ import (
 type view struct {
 	diagnosis
 	Seen       string // names the node that serves the page
-	Now        int64
-	Offset     int // UTC offset of the times in the texts, in seconds
+	Now        int64  // time of the poll, in Unix seconds
+	Offset     int    // UTC offset of the times in the texts, in seconds
 	Caption    string
-	Figures    [][2]string
+	Figures    [][2]string // names and values, see raftMetrics
 	Members    []memberView
 	Leader     int // index in Members, or -1 without a leader
 	Term       uint64
@@ -29,30 +29,33 @@ type view struct {
 	Notes      []note
 	Samples    []sample
 	Disk       *diskView
-	Also       [][2]string
+	Also       [][2]string // the features in use, see addonSummary
 }
 
+// memberView is one member in the page's cluster diagram.
 type memberView struct {
 	Name        [3]string
-	Title       string
+	Title       string // the full address
 	Role, State string
 	Zone        string
-	Votes       bool
-	Runs        bool
+	Votes       bool // it is a voter
+	Runs        bool // it responds to this node, or is known to be running behind a partition
 	Reached     bool // the leader can reach it
 	Slow        bool
-	Full        float64 // fill level of its disc: how far it has caught up, from 0 to 1
+	Full        float64 // fill level of its circle in the diagram: how far it has caught up, 0 to 1
 	Transfer    bool    // it is receiving a snapshot
 	Keys        [][2]string
 	KeysNote    string // a remark if Keys is truncated
 }
 
+// diskView is the page's disk usage bar.
 type diskView struct {
 	Head  string
 	Parts []float64 // shares of the disk: log, state and other files; none if its size is unknown
 	Text  string
 }
 
+// newView renders a situation and the history into the page's state. It locks h.
 func newView(s *situation, loads map[string]load, h *history, addonLines [][2]string) *view {
 	leader := s.leader()
 	_, offset := s.now.Zone()
@@ -91,7 +94,7 @@ func (s *situation) memberView(m *member) memberView {
 	role, state := s.roleAndState(m)
 	full := m.transferProgress
 	if m.isRunning() && m.transferProgress == 1 && m.Lag > behindThreshold {
-		full = max(0.1, 1-math.Log10(float64(m.Lag))/6)
+		full = max(0.1, 1-math.Log10(float64(m.Lag))/6) // logarithmic: half full at a lag of 1,000
 	}
 	return memberView{
 		Name: m.name, Title: hostPort(m.Address), Role: role, State: state, Zone: zone(m), Votes: m.Voter, Runs: m.isRunning() || m.cutOffFromHere,

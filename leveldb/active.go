@@ -103,9 +103,9 @@ func (m *member) openExclusive(ctx context.Context, locks *skiff.DB, holder stri
 	return a, nil
 }
 
-// checkExclusive returns an error if, after ReplicateOne, the process has lost its database or opens a
-// second path. Standby machines block in OpenFile for the first database, so they would never start
-// the members of a second.
+// checkExclusive returns an error if, after ReplicateOne, the process has lost its database or
+// opens a second path. Standby machines block in OpenFile for the first database, so they would
+// never start the members of a second. The first call records the path. The caller holds r.mu.
 func (r *replica) checkExclusive(path string) error {
 	if !r.exclusive {
 		return nil
@@ -155,8 +155,8 @@ func (a *activeMember) handleLockLoss() {
 	_ = a.releaseLock()
 }
 
-// Close implements backend. After the lock was lost, Close fails, and this machine's member keeps
-// running until the process exits.
+// Close closes the database, releases the lock, and stops this machine's member. After the lock was
+// lost, Close fails, and this machine's member keeps running until the process exits.
 func (a *activeMember) Close() error {
 	a.unwatch()
 	if err := a.DB.Close(); err != nil {

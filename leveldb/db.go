@@ -35,8 +35,8 @@ func MakeBatch(n int) *Batch { return leveldb.MakeBatch(n) }
 // MakeBatchWithConfig returns an empty batch.
 func MakeBatchWithConfig(config *BatchConfig) *Batch { return leveldb.MakeBatchWithConfig(config) }
 
-// DB is a database: a goleveldb on this machine, or a handle on a cluster, see [Replicate]. Its methods are goleveldb's.
-// It is safe for concurrent use, and must be closed.
+// DB is a database: a goleveldb on this machine, or a handle on a cluster, see [Replicate]. Its
+// methods are goleveldb's. It is safe for concurrent use, and must be closed.
 type DB struct {
 	backend backend
 }
@@ -96,8 +96,8 @@ func (db *DB) Delete(key []byte, wo *opt.WriteOptions) error { return db.backend
 // Write applies a batch atomically.
 func (db *DB) Write(batch *Batch, wo *opt.WriteOptions) error { return db.backend.Write(batch, wo) }
 
-// NewIterator returns an iterator over the keys in slice, or over all keys if it is nil, as they are at this moment. The
-// caller must release it.
+// NewIterator returns an iterator over the keys in slice, or over all keys if it is nil, as they
+// are at this moment. The caller must release it.
 func (db *DB) NewIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Iterator {
 	return db.backend.NewIterator(slice, ro)
 }
@@ -161,8 +161,8 @@ func (s *Snapshot) Has(key []byte, ro *opt.ReadOptions) (ret bool, err error) {
 	return s.s.Has(key, ro)
 }
 
-// NewIterator returns an iterator over the keys in slice, or over all keys if it is nil. The caller must release it. It
-// stays valid after Release.
+// NewIterator returns an iterator over the keys in slice, or over all keys if it is nil. The caller
+// must release it. The iterator stays valid after the snapshot's Release.
 func (s *Snapshot) NewIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Iterator {
 	return s.s.NewIterator(slice, ro)
 }
@@ -186,7 +186,8 @@ type transaction interface {
 	Discard()
 }
 
-// Get returns the value of key as the transaction sees it, or [ErrNotFound]. The caller owns the value.
+// Get returns the value of key as the transaction sees it, or [ErrNotFound]. The caller owns the
+// value.
 func (tr *Transaction) Get(key []byte, ro *opt.ReadOptions) ([]byte, error) {
 	return nonNilValue(tr.t.Get(key, ro))
 }
@@ -194,8 +195,8 @@ func (tr *Transaction) Get(key []byte, ro *opt.ReadOptions) ([]byte, error) {
 // Has reports whether key exists in the transaction.
 func (tr *Transaction) Has(key []byte, ro *opt.ReadOptions) (bool, error) { return tr.t.Has(key, ro) }
 
-// NewIterator returns an iterator over the keys in slice, or over all keys if it is nil, as the transaction sees them at
-// this moment. The caller must release it.
+// NewIterator returns an iterator over the keys in slice, or over all keys if it is nil, as the
+// transaction sees them at this moment. The caller must release it.
 func (tr *Transaction) NewIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Iterator {
 	return tr.t.NewIterator(slice, ro)
 }

@@ -2,6 +2,8 @@
 
 package leveldb
 
+// exchange swaps a marker file and a directory. It is atomic only on Linux.
 func exchange(markerPath, dir string) error { return exchangeByRenaming(markerPath, dir) }
 
+// isMount always returns false: mount points are detected only on Linux.
 func isMount(string, string) bool { return false }

@@ -26,6 +26,8 @@ type marker struct {
 // maxMarkerSize is an upper bound for the size of a marker file, in bytes.
 const maxMarkerSize = 64 << 10
 
+// text returns the content of the marker file: an explanation for people, and the marker as JSON in
+// the last line.
 func (mark marker) text() []byte {
 	line, _ := json.Marshal(mark) // cannot fail: only strings
 	text := "The database at this path is in a Skiff cluster, as group " + mark.Group + ". To read it: skiff scan --node " + mark.Address + "\n"
@@ -84,7 +86,7 @@ func hasDatabase(dir string) (found bool, err error) {
 		if !databaseFile.MatchString(e.Name()) || e.IsDir() {
 			return false, fmt.Errorf("%s has %s, which is not goleveldb's: to move into a cluster, a database needs a directory of its own", dir, e.Name())
 		}
-		found = found || !strings.HasPrefix(e.Name(), "LO")
+		found = found || !strings.HasPrefix(e.Name(), "LO") // LOCK and LOG files alone are not a database
 	}
 	return found, err
 }

@@ -28,12 +28,13 @@ import (
 // extension of the group, so an interrupted import resumes. The local directory is left untouched
 // until the import is complete.
 
-// extension holds each machine's report under machine/ADDRESS, and the origin of the data.
+// extension is the name of the key space (see [skiff.DB.Extension]) that holds the state of the
+// migration, apart from the program's keys.
 const extension = "leveldb"
 
 const (
-	machinePrefix = "machine/"
-	originKey     = "origin"
+	machinePrefix = "machine/" // followed by a machine's address; the value is a machineReport
+	originKey     = "origin"   // the value is an origin
 )
 
 // machineReport states a machine's database path, and whether a goleveldb with data is there.
@@ -132,9 +133,12 @@ func (m *member) members() (machines []string) {
 	return machines
 }
 
+// metadata returns a handle on the key space that holds the state of the migration.
 func (m *member) metadata() *skiff.DB { return m.Extension(extension) }
 
-// ensureMigrated returns when the migration is complete, and a marker file is at the path.
+// ensureMigrated returns when the migration is complete, and a marker file is at the path. If the
+// marker file already exists, it only checks that the file belongs to this cluster. It honors
+// ErrorIfExist and ErrorIfMissing in o.
 func (m *member) ensureMigrated(ctx context.Context, o *opt.Options) error {
 	if _, err := m.metadata().Has([]byte(originKey), nil); err != nil { // a linearizable read, after which the node knows the cluster's ID
 		return err
@@ -223,12 +227,13 @@ func inspect(ctx context.Context, dir string) (found importleveldb.Inspection, e
 	return found, err
 }
 
-// conflictGracePeriod is how long a conflict may last before it is an error. A machine that was restarted
-// without its data needs some time to update its report.
+// conflictGracePeriod is how long data may be reported in several locations before the migration
+// fails. A machine that was restarted without its data needs some time to update its report.
 const conflictGracePeriod = 3 * time.Second
 
-// migrate runs the migration steps until the group has its data. With mustExist, it fails instead
-// of creating an empty database.
+// migrate runs the migration steps until the group has its data. It reads the migration state again
+// after each change of it. localDB describes the goleveldb at this machine's path. With mustExist,
+// it fails instead of creating an empty database.
 func (m *member) migrate(ctx context.Context, localDB importleveldb.Inspection, mustExist bool) error {
 	initial := m.members()
 	logWait := m.waitLogger()
@@ -296,6 +301,7 @@ func (m *member) waitLogger() func(reason string) {
 
 func (m *member) log() *slog.Logger { return m.replica.logger.With("path", m.path, "group", m.group) }
 
+// waitingFor says, for the log, which machines the migration is waiting for.
 func (state *migrationState) waitingFor(initial []string) string {
 	if state.origin != nil {
 		return address.Short(state.origin.Machine) + " is copying its data into the cluster"
@@ -358,7 +364,7 @@ func (m *member) storeReport(localDB importleveldb.Inspection) error {
 }
 
 // setOrigin stores the origin. It fails with ErrConflict if another machine has changed the origin
-// since k was read.
+// since state was read.
 func (m *member) setOrigin(ctx context.Context, state *migrationState, o origin) error {
 	text, err := json.Marshal(o)
 	if err != nil {
@@ -388,6 +394,7 @@ func (m *member) importData(ctx context.Context, state *migrationState, localDB 
 			return err
 		}
 	}
+	// Delete the keys of an earlier attempt, whose files were different.
 	if !o.Cleared {
 		if _, err := m.DeleteRange(ctx, nil); err != nil {
 			return err
@@ -430,6 +437,7 @@ func (m *member) checkLocalData(localDB importleveldb.Inspection, o *origin) err
 	return fmt.Errorf("the cluster %s, but %s on this machine has different data, which would be ignored: move it away. To overwrite the cluster's keys with it: skiff load --leveldb DIR --node %s", from, m.path, address.Short(m.node.Address()))
 }
 
+// conflictError returns the error for stepConflict, which lists all locations that have data.
 func (state *migrationState) conflictError() error {
 	sources := state.withData()
 	for i, machine := range sources {

@@ -61,6 +61,8 @@ func RecoverFile(path string, o *opt.Options) (db *DB, err error) {
 // configured for replication; see [Replicate].
 var ErrReplicated = errors.New("the database has moved into a cluster")
 
+// openLocal opens a local goleveldb with open. If that fails because a marker file is at path, the
+// error is ErrReplicated.
 func openLocal(path string, o *opt.Options, open func(string, *opt.Options) (*leveldb.DB, error)) (*DB, error) {
 	db, err := open(path, o)
 	if err != nil {

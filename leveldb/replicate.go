@@ -69,6 +69,7 @@ func replicate(address string, o skiff.Options, local []string, exclusive bool) 
 	return configure(r)
 }
 
+// configure makes r the process's replication settings. It fails if they are already set.
 func configure(r *replica) error {
 	r.lost = lost
 	if !configured.CompareAndSwap(nil, r) {
@@ -155,6 +156,8 @@ type replica struct {
 	open     map[string]string // paths of open databases, by group
 }
 
+// newReplica validates the arguments of Replicate, and returns the configuration. It does not open
+// the listener.
 func newReplica(addr string, o skiff.Options, local []string) (*replica, error) {
 	addr, o, err := groupopts.Check(addr, o)
 	if err != nil {
@@ -282,6 +285,8 @@ type member struct {
 func (m *member) snapshot() (snapshot, error)       { return m.GetSnapshot() }
 func (m *member) transaction() (transaction, error) { return m.OpenTransaction() }
 
+// start starts this machine's node for the database, waits for a quorum and for the migration, and
+// returns the database. After an error, the node is stopped.
 func (m *member) start(o *opt.Options) (db backend, err error) {
 	network, err := m.replica.register(m.group, m.path)
 	if err != nil {
@@ -313,7 +318,7 @@ func (m *member) start(o *opt.Options) (db backend, err error) {
 	return m.open(ctx, o)
 }
 
-// Close implements opened.
+// Close closes the database, and stops this machine's node.
 func (m *member) Close() error {
 	if err := m.DB.Close(); err != nil {
 		return err
@@ -324,6 +329,7 @@ func (m *member) Close() error {
 // stopTimeout is how long Close waits for a hung disk.
 const stopTimeout = 10 * time.Second
 
+// stop stops the node, if there is one, and unregisters the database.
 func (m *member) stop() error {
 	var err error
 	if m.node != nil {

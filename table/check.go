@@ -57,6 +57,8 @@ type step struct {
 	index int           // of an element, plus one
 }
 
+// within records that the part was reached through step s of its parent, and returns p. Steps
+// through pointers and interfaces are left out.
 func (p *badPart) within(s step) *badPart {
 	if s.field != "" || s.key.IsValid() || s.index > 0 {
 		p.steps = append(p.steps, s)
@@ -91,6 +93,7 @@ func (p *badPart) path(root reflect.Type) string {
 	return b.String()
 }
 
+// layoutOfValue returns the layout that applies to v, which depends on whether v is addressable.
 func (f *format) layoutOfValue(v reflect.Value) *layout {
 	s := f.shapeOf(v.Type())
 	if v.CanAddr() {

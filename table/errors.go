@@ -34,7 +34,8 @@ func (e *DecodeError) Error() string {
 // Unwrap returns the codec's error.
 func (e *DecodeError) Unwrap() error { return e.Err }
 
-// updateError returns an error of Update that has exactly one outcome, whatever its cause is.
+// updateError returns an error of Update that matches outcome, such as skiff.ErrNotApplied, and no
+// other outcome, even if reason is the result of another write.
 func updateError(outcome, reason error) error {
 	return &skiff.Error{Op: "update", Kind: outcome, Err: foreignCause{reason}}
 }
@@ -47,7 +48,9 @@ func contextCause(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// foreignCause wraps an error that may be the result of another operation, and hides that result.
+// foreignCause wraps an error that may be the result of another operation. It hides that
+// operation's outcome, such as skiff.ErrNotApplied, from errors.Is, so that the caller does not
+// take it for the outcome of its own call.
 type foreignCause struct{ error }
 
 func (c foreignCause) Is(target error) bool {

@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// slowFuncTimeout is how long one function may delay the others.
+	// slowFuncTimeout is how long one caller's function may delay the others in its group. After
+	// that, the call continues in a transaction of its own.
 	slowFuncTimeout = 100 * time.Millisecond
 	// maxGroupTime and maxGroupSize bound one attempt. Without them, a long queue of functions that
 	// are just fast enough could commit nothing before its callers' deadlines.
@@ -71,6 +72,8 @@ func (u *updater) startGroup(key []byte, queue *list.List) {
 	go g.run()
 }
 
+// run is the group's goroutine: it runs the transaction, and delivers the result. After
+// errStaleRead it runs the transaction again on a new snapshot, without admitting more calls.
 func (g *group) run() {
 	err := g.db.Update(g.ctx, g.attempt)
 	if err == errStaleRead {
@@ -80,8 +83,9 @@ func (g *group) run() {
 	g.finish(err)
 }
 
-// admit adds waiting calls to the group, and returns all members, or none if it is canceled. It
-// forgets their replies to an earlier attempt, which was not applied. updater.mu must be held.
+// admit adds waiting calls to the group, and returns all members, or none if the group is canceled.
+// grown reports whether there are more members than before. admit forgets the members' replies to
+// an earlier attempt, which was not applied. updater.mu must be held.
 func (g *group) admit() (members []*call, grown bool) {
 	if g.ctx.Err() != nil {
 		return nil, false
@@ -152,10 +156,12 @@ func (g *group) runMember(c *call, value rowState) (next rowState, ok bool) {
 
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if c.element == nil { // it has left, and was told that it is not applied
+	if c.element == nil { // the caller has left, and was told that its update is not applied
 		return rowState{}, false
 	}
 	c.state = state
+	// A slow call leaves the group, and continues in updateAlone. The last member must wait for the
+	// transaction instead (see updater.leaveGroup), so the transaction is canceled.
 	if state == slow && g.size == 1 {
 		g.cancel(context.Background())
 	} else if state == slow {

@@ -19,11 +19,13 @@ import (
 // expose their content only as text or JSON.
 type Msgpack[T any] struct{}
 
-// msgpackHandle is a stored format. This library, unlike the one of Skiff's own messages, limits
-// nesting and does not trust announced lengths, so a corrupt row cannot crash its reader.
-var msgpackHandle = &codec.MsgpackHandle{WriteExt: true} // the current spec, with str, bin and timestamps
+// msgpackHandle configures the encoding, so its settings are part of the stored format. This
+// library, unlike the one for Skiff's own messages, limits nesting and does not trust announced
+// lengths, so a corrupt row cannot crash its reader.
+var msgpackHandle = &codec.MsgpackHandle{WriteExt: true}
 
-// maxDepth is well below the decoder's limit of 1,024.
+// maxDepth limits the nesting of a value that Msgpack encodes. It is well below the decoder's limit
+// of 1,024.
 const maxDepth = 256
 
 // Encode implements [Codec].
@@ -79,8 +81,9 @@ func unmarshalMsgpack(b []byte, pointer any) error {
 	return nil
 }
 
-// checkEncodable walks what the encoder would. The library overflows the stack on a cyclic map or
-// slice, and encodes a big.Int as an empty struct.
+// checkEncodable visits the same parts of v as the encoder, and returns an error for two cases that
+// the library mishandles: it overflows the stack on a cyclic map or slice, and it encodes a type
+// such as big.Int as an empty struct.
 func checkEncodable(v reflect.Value, depth int) error {
 	if depth > maxDepth {
 		return fmt.Errorf("msgpack: the value is cyclic, or nested more than %d levels deep", maxDepth)
@@ -109,6 +112,7 @@ func checkEncodable(v reflect.Value, depth int) error {
 	return err
 }
 
+// checkFields is checkEncodable for a struct.
 func checkFields(v reflect.Value, depth int) error {
 	t, opaque := v.Type(), true
 	for i := range t.NumField() {

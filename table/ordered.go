@@ -29,7 +29,7 @@ type Ordered[K any] struct{}
 
 const (
 	timeLayout = "2006-01-02T15:04:05.000000000Z"
-	complement = uint64(1e19) // more than the magnitude of any int64
+	complement = uint64(1e19) // added to a negative integer; more than the magnitude of any int64
 )
 
 var timeType = reflect.TypeFor[time.Time]()

@@ -27,14 +27,16 @@ func PairRange[A, B any](first A) Range[Pair[A, B]] {
 	return Range[Pair[A, B]]{Prefix: string(prefix)}
 }
 
-// The separator sorts before the escape character, and that before each byte which is not escaped.
-// So a first part sorts before all that begin with it, and escaping keeps the order.
+// The separator sorts before the escape character, which sorts before every byte that is not
+// escaped. So escaping keeps the order of First, and a First such as "a" sorts before every longer
+// First that begins with it, such as "ab".
 const (
 	pairSeparator = '#'
 	pairEscape    = '%'
 )
 
-// isPair reports whether t is a Pair, or a named type based on one.
+// isPair reports whether t is a struct with just the fields First and Second, such as a Pair or a
+// named type based on one.
 func isPair(t reflect.Type) bool {
 	return t.Kind() == reflect.Struct && t.NumField() == 2 && t.Field(0).Name == "First" && t.Field(1).Name == "Second"
 }

@@ -12,7 +12,8 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// A batch of PutAll is complete at either limit. Larger ones would delay other writers.
+// A batch of PutAll is written when it reaches either limit. Larger batches would delay other
+// writers.
 const (
 	batchRows  = 1000
 	batchBytes = 1 << 20
@@ -21,9 +22,9 @@ const (
 // PutAll sets the values of many keys, in batches and in the order of rows. It is not atomic. To let
 // other writers go first during a large import, use a handle of [skiff.DB.InBackground].
 //
-// It stops at the first error. written, which the error's text also has, is the number of rows from
-// the start that were written. After [skiff.ErrUnknownOutcome], the next batch may have been written
-// too.
+// It stops at the first error. written is the number of rows, counted from the first, that were
+// written; the error's text includes it. After [skiff.ErrUnknownOutcome], the next batch may have
+// been written too.
 func (t *Table[K, V]) PutAll(ctx context.Context, rows iter.Seq2[K, V]) (written int64, err error) {
 	w := batchWriter{db: t.db.WithContext(ctx)}
 	for key, value := range rows {
@@ -71,8 +72,9 @@ func (w *batchWriter) flush() error {
 	return w.write(rows)
 }
 
-// write splits a batch that is too large. That adapts to the limits of the handle and of the node,
-// and isolates a row that is too large by itself.
+// write writes rows as one batch. If the batch is too large, it writes each half in the same way.
+// That adapts to the limits of the handle and of the node, and isolates a row that is too large by
+// itself.
 func (w *batchWriter) write(rows []Row[[]byte, []byte]) error {
 	var batch leveldb.Batch
 	for _, row := range rows {

@@ -48,8 +48,8 @@ type cursor interface {
 	Value() []byte
 }
 
-// walk visits the stored rows in a range; if after is not nil, only those that follow it. An error
-// is the last item.
+// walk visits the stored rows in a range without decoding them. If after is not nil, it visits only
+// the rows that follow that key. open creates the iterator. An error is the last item.
 func (t *Table[K, V]) walk(ctx context.Context, r Range[K], after *K, open func(*util.Range) iterator.Iterator) iter.Seq2[cursor, error] {
 	keys, err := t.encodeRange(r, after)
 	return func(yield func(cursor, error) bool) {

@@ -39,7 +39,8 @@ type marshaler struct {
 
 // shape is how a format stores one type.
 type shape struct {
-	// plain means that each value decodes and loses nothing that check looks for.
+	// plain means that every value of the type decodes again and loses no content, so
+	// valueCodec.encode can skip its checks.
 	plain bool
 	// byValue and byPointer are the layouts of a value without and with an address.
 	byValue, byPointer layout
@@ -50,7 +51,7 @@ type layout struct {
 	marshaler *marshaler // nil unless a method encodes the value
 	promoted  string     // the embedded field whose method that is, if any
 	stored    []field    // of a struct without a marshaler
-	dropped   []field    // must have no content
+	dropped   []field    // fields that are silently not stored; a value with content in one is refused
 }
 
 // field is a field of a struct, or of a struct that is embedded in it.
@@ -61,6 +62,7 @@ type field struct {
 	embedded bool
 }
 
+// shapeOf returns how the format stores t. The result is cached.
 func (f *format) shapeOf(t reflect.Type) *shape {
 	cached, _ := f.shapes.Load(t)
 	if s, ok := cached.(*shape); ok {
@@ -75,6 +77,8 @@ func (f *format) shapeOf(t reflect.Type) *shape {
 	return s
 }
 
+// isPlain computes shape.plain for t. seen holds the types visited so far, which stops the
+// recursion in a recursive type.
 func (f *format) isPlain(t reflect.Type, seen map[reflect.Type]bool) bool {
 	if seen[t] || t == timeType {
 		return true

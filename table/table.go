@@ -228,6 +228,7 @@ func (t *Table[K, V]) Update(ctx context.Context, key K, fn func(value V, found 
 	return result, err
 }
 
+// decodeStored decodes the value in s, or returns the zero value if the row does not exist.
 func (t *Table[K, V]) decodeStored(k []byte, s rowState) (zero V, _ error) {
 	if !s.found {
 		return zero, nil
@@ -235,6 +236,7 @@ func (t *Table[K, V]) decodeStored(k []byte, s rowState) (zero V, _ error) {
 	return t.decodeValue(k, []byte(s.value))
 }
 
+// get encodes key, fetches its value with read, and decodes the value.
 func (t *Table[K, V]) get(key K, read func(k []byte) ([]byte, error)) (zero V, _ error) {
 	k, err := t.Key(key)
 	if err != nil {

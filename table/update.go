@@ -16,7 +16,8 @@ import (
 // queue, with a goroutine that runs their transaction. That goroutine runs no user code. It sends
 // each member the current value, and the member's own goroutine replies with the next.
 
-// rowState is the state of a key. The value is a string, so that no function can modify another's.
+// rowState is the encoded value of a key, or its absence. The value is a string, so that no
+// function can modify another's.
 type rowState struct {
 	value string
 	found bool
@@ -48,6 +49,7 @@ type call struct {
 	err     error // of the transaction
 }
 
+// callState is the progress of a call in the current attempt of its group.
 type callState int
 
 const (
@@ -68,8 +70,8 @@ func (m modifier) run(from rowState) *reply {
 	return &reply{from: from, to: to, err: err}
 }
 
-// update applies modify to a key. If it reports that the write was applied, that is the result of
-// the last run of modify.
+// update applies modify to a key, in a group with the concurrent calls for the same key. If applied
+// is true, the key was set to the result of the last run of modify.
 func (u *updater) update(ctx context.Context, key []byte, modify modifier) (applied bool, err error) {
 	if ctx.Err() != nil {
 		return false, updateError(skiff.ErrNotApplied, contextCause(ctx))
@@ -90,8 +92,11 @@ func (u *updater) update(ctx context.Context, key []byte, modify modifier) (appl
 	return false, c.err // not nil: no attempt commits while a member is pending
 }
 
+// isCommitted reports whether a write with this result was applied, even if it has not reached its
+// commit level.
 func isCommitted(err error) bool { return err == nil || errors.Is(err, skiff.ErrNotEverywhere) }
 
+// enqueue adds a call to the key's queue, and starts a group if the queue was empty.
 func (u *updater) enqueue(key []byte) *call {
 	c := &call{input: make(chan rowState, 1), output: make(chan reply, 1), done: make(chan struct{})}
 	u.mu.Lock()
@@ -128,9 +133,11 @@ func (u *updater) serveGroup(ctx context.Context, c *call, modify modifier) (las
 	}
 }
 
-// leaveGroup returns when the call is done. The last member of a group cancels the transaction and waits
-// for its result, so the group's goroutine always has an owner, and a caller that is alone gets the
-// same error as from DB.Update, with a token.
+// leaveGroup takes a call out of its group, if it is still in it, and waits until the call is done.
+//
+// The last member of a group instead cancels the transaction and waits for its result. So the
+// group's goroutine always has a caller that waits for it, and a caller that is alone gets the same
+// error as from DB.Update, with a retry token.
 func (u *updater) leaveGroup(ctx context.Context, c *call) {
 	u.mu.Lock()
 	switch {
@@ -179,6 +186,7 @@ func (u *updater) updateAlone(ctx context.Context, key []byte, modify modifier, 
 	return modifyErr == nil && isCommitted(err), err
 }
 
+// writeRow stores s under key, or deletes the key if s is absent.
 func writeRow(tx *skiff.Tx, key []byte, s rowState) error {
 	if !s.found {
 		return tx.Delete(key)
@@ -186,6 +194,7 @@ func writeRow(tx *skiff.Tx, key []byte, s rowState) error {
 	return tx.Put(key, []byte(s.value))
 }
 
+// readRow returns the state of key. A missing key is not an error.
 func readRow(tx *skiff.Tx, key []byte) (rowState, error) {
 	value, err := tx.Get(key)
 	switch {

@@ -97,6 +97,9 @@ func (t *Table[K, V]) beginsSnapshot(c skiff.Commit) bool {
 	return bytes.Compare(c.Covers.Start, first) <= 0 && (c.Covers.Limit == nil || bytes.Compare(first, c.Covers.Limit) < 0)
 }
 
+// yieldCommit yields each change of a commit, or a Progress if the commit is a progress
+// notification. before is the cursor that precedes the commit. It returns false if the caller has
+// stopped the loop.
 func (t *Table[K, V]) yieldCommit(commit skiff.Commit, before skiff.Cursor, yield func(Change[K, V], error) bool) bool {
 	if len(commit.Changes) == 0 && !commit.Copy {
 		return yield(Change[K, V]{Kind: Progress, Version: commit.Version, Cursor: commit.Cursor, Stale: commit.Stale}, nil)
@@ -115,6 +118,8 @@ func (t *Table[K, V]) yieldCommit(commit skiff.Commit, before skiff.Cursor, yiel
 	return true
 }
 
+// decodeChange decodes the key and the values of a change. With an error, c has the fields that did
+// decode.
 func (t *Table[K, V]) decodeChange(raw skiff.Change) (c Change[K, V], err error) {
 	c.Kind, c.Version = Put, raw.Version
 	if raw.Deleted {

@@ -40,7 +40,10 @@ type bodyReader struct {
 	w      http.ResponseWriter
 	memory *allocation
 
-	earlierBytes, laterBytes int  // bytes that the request needs for earlier and for later buffers
+	// A gzipped body needs two buffers. While it is received, laterBytes is the most that the
+	// decompressed body can need. While it is decompressed, earlierBytes is the size of the
+	// compressed body's buffer.
+	earlierBytes, laterBytes int
 	sharesWindow             bool // the body is being received, and is counted in service.windows
 }
 
@@ -65,7 +68,7 @@ func (b *bodyReader) read(gzipped bool) ([]byte, error) {
 	return b.readAll(decompressed, -1, limit)
 }
 
-// receive reads the body from the client, up to a limit of most bytes.
+// receive reads the body from the client, up to limit bytes.
 func (b *bodyReader) receive(limit int) ([]byte, error) {
 	if b.ContentLength > int64(limit) {
 		return nil, tooLarge(limit)
@@ -81,12 +84,13 @@ func (b *bodyReader) receive(limit int) ([]byte, error) {
 	return b.readAll(b.Body, int(b.ContentLength), limit)
 }
 
-// readAll reads up to most bytes into a buffer that grows as they arrive. announced is the expected
-// length, or -1 if it is unknown.
+// readAll reads up to limit bytes into a buffer that grows as they arrive. announced is the
+// expected length, or -1 if it is unknown.
 func (b *bodyReader) readAll(from io.ReadCloser, announced, limit int) (content []byte, err error) {
 	in := http.MaxBytesReader(b.w, from, int64(limit))
 	for size := 0; ; {
 		size = nextSize(size, announced, limit)
+		// The claim is the most memory that this buffer can need, see bodyMemory.
 		claim := limit
 		if size <= announced+1 {
 			claim = min(announced+1, limit)
@@ -117,9 +121,10 @@ var (
 	errStallsOthers = &statusError{http.StatusServiceUnavailable, errors.New("too many large requests at a time on this HTTP/2 connection: try again; the server can queue them if it uses web.HTTP2Config")}
 )
 
-// allocate waits until the body is granted size bytes, out of at most claim. Options.Timeout limits
-// only the wait for admission. An admitted body waits for other bodies, whose read deadlines bound
-// that wait. allocate may clear the request's deadlines.
+// allocate waits until the body holds size bytes of the memory budget. claim is the most that the
+// body can need in total. Options.Timeout limits only the wait for admission, which is the first
+// grant for a claim. An admitted body waits for other bodies, whose read deadlines bound that wait.
+// allocate may clear the request's deadlines.
 func (b *bodyReader) allocate(size, claim int) error {
 	granted, admitted := b.memory.grow(int64(size), int64(claim))
 	if granted == nil {
@@ -144,7 +149,7 @@ func (b *bodyReader) allocate(size, claim int) error {
 		case <-b.Context().Done():
 			return errNoBodyMemory
 		case <-stalled:
-			if b.s.windows.add(b.RemoteAddr, 0) > 1 {
+			if b.s.windows.add(b.RemoteAddr, 0) > 1 { // other bodies share this connection's window
 				return errStallsOthers
 			}
 		}
@@ -177,6 +182,7 @@ func tooLarge(limit int) error {
 	return &statusError{http.StatusRequestEntityTooLarge, fmt.Errorf("the request body must be at most %d bytes", limit)}
 }
 
+// bodyError maps an error from reading or decompressing a body to the status 413, 408 or 400.
 func bodyError(err error, limit int) error {
 	if _, large := errors.AsType[*http.MaxBytesError](err); large {
 		return tooLarge(limit)

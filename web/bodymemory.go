@@ -19,10 +19,10 @@ import (
 type bodyMemory struct {
 	size int64 // of the main pool
 
-	mu      sync.Mutex // guards the rest, and all allocations
-	free    int64      // in the main pool
-	reserve int64      // free in the reserve
-	queue   []*allocation
+	mu      sync.Mutex    // guards the rest, and all allocations
+	free    int64         // in the main pool
+	reserve int64         // free in the reserve
+	queue   []*allocation // bodies that wait for memory, oldest first
 }
 
 func newBodyMemory(total int64) *bodyMemory {
@@ -35,15 +35,15 @@ type allocation struct {
 	memory *bodyMemory
 	small  bool // the body may turn out to be small, and may use the reserve
 
-	held, reserved int64 // in the main pool and in the reserve; at most one is not 0
-	want, claim    int64
+	held, reserved int64         // in the main pool and in the reserve; at most one is not 0
+	want, claim    int64         // total size after the requested step, and the most that it can need
 	admitted       bool          // it has been granted a step of its current claim
 	granted        chan struct{} // closed when the step that waits in the queue is granted
 }
 
-// grow asks for size bytes in total, of at most claim. It returns nil if it has got them, and
-// otherwise a channel that is closed when it has. admitted reports whether the wait is certain to
-// end; if not, the caller must bound it.
+// grow asks to raise the allocation to size bytes. claim is the most that the body can need.
+// granted is nil if the memory is available at once, and otherwise a channel that is closed when it
+// is. admitted reports whether that wait is certain to end; if not, the caller must bound it.
 func (a *allocation) grow(size, claim int64) (granted <-chan struct{}, admitted bool) {
 	if size <= initialBufferSize { // no more than the request itself costs
 		return nil, false
@@ -67,8 +67,9 @@ func (a *allocation) grow(size, claim int64) (granted <-chan struct{}, admitted 
 	return a.granted, a.admitted
 }
 
-// tryGrant grants the wanted step if that is safe. An admitted body may overtake others in the
-// queue, since they may be waiting for its memory. A new one may not: it could starve them.
+// tryGrant grants the wanted step if the rest of the claim is free, and reports whether it did.
+// othersWaiting means that bodies are ahead of this one in the queue. An admitted body may overtake
+// them, since they may be waiting for its memory. A new body may not: it could starve them.
 func (a *allocation) tryGrant(othersWaiting bool) bool {
 	m := a.memory
 	if othersWaiting && !a.admitted || a.claim-a.held > m.free {

@@ -16,8 +16,8 @@ import (
 // usually a reverse proxy.
 const localCaller = "local"
 
-// caller returns the name whose quota the request uses. A client cannot invent names: a token
-// counts only if the cluster knows it.
+// caller returns the name whose quota the request uses. A client cannot invent names: an access
+// token counts only if the cluster knows it.
 func (q *request) caller() string {
 	if q.callerName == "" {
 		q.callerName = q.identify()
@@ -25,6 +25,8 @@ func (q *request) caller() string {
 	return q.callerName
 }
 
+// identify computes the result of caller, as Options.Caller documents it. Each kind of name has its
+// own prefix, so that names of different kinds cannot collide.
 func (q *request) identify() string {
 	if q.s.options.Caller != nil {
 		if name := q.s.options.Caller(q.Request); name != "" {
@@ -70,8 +72,8 @@ func bearerToken(r *http.Request) (token string, ok bool) {
 // tokenCheckTimeout bounds what a token check adds to a stale read while there is no leader.
 const tokenCheckTimeout = time.Second
 
-// tokenExists reports whether the cluster is known to have a token. The result only selects a quota
-// and grants no permission, so it may be stale.
+// tokenExists reports whether the cluster is known to have an access token. The result only selects
+// a quota and grants no permission, so it may be stale.
 func (q *request) tokenExists(token string, hash access.Token) bool {
 	if exists, cached := q.s.tokens.get(hash); cached {
 		return exists
@@ -87,8 +89,8 @@ func (q *request) tokenExists(token string, hash access.Token) bool {
 // maxCachedTokens bounds a [tokenCache].
 const maxCachedTokens = 4096
 
-// tokenCache remembers which tokens exist, since a check can cost a round trip. It is emptied when
-// it is full, and after [tokenRecheckInterval]. The zero value is ready to use.
+// tokenCache remembers which access tokens exist, since a check can cost a round trip. It is
+// emptied when it is full, and after [tokenRecheckInterval]. The zero value is ready to use.
 type tokenCache struct {
 	mu     sync.Mutex
 	since  time.Time

@@ -18,7 +18,8 @@ func etag(version uint64) string { return fmt.Sprintf(`"%d"`, version) }
 // tag, or an encoding as a suffix.
 var etagPattern = regexp.MustCompile(`^(?:W/)?"([1-9]\d*)(?:--?(?:gzip|br|deflate|zstd))?"$`)
 
-// versionOf returns the version in an ETag, or an error if no key can have it.
+// versionOf returns the version in an ETag, or an error if the ETag is not of the form that this
+// handler sends.
 func versionOf(tag string) (uint64, error) {
 	m := etagPattern.FindStringSubmatch(tag)
 	if m == nil {
@@ -43,6 +44,8 @@ func (q *request) notModified(version uint64) bool {
 	return listMatches(strings.Join(q.Header.Values("If-None-Match"), ","), version, func(tag string) string { return tag })
 }
 
+// listMatches reports whether a comma-separated list of ETags contains "*" or the ETag of version.
+// It applies normalize to each ETag first.
 func listMatches(list string, version uint64, normalize func(string) string) bool {
 	for tag := range strings.SplitSeq(list, ",") {
 		tag = strings.TrimSpace(tag)

@@ -28,6 +28,7 @@ func (q *request) readHandle() (*skiff.DB, error) {
 	return nil, badRequest(errors.New("read must be linearizable or stale"))
 }
 
+// get serves GET and HEAD for one key. The ETag is the key's version.
 func (q *request) get(w http.ResponseWriter) error {
 	db, err := q.readHandle()
 	if err != nil {
@@ -60,6 +61,7 @@ func (q *request) get(w http.ResponseWriter) error {
 	return nil
 }
 
+// put serves PUT: it stores the request body under the key.
 func (q *request) put(w http.ResponseWriter) error {
 	value, release, err := q.body(w)
 	if err != nil {
@@ -71,6 +73,7 @@ func (q *request) put(w http.ResponseWriter) error {
 	return q.write(w, batch)
 }
 
+// remove serves DELETE for one key.
 func (q *request) remove(w http.ResponseWriter) error {
 	batch := new(leveldb.Batch)
 	batch.Delete([]byte(q.pathParam))
@@ -161,6 +164,8 @@ type listing struct {
 	keptAliveAt time.Time // when the snapshot was last kept alive
 }
 
+// send streams the whole list. Whenever a large value does not fit into the response budget, it
+// waits for memory without an open iterator, and then resumes at that key.
 func (l *listing) send() error {
 	var reserved *reservation
 	for {
@@ -206,7 +211,8 @@ func (l *listing) sendUntilFull(reserved *reservation) (size int, err error) {
 }
 
 // spill sends part of a value, and keeps the snapshot alive. Sending one large value can take
-// longer than a node keeps a gateway's idle snapshot open.
+// longer than a node keeps an idle snapshot open for a gateway, which is a handler on a remote
+// client.
 func (l *listing) spill(part []byte) []byte {
 	if time.Since(l.keptAliveAt) > client.RenewView {
 		l.keptAliveAt = time.Now()

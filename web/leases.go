@@ -59,6 +59,7 @@ func (q *request) leaseStatus(w http.ResponseWriter) error {
 	return q.callLease(w, skiff.Leases.Status)
 }
 
+// callLease calls use with the lease ID in the path, and responds with the lease's status.
 func (q *request) callLease(w http.ResponseWriter, use func(skiff.Leases, context.Context, uint64) (skiff.LeaseStatus, error)) error {
 	id, err := leaseID(q.pathParam)
 	if err != nil {
@@ -74,6 +75,7 @@ func (q *request) callLease(w http.ResponseWriter, use func(skiff.Leases, contex
 	return nil
 }
 
+// revokeLease revokes the lease in the path. It also succeeds if the lease no longer exists.
 func (q *request) revokeLease(w http.ResponseWriter) error {
 	id, err := leaseID(q.pathParam)
 	if err != nil {

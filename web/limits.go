@@ -13,7 +13,7 @@ import (
 // are two pools of extra slots: one for lists, and one for callers without any stream. So one
 // caller's watches cannot lock out lists or other callers.
 type streamLimiter struct {
-	limit, extra int
+	limit, extra int // sizes of the regular pool, and of each extra pool
 
 	mu                           sync.Mutex
 	regular, lists, firstStreams int            // slots in use, per pool
@@ -30,7 +30,8 @@ const (
 	forWatch = false
 )
 
-// acquire takes a slot, or fails with 503. The caller must call leave.
+// acquire takes a slot, or fails with 503. list is true for a list, and false for a watch. The
+// caller must call release.
 func (s *streamLimiter) acquire(caller string, list bool) (release func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -73,9 +74,9 @@ type activeSnapshot struct {
 // snapshotPreemptAfter is how long an initial snapshot may run before a new one can take its slot.
 const snapshotPreemptAfter = 10 * time.Minute
 
-// acquire takes a slot, and returns the context for the snapshot. If all slots are in use, it cancels
-// the oldest snapshot if that has run for snapshotPreemptAfter, and otherwise fails with 503. The
-// caller must call leave.
+// acquire takes a slot, and returns the context for the snapshot. If all slots are in use, it
+// cancels the oldest snapshot if that has run for snapshotPreemptAfter, and otherwise fails with
+// 503. The caller must call release.
 func (s *snapshotLimiter) acquire(ctx context.Context) (_ context.Context, release func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

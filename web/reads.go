@@ -12,14 +12,15 @@ import (
 	"github.com/skiffdb/skiff/internal/base/budget"
 )
 
-// maxRunningReads limits the concurrent reads per target. Further requests wait for up to two reads, so
-// the limit is higher than most small values ever reach.
+// maxRunningReads limits the concurrent reads per target. A further request waits for a running
+// read to finish, and then for the next read, which can double its latency. So the limit is high
+// enough that reads of small values rarely reach it.
 const maxRunningReads = 16
 
 // readCoalescer lets requests for the same key with the same permissions share reads. A value that
-// many clients request at once is then read, and sent to a gateway, only a few times. A request
-// only gets the result of a read that started after the request arrived, which keeps it
-// linearizable.
+// many clients request at once is then read, and sent to a gateway (a handler on a remote client),
+// only a few times. A request only gets the result of a read that started after the request
+// arrived, which keeps it linearizable.
 type readCoalescer struct {
 	slots *budget.Pool // limits concurrent reads on a local node; remote nodes have their own limits
 
@@ -36,11 +37,14 @@ type target struct {
 	authorization, role string    // the credentials, if Options.DB is not set
 }
 
+// keyReads is the state of the reads for one target.
 type keyReads struct {
 	target
-	running    int
-	next       *batch        // nil if no request waits for a read
-	memoryWait chan struct{} // lock held by the one request that waits for memory; the others then share its value
+	running int    // number of reads in progress, at most maxRunningReads
+	next    *batch // nil if no request waits for a read
+	// memoryWait is a lock, so that only one request for the target waits for memory at a time. The
+	// others can then share its value.
+	memoryWait chan struct{}
 }
 
 // batch is a group of requests that wait for a running read to finish, and then share the next
@@ -48,9 +52,10 @@ type keyReads struct {
 type batch struct {
 	waiting int           // includes the request that reads
 	mayRead chan struct{} // signals one of the requests to do the read
-	done    chan struct{} // closed when found and err are set
+	done    chan struct{} // closed when result and err are set
 
-	result *payload // if both are nil, the reading request was canceled, and the others must retry
+	// If result and err are both nil, the reading request was canceled, and the others must retry.
+	result *payload
 	err    error
 }
 
@@ -119,6 +124,7 @@ var (
 	errBusy  = &statusError{http.StatusServiceUnavailable, errors.New("timed out behind earlier requests for this value: try again, here or at another node")}
 )
 
+// target returns what the request must have in common with others to share a read.
 func (q *request) target() target {
 	t := target{key: q.pathParam, stale: q.query.Get("read") == "stale"}
 	if q.s.options.DB != nil {
@@ -177,7 +183,7 @@ func (q *request) readForBatch(ctx context.Context, db *skiff.DB, reads *keyRead
 }
 
 // fetch reads the value. If the response budget is exhausted, it waits for memory and reads again.
-// full is keyReads.full of the key.
+// memoryWait is the lock keyReads.memoryWait.
 func (q *request) fetch(ctx context.Context, db *skiff.DB, memoryWait chan struct{}) (*payload, error) {
 	result, _, err := q.tryFetch(ctx, db, nil)
 	if result != nil || err != nil {
@@ -201,8 +207,8 @@ func (q *request) fetch(ctx context.Context, db *skiff.DB, memoryWait chan struc
 	}
 }
 
-// tryFetch reads the value once. If the response budget cannot hold the value, found is nil and size is
-// the memory needed. load takes ownership of reserved.
+// tryFetch reads the value once. If the response budget cannot hold the value, result is nil and
+// size is the memory needed. tryFetch takes ownership of reserved.
 func (q *request) tryFetch(ctx context.Context, db *skiff.DB, reserved *reservation) (result *payload, size int, err error) {
 	ctx, slot := q.s.reads.slots.WithSlot(ctx)
 	defer slot.Release()

@@ -60,7 +60,8 @@ const maxUnchargedSize = 4 << 10
 
 // acquire returns a reference to the shared payload for changes, or nil if the budget cannot hold
 // them. It takes ownership of reserved, which may be nil. The caller must release the payload after
-// sending it. who is called only for payloads that are charged, because it can cost a round trip.
+// sending it. callerOf is called only for payloads that are charged, because it can cost a round
+// trip.
 func (r *responseBudget) acquire(callerOf func() string, key payloadKey, changes []skiff.Change, reserved *reservation) *payload {
 	size := sizeOf(changes)
 	if size <= maxUnchargedSize {
@@ -84,10 +85,12 @@ func (r *responseBudget) acquire(callerOf func() string, key payloadKey, changes
 		reserved.release()
 		return shared
 	}
-	r.release(shared)
+	r.release(shared) // same key, but other data (see payloadKey): use an unshared payload
 	return r.add(caller, changes, size, reserved)
 }
 
+// add returns a new payload with one reference, or nil if the budget cannot hold it. It takes
+// ownership of reserved, which may be nil.
 func (r *responseBudget) add(caller string, changes []skiff.Change, size int, reserved *reservation) *payload {
 	if reserved == nil || reserved.size != size { // the value may have changed during the wait
 		reserved.release()
@@ -99,7 +102,7 @@ func (r *responseBudget) add(caller string, changes []skiff.Change, size int, re
 	return &payload{changes: changes, reservation: reserved, refs: 1}
 }
 
-// addRefs adds references to s for more responses. Each of them must call release.
+// addRefs adds references to a payload for more responses. Each of them must call release.
 func (r *responseBudget) addRefs(shared *payload, more int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -128,6 +131,7 @@ func sameChange(a, b skiff.Change) bool {
 	return a.Version == b.Version && a.Deleted == b.Deleted && bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Value, b.Value)
 }
 
+// sizeOf estimates the memory that changes use, in bytes.
 func sizeOf(changes []skiff.Change) (n int) {
 	for _, c := range changes {
 		n += len(c.Key) + len(c.Value) + 128

@@ -56,6 +56,8 @@ func (s *stream) spill(part []byte) []byte {
 	return part[:0]
 }
 
+// send writes and flushes one piece within ioTimeout, and records any error in s.err. The caller
+// holds mu.
 func (s *stream) send(piece []byte) {
 	if s.err != nil {
 		return

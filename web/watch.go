@@ -29,9 +29,9 @@ func (q *request) watch(w http.ResponseWriter) error {
 	defer release()
 	out := newStream(w, "text/event-stream")
 	w.Header().Set("X-Accel-Buffering", "no") // keeps nginx from buffering events
+	defer out.close()
 	// Without a leader, the first commit can take indefinitely. Send a comment early, so that a
 	// proxy does not time out.
-	defer out.close()
 	defer time.AfterFunc(ioTimeout/10, func() { out.sendIfNotStarted(q.endComment(":")) }).Stop()
 	cursor := cmp.Or(q.Header.Get("Last-Event-ID"), q.query.Get("lastEventId"), q.query.Get("after"))
 	events := &watchStream{request: q, keys: util.BytesPrefix([]byte(q.query.Get("prefix"))), out: out, tokenCheckedAt: time.Now(), reached: skiff.Cursor(cursor)}
@@ -80,8 +80,9 @@ func (q *request) endComment(lines string) string {
 	return lines + "\n\n"
 }
 
-// tokenRecheckInterval is how often a watch checks that its caller's token still exists. With
-// access control enabled, the cluster also checks permissions for each commit.
+// tokenRecheckInterval is how often a watch checks that its caller's access token still exists, and
+// the longest time for which a tokenCache keeps an answer. With access control enabled, the cluster
+// also checks permissions for each commit.
 const tokenRecheckInterval = 30 * time.Second
 
 // watchStream is the state of a watch response.
@@ -150,8 +151,8 @@ func (w *watchStream) sendChanges() error {
 	}
 }
 
-// sendUntilFull sends commits until one does not fit into the response budget, and returns its
-// size.
+// sendUntilFull sends commits until one does not fit into the response budget, and returns the size
+// of that commit.
 func (w *watchStream) sendUntilFull() (size int, err error) {
 	for commit, err := range w.db.Watch(w.Context(), w.keys, skiff.After(w.reached)) {
 		if err != nil {
@@ -165,7 +166,7 @@ func (w *watchStream) sendUntilFull() (size int, err error) {
 }
 
 // send sends a commit if its changes fit into the response budget. It replaces commit.Changes with
-// the copy that all watches share. The bytes in first are sent before the commit.
+// the copy that all watches share. The preamble is sent before the commit.
 func (w *watchStream) send(ctx context.Context, commit *skiff.Commit, preamble []byte) (fits bool, err error) {
 	if w.s.options.DB == nil && time.Since(w.tokenCheckedAt) > tokenRecheckInterval {
 		w.tokenCheckedAt = time.Now()
@@ -187,7 +188,7 @@ func (w *watchStream) send(ctx context.Context, commit *skiff.Commit, preamble [
 	return true, w.sendCommit(ctx, *commit, preamble)
 }
 
-// sendCommit sends the bytes in first, and then the commit as an event.
+// sendCommit sends the preamble, and then the commit as an event.
 func (w *watchStream) sendCommit(ctx context.Context, commit skiff.Commit, preamble []byte) error {
 	event, id := slices.Clone(preamble), ""
 	if !commit.Copy {

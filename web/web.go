@@ -142,8 +142,8 @@ func roleOf(r *http.Request) (role string, hasCert bool) {
 	return r.TLS.VerifiedChains[0][0].Subject.CommonName, true
 }
 
-// withToken returns the handle for a TLS client without a certificate. Its token must exist: until
-// access control is enabled, even a role that does not exist has all permissions.
+// withToken returns the handle for a TLS client without a certificate. Its access token must exist:
+// until access control is enabled, even a role that does not exist has all permissions.
 func (s *service) withToken(ctx context.Context, token string, hasToken bool) (*skiff.DB, error) {
 	if !hasToken {
 		return nil, &statusError{http.StatusUnauthorized, errors.New("this needs an access token, or a client certificate whose common name is a role")}
@@ -177,7 +177,7 @@ type request struct {
 	s         *service
 	db        *skiff.DB // has the caller's permissions
 	query     url.Values
-	pathParam string // the key, lease ID or token in the path
+	pathParam string // the key, lease ID or retry token in the URL
 
 	callerName string // caches the result of caller
 }
@@ -224,9 +224,9 @@ func (s *service) serve(w http.ResponseWriter, r *http.Request) error {
 	return do(q, w)
 }
 
-// extendWriteDeadline sets the write deadline to allow for toCome (the time to receive more of the
-// body), for Options.Timeout, and for sending the response. The server's WriteTimeout counts from
-// the start of the request, so it could drop the result of a slow write.
+// extendWriteDeadline sets the write deadline to allow for bodyTime (the time to receive more of
+// the body), for Options.Timeout, and for sending the response. The server's WriteTimeout counts
+// from the start of the request, so it could drop the result of a slow write.
 func (s *service) extendWriteDeadline(w http.ResponseWriter, bodyTime time.Duration) {
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(bodyTime + s.options.Timeout + ioTimeout)) // not all writers support deadlines
 }
@@ -238,6 +238,7 @@ type endpoint struct {
 	query   []string
 }
 
+// endpoints maps each path to its endpoint. KEY, ID and TOKEN stand for the rest of the path.
 var endpoints = map[string]endpoint{
 	"kv":            {map[string]action{http.MethodGet: (*request).list, http.MethodPost: (*request).appendValue}, []string{"prefix", "after", "limit", "read"}},
 	"txn":           {map[string]action{http.MethodPost: (*request).transact}, nil},
@@ -261,6 +262,7 @@ func (q *request) route() (_ map[string]action, err error) {
 	if q.pathParam, err = url.PathUnescape(rest); err != nil {
 		return nil, badRequest(err)
 	}
+	// A key is named either in the path, as /kv/KEY, or in the query, as /kv?key=KEY.
 	switch byQuery := q.query.Has("key"); {
 	case name != "kv" || !hasSubpath && !byQuery:
 	case byQuery == (rest != ""):

@@ -72,7 +72,7 @@ type writeResult struct {
 	Reason  string `json:"reason,omitempty"` // why it was not applied
 }
 
-// outcome looks up the result of a write with an unknown outcome, by its token.
+// outcome looks up the result of a write with an unknown outcome, by its retry token.
 func (q *request) outcome(w http.ResponseWriter) error {
 	ctx, cancel := q.readContext()
 	defer cancel()

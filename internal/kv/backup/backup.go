@@ -37,6 +37,7 @@ type Manifest struct {
 	Needs     string `json:"needs,omitempty"` // the first version of Skiff that supports Level
 }
 
+// firstLine is the JSON object in the first line of a backup. Its encoding starts with magic.
 type firstLine struct {
 	Backup *Manifest `json:"skiff_backup"`
 }
@@ -65,6 +66,7 @@ func PieceOf(view *storage.Snapshot, after []byte) (p Piece, err error) {
 	return p, err
 }
 
+// manifestOf returns the manifest for a backup of view.
 func manifestOf(view *storage.Snapshot) (*Manifest, error) {
 	applied, err := view.Applied()
 	if err != nil {
@@ -142,6 +144,7 @@ func (f *prefetcher) get(after []byte) (Piece, error) {
 	return p, err
 }
 
+// startFetch starts a goroutine that fetches the piece that follows the key after.
 func (f *prefetcher) startFetch(after []byte) {
 	fetched := make(chan struct{})
 	f.fetched = fetched

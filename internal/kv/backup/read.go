@@ -52,6 +52,8 @@ func NewReader(r io.Reader) (*Reader, error) {
 	return b, b.Manifest.check()
 }
 
+// check returns errs.ErrOutdated if this program does not support the backup's feature level or
+// format.
 func (m *Manifest) check() error {
 	latest := command.SupportedLevels.Latest().Number
 	switch {
@@ -114,6 +116,7 @@ func explain(err error) error {
 	return err
 }
 
+// unexpectedEOF converts io.EOF to io.ErrUnexpectedEOF, for reads that need more input.
 func unexpectedEOF(err error) error {
 	if errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF

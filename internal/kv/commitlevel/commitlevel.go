@@ -69,8 +69,9 @@ func (g Goal) Check(members []Member, has func(address string) bool) (r Reply) {
 	return r
 }
 
-// checkSpread checks that the write is applied in want different zones or regions, and otherwise adds
-// the missing members to r. domainOf returns a member's zone or region, and unit is "zones" or
+// checkSpread checks that the write is applied in want different zones or regions. If not, it adds
+// to r.Missing the eligible members of the zones or regions that lack the write, and sets r.Never
+// if there are fewer than want. domainOf returns a member's zone or region, and unit is "zones" or
 // "regions".
 func (g Goal) checkSpread(r *Reply, unit string, want int, members []Member, domainOf func(Member) string, has func(address string) bool) {
 	reached := map[string]bool{} // per zone or region: whether a member there has the write

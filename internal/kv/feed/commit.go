@@ -43,7 +43,7 @@ func SetHashes(commits []Commit, hashes []uint64) {
 type Change struct {
 	_msgpack struct{} `msgpack:",as_array"` //nolint:unused // read by msgpack
 
-	Name    []byte // see package keyspace
+	Name    []byte // the internal key, with the prefix of its key space; see package keyspace
 	Value   []byte
 	Deleted bool
 

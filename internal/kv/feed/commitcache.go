@@ -15,6 +15,8 @@ type commitCache struct {
 	bytes   int
 }
 
+// add appends a commit, and evicts the oldest commits beyond maxCacheBytes. It always keeps the
+// newest commit.
 func (cache *commitCache) add(c *Commit) {
 	cache.commits = append(cache.commits, c)
 	cache.bytes += c.Size()
@@ -25,6 +27,7 @@ func (cache *commitCache) add(c *Commit) {
 	}
 }
 
+// get returns the commit at a log index, or nil if it is not cached.
 func (cache *commitCache) get(index uint64) *Commit {
 	i, found := slices.BinarySearchFunc(cache.commits, index, func(c *Commit, index uint64) int { return cmp.Compare(c.Index, index) })
 	if !found {

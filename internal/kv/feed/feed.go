@@ -55,8 +55,9 @@ type Source interface {
 	Fetch(ctx context.Context, index uint64, ranges []util.Range) (commits []Commit, next uint64, err error)
 }
 
-// maxNearLag is the lag, in entries, that separates the two catch-up queues. Watchers that were
-// disconnected briefly thus do not wait for a scan that may take minutes.
+// maxNearLag is the lag, in entries, below which a watcher joins the near catch-up queue instead of
+// the far one. With two queues, a watcher that was disconnected briefly does not wait for a scan of
+// old history, which may take minutes.
 const maxNearLag = 100_000
 
 // maxDetachedReads limits concurrent log reads by detached watchers, so that they do not starve the
@@ -70,12 +71,12 @@ type Feed struct {
 	wg            *syncutil.Group // for the scanners' goroutines
 	detachedReads chan struct{}   // semaphore for reads by detached watchers
 
-	openWatchers atomic.Int64 // number of open watchers
-	firstWatcher chan struct{}
+	openWatchers atomic.Int64  // number of open watchers
+	firstWatcher chan struct{} // see FirstWatcher
 
 	mu        sync.Mutex
 	live      *logScanner  // follows the applied index; nil if no watcher needs it
-	near, far catchUpQueue // for lagging watchers, see maxNear
+	near, far catchUpQueue // for lagging watchers, see maxNearLag
 }
 
 // catchUpQueue holds the scanners for lagging watchers. A watcher that needs entries that the
@@ -91,11 +92,12 @@ func New(ctx context.Context, wg *syncutil.Group, source Source) *Feed {
 // Watchers returns the number of watchers that are not closed.
 func (f *Feed) Watchers() int { return int(f.openWatchers.Load()) }
 
-// FirstWatcher returns a channel that is signalled when the number of watchers rises from 0 to 1. The
-// signal may be outdated.
+// FirstWatcher returns a channel that is signaled when the number of watchers rises from 0 to 1.
+// The signal may be outdated.
 func (f *Feed) FirstWatcher() <-chan struct{} { return f.firstWatcher }
 
 // attach adds a watcher to a scanner that will read all entries that it needs. The caller holds mu.
+// w.next is the first index that the watcher needs.
 func (f *Feed) attach(w *Watcher) {
 	applied := f.source.Applied()
 	switch {

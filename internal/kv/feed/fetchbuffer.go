@@ -13,8 +13,8 @@ type fetchBuffer struct {
 	commits    []Commit
 }
 
-// get returns an entry's changes, or nil for an entry without changes. known is false if the buffer
-// does not cover the index. Indexes must be requested in ascending order.
+// get returns an entry's changes, or nil for an entry without changes. covered is false if the
+// buffer does not cover the index. Indexes must be requested in ascending order.
 func (f *fetchBuffer) get(index uint64) (c *Commit, covered bool) {
 	for len(f.commits) > 0 && f.commits[0].Index < index {
 		f.commits[0] = Commit{}

@@ -10,8 +10,10 @@ import (
 // logScanner reads the log from a start index, once for all attached watchers. Its fields are
 // guarded by [Feed].mu.
 type logScanner struct {
-	queue     *catchUpQueue // nil for the live scanner
-	delivered uint64        // last index delivered; once started, only the scanner's goroutine changes it
+	queue *catchUpQueue // nil for the live scanner
+	// delivered is the last index that was passed to the watchers. Once the scanner has started,
+	// only its own goroutine changes it.
+	delivered uint64
 	attached  watcherIndex
 	cache     commitCache
 	waiters   map[uint64]chan struct{} // by index, see reached
@@ -39,7 +41,8 @@ func (s *logScanner) reached(index uint64) <-chan struct{} {
 	return waiter
 }
 
-// startScanner runs a scanner until it has no watchers, or has handed them to the live scanner.
+// startScanner starts the goroutine of a scanner. It delivers one log entry after the other, until
+// the scanner has no watchers, or has handed them to the live scanner.
 func (f *Feed) startScanner(s *logScanner) {
 	f.wg.Go(func() {
 		var fetched fetchBuffer
@@ -87,9 +90,11 @@ func (f *Feed) keepRunning(s *logScanner) bool {
 	return false
 }
 
+// allKeys is a list of ranges that covers every key.
 var allKeys = []util.Range{{}}
 
-// readNext waits until a scanner's next entry is applied, and returns its changes.
+// readNext waits until a scanner's next entry is applied, and returns its changes. It prefers the
+// commits that were fetched from another member to the local log.
 func (f *Feed) readNext(s *logScanner, fetched *fetchBuffer) (*Commit, error) {
 	index := s.delivered + 1
 	for f.source.Applied() < index {

@@ -22,8 +22,8 @@ const maxDequeueBytes = 64 << 10
 // down the Go scheduler.
 const Never = time.Duration(math.MaxInt64)
 
-// Watcher receives the changes in some ranges of names. Only Close and Current may be called
-// concurrently with other methods.
+// Watcher receives the changes in some ranges of internal keys (see package keyspace). Only Close
+// and Current may be called concurrently with other methods.
 type Watcher struct {
 	feed   *Feed
 	ranges []util.Range
@@ -32,7 +32,7 @@ type Watcher struct {
 	// Used by Next only:
 	dequeued  []Commit // dequeued, but not returned yet
 	fetched   fetchBuffer
-	idleTimer *time.Timer
+	idleTimer *time.Timer // measures Next's timeout; reused between calls
 
 	// Guarded by feed.mu.
 	scanner  *logScanner // fills the queue; nil if the watcher is not attached
@@ -221,12 +221,14 @@ type step struct {
 	read     bool            // read the entry at index
 	over     bool            // return a progress notification for index
 	index    uint64          // unless read is set, the watcher has all changes up to here
-	reached  <-chan struct{} // closed when the scanner has come to reach, see [logScanner.reached]
+	reached  <-chan struct{} // closed when the scanner has delivered Next's index reach; may be nil
 }
 
-// nextStep moves queued commits to taken, as far as they are still cached, and returns the next step.
-// over means that the timeout has expired, so Next must not wait once the watcher has come to
-// reach.
+// nextStep returns what Next must do next. It first moves queued commits to w.dequeued, as long as
+// they are still in the scanner's cache. It attaches the watcher to a scanner if necessary.
+//
+// over means that Next's timeout has expired. The step is then a progress notification, provided
+// that the watcher has read the log up to the index reach.
 func (w *Watcher) nextStep(over bool, reach uint64) (t step, err error) {
 	f := w.feed
 	f.mu.Lock()
@@ -257,18 +259,21 @@ func (w *Watcher) nextStep(over bool, reach uint64) (t step, err error) {
 		err, w.err = w.err, nil
 		return t, err
 	}
+	// A detached watcher stays detached until it has caught up with the applied index.
 	w.detached = w.detached && w.next <= f.source.Applied()
 	if w.detached {
 		w.next++
 		return step{read: true, index: w.next - 1}, nil
 	}
-	if w.scanner == nil {
+	if w.scanner == nil { // new, rewound, or detached and now caught up
 		f.attach(w)
 	}
 	w.next = max(w.scanner.delivered+1, w.next) // so that Position never decreases
 	t = step{index: w.next - 1, reached: w.scanner.reached(reach)}
 	t.over = over && t.index >= reach
-	w.waits = !t.over // a result of Next may still be in transit, and a notification based on Current must not overtake it
+	// A result of Next may still be on its way to the client. Current must be false until Next is
+	// called again, or a notification that is based on Current could overtake that result.
+	w.waits = !t.over // false if Next is about to return
 	return t, nil
 }
 
@@ -286,6 +291,9 @@ func (w *Watcher) read(ctx context.Context, index uint64) (Commit, error) {
 	return c.Part(w.ranges), nil
 }
 
+// readEntry returns all changes of a log entry, or nil if it has none, bypassing the scanners. If
+// the local log no longer has the entry, it fetches the changes in the watcher's ranges from
+// another member.
 func (w *Watcher) readEntry(ctx context.Context, index uint64) (*Commit, error) {
 	if c, covered := w.fetched.get(index); covered {
 		return c, nil

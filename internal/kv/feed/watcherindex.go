@@ -7,9 +7,9 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// watcherIndex finds the watchers of a name, with one map lookup per distinct prefix length. Each
-// range is indexed by the common prefix of its names. That also works for ranges that are not
-// prefix ranges, such as the ranges that the waiters of a lock watch. The zero value is empty.
+// watcherIndex finds the watchers of a key, with one map lookup per distinct prefix length. Each
+// range is indexed by the common prefix of its keys. That also works for ranges that are not prefix
+// ranges, such as the ranges that the waiters of a lock watch. The zero value is empty.
 type watcherIndex struct {
 	all      map[*Watcher]struct{}
 	prefixes map[string]map[*Watcher]struct{} // by the CommonPrefix of each range
@@ -53,7 +53,8 @@ func (x *watcherIndex) remove(w *Watcher) {
 	}
 }
 
-// forEachWatcher calls fn for each watcher of a name, possibly more than once. fn may remove the watcher.
+// forEachWatcher calls fn for each watcher whose ranges contain the internal key name, possibly
+// more than once. fn may remove the watcher.
 func (x *watcherIndex) forEachWatcher(name []byte, fn func(*Watcher)) {
 	for length := range x.lengths {
 		if length > len(name) {
@@ -75,7 +76,7 @@ func contains(r util.Range, name []byte) bool {
 	return bytes.Compare(name, r.Start) >= 0 && (r.Limit == nil || bytes.Compare(name, r.Limit) < 0)
 }
 
-// CommonPrefix returns a prefix that all names in a range share.
+// CommonPrefix returns a prefix that all keys in a range share.
 func CommonPrefix(r util.Range) []byte {
 	last := r.Limit // exclusive
 	n := 0

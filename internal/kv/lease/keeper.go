@@ -24,7 +24,7 @@ type Config struct {
 	// Read calls fn with the node's state, see [statemachine.Machine.Read].
 	Read func(fn func(*storage.Store) error) error
 	// Write applies a write, and returns when the node's state includes it. No later write of the
-	// same keys has the returned version.
+	// same keys has the returned version. With background, the write has low priority.
 	Write func(ctx context.Context, w command.Write, background bool) (version uint64, err error)
 	// WriteFor is like Write, with the permissions of caller c.
 	WriteFor func(ctx context.Context, c access.Caller, w command.Write) (version uint64, err error)
@@ -47,12 +47,12 @@ type Keeper struct {
 	config Config
 
 	requested chan struct{} // signals that requests may be waiting
-	waiting   atomic.Int64  // number of requests that are waiting for a term
+	waiting   atomic.Int64  // number of requests in awaitTerm
 
 	mu          sync.Mutex
 	term        *term         // nil unless this node has taken over the leases
 	takeoverErr error         // set if the latest takeover failed for lack of disk space
-	changed     chan struct{} // closed when term or refused is set
+	changed     chan struct{} // closed and replaced by setTerm
 }
 
 // New returns a keeper.
@@ -97,6 +97,8 @@ func (k *Keeper) awaitRequest(ctx context.Context) {
 	}
 }
 
+// setTerm publishes the result of a takeover, or with two nils the end of a term, and wakes the
+// requests in awaitTerm.
 func (k *Keeper) setTerm(t *term, takeoverErr error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -142,6 +144,7 @@ func (k *Keeper) awaitTerm(ctx context.Context) (*term, error) {
 	k.waiting.Add(1)
 	defer k.waiting.Add(-1)
 	syncutil.Signal(k.requested)
+	// An error from before this request may be outdated, so wait for the next takeover attempt.
 	for waited := false; ; waited = true {
 		k.mu.Lock()
 		t, takeoverErr, changed := k.term, k.takeoverErr, k.changed
@@ -201,6 +204,6 @@ func (k *Keeper) takeOver(ctx context.Context) (*term, error) {
 	return t, nil
 }
 
-// keeperKey is the name of the keeper record, which holds the address of the leader that manages
-// the leases. The record's version is the fencing token for all lease writes.
+// keeperKey is the internal key of the keeper record, which holds the address of the leader that
+// manages the leases. The record's version is the fencing token for all lease writes.
 var keeperKey = keyspace.Leases.Name([]byte("keeper"))

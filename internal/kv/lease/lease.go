@@ -79,7 +79,7 @@ type Reply struct {
 type Lease struct {
 	ID        uint64
 	TTL, Left time.Duration
-	Key       []byte // name of the first attached key; set by List, and by Grant with a Name
+	Key       []byte // internal key of the first attached key; set by List, and by Grant with a Name
 	MoreKeys  bool   `msgpack:",omitempty"` // more keys are attached; set only by List
 }
 

@@ -29,6 +29,7 @@ func (q *queue) Pop() any {
 	return l
 }
 
+// add inserts a lease at the time at which it is now due.
 func (q *queue) add(l *lease) {
 	l.queuedDue = l.due()
 	heap.Push(q, l)

@@ -40,16 +40,19 @@ func decodeRecord(b []byte) (r record, err error) {
 	return r, nil
 }
 
-// revokingPrefix is the name prefix of the records of leases that are being revoked in batches. No
+// revokingPrefix is the key prefix of the records of leases that are being revoked in batches. No
 // keys can be attached to these leases.
 var revokingPrefix = keyspace.Leases.Name([]byte("e"))
 
+// revokingKey returns the internal key of a lease's record while the lease is being revoked in
+// batches.
 func revokingKey(id uint64) []byte {
 	return binary.BigEndian.AppendUint64(revokingPrefix[:len(revokingPrefix):len(revokingPrefix)], id)
 }
 
-// each calls fn for each lease record in the range names, until fn returns false. The range covers
-// either live leases or leases that are being revoked.
+// each calls fn for each lease record in the range keys, until fn returns false. The range covers
+// either live leases or leases that are being revoked. Both kinds of key end with the 8-byte ID,
+// after prefixes of the same length.
 func each(s *storage.Store, keys *util.Range, fn func(id uint64, r record) (more bool)) error {
 	it := s.NewIterator(keys, nil)
 	defer it.Release()
@@ -69,7 +72,7 @@ func each(s *storage.Store, keys *util.Range, fn func(id uint64, r record) (more
 	return it.Error()
 }
 
-// versionOf returns the version of a key name, or 0 if the key does not exist.
+// versionOf returns the version of an internal key, or 0 if the key does not exist.
 func versionOf(c Config, key []byte) (version uint64, err error) {
 	err = c.Read(func(s *storage.Store) (err error) {
 		version, err = storedVersion(s, key)
@@ -78,6 +81,7 @@ func versionOf(c Config, key []byte) (version uint64, err error) {
 	return version, err
 }
 
+// storedVersion is versionOf for a caller that is already reading the store.
 func storedVersion(s *storage.Store, key []byte) (uint64, error) {
 	version, _, err := s.Version(key)
 	if errors.Is(err, leveldb.ErrNotFound) {

@@ -16,6 +16,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
+// grant serves a Grant request without a key: it creates a lease with a random ID, and writes its
+// record.
 func (t *term) grant(ctx context.Context, ttl time.Duration) (Lease, error) {
 	l, err := t.addLease(NewID(), ttl)
 	if err != nil {
@@ -34,8 +36,8 @@ func (t *term) grant(ctx context.Context, ttl time.Duration) (Lease, error) {
 
 var errExists = errors.New("the lease already exists")
 
-// addLease creates a lease in memory, and returns it held by the caller. This precedes the write of the
-// record, so that the lease expires even if the write's result is lost.
+// addLease creates a lease in memory, and returns it locked; the caller must call unlockLease. This
+// precedes the write of the record, so that the lease expires even if the write's result is lost.
 func (t *term) addLease(id uint64, ttl time.Duration) (*lease, error) {
 	if ttl < time.Millisecond || ttl > MaxTTL {
 		return nil, errs.WithCause(errs.ErrRejected, fmt.Errorf("a lease TTL of %v is out of range", ttl))
@@ -89,8 +91,8 @@ func (t *term) grantWithKey(ctx context.Context, req Request) (status Lease, err
 	return status, err
 }
 
-// writeGrantWithKey writes the record and the first key of a lease that the caller holds, and
-// releases the lease. It waits for the result even if the requester gives up, because a later
+// writeGrantWithKey writes the record and the first key of a lease that the caller has locked, and
+// unlocks the lease. It waits for the result even if the requester gives up, because a later
 // revocation must see the key. Once the term is over, the write has no effect.
 func (t *term) writeGrantWithKey(l *lease, req Request) (Lease, error) {
 	defer t.unlockLease(l)
@@ -142,6 +144,9 @@ const idBits = 53
 // IsID reports whether id is in the range that [NewID] returns.
 func IsID(id uint64) bool { return id != 0 && id>>idBits == 0 }
 
+// renew serves a keep-alive: it resets the remaining time to the TTL, counted from the arrival of
+// the request. If the record already stores the full TTL, renew changes only the memory, and
+// confirms leadership. Otherwise it first writes the full TTL to the record.
 func (t *term) renew(ctx context.Context, id uint64) (Lease, error) {
 	arrived := time.Now()
 	l, err := t.awaitLease(ctx, id)
@@ -195,7 +200,7 @@ func (t *term) revokeNow(ctx context.Context, id uint64) error {
 	return t.revoke(ctx, l, normalPriority)
 }
 
-// checkpoint writes the remaining time left to the record of a lease that the caller holds.
+// checkpoint writes left, the remaining time, to the record of a lease that the caller has locked.
 func (t *term) checkpoint(ctx context.Context, l *lease, left time.Duration, background bool) error {
 	err := t.updateRecord(ctx, l, background, command.Op{Key: keyspace.Lease(l.id), Value: record{l.ttl, left}.encode()})
 	if errors.Is(err, errs.ErrLeaseEnded) { // a revocation was interrupted; resume it at once
@@ -205,9 +210,9 @@ func (t *term) checkpoint(ctx context.Context, l *lease, left time.Duration, bac
 	return err
 }
 
-// updateRecord applies ops, which change the record of a lease that the caller holds, on the condition
-// that the record is unchanged. This fences off any abandoned write for the lease that is still in
-// flight. The error is [errs.ErrLeaseEnded] if the record no longer exists.
+// updateRecord applies ops, which change the record of a lease that the caller has locked, on the
+// condition that the record is unchanged. This fences off any abandoned write for the lease that is
+// still in flight. The error is [errs.ErrLeaseEnded] if the record no longer exists.
 func (t *term) updateRecord(ctx context.Context, l *lease, background bool, ops ...command.Op) error {
 	name := keyspace.Lease(l.id)
 	for {
@@ -251,7 +256,8 @@ func (t *term) list(ctx context.Context, after uint64) (list []Lease, err error)
 	return list, err
 }
 
-// firstAttachedKey returns the first name that is attached to a lease, and whether there are more.
+// firstAttachedKey returns the first internal key that is attached to a lease, and whether there
+// are more.
 func firstAttachedKey(s *storage.Store, id uint64) (name []byte, more bool) {
 	it := s.NewIterator(keyspace.Attachments(id), nil)
 	defer it.Release()

@@ -12,14 +12,14 @@ import (
 )
 
 const (
-	// maxDeleteKeys and maxBytes limit the number and total size of the keys that one write
+	// maxDeleteKeys and maxDeleteBytes limit the number and total size of the keys that one write
 	// deletes.
 	maxDeleteKeys  = 500
 	maxDeleteBytes = 256 << 10
 )
 
-// revoke deletes a lease and its keys, after a Revoke request or on expiry. The caller holds the
-// lease. A lease with few keys takes a single write. Otherwise a first write marks the lease as
+// revoke deletes a lease and its keys, after a Revoke request or on expiry. The caller has locked
+// the lease. A lease with few keys takes a single write. Otherwise a first write marks the lease as
 // revoking, so that no more keys can be attached, and background writes delete the keys in batches.
 func (t *term) revoke(ctx context.Context, l *lease, background bool) error {
 	w, complete, err := t.buildDeletions(l.id, maxDeleteKeys)
@@ -36,12 +36,18 @@ func (t *term) revoke(ctx context.Context, l *lease, background bool) error {
 	return err
 }
 
+// writeFenced applies w on the condition that this term is still the keeper. The error is
+// ErrNotKeeper if another leader has taken over.
 func (t *term) writeFenced(ctx context.Context, w command.Write, background bool) error {
 	w.Conditions = append(w.Conditions, t.whileKeeper())
 	_, err := t.Write(ctx, w, background)
 	return t.translateConflict(err)
 }
 
+// revokeInBatches revokes a lease that a single write could not. It first moves the lease's record
+// to revokingKey, so that no more keys can be attached, and a new leader resumes the revocation. It
+// then deletes the keys in batches. A key under a prefix that has an owner, such as a mirror, is
+// read-only: that key stays, and only its attachment is deleted.
 func (t *term) revokeInBatches(ctx context.Context, l *lease) error {
 	err := t.updateRecord(ctx, l, normalPriority, deletion(keyspace.Lease(l.id)), command.Op{Key: revokingKey(l.id), Value: record{l.ttl, 0}.encode()})
 	if errors.Is(err, errs.ErrLeaseEnded) { // an earlier attempt has already marked the lease
@@ -79,10 +85,10 @@ func (t *term) revokeInBatches(ctx context.Context, l *lease) error {
 
 func deletion(name []byte) command.Op { return command.Op{Kind: command.OpDelete, Key: name} }
 
-// buildDeletions returns a write that deletes the first attachments of a lease, up to most, and their
-// keys. A key that was overwritten since it was attached is not deleted. The write fails if one of
-// the keys to delete, or the lease, changes first. complete reports whether the write covers all
-// remaining attachments.
+// buildDeletions returns a write that deletes the first attachments of a lease, up to maxKeys, and
+// their keys. A key that was overwritten since it was attached is not deleted. The write fails if
+// one of the keys to delete, or the lease, changes first. complete reports whether the write covers
+// all remaining attachments.
 func (t *term) buildDeletions(id uint64, maxKeys int) (w command.Write, complete bool, err error) {
 	err = t.Read(func(s *storage.Store) error {
 		w, complete = command.Write{}, true

@@ -27,16 +27,16 @@ type term struct {
 
 	mu      sync.Mutex
 	leases  map[uint64]*lease
-	queue   queue         // the leases that are not held
-	workers int           // number of goroutines in running, at most maxWorking
+	queue   queue         // the leases that are not locked
+	workers int           // number of goroutines in running, at most maxWorkers
 	wake    chan struct{} // signals that the head of the queue may have changed
 }
 
 // lease is the leader's in-memory state of a lease.
 //
-// A goroutine holds a lease (see term.hold) while it writes to the Raft log for that lease. The
-// holder has exclusive access to the fields without term.mu. Other goroutines need term.mu, and
-// must wait until the lease is released.
+// A goroutine locks a lease (see term.lockLease) while it writes to the Raft log for that lease. It
+// then has exclusive access to the fields without term.mu. Other goroutines need term.mu, and must
+// wait until the lease is unlocked.
 type lease struct {
 	id    uint64
 	ttl   time.Duration
@@ -44,14 +44,16 @@ type lease struct {
 	left  time.Duration // remaining time at since; the record stores at least this much
 	// fullTTL means that the record stores the full TTL as the remaining time, and that no write
 	// for the lease can still be applied. A renewal then needs no write.
-	fullTTL      bool
-	renewed      bool          // was renewed, so other clients may be waiting for its expiry
-	checkpointed bool          // this term has checkpointed left at since
+	fullTTL bool
+	// renewed means that the lease was renewed in this term. Other clients may be waiting for such
+	// a lease to expire, for example to take a lock, so it does not expire with low priority.
+	renewed      bool
+	checkpointed bool          // left and since come from a checkpoint of this term
 	revoking     bool          // no keys can be attached, but some may remain; written only under mu
 	retryAt      time.Time     // earliest retry after a failed write
-	locked       chan struct{} // closed on release; nil if the lease is not held
+	locked       chan struct{} // non-nil while the lease is locked; closed on unlock
 
-	queuedDue time.Time // sort key in the queue
+	queuedDue time.Time // sort key in the queue: the result of due when the lease was placed there
 	heapIndex int       // index in the queue
 }
 
@@ -122,8 +124,8 @@ func (t *term) run() {
 	}
 }
 
-// dispatch starts a goroutine for each lease that is due, up to maxWorking. It returns how long to
-// wait before the next call.
+// dispatch starts a goroutine for each lease that is due, up to maxWorkers at a time. It returns
+// how long to wait before the next call.
 func (t *term) dispatch() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -142,7 +144,8 @@ func (t *term) dispatch() time.Duration {
 	return time.Hour // or until wake is signaled
 }
 
-// expireOrCheckpoint expires or checkpoints a due lease that the caller holds, and releases the lease.
+// expireOrCheckpoint expires or checkpoints a due lease that the caller has locked, and unlocks the
+// lease.
 func (t *term) expireOrCheckpoint(l *lease) {
 	var err error
 	if now := time.Now(); !now.Before(l.deadline()) {
@@ -171,14 +174,15 @@ func (t *term) wakeDispatcher() {
 	syncutil.Signal(t.wake)
 }
 
-// lockLease locks a lease, and removes it from the queue. Other users of the lease wait until release.
-// The caller holds mu, and the lease must not be held.
+// lockLease gives the caller exclusive use of a lease, and removes it from the queue. Other users
+// of the lease wait until unlockLease. It clears fullTTL, because the caller is about to write. The
+// caller holds mu, and the lease must be unlocked.
 func (t *term) lockLease(l *lease) {
 	l.locked, l.fullTTL = make(chan struct{}), false
 	t.queue.remove(l)
 }
 
-// unlockLease unlocks a held lease, and returns it to the queue.
+// unlockLease unlocks a lease, and returns it to the queue.
 func (t *term) unlockLease(l *lease) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -190,23 +194,23 @@ func (t *term) unlockLease(l *lease) {
 	}
 }
 
-// removeLease removes a deleted lease from memory. The caller holds the lease.
+// removeLease removes a deleted lease from memory. The caller has locked the lease.
 func (t *term) removeLease(l *lease) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.leases, l.id)
 }
 
-// markRevoking marks a lease as being revoked, so that requests no longer find it. The caller holds
-// the lease.
+// markRevoking marks a lease as being revoked, so that requests no longer find it. The caller has
+// locked the lease.
 func (t *term) markRevoking(l *lease) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	l.revoking = true
 }
 
-// awaitLease waits until a lease is not held, and returns it with mu locked. On error, mu is unlocked.
-// The error is ErrLeaseEnded if the lease does not exist or is being revoked.
+// awaitLease waits until the lease with this ID is unlocked, and returns it with mu held. On error,
+// mu is not held. The error is ErrLeaseEnded if the lease does not exist or is being revoked.
 func (t *term) awaitLease(ctx context.Context, id uint64) (*lease, error) {
 	for {
 		t.mu.Lock()

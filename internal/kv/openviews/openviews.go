@@ -39,7 +39,7 @@ func (v *View) Use() {
 	v.set.mu.Lock()
 	defer v.set.mu.Unlock()
 	v.refs++
-	if v.refs == 1 { // the view had been closed
+	if v.refs == 1 { // the view had been closed; it counts as the oldest
 		v.element = v.set.open.PushFront(v)
 	}
 }

@@ -53,8 +53,9 @@ func RemoteStopped(kind error, node string, answer error) error {
 	return err
 }
 
-// TooSlow marks a timeout that the node reported before the caller's context expired, so that
-// RetryElsewhere is true for it.
+// TooSlow marks err if it is a timeout that the node reported while the caller's own context was
+// still live. RetryElsewhere is true for the result, because there is time left to try another
+// node. Other errors are returned unchanged.
 func TooSlow(ctx context.Context, err error) error {
 	if rpc.Answered(err) && ctx.Err() == nil && errors.Is(DecodeError(err), context.DeadlineExceeded) {
 		return fmt.Errorf("%w: %w", errTooSlow, err)

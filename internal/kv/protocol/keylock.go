@@ -9,18 +9,17 @@ import (
 
 // Transactions that conflict on the same key, or on the first key of the same range, retry one at a
 // time, in a per-key queue at the leader. The transaction at the head of the queue holds an
-// advisory lock. A transaction that fails to acquire the lock
-// retries without it, see internal/kv/txn/keyqueue.
+// advisory lock. A transaction that fails to acquire the lock retries without it, see
+// internal/kv/txn/keyqueue.
 
 // LockCalls is a semaphore for a node's or client's MethodLockKey requests, so that they cannot
 // block its other requests. Further requests wait in FIFO order.
 type LockCalls chan struct{}
 
-// The limits of concurrent MethodLockKey requests: sent by one node or client, and served for one
-// client connection.
+// Limits of concurrent MethodLockKey requests.
 const (
-	MaxLockCalls     = 256
-	MaxLockCallsEach = MaxLockCalls / 8
+	MaxLockCalls     = 256              // sent by one node or client
+	MaxLockCallsEach = MaxLockCalls / 8 // served for one client connection
 )
 
 // Take acquires a slot, calls wait, and releases the slot.

@@ -26,7 +26,7 @@ type ScanRequest struct {
 	View     uint64
 	Range    util.Range // a nil Limit is open-ended
 	Backward bool       // from the end of the range, in descending order
-	MaxBytes int
+	MaxBytes int        // page size as ScanSize counts it; capped at MaxScanBytes
 	// KeysOnly omits the values. They still count towards MaxBytes, which bounds how much the node
 	// reads. Older nodes ignore it.
 	KeysOnly bool
@@ -47,9 +47,9 @@ type Pair struct {
 // HashRequest requests a hash of the first pairs of a range in a view, see package rangehash.
 type HashRequest struct {
 	View  uint64
-	Range util.Range // of names
-	Trim  int
-	Size  int64 // capped at MaxHashBytes
+	Range util.Range // of internal keys, see package keyspace
+	Trim  int        // number of leading bytes of each key that are not hashed
+	Size  int64      // bytes of keys and values after which to stop; capped at MaxHashBytes
 }
 
 // MaxHashBytes bounds the time that a HashRequest takes.
@@ -64,7 +64,8 @@ const MaxScanBytes = 1 << 20
 // tells the client that there are no more pairs.
 func ScanSize(key, value []byte) int { return len(key) + len(value) + 16 }
 
-// HistoryRequest requests the changes in some ranges of names, from the log index From onwards.
+// HistoryRequest requests the changes in some ranges of internal keys, from the log index From
+// onwards.
 type HistoryRequest struct {
 	From   uint64
 	Ranges []util.Range
@@ -81,8 +82,8 @@ type HistoryReply struct {
 	Before       uint64   // hash of the last write before the requested index, 0 if it is not known
 }
 
-// WatchRequest requests the next changes in some ranges of names. The node keeps the watch open for
-// the next request, under an ID that the client chooses.
+// WatchRequest requests the next changes in some ranges of internal keys. The node keeps the watch
+// open for the next request, under an ID that the client chooses.
 type WatchRequest struct {
 	ID     uint64
 	Ranges []util.Range
@@ -105,7 +106,8 @@ type WatchRequest struct {
 // node.
 type MarksRequest struct{ IDs []uint64 }
 
-// MarksReply holds one state for each watch of the request.
+// MarksReply holds one state for each watch of the request: WatchBehind, WatchCurrent or
+// WatchEnded.
 type MarksReply struct {
 	// Index includes every write acknowledged before the request, and Hash identifies the last
 	// write up to Index. Stale means that the node cannot confirm that it is up to date; States is

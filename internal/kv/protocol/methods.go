@@ -13,20 +13,20 @@ const (
 	MethodReach     byte = 9  // → number of live voters; leader
 	MethodHello     byte = 10 // address of the sender if it has data, or nothing → membership.Hello
 	MethodPropose   byte = 11 // command → result; leader
-	MethodReadIndex byte = 12 // consistency, applied index → commitment; leader
+	MethodReadIndex byte = 12 // consistency, applied index → read index with the leader's term; leader
 	MethodAdmit     byte = 13 // membership.Process → last log entry after its admission; leader
 
-	MethodChange      byte = 14 // change → nothing; leader
+	MethodChange      byte = 14 // membership change → nothing; leader
 	MethodWaitApplied byte = 15 // index → applied index, once it has reached index
 	MethodNotice      byte = 16 // address of a member to ask, because the receiver's membership has changed
 	MethodMember      byte = 17 // membership.Process → membership.Status; leader
 	MethodStatus      byte = 18 // → status
-	MethodWeaken      byte = 19 // duration in milliseconds
+	MethodWeaken      byte = 19 // duration in milliseconds for which the receiver avoids the leadership
 	MethodProposeFor  byte = 40 // name of a caller, see WithCaller, command → result; leader
 	MethodClock       byte = 41 // → the receiver's clock, in microseconds since 1970
 	MethodLockKey     byte = 37 // key → lock ID, once the caller heads the key's queue; also from clients
 	MethodHistory     byte = 45 // HistoryRequest → HistoryReply
-	MethodCommitted   byte = 49 // index → commitment, once the entry there is committed; leader
+	MethodCommitted   byte = 49 // index → the entry's position with the leader's term, once it is committed; leader
 	MethodCompare     byte = 57 // membership.Entry → membership.Comparison
 	MethodUnlockKey   byte = 38 // lock ID; also from clients
 	MethodLease       byte = 58 // lease.Request → lease.Reply; leader; also from clients, at any node
@@ -51,7 +51,7 @@ const (
 	MethodCompact   byte = 31 // util.Range
 	MethodStats     byte = 32 // → Stats
 	MethodChecksum  byte = 33 // log index, or nothing → Checksum
-	MethodAdmin     byte = 34 // change
+	MethodAdmin     byte = 34 // membership change
 	MethodPeers     byte = 35 // → []MemberStatus
 	MethodCluster   byte = 39 // → ClusterView
 	MethodTimeOf    byte = 42 // consistency, version → time of the write, in microseconds since 1970
@@ -60,7 +60,7 @@ const (
 	MethodChangeRights byte = 44 // []access.Change
 	MethodWatch        byte = 46 // WatchRequest → WatchReply, a long poll for one watch
 	MethodCloseWatch   byte = 47 // watch id
-	MethodKeepPrevious byte = 48 // prefixes of names
+	MethodKeepPrevious byte = 48 // prefixes of internal keys whose previous values the cluster must retain
 	MethodHash         byte = 50 // HashRequest → rangehash.Hash
 	MethodLimits       byte = 51 // → session.Limits
 	MethodReached      byte = 52 // commitlevel.Request → commitlevel.Reply

@@ -63,8 +63,8 @@ func (w *ScanWriter) Pairs() int { return int(w.pairs) }
 
 // Bytes returns the reply. No pairs can be added afterwards.
 //
-// A reply is charged by its length while it waits to be sent, so a short reply is copied out of a
-// large buffer.
+// While a reply waits to be sent, the memory budget counts its length, not its capacity. So a short
+// reply is copied out of a large buffer.
 func (w *ScanWriter) Bytes() []byte {
 	binary.BigEndian.PutUint32(w.encoded[len(scanHead):], w.pairs)
 	if 2*len(w.encoded) < cap(w.encoded) {
@@ -82,6 +82,7 @@ func ReuseScan(reply []byte) {
 	}
 }
 
+// appendBytes appends b as a msgpack binary string, or as nil if b is nil.
 func appendBytes(buf, b []byte) []byte {
 	switch {
 	case b == nil:

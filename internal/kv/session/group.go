@@ -16,18 +16,18 @@ type group struct {
 	cancel context.CancelCauseFunc
 
 	writes    []*pendingWrite
-	size      int // initial number of writes
+	size      int // number of writes when the group was formed
 	abandoned int // callers that stopped waiting after the command was sent
 	// sent is true during an attempt, and after an attempt that may have reached the Raft log.
 	// While it is true, the command and its sequence numbers must not change.
 	sent        bool
-	cmd         []byte
-	session     uint64
+	cmd         []byte        // the encoded command; nil unless sent is true
+	session     uint64        // ID of the session in cmd
 	secret      command.Proof // the session's secret
 	span        command.Span  // sequence numbers of the writes
-	tokenIssued bool          // a caller got ErrUnknownOutcome, with a token into span
+	tokenIssued bool          // a caller got ErrUnknownOutcome, with a retry token for a write in span
 	retained    int           // number of Kept results whose Forget is still to be called
-	released    bool          // Writer.release has retired the sequence numbers
+	released    bool          // Writer.releaseGroup has retired the sequence numbers
 	lastErr     error         // most informative error of the attempts so far
 }
 
@@ -56,7 +56,7 @@ func (w *Writer) send(g *group) {
 }
 
 // attempt sends a group once. If it returns nil, the group is finished: each write has its result,
-// or was queued again by split.
+// or was queued again by splitGroup.
 func (w *Writer) attempt(g *group) error {
 	cmd, again, err := w.prepareCommand(g)
 	if cmd == nil {
@@ -154,8 +154,8 @@ func (w *Writer) withdrawNumbers(g *group) {
 	}
 }
 
-// deliverResults gives each caller the result of its write. It returns an error if res does not cover
-// exactly the group's sequence numbers.
+// deliverResults gives each caller the result of its write. It returns an error if res does not
+// cover exactly the group's sequence numbers.
 func (w *Writer) deliverResults(g *group, res command.Result) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -212,8 +212,8 @@ func (w *Writer) failGroup(g *group, cause error) {
 	}
 }
 
-// unknownOutcome returns an ErrUnknownOutcome with the token for g.writes[at], and marks the group
-// so that the cluster retains its results. The caller holds mu.
+// unknownOutcome returns an ErrUnknownOutcome with the retry token for g.writes[index], and marks
+// the group so that the cluster retains its results. The caller holds mu.
 func (w *Writer) unknownOutcome(g *group, index int, cause error) error {
 	g.tokenIssued = true
 	seq := g.span.First + uint64(index)

@@ -32,7 +32,8 @@ type Write struct {
 	// Keep makes the cluster retain the result after the caller has received it, for as long as it
 	// retains the result of a write with an unknown outcome. See [Receipt.Kept].
 	Keep bool
-	// Token is set if this write is a retry of the write that the token identifies.
+	// Token is set if this write is a retry of an earlier write with an unknown outcome. It is the
+	// retry token from that write's error.
 	Token *Token
 	// Background marks a low-priority write, which the leader delays in favor of other writes.
 	// Background and normal writes must use separate Writers.
@@ -54,8 +55,8 @@ func (w *Write) IsLarge() bool {
 // writes fit.
 type groupBuilder struct {
 	writes, bytes     int
-	reads, conditions int
-	alone             bool
+	reads, conditions int             // total CheckCost, and number of conditions
+	alone             bool            // the first write must have the group to itself
 	versioned         []*pendingWrite // versioned writes that are not yet indexed in keys
 	keys              map[string]bool // keys that the versioned writes modify
 }
@@ -99,9 +100,9 @@ func (g *groupBuilder) overwrites(w *pendingWrite) bool {
 	return g.keys != nil && slices.ContainsFunc(w.Ops, func(op command.Op) bool { return g.keys[string(op.Key)] })
 }
 
-// ReadOverhead is the cost, in bytes, that each key in a read set adds to the length of its name
-// (see package keyspace). A user key's name has a one-byte prefix, so a user key costs its length
-// plus 16.
+// ReadOverhead is the cost, in bytes, that each key in a read set adds to the length of its
+// internal key (see package keyspace). The internal key of a user key has a one-byte prefix, so a
+// user key costs its length plus 16.
 const ReadOverhead = 15
 
 // ReadCost returns the size in bytes of the read set that conditions describe: their keys and range

@@ -13,9 +13,9 @@ type Table interface {
 	// Applied returns the index of the last log entry that was applied.
 	Applied() uint64
 	// CloseIdleCommands returns commands that close the sessions which have been idle since a log
-	// index, oldest first. It leaves at least keep sessions open, and returns no more than most
+	// index, oldest first. It leaves at least keep sessions open, and returns no more than limit
 	// commands.
-	CloseIdleCommands(index uint64, keep, most int) (ends [][]byte)
+	CloseIdleCommands(index uint64, keep, limit int) (cmds [][]byte)
 }
 
 // A writer that exits without closing its session leaks the session. When the session table fills
@@ -39,6 +39,8 @@ const (
 // not decide anything, and a writer that could not send while there was no leader was not idle.
 func ExpireIdle(ctx context.Context, table Table, capacity int, propose func(ctx context.Context, cmd []byte) error) {
 	var applied []uint64 // applied index at each check, oldest first
+	// closeIdleFor returns commands that close the sessions which have been idle for d. The index
+	// that was applied d ago stands in for that point in time.
 	closeIdleFor := func(d time.Duration, keep int) [][]byte {
 		check := len(applied) - 1 - int(d/idleCheckInterval)
 		if check < 0 {

@@ -10,14 +10,14 @@ import (
 // Limits are the maximum sizes of a write in bytes, as package skiff documents them. The DB handle
 // checks them, and the node that serves a client checks them again.
 type Limits struct {
-	Key, Value, Batch, Reads int
+	Key, Value, Batch, Reads int // MaxKeySize, MaxValueSize, MaxBatchSize and MaxReadSet
 }
 
 // opOverhead is an upper bound for what the encoding adds to a key and a value.
 const opOverhead = 16
 
-// The owner of a prefix, such as a mirror, writes copies of other writes, with longer key names and
-// a record of its position. The owner gets higher limits, so that the copy of any valid write fits.
+// The owner of a prefix, such as a mirror, writes copies of other writes, with longer keys and a
+// record of its position. The owner gets higher limits, so that the copy of any valid write fits.
 const (
 	ownerKeyExtra     = 1 << 10 // bytes added to Limits.Key
 	ownerBatchDivisor = 8       // Limits.Batch grows by 1/8
@@ -31,8 +31,9 @@ func (l Limits) ForOwner() Limits {
 	return l
 }
 
-// ownedPrefix reports whether the conditions include an owner's record. free is the number of
-// leading bytes of each key that do not count towards Limits.Batch.
+// ownedPrefix reports whether the write is made by the owner of a prefix, which shows in a
+// condition on the prefix's record in keyspace.Owners. free is the number of leading bytes of each
+// key that do not count towards Limits.Batch.
 func ownedPrefix(conditions []command.Condition) (free int, owner bool) {
 	for _, c := range conditions {
 		if keyspace.Owners.Has(c.Key) {
@@ -79,7 +80,8 @@ func Size(w command.Write) (total int) {
 	return total
 }
 
-// keySize returns how many bytes of an operation count towards Limits.Key.
+// keySize returns how many bytes of an operation count towards Limits.Key. For the record that
+// attaches a key to a lease, only the attached key counts.
 func keySize(op command.Op) int {
 	name := op.Key
 	if attached, ok := keyspace.Attached(name); ok {

@@ -17,13 +17,13 @@ const MaxOpened = 16
 // concurrent use.
 type ConnQuota struct {
 	mu      sync.Mutex
-	opening int
-	ids     []uint64
+	opening int      // number of sessions between Begin and done
+	ids     []uint64 // sessions that were opened, and still existed at the last Begin
 }
 
 // Begin reserves a slot for a new session, or returns ErrTooManyWriters. The caller must call done
 // with the session's ID, or with 0 if no session was opened. exists reports whether the state
-// machine still has a session; the slots of other sessions are freed.
+// machine still has a session; Begin frees the slots of the sessions that are gone.
 func (q *ConnQuota) Begin(exists func(id uint64) bool) (done func(id uint64), err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -119,8 +119,8 @@ func readOnlyCause(encoded []byte, op int) error {
 
 // conflictKey returns the key on which conflicting transactions queue for their retries. That is
 // normally the key of the violated condition. If an iterator scanned up to that key, it is the
-// start of the scanned range: for consumers of a queue, the start of the range is stable, while the
-// first key keeps changing.
+// start of the scanned range. The reason is work queues: their consumers all scan from the same
+// start, while the first key in the range keeps changing.
 func conflictKey(conditions []command.Condition, violated int) string {
 	c := conditions[violated]
 	if violated > 0 {

@@ -26,9 +26,9 @@ type RetryPolicy struct {
 // ErrRetriesUsedUp is the reason to give up after RetryPolicy.Count retries.
 var ErrRetriesUsedUp = errors.New("retries used up")
 
-// Pause sleeps before retry number (counted from 0), for between half and all of the backoff. It
-// returns early when early is closed. A non-nil error is the reason not to retry: ErrRetriesUsedUp,
-// or the context's error.
+// Pause sleeps before a retry, for between half and all of the backoff. retry counts from 0.
+// Closing the channel early cuts the sleep short. A non-nil error is the reason not to retry:
+// ErrRetriesUsedUp, or the context's error.
 func (p RetryPolicy) Pause(ctx context.Context, retry int, early <-chan struct{}) error {
 	if p.Count > 0 && retry >= p.Count {
 		return ErrRetriesUsedUp
@@ -60,12 +60,15 @@ func GaveUp(reason, last error) error {
 	return &gaveUp{reason, last}
 }
 
+// gaveUp is the error that GaveUp returns.
 type gaveUp struct{ reason, last error }
 
 func (e *gaveUp) Error() string {
 	return fmt.Sprintf("%v; last attempt: %s", e.reason, withoutKind(e.last))
 }
 
+// Is matches both wrapped errors, except for the kinds of write errors and ErrNotFound, which the
+// caller would take for the result of the whole operation.
 func (e *gaveUp) Is(target error) bool {
 	return !errs.IsKind(target) && target != leveldb.ErrNotFound && (errors.Is(e.reason, target) || errors.Is(e.last, target))
 }

@@ -18,8 +18,8 @@ const (
 	// maxOvertaking limits how many later groups may be sent while an earlier group has no result.
 	// The state machine must retain their results until the earlier group is retired.
 	maxOvertaking = 256
-	// maxSeq is the sequence number after which a writer opens a new session. The numbers above it
-	// are more than the groups in flight can use.
+	// maxSeq is the sequence number after which a writer opens a new session. It leaves far more
+	// numbers than the groups in flight can use, so sequence numbers never overflow.
 	maxSeq = 1 << 63
 )
 
@@ -67,10 +67,12 @@ type outstandingSpan struct {
 	writes  int    // number of writes numbered before this group
 }
 
+// keptSpan is a retired span whose results the state machine must retain, because a caller holds a
+// retry token for one of its writes.
 type keptSpan struct {
 	command.Span
-	since     time.Time
-	delivered bool // all callers have their results, so this span is evicted first
+	since     time.Time // when the span was retired
+	delivered bool      // all callers have their results, so this span is evicted first
 }
 
 // assign returns the sequence numbers for a group of n writes, after skipping gap numbers. The span
@@ -118,6 +120,7 @@ func (s *sequencer) available() <-chan struct{} {
 	return s.retired
 }
 
+// wakeWaiters closes the channel that available has returned, if any.
 func (s *sequencer) wakeWaiters() {
 	if s.retired != nil {
 		close(s.retired)
@@ -126,9 +129,9 @@ func (s *sequencer) wakeWaiters() {
 }
 
 // retire records that a span will never be sent again. If keep is true, a caller holds a token for
-// one of its writes, and the span becomes a kept span. known means that all callers have received
-// their results anyway. When there are command.MaxKept kept spans, the first known span is evicted,
-// or else the first span. Spans of an earlier session are ignored.
+// one of its writes, and the span becomes a kept span. delivered means that all callers have
+// received their results anyway. When there are command.MaxKept kept spans, the first delivered
+// span is evicted, or else the first span. Spans of an earlier session are ignored.
 func (s *sequencer) retire(session uint64, span command.Span, keep, delivered bool) {
 	if session != s.session {
 		return

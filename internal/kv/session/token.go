@@ -13,8 +13,8 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// Token identifies a write, so that its result can be looked up later. Its format is
-// cluster-session-sequence-proof.
+// Token is a retry token: it identifies a write, so that the write's result can be looked up, or
+// the write retried, later. Its format is cluster-session-sequence-proof.
 type Token string
 
 // writeID is the content of a token. The proof is valid for this write only.
@@ -28,6 +28,8 @@ func (id writeID) token() Token {
 	return Token(fmt.Sprintf("%s-%d-%d-%x", id.cluster, id.session, id.seq, id.proof))
 }
 
+// parse decodes a token. It returns errToken unless the token is exactly what writeID.token
+// produces.
 func (t Token) parse() (id writeID, err error) {
 	parts := strings.Split(string(t), "-")
 	if len(parts) != 4 {
@@ -111,6 +113,9 @@ func (w *Writer) sendWithToken(ctx context.Context, token Token, cmd func(writeI
 	}
 }
 
+// sendWithTokenOnce makes one attempt to send cmd, and returns the outcome of the write id. It
+// sends nothing if the token is from another cluster. If the session no longer exists, the outcome
+// has StatusForgotten.
 func (w *Writer) sendWithTokenOnce(ctx context.Context, id writeID, cmd []byte) (command.Outcome, error) {
 	switch ownCluster := w.config.ClusterID(); {
 	case id.cluster == ownCluster, id.cluster.IsZero(): // zero: the ID was unknown when the token was made

@@ -54,18 +54,18 @@ type Writer struct {
 	mu             sync.Mutex // guards the fields below, and the mutable fields of groups
 	closeReason    error      // reason passed to Close; nil while open
 	waiting        []*pendingWrite
-	lingerTimer    *time.Timer // calls next when the oldest waiting write has lingered enough
+	lingerTimer    *time.Timer // calls maybeStartGroup when the oldest waiting write has lingered
 	forming        bool        // a goroutine has started, but has not yet formed its group
 	groupsInFlight int         // number of groups, including a group that is forming
 	writesInFlight int         // number of writes in those groups
-	expectedWrites int         // size of the last finished group plus the writes waiting then
+	expectedWrites int         // writes that the next group can expect, see awaitCallers
 	numbers        sequencer
 }
 
 // pendingWrite is a write whose caller is waiting for the result.
 type pendingWrite struct {
 	*Write
-	since     time.Time
+	since     time.Time   // when the write was queued
 	done      chan result // buffered, because the caller may have stopped waiting
 	group     *group      // nil until the write joins a group
 	abandoned bool        // the caller stopped waiting after the write was sent
@@ -169,6 +169,8 @@ func (w *Writer) abandon(ctx context.Context, p *pendingWrite) (Receipt, error) 
 	return Receipt{}, err
 }
 
+// sendGroup is the goroutine of one group: it forms the group from the waiting writes, sends it
+// until it is finished, and releases it.
 func (w *Writer) sendGroup() {
 	syncutil.GrowStack()
 	w.awaitCallers()
@@ -180,7 +182,9 @@ func (w *Writer) sendGroup() {
 }
 
 // awaitCallers yields the processor a few times, so that the callers of the group that has just
-// finished can submit their next writes in time for this group.
+// finished can submit their next writes in time for this group. It stops yielding once
+// expectedWrites are waiting: the size of that group, plus the writes that were waiting when it
+// finished.
 func (w *Writer) awaitCallers() {
 	for range 3 {
 		w.mu.Lock()
@@ -215,7 +219,8 @@ func (w *Writer) nextGroup() *group {
 	return g
 }
 
-// releaseGroup finishes a group. Its sequence numbers are never sent again.
+// releaseGroup retires the sequence numbers of a finished group, which is never sent again, and
+// lets the next group start.
 func (w *Writer) releaseGroup(g *group) {
 	g.cancel(nil)
 	w.mu.Lock()
@@ -290,8 +295,8 @@ func (w *Writer) Close(reason error) {
 	w.running.Wait()
 }
 
-// Idle reports whether no write is waiting or being sent. An idle writer that gets no more writes need
-// not be closed.
+// Idle reports whether no write is waiting or being sent. An idle writer that gets no more writes
+// need not be closed.
 func (w *Writer) Idle() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()

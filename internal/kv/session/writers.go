@@ -16,11 +16,11 @@ type Writers struct {
 	mu          sync.Mutex
 	closeReason error
 	byCaller    map[access.Caller]*lruWriter
-	useCount    uint64
+	useCount    uint64         // number of successful calls of Of; the clock for the LRU order
 	retired     sync.WaitGroup // evicted writers that are closing their sessions
 }
 
-// lruWriter is a writer with the value of Writers.uses at its last use.
+// lruWriter is a writer with the value of Writers.useCount at its last use.
 type lruWriter struct {
 	*Writer
 	lastUse uint64
@@ -29,7 +29,7 @@ type lruWriter struct {
 // maxWriters limits the size of one Writers cache.
 const maxWriters = 1024
 
-// NewWriters returns an empty cache, which calls open to create a caller's writer.
+// NewWriters returns an empty cache, which calls newWriter to create a caller's writer.
 func NewWriters(newWriter func(access.Caller) *Writer) *Writers {
 	return &Writers{newWriter: newWriter, byCaller: map[access.Caller]*lruWriter{}}
 }

@@ -14,7 +14,7 @@ import (
 type txIterator struct {
 	util.BasicReleaser
 	t      *Transaction
-	bounds interval
+	bounds interval // the range that the caller asked for
 
 	mu           sync.Mutex // held during calls to base
 	base         VersionedIterator
@@ -40,7 +40,8 @@ func (it *txIterator) Seek(key []byte) bool {
 	return it.forward(ahead, func(base iterator.Iterator) bool { return base.Seek(key) })
 }
 
-// If the iterator is not positioned on a key, Next and Prev may cover the whole slice.
+// Next and Prev search from the current key. If the iterator is not positioned on a key, they may
+// cross any part of its bounds, so they start with the whole range.
 
 func (it *txIterator) Next() bool {
 	ahead := it.bounds
@@ -58,8 +59,9 @@ func (it *txIterator) Prev() bool {
 	return it.backward(behind, iterator.Iterator.Prev)
 }
 
-// forward moves to the first key in ahead. The recorded interval excludes that key, which is
-// recorded separately.
+// forward moves the iterator with step to the first key in ahead. It records the interval that it
+// has crossed: the part of ahead before that key, or all of ahead if there is no key. The key
+// itself is recorded separately.
 func (it *txIterator) forward(ahead interval, step func(iterator.Iterator) bool) bool {
 	if it.move(step) {
 		ahead.hi = it.lastKey
@@ -67,7 +69,8 @@ func (it *txIterator) forward(ahead interval, step func(iterator.Iterator) bool)
 	return it.record(ahead)
 }
 
-// backward moves to the last key in behind.
+// backward moves the iterator with step to the last key in behind. It records the interval from
+// that key to the end of behind, or all of behind if there is no key.
 func (it *txIterator) backward(behind interval, step func(iterator.Iterator) bool) bool {
 	if it.move(step) {
 		behind.lo = it.lastKey
@@ -75,6 +78,8 @@ func (it *txIterator) backward(behind interval, step func(iterator.Iterator) boo
 	return it.record(behind)
 }
 
+// move applies step to the underlying iterator, copies its state, and reports whether it is at a
+// key.
 func (it *txIterator) move(step func(iterator.Iterator) bool) bool {
 	it.mu.Lock()
 	defer it.mu.Unlock()

@@ -21,13 +21,13 @@ type OwnWrites struct {
 	watches map[*OwnWatch]struct{}
 }
 
-// OwnWatch collects the names of the keys that are written through a DB while one function runs.
+// OwnWatch collects the internal keys that are written through a DB while one function runs.
 type OwnWatch struct {
 	Commits bool // also record the commits of other transactions
 	keys    [][]byte
 }
 
-// maxOwnWrites limits the names in one OwnWatch.
+// maxOwnWrites limits the keys in one OwnWatch.
 const maxOwnWrites = 100
 
 // Watch records writes in w until End is called.
@@ -78,7 +78,7 @@ const (
 // OwnConflicts counts the consecutive conflicts that one Update appears to have with itself.
 type OwnConflicts struct {
 	count int
-	key   []byte // key name of the latest conflict
+	key   []byte // internal key of the latest conflict
 }
 
 // Conflicted must be called after each conflict, with the writes that were recorded while the

@@ -41,13 +41,13 @@ func (s *readSet) addKey(key string, version uint64) {
 	s.versions[key] = version
 }
 
-// addInterval records that n was scanned, and merges it with adjacent intervals. The caller records
-// the keys in n separately, before or after this call.
+// addInterval records that span was scanned, and merges it with adjacent intervals. The caller
+// records the keys in span separately, before or after this call.
 func (s *readSet) addInterval(span interval) {
 	if s.tooLarge() || span.lo >= span.hi {
 		return
 	}
-	// s.intervals[i:j] overlap or touch n.
+	// s.intervals[i:j] overlap or touch span.
 	i := sort.Search(len(s.intervals), func(i int) bool { return s.intervals[i].hi >= span.lo })
 	j := sort.Search(len(s.intervals), func(j int) bool { return s.intervals[j].lo > span.hi })
 	grown := 0

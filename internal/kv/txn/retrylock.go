@@ -13,8 +13,8 @@ import (
 
 // Queue gives access to the leader's per-key lock queues, see package keyqueue.
 type Queue interface {
-	// LockKey blocks until the caller holds the advisory lock for a key name. UnlockKey releases the
-	// lock.
+	// LockKey blocks until the caller holds the advisory lock for an internal key. UnlockKey
+	// releases the lock.
 	LockKey(ctx context.Context, name []byte) (id uint64, err error)
 	UnlockKey(ctx context.Context, id uint64)
 }
@@ -30,7 +30,7 @@ type RetryLock struct {
 	takeFailed bool // the last attempt to take the lock failed
 }
 
-// NewRetryLock returns a RetryLock that is not held. All transactions of a database share c.
+// NewRetryLock returns a RetryLock that is not held. All transactions of a database share hotKeys.
 func NewRetryLock(q Queue, hotKeys *HotKeys) RetryLock { return RetryLock{queue: q, hotKeys: hotKeys} }
 
 // Held reports whether the lock was taken and not released. It may have expired at the leader.

@@ -48,8 +48,9 @@ type Database interface {
 	Wrap(op string, err error) error
 }
 
-// Transaction is an optimistic transaction. Its keys are names, which include the key space prefix
-// (see package keyspace). It is safe for concurrent use.
+// Transaction is an optimistic transaction. All keys that it takes and returns are internal keys:
+// they start with the prefix of their key space (see package keyspace). It is safe for concurrent
+// use.
 type Transaction struct {
 	db   Database
 	view View
@@ -63,7 +64,8 @@ type Transaction struct {
 }
 
 // New returns a transaction that reads from view. The transaction releases the view when it is
-// committed or discarded. maxReadSet limits the read set, in bytes as session.ReadCost counts them.
+// committed or discarded. maxReadSet limits the read set, in bytes: each key, and each bound of a
+// scanned range, counts as its length plus session.ReadOverhead.
 func New(db Database, view View, maxReadSet int) *Transaction {
 	return &Transaction{
 		db: db, view: view, writes: overlay.New(), iterators: map[*txIterator]struct{}{},
@@ -88,7 +90,7 @@ func (t *Transaction) Get(key []byte, ro *opt.ReadOptions) ([]byte, error) {
 	return value, err
 }
 
-// ownWrite returns the transaction's buffered write of key. known is false if the transaction has
+// ownWrite returns the transaction's buffered write of key. written is false if the transaction has
 // not written the key.
 func (t *Transaction) ownWrite(key []byte) (value []byte, written bool, err error) {
 	t.mu.Lock()

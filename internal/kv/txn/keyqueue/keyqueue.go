@@ -34,6 +34,7 @@ type Queues struct {
 	byHash  map[uint64]*list.List // tickets by key hash, in FIFO order; the first holds the lock
 }
 
+// ticket is one caller's entry in a queue, as a waiter or as the lock holder.
 type ticket struct {
 	id      uint64
 	keyHash uint64
@@ -62,6 +63,8 @@ func (q *Queues) Take(ctx context.Context, keyHash uint64) (id uint64, err error
 	}
 }
 
+// enqueue adds a ticket to the end of a queue, and grants it the lock if the queue was empty. IDs
+// advance by 2, and are odd if the queue was not empty, see Contended.
 func (q *Queues) enqueue(keyHash uint64) (*ticket, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
