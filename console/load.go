@@ -17,7 +17,8 @@ type load struct {
 	p50, p99      time.Duration // write latency in the last minute; the highest among the nodes
 }
 
-// loadOf returns the load between two reports of a node. It is zero if the node was restarted.
+// loadOf returns the load between two reports of a node. It is zero if the uptime has not grown, as
+// after a restart.
 func loadOf(before, now skiff.Stats) load {
 	seconds := (now.Uptime - before.Uptime).Seconds()
 	if seconds <= 0 {
@@ -40,6 +41,7 @@ func commitRate(before, now skiff.Stats) float64 {
 	return increase(before.CommitIndex, now.CommitIndex) / seconds
 }
 
+// increase returns how much a counter has grown, or 0 if it is lower than before.
 func increase(before, now uint64) float64 { return float64(now - min(before, now)) }
 
 // plus returns the load of both. Quantiles cannot be added, so it keeps the worse ones.
@@ -50,10 +52,10 @@ func (l load) plus(other load) load {
 // peerLoad averages the load of the other members from one sample to the next. It is known only
 // while a page is open, since nothing polls them otherwise.
 type peerLoad struct {
-	sum     load    // totals since the latest sample: operation counts, not rates
-	seconds float64 // the time that sum covers
-	average load    // the result of the latest take
-	polled  time.Time
+	sum      load    // totals since the latest sample: operation counts, not rates
+	seconds  float64 // the time that sum covers
+	average  load    // the result of the latest take
+	polledAt time.Time
 }
 
 // add records the load since the previous poll.
@@ -64,7 +66,7 @@ func (p *peerLoad) add(l load, previous, now time.Time) {
 	seconds := now.Sub(previous).Seconds()
 	p.sum = p.sum.plus(load{l.writes * seconds, l.reads * seconds, l.p50, l.p99})
 	p.seconds += seconds
-	p.polled = now
+	p.polledAt = now
 }
 
 // take returns the average since its last call, and whether a page is open. If no poll has finished
@@ -75,7 +77,7 @@ func (p *peerLoad) take(now time.Time) (l load, known bool) {
 		p.average = load{p.sum.writes / p.seconds, p.sum.reads / p.seconds, p.sum.p50, p.sum.p99}
 		p.sum, p.seconds = load{}, 0
 	}
-	if now.Sub(p.polled) > maxPollGap {
+	if now.Sub(p.polledAt) > maxPollGap {
 		return load{}, false
 	}
 	return p.average, true

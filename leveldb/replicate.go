@@ -39,7 +39,7 @@ var configured atomic.Pointer[replica]
 //
 // Replicate returns an [*skiff.OptionError] if an option is invalid.
 func Replicate(address string, o skiff.Options, local ...string) error {
-	return replicate(address, o, local, false)
+	return replicate(address, o, local, activeOnAll)
 }
 
 // ReplicateOne is [Replicate] with active/passive failover, for programs that were written to run
@@ -51,8 +51,14 @@ func Replicate(address string, o skiff.Options, local ...string) error {
 // A program can have only one such database. A process that loses the database must exit; see
 // [Lost].
 func ReplicateOne(address string, o skiff.Options, local ...string) error {
-	return replicate(address, o, local, true)
+	return replicate(address, o, local, activeOnOne)
 }
+
+// Values for the exclusive argument of replicate.
+const (
+	activeOnAll = false // see Replicate
+	activeOnOne = true  // see ReplicateOne
+)
 
 func replicate(address string, o skiff.Options, local []string, exclusive bool) error {
 	r, err := newReplica(address, o, local)
@@ -63,6 +69,7 @@ func replicate(address string, o skiff.Options, local []string, exclusive bool) 
 	return configure(r)
 }
 
+// configure makes r the process's replication settings. It fails if they are already set.
 func configure(r *replica) error {
 	r.lost = lost
 	if !configured.CompareAndSwap(nil, r) {
@@ -143,12 +150,14 @@ type replica struct {
 	exclusive bool          // see ReplicateOne
 	lost      chan struct{} // see Lost
 
-	mu      sync.Mutex
-	only    string            // if exclusive: the only path that may be opened
-	network *skiff.Network    // nil while no database is open
-	open    map[string]string // paths of open databases, by group
+	mu       sync.Mutex
+	onlyPath string            // if exclusive: the only path that may be opened
+	network  *skiff.Network    // nil while no database is open
+	open     map[string]string // paths of open databases, by group
 }
 
+// newReplica validates the arguments of Replicate, and returns the configuration. It does not open
+// the listener.
 func newReplica(addr string, o skiff.Options, local []string) (*replica, error) {
 	addr, o, err := groupopts.Check(addr, o)
 	if err != nil {
@@ -231,7 +240,7 @@ func (r *replica) openFile(path string, o *opt.Options) (*DB, error) {
 func (r *replica) register(group, path string) (*skiff.Network, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err := r.checkOnly(path); err != nil {
+	if err := r.checkExclusive(path); err != nil {
 		return nil, err
 	}
 	if other, ok := r.open[group]; ok && other == path {
@@ -276,6 +285,8 @@ type member struct {
 func (m *member) snapshot() (snapshot, error)       { return m.GetSnapshot() }
 func (m *member) transaction() (transaction, error) { return m.OpenTransaction() }
 
+// start starts this machine's node for the database, waits for a quorum and for the migration, and
+// returns the database. After an error, the node is stopped.
 func (m *member) start(o *opt.Options) (db backend, err error) {
 	network, err := m.replica.register(m.group, m.path)
 	if err != nil {
@@ -307,7 +318,7 @@ func (m *member) start(o *opt.Options) (db backend, err error) {
 	return m.open(ctx, o)
 }
 
-// Close implements opened.
+// Close closes the database, and stops this machine's node.
 func (m *member) Close() error {
 	if err := m.DB.Close(); err != nil {
 		return err
@@ -318,6 +329,7 @@ func (m *member) Close() error {
 // stopTimeout is how long Close waits for a hung disk.
 const stopTimeout = 10 * time.Second
 
+// stop stops the node, if there is one, and unregisters the database.
 func (m *member) stop() error {
 	var err error
 	if m.node != nil {

@@ -34,23 +34,26 @@ func (e *DecodeError) Error() string {
 // Unwrap returns the codec's error.
 func (e *DecodeError) Unwrap() error { return e.Err }
 
-// updateError returns an error of Update that has exactly one outcome, whatever its cause is.
+// updateError returns an error of Update that matches outcome, such as skiff.ErrNotApplied, and no
+// other outcome, even if reason is the result of another write.
 func updateError(outcome, reason error) error {
-	return &skiff.Error{Op: "update", Kind: outcome, Err: cause{reason}}
+	return &skiff.Error{Op: "update", Kind: outcome, Err: foreignCause{reason}}
 }
 
 // contextCause returns an error that matches both the Err and the cause of a context that is done.
 func contextCause(ctx context.Context) error {
 	if reason := context.Cause(ctx); reason != ctx.Err() {
-		return cause{fmt.Errorf("%w: %w", ctx.Err(), reason)}
+		return foreignCause{fmt.Errorf("%w: %w", ctx.Err(), reason)}
 	}
 	return ctx.Err()
 }
 
-// cause wraps an error that may be the result of another operation, and hides that result.
-type cause struct{ error }
+// foreignCause wraps an error that may be the result of another operation. It hides that
+// operation's outcome, such as skiff.ErrNotApplied, from errors.Is, so that the caller does not
+// take it for the outcome of its own call.
+type foreignCause struct{ error }
 
-func (c cause) Is(target error) bool {
+func (c foreignCause) Is(target error) bool {
 	switch target {
 	case skiff.ErrNotApplied, skiff.ErrUnknownOutcome, skiff.ErrNotEverywhere, skiff.ErrNotFound:
 		return false
@@ -60,7 +63,7 @@ func (c cause) Is(target error) bool {
 
 // As matches everything except a *skiff.Error, whose outcome and token belong to the other
 // operation.
-func (c cause) As(target any) bool {
+func (c foreignCause) As(target any) bool {
 	_, result := target.(**skiff.Error)
 	return !result && errors.As(c.error, target)
 }

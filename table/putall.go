@@ -12,7 +12,8 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// A batch of PutAll is complete at either limit. Larger ones would delay other writers.
+// A batch of PutAll is written when it reaches either limit. Larger batches would delay other
+// writers.
 const (
 	batchRows  = 1000
 	batchBytes = 1 << 20
@@ -21,22 +22,22 @@ const (
 // PutAll sets the values of many keys, in batches and in the order of rows. It is not atomic. To let
 // other writers go first during a large import, use a handle of [skiff.DB.InBackground].
 //
-// It stops at the first error. written, which the error's text also has, is the number of rows from
-// the start that were written. After [skiff.ErrUnknownOutcome], the next batch may have been written
-// too.
+// It stops at the first error. written is the number of rows, counted from the first, that were
+// written; the error's text includes it. After [skiff.ErrUnknownOutcome], the next batch may have
+// been written too.
 func (t *Table[K, V]) PutAll(ctx context.Context, rows iter.Seq2[K, V]) (written int64, err error) {
 	w := batchWriter{db: t.db.WithContext(ctx)}
 	for key, value := range rows {
-		k, v, invalid := t.encodeRow(key, value)
-		if err = invalid; err == nil {
+		k, v, encodeErr := t.encodeRow(key, value)
+		if err = encodeErr; err == nil {
 			err = w.add(k, v)
 		}
 		if err != nil {
 			break
 		}
 	}
-	if failed := w.flush(); failed != nil { // also the rows before one that does not encode
-		err = failed
+	if flushErr := w.flush(); flushErr != nil { // also the rows before one that does not encode
+		err = flushErr
 	}
 	if err != nil {
 		return w.written, fmt.Errorf("table %q: %d rows written: %w", t.prefix, w.written, err)
@@ -55,7 +56,8 @@ type batchWriter struct {
 func (w *batchWriter) add(k, v []byte) error {
 	// Raw returns the caller's own slice, which an iterator may reuse for the next row.
 	w.pending = append(w.pending, Row[[]byte, []byte]{k, bytes.Clone(v)})
-	if w.size += len(k) + len(v); len(w.pending) < batchRows && w.size < batchBytes {
+	w.size += len(k) + len(v)
+	if len(w.pending) < batchRows && w.size < batchBytes {
 		return nil
 	}
 	return w.flush()
@@ -70,15 +72,16 @@ func (w *batchWriter) flush() error {
 	return w.write(rows)
 }
 
-// write splits a batch that is too large. That adapts to the limits of the handle and of the node,
-// and isolates a row that is too large by itself.
+// write writes rows as one batch. If the batch is too large, it writes each half in the same way.
+// That adapts to the limits of the handle and of the node, and isolates a row that is too large by
+// itself.
 func (w *batchWriter) write(rows []Row[[]byte, []byte]) error {
 	var batch leveldb.Batch
 	for _, row := range rows {
 		batch.Put(row.Key, row.Value)
 	}
 	err := w.db.Write(&batch, nil)
-	if committed(err) {
+	if isCommitted(err) {
 		w.written += int64(len(rows))
 	}
 	if !errors.Is(err, skiff.ErrTooLarge) || len(rows) == 1 {

@@ -97,6 +97,9 @@ func (t *Table[K, V]) beginsSnapshot(c skiff.Commit) bool {
 	return bytes.Compare(c.Covers.Start, first) <= 0 && (c.Covers.Limit == nil || bytes.Compare(first, c.Covers.Limit) < 0)
 }
 
+// yieldCommit yields each change of a commit, or a Progress if the commit is a progress
+// notification. before is the cursor that precedes the commit. It returns false if the caller has
+// stopped the loop.
 func (t *Table[K, V]) yieldCommit(commit skiff.Commit, before skiff.Cursor, yield func(Change[K, V], error) bool) bool {
 	if len(commit.Changes) == 0 && !commit.Copy {
 		return yield(Change[K, V]{Kind: Progress, Version: commit.Version, Cursor: commit.Cursor, Stale: commit.Stale}, nil)
@@ -104,7 +107,8 @@ func (t *Table[K, V]) yieldCommit(commit skiff.Commit, before skiff.Cursor, yiel
 	for i, raw := range commit.Changes {
 		c, err := t.decodeChange(raw)
 		c.Time, c.Copy, c.Cursor = commit.Time, commit.Copy, commit.Cursor
-		if c.More = i < len(commit.Changes)-1; c.More {
+		c.More = i < len(commit.Changes)-1
+		if c.More {
 			c.Cursor = before
 		}
 		if !yield(c, err) {
@@ -114,6 +118,8 @@ func (t *Table[K, V]) yieldCommit(commit skiff.Commit, before skiff.Cursor, yiel
 	return true
 }
 
+// decodeChange decodes the key and the values of a change. With an error, c has the fields that did
+// decode.
 func (t *Table[K, V]) decodeChange(raw skiff.Change) (c Change[K, V], err error) {
 	c.Kind, c.Version = Put, raw.Version
 	if raw.Deleted {
@@ -126,10 +132,10 @@ func (t *Table[K, V]) decodeChange(raw skiff.Change) (c Change[K, V], err error)
 		c.Value, err = t.decodeValue(raw.Key, raw.Value)
 	}
 	if raw.PreviousVersion != 0 && raw.Previous != nil {
-		if previous, invalid := t.values.Decode(raw.Previous); invalid == nil {
+		if previous, decodeErr := t.values.Decode(raw.Previous); decodeErr == nil {
 			c.Previous = &previous
 		} else if err == nil {
-			err = &DecodeError{Key: raw.Key, Err: fmt.Errorf("previous value: %w", invalid)}
+			err = &DecodeError{Key: raw.Key, Err: fmt.Errorf("previous value: %w", decodeErr)}
 		}
 	}
 	return c, err

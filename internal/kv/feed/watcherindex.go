@@ -7,57 +7,60 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// watcherIndex finds the watchers of a name, with one map lookup per distinct prefix length. Each
-// range is indexed by the common prefix of its names. That also works for ranges that are not
-// prefix ranges, such as the ranges that the waiters of a lock watch. The zero value is empty.
+// watcherIndex finds the watchers of a key, with one map lookup per distinct prefix length. Each
+// range is indexed by the common prefix of its keys. That also works for ranges that are not prefix
+// ranges, such as the ranges that the waiters of a lock watch. The zero value is empty.
 type watcherIndex struct {
 	all      map[*Watcher]struct{}
 	prefixes map[string]map[*Watcher]struct{} // by the CommonPrefix of each range
 	lengths  map[int]int                      // number of prefixes, by length
 }
 
-func (i *watcherIndex) add(w *Watcher) {
-	if i.all == nil {
-		*i = watcherIndex{map[*Watcher]struct{}{}, map[string]map[*Watcher]struct{}{}, map[int]int{}}
+func (x *watcherIndex) add(w *Watcher) {
+	if x.all == nil {
+		*x = watcherIndex{map[*Watcher]struct{}{}, map[string]map[*Watcher]struct{}{}, map[int]int{}}
 	}
-	i.all[w] = struct{}{}
+	x.all[w] = struct{}{}
 	for _, r := range w.ranges {
 		prefix := CommonPrefix(r)
-		watchers := i.prefixes[string(prefix)]
+		watchers := x.prefixes[string(prefix)]
 		if watchers == nil {
 			watchers = map[*Watcher]struct{}{}
-			i.prefixes[string(prefix)] = watchers
-			i.lengths[len(prefix)]++
+			x.prefixes[string(prefix)] = watchers
+			x.lengths[len(prefix)]++
 		}
 		watchers[w] = struct{}{}
 	}
 }
 
-func (i *watcherIndex) remove(w *Watcher) {
-	delete(i.all, w)
+func (x *watcherIndex) remove(w *Watcher) {
+	delete(x.all, w)
 	for _, r := range w.ranges {
 		prefix := CommonPrefix(r)
-		watchers := i.prefixes[string(prefix)]
+		watchers := x.prefixes[string(prefix)]
 		if watchers == nil {
 			continue
 		}
-		if delete(watchers, w); len(watchers) > 0 {
+		delete(watchers, w)
+		if len(watchers) > 0 {
 			continue
 		}
-		delete(i.prefixes, string(prefix))
-		if i.lengths[len(prefix)]--; i.lengths[len(prefix)] == 0 {
-			delete(i.lengths, len(prefix))
+		delete(x.prefixes, string(prefix))
+		x.lengths[len(prefix)]--
+		if x.lengths[len(prefix)] == 0 {
+			delete(x.lengths, len(prefix))
 		}
 	}
 }
 
-// each calls fn for each watcher of a name, possibly more than once. fn may remove the watcher.
-func (i *watcherIndex) each(name []byte, fn func(*Watcher)) {
-	for length := range i.lengths {
+// forEachWatcher calls fn for each watcher whose ranges contain the internal key name, possibly
+// more than once. fn may remove the watcher.
+func (x *watcherIndex) forEachWatcher(name []byte, fn func(*Watcher)) {
+	for length := range x.lengths {
 		if length > len(name) {
 			continue
 		}
-		for w := range i.prefixes[string(name[:length])] {
+		for w := range x.prefixes[string(name[:length])] {
 			if containsAny(w.ranges, name) {
 				fn(w)
 			}
@@ -73,7 +76,7 @@ func contains(r util.Range, name []byte) bool {
 	return bytes.Compare(name, r.Start) >= 0 && (r.Limit == nil || bytes.Compare(name, r.Limit) < 0)
 }
 
-// CommonPrefix returns a prefix that all names in a range share.
+// CommonPrefix returns a prefix that all keys in a range share.
 func CommonPrefix(r util.Range) []byte {
 	last := r.Limit // exclusive
 	n := 0

@@ -13,8 +13,8 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// Token identifies a write, so that its result can be looked up later. Its format is
-// cluster-session-sequence-proof.
+// Token is a retry token: it identifies a write, so that the write's result can be looked up, or
+// the write retried, later. Its format is cluster-session-sequence-proof.
 type Token string
 
 // writeID is the content of a token. The proof is valid for this write only.
@@ -28,6 +28,8 @@ func (id writeID) token() Token {
 	return Token(fmt.Sprintf("%s-%d-%d-%x", id.cluster, id.session, id.seq, id.proof))
 }
 
+// parse decodes a token. It returns errToken unless the token is exactly what writeID.token
+// produces.
 func (t Token) parse() (id writeID, err error) {
 	parts := strings.Split(string(t), "-")
 	if len(parts) != 4 {
@@ -88,9 +90,9 @@ func (w *Writer) sendWithToken(ctx context.Context, token Token, cmd func(writeI
 	defer cancel(nil)
 	defer context.AfterFunc(w.ctx, func() { cancel(context.Cause(w.ctx)) })()
 
-	var last error
+	var lastErr error
 	for n := 0; ; n++ {
-		changed := w.config.LeaderChanged()
+		leaderChanged := w.config.LeaderChanged()
 		o, err := w.sendWithTokenOnce(ctx, id, cmd(id))
 		switch {
 		case errors.Is(err, errOtherCluster):
@@ -104,29 +106,32 @@ func (w *Writer) sendWithToken(ctx context.Context, token Token, cmd func(writeI
 		case errors.Is(err, errs.ErrTooLarge), errors.Is(err, errs.ErrNoSpace), errors.Is(err, errs.ErrOtherCluster):
 			return Receipt{}, UnknownOutcome(token, err)
 		}
-		last = BetterError(last, err)
-		if stop := w.config.Retry.Pause(ctx, n, changed); stop != nil {
-			return Receipt{}, UnknownOutcome(token, GaveUp(stop, last))
+		lastErr = BetterError(lastErr, err)
+		if stop := w.config.Retry.Pause(ctx, n, leaderChanged); stop != nil {
+			return Receipt{}, UnknownOutcome(token, GaveUp(stop, lastErr))
 		}
 	}
 }
 
+// sendWithTokenOnce makes one attempt to send cmd, and returns the outcome of the write id. It
+// sends nothing if the token is from another cluster. If the session no longer exists, the outcome
+// has StatusForgotten.
 func (w *Writer) sendWithTokenOnce(ctx context.Context, id writeID, cmd []byte) (command.Outcome, error) {
-	switch mine := w.config.ClusterID(); {
-	case id.cluster == mine, id.cluster.IsZero(): // zero: the ID was unknown when the token was made
-	case mine.IsZero():
+	switch ownCluster := w.config.ClusterID(); {
+	case id.cluster == ownCluster, id.cluster.IsZero(): // zero: the ID was unknown when the token was made
+	case ownCluster.IsZero():
 		return command.Outcome{}, errNoClusterID
 	default:
-		return command.Outcome{}, fmt.Errorf("%w: %s, this is %s", errOtherCluster, id.cluster, mine)
+		return command.Outcome{}, fmt.Errorf("%w: %s, this is %s", errOtherCluster, id.cluster, ownCluster)
 	}
-	one := command.Span{First: id.seq, Count: 1}
+	span := command.Span{First: id.seq, Count: 1}
 	res, err := w.config.Send(ctx, cmd)
 	switch {
 	case err != nil:
 		return command.Outcome{}, err
 	case res.Status == command.StatusNoSession:
-		return command.Outcome{Span: one, Status: command.StatusForgotten}, nil
-	case !covers(res.Outcomes, one):
+		return command.Outcome{Span: span, Status: command.StatusForgotten}, nil
+	case !covers(res.Outcomes, span):
 		return command.Outcome{}, fmt.Errorf("%w: it does not cover the token's write", errBadResult)
 	}
 	return res.Outcomes[0], nil

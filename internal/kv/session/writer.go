@@ -52,20 +52,20 @@ type Writer struct {
 	linger time.Duration // maxLinger, except in tests
 
 	mu             sync.Mutex // guards the fields below, and the mutable fields of groups
-	closed         error      // reason passed to Close; nil while open
+	closeReason    error      // reason passed to Close; nil while open
 	waiting        []*pendingWrite
-	lingerTimer    *time.Timer // calls next when the oldest waiting write has lingered enough
+	lingerTimer    *time.Timer // calls maybeStartGroup when the oldest waiting write has lingered
 	forming        bool        // a goroutine has started, but has not yet formed its group
-	inFlight       int         // number of groups, including a group that is forming
-	sending        int         // number of writes in those groups
-	expectedWrites int         // size of the last finished group plus the writes waiting then
+	groupsInFlight int         // number of groups, including a group that is forming
+	writesInFlight int         // number of writes in those groups
+	expectedWrites int         // writes that the next group can expect, see awaitCallers
 	numbers        sequencer
 }
 
 // pendingWrite is a write whose caller is waiting for the result.
 type pendingWrite struct {
 	*Write
-	since     time.Time
+	since     time.Time   // when the write was queued
 	done      chan result // buffered, because the caller may have stopped waiting
 	group     *group      // nil until the write joins a group
 	abandoned bool        // the caller stopped waiting after the write was sent
@@ -83,7 +83,7 @@ func New(ctx context.Context, c Config) *Writer {
 	w.lingerTimer = time.AfterFunc(maxLinger, func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		w.next()
+		w.maybeStartGroup()
 	})
 	w.lingerTimer.Stop()
 	return w
@@ -114,26 +114,26 @@ func (w *Writer) Write(ctx context.Context, write *Write) (Receipt, error) {
 func (w *Writer) enqueue(p *pendingWrite) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.closed != nil {
-		return errs.WithCause(errs.ErrNotApplied, w.closed)
+	if w.closeReason != nil {
+		return errs.WithCause(errs.ErrNotApplied, w.closeReason)
 	}
 	w.waiting = append(w.waiting, p)
-	w.next()
+	w.maybeStartGroup()
 	return nil
 }
 
-// next starts a goroutine that sends the waiting writes as a group, unless they should wait for
+// maybeStartGroup starts a goroutine that sends the waiting writes as a group, unless they should wait for
 // more writes (see maxLinger) or for a group to finish. The caller holds mu.
-func (w *Writer) next() {
-	if len(w.waiting) == 0 || w.forming || w.inFlight == maxInFlight {
+func (w *Writer) maybeStartGroup() {
+	if len(w.waiting) == 0 || w.forming || w.groupsInFlight == maxInFlight {
 		return
 	}
-	if early := w.linger - time.Since(w.waiting[0].since); early > 0 && len(w.waiting) < w.sending {
-		w.lingerTimer.Reset(early)
+	if remaining := w.linger - time.Since(w.waiting[0].since); remaining > 0 && len(w.waiting) < w.writesInFlight {
+		w.lingerTimer.Reset(remaining)
 		return
 	}
 	w.forming = true
-	w.inFlight++
+	w.groupsInFlight++
 	w.running.Go(w.sendGroup)
 }
 
@@ -153,15 +153,15 @@ func (w *Writer) abandon(ctx context.Context, p *pendingWrite) (Receipt, error) 
 		w.waiting = slices.DeleteFunc(w.waiting, func(other *pendingWrite) bool { return other == p })
 		return Receipt{}, errs.WithCause(errs.ErrNotApplied, errs.ContextError(ctx))
 	}
-	at := slices.Index(g.writes, p)
+	index := slices.Index(g.writes, p)
 	cause := GaveUp(errs.ContextError(ctx), g.lastErr)
 	err := errs.WithCause(errs.ErrNotApplied, cause)
 	if g.sent {
-		err = w.unknownOutcome(g, at, cause)
+		err = w.unknownOutcome(g, index, cause)
 		p.abandoned = true
 		g.abandoned++
 	} else {
-		g.writes = slices.Delete(g.writes, at, at+1)
+		g.writes = slices.Delete(g.writes, index, index+1)
 	}
 	if g.abandoned >= len(g.writes) {
 		g.cancel(context.Canceled)
@@ -169,6 +169,8 @@ func (w *Writer) abandon(ctx context.Context, p *pendingWrite) (Receipt, error) 
 	return Receipt{}, err
 }
 
+// sendGroup is the goroutine of one group: it forms the group from the waiting writes, sends it
+// until it is finished, and releases it.
 func (w *Writer) sendGroup() {
 	syncutil.GrowStack()
 	w.awaitCallers()
@@ -176,11 +178,13 @@ func (w *Writer) sendGroup() {
 	if g.size > 0 {
 		w.send(g)
 	}
-	w.release(g)
+	w.releaseGroup(g)
 }
 
 // awaitCallers yields the processor a few times, so that the callers of the group that has just
-// finished can submit their next writes in time for this group.
+// finished can submit their next writes in time for this group. It stops yielding once
+// expectedWrites are waiting: the size of that group, plus the writes that were waiting when it
+// finished.
 func (w *Writer) awaitCallers() {
 	for range 3 {
 		w.mu.Lock()
@@ -198,9 +202,9 @@ func (w *Writer) awaitCallers() {
 func (w *Writer) nextGroup() *group {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	var members groupBuilder
+	var builder groupBuilder
 	n := 0
-	for n < len(w.waiting) && members.add(w.waiting[n]) {
+	for n < len(w.waiting) && builder.add(w.waiting[n]) {
 		n++
 	}
 	g := &group{writes: slices.Clone(w.waiting[:n]), size: n}
@@ -210,24 +214,26 @@ func (w *Writer) nextGroup() *group {
 		p.group = g
 	}
 	w.forming = false
-	w.sending += n
-	w.next() // for the writes that did not fit
+	w.writesInFlight += n
+	w.maybeStartGroup() // for the writes that did not fit
 	return g
 }
 
-// release finishes a group. Its sequence numbers are never sent again.
-func (w *Writer) release(g *group) {
+// releaseGroup retires the sequence numbers of a finished group, which is never sent again, and
+// lets the next group start.
+func (w *Writer) releaseGroup(g *group) {
 	g.cancel(nil)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if g.sent {
-		w.numbers.retire(g.session, g.span, g.tokenIssued || g.retained > 0, !g.tokenIssued)
+		keep, delivered := g.tokenIssued || g.retained > 0, !g.tokenIssued
+		w.numbers.retire(g.session, g.span, keep, delivered)
 		g.released = true
 	}
-	w.inFlight--
-	w.sending -= g.size
+	w.groupsInFlight--
+	w.writesInFlight -= g.size
 	w.expectedWrites = g.size + len(w.waiting)
-	w.next()
+	w.maybeStartGroup()
 }
 
 // openSession returns the ID of the current session. It opens a new session if the writer has no
@@ -259,7 +265,7 @@ func (w *Writer) openSession(ctx context.Context) (uint64, error) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.numbers.wake()
+	w.numbers.wakeWaiters()
 	w.numbers = sequencer{session: res.Index, secret: secret}
 	return res.Index, nil
 }
@@ -270,7 +276,7 @@ func (w *Writer) dropSession(session uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.numbers.session == session {
-		w.numbers.wake()
+		w.numbers.wakeWaiters()
 		w.numbers = sequencer{}
 	}
 }
@@ -279,7 +285,7 @@ func (w *Writer) dropSession(session uint64) {
 // to finish. The context passed to New must be canceled first.
 func (w *Writer) Close(reason error) {
 	w.mu.Lock()
-	w.closed = reason
+	w.closeReason = reason
 	for _, p := range w.waiting {
 		p.done <- result{err: errs.WithCause(errs.ErrNotApplied, reason)}
 	}
@@ -289,12 +295,12 @@ func (w *Writer) Close(reason error) {
 	w.running.Wait()
 }
 
-// Idle reports whether no write is waiting or being sent. An idle writer that gets no more writes need
-// not be closed.
+// Idle reports whether no write is waiting or being sent. An idle writer that gets no more writes
+// need not be closed.
 func (w *Writer) Idle() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return len(w.waiting) == 0 && w.inFlight == 0
+	return len(w.waiting) == 0 && w.groupsInFlight == 0
 }
 
 // EndSession detaches the writer from its session, and returns the command that closes the session.
