@@ -225,10 +225,10 @@ func goVersion() string {
 
 // WriteStats counts the writes through a node since it was created, from its own process and from
 // clients. Each put, delete, batch and commit counts as one write. A client's retries count again.
-// Writes that are too large do not count.
+// Writes that are too large or denied do not count.
 type WriteStats struct {
 	OK         uint64 `json:"ok"`          // applied
-	Conflict   uint64 `json:"conflict"`    // rejected with [ErrConflict]
+	Conflict   uint64 `json:"conflict"`    // rejected with [ErrConflict], or for a read-only key
 	NotApplied uint64 `json:"not_applied"` // [ErrNotApplied]
 	Unknown    uint64 `json:"unknown"`     // [ErrUnknownOutcome]
 

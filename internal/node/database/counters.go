@@ -49,8 +49,9 @@ func (c *Counters) countWrite(begun time.Time, err error) {
 	switch {
 	case err == nil:
 		c.writesApplied(begun, 1, 0)
-	case errors.Is(err, errs.ErrConflict):
+	case errors.Is(err, errs.ErrConflict), errors.Is(err, errs.ErrReadOnly): // as in countOutcomes
 		c.writesApplied(begun, 1, 1)
+	case errors.Is(err, errs.ErrRejected): // the caller's mistake, such as a denied write
 	default:
 		c.writesFailed(1, err)
 	}

@@ -22,6 +22,7 @@ func TestWriteCountsByResult(t *testing.T) {
 	c.countWrite(begun, errs.WithCause(errs.ErrNotApplied, errs.ErrNoLeader))
 	c.countWrite(begun, errs.WithCause(errs.ErrUnknownOutcome, errs.ErrNoLeader))
 	c.countWrite(begun, errs.ErrConflict)
+	c.countWrite(begun, errs.ErrDenied) // not counted
 	c.countWrite(begun, fmt.Errorf("who knows: %w", errors.New("what")))
 	type counts struct{ ok, conflict, notApplied, unknown uint64 }
 	want := counts{ok: 1, conflict: 1, notApplied: 1, unknown: 2}
