@@ -17,7 +17,6 @@ package flowcontrol
 import (
 	"encoding/binary"
 	"net"
-	"sync"
 )
 
 const (
@@ -31,11 +30,13 @@ type receiver struct {
 	net.Conn
 	unacked int // bytes read but not yet acknowledged
 
-	mu sync.Mutex // held while writing
+	// writing is a lock that is held during a write. It is a channel because the write can block,
+	// and time does not advance in a synctest bubble while a goroutine waits for a mutex.
+	writing chan struct{}
 }
 
 // Receiver wraps the end that reads large messages.
-func Receiver(c net.Conn) net.Conn { return &receiver{Conn: c} }
+func Receiver(c net.Conn) net.Conn { return &receiver{Conn: c, writing: make(chan struct{}, 1)} }
 
 // Read reads the sender's data, and acknowledges each complete piece.
 func (r *receiver) Read(b []byte) (int, error) {
@@ -62,8 +63,8 @@ func (r *receiver) Write(b []byte) (written int, err error) {
 }
 
 func (r *receiver) writeFrame(head uint16, b []byte) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	r.writing <- struct{}{}
+	defer func() { <-r.writing }()
 	_, err := r.Conn.Write(append(binary.BigEndian.AppendUint16(make([]byte, 0, 2+len(b)), head), b...))
 	return err
 }
