@@ -30,8 +30,8 @@ func NewBenchCmd(e *cli.Env) *cobra.Command {
 		Long: `Benchmark a running cluster at the leader and at a follower, with different
 numbers of concurrent clients on one connection.
 
-The benchmark writes keys under --prefix, and finally deletes ALL keys with that
-prefix. Choose a prefix that nothing else uses.`,
+The benchmark overwrites numbered keys under --prefix, and finally deletes them.
+Choose a prefix that nothing else uses.`,
 		Example: `  skiff bench
   skiff bench --operations put,get --clients 1,16 --duration 10s
   skiff bench --count 1000 --value-size 4096 -o json`,

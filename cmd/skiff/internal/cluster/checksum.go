@@ -96,6 +96,7 @@ func predictIndex(ctx context.Context, c *cli.Client, nodes []string, leadTime t
 	if err != nil {
 		return 0, err
 	}
+	after = max(after, before) // the most advanced node may have missed the second poll
 	return after + 1 + uint64(float64(after-before)*leadTime.Seconds()/time.Since(start).Seconds()), nil
 }
 

@@ -26,9 +26,9 @@ adds writes and reads per second, latencies of the last minute, the latest slow
 request, and snapshot transfers. It exits on q or Ctrl-C, or after --count
 updates.
 
-On a terminal, the view is updated in place, in colour unless NO_COLOR is set. A
-narrow terminal shows only the most important columns. Without a terminal, top
-prints successive tables, separated by an empty line.`,
+On a terminal, the view is updated in place, in colour. A narrow terminal shows
+only the most important columns. Without a terminal, or if NO_COLOR is set, top
+prints successive tables, separated by an empty line, and does not read keys.`,
 		Example: `  skiff top
   skiff top --interval 5s --count 3
   skiff top -o jsonl | jq -c '[.time, .address, .writes_per_second]'`,
