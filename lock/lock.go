@@ -91,7 +91,7 @@ func acquire(ctx context.Context, db *skiff.DB, name string, o Options, wait boo
 		o.Places = 1
 	}
 	if name == "" || o.Places < 0 {
-		return nil, errors.New("lock: the name must not be empty, and Options.Places must not be negative")
+		return nil, errors.New("lock: the name must not be empty, and the number of places must not be negative")
 	}
 	for {
 		l, err := acquireOnce(ctx, db, name, o, wait)

@@ -55,6 +55,7 @@ func TestLayersListTheirPackages(t *testing.T) {
 // reason.
 func TestLinkedModules(t *testing.T) {
 	want := strings.Fields(`
+		github.com/KimMachineGun/automemlimit github.com/pbnjay/memory
 		github.com/armon/go-metrics github.com/fatih/color github.com/gofrs/flock github.com/golang/snappy
 		github.com/hashicorp/go-hclog github.com/hashicorp/go-immutable-radix
 		github.com/hashicorp/go-metrics github.com/hashicorp/go-msgpack/v2 github.com/hashicorp/golang-lru

@@ -232,7 +232,7 @@ func TestServeGroupsUsage(t *testing.T) {
 		{here + " --dir DIR --peer 10.0.0.2", "as in 127.0.0.1:9490/customers"},
 		{here + " --dir DIR --peer dns:db.example:9490 --expect 3", "it is a source of addresses, for --join, --node"},
 		{here + " --group a,b", "--dir is empty"},
-		{here + " --dir DIR --in-memory --group a,b", "--in-memory contradicts --dir"},
+		{here + " --dir DIR --in-memory --group a,b", "--in-memory cannot be combined with --dir"},
 		{here + " --dir DIR --group a --pprof", "--pprof needs --http"},
 		{here + " --dir DIR --group a --client-memory 1", "--client-memory"},
 		{"10.0.0.1 --dir DIR --group a", "use --tls-ca"}, // its port is 9163

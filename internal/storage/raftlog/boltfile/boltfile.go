@@ -329,7 +329,7 @@ func (w walker) walkPage(id uint64, low, limit []byte, depth int) {
 	switch {
 	case !ok:
 	case depth > maxDepth:
-		w.v.reportf("page %d is nested too deeply (%d levels)", id, depth)
+		w.v.reportf("page %d is nested too deeply, at depth %d", id, depth)
 	case p.flags == leafPage:
 		w.walkLeaf(p, low, limit)
 	case p.flags == branchPage && p.count > 0:

@@ -220,9 +220,14 @@ func TestDiscoverLeadsToAnotherCluster(t *testing.T) {
 		warnings := c.Node(1).Subscribe(100, skiff.KindWarning)
 		defer warnings.Close()
 		c.WaitReady()
-		for e := range warnings.C {
-			if w := e.(skiff.Warning); strings.Contains(fmt.Sprint(w.Err), "10.0.0.1:9490 answers there") {
-				return
+		for timeout := time.After(time.Minute); ; {
+			select {
+			case e := <-warnings.C:
+				if strings.Contains(fmt.Sprint(e.(skiff.Warning).Err), "10.0.0.1:9490 belongs to cluster") {
+					return
+				}
+			case <-timeout:
+				t.Fatal("no warning names the other cluster")
 			}
 		}
 	})
