@@ -459,7 +459,7 @@ func TestFailedWriteOfTermStopsRaft(t *testing.T) {
 					s := raftlog.MemoryStores()
 					s.Stable = disk
 					return s, nil
-				}, raftlog.Config{Muted: func(err error) { failed <- err }})
+				}, raftlog.Config{GoroutineExited: func(err error) { failed <- err }})
 				require.NoError(t, err)
 				m := freshMachine(t)
 				m.log = log

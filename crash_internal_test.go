@@ -576,7 +576,7 @@ func useFiles(t *testing.T, root storage.Root, name string) (notes []string) {
 		notes = append(notes, fmt.Sprint(string(data), errors.Join(err, r.Close())))
 	}
 	look()
-	require.NoError(t, errors.Join(files.Remove(table), files.SyncNames()))
+	require.NoError(t, errors.Join(files.Remove(table), files.SyncDirEntries()))
 	look()
 	_, err = files.Open(table)
 	notes = append(notes, fmt.Sprint(errors.Is(err, os.ErrNotExist), errors.Is(files.Remove(table), os.ErrNotExist)))

@@ -263,8 +263,8 @@ func (f *diskFiles) do(what string, change func(i *diskImage, names *fileNames))
 	f.d.do(what+" of "+f.name, func(i *diskImage) { change(i, f.names(i)) })
 }
 
-// SyncNames implements storage.Files.
-func (f *diskFiles) SyncNames() error {
+// SyncDirEntries implements storage.Files.
+func (f *diskFiles) SyncDirEntries() error {
 	f.do("sync names", func(_ *diskImage, names *fileNames) { names.Sync() })
 	return nil
 }
@@ -292,7 +292,7 @@ func (f *diskFiles) Close() error {
 // SetMeta simulates renaming a synced file to CURRENT, and syncing the directory.
 func (f *diskFiles) SetMeta(fd leveldb.FileDesc) error {
 	f.do("set "+fd.String(), func(_ *diskImage, names *fileNames) { names.Change(metaName, int(fd.Num)+1) })
-	return f.SyncNames()
+	return f.SyncDirEntries()
 }
 
 func (f *diskFiles) GetMeta() (fd leveldb.FileDesc, err error) {
@@ -393,7 +393,7 @@ func (w *diskWriter) Write(b []byte) (int, error) {
 func (w *diskWriter) Sync() error {
 	w.do("sync", (*simdisk.File).Sync)
 	if w.fd.Type == leveldb.TypeManifest {
-		return w.f.SyncNames()
+		return w.f.SyncDirEntries()
 	}
 	return nil
 }
@@ -403,7 +403,7 @@ func (w *diskWriter) Close() error { return nil }
 // stores returns the stores for raft.
 func (d *crashDisk) stores() (*raftlog.Stores, error) {
 	return &raftlog.Stores{
-		Log: diskLog{d}, LogPlace: "disk/raft/log", Stable: diskStable{d}, StablePlace: "disk/raft/stable",
+		Log: diskLog{d}, LogPath: "disk/raft/log", Stable: diskStable{d}, StablePath: "disk/raft/stable",
 		Size: func() int64 { return 0 }, Close: func() error { return nil },
 	}, nil
 }

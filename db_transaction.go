@@ -185,7 +185,7 @@ func (tr *Transaction) Commit() error {
 	}
 	err := tr.txn.Commit()
 	if err == txn.ErrReadSetTooLarge {
-		return tr.db.tooLargeError("commit", tr.db.limits.ReadTooMuch())
+		return tr.db.tooLargeError("commit", tr.db.limits.ReadSetError())
 	}
 	return tr.db.wrap(tr.db.ctx, "commit", err)
 }

@@ -91,7 +91,7 @@ func Dial(ctx context.Context, addresses []string, o DialOptions) (*DB, error) {
 	}
 	c := client.New(client.Config{
 		Nodes: canonical, Discover: addressFinder(o.Discover, group), Pinned: o.Pin, Transport: opts.Transport, Security: security, Token: o.Token, Timeout: opts.RPCTimeout, Idle: opts.InactivityTimeout,
-		Patience: opts.RequestTimeout, RetryWait: opts.RetryWait, RetryCount: opts.RetryCount,
+		WaitTimeout: opts.RequestTimeout, RetryWait: opts.RetryWait, RetryCount: opts.RetryCount,
 	})
 	if err := c.Connect(ctx); err != nil {
 		c.Close()

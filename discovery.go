@@ -111,7 +111,7 @@ func callDiscoverer(ctx context.Context, d Discoverer, calling chan struct{}) ([
 func (m memberNetwork) Introduce(ctx context.Context, addr string) (intro membership.Introduction, err error) {
 	pool := rpc.NewClientPool(rpc.ClientConfig{
 		Transport: m.n.options.Transport, Security: m.n.security, Timeout: m.n.options.RPCTimeout, Cause: contextError,
-		ClusterID: func() wire.ClusterID { return wire.ClusterID{} }, Elsewhere: func() bool { return true },
+		ClusterID: func() wire.ClusterID { return wire.ClusterID{} }, KnowsOtherNode: func() bool { return true },
 	})
 	defer pool.Close()
 	reply, err := pool.Call(ctx, addr, protocol.MethodCluster, protocol.WithDeadline(ctx, nil))

@@ -104,7 +104,7 @@ type Transport interface {
 func (n *Node) listen(ctx context.Context) (err error) {
 	config := rpc.Config{
 		Address: n.address, Transport: n.options.Transport,
-		Timeout: n.options.RPCTimeout, Silence: 2 * n.raftIdleTimeout(),
+		Timeout: n.options.RPCTimeout, IdleTimeout: 2 * n.raftIdleTimeout(),
 		MaxClients: n.options.MaxClients, LargestRequest: maxClientMessage,
 		Node: n.member.RollbackDetector, Services: n.services, Founders: n.member.Bootstrapper.InitialMembers,
 		Observe: n.emitConnection, Warn: n.warn, Logger: n.logger, Cause: contextError,
@@ -201,7 +201,7 @@ func (n *Node) watchCertificates() {
 		select {
 		case <-ticker.C:
 		case <-n.clientRecheck:
-			n.clients.Distrust()
+			n.clients.CloseRevokedConns()
 		case <-n.life.Context.Done():
 			return
 		}

@@ -128,8 +128,8 @@ func New(addr string, o Options) (*Node, error) {
 	n.repairer = &repairer{node: n}
 	n.services = rpc.Services{
 		Node: n.serveNode, Client: n.clients.Accept, Snapshot: n.receiveSnapshot, Repair: n.repairer.serve,
-		Token:   func(token string) error { return n.database.HasToken(n.life.Context, access.HashToken(token)) },
-		Guarded: func() bool { return n.fsm.Rights().On() },
+		Token:           func(token string) error { return n.database.HasToken(n.life.Context, access.HashToken(token)) },
+		AccessControlOn: func() bool { return n.fsm.Rights().On() },
 	}
 	n.clientRecheck = make(chan struct{}, 1)
 	n.damage = newDamageMonitor(n)
@@ -145,7 +145,7 @@ func (n *Node) newDatabase() *database.Database {
 	return database.New(database.Config{
 		Address: n.address, Life: n.life, Limits: n.options.limits(), RPCTimeout: n.options.RPCTimeout, TLS: n.options.TLS != nil,
 		ClusterID: n.knownClusterID, Members: n.members,
-		MayServeStale: n.mayServeStale, MayHaveRights: n.requireTLS, Denied: n.logDenied,
+		MayServeStale: n.mayServeStale, CheckAccessControl: n.requireTLS, Denied: n.logDenied,
 		SlowAfter: n.options.slowAfter(), Slow: n.slowRequests.report,
 		Answer: func(ctx context.Context, caller *database.Handle, method byte, payload []byte) ([]byte, error) {
 			return clientRequests.Answer(ctx, &local{caller, n}, method, payload)
@@ -284,7 +284,7 @@ func (n *Node) openState(ctx context.Context) (err error) {
 	if err := n.openMembership(); err != nil {
 		return err
 	}
-	return n.volume.SyncNames()
+	return n.volume.SyncDirEntries()
 }
 
 // loadState opens the current state store and the Raft log, and checks that there is no gap between
@@ -334,7 +334,7 @@ func (n *Node) openLog() (err error) {
 		Retention: n.options.retention(), Observer: n.fence,
 		Leads: n.raft.IsLeader, OnlyVoter: n.raft.IsOnlyVoter,
 		MayTruncate: n.mayTruncate, Stored: n.raft.Transport.Stored,
-		Failed: n.life.Fail, Muted: n.failAndMuteRaft,
+		Failed: n.life.Fail, GoroutineExited: n.failAndMuteRaft,
 	})
 	return err
 }

@@ -72,10 +72,10 @@ func (m memberRaft) LatestLeader() (leader string, term uint64) { return m.Trans
 
 func (m memberRaft) ForgetMatch(peer string) { m.Transport.Match.Forget(raft.ServerID(peer)) }
 
-// Promised records a peer's leader stickiness: how long after a leader's request the peer refuses
-// to vote for other candidates. The leader lease must not outlast that time.
-func (m memberRaft) Promised(peer string, stickiness time.Duration) {
-	m.Transport.Acks.Promise(peer, stickiness)
+// SetPeerStickiness records a peer's leader stickiness: how long after a leader's request the peer
+// refuses to vote for other candidates. The leader lease must not outlast that time.
+func (m memberRaft) SetPeerStickiness(peer string, stickiness time.Duration) {
+	m.Transport.Acks.SetPeerStickiness(peer, stickiness)
 }
 
 // memberNetwork implements membership.Network: it sends the RPCs of package membership to other
@@ -87,10 +87,10 @@ func (m memberNetwork) Hello(ctx context.Context, peer string) (membership.Hello
 	return requestHello(ctx, m.n.peers, peer, "")
 }
 
-// HelloToStranger is Hello for a peer that may belong to another cluster. Such a peer refuses
+// HelloAnyCluster is Hello for a peer that may belong to another cluster. Such a peer refuses
 // connections with a different cluster ID, so the request uses a temporary pool that sends none.
-func (m memberNetwork) HelloToStranger(ctx context.Context, peer string) (membership.Hello, error) {
-	pool := m.n.network.NewPoolForStrangers()
+func (m memberNetwork) HelloAnyCluster(ctx context.Context, peer string) (membership.Hello, error) {
+	pool := m.n.network.NewCrossClusterPool()
 	defer pool.Close()
 	return requestHello(ctx, pool, peer, m.n.address)
 }

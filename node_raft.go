@@ -115,14 +115,14 @@ func (r raftNode) MayLead() error {
 // leader of an earlier term than this node's must also prove that a majority follows it.
 func (r raftNode) MayFollow(ctx context.Context, leader string, term uint64) error {
 	if term < r.n.raft.CurrentTerm() {
-		return r.n.replica.ProvesHistory(ctx, leader)
+		return r.n.replica.VerifyHistoryWith(ctx, leader)
 	}
 	return r.n.member.RollbackDetector.MayFollow(ctx, leader, term)
 }
 
 // AskToCampaign asks a voter to start an election, to transfer leadership; see serveCampaign.
 func (r raftNode) AskToCampaign(ctx context.Context, voter string, term uint64) error {
-	return r.n.replica.Notify(ctx, voter, protocol.MethodStandNow, binary.BigEndian.AppendUint64(nil, term))
+	return r.n.replica.Notify(ctx, voter, protocol.MethodCampaign, binary.BigEndian.AppendUint64(nil, term))
 }
 
 func (r raftNode) StateChanged(s raft.RaftState) {

@@ -211,7 +211,7 @@ func (n *Node) compareWithLeader(ctx context.Context) bool {
 	if n.raft.AppliedIndex() >= index {
 		// The leader has a write at this index. If this node has a different kind of entry there,
 		// in the same term, the term had two leaders.
-		if write, err := n.log.ForState(index); err == nil && !write {
+		if write, err := n.log.IsStateMachineEntry(index); err == nil && !write {
 			_ = n.stopDiverged(index)
 		}
 	}
@@ -259,7 +259,7 @@ func (n *Node) notReadyReason(ctx context.Context) error {
 func (n *Node) askReachedVoters(ctx context.Context, leader string) (int, error) {
 	ctx, cancel := context.WithTimeout(ctx, n.options.RPCTimeout)
 	defer cancel()
-	reply, err := n.peers.Call(ctx, leader, protocol.MethodReach, nil)
+	reply, err := n.peers.Call(ctx, leader, protocol.MethodLiveVoters, nil)
 	if err != nil {
 		return 0, fmt.Errorf("ask %s how many voters it reaches: %w", leader, err)
 	}

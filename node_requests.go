@@ -37,20 +37,20 @@ func (n *Node) serveNode(ctx context.Context, method byte, payload []byte) ([]by
 // nodeRequests maps the methods that other nodes can call to their handlers. [replica.Requests] has
 // the remaining methods.
 var nodeRequests = protocol.Table[*Node]{
-	protocol.MethodPing:     func(*Node, context.Context, []byte) ([]byte, error) { return nil, nil },
-	protocol.MethodHello:    (*Node).serveHello,
-	protocol.MethodNotice:   (*Node).serveNotice,
-	protocol.MethodClock:    (*Node).serveClock,
-	protocol.MethodReach:    (*Node).serveReachedVoters,
-	protocol.MethodStatus:   protocol.Typed(protocol.NoRequest((*Node).serveStatus)),
-	protocol.MethodAdmit:    protocol.Typed((*Node).serveAdmit),
-	protocol.MethodMember:   protocol.Typed((*Node).serveMemberStatus),
-	protocol.MethodCompare:  protocol.Typed((*Node).serveCompare),
-	protocol.MethodHistory:  protocol.Typed((*Node).serveHistory),
-	protocol.MethodChange:   protocol.Typed(protocol.NoReply((*Node).serveChange)),
-	protocol.MethodHung:     (*Node).serveHung,
-	protocol.MethodWeaken:   (*Node).serveWeaken,
-	protocol.MethodStandNow: (*Node).serveCampaign,
+	protocol.MethodPing:       func(*Node, context.Context, []byte) ([]byte, error) { return nil, nil },
+	protocol.MethodHello:      (*Node).serveHello,
+	protocol.MethodNotice:     (*Node).serveNotice,
+	protocol.MethodClock:      (*Node).serveClock,
+	protocol.MethodLiveVoters: (*Node).serveReachedVoters,
+	protocol.MethodStatus:     protocol.Typed(protocol.NoRequest((*Node).serveStatus)),
+	protocol.MethodAdmit:      protocol.Typed((*Node).serveAdmit),
+	protocol.MethodMember:     protocol.Typed((*Node).serveMemberStatus),
+	protocol.MethodCompare:    protocol.Typed((*Node).serveCompare),
+	protocol.MethodHistory:    protocol.Typed((*Node).serveHistory),
+	protocol.MethodChange:     protocol.Typed(protocol.NoReply((*Node).serveChange)),
+	protocol.MethodHung:       (*Node).serveHung,
+	protocol.MethodWeaken:     (*Node).serveWeaken,
+	protocol.MethodCampaign:   (*Node).serveCampaign,
 
 	protocol.MethodConnections: protocol.Typed((*Node).serveConnections),
 	protocol.MethodAdmitted:    protocol.Typed(protocol.NoReply((*Node).serveAdmitted)),
@@ -128,7 +128,7 @@ func (n *Node) newServer() *server.Server {
 	}
 	return server.New(server.Node{
 		Address: n.address, Logger: n.logger, Limits: n.options.limits(), Shared: shared,
-		Memory: n.options.ClientMemory, MaxMessage: maxClientMessage, ViewTimeout: n.options.ViewTimeout, Patience: n.options.RPCTimeout,
+		Memory: n.options.ClientMemory, MaxMessage: maxClientMessage, ViewTimeout: n.options.ViewTimeout, WaitTimeout: n.options.RPCTimeout,
 		Begin: func(ctx context.Context, longPoll bool) (context.Context, func(), error) {
 			return n.life.BeginRequest(replica.ForClient(ctx), longPoll)
 		},
@@ -142,7 +142,7 @@ func (n *Node) newServer() *server.Server {
 		Leader:     n.leader,
 		Decode:     func(cmd []byte) (*command.Command, error) { return n.replica.Decode(cmd) },
 		HasSession: func(id uint64) bool { return n.fsm.HasSession(id) },
-		Denied:     n.database.Deny,
+		Denied:     n.database.RecordDenial,
 	})
 }
 

@@ -77,7 +77,7 @@ func (n *Node) prepareToStop(ctx context.Context) {
 	case n.leaveOnStop(ctx):
 		return
 	}
-	n.admin.GiveUp(ctx) // transfers leadership if this node leads
+	n.admin.TransferIfLeader(ctx) // transfers leadership if this node leads
 	if ctx.Err() == nil {
 		saved := make(chan struct{})
 		n.life.Tasks.Go(func() {

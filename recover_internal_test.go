@@ -58,7 +58,7 @@ type crashVolume struct {
 func (v crashVolume) Identity() datadir.Identity     { return v.identity(v.t) }
 func (v crashVolume) State() (storage.Root, error)   { return v.crashDisk, nil }
 func (v crashVolume) Raft() (*raftlog.Stores, error) { return v.stores() }
-func (v crashVolume) SyncNames() error               { return nil }
+func (v crashVolume) SyncDirEntries() error          { return nil }
 func (v crashVolume) SetClusterID(string) error      { return errors.ErrUnsupported }
 func (v crashVolume) Close() error                   { return nil }
 

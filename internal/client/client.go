@@ -41,10 +41,10 @@ type Config struct {
 	Token, As string        // access token and restricting roles; may be empty, see wire.Preface
 	Timeout   time.Duration // for a dial, and for a request without data
 	Idle      time.Duration // idle time after which a connection is closed
-	// Patience is how long Connect retries unreachable nodes, and how long AwaitView waits for a
+	// WaitTimeout is how long Connect retries unreachable nodes, and how long AwaitView waits for a
 	// view to close.
-	Patience  time.Duration
-	RetryWait time.Duration // initial backoff, see session.RetryPolicy
+	WaitTimeout time.Duration
+	RetryWait   time.Duration // initial backoff, see session.RetryPolicy
 	// RetryCount is the maximum number of retries, 0 for no limit.
 	RetryCount int
 }
@@ -98,7 +98,7 @@ func New(config Config) *Client {
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	c.peers = rpc.NewClientPool(rpc.ClientConfig{
 		Transport: config.Transport, Security: config.Security, Timeout: config.Timeout, Idle: config.Idle,
-		ClusterID: func() wire.ClusterID { return c.cluster.get() }, Elsewhere: c.hasOtherNodes, Cause: errs.ContextError,
+		ClusterID: func() wire.ClusterID { return c.cluster.get() }, KnowsOtherNode: c.hasOtherNodes, Cause: errs.ContextError,
 		Token: config.Token, As: config.As,
 	})
 	c.lockCalls = make(protocol.LockCalls, protocol.MaxLockCalls)

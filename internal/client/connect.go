@@ -40,8 +40,8 @@ func (c *Client) Connect(ctx context.Context) error {
 }
 
 // findNode returns the addresses that it tried, the index of the first usable node, and that node's
-// reply. Programs often start together with their database, so findNode retries for Config.Patience
-// while the errors suggest that the cluster is starting.
+// reply. Programs often start together with their database, so findNode retries for
+// Config.WaitTimeout while the errors suggest that the cluster is starting.
 func (c *Client) findNode(ctx context.Context) (addrs []string, found int, answer protocol.ClusterView, err error) {
 	begun := time.Now()
 	for try := 0; ; try++ {
@@ -55,7 +55,7 @@ func (c *Client) findNode(ctx context.Context) (addrs []string, found int, answe
 			return nil, 0, answer, fmt.Errorf("%w; last attempt: %w", errs.ContextError(ctx), err)
 		}
 		err = errors.Join(append(failures, discoverErr)...)
-		if ctx.Err() != nil || len(addrs) > 0 && !mayBeStarting(failures) || time.Since(begun) >= c.config.Patience {
+		if ctx.Err() != nil || len(addrs) > 0 && !mayBeStarting(failures) || time.Since(begun) >= c.config.WaitTimeout {
 			return nil, 0, answer, err
 		}
 		if stop := c.retry.Pause(ctx, try, nil); stop != nil {

@@ -25,15 +25,15 @@ type viewSlots struct {
 var errNoSlot = fmt.Errorf("waiting for one of this client's %d open snapshots, iterators and transactions to close", protocol.MaxViews)
 
 // AwaitView is like View, but waits if the client has too many open views. It waits as long as
-// views keep closing. If no view closes for Config.Patience, it returns the node's refusal, because
-// the views' owners may be waiting for this caller.
+// views keep closing. If no view closes for Config.WaitTimeout, it returns the node's refusal,
+// because the views' owners may be waiting for this caller.
 func (c *Client) AwaitView(ctx context.Context, cons byte) (*View, error) {
 	begun := time.Now()
 	timeLeft := func() time.Duration {
 		if closed := c.slots.lastClosed.Load(); closed != nil && closed.After(begun) {
-			return c.config.Patience - time.Since(*closed)
+			return c.config.WaitTimeout - time.Since(*closed)
 		}
-		return c.config.Patience - time.Since(begun)
+		return c.config.WaitTimeout - time.Since(begun)
 	}
 	gotSlot := c.slots.free.TryAcquire(1) || c.slots.acquire(ctx, timeLeft)
 	// Try even without a slot, so that the caller gets either a view or the node's own refusal.

@@ -19,7 +19,7 @@ type Acks struct {
 	mu         sync.Mutex
 	lastNumber uint64 // sequence number of the latest request
 	latest     map[raft.ServerID]Ack
-	stickiness map[raft.ServerID]time.Duration // per peer; see Promise
+	stickiness map[raft.ServerID]time.Duration // per peer; see SetPeerStickiness
 	next       chan struct{}                   // closed at the next reply; nil if no caller is waiting
 }
 
@@ -33,10 +33,10 @@ type Ack struct {
 	Stickiness time.Duration
 }
 
-// Promise records how long after each reply a peer refuses to vote for other candidates. Call it
-// before the first reply on a connection. The duration is the peer's HeartbeatTimeout. It can
-// differ from the leader's, for example during a rolling change of that option.
-func (a *Acks) Promise(peer string, stickiness time.Duration) {
+// SetPeerStickiness records how long after each reply a peer refuses to vote for other candidates.
+// Call it before the first reply on a connection. The duration is the peer's HeartbeatTimeout. It
+// can differ from the leader's, for example during a rolling change of that option.
+func (a *Acks) SetPeerStickiness(peer string, stickiness time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.stickiness == nil {

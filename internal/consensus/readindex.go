@@ -178,7 +178,7 @@ func (r *Raft) leaseDuration(stickiness time.Duration) time.Duration {
 func (r *Raft) lastCommittedWrite() (uint64, error) {
 	applied := r.stores.State.Applied()
 	for i := r.CommitIndex(); i > applied; i-- {
-		write, err := r.stores.Log.ForState(i)
+		write, err := r.stores.Log.IsStateMachineEntry(i)
 		switch {
 		case errors.Is(err, raft.ErrLogNotFound): // the entry has since been applied and compacted
 			return r.stores.State.Applied(), nil

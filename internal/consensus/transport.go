@@ -44,8 +44,8 @@ type Log interface {
 	EntryLog
 	// StartRaft calls start with the stores for raft.
 	StartRaft(start func(raft.LogStore, raft.StableStore) error) error
-	// ForState reports whether raft passes the entry at index to the state machine.
-	ForState(index uint64) (bool, error)
+	// IsStateMachineEntry reports whether raft passes the entry at index to the state machine.
+	IsStateMachineEntry(index uint64) (bool, error)
 	// WriteTimes returns the elapsed time of the write in progress, or 0, and the duration of the
 	// longest completed write. Both exclude an allowance for the size of the write.
 	WriteTimes() (now, longest time.Duration)
@@ -152,7 +152,8 @@ func (t *Transport) open(n Network, l EntryLog) {
 	t.wg.Go(t.receive)
 }
 
-// newTransport returns a transport that is not open yet. [Acks.Promise] can already be called.
+// newTransport returns a transport that is not open yet. [Acks.SetPeerStickiness] can already be
+// called.
 func newTransport(c TransportConfig) *Transport {
 	t := &Transport{
 		config: c, member: c.Member, rpcs: make(chan raft.RPC), catchUps: map[raft.ServerID]Hold{},

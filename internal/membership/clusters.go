@@ -130,7 +130,7 @@ func (m *Bootstrapper) watchClusters(ctx context.Context) {
 // peersInOtherCluster asks the peers of a check concurrently, and returns those that belong to a
 // second cluster, sorted.
 func (m *Bootstrapper) peersInOtherCluster(ctx context.Context, check splitBrainCheck) (others []string) {
-	hello := m.config.Network.HelloToStranger
+	hello := m.config.Network.HelloAnyCluster
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, peer := range check.peers {

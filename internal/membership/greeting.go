@@ -54,7 +54,7 @@ func (m *RollbackDetector) PrefaceReceived(p wire.Preface, reply wire.PrefaceRep
 // run and, if this node dialed, the peer's leader stickiness.
 func (m *RollbackDetector) PeerConnected(peer string, remote rpc.Self, g wire.Greeting, dialled bool) {
 	if dialled {
-		m.config.Raft.Promised(peer, time.Duration(g.Stickiness))
+		m.config.Raft.SetPeerStickiness(peer, time.Duration(g.Stickiness))
 	}
 	if remote.ClusterID.IsZero() || remote.ClusterID != m.config.Cluster.Known() {
 		return

@@ -98,10 +98,10 @@ type Raft interface {
 	Match(peer string) (term, index uint64)
 	// ForgetMatch discards the match index of a peer whose data directory has changed.
 	ForgetMatch(peer string)
-	// Promised records the leader stickiness that a peer has announced in a handshake: how long
-	// after a leader's request the peer refuses to vote for other candidates. This node's leader
-	// lease must be shorter than that.
-	Promised(peer string, stickiness time.Duration)
+	// SetPeerStickiness records the leader stickiness that a peer has announced in a handshake: how
+	// long after a leader's request the peer refuses to vote for other candidates. This node's
+	// leader lease must be shorter than that.
+	SetPeerStickiness(peer string, stickiness time.Duration)
 }
 
 // Network sends requests to other nodes. An error is either the remote handler's error,
@@ -111,10 +111,10 @@ type Network interface {
 	Hello(ctx context.Context, peer string) (Hello, error)
 	// Introduce asks the node at a discovered address to identify itself.
 	Introduce(ctx context.Context, addr string) (Introduction, error)
-	// HelloToStranger is Hello for a node that may belong to another cluster. It connects without a
+	// HelloAnyCluster is Hello for a node that may belong to another cluster. It connects without a
 	// cluster ID, so that such a node does not refuse the connection. The request carries this
 	// node's address, which can keep the peer from bootstrapping; see [Bootstrapper.ServeHello].
-	HelloToStranger(ctx context.Context, peer string) (Hello, error)
+	HelloAnyCluster(ctx context.Context, peer string) (Hello, error)
 	// Status asks a peer whether a process is still a member; see [Member.StatusOf].
 	Status(ctx context.Context, peer string, of Process) (Status, error)
 	// Compare asks a peer to compare e with its log. It fails if the peer's version lacks this

@@ -189,7 +189,7 @@ func (r worldRaft) ReadApplied(context.Context) (uint64, error) { return 0, cons
 func (r worldRaft) Match(string) (term, index uint64)           { return 0, 0 }
 func (r worldRaft) ForgetMatch(string)                          {}
 func (r worldRaft) CampaignNow() error                          { return nil }
-func (r worldRaft) Promised(string, time.Duration)              {}
+func (r worldRaft) SetPeerStickiness(string, time.Duration)     {}
 
 type worldNetwork struct{ *world }
 
@@ -208,7 +208,7 @@ func (n worldNetwork) Introduce(ctx context.Context, place string) (Introduction
 	return Introduction{Address: h.Address, Cluster: h.Cluster, Members: h.Members}, err
 }
 
-func (n worldNetwork) HelloToStranger(ctx context.Context, peer string) (Hello, error) {
+func (n worldNetwork) HelloAnyCluster(ctx context.Context, peer string) (Hello, error) {
 	return n.Hello(ctx, peer)
 }
 

@@ -86,7 +86,7 @@ func (m *Bootstrapper) refuseClaimed(ctx context.Context) error {
 func (m *Bootstrapper) isClaimedBy(ctx context.Context, peer string) bool {
 	ctx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
 	defer cancel()
-	h, err := m.config.Network.HelloToStranger(ctx, peer)
+	h, err := m.config.Network.HelloAnyCluster(ctx, peer)
 	return err == nil && h.Leader != "" && h.lists(m.config.Address)
 }
 

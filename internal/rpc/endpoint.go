@@ -61,9 +61,9 @@ type Config struct {
 	MaxClients     int
 	LargestRequest int64
 
-	// Silence is the idle timeout of inbound connections: a connection that receives nothing for
-	// this long is closed. 0 means no timeout.
-	Silence time.Duration
+	// IdleTimeout is the idle timeout of inbound connections: a connection that receives nothing
+	// for this long is closed. 0 means no timeout.
+	IdleTimeout time.Duration
 
 	// Founders returns the nodes that may open Raft, snapshot and repair connections while this
 	// node has no cluster ID: the initial members, and later members that they have reported. If
@@ -93,12 +93,12 @@ type Transport interface {
 
 // Services are the handlers for inbound connections. They are called concurrently.
 type Services struct {
-	Node     wire.Handler                            // serves requests from other nodes
-	Client   func(ClientInfo) (wire.Config, Session) // sets up a new client connection
-	Snapshot func(from string, c net.Conn) error     // receives a snapshot from another node
-	Repair   func(from string, c net.Conn) error     // sends the state to a member under repair
-	Token    func(token string) error                // checks a client's access token; ErrToken if it is invalid
-	Guarded  func() bool                             // access control is on: members need TLS despite AllowPlain
+	Node            wire.Handler                            // serves requests from other nodes
+	Client          func(ClientInfo) (wire.Config, Session) // sets up a new client connection
+	Snapshot        func(from string, c net.Conn) error     // receives a snapshot from another node
+	Repair          func(from string, c net.Conn) error     // sends the state to a member under repair
+	Token           func(token string) error                // checks a client's access token; ErrToken if it is invalid
+	AccessControlOn func() bool                             // access control is on: members need TLS despite AllowPlain
 }
 
 // ClientInfo holds the credentials of a client that has connected.
@@ -133,8 +133,8 @@ func New(c Config) *Endpoint {
 	if c.Services.Repair == nil {
 		c.Services.Repair = func(string, net.Conn) error { return errors.ErrUnsupported }
 	}
-	if c.Services.Guarded == nil {
-		c.Services.Guarded = func() bool { return false }
+	if c.Services.AccessControlOn == nil {
+		c.Services.AccessControlOn = func() bool { return false }
 	}
 	port := c.Port
 	if port == nil {
@@ -251,8 +251,8 @@ func (e *Endpoint) handle(t *trackedConn, secured *secure.Accepted, p wire.Prefa
 	switch p.Kind {
 	case wire.KindRaft:
 		var c net.Conn = t
-		if e.config.Silence > 0 {
-			c = readTimeoutConn{t, e.config.Silence}
+		if e.config.IdleTimeout > 0 {
+			c = readTimeoutConn{t, e.config.IdleTimeout}
 		}
 		select {
 		case e.raftConns <- c:
@@ -282,7 +282,7 @@ func (e *Endpoint) handle(t *trackedConn, secured *secure.Accepted, p wire.Prefa
 // at the latest when the Endpoint is closed. It uses a callback instead of a waiting goroutine,
 // because there can be thousands of connections.
 func (e *Endpoint) serve(c net.Conn, cfg wire.Config, done func()) {
-	cfg.IdleTimeout = e.config.Silence
+	cfg.IdleTimeout = e.config.IdleTimeout
 	conn := wire.NewConn(c, cfg)
 	e.wg.Add(1)
 	conn.WhenDone(func() {

@@ -10,8 +10,8 @@ import (
 )
 
 // Between nodes, the dialer closes a connection when it is idle. The listener closes it only after
-// twice that idle time (Config.Silence), when the dialer must be gone. If the listener closed the
-// connection first, the next request would be lost.
+// twice that idle time (Config.IdleTimeout), when the dialer must be gone. If the listener closed
+// the connection first, the next request would be lost.
 
 // idleClosingConn is an outbound Raft connection. raft keeps unused connections in a pool
 // indefinitely. idleClosingConn closes the underlying connection when it is idle, and redials for

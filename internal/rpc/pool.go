@@ -48,9 +48,9 @@ func (e *Endpoint) NewPool(idle time.Duration) *Pool {
 	return &Pool{dialer: e.dialer, kind: wire.KindRPC, idle: idle, window: MaxRequests, nodes: map[string]*poolEntry{}}
 }
 
-// NewPoolForStrangers returns a Pool for requests to nodes that may belong to another cluster. Such
+// NewCrossClusterPool returns a Pool for requests to nodes that may belong to another cluster. Such
 // nodes reject dialers with a different cluster ID, so this Pool sends no cluster ID.
-func (e *Endpoint) NewPoolForStrangers() *Pool {
+func (e *Endpoint) NewCrossClusterPool() *Pool {
 	d := *e.dialer
 	d.self = func() Self { return Self{Identity: e.config.Node.Self().Identity} }
 	p := e.NewPool(0)
@@ -58,17 +58,17 @@ func (e *Endpoint) NewPoolForStrangers() *Pool {
 	return p
 }
 
-// ClientConfig configures a client's Pool. Transport, Timeout, ClusterID and Elsewhere are
+// ClientConfig configures a client's Pool. Transport, Timeout, ClusterID and KnowsOtherNode are
 // required.
 type ClientConfig struct {
-	Transport Transport
-	Security  *secure.Layer               // nil without TLS
-	Timeout   time.Duration               // for dialing, and for detecting an unresponsive node
-	Idle      time.Duration               // idle timeout of a connection; 0: never close
-	ClusterID func() wire.ClusterID       // zero while unknown
-	Elsewhere func() bool                 // whether the client knows another node
-	Cause     func(context.Context) error // see Config
-	Token, As string                      // see wire.Preface
+	Transport      Transport
+	Security       *secure.Layer               // nil without TLS
+	Timeout        time.Duration               // for dialing, and for detecting an unresponsive node
+	Idle           time.Duration               // idle timeout of a connection; 0: never close
+	ClusterID      func() wire.ClusterID       // zero while unknown
+	KnowsOtherNode func() bool                 // whether the client knows another node
+	Cause          func(context.Context) error // see Config
+	Token, As      string                      // see wire.Preface
 }
 
 // NewClientPool returns a Pool for the requests of a client.
@@ -81,7 +81,7 @@ func NewClientPool(c ClientConfig) *Pool {
 			transport: c.Transport, security: c.Security, timeout: c.Timeout, self: func() Self { return Self{ClusterID: c.ClusterID()} },
 			cause: c.Cause, peers: newPeerTable(func(Event) {}), token: c.Token, as: c.As,
 		},
-		kind: wire.KindClient, idle: c.Idle, window: initialWindow, knowsOtherNode: c.Elsewhere, nodes: map[string]*poolEntry{},
+		kind: wire.KindClient, idle: c.Idle, window: initialWindow, knowsOtherNode: c.KnowsOtherNode, nodes: map[string]*poolEntry{},
 	}
 }
 

@@ -94,7 +94,7 @@ func NewPort(c PortConfig) *Port {
 		awaitingPreface: map[net.Conn]struct{}{},
 	}
 	p.fallback = &Endpoint{port: p, config: Config{Address: c.Address, Warn: c.Warn, Logger: c.Logger, Services: Services{
-		Token: func(string) error { return nil }, Guarded: func() bool { return false },
+		Token: func(string) error { return nil }, AccessControlOn: func() bool { return false },
 	}}}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	return p

@@ -49,7 +49,7 @@ func shared(t *testing.T, network *memnet.Network, groups ...string) map[string]
 func newClient(t *testing.T, network *memnet.Network) *Pool {
 	p := NewClientPool(ClientConfig{
 		Transport: network.Host("client"), Timeout: time.Second,
-		ClusterID: func() wire.ClusterID { return wire.ClusterID{} }, Elsewhere: func() bool { return false },
+		ClusterID: func() wire.ClusterID { return wire.ClusterID{} }, KnowsOtherNode: func() bool { return false },
 	})
 	t.Cleanup(p.Close)
 	return p

@@ -20,7 +20,7 @@ func (e *Endpoint) checkSecurity(c net.Conn, secured *secure.Accepted, p wire.Pr
 	case secured.Plain() && !e.port.config.Security.AllowsPlain():
 		reply.Refused = wire.RefusedTLS
 		reply.Message = e.config.Address + " accepts only connections with TLS"
-	case secured.Plain() && p.Kind != wire.KindClient && e.config.Services.Guarded():
+	case secured.Plain() && p.Kind != wire.KindClient && e.config.Services.AccessControlOn():
 		reply.Refused = wire.RefusedTLS
 		reply.Message = e.config.Address + " accepts members only with TLS, because access control is on"
 	case p.Kind == wire.KindClient && !secured.Plain() && !secured.HasCertificate():
@@ -106,7 +106,7 @@ func (d *dialer) mayFallBack(kind wire.Kind) bool {
 	if !d.security.AllowsPlain() || kind == wire.KindRepair {
 		return false
 	}
-	return d.endpoint == nil || !d.endpoint.config.Services.Guarded()
+	return d.endpoint == nil || !d.endpoint.config.Services.AccessControlOn()
 }
 
 // unreachable wraps err in ErrUnreachable. It returns nil if err is nil.

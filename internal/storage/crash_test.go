@@ -91,7 +91,7 @@ func (u unlocker) Unlock() {
 	u.d.locked = false
 }
 
-func (d *disk) SyncNames() error { return nil } // directory entries are always durable here
+func (d *disk) SyncDirEntries() error { return nil } // directory entries are always durable here
 
 func (d *disk) Log(string)   {}
 func (d *disk) Close() error { return nil }

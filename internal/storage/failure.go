@@ -165,7 +165,7 @@ func (w *safeWriter) sync() error {
 		if err := w.Writer.Sync(); err != nil || w.dirSynced {
 			return err
 		}
-		if err := w.stor.SyncNames(); err != nil {
+		if err := w.stor.SyncDirEntries(); err != nil {
 			return err
 		}
 		w.dirSynced = true

@@ -92,7 +92,7 @@ func (readOnlyFiles) Create(storage.FileDesc) (storage.Writer, error) { return n
 func (readOnlyFiles) Remove(storage.FileDesc) error                   { return fs.ErrPermission }
 func (readOnlyFiles) Rename(storage.FileDesc, storage.FileDesc) error { return fs.ErrPermission }
 func (readOnlyFiles) SetMeta(storage.FileDesc) error                  { return fs.ErrPermission }
-func (readOnlyFiles) SyncNames() error                                { return fs.ErrPermission }
+func (readOnlyFiles) SyncDirEntries() error                           { return fs.ErrPermission }
 func (readOnlyFiles) Lock() (storage.Locker, error)                   { return noLock{}, nil }
 func (readOnlyFiles) Log(string)                                      {}
 func (readOnlyFiles) Close() error                                    { return nil }

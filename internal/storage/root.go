@@ -39,9 +39,9 @@ type Root interface {
 // Files is the goleveldb storage of one state store.
 type Files interface {
 	storage.Storage
-	// SyncNames fsyncs the store's directory, so that the directory entries of new files survive a
-	// crash.
-	SyncNames() error
+	// SyncDirEntries fsyncs the store's directory, so that the directory entries of new files
+	// survive a crash.
+	SyncDirEntries() error
 }
 
 // CurrentFile is the file in a [Root] that contains the name of the current store.
@@ -137,7 +137,7 @@ func (f dirFiles) SetMeta(fd storage.FileDesc) error {
 	if err := descriptors.AwaitDone(func() error { return f.Storage.SetMeta(fd) }); err != nil {
 		return err
 	}
-	return f.SyncNames()
+	return f.SyncDirEntries()
 }
 
 // GetMeta implements storage.Storage. It returns an error for a corrupt CURRENT file, where
@@ -168,7 +168,7 @@ func readCurrent(dir string) (fd storage.FileDesc, err error) {
 	return fd, nil
 }
 
-func (f dirFiles) SyncNames() error { return datadir.SyncDir(f.path) }
+func (f dirFiles) SyncDirEntries() error { return datadir.SyncDir(f.path) }
 
 // memoryRoot is an in-memory [Root]. Its stores exist only while they are open.
 type memoryRoot struct {
@@ -206,4 +206,4 @@ type memoryFiles struct{ storage.Storage }
 
 func newMemoryFiles() Files { return memoryFiles{storage.NewMemStorage()} }
 
-func (memoryFiles) SyncNames() error { return nil }
+func (memoryFiles) SyncDirEntries() error { return nil }

@@ -75,8 +75,8 @@ func (w *Watcher) Rewind(after uint64) {
 	w.unsubscribe()
 }
 
-// Holds reports whether the watcher has buffered commits that Next has not returned yet.
-func (w *Watcher) Holds() bool { return len(w.dequeued)+len(w.fetched.commits) > 0 }
+// HasBuffered reports whether the watcher holds commits that Next has not returned yet.
+func (w *Watcher) HasBuffered() bool { return len(w.dequeued)+len(w.fetched.commits) > 0 }
 
 // Position returns the index up to which Next has returned everything.
 func (w *Watcher) Position() uint64 {

@@ -28,10 +28,10 @@ type Config struct {
 	Write func(ctx context.Context, w command.Write, background bool) (version uint64, err error)
 	// WriteFor is like Write, with the permissions of caller c.
 	WriteFor func(ctx context.Context, c access.Caller, w command.Write) (version uint64, err error)
-	// Prove confirms leadership. It returns nil if the node was the leader at some point during the
+	// ConfirmLeadership returns nil if the node was the leader at some point during the
 	// call, and its state includes all writes that were acknowledged before the call.
-	Prove  func(context.Context) error
-	Logger *slog.Logger
+	ConfirmLeadership func(context.Context) error
+	Logger            *slog.Logger
 }
 
 // Values for the background argument of Config.Write. The leader delays a low-priority write in
@@ -165,7 +165,7 @@ func (k *Keeper) isNeeded(ctx context.Context) (needed bool, err error) {
 	if k.waiting.Load() > 0 {
 		return true, nil
 	}
-	if err := k.config.Prove(ctx); err != nil { // a stale state could miss leases
+	if err := k.config.ConfirmLeadership(ctx); err != nil { // a stale state could miss leases
 		return false, err
 	}
 	found := func(uint64, record) bool { needed = true; return false }
@@ -191,7 +191,7 @@ func (k *Keeper) takeOver(ctx context.Context) (*term, error) {
 		Ops:        []command.Op{{Key: keeperKey, Value: []byte(k.config.Address)}},
 	}, normalPriority)
 	if err == nil {
-		err = k.config.Prove(ctx)
+		err = k.config.ConfirmLeadership(ctx)
 	}
 	if err != nil {
 		return nil, err

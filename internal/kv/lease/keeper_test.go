@@ -116,7 +116,7 @@ func (l *leader) beforeWrites(do func()) {
 	l.before = do
 }
 
-// prove implements Config.Prove with the result that the test has set.
+// prove implements Config.ConfirmLeadership with the result that the test has set.
 func (l *leader) prove(context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -127,7 +127,7 @@ func (c *cluster) lead() *leader {
 	l := &leader{before: func() {}}
 	l.Keeper = New(Config{
 		Address: "a", Logger: slog.New(slog.DiscardHandler), Read: c.machine.Read,
-		Prove: l.prove,
+		ConfirmLeadership: l.prove,
 		Write: func(ctx context.Context, w command.Write, _ bool) (uint64, error) {
 			l.mu.Lock()
 			before := l.before

@@ -237,7 +237,7 @@ func (t *term) awaitLease(ctx context.Context, id uint64) (*lease, error) {
 
 // confirm returns nil if this node was still the leader and the keeper at the time of the call.
 func (t *term) confirm(ctx context.Context) error {
-	if err := t.Prove(ctx); err != nil {
+	if err := t.ConfirmLeadership(ctx); err != nil {
 		return err
 	}
 	return t.checkKeeper()

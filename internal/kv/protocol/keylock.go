@@ -18,8 +18,8 @@ type LockCalls chan struct{}
 
 // Limits of concurrent MethodLockKey requests.
 const (
-	MaxLockCalls     = 256              // sent by one node or client
-	MaxLockCallsEach = MaxLockCalls / 8 // served for one client connection
+	MaxLockCalls        = 256              // sent by one node or client
+	MaxLockCallsPerConn = MaxLockCalls / 8 // served for one client connection
 )
 
 // Take acquires a slot, calls wait, and releases the slot.

@@ -10,11 +10,11 @@ const (
 	MethodPing = rpc.MethodPing // checks that the process is alive
 
 	// From other nodes. Those marked "leader" fail on any other node.
-	MethodReach     byte = 9  // → number of live voters; leader
-	MethodHello     byte = 10 // address of the sender if it has data, or nothing → membership.Hello
-	MethodPropose   byte = 11 // command → result; leader
-	MethodReadIndex byte = 12 // consistency, applied index → read index with the leader's term; leader
-	MethodAdmit     byte = 13 // membership.Process → last log entry after its admission; leader
+	MethodLiveVoters byte = 9  // → number of live voters; leader
+	MethodHello      byte = 10 // address of the sender if it has data, or nothing → membership.Hello
+	MethodPropose    byte = 11 // command → result; leader
+	MethodReadIndex  byte = 12 // consistency, applied index → read index with the leader's term; leader
+	MethodAdmit      byte = 13 // membership.Process → last log entry after its admission; leader
 
 	MethodChange      byte = 14 // membership change → nothing; leader
 	MethodWaitApplied byte = 15 // index → applied index, once it has reached index
@@ -30,7 +30,7 @@ const (
 	MethodCompare     byte = 57 // membership.Entry → membership.Comparison
 	MethodUnlockKey   byte = 38 // lock ID; also from clients
 	MethodLease       byte = 58 // lease.Request → lease.Reply; leader; also from clients, at any node
-	MethodStandNow    byte = 36 // term of the leader that sends it; the receiver starts an election
+	MethodCampaign    byte = 36 // term of the leader that sends it; the receiver starts an election
 	MethodConnections byte = 61 // member addresses → the subset that the receiver can connect to; since version 0.7.0
 	MethodAdmitted    byte = 62 // membership.Admission of the receiver, which cannot connect to the leader, from version 0.7.0 on
 	MethodSpace       byte = 63 // → diskspace.Report, from version 0.8.0 on

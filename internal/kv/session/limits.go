@@ -57,7 +57,7 @@ func (l Limits) Check(w command.Write) error {
 		}
 	}
 	if ReadCost(w.Conditions) > l.Reads {
-		return l.ReadTooMuch()
+		return l.ReadSetError()
 	}
 	if err := checkNoDuplicateValueConditions(w.Conditions); err != nil {
 		return err
@@ -126,7 +126,7 @@ func (l Limits) CheckAll(writes []command.Write) error {
 	return nil
 }
 
-// ReadTooMuch is the error for a read set that exceeds l.Reads.
-func (l Limits) ReadTooMuch() error {
+// ReadSetError is the error for a read set that exceeds l.Reads.
+func (l Limits) ReadSetError() error {
 	return fmt.Errorf("the read set exceeds the limit of %d bytes (MaxReadSet)", l.Reads)
 }

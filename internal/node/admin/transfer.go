@@ -11,9 +11,9 @@ import (
 	"github.com/skiffdb/skiff/internal/consensus"
 )
 
-// GiveUp transfers leadership to another voter if this node is the leader. A failure is only
-// logged.
-func (l *Leader) GiveUp(ctx context.Context) {
+// TransferIfLeader transfers leadership to another voter if this node is the leader. A failure is
+// only logged.
+func (l *Leader) TransferIfLeader(ctx context.Context) {
 	if ctx.Err() != nil || !l.config.Raft.IsLeader() || l.config.Raft.IsOnlyVoter() {
 		return
 	}

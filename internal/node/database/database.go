@@ -43,10 +43,10 @@ type Config struct {
 	// MayServeStale returns an error while the node is waiting to join a cluster. Such a node may
 	// still have data from before it was removed.
 	MayServeStale func() error
-	// MayHaveRights returns an error unless access control may be turned on: all members must
+	// CheckAccessControl returns an error unless access control may be turned on: all members must
 	// require TLS.
-	MayHaveRights func(context.Context) error
-	Denied        func(access.Caller, error) // logs a denied request
+	CheckAccessControl func(context.Context) error
+	Denied             func(access.Caller, error) // logs a denied request
 
 	// Slow is called for each request that has taken SlowAfter or more.
 	SlowAfter time.Duration

@@ -52,14 +52,14 @@ func (h *Handle) unrestricted() *Handle { return &Handle{Database: h.Database} }
 // errs.ErrDenied.
 func (h *Handle) translateError(err error) error {
 	if _, denied := errors.AsType[*access.DeniedError](err); denied {
-		h.Deny(h.caller, err)
+		h.RecordDenial(h.caller, err)
 		return errs.WithCause(errs.ErrDenied, err)
 	}
 	return ReadError(err)
 }
 
-// Deny counts and logs a request that has been denied. It does not reject anything itself.
-func (d *Database) Deny(c access.Caller, err error) {
+// RecordDenial counts and logs a request that has been denied. It does not reject anything itself.
+func (d *Database) RecordDenial(c access.Caller, err error) {
 	d.Counters.Denied.Add(1)
 	d.config.Denied(c, err)
 }

@@ -30,7 +30,7 @@ func (h *Handle) ChangeRights(ctx context.Context, changes []access.Change) erro
 	}
 	defer done()
 	if !h.State.Rights().On() {
-		if err := h.config.MayHaveRights(ctx); err != nil {
+		if err := h.config.CheckAccessControl(ctx); err != nil {
 			return err
 		}
 	}
@@ -86,7 +86,7 @@ func (h *Handle) CheckToken(ctx context.Context, hash access.Token) error {
 	defer done()
 	err = h.HasToken(ctx, hash)
 	if errors.Is(err, rpc.ErrToken) {
-		h.Deny(access.ClientWithToken(hash), err)
+		h.RecordDenial(access.ClientWithToken(hash), err)
 		return errs.WithCause(errs.ErrDenied, err)
 	}
 	return err

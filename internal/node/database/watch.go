@@ -327,7 +327,7 @@ func (w *watch) Gather(ctx context.Context, c feed.Commit) (commits []feed.Commi
 			return nil, err
 		}
 	}
-	if w.deferred != nil || w.changes.Holds() { // drop buffered commits; Next reads them again
+	if w.deferred != nil || w.changes.HasBuffered() { // drop buffered commits; Next reads them again
 		w.rewind(commits[len(commits)-1].Index)
 	}
 	return commits, nil

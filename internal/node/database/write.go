@@ -45,7 +45,7 @@ func (h *Handle) Write(ctx context.Context, w *session.Write) (r session.Receipt
 	}
 	r, err = h.Replica.Write(ctx, h.caller, w)
 	if errors.Is(err, errs.ErrDenied) {
-		h.Deny(h.caller, err) // only counts and logs
+		h.RecordDenial(h.caller, err) // only counts and logs
 	}
 	return r, err
 }

@@ -92,7 +92,7 @@ func OpenRecovery(v disk.Volume, o *opt.Options, newFSM NewFSM) (*Recovery, erro
 	if r.log, err = raftlog.Open(v.Raft, raftlog.Config{}); err != nil {
 		return nil, errors.Join(err, r.store.Close())
 	}
-	if err = v.SyncNames(); err == nil {
+	if err = v.SyncDirEntries(); err == nil {
 		err = r.prepare()
 	}
 	if err != nil {

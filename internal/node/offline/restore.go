@@ -32,7 +32,7 @@ func Restore(ctx context.Context, dir, address string, b *backup.Reader) (err er
 		return errors.Join(err, r.store.Close())
 	}
 	defer func() { err = errors.Join(err, r.Close()) }()
-	if err := v.SyncNames(); err != nil {
+	if err := v.SyncDirEntries(); err != nil {
 		return err
 	}
 	for _, step := range r.Steps() {

@@ -132,7 +132,7 @@ func refuseUnapplied(dir string, store *storage.Store, log *raftlog.Log) error {
 		return err
 	}
 	for i := reached.Index + 1; i <= last; i++ {
-		if forState, err := log.ForState(i); err != nil || forState {
+		if forState, err := log.IsStateMachineEntry(i); err != nil || forState {
 			return cmp.Or(err, error(&UpgradeError{dir, fmt.Sprintf(unappliedReason, i)}))
 		}
 	}
@@ -167,7 +167,7 @@ func (u *upgrade) close() error { return errors.Join(u.store.Close(), u.log.Clos
 // steps returns the steps, in order. After a crash, all steps are repeated.
 func (u *upgrade) steps() []func() error {
 	return []func() error{
-		u.dir.SyncNames,
+		u.dir.SyncDirEntries,
 		func() error { return u.dir.Update((*datadir.Identity).BeginUpgrade) },
 		u.takeSnapshot, u.compactLog,
 		func() error { return u.dir.Update((*datadir.Identity).EndUpgrade) },

@@ -34,7 +34,7 @@ func (r *Replica) newKeeper() *lease.Keeper {
 			receipt, err := r.Write(ctx, c, write)
 			return receipt.Version, err
 		},
-		Prove: func(ctx context.Context) error {
+		ConfirmLeadership: func(ctx context.Context) error {
 			index, err := r.raft.ReadIndex(ctx)
 			if err != nil {
 				return err

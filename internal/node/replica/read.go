@@ -128,10 +128,10 @@ func (r *Replica) fetchReadIndex(ctx context.Context, mode ReadMode) (index uint
 	return index, err
 }
 
-// ProvesHistory asks another node to confirm its leadership with a quorum, and compares that node's
-// history with this node's history. If the histories differ, this node stops with errs.ErrDiverged.
-// If leadership is not confirmed, the error is consensus.ErrUnanswered.
-func (r *Replica) ProvesHistory(ctx context.Context, leader string) error {
+// VerifyHistoryWith asks another node to confirm its leadership with a quorum, and compares that
+// node's history with this node's history. If the histories differ, this node stops with
+// errs.ErrDiverged. If leadership is not confirmed, the error is consensus.ErrUnanswered.
+func (r *Replica) VerifyHistoryWith(ctx context.Context, leader string) error {
 	_, err := r.requestReadIndex(ctx, leader, ByHeartbeats)
 	if err != nil && !errors.Is(err, errs.ErrDiverged) {
 		return fmt.Errorf("%w: %w", consensus.ErrUnanswered, err)

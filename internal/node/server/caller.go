@@ -59,8 +59,9 @@ type credentialChecks struct {
 	conns map[*secure.Accepted]func() (valid bool)
 }
 
-// trackCredential registers a connection for Distrust if its credential can become invalid. That
-// applies to a member's certificate, and to an access token in a cluster without access control.
+// trackCredential registers a connection for CloseRevokedConns if its credential can become
+// invalid. That applies to a member's certificate, and to an access token in a cluster without
+// access control.
 func (s *Server) trackCredential(info rpc.ClientInfo, c access.Caller) {
 	var valid func() bool
 	switch {
@@ -99,9 +100,9 @@ func (t *credentialChecks) all() map[*secure.Accepted]func() bool {
 	return maps.Clone(t.conns)
 }
 
-// Distrust closes the connections that use the certificate of a removed member, or a revoked access
-// token. The clients may reconnect with their remaining credentials.
-func (s *Server) Distrust() {
+// CloseRevokedConns closes the connections that use the certificate of a removed member, or a
+// revoked access token. The clients may reconnect with their remaining credentials.
+func (s *Server) CloseRevokedConns() {
 	for c, valid := range s.credentials.all() {
 		if !valid() {
 			_ = c.Close() // cancels its requests

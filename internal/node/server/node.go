@@ -22,7 +22,7 @@ type Node struct {
 	Shared      *Shared        // budget shared with other nodes; replaces Memory
 	MaxMessage  int            // size of the largest request or reply, in bytes
 	ViewTimeout time.Duration  // idle time after which a view or watch expires
-	Patience    time.Duration  // bounds how long a batch of gets or progress checks waits
+	WaitTimeout time.Duration  // bounds how long a batch of gets or progress checks waits
 
 	// Begin registers a request, and returns a context that is also cancelled when the node stops.
 	// A stopping node waits until end is called, unless the request is a long poll.

@@ -55,7 +55,7 @@ func (c *conn) getTogether(ctx context.Context, requests [][]byte, answer func(i
 	if len(requests) == 1 {
 		return // get serves a single request, with its full deadline
 	}
-	ctx, cancel := context.WithTimeout(ctx, protocol.ShortestLimit(requests, c.node.Patience)/4)
+	ctx, cancel := context.WithTimeout(ctx, protocol.ShortestLimit(requests, c.node.WaitTimeout)/4)
 	defer cancel()
 	for consistency := range byte(protocol.StaleReads) { // linearizable reads and lease reads
 		c.getWithConsistency(ctx, consistency, gets[consistency], answer)

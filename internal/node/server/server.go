@@ -62,11 +62,11 @@ func (s *Server) Accept(info rpc.ClientInfo) (wire.Config, rpc.Session) {
 		views:     newRegistry(protocol.MaxViews, s.node.ViewTimeout, database.View.Release),
 		watches:   newRegistry(maxWatches, s.node.ViewTimeout, func(w *remoteWatch) { w.Close(); quota.watches.Release(w.units) }),
 		shared:    newSharedPoll(),
-		lockCalls: make(protocol.LockCalls, protocol.MaxLockCallsEach),
+		lockCalls: make(protocol.LockCalls, protocol.MaxLockCallsPerConn),
 		lastUsed:  time.Now(),
 	}
 	return wire.Config{
-		Handler: c.serve, Batch: c.getTogether, TogetherMethod: protocol.MethodGet, Sent: c.sent, Budget: c.quota.requests,
-		Waits: isLongPoll, MaxMessage: s.node.MaxMessage, MaxServing: maxRequests,
+		Handler: c.serve, Batch: c.getTogether, BatchMethod: protocol.MethodGet, Sent: c.sent, Budget: c.quota.requests,
+		IsLongPoll: isLongPoll, MaxMessage: s.node.MaxMessage, MaxServing: maxRequests,
 	}, c
 }

@@ -133,7 +133,7 @@ func (c *conn) marks(ctx context.Context, r protocol.MarksRequest) (reply protoc
 	case err != nil:
 		return protocol.MarksReply{Stale: true}, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.node.Patience) // a lagging watch must not block the others
+	ctx, cancel := context.WithTimeout(ctx, c.node.WaitTimeout) // a lagging watch must not block the others
 	defer cancel()
 	reply = protocol.MarksReply{Index: latest.Index, Hash: latest.Hash, States: make([]byte, len(r.IDs))}
 	for i, id := range r.IDs {

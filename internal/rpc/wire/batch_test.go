@@ -21,7 +21,7 @@ func TestRequestsServedAsBatch(t *testing.T) {
 			Handler: func(_ context.Context, method byte, payload []byte) ([]byte, error) {
 				return fmt.Appendf(nil, "alone %s", payload), nil
 			},
-			TogetherMethod: get,
+			BatchMethod: get,
 			Batch: func(_ context.Context, requests [][]byte, answer func(int, []byte, error)) {
 				<-gone
 				for i, payload := range requests {
@@ -67,7 +67,7 @@ func TestRequestsServedAsBatch(t *testing.T) {
 func TestRequestBeforeAnUnfinishedOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, peer := connAndPeer(t, Config{
-			Handler: echo, TogetherMethod: 7,
+			Handler: echo, BatchMethod: 7,
 			Batch: func(context.Context, [][]byte, func(int, []byte, error)) {},
 		})
 		whole := appendFrame(nil, frame{typ: frameRequest, id: 1, method: 7, payload: []byte("first")})

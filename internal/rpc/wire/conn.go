@@ -24,7 +24,7 @@ const (
 
 	readBuffer = 16 << 10
 
-	maxLongPollSize = 4 << 10 // size limit, in bytes, of a small request for Config.Waits
+	maxLongPollSize = 4 << 10 // size limit, in bytes, of a small request for Config.IsLongPoll
 )
 
 var (
@@ -50,10 +50,10 @@ type Config struct {
 	// Handler serves the peer's requests. If nil, every request is refused.
 	Handler Handler
 
-	// Batch serves batches of requests whose method is TogetherMethod. If it is nil, Handler
+	// Batch serves batches of requests whose method is BatchMethod. If it is nil, Handler
 	// serves these requests.
-	Batch          BatchHandler
-	TogetherMethod byte
+	Batch       BatchHandler
+	BatchMethod byte
 
 	// MaxMessage limits the size in bytes of a request or reply in either direction, including a
 	// small header. The default is 64 MiB, and the minimum is 1 KiB.
@@ -66,10 +66,10 @@ type Config struct {
 	// Budget provides memory for each of the peer's requests. If nil, there is no limit.
 	Budget Budget
 
-	// Waits reports whether requests of a method are long polls, which can block indefinitely. A
-	// small request of such a method releases its memory budget before it is served. Waits may be
-	// nil.
-	Waits func(method byte) bool
+	// IsLongPoll reports whether requests of a method are long polls, which can block indefinitely.
+	// A small request of such a method releases its memory budget before it is served. IsLongPoll
+	// may be nil.
+	IsLongPoll func(method byte) bool
 
 	// Sent is called when the Conn no longer holds a reply that the Handler has returned for a
 	// method, so that its memory can be released. It may be nil.
@@ -91,8 +91,8 @@ type Config struct {
 
 // Budget limits the memory that a peer's requests use. Acquire is called before a request is
 // served, and Release after its reply has been queued, both with the request's size in bytes.
-// Config.Waits makes an exception. A request that holds memory must not wait for other requests on
-// the same Conn, because they may not be read before Release.
+// Config.IsLongPoll makes an exception. A request that holds memory must not wait for other
+// requests on the same Conn, because they may not be read before Release.
 type Budget interface {
 	Acquire(ctx context.Context, n int) error
 	TryAcquire(n int) bool // does not wait
@@ -387,7 +387,7 @@ func readError(err error) error {
 func (c *Conn) dispatch(f frame) error {
 	switch f.typ {
 	case frameRequest:
-		if c.cfg.Batch != nil && f.method == c.cfg.TogetherMethod {
+		if c.cfg.Batch != nil && f.method == c.cfg.BatchMethod {
 			return c.addToBatch(f)
 		}
 		return c.startServing(f, len(f.payload))
@@ -440,7 +440,7 @@ func (c *Conn) startServing(f frame, size int) error {
 		switch {
 		case f.typ == frameAsk:
 			c.serveLarge(ctx, f, size)
-		case size <= maxLongPollSize && c.cfg.Waits != nil && c.cfg.Waits(f.method):
+		case size <= maxLongPollSize && c.cfg.IsLongPoll != nil && c.cfg.IsLongPoll(f.method):
 			c.cfg.Budget.Release(size)
 			c.serve(ctx, f)
 		default:

@@ -32,8 +32,8 @@ func (v Dir) Raft() (*raftlog.Stores, error) {
 	return raftlog.OpenDir(v.Path("raft"), raftlog.Kind(v.Identity().LogStore))
 }
 
-// SyncNames implements Volume. It fsyncs the data directory and its two subdirectories.
-func (v Dir) SyncNames() error {
+// SyncDirEntries implements Volume. It fsyncs the data directory and its two subdirectories.
+func (v Dir) SyncDirEntries() error {
 	for _, d := range []string{v.Path(), v.Path("raft"), v.Path("state")} {
 		if err := datadir.SyncDir(d); err != nil {
 			return err

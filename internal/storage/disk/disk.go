@@ -33,9 +33,9 @@ type Volume interface {
 	State() (storage.Root, error)
 	// Raft opens the Raft log store and the stable store.
 	Raft() (*raftlog.Stores, error)
-	// SyncNames fsyncs the data directory and its raft and state subdirectories, so that the
+	// SyncDirEntries fsyncs the data directory and its raft and state subdirectories, so that the
 	// directory entries of newly created stores survive a crash.
-	SyncNames() error
+	SyncDirEntries() error
 
 	// Close releases the disk. All stores that were opened on it must be closed first.
 	Close() error

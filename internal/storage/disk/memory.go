@@ -54,8 +54,8 @@ func (*memoryVolume) Raft() (*raftlog.Stores, error) {
 	return raftlog.MemoryStores(), nil
 }
 
-// SyncNames implements Volume.
-func (*memoryVolume) SyncNames() error { return nil }
+// SyncDirEntries implements Volume.
+func (*memoryVolume) SyncDirEntries() error { return nil }
 
 // Close implements Volume.
 func (*memoryVolume) Close() error { return nil }

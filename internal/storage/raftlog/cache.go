@@ -12,7 +12,7 @@ func withCacheAndChecksums(s *Stores) (raft.LogStore, error) {
 	if s.InMemory {
 		return s.Log, nil
 	}
-	return newCachedLog(checkedLog{s.Log, s.LogPlace})
+	return newCachedLog(checkedLog{s.Log, s.LogPath})
 }
 
 // cachedLog wraps raft.LogCache, which flattens the underlying store's write errors to text.

@@ -50,17 +50,17 @@ func OpenDir(dir string, kind Kind) (*Stores, error) {
 	if err := os.MkdirAll(filepath.Join(dir, "wal"), 0o700); err != nil {
 		return nil, err
 	}
-	s := &Stores{LogPlace: LogPath(dir, kind), StablePlace: StablePath(dir)}
-	stable, err := openStable(s.StablePlace)
+	s := &Stores{LogPath: LogPath(dir, kind), StablePath: StablePath(dir)}
+	stable, err := openStable(s.StablePath)
 	if err != nil {
 		return nil, err
 	}
-	log, closeLog, err := openLogStore(context.Background(), s.LogPlace, kind, false /* readOnly */)
+	log, closeLog, err := openLogStore(context.Background(), s.LogPath, kind, false /* readOnly */)
 	if err != nil {
 		return nil, errors.Join(err, stable.Close())
 	}
 	s.Log, s.Stable = log, stable
-	s.Size = func() int64 { return sizeOf(s.LogPlace) }
+	s.Size = func() int64 { return sizeOf(s.LogPath) }
 	s.Close = func() error { return errors.Join(closeLog(), stable.Close()) }
 	return s, nil
 }

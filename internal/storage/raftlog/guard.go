@@ -23,7 +23,7 @@ import (
 // still works. There is no cleaner way until raft itself stops when a store returns an error.
 
 // StartRaft calls start, which must start raft on the two given stores. Where raft would panic on
-// an error, these stores call Config.Muted and terminate the calling goroutine instead.
+// an error, these stores call Config.GoroutineExited and terminate the calling goroutine instead.
 //
 // Until start returns, the log returns its errors normally. raft flattens some of them to text, so
 // after a failure StartRaft reads the log again to return the original error.
@@ -32,7 +32,7 @@ func (l *Log) StartRaft(start func(raft.LogStore, raft.StableStore) error) error
 	done := make(chan struct{})
 	go func() { // separate goroutine, because the stable store may call Goexit
 		defer close(done)
-		err = errs.CatchCorruption(func() error { return start(l.raft, newGuardedStable(l.stable, l.config.Muted)) })
+		err = errs.CatchCorruption(func() error { return start(l.raft, newGuardedStable(l.stable, l.config.GoroutineExited)) })
 	}()
 	<-done
 	if err == nil {
@@ -92,7 +92,7 @@ func (g *guardedLog) GetLog(index uint64, out *raft.Log) error {
 			g.config.Failed(err)
 			return err
 		}
-		g.config.Muted(err)
+		g.config.GoroutineExited(err)
 		runtime.Goexit()
 	}
 	return err

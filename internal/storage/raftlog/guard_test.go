@@ -66,7 +66,7 @@ func TestGapInLog(t *testing.T) {
 		logtest.Fill(t, mem, span{3, 9, 1})
 		var failure error
 		below := &basedLog{LogStore: checkedLog{holedLog{mem, 5, panics}, "raft/log.db"}}
-		log := &guardedLog{basedLog: below, config: Config{Muted: func(err error) { failure = err }}}
+		log := &guardedLog{basedLog: below, config: Config{GoroutineExited: func(err error) { failure = err }}}
 		log.running.Store(true)
 		for _, index := range []uint64{2, 10} {
 			if err := log.GetLog(index, new(raft.Log)); err != raft.ErrLogNotFound {
@@ -90,7 +90,7 @@ func TestStartWithGapInLog(t *testing.T) {
 	mem := raft.NewInmemStore()
 	logtest.Fill(t, mem, span{3, 9, 1})
 	l, err := Open(func() (*Stores, error) {
-		return &Stores{Log: holedLog{mem, 3, false}, LogPlace: "raft/log.db", Stable: raft.NewInmemStore(), Close: func() error { return nil }}, nil
+		return &Stores{Log: holedLog{mem, 3, false}, LogPath: "raft/log.db", Stable: raft.NewInmemStore(), Close: func() error { return nil }}, nil
 	}, Config{})
 	require.NoError(t, err)
 	err = l.StartRaft(func(entries raft.LogStore, _ raft.StableStore) error {
@@ -124,7 +124,7 @@ func TestErrorsReachTheNode(t *testing.T) {
 	disk := &logtest.Stable{StableStore: raft.NewInmemStore()}
 	disk.Broken.Store(true)
 	l, err := Open(func() (*Stores, error) {
-		return &Stores{Log: panickingLog{}, LogPlace: "raft/log.db", Stable: disk, StablePlace: "raft/stable.db", Close: func() error { return nil }}, nil
+		return &Stores{Log: panickingLog{}, LogPath: "raft/log.db", Stable: disk, StablePath: "raft/stable.db", Close: func() error { return nil }}, nil
 	}, Config{Failed: func(err error) { t.Errorf("failure: %v", err) }})
 	require.NoError(t, err)
 	for what, err := range map[string]error{

@@ -47,8 +47,8 @@ type Stores struct {
 	Log    raft.LogStore
 	Stable raft.StableStore // term and vote
 
-	// LogPlace and StablePlace are the paths of the two stores, for messages.
-	LogPlace, StablePlace string
+	// LogPath and StablePath are the paths of the two stores, for messages.
+	LogPath, StablePath string
 
 	// InMemory means that the log is not persistent. It needs neither a cache nor checksums.
 	InMemory bool
@@ -76,10 +76,10 @@ type Config struct {
 	// Stored is called when raft has stored entries.
 	Stored func()
 
-	// Failed is called when the log cannot be written, or raft cannot read it. Muted is called
-	// instead if the error terminates one of raft's goroutines (see guard.go), after which raft may
-	// no longer answer calls. A nil Muted defaults to Failed.
-	Failed, Muted func(error)
+	// Failed is called when the log cannot be written, or raft cannot read it. GoroutineExited is
+	// called instead if the error terminates one of raft's goroutines (see guard.go), after which
+	// raft may no longer answer calls. A nil GoroutineExited defaults to Failed.
+	Failed, GoroutineExited func(error)
 }
 
 func (c Config) withDefaults() Config {
@@ -99,8 +99,8 @@ func (c Config) withDefaults() Config {
 	if c.Failed == nil {
 		c.Failed = func(error) {}
 	}
-	if c.Muted == nil {
-		c.Muted = c.Failed
+	if c.GoroutineExited == nil {
+		c.GoroutineExited = c.Failed
 	}
 	return c
 }
@@ -132,7 +132,7 @@ func Open(open func() (*Stores, error), c Config) (*Log, error) {
 		return nil, errors.Join(err, stores.Close())
 	}
 	c = c.withDefaults()
-	l := &Log{stores: stores, config: c, stable: checkedStable{stores.Stable, stores.StablePlace}}
+	l := &Log{stores: stores, config: c, stable: checkedStable{stores.Stable, stores.StablePath}}
 	l.parallel = newParallelLog(log, c.Leads, c.OnlyVoter, func(err error) { l.raft.writeFailed(err) })
 	l.retained = newRetainedLog(l.parallel, c.Retention)
 	log = l.retained

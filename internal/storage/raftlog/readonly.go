@@ -32,7 +32,7 @@ func OpenReadOnly(ctx context.Context, dir string, kind Kind, report func(file s
 			file = filepath.Join(path, metadb.FileName)
 		}
 		checkBolt(file, report)
-		return &Stores{Log: frozenLog{log}, LogPlace: path, Size: func() int64 { return sizeOf(path) }, Close: closeLog}, nil
+		return &Stores{Log: frozenLog{log}, LogPath: path, Size: func() int64 { return sizeOf(path) }, Close: closeLog}, nil
 	}, Config{})
 }
 

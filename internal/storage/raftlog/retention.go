@@ -126,9 +126,9 @@ func IsForState(entry *raft.Log) bool {
 	return entry.Type == raft.LogCommand || entry.Type == raft.LogConfiguration
 }
 
-// ForState reports whether raft passes the entry at index to the state machine. It reads the entry
-// only if the entry was stored before the log was opened.
-func (l *Log) ForState(index uint64) (bool, error) { return l.retained.forState(index) }
+// IsStateMachineEntry reports whether raft passes the entry at index to the state machine. It reads
+// the entry only if the entry was stored before the log was opened.
+func (l *Log) IsStateMachineEntry(index uint64) (bool, error) { return l.retained.forState(index) }
 
 func (l *retainedLog) forState(index uint64) (bool, error) {
 	l.mu.Lock()

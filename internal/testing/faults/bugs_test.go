@@ -187,7 +187,7 @@ var coreBugs = []bug{
 			old:  "valid && index <= applied,",
 			new:  "valid && applied > 0,",
 		}},
-		says: `a stale read`, of: "internal/testing/clustertest/consensus", test: "TestReadDuringProofIsRepeatedIfTheStateWasBehind", alone: true,
+		says: `a stale read`, of: "internal/testing/clustertest/consensus", test: "TestSpeculativeReadIsRepeatedIfTheStateWasBehind", alone: true,
 	},
 	{
 		name: "a refused retry is reported as not applied",
@@ -211,7 +211,7 @@ var coreBugs = []bug{
 		name: "connections of silent clients stay open",
 		edits: []edit{{
 			file: "internal/rpc/endpoint.go",
-			old:  "	cfg.IdleTimeout = e.config.Silence\n",
+			old:  "	cfg.IdleTimeout = e.config.IdleTimeout\n",
 			new:  "",
 		}},
 		says: `on which nothing happens`,

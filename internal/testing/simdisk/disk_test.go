@@ -66,8 +66,8 @@ func use(t *testing.T, d *Disk) *opened {
 	}
 	o.next = last + 1
 	require.NoError(t, o.raft.Stable.Set([]byte("term"), []byte("1")))
-	require.NoError(t, o.volume.SyncNames())
-	require.NoError(t, o.files.SyncNames())
+	require.NoError(t, o.volume.SyncDirEntries())
+	require.NoError(t, o.files.SyncDirEntries())
 	return o
 }
 
@@ -132,8 +132,8 @@ var operations = []struct {
 	{"store the term", replace, func(o *opened) error { return o.raft.Stable.SetUint64([]byte("term"), 2) }},
 	{"truncate the log", remove | Sync, func(o *opened) error { return o.raft.Log.DeleteRange(1, 1) }},
 	{"sync a file", Sync, func(o *opened) error { return o.w.Sync() }},
-	{"sync names", Sync, func(o *opened) error { return o.files.SyncNames() }},
-	{"sync all names", Sync, func(o *opened) error { return o.volume.SyncNames() }},
+	{"sync names", Sync, func(o *opened) error { return o.files.SyncDirEntries() }},
+	{"sync all names", Sync, func(o *opened) error { return o.volume.SyncDirEntries() }},
 }
 
 // Only one node can open a disk at a time, and the disk checks the node's identity.
@@ -223,7 +223,7 @@ func TestContentAfterCrash(t *testing.T) {
 		o := use(t, New(seed))
 		o.write(synced)
 		require.NoError(t, o.w.Sync())
-		require.NoError(t, o.files.SyncNames())
+		require.NoError(t, o.files.SyncDirEntries())
 		o.write(unsynced)
 		w, err := o.files.Create(table) // its name is not synced
 		require.NoError(t, err)
@@ -280,7 +280,7 @@ func TestFailedSyncLosesWrites(t *testing.T) {
 		}
 		o.disk.Fail(Sync, nil)
 		o.write(after)
-		require.NoError(t, errors.Join(o.w.Sync(), o.files.SyncNames()))
+		require.NoError(t, errors.Join(o.w.Sync(), o.files.SyncDirEntries()))
 		if got, _ := o.content(journal); !bytes.Equal(got, append(before, after...)) {
 			t.Fatal("the written data cannot be read")
 		}
@@ -335,7 +335,7 @@ func TestSlowAndFrozen(t *testing.T) {
 		o = o.again()
 		o.disk.Slow(time.Hour)
 		time.AfterFunc(time.Minute, o.disk.Crash)
-		took("a slow sync on a disk that crashes", time.Minute, o.volume.SyncNames, ErrCrashed)
+		took("a slow sync on a disk that crashes", time.Minute, o.volume.SyncDirEntries, ErrCrashed)
 	})
 }
 
@@ -370,7 +370,7 @@ func TestRemovedFilesUseNoMemory(t *testing.T) {
 		w, err := o.files.Create(fd)
 		require.NoError(t, err)
 		_, err = w.Write(make([]byte, 1<<10))
-		require.NoError(t, errors.Join(err, w.Sync(), o.files.SyncNames(), o.files.Remove(fd)))
+		require.NoError(t, errors.Join(err, w.Sync(), o.files.SyncDirEntries(), o.files.Remove(fd)))
 		index := uint64(2 + i)
 		require.NoError(t, o.raft.Log.StoreLog(&raft.Log{Index: index, Term: 1, Data: make([]byte, 5)}))
 		require.NoError(t, o.raft.Log.DeleteRange(1, index-1))

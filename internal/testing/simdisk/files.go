@@ -140,8 +140,8 @@ func (f *files) path(elem ...string) string {
 	return path.Join(append([]string{stateName, f.name}, elem...)...)
 }
 
-// SyncNames implements storage.Files.
-func (f *files) SyncNames() error {
+// SyncDirEntries implements storage.Files.
+func (f *files) SyncDirEntries() error {
 	return f.doAtomic(Sync, f.path(), func(*content) error { f.state.files.Sync(); return nil })
 }
 
@@ -178,7 +178,7 @@ func (f *files) SetMeta(fd leveldb.FileDesc) error {
 	if err != nil {
 		return err
 	}
-	return f.SyncNames()
+	return f.SyncDirEntries()
 }
 
 // GetMeta implements goleveldb's Storage.
@@ -320,7 +320,7 @@ func (w *writer) Sync() error {
 	if err != nil || w.fd.Type != leveldb.TypeManifest {
 		return err
 	}
-	return w.SyncNames()
+	return w.SyncDirEntries()
 }
 
 func (w *writer) Close() error { return nil }

@@ -136,15 +136,15 @@ func (v *volume) State() (storage.Root, error) { return root{v}, nil }
 // Raft implements disk.Volume.
 func (v *volume) Raft() (*raftlog.Stores, error) {
 	return &raftlog.Stores{
-		Log: raftLog{v}, LogPlace: path.Join(diskPath, logName),
-		Stable: stableStore{v}, StablePlace: path.Join(diskPath, stableName),
+		Log: raftLog{v}, LogPath: path.Join(diskPath, logName),
+		Stable: stableStore{v}, StablePath: path.Join(diskPath, stableName),
 		Size:  v.disk.logSize,
 		Close: func() error { return nil },
 	}, nil
 }
 
-// SyncNames implements disk.Volume.
-func (v *volume) SyncNames() error { return root{v}.syncNames() }
+// SyncDirEntries implements disk.Volume.
+func (v *volume) SyncDirEntries() error { return root{v}.syncNames() }
 
 // Close implements disk.Volume. It does nothing after a crash.
 func (v *volume) Close() error {

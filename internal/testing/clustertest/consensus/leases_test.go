@@ -21,7 +21,7 @@ import (
 // each peer's reply promises to reject other candidates for node 0's own, long HeartbeatTimeout.
 func simulateStoppedClock(c *clustertest.Inspected, others ...string) {
 	for _, addr := range append(others, c.Addrs[1:]...) {
-		c.Nodes[0].Raft.Transport.Acks.Promise(addr, c.Nodes[0].Options.HeartbeatTimeout)
+		c.Nodes[0].Raft.Transport.Acks.SetPeerStickiness(addr, c.Nodes[0].Options.HeartbeatTimeout)
 	}
 }
 

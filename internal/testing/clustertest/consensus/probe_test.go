@@ -165,7 +165,7 @@ func TestProbesWithDistantFollowers(t *testing.T) {
 
 // Concurrent callers read the key speculatively while they wait for the read index. On a lagging
 // follower that value is stale, so they must read again.
-func TestReadDuringProofIsRepeatedIfTheStateWasBehind(t *testing.T) {
+func TestSpeculativeReadIsRepeatedIfTheStateWasBehind(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)

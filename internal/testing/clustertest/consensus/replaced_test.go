@@ -140,7 +140,7 @@ func TestStandNowFromLeaderOnly(t *testing.T) {
 				t.Errorf("in term %d, from the leader of %d: %v", term, other, err)
 			}
 		}
-		if _, err := n.Services.Node(c.Ctx, protocol.MethodStandNow, []byte("now")); err == nil {
+		if _, err := n.Services.Node(c.Ctx, protocol.MethodCampaign, []byte("now")); err == nil {
 			t.Error("a request that does not decode is taken")
 		}
 		if now := n.Raft.CurrentTerm(); now != term || n.Raft.State() != raft.Follower {

@@ -140,7 +140,7 @@ func TestReadyWithoutRequests(t *testing.T) {
 		clustertest.NextOf[skiff.NotReady](t, events)
 		c.Net.Heal()
 		clustertest.NextOf[skiff.Ready](t, events)
-		if _, err := n.Pool.Call(c.Ctx, c.Addrs[0], protocol.MethodReach, nil); err == nil {
+		if _, err := n.Pool.Call(c.Ctx, c.Addrs[0], protocol.MethodLiveVoters, nil); err == nil {
 			t.Error("a request was sent nevertheless")
 		}
 	})
