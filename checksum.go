@@ -44,9 +44,9 @@ type RangeHash struct {
 	Next        []byte // the first key that was not hashed; nil if the range is complete
 }
 
-// HashRange hashes the keys and values in a range, from its start up to about size bytes, at most 8
-// MiB. The first trim bytes of each key are excluded from the hash. keys.Start must have at least
-// trim bytes, and all keys in the range must share that prefix.
+// HashRange hashes the keys and values in a range, from its start until they add up to at least
+// size bytes. size is capped at 8 MiB. The first trim bytes of each key are excluded from the hash.
+// keys.Start must have at least trim bytes, and all keys in the range must share that prefix.
 func (s *Snapshot) HashRange(ctx context.Context, keys util.Range, trim int, size int64) (RangeHash, error) {
 	if err := s.checkOpen(); err != nil {
 		return RangeHash{}, err

@@ -87,8 +87,8 @@ func (n *Node) serveConnections(ctx context.Context, to []string) ([]string, err
 	return n.admin.Connections(ctx, to, slices.Concat(n.options.Peers, n.options.Join))
 }
 
-// serveAdmitted accepts an admission that the leader has sent unasked, because this node cannot
-// connect to the leader to request it.
+// serveAdmitted records an admission that the leader has sent unasked. The node uses it if it
+// cannot connect to the leader to request one.
 func (n *Node) serveAdmitted(_ context.Context, a membership.Admission) error {
 	n.member.Bootstrapper.Offer(a)
 	return nil

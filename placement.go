@@ -79,8 +79,9 @@ type PlacementPlan struct {
 	// or recovered.
 	Waiting []string `json:"waiting,omitempty"`
 
-	// Lost lists the members that have been unreachable for [Placement.ReplaceAfter]. If Degraded
-	// is empty, other members have replaced them.
+	// Lost lists the members that have been unreachable, or far behind the leader, for
+	// [Placement.ReplaceAfter]. A lost voter stays a voter if it has no replacement. Degraded can
+	// still be empty then, if the remaining voters satisfy [Placement.Survive].
 	Lost []string `json:"lost,omitempty"`
 }
 

@@ -145,7 +145,7 @@ func (e *exchange) tryFastCopy(ctx context.Context) (done bool, err error) {
 	return err == nil, err
 }
 
-// stampChange stores the source's record for the change, unless the key has changed again.
+// stampChange stores the source's record for the change. It fails if the key has changed again.
 func (e *exchange) stampChange(ctx context.Context, src *storedState) (stamped bool, err error) {
 	s, c := e.source, e.change
 	timestamp, tombstoneGone := s.timestamp(c.time), false

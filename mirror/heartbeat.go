@@ -112,8 +112,9 @@ func (c cluster) lastHeartbeat(ctx context.Context, r *record) (beat heartbeat, 
 	return beat, err
 }
 
-// hasStopped reports whether a timeout passes without a new heartbeat or write of the record. It
-// waits instead of looking at the heartbeat's age, to avoid comparing the clocks of two machines.
+// hasStopped reports whether a timeout passes without a new heartbeat or write of the record, or
+// the record is removed. It waits instead of looking at the heartbeat's age, to avoid comparing the
+// clocks of two machines.
 func (c cluster) hasStopped(ctx context.Context, r *record) (bool, error) {
 	first, err := c.lastHeartbeat(ctx, r)
 	if err != nil {

@@ -114,10 +114,12 @@ var (
 // comparison finds too many differences.
 //
 // If another cluster was recently mirrored into the same keys, Run waits up to 30 s to see whether
-// that mirror is still active. If it is, or if it runs periodically ([Options.Every]), Run returns
-// [ErrOverlap]. Otherwise the copy would alternate between the two sources.
+// that mirror is still active. If it is, or if it runs periodically and was active within twice
+// [Options.Every], Run returns [ErrOverlap]. Otherwise the copy would alternate between the two
+// sources.
 //
-// Run compares both sides by range hashes, and copies only the differences, in these cases:
+// Run compares both sides, by range hashes unless MapKey or MapValue is set, and copies only the
+// differences. It does so on the first run, with [Options.Compare], and in these cases:
 //   - The source has compacted its history after the copy's version.
 //   - The source is a different cluster than before, for example one restored from a backup.
 //   - The source was rolled back to an earlier state of its disks.

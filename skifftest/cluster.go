@@ -225,9 +225,9 @@ func (c *Cluster) DB(i int) *skiff.DB {
 }
 
 // Client returns a client of the cluster ([skiff.Dial]), which fails over to any working node. It
-// stays open until the test finishes. The client needs a few seconds to learn about new members, so
-// keep at least one member that it knows running for that long. For clients with other options, use
-// [skiff.Dial] with [Cluster.Transport].
+// stays open until the test finishes. The client refreshes its member list after a failover, and
+// every 15 to 30 seconds while it is in use. Keep at least one member that it knows running until
+// then. For clients with other options, use [skiff.Dial] with [Cluster.Transport].
 func (c *Cluster) Client() *skiff.DB { return c.client }
 
 // WaitReady waits until all running nodes are ready, see [skiff.Node.WaitReady].

@@ -51,8 +51,8 @@ func (l leakDetector) remainingStacks() (stacks []string) {
 	return stacks
 }
 
-// isPoolDrain reports whether a stack is goleveldb's buffer pool goroutine, which exits a second
-// after Close.
+// isPoolDrain reports whether a stack is the goroutine that drains goleveldb's memdb pool. It exits
+// up to a second after Close.
 func isPoolDrain(stack string) bool { return strings.Contains(stack, "leveldb.(*DB).mpoolDrain") }
 
 // inBubble reports whether the caller is in a synctest bubble. There, waiting takes no real time,

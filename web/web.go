@@ -72,12 +72,13 @@ type Options struct {
 
 	// MaxStreams limits the number of concurrent lists and watches. Default 1,024.
 	//
-	// At the limit, MaxStreams/8 extra slots (at most 64) remain for lists, and as many for callers
-	// without any stream. Further lists get 503. Further watches are closed at once, and an
-	// EventSource retries after two seconds.
+	// At the limit, MaxStreams/8 extra slots (at least 1, at most 64) remain for lists, and as many
+	// for callers without any stream. Further lists get 503. Further watches are closed at once,
+	// and an EventSource retries after two seconds.
 	//
-	// At most MaxStreams/64 watches send an initial snapshot at a time. If another watch needs a
-	// snapshot, the oldest snapshot is canceled, provided that it has run for ten minutes.
+	// At most MaxStreams/64 watches (at least 1) send an initial snapshot at a time. If another
+	// watch needs a snapshot, the oldest snapshot is canceled, provided that it has run for ten
+	// minutes. Otherwise the new watch is closed, and an EventSource retries.
 	MaxStreams int
 }
 

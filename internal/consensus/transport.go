@@ -98,7 +98,7 @@ type TransportConfig struct {
 type Transport struct {
 	*raft.NetworkTransport
 
-	// Acks records the latest request that each peer has accepted.
+	// Acks records the latest AppendEntries outside a pipeline that each peer has accepted.
 	Acks Acks
 	// Match records the match index of each peer.
 	Match MatchIndex

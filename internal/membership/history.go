@@ -110,7 +110,8 @@ func (m *RollbackDetector) ServeCompare(e Entry, committed bool) (c Comparison, 
 // and MayFollow stops the node. Any other leader may still turn out to have no majority.
 //
 // The leader need not have entries of later terms: such a leader was deposed after it sent its
-// request. The error wraps consensus.ErrUnanswered if the leader does not reply, for example
+// request. A node that is not admitted skips the check. The error wraps consensus.ErrUnanswered if
+// this node cannot read its last applied entry, or if the leader does not reply, for example
 // because it runs an older version.
 func (m *RollbackDetector) MayFollow(ctx context.Context, leader string, term uint64) error {
 	mine, err := m.lastApplied()

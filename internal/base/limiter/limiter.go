@@ -62,7 +62,7 @@ func (l *Limiter) Begin(ctx context.Context) error {
 }
 
 // abandonWait removes a waiter from the queue, and returns the error why. If the waiter has just
-// been granted a slot, leave returns nil instead.
+// been granted a slot, abandonWait returns nil instead.
 func (l *Limiter) abandonWait(waiter *list.Element, why error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

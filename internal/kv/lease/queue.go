@@ -37,8 +37,8 @@ func (q *queue) add(l *lease) {
 
 func (q *queue) remove(l *lease) { heap.Remove(q, l.heapIndex) }
 
-// first returns the lease that is due next, or nil. Renewals do not update the heap, so first moves
-// a renewed lease to its new position when that lease reaches the top.
+// first returns the lease that is due next, or nil. A renewal that changes only the memory does not
+// update the heap, so first moves such a lease to its new position when it reaches the top.
 func (q *queue) first() *lease {
 	for len(*q) > 0 {
 		l := (*q)[0]

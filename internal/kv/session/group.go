@@ -89,7 +89,7 @@ func (w *Writer) attempt(g *group) error {
 }
 
 // prepareCommand returns the encoded command of a group. again reports whether an earlier attempt may have
-// reached the Raft log. prepare blocks while the group would be too far ahead of the oldest
+// reached the Raft log. prepareCommand blocks while the group would be too far ahead of the oldest
 // outstanding group.
 func (w *Writer) prepareCommand(g *group) (cmd []byte, again bool, err error) {
 	for {

@@ -80,7 +80,8 @@ func (w *Writer) retryWithToken(ctx context.Context, token Token, encoded []byte
 }
 
 // sendWithToken sends the command that cmd builds for the token's write, and retries until it has
-// that write's result. If it gives up, the error is ErrUnknownOutcome with the same token.
+// that write's result. It sends nothing for a token that is malformed or from another cluster, and
+// returns that error. If it gives up otherwise, the error is ErrUnknownOutcome with the same token.
 func (w *Writer) sendWithToken(ctx context.Context, token Token, cmd func(writeID) []byte) (Receipt, error) {
 	id, err := token.parse()
 	if err != nil {

@@ -40,7 +40,7 @@ func (l *Leader) Change(ctx context.Context, c membership.Change) error {
 // Without a policy, a node that joins on startup may become a pending voter, see promoteOrDefer.
 func (l *Leader) add(ctx context.Context, c membership.Change) error {
 	s, member := consensus.Find(l.Servers(), c.Address)
-	// A voter is never demoted here, and a read replica that asks to be one needs no change.
+	// A voter is never demoted here, and a read replica that asks to be a nonvoter keeps its role.
 	if member && (s.Suffrage == raft.Voter || c.Nonvoter && !l.config.State.Location(c.Address).Standby) {
 		if c.Nonvoter {
 			if err := l.clearPending(ctx, c.Address); err != nil {

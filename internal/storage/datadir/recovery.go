@@ -20,9 +20,9 @@ var ErrRecovering error = &kindError{"a recovery was interrupted here; run it ag
 // the same result and the same report.
 type Recovery struct {
 	ClusterID string `json:"cluster_id"` // of the new cluster, hexadecimal
-	// Index and Term are the log position at which the new cluster starts. The index is the time in
-	// microseconds since 1970. No member of the old cluster can have reached that index, so no
-	// version is ever reused.
+	// Index and Term are the log position at which the new cluster starts. The index is at least
+	// the time in microseconds since 1970. No member of the old cluster can have reached that
+	// index, so no version is ever reused.
 	Index uint64 `json:"index"`
 	Term  uint64 `json:"term"`
 

@@ -203,7 +203,8 @@ func (c *Client) Dial(ctx context.Context, nodes []string, o skiff.DialOptions, 
 	return withVoters(ctx, db, c.Timeout, err)
 }
 
-// CompleteOptions returns o with the TLS settings, token and request timeout from the flags.
+// CompleteOptions returns o with the TLS settings and the token from the flags. If o has no request
+// timeout, it gets the value of --timeout.
 func (c *Client) CompleteOptions(o skiff.DialOptions) (skiff.DialOptions, error) {
 	token, err := c.accessToken()
 	if err != nil {

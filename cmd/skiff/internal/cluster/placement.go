@@ -134,8 +134,8 @@ waiting for. Also print the failures that the cluster should survive but
 currently would not.
 
 The output is empty when the policy is satisfied, so a script can wait for that
-before it stops the next node. Failed members that were already replaced are
-listed on standard error.`,
+before it stops the next node. Failed members that the policy no longer needs
+are listed on standard error.`,
 		Example: `  until plan=$(skiff placement plan) && test -z "$plan"; do sleep 1; done`,
 		Args:    cobra.NoArgs,
 	}

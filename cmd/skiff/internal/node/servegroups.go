@@ -116,7 +116,8 @@ func newGroupServers(common nodeServer, network *skiff.Network, names []string, 
 	return groups
 }
 
-// run serves the group. It returns nil when ctx is done or the node was removed from its cluster.
+// run serves the group until ctx is done or the node is removed from its cluster. Neither is an
+// error, but a failure during shutdown is returned.
 func (g *groupServer) run(ctx context.Context) error {
 	err := keepServing(ctx, g.e, g.address, g.serve)
 	alreadyRemoved := errors.Is(err, skiff.ErrNodeRemoved) // removed before this start; not a failure

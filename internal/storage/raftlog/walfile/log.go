@@ -133,7 +133,8 @@ func (l *Log) openSegment(info types.SegmentInfo) error {
 
 // completeTail ensures that the tail can be appended to. After a crash, the tail can be full
 // without being sealed in the metadata. Its index may be incomplete, so completeTail seals it
-// without an index, and [filer.Open] later scans the segment from its start.
+// without an index, and [filer.Open] later scans the segment from its start. A full tail without
+// any entries is replaced by a new segment instead.
 //
 // This is deferred until the first append, because [Meta.RewriteTail] must make the tail's content
 // durable before the metadata marks the segment as sealed.
