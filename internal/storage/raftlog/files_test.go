@@ -131,3 +131,15 @@ func TestInterruptedRemoval(t *testing.T) {
 		t.Errorf("the log ends at %d, %v", last, err)
 	}
 }
+
+// A crash between the two writes of a node's first vote leaves no vote, and no error.
+func TestInterruptedFirstVote(t *testing.T) {
+	for _, kind := range []Kind{WAL, Bolt} {
+		l := openKind(t, t.TempDir(), kind)
+		require.NoError(t, l.stable.SetUint64(keyLastVoteTerm, 2))
+		if term, candidate, err := l.Vote(); term != 0 || candidate != nil || err != nil {
+			t.Errorf("%v: Vote() = %d, %q, %v, want no vote", kind, term, candidate, err)
+		}
+		require.NoError(t, l.Close())
+	}
+}

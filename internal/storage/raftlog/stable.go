@@ -39,6 +39,11 @@ func (l *Log) Vote() (term uint64, candidate []byte, err error) {
 		return 0, nil, nil
 	}
 	candidate, errCandidate := l.stable.Get(keyLastVoteCandidate)
+	if isNotFound(errCandidate) {
+		// raft stores the term and the candidate separately, and replies only after both. So a crash
+		// between the two writes of the first vote means that no vote was cast.
+		return 0, nil, err
+	}
 	return term, candidate, errors.Join(err, errCandidate)
 }
 
