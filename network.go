@@ -106,7 +106,7 @@ func (n *Node) listen(ctx context.Context) (err error) {
 		Address: n.address, Transport: n.options.Transport,
 		Timeout: n.options.RPCTimeout, IdleTimeout: 2 * n.raftIdleTimeout(),
 		MaxClients: n.options.MaxClients, LargestRequest: maxClientMessage,
-		Node: n.member.RollbackDetector, Services: n.services, Founders: n.member.Bootstrapper.InitialMembers,
+		Node: n.member.RollbackDetector, Services: n.services, InitialMembers: n.member.Bootstrapper.InitialMembers,
 		Observe: n.emitConnection, Warn: n.warn, Logger: n.logger, Cause: contextError,
 	}
 	if network := n.options.Network; network != nil {

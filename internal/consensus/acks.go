@@ -112,12 +112,12 @@ func (a *Acks) Count(self raft.ServerID, servers []raft.Server, ok func(Ack) boo
 }
 
 // Unresponsive returns the addresses of the servers, other than self, that have not accepted any
-// request with a sequence number above after.
-func (a *Acks) Unresponsive(self raft.ServerID, servers []raft.Server, after uint64) (unresponsive []string) {
+// request with a sequence number above afterNumber.
+func (a *Acks) Unresponsive(self raft.ServerID, servers []raft.Server, afterNumber uint64) (unresponsive []string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, s := range servers {
-		if s.ID != self && a.latest[s.ID].Number <= after {
+		if s.ID != self && a.latest[s.ID].Number <= afterNumber {
 			unresponsive = append(unresponsive, string(s.ID))
 		}
 	}

@@ -40,7 +40,8 @@ func (t *Transport) appendEntries(id raft.ServerID, to raft.ServerAddress, args 
 		t.skipAhead(id, to, args, resp)
 	}
 	// Ignore a failed heartbeat if the follower has accepted a later request in the meantime.
-	if heartbeat && t.ctx.Err() == nil && (err == nil || !t.Acks.acceptedAfter(id, request)) {
+	outdatedFailure := err != nil && t.Acks.acceptedAfter(id, request)
+	if heartbeat && t.ctx.Err() == nil && !outdatedFailure {
 		t.liveness.recordHeartbeat(id, args.Term, err)
 	}
 	if err != nil || !resp.Success {
@@ -65,8 +66,11 @@ func (t *Transport) sendEntries(id raft.ServerID, to raft.ServerAddress, args *r
 	for {
 		sent := time.Now()
 		err := t.NetworkTransport.AppendEntries(id, to, args, resp)
-		if len(args.Entries) == 0 || !t.timedOut(sent, err) ||
-			t.Unreachable(id) || !t.member.MayWait(id, args.Term) || t.member.MayLead(args.Term) != nil {
+		if len(args.Entries) == 0 || !t.timedOut(sent, err) {
+			return err
+		}
+		mayResend := !t.Unreachable(id) && t.member.MayWait(id, args.Term) && t.member.MayLead(args.Term) == nil
+		if !mayResend {
 			return err
 		}
 	}
@@ -81,29 +85,35 @@ func (t *Transport) sendEntries(id raft.ServerID, to raft.ServerAddress, args *r
 // request and the reply as if the follower had just accepted that entry, and raft continues after
 // it.
 func (t *Transport) skipAhead(id raft.ServerID, to raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) {
-	last := new(raft.Log)
-	if resp.Term != args.Term || resp.LastLog <= args.PrevLogEntry || !t.firstSkip(id, Match{args.Term, resp.LastLog}) ||
-		t.log.GetLog(resp.LastLog, last) != nil || t.member.MayLead(args.Term) != nil {
+	followerIsAhead := resp.Term == args.Term && resp.LastLog > args.PrevLogEntry
+	if !followerIsAhead || !t.recordSkipAttempt(id, Match{Term: args.Term, Index: resp.LastLog}) {
+		return
+	}
+	last := new(raft.Log) // this log's entry at the follower's last index
+	if t.log.GetLog(resp.LastLog, last) != nil || t.member.MayLead(args.Term) != nil {
 		return
 	}
 	check := raft.AppendEntriesRequest{RPCHeader: args.RPCHeader, Term: args.Term, PrevLogEntry: last.Index, PrevLogTerm: last.Term}
 	var answer raft.AppendEntriesResponse
 	if t.NetworkTransport.AppendEntries(id, to, &check, &answer) == nil && answer.Success {
-		args.PrevLogEntry, args.Entries, *resp = last.Index-1, []*raft.Log{last}, answer
+		args.PrevLogEntry = last.Index - 1
+		args.Entries = []*raft.Log{last}
+		*resp = answer
 	}
 }
 
-// firstSkip reports whether skipAhead has not just tried this position for the follower, and
-// records the attempt. A follower with conflicting entries rejects many requests in a row.
-func (t *Transport) firstSkip(id raft.ServerID, to Match) bool {
+// recordSkipAttempt records that skipAhead tries a position for a follower. It returns false if the
+// previous attempt had the same position. A follower with conflicting entries rejects many requests
+// in a row, and one check is enough.
+func (t *Transport) recordSkipAttempt(id raft.ServerID, position Match) (isNew bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.skips == nil {
 		t.skips = map[raft.ServerID]Match{}
 	}
-	tried := t.skips[id] == to
-	t.skips[id] = to
-	return !tried
+	isNew = t.skips[id] != position
+	t.skips[id] = position
+	return isNew
 }
 
 // trimEntries shortens a request to maxAppendBytes. raft continues after the last remaining entry.

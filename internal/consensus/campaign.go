@@ -17,7 +17,7 @@ var ErrDeposed = errors.New("this node no longer leads")
 // RequestVote implements raft.Transport. It requests a peer's vote, and reports the outcome to the
 // election timer.
 func (t *Transport) RequestVote(id raft.ServerID, to raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	args = t.ownCandidacy(args)
+	args = t.dropStaleTransferFlag(args)
 	election := t.elections.electionOfTerm(args.Term)
 	err := t.requestVote(id, to, args, resp)
 	t.elections.voteEnded(election, err == nil)
@@ -37,14 +37,18 @@ func (t *Transport) requestVote(id raft.ServerID, to raft.ServerAddress, args *r
 		}
 		sent := time.Now()
 		err := t.NetworkTransport.RequestVote(id, to, args, resp)
-		if !t.timedOut(sent, err) || t.member.Term() != args.Term || t.member.Leader() != "" || time.Since(start) > maxElectionTimeout {
+		if !t.timedOut(sent, err) {
+			return err
+		}
+		electionOver := t.member.Term() != args.Term || t.member.Leader() != ""
+		if electionOver || time.Since(start) > maxElectionTimeout {
 			return err
 		}
 	}
 }
 
-// timedOut reports whether a request has timed out on an open connection. raft's decoder hides the
-// type of the error.
+// timedOut reports whether a request has timed out on an open connection. It goes by the elapsed
+// time, because raft's decoder hides the type of the error.
 func (t *Transport) timedOut(sent time.Time, err error) bool {
 	return err != nil && !errors.Is(err, errs.ErrUnreachable) && time.Since(sent) >= t.config.Timeout
 }
@@ -68,17 +72,17 @@ func (t *Transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, args
 	return err
 }
 
-// ownCandidacy clears the LeadershipTransfer flag of a vote request, unless the leader of the
-// immediately preceding term requested this election. If a heartbeat arrives while raft handles a
-// TimeoutNow, raft does not become a candidate, but the flag stays set for its next election
-// (raft.go, timeoutNow).
-func (t *Transport) ownCandidacy(r *raft.RequestVoteRequest) *raft.RequestVoteRequest {
+// dropStaleTransferFlag clears the LeadershipTransfer flag of a vote request, unless the leader of
+// the immediately preceding term requested this election. If a heartbeat arrives while raft handles
+// a TimeoutNow, raft does not become a candidate, but the flag stays set for its next election
+// (raft.go, timeoutNow). Voters would then vote against a leader that relies on its lease.
+func (t *Transport) dropStaleTransferFlag(r *raft.RequestVoteRequest) *raft.RequestVoteRequest {
 	if !r.LeadershipTransfer || r.Term == t.transferTerm.Load()+1 {
 		return r
 	}
-	own := *r
-	own.LeadershipTransfer = false
-	return &own
+	cleared := *r
+	cleared.LeadershipTransfer = false
+	return &cleared
 }
 
 // ErrOtherTerm means that a leadership transfer was requested for a term other than the current
@@ -87,7 +91,7 @@ var ErrOtherTerm = errors.New("a later term has begun")
 
 // Campaign starts an election at the request of the given term's leader, as part of a leadership
 // transfer. It returns [ErrOtherTerm] if that is not the current term. If the term changes during
-// the call, raft's vote requests lose the LeadershipTransfer flag; see ownCandidacy.
+// the call, raft's vote requests lose the LeadershipTransfer flag; see dropStaleTransferFlag.
 func (t *Transport) Campaign(ctx context.Context, term uint64) error {
 	request := &raft.TimeoutNowRequest{RPCHeader: t.header()}
 	if err := errors.Join(t.member.Permit(request), t.member.MayCampaign()); err != nil {
@@ -114,30 +118,30 @@ func (t *Transport) Campaign(ctx context.Context, term uint64) error {
 func (r *Raft) CampaignNow() error {
 	r.reloadMu.Lock()
 	defer r.reloadMu.Unlock()
-	started := r.raft.Load()
-	return reloadAndWake(started, started.ReloadableConfig())
+	instance := r.raft.Load()
+	return reloadAndWake(instance, instance.ReloadableConfig())
 }
 
 // setElectionTimeout changes raft's election timeout, and restarts the timer of a candidate.
 func (r *Raft) setElectionTimeout(timeout time.Duration) {
 	r.reloadMu.Lock()
 	defer r.reloadMu.Unlock()
-	started := r.raft.Load()
-	if started == nil || started.ReloadableConfig().ElectionTimeout == timeout {
+	instance := r.raft.Load()
+	if instance == nil || instance.ReloadableConfig().ElectionTimeout == timeout {
 		return
 	}
-	c := started.ReloadableConfig()
+	c := instance.ReloadableConfig()
 	c.ElectionTimeout = timeout
-	if err := reloadAndWake(started, c); err != nil {
+	if err := reloadAndWake(instance, c); err != nil {
 		r.config.Node.Warn(err, "the election timeout was not changed")
 	}
 }
 
 // reloadAndWake applies a configuration, and makes a follower or candidate check its timers. raft
 // does that only when HeartbeatTimeout decreases (api.go, ReloadConfig), so it is first increased.
-func reloadAndWake(started *raft.Raft, c raft.ReloadableConfig) error {
+func reloadAndWake(instance *raft.Raft, c raft.ReloadableConfig) error {
 	longer := c
 	longer.HeartbeatTimeout++
 	longer.ElectionTimeout = max(c.ElectionTimeout, longer.HeartbeatTimeout)
-	return errors.Join(started.ReloadConfig(longer), started.ReloadConfig(c))
+	return errors.Join(instance.ReloadConfig(longer), instance.ReloadConfig(c))
 }

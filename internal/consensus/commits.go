@@ -28,8 +28,8 @@ type commitNotifier struct {
 	running bool
 	next    *Committed // the pending notification, or nil
 
-	// early is a notification for an entry that has not arrived yet, or nil.
-	early atomic.Pointer[Committed]
+	// awaitingEntry is a notification for an entry that has not arrived yet, or nil.
+	awaitingEntry atomic.Pointer[Committed]
 }
 
 // Commit notifies raft that an entry is committed, unless a notification for a later entry is
@@ -50,7 +50,7 @@ func (t *Transport) Commit(c Committed) {
 // Stored must be called after entries from a leader have been written to the log. It repeats a
 // Commit that came before its entry.
 func (t *Transport) Stored() {
-	if c := t.commits.early.Swap(nil); c != nil {
+	if c := t.commits.awaitingEntry.Swap(nil); c != nil {
 		t.Commit(*c)
 	}
 }
@@ -70,7 +70,8 @@ func (n *commitNotifier) take() *Committed {
 	if n.t.ctx.Err() != nil {
 		c = nil
 	}
-	n.next, n.running = nil, c != nil
+	n.next = nil
+	n.running = c != nil
 	return c
 }
 
@@ -87,9 +88,13 @@ func (t *Transport) injectCommit(c Committed) {
 		if first, err := t.log.FirstIndex(); err != nil || first > c.Index {
 			return // the entry was compacted into a snapshot
 		}
-		t.commits.early.Store(&c)
-		if !t.hasEntry(c.Index, c.EntryTerm) || t.commits.early.Swap(nil) == nil { // still missing, or Stored repeats the call
+		t.commits.awaitingEntry.Store(&c)
+		// Check again: the entry may have arrived just before the Store, unnoticed by Stored.
+		if !t.hasEntry(c.Index, c.EntryTerm) {
 			return
+		}
+		if t.commits.awaitingEntry.Swap(nil) == nil {
+			return // Stored has taken the notification, and repeats it
 		}
 	}
 	address := t.EncodePeer(raft.ServerID(c.Leader), raft.ServerAddress(c.Leader))

@@ -33,14 +33,14 @@ type completeness struct {
 	timeout      time.Duration // how long raft's requests wait for a reply; also the retry interval
 	queryTimeout time.Duration // the timeout of one query
 
-	mu      sync.Mutex
-	leader  string // the leader that was asked last
-	term    uint64 // that leader's term
-	err     error  // that leader's reply
-	askedAt time.Time
-	asking  bool
-	ready   chan struct{} // closed after the first reply in a term, or after timeout
-	proceed func()        // closes ready
+	mu         sync.Mutex
+	leader     string // the leader that was asked last
+	term       uint64 // that leader's term
+	err        error  // that leader's reply
+	askedAt    time.Time
+	asking     bool          // a query to that leader is in flight
+	ready      chan struct{} // closed after the first reply in a term, or after timeout
+	closeReady func()        // may be called repeatedly
 
 	incomplete map[string]time.Time // the members that lack the entry, and when each was last asked
 }
@@ -62,23 +62,27 @@ func (c *completeness) askLeader(ctx context.Context, spawn func(func()) bool, l
 	if term < c.term {
 		return nil
 	}
-	if c.term != term || c.leader != leader {
+	if isNewLeader := c.term != term || c.leader != leader; isNewLeader {
 		ready := make(chan struct{})
-		c.leader, c.term, c.err, c.asking = leader, term, ErrUnanswered, false
-		c.ready, c.proceed = ready, sync.OnceFunc(func() { close(ready) })
-	} else if c.asking || c.err == nil || time.Since(c.askedAt) < c.timeout {
+		c.leader, c.term = leader, term
+		c.err = ErrUnanswered
+		c.ready = ready
+		c.closeReady = sync.OnceFunc(func() { close(ready) })
+	} else if confirmed := c.err == nil; confirmed || c.asking || time.Since(c.askedAt) < c.timeout {
 		return c.ready
 	}
-	c.asking, c.askedAt = true, time.Now()
-	proceed := c.proceed
+	c.asking = true
+	c.askedAt = time.Now()
+	closeReady := c.closeReady
 	spawn(func() {
-		defer proceed()
-		defer time.AfterFunc(c.timeout, proceed).Stop()
+		defer closeReady()
+		stopWaiting := time.AfterFunc(c.timeout, closeReady) // a slow leader is followed unchecked
+		defer stopWaiting.Stop()
 		err := c.query(ctx, leader, term)
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if c.leader != leader || c.term != term {
-			return
+			return // a newer leader has been asked since
 		}
 		c.asking = false
 		if !errors.Is(err, ErrUnanswered) { // without a reply, the previous reply remains valid
@@ -136,13 +140,19 @@ func (c *completeness) check(request any) error {
 	return nil
 }
 
+// checkLeader returns an error if the sender is the leader that was asked last, and has replied
+// that it lacks this member's last applied entry. The caller holds the lock.
 func (c *completeness) checkLeader(from raft.RPCHeader, term uint64) error {
-	if c.err == nil || errors.Is(c.err, ErrUnanswered) || term != c.term || string(from.Addr) != c.leader {
+	wasAsked := term == c.term && string(from.Addr) == c.leader
+	lacksEntry := c.err != nil && !errors.Is(c.err, ErrUnanswered)
+	if !wasAsked || !lacksEntry {
 		return nil
 	}
 	return fmt.Errorf("%w: %w", errIncomplete, c.err)
 }
 
+// checkCandidate returns an error if the sender is known to lack this member's last applied entry.
+// The caller holds the lock.
 func (c *completeness) checkCandidate(from raft.RPCHeader) error {
 	if _, lacks := c.incomplete[string(from.Addr)]; lacks {
 		return errIncomplete
@@ -176,24 +186,25 @@ func (t *Transport) askSender(request any) (ready <-chan struct{}) {
 	return t.completeness.askLeader(t.ctx, t.wg.Go, string(from.Addr), term)
 }
 
-// afterSenderCheck calls then with rpc once the completeness check of the sender allows raft to
-// receive it. If the check is still running, it returns at once, and another goroutine calls then.
-func (t *Transport) afterSenderCheck(rpc raft.RPC, then func(raft.RPC)) {
+// afterSenderCheck calls handle with rpc once the completeness check of the sender allows raft to
+// receive it. If the check is still running, it returns at once, and another goroutine calls
+// handle.
+func (t *Transport) afterSenderCheck(rpc raft.RPC, handle func(raft.RPC)) {
 	ready := t.askSender(rpc.Command)
 	if ready == nil {
-		then(rpc)
+		handle(rpc)
 		return
 	}
 	select {
 	case <-ready: // the common case: the leader was already checked
-		then(rpc)
+		handle(rpc)
 		return
 	default:
 	}
 	t.wg.Go(func() {
 		select {
 		case <-ready:
-			then(rpc)
+			handle(rpc)
 		case <-t.ctx.Done():
 			rpc.Respond(nil, net.ErrClosed)
 		}

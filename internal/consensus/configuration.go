@@ -104,7 +104,7 @@ func (r *Raft) Reconfigure(ctx context.Context, next func([]raft.Server) (Change
 //
 // raft counts a new voter's replies only after it has written the change to its own log. If the
 // reply arrives first, and the other voters are not a majority, the change stays uncommitted until
-// the next entry. So change appends a barrier entry if the commit takes longer than
+// the next entry. So commitChange appends a barrier entry if the commit takes longer than
 // HeartbeatTimeout.
 func (r *Raft) commitChange(c Change) error {
 	leader := r.raft.Load()
@@ -114,12 +114,12 @@ func (r *Raft) commitChange(c Change) error {
 	}
 	changed := make(chan error, 1)
 	go func() { changed <- future.Error() }()
-	late := time.NewTimer(r.config.HeartbeatTimeout)
-	defer late.Stop()
+	overdue := time.NewTimer(r.config.HeartbeatTimeout)
+	defer overdue.Stop()
 	select {
 	case err := <-changed:
 		return err
-	case <-late.C:
+	case <-overdue.C:
 		leader.Barrier(r.config.HeartbeatTimeout)
 		return <-changed
 	}
@@ -128,15 +128,16 @@ func (r *Raft) commitChange(c Change) error {
 // beginChange submits a change to raft. It returns nil for the zero Change.
 func (r *Raft) beginChange(leader *raft.Raft, c Change) raft.IndexFuture {
 	id, address := raft.ServerID(c.Server), raft.ServerAddress(c.Server)
+	const anyPrevIndex, noTimeout = 0, 0
 	switch c.Kind {
 	case AddNonvoter:
-		return leader.AddNonvoter(id, address, 0, 0)
+		return leader.AddNonvoter(id, address, anyPrevIndex, noTimeout)
 	case AddVoter:
-		return leader.AddVoter(id, address, 0, 0)
+		return leader.AddVoter(id, address, anyPrevIndex, noTimeout)
 	case DemoteVoter:
-		return leader.DemoteVoter(id, 0, 0)
+		return leader.DemoteVoter(id, anyPrevIndex, noTimeout)
 	case RemoveServer:
-		return leader.RemoveServer(id, 0, 0)
+		return leader.RemoveServer(id, anyPrevIndex, noTimeout)
 	}
 	return nil
 }

@@ -94,7 +94,8 @@ func (t *electionTimer) preVoteGranted(e *election) (extended bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e.preVotes++
-	if e != t.current || e.preVotes < t.member.voters()/2 {
+	neededFromOthers := t.member.voters() / 2 // with the candidate itself, a majority
+	if e != t.current || e.preVotes < neededFromOthers {
 		return false
 	}
 	if e.began.IsZero() {
@@ -108,7 +109,8 @@ func (t *electionTimer) preVoteGranted(e *election) (extended bool) {
 func (t *electionTimer) electionOfTerm(term uint64) *election {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.current == nil || t.current.term != term || t.current.began.IsZero() { // a leadership transfer
+	wonPreVote := t.current != nil && t.current.term == term && !t.current.began.IsZero()
+	if !wonPreVote { // a leadership transfer skips the pre-vote round
 		t.current = &election{term: term, began: time.Now()}
 		t.backOff()
 	}
@@ -116,13 +118,16 @@ func (t *electionTimer) electionOfTerm(term uint64) *election {
 }
 
 // voteEnded records the outcome of a vote request: a reply, whether granted or not, or a failure.
+// Once a majority has replied, it adapts the election timeout to the time that this took. Once too
+// many requests have failed for a majority, it restores the configured timeout.
 func (t *electionTimer) voteEnded(e *election, answered bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	voters := t.member.voters()
 	if !answered {
 		e.failures++
-		if e == t.current && voters-e.failures <= voters/2 { // no majority is left to wait for
+		majorityPossible := voters-e.failures > voters/2
+		if e == t.current && !majorityPossible {
 			t.member.setElectionTimeout(t.configured)
 		}
 		return
@@ -130,7 +135,8 @@ func (t *electionTimer) voteEnded(e *election, answered bool) {
 	e.answers++
 	if e.answers == voters/2 { // with the candidate itself, a majority
 		t.majorityLatency = time.Since(e.began)
-		if !t.current.began.IsZero() { // not in the next pre-vote round
+		inNextPreVote := t.current.began.IsZero() // pre-votes keep the configured timeout
+		if !inNextPreVote {
 			t.backOff()
 		}
 	}
@@ -140,20 +146,25 @@ func (t *electionTimer) voteEnded(e *election, answered bool) {
 // more if disks or voters were slow. A write of term or vote counts half, because it has two
 // fsyncs. The caller holds mu.
 func (t *electionTimer) backOff() time.Duration {
-	timeout := max(writeMargin*t.member.writeLatency(), writeMargin/2*t.lastWriteTook, answerMargin*t.majorityLatency)
-	timeout = max(min(timeout, maxElectionTimeout), t.configured)
+	forLogWrites := writeMargin * t.member.writeLatency()
+	forVoteWrites := writeMargin / 2 * t.lastWriteTook
+	forReplies := answerMargin * t.majorityLatency
+	timeout := min(max(forLogWrites, forVoteWrites, forReplies), maxElectionTimeout)
+	timeout = max(timeout, t.configured)
 	t.member.setElectionTimeout(timeout)
 	return timeout
 }
 
-// recordWrite records a write of term or vote that has just finished. The quiet period needs two
-// slow writes in a row: a disk that hung once must not delay the next election.
+// recordWrite records a write of term or vote that has just finished. After slow writes, it starts
+// a quiet period, in which this member takes no part in pre-votes. That needs two slow writes in a
+// row: a disk that hung once must not delay the next election.
 func (t *electionTimer) recordWrite(start time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	took := time.Since(start)
 	t.quietUntil = time.Time{}
-	if quiet := min(quietMargin*min(took, t.lastWriteTook), maxElectionTimeout); quiet > t.configured {
+	fasterOfLastTwo := min(took, t.lastWriteTook)
+	if quiet := min(quietMargin*fasterOfLastTwo, maxElectionTimeout); quiet > t.configured {
 		t.quietUntil = time.Now().Add(quiet)
 	}
 	t.lastWriteTook = took

@@ -62,29 +62,34 @@ func (c *heartbeatConn) isHeartbeat(b []byte) bool {
 	if bytes.Equal(b, c.input) {
 		return true
 	}
-	c.input, c.request = bytes.Clone(b), raft.AppendEntriesRequest{}
+	c.input = bytes.Clone(b)
+	c.request = raft.AppendEntriesRequest{}
 	d := codec.NewDecoderBytes(c.input[1:], msgpack)
-	return d.Decode(&c.request) == nil && d.NumBytesRead() == len(b)-1 &&
-		isHeartbeat(&c.request) && c.request.Term != 0 && len(c.request.Addr) > 0
+	if d.Decode(&c.request) != nil || d.NumBytesRead() != len(b)-1 {
+		return false // not exactly one request after the type byte
+	}
+	return isHeartbeat(&c.request) && c.request.Term != 0 && len(c.request.Addr) > 0
 }
 
-// encode encodes a reply into c.output.
+// encode encodes a reply into c.output as raft's transport would: the error text, and then the
+// response. It keeps c.output if the reply equals the previous reply.
 func (c *heartbeatConn) encode(r raft.RPCResponse) error {
 	answer, _ := r.Response.(*raft.AppendEntriesResponse)
-	failure := ""
+	errorText := ""
 	if r.Error != nil {
-		answer, failure = nil, r.Error.Error()
+		answer, errorText = nil, r.Error.Error()
 	}
 	if answer != nil && sameAnswer(answer, c.answer) {
 		return nil
 	}
 	output := bytes.NewBuffer(c.output[:0])
 	e := codec.NewEncoder(output, msgpack)
-	err := e.Encode(failure)
+	err := e.Encode(errorText)
 	if err == nil {
 		err = e.Encode(r.Response)
 	}
-	c.answer, c.output = answer, output.Bytes()
+	c.answer = answer
+	c.output = output.Bytes()
 	return err
 }
 

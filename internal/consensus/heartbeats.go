@@ -33,12 +33,12 @@ func newIdleIntervals(timeout, lease time.Duration) idleIntervals {
 	return idleIntervals{interval: min(lease/3, maxInterval), appends: min(lease/2, maxInterval)}
 }
 
-// betweenAppends returns the time between idle AppendEntries to a follower. ago is the age of that
-// follower's latest Ack. Heartbeats use a separate connection, so the replication connection needs
-// an occasional keep-alive even while heartbeats succeed. With a short lease (interval is 0), the
-// result is always appends.
-func (h idleIntervals) betweenAppends(ago time.Duration) time.Duration {
-	if h.interval > 0 && ago < h.appends {
+// betweenAppends returns the time between idle AppendEntries to a follower. ackAge is the age of
+// that follower's latest Ack. Heartbeats use a separate connection, so the replication connection
+// needs an occasional keep-alive even while heartbeats succeed. With a short lease (h.interval is
+// 0), the result is always h.appends.
+func (h idleIntervals) betweenAppends(ackAge time.Duration) time.Duration {
+	if h.interval > 0 && ackAge < h.appends {
 		return maxInterval
 	}
 	return h.appends

@@ -19,53 +19,53 @@ var (
 )
 
 // observe reports raft's state and its leader to the node, now and at each change.
-func (r *Raft) observe(started *raft.Raft) {
+func (r *Raft) observe(instance *raft.Raft) {
 	node := r.config.Node
 	node.StateChanged(raft.Follower) // raft's initial state
 	// A filter receives every observation, whereas a channel could drop a short-lived state. raft
 	// calls the filter on its own goroutines, one of which may handle a heartbeat.
-	started.RegisterObserver(raft.NewObserver(nil, false /* blocking */, func(o *raft.Observation) bool {
+	instance.RegisterObserver(raft.NewObserver(nil, false /* blocking */, func(o *raft.Observation) bool {
 		switch seen := o.Data.(type) {
 		case raft.RaftState:
 			r.memberChanges.Add(1)
 			node.StateChanged(seen)
 		case raft.LeaderObservation:
-			node.LeaderChanged(leaderOf(started, r.config.Self))
+			node.LeaderChanged(leaderOf(instance, r.config.Self))
 		case raft.PeerObservation:
 			r.memberChanges.Add(1)
 		}
 		return false
 	}))
-	node.StateChanged(started.State())
+	node.StateChanged(instance.State())
 	node.LeaderChanged(r.Leader())
 }
 
 // leaderOf returns self if this member is the leader, and otherwise the leader that raft follows,
 // or "". On a leader, raft's own LeaderWithID can return the previous leader: raft stores the
 // sender of each heartbeat, even if this member was elected after the heartbeat arrived.
-func leaderOf(started *raft.Raft, self string) string {
-	if started.State() == raft.Leader {
+func leaderOf(instance *raft.Raft, self string) string {
+	if instance.State() == raft.Leader {
 		return self
 	}
-	_, id := started.LeaderWithID()
+	_, id := instance.LeaderWithID()
 	return string(id)
 }
 
-// watchLeader starts a new epoch whenever raft's leader changes, and prepares this member to serve
-// when it is elected.
+// watchLeader starts a new epoch (see Epoch) whenever raft's leader changes, and prepares this
+// member to serve when it is elected.
 func (r *Raft) watchLeader() {
-	started := r.raft.Load()
+	instance := r.raft.Load()
 	observations := make(chan raft.Observation, 16)
 	observer := raft.NewObserver(observations, false /* blocking */, func(o *raft.Observation) bool {
 		_, ok := o.Data.(raft.LeaderObservation)
 		return ok
 	})
-	started.RegisterObserver(observer)
-	defer started.DeregisterObserver(observer)
+	instance.RegisterObserver(observer)
+	defer instance.DeregisterObserver(observer)
 	for {
 		select {
 		case <-observations:
-		case leads := <-started.LeaderCh():
+		case leads := <-instance.LeaderCh():
 			if leads {
 				r.prepareToLead()
 			}
@@ -88,7 +88,8 @@ func (r *Raft) prepareToLead() {
 			r.serveAs(term)
 			return
 		}
-		if r.pause(r.ctx, r.config.RetryWait<<min(try, 4)) != nil {
+		backoff := r.config.RetryWait << min(try, 4) // doubles up to 16 times RetryWait
+		if r.pause(r.ctx, backoff) != nil {
 			return
 		}
 	}
@@ -103,9 +104,10 @@ func (r *Raft) serveAs(term uint64) {
 	}
 }
 
-// nextEpoch cancels the current epoch and starts the next. It is called when raft's leader changes
-// or is lost, when this member becomes the leader or steps down, and when its stall as the leader
-// begins or ends.
+// nextEpoch cancels the context that Epoch has returned, and creates the next. That wakes all
+// callers that depend on the current leader. It is called when raft's leader changes or is lost,
+// when this member becomes the leader or steps down, and when its disk stall as the leader begins
+// or ends.
 func (r *Raft) nextEpoch() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -31,9 +31,9 @@ type peerLiveness struct {
 	unreachable bool
 	next        chan struct{} // closed when the next heartbeat completes
 
-	term   uint64    // the term of the latest heartbeat
-	since  time.Time // start of the current outage, within that term; zero if reachable
-	logged time.Time // when the outage was last logged; zero if never
+	term      uint64    // the term of the latest heartbeat
+	downSince time.Time // start of the current outage, within that term; zero if reachable
+	loggedAt  time.Time // when the outage was last logged; zero if never
 }
 
 // stateOf returns the state of a peer, and creates it if needed. The caller holds the lock.
@@ -58,7 +58,8 @@ func (p *liveness) recordHeartbeat(peer raft.ServerID, term uint64, err error) {
 	close(state.next)
 	state.next = make(chan struct{})
 	if term != state.term { // discard the outage of an earlier term
-		state.term, state.since, state.logged = term, time.Time{}, time.Time{}
+		state.term = term
+		state.downSince, state.loggedAt = time.Time{}, time.Time{}
 	}
 	p.logChange(peer, state, err)
 }
@@ -67,17 +68,18 @@ func (p *liveness) recordHeartbeat(peer raft.ServerID, term uint64, err error) {
 // holds the lock.
 func (p *liveness) logChange(peer raft.ServerID, state *peerLiveness, err error) {
 	now := time.Now()
+	logDue := state.loggedAt.IsZero() || now.Sub(state.loggedAt) >= remindAfter
 	switch {
 	case err == nil:
-		if !state.logged.IsZero() {
-			p.logger.Info("peer answers again", "peer", peer, "away", now.Sub(state.since).Round(time.Millisecond))
+		if !state.loggedAt.IsZero() {
+			p.logger.Info("peer answers again", "peer", peer, "away", now.Sub(state.downSince).Round(time.Millisecond))
 		}
-		state.since, state.logged = time.Time{}, time.Time{}
-	case state.since.IsZero():
-		state.since = now
-	case now.Sub(state.since) >= p.logAfter && (state.logged.IsZero() || now.Sub(state.logged) >= remindAfter):
-		state.logged = now
-		p.logger.Warn("peer does not answer", "peer", peer, "away", now.Sub(state.since).Round(time.Millisecond), "err", err)
+		state.downSince, state.loggedAt = time.Time{}, time.Time{}
+	case state.downSince.IsZero():
+		state.downSince = now
+	case now.Sub(state.downSince) >= p.logAfter && logDue:
+		state.loggedAt = now
+		p.logger.Warn("peer does not answer", "peer", peer, "away", now.Sub(state.downSince).Round(time.Millisecond), "err", err)
 	}
 }
 

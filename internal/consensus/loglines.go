@@ -88,7 +88,9 @@ func (r *repeatFilter) level(level hclog.Level, msg string) hclog.Level {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if latest, logged := r.latest[msg]; rule.debugOnly || logged && time.Since(latest) < remindAfter {
+	loggedAt, logged := r.latest[msg]
+	loggedRecently := logged && time.Since(loggedAt) < remindAfter
+	if rule.debugOnly || loggedRecently {
 		return hclog.Debug
 	}
 	r.latest[msg] = time.Now()

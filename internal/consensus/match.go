@@ -21,8 +21,10 @@ type Match struct{ Term, Index uint64 }
 func (m *MatchIndex) record(peer raft.ServerID, r *raft.AppendEntriesRequest) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	next, before := Match{r.Term, r.PrevLogEntry + uint64(len(r.Entries))}, m.peers[peer]
-	if next.Term < before.Term || next.Term == before.Term && next.Index <= before.Index {
+	next := Match{Term: r.Term, Index: r.PrevLogEntry + uint64(len(r.Entries))}
+	before := m.peers[peer]
+	advances := next.Term > before.Term || next.Term == before.Term && next.Index > before.Index
+	if !advances {
 		return
 	}
 	if m.peers == nil {

@@ -22,11 +22,11 @@ func (m member) MayFollow(ctx context.Context, leader string, term uint64) error
 }
 
 func (m member) Leader() raft.ServerAddress {
-	started := m.r.raft.Load()
-	if started == nil {
+	instance := m.r.raft.Load()
+	if instance == nil {
 		return ""
 	}
-	return raft.ServerAddress(leaderOf(started, m.r.config.Self))
+	return raft.ServerAddress(leaderOf(instance, m.r.config.Self))
 }
 
 // Voter returns the first voter of the configuration. It returns "" if there is none, or while the

@@ -15,12 +15,12 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddres
 	if err != nil {
 		return nil, err
 	}
-	idle := func() time.Duration { return t.intervals.betweenAppends(t.Acks.age(id)) }
+	keepalive := func() time.Duration { return t.intervals.betweenAppends(t.Acks.age(id)) }
 	p := newLeaderPipeline(inner, leaderChecks{
 		mayLead:     t.member.MayLead,
 		awaitStored: t.log.AwaitStored,
 		recordMatch: func(r *raft.AppendEntriesRequest) { t.Match.record(id, r) },
-	}, idle)
+	}, keepalive)
 	t.wg.Go(p.relay)
 	return p, nil
 }
@@ -50,9 +50,9 @@ type leaderChecks struct {
 	recordMatch func(*raft.AppendEntriesRequest)
 }
 
-func newLeaderPipeline(inner raft.AppendPipeline, checks leaderChecks, idle func() time.Duration) *leaderPipeline {
+func newLeaderPipeline(inner raft.AppendPipeline, checks leaderChecks, keepalive func() time.Duration) *leaderPipeline {
 	return &leaderPipeline{
-		AppendPipeline: inner, leaderChecks: checks, latest: latestAppend{keepalive: idle},
+		AppendPipeline: inner, leaderChecks: checks, latest: latestAppend{keepalive: keepalive},
 		answers: make(chan raft.AppendFuture), closed: make(chan struct{}),
 	}
 }
@@ -74,11 +74,15 @@ type latestAppend struct {
 // keep-alive is due. Otherwise it records the request as the latest.
 func (l *latestAppend) isRedundant(args *raft.AppendEntriesRequest) bool {
 	now := time.Now()
-	next := latestAppend{l.keepalive, now, args.PrevLogEntry, args.Term, args.LeaderCommitIndex}
+	next := latestAppend{keepalive: l.keepalive, sentAt: now, last: args.PrevLogEntry, term: args.Term, commit: args.LeaderCommitIndex}
 	if n := len(args.Entries); n > 0 {
 		next.last = args.Entries[n-1].Index
-	} else if now.Sub(l.sentAt) < l.keepalive() && next.last == l.last && next.term == l.term && next.commit == l.commit {
-		return true
+	} else {
+		unchanged := next.last == l.last && next.term == l.term && next.commit == l.commit
+		keepaliveDue := now.Sub(l.sentAt) >= l.keepalive()
+		if unchanged && !keepaliveDue {
+			return true
+		}
 	}
 	*l = next
 	return false
@@ -116,8 +120,8 @@ func (p *leaderPipeline) relay() {
 		case <-p.closed:
 			return
 		}
-		last := !answer.Response().Success || answer.Response().Term > answer.Request().Term
-		if !last {
+		failed := !answer.Response().Success || answer.Response().Term > answer.Request().Term
+		if !failed {
 			p.recordMatch(answer.Request())
 			if p.awaitEntries(answer.Request()) != nil {
 				break // raft must not count this reply toward a commit
@@ -128,7 +132,7 @@ func (p *leaderPipeline) relay() {
 		case <-p.closed:
 			return
 		}
-		if last {
+		if failed {
 			break
 		}
 	}

@@ -79,7 +79,8 @@ func (p *prober) takeTerm(state *probe) uint64 {
 	if p.ctx.Err() != nil {
 		term = 0
 	}
-	state.next, state.running = 0, term != 0
+	state.next = 0
+	state.running = term != 0
 	return term
 }
 

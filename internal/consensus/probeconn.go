@@ -48,19 +48,21 @@ type probeConn struct {
 	accepted     []byte    // the last successful reply; an identical reply skips decoding
 }
 
-// send writes a heartbeat for a.Term, and remembers a as the request in flight.
-func (c *probeConn) send(header raft.RPCHeader, a Ack) error {
-	if c.request == nil || c.sent.Term != a.Term {
+// send writes a heartbeat for heartbeat.Term, and remembers it as the request in flight.
+func (c *probeConn) send(header raft.RPCHeader, heartbeat Ack) error {
+	if c.request == nil || c.sent.Term != heartbeat.Term {
 		request := bytes.NewBuffer([]byte{rpcAppendEntries})
-		if err := codec.NewEncoder(request, msgpack).Encode(&raft.AppendEntriesRequest{RPCHeader: header, Term: a.Term}); err != nil {
+		if err := codec.NewEncoder(request, msgpack).Encode(&raft.AppendEntriesRequest{RPCHeader: header, Term: heartbeat.Term}); err != nil {
 			return err
 		}
 		c.request = request.Bytes()
 	}
-	c.sent = a
-	if !a.Sent.Before(c.deadlinesDue) { // reuse recent deadlines: setting a deadline may wake a thread
-		c.deadlinesDue = a.Sent.Add(probeWait)
-		if err := errors.Join(c.SetReadDeadline(c.deadlinesDue.Add(probeWait)), c.SetWriteDeadline(a.Sent.Add(probeWriteTimeout))); err != nil {
+	c.sent = heartbeat
+	if !heartbeat.Sent.Before(c.deadlinesDue) { // reuse recent deadlines: setting a deadline may wake a thread
+		c.deadlinesDue = heartbeat.Sent.Add(probeWait)
+		readDeadline := c.deadlinesDue.Add(probeWait)
+		writeDeadline := heartbeat.Sent.Add(probeWriteTimeout)
+		if err := errors.Join(c.SetReadDeadline(readDeadline), c.SetWriteDeadline(writeDeadline)); err != nil {
 			return err
 		}
 	}
@@ -84,11 +86,14 @@ func (c *probeConn) receive() (Ack, error) {
 		if err != nil {
 			return Ack{}, err
 		}
-		if n == 0 || !bytes.Equal(c.input, c.accepted) {
-			switch err := checkAnswer(c.input); {
-			case (errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)) && len(c.input) < maxProbeAnswer:
+		sameAsLastReply := n > 0 && bytes.Equal(c.input, c.accepted)
+		if !sameAsLastReply {
+			err := checkAnswer(c.input)
+			incomplete := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+			if incomplete && len(c.input) < maxProbeAnswer {
 				continue
-			case err != nil:
+			}
+			if err != nil {
 				return Ack{}, err
 			}
 			c.accepted = append(c.accepted[:0], c.input...)
@@ -101,16 +106,16 @@ func (c *probeConn) receive() (Ack, error) {
 // checkAnswer returns an error unless b is exactly one successful reply in the encoding of raft's
 // transport.
 func checkAnswer(b []byte) error {
-	var failure string
+	var errorText string
 	var answer raft.AppendEntriesResponse
 	d := codec.NewDecoderBytes(b, msgpack)
-	if err := d.Decode(&failure); err != nil {
+	if err := d.Decode(&errorText); err != nil {
 		return err
 	}
 	if err := d.Decode(&answer); err != nil {
 		return err
 	}
-	if failure != "" || !answer.Success || d.NumBytesRead() != len(b) {
+	if errorText != "" || !answer.Success || d.NumBytesRead() != len(b) {
 		return errNotFollowing
 	}
 	return nil

@@ -79,6 +79,7 @@ func (p *probePool) ask(servers []raft.Server, term uint64) bool {
 		}
 		return false
 	}
+	// Send all heartbeats before waiting for any reply. Drop the slots whose send has failed.
 	chosen = slices.DeleteFunc(chosen, func(s *probeSlot) bool {
 		err := s.conn.send(p.t.header(), p.t.Acks.begin(term))
 		if err != nil {
@@ -88,10 +89,11 @@ func (p *probePool) ask(servers []raft.Server, term uint64) bool {
 	})
 	for _, s := range chosen {
 		err := p.receive(s)
-		if !errors.Is(err, os.ErrDeadlineExceeded) || !p.t.wg.Go(func() { p.receiveLate(s) }) {
-			s.lateReplies = 0
-			p.release(s, err)
+		if errors.Is(err, os.ErrDeadlineExceeded) && p.t.wg.Go(func() { p.receiveLate(s) }) {
+			continue // receiveLate releases the slot
 		}
+		s.lateReplies = 0
+		p.release(s, err)
 	}
 	return true
 }
@@ -100,13 +102,14 @@ func (p *probePool) ask(servers []raft.Server, term uint64) bool {
 // the heartbeat got when it was sent. A late reply therefore cannot confirm leadership for a later
 // read.
 func (p *probePool) receive(s *probeSlot) error {
-	answered, err := s.conn.receive()
+	ack, err := s.conn.receive()
 	if err != nil {
 		return err
 	}
-	took := time.Since(answered.Sent)
-	s.latency = (3*cmp.Or(s.latency, took) + took) / 4
-	p.t.Acks.record(s.peer.ID, answered)
+	took := time.Since(ack.Sent)
+	average := cmp.Or(s.latency, took) // the first sample starts the moving average
+	s.latency = (3*average + took) / 4
+	p.t.Acks.record(s.peer.ID, ack)
 	return nil
 }
 
@@ -117,7 +120,8 @@ func (p *probePool) receiveLate(s *probeSlot) {
 	if err == nil {
 		err = p.receive(s)
 	}
-	s.notBefore = time.Now().Add(min(probeWait<<(2*s.lateReplies), sweepInterval))
+	backoff := probeWait << (2 * s.lateReplies) // quadruples with each late reply
+	s.notBefore = time.Now().Add(min(backoff, sweepInterval))
 	s.lateReplies = min(s.lateReplies+1, maxBackoffSteps)
 	p.release(s, err)
 }
@@ -139,14 +143,16 @@ func (p *probePool) take(buffer []*probeSlot, servers []raft.Server) []*probeSlo
 	if len(ready) < needed {
 		return nil
 	}
+	remeasure := p.rounds%trialInterval == 0 // use the least recently used slots, to update their latency
 	slices.SortFunc(ready, func(a, b *probeSlot) int {
-		if p.rounds%trialInterval == 0 {
+		if remeasure {
 			return cmp.Compare(a.usedRound, b.usedRound)
 		}
 		return cmp.Compare(a.latency, b.latency)
 	})
 	for _, s := range ready[:needed] {
-		s.taken, s.usedRound = true, p.rounds
+		s.taken = true
+		s.usedRound = p.rounds
 	}
 	return ready[:needed]
 }
@@ -154,28 +160,31 @@ func (p *probePool) take(buffer []*probeSlot, servers []raft.Server) []*probeSlo
 // usableSlots appends the usable slots to buffer, and returns how many replies a majority needs. It
 // opens missing connections in the background. The caller holds the lock.
 func (p *probePool) usableSlots(buffer []*probeSlot, servers []raft.Server) (ready []*probeSlot, needed int) {
-	now, voters, self := time.Now(), 0, 0
+	now := time.Now()
+	voters := 0
+	ownVote := 0
 	for _, server := range servers {
 		if server.Suffrage != raft.Voter {
 			continue
 		}
 		voters++
 		if string(server.ID) == p.t.config.Self {
-			self = 1
+			ownVote = 1
 			continue
 		}
 		switch s := p.slot(server); {
-		case s.taken || now.Before(s.notBefore):
+		case s.taken || now.Before(s.notBefore): // in use, or backing off
 		case s.conn == nil:
 			s.taken = p.t.wg.Go(func() { p.connect(s) })
 		default:
 			buffer = append(buffer, s)
 		}
 	}
-	return buffer, voters/2 + 1 - self
+	return buffer, voters/2 + 1 - ownVote
 }
 
-// slot returns the slot of a peer. The caller holds the lock.
+// slot returns the slot of a voter, and creates it if needed. It marks the slot as needed in this
+// round, so that sweep keeps it. The caller holds the lock.
 func (p *probePool) slot(peer raft.Server) *probeSlot {
 	if p.slots == nil {
 		p.slots = map[raft.ServerID]*probeSlot{}
@@ -227,11 +236,13 @@ func (p *probePool) sweep() {
 			delete(p.slots, id)
 		}
 	}
-	p.busy, p.roundsAtSweep = p.rounds-p.roundsAtSweep >= BusyRounds, p.rounds
+	p.busy = p.rounds-p.roundsAtSweep >= BusyRounds
+	p.roundsAtSweep = p.rounds
 	if len(p.slots) > 0 && p.t.ctx.Err() == nil {
 		p.sweepTimer.Reset(sweepInterval)
 	} else {
-		p.sweepTimer, p.busy = nil, false
+		p.sweepTimer = nil
+		p.busy = false
 	}
 }
 

@@ -68,7 +68,7 @@ type replication struct {
 // aside if the other voters can elect a successor.
 func (r *Raft) watchProgress() {
 	var seen replication
-	var warned, steppedAside time.Time
+	var warnedAt, steppedAsideAt time.Time
 	for range syncutil.Every(r.ctx, time.Second) {
 		stuck := r.stuckVoters(&seen)
 		if len(stuck) == 0 {
@@ -77,13 +77,13 @@ func (r *Raft) watchProgress() {
 		why := fmt.Errorf("heartbeats are answered, but for %v no log entries have reached %s: check the MTU of this node's network, and the disks there",
 			r.progressTimeout().Round(time.Second), strings.Join(stuck, ", "))
 		switch {
-		case time.Since(steppedAside) >= stepAsideInterval && r.othersCanElect():
-			steppedAside, warned = time.Now(), time.Now()
+		case time.Since(steppedAsideAt) >= stepAsideInterval && r.othersCanElect():
+			steppedAsideAt, warnedAt = time.Now(), time.Now()
 			r.config.Node.Warn(why, "this leader commits nothing; stepping aside for a new election")
 			r.config.Node.Weaken(stepAsideInterval)
 			r.steppedAsideIn.Store(seen.term)
-		case time.Since(warned) >= stepAsideInterval:
-			warned = time.Now()
+		case time.Since(warnedAt) >= stepAsideInterval:
+			warnedAt = time.Now()
 			r.config.Node.Warn(why, "this leader commits nothing")
 		}
 	}
@@ -105,21 +105,21 @@ func (r *Raft) stuckVoters(seen *replication) (stuck []string) {
 		return nil
 	}
 	if seen.term != term || seen.commit != commit {
-		*seen = replication{term, commit, map[raft.ServerID]peerProgress{}}
+		*seen = replication{term: term, commit: commit, peers: map[raft.ServerID]peerProgress{}}
 	}
 	// Entries of earlier terms commit only together with an entry of this term. So until the leader
 	// is ready, a follower needs the whole log.
-	needed := commit + 1
+	neededIndex := commit + 1
 	if r.readyTerm.Load() != term {
-		needed = r.LastIndex()
+		neededIndex = r.LastIndex()
 	}
 	for _, s := range r.OtherVoters() {
-		current := peerProgress{r.Transport.Match.Index(s.ID, term), r.pieces.countOf(s.ID), time.Now()}
+		current := peerProgress{match: r.Transport.Match.Index(s.ID, term), pieces: r.pieces.countOf(s.ID), since: time.Now()}
 		before, known := seen.peers[s.ID]
 		switch {
 		case !known || current.match != before.match || current.pieces != before.pieces:
 			seen.peers[s.ID] = current
-		case current.match < needed && time.Since(before.since) >= r.progressTimeout():
+		case current.match < neededIndex && time.Since(before.since) >= r.progressTimeout():
 			stuck = append(stuck, string(s.ID))
 		}
 	}
@@ -133,6 +133,7 @@ func (r *Raft) stuckVoters(seen *replication) (stuck []string) {
 // only responsive voters whose disks are not hung.
 func (r *Raft) othersCanElect() bool {
 	others := slices.DeleteFunc(r.OtherVoters(), func(s raft.Server) bool { return r.hung.has(s.ID) })
-	answering, _ := r.Transport.Acks.Count("", others, func(a Ack) bool { return time.Since(a.Sent) < r.config.HeartbeatTimeout })
+	isRecent := func(a Ack) bool { return time.Since(a.Sent) < r.config.HeartbeatTimeout }
+	answering, _ := r.Transport.Acks.Count("" /* self */, others, isRecent)
 	return answering > len(Voters(r.Servers()))/2
 }

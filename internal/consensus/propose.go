@@ -61,13 +61,14 @@ func (r *Raft) Propose(ctx context.Context, entry raft.Log) (any, error) {
 // after an enqueue timeout as long as other proposals are completing.
 func (r *Raft) apply(ctx context.Context, entry raft.Log) (any, error) {
 	for {
-		ended := r.proposals.Ended()
+		completedBefore := r.proposals.Ended()
 		f := r.raft.Load().ApplyLog(entry, r.config.Timeout)
 		err := f.Error()
 		switch {
 		case err == nil:
 			return f.Response(), nil
-		case errors.Is(err, raft.ErrEnqueueTimeout) && r.proposals.Ended() != ended && ctx.Err() == nil:
+		case errors.Is(err, raft.ErrEnqueueTimeout) && r.proposals.Ended() != completedBefore && ctx.Err() == nil:
+			// raft is busy but not hung: retry.
 		case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrEnqueueTimeout):
 			return nil, &NotProposedError{lostLeadership(err)}
 		default:
@@ -86,7 +87,9 @@ func (r *Raft) awaitWhileLeading(ctx context.Context, call func() error) error {
 	}
 	for {
 		epoch := r.Epoch()
-		if leader := r.Leader(); leader != "" && leader != r.config.Self || r.leaderStalled.Load() {
+		leader := r.Leader()
+		otherLeads := leader != "" && leader != r.config.Self
+		if otherLeads || r.leaderStalled.Load() {
 			return ErrLeaderChanged
 		}
 		select {

@@ -30,7 +30,8 @@ func (r *Raft) Reached(servers []raft.Server) (int, error) {
 // soon as the number of responsive servers reaches enough, or after HeartbeatTimeout.
 func (r *Raft) Unresponsive(ctx context.Context, servers []raft.Server, enough int) ([]string, error) {
 	acks := &r.Transport.Acks
-	lastSent, deadline := acks.Latest(), time.Now().Add(r.config.HeartbeatTimeout)
+	lastSent := acks.Latest()
+	deadline := time.Now().Add(r.config.HeartbeatTimeout)
 	for {
 		if _, err := r.ReadIndex(ctx); err != nil { // sends heartbeats
 			return nil, err

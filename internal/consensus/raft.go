@@ -153,9 +153,9 @@ type Raft struct {
 
 	// memberChanges is a generation counter that starts at 1. It grows when raft's state changes,
 	// and when this leader starts or stops replicating to a member. isSingleNodeLeader caches its
-	// result per generation: aloneSince is the last generation in which this leader was the only
-	// member, and othersSince the last in which it was not. Both are 0 initially.
-	memberChanges, aloneSince, othersSince atomic.Uint64
+	// result per generation: aloneGeneration is the last generation in which this leader was the
+	// only member, and sharedGeneration the last in which it was not. Both are 0 initially.
+	memberChanges, aloneGeneration, sharedGeneration atomic.Uint64
 
 	// An epoch is a period in which this member sees no change of leader; see Epoch.
 	mu         sync.Mutex
@@ -191,18 +191,19 @@ func New(ctx context.Context, c Config) *Raft {
 func (r *Raft) Start(s Stores) error {
 	r.stores = s
 	r.Transport.open(s.Network, s.Log)
-	var started *raft.Raft
+	var instance *raft.Raft
 	err := s.Log.StartRaft(func(entries raft.LogStore, stable raft.StableStore) (err error) {
-		stable = timedStable{stable, &r.Transport.elections}
-		started, err = raft.NewRaft(r.raftConfig(), timedState{s.State, &r.applyWatch}, entries, stable, s.Snapshots, r.Transport)
+		stable = timedStable{StableStore: stable, timer: &r.Transport.elections}
+		state := timedState{StateMachine: s.State, applyWatch: &r.applyWatch}
+		instance, err = raft.NewRaft(r.raftConfig(), state, entries, stable, s.Snapshots, r.Transport)
 		return err
 	})
 	if err != nil {
 		return fmt.Errorf("start raft: %w", err)
 	}
-	r.shutdown = sync.OnceValue(started.Shutdown)
-	r.raft.Store(started)
-	r.observe(started)
+	r.shutdown = sync.OnceValue(instance.Shutdown)
+	r.raft.Store(instance)
+	r.observe(instance)
 	r.wg.Go(r.watchLeader)
 	r.wg.Go(r.compactLog)
 	r.wg.Go(r.watchStalls)
@@ -257,10 +258,10 @@ func (r *Raft) BeginShutdown() {
 	select {
 	case <-r.muted:
 	default:
-		answered := make(chan struct{})
-		go func() { r.wg.Wait(); r.pending.Wait(); close(answered) }()
+		futuresResolved := make(chan struct{})
+		go func() { r.wg.Wait(); r.pending.Wait(); close(futuresResolved) }()
 		select {
-		case <-answered:
+		case <-futuresResolved:
 		case <-r.muted:
 		}
 	}
@@ -365,11 +366,11 @@ func (r *Raft) CurrentTerm() uint64 {
 // Leader returns the leader's address. It returns "" if no leader is known, or if this member is
 // the leader and is stalled.
 func (r *Raft) Leader() string {
-	started := r.raft.Load()
-	if started == nil {
+	instance := r.raft.Load()
+	if instance == nil {
 		return ""
 	}
-	leader := leaderOf(started, r.config.Self)
+	leader := leaderOf(instance, r.config.Self)
 	if leader == r.config.Self && r.leaderStalled.Load() {
 		return ""
 	}

@@ -29,7 +29,7 @@ func (r *Raft) ReadIndexWhile(ctx context.Context, beforeWait func()) (uint64, e
 	if index, alone := r.singleNodeIndex(); alone {
 		return index, nil
 	}
-	if r.reads.Claim() {
+	if r.reads.Claim() { // no round is running, so try the fast path on this goroutine
 		index, ok := r.indexByProbes()
 		r.reads.Release()
 		if ok {
@@ -51,8 +51,8 @@ func (r *Raft) indexByProbes() (index uint64, ok bool) {
 		return 0, false
 	}
 	t := r.Transport
-	asked := t.Acks.Latest()
-	if !t.probes.ask(r.Servers(), term) || !r.followed(term, asked) {
+	lastSent := t.Acks.Latest()
+	if !t.probes.ask(r.Servers(), term) || !r.majorityAckedAfter(term, lastSent) {
 		return 0, false
 	}
 	current, err := r.Term()
@@ -84,19 +84,19 @@ func (r *Raft) singleNodeIndex() (index uint64, alone bool) {
 // appendConfigurationEntry). Until then the new member can neither commit an entry nor become the
 // leader, because a two-member cluster needs both votes.
 func (r *Raft) isSingleNodeLeader() bool {
-	changes := r.memberChanges.Load() // load before calling Servers
-	switch changes {
-	case r.aloneSince.Load():
+	generation := r.memberChanges.Load() // load before calling Servers
+	switch generation {
+	case r.aloneGeneration.Load():
 		return true
-	case r.othersSince.Load():
+	case r.sharedGeneration.Load():
 		return false // safe if stale: the caller falls back to a heartbeat round
 	}
-	s := r.Servers()
-	alone := len(s) == 1 && s[0].Suffrage == raft.Voter && string(s[0].ID) == r.config.Self
+	servers := r.Servers()
+	alone := len(servers) == 1 && servers[0].Suffrage == raft.Voter && string(servers[0].ID) == r.config.Self
 	if alone {
-		r.aloneSince.Store(changes)
+		r.aloneGeneration.Store(generation)
 	} else {
-		r.othersSince.Store(changes)
+		r.sharedGeneration.Store(generation)
 	}
 	return alone
 }
@@ -165,8 +165,8 @@ func (r *Raft) leaseIndex() (index uint64, leased bool, err error) {
 // than this member's HeartbeatTimeout, and the lease then shrinks in proportion. That preserves the
 // margin for clock drift.
 func (r *Raft) leaseDuration(stickiness time.Duration) time.Duration {
-	part := float64(r.config.LeaderLease) / float64(r.config.HeartbeatTimeout)
-	return min(r.config.LeaderLease, time.Duration(part*float64(stickiness)))
+	leaseRatio := float64(r.config.LeaderLease) / float64(r.config.HeartbeatTimeout)
+	return min(r.config.LeaderLease, time.Duration(leaseRatio*float64(stickiness)))
 }
 
 // lastCommittedWrite returns the index of the last committed entry that reaches the state machine.
@@ -178,13 +178,13 @@ func (r *Raft) leaseDuration(stickiness time.Duration) time.Duration {
 func (r *Raft) lastCommittedWrite() (uint64, error) {
 	applied := r.stores.State.Applied()
 	for i := r.CommitIndex(); i > applied; i-- {
-		write, err := r.stores.Log.IsStateMachineEntry(i)
+		isWrite, err := r.stores.Log.IsStateMachineEntry(i)
 		switch {
 		case errors.Is(err, raft.ErrLogNotFound): // the entry has since been applied and compacted
 			return r.stores.State.Applied(), nil
 		case err != nil:
 			return 0, fmt.Errorf("read log entry %d: %w", i, err)
-		case write:
+		case isWrite:
 			return i, nil
 		}
 	}
@@ -195,13 +195,14 @@ func (r *Raft) lastCommittedWrite() (uint64, error) {
 // after the call.
 func (r *Raft) confirmLeadership(ctx context.Context, term uint64) error {
 	t := r.Transport
-	asked, epoch := t.Acks.Latest(), r.Epoch()
+	lastSent := t.Acks.Latest()
+	epoch := r.Epoch()
 	t.Probe(r.OtherVoters(), term)
 	timeout := time.NewTimer(r.config.Timeout)
 	defer timeout.Stop()
 	for {
 		changed := t.Acks.Changed() // before checking the answers
-		if r.followed(term, asked) {
+		if r.majorityAckedAfter(term, lastSent) {
 			break
 		}
 		select {
@@ -221,10 +222,10 @@ func (r *Raft) confirmLeadership(ctx context.Context, term uint64) error {
 	return nil
 }
 
-// followed reports whether a majority has accepted requests of this term that were sent after the
-// request with the sequence number asked; see [Acks.Latest].
-func (r *Raft) followed(term, asked uint64) bool {
-	return r.majority(func(a Ack) bool { return a.Term == term && a.Number > asked })
+// majorityAckedAfter reports whether a majority has accepted requests of this term that were sent
+// after the request with the sequence number lastSent; see [Acks.Latest].
+func (r *Raft) majorityAckedAfter(term, lastSent uint64) bool {
+	return r.majority(func(a Ack) bool { return a.Term == term && a.Number > lastSent })
 }
 
 // majority reports whether ok is true for the latest Ack of a majority of the current voters.

@@ -37,9 +37,9 @@ func (t *Transport) handle(rpc raft.RPC) {
 	if t.refuseOrAdjust(rpc) {
 		return
 	}
-	t.nameVoter(rpc.Command)
-	rpc, may := t.considerVote(rpc, t.member.Leader())
-	if !may {
+	t.bypassVoterCheck(rpc.Command)
+	rpc, allowed := t.considerVote(rpc, t.member.Leader())
+	if !allowed {
 		return
 	}
 	t.toRaft(rpc)
@@ -82,7 +82,7 @@ func (t *Transport) SetHeartbeatHandler(handle func(raft.RPC)) {
 	checked := func(rpc raft.RPC) {
 		t.askSender(rpc.Command) // a heartbeat does not change the log, so it need not wait for the reply
 		switch r, ok := rpc.Command.(*raft.AppendEntriesRequest); {
-		case t.refuseOrAdjust(rpc):
+		case t.refuseOrAdjust(rpc): // refused, and already answered
 		case ok && r.Term > t.member.Term():
 			t.toRaft(rpc)
 		default:
@@ -96,36 +96,48 @@ func (t *Transport) SetHeartbeatHandler(handle func(raft.RPC)) {
 // refuseOrAdjust responds with an error to a request that raft must not see, and reports whether it
 // did. It also adjusts accepted AppendEntries requests to work around raft.
 func (t *Transport) refuseOrAdjust(rpc raft.RPC) bool {
-	err := CheckRequest(rpc.Command)
-	if err == nil {
-		err = t.member.Permit(rpc.Command)
-	}
-	if err == nil {
-		err = t.completeness.check(rpc.Command)
-	}
-	if err == nil {
-		err = t.mayDepose(rpc.Command)
-	}
-	if err == nil {
-		err = t.recordRequest(rpc.Command)
-	}
-	if _, ok := rpc.Command.(*raft.TimeoutNowRequest); ok && err == nil {
-		err = errNoTerm
-	}
-	if err != nil {
+	if err := t.admitRequest(rpc.Command); err != nil {
 		rpc.Respond(nil, err)
 		return true
 	}
 	if r, ok := rpc.Command.(*raft.AppendEntriesRequest); ok {
-		// Limit the commit index to the entries that the leader knows this member to have (Raft
-		// paper, figure 2, AppendEntries 5). raft limits it to the end of the log, where there may
-		// be conflicting entries that the comparison with PrevLogEntry would have removed.
-		r.LeaderCommitIndex = min(r.LeaderCommitIndex, r.PrevLogEntry+uint64(len(r.Entries)))
-		if t.log.AtBase(r.PrevLogEntry, r.PrevLogTerm) {
-			r.PrevLogEntry, r.PrevLogTerm = 0, 0 // nothing to compare
-		}
+		t.adjustAppend(r)
 	}
 	return false
+}
+
+// admitRequest returns an error for an inbound request that raft must not see. It records a
+// leader's request that passes, for leader stickiness.
+func (t *Transport) admitRequest(request any) error {
+	if err := CheckRequest(request); err != nil {
+		return err
+	}
+	if err := t.member.Permit(request); err != nil {
+		return err
+	}
+	if err := t.completeness.check(request); err != nil {
+		return err
+	}
+	if err := t.mayDepose(request); err != nil {
+		return err
+	}
+	if _, ok := request.(*raft.TimeoutNowRequest); ok {
+		return errNoTerm
+	}
+	return t.recordRequest(request)
+}
+
+// adjustAppend rewrites an inbound AppendEntries request to work around raft.
+func (t *Transport) adjustAppend(r *raft.AppendEntriesRequest) {
+	// Limit the commit index to the entries that the leader knows this member to have (Raft paper,
+	// figure 2, AppendEntries 5). raft limits it to the end of the log, where there may be
+	// conflicting entries that the comparison with PrevLogEntry would have removed.
+	r.LeaderCommitIndex = min(r.LeaderCommitIndex, r.PrevLogEntry+uint64(len(r.Entries)))
+	// If the previous entry is the last entry of the snapshot, it is known to match, but is not in
+	// the log. With a PrevLogEntry of 0, raft skips the comparison.
+	if t.log.AtBase(r.PrevLogEntry, r.PrevLogTerm) {
+		r.PrevLogEntry, r.PrevLogTerm = 0, 0
+	}
 }
 
 // errNoTerm rejects raft's own TimeoutNow request, which carries no term. A delayed TimeoutNow

@@ -37,14 +37,16 @@ func (t *Transport) mayDepose(request any) error {
 	if !ok || r.Term >= t.member.Term() {
 		return nil
 	}
-	if _, followed := t.LatestLeader(); followed > 0 || t.member.Leader() != "" {
-		return nil
+	if _, followedTerm := t.LatestLeader(); followedTerm > 0 || t.member.Leader() != "" {
+		return nil // this member has had a leader since its start; see deposeGuard
 	}
-	guard, leader := &t.deposeGuard, string(r.Addr)
+	guard := &t.deposeGuard
+	leader := string(r.Addr)
 	guard.mu.Lock()
 	defer guard.mu.Unlock()
 	if guard.leader != leader || guard.term != r.Term {
-		guard.leader, guard.term, guard.err = leader, r.Term, errUnproven
+		guard.leader, guard.term = leader, r.Term
+		guard.err = errUnproven
 		t.wg.Go(func() { t.askForProof(leader, r.Term) })
 	}
 	return guard.err

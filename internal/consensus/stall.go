@@ -64,7 +64,8 @@ func (r *Raft) watchStalls() {
 			r.config.Node.Warn(err, "disk writes are stalled; this node will not lead until they complete")
 		}
 		warned = err != nil
-		if hangs := err != nil && r.IsLeader() && !r.IsOnlyVoter(); r.leaderStalled.Swap(hangs) != hangs {
+		stalledAsLeader := err != nil && r.IsLeader() && !r.IsOnlyVoter()
+		if before := r.leaderStalled.Swap(stalledAsLeader); before != stalledAsLeader {
 			r.nextEpoch()
 		}
 	}
@@ -86,9 +87,9 @@ const (
 
 // Hung returns an error while a write to the log or the state has taken longer than hungAfter.
 func (r *Raft) Hung() error {
-	log, _ := r.stores.Log.WriteTimes()
-	state, _ := r.applyWatch.Times()
-	if max(log, state) < hungAfter {
+	logWrite, _ := r.stores.Log.WriteTimes()
+	stateWrite, _ := r.applyWatch.Times()
+	if max(logWrite, stateWrite) < hungAfter {
 		return nil
 	}
 	return fmt.Errorf("%s: a write has not returned after %v", HungText, hungAfter)

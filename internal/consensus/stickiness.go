@@ -78,7 +78,7 @@ func (s *stickiness) allows(candidate string) bool {
 // promises not to follow a leader of an earlier term, and promised is true. The caller must then
 // call releasePromise after raft has replied. transfer means that the election is part of a
 // leadership transfer.
-func (s *stickiness) consider(candidate string, term uint64, transfer bool) (may, promised bool) {
+func (s *stickiness) consider(candidate string, term uint64, transfer bool) (allowed, promised bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.expiredLocked() {
@@ -151,7 +151,7 @@ func (t *Transport) mayRequestVotes(r *raft.RequestVoteRequest) error {
 // considerVote rejects vote and pre-vote requests that would violate this member's stickiness. Once
 // stickiness has expired, it rewrites the requests so that raft considers them even if raft still
 // follows a leader. leader is the leader that raft knows.
-func (t *Transport) considerVote(rpc raft.RPC, leader raft.ServerAddress) (_ raft.RPC, may bool) {
+func (t *Transport) considerVote(rpc raft.RPC, leader raft.ServerAddress) (_ raft.RPC, allowed bool) {
 	self := raft.ServerAddress(t.config.Self)
 	switch r := rpc.Command.(type) {
 	case *raft.RequestPreVoteRequest:
@@ -165,9 +165,9 @@ func (t *Transport) considerVote(rpc raft.RPC, leader raft.ServerAddress) (_ raf
 			r.Addr = t.EncodePeer("", leader)
 		}
 	case *raft.RequestVoteRequest:
-		may, promised := t.stickiness.consider(string(r.Addr), r.Term, r.LeadershipTransfer)
+		allowed, promised := t.stickiness.consider(string(r.Addr), r.Term, r.LeadershipTransfer)
 		switch {
-		case !may: // the same reply that raft gives while it has a leader
+		case !allowed: // the same reply that raft gives while it has a leader
 			rpc.Respond(&raft.RequestVoteResponse{Term: t.member.Term()}, nil)
 			return rpc, false
 		case promised:
@@ -180,17 +180,17 @@ func (t *Transport) considerVote(rpc raft.RPC, leader raft.ServerAddress) (_ raf
 	return rpc, true
 }
 
-// nameVoter makes raft vote for candidates that are not voters in this member's own configuration.
-// In Raft, a server votes without consulting its configuration (Raft paper, section 6): it may have
-// missed the entry that made the candidate a voter, and its vote may be needed for a majority.
-// hashicorp/raft rejects such a candidate, unless the vote request has no candidate ID. A pre-vote
-// request must carry the ID of a voter (raft.go, requestVote and requestPreVote). So nameVoter
-// clears or replaces the ID.
+// bypassVoterCheck makes raft vote for candidates that are not voters in this member's own
+// configuration. In Raft, a server votes without consulting its configuration (Raft paper, section
+// 6): it may have missed the entry that made the candidate a voter, and its vote may be needed for
+// a majority. hashicorp/raft rejects such a candidate, unless the vote request has no candidate ID.
+// A pre-vote request must carry the ID of a voter (raft.go, requestVote and requestPreVote). So
+// bypassVoterCheck clears or replaces the ID.
 //
 // Stickiness and pre-votes keep removed members from disrupting the cluster (Ongaro's thesis,
-// section 4.2.3). A leadership transfer bypasses both, so nameVoter leaves raft's configuration
-// check in effect for a transfer, and also while Voter returns "".
-func (t *Transport) nameVoter(request any) {
+// section 4.2.3). A leadership transfer bypasses both, so raft's configuration check stays in
+// effect for a transfer, and also while Member.Voter returns "".
+func (t *Transport) bypassVoterCheck(request any) {
 	switch r := request.(type) {
 	case *raft.RequestPreVoteRequest:
 		if voter := t.member.Voter(); voter != "" {
@@ -203,19 +203,18 @@ func (t *Transport) nameVoter(request any) {
 	}
 }
 
-// onReply wraps rpc so that the callback then runs after raft has replied, and before the reply is
-// sent.
-func (t *Transport) onReply(rpc raft.RPC, then func()) raft.RPC {
-	answers := make(chan raft.RPCResponse, 1)
-	answer := rpc.RespChan
-	rpc.RespChan = answers
+// onReply wraps rpc so that callback runs after raft has replied, and before the reply is sent.
+func (t *Transport) onReply(rpc raft.RPC, callback func()) raft.RPC {
+	fromRaft := make(chan raft.RPCResponse, 1)
+	toSender := rpc.RespChan
+	rpc.RespChan = fromRaft
 	t.wg.Go(func() {
 		select {
-		case a := <-answers:
-			then()
-			answer <- a
+		case reply := <-fromRaft:
+			callback()
+			toSender <- reply
 		case <-t.ctx.Done():
-			answer <- raft.RPCResponse{Error: t.ctx.Err()}
+			toSender <- raft.RPCResponse{Error: t.ctx.Err()}
 		}
 	})
 	return rpc

@@ -43,7 +43,8 @@ func (r *Raft) Transferring() bool { return r.transferring.Load() }
 func (r *Raft) Transfer(ctx context.Context, to string) error {
 	t := r.Transport
 	candidates := slices.DeleteFunc(t.Acks.Freshest(r.OtherVoters()), func(s raft.Server) bool {
-		return t.Unreachable(s.ID) || to != "" && string(s.ID) != to
+		requested := to == "" || string(s.ID) == to
+		return t.Unreachable(s.ID) || !requested
 	})
 	if len(candidates) == 0 {
 		return ErrNoCandidate
@@ -58,13 +59,14 @@ func (r *Raft) Transfer(ctx context.Context, to string) error {
 	defer r.transferring.Store(false)
 	var err error
 	for _, c := range candidates {
-		err = r.transferTo(ctx, c, term, func(ctx context.Context) <-chan error {
+		askToCampaign := func(ctx context.Context) <-chan error {
 			answer := make(chan error, 1)
 			if !r.pending.Go(func() { answer <- r.config.Node.AskToCampaign(ctx, string(c.ID), term) }) {
 				answer <- errNotSubmitted
 			}
 			return answer
-		})
+		}
+		err = r.transferTo(ctx, c, term, askToCampaign)
 		if err == nil || errors.Is(err, errs.ErrNoLeader) || ctx.Err() != nil {
 			return err
 		}
@@ -88,23 +90,24 @@ func (e *TransferError) Unwrap() error { return e.Err }
 // transferTo waits until a voter has all of this leader's entries, and then asks it to campaign. It
 // returns nil when this member is no longer the leader. Each of the two steps may take an election
 // timeout.
-func (r *Raft) transferTo(ctx context.Context, to raft.Server, term uint64, campaign func(context.Context) <-chan error) error {
-	within := func(step func(context.Context) error) error {
+func (r *Raft) transferTo(ctx context.Context, to raft.Server, term uint64, askToCampaign func(context.Context) <-chan error) error {
+	withElectionTimeout := func(step func(context.Context) error) error {
 		ctx, cancel := context.WithTimeoutCause(ctx, r.config.ElectionTimeout, errNotInTime)
 		defer cancel()
 		return step(ctx)
 	}
-	if err := within(func(ctx context.Context) error { return r.awaitMatch(ctx, to, term) }); err != nil {
+	if err := withElectionTimeout(func(ctx context.Context) error { return r.awaitMatch(ctx, to, term) }); err != nil {
 		return err
 	}
-	return within(func(ctx context.Context) error { return r.awaitElection(ctx, term, campaign) })
+	return withElectionTimeout(func(ctx context.Context) error { return r.awaitElection(ctx, term, askToCampaign) })
 }
 
 // awaitMatch waits until a voter has all entries of this leader's log.
 func (r *Raft) awaitMatch(ctx context.Context, voter raft.Server, term uint64) error {
 	match := &r.Transport.Match
 	for {
-		more, epoch := match.Changed(), r.Epoch()
+		matchAdvanced := match.Changed()
+		epoch := r.Epoch()
 		if !r.leadsIn(term) {
 			return fmt.Errorf("%w: %w", errs.ErrNoLeader, raft.ErrLeadershipLost)
 		}
@@ -112,7 +115,7 @@ func (r *Raft) awaitMatch(ctx context.Context, voter raft.Server, term uint64) e
 			return nil
 		}
 		select {
-		case <-more:
+		case <-matchAdvanced:
 		case <-epoch.Done():
 		case <-ctx.Done():
 			return r.config.Cause(ctx)
@@ -123,13 +126,14 @@ func (r *Raft) awaitMatch(ctx context.Context, voter raft.Server, term uint64) e
 // awaitElection asks a voter to campaign, and waits until this member is deposed or the voter
 // refuses. It repeats the request periodically: if a heartbeat arrives while raft handles the
 // request, raft does not become a candidate (raft.go, timeoutNow).
-func (r *Raft) awaitElection(ctx context.Context, term uint64, campaign func(context.Context) <-chan error) error {
+func (r *Raft) awaitElection(ctx context.Context, term uint64, askToCampaign func(context.Context) <-chan error) error {
 	r.transferTerm.Store(term)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	answer, attempts := campaign(ctx), 1
-	again := time.NewTicker(r.config.ElectionTimeout / 4)
-	defer again.Stop()
+	answer := askToCampaign(ctx) // nil while no request is in flight
+	attempts := 1
+	retry := time.NewTicker(r.config.ElectionTimeout / 4)
+	defer retry.Stop()
 	for {
 		epoch := r.Epoch()
 		if !r.leadsIn(term) {
@@ -141,9 +145,10 @@ func (r *Raft) awaitElection(ctx context.Context, term uint64, campaign func(con
 				return err
 			}
 			answer = nil
-		case <-again.C:
+		case <-retry.C:
 			if answer == nil {
-				answer, attempts = campaign(ctx), attempts+1
+				answer = askToCampaign(ctx)
+				attempts++
 			}
 		case <-epoch.Done():
 		case <-ctx.Done():

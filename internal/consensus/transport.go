@@ -62,8 +62,9 @@ type Member interface {
 	// Leader returns the leader that raft knows, or "". Term returns raft's current term.
 	Leader() raft.ServerAddress
 	Term() uint64
-	// Voter returns the ID of an arbitrary voter in raft's latest configuration, for nameVoter. If
-	// it returns "", raft votes only for candidates that are voters in that configuration.
+	// Voter returns the ID of an arbitrary voter in raft's latest configuration, for
+	// bypassVoterCheck. If it returns "", raft votes only for candidates that are voters in that
+	// configuration.
 	Voter() raft.ServerID
 	// Permit returns an error for a request that this member must neither send nor receive.
 	Permit(request any) error
@@ -164,7 +165,8 @@ func newTransport(c TransportConfig) *Transport {
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.completeness = completeness{mayFollow: c.Member.MayFollow, timeout: c.HeartbeatTimeout, queryTimeout: c.Timeout}
-	t.commits.t, t.probes.t = t, t
+	t.commits.t = t
+	t.probes.t = t
 	t.prober = prober{heartbeat: t.probe, unreachable: t.Unreachable, ctx: t.ctx, wg: &t.wg}
 	return t
 }

@@ -274,7 +274,7 @@ func TestUpstreamMarkOfATransferOutlivesIt(t *testing.T) {
 			t.Fatalf("it is a %v, and has asked %d times", r.State(), len(asked))
 		}
 		if vote, ok := (<-asked).(*raft.RequestVoteRequest); !ok || !vote.LeadershipTransfer {
-			fixed(t, "campaign.go (ownCandidacy)")
+			fixed(t, "campaign.go (dropStaleTransferFlag)")
 		}
 	})
 }
@@ -374,7 +374,7 @@ func TestUpstreamNoVoteForANewVoter(t *testing.T) {
 		pre := ask[raft.RequestPreVoteResponse](t, r.peers, &raft.RequestPreVoteRequest{RPCHeader: from("d"), Term: 2, LastLogIndex: 9, LastLogTerm: 1}, nil)
 		vote := ask[raft.RequestVoteResponse](t, r.peers, &raft.RequestVoteRequest{RPCHeader: from("d"), Term: 2, LastLogIndex: 9, LastLogTerm: 1}, nil)
 		if pre.Granted || vote.Granted {
-			fixed(t, "stickiness.go (nameVoter)")
+			fixed(t, "stickiness.go (bypassVoterCheck)")
 		}
 	})
 }

@@ -102,19 +102,22 @@ func (a *admission) suspendingPeers() (peers []string) {
 	return peers
 }
 
-// revoke withdraws the admission, and reports whether the node was admitted. If so, it also
-// switches to the incarnation next, so that the old incarnation cannot be admitted again.
+// revoke withdraws the admission, and reports whether the node was admitted. If so, it also sets
+// the node's incarnation (the ID of its data directory) to next. With a new ID, the old incarnation
+// cannot be admitted again.
 func (a *admission) revoke(next wire.Incarnation) (revoked bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if !a.granted {
 		return false
 	}
-	a.granted, a.entry, a.incarnation = false, storage.Position{}, next
+	a.granted = false
+	a.entry = storage.Position{}
+	a.incarnation = next
 	return true
 }
 
-// identity returns the node's incarnation, and the position of its admission.
+// identity returns the ID of the node's data directory, and the log position of its admission.
 func (a *admission) identity() wire.Identity {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -140,6 +143,8 @@ func (a *admission) check(request any) error {
 		return ErrNotAdmitted
 	}
 	ok := true
+	// The node follows leaders from the term of its admission entry on. It takes part in elections
+	// only in later terms, and only once its log has reached that entry.
 	switch r := request.(type) {
 	case *raft.AppendEntriesRequest:
 		ok = r.Term >= entry.Term
@@ -158,6 +163,8 @@ func (a *admission) check(request any) error {
 	return nil
 }
 
+// leaseMayBeActive reports whether a leader may still rely on a lease that this node confirmed
+// before its restart.
 func (a *admission) leaseMayBeActive() bool { return time.Now().Before(a.noVotesUntil) }
 
 // Permit returns [ErrNotAdmitted] unless raft may receive the request. For a vote request, it also
@@ -167,21 +174,23 @@ func (m *Member) Permit(request any) error { return m.admission.check(request) }
 // MayLead returns an error if this node must not send any RPC as a leader.
 func (m *Member) MayLead() error { return m.admission.check(nil) }
 
-// reaches reports whether the log is at least as up-to-date (Raft paper, section 5.4.1) as p, the
-// position at which a leader admitted this node. An outdated log has no entry at p, or an entry of
-// an earlier term. A later leader's log can be shorter than p and still qualify: p is the end of
+// logReaches reports whether the log is at least as up-to-date (Raft paper, section 5.4.1) as p,
+// the position at which a leader admitted this node. An outdated log has no entry at p, or an entry
+// of an earlier term. A later leader's log can be shorter than p and still qualify: p is the end of
 // the admitting leader's log, whose uncommitted tail may have been discarded.
-func (m *Member) reaches(p storage.Position) bool {
+func (m *Member) logReaches(p storage.Position) bool {
 	return p.Index == 0 || reaches(m.config.Raft.LastIndex(), m.config.Log.GetLog, p)
 }
 
-// reaches implements [Member.reaches] for a log whose last index is last, and whose entries the
-// function log reads.
-func reaches(last uint64, log func(index uint64, entry *raft.Log) error, p storage.Position) bool {
+// reaches implements [Member.logReaches] for a log that ends at lastIndex, and is read with getLog.
+func reaches(lastIndex uint64, getLog func(index uint64, entry *raft.Log) error, p storage.Position) bool {
 	var entry raft.Log
-	if last < p.Index {
-		return last > 0 && log(last, &entry) == nil && entry.Term > p.Term
+	if lastIndex < p.Index { // a shorter log qualifies only if it ends in a later term
+		return lastIndex > 0 && getLog(lastIndex, &entry) == nil && entry.Term > p.Term
 	}
-	err := log(p.Index, &entry)
-	return errors.Is(err, raft.ErrLogNotFound) || err == nil && entry.Term >= p.Term // not found: applied and compacted
+	err := getLog(p.Index, &entry)
+	if errors.Is(err, raft.ErrLogNotFound) {
+		return true // applied and compacted
+	}
+	return err == nil && entry.Term >= p.Term
 }

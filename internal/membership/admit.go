@@ -50,7 +50,7 @@ func (m *Bootstrapper) seekAdmission(ctx context.Context, answers []Hello) error
 	}
 	ctx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
 	defer cancel()
-	self := Process{m.config.Address, m.Identity(), cluster}
+	self := Process{Address: m.config.Address, Identity: m.Identity(), Cluster: cluster}
 	entry, err := m.config.Network.Admit(ctx, leader, self)
 	// If this node cannot connect to the leader, use an admission that the leader has sent unasked.
 	if offer := m.latestOffer(); errors.Is(err, errs.ErrUnreachable) && offer.Process == self {
@@ -78,7 +78,9 @@ func (m *Bootstrapper) recordAdmission(cluster wire.ClusterID, entry storage.Pos
 		return err
 	}
 	return m.config.Directory.Update(func(i *datadir.Identity) {
-		i.AdmittedTerm, i.AdmittedIndex, i.Gone, i.RolledBack = entry.Term, entry.Index, "", false
+		i.AdmittedTerm, i.AdmittedIndex = entry.Term, entry.Index
+		i.Gone = "" // the node is a member again, if it had left or was removed
+		i.RolledBack = false
 	})
 }
 

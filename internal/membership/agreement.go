@@ -45,7 +45,8 @@ func (m *Bootstrapper) loadInitialMembers(id datadir.Identity, empty bool) error
 	if m.discoversInitialMembers() {
 		list = []string{}
 	}
-	if agreed := strings.Split(id.Founders, "\n"); !m.joining.Load() && id.Founders != "" {
+	if hasAgreed := id.Founders != ""; hasAgreed && !m.joining.Load() {
+		agreed := strings.Split(id.Founders, "\n") // as stored by agree
 		if empty && !slices.Contains(agreed, m.config.Address) {
 			return fmt.Errorf("%w: this node has agreed to bootstrap a cluster of %s, at its former address; start it there, or move away its directory, which has no data", errs.ErrPeersDisagree, shortList(agreed))
 		}
@@ -85,52 +86,57 @@ type discoveryChoice struct {
 
 // chooseInitialMembers decides whether a node joins an existing cluster, bootstraps a cluster with
 // the nodes that it discovered, or waits. An error describes a conflict that prevents both joining
-// and bootstrapping.
-func chooseInitialMembers(self Hello, answers []Hello) (c discoveryChoice, problem error) {
-	emptyNodes, agreedElsewhere, clusterExists := []string{self.Address}, false, false
+// and bootstrapping. self describes this node, and answers the discovered nodes. A node that has
+// "agreed" has stored a list of initial members, and never bootstraps with another list.
+func chooseInitialMembers(self Hello, answers []Hello) (choice discoveryChoice, problem error) {
+	emptyNodes := []string{self.Address} // the nodes without data that could be initial members
+	agreedElsewhere := false             // a peer has agreed to a list without this node
+	clusterExists := false
 	var conflict error // between other nodes; matters only if no other list is usable
 	if self.Agreed {
-		c.initial = self.Initial
+		choice.initial = self.Initial
 	}
-	for _, a := range answers {
-		inCluster := len(a.Members) > 0 || !a.Cluster.IsZero()
+	for _, peer := range answers {
+		inCluster := len(peer.Members) > 0 || !peer.Cluster.IsZero()
 		switch {
-		case inCluster && a.lists(self.Address) && !a.Established:
-			continue // a has bootstrapped the cluster that this node agreed to
-		case inCluster && self.Agreed && !overlap(a.Members, self.Initial):
+		case inCluster && peer.lists(self.Address) && !peer.Established:
+			continue // the peer has bootstrapped the cluster that this node agreed to
+		case inCluster && self.Agreed && !overlap(peer.Members, self.Initial):
 			problem = fmt.Errorf("%w: %s belongs to a cluster of %s, and this node has agreed to bootstrap a cluster of %s; to join the existing cluster, move away this node's directory, which has no data",
-				errs.ErrPeersDisagree, address.Short(a.Address), shortList(a.Members), shortList(self.Initial))
+				errs.ErrPeersDisagree, address.Short(peer.Address), shortList(peer.Members), shortList(self.Initial))
 		case inCluster:
-			c.joins = c.joins || a.Established && a.Leader != ""
+			choice.joins = choice.joins || peer.Established && peer.Leader != ""
 			clusterExists = true // a leaderless cluster will soon finish its bootstrap or its election
 			continue
-		case a.Waiting:
-			continue
-		case a.Expect != self.Expect:
-			problem = expectMismatch(self, a)
-		case a.Agreed && !slices.Contains(a.Initial, self.Address):
+		case peer.Waiting:
+			continue // the peer only joins, and never bootstraps
+		case peer.Expect != self.Expect:
+			problem = expectMismatch(self, peer)
+		case peer.Agreed && !slices.Contains(peer.Initial, self.Address):
 			agreedElsewhere = true
-		case a.Agreed && self.Agreed && slices.Contains(self.Initial, a.Address) && !slices.Equal(a.Initial, self.Initial):
-			problem = agreementConflict(self, a)
-		case a.Agreed && !self.Agreed:
-			if other := findConflictingAgreement(a.Initial, answers); other != nil {
-				conflict = agreementConflict(a, *other)
-			} else if c.initial == nil || slices.Compare(a.Initial, c.initial) < 0 {
-				c.initial = a.Initial
+		case peer.Agreed && self.Agreed && slices.Contains(self.Initial, peer.Address) && !slices.Equal(peer.Initial, self.Initial):
+			problem = agreementConflict(self, peer)
+		case peer.Agreed && !self.Agreed:
+			// Adopt the peer's list. Of several lists take the lowest, so that the choice does not
+			// depend on the order of the replies.
+			if other := findConflictingAgreement(peer.Initial, answers); other != nil {
+				conflict = agreementConflict(peer, *other)
+			} else if choice.initial == nil || slices.Compare(peer.Initial, choice.initial) < 0 {
+				choice.initial = peer.Initial
 			}
 		}
-		emptyNodes = append(emptyNodes, a.Address)
+		emptyNodes = append(emptyNodes, peer.Address)
 	}
 	slices.Sort(emptyNodes)
 	switch {
-	case c.joins:
+	case choice.joins:
 		return discoveryChoice{joins: true}, nil
 	case problem != nil:
 		return discoveryChoice{}, problem
 	case clusterExists:
 		return discoveryChoice{}, nil
-	case c.initial != nil:
-		return c, nil
+	case choice.initial != nil:
+		return choice, nil
 	case conflict != nil:
 		return discoveryChoice{}, conflict
 	case len(emptyNodes) == self.Expect && !agreedElsewhere:
@@ -141,9 +147,9 @@ func chooseInitialMembers(self Hello, answers []Hello) (c discoveryChoice, probl
 
 // findConflictingAgreement returns a node in list that has agreed to a different list, or nil.
 func findConflictingAgreement(list []string, answers []Hello) *Hello {
-	for _, a := range answers {
-		if a.Agreed && slices.Contains(list, a.Address) && !slices.Equal(a.Initial, list) {
-			return &a
+	for _, peer := range answers {
+		if peer.Agreed && slices.Contains(list, peer.Address) && !slices.Equal(peer.Initial, list) {
+			return &peer
 		}
 	}
 	return nil
@@ -165,18 +171,20 @@ func expectMismatch(self, other Hello) error {
 }
 
 // decideDiscovered is DecideBootstrap for a node that discovers its peers. It first chooses the
-// initial members, and then considers only their replies. If c.joins is set, the node must join an
-// existing cluster instead.
-func decideDiscovered(self Hello, answers []Hello) (c discoveryChoice, next Step, err error) {
-	c, err = chooseInitialMembers(self, answers)
-	if err != nil || c.initial == nil {
-		return c, Wait, err
+// initial members, and then considers only their replies. If choice.joins is set, the node must
+// join an existing cluster instead.
+func decideDiscovered(self Hello, answers []Hello) (choice discoveryChoice, next Step, err error) {
+	choice, err = chooseInitialMembers(self, answers)
+	if err != nil || choice.initial == nil {
+		return choice, Wait, err
 	}
-	self.Initial = c.initial
-	next, err = DecideBootstrap(self, slices.DeleteFunc(slices.Clone(answers), func(a Hello) bool {
-		return !slices.Contains(c.initial, a.Address) || len(a.Members) == 0 && !slices.Equal(a.Initial, c.initial)
-	}))
-	return c, next, err
+	self.Initial = choice.initial
+	relevant := slices.DeleteFunc(slices.Clone(answers), func(peer Hello) bool {
+		hasOtherListSoFar := len(peer.Members) == 0 && !slices.Equal(peer.Initial, choice.initial)
+		return !slices.Contains(choice.initial, peer.Address) || hasOtherListSoFar
+	})
+	next, err = DecideBootstrap(self, relevant)
+	return choice, next, err
 }
 
 // switchToJoining switches a node that could have bootstrapped a cluster to joining an existing

@@ -32,9 +32,11 @@ func (m *Bootstrapper) campaignAlone() {
 // configuration and in the applied state, and is not configured to look for other nodes.
 func (m *Bootstrapper) isAlone() bool {
 	c := &m.config
-	return len(c.initialMembers()) == 1 && !c.joins() && !c.AwaitJoin && c.Expect <= 1 &&
-		isOnly(c.Address, addresses(c.Raft.Servers())) &&
-		!slices.ContainsFunc(c.State.Members().List, func(s statemachine.Member) bool { return s.Address != c.Address })
+	looksForOthers := len(c.initialMembers()) > 1 || c.joins() || c.AwaitJoin || c.Expect > 1
+	if looksForOthers || !isOnly(c.Address, addresses(c.Raft.Servers())) {
+		return false
+	}
+	return !slices.ContainsFunc(c.State.Members().List, func(s statemachine.Member) bool { return s.Address != c.Address })
 }
 
 // RecordUse stores the current time as the last use of the data directory, for campaignAlone at the

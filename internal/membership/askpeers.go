@@ -59,10 +59,11 @@ func (m *Bootstrapper) seeds(ctx context.Context) []string {
 }
 
 // peersToAsk returns the nodes that askPeers asks. A node that may still bootstrap a cluster asks
-// only the seeds. Any other node also asks the members of its Raft configuration, and the senders
-// of notices.
+// only the seeds. Any other node also asks the members of its Raft configuration, and the nodes
+// that have reported a change of its membership; see Notice.
 func (m *Bootstrapper) peersToAsk(seeds []string) []string {
-	if !m.Admitted() && !m.joining.Load() && !m.RolledBack() {
+	mayBootstrap := !m.Admitted() && !m.joining.Load() && !m.RolledBack()
+	if mayBootstrap {
 		return peersToAsk(m.config.Address, seeds, nil)
 	}
 	m.mu.Lock()

@@ -39,25 +39,27 @@ const (
 func DecideBootstrap(self Hello, answers []Hello) (Step, error) {
 	// sameList counts the nodes with this node's list, and agreed those of them that have stored
 	// it. Both counts include this node.
-	sameList, agreed, listed, anyBootstrapped := 1, 1, false, false
-	for _, a := range answers {
+	sameList, agreed := 1, 1
+	listed := false // an established cluster lists this node
+	anyBootstrapped := false
+	for _, peer := range answers {
 		switch {
-		case a.Established && a.lists(self.Address):
+		case peer.Established && peer.lists(self.Address):
 			listed = true
 		case self.Waiting: // a joining node does not compare lists
-		case len(a.Members) > 0 && !a.lists(self.Address):
+		case len(peer.Members) > 0 && !peer.lists(self.Address):
 			return Wait, fmt.Errorf("%w: %s belongs to a cluster of %s already; to become a member of that, start this node with Join (--join %s) instead of Peers; "+
 				"if that cluster has no data, and was bootstrapped by mistake, move the data directories of all nodes away, and give them the same Peers",
-				errs.ErrNotMember, a.Address, strings.Join(a.Members, ", "), a.Address)
-		case !slices.Equal(a.Initial, self.Initial):
+				errs.ErrNotMember, peer.Address, strings.Join(peer.Members, ", "), peer.Address)
+		case !slices.Equal(peer.Initial, self.Initial):
 			return Wait, fmt.Errorf("%w: %s lists %s; %s lists %s; give all nodes the same list, and start them again", errs.ErrPeersDisagree,
-				self.Address, strings.Join(self.Initial, ", "), a.Address, strings.Join(a.Initial, ", "))
-		case a.Expect != self.Expect:
-			return Wait, expectMismatch(self, a)
+				self.Address, strings.Join(self.Initial, ", "), peer.Address, strings.Join(peer.Initial, ", "))
+		case peer.Expect != self.Expect:
+			return Wait, expectMismatch(self, peer)
 		default:
 			sameList++
-			anyBootstrapped = anyBootstrapped || len(a.Members) > 0
-			if a.Agreed {
+			anyBootstrapped = anyBootstrapped || len(peer.Members) > 0
+			if peer.Agreed {
 				agreed++
 			}
 		}
@@ -68,7 +70,9 @@ func DecideBootstrap(self Hello, answers []Hello) (Step, error) {
 		return AskAdmission, nil
 	case self.Established || self.Waiting:
 		return Wait, nil
-	case self.Expect == 0 && sameList > total/2, self.Agreed && (anyBootstrapped || agreed == total):
+	case self.Expect == 0 && sameList > total/2: // without Expect, a majority is enough
+		return Bootstrap, nil
+	case self.Agreed && (anyBootstrapped || agreed == total): // either way, all have agreed
 		return Bootstrap, nil
 	case self.Expect > 0 && !self.Agreed && sameList == total && !anyBootstrapped:
 		return Agree, nil
@@ -142,7 +146,7 @@ func (m *Bootstrapper) becomeMember(ctx context.Context) {
 	}
 	for try := 0; !m.isAdmittedAndConfigured(); try++ {
 		answers, refused := m.askPeers(ctx)
-		if slices.ContainsFunc(answers, func(h Hello) bool { return h.Established && (m.config.Discover == nil || h.lists(m.config.Address)) }) {
+		if slices.ContainsFunc(answers, m.showsEstablishedCluster) {
 			m.established.Store(true)
 		}
 		next, problem := m.decideStep(answers)
@@ -152,7 +156,7 @@ func (m *Bootstrapper) becomeMember(ctx context.Context) {
 		case next == Agree:
 			problem = m.agree()
 		case next == Bootstrap && m.decideRole(roleBootstrap) == roleBootstrap:
-			m.admission.grant(storage.Position{})
+			m.admission.grant(storage.Position{}) // an initial member has no admission entry
 			problem = m.config.Raft.Bootstrap(ctx, m.initialMembers())
 		case next == AskAdmission:
 			problem = m.tryAdmission(ctx, answers)
@@ -166,6 +170,13 @@ func (m *Bootstrapper) becomeMember(ctx context.Context) {
 	m.campaignAlone()
 }
 
+// showsEstablishedCluster reports whether a peer's reply shows that this node's cluster has had a
+// leader. Discovery may find an unrelated cluster, so with discovery the peer must also list this
+// node.
+func (m *Bootstrapper) showsEstablishedCluster(peer Hello) bool {
+	return peer.Established && (m.config.Discover == nil || peer.lists(m.config.Address))
+}
+
 func (m *Bootstrapper) isAdmittedAndConfigured() bool {
 	return m.Admitted() && len(m.config.Raft.Servers()) > 0
 }
@@ -174,21 +185,23 @@ func (m *Bootstrapper) isAdmittedAndConfigured() bool {
 // discovered initial members, and switches the node to joining if it finds a cluster to join.
 func (m *Bootstrapper) decideStep(answers []Hello) (next Step, err error) {
 	if m.discoversInitialMembers() && !m.joining.Load() {
-		c, next, err := decideDiscovered(m.Hello(), answers)
-		if list := append([]string{}, c.initial...); !m.agreed.Load() {
+		choice, next, err := decideDiscovered(m.Hello(), answers)
+		if !m.agreed.Load() {
+			list := append([]string{}, choice.initial...) // never nil; see initialMembers
 			m.initialList.Store(&list)
 		}
-		if !c.joins {
+		if !choice.joins {
 			return next, err
 		}
 		m.switchToJoining()
 	}
-	if initial := m.initialMembers(); !m.joining.Load() { // ignore nodes that only wait to join
-		answers = slices.DeleteFunc(slices.Clone(answers), func(a Hello) bool { return !a.Established && !slices.Contains(initial, a.Address) })
+	if initial := m.initialMembers(); !m.joining.Load() {
+		onlyWaitsToJoin := func(peer Hello) bool { return !peer.Established && !slices.Contains(initial, peer.Address) }
+		answers = slices.DeleteFunc(slices.Clone(answers), onlyWaitsToJoin)
 	}
 	next, err = DecideBootstrap(m.Hello(), answers)
 	if errors.Is(err, errs.ErrNotMember) && m.config.joins() { // the node was removed, and has since lost its data
-		if slices.ContainsFunc(answers, func(a Hello) bool { return a.Established && a.Leader != "" }) {
+		if slices.ContainsFunc(answers, func(peer Hello) bool { return peer.Established && peer.Leader != "" }) {
 			m.switchToJoining()
 		}
 		return Wait, nil
@@ -222,9 +235,9 @@ func (m *Bootstrapper) InitialMembers() []string {
 	initial := m.initialMembers()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, a := range m.answers { // a node that joined later may be the leader now
-		if m.Admitted() && a.Established && a.lists(m.config.Address) && slices.Contains(initial, a.Address) {
-			initial = slices.Concat(initial, a.Members)
+	for _, peer := range m.answers { // a node that joined later may be the leader now
+		if m.Admitted() && peer.Established && peer.lists(m.config.Address) && slices.Contains(initial, peer.Address) {
+			initial = slices.Concat(initial, peer.Members)
 		}
 	}
 	return initial

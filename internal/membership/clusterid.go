@@ -62,8 +62,8 @@ func (m *Member) LoggedClusterID() (id wire.ClusterID) {
 	if err != nil {
 		return id
 	}
-	const enough = 16 // the ID directly follows the configuration and a new leader's first entry
-	for i := first; i < first+enough; i++ {
+	const maxScanned = 16 // the ID directly follows the configuration and a new leader's first entry
+	for i := first; i < first+maxScanned; i++ {
 		var entry raft.Log
 		if m.config.Log.GetLog(i, &entry) != nil {
 			return id

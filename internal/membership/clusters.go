@@ -29,14 +29,14 @@ import (
 // checkOneCluster returns an error if the seed nodes report different cluster IDs.
 func checkOneCluster(seeds []string, answers []Hello) error {
 	var first Hello
-	for _, a := range answers {
+	for _, peer := range answers {
 		switch {
-		case a.Cluster.IsZero() || !slices.Contains(seeds, a.Address):
+		case peer.Cluster.IsZero() || !slices.Contains(seeds, peer.Address):
 		case first.Cluster.IsZero():
-			first = a
-		case first.Cluster != a.Cluster:
+			first = peer
+		case first.Cluster != peer.Cluster:
 			return fmt.Errorf("%w: %s belongs to cluster %s, and %s to cluster %s; list members of only one cluster",
-				errs.ErrPeersDisagree, first.Address, first.Cluster, a.Address, a.Cluster)
+				errs.ErrPeersDisagree, first.Address, first.Cluster, peer.Address, peer.Cluster)
 		}
 	}
 	return nil
@@ -48,8 +48,8 @@ type splitBrainCheck struct {
 	conflicts func(Hello) bool          // whether the peer's cluster conflicts with this node's, if their IDs differ
 	describe  func(peers string) string // the end of the error message, given the conflicting peers
 	// override, if not nil, makes the final decision whether a peer is in a second cluster. It gets
-	// the peer's reply or the error, and the default decision in second.
-	override func(peer string, h Hello, err error, second bool) bool
+	// the peer's reply or the error, and the default decision in inOtherCluster.
+	override func(peer string, h Hello, err error, inOtherCluster bool) bool
 }
 
 // splitBrainChecks returns the checks that a node makes before it takes part in its cluster.
@@ -130,24 +130,11 @@ func (m *Bootstrapper) watchClusters(ctx context.Context) {
 // peersInOtherCluster asks the peers of a check concurrently, and returns those that belong to a
 // second cluster, sorted.
 func (m *Bootstrapper) peersInOtherCluster(ctx context.Context, check splitBrainCheck) (others []string) {
-	hello := m.config.Network.HelloAnyCluster
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, peer := range check.peers {
 		wg.Go(func() {
-			// A cluster without an ID may still turn out to be this node's cluster, so ask again. A
-			// peer that has not bootstrapped yet will not do so after this request; see ServeHello.
-			h, err := hello(ctx, peer)
-			for try := 0; err == nil && (check.conflicts(h) && h.Cluster.IsZero() || check.override != nil && h.isStarting()); try++ {
-				if err = m.config.Pause(ctx, try, nil); err == nil {
-					h, err = hello(ctx, peer)
-				}
-			}
-			second := err == nil && check.conflicts(h) && isForeign(h.Cluster, m.config.Cluster.Known(), m.config.Directory.Identity().RecoveredFrom)
-			if check.override != nil {
-				second = check.override(peer, h, err, second)
-			}
-			if second {
+			if m.isInOtherCluster(ctx, check, peer) {
 				mu.Lock()
 				defer mu.Unlock()
 				others = append(others, peer)
@@ -157,6 +144,28 @@ func (m *Bootstrapper) peersInOtherCluster(ctx context.Context, check splitBrain
 	wg.Wait()
 	slices.Sort(others)
 	return others
+}
+
+// isInOtherCluster asks one peer of a check, and reports whether it belongs to a second cluster.
+func (m *Bootstrapper) isInOtherCluster(ctx context.Context, check splitBrainCheck, peer string) bool {
+	// Ask again while the reply is inconclusive. A cluster without an ID may still turn out to be
+	// this node's cluster, and an override needs the peer's member list. A peer that has not
+	// bootstrapped yet will not do so after this request; see ServeHello.
+	inconclusive := func(h Hello) bool {
+		return check.conflicts(h) && h.Cluster.IsZero() || check.override != nil && h.isStarting()
+	}
+	h, err := m.config.Network.HelloAnyCluster(ctx, peer)
+	for try := 0; err == nil && inconclusive(h); try++ {
+		if err = m.config.Pause(ctx, try, nil); err == nil {
+			h, err = m.config.Network.HelloAnyCluster(ctx, peer)
+		}
+	}
+	inOtherCluster := err == nil && check.conflicts(h) &&
+		isForeign(h.Cluster, m.config.Cluster.Known(), m.config.Directory.Identity().RecoveredFrom)
+	if check.override != nil {
+		return check.override(peer, h, err, inOtherCluster)
+	}
+	return inOtherCluster
 }
 
 // isForeign reports whether other is neither the node's own cluster nor a cluster that the node's
@@ -183,20 +192,20 @@ func (m *Bootstrapper) recordClaim(peer string, other wire.ClusterID) {
 	}
 	m.mu.Lock()
 	m.claimer = peer
-	due := m.claimWarnedAt.IsZero() || time.Since(m.claimWarnedAt) >= splitBrainInterval
-	if due {
+	warningDue := m.claimWarnedAt.IsZero() || time.Since(m.claimWarnedAt) >= splitBrainInterval
+	if warningDue {
 		m.claimWarnedAt = time.Now()
 	}
 	m.mu.Unlock()
-	if !due {
+	if !warningDue {
 		return
 	}
-	name := "which has no ID yet"
+	otherName := "which has no ID yet"
 	if !other.IsZero() {
-		name = other.String()
+		otherName = other.String()
 	}
 	m.config.Node.Warn(fmt.Errorf("%w: %s treats this node as a member of its cluster, %s, but the data here is of cluster %s. "+
 		"To keep the data there, and lose what is here only, move this node's directory away and start it with Join (--join %s). "+
 		"To keep the data here, remove this node there (skiff leave %s --node %s); if it finds no leader here, %s",
-		errs.ErrPeersDisagree, peer, name, m.config.Cluster.Known(), peer, m.config.Address, peer, recoverAsSingleHint(m.config.Address)), "two clusters have this address")
+		errs.ErrPeersDisagree, peer, otherName, m.config.Cluster.Known(), peer, m.config.Address, peer, recoverAsSingleHint(m.config.Address)), "two clusters have this address")
 }

@@ -79,8 +79,8 @@ func (m *Bootstrapper) discover(ctx context.Context) []string {
 // introductions calls Config.Discover and queries each address. It returns the replies by
 // discovered address.
 func (m *Bootstrapper) introductions(ctx context.Context) (map[string]Introduction, error) {
-	limited, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
-	addrs, err := m.config.Discover(limited)
+	discoverCtx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
+	addrs, err := m.config.Discover(discoverCtx)
 	cancel()
 	if len(addrs) == 0 {
 		return nil, err
@@ -90,10 +90,10 @@ func (m *Bootstrapper) introductions(ctx context.Context) (map[string]Introducti
 	}
 	var mu sync.Mutex
 	all := map[string]Introduction{}
-	var asking errgroup.Group
-	asking.SetLimit(maxIntroductions)
+	var queries errgroup.Group
+	queries.SetLimit(maxIntroductions)
 	for _, addr := range addrs {
-		asking.Go(func() error {
+		queries.Go(func() error {
 			ctx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
 			defer cancel()
 			intro, err := m.config.Network.Introduce(ctx, addr)
@@ -107,7 +107,7 @@ func (m *Bootstrapper) introductions(ctx context.Context) (map[string]Introducti
 			return nil
 		})
 	}
-	return all, errors.Join(asking.Wait(), err)
+	return all, errors.Join(queries.Wait(), err)
 }
 
 // warnOfForeignNodes warns if a node of another cluster responds at a discovered address. Any other
@@ -121,7 +121,9 @@ func (m *Bootstrapper) warnOfForeignNodes(ctx context.Context) {
 		m.config.Logger.Debug("some addresses were not discovered", "err", err)
 	}
 	for addr, intro := range introductions {
-		if own := m.config.Cluster.Known(); !intro.Cluster.IsZero() && !own.IsZero() && isForeign(intro.Cluster, own, m.config.Directory.Identity().RecoveredFrom) {
+		own := m.config.Cluster.Known()
+		bothHaveIDs := !intro.Cluster.IsZero() && !own.IsZero()
+		if bothHaveIDs && isForeign(intro.Cluster, own, m.config.Directory.Identity().RecoveredFrom) {
 			m.config.Node.Warn(fmt.Errorf("%w: %s belongs to cluster %s, and this is cluster %s; make discovery return only one cluster",
 				errs.ErrPeersDisagree, address.Short(addr), intro.Cluster, own), "discovery returns a node of another cluster")
 			return

@@ -37,10 +37,10 @@ func NewFence(changed func()) *Fence {
 func (f *Fence) Appending(logs []*raft.Log) {
 	found := false
 	for _, l := range logs {
-		if a, ok := admissionIn(l); ok {
+		if process, ok := admissionIn(l); ok {
 			found = true
 			f.mu.Lock()
-			f.admitted[l.Index] = a
+			f.admitted[l.Index] = process
 			f.mu.Unlock()
 		}
 	}
@@ -51,17 +51,16 @@ func (f *Fence) Appending(logs []*raft.Log) {
 
 // admissionIn returns the process that a log entry admits, if any. It ignores entries that fail to
 // decode: the state machine stops at such an entry.
-func admissionIn(l *raft.Log) (a admittedProcess, ok bool) {
+func admissionIn(l *raft.Log) (process admittedProcess, ok bool) {
 	if l.Type != raft.LogCommand || !command.IsAdmit(l.Data) {
-		return a, false
+		return process, false
 	}
 	c, err := command.Decode(l.Data)
 	if err != nil {
-		return a, false
+		return process, false
 	}
-	return admittedProcess{c.Address, wire.Identity{
-		Incarnation: wire.Incarnation(c.Incarnation), Term: l.Term, Index: l.Index,
-	}}, true
+	identity := wire.Identity{Incarnation: wire.Incarnation(c.Incarnation), Term: l.Term, Index: l.Index}
+	return admittedProcess{address: c.Address, identity: identity}, true
 }
 
 // Removed implements raftlog.Observer. It forgets the admissions from first to last, inclusive.
@@ -75,9 +74,9 @@ func (f *Fence) Removed(first, last uint64) {
 func (f *Fence) latest(address string) (latest wire.Identity, known bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for _, a := range f.admitted {
-		if a.address == address && (!known || a.identity.Later(latest)) {
-			latest, known = a.identity, true
+	for _, process := range f.admitted {
+		if process.address == address && (!known || process.identity.Later(latest)) {
+			latest, known = process.identity, true
 		}
 	}
 	return latest, known

@@ -16,13 +16,14 @@ import (
 
 // Self implements rpc.Node. It returns the cluster ID and identity that this node sends in
 // handshakes.
-func (m *RollbackDetector) Self() rpc.Self {
-	return rpc.Self{ClusterID: m.config.Cluster.Known(), Identity: m.Identity()}
+func (m *RollbackDetector) Self() rpc.HandshakeID {
+	return rpc.HandshakeID{ClusterID: m.config.Cluster.Known(), Identity: m.Identity()}
 }
 
-// Greeting implements rpc.Node. It returns the handshake data for a peer: this node's leader
-// stickiness and current run, and the progress that it has recorded for the peer. A diverged node
-// omits the progress, because it refers to a log that the cluster no longer has.
+// Greeting implements rpc.Node. It returns the handshake data for a peer: how long this node
+// refuses votes after a leader's request (stickiness), the number and nonce of this node's latest
+// start, and the progress that it has recorded for the peer. A node whose log has diverged from the
+// cluster's omits the progress, because it refers to a log that the cluster no longer has.
 func (m *RollbackDetector) Greeting(peer string) wire.Greeting {
 	g := wire.Greeting{Stickiness: uint64(m.config.HeartbeatTimeout), Start: m.admittedStart()}
 	if m.config.Directory.Identity().Diverged == 0 {
@@ -50,9 +51,9 @@ func (m *RollbackDetector) PrefaceReceived(p wire.Preface, reply wire.PrefaceRep
 }
 
 // PeerConnected implements rpc.Node. It compares this node's progress with the progress that the
-// peer has recorded for it, to detect a rollback of this node. It also records the peer's current
-// run and, if this node dialed, the peer's leader stickiness.
-func (m *RollbackDetector) PeerConnected(peer string, remote rpc.Self, g wire.Greeting, dialled bool) {
+// peer has recorded for it (g.Recalled), to detect a rollback of this node. It also records the
+// peer's latest start (see recordPeerStart) and, if this node dialed, the peer's leader stickiness.
+func (m *RollbackDetector) PeerConnected(peer string, remote rpc.HandshakeID, g wire.Greeting, dialled bool) {
 	if dialled {
 		m.config.Raft.SetPeerStickiness(peer, time.Duration(g.Stickiness))
 	}
@@ -68,27 +69,30 @@ func (m *RollbackDetector) PeerConnected(peer string, remote rpc.Self, g wire.Gr
 	}
 }
 
-// recordPeerStart records that a peer is in run s of the data directory i, and schedules a save if
-// that run is new; see progress.go.
-func (m *RollbackDetector) recordPeerStart(peer string, i wire.Incarnation, s wire.Start) {
+// recordPeerStart records a peer's incarnation, which is the random ID of its data directory, and
+// its start, which identifies its current process on that directory. A later handshake returns both
+// to the peer, so that it can detect a rollback of its disk; see progress.go. A new start is saved
+// to disk soon.
+func (m *RollbackDetector) recordPeerStart(peer string, incarnation wire.Incarnation, start wire.Start) {
 	recorded := m.peers.of(peer).Incarnation
-	if s.Number > 0 && recorded != i && recorded != (wire.Incarnation{}) {
+	directoryChanged := recorded != incarnation && recorded != (wire.Incarnation{})
+	if peerIsAdmitted := start.Number > 0; peerIsAdmitted && directoryChanged {
 		m.config.Raft.ForgetMatch(peer) // the match index was for another data directory
 	}
-	if m.peers.recordStart(peer, i, s) {
+	if m.peers.recordStart(peer, incarnation, start) {
 		syncutil.Signal(m.saveDue)
 	}
 }
 
-// IncarnationChanged reports whether this node has recorded an incarnation other than i for the
-// peer. If so, the peer's data directory has since been lost or rolled back.
-func (m *RollbackDetector) IncarnationChanged(peer string, i wire.Incarnation) bool {
+// IncarnationChanged reports whether this node has recorded another incarnation (data directory ID)
+// for the peer. If so, the peer's data directory has since been lost or rolled back.
+func (m *RollbackDetector) IncarnationChanged(peer string, incarnation wire.Incarnation) bool {
 	recorded := m.peers.of(peer)
-	return recorded.Start.Number > 0 && recorded.Incarnation != i
+	return recorded.Start.Number > 0 && recorded.Incarnation != incarnation
 }
 
-// collectPeerStarts asks members for their wire.Start if they did not report it in a handshake.
-// That happens if the member was not admitted yet, or the cluster had no ID.
+// collectPeerStarts asks the members whose latest start is not recorded yet; see recordPeerStart. A
+// handshake normally reports it, unless the member was not admitted yet, or the cluster had no ID.
 //
 // It does nothing until the cluster has an ID. Until then, an initial member that loses its data
 // may bootstrap the same cluster again with a new data directory; see hasLostData.
@@ -108,10 +112,10 @@ func (m *RollbackDetector) collectPeerStarts(ctx context.Context) {
 
 // SelfOf returns the handshake identity of the member that owns a data directory. It is for
 // connections that are opened before the member has started.
-func SelfOf(id datadir.Identity) (rpc.Self, error) {
+func SelfOf(id datadir.Identity) (rpc.HandshakeID, error) {
 	cluster, err := wire.ParseClusterID(id.ClusterID)
 	identity := wire.Identity{Incarnation: incarnationOf(id), Term: id.AdmittedTerm, Index: id.AdmittedIndex}
-	return rpc.Self{ClusterID: cluster, Identity: identity}, err
+	return rpc.HandshakeID{ClusterID: cluster, Identity: identity}, err
 }
 
 // KnownPeers returns the member addresses that a node has recorded in Raft's stable store. It is a

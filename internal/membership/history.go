@@ -47,7 +47,9 @@ type Comparison struct {
 // sumOf returns the Entry.Sum of a log entry. It is never 0.
 func sumOf(entry *raft.Log) uint64 {
 	table := crc32.MakeTable(crc32.Castagnoli)
-	return max(1, uint64(crc32.Checksum(entry.Extensions, table))<<32|uint64(crc32.Checksum(entry.Data, table)))
+	extensionsSum := uint64(crc32.Checksum(entry.Extensions, table))
+	dataSum := uint64(crc32.Checksum(entry.Data, table))
+	return max(1, extensionsSum<<32|dataSum)
 }
 
 // relate compares e with local, this node's entry at the same index. local is nil if the log has no
@@ -114,42 +116,42 @@ func (m *RollbackDetector) ServeCompare(e Entry, committed bool) (c Comparison, 
 // this node cannot read its last applied entry, or if the leader does not reply, for example
 // because it runs an older version.
 func (m *RollbackDetector) MayFollow(ctx context.Context, leader string, term uint64) error {
-	mine, err := m.lastApplied()
-	if err == nil && (mine.Index == 0 || mine.Term > term || !m.Admitted()) {
+	applied, err := m.lastApplied()
+	if err == nil && (applied.Index == 0 || applied.Term > term || !m.Admitted()) {
 		return nil
 	}
-	var c Comparison
+	var reply Comparison
 	if err == nil {
-		c, err = m.config.Network.Compare(ctx, leader, mine)
+		reply, err = m.config.Network.Compare(ctx, leader, applied)
 	}
 	if err != nil {
 		m.config.Logger.Debug("cannot compare the log with the leader's", "leader", leader, "err", err)
 		return fmt.Errorf("%w: %w", consensus.ErrUnanswered, err)
 	}
-	if c.Has != Other && c.Has != Missing {
+	if lacksEntry := reply.Has == Other || reply.Has == Missing; !lacksEntry {
 		return nil
 	}
-	if c.Committed {
-		m.config.Node.Diverged(mine.Index)
+	if reply.Committed {
+		m.config.Node.Diverged(applied.Index)
 	}
-	return fmt.Errorf("%s lacks entry %d of term %d", leader, mine.Index, mine.Term)
+	return fmt.Errorf("%s lacks entry %d of term %d", leader, applied.Index, applied.Term)
 }
 
 // contradicts reports whether the peer and this node have different entries at an index that one of
 // them has applied. It returns false if they cannot be compared.
 func (m *RollbackDetector) contradicts(ctx context.Context, peer string) bool {
-	mine, err := m.lastApplied()
-	if err != nil || mine.Index == 0 {
+	applied, err := m.lastApplied()
+	if err != nil || applied.Index == 0 {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
 	defer cancel()
-	c, err := m.config.Network.Compare(ctx, peer, mine)
+	reply, err := m.config.Network.Compare(ctx, peer, applied)
 	if err != nil {
 		return false
 	}
-	if c.Applied.Index < mine.Index { // the peer is behind: compare its last applied entry instead
-		c.Has, err = m.relate(c.Applied)
+	if reply.Applied.Index < applied.Index { // the peer is behind: compare its last applied entry instead
+		reply.Has, err = m.relate(reply.Applied)
 	}
-	return err == nil && c.Has == Other
+	return err == nil && reply.Has == Other
 }

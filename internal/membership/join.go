@@ -39,8 +39,9 @@ func startupJoinRequest(c Config, joining bool, movedFrom string, movedNonvoter,
 // startup, it waits in case the node switches to joining later.
 func (m *Bootstrapper) requestJoin(ctx context.Context) {
 	id := m.config.Directory.Identity()
-	request, wanted := startupJoinRequest(m.config, m.joining.Load(), id.MovedFrom, id.MovedReplica, m.config.State.Location(m.config.Address).Standby, m.config.State.Members())
-	if !wanted {
+	standby := m.config.State.Location(m.config.Address).Standby
+	request, needed := startupJoinRequest(m.config, m.joining.Load(), id.MovedFrom, id.MovedReplica, standby, m.config.State.Members())
+	if !needed {
 		m.setJoinGranted(true)
 		select {
 		case <-m.switchedToJoin:
@@ -101,7 +102,8 @@ func (m *Bootstrapper) sendJoinRequest(ctx context.Context, request JoinRequest)
 	switch {
 	case i >= 0:
 		err := m.config.Network.RequestJoin(ctx, answers[i].Leader, request)
-		if errors.Is(err, errs.ErrUnreachable) && !errors.Is(err, errs.ErrNoLeader) && !errors.Is(err, errs.ErrPeerRefused) {
+		dialBackFailed := errors.Is(err, errs.ErrUnreachable) && !errors.Is(err, errs.ErrNoLeader) && !errors.Is(err, errs.ErrPeerRefused)
+		if dialBackFailed {
 			return &dialBackError{leader: answers[i].Leader, self: request.Address, cause: err}
 		}
 		return err

@@ -19,13 +19,14 @@ func (m *Member) Leaving() bool { return m.leaving.Load() }
 func (m *Member) SetLeaving(leaving bool) { m.leaving.Store(leaving) }
 
 // LeaveOnStop removes the node from the cluster before it stops. It calls remove to send the
-// request to the leader. refused is the error with which the leader rejects the removal; the node
-// then remains a member. After any other error, the outcome is unknown until the node's next start.
+// request to the leader. errRefused is the error with which the leader rejects the removal; the
+// node then remains a member. After any other error, the outcome is unknown until the node's next
+// start.
 //
 // The intent to leave is stored first, because the reply may be lost. If all members stop at once,
 // the last members have no quorum. LeaveOnStop therefore gives up when there has been no leader for
 // as long as an election can take.
-func (m *Member) LeaveOnStop(ctx context.Context, remove func(context.Context) error, refused error) error {
+func (m *Member) LeaveOnStop(ctx context.Context, remove func(context.Context) error, errRefused error) error {
 	ctx, cancel := m.whileLeaderKnown(ctx)
 	defer cancel()
 	m.stopping.Store(true)
@@ -38,7 +39,7 @@ func (m *Member) LeaveOnStop(ctx context.Context, remove func(context.Context) e
 	case err == nil:
 		err = m.recordGone(datadir.Left)
 		m.config.Node.Removed()
-	case errors.Is(err, refused):
+	case errors.Is(err, errRefused):
 		err = errors.Join(err, m.recordGone(""))
 	}
 	return err
@@ -69,7 +70,8 @@ func (m *Member) whileLeaderKnown(ctx context.Context) (context.Context, context
 // forgetLeaving clears a stored intent to leave from before the last restart, once the node has a
 // leader and finds that it is still a member.
 func (m *Member) forgetLeaving() {
-	if m.config.Directory.Identity().Gone != datadir.Leaving || m.stopping.Load() || m.config.Raft.Leader() == "" || !m.IsMember() {
+	intentFromEarlierRun := m.config.Directory.Identity().Gone == datadir.Leaving && !m.stopping.Load()
+	if !intentFromEarlierRun || m.config.Raft.Leader() == "" || !m.IsMember() {
 		return
 	}
 	if err := m.recordGone(""); err != nil {

@@ -12,7 +12,8 @@ import (
 // but before the cluster was established, that the rest has no quorum. It needs replies from all
 // initial members, because an unreachable member may have data.
 func bootstrapLost(self Hello, answers []Hello) error {
-	anyBootstrapped, lost := false, []string(nil)
+	anyBootstrapped := false
+	var lost []string // initial members that no longer have the agreed member list on disk
 	all := append([]Hello{self}, answers...)
 	for _, h := range all {
 		anyBootstrapped = anyBootstrapped || len(h.Members) > 0
@@ -23,10 +24,11 @@ func bootstrapLost(self Hello, answers []Hello) error {
 			lost = append(lost, address.Short(h.Address))
 		}
 	}
-	missing := slices.ContainsFunc(self.Initial, func(a string) bool {
+	replyMissing := slices.ContainsFunc(self.Initial, func(a string) bool {
 		return !slices.ContainsFunc(all, func(h Hello) bool { return h.Address == a })
 	})
-	if self.Expect == 0 || !anyBootstrapped || missing || len(lost) <= (len(self.Initial)-1)/2 {
+	tolerated := (len(self.Initial) - 1) / 2
+	if self.Expect == 0 || !anyBootstrapped || replyMissing || len(lost) <= tolerated {
 		return nil
 	}
 	return fmt.Errorf("%s have lost their disks while the cluster was bootstrapped, and there is no data yet: move away the data directories of all initial members, and start them again", strings.Join(lost, ", "))
@@ -39,7 +41,8 @@ func bootstrapLost(self Hello, answers []Hello) error {
 // It returns nil before the first election, when there is no data to lose, and while any node knows
 // a leader.
 func quorumLost(self Hello, answers []Hello) error {
-	voters, lost := self.Voters, []string(nil)
+	voters := self.Voters // empty if this node has lost its data; a peer's list is then used
+	var lost []string
 	for _, h := range append([]Hello{self}, answers...) {
 		if h.Leader != "" {
 			return nil
@@ -52,7 +55,8 @@ func quorumLost(self Hello, answers []Hello) error {
 		}
 	}
 	lost = slices.DeleteFunc(lost, func(a string) bool { return !slices.Contains(voters, a) })
-	if !self.Established || len(lost) <= (len(voters)-1)/2 {
+	tolerated := (len(voters) - 1) / 2
+	if !self.Established || len(lost) <= tolerated {
 		return nil
 	}
 	slices.Sort(lost)

@@ -43,9 +43,9 @@ type Config struct {
 	Level   uint64 // the highest feature level that this node supports
 	Version string // Skiff version
 
-	// Pause is the backoff before retry number try. It returns early when early is closed, and
+	// Pause is the backoff before retry number try. It returns at once when wake is closed, and
 	// returns an error if ctx is done.
-	Pause func(ctx context.Context, try int, early <-chan struct{}) error
+	Pause func(ctx context.Context, try int, wake <-chan struct{}) error
 
 	Cluster   *ClusterID
 	Directory Directory
@@ -186,7 +186,7 @@ func (m *Member) Hello() Hello {
 	servers := m.config.Raft.Servers()
 	members := addresses(servers)
 	if len(members) == 0 && m.Bootstrapper.role.Load() == roleBootstrap {
-		members = m.Bootstrapper.initialMembers()
+		members = m.Bootstrapper.initialMembers() // the first configuration is about to be written
 	}
 	slices.Sort(members)
 	return Hello{

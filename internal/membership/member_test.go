@@ -370,7 +370,7 @@ func TestRolledBackNodeDoesNotVote(t *testing.T) {
 					t.Errorf("%s: it could be readmitted as what it was", test.name)
 				}
 			}
-			m.RollbackDetector.PeerConnected(addrB, rpc.Self{ClusterID: wire.ClusterID{1}}, wire.Greeting{
+			m.RollbackDetector.PeerConnected(addrB, rpc.HandshakeID{ClusterID: wire.ClusterID{1}}, wire.Greeting{
 				Start: started, Recalled: wire.Progress{Incarnation: before.Incarnation, Start: m.thisStart, Term: 1, Index: test.remembered},
 			}, true)
 			if test.committed == 0 && test.remembered > 3 && len(test.servers) > 1 && m.Permit(&raft.AppendEntriesRequest{Term: 9}) == nil {

@@ -50,8 +50,14 @@ func (m *RollbackDetector) stopIfMemoryRolledBack(peer string, recorded wire.Pro
 	r := m.config.Raft
 	own := wire.Progress{Index: r.LastIndex()}
 	own.Term = r.CurrentTerm() // read last: a later term may have truncated the log
-	if !known || r.CommitIndex() == 0 || recorded.Incarnation != m.Identity().Incarnation || recorded.Start != m.thisStart ||
-		!isAhead(recorded, before) || !isAhead(recorded, own) || m.isOwnLog(recorded, own) {
+	if !known || r.CommitIndex() == 0 {
+		// A peer's first report is only a baseline. Until this node has seen a commit,
+		// suspectRollback handles a peer that has recorded more progress.
+		return
+	}
+	aboutThisProcess := recorded.Incarnation == m.Identity().Incarnation && recorded.Start == m.thisStart
+	progressLost := isAhead(recorded, before) && isAhead(recorded, own)
+	if !aboutThisProcess || !progressLost || m.isOwnLog(recorded, own) {
 		return
 	}
 	if m.admission.revoke(recorded.Incarnation) { // revoke immediately: the peer may be a candidate

@@ -38,7 +38,7 @@ func TestMemoryRollback(t *testing.T) {
 			w.commit, w.identity.ClusterID, w.leader = 3, wire.ClusterID{1}.String(), test.leader
 			m := w.open(Config{Peers: threeAddrs[1:]})
 			for _, r := range test.reports {
-				m.RollbackDetector.PeerConnected(addrB, rpc.Self{ClusterID: wire.ClusterID{1}}, wire.Greeting{
+				m.RollbackDetector.PeerConnected(addrB, rpc.HandshakeID{ClusterID: wire.ClusterID{1}}, wire.Greeting{
 					Recalled: wire.Progress{Incarnation: m.Identity().Incarnation, Start: m.thisStart, Term: r.term, Index: r.index},
 				}, false)
 			}

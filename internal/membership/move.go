@@ -70,7 +70,9 @@ func (m *Member) finishMove() {
 	}
 	members := m.config.State.Members()
 	self, member := members.Find(m.config.Address)
-	if _, old := members.Find(id.MovedFrom); !member || old || !self.Voter && !id.MovedReplica {
+	_, oldAddressListed := members.Find(id.MovedFrom)
+	wasVoter := !id.MovedReplica
+	if !member || oldAddressListed || wasVoter && !self.Voter {
 		return
 	}
 	if err := m.forgetMove(); err != nil {
@@ -78,6 +80,7 @@ func (m *Member) finishMove() {
 	}
 }
 
+// forgetMove deletes the record of an address change from the data directory.
 func (m *Member) forgetMove() error {
 	return m.config.Directory.Update(func(i *datadir.Identity) { i.MovedFrom, i.MovedReplica = "", false })
 }
@@ -109,7 +112,7 @@ func (m *Member) latestConfiguration() (raft.Configuration, error) {
 	if err != nil {
 		return raft.Configuration{}, err
 	}
-	marker, err := state.Marker()
+	marker, err := state.Marker() // describes the latest snapshot
 	if err != nil {
 		return raft.Configuration{}, err
 	}

@@ -36,7 +36,10 @@ func (m *Bootstrapper) MayServeAlone(ctx context.Context) error {
 		err = m.checkOtherClusters(ctx)
 	}
 	if err == nil {
-		err = m.config.Directory.Update(func(i *datadir.Identity) { i.YieldsTo, i.Untried = "", false })
+		err = m.config.Directory.Update(func(i *datadir.Identity) {
+			i.YieldsTo = ""   // no other cluster keeps this node from serving
+			i.Untried = false // the node serves now, so refuseClaimed no longer applies
+		})
 	}
 	m.serves.Store(err == nil)
 	m.setProblem(err, nil)
@@ -57,7 +60,7 @@ func (m *Bootstrapper) claimWait() time.Duration {
 // skips this check, because a foreign cluster must not be able to stop it.
 func (m *Bootstrapper) refuseClaimed(ctx context.Context) error {
 	if !m.config.Directory.Identity().Untried {
-		return nil
+		return nil // not restored or recovered, or the node has served since
 	}
 	if m.claimWaitStart.IsZero() {
 		m.claimWaitStart = time.Now()
@@ -122,34 +125,40 @@ func (m *Bootstrapper) onlyMemberCheck(peers []string) splitBrainCheck {
 	}
 }
 
-// mustYieldTo reports whether peer keeps this node from serving. It is the override of
-// onlyMemberCheck: h and err are the peer's reply, and second means that the reply came from a
-// second cluster. An unreachable peer counts only if it is recorded in YieldsTo. Unless this node
-// already serves, mustYieldTo adds the peer to YieldsTo when its second cluster accepts writes, and
-// removes the peer when the conflict is gone.
-func (m *Bootstrapper) mustYieldTo(peer string, h Hello, err error, second bool) bool {
-	recorded := slices.Contains(strings.Fields(m.config.Directory.Identity().YieldsTo), peer)
+// mustYieldTo reports whether peer keeps this node, the only member of its cluster, from serving.
+// It is the override of onlyMemberCheck: h and err are the peer's reply, and inOtherCluster means
+// that the reply came from a second cluster.
+//
+// YieldsTo, in the data directory, lists the peers whose second cluster has accepted writes. An
+// unreachable peer counts only if it is listed there. Unless this node already serves, mustYieldTo
+// keeps that list up to date.
+func (m *Bootstrapper) mustYieldTo(peer string, h Hello, err error, inOtherCluster bool) bool {
+	listed := slices.Contains(strings.Fields(m.config.Directory.Identity().YieldsTo), peer)
 	if err != nil {
-		return recorded
+		return listed
 	}
-	second = second && !slices.Contains(strings.Fields(h.YieldsTo), m.config.Address)
+	peerYieldsToSelf := slices.Contains(strings.Fields(h.YieldsTo), m.config.Address)
+	conflict := inOtherCluster && !peerYieldsToSelf
 	takesWrites := h.Serves || len(h.Members) > 1 && h.Leader != ""
-	// YieldsTo must list the peer if it is in a second cluster that takes writes, or took them
-	// earlier.
-	if m.serves.Load() || recorded == (second && (recorded || takesWrites)) {
-		return second
+	mustBeListed := conflict && (listed || takesWrites)
+	if !m.serves.Load() && listed != mustBeListed {
+		m.recordYield(peer, mustBeListed)
 	}
-	err = m.config.Directory.Update(func(i *datadir.Identity) {
-		to := without(strings.Fields(i.YieldsTo), peer)
-		if second {
-			to = append(to, peer)
+	return conflict
+}
+
+// recordYield durably adds peer to YieldsTo if yields is true, and otherwise removes it.
+func (m *Bootstrapper) recordYield(peer string, yields bool) {
+	err := m.config.Directory.Update(func(i *datadir.Identity) {
+		peers := without(strings.Fields(i.YieldsTo), peer)
+		if yields {
+			peers = append(peers, peer)
 		}
-		i.YieldsTo = strings.Join(to, " ")
+		i.YieldsTo = strings.Join(peers, " ")
 	})
 	if err != nil {
 		m.config.Node.Warn(err, "cannot record that another cluster accepts writes", "peer", peer)
 	}
-	return second
 }
 
 // warnAlone warns at startup if the node is the only member of its cluster, although Peers lists

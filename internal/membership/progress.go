@@ -28,7 +28,7 @@ func isBehind(own, recorded wire.Progress) bool {
 	case recorded.Start.Number == 0 || recorded.Incarnation != own.Incarnation:
 		return false // nothing recorded, or recorded for another data directory
 	case recorded.Start.Number == own.Start.Number && recorded.Start != own.Start:
-		return true
+		return true // same start number with another nonce: two copies of the directory were started
 	}
 	return recorded.Start.Number > own.Start.Number || isAhead(recorded, own)
 }
@@ -47,11 +47,13 @@ type peerProgress struct {
 }
 
 // recordStart records a start of the node at address, and reports whether that start is new.
+// incarnation is the ID of the node's data directory; a new ID discards the earlier record.
 func (p *peerProgress) recordStart(address string, incarnation wire.Incarnation, s wire.Start) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	recorded := p.members[address]
-	if s.Number == 0 || recorded.Incarnation == incarnation && s.Number <= recorded.Start.Number {
+	alreadyKnown := recorded.Incarnation == incarnation && s.Number <= recorded.Start.Number
+	if notAdmitted := s.Number == 0; notAdmitted || alreadyKnown {
 		return false
 	}
 	if recorded.Incarnation != incarnation {
@@ -93,7 +95,8 @@ func (p *peerProgress) set(address string, to wire.Progress) {
 	if p.members == nil {
 		p.members = map[string]wire.Progress{}
 	}
-	p.members[address], p.changed = to, true
+	p.members[address] = to
+	p.changed = true
 }
 
 // of returns the recorded progress of the node at address.

@@ -17,21 +17,22 @@ func isReplaced(process, admitted wire.Identity) bool {
 
 // Replaced implements rpc.Node. It reports whether the process at address has lost its data, or was
 // replaced by a newer process according to the state store or the Raft log.
-func (m *RollbackDetector) Replaced(address string, process rpc.Self) bool {
+func (m *RollbackDetector) Replaced(address string, process rpc.HandshakeID) bool {
 	admitted, known := m.admittedAt(address)
-	if later, found := m.config.Fence.latest(address); found && (!known || later.Later(admitted)) {
-		admitted, known = later, true
+	if logged, found := m.config.Fence.latest(address); found && (!known || logged.Later(admitted)) {
+		admitted, known = logged, true
 	}
 	return known && isReplaced(process.Identity, admitted) || m.hasLostData(address, process)
 }
 
-// hasLostData reports whether a process has no cluster ID, and a different incarnation from the
-// member that this node has recorded at that address. The process may be bootstrapping a new
-// cluster with other wiped nodes. With their votes, this node could become the leader although it
-// lacks entries that they had acknowledged. Once admitted, the process has the cluster ID.
+// hasLostData reports whether a process has no cluster ID, and a different data directory
+// (incarnation) from the member that this node has recorded at that address. The process may be
+// bootstrapping a new cluster with other wiped nodes. With their votes, this node could become the
+// leader although it lacks entries that they had acknowledged. Once admitted, the process has the
+// cluster ID.
 //
 // The state store cannot provide this check, because initial members have no admission entry.
-func (m *RollbackDetector) hasLostData(address string, process rpc.Self) bool {
+func (m *RollbackDetector) hasLostData(address string, process rpc.HandshakeID) bool {
 	if m.config.Cluster.Known().IsZero() || !process.ClusterID.IsZero() {
 		return false
 	}
@@ -60,8 +61,12 @@ func (m *RollbackDetector) admittedAt(address string) (wire.Identity, bool) {
 // the node detects that its data directory was rolled back.
 func (m *RollbackDetector) StopIfReplaced(me wire.Identity, entries []*raft.Log) error {
 	for _, l := range entries {
-		a, ok := admissionIn(l)
-		if ok && l.Index > me.Index && a.address == m.config.Address && a.identity.Incarnation != me.Incarnation && me == m.Identity() {
+		admitted, ok := admissionIn(l)
+		if !ok || admitted.address != m.config.Address {
+			continue
+		}
+		replacesMe := l.Index > me.Index && admitted.identity.Incarnation != me.Incarnation
+		if replacesMe && me == m.Identity() {
 			m.Expel(errs.ErrNodeReplaced)
 			return errs.ErrNodeReplaced
 		}

@@ -48,10 +48,10 @@ func TestReplacedProcesses(t *testing.T) {
 		{"one of a later term, whose log was shorter", at(3, 4, 8), false},
 	} {
 		for _, m := range []*Member{inState, inLog} {
-			if got := m.RollbackDetector.Replaced("a", rpc.Self{Identity: test.who}); got != test.want {
+			if got := m.RollbackDetector.Replaced("a", rpc.HandshakeID{Identity: test.who}); got != test.want {
 				t.Errorf("%s is replaced: %v", test.name, got)
 			}
-			if m.RollbackDetector.Replaced("b", rpc.Self{Identity: test.who}) {
+			if m.RollbackDetector.Replaced("b", rpc.HandshakeID{Identity: test.who}) {
 				t.Errorf("%s is replaced at an address without admissions", test.name)
 			}
 		}
@@ -82,7 +82,7 @@ func TestInitialMemberThatLostItsData(t *testing.T) {
 		if test.met != (wire.Incarnation{}) {
 			m.RollbackDetector.peers.recordStart("a", test.met, wire.Start{Number: 1})
 		}
-		process := rpc.Self{ClusterID: test.cluster, Identity: wire.Identity{Incarnation: test.process}}
+		process := rpc.HandshakeID{ClusterID: test.cluster, Identity: wire.Identity{Incarnation: test.process}}
 		if got := m.RollbackDetector.Replaced("a", process); got != test.replaced {
 			t.Errorf("%s: replaced is %v", test.name, got)
 		}

@@ -32,7 +32,8 @@ type RollbackDetector struct {
 func (m *RollbackDetector) ownProgress() (p wire.Progress, known bool) {
 	last, err := m.lastIndex()
 	term := m.config.Raft.CurrentTerm() // read last: a later term may have truncated the log
-	return wire.Progress{Incarnation: m.Identity().Incarnation, Start: m.thisStart, Term: term, Index: last}, term > 0 && err == nil
+	p = wire.Progress{Incarnation: m.Identity().Incarnation, Start: m.thisStart, Term: term, Index: last}
+	return p, term > 0 && err == nil
 }
 
 // suspectRollback is called when a peer has recorded more progress for this node than the node has
@@ -68,8 +69,9 @@ func (m *RollbackDetector) watchSuspicions(ctx context.Context) {
 }
 
 // markRolledBack handles a rollback of this node's data directory, which peer has revealed. It
-// revokes the node's admission and stores a new incarnation, as if the node had lost its disk; see
-// admission. The node keeps its log and state, which are part of the cluster's committed history.
+// revokes the node's admission and gives the directory a new ID (incarnation), as if the node had
+// lost its disk; see admission. The node keeps its log and state, which are part of the cluster's
+// committed history.
 func (m *RollbackDetector) markRolledBack(peer string) {
 	id := datadir.NewIdentity(m.config.Address, "")
 	if !m.admission.revoke(incarnationOf(id)) {
@@ -77,7 +79,9 @@ func (m *RollbackDetector) markRolledBack(peer string) {
 	}
 	m.config.Node.Warn(fmt.Errorf("%w: %s has recorded a longer log for this node", errs.ErrRolledBack, peer), "data directory was rolled back; not taking part in Raft until readmitted")
 	if err := m.config.Directory.Update(func(i *datadir.Identity) {
-		i.Incarnation, i.AdmittedTerm, i.AdmittedIndex, i.RolledBack = id.Incarnation, 0, 0, true
+		i.Incarnation = id.Incarnation
+		i.AdmittedTerm, i.AdmittedIndex = 0, 0
+		i.RolledBack = true
 	}); err != nil {
 		m.config.Node.Fail(fmt.Errorf("record that the data directory was rolled back: %w", err))
 		return
@@ -109,7 +113,10 @@ func (m *RollbackDetector) watchRollback(ctx context.Context) {
 		select {
 		case <-m.needsReadmission:
 			m.seekReadmission(ctx)
-		case <-stickinessExpired: // the stickiness of the previous run has expired
+		case <-stickinessExpired:
+			// No lease from before the restart can be active any more. The next start only needs to
+			// withhold its votes for the current HeartbeatTimeout, even if an earlier one was
+			// longer.
 			err := m.config.Directory.Update(func(i *datadir.Identity) { i.Stickiness = m.config.HeartbeatTimeout })
 			if err != nil {
 				m.config.Node.Warn(err, "cannot record the heartbeat timeout in the data directory")

@@ -39,15 +39,18 @@ func Open(c Config) (*Member, error) {
 	}
 	m.leaving.Store(id.Gone == datadir.Leaving)
 	m.Bootstrapper.usedRecently = empty || time.Since(time.Unix(id.Used, 0)).Abs() < recentUseWindow
-	m.admission = &admission{logReaches: m.reaches, incarnation: incarnationOf(id)}
+	m.admission = &admission{logReaches: m.logReaches, incarnation: incarnationOf(id)}
 	m.RollbackDetector.stickiness = id.Stickiness
 	if empty {
 		err = consensus.ForgetBootstrap(c.Log)
 	} else {
+		// A leader may hold a lease that this node confirmed before the restart. The node must not
+		// vote until that lease has expired.
 		m.RollbackDetector.stickiness = max(m.RollbackDetector.stickiness, c.HeartbeatTimeout)
 		m.admission.noVotesUntil = time.Now().Add(m.RollbackDetector.stickiness)
 	}
-	if !empty && !joining && !id.RolledBack && id.Diverged == 0 {
+	stillAdmitted := !empty && !joining && !id.RolledBack && id.Diverged == 0
+	if stillAdmitted {
 		m.admission.grant(storage.Position{Index: id.AdmittedIndex, Term: id.AdmittedTerm})
 	}
 	if empty || joining {
@@ -104,9 +107,11 @@ func decideJoining(id datadir.Identity, empty bool, c Config) (joining bool, joi
 		}
 		joining = true
 	case empty:
-		joining = c.AwaitJoin || c.joins() && len(c.Peers) == 0 && c.Expect == 0
+		mayBootstrap := len(c.Peers) > 0 || c.Expect != 0
+		joining = c.AwaitJoin || c.joins() && !mayBootstrap
 	}
-	if joining && !c.AwaitJoin && c.Discover == nil && len(join) == 1 && join[0] == c.Address {
+	knowsOnlyItself := c.Discover == nil && isOnly(c.Address, join)
+	if joining && !c.AwaitJoin && knowsOnlyItself {
 		return false, nil, ErrJoinsItself
 	}
 	return joining, join, nil
@@ -130,8 +135,8 @@ func (m *Member) recordNewStart() error {
 	return err
 }
 
-// admittedStart returns the start for other members to record. It is zero until the node is
-// admitted.
+// admittedStart returns the number and nonce of this node's latest start, which other members
+// record to detect a rollback of its disk. It is zero until the node is admitted.
 func (m *Member) admittedStart() wire.Start {
 	if !m.Admitted() {
 		return wire.Start{}

@@ -24,11 +24,11 @@ type Status struct {
 // [errs.ErrNodeReplaced], [errs.ErrNodeRemoved], or nil. A status from before the admission does
 // not count as a removal: at that time the address may not have been added yet, or may have
 // belonged to a removed member.
-func (s Status) expulsion(admitted uint64) error {
+func (s Status) expulsion(admittedIndex uint64) error {
 	switch {
 	case s.Replaced:
 		return errs.ErrNodeReplaced
-	case !s.Member && s.Index > admitted:
+	case !s.Member && s.Index > admittedIndex:
 		return errs.ErrNodeRemoved
 	}
 	return nil
@@ -46,20 +46,21 @@ func (m *Member) watchStatus(ctx context.Context) {
 	defer ticker.Stop()
 	wasLeaderless := false
 	for {
-		ask := false
+		askPeers := false
 		select {
 		case <-m.applied:
 			m.checkState()
 		case <-m.Bootstrapper.notices:
-			ask = true
+			askPeers = true
 		case <-ticker.C:
 			m.forgetLeaving()
 			leaderless := m.config.Raft.Leader() == ""
-			ask, wasLeaderless = wasLeaderless && leaderless, leaderless // ask after two ticks without a leader
+			askPeers = wasLeaderless && leaderless // two ticks without a leader
+			wasLeaderless = leaderless
 		case <-ctx.Done():
 			return
 		}
-		if ask && m.isRemovable() {
+		if askPeers && m.isRemovable() {
 			m.checkWithPeers(ctx)
 		}
 	}
@@ -68,7 +69,8 @@ func (m *Member) watchStatus(ctx context.Context) {
 // checkState checks the node's status against its own applied state.
 func (m *Member) checkState() {
 	m.finishMove()
-	me, members := m.Identity(), m.config.State.Members()
+	me := m.Identity()
+	members := m.config.State.Members()
 	_, member := members.Find(m.config.Address)
 	m.expelIfDue(me, Status{Member: member, Replaced: m.RollbackDetector.replacedInState(m.config.Address, me), Index: members.Index})
 }

@@ -43,6 +43,7 @@ func waitingFor(s waitState) error {
 		return lost
 	}
 	self := s.Self
+	notMemberYet := len(self.Voters) == 0 || !s.Admitted
 	switch {
 	case s.RolledBack:
 		return fmt.Errorf("%w: %w", errs.ErrRolledBack, s.describeNodes("a majority of others has to readmit it; waiting for", without(self.Voters, self.Address), "voters"))
@@ -58,15 +59,15 @@ func waitingFor(s waitState) error {
 		return s.describeNodes("waiting to be added by", s.Join, "members")
 	case s.Discovers && len(self.Initial) == 0 && len(self.Voters) == 0:
 		return s.forInitialMembers()
-	case (len(self.Voters) == 0 || !s.Admitted) && self.Expect > 0 && !self.Agreed && s.Discovers:
+	case notMemberYet && self.Expect > 0 && !self.Agreed && s.Discovers:
 		return fmt.Errorf("%w; each of them has to find all others%s%s", s.describeNodes("waiting for", self.Initial, "initial members"), s.discoveryHint(), dataLossHint(self.Expect))
-	case (len(self.Voters) == 0 || !s.Admitted) && self.Expect > 0 && !self.Agreed:
+	case notMemberYet && self.Expect > 0 && !self.Agreed:
 		return fmt.Errorf("%w; all have to answer once, see Expect (--expect): at the first start, if one will not come, leave it out of Peers (--peer) everywhere, and join it later%s",
 			s.describeNodes("waiting for", self.Initial, "initial members"), dataLossHint(self.Expect))
-	case (len(self.Voters) == 0 || !s.Admitted) && self.Agreed:
+	case notMemberYet && self.Agreed:
 		return fmt.Errorf("%w; all have agreed to bootstrap the cluster: if one will never come, move away the data directories of the others, which have no data, and start them again",
 			s.describeNodes("waiting for", self.Initial, "initial members"))
-	case len(self.Voters) == 0 || !s.Admitted:
+	case notMemberYet:
 		return s.describeNodes("waiting for", self.Initial, "initial members")
 	case self.Leader != "" && s.ReadyVoters > 0:
 		return fmt.Errorf("waiting until %d voters answer the leader, %s (ReadyVoters)", s.ReadyVoters, address.Short(self.Leader))
@@ -88,28 +89,29 @@ func waitingFor(s waitState) error {
 // forInitialMembers returns the error for a node that is still discovering its initial members. The
 // error lists the nodes found so far.
 func (s waitState) forInitialMembers() error {
-	emptyNodes, others := []string{address.Short(s.Self.Address)}, ""
-	for _, a := range s.Answers {
+	emptyNodes := []string{address.Short(s.Self.Address)}
+	hints := ""
+	for _, peer := range s.Answers {
 		switch {
-		case a.Waiting && a.Expect > 0:
-			others += fmt.Sprintf("; %s waits to be added to a cluster that it has found: if that is gone, restart the node", address.Short(a.Address))
-		case a.Waiting:
-			others += fmt.Sprintf("; %s only joins a cluster, since it has no --expect", address.Short(a.Address))
-		case a.Agreed:
-			others += fmt.Sprintf("; %s has agreed to bootstrap a cluster of %s: if one of these will never come, move away the data directories of the others, which have no data, and start them again",
-				address.Short(a.Address), shortList(a.Initial))
-		case len(a.Members) > 0:
-			others += fmt.Sprintf("; %s is in a cluster without a leader", address.Short(a.Address))
+		case peer.Waiting && peer.Expect > 0:
+			hints += fmt.Sprintf("; %s waits to be added to a cluster that it has found: if that is gone, restart the node", address.Short(peer.Address))
+		case peer.Waiting:
+			hints += fmt.Sprintf("; %s only joins a cluster, since it has no --expect", address.Short(peer.Address))
+		case peer.Agreed:
+			hints += fmt.Sprintf("; %s has agreed to bootstrap a cluster of %s: if one of these will never come, move away the data directories of the others, which have no data, and start them again",
+				address.Short(peer.Address), shortList(peer.Initial))
+		case len(peer.Members) > 0:
+			hints += fmt.Sprintf("; %s is in a cluster without a leader", address.Short(peer.Address))
 		default:
-			emptyNodes = append(emptyNodes, address.Short(a.Address))
+			emptyNodes = append(emptyNodes, address.Short(peer.Address))
 		}
 	}
 	if n := s.Self.Expect; len(emptyNodes) > n {
 		return fmt.Errorf("%d nodes without data are here, %s, and %d are expected to bootstrap a cluster (--expect): stop the others until it has a leader, then they join it%s%s",
-			len(emptyNodes), strings.Join(emptyNodes, ", "), n, others, dataLossHint(n))
+			len(emptyNodes), strings.Join(emptyNodes, ", "), n, hints, dataLossHint(n))
 	}
 	return fmt.Errorf("waiting until %d nodes without data find each other (--expect), or a cluster; so far: %s%s%s%s",
-		s.Self.Expect, strings.Join(emptyNodes, ", "), others, s.discoveryHint(), dataLossHint(s.Self.Expect))
+		s.Self.Expect, strings.Join(emptyNodes, ", "), hints, s.discoveryHint(), dataLossHint(s.Self.Expect))
 }
 
 // dataLossHint returns a suffix for the errors of empty nodes that wait for initial members. If a
@@ -202,13 +204,13 @@ func (s waitState) inOtherCluster(nodes []string) string {
 
 // describeDialError returns a short description of a connection error.
 func describeDialError(err error) string {
-	var name *net.DNSError
+	var dnsErr *net.DNSError
 	var errno syscall.Errno
 	switch {
 	case errors.Is(err, errs.ErrPeerRefused):
 		return err.Error()
-	case errors.As(err, &name):
-		return name.Err
+	case errors.As(err, &dnsErr):
+		return dnsErr.Err
 	case errors.As(err, &errno):
 		return errno.Error()
 	case errors.Is(err, context.DeadlineExceeded):
@@ -226,7 +228,9 @@ func without(all []string, one string) []string {
 func (m *Bootstrapper) setProblem(problem error, answers []Hello) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.problem, m.answers, m.answeredAt = problem, answers, time.Now()
+	m.problem = problem
+	m.answers = answers
+	m.answeredAt = time.Now()
 }
 
 // Problem returns the error that keeps the node from becoming a member, or nil if waiting may be
@@ -245,7 +249,9 @@ func (m *Bootstrapper) Problem() error {
 // peer.
 func (m *Bootstrapper) WaitingFor(readyVoters int, failure func(peer string) error) error {
 	m.mu.Lock()
-	answers, discovered, joinErr := m.answers, m.discovered, m.joinErr
+	answers := m.answers
+	discovered := m.discovered
+	joinErr := m.joinErr
 	recent := time.Since(m.answeredAt) < 4*m.config.ElectionTimeout+m.config.RPCTimeout
 	m.mu.Unlock()
 	return waitingFor(waitState{
@@ -274,7 +280,7 @@ func (r *WaitLogLimiter) Due(reason string) bool {
 	since := time.Since(r.loggedAt)
 	due := r.lastReason == "" || since >= sameReasonEvery || since >= newReasonEvery && reason != r.lastReason
 	if due {
-		*r = WaitLogLimiter{reason, time.Now()}
+		*r = WaitLogLimiter{lastReason: reason, loggedAt: time.Now()}
 	}
 	return due
 }

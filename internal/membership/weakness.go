@@ -30,7 +30,9 @@ func (w *Weakness) Begin(until time.Time) (ended <-chan struct{}) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.finish()
-	w.began, w.until, w.ended = time.Now(), until, make(chan struct{})
+	w.began = time.Now()
+	w.until = until
+	w.ended = make(chan struct{})
 	return w.ended
 }
 
@@ -59,13 +61,14 @@ func (w *Weakness) Active() bool {
 	return time.Now().Before(w.until)
 }
 
-// Check returns an error if the node must not campaign. heard is when the node last received a
-// request from a leader. A weakened node may campaign once maxLeaderless has passed since both
-// heard and Begin.
-func (w *Weakness) Check(heard time.Time, maxLeaderless time.Duration) error {
+// Check returns an error if the node must not campaign. lastLeaderContact is when the node last
+// received a request from a leader. A weakened node may campaign once maxLeaderless has passed
+// since both that contact and Begin.
+func (w *Weakness) Check(lastLeaderContact time.Time, maxLeaderless time.Duration) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if time.Now().Before(w.until) && min(time.Since(w.began), time.Since(heard)) < maxLeaderless {
+	leaderlessFor := min(time.Since(w.began), time.Since(lastLeaderContact))
+	if time.Now().Before(w.until) && leaderlessFor < maxLeaderless {
 		return errWeakened
 	}
 	return nil

@@ -37,12 +37,12 @@ func newClientLimit(max, perNode int) *clientLimit {
 func (l *clientLimit) admit(t *trackedConn) bool {
 	l.mu.Lock()
 	node := &t.endpoint.clients
-	var idle *trackedConn
+	var evicted *trackedConn
 	switch {
 	case node.open >= l.perNode:
-		idle = l.takeIdle(t.endpoint)
+		evicted = l.takeIdle(t.endpoint)
 	case l.all.open >= l.max:
-		idle = l.takeIdle(nil)
+		evicted = l.takeIdle(nil)
 	}
 	// Each node always accepts one client, even if the clients of other nodes have used up the
 	// limit.
@@ -55,7 +55,7 @@ func (l *clientLimit) admit(t *trackedConn) bool {
 		node.refused++
 	}
 	l.mu.Unlock()
-	idle.hangUp()
+	evicted.hangUp()
 	return admitted
 }
 
@@ -68,16 +68,17 @@ func (l *clientLimit) takeIdle(only *Endpoint) *trackedConn {
 		count = &only.clients
 	}
 	if time.Since(count.noneIdleAt) < minIdle/2 {
-		return nil
+		return nil // a recent scan found nothing, and scans are expensive
 	}
 	var idlest *trackedConn
 	longest := minIdle
-	for t, idle := range l.conns {
-		if idle == nil || only != nil && t.endpoint != only {
+	for t, idleTime := range l.conns {
+		otherEndpoint := only != nil && t.endpoint != only
+		if idleTime == nil || otherEndpoint { // idleTime is nil until the connection is served
 			continue
 		}
-		if i := idle(); i >= longest {
-			idlest, longest = t, i
+		if idle := idleTime(); idle >= longest {
+			idlest, longest = t, idle
 		}
 	}
 	if idlest == nil {
@@ -92,9 +93,9 @@ func (l *clientLimit) takeIdle(only *Endpoint) *trackedConn {
 // descriptors, possibly because other parts of the process use them.
 func (l *clientLimit) evictIdle() {
 	l.mu.Lock()
-	idle := l.takeIdle(nil)
+	evicted := l.takeIdle(nil)
 	l.mu.Unlock()
-	idle.hangUp()
+	evicted.hangUp()
 }
 
 // setIdleFunc registers the function that reports a connection's idle time.

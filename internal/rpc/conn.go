@@ -69,7 +69,7 @@ func (c *Conn) Call(ctx context.Context, method byte, payload []byte) ([]byte, e
 	if err == nil || Answered(err) {
 		c.growWindow()
 	}
-	if ctx.Err() == nil || !errors.Is(err, ctx.Err()) {
+	if canceled := ctx.Err() != nil && errors.Is(err, ctx.Err()); !canceled {
 		return reply, err
 	}
 	if errors.Is(err, wire.ErrNotSent) {
@@ -120,13 +120,13 @@ func (c *Conn) acquireSlot(ctx context.Context) error {
 		return nil
 	default:
 	}
-	late := time.NewTimer(rand.N(maxSlotWait))
-	defer late.Stop()
+	overdue := time.NewTimer(rand.N(maxSlotWait))
+	defer overdue.Stop()
 	for {
 		select {
 		case c.slots <- struct{}{}:
 			return nil
-		case <-late.C:
+		case <-overdue.C:
 			c.growWindow()
 		case <-ctx.Done():
 			return c.cause(ctx)
@@ -144,16 +144,16 @@ func (c *Conn) growWindow() {
 	}
 }
 
-// retire marks the connection as retired if it has been unused for the duration idle. A retired
+// retire marks the connection as retired if it has been unused for idleTimeout. A retired
 // connection rejects new calls, so it can be closed safely. Otherwise retire returns the remaining
 // time.
-func (c *Conn) retire(idle time.Duration) (left time.Duration, retired bool) {
+func (c *Conn) retire(idleTimeout time.Duration) (left time.Duration, retired bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.users > 0 {
-		return idle, false
+		return idleTimeout, false
 	}
-	left = idle - time.Since(c.idleSince)
+	left = idleTimeout - time.Since(c.idleSince)
 	c.retired = left <= 0
 	return left, c.retired
 }
@@ -162,5 +162,6 @@ func (c *Conn) retire(idle time.Duration) (left time.Duration, retired bool) {
 func (c *Conn) waiting() (pending bool, lastFinished time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(c.slots) > c.closedSlots, c.idleSince
+	inFlight := len(c.slots) - c.closedSlots // slots also holds one element per closed slot
+	return inFlight > 0, c.idleSince
 }

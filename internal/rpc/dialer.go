@@ -19,7 +19,7 @@ type dialer struct {
 	transport Transport
 	security  *secure.Layer // nil without TLS
 	timeout   time.Duration
-	self      func() Self
+	self      func() HandshakeID
 	cause     func(context.Context) error
 	peers     *peerTable
 	endpoint  *Endpoint // nil for a client
@@ -30,7 +30,7 @@ type dialer struct {
 // StartingNode dials on behalf of a member that has no [Endpoint] yet.
 type StartingNode struct {
 	Address   string
-	Self      Self
+	Self      HandshakeID
 	Transport Transport
 	Security  *secure.Layer // nil without TLS
 	Timeout   time.Duration
@@ -40,7 +40,7 @@ type StartingNode struct {
 func (s StartingNode) Dial(ctx context.Context, to string, kind wire.Kind) (net.Conn, error) {
 	d := dialer{
 		transport: s.Transport, security: s.Security, timeout: s.Timeout, cause: errs.ContextError,
-		from: s.Address, self: func() Self { return s.Self },
+		from: s.Address, self: func() HandshakeID { return s.Self },
 	}
 	c, _, err := d.open(ctx, to, kind)
 	return c, err
@@ -61,11 +61,11 @@ func (d *dialer) dial(ctx context.Context, to string, kind wire.Kind) (net.Conn,
 		return nil, err
 	case err != nil:
 		return nil, err // the caller canceled; the node may be fine
-	case d.endpoint == nil:
+	case d.endpoint == nil: // a client, which does not track its connections
 		d.peers.reset(to)
 		return c, nil
 	}
-	peer := peerInfo{to, remote, kind}
+	peer := peerInfo{address: to, id: remote, kind: kind}
 	t, err := d.endpoint.track(c, peer)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, err)
@@ -78,12 +78,12 @@ func (d *dialer) dial(ctx context.Context, to string, kind wire.Kind) (net.Conn,
 }
 
 // open connects, performs the handshake, and also returns the peer's identity.
-func (d *dialer) open(ctx context.Context, to string, kind wire.Kind) (net.Conn, Self, error) {
+func (d *dialer) open(ctx context.Context, to string, kind wire.Kind) (net.Conn, HandshakeID, error) {
 	ctx, cancel := context.WithTimeout(ctx, d.timeout)
 	defer cancel()
 	c, err := d.connectSecurely(ctx, to, kind)
 	if err != nil {
-		return nil, Self{}, err
+		return nil, HandshakeID{}, err
 	}
 	remote, err := d.sendPreface(ctx, c, to, kind)
 	if err != nil {

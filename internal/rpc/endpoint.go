@@ -65,11 +65,11 @@ type Config struct {
 	// for this long is closed. 0 means no timeout.
 	IdleTimeout time.Duration
 
-	// Founders returns the nodes that may open Raft, snapshot and repair connections while this
-	// node has no cluster ID: the initial members, and later members that they have reported. If
-	// Founders is nil or returns nil, as on a node that joins a cluster, there is no such
+	// InitialMembers returns the nodes that may open Raft, snapshot and repair connections while
+	// this node has no cluster ID: the initial members, and later members that they have reported.
+	// If InitialMembers is nil or returns nil, as on a node that joins a cluster, there is no such
 	// restriction.
-	Founders func() []string
+	InitialMembers func() []string
 
 	Node     Node
 	Services Services
@@ -165,7 +165,7 @@ func (e *Endpoint) Address() string { return e.config.Address }
 // Serve starts to accept connections.
 func (e *Endpoint) Serve() {
 	e.port.set(e.group, e)
-	if e.config.Port == nil {
+	if ownsPort := e.config.Port == nil; ownsPort {
 		e.port.Serve()
 	}
 }
@@ -173,7 +173,7 @@ func (e *Endpoint) Serve() {
 // Close closes all connections and waits for the goroutines that serve them.
 func (e *Endpoint) Close() (err error) {
 	e.cancel()
-	if e.config.Port == nil {
+	if ownsPort := e.config.Port == nil; ownsPort {
 		err = e.port.stop()
 		defer e.port.wg.Wait()
 	}
@@ -240,7 +240,7 @@ func (e *Endpoint) AcceptRaft() (net.Conn, error) {
 
 // handle passes an accepted connection to the service for its kind.
 func (e *Endpoint) handle(t *trackedConn, secured *secure.Accepted, p wire.Preface) {
-	caller := peerInfo{p.From, Self{p.ClusterID, p.Identity}, p.Kind}
+	caller := dialerOf(p)
 	if p.Kind != wire.KindClient {
 		e.setPeer(t, caller)
 	}
@@ -252,7 +252,7 @@ func (e *Endpoint) handle(t *trackedConn, secured *secure.Accepted, p wire.Prefa
 	case wire.KindRaft:
 		var c net.Conn = t
 		if e.config.IdleTimeout > 0 {
-			c = readTimeoutConn{t, e.config.IdleTimeout}
+			c = readTimeoutConn{Conn: t, limit: e.config.IdleTimeout}
 		}
 		select {
 		case e.raftConns <- c:
@@ -262,7 +262,7 @@ func (e *Endpoint) handle(t *trackedConn, secured *secure.Accepted, p wire.Prefa
 	case wire.KindRPC:
 		e.serve(t, wire.Config{Handler: e.config.Services.Node, Budget: e.memory.NewShare()}, func() {})
 	case wire.KindClient:
-		cfg, session := e.config.Services.Client(ClientInfo{p.Token, p.As, secured})
+		cfg, session := e.config.Services.Client(ClientInfo{Token: p.Token, As: p.As, Secured: secured})
 		e.port.clients.setIdleFunc(t, session.Idle)
 		e.serve(t, cfg, session.Close)
 	case wire.KindSnapshot:

@@ -17,7 +17,7 @@ import (
 // Node is the node that owns an Endpoint. Its methods are called concurrently during handshakes.
 type Node interface {
 	// Self returns the node's cluster ID and identity.
-	Self() Self
+	Self() HandshakeID
 
 	// LoggedClusterID returns the cluster ID in the node's Raft log, which may not be committed
 	// yet. The node sends this ID on Raft connections while Self has no ID. Peers that know the ID
@@ -26,7 +26,7 @@ type Node interface {
 
 	// Replaced reports whether a process is no longer the member at its address, because a newer
 	// process replaced it or because it lost its data.
-	Replaced(address string, remote Self) bool
+	Replaced(address string, remote HandshakeID) bool
 
 	// Greeting returns the handshake data for a peer, other than the identity.
 	Greeting(peer string) wire.Greeting
@@ -38,11 +38,11 @@ type Node interface {
 
 	// PeerConnected is called with a peer's identity and greeting after a successful handshake.
 	// dialled is true if this node opened the connection.
-	PeerConnected(peer string, remote Self, greeting wire.Greeting, dialled bool)
+	PeerConnected(peer string, remote HandshakeID, greeting wire.Greeting, dialled bool)
 }
 
-// Self identifies a node or a client.
-type Self struct {
+// HandshakeID is how a node or a client identifies itself in a handshake.
+type HandshakeID struct {
 	ClusterID wire.ClusterID // zero while unknown
 	Identity  wire.Identity  // zero for a client
 }
@@ -57,31 +57,31 @@ func forRaft(k wire.Kind) bool {
 type listenerState struct {
 	self           string         // the address of the listening node
 	clusterID      wire.ClusterID // its cluster; zero while unknown
-	initialMembers []string       // see Config.Founders
+	initialMembers []string       // see Config.InitialMembers
 	replaced       bool           // a newer process has replaced the dialer
 }
 
 // checkPreface decides whether a node or a client may connect. If not, text explains the refusal.
-func checkPreface(p wire.Preface, c listenerState) (why wire.Refusal, text string) {
+func checkPreface(p wire.Preface, listener listenerState) (why wire.Refusal, text string) {
 	refuse := func(why wire.Refusal, format string, args ...any) (wire.Refusal, string) {
 		return why, fmt.Sprintf(format, args...)
 	}
-	switch mine := c.clusterID; {
-	case p.To != c.self && p.Kind != wire.KindClient:
-		return refuse(wire.RefusedAddress, "this is %s, not %s; all have to use the address that it was started with", c.self, p.To)
-	case !mine.IsZero() && !p.ClusterID.IsZero() && mine != p.ClusterID:
-		return refuse(wire.RefusedCluster, "%s belongs to cluster %s, not %s", c.self, mine, p.ClusterID)
-	case !mine.IsZero() && p.ClusterID.IsZero() && forRaft(p.Kind):
+	switch ownCluster := listener.clusterID; {
+	case p.To != listener.self && p.Kind != wire.KindClient:
+		return refuse(wire.RefusedAddress, "this is %s, not %s; all have to use the address that it was started with", listener.self, p.To)
+	case !ownCluster.IsZero() && !p.ClusterID.IsZero() && ownCluster != p.ClusterID:
+		return refuse(wire.RefusedCluster, "%s belongs to cluster %s, not %s", listener.self, ownCluster, p.ClusterID)
+	case !ownCluster.IsZero() && p.ClusterID.IsZero() && forRaft(p.Kind):
 		// The cluster ID is the first command that a cluster commits, so every member with
 		// something to send has the ID, at least in its log. This dialer belongs to another
 		// cluster, which was just bootstrapped by members that had lost their disks.
-		return refuse(wire.RefusedCluster, "%s is in cluster %s, and %s has no cluster ID yet", c.self, mine, p.From)
-	case mine.IsZero() && c.initialMembers != nil && !slices.Contains(c.initialMembers, p.From) && forRaft(p.Kind):
-		return refuse(wire.RefusedCluster, "%s has not joined a cluster yet, and does not list %s in Peers", c.self, p.From)
-	case c.replaced:
+		return refuse(wire.RefusedCluster, "%s is in cluster %s, and %s has no cluster ID yet", listener.self, ownCluster, p.From)
+	case ownCluster.IsZero() && listener.initialMembers != nil && !slices.Contains(listener.initialMembers, p.From) && forRaft(p.Kind):
+		return refuse(wire.RefusedCluster, "%s has not joined a cluster yet, and does not list %s in Peers", listener.self, p.From)
+	case listener.replaced:
 		return refuse(wire.RefusedStale, "%s was replaced by a newer process", p.From)
 	case p.Kind < wire.KindRaft || p.Kind > wire.KindRepair:
-		return refuse(wire.RefusedOther, "%s does not support connections of %s", c.self, p.Kind)
+		return refuse(wire.RefusedOther, "%s does not support connections of %s", listener.self, p.Kind)
 	}
 	return wire.Accepted, ""
 }
@@ -91,7 +91,7 @@ func checkPreface(p wire.Preface, c listenerState) (why wire.Refusal, text strin
 func (e *Endpoint) answerPreface(c net.Conn, secured *secure.Accepted, p wire.Preface) (*trackedConn, error) {
 	defer e.pendingReplies.Add(-1)
 	if e.pendingReplies.Add(1) > e.port.maxPendingReplies() {
-		reply := wire.PrefaceReply{Refused: wire.RefusedYet, Message: "too many connections wait for the node's answer; its disk may hang"}
+		reply := wire.PrefaceReply{Refused: wire.RefusedNotReady, Message: "too many connections wait for the node's answer; its disk may hang"}
 		return nil, errors.Join(fmt.Errorf("%w: %s", errs.ErrPeerRefused, reply.Message), wire.WritePrefaceReply(c, reply), c.Close())
 	}
 	t, err := e.track(c, peerInfo{})
@@ -106,7 +106,7 @@ func (e *Endpoint) answerPreface(c net.Conn, secured *secure.Accepted, p wire.Pr
 		err = fmt.Errorf("%w: %s: %s", errs.ErrPeerRefused, reply.Refused, reply.Message)
 	}
 	if err == nil && p.Kind != wire.KindClient {
-		e.config.Node.PeerConnected(p.From, Self{p.ClusterID, p.Identity}, p.Greeting, false /* dialled */)
+		e.config.Node.PeerConnected(p.From, dialerOf(p).id, p.Greeting, false /* dialled */)
 	}
 	if err == nil {
 		err = t.SetDeadline(time.Time{})
@@ -124,12 +124,12 @@ func (e *Endpoint) decideReply(t *trackedConn, p wire.Preface) wire.PrefaceReply
 	self := e.config.Node.Self()
 	reply := wire.PrefaceReply{ClusterID: self.ClusterID, Identity: self.Identity}
 	var initial []string
-	if e.config.Founders != nil {
-		initial = e.config.Founders()
+	if e.config.InitialMembers != nil {
+		initial = e.config.InitialMembers()
 	}
 	reply.Refused, reply.Message = checkPreface(p, listenerState{
 		self: e.config.Address, clusterID: self.ClusterID, initialMembers: initial,
-		replaced: e.isStalePeer(peerInfo{p.From, Self{p.ClusterID, p.Identity}, p.Kind}),
+		replaced: e.isStalePeer(dialerOf(p)),
 	})
 	if reply.Refused == wire.Accepted {
 		reply.Message = e.group // confirms the group to the dialer; see sendPreface
@@ -147,7 +147,7 @@ func (e *Endpoint) decideReply(t *trackedConn, p wire.Preface) wire.PrefaceReply
 
 // sendPreface sends the preface on a dialled connection, reads the reply, and returns the peer's
 // identity. The error is ErrUnreachable or ErrPeerRefused.
-func (d *dialer) sendPreface(ctx context.Context, c net.Conn, to string, kind wire.Kind) (remote Self, err error) {
+func (d *dialer) sendPreface(ctx context.Context, c net.Conn, to string, kind wire.Kind) (remote HandshakeID, err error) {
 	// Abort the handshake when ctx is done.
 	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
 	defer func() {
@@ -160,7 +160,7 @@ func (d *dialer) sendPreface(ctx context.Context, c net.Conn, to string, kind wi
 	}
 	reply, err := wire.ReadPrefaceReply(c)
 	_, group := address.SplitGroup(to)
-	remote = Self{reply.ClusterID, reply.Identity}
+	remote = HandshakeID{ClusterID: reply.ClusterID, Identity: reply.Identity}
 	var version wire.ErrVersion
 	switch {
 	case errors.Is(err, wire.ErrBadMagic):
@@ -177,16 +177,16 @@ func (d *dialer) sendPreface(ctx context.Context, c net.Conn, to string, kind wi
 		return remote, fmt.Errorf("%w by %s: %w: %s", errs.ErrPeerRefused, to, ErrToken, reply.Message)
 	case reply.Refused == wire.RefusedGroup: // treat like a closed port
 		return remote, fmt.Errorf("%w: %s: %s", errs.ErrUnreachable, to, reply.Message)
-	case reply.Refused == wire.RefusedYet:
+	case reply.Refused == wire.RefusedNotReady:
 		return remote, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, notConnected{errors.New(reply.Message)})
 	case reply.Refused != wire.Accepted:
 		return remote, fmt.Errorf("%w by %s: %s: %s", errs.ErrPeerRefused, to, reply.Refused, reply.Message)
 	case group != "" && reply.Message != group:
 		// Versions without groups accept a client for any address, but hold different data.
 		return remote, fmt.Errorf("%w: %s: the peer runs a version of Skiff without groups", errs.ErrPeerRefused, to)
-	case d.endpoint == nil:
+	case d.endpoint == nil: // a client, or a node that is still starting
 		return remote, d.checkCluster(to, reply.ClusterID)
-	case d.endpoint.isStalePeer(peerInfo{to, remote, kind}):
+	case d.endpoint.isStalePeer(peerInfo{address: to, id: remote, kind: kind}):
 		return remote, fmt.Errorf("%w: %s: peer is not admitted, or was replaced by a newer process", errs.ErrPeerRefused, to)
 	}
 	d.endpoint.config.Node.PeerConnected(to, remote, reply.Greeting, true /* dialled */)
@@ -196,14 +196,14 @@ func (d *dialer) sendPreface(ctx context.Context, c net.Conn, to string, kind wi
 // checkCluster returns an error if the node that accepted a client is not in the client's cluster.
 // A node that has lost its data accepts all clients until it learns its cluster ID, and may end up
 // in a new cluster.
-func (d *dialer) checkCluster(to string, its wire.ClusterID) error {
-	switch mine := d.self().ClusterID; {
-	case mine.IsZero() || mine == its:
+func (d *dialer) checkCluster(to string, reported wire.ClusterID) error {
+	switch expected := d.self().ClusterID; {
+	case expected.IsZero() || expected == reported:
 		return nil
-	case its.IsZero():
+	case reported.IsZero():
 		return fmt.Errorf("%w: %s does not know its cluster yet", errs.ErrUnreachable, to)
 	default:
-		return fmt.Errorf("%w: %w: %s belongs to cluster %s, not %s", errs.ErrPeerRefused, ErrOtherCluster, to, its, mine)
+		return fmt.Errorf("%w: %w: %s belongs to cluster %s, not %s", errs.ErrPeerRefused, ErrOtherCluster, to, reported, expected)
 	}
 }
 
@@ -214,7 +214,8 @@ func (d *dialer) preface(to string, kind wire.Kind) wire.Preface {
 	if d.endpoint == nil {
 		return p
 	}
-	p.From, p.Greeting = d.endpoint.config.Address, d.endpoint.config.Node.Greeting(to)
+	p.From = d.endpoint.config.Address
+	p.Greeting = d.endpoint.config.Node.Greeting(to)
 	if p.ClusterID.IsZero() && forRaft(kind) {
 		p.ClusterID = d.endpoint.config.Node.LoggedClusterID()
 	}

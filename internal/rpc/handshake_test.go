@@ -58,7 +58,7 @@ func TestHandshakeDecision(t *testing.T) {
 func TestOtherVersionIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := memnet.New()
-		newPostOf(t, network, addrA, 0, &someNode{self: Self{ClusterID: wire.ClusterID{1}}}, nil)
+		newPostOf(t, network, addrA, 0, &someNode{self: HandshakeID{ClusterID: wire.ClusterID{1}}}, nil)
 		c, err := network.Host("older").Dial(t.Context(), multiaddr.StringCast(addrA))
 		require.NoError(t, err)
 		defer c.Close()
@@ -78,9 +78,9 @@ func TestReplacedProcessIsRefused(t *testing.T) {
 		id := wire.ClusterID{1}
 		admitted, older := wire.Identity{Incarnation: wire.Incarnation{1}}, wire.Identity{Incarnation: wire.Incarnation{2}}
 		network := memnet.New()
-		old := newPostOf(t, network, addrB, 0, &someNode{self: Self{id, older}}, echo)
+		old := newPostOf(t, network, addrB, 0, &someNode{self: HandshakeID{id, older}}, echo)
 		leader := newPostOf(t, network, addrA, 0, &someNode{
-			self: Self{ClusterID: id}, replaced: func(address string, is Self) bool { return address == addrB && is.Identity != admitted },
+			self: HandshakeID{ClusterID: id}, replaced: func(address string, is HandshakeID) bool { return address == addrB && is.Identity != admitted },
 		}, echo)
 		for kind, want := range map[wire.Kind]error{wire.KindRaft: errs.ErrPeerRefused, wire.KindSnapshot: errs.ErrPeerRefused, wire.KindRPC: nil} {
 			for _, side := range []struct {
@@ -105,7 +105,7 @@ func TestCloseReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := memnet.New()
 		gone := false
-		leader := newPostOf(t, network, addrA, 0, &someNode{replaced: func(string, Self) bool { return gone }}, echo)
+		leader := newPostOf(t, network, addrA, 0, &someNode{replaced: func(string, HandshakeID) bool { return gone }}, echo)
 		newTestPeer(t, network, addrB, 0, echo)
 		c, err := leader.Dial(t.Context(), addrB, wire.KindRaft)
 		require.NoError(t, err)

@@ -54,7 +54,7 @@ func (r *idleClosingConn) closeIfIdle() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch left := r.idle - time.Since(r.lastUsed); {
-	case r.closed:
+	case r.closed: // stop checking
 	case r.users > 0:
 		r.timer.Reset(r.idle)
 	case left > 0:

@@ -41,14 +41,18 @@ func (p *Pool) newIdleDetector(conn *Conn) *idleDetector {
 func (d *idleDetector) keepWaiting() bool {
 	now := time.Now()
 	if received := d.conn.Received(); received != d.received {
-		if d.pingedAt.IsZero() || now.Sub(d.pingedAt) < d.pool.dialer.timeout/2 {
-			d.pool.abandoned.Store(0)
+		prompt := d.pingedAt.IsZero() || now.Sub(d.pingedAt) < d.pool.dialer.timeout/2
+		if prompt {
+			d.pool.abandoned.Store(0) // resets the backoff of pingTimeout
 		}
-		d.received, d.heardAt, d.pingedAt = received, now, time.Time{}
+		d.received = received
+		d.heardAt = now
+		d.pingedAt = time.Time{}
 	}
 	waiting, lastFinished := d.conn.waiting()
 	if !waiting || lastFinished != d.lastFinished {
-		d.lastFinished, d.pendingSince = lastFinished, now
+		d.lastFinished = lastFinished
+		d.pendingSince = now
 	}
 	switch {
 	case d.pingedAt.IsZero() && now.Sub(d.heardAt) >= d.pingDelay(waiting):
@@ -68,7 +72,8 @@ func (d *idleDetector) pingDelay(waiting bool) time.Duration {
 	if !waiting {
 		return timeout
 	}
-	return min(max(d.heardAt.Sub(d.pendingSince), timeout/4), timeout)
+	aliveWhilePending := d.heardAt.Sub(d.pendingSince)
+	return min(max(aliveWhilePending, timeout/4), timeout)
 }
 
 func (d *idleDetector) ping() {
@@ -83,5 +88,6 @@ func (p *Pool) pingTimeout() time.Duration {
 	if !p.knowsOtherNode() {
 		return p.dialer.timeout
 	}
-	return p.dialer.timeout / 2 << min(p.abandoned.Load(), 2)
+	doublings := min(p.abandoned.Load(), 2)
+	return (p.dialer.timeout / 2) << doublings
 }

@@ -27,16 +27,16 @@ const (
 
 // someNode is a Node with a fixed identity and empty greetings.
 type someNode struct {
-	self     Self
-	replaced func(address string, is Self) bool // nil: no process is replaced
+	self     HandshakeID
+	replaced func(address string, is HandshakeID) bool // nil: no process is replaced
 }
 
-func (n *someNode) Self() Self                                      { return n.self }
-func (n *someNode) LoggedClusterID() wire.ClusterID                 { return wire.ClusterID{} }
-func (n *someNode) Greeting(string) wire.Greeting                   { return wire.Greeting{} }
-func (n *someNode) PrefaceReceived(wire.Preface, wire.PrefaceReply) {}
-func (n *someNode) PeerConnected(string, Self, wire.Greeting, bool) {}
-func (n *someNode) Replaced(address string, is Self) bool {
+func (n *someNode) Self() HandshakeID                                      { return n.self }
+func (n *someNode) LoggedClusterID() wire.ClusterID                        { return wire.ClusterID{} }
+func (n *someNode) Greeting(string) wire.Greeting                          { return wire.Greeting{} }
+func (n *someNode) PrefaceReceived(wire.Preface, wire.PrefaceReply)        {}
+func (n *someNode) PeerConnected(string, HandshakeID, wire.Greeting, bool) {}
+func (n *someNode) Replaced(address string, is HandshakeID) bool {
 	return n.replaced != nil && n.replaced(address, is)
 }
 

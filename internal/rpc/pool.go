@@ -52,7 +52,7 @@ func (e *Endpoint) NewPool(idle time.Duration) *Pool {
 // nodes reject dialers with a different cluster ID, so this Pool sends no cluster ID.
 func (e *Endpoint) NewCrossClusterPool() *Pool {
 	d := *e.dialer
-	d.self = func() Self { return Self{Identity: e.config.Node.Self().Identity} }
+	d.self = func() HandshakeID { return HandshakeID{Identity: e.config.Node.Self().Identity} }
 	p := e.NewPool(0)
 	p.dialer = &d
 	return p
@@ -78,7 +78,7 @@ func NewClientPool(c ClientConfig) *Pool {
 	}
 	return &Pool{
 		dialer: &dialer{
-			transport: c.Transport, security: c.Security, timeout: c.Timeout, self: func() Self { return Self{ClusterID: c.ClusterID()} },
+			transport: c.Transport, security: c.Security, timeout: c.Timeout, self: func() HandshakeID { return HandshakeID{ClusterID: c.ClusterID()} },
 			cause: c.Cause, peers: newPeerTable(func(Event) {}), token: c.Token, as: c.As,
 		},
 		kind: wire.KindClient, idle: c.Idle, window: initialWindow, knowsOtherNode: c.KnowsOtherNode, nodes: map[string]*poolEntry{},
@@ -111,7 +111,8 @@ func (p *Pool) CallOn(ctx context.Context, conn *Conn, to string, method byte, p
 	if !errors.Is(err, wire.ErrNotSent) {
 		return reply, false, err
 	}
-	return nil, ctx.Err() == nil && !conn.Usable(), fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, err)
+	closed = ctx.Err() == nil && !conn.Usable()
+	return nil, closed, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, err)
 }
 
 // Uses returns the number of calls started so far, including calls of CountUse.
@@ -190,28 +191,31 @@ func (p *Pool) redial(ctx context.Context, to string, old *Conn) (*Conn, error) 
 // watch closes conn when the peer becomes unresponsive, so that callers can try another node, or
 // when conn is idle. It does not limit how long a request takes.
 func (p *Pool) watch(to string, conn *Conn) {
-	interval, alive := p.dialer.timeout, func() bool { return p.ping(to, conn) }
+	interval := p.dialer.timeout
+	isAlive := func() bool { return p.ping(to, conn) }
 	if p.kind == wire.KindClient {
-		interval, alive = p.dialer.timeout/checksPerTimeout, p.newIdleDetector(conn).keepWaiting
+		interval = p.dialer.timeout / checksPerTimeout
+		isAlive = p.newIdleDetector(conn).keepWaiting
 	}
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
-	var idle <-chan time.Time
+	var idleCheck <-chan time.Time
 	if p.idle > 0 {
-		idle = time.After(p.idle)
+		idleCheck = time.After(p.idle)
 	}
 	for {
-		ok := true
+		keepOpen := true
 		select {
 		case <-ticker.C:
-			ok = alive()
-		case <-idle:
+			keepOpen = isAlive()
+		case <-idleCheck:
 			left, retired := conn.retire(p.idle)
-			idle, ok = time.After(left), !retired
+			idleCheck = time.After(left)
+			keepOpen = !retired
 		case <-conn.Done():
 			return
 		}
-		if !ok {
+		if !keepOpen {
 			_ = conn.Close() // fails the calls in flight
 			return
 		}
@@ -224,11 +228,12 @@ func (p *Pool) watch(to string, conn *Conn) {
 func (p *Pool) ping(to string, conn *Conn) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), p.dialer.timeout)
 	defer cancel()
-	sent, received := time.Now(), conn.Received()
+	sent := time.Now()
+	receivedBefore := conn.Received()
 	if err := conn.Ping(ctx); err != nil && !Answered(err) {
 		// If this process was itself delayed, the reply may have arrived without being read yet.
-		late := time.Since(sent) > p.dialer.timeout*5/4
-		return conn.Err() == nil && (late || conn.Received() > received)
+		selfDelayed := time.Since(sent) > p.dialer.timeout*5/4
+		return conn.Err() == nil && (selfDelayed || conn.Received() > receivedBefore)
 	}
 	p.dialer.peers.pinged(to, time.Since(sent))
 	return true

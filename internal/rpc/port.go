@@ -182,7 +182,7 @@ func (p *Port) acceptLoop() {
 		case p.ctx.Err() != nil || errors.Is(err, net.ErrClosed):
 			return
 		}
-		<-p.handshakes
+		<-p.handshakes // release the slot; after a successful Accept, handle does that
 		if descriptors.Exhausted(err) {
 			p.clients.evictIdle()
 		}
@@ -263,14 +263,14 @@ func (p *Port) readPreface(c net.Conn, secured *secure.Accepted) (preface wire.P
 // not reveal the reason to dialers without a certificate or a token.
 func (p *Port) refuseGroup(c net.Conn, secured *secure.Accepted, preface wire.Preface, starting bool) error {
 	_, group := address.SplitGroup(preface.To)
-	if _, from := address.SplitGroup(preface.From); group == "" && from == "" && preface.Kind != wire.KindClient {
+	if _, dialerGroup := address.SplitGroup(preface.From); group == "" && dialerGroup == "" && preface.Kind != wire.KindClient {
 		return fmt.Errorf("%w: there is no node without a group", errs.ErrPeerRefused) // no reply: older versions then treat the node as unreachable
 	}
 	reply := p.fallback.checkSecurity(c, secured, preface)
 	switch {
-	case reply.Refused != wire.Accepted:
+	case reply.Refused != wire.Accepted: // keep the refusal of checkSecurity
 	case starting:
-		reply.Refused, reply.Message = wire.RefusedYet, "the node starts"
+		reply.Refused, reply.Message = wire.RefusedNotReady, "the node starts"
 	case group == "":
 		reply.Refused, reply.Message = wire.RefusedGroup, "only groups are served there; name one, as in HOST:PORT/GROUP"
 	default:
@@ -318,7 +318,7 @@ func (p *Port) linger(c net.Conn) {
 	}
 	wait := min(maxWait, p.config.Timeout)
 	if p.backlogged() {
-		wait /= 32
+		wait /= 32 // other connections are waiting for this handshake slot
 	}
 	if c.SetDeadline(time.Now().Add(wait)) == nil {
 		_, _ = io.CopyN(io.Discard, c, maxBytes) // usually stops with io.EOF

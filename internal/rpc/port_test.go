@@ -110,7 +110,7 @@ type hangingNode struct {
 	until chan struct{}
 }
 
-func (n *hangingNode) PeerConnected(string, Self, wire.Greeting, bool) { <-n.until }
+func (n *hangingNode) PeerConnected(string, HandshakeID, wire.Greeting, bool) { <-n.until }
 
 // A node that does not complete its handshakes does not block connections to the other nodes on the
 // port.
@@ -129,7 +129,7 @@ func TestPortWithHangingNode(t *testing.T) {
 			require.NoError(t, wire.WritePreface(c, wire.Preface{Kind: wire.KindRPC, From: addrB, To: nodes["a"].Address()}))
 			reply, err := wire.ReadPrefaceReply(c)
 			require.NoError(t, err)
-			if reply.Refused == wire.RefusedYet {
+			if reply.Refused == wire.RefusedNotReady {
 				refused++
 			}
 		}

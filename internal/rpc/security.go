@@ -16,7 +16,7 @@ import (
 // credentials, and a node whose certificate does not match its claimed address.
 func (e *Endpoint) checkSecurity(c net.Conn, secured *secure.Accepted, p wire.Preface) (reply wire.PrefaceReply) {
 	switch {
-	case secured == nil:
+	case secured == nil: // this node has no TLS
 	case secured.Plain() && !e.port.config.Security.AllowsPlain():
 		reply.Refused = wire.RefusedTLS
 		reply.Message = e.config.Address + " accepts only connections with TLS"

@@ -19,14 +19,19 @@ type trackedConn struct {
 // peerInfo describes the node at the other end of a connection, and the kind of connection.
 type peerInfo struct {
 	address string
-	self    Self
+	id      HandshakeID
 	kind    wire.Kind
+}
+
+// dialerOf describes the node that has sent a preface.
+func dialerOf(p wire.Preface) peerInfo {
+	return peerInfo{address: p.From, id: HandshakeID{ClusterID: p.ClusterID, Identity: p.Identity}, kind: p.Kind}
 }
 
 // isStalePeer reports whether p is a Raft, snapshot or repair connection with a process that has
 // been replaced.
 func (e *Endpoint) isStalePeer(p peerInfo) bool {
-	return forRaft(p.kind) && e.config.Node.Replaced(p.address, p.self)
+	return forRaft(p.kind) && e.config.Node.Replaced(p.address, p.id)
 }
 
 // track registers a connection, or closes it if the Endpoint is closed. An inbound connection is

@@ -38,11 +38,11 @@ type Leader interface {
 // Controller enforces the placement policy while its node is the leader. The zero value is ready
 // for use. It is safe for concurrent use.
 type Controller struct {
-	mu      sync.Mutex
-	members map[string]*memberHistory // by address
-	latest  []Observation             // the latest observation, updated for the change made since
-	since   time.Time                 // when observation of the current voters started; zero while not observing
-	retryAt time.Time                 // backoff after a failed change
+	mu            sync.Mutex
+	members       map[string]*memberHistory // by address
+	latest        []Observation             // the latest observation, updated for the change made since
+	watchingSince time.Time                 // when observation of the current voters started; zero while not observing
+	retryAt       time.Time                 // backoff after a failed change
 }
 
 // memberHistory tracks one member's responsiveness over time.
@@ -89,30 +89,34 @@ func (ctl *Controller) step(ctx context.Context, l Leader) (changed bool) {
 func (ctl *Controller) forget() {
 	ctl.mu.Lock()
 	defer ctl.mu.Unlock()
-	ctl.members, ctl.latest, ctl.since, ctl.retryAt = nil, nil, time.Time{}, time.Time{}
+	ctl.members = nil
+	ctl.latest = nil
+	ctl.watchingSince = time.Time{}
+	ctl.retryAt = time.Time{}
 }
 
 // observe updates the members' histories from a new observation.
 func (ctl *Controller) observe(now time.Time, p Policy, seen []Observation) {
 	ctl.mu.Lock()
 	defer ctl.mu.Unlock()
-	if ctl.since.IsZero() || !sameVoters(ctl.latest, seen) { // an external change to the voters may still be in progress
-		ctl.since = now
+	if ctl.watchingSince.IsZero() || !sameVoters(ctl.latest, seen) { // an external change to the voters may still be in progress
+		ctl.watchingSince = now
 	}
 	before := ctl.members
-	ctl.members, ctl.latest = make(map[string]*memberHistory, len(seen)), seen
-	for _, s := range seen {
-		h := before[s.Address]
+	ctl.members = make(map[string]*memberHistory, len(seen))
+	ctl.latest = seen
+	for _, observed := range seen {
+		h := before[observed.Address]
 		if h == nil {
-			h = &memberHistory{answers: s.Answers, since: now, live: s.Voter}
+			h = &memberHistory{answers: observed.Answers, since: now, live: observed.Voter}
 		}
-		if h.answers != s.Answers {
-			h.answers, h.since = s.Answers, now
+		if h.answers != observed.Answers {
+			h.answers, h.since = observed.Answers, now
 		}
 		if now.Sub(h.since) >= p.ReplaceAfter {
 			h.live = h.answers
 		}
-		ctl.members[s.Address] = h
+		ctl.members[observed.Address] = h
 	}
 }
 
@@ -127,11 +131,11 @@ func (ctl *Controller) recordResult(now time.Time, p Policy, c Change, err error
 		return
 	}
 	ctl.retryAt = now.Add(p.ReplaceAfter / 4)
-	chosen := c.By
+	favored := c.By // for a demotion, the member that was to replace the voter
 	if c.Kind == Promote || c.Kind == Transfer {
-		chosen = c.Address
+		favored = c.Address
 	}
-	if h := ctl.members[chosen]; h != nil {
+	if h := ctl.members[favored]; h != nil {
 		h.since = now
 	}
 }
@@ -139,9 +143,9 @@ func (ctl *Controller) recordResult(now time.Time, p Policy, c Change, err error
 // expectedAfter returns the observations that are expected once c is applied.
 func expectedAfter(c Change, seen []Observation) []Observation {
 	seen = slices.Clone(seen)
-	for i, s := range seen {
+	for i, observed := range seen {
 		switch {
-		case s.Address != c.Address:
+		case observed.Address != c.Address:
 		case c.Kind == Remove:
 			return slices.Delete(seen, i, i+1)
 		case c.Kind != Transfer:
@@ -175,7 +179,7 @@ func (ctl *Controller) mustWait(p Policy) bool {
 	ctl.mu.Lock()
 	defer ctl.mu.Unlock()
 	now := time.Now()
-	return now.Sub(ctl.since) < p.settleTime() || now.Before(ctl.retryAt)
+	return now.Sub(ctl.watchingSince) < p.settleTime() || now.Before(ctl.retryAt)
 }
 
 // Plan returns the node's next change. The zero Plan means that there is nothing to do. votes maps
@@ -184,27 +188,27 @@ func (ctl *Controller) mustWait(p Policy) bool {
 func (ctl *Controller) Plan(p Policy, votes map[string]bool) Plan {
 	ctl.mu.Lock()
 	defer ctl.mu.Unlock()
-	if ctl.since.IsZero() || votes != nil && !ctl.hasSeen(votes) {
+	if ctl.watchingSince.IsZero() || votes != nil && !ctl.hasSeen(votes) {
 		return Plan{Waiting: []string{"the leader has not observed these members yet"}}
 	}
 	now := time.Now()
 	members := make([]Member, len(ctl.latest))
-	for i, s := range ctl.latest {
-		members[i] = ctl.members[s.Address].member(now, p, s)
+	for i, observed := range ctl.latest {
+		members[i] = ctl.members[observed.Address].member(now, p, observed)
 	}
 	plan := Plan{Decision: Next(p, members)}
 	if plan.Degraded == "" {
 		plan.Degraded = p.Misplaced(members)
 	}
-	if watched := now.Sub(ctl.since); watched < p.settleTime() {
+	if watched := now.Sub(ctl.watchingSince); watched < p.settleTime() {
 		plan.Waiting = append(plan.Waiting, fmt.Sprintf("the leader has watched the members for %v, and makes no change before %v", round(watched), p.settleTime()))
 	}
-	for _, s := range ctl.latest {
-		h := ctl.members[s.Address]
-		if why := h.unsettled(now, p, s); why != "" {
+	for _, observed := range ctl.latest {
+		h := ctl.members[observed.Address]
+		if why := h.unsettled(now, p, observed); why != "" {
 			plan.Waiting = append(plan.Waiting, why)
 		} else if !h.live && !h.answers {
-			plan.Lost = append(plan.Lost, s.Address)
+			plan.Lost = append(plan.Lost, observed.Address)
 		}
 	}
 	slices.Sort(plan.Waiting)
@@ -221,26 +225,29 @@ func (ctl *Controller) hasSeen(votes map[string]bool) bool {
 }
 
 // member combines an observation with the member's history into the debounced input for Next.
-func (h *memberHistory) member(now time.Time, p Policy, s Observation) Member {
+func (h *memberHistory) member(now time.Time, p Policy, observed Observation) Member {
 	unchangedFor := now.Sub(h.since)
 	stable := h.answers && unchangedFor >= p.ReplaceAfter
 	return Member{
-		Address: s.Address, Region: s.Region, Zone: s.Zone, Voter: s.Voter, Leader: s.Leader, Standby: s.Standby,
-		Healthy: s.Voter && h.live || stable, Stable: stable,
+		Address: observed.Address, Region: observed.Region, Zone: observed.Zone, Voter: observed.Voter, Leader: observed.Leader, Standby: observed.Standby,
+		Healthy: observed.Voter && h.live || stable, Stable: stable,
 		Expired: p.RemoveAfter > 0 && !h.answers && unchangedFor >= p.RemoveAfter,
 	}
 }
 
 // unsettled describes a state of the member that has not yet lasted long enough to count. It
 // returns "" if there is no such state.
-func (h *memberHistory) unsettled(now time.Time, p Policy, s Observation) string {
-	switch unchangedFor := now.Sub(h.since); {
-	case h.live == h.answers && (h.live || unchangedFor >= p.ReplaceAfter) || !s.Voter && !s.Standby:
+func (h *memberHistory) unsettled(now time.Time, p Policy, observed Observation) string {
+	unchangedFor := now.Sub(h.since)
+	settled := h.live == h.answers && (h.live || unchangedFor >= p.ReplaceAfter)
+	isReadReplica := !observed.Voter && !observed.Standby // never promoted, so its health is irrelevant
+	switch {
+	case settled || isReadReplica:
 		return ""
 	case h.answers:
-		return fmt.Sprintf("%s has been reachable for %v, and counts as healthy after %v", s.Address, round(unchangedFor), p.ReplaceAfter)
+		return fmt.Sprintf("%s has been reachable for %v, and counts as healthy after %v", observed.Address, round(unchangedFor), p.ReplaceAfter)
 	default:
-		return fmt.Sprintf("%s has been unreachable for %v, and counts as lost after %v", s.Address, round(unchangedFor), p.ReplaceAfter)
+		return fmt.Sprintf("%s has been unreachable for %v, and counts as lost after %v", observed.Address, round(unchangedFor), p.ReplaceAfter)
 	}
 }
 

@@ -102,6 +102,8 @@ func Next(p Policy, members []Member) Decision {
 	voters := filter(members, func(m Member) bool { return m.Voter })
 	d := Decision{Degraded: p.degraded(voters)}
 	wanted := p.chooseVoters(members)
+	// missing should vote but do not. surplus vote but should not, and can be demoted without
+	// losing the quorum.
 	missing := filter(wanted, func(m Member) bool { return !m.Voter })
 	surplus := filter(voters, func(m Member) bool { return !slices.Contains(wanted, m) && hasQuorum(without(voters, m)) })
 	slices.SortStableFunc(surplus, func(a, b Member) int { return compareBool(a.Healthy, b.Healthy) }) // lost voters first
@@ -109,18 +111,18 @@ func Next(p Policy, members []Member) Decision {
 	case len(missing) > 0 && len(surplus) > 0 && !surplus[0].Healthy && len(voters) >= len(wanted):
 		// Demote the lost voter first. An extra voter could raise the quorum size, and the quorum
 		// would then depend on the standby.
-		d.Change = Change{Demote, surplus[0].Address, missing[0].Address, fmt.Sprintf("it is lost, and %s takes its place", missing[0].Address)}
+		d.Change = Change{Kind: Demote, Address: surplus[0].Address, By: missing[0].Address, Reason: fmt.Sprintf("it is lost, and %s takes its place", missing[0].Address)}
 		return d
 	case len(missing) > 0:
-		d.Change = Change{Promote, missing[0].Address, "", p.whyPromote(missing[0], voters)}
+		d.Change = Change{Kind: Promote, Address: missing[0].Address, Reason: p.whyPromote(missing[0], voters)}
 		return d
 	case len(surplus) > 0:
-		d.Change = Change{Demote, surplus[0].Address, "", whyDemote(surplus[0], len(voters), len(wanted))}
+		d.Change = Change{Kind: Demote, Address: surplus[0].Address, Reason: whyDemote(surplus[0], len(voters), len(wanted))}
 		return d
 	}
 	for _, m := range members {
 		if m.Expired && !m.Voter {
-			d.Change = Change{Remove, m.Address, "", fmt.Sprintf("it was lost for %v", p.RemoveAfter)}
+			d.Change = Change{Kind: Remove, Address: m.Address, Reason: fmt.Sprintf("it was lost for %v", p.RemoveAfter)}
 			return d
 		}
 	}
@@ -145,7 +147,7 @@ func (p Policy) leaderTransfer(voters []Member) Change {
 		}
 		for _, m := range voters {
 			if m.Region == region && m.Stable {
-				return Change{Transfer, m.Address, "", fmt.Sprintf("the leader should be in region %s", region)}
+				return Change{Kind: Transfer, Address: m.Address, Reason: fmt.Sprintf("the leader should be in region %s", region)}
 			}
 		}
 	}
@@ -176,9 +178,11 @@ func (p Policy) voterCount(candidates []Member) int {
 		candidates[i].Healthy = true // assume that it returns or is replaced
 	}
 	best, bestFatal, bestTolerated := 0, 0, 0
-	for n := min(len(candidates), p.Voters); n >= min(2, len(candidates)); n-- { // a single voter tolerates no failure, and holds the only copy
+	minVoters := min(2, len(candidates)) // a single voter tolerates no failure, and holds the only copy
+	for n := min(len(candidates), p.Voters); n >= minVoters; n-- {
 		voters := p.spread(candidates, n)
-		fatal, tolerated := len(p.fatalLosses(voters)), (n-1)/2
+		fatal := len(p.fatalLosses(voters)) // domains whose loss would cost the quorum
+		tolerated := (n - 1) / 2            // node failures
 		if best == 0 || fatal < bestFatal || fatal == bestFatal && tolerated > bestTolerated {
 			best, bestFatal, bestTolerated = n, fatal, tolerated
 		}
@@ -193,16 +197,16 @@ func (p Policy) voterCount(candidates []Member) int {
 func (p Policy) spread(members []Member, n int) []Member {
 	perRegion, perZone := n, n
 	if p.Survive == Region {
-		perRegion = fewest(n, func(limit int) bool { return capacity(members, limit, n) >= n })
+		perRegion = smallestLimit(n, func(limit int) bool { return capacity(members, limit, n) >= n })
 	}
 	if p.Survive != Node {
-		perZone = fewest(n, func(limit int) bool { return capacity(members, perRegion, limit) >= n })
+		perZone = smallestLimit(n, func(limit int) bool { return capacity(members, perRegion, limit) >= n })
 	}
 	return p.pick(members, n, perRegion, perZone)
 }
 
-// fewest returns the smallest number in [1, n) for which enough is true, or else n.
-func fewest(n int, enough func(int) bool) int {
+// smallestLimit returns the smallest number in [1, n) for which enough is true, or else n.
+func smallestLimit(n int, enough func(int) bool) int {
 	for i := 1; i < n; i++ {
 		if enough(i) {
 			return i
@@ -230,9 +234,9 @@ func capacity(members []Member, perRegion, perZone int) (n int) {
 // The first member comes from the best region in Prefer, so that the leader can be there. Any first
 // choice is safe, because every one-member set can be extended to the full size.
 func (p Policy) pick(members []Member, n, perRegion, perZone int) (picked []Member) {
-	left := slices.Clone(members)
+	remaining := slices.Clone(members)
 	for len(picked) < n {
-		eligible := filter(left, func(m Member) bool {
+		eligible := filter(remaining, func(m Member) bool {
 			return countInDomain(picked, Region, m) < perRegion && countInDomain(picked, Zone, m) < perZone
 		})
 		if len(eligible) == 0 {
@@ -253,7 +257,8 @@ func (p Policy) pick(members []Member, n, perRegion, perZone int) (picked []Memb
 				cmp.Compare(a.Address, b.Address),
 			)
 		})
-		picked, left = append(picked, next), without(left, next)
+		picked = append(picked, next)
+		remaining = without(remaining, next)
 	}
 	return picked
 }
@@ -294,8 +299,8 @@ func countInDomain(members []Member, d Domain, m Member) (n int) {
 func (p Policy) fatalLosses(voters []Member) (fatal []string) {
 	for _, v := range voters {
 		d := domainOf(p.Survive, v)
-		left := filter(voters, func(o Member) bool { return o.Healthy && domainOf(p.Survive, o) != d })
-		if len(left) <= len(voters)/2 {
+		survivors := filter(voters, func(o Member) bool { return o.Healthy && domainOf(p.Survive, o) != d })
+		if len(survivors) <= len(voters)/2 {
 			fatal = append(fatal, d)
 		}
 	}
@@ -325,7 +330,7 @@ func (p Policy) Misplaced(members []Member) string {
 	withRegion := filter(members, func(m Member) bool { return m.Region != "" })
 	for _, m := range members {
 		switch {
-		case !m.Voter && !m.Standby:
+		case !m.Voter && !m.Standby: // a read replica's location does not matter
 		case p.Survive == Zone && m.Zone == "":
 			return m.Address + " has no zone"
 		case m.Region == "" && (p.Survive == Region || p.Survive == Zone && len(withRegion) > 0):

@@ -90,9 +90,9 @@ func Short(canonical string) string {
 func fromHostPort(s string) (string, error) {
 	s, group := cutGroup(s)
 	host, port, err := net.SplitHostPort(s)
-	var shape *net.AddrError
-	if errors.As(err, &shape) {
-		return "", errors.New(shape.Err) // such as "missing port in address"
+	var addrErr *net.AddrError
+	if errors.As(err, &addrErr) {
+		return "", errors.New(addrErr.Err) // such as "missing port in address"
 	}
 	if err != nil {
 		return "", err
@@ -115,10 +115,17 @@ func fromHostPort(s string) (string, error) {
 		}
 	} else if err := checkDNSName(host); err != nil {
 		return "", err
-	} else if last := host[strings.LastIndexByte(host, '.')+1:]; strings.Trim(last, "0123456789") == "" && last != "" {
+	} else if endsInNumber(host) {
 		return "", fmt.Errorf("%q is neither an IP address nor a name", host)
 	}
 	return "/" + protocol + "/" + host + "/tcp/" + port + group, nil
+}
+
+// endsInNumber reports whether the last label of a host name has only digits. Such a name is
+// probably a mistyped IP address.
+func endsInNumber(host string) bool {
+	lastLabel := host[strings.LastIndexByte(host, '.')+1:]
+	return lastLabel != "" && strings.Trim(lastLabel, "0123456789") == ""
 }
 
 var errForm = errors.New("unsupported address form")
@@ -129,6 +136,7 @@ func canonicalText(m multiaddr.Multiaddr) (string, error) {
 	if host.Protocol().Code == multiaddr.P_UNIX {
 		return canonicalUnix(host.Value())
 	}
+	// The components are the host, the TCP port, and optionally a group name as an HTTP path.
 	if len(m) == 3 && m[2].Protocol().Code == multiaddr.P_HTTP_PATH {
 		if err := CheckGroup(m[2].Value()); err != nil {
 			return "", err

@@ -43,12 +43,12 @@ func SplitGroup(canonical string) (port, group string) {
 
 // cutGroup splits HOST:PORT/GROUP. It returns the group as a multiaddr suffix, or "".
 func cutGroup(s string) (hostPort, group string) {
-	port := strings.LastIndexByte(s, ':') + 1
-	digits, name, found := strings.Cut(s[port:], "/")
-	if port == 0 || !found {
+	portStart := strings.LastIndexByte(s, ':') + 1
+	digits, name, found := strings.Cut(s[portStart:], "/")
+	if portStart == 0 || !found {
 		return s, ""
 	}
-	return s[:port] + digits, groupPart + name
+	return s[:portStart] + digits, groupPart + name
 }
 
 // WithPort adds port to s, unless s already has a port.
@@ -60,7 +60,9 @@ func WithPort(s, port string) string {
 		return s
 	}
 	host := strings.TrimSuffix(strings.TrimPrefix(s, "["), "]")
-	if _, err := netip.ParseAddr(host); err == nil || s != "" && !strings.ContainsAny(s, ":/") {
+	_, err := netip.ParseAddr(host)
+	isBareName := s != "" && !strings.ContainsAny(s, ":/")
+	if isIP := err == nil; isIP || isBareName {
 		return net.JoinHostPort(host, port)
 	}
 	return s

@@ -20,14 +20,18 @@ var comment = regexp.MustCompile(`(?m)^[\s\x{FEFF}]*#.*`)
 func Split(text string) []string {
 	text = comment.ReplaceAllString(strings.ReplaceAll(text, "\r", "\n"), "")
 	var all []string
-	begin := 0 // offset in text of the last address
-	for _, at := range item.FindAllStringIndex(text, -1) {
-		next, whole := text[at[0]:at[1]], text[begin:at[1]]
-		if n := len(all); n > 0 && isPath(whole) && !valid(next) && !IsSource(next) {
-			all[n-1] = whole
+	lastStart := 0 // offset in text of the last address
+	for _, match := range item.FindAllStringIndex(text, -1) {
+		start, end := match[0], match[1]
+		next := text[start:end]
+		joined := text[lastStart:end] // the last address, extended by next
+		continuesPath := len(all) > 0 && isPath(joined) && !valid(next) && !IsSource(next)
+		if continuesPath {
+			all[len(all)-1] = joined
 			continue
 		}
-		all, begin = append(all, next), at[0]
+		all = append(all, next)
+		lastStart = start
 	}
 	return all
 }

@@ -13,9 +13,8 @@ import (
 )
 
 const (
-	// limit is the timeout of a lookup. It allows a resolver to try three servers twice, for 5 s
-	// each.
-	limit = 30 * time.Second
+	// lookupTimeout allows a resolver to try three servers twice, for 5 s each.
+	lookupTimeout = 30 * time.Second
 
 	// freshWait is how long a caller waits for a fresh result before it uses a cached result.
 	// Healthy name servers respond faster.
@@ -66,7 +65,7 @@ func (l *Lookups[T]) Get(ctx context.Context, name string) (T, error) {
 	select {
 	case <-running.done:
 		if running.err != nil && latest != nil && !isNotFound(running.err) {
-			return latest.answer, nil
+			return latest.answer, nil // a temporary failure: use the cached result
 		}
 		return running.answer, running.err
 	case <-useCached:
@@ -90,14 +89,14 @@ func (l *Lookups[T]) begin(name string) (running, latest *lookup[T]) {
 	e.used = time.Now()
 	if e.running == nil {
 		e.running = &lookup[T]{done: make(chan struct{})}
-		go l.run(name, e, e.running) // never joined; exits within limit
+		go l.run(name, e, e.running) // never joined; exits within lookupTimeout
 	}
 	return e.running, e.latest
 }
 
 // run performs the lookup r, and updates the cached result in e.
 func (l *Lookups[T]) run(name string, e *entry[T], r *lookup[T]) {
-	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 	defer cancel()
 	r.answer, r.err = l.resolve(ctx, name)
 	l.mu.Lock()

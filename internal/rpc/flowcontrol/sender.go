@@ -105,7 +105,8 @@ func (s *sender) awaitWindow() (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	err := s.await(func() bool { return len(s.inFlight) < int(s.window) })
-	return (int(s.window)-len(s.inFlight))*pieceSize - s.partial, err
+	freePieces := int(s.window) - len(s.inFlight)
+	return freePieces*pieceSize - s.partial, err
 }
 
 // recordSent counts n bytes that are about to be sent, and adds each completed piece to inFlight.
@@ -132,10 +133,10 @@ func (s *sender) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// await reads until ok returns true, or reading fails. One of the waiting goroutines reads on
-// behalf of all. The caller holds the lock.
-func (s *sender) await(ok func() bool) error {
-	for !ok() {
+// await reads until satisfied returns true, or reading fails. One of the waiting goroutines reads
+// on behalf of all. The caller holds the lock.
+func (s *sender) await(satisfied func() bool) error {
+	for !satisfied() {
 		switch {
 		case s.err != nil:
 			return s.err
@@ -175,7 +176,9 @@ func (s *sender) read() error {
 	return err
 }
 
-// parse handles the complete frames in input.
+// parse handles the complete frames in input, and keeps the rest. A frame starts with a two-byte
+// header: either ackFlag and a number of acknowledged pieces, or the length of the reply bytes that
+// follow.
 func (s *sender) parse() {
 	rest := s.input
 	for len(rest) >= 2 {
@@ -194,23 +197,26 @@ func (s *sender) parse() {
 	s.input = append(s.input[:0], rest...)
 }
 
-// onAck handles the acknowledgement of pieces. It steers the window so that a piece's round trip
-// takes minRTT plus delay. The window grows only while it is full.
+// onAck handles the receiver's acknowledgement of a number of pieces (pieceSize bytes each). It
+// steers the window so that a piece's round trip takes minRTT plus the allowed queueing delay. The
+// window grows only while it is full.
 func (s *sender) onAck(pieces int) {
 	// Heartbeats also add up to whole pieces, but do not prove that large packets get through.
 	if s.progress != nil && max(s.messageSize, s.prevMessageSize) >= pieceSize {
 		s.progress()
 	}
 	now := time.Now()
-	full := len(s.inFlight) >= int(s.window)
+	windowFull := len(s.inFlight) >= int(s.window)
 	for range min(pieces, len(s.inFlight)) {
-		took := max(now.Sub(s.inFlight[0]), 1)
+		rtt := max(now.Sub(s.inFlight[0]), 1)
 		s.inFlight = s.inFlight[1:]
-		if s.minRTT == 0 || took < s.minRTT {
-			s.minRTT = took
+		if s.minRTT == 0 || rtt < s.minRTT {
+			s.minRTT = rtt
 		}
-		change := min(float64(s.minRTT+s.delay-took)/float64(took), 1)
-		if change < 0 || full {
+		// Grow by up to one piece if the round trip was below the target, and shrink if above.
+		targetRTT := s.minRTT + s.delay
+		change := min(float64(targetRTT-rtt)/float64(rtt), 1)
+		if change < 0 || windowFull {
 			s.window = min(max(s.window+change, minWindow), maxWindow)
 		}
 	}

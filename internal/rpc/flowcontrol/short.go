@@ -10,25 +10,26 @@ import (
 type Short struct {
 	net.Conn
 
-	buffer [512]byte
-	input  []byte // the part of buffer that is not parsed yet
-	left   int    // unread bytes of the current frame
+	buffer    [512]byte
+	input     []byte // the part of buffer that is not parsed yet
+	frameLeft int    // unread bytes of the current frame
 }
 
 // Read reads reply bytes, and skips acknowledgements.
 func (s *Short) Read(b []byte) (int, error) {
 	for {
 		switch {
-		case s.left > 0 && len(s.input) > 0:
-			n := copy(b, s.input[:min(s.left, len(s.input))])
-			s.input, s.left = s.input[n:], s.left-n
+		case s.frameLeft > 0 && len(s.input) > 0:
+			n := copy(b, s.input[:min(s.frameLeft, len(s.input))])
+			s.input = s.input[n:]
+			s.frameLeft -= n
 			return n, nil
-		case len(s.input) >= 2:
+		case len(s.input) >= 2: // a frame header: an acknowledgement, or the length of reply bytes
 			if head := binary.BigEndian.Uint16(s.input); head&ackFlag == 0 {
-				s.left = int(head)
+				s.frameLeft = int(head)
 			}
 			s.input = s.input[2:]
-		default:
+		default: // read more, after any partial header
 			kept := copy(s.buffer[:], s.input)
 			n, err := s.Conn.Read(s.buffer[kept:])
 			s.input = s.buffer[:kept+n]

@@ -10,10 +10,10 @@ import (
 	"syscall"
 )
 
-// Find uses the ports from first up to end, exclusive. They lie below the default ephemeral ports
-// of Linux (from 32768), macOS and Windows (from 49152). Otherwise an outgoing connection could
-// take a server's port while the server is down.
-const first, end = 12000, 32768
+// Find uses the ports from firstPort up to endPort, exclusive. They lie below the default ephemeral
+// ports of Linux (from 32768), macOS and Windows (from 49152). Otherwise an outgoing connection
+// could take a server's port while the server is down.
+const firstPort, endPort = 12000, 32768
 
 var (
 	mu sync.Mutex
@@ -29,11 +29,11 @@ var (
 func Find(n int) ([]int, error) {
 	var ports []int
 	for tries := 0; len(ports) < n; tries++ {
-		port := first + rand.IntN(end-first)
+		port := firstPort + rand.IntN(endPort-firstPort)
 		switch err := reserve(port); {
 		case err == nil:
 			ports = append(ports, port)
-		case !errors.Is(err, syscall.EADDRINUSE) || tries == end-first:
+		case !errors.Is(err, syscall.EADDRINUSE) || tries == endPort-firstPort:
 			return nil, fmt.Errorf("find a free port: %w", err)
 		}
 	}

@@ -10,12 +10,12 @@ import (
 // cluster.
 type Node func() wire.ClusterID
 
-func (n Node) Self() rpc.Self                                      { return rpc.Self{ClusterID: n()} }
-func (n Node) LoggedClusterID() wire.ClusterID                     { return wire.ClusterID{} }
-func (n Node) Replaced(string, rpc.Self) bool                      { return false }
-func (n Node) Greeting(string) wire.Greeting                       { return wire.Greeting{} }
-func (n Node) PrefaceReceived(wire.Preface, wire.PrefaceReply)     {}
-func (n Node) PeerConnected(string, rpc.Self, wire.Greeting, bool) {}
+func (n Node) Self() rpc.HandshakeID                                      { return rpc.HandshakeID{ClusterID: n()} }
+func (n Node) LoggedClusterID() wire.ClusterID                            { return wire.ClusterID{} }
+func (n Node) Replaced(string, rpc.HandshakeID) bool                      { return false }
+func (n Node) Greeting(string) wire.Greeting                              { return wire.Greeting{} }
+func (n Node) PrefaceReceived(wire.Preface, wire.PrefaceReply)            {}
+func (n Node) PeerConnected(string, rpc.HandshakeID, wire.Greeting, bool) {}
 
 // InNoCluster is a Node in no cluster.
 var InNoCluster = Node(func() wire.ClusterID { return wire.ClusterID{} })

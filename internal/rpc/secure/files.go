@@ -107,7 +107,8 @@ func loadAuthorities(name string) (*x509.CertPool, error) {
 	if err != nil {
 		return nil, err
 	}
-	pool, parsed := x509.NewCertPool(), 0
+	pool := x509.NewCertPool()
+	parsed := 0
 	for block, rest := pem.Decode(content); block != nil; block, rest = pem.Decode(rest) {
 		if block.Type != "CERTIFICATE" {
 			continue
@@ -139,7 +140,8 @@ const checkEvery = time.Second
 // the disk may be hung.
 func (l *Layer) current() *credentials {
 	l.mu.Lock()
-	before, member := l.creds, l.member
+	before := l.creds
+	member := l.member
 	if l.checking || time.Since(l.checked) < checkEvery {
 		l.mu.Unlock()
 		return before
@@ -151,7 +153,9 @@ func (l *Layer) current() *credentials {
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.checking, l.checked, l.failure = false, time.Now(), err
+	l.checking = false
+	l.checked = time.Now()
+	l.failure = err
 	if err == nil {
 		l.creds = creds
 	}
@@ -189,14 +193,15 @@ func (l *Layer) Check() error {
 		return nil
 	}
 	leaf := certificates[0].Leaf
-	left, lifetime := time.Until(leaf.NotAfter), leaf.NotAfter.Sub(leaf.NotBefore)
-	if soon := min(lifetime/4, expiresSoon); left > soon {
-		if err := verifyAt(time.Now().Add(soon), certificates[0], creds.authorities, "", x509.ExtKeyUsageAny); err != nil {
-			return fmt.Errorf("the certificate %s will not be accepted in %v, because a CA certificate expires: %w", l.config.CertFile, soon, err)
-		}
-		return nil
+	lifetime := leaf.NotAfter.Sub(leaf.NotBefore)
+	warningPeriod := min(lifetime/4, expiresSoon)
+	if time.Until(leaf.NotAfter) <= warningPeriod {
+		return fmt.Errorf("the certificate %s expires at %s", l.config.CertFile, leaf.NotAfter.Format(time.RFC3339))
 	}
-	return fmt.Errorf("the certificate %s expires at %s", l.config.CertFile, leaf.NotAfter.Format(time.RFC3339))
+	if err := verifyAt(time.Now().Add(warningPeriod), certificates[0], creds.authorities, "", x509.ExtKeyUsageAny); err != nil {
+		return fmt.Errorf("the certificate %s will not be accepted in %v, because a CA certificate expires: %w", l.config.CertFile, warningPeriod, err)
+	}
+	return nil
 }
 
 // Until returns when the certificate in use expires, or zero if there is no certificate.
@@ -227,14 +232,14 @@ func chainExpiry(c tls.Certificate, authorities *x509.CertPool) time.Time {
 	if err != nil { // expired, or issued by a CA that only the peers trust
 		return c.Leaf.NotAfter
 	}
-	var last time.Time
+	var latest time.Time
 	for _, chain := range chains {
-		first := slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
-		if first.NotAfter.After(last) {
-			last = first.NotAfter
+		firstToExpire := slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
+		if firstToExpire.NotAfter.After(latest) {
+			latest = firstToExpire.NotAfter
 		}
 	}
-	return last
+	return latest
 }
 
 // verifyAt returns an error unless a certificate is valid at a time, for a name and a usage.

@@ -81,7 +81,11 @@ func (l *Layer) checkMember(creds *credentials, member string) error {
 	for _, use := range []struct {
 		name  string // the host name to verify, or ""
 		usage x509.ExtKeyUsage
-	}{{"", x509.ExtKeyUsageServerAuth}, {"", x509.ExtKeyUsageClientAuth}, {l.memberName(member), x509.ExtKeyUsageAny}} {
+	}{
+		{usage: x509.ExtKeyUsageServerAuth},
+		{usage: x509.ExtKeyUsageClientAuth},
+		{name: l.memberName(member), usage: x509.ExtKeyUsageAny},
+	} {
 		err := verifyAt(when, creds.certificates[0], creds.authorities, use.name, use.usage)
 		if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.IncompatibleUsage {
 			return fmt.Errorf("the certificate %s is not for server and client authentication, as a member's must be", l.config.CertFile)
@@ -180,7 +184,7 @@ func (l *Layer) verify(chain []*x509.Certificate, addr string) error {
 // Untrusted reports whether an error of Client is a certificate or TLS protocol error, so that a
 // retry would also fail.
 func Untrusted(err error) bool {
-	_, verification := errors.AsType[*tls.CertificateVerificationError](err)
-	_, other := errors.AsType[tls.RecordHeaderError](err) // the peer does not speak TLS
-	return verification || other || errors.Is(err, ErrPlain) || Refused(err)
+	_, badCertificate := errors.AsType[*tls.CertificateVerificationError](err)
+	_, notTLS := errors.AsType[tls.RecordHeaderError](err)
+	return badCertificate || notTLS || errors.Is(err, ErrPlain) || Refused(err)
 }

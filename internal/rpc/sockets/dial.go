@@ -52,12 +52,12 @@ func dialFirst(ctx context.Context, d *net.Dialer, network string, ips []netip.A
 		done := make(chan struct{})
 		dialling.Go(func() {
 			defer close(done)
-			c, failed := d.DialContext(ctx, network, net.JoinHostPort(ip.Unmap().String(), port))
+			c, dialErr := d.DialContext(ctx, network, net.JoinHostPort(ip.Unmap().String(), port))
 			mu.Lock()
 			defer mu.Unlock()
 			switch {
-			case failed != nil:
-				err = cmp.Or(err, failed)
+			case dialErr != nil:
+				err = cmp.Or(err, dialErr)
 			case conn != nil:
 				_ = c.Close() // another dial was faster
 			default:

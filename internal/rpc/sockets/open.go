@@ -23,7 +23,9 @@ func ListenAll(ctx context.Context, listen func(context.Context, multiaddr.Multi
 			return nil, err
 		}
 		port, _ := addr.ValueForProtocol(multiaddr.P_TCP)
-		if manet.IsIPUnspecified(addr) && slices.Contains(addresses, "/ip6/::/tcp/"+port) && addr.String() != "/ip6/::/tcp/"+port {
+		ipv6Wildcard := "/ip6/::/tcp/" + port
+		isOtherWildcard := manet.IsIPUnspecified(addr) && addr.String() != ipv6Wildcard
+		if isOtherWildcard && slices.Contains(addresses, ipv6Wildcard) {
 			continue
 		}
 		l, err := listen(ctx, addr)

@@ -23,7 +23,7 @@ const maxBatch = 16
 // addToBatch holds a request until the next flushBatch. Like startServing, it waits for a serving
 // slot and for memory.
 func (c *Conn) addToBatch(f frame) error {
-	if err := c.acquireSlot(f, len(f.payload)); err != nil {
+	if err := c.acquireCapacity(f, len(f.payload)); err != nil {
 		return err
 	}
 	if err := c.reserveID(f, len(f.payload), nil); err != nil {
@@ -55,20 +55,20 @@ func (c *Conn) serveBatch(requests []frame) {
 	answered := make([]bool, len(requests))
 	c.cfg.Batch(c.ctx, payloads, func(i int, reply []byte, err error) {
 		answered[i] = true
-		answer := func() {
+		sendAnswer := func() {
 			c.answer(c.ctx, requests[i], reply, err)
-			c.releaseSlot(requests[i])
+			c.releaseCapacity(requests[i])
 		}
 		if len(reply) > maxPayload { // sending a large reply is slow
-			c.workers.run(answer)
+			c.workers.run(sendAnswer)
 		} else {
-			answer()
+			sendAnswer()
 		}
 	})
 	for i, f := range requests {
 		switch {
 		case answered[i]:
-		case i == len(requests)-1:
+		case i == len(requests)-1: // the last request can use this goroutine
 			c.serveAlone(f)
 		default:
 			c.workers.run(func() { c.serveAlone(f) })
@@ -89,7 +89,7 @@ func (c *Conn) serveAlone(f frame) {
 	if wanted {
 		c.serve(ctx, f)
 	}
-	c.releaseSlot(f)
+	c.releaseCapacity(f)
 }
 
 // holdsFrame reports whether r has all of the next frame, so that the reader can continue without

@@ -146,9 +146,9 @@ type Conn struct {
 	// synctest bubble must stay in that bubble.
 	outcomes sync.Pool
 
-	received    atomic.Int64 // bytes
-	pauses      atomic.Int64 // alive frames sent while waiting for request memory; see progress
-	aliveFrames atomic.Int64 // alive frames received
+	received        atomic.Int64 // bytes
+	memoryWaitTicks atomic.Int64 // alive frames sent while waiting for request memory; see progress
+	aliveFrames     atomic.Int64 // alive frames received
 
 	mu      sync.Mutex
 	err     error                         // why the connection failed; nil while it is open
@@ -427,7 +427,7 @@ func (c *Conn) deliver(id uint64, o outcome) {
 // startServing waits for a slot, and then runs the handler on a worker goroutine. For a small
 // request, it first waits for memory too. size is the size of the request's payload.
 func (c *Conn) startServing(f frame, size int) error {
-	if err := c.acquireSlot(f, size); err != nil {
+	if err := c.acquireCapacity(f, size); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancel(c.ctx)
@@ -438,10 +438,10 @@ func (c *Conn) startServing(f frame, size int) error {
 	c.workers.run(func() {
 		defer cancel()
 		switch {
-		case f.typ == frameAsk:
+		case f.typ == frameAsk: // only announces a large request; serveLarge waits for its memory
 			c.serveLarge(ctx, f, size)
 		case size <= maxLongPollSize && c.cfg.IsLongPoll != nil && c.cfg.IsLongPoll(f.method):
-			c.cfg.Budget.Release(size)
+			c.cfg.Budget.Release(size) // first, because a long poll can block indefinitely
 			c.serve(ctx, f)
 		default:
 			c.serve(ctx, f)
@@ -452,7 +452,7 @@ func (c *Conn) startServing(f frame, size int) error {
 	return nil
 }
 
-// reserveID marks the ID of a request as being served, after acquireSlot. cancel cancels its
+// reserveID marks the ID of a request as being served, after acquireCapacity. cancel cancels its
 // handler, and is nil for a request in a batch. A duplicate ID is a protocol error.
 func (c *Conn) reserveID(f frame, size int, cancel context.CancelFunc) error {
 	c.mu.Lock()
@@ -467,38 +467,58 @@ func (c *Conn) reserveID(f frame, size int, cancel context.CancelFunc) error {
 	return nil
 }
 
-// releaseSlot releases the slot and the memory of a single-frame request.
-func (c *Conn) releaseSlot(f frame) {
+// releaseCapacity releases the slot and the memory of a single-frame request.
+func (c *Conn) releaseCapacity(f frame) {
 	c.cfg.Budget.Release(len(f.payload))
 	<-c.slots
 }
 
-// acquireSlot waits for one of the Config.MaxServing slots and, for a single-frame request, for
-// memory. It fails only if the connection has failed, so it need not release the slot.
-func (c *Conn) acquireSlot(f frame, size int) error {
+// acquireCapacity waits for one of the Config.MaxServing slots and, for a single-frame request, for
+// size bytes of memory. It fails only if the connection has failed, so it need not release the
+// slot.
+func (c *Conn) acquireCapacity(f frame, size int) error {
+	if err := c.awaitSlot(); err != nil {
+		return err
+	}
+	if f.typ == frameAsk {
+		return nil // serveLarge waits for the memory of a large request, without blocking the reader
+	}
+	return c.awaitMemory(size)
+}
+
+// awaitSlot takes one of the Config.MaxServing slots. If it must wait, it first starts the batched
+// requests, and sends alive frames so that the peer does not time out.
+func (c *Conn) awaitSlot() error {
 	select {
 	case c.slots <- struct{}{}:
+		return nil
 	default:
-		c.flushBatch()
-		// Permitted large requests may hold all slots, and cannot finish until the reader
-		// continues. This wait must not count in Conn.pauses, so that ReadTimeout breaks that
-		// deadlock.
-		if err := c.whileSendingAlive(func() {}, func(ctx context.Context) error {
-			select {
-			case c.slots <- struct{}{}:
-				return nil
-			case <-ctx.Done():
-				return c.Err()
-			}
-		}); err != nil {
-			return err
-		}
 	}
-	if f.typ == frameAsk || c.cfg.Budget.TryAcquire(size) {
+	c.flushBatch()
+	// Large requests that are still arriving may hold all slots, and cannot finish until the reader
+	// continues. Unlike awaitMemory, this wait does not extend their ReadTimeout, which then breaks
+	// that deadlock.
+	onAlive := func() {}
+	return c.whileSendingAlive(onAlive, func(ctx context.Context) error {
+		select {
+		case c.slots <- struct{}{}:
+			return nil
+		case <-ctx.Done():
+			return c.Err()
+		}
+	})
+}
+
+// awaitMemory takes size bytes from the Budget. If it must wait, it first starts the batched
+// requests, and sends alive frames so that the peer does not time out. The wait extends the
+// ReadTimeout of large requests that are still arriving; see progress.
+func (c *Conn) awaitMemory(size int) error {
+	if c.cfg.Budget.TryAcquire(size) {
 		return nil
 	}
 	c.flushBatch()
-	return c.whileSendingAlive(func() { c.pauses.Add(1) }, func(ctx context.Context) error { return c.cfg.Budget.Acquire(ctx, size) })
+	onAlive := func() { c.memoryWaitTicks.Add(1) }
+	return c.whileSendingAlive(onAlive, func(ctx context.Context) error { return c.cfg.Budget.Acquire(ctx, size) })
 }
 
 // cancelServing cancels the handler of a request. The ID stays in use until the handler has
@@ -551,7 +571,8 @@ func (c *Conn) answer(ctx context.Context, request frame, reply []byte, err erro
 
 // errorFrame returns the frame that reports a handler's error, truncated to fit into one frame.
 func (c *Conn) errorFrame(id uint64, err error) frame {
-	return frame{typ: frameError, id: id, payload: remoteError(err, min(c.cfg.MaxMessage, maxFrame)-headerSize).encode()}
+	room := min(c.cfg.MaxMessage, maxFrame) - headerSize
+	return frame{typ: frameError, id: id, payload: remoteError(err, room).encode()}
 }
 
 // writeLoop writes until nothing is queued, or the connection fails.
@@ -584,7 +605,9 @@ func (c *Conn) write(p []byte) error {
 		aliveBefore := c.aliveFrames.Load()
 		n, err := c.nc.Write(p)
 		p = p[n:]
-		if err != nil && (n == 0 && aliveBefore == c.aliveFrames.Load() || !errors.Is(err, os.ErrDeadlineExceeded)) {
+		peerIsAlive := n > 0 || c.aliveFrames.Load() != aliveBefore
+		onlySlow := peerIsAlive && errors.Is(err, os.ErrDeadlineExceeded)
+		if err != nil && !onlySlow {
 			return err
 		}
 	}

@@ -44,11 +44,12 @@ func (in *inbound) setDeadline() error {
 	case in.inFrame && in.frameDeadline.IsZero():
 		in.frameDeadline = time.Now().Add(in.c.cfg.ReadTimeout)
 		want = in.frameDeadline
-	case in.inFrame:
-	case idle == 0:
+	case in.inFrame: // keep the frame's deadline
+	case idle == 0: // no idle timeout
 		want = time.Time{}
 	default:
-		if now := time.Now(); in.deadline.Sub(now) < idle*3/4 || in.deadline.Sub(now) > idle {
+		now := time.Now()
+		if remaining := in.deadline.Sub(now); remaining < idle*3/4 || remaining > idle {
 			want = now.Add(idle)
 		}
 	}

@@ -157,22 +157,24 @@ func (c *Conn) receiveRequest(ctx context.Context, id uint64, size int) (payload
 	if _, err := c.queue.put(ctx, frame{typ: frameGo, id: id}); err != nil {
 		return nil, false
 	}
-	timeout := time.NewTicker(c.cfg.ReadTimeout)
-	defer timeout.Stop()
-	for seen := c.progress(); ; {
+	progressCheck := time.NewTicker(c.cfg.ReadTimeout)
+	defer progressCheck.Stop()
+	lastProgress := c.progress()
+	for {
 		select {
 		case <-b.complete:
 			return b.bytes, true
 		case <-ctx.Done():
 			return nil, false
-		case <-timeout.C:
+		case <-progressCheck.C:
 		}
-		now := c.progress()
-		if now-seen < maxPayload {
-			c.fail(fmt.Errorf("wire: %d bytes came in %v, and a large request is not complete: %w", now-seen, c.cfg.ReadTimeout, os.ErrDeadlineExceeded))
+		// The request holds memory, so the peer must send at least one full frame per ReadTimeout.
+		progress := c.progress()
+		if gained := progress - lastProgress; gained < maxPayload {
+			c.fail(fmt.Errorf("wire: %d bytes came in %v, and a large request is not complete: %w", gained, c.cfg.ReadTimeout, os.ErrDeadlineExceeded))
 			return nil, false
 		}
-		seen = now
+		lastProgress = progress
 	}
 }
 
@@ -180,7 +182,7 @@ func (c *Conn) receiveRequest(ctx context.Context, id uint64, size int) (payload
 // request is arriving. It counts all received bytes, because the peer interleaves other frames with
 // the parts. It also gives credit for the time in which this side does not read because it is
 // waiting for memory for a small request.
-func (c *Conn) progress() int64 { return c.received.Load() + maxPayload*c.pauses.Load() }
+func (c *Conn) progress() int64 { return c.received.Load() + maxPayload*c.memoryWaitTicks.Load() }
 
 // readPart reads n bytes of a large message. It discards them if the call is no longer active.
 func (c *Conn) readPart(r *bufio.Reader, f frame, n int) error {
@@ -202,13 +204,13 @@ func (c *Conn) readPart(r *bufio.Reader, f frame, n int) error {
 		return unexpectedEOF(err)
 	}
 	switch {
-	case len(b.bytes) < b.size:
-	case b.complete != nil:
+	case len(b.bytes) < b.size: // more parts follow
+	case b.complete != nil: // a request, for which receiveRequest is waiting
 		c.mu.Lock()
 		delete(c.requests, f.id)
 		c.mu.Unlock()
 		close(b.complete)
-	default:
+	default: // a reply
 		c.deliver(f.id, outcome{reply: b.bytes})
 	}
 	return nil

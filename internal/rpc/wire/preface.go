@@ -192,17 +192,17 @@ type Refusal byte
 
 // The reasons for a refusal.
 const (
-	Accepted       Refusal = 0
-	RefusedVersion Refusal = 1  // another version of the protocol
-	RefusedCluster Refusal = 2  // a member of another cluster
-	RefusedAddress Refusal = 3  // Preface.To is not this node
-	RefusedOther   Refusal = 4  // see PrefaceReply.Message
-	RefusedStale   Refusal = 5  // a newer incarnation has replaced the dialer
-	RefusedTLS     Refusal = 6  // only one side uses TLS
-	RefusedMember  Refusal = 7  // the dialer's certificate is missing, or does not match its claimed address
-	RefusedToken   Refusal = 8  // the dialer has no certificate, and its access token is not valid
-	RefusedGroup   Refusal = 9  // no node serves the group in Preface.To
-	RefusedYet     Refusal = 10 // the node at Preface.To is starting, or cannot reply yet
+	Accepted        Refusal = 0
+	RefusedVersion  Refusal = 1  // another version of the protocol
+	RefusedCluster  Refusal = 2  // a member of another cluster
+	RefusedAddress  Refusal = 3  // Preface.To is not this node
+	RefusedOther    Refusal = 4  // see PrefaceReply.Message
+	RefusedStale    Refusal = 5  // a newer incarnation has replaced the dialer
+	RefusedTLS      Refusal = 6  // only one side uses TLS
+	RefusedMember   Refusal = 7  // the dialer's certificate is missing, or does not match its claimed address
+	RefusedToken    Refusal = 8  // the dialer has no certificate, and its access token is not valid
+	RefusedGroup    Refusal = 9  // no node serves the group in Preface.To
+	RefusedNotReady Refusal = 10 // the node at Preface.To is starting, or cannot reply yet
 )
 
 func (r Refusal) String() string {
@@ -227,7 +227,7 @@ func (r Refusal) String() string {
 		return "wrong access token"
 	case RefusedGroup:
 		return "no such group"
-	case RefusedYet:
+	case RefusedNotReady:
 		return "not started yet"
 	}
 	return fmt.Sprintf("refusal %d", byte(r))
@@ -327,17 +327,17 @@ func readPrefaceReply(r io.Reader) (p PrefaceReply, err error) {
 	return p, err
 }
 
-// appendOpening appends the prefix that a preface and its reply share. b is the Kind of a preface,
-// or the Refusal of a reply.
-func appendOpening(buf []byte, b byte, id ClusterID) []byte {
+// appendOpening appends the prefix that a preface and its reply share. kindOrRefusal is the Kind of
+// a preface, or the Refusal of a reply.
+func appendOpening(buf []byte, kindOrRefusal byte, id ClusterID) []byte {
 	buf = append(buf, magic...)
-	buf = append(buf, Version, b)
+	buf = append(buf, Version, kindOrRefusal)
 	return append(buf, id[:]...)
 }
 
 // readOpening reads the prefix that appendOpening writes. It reads the magic and the version
 // separately first, because a foreign peer may never send the remaining bytes.
-func readOpening(r io.Reader) (b byte, id ClusterID, err error) {
+func readOpening(r io.Reader) (kindOrRefusal byte, id ClusterID, err error) {
 	var buf [1 + len(id)]byte
 	head := buf[:len(magic)+1]
 	if _, err := io.ReadFull(r, head); err != nil {

@@ -31,24 +31,24 @@ var errQueueClosed = errors.New("wire: connection closed")
 // each of which costs garbage collection time.
 //
 // A position is a byte offset from the start of the connection. Positions show whether a frame may
-// have been sent: a frame that starts before handed was at least partly passed to Write, and any
-// later frame was not.
+// have been sent: a frame that starts before passedToWrite was at least partly passed to Write, and
+// any later frame was not.
 type sendQueue struct {
 	done        <-chan struct{} // closed after close; unblocks waiting calls of put
 	startWriter func()          // starts the writer goroutine; must not block
 	firstWaiter chan struct{}   // held by the first of the waiting senders
 	drained     chan struct{}   // tells that sender that bytes have been written
 
-	mu      sync.Mutex
-	writing bool   // the writer goroutine is running
-	closed  bool   // nothing more is queued or handed out
-	waiting int    // senders in putWhenFits
-	in      []byte // frames since the last swap
-	out     []byte // the buffer being written
-	rest    []byte // the part of out that next has not returned yet
-	end     int64  // position of the end of in
-	handed  int64  // position up to which bytes were passed to Write
-	written int64  // position up to which Write has returned
+	mu            sync.Mutex
+	writing       bool   // the writer goroutine is running
+	closed        bool   // nothing more is queued or handed out
+	waiting       int    // senders in putWhenFits
+	in            []byte // frames since the last swap
+	out           []byte // the buffer being written
+	rest          []byte // the part of out that next has not returned yet
+	end           int64  // position of the end of in
+	passedToWrite int64  // position up to which bytes were passed to Write
+	written       int64  // position up to which Write has returned
 }
 
 func newSendQueue(done <-chan struct{}, startWriter func()) *sendQueue {
@@ -116,7 +116,8 @@ func (q *sendQueue) putNow(f frame) {
 
 // fits reports whether f can be queued without exceeding maxQueued. Call with mu held.
 func (q *sendQueue) fits(f frame) bool {
-	return q.end-q.written+lengthSize+int64(f.size()) <= maxQueued
+	queued := q.end - q.written
+	return queued+lengthSize+int64(f.size()) <= maxQueued
 }
 
 // append adds f to the queue, and starts the writer goroutine if needed. Call with mu held.
@@ -145,7 +146,7 @@ func (q *sendQueue) append(f frame) (position int64, err error) {
 func (q *sendQueue) next() []byte {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.written = q.handed
+	q.written = q.passedToWrite
 	if q.waiting > 0 {
 		syncutil.Signal(q.drained)
 	}
@@ -158,12 +159,13 @@ func (q *sendQueue) next() []byte {
 		return nil
 	}
 	if len(q.rest) == 0 {
+		// Swap the two buffers: write the collected frames, and collect into the written buffer.
 		q.in, q.out = q.out[:0], q.in
 		q.rest = q.out
 	}
 	chunk := q.rest[:min(len(q.rest), maxWrite)]
 	q.rest = q.rest[len(chunk):]
-	q.handed += int64(len(chunk))
+	q.passedToWrite += int64(len(chunk))
 	return chunk
 }
 
@@ -190,5 +192,5 @@ func (q *sendQueue) close() {
 func (q *sendQueue) mayBeSent(position int64) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return position < q.handed
+	return position < q.passedToWrite
 }

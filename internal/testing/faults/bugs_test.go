@@ -74,7 +74,7 @@ var coreBugs = []bug{
 		edits: []edit{{
 			file: "internal/consensus/pipeline.go",
 			old:  "if p.awaitEntries(",
-			new:  "if last && p.awaitEntries(",
+			new:  "if failed && p.awaitEntries(",
 		}},
 		says: lostWrite,
 		only: "lose power",
@@ -145,8 +145,8 @@ var coreBugs = []bug{
 		name: "several clusters of one node take writes",
 		edits: []edit{{
 			file: "internal/membership/onlymember.go",
-			old:  "	second = second && ",
-			new:  "	second = false && ",
+			old:  "	conflict := inOtherCluster && ",
+			new:  "	conflict := false && ",
 		}},
 		says: `there are \d clusters`,
 		test: "TestOperatorMistakes",
@@ -155,8 +155,8 @@ var coreBugs = []bug{
 		name: "a leader trusts its lease for longer than followers stick to it",
 		edits: []edit{{
 			file: "internal/consensus/readindex.go",
-			old:  "	return min(r.config.LeaderLease, time.Duration(part*float64(stickiness)))",
-			new:  "	return max(r.config.LeaderLease, time.Duration(part*float64(stickiness)))",
+			old:  "	return min(r.config.LeaderLease, time.Duration(leaseRatio*float64(stickiness)))",
+			new:  "	return max(r.config.LeaderLease, time.Duration(leaseRatio*float64(stickiness)))",
 		}},
 		says: `not linearizable`,
 		only: "times are",
@@ -165,8 +165,8 @@ var coreBugs = []bug{
 		name: "a read on a probe connection does not need its answer",
 		edits: []edit{{
 			file: "internal/consensus/readindex.go",
-			old:  "!t.probes.ask(r.Servers(), term) || !r.followed(term, asked) {",
-			new:  "!t.probes.ask(r.Servers(), term) || asked == 0 {",
+			old:  "!t.probes.ask(r.Servers(), term) || !r.majorityAckedAfter(term, lastSent) {",
+			new:  "!t.probes.ask(r.Servers(), term) || lastSent == 0 {",
 		}},
 		says: lostWrite,
 		only: "times are|pause the leader|the leader is alone",
@@ -175,8 +175,8 @@ var coreBugs = []bug{
 		name: "a late answer on a probe connection counts for a later read",
 		edits: []edit{{
 			file: "internal/consensus/probepool.go",
-			old:  "	p.t.Acks.record(s.peer.ID, answered)\n",
-			new:  "	p.t.Acks.record(s.peer.ID, p.t.Acks.begin(answered.Term))\n",
+			old:  "	p.t.Acks.record(s.peer.ID, ack)\n",
+			new:  "	p.t.Acks.record(s.peer.ID, p.t.Acks.begin(ack.Term))\n",
 		}},
 		says: `another value may have been acknowledged`, of: "internal/testing/clustertest/consensus", test: "TestLateAnswerToOneOfManyReads", alone: true,
 	},
@@ -288,8 +288,8 @@ var coreBugs = []bug{
 		name: "a lost voter keeps its vote",
 		edits: []edit{{
 			file: "internal/membership/placement/controller.go",
-			old:  "s.Voter && h.live || stable",
-			new:  "s.Voter || stable",
+			old:  "observed.Voter && h.live || stable",
+			new:  "observed.Voter || stable",
 		}},
 		says: `are lost; \d could vote`,
 		test: "TestPlacementUnderFaults",
@@ -308,8 +308,8 @@ var coreBugs = []bug{
 		name: "a client connects to nodes that know no cluster yet",
 		edits: []edit{{
 			file: "internal/rpc/handshake.go",
-			old:  "	case mine.IsZero() || mine == its:\n",
-			new:  "	case mine.IsZero() || mine == its || its.IsZero():\n",
+			old:  "	case expected.IsZero() || expected == reported:\n",
+			new:  "	case expected.IsZero() || expected == reported || reported.IsZero():\n",
 		}},
 		says: `a client takes another cluster for its own`,
 		test: "TestOperatorMistakes",
@@ -346,7 +346,7 @@ var coreBugs = []bug{
 		name: "a look-up of a host name ends with the attempt to connect",
 		edits: []edit{{
 			file: "internal/rpc/dnscache/dnscache.go",
-			old:  "context.WithTimeout(context.Background(), limit)",
+			old:  "context.WithTimeout(context.Background(), lookupTimeout)",
 			new:  "context.WithTimeout(context.Background(), 2*time.Second)",
 		}},
 		says: `after \S+ and \d look-ups`, of: "internal/rpc/dnscache", test: "TestLateAnswer", alone: true,
