@@ -25,10 +25,12 @@ type Holder struct {
 func Holders(ctx context.Context, db *skiff.DB, name string) iter.Seq2[[]Holder, error] {
 	return func(yield func([]Holder, error) bool) {
 		watcher := holderWatcher{queue: queueOf(db), prefix: prefixOf(name)}
-		for err := skiff.ErrCompacted; errors.Is(err, skiff.ErrCompacted); { // the node was offline for too long
-			if err = watcher.follow(ctx, yield); err != nil && !errors.Is(err, skiff.ErrCompacted) {
-				yield(nil, err)
-			}
+		err := watcher.follow(ctx, yield)
+		for errors.Is(err, skiff.ErrCompacted) { // the node was offline for too long; start over
+			err = watcher.follow(ctx, yield)
+		}
+		if err != nil {
+			yield(nil, err)
 		}
 	}
 }
@@ -52,33 +54,34 @@ func (w *holderWatcher) follow(ctx context.Context, yield func([]Holder, error) 
 			continue
 		}
 		first = false
-		current, err := readHolders(ctx, w.queue, w.prefix)
+		holders, err := readHolders(ctx, w.queue, w.prefix)
 		if err != nil {
 			return err
 		}
-		if w.yielded && slices.EqualFunc(current, w.last, func(a, b Holder) bool { return a.key == b.key }) {
+		if w.yielded && slices.EqualFunc(holders, w.last, func(a, b Holder) bool { return a.key == b.key }) {
 			continue // only the waiters have changed
 		}
-		w.yielded, w.last = true, current
-		if !yield(current, nil) {
+		w.yielded = true
+		w.last = holders
+		if !yield(holders, nil) {
 			return nil
 		}
 	}
 	return ctx.Err()
 }
 
-func readHolders(ctx context.Context, queue *skiff.DB, prefix []byte) (current []Holder, err error) {
+func readHolders(ctx context.Context, queue *skiff.DB, prefix []byte) (holders []Holder, err error) {
 	err = iterateWithRetry(ctx, queue, util.BytesPrefix(prefix), func(it iterator.Iterator) error {
-		current, err = firstHolders(it, prefix)
+		holders, err = firstHolders(it, prefix)
 		return err
 	})
-	return current, err
+	return holders, err
 }
 
 // firstHolders returns the entries at the head of the queue that hold the lock. An entry holds it
 // if fewer entries precede it than the smallest number of permits among them and itself.
-func firstHolders(it iterator.Iterator, prefix []byte) (current []Holder, err error) {
-	for places := math.MaxInt; it.Next(); {
+func firstHolders(it iterator.Iterator, prefix []byte) (holders []Holder, err error) {
+	for permits := math.MaxInt; it.Next(); {
 		if !belongsTo(it.Key(), prefix) {
 			continue
 		}
@@ -86,11 +89,11 @@ func firstHolders(it iterator.Iterator, prefix []byte) (current []Holder, err er
 		if err != nil {
 			return nil, err
 		}
-		places = min(places, e.places)
-		if len(current) >= places {
+		permits = min(permits, e.permits)
+		if len(holders) >= permits {
 			break
 		}
-		current = append(current, Holder{e.value, string(it.Key())})
+		holders = append(holders, Holder{Value: e.value, key: string(it.Key())})
 	}
-	return current, it.Error()
+	return holders, it.Error()
 }

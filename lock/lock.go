@@ -26,7 +26,6 @@
 package lock
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -111,11 +110,16 @@ func acquireOnce(ctx context.Context, db *skiff.DB, name string, o Options, wait
 	if !wait {
 		// A Try that cannot succeed must not enter the queue, or its entry would make the next Try
 		// fail too.
-		if current, err := readHolders(ctx, l.queue, prefixOf(name)); err != nil || len(current) >= o.Places {
-			return nil, cmp.Or(err, ErrTaken)
+		holders, err := readHolders(ctx, l.queue, prefixOf(name))
+		if err != nil {
+			return nil, err
+		}
+		if permits := o.Places; len(holders) >= permits {
+			return nil, ErrTaken
 		}
 	}
-	entry := entry{o.Places, o.Value}
+	entry := entry{permits: o.Places, value: o.Value}
+	// AppendLeased sets *isFirst if the leader confirms that the new key is first in the queue.
 	checkCtx, isFirst := lease.WithFirstCheck(ctx)
 	lease, key, err := queueOf(db).AppendLeased(checkCtx, o.TTL, prefixOf(name), entry.encode())
 	if err != nil {
@@ -129,7 +133,9 @@ func acquireOnce(ctx context.Context, db *skiff.DB, name string, o Options, wait
 			_ = lease.Close(ctx) // so that later callers need not wait for it to expire
 		}
 	}()
-	l.lease, l.key, l.token = lease, key, command.VersionOf(key)
+	l.lease = lease
+	l.key = key
+	l.token = command.VersionOf(key)
 	if *isFirst { // later keys sort after this one, so it stays first
 		return l, nil
 	}

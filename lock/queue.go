@@ -37,33 +37,33 @@ func belongsTo(key, prefix []byte) bool { return len(key) == len(prefix)+suffixL
 
 // entry is the value of a key in the queue.
 type entry struct {
-	places int    // the caller's Options.Places: the number of permits
-	value  []byte // the caller's Options.Value
+	permits int    // the caller's Options.Places: the number of permits
+	value   []byte // the caller's Options.Value
 }
 
 func (e entry) encode() []byte {
-	return append(binary.AppendUvarint(nil, uint64(e.places)), e.value...)
+	return append(binary.AppendUvarint(nil, uint64(e.permits)), e.value...)
 }
 
 var errMalformedEntry = errors.New("lock: an entry in the queue is malformed")
 
 func decodeEntry(b []byte) (entry, error) {
-	places, n := binary.Uvarint(b)
-	if n <= 0 || places == 0 || places > 1<<31 {
+	permits, n := binary.Uvarint(b)
+	if n <= 0 || permits == 0 || permits > 1<<31 {
 		return entry{}, errMalformedEntry
 	}
-	return entry{int(places), bytes.Clone(b[n:])}, nil
+	return entry{permits: int(permits), value: bytes.Clone(b[n:])}, nil
 }
 
 // awaitTurn waits until the caller holds the lock. If wait is false, it returns ErrTaken instead of
 // waiting.
-func (l *Lock) awaitTurn(ctx context.Context, prefix []byte, places int, wait bool) error {
-	blockerKey, err := l.blockerOptimistic(ctx, prefix, places)
+func (l *Lock) awaitTurn(ctx context.Context, prefix []byte, permits int, wait bool) error {
+	blockerKey, err := l.blockerOptimistic(ctx, prefix, permits)
 	for err == nil && blockerKey != nil {
 		if !wait {
 			return ErrTaken
 		}
-		blockerKey, err = l.awaitChange(ctx, prefix, places, blockerKey)
+		blockerKey, err = l.awaitChange(ctx, prefix, permits, blockerKey)
 	}
 	return err
 }
@@ -71,10 +71,10 @@ func (l *Lock) awaitTurn(ctx context.Context, prefix []byte, places int, wait bo
 // blockerOptimistic is like blocker, but first tries a stale read, which needs no request to the
 // leader. If a stale state contains the caller's key and shows it as a holder, the caller is still
 // a holder, because new keys are only appended behind it.
-func (l *Lock) blockerOptimistic(ctx context.Context, prefix []byte, places int) (blockerKey []byte, err error) {
-	blockerKey, err = l.blockerIn(ctx, l.queue.WithConsistency(skiff.StaleReads), prefix, places)
+func (l *Lock) blockerOptimistic(ctx context.Context, prefix []byte, permits int) (blockerKey []byte, err error) {
+	blockerKey, err = l.blockerIn(ctx, l.queue.WithConsistency(skiff.StaleReads), prefix, permits)
 	if err != nil || blockerKey != nil {
-		return l.blocker(ctx, prefix, places)
+		return l.blocker(ctx, prefix, permits)
 	}
 	return nil, nil
 }
@@ -84,32 +84,37 @@ func (l *Lock) blockerOptimistic(ctx context.Context, prefix []byte, places int)
 // deleted. The smallest number of permits among those keys and the caller applies, so that each
 // holder's limit is respected.
 //
-// For example, with the queue a b c d and two permits each, the blocker of d is b.
+// For example, with the queue A B C D and two permits each, the blocker of D is B.
 //
 // The error is [skiff.ErrLeaseEnded] if the caller's own key is gone.
-func (l *Lock) blocker(ctx context.Context, prefix []byte, places int) (blockerKey []byte, err error) {
-	return l.blockerIn(ctx, l.queue, prefix, places)
+func (l *Lock) blocker(ctx context.Context, prefix []byte, permits int) (blockerKey []byte, err error) {
+	return l.blockerIn(ctx, l.queue, prefix, permits)
 }
 
 // blockerIn is like blocker, but reads through the given handle.
-func (l *Lock) blockerIn(ctx context.Context, queue *skiff.DB, prefix []byte, places int) (blockerKey []byte, err error) {
-	err = iterateWithRetry(ctx, queue, &util.Range{Start: prefix, Limit: append(bytes.Clone(l.key), 0)}, func(it iterator.Iterator) error {
-		blockerKey, err = l.findBlocker(it, prefix, places)
+func (l *Lock) blockerIn(ctx context.Context, queue *skiff.DB, prefix []byte, permits int) (blockerKey []byte, err error) {
+	throughOwnKey := &util.Range{Start: prefix, Limit: append(bytes.Clone(l.key), 0)}
+	err = iterateWithRetry(ctx, queue, throughOwnKey, func(it iterator.Iterator) error {
+		blockerKey, err = l.findBlocker(it, prefix, permits)
 		return err
 	})
 	return blockerKey, err
 }
 
-// findBlocker computes the result of blocker from an iterator that ends at the caller's key.
-func (l *Lock) findBlocker(it iterator.Iterator, prefix []byte, places int) (blockerKey []byte, err error) {
-	// Former holders leave tombstones, which First skips several times as fast as Prev.
+// findBlocker walks backwards from the caller's key, which must be the iterator's last key, until
+// it has passed as many entries as there are permits, and returns the key at which it stops. It
+// returns nil if there are fewer entries: the caller then holds the lock. See [Lock.blocker].
+func (l *Lock) findBlocker(it iterator.Iterator, prefix []byte, permits int) (blockerKey []byte, err error) {
+	// Fast path: the caller is at the head of the queue. Former holders leave tombstones, which
+	// First skips several times as fast as Prev.
 	if it.First() && bytes.Equal(it.Key(), l.key) {
 		return nil, nil
 	}
 	if !it.Last() || !bytes.Equal(it.Key(), l.key) {
 		return nil, cmp.Or(it.Error(), skiff.ErrLeaseEnded)
 	}
-	for n := 0; it.Prev(); {
+	ahead := 0 // entries seen so far, going backwards from the caller
+	for it.Prev() {
 		if !belongsTo(it.Key(), prefix) {
 			continue
 		}
@@ -117,8 +122,9 @@ func (l *Lock) findBlocker(it iterator.Iterator, prefix []byte, places int) (blo
 		if err != nil {
 			return nil, err
 		}
-		places = min(places, e.places)
-		if n++; n >= places {
+		permits = min(permits, e.permits)
+		ahead++
+		if ahead >= permits {
 			return bytes.Clone(it.Key()), it.Error()
 		}
 	}
@@ -145,11 +151,11 @@ func iterateWithRetry(ctx context.Context, queue *skiff.DB, keys *util.Range, fn
 // awaitChange waits until the result of blocker differs from blockerKey, and returns that result.
 // It watches only the keys from blockerKey up to the caller's key, so a release wakes only as many
 // waiters as the lock has permits.
-func (l *Lock) awaitChange(ctx context.Context, prefix []byte, places int, blockerKey []byte) ([]byte, error) {
+func (l *Lock) awaitChange(ctx context.Context, prefix []byte, permits int, blockerKey []byte) ([]byte, error) {
 	rechecked := false
 	for commit, err := range l.queue.Watch(ctx, &util.Range{Start: blockerKey, Limit: l.key}) {
 		if errors.Is(err, skiff.ErrCompacted) { // the node was offline for too long
-			return l.blocker(ctx, prefix, places)
+			return l.blocker(ctx, prefix, permits)
 		}
 		if err != nil {
 			return nil, err
@@ -158,9 +164,9 @@ func (l *Lock) awaitChange(ctx context.Context, prefix []byte, places int, block
 		switch {
 		case !rechecked: // the watch does not return earlier changes
 			rechecked = true
-			next, err = l.blocker(ctx, prefix, places)
+			next, err = l.blocker(ctx, prefix, permits)
 		case len(commit.Changes) > 0:
-			next, err = l.blockerOptimistic(ctx, prefix, places)
+			next, err = l.blockerOptimistic(ctx, prefix, permits)
 		}
 		if err != nil || !bytes.Equal(next, blockerKey) {
 			return next, err

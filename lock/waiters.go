@@ -26,8 +26,9 @@ func RemoveWaiters(ctx context.Context, db *skiff.DB, name string, value []byte)
 		return err
 	}
 	for i, e := range slices.Backward(entries) { // backwards, as conditions refer to earlier entries
-		blockers := blockersOf(entries[:i], e.places)
-		if len(blockers) == 0 || !bytes.Equal(e.value, value) {
+		blockers := blockersOf(entries[:i], e.permits)
+		isHolder := len(blockers) == 0
+		if isHolder || !bytes.Equal(e.value, value) {
 			continue
 		}
 		var batch leveldb.Batch
@@ -51,7 +52,8 @@ type queueEntry struct {
 
 func readQueue(ctx context.Context, queue *skiff.DB, prefix []byte) (entries []queueEntry, err error) {
 	err = iterateWithRetry(ctx, queue, util.BytesPrefix(prefix), func(it iterator.Iterator) error {
-		for entries = nil; it.Next(); {
+		entries = nil // this may be a retry
+		for it.Next() {
 			if !belongsTo(it.Key(), prefix) {
 				continue
 			}
@@ -59,7 +61,7 @@ func readQueue(ctx context.Context, queue *skiff.DB, prefix []byte) (entries []q
 			if err != nil {
 				return err
 			}
-			entries = append(entries, queueEntry{e, bytes.Clone(it.Key())})
+			entries = append(entries, queueEntry{entry: e, key: bytes.Clone(it.Key())})
 		}
 		return it.Error()
 	})
@@ -69,11 +71,11 @@ func readQueue(ctx context.Context, queue *skiff.DB, prefix []byte) (entries []q
 // blockersOf takes the entries ahead of a queue entry, and that entry's number of permits. It
 // returns nil if the entry is a holder. Otherwise it returns conditions that hold while the entry
 // is certain to be a waiter. It applies the same rule as [Lock.blocker].
-func blockersOf(ahead []queueEntry, places int) (blockers []skiff.Condition) {
+func blockersOf(ahead []queueEntry, permits int) (blockers []skiff.Condition) {
 	for _, e := range slices.Backward(ahead) {
 		blockers = append(blockers, skiff.IfPresent(e.key))
-		places = min(places, e.places)
-		if len(blockers) >= places {
+		permits = min(permits, e.permits)
+		if len(blockers) >= permits {
 			return blockers
 		}
 	}

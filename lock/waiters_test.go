@@ -28,7 +28,7 @@ func wantQueue(t *testing.T, db *skiff.DB, name, want string) {
 	entries, err := readQueue(t.Context(), queueOf(db), prefixOf(name))
 	var got []string
 	for _, e := range entries {
-		got = append(got, string(e.value)+strconv.Itoa(e.places))
+		got = append(got, string(e.value)+strconv.Itoa(e.permits))
 	}
 	if err != nil || strings.Join(got, " ") != want {
 		t.Errorf("queue %q is %q, %v; want %q", name, got, err, want)

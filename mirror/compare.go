@@ -55,7 +55,8 @@ func (c *comparison) eachDifference(ctx context.Context, do func(operation) erro
 // section counts as empty in the source.
 func (c *comparison) compareSection(ctx context.Context, s section, partSize int64, do func(operation) error) error {
 	for more := true; more; {
-		part, sourceHash := s, skiff.RangeHash{}
+		part := s
+		var sourceHash skiff.RangeHash
 		var err error
 		if s.excluded {
 			sourceHash, err = skiff.HashPairs(emptyIterator, 0, 0)
@@ -66,8 +67,9 @@ func (c *comparison) compareSection(ctx context.Context, s section, partSize int
 			return err
 		}
 		more = sourceHash.Next != nil
-		if more {
-			part.keys.Limit, s.keys.Start = sourceHash.Next, sourceHash.Next
+		if more { // the part ends where the hash has stopped, and s shrinks to the rest
+			part.keys.Limit = sourceHash.Next
+			s.keys.Start = sourceHash.Next
 		}
 		targetRange := c.mapping.targetRange(part.keys)
 		targetHash, err := hashAll(ctx, c.target, targetRange, len(c.mapping.into))
@@ -77,12 +79,14 @@ func (c *comparison) compareSection(ctx context.Context, s section, partSize int
 		if partSize == largestPart { // count only at the top of the recursion
 			c.targetKeys += targetHash.Keys
 		}
+		equal := sourceHash.Sum == targetHash.Sum && targetHash.Next == nil
+		worthSplitting := partSize > smallestPart && targetHash.Keys > 0 && sourceHash.Keys > 1
 		switch {
-		case sourceHash.Sum == targetHash.Sum && targetHash.Next == nil:
+		case equal:
 			continue
-		case c.lossesOnly && targetHash.Keys == 0:
+		case c.lossesOnly && targetHash.Keys == 0: // the target has nothing to lose
 			continue
-		case partSize > smallestPart && targetHash.Keys > 0 && sourceHash.Keys > 1:
+		case worthSplitting:
 			err = c.compareSection(ctx, part, partSize/partDivisor, do)
 		default:
 			err = c.comparePairs(ctx, part, do)
@@ -102,25 +106,26 @@ func hashAll(ctx context.Context, v view, r util.Range, trim int) (skiff.RangeHa
 		var h skiff.RangeHash
 		r.Start = next
 		h, err = v.Hash(ctx, r, trim, math.MaxInt64)
-		first.Keys, next = first.Keys+h.Keys, h.Next
+		first.Keys += h.Keys
+		next = h.Next
 	}
 	return first, err
 }
 
 // comparePairs compares a section pair by pair, as a merge join: both sides have the same order.
 func (c *comparison) comparePairs(ctx context.Context, s section, do func(operation) error) error {
-	to := c.target.Iterator(c.mapping.targetRange(s.keys))
-	defer to.Release()
-	toValid := to.First()
+	targetIt := c.target.Iterator(c.mapping.targetRange(s.keys))
+	defer targetIt.Release()
+	targetValid := targetIt.First()
 	// deleteWhile advances over the target keys that are missing in the source, and emits a
 	// deletion for each.
 	deleteWhile := func(missing func(key []byte) bool) error {
-		for ; toValid && missing(to.Key()); toValid = to.Next() {
-			if err := do(operation{key: bytes.Clone(to.Key()), deletes: true}); err != nil {
+		for ; targetValid && missing(targetIt.Key()); targetValid = targetIt.Next() {
+			if err := do(operation{key: bytes.Clone(targetIt.Key()), deletes: true}); err != nil {
 				return err
 			}
 		}
-		return to.Error()
+		return targetIt.Error()
 	}
 	if !s.excluded {
 		err := eachPair(ctx, c.source, s.keys, func(key, value []byte) error {
@@ -128,9 +133,9 @@ func (c *comparison) comparePairs(ctx context.Context, s section, do func(operat
 			if err := deleteWhile(func(key []byte) bool { return bytes.Compare(key, op.key) < 0 }); err != nil {
 				return err
 			}
-			if toValid && bytes.Equal(to.Key(), op.key) {
-				same := bytes.Equal(to.Value(), op.value)
-				toValid = to.Next()
+			if targetValid && bytes.Equal(targetIt.Key(), op.key) {
+				same := bytes.Equal(targetIt.Value(), op.value)
+				targetValid = targetIt.Next()
 				if same {
 					return nil
 				}

@@ -61,7 +61,7 @@ func (m *replicator) follow(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			if m.options.Once && m.record.Version >= m.goal {
+			if m.options.Once && m.record.Version >= m.goalVersion {
 				return errCaughtUp
 			}
 		}
@@ -69,8 +69,9 @@ func (m *replicator) follow(ctx context.Context) error {
 	return group.Wait()
 }
 
-// addHistoryHash adds the history hash to a snapshot's cursor, which lacks it. It takes the
-// complete cursor from the first event of a watch that starts at c.
+// addHistoryHash adds the history hash to a snapshot's cursor, which lacks it. With that hash, a
+// later watch detects that the source was rolled back. addHistoryHash takes the complete cursor
+// from the first event of a watch that starts at c.
 func (m *replicator) addHistoryHash(ctx context.Context, c skiff.Cursor) (skiff.Cursor, error) {
 	for commit, err := range m.source.Watch(ctx, &m.mapping.copiedSections()[0].keys, skiff.After(c)) {
 		return commit.Cursor, err
@@ -133,7 +134,7 @@ func (m *replicator) queueCommits(ctx context.Context, after skiff.Cursor, q *ba
 		switch {
 		case commit.Stale:
 			continue
-		case len(commit.Changes) == 0:
+		case len(commit.Changes) == 0: // a progress notification
 			commit.Time = time.Now()
 		}
 		if err := q.Put(ctx, commit); err != nil {
@@ -164,10 +165,14 @@ func (m *replicator) watchOrigins(ctx context.Context) error {
 }
 
 // apply writes the commits and the updated record to the target in one batch. If the commits are
-// only progress notifications, it writes at most once per idleInterval, or when the goal is
-// reached.
+// only progress notifications, it writes at most once per idleInterval, or when a run with
+// Options.Once has caught up.
 func (m *replicator) apply(ctx context.Context, commits []skiff.Commit) error {
-	next, batch, size, changes, lowPriority := m.record, new(leveldb.Batch), 0, 0, false
+	next := m.record
+	batch := new(leveldb.Batch)
+	size := 0    // bytes in batch
+	changes := 0 // changes in the commits, including those that are not mirrored
+	lowPriority := false
 	if o := m.currentOrigins.Load(); o != nil {
 		next.Origins = *o
 	}
@@ -178,7 +183,7 @@ func (m *replicator) apply(ctx context.Context, commits []skiff.Commit) error {
 				size += op.size()
 			}
 		}
-		if changes == 0 && len(c.Changes) > 0 {
+		if changes == 0 && len(c.Changes) > 0 { // the oldest change decides whether this is a backlog
 			lowPriority = m.catchUp.Includes(c.Time)
 		}
 		changes += len(c.Changes)
@@ -188,11 +193,12 @@ func (m *replicator) apply(ctx context.Context, commits []skiff.Commit) error {
 			next.Time = c.Time
 		}
 	}
-	reachedGoal := m.options.Once && next.Version >= m.goal
+	reachedGoal := m.options.Once && next.Version >= m.goalVersion
 	if reachedGoal && next.Current.Before(m.startedAt) {
-		next.Current = m.startedAt
+		next.Current = m.startedAt // the copy has all writes from before the start of the run
 	}
-	if changes == 0 && !reachedGoal && next.Current.Sub(m.record.Current) < idleInterval {
+	recordIsRecent := next.Current.Sub(m.record.Current) < idleInterval
+	if changes == 0 && !reachedGoal && recordIsRecent {
 		m.updateStatus(func(s *Status) { s.Version, s.Current = next.Version, next.Current })
 		return nil // a later write of the record covers this progress
 	}
@@ -202,7 +208,7 @@ func (m *replicator) apply(ctx context.Context, commits []skiff.Commit) error {
 	if err := m.save(ctx, batch, next, lowPriority); err != nil {
 		return err
 	}
-	m.reportRecord(batch.Len(), size)
+	m.reportCopied(batch.Len(), size)
 	return nil
 }
 

@@ -48,11 +48,15 @@ func (m *replicator) startHeartbeats(ctx context.Context) (stop func()) {
 	var background sync.WaitGroup
 	background.Go(func() { m.pollStatus(runCtx) })
 	background.Go(func() {
-		lastStored, lastTrouble := time.Time{}, ""
+		var lastStored time.Time
+		var lastTrouble string
 		for runCtx.Err() == nil {
-			if beat := m.newHeartbeat(); time.Since(lastStored) >= idleInterval || beat.Trouble != lastTrouble {
+			beat := m.newHeartbeat()
+			due := time.Since(lastStored) >= idleInterval || beat.Trouble != lastTrouble
+			if due {
 				if m.target.storeHeartbeat(writeCtx, m.initialRecord.Into, &beat) == nil { // fails until the run owns the range
-					lastStored, lastTrouble = beat.At, beat.Trouble
+					lastStored = beat.At
+					lastTrouble = beat.Trouble
 				}
 			}
 			syncutil.Sleep(runCtx, time.Second)
@@ -63,7 +67,8 @@ func (m *replicator) startHeartbeats(ctx context.Context) (stop func()) {
 		defer time.AfterFunc(finalHeartbeatTimeout, cancelWrite).Stop()
 		background.Wait()
 		beat := m.newHeartbeat()
-		beat.Ended, beat.Trouble = true, ""
+		beat.Ended = true
+		beat.Trouble = ""
 		_ = m.target.storeHeartbeat(writeCtx, m.initialRecord.Into, &beat) // on failure, heartbeatTimeout applies
 		cancelWrite()
 	}
@@ -94,7 +99,8 @@ func (c cluster) storeHeartbeat(ctx context.Context, into []byte, beat *heartbea
 	}
 	b := new(leveldb.Batch)
 	b.Put(heartbeatKey(into), encoded)
-	_, err = c.db.Extension(controlExtension).WriteIf(ctx, b, c.db.Owners().Also(nil, skiff.IfValue(into, []byte(beat.Run))))
+	runOwnsRange := c.db.Owners().Also(nil, skiff.IfValue(into, []byte(beat.Run)))
+	_, err = c.db.Extension(controlExtension).WriteIf(ctx, b, runOwnsRange)
 	return err
 }
 
@@ -106,7 +112,7 @@ func (c cluster) lastHeartbeat(ctx context.Context, r *record) (beat heartbeat, 
 	if err == nil {
 		err = json.Unmarshal(encoded, &beat)
 	}
-	if err == nil && beat.Run != r.Run { // an earlier release runs the mirror
+	if err == nil && beat.Run != r.Run { // the current run has sent none, as in earlier releases
 		beat = heartbeat{}
 	}
 	return beat, err
@@ -136,8 +142,11 @@ func (c cluster) hasStopped(ctx context.Context, r *record) (bool, error) {
 			return false, err
 		}
 		last, err := c.lastHeartbeat(ctx, &current)
-		if err != nil || current.Writes != r.Writes || !last.At.Equal(first.At) {
+		if err != nil {
 			return false, err
+		}
+		if active := current.Writes != r.Writes || !last.At.Equal(first.At); active {
+			return false, nil
 		}
 	}
 	return true, nil
@@ -148,14 +157,21 @@ func (c cluster) hasStopped(ctx context.Context, r *record) (bool, error) {
 // active run that was started manually.
 func (m *replicator) checkTakeover(ctx context.Context, r *record) error {
 	otherSource := r.Source != m.initialRecord.Source
-	if !otherSource && m.options.storedName == "" {
+	startedManually := m.options.storedName == ""
+	if !otherSource && startedManually {
 		return nil
 	}
 	beat, err := m.target.lastHeartbeat(ctx, r)
-	if err != nil || !otherSource && beat.Name == m.options.storedName {
+	if err != nil {
 		return err
 	}
-	if freeAt := beat.At.Add(2 * r.Every); otherSource && r.Every > 0 && time.Now().Before(freeAt) { // At is from another machine's clock
+	if sameStoredMirror := !otherSource && beat.Name == m.options.storedName; sameStoredMirror {
+		return nil
+	}
+	// A periodic mirror (Options.Every) reserves its range between its runs.
+	freeAt := beat.At.Add(2 * r.Every) // At is from another machine's clock
+	reserved := r.Every > 0 && time.Now().Before(freeAt)
+	if otherSource && reserved {
 		return fmt.Errorf("%w: a mirror of another cluster, %s, writes to %q every %v; copy into another prefix, or stop that mirror and start this one after %s; "+
 			"to start it at once, promote the copy, and choose to merge or to replace", ErrOverlap, r.Source, r.Into, r.Every, freeAt.Format(time.RFC3339))
 	}

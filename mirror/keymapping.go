@@ -28,7 +28,8 @@ func newKeyMapping(o Options) (keyMapping, error) {
 		if len(e) == len(m.prefix) {
 			return m, fmt.Errorf("excluded prefix %q covers the whole mirrored range", e)
 		}
-		if k := len(m.exclude); k == 0 || !bytes.HasPrefix(e, m.exclude[k-1]) {
+		coveredByPrevious := len(m.exclude) > 0 && bytes.HasPrefix(e, m.exclude[len(m.exclude)-1])
+		if !coveredByPrevious {
 			m.exclude = append(m.exclude, e)
 		}
 	}
@@ -70,7 +71,8 @@ func (m *keyMapping) toOperation(key, value []byte, deleted bool) (op operation,
 	if op.key == nil {
 		return op, false
 	}
-	op.value, op.deletes = value, deleted
+	op.value = value
+	op.deletes = deleted
 	if !deleted && m.mapValue != nil {
 		op.value = m.mapValue(key[len(m.prefix):], value)
 		op.deletes = op.value == nil
@@ -90,18 +92,20 @@ type section struct {
 // sections splits the source's range at the excluded prefixes, in key order.
 func (m *keyMapping) sections() (all []section) {
 	rest := *m.sourceRange()
-	for _, e := range m.exclude {
-		excluded := util.BytesPrefix(e)
-		all = append(all, section{util.Range{Start: rest.Start, Limit: e}, false}, section{*excluded, true})
+	for _, prefix := range m.exclude {
+		excluded := util.BytesPrefix(prefix)
+		before := util.Range{Start: rest.Start, Limit: prefix}
+		all = append(all, section{keys: before}, section{keys: *excluded, excluded: true})
 		rest.Start = excluded.Limit
 		if rest.Start == nil {
 			break // the exclusion extends to the end of the key space
 		}
 	}
 	if rest.Start != nil || len(m.exclude) == 0 {
-		all = append(all, section{rest, false})
+		all = append(all, section{keys: rest})
 	}
-	return slices.DeleteFunc(all, func(s section) bool { return s.keys.Limit != nil && bytes.Compare(s.keys.Start, s.keys.Limit) >= 0 })
+	isEmpty := func(s section) bool { return s.keys.Limit != nil && bytes.Compare(s.keys.Start, s.keys.Limit) >= 0 }
+	return slices.DeleteFunc(all, isEmpty)
 }
 
 // targetRange translates a source range to the target. It ignores MapKey.

@@ -55,7 +55,7 @@ func (l *levelTarget) loadAll(context.Context) ([]record, error) {
 }
 
 func (l *levelTarget) save(_ context.Context, data *leveldb.Batch, last, next *record, _ bool) error {
-	stored, encoded, err := next.encodeAfter(last)
+	lastEncoded, encoded, err := next.encodeAfter(last)
 	if err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func (l *levelTarget) save(_ context.Context, data *leveldb.Batch, last, next *r
 	if err != nil && !errors.Is(err, leveldb.ErrNotFound) {
 		return err
 	}
-	if !bytes.Equal(current, stored) {
+	if !bytes.Equal(current, lastEncoded) {
 		return ErrTakenOver
 	}
 	return l.db.Write(data, nil) // no sync needed: data and record are in one atomic batch
@@ -124,7 +124,8 @@ func (l *levelTarget) write(ctx context.Context, data *leveldb.Batch, r *record)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	current, err := l.load(ctx, r.Into)
-	if errors.Is(err, ErrNoMirror) || err == nil && (current.Run != r.Run || current.Promoted) {
+	lostOwnership := err == nil && (current.Run != r.Run || current.Promoted)
+	if lostOwnership || errors.Is(err, ErrNoMirror) {
 		err = ErrTakenOver
 	}
 	if err != nil {

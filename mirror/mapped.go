@@ -20,9 +20,9 @@ type keyHash [16]byte
 
 // targetEntry is a key-value pair of the target, reduced to hashes.
 type targetEntry struct {
-	key   keyHash
-	value [8]byte // hash of the value
-	found bool    // the source has a key that maps to this key
+	key      keyHash
+	value    [8]byte // hash of the value
+	inSource bool    // the source has a key that maps to this key
 }
 
 // maxShardKeys is the number of keys compared in one pass, which bounds memory use. More keys are
@@ -48,18 +48,17 @@ func (h keyHash) inShard(shard, shards uint64) bool {
 // eachMappedDifference is eachDifference for a mirror with MapKey or MapValue. Range hashes are
 // useless here, because the values and the key order can differ between the two sides.
 func (c *comparison) eachMappedDifference(ctx context.Context, do func(operation) error) error {
-	largest := int64(0)
-	for _, side := range []struct {
-		view
-		keys util.Range
-	}{{c.source, *c.mapping.sourceRange()}, {c.target, *util.BytesPrefix(c.mapping.into)}} {
-		h, err := hashAll(ctx, side, side.keys, 0)
-		if err != nil {
-			return err
-		}
-		largest = max(largest, h.Keys)
+	// The hashes serve only to count the keys.
+	sourceHash, err := hashAll(ctx, c.source, *c.mapping.sourceRange(), 0)
+	if err != nil {
+		return err
 	}
-	for shard, shards := uint64(0), uint64(largest/maxShardKeys+1); shard < shards; shard++ {
+	targetHash, err := hashAll(ctx, c.target, *util.BytesPrefix(c.mapping.into), 0)
+	if err != nil {
+		return err
+	}
+	shards := uint64(max(sourceHash.Keys, targetHash.Keys)/maxShardKeys + 1)
+	for shard := range shards {
 		if err := c.compareShard(ctx, shard, shards, do); err != nil {
 			return err
 		}
@@ -97,7 +96,7 @@ func (c *comparison) compareShard(ctx context.Context, shard, shards uint64, do 
 		mappedKeys = append(mappedKeys, h)
 		entry := find(h)
 		if entry != nil {
-			entry.found = true
+			entry.inSource = true
 			if entry.value == hashValue(op.value) {
 				return nil
 			}
@@ -117,11 +116,11 @@ func (c *comparison) compareShard(ctx context.Context, shard, shards uint64, do 
 			return c.collisionError(ctx, mappedKeys[i])
 		}
 	}
-	if !slices.ContainsFunc(entries, func(entry targetEntry) bool { return !entry.found }) {
+	if !slices.ContainsFunc(entries, func(entry targetEntry) bool { return !entry.inSource }) {
 		return nil
 	}
 	return c.eachTargetPair(ctx, shard, shards, func(key, _ []byte) error {
-		if find(hashKey(key)).found {
+		if find(hashKey(key)).inSource {
 			return nil
 		}
 		return do(operation{key: key, deletes: true})

@@ -128,11 +128,12 @@ func Run(ctx context.Context, source *skiff.DB, target Target, o Options) error 
 	if err != nil {
 		return wrap("start", err)
 	}
-	defer m.startHeartbeats(ctx)()
+	stopHeartbeats := m.startHeartbeats(ctx)
+	defer stopHeartbeats()
 	for {
 		if m.needsComparison || m.record.Copying {
 			err := m.repair(ctx)
-			if errors.Is(err, ErrTakenOver) && !m.owned { // another process won the race to create the record
+			if errors.Is(err, ErrTakenOver) && !m.ownsRange { // another process won the race to create the record
 				if err = m.resume(ctx); err == nil {
 					continue
 				}
@@ -161,7 +162,7 @@ func wrap(op string, err error) error {
 	if err == nil {
 		return nil
 	}
-	return &Error{op, err}
+	return &Error{Op: op, Err: err}
 }
 
 // Error wraps the errors of this package with the operation that failed.

@@ -44,21 +44,32 @@ const Patience = 2 * time.Second
 // DB returns a database that reads from the copy of a running mirror, and writes to its source.
 // into is [Options.Into]. The mirror must not use MapKey or MapValue.
 func DB(copy, source *skiff.DB, into []byte) *Near {
-	return &Near{copy, source, into, context.Background(), new(nearState)}
+	return &Near{copy: copy, source: source, into: into, ctx: context.Background(), shared: new(nearState)}
 }
 
 // WithContext returns a handle whose calls are canceled when ctx is done.
 func (n *Near) WithContext(ctx context.Context) *Near {
-	return &Near{n.copy.WithContext(ctx), n.source.WithContext(ctx), n.into, ctx, n.shared}
+	return &Near{
+		copy:   n.copy.WithContext(ctx),
+		source: n.source.WithContext(ctx),
+		into:   n.into,
+		ctx:    ctx,
+		shared: n.shared,
+	}
 }
 
 // Get returns the value of key, or leveldb.ErrNotFound.
 func (n *Near) Get(key []byte, ro *opt.ReadOptions) (value []byte, err error) {
-	err = n.read(util.Range{Start: key, Limit: append(slices.Clip(key), 0)}, func(s *skiff.Snapshot, r util.Range, _ int) error {
+	err = n.read(singleKeyRange(key), func(s *skiff.Snapshot, r util.Range, _ int) error {
 		value, err = s.Get(r.Start, ro)
 		return err
 	})
 	return value, err
+}
+
+// singleKeyRange returns the range that contains only key.
+func singleKeyRange(key []byte) util.Range {
+	return util.Range{Start: key, Limit: append(slices.Clip(key), 0)}
 }
 
 // Has reports whether key exists.
@@ -78,7 +89,7 @@ func (n *Near) NewIterator(slice *util.Range, ro *opt.ReadOptions) (it iterator.
 	}
 	err := n.read(*slice, func(s *skiff.Snapshot, r util.Range, prefixLen int) error {
 		it = s.NewIterator(&r, ro)
-		if prefixLen >= 0 {
+		if prefixLen >= 0 { // s is a snapshot of the copy; translate its keys back to source keys
 			it = &prefixIterator{Iterator: it, from: n.into, to: slice.Start[:prefixLen:prefixLen]}
 		}
 		return nil
@@ -108,14 +119,19 @@ func (n *Near) Write(b *leveldb.Batch, _ *opt.WriteOptions) error {
 	ctx, cancel := context.WithTimeout(n.ctx, writeTimeout)
 	defer cancel()
 	version, err := n.source.WriteIf(ctx, b)
-	if mapping := n.shared.mapping.Load(); err != nil || mapping != nil && !mapping.mirrorsAnyKey(b) {
+	if err != nil {
 		return err
 	}
-	// Raise lastWritten to version, unless a concurrent write has raised it further.
-	for last := n.shared.lastWritten.Load(); version > last && !n.shared.lastWritten.CompareAndSwap(last, version); {
-		last = n.shared.lastWritten.Load()
+	if mapping := n.shared.mapping.Load(); mapping != nil && !mapping.mirrorsAnyKey(b) {
+		return nil // later reads need not wait for this write
 	}
-	return err
+	// Raise lastWritten to version, unless a concurrent write has raised it further.
+	for {
+		last := n.shared.lastWritten.Load()
+		if version <= last || n.shared.lastWritten.CompareAndSwap(last, version) {
+			return nil
+		}
+	}
 }
 
 const writeTimeout = 10 * time.Second
@@ -166,14 +182,21 @@ func (c *mirroredKeyFinder) Delete(key []byte) {
 
 // mirrorsRange reports whether all keys in a range are mirrored.
 func (m *keyMapping) mirrorsRange(r util.Range) bool {
-	all := m.sourceRange()
-	if !bytes.HasPrefix(r.Start, m.prefix) || all.Limit != nil && (r.Limit == nil || bytes.Compare(r.Limit, all.Limit) > 0) {
+	mirrored := m.sourceRange()
+	startsInside := bytes.HasPrefix(r.Start, m.prefix)
+	endsInside := mirrored.Limit == nil || (r.Limit != nil && bytes.Compare(r.Limit, mirrored.Limit) <= 0)
+	if !startsInside || !endsInside {
 		return false
 	}
-	return !slices.ContainsFunc(m.exclude, func(e []byte) bool {
-		excluded := util.BytesPrefix(e)
-		return (r.Limit == nil || bytes.Compare(excluded.Start, r.Limit) < 0) && (excluded.Limit == nil || bytes.Compare(r.Start, excluded.Limit) < 0)
+	return !slices.ContainsFunc(m.exclude, func(prefix []byte) bool {
+		return rangesOverlap(r, *util.BytesPrefix(prefix))
 	})
+}
+
+// rangesOverlap reports whether each range starts before the other ends. A nil Limit is unbounded.
+func rangesOverlap(a, b util.Range) bool {
+	isBefore := func(key, limit []byte) bool { return limit == nil || bytes.Compare(key, limit) < 0 }
+	return isBefore(a.Start, b.Limit) && isBefore(b.Start, a.Limit)
 }
 
 // freshSnapshot returns a snapshot of the copy that includes all writes through this Near. It
@@ -214,7 +237,7 @@ func (n *Near) completeSnapshot() *skiff.Snapshot {
 // awaitLastWrite blocks until the mirror has copied the last write through this Near.
 func (n *Near) awaitLastWrite(ctx context.Context) error {
 	written := n.shared.lastWritten.Load()
-	key := util.Range{Start: n.into, Limit: append(slices.Clip(n.into), 0)}
+	key := singleKeyRange(n.into)
 	records := n.copy.Extension(recordExtension)
 	for _, err := range records.Watch(ctx, &key) {
 		if err != nil {
@@ -248,7 +271,7 @@ func (it *prefixIterator) Seek(key []byte) bool {
 			return it.First()
 		}
 		it.Last()
-		return it.Next()
+		return it.Next() // moves past the end
 	}
 	return it.Iterator.Seek(slices.Concat(it.from, key[len(it.to):]))
 }

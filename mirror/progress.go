@@ -20,12 +20,18 @@ func (m *replicator) updateStatus(change func(*Status)) {
 	}
 }
 
-// reportRecord updates the status from the current record, and adds keys and bytes to the run's
-// totals.
-func (m *replicator) reportRecord(keys, bytes int) {
+// reportRecord updates the status from the current record.
+func (m *replicator) reportRecord() { m.reportCopied(0, 0) }
+
+// reportCopied adds copied keys and bytes to the run's totals, and updates the rest of the status
+// from the current record.
+func (m *replicator) reportCopied(keys, bytes int) {
 	m.updateStatus(func(s *Status) {
 		next := m.record.status()
-		next.Keys, next.Bytes, next.Latest, next.Trouble = s.Keys+int64(keys), s.Bytes+int64(bytes), s.Latest, s.Trouble
+		next.Keys = s.Keys + int64(keys)
+		next.Bytes = s.Bytes + int64(bytes)
+		next.Latest = s.Latest
+		next.Trouble = s.Trouble
 		if next.Copying {
 			next.Expected = s.Expected
 		}

@@ -54,13 +54,14 @@ const recordFormat = 1
 
 // encodeAfter encodes r as the successor of last, which is nil for the first record. It returns the
 // encodings of last and of r.
-func (r *record) encodeAfter(last *record) (stored, encoded []byte, err error) {
+func (r *record) encodeAfter(last *record) (lastEncoded, encoded []byte, err error) {
 	if last != nil {
-		stored, r.Writes = last.stored, last.Writes+1
+		lastEncoded = last.stored
+		r.Writes = last.Writes + 1
 	}
 	r.Format = recordFormat
 	r.stored, err = json.Marshal(r)
-	return stored, r.stored, err
+	return lastEncoded, r.stored, err
 }
 
 func decodeRecord(b []byte) (r record, err error) {
@@ -89,11 +90,11 @@ func (r *record) status() Status {
 // overlap reports whether a key can begin with both prefixes.
 func overlap(a, b []byte) bool { return bytes.HasPrefix(a, b) || bytes.HasPrefix(b, a) }
 
-// checkTargetOverlap returns an error if the target range of next overlaps the range of another
-// mirror into the same target.
-func checkTargetOverlap(next *record, targetRecords []record) error {
+// checkTargetOverlap returns an error if the target range of own, this mirror's record, overlaps
+// the range of another mirror into the same target.
+func checkTargetOverlap(own *record, targetRecords []record) error {
 	for _, r := range targetRecords {
-		if !r.Promoted && !bytes.Equal(r.Into, next.Into) && overlap(r.Into, next.Into) {
+		if !r.Promoted && !bytes.Equal(r.Into, own.Into) && overlap(r.Into, own.Into) {
 			return fmt.Errorf("%w: a mirror of cluster %s writes to %q already; promote that copy if it is not needed any more", ErrOverlap, r.Source, r.Into)
 		}
 	}
@@ -103,13 +104,14 @@ func checkTargetOverlap(next *record, targetRecords []record) error {
 // checkLinked returns an error if a link would replicate the copy back into the mirrored source
 // range. The keys would then be copied in an endless loop or, if Into equals Prefix, be overwritten
 // with older values. linked lists the prefixes of all links between the source and the target.
-func checkLinked(next *record, linked [][]byte) error {
-	if slices.ContainsFunc(next.Exclude, func(x []byte) bool { return bytes.HasPrefix(next.Into, x) }) {
+func checkLinked(own *record, linked [][]byte) error {
+	if slices.ContainsFunc(own.Exclude, func(x []byte) bool { return bytes.HasPrefix(own.Into, x) }) {
 		return nil // the mirror does not read the keys that a link would copy back
 	}
 	for _, prefix := range linked {
-		if overlap(prefix, next.Into) && overlap(prefix, next.Prefix) && overlap(next.Into, next.Prefix) {
-			return fmt.Errorf("%w: a link between the source and the target copies %q back to the source; exclude these keys from the mirror, or link others", ErrOverlap, next.Into)
+		// A key loops if the mirror writes it, the link copies it back, and the mirror reads it.
+		if overlap(prefix, own.Into) && overlap(prefix, own.Prefix) && overlap(own.Into, own.Prefix) {
+			return fmt.Errorf("%w: a link between the source and the target copies %q back to the source; exclude these keys from the mirror, or link others", ErrOverlap, own.Into)
 		}
 	}
 	return nil
@@ -118,20 +120,22 @@ func checkLinked(next *record, linked [][]byte) error {
 // originsOf returns the ranges that the mirrored keys come from, directly or through other mirrors.
 // sourceRecords are the records of the mirrors into the source. originsOf returns an error if the
 // keys come from the target range, which would be a cycle.
-func originsOf(next *record, targetID string, sourceRecords []record) ([]origin, error) {
-	origins := []origin{{next.Source, next.Prefix}}
+func originsOf(own *record, targetID string, sourceRecords []record) ([]origin, error) {
+	origins := []origin{{Cluster: own.Source, Prefix: own.Prefix}}
 	for _, r := range sourceRecords {
-		if r.Promoted || !overlap(r.Into, next.Prefix) {
+		if r.Promoted || !overlap(r.Into, own.Prefix) {
 			continue
 		}
 		for _, o := range r.Origins {
-			if !slices.ContainsFunc(origins, func(known origin) bool { return known.Cluster == o.Cluster && bytes.Equal(known.Prefix, o.Prefix) }) {
+			isSame := func(other origin) bool { return other.Cluster == o.Cluster && bytes.Equal(other.Prefix, o.Prefix) }
+			if !slices.ContainsFunc(origins, isSame) {
 				origins = append(origins, o)
 			}
 		}
 	}
-	if slices.ContainsFunc(origins, func(o origin) bool { return o.Cluster == targetID && overlap(o.Prefix, next.Into) }) {
-		return nil, fmt.Errorf("%w: the keys %q of the source are a copy of %q in the target", ErrOverlap, next.Prefix, next.Into)
+	inTargetRange := func(o origin) bool { return o.Cluster == targetID && overlap(o.Prefix, own.Into) }
+	if slices.ContainsFunc(origins, inTargetRange) {
+		return nil, fmt.Errorf("%w: the keys %q of the source are a copy of %q in the target", ErrOverlap, own.Prefix, own.Into)
 	}
 	return origins, nil
 }

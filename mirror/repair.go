@@ -71,7 +71,7 @@ func (m *replicator) compareAndCopy(ctx context.Context) error {
 	if err := m.reloadRecord(ctx); err != nil {
 		return err
 	}
-	begun := time.Now()
+	snapshotTime := time.Now()
 	sourceSnapshot, err := m.source.WithContext(ctx).GetSnapshot()
 	if err != nil {
 		return err
@@ -93,29 +93,32 @@ func (m *replicator) compareAndCopy(ctx context.Context) error {
 	}
 	laterCommits := m.bufferChanges(ctx, cursor) // the log may be compacted during the copy
 	defer func() {
-		if m.buffered != laterCommits {
+		if m.buffered != laterCommits { // the attempt has failed
 			laterCommits.close()
 		}
 	}()
-	kept, err := m.copyDifferences(ctx, snapshot{sourceSnapshot})
+	keptExtraKeys, err := m.copyDifferences(ctx, snapshot{sourceSnapshot})
 	if err != nil {
 		return err
 	}
 	next := m.record
-	next.Cursor, next.Version, next.Copying = cursor, version, false
-	next.Current, next.Time = begun, begun
-	next.Merged = kept || m.record.Merged && m.options.OnDifference != Replace
+	next.Cursor = cursor
+	next.Version = version
+	next.Copying = false
+	next.Current, next.Time = snapshotTime, snapshotTime
+	stillMerged := m.record.Merged && m.options.OnDifference != Replace
+	next.Merged = keptExtraKeys || stillMerged
 	if err := m.save(ctx, nil, next, false /* lowPriority */); err != nil {
 		return err
 	}
 	m.buffered = laterCommits
-	m.reportRecord(0, 0)
+	m.reportRecord()
 	return nil
 }
 
 // reloadRecord reads the record again, because an interrupted save may still have been applied.
 func (m *replicator) reloadRecord(ctx context.Context) error {
-	if !m.owned {
+	if !m.ownsRange {
 		return nil
 	}
 	r, err := m.target.load(ctx, m.initialRecord.Into)
@@ -128,27 +131,34 @@ func (m *replicator) reloadRecord(ctx context.Context) error {
 	return err
 }
 
-// claimRange checks what a repair would destroy, and makes this run the exclusive writer of the
-// range. Other clients can write until the claim succeeds, so it repeats the check afterwards.
+// claimRange checks what a repair would destroy, makes this run the exclusive writer of the range,
+// and marks the record as copying. Other clients can write until the claim succeeds, so after a new
+// claim the loop runs a second time, to repeat the check.
 func (m *replicator) claimRange(ctx context.Context, source view, sourceID string) error {
-	notACopy := m.record.stored == nil || m.record.Promoted
+	hasRecord := m.record.stored != nil
+	notACopy := !hasRecord || m.record.Promoted
 	otherSource := !notACopy && (m.record.Source != sourceID || !m.record.sameSelection(&m.initialRecord))
 	for {
 		if err := m.checkLosses(ctx, source, notACopy, otherSource); err != nil {
-			if notACopy && m.owned {
+			if notACopy && m.ownsRange { // undo the claim, so that the range is writable again
 				err = errors.Join(err, m.target.remove(ctx, &m.record))
 			}
 			return err
 		}
 		next := m.initialRecord
-		next.Source, next.Version, next.Merged, next.Time = sourceID, m.record.Version, m.record.Merged, time.Now()
-		next.Origins = append([]origin{{sourceID, next.Prefix}}, next.Origins[1:]...)
-		wasOwned := m.owned
-		if !wasOwned || !m.record.Copying || m.record.Source != sourceID || !m.record.sameSelection(&next) {
+		next.Source = sourceID
+		next.Version = m.record.Version
+		next.Merged = m.record.Merged
+		next.Time = time.Now()
+		// The first origin is the source itself, whose ID may have changed since the start.
+		next.Origins = append([]origin{{Cluster: sourceID, Prefix: next.Prefix}}, next.Origins[1:]...)
+		wasOwned := m.ownsRange
+		recordIsCurrent := wasOwned && m.record.Copying && m.record.Source == sourceID && m.record.sameSelection(&next)
+		if !recordIsCurrent {
 			if err := m.save(ctx, nil, next, false /* lowPriority */); err != nil {
 				return err
 			}
-			m.reportRecord(0, 0)
+			m.reportRecord()
 		}
 		if wasOwned {
 			return nil
@@ -192,7 +202,7 @@ func (m *replicator) checkLosses(ctx context.Context, source view, notACopy, oth
 			diff.Deletes++
 		case notACopy || otherSource:
 			diff.Changes++
-		default:
+		default: // updating an outdated copy of the same source loses nothing
 			return nil
 		}
 		if len(diff.Examples) < maxExamples {
@@ -204,7 +214,10 @@ func (m *replicator) checkLosses(ctx context.Context, source view, notACopy, oth
 		return err
 	}
 	diff.Keys = c.targetKeys
-	if diff.Foreign && diff.Deletes+diff.Changes > 0 || float64(diff.Deletes+diff.Changes) > m.options.MaxDeleted*float64(diff.Keys) {
+	lostKeys := diff.Deletes + diff.Changes
+	losesForeignData := diff.Foreign && lostKeys > 0
+	losesTooMany := float64(lostKeys) > m.options.MaxDeleted*float64(diff.Keys)
+	if losesForeignData || losesTooMany {
 		return &diff
 	}
 	return nil
@@ -238,29 +251,31 @@ const (
 	maxConcurrentWrites = 4
 )
 
-// copyDifferences writes the differences to the target. kept reports whether Merge has kept keys
-// that the source does not have.
-func (m *replicator) copyDifferences(ctx context.Context, source view) (kept bool, err error) {
+// copyDifferences writes the differences to the target, in concurrent batches. keptExtraKeys
+// reports whether Merge has kept target keys that the source does not have.
+func (m *replicator) copyDifferences(ctx context.Context, source view) (keptExtraKeys bool, err error) {
 	target, err := m.target.view(ctx)
 	if err != nil {
 		return false, err
 	}
 	defer target.Release()
-	expected, owner := m.estimateSize(ctx), m.record
+	expected := m.estimateSize(ctx)
+	claim := m.record // each write is conditional on this record's run owning the range
 	m.updateStatus(func(s *Status) { s.Expected = expected })
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxConcurrentWrites)
 	batch, size := new(leveldb.Batch), 0
-	send := func() error {
-		defer keepOpen(ctx, source, target)()
+	flush := func() error {
+		stopKeepAlive := keepOpen(ctx, source, target) // throttle and group.Go may block for long
+		defer stopKeepAlive()
 		if err := m.throttle(ctx, size); err != nil {
 			return err
 		}
-		full := batch
+		toWrite := batch
 		group.Go(func() error {
-			return m.retryWhileFull(ctx, func() error { return m.target.write(ctx, full, &owner) })
+			return m.retryWhileFull(ctx, func() error { return m.target.write(ctx, toWrite, &claim) })
 		})
-		m.reportRecord(full.Len(), size)
+		m.reportCopied(toWrite.Len(), size)
 		batch, size = new(leveldb.Batch), 0
 		return nil
 	}
@@ -268,11 +283,11 @@ func (m *replicator) copyDifferences(ctx context.Context, source view) (kept boo
 	c := comparison{mapping: &m.mapping, source: source, target: target, targetEmpty: m.targetIsEmpty(target)}
 	err = c.eachDifference(ctx, func(op operation) error {
 		if op.deletes && m.options.OnDifference == Merge {
-			kept = true
+			keptExtraKeys = true
 			return nil
 		}
 		if size > 0 && size+op.size() > maxSize {
-			if err := send(); err != nil {
+			if err := flush(); err != nil {
 				return err
 			}
 		}
@@ -281,12 +296,12 @@ func (m *replicator) copyDifferences(ctx context.Context, source view) (kept boo
 		return nil
 	})
 	if err == nil && batch.Len() > 0 {
-		err = send()
+		err = flush()
 	}
 	if failed := group.Wait(); failed != nil {
-		return kept, failed // the root cause, which canceled ctx
+		return keptExtraKeys, failed // the root cause, which canceled ctx
 	}
-	return kept, err
+	return keptExtraKeys, err
 }
 
 // estimateSize estimates the number of bytes to copy.

@@ -28,10 +28,10 @@ type replicator struct {
 
 	initialRecord   record    // template for the record when this run claims the range
 	record          record    // the record that the target holds
-	owned           bool      // this run owns the range, and is its only writer
+	ownsRange       bool      // this run owns the range, and is its only writer
 	needsComparison bool      // a comparison must precede following
-	goal            uint64    // with Once: the source's version at the start of the run
-	startedAt       time.Time // taken just before goal was read
+	goalVersion     uint64    // with Once: the source's version at the start of the run
+	startedAt       time.Time // taken just before goalVersion was read
 
 	buffered *changeBuffer    // commits since the last comparison; nil once follow has taken them
 	catchUp  *backlog.CatchUp // selects old commits, which are written at low priority
@@ -74,11 +74,17 @@ func prepare(ctx context.Context, source *skiff.DB, target Target, o Options) (*
 		return nil, err
 	}
 	m := &replicator{
-		source: source.WithConsistency(skiff.LinearizableReads), target: target, options: o, mapping: mapping, needsComparison: o.Compare,
-		limiter: rate.NewLimiter(rate.Inf, 0), catchUp: backlog.NewCatchUp(),
+		source:          source.WithConsistency(skiff.LinearizableReads),
+		target:          target,
+		options:         o,
+		mapping:         mapping,
+		needsComparison: o.Compare,
+		limiter:         rate.NewLimiter(rate.Inf, 0),
+		catchUp:         backlog.NewCatchUp(),
 	}
 	if o.Rate > 0 {
-		m.limiter = rate.NewLimiter(rate.Limit(o.Rate), int(min(max(o.Rate/10, 1<<10), 1<<30)))
+		burst := min(max(o.Rate/10, 1<<10), 1<<30) // the bytes of 0.1 s, between 1 KiB and 1 GiB
+		m.limiter = rate.NewLimiter(rate.Limit(o.Rate), int(burst))
 	}
 	if m.limits, err = target.limits(ctx); err != nil {
 		return nil, fmt.Errorf("target: %w", err)
@@ -86,14 +92,22 @@ func prepare(ctx context.Context, source *skiff.DB, target Target, o Options) (*
 	if err := m.checkLimits(ctx); err != nil {
 		return nil, err
 	}
-	id, err := m.probeSource(ctx)
+	sourceID, err := m.probeSource(ctx)
 	for isViewLost(err) {
-		id, err = m.probeSource(ctx)
+		sourceID, err = m.probeSource(ctx)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("source: %w", err)
 	}
-	m.initialRecord = record{Source: id, Prefix: o.Prefix, Into: o.Into, Exclude: mapping.exclude, Every: o.Every, Run: rand.Text(), Copying: true}
+	m.initialRecord = record{
+		Source:  sourceID,
+		Prefix:  o.Prefix,
+		Into:    o.Into,
+		Exclude: mapping.exclude,
+		Every:   o.Every,
+		Run:     rand.Text(),
+		Copying: true,
+	}
 	targetRecords, err := target.loadAll(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("target: %w", err)
@@ -105,8 +119,8 @@ func prepare(ctx context.Context, source *skiff.DB, target Target, o Options) (*
 	return m, err
 }
 
-// probeSource returns the source's cluster ID, and sets startedAt and goal to the current time and
-// the source's current version. It fails if any mirrored section is unreadable.
+// probeSource returns the source's cluster ID, and sets startedAt and goalVersion to the current
+// time and the source's current version. It fails if any mirrored key range is unreadable.
 func (m *replicator) probeSource(ctx context.Context) (id string, err error) {
 	m.startedAt = time.Now()
 	s, err := m.source.WithContext(ctx).GetSnapshot()
@@ -118,7 +132,8 @@ func (m *replicator) probeSource(ctx context.Context) (id string, err error) {
 		it := s.NewIterator(&section.keys, nil)
 		it.First()
 		err := it.Error()
-		if it.Release(); err != nil {
+		it.Release()
+		if err != nil {
 			return "", err
 		}
 	}
@@ -126,38 +141,49 @@ func (m *replicator) probeSource(ctx context.Context) (id string, err error) {
 	if err != nil {
 		return "", err
 	}
-	id, m.goal, err = splitCursor(cursor)
+	id, m.goalVersion, err = splitCursor(cursor)
 	return id, err
 }
 
 // checkLimits returns an error if the largest write that the source accepts might not fit into the
 // target. It allows for keys that grow by Into, and for the record.
 func (m *replicator) checkLimits(ctx context.Context) error {
-	from, err := m.source.Cluster().Limits(ctx)
+	source, err := m.source.Cluster().Limits(ctx)
 	if err != nil {
 		return fmt.Errorf("source: %w", err)
 	}
-	// The owner of a range may exceed the target's limits by some margins; see skiff.DB.Owners. A
-	// key-value pair takes at least 17 bytes.
-	const keyMargin, batchMarginDivisor, uncountedGrowth, smallestPair, recordSize = 1 << 10, 8, 64, 17, 4 << 10
-	to, growth := m.limits, len(m.options.Into)-len(m.options.Prefix)
-	for _, l := range []struct {
-		name     string
-		from, to int
+	// The owner of a range may exceed the target's limits by some margins; see skiff.DB.Owners.
+	const (
+		keyMargin          = 1 << 10 // bytes added to MaxKeySize
+		batchMarginDivisor = 8       // MaxBatchSize grows by 1/8
+		uncountedGrowth    = 64      // prefix bytes per key that MaxBatchSize does not count
+	)
+	const (
+		smallestPair = 17      // bytes that a key-value pair counts at least
+		recordSize   = 4 << 10 // allowance for the mirror's record, which is in the same batch
+	)
+	target := m.limits
+	keyGrowth := len(m.options.Into) - len(m.options.Prefix)
+	maxPairs := source.MaxBatchSize / smallestPair
+	largestBatch := source.MaxBatchSize + maxPairs*max(keyGrowth-uncountedGrowth, 0) + recordSize
+	for _, limit := range []struct {
+		name            string
+		needed, allowed int
 	}{
-		{"MaxKeySize", from.MaxKeySize + growth, to.MaxKeySize + keyMargin},
-		{"MaxValueSize", from.MaxValueSize, to.MaxValueSize},
-		{"MaxBatchSize", from.MaxBatchSize + from.MaxBatchSize/smallestPair*max(growth-uncountedGrowth, 0) + recordSize, to.MaxBatchSize + to.MaxBatchSize/batchMarginDivisor},
+		{name: "MaxKeySize", needed: source.MaxKeySize + keyGrowth, allowed: target.MaxKeySize + keyMargin},
+		{name: "MaxValueSize", needed: source.MaxValueSize, allowed: target.MaxValueSize},
+		{name: "MaxBatchSize", needed: largestBatch, allowed: target.MaxBatchSize + target.MaxBatchSize/batchMarginDivisor},
 	} {
-		if l.from > l.to {
-			return fmt.Errorf("%w: the source accepts larger writes than the target; raise %s in the target by %d", skiff.ErrTooLarge, l.name, l.from-l.to)
+		if limit.needed > limit.allowed {
+			return fmt.Errorf("%w: the source accepts larger writes than the target; raise %s in the target by %d", skiff.ErrTooLarge, limit.name, limit.needed-limit.allowed)
 		}
 	}
 	return nil
 }
 
-// resume loads the record of an earlier run, checks that this run may continue from it, and takes
-// ownership of the range.
+// resume loads the record that an earlier run (a call of Run) has left in the target, checks that
+// this run may continue from it, and takes ownership of the range. If there is no record, or the
+// copy was promoted, it only requests a comparison, which claims the range.
 func (m *replicator) resume(ctx context.Context) error {
 	for {
 		var err error
@@ -183,7 +209,9 @@ func (m *replicator) resume(ctx context.Context) error {
 			return err
 		}
 		next := m.record
-		next.Run, next.Every, next.Origins = m.initialRecord.Run, m.initialRecord.Every, m.initialRecord.Origins
+		next.Run = m.initialRecord.Run // the run ID that owns the range
+		next.Every = m.initialRecord.Every
+		next.Origins = m.initialRecord.Origins
 		if err := m.save(ctx, nil, next, false /* lowPriority */); !errors.Is(err, ErrTakenOver) {
 			return err
 		}
@@ -194,7 +222,7 @@ func (m *replicator) resume(ctx context.Context) error {
 // findOrigins returns the ranges that the source's keys come from. It returns an error if they come
 // from the target, through mirrors or through a link.
 func (m *replicator) findOrigins(ctx context.Context) ([]origin, error) {
-	id, err := m.target.id(ctx)
+	targetID, err := m.target.id(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("target: %w", err)
 	}
@@ -211,7 +239,7 @@ func (m *replicator) findOrigins(ctx context.Context) ([]origin, error) {
 			return nil, err
 		}
 	}
-	return originsOf(&m.initialRecord, id, sourceRecords)
+	return originsOf(&m.initialRecord, targetID, sourceRecords)
 }
 
 // save writes a batch, which may be nil, atomically with the next record; see Target.save. After a
@@ -221,7 +249,7 @@ func (m *replicator) save(ctx context.Context, batch *leveldb.Batch, next record
 		batch = new(leveldb.Batch)
 	}
 	last := &m.record
-	if last.stored == nil {
+	if last.stored == nil { // the target has no record yet
 		last = nil
 	}
 	begun := time.Now()
@@ -230,7 +258,8 @@ func (m *replicator) save(ctx context.Context, batch *leveldb.Batch, next record
 	if err := m.target.save(ctx, batch, last, &next, lowPriority); err != nil {
 		return err
 	}
-	m.record, m.owned = next, true
+	m.record = next
+	m.ownsRange = true
 	return nil
 }
 
@@ -238,7 +267,9 @@ func (m *replicator) save(ctx context.Context, batch *leveldb.Batch, next record
 func (m *replicator) detectPromotion(ctx context.Context, err error) error {
 	if errors.Is(err, ErrTakenOver) {
 		r, readErr := m.target.load(ctx, m.initialRecord.Into)
-		if readErr == nil && r.Promoted || errors.Is(readErr, ErrNoMirror) { // promotion removes a LevelDB's record
+		markedPromoted := readErr == nil && r.Promoted
+		recordRemoved := errors.Is(readErr, ErrNoMirror) // that is how a LevelDB target is promoted
+		if markedPromoted || recordRemoved {
 			return fmt.Errorf("%w: %q", ErrPromoted, m.initialRecord.Into)
 		}
 	}

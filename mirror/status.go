@@ -76,6 +76,7 @@ func statuses(ctx context.Context, target Target) ([]Status, error) {
 		if i < 0 { // it has no record yet
 			i = len(all)
 			all = append(all, Status{Prefix: m.Prefix, Into: m.Into, Exclude: m.Exclude, Copying: true})
+			// It has no heartbeat either, so the time at which it was added stands in for one.
 			all[i].applyHeartbeat(heartbeat{At: m.Added, Ended: m.Paused || m.failure.Error != ""})
 		}
 		all[i].addStored(&m)
@@ -90,7 +91,8 @@ func (s *Status) applyHeartbeat(last heartbeat) {
 	if s.Current.After(lastActive) { // earlier releases send no heartbeats
 		lastActive = s.Current
 	}
-	s.Latest, s.runnerName = max(last.Latest, s.Version), last.Name
+	s.Latest = max(last.Latest, s.Version)
+	s.runnerName = last.Name
 	switch {
 	case last.Ended:
 		s.Stopped = last.At
@@ -109,7 +111,8 @@ func (s *Status) addStored(m *storedMirror) {
 		s.Stopped = m.Added // the leader stops it within seconds, or has crashed without a final heartbeat
 	}
 	running := s.Stopped.IsZero() && s.runnerName == m.Name
-	if m.failure.Error != "" && !running && !m.failure.At.Before(s.Stopped) {
+	failedSinceStop := m.failure.Error != "" && !m.failure.At.Before(s.Stopped)
+	if failedSinceStop && !running {
 		s.Trouble = errors.New(m.failure.Error)
 	}
 }

@@ -155,7 +155,7 @@ func Serve(ctx context.Context, node *skiff.Node, dial Dial, logger *slog.Logger
 // ctx is done. Call it on every node. Changes to stored mirrors take effect within about two
 // seconds. It logs when a mirror starts and why it stops; a nil logger disables logging.
 func ServeStored(ctx context.Context, node *skiff.Node, dial DialSource, logger *slog.Logger) error {
-	s := storedRunner{node.DB(), dial}
+	s := storedRunner{db: node.DB(), dial: dial}
 	runner := jobs.Runner[Stored]{
 		Kind: "mirror", Logger: logger,
 		Leads: func() bool { return node.State() == skiff.StateLeader },
@@ -185,7 +185,7 @@ func (s *storedRunner) list(ctx context.Context) (map[string]Stored, error) {
 // run connects to the source and runs a stored mirror. A first run with Compare or OnDifference
 // stops once it has caught up, so that these options can be cleared.
 func (s *storedRunner) run(ctx context.Context, m Stored) error {
-	source, err := sources.Connect(ctx, m.Nodes, func(ctx context.Context, nodes []string) (*skiff.DB, error) {
+	dial := func(ctx context.Context, nodes []string) (*skiff.DB, error) {
 		resolved := m
 		resolved.Nodes = nodes
 		source, err := s.dial(ctx, resolved)
@@ -198,7 +198,9 @@ func (s *storedRunner) run(ctx context.Context, m Stored) error {
 		}
 		snapshot.Release()
 		return source, nil
-	}, func(err error) { s.saveFailure(ctx, m, fmt.Errorf("connect to the source: %w", err)) })
+	}
+	onFailure := func(err error) { s.saveFailure(ctx, m, fmt.Errorf("connect to the source: %w", err)) }
+	source, err := sources.Connect(ctx, m.Nodes, dial, onFailure)
 	if err != nil {
 		return fmt.Errorf("connect to the source: %w", err)
 	}
@@ -220,10 +222,14 @@ func (s *storedRunner) clearFirstRunOptions(ctx context.Context, m Stored) error
 		return err
 	}
 	var current Stored
-	if err := json.Unmarshal(encoded, &current); err != nil || !current.Added.Equal(m.Added) { // the mirror was replaced during the run
+	if err := json.Unmarshal(encoded, &current); err != nil {
 		return err
 	}
-	current.Compare, current.OnDifference = false, Stop
+	if !current.Added.Equal(m.Added) {
+		return nil // the mirror was replaced during the run
+	}
+	current.Compare = false
+	current.OnDifference = Stop
 	if encoded, err = json.Marshal(&current); err != nil {
 		return err
 	}
@@ -237,7 +243,7 @@ func (s *storedRunner) clearFirstRunOptions(ctx context.Context, m Stored) error
 func (s *storedRunner) saveFailure(ctx context.Context, m Stored, cause error) {
 	ctx, cancel := context.WithTimeout(ctx, heartbeatTimeout/3)
 	defer cancel()
-	f := failure{time.Now(), cause.Error()}
+	f := failure{At: time.Now(), Error: cause.Error()}
 	if errors.Is(cause, ErrTakenOver) { // not a failure: the mirror is being run manually
 		f.Error = ""
 	}

@@ -40,7 +40,7 @@ type Target interface {
 	view(ctx context.Context) (targetView, error)
 
 	// storeHeartbeat stores a heartbeat. It fails unless the heartbeat's run owns the range.
-	storeHeartbeat(ctx context.Context, into []byte, l *heartbeat) error
+	storeHeartbeat(ctx context.Context, into []byte, beat *heartbeat) error
 	// lastHeartbeat returns the latest heartbeat of r.Run. Without one, a cluster returns the zero
 	// value, and a goleveldb reports the run as ended.
 	lastHeartbeat(ctx context.Context, r *record) (heartbeat, error)
@@ -131,25 +131,28 @@ func allRecords(it iterator.Iterator) (records []record, err error) {
 	return records, it.Error()
 }
 
-// save implements Target. The same write updates the owner of the range: a new run becomes the
-// owner, and a promotion removes the owner.
+// save atomically writes data and the record next, if the stored record is still last; see Target.
+// The same write updates the owner of the range: a new run becomes the owner, and a promotion
+// removes the owner.
 func (c cluster) save(ctx context.Context, data *leveldb.Batch, last, next *record, lowPriority bool) error {
-	stored, encoded, err := next.encodeAfter(last)
+	lastEncoded, encoded, err := next.encodeAfter(last)
 	if err != nil {
 		return err
 	}
-	isLast, isOwner := skiff.IfAbsent(next.Into), skiff.IfAbsent(next.Into)
+	recordUnchanged := skiff.IfAbsent(next.Into)
+	ownerUnchanged := skiff.IfAbsent(next.Into) // a new or promoted range has no owner
 	if last != nil {
-		isLast = skiff.IfValue(next.Into, stored)
+		recordUnchanged = skiff.IfValue(next.Into, lastEncoded)
 		if !last.Promoted {
-			isOwner = skiff.IfValue(next.Into, []byte(last.Run))
+			ownerUnchanged = skiff.IfValue(next.Into, []byte(last.Run))
 		}
 	}
 	recordBatch, ownerBatch := new(leveldb.Batch), new(leveldb.Batch)
 	recordBatch.Put(next.Into, encoded)
+	hasNewOwner := last == nil || last.Promoted || last.Run != next.Run
 	if next.Promoted {
 		ownerBatch.Delete(next.Into)
-	} else if last == nil || last.Promoted || last.Run != next.Run {
+	} else if hasNewOwner {
 		ownerBatch.Put(next.Into, []byte(next.Run))
 	}
 	db := c.db
@@ -157,7 +160,7 @@ func (c cluster) save(ctx context.Context, data *leveldb.Batch, last, next *reco
 		db = db.InBackground()
 	}
 	return retryUnknownOutcome(ctx, func() error {
-		_, err := db.WriteIf(ctx, data, c.records().Also(recordBatch, isLast), c.db.Owners().Also(ownerBatch, isOwner))
+		_, err := db.WriteIf(ctx, data, c.records().Also(recordBatch, recordUnchanged), c.db.Owners().Also(ownerBatch, ownerUnchanged))
 		if !errors.Is(err, skiff.ErrConflict) && !errors.Is(err, skiff.ErrNoSpace) {
 			return err
 		}

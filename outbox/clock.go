@@ -44,14 +44,16 @@ func (d *delivery) isFarAhead(ctx context.Context, t time.Time) (now time.Time, 
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	version, err := d.db.InBackground().WriteIf(ctx, nil) // an empty write, as the latest one can be days old
+	// Learn the cluster's time from an empty write, because the latest write can be days old.
+	version, err := d.db.InBackground().WriteIf(ctx, nil)
 	if err == nil {
 		now, err = timeOf(ctx, d.db, version)
 	}
 	if errors.Is(err, skiff.ErrDenied) {
 		return now, false, nil
 	}
-	return now, err == nil && !now.IsZero() && t.After(now.Add(maxAhead)), err
+	clusterTimeKnown := err == nil && !now.IsZero()
+	return now, clusterTimeKnown && t.After(now.Add(maxAhead)), err
 }
 
 // correctTime starts a new part with a corrected timestamp if the local clock was once far ahead,
@@ -82,7 +84,7 @@ func (s *spool) clock() time.Time {
 func (s *spool) lastTime() time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return time.Unix(0, s.put.Time)
+	return time.Unix(0, s.stored.Time)
 }
 
 // resetTimestamps starts a new part, and resets the lower bound for timestamps to t. Later events
@@ -91,17 +93,17 @@ func (s *spool) resetTimestamps(t time.Time) error {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
 	s.mu.Lock()
-	next := s.put
+	totals := s.stored
 	s.mu.Unlock()
-	next.Time = t.UnixNano()
-	if err := s.beginPart(next.Last+1, string(s.options.Prefix)); err != nil {
+	totals.Time = t.UnixNano()
+	if err := s.beginPart(totals.Last+1, string(s.options.Prefix)); err != nil {
 		return err
 	}
 	return s.withDB(func(db *leveldb.DB) error {
-		err := db.Put(putKey, encodeCounters(next), nil)
+		err := db.Put(storedKey, encodeCounters(totals), nil)
 		if err == nil {
 			s.mu.Lock()
-			s.put = next
+			s.stored = totals
 			s.mu.Unlock()
 		}
 		return err

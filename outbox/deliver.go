@@ -34,13 +34,14 @@ var retryPolicy = session.RetryPolicy{Wait: time.Second}
 // deliver delivers events until ctx is done, and reconnects after each error.
 func (b *Outbox) deliver(ctx context.Context) {
 	b.setAttemptStart(time.Now())
-	for try := 0; ; try++ {
-		err := b.connectAndDeliver(ctx, func() { try = 0 })
+	for retries := 0; ; retries++ {
+		resetBackoff := func() { retries = 0 }
+		err := b.connectAndDeliver(ctx, resetBackoff)
 		if ctx.Err() != nil {
 			return
 		}
 		b.recordAttempt(err)
-		if retryPolicy.Pause(ctx, try, nil) != nil {
+		if retryPolicy.Pause(ctx, retries, nil) != nil {
 			return
 		}
 	}
@@ -52,7 +53,8 @@ func (b *Outbox) recordAttempt(err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	before := b.lastErr
-	b.lastErr, b.attemptStart = err, time.Now()
+	b.lastErr = err
+	b.attemptStart = time.Now()
 	close(b.changed)
 	b.changed = make(chan struct{})
 	switch {
@@ -118,7 +120,7 @@ type delivery struct {
 	position   *position // position of part; nil if it must be read
 	reportedAt time.Time // when this connection last wrote a position
 
-	delivered  []spooledEvent // delivered, but not yet removed from the spool
+	toDrop     []spooledEvent // delivered, but not yet removed from the spool
 	prefetched *batch         // the next batch, read during the previous write; may be nil
 }
 
@@ -148,22 +150,24 @@ func (d *delivery) readBatch(after uint64, maxEvents int) (b batch) {
 
 // dropDelivered removes delivered events from the spool.
 func (d *delivery) dropDelivered() error {
-	err := d.spool.drop(d.delivered)
+	err := d.spool.drop(d.toDrop)
 	if err == nil {
-		d.delivered = nil
+		d.toDrop = nil
 	}
 	return err
 }
 
-// step does the next piece of work: it closes a fully delivered part, delivers a batch, or waits
-// until there are events. Events that the cluster's position already covers are dropped unsent.
+// step does the next piece of work: it closes a fully delivered part (a run of events with its own
+// delivery position), delivers a batch, or waits until there are events. Events that the position
+// in the cluster already covers are dropped unsent.
 func (d *delivery) step(ctx context.Context) error {
 	if first, complete := d.spool.firstPart(); complete {
 		return d.finishPart(ctx, first)
 	}
 	watermark := d.spool.watermark()
 	next := d.nextBatch()
-	events, err := next.events, next.err
+	events := next.events
+	err := next.err
 	if err == nil && (d.position == nil || d.part != next.part) {
 		err = d.loadPosition(ctx, next.part)
 	}
@@ -181,10 +185,15 @@ func (d *delivery) step(ctx context.Context) error {
 		undelivered = undelivered[1:]
 	}
 	if len(undelivered) == 0 {
-		d.delivered = events
+		d.toDrop = events
 		return d.dropDelivered()
 	}
-	// Overlap disk and network: drop the previous batch and prefetch the next during the write.
+	return d.writeAndPrefetch(ctx, events, undelivered, watermark)
+}
+
+// writeAndPrefetch writes undelivered, which is a suffix of events, to the cluster. To overlap disk
+// and network, it meanwhile drops the previous batch from the spool and reads the next.
+func (d *delivery) writeAndPrefetch(ctx context.Context, events, undelivered []spooledEvent, watermark time.Time) error {
 	var prefetched batch
 	var reading sync.WaitGroup
 	maxEvents := d.batchLimit
@@ -199,7 +208,7 @@ func (d *delivery) step(ctx context.Context) error {
 	if !delivered {
 		return err
 	}
-	d.delivered = events
+	d.toDrop = events
 	if prefetched.err != nil {
 		return prefetched.err
 	}
@@ -220,23 +229,30 @@ func (d *delivery) loadPosition(ctx context.Context, eventPart part) error {
 }
 
 // writeEvents writes events and the new position atomically. It returns false without an error if
-// the step must be retried, with a reloaded position or a smaller batch.
+// the step must be retried, with a reloaded position or a smaller batch. watermark is a lower bound
+// for the timestamps of events that are not yet in the spool.
 func (d *delivery) writeEvents(ctx context.Context, events []spooledEvent, watermark time.Time) (delivered bool, err error) {
 	var b leveldb.Batch
 	for _, e := range events {
 		b.Put(e.key, e.event)
 	}
 	last := events[len(events)-1]
-	next := position{Last: last.number, Key: last.key, Until: time.Unix(0, last.time), Reported: time.Now(), version: d.position.version}
-	next.Pending = int64(d.spool.lastPut() - last.number)
+	next := position{
+		Last:     last.number,
+		Key:      last.key,
+		Until:    time.Unix(0, last.time),
+		Reported: time.Now(),
+		Pending:  int64(d.spool.lastStored() - last.number),
+		version:  d.position.version,
+	}
 	if next.Pending == 0 && watermark.After(next.Until) {
 		next.Until = watermark
 	}
 	db := d.db
-	if d.catchUp.Includes(time.Unix(0, events[0].time)) {
+	if isBacklog := d.catchUp.Includes(time.Unix(0, events[0].time)); isBacklog {
 		db = db.InBackground()
 	}
-	d.sentKeys[string(last.key)] = true
+	d.sentKeys[string(last.key)] = true // lets isCloned recognize this write if its reply is lost
 	d.reportedAt = time.Now()
 	err = next.write(ctx, db, d.part.positionKey(), &b)
 	switch {
@@ -244,14 +260,14 @@ func (d *delivery) writeEvents(ctx context.Context, events []spooledEvent, water
 		d.position = &next
 		clear(d.sentKeys)
 		d.sentKeys[string(last.key)] = true
-		if time.Since(d.reportedAt) < requestTimeout/8 {
+		if wasFast := time.Since(d.reportedAt) < requestTimeout/8; wasFast {
 			d.batchLimit = min(2*d.batchLimit, batchEvents)
 		}
 		return true, nil
 	case errors.Is(err, skiff.ErrConflict):
 		d.position = nil // a copy of the outbox, or an earlier attempt, has moved the position
 		return false, nil
-	case errors.Is(err, skiff.ErrRejected) && len(events) > 1:
+	case errors.Is(err, skiff.ErrRejected) && len(events) > 1: // too large, or one event is refused
 		d.batchLimit = (len(events) + 1) / 2
 		return false, nil
 	case errors.Is(err, context.DeadlineExceeded):
@@ -264,29 +280,12 @@ func (d *delivery) writeEvents(ctx context.Context, events []spooledEvent, water
 // all events before watermark are delivered. Otherwise it waits for events, or until a report is
 // due.
 func (d *delivery) reportOrWait(ctx context.Context, watermark time.Time) error {
-	p := d.position
-	if time.Since(d.reportedAt) >= reportEvery || p.version == 0 {
-		if corrected, err := d.correctTime(ctx); corrected || err != nil {
-			return err
-		}
-		d.reportedAt = time.Now()
-		if p.version == 0 {
-			if err := d.spool.rememberIdlePart(d.part); err != nil {
-				return err
-			}
-		}
-		next := *p
-		next.Until, next.Reported, next.Pending, next.Done = watermark, watermark, 0, false
-		err := next.write(ctx, d.db.InBackground(), d.part.positionKey(), nil)
-		d.position = nil // the next step reads it again
-		if errors.Is(err, skiff.ErrConflict) {
-			return nil
-		}
-		return err
+	if time.Since(d.reportedAt) >= reportEvery || !d.position.exists() {
+		return d.reportIdle(ctx, watermark)
 	}
 	timer := time.NewTimer(reportEvery - time.Since(d.reportedAt))
 	defer timer.Stop()
-	d.setAttemptStart(time.Time{})
+	d.setAttemptStart(time.Time{}) // idle: Status must not count the wait as a slow attempt
 	defer func() { d.setAttemptStart(time.Now()) }()
 	select {
 	case <-d.spool.pendingSignal():
@@ -297,6 +296,31 @@ func (d *delivery) reportOrWait(ctx context.Context, watermark time.Time) error 
 	return nil
 }
 
+// reportIdle writes a position which states that nothing is pending, and that all events before
+// watermark are delivered.
+func (d *delivery) reportIdle(ctx context.Context, watermark time.Time) error {
+	next := *d.position
+	if corrected, err := d.correctTime(ctx); corrected || err != nil {
+		return err // after a correction, watermark is wrong; the next step takes a new one
+	}
+	d.reportedAt = time.Now()
+	if !next.exists() {
+		if err := d.spool.rememberIdlePart(d.part); err != nil {
+			return err
+		}
+	}
+	next.Until = watermark
+	next.Reported = watermark
+	next.Pending = 0
+	next.Done = false
+	err := next.write(ctx, d.db.InBackground(), d.part.positionKey(), nil)
+	d.position = nil // the next step reads it again
+	if errors.Is(err, skiff.ErrConflict) {
+		return nil
+	}
+	return err
+}
+
 // closeReplacedPosition closes the position of an earlier part that never had an event, and that a
 // new part has replaced. Otherwise List would return the outbox twice.
 func (d *delivery) closeReplacedPosition(ctx context.Context) error {
@@ -305,7 +329,7 @@ func (d *delivery) closeReplacedPosition(ctx context.Context) error {
 		return err
 	}
 	p, err := readPosition(ctx, d.db, key)
-	if err != nil || p.version == 0 || p.Last > 0 {
+	if err != nil || !p.exists() || p.hasEvents() {
 		return err
 	}
 	if err = d.closePosition(ctx, key, p); errors.Is(err, skiff.ErrConflict) {
@@ -319,7 +343,7 @@ func (d *delivery) finishPart(ctx context.Context, finished part) error {
 	if err := d.loadPosition(ctx, finished); err != nil {
 		return err
 	}
-	if d.position.version > 0 && !d.position.Done {
+	if d.position.exists() && !d.position.Done {
 		err := d.closePosition(ctx, finished.positionKey(), *d.position)
 		if errors.Is(err, skiff.ErrConflict) {
 			return nil // the next step retries
@@ -336,33 +360,37 @@ func (d *delivery) finishPart(ctx context.Context, finished part) error {
 // same write creates the position of the next part, so List always includes the outbox. If the
 // connection failed between two separate writes, readers would stop waiting for this outbox.
 func (d *delivery) closePosition(ctx context.Context, key []byte, p position) error {
-	nextPart, now := d.spool.nextPart(), time.Now()
+	nextPart := d.spool.nextPart()
+	now := time.Now()
 	next, err := readPosition(ctx, d.db, nextPart.positionKey())
 	if err != nil {
 		return err
 	}
 	var positions leveldb.Batch
-	if p.Last > 0 { // keep it: a copy of the directory may still hold these events
+	if p.hasEvents() { // keep it: a copy of the directory may still hold these events
 		closed := p
-		closed.Done, closed.Reported, closed.Pending = true, now, 0
+		closed.Done = true
+		closed.Reported = now
+		closed.Pending = 0
 		positions.Put(key, closed.encode())
 	} else {
 		positions.Delete(key)
 	}
-	if next.version == 0 {
+	if !next.exists() {
 		initial := position{Until: p.Until, Reported: now, Pending: d.spool.pending()}
 		_, ahead, err := d.isFarAhead(ctx, p.Until)
 		if err != nil {
 			return err
 		}
-		if ahead { // see correctTime
+		if ahead { // do not inherit the time of a wrong clock; see correctTime
 			initial.Until = time.Time{}
 		}
 		positions.Put(nextPart.positionKey(), initial.encode())
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	_, err = d.db.Extension(extension).InBackground().WriteIf(ctx, &positions, skiff.IfVersion(key, p.version), skiff.IfVersion(nextPart.positionKey(), next.version))
+	_, err = d.db.Extension(positionExtension).InBackground().WriteIf(ctx, &positions,
+		skiff.IfVersion(key, p.version), skiff.IfVersion(nextPart.positionKey(), next.version))
 	if err != nil {
 		return err
 	}
@@ -373,7 +401,7 @@ func (d *delivery) closePosition(ctx context.Context, key []byte, p position) er
 // happens if a running machine is cloned: both machines continue with the same part and the same
 // sequence numbers.
 func (d *delivery) isCloned(events []spooledEvent) bool {
-	if d.position.Last > 0 && d.spool.isLastPart(d.part) && !d.sentKeys[string(d.position.Key)] {
+	if d.position.hasEvents() && d.spool.isLastPart(d.part) && !d.sentKeys[string(d.position.Key)] {
 		return true // the position has a key that this process never sent
 	}
 	for _, e := range events {

@@ -105,7 +105,7 @@ func (s *spool) withDB(do func(*leveldb.DB) error) error {
 	}
 	s.dbMu.Lock()
 	defer s.dbMu.Unlock()
-	if s.db == db && db != nil {
+	if s.db == db && db != nil { // no other goroutine has closed it meanwhile
 		_ = errors.Join(db.Close(), s.dbFiles.Close()) // keep the original error
 		s.db = nil
 	}
@@ -144,36 +144,38 @@ func (s *spool) reopen() error {
 	return nil
 }
 
-// reconcile makes the database match s.put, s.dropped and s.parts; see reopen. The caller holds
+// reconcile makes the database match s.stored, s.dropped and s.parts; see reopen. The caller holds
 // s.dbMu exclusively, which keeps other writers out.
 func (s *spool) reconcile() error {
-	var put, dropped counters // the values on disk
-	if err := errors.Join(getJSON(s.db, putKey, &put), getJSON(s.db, droppedKey, &dropped)); err != nil {
+	var storedOnDisk, droppedOnDisk counters
+	if err := errors.Join(getJSON(s.db, storedKey, &storedOnDisk), getJSON(s.db, droppedKey, &droppedOnDisk)); err != nil {
 		return err
 	}
 	s.mu.Lock()
-	lost, parts := put.Last < s.put.Last, s.parts
-	put = s.put
-	if dropped.Last < s.dropped.Last {
-		dropped = s.dropped
-	}
+	parts := s.parts
+	stored := s.stored
+	dropped := s.dropped
 	s.mu.Unlock()
-	if lost {
+	if droppedOnDisk.Last >= dropped.Last { // a removal may have been applied despite an error
+		dropped = droppedOnDisk
+	}
+	if storedOnDisk.Last < stored.Last { // acknowledged events are missing
 		return errOtherDisk
 	}
 	var b leveldb.Batch
 	for _, p := range parts {
 		b.Put(numberedKey(partPrefix, p.first), p.encode())
 	}
-	b.Put(putKey, encodeCounters(put))
+	b.Put(storedKey, encodeCounters(stored))
 	b.Put(droppedKey, encodeCounters(dropped))
 	it := s.db.NewIterator(util.BytesPrefix([]byte(eventPrefix)), nil)
 	defer it.Release()
-	for ok := it.First(); ok && bytes.Compare(it.Key(), numberedKey(eventPrefix, dropped.Last)) <= 0; ok = it.Next() {
-		b.Delete(it.Key())
+	lastDroppedKey := numberedKey(eventPrefix, dropped.Last)
+	for ok := it.First(); ok && bytes.Compare(it.Key(), lastDroppedKey) <= 0; ok = it.Next() {
+		b.Delete(it.Key()) // a delivered event
 	}
-	for ok := it.Seek(numberedKey(eventPrefix, put.Last+1)); ok; ok = it.Next() {
-		b.Delete(it.Key())
+	for ok := it.Seek(numberedKey(eventPrefix, stored.Last+1)); ok; ok = it.Next() {
+		b.Delete(it.Key()) // an event whose Put has failed
 	}
 	err := it.Error()
 	if err == nil {

@@ -12,12 +12,12 @@ import (
 // timeFormat has a fixed width, so its lexical order is chronological.
 const timeFormat = "2006-01-02T15:04:05.000000000Z"
 
-// partLength is the length of a part's name: 65 random bits.
-const partLength = 13
+// partNameLength is the length of a part's name: 65 random bits.
+const partNameLength = 13
 
 // newPartName returns a random name for a part, which is a run of events with its own delivery
 // position. Each Open starts a part, so copies of an outbox's directory generate different keys.
-func newPartName() string { return strings.ToLower(rand.Text())[:partLength] }
+func newPartName() string { return strings.ToLower(rand.Text())[:partNameLength] }
 
 // eventKey returns the key of an event in the cluster: the prefix, the time, "-" and the part's
 // name.

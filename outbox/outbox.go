@@ -175,7 +175,7 @@ func (b *Outbox) PutAll(ctx context.Context, events ...[]byte) (keys [][]byte, e
 // Flush waits until all events put before the call are in the cluster. If ctx is done first, the
 // error includes the reason why delivery is stalled.
 func (b *Outbox) Flush(ctx context.Context) error {
-	last := b.spool.lastPut()
+	last := b.spool.lastStored()
 	for {
 		b.mu.Lock()
 		changed := b.changed
@@ -217,7 +217,9 @@ func (b *Outbox) Status() Status {
 func (b *Outbox) deliveryError() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if elapsed := time.Since(b.attemptStart); b.lastErr == nil && !b.attemptStart.IsZero() && elapsed > slowAfter {
+	elapsed := time.Since(b.attemptStart)
+	attemptIsSlow := !b.attemptStart.IsZero() && elapsed > slowAfter
+	if b.lastErr == nil && attemptIsSlow {
 		return fmt.Errorf("the cluster has not answered for %v", elapsed.Round(time.Second))
 	}
 	return b.lastErr

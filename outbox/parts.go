@@ -2,7 +2,10 @@ package outbox
 
 import (
 	"bytes"
+	"cmp"
+	"encoding/binary"
 	"errors"
+	"math"
 	"slices"
 
 	"github.com/syndtr/goleveldb/leveldb"
@@ -21,6 +24,16 @@ type part struct {
 
 func (p part) encode() []byte { return []byte(p.prefix + p.name) }
 
+// decodePart is the inverse of part.encode. spoolKey holds the part's first sequence number.
+func decodePart(spoolKey, value []byte) part {
+	nameStart := max(len(value)-partNameLength, 0)
+	return part{
+		first:  binary.BigEndian.Uint64(spoolKey[len(partPrefix):]),
+		prefix: string(value[:nameStart]),
+		name:   string(value[nameStart:]),
+	}
+}
+
 // partAt returns the part that contains a sequence number, and the part's last sequence number. For
 // the newest part, last is the maximum uint64. The caller holds mu.
 func (s *spool) partAt(number uint64) (p part, last uint64) {
@@ -31,20 +44,20 @@ func (s *spool) partAt(number uint64) (p part, last uint64) {
 	if i+1 < len(s.parts) {
 		return s.parts[i], s.parts[i+1].first - 1
 	}
-	return s.parts[i], 1<<64 - 1
+	return s.parts[i], math.MaxUint64
 }
 
 // beginPart starts a part at the sequence number first, which must be undelivered. It replaces a
 // part with the same start.
 func (s *spool) beginPart(first uint64, prefix string) error {
-	p := part{first, prefix, newPartName()}
+	p := part{first: first, prefix: prefix, name: newPartName()}
 	return s.withDB(func(db *leveldb.DB) error {
 		if err := db.Put(numberedKey(partPrefix, first), p.encode(), nil); err != nil {
 			return err
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		i, found := slices.BinarySearchFunc(s.parts, first, func(p part, first uint64) int { return int(int64(p.first - first)) })
+		i, found := slices.BinarySearchFunc(s.parts, first, func(p part, first uint64) int { return cmp.Compare(p.first, first) })
 		if found {
 			s.parts[i] = p
 		} else {
@@ -78,9 +91,9 @@ func (s *spool) firstPart() (first part, complete bool) {
 
 // removeFirstPart removes the first part, which must be complete.
 func (s *spool) removeFirstPart() error {
-	first, _ := s.firstPart()
+	oldest, _ := s.firstPart()
 	return s.withDB(func(db *leveldb.DB) error {
-		err := db.Delete(numberedKey(partPrefix, first.first), nil)
+		err := db.Delete(numberedKey(partPrefix, oldest.first), nil)
 		if err == nil {
 			s.mu.Lock()
 			s.parts = s.parts[1:]

@@ -15,8 +15,8 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// extension holds the positions of all outboxes, keyed by event prefix and part name.
-const extension = "user/outbox"
+// positionExtension holds the positions of all outboxes, keyed by event prefix and part name.
+const positionExtension = "user/outbox"
 
 // position records in the cluster how far a part (normally the events of one Open) has been
 // delivered. It is written atomically with the events, which deduplicates retries. The JSON is a
@@ -33,6 +33,12 @@ type position struct {
 	version uint64 // of the stored position; 0 if the cluster has none
 }
 
+// exists reports whether the cluster has stored the position.
+func (p *position) exists() bool { return p.version != 0 }
+
+// hasEvents reports whether any event of the position's part was delivered.
+func (p *position) hasEvents() bool { return p.Last > 0 }
+
 // separator separates the prefix from the part name in a position's key. Without it, the key could
 // fall under a longer prefix that another role may write.
 const separator = "\x00"
@@ -48,7 +54,7 @@ func (p *position) encode() []byte {
 func readPosition(ctx context.Context, db *skiff.DB, key []byte) (p position, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	text, version, err := db.Extension(extension).GetVersioned(ctx, key)
+	text, version, err := db.Extension(positionExtension).GetVersioned(ctx, key)
 	switch {
 	case errors.Is(err, leveldb.ErrNotFound):
 		return p, nil
@@ -67,9 +73,9 @@ func readPosition(ctx context.Context, db *skiff.DB, key []byte) (p position, er
 func (p *position) write(ctx context.Context, db *skiff.DB, key []byte, events *leveldb.Batch) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	var own leveldb.Batch
-	own.Put(key, p.encode())
-	version, err := db.WriteIf(ctx, events, db.Extension(extension).Also(&own, skiff.IfVersion(key, p.version)))
+	var positionBatch leveldb.Batch
+	positionBatch.Put(key, p.encode())
+	version, err := db.WriteIf(ctx, events, db.Extension(positionExtension).Also(&positionBatch, skiff.IfVersion(key, p.version)))
 	if err == nil {
 		p.version = version
 	}
@@ -94,15 +100,17 @@ func removeOldPositions(ctx context.Context, db *skiff.DB, prefix []byte) error 
 	if err != nil || now.IsZero() {
 		return err
 	}
-	positions := db.Extension(extension).WithContext(ctx)
-	it := positions.NewIterator(&util.Range{Start: part{prefix: string(prefix), name: newPartName()}.positionKey(), Limit: util.BytesPrefix(prefix).Limit}, nil)
+	positions := db.Extension(positionExtension).WithContext(ctx)
+	randomStart := part{prefix: string(prefix), name: newPartName()}.positionKey()
+	it := positions.NewIterator(&util.Range{Start: randomStart, Limit: util.BytesPrefix(prefix).Limit}, nil)
 	defer it.Release()
 	for range 100 {
 		var p position
 		if !it.Next() || json.Unmarshal(it.Value(), &p) != nil {
 			break
 		}
-		if now.Sub(p.Reported) < positionRetention || p.Reported.Before(firstRelease) {
+		clockWasUnset := p.Reported.Before(firstRelease) // the position's age is then unknown
+		if now.Sub(p.Reported) < positionRetention || clockWasUnset {
 			continue
 		}
 		var b leveldb.Batch
@@ -137,16 +145,23 @@ func List(ctx context.Context, db *skiff.DB, prefixes ...[]byte) (all []Info, er
 		prefixes = [][]byte{nil}
 	}
 	for _, prefix := range prefixes {
-		it := db.Extension(extension).WithContext(ctx).NewIterator(util.BytesPrefix(prefix), nil)
+		it := db.Extension(positionExtension).WithContext(ctx).NewIterator(util.BytesPrefix(prefix), nil)
 		for it.Next() {
 			var p position
 			key := it.Key()
-			nameStart := len(key) - partLength
-			if nameStart < 1 || key[nameStart-1] != separator[0] || json.Unmarshal(it.Value(), &p) != nil {
+			nameStart := len(key) - partNameLength
+			isPositionKey := nameStart >= 1 && key[nameStart-1] == separator[0]
+			if !isPositionKey || json.Unmarshal(it.Value(), &p) != nil {
 				continue // any client with write permission can store other data here
 			}
 			if !p.Done {
-				all = append(all, Info{slices.Clone(key[:nameStart-1]), string(key[nameStart:]), p.Pending, p.Until, p.Reported})
+				all = append(all, Info{
+					Prefix:   slices.Clone(key[:nameStart-1]),
+					Name:     string(key[nameStart:]),
+					Pending:  p.Pending,
+					Until:    p.Until,
+					Reported: p.Reported,
+				})
 			}
 		}
 		it.Release()

@@ -81,7 +81,7 @@ func TestStaysListed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for commit, err := range c.Client().Extension(extension).Watch(t.Context(), nil, skiff.After(cursor), skiff.ProgressEvery(0)) {
+		for commit, err := range c.Client().Extension(positionExtension).Watch(t.Context(), nil, skiff.After(cursor), skiff.ProgressEvery(0)) {
 			if err != nil {
 				t.Fatal(err)
 			}

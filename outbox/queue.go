@@ -100,9 +100,13 @@ func (s *spool) runWriter() {
 func (s *spool) takeGroup() []*putRequest {
 	s.queueMu.Lock()
 	defer s.queueMu.Unlock()
-	n := 0
-	for size := 0; n < len(s.queued) && (n == 0 || size+s.queued[n].size <= groupBytes); n++ {
-		size += s.queued[n].size
+	n, size := 0, 0
+	for _, request := range s.queued {
+		size += request.size
+		if n > 0 && size > groupBytes { // the first request always fits
+			break
+		}
+		n++
 	}
 	group := s.queued[:n:n]
 	s.queued = s.queued[n:]
@@ -115,8 +119,10 @@ func (s *spool) writeGroup(group []*putRequest) {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
 	s.mu.Lock()
-	next, partName := s.put, s.parts[len(s.parts)-1].name
-	pendingBytes := s.put.Bytes - s.dropped.Bytes + eventOverhead*(s.put.Count-s.dropped.Count)
+	totals := s.stored // becomes s.stored once the group is on disk
+	partName := s.parts[len(s.parts)-1].name
+	pendingEvents := s.stored.Count - s.dropped.Count
+	pendingBytes := s.stored.Bytes - s.dropped.Bytes + eventOverhead*pendingEvents
 	s.writeStart = s.now()
 	now := s.writeStart.UnixNano()
 	s.mu.Unlock()
@@ -129,23 +135,25 @@ func (s *spool) writeGroup(group []*putRequest) {
 				break
 			}
 			pendingBytes += size + eventOverhead
-			next.Last, next.Count, next.Bytes = next.Last+1, next.Count+1, next.Bytes+size
-			next.Time = max(now, next.Time+1) // keeps keys ordered if the clock goes back
-			key := eventKey(s.options.Prefix, time.Unix(0, next.Time), partName)
+			totals.Last++
+			totals.Count++
+			totals.Bytes += size
+			totals.Time = max(now, totals.Time+1) // keeps keys ordered if the clock goes back
+			key := eventKey(s.options.Prefix, time.Unix(0, totals.Time), partName)
 			request.keys = append(request.keys, key)
-			b.Put(numberedKey(eventPrefix, next.Last), encodeEvent(next.Time, key, event))
+			b.Put(numberedKey(eventPrefix, totals.Last), encodeEvent(totals.Time, key, event))
 		}
 	}
 	var err error
 	if free, known := s.freeSpace(s.dir); known && free < diskReserve {
 		err = fmt.Errorf("outbox %s: %w: the last %d MiB are reserved for delivering pending events", s.dir, syscall.ENOSPC, diskReserve>>20)
 	} else if b.Len() > 0 {
-		b.Put(putKey, encodeCounters(next))
+		b.Put(storedKey, encodeCounters(totals))
 		err = s.withDB(func(db *leveldb.DB) error {
 			err := db.Write(&b, &opt.WriteOptions{Sync: true})
-			if err == nil { // update s.put before reopen can run, which removes later events
+			if err == nil { // update s.stored before reopen can run, which removes later events
 				s.mu.Lock()
-				s.put = next
+				s.stored = totals
 				close(s.eventsStored)
 				s.eventsStored = make(chan struct{})
 				s.mu.Unlock()
@@ -158,7 +166,8 @@ func (s *spool) writeGroup(group []*putRequest) {
 	s.mu.Unlock()
 	for _, request := range group {
 		if len(request.keys) > 0 && err != nil {
-			request.keys, request.err = nil, err
+			request.keys = nil
+			request.err = err
 		}
 		close(request.done)
 	}

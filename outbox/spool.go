@@ -36,10 +36,10 @@ type spool struct {
 
 	compaction sync.WaitGroup // the goroutine of compact
 
-	writeMu sync.Mutex // serializes updates of put on disk
+	writeMu sync.Mutex // serializes updates of the field stored, and of storedKey on disk
 
 	mu           sync.Mutex
-	put          counters      // all events ever stored
+	stored       counters      // all events ever stored
 	dropped      counters      // events that were delivered and removed
 	parts        []part        // contiguous, in ascending order
 	eventsStored chan struct{} // closed and replaced when events are stored
@@ -68,13 +68,13 @@ type spooledEvent struct {
 
 // Keys of the spool's metadata.
 //
-// droppedKey changes with each delivery and sorts before the events. putKey changes with each Put
-// and sorts after them. With any other order, each new goleveldb table would overlap all pending
-// events, and each compaction would rewrite them.
+// droppedKey changes with each delivery and sorts before the events. storedKey changes with each
+// Put and sorts after them. With any other order, each new goleveldb table would overlap all
+// pending events, and each compaction would rewrite them.
 var (
 	droppedKey = []byte("delivered") // holds spool.dropped
 	idleKey    = []byte("idle")      // see rememberIdlePart
-	putKey     = []byte("put")       // holds spool.put
+	storedKey  = []byte("put")       // holds spool.stored
 )
 
 const (
@@ -88,19 +88,27 @@ func numberedKey(prefix string, n uint64) []byte {
 
 // openSpool opens or creates the spool in dir, loads its counters and parts, and starts a new part.
 func openSpool(dir string, openFiles func() (storage.Files, error), o Options) (*spool, error) {
-	s := &spool{dir: dir, openFiles: openFiles, options: o, freeSpace: datadir.FreeSpace, now: time.Now, wake: make(chan struct{}, 1), closed: make(chan struct{}), eventsStored: make(chan struct{})}
+	s := &spool{
+		dir:          dir,
+		openFiles:    openFiles,
+		options:      o,
+		freeSpace:    datadir.FreeSpace,
+		now:          time.Now,
+		wake:         make(chan struct{}, 1),
+		closed:       make(chan struct{}),
+		eventsStored: make(chan struct{}),
+	}
 	if err := s.open(); err != nil {
 		return nil, err
 	}
-	err := errors.Join(getJSON(s.db, putKey, &s.put), getJSON(s.db, droppedKey, &s.dropped))
+	err := errors.Join(getJSON(s.db, storedKey, &s.stored), getJSON(s.db, droppedKey, &s.dropped))
 	it := s.db.NewIterator(util.BytesPrefix([]byte(partPrefix)), nil)
 	for it.Next() {
-		text := string(it.Value())
-		nameStart := max(len(text)-partLength, 0)
-		s.parts = append(s.parts, part{binary.BigEndian.Uint64(it.Key()[1:]), text[:nameStart], text[nameStart:]})
+		s.parts = append(s.parts, decodePart(it.Key(), it.Value()))
 	}
 	it.Release()
-	if err = errors.Join(err, it.Error()); err == nil && len(s.parts) == 0 {
+	err = errors.Join(err, it.Error())
+	if err == nil && len(s.parts) == 0 {
 		err = s.checkEmpty()
 	}
 	s.compactedBytes = s.dropped.Bytes
@@ -108,7 +116,7 @@ func openSpool(dir string, openFiles func() (storage.Files, error), o Options) (
 		s.options.Prefix = []byte(s.parts[len(s.parts)-1].prefix)
 	}
 	if err == nil {
-		err = s.beginPart(s.put.Last+1, string(s.options.Prefix))
+		err = s.beginPart(s.stored.Last+1, string(s.options.Prefix))
 	}
 	if err != nil {
 		return nil, errors.Join(err, s.closeDB())
@@ -125,23 +133,30 @@ func encodeEvent(at int64, key, event []byte) []byte {
 	return append(append(buf, key...), event...)
 }
 
-func decodeEvent(spoolKey, value []byte) (e spooledEvent, err error) {
-	if len(spoolKey) == 1+8 && len(value) > 8 {
-		n, width := binary.Uvarint(value[8:])
-		if rest := value[8+max(width, 0):]; width > 0 && n <= uint64(len(rest)) {
+// decodeEvent is the inverse of encodeEvent. spoolKey holds the event's sequence number.
+func decodeEvent(spoolKey, value []byte) (spooledEvent, error) {
+	const numberSize, timestampSize = 8, 8
+	if len(spoolKey) == len(eventPrefix)+numberSize && len(value) > timestampSize {
+		keyLength, varintSize := binary.Uvarint(value[timestampSize:])
+		keyAndEvent := value[timestampSize+max(varintSize, 0):]
+		if varintSize > 0 && keyLength <= uint64(len(keyAndEvent)) {
 			return spooledEvent{
-				binary.BigEndian.Uint64(spoolKey[1:]), int64(binary.BigEndian.Uint64(value)), slices.Clone(rest[:n]), slices.Clone(rest[n:]),
+				number: binary.BigEndian.Uint64(spoolKey[len(eventPrefix):]),
+				time:   int64(binary.BigEndian.Uint64(value)),
+				key:    slices.Clone(keyAndEvent[:keyLength]),
+				event:  slices.Clone(keyAndEvent[keyLength:]),
 			}, nil
 		}
 	}
-	return e, fmt.Errorf("the event %x is damaged", spoolKey)
+	return spooledEvent{}, fmt.Errorf("the event %x is damaged", spoolKey)
 }
 
 // read returns the next events after the sequence number after, and their part. It stops at the end
 // of the part, or at maxEvents or maxBytes. The first event may exceed maxBytes.
 func (s *spool) read(after uint64, maxEvents, maxBytes int) (events []spooledEvent, eventPart part, err error) {
 	s.mu.Lock()
-	from, to := after+1, s.put.Last
+	from := after + 1
+	to := s.stored.Last
 	eventPart, partEnd := s.partAt(from)
 	s.mu.Unlock()
 	to = min(to, partEnd)
@@ -156,7 +171,8 @@ func (s *spool) read(after uint64, maxEvents, maxBytes int) (events []spooledEve
 			if err != nil {
 				return err
 			}
-			size += len(e.key) + len(e.event) + 16
+			const putOverhead = 16 // what the cluster adds to each put when it checks a batch's size
+			size += len(e.key) + len(e.event) + putOverhead
 			if size > maxBytes && len(events) > 0 {
 				break
 			}
@@ -181,7 +197,8 @@ func (s *spool) drop(events []spooledEvent) error {
 	var b leveldb.Batch
 	for _, e := range events {
 		b.Delete(numberedKey(eventPrefix, e.number))
-		dropped.Count, dropped.Bytes = dropped.Count+1, dropped.Bytes+int64(len(e.event))
+		dropped.Count++
+		dropped.Bytes += int64(len(e.event))
 	}
 	dropped.Last = events[len(events)-1].number
 	b.Put(droppedKey, encodeCounters(dropped))
@@ -210,8 +227,10 @@ func (s *spool) drop(events []spooledEvent) error {
 func (s *spool) compact() {
 	for {
 		s.mu.Lock()
-		dropped, pendingBytes := s.dropped, s.put.Bytes-s.dropped.Bytes
-		s.compacting = dropped.Bytes-s.compactedBytes >= max(minCompactBytes, pendingBytes)
+		dropped := s.dropped
+		pendingBytes := s.stored.Bytes - dropped.Bytes
+		reclaimableBytes := dropped.Bytes - s.compactedBytes
+		s.compacting = reclaimableBytes >= max(minCompactBytes, pendingBytes)
 		if !s.compacting {
 			s.mu.Unlock()
 			return
@@ -234,15 +253,15 @@ func (s *spool) watermark() time.Time {
 		return s.writeStart
 	}
 	now := s.now().UnixNano()
-	s.put.Time = max(s.put.Time, now-1) // the next event gets at least s.put.Time+1
-	return time.Unix(0, max(s.put.Time, now))
+	s.stored.Time = max(s.stored.Time, now-1) // the next event gets at least s.stored.Time+1
+	return time.Unix(0, max(s.stored.Time, now))
 }
 
-// lastPut returns the sequence number of the last stored event.
-func (s *spool) lastPut() uint64 {
+// lastStored returns the sequence number of the last stored event.
+func (s *spool) lastStored() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.put.Last
+	return s.stored.Last
 }
 
 // lastDelivered returns the sequence number of the last event that was delivered and dropped.
@@ -256,7 +275,7 @@ func (s *spool) lastDelivered() uint64 {
 func (s *spool) pendingSignal() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.put.Last > s.dropped.Last {
+	if s.stored.Last > s.dropped.Last {
 		ready := make(chan struct{})
 		close(ready)
 		return ready
@@ -267,22 +286,23 @@ func (s *spool) pendingSignal() <-chan struct{} {
 func (s *spool) pending() int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.put.Count - s.dropped.Count
+	return s.stored.Count - s.dropped.Count
 }
 
 func (s *spool) status() Status {
 	s.mu.Lock()
-	status, first := Status{Pending: s.put.Count - s.dropped.Count, Bytes: s.put.Bytes - s.dropped.Bytes}, s.dropped.Last+1
+	status := Status{Pending: s.stored.Count - s.dropped.Count, Bytes: s.stored.Bytes - s.dropped.Bytes}
+	firstPending := s.dropped.Last + 1
 	s.mu.Unlock()
 	if status.Pending == 0 {
 		return status
 	}
 	_ = s.withDB(func(db *leveldb.DB) error { // on a disk error, omit Oldest; the next Put reports it
-		value, err := db.Get(numberedKey(eventPrefix, first), nil)
+		value, err := db.Get(numberedKey(eventPrefix, firstPending), nil)
 		if errors.Is(err, leveldb.ErrNotFound) {
 			return nil // delivered concurrently
 		}
-		if len(value) >= 8 {
+		if len(value) >= 8 { // a stored event starts with its timestamp
 			status.Oldest = time.Unix(0, int64(binary.BigEndian.Uint64(value)))
 		}
 		return err

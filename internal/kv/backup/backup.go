@@ -82,8 +82,14 @@ func manifestOf(view *storage.Snapshot) (*Manifest, error) {
 	}
 	clusterTime, err := view.Time()
 	return &Manifest{
-		Format: format, ClusterID: hex.EncodeToString(id), Index: applied.Index, Term: applied.Term,
-		Made: clock.Wall(), Time: clusterTime, Level: max(level.Number, 1), Needs: level.Since,
+		Format:    format,
+		ClusterID: hex.EncodeToString(id),
+		Index:     applied.Index,
+		Term:      applied.Term,
+		Made:      clock.Wall(),
+		Time:      clusterTime,
+		Level:     max(level.Number, 1), // every cluster has level 1
+		Needs:     level.Since,
 	}, err
 }
 

@@ -42,7 +42,7 @@ func NewReader(r io.Reader) (*Reader, error) {
 		return nil, err
 	case !Is(line):
 		return nil, ErrNotBackup
-	case err != nil:
+	case err != nil: // the first line has no end
 		return nil, explain(unexpectedEOF(err))
 	}
 	b.sum.Write(line)

@@ -49,39 +49,41 @@ const MaxMembers = 256
 // MaxWait is the longest time that a node waits to answer a request.
 const MaxWait = 5 * time.Second
 
-// Check evaluates the goal. has reports whether a member has applied the write.
-func (g Goal) Check(members []Member, has func(address string) bool) (r Reply) {
+// Check evaluates the goal. hasApplied reports whether a member has applied the write.
+func (g Goal) Check(members []Member, hasApplied func(address string) bool) (r Reply) {
 	for _, m := range members {
-		if (g.All && m.Voter || slices.Contains(g.Members, m.Address)) && !has(m.Address) {
+		required := (g.All && m.Voter) || slices.Contains(g.Members, m.Address)
+		if required && !hasApplied(m.Address) {
 			r.Missing = append(r.Missing, m.Address)
 		}
 	}
 	for _, named := range g.Members {
 		if !slices.ContainsFunc(members, func(m Member) bool { return m.Address == named }) {
-			r.Missing, r.Never = append(r.Missing, named), "not a member"
+			r.Missing = append(r.Missing, named)
+			r.Never = "not a member" // the reason why waiting cannot help
 		}
 	}
-	g.checkSpread(&r, "zones", g.Zones, members, func(m Member) string { return m.Zone }, has)
-	g.checkSpread(&r, "regions", g.Regions, members, func(m Member) string { return m.Region }, has)
+	g.checkSpread(&r, "zones", g.Zones, members, func(m Member) string { return m.Zone }, hasApplied)
+	g.checkSpread(&r, "regions", g.Regions, members, func(m Member) string { return m.Region }, hasApplied)
 	slices.Sort(r.Missing)
 	r.Missing = slices.Compact(r.Missing)
 	r.Reached = len(r.Missing) == 0 && r.Never == ""
 	return r
 }
 
-// checkSpread checks that the write is applied in want different zones or regions. If not, it adds
-// to r.Missing the eligible members of the zones or regions that lack the write, and sets r.Never
-// if there are fewer than want. domainOf returns a member's zone or region, and unit is "zones" or
-// "regions".
-func (g Goal) checkSpread(r *Reply, unit string, want int, members []Member, domainOf func(Member) string, has func(address string) bool) {
-	reached := map[string]bool{} // per zone or region: whether a member there has the write
+// checkSpread checks that the write is applied in want different failure domains. domainKind is
+// "zones" or "regions", and domainOf returns a member's zone or region. If too few domains have the
+// write, checkSpread adds the eligible members of the other domains to r.Missing. If fewer than
+// want domains exist, waiting cannot help, and it puts that reason in r.Never.
+func (g Goal) checkSpread(r *Reply, domainKind string, want int, members []Member, domainOf func(Member) string, hasApplied func(address string) bool) {
+	appliedIn := map[string]bool{} // per zone or region: whether a member there has the write
 	for _, m := range members {
 		if domain := domainOf(m); domain != "" && g.canCount(m) {
-			reached[domain] = reached[domain] || has(m.Address)
+			appliedIn[domain] = appliedIn[domain] || hasApplied(m.Address)
 		}
 	}
 	count := 0
-	for _, applied := range reached {
+	for _, applied := range appliedIn {
 		if applied {
 			count++
 		}
@@ -89,17 +91,18 @@ func (g Goal) checkSpread(r *Reply, unit string, want int, members []Member, dom
 	switch {
 	case count >= want:
 		return
-	case len(reached) < want:
-		r.Never = fmt.Sprintf("there are voters in %d %s, and not in %d", len(reached), unit, want)
+	case len(appliedIn) < want:
+		r.Never = fmt.Sprintf("there are voters in %d %s, and not in %d", len(appliedIn), domainKind, want)
 	}
 	for _, m := range members {
-		if applied, eligible := reached[domainOf(m)]; eligible && !applied && g.canCount(m) {
+		if applied, eligible := appliedIn[domainOf(m)]; eligible && !applied && g.canCount(m) {
 			r.Missing = append(r.Missing, m.Address)
 		}
 	}
 }
 
-// canCount reports whether a member can count towards the goal.
+// canCount reports whether a member can count towards the goal: it is a voter, or the goal names
+// it.
 func (g Goal) canCount(m Member) bool { return m.Voter || slices.Contains(g.Members, m.Address) }
 
 // Await calls ask concurrently for all members that can count towards the goal. ask returns nil
@@ -112,22 +115,25 @@ func (g Goal) Await(ctx context.Context, members []Member, ask func(ctx context.
 		address string
 		err     error
 	}
-	answers, waiting := make(chan answer), 0
+	answers := make(chan answer)
+	waiting := 0
 	for _, m := range members {
 		if g.canCount(m) {
 			waiting++
-			go func() { answers <- answer{m.Address, ask(ctx, m.Address)} }()
+			go func() { answers <- answer{address: m.Address, err: ask(ctx, m.Address)} }()
 		}
 	}
-	has := map[string]bool{}
-	reply := g.Check(members, func(a string) bool { return has[a] })
+	applied := map[string]bool{}
+	hasApplied := func(address string) bool { return applied[address] }
+	reply := g.Check(members, hasApplied)
 	for ; waiting > 0; waiting-- { // drain even after the goal is reached, so that no goroutine leaks
 		a := <-answers
 		if reply.Reached {
 			continue
 		}
-		has[a.address] = a.err == nil
-		if reply = g.Check(members, func(a string) bool { return has[a] }); reply.Reached {
+		applied[a.address] = a.err == nil
+		reply = g.Check(members, hasApplied)
+		if reply.Reached {
 			cancel()
 		}
 	}

@@ -53,15 +53,17 @@ type Change struct {
 
 // Size returns the approximate memory use of a commit, in bytes.
 func (c *Commit) Size() (n int) {
+	const changeOverhead = 128
 	for _, ch := range c.Changes {
-		n += len(ch.Name) + len(ch.Value) + len(ch.Previous) + 128
+		n += len(ch.Name) + len(ch.Value) + len(ch.Previous) + changeOverhead
 	}
 	return n
 }
 
 // Part returns a commit with only the changes in the ranges. It may have no changes.
 func (c *Commit) Part(ranges []util.Range) Commit {
-	if !slices.ContainsFunc(c.Changes, func(ch Change) bool { return !containsAny(ranges, ch.Name) }) {
+	isOutside := func(ch Change) bool { return !containsAny(ranges, ch.Name) }
+	if !slices.ContainsFunc(c.Changes, isOutside) {
 		return *c
 	}
 	part := Commit{Index: c.Index, Time: c.Time, Previous: c.Previous, Hash: c.Hash}

@@ -80,13 +80,19 @@ type Feed struct {
 }
 
 // catchUpQueue holds the scanners for lagging watchers. A watcher that needs entries that the
-// running scanner has already passed waits for the following scanner. A running scanner never moves
-// back, so it finishes however many watchers arrive.
-type catchUpQueue struct{ running, following *logScanner }
+// running scanner has already passed joins the waiting scanner, which starts next. A running
+// scanner never moves back, so it finishes however many watchers arrive.
+type catchUpQueue struct{ running, waiting *logScanner }
 
 // New returns a feed that stops when ctx is done. It starts its goroutines on wg.
 func New(ctx context.Context, wg *syncutil.Group, source Source) *Feed {
-	return &Feed{source: source, ctx: ctx, wg: wg, detachedReads: make(chan struct{}, maxDetachedReads), firstWatcher: make(chan struct{}, 1)}
+	return &Feed{
+		source:        source,
+		ctx:           ctx,
+		wg:            wg,
+		detachedReads: make(chan struct{}, maxDetachedReads),
+		firstWatcher:  make(chan struct{}, 1),
+	}
 }
 
 // Watchers returns the number of watchers that are not closed.
@@ -97,17 +103,17 @@ func (f *Feed) Watchers() int { return int(f.openWatchers.Load()) }
 func (f *Feed) FirstWatcher() <-chan struct{} { return f.firstWatcher }
 
 // attach adds a watcher to a scanner that will read all entries that it needs. The caller holds mu.
-// w.next is the first index that the watcher needs.
+// w.nextIndex is the first index that the watcher needs.
 func (f *Feed) attach(w *Watcher) {
 	applied := f.source.Applied()
 	switch {
-	case f.live != nil && f.live.delivered < w.next:
+	case f.live != nil && f.live.delivered < w.nextIndex: // the live scanner has not passed w
 		f.live.add(w)
-	case f.live == nil && applied < w.next:
+	case f.live == nil && applied < w.nextIndex: // w is up to date
 		f.live = &logScanner{delivered: applied}
 		f.live.add(w)
 		f.startScanner(f.live)
-	case applied-w.next < maxNearLag:
+	case applied-w.nextIndex < maxNearLag:
 		f.catchUp(&f.near, w)
 	default:
 		f.catchUp(&f.far, w)
@@ -116,23 +122,25 @@ func (f *Feed) attach(w *Watcher) {
 
 // catchUp adds a lagging watcher to a scanner of a catch-up queue. The caller holds mu.
 func (f *Feed) catchUp(queue *catchUpQueue, w *Watcher) {
-	if queue.running != nil && queue.running.delivered < w.next {
+	if queue.running != nil && queue.running.delivered < w.nextIndex {
 		queue.running.add(w)
 		return
 	}
-	if queue.following == nil {
-		queue.following = &logScanner{queue: queue, delivered: w.next - 1}
+	if queue.waiting == nil {
+		queue.waiting = &logScanner{catchUpQueue: queue, delivered: w.nextIndex - 1}
 	}
-	queue.following.delivered = min(queue.following.delivered, w.next-1)
-	queue.following.add(w)
+	queue.waiting.delivered = min(queue.waiting.delivered, w.nextIndex-1)
+	queue.waiting.add(w)
 	if queue.running == nil {
-		f.startFollowing(queue)
+		f.startNextScanner(queue)
 	}
 }
 
-// startFollowing starts the following scanner of a catch-up queue, if there is one. The caller holds mu.
-func (f *Feed) startFollowing(queue *catchUpQueue) {
-	queue.running, queue.following = queue.following, nil
+// startNextScanner replaces the running scanner of a catch-up queue with the waiting scanner, and
+// starts it if there is one. The caller holds mu.
+func (f *Feed) startNextScanner(queue *catchUpQueue) {
+	queue.running = queue.waiting
+	queue.waiting = nil
 	if queue.running != nil {
 		f.startScanner(queue.running)
 	}

@@ -26,7 +26,8 @@ func (f *fetchBuffer) get(index uint64) (c *Commit, covered bool) {
 	f.from = index + 1
 	if len(f.commits) > 0 && f.commits[0].Index == index {
 		first := f.commits[0] // a copy, because the caller may retain it
-		f.commits[0], f.commits = Commit{}, f.commits[1:]
+		f.commits[0] = Commit{}
+		f.commits = f.commits[1:]
 		return &first, true
 	}
 	return nil, true

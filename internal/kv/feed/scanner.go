@@ -10,13 +10,13 @@ import (
 // logScanner reads the log from a start index, once for all attached watchers. Its fields are
 // guarded by [Feed].mu.
 type logScanner struct {
-	queue *catchUpQueue // nil for the live scanner
+	catchUpQueue *catchUpQueue // nil for the live scanner
 	// delivered is the last index that was passed to the watchers. Once the scanner has started,
 	// only its own goroutine changes it.
 	delivered uint64
 	attached  watcherIndex
 	cache     commitCache
-	waiters   map[uint64]chan struct{} // by index, see reached
+	waiters   map[uint64]chan struct{} // by index, see whenDelivered
 }
 
 func (s *logScanner) add(w *Watcher) {
@@ -24,9 +24,9 @@ func (s *logScanner) add(w *Watcher) {
 	s.attached.add(w)
 }
 
-// reached returns a channel that is closed when the scanner has delivered an index, or has stopped.
-// It returns nil if the index was already delivered.
-func (s *logScanner) reached(index uint64) <-chan struct{} {
+// whenDelivered returns a channel that is closed when the scanner has delivered a log index, or has
+// stopped. It returns nil if the index was already delivered.
+func (s *logScanner) whenDelivered(index uint64) <-chan struct{} {
 	if s.delivered >= index {
 		return nil
 	}
@@ -65,12 +65,13 @@ func (f *Feed) keepRunning(s *logScanner) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	switch {
-	case s.queue == nil || len(s.attached.all) == 0:
-	case f.live == nil && s.delivered >= f.source.Applied():
-		queue := s.queue
-		f.live, s.queue = s, nil
-		f.startFollowing(queue)
-	case f.live != nil && s.delivered >= f.live.delivered:
+	case s.catchUpQueue == nil || len(s.attached.all) == 0: // already live, or no watchers to hand over
+	case f.live == nil && s.delivered >= f.source.Applied(): // become the live scanner
+		queue := s.catchUpQueue
+		s.catchUpQueue = nil
+		f.live = s
+		f.startNextScanner(queue)
+	case f.live != nil && s.delivered >= f.live.delivered: // hand the watchers over
 		for w := range s.attached.all {
 			f.live.add(w)
 		}
@@ -82,8 +83,8 @@ func (f *Feed) keepRunning(s *logScanner) bool {
 	for _, waiter := range s.waiters {
 		close(waiter)
 	}
-	if s.queue != nil {
-		f.startFollowing(s.queue)
+	if s.catchUpQueue != nil {
+		f.startNextScanner(s.catchUpQueue)
 	} else {
 		f.live = nil
 	}
@@ -150,15 +151,16 @@ func (f *Feed) deliver(s *logScanner, c *Commit, err error) {
 // fail passes an error to the watchers that need the next entry. The scanner then skips to the
 // first entry that the remaining watchers need.
 func (s *logScanner) fail(err error) {
-	missing, skipTo := s.delivered+1, uint64(math.MaxUint64)
+	missing := s.delivered + 1 // index of the entry that could not be read
+	skipTo := uint64(math.MaxUint64)
 	for w := range s.attached.all {
-		if w.next > missing {
-			skipTo = min(skipTo, w.next-1)
+		if w.nextIndex > missing {
+			skipTo = min(skipTo, w.nextIndex-1)
 			w.wake() // the skip may pass the index that it waits for
 			continue
 		}
-		if len(w.queue) == 0 {
-			w.next = missing
+		if len(w.queue) == 0 { // the watcher has dequeued everything before the missing entry
+			w.nextIndex = missing
 		}
 		w.err = err
 		w.unsubscribe()

@@ -35,13 +35,13 @@ type Watcher struct {
 	idleTimer *time.Timer // measures Next's timeout; reused between calls
 
 	// Guarded by feed.mu.
-	scanner  *logScanner // fills the queue; nil if the watcher is not attached
-	waits    bool        // Next has returned everything before the queue, and is waiting
-	detached bool        // the watcher reads the log itself until it has caught up
-	closed   bool
-	next     uint64   // first index that was neither dequeued nor read
-	queue    []uint64 // indexes of entries with changes for this watcher
-	err      error    // returned once the queue is empty
+	scanner   *logScanner // fills the queue; nil if the watcher is not attached
+	waiting   bool        // Next has returned everything before the queue, and is waiting
+	detached  bool        // the watcher reads the log itself until it has caught up
+	closed    bool
+	nextIndex uint64   // first index that was neither dequeued nor read
+	queue     []uint64 // indexes of entries with changes for this watcher
+	err       error    // returned once the queue is empty
 }
 
 // Watch returns a watcher for the entries after an index. The caller must close it.
@@ -49,7 +49,7 @@ func (f *Feed) Watch(ranges []util.Range, after uint64) *Watcher {
 	if f.openWatchers.Add(1) == 1 {
 		syncutil.Signal(f.firstWatcher)
 	}
-	return &Watcher{feed: f, ranges: ranges, next: after + 1, woken: make(chan struct{}, 1)}
+	return &Watcher{feed: f, ranges: ranges, nextIndex: after + 1, woken: make(chan struct{}, 1)}
 }
 
 // ErrClosed is the error of Next after Close.
@@ -62,16 +62,22 @@ func (w *Watcher) Close() {
 	if !w.closed {
 		w.feed.openWatchers.Add(-1)
 	}
-	w.closed, w.queue = true, nil
+	w.closed = true
+	w.queue = nil
 	w.unsubscribe()
 }
 
 // Rewind makes the watcher continue after an index, and drops its buffered commits.
 func (w *Watcher) Rewind(after uint64) {
-	w.dequeued, w.fetched = nil, fetchBuffer{}
+	w.dequeued = nil
+	w.fetched = fetchBuffer{}
 	w.feed.mu.Lock()
 	defer w.feed.mu.Unlock()
-	w.next, w.detached, w.waits, w.queue, w.err = after+1, false, false, nil, nil
+	w.nextIndex = after + 1
+	w.detached = false
+	w.waiting = false
+	w.queue = nil
+	w.err = nil
 	w.unsubscribe()
 }
 
@@ -85,7 +91,7 @@ func (w *Watcher) Position() uint64 {
 	}
 	w.feed.mu.Lock()
 	defer w.feed.mu.Unlock()
-	return w.next - 1
+	return w.nextIndex - 1
 }
 
 // unsubscribe removes the watcher from its scanner, and wakes it. The queue is kept. The caller
@@ -102,14 +108,17 @@ func (w *Watcher) wake() {
 	syncutil.Signal(w.woken)
 }
 
-// enqueue adds an entry to the queue. The caller holds feed.mu.
+// enqueue adds the log index of an entry to the queue, or detaches the watcher if the queue is
+// full. The caller holds feed.mu.
 func (w *Watcher) enqueue(index uint64) {
-	switch last := len(w.queue) - 1; {
-	case w.scanner == nil || index < w.next:
-		return // already delivered
-	case last >= 0 && w.queue[last] == index:
+	switch {
+	case w.scanner == nil:
+		return // an earlier change in this entry has detached the watcher
+	case index < w.nextIndex:
+		return // the watcher does not need this entry
+	case len(w.queue) > 0 && w.queue[len(w.queue)-1] == index:
 		return // the entry has several changes for this watcher
-	case last+1 == maxQueued:
+	case len(w.queue) == maxQueued:
 		w.detach()
 		return
 	}
@@ -120,53 +129,55 @@ func (w *Watcher) enqueue(index uint64) {
 // detach drops the queue, and makes the watcher read the queued and all later entries from the log
 // itself. The caller holds feed.mu.
 func (w *Watcher) detach() {
-	w.next = max(w.next, w.scanner.delivered+1)
+	w.nextIndex = max(w.nextIndex, w.scanner.delivered+1)
 	if len(w.queue) > 0 {
-		w.next = w.queue[0]
+		w.nextIndex = w.queue[0]
 	}
-	w.detached, w.queue = true, nil
+	w.detached = true
+	w.queue = nil
 	w.unsubscribe()
 }
 
 // Next returns the next commit that has changes in the watcher's ranges, reduced to those changes.
 //
-// If no commit arrives within the timeout, and the watcher has read the log up to the index reach,
-// Next returns a progress notification: a Commit without changes, which means that there were none
-// up to its Index. The entry at reach must be applied. With the timeout Never, Next returns only
-// changes.
-func (w *Watcher) Next(ctx context.Context, timeout time.Duration, reach uint64) (Commit, error) {
-	var idle <-chan time.Time
-	for over := timeout <= 0; ; {
+// If no commit arrives within the timeout, and the watcher has read the log up to minProgress, Next
+// returns a progress notification: a Commit without changes, which means that there were none up to
+// its Index. The entry at the log index minProgress must be applied. With the timeout Never, Next
+// returns only changes.
+func (w *Watcher) Next(ctx context.Context, timeout time.Duration, minProgress uint64) (Commit, error) {
+	var idle <-chan time.Time // nil until Next has to wait
+	timedOut := timeout <= 0
+	for {
 		if len(w.dequeued) > 0 {
 			c := w.dequeued[0]
 			w.dequeued[0] = Commit{}
 			w.dequeued = w.dequeued[1:]
 			return c, nil
 		}
-		t, err := w.nextStep(over, reach)
+		todo, err := w.nextStep(timedOut, minProgress)
 		switch {
 		case err != nil:
 			return Commit{}, err
-		case t.dequeued:
+		case todo.returnDequeued:
 			continue
-		case t.read:
-			if c, err := w.read(ctx, t.index); err != nil || len(c.Changes) > 0 {
+		case todo.readEntry:
+			if c, err := w.read(ctx, todo.index); err != nil || len(c.Changes) > 0 {
 				return c, err
 			}
 			continue
-		case t.over:
-			return Commit{Index: t.index}, nil
+		case todo.notifyProgress:
+			return Commit{Index: todo.index}, nil
 		}
-		if idle == nil && !over && timeout != Never {
+		if idle == nil && !timedOut && timeout != Never {
 			w.startIdleTimer(timeout)
 			defer w.idleTimer.Stop()
 			idle = w.idleTimer.C
 		}
 		select {
 		case <-w.woken:
-		case <-t.reached:
+		case <-todo.minProgressReached:
 		case <-idle:
-			over = true
+			timedOut = true
 		case <-ctx.Done():
 			return Commit{}, context.Cause(ctx)
 		case <-w.feed.ctx.Done():
@@ -175,16 +186,17 @@ func (w *Watcher) Next(ctx context.Context, timeout time.Duration, reach uint64)
 	}
 }
 
-// Current reports whether Next is waiting, and has returned all changes up to an index, which must
-// be applied. It waits until the feed has read that entry. It may be called concurrently with Next.
+// Current reports whether Next is waiting, and has returned all changes up to a log index, which
+// must be applied. If so, a progress notification for that index can be sent to the client. Current
+// waits until the feed has read that entry. It may be called concurrently with Next.
 func (w *Watcher) Current(ctx context.Context, index uint64) bool {
 	for {
-		current, reached := w.checkCurrent(index)
-		if reached == nil {
+		current, recheck := w.checkCurrent(index)
+		if recheck == nil {
 			return current
 		}
 		select {
-		case <-reached:
+		case <-recheck:
 		case <-ctx.Done():
 			return false
 		case <-w.feed.ctx.Done():
@@ -193,18 +205,18 @@ func (w *Watcher) Current(ctx context.Context, index uint64) bool {
 	}
 }
 
-// checkCurrent is Current without waiting. If reached is not nil, the caller must wait for it and check
-// again.
-func (w *Watcher) checkCurrent(index uint64) (current bool, reached <-chan struct{}) {
+// checkCurrent is Current without waiting. If recheck is not nil, the scanner has not reached the
+// index yet: the caller must wait for that channel and check again.
+func (w *Watcher) checkCurrent(index uint64) (current bool, recheck <-chan struct{}) {
 	w.feed.mu.Lock()
 	defer w.feed.mu.Unlock()
 	switch {
-	case !w.waits || w.scanner == nil:
+	case !w.waiting || w.scanner == nil:
 		return false, nil
 	case len(w.queue) > 0:
 		return w.queue[0] > index, nil
 	}
-	return true, w.scanner.reached(index)
+	return true, w.scanner.whenDelivered(index)
 }
 
 func (w *Watcher) startIdleTimer(timeout time.Duration) {
@@ -217,64 +229,83 @@ func (w *Watcher) startIdleTimer(timeout time.Duration) {
 
 // step is the next action of Next. If no flag is set, Next waits.
 type step struct {
-	dequeued bool            // return a dequeued commit
-	read     bool            // read the entry at index
-	over     bool            // return a progress notification for index
-	index    uint64          // unless read is set, the watcher has all changes up to here
-	reached  <-chan struct{} // closed when the scanner has delivered Next's index reach; may be nil
+	returnDequeued bool // return the first commit in Watcher.dequeued
+	readEntry      bool // read the log entry at index
+	notifyProgress bool // return a progress notification for index
+
+	index              uint64          // unless readEntry is set, the watcher has all changes up to this log index
+	minProgressReached <-chan struct{} // closed when the scanner has delivered minProgress; may be nil
 }
 
 // nextStep returns what Next must do next. It first moves queued commits to w.dequeued, as long as
 // they are still in the scanner's cache. It attaches the watcher to a scanner if necessary.
 //
-// over means that Next's timeout has expired. The step is then a progress notification, provided
-// that the watcher has read the log up to the index reach.
-func (w *Watcher) nextStep(over bool, reach uint64) (t step, err error) {
+// timedOut means that Next's timeout has expired. If there are no changes, the step is then a
+// progress notification, provided that the watcher has read the log up to the index minProgress.
+func (w *Watcher) nextStep(timedOut bool, minProgress uint64) (step, error) {
 	f := w.feed
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	w.waits = false
+	w.waiting = false
 	switch {
 	case w.closed:
-		return t, ErrClosed
+		return step{}, ErrClosed
 	case f.ctx.Err() != nil:
-		return t, context.Cause(f.ctx)
+		return step{}, context.Cause(f.ctx)
 	}
-	for size := 0; len(w.queue) > 0 && w.scanner != nil && size < maxDequeueBytes; {
-		c := w.scanner.cache.get(w.queue[0])
-		if c == nil {
-			break
-		}
-		size += c.Size()
-		w.dequeued = append(w.dequeued, c.Part(w.ranges))
-		w.next, w.queue = w.queue[0]+1, w.queue[1:]
-	}
+	w.dequeueCached()
 	switch {
 	case len(w.dequeued) > 0:
-		return step{dequeued: true}, nil
-	case len(w.queue) > 0:
-		w.next, w.queue = w.queue[0]+1, w.queue[1:]
-		return step{read: true, index: w.next - 1}, nil
+		return step{returnDequeued: true}, nil
+	case len(w.queue) > 0: // the commit is not cached
+		return step{readEntry: true, index: w.popQueue()}, nil
 	case w.err != nil:
-		err, w.err = w.err, nil
-		return t, err
+		err := w.err
+		w.err = nil
+		return step{}, err
 	}
 	// A detached watcher stays detached until it has caught up with the applied index.
-	w.detached = w.detached && w.next <= f.source.Applied()
+	w.detached = w.detached && w.nextIndex <= f.source.Applied()
 	if w.detached {
-		w.next++
-		return step{read: true, index: w.next - 1}, nil
+		index := w.nextIndex
+		w.nextIndex++
+		return step{readEntry: true, index: index}, nil
 	}
 	if w.scanner == nil { // new, rewound, or detached and now caught up
 		f.attach(w)
 	}
-	w.next = max(w.scanner.delivered+1, w.next) // so that Position never decreases
-	t = step{index: w.next - 1, reached: w.scanner.reached(reach)}
-	t.over = over && t.index >= reach
+	// The queue is empty, so the entries that the scanner has delivered hold nothing more for this
+	// watcher. The scanner can be behind the watcher, whose position must not decrease.
+	w.nextIndex = max(w.scanner.delivered+1, w.nextIndex)
+	todo := step{index: w.nextIndex - 1, minProgressReached: w.scanner.whenDelivered(minProgress)}
+	todo.notifyProgress = timedOut && todo.index >= minProgress
 	// A result of Next may still be on its way to the client. Current must be false until Next is
 	// called again, or a notification that is based on Current could overtake that result.
-	w.waits = !t.over // false if Next is about to return
-	return t, nil
+	w.waiting = !todo.notifyProgress // false if Next is about to return
+	return todo, nil
+}
+
+// dequeueCached moves commits from the head of the queue to w.dequeued. It stops at a commit that
+// is not in the scanner's cache, or after maxDequeueBytes. The caller holds feed.mu.
+func (w *Watcher) dequeueCached() {
+	for size := 0; len(w.queue) > 0 && w.scanner != nil && size < maxDequeueBytes; {
+		c := w.scanner.cache.get(w.queue[0])
+		if c == nil {
+			return
+		}
+		size += c.Size()
+		w.dequeued = append(w.dequeued, c.Part(w.ranges))
+		w.popQueue()
+	}
+}
+
+// popQueue removes and returns the first log index in the queue, and moves the watcher past it. The
+// caller holds feed.mu.
+func (w *Watcher) popQueue() uint64 {
+	index := w.queue[0]
+	w.queue = w.queue[1:]
+	w.nextIndex = index + 1
+	return index
 }
 
 // read returns an entry's changes in the watcher's ranges. After an error, the watcher is rewound

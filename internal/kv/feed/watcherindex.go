@@ -18,7 +18,11 @@ type watcherIndex struct {
 
 func (x *watcherIndex) add(w *Watcher) {
 	if x.all == nil {
-		*x = watcherIndex{map[*Watcher]struct{}{}, map[string]map[*Watcher]struct{}{}, map[int]int{}}
+		*x = watcherIndex{
+			all:      map[*Watcher]struct{}{},
+			prefixes: map[string]map[*Watcher]struct{}{},
+			lengths:  map[int]int{},
+		}
 	}
 	x.all[w] = struct{}{}
 	for _, r := range w.ranges {
@@ -53,37 +57,36 @@ func (x *watcherIndex) remove(w *Watcher) {
 	}
 }
 
-// forEachWatcher calls fn for each watcher whose ranges contain the internal key name, possibly
+// forEachWatcher calls fn for each watcher whose ranges contain the internal key, possibly
 // more than once. fn may remove the watcher.
-func (x *watcherIndex) forEachWatcher(name []byte, fn func(*Watcher)) {
+func (x *watcherIndex) forEachWatcher(key []byte, fn func(*Watcher)) {
 	for length := range x.lengths {
-		if length > len(name) {
+		if length > len(key) {
 			continue
 		}
-		for w := range x.prefixes[string(name[:length])] {
-			if containsAny(w.ranges, name) {
+		for w := range x.prefixes[string(key[:length])] {
+			if containsAny(w.ranges, key) {
 				fn(w)
 			}
 		}
 	}
 }
 
-func containsAny(ranges []util.Range, name []byte) bool {
-	return slices.ContainsFunc(ranges, func(r util.Range) bool { return contains(r, name) })
+func containsAny(ranges []util.Range, key []byte) bool {
+	return slices.ContainsFunc(ranges, func(r util.Range) bool { return contains(r, key) })
 }
 
-func contains(r util.Range, name []byte) bool {
-	return bytes.Compare(name, r.Start) >= 0 && (r.Limit == nil || bytes.Compare(name, r.Limit) < 0)
+func contains(r util.Range, key []byte) bool {
+	return bytes.Compare(key, r.Start) >= 0 && (r.Limit == nil || bytes.Compare(key, r.Limit) < 0)
 }
 
 // CommonPrefix returns a prefix that all keys in a range share.
 func CommonPrefix(r util.Range) []byte {
-	last := r.Limit // exclusive
 	n := 0
-	for n < len(r.Start) && n < len(last) && r.Start[n] == last[n] {
+	for n < len(r.Start) && n < len(r.Limit) && r.Start[n] == r.Limit[n] {
 		n++
 	}
-	if n < len(r.Start) && bytes.Equal(util.BytesPrefix(r.Start[:n+1]).Limit, last) {
+	if n < len(r.Start) && bytes.Equal(util.BytesPrefix(r.Start[:n+1]).Limit, r.Limit) {
 		n++ // a prefix range: its limit is the prefix with the last byte incremented
 	}
 	return r.Start[:n]

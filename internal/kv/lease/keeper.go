@@ -65,14 +65,14 @@ func New(c Config) *Keeper {
 func (k *Keeper) Serve(ctx context.Context) {
 	for ctx.Err() == nil {
 		t, err := k.takeOver(ctx)
-		if err == nil && t == nil {
+		if err == nil && t == nil { // there are neither leases nor requests
 			k.awaitRequest(ctx)
 			continue
 		}
 		if err == nil {
 			k.setTerm(t, nil)
 			t.run()
-			k.setTerm(nil, nil)
+			k.setTerm(nil, nil) // the term is over
 			t.running.Wait()
 			continue
 		}
@@ -118,7 +118,7 @@ func (k *Keeper) Do(ctx context.Context, req Request) (r Reply, err error) {
 	defer context.AfterFunc(t.ctx, func() { cancel(context.Cause(t.ctx)) })()
 	switch req.Op {
 	case Grant:
-		if len(req.Name) > 0 {
+		if len(req.Name) > 0 { // the prefix of a key to append with the lease
 			r.Lease, err = t.grantWithKey(ctx, req)
 			r.First = err == nil && req.CheckFirst && k.isFirst(req.Name, r.Lease.Key)
 		} else {
@@ -149,7 +149,8 @@ func (k *Keeper) awaitTerm(ctx context.Context) (*term, error) {
 		k.mu.Lock()
 		t, takeoverErr, changed := k.term, k.takeoverErr, k.changed
 		k.mu.Unlock()
-		if t != nil || waited && takeoverErr != nil {
+		failedSinceRequest := waited && takeoverErr != nil
+		if t != nil || failedSinceRequest {
 			return t, takeoverErr
 		}
 		select {
@@ -160,17 +161,20 @@ func (k *Keeper) awaitTerm(ctx context.Context) (*term, error) {
 	}
 }
 
-// isNeeded reports whether any lease exists, or a request is waiting.
-func (k *Keeper) isNeeded(ctx context.Context) (needed bool, err error) {
+// needsTakeover reports whether any lease exists, or a request is waiting.
+func (k *Keeper) needsTakeover(ctx context.Context) (needed bool, err error) {
 	if k.waiting.Load() > 0 {
 		return true, nil
 	}
 	if err := k.config.ConfirmLeadership(ctx); err != nil { // a stale state could miss leases
 		return false, err
 	}
-	found := func(uint64, record) bool { needed = true; return false }
+	found := func(uint64, record) (more bool) {
+		needed = true
+		return false
+	}
 	err = k.config.Read(func(s *storage.Store) error {
-		return errors.Join(each(s, keyspace.AllLeases(0), found), each(s, util.BytesPrefix(revokingPrefix), found))
+		return errors.Join(eachRecord(s, keyspace.AllLeases(0), found), eachRecord(s, util.BytesPrefix(revokingPrefix), found))
 	})
 	return needed, err
 }
@@ -178,7 +182,7 @@ func (k *Keeper) isNeeded(ctx context.Context) (needed bool, err error) {
 // takeOver makes this node the keeper, and loads the leases. It returns a nil term if there are
 // neither leases nor requests.
 func (k *Keeper) takeOver(ctx context.Context) (*term, error) {
-	if needed, err := k.isNeeded(ctx); err != nil || !needed {
+	if needed, err := k.needsTakeover(ctx); err != nil || !needed {
 		return nil, err
 	}
 	oldVersion, err := versionOf(k.config, keeperKey)

@@ -35,7 +35,8 @@ func decodeRecord(b []byte) (r record, err error) {
 		if n <= 0 || ms > uint64(MaxTTL/time.Millisecond) {
 			return r, fmt.Errorf("%w: the record of a lease", storage.ErrCorrupt)
 		}
-		*d, b = time.Duration(ms)*time.Millisecond, b[n:]
+		*d = time.Duration(ms) * time.Millisecond
+		b = b[n:]
 	}
 	return r, nil
 }
@@ -50,10 +51,10 @@ func revokingKey(id uint64) []byte {
 	return binary.BigEndian.AppendUint64(revokingPrefix[:len(revokingPrefix):len(revokingPrefix)], id)
 }
 
-// each calls fn for each lease record in the range keys, until fn returns false. The range covers
-// either live leases or leases that are being revoked. Both kinds of key end with the 8-byte ID,
-// after prefixes of the same length.
-func each(s *storage.Store, keys *util.Range, fn func(id uint64, r record) (more bool)) error {
+// eachRecord calls fn for each lease record in the range keys, until fn returns false. The range
+// covers either live leases or leases that are being revoked. Both kinds of key end with the 8-byte
+// ID, after prefixes of the same length.
+func eachRecord(s *storage.Store, keys *util.Range, fn func(id uint64, r record) (more bool)) error {
 	it := s.NewIterator(keys, nil)
 	defer it.Release()
 	for it.Next() {

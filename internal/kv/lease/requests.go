@@ -30,7 +30,8 @@ func (t *term) grant(ctx context.Context, ttl time.Duration) (Lease, error) {
 		}
 		return Lease{}, t.translateConflict(err)
 	}
-	l.since, l.fullTTL = time.Now(), true
+	l.since = time.Now()
+	l.recordHasFullTTL = true
 	return l.status(), nil
 }
 
@@ -65,9 +66,10 @@ func (t *term) addLease(id uint64, ttl time.Duration) (*lease, error) {
 // grantWrite returns the write that creates the record of a lease. The write fails if the record
 // exists.
 func (t *term) grantWrite(l *lease) command.Write {
+	recordIsAbsent := command.Condition{Kind: command.CondVersion, Key: keyspace.Lease(l.id), Version: 0}
 	return command.Write{
-		Conditions: []command.Condition{t.whileKeeper(), {Kind: command.CondVersion, Key: keyspace.Lease(l.id)}},
-		Ops:        []command.Op{{Key: keyspace.Lease(l.id), Value: record{l.ttl, l.ttl}.encode()}},
+		Conditions: []command.Condition{t.fencingCondition(), recordIsAbsent},
+		Ops:        []command.Op{{Key: keyspace.Lease(l.id), Value: record{ttl: l.ttl, left: l.ttl}.encode()}},
 	}
 }
 
@@ -84,7 +86,10 @@ func (t *term) grantWithKey(ctx context.Context, req Request) (status Lease, err
 	if err != nil {
 		return Lease{}, err
 	}
-	err = t.Read(func(s *storage.Store) error { status.Key, _ = firstAttachedKey(s, req.ID); return nil })
+	err = t.Read(func(s *storage.Store) error {
+		status.Key, _ = firstAttachedKey(s, req.ID)
+		return nil
+	})
 	if err == nil && status.Key == nil {
 		err = errs.ErrLeaseEnded
 	}
@@ -97,20 +102,24 @@ func (t *term) grantWithKey(ctx context.Context, req Request) (status Lease, err
 func (t *term) writeGrantWithKey(l *lease, req Request) (Lease, error) {
 	defer t.unlockLease(l)
 	w := t.grantWrite(l)
-	w.Ops = append(w.Ops, command.Op{Kind: command.OpAppend, Key: req.Name, Value: req.Value},
-		command.Op{Kind: command.OpAppend, Key: keyspace.Attachment(l.id, req.Name)}, command.Op{Key: keyspace.LeaseUsed(l.id)})
+	appendKey := command.Op{Kind: command.OpAppend, Key: req.Name, Value: req.Value}
+	attachKey := command.Op{Kind: command.OpAppend, Key: keyspace.Attachment(l.id, req.Name)}
+	markUsed := command.Op{Key: keyspace.LeaseUsed(l.id)} // see buildDeletions
+	w.Ops = append(w.Ops, appendKey, attachKey, markUsed)
 	if _, err := t.WriteFor(t.ctx, req.Caller, w); err != nil {
-		if errors.Is(err, errs.ErrRejected) || errors.Is(err, errs.ErrNoSpace) && errors.Is(err, errs.ErrNotApplied) {
+		refusedForSpace := errors.Is(err, errs.ErrNoSpace) && errors.Is(err, errs.ErrNotApplied)
+		if refusedForSpace || errors.Is(err, errs.ErrRejected) {
 			t.removeLease(l) // there is nothing to revoke
 		}
 		return Lease{}, t.translateConflict(err)
 	}
-	l.since, l.fullTTL = time.Now(), true
+	l.since = time.Now()
+	l.recordHasFullTTL = true
 	return l.status(), nil
 }
 
-// translateConflict returns ErrNotKeeper if err is a conflict and another leader has taken over the leases.
-// Other errors pass through.
+// translateConflict returns ErrNotKeeper if err is a conflict and another leader has taken over the
+// leases. Other errors pass through.
 func (t *term) translateConflict(err error) error {
 	if errors.Is(err, errs.ErrConflict) {
 		if keeperErr := t.checkKeeper(); keeperErr != nil {
@@ -154,7 +163,7 @@ func (t *term) renew(ctx context.Context, id uint64) (Lease, error) {
 		return Lease{}, err
 	}
 	l.renewed = true
-	if l.fullTTL {
+	if l.recordHasFullTTL {
 		if l.since.Before(arrived) {
 			l.since = arrived
 		}
@@ -170,14 +179,16 @@ func (t *term) renew(ctx context.Context, id uint64) (Lease, error) {
 	if l.since.Before(arrived) {
 		l.since = arrived
 	}
-	l.left, l.fullTTL, l.checkpointed = l.ttl, true, false
+	l.left = l.ttl
+	l.recordHasFullTTL = true
+	l.checkpointed = false
 	return l.status(), nil
 }
 
 // timeToLive confirms leadership, and returns the status of a lease. renew uses it to confirm a
 // renewal that it has made in memory.
 func (t *term) timeToLive(ctx context.Context, id uint64) (Lease, error) {
-	if err := t.confirm(ctx); err != nil {
+	if err := t.confirmKeeper(ctx); err != nil {
 		return Lease{}, err
 	}
 	l, err := t.awaitLease(ctx, id) // after the confirmation, during which the lease may have expired
@@ -202,9 +213,10 @@ func (t *term) revokeNow(ctx context.Context, id uint64) error {
 
 // checkpoint writes left, the remaining time, to the record of a lease that the caller has locked.
 func (t *term) checkpoint(ctx context.Context, l *lease, left time.Duration, background bool) error {
-	err := t.updateRecord(ctx, l, background, command.Op{Key: keyspace.Lease(l.id), Value: record{l.ttl, left}.encode()})
+	err := t.updateRecord(ctx, l, background, command.Op{Key: keyspace.Lease(l.id), Value: record{ttl: l.ttl, left: left}.encode()})
 	if errors.Is(err, errs.ErrLeaseEnded) { // a revocation was interrupted; resume it at once
-		l.since, l.left = time.Now(), 0
+		l.since = time.Now()
+		l.left = 0
 		t.markRevoking(l)
 	}
 	return err
@@ -214,17 +226,17 @@ func (t *term) checkpoint(ctx context.Context, l *lease, left time.Duration, bac
 // condition that the record is unchanged. This fences off any abandoned write for the lease that is
 // still in flight. The error is [errs.ErrLeaseEnded] if the record no longer exists.
 func (t *term) updateRecord(ctx context.Context, l *lease, background bool, ops ...command.Op) error {
-	name := keyspace.Lease(l.id)
+	recordKey := keyspace.Lease(l.id)
 	for {
-		version, err := versionOf(t.Config, name)
+		version, err := versionOf(t.Config, recordKey)
 		if err != nil {
 			return err
 		}
 		if version == 0 {
-			return cmp.Or(t.confirm(ctx), errs.ErrLeaseEnded)
+			return cmp.Or(t.confirmKeeper(ctx), errs.ErrLeaseEnded)
 		}
 		err = t.writeFenced(ctx, command.Write{
-			Conditions: []command.Condition{{Kind: command.CondVersion, Key: name, Version: version}}, Ops: ops,
+			Conditions: []command.Condition{{Kind: command.CondVersion, Key: recordKey, Version: version}}, Ops: ops,
 		}, background)
 		if !errors.Is(err, errs.ErrConflict) {
 			return err
@@ -234,12 +246,12 @@ func (t *term) updateRecord(ctx context.Context, l *lease, background bool, ops 
 
 // list returns up to pageSize leases with IDs above after, in ascending order.
 func (t *term) list(ctx context.Context, after uint64) (list []Lease, err error) {
-	if err := t.confirm(ctx); err != nil {
+	if err := t.confirmKeeper(ctx); err != nil {
 		return nil, err
 	}
 	err = t.Read(func(s *storage.Store) error {
 		list = nil
-		err := each(s, keyspace.AllLeases(after), func(id uint64, r record) bool {
+		err := eachRecord(s, keyspace.AllLeases(after), func(id uint64, r record) bool {
 			key, more := firstAttachedKey(s, id)
 			list = append(list, Lease{ID: id, TTL: r.ttl, Left: r.left, Key: key, MoreKeys: more})
 			return len(list) < pageSize
@@ -248,7 +260,7 @@ func (t *term) list(ctx context.Context, after uint64) (list []Lease, err error)
 	})
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for i := range list {
+	for i := range list { // the remaining time in memory is more recent than that in the record
 		if l := t.leases[list[i].ID]; l != nil && l.locked == nil {
 			list[i].Left = l.status().Left
 		}
@@ -258,13 +270,13 @@ func (t *term) list(ctx context.Context, after uint64) (list []Lease, err error)
 
 // firstAttachedKey returns the first internal key that is attached to a lease, and whether there
 // are more.
-func firstAttachedKey(s *storage.Store, id uint64) (name []byte, more bool) {
+func firstAttachedKey(s *storage.Store, id uint64) (key []byte, more bool) {
 	it := s.NewIterator(keyspace.Attachments(id), nil)
 	defer it.Release()
 	if !it.First() {
 		return nil, false
 	}
-	name, _ = keyspace.Attached(it.Key())
-	name = append([]byte{}, name...) // Next reuses the buffer
-	return name, it.Next()
+	key, _ = keyspace.Attached(it.Key())
+	key = append([]byte{}, key...) // Next reuses the buffer
+	return key, it.Next()
 }

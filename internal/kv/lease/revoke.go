@@ -27,7 +27,8 @@ func (t *term) revoke(ctx context.Context, l *lease, background bool) error {
 		w.Ops = append(w.Ops, deletion(keyspace.Lease(l.id)), deletion(keyspace.LeaseUsed(l.id)), deletion(revokingKey(l.id)))
 		err = t.writeFenced(ctx, w, background)
 	}
-	if err == nil && !complete || errors.Is(err, errs.ErrConflict) || errors.Is(err, errs.ErrReadOnly) {
+	tooManyKeys := err == nil && !complete
+	if tooManyKeys || errors.Is(err, errs.ErrConflict) || errors.Is(err, errs.ErrReadOnly) {
 		err = t.revokeInBatches(ctx, l)
 	}
 	if err == nil {
@@ -39,7 +40,7 @@ func (t *term) revoke(ctx context.Context, l *lease, background bool) error {
 // writeFenced applies w on the condition that this term is still the keeper. The error is
 // ErrNotKeeper if another leader has taken over.
 func (t *term) writeFenced(ctx context.Context, w command.Write, background bool) error {
-	w.Conditions = append(w.Conditions, t.whileKeeper())
+	w.Conditions = append(w.Conditions, t.fencingCondition())
 	_, err := t.Write(ctx, w, background)
 	return t.translateConflict(err)
 }
@@ -49,7 +50,8 @@ func (t *term) writeFenced(ctx context.Context, w command.Write, background bool
 // then deletes the keys in batches. A key under a prefix that has an owner, such as a mirror, is
 // read-only: that key stays, and only its attachment is deleted.
 func (t *term) revokeInBatches(ctx context.Context, l *lease) error {
-	err := t.updateRecord(ctx, l, normalPriority, deletion(keyspace.Lease(l.id)), command.Op{Key: revokingKey(l.id), Value: record{l.ttl, 0}.encode()})
+	putRevoking := command.Op{Key: revokingKey(l.id), Value: record{ttl: l.ttl, left: 0}.encode()}
+	err := t.updateRecord(ctx, l, normalPriority, deletion(keyspace.Lease(l.id)), putRevoking)
 	if errors.Is(err, errs.ErrLeaseEnded) { // an earlier attempt has already marked the lease
 		err = nil
 	}
@@ -68,12 +70,13 @@ func (t *term) revokeInBatches(ctx context.Context, l *lease) error {
 		switch {
 		case err == nil && complete:
 			return nil
-		case err == nil:
+		case err == nil: // continue with the next batch
 		case errors.Is(err, errs.ErrConflict): // a key was written concurrently; read it again
 			err = nil
 		case errors.Is(err, errs.ErrReadOnly) && maxKeys > 1: // a key has an owner; continue key by key
-			maxKeys, err = 1, nil
-		case errors.Is(err, errs.ErrReadOnly):
+			maxKeys = 1
+			err = nil
+		case errors.Is(err, errs.ErrReadOnly): // this key has an owner; delete only its attachment
 			batch.Ops = slices.DeleteFunc(batch.Ops, func(op command.Op) bool { return !keyspace.Leases.Has(op.Key) })
 			if err = t.writeFenced(ctx, batch, lowPriority); errors.Is(err, errs.ErrConflict) {
 				err = nil
@@ -83,25 +86,29 @@ func (t *term) revokeInBatches(ctx context.Context, l *lease) error {
 	return err
 }
 
-func deletion(name []byte) command.Op { return command.Op{Kind: command.OpDelete, Key: name} }
+func deletion(key []byte) command.Op { return command.Op{Kind: command.OpDelete, Key: key} }
 
 // buildDeletions returns a write that deletes the first attachments of a lease, up to maxKeys, and
-// their keys. A key that was overwritten since it was attached is not deleted. The write fails if
-// one of the keys to delete, or the lease, changes first. complete reports whether the write covers
-// all remaining attachments.
+// their keys. An attachment is the record that ties a key to the lease. A key that was overwritten
+// since it was attached is not deleted. The write fails if one of the keys to delete, or the lease,
+// changes first. complete reports whether the write covers all remaining attachments.
 func (t *term) buildDeletions(id uint64, maxKeys int) (w command.Write, complete bool, err error) {
 	err = t.Read(func(s *storage.Store) error {
-		w, complete = command.Write{}, true
-		used, err := storedVersion(s, keyspace.LeaseUsed(id)) // must precede the read of the attachments
+		w = command.Write{}
+		complete = true
+		// Every write that attaches a key also sets the key LeaseUsed. Read its version before the
+		// attachments, so that the write fails if the iterator misses a new attachment.
+		usedVersion, err := storedVersion(s, keyspace.LeaseUsed(id))
 		if err != nil {
 			return err
 		}
-		record, err := storedVersion(s, keyspace.Lease(id))
+		recordVersion, err := storedVersion(s, keyspace.Lease(id))
 		if err != nil {
 			return err
 		}
-		w.Conditions = append(w.Conditions, command.Condition{Kind: command.CondVersion, Key: keyspace.LeaseUsed(id), Version: used},
-			command.Condition{Kind: command.CondVersion, Key: keyspace.Lease(id), Version: record}) // fails after a renewal
+		w.Conditions = append(w.Conditions,
+			command.Condition{Kind: command.CondVersion, Key: keyspace.LeaseUsed(id), Version: usedVersion},
+			command.Condition{Kind: command.CondVersion, Key: keyspace.Lease(id), Version: recordVersion}) // fails after a renewal
 		it := s.NewIterator(keyspace.Attachments(id), nil)
 		defer it.Release()
 		for n, size := 0, 0; it.Next(); n++ {
@@ -112,17 +119,19 @@ func (t *term) buildDeletions(id uint64, maxKeys int) (w command.Write, complete
 				break
 			}
 			w.Ops = append(w.Ops, deletion(attachment))
-			name, _ := keyspace.Attached(attachment)
-			if keyspace.IsSystem(name) || keyspace.IsReserved(name) {
+			key, _ := keyspace.Attached(attachment)
+			if keyspace.IsSystem(key) || keyspace.IsReserved(key) {
 				continue // no DB handle can have written such a key
 			}
-			version, err := storedVersion(s, name)
+			version, err := storedVersion(s, key)
 			if err != nil {
 				return err
 			}
+			// A key and its attachment are written together, so they have the same version until
+			// the key is overwritten.
 			if version != 0 && version == it.Version() {
-				w.Ops = append(w.Ops, deletion(name))
-				w.Conditions = append(w.Conditions, command.Condition{Kind: command.CondVersion, Key: name, Version: version})
+				w.Ops = append(w.Ops, deletion(key))
+				w.Conditions = append(w.Conditions, command.Condition{Kind: command.CondVersion, Key: key, Version: version})
 			}
 		}
 		return it.Error()

@@ -19,9 +19,9 @@ import (
 // or is fenced off. It is not a Raft term.
 type term struct {
 	Config
-	ctx     context.Context // canceled when the term is over
-	cancel  context.CancelCauseFunc
-	version uint64 // version of the keeper record that this term wrote
+	ctx           context.Context // canceled when the term is over
+	cancel        context.CancelCauseFunc
+	keeperVersion uint64 // version of the keeper record that this term wrote
 
 	running sync.WaitGroup // goroutines that process due leases
 
@@ -42,9 +42,9 @@ type lease struct {
 	ttl   time.Duration
 	since time.Time     // time from which left is counted
 	left  time.Duration // remaining time at since; the record stores at least this much
-	// fullTTL means that the record stores the full TTL as the remaining time, and that no write
-	// for the lease can still be applied. A renewal then needs no write.
-	fullTTL bool
+	// recordHasFullTTL means that the record stores the full TTL as the remaining time, and that no
+	// write for the lease can still be applied. A renewal then needs no write.
+	recordHasFullTTL bool
 	// renewed means that the lease was renewed in this term. Other clients may be waiting for such
 	// a lease to expire, for example to take a lock, so it does not expire with low priority.
 	renewed      bool
@@ -61,7 +61,8 @@ func (l *lease) deadline() time.Time { return l.since.Add(l.left) }
 
 // due returns when the leader must next expire or checkpoint the lease.
 func (l *lease) due() time.Time {
-	due, interval := l.deadline(), firstCheckpoint
+	due := l.deadline()
+	interval := firstCheckpoint
 	if l.checkpointed {
 		interval = checkpointInterval(l.ttl)
 	}
@@ -86,8 +87,8 @@ const (
 	retryAfter = time.Second
 )
 
-func newTerm(ctx context.Context, c Config, version uint64) *term {
-	t := &term{Config: c, version: version, leases: map[uint64]*lease{}, wake: make(chan struct{}, 1)}
+func newTerm(ctx context.Context, c Config, keeperVersion uint64) *term {
+	t := &term{Config: c, keeperVersion: keeperVersion, leases: map[uint64]*lease{}, wake: make(chan struct{}, 1)}
 	t.ctx, t.cancel = context.WithCancelCause(ctx)
 	return t
 }
@@ -100,12 +101,13 @@ func (t *term) load() error {
 		clear(t.leases)
 		t.queue = nil
 		add := func(id uint64, r record) bool {
-			l := &lease{id: id, ttl: r.ttl, since: now, left: r.left, fullTTL: r.left == r.ttl, revoking: r.left == 0}
+			l := &lease{id: id, ttl: r.ttl, since: now, left: r.left, recordHasFullTTL: r.left == r.ttl}
+			l.revoking = r.left == 0 // revokeInBatches stores a record without remaining time
 			t.leases[id] = l
 			t.queue.add(l)
 			return true
 		}
-		return errors.Join(each(s, keyspace.AllLeases(0), add), each(s, util.BytesPrefix(revokingPrefix), add))
+		return errors.Join(eachRecord(s, keyspace.AllLeases(0), add), eachRecord(s, util.BytesPrefix(revokingPrefix), add))
 	})
 }
 
@@ -149,12 +151,14 @@ func (t *term) dispatch() time.Duration {
 func (t *term) expireOrCheckpoint(l *lease) {
 	var err error
 	if now := time.Now(); !now.Before(l.deadline()) {
-		background := !l.renewed // see lease.renewed
+		background := !l.renewed // a renewed lease may hold a lock that other clients wait for
 		err = t.revoke(t.ctx, l, background)
 	} else {
 		left := l.deadline().Sub(now)
 		if err = t.checkpoint(t.ctx, l, left, lowPriority); err == nil {
-			l.since, l.left, l.checkpointed = now, left, true
+			l.since = now
+			l.left = left
+			l.checkpointed = true
 		}
 	}
 	if err != nil {
@@ -175,10 +179,11 @@ func (t *term) wakeDispatcher() {
 }
 
 // lockLease gives the caller exclusive use of a lease, and removes it from the queue. Other users
-// of the lease wait until unlockLease. It clears fullTTL, because the caller is about to write. The
-// caller holds mu, and the lease must be unlocked.
+// of the lease wait until unlockLease. It clears recordHasFullTTL, because the caller is about to
+// write. The caller holds mu, and the lease must be unlocked.
 func (t *term) lockLease(l *lease) {
-	l.locked, l.fullTTL = make(chan struct{}), false
+	l.locked = make(chan struct{})
+	l.recordHasFullTTL = false
 	t.queue.remove(l)
 }
 
@@ -220,7 +225,7 @@ func (t *term) awaitLease(ctx context.Context, id uint64) (*lease, error) {
 		}
 		if l == nil || l.revoking {
 			t.mu.Unlock()
-			if err := t.confirm(ctx); err != nil {
+			if err := t.confirmKeeper(ctx); err != nil {
 				return nil, err // a newer leader may have the lease
 			}
 			return nil, errs.ErrLeaseEnded
@@ -235,26 +240,28 @@ func (t *term) awaitLease(ctx context.Context, id uint64) (*lease, error) {
 	}
 }
 
-// confirm returns nil if this node was still the leader and the keeper at the time of the call.
-func (t *term) confirm(ctx context.Context) error {
+// confirmKeeper returns nil if, at the time of the call, this node was still the Raft leader, and
+// no other leader had taken over the leases.
+func (t *term) confirmKeeper(ctx context.Context) error {
 	if err := t.ConfirmLeadership(ctx); err != nil {
 		return err
 	}
 	return t.checkKeeper()
 }
 
-// checkKeeper returns ErrNotKeeper, and cancels the term, if the keeper record has been
-// overwritten.
+// checkKeeper returns ErrNotKeeper, and cancels the term, if the local state shows that another
+// takeover of the leases has overwritten the keeper record.
 func (t *term) checkKeeper() error {
 	version, err := versionOf(t.Config, keeperKey)
-	if err == nil && version != t.version {
+	if err == nil && version != t.keeperVersion {
 		t.cancel(ErrNotKeeper)
 		return ErrNotKeeper
 	}
 	return err
 }
 
-// whileKeeper returns the fencing condition that every write of this term carries.
-func (t *term) whileKeeper() command.Condition {
-	return command.Condition{Kind: command.CondVersion, Key: keeperKey, Version: t.version}
+// fencingCondition returns the condition that every write of this term carries. It fails once
+// another takeover of the leases has overwritten the keeper record.
+func (t *term) fencingCondition() command.Condition {
+	return command.Condition{Kind: command.CondVersion, Key: keeperKey, Version: t.keeperVersion}
 }

@@ -40,13 +40,13 @@ func HasStopped(err error) bool {
 }
 
 // RemoteStopped converts a reply that says that the remote node has stopped. The caller would take
-// ErrNotRunning and similar errors to mean the local node, so they are replaced by kind, which is
-// ErrNoLeader or ErrUnreachable. Other errors are returned unchanged.
-func RemoteStopped(kind error, node string, answer error) error {
+// ErrNotRunning and similar errors to mean the local node, so the result wraps replacement instead,
+// which is ErrNoLeader or ErrUnreachable. Other errors are returned unchanged.
+func RemoteStopped(replacement error, node string, answer error) error {
 	if !HasStopped(answer) || errors.Is(answer, errs.ErrUnreachable) { // ErrUnreachable: a third node has stopped
 		return answer
 	}
-	err := fmt.Errorf("%w: %s: %v", kind, node, answer) //nolint:errorlint // its kinds are about that node
+	err := fmt.Errorf("%w: %s: %v", replacement, node, answer) //nolint:errorlint // errors.Is must not match the remote error
 	if errors.Is(answer, errs.ErrNotApplied) {
 		return errs.WithCause(errs.ErrNotApplied, err)
 	}

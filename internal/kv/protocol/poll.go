@@ -75,14 +75,21 @@ func (n *Numbers) DecodeMsgpack(d *msgpack.Decoder) error {
 // AppendTo appends the reply's msgpack encoding to b. A node encodes a reply for each watch and
 // change, and the generic encoder would take almost half of the time for that.
 func (r *WatchReply) AppendTo(b []byte) []byte {
-	b = appendArrayHeader(appendFieldName(append(b, msgpcode.FixedMapLow|5), "Commits"), len(r.Commits))
-	for _, c := range r.Commits {
-		b = appendUint(append(b, msgpcode.FixedArrayLow|4), c.Index)
+	const replyFields, commitFields, changeFields = 5, 4, 5
+	b = append(b, msgpcode.FixedMapLow|replyFields)
+	b = appendArrayHeader(appendFieldName(b, "Commits"), len(r.Commits))
+	for _, c := range r.Commits { // commits and changes are encoded as arrays of their fields
+		b = append(b, msgpcode.FixedArrayLow|commitFields)
+		b = appendUint(b, c.Index)
 		b = binary.BigEndian.AppendUint64(append(b, msgpcode.Int64), uint64(c.Time))
 		b = appendArrayHeader(b, len(c.Changes))
 		for _, ch := range c.Changes {
-			b = appendBytes(appendBytes(append(b, msgpcode.FixedArrayLow|5), ch.Name), ch.Value)
-			b = appendUint(appendBytes(appendBool(b, ch.Deleted), ch.Previous), ch.PreviousVersion)
+			b = append(b, msgpcode.FixedArrayLow|changeFields)
+			b = appendBytes(b, ch.Name)
+			b = appendBytes(b, ch.Value)
+			b = appendBool(b, ch.Deleted)
+			b = appendBytes(b, ch.Previous)
+			b = appendUint(b, ch.PreviousVersion)
 		}
 		b = appendBool(b, c.Previous)
 	}

@@ -46,14 +46,14 @@ func NewScanWriter(size int) *ScanWriter {
 	} else {
 		w.encoded = *scanBuffers.Get().(*[]byte)
 	}
-	w.encoded = append(append(w.encoded, scanHead...), 0, 0, 0, 0)
+	w.encoded = append(append(w.encoded, scanHead...), 0, 0, 0, 0) // Bytes fills in the array's length
 	return w
 }
 
 // Add adds a pair. A nil value arrives as nil.
 func (w *ScanWriter) Add(key, value []byte, version uint64) {
 	w.pairs++
-	w.encoded = append(w.encoded, msgpcode.FixedArrayLow|3)
+	w.encoded = append(w.encoded, msgpcode.FixedArrayLow|3) // key, value, version
 	w.encoded = appendBytes(appendBytes(w.encoded, key), value)
 	w.encoded = binary.BigEndian.AppendUint64(append(w.encoded, msgpcode.Uint64), version)
 }
@@ -111,13 +111,14 @@ func cutPairs(b []byte) ([]Pair, bool) {
 	if !ok || len(rest) < 4 {
 		return nil, false
 	}
-	const minPairSize = 1 + 1 + 1 + 9 // size of the smallest pair
-	n := int64(binary.BigEndian.Uint32(rest))
+	const versionSize = 1 + 8                   // type code and number
+	const minPairSize = 1 + 1 + 1 + versionSize // array header, nil key, nil value, version
+	count := int64(binary.BigEndian.Uint32(rest))
 	rest = rest[4:]
-	if n > int64(len(rest)/minPairSize) {
+	if count > int64(len(rest)/minPairSize) {
 		return nil, false
 	}
-	pairs := make([]Pair, n)
+	pairs := make([]Pair, count)
 	for i := range pairs {
 		p := &pairs[i]
 		if rest, ok = bytes.CutPrefix(rest, []byte{msgpcode.FixedArrayLow | 3}); !ok {
@@ -129,30 +130,33 @@ func cutPairs(b []byte) ([]Pair, bool) {
 		if p.Value, rest, ok = cutBytes(rest); !ok {
 			return nil, false
 		}
-		if len(rest) < 9 || rest[0] != msgpcode.Uint64 {
+		if len(rest) < versionSize || rest[0] != msgpcode.Uint64 {
 			return nil, false
 		}
-		p.Version, rest = binary.BigEndian.Uint64(rest[1:]), rest[9:]
+		p.Version = binary.BigEndian.Uint64(rest[1:])
+		rest = rest[versionSize:]
 	}
 	return pairs, len(rest) == 0
 }
 
 // cutBytes is the inverse of appendBytes.
 func cutBytes(buf []byte) (b, rest []byte, ok bool) {
-	var n, head int
+	var length, headerSize int
 	switch {
 	case len(buf) > 0 && buf[0] == msgpcode.Nil:
 		return nil, buf[1:], true
 	case len(buf) >= 2 && buf[0] == msgpcode.Bin8:
-		n, head = int(buf[1]), 2
+		length = int(buf[1])
+		headerSize = 2
 	case len(buf) >= 5 && buf[0] == msgpcode.Bin32:
-		n, head = int(binary.BigEndian.Uint32(buf[1:])), 5
+		length = int(binary.BigEndian.Uint32(buf[1:]))
+		headerSize = 5
 	default:
 		return nil, nil, false
 	}
-	if n < 0 || n > len(buf)-head {
+	if length < 0 || length > len(buf)-headerSize {
 		return nil, nil, false
 	}
-	end := head + n
-	return buf[head:end:end], buf[end:], true
+	end := headerSize + length
+	return buf[headerSize:end:end], buf[end:], true
 }

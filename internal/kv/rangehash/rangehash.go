@@ -22,7 +22,8 @@ type Hash struct {
 // first trim bytes from each key. It hashes at least one pair if there is any, and does not release
 // the iterator.
 func Of(ctx context.Context, it iterator.Iterator, trim int, size int64) (Hash, error) {
-	h, digest := Hash{}, sha256.New()
+	var h Hash
+	digest := sha256.New()
 	for ok := it.First(); ok; ok = it.Next() {
 		if h.Keys > 0 && h.Bytes >= size {
 			h.Next = slices.Clone(it.Key())
@@ -31,17 +32,20 @@ func Of(ctx context.Context, it iterator.Iterator, trim int, size int64) (Hash, 
 		if err := context.Cause(ctx); err != nil {
 			return Hash{}, err
 		}
-		key, value := it.Key()[min(trim, len(it.Key())):], it.Value()
-		add(digest, key)
-		add(digest, value)
-		h.Keys, h.Bytes = h.Keys+1, h.Bytes+int64(len(key)+len(value))
+		key := it.Key()[min(trim, len(it.Key())):]
+		value := it.Value()
+		hashWithLength(digest, key)
+		hashWithLength(digest, value)
+		h.Keys++
+		h.Bytes += int64(len(key) + len(value))
 	}
 	digest.Sum(h.Sum[:0])
 	return h, it.Error()
 }
 
-// add hashes the length too, so that different sequences of pairs never have the same input.
-func add(h hash.Hash, b []byte) {
+// hashWithLength hashes the length of b and then b, so that different sequences of pairs never have
+// the same input.
+func hashWithLength(h hash.Hash, b []byte) {
 	var length [8]byte
 	binary.BigEndian.PutUint64(length[:], uint64(len(b)))
 	h.Write(length[:])

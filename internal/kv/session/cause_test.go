@@ -16,7 +16,7 @@ import (
 // mistaken for a reply.
 func TestContextCauseIsNotAReply(t *testing.T) {
 	for _, cause := range []error{
-		leveldb.ErrNotFound, errCancelled, errToken, errOtherCluster,
+		leveldb.ErrNotFound, errCancelled, errMalformedToken, errOtherCluster,
 		errs.ErrUnreachable, errs.ErrPeerRefused, wire.ErrNotSent, wire.ErrConnLost,
 		errs.ErrNotApplied, errs.ErrUnknownOutcome, errs.ErrConflict,
 	} {

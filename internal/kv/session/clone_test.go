@@ -55,9 +55,9 @@ func cloneWriter(t *testing.T, c *cluster, w *Writer) *Writer {
 	t.Cleanup(func() { end(errStopped); other.Close(errStopped) })
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	other.numbers = w.numbers
-	other.numbers.outstanding = slices.Clone(w.numbers.outstanding)
-	other.numbers.kept = slices.Clone(w.numbers.kept)
+	other.sequencer = w.sequencer
+	other.sequencer.outstanding = slices.Clone(w.sequencer.outstanding)
+	other.sequencer.kept = slices.Clone(w.sequencer.kept)
 	return other
 }
 
@@ -142,7 +142,7 @@ func TestNewSessionBeforeNumbersRunOut(t *testing.T) {
 		p.write("a")
 		p.opens(7)
 		p.next().ok(8)
-		p.numbers.last = maxSeq
+		p.sequencer.last = maxSeq
 		b := p.write("b")
 		p.nextWrite(7, maxSeq+1, maxSeq+1, "b")
 		p.write("c")

@@ -15,18 +15,18 @@ type group struct {
 	ctx    context.Context // canceled when all callers have stopped waiting
 	cancel context.CancelCauseFunc
 
-	writes    []*pendingWrite
-	size      int // number of writes when the group was formed
-	abandoned int // callers that stopped waiting after the command was sent
-	// sent is true during an attempt, and after an attempt that may have reached the Raft log.
-	// While it is true, the command and its sequence numbers must not change.
-	sent        bool
-	cmd         []byte        // the encoded command; nil unless sent is true
+	writes          []*pendingWrite
+	size            int // number of writes when the group was formed
+	abandonedWrites int // writes whose callers stopped waiting after the command was sent
+	// mayBeInLog is true during an attempt, and after an attempt that may have reached the Raft
+	// log. While it is true, the command and its sequence numbers must not change.
+	mayBeInLog  bool
+	cmd         []byte        // the encoded command; nil unless mayBeInLog is true
 	session     uint64        // ID of the session in cmd
 	secret      command.Proof // the session's secret
 	span        command.Span  // sequence numbers of the writes
 	tokenIssued bool          // a caller got ErrUnknownOutcome, with a retry token for a write in span
-	retained    int           // number of Kept results whose Forget is still to be called
+	keptResults int           // number of Kept results whose Forget is still to be called
 	released    bool          // Writer.releaseGroup has retired the sequence numbers
 	lastErr     error         // most informative error of the attempts so far
 }
@@ -34,7 +34,7 @@ type group struct {
 // send sends a group, and retries until the group has a result, no caller is waiting, the retries
 // are used up, or an error makes retrying pointless.
 func (w *Writer) send(g *group) {
-	for n := 0; ; n++ {
+	for retries := 0; ; retries++ {
 		leaderChanged := w.config.LeaderChanged()
 		err := w.attempt(g)
 		if err == nil {
@@ -48,8 +48,8 @@ func (w *Writer) send(g *group) {
 			w.failGroup(g, err)
 			return
 		}
-		if stop := w.config.Retry.Pause(g.ctx, n, leaderChanged); stop != nil {
-			w.failGroup(g, GaveUp(stop, lastErr))
+		if stopReason := w.config.Retry.Pause(g.ctx, retries, leaderChanged); stopReason != nil {
+			w.failGroup(g, GaveUp(stopReason, lastErr))
 			return
 		}
 	}
@@ -58,18 +58,20 @@ func (w *Writer) send(g *group) {
 // attempt sends a group once. If it returns nil, the group is finished: each write has its result,
 // or was queued again by splitGroup.
 func (w *Writer) attempt(g *group) error {
-	cmd, again, err := w.prepareCommand(g)
+	cmd, isResend, err := w.prepareCommand(g)
 	if cmd == nil {
 		return err // nil if all callers have withdrawn their writes
 	}
 	res, err := w.config.Send(g.ctx, cmd)
+	// A refusal proves only that this attempt had no effect. After a resend, an earlier attempt may
+	// still be in the Raft log, so the group must keep its sequence numbers.
 	switch {
 	case err == nil:
-	case (errors.Is(err, errs.ErrTooLarge) || errors.Is(err, errs.ErrNoSpace)) && !again:
+	case (errors.Is(err, errs.ErrTooLarge) || errors.Is(err, errs.ErrNoSpace)) && !isResend:
 		w.withdrawNumbers(g)
 		w.splitGroup(g, err)
 		return nil
-	case (errors.Is(err, errs.ErrNotApplied) || IsPermanent(err)) && !again:
+	case (errors.Is(err, errs.ErrNotApplied) || IsPermanent(err)) && !isResend:
 		w.withdrawNumbers(g)
 		return err
 	default:
@@ -79,7 +81,7 @@ func (w *Writer) attempt(g *group) error {
 		return w.deliverResults(g, res)
 	}
 	w.dropSession(g.session)
-	if !again {
+	if !isResend { // nothing was applied, so send can retry the group in a new session
 		w.withdrawNumbers(g)
 		return errs.ErrSessionExpired
 	}
@@ -88,18 +90,18 @@ func (w *Writer) attempt(g *group) error {
 	return nil
 }
 
-// prepareCommand returns the encoded command of a group. again reports whether an earlier attempt may have
-// reached the Raft log. prepareCommand blocks while the group would be too far ahead of the oldest
-// outstanding group.
-func (w *Writer) prepareCommand(g *group) (cmd []byte, again bool, err error) {
+// prepareCommand returns the encoded command of a group, or nil if no writes are left. isResend
+// reports whether an earlier attempt may have reached the Raft log. prepareCommand blocks while the
+// group would be too far ahead of the oldest outstanding group.
+func (w *Writer) prepareCommand(g *group) (cmd []byte, isResend bool, err error) {
 	for {
 		session, err := w.openSession(g.ctx)
 		if err != nil {
 			return nil, false, err
 		}
-		cmd, again, available, err := w.assignNumbers(g, session)
+		cmd, isResend, available, err := w.assignNumbers(g, session)
 		if available == nil {
-			return cmd, again, err
+			return cmd, isResend, err
 		}
 		select {
 		case <-available:
@@ -110,47 +112,51 @@ func (w *Writer) prepareCommand(g *group) (cmd []byte, again bool, err error) {
 }
 
 // assignNumbers assigns sequence numbers to a group and encodes its command. If the command may
-// already be in the Raft log, it is returned unchanged, and again is true. If no numbers can be
+// already be in the Raft log, it is returned unchanged, and isResend is true. If no numbers can be
 // assigned now, available is a channel that is closed when it is worth trying again.
-func (w *Writer) assignNumbers(g *group, session uint64) (cmd []byte, again bool, available <-chan struct{}, err error) {
+func (w *Writer) assignNumbers(g *group, session uint64) (cmd []byte, isResend bool, available <-chan struct{}, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch {
-	case g.sent:
+	case g.mayBeInLog:
 		return g.cmd, true, nil, nil
 	case len(g.writes) == 0:
 		return nil, false, nil, nil
-	case session != w.numbers.session: // another group has found that the session expired
+	case session != w.sequencer.session: // another group has found that the session expired
 		return nil, false, nil, errs.ErrSessionExpired
 	}
 	encoded := make([][]byte, len(g.writes))
 	for i, p := range g.writes {
 		encoded[i] = p.encoded
 	}
-	span, ok := w.numbers.assign(len(g.writes), w.gap(encoded))
+	span, ok := w.sequencer.assign(len(g.writes), w.gap(encoded))
 	if !ok {
-		return nil, false, w.numbers.available(), nil
+		return nil, false, w.sequencer.available(), nil
 	}
-	g.session, g.secret, g.span = session, w.numbers.secret, span
-	low, kept := w.numbers.retention()
-	g.cmd = command.EncodeWrites(session, g.secret, g.span.First, low, kept, encoded)
-	g.sent = true
+	g.session = session
+	g.secret = w.sequencer.secret
+	g.span = span
+	lowWaterMark, keptSpans := w.sequencer.retention()
+	g.cmd = command.EncodeWrites(session, g.secret, g.span.First, lowWaterMark, keptSpans, encoded)
+	g.mayBeInLog = true
 	return g.cmd, false, nil, nil
 }
 
-// withdrawNumbers undoes assignNumbers after the only attempt with these sequence numbers certainly had no
-// effect. The numbers are never reused, because callers that stopped waiting may hold tokens for
-// them.
+// withdrawNumbers undoes assignNumbers after the only attempt with these sequence numbers certainly
+// had no effect. The numbers are never reused, because callers that stopped waiting may hold retry
+// tokens for them.
 func (w *Writer) withdrawNumbers(g *group) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	keep := g.tokenIssued   // a caller may still look up a result
 	const delivered = false // no caller has a result
-	w.numbers.retire(g.session, g.span, g.tokenIssued, delivered)
-	g.sent, g.tokenIssued = false, false
+	w.sequencer.retire(g.session, g.span, keep, delivered)
+	g.mayBeInLog = false
+	g.tokenIssued = false
 	g.cmd = nil
-	if g.abandoned > 0 { // drop the writes whose callers stopped waiting
+	if g.abandonedWrites > 0 { // drop the writes whose callers stopped waiting
 		g.writes = slices.DeleteFunc(g.writes, func(p *pendingWrite) bool { return p.abandoned })
-		g.abandoned = 0
+		g.abandonedWrites = 0
 	}
 }
 
@@ -162,7 +168,7 @@ func (w *Writer) deliverResults(g *group, res command.Result) error {
 	if !covers(res.Outcomes, g.span) {
 		return fmt.Errorf("%w: it does not cover the command's %d writes", errBadResult, len(g.writes))
 	}
-	outcomes := res.Outcomes
+	outcomes := res.Outcomes // each covers one or more consecutive sequence numbers
 	for i, p := range g.writes {
 		seq := g.span.First + uint64(i)
 		if outcomes[0].End() <= seq {
@@ -175,7 +181,7 @@ func (w *Writer) deliverResults(g *group, res command.Result) error {
 		if err == nil && p.Keep {
 			r.Kept = w.retainResult(g, seq)
 		}
-		p.done <- result{r, err}
+		p.done <- result{receipt: r, err: err}
 	}
 	return nil
 }
@@ -183,14 +189,14 @@ func (w *Writer) deliverResults(g *group, res command.Result) error {
 // retainResult makes the cluster retain the result of an applied write, and returns a handle with
 // the write's token. The caller holds mu.
 func (w *Writer) retainResult(g *group, seq uint64) *Kept {
-	g.retained++
-	id := writeID{w.config.ClusterID(), g.session, seq, g.secret.ForWrite(g.session, seq)}
-	return &Kept{Token: id.token(), Forget: func() {
+	g.keptResults++
+	return &Kept{Token: w.retryToken(g, seq), Forget: func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		g.retained--
-		if g.released && g.retained == 0 && !g.tokenIssued {
-			w.numbers.forget(g.session, g.span)
+		g.keptResults--
+		resultsNeeded := g.keptResults > 0 || g.tokenIssued
+		if g.released && !resultsNeeded { // before the release, releaseGroup makes this decision
+			w.sequencer.forget(g.session, g.span)
 		}
 	}}
 }
@@ -203,7 +209,7 @@ func (w *Writer) failGroup(g *group, cause error) {
 	for i, p := range g.writes {
 		err := errs.WithCause(errs.ErrNotApplied, cause)
 		switch {
-		case g.sent:
+		case g.mayBeInLog:
 			err = w.unknownOutcome(g, i, cause)
 		case errors.Is(cause, errs.ErrDenied):
 			err = cause
@@ -217,8 +223,18 @@ func (w *Writer) failGroup(g *group, cause error) {
 func (w *Writer) unknownOutcome(g *group, index int, cause error) error {
 	g.tokenIssued = true
 	seq := g.span.First + uint64(index)
-	id := writeID{w.config.ClusterID(), g.session, seq, g.secret.ForWrite(g.session, seq)}
-	return UnknownOutcome(id.token(), cause)
+	return UnknownOutcome(w.retryToken(g, seq), cause)
+}
+
+// retryToken returns the retry token for the write of g with the sequence number seq.
+func (w *Writer) retryToken(g *group, seq uint64) Token {
+	id := writeID{
+		cluster: w.config.ClusterID(),
+		session: g.session,
+		seq:     seq,
+		proof:   g.secret.ForWrite(g.session, seq),
+	}
+	return id.token()
 }
 
 // splitGroup handles a group that was refused because a write is too large, or because the disks are
@@ -232,7 +248,8 @@ func (w *Writer) splitGroup(g *group, cause error) {
 		return
 	}
 	for _, p := range g.writes {
-		p.group, p.alone = nil, true
+		p.group = nil
+		p.alone = true
 	}
 	w.waiting = append(slices.Clone(g.writes), w.waiting...)
 }

@@ -57,18 +57,23 @@ type groupBuilder struct {
 	writes, bytes     int
 	reads, conditions int             // total CheckCost, and number of conditions
 	alone             bool            // the first write must have the group to itself
-	versioned         []*pendingWrite // versioned writes that are not yet indexed in keys
-	keys              map[string]bool // keys that the versioned writes modify
+	unindexed         []*pendingWrite // versioned writes whose keys are not yet in versionedKeys
+	versionedKeys     map[string]bool // keys that the versioned writes modify
 }
 
 // add adds a write to the group if it fits, and reports whether it did. The first write always
 // fits.
 func (g *groupBuilder) add(w *pendingWrite) bool {
 	reads := CheckCost(w.Conditions)
-	if g.writes > 0 && (g.alone || w.alone || g.writes == command.MaxWrites ||
-		g.bytes+len(w.encoded) > maxGroupBytes || g.reads+reads > MaxGroupReads ||
-		g.conditions+len(w.Conditions) > maxGroupConditions || g.overwrites(w)) {
-		return false
+	if g.writes > 0 {
+		needsOwnGroup := g.alone || w.alone
+		exceedsLimits := g.writes == command.MaxWrites ||
+			g.bytes+len(w.encoded) > maxGroupBytes ||
+			g.reads+reads > MaxGroupReads ||
+			g.conditions+len(w.Conditions) > maxGroupConditions
+		if needsOwnGroup || exceedsLimits || g.overwritesVersionedKey(w) {
+			return false
+		}
 	}
 	g.writes++
 	g.bytes += len(w.encoded)
@@ -76,28 +81,28 @@ func (g *groupBuilder) add(w *pendingWrite) bool {
 	g.conditions += len(w.Conditions)
 	g.alone = w.alone
 	if w.Versioned {
-		g.versioned = append(g.versioned, w)
+		g.unindexed = append(g.unindexed, w)
 	}
 	return true
 }
 
-// overwrites reports whether w modifies a key that a versioned write in the group also modifies.
-// The group is one log entry, so both writes would get the same version.
-func (g *groupBuilder) overwrites(w *pendingWrite) bool {
-	if len(g.versioned) > 0 && g.keys == nil {
-		g.keys = map[string]bool{}
+// overwritesVersionedKey reports whether w modifies a key that a write with Write.Versioned in the
+// group also modifies. The group is one log entry, so both writes would get the same version.
+func (g *groupBuilder) overwritesVersionedKey(w *pendingWrite) bool {
+	if len(g.unindexed) > 0 && g.versionedKeys == nil {
+		g.versionedKeys = map[string]bool{}
 	}
 	// Index the keys lazily, not in add: a write with thousands of keys often fills its group, and
 	// then the index is never used.
-	for _, v := range g.versioned {
+	for _, v := range g.unindexed {
 		for _, op := range v.Ops {
 			if !keyspace.IsLeaseUsed(op.Key) { // every write under a lease sets this key; order is irrelevant
-				g.keys[string(op.Key)] = true
+				g.versionedKeys[string(op.Key)] = true
 			}
 		}
 	}
-	g.versioned = nil
-	return g.keys != nil && slices.ContainsFunc(w.Ops, func(op command.Op) bool { return g.keys[string(op.Key)] })
+	g.unindexed = nil
+	return g.versionedKeys != nil && slices.ContainsFunc(w.Ops, func(op command.Op) bool { return g.versionedKeys[string(op.Key)] })
 }
 
 // ReadOverhead is the cost, in bytes, that each key in a read set adds to the length of its

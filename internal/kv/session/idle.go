@@ -39,10 +39,11 @@ const (
 // not decide anything, and a writer that could not send while there was no leader was not idle.
 func ExpireIdle(ctx context.Context, table Table, capacity int, propose func(ctx context.Context, cmd []byte) error) {
 	var applied []uint64 // applied index at each check, oldest first
-	// closeIdleFor returns commands that close the sessions which have been idle for d. The index
-	// that was applied d ago stands in for that point in time.
+	// closeIdleFor returns commands that close the sessions which have been idle for d, but
+	// leaves keep sessions open. The index that was applied d ago stands in for that point in time.
 	closeIdleFor := func(d time.Duration, keep int) [][]byte {
-		check := len(applied) - 1 - int(d/idleCheckInterval)
+		checksAgo := int(d / idleCheckInterval)
+		check := len(applied) - 1 - checksAgo
 		if check < 0 {
 			return nil
 		}
@@ -50,7 +51,8 @@ func ExpireIdle(ctx context.Context, table Table, capacity int, propose func(ctx
 	}
 	for range syncutil.Every(ctx, idleCheckInterval) {
 		applied = append(applied, table.Applied())
-		applied = applied[max(0, len(applied)-1-int(longIdle/idleCheckInterval)):]
+		const maxHistory = int(longIdle/idleCheckInterval) + 1
+		applied = applied[max(0, len(applied)-maxHistory):]
 		for expired := true; expired; {
 			cmds := closeIdleFor(longIdle, capacity/2)
 			if len(cmds) == 0 {

@@ -31,27 +31,29 @@ func (l Limits) ForOwner() Limits {
 	return l
 }
 
-// ownedPrefix reports whether the write is made by the owner of a prefix, which shows in a
-// condition on the prefix's record in keyspace.Owners. free is the number of leading bytes of each
-// key that do not count towards Limits.Batch.
-func ownedPrefix(conditions []command.Condition) (free int, owner bool) {
+// ownedPrefix reports whether the write is made by the owner of a prefix, such as a mirror. An
+// owner's write has a condition on the prefix's record in keyspace.Owners. uncountedBytes is the
+// number of leading bytes of each key that do not count towards Limits.Batch.
+func ownedPrefix(conditions []command.Condition) (uncountedBytes int, byOwner bool) {
 	for _, c := range conditions {
 		if keyspace.Owners.Has(c.Key) {
-			free, owner = max(free, min(len(keyspace.Owners.Key(c.Key)), ownerFreePrefix)), true
+			prefix := keyspace.Owners.Key(c.Key)
+			uncountedBytes = max(uncountedBytes, min(len(prefix), ownerFreePrefix))
+			byOwner = true
 		}
 	}
-	return free, owner
+	return uncountedBytes, byOwner
 }
 
 // Check returns an error if a write exceeds the limits.
 func (l Limits) Check(w command.Write) error {
-	if _, owner := ownedPrefix(w.Conditions); owner {
+	if _, byOwner := ownedPrefix(w.Conditions); byOwner {
 		l = l.ForOwner()
 	}
 	for _, op := range w.Ops {
-		switch key := keySize(op); {
-		case key > l.Key:
-			return fmt.Errorf("key of %d bytes, the limit is %d (MaxKeySize)", key, l.Key)
+		switch size := keySize(op); {
+		case size > l.Key:
+			return fmt.Errorf("key of %d bytes, the limit is %d (MaxKeySize)", size, l.Key)
 		case len(op.Value) > l.Value:
 			return fmt.Errorf("value of %d bytes, the limit is %d (MaxValueSize)", len(op.Value), l.Value)
 		}
@@ -70,9 +72,9 @@ func (l Limits) Check(w command.Write) error {
 
 // Size returns how many bytes of a write count towards Limits.Batch.
 func Size(w command.Write) (total int) {
-	free, _ := ownedPrefix(w.Conditions)
+	uncountedBytes, _ := ownedPrefix(w.Conditions)
 	for _, op := range w.Ops {
-		total += max(keySize(op)-free, 0) + len(op.Value) + opOverhead
+		total += max(keySize(op)-uncountedBytes, 0) + len(op.Value) + opOverhead
 	}
 	for _, c := range w.Conditions {
 		total += len(c.Key) + len(c.Value) + len(c.Limit) + 2*opOverhead
@@ -83,19 +85,19 @@ func Size(w command.Write) (total int) {
 // keySize returns how many bytes of an operation count towards Limits.Key. For the record that
 // attaches a key to a lease, only the attached key counts.
 func keySize(op command.Op) int {
-	name := op.Key
-	if attached, ok := keyspace.Attached(name); ok {
-		name = attached
+	key := op.Key
+	if attached, ok := keyspace.Attached(key); ok {
+		key = attached
 	}
-	size := len(name) - len(keyspace.Users) // an extension's key also pays for its longer prefix
+	size := len(key) - len(keyspace.Users) // an extension's key also pays for its longer prefix
 	if op.Kind == command.OpAppend {
 		size += command.SuffixLen
 	}
 	return size
 }
 
-// checkNoDuplicateValueConditions returns an error if there are two conditions on the value of one key, which the state
-// machine would read twice.
+// checkNoDuplicateValueConditions returns an error if there are two conditions on the value of one
+// key, which the state machine would read twice.
 func checkNoDuplicateValueConditions(conditions []command.Condition) error {
 	compared := map[string]bool{}
 	for _, c := range conditions {

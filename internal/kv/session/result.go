@@ -38,27 +38,27 @@ var errBadResult = errors.New("malformed result")
 // resultOf returns the result of the write with sequence number seq, or ErrSessionExpired if the
 // state machine no longer has the result. encoded is the write, and is used to explain a rejection.
 // It is nil if the result may belong to a different write with the same sequence number.
-func resultOf(o command.Outcome, seq uint64, encoded []byte) (Receipt, error) {
-	switch o.Status {
+func resultOf(outcome command.Outcome, seq uint64, encoded []byte) (Receipt, error) {
+	switch outcome.Status {
 	case command.StatusOK:
 	case command.StatusCancelled:
 		return Receipt{}, errs.WithCause(errs.ErrNotApplied, errCancelled)
 	default:
 		return Receipt{}, errs.ErrSessionExpired
 	}
-	if r, rejected := o.RejectionOf(seq); rejected {
-		if missing, denied := r.Missing(); denied {
-			return Receipt{}, errs.WithCause(errs.ErrDenied, deniedCause(encoded, missing))
+	if rejection, rejected := outcome.RejectionOf(seq); rejected {
+		if needIndex, denied := rejection.Missing(); denied {
+			return Receipt{}, errs.WithCause(errs.ErrDenied, deniedCause(encoded, needIndex))
 		}
-		if op, readOnly := r.Owned(); readOnly {
-			return Receipt{}, errs.WithCause(errs.ErrReadOnly, readOnlyCause(encoded, op))
+		if opIndex, readOnly := rejection.Owned(); readOnly {
+			return Receipt{}, errs.WithCause(errs.ErrReadOnly, readOnlyCause(encoded, opIndex))
 		}
-		if r.TooOld {
+		if rejection.TooOld {
 			return Receipt{}, errs.WithCause(errs.ErrConflict, ErrTooOld)
 		}
-		return Receipt{}, errs.WithCause(errs.ErrConflict, conflictCause(encoded, r))
+		return Receipt{}, errs.WithCause(errs.ErrConflict, conflictCause(encoded, rejection))
 	}
-	return Receipt{Version: o.Index, Seq: seq}, nil
+	return Receipt{Version: outcome.Index, Seq: seq}, nil
 }
 
 // Conflict is the cause of an ErrConflict.
@@ -80,14 +80,20 @@ func conflictCause(encoded []byte, r command.Rejection) error {
 	switch {
 	case err != nil:
 		return err
-	case int(r.Condition) >= len(w.Conditions):
+	case int(r.Condition) >= len(w.Conditions): // the conditions held, and an append failed
 		return errors.New("the generated key already exists")
 	}
-	return &Conflict{int(r.Condition), conflictKey(w.Conditions, int(r.Condition)), describeViolation(w.Conditions[r.Condition])}
+	violated := int(r.Condition)
+	return &Conflict{
+		Condition: violated,
+		Key:       conflictKey(w.Conditions, violated),
+		Reason:    describeViolation(w.Conditions[violated]),
+	}
 }
 
 // deniedCause returns an error that names the missing permission, or nil if encoded is nil.
-func deniedCause(encoded []byte, missing int) error {
+// needIndex is the position of that permission among those that the encoded write needs.
+func deniedCause(encoded []byte, needIndex int) error {
 	if encoded == nil {
 		return nil
 	}
@@ -95,26 +101,26 @@ func deniedCause(encoded []byte, missing int) error {
 	if err != nil {
 		return err
 	}
-	if needs := access.Needs(w.Ops, w.Conditions); missing < len(needs) {
-		return fmt.Errorf("no right to %v", needs[missing])
+	if needs := access.Needs(w.Ops, w.Conditions); needIndex < len(needs) {
+		return fmt.Errorf("no right to %v", needs[needIndex])
 	}
 	return nil
 }
 
-// readOnlyCause returns an error that explains why operation op was refused as read-only, or nil if
-// encoded is nil.
-func readOnlyCause(encoded []byte, op int) error {
+// readOnlyCause returns an error that explains why the operation at opIndex of the encoded write
+// was refused as read-only, or nil if encoded is nil.
+func readOnlyCause(encoded []byte, opIndex int) error {
 	if encoded == nil {
 		return nil
 	}
 	w, err := command.DecodeWrite(encoded)
 	switch {
-	case err != nil || op >= len(w.Ops):
+	case err != nil || opIndex >= len(w.Ops):
 		return err
-	case keyspace.Owners.Has(w.Ops[op].Key):
+	case keyspace.Owners.Has(w.Ops[opIndex].Key):
 		return errors.New("there are too many owners")
 	}
-	return fmt.Errorf("only the owner of its prefix can change key %s", keyspace.Describe(w.Ops[op].Key))
+	return fmt.Errorf("only the owner of its prefix can change key %s", keyspace.Describe(w.Ops[opIndex].Key))
 }
 
 // conflictKey returns the key on which conflicting transactions queue for their retries. That is

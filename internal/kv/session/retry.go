@@ -27,23 +27,23 @@ type RetryPolicy struct {
 var ErrRetriesUsedUp = errors.New("retries used up")
 
 // Pause sleeps before a retry, for between half and all of the backoff. retry counts from 0.
-// Closing the channel early cuts the sleep short. A non-nil error is the reason not to retry:
+// Closing wake, which may be nil, cuts the sleep short. A non-nil error is the reason not to retry:
 // ErrRetriesUsedUp, or the context's error.
-func (p RetryPolicy) Pause(ctx context.Context, retry int, early <-chan struct{}) error {
+func (p RetryPolicy) Pause(ctx context.Context, retry int, wake <-chan struct{}) error {
 	if p.Count > 0 && retry >= p.Count {
 		return ErrRetriesUsedUp
 	}
-	doublings := 4
+	maxDoublings := 4
 	if p.Polling {
-		doublings = 2
+		maxDoublings = 2
 	}
-	d := p.Wait << min(retry, doublings)
-	timer := time.NewTimer(d/2 + rand.N(d/2+1))
+	backoff := p.Wait << min(retry, maxDoublings)
+	timer := time.NewTimer(backoff/2 + rand.N(backoff/2+1))
 	defer timer.Stop()
 	select {
 	case <-timer.C:
 		return nil
-	case <-early:
+	case <-wake:
 		return nil
 	case <-ctx.Done():
 		return errs.ContextError(ctx)
@@ -57,7 +57,7 @@ func GaveUp(reason, last error) error {
 	if last == nil {
 		return reason
 	}
-	return &gaveUp{reason, last}
+	return &gaveUp{reason: reason, last: last}
 }
 
 // gaveUp is the error that GaveUp returns.
@@ -70,7 +70,10 @@ func (e *gaveUp) Error() string {
 // Is matches both wrapped errors, except for the kinds of write errors and ErrNotFound, which the
 // caller would take for the result of the whole operation.
 func (e *gaveUp) Is(target error) bool {
-	return !errs.IsKind(target) && target != leveldb.ErrNotFound && (errors.Is(e.reason, target) || errors.Is(e.last, target))
+	if errs.IsKind(target) || target == leveldb.ErrNotFound {
+		return false
+	}
+	return errors.Is(e.reason, target) || errors.Is(e.last, target)
 }
 
 // As looks only at the reason, such as the cause of a canceled context. The last attempt's error may
@@ -125,7 +128,7 @@ func (es nodeErrors) with(e *NodeError) nodeErrors {
 	es = slices.Clone(es)
 	for i, before := range es {
 		if before.Node == e.Node {
-			es[i] = &NodeError{e.Node, BetterError(before.Err, e.Err)}
+			es[i] = &NodeError{Node: e.Node, Err: BetterError(before.Err, e.Err)}
 			return es
 		}
 	}

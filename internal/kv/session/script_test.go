@@ -148,8 +148,8 @@ func inBubble(t *testing.T, retries int, test func(*writerTest)) {
 		test(p)
 		end(errStopped)
 		p.Close(errStopped)
-		if p.groupsInFlight != 0 || len(p.numbers.outstanding) != 0 || len(p.waiting) != 0 {
-			t.Errorf("left over: %d groups, numbers %v, %d writes", p.groupsInFlight, p.numbers.outstanding, len(p.waiting))
+		if p.groupsInFlight != 0 || len(p.sequencer.outstanding) != 0 || len(p.waiting) != 0 {
+			t.Errorf("left over: %d groups, numbers %v, %d writes", p.groupsInFlight, p.sequencer.outstanding, len(p.waiting))
 		}
 	})
 }

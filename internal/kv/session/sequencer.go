@@ -37,7 +37,7 @@ const (
 //
 // For example, a writer sends three groups (real gaps are up to 2^32):
 //
-//	group  gap  span   start of the gap (low)
+//	group  gap  span   start of the gap
 //	A      1-4  5-6    1
 //	B      7-9  10     7
 //	C      11   12-14  11
@@ -62,37 +62,46 @@ type sequencer struct {
 // outstandingSpan holds the sequence numbers of a group that may still be sent or resent.
 type outstandingSpan struct {
 	command.Span
-	low     uint64 // start of the gap before the span
-	ordinal int    // position of the group in the session, from 1
-	writes  int    // number of writes numbered before this group
+	gapStart     uint64 // start of the gap before the span
+	ordinal      int    // position of the group in the session, from 1
+	writesBefore int    // number of writes numbered before this group
 }
 
 // keptSpan is a retired span whose results the state machine must retain, because a caller holds a
 // retry token for one of its writes.
 type keptSpan struct {
 	command.Span
-	since     time.Time // when the span was retired
-	delivered bool      // all callers have their results, so this span is evicted first
+	retiredAt time.Time
+	delivered bool // all callers have their results, so this span is evicted first
 }
 
 // assign returns the sequence numbers for a group of n writes, after skipping gap numbers. The span
 // is outstanding until retire is called. ok is false if the group would be more than maxOvertaking
 // groups or command.MaxAhead writes ahead of the oldest outstanding group.
 func (s *sequencer) assign(n int, gap uint32) (span command.Span, ok bool) {
-	low := s.last + 1
-	span = command.Span{First: low + uint64(gap), Count: uint64(n)}
-	if span.First>>32 != (span.End()-1)>>32 {
-		span.First = (span.End() - 1) >> 32 << 32 // appended keys sort by the low 32 bits, which must not wrap
+	gapStart := s.last + 1
+	span = command.Span{First: gapStart + uint64(gap), Count: uint64(n)}
+	// Keys from DB.Append sort by the low 32 bits of the sequence number, so those must not wrap
+	// within a span. Move a span that would cross a multiple of 2^32 up to that multiple.
+	if boundary := (span.End() - 1) >> 32 << 32; span.First < boundary {
+		span.First = boundary
 	}
 	if len(s.outstanding) > 0 {
 		oldest := s.outstanding[0]
-		if s.groups-oldest.ordinal >= maxOvertaking || s.writes+n-oldest.writes > command.MaxAhead {
+		groupsAhead := s.groups - oldest.ordinal
+		writesAhead := s.writes + n - oldest.writesBefore
+		if groupsAhead >= maxOvertaking || writesAhead > command.MaxAhead {
 			return span, false
 		}
 	}
 	s.last = span.End() - 1
 	s.groups++
-	s.outstanding = append(s.outstanding, outstandingSpan{span, low, s.groups, s.writes})
+	s.outstanding = append(s.outstanding, outstandingSpan{
+		Span:         span,
+		gapStart:     gapStart,
+		ordinal:      s.groups,
+		writesBefore: s.writes,
+	})
 	s.writes += n
 	return span, true
 }
@@ -142,7 +151,7 @@ func (s *sequencer) retire(session uint64, span command.Span, keep, delivered bo
 		return
 	}
 	now := time.Now()
-	s.kept = slices.DeleteFunc(s.kept, func(k keptSpan) bool { return now.Sub(k.since) > resultRetention })
+	s.kept = slices.DeleteFunc(s.kept, func(k keptSpan) bool { return now.Sub(k.retiredAt) > resultRetention })
 	if len(s.kept) >= command.MaxKept {
 		victim := max(0, slices.IndexFunc(s.kept, func(k keptSpan) bool { return k.delivered }))
 		s.kept = slices.Delete(s.kept, victim, victim+1)
@@ -150,7 +159,7 @@ func (s *sequencer) retire(session uint64, span command.Span, keep, delivered bo
 	position, _ := slices.BinarySearchFunc(s.kept, span.First, func(k keptSpan, first uint64) int {
 		return cmp.Compare(k.First, first)
 	})
-	s.kept = slices.Insert(s.kept, position, keptSpan{span, now, delivered})
+	s.kept = slices.Insert(s.kept, position, keptSpan{Span: span, retiredAt: now, delivered: delivered})
 }
 
 // forget removes a kept span, because no caller will ask for its results.
@@ -169,10 +178,10 @@ func (s *sequencer) forget(session uint64, span command.Span) {
 func (s *sequencer) retention() (low uint64, kept []command.Span) {
 	low = s.last + 1
 	if len(s.outstanding) > 0 {
-		low = s.outstanding[0].low
+		low = s.outstanding[0].gapStart
 	}
 	for _, k := range s.kept {
-		if k.First < low && time.Since(k.since) <= resultRetention {
+		if k.First < low && time.Since(k.retiredAt) <= resultRetention {
 			kept = append(kept, k.Span)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"math"
 	"strconv"
 	"strings"
 
@@ -28,31 +29,34 @@ func (id writeID) token() Token {
 	return Token(fmt.Sprintf("%s-%d-%d-%x", id.cluster, id.session, id.seq, id.proof))
 }
 
-// parse decodes a token. It returns errToken unless the token is exactly what writeID.token
-// produces.
+// parse decodes a token. It returns errMalformedToken unless the token is exactly what
+// writeID.token produces.
 func (t Token) parse() (id writeID, err error) {
 	parts := strings.Split(string(t), "-")
 	if len(parts) != 4 {
-		return writeID{}, errToken
+		return writeID{}, errMalformedToken
 	}
-	var errs [4]error
-	id.cluster, errs[0] = wire.ParseClusterID(parts[0])
-	id.session, errs[1] = strconv.ParseUint(parts[1], 10, 64)
-	id.seq, errs[2] = strconv.ParseUint(parts[2], 10, 64)
-	proof, err := hex.DecodeString(parts[3])
+	cluster, clusterErr := wire.ParseClusterID(parts[0])
+	session, sessionErr := strconv.ParseUint(parts[1], 10, 64)
+	seq, seqErr := strconv.ParseUint(parts[2], 10, 64)
+	proof, proofErr := hex.DecodeString(parts[3])
+	if errors.Join(clusterErr, sessionErr, seqErr, proofErr) != nil {
+		return writeID{}, errMalformedToken
+	}
+	id = writeID{cluster: cluster, session: session, seq: seq}
 	copy(id.proof[:], proof)
-	errs[3] = err
-	if errors.Join(errs[:]...) != nil || id.seq+1 == 0 || id.token() != t {
-		return writeID{}, errToken
+	spanOverflows := seq == math.MaxUint64 // the write's span ends at seq+1
+	if spanOverflows || id.token() != t {
+		return writeID{}, errMalformedToken
 	}
 	return id, nil
 }
 
 var (
-	errToken        = errs.NewControl("malformed token")
-	errUsedUp       = errors.New("the token is used up: the write was cancelled when its result was requested")
-	errOtherCluster = errs.NewControl("the token is of another cluster")
-	errNoClusterID  = errors.New("the id of this cluster is not known yet")
+	errMalformedToken = errs.NewControl("malformed token")
+	errUsedUp         = errors.New("the token is used up: the write was cancelled when its result was requested")
+	errOtherCluster   = errs.NewControl("the token is of another cluster")
+	errNoClusterID    = errors.New("the id of this cluster is not known yet")
 )
 
 // Resolve returns the result of the write that token identifies. If the write has not reached the
@@ -67,11 +71,12 @@ func (w *Writer) Resolve(ctx context.Context, token Token) (Receipt, error) {
 // was applied, the state machine deduplicates the retry and returns the original result.
 func (w *Writer) retryWithToken(ctx context.Context, token Token, encoded []byte) (Receipt, error) {
 	r, err := w.sendWithToken(ctx, token, func(id writeID) []byte {
-		return command.EncodeWrites(id.session, id.proof, id.seq, 0, nil, [][]byte{encoded})
+		const lowWaterMark = 0 // lets the state machine drop no results
+		return command.EncodeWrites(id.session, id.proof, id.seq, lowWaterMark, nil, [][]byte{encoded})
 	})
 	switch {
 	case errors.Is(err, errs.ErrUnknownOutcome): // keep this kind, whatever the cause
-	case errors.Is(err, errToken), errors.Is(err, errOtherCluster):
+	case errors.Is(err, errMalformedToken), errors.Is(err, errOtherCluster):
 		err = errs.WithCause(errs.ErrRejected, err)
 	case errors.Is(err, errCancelled): // every further retry would be canceled too
 		err = errs.WithCause(errs.ErrRejected, errUsedUp)
@@ -79,10 +84,10 @@ func (w *Writer) retryWithToken(ctx context.Context, token Token, encoded []byte
 	return r, err
 }
 
-// sendWithToken sends the command that cmd builds for the token's write, and retries until it has
+// sendWithToken sends the command from buildCommand for the token's write, and retries until it has
 // that write's result. It sends nothing for a token that is malformed or from another cluster, and
 // returns that error. If it gives up otherwise, the error is ErrUnknownOutcome with the same token.
-func (w *Writer) sendWithToken(ctx context.Context, token Token, cmd func(writeID) []byte) (Receipt, error) {
+func (w *Writer) sendWithToken(ctx context.Context, token Token, buildCommand func(writeID) []byte) (Receipt, error) {
 	id, err := token.parse()
 	if err != nil {
 		return Receipt{}, err
@@ -92,24 +97,25 @@ func (w *Writer) sendWithToken(ctx context.Context, token Token, cmd func(writeI
 	defer context.AfterFunc(w.ctx, func() { cancel(context.Cause(w.ctx)) })()
 
 	var lastErr error
-	for n := 0; ; n++ {
+	for retries := 0; ; retries++ {
 		leaderChanged := w.config.LeaderChanged()
-		o, err := w.sendWithTokenOnce(ctx, id, cmd(id))
+		outcome, err := w.sendWithTokenOnce(ctx, id, buildCommand(id))
 		switch {
 		case errors.Is(err, errOtherCluster):
 			return Receipt{}, err
 		case err == nil:
-			r, err := resultOf(o, id.seq, nil)
+			r, err := resultOf(outcome, id.seq, nil)
 			if err == errs.ErrSessionExpired {
 				err = UnknownOutcome(token, err)
 			}
 			return r, err
 		case errors.Is(err, errs.ErrTooLarge), errors.Is(err, errs.ErrNoSpace), errors.Is(err, errs.ErrOtherCluster):
+			// Retrying is pointless, and the refusal says nothing about the original write.
 			return Receipt{}, UnknownOutcome(token, err)
 		}
 		lastErr = BetterError(lastErr, err)
-		if stop := w.config.Retry.Pause(ctx, n, leaderChanged); stop != nil {
-			return Receipt{}, UnknownOutcome(token, GaveUp(stop, lastErr))
+		if stopReason := w.config.Retry.Pause(ctx, retries, leaderChanged); stopReason != nil {
+			return Receipt{}, UnknownOutcome(token, GaveUp(stopReason, lastErr))
 		}
 	}
 }

@@ -59,13 +59,13 @@ type Writer struct {
 	groupsInFlight int         // number of groups, including a group that is forming
 	writesInFlight int         // number of writes in those groups
 	expectedWrites int         // writes that the next group can expect, see awaitCallers
-	numbers        sequencer
+	sequencer      sequencer
 }
 
 // pendingWrite is a write whose caller is waiting for the result.
 type pendingWrite struct {
 	*Write
-	since     time.Time   // when the write was queued
+	queuedAt  time.Time
 	done      chan result // buffered, because the caller may have stopped waiting
 	group     *group      // nil until the write joins a group
 	abandoned bool        // the caller stopped waiting after the write was sent
@@ -98,7 +98,7 @@ func (w *Writer) Write(ctx context.Context, write *Write) (Receipt, error) {
 	if ctx.Err() != nil {
 		return Receipt{}, errs.WithCause(errs.ErrNotApplied, errs.ContextError(ctx))
 	}
-	p := &pendingWrite{Write: write, since: time.Now(), done: make(chan result, 1)}
+	p := &pendingWrite{Write: write, queuedAt: time.Now(), done: make(chan result, 1)}
 	if err := w.enqueue(p); err != nil {
 		return Receipt{}, err
 	}
@@ -122,14 +122,16 @@ func (w *Writer) enqueue(p *pendingWrite) error {
 	return nil
 }
 
-// maybeStartGroup starts a goroutine that sends the waiting writes as a group, unless they should wait for
-// more writes (see maxLinger) or for a group to finish. The caller holds mu.
+// maybeStartGroup starts a goroutine that sends the waiting writes as a group, unless they should
+// wait for more writes (see maxLinger) or for a group to finish. The caller holds mu.
 func (w *Writer) maybeStartGroup() {
 	if len(w.waiting) == 0 || w.forming || w.groupsInFlight == maxInFlight {
 		return
 	}
-	if remaining := w.linger - time.Since(w.waiting[0].since); remaining > 0 && len(w.waiting) < w.writesInFlight {
-		w.lingerTimer.Reset(remaining)
+	lingerLeft := w.linger - time.Since(w.waiting[0].queuedAt)
+	groupIsSmall := len(w.waiting) < w.writesInFlight
+	if groupIsSmall && lingerLeft > 0 {
+		w.lingerTimer.Reset(lingerLeft)
 		return
 	}
 	w.forming = true
@@ -149,21 +151,21 @@ func (w *Writer) abandon(ctx context.Context, p *pendingWrite) (Receipt, error) 
 	default:
 	}
 	g := p.group
-	if g == nil {
+	if g == nil { // the write is still in the queue
 		w.waiting = slices.DeleteFunc(w.waiting, func(other *pendingWrite) bool { return other == p })
 		return Receipt{}, errs.WithCause(errs.ErrNotApplied, errs.ContextError(ctx))
 	}
 	index := slices.Index(g.writes, p)
 	cause := GaveUp(errs.ContextError(ctx), g.lastErr)
 	err := errs.WithCause(errs.ErrNotApplied, cause)
-	if g.sent {
+	if g.mayBeInLog {
 		err = w.unknownOutcome(g, index, cause)
 		p.abandoned = true
-		g.abandoned++
+		g.abandonedWrites++
 	} else {
 		g.writes = slices.Delete(g.writes, index, index+1)
 	}
-	if g.abandoned >= len(g.writes) {
+	if g.abandonedWrites >= len(g.writes) { // no caller is waiting any more
 		g.cancel(context.Canceled)
 	}
 	return Receipt{}, err
@@ -225,9 +227,10 @@ func (w *Writer) releaseGroup(g *group) {
 	g.cancel(nil)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if g.sent {
-		keep, delivered := g.tokenIssued || g.retained > 0, !g.tokenIssued
-		w.numbers.retire(g.session, g.span, keep, delivered)
+	if g.mayBeInLog {
+		keep := g.tokenIssued || g.keptResults > 0 // a caller may still look up a result
+		delivered := !g.tokenIssued                // no caller was left with an unknown outcome
+		w.sequencer.retire(g.session, g.span, keep, delivered)
 		g.released = true
 	}
 	w.groupsInFlight--
@@ -246,9 +249,10 @@ func (w *Writer) openSession(ctx context.Context) (uint64, error) {
 		return 0, errs.ContextError(ctx)
 	}
 	w.mu.Lock()
-	session, usedUp := w.numbers.session, w.numbers.last > maxSeq
+	session := w.sequencer.session
+	exhausted := w.sequencer.last > maxSeq
 	w.mu.Unlock()
-	if session != 0 && !usedUp {
+	if session != 0 && !exhausted {
 		return session, nil
 	}
 	var secret command.Proof
@@ -265,8 +269,8 @@ func (w *Writer) openSession(ctx context.Context) (uint64, error) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.numbers.wakeWaiters()
-	w.numbers = sequencer{session: res.Index, secret: secret}
+	w.sequencer.wakeWaiters()
+	w.sequencer = sequencer{session: res.Index, secret: secret} // a session's ID is its log index
 	return res.Index, nil
 }
 
@@ -275,9 +279,9 @@ func (w *Writer) openSession(ctx context.Context) (uint64, error) {
 func (w *Writer) dropSession(session uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.numbers.session == session {
-		w.numbers.wakeWaiters()
-		w.numbers = sequencer{}
+	if w.sequencer.session == session {
+		w.sequencer.wakeWaiters()
+		w.sequencer = sequencer{}
 	}
 }
 
@@ -309,12 +313,12 @@ func (w *Writer) Idle() bool {
 func (w *Writer) EndSession() []byte {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.numbers.session == 0 || len(w.numbers.outstanding)+len(w.numbers.kept) > 0 {
+	if w.sequencer.session == 0 || len(w.sequencer.outstanding)+len(w.sequencer.kept) > 0 {
 		return nil
 	}
-	end := command.EncodeEnd(w.numbers.session, w.numbers.secret)
-	w.numbers = sequencer{} // a later write opens a new session
-	return end
+	closeCmd := command.EncodeEnd(w.sequencer.session, w.sequencer.secret)
+	w.sequencer = sequencer{} // a later write opens a new session
+	return closeCmd
 }
 
 // retireTimeout limits Retire's attempt to close a session. If the attempt fails, the session
@@ -324,9 +328,9 @@ const retireTimeout = 10 * time.Second
 // Retire tries to close the session of a writer that is no longer needed. The writer remains
 // usable.
 func (w *Writer) Retire() {
-	if end := w.EndSession(); end != nil {
+	if closeCmd := w.EndSession(); closeCmd != nil {
 		ctx, cancel := context.WithTimeout(w.ctx, retireTimeout)
 		defer cancel()
-		_, _ = w.config.Send(ctx, end)
+		_, _ = w.config.Send(ctx, closeCmd)
 	}
 }

@@ -34,7 +34,7 @@ func TestWriters(t *testing.T) {
 		return got
 	}
 	first, second := writer(0), writer(1)
-	second.numbers.session = 17
+	second.sequencer.session = 17
 	for i := range maxWriters {
 		if i != 1 {
 			writer(i)

@@ -193,7 +193,7 @@ var coreBugs = []bug{
 		name: "a refused retry is reported as not applied",
 		edits: []edit{{
 			file: "internal/kv/session/group.go",
-			old:  "errors.Is(err, errs.ErrNoSpace)) && !again:",
+			old:  "errors.Is(err, errs.ErrNoSpace)) && !isResend:",
 			new:  "errors.Is(err, errs.ErrNoSpace)) && g != nil:",
 		}},
 		says: `want ErrUnknownOutcome`, of: "internal/testing/clustertest/recovery", test: "TestRefusedRetryHasAnUnknownOutcome", alone: true,
