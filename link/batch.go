@@ -13,16 +13,16 @@ import (
 )
 
 // change is the latest change of a key or group in a batch, from a feed or from a full comparison.
-type change struct {
-	version        uint64
-	time           time.Time // zero in a comparison
-	value          []byte    // of a single key; nil if it was deleted
-	deletion       *change   // the latest deletion up to and including this change
-	hasEarlier     bool      // the batch has an earlier change of the unit
-	fromComparison bool      // not from a feed, so it may need an exchange in each direction
-	lowPriority    bool      // it is from a comparison or a backlog, so other writes go first
-	isRetry        bool      // it is from side.waiting
-	offeredTo      *site     // the cluster that stores an offer for it (see type offer), or nil
+type keyChange struct {
+	version          uint64
+	time             time.Time      // zero in a comparison
+	value            []byte         // of a single key; nil if it was deleted
+	deletion         *keyChange     // the latest deletion up to and including this change
+	hasEarlierChange bool           // the batch has an earlier change of the unit
+	fromFeed         bool           // not from a feed, so it may need an exchange in each direction
+	lowPriority      bool           // it is from a comparison or a backlog, so other writes go first
+	isRetry          bool           // it is from side.waiting
+	offeredTo        *clusterHandle // the cluster that stores an offer for it (see type offer), or nil
 }
 
 // Concurrency limits for one batch. An exchange holds the values of both clusters in memory.
@@ -33,41 +33,41 @@ const (
 
 // mergeBatch merges changes of s into its peer, by a fast copy if possible, otherwise by a full
 // exchange. When it returns nil, each unit is merged, waiting for a retry, or refused.
-func (l *link) mergeBatch(ctx context.Context, s *side, changes map[unit]*change) error {
+func (l *link) mergeBatch(ctx context.Context, source *linkedCluster, changes map[keyOrGroup]*keyChange) error {
 	var mu sync.Mutex
-	slowPath := map[unit]*change{}
+	slowPath := map[keyOrGroup]*keyChange{}
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.SetLimit(maxFastCopies)
-	for u, c := range changes {
-		if !c.fromComparison && !c.isRetry && s.isOwnWrite(u, c) {
+	for key, change := range changes {
+		if change.fromFeed && !change.isRetry && source.isOwnWrite(key, change) {
 			continue
 		}
-		l.hadChanges.Store(true)
+		l.changedSinceRestoreCheck.Store(true)
 		group.Go(func() error {
-			e := exchange{link: l, source: s, unit: u, change: c}
+			e := exchange{link: l, source: source, key: key, change: change}
 			done, err := e.tryFastCopy(groupCtx)
 			if done || ignore(err, skiff.ErrConflict) != nil && !isRefusal(err) {
 				return err
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			slowPath[u] = c
+			slowPath[key] = change
 			return nil
 		})
 	}
 	if err := group.Wait(); err != nil {
 		return err
 	}
-	return l.exchangeAll(ctx, s, slowPath)
+	return l.exchangeAll(ctx, source, slowPath)
 }
 
 // exchangeAll runs an exchange for each change. Their first attempts share a snapshot per cluster.
-func (l *link) exchangeAll(ctx context.Context, s *side, changes map[unit]*change) error {
+func (l *link) exchangeAll(ctx context.Context, source *linkedCluster, changes map[keyOrGroup]*keyChange) error {
 	if len(changes) == 0 {
 		return nil
 	}
-	snapshots := map[*side]*skiff.Snapshot{}
-	for _, cluster := range []*side{s, s.peer} {
+	snapshots := map[*linkedCluster]*skiff.Snapshot{}
+	for _, cluster := range []*linkedCluster{source, source.peer} {
 		snapshot, err := cluster.db.WithContext(ctx).GetSnapshot()
 		if err != nil {
 			return err
@@ -77,97 +77,97 @@ func (l *link) exchangeAll(ctx context.Context, s *side, changes map[unit]*chang
 	}
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxExchanges)
-	for u, c := range changes {
-		e := exchange{link: l, source: s, unit: u, change: c, snapshots: maps.Clone(snapshots)}
-		group.Go(func() error { return e.runAndRecord(ctx) })
+	for key, change := range changes {
+		e := exchange{link: l, source: source, key: key, change: change, snapshots: maps.Clone(snapshots)}
+		group.Go(func() error { return e.runAndUpdateLists(ctx) })
 	}
 	return group.Wait()
 }
 
-// runAndRecord runs the exchange, and updates the lists of waiting and refused units.
-func (e *exchange) runAndRecord(ctx context.Context) error {
-	refusal := e.refused.entry(e.unit)
+// runAndUpdateLists runs the exchange, and updates the lists of waiting and refused units.
+func (e *exchange) runAndUpdateLists(ctx context.Context) error {
+	refusal := e.refusals.entry(e.key)
 	bothMerged, err := e.run(ctx)
-	e.source.updateWaiting(e.unit, e.change, err)
+	e.source.updateWaiting(e.key, e.change, err)
 	// After a gap or a refusal, the peer's feed may never report its write, so fetch that now.
-	if !bothMerged && (err == nil || err == errHotKey) && (e.change.fromComparison || refusal != nil) {
-		reverse := exchange{link: e.link, source: e.source.peer, unit: e.unit, change: &change{fromComparison: true}}
+	if !bothMerged && (err == nil || err == errHotKey) && (!e.change.fromFeed || refusal != nil) {
+		reverse := exchange{link: e.link, source: e.source.peer, key: e.key, change: &keyChange{fromFeed: false}}
 		_, reverseErr := reverse.run(ctx)
-		reverse.source.updateWaiting(e.unit, reverse.change, reverseErr)
+		reverse.source.updateWaiting(e.key, reverse.change, reverseErr)
 		err = cmp.Or(reverseErr, err)
 	}
 	if err == errHotKey {
 		return nil
 	}
-	return e.updateRefusals(ctx, e.unit, refusal, err)
+	return e.updateRefusals(ctx, e.key, refusal, err)
 }
 
 // tryFastCopy copies a single key's change if it supersedes the target's state. It reads records,
 // and writes conditionally on the versions that they imply. Unless done, a full exchange is needed.
 func (e *exchange) tryFastCopy(ctx context.Context) (done bool, err error) {
-	s, target, c, start := e.source, e.source.peer, e.change, time.Now()
-	if e.unit.group || c.isRetry || e.refused.entry(e.unit) != nil {
+	source, target, change, start := e.source, e.source.peer, e.change, time.Now()
+	if e.key.isGroup || change.isRetry || e.refusals.entry(e.key) != nil {
 		return false, nil
 	}
-	src, dst := storedState{site: s.id}, storedState{site: target.id}
-	if src.record, src.recordVersion, err = readRecord(ctx, s.meta, recordKey(e.unit)); err != nil || src.overwroteDeletion(c.deletion) {
+	src, dst := storedState{siteID: source.id}, storedState{siteID: target.id}
+	if src.record, src.recordVersion, err = readRecord(ctx, source.meta, recordKey(e.key)); err != nil || src.overwroteDeletion(change.deletion) {
 		return false, err
 	}
-	src.value = c.value
-	if c.value != nil {
-		src.version = c.version
+	src.value = change.value
+	if change.value != nil {
+		src.valueVersion = change.version
 	}
-	unstamped := src.Version < c.version
-	if unstamped {
-		if stamped, err := e.stampChange(ctx, &src); !stamped {
+	unrecorded := src.Version < change.version
+	if unrecorded {
+		if recorded, err := e.recordChange(ctx, &src); !recorded {
 			return false, err
 		}
 	}
-	if dst.record, dst.recordVersion, err = readRecord(ctx, target.meta, recordKey(e.unit)); err != nil {
+	if dst.record, dst.recordVersion, err = readRecord(ctx, target.meta, recordKey(e.key)); err != nil {
 		return false, err
 	}
 	switch order := compareRecords(&src.record, &dst.record); {
 	case order == identical:
 		return e.targetMatches(ctx, &dst.record)
-	case order != newer || src.Version != c.version || !unstamped && !src.describes(src.value, src.version):
+	case order != newer || src.Version != change.version || !unrecorded && !src.describes(src.value, src.valueVersion):
 		return false, nil
-	case dst.recordVersion == 0 && (!unstamped || time.Since(start) > time.Second):
+	case dst.recordVersion == 0 && (!unrecorded || time.Since(start) > time.Second):
 		// The target may have received the write by another path, and deleted it since.
 		var knowledge versionMatrix
-		_, err := target.getJSON(ctx, knowledgeKey(e.options.Prefix), &knowledge)
+		_, err := readJSON(ctx, target.meta, knowledgeKey(e.options.Prefix), &knowledge)
 		if err != nil || knowledge.includes(target.id, src.Writes) {
 			return false, err
 		}
 	case !dst.Deleted:
-		dst.version = dst.Version
+		dst.valueVersion = dst.Version
 	}
 	err = e.store(ctx, target, &dst, src.state, true /* isCopy */)
 	return err == nil, err
 }
 
-// stampChange stores the source's record for the change. It fails if the key has changed again.
-func (e *exchange) stampChange(ctx context.Context, src *storedState) (stamped bool, err error) {
-	s, c := e.source, e.change
-	timestamp, tombstoneGone := s.timestamp(c.time), false
+// recordChange stores the source's record for the change. It fails if the key has changed again.
+func (e *exchange) recordChange(ctx context.Context, src *storedState) (recorded bool, err error) {
+	source, change := e.source, e.change
+	timestamp, tombstoneGone := source.timestamp(change.time), false
 	switch {
-	case c.fromComparison:
-		timestamp, err = e.timestampOf(ctx, s, e.unit, c.version, c.version)
-	case c.value == nil && (src.Deleted || src.recordVersion == 0):
-		tombstoneGone, err = e.tombstoneMayBeGone(ctx, c)
+	case !change.fromFeed:
+		timestamp, err = e.timestampOf(ctx, source, e.key, change.version, change.version)
+	case change.value == nil && (src.Deleted || src.recordVersion == 0):
+		tombstoneGone, err = e.tombstoneMayBeRemoved(ctx, change)
 	}
 	if tombstoneGone || err != nil {
 		return false, err
 	}
-	src.state = src.afterWrite(s.id, c.value, c.version, timestamp)
-	_, err = s.writeUnit(ctx, e.unit, src, src.state, c)
+	src.state = src.afterWrite(source.id, change.value, change.version, timestamp)
+	_, err = source.compareAndSwap(ctx, e.key, src, src.state, change)
 	return err == nil, err
 }
 
 // targetMatches reports whether the target's key agrees with its record r. A comparison checks the
 // value. For a feed's change it checks existence, as comparisons miss keys that both clusters lack.
 func (e *exchange) targetMatches(ctx context.Context, r *record) (bool, error) {
-	db, key := e.source.peer.db, []byte(e.unit.name)
-	if !e.change.fromComparison {
+	db, key := e.source.peer.db, []byte(e.key.name)
+	if e.change.fromFeed {
 		exists, err := db.WithContext(ctx).Has(key, nil)
 		return err == nil && exists != r.Deleted, err
 	}
@@ -179,22 +179,22 @@ func (e *exchange) targetMatches(ctx context.Context, r *record) (bool, error) {
 const maxOwnWrites = 1 << 16
 
 // noteOwnWrite records that the link has copied the peer's state to s, to skip it in the feed.
-func (s *side) noteOwnWrite(u unit, version uint64) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.ownWrites == nil || len(s.ownWrites) >= maxOwnWrites {
-		s.ownWrites = map[unit]uint64{}
+func (c *linkedCluster) noteOwnWrite(key keyOrGroup, version uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ownWrites == nil || len(c.ownWrites) >= maxOwnWrites {
+		c.ownWrites = map[keyOrGroup]uint64{}
 	}
-	s.ownWrites[u] = version
+	c.ownWrites[key] = version
 }
 
 // isOwnWrite reports whether a change is only the link's copy of the peer's state.
-func (s *side) isOwnWrite(u unit, c *change) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.ownWrites[u] != c.version {
+func (c *linkedCluster) isOwnWrite(key keyOrGroup, change *keyChange) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ownWrites[key] != change.version {
 		return false
 	}
-	delete(s.ownWrites, u)
-	return !c.hasEarlier // the earlier change may be a user's deletion that the copy has overwritten
+	delete(c.ownWrites, key)
+	return !change.hasEarlierChange // the earlier change may be a user's deletion that the copy has overwritten
 }

@@ -20,9 +20,9 @@ func TestOwnWriteIsSkippedOnlyAlone(t *testing.T) {
 		"after a deletion": {[]skiff.Commit{commit(5, true), commit(6, false)}, false},
 		"before a put":     {[]skiff.Commit{commit(6, false), commit(7, false)}, false},
 	} {
-		l, u := new(link), unit{name: "k"}
-		l.a.noteOwnWrite(u, 6)
-		if got := l.a.isOwnWrite(u, l.latestChanges(c.batch, false)[u]); got != c.skipped {
+		l, key := new(link), keyOrGroup{name: "k"}
+		l.local.noteOwnWrite(key, 6)
+		if got := l.local.isOwnWrite(key, l.latestChanges(c.batch, false)[key]); got != c.skipped {
 			t.Errorf("%s: skipped is %v", name, got)
 		}
 	}

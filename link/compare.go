@@ -13,21 +13,21 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// compareAll merges all keys (anti-entropy) for sides without a usable cursor. It takes their new
+// compareAll merges all keys (anti-entropy) for clusters without a usable cursor. It takes their new
 // cursors first, to miss no deletion, and stores them last, so an interrupted comparison restarts.
-func (l *link) compareAll(ctx context.Context, withoutCursor ...*side) (err error) {
+func (l *link) compareAll(ctx context.Context, withoutCursor ...*linkedCluster) (err error) {
 	starts := make([]skiff.Commit, len(withoutCursor))
-	for i, s := range withoutCursor {
-		if starts[i], err = s.currentPosition(ctx, l.options.Prefix); err != nil {
+	for i, cluster := range withoutCursor {
+		if starts[i], err = cluster.currentPosition(ctx, l.options.Prefix); err != nil {
 			return err
 		}
-		l.addToLookahead(s, starts[i]) // the lookahead skips the gap
+		l.addToLookahead(cluster, starts[i]) // the lookahead skips the gap
 	}
 	if err := l.compareKeys(ctx); err != nil {
 		return err
 	}
-	for i, s := range withoutCursor {
-		if err := l.advance(ctx, s, positionOf(starts[i]), true, 0); err != nil { // goal 0: store it now
+	for i, cluster := range withoutCursor {
+		if err := l.advance(ctx, cluster, positionOf(starts[i]), true, 0); err != nil { // goal 0: store it now
 			return err
 		}
 	}
@@ -35,9 +35,9 @@ func (l *link) compareAll(ctx context.Context, withoutCursor ...*side) (err erro
 }
 
 // currentPosition returns a progress notification for the cluster's latest version.
-func (s *side) currentPosition(ctx context.Context, prefix []byte) (skiff.Commit, error) {
+func (c *linkedCluster) currentPosition(ctx context.Context, prefix []byte) (skiff.Commit, error) {
 	start := time.Now()
-	for commit, err := range s.db.Watch(ctx, util.BytesPrefix(prefix), skiff.ProgressEvery(0)) {
+	for commit, err := range c.db.Watch(ctx, util.BytesPrefix(prefix), skiff.ProgressEvery(0)) {
 		commit.Time = start
 		if err != nil || commit.Cursor != "" {
 			return commit, err
@@ -53,10 +53,10 @@ func (s *side) currentPosition(ctx context.Context, prefix []byte) (skiff.Commit
 func (l *link) compareKeys(ctx context.Context) error {
 	rest := *util.BytesPrefix(l.options.Prefix)
 	for {
-		done := map[unit]bool{}
-		limit, err := l.compareRange(ctx, &l.b, rest, done)
+		done := map[keyOrGroup]bool{}
+		limit, err := l.compareRange(ctx, &l.remote, rest, done)
 		if err == nil {
-			_, err = l.compareRange(ctx, &l.a, util.Range{Start: rest.Start, Limit: limit}, done)
+			_, err = l.compareRange(ctx, &l.local, util.Range{Start: rest.Start, Limit: limit}, done)
 		}
 		if err != nil || bytes.Equal(limit, rest.Limit) {
 			return err
@@ -72,22 +72,22 @@ const (
 
 // compareRange merges the units of s in a range, except those in done. For cluster b, it adds them
 // to done, and stops after partsPerRange parts. It returns the end of the range that it covered.
-func (l *link) compareRange(ctx context.Context, s *side, keys util.Range, done map[unit]bool) (limit []byte, err error) {
+func (l *link) compareRange(ctx context.Context, cluster *linkedCluster, keys util.Range, done map[keyOrGroup]bool) (limit []byte, err error) {
 	parts := 0
-	for part, err := range s.db.Watch(ctx, &keys, skiff.WithState()) {
+	for part, err := range cluster.db.Watch(ctx, &keys, skiff.WithState()) {
 		if err != nil || !part.Copy {
 			return keys.Limit, err
 		}
 		changes := l.latestChanges([]skiff.Commit{part}, true /* lowPriority */)
-		maps.DeleteFunc(changes, func(u unit, _ *change) bool { return done[u] })
-		if err := l.mergeBatch(ctx, s, changes); err != nil {
+		maps.DeleteFunc(changes, func(key keyOrGroup, _ *keyChange) bool { return done[key] })
+		if err := l.mergeBatch(ctx, cluster, changes); err != nil {
 			return nil, err
 		}
-		if s == &l.a {
+		if cluster == &l.local {
 			continue
 		}
-		for u := range changes {
-			done[u] = true
+		for key := range changes {
+			done[key] = true
 		}
 		parts++
 		if parts >= partsPerRange && hasChanges(part) {

@@ -22,11 +22,11 @@ const (
 	lostPrefix     = "lost/"
 )
 
-// Limits for the conflict log. conflictsPerUnit keeps a hot key from evicting all other entries.
+// Limits for the conflict log. conflictsPerKey keeps a hot key from evicting all other entries.
 const (
 	maxConflicts     = 10_000
 	maxConflictBytes = 256 << 20
-	conflictsPerUnit = 10
+	conflictsPerKey  = 10
 )
 
 // Lost is a version that has lost a conflict.
@@ -40,8 +40,8 @@ type Lost struct {
 }
 
 // logConflict logs the losers in both clusters. It succeeds if only one finds a value too large.
-func (l *link) logConflict(ctx context.Context, u unit, lost []state, kept state) error {
-	errA, errB := l.a.logConflict(ctx, u, lost, kept), l.b.logConflict(ctx, u, lost, kept)
+func (l *link) logConflict(ctx context.Context, key keyOrGroup, lost []state, kept state) error {
+	errA, errB := l.local.logConflict(ctx, key, lost, kept), l.remote.logConflict(ctx, key, lost, kept)
 	if errors.Is(errA, skiff.ErrTooLarge) && errB == nil || errors.Is(errB, skiff.ErrTooLarge) && errA == nil {
 		return nil
 	}
@@ -49,9 +49,9 @@ func (l *link) logConflict(ctx context.Context, u unit, lost []state, kept state
 }
 
 // logConflict logs the losers in one cluster. Resolving the same conflict again adds no entry.
-func (s *side) logConflict(ctx context.Context, u unit, lost []state, kept state) error {
+func (c *linkedCluster) logConflict(ctx context.Context, key keyOrGroup, lost []state, kept state) error {
 	for _, loser := range lost {
-		entry := Lost{[]byte(u.name), u.group, versionOf(loser), versionOf(kept), len(loser.value), time.Time{}}
+		entry := Lost{[]byte(key.name), key.isGroup, versionOf(loser), versionOf(kept), len(loser.value), time.Time{}}
 		entry.Lost.Value, entry.Kept.Value = nil, nil
 		withoutTime, err := json.Marshal(&entry)
 		if err != nil {
@@ -63,12 +63,12 @@ func (s *side) logConflict(ctx context.Context, u unit, lost []state, kept state
 		if err != nil {
 			return err
 		}
-		meta := s.meta.WithContext(ctx)
+		meta := c.meta.WithContext(ctx)
 		if err := meta.Put(slices.Concat([]byte(lostPrefix), id), loser.value, nil); err != nil {
-			return s.asRefusal(err)
+			return c.asRefusal(err)
 		}
-		if _, err := s.meta.PutIfAbsent(ctx, slices.Concat([]byte(conflictPrefix), id), encoded); err == nil {
-			s.conflicts.Add(1)
+		if _, err := c.meta.PutIfAbsent(ctx, slices.Concat([]byte(conflictPrefix), id), encoded); err == nil {
+			c.conflictCount.Add(1)
 		} else if !errors.Is(err, skiff.ErrConflict) {
 			return err
 		}
@@ -92,11 +92,11 @@ func Conflicts(ctx context.Context, db *skiff.DB, follow bool) iter.Seq2[Lost, e
 				if ch.Deleted {
 					continue
 				}
-				l, err := readLost(ctx, meta, ch.Key, ch.Value)
+				lost, err := readLost(ctx, meta, ch.Key, ch.Value)
 				if errors.Is(err, leveldb.ErrNotFound) {
 					continue // the cleaner has removed it
 				}
-				if !yield(l, wrap("read conflict", err)) || err != nil {
+				if !yield(lost, wrap("read conflict", err)) || err != nil {
 					return
 				}
 			}
@@ -107,12 +107,12 @@ func Conflicts(ctx context.Context, db *skiff.DB, follow bool) iter.Seq2[Lost, e
 	}
 }
 
-func readLost(ctx context.Context, meta *skiff.DB, key, entry []byte) (l Lost, err error) {
-	if err := json.Unmarshal(entry, &l); err != nil || l.Lost.Deleted {
-		return l, err
+func readLost(ctx context.Context, meta *skiff.DB, key, entry []byte) (lost Lost, err error) {
+	if err := json.Unmarshal(entry, &lost); err != nil || lost.Lost.Deleted {
+		return lost, err
 	}
-	l.Lost.Value, _, err = meta.GetVersioned(ctx, slices.Concat([]byte(lostPrefix), key[len(conflictPrefix):]))
-	return l, err
+	lost.Lost.Value, _, err = meta.GetVersioned(ctx, slices.Concat([]byte(lostPrefix), key[len(conflictPrefix):]))
+	return lost, err
 }
 
 // TakeBack writes the lost version again, as a new write.
@@ -135,30 +135,30 @@ func (l Lost) TakeBack(ctx context.Context, db *skiff.DB) error {
 }
 
 // cleanConflicts removes the conflicts logged before expiry. While the log is too large, it then
-// removes the oldest: first of units with more than conflictsPerUnit entries, then of all units.
-func (s *site) cleanConflicts(ctx context.Context, expiry time.Time) error {
+// removes the oldest: first of units with more than conflictsPerKey entries, then of all units.
+func (c *clusterHandle) cleanConflicts(ctx context.Context, expiry time.Time) error {
 	var count, size int
-	perUnit := map[string]int{} // entries by the hash of a unit
-	hash := func(l *Lost) string { return unit{string(l.Key), l.Group}.hash() }
-	adjustTotals := func(l *Lost, n int) {
-		count, size = count+n, size+n*l.Size
-		perUnit[hash(l)] += n
+	entriesPerKey := map[string]int{} // entries by the hash of a unit
+	hash := func(lost *Lost) string { return keyOrGroup{string(lost.Key), lost.Group}.hash() }
+	adjustTotals := func(lost *Lost, n int) {
+		count, size = count+n, size+n*lost.Size
+		entriesPerKey[hash(lost)] += n
 	}
-	err := s.deleteConflictsIf(ctx, func(l *Lost) bool { adjustTotals(l, 1); return false }) // only counts
+	err := c.deleteConflictsIf(ctx, func(lost *Lost) bool { adjustTotals(lost, 1); return false }) // only counts
 	tooMany := func() bool { return count > maxConflicts || size > maxConflictBytes }
-	for i, selected := range []func(l *Lost) bool{
-		func(l *Lost) bool { return !l.At.After(expiry) },
-		func(l *Lost) bool { return tooMany() && perUnit[hash(l)] > conflictsPerUnit },
+	for i, selected := range []func(lost *Lost) bool{
+		func(lost *Lost) bool { return !lost.At.After(expiry) },
+		func(lost *Lost) bool { return tooMany() && entriesPerKey[hash(lost)] > conflictsPerKey },
 		func(*Lost) bool { return tooMany() },
 	} {
 		if err != nil || i > 0 && !tooMany() {
 			return err
 		}
-		err = s.deleteConflictsIf(ctx, func(l *Lost) bool {
-			if !selected(l) {
+		err = c.deleteConflictsIf(ctx, func(lost *Lost) bool {
+			if !selected(lost) {
 				return false
 			}
-			adjustTotals(l, -1)
+			adjustTotals(lost, -1)
 			return true
 		})
 	}
@@ -166,27 +166,27 @@ func (s *site) cleanConflicts(ctx context.Context, expiry time.Time) error {
 }
 
 // deleteConflictsIf removes selected entries, oldest first. It adds an entry's own size to Size.
-func (s *site) deleteConflictsIf(ctx context.Context, selected func(*Lost) bool) error {
-	b := new(leveldb.Batch)
-	err := s.scanMetadata(ctx, conflictPrefix, func(rest, value []byte) error {
-		var l Lost
-		if err := json.Unmarshal(value, &l); err != nil {
+func (c *clusterHandle) deleteConflictsIf(ctx context.Context, selected func(*Lost) bool) error {
+	batch := new(leveldb.Batch)
+	err := c.scanMetadata(ctx, conflictPrefix, func(rest, value []byte) error {
+		var lost Lost
+		if err := json.Unmarshal(value, &lost); err != nil {
 			return err
 		}
-		l.Size += len(value)
-		if !selected(&l) {
+		lost.Size += len(value)
+		if !selected(&lost) {
 			return nil
 		}
-		b.Delete(slices.Concat([]byte(conflictPrefix), rest))
-		b.Delete(slices.Concat([]byte(lostPrefix), rest))
-		if b.Len() < 1000 {
+		batch.Delete(slices.Concat([]byte(conflictPrefix), rest))
+		batch.Delete(slices.Concat([]byte(lostPrefix), rest))
+		if batch.Len() < 1000 {
 			return nil
 		}
-		defer b.Reset()
-		return s.meta.WithContext(ctx).Write(b, nil)
+		defer batch.Reset()
+		return c.meta.WithContext(ctx).Write(batch, nil)
 	})
-	if err == nil && b.Len() > 0 {
-		err = s.meta.WithContext(ctx).Write(b, nil)
+	if err == nil && batch.Len() > 0 {
+		err = c.meta.WithContext(ctx).Write(batch, nil)
 	}
 	return err
 }

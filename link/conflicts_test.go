@@ -32,7 +32,7 @@ func TestHotKeyEvictsOnlyItsOwnConflicts(t *testing.T) {
 			}
 			b.Put(timeKey(conflictPrefix, time.UnixMicro(int64(i)), nil), entry)
 		}
-		s := siteOf(db)
+		s := newClusterHandle(db)
 		if err := errors.Join(s.meta.Write(b, nil), s.cleanConflicts(t.Context(), time.Now().Add(-time.Hour))); err != nil {
 			t.Fatal(err)
 		}

@@ -22,11 +22,11 @@ var errHotKey = errors.New("the key is written too often to be merged")
 // result back. docs/internals/links.md has the rules, and the reasons why they converge.
 type exchange struct {
 	*link
-	source     *side
-	unit       unit
-	change     *change
-	snapshots  map[*side]*skiff.Snapshot // of the batch; they serve the first read of each cluster
-	lastLogged record                    // the last loser written to the conflict log; a retry does not log it again
+	source          *linkedCluster
+	key             keyOrGroup
+	change          *keyChange
+	snapshots       map[*linkedCluster]*skiff.Snapshot // of the batch; they serve the first read of each cluster
+	lastLoggedLoser record                             // the last loser written to the conflict log; a retry does not log it again
 }
 
 // run stamps the source's state, merges it into the target, and writes the result back. A nil error
@@ -35,18 +35,18 @@ type exchange struct {
 func (e *exchange) run(ctx context.Context) (bothMerged bool, err error) {
 	var delivered *storedState // the source state that the target has merged
 	for range maxAttempts {
-		x, err := e.readState(ctx, e.source)
-		if err != nil || delivered != nil && (x.version != delivered.version || !bytes.Equal(x.value, delivered.value)) {
+		src, err := e.readState(ctx, e.source)
+		if err != nil || delivered != nil && (src.valueVersion != delivered.valueVersion || !bytes.Equal(src.value, delivered.value)) {
 			return false, err
 		}
 		var merged state
-		if err = e.stampSource(ctx, &x); err == nil {
-			merged, err = e.mergeIntoTarget(ctx, &x)
+		if err = e.recordSourceWrite(ctx, &src); err == nil {
+			merged, err = e.mergeIntoTarget(ctx, &src)
 		}
 		if err == nil {
-			delivered = &x
+			delivered = &src
 			// Write back. isCopy is true, because the target already has the merged state.
-			err = e.store(ctx, e.source, &x, merged, true)
+			err = e.store(ctx, e.source, &src, merged, true)
 		}
 		if !errors.Is(err, skiff.ErrConflict) {
 			return err == nil, err
@@ -56,80 +56,80 @@ func (e *exchange) run(ctx context.Context) (bothMerged bool, err error) {
 }
 
 // readState reads the unit from s: the first time from the batch's snapshot, later from a new one.
-func (e *exchange) readState(ctx context.Context, s *side) (storedState, error) {
-	if shared := e.snapshots[s]; shared != nil {
-		delete(e.snapshots, s)
-		if stored, err := s.readUnit(ctx, shared, e.unit, e.options.Prefix); !isViewLost(err) {
+func (e *exchange) readState(ctx context.Context, cluster *linkedCluster) (storedState, error) {
+	if shared := e.snapshots[cluster]; shared != nil {
+		delete(e.snapshots, cluster)
+		if stored, err := cluster.readKeyOrGroup(ctx, shared, e.key, e.options.Prefix); !isViewLost(err) {
 			return stored, err
 		}
 	}
 	for {
-		snapshot, err := s.db.WithContext(ctx).GetSnapshot()
+		snapshot, err := cluster.db.WithContext(ctx).GetSnapshot()
 		if err != nil {
 			return storedState{}, err
 		}
-		stored, err := s.readUnit(ctx, snapshot, e.unit, e.options.Prefix)
+		stored, err := cluster.readKeyOrGroup(ctx, snapshot, e.key, e.options.Prefix)
 		if snapshot.Release(); !isViewLost(err) {
 			return stored, err
 		}
 	}
 }
 
-// assignDot detects a user's write that has no record yet, and gives it a dot (its version vector
+// detectUserWrite detects a user's write that has no record yet, and gives it a dot (its version vector
 // entry) and a timestamp, in memory only. c is the unit's latest change from the feed of s, or nil.
-func (e *exchange) assignDot(ctx context.Context, s *side, stored *storedState, c *change) error {
-	if stored.seen != nil || stored.describes(stored.value, stored.version) {
+func (e *exchange) detectUserWrite(ctx context.Context, cluster *linkedCluster, stored *storedState, change *keyChange) error {
+	if stored.mergedWrites != nil || stored.describes(stored.value, stored.valueVersion) {
 		// Only the feed shows that an absent unit was put and deleted since its record.
-		if stored.value != nil || c == nil || c.version <= stored.Version {
+		if stored.value != nil || change == nil || change.version <= stored.Version {
 			return nil
 		}
-		if gone, err := e.tombstoneMayBeGone(ctx, c); gone || err != nil {
+		if gone, err := e.tombstoneMayBeRemoved(ctx, change); gone || err != nil {
 			return err
 		}
 	}
-	dot := stored.version
-	if e.unit.group || stored.value == nil {
-		dot = stored.index // the last change may be a deletion, which leaves no version
+	dot := stored.valueVersion
+	if e.key.isGroup || stored.value == nil {
+		dot = stored.snapshotVersion // the last change may be a deletion, which leaves no version
 	}
-	timestamp, err := e.timestampOf(ctx, s, e.unit, stored.version, dot)
-	if c != nil {
-		timestamp = max(timestamp, s.timestamp(c.time))
+	timestamp, err := e.timestampOf(ctx, cluster, e.key, stored.valueVersion, dot)
+	if change != nil {
+		timestamp = max(timestamp, cluster.timestamp(change.time))
 	}
-	stored.state, stored.seen, stored.unstamped = stored.afterWrite(s.id, stored.value, dot, timestamp), nil, true
+	stored.state, stored.mergedWrites, stored.unrecorded = stored.afterWrite(cluster.id, stored.value, dot, timestamp), nil, true
 	return err
 }
 
-// tombstoneMayBeGone reports whether the source may have had a tombstone for c, and removed it. c
+// tombstoneMayBeRemoved reports whether the source may have had a tombstone for c, and removed it. c
 // may then be another link's write, which must not be stamped as a new deletion.
-func (e *exchange) tombstoneMayBeGone(ctx context.Context, c *change) (bool, error) {
-	s, knowledge := e.source, versionMatrix{}
-	if time.Since(time.UnixMicro(s.timestamp(c.time))) >= e.options.KeepDeletions {
+func (e *exchange) tombstoneMayBeRemoved(ctx context.Context, change *keyChange) (bool, error) {
+	source, knowledge := e.source, versionMatrix{}
+	if time.Since(time.UnixMicro(source.timestamp(change.time))) >= e.options.KeepDeletions {
 		return true, nil
 	}
-	_, err := s.getJSON(ctx, knowledgeKey(e.options.Prefix), &knowledge)
-	return knowledge[s.peer.id][s.id] >= c.version, err
+	_, err := readJSON(ctx, source.meta, knowledgeKey(e.options.Prefix), &knowledge)
+	return knowledge[source.peer.id][source.id] >= change.version, err
 }
 
-// stampSource stamps src: if src is a user's write that the source's record lacks, it stores a new
+// recordSourceWrite stamps src: if src is a user's write that the source's record lacks, it stores a new
 // record. Users' writes cannot fail that. After [skiff.ErrConflict], read the source again.
-func (e *exchange) stampSource(ctx context.Context, src *storedState) error {
-	s := e.source
-	if err := e.assignDot(ctx, s, src, e.change); err != nil {
+func (e *exchange) recordSourceWrite(ctx context.Context, src *storedState) error {
+	source := e.source
+	if err := e.detectUserWrite(ctx, source, src, e.change); err != nil {
 		return err
 	}
-	if !e.unit.group && src.overwroteDeletion(e.change.deletion) {
+	if !e.key.isGroup && src.overwroteDeletion(e.change.deletion) {
 		return e.restoreDeletion(ctx, src)
 	}
-	if !src.unstamped {
+	if !src.unrecorded {
 		return nil
 	}
-	src.unstamped = false
-	version, err := s.writeUnit(ctx, e.unit, src, src.state, e.change)
+	src.unrecorded = false
+	version, err := source.compareAndSwap(ctx, e.key, src, src.state, e.change)
 	if !errors.Is(err, skiff.ErrConflict) {
 		src.recordVersion = version
 		return err
 	}
-	other, version, err := readRecord(ctx, s.meta, recordKey(e.unit))
+	other, version, err := readRecord(ctx, source.meta, recordKey(e.key))
 	if err != nil || !other.Writes.includes(src.Writes) {
 		return cmp.Or(err, skiff.ErrConflict)
 	}
@@ -141,13 +141,13 @@ func (e *exchange) stampSource(ctx context.Context, src *storedState) error {
 
 // restoreDeletion merges an overwritten deletion into the source. ErrConflict then forces a reread.
 func (e *exchange) restoreDeletion(ctx context.Context, src *storedState) error {
-	s, deletion := e.source, e.change.deletion
-	if gone, err := e.tombstoneMayBeGone(ctx, deletion); gone || err != nil {
+	source, deletion := e.source, e.change.deletion
+	if gone, err := e.tombstoneMayBeRemoved(ctx, deletion); gone || err != nil {
 		return err
 	}
-	result, err := e.mergeAndLog(ctx, src.state, new(record).afterWrite(s.id, nil, deletion.version, s.timestamp(deletion.time)))
+	result, err := e.mergeAndLog(ctx, src.state, new(record).afterWrite(source.id, nil, deletion.version, source.timestamp(deletion.time)))
 	if err == nil {
-		err = e.store(ctx, s, src, result.state, false /* isCopy */)
+		err = e.store(ctx, source, src, result.state, false /* isCopy */)
 	}
 	return cmp.Or(err, skiff.ErrConflict)
 }
@@ -159,7 +159,7 @@ func (e *exchange) mergeIntoTarget(ctx context.Context, src *storedState) (state
 	for attempt, lostToUsers := 0, 0; attempt < 3*maxAttempts && lostToUsers < maxAttempts; attempt++ {
 		dst, err := e.readState(ctx, target)
 		if err == nil {
-			err = e.assignDot(ctx, target, &dst, nil)
+			err = e.detectUserWrite(ctx, target, &dst, nil)
 		}
 		if err != nil {
 			return state{}, err
@@ -175,40 +175,40 @@ func (e *exchange) mergeIntoTarget(ctx context.Context, src *storedState) (state
 			continue // only the record was compared, so it lost to another link, not to a user
 		}
 		lostToUsers++
-		if result.combined && !e.unit.group && result.value != nil && bytes.Equal(mergeCRDTs(src.value, dst.value), result.value) {
-			if err := target.storeOffer(ctx, e.unit, src.state); err != nil {
+		if result.combined && !e.key.isGroup && result.value != nil && bytes.Equal(mergeCRDTs(src.value, dst.value), result.value) {
+			if err := target.storeOffer(ctx, e.key, src.state); err != nil {
 				return state{}, err
 			}
-			e.change.offeredTo = target.site
+			e.change.offeredTo = target.clusterHandle
 		}
 	}
 	return state{}, errHotKey
 }
 
 // mergeAndLog merges two states with the link's resolver, and logs the loser before it is replaced.
-func (e *exchange) mergeAndLog(ctx context.Context, x, y state) (verdict, error) {
-	result, err := merge(x, y, func(a, b Version) (Version, error) {
-		return e.resolve(ctx, Conflict{[]byte(e.unit.name), e.unit.group, a, b})
+func (e *exchange) mergeAndLog(ctx context.Context, first, second state) (mergeResult, error) {
+	result, err := merge(first, second, func(a, b Version) (Version, error) {
+		return e.resolve(ctx, Conflict{[]byte(e.key.name), e.key.isGroup, a, b})
 	})
-	lost := slices.DeleteFunc(result.lost, func(s state) bool { return compareRecords(&s.record, &e.lastLogged) == identical })
+	lost := slices.DeleteFunc(result.lost, func(s state) bool { return compareRecords(&s.record, &e.lastLoggedLoser) == identical })
 	if err != nil || len(lost) == 0 {
 		return result, err
 	}
-	e.lastLogged = lost[0].record
-	return result, e.logConflict(ctx, e.unit, lost, result.state)
+	e.lastLoggedLoser = lost[0].record
+	return result, e.logConflict(ctx, e.key, lost, result.state)
 }
 
 // store writes next to s unless s has it. isCopy means that the peer of s has stored exactly next.
 // Only then may the link skip this write in the feed of s.
-func (e *exchange) store(ctx context.Context, s *side, old *storedState, next state, isCopy bool) error {
-	if has := old.alreadyHas(&next); has && e.change.offeredTo == s.site { // another exchange was faster
-		return s.meta.WithContext(ctx).Delete(offerKey(e.unit.id()), nil)
+func (e *exchange) store(ctx context.Context, cluster *linkedCluster, old *storedState, next state, isCopy bool) error {
+	if has := old.alreadyIncludes(&next); has && e.change.offeredTo == cluster.clusterHandle { // another exchange was faster
+		return cluster.meta.WithContext(ctx).Delete(offerKey(e.key.id()), nil)
 	} else if has {
 		return nil
 	}
-	version, err := s.writeUnit(ctx, e.unit, old, next, e.change)
-	if err == nil && isCopy && !e.unit.group && !old.keepsValue(&next) {
-		s.noteOwnWrite(e.unit, version)
+	version, err := cluster.compareAndSwap(ctx, e.key, old, next, e.change)
+	if err == nil && isCopy && !e.key.isGroup && !old.keepsValue(&next) {
+		cluster.noteOwnWrite(e.key, version)
 	}
 	return err
 }

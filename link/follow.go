@@ -18,26 +18,26 @@ import (
 )
 
 // side is one cluster of a link, and the state of the direction from it to its peer.
-type side struct {
-	*site
-	peer      *side
-	lookahead *lookahead
-	cleanFrom []byte // where the next pass over the tombstones starts; only the cleaner uses it
+type linkedCluster struct {
+	*clusterHandle
+	peer            *linkedCluster
+	lookahead       *lookahead
+	resumeCleanupAt []byte // where the next pass over the tombstones starts; only the cleaner uses it
 
 	checkedVersion atomic.Uint64 // the cluster's version at the last restore check
-	tombstones     atomic.Int64  // as last counted
-	conflicts      atomic.Int64  // entries that this run has added to the conflict log
+	tombstoneCount atomic.Int64  // as last counted
+	conflictCount  atomic.Int64  // entries that this run has added to the conflict log
 
 	mu               sync.Mutex
-	ownWrites        map[unit]uint64       // versions of the link's copies that the feed has not returned yet
-	waiting          map[unit]*waitingUnit // hot keys and groups whose exchange will be retried
-	reached          position              // each change up to here is merged, in waiting, or refused
-	progress         progress              // the latest cursor, which may not be stored yet
-	savedAt          time.Time             // when the progress was last stored
-	unsaved          bool                  // there were changes since then
-	latest           uint64                // the cluster's latest known version
-	knowledge        versionMatrix         // which writes each cluster has merged, as far as this one knows
-	knowledgeVersion uint64                // the version at which the cluster had that knowledge
+	ownWrites        map[keyOrGroup]uint64      // versions of the link's copies that the feed has not returned yet
+	waiting          map[keyOrGroup]*waitingKey // hot keys and groups whose exchange will be retried
+	processed        position                   // each change up to here is merged, in waiting, or refused
+	progress         progress                   // the latest cursor, which may not be stored yet
+	savedAt          time.Time                  // when the progress was last stored
+	unsaved          bool                       // there were changes since then
+	latestVersion    uint64                     // the cluster's latest known version
+	knowledge        versionMatrix              // which writes each cluster has merged, as far as this one knows
+	knowledgeVersion uint64                     // the version at which the cluster had that knowledge
 }
 
 const (
@@ -53,19 +53,19 @@ func commitSize(c skiff.Commit) (size int) {
 }
 
 // forever is the goal (the version to reach) of a direction that runs until it is canceled.
-const forever = math.MaxUint64
+const noGoal = math.MaxUint64
 
 // followBoth replicates in both directions, until each cluster's changes up to its goal are merged.
-func (l *link) followBoth(ctx context.Context, goal func(*side) uint64) error {
-	withoutCursor := slices.DeleteFunc(l.sides(), func(s *side) bool { return s.reachedPosition().Cursor != "" })
+func (l *link) followBoth(ctx context.Context, goalVersion func(*linkedCluster) uint64) error {
+	withoutCursor := slices.DeleteFunc(l.clusters(), func(cluster *linkedCluster) bool { return cluster.processedPosition().Cursor != "" })
 	if len(withoutCursor) > 0 {
 		if err := l.compareAll(ctx, withoutCursor...); err != nil {
 			return err
 		}
 	}
 	group, ctx := errgroup.WithContext(ctx)
-	for _, s := range l.sides() {
-		group.Go(func() error { return l.follow(ctx, s, goal(s)) })
+	for _, cluster := range l.clusters() {
+		group.Go(func() error { return l.follow(ctx, cluster, goalVersion(cluster)) })
 	}
 	return group.Wait()
 }
@@ -73,50 +73,50 @@ func (l *link) followBoth(ctx context.Context, goal func(*side) uint64) error {
 var errGoalReached = errors.New("goal reached")
 
 // follow merges the feed of s into its peer, up to version goal. After a gap it compares all keys.
-func (l *link) follow(ctx context.Context, s *side, goal uint64) error {
+func (l *link) follow(ctx context.Context, source *linkedCluster, goalVersion uint64) error {
 	for {
 		group, groupCtx := errgroup.WithContext(ctx)
 		queue := backlog.New(maxQueued, commitSize)
-		group.Go(func() error { return l.queueFeed(groupCtx, s, queue, goal != forever) })
-		group.Go(func() error { return l.mergeQueued(groupCtx, s, queue, goal) })
+		group.Go(func() error { return l.queueFeed(groupCtx, source, queue, goalVersion != noGoal) })
+		group.Go(func() error { return l.mergeQueued(groupCtx, source, queue, goalVersion) })
 		switch err := group.Wait(); {
 		case errors.Is(err, errGoalReached):
 			return nil
 		case errors.Is(err, skiff.ErrCursor): // the cluster was restored, and lacks the cursor
-			return handleRollback(ctx, s.site)
+			return handleRollback(ctx, source.clusterHandle)
 		case !errors.Is(err, skiff.ErrCompacted):
 			return err
 		}
-		if err := l.compareAll(ctx, s); err != nil {
+		if err := l.compareAll(ctx, source); err != nil {
 			return err
 		}
 	}
 }
 
 // mergeQueued merges the queued commits in batches, and retries waiting units.
-func (l *link) mergeQueued(ctx context.Context, s *side, queue *backlog.Queue[skiff.Commit], goal uint64) error {
+func (l *link) mergeQueued(ctx context.Context, source *linkedCluster, queue *backlog.Queue[skiff.Commit], goalVersion uint64) error {
 	for catchUp := backlog.NewCatchUp(); ; {
 		takeCtx, cancel := ctx, func() {}
-		if _, waiting, _ := s.mergedPosition(); waiting > 0 {
+		if _, waiting, _ := source.mergedPosition(); waiting > 0 {
 			takeCtx, cancel = context.WithTimeout(ctx, retryInterval)
 		}
 		commits, _ := queue.Take(takeCtx, maxBatch) // it fails only if the context is done
 		if cancel(); ctx.Err() != nil {
 			return errs.ContextCause(ctx)
 		}
-		firstChange, reached := slices.IndexFunc(commits, hasChanges), s.reachedPosition()
-		changes := l.latestChanges(commits, firstChange >= 0 && catchUp.Includes(time.UnixMicro(s.timestamp(commits[firstChange].Time))))
-		s.addRetries(changes)
-		if err := l.mergeBatch(ctx, s, changes); err != nil {
+		firstChange, processed := slices.IndexFunc(commits, hasChanges), source.processedPosition()
+		changes := l.latestChanges(commits, firstChange >= 0 && catchUp.Includes(time.UnixMicro(source.timestamp(commits[firstChange].Time))))
+		source.addRetries(changes)
+		if err := l.mergeBatch(ctx, source, changes); err != nil {
 			return err
 		}
 		if len(commits) > 0 {
-			reached = positionOf(commits[len(commits)-1])
+			processed = positionOf(commits[len(commits)-1])
 		}
-		if err := l.advance(ctx, s, reached, len(changes) > 0, goal); err != nil {
+		if err := l.advance(ctx, source, processed, len(changes) > 0, goalVersion); err != nil {
 			return err
 		}
-		if merged, _, _ := s.mergedPosition(); merged.Version >= goal {
+		if merged, _, _ := source.mergedPosition(); merged.Version >= goalVersion {
 			return errGoalReached
 		}
 	}
@@ -125,12 +125,12 @@ func (l *link) mergeQueued(ctx context.Context, s *side, queue *backlog.Queue[sk
 func hasChanges(c skiff.Commit) bool { return len(c.Changes) > 0 }
 
 // queueFeed watches s from the reached position, and queues its commits and progress notifications.
-func (l *link) queueFeed(ctx context.Context, s *side, queue *backlog.Queue[skiff.Commit], frequentProgress bool) error {
+func (l *link) queueFeed(ctx context.Context, source *linkedCluster, queue *backlog.Queue[skiff.Commit], frequentProgress bool) error {
 	interval, lastReceived := time.Second, time.Time{}
 	if frequentProgress {
 		interval = time.Second / 10
 	}
-	for commit, err := range s.db.Watch(ctx, util.BytesPrefix(l.options.Prefix), skiff.After(s.reachedPosition().Cursor), skiff.ProgressEvery(interval)) {
+	for commit, err := range source.db.Watch(ctx, util.BytesPrefix(l.options.Prefix), skiff.After(source.processedPosition().Cursor), skiff.ProgressEvery(interval)) {
 		if err != nil {
 			return err
 		}
@@ -140,7 +140,7 @@ func (l *link) queueFeed(ctx context.Context, s *side, queue *backlog.Queue[skif
 			commit.Time = time.Now().Add(min(0, time.Until(lastReceived.Add(interval))))
 		}
 		if !commit.Stale && !lastReceived.IsZero() {
-			l.addToLookahead(s, commit)
+			l.addToLookahead(source, commit)
 			if err := queue.Put(ctx, commit); err != nil {
 				return err
 			}
@@ -150,19 +150,19 @@ func (l *link) queueFeed(ctx context.Context, s *side, queue *backlog.Queue[skif
 	return errs.ContextCause(ctx)
 }
 
-func (l *link) latestChanges(commits []skiff.Commit, lowPriority bool) map[unit]*change {
-	changes := map[unit]*change{}
+func (l *link) latestChanges(commits []skiff.Commit, lowPriority bool) map[keyOrGroup]*keyChange {
+	changes := map[keyOrGroup]*keyChange{}
 	for _, commit := range commits {
 		for _, ch := range commit.Changes {
-			u, c := l.unitOf(ch.Key), &change{version: ch.Version, time: commit.Time, fromComparison: commit.Copy, lowPriority: lowPriority}
-			if earlier := changes[u]; earlier != nil {
-				c.hasEarlier, c.deletion = true, earlier.deletion
+			key, change := l.keyOrGroupOf(ch.Key), &keyChange{version: ch.Version, time: commit.Time, fromFeed: !commit.Copy, lowPriority: lowPriority}
+			if earlier := changes[key]; earlier != nil {
+				change.hasEarlierChange, change.deletion = true, earlier.deletion
 			}
-			changes[u] = c
+			changes[key] = change
 			if ch.Deleted {
-				c.deletion = c
+				change.deletion = change
 			} else {
-				c.value = append([]byte{}, ch.Value...) // not nil
+				change.value = append([]byte{}, ch.Value...) // not nil
 			}
 		}
 	}

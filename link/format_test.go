@@ -140,7 +140,7 @@ func TestSkewedClockOfThirdCluster(t *testing.T) {
 		err = errors.Join(a.Put([]byte("k"), []byte("earlier"), nil))
 		time.Sleep(10 * time.Minute)
 		err = errors.Join(err, c.Put([]byte("k"), []byte("later"), nil), l.checkRestore(ctx))
-		l.b.clockOffset.Store(int64(2 * time.Hour))
+		l.remote.clockOffset.Store(int64(2 * time.Hour))
 		err = errors.Join(err, l.sync(ctx), Sync(ctx, a, c, Options{Accept: true}))
 		if v, getErr := a.Get([]byte("k"), nil); string(v) != "later" {
 			t.Errorf("got %q, %v", v, errors.Join(err, getErr))
@@ -160,10 +160,10 @@ func TestSkewedClockIsMeasuredAgain(t *testing.T) {
 		ended := make(chan error)
 		go func() { ended <- l.run(ctx) }()
 		time.Sleep(time.Minute) // until the link is idle
-		l.b.clockOffset.Store(int64(2 * time.Hour))
+		l.remote.clockOffset.Store(int64(2 * time.Hour))
 		time.Sleep(2 * restoreCheckInterval)
-		if l.b.clockIsSkewed() {
-			t.Errorf("the clock is still ahead by %v", time.Duration(l.b.clockOffset.Load()))
+		if l.remote.clockIsSkewed() {
+			t.Errorf("the clock is still ahead by %v", time.Duration(l.remote.clockOffset.Load()))
 		}
 		cancel()
 		if err := <-ended; !errors.Is(err, context.Canceled) {

@@ -36,23 +36,23 @@ func positionOf(c skiff.Commit) position { return position{c.Cursor, c.Version, 
 // has deleted that key. With the dot (A, 80), the key is new to B.
 type versionMatrix map[string]versionVector
 
-func (k versionMatrix) union(other versionMatrix) versionMatrix {
+func (m versionMatrix) union(other versionMatrix) versionMatrix {
 	all := versionMatrix{}
-	maps.Copy(all, k)
-	for site, w := range other {
-		all[site] = all[site].union(w)
+	maps.Copy(all, m)
+	for siteID, writes := range other {
+		all[siteID] = all[siteID].union(writes)
 	}
 	return all
 }
 
 // includes reports whether a site has made or merged all writes in w.
-func (k versionMatrix) includes(site string, w versionVector) bool {
-	return k[site].with(site, math.MaxUint64).includes(w)
+func (m versionMatrix) includes(siteID string, writes versionVector) bool {
+	return m[siteID].with(siteID, math.MaxUint64).includes(writes)
 }
 
-func (k versionMatrix) allInclude(w versionVector) bool {
-	for site := range k {
-		if !k.includes(site, w) {
+func (m versionMatrix) allInclude(writes versionVector) bool {
+	for siteID := range m {
+		if !m.includes(siteID, writes) {
 			return false
 		}
 	}
@@ -66,30 +66,30 @@ func peerKey(kind, peer string, prefix []byte) []byte {
 
 func knowledgeKey(prefix []byte) []byte { return []byte(knowledgePrefix + string(prefix)) }
 
-func (s *side) loadKnowledge(ctx context.Context, prefix []byte) error {
+func (c *linkedCluster) loadKnowledge(ctx context.Context, prefix []byte) error {
 	knowledge := versionMatrix{}
-	version, err := s.getJSON(ctx, knowledgeKey(prefix), &knowledge)
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	version, err := readJSON(ctx, c.meta, knowledgeKey(prefix), &knowledge)
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	if err == nil {
-		s.knowledge, s.knowledgeVersion = knowledge, version
+		c.knowledge, c.knowledgeVersion = knowledge, version
 	}
 	return err
 }
 
-// hadID reports whether id is the cluster's current id or an earlier one: after [Renew], its
+// hasOrHadSiteID reports whether id is the cluster's current id or an earlier one: after [Renew], its
 // knowledge lists the old id as merged. A reinstalled cluster has merged nothing.
-func (s *side) hadID(id string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	_, mergedItsWrites := s.knowledge[s.id][id]
-	return s.id == id || mergedItsWrites
+func (c *linkedCluster) hasOrHadSiteID(id string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	_, mergedItsWrites := c.knowledge[c.id][id]
+	return c.id == id || mergedItsWrites
 }
 
-func (s *side) reachedPosition() position {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.reached
+func (c *linkedCluster) processedPosition() position {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.processed
 }
 
 const (
@@ -100,41 +100,41 @@ const (
 // advance notes that each change of s up to a position is merged, waiting or refused. It stores
 // progress and knowledge when that is due, or the goal is reached. Nothing else stores either, and
 // neither may pass a change that the peer has not merged: that would read as a deletion.
-func (l *link) advance(ctx context.Context, s *side, reached position, changed bool, goal uint64) error {
-	s.mu.Lock()
-	s.reached, s.latest = reached, max(s.latest, reached.Version)
-	s.mu.Unlock()
-	merged, _, _ := s.mergedPosition()
-	prefix, refused := l.options.Prefix, l.refused.count() > 0
-	s.mu.Lock()
+func (l *link) advance(ctx context.Context, source *linkedCluster, processed position, changed bool, goalVersion uint64) error {
+	source.mu.Lock()
+	source.processed, source.latestVersion = processed, max(source.latestVersion, processed.Version)
+	source.mu.Unlock()
+	merged, _, _ := source.mergedPosition()
+	prefix, refused := l.options.Prefix, l.refusals.count() > 0
+	source.mu.Lock()
 	if refused {
-		s.progress.Ahead, s.progress.By = &merged, l.a.id
+		source.progress.Ahead, source.progress.By = &merged, l.local.id
 	} else {
-		s.progress.position, s.progress.Ahead, s.progress.By = merged, nil, ""
+		source.progress.position, source.progress.Ahead, source.progress.By = merged, nil, ""
 	}
-	s.unsaved = s.unsaved || changed
-	sinceSave := time.Since(s.savedAt)
-	due := merged.Version >= goal || sinceSave >= idleInterval || s.unsaved && sinceSave >= saveInterval
+	source.unsaved = source.unsaved || changed
+	sinceSave := time.Since(source.savedAt)
+	due := merged.Version >= goalVersion || sinceSave >= idleInterval || source.unsaved && sinceSave >= saveInterval
 	if due {
-		s.unsaved, s.savedAt = false, time.Now()
+		source.unsaved, source.savedAt = false, time.Now()
 	}
-	toStore, knowledge, knownAt := s.progress, s.knowledge, s.knowledgeVersion
-	s.mu.Unlock()
+	toStore, knowledge, knowledgeVersion := source.progress, source.knowledge, source.knowledgeVersion
+	source.mu.Unlock()
 	if !due {
 		return nil
 	}
-	s.lookahead.dropUpTo(reached.Version)
-	if _, err := s.putJSON(ctx, peerKey(progressPrefix, s.peer.id, prefix), &toStore); err != nil {
+	source.lookahead.dropUpTo(processed.Version)
+	if _, err := source.putJSON(ctx, peerKey(progressPrefix, source.peer.id, prefix), &toStore); err != nil {
 		return err
 	}
-	// The peer inherits the knowledge of s once it has merged s up to knownAt. Until then, do not
-	// reload the knowledge: a lagging direction would never catch up with the latest knownAt.
-	if refused || merged.Version < knownAt {
+	// The peer inherits the knowledge of s once it has merged s up to knowledgeVersion. Until then, do not
+	// reload the knowledge: a lagging direction would never catch up with the latest knowledgeVersion.
+	if refused || merged.Version < knowledgeVersion {
 		return nil
 	}
-	inherited := knowledge.union(versionMatrix{s.peer.id: knowledge[s.id].with(s.id, merged.Version)})
-	if _, err := modifyJSON(ctx, s.peer.site, knowledgeKey(prefix), inherited.union); err != nil {
+	inherited := knowledge.union(versionMatrix{source.peer.id: knowledge[source.id].with(source.id, merged.Version)})
+	if _, err := modifyJSON(ctx, source.peer.clusterHandle, knowledgeKey(prefix), inherited.union); err != nil {
 		return err
 	}
-	return s.loadKnowledge(ctx, prefix)
+	return source.loadKnowledge(ctx, prefix)
 }

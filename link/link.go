@@ -41,7 +41,7 @@ type Options struct {
 	// kept while some cluster has not received it. Default 30 days.
 	KeepDeletions time.Duration
 
-	lastIDs [2]string // the site ids of a and b in the last run; "" if unknown
+	lastSiteIDs [2]string // the site ids of a and b in the last run; "" if unknown
 
 	// OnProgress is called each second, and at the end of [Sync].
 	OnProgress func(Status)
@@ -129,11 +129,11 @@ func withLink(ctx context.Context, a, b *skiff.DB, o Options, do func(*link, con
 		if !errors.Is(err, errRestored) {
 			return err
 		}
-		if l.linked { // the same clusters need no second acceptance
-			o.Accept, o.lastIDs = true, [2]string{l.a.id, l.b.id}
+		if l.accepted { // the same clusters need no second acceptance
+			o.Accept, o.lastSiteIDs = true, [2]string{l.local.id, l.remote.id}
 		}
 		deletions := new(leveldb.Batch)
-		if err := errors.Join(l.a.deleteRefusals(ctx, l.b.id, o.Prefix, deletions), l.a.meta.WithContext(ctx).Write(deletions, nil)); err != nil {
+		if err := errors.Join(l.local.addRefusalDeletions(ctx, l.remote.id, o.Prefix, deletions), l.local.meta.WithContext(ctx).Write(deletions, nil)); err != nil {
 			return err
 		}
 	}
@@ -143,10 +143,12 @@ func withLink(ctx context.Context, a, b *skiff.DB, o Options, do func(*link, con
 func (l *link) run(ctx context.Context) error {
 	l.reportStatus(ctx)
 	group, ctx := errgroup.WithContext(ctx)
-	for _, s := range l.sides() {
-		group.Go(func() error { return runEvery(ctx, cleanInterval, func() error { return l.cleanMetadata(ctx, s) }) })
+	for _, cluster := range l.clusters() {
+		group.Go(func() error {
+			return runEvery(ctx, cleanInterval, func() error { return l.cleanMetadata(ctx, cluster) })
+		})
 	}
-	group.Go(func() error { return l.followBoth(ctx, func(*side) uint64 { return forever }) })
+	group.Go(func() error { return l.followBoth(ctx, func(*linkedCluster) uint64 { return noGoal }) })
 	group.Go(func() error {
 		if err := l.retryRefused(ctx); err != nil {
 			return err
@@ -156,7 +158,7 @@ func (l *link) run(ctx context.Context) error {
 	group.Go(func() error { return runEvery(ctx, time.Second, func() error { l.reportStatus(ctx); return nil }) })
 	group.Go(func() error {
 		return runEvery(ctx, restoreCheckInterval, func() error {
-			if !l.hadChanges.Swap(false) && !l.a.clockIsSkewed() && !l.b.clockIsSkewed() {
+			if !l.changedSinceRestoreCheck.Swap(false) && !l.local.clockIsSkewed() && !l.remote.clockIsSkewed() {
 				return nil
 			}
 			return l.checkRestore(ctx)
@@ -180,21 +182,21 @@ func (l *link) sync(ctx context.Context) error {
 		return runEvery(groupCtx, time.Second, func() error { l.reportStatus(groupCtx); return nil })
 	})
 	group.Go(func() error {
-		if err := l.followBoth(groupCtx, func(s *side) uint64 { return s.checkedVersion.Load() }); err != nil {
+		if err := l.followBoth(groupCtx, func(cluster *linkedCluster) uint64 { return cluster.checkedVersion.Load() }); err != nil {
 			return err
 		}
 		return cmp.Or(l.retryRefused(groupCtx), errGoalReached)
 	})
 	if err := group.Wait(); err != errGoalReached {
-		for _, s := range l.sides() {
-			if _, _, hot := s.mergedPosition(); hot != nil {
+		for _, cluster := range l.clusters() {
+			if _, _, hot := cluster.mergedPosition(); hot != nil {
 				return fmt.Errorf("%w; hot key %.100q is not merged yet: pause the writes to it", err, hot.Key)
 			}
 		}
 		return err
 	}
 	l.reportStatus(ctx)
-	if sample, total := l.refused.sample(1); total > 0 {
+	if sample, total := l.refusals.sample(1); total > 0 {
 		return fmt.Errorf("%w: %d keys, such as %.100q: %s", ErrRefused, total, sample[0].Key, sample[0].Reason)
 	}
 	return nil
@@ -205,27 +207,27 @@ func (l *link) reportStatus(ctx context.Context) {
 	if l.options.OnProgress == nil {
 		return
 	}
-	status := Status{Conflicts: max(l.a.conflicts.Load(), l.b.conflicts.Load()), Clocks: time.Duration(l.b.clockOffset.Load() - l.a.clockOffset.Load())}
-	if sample, total := l.refused.sample(1); total > 0 {
+	status := Status{Conflicts: max(l.local.conflictCount.Load(), l.remote.conflictCount.Load()), Clocks: time.Duration(l.remote.clockOffset.Load() - l.local.clockOffset.Load())}
+	if sample, total := l.refusals.sample(1); total > 0 {
 		status.Refused, status.Refusal = int64(total), &sample[0]
 	}
 	progress := []*Progress{&status.A, &status.B}
-	for i, side := range l.sides() {
+	for i, cluster := range l.clusters() {
 		timeoutCtx, cancel := context.WithTimeout(ctx, 5*time.Second)
-		stats, err := side.db.NodeStats(timeoutCtx)
+		stats, err := cluster.db.NodeStats(timeoutCtx)
 		cancel()
-		merged, waiting, hot := side.mergedPosition()
-		side.mu.Lock()
-		side.latest = max(side.latest, stats.CommitIndex)
+		merged, waiting, hot := cluster.mergedPosition()
+		cluster.mu.Lock()
+		cluster.latestVersion = max(cluster.latestVersion, stats.CommitIndex)
 		switch {
 		case status.Trouble != nil:
 		case err != nil:
-			status.Trouble = fmt.Errorf("cluster %s is unreachable: %w", side.id, err)
+			status.Trouble = fmt.Errorf("cluster %s is unreachable: %w", cluster.id, err)
 		case stats.Leader == "": // a node answers without quorum, too
-			status.Trouble = fmt.Errorf("cluster %s has no leader: %s", side.id, stats.WaitingFor)
+			status.Trouble = fmt.Errorf("cluster %s has no leader: %s", cluster.id, stats.WaitingFor)
 		}
-		*progress[i] = Progress{side.id, merged.Version, side.latest, merged.Current, side.tombstones.Load(), int64(waiting), hot}
-		side.mu.Unlock()
+		*progress[i] = Progress{cluster.id, merged.Version, cluster.latestVersion, merged.Current, cluster.tombstoneCount.Load(), int64(waiting), hot}
+		cluster.mu.Unlock()
 	}
 	if ctx.Err() == nil { // after cancellation, the clusters would be reported as unreachable
 		l.options.OnProgress(status)
@@ -234,16 +236,16 @@ func (l *link) reportStatus(ctx context.Context) {
 
 // link replicates between the clusters a and b, in units: single keys, or groups of keys.
 type link struct {
-	a, b    side
-	options Options
+	local, remote linkedCluster
+	options       Options
 
-	linked       bool        // the clusters were linked before, or linking them was accepted
-	maxValueSize int         // the smaller MaxValueSize of the two clusters
-	hadChanges   atomic.Bool // since the last restore check
-	refused      refusalList
+	accepted                 bool        // the clusters were linked before, or linking them was accepted
+	maxValueSize             int         // the smaller MaxValueSize of the two clusters
+	changedSinceRestoreCheck atomic.Bool // since the last restore check
+	refusals                 refusalList
 }
 
-func (l *link) sides() []*side { return []*side{&l.a, &l.b} }
+func (l *link) clusters() []*linkedCluster { return []*linkedCluster{&l.local, &l.remote} }
 
 func openLink(ctx context.Context, a, b *skiff.DB, o Options) (l *link, err error) {
 	if o.Resolve == nil {
@@ -251,9 +253,9 @@ func openLink(ctx context.Context, a, b *skiff.DB, o Options) (l *link, err erro
 	}
 	o.KeepDeletions = cmp.Or(o.KeepDeletions, 30*24*time.Hour)
 	l = &link{options: o, maxValueSize: math.MaxInt}
-	l.a.peer, l.b.peer = &l.b, &l.a
+	l.local.peer, l.remote.peer = &l.remote, &l.local
 	for i, db := range []*skiff.DB{a, b} {
-		if l.sides()[i].site, err = openSite(ctx, db); err != nil {
+		if l.clusters()[i].clusterHandle, err = openCluster(ctx, db); err != nil {
 			return nil, err
 		}
 		limits, err := db.Cluster().Limits(ctx)
@@ -262,7 +264,7 @@ func openLink(ctx context.Context, a, b *skiff.DB, o Options) (l *link, err erro
 		}
 		l.maxValueSize = min(l.maxValueSize, limits.MaxValueSize)
 	}
-	if l.a.id == l.b.id {
+	if l.local.id == l.remote.id {
 		return nil, errors.New("both clusters have the same site id: they are one cluster, or one is a clone; run 'skiff link renew' on a clone")
 	}
 	return l, l.loadState(ctx)
@@ -270,43 +272,43 @@ func openLink(ctx context.Context, a, b *skiff.DB, o Options) (l *link, err erro
 
 // loadState reads the link's stored state, and checks that the clusters may be linked.
 func (l *link) loadState(ctx context.Context) error {
-	if err := l.loadRefused(ctx); err != nil {
+	if err := l.loadRefusals(ctx); err != nil {
 		return err
 	}
-	for _, s := range l.sides() {
-		if _, err := s.getJSON(ctx, peerKey(progressPrefix, s.peer.id, l.options.Prefix), &s.progress); err != nil {
+	for _, cluster := range l.clusters() {
+		if _, err := readJSON(ctx, cluster.meta, peerKey(progressPrefix, cluster.peer.id, l.options.Prefix), &cluster.progress); err != nil {
 			return err
 		}
-		if err := s.loadKnowledge(ctx, l.options.Prefix); err != nil {
+		if err := cluster.loadKnowledge(ctx, l.options.Prefix); err != nil {
 			return err
 		}
-		s.reached = s.progress.position
-		if s.progress.Ahead != nil && s.progress.By == l.a.id && l.refused.count() > 0 {
-			s.reached = *s.progress.Ahead
+		cluster.processed = cluster.progress.position
+		if cluster.progress.Ahead != nil && cluster.progress.By == l.local.id && l.refusals.count() > 0 {
+			cluster.processed = *cluster.progress.Ahead
 		}
-		s.lookahead, s.waiting = newLookahead(s.reached), map[unit]*waitingUnit{}
+		cluster.lookahead, cluster.waiting = newLookahead(cluster.processed), map[keyOrGroup]*waitingKey{}
 	}
-	l.linked = l.a.progress.Linked || l.b.progress.Linked // one of them may have a new id
-	if err := l.checkRestore(ctx); err != nil {           // after loadKnowledge, so checkedVersion is newer
+	l.accepted = l.local.progress.Linked || l.remote.progress.Linked // one of them may have a new id
+	if err := l.checkRestore(ctx); err != nil {                      // after loadKnowledge, so checkedVersion is newer
 		return err
 	}
-	for _, s := range l.sides() {
-		for _, received := range s.peer.knowledge {
-			if received[s.id] > s.checkedVersion.Load() {
-				return handleRollback(ctx, s.site) // other clusters have writes that it has lost
+	for _, cluster := range l.clusters() {
+		for _, received := range cluster.peer.knowledge {
+			if received[cluster.id] > cluster.checkedVersion.Load() {
+				return handleRollback(ctx, cluster.clusterHandle) // other clusters have writes that it has lost
 			}
 		}
 	}
-	if l.a.progress.Linked && l.b.progress.Linked {
+	if l.local.progress.Linked && l.remote.progress.Linked {
 		return nil
 	}
-	for i, s := range l.sides() {
-		if lastID := l.options.lastIDs[i]; !l.linked && lastID != "" && !s.hadID(lastID) {
-			return fmt.Errorf("%w: its site id is %s, expected %s", ErrStranger, s.id, lastID)
+	for i, cluster := range l.clusters() {
+		if lastID := l.options.lastSiteIDs[i]; !l.accepted && lastID != "" && !cluster.hasOrHadSiteID(lastID) {
+			return fmt.Errorf("%w: its site id is %s, expected %s", ErrStranger, cluster.id, lastID)
 		}
 	}
-	if !l.linked && !l.options.Accept {
-		p, err := computePlan(ctx, l.a.db, l.b.db, l.options.Prefix)
+	if !l.accepted && !l.options.Accept {
+		p, err := computePlan(ctx, l.local.db, l.remote.db, l.options.Prefix)
 		if err == nil && p.Different > 0 {
 			err = &PlanError{*p}
 		}
@@ -314,13 +316,13 @@ func (l *link) loadState(ctx context.Context) error {
 			return err
 		}
 	}
-	for _, s := range l.sides() {
-		s.progress.Linked = true
-		if _, err := s.putJSON(ctx, peerKey(progressPrefix, s.peer.id, l.options.Prefix), &s.progress); err != nil {
+	for _, cluster := range l.clusters() {
+		cluster.progress.Linked = true
+		if _, err := cluster.putJSON(ctx, peerKey(progressPrefix, cluster.peer.id, l.options.Prefix), &cluster.progress); err != nil {
 			return err
 		}
 	}
-	l.linked = true
+	l.accepted = true
 	return nil
 }
 

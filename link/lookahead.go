@@ -43,11 +43,11 @@ func newLookahead(from position) *lookahead {
 	return &lookahead{extending: semaphore.NewWeighted(1), seed: maphash.MakeSeed(), end: from, deletions: map[uint64][]uint64{}}
 }
 
-func (l *link) addToLookahead(s *side, commit skiff.Commit) {
-	ahead, deleted := s.lookahead, []uint64(nil)
+func (l *link) addToLookahead(cluster *linkedCluster, commit skiff.Commit) {
+	ahead, deleted := cluster.lookahead, []uint64(nil)
 	for _, ch := range commit.Changes {
 		if ch.Deleted {
-			deleted = append(deleted, maphash.Comparable(ahead.seed, l.unitOf(ch.Key)))
+			deleted = append(deleted, maphash.Comparable(ahead.seed, l.keyOrGroupOf(ch.Key)))
 		}
 	}
 	ahead.mu.Lock()
@@ -84,10 +84,10 @@ func (ahead *lookahead) dropUpTo(version uint64) {
 }
 
 // lastChangeTime returns the time of a put, or of a later deletion up to upTo; zero if unknown.
-func (ahead *lookahead) lastChangeTime(u unit, putVersion, upTo uint64) time.Time {
+func (ahead *lookahead) lastChangeTime(key keyOrGroup, putVersion, upTo uint64) time.Time {
 	ahead.mu.Lock()
 	defer ahead.mu.Unlock()
-	deletions := ahead.deletions[maphash.Comparable(ahead.seed, u)]
+	deletions := ahead.deletions[maphash.Comparable(ahead.seed, key)]
 	if n, _ := slices.BinarySearch(deletions, upTo+1); n > 0 {
 		putVersion = max(putVersion, deletions[n-1])
 	}
@@ -104,8 +104,8 @@ func (ahead *lookahead) endPosition() position {
 }
 
 // extendLookahead watches s until its lookahead reaches upTo. Usually queueFeed has done that.
-func (l *link) extendLookahead(ctx context.Context, s *side, upTo uint64) error {
-	ahead := s.lookahead
+func (l *link) extendLookahead(ctx context.Context, cluster *linkedCluster, upTo uint64) error {
+	ahead := cluster.lookahead
 	if ahead.endPosition().Version >= upTo {
 		return nil
 	}
@@ -114,8 +114,8 @@ func (l *link) extendLookahead(ctx context.Context, s *side, upTo uint64) error 
 	}
 	defer ahead.extending.Release(1)
 	if from := ahead.endPosition(); from.Version < upTo {
-		for commit, err := range s.db.Watch(ctx, util.BytesPrefix(l.options.Prefix), skiff.After(from.Cursor), skiff.ProgressEvery(0)) {
-			if l.addToLookahead(s, commit); err != nil || ahead.endPosition().Version >= upTo {
+		for commit, err := range cluster.db.Watch(ctx, util.BytesPrefix(l.options.Prefix), skiff.After(from.Cursor), skiff.ProgressEvery(0)) {
+			if l.addToLookahead(cluster, commit); err != nil || ahead.endPosition().Version >= upTo {
 				return err
 			}
 		}
@@ -126,16 +126,16 @@ func (l *link) extendLookahead(ctx context.Context, s *side, upTo uint64) error 
 // timestampOf returns the time of a unit's last change up to a version, in microseconds since 1970.
 // putVersion is the version of its last put, or 0. If the history lacks the change, the result is
 // too early: a put gets an estimate, and a deletion gets 0.
-func (l *link) timestampOf(ctx context.Context, s *side, u unit, putVersion, upTo uint64) (int64, error) {
-	switch err := l.extendLookahead(ctx, s, upTo); {
+func (l *link) timestampOf(ctx context.Context, cluster *linkedCluster, key keyOrGroup, putVersion, upTo uint64) (int64, error) {
+	switch err := l.extendLookahead(ctx, cluster, upTo); {
 	case errors.Is(err, skiff.ErrCursor): // the cluster was restored, and reuses versions
-		return 0, handleRollback(ctx, s.site)
+		return 0, handleRollback(ctx, cluster.clusterHandle)
 	case err != nil && !errors.Is(err, skiff.ErrCompacted):
 		return 0, err
 	}
-	at, err := s.lookahead.lastChangeTime(u, putVersion, upTo), error(nil)
+	at, err := cluster.lookahead.lastChangeTime(key, putVersion, upTo), error(nil)
 	if at.IsZero() && putVersion != 0 {
-		at, err = s.db.TimeOf(ctx, putVersion)
+		at, err = cluster.db.TimeOf(ctx, putVersion)
 	}
-	return max(s.timestamp(at), 0), ignore(err, leveldb.ErrNotFound)
+	return max(cluster.timestamp(at), 0), ignore(err, leveldb.ErrNotFound)
 }

@@ -19,8 +19,10 @@ func stateAt(time int64, value string, writes versionVector) state {
 
 func TestMerge(t *testing.T) {
 	type v = versionVector
-	absent := func(knowledge v) storedState { return storedState{site: "B", index: 50, seen: knowledge.with("B", 50)} }
-	stored := func(s state) storedState { return storedState{site: "B", state: s} }
+	absent := func(knowledge v) storedState {
+		return storedState{siteID: "B", snapshotVersion: 50, mergedWrites: knowledge.with("B", 50)}
+	}
+	stored := func(s state) storedState { return storedState{siteID: "B", state: s} }
 	x := stateAt(20, "x", v{"A": 7})
 	for name, c := range map[string]struct {
 		target storedState
@@ -36,7 +38,7 @@ func TestMerge(t *testing.T) {
 		"absent, and never received":         {absent(v{"A": 6}), x, 0},
 		"absent, but received":               {absent(v{"A": 7}), stateAt(21, "", v{"A": 7, "B": 50}), 0},
 	} {
-		source := storedState{site: "A", state: x}
+		source := storedState{siteID: "A", state: x}
 		a, b := source.mergeInput(&c.target), c.target.mergeInput(&source)
 		for _, inputs := range [][2]state{{a, b}, {b, a}} {
 			got, err := merge(inputs[0], inputs[1], func(a, b Version) (Version, error) { return Latest(t.Context(), Conflict{A: a, B: b}) })
@@ -52,14 +54,14 @@ func TestMerge(t *testing.T) {
 func TestSnapshotHasNotSeenLaterWrites(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, err := openSite(t.Context(), skifftest.New(t, 1).Client())
+		s, err := openCluster(t.Context(), skifftest.New(t, 1).Client())
 		require.NoError(t, err)
 		snapshot, err := s.db.GetSnapshot()
 		require.NoError(t, err)
 		defer snapshot.Release()
 		version, err := s.db.PutIfAbsent(t.Context(), []byte("k"), []byte("v"))
 		require.NoError(t, err)
-		source, err := s.readUnit(t.Context(), snapshot, unit{name: "k"}, nil)
+		source, err := s.readKeyOrGroup(t.Context(), snapshot, keyOrGroup{name: "k"}, nil)
 		require.NoError(t, err)
 		target := storedState{state: stateAt(1, "v", versionVector{s.id: version})}
 		if got := source.mergeInput(&target); got.Deleted || len(got.Writes) != 0 {

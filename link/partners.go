@@ -49,9 +49,9 @@ var ErrNoPartner = errors.New("there is no such partner")
 func partnerKey(name string) []byte { return []byte("partner/" + name) }
 func statusKey(name string) []byte  { return []byte("status/" + name) }
 
-func (s *site) loadPartner(ctx context.Context, name string) (p PartnerStatus, version uint64, err error) {
-	if version, err = s.getJSON(ctx, partnerKey(name), &p.Partner); err == nil {
-		_, err = s.getJSON(ctx, statusKey(name), &p)
+func (c *clusterHandle) loadPartner(ctx context.Context, name string) (p PartnerStatus, version uint64, err error) {
+	if version, err = readJSON(ctx, c.meta, partnerKey(name), &p.Partner); err == nil {
+		_, err = readJSON(ctx, c.meta, statusKey(name), &p)
 	}
 	return p, version, err
 }
@@ -73,8 +73,8 @@ func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 			return wrap("set partner", err)
 		}
 	}
-	s := siteOf(db)
-	err := s.scanMetadata(ctx, string(partnerKey("")), func(_, value []byte) error {
+	cluster := newClusterHandle(db)
+	err := cluster.scanMetadata(ctx, string(partnerKey("")), func(_, value []byte) error {
 		var other Partner
 		if err := json.Unmarshal(value, &other); err != nil {
 			return err
@@ -85,15 +85,15 @@ func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 		return nil
 	})
 	if err == nil {
-		err = s.setPartner(ctx, p)
+		err = cluster.setPartner(ctx, p)
 	}
 	return wrap("set partner", err)
 }
 
 // setPartner stores a partner. After a move or ErrStranger, it deletes the status, which holds the
 // old site id, so that the link accepts the new cluster.
-func (s *site) setPartner(ctx context.Context, p Partner) error {
-	before, _, err := s.loadPartner(ctx, p.Name)
+func (c *clusterHandle) setPartner(ctx context.Context, p Partner) error {
+	before, _, err := c.loadPartner(ctx, p.Name)
 	if err != nil {
 		return err
 	}
@@ -101,27 +101,27 @@ func (s *site) setPartner(ctx context.Context, p Partner) error {
 	if err != nil {
 		return err
 	}
-	b := new(leveldb.Batch)
-	b.Put(partnerKey(p.Name), encoded)
+	batch := new(leveldb.Batch)
+	batch.Put(partnerKey(p.Name), encoded)
 	moved := !bytes.Equal(before.Prefix, p.Prefix) || !slices.ContainsFunc(p.Nodes, func(a string) bool { return slices.Contains(before.Nodes, a) })
 	if before.Paused == p.Paused && (moved || strings.Contains(before.Error, ErrStranger.Error())) {
-		b.Delete(statusKey(p.Name))
+		batch.Delete(statusKey(p.Name))
 	}
-	return s.meta.WithContext(ctx).Write(b, nil)
+	return c.meta.WithContext(ctx).Write(batch, nil)
 }
 
 // RemovePartner removes a partner. Both clusters keep their data.
 func RemovePartner(ctx context.Context, db *skiff.DB, name string) error {
-	s := siteOf(db)
-	p, _, err := s.loadPartner(ctx, name)
-	b := new(leveldb.Batch)
-	b.Delete(partnerKey(name))
-	b.Delete(statusKey(name))
+	cluster := newClusterHandle(db)
+	p, _, err := cluster.loadPartner(ctx, name)
+	batch := new(leveldb.Batch)
+	batch.Delete(partnerKey(name))
+	batch.Delete(statusKey(name))
 	if peerID := p.Status.B.Site; err == nil && peerID != "" {
-		err = s.deleteRefusals(ctx, peerID, p.Prefix, b)
+		err = cluster.addRefusalDeletions(ctx, peerID, p.Prefix, batch)
 	}
 	if err == nil {
-		_, err = s.meta.WriteIf(ctx, b, skiff.IfPresent(partnerKey(name)))
+		_, err = cluster.meta.WriteIf(ctx, batch, skiff.IfPresent(partnerKey(name)))
 	}
 	if errors.Is(err, skiff.ErrConflict) {
 		err = ErrNoPartner
@@ -161,14 +161,14 @@ func (p *PartnerStatus) Delay(of Progress) time.Duration {
 
 // Partners returns all partners, sorted by name.
 func Partners(ctx context.Context, db *skiff.DB) ([]PartnerStatus, error) {
-	s := siteOf(db) // creates no id: the cluster may have no links
+	cluster := newClusterHandle(db) // creates no id: the cluster may have no links
 	var all []PartnerStatus
-	err := s.scanMetadata(ctx, string(partnerKey("")), func(_, value []byte) error {
+	err := cluster.scanMetadata(ctx, string(partnerKey("")), func(_, value []byte) error {
 		var p PartnerStatus
 		if err := json.Unmarshal(value, &p.Partner); err != nil {
 			return err
 		}
-		_, err := s.getJSON(ctx, statusKey(p.Name), &p)
+		_, err := readJSON(ctx, cluster.meta, statusKey(p.Name), &p)
 		all = append(all, p)
 		return err
 	})
@@ -220,7 +220,7 @@ func Serve(ctx context.Context, node *skiff.Node, dial Dial, logger *slog.Logger
 // All nodes should call it. It applies changes to the partners within a second, and waits for
 // unreachable ones. It logs when a link starts, and why it stops; a nil logger logs nothing.
 func ServePartners(ctx context.Context, node *skiff.Node, dial DialPartner, logger *slog.Logger) error {
-	r := partnerRunner{siteOf(node.DB()), dial}
+	r := partnerRunner{newClusterHandle(node.DB()), dial}
 	links := jobs.Runner[Partner]{
 		Kind: "link", Logger: logger,
 		Leads: func() bool { return node.State() == skiff.StateLeader },
@@ -231,7 +231,7 @@ func ServePartners(ctx context.Context, node *skiff.Node, dial DialPartner, logg
 }
 
 type partnerRunner struct {
-	*site
+	*clusterHandle
 	dial DialPartner
 }
 
@@ -255,7 +255,7 @@ func (r *partnerRunner) run(ctx context.Context, p Partner) error {
 		if err != nil {
 			return nil, err
 		}
-		if _, err := openSite(ctx, remote); err != nil { // Run would wait here without reporting why
+		if _, err := openCluster(ctx, remote); err != nil { // Run would wait here without reporting why
 			return nil, errors.Join(err, remote.Close())
 		}
 		return remote, nil
@@ -280,8 +280,8 @@ func (r *partnerRunner) run(ctx context.Context, p Partner) error {
 
 func (p *Partner) options(ctx context.Context, db *skiff.DB) (Options, error) {
 	var last PartnerStatus
-	_, err := siteOf(db).getJSON(ctx, statusKey(p.Name), &last)
-	return Options{Prefix: p.Prefix, Resolve: Resolvers[p.Resolve], Accept: p.Accept, lastIDs: [2]string{"", last.Status.B.Site}}, err
+	_, err := readJSON(ctx, newClusterHandle(db).meta, statusKey(p.Name), &last)
+	return Options{Prefix: p.Prefix, Resolve: Resolvers[p.Resolve], Accept: p.Accept, lastSiteIDs: [2]string{"", last.Status.B.Site}}, err
 }
 
 // SyncPartner is [Sync] with a partner that is stored in db. there is a handle on the partner's
@@ -294,14 +294,14 @@ func SyncPartner(ctx context.Context, db, there *skiff.DB, p Partner) error {
 	peerID := ""
 	o.OnProgress = func(s Status) { peerID = s.B.Site }
 	syncErr := Sync(ctx, db, there, o)
-	if peerID == "" || peerID == o.lastIDs[1] {
+	if peerID == "" || peerID == o.lastSiteIDs[1] {
 		return syncErr
 	}
-	s, status := siteOf(db), PartnerStatus{}
-	version, err := s.getJSON(ctx, statusKey(p.Name), &status)
+	local, status := newClusterHandle(db), PartnerStatus{}
+	version, err := readJSON(ctx, local.meta, statusKey(p.Name), &status)
 	if err == nil {
 		status.Status.B.Site = peerID
-		_, err = s.putJSON(ctx, statusKey(p.Name), &status, skiff.IfVersion(statusKey(p.Name), version), skiff.IfPresent(partnerKey(p.Name)))
+		_, err = local.putJSON(ctx, statusKey(p.Name), &status, skiff.IfVersion(statusKey(p.Name), version), skiff.IfPresent(partnerKey(p.Name)))
 	}
 	return errors.Join(syncErr, wrap("sync", ignore(err, skiff.ErrConflict))) // on a conflict, the running link has stored the id
 }
@@ -311,7 +311,7 @@ func (r *partnerRunner) cursorIsCompacted(ctx context.Context, p Partner, peerID
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	var stored progress
-	_, err := r.getJSON(ctx, peerKey(progressPrefix, peerID, p.Prefix), &stored)
+	_, err := readJSON(ctx, r.meta, peerKey(progressPrefix, peerID, p.Prefix), &stored)
 	from := cmp.Or(stored.Ahead, &stored.position)
 	if err != nil || from.Cursor == "" {
 		return false

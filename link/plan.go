@@ -41,12 +41,12 @@ func computePlan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, err
 }
 
 func tryComputePlan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, error) {
-	p := &Plan{}
-	checkFitsA, err := p.checkRefusals(ctx, a, prefix, false /* isB */)
+	plan := &Plan{}
+	checkFitsA, err := plan.predictRefusals(ctx, a, prefix, false /* isB */)
 	if err != nil {
 		return nil, err
 	}
-	checkFitsB, err := p.checkRefusals(ctx, b, prefix, true /* isB */)
+	checkFitsB, err := plan.predictRefusals(ctx, b, prefix, true /* isB */)
 	if err != nil {
 		return nil, err
 	}
@@ -57,22 +57,22 @@ func tryComputePlan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, 
 	for hasA, hasB := itA.Next(), itB.Next(); hasA || hasB; {
 		switch order := bytes.Compare(itA.Key(), itB.Key()); {
 		case !hasB || hasA && order < 0:
-			p.OnlyA++
+			plan.OnlyA++
 			checkFitsB(itA.Key(), itA.Value())
 			hasA = itA.Next()
 		case !hasA || order > 0:
-			p.OnlyB++
+			plan.OnlyB++
 			checkFitsA(itB.Key(), itB.Value())
 			hasB = itB.Next()
 		case bytes.Equal(itA.Value(), itB.Value()):
-			p.Same++
+			plan.Same++
 			hasA, hasB = itA.Next(), itB.Next()
 		default:
 			checkFitsB(itA.Key(), itA.Value())
 			checkFitsA(itB.Key(), itB.Value())
-			p.Different++
-			if len(p.Examples) < maxExamples {
-				p.Examples = append(p.Examples, bytes.Clone(itA.Key()))
+			plan.Different++
+			if len(plan.Examples) < maxExamples {
+				plan.Examples = append(plan.Examples, bytes.Clone(itA.Key()))
 			}
 			hasA, hasB = itA.Next(), itB.Next()
 		}
@@ -80,12 +80,12 @@ func tryComputePlan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, 
 	if err := cmp.Or(itA.Error(), itB.Error()); err != nil {
 		return nil, err
 	}
-	return p, nil
+	return plan, nil
 }
 
-// checkRefusals adds a refusal for each range of db that a mirror owns and that overlaps prefix.
+// predictRefusals adds a refusal for each range of db that a mirror owns and that overlaps prefix.
 // checkSize adds one if a key or value exceeds the limits of db, at most maxExamples times.
-func (p *Plan) checkRefusals(ctx context.Context, db *skiff.DB, prefix []byte, isB bool) (checkSize func(key, value []byte), err error) {
+func (p *Plan) predictRefusals(ctx context.Context, db *skiff.DB, prefix []byte, isB bool) (checkSize func(key, value []byte), err error) {
 	limits, err := db.Cluster().Limits(ctx)
 	if err != nil {
 		return nil, err

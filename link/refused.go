@@ -23,7 +23,7 @@ import (
 
 const (
 	maxRefused           = 10_000      // one more stops the link
-	maxRetried           = 100         // size of the sample that a pass retries
+	retrySampleSize      = 100         // size of the sample that a pass retries
 	refusalRetryInterval = time.Minute // between passes
 )
 
@@ -43,7 +43,7 @@ type Refusal struct {
 // Refusals returns the refusals of a cluster's links, oldest first. Each link has at most 10,000.
 func Refusals(ctx context.Context, db *skiff.DB) ([]Refusal, error) {
 	var all []Refusal
-	err := siteOf(db).scanMetadata(ctx, refusedPrefix, func(_, value []byte) error {
+	err := newClusterHandle(db).scanMetadata(ctx, refusedPrefix, func(_, value []byte) error {
 		var r Refusal
 		err := json.Unmarshal(value, &r)
 		all = append(all, r)
@@ -55,7 +55,7 @@ func Refusals(ctx context.Context, db *skiff.DB) ([]Refusal, error) {
 
 // refusedError is a write's error that persists until an operator changes the cluster or the data.
 type refusedError struct {
-	refusedBy *site
+	refusedBy *clusterHandle
 	err       error
 }
 
@@ -67,9 +67,9 @@ func isRefusal(err error) bool {
 	return refused
 }
 
-func (s *site) asRefusal(err error) error {
+func (c *clusterHandle) asRefusal(err error) error {
 	if errors.Is(err, skiff.ErrReadOnly) || errors.Is(err, skiff.ErrTooLarge) || errors.Is(err, skiff.ErrDenied) {
-		return &refusedError{s, err}
+		return &refusedError{c, err}
 	}
 	return err
 }
@@ -79,68 +79,68 @@ type refusalList struct {
 	locks [64]*semaphore.Weighted // by a unit's hash; held while its entry changes here and in the cluster
 
 	mu      sync.Mutex
-	entries map[unit]*Refusal // a repeated refusal replaces the pointer, which updateRefusals compares
+	entries map[keyOrGroup]*Refusal // a repeated refusal replaces the pointer, which updateRefusals compares
 }
 
-func (r *refusalList) count() int {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return len(r.entries)
+func (list *refusalList) count() int {
+	list.mu.Lock()
+	defer list.mu.Unlock()
+	return len(list.entries)
 }
 
-func (r *refusalList) entry(u unit) *Refusal {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.entries[u]
+func (list *refusalList) entry(key keyOrGroup) *Refusal {
+	list.mu.Lock()
+	defer list.mu.Unlock()
+	return list.entries[key]
 }
 
 // set replaces a unit's entry, or removes it if refusal is nil. It fails if the list is full.
-func (r *refusalList) set(u unit, refusal *Refusal) (ok bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	delete(r.entries, u)
-	if refusal != nil && len(r.entries) < maxRefused {
-		r.entries[u] = refusal
+func (list *refusalList) set(key keyOrGroup, refusal *Refusal) (ok bool) {
+	list.mu.Lock()
+	defer list.mu.Unlock()
+	delete(list.entries, key)
+	if refusal != nil && len(list.entries) < maxRefused {
+		list.entries[key] = refusal
 	}
-	return r.entries[u] == refusal
+	return list.entries[key] == refusal
 }
 
-func (r *refusalList) sample(n int) (sample []Refusal, total int) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, refusal := range r.entries {
+func (list *refusalList) sample(n int) (sample []Refusal, total int) {
+	list.mu.Lock()
+	defer list.mu.Unlock()
+	for _, refusal := range list.entries {
 		sample = append(sample, *refusal)
 		if len(sample) == n {
 			break
 		}
 	}
-	return sample, len(r.entries)
+	return sample, len(list.entries)
 }
 
-// refusedKey returns the key of a stored refusal. An empty hash gives the prefix of a link's list.
-func refusedKey(peer string, prefix []byte, hash string) []byte {
+// refusalKey returns the key of a stored refusal. An empty hash gives the prefix of a link's list.
+func refusalKey(peer string, prefix []byte, hash string) []byte {
 	return []byte(refusedPrefix + peer + "/" + string(prefix) + "/" + hash)
 }
 
-// deleteRefusals adds the deletion of a link's list to a batch. Nothing is lost: without a list, a
+// addRefusalDeletions adds the deletion of a link's list to a batch. Nothing is lost: without a list, a
 // link starts before the refused changes.
-func (s *site) deleteRefusals(ctx context.Context, peer string, prefix []byte, b *leveldb.Batch) error {
-	return s.scanMetadata(ctx, string(refusedKey(peer, prefix, "")), func(hash, _ []byte) error {
-		b.Delete(refusedKey(peer, prefix, string(hash)))
+func (c *clusterHandle) addRefusalDeletions(ctx context.Context, peer string, prefix []byte, batch *leveldb.Batch) error {
+	return c.scanMetadata(ctx, string(refusalKey(peer, prefix, "")), func(hash, _ []byte) error {
+		batch.Delete(refusalKey(peer, prefix, string(hash)))
 		return nil
 	})
 }
 
-func (l *link) loadRefused(ctx context.Context) error {
-	l.refused.entries = map[unit]*Refusal{}
-	for i := range l.refused.locks {
-		l.refused.locks[i] = semaphore.NewWeighted(1)
+func (l *link) loadRefusals(ctx context.Context) error {
+	l.refusals.entries = map[keyOrGroup]*Refusal{}
+	for i := range l.refusals.locks {
+		l.refusals.locks[i] = semaphore.NewWeighted(1)
 	}
-	return l.a.scanMetadata(ctx, string(refusedKey(l.b.id, l.options.Prefix, "")), func(id, value []byte) error {
+	return l.local.scanMetadata(ctx, string(refusalKey(l.remote.id, l.options.Prefix, "")), func(id, value []byte) error {
 		r := new(Refusal)
 		err := json.Unmarshal(value, r)
-		if u := (unit{string(r.Key), r.Group}); u.hash() == string(id) { // otherwise it belongs to a link with a longer prefix
-			l.refused.entries[u] = r
+		if key := (keyOrGroup{string(r.Key), r.Group}); key.hash() == string(id) { // otherwise it belongs to a link with a longer prefix
+			l.refusals.entries[key] = r
 		}
 		return err
 	})
@@ -148,54 +148,54 @@ func (l *link) loadRefused(ctx context.Context) error {
 
 // updateRefusals lists a unit if its exchange was refused (err), and unlists it after a success,
 // unless its entry is no longer entryAtStart. It returns nil if the link can continue.
-func (l *link) updateRefusals(ctx context.Context, u unit, entryAtStart *Refusal, err error) error {
+func (l *link) updateRefusals(ctx context.Context, key keyOrGroup, entryAtStart *Refusal, err error) error {
 	cause, refused := errors.AsType[*refusedError](err)
 	if !refused && (err != nil || entryAtStart == nil) {
 		return err
 	}
-	id := u.hash()
-	lock := l.refused.locks[int(id[0])%len(l.refused.locks)]
+	id := key.hash()
+	lock := l.refusals.locks[int(id[0])%len(l.refusals.locks)]
 	if err := lock.Acquire(ctx, 1); err != nil {
 		return err
 	}
 	defer lock.Release(1)
 	if refused {
-		return l.addRefusal(ctx, u, cause)
+		return l.addRefusal(ctx, key, cause)
 	}
-	if l.refused.entry(u) != entryAtStart { // it was refused again
+	if l.refusals.entry(key) != entryAtStart { // it was refused again
 		return nil
 	}
-	for _, s := range []*side{&l.b, &l.a} { // b lists it if a link runs the other way round
-		if err := s.meta.WithContext(ctx).Delete(refusedKey(s.peer.id, l.options.Prefix, id), nil); err != nil {
+	for _, cluster := range []*linkedCluster{&l.remote, &l.local} { // b lists it if a link runs the other way round
+		if err := cluster.meta.WithContext(ctx).Delete(refusalKey(cluster.peer.id, l.options.Prefix, id), nil); err != nil {
 			return err
 		}
 	}
-	l.refused.set(u, nil)
+	l.refusals.set(key, nil)
 	return nil
 }
 
-func (l *link) addRefusal(ctx context.Context, u unit, cause *refusedError) error {
-	old := cmp.Or(l.refused.entry(u), &Refusal{Since: time.Now()})
-	r := &Refusal{[]byte(u.name), u.group, cause.refusedBy == l.b.site, l.b.id, strings.TrimPrefix(cause.Error(), "skiff: "), old.Since}
-	if !l.refused.set(u, r) {
-		return fmt.Errorf("%w: more than %d, such as %.100q: %w", ErrRefused, maxRefused, u.name, cause)
+func (l *link) addRefusal(ctx context.Context, key keyOrGroup, cause *refusedError) error {
+	old := cmp.Or(l.refusals.entry(key), &Refusal{Since: time.Now()})
+	r := &Refusal{[]byte(key.name), key.isGroup, cause.refusedBy == l.remote.clusterHandle, l.remote.id, strings.TrimPrefix(cause.Error(), "skiff: "), old.Since}
+	if !l.refusals.set(key, r) {
+		return fmt.Errorf("%w: more than %d, such as %.100q: %w", ErrRefused, maxRefused, key.name, cause)
 	}
 	if r.Reason == old.Reason {
 		return nil
 	}
-	_, err := l.a.putJSON(ctx, refusedKey(l.b.id, l.options.Prefix, u.hash()), r)
+	_, err := l.local.putJSON(ctx, refusalKey(l.remote.id, l.options.Prefix, key.hash()), r)
 	return err
 }
 
 // retryRefused retries samples of the refused units, until at most half of a sample is accepted.
 func (l *link) retryRefused(ctx context.Context) error {
 	for {
-		sample, total := l.refused.sample(maxRetried)
-		changes := map[unit]*change{}
+		sample, total := l.refusals.sample(retrySampleSize)
+		changes := map[keyOrGroup]*keyChange{}
 		for _, r := range sample {
-			changes[unit{string(r.Key), r.Group}] = &change{fromComparison: true, lowPriority: true}
+			changes[keyOrGroup{string(r.Key), r.Group}] = &keyChange{fromFeed: false, lowPriority: true}
 		}
-		if err := l.exchangeAll(ctx, &l.a, changes); err != nil || 2*(total-l.refused.count()) <= len(sample) {
+		if err := l.exchangeAll(ctx, &l.local, changes); err != nil || 2*(total-l.refusals.count()) <= len(sample) {
 			return err
 		}
 	}

@@ -32,22 +32,22 @@ var errRestored = errors.New("a cluster was restored from a copy")
 
 // checkRestore verifies that neither cluster was rolled back since the last check.
 func (l *link) checkRestore(ctx context.Context) error {
-	first, second := &l.a, &l.b
+	first, second := &l.local, &l.remote
 	if first.id > second.id {
 		first, second = second, first
 	}
 	var counters [3]restoreCheck
-	for i, s := range []*side{first, second, first} { // in this order, since the counters only grow
-		if _, err := s.getJSON(ctx, peerKey(restoreCheckPrefix, s.peer.id, l.options.Prefix), &counters[i]); err != nil {
+	for i, cluster := range []*linkedCluster{first, second, first} { // in this order, since the counters only grow
+		if _, err := readJSON(ctx, cluster.meta, peerKey(restoreCheckPrefix, cluster.peer.id, l.options.Prefix), &counters[i]); err != nil {
 			return err
 		}
 	}
 	firstBefore, secondNow, firstAfter := counters[0], counters[1], counters[2]
 	switch {
 	case secondNow.Done < firstBefore.Done:
-		return handleRollback(ctx, second.site)
+		return handleRollback(ctx, second.clusterHandle)
 	case firstAfter.Begun < secondNow.Done:
-		return handleRollback(ctx, first.site)
+		return handleRollback(ctx, first.clusterHandle)
 	}
 	round := firstAfter.Begun + 1
 	return errors.Join(
@@ -58,22 +58,22 @@ func (l *link) checkRestore(ctx context.Context) error {
 }
 
 // raiseCounters raises the stored counters. If that write is fast, it also sets clockOffset.
-func (s *side) raiseCounters(ctx context.Context, prefix []byte, atLeast restoreCheck) error {
+func (c *linkedCluster) raiseCounters(ctx context.Context, prefix []byte, atLeast restoreCheck) error {
 	var start time.Time
-	version, err := modifyJSON(ctx, s.site, peerKey(restoreCheckPrefix, s.peer.id, prefix), func(old restoreCheck) restoreCheck {
+	version, err := modifyJSON(ctx, c.clusterHandle, peerKey(restoreCheckPrefix, c.peer.id, prefix), func(old restoreCheck) restoreCheck {
 		start = time.Now()
 		return restoreCheck{max(old.Begun, atLeast.Begun), max(old.Done, atLeast.Done)}
 	})
 	if err != nil {
 		return err
 	}
-	s.checkedVersion.Store(version)
+	c.checkedVersion.Store(version)
 	if time.Since(start) > time.Second {
 		return nil
 	}
-	written, err := s.db.TimeOf(ctx, version)
+	written, err := c.db.TimeOf(ctx, version)
 	if err == nil {
-		s.clockOffset.Store(int64(written.Sub(start)))
+		c.clockOffset.Store(int64(written.Sub(start)))
 	}
 	return ignore(err, leveldb.ErrNotFound)
 }
@@ -81,14 +81,14 @@ func (s *side) raiseCounters(ctx context.Context, prefix []byte, atLeast restore
 // clockTolerance exceeds the error of a measured clock offset.
 const clockTolerance = 3 * time.Second
 
-func (s *site) clockIsSkewed() bool {
-	return time.Duration(s.clockOffset.Load()).Abs() > clockTolerance
+func (c *clusterHandle) clockIsSkewed() bool {
+	return time.Duration(c.clockOffset.Load()).Abs() > clockTolerance
 }
 
 // timestamp converts a cluster's time to microseconds since 1970, and corrects a skewed clock.
-func (s *site) timestamp(t time.Time) int64 {
-	if s.clockIsSkewed() {
-		t = t.Add(-time.Duration(s.clockOffset.Load()))
+func (c *clusterHandle) timestamp(t time.Time) int64 {
+	if c.clockIsSkewed() {
+		t = t.Add(-time.Duration(c.clockOffset.Load()))
 	}
 	return t.UnixMicro()
 }
@@ -98,26 +98,26 @@ func (s *site) timestamp(t time.Time) int64 {
 // them elsewhere. Links detect most rollbacks, but only when they reconnect; until then, new writes
 // can lose conflicts to older ones. After restoring a backup, use [Detach].
 func Renew(ctx context.Context, db *skiff.DB) error {
-	s, err := openSite(ctx, db)
+	cluster, err := openCluster(ctx, db)
 	if err == nil {
-		err = replaceSiteID(ctx, s)
+		err = replaceSiteID(ctx, cluster)
 	}
 	return wrap("renew", err)
 }
 
 // handleRollback gives a rolled-back cluster a new id. Its errRestored makes withLink start over.
-func handleRollback(ctx context.Context, s *site) error {
-	return cmp.Or(ignore(replaceSiteID(ctx, s), skiff.ErrConflict), errRestored) // conflict: another link was faster
+func handleRollback(ctx context.Context, cluster *clusterHandle) error {
+	return cmp.Or(ignore(replaceSiteID(ctx, cluster), skiff.ErrConflict), errRestored) // conflict: another link was faster
 }
 
 // replaceSiteID gives a cluster a new id. It atomically resets the cursors and rollback counters,
 // and moves the cluster's knowledge to the new id, which counts as having merged the old id.
-func replaceSiteID(ctx context.Context, s *site) error {
-	oldID, newID := s.id, newSiteID()
-	b := new(leveldb.Batch)
-	b.Put([]byte(identityKey), identityValue(newID))
+func replaceSiteID(ctx context.Context, cluster *clusterHandle) error {
+	oldID, newID := cluster.id, newSiteID()
+	batch := new(leveldb.Batch)
+	batch.Put([]byte(identityKey), identityValue(newID))
 	lastOldVersion := map[string]uint64{} // by prefix: the last version that certainly belongs to the old id
-	err := s.scanMetadata(ctx, progressPrefix, func(key, value []byte) error {
+	err := cluster.scanMetadata(ctx, progressPrefix, func(key, value []byte) error {
 		var p progress
 		if err := json.Unmarshal(value, &p); err != nil {
 			return err
@@ -125,13 +125,13 @@ func replaceSiteID(ctx context.Context, s *site) error {
 		_, prefix, _ := strings.Cut(string(key), "/") // key is PEER/PREFIX, see peerKey
 		lastOldVersion[prefix] = max(lastOldVersion[prefix], p.Version)
 		reset, err := json.Marshal(&progress{Linked: p.Linked}) // drop the cursor, but keep the link accepted
-		b.Put(slices.Concat([]byte(progressPrefix), key), reset)
+		batch.Put(slices.Concat([]byte(progressPrefix), key), reset)
 		return err
 	})
-	err = errors.Join(err, s.scanMetadata(ctx, restoreCheckPrefix, func(key, _ []byte) error {
-		b.Delete(slices.Concat([]byte(restoreCheckPrefix), key))
+	err = errors.Join(err, cluster.scanMetadata(ctx, restoreCheckPrefix, func(key, _ []byte) error {
+		batch.Delete(slices.Concat([]byte(restoreCheckPrefix), key))
 		return nil
-	}), s.scanMetadata(ctx, knowledgePrefix, func(prefix, value []byte) error {
+	}), cluster.scanMetadata(ctx, knowledgePrefix, func(prefix, value []byte) error {
 		knowledge := versionMatrix{}
 		if err := json.Unmarshal(value, &knowledge); err != nil {
 			return err
@@ -139,13 +139,13 @@ func replaceSiteID(ctx context.Context, s *site) error {
 		knowledge[newID] = knowledge[oldID].with(oldID, lastOldVersion[string(prefix)])
 		delete(knowledge, oldID)
 		encoded, err := json.Marshal(knowledge)
-		b.Put(knowledgeKey(prefix), encoded)
+		batch.Put(knowledgeKey(prefix), encoded)
 		return err
 	}))
 	if err != nil {
 		return err
 	}
-	_, err = s.meta.WriteIf(ctx, b, skiff.IfValue([]byte(identityKey), identityValue(oldID)))
+	_, err = cluster.meta.WriteIf(ctx, batch, skiff.IfValue([]byte(identityKey), identityValue(oldID)))
 	return err
 }
 

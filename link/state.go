@@ -10,22 +10,22 @@ import (
 // et al., Detection of Mutual Inconsistency in Distributed Systems, 1983). It is immutable.
 type versionVector map[string]uint64
 
-func (w versionVector) with(site string, version uint64) versionVector {
-	return w.union(versionVector{site: version})
+func (v versionVector) with(siteID string, version uint64) versionVector {
+	return v.union(versionVector{siteID: version})
 }
 
-func (w versionVector) union(other versionVector) versionVector {
-	all := make(versionVector, len(w)+len(other))
-	maps.Copy(all, w)
-	for site, version := range other {
-		all[site] = max(all[site], version)
+func (v versionVector) union(other versionVector) versionVector {
+	all := make(versionVector, len(v)+len(other))
+	maps.Copy(all, v)
+	for siteID, version := range other {
+		all[siteID] = max(all[siteID], version)
 	}
 	return all
 }
 
-func (w versionVector) includes(other versionVector) bool {
-	for site, version := range other {
-		if w[site] < version {
+func (v versionVector) includes(other versionVector) bool {
+	for siteID, version := range other {
+		if v[siteID] < version {
 			return false
 		}
 	}
@@ -73,9 +73,9 @@ func (r *record) describes(value []byte, version uint64) bool {
 
 // afterWrite returns the state after a site's write that follows r. The pair (site, version) is the
 // write's dot. Dots and timestamps always increase, even if a clock or a cluster was rolled back.
-func (r *record) afterWrite(site string, value []byte, version uint64, timestamp int64) state {
+func (r *record) afterWrite(siteID string, value []byte, version uint64, timestamp int64) state {
 	return state{value: value, record: record{
-		Writes:  r.Writes.with(site, max(version, r.Writes[site]+1)),
+		Writes:  r.Writes.with(siteID, max(version, r.Writes[siteID]+1)),
 		Time:    max(timestamp, r.Time+1),
 		Deleted: value == nil, Sum: hashOf(value), Version: version, Gone: r.Gone,
 	}}

@@ -29,17 +29,17 @@ const (
 var errStopScan = errors.New("scan stopped")
 
 // cleanMetadata removes obsolete tombstones and conflicts. After a timeout, the next pass resumes.
-func (l *link) cleanMetadata(ctx context.Context, s *side) error {
+func (l *link) cleanMetadata(ctx context.Context, cluster *linkedCluster) error {
 	timeoutCtx, cancel := context.WithTimeout(ctx, cleanInterval)
 	defer cancel()
 	count, expiry := int64(0), time.Now().Add(-l.options.KeepDeletions)
-	err := s.cleanTombstones(timeoutCtx, l.options.Prefix, expiry)
+	err := cluster.cleanTombstones(timeoutCtx, l.options.Prefix, expiry)
 	if err == nil {
-		err = s.scanTombstones(timeoutCtx, l.options.Prefix, nil, func([]byte) bool { count++; return count < maxCounted })
+		err = cluster.scanTombstones(timeoutCtx, l.options.Prefix, nil, func([]byte) bool { count++; return count < maxCounted })
 	}
 	if err == nil {
-		s.tombstones.Store(count)
-		err = s.cleanConflicts(timeoutCtx, expiry)
+		cluster.tombstoneCount.Store(count)
+		err = cluster.cleanConflicts(timeoutCtx, expiry)
 	}
 	if timeoutCtx.Err() != nil {
 		return nil
@@ -47,9 +47,9 @@ func (l *link) cleanMetadata(ctx context.Context, s *side) error {
 	return err
 }
 
-func (s *site) scanTombstones(ctx context.Context, prefix, from []byte, do func(entry []byte) bool) error {
-	return ignore(s.scanMetadataFrom(ctx, tombstonePrefix, from, func(entry, name []byte) error {
-		if len(entry) > 8 && bytes.HasPrefix(name, prefix[:min(len(prefix), maxPlainID)]) && !do(entry) {
+func (c *clusterHandle) scanTombstones(ctx context.Context, prefix, from []byte, do func(entry []byte) bool) error {
+	return ignore(c.scanMetadataFrom(ctx, tombstonePrefix, from, func(entry, name []byte) error {
+		if len(entry) > 8 && bytes.HasPrefix(name, prefix[:min(len(prefix), maxUnhashedName)]) && !do(entry) {
 			return errStopScan
 		}
 		return nil
@@ -58,18 +58,18 @@ func (s *site) scanTombstones(ctx context.Context, prefix, from []byte, do func(
 
 // cleanTombstones makes one pass over the tombstones, and removes the obsolete ones. It starts
 // where the last pass stopped, so that retained tombstones do not block the removal of others.
-func (s *side) cleanTombstones(ctx context.Context, prefix []byte, expiry time.Time) error {
+func (c *linkedCluster) cleanTombstones(ctx context.Context, prefix []byte, expiry time.Time) error {
 	var knowledge versionMatrix
-	if _, err := s.getJSON(ctx, knowledgeKey(prefix), &knowledge); err != nil {
+	if _, err := readJSON(ctx, c.meta, knowledgeKey(prefix), &knowledge); err != nil {
 		return err
 	}
 	var retained atomic.Int64
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxExchanges)
-	err := s.scanTombstones(ctx, prefix, s.cleanFrom, func(entry []byte) bool {
-		s.cleanFrom = entry
+	err := c.scanTombstones(ctx, prefix, c.resumeCleanupAt, func(entry []byte) bool {
+		c.resumeCleanupAt = entry
 		group.Go(func() error {
-			removed, err := s.removeTombstone(ctx, entry, knowledge, expiry)
+			removed, err := c.removeTombstone(ctx, entry, knowledge, expiry)
 			if !removed {
 				retained.Add(1)
 			}
@@ -79,31 +79,31 @@ func (s *side) cleanTombstones(ctx context.Context, prefix []byte, expiry time.T
 	})
 	stopped := retained.Load() >= maxRetained
 	if err = cmp.Or(group.Wait(), err); err == nil && !stopped {
-		s.cleanFrom = nil
+		c.resumeCleanupAt = nil
 	}
 	return err
 }
 
 // removeTombstone removes an obsolete tombstone with its index entry and offer. If the unit has a
 // live record again, it removes only the entry.
-func (s *side) removeTombstone(ctx context.Context, entry []byte, known versionMatrix, expiry time.Time) (removed bool, err error) {
-	storedAt, id := time.UnixMicro(int64(binary.BigEndian.Uint64(entry))), entry[8:] // see timeKey
-	key, b := slices.Concat([]byte(recordPrefix), id), new(leveldb.Batch)
-	r, version, err := readRecord(ctx, s.meta, key)
+func (c *linkedCluster) removeTombstone(ctx context.Context, indexEntry []byte, knowledge versionMatrix, expiry time.Time) (removed bool, err error) {
+	storedAt, id := time.UnixMicro(int64(binary.BigEndian.Uint64(indexEntry))), indexEntry[8:] // see timeKey
+	key, batch := slices.Concat([]byte(recordPrefix), id), new(leveldb.Batch)
+	rec, version, err := readRecord(ctx, c.meta, key)
 	if err != nil {
 		return false, err
 	}
-	b.Delete(slices.Concat([]byte(tombstonePrefix), entry))
-	if r.Deleted {
-		receivedByAll := known.allInclude(r.Writes.with(s.id, r.Gone)) // Gone: see exchange.tombstoneMayBeGone
-		expired := !storedAt.After(expiry) && !time.UnixMicro(r.Time).After(expiry)
+	batch.Delete(slices.Concat([]byte(tombstonePrefix), indexEntry))
+	if rec.Deleted {
+		receivedByAll := knowledge.allInclude(rec.Writes.with(c.id, rec.Gone)) // Gone: see exchange.tombstoneMayBeRemoved
+		expired := !storedAt.After(expiry) && !time.UnixMicro(rec.Time).After(expiry)
 		// Even an expired tombstone stays until the cluster's own knowledge includes its writes.
-		if !receivedByAll && !expired || !known.includes(s.id, r.Writes) {
+		if !receivedByAll && !expired || !knowledge.includes(c.id, rec.Writes) {
 			return false, nil
 		}
-		b.Delete(key)
-		b.Delete(offerKey(id))
+		batch.Delete(key)
+		batch.Delete(offerKey(id))
 	}
-	_, err = s.meta.WriteIf(ctx, b, skiff.IfVersion(key, version))
+	_, err = c.meta.WriteIf(ctx, batch, skiff.IfVersion(key, version))
 	return err == nil, ignore(err, skiff.ErrConflict)
 }

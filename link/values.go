@@ -43,42 +43,42 @@ func decodeMarked(marker string, encoded []byte, value any) error {
 // counter is a PN-counter (Shapiro et al., A comprehensive study of Convergent and Commutative
 // Replicated Data Types, 2011).
 type counter struct {
-	Added, Taken map[string]int64 // by entry, see entryOf; each only grows
+	Added, Taken map[string]int64 // by entry, see entryNameOf; each only grows
 }
 
-// entryOf returns a site's key in Added and Taken: its id and a random suffix. A deleted counter
+// entryNameOf returns a site's key in Added and Taken: its id and a random suffix. A deleted counter
 // restarts with a new suffix, because a merge would ignore a smaller number under the old key.
-func (c counter) entryOf(site string) string {
+func (c counter) entryNameOf(siteID string) string {
 	for _, entries := range []map[string]int64{c.Added, c.Taken} {
 		for entry := range entries {
-			if strings.HasPrefix(entry, site+".") {
+			if strings.HasPrefix(entry, siteID+".") {
 				return entry
 			}
 		}
 	}
-	return site + "." + rand.Text()[:8]
+	return siteID + "." + rand.Text()[:8]
 }
 
 // Add adds n, which can be negative, to a CRDT counter, and returns the sum. An absent key counts
 // as 0. Use [Counters] as the resolver. The caller needs the admin permission.
 func Add(ctx context.Context, db *skiff.DB, key []byte, n int64) (sum int64, err error) {
-	s, err := openSite(ctx, db)
+	cluster, err := openCluster(ctx, db)
 	if err != nil {
 		return 0, wrap("add", err)
 	}
 	err = updateCRDT(ctx, db, key, func(value []byte) (next []byte, err error) {
-		next, sum, err = addToCounter(value, s.id, n)
+		next, sum, err = addToCounter(value, cluster.id, n)
 		return next, err
 	})
 	return sum, wrap("add", err)
 }
 
-func addToCounter(value []byte, site string, n int64) (next []byte, sum int64, err error) {
+func addToCounter(value []byte, siteID string, n int64) (next []byte, sum int64, err error) {
 	c, err := decodeCounter(value)
 	if err != nil {
 		return nil, 0, err
 	}
-	if entry := c.entryOf(site); n >= 0 {
+	if entry := c.entryNameOf(siteID); n >= 0 {
 		c.Added[entry] += n
 	} else {
 		c.Taken[entry] -= n
@@ -122,13 +122,13 @@ func Counters(ctx context.Context, c Conflict) (Version, error) {
 		return v, nil
 	}
 	a, err := decodeCounter(c.A.Value)
-	b, err2 := decodeCounter(c.B.Value)
-	if err != nil || err2 != nil {
+	b, errB := decodeCounter(c.B.Value)
+	if err != nil || errB != nil {
 		return Latest(ctx, c)
 	}
-	for _, m := range []struct{ to, from map[string]int64 }{{a.Added, b.Added}, {a.Taken, b.Taken}} {
-		for site, n := range m.from {
-			m.to[site] = max(m.to[site], n)
+	for _, pair := range []struct{ to, from map[string]int64 }{{a.Added, b.Added}, {a.Taken, b.Taken}} {
+		for entry, n := range pair.from {
+			pair.to[entry] = max(pair.to[entry], n)
 		}
 	}
 	value, err := encodeMarked(counterMarker, a)
@@ -194,13 +194,13 @@ func Sets(ctx context.Context, c Conflict) (Version, error) {
 		return v, nil
 	}
 	a, err := decodeSet(c.A.Value)
-	b, err2 := decodeSet(c.B.Value)
-	if err != nil || err2 != nil {
+	b, errB := decodeSet(c.B.Value)
+	if err != nil || errB != nil {
 		return Latest(ctx, c)
 	}
-	for e, m := range b {
-		if other, both := a[e]; !both || m.Time > other.Time || m.Time == other.Time && other.Removed {
-			a[e] = m
+	for element, inB := range b {
+		if inA, found := a[element]; !found || inB.Time > inA.Time || inB.Time == inA.Time && inA.Removed {
+			a[element] = inB
 		}
 	}
 	value, err := encodeMarked(setMarker, a)
@@ -248,8 +248,8 @@ type offer struct {
 
 func offerKey(id []byte) []byte { return slices.Concat([]byte(offerPrefix), id) }
 
-func (s *site) storeOffer(ctx context.Context, u unit, src state) error {
-	_, err := s.putJSON(ctx, offerKey(u.id()), offer{src.Writes, src.value})
+func (c *clusterHandle) storeOffer(ctx context.Context, key keyOrGroup, src state) error {
+	_, err := c.putJSON(ctx, offerKey(key.id()), offer{src.Writes, src.value})
 	return ignore(err, skiff.ErrTooLarge) // offers are optional
 }
 
@@ -268,23 +268,23 @@ func mergeCRDTs(a, b []byte) []byte {
 // takeOffer deletes the offer for an existing key, and returns the key's value merged with it. If
 // the record includes the offer, the value stays: a user may have reset the key since.
 func takeOffer(meta *skiff.Tx, key, value []byte) ([]byte, error) {
-	u := unit{name: string(key)}
-	encoded, err := meta.Get(offerKey(u.id()))
+	single := keyOrGroup{name: string(key)}
+	encoded, err := meta.Get(offerKey(single.id()))
 	if err != nil {
 		return value, ignore(err, leveldb.ErrNotFound)
 	}
-	stored, err := meta.Get(recordKey(u))
+	stored, err := meta.Get(recordKey(single))
 	if ignore(err, leveldb.ErrNotFound) != nil {
 		return nil, err
 	}
-	o, r := offer{}, record{}
-	_ = json.Unmarshal(stored, &r) // a missing record includes nothing
-	if json.Unmarshal(encoded, &o) == nil && !r.Writes.includes(o.Writes) {
-		if merged := mergeCRDTs(value, o.Value); merged != nil {
+	offered, rec := offer{}, record{}
+	_ = json.Unmarshal(stored, &rec) // a missing record includes nothing
+	if json.Unmarshal(encoded, &offered) == nil && !rec.Writes.includes(offered.Writes) {
+		if merged := mergeCRDTs(value, offered.Value); merged != nil {
 			value = merged
 		}
 	}
-	return value, meta.Delete(offerKey(u.id()))
+	return value, meta.Delete(offerKey(single.id()))
 }
 
 // updateCRDT changes a counter or set in a transaction, which also merges the key's offer. It does

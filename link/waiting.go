@@ -10,59 +10,59 @@ const (
 	maxHotKeySize = 256                    // bytes of HotKey.Key, to keep the stored status small
 )
 
-// waitingUnit is a key or group whose change the peer has not merged, because it kept losing the
+// waitingKey is a key or group whose change the peer has not merged, because it kept losing the
 // compare-and-swap. The list is not stored: the stored cursor stays before the change instead. The
 // write rate bounds its length, since a unit stays only if it is written during each attempt.
-type waitingUnit struct {
+type waitingKey struct {
 	from           position // the last position before the change
-	change         change
+	change         keyChange
 	since, lastTry time.Time
 }
 
 // updateWaiting records the result of an exchange from s. Only a retry removes an entry: any other
 // exchange may have read the source before the waiting change.
-func (s *side) updateWaiting(u unit, c *change, err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	switch w := s.waiting[u]; {
-	case err == errHotKey && w == nil:
-		s.waiting[u] = &waitingUnit{s.reached, *c, time.Now(), time.Now()}
-		s.waiting[u].change.value = nil
-	case err == errHotKey && c.isRetry:
-		w.lastTry, w.change.offeredTo = time.Now(), c.offeredTo
-	case c.isRetry && (err == nil || isRefusal(err)):
-		delete(s.waiting, u)
+func (c *linkedCluster) updateWaiting(key keyOrGroup, change *keyChange, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch entry := c.waiting[key]; {
+	case err == errHotKey && entry == nil:
+		c.waiting[key] = &waitingKey{c.processed, *change, time.Now(), time.Now()}
+		c.waiting[key].change.value = nil
+	case err == errHotKey && change.isRetry:
+		entry.lastTry, entry.change.offeredTo = time.Now(), change.offeredTo
+	case change.isRetry && (err == nil || isRefusal(err)):
+		delete(c.waiting, key)
 	}
 }
 
 // addRetries turns a batch's changes of waiting units into retries, and adds those that are due.
-func (s *side) addRetries(changes map[unit]*change) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for u, w := range s.waiting {
-		if c := changes[u]; c != nil {
-			w.change.version, w.change.time, w.change.deletion = c.version, c.time, cmp.Or(c.deletion, w.change.deletion)
-		} else if time.Since(w.lastTry) < retryInterval {
+func (c *linkedCluster) addRetries(changes map[keyOrGroup]*keyChange) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for key, entry := range c.waiting {
+		if change := changes[key]; change != nil {
+			entry.change.version, entry.change.time, entry.change.deletion = change.version, change.time, cmp.Or(change.deletion, entry.change.deletion)
+		} else if time.Since(entry.lastTry) < retryInterval {
 			continue
 		}
-		w.change.isRetry, w.change.lowPriority = true, false
-		changes[u] = new(w.change)
+		entry.change.isRetry, entry.change.lowPriority = true, false
+		changes[key] = new(entry.change)
 	}
 }
 
 // mergedPosition returns the position up to which the peer has merged all changes of s, except
 // refused ones. It also returns how many units wait for a retry, and which has waited longest.
-func (s *side) mergedPosition() (at position, waiting int, oldest *HotKey) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	at = s.reached
-	for u, w := range s.waiting {
-		if oldest == nil || w.since.Before(oldest.Since) {
-			oldest = &HotKey{[]byte(u.name[:min(len(u.name), maxHotKeySize)]), u.group, w.since}
+func (c *linkedCluster) mergedPosition() (at position, waiting int, oldest *HotKey) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	at = c.processed
+	for key, entry := range c.waiting {
+		if oldest == nil || entry.since.Before(oldest.Since) {
+			oldest = &HotKey{[]byte(key.name[:min(len(key.name), maxHotKeySize)]), key.isGroup, entry.since}
 		}
-		if w.from.Version <= at.Version {
-			at = w.from
+		if entry.from.Version <= at.Version {
+			at = entry.from
 		}
 	}
-	return at, len(s.waiting), oldest
+	return at, len(c.waiting), oldest
 }

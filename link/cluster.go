@@ -24,14 +24,14 @@ const (
 	recordPrefix       = "record/"    // followed by a unit's id
 	offerPrefix        = "offer/"     // followed by a unit's id
 	tombstonePrefix    = "deleted/"   // index of tombstones: followed by a time and a unit's id
-	refusedPrefix      = "refused/"   // see refusedKey
+	refusedPrefix      = "refused/"   // see refusalKey
 	progressPrefix     = "progress/"  // cursors, see peerKey and type progress
 	restoreCheckPrefix = "met/"       // rollback counters, see peerKey and type restoreCheck
 	knowledgePrefix    = "knowledge/" // followed by a link's prefix; see type versionMatrix
 )
 
 // site is one of the two clusters of a link.
-type site struct {
+type clusterHandle struct {
 	db          *skiff.DB
 	meta        *skiff.DB    // the link metadata
 	id          string       // random; identifies the cluster in version vectors
@@ -49,35 +49,33 @@ func identityValue(id string) []byte { return []byte(format + "/" + id) }
 
 func newSiteID() string { return rand.Text()[:16] } // 80 random bits
 
-// siteOf returns a site whose id is not loaded. openSite loads the id, and creates it if needed.
-func siteOf(db *skiff.DB) *site { return &site{db: db, meta: db.Extension(extension)} }
+// newClusterHandle returns a site whose id is not loaded. openCluster loads the id, and creates it if needed.
+func newClusterHandle(db *skiff.DB) *clusterHandle {
+	return &clusterHandle{db: db, meta: db.Extension(extension)}
+}
 
-func openSite(ctx context.Context, db *skiff.DB) (*site, error) {
-	s := siteOf(db.WithConsistency(skiff.LinearizableReads).WithCommit(skiff.CommitQuorum))
+func openCluster(ctx context.Context, db *skiff.DB) (*clusterHandle, error) {
+	cluster := newClusterHandle(db.WithConsistency(skiff.LinearizableReads).WithCommit(skiff.CommitQuorum))
 	for {
-		stored, _, err := s.meta.GetVersioned(ctx, []byte(identityKey))
+		stored, _, err := cluster.meta.GetVersioned(ctx, []byte(identityKey))
 		if err == nil {
 			storedFormat, id, _ := strings.Cut(string(stored), "/")
-			s.id = id
+			cluster.id = id
 			if storedFormat != format {
 				return nil, fmt.Errorf("%w: the cluster has format %q, this program supports %q", ErrFormat, storedFormat, format)
 			}
-			return s, nil
+			return cluster, nil
 		}
 		if !errors.Is(err, leveldb.ErrNotFound) {
 			return nil, err
 		}
-		if _, err := s.meta.PutIfAbsent(ctx, []byte(identityKey), identityValue(newSiteID())); err != nil && !errors.Is(err, skiff.ErrConflict) {
+		if _, err := cluster.meta.PutIfAbsent(ctx, []byte(identityKey), identityValue(newSiteID())); err != nil && !errors.Is(err, skiff.ErrConflict) {
 			return nil, err
 		}
 	}
 }
 
-// getJSON decodes a metadata value, and returns its version: 0 if absent, with value unchanged.
-func (s *site) getJSON(ctx context.Context, key []byte, value any) (version uint64, err error) {
-	return readJSON(ctx, s.meta, key, value)
-}
-
+// readJSON decodes a metadata value, and returns its version: 0 if absent, with value unchanged.
 func readJSON(ctx context.Context, from reader, key []byte, value any) (version uint64, err error) {
 	encoded, version, err := from.GetVersioned(ctx, key)
 	if err == nil {
@@ -89,23 +87,23 @@ func readJSON(ctx context.Context, from reader, key []byte, value any) (version 
 	return version, nil
 }
 
-func (s *site) putJSON(ctx context.Context, key []byte, value any, conditions ...skiff.Condition) (uint64, error) {
+func (c *clusterHandle) putJSON(ctx context.Context, key []byte, value any, conditions ...skiff.Condition) (uint64, error) {
 	encoded, err := json.Marshal(value)
 	if err != nil {
 		return 0, err
 	}
 	b := new(leveldb.Batch)
 	b.Put(key, encoded)
-	return s.meta.WriteIf(ctx, b, conditions...)
+	return c.meta.WriteIf(ctx, b, conditions...)
 }
 
 // modifyJSON changes a metadata value with a compare-and-swap, and returns its new version.
-func modifyJSON[T any](ctx context.Context, s *site, key []byte, change func(T) T) (uint64, error) {
+func modifyJSON[T any](ctx context.Context, cluster *clusterHandle, key []byte, change func(T) T) (uint64, error) {
 	for {
 		var value T
-		version, err := s.getJSON(ctx, key, &value)
+		version, err := readJSON(ctx, cluster.meta, key, &value)
 		if err == nil {
-			version, err = s.putJSON(ctx, key, change(value), skiff.IfVersion(key, version))
+			version, err = cluster.putJSON(ctx, key, change(value), skiff.IfVersion(key, version))
 		}
 		if !errors.Is(err, skiff.ErrConflict) {
 			return version, err
@@ -114,15 +112,15 @@ func modifyJSON[T any](ctx context.Context, s *site, key []byte, change func(T) 
 }
 
 // scanMetadata calls do for each key under prefix, minus the prefix. It survives a node failure.
-func (s *site) scanMetadata(ctx context.Context, prefix string, do func(rest, value []byte) error) error {
-	return s.scanMetadataFrom(ctx, prefix, nil, do)
+func (c *clusterHandle) scanMetadata(ctx context.Context, prefix string, do func(rest, value []byte) error) error {
+	return c.scanMetadataFrom(ctx, prefix, nil, do)
 }
 
-func (s *site) scanMetadataFrom(ctx context.Context, prefix string, from []byte, do func(rest, value []byte) error) (err error) {
+func (c *clusterHandle) scanMetadataFrom(ctx context.Context, prefix string, from []byte, do func(rest, value []byte) error) (err error) {
 	keys := util.BytesPrefix([]byte(prefix))
 	keys.Start = append(keys.Start, from...)
 	for {
-		it := s.meta.WithContext(ctx).NewIterator(keys, nil)
+		it := c.meta.WithContext(ctx).NewIterator(keys, nil)
 		for err = nil; err == nil && it.Next(); {
 			keys = &util.Range{Start: append(slices.Clone(it.Key()), 0), Limit: keys.Limit}
 			err = do(slices.Clone(it.Key()[len(prefix):]), slices.Clone(it.Value()))

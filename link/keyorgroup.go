@@ -10,38 +10,38 @@ import (
 )
 
 // unit is what replicates and conflicts as a whole: a key, or the group of all keys with a prefix.
-type unit struct {
-	name  string // the key, or the prefix of the group
-	group bool
+type keyOrGroup struct {
+	name    string // the key, or the prefix of the group
+	isGroup bool
 }
 
-func (l *link) unitOf(key []byte) unit {
+func (l *link) keyOrGroupOf(key []byte) keyOrGroup {
 	if l.options.Group != nil {
 		if prefix := l.options.Group(key); prefix != nil {
-			return unit{string(prefix), true}
+			return keyOrGroup{string(prefix), true}
 		}
 	}
-	return unit{string(key), false}
+	return keyOrGroup{string(key), false}
 }
 
-// maxPlainID is the length beyond which an id hashes the name, to stay within the key size limit.
-const maxPlainID = 1 << 10
+// maxUnhashedName is the length beyond which an id hashes the name, to stay within the key size limit.
+const maxUnhashedName = 1 << 10
 
 // id returns the unit's name in metadata keys: "k" (key) or "g" (group), "=" or "#" (hashed), name.
-func (u unit) id() []byte {
-	kind, name := "k", u.name
-	if u.group {
+func (key keyOrGroup) id() []byte {
+	kind, name := "k", key.name
+	if key.isGroup {
 		kind = "g"
 	}
-	if len(name) > maxPlainID {
-		kind, name = kind+"#", name[:maxPlainID]+string(hashOf([]byte(name)))
+	if len(name) > maxUnhashedName {
+		kind, name = kind+"#", name[:maxUnhashedName]+string(hashOf([]byte(name)))
 	} else {
 		kind += "="
 	}
 	return []byte(kind + name)
 }
 
-func (u unit) hash() string { return string(hashOf(u.id())) }
+func (key keyOrGroup) hash() string { return string(hashOf(key.id())) }
 
 // encodePairs returns the value of a group, or nil if it is empty, and releases the iterator. The
 // value has each key and value, in key order, each after its length as a uvarint.
