@@ -3,6 +3,7 @@ package link
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"sync"
 	"time"
@@ -12,16 +13,16 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// change is the latest change of a key or group in a batch, from a feed or from a full comparison.
+// keyChange is a key or group to merge, with its latest change in a batch, if that is known.
 type keyChange struct {
 	version          uint64
-	time             time.Time      // zero in a comparison
+	time             time.Time      // of the commit; zero unless fromFeed
 	value            []byte         // of a single key; nil if it was deleted
 	deletion         *keyChange     // the latest deletion up to and including this change
-	hasEarlierChange bool           // the batch has an earlier change of the unit
-	fromFeed         bool           // not from a feed, so it may need an exchange in each direction
+	hasEarlierChange bool           // the batch has an earlier change of the key
+	fromFeed         bool           // false in compareAll and retryRefused, which may have to merge in both directions
 	lowPriority      bool           // it is from a comparison or a backlog, so other writes go first
-	isRetry          bool           // it is from side.waiting
+	isRetry          bool           // a retry of a hot key, see type waitingKey
 	offeredTo        *clusterHandle // the cluster that stores an offer for it (see type offer), or nil
 }
 
@@ -31,8 +32,8 @@ const (
 	maxExchanges  = 64
 )
 
-// mergeBatch merges changes of s into its peer, by a fast copy if possible, otherwise by a full
-// exchange. When it returns nil, each unit is merged, waiting for a retry, or refused.
+// mergeBatch merges changes of source into its peer, by a fast copy if possible, otherwise by a
+// full exchange. When it returns nil, each key is merged, waiting for a retry, or refused.
 func (l *link) mergeBatch(ctx context.Context, source *linkedCluster, changes map[keyOrGroup]*keyChange) error {
 	var mu sync.Mutex
 	slowPath := map[keyOrGroup]*keyChange{}
@@ -46,7 +47,8 @@ func (l *link) mergeBatch(ctx context.Context, source *linkedCluster, changes ma
 		group.Go(func() error {
 			e := exchange{link: l, source: source, key: key, change: change}
 			done, err := e.tryFastCopy(groupCtx)
-			if done || ignore(err, skiff.ErrConflict) != nil && !isRefusal(err) {
+			fatal := err != nil && !errors.Is(err, skiff.ErrConflict) && !isRefusal(err)
+			if done || fatal {
 				return err
 			}
 			mu.Lock()
@@ -84,26 +86,26 @@ func (l *link) exchangeAll(ctx context.Context, source *linkedCluster, changes m
 	return group.Wait()
 }
 
-// runAndUpdateLists runs the exchange, and updates the lists of waiting and refused units.
 func (e *exchange) runAndUpdateLists(ctx context.Context) error {
-	refusal := e.refusals.entry(e.key)
+	refusalBefore := e.refusals.entry(e.key)
 	bothMerged, err := e.run(ctx)
 	e.source.updateWaiting(e.key, e.change, err)
-	// After a gap or a refusal, the peer's feed may never report its write, so fetch that now.
-	if !bothMerged && (err == nil || err == errHotKey) && (!e.change.fromFeed || refusal != nil) {
+	writeBackMissing := !bothMerged && (err == nil || err == errHotKey)
+	// After a comparison or a refusal, the peer's feed may never report its write, so fetch it now.
+	if writeBackMissing && (!e.change.fromFeed || refusalBefore != nil) {
 		reverse := exchange{link: e.link, source: e.source.peer, key: e.key, change: &keyChange{fromFeed: false}}
 		_, reverseErr := reverse.run(ctx)
 		reverse.source.updateWaiting(e.key, reverse.change, reverseErr)
 		err = cmp.Or(reverseErr, err)
 	}
-	if err == errHotKey {
+	if err == errHotKey { // the key is in the waiting list now
 		return nil
 	}
-	return e.updateRefusals(ctx, e.key, refusal, err)
+	return e.updateRefusals(ctx, e.key, refusalBefore, err)
 }
 
-// tryFastCopy copies a single key's change if it supersedes the target's state. It reads records,
-// and writes conditionally on the versions that they imply. Unless done, a full exchange is needed.
+// tryFastCopy copies a single key's change if it supersedes the target's state. It reads only the
+// records, and writes on condition that the keys still match them. If not done, call exchange.run.
 func (e *exchange) tryFastCopy(ctx context.Context) (done bool, err error) {
 	source, target, change, start := e.source, e.source.peer, e.change, time.Now()
 	if e.key.isGroup || change.isRetry || e.refusals.entry(e.key) != nil {
@@ -126,12 +128,13 @@ func (e *exchange) tryFastCopy(ctx context.Context) (done bool, err error) {
 	if dst.record, dst.recordVersion, err = readRecord(ctx, target.meta, recordKey(e.key)); err != nil {
 		return false, err
 	}
+	justRecorded := unrecorded && time.Since(start) <= time.Second
 	switch order := compareRecords(&src.record, &dst.record); {
 	case order == identical:
 		return e.targetMatches(ctx, &dst.record)
 	case order != newer || src.Version != change.version || !unrecorded && !src.describes(src.value, src.valueVersion):
-		return false, nil
-	case dst.recordVersion == 0 && (!unrecorded || time.Since(start) > time.Second):
+		return false, nil // a conflict, or the source's record describes another write
+	case dst.recordVersion == 0 && !justRecorded:
 		// The target may have received the write by another path, and deleted it since.
 		var knowledge versionMatrix
 		_, err := readJSON(ctx, target.meta, knowledgeKey(e.options.Prefix), &knowledge)
@@ -139,27 +142,27 @@ func (e *exchange) tryFastCopy(ctx context.Context) (done bool, err error) {
 			return false, err
 		}
 	case !dst.Deleted:
-		dst.valueVersion = dst.Version
+		dst.valueVersion = dst.Version // the write fails if a user has changed the key since its record
 	}
-	err = e.store(ctx, target, &dst, src.state, true /* isCopy */)
+	err = e.store(ctx, target, &dst, src.state, true /* peerHasIt */)
 	return err == nil, err
 }
 
 // recordChange stores the source's record for the change. It fails if the key has changed again.
 func (e *exchange) recordChange(ctx context.Context, src *storedState) (recorded bool, err error) {
-	source, change := e.source, e.change
-	timestamp, tombstoneGone := source.timestamp(change.time), false
+	timestamp := e.source.timestamp(e.change.time)
+	var tombstoneGone bool
 	switch {
-	case !change.fromFeed:
-		timestamp, err = e.timestampOf(ctx, source, e.key, change.version, change.version)
-	case change.value == nil && (src.Deleted || src.recordVersion == 0):
-		tombstoneGone, err = e.tombstoneMayBeRemoved(ctx, change)
+	case !e.change.fromFeed: // the change has no time
+		timestamp, err = e.timestampOf(ctx, e.source, e.key, e.change.version, e.change.version)
+	case e.change.value == nil && (src.Deleted || src.recordVersion == 0): // a deletion, but no record of a value
+		tombstoneGone, err = e.tombstoneMayBeRemoved(ctx, e.change)
 	}
 	if tombstoneGone || err != nil {
 		return false, err
 	}
-	src.state = src.afterWrite(source.id, change.value, change.version, timestamp)
-	_, err = source.compareAndSwap(ctx, e.key, src, src.state, change)
+	src.state = src.afterWrite(e.source.id, e.change.value, e.change.version, timestamp)
+	_, err = e.source.compareAndSwap(ctx, e.key, src, src.state, e.change)
 	return err == nil, err
 }
 
@@ -175,10 +178,9 @@ func (e *exchange) targetMatches(ctx context.Context, r *record) (bool, error) {
 	return err == nil && r.describes(value, version), err
 }
 
-// maxOwnWrites bounds side.ownWrites. A forgotten entry costs only three reads.
-const maxOwnWrites = 1 << 16
+const maxOwnWrites = 1 << 16 // bounds ownWrites; a forgotten entry costs only three reads
 
-// noteOwnWrite records that the link has copied the peer's state to s, to skip it in the feed.
+// noteOwnWrite records that the link has copied the peer's state to c, to skip it in the feed.
 func (c *linkedCluster) noteOwnWrite(key keyOrGroup, version uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

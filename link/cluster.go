@@ -21,21 +21,20 @@ import (
 const (
 	extension          = "link"
 	identityKey        = "site"       // the format and the cluster's site id
-	recordPrefix       = "record/"    // followed by a unit's id
-	offerPrefix        = "offer/"     // followed by a unit's id
-	tombstonePrefix    = "deleted/"   // index of tombstones: followed by a time and a unit's id
+	recordPrefix       = "record/"    // followed by keyOrGroup.id
+	offerPrefix        = "offer/"     // followed by keyOrGroup.id
+	tombstonePrefix    = "deleted/"   // index of tombstones: followed by a time and keyOrGroup.id
 	refusedPrefix      = "refused/"   // see refusalKey
 	progressPrefix     = "progress/"  // cursors, see peerKey and type progress
 	restoreCheckPrefix = "met/"       // rollback counters, see peerKey and type restoreCheck
 	knowledgePrefix    = "knowledge/" // followed by a link's prefix; see type versionMatrix
 )
 
-// site is one of the two clusters of a link.
 type clusterHandle struct {
 	db          *skiff.DB
 	meta        *skiff.DB    // the link metadata
-	id          string       // random; identifies the cluster in version vectors
-	clockOffset atomic.Int64 // of the cluster from this process, in nanoseconds
+	id          string       // the site id: random; identifies the cluster in version vectors
+	clockOffset atomic.Int64 // the cluster's clock minus this process's clock, in nanoseconds
 }
 
 // format is the version of the stored metadata. A release that changes it must read the previous
@@ -49,7 +48,7 @@ func identityValue(id string) []byte { return []byte(format + "/" + id) }
 
 func newSiteID() string { return rand.Text()[:16] } // 80 random bits
 
-// newClusterHandle returns a site whose id is not loaded. openCluster loads the id, and creates it if needed.
+// newClusterHandle returns a handle without the site id. openCluster also loads or creates the id.
 func newClusterHandle(db *skiff.DB) *clusterHandle {
 	return &clusterHandle{db: db, meta: db.Extension(extension)}
 }
@@ -88,16 +87,28 @@ func readJSON(ctx context.Context, from reader, key []byte, value any) (version 
 }
 
 func (c *clusterHandle) putJSON(ctx context.Context, key []byte, value any, conditions ...skiff.Condition) (uint64, error) {
-	encoded, err := json.Marshal(value)
-	if err != nil {
+	batch := new(leveldb.Batch)
+	if err := putJSONInBatch(batch, key, value); err != nil {
 		return 0, err
 	}
-	b := new(leveldb.Batch)
-	b.Put(key, encoded)
-	return c.meta.WriteIf(ctx, b, conditions...)
+	return c.meta.WriteIf(ctx, batch, conditions...)
 }
 
-// modifyJSON changes a metadata value with a compare-and-swap, and returns its new version.
+func putJSONInBatch(batch *leveldb.Batch, key []byte, value any) error {
+	encoded, err := json.Marshal(value)
+	if err == nil {
+		batch.Put(key, encoded)
+	}
+	return err
+}
+
+func (c *clusterHandle) addDeletions(ctx context.Context, batch *leveldb.Batch, prefix string) error {
+	return c.scanMetadata(ctx, prefix, nil /* from */, func(suffix, _ []byte) error {
+		batch.Delete(slices.Concat([]byte(prefix), suffix))
+		return nil
+	})
+}
+
 func modifyJSON[T any](ctx context.Context, cluster *clusterHandle, key []byte, change func(T) T) (uint64, error) {
 	for {
 		var value T
@@ -111,18 +122,24 @@ func modifyJSON[T any](ctx context.Context, cluster *clusterHandle, key []byte, 
 	}
 }
 
-// scanMetadata calls do for each key under prefix, minus the prefix. It survives a node failure.
-func (c *clusterHandle) scanMetadata(ctx context.Context, prefix string, do func(rest, value []byte) error) error {
-	return c.scanMetadataFrom(ctx, prefix, nil, do)
+func scanJSON[T any](ctx context.Context, cluster *clusterHandle, prefix string, do func(suffix []byte, value T) error) error {
+	return cluster.scanMetadata(ctx, prefix, nil /* from */, func(suffix, encoded []byte) error {
+		var value T
+		if err := json.Unmarshal(encoded, &value); err != nil {
+			return err
+		}
+		return do(suffix, value)
+	})
 }
 
-func (c *clusterHandle) scanMetadataFrom(ctx context.Context, prefix string, from []byte, do func(rest, value []byte) error) (err error) {
+// scanMetadata calls do for each key prefix+suffix with suffix >= from. It survives a node failure.
+func (c *clusterHandle) scanMetadata(ctx context.Context, prefix string, from []byte, do func(suffix, value []byte) error) (err error) {
 	keys := util.BytesPrefix([]byte(prefix))
 	keys.Start = append(keys.Start, from...)
 	for {
 		it := c.meta.WithContext(ctx).NewIterator(keys, nil)
 		for err = nil; err == nil && it.Next(); {
-			keys = &util.Range{Start: append(slices.Clone(it.Key()), 0), Limit: keys.Limit}
+			keys = &util.Range{Start: append(slices.Clone(it.Key()), 0), Limit: keys.Limit} // where a new iterator would resume
 			err = do(slices.Clone(it.Key()[len(prefix):]), slices.Clone(it.Value()))
 		}
 		err = cmp.Or(err, it.Error())
@@ -134,5 +151,5 @@ func (c *clusterHandle) scanMetadataFrom(ctx context.Context, prefix string, fro
 
 // isViewLost reports whether a snapshot or iterator has lost its node, so that a new one can work.
 func isViewLost(err error) bool {
-	return errors.Is(err, skiff.ErrViewLost) && !errors.Is(err, skiff.ErrRejected) // rejected: too many are open
+	return errors.Is(err, skiff.ErrViewLost) && !errors.Is(err, skiff.ErrRejected) // ErrRejected: too many snapshots are open
 }

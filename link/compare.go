@@ -13,7 +13,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// compareAll merges all keys (anti-entropy) for clusters without a usable cursor. It takes their new
+// compareAll merges all keys (anti-entropy) for clusters without a usable cursor. It takes the new
 // cursors first, to miss no deletion, and stores them last, so an interrupted comparison restarts.
 func (l *link) compareAll(ctx context.Context, withoutCursor ...*linkedCluster) (err error) {
 	starts := make([]skiff.Commit, len(withoutCursor))
@@ -27,7 +27,7 @@ func (l *link) compareAll(ctx context.Context, withoutCursor ...*linkedCluster) 
 		return err
 	}
 	for i, cluster := range withoutCursor {
-		if err := l.advance(ctx, cluster, positionOf(starts[i]), true, 0); err != nil { // goal 0: store it now
+		if err := l.advance(ctx, cluster, positionOf(starts[i]), true /* changed */, 0); err != nil { // goal version 0: store it now
 			return err
 		}
 	}
@@ -46,40 +46,39 @@ func (c *linkedCluster) currentPosition(ctx context.Context, prefix []byte) (ski
 	return skiff.Commit{}, errs.ContextCause(ctx)
 }
 
-// compareKeys merges each unit that either cluster has, range by range: first those of b, then the
-// rest of a. That b has a unit by now is no reason to skip it, since b may have just written it.
-// Range hashes would not help: clusters with equal values must still merge their version vectors,
-// and records contain local versions, so their hashes always differ.
+// compareKeys merges each key that either cluster has, range by range: first the remote cluster's
+// keys, then the other local keys. A key is not skipped just because the remote cluster has it by
+// then: that may be a new write.
 func (l *link) compareKeys(ctx context.Context) error {
-	rest := *util.BytesPrefix(l.options.Prefix)
+	remaining := *util.BytesPrefix(l.options.Prefix)
 	for {
-		done := map[keyOrGroup]bool{}
-		limit, err := l.compareRange(ctx, &l.remote, rest, done)
+		mergedKeys := map[keyOrGroup]bool{}
+		limit, err := l.compareRange(ctx, &l.remote, remaining, mergedKeys)
 		if err == nil {
-			_, err = l.compareRange(ctx, &l.local, util.Range{Start: rest.Start, Limit: limit}, done)
+			_, err = l.compareRange(ctx, &l.local, util.Range{Start: remaining.Start, Limit: limit}, mergedKeys)
 		}
-		if err != nil || bytes.Equal(limit, rest.Limit) {
+		if err != nil || bytes.Equal(limit, remaining.Limit) {
 			return err
 		}
-		rest.Start = limit
+		remaining.Start = limit
 	}
 }
 
 const (
-	partsPerRange   = 16       // parts of a snapshot (see [skiff.Commit]) whose units stay in memory
+	partsPerRange   = 16       // parts of a snapshot (see [skiff.Commit]) whose keys stay in memory
 	maxRangeEndSize = 64 << 10 // bytes of the end key: a watch's range cannot take the longest keys
 )
 
-// compareRange merges the units of s in a range, except those in done. For cluster b, it adds them
-// to done, and stops after partsPerRange parts. It returns the end of the range that it covered.
-func (l *link) compareRange(ctx context.Context, cluster *linkedCluster, keys util.Range, done map[keyOrGroup]bool) (limit []byte, err error) {
+// compareRange merges a cluster's keys in a range, except mergedKeys, and returns how far it got.
+// For the remote cluster it also fills mergedKeys, and stops after partsPerRange to bound it.
+func (l *link) compareRange(ctx context.Context, cluster *linkedCluster, keys util.Range, mergedKeys map[keyOrGroup]bool) (limit []byte, err error) {
 	parts := 0
 	for part, err := range cluster.db.Watch(ctx, &keys, skiff.WithState()) {
-		if err != nil || !part.Copy {
+		if err != nil || !part.Copy { // the initial snapshot is complete
 			return keys.Limit, err
 		}
 		changes := l.latestChanges([]skiff.Commit{part}, true /* lowPriority */)
-		maps.DeleteFunc(changes, func(key keyOrGroup, _ *keyChange) bool { return done[key] })
+		maps.DeleteFunc(changes, func(key keyOrGroup, _ *keyChange) bool { return mergedKeys[key] })
 		if err := l.mergeBatch(ctx, cluster, changes); err != nil {
 			return nil, err
 		}
@@ -87,11 +86,11 @@ func (l *link) compareRange(ctx context.Context, cluster *linkedCluster, keys ut
 			continue
 		}
 		for key := range changes {
-			done[key] = true
+			mergedKeys[key] = true
 		}
 		parts++
 		if parts >= partsPerRange && hasChanges(part) {
-			limit = slices.Concat(part.Changes[len(part.Changes)-1].Key, []byte{0})
+			limit = slices.Concat(part.Changes[len(part.Changes)-1].Key, []byte{0}) // just after the last key
 			limit = limit[:min(len(limit), maxRangeEndSize)]
 			if bytes.Compare(limit, keys.Start) > 0 {
 				return limit, nil

@@ -51,7 +51,7 @@ func (l *link) logConflict(ctx context.Context, key keyOrGroup, lost []state, ke
 // logConflict logs the losers in one cluster. Resolving the same conflict again adds no entry.
 func (c *linkedCluster) logConflict(ctx context.Context, key keyOrGroup, lost []state, kept state) error {
 	for _, loser := range lost {
-		entry := Lost{[]byte(key.name), key.isGroup, versionOf(loser), versionOf(kept), len(loser.value), time.Time{}}
+		entry := Lost{Key: []byte(key.name), Group: key.isGroup, Lost: versionOf(loser), Kept: versionOf(kept), Size: len(loser.value)}
 		entry.Lost.Value, entry.Kept.Value = nil, nil
 		withoutTime, err := json.Marshal(&entry)
 		if err != nil {
@@ -63,8 +63,7 @@ func (c *linkedCluster) logConflict(ctx context.Context, key keyOrGroup, lost []
 		if err != nil {
 			return err
 		}
-		meta := c.meta.WithContext(ctx)
-		if err := meta.Put(slices.Concat([]byte(lostPrefix), id), loser.value, nil); err != nil {
+		if err := c.meta.WithContext(ctx).Put(slices.Concat([]byte(lostPrefix), id), loser.value, nil); err != nil {
 			return c.asRefusal(err)
 		}
 		if _, err := c.meta.PutIfAbsent(ctx, slices.Concat([]byte(conflictPrefix), id), encoded); err == nil {
@@ -135,27 +134,27 @@ func (l Lost) TakeBack(ctx context.Context, db *skiff.DB) error {
 }
 
 // cleanConflicts removes the conflicts logged before expiry. While the log is too large, it then
-// removes the oldest: first of units with more than conflictsPerKey entries, then of all units.
+// removes the oldest: first of keys with more than conflictsPerKey entries, then of all keys.
 func (c *clusterHandle) cleanConflicts(ctx context.Context, expiry time.Time) error {
 	var count, size int
-	entriesPerKey := map[string]int{} // entries by the hash of a unit
-	hash := func(lost *Lost) string { return keyOrGroup{string(lost.Key), lost.Group}.hash() }
-	adjustTotals := func(lost *Lost, n int) {
-		count, size = count+n, size+n*lost.Size
-		entriesPerKey[hash(lost)] += n
+	entriesPerKey := map[string]int{}
+	keyHash := func(lost *Lost) string { return keyOrGroup{name: string(lost.Key), isGroup: lost.Group}.hash() }
+	adjustTotals := func(lost *Lost, delta int) {
+		count, size = count+delta, size+delta*lost.Size
+		entriesPerKey[keyHash(lost)] += delta
 	}
+	tooLarge := func() bool { return count > maxConflicts || size > maxConflictBytes }
 	err := c.deleteConflictsIf(ctx, func(lost *Lost) bool { adjustTotals(lost, 1); return false }) // only counts
-	tooMany := func() bool { return count > maxConflicts || size > maxConflictBytes }
-	for i, selected := range []func(lost *Lost) bool{
+	for pass, shouldDelete := range []func(*Lost) bool{
 		func(lost *Lost) bool { return !lost.At.After(expiry) },
-		func(lost *Lost) bool { return tooMany() && entriesPerKey[hash(lost)] > conflictsPerKey },
-		func(*Lost) bool { return tooMany() },
+		func(lost *Lost) bool { return tooLarge() && entriesPerKey[keyHash(lost)] > conflictsPerKey },
+		func(*Lost) bool { return tooLarge() },
 	} {
-		if err != nil || i > 0 && !tooMany() {
+		if err != nil || pass > 0 && !tooLarge() {
 			return err
 		}
 		err = c.deleteConflictsIf(ctx, func(lost *Lost) bool {
-			if !selected(lost) {
+			if !shouldDelete(lost) {
 				return false
 			}
 			adjustTotals(lost, -1)
@@ -168,7 +167,7 @@ func (c *clusterHandle) cleanConflicts(ctx context.Context, expiry time.Time) er
 // deleteConflictsIf removes selected entries, oldest first. It adds an entry's own size to Size.
 func (c *clusterHandle) deleteConflictsIf(ctx context.Context, selected func(*Lost) bool) error {
 	batch := new(leveldb.Batch)
-	err := c.scanMetadata(ctx, conflictPrefix, func(rest, value []byte) error {
+	err := c.scanMetadata(ctx, conflictPrefix, nil /* from */, func(rest, value []byte) error {
 		var lost Lost
 		if err := json.Unmarshal(value, &lost); err != nil {
 			return err

@@ -15,7 +15,6 @@ import (
 // need four: find the conflict, store an offer, lose to the Add that takes it, change the record.
 const maxAttempts = 4
 
-// errHotKey means that a unit kept losing its compare-and-swap to other writers.
 var errHotKey = errors.New("the key is written too often to be merged")
 
 // exchange merges one key or group from a source cluster into its peer, the target, and writes the
@@ -25,18 +24,19 @@ type exchange struct {
 	source          *linkedCluster
 	key             keyOrGroup
 	change          *keyChange
-	snapshots       map[*linkedCluster]*skiff.Snapshot // of the batch; they serve the first read of each cluster
-	lastLoggedLoser record                             // the last loser written to the conflict log; a retry does not log it again
+	snapshots       map[*linkedCluster]*skiff.Snapshot // shared by the batch; used for the first read of each cluster
+	lastLoggedLoser record                             // so that a retry does not add it to the conflict log again
 }
 
-// run stamps the source's state, merges it into the target, and writes the result back. A nil error
-// means that the target has merged the change. bothMerged is false if the source changed before the
+// run merges the source's state into the target, and writes the result back. A nil error means that
+// the target has merged the change. bothMerged is false if the source changed before the
 // write-back; the source's feed then reports that change, which causes another exchange.
 func (e *exchange) run(ctx context.Context) (bothMerged bool, err error) {
 	var delivered *storedState // the source state that the target has merged
 	for range maxAttempts {
 		src, err := e.readState(ctx, e.source)
-		if err != nil || delivered != nil && (src.valueVersion != delivered.valueVersion || !bytes.Equal(src.value, delivered.value)) {
+		sourceChanged := delivered != nil && (src.valueVersion != delivered.valueVersion || !bytes.Equal(src.value, delivered.value))
+		if err != nil || sourceChanged {
 			return false, err
 		}
 		var merged state
@@ -45,8 +45,7 @@ func (e *exchange) run(ctx context.Context) (bothMerged bool, err error) {
 		}
 		if err == nil {
 			delivered = &src
-			// Write back. isCopy is true, because the target already has the merged state.
-			err = e.store(ctx, e.source, &src, merged, true)
+			err = e.store(ctx, e.source, &src, merged, true /* peerHasIt */)
 		}
 		if !errors.Is(err, skiff.ErrConflict) {
 			return err == nil, err
@@ -55,7 +54,7 @@ func (e *exchange) run(ctx context.Context) (bothMerged bool, err error) {
 	return false, errHotKey
 }
 
-// readState reads the unit from s: the first time from the batch's snapshot, later from a new one.
+// readState reads the key: the first time from the batch's snapshot, later from a new one.
 func (e *exchange) readState(ctx context.Context, cluster *linkedCluster) (storedState, error) {
 	if shared := e.snapshots[cluster]; shared != nil {
 		delete(e.snapshots, cluster)
@@ -75,46 +74,49 @@ func (e *exchange) readState(ctx context.Context, cluster *linkedCluster) (store
 	}
 }
 
-// detectUserWrite detects a user's write that has no record yet, and gives it a dot (its version vector
-// entry) and a timestamp, in memory only. c is the unit's latest change from the feed of s, or nil.
+// detectUserWrite updates stored, in memory only, if a user has written the key since its record:
+// it adds that write's version and time. change is from the cluster's feed, or nil.
 func (e *exchange) detectUserWrite(ctx context.Context, cluster *linkedCluster, stored *storedState, change *keyChange) error {
-	if stored.mergedWrites != nil || stored.describes(stored.value, stored.valueVersion) {
-		// Only the feed shows that an absent unit was put and deleted since its record.
-		if stored.value != nil || change == nil || change.version <= stored.Version {
+	noValueOrRecord := stored.mergedWrites != nil
+	if noValueOrRecord || stored.describes(stored.value, stored.valueVersion) {
+		// Only the feed shows that an absent key was put and deleted since its record.
+		deletedSinceRecord := stored.value == nil && change != nil && change.version > stored.Version
+		if !deletedSinceRecord {
 			return nil
 		}
-		if gone, err := e.tombstoneMayBeRemoved(ctx, change); gone || err != nil {
+		if removed, err := e.tombstoneMayBeRemoved(ctx, change); removed || err != nil {
 			return err
 		}
 	}
-	dot := stored.valueVersion
+	writeVersion := stored.valueVersion
 	if e.key.isGroup || stored.value == nil {
-		dot = stored.snapshotVersion // the last change may be a deletion, which leaves no version
+		writeVersion = stored.snapshotVersion // the last change may be a deletion, which leaves no version
 	}
-	timestamp, err := e.timestampOf(ctx, cluster, e.key, stored.valueVersion, dot)
+	timestamp, err := e.timestampOf(ctx, cluster, e.key, stored.valueVersion, writeVersion)
 	if change != nil {
 		timestamp = max(timestamp, cluster.timestamp(change.time))
 	}
-	stored.state, stored.mergedWrites, stored.unrecorded = stored.afterWrite(cluster.id, stored.value, dot, timestamp), nil, true
+	stored.state = stored.afterWrite(cluster.id, stored.value, writeVersion, timestamp)
+	stored.mergedWrites = nil
+	stored.unrecorded = true
 	return err
 }
 
-// tombstoneMayBeRemoved reports whether the source may have had a tombstone for c, and removed it. c
-// may then be another link's write, which must not be stamped as a new deletion.
-func (e *exchange) tombstoneMayBeRemoved(ctx context.Context, change *keyChange) (bool, error) {
-	source, knowledge := e.source, versionMatrix{}
-	if time.Since(time.UnixMicro(source.timestamp(change.time))) >= e.options.KeepDeletions {
+// tombstoneMayBeRemoved reports whether the source may have had a tombstone for a deletion, and has
+// cleaned it up. The deletion may then be another link's write, and must not count as a user's.
+func (e *exchange) tombstoneMayBeRemoved(ctx context.Context, deletion *keyChange) (bool, error) {
+	if time.Since(time.UnixMicro(e.source.timestamp(deletion.time))) >= e.options.KeepDeletions {
 		return true, nil
 	}
-	_, err := readJSON(ctx, source.meta, knowledgeKey(e.options.Prefix), &knowledge)
-	return knowledge[source.peer.id][source.id] >= change.version, err
+	var knowledge versionMatrix
+	_, err := readJSON(ctx, e.source.meta, knowledgeKey(e.options.Prefix), &knowledge)
+	return knowledge[e.source.peer.id][e.source.id] >= deletion.version, err // the peer has merged it
 }
 
-// recordSourceWrite stamps src: if src is a user's write that the source's record lacks, it stores a new
-// record. Users' writes cannot fail that. After [skiff.ErrConflict], read the source again.
+// recordSourceWrite stores a new record in the source, if src is a user's write that has none yet.
+// Only other links can conflict with that. After [skiff.ErrConflict], read the source again.
 func (e *exchange) recordSourceWrite(ctx context.Context, src *storedState) error {
-	source := e.source
-	if err := e.detectUserWrite(ctx, source, src, e.change); err != nil {
+	if err := e.detectUserWrite(ctx, e.source, src, e.change); err != nil {
 		return err
 	}
 	if !e.key.isGroup && src.overwroteDeletion(e.change.deletion) {
@@ -124,32 +126,33 @@ func (e *exchange) recordSourceWrite(ctx context.Context, src *storedState) erro
 		return nil
 	}
 	src.unrecorded = false
-	version, err := source.compareAndSwap(ctx, e.key, src, src.state, e.change)
+	version, err := e.source.compareAndSwap(ctx, e.key, src, src.state, e.change)
 	if !errors.Is(err, skiff.ErrConflict) {
 		src.recordVersion = version
 		return err
 	}
-	other, version, err := readRecord(ctx, source.meta, recordKey(e.key))
+	other, version, err := readRecord(ctx, e.source.meta, recordKey(e.key)) // another link was faster
 	if err != nil || !other.Writes.includes(src.Writes) {
 		return cmp.Or(err, skiff.ErrConflict)
 	}
-	if other.sameValue(&src.record) { // use the other link's dot, so that one write has only one
+	if other.sameValue(&src.record) { // adopt its record, so that one write has one version vector entry
 		src.record, src.recordVersion = other, version
 	}
 	return nil
 }
 
-// restoreDeletion merges an overwritten deletion into the source. ErrConflict then forces a reread.
+// restoreDeletion merges a user's deletion, which a link has overwritten, back into the source.
 func (e *exchange) restoreDeletion(ctx context.Context, src *storedState) error {
-	source, deletion := e.source, e.change.deletion
-	if gone, err := e.tombstoneMayBeRemoved(ctx, deletion); gone || err != nil {
+	deletion := e.change.deletion
+	if removed, err := e.tombstoneMayBeRemoved(ctx, deletion); removed || err != nil {
 		return err
 	}
-	result, err := e.mergeAndLog(ctx, src.state, new(record).afterWrite(source.id, nil, deletion.version, source.timestamp(deletion.time)))
+	deleted := new(record).afterWrite(e.source.id, nil /* value */, deletion.version, e.source.timestamp(deletion.time))
+	result, err := e.mergeAndLog(ctx, src.state, deleted)
 	if err == nil {
-		err = e.store(ctx, source, src, result.state, false /* isCopy */)
+		err = e.store(ctx, e.source, src, result.state, false /* peerHasIt */)
 	}
-	return cmp.Or(err, skiff.ErrConflict)
+	return cmp.Or(err, skiff.ErrConflict) // makes the caller read the source again
 }
 
 // mergeIntoTarget merges src into the target, and returns the target's new state. Retries reread
@@ -159,14 +162,15 @@ func (e *exchange) mergeIntoTarget(ctx context.Context, src *storedState) (state
 	for attempt, lostToUsers := 0, 0; attempt < 3*maxAttempts && lostToUsers < maxAttempts; attempt++ {
 		dst, err := e.readState(ctx, target)
 		if err == nil {
-			err = e.detectUserWrite(ctx, target, &dst, nil)
+			err = e.detectUserWrite(ctx, target, &dst, nil /* change */)
 		}
 		if err != nil {
 			return state{}, err
 		}
 		result, err := e.mergeAndLog(ctx, src.mergeInput(&dst), dst.mergeInput(src))
 		if err == nil {
-			err = e.store(ctx, target, &dst, result.state, compareRecords(&result.record, &src.record) == identical)
+			sourceHasIt := compareRecords(&result.record, &src.record) == identical
+			err = e.store(ctx, target, &dst, result.state, sourceHasIt)
 		}
 		if !errors.Is(err, skiff.ErrConflict) {
 			return result.state, err
@@ -175,7 +179,8 @@ func (e *exchange) mergeIntoTarget(ctx context.Context, src *storedState) (state
 			continue // only the record was compared, so it lost to another link, not to a user
 		}
 		lostToUsers++
-		if result.combined && !e.key.isGroup && result.value != nil && bytes.Equal(mergeCRDTs(src.value, dst.value), result.value) {
+		isCRDTMerge := result.combined && !e.key.isGroup && result.value != nil && bytes.Equal(mergeCRDTs(src.value, dst.value), result.value)
+		if isCRDTMerge { // let the target's next writer merge it, see type offer
 			if err := target.storeOffer(ctx, e.key, src.state); err != nil {
 				return state{}, err
 			}
@@ -188,7 +193,7 @@ func (e *exchange) mergeIntoTarget(ctx context.Context, src *storedState) (state
 // mergeAndLog merges two states with the link's resolver, and logs the loser before it is replaced.
 func (e *exchange) mergeAndLog(ctx context.Context, first, second state) (mergeResult, error) {
 	result, err := merge(first, second, func(a, b Version) (Version, error) {
-		return e.resolve(ctx, Conflict{[]byte(e.key.name), e.key.isGroup, a, b})
+		return e.resolve(ctx, Conflict{Key: []byte(e.key.name), Group: e.key.isGroup, A: a, B: b})
 	})
 	lost := slices.DeleteFunc(result.lost, func(s state) bool { return compareRecords(&s.record, &e.lastLoggedLoser) == identical })
 	if err != nil || len(lost) == 0 {
@@ -198,16 +203,17 @@ func (e *exchange) mergeAndLog(ctx context.Context, first, second state) (mergeR
 	return result, e.logConflict(ctx, e.key, lost, result.state)
 }
 
-// store writes next to s unless s has it. isCopy means that the peer of s has stored exactly next.
-// Only then may the link skip this write in the feed of s.
-func (e *exchange) store(ctx context.Context, cluster *linkedCluster, old *storedState, next state, isCopy bool) error {
-	if has := old.alreadyIncludes(&next); has && e.change.offeredTo == cluster.clusterHandle { // another exchange was faster
-		return cluster.meta.WithContext(ctx).Delete(offerKey(e.key.id()), nil)
-	} else if has {
+// store replaces old by next in a cluster, unless that adds nothing. peerHasIt means that the other
+// cluster has stored exactly next. Only then may the link skip this write in the cluster's feed.
+func (e *exchange) store(ctx context.Context, cluster *linkedCluster, old *storedState, next state, peerHasIt bool) error {
+	if old.alreadyIncludes(&next) {
+		if e.change.offeredTo == cluster.clusterHandle { // another exchange was faster: drop our offer
+			return cluster.meta.WithContext(ctx).Delete(offerKey(e.key.id()), nil)
+		}
 		return nil
 	}
 	version, err := cluster.compareAndSwap(ctx, e.key, old, next, e.change)
-	if err == nil && isCopy && !e.key.isGroup && !old.keepsValue(&next) {
+	if err == nil && peerHasIt && !e.key.isGroup && !old.keepsValue(&next) {
 		cluster.noteOwnWrite(e.key, version)
 	}
 	return err

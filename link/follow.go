@@ -17,24 +17,24 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// side is one cluster of a link, and the state of the direction from it to its peer.
+// linkedCluster is one cluster of a link, and the state of replication from it to its peer.
 type linkedCluster struct {
 	*clusterHandle
 	peer            *linkedCluster
 	lookahead       *lookahead
 	resumeCleanupAt []byte // where the next pass over the tombstones starts; only the cleaner uses it
 
-	checkedVersion atomic.Uint64 // the cluster's version at the last restore check
-	tombstoneCount atomic.Int64  // as last counted
+	checkedVersion atomic.Uint64 // the cluster's version at the last checkRestore
+	tombstoneCount atomic.Int64  // as of the last cleanMetadata
 	conflictCount  atomic.Int64  // entries that this run has added to the conflict log
 
 	mu               sync.Mutex
 	ownWrites        map[keyOrGroup]uint64      // versions of the link's copies that the feed has not returned yet
 	waiting          map[keyOrGroup]*waitingKey // hot keys and groups whose exchange will be retried
-	processed        position                   // each change up to here is merged, in waiting, or refused
+	processed        position                   // each change up to here is merged, waiting, or refused
 	progress         progress                   // the latest cursor, which may not be stored yet
 	savedAt          time.Time                  // when the progress was last stored
-	unsaved          bool                       // there were changes since then
+	unsaved          bool                       // there were changes since savedAt
 	latestVersion    uint64                     // the cluster's latest known version
 	knowledge        versionMatrix              // which writes each cluster has merged, as far as this one knows
 	knowledgeVersion uint64                     // the version at which the cluster had that knowledge
@@ -52,10 +52,8 @@ func commitSize(c skiff.Commit) (size int) {
 	return size
 }
 
-// forever is the goal (the version to reach) of a direction that runs until it is canceled.
-const noGoal = math.MaxUint64
+const noGoal = math.MaxUint64 // as a goalVersion: replicate until canceled
 
-// followBoth replicates in both directions, until each cluster's changes up to its goal are merged.
 func (l *link) followBoth(ctx context.Context, goalVersion func(*linkedCluster) uint64) error {
 	withoutCursor := slices.DeleteFunc(l.clusters(), func(cluster *linkedCluster) bool { return cluster.processedPosition().Cursor != "" })
 	if len(withoutCursor) > 0 {
@@ -72,7 +70,8 @@ func (l *link) followBoth(ctx context.Context, goalVersion func(*linkedCluster) 
 
 var errGoalReached = errors.New("goal reached")
 
-// follow merges the feed of s into its peer, up to version goal. After a gap it compares all keys.
+// follow merges the change feed of source into its peer, up to goalVersion. If the feed has been
+// compacted past the cursor, it compares all keys instead, and then resumes.
 func (l *link) follow(ctx context.Context, source *linkedCluster, goalVersion uint64) error {
 	for {
 		group, groupCtx := errgroup.WithContext(ctx)
@@ -93,19 +92,20 @@ func (l *link) follow(ctx context.Context, source *linkedCluster, goalVersion ui
 	}
 }
 
-// mergeQueued merges the queued commits in batches, and retries waiting units.
 func (l *link) mergeQueued(ctx context.Context, source *linkedCluster, queue *backlog.Queue[skiff.Commit], goalVersion uint64) error {
 	for catchUp := backlog.NewCatchUp(); ; {
 		takeCtx, cancel := ctx, func() {}
 		if _, waiting, _ := source.mergedPosition(); waiting > 0 {
-			takeCtx, cancel = context.WithTimeout(ctx, retryInterval)
+			takeCtx, cancel = context.WithTimeout(ctx, retryInterval) // retry even without new commits
 		}
 		commits, _ := queue.Take(takeCtx, maxBatch) // it fails only if the context is done
 		if cancel(); ctx.Err() != nil {
 			return errs.ContextCause(ctx)
 		}
-		firstChange, processed := slices.IndexFunc(commits, hasChanges), source.processedPosition()
-		changes := l.latestChanges(commits, firstChange >= 0 && catchUp.Includes(time.UnixMicro(source.timestamp(commits[firstChange].Time))))
+		processed := source.processedPosition()
+		firstChange := slices.IndexFunc(commits, hasChanges)
+		isBacklog := firstChange >= 0 && catchUp.Includes(time.UnixMicro(source.timestamp(commits[firstChange].Time)))
+		changes := l.latestChanges(commits, isBacklog)
 		source.addRetries(changes)
 		if err := l.mergeBatch(ctx, source, changes); err != nil {
 			return err
@@ -124,7 +124,7 @@ func (l *link) mergeQueued(ctx context.Context, source *linkedCluster, queue *ba
 
 func hasChanges(c skiff.Commit) bool { return len(c.Changes) > 0 }
 
-// queueFeed watches s from the reached position, and queues its commits and progress notifications.
+// queueFeed watches source from its processed position, and queues commits and notifications.
 func (l *link) queueFeed(ctx context.Context, source *linkedCluster, queue *backlog.Queue[skiff.Commit], frequentProgress bool) error {
 	interval, lastReceived := time.Second, time.Time{}
 	if frequentProgress {
@@ -154,7 +154,8 @@ func (l *link) latestChanges(commits []skiff.Commit, lowPriority bool) map[keyOr
 	changes := map[keyOrGroup]*keyChange{}
 	for _, commit := range commits {
 		for _, ch := range commit.Changes {
-			key, change := l.keyOrGroupOf(ch.Key), &keyChange{version: ch.Version, time: commit.Time, fromFeed: !commit.Copy, lowPriority: lowPriority}
+			key := l.keyOrGroupOf(ch.Key)
+			change := &keyChange{version: ch.Version, time: commit.Time, fromFeed: !commit.Copy, lowPriority: lowPriority}
 			if earlier := changes[key]; earlier != nil {
 				change.hasEarlierChange, change.deletion = true, earlier.deletion
 			}
@@ -162,7 +163,7 @@ func (l *link) latestChanges(commits []skiff.Commit, lowPriority bool) map[keyOr
 			if ch.Deleted {
 				change.deletion = change
 			} else {
-				change.value = append([]byte{}, ch.Value...) // not nil
+				change.value = append([]byte{}, ch.Value...) // not nil, which would mean deleted
 			}
 		}
 	}

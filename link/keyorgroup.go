@@ -9,7 +9,8 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/iterator"
 )
 
-// unit is what replicates and conflicts as a whole: a key, or the group of all keys with a prefix.
+// keyOrGroup is what replicates and conflicts as a whole: a key, or all keys with a prefix (see
+// Options.Group). Variables and comments in this package call either one a key.
 type keyOrGroup struct {
 	name    string // the key, or the prefix of the group
 	isGroup bool
@@ -18,16 +19,15 @@ type keyOrGroup struct {
 func (l *link) keyOrGroupOf(key []byte) keyOrGroup {
 	if l.options.Group != nil {
 		if prefix := l.options.Group(key); prefix != nil {
-			return keyOrGroup{string(prefix), true}
+			return keyOrGroup{name: string(prefix), isGroup: true}
 		}
 	}
-	return keyOrGroup{string(key), false}
+	return keyOrGroup{name: string(key)}
 }
 
-// maxUnhashedName is the length beyond which an id hashes the name, to stay within the key size limit.
-const maxUnhashedName = 1 << 10
+const maxUnhashedName = 1 << 10 // id hashes longer names, to stay within the key size limit
 
-// id returns the unit's name in metadata keys: "k" (key) or "g" (group), "=" or "#" (hashed), name.
+// id is the suffix of metadata keys: "k" (key) or "g" (group), "=" or "#" (hashed), and the name.
 func (key keyOrGroup) id() []byte {
 	kind, name := "k", key.name
 	if key.isGroup {
@@ -65,7 +65,8 @@ var errMalformedGroup = errors.New("malformed group value")
 
 func cutLengthPrefixed(value []byte) (part, rest []byte, err error) {
 	n, width := binary.Uvarint(value)
-	if width <= 0 || width > 1 && value[width-1] == 0 || n > uint64(len(value)-width) { // only the shortest encoding is valid
+	padded := width > 1 && value[width-1] == 0 // only the shortest encoding is valid
+	if width <= 0 || padded || n > uint64(len(value)-width) {
 		return nil, nil, errMalformedGroup
 	}
 	end := width + int(n)

@@ -21,19 +21,20 @@ type progress struct {
 	By    string    `json:",omitempty"`
 }
 
-// position is a point in a cluster's history.
 type position struct {
 	Cursor  skiff.Cursor
 	Version uint64
 	Current time.Time // all writes before this time are at or before the position
 }
 
-func positionOf(c skiff.Commit) position { return position{c.Cursor, c.Version, c.Time} }
+func positionOf(c skiff.Commit) position {
+	return position{Cursor: c.Cursor, Version: c.Version, Current: c.Time}
+}
 
-// versionMatrix is a cluster's knowledge: for each site, the writes that this site has merged. In
-// cluster B, {B: {A: 70}, C: {A: 50}} means that B has merged all writes of A up to version 70, and
-// C at least those up to 50. If B has neither value nor record for a key with the dot (A, 60), B
-// has deleted that key. With the dot (A, 80), the key is new to B.
+// versionMatrix is a cluster's knowledge: for each site id, the writes which that cluster has
+// merged. In cluster B, {B: {A: 70}, C: {A: 50}} means that B has merged all writes of A up to
+// version 70, and C at least those up to 50. If B has neither value nor record for a key that A
+// wrote at version 60, B has deleted that key. If A wrote it at version 80, the key is new to B.
 type versionMatrix map[string]versionVector
 
 func (m versionMatrix) union(other versionMatrix) versionMatrix {
@@ -45,7 +46,7 @@ func (m versionMatrix) union(other versionMatrix) versionMatrix {
 	return all
 }
 
-// includes reports whether a site has made or merged all writes in w.
+// includes reports whether a cluster has made or merged all the writes.
 func (m versionMatrix) includes(siteID string, writes versionVector) bool {
 	return m[siteID].with(siteID, math.MaxUint64).includes(writes)
 }
@@ -77,8 +78,8 @@ func (c *linkedCluster) loadKnowledge(ctx context.Context, prefix []byte) error 
 	return err
 }
 
-// hasOrHadSiteID reports whether id is the cluster's current id or an earlier one: after [Renew], its
-// knowledge lists the old id as merged. A reinstalled cluster has merged nothing.
+// hasOrHadSiteID reports whether id is the cluster's current id or an earlier one: after [Renew],
+// its knowledge lists the old id as merged. A reinstalled cluster has merged nothing.
 func (c *linkedCluster) hasOrHadSiteID(id string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -97,20 +98,21 @@ const (
 	idleInterval = time.Minute // the same, without changes
 )
 
-// advance notes that each change of s up to a position is merged, waiting or refused. It stores
-// progress and knowledge when that is due, or the goal is reached. Nothing else stores either, and
-// neither may pass a change that the peer has not merged: that would read as a deletion.
+// advance notes that each change of source up to processed is merged, waiting or refused. When a
+// save is due, or goalVersion is reached, it stores the cursor and the peer's knowledge. Neither
+// may pass a change that the peer has not merged: the peer would seem to have deleted that key.
 func (l *link) advance(ctx context.Context, source *linkedCluster, processed position, changed bool, goalVersion uint64) error {
 	source.mu.Lock()
-	source.processed, source.latestVersion = processed, max(source.latestVersion, processed.Version)
+	source.processed = processed
+	source.latestVersion = max(source.latestVersion, processed.Version)
 	source.mu.Unlock()
 	merged, _, _ := source.mergedPosition()
-	prefix, refused := l.options.Prefix, l.refusals.count() > 0
+	hasRefusals := l.refusals.count() > 0
 	source.mu.Lock()
-	if refused {
+	if hasRefusals {
 		source.progress.Ahead, source.progress.By = &merged, l.local.id
 	} else {
-		source.progress.position, source.progress.Ahead, source.progress.By = merged, nil, ""
+		source.progress = progress{position: merged, Linked: source.progress.Linked}
 	}
 	source.unsaved = source.unsaved || changed
 	sinceSave := time.Since(source.savedAt)
@@ -124,17 +126,17 @@ func (l *link) advance(ctx context.Context, source *linkedCluster, processed pos
 		return nil
 	}
 	source.lookahead.dropUpTo(processed.Version)
-	if _, err := source.putJSON(ctx, peerKey(progressPrefix, source.peer.id, prefix), &toStore); err != nil {
+	if _, err := source.putJSON(ctx, peerKey(progressPrefix, source.peer.id, l.options.Prefix), &toStore); err != nil {
 		return err
 	}
-	// The peer inherits the knowledge of s once it has merged s up to knowledgeVersion. Until then, do not
-	// reload the knowledge: a lagging direction would never catch up with the latest knowledgeVersion.
-	if refused || merged.Version < knowledgeVersion {
+	// The peer inherits the source's knowledge once it has merged up to knowledgeVersion. Until
+	// then, do not reload the knowledge: a lagging peer would never reach the newest version.
+	if hasRefusals || merged.Version < knowledgeVersion {
 		return nil
 	}
 	inherited := knowledge.union(versionMatrix{source.peer.id: knowledge[source.id].with(source.id, merged.Version)})
-	if _, err := modifyJSON(ctx, source.peer.clusterHandle, knowledgeKey(prefix), inherited.union); err != nil {
+	if _, err := modifyJSON(ctx, source.peer.clusterHandle, knowledgeKey(l.options.Prefix), inherited.union); err != nil {
 		return err
 	}
-	return source.loadKnowledge(ctx, prefix)
+	return source.loadKnowledge(ctx, l.options.Prefix)
 }

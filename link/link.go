@@ -41,7 +41,7 @@ type Options struct {
 	// kept while some cluster has not received it. Default 30 days.
 	KeepDeletions time.Duration
 
-	lastSiteIDs [2]string // the site ids of a and b in the last run; "" if unknown
+	lastSiteIDs [2]string // the site ids of the local and remote cluster in the last run; "" if unknown
 
 	// OnProgress is called each second, and at the end of [Sync].
 	OnProgress func(Status)
@@ -95,7 +95,7 @@ func wrap(op string, err error) error {
 	if err == nil {
 		return nil
 	}
-	return &Error{op, err}
+	return &Error{Op: op, Err: err}
 }
 
 func ignore(err, expected error) error {
@@ -132,21 +132,21 @@ func withLink(ctx context.Context, a, b *skiff.DB, o Options, do func(*link, con
 		if l.accepted { // the same clusters need no second acceptance
 			o.Accept, o.lastSiteIDs = true, [2]string{l.local.id, l.remote.id}
 		}
-		deletions := new(leveldb.Batch)
-		if err := errors.Join(l.local.addRefusalDeletions(ctx, l.remote.id, o.Prefix, deletions), l.local.meta.WithContext(ctx).Write(deletions, nil)); err != nil {
+		deletions := new(leveldb.Batch) // dropping refusals loses no write: the cursors are before them
+		if err := errors.Join(l.local.addDeletions(ctx, deletions, string(refusalKey(l.remote.id, o.Prefix, ""))), l.local.meta.WithContext(ctx).Write(deletions, nil)); err != nil {
 			return err
 		}
 	}
 }
 
-// run replicates in both directions and runs the periodic tasks, until ctx is done or one fails.
 func (l *link) run(ctx context.Context) error {
 	l.reportStatus(ctx)
 	group, ctx := errgroup.WithContext(ctx)
+	every := func(interval time.Duration, task func() error) {
+		group.Go(func() error { return runEvery(ctx, interval, task) })
+	}
 	for _, cluster := range l.clusters() {
-		group.Go(func() error {
-			return runEvery(ctx, cleanInterval, func() error { return l.cleanMetadata(ctx, cluster) })
-		})
+		every(cleanInterval, func() error { return l.cleanMetadata(ctx, cluster) })
 	}
 	group.Go(func() error { return l.followBoth(ctx, func(*linkedCluster) uint64 { return noGoal }) })
 	group.Go(func() error {
@@ -155,14 +155,12 @@ func (l *link) run(ctx context.Context) error {
 		}
 		return runEvery(ctx, refusalRetryInterval, func() error { return l.retryRefused(ctx) })
 	})
-	group.Go(func() error { return runEvery(ctx, time.Second, func() error { l.reportStatus(ctx); return nil }) })
-	group.Go(func() error {
-		return runEvery(ctx, restoreCheckInterval, func() error {
-			if !l.changedSinceRestoreCheck.Swap(false) && !l.local.clockIsSkewed() && !l.remote.clockIsSkewed() {
-				return nil
-			}
-			return l.checkRestore(ctx)
-		})
+	every(time.Second, func() error { l.reportStatus(ctx); return nil })
+	every(restoreCheckInterval, func() error {
+		if !l.changedSinceRestoreCheck.Swap(false) && !l.local.clockIsSkewed() && !l.remote.clockIsSkewed() {
+			return nil
+		}
+		return l.checkRestore(ctx)
 	})
 	return group.Wait()
 }
@@ -176,6 +174,7 @@ func runEvery(ctx context.Context, interval time.Duration, do func() error) erro
 	return errs.ContextCause(ctx)
 }
 
+// sync replicates until each cluster has merged the changes that the other had at openLink.
 func (l *link) sync(ctx context.Context) error {
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.Go(func() error {
@@ -185,7 +184,7 @@ func (l *link) sync(ctx context.Context) error {
 		if err := l.followBoth(groupCtx, func(cluster *linkedCluster) uint64 { return cluster.checkedVersion.Load() }); err != nil {
 			return err
 		}
-		return cmp.Or(l.retryRefused(groupCtx), errGoalReached)
+		return cmp.Or(l.retryRefused(groupCtx), errGoalReached) // an error, to stop the status reports
 	})
 	if err := group.Wait(); err != errGoalReached {
 		for _, cluster := range l.clusters() {
@@ -207,7 +206,8 @@ func (l *link) reportStatus(ctx context.Context) {
 	if l.options.OnProgress == nil {
 		return
 	}
-	status := Status{Conflicts: max(l.local.conflictCount.Load(), l.remote.conflictCount.Load()), Clocks: time.Duration(l.remote.clockOffset.Load() - l.local.clockOffset.Load())}
+	clockOffset := time.Duration(l.remote.clockOffset.Load() - l.local.clockOffset.Load())
+	status := Status{Conflicts: max(l.local.conflictCount.Load(), l.remote.conflictCount.Load()), Clocks: clockOffset}
 	if sample, total := l.refusals.sample(1); total > 0 {
 		status.Refused, status.Refusal = int64(total), &sample[0]
 	}
@@ -220,13 +220,16 @@ func (l *link) reportStatus(ctx context.Context) {
 		cluster.mu.Lock()
 		cluster.latestVersion = max(cluster.latestVersion, stats.CommitIndex)
 		switch {
-		case status.Trouble != nil:
+		case status.Trouble != nil: // report only the first problem
 		case err != nil:
 			status.Trouble = fmt.Errorf("cluster %s is unreachable: %w", cluster.id, err)
 		case stats.Leader == "": // a node answers without quorum, too
 			status.Trouble = fmt.Errorf("cluster %s has no leader: %s", cluster.id, stats.WaitingFor)
 		}
-		*progress[i] = Progress{cluster.id, merged.Version, cluster.latestVersion, merged.Current, cluster.tombstoneCount.Load(), int64(waiting), hot}
+		*progress[i] = Progress{
+			Site: cluster.id, Version: merged.Version, Latest: cluster.latestVersion, Current: merged.Current,
+			Deletions: cluster.tombstoneCount.Load(), Waiting: int64(waiting), Hot: hot,
+		}
 		cluster.mu.Unlock()
 	}
 	if ctx.Err() == nil { // after cancellation, the clusters would be reported as unreachable
@@ -234,14 +237,13 @@ func (l *link) reportStatus(ctx context.Context) {
 	}
 }
 
-// link replicates between the clusters a and b, in units: single keys, or groups of keys.
 type link struct {
-	local, remote linkedCluster
+	local, remote linkedCluster // a and b of Run; the local cluster stores the refusals
 	options       Options
 
 	accepted                 bool        // the clusters were linked before, or linking them was accepted
 	maxValueSize             int         // the smaller MaxValueSize of the two clusters
-	changedSinceRestoreCheck atomic.Bool // since the last restore check
+	changedSinceRestoreCheck atomic.Bool // checkRestore is skipped while the link is idle
 	refusals                 refusalList
 }
 
@@ -284,9 +286,10 @@ func (l *link) loadState(ctx context.Context) error {
 		}
 		cluster.processed = cluster.progress.position
 		if cluster.progress.Ahead != nil && cluster.progress.By == l.local.id && l.refusals.count() > 0 {
-			cluster.processed = *cluster.progress.Ahead
+			cluster.processed = *cluster.progress.Ahead // l.refusals has the changes that this skips
 		}
-		cluster.lookahead, cluster.waiting = newLookahead(cluster.processed), map[keyOrGroup]*waitingKey{}
+		cluster.lookahead = newLookahead(cluster.processed)
+		cluster.waiting = map[keyOrGroup]*waitingKey{}
 	}
 	l.accepted = l.local.progress.Linked || l.remote.progress.Linked // one of them may have a new id
 	if err := l.checkRestore(ctx); err != nil {                      // after loadKnowledge, so checkedVersion is newer
@@ -302,6 +305,7 @@ func (l *link) loadState(ctx context.Context) error {
 	if l.local.progress.Linked && l.remote.progress.Linked {
 		return nil
 	}
+	// First run: unless one cluster is already linked, check both site ids and compare the values.
 	for i, cluster := range l.clusters() {
 		if lastID := l.options.lastSiteIDs[i]; !l.accepted && lastID != "" && !cluster.hasOrHadSiteID(lastID) {
 			return fmt.Errorf("%w: its site id is %s, expected %s", ErrStranger, cluster.id, lastID)
@@ -310,7 +314,7 @@ func (l *link) loadState(ctx context.Context) error {
 	if !l.accepted && !l.options.Accept {
 		p, err := computePlan(ctx, l.local.db, l.remote.db, l.options.Prefix)
 		if err == nil && p.Different > 0 {
-			err = &PlanError{*p}
+			err = &PlanError{Plan: *p}
 		}
 		if err != nil {
 			return err

@@ -30,7 +30,7 @@ type lookahead struct {
 	mu            sync.Mutex
 	end           position            // the index covers the feed up to here
 	commits       []commitTime        // ascending
-	deletions     map[uint64][]uint64 // ascending versions, by the hash of a unit
+	deletions     map[uint64][]uint64 // ascending versions, by the hash of a keyOrGroup
 	deletionCount int                 // total number of versions in deletions
 }
 
@@ -44,7 +44,8 @@ func newLookahead(from position) *lookahead {
 }
 
 func (l *link) addToLookahead(cluster *linkedCluster, commit skiff.Commit) {
-	ahead, deleted := cluster.lookahead, []uint64(nil)
+	ahead := cluster.lookahead
+	var deleted []uint64 // hashes of keys
 	for _, ch := range commit.Changes {
 		if ch.Deleted {
 			deleted = append(deleted, maphash.Comparable(ahead.seed, l.keyOrGroupOf(ch.Key)))
@@ -57,10 +58,11 @@ func (l *link) addToLookahead(cluster *linkedCluster, commit skiff.Commit) {
 	}
 	ahead.end = position{Cursor: commit.Cursor, Version: commit.Version}
 	if hasChanges(commit) {
-		ahead.commits = append(ahead.commits, commitTime{commit.Version, commit.Time.UnixMicro()})
+		ahead.commits = append(ahead.commits, commitTime{version: commit.Version, micros: commit.Time.UnixMicro()})
 	}
 	for _, hash := range deleted[:min(len(deleted), maxLookahead-ahead.deletionCount)] {
-		ahead.deletions[hash], ahead.deletionCount = append(ahead.deletions[hash], commit.Version), ahead.deletionCount+1
+		ahead.deletions[hash] = append(ahead.deletions[hash], commit.Version)
+		ahead.deletionCount++
 	}
 }
 
@@ -76,7 +78,8 @@ func (ahead *lookahead) dropUpTo(version uint64) {
 	ahead.commits = ahead.commits[n:]
 	for hash, versions := range ahead.deletions {
 		n, _ := slices.BinarySearch(versions, version+1)
-		ahead.deletions[hash], ahead.deletionCount = versions[n:], ahead.deletionCount-n
+		ahead.deletions[hash] = versions[n:]
+		ahead.deletionCount -= n
 		if n == len(versions) {
 			delete(ahead.deletions, hash)
 		}
@@ -103,7 +106,7 @@ func (ahead *lookahead) endPosition() position {
 	return ahead.end
 }
 
-// extendLookahead watches s until its lookahead reaches upTo. Usually queueFeed has done that.
+// extendLookahead watches the feed until the lookahead reaches upTo, unless queueFeed did so.
 func (l *link) extendLookahead(ctx context.Context, cluster *linkedCluster, upTo uint64) error {
 	ahead := cluster.lookahead
 	if ahead.endPosition().Version >= upTo {
@@ -123,7 +126,7 @@ func (l *link) extendLookahead(ctx context.Context, cluster *linkedCluster, upTo
 	return nil
 }
 
-// timestampOf returns the time of a unit's last change up to a version, in microseconds since 1970.
+// timestampOf returns the time of a key's last change up to a version, in microseconds since 1970.
 // putVersion is the version of its last put, or 0. If the history lacks the change, the result is
 // too early: a put gets an estimate, and a deletion gets 0.
 func (l *link) timestampOf(ctx context.Context, cluster *linkedCluster, key keyOrGroup, putVersion, upTo uint64) (int64, error) {

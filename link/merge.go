@@ -2,15 +2,14 @@ package link
 
 import "bytes"
 
-// verdict is the result of a merge.
 type mergeResult struct {
 	state
 	lost     []state // the inputs that lost a conflict
 	combined bool    // the resolver combined both inputs
 }
 
-// merge returns the state that supersedes both x and y. It calls resolve only if they are
-// concurrent and have different values. Like all of this file, it does no I/O and reads no clock.
+// merge returns the state that supersedes both inputs. It calls resolve only if they are concurrent
+// and have different values. Like all of this file, it does no I/O and reads no clock.
 func merge(first, second state, resolve func(a, b Version) (Version, error)) (mergeResult, error) {
 	switch compareRecords(&first.record, &second.record) {
 	case identical, newer:
@@ -41,10 +40,11 @@ func (stored *storedState) mergeInput(other *storedState) state {
 	if stored.mergedWrites == nil || other.value == nil || !stored.mergedWrites.includes(other.Writes) {
 		return stored.state
 	}
-	return other.afterWrite(stored.siteID, nil, stored.snapshotVersion, 0)
+	return other.afterWrite(stored.siteID, nil /* value */, stored.snapshotVersion, 0 /* timestamp */)
 }
 
-// alreadyIncludes reports whether storing next adds nothing. A deletion that seen includes adds nothing.
+// alreadyIncludes reports whether storing next would add nothing: it has no writes, it deletes an
+// absent key with writes that the cluster has already merged, or it is the stored state.
 func (stored *storedState) alreadyIncludes(next *state) bool {
 	if len(next.Writes) == 0 || next.Deleted && stored.mergedWrites.includes(next.Writes) {
 		return true
@@ -63,5 +63,6 @@ func (stored *storedState) keepsValue(next *state) bool {
 // overwroteDeletion reports whether a link has written over a user's deletion that the record
 // lacks. Compare-and-swap cannot prevent that: a key that was put and deleted is absent as before.
 func (stored *storedState) overwroteDeletion(deletion *keyChange) bool {
-	return deletion != nil && max(stored.Writes[stored.siteID], stored.Gone) < deletion.version && deletion.version < stored.Version
+	lastRecorded := max(stored.Writes[stored.siteID], stored.Gone) // a user's write, or a link's deletion
+	return deletion != nil && lastRecorded < deletion.version && deletion.version < stored.Version
 }

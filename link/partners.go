@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -74,12 +73,9 @@ func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 		}
 	}
 	cluster := newClusterHandle(db)
-	err := cluster.scanMetadata(ctx, string(partnerKey("")), func(_, value []byte) error {
-		var other Partner
-		if err := json.Unmarshal(value, &other); err != nil {
-			return err
-		}
-		if !bytes.Equal(other.Prefix, p.Prefix) && (bytes.HasPrefix(other.Prefix, p.Prefix) || bytes.HasPrefix(p.Prefix, other.Prefix)) && other.Name != p.Name {
+	err := scanJSON(ctx, cluster, string(partnerKey("")), func(_ []byte, other Partner) error {
+		overlaps := bytes.HasPrefix(other.Prefix, p.Prefix) || bytes.HasPrefix(p.Prefix, other.Prefix)
+		if other.Name != p.Name && overlaps && !bytes.Equal(other.Prefix, p.Prefix) {
 			return fmt.Errorf("prefix %q overlaps with the prefix of partner %s, %q; use the same prefix or a disjoint one", p.Prefix, other.Name, other.Prefix)
 		}
 		return nil
@@ -90,19 +86,17 @@ func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 	return wrap("set partner", err)
 }
 
-// setPartner stores a partner. After a move or ErrStranger, it deletes the status, which holds the
-// old site id, so that the link accepts the new cluster.
+// setPartner stores a partner. If its prefix or all its addresses have changed, or its link stopped
+// with ErrStranger, it deletes the status. That forgets the old site id, and admits a new cluster.
 func (c *clusterHandle) setPartner(ctx context.Context, p Partner) error {
 	before, _, err := c.loadPartner(ctx, p.Name)
 	if err != nil {
 		return err
 	}
-	encoded, err := json.Marshal(&p)
-	if err != nil {
+	batch := new(leveldb.Batch)
+	if err := putJSONInBatch(batch, partnerKey(p.Name), &p); err != nil {
 		return err
 	}
-	batch := new(leveldb.Batch)
-	batch.Put(partnerKey(p.Name), encoded)
 	moved := !bytes.Equal(before.Prefix, p.Prefix) || !slices.ContainsFunc(p.Nodes, func(a string) bool { return slices.Contains(before.Nodes, a) })
 	if before.Paused == p.Paused && (moved || strings.Contains(before.Error, ErrStranger.Error())) {
 		batch.Delete(statusKey(p.Name))
@@ -118,7 +112,7 @@ func RemovePartner(ctx context.Context, db *skiff.DB, name string) error {
 	batch.Delete(partnerKey(name))
 	batch.Delete(statusKey(name))
 	if peerID := p.Status.B.Site; err == nil && peerID != "" {
-		err = cluster.addRefusalDeletions(ctx, peerID, p.Prefix, batch)
+		err = cluster.addDeletions(ctx, batch, string(refusalKey(peerID, p.Prefix, "")))
 	}
 	if err == nil {
 		_, err = cluster.meta.WriteIf(ctx, batch, skiff.IfPresent(partnerKey(name)))
@@ -140,8 +134,7 @@ type PartnerStatus struct {
 	Compare bool
 }
 
-// statusTimeout is the age of a status after which the link counts as not running.
-const statusTimeout = 30 * time.Second
+const statusTimeout = 30 * time.Second // a running link stores its status every ten seconds
 
 // Running reports whether the link with the partner is running.
 func (p *PartnerStatus) Running() bool {
@@ -163,11 +156,8 @@ func (p *PartnerStatus) Delay(of Progress) time.Duration {
 func Partners(ctx context.Context, db *skiff.DB) ([]PartnerStatus, error) {
 	cluster := newClusterHandle(db) // creates no id: the cluster may have no links
 	var all []PartnerStatus
-	err := cluster.scanMetadata(ctx, string(partnerKey("")), func(_, value []byte) error {
-		var p PartnerStatus
-		if err := json.Unmarshal(value, &p.Partner); err != nil {
-			return err
-		}
+	err := scanJSON(ctx, cluster, string(partnerKey("")), func(_ []byte, partner Partner) error {
+		p := PartnerStatus{Partner: partner}
 		_, err := readJSON(ctx, cluster.meta, statusKey(p.Name), &p)
 		all = append(all, p)
 		return err
@@ -220,7 +210,7 @@ func Serve(ctx context.Context, node *skiff.Node, dial Dial, logger *slog.Logger
 // All nodes should call it. It applies changes to the partners within a second, and waits for
 // unreachable ones. It logs when a link starts, and why it stops; a nil logger logs nothing.
 func ServePartners(ctx context.Context, node *skiff.Node, dial DialPartner, logger *slog.Logger) error {
-	r := partnerRunner{newClusterHandle(node.DB()), dial}
+	r := partnerRunner{clusterHandle: newClusterHandle(node.DB()), dial: dial}
 	links := jobs.Runner[Partner]{
 		Kind: "link", Logger: logger,
 		Leads: func() bool { return node.State() == skiff.StateLeader },
@@ -246,7 +236,6 @@ func (r *partnerRunner) listUnpaused(ctx context.Context) (map[string]Partner, e
 	return active, err
 }
 
-// run connects to a partner and runs its link. It stores the link's status every ten seconds.
 func (r *partnerRunner) run(ctx context.Context, p Partner) error {
 	remote, err := sources.Connect(ctx, p.Nodes, func(ctx context.Context, nodes []string) (*skiff.DB, error) {
 		resolved := p

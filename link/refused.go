@@ -3,7 +3,6 @@ package link
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,20 +10,15 @@ import (
 	"sync"
 	"time"
 
-	"github.com/syndtr/goleveldb/leveldb"
 	"golang.org/x/sync/semaphore"
 
 	"github.com/skiffdb/skiff"
 )
 
-// A cluster refuses a write if it is too large, a mirror owns the key, or a permission is missing.
-// The link lists the unit in cluster a and continues; a retry reads both clusters again. While the
-// list has entries, neither direction advances its cursor or the knowledge, see progress.Ahead.
-
 const (
-	maxRefused           = 10_000      // one more stops the link
-	retrySampleSize      = 100         // size of the sample that a pass retries
-	refusalRetryInterval = time.Minute // between passes
+	maxRefused           = 10_000      // refused keys per link; one more stops the link
+	retrySampleSize      = 100         // refused keys that are retried together
+	refusalRetryInterval = time.Minute // between calls of retryRefused
 )
 
 // ErrRefused means that a cluster refuses some keys of the other one, see [Refusal].
@@ -43,11 +37,9 @@ type Refusal struct {
 // Refusals returns the refusals of a cluster's links, oldest first. Each link has at most 10,000.
 func Refusals(ctx context.Context, db *skiff.DB) ([]Refusal, error) {
 	var all []Refusal
-	err := newClusterHandle(db).scanMetadata(ctx, refusedPrefix, func(_, value []byte) error {
-		var r Refusal
-		err := json.Unmarshal(value, &r)
-		all = append(all, r)
-		return err
+	err := scanJSON(ctx, newClusterHandle(db), refusedPrefix, func(_ []byte, refusal Refusal) error {
+		all = append(all, refusal)
+		return nil
 	})
 	slices.SortStableFunc(all, func(x, y Refusal) int { return x.Since.Compare(y.Since) })
 	return all, wrap("list refusals", err)
@@ -56,30 +48,32 @@ func Refusals(ctx context.Context, db *skiff.DB) ([]Refusal, error) {
 // refusedError is a write's error that persists until an operator changes the cluster or the data.
 type refusedError struct {
 	refusedBy *clusterHandle
-	err       error
+	error
 }
 
-func (e *refusedError) Error() string { return e.err.Error() }
-func (e *refusedError) Unwrap() error { return e.err }
+func (e *refusedError) Unwrap() error { return e.error }
 
 func isRefusal(err error) bool {
 	_, refused := errors.AsType[*refusedError](err)
 	return refused
 }
 
+// asRefusal wraps err in a refusedError if the key is mirrored (read-only), too large or denied.
 func (c *clusterHandle) asRefusal(err error) error {
 	if errors.Is(err, skiff.ErrReadOnly) || errors.Is(err, skiff.ErrTooLarge) || errors.Is(err, skiff.ErrDenied) {
-		return &refusedError{c, err}
+		return &refusedError{refusedBy: c, error: err}
 	}
 	return err
 }
 
-// refusalList is a link's copy of its stored refusals.
+// refusalList has the keys and groups that a link skips because a cluster refuses to write them. It
+// caches the entries that the link stores in its local cluster, so that they survive a restart.
+// While it has entries, neither direction advances its stored cursor, see progress.Ahead.
 type refusalList struct {
-	locks [64]*semaphore.Weighted // by a unit's hash; held while its entry changes here and in the cluster
+	keyLocks [64]*semaphore.Weighted // striped by key; held while the cached and the stored entry change
 
 	mu      sync.Mutex
-	entries map[keyOrGroup]*Refusal // a repeated refusal replaces the pointer, which updateRefusals compares
+	entries map[keyOrGroup]*Refusal // each refusal is a new pointer, so updateRefusals can detect a repeat
 }
 
 func (list *refusalList) count() int {
@@ -94,7 +88,7 @@ func (list *refusalList) entry(key keyOrGroup) *Refusal {
 	return list.entries[key]
 }
 
-// set replaces a unit's entry, or removes it if refusal is nil. It fails if the list is full.
+// set replaces the entry of a key, or removes it if refusal is nil. It fails if the list is full.
 func (list *refusalList) set(key keyOrGroup, refusal *Refusal) (ok bool) {
 	list.mu.Lock()
 	defer list.mu.Unlock()
@@ -117,44 +111,36 @@ func (list *refusalList) sample(n int) (sample []Refusal, total int) {
 	return sample, len(list.entries)
 }
 
-// refusalKey returns the key of a stored refusal. An empty hash gives the prefix of a link's list.
-func refusalKey(peer string, prefix []byte, hash string) []byte {
-	return []byte(refusedPrefix + peer + "/" + string(prefix) + "/" + hash)
-}
-
-// addRefusalDeletions adds the deletion of a link's list to a batch. Nothing is lost: without a list, a
-// link starts before the refused changes.
-func (c *clusterHandle) addRefusalDeletions(ctx context.Context, peer string, prefix []byte, batch *leveldb.Batch) error {
-	return c.scanMetadata(ctx, string(refusalKey(peer, prefix, "")), func(hash, _ []byte) error {
-		batch.Delete(refusalKey(peer, prefix, string(hash)))
-		return nil
-	})
+// refusalKey returns the key of a stored refusal; with an empty keyHash, the prefix of the list.
+func refusalKey(peerID string, linkPrefix []byte, keyHash string) []byte {
+	return []byte(refusedPrefix + peerID + "/" + string(linkPrefix) + "/" + keyHash)
 }
 
 func (l *link) loadRefusals(ctx context.Context) error {
 	l.refusals.entries = map[keyOrGroup]*Refusal{}
-	for i := range l.refusals.locks {
-		l.refusals.locks[i] = semaphore.NewWeighted(1)
+	for i := range l.refusals.keyLocks {
+		l.refusals.keyLocks[i] = semaphore.NewWeighted(1)
 	}
-	return l.local.scanMetadata(ctx, string(refusalKey(l.remote.id, l.options.Prefix, "")), func(id, value []byte) error {
-		r := new(Refusal)
-		err := json.Unmarshal(value, r)
-		if key := (keyOrGroup{string(r.Key), r.Group}); key.hash() == string(id) { // otherwise it belongs to a link with a longer prefix
-			l.refusals.entries[key] = r
+	listPrefix := string(refusalKey(l.remote.id, l.options.Prefix, ""))
+	return scanJSON(ctx, l.local.clusterHandle, listPrefix, func(suffix []byte, refusal Refusal) error {
+		key := keyOrGroup{name: string(refusal.Key), isGroup: refusal.Group}
+		if string(suffix) == key.hash() { // otherwise it belongs to a link with a longer prefix
+			l.refusals.entries[key] = &refusal
 		}
-		return err
+		return nil
 	})
 }
 
-// updateRefusals lists a unit if its exchange was refused (err), and unlists it after a success,
-// unless its entry is no longer entryAtStart. It returns nil if the link can continue.
-func (l *link) updateRefusals(ctx context.Context, key keyOrGroup, entryAtStart *Refusal, err error) error {
-	cause, refused := errors.AsType[*refusedError](err)
-	if !refused && (err != nil || entryAtStart == nil) {
-		return err
+// updateRefusals lists key if its exchange was refused, and unlists it if the exchange succeeded.
+// It returns any other exchangeErr. entryBefore is the key's entry before the exchange, or nil.
+func (l *link) updateRefusals(ctx context.Context, key keyOrGroup, entryBefore *Refusal, exchangeErr error) error {
+	cause, refused := errors.AsType[*refusedError](exchangeErr)
+	noLongerRefused := exchangeErr == nil && entryBefore != nil
+	if !refused && !noLongerRefused {
+		return exchangeErr
 	}
-	id := key.hash()
-	lock := l.refusals.locks[int(id[0])%len(l.refusals.locks)]
+	keyHash := key.hash()
+	lock := l.refusals.keyLocks[int(keyHash[0])%len(l.refusals.keyLocks)]
 	if err := lock.Acquire(ctx, 1); err != nil {
 		return err
 	}
@@ -162,11 +148,12 @@ func (l *link) updateRefusals(ctx context.Context, key keyOrGroup, entryAtStart 
 	if refused {
 		return l.addRefusal(ctx, key, cause)
 	}
-	if l.refusals.entry(key) != entryAtStart { // it was refused again
+	if l.refusals.entry(key) != entryBefore { // a concurrent exchange has a more recent result
 		return nil
 	}
-	for _, cluster := range []*linkedCluster{&l.remote, &l.local} { // b lists it if a link runs the other way round
-		if err := cluster.meta.WithContext(ctx).Delete(refusalKey(cluster.peer.id, l.options.Prefix, id), nil); err != nil {
+	// The remote cluster stores the refusal too, if it runs its own link with the local one.
+	for _, cluster := range []*linkedCluster{&l.remote, &l.local} {
+		if err := cluster.meta.WithContext(ctx).Delete(refusalKey(cluster.peer.id, l.options.Prefix, keyHash), nil); err != nil {
 			return err
 		}
 	}
@@ -174,28 +161,36 @@ func (l *link) updateRefusals(ctx context.Context, key keyOrGroup, entryAtStart 
 	return nil
 }
 
+// addRefusal adds or replaces the entry of a refused key, in memory and in the local cluster.
 func (l *link) addRefusal(ctx context.Context, key keyOrGroup, cause *refusedError) error {
-	old := cmp.Or(l.refusals.entry(key), &Refusal{Since: time.Now()})
-	r := &Refusal{[]byte(key.name), key.isGroup, cause.refusedBy == l.remote.clusterHandle, l.remote.id, strings.TrimPrefix(cause.Error(), "skiff: "), old.Since}
-	if !l.refusals.set(key, r) {
+	previous := cmp.Or(l.refusals.entry(key), &Refusal{Since: time.Now()})
+	refusal := &Refusal{
+		Key: []byte(key.name), Group: key.isGroup,
+		There: cause.refusedBy == l.remote.clusterHandle, Site: l.remote.id,
+		Reason: strings.TrimPrefix(cause.Error(), "skiff: "), Since: previous.Since,
+	}
+	if !l.refusals.set(key, refusal) {
 		return fmt.Errorf("%w: more than %d, such as %.100q: %w", ErrRefused, maxRefused, key.name, cause)
 	}
-	if r.Reason == old.Reason {
+	if refusal.Reason == previous.Reason { // already stored
 		return nil
 	}
-	_, err := l.local.putJSON(ctx, refusalKey(l.remote.id, l.options.Prefix, key.hash()), r)
+	_, err := l.local.putJSON(ctx, refusalKey(l.remote.id, l.options.Prefix, key.hash()), refusal)
 	return err
 }
 
-// retryRefused retries samples of the refused units, until at most half of a sample is accepted.
+// retryRefused tries to merge the refused keys again, one sample at a time. It stops when at least
+// half of a sample is still refused, because the remaining keys would probably fail too.
 func (l *link) retryRefused(ctx context.Context) error {
 	for {
-		sample, total := l.refusals.sample(retrySampleSize)
-		changes := map[keyOrGroup]*keyChange{}
-		for _, r := range sample {
-			changes[keyOrGroup{string(r.Key), r.Group}] = &keyChange{fromFeed: false, lowPriority: true}
+		sample, countBefore := l.refusals.sample(retrySampleSize)
+		retries := map[keyOrGroup]*keyChange{}
+		for _, refusal := range sample {
+			retries[keyOrGroup{name: string(refusal.Key), isGroup: refusal.Group}] = &keyChange{fromFeed: false, lowPriority: true}
 		}
-		if err := l.exchangeAll(ctx, &l.local, changes); err != nil || 2*(total-l.refusals.count()) <= len(sample) {
+		err := l.exchangeAll(ctx, &l.local, retries)
+		succeeded := countBefore - l.refusals.count()
+		if err != nil || succeeded <= len(sample)/2 {
 			return err
 		}
 	}

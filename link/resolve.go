@@ -45,7 +45,7 @@ func Greatest(_ context.Context, c Conflict) (Version, error) {
 }
 
 func stateOf(v Version) state {
-	return state{record{Time: v.Time.UnixMicro(), Deleted: v.Deleted, Sum: hashOf(v.Value)}, v.Value}
+	return state{value: v.Value, record: record{Time: v.Time.UnixMicro(), Deleted: v.Deleted, Sum: hashOf(v.Value)}}
 }
 
 func versionOf(s state) Version {
@@ -54,16 +54,8 @@ func versionOf(s state) Version {
 
 const resolverTimeout = 10 * time.Second
 
-// resolve calls the link's resolver, and falls back to Latest if the result is too large to store.
+// resolve calls Options.Resolve in a goroutine, so that a hang or a panic becomes an error.
 func (l *link) resolve(ctx context.Context, c Conflict) (Version, error) {
-	v, err := callResolver(ctx, l.options.Resolve, c)
-	if err == nil && !c.Group && len(v.Value) > l.maxValueSize {
-		return Latest(ctx, c)
-	}
-	return v, err
-}
-
-func callResolver(ctx context.Context, r Resolver, c Conflict) (Version, error) {
 	ctx, cancel := context.WithTimeout(ctx, resolverTimeout)
 	defer cancel()
 	var v Version
@@ -75,7 +67,7 @@ func callResolver(ctx context.Context, r Resolver, c Conflict) (Version, error) 
 			}
 		}()
 		var err error
-		v, err = r(ctx, c)
+		v, err = l.options.Resolve(ctx, c)
 		done <- err
 	}()
 	select {
@@ -84,6 +76,9 @@ func callResolver(ctx context.Context, r Resolver, c Conflict) (Version, error) 
 			v.Value = nil
 		} else if v.Value == nil {
 			v.Value = []byte{}
+		}
+		if err == nil && !c.Group && len(v.Value) > l.maxValueSize {
+			return Latest(ctx, c) // the result is too large to store
 		}
 		return v, err
 	case <-ctx.Done():

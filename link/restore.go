@@ -3,7 +3,6 @@ package link
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"slices"
 	"strings"
@@ -62,7 +61,7 @@ func (c *linkedCluster) raiseCounters(ctx context.Context, prefix []byte, atLeas
 	var start time.Time
 	version, err := modifyJSON(ctx, c.clusterHandle, peerKey(restoreCheckPrefix, c.peer.id, prefix), func(old restoreCheck) restoreCheck {
 		start = time.Now()
-		return restoreCheck{max(old.Begun, atLeast.Begun), max(old.Done, atLeast.Done)}
+		return restoreCheck{Begun: max(old.Begun, atLeast.Begun), Done: max(old.Done, atLeast.Done)}
 	})
 	if err != nil {
 		return err
@@ -78,8 +77,7 @@ func (c *linkedCluster) raiseCounters(ctx context.Context, prefix []byte, atLeas
 	return ignore(err, leveldb.ErrNotFound)
 }
 
-// clockTolerance exceeds the error of a measured clock offset.
-const clockTolerance = 3 * time.Second
+const clockTolerance = 3 * time.Second // exceeds the error of a measured clock offset
 
 func (c *clusterHandle) clockIsSkewed() bool {
 	return time.Duration(c.clockOffset.Load()).Abs() > clockTolerance
@@ -117,35 +115,22 @@ func replaceSiteID(ctx context.Context, cluster *clusterHandle) error {
 	batch := new(leveldb.Batch)
 	batch.Put([]byte(identityKey), identityValue(newID))
 	lastOldVersion := map[string]uint64{} // by prefix: the last version that certainly belongs to the old id
-	err := cluster.scanMetadata(ctx, progressPrefix, func(key, value []byte) error {
-		var p progress
-		if err := json.Unmarshal(value, &p); err != nil {
-			return err
-		}
+	cursorsErr := scanJSON(ctx, cluster, progressPrefix, func(key []byte, p progress) error {
 		_, prefix, _ := strings.Cut(string(key), "/") // key is PEER/PREFIX, see peerKey
 		lastOldVersion[prefix] = max(lastOldVersion[prefix], p.Version)
-		reset, err := json.Marshal(&progress{Linked: p.Linked}) // drop the cursor, but keep the link accepted
-		batch.Put(slices.Concat([]byte(progressPrefix), key), reset)
-		return err
+		withoutCursor := progress{Linked: p.Linked}
+		return putJSONInBatch(batch, slices.Concat([]byte(progressPrefix), key), &withoutCursor)
 	})
-	err = errors.Join(err, cluster.scanMetadata(ctx, restoreCheckPrefix, func(key, _ []byte) error {
-		batch.Delete(slices.Concat([]byte(restoreCheckPrefix), key))
-		return nil
-	}), cluster.scanMetadata(ctx, knowledgePrefix, func(prefix, value []byte) error {
-		knowledge := versionMatrix{}
-		if err := json.Unmarshal(value, &knowledge); err != nil {
-			return err
-		}
+	countersErr := cluster.addDeletions(ctx, batch, restoreCheckPrefix)
+	knowledgeErr := scanJSON(ctx, cluster, knowledgePrefix, func(prefix []byte, knowledge versionMatrix) error {
 		knowledge[newID] = knowledge[oldID].with(oldID, lastOldVersion[string(prefix)])
 		delete(knowledge, oldID)
-		encoded, err := json.Marshal(knowledge)
-		batch.Put(knowledgeKey(prefix), encoded)
-		return err
-	}))
-	if err != nil {
+		return putJSONInBatch(batch, knowledgeKey(prefix), knowledge)
+	})
+	if err := errors.Join(cursorsErr, countersErr, knowledgeErr); err != nil {
 		return err
 	}
-	_, err = cluster.meta.WriteIf(ctx, batch, skiff.IfValue([]byte(identityKey), identityValue(oldID)))
+	_, err := cluster.meta.WriteIf(ctx, batch, skiff.IfValue([]byte(identityKey), identityValue(oldID)))
 	return err
 }
 

@@ -6,7 +6,7 @@ import (
 	"maps"
 )
 
-// versionVector maps a site to a version, and stands for all of that site's writes up to it (Parker
+// versionVector maps a cluster's id to a version, and stands for all its writes up to that (Parker
 // et al., Detection of Mutual Inconsistency in Distributed Systems, 1983). It is immutable.
 type versionVector map[string]uint64
 
@@ -32,20 +32,20 @@ func (v versionVector) includes(other versionVector) bool {
 	return true
 }
 
-// state is a unit's value, or its deletion, with the record that describes it.
+// state is a key's value, or its deletion, with the record that describes it.
 type state struct {
 	record
 	value []byte // nil if deleted
 }
 
-// record is the stored metadata of a unit. The record of a deletion is a tombstone.
+// record is the stored metadata of a key or group. The record of a deletion is a tombstone.
 type record struct {
 	Writes  versionVector // the writes that this state is, or supersedes
 	Time    int64         `json:",omitempty"` // of the write, in microseconds since 1970
 	Deleted bool          `json:",omitempty"`
 	Sum     []byte        `json:",omitempty"` // hash of the value
 
-	// Version and Gone are local to a cluster. The record describes the unit as it was at Version,
+	// Version and Gone are local to a cluster. The record describes the key as it was at Version,
 	// so any later change is a user's. 0 means the record's own version: a link wrote value and
 	// record together. Gone is the version of the latest deletion that a link made.
 	Version uint64 `json:",omitempty"`
@@ -66,13 +66,13 @@ func hashOf(value []byte) []byte {
 }
 
 // describes reports whether r is the record of a value that was written at a version. An absent
-// unit has a nil value and version 0.
+// key has a nil value and version 0.
 func (r *record) describes(value []byte, version uint64) bool {
 	return r.Deleted == (value == nil) && version <= r.Version && bytes.Equal(r.Sum, hashOf(value))
 }
 
-// afterWrite returns the state after a site's write that follows r. The pair (site, version) is the
-// write's dot. Dots and timestamps always increase, even if a clock or a cluster was rolled back.
+// afterWrite returns the state after a user's write in cluster siteID that follows r. Its version
+// vector entry and its timestamp always increase, even if a clock or cluster was rolled back.
 func (r *record) afterWrite(siteID string, value []byte, version uint64, timestamp int64) state {
 	return state{value: value, record: record{
 		Writes:  r.Writes.with(siteID, max(version, r.Writes[siteID]+1)),
@@ -96,7 +96,6 @@ func (r *record) isLaterThan(other *record) bool {
 	return bytes.Compare(r.Sum, other.Sum) > 0
 }
 
-// order is the causal order of one state relative to another.
 type order int
 
 const (

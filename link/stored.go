@@ -3,7 +3,6 @@ package link
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"slices"
 	"time"
@@ -19,11 +18,11 @@ import (
 type storedState struct {
 	state
 	siteID           string            // id of the cluster
-	snapshotVersion  uint64            // version of the snapshot; 0 if only the record was read
+	snapshotVersion  uint64            // 0 if only the record was read
 	valueVersion     uint64            // of the key, or the greatest in a group; 0 if absent
 	memberConditions []skiff.Condition // hold while the keys of a group keep their versions
 	recordVersion    uint64            // 0 if there is no record
-	mergedWrites     versionVector     // all writes that the cluster has merged; nil if it has a value or record
+	mergedWrites     versionVector     // by the cluster, for all keys; nil if this key has a value or record
 	unrecorded       bool              // state is a user's write whose record is not stored yet
 }
 
@@ -54,7 +53,6 @@ func readRecord(ctx context.Context, meta reader, key []byte) (r record, version
 	return r, version, err
 }
 
-// readKeyOrGroup reads a unit's value, version and record from one snapshot.
 func (c *clusterHandle) readKeyOrGroup(ctx context.Context, snapshot *skiff.Snapshot, key keyOrGroup, prefix []byte) (storedState, error) {
 	stored, meta := storedState{siteID: c.id}, snapshot.Extension(extension)
 	var parallel errgroup.Group
@@ -83,33 +81,33 @@ func (stored *storedState) readValue(ctx context.Context, from *skiff.Snapshot, 
 		if err != nil {
 			return err
 		}
-		stored.value, stored.valueVersion = appendPair(stored.value, member.Key, member.Value), max(stored.valueVersion, member.Version)
+		stored.value = appendPair(stored.value, member.Key, member.Value)
+		stored.valueVersion = max(stored.valueVersion, member.Version)
 		stored.memberConditions = append(stored.memberConditions, skiff.IfVersion(member.Key, member.Version))
 	}
 	return nil
 }
 
-// compareAndSwap replaces old by next with a compare-and-swap, and returns the version of the write, or
+// compareAndSwap replaces the value and record old by next. It returns the version of the write, or
 // 0 if it changed a group. The error is [skiff.ErrConflict] if the swap lost, or a refusedError.
 //
 // If old is from a snapshot and its value stays, only the record must be unchanged. The merge then
 // counts as made at the snapshot, and whatever users have written since then follows it.
 func (c *clusterHandle) compareAndSwap(ctx context.Context, key keyOrGroup, old *storedState, next state, change *keyChange) (version uint64, err error) {
 	keepsValue := old.keepsValue(&next)
-	next.Version, next.Gone = 0, old.Gone
+	next.Version, next.Gone = 0, old.Gone // Version 0 stands for the version of this write
 	if keepsValue {
 		next.Version = max(old.Version, noVersion)
 	}
-	encoded, err := json.Marshal(&next.record)
-	if err != nil {
+	data, meta := new(leveldb.Batch), new(leveldb.Batch)
+	if err := putJSONInBatch(meta, recordKey(key), &next.record); err != nil {
 		return 0, err
 	}
-	db, data, meta := c.db, new(leveldb.Batch), new(leveldb.Batch)
+	db := c.db
 	if change.lowPriority {
 		db = db.InBackground()
 	}
-	meta.Put(recordKey(key), encoded)
-	if next.Deleted {
+	if next.Deleted { // index the tombstone, for cleanTombstones
 		meta.Put(timeKey(tombstonePrefix, time.Now(), key.id()), []byte(key.name[:min(len(key.name), maxUnhashedName)]))
 	}
 	if change.offeredTo == c {

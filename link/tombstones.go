@@ -16,13 +16,14 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
+// timeKey returns a key that sorts by time: prefix, 8 bytes of microseconds since 1970, and rest.
 func timeKey(prefix string, at time.Time, rest []byte) []byte {
 	return append(binary.BigEndian.AppendUint64([]byte(prefix), uint64(at.UnixMicro())), rest...)
 }
 
 const (
 	cleanInterval = time.Minute // between passes over tombstones and conflicts
-	maxRetained   = 10_000      // a pass stops after this many that it cannot remove; the next one continues
+	maxRetained   = 10_000      // tombstones that a pass may fail to remove before it stops
 	maxCounted    = 100_000     // tombstones that the status counts
 )
 
@@ -35,7 +36,7 @@ func (l *link) cleanMetadata(ctx context.Context, cluster *linkedCluster) error 
 	count, expiry := int64(0), time.Now().Add(-l.options.KeepDeletions)
 	err := cluster.cleanTombstones(timeoutCtx, l.options.Prefix, expiry)
 	if err == nil {
-		err = cluster.scanTombstones(timeoutCtx, l.options.Prefix, nil, func([]byte) bool { count++; return count < maxCounted })
+		err = cluster.scanTombstones(timeoutCtx, l.options.Prefix, nil /* from */, func([]byte) bool { count++; return count < maxCounted })
 	}
 	if err == nil {
 		cluster.tombstoneCount.Store(count)
@@ -48,7 +49,7 @@ func (l *link) cleanMetadata(ctx context.Context, cluster *linkedCluster) error 
 }
 
 func (c *clusterHandle) scanTombstones(ctx context.Context, prefix, from []byte, do func(entry []byte) bool) error {
-	return ignore(c.scanMetadataFrom(ctx, tombstonePrefix, from, func(entry, name []byte) error {
+	return ignore(c.scanMetadata(ctx, tombstonePrefix, from, func(entry, name []byte) error {
 		if len(entry) > 8 && bytes.HasPrefix(name, prefix[:min(len(prefix), maxUnhashedName)]) && !do(entry) {
 			return errStopScan
 		}
@@ -84,7 +85,7 @@ func (c *linkedCluster) cleanTombstones(ctx context.Context, prefix []byte, expi
 	return err
 }
 
-// removeTombstone removes an obsolete tombstone with its index entry and offer. If the unit has a
+// removeTombstone removes an obsolete tombstone with its index entry and offer. If the key has a
 // live record again, it removes only the entry.
 func (c *linkedCluster) removeTombstone(ctx context.Context, indexEntry []byte, knowledge versionMatrix, expiry time.Time) (removed bool, err error) {
 	storedAt, id := time.UnixMicro(int64(binary.BigEndian.Uint64(indexEntry))), indexEntry[8:] // see timeKey

@@ -46,8 +46,8 @@ type counter struct {
 	Added, Taken map[string]int64 // by entry, see entryNameOf; each only grows
 }
 
-// entryNameOf returns a site's key in Added and Taken: its id and a random suffix. A deleted counter
-// restarts with a new suffix, because a merge would ignore a smaller number under the old key.
+// entryNameOf returns a cluster's key in Added and Taken: its id and a random suffix. A deleted
+// counter gets a new suffix, because a merge would ignore a smaller number under the old key.
 func (c counter) entryNameOf(siteID string) string {
 	for _, entries := range []map[string]int64{c.Added, c.Taken} {
 		for entry := range entries {
@@ -95,7 +95,7 @@ func Sum(value []byte) (int64, error) {
 
 func decodeCounter(value []byte) (c counter, err error) {
 	err = decodeMarked(counterMarker, value, &c)
-	return counter{orEmpty(c.Added), orEmpty(c.Taken)}, err
+	return counter{Added: orEmpty(c.Added), Taken: orEmpty(c.Taken)}, err
 }
 
 func orEmpty[M ~map[string]V, V any](m M) M {
@@ -169,7 +169,7 @@ func changeSet(ctx context.Context, db *skiff.DB, key []byte, removed bool, elem
 			return nil, err
 		}
 		for _, e := range elements {
-			s[e] = member{max(time.Now().UnixMicro(), s[e].Time+1), removed}
+			s[e] = member{Time: max(time.Now().UnixMicro(), s[e].Time+1), Removed: removed}
 		}
 		return encodeMarked(setMarker, s)
 	})
@@ -249,7 +249,7 @@ type offer struct {
 func offerKey(id []byte) []byte { return slices.Concat([]byte(offerPrefix), id) }
 
 func (c *clusterHandle) storeOffer(ctx context.Context, key keyOrGroup, src state) error {
-	_, err := c.putJSON(ctx, offerKey(key.id()), offer{src.Writes, src.value})
+	_, err := c.putJSON(ctx, offerKey(key.id()), offer{Writes: src.Writes, Value: src.value})
 	return ignore(err, skiff.ErrTooLarge) // offers are optional
 }
 

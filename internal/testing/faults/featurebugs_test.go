@@ -71,8 +71,8 @@ var featureBugs = []bug{
 		name: "a link writes its position before it has copied the changes",
 		edits: []edit{{
 			file: "link/follow.go",
-			old:  "		s.addRetries(changes)\n",
-			new:  "		if len(commits) > 0 {\n			_ = l.advance(ctx, s, positionOf(commits[len(commits)-1]), true, 0)\n			time.Sleep(300 * time.Millisecond)\n		}\n		s.addRetries(changes)\n",
+			old:  "		source.addRetries(changes)\n",
+			new:  "		if len(commits) > 0 {\n			_ = l.advance(ctx, source, positionOf(commits[len(commits)-1]), true, 0)\n			time.Sleep(300 * time.Millisecond)\n		}\n		source.addRetries(changes)\n",
 		}},
 		says: `differ|and the last write was`,
 		test: "TestLinksUnderFaults",
@@ -93,8 +93,8 @@ var featureBugs = []bug{
 		name: "a link takes new keys for deleted ones",
 		edits: []edit{{
 			file: "link/stored.go",
-			old:  "known[s.id].with(s.id, h.index)",
-			new:  "known[s.id].with(s.id, h.index)\n		for site := range h.seen {\n			h.seen[site] = 1 << 62\n		}",
+			old:  "knowledge[c.id].with(c.id, stored.snapshotVersion)",
+			new:  "knowledge[c.id].with(c.id, stored.snapshotVersion)\n		for siteID := range stored.mergedWrites {\n			stored.mergedWrites[siteID] = 1 << 62\n		}",
 		}},
 		says: `and the last write was`,
 		test: "TestLinksUnderFaults",
@@ -104,8 +104,8 @@ var featureBugs = []bug{
 		name: "a link says that a cluster has what it refuses",
 		edits: []edit{{
 			file: "link/knowledge.go",
-			old:  "	if refused || merged.Version < knownAt {",
-			new:  "	if merged.Version < knownAt {",
+			old:  "	if hasRefusals || merged.Version < knowledgeVersion {",
+			new:  "	if merged.Version < knowledgeVersion {",
 		}},
 		says: `and the last write was`,
 		test: "TestLinksUnderFaults",
@@ -115,7 +115,7 @@ var featureBugs = []bug{
 		name: "a link's cursor passes a key that the other cluster has not merged",
 		edits: []edit{{
 			file: "link/waiting.go",
-			old:  "			at = w.from\n",
+			old:  "			merged = entry.positionBefore\n",
 			new:  "			continue\n",
 		}},
 		says: `the invariant is broken`, of: "link", test: "TestRandomHistories", alone: true,
@@ -124,7 +124,7 @@ var featureBugs = []bug{
 		name: "a link does not write the result of a merge back",
 		edits: []edit{{
 			file: "link/exchange.go",
-			old:  "			err = e.store(ctx, e.source, &x, merged, true)\n",
+			old:  "			err = e.store(ctx, e.source, &src, merged, true /* peerHasIt */)\n",
 			new:  "			_ = merged\n",
 		}},
 		says: `the clusters differ|the invariant is broken`, of: "link", test: "TestRandomHistories", alone: true,
@@ -133,7 +133,7 @@ var featureBugs = []bug{
 		name: "a tombstone expires although the knowledge lacks its writes",
 		edits: []edit{{
 			file: "link/tombstones.go",
-			old:  " || !known.includes(s.id, r.Writes) {",
+			old:  " || !knowledge.includes(c.id, rec.Writes) {",
 			new:  " {",
 		}},
 		says: `tombstones_test.go`, of: "link", test: "TestTombstoneOutlivesItsAge", alone: true,
