@@ -30,7 +30,7 @@ type lookahead struct {
 	mu            sync.Mutex
 	end           position            // the index covers the feed up to here
 	commits       []commitTime        // ascending
-	deletions     map[uint64][]uint64 // ascending versions, by the hash of a unit
+	deletions     map[uint64][]uint64 // ascending versions, by the hash of a keyOrGroup
 	deletionCount int                 // total number of versions in deletions
 }
 
@@ -43,11 +43,12 @@ func newLookahead(from position) *lookahead {
 	return &lookahead{extending: semaphore.NewWeighted(1), seed: maphash.MakeSeed(), end: from, deletions: map[uint64][]uint64{}}
 }
 
-func (l *link) addToLookahead(s *side, commit skiff.Commit) {
-	ahead, deleted := s.lookahead, []uint64(nil)
+func (l *link) addToLookahead(cluster *linkedCluster, commit skiff.Commit) {
+	ahead := cluster.lookahead
+	var deleted []uint64 // hashes of keys
 	for _, ch := range commit.Changes {
 		if ch.Deleted {
-			deleted = append(deleted, maphash.Comparable(ahead.seed, l.unitOf(ch.Key)))
+			deleted = append(deleted, maphash.Comparable(ahead.seed, l.keyOrGroupOf(ch.Key)))
 		}
 	}
 	ahead.mu.Lock()
@@ -57,10 +58,11 @@ func (l *link) addToLookahead(s *side, commit skiff.Commit) {
 	}
 	ahead.end = position{Cursor: commit.Cursor, Version: commit.Version}
 	if hasChanges(commit) {
-		ahead.commits = append(ahead.commits, commitTime{commit.Version, commit.Time.UnixMicro()})
+		ahead.commits = append(ahead.commits, commitTime{version: commit.Version, micros: commit.Time.UnixMicro()})
 	}
 	for _, hash := range deleted[:min(len(deleted), maxLookahead-ahead.deletionCount)] {
-		ahead.deletions[hash], ahead.deletionCount = append(ahead.deletions[hash], commit.Version), ahead.deletionCount+1
+		ahead.deletions[hash] = append(ahead.deletions[hash], commit.Version)
+		ahead.deletionCount++
 	}
 }
 
@@ -76,7 +78,8 @@ func (ahead *lookahead) dropUpTo(version uint64) {
 	ahead.commits = ahead.commits[n:]
 	for hash, versions := range ahead.deletions {
 		n, _ := slices.BinarySearch(versions, version+1)
-		ahead.deletions[hash], ahead.deletionCount = versions[n:], ahead.deletionCount-n
+		ahead.deletions[hash] = versions[n:]
+		ahead.deletionCount -= n
 		if n == len(versions) {
 			delete(ahead.deletions, hash)
 		}
@@ -84,10 +87,10 @@ func (ahead *lookahead) dropUpTo(version uint64) {
 }
 
 // lastChangeTime returns the time of a put, or of a later deletion up to upTo; zero if unknown.
-func (ahead *lookahead) lastChangeTime(u unit, putVersion, upTo uint64) time.Time {
+func (ahead *lookahead) lastChangeTime(key keyOrGroup, putVersion, upTo uint64) time.Time {
 	ahead.mu.Lock()
 	defer ahead.mu.Unlock()
-	deletions := ahead.deletions[maphash.Comparable(ahead.seed, u)]
+	deletions := ahead.deletions[maphash.Comparable(ahead.seed, key)]
 	if n, _ := slices.BinarySearch(deletions, upTo+1); n > 0 {
 		putVersion = max(putVersion, deletions[n-1])
 	}
@@ -103,9 +106,9 @@ func (ahead *lookahead) endPosition() position {
 	return ahead.end
 }
 
-// extendLookahead watches s until its lookahead reaches upTo. Usually queueFeed has done that.
-func (l *link) extendLookahead(ctx context.Context, s *side, upTo uint64) error {
-	ahead := s.lookahead
+// extendLookahead watches the feed until the lookahead reaches upTo, unless queueFeed did so.
+func (l *link) extendLookahead(ctx context.Context, cluster *linkedCluster, upTo uint64) error {
+	ahead := cluster.lookahead
 	if ahead.endPosition().Version >= upTo {
 		return nil
 	}
@@ -114,8 +117,8 @@ func (l *link) extendLookahead(ctx context.Context, s *side, upTo uint64) error 
 	}
 	defer ahead.extending.Release(1)
 	if from := ahead.endPosition(); from.Version < upTo {
-		for commit, err := range s.db.Watch(ctx, util.BytesPrefix(l.options.Prefix), skiff.After(from.Cursor), skiff.ProgressEvery(0)) {
-			if l.addToLookahead(s, commit); err != nil || ahead.endPosition().Version >= upTo {
+		for commit, err := range cluster.db.Watch(ctx, util.BytesPrefix(l.options.Prefix), skiff.After(from.Cursor), skiff.ProgressEvery(0)) {
+			if l.addToLookahead(cluster, commit); err != nil || ahead.endPosition().Version >= upTo {
 				return err
 			}
 		}
@@ -123,19 +126,19 @@ func (l *link) extendLookahead(ctx context.Context, s *side, upTo uint64) error 
 	return nil
 }
 
-// timestampOf returns the time of a unit's last change up to a version, in microseconds since 1970.
+// timestampOf returns the time of a key's last change up to a version, in microseconds since 1970.
 // putVersion is the version of its last put, or 0. If the history lacks the change, the result is
 // too early: a put gets an estimate, and a deletion gets 0.
-func (l *link) timestampOf(ctx context.Context, s *side, u unit, putVersion, upTo uint64) (int64, error) {
-	switch err := l.extendLookahead(ctx, s, upTo); {
+func (l *link) timestampOf(ctx context.Context, cluster *linkedCluster, key keyOrGroup, putVersion, upTo uint64) (int64, error) {
+	switch err := l.extendLookahead(ctx, cluster, upTo); {
 	case errors.Is(err, skiff.ErrCursor): // the cluster was restored, and reuses versions
-		return 0, handleRollback(ctx, s.site)
+		return 0, handleRollback(ctx, cluster.clusterHandle)
 	case err != nil && !errors.Is(err, skiff.ErrCompacted):
 		return 0, err
 	}
-	at, err := s.lookahead.lastChangeTime(u, putVersion, upTo), error(nil)
+	at, err := cluster.lookahead.lastChangeTime(key, putVersion, upTo), error(nil)
 	if at.IsZero() && putVersion != 0 {
-		at, err = s.db.TimeOf(ctx, putVersion)
+		at, err = cluster.db.TimeOf(ctx, putVersion)
 	}
-	return max(s.timestamp(at), 0), ignore(err, leveldb.ErrNotFound)
+	return max(cluster.timestamp(at), 0), ignore(err, leveldb.ErrNotFound)
 }

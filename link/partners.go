@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -49,9 +48,9 @@ var ErrNoPartner = errors.New("there is no such partner")
 func partnerKey(name string) []byte { return []byte("partner/" + name) }
 func statusKey(name string) []byte  { return []byte("status/" + name) }
 
-func (s *site) loadPartner(ctx context.Context, name string) (p PartnerStatus, version uint64, err error) {
-	if version, err = s.getJSON(ctx, partnerKey(name), &p.Partner); err == nil {
-		_, err = s.getJSON(ctx, statusKey(name), &p)
+func (c *clusterHandle) loadPartner(ctx context.Context, name string) (p PartnerStatus, version uint64, err error) {
+	if version, err = readJSON(ctx, c.meta, partnerKey(name), &p.Partner); err == nil {
+		_, err = readJSON(ctx, c.meta, statusKey(name), &p)
 	}
 	return p, version, err
 }
@@ -73,55 +72,50 @@ func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 			return wrap("set partner", err)
 		}
 	}
-	s := siteOf(db)
-	err := s.scanMetadata(ctx, string(partnerKey("")), func(_, value []byte) error {
-		var other Partner
-		if err := json.Unmarshal(value, &other); err != nil {
-			return err
-		}
-		if !bytes.Equal(other.Prefix, p.Prefix) && (bytes.HasPrefix(other.Prefix, p.Prefix) || bytes.HasPrefix(p.Prefix, other.Prefix)) && other.Name != p.Name {
+	cluster := newClusterHandle(db)
+	err := scanJSON(ctx, cluster, string(partnerKey("")), func(_ []byte, other Partner) error {
+		overlaps := bytes.HasPrefix(other.Prefix, p.Prefix) || bytes.HasPrefix(p.Prefix, other.Prefix)
+		if other.Name != p.Name && overlaps && !bytes.Equal(other.Prefix, p.Prefix) {
 			return fmt.Errorf("prefix %q overlaps with the prefix of partner %s, %q; use the same prefix or a disjoint one", p.Prefix, other.Name, other.Prefix)
 		}
 		return nil
 	})
 	if err == nil {
-		err = s.setPartner(ctx, p)
+		err = cluster.setPartner(ctx, p)
 	}
 	return wrap("set partner", err)
 }
 
-// setPartner stores a partner. After a move or ErrStranger, it deletes the status, which holds the
-// old site id, so that the link accepts the new cluster.
-func (s *site) setPartner(ctx context.Context, p Partner) error {
-	before, _, err := s.loadPartner(ctx, p.Name)
+// setPartner stores a partner. If its prefix or all its addresses have changed, or its link stopped
+// with ErrStranger, it deletes the status. That forgets the old site id, and admits a new cluster.
+func (c *clusterHandle) setPartner(ctx context.Context, p Partner) error {
+	before, _, err := c.loadPartner(ctx, p.Name)
 	if err != nil {
 		return err
 	}
-	encoded, err := json.Marshal(&p)
-	if err != nil {
+	batch := new(leveldb.Batch)
+	if err := putJSONInBatch(batch, partnerKey(p.Name), &p); err != nil {
 		return err
 	}
-	b := new(leveldb.Batch)
-	b.Put(partnerKey(p.Name), encoded)
 	moved := !bytes.Equal(before.Prefix, p.Prefix) || !slices.ContainsFunc(p.Nodes, func(a string) bool { return slices.Contains(before.Nodes, a) })
 	if before.Paused == p.Paused && (moved || strings.Contains(before.Error, ErrStranger.Error())) {
-		b.Delete(statusKey(p.Name))
+		batch.Delete(statusKey(p.Name))
 	}
-	return s.meta.WithContext(ctx).Write(b, nil)
+	return c.meta.WithContext(ctx).Write(batch, nil)
 }
 
 // RemovePartner removes a partner. Both clusters keep their data.
 func RemovePartner(ctx context.Context, db *skiff.DB, name string) error {
-	s := siteOf(db)
-	p, _, err := s.loadPartner(ctx, name)
-	b := new(leveldb.Batch)
-	b.Delete(partnerKey(name))
-	b.Delete(statusKey(name))
+	cluster := newClusterHandle(db)
+	p, _, err := cluster.loadPartner(ctx, name)
+	batch := new(leveldb.Batch)
+	batch.Delete(partnerKey(name))
+	batch.Delete(statusKey(name))
 	if peerID := p.Status.B.Site; err == nil && peerID != "" {
-		err = s.deleteRefusals(ctx, peerID, p.Prefix, b)
+		err = cluster.addDeletions(ctx, batch, string(refusalKey(peerID, p.Prefix, "")))
 	}
 	if err == nil {
-		_, err = s.meta.WriteIf(ctx, b, skiff.IfPresent(partnerKey(name)))
+		_, err = cluster.meta.WriteIf(ctx, batch, skiff.IfPresent(partnerKey(name)))
 	}
 	if errors.Is(err, skiff.ErrConflict) {
 		err = ErrNoPartner
@@ -140,8 +134,7 @@ type PartnerStatus struct {
 	Compare bool
 }
 
-// statusTimeout is the age of a status after which the link counts as not running.
-const statusTimeout = 30 * time.Second
+const statusTimeout = 30 * time.Second // a running link stores its status every ten seconds
 
 // Running reports whether the link with the partner is running.
 func (p *PartnerStatus) Running() bool {
@@ -161,14 +154,11 @@ func (p *PartnerStatus) Delay(of Progress) time.Duration {
 
 // Partners returns all partners, sorted by name.
 func Partners(ctx context.Context, db *skiff.DB) ([]PartnerStatus, error) {
-	s := siteOf(db) // creates no id: the cluster may have no links
+	cluster := newClusterHandle(db) // creates no id: the cluster may have no links
 	var all []PartnerStatus
-	err := s.scanMetadata(ctx, string(partnerKey("")), func(_, value []byte) error {
-		var p PartnerStatus
-		if err := json.Unmarshal(value, &p.Partner); err != nil {
-			return err
-		}
-		_, err := s.getJSON(ctx, statusKey(p.Name), &p)
+	err := scanJSON(ctx, cluster, string(partnerKey("")), func(_ []byte, partner Partner) error {
+		p := PartnerStatus{Partner: partner}
+		_, err := readJSON(ctx, cluster.meta, statusKey(p.Name), &p)
 		all = append(all, p)
 		return err
 	})
@@ -220,7 +210,7 @@ func Serve(ctx context.Context, node *skiff.Node, dial Dial, logger *slog.Logger
 // All nodes should call it. It applies changes to the partners within a second, and waits for
 // unreachable ones. It logs when a link starts, and why it stops; a nil logger logs nothing.
 func ServePartners(ctx context.Context, node *skiff.Node, dial DialPartner, logger *slog.Logger) error {
-	r := partnerRunner{siteOf(node.DB()), dial}
+	r := partnerRunner{clusterHandle: newClusterHandle(node.DB()), dial: dial}
 	links := jobs.Runner[Partner]{
 		Kind: "link", Logger: logger,
 		Leads: func() bool { return node.State() == skiff.StateLeader },
@@ -231,7 +221,7 @@ func ServePartners(ctx context.Context, node *skiff.Node, dial DialPartner, logg
 }
 
 type partnerRunner struct {
-	*site
+	*clusterHandle
 	dial DialPartner
 }
 
@@ -246,7 +236,6 @@ func (r *partnerRunner) listUnpaused(ctx context.Context) (map[string]Partner, e
 	return active, err
 }
 
-// run connects to a partner and runs its link. It stores the link's status every ten seconds.
 func (r *partnerRunner) run(ctx context.Context, p Partner) error {
 	remote, err := sources.Connect(ctx, p.Nodes, func(ctx context.Context, nodes []string) (*skiff.DB, error) {
 		resolved := p
@@ -255,7 +244,7 @@ func (r *partnerRunner) run(ctx context.Context, p Partner) error {
 		if err != nil {
 			return nil, err
 		}
-		if _, err := openSite(ctx, remote); err != nil { // Run would wait here without reporting why
+		if _, err := openCluster(ctx, remote); err != nil { // Run would wait here without reporting why
 			return nil, errors.Join(err, remote.Close())
 		}
 		return remote, nil
@@ -280,8 +269,8 @@ func (r *partnerRunner) run(ctx context.Context, p Partner) error {
 
 func (p *Partner) options(ctx context.Context, db *skiff.DB) (Options, error) {
 	var last PartnerStatus
-	_, err := siteOf(db).getJSON(ctx, statusKey(p.Name), &last)
-	return Options{Prefix: p.Prefix, Resolve: Resolvers[p.Resolve], Accept: p.Accept, lastIDs: [2]string{"", last.Status.B.Site}}, err
+	_, err := readJSON(ctx, newClusterHandle(db).meta, statusKey(p.Name), &last)
+	return Options{Prefix: p.Prefix, Resolve: Resolvers[p.Resolve], Accept: p.Accept, lastSiteIDs: [2]string{"", last.Status.B.Site}}, err
 }
 
 // SyncPartner is [Sync] with a partner that is stored in db. there is a handle on the partner's
@@ -294,14 +283,14 @@ func SyncPartner(ctx context.Context, db, there *skiff.DB, p Partner) error {
 	peerID := ""
 	o.OnProgress = func(s Status) { peerID = s.B.Site }
 	syncErr := Sync(ctx, db, there, o)
-	if peerID == "" || peerID == o.lastIDs[1] {
+	if peerID == "" || peerID == o.lastSiteIDs[1] {
 		return syncErr
 	}
-	s, status := siteOf(db), PartnerStatus{}
-	version, err := s.getJSON(ctx, statusKey(p.Name), &status)
+	local, status := newClusterHandle(db), PartnerStatus{}
+	version, err := readJSON(ctx, local.meta, statusKey(p.Name), &status)
 	if err == nil {
 		status.Status.B.Site = peerID
-		_, err = s.putJSON(ctx, statusKey(p.Name), &status, skiff.IfVersion(statusKey(p.Name), version), skiff.IfPresent(partnerKey(p.Name)))
+		_, err = local.putJSON(ctx, statusKey(p.Name), &status, skiff.IfVersion(statusKey(p.Name), version), skiff.IfPresent(partnerKey(p.Name)))
 	}
 	return errors.Join(syncErr, wrap("sync", ignore(err, skiff.ErrConflict))) // on a conflict, the running link has stored the id
 }
@@ -311,7 +300,7 @@ func (r *partnerRunner) cursorIsCompacted(ctx context.Context, p Partner, peerID
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	var stored progress
-	_, err := r.getJSON(ctx, peerKey(progressPrefix, peerID, p.Prefix), &stored)
+	_, err := readJSON(ctx, r.meta, peerKey(progressPrefix, peerID, p.Prefix), &stored)
 	from := cmp.Or(stored.Ahead, &stored.position)
 	if err != nil || from.Cursor == "" {
 		return false
