@@ -296,7 +296,7 @@ func (db *DB) propose(ctx context.Context, op string, w *session.Write) (session
 	if err := db.limits.Check(w.Write); err != nil {
 		return session.Receipt{}, db.tooLargeError(op, err)
 	}
-	if level := db.levels.Needed(command.KindWrite, w.Write); level > 1 { // every cluster has level 1
+	if level := db.levels.LowestFor(command.KindWrite, w.Write); level > 1 { // every cluster has level 1
 		if err := db.requireLevel(ctx, level); err != nil {
 			return session.Receipt{}, db.wrap(ctx, op, err)
 		}

@@ -275,7 +275,7 @@ func (n *Node) decodePendingVoters(stored []byte, err error) map[string]uint64 {
 
 // explainPendingVoters sets VotePending for each reachable member that is waiting for promotion.
 func (n *Node) explainPendingVoters(peers []MemberStatus) {
-	pending, unreachable := n.admin.Waiting(), []string(nil)
+	pending, unreachable := n.admin.PendingVoterAddresses(), []string(nil)
 	for _, p := range peers {
 		if p.Voter && p.Stats == nil {
 			unreachable = append(unreachable, p.Address)
@@ -291,7 +291,7 @@ func (n *Node) explainPendingVoters(peers []MemberStatus) {
 // reachedVoters returns how many voters this node, as the leader, can reach. It is compared with
 // Options.ReadyVoters. Pending voters count too, because they are running.
 func (n *Node) reachedVoters() (int, error) {
-	servers, pending := slices.Clone(n.servers()), n.admin.Waiting()
+	servers, pending := slices.Clone(n.servers()), n.admin.PendingVoterAddresses()
 	for i, s := range servers {
 		if slices.Contains(pending, string(s.ID)) {
 			servers[i].Suffrage = raft.Voter

@@ -58,7 +58,7 @@ type Client struct {
 	cancel           context.CancelCauseFunc
 	peers            *rpc.Pool
 	retry            session.RetryPolicy
-	writer           *session.Writer    // for all other writes
+	writer           *session.Writer    // for writes that are neither large nor background
 	largeWriter      *session.Writer    // for large writes, which the leader queues
 	backgroundWriter *session.Writer    // for background (low-priority) writes
 	lockCalls        protocol.LockCalls // limits the concurrent LockKey requests
@@ -77,7 +77,7 @@ type Client struct {
 	corruptSince   map[string]time.Time    // when a view first read corrupt data, by node
 	lastUsed       string                  // node of the latest request; "" after a failover from it
 	leader         string                  // receives writes; "" if unknown
-	dialLeaderAt   time.Time               // earliest time to dial the leader, see Spread
+	dialLeaderAt   time.Time               // earliest time to dial the leader, see LeaderDialSpread
 	dials          map[string]*dialAttempt // latest dial, by node
 	children       map[string]*Client      // created by As, by role
 
@@ -88,10 +88,17 @@ type Client struct {
 // New returns a client that is not connected yet, see [Client.Connect].
 func New(config Config) *Client {
 	c := &Client{
-		config: config, corruptSince: map[string]time.Time{},
-		nodes: config.Nodes, seeds: config.Nodes, pinned: config.Pinned, refresh: make(chan struct{}, 1), dials: map[string]*dialAttempt{},
-		retry:   session.RetryPolicy{Wait: config.RetryWait, Count: config.RetryCount, Polling: true},
-		timeout: config.Timeout, cluster: &clusterIdentity{}, inOtherCluster: map[string]bool{},
+		config:         config,
+		retry:          session.RetryPolicy{Wait: config.RetryWait, Count: config.RetryCount, Polling: true},
+		timeout:        config.Timeout,
+		pinned:         config.Pinned,
+		seeds:          config.Nodes,
+		refresh:        make(chan struct{}, 1),
+		cluster:        &clusterIdentity{},
+		nodes:          config.Nodes,
+		inOtherCluster: map[string]bool{},
+		corruptSince:   map[string]time.Time{},
+		dials:          map[string]*dialAttempt{},
 	}
 	c.progress = newProgressPoller(c)
 	c.slots.free = semaphore.NewWeighted(protocol.MaxViews)
@@ -102,7 +109,8 @@ func New(config Config) *Client {
 		Token: config.Token, As: config.As,
 	})
 	c.lockCalls = make(protocol.LockCalls, protocol.MaxLockCalls)
-	c.writer, c.largeWriter = c.newWriter(c.send), c.newWriter(c.send)
+	c.writer = c.newWriter(c.send)
+	c.largeWriter = c.newWriter(c.send)
 	c.backgroundWriter = c.newWriter(func(ctx context.Context, cmd []byte) (command.Result, error) {
 		return c.send(ctx, command.InBackground(cmd))
 	})
@@ -173,10 +181,10 @@ func (c *Client) As(role string) *Client {
 // endSession closes a writer's session, so that short-lived clients do not fill the cluster's
 // session table. If the request fails, the session expires later.
 func (c *Client) endSession(w *session.Writer) {
-	if end := w.EndSession(); end != nil {
+	if endCommand := w.EndSession(); endCommand != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), min(c.timeout, time.Second))
 		defer cancel()
-		_, _ = c.send(ctx, end)
+		_, _ = c.send(ctx, endCommand)
 	}
 }
 

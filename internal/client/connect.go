@@ -19,16 +19,16 @@ import (
 // nodes of that cluster, and tracks its membership. Connect closes the connections to the other
 // addresses, which could belong to another cluster.
 func (c *Client) Connect(ctx context.Context) error {
-	addrs, found, answer, err := c.findNode(ctx)
+	addrs, foundIndex, answer, err := c.findNode(ctx)
 	if err != nil {
 		return err
 	}
 	c.mu.Lock()
-	c.nodes = slices.Concat(addrs[found:], addrs[:found])
+	c.nodes = slices.Concat(addrs[foundIndex:], addrs[:foundIndex]) // rotate the node that has answered to the front
 	c.mu.Unlock()
 	c.updateMembers(answer)
 	if !knowsMembers(answer) {
-		c.switchFrom(ctx, addrs[found], answer.Leader)
+		c.switchFrom(ctx, addrs[foundIndex], answer.Leader)
 	}
 	for _, node := range addrs {
 		if node != c.Node() {
@@ -55,7 +55,8 @@ func (c *Client) findNode(ctx context.Context) (addrs []string, found int, answe
 			return nil, 0, answer, fmt.Errorf("%w; last attempt: %w", errs.ContextError(ctx), err)
 		}
 		err = errors.Join(append(failures, discoverErr)...)
-		if ctx.Err() != nil || len(addrs) > 0 && !mayBeStarting(failures) || time.Since(begun) >= c.config.WaitTimeout {
+		retryMayHelp := len(addrs) == 0 || mayBeStarting(failures)
+		if ctx.Err() != nil || !retryMayHelp || time.Since(begun) >= c.config.WaitTimeout {
 			return nil, 0, answer, err
 		}
 		if stop := c.retry.Pause(ctx, try, nil); stop != nil {
@@ -105,8 +106,9 @@ func (c *Client) rediscover() {
 // mayBeStarting reports whether the errors are consistent with a cluster that is starting or
 // briefly unresponsive.
 func mayBeStarting(failures []error) bool {
-	return slices.ContainsFunc(failures, func(err error) bool { return rpc.NotListening(err) || rpc.Unresponsive(err) }) &&
-		!slices.ContainsFunc(failures, func(err error) bool { return errors.Is(err, errs.ErrPeerRefused) })
+	anyDown := slices.ContainsFunc(failures, func(err error) bool { return rpc.NotListening(err) || rpc.Unresponsive(err) })
+	anyRefused := slices.ContainsFunc(failures, func(err error) bool { return errors.Is(err, errs.ErrPeerRefused) })
+	return anyDown && !anyRefused
 }
 
 // firstAnswer probes the addresses in order, see [rpc.First], and returns the index and the reply
@@ -132,7 +134,7 @@ func (c *Client) firstAnswer(ctx context.Context, addrs []string) (found int, an
 // node.
 func (c *Client) probe(ctx context.Context, node string) (protocol.ClusterView, error) {
 	view, err := c.askCluster(ctx, node)
-	if err == nil && view.Waiting != "" && !c.pinned {
+	if err == nil && view.Waiting != "" && !c.pinned { // the node is not a member yet, and Waiting says why
 		err = fmt.Errorf("%w: %s is %s", errs.ErrNotMember, node, view.Waiting)
 	}
 	return view, err

@@ -47,7 +47,9 @@ func (c *Client) handleViewCorruption(node string, opened time.Time, err error) 
 	if !knownCorrupt(node) {
 		c.corruptSince[node] = time.Now()
 	}
-	if opened.After(c.corruptSince[node]) || !slices.ContainsFunc(c.nodes, func(n string) bool { return !knownCorrupt(n) }) {
+	openedDespiteCorruption := opened.After(c.corruptSince[node])
+	intactNodeRemains := slices.ContainsFunc(c.nodes, func(n string) bool { return !knownCorrupt(n) })
+	if openedDespiteCorruption || !intactNodeRemains {
 		return err
 	}
 	return fmt.Errorf("%w with %s: %w", errs.ErrViewLost, node, err)

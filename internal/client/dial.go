@@ -36,10 +36,10 @@ func (a *dialAttempt) needsRetry() bool {
 // connTo returns the connection to a node, and dials if necessary. It returns ErrUnreachable if the
 // dial takes longer than wait.
 func (c *Client) connTo(ctx context.Context, node string, wait time.Duration) (*rpc.Conn, error) {
-	a := c.currentDial(node)
+	dial := c.currentDial(node)
 	select {
-	case <-a.done:
-		return a.conn, a.err
+	case <-dial.done:
+		return dial.conn, dial.err
 	default:
 	}
 	if wait <= 0 {
@@ -48,8 +48,8 @@ func (c *Client) connTo(ctx context.Context, node string, wait time.Duration) (*
 	timeout := time.NewTimer(wait)
 	defer timeout.Stop()
 	select {
-	case <-a.done:
-		return a.conn, a.err
+	case <-dial.done:
+		return dial.conn, dial.err
 	case <-timeout.C:
 		return nil, errNotConnectedYet(node)
 	case <-ctx.Done():
@@ -66,25 +66,25 @@ func errNotConnectedYet(node string) error {
 func (c *Client) currentDial(node string) *dialAttempt {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	a := c.dials[node]
-	if a != nil && !a.needsRetry() {
-		return a
+	dial := c.dials[node]
+	if dial != nil && !dial.needsRetry() {
+		return dial
 	}
-	a = &dialAttempt{done: make(chan struct{}), err: c.ctx.Err()}
-	c.dials[node] = a
-	if a.err != nil {
-		close(a.done)
-		return a
+	dial = &dialAttempt{done: make(chan struct{}), err: c.ctx.Err()}
+	c.dials[node] = dial
+	if dial.err != nil { // the client is closed
+		close(dial.done)
+		return dial
 	}
 	c.wg.Go(func() {
-		defer close(a.done)
-		a.conn, a.err = c.peers.Conn(c.ctx, node) // has its own timeout
-		a.err = c.classifyDialError(node, a.err)
-		if a.err == nil {
-			a.poll = &sharedPoll{client: c, node: node, conn: a.conn, waiting: map[uint64]chan<- answer{}}
+		defer close(dial.done)
+		dial.conn, dial.err = c.peers.Conn(c.ctx, node) // has its own timeout
+		dial.err = c.classifyDialError(node, dial.err)
+		if dial.err == nil {
+			dial.poll = &sharedPoll{client: c, node: node, conn: dial.conn, waiting: map[uint64]chan<- answer{}}
 		}
 	})
-	return a
+	return dial
 }
 
 // deniedIfTokenRefused converts a refused access token to ErrDenied. All nodes know the same

@@ -82,7 +82,8 @@ func (it *iterator) fetchPage(r util.Range, backward bool) bool {
 // size, it also prefetches the following page. Prefetching earlier would often waste a read,
 // because many callers stop early.
 func (it *iterator) fetchNext() bool {
-	r, atMaxPageSize := it.remainingRange(), it.pageBytes == protocol.MaxScanBytes
+	r := it.remainingRange()
+	atMaxPageSize := it.pageBytes == protocol.MaxScanBytes
 	page, ok := it.awaitPrefetch()
 	if !ok {
 		page = it.scan(it.context(), r, scanForward, it.pageBytes)
@@ -96,14 +97,17 @@ func (it *iterator) fetchNext() bool {
 
 // remainingRange returns the part of the iterator's range that follows the current page.
 func (it *iterator) remainingRange() util.Range {
-	return util.Range{Start: append(slices.Clone(it.page[len(it.page)-1].Key), 0), Limit: it.slice.Limit}
+	lastKey := it.page[len(it.page)-1].Key
+	successor := append(slices.Clone(lastKey), 0)
+	return util.Range{Start: successor, Limit: it.slice.Limit}
 }
 
 // beginPrefetch requests the page after the current page in the background.
 func (it *iterator) beginPrefetch() {
 	ctx, cancel := context.WithCancel(it.context())
-	r, result := it.remainingRange(), make(chan scanResult, 1)
-	it.prefetch = &prefetch{cancel, result}
+	r := it.remainingRange()
+	result := make(chan scanResult, 1)
+	it.prefetch = &prefetch{cancel: cancel, result: result}
 	client := it.view.client
 	started := client.goUnlessClosed(func() {
 		defer context.AfterFunc(client.ctx, cancel)() // Close waits for this goroutine before it closes the connection
@@ -139,17 +143,21 @@ func (it *iterator) setPage(s scanResult, r util.Range, backward bool) bool {
 		it.err = s.err
 		return it.moveOutside(afterLast)
 	}
-	it.page, it.state, it.pos = s.pairs, onPair, 0
+	it.page = s.pairs
+	it.state = onPair
+	it.pos = 0
 	it.pageBytes = min(2*it.pageBytes, protocol.MaxScanBytes)
-	it.hasFirst, it.hasLast = bytes.Equal(r.Start, it.slice.Start), !s.more
-	end := afterLast
+	it.hasFirst = bytes.Equal(r.Start, it.slice.Start)
+	it.hasLast = !s.more
+	positionIfEmpty := afterLast
 	if backward {
 		slices.Reverse(it.page)
 		it.pos = len(it.page) - 1
-		it.hasFirst, it.hasLast = !s.more, bytes.Equal(r.Limit, it.slice.Limit)
-		end = beforeFirst
+		it.hasFirst = !s.more
+		it.hasLast = bytes.Equal(r.Limit, it.slice.Limit)
+		positionIfEmpty = beforeFirst
 	}
-	return len(it.page) > 0 || it.moveOutside(end)
+	return len(it.page) > 0 || it.moveOutside(positionIfEmpty)
 }
 
 // moveTo moves to a pair of the current page, and returns true.
@@ -182,7 +190,7 @@ func (it *iterator) scan(ctx context.Context, r util.Range, backward bool, size 
 	if err != nil {
 		return scanResult{err: err}
 	}
-	for _, p := range pairs { // keyspace.Space.Key requires keys within the range
+	for _, p := range pairs { // callers strip a prefix from each key, so it must be within the range
 		if bytes.Compare(p.Key, r.Start) < 0 || r.Limit != nil && bytes.Compare(p.Key, r.Limit) >= 0 {
 			return scanResult{err: fmt.Errorf("%w: a reply has key %.100q, which is outside of the range", protocol.ErrMalformed, p.Key)}
 		}
@@ -221,7 +229,8 @@ func (it *iterator) Seek(key []byte) bool {
 	}
 	it.pageBytes = firstPageBytes
 	i, found := slices.BinarySearchFunc(it.page, key, func(p protocol.Pair, key []byte) int { return bytes.Compare(p.Key, key) })
-	if found || i > 0 && i < len(it.page) { // the pairs are consecutive
+	betweenPairs := i > 0 && i < len(it.page)
+	if found || betweenPairs { // the page has no gaps, so it contains the pair to seek
 		return it.moveTo(i)
 	}
 	r := it.slice

@@ -28,7 +28,7 @@ const bootstrapInterval = time.Second
 // followMembers refreshes the member list while the client is in use. It also fails over from an
 // unresponsive node, because the callers' deadlines may be too short to detect one.
 func (c *Client) followMembers() {
-	var lastUses uint64 // peers.Uses after the last refresh
+	var lastUses uint64 // the connection pool's usage count after the last refresh
 	interval := FollowEvery/2 + rand.N(FollowEvery/2)
 	var lastDiscovery time.Time // time of the last rediscover
 	// failures sets the backoff. unanswered counts consecutive failed requests: once it reaches the
@@ -41,28 +41,31 @@ func (c *Client) followMembers() {
 		select {
 		case <-time.After(wait):
 			if c.peers.Uses() == lastUses {
-				continue // let the idle connection be closed
+				continue // the client is idle: send nothing, so that its connection can be closed
 			}
 		case <-c.refresh:
 		case <-c.ctx.Done():
 			return
 		}
 		node := c.lastUsedNode()
-		v, err := c.askCluster(c.ctx, node)
+		view, err := c.askCluster(c.ctx, node)
 		unanswered++
+		allNodesFailed := unanswered >= c.nodeCount()
 		if err == nil {
 			unanswered = 0
-		} else if c.config.Discover != nil && unanswered >= c.nodeCount() && time.Since(lastDiscovery) > time.Second {
+		} else if c.config.Discover != nil && allNodesFailed && time.Since(lastDiscovery) > time.Second {
 			c.rediscover()
-			unanswered, lastDiscovery = 0, time.Now()
+			unanswered = 0
+			lastDiscovery = time.Now()
 		}
+		unresponsive := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, wire.ErrConnLost)
 		switch {
-		case err == nil && c.updateMembers(v):
+		case err == nil && c.updateMembers(view):
 			failures = 0
 		case err == nil: // a node of another cluster, dialled before the ID was known
 			c.peers.HangUp(node)
 			c.failOver(node)
-		case c.ctx.Err() == nil && (errors.Is(err, context.DeadlineExceeded) || errors.Is(err, wire.ErrConnLost)):
+		case c.ctx.Err() == nil && unresponsive:
 			c.failOver(node) // also triggers a refresh at the next node
 			_ = session.RetryPolicy{Wait: c.retry.Wait}.Pause(c.ctx, failures, nil)
 			failures++
@@ -81,11 +84,11 @@ func (c *Client) updateMembers(v protocol.ClusterView) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.pinned && len(v.Members) > 0 {
-		known := slices.Concat(c.seeds, v.Members)
-		nodes := c.nodes[:1:1]
-		for _, a := range slices.Concat(c.nodes, known) {
-			if slices.Contains(known, a) && !slices.Contains(nodes, a) {
-				nodes = append(nodes, a)
+		wanted := slices.Concat(c.seeds, v.Members)
+		nodes := c.nodes[:1:1]                                // the current node stays first
+		for _, node := range slices.Concat(c.nodes, wanted) { // the old order, then the new nodes
+			if slices.Contains(wanted, node) && !slices.Contains(nodes, node) {
+				nodes = append(nodes, node)
 			}
 		}
 		c.nodes = nodes
@@ -110,11 +113,11 @@ func (c *Client) FindMembers(ctx context.Context) bool {
 	return err == nil && knowsMembers(v) || c.switchFrom(ctx, node, v.Leader)
 }
 
-// switchFrom replaces the current node from, which has no usable member list, with another known
+// switchFrom replaces the current node, which has no usable member list, with another known
 // node or the leader. It reports whether it found a node with a usable list.
-func (c *Client) switchFrom(ctx context.Context, from, leader string) (switched bool) {
+func (c *Client) switchFrom(ctx context.Context, current, leader string) (switched bool) {
 	c.mu.Lock()
-	others := slices.DeleteFunc(slices.Clone(c.nodes), func(a string) bool { return a == from })
+	others := slices.DeleteFunc(slices.Clone(c.nodes), func(a string) bool { return a == current })
 	c.mu.Unlock()
 	if leader != "" && !c.pinned && !slices.Contains(others, leader) {
 		others = append(others, leader)
@@ -172,7 +175,7 @@ func (c *Client) failOver(node string) {
 		c.leader = ""
 	}
 	if c.nodes[0] == node && len(c.nodes) > 1 {
-		c.nodes = append(c.nodes[1:len(c.nodes):len(c.nodes)], node)
+		c.nodes = append(slices.Clip(c.nodes[1:]), node) // rotate, in a new slice
 		syncutil.Signal(c.refresh)
 	} else if c.config.Discover != nil {
 		syncutil.Signal(c.refresh) // makes followMembers discover other nodes

@@ -34,8 +34,8 @@ type sharedPoll struct {
 
 // The errors with which a sharedPoll answers a watch. Both lead to a MethodWatch request.
 var (
-	errSeparate   = errors.New("the result needs a separate request")
-	errPollFailed = errors.New("the result may be lost") // the watch needs a new ID
+	errNeedsSeparateRequest = errors.New("the result needs a separate request")
+	errPollFailed           = errors.New("the result may be lost") // the watch needs a new ID
 )
 
 // maxResumed limits the watches in one request. The node does not charge a waiting request to the
@@ -47,13 +47,13 @@ const maxResumed = 200
 func (c *Client) sharedPollAt(node string) *sharedPoll {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	a := c.dials[node]
-	if a == nil {
+	dial := c.dials[node]
+	if dial == nil {
 		return nil
 	}
 	select {
-	case <-a.done:
-		return a.poll
+	case <-dial.done:
+		return dial.poll
 	default:
 		return nil
 	}
@@ -61,11 +61,12 @@ func (c *Client) sharedPollAt(node string) *sharedPoll {
 
 // resume requests the changes of a watch after a log index. Exactly one answer is sent to the
 // channel, which must not block.
-func (p *sharedPoll) resume(id, after uint64, to chan<- answer) {
+func (p *sharedPoll) resume(id, after uint64, answers chan<- answer) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.waiting[id] = to
-	p.unsent.IDs, p.unsent.After = append(p.unsent.IDs, id), append(p.unsent.After, after)
+	p.waiting[id] = answers
+	p.unsent.IDs = append(p.unsent.IDs, id)
+	p.unsent.After = append(p.unsent.After, after)
 	p.startRequest()
 }
 
@@ -79,7 +80,9 @@ func (p *sharedPoll) cancel(id uint64) {
 // startRequest starts a request if there are unsent resumptions, or too few requests wait at the
 // node. The caller holds mu.
 func (p *sharedPoll) startRequest() {
-	if p.starting || len(p.unsent.IDs) == 0 && p.requests >= min(len(p.waiting), protocol.MaxPolls) {
+	wantedRequests := min(len(p.waiting), protocol.MaxPolls)
+	needed := len(p.unsent.IDs) > 0 || p.requests < wantedRequests
+	if p.starting || !needed {
 		return
 	}
 	p.starting = p.client.goUnlessClosed(p.runRequest)
@@ -93,13 +96,14 @@ func (p *sharedPoll) startRequest() {
 // runRequest sends one request, and passes the results to their watches.
 func (p *sharedPoll) runRequest() {
 	runtime.Gosched() // let the other watches that the same reply has woken resume too
-	reply, replies, err := p.roundTrip(p.takeUnsent())
+	reply, decoded, err := p.roundTrip(p.takeUnsent())
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.requests--
-	// A connection that was closed before the request, for example as idle, is not the node's
-	// fault.
-	if len(p.waiting) > 0 && (errors.Is(err, wire.ErrConnLost) || protocol.RetryElsewhere(err)) {
+	// Fail over only if the node has failed during the request. A connection that was closed
+	// earlier, for example as idle, yields a different error.
+	nodeFailed := errors.Is(err, wire.ErrConnLost) || protocol.RetryElsewhere(err)
+	if len(p.waiting) > 0 && nodeFailed {
 		p.client.failOver(p.node)
 	}
 	if err != nil {
@@ -107,13 +111,13 @@ func (p *sharedPoll) runRequest() {
 		return
 	}
 	for _, id := range reply.Separate {
-		p.deliver(id, answer{err: errSeparate})
+		p.deliver(id, answer{err: errNeedsSeparateRequest})
 	}
 	for i, result := range reply.Results {
 		for _, id := range result.IDs {
-			own := replies[i]
-			own.Commits = slices.Clone(own.Commits) // Next modifies the slice, but not the changes
-			p.deliver(id, answer{reply: own})
+			watchReply := decoded[i]
+			watchReply.Commits = slices.Clone(watchReply.Commits) // Next modifies the slice, but not the changes
+			p.deliver(id, answer{reply: watchReply})
 		}
 	}
 	p.startRequest()
@@ -154,9 +158,9 @@ func (p *sharedPoll) roundTrip(r protocol.PollRequest) (reply protocol.PollReply
 
 // deliver answers a watch, if it still waits. The caller holds mu.
 func (p *sharedPoll) deliver(id uint64, a answer) {
-	if to := p.waiting[id]; to != nil {
+	if answers := p.waiting[id]; answers != nil {
 		delete(p.waiting, id)
-		to <- a
+		answers <- a
 	}
 }
 

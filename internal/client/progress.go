@@ -38,9 +38,9 @@ type notification struct {
 // idleWatch identifies one wait of a watch for changes. A notification is valid only for that wait:
 // it proves that nothing has changed since the wait started.
 type idleWatch struct {
-	watch *Watch
-	id    uint64 // the watch's ID at the node
-	wait  uint64 // Watch.waitSeq of that wait
+	watch   *Watch
+	id      uint64 // the watch's ID at the node
+	waitSeq uint64 // Watch.waitSeq of that wait
 }
 
 func newProgressPoller(c *Client) *progressPoller {
@@ -110,15 +110,16 @@ func (p *progressPoller) untilDue() (wait time.Duration, ok bool) {
 func (p *progressPoller) takeDue() map[string][]idleWatch {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	now, nodes := time.Now(), map[string]bool{}
+	now := time.Now()
+	nodesToAsk := map[string]bool{}
 	for w := range p.watches {
 		if node := w.nodeIfDue(now); node != "" && !p.inFlight[node] {
-			nodes[node] = true
+			nodesToAsk[node] = true
 		}
 	}
 	due := map[string][]idleWatch{}
 	for w := range p.watches {
-		if node := w.nodeIfDue(now.Add(w.progress / 2)); nodes[node] {
+		if node := w.nodeIfDue(now.Add(w.progress / 2)); nodesToAsk[node] {
 			due[node] = append(due[node], w.beginNotification(now))
 			p.inFlight[node] = true
 		}
@@ -151,16 +152,20 @@ func (p *progressPoller) request(node string, watches []idleWatch) {
 	}
 	data, err := p.client.callNode(ctx, node, protocol.MethodMarks, payload)
 	var reply protocol.MarksReply
-	if err != nil || msgpackutil.Unmarshal(data, &reply) != nil || !reply.Stale && len(reply.States) != len(watches) {
+	if err != nil || msgpackutil.Unmarshal(data, &reply) != nil {
 		return // the long polls detect a failed node themselves
+	}
+	if !reply.Stale && len(reply.States) != len(watches) {
+		return // a malformed reply
 	}
 	for i, idle := range watches {
 		result := notification{node: node, stale: reply.Stale, position: feed.Position{Index: reply.Index, Hash: reply.Hash}}
 		if !reply.Stale {
 			result.state = reply.States[i]
 		}
+		// A watch that is behind may still have changes to deliver, so it gets no notification.
 		if result.stale || result.state != protocol.WatchBehind {
-			idle.watch.notify(idle.wait, result)
+			idle.watch.notify(idle.waitSeq, result)
 		}
 	}
 }
@@ -193,15 +198,15 @@ func (w *Watch) beginNotification(now time.Time) idleWatch {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.notifyDue = now.Add(w.progress)
-	return idleWatch{w, w.id, w.waitSeq}
+	return idleWatch{watch: w, id: w.id, waitSeq: w.waitSeq}
 }
 
 // notify passes a notification to Next, unless the wait with this sequence number is already over.
-func (w *Watch) notify(wait uint64, n notification) {
+func (w *Watch) notify(waitSeq uint64, n notification) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.waiting && w.waitSeq == wait {
+	if w.waiting && w.waitSeq == waitSeq {
 		w.waiting = false
-		w.notified <- n // does not block: markWaiting has drained the channel
+		w.notifications <- n // does not block: markWaiting has drained the channel
 	}
 }

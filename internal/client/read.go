@@ -10,21 +10,21 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 )
 
-// The parameter cons is the read consistency as encoded in the protocol, see skiff.Consistency.
+// A read's consistency is encoded as in the protocol, see skiff.Consistency.
 
 // Get returns the value and the version of a key.
-func (c *Client) Get(ctx context.Context, cons byte, key []byte, _ *opt.ReadOptions) ([]byte, uint64, error) {
-	return protocol.DecodeVersioned(c.read(ctx, protocol.MethodGet, append([]byte{cons}, key...)))
+func (c *Client) Get(ctx context.Context, consistency byte, key []byte, _ *opt.ReadOptions) ([]byte, uint64, error) {
+	return protocol.DecodeVersioned(c.read(ctx, protocol.MethodGet, append([]byte{consistency}, key...)))
 }
 
 // Has reports whether a key exists.
-func (c *Client) Has(ctx context.Context, cons byte, key []byte, _ *opt.ReadOptions) (bool, error) {
-	return protocol.DecodeBool(c.read(ctx, protocol.MethodHas, append([]byte{cons}, key...)))
+func (c *Client) Has(ctx context.Context, consistency byte, key []byte, _ *opt.ReadOptions) (bool, error) {
+	return protocol.DecodeBool(c.read(ctx, protocol.MethodHas, append([]byte{consistency}, key...)))
 }
 
 // TimeOf returns when a version was written, in microseconds since 1970.
-func (c *Client) TimeOf(ctx context.Context, cons byte, version uint64) (int64, error) {
-	reply, err := c.read(ctx, protocol.MethodTimeOf, binary.BigEndian.AppendUint64([]byte{cons}, version))
+func (c *Client) TimeOf(ctx context.Context, consistency byte, version uint64) (int64, error) {
+	reply, err := c.read(ctx, protocol.MethodTimeOf, binary.BigEndian.AppendUint64([]byte{consistency}, version))
 	return protocol.DecodeTime(reply, err)
 }
 

@@ -63,7 +63,10 @@ func (c *Client) Change(ctx context.Context, ch membership.Change) error {
 		// A node that still waits for admission has changed nothing, so Again stays unset.
 		answer := protocol.DecodeError(err)
 		awaitsAdmission := errors.Is(answer, errs.ErrNotMember) && errors.Is(answer, errs.ErrNoLeader)
-		mayHaveApplied = mayHaveApplied || !awaitsAdmission && !errors.Is(err, errs.ErrUnreachable) && !errors.Is(err, errs.ErrPeerRefused)
+		notSent := errors.Is(err, errs.ErrUnreachable) || errors.Is(err, errs.ErrPeerRefused)
+		if !awaitsAdmission && !notSent {
+			mayHaveApplied = true
+		}
 		return err
 	})
 }
@@ -91,7 +94,7 @@ func (c *Client) withFailover(ctx context.Context, attempt func(ctx context.Cont
 	if ctx.Err() != nil {
 		return errs.ContextError(ctx)
 	}
-	var last error
+	var bestErr error // the most informative error of the earlier attempts
 	for try := 0; ; try++ {
 		node := c.Node()
 		err := attempt(ctx, node)
@@ -100,7 +103,7 @@ func (c *Client) withFailover(ctx context.Context, attempt func(ctx context.Cont
 			return nil
 		case c.ctx.Err() != nil:
 			return leveldb.ErrClosed
-		case rpc.Answered(err) && !protocol.RetryElsewhere(err):
+		case rpc.Answered(err) && !protocol.RetryElsewhere(err): // every node would return this error
 			return protocol.DecodeError(err)
 		case session.IsPermanent(err):
 			return err
@@ -109,16 +112,16 @@ func (c *Client) withFailover(ctx context.Context, attempt func(ctx context.Cont
 			if ctx.Err() == context.Canceled && errors.Is(err, errs.ContextError(ctx)) {
 				err = nil // unlike a timeout, a cancellation says nothing about the node
 			}
-			return session.GaveUp(errs.ContextError(ctx), cmp.Or(last, err))
+			return session.GaveUp(errs.ContextError(ctx), cmp.Or(bestErr, err))
 		}
-		last = session.BetterError(last, &session.NodeError{Node: node, Err: protocol.NoAnswer(node, protocol.DecodeError(err))})
+		bestErr = session.BetterError(bestErr, &session.NodeError{Node: node, Err: protocol.NoAnswer(node, protocol.DecodeError(err))})
 		c.failOver(node)
 		stop := c.retry.Pause(ctx, try, c.ctx.Done())
 		switch {
 		case c.ctx.Err() != nil:
 			return leveldb.ErrClosed
 		case stop != nil:
-			return session.GaveUp(stop, last)
+			return session.GaveUp(stop, bestErr)
 		}
 	}
 }

@@ -57,10 +57,10 @@ func (v *View) renewIfDue() {
 
 // View opens a read view at the current node. Once the connection to that node is closed, reads in
 // the view fail with errs.ErrViewLost.
-func (c *Client) View(ctx context.Context, cons byte) (*View, error) {
+func (c *Client) View(ctx context.Context, consistency byte) (*View, error) {
 	var v *View
 	err := c.readWithFailover(ctx, func(ctx context.Context, node string) (err error) {
-		v, err = c.openView(ctx, node, cons)
+		v, err = c.openView(ctx, node, consistency)
 		return err
 	})
 	if err != nil {
@@ -70,7 +70,7 @@ func (c *Client) View(ctx context.Context, cons byte) (*View, error) {
 }
 
 // openView makes one attempt to open a view at a node. The reply is the view's log index.
-func (c *Client) openView(ctx context.Context, node string, cons byte) (*View, error) {
+func (c *Client) openView(ctx context.Context, node string, consistency byte) (*View, error) {
 	conn, err := c.useConn(ctx, node)
 	if err != nil {
 		return nil, err
@@ -78,7 +78,7 @@ func (c *Client) openView(ctx context.Context, node string, cons byte) (*View, e
 	v := &View{client: c, node: node, conn: conn, id: c.lastID.Add(1), opened: time.Now()}
 	v.renewTimer = time.AfterFunc(RenewView, func() { v.renewDue.Store(true) })
 	v.refs.Store(1)
-	reply, err := conn.Call(ctx, protocol.MethodOpenView, protocol.WithDeadline(ctx, v.withID([]byte{cons})))
+	reply, err := conn.Call(ctx, protocol.MethodOpenView, protocol.WithDeadline(ctx, v.withID([]byte{consistency})))
 	switch {
 	case err == nil && len(reply) != 8:
 		v.Release()
@@ -168,10 +168,9 @@ func (v *View) Hash(ctx context.Context, keys util.Range, trim int, size int64) 
 	return h, msgpackutil.Unmarshal(reply, &h)
 }
 
-// Backup returns the next piece of a backup of the view. The piece starts after the stored key
-// after.
-func (v *View) Backup(ctx context.Context, after []byte) (p backup.Piece, err error) {
-	reply, err := v.call(ctx, protocol.MethodBackup, v.withID(after))
+// Backup returns the piece of a backup of the view that follows the stored key afterKey.
+func (v *View) Backup(ctx context.Context, afterKey []byte) (p backup.Piece, err error) {
+	reply, err := v.call(ctx, protocol.MethodBackup, v.withID(afterKey))
 	if err != nil {
 		return p, err
 	}
@@ -181,12 +180,12 @@ func (v *View) Backup(ctx context.Context, after []byte) (p backup.Piece, err er
 // Iterator returns an iterator over a key range, or over all keys if slice is nil. The iterator
 // calls ctx to get the context for each request.
 func (v *View) Iterator(ctx func() context.Context, slice *util.Range, _ *opt.ReadOptions) txn.VersionedIterator {
-	return v.iterate(ctx, slice, false)
+	return v.iterate(ctx, slice, false /* keysOnly */)
 }
 
 // Keys returns an iterator for which the node omits the values.
 func (v *View) Keys(ctx func() context.Context, slice *util.Range, _ *opt.ReadOptions) txn.VersionedIterator {
-	return v.iterate(ctx, slice, true)
+	return v.iterate(ctx, slice, true /* keysOnly */)
 }
 
 func (v *View) iterate(ctx func() context.Context, slice *util.Range, keysOnly bool) *iterator {

@@ -33,7 +33,7 @@ type Watch struct {
 	cancelPending func()
 	answers       chan answer
 	inSharedPoll  bool              // the pending request is part of a sharedPoll
-	notified      chan notification // receives progress notifications from the progressPoller
+	notifications chan notification // receives progress notifications from the progressPoller
 
 	// While a separate request is in flight, only its goroutine uses these fields:
 	request protocol.WatchRequest
@@ -58,15 +58,25 @@ type answer struct {
 // Watch returns a watch for the key ranges in a request. The caller must close it.
 func (c *Client) Watch(r protocol.WatchRequest) *Watch {
 	r.Marks = true // the progressPoller fetches the progress notifications
-	return &Watch{client: c, progress: r.Progress, answers: make(chan answer, 1), notified: make(chan notification, 1), request: r}
+	return &Watch{
+		client:        c,
+		progress:      r.Progress,
+		answers:       make(chan answer, 1),
+		notifications: make(chan notification, 1),
+		request:       r,
+	}
 }
 
-// Begin starts the watch after a position, or at the latest entry if now is set. It returns the
-// start position.
-func (w *Watch) Begin(ctx context.Context, after feed.Position, now bool) (feed.Position, error) {
-	w.position, w.request.Now, w.request.Begin = after, now, true
+// Begin starts the watch after a position, or at the latest entry if atLatest is set. It returns
+// the start position.
+func (w *Watch) Begin(ctx context.Context, after feed.Position, atLatest bool) (feed.Position, error) {
+	w.position = after
+	w.request.Now = atLatest
+	w.request.Begin = true
 	reply, err := w.callWithFailover(ctx)
-	w.request.Now, w.request.Begin = false, false
+	// Later requests continue from w.position.
+	w.request.Now = false
+	w.request.Begin = false
 	return w.advance(reply.Position()), err
 }
 
@@ -97,7 +107,9 @@ func (w *Watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error)
 			return feed.Commit{Index: position.Index, Hash: position.Hash}, reply.Stale, nil
 		}
 	}
-	c, w.buffered[0], w.buffered = w.buffered[0], feed.Commit{}, w.buffered[1:] // do not retain a large commit
+	c = w.buffered[0]
+	w.buffered[0] = feed.Commit{} // do not retain a large commit
+	w.buffered = w.buffered[1:]
 	return c, false, nil
 }
 
@@ -122,14 +134,14 @@ func (w *Watch) awaitReply(ctx context.Context) (protocol.WatchReply, error) {
 			w.cancelRequest()
 			w.closeAtNode()
 			return protocol.WatchReply{}, errs.ContextError(ctx)
-		case a := <-w.answers:
-			isNotification := a.err == nil && len(a.reply.Commits) == 0
+		case result := <-w.answers:
+			isNotification := result.err == nil && len(result.reply.Commits) == 0
 			w.endWait(isNotification)
 			w.cancelPending = nil
-			if w.handleAnswer(a) {
-				return a.reply, a.err
+			if final := w.handleAnswer(result); final {
+				return result.reply, result.err
 			}
-		case note := <-w.notified:
+		case note := <-w.notifications:
 			if note.state != protocol.WatchEnded && !note.stale {
 				return protocol.WatchReply{Index: note.position.Index, Hashes: []uint64{note.position.Hash}}, nil
 			}
@@ -147,14 +159,14 @@ func (w *Watch) awaitReply(ctx context.Context) (protocol.WatchReply, error) {
 
 // handleAnswer processes the answer to a request. It returns false if another request is needed.
 func (w *Watch) handleAnswer(a answer) bool {
-	if !a.reply.Shared {
+	if !a.reply.Shared { // after an error, or if the node asks for it, send a separate request next
 		w.shared = nil
 	}
 	switch {
-	case errors.Is(a.err, errPollFailed):
+	case errors.Is(a.err, errPollFailed): // a result may be lost, so reopen the watch under a new ID
 		w.closeAtNode()
 		return false
-	case errors.Is(a.err, errSeparate):
+	case errors.Is(a.err, errNeedsSeparateRequest):
 		return false
 	case a.reply.Stale:
 		w.client.failOver(w.node) // another node may reach the leader
@@ -173,18 +185,18 @@ func (w *Watch) markWaiting() {
 		w.notifyDue = time.Now().Add(w.progress)
 	}
 	select {
-	case <-w.notified: // left over from an earlier wait
+	case <-w.notifications: // left over from an earlier wait
 	default:
 	}
 }
 
-// endWait records that an answer has ended the wait. notified means that the answer is itself a
-// progress notification, which restarts the interval.
-func (w *Watch) endWait(notified bool) {
+// endWait records that an answer has ended the wait. isNotification means that the answer is itself
+// a progress notification, which restarts the interval.
+func (w *Watch) endWait(isNotification bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.waiting = false
-	if notified {
+	if isNotification {
 		w.notifyDue = time.Now().Add(w.progress)
 	}
 }
@@ -204,7 +216,7 @@ func (w *Watch) startRequest(ctx context.Context, share bool) {
 	go func() { // awaitReply or cancelRequest waits for its answer
 		defer cancel()
 		reply, err := w.callWithFailover(ctx)
-		w.answers <- answer{reply, err}
+		w.answers <- answer{reply: reply, err: err}
 	}()
 }
 
@@ -223,11 +235,15 @@ func (w *Watch) callWithFailover(ctx context.Context) (reply protocol.WatchReply
 	err = w.client.withFailover(ctx, func(ctx context.Context, node string) error {
 		if node != w.node {
 			w.closeAtNode()
-			w.node, w.request.ID = node, w.client.lastID.Add(1)
+			w.node = node
+			w.request.ID = w.client.lastID.Add(1)
 		}
 		w.mu.Lock()
-		w.polledNode, w.id = w.node, w.request.ID
-		w.request.After, w.request.Hash = w.position.Index, w.position.Hash
+		// Tell the progressPoller where the watch is open.
+		w.polledNode = w.node
+		w.id = w.request.ID
+		w.request.After = w.position.Index
+		w.request.Hash = w.position.Hash
 		w.mu.Unlock()
 		payload, err := msgpack.Marshal(&w.request)
 		if err != nil {
@@ -251,8 +267,10 @@ func (w *Watch) closeAtNode() {
 	if w.node == "" {
 		return
 	}
-	node, id := w.node, binary.BigEndian.AppendUint64(nil, w.request.ID)
-	w.node, w.shared = "", nil
+	node := w.node
+	id := binary.BigEndian.AppendUint64(nil, w.request.ID)
+	w.node = ""
+	w.shared = nil
 	// No timeout: a watch that was resumed in a sharedPoll does not expire at the node.
 	w.client.Go(func(ctx context.Context) { _, _ = w.client.callNode(ctx, node, protocol.MethodCloseWatch, id) })
 }

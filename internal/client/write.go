@@ -35,20 +35,22 @@ func (c *Client) Resolve(ctx context.Context, token session.Token) (session.Rece
 // leader, whose address may be unreachable from the client.
 func (c *Client) send(ctx context.Context, cmd []byte) (command.Result, error) {
 	c.mu.Lock()
-	to, leader, tooEarlyToDial := c.nodes[0], c.leader, time.Now().Before(c.dialLeaderAt)
+	target := c.nodes[0] // the current node
+	leader := c.leader
+	tooEarlyToDial := time.Now().Before(c.dialLeaderAt)
 	c.mu.Unlock()
-	if leader != "" && leader != to && !c.pinned && !tooEarlyToDial {
-		if _, err := c.connTo(ctx, leader, 0); err == nil {
-			to = leader
+	if leader != "" && leader != target && !c.pinned && !tooEarlyToDial {
+		if _, err := c.connTo(ctx, leader, 0 /* wait */); err == nil {
+			target = leader
 		}
 	}
-	reply, err := c.callNode(ctx, to, protocol.MethodSubmit, cmd)
+	reply, err := c.callNode(ctx, target, protocol.MethodSubmit, cmd)
 	if err != nil {
-		return command.Result{}, c.handleWriteFailure(to, err)
+		return command.Result{}, c.handleWriteFailure(target, err)
 	}
 	leader, result, err := protocol.CutLeader(reply)
 	if err != nil {
-		return command.Result{}, fmt.Errorf("%s: %w", to, err)
+		return command.Result{}, fmt.Errorf("%s: %w", target, err)
 	}
 	c.mu.Lock()
 	c.setLeader(leader)
@@ -56,17 +58,19 @@ func (c *Client) send(ctx context.Context, cmd []byte) (command.Result, error) {
 	return command.DecodeResult(result)
 }
 
-// Spread is the period over which clients spread their dials to a new leader. Thousands of
-// simultaneous dials would overload it. Until a client dials, the current node forwards its writes,
-// so a client that writes only once never connects to the leader.
-const Spread = 4 * time.Second
+// LeaderDialSpread is the period over which clients spread their dials to a new leader. Thousands
+// of simultaneous dials would overload it. Until a client dials, the current node forwards its
+// writes, so a client that writes only once never connects to the leader.
+const LeaderDialSpread = 4 * time.Second
 
-// setLeader records the leader's address. The caller holds mu.
+// setLeader records the leader's address, schedules the dial to it, and adds it to the known nodes.
+// The caller holds mu.
 func (c *Client) setLeader(leader string) {
 	if leader == c.leader {
 		return
 	}
-	c.leader, c.dialLeaderAt = leader, time.Now().Add(rand.N(Spread))
+	c.leader = leader
+	c.dialLeaderAt = time.Now().Add(rand.N(LeaderDialSpread))
 	if leader != "" && !c.pinned && !slices.Contains(c.nodes, leader) {
 		c.nodes = append(slices.Clip(c.nodes), leader)
 		syncutil.Signal(c.refresh) // other members may be new too
@@ -75,9 +79,9 @@ func (c *Client) setLeader(leader string) {
 
 // handleWriteFailure handles a failed write attempt. It fails over if another node may succeed, and
 // returns the attempt's error.
-func (c *Client) handleWriteFailure(to string, err error) error {
+func (c *Client) handleWriteFailure(target string, err error) error {
 	c.mu.Lock()
-	if c.leader == to {
+	if c.leader == target {
 		c.leader = "" // until a node reports it again
 	}
 	c.mu.Unlock()
@@ -87,8 +91,8 @@ func (c *Client) handleWriteFailure(to string, err error) error {
 	if session.IsPermanent(err) {
 		return err
 	}
-	c.failOver(to)
-	return &session.NodeError{Node: to, Err: protocol.SendError(err)}
+	c.failOver(target)
+	return &session.NodeError{Node: target, Err: protocol.SendError(err)}
 }
 
 // LockKey blocks until the caller holds the advisory retry lock for a key, and returns the lock's

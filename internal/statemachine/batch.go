@@ -59,9 +59,19 @@ func (m *Machine) newBatch() *batch {
 	}
 	clear(b.writes)
 	*b = batch{
-		m: m, store: m.store.Load(), changes: b.changes, appliedBefore: m.applied.value(), history: m.history, level: m.level.Load(),
-		permissions: m.permissions.current(), owners: m.owners,
-		dirtySessions: b.dirtySessions, writes: b.writes[:0], points: b.points[:0],
+		m:             m,
+		store:         m.store.Load(),
+		appliedBefore: m.applied.value(),
+		history:       m.history,
+		level:         m.level.Load(),
+		permissions:   m.permissions.current(),
+		owners:        m.owners,
+
+		// The reused memory:
+		changes:       b.changes,
+		dirtySessions: b.dirtySessions,
+		writes:        b.writes[:0],
+		points:        b.points[:0],
 	}
 	return b
 }
@@ -110,20 +120,23 @@ func (b *batch) applyEntry(e Entry) (command.Result, error) {
 		return command.Result{Index: e.Index}, nil
 	case command.KindLocation:
 		return command.Result{Index: e.Index}, b.recordLocation(c.Address, c.Location)
-	default:
+	default: // KindWrite
 		return b.write(c, e.Index)
 	}
 }
 
-// extendHistory adds an entry to the history. The hash omits the data of entries that contain
-// member addresses or the cluster id, because a relocation (an offline change of all addresses)
-// rewrites those, so they can differ between the logs of replicas.
+// extendHistory adds an entry to the history: a running hash of the applied entries, which replicas
+// compare to detect divergence. The hash omits the data of entries that contain member addresses or
+// the cluster id, because a relocation (an offline change of all addresses) rewrites those, so they
+// can differ between the logs of replicas.
 func (b *batch) extendHistory(e Entry) {
 	data := e.Data
 	if e.Kind == Membership || command.IsAdmit(data) || command.IsLocation(data) || command.IsInit(data) {
 		data = nil
 	}
-	b.newTerm = b.history.Follow(b.last, e.Stamp, data) || b.newTerm
+	if startsTerm := b.history.Follow(b.last, e.Stamp, data); startsTerm {
+		b.newTerm = true
+	}
 	b.points = append(b.points, b.history.Applied)
 }
 
@@ -145,12 +158,12 @@ func (b *batch) configure(c storage.Configuration) error {
 	if err != nil {
 		return err
 	}
-	next := Members{c.Index, members}
+	next := Members{Index: c.Index, List: members}
 	if b.configured.Index == 0 { // the first configuration in this batch
 		b.configured = b.m.Members()
 	}
 	for _, old := range b.configured.List {
-		if _, still := next.Find(old.Address); !still {
+		if _, stays := next.Find(old.Address); !stays {
 			b.changes.DeleteLocation(old.Address) // keep locations for members only
 		}
 	}
@@ -175,19 +188,19 @@ func (b *batch) recordLocation(address string, l command.Location) error {
 // implicit condition that its key does not exist. seq is the write's sequence number in its
 // session, and index is the log index.
 func (b *batch) applyWrite(w command.Write, seq, index uint64) (rejection *command.Rejection, err error) {
-	conditions := w.Conditions // the caller's own, without the implicit conditions of appends
+	explicitConditions := w.Conditions // the caller's own, without the implicit conditions of appends
 	for i, op := range w.Ops {
 		if op.Kind == command.OpAppend {
 			w.Ops[i].Key = append(op.Key, command.AppendSuffix(index, seq)...)
-			absent := command.Condition{Kind: command.CondVersion, Key: w.Ops[i].Key}
+			absent := command.Condition{Kind: command.CondVersion, Key: w.Ops[i].Key, Version: 0}
 			w.Conditions = append(w.Conditions, absent)
 		}
 	}
-	if denied := b.checkPermissions(w.Ops, conditions); denied != nil {
+	if denied := b.checkPermissions(w.Ops, explicitConditions); denied != nil {
 		return denied, nil
 	}
-	if op, readOnly := b.owners.firstRejected(w.Ops, conditions); readOnly {
-		return command.ReadOnly(op), nil
+	if opIndex, rejected := b.owners.firstRejected(w.Ops, explicitConditions); rejected {
+		return command.ReadOnly(opIndex), nil
 	}
 	if rejection, err = b.checkConditions(w.Conditions); err != nil || rejection != nil {
 		return rejection, err
@@ -212,7 +225,7 @@ func (b *batch) applyOp(op command.Op, version uint64) {
 		b.m.versions.wrote(op.Key, keyInfo{})
 	} else {
 		b.changes.Put(op.Key, op.Value, version)
-		b.m.versions.wrote(op.Key, keyInfo{version, len(op.Value)})
+		b.m.versions.wrote(op.Key, keyInfo{version: version, size: len(op.Value)})
 	}
 	b.m.recent.Write(op.Key, version)
 	if keyspace.Owners.Has(op.Key) {
@@ -252,8 +265,8 @@ func (b *batch) flush() error {
 	if b.last.Index == 0 { // the batch has no entries
 		return nil
 	}
-	if !b.m.trail.Add(b.points) {
-		return &DivergedError{b.last.Index}
+	if !b.m.trail.Add(b.points) { // another replica has reported a different hash for one of these entries
+		return &DivergedError{Index: b.last.Index}
 	}
 	if err := b.changes.SetHistory(b.history, b.newTerm); err != nil {
 		return err
@@ -272,8 +285,8 @@ func (b *batch) flush() error {
 		// internal/consensus/completeness.go.
 		write = func() error { return b.store.WriteSynced(&b.changes) }
 	}
-	newPermissions := b.permissions != b.m.permissions.current()
-	if newPermissions {
+	permissionsChanged := b.permissions != b.m.permissions.current()
+	if permissionsChanged {
 		b.changes.SetAccess(b.permissions.Encode())
 		if err := b.m.permissions.change(b.permissions, write); err != nil {
 			return err
@@ -291,13 +304,14 @@ func (b *batch) flush() error {
 	}
 	oldLevel := b.m.level.Swap(b.level)
 	b.m.times.advance(b.history.Time, b.timeRows)
-	b.m.history, b.m.owners = b.history, b.owners
+	b.m.history = b.history
+	b.m.owners = b.owners
 	b.m.applied.advance(b.last.Index)
 	b.m.levelChanged(oldLevel)
 	if len(b.memberUpdates) > 0 {
 		b.m.membershipChanged()
 	}
-	if newPermissions {
+	if permissionsChanged {
 		b.m.permissionsChanged()
 	}
 	return nil

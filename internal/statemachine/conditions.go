@@ -65,9 +65,9 @@ func (b *batch) pendingWrites() *overlay.Overlay {
 // get returns the value and the version of a key, including the batch's own writes. The version is
 // 0 if the key does not exist.
 func (b *batch) get(key []byte) (value []byte, version uint64, err error) {
-	pending, known, err := b.pendingWrites().Get(key)
+	pending, inBatch, err := b.pendingWrites().Get(key)
 	switch {
-	case !known:
+	case !inBatch:
 		value, version, err = b.store.Get(key, nil)
 	case err == nil:
 		value, version = storage.DecodeValue(pending)
@@ -80,13 +80,13 @@ func (b *batch) get(key []byte) (value []byte, version uint64, err error) {
 
 // version returns the version of a key, like get, but tries the version cache first.
 func (b *batch) version(key []byte) (uint64, error) {
-	info, known := b.m.versions.get(key)
-	if known {
+	info, cached := b.m.versions.get(key)
+	if cached {
 		return info.version, nil
 	}
-	pending, known, err := b.pendingWrites().Get(key)
+	pending, inBatch, err := b.pendingWrites().Get(key)
 	switch {
-	case !known:
+	case !inBatch:
 		info.version, info.size, err = b.store.Version(key)
 	case err == nil:
 		var value []byte
@@ -104,13 +104,13 @@ func (b *batch) version(key []byte) (uint64, error) {
 // read at most once, because its size is cached. So the cost is proportional to the size of the
 // condition.
 func (b *batch) hasValue(key, want []byte) (bool, error) {
-	info, known := b.m.versions.get(key)
-	if known && (info.version == 0 || info.size != len(want)) {
+	info, cached := b.m.versions.get(key)
+	if cached && (info.version == 0 || info.size != len(want)) {
 		return false, nil
 	}
 	value, version, err := b.get(key)
-	if err == nil && !known {
-		b.m.versions.add(key, keyInfo{version, len(value)})
+	if err == nil && !cached {
+		b.m.versions.add(key, keyInfo{version: version, size: len(value)})
 	}
 	return version != 0 && bytes.Equal(value, want), err
 }

@@ -35,7 +35,7 @@ func TestRightToCreateNeedsLevel(t *testing.T) {
 		})
 		e.Stamp = command.EncodeStamp(command.Stamp{Time: 1, Caller: string(access.Client(role))})
 		if rejected := m.results(t, e)[0].Outcomes[0].Rejected; len(rejected) > 0 {
-			return rejected[0].Missing()
+			return rejected[0].MissingPermission()
 		}
 		return 0, false
 	}

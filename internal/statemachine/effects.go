@@ -28,7 +28,8 @@ type skippedWrites struct {
 // to Machine.lastSkipped.
 func loadSkippedWrites(store *storage.Store, applied uint64, latest *atomic.Uint64) (*skippedWrites, error) {
 	e := &skippedWrites{upTo: applied, latest: latest}
-	return e, store.EachNoEffect(applied-min(applied, HistoryLength-1), func(index uint64) { e.set(index) })
+	oldest := applied - min(applied, HistoryLength-1)
+	return e, store.EachNoEffect(oldest, func(index uint64) { e.set(index) })
 }
 
 // set notes that the entry at index has a record.
@@ -42,7 +43,9 @@ func (e *skippedWrites) set(index uint64) {
 func (e *skippedWrites) advance(index uint64, changes *storage.Batch) {
 	for ; e.upTo < index; e.upTo++ {
 		next := e.upTo + 1
-		word, bit := &e.recorded[next%HistoryLength/64], uint64(1)<<(next%64)
+		// Entry next reuses the bit of entry next-HistoryLength.
+		word := &e.recorded[next%HistoryLength/64]
+		bit := uint64(1) << (next % 64)
 		if *word&bit != 0 {
 			*word &^= bit
 			changes.DeleteNoEffect(next - HistoryLength)

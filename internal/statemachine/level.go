@@ -36,7 +36,7 @@ func LevelOf(store *storage.Store, supported command.Levels) (uint64, error) {
 // checkSupport returns an [OutdatedError] if level is above all supported levels.
 func checkSupport(level storage.Level, supported command.Levels) error {
 	if latest := supported.Latest().Number; level.Number > latest {
-		return &OutdatedError{level.Number, level.Since, latest}
+		return &OutdatedError{Level: level.Number, Since: level.Since, Supported: latest}
 	}
 	return nil
 }
@@ -63,7 +63,7 @@ func (b *batch) raiseLevel(to storage.Level) error {
 // checkLevel returns an error if a command needs a higher feature level than the cluster's. That
 // indicates a bug: the command was proposed without checking that all members support it.
 func (b *batch) checkLevel(c *command.Command) error {
-	if needed := b.m.config.Levels.Needed(c.Kind, c.Writes...); needed > b.level {
+	if needed := b.m.config.Levels.LowestFor(c.Kind, c.Writes...); needed > b.level {
 		return fmt.Errorf("the entry needs feature level %d, and the cluster is at level %d", needed, b.level)
 	}
 	return nil

@@ -133,11 +133,11 @@ func (m *Machine) Replace(store *storage.Store) error {
 	if err != nil {
 		return err
 	}
-	before := m.Level()
+	oldLevel := m.Level()
 	if err := m.load(store); err != nil {
 		return err
 	}
-	m.levelChanged(before)
+	m.levelChanged(oldLevel)
 	m.membershipChanged()
 	m.permissionsChanged()
 	return nil
@@ -150,12 +150,7 @@ func (m *Machine) load(store *storage.Store) error {
 	if err != nil {
 		return err
 	}
-	sessions := map[uint64]*command.Session{}
-	err = store.Sessions(func(id uint64, data []byte) error {
-		s, err := command.DecodeSession(data)
-		sessions[id] = s
-		return err
-	})
+	sessions, err := loadSessions(store)
 	if err != nil {
 		return fmt.Errorf("read sessions: %w", err)
 	}
@@ -191,13 +186,18 @@ func (m *Machine) load(store *storage.Store) error {
 		return fmt.Errorf("read membership: %w", err)
 	}
 	m.sessions.Replace(sessions)
-	m.recent, m.history = recent, history
-	m.skipped, m.previous, m.owners = skipped, previous, owners
+	m.recent = recent
+	m.history = history
+	m.skipped = skipped
+	m.previous = previous
+	m.owners = owners
 	m.versions = newVersionCache(versionsLimit)
 	m.prevConfig.Store(previous.saved)
 	m.times.replace(history.Time, rows)
 	m.trail.Reset(history.Applied)
-	_ = m.permissions.change(table, func() error { m.store.Store(store); return nil }) // cannot fail
+	// Switch the store as part of the change of permissions, so that no read sees the new store
+	// with only the old permissions. It cannot fail.
+	_ = m.permissions.change(table, func() error { m.store.Store(store); return nil })
 	store.OnFailure(func(err error) { m.writeFailed(store, err) })
 	store.OnDamage(func(err error) {
 		if m.config.OnDamage != nil && m.store.Load() == store {
@@ -207,6 +207,17 @@ func (m *Machine) load(store *storage.Store) error {
 	m.level.Store(level)
 	m.applied.advance(history.Applied.Index)
 	return nil
+}
+
+// loadSessions reads all sessions from a store, keyed by their ids.
+func loadSessions(store *storage.Store) (map[uint64]*command.Session, error) {
+	sessions := map[uint64]*command.Session{}
+	err := store.Sessions(func(id uint64, data []byte) error {
+		s, err := command.DecodeSession(data)
+		sessions[id] = s
+		return err
+	})
+	return sessions, err
 }
 
 // Apply applies entries in log order, and returns a result for each. An entry that was already
@@ -231,7 +242,7 @@ func (m *Machine) Apply(entries []Entry) ([]command.Result, error) {
 func (m *Machine) apply(entries []Entry, results []command.Result) (err error) {
 	b := m.newBatch()
 	for i, e := range entries {
-		if m.views.due(e.Index) {
+		if m.views.due(e.Index) { // a ViewAt request needs the state before this entry
 			if err := b.commit(e.Index); err != nil {
 				return fmt.Errorf("write state: %w", err)
 			}

@@ -52,7 +52,11 @@ func decodeAdmission(b []byte) (Admission, error) {
 	if len(b) != admissionLen {
 		return Admission{}, fmt.Errorf("%w: an admission of %d bytes", storage.ErrCorrupt, len(b))
 	}
-	return Admission{[16]byte(b[:16]), binary.BigEndian.Uint64(b[16:24]), binary.BigEndian.Uint64(b[24:])}, nil
+	return Admission{
+		Incarnation: [16]byte(b[:16]),
+		Term:        binary.BigEndian.Uint64(b[16:24]),
+		Index:       binary.BigEndian.Uint64(b[24:]),
+	}, nil
 }
 
 // pastMembers is how many earlier configurations the machine remembers.
@@ -126,7 +130,7 @@ func (m *Machine) Admitted(address string) (Admission, bool) {
 	return a, admitted
 }
 
-// membershipChanged reports the changes since the last call.
+// membershipChanged passes the changes since the last call to OnMembership.
 func (m *Machine) membershipChanged() {
 	if changes := m.membership.takeChanges(); m.config.OnMembership != nil {
 		m.config.OnMembership(changes)
@@ -158,7 +162,7 @@ func (m *membership) load(store *storage.Store, decode func([]byte) ([]Member, e
 	if err != nil {
 		return err
 	}
-	m.configure(Members{c.Index, members})
+	m.configure(Members{Index: c.Index, List: members})
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.admitted, m.locations = admitted, locations
@@ -171,8 +175,8 @@ func (m *membership) configure(next Members) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, member := range next.List {
-		switch old, known := m.members.Find(member.Address); {
-		case !known:
+		switch old, wasMember := m.members.Find(member.Address); {
+		case !wasMember:
 			m.addChange(Joined, member)
 		case member.Voter && !old.Voter:
 			m.addChange(Promoted, member)
@@ -181,7 +185,7 @@ func (m *membership) configure(next Members) {
 		}
 	}
 	for _, old := range m.members.List {
-		if _, still := next.Find(old.Address); !still {
+		if _, stays := next.Find(old.Address); !stays {
 			m.addChange(Left, old)
 			delete(m.locations, old.Address)
 		}
@@ -207,9 +211,10 @@ func (m *membership) recordLocation(address string, l command.Location) {
 func (m *membership) admit(address string, a Admission) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	old, known := m.admitted[address]
-	member, found := m.members.Find(address)
-	if found && old.Incarnation != a.Incarnation && (known || member.Voter) {
+	old, admittedBefore := m.admitted[address]
+	member, isMember := m.members.Find(address)
+	joining := !admittedBefore && !member.Voter
+	if isMember && !joining && old.Incarnation != a.Incarnation {
 		m.addChange(Readmitted, member)
 	}
 	if m.admitted == nil {

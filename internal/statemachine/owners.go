@@ -21,7 +21,7 @@ type owners struct {
 const maxOwners = 1 << 14
 
 func loadOwners(store *storage.Store) (*owners, error) {
-	o := &owners{map[string]bool{}, map[int]int{}}
+	o := &owners{prefixes: map[string]bool{}, lengths: map[int]int{}}
 	it := store.NewIterator(keyspace.Owners.Range(nil), nil)
 	defer it.Release()
 	for it.Next() {
@@ -35,7 +35,7 @@ func loadOwners(store *storage.Store) (*owners, error) {
 func ownedPrefix(ownerKey []byte) []byte { return keyspace.Users.Name(keyspace.Owners.Key(ownerKey)) }
 
 func (o *owners) clone() *owners {
-	c := &owners{make(map[string]bool, len(o.prefixes)), make(map[int]int, len(o.lengths))}
+	c := &owners{prefixes: make(map[string]bool, len(o.prefixes)), lengths: make(map[int]int, len(o.lengths))}
 	for p := range o.prefixes {
 		c.prefixes[p] = true
 	}
@@ -50,7 +50,7 @@ func (o *owners) apply(op command.Op) {
 	prefix := ownedPrefix(op.Key)
 	exists := op.Kind != command.OpDelete
 	switch {
-	case o.prefixes[string(prefix)] == exists:
+	case o.prefixes[string(prefix)] == exists: // no change
 	case exists:
 		o.prefixes[string(prefix)] = true
 		o.lengths[len(prefix)]++
@@ -77,14 +77,16 @@ func (b *batch) changeOwner(op command.Op) {
 func (o *owners) firstRejected(ops []command.Op, conditions []command.Condition) (int, bool) {
 	count := len(o.prefixes)
 	for i, op := range ops {
-		if keyspace.Owners.Has(op.Key) && op.Kind != command.OpDelete && !o.prefixes[string(ownedPrefix(op.Key))] {
+		setsOwner := keyspace.Owners.Has(op.Key) && op.Kind != command.OpDelete
+		if setsOwner && !o.prefixes[string(ownedPrefix(op.Key))] { // adds an owned prefix
 			count++
 			if count > maxOwners {
 				return i, true
 			}
 		}
-		for n := range o.lengths {
-			if n <= len(op.Key) && o.prefixes[string(op.Key[:n])] && !provesOwner(conditions, op.Key[:n]) {
+		for length := range o.lengths {
+			owned := length <= len(op.Key) && o.prefixes[string(op.Key[:length])]
+			if owned && !provesOwner(conditions, op.Key[:length]) {
 				return i, true
 			}
 		}

@@ -46,11 +46,11 @@ func (p *permissions) current() *access.Table {
 // change replaces the table. It calls write to make the corresponding change to the store, and
 // enforces both tables until write returns.
 func (p *permissions) change(table *access.Table, write func() error) error {
-	p.inUse.Store(&permissionTables{p.current(), table})
+	p.inUse.Store(&permissionTables{table: p.current(), next: table})
 	if err := write(); err != nil {
 		return err
 	}
-	p.inUse.Store(&permissionTables{table, nil})
+	p.inUse.Store(&permissionTables{table: table})
 	return nil
 }
 
@@ -124,8 +124,9 @@ func (m *Machine) RightsIn(s *storage.Snapshot) (*access.Table, error) { return 
 // to make them.
 func (b *batch) changePermissions(changes []byte, index uint64) command.Result {
 	r := command.Result{Index: index}
-	preparing := !b.permissions.On() && b.caller != "" // until access control is on, only members may change it
-	if preparing || b.permissions.Check(b.caller, access.Administration) != nil {
+	// Until access control is on, Check allows everything, but only members may change the table.
+	clientBeforeEnabled := !b.permissions.On() && b.caller != ""
+	if clientBeforeEnabled || b.permissions.Check(b.caller, access.Administration) != nil {
 		r.Status = command.StatusDenied
 		return r
 	}
@@ -154,22 +155,23 @@ func (b *batch) changePermissions(changes []byte, index uint64) command.Result {
 // otherwise nil. A condition reveals information about its keys, so it needs read permission for
 // them. The keys of appends must already include their suffix.
 func (b *batch) checkPermissions(ops []command.Op, conditions []command.Condition) *command.Rejection {
-	if b.caller == "" || len(b.permissions.Roles) == 0 {
+	if b.caller == "" || len(b.permissions.Roles) == 0 { // a member's own write, or no access control
 		return nil
 	}
-	for i, n := range access.Needs(ops, conditions) {
+	for i, need := range access.Needs(ops, conditions) {
 		// Below the feature level that relaxed a rule, apply the stricter rule of earlier versions.
-		if b.level < command.LevelUserExtensions && keyspace.InExtensions(n.Names) ||
-			b.level < command.LevelLeases && keyspace.Leases.Covers(n.Names) {
-			n = access.Administration
+		adminOnlyExtension := b.level < command.LevelUserExtensions && keyspace.InExtensions(need.Keys)
+		adminOnlyLease := b.level < command.LevelLeases && keyspace.Leases.Covers(need.Keys)
+		if adminOnlyExtension || adminOnlyLease {
+			need = access.Administration
 		}
-		if n.Right == access.Create && b.level < command.LevelCreate {
-			n.Right = access.Write
+		if need.Right == access.Create && b.level < command.LevelCreate {
+			need.Right = access.Write
 			if i >= len(ops) {
-				n.Right = access.Read // the need comes from a condition
+				need.Right = access.Read // the need comes from a condition
 			}
 		}
-		if b.permissions.Check(b.caller, n) != nil {
+		if b.permissions.Check(b.caller, need) != nil {
 			return command.Denied(i)
 		}
 	}

@@ -31,10 +31,10 @@ type previousValues struct {
 	bytes  int                                      // total size of rows
 
 	// These fields describe the entry that is being applied.
-	changes int    // number of changes so far
-	size    int    // bytes of previous values so far, including omitted values that were read
-	values  []byte // the encoded record so far
-	last    int    // number of the last change in values
+	changeCount int    // number of changes so far
+	size        int    // bytes of previous values so far, including omitted values that were read
+	values      []byte // the encoded record so far
+	lastChange  int    // number of the last change in values
 }
 
 // previousRow describes a stored record: its log index, and its size including previousCost.
@@ -53,7 +53,7 @@ func (m *Machine) loadPrevious(store *storage.Store) (*previousValues, error) {
 }
 
 func (p *previousValues) add(index uint64, size int) {
-	p.rows = append(p.rows, previousRow{index, size + previousCost})
+	p.rows = append(p.rows, previousRow{index: index, size: size + previousCost})
 	p.bytes += size + previousCost
 }
 
@@ -63,16 +63,16 @@ func (p *previousValues) set(prefixes [][]byte, index uint64) {
 }
 
 // retainsPrefix reports whether previous values are retained for all internal keys with a prefix.
-func retainsPrefix(k *storage.PrevValueConfig, prefix []byte) bool {
-	return slices.ContainsFunc(k.Prefixes, func(p []byte) bool { return bytes.HasPrefix(prefix, p) })
+func retainsPrefix(config *storage.PrevValueConfig, prefix []byte) bool {
+	return slices.ContainsFunc(config.Prefixes, func(p []byte) bool { return bytes.HasPrefix(prefix, p) })
 }
 
 // recordPrevious records the value that the entry's next change overwrites, if it is to be
 // retained. It must be called for every change, because it also numbers the changes.
 func (b *batch) recordPrevious(key []byte) error {
 	p := b.m.previous
-	change := p.changes
-	p.changes++
+	change := p.changeCount
+	p.changeCount++
 	if !retainsPrefix(p.config.Load(), key) {
 		return nil
 	}
@@ -81,10 +81,10 @@ func (b *batch) recordPrevious(key []byte) error {
 	var err error
 	if p.size < maxPreviousEntry {
 		value, version, err = b.get(key)
-	} else {
+	} else { // the entry's limit is reached, so record only the version
 		version, err = b.version(key)
 	}
-	if err != nil || version == 0 {
+	if err != nil || version == 0 { // version 0: the key did not exist
 		return err
 	}
 	sizePlusOne := 0 // 0 means that the value is omitted
@@ -94,10 +94,10 @@ func (b *batch) recordPrevious(key []byte) error {
 	} else {
 		value = nil
 	}
-	p.values = binary.AppendUvarint(p.values, uint64(change-p.last))
+	p.values = binary.AppendUvarint(p.values, uint64(change-p.lastChange))
 	p.values = binary.AppendUvarint(p.values, version)
 	p.values = append(binary.AppendUvarint(p.values, uint64(sizePlusOne)), value...)
-	p.last = change
+	p.lastChange = change
 	return nil
 }
 
@@ -108,11 +108,16 @@ func (p *previousValues) endEntry(index uint64, changes *storage.Batch) {
 		changes.SetPrevious(index, p.values)
 		p.add(index, len(p.values))
 	}
-	p.changes, p.size, p.last, p.values = 0, 0, 0, p.values[:0]
+	p.changeCount = 0
+	p.lastChange = 0
+	p.size = 0
+	p.values = p.values[:0]
 	for p.bytes > maxPrevious && len(p.rows) > 1 {
 		oldest := p.rows[0]
 		changes.DeletePrevious(oldest.index)
-		p.rows, p.bytes = p.rows[1:], p.bytes-oldest.size
+		p.rows = p.rows[1:]
+		p.bytes -= oldest.size
+		// From now on, watches get previous values only for later entries.
 		if config := p.config.Load(); oldest.index > config.Since {
 			p.config.Store(&storage.PrevValueConfig{Prefixes: config.Prefixes, Since: oldest.index})
 		}
@@ -176,7 +181,7 @@ func (m *Machine) PreviousSince() uint64 { return m.prevConfig.Load().Since }
 func decodePrevious(b []byte) (map[int]Previous, error) {
 	values := map[int]Previous{}
 	change := uint64(0)
-	number := func() uint64 {
+	readUvarint := func() uint64 {
 		n, width := binary.Uvarint(b)
 		if width <= 0 {
 			b = nil
@@ -186,14 +191,17 @@ func decodePrevious(b []byte) (map[int]Previous, error) {
 		return n
 	}
 	for len(b) > 0 {
-		change += number()
-		version, size := number(), number()
-		if change >= 1<<31 || size > uint64(len(b))+1 {
+		change += readUvarint()
+		version := readUvarint()
+		sizePlusOne := readUvarint() // 0 if the value is omitted
+		if change >= 1<<31 || sizePlusOne > uint64(len(b))+1 {
 			return nil, fmt.Errorf("%w: invalid record of previous values", storage.ErrCorrupt)
 		}
 		p := Previous{Version: version}
-		if size > 0 {
-			p.Value, b = b[:size-1:size-1], b[size-1:]
+		if sizePlusOne > 0 {
+			size := sizePlusOne - 1
+			p.Value = b[:size:size]
+			b = b[size:]
 		}
 		values[int(change)] = p
 	}

@@ -30,7 +30,11 @@ func (m *Machine) HasSession(id uint64) bool {
 		return err != nil
 	}
 	s, err := command.DecodeSession(data)
-	return err != nil || applied-min(applied, s.LastIndex) <= SessionLife
+	if err != nil {
+		return true
+	}
+	idleEntries := applied - min(applied, s.LastIndex)
+	return idleEntries <= SessionLife
 }
 
 // CloseIdleCommands returns commands that close the sessions that have been idle since a log index,
@@ -44,12 +48,16 @@ func (m *Machine) CloseIdleCommands(index uint64, keep, limit int) (commands [][
 // fails if MaxSessions exist and none of them can be evicted.
 func (b *batch) register(c *command.Command, index uint64) command.Result {
 	sessions := b.m.sessions
-	for id, last, ok := sessions.Oldest(); ok && index-last > SessionLife; id, last, ok = sessions.Oldest() {
+	for {
+		id, lastUsed, ok := sessions.Oldest()
+		if !ok || index-lastUsed <= SessionLife {
+			break
+		}
 		b.deleteSession(id)
 	}
 	if sessions.Len() >= MaxSessions {
-		id, last, _ := sessions.Oldest()
-		if index-last <= minSessionIdle {
+		id, lastUsed, _ := sessions.Oldest()
+		if index-lastUsed <= minSessionIdle {
 			return command.Result{Index: index, Status: command.StatusTooManySessions}
 		}
 		b.deleteSession(id)
@@ -92,8 +100,8 @@ func (b *batch) session(c *command.Command, index uint64) (s *command.Session, o
 // single-write token, which is derived from the session's secret (see [command.Proof.ForWrite]). It
 // has nothing to do with access tokens.
 func hasToken(c *command.Command, secret command.Proof) bool {
-	single := c.Kind == command.KindResolve || c.Kind == command.KindWrite && len(c.Writes) == 1
-	return single && c.Proof.Equal(secret.ForWrite(c.Session, c.Seq))
+	singleWrite := c.Kind == command.KindResolve || c.Kind == command.KindWrite && len(c.Writes) == 1
+	return singleWrite && c.Proof.Equal(secret.ForWrite(c.Session, c.Seq))
 }
 
 // closeSession deletes the command's session.
@@ -122,7 +130,10 @@ func (b *batch) write(c *command.Command, index uint64) (command.Result, error) 
 		s.Advance(c.Low, c.Kept)
 	}
 	for i := 0; i < len(c.Writes); {
-		seq, writes := c.Seq+uint64(i), c.Writes[i:]
+		// Each iteration handles a run of o.Count writes that are all new, or share a known
+		// outcome.
+		seq := c.Seq + uint64(i)
+		writes := c.Writes[i:]
 		o, seen := s.Lookup(command.Span{First: seq, Count: uint64(len(writes))})
 		if !seen {
 			o.Index = index

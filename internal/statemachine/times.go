@@ -20,8 +20,8 @@ import (
 // about 1/30 of the version's age.
 
 const (
-	microsPerSecond = 1_000_000 // microseconds
-	rowsPerLevel    = 32        // 32 levels suffice until the year 2106
+	microsPerSecond = 1_000_000
+	rowsPerLevel    = 32 // 32 levels suffice until the year 2106
 )
 
 // timeTable is an in-memory copy of the state's time and of the time table. Reading the rows from
@@ -35,19 +35,29 @@ type timeTable struct {
 
 // advanceTime advances the state's time to an entry's timestamp, and adds a row to the time table
 // if a new second has started.
-func (b *batch) advanceTime(stamped int64, index uint64) {
-	last := b.history.Time
-	if stamped <= last {
+func (b *batch) advanceTime(timestamp int64, index uint64) {
+	previousTime := b.history.Time
+	if timestamp <= previousTime {
 		return
 	}
-	b.history.Time = stamped
-	if now, before := uint64(stamped/microsPerSecond), uint64(last/microsPerSecond); now > before {
-		level := bits.Len64(now^before) - 1
-		ring := now >> (level + 1) % rowsPerLevel // bit number level is set in all rows of the level, so skip it
-		row := storage.VersionTime{Place: uint64(level)*rowsPerLevel + ring, Version: index, Time: stamped}
+	b.history.Time = timestamp
+	second := uint64(timestamp / microsPerSecond)
+	previousSecond := uint64(previousTime / microsPerSecond)
+	if second > previousSecond {
+		row := storage.VersionTime{Place: timeSlot(second, previousSecond), Version: index, Time: timestamp}
 		b.changes.SetVersionTime(row)
 		b.timeRows = append(b.timeRows, row)
 	}
+}
+
+// timeSlot returns the slot of the time table that a new row overwrites. The table has one ring
+// buffer per level, and higher levels are written more rarely, so they reach further back. A row's
+// level is the highest bit in which its second differs from the previous row's second.
+func timeSlot(second, previousSecond uint64) uint64 {
+	level := bits.Len64(second^previousSecond) - 1
+	// The bit at position level is 1 in all rows of the level, so only the higher bits count.
+	positionInRing := (second >> (level + 1)) % rowsPerLevel
+	return uint64(level)*rowsPerLevel + positionInRing
 }
 
 // advance publishes the time and the new rows of a written batch.

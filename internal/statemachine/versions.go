@@ -47,7 +47,9 @@ func (v *versionCache) get(key []byte) (info keyInfo, known bool) {
 func (v *versionCache) add(key []byte, info keyInfo) {
 	v.size += len(key) + versionCost
 	if v.size > v.limit {
-		v.older, v.newer, v.size = v.newer, map[string]keyInfo{}, len(key)+versionCost
+		v.older = v.newer
+		v.newer = map[string]keyInfo{}
+		v.size = len(key) + versionCost
 	}
 	v.newer[string(key)] = info
 }

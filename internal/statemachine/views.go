@@ -70,9 +70,9 @@ func (v *viewRequests) due(next uint64) bool {
 	return lowest != 0 && lowest < next
 }
 
-// serve answers the requests for indexes below next. last is the applied index, and next is the
+// serve answers the requests for indexes below next. applied is the applied index, and next is the
 // index of the next entry to apply.
-func (v *viewRequests) serve(store *storage.Store, last, next uint64) {
+func (v *viewRequests) serve(store *storage.Store, applied, next uint64) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for reply, index := range v.waiting {
@@ -80,7 +80,7 @@ func (v *viewRequests) serve(store *storage.Store, last, next uint64) {
 			continue
 		}
 		var view *storage.Snapshot
-		if index >= last {
+		if index >= applied { // otherwise the state is already past index
 			view, _ = store.Snapshot() // on error the caller gets nil, as for a late request
 		}
 		reply <- view // does not block: the channel is buffered

@@ -47,10 +47,10 @@ func resultOf(o command.Outcome, seq uint64, encoded []byte) (Receipt, error) {
 		return Receipt{}, errs.ErrSessionExpired
 	}
 	if r, rejected := o.RejectionOf(seq); rejected {
-		if missing, denied := r.Missing(); denied {
+		if missing, denied := r.MissingPermission(); denied {
 			return Receipt{}, errs.WithCause(errs.ErrDenied, deniedCause(encoded, missing))
 		}
-		if op, readOnly := r.Owned(); readOnly {
+		if op, readOnly := r.ReadOnlyOp(); readOnly {
 			return Receipt{}, errs.WithCause(errs.ErrReadOnly, readOnlyCause(encoded, op))
 		}
 		if r.TooOld {

@@ -15,9 +15,10 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
-// Admit commits the log entry that admits a process as a member's current incarnation, which
-// identifies its data directory. A process takes no part in Raft before it is admitted. Admit runs
-// on the leader. It returns the position of the end of the Raft log after that entry.
+// Admit commits the log entry that makes a process the member at its address. The process is
+// identified by its incarnation, the random ID of its data directory. A process takes no part in
+// Raft before it is admitted. Admit runs on the leader. It returns the position of the end of the
+// Raft log after that entry.
 func (l *Leader) Admit(ctx context.Context, p membership.Process) (entry storage.Position, err error) {
 	if err := mayAdmit(p, l.config.ClusterID(), consensus.Addresses(l.Servers())); err != nil {
 		return entry, err
@@ -27,7 +28,7 @@ func (l *Leader) Admit(ctx context.Context, p membership.Process) (entry storage
 		return entry, err
 	}
 	hello, err := l.Hello(ctx, p.Address)
-	if errors.Is(err, errs.ErrUnreachable) && ctx.Err() == nil && l.warned.First(p.Address, time.Hour) {
+	if errors.Is(err, errs.ErrUnreachable) && ctx.Err() == nil && l.warned.First(p.Address, time.Hour) { // warn once an hour
 		l.config.Warn(membership.CannotReach(p.Address, err), "a member cannot be reached")
 	}
 	if err != nil {
@@ -52,7 +53,7 @@ func (l *Leader) Admit(ctx context.Context, p membership.Process) (entry storage
 	entry = storage.Position{Index: l.LastIndex(), Term: term}
 	// Terms only increase. If the term is the same before and after LastIndex, the last entry has
 	// that term.
-	if after, err := l.Term(); err != nil || after != term {
+	if termAfter, err := l.Term(); err != nil || termAfter != term {
 		return entry, consensus.ErrNotLeading
 	}
 	return entry, nil

@@ -39,9 +39,10 @@ func (l *Leader) Change(ctx context.Context, c membership.Change) error {
 // not need its vote, the node stays a standby: a nonvoter that the policy may promote later.
 // Without a policy, a node that joins on startup may become a pending voter, see promoteOrDefer.
 func (l *Leader) add(ctx context.Context, c membership.Change) error {
-	s, member := consensus.Find(l.Servers(), c.Address)
+	server, isMember := consensus.Find(l.Servers(), c.Address)
 	// A voter is never demoted here, and a read replica that asks to be a nonvoter keeps its role.
-	if member && (s.Suffrage == raft.Voter || c.Nonvoter && !l.config.State.Location(c.Address).Standby) {
+	staysReadReplica := c.Nonvoter && !l.config.State.Location(c.Address).Standby
+	if isMember && (server.Suffrage == raft.Voter || staysReadReplica) {
 		if c.Nonvoter {
 			if err := l.clearPending(ctx, c.Address); err != nil {
 				return err
@@ -51,25 +52,19 @@ func (l *Leader) add(ctx context.Context, c membership.Change) error {
 	}
 	location := l.config.State.Location(c.Address)
 	var hello membership.Hello
-	if !member {
-		err := checkGroup(c.Address, l.Servers())
-		if err != nil {
-			return err
-		}
-		if hello, err = l.HelloToJoiner(ctx, c.Address); err == nil {
-			err = mayJoin(hello)
-		}
-		if err != nil {
+	if !isMember {
+		var err error
+		if hello, err = l.checkJoiner(ctx, c.Address); err != nil {
 			return err
 		}
 		location.Region, location.Zone = hello.Region, hello.Zone
 	}
-	hasPolicy, _ := l.Placed(c.Address, location)
+	hasPolicy, _ := l.AskPolicy(c.Address, location)
 	location.Standby = hasPolicy && !c.Nonvoter
 	if err := l.recordLocation(ctx, c.Address, location); err != nil {
 		return err
 	}
-	if !member {
+	if !isMember {
 		if err := l.addNonvoter(ctx, hello); err != nil {
 			return err
 		}
@@ -77,13 +72,26 @@ func (l *Leader) add(ctx context.Context, c membership.Change) error {
 	if err := l.CatchUp(ctx, c.Address); err != nil || c.Nonvoter {
 		return err
 	}
-	switch hasPolicy, wantsVoter := l.Placed(c.Address, location); {
+	switch hasPolicy, wantsVoter := l.AskPolicy(c.Address, location); {
 	case hasPolicy && !wantsVoter:
 		return nil
 	case !hasPolicy && c.OnStartup:
 		return l.promoteOrDefer(ctx, c.Address)
 	}
 	return l.promote(ctx, c.Address)
+}
+
+// checkJoiner contacts a node that is not a member yet, and returns its identity and status. It
+// returns an error unless the node may join this cluster.
+func (l *Leader) checkJoiner(ctx context.Context, address string) (membership.Hello, error) {
+	if err := checkGroup(address, l.Servers()); err != nil {
+		return membership.Hello{}, err
+	}
+	hello, err := l.HelloToJoiner(ctx, address)
+	if err != nil {
+		return hello, err
+	}
+	return hello, mayJoin(hello)
 }
 
 // rejoin handles a join request for an existing member. If the member has lost its disk and is
@@ -98,7 +106,7 @@ func (l *Leader) rejoin(ctx context.Context, address string) error {
 			return l.awaitCanVote(ctx, address)
 		}
 	}
-	return l.Barrier(ctx)
+	return l.Barrier(ctx) // the member is this node, or is down: only wait until its membership is committed
 }
 
 // mayJoin returns an error unless the node that sent h is waiting to join a cluster.
@@ -242,7 +250,8 @@ func (l *Leader) checkQuorumWithout(ctx context.Context, servers []raft.Server, 
 	if c.Force {
 		return nil
 	}
-	unresponsive, err := l.Unresponsive(ctx, remaining, len(remaining)/2+1)
+	quorum := len(remaining)/2 + 1
+	unresponsive, err := l.Unresponsive(ctx, remaining, quorum)
 	if err == nil && votesMissing(len(remaining), len(remaining)-len(unresponsive)) > 0 {
 		err = fmt.Errorf("%w: without %s there are %d voters, and too few of them are responsive", errs.ErrQuorum, c.Address, len(remaining))
 	}
@@ -294,7 +303,8 @@ func (l *Leader) addMoved(ctx context.Context, c membership.Change) error {
 	if h.MovedFrom != c.From {
 		return fmt.Errorf("%w: %s has not moved from %s", errs.ErrPeerRefused, c.Address, c.From)
 	}
-	// Admit this incarnation explicitly: another node may have used the address before.
+	// Admit this node's data directory (its incarnation) explicitly: another node may have used the
+	// address before.
 	if err := l.Propose(ctx, command.EncodeAdmit(c.Address, h.Incarnation[:])); err != nil {
 		return err
 	}

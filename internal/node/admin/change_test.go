@@ -39,7 +39,7 @@ func (l *simulatedLeader) record(format string, args ...any) {
 func (l *simulatedLeader) Term() (uint64, error)  { return 1, nil }
 func (l *simulatedLeader) Servers() []raft.Server { return l.servers }
 func (l *simulatedLeader) LastIndex() uint64      { return 1 }
-func (l *simulatedLeader) Placed(string, command.Location) (placed, votes bool) {
+func (l *simulatedLeader) AskPolicy(string, command.Location) (placed, votes bool) {
 	return l.wanted > 0, len(consensus.Voters(l.servers)) < l.wanted
 }
 func (l *simulatedLeader) CheckLevel(h membership.Hello) error { return nil }

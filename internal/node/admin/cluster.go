@@ -33,7 +33,7 @@ type cluster interface {
 	// Reconfigure makes the change that next chooses from the current configuration.
 	Reconfigure(ctx context.Context, next func([]raft.Server) (consensus.Change, error)) error
 	// Unresponsive probes servers, and returns the addresses of the servers that have not
-	// responded. It returns early once enough servers have responded.
+	// responded. It returns early once the number of responses reaches enough.
 	Unresponsive(ctx context.Context, servers []raft.Server, enough int) ([]string, error)
 	// HandOver transfers leadership to another voter, and waits until that voter is the leader. The
 	// error is errs.ErrQuorum if there is no other voter.
@@ -45,9 +45,9 @@ type cluster interface {
 	// or errs.ErrPeerRefused. If the node is still starting, it also matches errs.ErrNotRunning, so
 	// that the change is retried.
 	HelloToJoiner(ctx context.Context, peer string) (membership.Hello, error)
-	// Placed reports whether a placement policy chooses the voters, and whether that policy now
+	// AskPolicy reports whether a placement policy chooses the voters, and whether that policy now
 	// wants the member with this address and location to be a voter.
-	Placed(address string, at command.Location) (hasPolicy, wantsVoter bool)
+	AskPolicy(address string, at command.Location) (hasPolicy, wantsVoter bool)
 	// StoredPendingVoters returns the pending voters in the replicated state. It maps each address
 	// to the log index of that node's admission.
 	StoredPendingVoters() map[string]uint64
@@ -80,7 +80,8 @@ func (l liveCluster) Propose(ctx context.Context, cmd []byte) error {
 }
 
 func (l liveCluster) HandOver(ctx context.Context) error {
-	return l.TransferTo(ctx, "", l.config.Address)
+	const anyVoter = ""
+	return l.TransferTo(ctx, anyVoter, l.config.Address)
 }
 
 func (l liveCluster) Hello(ctx context.Context, peer string) (membership.Hello, error) {
@@ -110,8 +111,8 @@ func (l liveCluster) UpdatePendingVoters(ctx context.Context, change func(all ma
 	return l.config.UpdatePendingVoters(ctx, change)
 }
 
-// Placed asks the policy about the member as if it were a standby, and all members were healthy.
-func (l liveCluster) Placed(address string, at command.Location) (hasPolicy, wantsVoter bool) {
+// AskPolicy asks the policy about the member as if it were a standby, and all members were healthy.
+func (l liveCluster) AskPolicy(address string, at command.Location) (hasPolicy, wantsVoter bool) {
 	p, hasPolicy := l.config.Policy()
 	if !hasPolicy {
 		return false, false
@@ -119,9 +120,10 @@ func (l liveCluster) Placed(address string, at command.Location) (hasPolicy, wan
 	members := []placement.Member{{Address: address, Region: at.Region, Zone: at.Zone, Standby: true, Healthy: true}}
 	for _, s := range l.Servers() {
 		if other := string(s.ID); other != address {
-			at := l.config.State.Location(other)
+			location := l.config.State.Location(other)
 			members = append(members, placement.Member{
-				Address: other, Region: at.Region, Zone: at.Zone, Voter: s.Suffrage == raft.Voter, Standby: at.Standby, Healthy: true,
+				Address: other, Region: location.Region, Zone: location.Zone,
+				Voter: s.Suffrage == raft.Voter, Standby: location.Standby, Healthy: true,
 			})
 		}
 	}

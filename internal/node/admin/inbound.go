@@ -30,7 +30,7 @@ import (
 
 const (
 	inboundCheckInterval = 5 * time.Second  // interval between checks
-	unreachedTime        = 10 * time.Second // how long the problem must last before the leader steps down
+	stepDownAfter        = 10 * time.Second // how long the problem must last before the leader steps down
 	stepDownInterval     = time.Minute      // minimum time between two attempts to step down
 )
 
@@ -100,26 +100,28 @@ func (l *Leader) askConnections(ctx context.Context, voters, addresses []string)
 
 // blockedMajority returns the sorted voters that cannot connect to the leader, if they are a
 // majority of the given number of voters. Otherwise it returns nil.
-func blockedMajority(leader string, voters int, answers []connections) (by []string) {
+func blockedMajority(leader string, voters int, answers []connections) (blocked []string) {
 	for _, c := range answers {
 		if !slices.Contains(c.to, leader) {
-			by = append(by, c.from)
+			blocked = append(blocked, c.from)
 		}
 	}
-	if len(by) <= voters/2 {
+	if len(blocked) <= voters/2 {
 		return nil
 	}
-	slices.Sort(by)
-	return by
+	slices.Sort(blocked)
+	return blocked
 }
 
 // successor returns the candidate that can connect to the most other voters, provided that it forms
 // a quorum with them. voters is the total number of voters. Otherwise it returns "".
 func successor(candidates []string, voters int, answers []connections) (best string) {
-	most := voters / 2
+	largestGroup := voters / 2
 	for _, c := range answers {
-		if slices.Contains(candidates, c.from) && 1+len(c.to) > most {
-			best, most = c.from, 1+len(c.to)
+		group := 1 + len(c.to) // the candidate, and the voters that it can connect to
+		if slices.Contains(candidates, c.from) && group > largestGroup {
+			best = c.from
+			largestGroup = group
 		}
 	}
 	return best
@@ -127,17 +129,20 @@ func successor(candidates []string, voters int, answers []connections) (best str
 
 // watchInbound makes the leader step down if a majority of the voters cannot connect to it.
 func (l *Leader) watchInbound(ctx context.Context) {
-	var since, lastStepDown time.Time // since is when the problem began; zero if there is none
+	var blockedSince time.Time // zero while a majority can connect
+	var lastStepDown time.Time
 	for range syncutil.Every(ctx, inboundCheckInterval) {
-		blocked, next := l.checkInbound(ctx)
-		switch now := time.Now(); {
+		blocked, nextLeader := l.checkInbound(ctx)
+		now := time.Now()
+		triedRecently := !lastStepDown.IsZero() && now.Sub(lastStepDown) < stepDownInterval
+		switch {
 		case len(blocked) == 0:
-			since = time.Time{}
-		case since.IsZero():
-			since = now
-		case next != "" && now.Sub(since) >= unreachedTime && (lastStepDown.IsZero() || now.Sub(lastStepDown) >= stepDownInterval):
+			blockedSince = time.Time{}
+		case blockedSince.IsZero():
+			blockedSince = now
+		case nextLeader != "" && now.Sub(blockedSince) >= stepDownAfter && !triedRecently:
 			lastStepDown = now
-			l.stepDownFor(ctx, blocked, next)
+			l.stepDownFor(ctx, blocked, nextLeader)
 		}
 	}
 }
@@ -145,11 +150,11 @@ func (l *Leader) watchInbound(ctx context.Context) {
 // checkInbound returns the voters that cannot connect to this node, and the voter that should take
 // over, if any. It returns nothing unless this node is the leader and those voters are a majority.
 // It also admits any of those voters that is waiting for admission.
-func (l *Leader) checkInbound(ctx context.Context) (blocked []string, next string) {
+func (l *Leader) checkInbound(ctx context.Context) (blocked []string, nextLeader string) {
 	if _, err := l.Term(); err != nil {
 		return nil, ""
 	}
-	var voters, unreachable []string
+	var voters, unreachable []string // the other voters, split by whether raft reaches them
 	for _, s := range consensus.Voters(l.Servers()) {
 		switch {
 		case string(s.ID) == l.config.Address:
@@ -165,8 +170,8 @@ func (l *Leader) checkInbound(ctx context.Context) (blocked []string, next strin
 	}
 	self := []string{l.config.Address}
 	answers := l.askConnections(ctx, voters, self)
-	// With a voter count of 1, a single blocked voter counts as a majority.
-	if len(blockedMajority(l.config.Address, 1, answers)) == 0 {
+	anyBlocked := slices.ContainsFunc(answers, func(c connections) bool { return !slices.Contains(c.to, l.config.Address) })
+	if !anyBlocked {
 		return nil, "" // no problem reported, so skip the voters that may be down
 	}
 	answers = append(answers, l.askConnections(ctx, unreachable, self)...)
@@ -187,7 +192,7 @@ func (l *Leader) checkInbound(ctx context.Context) (blocked []string, next strin
 // The voter must be admitted so that it can vote for the next leader.
 func (l *Leader) offerAdmission(ctx context.Context, voter string) error {
 	hello, err := l.Hello(ctx, voter)
-	if err != nil || hello.Start.Number > 0 { // only an admitted node has a Start
+	if err != nil || hello.Start.Number > 0 { // only a node that is already admitted has a start number
 		return err
 	}
 	p := membership.Process{Address: voter, Identity: wire.Identity{Incarnation: hello.Incarnation}, Cluster: l.config.ClusterID()}
@@ -202,17 +207,17 @@ func (l *Leader) offerAdmission(ctx context.Context, voter string) error {
 	return err
 }
 
-// stepDownFor transfers leadership to next, and logs the reason. It does not wait to hear from the
-// new leader, which cannot connect to this node.
-func (l *Leader) stepDownFor(ctx context.Context, blocked []string, next string) {
+// stepDownFor transfers leadership to nextLeader, and logs the reason. It does not wait to hear
+// from the new leader, which cannot connect to this node.
+func (l *Leader) stepDownFor(ctx context.Context, blocked []string, nextLeader string) {
 	short := make([]string, len(blocked))
 	for i, a := range blocked {
 		short[i] = address.Short(a)
 	}
 	why := fmt.Errorf("%s cannot connect to %s, though this node reaches them: open that port, as in the firewall. This node gets no data until the port is open",
 		strings.Join(short, ", "), address.Short(l.config.Address))
-	if err := l.Transfer(ctx, next); err != nil {
-		l.config.Warn(fmt.Errorf("%w; %s does not take over: %w", why, address.Short(next), err), "others cannot reach the leader")
+	if err := l.Transfer(ctx, nextLeader); err != nil {
+		l.config.Warn(fmt.Errorf("%w; %s does not take over: %w", why, address.Short(nextLeader), err), "others cannot reach the leader")
 		return
 	}
 	l.config.Warn(why, "gave up the leadership")

@@ -34,9 +34,9 @@ type Config struct {
 
 	HeartbeatTimeout, ElectionTimeout, RPCTimeout time.Duration
 
-	// Pause backs off before retry number try. It returns sooner if the channel early is closed. It
+	// Pause backs off before retry number try. It returns sooner if the channel wake is closed. It
 	// returns an error when ctx is done.
-	Pause func(ctx context.Context, try int, early <-chan struct{}) error
+	Pause func(ctx context.Context, try int, wake <-chan struct{}) error
 
 	Life    *lifecycle.Life
 	Raft    *consensus.Raft
@@ -45,11 +45,11 @@ type Config struct {
 	State   State
 	Logger  *slog.Logger
 
-	ClusterID func() wire.ClusterID                    // zero while unknown
-	Progress  func(address string) wire.Progress       // a member's latest known incarnation, run and log position
-	Warn      func(err error, msg string, args ...any) // reports a problem to the operator
-	Placed    func(placement.Change)                   // called after the placement policy has made a change
-	Policy    func() (p placement.Policy, set bool)    // returns the placement policy, if one is set
+	ClusterID   func() wire.ClusterID                    // zero while unknown
+	Progress    func(address string) wire.Progress       // a member's latest known data directory, process start and log position
+	Warn        func(err error, msg string, args ...any) // reports a problem to the operator
+	OnPlacement func(placement.Change)                   // called after the placement policy has made a change
+	Policy      func() (p placement.Policy, set bool)    // returns the placement policy, if one is set
 
 	// Hello requests a node's identity and status. It dials immediately, even if earlier
 	// connections to the node have failed.
@@ -81,7 +81,7 @@ type Leader struct {
 // New returns a node's Leader. Every node has one, whatever its Raft state.
 func New(c Config) *Leader {
 	l := &Leader{config: c}
-	l.cluster = liveCluster{c.Raft, l}
+	l.cluster = liveCluster{Raft: c.Raft, Leader: l}
 	return l
 }
 
@@ -92,8 +92,8 @@ func (l *Leader) Do(ctx context.Context, c membership.Change) error {
 	}
 	for try := 0; ; try++ {
 		changed := l.config.Replica.LeaderChanged()
-		if c.Op == membership.OpTransfer && c.Address == "" && c.From == "" {
-			// This node may not know the current leader yet.
+		if transferLacksLeader(c) {
+			// This node may not know the current leader yet. A read index ensures that it does.
 			if _, err := l.config.Replica.ReadIndex(ctx, replica.ByHeartbeats); err != nil {
 				return err
 			}
@@ -107,11 +107,14 @@ func (l *Leader) Do(ctx context.Context, c membership.Change) error {
 		if !errors.As(err, &retryable) {
 			return err
 		}
-		c.Again = c.Again || !retryable.untouched
+		if !retryable.noEffect {
+			c.Again = true // the retry must succeed even if this attempt has made the change
+		}
 		stop := l.config.Replica.PauseForLeader(ctx, try, changed)
+		removesSelf := c.Op == membership.OpLeave && c.Address == l.config.Address
 		switch {
-		case stop == nil:
-		case c.Op == membership.OpLeave && c.Address == l.config.Address && errors.Is(context.Cause(l.config.Life.Context), errs.ErrNodeRemoved):
+		case stop == nil: // retry
+		case removesSelf && errors.Is(context.Cause(l.config.Life.Context), errs.ErrNodeRemoved):
 			return nil // this node learned of its removal before the reply arrived
 		default:
 			return session.GaveUp(stop, retryable.error)
@@ -119,11 +122,17 @@ func (l *Leader) Do(ctx context.Context, c membership.Change) error {
 	}
 }
 
+// transferLacksLeader reports whether c transfers the leadership to any voter, but does not yet
+// name the leader that must step down. Without that name, a retry would transfer it again.
+func transferLacksLeader(c membership.Change) bool {
+	return c.Op == membership.OpTransfer && c.Address == "" && c.From == ""
+}
+
 // retryableError wraps the error of an attempt at a node that is no longer the leader, or was
 // unreachable.
 type retryableError struct {
 	error
-	untouched bool // the attempt certainly changed nothing
+	noEffect bool // the attempt certainly changed nothing
 }
 
 func (e retryableError) Unwrap() error { return e.error }
@@ -131,8 +140,8 @@ func (e retryableError) Unwrap() error { return e.error }
 // tryChange makes one attempt at a change, on this node or by a request to the leader. It returns a
 // retryableError if another attempt may succeed.
 func (l *Leader) tryChange(ctx context.Context, c membership.Change) error {
-	if c.Op == membership.OpTransfer && c.Address == "" && c.From == "" {
-		return retryableError{error: errs.ErrNoLeader, untouched: true}
+	if transferLacksLeader(c) {
+		return retryableError{error: errs.ErrNoLeader, noEffect: true}
 	}
 	err := l.config.Replica.AtLeader(ctx, func(ctx context.Context) error {
 		return markRetryable(l.Apply(ctx, c))
@@ -143,7 +152,7 @@ func (l *Leader) tryChange(ctx context.Context, c membership.Change) error {
 		return l.send(leaderCtx, leader, c)
 	})
 	if err == replica.ErrUnknownLeader {
-		return retryableError{error: err, untouched: true}
+		return retryableError{error: err, noEffect: true}
 	}
 	return err
 }
@@ -162,8 +171,8 @@ func (l *Leader) send(ctx context.Context, leader string, c membership.Change) e
 		return markRetryable(protocol.RemoteStopped(errs.ErrNoLeader, leader, protocol.DecodeError(err)))
 	}
 	// The connection or the leader was lost.
-	untouched := errors.Is(err, errs.ErrUnreachable) || errors.Is(err, errs.ErrPeerRefused)
-	return retryableError{fmt.Errorf("%w: %w", errs.ErrNoLeader, err), untouched}
+	noEffect := errors.Is(err, errs.ErrUnreachable) || errors.Is(err, errs.ErrPeerRefused)
+	return retryableError{error: fmt.Errorf("%w: %w", errs.ErrNoLeader, err), noEffect: noEffect}
 }
 
 // markRetryable wraps err in a retryableError if it means that the node is not the leader or has
@@ -171,7 +180,7 @@ func (l *Leader) send(ctx context.Context, leader string, c membership.Change) e
 func markRetryable(err error) error {
 	switch {
 	case errors.Is(err, errs.ErrNoLeader), protocol.HasStopped(err):
-		return retryableError{error: err, untouched: false}
+		return retryableError{error: err, noEffect: false}
 	}
 	return err
 }
@@ -184,7 +193,7 @@ func (l *Leader) RequestJoin(ctx context.Context, leader string, p membership.Jo
 		c.Op, c.From = membership.OpMove, p.From
 	}
 	err := l.send(ctx, leader, c)
-	if _, again := errors.AsType[retryableError](err); again && !errors.Is(err, errs.ErrNoLeader) {
+	if _, retryable := errors.AsType[retryableError](err); retryable && !errors.Is(err, errs.ErrNoLeader) {
 		return fmt.Errorf("%w: %w", errs.ErrNoLeader, err)
 	}
 	return err

@@ -46,12 +46,13 @@ func votersWithout(servers []raft.Server, addresses ...string) []raft.Server {
 func (l *Leader) promoteOrDefer(ctx context.Context, address string) error {
 	return l.Reconfigure(ctx, func(servers []raft.Server) (consensus.Change, error) {
 		promote, err := promotion(servers, address)
-		if err != nil || promote == (consensus.Change{}) {
+		if alreadyVoter := promote == (consensus.Change{}); err != nil || alreadyVoter {
 			return promote, err
 		}
 		voters := consensus.Voters(servers)
-		unresponsive, err := l.Unresponsive(ctx, voters, responsesNeeded(len(voters)))
-		if err != nil || len(voters)-len(unresponsive) >= responsesNeeded(len(voters)) {
+		needed := responsesNeeded(len(voters))
+		unresponsive, err := l.Unresponsive(ctx, voters, needed)
+		if err != nil || len(voters)-len(unresponsive) >= needed {
 			return promote, err
 		}
 		return consensus.Change{}, l.recordPending(ctx, address, unresponsive)
@@ -61,11 +62,14 @@ func (l *Leader) promoteOrDefer(ctx context.Context, address string) error {
 // recordPending stores a member as a pending voter, and warns about the unresponsive voters that
 // delay its promotion. It does nothing if the member is already pending.
 func (l *Leader) recordPending(ctx context.Context, address string, unresponsive []string) error {
-	if slices.Contains(l.Waiting(), address) {
+	if slices.Contains(l.PendingVoterAddresses(), address) {
 		return nil
 	}
 	admitted, _ := l.config.State.Admitted(address)
-	err := l.UpdatePendingVoters(ctx, func(all map[string]uint64) { l.prunePending(all)[address] = admitted.Index })
+	err := l.UpdatePendingVoters(ctx, func(all map[string]uint64) {
+		l.prunePending(all)
+		all[address] = admitted.Index
+	})
 	if err != nil {
 		return err
 	}
@@ -87,27 +91,28 @@ func VotePending(unresponsive []string) error {
 		strings.Join(short, ", "), short[0])
 }
 
-// Waiting returns the sorted addresses of the pending voters. It works on any node.
-func (l *Leader) Waiting() []string {
+// PendingVoterAddresses returns the sorted addresses of the pending voters. It works on any node.
+func (l *Leader) PendingVoterAddresses() []string {
 	return slices.Sorted(maps.Keys(l.prunePending(l.StoredPendingVoters())))
 }
 
-// prunePending deletes the entries that are no longer pending voters from all, and returns all. An
-// entry is obsolete if the member was removed, was promoted, or is a standby. It is also obsolete
-// if the admission index differs: a different node, such as a read replica, now has the address.
-func (l *Leader) prunePending(all map[string]uint64) map[string]uint64 {
+// prunePending deletes the obsolete entries from a map of pending voters, and returns that map. The
+// map's values are the log indexes of the members' admissions. An entry is obsolete if the member
+// was removed, was promoted, or is a standby. It is also obsolete if the admission index differs: a
+// different node, such as a read replica, now has the address.
+func (l *Leader) prunePending(pending map[string]uint64) map[string]uint64 {
 	servers := l.Servers()
-	maps.DeleteFunc(all, func(address string, index uint64) bool {
+	maps.DeleteFunc(pending, func(address string, index uint64) bool {
 		s, member := consensus.Find(servers, address)
 		admitted, _ := l.config.State.Admitted(address)
 		return !member || s.Suffrage == raft.Voter || index != admitted.Index || l.config.State.Location(address).Standby
 	})
-	return all
+	return pending
 }
 
 // clearPending removes a member from the pending voters, so that it stays a nonvoter.
 func (l *Leader) clearPending(ctx context.Context, address string) error {
-	if !slices.Contains(l.Waiting(), address) {
+	if !slices.Contains(l.PendingVoterAddresses(), address) {
 		return nil
 	}
 	return l.UpdatePendingVoters(ctx, func(all map[string]uint64) { delete(l.prunePending(all), address) })
@@ -117,7 +122,7 @@ func (l *Leader) clearPending(ctx context.Context, address string) error {
 // placement policy has been set, the policy decides instead. promotePending returns the
 // unresponsive pending voters.
 func (l *Leader) promotePending(ctx context.Context) (unresponsive []string) {
-	pending := l.Waiting()
+	pending := l.PendingVoterAddresses()
 	if len(pending) == 0 {
 		return nil
 	}
@@ -126,13 +131,14 @@ func (l *Leader) promotePending(ctx context.Context) (unresponsive []string) {
 	if err != nil {
 		return nil
 	}
-	allowed := len(votersWithout(servers, down...)) >= responsesNeeded(len(consensus.Voters(servers)))
+	responsiveVoters := len(votersWithout(servers, down...))
+	enoughResponsive := responsiveVoters >= responsesNeeded(len(consensus.Voters(servers)))
 	var ready []string
 	for _, address := range pending {
-		hasPolicy, _ := l.Placed(address, l.config.State.Location(address))
+		hasPolicy, _ := l.AskPolicy(address, l.config.State.Location(address))
 		if slices.Contains(down, address) {
 			unresponsive = append(unresponsive, address)
-		} else if allowed || hasPolicy {
+		} else if enoughResponsive || hasPolicy {
 			ready = append(ready, address)
 		}
 	}
@@ -142,9 +148,10 @@ func (l *Leader) promotePending(ctx context.Context) (unresponsive []string) {
 }
 
 // promoteToReplace promotes pending voters if the remaining voters would otherwise have no quorum
-// after the voter at the address leaving is removed.
+// after the removal of a voter.
 func (l *Leader) promoteToReplace(ctx context.Context, leaving string) {
-	pending, servers := l.Waiting(), l.Servers()
+	pending := l.PendingVoterAddresses()
+	servers := l.Servers()
 	if s, _ := consensus.Find(servers, leaving); len(pending) == 0 || s.Suffrage != raft.Voter {
 		return
 	}
@@ -153,17 +160,19 @@ func (l *Leader) promoteToReplace(ctx context.Context, leaving string) {
 		return
 	}
 	pending = slices.DeleteFunc(pending, func(n string) bool { return slices.Contains(down, n) })
-	missing := votesMissing(len(votersWithout(servers, leaving)), len(votersWithout(servers, append(down, leaving)...)))
+	remaining := votersWithout(servers, leaving)
+	responsive := votersWithout(servers, append(down, leaving)...)
+	missing := votesMissing(len(remaining), len(responsive))
 	if missing <= len(pending) { // otherwise promoting them would not restore the quorum
 		const onStartup = false // promote them although voters are unresponsive
 		l.retryAdd(ctx, pending[:missing], onStartup)
 	}
 }
 
-// retryAdd repeats add for pending voters, in order to promote them. With onStartup, add promotes a
-// member only if enough voters are responsive, see promoteOrDefer. A pending voter can be
-// responsive and still fail to catch up, so the whole call has a timeout. Otherwise it could block
-// 'skiff leave'. The leader retries later.
+// retryAdd repeats the join of each pending voter, in order to promote it. With onStartup, the join
+// promotes a member only if enough voters are responsive, see promoteOrDefer. A pending voter can
+// be responsive and still fail to catch up, so the whole call has a timeout. Otherwise it could
+// block 'skiff leave'. The leader retries later.
 func (l *Leader) retryAdd(ctx context.Context, pending []string, onStartup bool) {
 	ctx, cancel := context.WithTimeout(ctx, 2*l.config.RPCTimeout)
 	defer cancel()

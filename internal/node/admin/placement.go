@@ -37,27 +37,35 @@ func (p *placer) Policy() (placement.Policy, bool) { return p.leader.config.Poli
 // if this node is not the leader. A member counts as responsive if it has acknowledged a heartbeat
 // within two heartbeat timeouts, and its log is not far behind. The second check is needed because
 // a voter with a hung disk still acknowledges heartbeats.
-func (p *placer) Observe(ctx context.Context) (seen []placement.Observation, leads bool) {
+func (p *placer) Observe(ctx context.Context) (observations []placement.Observation, leads bool) {
 	l := p.leader
 	term, err := l.Term()
 	if err != nil {
 		p.commits = nil
 		return nil, false
 	}
-	needed := p.committedEarlier(time.Now())
-	contacts, responsive := l.config.Raft.Transport.Acks.Contacts(), []string(nil)
+	minMatchIndex := p.committedEarlier(time.Now())
+	contacts := l.config.Raft.Transport.Acks.Contacts()
+	var responsive []string
 	p.servers = l.Servers()
 	for _, s := range p.servers {
 		address := string(s.ID)
-		contact, known := contacts[address]
-		responds := address == l.config.Address || known && contact < 2*l.config.HeartbeatTimeout
+		isSelf := address == l.config.Address
+		sinceContact, known := contacts[address]
+		responds := isSelf || known && sinceContact < 2*l.config.HeartbeatTimeout
 		if responds {
 			responsive = append(responsive, address)
 		}
-		at := l.config.State.Location(address)
-		seen = append(seen, placement.Observation{
-			Address: address, Region: at.Region, Zone: at.Zone, Standby: at.Standby, Voter: s.Suffrage == raft.Voter, Leader: address == l.config.Address,
-			Answers: responds && (address == l.config.Address || l.config.Raft.Transport.Match.Index(s.ID, term) >= needed),
+		keepsUp := isSelf || l.config.Raft.Transport.Match.Index(s.ID, term) >= minMatchIndex
+		location := l.config.State.Location(address)
+		observations = append(observations, placement.Observation{
+			Address: address,
+			Region:  location.Region,
+			Zone:    location.Zone,
+			Standby: location.Standby,
+			Voter:   s.Suffrage == raft.Voter,
+			Leader:  isSelf,
+			Answers: responds && keepsUp,
 		})
 	}
 	ctx, cancel := context.WithTimeout(ctx, l.config.RPCTimeout)
@@ -65,7 +73,7 @@ func (p *placer) Observe(ctx context.Context) (seen []placement.Observation, lea
 	if err := p.locations.Update(ctx, l, responsive); err != nil {
 		l.config.Logger.Debug("the location of a member is not known yet", "err", err)
 	}
-	return seen, true
+	return observations, true
 }
 
 // committedEarlier records the current commit index, and returns the commit index of half the
@@ -74,11 +82,13 @@ func (p *placer) Observe(ctx context.Context) (seen []placement.Observation, lea
 // unresponsive.
 func (p *placer) committedEarlier(now time.Time) (index uint64) {
 	policy, _ := p.leader.config.Policy()
-	p.commits = append(p.commits, commitAt{now, p.leader.config.Raft.CommitIndex()})
-	for len(p.commits) > 1 && now.Sub(p.commits[1].time) >= policy.ReplaceAfter/2 {
+	delay := policy.ReplaceAfter / 2
+	p.commits = append(p.commits, commitAt{time: now, index: p.leader.config.Raft.CommitIndex()})
+	// Of the samples that are old enough, keep only the newest.
+	for len(p.commits) > 1 && now.Sub(p.commits[1].time) >= delay {
 		p.commits = p.commits[1:]
 	}
-	if now.Sub(p.commits[0].time) < policy.ReplaceAfter/2 {
+	if now.Sub(p.commits[0].time) < delay {
 		return 0
 	}
 	return p.commits[0].index
@@ -97,7 +107,7 @@ func (p *placer) Apply(ctx context.Context, c placement.Change) error {
 		l.config.Logger.Warn("a change by the placement policy has failed", "change", c.Kind, "member", c.Address, "because", c.Reason, "err", err)
 	default:
 		l.config.Logger.Info("the placement policy made a change", "change", c.Kind, "member", c.Address, "because", c.Reason)
-		l.config.Placed(c)
+		l.config.OnPlacement(c)
 	}
 	return err
 }
@@ -115,8 +125,8 @@ func (p *placer) place(ctx context.Context, c placement.Change) error {
 	case placement.Promote:
 		return l.Promote(ctx, c.Address, p.servers)
 	case placement.Demote:
-		if c.By != "" { // the replacement must be able to vote before the demotion
-			if err := l.CatchUp(ctx, c.By); err != nil {
+		if replacement := c.By; replacement != "" { // it must be able to vote before the demotion
+			if err := l.CatchUp(ctx, replacement); err != nil {
 				return err
 			}
 		}

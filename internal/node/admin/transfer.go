@@ -19,25 +19,26 @@ func (l *Leader) TransferIfLeader(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, l.config.ElectionTimeout)
 	defer cancel()
-	if err := l.Transfer(ctx, ""); err != nil {
+	if err := l.Transfer(ctx, "" /* any voter */); err != nil {
 		l.config.Warn(err, "leadership transfer failed")
 	}
 }
 
-// TransferTo transfers leadership from this node to the voter to, or to any voter if to is empty.
-// It returns when the new leader is known. from is the leader at the time of the request: if to is
-// empty and from is another node, leadership has already moved.
-func (l *Leader) TransferTo(ctx context.Context, to, from string) error {
-	if to == l.config.Address || to == "" && from != l.config.Address {
+// TransferTo transfers leadership from this node to the voter target, or to any voter if target is
+// empty. It returns when the new leader is known. oldLeader is the leader at the time of the
+// request: if target is empty and oldLeader is another node, leadership has already moved.
+func (l *Leader) TransferTo(ctx context.Context, target, oldLeader string) error {
+	alreadyMoved := target == "" && oldLeader != l.config.Address
+	if target == l.config.Address || alreadyMoved {
 		return nil
 	}
 	if l.config.Raft.IsOnlyVoter() {
 		return fmt.Errorf("%w: %s is the only voter", errs.ErrQuorum, l.config.Address)
 	}
-	if s, member := consensus.Find(l.Servers(), to); to != "" && (!member || s.Suffrage != raft.Voter) {
-		return fmt.Errorf("%w: %s is not a voter", errs.ErrNotMember, to)
+	if s, member := consensus.Find(l.Servers(), target); target != "" && (!member || s.Suffrage != raft.Voter) {
+		return fmt.Errorf("%w: %s is not a voter", errs.ErrNotMember, target)
 	}
-	if err := l.Transfer(ctx, to); err != nil {
+	if err := l.Transfer(ctx, target); err != nil {
 		return err
 	}
 	for {
@@ -46,8 +47,8 @@ func (l *Leader) TransferTo(ctx context.Context, to, from string) error {
 		case leader == "" || leader == l.config.Address && !l.config.Raft.IsLeader(): // keep waiting
 		case leader == l.config.Address:
 			return fmt.Errorf("%w: %s was elected again", errs.ErrNoLeader, leader)
-		case to != "" && leader != to:
-			return fmt.Errorf("%w: %s was elected instead of %s", errs.ErrPeerRefused, leader, to)
+		case target != "" && leader != target:
+			return fmt.Errorf("%w: %s was elected instead of %s", errs.ErrPeerRefused, leader, target)
 		default:
 			return nil
 		}

@@ -19,24 +19,25 @@ import (
 var errMembersChanged = errors.New("the membership has changed since the decision")
 
 // Promote waits until a member has caught up, and makes it a voter, as [Leader.Change] does for a
-// joining member. It fails if the configuration no longer equals seen.
-func (l *Leader) Promote(ctx context.Context, address string, seen []raft.Server) error {
+// joining member. It fails if the configuration no longer equals expected.
+func (l *Leader) Promote(ctx context.Context, address string, expected []raft.Server) error {
 	if err := l.CatchUp(ctx, address); err != nil {
 		return err
 	}
 	return l.Reconfigure(ctx, func(servers []raft.Server) (consensus.Change, error) {
-		if !slices.Equal(servers, seen) {
+		if !slices.Equal(servers, expected) {
 			return consensus.Change{}, errMembersChanged
 		}
 		return consensus.Change{Kind: consensus.AddVoter, Server: address}, nil
 	})
 }
 
-// Demote turns a voter into a standby. It fails if the configuration no longer equals seen, on
-// which the decision was based. The error is errs.ErrQuorum if the remaining responsive voters
-// would not be a quorum. To demote itself, the leader transfers leadership and returns
-// consensus.ErrNotLeading; the new leader must then make the change.
-func (l *Leader) Demote(ctx context.Context, address string, seen []raft.Server) error {
+// Demote turns a voter into a standby: a nonvoter that the placement policy may promote again. It
+// fails if the configuration no longer equals expected, on which the decision was based. The error
+// is errs.ErrQuorum if the remaining responsive voters would not be a quorum. To demote itself, the
+// leader transfers leadership and returns consensus.ErrNotLeading; the new leader must then make
+// the change.
+func (l *Leader) Demote(ctx context.Context, address string, expected []raft.Server) error {
 	if address == l.config.Address {
 		return l.handOver(ctx)
 	}
@@ -49,10 +50,11 @@ func (l *Leader) Demote(ctx context.Context, address string, seen []raft.Server)
 		return err
 	}
 	return l.Reconfigure(ctx, func(servers []raft.Server) (consensus.Change, error) {
-		if !slices.Equal(servers, seen) {
+		if !slices.Equal(servers, expected) {
 			return consensus.Change{}, errMembersChanged
 		}
-		return consensus.Change{Kind: consensus.DemoteVoter, Server: address}, l.checkQuorumWithout(ctx, servers, membership.Change{Address: address})
+		err := l.checkQuorumWithout(ctx, servers, membership.Change{Address: address})
+		return consensus.Change{Kind: consensus.DemoteVoter, Server: address}, err
 	})
 }
 
@@ -88,7 +90,9 @@ func (u *Locations) Update(ctx context.Context, l *Leader, addresses []string) (
 	for _, address := range addresses {
 		current := l.config.Progress(address)
 		current.Term, current.Index = 0, 0 // compare only the fields that change with a restart
-		if start, known := before[address]; known && start == current && address != l.config.Address {
+		recorded, known := before[address]
+		sameProcess := known && recorded == current
+		if sameProcess && address != l.config.Address { // this node's own location needs no request
 			u.recorded[address] = current
 			continue
 		}

@@ -48,9 +48,9 @@ func (c *Counters) now() time.Time { return c.created.Add(time.Since(c.created))
 func (c *Counters) countWrite(begun time.Time, err error) {
 	switch {
 	case err == nil:
-		c.writesApplied(begun, 1, 0)
+		c.writesApplied(begun, 1, 0 /* conflicts */)
 	case errors.Is(err, errs.ErrConflict), errors.Is(err, errs.ErrReadOnly): // as in countOutcomes
-		c.writesApplied(begun, 1, 1)
+		c.writesApplied(begun, 1, 1 /* conflicts */)
 	case errors.Is(err, errs.ErrRejected): // the caller's mistake, such as a denied write
 	default:
 		c.writesFailed(1, err)
@@ -75,9 +75,9 @@ func (c *Counters) countOutcomes(begun time.Time, outcomes []command.Outcome) {
 	for _, o := range outcomes {
 		switch o.Status {
 		case command.StatusOK:
-			denied := 0
+			denied := 0 // these writes count neither as written nor as conflicts
 			for _, r := range o.Rejected {
-				if _, d := r.Missing(); d {
+				if _, isDenied := r.MissingPermission(); isDenied {
 					denied++
 				}
 			}
@@ -90,11 +90,11 @@ func (c *Counters) countOutcomes(begun time.Time, outcomes []command.Outcome) {
 	}
 }
 
-// writesApplied counts writes that the state machine has processed. rejected of them had a
-// conflict.
-func (c *Counters) writesApplied(begun time.Time, writes, rejected int) {
-	c.Written.Add(uint64(writes - rejected))
-	c.Conflicts.Add(uint64(rejected))
+// writesApplied counts writes that the state machine has processed. writes is their total number,
+// which includes the conflicts.
+func (c *Counters) writesApplied(begun time.Time, writes, conflicts int) {
+	c.Written.Add(uint64(writes - conflicts))
+	c.Conflicts.Add(uint64(conflicts))
 	c.WriteTimes.Since(begun, uint32(writes))
 }
 

@@ -88,7 +88,7 @@ func New(c Config) *Database {
 // As returns a handle with the permissions of caller. The views that the handle opens are tracked
 // in views.
 func (d *Database) As(caller access.Caller, views *openviews.Set) *Handle {
-	return &Handle{d, views, caller}
+	return &Handle{Database: d, views: views, caller: caller}
 }
 
 // Await blocks until the local state is recent enough for a read at the given consistency level.

@@ -30,7 +30,9 @@ type Handle struct {
 
 // As returns a handle whose permissions are the intersection of h's permissions and the role's
 // permissions.
-func (h *Handle) As(role string) *Handle { return &Handle{h.Database, h.views, h.caller.As(role)} }
+func (h *Handle) As(role string) *Handle {
+	return &Handle{Database: h.Database, views: h.views, caller: h.caller.As(role)}
+}
 
 // Node returns the address of the node.
 func (h *Handle) Node() string { return h.config.Address }
@@ -123,19 +125,20 @@ func (h *Handle) Get(ctx context.Context, consistency byte, key []byte, ro *opt.
 // readWhenCurrent calls read, and may call it twice, see [replica.Replica.ReadSpeculatively]. If it
 // returns nil, the last call saw a state that is recent enough for the consistency level.
 func (h *Handle) readWhenCurrent(ctx context.Context, consistency byte, read func()) (err error) {
-	// A slot limits concurrent reads; most reads have none. It must be taken after the wait and
-	// before the read, which rules out a speculative read.
-	slot, done := budget.SlotOf(ctx), false
+	// ctx may carry a slot of a semaphore that limits concurrent reads; usually it does not. The
+	// slot must be taken after the wait and before the read, which rules out a speculative read.
+	slot := budget.SlotOf(ctx)
+	alreadyRead := false
 	if consistency == protocol.LinearizableReads && slot == nil {
 		if err := h.config.Life.Begin(); err != nil {
 			return err
 		}
 		defer h.config.Life.Done()
-		done, err = h.Replica.ReadSpeculatively(ctx, read)
+		alreadyRead, err = h.Replica.ReadSpeculatively(ctx, read)
 	} else if err = h.Await(ctx, consistency); err == nil {
 		err = slot.Take(ctx)
 	}
-	if err == nil && !done {
+	if err == nil && !alreadyRead {
 		read()
 	}
 	return err

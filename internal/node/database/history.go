@@ -70,9 +70,9 @@ func (h history) Read(index uint64) (*feed.Commit, error) {
 	}
 	for i, w := range c.Writes {
 		for _, op := range w.Ops {
-			before := previous[len(commit.Changes)]
+			before := previous[len(commit.Changes)] // keyed by the change's position in the entry
 			commit.Changes = append(commit.Changes, feed.Change{
-				Name: op.Written(index, c.Seq+uint64(i)), Value: op.Value, Deleted: op.Kind == command.OpDelete,
+				Name: op.WrittenKey(index, c.Seq+uint64(i)), Value: op.Value, Deleted: op.Kind == command.OpDelete,
 				Previous: before.Value, PreviousVersion: before.Version,
 			})
 		}
@@ -92,7 +92,8 @@ func (h history) Fetch(ctx context.Context, index uint64, ranges []util.Range) (
 	var found protocol.HistoryReply
 	compacted := &feed.CompactedError{Wanted: index}
 	var lastErr error
-	compactedReplies, behind := 0, false
+	compactedReplies := 0
+	anyBehind := false
 	request := protocol.HistoryRequest{From: index, Ranges: ranges}
 	rpc.First(ctx, h.others(), func(ctx context.Context, _ int, member string) bool {
 		reply, err := h.fetchFrom(ctx, member, request)
@@ -105,8 +106,8 @@ func (h history) Fetch(ctx context.Context, index uint64, ranges []util.Range) (
 		case reply.Next > index:
 			found = reply
 		case reply.Oldest == 0: // the member has not applied the entry yet
-			behind = true
-		default:
+			anyBehind = true
+		default: // the member has compacted the entry too
 			compactedReplies++
 			if compacted.Oldest == 0 || reply.Oldest < compacted.Oldest {
 				compacted.Oldest = reply.Oldest
@@ -118,7 +119,7 @@ func (h history) Fetch(ctx context.Context, index uint64, ranges []util.Range) (
 	case found.Next > index:
 		feed.SetHashes(found.Commits, found.Hashes)
 		return found.Commits, found.Next, nil
-	case behind:
+	case anyBehind:
 		return nil, 0, errs.WithCause(errs.ErrUnreachable, fmt.Errorf("the other members are behind version %d", index))
 	case compactedReplies > 0 || lastErr == nil:
 		return nil, 0, compacted
@@ -150,12 +151,13 @@ func (h history) fetchFrom(ctx context.Context, member string, request protocol.
 // returns 0 for entries that cannot identify a history: raft's own entries can be identical in two
 // histories, and relocating a cluster rewrites the entries that contain addresses.
 func hashOf(entry *raft.Log) uint64 {
-	if entry.Type != raft.LogCommand || command.IsInit(entry.Data) || command.IsAdmit(entry.Data) || command.IsLocation(entry.Data) {
+	rewrittenByRelocation := command.IsInit(entry.Data) || command.IsAdmit(entry.Data) || command.IsLocation(entry.Data)
+	if entry.Type != raft.LogCommand || rewrittenByRelocation {
 		return 0
 	}
-	var alone storage.History
-	alone.Follow(storage.Position{Index: entry.Index, Term: entry.Term}, entry.Extensions, entry.Data)
-	return alone.Applied.Sum
+	var singleEntry storage.History // starts empty, so that the hash covers only this entry
+	singleEntry.Follow(storage.Position{Index: entry.Index, Term: entry.Term}, entry.Extensions, entry.Data)
+	return singleEntry.Applied.Sum
 }
 
 // returnsHashes reports whether the cluster's feature level allows hashes in watch cursors. Version
@@ -199,26 +201,26 @@ func (h history) hashAt(index uint64) (uint64, error) {
 }
 
 // verify returns feed.ErrUnknownVersion if the hash in a watch position belongs to a different
-// history. This node must have applied at.Index. If neither this node nor a responsive member still
-// has the last write before the position, the hash is accepted: the history after the position may
-// still be complete, as on a node that has just received a snapshot.
-func (h history) verify(ctx context.Context, at feed.Position) error {
-	here, err := h.hashAt(at.Index)
+// history. This node must have applied position.Index. If neither this node nor a responsive member
+// still has the last write before the position, the hash is accepted: the history after the
+// position may still be complete, as on a node that has just received a snapshot.
+func (h history) verify(ctx context.Context, position feed.Position) error {
+	clusterHash, err := h.hashAt(position.Index)
 	if err != nil {
 		return err
 	}
-	if here == 0 { // this node's log no longer has that write, so ask the other members
+	if clusterHash == 0 { // this node's log no longer has that write, so ask the other members
 		ctx, cancel := context.WithTimeout(ctx, h.config.RPCTimeout/4) // an unresponsive member must not delay every watch
 		defer cancel()
 		var remoteHash atomic.Uint64
 		rpc.First(ctx, h.others(), func(ctx context.Context, _ int, member string) bool {
-			reply, _ := h.fetchFrom(ctx, member, protocol.HistoryRequest{From: at.Index + 1, OnlyHash: true})
+			reply, _ := h.fetchFrom(ctx, member, protocol.HistoryRequest{From: position.Index + 1, OnlyHash: true})
 			return reply.Before != 0 && remoteHash.CompareAndSwap(0, reply.Before)
 		})
-		here = remoteHash.Load()
+		clusterHash = remoteHash.Load()
 	}
-	if here != 0 && here != at.Hash {
-		return fmt.Errorf("%w: the history up to version %d differs from the cursor's; the cluster's data was rolled back", feed.ErrUnknownVersion, at.Index)
+	if clusterHash != 0 && clusterHash != position.Hash {
+		return fmt.Errorf("%w: the history up to version %d differs from the cursor's; the cluster's data was rolled back", feed.ErrUnknownVersion, position.Index)
 	}
 	return nil
 }
@@ -236,7 +238,9 @@ func (d *Database) History(ctx context.Context, r protocol.HistoryRequest) (repl
 		}
 		return reply, nil
 	}
-	for size := 0; size < protocol.MaxScanBytes && reply.Next < r.From+maxEntries && reply.Next <= d.State.Applied() && ctx.Err() == nil; reply.Next++ {
+	size := 0
+	hasRoom := func() bool { return size < protocol.MaxScanBytes && reply.Next < r.From+maxEntries }
+	for ; hasRoom() && reply.Next <= d.State.Applied() && ctx.Err() == nil; reply.Next++ {
 		c, err := (history{d}).Read(reply.Next)
 		if errors.Is(err, feed.ErrCompacted) {
 			first, err := d.Log.FirstIndex()
@@ -250,7 +254,8 @@ func (d *Database) History(ctx context.Context, r protocol.HistoryRequest) (repl
 			continue
 		}
 		if part := c.Part(r.Ranges); len(part.Changes) > 0 {
-			reply.Commits, reply.Hashes = append(reply.Commits, part), append(reply.Hashes, part.Hash)
+			reply.Commits = append(reply.Commits, part)
+			reply.Hashes = append(reply.Hashes, part.Hash)
 			size += part.Size()
 		}
 	}

@@ -27,7 +27,7 @@ type View interface {
 	Has(ctx context.Context, key []byte, ro *opt.ReadOptions) (bool, error)
 	// Hash hashes the first key-value pairs of a range, see [rangehash.Of].
 	Hash(ctx context.Context, keys util.Range, trim int, size int64) (rangehash.Hash, error)
-	// Backup returns the piece of a backup that follows the stored key after. It requires the admin
+	// Backup returns the piece of a backup that follows the given stored key. It requires the admin
 	// permission.
 	Backup(ctx context.Context, after []byte) (backup.Piece, error)
 }
@@ -36,6 +36,7 @@ type View interface {
 func (h *Handle) View(ctx context.Context, consistency byte) (View, error) {
 	begun := h.Counters.now()
 	var snap *storage.Snapshot
+	// The caller's permissions are checked below, against the table in the snapshot.
 	err := h.unrestricted().read(ctx, consistency, access.Any, func(s *storage.Store) (err error) {
 		snap, err = s.Snapshot()
 		return err

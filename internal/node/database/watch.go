@@ -22,9 +22,10 @@ import (
 // notifications, which are commits without changes; the protocol calls them marks. Only Current and
 // Close may be called concurrently with other methods.
 type Watch interface {
-	// Begin starts the watch after the given position, or at the latest version if now is true. It
-	// returns the starting position.
-	Begin(ctx context.Context, after feed.Position, now bool) (feed.Position, error)
+	// Begin starts the watch after the given position, or at the latest version if atLatest is
+	// true. It returns the starting position.
+	Begin(ctx context.Context, after feed.Position, atLatest bool) (feed.Position, error)
+
 	// Next blocks until the next commit with changes, or until a progress notification is due.
 	// stale is true for a notification if the node cannot confirm that the watch has seen all
 	// changes.
@@ -104,8 +105,8 @@ func (w *watch) mayRead(ctx context.Context) error {
 	return nil
 }
 
-func (w *watch) Begin(ctx context.Context, after feed.Position, now bool) (feed.Position, error) {
-	if now || after.Index > w.State.Applied() {
+func (w *watch) Begin(ctx context.Context, after feed.Position, atLatest bool) (feed.Position, error) {
+	if atLatest || after.Index > w.State.Applied() {
 		if err := w.Await(ctx, protocol.LinearizableReads); err != nil {
 			return after, err
 		}
@@ -116,14 +117,14 @@ func (w *watch) Begin(ctx context.Context, after feed.Position, now bool) (feed.
 	if err := w.checkPrevious(feed.Commit{}); err != nil {
 		return after, err
 	}
-	if now {
+	if atLatest {
 		after = feed.Position{Index: w.State.Applied()}
 	}
 	err := w.checkApplied(after.Index)
 	if err != nil {
 		return after, err
 	}
-	if after.Hash == 0 {
+	if after.Hash == 0 { // there is no hash to verify, so add it to the position
 		after, err = history{w.Database}.positionAt(after.Index)
 	} else {
 		err = history{w.Database}.verify(ctx, after)
@@ -148,41 +149,56 @@ func (w *watch) checkApplied(index uint64) error {
 // has an example.
 func (w *watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error) {
 	if w.deferred != nil {
-		c, w.deferred = *w.deferred, nil
+		c = *w.deferred
+		w.deferred = nil
 		return c, false, nil
 	}
 	for {
-		due := w.untilNotification()
-		if w.notifyAt == 0 && due <= 0 && !w.scheduleNotification(ctx) {
-			c, err = w.notification(w.changes.Position(), w.contextError(ctx))
-			return c, true, err
+		timeout := w.untilNotification()
+		notificationDue := w.notifyAt == 0 && timeout <= 0
+		if notificationDue && !w.scheduleNotification(ctx) { // the leader has not confirmed a read index
+			return w.staleNotification(ctx)
 		}
 		switch {
 		case w.notifyAt > 0: // a notification is pending, so do not wait for new changes
-			due = 0
+			timeout = 0
 		case w.polled: // Current provides the notifications while Next blocks
-			due = feed.Never
+			timeout = feed.Never
 		}
-		c, err = w.changes.Next(ctx, due, w.notifyAt)
+		c, err = w.changes.Next(ctx, timeout, w.notifyAt)
 		switch {
 		case errors.Is(err, errs.ErrUnreachable) && w.contextError(ctx) == nil: // only other members have the next change
 			w.sleepOneInterval(ctx)
-			c, err = w.notification(w.changes.Position(), w.contextError(ctx))
-			return c, true, err
+			return w.staleNotification(ctx)
 		case err != nil:
 			return c, false, cmp.Or(w.contextError(ctx), err)
 		case w.notifyAt > 0 && c.Index > w.notifyAt && len(c.Changes) > 0:
+			// The commit follows the pending notification, so defer it to the next call. Notify for
+			// the index before the commit, because Gather may already have passed notifyAt.
 			later := c // copy c, which is overwritten with the notification
 			w.deferred = &later
-			c, err = w.notification(c.Index-1, cmp.Or(w.mayRead(ctx), w.checkPrevious(c))) // not notifyAt: Gather may have passed it
+			c, err = w.notification(c.Index-1, w.mayDeliver(ctx, c))
 			return c, false, err
-		case w.notifyAt > 0 && len(c.Changes) == 0:
+		case w.notifyAt > 0 && len(c.Changes) == 0: // all changes up to notifyAt were returned
 			c, err = w.notification(c.Index, w.mayRead(ctx))
 			return c, false, err
 		case len(c.Changes) > 0:
-			return c, false, cmp.Or(w.mayRead(ctx), w.checkPrevious(c))
+			return c, false, w.mayDeliver(ctx, c)
 		}
 	}
+}
+
+// mayDeliver returns an error if the caller has lost the permission to read the watched ranges, or
+// wants previous values that are not available for c.
+func (w *watch) mayDeliver(ctx context.Context, c feed.Commit) error {
+	return cmp.Or(w.mayRead(ctx), w.checkPrevious(c))
+}
+
+// staleNotification returns the results of Next if the node cannot confirm that the watch has seen
+// all changes: a progress notification for the watch's position, marked as stale.
+func (w *watch) staleNotification(ctx context.Context) (c feed.Commit, stale bool, err error) {
+	c, err = w.notification(w.changes.Position(), w.contextError(ctx))
+	return c, true, err
 }
 
 // DefaultProgress is the default interval between progress notifications.
@@ -202,26 +218,31 @@ const (
 	notificationAlignment  = 100 * time.Millisecond
 )
 
-// untilNotification returns the time until the next progress notification.
+// untilNotification returns the time until the next progress notification is due. It first updates
+// lastDelivered, from which the interval is counted. Points in time are relative to
+// Database.created.
 func (w *watch) untilNotification() time.Duration {
-	now, every := time.Since(w.created), w.interval()
-	if notified := w.lastNotified.Load(); now-time.Duration(notified) > every/10 {
+	now := time.Since(w.created)
+	interval := w.interval()
+	notified := w.lastNotified.Load()
+	if age := now - time.Duration(notified); age > interval/10 {
 		w.lastDelivered = time.Duration(notified)
 	} else {
 		// The client discards a notification from Current if a change arrives first. A very recent
 		// notification therefore does not count as delivered.
 		w.lastNotified.CompareAndSwap(notified, int64(w.lastDelivered))
 	}
-	at := w.lastDelivered + every
+	dueAt := w.lastDelivered + interval
 	switch {
 	case w.polled:
 		// Current yields no notification while changes keep arriving. Next then sends one itself, a
 		// quarter of an interval late.
-		return at + every/4 - now
-	case w.progress < DefaultProgress:
-		return at - now
+		return dueAt + interval/4 - now
+	case w.progress < DefaultProgress: // short intervals are not aligned
+		return dueAt - now
 	}
-	return (at + notificationAlignment).Truncate(notificationAlignment) - now
+	// Round up, so that the notifications of many watches share one read index request.
+	return (dueAt + notificationAlignment).Truncate(notificationAlignment) - now
 }
 
 // interval returns the time between progress notifications. It is longer than the caller requested
@@ -266,13 +287,15 @@ func (w *watch) notification(index uint64, err error) (feed.Commit, error) {
 // Current reports whether the caller may send a progress notification for index, see [Watch]. It
 // returns false if the node throttles notifications and the next one is not due yet.
 func (w *watch) Current(ctx context.Context, index uint64) (bool, error) {
-	if err := cmp.Or(w.mayRead(ctx), w.checkPrevious(feed.Commit{})); err != nil {
+	if err := w.mayDeliver(ctx, feed.Commit{}); err != nil {
 		return false, err
 	}
 	// The caller polls at its requested interval or slightly faster, even when this node throttles
 	// notifications. So it soon notices if this node is partitioned.
-	early := time.Since(w.created)-time.Duration(w.lastNotified.Load()) < w.interval()-w.progress/2
-	if w.interval() > w.progress && early || !w.changes.Current(ctx, index) {
+	sinceNotified := time.Since(w.created) - time.Duration(w.lastNotified.Load())
+	notDueYet := sinceNotified < w.interval()-w.progress/2 // half a poll early is close enough
+	throttled := w.interval() > w.progress
+	if throttled && notDueYet || !w.changes.Current(ctx, index) {
 		return false, nil
 	}
 	w.lastNotified.Store(int64(time.Since(w.created)))
@@ -302,12 +325,12 @@ func (w *watch) sleepOneInterval(ctx context.Context) {
 
 // Gather returns c and the commits that are available without waiting, see [Watch].
 func (w *watch) Gather(ctx context.Context, c feed.Commit) (commits []feed.Commit, err error) {
-	if len(c.Changes) == 0 {
+	if len(c.Changes) == 0 { // a progress notification
 		commits = []feed.Commit{c}
 	}
 	for size := 0; len(c.Changes) > 0; {
 		// Permissions and settings may have changed since the commit was read.
-		if err := cmp.Or(w.mayRead(ctx), w.checkPrevious(c)); err != nil {
+		if err := w.mayDeliver(ctx, c); err != nil {
 			if len(commits) == 0 {
 				return nil, err
 			}
@@ -319,7 +342,8 @@ func (w *watch) Gather(ctx context.Context, c feed.Commit) (commits []feed.Commi
 		if size >= protocol.MaxScanBytes {
 			break
 		}
-		c, err = w.changes.Next(ctx, 0, 0)
+		const noWait, anyIndex = 0, 0 // return at once, however far the watcher has read the log
+		c, err = w.changes.Next(ctx, noWait, anyIndex)
 		if errors.Is(err, errs.ErrUnreachable) { // only other members have the next change; Next waits for them
 			break
 		}

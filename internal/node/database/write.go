@@ -56,7 +56,8 @@ func (h *Handle) Submit(ctx context.Context, cmd []byte, writes int) (command.Re
 	begun := time.Now()
 	res, err := h.Replica.SendForClient(ctx, h.caller, cmd)
 	h.Counters.countCommand(begun, writes, res, err)
-	h.Counters.reportIfSlowWrite(begun, writes == 0 || command.IsInBackground(cmd), res.Index, err)
+	exemptFromSlowLog := writes == 0 || command.IsInBackground(cmd)
+	h.Counters.reportIfSlowWrite(begun, exemptFromSlowLog, res.Index, err)
 	return res, err
 }
 
@@ -130,7 +131,7 @@ func (h *Handle) Lease(ctx context.Context, q lease.Request) (lease.Reply, error
 			return reply, err
 		}
 	}
-	q.Name, q.Value = nil, nil
+	q.Name, q.Value = nil, nil // the request without the key
 	return h.Replica.Lease(ctx, q)
 }
 

@@ -46,8 +46,8 @@ func CostOf(c *command.Command, storedSize func(key []byte) (size int, exists bo
 			}
 			if op.Kind == command.OpAppend { // creates a new key, with a generated suffix
 				size += command.SuffixLen
-			} else if before, exists := storedSize(op.Key); exists {
-				size = max(len(op.Value)-before, 0)
+			} else if oldSize, exists := storedSize(op.Key); exists {
+				size = max(len(op.Value)-oldSize, 0)
 			}
 			cost.growth[keyspace.ControlRecords[i]] += int64(size)
 		}

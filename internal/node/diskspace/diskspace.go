@@ -55,5 +55,6 @@ func (r Report) String() string {
 	if r.Others > 0 {
 		shared = fmt.Sprintf(" for %d nodes", r.Others+1)
 	}
-	return fmt.Sprintf("%d MiB free and a reserve of %d MiB%s (--disk-reserve)", r.Free>>20, (r.Reserve+1<<20-1)>>20, shared)
+	reserveMiB := (r.Reserve + 1<<20 - 1) >> 20 // rounded up
+	return fmt.Sprintf("%d MiB free and a reserve of %d MiB%s (--disk-reserve)", r.Free>>20, reserveMiB, shared)
 }

@@ -89,12 +89,12 @@ func (g *Guard) Admit(ctx context.Context, size int, cost func() Cost) error {
 		return nil
 	}
 	switch c := cost(); {
-	case !c.writes:
+	case !c.writes: // a tiny command, such as opening a session, is always admitted
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		g.logged += int64(size)
 		return nil
-	case c.data || !g.spend(c):
+	case c.data || !g.spend(c): // user data, or control records beyond their budget
 		return g.admitData(ctx, int64(size))
 	}
 	return g.admitExempt(ctx, int64(size))
@@ -106,20 +106,20 @@ func (g *Guard) admitData(ctx context.Context, size int64) error {
 	timeout := time.NewTimer(maxWait)
 	defer timeout.Stop()
 	for {
-		pending, full := g.tryAdmit(size, reserve)
-		if full == nil {
+		pollDone, fullVoters := g.tryAdmit(size, reserve)
+		if fullVoters == nil {
 			return nil
 		}
-		if pending != nil {
+		if pollDone != nil {
 			select {
-			case <-pending:
+			case <-pollDone:
 				continue
 			case <-timeout.C:
 			case <-ctx.Done():
 				return errs.ContextError(ctx)
 			}
 		}
-		return fmt.Errorf("%w: %s; %s", errs.ErrNoSpace, strings.Join(full, ", "), Remedies)
+		return fmt.Errorf("%w: %s; %s", errs.ErrNoSpace, strings.Join(fullVoters, ", "), Remedies)
 	}
 }
 
@@ -131,16 +131,16 @@ func (g *Guard) admitExempt(ctx context.Context, size int64) error {
 		minFree = bulkFloor
 	}
 	for begun := time.Now(); ; {
-		pending, full := g.tryAdmit(size, minFree)
-		if full == nil {
+		pollDone, fullVoters := g.tryAdmit(size, minFree)
+		if fullVoters == nil {
 			return nil
 		}
 		if time.Since(begun) >= floorWait {
 			return fmt.Errorf("%w, even for deletions: %s; delete fewer keys at a time, close open snapshots and iterators, or free other space on the disks",
-				errs.ErrNoSpace, strings.Join(full, ", "))
+				errs.ErrNoSpace, strings.Join(fullVoters, ", "))
 		}
 		select {
-		case <-pending:
+		case <-pollDone:
 		case <-time.After(maxWait):
 		case <-ctx.Done():
 			return errs.WithCause(errs.ErrNoSpace, errs.ContextError(ctx))
@@ -162,9 +162,9 @@ func (g *Guard) spend(c Cost) bool {
 }
 
 // tryAdmit admits a command if a majority of voters stays above a threshold. Otherwise it returns
-// descriptions of the full voters. If a running poll may change the result, pending is a channel
+// descriptions of the full voters. If a running poll may change the result, pollDone is a channel
 // that is closed when any poll finishes.
-func (g *Guard) tryAdmit(size int64, minFree threshold) (pending <-chan struct{}, full []string) {
+func (g *Guard) tryAdmit(size int64, minFree threshold) (pollDone <-chan struct{}, full []string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now := time.Now()
@@ -173,15 +173,19 @@ func (g *Guard) tryAdmit(size int64, minFree threshold) (pending <-chan struct{}
 		return nil, nil
 	}
 	g.syncVoters(g.config.Voters())
-	g.fastPathLimit, g.fastPathUntil = math.MaxInt64, now.Add(pollInterval)
+	// Renew the fast path. pollIfDue shortens it to the next poll of any voter.
+	g.fastPathLimit = math.MaxInt64
+	g.fastPathUntil = now.Add(pollInterval)
 	for address, v := range g.voters {
 		g.pollIfDue(address, v, now, size, minFree)
-		if v.polling && (!v.unreachable || now.Sub(v.polledAt) < maxWait) { // an unreachable voter may have recovered
-			pending = g.changed
+		// An unreachable voter may have recovered, so its poll is worth a short wait.
+		replyExpected := !v.unreachable || now.Sub(v.polledAt) < maxWait
+		if v.polling && replyExpected {
+			pollDone = g.changed
 		}
 	}
 	if g.fullVoters(size, reserve) == nil {
-		clear(g.spent)
+		clear(g.spent) // space is not short, so the budgets for control records start over
 	} else {
 		g.fastPathLimit = 0
 	}
@@ -189,7 +193,7 @@ func (g *Guard) tryAdmit(size int64, minFree threshold) (pending <-chan struct{}
 	if full == nil {
 		g.logged += size
 	}
-	return pending, full
+	return pollDone, full
 }
 
 // fullVoters describes the voters that would fall below a threshold if size more bytes were logged.
@@ -229,27 +233,39 @@ func (g *Guard) syncVoters(addresses []string) {
 // belowThreshold estimates whether the voter would be below a threshold once Guard.logged has
 // reached logged.
 func (v *voter) belowThreshold(logged int64, minFree threshold) bool {
-	return minFree(v.report) > 0 && v.report.Free-copies*(logged-v.loggedAtReport) < minFree(v.report)
+	required := minFree(v.report) // 0 if the voter has no such threshold
+	estimatedFree := v.report.Free - copies*(logged-v.loggedAtReport)
+	return required > 0 && estimatedFree < required
+}
+
+// bytesPerPoll returns the number of logged bytes after which the voter is polled early: a fraction
+// of its free space above the threshold.
+func (v *voter) bytesPerPoll(minFree threshold) int64 {
+	required := minFree(v.report)
+	spare := v.report.Free - required
+	if required <= 0 || spare <= 0 || v.unreachable {
+		return math.MaxInt64 / 2 // never; halved so that the caller's sum does not overflow
+	}
+	nodesOnDisk := int64(max(v.report.Others, 0) + 1)
+	return spare/pollFraction/nodesOnDisk + 1
 }
 
 // pollIfDue polls a voter in the background if its report is old, or too many bytes were logged
 // since the last poll. It lowers g.fastPathLimit and g.fastPathUntil to the point at which the next
 // poll is due. The caller holds mu.
 func (g *Guard) pollIfDue(address string, v *voter, now time.Time, size int64, minFree threshold) {
-	// step is the number of logged bytes after which the voter is polled early.
-	step := int64(math.MaxInt64 / 2)
-	if spare := v.report.Free - minFree(v.report); minFree(v.report) > 0 && spare > 0 && !v.unreachable {
-		step = spare/pollFraction/int64(max(v.report.Others, 0)+1) + 1 // other nodes share the disk
-	}
-	unreported := g.logged - v.loggedAtPoll
+	bytesPerPoll := v.bytesPerPoll(minFree)
+	loggedSincePoll := g.logged - v.loggedAtPoll
+	reportIsOld := now.Sub(v.polledAt) >= pollInterval || loggedSincePoll >= bytesPerPoll
 	// Also poll if the report showed enough space, and only the estimate since then says otherwise.
-	due := now.Sub(v.polledAt) >= pollInterval || unreported >= step ||
-		unreported > 0 && !v.unreachable && v.report.Free > minFree(v.report) && v.belowThreshold(g.logged+size, minFree)
-	if due && !v.polling {
-		v.polledAt, v.loggedAtPoll = now, g.logged
+	reportedSpace := !v.unreachable && v.report.Free > minFree(v.report)
+	fullByEstimate := loggedSincePoll > 0 && reportedSpace && v.belowThreshold(g.logged+size, minFree)
+	if (reportIsOld || fullByEstimate) && !v.polling {
+		v.polledAt = now
+		v.loggedAtPoll = g.logged
 		v.polling = g.config.Tasks.Go(func() { g.poll(address, v) })
 	}
-	g.fastPathLimit = min(g.fastPathLimit, v.loggedAtPoll+step)
+	g.fastPathLimit = min(g.fastPathLimit, v.loggedAtPoll+bytesPerPoll)
 	if next := v.polledAt.Add(pollInterval); !v.polling && next.Before(g.fastPathUntil) {
 		g.fastPathUntil = next
 	}
@@ -260,11 +276,13 @@ func (g *Guard) poll(address string, v *voter) {
 	report, err := g.config.Ask(address)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	v.polling, v.unreachable = false, err != nil
+	v.polling = false
+	v.unreachable = err != nil
 	if err == nil {
-		v.report, v.loggedAtReport = report, v.loggedAtPoll
+		v.report = report
+		v.loggedAtReport = v.loggedAtPoll
 	}
-	g.fastPathLimit = 0
+	g.fastPathLimit = 0 // makes the next command check the new report
 	close(g.changed)
 	g.changed = make(chan struct{})
 }

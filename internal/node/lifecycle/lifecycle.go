@@ -74,7 +74,8 @@ func (l *Life) Change(from, to Phase) bool {
 func (l *Life) Run(announce func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.phase, l.started = Running, time.Now()
+	l.phase = Running
+	l.started = time.Now()
 	announce()
 }
 
@@ -124,8 +125,8 @@ func (l *Life) Close(result error) {
 	close(l.closed)
 }
 
-// AwaitClose waits until the node has stopped, and returns the result of Stop. It gives up, with
-// closed false, once ctx is done and the time notBefore has passed.
+// AwaitClose waits until the node has stopped, and returns the result of Stop. It gives up, and
+// returns false, once ctx is done and the time notBefore has passed.
 func (l *Life) AwaitClose(ctx context.Context, notBefore time.Time) (result error, closed bool) { //nolint:staticcheck // the error is no failure of AwaitClose
 	select {
 	case <-l.closed:
@@ -162,7 +163,7 @@ func (l *Life) BeginRequest(ctx context.Context, longPoll bool) (_ context.Conte
 	if err := l.Begin(); err != nil {
 		return nil, nil, err
 	}
-	l.Done()
+	l.Done() // Begin has only checked that the node is running
 	ctx, cancel := l.UntilStopped(ctx)
 	return ctx, cancel, nil
 }

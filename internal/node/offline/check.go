@@ -115,19 +115,21 @@ func (c *checker) examine() error {
 	if c.outdated != nil {
 		return c.outdated
 	}
-	dir, kind := c.path("raft"), c.report.LogStore
-	log := raftlog.LogPath(dir, kind)
-	c.runCheck(log, func() (err error) {
-		c.log, err = raftlog.OpenReadOnly(c.ctx, dir, kind, c.addProblem)
+	raftDir := c.path("raft")
+	kind := c.report.LogStore
+	logPath := raftlog.LogPath(raftDir, kind)
+	c.runCheck(logPath, func() (err error) {
+		c.log, err = raftlog.OpenReadOnly(c.ctx, raftDir, kind, c.addProblem)
 		return err
 	})
 	if c.log != nil {
 		defer func() { _ = c.log.Close() }()
-		c.runCheck(log, func() error { return c.checkEntries(log) })
+		c.runCheck(logPath, func() error { return c.checkEntries(logPath) })
 	}
-	c.runCheck(raftlog.StablePath(dir), func() error { return c.checkTerm(dir) })
+	c.runCheck(raftlog.StablePath(raftDir), func() error { return c.checkTerm(raftDir) })
 	c.checkContinuity()
-	if c.oldFormat && !slices.ContainsFunc(c.report.Problems, func(p Problem) bool { return !p.Repairable }) {
+	damaged := slices.ContainsFunc(c.report.Problems, func(p Problem) bool { return !p.Repairable })
+	if c.oldFormat && !damaged { // also report whether the directory can be upgraded
 		return refuseUnapplied(c.dir, c.store, c.log)
 	}
 	return nil
@@ -145,7 +147,7 @@ func (c *checker) runCheck(file string, check func() error) {
 }
 
 // addProblem records a problem. It is attributed to the file that err names, or else to file.
-func (c *checker) addProblem(file string, err error) { c.record(file, err, false) }
+func (c *checker) addProblem(file string, err error) { c.record(file, err, false /* repairable */) }
 
 // record adds a problem to the report, unless it is a duplicate or the file already has
 // maxProblems. It strips the file name and the repair advice from the error's text.
@@ -154,28 +156,28 @@ func (c *checker) record(file string, err error, repairable bool) {
 		return // the error may be caused by the cancellation
 	}
 	text := err.Error()
-	var inState *storage.DamageError
-	var inLog *walfile.DamageError
-	var identity *datadir.CorruptError
+	var stateErr *storage.DamageError
+	var logErr *walfile.DamageError
+	var identityErr *datadir.CorruptError
 	switch {
-	case errors.As(err, &inState):
-		file, text = inState.File, inState.Err.Error()
-	case errors.As(err, &inLog):
-		file, text = inLog.File, inLog.Err.Error()
-	case errors.As(err, &identity):
-		file, text = identity.File, identity.Err.Error()
+	case errors.As(err, &stateErr):
+		file, text = stateErr.File, stateErr.Err.Error()
+	case errors.As(err, &logErr):
+		file, text = logErr.File, logErr.Err.Error()
+	case errors.As(err, &identityErr):
+		file, text = identityErr.File, identityErr.Err.Error()
 	}
-	for _, known := range []string{errs.ErrCorrupt.Error() + ": ", "open " + file + ": ", file + ": "} {
-		text = strings.ReplaceAll(text, known, "")
+	for _, redundant := range []string{errs.ErrCorrupt.Error() + ": ", "open " + file + ": ", file + ": "} {
+		text = strings.ReplaceAll(text, redundant, "")
 	}
 	text = strings.ReplaceAll(strings.ReplaceAll(text, "; "+errs.RepairAdvice, ""), "\n", "; ")
-	p := Problem{File: file, Text: text, Repairable: repairable, InState: inState != nil && !repairable}
-	n := 0
-	for _, known := range c.report.Problems {
-		if known.File == file {
-			n++
+	p := Problem{File: file, Text: text, Repairable: repairable, InState: stateErr != nil && !repairable}
+	problemsInFile := 0
+	for _, earlier := range c.report.Problems {
+		if earlier.File == file {
+			problemsInFile++
 		}
-		if known == p || n >= maxProblems {
+		if earlier == p || problemsInFile >= maxProblems {
 			return
 		}
 	}
@@ -194,10 +196,14 @@ func (c *checker) checkIdentity() error {
 		return err
 	}
 	r := &c.report
-	r.Format, r.Address, r.ClusterID, r.Incarnation, r.LogStore = id.Format, id.Address, id.ClusterID, id.Incarnation, raftlog.Kind(id.LogStore)
+	r.Format = id.Format
+	r.Address = id.Address
+	r.ClusterID = id.ClusterID
+	r.Incarnation = id.Incarnation
+	r.LogStore = raftlog.Kind(id.LogStore)
 	c.oldFormat = err == nil && id.Outdated()
 	if c.oldFormat && id.Recovery != nil {
-		return &UpgradeError{c.dir, interruptedRecovery}
+		return &UpgradeError{Dir: c.dir, Reason: interruptedRecovery}
 	}
 	c.recovery = id.Recovery
 	if c.recovery != nil {
@@ -294,8 +300,10 @@ func (c *checker) checkPositions() error {
 		return err
 	}
 	// After a crash, the id may not be in skiff.json yet.
-	if known := c.report.ClusterID; known != "" && id != nil && known != hex.EncodeToString(id) && !c.isRecoveryID(id) {
-		return fmt.Errorf("the state store belongs to cluster %x, but the directory to cluster %s", id, known)
+	directoryID := c.report.ClusterID
+	bothSet := directoryID != "" && id != nil
+	if bothSet && directoryID != hex.EncodeToString(id) && !c.isRecoveryID(id) {
+		return fmt.Errorf("the state store belongs to cluster %x, but the directory to cluster %s", id, directoryID)
 	}
 	return nil
 }
@@ -325,7 +333,8 @@ func (c *checker) checkContent() error {
 	if err != nil {
 		return err
 	}
-	c.report.Keys, c.report.Sum = keys, hex.EncodeToString(sum[:])
+	c.report.Keys = keys
+	c.report.Sum = hex.EncodeToString(sum[:])
 	return nil
 }
 

@@ -39,14 +39,14 @@ func (c *checker) checkEntries(path string) error {
 // checkTerm reads the stored term, and checks that it is not below the term of the log's last
 // entry.
 func (c *checker) checkTerm(dir string) error {
-	inLog := c.report.Term
+	lastLogTerm := c.report.Term
 	term, err := raftlog.ReadTerm(c.ctx, dir, c.addProblem)
 	if err != nil {
 		return err
 	}
 	c.report.Term = term
-	if term < inLog {
-		return fmt.Errorf("the stored term is %d, but the log contains an entry of term %d", term, inLog)
+	if term < lastLogTerm {
+		return fmt.Errorf("the stored term is %d, but the log contains an entry of term %d", term, lastLogTerm)
 	}
 	return nil
 }

@@ -43,7 +43,8 @@ func ParseMoves(given map[string]string) (Moves, error) {
 		if _, twice := m[from]; twice || targets[to] {
 			return nil, badMoves("name %s or %s twice", from, to)
 		}
-		m[from], targets[to] = to, true
+		m[from] = to
+		targets[to] = true
 	}
 	maps.DeleteFunc(m, func(from, to string) bool { return from == to })
 	if len(m) == 0 {
@@ -68,8 +69,9 @@ func (m Moves) String() string {
 	return strings.Join(all, " ")
 }
 
-// newClusterID derives the cluster's id after the moves. Applying the reverse moves restores the
-// original id.
+// newClusterID derives the cluster's id after the moves, by XOR with a hash of the address pairs.
+// The hash ignores the direction of each move, so applying the reverse moves restores the original
+// id.
 func (m Moves) newClusterID(id wire.ClusterID) wire.ClusterID {
 	pairs := make([]string, 0, len(m))
 	for from, to := range m {
@@ -125,21 +127,21 @@ func (m Moves) rewriteEntry(l raft.Log) (*raft.Log, error) {
 
 // plan validates the moves against a node's directory, and returns the plan for its relocation.
 func (m Moves) plan(s *survey) (plan datadir.Relocation, err error) {
-	listed := s.address // the address under which the cluster lists this node
+	listedAddress := s.address // the address under which the cluster lists this node
 	if s.movedFrom != "" && slices.Contains(s.members, s.movedFrom) {
-		listed = s.movedFrom
+		listedAddress = s.movedFrom
 	}
 	id, err := wire.ParseClusterID(s.clusterID)
 	switch {
-	case err != nil || !slices.Contains(s.members, listed):
-		return plan, notMember("the known members (%s) do not include %s", strings.Join(s.members, ", "), listed)
-	case listed != s.address && m.newAddress(listed) != s.address:
-		return plan, fmt.Errorf("%w: the node has already moved from %s to %s, but the moves give it the address %s", errs.ErrMismatch, listed, s.address, m.newAddress(listed))
+	case err != nil || !slices.Contains(s.members, listedAddress):
+		return plan, notMember("the known members (%s) do not include %s", strings.Join(s.members, ", "), listedAddress)
+	case listedAddress != s.address && m.newAddress(listedAddress) != s.address:
+		return plan, fmt.Errorf("%w: the node has already moved from %s to %s, but the moves give it the address %s", errs.ErrMismatch, listedAddress, s.address, m.newAddress(listedAddress))
 	}
 	if err := m.check(s); err != nil {
 		return plan, err
 	}
-	plan = datadir.Relocation{Moves: m.String(), ClusterID: m.newClusterID(id).String(), Address: m.newAddress(listed)}
+	plan = datadir.Relocation{Moves: m.String(), ClusterID: m.newClusterID(id).String(), Address: m.newAddress(listedAddress)}
 	for _, member := range s.members {
 		plan.Members = append(plan.Members, m.newAddress(member))
 	}
@@ -152,14 +154,14 @@ func (m Moves) plan(s *survey) (plan datadir.Relocation, err error) {
 // apply to the member that moves there.
 func (m Moves) check(s *survey) error {
 	for from, to := range m {
-		_, moves := m[to]
-		member := slices.Contains(s.members, to)
+		_, targetMovesToo := m[to]
+		targetIsMember := slices.Contains(s.members, to)
 		switch {
 		case !slices.Contains(s.members, from):
 			return notMember("%s; the members are %s", from, strings.Join(s.members, ", "))
-		case member && !moves:
+		case targetIsMember && !targetMovesToo:
 			return badMoves("name %s, the address of a member that does not move", to)
-		case !member && slices.Contains(s.admitted, to):
+		case !targetIsMember && slices.Contains(s.admitted, to):
 			return badMoves("name %s, the address of a former member; choose an address that was never used", to)
 		}
 	}

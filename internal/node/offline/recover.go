@@ -36,8 +36,8 @@ func Recover(ctx context.Context, dir string, newFSM NewFSM) (address string, do
 		return "", done, err
 	}
 	// Upgrade an old format only if the recovery is possible. The trial plan is discarded.
-	refuse := func(s *survey) error { _, err := planRecovery(s, wire.ClusterID{}, 0); return err }
-	if err := upgradeFor(ctx, d, slog.New(slog.DiscardHandler), refuse); err != nil {
+	precheck := func(s *survey) error { _, err := planRecovery(s, wire.ClusterID{}, 0); return err }
+	if err := upgradeFor(ctx, d, slog.New(slog.DiscardHandler), precheck); err != nil {
 		return "", done, err
 	}
 	r, err := OpenRecovery(d, nil, newFSM)
@@ -145,8 +145,8 @@ func planRecovery(s *survey, id wire.ClusterID, now int64) (datadir.Recovery, er
 // is behind. If last is ahead of both times, a clock was wrong when the old cluster started, and
 // the only option is to skip indexGap entries.
 func startIndex(last uint64, lastTime, now int64) uint64 {
-	if at := uint64(max(lastTime, now, 0)); at > last {
-		return at
+	if latestTime := uint64(max(lastTime, now, 0)); latestTime > last {
+		return latestTime
 	}
 	return last + indexGap
 }
@@ -209,33 +209,33 @@ func (r *Recovery) bootstrap(context.Context) error {
 	if err != nil {
 		return err
 	}
-	self := r.self.Address
+	ownAddress := r.self.Address
 	admission := statemachine.Admission{Term: r.Plan.Term, Index: r.Plan.Index}
 	if _, err := hex.Decode(admission.Incarnation[:], []byte(r.self.Incarnation)); err != nil {
 		return fmt.Errorf("incarnation of the directory: %w", err)
 	}
-	at := r.startPosition()
-	c := storage.Configuration{Index: at.Index, Data: raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{
-		{Suffrage: raft.Voter, ID: raft.ServerID(self), Address: raft.ServerAddress(self)},
+	start := r.startPosition()
+	configuration := storage.Configuration{Index: start.Index, Data: raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{
+		{Suffrage: raft.Voter, ID: raft.ServerID(ownAddress), Address: raft.ServerAddress(ownAddress)},
 	}})}
 	history, err := r.store.History()
 	if err != nil {
 		return err
 	}
-	if history.Applied.Position != at { // already done if the step is being repeated
-		history.Follow(at, nil, nil)
+	if history.Applied.Position != start { // equal if the step is being repeated
+		history.Follow(start, nil, nil)
 	}
 	if err := r.store.DeleteEntryRecords(); err != nil {
 		return err
 	}
 	var b storage.Batch
 	b.SetClusterID(id)
-	b.SetAdmitted(self, admission.Encode())
+	b.SetAdmitted(ownAddress, admission.Encode())
 	const termEndsChanged = true
-	if err := errors.Join(b.SetHistory(history, termEndsChanged), b.SetConfiguration(c)); err != nil {
+	if err := errors.Join(b.SetHistory(history, termEndsChanged), b.SetConfiguration(configuration)); err != nil {
 		return err
 	}
-	return r.store.WriteMarked(&b, storage.Marker{Position: at, Applied: at.Index, Configuration: c})
+	return r.store.WriteMarked(&b, storage.Marker{Position: start, Applied: start.Index, Configuration: configuration})
 }
 
 // startPosition returns the log position at which the new cluster starts.

@@ -57,8 +57,9 @@ func (r *relocation) run(ctx context.Context) (done datadir.Relocation, err erro
 		if err := refuseDamaged(ctx, r.dir.Path()); err != nil {
 			return done, err
 		}
-		refuse := func(s *survey) error { _, err := r.moves.plan(s); return err }
-		if err := upgradeFor(ctx, r.dir, slog.New(slog.DiscardHandler), refuse); err != nil {
+		// Upgrade an old format only if the relocation is possible. The trial plan is discarded.
+		precheck := func(s *survey) error { _, err := r.moves.plan(s); return err }
+		if err := upgradeFor(ctx, r.dir, slog.New(slog.DiscardHandler), precheck); err != nil {
 			return done, err
 		}
 		fallthrough
@@ -168,11 +169,11 @@ func (r *relocation) copyVote(old, next *raftlog.Log) error {
 	if err := next.SetTerm(term); err != nil {
 		return err
 	}
-	voted, candidate, err := old.Vote()
-	if err != nil || voted == 0 {
+	voteTerm, candidate, err := old.Vote()
+	if err != nil || voteTerm == 0 {
 		return err
 	}
-	return next.SetVote(voted, []byte(r.moves.newAddress(string(candidate))))
+	return next.SetVote(voteTerm, []byte(r.moves.newAddress(string(candidate))))
 }
 
 // copyLog copies all log entries in batches, with the addresses and the cluster ID rewritten.
@@ -194,7 +195,8 @@ func (r *relocation) copyLog(ctx context.Context, old, next raft.LogStore) error
 		if err != nil {
 			return fmt.Errorf("log entry %d: %w", l.Index, err)
 		}
-		batch, size = append(batch, moved), size+len(moved.Data)
+		batch = append(batch, moved)
+		size += len(moved.Data)
 		if size < statemachine.MaxBatch && len(batch) < 1024 {
 			return nil
 		}
@@ -210,11 +212,11 @@ func (r *relocation) copyLog(ctx context.Context, old, next raft.LogStore) error
 // configuration, the snapshot marker, the admissions and the locations. It does nothing if the
 // store already has the new cluster ID.
 func (r *relocation) writeState(store *storage.Store) error {
-	cluster, err := hex.DecodeString(r.plan.ClusterID)
+	newClusterID, err := hex.DecodeString(r.plan.ClusterID)
 	if err != nil {
 		return err
 	}
-	latest, err := store.Configuration()
+	configuration, err := store.Configuration()
 	if err != nil {
 		return err
 	}
@@ -222,13 +224,13 @@ func (r *relocation) writeState(store *storage.Store) error {
 	if err != nil {
 		return err
 	}
-	id, err := store.ClusterID()
-	if err != nil || bytes.Equal(id, cluster) {
+	storedID, err := store.ClusterID()
+	if err != nil || bytes.Equal(storedID, newClusterID) {
 		return err // already written
 	}
 	var b storage.Batch
-	b.SetClusterID(cluster)
-	latest.Data, err = r.moves.rewriteConfiguration(latest.Data)
+	b.SetClusterID(newClusterID)
+	configuration.Data, err = r.moves.rewriteConfiguration(configuration.Data)
 	if err != nil {
 		return err
 	}
@@ -236,37 +238,47 @@ func (r *relocation) writeState(store *storage.Store) error {
 	if err != nil {
 		return err
 	}
-	admitted := map[string][]byte{}
-	err = store.Admitted(func(address string, identity []byte) error {
+	if err := r.moveMemberRecords(store, &b); err != nil {
+		return err
+	}
+	if configuration.Index > 0 {
+		if err := b.SetConfiguration(configuration); err != nil {
+			return err
+		}
+	}
+	return store.WriteMarked(&b, marker)
+}
+
+// moveMemberRecords adds to b the writes that move each member's admission and location to its new
+// address. All deletions precede the puts, because one member may take over another's address.
+func (r *relocation) moveMemberRecords(store *storage.Store, b *storage.Batch) error {
+	admissions := map[string][]byte{}
+	err := store.Admitted(func(address string, admission []byte) error {
 		b.DeleteAdmitted(address)
-		admitted[r.moves.newAddress(address)] = bytes.Clone(identity)
+		admissions[r.moves.newAddress(address)] = bytes.Clone(admission)
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	for address, identity := range admitted {
-		b.SetAdmitted(address, identity)
+	for address, admission := range admissions {
+		b.SetAdmitted(address, admission)
 	}
-	located := map[string]storage.Location{}
+
+	locations := map[string]storage.Location{}
 	err = store.Locations(func(address string, l storage.Location) {
 		b.DeleteLocation(address)
-		located[r.moves.newAddress(address)] = l
+		locations[r.moves.newAddress(address)] = l
 	})
 	if err != nil {
 		return err
 	}
-	for address, l := range located {
+	for address, l := range locations {
 		if err := b.SetLocation(address, l); err != nil {
 			return err
 		}
 	}
-	if latest.Index > 0 {
-		if err := b.SetConfiguration(latest); err != nil {
-			return err
-		}
-	}
-	return store.WriteMarked(&b, marker)
+	return nil
 }
 
 // complete replaces the old raft directory with the new directory, and updates the identity.
@@ -280,7 +292,7 @@ func (r *relocation) complete() error {
 		if err := r.step(func() error { return os.Rename(moved, raftDir) }); err != nil {
 			return err
 		}
-	case !errors.Is(err, fs.ErrNotExist):
+	case !errors.Is(err, fs.ErrNotExist): // if it does not exist, an interrupted run has renamed it
 		return err
 	}
 	if err := datadir.SyncDir(r.dir.Path()); err != nil {

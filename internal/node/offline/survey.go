@@ -90,11 +90,14 @@ func (s *survey) readState(store *storage.Store) error {
 	if s.reached, err = disk.Reached(store); err != nil {
 		return err
 	}
-	s.applied, s.last, s.term = applied.Index, s.reached, max(applied.Term, marker.Term)
-	return errors.Join(s.addConfiguration(marker.Configuration), s.addConfiguration(latest), store.Admitted(func(address string, _ []byte) error {
+	s.applied = applied.Index
+	s.last = s.reached
+	s.term = max(applied.Term, marker.Term)
+	addAdmitted := func(address string, _ []byte) error {
 		s.admitted = append(s.admitted, address)
 		return nil
-	}))
+	}
+	return errors.Join(s.addConfiguration(marker.Configuration), s.addConfiguration(latest), store.Admitted(addAdmitted))
 }
 
 // addConfiguration takes a Raft configuration into account. The one with the highest index
@@ -114,7 +117,8 @@ func (s *survey) addConfiguration(c storage.Configuration) error {
 	s.wasMember = s.wasMember || slices.Contains(members, s.address) || slices.Contains(members, s.movedFrom)
 	if c.Index >= s.configIndex {
 		slices.Sort(members)
-		s.configIndex, s.members = c.Index, members
+		s.configIndex = c.Index
+		s.members = members
 	}
 	return nil
 }
@@ -136,7 +140,7 @@ func (s *survey) addEntry(entry *raft.Log) error {
 			return err
 		}
 	}
-	if entry.Index <= s.reached.Index {
+	if entry.Index <= s.reached.Index { // the store already covers the entry
 		return nil
 	}
 	s.last = storage.Position{Index: entry.Index, Term: entry.Term}

@@ -33,14 +33,14 @@ func Upgrade(ctx context.Context, v disk.Volume, logger *slog.Logger) error {
 	return upgradeFor(ctx, v, logger, nil)
 }
 
-// upgradeFor is like [Upgrade], for use by another offline operation. If refuse returns an error,
-// nothing is changed. refuse may be nil.
-func upgradeFor(ctx context.Context, v disk.Volume, logger *slog.Logger, refuse func(*survey) error) error {
+// upgradeFor is like [Upgrade], for use by another offline operation. If precheck returns an error,
+// nothing is changed. precheck may be nil.
+func upgradeFor(ctx context.Context, v disk.Volume, logger *slog.Logger, precheck func(*survey) error) error {
 	d, ok := v.(disk.Dir)
 	if !ok || !d.Identity().Outdated() {
 		return nil
 	}
-	if err := verifyUpgrade(ctx, d, refuse); err != nil {
+	if err := verifyUpgrade(ctx, d, precheck); err != nil {
 		return err
 	}
 	u, err := openUpgrade(d)
@@ -77,8 +77,9 @@ const (
 	interruptedRecovery = `a recovery was interrupted here: run "skiff recover" of that commit again`
 )
 
-// verifyUpgrade returns an error if a directory cannot be upgraded. It changes nothing there.
-func verifyUpgrade(ctx context.Context, d disk.Dir, refuse func(*survey) error) (err error) {
+// verifyUpgrade returns an error if a directory cannot be upgraded, or if the optional precheck
+// rejects it. It changes nothing there.
+func verifyUpgrade(ctx context.Context, d disk.Dir, precheck func(*survey) error) (err error) {
 	store, err := openState((&checker{dir: d.Path()}).currentState())
 	if err != nil {
 		return err
@@ -98,14 +99,14 @@ func verifyUpgrade(ctx context.Context, d disk.Dir, refuse func(*survey) error) 
 	if err := disk.CheckContinuity(store, log); err != nil {
 		return fmt.Errorf("%s: %w", d.Path(), err)
 	}
-	if err := refuseUnapplied(d.Path(), store, log); err != nil || refuse == nil {
+	if err := refuseUnapplied(d.Path(), store, log); err != nil || precheck == nil {
 		return err
 	}
 	s, err := inspectReadOnly(d.Identity(), store, log)
 	if err != nil {
 		return fmt.Errorf("%s: %w", d.Path(), err)
 	}
-	return refuse(s)
+	return precheck(s)
 }
 
 // openState opens the store at a path read-only, or an empty store if the path is "". A non-nil err
@@ -133,7 +134,7 @@ func refuseUnapplied(dir string, store *storage.Store, log *raftlog.Log) error {
 	}
 	for i := reached.Index + 1; i <= last; i++ {
 		if forState, err := log.IsStateMachineEntry(i); err != nil || forState {
-			return cmp.Or(err, error(&UpgradeError{dir, fmt.Sprintf(unappliedReason, i)}))
+			return cmp.Or(err, error(&UpgradeError{Dir: dir, Reason: fmt.Sprintf(unappliedReason, i)}))
 		}
 	}
 	return nil
@@ -159,7 +160,7 @@ func openUpgrade(d disk.Dir) (*upgrade, error) {
 	if err != nil {
 		return nil, errors.Join(err, store.Close())
 	}
-	return &upgrade{d, store, log}, nil
+	return &upgrade{dir: d, store: store, log: log}, nil
 }
 
 func (u *upgrade) close() error { return errors.Join(u.store.Close(), u.log.Close()) }
@@ -185,7 +186,8 @@ func (u *upgrade) takeSnapshot() error {
 		return err
 	}
 	if marker.Index < applied.Index {
-		marker.Position, marker.Applied = applied, applied.Index
+		marker.Position = applied
+		marker.Applied = applied.Index
 		if marker.Configuration, err = u.store.Configuration(); err != nil {
 			return err
 		}

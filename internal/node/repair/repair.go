@@ -64,9 +64,9 @@ func (r *Repair) Run(ctx context.Context) (source string, index uint64, err erro
 		return "", 0, err
 	}
 	var failures []error
-	answered := false
+	anyReachable := false
 	for _, source := range r.rankSources(ctx) {
-		answered = answered || source.reachable
+		anyReachable = anyReachable || source.reachable
 		if source.err == nil {
 			var state snapshot.Fetched
 			if state, source.err = r.fetch(ctx, source.address); source.err == nil {
@@ -78,7 +78,7 @@ func (r *Repair) Run(ctx context.Context) (source string, index uint64, err erro
 		}
 		failures = append(failures, source.err)
 	}
-	if !answered {
+	if !anyReachable {
 		failures = append([]error{ErrNoSource}, failures...)
 	}
 	return "", 0, errors.Join(failures...)
@@ -103,7 +103,8 @@ func (r *Repair) rankSources(ctx context.Context) []candidate {
 			c.address = source
 			c.err = r.withConn(ctx, source, func(conn net.Conn) error {
 				marker, err := snapshot.Peek(conn)
-				c.reachable, c.index = true, marker.Index
+				c.reachable = true
+				c.index = marker.Index
 				return err
 			})
 		})
@@ -134,19 +135,21 @@ func (r *Repair) prepare() error {
 	if err := Allowed(r.Volume.Identity()); err != nil {
 		return err
 	}
-	var term uint64
+	var storeTerm uint64
 	if r.Old != nil {
 		history, errHistory := r.Old.History()
 		reached, errReached := disk.Reached(r.Old)
 		if errHistory == nil && errReached == nil {
-			r.history, r.reached, term = &history, reached.Index, reached.Term
+			r.history = &history
+			r.reached = reached.Index
+			storeTerm = reached.Term
 		}
 	}
 	last, err := r.Log.LastIndex()
 	if err == nil && last == 0 && r.history == nil {
 		return errors.New("the log is empty, so it is unknown what this node has acknowledged")
 	}
-	return errors.Join(err, r.Log.CheckTerm(term))
+	return errors.Join(err, r.Log.CheckTerm(storeTerm))
 }
 
 // fetch receives and verifies a copy of the state. After an error, the copy is removed.

@@ -25,8 +25,9 @@ type Scrubber struct {
 
 // Run scrubs until ctx is done.
 func (s Scrubber) Run(ctx context.Context) {
-	due := time.Until(time.Unix(s.Volume.Identity().ScrubDue, 0))
-	timer := time.NewTimer(min(max(due, scrubDelay), s.Interval)) // the clock may have been set back
+	untilDue := time.Until(time.Unix(s.Volume.Identity().ScrubDue, 0))
+	// Wait no longer than Interval, because the clock may have been set back.
+	timer := time.NewTimer(min(max(untilDue, scrubDelay), s.Interval))
 	defer timer.Stop()
 	for {
 		select {
@@ -40,12 +41,13 @@ func (s Scrubber) Run(ctx context.Context) {
 
 // scrubNext verifies the next table, and returns how long to wait before the following table.
 func (s Scrubber) scrubNext(ctx context.Context) (wait time.Duration) {
-	state, id := s.State(), s.Volume.Identity()
+	state := s.State()
+	id := s.Volume.Identity() // includes the scrubber's saved position
 	tables := state.Tables()
 	if len(tables) == 0 {
 		return min(s.Interval, time.Hour)
 	}
-	table, end := nextTable(tables, id.ScrubTable, id.ScrubEnd)
+	table, passEnd := nextTable(tables, id.ScrubTable, id.ScrubEnd)
 	if err := state.Scrub(ctx, table); ctx.Err() != nil && err != nil {
 		return s.Interval
 	}
@@ -53,20 +55,22 @@ func (s Scrubber) scrubNext(ctx context.Context) (wait time.Duration) {
 	// If the position cannot be saved, the table is simply read again. A write error that matters
 	// stops the node elsewhere.
 	_ = s.Volume.Update(func(id *datadir.Identity) {
-		id.ScrubTable, id.ScrubEnd, id.ScrubDue = table.Number, end, time.Now().Add(wait).Unix()
+		id.ScrubTable = table.Number
+		id.ScrubEnd = passEnd
+		id.ScrubDue = time.Now().Add(wait).Unix()
 	})
 	return wait
 }
 
-// nextTable returns the table to verify after the table numbered last. end is the number of the
+// nextTable returns the table to verify after the table numbered last. passEnd is the number of the
 // final table of the current pass; the second result is its new value. A pass stops at the table
 // that was newest when the pass started. Otherwise a busy store would never have its old tables
 // verified again.
-func nextTable(tables []storage.Table, last, end int64) (storage.Table, int64) {
-	if i := slices.IndexFunc(tables, func(t storage.Table) bool { return t.Number > last }); i >= 0 && tables[i].Number <= end {
-		return tables[i], end
+func nextTable(tables []storage.Table, last, passEnd int64) (storage.Table, int64) {
+	if i := slices.IndexFunc(tables, func(t storage.Table) bool { return t.Number > last }); i >= 0 && tables[i].Number <= passEnd {
+		return tables[i], passEnd
 	}
-	return tables[0], tables[len(tables)-1].Number
+	return tables[0], tables[len(tables)-1].Number // start a new pass
 }
 
 // Intact scrubs all tables of a store back to back, and reports whether all of them are intact.

@@ -31,18 +31,20 @@ type catchUp struct {
 // CatchUp returns a [*Behind] until this node has caught up with its leader, and nil afterwards. It
 // does not wait for entries. It requests the target index once per leader and term.
 func (r *Replica) CatchUp(ctx context.Context) error {
-	return r.AtLeader(ctx, func(context.Context) error { return nil }, func(ctx context.Context, leader string) error {
+	onLeader := func(context.Context) error { return nil } // a leader is never behind
+	return r.AtLeader(ctx, onLeader, func(ctx context.Context, leader string) error {
 		term := r.raft.CurrentTerm()
 		if b, known := r.catchUp.progress(leader, term, r.state.Applied()); known {
 			return b.orNil()
 		}
-		first := r.state.Applied()
+		appliedAtStart := r.state.Applied()
 		index, err := r.TryReadIndex(ctx, ByHeartbeats)
 		if err != nil {
 			return err
 		}
 		r.catchUp.mu.Lock()
-		r.catchUp.term, r.catchUp.target = term, Behind{Leader: leader, First: min(first, index), Last: index}
+		r.catchUp.term = term
+		r.catchUp.target = Behind{Leader: leader, First: min(appliedAtStart, index), Last: index}
 		r.catchUp.mu.Unlock()
 		b, _ := r.catchUp.progress(leader, term, r.state.Applied())
 		return b.orNil()

@@ -19,7 +19,9 @@ type clientRequest struct {
 }
 
 // ForClient marks ctx as the context of a remote client's request that arrives now.
-func ForClient(ctx context.Context) context.Context { return &clientRequest{ctx, time.Now()} }
+func ForClient(ctx context.Context) context.Context {
+	return &clientRequest{Context: ctx, arrived: time.Now()}
+}
 
 // ResetClientWait returns a context in which the client's request counts as arriving now. A long
 // poll uses it, so that the time spent waiting for a change does not shorten the wait for a leader.
@@ -67,18 +69,18 @@ func (r *Replica) PauseForLeader(ctx context.Context, try int, changed <-chan st
 // least briefly: otherwise clients would spin through all nodes during an election. The result is
 // never later than failoverDeadline.
 func (r *Replica) leaderWaitDeadline(client *clientRequest) time.Time {
-	since := client.arrived
+	waitStart := client.arrived
 	if r.raft.Leader() == "" {
-		since = r.raft.LastChange()
+		waitStart = r.raft.LastChange()
 	}
-	end := since.Add(r.config.HeartbeatTimeout + r.config.ElectionTimeout)
-	if atLeast := client.arrived.Add(5 * r.config.Retry.Wait); end.Before(atLeast) {
-		end = atLeast
+	waitEnd := waitStart.Add(r.config.HeartbeatTimeout + r.config.ElectionTimeout)
+	if atLeast := client.arrived.Add(5 * r.config.Retry.Wait); waitEnd.Before(atLeast) {
+		waitEnd = atLeast
 	}
-	if failover := r.failoverDeadline(client); failover.Before(end) {
+	if failover := r.failoverDeadline(client); failover.Before(waitEnd) {
 		return failover
 	}
-	return end
+	return waitEnd
 }
 
 // failoverDeadline returns when half of a client request's timeout has passed. After that, the

@@ -17,7 +17,8 @@ const measureEvery = time.Minute
 // entries before a new measurement completes.
 func (r *Replica) measureClocksLoop() {
 	for {
-		changed, due := r.LeaderChanged(), (<-chan time.Time)(nil)
+		changed := r.LeaderChanged()
+		var due <-chan time.Time   // nil on a follower
 		if r.raft.Leader() != "" { // without a leader, this node may not have the list of voters yet
 			r.MeasureClocks()
 		}

@@ -25,12 +25,12 @@ func (r *Replica) Reached(ctx context.Context, req commitlevel.Request) (commitl
 	if req.Version == 0 {
 		members := r.withLocations(r.state.Members())
 		reply := req.Await(ctx, members, r.canReach)
-		reply.Needed = req.Check(members, noneApplied).Missing
+		reply.Needed = req.Check(members, noneApplied).Missing // the members that count towards the level
 		return reply, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, min(req.Wait, commitlevel.MaxWait))
 	defer cancel()
-	if r.applyCommitted(ctx, req.Version) != nil { // the voters at that version are still unknown here
+	if r.applyCommitted(ctx, req.Version) != nil { // the voters at that version are still unknown to this node
 		return req.Check(r.withLocations(r.state.Members()), noneApplied), nil
 	}
 	members, known := r.state.MembersAt(req.Version)
@@ -39,7 +39,9 @@ func (r *Replica) Reached(ctx context.Context, req commitlevel.Request) (commitl
 	}
 	reply := req.Await(ctx, r.withLocations(members), r.awaitPeerApplied)
 	for _, m := range reply.Missing {
-		if _, isMember := r.state.Members().Find(m); !isMember && (req.All || slices.Contains(req.Members, m)) {
+		_, isMember := r.state.Members().Find(m)
+		required := req.All || slices.Contains(req.Members, m)
+		if required && !isMember { // the level can never be reached
 			reply.Never = "not a member any more"
 		}
 	}
@@ -73,21 +75,21 @@ type progressPoller struct {
 func (p *progressPoller) coalescerFor(r *Replica, peer string) *syncutil.Coalescer[struct{}] {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	calls := p.peers[peer]
-	if calls == nil {
-		calls = syncutil.NewCoalescer(r.ctx, p.wg, errs.ContextError, func(ctx context.Context) (struct{}, error) {
+	coalescer := p.peers[peer]
+	if coalescer == nil {
+		coalescer = syncutil.NewCoalescer(r.ctx, p.wg, errs.ContextError, func(ctx context.Context) (struct{}, error) {
 			return struct{}{}, r.WaitAppliedAt(ctx, peer, r.state.Applied())
 		})
 		if p.peers == nil {
 			p.peers = map[string]*syncutil.Coalescer[struct{}]{}
 		}
-		maps.DeleteFunc(p.peers, func(former string, _ *syncutil.Coalescer[struct{}]) bool {
-			_, member := r.state.Members().Find(former)
+		maps.DeleteFunc(p.peers, func(address string, _ *syncutil.Coalescer[struct{}]) bool {
+			_, member := r.state.Members().Find(address)
 			return !member
 		})
-		p.peers[peer] = calls
+		p.peers[peer] = coalescer
 	}
-	return calls
+	return coalescer
 }
 
 // withLocations returns the members with their zones and regions.
@@ -95,8 +97,9 @@ func (r *Replica) withLocations(members statemachine.Members) []commitlevel.Memb
 	all := make([]commitlevel.Member, len(members.List))
 	for i, m := range members.List {
 		all[i] = commitlevel.Member{Address: m.Address, Voter: m.Voter}
-		if at := r.state.Location(m.Address); at.Region != "" || at.Zone != "" {
-			all[i].Zone, all[i].Region = at.Region+"/"+at.Zone, at.Region
+		if location := r.state.Location(m.Address); location.Region != "" || location.Zone != "" {
+			all[i].Region = location.Region
+			all[i].Zone = location.Region + "/" + location.Zone // two regions may use the same zone name
 		}
 	}
 	return all

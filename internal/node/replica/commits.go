@@ -20,9 +20,9 @@ const commitPollPerMember = 3 * time.Millisecond
 // index, because each AppendEntries request carries it.
 const denseInterval = 2 * time.Millisecond
 
-// eagerPeriod is how long a follower requests every commit, without awaitApplyPause, after a call
-// of awaitApplyPause has seen no entry applied. The writers are then probably waiting for this
-// node's watchers, so each such call would delay them.
+// eagerPeriod is how long a follower requests every commit without delay, after a delay has turned
+// out to be useless because no entry was applied during it. The writers are then probably waiting
+// for this node's watchers, so each delay would slow them down.
 const eagerPeriod = time.Second
 
 // followCommits long-polls the leader for the commit index. With watches, this node applies entries
@@ -33,14 +33,16 @@ func (r *Replica) followCommits() {
 	var lastRequest, eagerSince time.Time
 	for try := 0; r.ctx.Err() == nil; {
 		switch {
-		case r.config.Feed.Watchers() == 0:
+		case r.config.Feed.Watchers() == 0: // no hurry: limit the load on the leader
 			select {
 			case <-r.config.Feed.FirstWatcher():
 			case <-time.After(time.Duration(len(r.raft.Servers())) * commitPollPerMember):
 			case <-r.ctx.Done():
 			}
 		case time.Since(lastRequest) < denseInterval && time.Since(eagerSince) >= eagerPeriod:
-			if !r.awaitApplyPause() {
+			// Entries arrive so fast that AppendEntries requests carry the commit index soon
+			// enough. Delay the next request until they pause.
+			if appliedMore := r.awaitApplyPause(); !appliedMore {
 				eagerSince = time.Now()
 			}
 		}
@@ -79,11 +81,11 @@ func (r *Replica) awaitApplyPause() bool {
 // awaitCommit waits until the leader has committed the next entry, and this node has applied it. It
 // returns nil if no entry is committed within InactivityTimeout.
 func (r *Replica) awaitCommit(ctx context.Context, leader string) error {
-	waiting, cancel := context.WithTimeout(ctx, r.config.InactivityTimeout)
+	pollCtx, cancel := context.WithTimeout(ctx, r.config.InactivityTimeout)
 	defer cancel()
-	reply, err := r.peers.Call(waiting, leader, protocol.MethodCommitted, binary.BigEndian.AppendUint64(nil, r.state.Applied()+1))
+	reply, err := r.peers.Call(pollCtx, leader, protocol.MethodCommitted, binary.BigEndian.AppendUint64(nil, r.state.Applied()+1))
 	switch {
-	case err != nil && waiting.Err() != nil && ctx.Err() == nil:
+	case err != nil && pollCtx.Err() != nil && ctx.Err() == nil: // only the long poll has timed out
 		return nil
 	case err != nil:
 		return err
@@ -96,7 +98,7 @@ func (r *Replica) awaitCommit(ctx context.Context, leader string) error {
 		return err
 	}
 	r.raft.Transport.Commit(commit.toCommitted(leader)) // advances raft's commit index
-	return r.AwaitApplied(waiting, commit.entry.Index)
+	return r.AwaitApplied(pollCtx, commit.entry.Index)
 }
 
 // serveCommitted serves MethodCommitted at the leader. It replies once the requested index is
@@ -109,7 +111,8 @@ func (r *Replica) serveCommitted(ctx context.Context, payload []byte) ([]byte, e
 	if err := r.config.WaitApplied(ctx, index); err != nil {
 		return nil, err
 	}
-	c, err := r.raft.IndexFor(ctx, index-1, r.raft.LeaseIndex)
+	followerApplied := index - 1 // the follower asks for the entry after its applied index
+	c, err := r.raft.IndexFor(ctx, followerApplied, r.raft.LeaseIndex)
 	if err != nil {
 		return nil, err
 	}
@@ -147,7 +150,7 @@ func (c commitment) encode() []byte {
 
 // decodeCommitment is the inverse of encode.
 func decodeCommitment(b []byte) (c commitment, err error) {
-	if len(b) != 48 {
+	if len(b) != 6*8 { // six numbers
 		return c, protocol.ErrMalformed
 	}
 	number := func(i int) uint64 { return binary.BigEndian.Uint64(b[8*i:]) }

@@ -18,19 +18,20 @@ type lanes struct {
 	background *limiter.Lane // for background commands
 	large      *limiter.Lane // for commands with large writes
 
-	// Used on followers, in bytes of background commands. forwarded counts the commands that are in
-	// flight to the leader. held also counts those that wait to be forwarded.
-	held, forwarded *budget.Share
+	// Used on followers, in bytes of background commands:
+	forwarded *budget.Share // in flight to the leader
+	held      *budget.Share // in flight, or waiting to be forwarded
 }
 
 const (
 	// backgroundPause and largePause are the pause after a command in a lane, as a multiple of the
 	// command's duration. Normal commands have the leader to themselves during the pause.
 	// largePause is short, because a large write must still finish before its deadline.
-	backgroundPause, largePause = 9, 1
-	// largeCost limits the total command.LargeCost of the large writes that the leader runs at
+	backgroundPause = 9
+	largePause      = 1
+	// maxLargeCost limits the total command.LargeCost of the large writes that the leader runs at
 	// once. A single write may exceed it. A normal write can queue behind this much work.
-	largeCost = 1 << 10
+	maxLargeCost = 1 << 10
 	// largeMaxHold is how long a large write may block its lane, per unit of cost. It is ten times
 	// the duration of one unit on two slow cores. When all commands are slow, because of distant
 	// members or slow disks, large writes still get 33,000 operations or 8 MB per second.
@@ -40,22 +41,25 @@ const (
 	// throttling still meets it.
 	largeMaxWait = 3 * time.Second
 	// maxWaiting limits the bytes of waiting background commands. They also get no more than
-	// ClientMemory/waitingPart, so that memory remains for other commands. Waiting large writes get
-	// ClientMemory/largePart.
-	maxWaiting, waitingPart, largePart = 64 << 20, 4, 2
+	// ClientMemory/backgroundMemoryDivisor, so that memory remains for other commands. Waiting
+	// large writes get ClientMemory/largeMemoryDivisor.
+	maxWaiting              = 64 << 20
+	backgroundMemoryDivisor = 4
+	largeMemoryDivisor      = 2
 	// maxForwarded limits the bytes of background commands that a follower has in flight to the
 	// leader. They wait at the leader, and must leave most of the follower's memory quota and
 	// request slots there to its other commands. Each command counts as at least minForwarded
 	// bytes.
-	maxForwarded, minForwarded = 4 << 20, 64 << 10
+	maxForwarded = 4 << 20
+	minForwarded = 64 << 10
 )
 
 func newLanes(maxHold time.Duration, clientMemory int64) lanes {
-	waitingLimit := min(maxWaiting, clientMemory/waitingPart)
+	waitingLimit := min(maxWaiting, clientMemory/backgroundMemoryDivisor)
 	return lanes{
 		background: limiter.NewLane(limiter.LaneConfig{Slots: 1, Pause: backgroundPause, MaxHold: maxHold, MaxQueued: int(waitingLimit)}),
 		large: limiter.NewLane(limiter.LaneConfig{
-			Slots: largeCost, Pause: largePause, MaxHold: largeMaxHold, MaxQueued: int(clientMemory / largePart), MaxWait: largeMaxWait,
+			Slots: maxLargeCost, Pause: largePause, MaxHold: largeMaxHold, MaxQueued: int(clientMemory / largeMemoryDivisor), MaxWait: largeMaxWait,
 		}),
 		held:      budget.NewPool(waitingLimit, waitingLimit).NewShare(),
 		forwarded: budget.NewPool(maxForwarded, maxForwarded).NewShare(),
@@ -82,8 +86,10 @@ func (l *lanes) beginForward(ctx context.Context, cmd []byte) (end func(), err e
 // beginPropose blocks until the leader may propose a command. Only background commands and large
 // commands wait. The caller must call end after the command is applied.
 func (l *lanes) beginPropose(ctx context.Context, leader *consensus.Raft, cmd []byte) (end func(), err error) {
-	lane, slots := l.background, 1
+	lane := l.background
+	slots := 1
 	if !command.IsInBackground(cmd) {
+		// For each lane that it bypasses, the command counts as foreground traffic.
 		l.background.NoteForeground()
 		slots = command.LargeCost(cmd)
 		if slots == 0 { // not a large command

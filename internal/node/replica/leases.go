@@ -77,7 +77,7 @@ func (r *Replica) Lease(ctx context.Context, req lease.Request) (lease.Reply, er
 		}
 		if stop := r.PauseForLeader(ctx, try, changed); stop != nil {
 			if errors.Is(stop, errTryOtherNode) && errors.Is(err, errs.ErrNoLeader) {
-				return reply, err
+				return reply, err // err already explains the failure
 			}
 			return reply, session.GaveUp(stop, err)
 		}

@@ -46,7 +46,9 @@ func (r *Replica) SendForClient(ctx context.Context, caller access.Caller, cmd [
 	for try := 0; ; try++ {
 		changed := r.LeaderChanged()
 		res, err := r.Send(ctx, caller, cmd)
-		if !errors.Is(err, errs.ErrNotApplied) || !errors.Is(err, errs.ErrNoLeader) && !errors.Is(err, errs.ErrUnreachable) {
+		leaderUnavailable := errors.Is(err, errs.ErrNoLeader) || errors.Is(err, errs.ErrUnreachable)
+		retryable := leaderUnavailable && errors.Is(err, errs.ErrNotApplied)
+		if !retryable {
 			return res, withOutcome(err)
 		}
 		// No event reports that a new leader is ready to serve, so the pauses stay short.
@@ -66,7 +68,8 @@ func (r *Replica) forward(ctx context.Context, leader string, caller access.Call
 	defer end()
 	method := protocol.MethodPropose
 	if caller != "" { // only this case copies the command
-		method, cmd = protocol.MethodProposeFor, protocol.WithCaller(string(caller), cmd)
+		method = protocol.MethodProposeFor
+		cmd = protocol.WithCaller(string(caller), cmd)
 	}
 	reply, err := r.peers.Call(ctx, leader, method, cmd)
 	if err != nil {
@@ -112,13 +115,13 @@ func (r *Replica) proposeFor(ctx context.Context, caller access.Caller, cmd []by
 	if err != nil {
 		return command.Result{}, err
 	}
-	switch r := response.(type) {
+	switch response := response.(type) {
 	case command.Result:
-		return r, nil
+		return response, nil
 	case error:
-		return command.Result{}, r
+		return command.Result{}, response
 	default:
-		return command.Result{}, fmt.Errorf("state machine answered with a %T", r)
+		return command.Result{}, fmt.Errorf("state machine answered with a %T", response)
 	}
 }
 
@@ -161,7 +164,7 @@ func (r *Replica) Decode(cmd []byte) (*command.Command, error) {
 	if err != nil {
 		return nil, errs.WithCause(errs.ErrNotApplied, err)
 	}
-	if level, needed := r.state.Level(), r.config.Levels.Needed(c.Kind, c.Writes...); needed > level {
+	if level, needed := r.state.Level(), r.config.Levels.LowestFor(c.Kind, c.Writes...); needed > level {
 		return nil, errs.WithCause(errs.ErrNotApplied, fmt.Errorf("the command needs feature level %d, and this node is at level %d", needed, level))
 	}
 	return c, nil
@@ -176,14 +179,14 @@ func writesReserved(writes []command.Write) bool {
 	return false
 }
 
-// expireIdleSessions runs session.ExpireIdle whenever this node is the leader, until the node
-// stops.
+// expireIdleSessions closes the sessions of idle writers (see session.ExpireIdle) whenever this
+// node is the leader, until the node stops.
 func (r *Replica) expireIdleSessions() {
 	for r.ctx.Err() == nil {
 		ctx, cancel := untilLeaderChanges(r.ctx, r.raft.Epoch())
 		if r.raft.IsLeader() {
-			session.ExpireIdle(ctx, r.state, statemachine.MaxSessions, func(ctx context.Context, end []byte) error {
-				_, err := r.Propose(ctx, end)
+			session.ExpireIdle(ctx, r.state, statemachine.MaxSessions, func(ctx context.Context, endCommand []byte) error {
+				_, err := r.Propose(ctx, endCommand)
 				return err
 			})
 		}

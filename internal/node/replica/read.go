@@ -41,15 +41,17 @@ func (r *Replica) AwaitReadable(ctx context.Context, mode ReadMode) error {
 func (r *Replica) ReadSpeculatively(ctx context.Context, read func()) (valid bool, err error) {
 	applied := r.state.Applied()
 	index, err := r.readIndex(ctx, ByHeartbeats, func() {
-		if r.readMisses.isLow() {
-			applied, valid = r.state.Applied(), true
+		if r.readMisses.isLow() { // speculate only while it usually pays off
+			applied = r.state.Applied()
+			valid = true
 			read()
 		}
 	})
 	if err != nil {
 		return false, err
 	}
-	r.readMisses.record(index > applied)
+	missed := index > applied
+	r.readMisses.record(missed)
 	return valid && index <= applied, r.AwaitApplied(ctx, index)
 }
 
@@ -63,7 +65,8 @@ func (r *Replica) ReadIndex(ctx context.Context, mode ReadMode) (uint64, error) 
 // readIndex implements ReadIndex. For beforeWait, see tryReadIndex; it is used only in the first
 // attempt.
 func (r *Replica) readIndex(ctx context.Context, mode ReadMode, beforeWait func()) (uint64, error) {
-	changed, alreadyDone := r.LeaderChanged(), ctx.Err() != nil
+	changed := r.LeaderChanged()
+	alreadyDone := ctx.Err() != nil
 	index, err := r.tryReadIndex(ctx, mode, beforeWait)
 	switch {
 	case err == nil:
@@ -78,7 +81,7 @@ func (r *Replica) readIndex(ctx context.Context, mode ReadMode, beforeWait func(
 			if errors.Is(stop, errTryOtherNode) && errors.Is(err, errs.ErrNoLeader) {
 				return 0, err // err already explains the failure
 			}
-			if ctx.Err() != context.Canceled {
+			if ctx.Err() != context.Canceled { // unlike a cancellation, a timeout suggests that there is no leader
 				stop = errs.WithCause(errs.ErrNoLeader, stop)
 			}
 			return 0, session.GaveUp(stop, err)
@@ -170,10 +173,12 @@ func (r *Replica) requestReadIndex(ctx context.Context, leader string, mode Read
 // the entry's term. With those, the follower can treat the entry as committed without waiting for
 // the next AppendEntries request.
 func (r *Replica) serveReadIndex(ctx context.Context, payload []byte) ([]byte, error) {
-	if len(payload) != 9 {
+	if len(payload) != 1+8 {
 		return nil, protocol.ErrMalformed
 	}
-	c, err := r.raft.IndexFor(ctx, binary.BigEndian.Uint64(payload[1:]), r.readIndexFunc(ReadMode(payload[0])))
+	mode := ReadMode(payload[0])
+	followerApplied := binary.BigEndian.Uint64(payload[1:])
+	c, err := r.raft.IndexFor(ctx, followerApplied, r.readIndexFunc(mode))
 	if err != nil {
 		return nil, err
 	}

@@ -31,7 +31,9 @@ func (r *Replica) AwaitApplied(ctx context.Context, index uint64) error {
 		}
 		err := r.awaitAppliedUntil(ctx, index, r.nextLeaderCheck(client))
 		switch {
-		case !errors.Is(err, errLagging) || !time.Now().Before(r.failoverDeadline(client)):
+		case !errors.Is(err, errLagging): // index is applied, or the wait has failed
+			return err
+		case !time.Now().Before(r.failoverDeadline(client)): // the client tries another node
 			return err
 		case r.raft.Leader() == "": // no leader can send the missing entries
 			return errTryOtherNode
@@ -49,10 +51,10 @@ func (r *Replica) nextLeaderCheck(client *clientRequest) time.Time {
 	return next
 }
 
-// awaitAppliedUntil waits until this node has applied index. At the time end, it fails with
+// awaitAppliedUntil waits until this node has applied index. At the deadline, it fails with
 // errLagging.
-func (r *Replica) awaitAppliedUntil(ctx context.Context, index uint64, end time.Time) error {
-	ctx, cancel := context.WithDeadlineCause(ctx, end, errLagging)
+func (r *Replica) awaitAppliedUntil(ctx context.Context, index uint64, deadline time.Time) error {
+	ctx, cancel := context.WithDeadlineCause(ctx, deadline, errLagging)
 	defer cancel()
 	return r.config.WaitApplied(ctx, index)
 }

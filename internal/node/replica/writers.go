@@ -46,7 +46,8 @@ func (r *Replica) newWriterTo(send func(context.Context, []byte) (command.Result
 // retry token, Write creates a writer for c and keeps it. So the code that calls Write must first
 // check that c has a valid role; otherwise invented roles could create any number of writers.
 func (r *Replica) Write(ctx context.Context, c access.Caller, w *session.Write) (session.Receipt, error) {
-	writer, err := r.writers.own, error(nil)
+	writer := r.writers.own
+	var err error
 	switch {
 	case w.Token != nil:
 		writer = r.newWriter(c) // uses the token's session, and opens no new session

@@ -14,28 +14,28 @@ import (
 // callerOf returns the identity under which a client's requests run. The empty caller has all
 // permissions, whereas access.Client("") is an anonymous client.
 func (s *Server) callerOf(info rpc.ClientInfo) access.Caller {
-	var c access.Caller
+	var caller access.Caller
 	switch {
-	case info.Secured == nil || info.Secured.Plain():
-		c = access.Client("")
+	case info.Secured == nil || info.Secured.Plain(): // no TLS
+		caller = access.Client("")
 	case s.isMember(info.Secured): // a member's certificate grants all permissions
-		c = ""
+		caller = ""
 	case info.Token != "":
-		c = access.ClientWithToken(access.HashToken(info.Token))
-	case access.CheckName(info.Secured.Name()) == nil:
-		c = access.Client(info.Secured.Name())
+		caller = access.ClientWithToken(access.HashToken(info.Token))
+	case access.CheckName(info.Secured.Name()) == nil: // the certificate's name is the role
+		caller = access.Client(info.Secured.Name())
 	default:
-		c = access.Client("")
+		caller = access.Client("")
 	}
 	if info.As != "" { // the client has asked to be restricted to these roles
 		for role := range strings.SplitSeq(info.As, access.Separator) {
-			c = c.As(role)
+			caller = caller.As(role)
 		}
 	}
-	if len(c) > command.MaxCaller {
+	if len(caller) > command.MaxCaller {
 		return access.Client("")
 	}
-	return c
+	return caller
 }
 
 // isMember reports whether a client has presented a member's certificate.
@@ -62,12 +62,12 @@ type credentialChecks struct {
 // trackCredential registers a connection for CloseRevokedConns if its credential can become
 // invalid. That applies to a member's certificate, and to an access token in a cluster without
 // access control.
-func (s *Server) trackCredential(info rpc.ClientInfo, c access.Caller) {
+func (s *Server) trackCredential(info rpc.ClientInfo, caller access.Caller) {
 	var valid func() bool
 	switch {
-	case c == "":
+	case caller == "": // authenticated by a member's certificate
 		valid = func() bool { return s.isMember(info.Secured) }
-	case info.Secured != nil && !info.Secured.Plain() && !info.Secured.HasCertificate():
+	case info.Secured != nil && !info.Secured.Plain() && !info.Secured.HasCertificate(): // TLS with only a token
 		token := access.HashToken(info.Token)
 		valid = func() bool { return s.node.Admits(token) }
 	default:

@@ -74,7 +74,7 @@ func (c *conn) sent(method byte, reply []byte) {
 	case protocol.MethodPing:
 		return
 	case protocol.MethodGet, protocol.MethodViewGet, protocol.MethodScan, protocol.MethodWatch, protocol.MethodPoll, protocol.MethodHash, protocol.MethodBackup:
-		c.quota.sent(len(reply))
+		c.quota.sent(len(reply)) // only these methods charge their replies to the quota
 	}
 	if method == protocol.MethodScan {
 		protocol.ReuseScan(reply)

@@ -16,37 +16,38 @@ type memory struct {
 	// reads and scans limit how many replies are built concurrently, since a reply's size is
 	// unknown until then. Scans can be slow after many deletions, so reads have a separate limit.
 	reads, scans *budget.Pool
-	// watches limits the open watches, in units of perWatch.
+	// watches limits the open watches, in units of watchUnitBytes.
 	watches *budget.Pool
 }
 
 // The number of replies that may be built concurrently, in total and per connection. Each may need
 // three times the size of the largest value.
 const (
-	maxBuilding     = 16
-	maxBuildingEach = 8
+	maxBuilding        = 16
+	maxBuildingPerConn = 8
 )
 
-// perRequest is an upper bound for the size of a request or reply, excluding its batch or value.
-const perRequest = 1 << 20
+// requestOverhead is an upper bound for the size of a request or reply, excluding its batch or
+// value.
+const requestOverhead = 1 << 20
 
-// Watches are charged to ClientMemory in units of perWatch bytes. A watch costs one unit, plus one
-// for every perWatch bytes of keys in its ranges. As with requests, its actual memory use is three
-// times the charge.
+// Watches are charged to ClientMemory in units of watchUnitBytes. A watch costs one unit, plus one
+// for each full unit of keys in its ranges. As with requests, its actual memory use is three times
+// the charge.
 const (
-	perWatch      = 4 << 10
-	maxWatchUnits = 4 * maxWatches // per connection
+	watchUnitBytes = 4 << 10
+	maxWatchUnits  = 4 * maxWatches // per connection
 )
 
 // newMemory returns a budget of the given number of bytes. The largest batch and the largest reply
 // always fit.
 func newMemory(bytes, largestBatch, largestReply int64) *memory {
 	return &memory{
-		requests: budget.NewMemory(bytes/2, largestBatch+perRequest),
-		replies:  budget.NewMemory(bytes/2, largestReply+perRequest),
-		reads:    budget.NewPool(maxBuilding, maxBuildingEach),
-		scans:    budget.NewPool(maxBuilding, maxBuildingEach),
-		watches:  budget.NewPool(max(bytes/perWatch, 2*maxWatchUnits), maxWatchUnits),
+		requests: budget.NewMemory(bytes/2, largestBatch+requestOverhead),
+		replies:  budget.NewMemory(bytes/2, largestReply+requestOverhead),
+		reads:    budget.NewPool(maxBuilding, maxBuildingPerConn),
+		scans:    budget.NewPool(maxBuilding, maxBuildingPerConn),
+		watches:  budget.NewPool(max(bytes/watchUnitBytes, 2*maxWatchUnits), maxWatchUnits),
 	}
 }
 
@@ -54,15 +55,17 @@ func newMemory(bytes, largestBatch, largestReply int64) *memory {
 type Shared struct{ all *memory }
 
 // NewShared returns a shared budget of the given number of bytes.
-func NewShared(bytes int64) *Shared { return &Shared{newMemory(bytes, 0, 0)} }
+func NewShared(bytes int64) *Shared {
+	return &Shared{newMemory(bytes, 0 /* largestBatch */, 0 /* largestReply */)}
+}
 
 // half returns one node's part of the budget.
 func (s *Shared) half(largestBatch, largestReply int64) *memory {
 	return &memory{
-		requests: s.all.requests.Half(largestBatch + perRequest),
-		replies:  s.all.replies.Half(largestReply + perRequest),
-		reads:    s.all.reads.Half(maxBuildingEach / 2),
-		scans:    s.all.scans.Half(maxBuildingEach / 2),
+		requests: s.all.requests.Half(largestBatch + requestOverhead),
+		replies:  s.all.replies.Half(largestReply + requestOverhead),
+		reads:    s.all.reads.Half(maxBuildingPerConn / 2),
+		scans:    s.all.scans.Half(maxBuildingPerConn / 2),
 		watches:  s.all.watches.Half(maxWatchUnits),
 	}
 }
@@ -73,7 +76,7 @@ func (m *memory) held() int64 { return m.requests.Held() + m.replies.Held() }
 // quota is one connection's share of a memory budget. It is safe for concurrent use.
 type quota struct {
 	requests *budget.MemoryShare // for wire.Config.Budget
-	watches  *budget.Share       // in units of perWatch
+	watches  *budget.Share       // in units of watchUnitBytes
 
 	replies      *budget.MemoryShare
 	reads, scans *budget.Share
@@ -141,5 +144,6 @@ func (q *quota) tryBuild(ctx context.Context, building *budget.Share, reserved i
 		return nil, false, err
 	}
 	n := len(reply)
-	return reply, n <= smallReply || n == reserved || q.replies.TryAcquire(n), nil
+	needsNoCharge := n <= smallReply || n == reserved
+	return reply, needsNoCharge || q.replies.TryAcquire(n), nil
 }

@@ -27,7 +27,7 @@ const maxPollBytes = 48 << 10
 // Each resumption adds one result of at most smallReply bytes.
 type sharedPoll struct {
 	requests  chan struct{} // semaphore for the requests that wait
-	collector chan struct{} // held by the one request that waits for changed
+	collector chan struct{} // a lock: only one request at a time receives from the channel changed
 	changed   chan struct{} // signalled after a change to ready or running
 	workers   sync.WaitGroup
 
@@ -64,7 +64,7 @@ func (c *conn) poll(ctx context.Context, payload []byte) ([]byte, error) {
 			reply.Separate = append(reply.Separate, id)
 		}
 	}
-	if len(reply.Separate) > 0 {
+	if len(reply.Separate) > 0 { // reply at once, so that these watches can send MethodWatch requests
 		return msgpack.Marshal(&reply) // at most smallReply bytes
 	}
 	select {
@@ -74,6 +74,7 @@ func (c *conn) poll(ctx context.Context, payload []byte) ([]byte, error) {
 		return msgpack.Marshal(&reply)
 	}
 	data, err := protocol.Encode(c.shared.collect(ctx))
+	// Charge a large reply to the connection's memory budget, until conn.sent releases it.
 	if len(data) > smallReply && c.quota.replies.Acquire(ctx, len(data)) != nil {
 		return nil, errs.ContextError(ctx)
 	}
@@ -105,17 +106,18 @@ func (c *conn) resume(id, after uint64) bool {
 
 // runWorker produces one result for each resumption of a watch, until the watch is closed.
 func (c *conn) runWorker(id uint64, e *entry[*remoteWatch]) {
-	s, w := c.shared, e.value
-	defer s.update(func() { s.running-- })
+	shared := c.shared
+	w := e.value
+	defer shared.update(func() { shared.running-- })
 	for {
 		select {
 		case after := <-w.resumed:
-			r := pollResult{id, c.nextResult(w, after)}
+			r := pollResult{id: id, reply: c.nextResult(w, after)}
 			if w.ctx.Err() != nil { // the client has closed the watch, and expects no result
 				return
 			}
 			c.watches.endRead(e)
-			s.update(func() { s.ready = append(s.ready, r) })
+			shared.update(func() { shared.ready = append(shared.ready, r) })
 		case <-w.ctx.Done():
 			return
 		}
@@ -177,10 +179,11 @@ func (s *sharedPoll) drain() (reply protocol.PollReply) {
 	const idSize, resultSize = 8, 24 // encoded bytes, without the WatchReply
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	positions := map[string]int{} // in reply.Results
-	n := 0
-	for size := 0; n < len(s.ready) && size < maxPollBytes; n, size = n+1, size+idSize {
-		r := s.ready[n]
+	positions := map[string]int{} // index in reply.Results, by encoded result
+	taken := 0
+	for size := 0; taken < len(s.ready) && size < maxPollBytes; taken++ {
+		r := s.ready[taken]
+		size += idSize
 		switch i, seen := positions[string(r.reply)]; {
 		case r.reply == nil:
 			reply.Separate = append(reply.Separate, r.id)
@@ -192,6 +195,6 @@ func (s *sharedPoll) drain() (reply protocol.PollReply) {
 			size += resultSize + len(r.reply)
 		}
 	}
-	s.ready = slices.Delete(s.ready, 0, n)
+	s.ready = slices.Delete(s.ready, 0, taken)
 	return reply
 }

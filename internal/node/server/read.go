@@ -36,7 +36,8 @@ func (c *conn) readValue(key []byte) ([]byte, error) {
 
 // getTogether is the connection's batch handler for gets. All gets with the same consistency share
 // one wait for a recent state. If that wait takes too long, or a reply does not fit into the
-// budget, the request is left to get, which applies the request's own deadline.
+// budget, the request stays unanswered. conn.get then serves it separately, with the request's own
+// deadline.
 func (c *conn) getTogether(ctx context.Context, requests [][]byte, answer func(int, []byte, error)) {
 	c.beginRequest()
 	defer c.endRequest()
@@ -48,13 +49,15 @@ func (c *conn) getTogether(ctx context.Context, requests [][]byte, answer func(i
 	var gets [protocol.MaxConsistency + 1][]batchedGet
 	for i, request := range requests {
 		if consistency, key, err := protocol.CutGet(request); err == nil {
-			gets[consistency] = append(gets[consistency], batchedGet{i, key})
+			gets[consistency] = append(gets[consistency], batchedGet{index: i, key: key})
 		}
 	}
 	c.getWithConsistency(ctx, protocol.StaleReads, gets[protocol.StaleReads], answer)
 	if len(requests) == 1 {
-		return // get serves a single request, with its full deadline
+		return // conn.get serves a single request, with its full deadline
 	}
+	// Use only a quarter of the shortest timeout, so that conn.get has time for unanswered
+	// requests.
 	ctx, cancel := context.WithTimeout(ctx, protocol.ShortestLimit(requests, c.node.WaitTimeout)/4)
 	defer cancel()
 	for consistency := range byte(protocol.StaleReads) { // linearizable reads and lease reads
@@ -64,28 +67,29 @@ func (c *conn) getTogether(ctx context.Context, requests [][]byte, answer func(i
 
 // batchedGet is one request of a batch.
 type batchedGet struct {
-	i   int // index in the batch
-	key []byte
+	index int // in the batch
+	key   []byte
 }
 
 // getWithConsistency waits once for a state that is recent enough, and then answers the gets. It
-// leaves a get unanswered if the wait fails or the reply does not fit into the budget; get then
-// serves that request on its own.
+// leaves a get unanswered if the wait fails or the reply does not fit into the budget; conn.get
+// then serves that request on its own.
 func (c *conn) getWithConsistency(ctx context.Context, consistency byte, gets []batchedGet, answer func(int, []byte, error)) {
 	begun := time.Now()
 	if len(gets) == 0 || c.awaitReadable(ctx, consistency) != nil {
 		return
 	}
 	for _, g := range gets {
-		reply, fits, err := c.quota.tryBuild(ctx, c.quota.reads, 0, func() ([]byte, error) { return c.readValue(g.key) })
-		if err == nil && !fits || errors.Is(err, leveldb.ErrClosed) || ctx.Err() != nil {
+		reply, fits, err := c.quota.tryBuild(ctx, c.quota.reads, 0 /* reserved */, func() ([]byte, error) { return c.readValue(g.key) })
+		overBudget := err == nil && !fits
+		if overBudget || errors.Is(err, leveldb.ErrClosed) || ctx.Err() != nil {
 			continue
 		}
 		c.db.CountRead(begun, consistency, err)
 		if err == nil {
 			c.beginRequest() // conn.sent ends it
 		}
-		answer(g.i, reply, protocol.EncodeError(err))
+		answer(g.index, reply, protocol.EncodeError(err))
 	}
 }
 

@@ -66,8 +66,8 @@ func (s *registry[V]) add(ctx context.Context, id uint64, value V) error {
 }
 
 // evictIdle removes the least recently read entry if the registry is full, and that entry has not
-// been read for longer than idle.
-func (s *registry[V]) evictIdle(idle time.Duration) {
+// been read for longer than maxIdle.
+func (s *registry[V]) evictIdle(maxIdle time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.byID) < s.limit {
@@ -80,7 +80,10 @@ func (s *registry[V]) evictIdle(idle time.Duration) {
 			oldestID, oldest = id, e
 		}
 	}
-	if oldest != nil && time.Until(oldest.expiry) < s.timeout-idle {
+	if oldest == nil {
+		return
+	}
+	if idleFor := s.timeout - time.Until(oldest.expiry); idleFor > maxIdle {
 		s.releaseEntry(oldest)
 		delete(s.byID, oldestID)
 	}

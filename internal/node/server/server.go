@@ -38,11 +38,12 @@ type Server struct {
 
 // New returns a server without connections.
 func New(n Node) *Server {
-	batch, reply := int64(n.Limits.ForOwner().Batch), int64(n.Limits.Value)+protocol.MaxScanBytes
+	largestBatch := int64(n.Limits.ForOwner().Batch)
+	largestReply := int64(n.Limits.Value) + protocol.MaxScanBytes // a full page of a scan, plus one value
 	if n.Shared != nil {
-		return &Server{node: n, memory: n.Shared.half(batch, reply)}
+		return &Server{node: n, memory: n.Shared.half(largestBatch, largestReply)}
 	}
-	return &Server{node: n, memory: newMemory(n.Memory, batch, reply)}
+	return &Server{node: n, memory: newMemory(n.Memory, largestBatch, largestReply)}
 }
 
 // MemoryHeld returns how many bytes the requests of clients and their replies use.

@@ -54,9 +54,9 @@ func cutID(payload []byte) (id uint64, rest []byte, err error) {
 }
 
 func (c *conn) closeView(_ context.Context, payload []byte) ([]byte, error) {
-	id, _, err := cutID(payload)
+	viewID, _, err := cutID(payload)
 	if err == nil {
-		c.views.close(id)
+		c.views.close(viewID)
 	}
 	return nil, err
 }
@@ -89,8 +89,8 @@ func (c *conn) hasInView(ctx context.Context, payload []byte) (reply []byte, err
 		return nil, err
 	}
 	err = c.inView(id, func(v database.View) error {
-		ret, err := v.Has(ctx, key, nil)
-		reply = protocol.EncodeBool(ret)
+		has, err := v.Has(ctx, key, nil)
+		reply = protocol.EncodeBool(has)
 		return err
 	})
 	return reply, err
@@ -139,14 +139,14 @@ func scan(ctx context.Context, v database.View, r protocol.ScanRequest) ([]byte,
 	if r.Backward {
 		start, step = it.Last, it.Prev
 	}
-	left := max(min(r.MaxBytes, protocol.MaxScanBytes), 0)
-	reply := protocol.NewScanWriter(left)
+	bytesLeft := max(min(r.MaxBytes, protocol.MaxScanBytes), 0)
+	reply := protocol.NewScanWriter(bytesLeft)
 	for ok := start(); ok && ctx.Err() == nil; ok = step() {
-		if reply.Pairs() > 0 && left <= 0 {
+		if reply.Pairs() > 0 && bytesLeft <= 0 {
 			break
 		}
 		value := it.Value()
-		left -= protocol.ScanSize(it.Key(), value)
+		bytesLeft -= protocol.ScanSize(it.Key(), value)
 		if r.KeysOnly {
 			value = nil
 		}

@@ -38,9 +38,9 @@ type remoteWatch struct {
 	mu           sync.Mutex // one request at a time
 	sentUpTo     uint64     // all changes up to this index were sent to the client
 	quietUpTo    uint64     // if above sentUpTo, the watch has no changes between the two
-	dropped      bool       // the last request read commits without sending them, so read them again
+	mustRewind   bool       // the last request read commits without sending them, so read them again
 	failure      error      // the error that the worker has left for the next request
-	separateLeft int        // how many more replies tell the client not to use the sharedPoll
+	unsharedLeft int        // how many more replies tell the client not to use the sharedPoll
 }
 
 // unsharedReplies is the number of replies for which a watch keeps using separate requests after a
@@ -84,19 +84,20 @@ func (c *conn) watch(ctx context.Context, payload []byte) (reply []byte, err err
 // beginWatch opens a watch, unless the request continues a watch that is open. The reply is used
 // only if r.Begin is set.
 func (c *conn) beginWatch(ctx context.Context, r protocol.WatchRequest) ([]byte, error) {
-	if !r.Begin && c.watches.read(r.ID, func(*remoteWatch) error { return nil }) == nil {
+	isOpen := func() bool { return c.watches.read(r.ID, func(*remoteWatch) error { return nil }) == nil }
+	if !r.Begin && isOpen() {
 		return nil, nil
 	}
 	w := &remoteWatch{
 		Watch:   c.db.Watch(r),
-		units:   1 + protocol.RangesSize(r.Ranges)/perWatch,
+		units:   1 + protocol.RangesSize(r.Ranges)/watchUnitBytes,
 		resumed: make(chan uint64, 1),
 	}
-	after, err := w.Begin(ctx, feed.Position{Index: r.After, Hash: r.Hash}, r.Now)
+	start, err := w.Begin(ctx, feed.Position{Index: r.After, Hash: r.Hash}, r.Now)
 	if err != nil {
 		return nil, err
 	}
-	w.sentUpTo = after.Index
+	w.sentUpTo = start.Index
 	w.ctx, w.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	c.watches.close(r.ID) // the ID may belong to an expired watch
 	c.watches.evictIdle(abandonedAfter)
@@ -111,12 +112,12 @@ func (c *conn) beginWatch(ctx context.Context, r protocol.WatchRequest) ([]byte,
 	if err := c.watches.add(ctx, r.ID, w); err != nil {
 		w.Close()
 		c.quota.watches.Release(w.units)
-		if errors.Is(err, errs.ErrViewLost) {
+		if errors.Is(err, errs.ErrViewLost) { // the registry is full or closed; its error speaks of views
 			err = fmt.Errorf("%w: a client can have %d watches on one connection", errs.ErrRejected, maxWatches)
 		}
 		return nil, err
 	}
-	return msgpack.Marshal(&protocol.WatchReply{Index: after.Index, Hashes: []uint64{after.Hash}, Shared: true})
+	return msgpack.Marshal(&protocol.WatchReply{Index: start.Index, Hashes: []uint64{start.Hash}, Shared: true})
 }
 
 // marks serves MethodMarks, which fetches the progress notifications ("marks") of many watches at
@@ -172,7 +173,7 @@ func (w *remoteWatch) poll(ctx context.Context, after uint64, q *quota) ([]byte,
 	if err != nil {
 		return nil, err
 	}
-	var index uint64
+	var replyIndex uint64 // the reply covers all changes up to this index
 	rebuilding := false
 	reply, err := q.scan(ctx, func() ([]byte, error) {
 		if rebuilding { // the first reply did not fit, and was dropped
@@ -189,35 +190,44 @@ func (w *remoteWatch) poll(ctx context.Context, after uint64, q *quota) ([]byte,
 			return nil, err
 		}
 		r := replyWith(commits, stale)
+		// After a large reply, the client must use separate requests for a while.
 		if !isSmall(commits) {
-			w.separateLeft = unsharedReplies
-		} else if w.separateLeft > 0 {
-			w.separateLeft--
+			w.unsharedLeft = unsharedReplies
+		} else if w.unsharedLeft > 0 {
+			w.unsharedLeft--
 		}
-		index, r.Shared = r.Index, w.separateLeft == 0
+		r.Shared = w.unsharedLeft == 0
+		replyIndex = r.Index
 		return msgpack.Marshal(&r)
 	})
 	if err != nil {
 		return nil, err
 	}
-	w.sentUpTo, w.dropped = index, false
+	w.sentUpTo = replyIndex
+	w.mustRewind = false
 	return reply, nil
 }
 
 // nextAfter waits for the first commit after an index, or for a progress notification. It first
 // rewinds the watch unless it already stands at that index, for example after a lost reply. It sets
-// dropped, which the caller clears once it has built a reply with the commit. The caller holds mu.
+// mustRewind, which the caller clears once it has built a reply with the commit. The caller holds
+// mu.
 func (w *remoteWatch) nextAfter(ctx context.Context, after uint64) (c feed.Commit, stale bool, err error) {
-	err, w.failure = w.failure, nil
+	err = w.failure
+	w.failure = nil
 	if err != nil {
 		return c, false, err
 	}
-	if w.dropped || after < w.sentUpTo || after > max(w.sentUpTo, w.quietUpTo) {
+	// Between sentUpTo and quietUpTo there are no changes, so these positions are equivalent.
+	inPosition := w.sentUpTo <= after && after <= max(w.sentUpTo, w.quietUpTo)
+	if w.mustRewind || !inPosition {
 		if err := w.Rewind(after); err != nil {
 			return c, false, err
 		}
 	}
-	w.sentUpTo, w.quietUpTo, w.dropped = after, 0, true
+	w.sentUpTo = after
+	w.quietUpTo = 0
+	w.mustRewind = true
 	return w.Next(ctx)
 }
 
@@ -237,14 +247,17 @@ func (w *remoteWatch) pollSmall(after uint64, q *quota) ([]byte, error) {
 		return nil, err
 	}
 	if !isSmall(commits) {
-		// Do not rewind to after: the log may no longer reach back to an idle watch's last change.
+		// Rewind only to just before these commits, not to the client's position: the log may no
+		// longer reach back to an idle watch's last change.
 		err := w.Rewind(first.Index - 1)
-		w.quietUpTo, w.dropped = first.Index-1, err != nil
+		w.quietUpTo = first.Index - 1
+		w.mustRewind = err != nil
 		return nil, err
 	}
 	r := replyWith(commits, stale)
 	r.Shared = true
-	w.sentUpTo, w.dropped = r.Index, false
+	w.sentUpTo = r.Index
+	w.mustRewind = false
 	return r.AppendTo(make([]byte, 0, 256)), nil
 }
 

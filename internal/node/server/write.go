@@ -22,17 +22,19 @@ func (c *conn) submit(ctx context.Context, cmd []byte) ([]byte, error) {
 	if err := c.node.Limits.CheckAll(decoded.Writes); err != nil {
 		return nil, errs.WithCause(errs.ErrTooLarge, err)
 	}
-	sessionOpened := func(uint64) {}
+	// A new session counts against the connection's quota. recordSession completes that accounting
+	// once the session's ID is known.
+	recordSession := func(uint64) {}
 	if decoded.Kind == command.KindRegister { // opens a session, whose ID is the entry's log index
 		if !c.db.HasRights(ctx) {
 			return c.encodeResult(command.Result{Status: command.StatusDenied}), nil
 		}
-		if sessionOpened, err = c.sessions.Begin(c.node.HasSession); err != nil {
+		if recordSession, err = c.sessions.Begin(c.node.HasSession); err != nil {
 			return nil, err
 		}
 	}
 	res, err := c.db.Submit(ctx, cmd, len(decoded.Writes))
-	sessionOpened(res.Index)
+	recordSession(res.Index)
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +52,7 @@ func (c *conn) encodeResult(r command.Result) []byte {
 func (c *conn) countDenied(cmd *command.Command, res command.Result) {
 	for _, o := range res.Outcomes {
 		for _, r := range o.Rejected {
-			missing, denied := r.Missing()
+			missing, denied := r.MissingPermission()
 			if !denied {
 				continue
 			}

@@ -81,12 +81,13 @@ func explainEOF(err error) error {
 	return err
 }
 
-// Serve handles a [Fetch] by the member at the address to. delay is passed to [flowcontrol.Sender].
-func (t *Transfers) Serve(ctx context.Context, to string, conn net.Conn, delay time.Duration) error {
+// Serve sends this node's state to a peer that has called [Fetch]. delay is how long the transfer
+// may delay other connections on the same network link, see [flowcontrol.Sender].
+func (t *Transfers) Serve(ctx context.Context, peer string, conn net.Conn, delay time.Duration) error {
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	var request [1]byte
 	switch _, err := io.ReadFull(flowcontrol.WithTimeout(conn, StallTimeout), request[:]); {
-	case errors.Is(err, io.EOF):
+	case errors.Is(err, io.EOF): // the peer has only probed whether this node is available
 		return nil
 	case err != nil:
 		return err
@@ -101,7 +102,7 @@ func (t *Transfers) Serve(ctx context.Context, to string, conn net.Conn, delay t
 	if err != nil {
 		return err
 	}
-	_, err = out.Send(ctx, to, flowcontrol.Sender(conn, StallTimeout, delay, nil))
+	_, err = out.Send(ctx, peer, flowcontrol.Sender(conn, StallTimeout, delay, nil))
 	if errors.Is(err, io.EOF) || errors.Is(err, syscall.EPIPE) || errors.Is(err, syscall.ECONNRESET) {
 		err = nil // either a [Peek], or the receiver has aborted and logs the reason
 	}

@@ -29,11 +29,11 @@ func writeFrame(w io.Writer, b []byte) error {
 
 // readFrame reads a frame that writeFrame wrote. It rejects a payload of more than limit bytes.
 func readFrame(r io.Reader, limit uint32) ([]byte, error) {
-	var start [8]byte
-	if _, err := io.ReadFull(r, start[:]); err != nil {
+	var header [8]byte // the payload's length and checksum, four bytes each
+	if _, err := io.ReadFull(r, header[:]); err != nil {
 		return nil, err
 	}
-	n := binary.BigEndian.Uint32(start[:])
+	n := binary.BigEndian.Uint32(header[:])
 	if n > limit {
 		return nil, fmt.Errorf("frame of %d bytes exceeds the limit of %d", n, limit)
 	}
@@ -43,7 +43,7 @@ func readFrame(r io.Reader, limit uint32) ([]byte, error) {
 	} else if err != nil {
 		return nil, err
 	}
-	if crc32.Checksum(b.Bytes(), castagnoli) != binary.BigEndian.Uint32(start[4:]) {
+	if crc32.Checksum(b.Bytes(), castagnoli) != binary.BigEndian.Uint32(header[4:]) {
 		return nil, errors.New("the checksum of a frame does not match")
 	}
 	return b.Bytes(), nil

@@ -27,24 +27,24 @@ func (t *Transfers) InProgress() []Transfer {
 func (t *Transfers) track(started Transfer) (count func(n int), end func()) {
 	const step = 1 << 20
 	reported := int64(0)
-	r := &started
+	transfer := &started
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.running = append(t.running, r)
+	t.running = append(t.running, transfer)
 	count = func(n int) {
 		t.mu.Lock()
-		r.Bytes += int64(n)
-		now := *r
+		transfer.Bytes += int64(n)
+		current := *transfer
 		t.mu.Unlock()
-		if now.Bytes-reported >= step {
-			reported = now.Bytes
-			t.config.OnProgress(now)
+		if current.Bytes-reported >= step {
+			reported = current.Bytes
+			t.config.OnProgress(current)
 		}
 	}
 	end = func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		t.running = slices.DeleteFunc(t.running, func(other *Transfer) bool { return other == r })
+		t.running = slices.DeleteFunc(t.running, func(other *Transfer) bool { return other == transfer })
 	}
 	return count, end
 }

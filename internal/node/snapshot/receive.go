@@ -17,7 +17,8 @@ import (
 // Receive replies with a token that identifies it. Receive aborts any earlier transfer that is
 // still in progress.
 func (t *Transfers) Receive(from string, conn io.ReadWriteCloser) error {
-	defer t.preempt(conn)()
+	endReceive := t.preempt(conn)
+	defer endReceive()
 	r := bufio.NewReaderSize(conn, pieceSize)
 	h, err := readHead(r)
 	if err != nil {
@@ -64,7 +65,7 @@ type incomingTransfer struct {
 // preempt aborts the previous call of Receive, and waits until it has returned, because each call
 // may hold a whole state in memory or on disk. The caller must call end when it returns.
 func (t *Transfers) preempt(conn io.Closer) (end func()) {
-	r := &incomingTransfer{conn, make(chan struct{})}
+	r := &incomingTransfer{conn: conn, done: make(chan struct{})}
 	t.mu.Lock()
 	earlier := t.incoming
 	t.incoming = r

@@ -60,25 +60,26 @@ func (t *Transfers) open(hold *raftlog.Hold) (*Outgoing, error) {
 	return &Outgoing{Marker: m, transfers: t, view: view, size: store.Size(), hold: hold}, nil
 }
 
-// markerOf returns a marker for the state in view.
+// markerOf returns the snapshot metadata for the state in view: its log position and its Raft
+// configuration.
 func markerOf(view *storage.Snapshot) (storage.Marker, error) {
 	applied, err := view.Applied()
 	if err != nil {
 		return storage.Marker{}, err
 	}
-	marker, err := view.Marker()
+	stored, err := view.Marker()
 	if err != nil {
-		return marker, err
+		return stored, err
 	}
 	c, err := view.Configuration()
 	if err != nil {
-		return marker, err
+		return stored, err
 	}
 	m := storage.Marker{Position: applied, Applied: applied.Index, Configuration: c}
-	if marker.Index > applied.Index {
+	if stored.Index > applied.Index {
 		// The log may be compacted up to the marker. The entries between the applied index and the
 		// marker do not affect the state.
-		m.Position = marker.Position
+		m.Position = stored.Position
 	}
 	return m, nil
 }
@@ -102,16 +103,17 @@ func (o *Outgoing) TakeHold() *raftlog.Hold {
 
 // Send writes the state to a follower and returns the follower's token for it.
 func (o *Outgoing) Send(ctx context.Context, to string, conn net.Conn) ([]byte, error) {
-	announcement, err := msgpack.Marshal(&head{o.Marker, o.size})
+	announcement, err := msgpack.Marshal(&head{Marker: o.Marker, Size: o.size})
 	if err != nil {
 		return nil, err
 	}
 	progress, end := o.transfers.track(Transfer{Peer: to, Index: o.Marker.Index, Total: o.size})
 	defer end()
-	w := bufio.NewWriterSize(&limitedWriter{ctx, conn, o.transfers.limiter, func(n int) {
-		o.hold.Use()
+	onWritten := func(n int) {
+		o.hold.Use() // the transfer is making progress, so the hold on the log is still needed
 		progress(n)
-	}}, pieceSize)
+	}
+	w := bufio.NewWriterSize(&limitedWriter{ctx: ctx, w: conn, limiter: o.transfers.limiter, written: onWritten}, pieceSize)
 	if err := writeFrame(w, announcement); err != nil {
 		return nil, err
 	}

@@ -31,7 +31,9 @@ func (l *noSpaceBackoff) record(err error, size, free int64) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.at, l.size, l.free = time.Now(), size, free
+	l.at = time.Now()
+	l.size = size
+	l.free = free
 	return fmt.Errorf("%w: %w", NoSpace(size, free), err)
 }
 
@@ -40,7 +42,10 @@ func (l *noSpaceBackoff) record(err error, size, free int64) error {
 func (l *noSpaceBackoff) check(size, free int64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if margin := l.size / 16; l.at.IsZero() || time.Since(l.at) >= retryFullAfter || free > l.free+margin || size < l.size-margin {
+	failedRecently := !l.at.IsZero() && time.Since(l.at) < retryFullAfter
+	margin := l.size / 16
+	mayFitNow := free > l.free+margin || size < l.size-margin
+	if !failedRecently || mayFitNow {
 		return nil
 	}
 	return NoSpace(size, free)

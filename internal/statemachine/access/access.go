@@ -141,7 +141,7 @@ func (c Caller) String() string {
 // range of internal keys (see package keyspace).
 type Need struct {
 	Right Right      // 0 means that any role suffices, see Any
-	Names util.Range // internal keys; a nil Limit means no upper bound
+	Keys  util.Range // internal keys; a nil Limit means no upper bound
 }
 
 // Any is the Need of an operation that every role may perform.
@@ -152,11 +152,11 @@ var Administration = Need{Right: Administer}
 
 // Key returns the Need for a permission on one internal key.
 func Key(r Right, key []byte) Need {
-	return Need{r, util.Range{Start: key, Limit: append(slices.Clip(key), 0)}}
+	return Need{Right: r, Keys: util.Range{Start: key, Limit: append(slices.Clip(key), 0)}}
 }
 
 // Range returns the Need for a permission on a range of internal keys.
-func Range(r Right, keys util.Range) Need { return Need{r, keys} }
+func Range(r Right, keys util.Range) Need { return Need{Right: r, Keys: keys} }
 
 func (n Need) String() string {
 	switch {
@@ -165,12 +165,12 @@ func (n Need) String() string {
 	case n.Right == Administer:
 		return "administer the cluster"
 	case n.isKey():
-		if key, ok := keyspace.Attached(n.Names.Start); ok {
+		if key, ok := keyspace.Attached(n.Keys.Start); ok {
 			return fmt.Sprintf("%v key %s, which a lease or a TTL would delete", n.Right, keyspace.Describe(key))
 		}
-		return fmt.Sprintf("%v key %s", n.Right, keyspace.Describe(n.Names.Start))
+		return fmt.Sprintf("%v key %s", n.Right, keyspace.Describe(n.Keys.Start))
 	}
-	return fmt.Sprintf("%v all keys from %s on", n.Right, keyspace.Describe(n.Names.Start))
+	return fmt.Sprintf("%v all keys from %s on", n.Right, keyspace.Describe(n.Keys.Start))
 }
 
 // DeniedError means that a caller lacks a permission.
@@ -188,8 +188,10 @@ func (t *Table) Check(c Caller, n Need) error {
 		return nil
 	}
 	for _, name := range c.roles() {
-		if role := t.role(name); (role == nil || !role.allows(n)) && t.On() {
-			return &DeniedError{c, n}
+		role := t.role(name)
+		allowed := role != nil && role.allows(n)
+		if !allowed && t.On() {
+			return &DeniedError{Caller: c, Need: n}
 		}
 	}
 	return nil
@@ -237,18 +239,20 @@ func (r *Role) hasToken(hash Token) bool {
 // single prefix of the role.
 func (r *Role) allows(n Need) bool {
 	switch {
-	case n.Right == 0:
+	case n.Right == 0: // Any
 		return true
 	case n.Right == Administer:
 		return r.Administer
-	case keyspace.InExtensions(n.Names):
+	case keyspace.InExtensions(n.Keys):
 		return r.Administer || r.allowsInExtension(n)
-	case !keyspace.Users.Covers(n.Names):
+	case !keyspace.Users.Covers(n.Keys):
 		return false // the range is not within one key space; only a faulty client sends that
 	}
-	start, limit := keyspace.Users.Key(n.Names.Start), []byte(nil)
-	if keyspace.Users.Has(n.Names.Limit) {
-		limit = keyspace.Users.Key(n.Names.Limit)
+	// The role's prefixes are user keys, so strip the key space prefix from the range.
+	start := keyspace.Users.Key(n.Keys.Start)
+	var limit []byte // nil if the range extends to the end of the user keys
+	if keyspace.Users.Has(n.Keys.Limit) {
+		limit = keyspace.Users.Key(n.Keys.Limit)
 	}
 	within := func(prefix []byte) bool { return covers(prefix, start, limit) }
 	switch n.Right {
@@ -260,21 +264,27 @@ func (r *Role) allows(n Need) bool {
 	return slices.ContainsFunc(r.Read, within)
 }
 
-// allowsInExtension reports whether a role that is not an admin may access keys of an extension.
+// allowsInExtension reports whether a role that is not an admin may access keys of an extension: a
+// key space in which a feature, such as leases or outboxes, stores its own records.
 func (r *Role) allowsInExtension(n Need) bool {
-	if key, ok := keyspace.Attached(n.Names.Start); ok { // a lease attachment needs the permission for the attached key
+	// The record that attaches a key to a lease needs the permission for the attached key.
+	if key, ok := keyspace.Attached(n.Keys.Start); ok {
 		return n.isKey() && !keyspace.Leases.Has(key) && r.allows(Key(n.Right, key))
 	}
-	if n.isKey() && (n.Right == Read && keyspace.IsLease(n.Names.Start) || keyspace.IsLeaseUsed(n.Names.Start)) {
+	readsLease := n.Right == Read && keyspace.IsLease(n.Keys.Start)
+	isUsageMarker := keyspace.IsLeaseUsed(n.Keys.Start)
+	if n.isKey() && (readsLease || isUsageMarker) {
 		return true // any client that knows a lease's id may use the lease
 	}
-	users, ok := keyspace.AsUsers(n.Names)
-	return ok && (r.allows(Need{n.Right, users}) || r.allows(Need{Write, users}))
+	// In an extension named user/…, the permissions for the user keys with the same bytes apply,
+	// and Write also permits reading.
+	userKeys, inUserExtension := keyspace.AsUsers(n.Keys)
+	return inUserExtension && (r.allows(Range(n.Right, userKeys)) || r.allows(Range(Write, userKeys)))
 }
 
-// isKey reports whether n is about a single key.
+// isKey reports whether n is about a single key: the range's limit is its start plus a zero byte.
 func (n Need) isKey() bool {
-	key, next := n.Names.Start, n.Names.Limit
+	key, next := n.Keys.Start, n.Keys.Limit
 	return len(next) == len(key)+1 && next[len(key)] == 0 && bytes.HasPrefix(next, key)
 }
 
@@ -284,19 +294,20 @@ func covers(prefix, start, limit []byte) bool {
 	if !bytes.HasPrefix(start, prefix) {
 		return false
 	}
-	last := prefix // last with its final byte incremented is the prefix's exclusive upper bound
-	for len(last) > 0 && last[len(last)-1] == 0xff {
-		last = last[:len(last)-1]
+	// The prefix's exclusive upper bound is stem, with its final byte incremented.
+	stem := prefix
+	for len(stem) > 0 && stem[len(stem)-1] == 0xff {
+		stem = stem[:len(stem)-1]
 	}
-	switch n := len(last); {
-	case n == 0:
+	switch n := len(stem); {
+	case n == 0: // the prefix has no upper bound
 		return true
 	case limit == nil:
 		return false
 	case bytes.HasPrefix(limit, prefix):
 		return true
-	default:
-		return len(limit) == n && bytes.Equal(limit[:n-1], last[:n-1]) && limit[n-1] == last[n-1]+1
+	default: // limit must be exactly the prefix's upper bound
+		return len(limit) == n && bytes.Equal(limit[:n-1], stem[:n-1]) && limit[n-1] == stem[n-1]+1
 	}
 }
 
@@ -318,8 +329,9 @@ func Needs(ops []command.Op, conditions []command.Condition) []Need {
 	created := createdBy(ops, conditions)
 	for _, op := range ops {
 		need := Key(Write, op.Key)
+		appendsUserKey := op.Kind == command.OpAppend && keyspace.Users.Has(op.Key)
 		switch {
-		case op.Kind == command.OpAppend && keyspace.Users.Has(op.Key), op.Kind == command.OpPut && created[string(op.Key)]:
+		case appendsUserKey, op.Kind == command.OpPut && created[string(op.Key)]:
 			need.Right = Create
 		case keyspace.IsLeaseUsed(op.Key) && !usesLease(op, conditions):
 			need = Administration

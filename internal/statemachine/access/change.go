@@ -89,7 +89,7 @@ func (t *Table) apply(c Change) error {
 		t.Roles = slices.Insert(t.Roles, i, Role{Name: c.Role})
 	case c.Op == AddToken && !found:
 		return fmt.Errorf("%w: there is no role %q; grant it a permission first", ErrInvalid, c.Role)
-	case !found:
+	case !found: // nothing to revoke or remove
 		return nil
 	}
 	r := &t.Roles[i]

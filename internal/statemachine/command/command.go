@@ -168,19 +168,23 @@ func VersionOf(appended []byte) uint64 {
 func AppendedAt(key []byte) (index uint64) {
 	suffix := string(key[max(0, len(key)-SuffixLen):])
 	b, err := sortable.DecodeString(suffix)
-	if err != nil || len(suffix) < SuffixLen || sortable.EncodeToString(b) != suffix || strings.Trim(suffix, "0123456789") == "" {
+	wellFormed := err == nil && len(suffix) == SuffixLen && sortable.EncodeToString(b) == suffix
+	onlyDigits := strings.Trim(suffix, "0123456789") == ""
+	if !wellFormed || onlyDigits {
 		return 0
 	}
 	index = binary.BigEndian.Uint64(b)
-	if index < 1<<40 || 1<<49 < index && index < 1<<52 { // until the year 2112
+	countedFromOne := index < 1<<40
+	countedFromTime := 1<<49 < index && index < 1<<52 // the years 1987 to 2112
+	if countedFromOne || countedFromTime {
 		return index
 	}
 	return 0
 }
 
-// Written returns the key that an operation writes, including the suffix of an append. index is the
-// log index, and seq the write's sequence number.
-func (op Op) Written(index, seq uint64) []byte {
+// WrittenKey returns the key that an operation writes, including the suffix of an append. index is
+// the log index, and seq the write's sequence number.
+func (op Op) WrittenKey(index, seq uint64) []byte {
 	if op.Kind == OpAppend {
 		return append(op.Key[:len(op.Key):len(op.Key)], AppendSuffix(index, seq)...)
 	}
@@ -289,7 +293,8 @@ func IsAdmit(entry []byte) bool {
 // EncodeWrites assembles a write command from writes encoded by EncodeWrite. For the other
 // arguments, see the fields of [Command].
 func EncodeWrites(session uint64, proof Proof, seq, low uint64, kept []Span, writes [][]byte) []byte {
-	size := 64 + 18*len(kept)
+	const maxHeaderSize, maxSpanSize = 64, 18 // encoded bytes
+	size := maxHeaderSize + maxSpanSize*len(kept)
 	for _, w := range writes {
 		size += len(w)
 	}
@@ -331,9 +336,10 @@ func EncodeEnd(session uint64, proof Proof) []byte {
 
 // EncodeWrite encodes one write for EncodeWrites.
 func EncodeWrite(w Write) []byte {
-	size := 16
+	const writeOverhead, opOverhead = 16, 12 // estimates of msgpack's headers, in bytes
+	size := writeOverhead
 	for _, op := range w.Ops {
-		size += len(op.Key) + len(op.Value) + 12
+		size += len(op.Key) + len(op.Value) + opOverhead
 	}
 	var buf bytes.Buffer
 	buf.Grow(size)

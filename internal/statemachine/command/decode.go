@@ -94,7 +94,8 @@ func (d *decoder) command() *Command {
 			d.fail("cluster id of %d bytes", len(c.ClusterID))
 		}
 	case KindAdmit:
-		c.Address, c.Incarnation = string(d.bytes()), d.bytes()
+		c.Address = string(d.bytes())
+		c.Incarnation = d.bytes()
 		if d.err == nil && len(c.Incarnation) != 16 {
 			d.fail("incarnation of %d bytes", len(c.Incarnation))
 		}
@@ -104,20 +105,26 @@ func (d *decoder) command() *Command {
 	case KindRegister:
 		c.Proof = d.proof()
 	case KindWrite:
-		c.Session, c.Proof = d.uint(), d.proof()
-		c.Seq, c.Low = d.uint(), d.uint()
+		c.Session = d.uint()
+		c.Proof = d.proof()
+		c.Seq = d.uint()
+		c.Low = d.uint()
 		c.Kept = d.spansBelow(c.Low)
 		c.Writes = d.writes(c.Seq)
 	case KindResolve:
-		c.Session, c.Proof, c.Seq = d.uint(), d.proof(), d.uintUpTo(math.MaxUint64-1)
+		c.Session = d.uint()
+		c.Proof = d.proof()
+		c.Seq = d.uintUpTo(math.MaxUint64 - 1) // so that Seq+1 does not overflow
 	case KindEnd:
-		c.Session, c.Proof = d.uint(), d.proof()
+		c.Session = d.uint()
+		c.Proof = d.proof()
 	case KindAccess:
 		c.Access = d.bytes()
 	case KindPrevious:
 		c.Prefixes = d.prefixes()
 	case KindLevel:
-		c.Level, c.Since = d.uint(), string(d.bytes())
+		c.Level = d.uint()
+		c.Since = string(d.bytes())
 	default:
 		d.unknown("kind", uint8(c.Kind))
 	}
@@ -167,6 +174,8 @@ func (d *decoder) write() Write {
 	return w
 }
 
+// op is the inverse of encodeOp: after the key, nil marks a deletion, and the number OpAppend an
+// append.
 func (d *decoder) op() Op {
 	op := Op{Key: d.key()}
 	switch {
@@ -186,7 +195,8 @@ func (d *decoder) condition() Condition {
 	case CondVersion:
 		c.Version = d.uint()
 	case CondRange:
-		c.Limit, c.Version = d.bytes(), d.uint()
+		c.Limit = d.bytes()
+		c.Version = d.uint()
 	case CondPresent:
 	case CondValue:
 		c.Value = d.bytes()

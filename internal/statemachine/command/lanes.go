@@ -38,7 +38,8 @@ func Cost(conditions, ops, bytes int) int { return conditions + ops + bytes/byte
 // LargeCost returns the total cost of a command's writes if at least one of them is [Large], and
 // otherwise 0.
 func LargeCost(cmd []byte) (cost int) {
-	if len(cmd) < Large*minOpSize || cmd[0] != Version {
+	tooShortToBeLarge := len(cmd) < Large*minOpSize
+	if tooShortToBeLarge || cmd[0] != Version {
 		return 0
 	}
 	d := newDecoder(cmd[1:])
@@ -52,9 +53,10 @@ func LargeCost(cmd []byte) (cost int) {
 	d.spansBelow(d.uint()) // low-water mark and kept spans
 	large := false
 	for left := d.arrayLen(); left > 0 && d.err == nil; left-- {
-		c := d.cost(left == 1)
-		large = large || c >= Large
-		cost += c
+		isLast := left == 1
+		writeCost := d.cost(isLast)
+		large = large || writeCost >= Large
+		cost += writeCost
 	}
 	if !large || d.err != nil {
 		return 0

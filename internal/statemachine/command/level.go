@@ -67,21 +67,21 @@ const LevelSources = 2
 // Latest returns the highest level.
 func (l Levels) Latest() Level { return l[len(l)-1] }
 
-// Needed returns the lowest level that supports a command of kind k with these writes. If no level
-// does, it returns the latest level plus 1.
-func (l Levels) Needed(k Kind, writes ...Write) uint64 {
-	var condition ConditionKind
-	var op OpKind
+// LowestFor returns the lowest level that supports a command of kind k with these writes. If no
+// level does, it returns the latest level plus 1.
+func (l Levels) LowestFor(k Kind, writes ...Write) uint64 {
+	var highestCondition ConditionKind
+	var highestOp OpKind
 	for _, w := range writes {
 		for i := range w.Conditions {
-			condition = max(condition, w.Conditions[i].Kind)
+			highestCondition = max(highestCondition, w.Conditions[i].Kind)
 		}
 		for i := range w.Ops {
-			op = max(op, w.Ops[i].Kind)
+			highestOp = max(highestOp, w.Ops[i].Kind)
 		}
 	}
 	for _, level := range l {
-		if k <= level.Kind && condition <= level.Condition && op <= level.Op {
+		if k <= level.Kind && highestCondition <= level.Condition && highestOp <= level.Op {
 			return level.Number
 		}
 	}

@@ -35,7 +35,7 @@ func TestNeededFeatureLevel(t *testing.T) {
 		{"a new operation in the second write", 0, []command.Write{{Ops: []command.Op{put}}, {Ops: []command.Op{appended}}}, 3},
 		{"a later kind", command.KindResolve, nil, 4},
 	} {
-		if got := threeLevels.Needed(test.kind, test.writes...); got != test.want {
+		if got := threeLevels.LowestFor(test.kind, test.writes...); got != test.want {
 			t.Errorf("%s needs level %d, want %d", test.name, got, test.want)
 		}
 	}

@@ -72,8 +72,8 @@ type Rejection struct {
 // of that permission in the result of access.Needs.
 func Denied(missing int) *Rejection { return &Rejection{Condition: math.MaxUint32 - uint32(missing)} }
 
-// Missing reports whether r was created by [Denied], and if so returns Denied's argument.
-func (r Rejection) Missing() (missing int, denied bool) {
+// MissingPermission reports whether r was created by [Denied], and if so returns Denied's argument.
+func (r Rejection) MissingPermission() (missing int, denied bool) {
 	return int(math.MaxUint32 - r.Condition), r.Condition > math.MaxUint32/2
 }
 
@@ -82,9 +82,10 @@ func (r Rejection) Missing() (missing int, denied bool) {
 // operation.
 func ReadOnly(op int) *Rejection { return &Rejection{Condition: math.MaxUint32/2 - uint32(op)} }
 
-// Owned reports whether r was created by [ReadOnly], and if so returns ReadOnly's argument.
-func (r Rejection) Owned() (op int, readOnly bool) {
-	return int(math.MaxUint32/2 - r.Condition), r.Condition > math.MaxUint32/4 && r.Condition <= math.MaxUint32/2
+// ReadOnlyOp reports whether r was created by [ReadOnly], and if so returns ReadOnly's argument.
+func (r Rejection) ReadOnlyOp() (op int, readOnly bool) {
+	readOnly = math.MaxUint32/4 < r.Condition && r.Condition <= math.MaxUint32/2
+	return int(math.MaxUint32/2 - r.Condition), readOnly
 }
 
 // Span is a range of sequence numbers.
@@ -174,7 +175,9 @@ func (d *decoder) outcomes(last uint64) (outcomes []Outcome) {
 	var prevEnd uint64
 	n := d.arrayLen()
 	for i := 0; i < n && d.err == nil; i++ {
-		o := Outcome{Span: d.span(prevEnd), Status: Status(d.uintUpTo(math.MaxUint8)), Index: last - d.uintUpTo(last)}
+		o := Outcome{Span: d.span(prevEnd)}
+		o.Status = Status(d.uintUpTo(math.MaxUint8))
+		o.Index = last - d.uintUpTo(last)
 		o.Rejected = d.rejections(o.Span)
 		outcomes = append(outcomes, o)
 		prevEnd = o.End()
@@ -188,8 +191,10 @@ func (d *decoder) rejections(span Span) (rejected []Rejection) {
 	for i := 0; i < n && d.err == nil; i++ {
 		r := Rejection{Write: span.First + d.uintUpTo(span.Count)}
 		reason := d.uintUpTo(math.MaxUint32<<1 | 1)
-		r.Condition, r.TooOld = uint32(reason>>1), reason&1 != 0
-		if r.Write >= span.End() || i > 0 && r.Write <= rejected[i-1].Write {
+		r.Condition = uint32(reason >> 1) // see Rejection.reason
+		r.TooOld = reason&1 != 0
+		outOfOrder := i > 0 && r.Write <= rejected[i-1].Write
+		if r.Write >= span.End() || outOfOrder {
 			d.fail("rejected write %d of %d from %d", r.Write, span.Count, span.First)
 		}
 		rejected = append(rejected, r)

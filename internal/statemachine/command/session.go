@@ -59,15 +59,16 @@ func (s *Session) Lookup(span Span) (o Outcome, seen bool) {
 	if found {
 		return s.outcomes[i].Slice(span), true
 	}
-	if i < len(s.outcomes) {
+	if i < len(s.outcomes) { // stop before the next stored outcome
 		span.Count = min(span.Count, s.outcomes[i].First-span.First)
 	}
 	retained := s.retained()
 	i, found = slices.BinarySearchFunc(retained, span.First, Span.compare)
-	if found {
+	if found { // an outcome would have been retained, so the writes are new
 		span.Count = min(span.Count, retained[i].End()-span.First)
 		return Outcome{Span: span}, false
 	}
+	// Any outcome was dropped. That holds up to the next retained number.
 	if i < len(retained) {
 		span.Count = min(span.Count, retained[i].First-span.First)
 	}
@@ -122,12 +123,13 @@ func (s *Session) Advance(low uint64, kept []Span) {
 	if low < s.low {
 		return
 	}
+	// Only the numbers below low that were retained until now can be kept.
 	retained := append(slices.Clone(s.kept), Span{First: s.low, Count: low - s.low})
 	s.kept = nil
 	for _, k := range kept {
 		s.kept = append(s.kept, k.intersect(retained)...)
 	}
-	s.kept = s.kept[max(0, len(s.kept)-MaxKept):]
+	s.kept = s.kept[max(0, len(s.kept)-MaxKept):] // the highest MaxKept spans
 	s.low = low
 	s.dropUnretained()
 	s.trim(MaxRemembered)
@@ -156,18 +158,19 @@ func (s *Session) weight() (weight int) {
 // trim drops the outcomes with the lowest sequence numbers until the weight is at most maxWeight,
 // and moves the low-water mark past them.
 func (s *Session) trim(maxWeight int) {
-	weight, drop := s.weight(), 0
-	for ; weight > maxWeight; drop++ {
-		weight -= s.outcomes[drop].weight()
+	weight, dropCount := s.weight(), 0
+	for ; weight > maxWeight; dropCount++ {
+		weight -= s.outcomes[dropCount].weight()
 	}
-	if drop == 0 {
+	if dropCount == 0 {
 		return
 	}
-	end := s.outcomes[drop-1].End()
-	s.low = max(s.low, end)
+	droppedEnd := s.outcomes[dropCount-1].End()
+	s.low = max(s.low, droppedEnd)
+	afterDropped := []Span{{First: droppedEnd, Count: math.MaxUint64 - droppedEnd}}
 	var kept []Span
 	for _, k := range s.kept {
-		kept = append(kept, k.intersect([]Span{{First: end, Count: math.MaxUint64 - end}})...)
+		kept = append(kept, k.intersect(afterDropped)...)
 	}
 	s.kept = kept
 	s.dropUnretained()

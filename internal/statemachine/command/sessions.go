@@ -33,7 +33,8 @@ func NewSessions(byID map[uint64]*Session) *Sessions {
 // Replace replaces all sessions with the sessions in byID.
 func (t *Sessions) Replace(byID map[uint64]*Session) {
 	t.mu.Lock()
-	t.byID, t.weight = map[uint64]*Session{}, 0
+	t.byID = map[uint64]*Session{}
+	t.weight = 0
 	t.sentinel.older, t.sentinel.newer = &t.sentinel, &t.sentinel
 	t.mu.Unlock()
 	ids := make([]uint64, 0, len(byID))
@@ -103,8 +104,9 @@ func (t *Sessions) CloseIdleCommands(index uint64, keep, limit int) (commands []
 	return commands
 }
 
-// Account updates the total weight after a command has changed a session. If the total is too high,
-// it trims the session to its share.
+// Account updates the table's total weight, which measures the outcomes that the sessions store,
+// after a command has changed a session. If the total is too high, it trims the session to its
+// share.
 func (t *Sessions) Account(s *Session) {
 	t.updateWeight(s)
 	if t.weight > MaxAllRemembered {
@@ -122,8 +124,11 @@ func (t *Sessions) updateWeight(s *Session) {
 
 // linkNewest inserts a session at the most recently used end of the list.
 func (t *Sessions) linkNewest(s *Session) {
-	last := t.sentinel.older
-	last.newer, s.older, s.newer, t.sentinel.older = s, last, &t.sentinel, s
+	newest := t.sentinel.older
+	newest.newer = s
+	s.older = newest
+	s.newer = &t.sentinel
+	t.sentinel.older = s
 }
 
 func (s *Session) unlink() { s.older.newer, s.newer.older = s.newer, s.older }

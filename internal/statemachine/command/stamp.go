@@ -39,6 +39,7 @@ func DecodeStamp(b []byte) (Stamp, error) {
 	if len(b) <= stampTimeLen || len(b) <= stampTimeLen+int(b[stampTimeLen]) {
 		return Stamp{}, fmt.Errorf("%w: stamp of %d bytes", ErrMalformed, len(b))
 	}
-	caller := b[stampTimeLen+1:][:b[stampTimeLen]]
-	return Stamp{int64(binary.BigEndian.Uint64(b)), string(caller)}, nil
+	callerLen := b[stampTimeLen]
+	caller := b[stampTimeLen+1:][:callerLen]
+	return Stamp{Time: int64(binary.BigEndian.Uint64(b)), Caller: string(caller)}, nil
 }

@@ -37,7 +37,7 @@ type Record struct {
 
 	// These fields track which parts of the record are in the store.
 	savedHead head
-	saved     uint64   // entries up to this index have been saved
+	savedUpTo uint64   // entries up to this index have been saved
 	dropped   []uint64 // saved entries that the next Save deletes
 }
 
@@ -69,11 +69,11 @@ func Load(s *storage.Store) (*Record, error) {
 	if err != nil || data == nil {
 		return r, err
 	}
-	if len(data) != 24 {
+	if len(data) != 3*8 { // the three numbers of a head
 		return nil, fmt.Errorf("%w: invalid record of recent writes", storage.ErrCorrupt)
 	}
 	number := func(i int) uint64 { return binary.BigEndian.Uint64(data[8*i:]) }
-	r.head = head{number(0), number(1), number(2)}
+	r.head = head{horizon: number(0), olderEnd: number(1), lastQuery: number(2)}
 	r.savedHead = r.head
 	// All dropped entries are at or below the horizon, so the iterator does not have to skip their
 	// tombstones.
@@ -89,7 +89,7 @@ func Load(s *storage.Store) (*Record, error) {
 		for _, key := range keys {
 			g.add(key, index)
 		}
-		r.saved = index
+		r.savedUpTo = index
 		return nil
 	})
 	return r, err
@@ -106,15 +106,15 @@ func (r *Record) Save(b *storage.Batch) {
 		b.DeleteRecentEntry(index)
 	}
 	r.dropped = nil
-	saved := r.saved
+	savedBefore := r.savedUpTo
 	for _, g := range []*generation{&r.older, &r.newer} {
-		first := len(g.entries)
-		for first > 0 && g.entries[first-1].index > saved {
-			first--
+		firstUnsaved := len(g.entries)
+		for firstUnsaved > 0 && g.entries[firstUnsaved-1].index > savedBefore {
+			firstUnsaved--
 		}
-		for _, e := range g.entries[first:] {
+		for _, e := range g.entries[firstUnsaved:] {
 			b.SetRecentEntry(e.index, encodeKeys(e.keys))
-			r.saved = e.index
+			r.savedUpTo = e.index
 		}
 	}
 }
@@ -136,23 +136,26 @@ func (r *Record) Write(key []byte, index uint64) {
 	if r.lastQuery == 0 { // recording is off
 		return
 	}
-	if index-r.lastQuery > MaxIdleEntries {
+	if index-r.lastQuery > MaxIdleEntries { // no queries for a long time: turn recording off
 		r.restart(0)
 		r.lastQuery = 0
 		return
 	}
-	if index <= r.horizon {
+	if index <= r.horizon { // the record has restarted during this entry, and omits all its writes
 		return
 	}
 	g := &r.newer
-	if last := len(g.entries) - 1; (g.keys >= r.maxKeys || g.bytes >= MaxBytes) && g.entries[last].index != index {
+	full := g.keys >= r.maxKeys || g.bytes >= MaxBytes
+	if last := len(g.entries) - 1; full && g.entries[last].index != index {
 		// The newer generation is full, and this is a new log entry: rotate the generations.
 		r.drop(&r.older)
-		r.horizon, r.olderEnd = r.olderEnd, g.entries[last].index
-		r.older, r.newer = r.newer, generation{}
+		r.horizon = r.olderEnd
+		r.olderEnd = g.entries[last].index
+		r.older = r.newer
+		r.newer = generation{}
 	}
 	if e := g.add(string(key), index); len(e.keys) > r.maxKeys || e.bytes > MaxBytes {
-		r.restart(index)
+		r.restart(index) // this entry alone is too large to record
 	}
 }
 
@@ -166,7 +169,7 @@ func (r *Record) restart(index uint64) {
 // drop empties a generation, and queues its saved entries for deletion from the store.
 func (r *Record) drop(g *generation) {
 	for _, e := range g.entries {
-		if e.index <= r.saved {
+		if e.index <= r.savedUpTo {
 			r.dropped = append(r.dropped, e.index)
 		}
 	}
@@ -182,7 +185,7 @@ func (g *generation) add(key string, index uint64) *entry {
 		last++
 	}
 	e := &g.entries[last]
-	if before := put(&g.latest, key, index); before != index {
+	if oldVersion := put(&g.latest, key, index); oldVersion != index { // the entry's first write of key
 		e.keys = append(e.keys, key)
 		e.bytes += len(key)
 		g.keys++

@@ -37,18 +37,21 @@ func put(root **node, key string, version uint64) (oldVersion uint64) {
 	case c < 0:
 		oldVersion = put(&n.left, key, version)
 		if child := n.left; child.priority > n.priority {
-			n.left, child.right, *root = child.right, n, child
+			n.left, child.right = child.right, n // rotate right
+			*root = child
 		}
 	case c > 0:
 		oldVersion = put(&n.right, key, version)
 		if child := n.right; child.priority > n.priority {
-			n.right, child.left, *root = child.left, n, child
+			n.right, child.left = child.left, n // rotate left
+			*root = child
 		}
 	default:
-		oldVersion, n.version = n.version, version
+		oldVersion = n.version
+		n.version = version
 	}
 	n.update()
-	(*root).update()
+	(*root).update() // after a rotation, this is n's new parent
 	return oldVersion
 }
 

@@ -150,7 +150,7 @@ func (m *mergeIterator) Next() bool {
 		return m.First()
 	case m.pos == afterLast:
 		return false
-	case m.backward:
+	case m.backward: // the direction changes: move both children to the current key or after it
 		m.base.ok, m.over.ok = m.base.Seek(m.key), m.over.Seek(m.key)
 	}
 	for _, c := range []*child{&m.base, &m.over} {
@@ -169,7 +169,7 @@ func (m *mergeIterator) Prev() bool {
 		return m.Last()
 	case m.pos == beforeFirst:
 		return false
-	case !m.backward:
+	case !m.backward: // the direction changes: move both children before the current key
 		m.base.seekBefore(m.key)
 		m.over.seekBefore(m.key)
 		return m.findVisible(true /* backward */)
@@ -230,7 +230,9 @@ func (m *mergeIterator) skipDeleted() {
 }
 
 func (m *mergeIterator) setCurrent(key, value []byte) bool {
-	m.key, m.value, m.pos = append(m.key[:0], key...), value, onKey
+	m.key = append(m.key[:0], key...)
+	m.value = value
+	m.pos = onKey
 	return true
 }
 

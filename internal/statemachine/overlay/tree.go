@@ -27,7 +27,8 @@ func (n *node) insert(epoch uint64, key, value []byte) *node {
 	}
 	if n.epoch != epoch {
 		clone := *n
-		clone.epoch, n = epoch, &clone
+		clone.epoch = epoch
+		n = &clone
 	}
 	switch c := bytes.Compare(key, n.key); {
 	case c < 0:
@@ -141,10 +142,15 @@ func newTreeIterator(root *node, slice *util.Range) *treeIterator {
 // is nil or outside the slice.
 func (it *treeIterator) moveTo(n *node) bool {
 	it.current = n
-	if n != nil && (bytes.Compare(n.key, it.slice.Start) < 0 || it.slice.Limit != nil && bytes.Compare(n.key, it.slice.Limit) >= 0) {
+	if n != nil && !it.inSlice(n.key) {
 		it.current = nil
 	}
 	return it.current != nil
+}
+
+func (it *treeIterator) inSlice(key []byte) bool {
+	belowLimit := it.slice.Limit == nil || bytes.Compare(key, it.slice.Limit) < 0
+	return belowLimit && bytes.Compare(key, it.slice.Start) >= 0
 }
 
 func (it *treeIterator) First() bool {

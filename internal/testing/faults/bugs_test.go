@@ -279,7 +279,7 @@ var coreBugs = []bug{
 		name: "conditions do not see later writes of their keys",
 		edits: []edit{{
 			file: "internal/statemachine/batch.go",
-			old:  "		b.m.versions.wrote(op.Key, keyInfo{version, len(op.Value)})\n",
+			old:  "		b.m.versions.wrote(op.Key, keyInfo{version: version, size: len(op.Value)})\n",
 			new:  "",
 		}},
 		says: `counters: |sets: |by its receipts|` + lostWrite,
@@ -373,8 +373,8 @@ var coreBugs = []bug{
 		name: "a leader to which nobody can connect stays",
 		edits: []edit{{
 			file: "internal/node/admin/inbound.go",
-			old:  "now.Sub(since) >= unreachedTime",
-			new:  "now.Sub(since) >= time.Hour",
+			old:  "now.Sub(blockedSince) >= stepDownAfter",
+			new:  "now.Sub(blockedSince) >= time.Hour",
 		}},
 		says: `put on node`, of: "internal/testing/clustertest/network", test: "TestUnreachedLeaderGivesWay", alone: true,
 	},
@@ -382,12 +382,12 @@ var coreBugs = []bug{
 		name: "a leader gives way to a node that has no majority",
 		edits: []edit{{
 			file: "internal/node/admin/inbound.go",
-			old:  "	most := voters / 2\n",
-			new:  "	most := 0\n",
+			old:  "	largestGroup := voters / 2\n",
+			new:  "	largestGroup := 0\n",
 		}, {
 			file: "internal/node/admin/inbound.go",
-			old:  "	if len(by) <= voters/2 {\n",
-			new:  "	if len(by) == 0 {\n",
+			old:  "	if len(blocked) <= voters/2 {\n",
+			new:  "	if len(blocked) == 0 {\n",
 		}},
 		says: `not ready: |new leader: |put on node`, of: "internal/testing/clustertest/network", test: "TestUnreachedLeaderStaysWithoutSuccessor", alone: true,
 	},

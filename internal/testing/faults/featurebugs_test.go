@@ -61,7 +61,7 @@ var featureBugs = []bug{
 		name: "a watch goes on in another history",
 		edits: []edit{{
 			file: "internal/node/database/history.go",
-			old:  "	if here != 0 && here != at.Hash {\n",
+			old:  "	if clusterHash != 0 && clusterHash != position.Hash {\n",
 			new:  "	if false {\n",
 		}},
 		says: `a watch after .* begins with`,

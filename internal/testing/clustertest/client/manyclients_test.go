@@ -114,7 +114,7 @@ func TestClientsConnectToNewLeaderOverTime(t *testing.T) {
 		if n := atLeader(); n > clients/10 {
 			t.Errorf("%d of %d clients come at once", n, clients)
 		}
-		time.Sleep(client.Spread)
+		time.Sleep(client.LeaderDialSpread)
 		if n := atLeader(); n != clients {
 			t.Errorf("%d of %d clients have come", n, clients)
 		}
