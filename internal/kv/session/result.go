@@ -47,10 +47,10 @@ func resultOf(outcome command.Outcome, seq uint64, encoded []byte) (Receipt, err
 		return Receipt{}, errs.ErrSessionExpired
 	}
 	if rejection, rejected := outcome.RejectionOf(seq); rejected {
-		if needIndex, denied := rejection.Missing(); denied {
+		if needIndex, denied := rejection.MissingPermission(); denied {
 			return Receipt{}, errs.WithCause(errs.ErrDenied, deniedCause(encoded, needIndex))
 		}
-		if opIndex, readOnly := rejection.Owned(); readOnly {
+		if opIndex, readOnly := rejection.ReadOnlyOp(); readOnly {
 			return Receipt{}, errs.WithCause(errs.ErrReadOnly, readOnlyCause(encoded, opIndex))
 		}
 		if rejection.TooOld {
