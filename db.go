@@ -50,26 +50,27 @@ type DB struct {
 	consistency Consistency
 	limits      session.Limits
 	levels      command.Levels // the feature levels that this version supports
-	commit      *commitGoal    // nil means CommitQuorum
+	commitGoal  *commitGoal    // which replicas a write waits for; nil means a quorum; see WithCommit
 	onApplied   func()         // optional; called once a write is applied, before the wait for its commit level
 	background  bool           // see InBackground
 	lease       leaseProvider  // nil: written keys do not expire; see WithTTL
-	while       []Condition    // added to every write; see While
 	hasRole     bool           // true for handles returned by As
 	owner       backend        // the original backend, unchanged by As; Close closes it
+
+	whileConditions []Condition // added to every write; see While
 }
 
 // handle is the state shared by a DB and the handles derived from it.
 type handle struct {
 	*sharedState
-	ctx        context.Context // canceled by Close
-	cancel     context.CancelFunc
-	closed     atomic.Bool
-	readOnly   atomic.Bool
-	deadlines  *syncutil.Deadlines // shared contexts that expire after RequestTimeout
-	hotKeys    txn.HotKeys         // keys on which transactions recently had to queue
-	ownWrites  txn.OwnWrites       // detects an Update that conflicts with its own callback
-	knownLevel atomic.Uint64       // cached lower bound of the cluster's feature level
+	ctx          context.Context // canceled by Close
+	cancel       context.CancelFunc
+	closed       atomic.Bool
+	readOnly     atomic.Bool
+	deadlines    *syncutil.Deadlines // shared contexts that expire after RequestTimeout
+	hotKeys      txn.HotKeys         // keys on which transactions recently had to queue
+	directWrites txn.DirectWrites    // detects an Update whose callback causes its own conflicts
+	knownLevel   atomic.Uint64       // cached lower bound of the cluster's feature level
 }
 
 // sharedState is the state shared by all DBs of one node, or of one client.
@@ -287,7 +288,7 @@ func (db *DB) propose(ctx context.Context, op string, w *session.Write) (session
 	if db.lease != nil {
 		return db.proposeLeased(ctx, op, w)
 	}
-	if db.while != nil {
+	if db.whileConditions != nil {
 		return db.proposeWhile(ctx, op, w)
 	}
 	if err := db.checkWritable(); err != nil {
@@ -296,19 +297,21 @@ func (db *DB) propose(ctx context.Context, op string, w *session.Write) (session
 	if err := db.limits.Check(w.Write); err != nil {
 		return session.Receipt{}, db.tooLargeError(op, err)
 	}
-	if level := db.levels.Needed(command.KindWrite, w.Write); level > 1 { // every cluster has level 1
+	// The write may use a feature that older members cannot apply. Every cluster has feature level 1.
+	if level := db.levels.Needed(command.KindWrite, w.Write); level > 1 {
 		if err := db.requireLevel(ctx, level); err != nil {
 			return session.Receipt{}, db.wrap(ctx, op, err)
 		}
 	}
 	w.Background = db.background
 	write := db.backend.Write
-	if db.commit != nil {
+	if db.commitGoal != nil {
 		write = db.writeWithCommit
 	}
 	receipt, err := write(ctx, w)
 	if err == nil {
-		db.handle.ownWrites.Wrote(op == commitOp, w.Ops)
+		isCommit := op == commitOp
+		db.handle.directWrites.Record(isCommit, w.Ops) // lets Update detect conflicts with itself
 	}
 	return receipt, db.wrap(ctx, op, err)
 }
@@ -358,7 +361,7 @@ func (db *DB) GetSnapshot() (*Snapshot, error) {
 	}
 	state := new(snapshotState)
 	state.guard = guardAgainstLeak(&db.handle.leaks, state, "a snapshot", v.Release)
-	return &Snapshot{db, v, state}, nil
+	return &Snapshot{db: db, view: v, state: state}, nil
 }
 
 // GetProperty returns a goleveldb property, such as "leveldb.stats", from the node that serves this
@@ -569,7 +572,8 @@ func (s *Snapshot) ScanVersioned(ctx context.Context, slice *util.Range) iter.Se
 		it := s.view.Iterator(func() context.Context { return ctx }, s.db.space.Range(slice), nil)
 		defer it.Release()
 		for it.Next() {
-			key, value := bytes.Clone(s.db.space.Key(it.Key())), append([]byte{}, it.Value()...)
+			key := bytes.Clone(s.db.space.Key(it.Key()))
+			value := append([]byte{}, it.Value()...)
 			if !yield(Change{Key: key, Value: value, Version: it.Version()}, nil) {
 				return
 			}
@@ -624,11 +628,12 @@ func (s *Snapshot) Release() {
 // Each method therefore keeps the receiver alive until its call on keys has returned. Slices from
 // Key and Value stay valid after the release, because they are copies that are never reused.
 type dbIterator struct {
-	keys      *keyspace.Iterator
-	db        *DB
-	keysOnly  bool // hides values, which local iterators and older nodes still return
-	guard     leakGuard
-	unchecked *uncheckedErrors // nil outside a transaction
+	keys     *keyspace.Iterator
+	db       *DB
+	keysOnly bool // hides values, which local iterators and older nodes still return
+	guard    leakGuard
+
+	iteratorErrors *uncheckedErrors // the transaction's record of failed iterators; nil outside one
 }
 
 // newIterator wraps an iterator over prefixed keys, and strips the key space prefix. If guarded is
@@ -656,8 +661,8 @@ func (it *dbIterator) Seek(key []byte) bool { return it.afterMove(it.keys.Seek(k
 // afterMove passes through ok, the result of a move. In a transaction it records a failed move, so
 // that the commit fails unless the caller has checked Error; see uncheckedErrors.
 func (it *dbIterator) afterMove(ok bool) bool {
-	if !ok && it.unchecked != nil {
-		it.unchecked.add(it.keys, it.keys.Error())
+	if !ok && it.iteratorErrors != nil {
+		it.iteratorErrors.add(it.keys, it.keys.Error())
 	}
 	runtime.KeepAlive(it)
 	return ok
@@ -685,8 +690,8 @@ func (it *dbIterator) Value() []byte {
 }
 
 func (it *dbIterator) Error() error {
-	if it.unchecked != nil {
-		it.unchecked.markChecked(it.keys)
+	if it.iteratorErrors != nil {
+		it.iteratorErrors.markChecked(it.keys)
 	}
 	err := it.keys.Error()
 	runtime.KeepAlive(it)

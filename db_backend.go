@@ -155,7 +155,7 @@ func (l *local) call(_ context.Context, _ byte, _, _ any, runLocally func(*local
 	return runLocally(l)
 }
 
-func (l *local) as(role string) backend { return &local{l.As(role), l.n} }
+func (l *local) as(role string) backend { return &local{Handle: l.As(role), n: l.n} }
 
 func (l *local) close() error { return nil } // the node keeps running
 
@@ -219,11 +219,11 @@ func wrapView(v database.View, err error) (database.View, error) {
 }
 
 func (v wrappedView) Iterator(ctx func() context.Context, slice *util.Range, ro *opt.ReadOptions) txn.VersionedIterator {
-	return viewIterator{v.View.Iterator(ctx, slice, ro), ctx, v.Node()}
+	return viewIterator{VersionedIterator: v.View.Iterator(ctx, slice, ro), ctx: ctx, node: v.Node()}
 }
 
 func (v wrappedView) Keys(ctx func() context.Context, slice *util.Range, ro *opt.ReadOptions) txn.VersionedIterator {
-	return viewIterator{v.View.Keys(ctx, slice, ro), ctx, v.Node()}
+	return viewIterator{VersionedIterator: v.View.Keys(ctx, slice, ro), ctx: ctx, node: v.Node()}
 }
 
 // viewIterator is an iterator of a wrappedView. It wraps its error in an [*Error].

@@ -50,6 +50,7 @@ func CommitRegions(n int) CommitLevel {
 // in the bits above.
 const (
 	regionShift                   = 16
+	zoneMask                      = 1<<regionShift - 1
 	maxFailureDomains             = 1<<15 - 1 // keeps a CommitLevel of regions within a 32-bit int
 	invalidLevel      CommitLevel = -2
 )
@@ -65,15 +66,16 @@ const (
 // arguments make every write fail with [ErrRejected] and an [*OptionError].
 func (db *DB) WithCommit(c CommitLevel, members ...string) *DB {
 	derived := *db
-	derived.commit = nil
+	derived.commitGoal = nil
 	if c == CommitQuorum && len(members) == 0 {
 		return &derived
 	}
 	goal := &commitGoal{querySlots: make(chan struct{}, maxCommitQueries), Goal: commitlevel.Goal{All: c == CommitAll}}
 	if c > 0 {
-		goal.Zones, goal.Regions = int(c)&(1<<regionShift-1), int(c)>>regionShift
+		goal.Zones = int(c) & zoneMask
+		goal.Regions = int(c) >> regionShift
 	}
-	if c < CommitAll {
+	if c <= invalidLevel {
 		goal.invalid = &OptionError{"CommitLevel", fmt.Sprintf("is invalid: the number of zones or regions must be from 1 to %d", maxFailureDomains)}
 	}
 	if len(members) > commitlevel.MaxMembers {
@@ -87,7 +89,7 @@ func (db *DB) WithCommit(c CommitLevel, members ...string) *DB {
 		}
 		goal.Members = append(goal.Members, canonical)
 	}
-	derived.commit = goal
+	derived.commitGoal = goal
 	return &derived
 }
 
@@ -122,7 +124,7 @@ const maxCommitQueries = 16
 
 // writeWithCommit applies a write, and waits until it has reached the handle's commit level.
 func (db *DB) writeWithCommit(ctx context.Context, w *session.Write) (session.Receipt, error) {
-	if err := db.commit.invalid; err != nil {
+	if err := db.commitGoal.invalid; err != nil {
 		return session.Receipt{}, withCause(ErrRejected, err)
 	}
 	needed, err := db.checkReachable(ctx)
@@ -143,6 +145,7 @@ func (db *DB) writeWithCommit(ctx context.Context, w *session.Write) (session.Re
 		db.onApplied()
 	}
 	if err := db.awaitCommitLevel(ctx, receipt.Version, needed); err != nil {
+		// The error carries a token for Resolve: the caller's own, or that of the retained result.
 		if w.Token != nil {
 			return receipt, session.NotEverywhere(*w.Token, err)
 		}
@@ -157,27 +160,29 @@ func (db *DB) writeWithCommit(ctx context.Context, w *session.Write) (session.Re
 // checkReachable returns the members that must apply a write. It fails if the commit level cannot
 // be met, for example because one of these members is known to be unreachable.
 func (db *DB) checkReachable(ctx context.Context) (needed []string, err error) {
-	if db.commit.Regions > 0 { // older members would ignore the regions
+	if db.commitGoal.Regions > 0 { // older members would ignore the regions
 		if err := db.requireLevel(ctx, command.LevelRegions); err != nil {
 			return nil, err
 		}
 	}
-	reply, err := db.commit.query(ctx, db.backend, 0, 0) // version 0: asks about a future write
+	reply, err := db.commitGoal.query(ctx, db.backend, 0, 0) // version 0: asks about a future write
 	switch {
 	case err != nil || reply.Reached:
 		return reply.Needed, err
 	case reply.Never != "": // waiting cannot help
-		return nil, &CommitError{reply.Missing, reply.Never}
+		return nil, &CommitError{Missing: reply.Missing, Reason: reply.Never}
 	}
-	return nil, fmt.Errorf("%w: %w", ErrUnreachable, &CommitError{reply.Missing, "required for the commit level"})
+	return nil, fmt.Errorf("%w: %w", ErrUnreachable, &CommitError{Missing: reply.Missing, Reason: "required for the commit level"})
 }
 
 // awaitCommitLevel waits until a version has reached the commit level. It polls, so that the error
 // can list the members that still lack the version when ctx expires. Until the first reply, all
 // needed members count as missing.
 func (db *DB) awaitCommitLevel(ctx context.Context, version uint64, needed []string) error {
-	missing := &CommitError{needed, "missing at"}
+	missing := &CommitError{Missing: needed, Reason: "missing at"}
 	for try := 0; ; try++ {
+		// Each query is a long poll. It uses at most half of the remaining time, so that its reply
+		// arrives before the deadline.
 		wait := time.Second
 		if deadline, hasDeadline := ctx.Deadline(); hasDeadline {
 			wait = min(wait, time.Until(deadline)/2)
@@ -185,18 +190,19 @@ func (db *DB) awaitCommitLevel(ctx context.Context, version uint64, needed []str
 		if wait < time.Millisecond || ctx.Err() != nil {
 			return fmt.Errorf("%w: %w", cmp.Or(contextError(ctx), context.DeadlineExceeded), missing)
 		}
-		reply, err := db.commit.query(ctx, db.backend, version, wait)
+		reply, err := db.commitGoal.query(ctx, db.backend, version, wait)
 		switch {
 		case err == nil && reply.Reached:
 			return nil
-		case err == nil && reply.Never != "":
-			return &CommitError{reply.Missing, reply.Never}
+		case err == nil && reply.Never != "": // Never says why the level cannot be reached at all
+			return &CommitError{Missing: reply.Missing, Reason: reply.Never}
 		case err == nil:
-			missing = &CommitError{stillMissing(missing.Missing, reply.Missing), "missing at"}
+			missing = &CommitError{Missing: stillMissing(missing.Missing, reply.Missing), Reason: "missing at"}
 		case ctx.Err() == nil:
 			return fmt.Errorf("%w: %w", err, missing)
 		}
-		_ = (session.RetryPolicy{Wait: wait / 64}).Pause(ctx, try, nil) // the next iteration checks ctx
+		backoff := session.RetryPolicy{Wait: wait / 64} // short compared with the poll
+		_ = backoff.Pause(ctx, try, nil)                // the next iteration checks ctx
 	}
 }
 

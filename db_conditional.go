@@ -15,10 +15,10 @@ import (
 
 // Condition is a precondition of a write; see [DB.WriteIf].
 type Condition struct {
-	condition command.Condition // its key has no key space prefix yet
-	hasToken  bool              // set by WithToken, which leaves condition empty
-	token     Token
-	also      *spaceWrite // set by DB.Also, which leaves condition empty
+	condition  command.Condition // its key has no key space prefix yet
+	hasToken   bool              // set by WithToken, which leaves condition empty
+	token      Token
+	spaceWrite *spaceWrite // set by DB.Also, which leaves condition empty
 }
 
 // IfAbsent holds if key does not exist.
@@ -93,15 +93,15 @@ func (db *DB) WriteIf(ctx context.Context, batch *leveldb.Batch, conditions ...C
 // batch from [DB.Also], every write fails with [ErrRejected].
 func (db *DB) While(c Condition) *DB {
 	derived := *db
-	// Also binds c to this key space, even if a derived handle uses another one.
-	derived.while = append(slices.Clone(db.while), db.Also(nil, c))
+	// DB.Also binds c to this key space, even if a derived handle uses another one.
+	derived.whileConditions = append(slices.Clone(db.whileConditions), db.Also(nil, c))
 	return &derived
 }
 
 // proposeWhile proposes a write with the handle's [DB.While] conditions added.
 func (db *DB) proposeWhile(ctx context.Context, op string, w *session.Write) (session.Receipt, error) {
 	var fencing conditionalWrite
-	err := fencing.add(db.space, db.while)
+	err := fencing.add(db.space, db.whileConditions)
 	if err == nil && (fencing.token != nil || len(fencing.Ops) > 0) {
 		err = withCause(ErrRejected, errors.New("the condition of While must not have a token or a batch"))
 	}
@@ -112,12 +112,16 @@ func (db *DB) proposeWhile(ctx context.Context, op string, w *session.Write) (se
 	// The state machine reports the first condition that fails. The While conditions go first, so
 	// that a transaction conflict cannot mask their failure.
 	write := session.NewWrite(command.Write{Conditions: slices.Concat(fencing.Conditions, w.Conditions), Ops: w.Ops})
-	write.Versioned, write.Keep, write.Token, write.Background = w.Versioned, w.Keep, w.Token, w.Background
-	plain := *db
-	plain.while = nil
-	r, err := plain.propose(ctx, op, write)
+	write.Versioned = w.Versioned
+	write.Keep = w.Keep
+	write.Token = w.Token
+	write.Background = w.Background
+	withoutWhile := *db
+	withoutWhile.whileConditions = nil
+	r, err := withoutWhile.propose(ctx, op, write)
 	conflict := new(session.Conflict)
-	if errors.Is(err, ErrConflict) && errors.As(err, &conflict) && conflict.Condition < len(fencing.Conditions) {
+	isConflict := errors.Is(err, ErrConflict) && errors.As(err, &conflict)
+	if isConflict && conflict.Condition < len(fencing.Conditions) { // a While condition has failed
 		err = &Error{Op: op, Node: db.backend.Node(), Kind: ErrConditionEnded, Err: conflict}
 	}
 	return r, err
@@ -133,7 +137,7 @@ func distinctConditions(conditions []command.Condition) []command.Condition {
 	}
 	seen := map[identity]bool{}
 	return slices.DeleteFunc(conditions, func(c command.Condition) bool {
-		id := identity{c.Kind, string(c.Key), string(c.Value), c.Version}
+		id := identity{kind: c.Kind, key: string(c.Key), value: string(c.Value), version: c.Version}
 		repeated := seen[id]
 		seen[id] = true
 		return repeated
@@ -175,7 +179,8 @@ func (db *DB) writeIf(ctx context.Context, op string, ops []command.Op, conditio
 		return 0, db.wrap(ctx, op, err)
 	}
 	write := session.NewWrite(w.Write)
-	write.Versioned, write.Token = true, w.token
+	write.Versioned = true // no other write to these keys may get the same version
+	write.Token = w.token
 	r, err := db.propose(ctx, op, write)
 	return r.Version, err
 }
@@ -192,8 +197,8 @@ type conditionalWrite struct {
 func (w *conditionalWrite) add(space keyspace.Space, conditions []Condition) error {
 	for _, c := range conditions {
 		switch {
-		case c.also != nil:
-			if err := w.addSpaceWrite(c.also); err != nil {
+		case c.spaceWrite != nil:
+			if err := w.addSpaceWrite(c.spaceWrite); err != nil {
 				return err
 			}
 		case c.hasToken && w.token != nil:

@@ -41,13 +41,17 @@ func (db *DB) DeleteRange(ctx context.Context, keys *util.Range) (deleted int64,
 	maxSize := min(db.limits.Batch, limits.MaxBatchSize) - db.writeOverhead()
 	batch, next, err := db.nextDeleteBatch(rest, maxSize)
 	if next != nil { // the range needs several batches, so use small, low-priority batches
-		db, maxSize = db.InBackground(), min(deleteBatchSize, maxSize)
+		db = db.InBackground()
+		maxSize = min(deleteBatchSize, maxSize)
 		batch, next, err = db.nextDeleteBatch(rest, maxSize)
 	}
 	for ; err == nil && batch.Len() > 0; batch, next, err = db.nextDeleteBatch(rest, maxSize) {
 		err := db.Write(batch, nil)
-		if errors.Is(err, ErrNoSpace) && errors.Is(err, ErrNotApplied) && len(batch.Dump()) > fullDiskDeleteBatchSize && maxSize > fullDiskDeleteBatchSize {
-			db, maxSize = db.InBackground(), fullDiskDeleteBatchSize
+		refusedForSpace := errors.Is(err, ErrNoSpace) && errors.Is(err, ErrNotApplied)
+		canShrink := len(batch.Dump()) > fullDiskDeleteBatchSize && maxSize > fullDiskDeleteBatchSize
+		if refusedForSpace && canShrink { // retry the same keys in smaller batches
+			db = db.InBackground()
+			maxSize = fullDiskDeleteBatchSize
 			continue
 		}
 		if err != nil {
@@ -66,11 +70,12 @@ func (db *DB) DeleteRange(ctx context.Context, keys *util.Range) (deleted int64,
 // count towards [Limits.MaxBatchSize].
 func (db *DB) writeOverhead() int {
 	var w conditionalWrite
-	_ = w.add(db.space, db.while) // the write itself reports any error
+	_ = w.add(db.space, db.whileConditions) // the write itself reports any error
 	if db.lease != nil {
 		// Measure a leased write of one empty key. readDeleteBatch accounts for the cost per key.
 		w.Ops = []command.Op{{Key: db.space.Name(nil)}}
-		return session.Size(withAttachments(session.NewWrite(w.Write), []attachment{{ops: w.Ops}}).Write)
+		leased := withAttachments(session.NewWrite(w.Write), []attachment{{ops: w.Ops}})
+		return session.Size(leased.Write)
 	}
 	return session.Size(w.Write)
 }

@@ -48,18 +48,20 @@ func (db *DB) Owners() *DB {
 
 // Extension returns a handle to the same transaction for an extension's key space; see
 // [DB.Extension].
-func (tx *Tx) Extension(name string) *Tx { return &Tx{tx.tr.Extension(name), tx.readOnly} }
+func (tx *Tx) Extension(name string) *Tx {
+	return &Tx{tr: tx.tr.Extension(name), readOnly: tx.readOnly}
+}
 
 // Extension returns a handle to the same transaction for an extension's key space; see
 // [DB.Extension]. Commit and Discard finish the transaction for all its handles.
 func (tr *Transaction) Extension(name string) *Transaction {
-	return &Transaction{tr.db, keyspace.Extension(name), tr.writeDB, tr.sharedTxn}
+	return &Transaction{db: tr.db, space: keyspace.Extension(name), writeDB: tr.writeDB, sharedTxn: tr.sharedTxn}
 }
 
 // Extension returns a handle to the same snapshot for an extension's key space; see [DB.Extension].
 // Release releases the snapshot for all its handles.
 func (s *Snapshot) Extension(name string) *Snapshot {
-	return &Snapshot{s.db.Extension(name), s.view, s.state}
+	return &Snapshot{db: s.db.Extension(name), view: s.view, state: s.state}
 }
 
 // Also lets one [DB.WriteIf] span several key spaces; see [DB.Extension]. It wraps a batch and
@@ -70,7 +72,7 @@ func (s *Snapshot) Extension(name string) *Snapshot {
 //
 // The batch may be nil. It must not be modified until WriteIf returns.
 func (db *DB) Also(batch *leveldb.Batch, conditions ...Condition) Condition {
-	return Condition{also: &spaceWrite{db.space, batch, conditions}}
+	return Condition{spaceWrite: &spaceWrite{space: db.space, batch: batch, conditions: conditions}}
 }
 
 // spaceWrite holds the arguments of [DB.Also]: the part of a write that is in one key space.

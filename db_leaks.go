@@ -71,7 +71,8 @@ type leakGuard struct {
 // is stopped first. release must not refer to holder. what describes the object in the warning.
 func guardAgainstLeak[T any](l *leakTracker, holder *T, what string, release func()) leakGuard {
 	l.startOnce.Do(func() {
-		l.dropped, l.open = new(droppedIDs), map[uint64]leak{}
+		l.dropped = new(droppedIDs)
+		l.open = map[uint64]leak{}
 		l.background(l.run)
 	})
 	l.reap() // keeps leaks from exhausting a client's view limit between two ticks
@@ -80,7 +81,7 @@ func guardAgainstLeak[T any](l *leakTracker, holder *T, what string, release fun
 	id := l.lastID
 	l.open[id] = leak{what, release}
 	l.mu.Unlock()
-	return leakGuard{l, id, runtime.AddCleanup(holder, l.dropped.add, id)}
+	return leakGuard{leaks: l, id: id, cleanup: runtime.AddCleanup(holder, l.dropped.add, id)}
 }
 
 // stop unregisters the object, because its owner is releasing it.

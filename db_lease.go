@@ -66,11 +66,12 @@ func (db *DB) NewLease(ctx context.Context, ttl time.Duration) (*Lease, error) {
 // lease. This takes one write, or two if access control is enabled and the caller is not an admin.
 func (db *DB) AppendLeased(ctx context.Context, ttl time.Duration, prefix, value []byte) (l *Lease, key []byte, err error) {
 	ops := []command.Op{{Kind: command.OpAppend, Key: db.space.Name(prefix), Value: value}}
-	sent, id := time.Now(), lease.NewID(ops[0].Key, value)
+	sent := time.Now()
+	id := lease.NewID(ops[0].Key, value) // chosen here, so that the lease can be revoked without a reply
 	req := lease.Request{TTL: ttl, ID: id}
 	// The grant can append the key in the same write, but cannot carry conditions or a commit
 	// level.
-	if db.while == nil && db.commit == nil {
+	if db.whileConditions == nil && db.commitGoal == nil {
 		if err := db.limits.Check(command.Write{Ops: ops}); err != nil {
 			return nil, nil, db.tooLargeError("append", err)
 		}
@@ -78,14 +79,15 @@ func (db *DB) AppendLeased(ctx context.Context, ttl time.Duration, prefix, value
 	}
 	granted, err := db.grantLease(ctx, req)
 	if err != nil {
-		if len(req.Name) > 0 && !errors.Is(err, ErrRejected) {
-			_ = db.startKeepAlive(id, ttl, sent).Close(ctx) // the leader may have granted it
+		mayHaveAppended := len(req.Name) > 0 && !errors.Is(err, ErrRejected)
+		if mayHaveAppended {
+			_ = db.startKeepAlive(id, ttl, sent).Close(ctx) // revokes the lease, which deletes the key
 		}
 		return nil, nil, err
 	}
 	l = db.startKeepAlive(granted.ID, ttl, sent)
 	if len(granted.Key) > 0 { // the grant has appended the key
-		db.handle.ownWrites.Wrote(false /* commit */, ops)
+		db.handle.directWrites.Record(false /* isCommit */, ops)
 		return l, slices.Clone(db.space.Key(granted.Key)), nil
 	}
 	if key, err = l.DB().Append(ctx, prefix, value); err != nil {
@@ -106,7 +108,7 @@ func (db *DB) startKeepAlive(id uint64, ttl time.Duration, sent time.Time) *Leas
 	renewing, stop := context.WithCancel(l.ctx)
 	l.stopRenewal = stop
 	l.renewal.Go(func() {
-		defer context.AfterFunc(db.handle.ctx, stop)()
+		defer context.AfterFunc(db.handle.ctx, stop)() // closing the DB stops the renewal
 		l.keepAlive(renewing)
 	})
 	return l
@@ -133,7 +135,8 @@ func (db *DB) grantLease(ctx context.Context, req lease.Request) (lease.Lease, e
 		return lease.Lease{}, db.wrap(ctx, "begin lease", err)
 	}
 	isFirst := lease.FirstCheckOf(ctx)
-	req.Op, req.CheckFirst = lease.Grant, isFirst != nil
+	req.Op = lease.Grant
+	req.CheckFirst = isFirst != nil
 	reply, err := requestLease.send(ctx, db.backend, req)
 	if isFirst != nil {
 		*isFirst = reply.First
@@ -205,6 +208,7 @@ func (l *Lease) Close(ctx context.Context) error {
 	l.cancel(ErrLeaseEnded)
 	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), l.ttl)
 	defer cancel()
+	// The revocation outlives ctx by leaseCloseGrace.
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(leaseCloseGrace, cancel) })()
 	err := l.db.Leases().End(closing, l.id)
 	if errors.Is(err, ErrLeaseEnded) {
@@ -242,9 +246,9 @@ type attachment struct {
 
 // proposeLeased proposes a write whose keys are all attached to the handle's lease.
 func (db *DB) proposeLeased(ctx context.Context, op string, w *session.Write) (session.Receipt, error) {
-	plain := *db
-	plain.lease = nil
-	return plain.proposeAttached(ctx, op, w, []leasedOps{{db.lease, w.Ops}})
+	withoutLease := *db
+	withoutLease.lease = nil
+	return withoutLease.proposeAttached(ctx, op, w, []leasedOps{{provider: db.lease, ops: w.Ops}})
 }
 
 // proposeAttached proposes a write, and attaches the keys in leased to their leases. If a lease has
@@ -263,6 +267,7 @@ func (db *DB) proposeAttached(ctx context.Context, op string, w *session.Write, 
 		if !errors.Is(err, ErrConflict) || !errors.As(err, &conflict) {
 			return r, err
 		}
+		// A conflict on a lease's own record means that the lease no longer exists.
 		expired := slices.IndexFunc(attachments, func(a attachment) bool { return conflict.Key == string(keyspace.Lease(a.lease)) })
 		if expired < 0 {
 			return r, err
@@ -278,13 +283,14 @@ func currentLeases(ctx context.Context, leased []leasedOps) ([]attachment, error
 	attachments := make([]attachment, len(leased))
 	for i, l := range leased {
 		id, err := l.provider.current(ctx)
-		if err != nil && !errors.Is(err, ErrRejected) && !protocol.IsLevelDB(err) {
-			err = withCause(ErrNotApplied, err)
-		}
 		if err != nil {
+			// The write was not sent, so it may be retried, unless the error is permanent.
+			if !errors.Is(err, ErrRejected) && !protocol.IsLevelDB(err) {
+				err = withCause(ErrNotApplied, err)
+			}
 			return nil, err
 		}
-		attachments[i] = attachment{id, l.ops}
+		attachments[i] = attachment{lease: id, ops: l.ops}
 	}
 	return attachments, nil
 }
@@ -294,23 +300,27 @@ func currentLeases(ctx context.Context, leased []leasedOps) ([]attachment, error
 // the keys to delete when the lease expires. Several attachments may use the same lease.
 func withAttachments(w *session.Write, attachments []attachment) *session.Write {
 	leased := command.Write{Conditions: slices.Clip(w.Conditions), Ops: slices.Clip(w.Ops)}
-	checked, used := map[uint64]bool{}, map[uint64]bool{}
+	hasCondition := map[uint64]bool{} // by lease ID
+	markedUsed := map[uint64]bool{}
 	for _, a := range attachments {
-		if !checked[a.lease] {
-			checked[a.lease] = true
+		if !hasCondition[a.lease] {
+			hasCondition[a.lease] = true
 			leased.Conditions = append(leased.Conditions, command.Condition{Kind: command.CondPresent, Key: keyspace.Lease(a.lease)})
 		}
 		for _, op := range a.ops { // deleting a key also deletes its attachment
 			leased.Ops = append(leased.Ops, command.Op{Kind: op.Kind, Key: keyspace.Attachment(a.lease, op.Key)})
 		}
-		if len(a.ops) > 0 && !used[a.lease] {
-			used[a.lease] = true
+		// The version of the usage marker tells the cluster whether the lease has new attachments.
+		if len(a.ops) > 0 && !markedUsed[a.lease] {
+			markedUsed[a.lease] = true
 			leased.Ops = append(leased.Ops, command.Op{Key: keyspace.LeaseUsed(a.lease)})
 		}
 	}
 	write := session.NewWrite(leased)
 	write.Versioned = true // an attachment is valid only for the key version that this write creates
-	write.Keep, write.Token, write.Background = w.Keep, w.Token, w.Background
+	write.Keep = w.Keep
+	write.Token = w.Token
+	write.Background = w.Background
 	return write
 }
 
@@ -482,15 +492,20 @@ func (p *ttlLeasePool) leaseFor(ctx context.Context, db *DB, ttl time.Duration) 
 	now := time.Now()
 	earliest, latest := now.Add(ttl), now.Add(ttl+ttl/10)
 	p.leases = slices.DeleteFunc(p.leases, func(l pooledLease) bool { return l.expiry.Before(now) })
-	if i := slices.IndexFunc(p.leases, func(l pooledLease) bool {
-		// Check the wall clock too: the monotonic clock stops while the machine is suspended.
-		return !l.expiry.Before(earliest) && !l.expiry.Round(0).Before(earliest.Round(0)) && !l.expiry.After(latest)
-	}); i >= 0 {
+	fits := func(l pooledLease) bool {
+		// Round(0) selects the wall clock. The monotonic clock stops while the machine is suspended.
+		tooEarly := l.expiry.Before(earliest) || l.expiry.Round(0).Before(earliest.Round(0))
+		return !tooEarly && !l.expiry.After(latest)
+	}
+	if i := slices.IndexFunc(p.leases, fits); i >= 0 {
 		return p.leases[i].id, nil
 	}
 	// The pool is shared by all roles, and any writer may grant leases. So grant without db's role.
 	unrestricted := *db
-	unrestricted.ctx, unrestricted.lease, unrestricted.backend, unrestricted.hasRole = nil, nil, db.owner, false
+	unrestricted.backend = db.owner
+	unrestricted.hasRole = false
+	unrestricted.ctx = nil
+	unrestricted.lease = nil
 	leaseTTL := min(ttl+ttl/20, lease.MaxTTL)
 	granted, err := unrestricted.grantLease(ctx, lease.Request{TTL: leaseTTL})
 	if err != nil {
@@ -499,7 +514,7 @@ func (p *ttlLeasePool) leaseFor(ctx context.Context, db *DB, ttl time.Duration) 
 	if len(p.leases) >= maxPooledLeases {
 		p.leases = nil
 	}
-	p.leases = append(p.leases, pooledLease{granted.ID, now.Add(leaseTTL)})
+	p.leases = append(p.leases, pooledLease{id: granted.ID, expiry: now.Add(leaseTTL)})
 	return granted.ID, nil
 }
 

@@ -44,7 +44,8 @@ type sharedTxn struct {
 	commitOptions *commitOptions
 	managed       bool // run by Update or View, which also release its iterators
 	guard         leakGuard
-	unchecked     uncheckedErrors
+
+	iteratorErrors uncheckedErrors // iterator failures that the caller has not seen; they fail the commit
 }
 
 // uncheckedErrors tracks a transaction's iterators that failed without the caller calling Error
@@ -103,9 +104,10 @@ func (db *DB) OpenTransaction() (*Transaction, error) {
 func (db *DB) newTransaction(v txn.View, maxReadSet int) *Transaction {
 	// options is allocated separately from sharedTxn. txn refers to options, and a pointer into
 	// sharedTxn would keep a leaked transaction reachable.
-	options := &commitOptions{commit: db.commit}
-	shared := &sharedTxn{txn: txn.New(committer{transactor{db}, options}, v, maxReadSet), commitOptions: options}
-	return &Transaction{db, db.space, db, shared}
+	options := &commitOptions{commitGoal: db.commitGoal}
+	database := committer{transactor: transactor{db}, options: options}
+	shared := &sharedTxn{txn: txn.New(database, v, maxReadSet), commitOptions: options}
+	return &Transaction{db: db, space: db.space, writeDB: db, sharedTxn: shared}
 }
 
 // Get returns the value of key as the transaction sees it, or
@@ -131,8 +133,9 @@ func (tr *Transaction) Has(key []byte, ro *opt.ReadOptions) (bool, error) {
 // own. The range that it visits is added to the read set. The caller must release it. As in
 // goleveldb, it stays valid after Commit or Discard.
 func (tr *Transaction) NewIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Iterator {
-	it := tr.db.newIterator(tr.space, tr.txn.NewIterator(tr.space.Range(slice), ro), !tr.managed)
-	it.unchecked = &tr.unchecked
+	guarded := !tr.managed // Update and View release their iterators, so those cannot leak
+	it := tr.db.newIterator(tr.space, tr.txn.NewIterator(tr.space.Range(slice), ro), guarded)
+	it.iteratorErrors = &tr.iteratorErrors
 	return it
 }
 
@@ -161,6 +164,7 @@ func (tr *Transaction) Write(b *leveldb.Batch, wo *opt.WriteOptions) error {
 // write checks the size of the operations, and buffers them until the commit.
 func (tr *Transaction) write(ops ...command.Op) error {
 	defer runtime.KeepAlive(tr)
+	// In a finished transaction, ErrTransactionDone takes precedence over ErrTooLarge.
 	if err := tr.db.limits.Check(command.Write{Ops: ops}); err != nil && !tr.txn.Done() {
 		return tr.db.tooLargeError("write in transaction", err)
 	}
@@ -179,9 +183,10 @@ func (tr *Transaction) Commit() error {
 	}
 	defer runtime.KeepAlive(tr)
 	tr.guard.stop()
-	if failed := tr.unchecked.err(); failed != nil && !tr.txn.Done() {
+	if iteratorErr := tr.iteratorErrors.err(); iteratorErr != nil && !tr.txn.Done() {
+		// The caller has mistaken a failed iteration for the end of the range.
 		tr.txn.Discard()
-		return tr.db.wrap(tr.db.ctx, "commit", withCause(ErrNotApplied, failed))
+		return tr.db.wrap(tr.db.ctx, "commit", withCause(ErrNotApplied, iteratorErr))
 	}
 	err := tr.txn.Commit()
 	if err == txn.ErrReadSetTooLarge {
@@ -311,92 +316,113 @@ func (db *DB) View(ctx context.Context, fn func(tx *Tx) error) error {
 // txnRunner holds the retry state of one call of Update or View.
 type txnRunner struct {
 	db       *DB
-	op       string
+	op       string // names the call in errors
 	readOnly bool
 	fn       func(*Tx) error
 
-	retries       int              // number of attempts that needed a retry
-	reason        error            // why the last attempt failed: ErrConflict or ErrViewLost
-	retryLock     txn.RetryLock    // the position in the per-key queue of conflicting transactions
-	selfConflicts txn.OwnConflicts // counts conflicts with writes that fn itself made through the DB
+	retries       int               // number of attempts that needed a retry
+	lastErr       error             // why the last attempt failed: ErrConflict or ErrViewLost
+	retryLock     txn.RetryLock     // the position in the per-key queue of conflicting transactions
+	selfConflicts txn.SelfConflicts // counts conflicts with writes that fn itself made through the DB
 }
 
-// conflictRetry is the backoff after a conflict. It starts at about the duration of one commit, and
-// grows to about a dozen.
-var conflictRetry = session.RetryPolicy{Wait: 4 * time.Millisecond}
+// conflictBackoff is the delay before a retry. It starts at about the duration of one commit, and
+// grows to about a dozen commits.
+var conflictBackoff = session.RetryPolicy{Wait: 4 * time.Millisecond}
 
 // runTransaction calls r.fn in new transactions until an attempt needs no retry, or ctx is done.
 func (db *DB) runTransaction(ctx context.Context, r txnRunner) error {
 	r.db = db.WithContext(ctx)
 	r.retryLock = txn.NewRetryLock(transactor{r.db}, &db.handle.hotKeys)
-	defer r.retryLock.End()
-	r.db.onApplied = r.retryLock.End // the per-key queue need not wait for the commit level
+	defer r.retryLock.Release()
+	// Let the next transaction in the key's queue run as soon as the commit is applied, even if this
+	// call still waits for more replicas (see WithCommit).
+	r.db.onApplied = r.retryLock.Release
 	for ; ; r.retries++ {
 		retry, err := r.attempt()
 		if !retry {
 			return err
 		}
-		r.reason = err
-		hadLock, backoffStep := r.retryLock.Held(), r.retries
-		// After a conflict on a key, wait in that key's queue instead of backing off.
-		if r.retryLock.Take(r.db.ctx, err) {
-			if !hadLock {
-				continue
-			}
-			backoffStep = 0 // a conflict despite the lock: a writer bypassed the queue, or the read was stale
-		}
-		if conflictRetry.Pause(r.db.ctx, backoffStep, nil) != nil {
+		r.lastErr = err
+		if !r.waitForRetry() {
 			return r.giveUpError()
 		}
 	}
 }
 
+// waitForRetry waits until the next attempt may start. After a conflict on a key, it queues for
+// that key's retry lock, so that conflicting transactions take turns. Otherwise it backs off. It
+// returns false if the context is done during the backoff.
+func (r *txnRunner) waitForRetry() bool {
+	failedDespiteLock := r.retryLock.Held()
+	backoffStep := r.retries
+	if r.retryLock.Acquire(r.db.ctx, r.lastErr) {
+		if !failedDespiteLock {
+			return true // waiting for the lock replaces the backoff
+		}
+		// A writer has bypassed the queue, or the read was stale. Other transactions wait for the
+		// lock, so use the shortest backoff.
+		backoffStep = 0
+	}
+	return conflictBackoff.Pause(r.db.ctx, backoffStep, nil) == nil
+}
+
 // attempt runs fn in one transaction, and commits it unless it is read-only. retry reports whether
-// the transaction must be retried.
+// the transaction must be retried; err is then the reason.
 func (r *txnRunner) attempt() (retry bool, err error) {
 	tx, err := r.begin()
 	if err != nil {
 		return false, r.explainContextError(err)
 	}
 	defer tx.tr.txn.Close() // also releases iterators that fn has left open
-	written, err := r.callFn(tx)
-	lost := tx.tr.txn.LostView()
-	switch {
-	case lost != nil: // retry regardless of fn's result
-		return true, lost
-	case err != nil && r.selfConflicts.Err() != nil:
-		return false, r.explainContextError(err) // a self-conflicting fn is likely to be running when ctx expires
-	case err != nil:
-		return false, err
-	case r.readOnly:
-		return false, tx.tr.unchecked.err()
+	directWrites, fnErr := r.callFn(tx)
+	if err := tx.tr.txn.ViewLostError(); err != nil {
+		// The client has lost its snapshot during a read, so fn's result is meaningless.
+		return true, err
 	}
-	// A transaction that has read a hot key must queue before it commits. Otherwise it would make
-	// the transaction at the head of the queue fail.
-	if err := r.retryLock.Needed(tx.tr.txn); err != nil {
+	switch {
+	case fnErr != nil && r.selfConflicts.Err() != nil:
+		// Earlier attempts conflicted because fn writes, through the DB, a key that it reads through
+		// tx. If that write now fails because ctx is done, report the mistake with the timeout.
+		return false, r.explainContextError(fnErr)
+	case fnErr != nil:
+		return false, fnErr
+	case r.readOnly:
+		return false, tx.tr.iteratorErrors.err() // an iterator failure that fn has overlooked, or nil
+	}
+	return r.commit(tx, directWrites)
+}
+
+// commit commits one attempt, and asks for a retry after a conflict. directWrites holds the keys
+// that were written through the DB, outside the transaction, while fn ran.
+func (r *txnRunner) commit(tx *Tx, directWrites *txn.WriteRecorder) (retry bool, err error) {
+	// If other transactions queue for a key that this one has read, join their queue first. A commit
+	// out of turn would make the transaction at the head of the queue fail.
+	if err := r.retryLock.CheckHotKeys(tx.tr.txn); err != nil {
 		return true, err
 	}
 	err = tx.tr.Commit()
-	if errors.Is(err, ErrConflict) {
-		if r.selfConflicts.Conflicted(tx.tr.txn, written) {
-			r.db.handle.warn(r.selfConflicts.Err(), "Update keeps conflicting and retrying")
-		}
-		return true, err
+	if !errors.Is(err, ErrConflict) {
+		return false, r.explainContextError(err)
 	}
-	return false, r.explainContextError(err)
+	if warn := r.selfConflicts.RecordConflict(tx.tr.txn, directWrites); warn {
+		r.db.handle.warn(r.selfConflicts.Err(), "Update keeps conflicting and retrying")
+	}
+	return true, err
 }
 
-// callFn runs fn. On a retry, it also records the keys that were written through the DB while fn
-// ran, to detect an fn that conflicts with itself. Commits of other transactions are recorded only
-// while this transaction holds the retry lock. Other callers then wait in the queue, so such a
-// commit probably comes from a nested Update in fn.
-func (r *txnRunner) callFn(tx *Tx) (written *txn.OwnWatch, err error) {
-	written = &txn.OwnWatch{Commits: r.retryLock.Held()}
+// callFn runs fn. On a retry, it also records the keys that are written through the DB while fn
+// runs. If fn has also read such a key through tx, it has probably caused its own conflict.
+//
+// Commits of other transactions are recorded only while this transaction holds the retry lock.
+// Other callers then wait in the queue, so such a commit probably comes from a nested Update in fn.
+func (r *txnRunner) callFn(tx *Tx) (directWrites *txn.WriteRecorder, err error) {
+	directWrites = &txn.WriteRecorder{IncludeCommits: r.retryLock.Held()}
 	if r.retries > 0 && !r.readOnly {
-		r.db.handle.ownWrites.Watch(written)
-		defer r.db.handle.ownWrites.End(written)
+		r.db.handle.directWrites.StartRecording(directWrites)
+		defer r.db.handle.directWrites.StopRecording(directWrites)
 	}
-	return written, r.fn(tx)
+	return directWrites, r.fn(tx)
 }
 
 // begin opens the transaction for one attempt. It waits while a client has too many open views.
@@ -409,21 +435,27 @@ func (r *txnRunner) begin() (*Tx, error) {
 		return nil, err
 	}
 	v, err := awaitView(r.db.ctx, r.db.backend, r.db.consistency)
-	if err == nil {
-		tr := r.db.newTransaction(v, maxReadSet)
-		tr.managed = true
-		return &Tx{tr, r.readOnly}, nil
+	if err != nil {
+		// Update must report a write outcome. goleveldb's errors stay unwrapped, for comparison with ==.
+		if !r.readOnly && !protocol.IsLevelDB(err) {
+			err = errorBeforeWrite(err)
+		}
+		return nil, r.db.wrap(r.db.ctx, r.op, err)
 	}
-	if !r.readOnly && !protocol.IsLevelDB(err) {
-		err = errorBeforeWrite(err)
-	}
-	return nil, r.db.wrap(r.db.ctx, r.op, err)
+	tr := r.db.newTransaction(v, maxReadSet)
+	tr.managed = true
+	return &Tx{tr: tr, readOnly: r.readOnly}, nil
 }
 
 // explainContextError replaces a plain context error with the reason why the previous attempt
 // failed. It returns other errors, and all errors of the first attempt, unchanged.
 func (r *txnRunner) explainContextError(err error) error {
-	if r.retries > 0 && r.db.ctx.Err() != nil && errors.Is(err, contextError(r.db.ctx)) && !errors.Is(err, ErrUnknownOutcome) && !errors.Is(err, ErrNotEverywhere) {
+	if r.retries == 0 || r.db.ctx.Err() == nil {
+		return err
+	}
+	causedByContext := errors.Is(err, contextError(r.db.ctx))
+	mayBeApplied := errors.Is(err, ErrUnknownOutcome) || errors.Is(err, ErrNotEverywhere)
+	if causedByContext && !mayBeApplied {
 		return r.giveUpError()
 	}
 	return err
@@ -432,17 +464,20 @@ func (r *txnRunner) explainContextError(err error) error {
 // giveUpError returns the error for a call whose context is done. It combines the reason why the
 // last attempt failed with the context's cause.
 func (r *txnRunner) giveUpError() error {
+	// The context's cause may be the error of another write. Foreign hides that write's outcome.
 	cause := errs.Foreign(fmt.Errorf("given up: %w", contextError(r.db.ctx)))
 	if selfConflict := r.selfConflicts.Err(); selfConflict != nil {
 		cause = errs.Foreign(fmt.Errorf("given up: %w; %w", contextError(r.db.ctx), selfConflict))
 	}
-	e := &Error{Op: r.op, Node: r.db.backend.Node(), Kind: ErrConflict, Err: cause}
+	e := &Error{Op: r.op, Node: r.db.backend.Node(), Err: cause}
 	switch {
-	case errors.Is(r.reason, ErrConflict):
-	case r.readOnly:
+	case errors.Is(r.lastErr, ErrConflict):
+		e.Kind = ErrConflict
+	case r.readOnly: // the only other reason for a retry is a lost view
 		e.Kind = ErrViewLost
-	default:
-		e.Kind, e.Err = ErrNotApplied, withCause(ErrViewLost, cause)
+	default: // a lost view in Update, which must report a write outcome
+		e.Kind = ErrNotApplied
+		e.Err = withCause(ErrViewLost, cause)
 	}
 	e.Err = errs.MatchContext(r.db.ctx, e.Err)
 	return e

@@ -35,7 +35,8 @@ func (tx *Tx) WithDB(db *DB) (*Tx, error) {
 	if err := tx.tr.db.checkSameCaller(db); err != nil {
 		return nil, tx.tr.db.wrap(tx.tr.db.ctx, "use a handle in a transaction", withCause(ErrRejected, err))
 	}
-	return &Tx{&Transaction{tx.tr.db, db.space, db, tx.tr.sharedTxn}, tx.readOnly}, nil
+	tr := &Transaction{db: tx.tr.db, space: db.space, writeDB: db, sharedTxn: tx.tr.sharedTxn}
+	return &Tx{tr: tr, readOnly: tx.readOnly}, nil
 }
 
 // checkSameCaller returns an error unless other has at least the permissions of db. Handles with
@@ -71,9 +72,11 @@ type commitOptions struct {
 	// leases maps each prefixed key that was last written through WithDB to its lease. A nil lease
 	// means that the key does not expire.
 	leases map[string]leaseProvider
-	while  []Condition
-	added  map[*spaceWrite]bool // the conditions that are already in while
-	commit *commitGoal
+	// whileConditions are the [DB.While] conditions of the writing handles. hasCondition is the same
+	// set, by the pointer that identifies each condition, so that repeated writes add it only once.
+	whileConditions []Condition
+	hasCondition    map[*spaceWrite]bool
+	commitGoal      *commitGoal // which replicas the commit waits for; nil means a quorum
 }
 
 // write adds operations to a transaction, and records the options of the writing handle. A write
@@ -92,7 +95,7 @@ func (o *commitOptions) write(tr *Transaction, ops []command.Op) error {
 	if err := db.checkWritable(); err != nil {
 		return err
 	}
-	if db.commit != nil && o.commit != nil && !sameGoal(db.commit, o.commit) {
+	if db.commitGoal != nil && o.commitGoal != nil && !sameCommitGoal(db.commitGoal, o.commitGoal) {
 		return withCause(ErrRejected, errors.New("the handle's commit level differs from the transaction's"))
 	}
 	if err := tr.txn.Write(ops...); err != nil {
@@ -106,54 +109,74 @@ func (o *commitOptions) write(tr *Transaction, ops []command.Op) error {
 // to the commit. The caller holds o.mu.
 func (o *commitOptions) recordOptions(db *DB, ops []command.Op) {
 	if o.leases == nil {
-		o.leases, o.added = map[string]leaseProvider{}, map[*spaceWrite]bool{}
+		o.leases = map[string]leaseProvider{}
+		o.hasCondition = map[*spaceWrite]bool{}
 	}
 	for _, op := range ops {
 		o.leases[string(op.Key)] = db.lease
 	}
-	for _, c := range db.while {
-		if !o.added[c.also] {
-			o.while, o.added[c.also] = append(o.while, c), true
+	for _, c := range db.whileConditions {
+		if !o.hasCondition[c.spaceWrite] {
+			o.hasCondition[c.spaceWrite] = true
+			o.whileConditions = append(o.whileConditions, c)
 		}
 	}
-	if db.commit != nil {
-		o.commit = db.commit
+	if db.commitGoal != nil {
+		o.commitGoal = db.commitGoal
 	}
 }
 
-func sameGoal(a, b *commitGoal) bool {
-	return a == b || a.invalid == nil && b.invalid == nil && reflect.DeepEqual(a.Goal, b.Goal)
+// sameCommitGoal reports whether two handles wait for the same replicas. An invalid goal equals
+// only itself.
+func sameCommitGoal(a, b *commitGoal) bool {
+	bothValid := a.invalid == nil && b.invalid == nil
+	return a == b || bothValid && reflect.DeepEqual(a.Goal, b.Goal)
 }
 
-// mergeInto returns a handle with the merged options for the commit, and groups the operations by
-// lease. db is the handle that started the transaction.
-func (o *commitOptions) mergeInto(db *DB, ops []command.Op) (*DB, []leasedOps) {
+// handleForCommit returns a copy of db, the handle that started the transaction, with the
+// conditions and the commit level of all handles that have written. The copy has no lease, because
+// each key can have a different one; see groupByLease.
+func (o *commitOptions) handleForCommit(db *DB) *DB {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	merged := *db
-	merged.lease, merged.while, merged.commit = nil, slices.Concat(db.while, o.while), o.commit
+	merged.lease = nil
+	merged.whileConditions = slices.Concat(db.whileConditions, o.whileConditions)
+	merged.commitGoal = o.commitGoal
+	return &merged
+}
 
-	var leased []leasedOps
-	index := map[leaseProvider]int{}
-	if _, isFixed := db.lease.(fixedLease); isFixed { // the commit must fail if this lease has expired, even without attached keys
-		leased, index[db.lease] = append(leased, leasedOps{provider: db.lease}), 0
+// groupByLease groups a transaction's operations by the lease that their keys get, and leaves out
+// keys without a lease. defaultLease belongs to the handle that started the transaction, and may be
+// nil. It applies to each key that was not last written through [Tx.WithDB].
+func (o *commitOptions) groupByLease(ops []command.Op, defaultLease leaseProvider) []leasedOps {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	var groups []leasedOps
+	groupIndex := map[leaseProvider]int{}
+	if _, isFixed := defaultLease.(fixedLease); isFixed {
+		// The commit must fail if this lease has expired, even if no key is attached to it. An empty
+		// group makes the commit check the lease.
+		groupIndex[defaultLease] = 0
+		groups = append(groups, leasedOps{provider: defaultLease})
 	}
 	for _, op := range ops {
 		provider, overridden := o.leases[string(op.Key)]
 		if !overridden {
-			provider = db.lease
+			provider = defaultLease
 		}
 		if provider == nil {
 			continue
 		}
-		i, known := index[provider]
-		if !known {
-			i, index[provider] = len(leased), len(leased)
-			leased = append(leased, leasedOps{provider: provider})
+		i, exists := groupIndex[provider]
+		if !exists {
+			i = len(groups)
+			groupIndex[provider] = i
+			groups = append(groups, leasedOps{provider: provider})
 		}
-		leased[i].ops = append(leased[i].ops, op)
+		groups[i].ops = append(groups[i].ops, op)
 	}
-	return &merged, leased
+	return groups
 }
 
 // committer adapts a DB for one transaction. It adds the transaction's commitOptions to the commit.
@@ -165,7 +188,8 @@ type committer struct {
 // Propose commits the transaction's write, with the leases, conditions and commit level of all its
 // handles.
 func (c committer) Propose(ctx context.Context, w command.Write) error {
-	db, leased := c.options.mergeInto(c.db, w.Ops)
+	db := c.options.handleForCommit(c.db)
+	leased := c.options.groupByLease(w.Ops, c.db.lease)
 	_, err := db.proposeAttached(ctx, commitOp, session.NewWrite(w), leased)
 	return err
 }
@@ -188,15 +212,16 @@ func (tx *Tx) warnIgnoredOptions(db *DB, table string) {
 	}
 }
 
-// ignoredOption returns an error that describes an option of db that tx does not apply, or nil.
+// ignoredOption returns an error that describes an option of db that tx does not apply, or nil. db
+// is the handle of a table that is used in tx through the deprecated Table.In.
 func (tx *Tx) ignoredOption(db *DB) error {
 	if err := tx.tr.db.checkSameCaller(db); err != nil {
 		return err
 	}
 	writeDB := tx.tr.writeDB
-	unchecked := func(c Condition) bool {
+	missingInTx := func(c Condition) bool {
 		same := func(other Condition) bool { return reflect.DeepEqual(c, other) }
-		return !slices.ContainsFunc(writeDB.while, same) && !slices.ContainsFunc(tx.tr.db.while, same)
+		return !slices.ContainsFunc(writeDB.whileConditions, same) && !slices.ContainsFunc(tx.tr.db.whileConditions, same)
 	}
 	switch {
 	case db.space != tx.tr.space:
@@ -205,9 +230,9 @@ func (tx *Tx) ignoredOption(db *DB) error {
 		return nil
 	case !sameLifetime(db.lease, writeDB.lease):
 		return errors.New("rows get the TTL or lease of the transaction, which differs from the table's")
-	case slices.ContainsFunc(db.while, unchecked):
+	case slices.ContainsFunc(db.whileConditions, missingInTx):
 		return errors.New("the table's condition (While) is not checked")
-	case db.commit != nil && (writeDB.commit == nil || !sameGoal(db.commit, writeDB.commit)):
+	case db.commitGoal != nil && (writeDB.commitGoal == nil || !sameCommitGoal(db.commitGoal, writeDB.commitGoal)):
 		return errors.New("the table's commit level (WithCommit) is not awaited")
 	}
 	return nil

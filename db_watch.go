@@ -98,7 +98,7 @@ func (c Cursor) position(cluster wire.ClusterID) (pos feed.Position, err error) 
 	if _, _, inSnapshot := c.cutNextKey(); inSnapshot {
 		return pos, fmt.Errorf("%w: %s points into an unfinished snapshot; resume it with WithResync", ErrCursor, c)
 	}
-	if !ok || err != nil || len(id) != 2*len(cluster) {
+	if !ok || err != nil || len(id) != hex.EncodedLen(len(cluster)) {
 		return pos, fmt.Errorf("%w: %.100q is not a cursor, which is CLUSTER:VERSION or CLUSTER:VERSION:HASH", ErrCursor, string(c))
 	}
 	if id != hex.EncodeToString(cluster[:]) {
@@ -123,7 +123,7 @@ type WatchOption func(*watchOptions)
 type watchOptions struct {
 	ranges   []*util.Range
 	cursor   Cursor
-	state    bool
+	state    bool // start with a snapshot; see WithState
 	resync   bool
 	progress time.Duration
 	previous bool
@@ -257,7 +257,8 @@ func (w *watchLoop) run(ctx context.Context) (err error) {
 	if w.options.cursor == "" && w.options.state {
 		return w.runWithState(ctx)
 	}
-	after, fromNow := feed.Position{}, w.options.cursor == ""
+	var after feed.Position
+	fromNow := w.options.cursor == ""
 	if !fromNow {
 		if after, err = w.options.cursor.position(cluster); err != nil {
 			return err
@@ -327,10 +328,12 @@ func (w *watchLoop) toCommit(c feed.Commit, stale bool) Commit {
 		for i, ch := range c.Changes {
 			// Copy the slices, because the caller may modify them. The feed shares its slices with
 			// the log and with other watches.
-			commit.Changes[i] = Change{Key: bytes.Clone(w.db.space.Key(ch.Name)), Value: bytes.Clone(ch.Value), Version: c.Index, Deleted: ch.Deleted}
+			change := Change{Key: bytes.Clone(w.db.space.Key(ch.Name)), Value: bytes.Clone(ch.Value), Version: c.Index, Deleted: ch.Deleted}
 			if w.options.previous {
-				commit.Changes[i].Previous, commit.Changes[i].PreviousVersion = bytes.Clone(ch.Previous), ch.PreviousVersion
+				change.Previous = bytes.Clone(ch.Previous)
+				change.PreviousVersion = ch.PreviousVersion
 			}
+			commit.Changes[i] = change
 		}
 	}
 	return commit
@@ -349,7 +352,7 @@ func (w *watchLoop) runWithState(ctx context.Context) error {
 	}
 	// Continue where the buffer stopped. If the buffer overflowed, the log may no longer have the
 	// next change, so the error of the first read also goes through explainOverflow.
-	changes, _, err := w.openWatch(ctx, buffer.reached, false /* fromNow */)
+	changes, _, err := w.openWatch(ctx, buffer.position, false /* fromNow */)
 	if err != nil {
 		return err
 	}
@@ -379,7 +382,7 @@ func (w *watchLoop) deliverInitialSnapshot(ctx context.Context) (*changeBuffer, 
 // deliverView is one attempt of deliverInitialSnapshot. It opens a read view, starts buffering the
 // changes after the view's version, and delivers all watched keys from the view. restarted means
 // that an earlier attempt has failed, so the caller must discard its chunks.
-func (w *watchLoop) deliverView(ctx context.Context, restarted bool) (copied *changeBuffer, err error) {
+func (w *watchLoop) deliverView(ctx context.Context, restarted bool) (result *changeBuffer, err error) {
 	v, err := openView(ctx, w.db.backend, LinearizableReads)
 	if err != nil {
 		return nil, err
@@ -394,7 +397,7 @@ func (w *watchLoop) deliverView(ctx context.Context, restarted bool) (copied *ch
 		return nil, err
 	}
 	buffer := w.bufferChanges(ctx, changes, start)
-	defer buffer.stopUnlessReturned(&copied)
+	defer buffer.stopUnlessReturned(&result)
 	if restarted { // signals the restart even if the new snapshot has no keys
 		err = w.deliver(Commit{Version: version, Copy: true})
 	}
@@ -420,10 +423,10 @@ type changeBuffer struct {
 	cancel context.CancelFunc
 	done   chan struct{}
 
-	// These fields are valid once done is closed. All changes up to reached were queued. err is why
-	// the buffer stopped, or nil if it was canceled. overflowed is set if the queue ever ran out of
+	// These fields are valid once done is closed. All changes up to position were queued. err is
+	// why the buffer stopped, or nil if it was canceled. overflowed is set if the queue ever ran out of
 	// space.
-	reached    feed.Position
+	position   feed.Position
 	err        error
 	overflowed bool
 }
@@ -432,7 +435,7 @@ type changeBuffer struct {
 // the position after. The goroutine closes the watch when it exits.
 func (w *watchLoop) bufferChanges(ctx context.Context, changes watch, after feed.Position) *changeBuffer {
 	ctx, cancel := context.WithCancel(ctx)
-	buffer := &changeBuffer{queue: backlog.New(maxBufferedBytes, sizeOfCommit), cancel: cancel, done: make(chan struct{}), reached: after}
+	buffer := &changeBuffer{queue: backlog.New(maxBufferedBytes, sizeOfCommit), cancel: cancel, done: make(chan struct{}), position: after}
 	go func() {
 		defer close(buffer.done)
 		defer changes.Close()
@@ -457,7 +460,7 @@ func (b *changeBuffer) run(ctx context.Context, w *watchLoop, changes watch) err
 				return err
 			}
 		}
-		b.reached = c.Position()
+		b.position = c.Position()
 	}
 }
 
@@ -468,7 +471,8 @@ func (b *changeBuffer) drainTo(deliver func(Commit) error) error {
 		commits := b.queue.TakeAll()
 		if len(commits) == 0 {
 			b.stop()
-			commits, stopped = b.queue.TakeAll(), true
+			stopped = true
+			commits = b.queue.TakeAll()
 		}
 		for _, c := range commits {
 			if err := deliver(c); err != nil {
@@ -542,7 +546,8 @@ func (w *watchLoop) deliverViewRange(ctx context.Context, v database.View, keyRa
 // chunk is full.
 func (w *watchLoop) readChunk(it txn.VersionedIterator) (chunk []Change) {
 	for size := 0; len(chunk) < chunkKeys && size < chunkBytes && it.Next(); {
-		key, value := append([]byte{}, w.db.space.Key(it.Key())...), append([]byte{}, it.Value()...)
+		key := append([]byte{}, w.db.space.Key(it.Key())...)
+		value := append([]byte{}, it.Value()...)
 		chunk = append(chunk, Change{Key: key, Value: value, Version: it.Version()})
 		size += len(key) + len(value)
 	}
@@ -554,7 +559,8 @@ func (w *watchLoop) readChunk(it txn.VersionedIterator) (chunk []Change) {
 func (w *watchLoop) deliverChunk(ctx context.Context, v database.View, chunk Commit, readableKey []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, chunkTimeout)
 	defer cancel()
-	defer keepViewOpen(ctx, v, readableKey)()
+	stopKeepAlive := keepViewOpen(ctx, v, readableKey)
+	defer stopKeepAlive()
 	err := w.deliver(chunk)
 	if err == nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		err = withCause(ErrRejected, fmt.Errorf("the watch's consumer took more than %v for one chunk of the initial snapshot", chunkTimeout))

@@ -48,7 +48,7 @@ func (w *watchLoop) runWithResync(ctx context.Context, cluster wire.ClusterID) e
 		if fatal := r.checkRestart(err); fatal != nil {
 			return fatal
 		}
-		r.nextKey = nil
+		r.nextKey = nil // restart the snapshot at the first key
 		err = r.run(ctx)
 	}
 	return err
@@ -105,7 +105,8 @@ func (r *resync) resume(ctx context.Context, cluster wire.ClusterID) error {
 	if !inSnapshot {
 		return r.runAfter(ctx, pos, false /* fromNow */)
 	}
-	r.position, r.nextKey = pos, r.db.space.Name(next)
+	r.position = pos
+	r.nextKey = r.db.space.Name(next)
 	return r.run(ctx)
 }
 
@@ -145,14 +146,14 @@ func (r *resync) advanceSnapshot(ctx context.Context) error {
 	if err := buffer.drainTo(r.deliverChanges); err != nil {
 		return err
 	}
-	r.position = buffer.reached
+	r.position = buffer.position
 	return nil
 }
 
 // deliverFromNewView opens a read view, brings the keys delivered so far up to the view's version,
 // and delivers more chunks from the view. It returns the buffer with the changes after that
 // version.
-func (r *resync) deliverFromNewView(ctx context.Context) (copied *changeBuffer, err error) {
+func (r *resync) deliverFromNewView(ctx context.Context) (result *changeBuffer, err error) {
 	v, err := openView(ctx, r.db.backend, LinearizableReads)
 	if err != nil {
 		return nil, err
@@ -171,9 +172,10 @@ func (r *resync) deliverFromNewView(ctx context.Context) (copied *changeBuffer, 
 	}
 	r.position = start
 	buffer := r.bufferChanges(ctx, changes, start)
-	defer buffer.stopUnlessReturned(&copied)
+	defer buffer.stopUnlessReturned(&result)
 	r.buffer = buffer
-	if err := r.deliverChunks(ctx, v); err != nil && !isNodeLost(err) { // the next view continues
+	// Losing the serving node is no failure: the next view continues at r.nextKey.
+	if err := r.deliverChunks(ctx, v); err != nil && !isNodeLost(err) {
 		return nil, err
 	}
 	return buffer, nil
@@ -214,7 +216,8 @@ func (r *resync) deliverChanges(c Commit) error {
 		if len(c.Changes) == 0 {
 			return nil
 		}
-		c.Copy, c.Cursor = true, c.Cursor.withNextKey(next)
+		c.Copy = true // the snapshot is still incomplete
+		c.Cursor = c.Cursor.withNextKey(next)
 	}
 	return r.deliver(c)
 }
@@ -247,8 +250,9 @@ func (r *resync) deliverRange(ctx context.Context, v database.View, keyRange uti
 	it := v.Iterator(func() context.Context { return ctx }, &keyRange, nil)
 	defer it.Release()
 	for more := true; more && time.Now().Before(deadline); {
-		chunk := r.progressNotification()
-		chunk.Copy, chunk.Changes = true, r.readChunk(it)
+		chunk := r.progressNotification() // supplies the version and the cursor
+		chunk.Copy = true
+		chunk.Changes = r.readChunk(it)
 		if err := it.Error(); err != nil {
 			return err
 		}
@@ -312,7 +316,7 @@ func (c Cursor) withNextKey(next []byte) Cursor {
 func (c Cursor) cutNextKey() (base Cursor, next []byte, inSnapshot bool) {
 	i := strings.LastIndexByte(string(c), ':')
 	next, err := base64.RawURLEncoding.DecodeString(string(c[i+1:]))
-	if err != nil || strings.Count(string(c), ":") != 3 {
+	if err != nil || strings.Count(string(c), ":") != 3 { // CLUSTER:VERSION:HASH:NEXTKEY
 		return c, nil, false
 	}
 	return c[:i], next, true

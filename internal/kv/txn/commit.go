@@ -11,8 +11,8 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// maxRefreshes bounds the calls of refresh in one commit.
-const maxRefreshes = 8
+// maxRevalidations bounds the calls of revalidateRanges in one commit.
+const maxRevalidations = 8
 
 // Commit applies the transaction's writes atomically. The transaction is finished afterwards,
 // whatever the result. The error is errs.ErrConflict if anything in the read set has changed, and
@@ -23,12 +23,13 @@ func (t *Transaction) Commit() error {
 		return err // a read-only transaction needs no validation: it read one snapshot
 	}
 	ctx := t.db.Context()
-	for refreshed := 0; ; refreshed++ {
+	for revalidations := 0; ; revalidations++ {
 		err = t.db.Propose(ctx, w)
-		if !errors.Is(err, session.ErrTooOld) || refreshed == maxRefreshes {
+		if !errors.Is(err, session.ErrTooOld) || revalidations == maxRevalidations {
 			return err
 		}
-		if w.Conditions, err = t.refresh(ctx); err != nil {
+		// ErrTooOld: the state machine no longer knows all writes since the transaction's view.
+		if w.Conditions, err = t.revalidateRanges(ctx); err != nil {
 			return err
 		}
 	}
@@ -77,11 +78,11 @@ func (t *Transaction) conditions(v View) ([]command.Condition, error) {
 	return t.reads.conditions(version), nil
 }
 
-// refresh validates the scanned ranges against a new view. If they are unchanged, it returns
+// revalidateRanges compares the scanned ranges with a new view. If they are unchanged, it returns
 // conditions based on the new view's version; otherwise it returns ErrConflict. It is needed when
 // so much has been written since the transaction started that the state machine can no longer tell
 // whether a range has changed.
-func (t *Transaction) refresh(ctx context.Context) ([]command.Condition, error) {
+func (t *Transaction) revalidateRanges(ctx context.Context) ([]command.Condition, error) {
 	v, err := t.db.View(ctx)
 	if err != nil {
 		return nil, errs.WithCause(errs.ErrNotApplied, err)

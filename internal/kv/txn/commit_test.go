@@ -26,8 +26,8 @@ func TestRefresh(t *testing.T) {
 		{"a new value", 1, func(s *solo) { s.apply(t, putOp("b", "new")) }, errs.ErrConflict},
 		{"a deleted key", 1, func(s *solo) { s.apply(t, deleteOp("b")) }, errs.ErrConflict},
 		{"a single key changed", 1, func(s *solo) { s.apply(t, putOp("single", "new")) }, errs.ErrConflict},
-		{"too old often", maxRefreshes, func(*solo) {}, nil},
-		{"too old always", maxRefreshes + 1, func(*solo) {}, session.ErrTooOld},
+		{"too old often", maxRevalidations, func(*solo) {}, nil},
+		{"too old always", maxRevalidations + 1, func(*solo) {}, session.ErrTooOld},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			s := newSolo(t)

@@ -84,18 +84,22 @@ func (it *txIterator) move(step func(iterator.Iterator) bool) bool {
 	it.mu.Lock()
 	defer it.mu.Unlock()
 	if it.baseReleased {
-		it.valid, it.err = false, it.t.iteratorDoneError()
+		it.valid = false
+		it.err = it.t.iteratorDoneError()
 		return false
 	}
 	it.valid = step(it.base)
-	it.key, it.value, it.version, it.err = it.base.Key(), it.base.Value(), it.base.Version(), it.base.Error()
+	it.key, it.value = it.base.Key(), it.base.Value()
+	it.version = it.base.Version()
+	it.err = it.base.Error()
 	if it.valid {
 		it.lastKey = string(it.key)
 	}
 	return it.valid
 }
 
-// record adds the current key and the interval of the last move to the read set.
+// record adds the current key and the interval of the last move to the read set. It reports whether
+// the iterator is at a key.
 func (it *txIterator) record(seen interval) bool {
 	_ = it.t.recordRead(it.err, func(r *readSet) { // the iterator may outlive the transaction
 		if it.valid {

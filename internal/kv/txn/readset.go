@@ -50,12 +50,12 @@ func (s *readSet) addInterval(span interval) {
 	// s.intervals[i:j] overlap or touch span.
 	i := sort.Search(len(s.intervals), func(i int) bool { return s.intervals[i].hi >= span.lo })
 	j := sort.Search(len(s.intervals), func(j int) bool { return s.intervals[j].lo > span.hi })
-	grown := 0
+	replacedCost := 0
 	for _, old := range s.intervals[i:j] {
-		grown -= old.cost()
+		replacedCost += old.cost()
 		span = span.join(old)
 	}
-	s.grow(grown + span.cost())
+	s.grow(span.cost() - replacedCost)
 	if !s.tooLarge() {
 		s.intervals = slices.Replace(s.intervals, i, j, span)
 	}
@@ -123,6 +123,7 @@ func (s *readSet) unchangedIn(iterate func(*util.Range) VersionedIterator) (bool
 	for _, span := range s.intervals {
 		_, inside, after := span.split(keys)
 		keys = after
+		// Keys with version 0 were read as absent, so the iterator must not return them.
 		inside = slices.DeleteFunc(slices.Clone(inside), func(key string) bool { return s.versions[key] == 0 })
 		r := &util.Range{Start: []byte(span.lo), Limit: []byte(span.hi)}
 		if same, err := s.matchesIterator(inside, iterate(r)); !same || err != nil {

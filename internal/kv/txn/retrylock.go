@@ -23,11 +23,11 @@ type Queue interface {
 // retry without competing with other retries. The key is the conflicting key, or the start of the
 // conflicting range. It is not safe for concurrent use.
 type RetryLock struct {
-	queue      Queue
-	hotKeys    *HotKeys
-	id         uint64 // 0 if the lock is not held
-	expires    time.Time
-	takeFailed bool // the last attempt to take the lock failed
+	queue         Queue
+	hotKeys       *HotKeys
+	id            uint64 // 0 if the lock is not held
+	expires       time.Time
+	acquireFailed bool // the last attempt to take the lock failed
 }
 
 // NewRetryLock returns a RetryLock that is not held. All transactions of a database share hotKeys.
@@ -36,32 +36,33 @@ func NewRetryLock(q Queue, hotKeys *HotKeys) RetryLock { return RetryLock{queue:
 // Held reports whether the lock was taken and not released. It may have expired at the leader.
 func (l *RetryLock) Held() bool { return l.id != 0 }
 
-// Take acquires the lock for the key of the conflict in reason. If a lock is already held and has
-// not expired, Take keeps that lock. It returns false if reason is not a conflict on a key, or if
-// the lock cannot be acquired.
-func (l *RetryLock) Take(ctx context.Context, reason error) bool {
+// Acquire blocks until it holds the lock for the key of the conflict in reason, the error of a
+// failed attempt. If a lock is already held and has not expired, Acquire keeps that lock. It
+// returns false if reason is not a conflict on a key, or if the lock cannot be acquired.
+func (l *RetryLock) Acquire(ctx context.Context, reason error) bool {
 	if l.Held() && time.Now().Before(l.expires) {
 		return true
 	}
-	l.End()
+	l.Release()
 	var conflict *session.Conflict
 	if !errors.As(reason, &conflict) {
 		return false
 	}
 	id, err := l.queue.LockKey(ctx, []byte(conflict.Key))
-	l.takeFailed = err != nil
-	if l.takeFailed {
+	l.acquireFailed = err != nil
+	if l.acquireFailed {
 		return false
 	}
-	l.id, l.expires = id, time.Now().Add(keyqueue.Limit)
+	l.id = id
+	l.expires = time.Now().Add(keyqueue.Limit)
 	if keyqueue.Contended(id) {
 		l.hotKeys.add(conflict.Key)
 	}
 	return true
 }
 
-// End releases the lock if it is held.
-func (l *RetryLock) End() {
+// Release releases the lock if it is held.
+func (l *RetryLock) Release() {
 	if l.Held() {
 		ctx, cancel := context.WithTimeout(context.Background(), keyqueue.Limit)
 		defer cancel()
@@ -70,11 +71,12 @@ func (l *RetryLock) End() {
 	}
 }
 
-// Needed returns an ErrConflict if tx has writes and has read a hot key without holding the lock.
-// The caller then queues for the lock instead of committing, which would make another transaction
-// fail. Needed returns nil if the last attempt to take the lock failed.
-func (l *RetryLock) Needed(tx *Transaction) error {
-	if l.Held() || l.takeFailed {
+// CheckHotKeys returns an ErrConflict if tx has writes and has read a hot key (see [HotKeys])
+// without holding the lock. The caller must then queue for the lock instead of committing, because
+// its commit would make the lock's holder fail. If the last attempt to acquire the lock failed,
+// CheckHotKeys returns nil, so that the transaction can commit without it.
+func (l *RetryLock) CheckHotKeys(tx *Transaction) error {
+	if l.Held() || l.acquireFailed {
 		return nil
 	}
 	tx.mu.Lock()
@@ -82,7 +84,7 @@ func (l *RetryLock) Needed(tx *Transaction) error {
 	if tx.writes.Empty() {
 		return nil
 	}
-	return l.hotKeys.conflict(&tx.reads)
+	return l.hotKeys.checkReadSet(&tx.reads)
 }
 
 // HotKeys is the set of keys on which a database's transactions recently had to queue. The zero
@@ -113,9 +115,9 @@ func (h *HotKeys) add(key string) {
 	h.expiries[key] = time.Now().Add(hotKeyTTL)
 }
 
-// conflict returns an ErrConflict if the read set contains a hot key or an interval that starts at
-// a hot key. Otherwise it returns nil.
-func (h *HotKeys) conflict(reads *readSet) error {
+// checkReadSet returns an ErrConflict if the read set contains a hot key or an interval that starts
+// at a hot key. It also removes the expired keys that it comes across.
+func (h *HotKeys) checkReadSet(reads *readSet) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for key, until := range h.expiries {

@@ -42,13 +42,13 @@ func TestHotKeyRequiresRetryLock(t *testing.T) {
 		const alone, crowded = 2, 3       // lock IDs, see keyqueue.Contended
 		s := newSolo(t)
 		defer s.store.Close()
-		var crowds HotKeys
+		var hotKeys HotKeys
 		needed := func(lock RetryLock, read string, ops ...command.Op) bool {
 			tr := s.begin(t)
 			defer tr.Discard()
 			_, _ = tr.get(read)
 			require.NoError(t, tr.Write(ops...))
-			err := lock.Needed(tr.Transaction)
+			err := lock.CheckHotKeys(tr.Transaction)
 			var at *session.Conflict
 			if err != nil && (!errors.Is(err, errs.ErrConflict) || !errors.As(err, &at) || at.Key != string(named(read))) {
 				t.Errorf("after reading %q: %v", read, err)
@@ -56,13 +56,13 @@ func TestHotKeyRequiresRetryLock(t *testing.T) {
 			return err != nil
 		}
 		take := func(id uint64) RetryLock {
-			lock := NewRetryLock(&fakeQueue{id: id}, &crowds)
-			if got := lock.Take(t.Context(), conflictOn(string(named("key")))); got != (id != 0) || lock.Held() != got {
+			lock := NewRetryLock(&fakeQueue{id: id}, &hotKeys)
+			if got := lock.Acquire(t.Context(), conflictOn(string(named("key")))); got != (id != 0) || lock.Held() != got {
 				t.Errorf("Take returned %v with id %d", got, id)
 			}
 			return lock
 		}
-		none, write := NewRetryLock(&fakeQueue{}, &crowds), putOp("written", "")
+		none, write := NewRetryLock(&fakeQueue{}, &hotKeys), putOp("written", "")
 		if take(alone); needed(none, "key", write) {
 			t.Error("the lock is required on an uncontended key")
 		}
@@ -96,16 +96,16 @@ func TestRetryLockIsReleasedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := &fakeQueue{id: 2}
 		lock := NewRetryLock(q, new(HotKeys))
-		if lock.Take(t.Context(), errs.ErrConflict) || lock.Held() {
+		if lock.Acquire(t.Context(), errs.ErrConflict) || lock.Held() {
 			t.Error("the lock was taken for a conflict without a key")
 		}
-		lock.Take(t.Context(), conflictOn("key"))
+		lock.Acquire(t.Context(), conflictOn("key"))
 		q.id = 4
-		lock.Take(t.Context(), conflictOn("key")) // the first lock is still valid
+		lock.Acquire(t.Context(), conflictOn("key")) // the first lock is still valid
 		time.Sleep(time.Minute)
-		lock.Take(t.Context(), conflictOn("key"))
-		lock.End()
-		lock.End()
+		lock.Acquire(t.Context(), conflictOn("key"))
+		lock.Release()
+		lock.Release()
 		if got := fmt.Sprint(q.ended); got != "[2 4]" {
 			t.Errorf("the released locks are %v", got)
 		}

@@ -80,12 +80,12 @@ func (t *Transaction) Get(key []byte, ro *opt.ReadOptions) ([]byte, error) {
 		return value, err
 	}
 	value, version, err := t.view.Get(t.db.Context(), key, ro)
-	failure := err
+	failure := err // a missing key is a successful read, which is recorded with version 0
 	if err == leveldb.ErrNotFound {
 		failure = nil
 	}
-	if done := t.recordRead(failure, func(r *readSet) { r.addKey(string(key), version) }); done != nil {
-		return nil, done
+	if err := t.recordRead(failure, func(r *readSet) { r.addKey(string(key), version) }); err != nil {
+		return nil, err
 	}
 	return value, err
 }
@@ -119,6 +119,7 @@ func (t *Transaction) recordRead(failure error, record func(*readSet)) error {
 	case failure == leveldb.ErrIterReleased, errors.Is(failure, errs.ErrTransactionDone):
 		// A released iterator has returned nothing.
 	case t.readErr == nil || errors.Is(failure, errs.ErrViewLost):
+		// Keep the first error, but prefer ErrViewLost, after which Update and View retry.
 		t.readErr = failure
 	}
 	return nil
@@ -187,8 +188,9 @@ func (t *Transaction) Close() {
 	t.iterators = nil
 }
 
-// LostView returns the error of a read that failed with errs.ErrViewLost, or nil.
-func (t *Transaction) LostView() error {
+// ViewLostError returns the error of a read that failed because a client has lost its snapshot on
+// the node (errs.ErrViewLost), or nil if no read has failed in that way.
+func (t *Transaction) ViewLostError() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if errors.Is(t.readErr, errs.ErrViewLost) {
