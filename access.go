@@ -92,7 +92,8 @@ func (c Cluster) Roles(ctx context.Context) ([]Role, error) {
 	}
 	roles := make([]Role, len(table.Roles))
 	for i, r := range table.Roles {
-		roles[i] = Role{r.Name, Rights{r.Read, r.Write, r.Create, r.Administer}, len(r.Tokens)}
+		rights := Rights{Read: r.Read, Write: r.Write, Create: r.Create, Administer: r.Administer}
+		roles[i] = Role{Name: r.Name, Rights: rights, Tokens: len(r.Tokens)}
 	}
 	return roles, nil
 }
@@ -137,7 +138,8 @@ func (c Cluster) changeRights(ctx context.Context, op string, changes []access.C
 // its own connection.
 func (db *DB) As(role string) *DB {
 	derived := *db
-	derived.backend, derived.hasRole = db.backend.as(role), true
+	derived.backend = db.backend.as(role)
+	derived.hasRole = true
 	return &derived
 }
 
@@ -196,11 +198,12 @@ func (n *Node) grantInitialAdmin() {
 	ticker := time.NewTicker(2 * n.options.ElectionTimeout)
 	defer ticker.Stop()
 	grant := []access.Change{{Op: access.Grant, Role: n.options.Administrator, Right: access.Administer}}
-	for reported := false; !n.fsm.Rights().On(); {
+	for warned := false; !n.fsm.Rights().On(); {
 		if _, err := n.raft.Term(); err == nil { // this node leads, and is ready to serve
+			// The empty caller is the node's own process, which has full access.
 			err := n.database.As("", nil).ChangeRights(n.life.Context, grant)
-			if err != nil && !reported && n.life.Context.Err() == nil {
-				reported = true
+			if err != nil && !warned && n.life.Context.Err() == nil {
+				warned = true
 				n.warn(err, "cannot grant the admin permission yet; retrying")
 			}
 		}

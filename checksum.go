@@ -33,7 +33,7 @@ func (c Checksum) MarshalJSON() ([]byte, error) {
 		Address string `json:"address"`
 		Index   uint64 `json:"index"`
 		Sum     string `json:"sum"`
-	}{c.Address, c.Index, c.String()})
+	}{Address: c.Address, Index: c.Index, Sum: c.String()})
 }
 
 // RangeHash is a hash of keys and values, without versions. Databases with the same content have

@@ -36,11 +36,11 @@ func (c Cluster) Limits(ctx context.Context) (Limits, error) {
 	if err := c.db.checkOpen(); err != nil {
 		return Limits{}, err
 	}
-	l, err := requestLimits.send(ctx, c.db.backend, nil)
-	own := c.db.limits
+	nodeLimits, err := requestLimits.send(ctx, c.db.backend, nil)
+	handleLimits := c.db.limits
 	return Limits{
-		MaxKeySize: min(l.Key, own.Key), MaxValueSize: min(l.Value, own.Value),
-		MaxBatchSize: min(l.Batch, own.Batch), MaxReadSet: min(l.Reads, own.Reads),
+		MaxKeySize: min(nodeLimits.Key, handleLimits.Key), MaxValueSize: min(nodeLimits.Value, handleLimits.Value),
+		MaxBatchSize: min(nodeLimits.Batch, handleLimits.Batch), MaxReadSet: min(nodeLimits.Reads, handleLimits.Reads),
 	}, c.db.wrap(ctx, "get limits", err)
 }
 
@@ -92,8 +92,8 @@ func (c Cluster) Peers(ctx context.Context) ([]MemberStatus, error) {
 // itself as a member yet.
 func (db *DB) askPeers(ctx context.Context) ([]MemberStatus, error) {
 	peers, err := requestPeers.send(ctx, db.backend, nil)
-	listed := slices.ContainsFunc(peers, func(p MemberStatus) bool { return p.Self })
-	if r, ok := db.backend.(*remote); ok && err == nil && !listed && r.FindMembers(ctx) {
+	listsItself := slices.ContainsFunc(peers, func(p MemberStatus) bool { return p.Self })
+	if r, ok := db.backend.(*remote); ok && err == nil && !listsItself && r.FindMembers(ctx) {
 		return requestPeers.send(ctx, db.backend, nil)
 	}
 	return peers, err
@@ -180,12 +180,12 @@ type status struct {
 // status returns the node's health. The caller must have registered an operation with n.life.
 func (n *Node) status() *status {
 	s := &status{Stats: n.Stats(), LastContact: -1}
-	switch heard := n.raft.LastContact(); {
+	switch lastContact := n.raft.LastContact(); {
 	case s.Stats.State == StateLeader:
 		s.LastContact = 0
 		s.Contacts = n.raft.Transport.Acks.Contacts()
-	case !heard.IsZero():
-		s.LastContact = time.Since(heard)
+	case !lastContact.IsZero():
+		s.LastContact = time.Since(lastContact)
 	}
 	return s
 }
@@ -274,8 +274,11 @@ func describePeers(answers []statusAnswer, log *raftlog.Log) []MemberStatus {
 			p.setError(a.err)
 		}
 		if a.status != nil {
-			p.Connected, p.Stats = true, &a.status.Stats
-			p.Role, p.Version, p.LastContact = p.Stats.State, p.Stats.Version, a.status.LastContact
+			p.Connected = true
+			p.Stats = &a.status.Stats
+			p.Role = p.Stats.State
+			p.Version = p.Stats.Version
+			p.LastContact = a.status.LastContact
 		}
 		if leader != nil {
 			p.setLag(leader, log)
@@ -315,7 +318,8 @@ func (p *MemberStatus) setError(err error) {
 // setLocation sets the member's region, zone, tags and standby flag. It prefers the member's own
 // report to the location in the replicated state.
 func (p *MemberStatus) setLocation(stored command.Location) {
-	p.Region, p.Zone, p.Standby = stored.Region, stored.Zone, stored.Standby && !p.Voter
+	p.Region, p.Zone = stored.Region, stored.Zone
+	p.Standby = stored.Standby && !p.Voter
 	if p.Stats != nil {
 		p.Region, p.Zone, p.Tags = p.Stats.Region, p.Stats.Zone, p.Stats.Tags
 	}
@@ -373,7 +377,8 @@ func (c Cluster) backup(ctx context.Context, w io.Writer) (report BackupReport, 
 		return report, err
 	}
 	defer v.Release()
-	defer keepViewOpen(ctx, v, nil)()
+	stopKeepAlive := keepViewOpen(ctx, v, nil) // w may be slow
+	defer stopKeepAlive()
 	manifest, err := backup.Write(ctx, w, func(ctx context.Context, after []byte) (backup.Piece, error) {
 		if ctx.Err() != nil {
 			return backup.Piece{}, contextError(ctx)
@@ -385,7 +390,9 @@ func (c Cluster) backup(ctx context.Context, w io.Writer) (report BackupReport, 
 	if err != nil {
 		return BackupReport{}, err
 	}
-	report.ClusterID, report.Version, report.Time = manifest.ClusterID, manifest.Index, time.UnixMicro(manifest.Made)
+	report.ClusterID = manifest.ClusterID
+	report.Version = manifest.Index
+	report.Time = time.UnixMicro(manifest.Made)
 	return report, nil
 }
 

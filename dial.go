@@ -90,7 +90,9 @@ func Dial(ctx context.Context, addresses []string, o DialOptions) (*DB, error) {
 		_, group = address.SplitGroup(canonical[0])
 	}
 	c := client.New(client.Config{
-		Nodes: canonical, Discover: addressFinder(o.Discover, group), Pinned: o.Pin, Transport: opts.Transport, Security: security, Token: o.Token, Timeout: opts.RPCTimeout, Idle: opts.InactivityTimeout,
+		Nodes: canonical, Discover: addressFinder(o.Discover, group), Pinned: o.Pin,
+		Transport: opts.Transport, Security: security, Token: o.Token,
+		Timeout: opts.RPCTimeout, Idle: opts.InactivityTimeout,
 		WaitTimeout: opts.RequestTimeout, RetryWait: opts.RetryWait, RetryCount: opts.RetryCount,
 	})
 	if err := c.Connect(ctx); err != nil {
@@ -107,8 +109,8 @@ func (o DialOptions) toOptions(addresses []string) (Options, []string, error) {
 	// InMemory and the loopback address are placeholders that let a node's validation pass.
 	opts := Options{
 		InMemory: true, Peers: addresses, Transport: o.Transport, TLS: o.TLS,
-		Timing: Timing{RPCTimeout: o.RPCTimeout, InactivityTimeout: o.InactivityTimeout, RetryWait: o.RetryWait, RetryCount: o.RetryCount}, RequestTimeout: o.RequestTimeout, Logger: o.Logger,
-
+		Timing:         Timing{RPCTimeout: o.RPCTimeout, InactivityTimeout: o.InactivityTimeout, RetryWait: o.RetryWait, RetryCount: o.RetryCount},
+		RequestTimeout: o.RequestTimeout, Logger: o.Logger,
 		Limits: Limits{MaxKeySize: o.MaxKeySize, MaxValueSize: o.MaxValueSize, MaxBatchSize: o.MaxBatchSize, MaxReadSet: o.MaxReadSet},
 	}.withDefaults("/ip4/127.0.0.1/tcp/0")
 	if o.Token != "" && (o.TLS == nil || o.TLS.AllowPlain) {
@@ -124,7 +126,7 @@ func (o DialOptions) toOptions(addresses []string) (Options, []string, error) {
 			return opts, nil, &OptionError{fmt.Sprintf("addresses[%d]", i), err.Error()}
 		}
 		if _, group := address.SplitGroup(c); len(canonical) > 0 {
-			if _, first := address.SplitGroup(canonical[0]); group != first {
+			if _, firstGroup := address.SplitGroup(canonical[0]); group != firstGroup {
 				return opts, nil, &OptionError{fmt.Sprintf("addresses[%d]", i), fmt.Sprintf("%s is not in the same group as %s; each group is a separate database", a, canonical[0])}
 			}
 		}

@@ -52,11 +52,11 @@ func addressFinder(d Discoverer, ownGroup string) func(context.Context) ([]strin
 	return func(ctx context.Context) ([]string, error) {
 		discovered, err := callDiscoverer(ctx, d, calling)
 		var addresses []string
-		wantedGroup := ownGroup
+		wantedGroup := ownGroup // if there is none, the first discovered group
 		for _, a := range discovered {
-			canonical, invalid := address.Canonical(a)
-			if invalid != nil {
-				err = invalid
+			canonical, parseErr := address.Canonical(a)
+			if parseErr != nil {
+				err = parseErr
 				continue
 			}
 			_, group := address.SplitGroup(canonical)
@@ -111,7 +111,8 @@ func callDiscoverer(ctx context.Context, d Discoverer, calling chan struct{}) ([
 func (m memberNetwork) Introduce(ctx context.Context, addr string) (intro membership.Introduction, err error) {
 	pool := rpc.NewClientPool(rpc.ClientConfig{
 		Transport: m.n.options.Transport, Security: m.n.security, Timeout: m.n.options.RPCTimeout, Cause: contextError,
-		ClusterID: func() wire.ClusterID { return wire.ClusterID{} }, KnowsOtherNode: func() bool { return true },
+		ClusterID:      func() wire.ClusterID { return wire.ClusterID{} }, // zero means unknown
+		KnowsOtherNode: func() bool { return true },
 	})
 	defer pool.Close()
 	reply, err := pool.Call(ctx, addr, protocol.MethodCluster, protocol.WithDeadline(ctx, nil))
@@ -132,14 +133,17 @@ func (m memberNetwork) Introduce(ctx context.Context, addr string) (intro member
 // against that choice. The options must already be validated. If both Peers and a cluster to join
 // are set, only nodes listed in Peers bootstrap; for all other nodes it clears Peers and Expect.
 func (o *Options) resolveBootstrap(addr string) error {
-	peers := slices.DeleteFunc(slices.Clone(o.Peers), func(p string) bool { return p == addr })
-	switch listed := len(peers) < len(o.Peers); {
-	case len(o.Peers) > 0 && !listed && (len(o.Join) > 0 || o.Discover != nil):
+	otherPeers := slices.DeleteFunc(slices.Clone(o.Peers), func(p string) bool { return p == addr })
+	listedInPeers := len(otherPeers) < len(o.Peers)
+	canJoin := len(o.Join) > 0 || o.Discover != nil
+	initialMembers := len(otherPeers) + 1
+	switch {
+	case len(o.Peers) > 0 && !listedInPeers && canJoin:
 		o.Peers, o.Expect = nil, 0
 	case o.Nonvoter && (len(o.Peers) > 0 || o.Expect > 0):
 		return &OptionError{"Nonvoter", "is only for a node that joins a cluster, but this node can bootstrap one; remove Peers and Expect here"}
-	case len(o.Peers) > 0 && o.Expect > 0 && o.Expect != len(peers)+1:
-		return &OptionError{"Expect", fmt.Sprintf("is %d, but Peers lists %d nodes, including this node; the numbers must match", o.Expect, len(peers)+1)}
+	case len(o.Peers) > 0 && o.Expect > 0 && o.Expect != initialMembers:
+		return &OptionError{"Expect", fmt.Sprintf("is %d, but Peers lists %d nodes, including this node; the numbers must match", o.Expect, initialMembers)}
 	}
 	return nil
 }

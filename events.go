@@ -462,7 +462,8 @@ func (e *events) close(last Event) {
 	for _, s := range e.subs {
 		close(s.c)
 	}
-	e.subs, e.closed = nil, true
+	e.subs = nil
+	e.closed = true
 }
 
 // emit delivers an event with the current time, address and term.

@@ -72,7 +72,8 @@ func (f *fsm) apply(logs []*raft.Log) ([]command.Result, error) {
 	}
 	results, err := f.Machine.Apply(f.entries)
 	clear(f.entries) // lets the entries' data be garbage collected
-	f.Store().Throttle(f.ctx, f.isLeader != nil && f.isLeader(), f.longestPause)
+	isLeader := f.isLeader != nil && f.isLeader()
+	f.Store().Throttle(f.ctx, isLeader, f.longestPause)
 	if f.latencyHistory != nil && len(logs) > 0 {
 		f.latencyHistory.Applied(logs[0].Index, logs[len(logs)-1].Index, logs[0].AppendedAt, start)
 	}

@@ -74,26 +74,30 @@ func NewNetwork(addr string, o NetworkOptions) (*Network, error) {
 	if _, group := address.SplitGroup(canonical); group != "" || strings.HasPrefix(canonical, "/unix/") {
 		return nil, &OptionError{"address", fmt.Sprintf("%q is not a TCP address without a group", addr)}
 	}
-	full := Options{
+	// Reuse a node's defaults and validation. InMemory is a placeholder that lets the validation pass.
+	opts := Options{
 		InMemory: true, Listen: o.Listen, TLS: o.TLS, Transport: o.Transport, Logger: o.Logger,
 		Limits: Limits{MaxClients: o.MaxClients, ClientMemory: o.ClientMemory},
 	}.withDefaults(canonical)
-	if err := full.validate(); err != nil {
+	if err := opts.validate(); err != nil {
 		return nil, err
 	}
-	n := &Network{address: canonical, nodes: map[string]*Node{}, logHandler: logutil.NewAsyncHandler(full.Logger.Handler()), memory: server.NewShared(full.ClientMemory)}
+	n := &Network{address: canonical, nodes: map[string]*Node{}, logHandler: logutil.NewAsyncHandler(opts.Logger.Handler()), memory: server.NewShared(opts.ClientMemory)}
 	n.logger = slog.New(n.logHandler).With("network", canonical)
-	n.options = NetworkOptions{full.Listen, full.TLS, full.Transport, full.Logger, full.MaxClients, full.ClientMemory}
-	ctx, cancel := context.WithTimeout(context.Background(), full.RequestTimeout)
+	n.options = NetworkOptions{
+		Listen: opts.Listen, TLS: opts.TLS, Transport: opts.Transport, Logger: opts.Logger,
+		MaxClients: opts.MaxClients, ClientMemory: opts.ClientMemory,
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), opts.RequestTimeout)
 	defer cancel()
 	var l net.Listener
-	if n.security, l, err = full.listen(ctx, canonical, n.logger); err != nil {
+	if n.security, l, err = opts.listen(ctx, canonical, n.logger); err != nil {
 		return nil, &Error{Op: "open network", Node: canonical, Err: err}
 	}
 	n.listenAddr = l.Addr()
 	n.port = rpc.NewPort(rpc.PortConfig{
-		Address: canonical, Listener: l, Timeout: full.RPCTimeout, Security: n.security,
-		Shared: true, MaxClients: full.MaxClients, LargestRequest: maxClientMessage, Logger: n.logger,
+		Address: canonical, Listener: l, Timeout: opts.RPCTimeout, Security: n.security,
+		Shared: true, MaxClients: opts.MaxClients, LargestRequest: maxClientMessage, Logger: n.logger,
 		Warn: func(err error, msg string, args ...any) { n.logger.Warn(msg, append([]any{"err", err}, args...)...) },
 	})
 	n.port.Serve()
@@ -189,7 +193,9 @@ func (o Options) withNetworkSettings(addr string) (Options, error) {
 	}
 	shared := o.Network.options
 	o.Listen, o.TLS, o.Transport = shared.Listen, shared.TLS, shared.Transport
-	o.MaxClients, o.ClientMemory = (shared.MaxClients+1)/2, max(shared.ClientMemory/2, minClientMemory)
+	// One node may use at most half of the Network's client limits.
+	o.MaxClients = (shared.MaxClients + 1) / 2
+	o.ClientMemory = max(shared.ClientMemory/2, minClientMemory)
 	state := smallStateOptions()
 	if o.StateOptions != nil {
 		*state = *o.StateOptions
@@ -226,7 +232,10 @@ func (o *Options) checkGroup(addr string) error {
 // other nodes.
 func smallStateOptions() *opt.Options {
 	o := storage.Defaults()
-	o.WriteBuffer, o.BlockCacheCapacity, o.OpenFilesCacheCapacity = 1<<20, 8<<20, 0
-	o.CompactionTableSize, o.CompactionTotalSize = o.CompactionTableSize/8, o.CompactionTotalSize/8
+	o.WriteBuffer = 1 << 20
+	o.BlockCacheCapacity = 8 << 20
+	o.OpenFilesCacheCapacity = 0 // withNetworkSettings derives it from the open file limit
+	o.CompactionTableSize /= 8
+	o.CompactionTotalSize /= 8
 	return o
 }

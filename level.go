@@ -64,7 +64,7 @@ func (db *DB) requireLevel(ctx context.Context, level uint64) error {
 			db.handle.knownLevel.Store(current)
 			return nil
 		case len(behind) > 0:
-			return &LevelError{level, db.levels[level-1].Since, current, behind}
+			return &LevelError{Level: level, Since: db.levels[level-1].Since, Current: current, Behind: behind}
 		}
 		// All members support the level, so the leader will raise it soon.
 		if stop := (session.RetryPolicy{Wait: 20 * time.Millisecond}).Pause(ctx, try, nil); stop != nil {
@@ -114,22 +114,24 @@ func (n *Node) watchLevel() {
 // responding members support. It fails if fewer than minAnswers members respond, and does nothing
 // if the membership changes during the call.
 func (n *Node) raiseLevel(ctx context.Context, members []Member, minAnswers int) error {
-	lowest, answered := n.options.levels.Latest().Number, 0
-	if n.fsm.Level() >= lowest {
+	commonLevel := n.options.levels.Latest().Number
+	if n.fsm.Level() >= commonLevel {
 		return nil
 	}
+	answered := 0
 	for _, a := range n.askMembers(ctx, members) {
 		if a.status != nil {
-			lowest = min(lowest, a.status.Stats.SupportedLevel)
+			commonLevel = min(commonLevel, a.status.Stats.SupportedLevel)
 			answered++
 		}
 	}
 	switch {
 	case answered < minAnswers:
 		return fmt.Errorf("%w: only %d of %d members responded", ErrUnreachable, answered, len(members))
-	case lowest <= n.fsm.Level():
+	case commonLevel <= n.fsm.Level():
 		return nil
 	}
+	// Block membership changes while the new level is proposed.
 	done, err := n.raft.HoldConfiguration(ctx)
 	if err != nil {
 		return err
@@ -138,7 +140,7 @@ func (n *Node) raiseLevel(ctx context.Context, members []Member, minAnswers int)
 	if !slices.Equal(members, n.memberList()) {
 		return nil // a new member may not support the level
 	}
-	_, err = n.replica.Propose(ctx, command.EncodeLevel(n.options.levels[lowest-1]))
+	_, err = n.replica.Propose(ctx, command.EncodeLevel(n.options.levels[commonLevel-1]))
 	return err
 }
 

@@ -68,8 +68,8 @@ func leaveChange(address string, options []LeaveOption) membership.Change {
 // request, so that it refuses leadership, and stops it once the removal is committed.
 func (n *Node) leave(ctx context.Context, c membership.Change) error {
 	canonical, err := address.Canonical(c.Address)
-	self := err == nil && canonical == n.address
-	if self {
+	isSelf := err == nil && canonical == n.address
+	if isSelf {
 		switch err := n.life.Begin(); {
 		case errors.Is(err, ErrNodeRemoved):
 			return nil // already removed
@@ -80,13 +80,13 @@ func (n *Node) leave(ctx context.Context, c membership.Change) error {
 		n.member.SetLeaving(true)
 	}
 	err = n.changeMembership(ctx, "leave", c)
-	if self && errors.Is(n.life.Failure(), ErrNodeRemoved) {
+	if isSelf && errors.Is(n.life.Failure(), ErrNodeRemoved) {
 		return nil // the node learned of its removal before the reply arrived
 	}
 	switch {
-	case self && err == nil:
-		n.member.Expel(ErrNodeRemoved)
-	case self:
+	case isSelf && err == nil:
+		n.member.Expel(ErrNodeRemoved) // stops this node
+	case isSelf:
 		n.member.SetLeaving(false)
 	}
 	return err
@@ -124,7 +124,8 @@ func (n *Node) members() []string { return consensus.Addresses(n.servers()) }
 // done.
 func (n *Node) changeMembership(ctx context.Context, op string, c membership.Change) (err error) {
 	defer matchContext(ctx, &err)
-	if c.Address != "" || c.Op != membership.OpTransfer {
+	transferToAnyVoter := c.Op == membership.OpTransfer && c.Address == ""
+	if !transferToAnyVoter {
 		op += " " + c.Address
 		if c.Address, err = address.Canonical(c.Address); err != nil {
 			return &OptionError{"address", err.Error()}

@@ -110,7 +110,8 @@ func (n *Node) listen(ctx context.Context) (err error) {
 		Observe: n.emitConnection, Warn: n.warn, Logger: n.logger, Cause: contextError,
 	}
 	if network := n.options.Network; network != nil {
-		n.security, config.Port = network.security, network.port
+		n.security = network.security
+		config.Port = network.port
 		n.warnIfLoopback(network.listenAddr)
 	} else {
 		n.security, config.Listener, err = n.options.listen(ctx, n.address, n.logger)
@@ -141,9 +142,10 @@ func (o *Options) listen(ctx context.Context, addr string, logger *slog.Logger) 
 	if err != nil {
 		return nil, nil, err
 	}
-	if security == nil && slices.ContainsFunc(o.Listen, func(a string) bool { return !address.IsLocal(a) }) {
+	reachableRemotely := slices.ContainsFunc(o.Listen, func(a string) bool { return !address.IsLocal(a) })
+	if security == nil && reachableRemotely {
 		logger.Warn("TLS is disabled: anyone who can reach this node can read, write and remove members, see Options.TLS")
-	} else if security.AllowsPlain() && security != nil {
+	} else if security != nil && security.AllowsPlain() {
 		logger.Warn("connections without TLS are still accepted, see TLS.AllowPlain")
 	}
 	return security, l, nil
@@ -155,12 +157,17 @@ func (o *Options) listen(ctx context.Context, addr string, logger *slog.Logger) 
 // would expose a node without TLS.
 func (n *Node) warnIfLoopback(bound net.Addr) {
 	tcp, ok := bound.(*net.TCPAddr)
-	host, o := address.Host(n.address), n.options
-	if !ok || !tcp.IP.IsLoopback() || address.IsLocal(n.address) || len(o.Listen) != 1 || address.Host(o.Listen[0]) != host {
+	if !ok || !tcp.IP.IsLoopback() || address.IsLocal(n.address) {
 		return
 	}
+	o := n.options
+	host := address.Host(n.address)
+	listensOnOwnHost := len(o.Listen) == 1 && address.Host(o.Listen[0]) == host
+	if !listensOnOwnHost {
+		return // the user has chosen the listen address
+	}
 	if _, err := netip.ParseAddr(host); err == nil {
-		return
+		return // an IP address, not a host name
 	}
 	onOtherHost := func(a string) bool { return !address.IsLocal(a) && address.Host(a) != host }
 	if o.Discover != nil || slices.ContainsFunc(slices.Concat(o.Peers, o.Join), onOtherHost) {

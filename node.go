@@ -148,7 +148,7 @@ func (n *Node) newDatabase() *database.Database {
 		MayServeStale: n.mayServeStale, CheckAccessControl: n.requireTLS, Denied: n.logDenied,
 		SlowAfter: n.options.slowAfter(), Slow: n.slowRequests.report,
 		Answer: func(ctx context.Context, caller *database.Handle, method byte, payload []byte) ([]byte, error) {
-			return clientRequests.Answer(ctx, &local{caller, n}, method, payload)
+			return clientRequests.Answer(ctx, &local{Handle: caller, n: n}, method, payload)
 		},
 	})
 }
@@ -301,7 +301,7 @@ func (n *Node) loadState() error {
 		OnClusterID: n.clusterIDApplied, OnMembership: n.membershipChanged, OnFailure: n.life.Fail,
 		Levels: n.options.levels, OnLevel: n.levelRaised, OnRights: n.recheckClients, OnDamage: n.damage.report,
 	})
-	if err == nil && n.log == nil {
+	if err == nil && n.log == nil { // the log is already open when the state is reloaded after a repair
 		err = n.openLog()
 	}
 	if err != nil {
@@ -360,7 +360,8 @@ func (n *Node) startBackground() {
 // affects neither the node nor handles from other calls of DB.
 func (n *Node) DB() *DB {
 	// The empty caller is the node's own process, which has full access.
-	return newDB(&local{n.database.As("", &n.database.ProcessViews), n}, n.shared, n.options)
+	fullAccess := n.database.As("", &n.database.ProcessViews)
+	return newDB(&local{Handle: fullAccess, n: n}, n.shared, n.options)
 }
 
 // wrap returns an [*Error] for the operation op on this node. kind is a sentinel error, or nil.

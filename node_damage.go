@@ -16,8 +16,8 @@ import (
 
 // stateDamage describes corruption that was found in a state store.
 type stateDamage struct {
-	state string // the name of the state store; see storage.Store.Name
-	err   error
+	storeName string // the name of the state store; see storage.Store.Name
+	err       error
 }
 
 // mayClear reports whether the damage can disappear without a repair: a read error can be
@@ -56,10 +56,17 @@ func newDamageMonitor(n *Node) *damageMonitor {
 // A new report replaces known damage that may be transient (see mayClear). So recheck cannot clear
 // damage that was reported during its verification, and a checksum error makes the damage
 // permanent.
-func (m *damageMonitor) report(state string, err error) {
-	next := &stateDamage{state, err}
-	for !m.current.CompareAndSwap(nil, next) {
-		if d := m.current.Load(); d != nil && (!d.mayClear() || m.current.CompareAndSwap(d, next)) {
+func (m *damageMonitor) report(storeName string, err error) {
+	reported := &stateDamage{storeName: storeName, err: err}
+	for !m.current.CompareAndSwap(nil, reported) {
+		known := m.current.Load()
+		if known == nil {
+			continue // it was cleared concurrently
+		}
+		if !known.mayClear() {
+			return // keep the permanent damage
+		}
+		if m.current.CompareAndSwap(known, reported) {
 			return
 		}
 	}
@@ -80,8 +87,8 @@ func (m *damageMonitor) description() string {
 func (m *damageMonitor) persist() {
 	err := m.node.volume.Update(func(id *datadir.Identity) {
 		id.DamagedState, id.Damage = "", ""
-		if d := m.current.Load(); d != nil && d.state != "" {
-			id.DamagedState, id.Damage = d.state, d.err.Error()
+		if d := m.current.Load(); d != nil && d.storeName != "" {
+			id.DamagedState, id.Damage = d.storeName, d.err.Error()
 		}
 	})
 	if err != nil {
@@ -126,7 +133,11 @@ func (m *damageMonitor) recheck(ctx context.Context) {
 			return
 		}
 		d := m.current.Load()
-		if d != nil && d.mayClear() && repair.Intact(ctx, m.node.fsm.Store()) && m.current.CompareAndSwap(d, nil) {
+		if d == nil || !d.mayClear() {
+			continue
+		}
+		// The swap fails if new damage was reported during the verification.
+		if repair.Intact(ctx, m.node.fsm.Store()) && m.current.CompareAndSwap(d, nil) {
 			m.node.logger.Info("all tables verify; the state is no longer marked as damaged")
 		}
 	}
@@ -140,15 +151,17 @@ func (m *damageMonitor) whileDamaged(ctx context.Context) {
 	plan := repairPlan{node: n}
 	for range syncutil.Every(ctx, 2*n.options.HeartbeatTimeout) {
 		d := m.current.Load()
-		if d == nil || d.state != n.fsm.Store().Name() { // recheck has cleared it, or a snapshot has replaced the state
+		if d == nil || d.storeName != n.fsm.Store().Name() { // recheck has cleared it, or a snapshot has replaced the state
 			m.current.CompareAndSwap(d, nil)
-			n.weakness.End(nil)
+			n.weakness.End(nil) // the node may lead again
 			return
 		}
 		// A leader retries the leadership transfer once per interval. A follower is weakened again
 		// as soon as its previous period is over.
 		leads := n.raft.IsLeader()
-		if len(n.raft.OtherVoters()) > 0 && (leads && time.Since(lastTransfer) >= damageReminderInterval || !leads && !n.weakness.Active()) {
+		transferDue := leads && time.Since(lastTransfer) >= damageReminderInterval
+		mayCampaign := !leads && !n.weakness.Active()
+		if len(n.raft.OtherVoters()) > 0 && (transferDue || mayCampaign) {
 			if leads {
 				lastTransfer = time.Now()
 			}
@@ -157,7 +170,7 @@ func (m *damageMonitor) whileDamaged(ctx context.Context) {
 		if time.Since(lastRepairable) < damageReminderInterval {
 			continue
 		}
-		if source := plan.source(ctx); source != "" {
+		if source := plan.sourceIfRepairable(ctx); source != "" {
 			lastRepairable = time.Now()
 			m.repairable.Store(true)
 			n.emit(Repairable{Source: source})
@@ -181,13 +194,14 @@ type repairPlan struct {
 	lastReason  string    // the last logged reason for postponing the repair
 }
 
-// maxYield is how long a damaged node lets other damaged nodes restart first. They may never
-// restart: they may have reached their repair limit, or their program may ignore Repairable.
-const maxYield = 2 * damageReminderInterval
+// maxWaitForOtherRepairs is how long a damaged node lets other damaged nodes restart first. They
+// may never restart: they may have reached their repair limit, or their program may ignore
+// Repairable.
+const maxWaitForOtherRepairs = 2 * damageReminderInterval
 
-// source returns a member from which a restart would repair this node now. Otherwise it returns "",
-// and logs each new reason.
-func (p *repairPlan) source(ctx context.Context) string {
+// sourceIfRepairable returns a member from which a restart would repair this node now. Otherwise it
+// returns "", and logs each new reason.
+func (p *repairPlan) sourceIfRepairable(ctx context.Context) string {
 	source, err := p.findSource(ctx)
 	if err != nil && ctx.Err() == nil && err.Error() != p.lastReason {
 		p.lastReason = err.Error()
@@ -222,8 +236,11 @@ func (p *repairPlan) findSource(ctx context.Context) (string, error) {
 		}
 		if free, known := n.stateRoot.Free(); known && m.Stats.StateSize > free {
 			err = errors.New("the disk has no space for a second copy of the state")
-		} else if conn, refused := n.network.Dial(ctx, m.Address, wire.KindRepair); refused == nil { // older versions refuse
-			_ = conn.Close() // only a probe
+			continue
+		}
+		// Probe the member, because older versions refuse repair connections.
+		if conn, dialErr := n.network.Dial(ctx, m.Address, wire.KindRepair); dialErr == nil {
+			_ = conn.Close()
 			return m.Address, nil
 		}
 	}
@@ -249,14 +266,15 @@ func (p *repairPlan) checkQuorum(members []MemberStatus) error {
 			damagedAhead++
 		}
 	}
-	if ready <= voters/2 {
+	quorum := voters/2 + 1
+	if ready < quorum {
 		p.quorumSince = time.Time{}
 		return errors.New("the other voters have no quorum without this node")
 	}
 	if p.quorumSince.IsZero() {
 		p.quorumSince = time.Now()
 	}
-	if ready-damagedAhead <= voters/2 && time.Since(p.quorumSince) < maxYield {
+	if ready-damagedAhead < quorum && time.Since(p.quorumSince) < maxWaitForOtherRepairs {
 		return errors.New("waiting for another damaged node to restart first")
 	}
 	return nil

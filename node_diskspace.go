@@ -45,13 +45,18 @@ func (m *spaceMonitor) report() diskspace.Report {
 	if !known || n.options.DiskReserve < 0 {
 		return diskspace.Report{Free: free}
 	}
-	state, logGrowth := n.fsm.Store(), n.log.NextGrowth()
+	state := n.fsm.Store()
+	logGrowth := n.log.NextGrowth()
 	r := diskspace.Report{
 		Free: free, Reserve: diskspace.Reserve(logGrowth, state.DiskUsage()),
 		Floor: diskspace.Floor(logGrowth, state.Unflushed()), Compaction: state.CompactionSpace(),
 	}
-	if configured := n.options.DiskReserve; configured > 0 { // a small reserve must still leave space for deletions
-		r.Reserve, r.Floor = configured, min(r.Floor, configured/2)
+	if configured := n.options.DiskReserve; configured > 0 {
+		// A small reserve must still leave space for deletions. So the floor (the space for the log's
+		// next growth and for unflushed writes) gets at most half of it, and the floor and the space
+		// for compactions together get at most three quarters.
+		r.Reserve = configured
+		r.Floor = min(r.Floor, configured/2)
 		r.Compaction = min(r.Compaction, configured*3/4-r.Floor)
 	}
 	return m.share.Total(r)
@@ -102,9 +107,16 @@ const minHistory = 1 << 20
 // It keeps the entries that reachable members lack. Their disks are probably full too, without
 // space for the second copy of the state that a snapshot transfer needs.
 func (m *spaceMonitor) truncateLog(ctx context.Context) {
-	n, r := m.node, m.report()
+	n := m.node
+	space := m.report()
+	if space.Free >= space.Reserve {
+		return
+	}
 	// Files are removed whole, so a small deficit needs a larger step to free anything.
-	if r.Free >= r.Reserve || !n.log.Shed(max(r.Reserve-r.Free, n.log.Size()/8), min(minHistory, r.Free/4)) {
+	bytesToRemove := max(space.Reserve-space.Free, n.log.Size()/8)
+	bytesToKeep := min(minHistory, space.Free/4)
+	// Shed only lets the next snapshot remove the entries, and a Hold protects entries from that.
+	if !n.log.Shed(bytesToRemove, bytesToKeep) {
 		return
 	}
 	for _, a := range n.askMembers(ctx, n.memberList()) {

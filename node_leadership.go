@@ -96,7 +96,7 @@ func (n *Node) weaken(ctx context.Context, d time.Duration) error {
 	case d < 0:
 		return &OptionError{"d", fmt.Sprintf("%v is negative", d)}
 	case d == 0:
-		n.weakness.End(nil)
+		n.weakness.End(nil) // cancels any current period
 		n.reporter.stateChanged()
 		return nil
 	}
@@ -111,7 +111,7 @@ func (n *Node) weaken(ctx context.Context, d time.Duration) error {
 	defer n.reporter.stateChanged()
 	if n.raft.State() == raft.Leader {
 		if err := n.admin.HandOver(ctx); err != nil && n.raft.State() == raft.Leader {
-			n.weakness.End(ended)
+			n.weakness.End(ended) // the transfer has failed, so undo Begin
 			return err
 		}
 	}
@@ -178,7 +178,8 @@ func (n *Node) weakenMember(ctx context.Context, addr string, d time.Duration) (
 	}
 	defer done()
 	ms := uint64((max(d, 0) + time.Millisecond - 1).Milliseconds()) // rounds up, because 0 cancels
-	return n.wrapIfError(context.Background(), "weaken "+peer, n.replica.Notify(ctx, peer, protocol.MethodWeaken, binary.BigEndian.AppendUint64(nil, ms)))
+	err = n.replica.Notify(ctx, peer, protocol.MethodWeaken, binary.BigEndian.AppendUint64(nil, ms))
+	return n.wrapIfError(context.Background(), "weaken "+peer, err) // the deferred matchContext handles ctx
 }
 
 // serveWeaken weakens this node at another node's request. The payload is the duration in

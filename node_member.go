@@ -108,17 +108,20 @@ func requestHello(ctx context.Context, peers *rpc.Pool, peer, from string) (h me
 	return h, err
 }
 
-// Status asks a peer for its view of the membership of process.
+// Status asks a peer what it knows about the membership of process, which identifies one run of a
+// node at a member's address.
 func (m memberNetwork) Status(ctx context.Context, peer string, process membership.Process) (s membership.Status, err error) {
-	return s, m.call(ctx, peer, protocol.MethodMember, process, &s)
+	err = m.call(ctx, peer, protocol.MethodMember, process, &s)
+	return s, err
 }
 
 // Compare asks a peer whether its log has the entry e. It retries while the peer reports that it is
 // not running, which it does during its startup.
 func (m memberNetwork) Compare(ctx context.Context, peer string, e membership.Entry) (c membership.Comparison, err error) {
+	backoff := session.RetryPolicy{Wait: m.n.options.RetryWait}
 	for try := 0; ; try++ {
 		err = m.call(ctx, peer, protocol.MethodCompare, e, &c)
-		if !errors.Is(err, ErrNotRunning) || (session.RetryPolicy{Wait: m.n.options.RetryWait}).Pause(ctx, try, nil) != nil {
+		if !errors.Is(err, ErrNotRunning) || backoff.Pause(ctx, try, nil) != nil {
 			return c, err
 		}
 	}
@@ -127,7 +130,8 @@ func (m memberNetwork) Compare(ctx context.Context, peer string, e membership.En
 // Admit asks the leader to commit a log entry that makes p the current process at its member's
 // address. A node needs that after it has lost its disk, for example.
 func (m memberNetwork) Admit(ctx context.Context, leader string, p membership.Process) (entry storage.Position, err error) {
-	return entry, m.call(ctx, leader, protocol.MethodAdmit, p, &entry)
+	err = m.call(ctx, leader, protocol.MethodAdmit, p, &entry)
+	return entry, err
 }
 
 // call sends a msgpack-encoded request to a peer, and decodes the reply.
@@ -185,12 +189,12 @@ func (n *Node) helloNow(ctx context.Context, peer string) (membership.Hello, err
 // an outgoing vote request must not be sent. It also stops the node if an AppendEntries request
 // admits another process at this node's address.
 func (n *Node) permitRaftRequest(request any) error {
-	me := n.member.Identity()
+	ownIdentity := n.member.Identity()
 	if err := n.member.Permit(request); err != nil {
 		return err
 	}
 	if r, ok := request.(*raft.AppendEntriesRequest); ok {
-		return errors.Join(n.checkSnapshotConflict(r), n.member.RollbackDetector.StopIfReplaced(me, r.Entries))
+		return errors.Join(n.checkSnapshotConflict(r), n.member.RollbackDetector.StopIfReplaced(ownIdentity, r.Entries))
 	}
 	return nil
 }
@@ -229,7 +233,10 @@ func (n *Node) membershipEvent(c statemachine.MemberChange) Event {
 		return Demoted{Peer: c.Member.Address}
 	case statemachine.Readmitted:
 		admission, _ := n.fsm.Admitted(c.Member.Address)
-		return Readmitted{Peer: c.Member.Address, HadData: n.member.RollbackDetector.IncarnationChanged(c.Member.Address, admission.Incarnation)}
+		// An incarnation identifies a data directory. If this node knows another one for the member,
+		// the member has lost its data.
+		hadData := n.member.RollbackDetector.IncarnationChanged(c.Member.Address, admission.Incarnation)
+		return Readmitted{Peer: c.Member.Address, HadData: hadData}
 	case statemachine.Left:
 		return Left{Peer: c.Member.Address}
 	default:

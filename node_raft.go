@@ -47,7 +47,8 @@ func (n *Node) startRaft(context.Context) error {
 	n.admin = n.newAdmin()
 	err := n.raft.Start(consensus.Stores{
 		Network: raftNetwork{
-			network: n.network, onProgress: n.raft.Progressed, timeout: n.options.RPCTimeout, idleTimeout: n.raftIdleTimeout(), maxHeartbeatDelay: n.options.LeaderLease / 8,
+			network: n.network, onProgress: n.raft.Progressed,
+			timeout: n.options.RPCTimeout, idleTimeout: n.raftIdleTimeout(), maxHeartbeatDelay: n.maxHeartbeatDelay(),
 		},
 		Log: n.log, State: n.fsm, Snapshots: n.snapshots,
 	})
@@ -56,6 +57,10 @@ func (n *Node) startRaft(context.Context) error {
 	}
 	return err
 }
+
+// maxHeartbeatDelay returns how long bulk data may delay heartbeats on the same network link. It is
+// a small part of the leader lease, which the heartbeats renew.
+func (n *Node) maxHeartbeatDelay() time.Duration { return n.options.LeaderLease / 8 }
 
 // newAdmin creates the component that executes membership and leadership changes.
 func (n *Node) newAdmin() *admin.Leader {
@@ -74,7 +79,8 @@ func (n *Node) newAdmin() *admin.Leader {
 // initCluster proposes the initial feature level and a random ID for a new cluster.
 func (n *Node) initCluster(ctx context.Context) error {
 	members := n.memberList()
-	if err := n.raiseLevel(ctx, members, len(members)/2+1); err != nil {
+	majority := len(members)/2 + 1
+	if err := n.raiseLevel(ctx, members, majority); err != nil {
 		return err
 	}
 	id := make([]byte, 16)
@@ -127,15 +133,22 @@ func (r raftNode) AskToCampaign(ctx context.Context, voter string, term uint64) 
 
 func (r raftNode) StateChanged(s raft.RaftState) {
 	r.n.reporter.stateChanged(s)
-	r.n.slowRequests.history.Leader(r.n.raft.Leader() != "") // raft reports no leader change when this node steps down
+	r.recordLeaderPresence() // raft reports no leader change when this node steps down
 	r.n.readiness.checkSoon()
 }
 
 func (r raftNode) LeaderChanged(leader string) {
 	r.n.member.Established() // records that the cluster has had a leader
 	r.n.reporter.leaderChanged(leader)
-	r.n.slowRequests.history.Leader(r.n.raft.Leader() != "")
+	r.recordLeaderPresence()
 	r.n.readiness.checkSoon()
+}
+
+// recordLeaderPresence records whether the node knows a leader now, so that the report of a slow
+// request can show how long it waited for one.
+func (r raftNode) recordLeaderPresence() {
+	hasLeader := r.n.raft.Leader() != ""
+	r.n.slowRequests.history.Leader(hasLeader)
 }
 
 // Prepare runs on a new leader before it serves. It initializes a new cluster, and fails while this
@@ -157,7 +170,8 @@ func (r raftNode) Leading(term uint64) {
 // Weaken is called when this leader steps aside by itself. It keeps the node from campaigning for
 // the duration d, or until another node is elected.
 func (r raftNode) Weaken(d time.Duration) {
-	n, until := r.n, time.Now().Add(d)
+	n := r.n
+	until := time.Now().Add(d)
 	ended := n.weakness.Begin(until)
 	n.emit(Weakened{Until: until})
 	n.life.Tasks.Go(func() { n.watchWeakness(n.address, until, ended) })

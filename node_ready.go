@@ -77,7 +77,8 @@ func (r *readiness) report(reason error) {
 	} else if r.changingSince.IsZero() {
 		r.changingSince = time.Now()
 	}
-	if ready == r.ready || !r.changingSince.IsZero() && time.Since(r.changingSince) < r.grace && r.ctx.Err() == nil {
+	withinGrace := !r.changingSince.IsZero() && time.Since(r.changingSince) < r.grace && r.ctx.Err() == nil
+	if ready == r.ready || withinGrace {
 		return
 	}
 	r.ready = ready
@@ -125,13 +126,13 @@ func (n *Node) WaitReady(ctx context.Context) (err error) {
 	}
 	defer done()
 	var incomplete *incompleteError // the most recent reason, if it is of this type
-	alreadyDone := ctx.Err() != nil
+	doneBeforeCall := ctx.Err() != nil
 	for try := 0; ; try++ {
 		changed := n.replica.LeaderChanged()
 		if err := n.member.Bootstrapper.Problem(); err != nil {
 			return n.wrap("wait until ready", nil, err)
 		}
-		_, err := n.replica.TryReadIndex(ctx, replica.ByHeartbeats)
+		_, err := n.replica.TryReadIndex(ctx, replica.ByHeartbeats) // succeeds only if a leader has quorum
 		if err == nil {
 			err = n.readiness.check(ctx)
 		}
@@ -146,8 +147,8 @@ func (n *Node) WaitReady(ctx context.Context) (err error) {
 				n.warn(n.waitingFor(), "WaitReady timed out, and the node is still catching up")
 				return nil
 			}
-			if alreadyDone && n.leader() != "" {
-				return n.wrap("wait until ready", nil, stop)
+			if doneBeforeCall && n.leader() != "" {
+				return n.wrap("wait until ready", nil, stop) // no attempt had a chance, so not ErrNoLeader
 			}
 			if errors.Is(err, ErrNoLeader) {
 				err = n.waitingFor()
@@ -182,7 +183,8 @@ func (n *Node) watchReady() {
 			n.readiness.report(n.life.Context.Err())
 			return
 		}
-		retry, changed = nil, n.replica.LeaderChanged()
+		retry = nil
+		changed = n.replica.LeaderChanged()
 		err := n.readiness.check(n.life.Context)
 		if _, incomplete := errors.AsType[*incompleteError](err); incomplete {
 			retry = time.After(n.options.HeartbeatTimeout / 10)
@@ -208,10 +210,10 @@ func (n *Node) compareWithLeader(ctx context.Context) bool {
 	if err != nil || n.fsm.Applied() >= index {
 		return err == nil
 	}
-	if n.raft.AppliedIndex() >= index {
+	if n.raft.AppliedIndex() >= index { // raft has passed the index, but the state machine has not
 		// The leader has a write at this index. If this node has a different kind of entry there,
 		// in the same term, the term had two leaders.
-		if write, err := n.log.IsStateMachineEntry(index); err == nil && !write {
+		if isWrite, err := n.log.IsStateMachineEntry(index); err == nil && !isWrite {
 			_ = n.stopDiverged(index)
 		}
 	}
@@ -225,34 +227,41 @@ func (n *Node) notReadyReason(ctx context.Context) error {
 	if err := n.raft.Hung(); err != nil {
 		return err
 	}
+	if err := n.checkReadyVoters(ctx); err != nil {
+		return err
+	}
+	if err := n.member.Bootstrapper.Incomplete(); err != nil { // not admitted, or its join is pending
+		return &incompleteError{err}
+	}
+	err := n.replica.CatchUp(ctx)
+	if behind, ok := errors.AsType[*replica.Behind](err); ok {
+		return &incompleteError{behind}
+	}
+	return err
+}
+
+// checkReadyVoters returns an error unless there is a leader, and that leader reaches at least
+// Options.ReadyVoters voters.
+func (n *Node) checkReadyVoters(ctx context.Context) error {
 	want := n.options.ReadyVoters
-	check := func(leader string, reached int, err error) error {
+	checkCount := func(leader string, reached int, err error) error {
 		if err == nil && reached < want {
 			err = fmt.Errorf("%d voters answer the leader, %s, and ReadyVoters is %d", reached, leader, want)
 		}
 		return err
 	}
-	err := n.replica.AtLeader(ctx, func(context.Context) error {
+	asLeader := func(context.Context) error {
 		reached, err := n.reachedVoters()
-		return check(n.address, reached, err)
-	}, func(ctx context.Context, leader string) error {
+		return checkCount(n.address, reached, err)
+	}
+	asFollower := func(ctx context.Context, leader string) error {
 		if want == 0 {
 			return nil
 		}
 		reached, err := n.askReachedVoters(ctx, leader)
-		return check(leader, reached, err)
-	})
-	if err != nil {
-		return err
+		return checkCount(leader, reached, err)
 	}
-	if err := n.member.Bootstrapper.Incomplete(); err != nil {
-		return &incompleteError{err}
-	}
-	err = n.replica.CatchUp(ctx)
-	if behind, ok := errors.AsType[*replica.Behind](err); ok {
-		return &incompleteError{behind}
-	}
-	return err
+	return n.replica.AtLeader(ctx, asLeader, asFollower)
 }
 
 // askReachedVoters asks the leader, which is another node, how many voters it reaches.
@@ -307,7 +316,8 @@ func (n *Node) catchUpProgress() string {
 			return fmt.Sprintf("it has received %d of about %d MiB%s", t.Bytes>>20, total>>20, n.readiness.eta.remaining(t.Bytes, total))
 		}
 	}
-	done, total := behind.Applied-behind.First, behind.Last-behind.First
+	done := behind.Applied - behind.First
+	total := behind.Last - behind.First
 	return fmt.Sprintf("it has applied %d of %d log entries%s", done, total, n.readiness.eta.remaining(int64(done), int64(total)))
 }
 
@@ -325,12 +335,15 @@ func (e *etaEstimator) remaining(done, total int64) string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if total != e.total || done < e.startDone {
-		e.startTime, e.startDone, e.total = time.Now(), done, total
+		e.startTime = time.Now()
+		e.startDone = done
+		e.total = total
 	}
 	if done == e.startDone {
 		return ""
 	}
-	left := time.Duration(float64(time.Since(e.startTime)) / float64(done-e.startDone) * float64(total-done))
+	timePerUnit := float64(time.Since(e.startTime)) / float64(done-e.startDone)
+	left := time.Duration(timePerUnit * float64(total-done))
 	return fmt.Sprintf(", and needs %v more at this speed", max(left.Round(time.Second), time.Second))
 }
 
@@ -340,7 +353,7 @@ func (n *Node) warnWhileWaiting() {
 	var reminder membership.WaitLogLimiter
 	for range syncutil.Every(n.life.Context, 2*n.options.ElectionTimeout) {
 		if n.readiness.isReady() || !n.life.IsRunning() {
-			if reminder.Stop() && n.readiness.isReady() {
+			if hasWarned := reminder.Stop(); hasWarned && n.readiness.isReady() {
 				n.logger.Info("ready", "leader", n.leader())
 			}
 		} else if err := n.waitingFor(); reminder.Due(err.Error()) {

@@ -58,11 +58,12 @@ func (r *repairer) loadOrRepair(ctx context.Context) error {
 	}
 	n.logger.Warn("the state is damaged; fetching a copy from another member", "damage", damage.err)
 	source, index, err := r.newRepair().Run(ctx)
-	if _, undecided := errors.AsType[*repair.InstallError](err); undecided { // either store may be current now
+	if _, installFailed := errors.AsType[*repair.InstallError](err); installFailed {
+		// Either the old store or the copy may be current on disk now, so the node must not start.
 		return err
 	}
 	if err != nil {
-		n.damage.report(damage.state, damage.err)
+		n.damage.report(damage.storeName, damage.err)
 		n.warn(err, "the damaged state was not repaired")
 		if !errors.Is(err, repair.ErrNoSource) {
 			r.retryAt = time.Now().Add(repairBackoff)
@@ -72,6 +73,7 @@ func (r *repairer) loadOrRepair(ctx context.Context) error {
 		}
 		return nil
 	}
+	// The repair has succeeded. Close the old store, and load the copy.
 	if n.fsm != nil {
 		n.fsm.Store().OnDamage(nil)
 		_ = n.fsm.Store().Close() // the old store is about to be removed
@@ -88,17 +90,19 @@ func (r *repairer) loadOrRepair(ctx context.Context) error {
 // requires a readmission.
 func (r *repairer) damageAtStart(loadErr error) *stateDamage {
 	n := r.node
-	state := ""
+	storeName := "" // stays empty if the state could not be loaded
 	if n.fsm != nil {
-		state = n.fsm.Store().Name()
+		storeName = n.fsm.Store().Name()
 	}
-	switch id := n.volume.Identity(); {
+	switch identity := n.volume.Identity(); {
 	case errors.Is(loadErr, storage.ErrCorrupt):
-		return &stateDamage{state, loadErr}
-	case errors.Is(loadErr, ErrCorrupt) && n.fsm != nil && repair.HasGap(n.fsm.Store(), n.log): // the state ends before the log starts
-		return &stateDamage{"", loadErr}
-	case loadErr == nil && id.DamagedState == state:
-		return &stateDamage{state, recordedDamage(id.Damage)}
+		return &stateDamage{storeName: storeName, err: loadErr}
+	case errors.Is(loadErr, ErrCorrupt) && n.fsm != nil && repair.HasGap(n.fsm.Store(), n.log):
+		// The state ends before the log starts, so the entries in between are missing.
+		return &stateDamage{err: loadErr}
+	case loadErr == nil && identity.DamagedState == storeName:
+		// The store opens, but an earlier run has found corruption in it.
+		return &stateDamage{storeName: storeName, err: recordedDamage(identity.Damage)}
 	}
 	return nil
 }
@@ -152,5 +156,5 @@ func (r *repairer) serve(from string, c net.Conn) error {
 	if !slices.Contains(n.members(), from) {
 		return fmt.Errorf("%w: %s requested a copy of the state for a repair", ErrNotMember, from)
 	}
-	return n.snapshots.transfers.Serve(n.life.Context, from, c, n.options.LeaderLease/8)
+	return n.snapshots.transfers.Serve(n.life.Context, from, c, n.maxHeartbeatDelay())
 }

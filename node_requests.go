@@ -17,10 +17,11 @@ import (
 // serveNode handles a request from another node.
 func (n *Node) serveNode(ctx context.Context, method byte, payload []byte) ([]byte, error) {
 	// MethodCommitted is a long poll, for which Stop does not wait.
-	ctx, done, err := n.life.BeginRequest(ctx, method == protocol.MethodCommitted)
+	isLongPoll := method == protocol.MethodCommitted
+	ctx, done, err := n.life.BeginRequest(ctx, isLongPoll)
 	if err != nil {
 		if method == protocol.MethodPropose || method == protocol.MethodProposeFor {
-			err = withCause(ErrNotApplied, err)
+			err = withCause(ErrNotApplied, err) // tells the sender that it may retry the write
 		}
 		return nil, protocol.EncodeError(err)
 	}
@@ -87,8 +88,8 @@ func (n *Node) serveConnections(ctx context.Context, to []string) ([]string, err
 	return n.admin.Connections(ctx, to, slices.Concat(n.options.Peers, n.options.Join))
 }
 
-// serveAdmitted records an admission that the leader has sent unasked. The node uses it if it
-// cannot connect to the leader to request one.
+// serveAdmitted receives an admission: the leader's confirmation that this process is the current
+// one at its address. The leader sends it unasked, in case this node cannot connect to the leader.
 func (n *Node) serveAdmitted(_ context.Context, a membership.Admission) error {
 	n.member.Bootstrapper.Offer(a)
 	return nil
@@ -107,13 +108,14 @@ func (n *Node) serveMemberStatus(ctx context.Context, p membership.Process) (mem
 // detect a diverged history.
 func (n *Node) serveCompare(_ context.Context, e membership.Entry) (membership.Comparison, error) {
 	_, err := n.raft.Term() // nil only on a leader that is ready, whose log a majority has
-	return n.member.RollbackDetector.ServeCompare(e, err == nil)
+	isReadyLeader := err == nil
+	return n.member.RollbackDetector.ServeCompare(e, isReadyLeader)
 }
 
 // clusterView returns what a client needs to route its requests: the cluster ID, the leader and the
 // members. A node that is waiting to join also says why.
-func (n *Node) clusterView() (v protocol.ClusterView) {
-	v.ClusterID, v.Leader, v.Members, v.Node = n.knownClusterID(), n.leader(), n.members(), n.address
+func (n *Node) clusterView() protocol.ClusterView {
+	v := protocol.ClusterView{ClusterID: n.knownClusterID(), Leader: n.leader(), Members: n.members(), Node: n.address}
 	if n.State() == StateWaiting {
 		v.Waiting = n.waitingFor().Error()
 	}
@@ -136,6 +138,7 @@ func (n *Node) newServer() *server.Server {
 		// These are closures because Start sets n.replica and n.fsm later.
 		Admits: func(t access.Token) bool {
 			rights := n.fsm.Rights()
+			// With access control on, a revoked token may stay connected, since its requests are denied.
 			return rights.On() || rights.HasToken(t)
 		},
 		Members:    n.members,

@@ -70,8 +70,8 @@ func (s *slowRequestReporter) report(r database.SlowRequest) {
 		s.suppressed.Add(1)
 		return
 	}
-	mayBeLogged := r.Write && !errors.Is(r.Err, ErrNotApplied)
-	parts := s.history.Of(r.Took, r.Index, mayBeLogged)
+	mayBeInRaftLog := r.Write && !errors.Is(r.Err, ErrNotApplied)
+	parts := s.history.Of(r.Took, r.Index, mayBeInRaftLog)
 	times := RequestTimes{Request: "read", Total: r.Took, Leader: parts.Leader, Queue: parts.Queue, Commit: parts.Commit, Apply: parts.Apply}
 	if r.Write {
 		times.Request = "write"
@@ -86,7 +86,7 @@ func (s *slowRequestReporter) report(r database.SlowRequest) {
 	log.Warn("slow request")
 	redacted := times
 	redacted.Error = "" // the error can contain a key, and every role may read Stats
-	s.last.Store(&slowRequest{redacted, time.Now()})
+	s.last.Store(&slowRequest{RequestTimes: redacted, ended: time.Now()})
 	s.emit(SlowRequest{Times: times, Others: others})
 }
 
@@ -96,5 +96,5 @@ func (s *slowRequestReporter) latest() *LatestSlowRequest {
 	if latest == nil {
 		return nil
 	}
-	return &LatestSlowRequest{latest.RequestTimes, time.Since(latest.ended)}
+	return &LatestSlowRequest{RequestTimes: latest.RequestTimes, Ago: time.Since(latest.ended)}
 }

@@ -23,7 +23,7 @@ import (
 // background, and the data directory stays locked until it completes. Call Stop again to wait for
 // that. It is also safe to exit the process.
 func (n *Node) Stop(ctx context.Context) error {
-	earliest := time.Now().Add(minStopWait)
+	minDeadline := time.Now().Add(minStopWait)
 	switch n.life.BeginStop() {
 	case lifecycle.Created:
 		n.life.End(ErrNotRunning)
@@ -34,7 +34,7 @@ func (n *Node) Stop(ctx context.Context) error {
 	case lifecycle.Running:
 		go n.stop(ctx)
 	}
-	result, closed := n.life.AwaitClose(ctx, earliest)
+	result, closed := n.life.AwaitClose(ctx, minDeadline)
 	if !closed {
 		return n.wrap("stop", ErrStopping, fmt.Errorf("waiting for %s", n.life.Closing()))
 	}
@@ -70,36 +70,45 @@ func (n *Node) prepareToStop(ctx context.Context) {
 		return // the node has already failed
 	}
 	defer done()
-	switch {
-	case !n.options.LeaveOnStop || ctx.Err() != nil || !n.member.Admitted(): // the node stays a member
-	case n.damage.repairable.Load():
-		n.warn(errors.New("only a member can repair its state"), "stopping without leaving the cluster")
-	case n.leaveOnStop(ctx):
-		return
-	}
-	n.admin.TransferIfLeader(ctx) // transfers leadership if this node leads
-	if ctx.Err() == nil {
-		saved := make(chan struct{})
-		n.life.Tasks.Go(func() {
-			defer close(saved)
-			n.member.RollbackDetector.SaveProgress()
-			n.member.Bootstrapper.RecordUse()
-		}) // both emit a Warning if they fail
-		select {
-		case <-saved:
-		case <-ctx.Done():
+	if n.options.LeaveOnStop && ctx.Err() == nil && n.member.Admitted() {
+		if n.damage.repairable.Load() {
+			n.warn(errors.New("only a member can repair its state"), "stopping without leaving the cluster")
+		} else if left := n.leaveOnStop(ctx); left {
+			return
 		}
 	}
+	n.admin.TransferIfLeader(ctx)
+	n.saveMembershipState(ctx)
 	n.snapshotBeforeStop(ctx)
+}
+
+// saveMembershipState stores what the next start needs: the other members' log positions, to detect
+// a rollback of their data, and the time of the directory's last use. Both writes emit a Warning if
+// they fail. They run on another goroutine, so that a hung disk cannot block beyond ctx.
+func (n *Node) saveMembershipState(ctx context.Context) {
+	if ctx.Err() != nil {
+		return
+	}
+	saved := make(chan struct{})
+	n.life.Tasks.Go(func() {
+		defer close(saved)
+		n.member.RollbackDetector.SaveProgress()
+		n.member.Bootstrapper.RecordUse()
+	})
+	select {
+	case <-saved:
+	case <-ctx.Done():
+	}
 }
 
 // leaveOnStop removes the node from the cluster, and reports whether the removal was committed.
 func (n *Node) leaveOnStop(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, n.options.RequestTimeout)
 	defer cancel()
-	err := n.member.LeaveOnStop(ctx, func(ctx context.Context) error {
+	removeSelf := func(ctx context.Context) error {
 		return n.changeMembership(ctx, "leave", membership.Change{Op: membership.OpLeave, Address: n.address})
-	}, ErrQuorum)
+	}
+	err := n.member.LeaveOnStop(ctx, removeSelf, ErrQuorum) // ErrQuorum means that the removal was refused
 	if err != nil {
 		n.warn(err, "stopping without leaving the cluster")
 	}
@@ -122,8 +131,8 @@ func (n *Node) snapshotBeforeStop(ctx context.Context) {
 func (n *Node) close() error {
 	n.life.End(ErrNotRunning)
 	n.failureWatcher.Wait()
-	// Interrupting the connections makes a leader step down. That fails proposals which its
-	// followers would acknowledge late, or never.
+	// If the shutdown takes longer than HeartbeatTimeout, interrupt Raft's connections, which makes a
+	// leader step down. That fails proposals which its followers would acknowledge late, or never.
 	defer time.AfterFunc(n.options.HeartbeatTimeout, n.raft.Transport.Interrupt).Stop()
 	n.quiesce()
 	var errs []error
@@ -132,15 +141,15 @@ func (n *Node) close() error {
 		exists bool
 		close  func() error
 	}{
-		{"raft, and the disk under its log", true, n.raft.Shutdown},
-		{"connections of raft", true, n.raft.Transport.Close},
-		{"connections", n.network != nil, func() error { defer n.peers.Close(); return n.network.Close() }},
-		{"a snapshot transfer", n.snapshots != nil, func() error { return n.snapshots.transfers.Close() }},
-		{"the state's disk", n.fsm != nil, func() error { return n.fsm.Store().Close() }},
-		{"the record of damage", n.damage.current.Load() != nil, func() error { n.damage.persist(); return nil }},
-		{"the disk reserve", n.space != nil, func() error { return n.space.close() }},
-		{"the log's disk", n.log != nil, func() error { return n.log.Close() }},
-		{"the data directory", n.volume != nil, func() error { return n.volume.Close() }},
+		{name: "raft, and the disk under its log", exists: true, close: n.raft.Shutdown},
+		{name: "connections of raft", exists: true, close: n.raft.Transport.Close},
+		{name: "connections", exists: n.network != nil, close: func() error { defer n.peers.Close(); return n.network.Close() }},
+		{name: "a snapshot transfer", exists: n.snapshots != nil, close: func() error { return n.snapshots.transfers.Close() }},
+		{name: "the state's disk", exists: n.fsm != nil, close: func() error { return n.fsm.Store().Close() }},
+		{name: "the record of damage", exists: n.damage.current.Load() != nil, close: func() error { n.damage.persist(); return nil }},
+		{name: "the disk reserve", exists: n.space != nil, close: func() error { return n.space.close() }},
+		{name: "the log's disk", exists: n.log != nil, close: func() error { return n.log.Close() }},
+		{name: "the data directory", exists: n.volume != nil, close: func() error { return n.volume.Close() }},
 	} {
 		if part.exists {
 			n.life.SetClosing(part.name)
@@ -207,7 +216,7 @@ func (n *Node) watchFailure() {
 	case <-n.raft.Muted(): // quiesce would block, because raft's callers wait until it shuts down
 	default:
 		if n.life.Failure() == nil {
-			return
+			return // a normal Stop, which shuts down Raft itself
 		}
 		n.quiesce()
 	}

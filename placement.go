@@ -96,8 +96,10 @@ const (
 // with an [*OptionError]. A policy that the current members cannot satisfy is enforced as far as
 // possible; see [Cluster.PlacementPlan].
 func (c Cluster) SetPlacement(ctx context.Context, p Placement) error {
-	db, batch := c.db.Extension(placementExtension), new(leveldb.Batch)
-	if p.Voters == 0 && p.Survive == "" && len(p.Prefer) == 0 && p.ReplaceAfter == 0 && p.RemoveAfter == 0 {
+	db := c.db.Extension(placementExtension)
+	batch := new(leveldb.Batch)
+	isZero := p.Voters == 0 && p.Survive == "" && len(p.Prefer) == 0 && p.ReplaceAfter == 0 && p.RemoveAfter == 0
+	if isZero {
 		batch.Delete([]byte(placementKey))
 	} else {
 		setDefault(&p.Survive, SurviveNode)
@@ -164,8 +166,9 @@ func (c Cluster) PlacementPlan(ctx context.Context) (PlacementPlan, error) {
 // leader's plan already lists them.
 func (p *PlacementPlan) addUnresponsive(peers []MemberStatus) {
 	for _, m := range peers {
-		known := slices.Contains(p.Lost, m.Address) || slices.ContainsFunc(p.Waiting, func(w string) bool { return strings.HasPrefix(w, m.Address+" ") })
-		if m.Stats == nil && !known {
+		isAboutMember := func(entry string) bool { return strings.HasPrefix(entry, m.Address+" ") }
+		listed := slices.Contains(p.Lost, m.Address) || slices.ContainsFunc(p.Waiting, isAboutMember)
+		if m.Stats == nil && !listed {
 			p.Waiting = append(p.Waiting, m.Address+" is unreachable")
 		}
 	}
@@ -241,15 +244,15 @@ func (n *Node) pendingVoters() map[string]uint64 {
 }
 
 // updatePendingVoters changes the list of pending voters in a transaction.
-func (n *Node) updatePendingVoters(ctx context.Context, change func(all map[string]uint64)) error {
+func (n *Node) updatePendingVoters(ctx context.Context, change func(pending map[string]uint64)) error {
 	return n.DB().Extension(placementExtension).Update(ctx, func(tx *Tx) error {
 		stored, err := tx.Get([]byte(pendingVotersKey))
 		if err != nil && err != leveldb.ErrNotFound {
 			return err
 		}
-		all := n.decodePendingVoters(stored, err)
-		change(all)
-		encoded, err := json.Marshal(all)
+		pending := n.decodePendingVoters(stored, err)
+		change(pending)
+		encoded, err := json.Marshal(pending)
 		if err != nil {
 			return err
 		}
@@ -260,22 +263,23 @@ func (n *Node) updatePendingVoters(ctx context.Context, change func(all map[stri
 // decodePendingVoters decodes the result of reading the list. A missing or unreadable list counts
 // as empty. The result is never nil.
 func (n *Node) decodePendingVoters(stored []byte, err error) map[string]uint64 {
-	var all map[string]uint64
+	var pending map[string]uint64
 	if err == nil {
-		err = json.Unmarshal(stored, &all)
+		err = json.Unmarshal(stored, &pending)
 	}
 	if err != nil && err != leveldb.ErrNotFound {
 		n.logger.Debug("ignoring the unreadable list of pending voters", "err", err)
 	}
-	if all == nil {
-		all = map[string]uint64{}
+	if pending == nil {
+		pending = map[string]uint64{}
 	}
-	return all
+	return pending
 }
 
 // explainPendingVoters sets VotePending for each reachable member that is waiting for promotion.
 func (n *Node) explainPendingVoters(peers []MemberStatus) {
-	pending, unreachable := n.admin.Waiting(), []string(nil)
+	pending := n.admin.Waiting()
+	var unreachable []string // these voters are the reason why promotions are deferred
 	for _, p := range peers {
 		if p.Voter && p.Stats == nil {
 			unreachable = append(unreachable, p.Address)
@@ -291,7 +295,8 @@ func (n *Node) explainPendingVoters(peers []MemberStatus) {
 // reachedVoters returns how many voters this node, as the leader, can reach. It is compared with
 // Options.ReadyVoters. Pending voters count too, because they are running.
 func (n *Node) reachedVoters() (int, error) {
-	servers, pending := slices.Clone(n.servers()), n.admin.Waiting()
+	servers := slices.Clone(n.servers())
+	pending := n.admin.Waiting() // the nonvoters that wait for promotion
 	for i, s := range servers {
 		if slices.Contains(pending, string(s.ID)) {
 			servers[i].Suffrage = raft.Voter

@@ -29,7 +29,7 @@ const (
 func (c valueCodec) encode(pointer any) ([]byte, error) {
 	b, err := c.marshal(pointer)
 	v := reflect.ValueOf(pointer).Elem()
-	if err != nil || c.shapeOf(v.Type()).plain {
+	if err != nil || c.shapeOf(v.Type()).alwaysSafe {
 		return b, err
 	}
 	bad := c.findDropped(v, 0)
@@ -50,16 +50,17 @@ type badPart struct {
 	err   error
 }
 
-// step leads from a value to one of its parts. The zero step follows a pointer or an interface.
+// step leads from a value to one of its parts: a struct field, a map entry or an element. At most
+// one field is set. The zero step follows a pointer or an interface.
 type step struct {
 	field string
 	key   reflect.Value // of a map
-	index int           // of an element, plus one
+	index int           // of an element, plus one, so that 0 means unset
 }
 
-// within records that the part was reached through step s of its parent, and returns p. Steps
-// through pointers and interfaces are left out.
-func (p *badPart) within(s step) *badPart {
+// addParentStep records that the part was reached through step s of its parent, and returns p.
+// Steps through pointers and interfaces are left out.
+func (p *badPart) addParentStep(s step) *badPart {
 	if s.field != "" || s.key.IsValid() || s.index > 0 {
 		p.steps = append(p.steps, s)
 	}
@@ -111,7 +112,10 @@ func (f *format) parts(v reflect.Value, l *layout) iter.Seq2[step, reflect.Value
 				yield(step{}, v.Elem())
 			}
 		case reflect.Slice, reflect.Array:
-			for i := 0; i < v.Len() && yield(step{index: i + 1}, v.Index(i)); i++ {
+			for i := range v.Len() {
+				if !yield(step{index: i + 1}, v.Index(i)) {
+					return
+				}
 			}
 		case reflect.Map:
 			for key, value := range v.Seq2() {
@@ -120,9 +124,12 @@ func (f *format) parts(v reflect.Value, l *layout) iter.Seq2[step, reflect.Value
 				}
 			}
 		case reflect.Struct:
-			for _, s := range l.stored {
-				// The error means that an embedded pointer is nil.
-				if part, err := v.FieldByIndexErr(s.index); err == nil && !yield(step{field: s.name}, part) {
+			for _, fld := range l.stored {
+				part, err := v.FieldByIndexErr(fld.index)
+				if err != nil {
+					continue // the field is behind a nil embedded pointer
+				}
+				if !yield(step{field: fld.name}, part) {
 					return
 				}
 			}
@@ -136,25 +143,28 @@ func (f *format) findDropped(v reflect.Value, depth int) *badPart {
 	if depth > maxWalkDepth {
 		return &badPart{err: errors.New("the value is cyclic")}
 	}
-	if f.shapeOf(v.Type()).plain {
+	if f.shapeOf(v.Type()).alwaysSafe {
 		return nil
 	}
 	l := f.layoutOfValue(v)
-	for _, s := range l.dropped {
-		part, err := v.FieldByIndexErr(s.index)
-		if err == nil && s.embedded && part.Kind() == reflect.Pointer && !part.IsNil() {
-			part = part.Elem()
+	for _, fld := range l.dropped {
+		part, err := v.FieldByIndexErr(fld.index)
+		if err != nil {
+			continue // the field is behind a nil embedded pointer
 		}
-		if err == nil && f.hasContent(part) {
-			return l.droppedFieldError(v.Type(), s)
+		if fld.embedded && part.Kind() == reflect.Pointer && !part.IsNil() {
+			part = part.Elem() // an embedded pointer to an empty struct has no content
+		}
+		if f.hasContent(part) {
+			return l.droppedFieldError(v.Type(), fld)
 		}
 	}
 	if l.marshaler != nil {
-		return nil
+		return nil // the type's own method decides how its parts are stored
 	}
 	for s, part := range f.parts(v, l) {
 		if bad := f.findDropped(part, depth+1); bad != nil {
-			return bad.within(s)
+			return bad.addParentStep(s)
 		}
 	}
 	return nil
@@ -164,11 +174,11 @@ func (f *format) findDropped(v reflect.Value, depth int) *badPart {
 func (l *layout) droppedFieldError(t reflect.Type, fld field) *badPart {
 	const remedy = `export a field, add marshal and unmarshal methods, or omit it with the tag json:"-"`
 	switch {
-	case l.promoted != "":
-		return &badPart{[]step{{field: fld.name}}, fmt.Errorf(
-			"would be lost, because the marshaler of the embedded %s encodes the whole struct; give that field a name", l.promoted)}
+	case l.promotedFrom != "":
+		return &badPart{steps: []step{{field: fld.name}}, err: fmt.Errorf(
+			"would be lost, because the marshaler of the embedded %s encodes the whole struct; give that field a name", l.promotedFrom)}
 	case len(l.stored) > 0:
-		return &badPart{[]step{{field: fld.name}}, fmt.Errorf("would be lost, because no field of the embedded %v is stored; %s", fld.typ, remedy)}
+		return &badPart{steps: []step{{field: fld.name}}, err: fmt.Errorf("would be lost, because no field of the embedded %v is stored; %s", fld.typ, remedy)}
 	}
 	return &badPart{err: fmt.Errorf("would be lost, because no field of %v is stored, such as %s; %s", t, fld.name, remedy)}
 }
@@ -213,10 +223,12 @@ func catchPanic(decode func() error) (err error) {
 func (c valueCodec) findUndecodable(v reflect.Value, err error, depth int) *badPart {
 	// A value inside an interface is not decoded as its own type, so the error is attributed to the
 	// interface.
-	if l := c.layoutOfValue(v); l.marshaler == nil && v.Kind() != reflect.Interface && depth < 2*maxPathSteps {
+	l := c.layoutOfValue(v)
+	hasDecodableParts := l.marshaler == nil && v.Kind() != reflect.Interface
+	if hasDecodableParts && depth < 2*maxPathSteps { // depth also counts pointers, which a path omits
 		for s, part := range c.parts(v, l) {
 			if err := c.roundTrip(part); err != nil {
-				return c.findUndecodable(part, err, depth+1).within(s)
+				return c.findUndecodable(part, err, depth+1).addParentStep(s)
 			}
 		}
 	}
@@ -229,9 +241,10 @@ func (c valueCodec) findUndecodable(v reflect.Value, err error, depth int) *badP
 
 // roundTrip returns the error of decoding a part after encoding it on its own.
 func (c valueCodec) roundTrip(part reflect.Value) error {
-	if !part.CanInterface() || c.shapeOf(part.Type()).plain {
+	if !part.CanInterface() || c.shapeOf(part.Type()).alwaysSafe {
 		return nil
 	}
+	// marshal takes a pointer, so copy a part that has no address.
 	if part.CanAddr() {
 		part = part.Addr()
 	} else {

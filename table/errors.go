@@ -64,6 +64,6 @@ func (c foreignCause) Is(target error) bool {
 // As matches everything except a *skiff.Error, whose outcome and token belong to the other
 // operation.
 func (c foreignCause) As(target any) bool {
-	_, result := target.(**skiff.Error)
-	return !result && errors.As(c.error, target)
+	_, wantsSkiffError := target.(**skiff.Error)
+	return !wantsSkiffError && errors.As(c.error, target)
 }

@@ -19,8 +19,9 @@ const (
 	maxGroupSize = 1024
 )
 
-// group is a set of calls that share a transaction. It has at least one member until the
-// transaction has finished, and that member waits for the result.
+// group is a set of concurrent Update calls for one key, its members, that share one transaction
+// (group commit). It has at least one member until the transaction has finished, and that member
+// waits for the result.
 type group struct {
 	*updater
 	key   []byte
@@ -37,8 +38,9 @@ type group struct {
 // linearizable.
 var errStaleRead = errors.New("the snapshot is older than a call")
 
-// groupContext is the context of a group's transaction. It belongs to no single caller, but fails
-// with the error of the last one, so that a deadline is not reported as a cancellation.
+// groupContext is the context of a group's transaction. It belongs to no single caller. When the
+// last member gives up, it is canceled with the error of that member's context, so that an expired
+// deadline is not reported as a cancellation.
 type groupContext struct {
 	context.Context
 	cancel context.CancelCauseFunc
@@ -96,14 +98,17 @@ func (g *group) admit() (members []*call, grown bool) {
 	}
 	for e := g.queue.Front(); e != nil && len(members) < limit; e = e.Next() {
 		c := e.Value.(*call)
-		c.group, c.state = g, pending
+		c.group = g
+		c.state = pending
 		members = append(members, c)
 	}
-	grown, g.size = len(members) > g.size, len(members)
+	grown = len(members) > g.size
+	g.size = len(members)
 	return members, grown
 }
 
-// attempt passes the value through the functions of all members, and writes the last result.
+// attempt is the body of the group's transaction. It reads the row, passes the value through the
+// members' functions in order, and writes the last result.
 func (g *group) attempt(tx *skiff.Tx) error {
 	value, err := readRow(tx, g.key)
 	if err != nil {
@@ -113,13 +118,15 @@ func (g *group) attempt(tx *skiff.Tx) error {
 	members, grown := g.admit() // after the read, so that calls which arrived during it are included
 	g.mu.Unlock()
 
-	changed, start := false, time.Now()
+	changed := false
+	start := time.Now()
 	for i, c := range members {
 		if time.Since(start) >= maxGroupTime && g.postpone(members[i:]) {
 			break
 		}
 		if next, ok := g.runMember(c, value); ok {
-			value, changed = next, true
+			value = next
+			changed = true
 		}
 	}
 	switch {
@@ -127,14 +134,14 @@ func (g *group) attempt(tx *skiff.Tx) error {
 		return updateError(skiff.ErrNotApplied, contextCause(g.ctx))
 	case changed:
 		return writeRow(tx, g.key, value)
-	case grown:
+	case grown: // no commit will validate the read, which is older than the newest members
 		return errStaleRead
 	}
 	return nil
 }
 
-// runMember makes a member run its function on value. ok is false if the function failed or timed out, or
-// if the member has left.
+// runMember sends value to a member, whose own goroutine runs its function, and waits for the
+// result. ok is false if the function failed or timed out, or if the member has left.
 func (g *group) runMember(c *call, value rowState) (next rowState, ok bool) {
 	timeout := time.NewTimer(slowFuncTimeout)
 	defer timeout.Stop()
@@ -147,7 +154,7 @@ func (g *group) runMember(c *call, value rowState) (next rowState, ok bool) {
 		if r.err != nil {
 			state = failed
 		}
-	case <-timeout.C:
+	case <-timeout.C: // state stays slow
 	case <-c.done:
 		return rowState{}, false
 	case <-g.ctx.Done():
@@ -167,26 +174,27 @@ func (g *group) runMember(c *call, value rowState) (next rowState, ok bool) {
 	} else if state == slow {
 		c.finish(nil)
 	}
-	return r.to, state == staged
+	return r.output, state == staged
 }
 
-// postpone moves the members in rest to the next group, unless this group would become empty.
+// postpone moves the members in rest to the next group, and returns true. If this group would
+// become empty, it changes nothing and returns false.
 func (g *group) postpone(rest []*call) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	size := g.size
+	remaining := g.size
 	for _, c := range rest {
-		if c.element != nil {
-			size--
+		if c.element != nil { // a call that has left is no longer counted in g.size
+			remaining--
 		}
 	}
-	if size == 0 {
+	if remaining == 0 {
 		return false
 	}
 	for _, c := range rest {
 		c.group = nil
 	}
-	g.size = size
+	g.size = remaining
 	return true
 }
 
@@ -195,7 +203,7 @@ func (g *group) finish(err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.cancel(context.Background())
-	for g.size > 0 {
+	for g.size > 0 { // call.finish decrements it
 		g.queue.Front().Value.(*call).finish(err)
 	}
 	if g.queue.Len() > 0 {

@@ -25,7 +25,7 @@ type JSON[T any] struct{}
 
 // Encode implements [Codec].
 func (JSON[T]) Encode(v T) ([]byte, error) {
-	return valueCodec{jsonFormat, marshalJSON, json.Unmarshal}.encode(&v)
+	return valueCodec{format: jsonFormat, marshal: marshalJSON, unmarshal: json.Unmarshal}.encode(&v)
 }
 
 // Decode implements [Codec].
@@ -42,7 +42,7 @@ type StrictJSON[T any] struct{}
 
 // Encode implements [Codec].
 func (StrictJSON[T]) Encode(v T) ([]byte, error) {
-	return valueCodec{jsonFormat, marshalJSON, unmarshalStrictJSON}.encode(&v)
+	return valueCodec{format: jsonFormat, marshal: marshalJSON, unmarshal: unmarshalStrictJSON}.encode(&v)
 }
 
 // Decode implements [Codec].
@@ -52,16 +52,16 @@ func (StrictJSON[T]) Decode(b []byte) (v T, err error) {
 }
 
 var textMarshaler = marshaler{
-	reflect.TypeFor[encoding.TextMarshaler](),
-	func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("MarshalText") },
+	iface:  reflect.TypeFor[encoding.TextMarshaler](),
+	method: func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("MarshalText") },
 }
 
 var jsonFormat = &format{
 	name: "json",
 	tags: []string{"json"},
 	marshalers: []marshaler{{
-		reflect.TypeFor[json.Marshaler](),
-		func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("MarshalJSON") },
+		iface:  reflect.TypeFor[json.Marshaler](),
+		method: func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("MarshalJSON") },
 	}, textMarshaler},
 	unmarshalers: []reflect.Type{reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[encoding.TextUnmarshaler]()},
 	needsAddress: true,
@@ -71,7 +71,8 @@ var jsonFormat = &format{
 func marshalJSON(pointer any) ([]byte, error) {
 	const maxDepth = 10_000 // of the decoder; the encoder has no limit
 	b, err := json.Marshal(pointer)
-	if err == nil && len(b) > 2*maxDepth && !json.Valid(b) {
+	mayBeTooDeep := len(b) > 2*maxDepth // each level takes two brackets
+	if err == nil && mayBeTooDeep && !json.Valid(b) {
 		return nil, errors.New("json: the value is nested too deeply to be decoded")
 	}
 	return b, err

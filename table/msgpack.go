@@ -30,7 +30,7 @@ const maxDepth = 256
 
 // Encode implements [Codec].
 func (Msgpack[T]) Encode(v T) ([]byte, error) {
-	return valueCodec{msgpackFormat, marshalMsgpack, unmarshalMsgpack}.encode(&v)
+	return valueCodec{format: msgpackFormat, marshal: marshalMsgpack, unmarshal: unmarshalMsgpack}.encode(&v)
 }
 
 // Decode implements [Codec].
@@ -43,11 +43,11 @@ var msgpackFormat = &format{
 	name: "msgpack",
 	tags: []string{"codec", "json"},
 	marshalers: []marshaler{{
-		reflect.TypeFor[codec.Selfer](),
-		func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("CodecEncodeSelf") },
+		iface:  reflect.TypeFor[codec.Selfer](),
+		method: func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("CodecEncodeSelf") },
 	}, {
-		reflect.TypeFor[binaryCodec](),
-		func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("MarshalBinary") },
+		iface:  reflect.TypeFor[binaryCodec](),
+		method: func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("MarshalBinary") },
 	}},
 	skips: func(f reflect.StructField) bool {
 		switch f.Type.Kind() {
@@ -114,7 +114,8 @@ func checkEncodable(v reflect.Value, depth int) error {
 
 // checkFields is checkEncodable for a struct.
 func checkFields(v reflect.Value, depth int) error {
-	t, opaque := v.Type(), true
+	t := v.Type()
+	hasStoredField := false
 	for i := range t.NumField() {
 		f := t.Field(i)
 		tag, ok := f.Tag.Lookup("codec")
@@ -124,12 +125,12 @@ func checkFields(v reflect.Value, depth int) error {
 		if tag == "-" || !f.IsExported() && !f.Anonymous {
 			continue
 		}
-		opaque = false
+		hasStoredField = true
 		if err := checkEncodable(v.Field(i), depth+1); err != nil {
 			return err
 		}
 	}
-	if opaque && (implements[encoding.TextMarshaler](t) || implements[json.Marshaler](t)) {
+	if !hasStoredField && (implements[encoding.TextMarshaler](t) || implements[json.Marshaler](t)) {
 		return fmt.Errorf("msgpack: %v has no exported fields and no MarshalBinary; use the JSON codec", t)
 	}
 	return nil

@@ -49,7 +49,8 @@ func (c Ordered[K]) Decode(b []byte) (K, error) {
 	if v.Kind() == reflect.String {
 		return key, nil
 	}
-	if again, err := c.Encode(key); err != nil || !bytes.Equal(again, b) {
+	// parseKey is lenient, so check that the key encodes back to the same bytes.
+	if reencoded, err := c.Encode(key); err != nil || !bytes.Equal(reencoded, b) {
 		return zero, fmt.Errorf("not an encoded %v; check that no other data shares the table's prefix", v.Type())
 	}
 	return key, nil
@@ -124,10 +125,11 @@ func parseKey(b []byte, v reflect.Value) error {
 // textFormat finds fields of a key that a promoted MarshalText leaves out.
 var textFormat = &format{name: "text", marshalers: []marshaler{textMarshaler}}
 
-// appendText appends the text of a key, unless a scan could not return the key from it.
+// appendText appends the MarshalText encoding of a key. It returns an error if the text omits part
+// of the key, or does not decode back to the same key.
 func appendText(dst []byte, v reflect.Value) ([]byte, error) {
-	if l := textFormat.layoutOfValue(v); l.promoted != "" && (v.NumField() > 1 || len(l.dropped) > 0) {
-		return nil, fmt.Errorf("%v has only the MarshalText of its embedded %s, so different keys would collide; use a Pair", v.Type(), l.promoted)
+	if l := textFormat.layoutOfValue(v); l.promotedFrom != "" && (v.NumField() > 1 || len(l.dropped) > 0) {
+		return nil, fmt.Errorf("%v has only the MarshalText of its embedded %s, so different keys would collide; use a Pair", v.Type(), l.promotedFrom)
 	}
 	text, err := marshalText(v)
 	if err != nil {
@@ -137,8 +139,8 @@ func appendText(dst []byte, v reflect.Value) ([]byte, error) {
 	if err := parseText(bytes.Clone(text), decoded); err != nil {
 		return nil, fmt.Errorf("key %.200q could not be read back: %w", text, err)
 	}
-	if again, err := marshalText(decoded); err != nil || !bytes.Equal(again, text) {
-		return nil, fmt.Errorf("key %.200q could not be read back: %v decodes it to %.200q", text, v.Type(), again)
+	if reencoded, err := marshalText(decoded); err != nil || !bytes.Equal(reencoded, text) {
+		return nil, fmt.Errorf("key %.200q could not be read back: %v decodes it to %.200q", text, v.Type(), reencoded)
 	}
 	return append(dst, text...), nil
 }

@@ -28,15 +28,16 @@ const (
 func (t *Table[K, V]) PutAll(ctx context.Context, rows iter.Seq2[K, V]) (written int64, err error) {
 	w := batchWriter{db: t.db.WithContext(ctx)}
 	for key, value := range rows {
-		k, v, encodeErr := t.encodeRow(key, value)
-		if err = encodeErr; err == nil {
+		var k, v []byte
+		if k, v, err = t.encodeRow(key, value); err == nil {
 			err = w.add(k, v)
 		}
 		if err != nil {
 			break
 		}
 	}
-	if flushErr := w.flush(); flushErr != nil { // also the rows before one that does not encode
+	// Flush even after an encoding error, so that all rows before the invalid one are written.
+	if flushErr := w.flush(); flushErr != nil {
 		err = flushErr
 	}
 	if err != nil {
@@ -55,7 +56,7 @@ type batchWriter struct {
 
 func (w *batchWriter) add(k, v []byte) error {
 	// Raw returns the caller's own slice, which an iterator may reuse for the next row.
-	w.pending = append(w.pending, Row[[]byte, []byte]{k, bytes.Clone(v)})
+	w.pending = append(w.pending, Row[[]byte, []byte]{Key: k, Value: bytes.Clone(v)})
 	w.size += len(k) + len(v)
 	if len(w.pending) < batchRows && w.size < batchBytes {
 		return nil

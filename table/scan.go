@@ -64,7 +64,11 @@ func (t *Table[K, V]) walk(ctx context.Context, r Range[K], after *K, open func(
 			move, next = it.Last, it.Prev
 		}
 		current := cursor(it)
-		for n := 0; (r.Limit == 0 || n < r.Limit) && move(); n, move = n+1, next {
+		for n := 0; r.Limit == 0 || n < r.Limit; n++ {
+			if !move() {
+				break
+			}
+			move = next
 			if ctx.Err() != nil { // a node's own iterator does not check it
 				yield(nil, &skiff.Error{Op: "scan", Err: contextCause(ctx)})
 				return
@@ -113,15 +117,15 @@ func (t *Table[K, V]) encodeRange(r Range[K], after *K) (*util.Range, error) {
 	keys := util.BytesPrefix([]byte(t.prefix + r.Prefix))
 	from, errFrom := t.encodeBound(r.From)
 	to, errTo := t.encodeBound(r.To)
-	last, errAfter := t.encodeBound(after)
+	afterKey, errAfter := t.encodeBound(after)
 	if err := cmp.Or(errFrom, errTo, errAfter); err != nil {
 		return nil, err
 	}
 	narrow(keys, from, to)
 	if r.Reverse {
-		narrow(keys, nil, last)
-	} else if last != nil {
-		narrow(keys, append(last, 0), nil) // the least key that is greater
+		narrow(keys, nil, afterKey)
+	} else if afterKey != nil {
+		narrow(keys, append(afterKey, 0), nil) // the least key that is greater
 	}
 	return keys, nil
 }

@@ -39,19 +39,19 @@ type marshaler struct {
 
 // shape is how a format stores one type.
 type shape struct {
-	// plain means that every value of the type decodes again and loses no content, so
+	// alwaysSafe means that every value of the type decodes again and loses no content, so
 	// valueCodec.encode can skip its checks.
-	plain bool
+	alwaysSafe bool
 	// byValue and byPointer are the layouts of a value without and with an address.
 	byValue, byPointer layout
 }
 
 // layout describes which parts of a value are stored.
 type layout struct {
-	marshaler *marshaler // nil unless a method encodes the value
-	promoted  string     // the embedded field whose method that is, if any
-	stored    []field    // of a struct without a marshaler
-	dropped   []field    // fields that are silently not stored; a value with content in one is refused
+	marshaler    *marshaler // nil unless a method encodes the value
+	promotedFrom string     // the embedded field from which that method is promoted, if any
+	stored       []field    // of a struct without a marshaler
+	dropped      []field    // fields that are silently not stored; a value with content in one is refused
 }
 
 // field is a field of a struct, or of a struct that is embedded in it.
@@ -68,7 +68,7 @@ func (f *format) shapeOf(t reflect.Type) *shape {
 	if s, ok := cached.(*shape); ok {
 		return s
 	}
-	s := &shape{plain: f.isPlain(t, map[reflect.Type]bool{}), byPointer: f.layoutOf(t, reflect.PointerTo(t))}
+	s := &shape{alwaysSafe: f.isAlwaysSafe(t, map[reflect.Type]bool{}), byPointer: f.layoutOf(t, reflect.PointerTo(t))}
 	s.byValue = s.byPointer
 	if f.needsAddress {
 		s.byValue = f.layoutOf(t, t)
@@ -77,9 +77,9 @@ func (f *format) shapeOf(t reflect.Type) *shape {
 	return s
 }
 
-// isPlain computes shape.plain for t. seen holds the types visited so far, which stops the
+// isAlwaysSafe computes shape.alwaysSafe for t. seen holds the types visited so far, which stops the
 // recursion in a recursive type.
-func (f *format) isPlain(t reflect.Type, seen map[reflect.Type]bool) bool {
+func (f *format) isAlwaysSafe(t reflect.Type, seen map[reflect.Type]bool) bool {
 	if seen[t] || t == timeType {
 		return true
 	}
@@ -90,18 +90,19 @@ func (f *format) isPlain(t reflect.Type, seen map[reflect.Type]bool) bool {
 	}
 	switch t.Kind() {
 	case reflect.Pointer, reflect.Slice, reflect.Array:
-		return f.isPlain(t.Elem(), seen)
+		return f.isAlwaysSafe(t.Elem(), seen)
 	case reflect.Map:
-		return f.isPlain(t.Key(), seen) && f.isPlain(t.Elem(), seen)
+		return f.isAlwaysSafe(t.Key(), seen) && f.isAlwaysSafe(t.Elem(), seen)
 	case reflect.Struct:
-		return !slices.ContainsFunc(l.stored, func(fld field) bool { return behindPrivatePointer(t, fld) || !f.isPlain(fld.typ, seen) })
+		needsCheck := func(fld field) bool { return behindUnexportedPointer(t, fld) || !f.isAlwaysSafe(fld.typ, seen) }
+		return !slices.ContainsFunc(l.stored, needsCheck)
 	}
 	return isScalar(t)
 }
 
-// behindPrivatePointer reports whether a field is promoted through an unexported pointer, which a
-// decoder cannot allocate.
-func behindPrivatePointer(t reflect.Type, fld field) bool {
+// behindUnexportedPointer reports whether a field is promoted through an unexported pointer, which
+// a decoder cannot allocate.
+func behindUnexportedPointer(t reflect.Type, fld field) bool {
 	for n := range fld.index {
 		if sf := t.FieldByIndex(fld.index[:n+1]); !sf.IsExported() && sf.Type.Kind() == reflect.Pointer {
 			return true
@@ -121,19 +122,22 @@ func (f *format) layoutOf(t, receiver reflect.Type) (l layout) {
 	if t.Kind() != reflect.Struct {
 		return l
 	}
-	stored, opaque := f.fieldsOf(t)
+	stored, emptyEmbeds := f.fieldsOf(t)
 	switch {
 	case l.marshaler != nil:
 		if origin := l.marshaler.origin(t); len(origin) > 0 {
-			l.promoted = t.FieldByIndex(origin).Name
-			l.dropped = slices.DeleteFunc(slices.Concat(stored, opaque), func(fld field) bool {
+			// The method is promoted from an embedded field, so it stores nothing outside that field.
+			l.promotedFrom = t.FieldByIndex(origin).Name
+			overlapsOrigin := func(fld field) bool {
 				n := min(len(fld.index), len(origin))
 				return slices.Equal(fld.index[:n], origin[:n])
-			})
+			}
+			l.dropped = slices.DeleteFunc(slices.Concat(stored, emptyEmbeds), overlapsOrigin)
 		}
 	case len(stored) > 0:
-		l.stored, l.dropped = stored, opaque
-	default:
+		l.stored = stored
+		l.dropped = emptyEmbeds
+	default: // the library stores no field at all
 		l.dropped = f.unstoredFields(t)
 	}
 	return l
@@ -141,55 +145,63 @@ func (f *format) layoutOf(t, receiver reflect.Type) (l layout) {
 
 // fieldsOf returns the fields of a struct that the library stores, with embedded structs inlined,
 // and the exported embedded structs that contribute no field.
-func (f *format) fieldsOf(t reflect.Type) (stored, opaque []field) {
-	var keys []string // of stored
+func (f *format) fieldsOf(t reflect.Type) (stored, emptyEmbeds []field) {
+	var keys []string // keys[i] is the name under which stored[i] is encoded
+	// collect visits the fields of t. path is the index path to t, and outer lists t and the structs
+	// that embed it.
 	var collect func(t reflect.Type, path []int, outer []reflect.Type)
 	collect = func(t reflect.Type, path []int, outer []reflect.Type) {
 		for sf := range t.Fields() {
-			key, omitted := f.tagOf(sf)
-			fld, inner := field{sf.Name, slices.Concat(path, sf.Index), sf.Type, sf.Anonymous}, indirect(sf.Type)
+			tagName, omitted := f.tagOf(sf)
+			fld := field{name: sf.Name, index: slices.Concat(path, sf.Index), typ: sf.Type, embedded: sf.Anonymous}
+			inner := indirect(sf.Type)
 			embedsStruct := sf.Anonymous && inner.Kind() == reflect.Struct
 			switch {
 			case omitted, !sf.IsExported() && !embedsStruct, f.skips != nil && f.skips(sf):
-			case !embedsStruct || key != "":
-				stored, keys = append(stored, fld), append(keys, cmp.Or(key, sf.Name))
-			case !slices.Contains(outer, inner):
-				before := len(stored) + len(opaque)
+				// The library ignores the field.
+			case !embedsStruct || tagName != "": // an embedded struct with a tag name is not inlined
+				stored = append(stored, fld)
+				keys = append(keys, cmp.Or(tagName, sf.Name))
+			case !slices.Contains(outer, inner): // inline the struct, unless it embeds itself
+				before := len(stored) + len(emptyEmbeds)
 				collect(inner, fld.index, append(outer, inner))
-				if len(stored)+len(opaque) == before && sf.IsExported() && len(f.unstoredFields(inner)) > 0 {
-					opaque = append(opaque, fld)
+				addedNothing := len(stored)+len(emptyEmbeds) == before
+				if addedNothing && sf.IsExported() && len(f.unstoredFields(inner)) > 0 {
+					emptyEmbeds = append(emptyEmbeds, fld)
 				}
 			}
 		}
 	}
 	collect(t, nil, []reflect.Type{t})
-	return withoutShadowed(stored, keys), opaque
+	return withoutShadowed(stored, keys), emptyEmbeds
 }
 
-// withoutShadowed removes the fields for whose key there is a less deeply embedded one.
+// withoutShadowed removes each field that is shadowed by a less deeply embedded field with the same
+// encoded name. keys[i] is the encoded name of fields[i].
 func withoutShadowed(fields []field, keys []string) (visible []field) {
-	depths := map[string]int{}
+	minDepth := map[string]int{}
 	for i, fld := range fields {
-		if depth, known := depths[keys[i]]; !known || len(fld.index) < depth {
-			depths[keys[i]] = len(fld.index)
+		if depth, known := minDepth[keys[i]]; !known || len(fld.index) < depth {
+			minDepth[keys[i]] = len(fld.index)
 		}
 	}
 	for i, fld := range fields {
-		if len(fld.index) == depths[keys[i]] {
+		if len(fld.index) == minDepth[keys[i]] {
 			visible = append(visible, fld)
 		}
 	}
 	return visible
 }
 
-// unstoredFields returns the fields that can have content, of a struct that stores none.
+// unstoredFields is for a struct of which the library stores no field. It returns the fields whose
+// content would be lost: all except locks, zero-size fields and fields that a tag omits.
 func (f *format) unstoredFields(t reflect.Type) (fields []field) {
 	if isLock(t) {
 		return nil
 	}
 	for sf := range t.Fields() {
 		if _, omitted := f.tagOf(sf); !omitted && !isLock(sf.Type) && sf.Type.Size() > 0 {
-			fields = append(fields, field{sf.Name, sf.Index, sf.Type, sf.Anonymous})
+			fields = append(fields, field{name: sf.Name, index: sf.Index, typ: sf.Type, embedded: sf.Anonymous})
 		}
 	}
 	return fields
@@ -210,7 +222,7 @@ func (f *format) tagOf(sf reflect.StructField) (name string, omitted bool) {
 // if the struct declares the method itself.
 func (m *marshaler) origin(t reflect.Type) []int {
 	seen := map[reflect.Type]bool{}
-	for queue := []field{{typ: t}}; len(queue) > 0; queue = queue[1:] { // the shallowest one wins
+	for queue := []field{{typ: t}}; len(queue) > 0; queue = queue[1:] { // breadth first, as in Go's method promotion
 		fld := queue[0]
 		if m.declaredBy(fld.typ) {
 			return fld.index
@@ -262,6 +274,7 @@ func isLock(t reflect.Type) bool {
 	return t.PkgPath() == "sync" && t != reflect.TypeFor[sync.Map]()
 }
 
+// isScalar reports whether t is a boolean, a number or a string.
 func isScalar(t reflect.Type) bool {
 	return t.Kind() <= reflect.Complex128 || t.Kind() == reflect.String
 }

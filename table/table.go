@@ -57,7 +57,8 @@ func New[K, V any](db *skiff.DB, prefix string) *Table[K, V] {
 // of [Table.Update] with the original.
 func (t *Table[K, V]) WithDB(db *skiff.DB) *Table[K, V] {
 	table := *t
-	table.db, table.updates = db, newUpdater(db)
+	table.db = db
+	table.updates = newUpdater(db)
 	return &table
 }
 
@@ -202,25 +203,26 @@ func (t *Table[K, V]) Update(ctx context.Context, key K, fn func(value V, found 
 	if err != nil {
 		return zero, err
 	}
-	var last rowState // the input of the last run of fn
+	var lastInput rowState // the input of the last run of fn
 	applied, err := t.updates.update(ctx, k, func(old rowState) (rowState, error) {
-		last = old
+		lastInput = old
 		value, err := t.decodeStored(k, old)
 		if err != nil {
 			return rowState{}, err
 		}
-		switch result, err = fn(value, old.found); {
+		result, err = fn(value, old.found)
+		switch {
 		case err == Remove:
 			result = zero
-			return rowState{}, nil
+			return rowState{found: false}, nil // deletes the row
 		case err != nil:
 			return rowState{}, err
 		}
 		v, err := t.encodeValue(k, result)
-		return rowState{string(v), true}, err
+		return rowState{value: string(v), found: true}, err
 	})
 	if err == Keep {
-		return t.decodeStored(k, last) // again, since fn may have modified its argument
+		return t.decodeStored(k, lastInput) // again, since fn may have modified its argument
 	}
 	if !applied {
 		return zero, err

@@ -29,7 +29,7 @@ type Tx[K, V any] struct {
 // of the result fails with [skiff.ErrRejected]. See [Table.WithDB].
 func (t *Table[K, V]) WithTx(tx *skiff.Tx) Tx[K, V] {
 	bound, err := tx.WithDB(t.db)
-	return Tx[K, V]{t, bound, err}
+	return Tx[K, V]{table: t, tx: bound, err: err}
 }
 
 // In returns the table within a transaction of [skiff.DB.Update] or [skiff.DB.View]. The context

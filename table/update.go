@@ -59,15 +59,15 @@ const (
 	slow                     // it has timed out, and continues alone
 )
 
-// reply is one run of a modifier.
+// reply is the record of one run of a modifier.
 type reply struct {
-	from, to rowState
-	err      error
+	input, output rowState
+	err           error
 }
 
-func (m modifier) run(from rowState) *reply {
-	to, err := m(from)
-	return &reply{from: from, to: to, err: err}
+func (m modifier) run(input rowState) *reply {
+	output, err := m(input)
+	return &reply{input: input, output: output, err: err}
 }
 
 // update applies modify to a key, in a group with the concurrent calls for the same key. If applied
@@ -77,14 +77,14 @@ func (u *updater) update(ctx context.Context, key []byte, modify modifier) (appl
 		return false, updateError(skiff.ErrNotApplied, contextCause(ctx))
 	}
 	c := u.enqueue(key)
-	last := u.serveGroup(ctx, c, modify)
+	lastRun := u.serveGroup(ctx, c, modify)
 	switch {
-	case c.state == slow, errors.Is(c.err, skiff.ErrTooLarge):
-		return u.updateAlone(ctx, key, modify, last)
-	case c.state == staged:
+	case c.state == slow, errors.Is(c.err, skiff.ErrTooLarge): // another member's value may be the large one
+		return u.updateAlone(ctx, key, modify, lastRun)
+	case c.state == staged: // the function has succeeded, so the transaction's result is the call's
 		return isCommitted(c.err), c.err
-	case c.state == failed && isCommitted(c.err):
-		return false, last.err
+	case c.state == failed && isCommitted(c.err): // the function has failed on a valid input
+		return false, lastRun.err
 	case c.state == failed && errors.Is(c.err, skiff.ErrUnknownOutcome):
 		// Do not return the function's error: it may be based on values that were never committed.
 		return false, updateError(skiff.ErrNotApplied, fmt.Errorf("it depends on other updates: %w", c.err))
@@ -115,20 +115,20 @@ func (u *updater) enqueue(key []byte) *call {
 
 // serveGroup runs modify whenever the group asks, until the call is done. It returns the last run, nil
 // if there was none.
-func (u *updater) serveGroup(ctx context.Context, c *call, modify modifier) (last *reply) {
+func (u *updater) serveGroup(ctx context.Context, c *call, modify modifier) (lastRun *reply) {
 	defer u.leaveGroup(ctx, c) // also if modify panics or exits
 	for {
 		select {
-		case from := <-c.input:
-			last = modify.run(from)
+		case current := <-c.input:
+			lastRun = modify.run(current)
 			if ctx.Err() != nil {
-				return last
+				return lastRun
 			}
-			c.output <- *last
+			c.output <- *lastRun
 		case <-c.done:
-			return last
+			return lastRun
 		case <-ctx.Done():
-			return last
+			return lastRun
 		}
 	}
 }
@@ -141,10 +141,10 @@ func (u *updater) serveGroup(ctx context.Context, c *call, modify modifier) (las
 func (u *updater) leaveGroup(ctx context.Context, c *call) {
 	u.mu.Lock()
 	switch {
-	case c.element == nil:
+	case c.element == nil: // the call is already done
 	case c.group != nil && c.group.size == 1:
 		c.group.cancel(ctx)
-	case c.state == staged:
+	case c.state == staged: // the group may still commit this call's result
 		c.finish(updateError(skiff.ErrUnknownOutcome, contextCause(ctx)))
 	default:
 		c.finish(updateError(skiff.ErrNotApplied, contextCause(ctx)))
@@ -159,29 +159,30 @@ func (c *call) finish(err error) {
 		c.group.size--
 	}
 	c.queue.Remove(c.element)
-	c.element, c.err = nil, err
+	c.element = nil
+	c.err = err
 	close(c.done)
 }
 
 // updateAlone applies modify in a transaction of its own. If the key still has the value of the
 // last run in the group, the first attempt uses that result: a slow function need not run twice.
-func (u *updater) updateAlone(ctx context.Context, key []byte, modify modifier, last *reply) (applied bool, err error) {
+func (u *updater) updateAlone(ctx context.Context, key []byte, modify modifier, lastRun *reply) (applied bool, err error) {
 	var modifyErr error
 	err = u.db.Update(ctx, func(tx *skiff.Tx) error {
-		from, err := readRow(tx, key)
+		current, err := readRow(tx, key)
 		if err != nil {
 			return err
 		}
-		run := last
-		last = nil
-		if run == nil || run.from != from {
-			run = modify.run(from)
+		run := lastRun
+		lastRun = nil
+		if run == nil || run.input != current {
+			run = modify.run(current)
 		}
 		modifyErr = run.err
 		if modifyErr != nil {
 			return modifyErr
 		}
-		return writeRow(tx, key, run.to)
+		return writeRow(tx, key, run.output)
 	})
 	return modifyErr == nil && isCommitted(err), err
 }
@@ -201,7 +202,8 @@ func readRow(tx *skiff.Tx, key []byte) (rowState, error) {
 	case err == skiff.ErrNotFound:
 		return rowState{}, nil
 	case errors.As(err, new(*skiff.Error)) && !errors.Is(err, skiff.ErrRejected):
-		return rowState{}, updateError(skiff.ErrNotApplied, err) // a read's error has no outcome
+		// A read's error does not say whether the update was applied, so add that.
+		return rowState{}, updateError(skiff.ErrNotApplied, err)
 	}
-	return rowState{string(value), true}, err
+	return rowState{value: string(value), found: true}, err
 }

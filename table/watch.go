@@ -68,22 +68,22 @@ type Change[K, V any] struct {
 func (t *Table[K, V]) Watch(ctx context.Context, options ...skiff.WatchOption) iter.Seq2[Change[K, V], error] {
 	commits := t.db.Watch(ctx, util.BytesPrefix([]byte(t.prefix)), options...)
 	return func(yield func(Change[K, V], error) bool) {
-		var before skiff.Cursor
+		var previousCursor skiff.Cursor
 		for commit, err := range commits {
 			if err != nil {
-				yield(Change[K, V]{Cursor: before}, err)
+				yield(Change[K, V]{Cursor: previousCursor}, err)
 				return
 			}
 			if t.beginsSnapshot(commit) {
-				before = "" // the caller drops its rows, so only a new snapshot can resume it
+				previousCursor = "" // the caller drops its rows, so only a new snapshot can resume it
 				if !yield(Change[K, V]{Kind: Reset, Version: commit.Version, Copy: true}, nil) {
 					return
 				}
 			}
-			if !t.yieldCommit(commit, before, yield) {
+			if !t.yieldCommit(commit, previousCursor, yield) {
 				return
 			}
-			before = commit.Cursor
+			previousCursor = commit.Cursor
 		}
 	}
 }
@@ -91,16 +91,19 @@ func (t *Table[K, V]) Watch(ctx context.Context, options ...skiff.WatchOption) i
 // beginsSnapshot reports whether a commit starts a snapshot that replaces the rows before it.
 func (t *Table[K, V]) beginsSnapshot(c skiff.Commit) bool {
 	if c.Covers == nil {
-		return c.Copy && len(c.Changes) == 0 // WithState restarts
+		return c.Copy && len(c.Changes) == 0 // WithState signals a restart with an empty chunk
 	}
-	first := []byte(t.prefix) // WithResync copies in key order
-	return bytes.Compare(c.Covers.Start, first) <= 0 && (c.Covers.Limit == nil || bytes.Compare(first, c.Covers.Limit) < 0)
+	// WithResync sends chunks in key order, so its first chunk covers the table's smallest key.
+	smallestKey := []byte(t.prefix)
+	startsAtOrBefore := bytes.Compare(c.Covers.Start, smallestKey) <= 0
+	endsAfter := c.Covers.Limit == nil || bytes.Compare(smallestKey, c.Covers.Limit) < 0
+	return startsAtOrBefore && endsAfter
 }
 
 // yieldCommit yields each change of a commit, or a Progress if the commit is a progress
-// notification. before is the cursor that precedes the commit. It returns false if the caller has
-// stopped the loop.
-func (t *Table[K, V]) yieldCommit(commit skiff.Commit, before skiff.Cursor, yield func(Change[K, V], error) bool) bool {
+// notification. previousCursor is the cursor that precedes the commit. It returns false if the
+// caller has stopped the loop.
+func (t *Table[K, V]) yieldCommit(commit skiff.Commit, previousCursor skiff.Cursor, yield func(Change[K, V], error) bool) bool {
 	if len(commit.Changes) == 0 && !commit.Copy {
 		return yield(Change[K, V]{Kind: Progress, Version: commit.Version, Cursor: commit.Cursor, Stale: commit.Stale}, nil)
 	}
@@ -109,7 +112,7 @@ func (t *Table[K, V]) yieldCommit(commit skiff.Commit, before skiff.Cursor, yiel
 		c.Time, c.Copy, c.Cursor = commit.Time, commit.Copy, commit.Cursor
 		c.More = i < len(commit.Changes)-1
 		if c.More {
-			c.Cursor = before
+			c.Cursor = previousCursor
 		}
 		if !yield(c, err) {
 			return false
@@ -121,7 +124,8 @@ func (t *Table[K, V]) yieldCommit(commit skiff.Commit, before skiff.Cursor, yiel
 // decodeChange decodes the key and the values of a change. With an error, c has the fields that did
 // decode.
 func (t *Table[K, V]) decodeChange(raw skiff.Change) (c Change[K, V], err error) {
-	c.Kind, c.Version = Put, raw.Version
+	c.Kind = Put
+	c.Version = raw.Version
 	if raw.Deleted {
 		c.Kind = Delete
 	}
