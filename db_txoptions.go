@@ -87,10 +87,13 @@ func (o *commitOptions) write(tr *Transaction, ops []command.Op) error {
 	defer o.mu.Unlock()
 	db := tr.writeDB
 	if db == tr.db {
+		if err := tr.txn.Write(ops...); err != nil {
+			return err
+		}
 		for _, op := range ops {
 			delete(o.leases, string(op.Key))
 		}
-		return tr.txn.Write(ops...)
+		return nil
 	}
 	if err := db.checkWritable(); err != nil {
 		return err
