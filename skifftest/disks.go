@@ -17,8 +17,8 @@ func (c *Cluster) FillDisk(i int) {
 
 // SetDiskFree sets the free space that a node's disk reports, until [Cluster.HealDisk]. If a
 // majority of the voters has less free space than its reserve (at least 1 MiB), writes fail with
-// [skiff.ErrNoSpace]. Below about 256 KiB, deletions fail too. The leader notices the change within
-// a second.
+// [skiff.ErrNoSpace]. Below about 256 KiB, deletions fail too. The leader polls the disks once a
+// second while writes arrive, so the first writes after the change can still succeed.
 func (c *Cluster) SetDiskFree(i int, bytes int64) {
 	c.t.Helper()
 	c.mustMember(i).disk.ReportFree(max(bytes, 1))

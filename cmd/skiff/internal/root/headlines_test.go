@@ -219,7 +219,9 @@ func TestHeadlineOfReadOnlyCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 1)
 		c.SetDiskFree(0, 1)
-		time.Sleep(2 * time.Second) // simulated time; the leader checks its disk every second
+		for c.DB(0).Put([]byte("probe"), nil, nil) == nil { // the leader polls its disk only while writes arrive
+			time.Sleep(time.Second) // simulated time
+		}
 		wantHeadline(t, runAt(t, c, 0, "put", "k", "v"), 1, "disk full: the cluster is read-only. …"+notApplied, "not enough disk space")
 	})
 }
