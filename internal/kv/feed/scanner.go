@@ -112,7 +112,9 @@ func (f *Feed) readNext(s *logScanner, fetched *fetchBuffer) (*Commit, error) {
 }
 
 // detachIfFew detaches a scanner's watchers if there are only a few, and reports whether it did.
-// Detached watchers fetch only their own ranges from another member.
+// It is called when the local log lacks the scanner's next entry, which must then be fetched from
+// another member. The scanner would fetch whole entries. Detached watchers read for themselves, and
+// fetch only their own key ranges, which is cheaper as long as they are few.
 func (f *Feed) detachIfFew(s *logScanner) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

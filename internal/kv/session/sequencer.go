@@ -169,12 +169,13 @@ func (s *sequencer) forget(session uint64, span command.Span) {
 	}
 }
 
-// retention returns which results the state machine must retain: all results from the low-water
-// mark low on, and the results of the kept spans, which are below low.
+// retention returns which write results the state machine must retain to deduplicate retries: the
+// results of all sequence numbers from low on, and of the kept spans (runs of sequence numbers)
+// below low, for which callers hold retry tokens.
 //
-// low is the start of the gap before the oldest outstanding span, not the start of the span. The
-// state machine forgets all numbers below low, and a clone of this process may pick its next number
-// inside that gap.
+// Unused numbers precede each span; see [sequencer]. low includes the unused numbers before the
+// oldest unanswered span, because a copy of this process, such as a resumed VM snapshot, may still
+// use them.
 func (s *sequencer) retention() (low uint64, kept []command.Span) {
 	low = s.last + 1
 	if len(s.outstanding) > 0 {

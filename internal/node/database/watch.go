@@ -45,27 +45,27 @@ type Watch interface {
 
 // watch implements Watch.
 //
-// When a progress notification is due, Next waits for a read index, and sets notifyAt to the
+// When a progress notification is due, Next waits for a read index, and sets notifyIndex to the
 // applied index, say 100. It then returns the remaining changes up to 100, followed by the
 // notification. If the change feed instead yields a commit at 105, Next returns a notification for
 // 104, and keeps the commit in deferred for the following call.
 type watch struct {
 	*Handle
-	ranges   []util.Range
-	progress time.Duration // requested interval between progress notifications
-	previous bool          // the caller wants previous values
-	polled   bool          // the caller polls Current for notifications while Next blocks
-	changes  *feed.Watcher // nil before Begin
+	ranges             []util.Range
+	progress           time.Duration // requested interval between progress notifications
+	previous           bool          // the caller wants previous values
+	progressViaCurrent bool          // the caller polls Current for notifications while Next blocks
+	changes            *feed.Watcher // nil before Begin
 
 	lastNotified  atomic.Int64  // time of the last notification, from Next or Current, since Database.created
 	lastDelivered time.Duration // time of the last notification that was certainly delivered
-	notifyAt      uint64        // if not 0, notify once all changes up to this index are returned
+	notifyIndex   uint64        // if not 0, notify once all changes up to this index are returned
 	deferred      *feed.Commit  // commit to return after the notification
 }
 
 // Watch returns a new watch. The caller must call Begin first, and Close at the end.
 func (h *Handle) Watch(r protocol.WatchRequest) Watch {
-	return &watch{Handle: h, ranges: r.Ranges, progress: r.Progress, previous: r.Previous, polled: r.Marks}
+	return &watch{Handle: h, ranges: r.Ranges, progress: r.Progress, previous: r.Previous, progressViaCurrent: r.Marks}
 }
 
 // Latest returns a watch position that includes every write that was acknowledged anywhere in the
@@ -145,8 +145,10 @@ func (w *watch) checkApplied(index uint64) error {
 	return nil
 }
 
-// Next returns the next commit with changes, or a progress notification. The comment on type watch
-// has an example.
+// Next returns the next commit with changes, or a progress notification. stale marks a notification
+// for which the node could not confirm that it is up to date. A notification that is due waits
+// until all changes up to the log index w.notifyIndex have been returned; see the example at
+// [watch].
 func (w *watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error) {
 	if w.deferred != nil {
 		c = *w.deferred
@@ -155,31 +157,32 @@ func (w *watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error)
 	}
 	for {
 		timeout := w.untilNotification()
-		notificationDue := w.notifyAt == 0 && timeout <= 0
+		notificationDue := w.notifyIndex == 0 && timeout <= 0
 		if notificationDue && !w.scheduleNotification(ctx) { // the leader has not confirmed a read index
 			return w.staleNotification(ctx)
 		}
 		switch {
-		case w.notifyAt > 0: // a notification is pending, so do not wait for new changes
+		case w.notifyIndex > 0: // a notification is pending, so do not wait for new changes
 			timeout = 0
-		case w.polled: // Current provides the notifications while Next blocks
+		case w.progressViaCurrent: // Current provides the notifications while Next blocks
 			timeout = feed.Never
 		}
-		c, err = w.changes.Next(ctx, timeout, w.notifyAt)
+		c, err = w.changes.Next(ctx, timeout, w.notifyIndex)
 		switch {
 		case errors.Is(err, errs.ErrUnreachable) && w.contextError(ctx) == nil: // only other members have the next change
 			w.sleepOneInterval(ctx)
 			return w.staleNotification(ctx)
 		case err != nil:
 			return c, false, cmp.Or(w.contextError(ctx), err)
-		case w.notifyAt > 0 && c.Index > w.notifyAt && len(c.Changes) > 0:
+		case w.notifyIndex > 0 && c.Index > w.notifyIndex && len(c.Changes) > 0:
 			// The commit follows the pending notification, so defer it to the next call. Notify for
-			// the index before the commit, because Gather may already have passed notifyAt.
+			// the index before the commit, because [watch.Gather] may already have returned commits
+			// beyond notifyIndex.
 			later := c // copy c, which is overwritten with the notification
 			w.deferred = &later
 			c, err = w.notification(c.Index-1, w.mayDeliver(ctx, c))
 			return c, false, err
-		case w.notifyAt > 0 && len(c.Changes) == 0: // all changes up to notifyAt were returned
+		case w.notifyIndex > 0 && len(c.Changes) == 0: // all changes up to notifyIndex were returned
 			c, err = w.notification(c.Index, w.mayRead(ctx))
 			return c, false, err
 		case len(c.Changes) > 0:
@@ -234,7 +237,7 @@ func (w *watch) untilNotification() time.Duration {
 	}
 	dueAt := w.lastDelivered + interval
 	switch {
-	case w.polled:
+	case w.progressViaCurrent:
 		// Current yields no notification while changes keep arriving. Next then sends one itself, a
 		// quarter of an interval late.
 		return dueAt + interval/4 - now
@@ -261,16 +264,16 @@ func (w *watch) noteNotified() {
 	w.lastNotified.Store(int64(w.lastDelivered))
 }
 
-// scheduleNotification waits for a read index, sets notifyAt, and reports whether it succeeded. A
-// watch that has returned all changes up to notifyAt has seen every write that was acknowledged
-// before the call.
+// scheduleNotification waits for a read index, sets notifyIndex, and reports whether it succeeded.
+// A watch that has returned all changes up to notifyIndex has seen every write that was
+// acknowledged before the call.
 func (w *watch) scheduleNotification(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, max(w.progress, w.config.RPCTimeout))
 	defer cancel()
 	if w.Await(replica.ResetClientWait(ctx), protocol.LinearizableReads) != nil {
 		return false
 	}
-	w.notifyAt = w.State.Applied()
+	w.notifyIndex = w.State.Applied()
 	return true
 }
 
@@ -278,7 +281,7 @@ func (w *watch) scheduleNotification(ctx context.Context) bool {
 // through. It also fails if it cannot read the position's hash, as on a stopping node, because the
 // client would otherwise replace its cursor with a cursor that has no hash.
 func (w *watch) notification(index uint64, err error) (feed.Commit, error) {
-	w.notifyAt = 0
+	w.notifyIndex = 0
 	w.noteNotified()
 	position, hashErr := history{w.Database}.positionAt(index)
 	return feed.Commit{Index: index, Hash: position.Hash}, cmp.Or(err, hashErr)
@@ -366,7 +369,7 @@ func (w *watch) Rewind(after uint64) error {
 }
 
 func (w *watch) rewind(after uint64) {
-	w.deferred, w.notifyAt = nil, 0
+	w.deferred, w.notifyIndex = nil, 0
 	w.changes.Rewind(after)
 }
 
