@@ -78,7 +78,7 @@ func (c *linkedCluster) loadKnowledge(ctx context.Context, prefix []byte) error 
 	return err
 }
 
-// hasOrHadSiteID reports whether id is the cluster's current id or an earlier one: after [Renew],
+// hasOrHadSiteID reports whether id is the cluster's current or former id: after [Renew],
 // its knowledge lists the old id as merged. A reinstalled cluster has merged nothing.
 func (c *linkedCluster) hasOrHadSiteID(id string) bool {
 	c.mu.Lock()

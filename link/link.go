@@ -2,7 +2,7 @@
 // accepts writes, even during a network partition, and the clusters converge when it heals.
 //
 // Reads within a cluster stay linearizable. Each key has a version vector, so clusters can form a
-// ring, a star or a chain. Concurrent writes conflict: the later one wins, or a [Resolver] decides.
+// ring, a star or a chain. Concurrent writes conflict: the last write wins, or a [Resolver] decides.
 // docs/internals/links.md in the repository has the protocol and the convergence argument.
 package link
 

@@ -16,7 +16,7 @@ import (
 type Plan struct {
 	OnlyA, OnlyB int64    // keys that would be copied to the other cluster
 	Same         int64    // keys with the same value
-	Different    int64    // keys with different values, of which the later one would win
+	Different    int64    // keys with different values, for which the last write would win
 	Examples     [][]byte // the first few of those keys
 
 	// Refusals lists the linked ranges that a mirror owns, and the first few keys or values that

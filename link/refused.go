@@ -66,7 +66,7 @@ func (c *clusterHandle) asRefusal(err error) error {
 	return err
 }
 
-// refusalList has the keys and groups that a link skips because a cluster refuses to write them. It
+// refusalList lists keys and groups that a link skips because a cluster refuses to write them. It
 // caches the entries that the link stores in its local cluster, so that they survive a restart.
 // While it has entries, neither direction advances its stored cursor, see progress.Ahead.
 type refusalList struct {

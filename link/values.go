@@ -116,7 +116,7 @@ func (c counter) sum() (sum int64) {
 }
 
 // Counters merges counters, so that the sum includes the additions of all clusters. A concurrent
-// deletion loses. For other values, it keeps the later one.
+// deletion loses. For other values, the last write wins.
 func Counters(ctx context.Context, c Conflict) (Version, error) {
 	if v, oneDeleted := survivor(c); oneDeleted {
 		return v, nil
@@ -188,7 +188,7 @@ func decodeSet(value []byte) (s set, err error) {
 }
 
 // Sets merges sets: for each element, the later addition or removal wins. A concurrent deletion of
-// the whole set loses. For other values, it keeps the later one.
+// the whole set loses. For other values, the last write wins.
 func Sets(ctx context.Context, c Conflict) (Version, error) {
 	if v, oneDeleted := survivor(c); oneDeleted {
 		return v, nil
