@@ -46,7 +46,7 @@ func (m *spaceMonitor) report() diskspace.Report {
 		return diskspace.Report{Free: free}
 	}
 	state := n.fsm.Store()
-	logGrowth := n.log.NextGrowth()
+	logGrowth, logGrowthWhenFull := n.log.NextGrowth()
 	r := diskspace.Report{
 		Free: free, Reserve: diskspace.Reserve(logGrowth, state.DiskUsage()),
 		Floor: diskspace.Floor(logGrowth, state.Unflushed()), Compaction: state.CompactionSpace(),
@@ -59,7 +59,8 @@ func (m *spaceMonitor) report() diskspace.Report {
 		r.Floor = min(r.Floor, configured/2)
 		r.Compaction = min(r.Compaction, configured*3/4-r.Floor)
 	}
-	return m.share.Total(r)
+	floorWhenFull := min(r.Floor, diskspace.Floor(logGrowthWhenFull, state.Unflushed()))
+	return m.share.Total(r, floorWhenFull)
 }
 
 // check is like report, but also warns and triggers log truncation. It warns when the free space

@@ -199,12 +199,19 @@ func watchFullDisks(c *cluster.Cluster) func(*testing.T) {
 	}
 }
 
-// Twelve groups fill one disk at the same time. All become read-only, and none stops.
+// Groups fill one disk at the same time. All become read-only, none stops, and all can delete their
+// keys. With 18 groups, the next log segments add up to more than the free space.
 func TestGroupsShareADisk(t *testing.T) {
+	for _, groups := range []int{12, 18} {
+		t.Run(fmt.Sprint(groups), func(t *testing.T) { fillAndEmptySharedDisk(t, groups) })
+	}
+}
+
+func fillAndEmptySharedDisk(t *testing.T, groups int) {
 	disk := cluster.NewTmpfsOf(t, 300<<20)
 	t.Cleanup(func() { _ = disk.Close() })
 	var nodes []*skiff.Node
-	for i := range 12 {
+	for i := range groups {
 		n, err := skiff.New("/unix/"+filepath.Join(t.TempDir(), "node"), skiff.Options{Dir: filepath.Join(disk.Path(), fmt.Sprint(i))})
 		if err == nil {
 			err = n.Start(t.Context())
@@ -221,8 +228,11 @@ func TestGroupsShareADisk(t *testing.T) {
 	}
 	writers.Wait()
 	for i, n := range nodes {
-		if _, err := n.DB().DeleteRange(bounded(t), nil); err != nil || n.Err() != nil {
-			t.Errorf("group %d: %v, %v", i, err, n.Err())
-		}
+		writers.Go(func() {
+			if _, err := n.DB().DeleteRange(bounded(t), nil); err != nil || n.Err() != nil {
+				t.Errorf("group %d: %v, %v", i, err, n.Err())
+			}
+		})
 	}
+	writers.Wait()
 }

@@ -248,14 +248,16 @@ func TestNodesOnOneFileSystemAddUpTheirReserves(t *testing.T) {
 		t.Skip("file systems are not known here")
 	}
 	own := Report{Free: 1000, Reserve: 100, Floor: 10, Compaction: 1}
-	b.Total(own)
-	elsewhere.Total(own)
-	if got, want := a.Total(own), (Report{Free: 1000, Reserve: 200, Floor: 20, Compaction: 2, Others: 1}); got != want {
+	const floorWhenFull = 3
+	b.Total(own, floorWhenFull)
+	elsewhere.Total(own, floorWhenFull)
+	if got, want := a.Total(own, floorWhenFull), (Report{Free: 1000, Reserve: 200, Floor: 13, Compaction: 2, Others: 1}); got != want {
 		t.Errorf("%+v, want %+v", got, want)
 	}
 	b.Close()
-	if b.Total(own); a.Total(own) != own {
-		t.Errorf("after the other node has stopped: %+v", a.Total(own))
+	b.Total(own, floorWhenFull)
+	if got := a.Total(own, floorWhenFull); got != own {
+		t.Errorf("after the other node has stopped: %+v", got)
 	}
 }
 

@@ -6,7 +6,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// shares is the registry of this process's open shares, with each node's latest own report.
+// shares is the registry of this process's open shares, with what each node adds to the reports of
+// the others.
 var shares = struct {
 	sync.Mutex
 	reports map[*Share]Report
@@ -34,13 +35,17 @@ func NewShare(dir string) *Share {
 
 // Total stores the node's own report. It returns the report with the needs of the other nodes on
 // the same file system added. A report without a reserve is returned unchanged.
-func (s *Share) Total(own Report) Report {
+//
+// floorWhenFull is the node's floor on a nearly full disk, and is what the node adds to the floors
+// of the others. Its current floor would be too much: a log segment takes up to a sixteenth of the
+// free space, so the floors of sixteen nodes could exceed any free space, and block all deletions.
+func (s *Share) Total(own Report, floorWhenFull int64) Report {
 	shares.Lock()
 	defer shares.Unlock()
 	if _, open := shares.reports[s]; !open || own.Reserve == 0 {
 		return own
 	}
-	shares.reports[s] = own
+	shares.reports[s] = Report{Reserve: own.Reserve, Floor: floorWhenFull, Compaction: own.Compaction}
 	for other, r := range shares.reports {
 		if other != s && other.device == s.device {
 			own.Reserve += r.Reserve

@@ -39,6 +39,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/latency"
+	"github.com/skiffdb/skiff/internal/storage/raftlog/walfile"
 )
 
 // Stores bundles the underlying log store and stable store. A write is durable when it has returned
@@ -158,16 +159,18 @@ func (l *Log) Size() int64 {
 	return l.stores.Size()
 }
 
-// NextGrowth returns how many bytes the log's files will allocate the next time they grow. It
-// returns 0 for a store that does not preallocate.
-func (l *Log) NextGrowth() int64 {
+// NextGrowth returns how many bytes the log's files will allocate the next time they grow: with the
+// current free space, and on a nearly full disk. Both are 0 for a store that does not preallocate.
+func (l *Log) NextGrowth() (current, whenFull int64) {
 	switch store := l.stores.Log.(type) {
 	case *walLog:
-		return store.NextSegmentSize()
+		current = store.NextSegmentSize()
+		return current, min(current, walfile.MinSegmentSize)
 	case *boltStore:
-		return min(max(l.Size(), 1<<20), 16<<20) // bbolt doubles its file, by up to its AllocSize
+		current = min(max(l.Size(), 1<<20), 16<<20) // bbolt doubles its file, by up to its AllocSize
+		return current, current
 	}
-	return 0
+	return 0, 0
 }
 
 // AwaitStored waits until the entries up to index are on disk. It returns an error if a write

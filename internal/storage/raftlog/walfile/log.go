@@ -17,13 +17,13 @@ import (
 )
 
 // DefaultSegmentSize is the maximum size of a segment in bytes, unless a batch needs more. The
-// first segment is firstSegmentSize bytes, and each later segment is twice as large as its
+// first segment is MinSegmentSize bytes, and each later segment is twice as large as its
 // predecessor: segments are preallocated, and a process can have hundreds of logs that hardly grow.
-// A segment also takes at most 1/freeFraction of the free space, but no less than firstSegmentSize,
+// A segment also takes at most 1/freeFraction of the free space, but no less than MinSegmentSize,
 // so that the log grows in small steps on a nearly full disk.
 const (
 	DefaultSegmentSize = 64 << 20
-	firstSegmentSize   = 1 << 20
+	MinSegmentSize     = 1 << 20
 	freeFraction       = 16
 )
 
@@ -365,7 +365,7 @@ func (l *Log) sizeAfter(segments []logSegment) uint32 {
 	if free, known := datadir.FreeSpace(l.dir); known {
 		size = min(size, free/freeFraction)
 	}
-	return uint32(min(max(size, firstSegmentSize), int64(l.segmentSize)))
+	return uint32(min(max(size, MinSegmentSize), int64(l.segmentSize)))
 }
 
 // NextSegmentSize returns how many bytes the next segment would take now.
