@@ -86,8 +86,9 @@ func CommonPrefix(r util.Range) []byte {
 	for n < len(r.Start) && n < len(r.Limit) && r.Start[n] == r.Limit[n] {
 		n++
 	}
-	if n < len(r.Start) && bytes.Equal(util.BytesPrefix(r.Start[:n+1]).Limit, r.Limit) {
-		n++ // a prefix range: its limit is the prefix with the last byte incremented
+	isPrefixRange := n < len(r.Start) && bytes.Equal(util.BytesPrefix(r.Start[:n+1]).Limit, r.Limit)
+	if isPrefixRange {
+		n++ // the limit is the prefix with the last byte incremented
 	}
 	return r.Start[:n]
 }

@@ -147,7 +147,9 @@ func (k *Keeper) awaitTerm(ctx context.Context) (*term, error) {
 	// An error from before this request may be outdated, so wait for the next takeover attempt.
 	for waited := false; ; waited = true {
 		k.mu.Lock()
-		t, takeoverErr, changed := k.term, k.takeoverErr, k.changed
+		t := k.term
+		takeoverErr := k.takeoverErr
+		changed := k.changed
 		k.mu.Unlock()
 		failedSinceRequest := waited && takeoverErr != nil
 		if t != nil || failedSinceRequest {
@@ -169,12 +171,12 @@ func (k *Keeper) needsTakeover(ctx context.Context) (needed bool, err error) {
 	if err := k.config.ConfirmLeadership(ctx); err != nil { // a stale state could miss leases
 		return false, err
 	}
-	found := func(uint64, record) (more bool) {
+	stopAtFirst := func(uint64, record) (more bool) {
 		needed = true
 		return false
 	}
 	err = k.config.Read(func(s *storage.Store) error {
-		return errors.Join(eachRecord(s, keyspace.AllLeases(0), found), eachRecord(s, util.BytesPrefix(revokingPrefix), found))
+		return errors.Join(eachRecord(s, keyspace.AllLeases(0), stopAtFirst), eachRecord(s, util.BytesPrefix(revokingPrefix), stopAtFirst))
 	})
 	return needed, err
 }

@@ -111,10 +111,10 @@ func (t *term) buildDeletions(id uint64, maxKeys int) (w command.Write, complete
 			command.Condition{Kind: command.CondVersion, Key: keyspace.Lease(id), Version: recordVersion}) // fails after a renewal
 		it := s.NewIterator(keyspace.Attachments(id), nil)
 		defer it.Release()
-		for n, size := 0, 0; it.Next(); n++ {
+		for count, size := 0, 0; it.Next(); count++ {
 			attachment := slices.Clone(it.Key())
 			size += len(attachment)
-			if n > 0 && (n == maxKeys || size > maxDeleteBytes) {
+			if count > 0 && (count == maxKeys || size > maxDeleteBytes) {
 				complete = false
 				break
 			}

@@ -17,6 +17,9 @@ func Encode[Reply any](reply Reply, err error) ([]byte, error) {
 	return msgpack.Marshal(&reply)
 }
 
+// timeoutLen is the size, in bytes, of the timeout that starts each request of a client.
+const timeoutLen = 4
+
 // WithDeadline prepends a request's timeout to its payload, in milliseconds; 0 means none. The
 // timeout is 90% of ctx's remaining time, so that the node's error still reaches the client if the
 // node finds no leader.
@@ -26,27 +29,27 @@ func WithDeadline(ctx context.Context, payload []byte) []byte {
 		left := time.Until(deadline) * 9 / 10
 		ms = uint32(min(max(left.Milliseconds(), 1), math.MaxUint32))
 	}
-	return append(binary.BigEndian.AppendUint32(make([]byte, 0, 4+len(payload)), ms), payload...)
+	return append(binary.BigEndian.AppendUint32(make([]byte, 0, timeoutLen+len(payload)), ms), payload...)
 }
 
 // CutDeadline is the inverse of WithDeadline. It returns a context with the timeout, and the rest
 // of the payload.
 func CutDeadline(ctx context.Context, payload []byte) (context.Context, context.CancelFunc, []byte, error) {
-	if len(payload) < 4 {
+	if len(payload) < timeoutLen {
 		return ctx, nil, nil, ErrMalformed
 	}
 	ms := binary.BigEndian.Uint32(payload)
 	if ms == 0 {
-		return ctx, func() {}, payload[4:], nil
+		return ctx, func() {}, payload[timeoutLen:], nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(ms)*time.Millisecond)
-	return ctx, cancel, payload[4:], nil
+	return ctx, cancel, payload[timeoutLen:], nil
 }
 
 // ShortestLimit returns the shortest timeout among the requests, but at most longest.
 func ShortestLimit(requests [][]byte, longest time.Duration) time.Duration {
 	for _, payload := range requests {
-		if len(payload) < 4 {
+		if len(payload) < timeoutLen {
 			continue
 		}
 		if ms := binary.BigEndian.Uint32(payload); ms > 0 {
@@ -58,10 +61,10 @@ func ShortestLimit(requests [][]byte, longest time.Duration) time.Duration {
 
 // CutGet returns the consistency and the key of a MethodGet request. It skips the leading timeout.
 func CutGet(payload []byte) (consistency byte, key []byte, err error) {
-	if len(payload) < 4 {
+	if len(payload) < timeoutLen {
 		return 0, nil, ErrMalformed
 	}
-	return CutConsistency(payload[4:])
+	return CutConsistency(payload[timeoutLen:])
 }
 
 // WithCaller encodes a caller's name, prefixed by its length in one byte, followed by the command.
@@ -82,7 +85,7 @@ func CutCaller(payload []byte) (caller string, cmd []byte, err error) {
 // WithLeader encodes a reply to MethodSubmit: the leader's address, prefixed by its length in one
 // byte, followed by the result. The client can send its next commands to that address.
 func WithLeader(leader string, result []byte) []byte {
-	if len(leader) > 255 {
+	if len(leader) > math.MaxUint8 {
 		leader = ""
 	}
 	return append(append([]byte{byte(len(leader))}, leader...), result...)

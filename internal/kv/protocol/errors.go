@@ -87,24 +87,24 @@ func DecodeError(err error) error {
 		if code == 0 || int(code) >= len(remoteErrors) {
 			continue // from a newer version
 		}
-		if sentinel := remoteErrors[code]; !slices.Contains(failure.kinds, sentinel) {
-			failure.kinds = append(failure.kinds, sentinel)
+		if sentinel := remoteErrors[code]; !slices.Contains(failure.sentinels, sentinel) {
+			failure.sentinels = append(failure.sentinels, sentinel)
 		}
 	}
-	if len(failure.kinds) == 1 && IsLevelDB(failure.kinds[0]) {
-		return failure.kinds[0]
+	if len(failure.sentinels) == 1 && IsLevelDB(failure.sentinels[0]) {
+		return failure.sentinels[0]
 	}
 	return failure
 }
 
 // remoteFailure is an error that another node has returned.
 type remoteFailure struct {
-	kinds []error
-	text  string
+	sentinels []error
+	text      string
 }
 
 func (e *remoteFailure) Error() string   { return e.text }
-func (e *remoteFailure) Unwrap() []error { return e.kinds }
+func (e *remoteFailure) Unwrap() []error { return e.sentinels }
 
 // IsLevelDB reports whether err is a goleveldb error that callers compare with ==.
 func IsLevelDB(err error) bool {

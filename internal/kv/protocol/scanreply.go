@@ -15,9 +15,9 @@ import (
 // state store takes to read it. So scan replies are encoded and decoded by hand. They are still
 // valid msgpack.
 
-// scanHead is the start of a ScanReply: a map with the field Pairs. The array's length follows in
-// four bytes.
-var scanHead = []byte{msgpcode.FixedMapLow | 1, msgpcode.FixedStrLow | 5, 'P', 'a', 'i', 'r', 's', msgpcode.Array32}
+// scanReplyHeader is the start of an encoded ScanReply: a map with the field Pairs. The array's
+// length follows in four bytes.
+var scanReplyHeader = []byte{msgpcode.FixedMapLow | 1, msgpcode.FixedStrLow | 5, 'P', 'a', 'i', 'r', 's', msgpcode.Array32}
 
 // ScanWriter encodes a ScanReply.
 type ScanWriter struct {
@@ -46,7 +46,7 @@ func NewScanWriter(size int) *ScanWriter {
 	} else {
 		w.encoded = *scanBuffers.Get().(*[]byte)
 	}
-	w.encoded = append(append(w.encoded, scanHead...), 0, 0, 0, 0) // Bytes fills in the array's length
+	w.encoded = append(append(w.encoded, scanReplyHeader...), 0, 0, 0, 0) // Bytes fills in the array's length
 	return w
 }
 
@@ -66,7 +66,7 @@ func (w *ScanWriter) Pairs() int { return int(w.pairs) }
 // While a reply waits to be sent, the memory budget counts its length, not its capacity. So a short
 // reply is copied out of a large buffer.
 func (w *ScanWriter) Bytes() []byte {
-	binary.BigEndian.PutUint32(w.encoded[len(scanHead):], w.pairs)
+	binary.BigEndian.PutUint32(w.encoded[len(scanReplyHeader):], w.pairs)
 	if 2*len(w.encoded) < cap(w.encoded) {
 		defer ReuseScan(w.encoded)
 		return bytes.Clone(w.encoded)
@@ -107,7 +107,7 @@ func DecodeScan(b []byte) ([]Pair, error) {
 
 // cutPairs decodes a ScanWriter's output. It returns false for any other encoding.
 func cutPairs(b []byte) ([]Pair, bool) {
-	rest, ok := bytes.CutPrefix(b, scanHead)
+	rest, ok := bytes.CutPrefix(b, scanReplyHeader)
 	if !ok || len(rest) < 4 {
 		return nil, false
 	}

@@ -66,7 +66,7 @@ func FuzzDecodeScan(f *testing.F) {
 	f.Add(written(samplePairs[:2]))
 	f.Add(written(samplePairs[3:]))
 	f.Add(append(written(samplePairs[:1]), 0))
-	f.Add(append(bytes.Clone(scanHead), 0xff, 0xff, 0xff, 0xff))
+	f.Add(append(bytes.Clone(scanReplyHeader), 0xff, 0xff, 0xff, 0xff))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var want ScanReply
 		refused := msgpackutil.Unmarshal(b, &want)

@@ -53,12 +53,12 @@ func ExpireIdle(ctx context.Context, table Table, capacity int, propose func(ctx
 		applied = append(applied, table.Applied())
 		const maxHistory = int(longIdle/idleCheckInterval) + 1
 		applied = applied[max(0, len(applied)-maxHistory):]
-		for expired := true; expired; {
+		for closedSome := true; closedSome; {
 			cmds := closeIdleFor(longIdle, capacity/2)
 			if len(cmds) == 0 {
 				cmds = closeIdleFor(shortIdle, capacity/10*9)
 			}
-			expired = len(cmds) > 0 && proposeAll(ctx, cmds, propose)
+			closedSome = len(cmds) > 0 && proposeAll(ctx, cmds, propose)
 		}
 	}
 }

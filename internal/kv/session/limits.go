@@ -19,26 +19,27 @@ const opOverhead = 16
 // The owner of a prefix, such as a mirror, writes copies of other writes, with longer keys and a
 // record of its position. The owner gets higher limits, so that the copy of any valid write fits.
 const (
-	ownerKeyExtra     = 1 << 10 // bytes added to Limits.Key
-	ownerBatchDivisor = 8       // Limits.Batch grows by 1/8
-	ownerFreePrefix   = 64      // prefix bytes per key that Limits.Batch does not count
+	ownerKeyExtra      = 1 << 10 // bytes added to Limits.Key
+	ownerBatchDivisor  = 8       // Limits.Batch grows by 1/8
+	maxUncountedPrefix = 64      // prefix bytes per key that Limits.Batch does not count
 )
 
 // ForOwner returns the higher limits that apply to writes with a condition on the owner of their
 // keys.
 func (l Limits) ForOwner() Limits {
-	l.Key, l.Batch = l.Key+ownerKeyExtra, l.Batch+l.Batch/ownerBatchDivisor
+	l.Key += ownerKeyExtra
+	l.Batch += l.Batch / ownerBatchDivisor
 	return l
 }
 
-// ownedPrefix reports whether the write is made by the owner of a prefix, such as a mirror. An
+// ownerAllowance reports whether the write is made by the owner of a prefix, such as a mirror. An
 // owner's write has a condition on the prefix's record in keyspace.Owners. uncountedBytes is the
 // number of leading bytes of each key that do not count towards Limits.Batch.
-func ownedPrefix(conditions []command.Condition) (uncountedBytes int, byOwner bool) {
+func ownerAllowance(conditions []command.Condition) (uncountedBytes int, byOwner bool) {
 	for _, c := range conditions {
 		if keyspace.Owners.Has(c.Key) {
 			prefix := keyspace.Owners.Key(c.Key)
-			uncountedBytes = max(uncountedBytes, min(len(prefix), ownerFreePrefix))
+			uncountedBytes = max(uncountedBytes, min(len(prefix), maxUncountedPrefix))
 			byOwner = true
 		}
 	}
@@ -47,7 +48,7 @@ func ownedPrefix(conditions []command.Condition) (uncountedBytes int, byOwner bo
 
 // Check returns an error if a write exceeds the limits.
 func (l Limits) Check(w command.Write) error {
-	if _, byOwner := ownedPrefix(w.Conditions); byOwner {
+	if _, byOwner := ownerAllowance(w.Conditions); byOwner {
 		l = l.ForOwner()
 	}
 	for _, op := range w.Ops {
@@ -72,7 +73,7 @@ func (l Limits) Check(w command.Write) error {
 
 // Size returns how many bytes of a write count towards Limits.Batch.
 func Size(w command.Write) (total int) {
-	uncountedBytes, _ := ownedPrefix(w.Conditions)
+	uncountedBytes, _ := ownerAllowance(w.Conditions)
 	for _, op := range w.Ops {
 		total += max(keySize(op)-uncountedBytes, 0) + len(op.Value) + opOverhead
 	}

@@ -93,9 +93,9 @@ func withoutKind(err error) string {
 // only the later error is ErrUnreachable. If later is a [NodeError], the result holds one error per
 // node, each chosen by the same rule.
 func BetterError(earlier, later error) error {
-	if n, ok := later.(*NodeError); ok { //nolint:errorlint // a nested one belongs to another node's attempt
-		before, _ := earlier.(nodeErrors) //nolint:errorlint // only BetterError makes them
-		return before.with(n)
+	if nodeErr, ok := later.(*NodeError); ok { //nolint:errorlint // a nested one belongs to another node's attempt
+		perNode, _ := earlier.(nodeErrors) //nolint:errorlint // only BetterError makes them
+		return perNode.with(nodeErr)
 	}
 	if earlier != nil && errors.Is(later, errs.ErrUnreachable) && !errors.Is(earlier, errs.ErrUnreachable) {
 		return earlier

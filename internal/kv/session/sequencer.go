@@ -52,10 +52,10 @@ type sequencer struct {
 	session     uint64            // session ID; 0 if no session is open
 	secret      command.Proof     // the session's secret
 	last        uint64            // highest sequence number assigned
-	groups      int               // number of groups numbered so far
-	writes      int               // number of writes numbered so far
+	groupCount  int               // number of groups numbered so far
+	writeCount  int               // number of writes numbered so far
 	outstanding []outstandingSpan // spans that may still be sent, ascending
-	retired     chan struct{}     // closed when a span is retired; nil without a waiter
+	spanRetired chan struct{}     // closed when a span is retired; nil without a waiter
 	kept        []keptSpan        // retired spans that tokens refer to, ascending
 }
 
@@ -88,21 +88,21 @@ func (s *sequencer) assign(n int, gap uint32) (span command.Span, ok bool) {
 	}
 	if len(s.outstanding) > 0 {
 		oldest := s.outstanding[0]
-		groupsAhead := s.groups - oldest.ordinal
-		writesAhead := s.writes + n - oldest.writesBefore
+		groupsAhead := s.groupCount - oldest.ordinal
+		writesAhead := s.writeCount + n - oldest.writesBefore
 		if groupsAhead >= maxOvertaking || writesAhead > command.MaxAhead {
 			return span, false
 		}
 	}
 	s.last = span.End() - 1
-	s.groups++
+	s.groupCount++
 	s.outstanding = append(s.outstanding, outstandingSpan{
 		Span:         span,
 		gapStart:     gapStart,
-		ordinal:      s.groups,
-		writesBefore: s.writes,
+		ordinal:      s.groupCount,
+		writesBefore: s.writeCount,
 	})
-	s.writes += n
+	s.writeCount += n
 	return span, true
 }
 
@@ -123,17 +123,17 @@ func randomGap(writes [][]byte) uint32 {
 
 // available returns a channel that is closed when assign may succeed again.
 func (s *sequencer) available() <-chan struct{} {
-	if s.retired == nil {
-		s.retired = make(chan struct{})
+	if s.spanRetired == nil {
+		s.spanRetired = make(chan struct{})
 	}
-	return s.retired
+	return s.spanRetired
 }
 
 // wakeWaiters closes the channel that available has returned, if any.
 func (s *sequencer) wakeWaiters() {
-	if s.retired != nil {
-		close(s.retired)
-		s.retired = nil
+	if s.spanRetired != nil {
+		close(s.spanRetired)
+		s.spanRetired = nil
 	}
 }
 
@@ -153,7 +153,8 @@ func (s *sequencer) retire(session uint64, span command.Span, keep, delivered bo
 	now := time.Now()
 	s.kept = slices.DeleteFunc(s.kept, func(k keptSpan) bool { return now.Sub(k.retiredAt) > resultRetention })
 	if len(s.kept) >= command.MaxKept {
-		victim := max(0, slices.IndexFunc(s.kept, func(k keptSpan) bool { return k.delivered }))
+		firstDelivered := slices.IndexFunc(s.kept, func(k keptSpan) bool { return k.delivered })
+		victim := max(0, firstDelivered)
 		s.kept = slices.Delete(s.kept, victim, victim+1)
 	}
 	position, _ := slices.BinarySearchFunc(s.kept, span.First, func(k keptSpan, first uint64) int {

@@ -188,7 +188,8 @@ func (w *Writer) sendGroup() {
 // expectedWrites are waiting: the size of that group, plus the writes that were waiting when it
 // finished.
 func (w *Writer) awaitCallers() {
-	for range 3 {
+	const maxYields = 3
+	for range maxYields {
 		w.mu.Lock()
 		ready := len(w.waiting) >= w.expectedWrites
 		w.mu.Unlock()

@@ -58,18 +58,19 @@ func (w *Writers) Of(c access.Caller) (*Writer, error) {
 // evictIdle evicts the least recently used idle writer, and reports whether there was one. The
 // writer is retired but not closed, because a caller may have just received it from Of.
 func (w *Writers) evictIdle() bool {
-	var oldest access.Caller
-	var found *lruWriter
+	var oldestCaller access.Caller
+	var oldest *lruWriter
 	for c, cached := range w.byCaller {
-		if (found == nil || cached.lastUse < found.lastUse) && cached.Idle() {
-			oldest, found = c, cached
+		if (oldest == nil || cached.lastUse < oldest.lastUse) && cached.Idle() {
+			oldestCaller = c
+			oldest = cached
 		}
 	}
-	if found == nil {
+	if oldest == nil {
 		return false
 	}
-	delete(w.byCaller, oldest)
-	w.retired.Go(found.Retire)
+	delete(w.byCaller, oldestCaller)
+	w.retired.Go(oldest.Retire)
 	return true
 }
 

@@ -89,7 +89,8 @@ func (it *txIterator) move(step func(iterator.Iterator) bool) bool {
 		return false
 	}
 	it.valid = step(it.base)
-	it.key, it.value = it.base.Key(), it.base.Value()
+	it.key = it.base.Key()
+	it.value = it.base.Value()
 	it.version = it.base.Version()
 	it.err = it.base.Error()
 	if it.valid {

@@ -61,8 +61,8 @@ func (d *DirectWrites) Record(isCommit bool, ops []command.Op) {
 		if isCommit && !r.IncludeCommits {
 			continue
 		}
-		room := maxRecordedKeys - len(r.keys)
-		for _, op := range ops[:min(len(ops), room)] {
+		capacityLeft := maxRecordedKeys - len(r.keys)
+		for _, op := range ops[:min(len(ops), capacityLeft)] {
 			r.keys = append(r.keys, slices.Clone(op.Key))
 		}
 	}

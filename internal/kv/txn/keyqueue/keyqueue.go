@@ -72,7 +72,8 @@ func (q *Queues) enqueue(keyHash uint64) (*ticket, error) {
 		return nil, ErrFull
 	}
 	if q.tickets == nil {
-		q.tickets, q.byHash = map[uint64]*ticket{}, map[uint64]*list.List{}
+		q.tickets = map[uint64]*ticket{}
+		q.byHash = map[uint64]*list.List{}
 	}
 	q.lastID += 2
 	t := &ticket{id: q.lastID, keyHash: keyHash, granted: make(chan struct{})}
