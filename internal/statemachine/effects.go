@@ -27,24 +27,24 @@ type skippedWrites struct {
 // loadSkippedWrites finds the records of the last HistoryLength entries in a store. latest points
 // to Machine.lastSkipped.
 func loadSkippedWrites(store *storage.Store, applied uint64, latest *atomic.Uint64) (*skippedWrites, error) {
-	e := &skippedWrites{upTo: applied, latest: latest}
+	s := &skippedWrites{upTo: applied, latest: latest}
 	oldest := applied - min(applied, HistoryLength-1)
-	return e, store.EachNoEffect(oldest, func(index uint64) { e.set(index) })
+	return s, store.EachNoEffect(oldest, func(index uint64) { s.markRecorded(index) })
 }
 
-// set notes that the entry at index has a record.
-func (e *skippedWrites) set(index uint64) {
-	e.recorded[index%HistoryLength/64] |= 1 << (index % 64)
-	e.latest.Store(max(index, e.latest.Load())) // never decrease: readers use it while a new store is loaded
+// markRecorded notes that the entry at index has a record.
+func (s *skippedWrites) markRecorded(index uint64) {
+	s.recorded[index%HistoryLength/64] |= 1 << (index % 64)
+	s.latest.Store(max(index, s.latest.Load())) // never decrease: readers use it while a new store is loaded
 }
 
 // advance deletes the records that fall out of the last HistoryLength entries when the entry at
 // index is applied.
-func (e *skippedWrites) advance(index uint64, changes *storage.Batch) {
+func (s *skippedWrites) advance(index uint64, changes *storage.Batch) {
 	for ; e.upTo < index; e.upTo++ {
 		next := e.upTo + 1
 		// Entry next reuses the bit of entry next-HistoryLength.
-		word := &e.recorded[next%HistoryLength/64]
+		word := &s.recorded[next%HistoryLength/64]
 		bit := uint64(1) << (next % 64)
 		if *word&bit != 0 {
 			*word &^= bit
@@ -55,15 +55,16 @@ func (e *skippedWrites) advance(index uint64, changes *storage.Batch) {
 
 // record stores the positions of an entry's skipped writes. Empty positions mean that all its
 // writes were skipped.
-func (e *skippedWrites) record(index uint64, positions []int, changes *storage.Batch) {
-	e.set(index)
+func (s *skippedWrites) record(index uint64, positions []int, changes *storage.Batch) {
+	s.markRecorded(index)
 	changes.SetNoEffect(index, encodePositions(positions))
 }
 
 // encodePositions delta-encodes ascending positions as uvarints. An empty encoding means all
 // positions.
 func encodePositions(positions []int) []byte {
-	b, last := []byte{}, 0
+	b := []byte{}
+	last := 0
 	for _, p := range positions {
 		b = binary.AppendUvarint(b, uint64(p-last))
 		last = p

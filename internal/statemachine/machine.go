@@ -162,7 +162,7 @@ func (m *Machine) load(store *storage.Store) error {
 	if err != nil {
 		return fmt.Errorf("read applied index: %w", err)
 	}
-	rows, err := store.VersionTimes()
+	timeRows, err := store.VersionTimes()
 	if err != nil {
 		return fmt.Errorf("read times: %w", err)
 	}
@@ -178,7 +178,7 @@ func (m *Machine) load(store *storage.Store) error {
 	if err != nil {
 		return fmt.Errorf("read owners: %w", err)
 	}
-	table, err := loadPermissions(store)
+	accessTable, err := loadPermissions(store)
 	if err != nil {
 		return fmt.Errorf("read permissions: %w", err)
 	}
@@ -193,11 +193,11 @@ func (m *Machine) load(store *storage.Store) error {
 	m.owners = owners
 	m.versions = newVersionCache(versionsLimit)
 	m.prevConfig.Store(previous.saved)
-	m.times.replace(history.Time, rows)
+	m.times.replace(history.Time, timeRows)
 	m.trail.Reset(history.Applied)
 	// Switch the store as part of the change of permissions, so that no read sees the new store
 	// with only the old permissions. It cannot fail.
-	_ = m.permissions.change(table, func() error { m.store.Store(store); return nil })
+	_ = m.permissions.change(accessTable, func() error { m.store.Store(store); return nil })
 	store.OnFailure(func(err error) { m.writeFailed(store, err) })
 	store.OnDamage(func(err error) {
 		if m.config.OnDamage != nil && m.store.Load() == store {

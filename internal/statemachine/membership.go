@@ -39,7 +39,12 @@ type Admission struct {
 	Term, Index uint64
 }
 
-const admissionLen = 16 + 8 + 8
+// The stored form of an [Admission] is the incarnation, the term and the index.
+const (
+	admissionTermOffset  = 16
+	admissionIndexOffset = admissionTermOffset + 8
+	admissionLen         = admissionIndexOffset + 8
+)
 
 // Encode returns the stored form of an admission.
 func (a Admission) Encode() []byte {
@@ -53,9 +58,9 @@ func decodeAdmission(b []byte) (Admission, error) {
 		return Admission{}, fmt.Errorf("%w: an admission of %d bytes", storage.ErrCorrupt, len(b))
 	}
 	return Admission{
-		Incarnation: [16]byte(b[:16]),
-		Term:        binary.BigEndian.Uint64(b[16:24]),
-		Index:       binary.BigEndian.Uint64(b[24:]),
+		Incarnation: [16]byte(b[:admissionTermOffset]),
+		Term:        binary.BigEndian.Uint64(b[admissionTermOffset:admissionIndexOffset]),
+		Index:       binary.BigEndian.Uint64(b[admissionIndexOffset:]),
 	}, nil
 }
 

@@ -25,20 +25,20 @@ const (
 // and the old value: the change number as a delta, the old version, and the value's length plus 1
 // (0 if the value is omitted).
 type previousValues struct {
-	config *atomic.Pointer[storage.PrevValueConfig] // points to Machine.prevConfig
-	saved  *storage.PrevValueConfig                 // the configuration that was last saved
-	rows   []previousRow                            // the stored records, by ascending index
-	bytes  int                                      // total size of rows
+	config     *atomic.Pointer[storage.PrevValueConfig] // points to Machine.prevConfig
+	saved      *storage.PrevValueConfig                 // the configuration that was last saved
+	records    []recordInfo                             // the stored records, by ascending index
+	totalBytes int                                      // total size of records
 
 	// These fields describe the entry that is being applied.
 	changeCount int    // number of changes so far
-	size        int    // bytes of previous values so far, including omitted values that were read
-	values      []byte // the encoded record so far
-	lastChange  int    // number of the last change in values
+	entryBytes  int    // bytes of previous values so far, including omitted values that were read
+	entryRecord []byte // the encoded record so far
+	lastChange  int    // number of the last change in entryRecord
 }
 
-// previousRow describes a stored record: its log index, and its size including previousCost.
-type previousRow struct {
+// recordInfo describes a stored record: its log index, and its size including previousCost.
+type recordInfo struct {
 	index uint64
 	size  int
 }
@@ -49,12 +49,12 @@ func (m *Machine) loadPrevious(store *storage.Store) (*previousValues, error) {
 		return nil, err
 	}
 	p := &previousValues{config: &m.prevConfig, saved: &config}
-	return p, store.EachPrevious(func(index uint64, size int) { p.add(index, size) })
+	return p, store.EachPrevious(func(index uint64, size int) { p.addRecord(index, size) })
 }
 
-func (p *previousValues) add(index uint64, size int) {
-	p.rows = append(p.rows, previousRow{index: index, size: size + previousCost})
-	p.bytes += size + previousCost
+func (p *previousValues) addRecord(index uint64, size int) {
+	p.records = append(p.records, recordInfo{index: index, size: size + previousCost})
+	p.totalBytes += size + previousCost
 }
 
 // set replaces the prefixes. Watches can ask for previous values from this entry on.
@@ -79,7 +79,7 @@ func (b *batch) recordPrevious(key []byte) error {
 	var value []byte
 	var version uint64
 	var err error
-	if p.size < maxPreviousEntry {
+	if p.entryBytes < maxPreviousEntry {
 		value, version, err = b.get(key)
 	} else { // the entry's limit is reached, so record only the version
 		version, err = b.version(key)
@@ -88,15 +88,15 @@ func (b *batch) recordPrevious(key []byte) error {
 		return err
 	}
 	sizePlusOne := 0 // 0 means that the value is omitted
-	p.size += len(value)
-	if p.size <= maxPreviousEntry && value != nil {
+	p.entryBytes += len(value)
+	if p.entryBytes <= maxPreviousEntry && value != nil {
 		sizePlusOne = len(value) + 1
 	} else {
 		value = nil
 	}
-	p.values = binary.AppendUvarint(p.values, uint64(change-p.lastChange))
-	p.values = binary.AppendUvarint(p.values, version)
-	p.values = append(binary.AppendUvarint(p.values, uint64(sizePlusOne)), value...)
+	p.entryRecord = binary.AppendUvarint(p.entryRecord, uint64(change-p.lastChange))
+	p.entryRecord = binary.AppendUvarint(p.entryRecord, version)
+	p.entryRecord = append(binary.AppendUvarint(p.entryRecord, uint64(sizePlusOne)), value...)
 	p.lastChange = change
 	return nil
 }
@@ -104,19 +104,19 @@ func (b *batch) recordPrevious(key []byte) error {
 // endEntry stores the previous values of an entry, and deletes the oldest records while the total
 // exceeds maxPrevious.
 func (p *previousValues) endEntry(index uint64, changes *storage.Batch) {
-	if len(p.values) > 0 {
-		changes.SetPrevious(index, p.values)
-		p.add(index, len(p.values))
+	if len(p.entryRecord) > 0 {
+		changes.SetPrevious(index, p.entryRecord)
+		p.addRecord(index, len(p.entryRecord))
 	}
 	p.changeCount = 0
 	p.lastChange = 0
-	p.size = 0
-	p.values = p.values[:0]
-	for p.bytes > maxPrevious && len(p.rows) > 1 {
-		oldest := p.rows[0]
+	p.entryBytes = 0
+	p.entryRecord = p.entryRecord[:0]
+	for p.totalBytes > maxPrevious && len(p.records) > 1 {
+		oldest := p.records[0]
 		changes.DeletePrevious(oldest.index)
-		p.rows = p.rows[1:]
-		p.bytes -= oldest.size
+		p.records = p.records[1:]
+		p.totalBytes -= oldest.size
 		// From now on, watches get previous values only for later entries.
 		if config := p.config.Load(); oldest.index > config.Since {
 			p.config.Store(&storage.PrevValueConfig{Prefixes: config.Prefixes, Since: oldest.index})

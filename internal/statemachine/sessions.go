@@ -100,7 +100,7 @@ func (b *batch) session(c *command.Command, index uint64) (s *command.Session, o
 // single-write token, which is derived from the session's secret (see [command.Proof.ForWrite]). It
 // has nothing to do with access tokens.
 func hasToken(c *command.Command, secret command.Proof) bool {
-	singleWrite := c.Kind == command.KindResolve || c.Kind == command.KindWrite && len(c.Writes) == 1
+	singleWrite := c.Kind == command.KindResolve || (c.Kind == command.KindWrite && len(c.Writes) == 1)
 	return singleWrite && c.Proof.Equal(secret.ForWrite(c.Session, c.Seq))
 }
 

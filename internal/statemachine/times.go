@@ -81,12 +81,12 @@ func (t *timeTable) replace(now int64, rows []storage.VersionTime) {
 	t.now, t.rows = now, bySlot
 }
 
-// last returns the row with the highest version among the rows for which ok returns true.
-func (t *timeTable) last(ok func(storage.VersionTime) bool) (last storage.VersionTime) {
+// last returns the row with the highest version among the rows that match.
+func (t *timeTable) last(matches func(storage.VersionTime) bool) (last storage.VersionTime) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, row := range t.rows {
-		if row.Version > last.Version && ok(row) {
+		if row.Version > last.Version && matches(row) {
 			last = row
 		}
 	}

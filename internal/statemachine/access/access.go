@@ -284,8 +284,8 @@ func (r *Role) allowsInExtension(n Need) bool {
 
 // isKey reports whether n is about a single key: the range's limit is its start plus a zero byte.
 func (n Need) isKey() bool {
-	key, next := n.Keys.Start, n.Keys.Limit
-	return len(next) == len(key)+1 && next[len(key)] == 0 && bytes.HasPrefix(next, key)
+	start, limit := n.Keys.Start, n.Keys.Limit
+	return len(limit) == len(start)+1 && limit[len(start)] == 0 && bytes.HasPrefix(limit, start)
 }
 
 // covers reports whether all keys in [start, limit) start with prefix. A nil limit means no upper

@@ -143,15 +143,15 @@ func DecodeResult(b []byte) (Result, error) {
 
 // encodeOutcomes encodes outcomes that are ascending and do not overlap. It uses deltas, which
 // typically take one byte instead of five: First is relative to the end of the previous outcome,
-// and Index is relative to last, which must be at least as high as every Index.
-func encodeOutcomes(e *msgpack.Encoder, outcomes []Outcome, last uint64) {
+// and Index is relative to maxIndex, which must be at least as high as every Index.
+func encodeOutcomes(e *msgpack.Encoder, outcomes []Outcome, maxIndex uint64) {
 	must(e.EncodeArrayLen(len(outcomes)))
 	var prevEnd uint64
 	for _, o := range outcomes {
 		must(e.EncodeUint(o.First - prevEnd))
 		must(e.EncodeUint(o.Count))
 		must(e.EncodeUint(uint64(o.Status)))
-		must(e.EncodeUint(last - o.Index))
+		must(e.EncodeUint(maxIndex - o.Index))
 		must(e.EncodeArrayLen(len(o.Rejected)))
 		for _, r := range o.Rejected {
 			must(e.EncodeUint(r.Write - o.First))
@@ -171,13 +171,13 @@ func (r Rejection) reason() uint64 {
 }
 
 // outcomes is the inverse of encodeOutcomes.
-func (d *decoder) outcomes(last uint64) (outcomes []Outcome) {
+func (d *decoder) outcomes(maxIndex uint64) (outcomes []Outcome) {
 	var prevEnd uint64
 	n := d.arrayLen()
 	for i := 0; i < n && d.err == nil; i++ {
 		o := Outcome{Span: d.span(prevEnd)}
 		o.Status = Status(d.uintUpTo(math.MaxUint8))
-		o.Index = last - d.uintUpTo(last)
+		o.Index = maxIndex - d.uintUpTo(maxIndex)
 		o.Rejected = d.rejections(o.Span)
 		outcomes = append(outcomes, o)
 		prevEnd = o.End()

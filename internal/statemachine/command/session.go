@@ -109,7 +109,8 @@ func (s *Session) mergeCanceled(i int) {
 	if i < 0 || i+1 >= len(s.outcomes) {
 		return
 	}
-	a, b := &s.outcomes[i], s.outcomes[i+1]
+	a := &s.outcomes[i]
+	b := s.outcomes[i+1]
 	if a.Status == StatusCancelled && b.Status == StatusCancelled && a.End() == b.First {
 		a.Count += b.Count
 		s.outcomes = slices.Delete(s.outcomes, i+1, i+2)
@@ -158,7 +159,8 @@ func (s *Session) weight() (weight int) {
 // trim drops the outcomes with the lowest sequence numbers until the weight is at most maxWeight,
 // and moves the low-water mark past them.
 func (s *Session) trim(maxWeight int) {
-	weight, dropCount := s.weight(), 0
+	weight := s.weight()
+	dropCount := 0
 	for ; weight > maxWeight; dropCount++ {
 		weight -= s.outcomes[dropCount].weight()
 	}
@@ -181,7 +183,8 @@ func (o Outcome) weight() int { return max(1, len(o.Rejected)) }
 // intersect returns the parts of s that are in spans, which are ascending.
 func (s Span) intersect(spans []Span) (parts []Span) {
 	for _, other := range spans {
-		first, end := max(s.First, other.First), min(s.End(), other.End())
+		first := max(s.First, other.First)
+		end := min(s.End(), other.End())
 		if first < end {
 			parts = append(parts, Span{First: first, Count: end - first})
 		}

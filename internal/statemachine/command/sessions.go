@@ -131,4 +131,7 @@ func (t *Sessions) linkNewest(s *Session) {
 	t.sentinel.older = s
 }
 
-func (s *Session) unlink() { s.older.newer, s.newer.older = s.newer, s.older }
+func (s *Session) unlink() {
+	s.older.newer = s.newer
+	s.newer.older = s.older
+}

@@ -32,17 +32,17 @@ const MaxIdleEntries = 1 << 20
 // overhead. It is not safe for concurrent use.
 type Record struct {
 	maxKeys int // MaxKeys, except in tests
-	head
+	header
 	older, newer generation
 
 	// These fields track which parts of the record are in the store.
-	savedHead head
-	savedUpTo uint64   // entries up to this index have been saved
-	dropped   []uint64 // saved entries that the next Save deletes
+	savedHeader header
+	savedUpTo   uint64   // entries up to this index have been saved
+	dropped     []uint64 // saved entries that the next Save deletes
 }
 
-// head is the header of a record. It is stored as three big-endian numbers.
-type head struct {
+// header describes which log entries a [Record] covers. It is stored as three big-endian numbers.
+type header struct {
 	horizon   uint64 // all writes after this log index are recorded
 	olderEnd  uint64 // the last log entry of the older generation
 	lastQuery uint64 // the latest log entry with a query; 0 if recording is off
@@ -69,12 +69,12 @@ func Load(s *storage.Store) (*Record, error) {
 	if err != nil || data == nil {
 		return r, err
 	}
-	if len(data) != 3*8 { // the three numbers of a head
+	if len(data) != 3*8 { // the three numbers of a header
 		return nil, fmt.Errorf("%w: invalid record of recent writes", storage.ErrCorrupt)
 	}
 	number := func(i int) uint64 { return binary.BigEndian.Uint64(data[8*i:]) }
-	r.head = head{horizon: number(0), olderEnd: number(1), lastQuery: number(2)}
-	r.savedHead = r.head
+	r.header = header{horizon: number(0), olderEnd: number(1), lastQuery: number(2)}
+	r.savedHeader = r.header
 	// All dropped entries are at or below the horizon, so the iterator does not have to skip their
 	// tombstones.
 	err = s.RecentEntries(r.horizon+1, func(index uint64, data []byte) error {
@@ -98,9 +98,9 @@ func Load(s *storage.Store) (*Record, error) {
 // Save adds the changes since the last Save to a batch for the store that the record was loaded
 // from. The caller must write the batch, and may call Save only between log entries.
 func (r *Record) Save(b *storage.Batch) {
-	if r.head != r.savedHead {
+	if r.header != r.savedHeader {
 		b.SetRecentHead(r.encode())
-		r.savedHead = r.head
+		r.savedHeader = r.header
 	}
 	for _, index := range r.dropped {
 		b.DeleteRecentEntry(index)
@@ -119,8 +119,8 @@ func (r *Record) Save(b *storage.Batch) {
 	}
 }
 
-// encode returns the stored form of the head, or nil if recording is off.
-func (h head) encode() (data []byte) {
+// encode returns the stored form of the header, or nil if recording is off.
+func (h header) encode() (data []byte) {
 	if h.lastQuery == 0 {
 		return nil
 	}
@@ -215,7 +215,8 @@ func (r *Record) Since(version uint64, start, limit []byte, index uint64) Answer
 		return TooOld
 	}
 	lo, hi := string(start), string(limit)
-	if max(r.newer.latest.newestIn(&lo, &hi), r.older.latest.newestIn(&lo, &hi)) > version {
+	lastWritten := max(r.newer.latest.newestIn(&lo, &hi), r.older.latest.newestIn(&lo, &hi))
+	if lastWritten > version {
 		return Changed
 	}
 	return Unchanged

@@ -122,7 +122,8 @@ func (m *mergeIterator) First() bool {
 	if !m.usable() {
 		return false
 	}
-	m.base.ok, m.over.ok = m.base.First(), m.over.First()
+	m.base.ok = m.base.First()
+	m.over.ok = m.over.First()
 	return m.findVisible(false /* backward */)
 }
 
@@ -130,7 +131,8 @@ func (m *mergeIterator) Last() bool {
 	if !m.usable() {
 		return false
 	}
-	m.base.ok, m.over.ok = m.base.Last(), m.over.Last()
+	m.base.ok = m.base.Last()
+	m.over.ok = m.over.Last()
 	return m.findVisible(true /* backward */)
 }
 
@@ -138,7 +140,8 @@ func (m *mergeIterator) Seek(key []byte) bool {
 	if !m.usable() {
 		return false
 	}
-	m.base.ok, m.over.ok = m.base.Seek(key), m.over.Seek(key)
+	m.base.ok = m.base.Seek(key)
+	m.over.ok = m.over.Seek(key)
 	return m.findVisible(false /* backward */)
 }
 
@@ -151,7 +154,8 @@ func (m *mergeIterator) Next() bool {
 	case m.pos == afterLast:
 		return false
 	case m.backward: // the direction changes: move both children to the current key or after it
-		m.base.ok, m.over.ok = m.base.Seek(m.key), m.over.Seek(m.key)
+		m.base.ok = m.base.Seek(m.key)
+		m.over.ok = m.over.Seek(m.key)
 	}
 	for _, c := range []*child{&m.base, &m.over} {
 		if c.isAt(m.key) {

@@ -85,7 +85,8 @@ func (n *node) find(key []byte) *node {
 func (n *node) firstFrom(key []byte, inclusive bool) (found *node) {
 	for n != nil {
 		if c := bytes.Compare(n.key, key); c > 0 || c == 0 && inclusive {
-			found, n = n, n.left
+			found = n
+			n = n.left
 		} else {
 			n = n.right
 		}
@@ -97,7 +98,8 @@ func (n *node) firstFrom(key []byte, inclusive bool) (found *node) {
 func (n *node) lastBefore(key []byte) (found *node) {
 	for n != nil {
 		if bytes.Compare(n.key, key) < 0 {
-			found, n = n, n.right
+			found = n
+			n = n.right
 		} else {
 			n = n.left
 		}
