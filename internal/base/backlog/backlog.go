@@ -37,7 +37,8 @@ func (q *Queue[T]) Put(ctx context.Context, item T) error {
 		if n := len(q.items); n > 0 && size == 0 && q.size(q.items[n-1]) == 0 {
 			q.items = q.items[:n-1]
 		}
-		q.items, q.total = append(q.items, item), q.total+size
+		q.items = append(q.items, item)
+		q.total += size
 		return true
 	})
 }
@@ -55,7 +56,9 @@ func (q *Queue[T]) hasRoom(size int) bool { return q.total == 0 || q.total+size 
 func (q *Queue[T]) TakeAll() (items []T) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	items, q.items, q.total = q.items, nil, 0
+	items = q.items
+	q.items = nil
+	q.total = 0
 	q.notify()
 	return items
 }
@@ -72,7 +75,9 @@ func (q *Queue[T]) Take(ctx context.Context, maxSize int) (items []T, err error)
 			}
 			total += size
 		}
-		items, q.items, q.total = q.items[:n:n], q.items[n:], q.total-total
+		items = q.items[:n:n]
+		q.items = q.items[n:]
+		q.total -= total
 		return n > 0
 	})
 	return items, err
@@ -84,12 +89,13 @@ func (q *Queue[T]) notify() {
 	q.changed = make(chan struct{})
 }
 
-// waitUntil calls change with mu held, and again after each change to the queue, until change
+// waitUntil calls tryUpdate with mu held, and again after each change to the queue, until tryUpdate
 // returns true or ctx is done.
-func (q *Queue[T]) waitUntil(ctx context.Context, change func() bool) error {
+func (q *Queue[T]) waitUntil(ctx context.Context, tryUpdate func() bool) error {
 	for {
 		q.mu.Lock()
-		done, changed := change(), q.changed
+		done := tryUpdate()
+		changed := q.changed
 		if done {
 			q.notify()
 		}

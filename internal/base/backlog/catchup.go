@@ -17,21 +17,22 @@ const Late = 10 * time.Second
 //
 // If the clock that timestamps the changes is wrong, a backlog is shorter or longer than intended.
 type CatchUp struct {
-	cutoff  time.Time // cutoff time of the backlog
-	current bool      // the replica has been up to date since the cutoff was set
+	cutoff      time.Time // cutoff time of the backlog
+	wasUpToDate bool      // the replica has been up to date since the cutoff was set
 }
 
 // NewCatchUp returns the CatchUp for a replication that starts now.
-func NewCatchUp() *CatchUp { return &CatchUp{cutoff: time.Now(), current: true} }
+func NewCatchUp() *CatchUp { return &CatchUp{cutoff: time.Now(), wasUpToDate: true} }
 
 // Includes reports whether a change that was written at the given time belongs to a backlog. It
 // must be called for every change, in order, just before the replica applies the change.
 func (c *CatchUp) Includes(written time.Time) bool {
 	switch now := time.Now(); {
 	case now.Sub(written) < Late:
-		c.current = true
-	case c.current:
-		c.cutoff, c.current = now, false
+		c.wasUpToDate = true
+	case c.wasUpToDate:
+		c.cutoff = now
+		c.wasUpToDate = false
 	}
 	return !written.After(c.cutoff)
 }

@@ -32,7 +32,9 @@ func NewMemory(total, largest int64) *Memory {
 // limited to half of m. One client may use an eighth of that half, or one message of largest bytes
 // if that is more.
 func (m *Memory) Half(largest int64) *Memory {
-	return &Memory{small: m.small.Half(m.small.total / 16), large: m.large.Half(max(m.large.total/16, largest))}
+	smallPerClient := m.small.total / 2 / 8
+	largePerClient := max(m.large.total/2/8, largest)
+	return &Memory{small: m.small.Half(smallPerClient), large: m.large.Half(largePerClient)}
 }
 
 // Held returns the bytes in use by all clients, without exempt messages.
@@ -42,13 +44,16 @@ func (m *Memory) Held() int64 { return m.small.Held() + m.large.Held() }
 type MemoryShare struct {
 	small, large *Share
 
-	mu     sync.Mutex
-	exempt int // size of the client's exempt message, or -1
+	mu         sync.Mutex
+	exemptSize int // size of the client's exempt message, or noExempt
 }
+
+// noExempt is MemoryShare.exemptSize while the client holds no message outside the budget.
+const noExempt = -1
 
 // NewShare returns the quota for a new client.
 func (m *Memory) NewShare() *MemoryShare {
-	return &MemoryShare{small: m.small.NewShare(), large: m.large.NewShare(), exempt: -1}
+	return &MemoryShare{small: m.small.NewShare(), large: m.large.NewShare(), exemptSize: noExempt}
 }
 
 // Acquire reserves memory for a message of n bytes. It blocks until the memory is available, or ctx
@@ -76,10 +81,10 @@ func (s *MemoryShare) Release(n int) {
 func (s *MemoryShare) takeExempt(n int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.exempt >= 0 || n > maxExempt {
+	if s.exemptSize >= 0 || n > maxExempt {
 		return false
 	}
-	s.exempt = n
+	s.exemptSize = n
 	return true
 }
 
@@ -88,10 +93,10 @@ func (s *MemoryShare) takeExempt(n int) bool {
 func (s *MemoryShare) releaseExempt(n int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.exempt != n {
+	if s.exemptSize != n {
 		return false
 	}
-	s.exempt = -1
+	s.exemptSize = noExempt
 	return true
 }
 

@@ -14,21 +14,22 @@ import (
 // Pool is a weighted semaphore that clients use through their shares. It is safe for concurrent
 // use.
 type Pool struct {
-	total, share int64
-	free         []*semaphore.Weighted // this pool's semaphore, followed by its parents' semaphores
-	held         atomic.Int64
+	total      int64                 // capacity
+	perClient  int64                 // the most that one client may hold
+	semaphores []*semaphore.Weighted // this pool's semaphore, followed by its parents' semaphores
+	held       atomic.Int64
 }
 
 // NewPool returns a pool with the capacity total, of which one client may hold at most share.
 func NewPool(total, share int64) *Pool {
-	return &Pool{total: total, share: min(share, total), free: []*semaphore.Weighted{semaphore.NewWeighted(total)}}
+	return &Pool{total: total, perClient: min(share, total), semaphores: []*semaphore.Weighted{semaphore.NewWeighted(total)}}
 }
 
 // Half returns a child pool for one of several groups of clients. The child draws from p, and is
 // limited to half of p. One client may hold at most share.
 func (p *Pool) Half(share int64) *Pool {
 	half := NewPool((p.total+1)/2, share)
-	half.free = append(half.free, p.free...)
+	half.semaphores = append(half.semaphores, p.semaphores...)
 	return half
 }
 
@@ -37,55 +38,55 @@ func (p *Pool) Held() int64 { return p.held.Load() }
 
 // Share is one client's quota of a pool. It is safe for concurrent use.
 type Share struct {
-	pool *Pool
-	free []*semaphore.Weighted // the client's semaphore, followed by the pools' semaphores
+	pool       *Pool
+	semaphores []*semaphore.Weighted // the client's semaphore, followed by the pools' semaphores
 }
 
 // NewShare returns the quota for a new client.
 func (p *Pool) NewShare() *Share {
-	return &Share{pool: p, free: append([]*semaphore.Weighted{semaphore.NewWeighted(p.share)}, p.free...)}
+	return &Share{pool: p, semaphores: append([]*semaphore.Weighted{semaphore.NewWeighted(p.perClient)}, p.semaphores...)}
 }
 
 // Acquire acquires n units, and blocks until they are free or ctx is done. A request for more than
 // the share is reduced to the whole share, so it waits until the client holds nothing else.
 func (s *Share) Acquire(ctx context.Context, n int) error {
-	c := s.clamp(n)
-	for i, free := range s.free {
-		if err := free.Acquire(ctx, c); err != nil {
-			release(s.free[:i], c)
+	units := s.clamp(n)
+	for i, sem := range s.semaphores {
+		if err := sem.Acquire(ctx, units); err != nil {
+			release(s.semaphores[:i], units)
 			return err
 		}
 	}
-	s.pool.held.Add(c)
+	s.pool.held.Add(units)
 	return nil
 }
 
 // TryAcquire is like Acquire, but returns false instead of blocking.
 func (s *Share) TryAcquire(n int) bool {
-	c := s.clamp(n)
-	for i, free := range s.free {
-		if !free.TryAcquire(c) {
-			release(s.free[:i], c)
+	units := s.clamp(n)
+	for i, sem := range s.semaphores {
+		if !sem.TryAcquire(units) {
+			release(s.semaphores[:i], units)
 			return false
 		}
 	}
-	s.pool.held.Add(c)
+	s.pool.held.Add(units)
 	return true
 }
 
 // Release undoes a successful Acquire or TryAcquire with the same n.
 func (s *Share) Release(n int) {
-	c := s.clamp(n)
-	s.pool.held.Add(-c)
-	release(s.free, c)
+	units := s.clamp(n)
+	s.pool.held.Add(-units)
+	release(s.semaphores, units)
 }
 
 // release releases the outermost pool first, so that a waiter that is woken by its own share also
 // finds capacity in the pool.
-func release(free []*semaphore.Weighted, n int64) {
-	for i := len(free) - 1; i >= 0; i-- {
-		free[i].Release(n)
+func release(semaphores []*semaphore.Weighted, n int64) {
+	for i := len(semaphores) - 1; i >= 0; i-- {
+		semaphores[i].Release(n)
 	}
 }
 
-func (s *Share) clamp(n int) int64 { return min(int64(n), s.pool.share) }
+func (s *Share) clamp(n int) int64 { return min(int64(n), s.pool.perClient) }

@@ -38,7 +38,8 @@ func plan(limit int) Limits {
 	free := max(limit-reserve, 16)
 	arriving := min(free/8, maxArriving)
 	http := min(max(free/16, 2), maxHTTP)
-	return Limits{Clients: free / 2, Arriving: arriving, HTTP: http, Tables: free - free/2 - arriving - http}
+	clients := free / 2
+	return Limits{Clients: clients, Arriving: arriving, HTTP: http, Tables: free - clients - arriving - http}
 }
 
 // PerNode is the number of descriptors that each node always has open: the files of its Raft log

@@ -133,7 +133,8 @@ func MatchContext(ctx context.Context, err error) error {
 		return err
 	}
 	cause := ContextError(ctx)
-	hasCause, hasErr := errors.Is(err, cause) || errors.Is(err, context.Cause(ctx)), errors.Is(err, ctx.Err())
+	hasCause := errors.Is(err, cause) || errors.Is(err, context.Cause(ctx))
+	hasErr := errors.Is(err, ctx.Err())
 	switch {
 	case hasCause && !hasErr:
 		return &alsoMatches{err, ctx.Err()}

@@ -44,8 +44,8 @@ var Bounds = [...]time.Duration{
 // Histogram is a cumulative histogram of durations. It is safe for concurrent use. The zero value
 // is ready to use.
 type Histogram struct {
-	sum atomic.Int64
-	all [len(Bounds) + 1]atomic.Uint64 // count per bucket; the last bucket is unbounded
+	sum    atomic.Int64
+	counts [len(Bounds) + 1]atomic.Uint64 // count per bucket; the last bucket is unbounded
 }
 
 // Add records n operations, each with the duration took.
@@ -55,7 +55,7 @@ func (h *Histogram) Add(took time.Duration, n uint32) {
 	for bound < len(Bounds) && took > Bounds[bound] {
 		bound++
 	}
-	h.all[bound].Add(uint64(n))
+	h.counts[bound].Add(uint64(n))
 }
 
 // Sum returns the sum of all recorded durations.
@@ -64,10 +64,10 @@ func (h *Histogram) Sum() time.Duration { return time.Duration(h.sum.Load()) }
 // Counts returns the number of operations, and how many of them did not exceed each of Bounds.
 func (h *Histogram) Counts() (all uint64, within [len(Bounds)]uint64) {
 	for i := range within {
-		all += h.all[i].Load()
+		all += h.counts[i].Load()
 		within[i] = all
 	}
-	return all + h.all[len(Bounds)].Load(), within
+	return all + h.counts[len(Bounds)].Load(), within
 }
 
 // counter packs a count into its low 32 bits, and the count's epoch into its high 32 bits. The
@@ -134,7 +134,8 @@ func (w *Window) Quantiles(qs ...float64) []time.Duration {
 		}
 	}
 	out := make([]time.Duration, len(qs))
-	seen, next := uint64(0), 0
+	seen := uint64(0) // durations in the buckets so far
+	next := 0         // index in qs of the next quantile to find
 	for b, n := range counts {
 		seen += n
 		for next < len(qs) && n > 0 && seen > uint64(qs[next]*float64(total-1)) {
@@ -151,7 +152,8 @@ func bucketOf(n uint64) int {
 		return int(n)
 	}
 	shift := bits.Len64(n) - 1 - subBits
-	return (shift+1)<<subBits | int(n>>shift)&(1<<subBits-1)
+	subBucket := int(n>>shift) & (1<<subBits - 1) // the subBits bits below the highest bit
+	return (shift+1)<<subBits | subBucket
 }
 
 // bucketLimit returns the greatest number in a bucket.
@@ -160,6 +162,8 @@ func bucketLimit(bucket int) uint64 {
 	if shift < 0 {
 		return uint64(bucket)
 	}
-	low := uint64(1<<subBits|bucket&(1<<subBits-1)) << shift
-	return low + 1<<shift - 1
+	subBucket := bucket & (1<<subBits - 1)
+	low := uint64(1<<subBits|subBucket) << shift // the least number in the bucket
+	width := uint64(1) << shift
+	return low + width - 1
 }

@@ -9,12 +9,12 @@ import (
 // to break down the time of a slow request. It is safe for concurrent use. The zero value is ready
 // to use, and starts without a leader.
 type History struct {
-	mu        sync.Mutex
-	periods   [32]span // ring of the periods in which the node had a leader
-	last      int      // index of the newest period, which is open while hasLeader is set
-	hasLeader bool
-	batches   [128]batch // ring of the most recently applied batches
-	next      int        // next index to write in batches
+	mu           sync.Mutex
+	periods      [32]span // ring of the periods in which the node had a leader
+	newestPeriod int      // index of the newest period, which is open while hasLeader is set
+	hasLeader    bool
+	batches      [128]batch // ring of the most recently applied batches
+	nextBatch    int        // next index to write in batches
 }
 
 type span struct{ from, to time.Time }
@@ -37,10 +37,10 @@ func (h *History) Leader(known bool) {
 	now := time.Now()
 	h.hasLeader = known
 	if known {
-		h.last = (h.last + 1) % len(h.periods)
-		h.periods[h.last] = span{from: now}
+		h.newestPeriod = (h.newestPeriod + 1) % len(h.periods)
+		h.periods[h.newestPeriod] = span{from: now}
 	} else {
-		h.periods[h.last].to = now
+		h.periods[h.newestPeriod].to = now
 	}
 }
 
@@ -49,8 +49,8 @@ func (h *History) Leader(known bool) {
 func (h *History) Applied(first, last uint64, logged, begun time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.batches[h.next] = batch{first, last, logged, span{begun, time.Now()}}
-	h.next = (h.next + 1) % len(h.batches)
+	h.batches[h.nextBatch] = batch{first: first, last: last, logged: logged, applied: span{from: begun, to: time.Now()}}
+	h.nextBatch = (h.nextBatch + 1) % len(h.batches)
 }
 
 // Times is the breakdown of a request's duration.
@@ -73,10 +73,10 @@ func (h *History) Of(took time.Duration, index uint64, mayBeLogged bool) Times {
 	t := Times{Leader: took - h.withLeader(request)}
 	rest := took - t.Leader
 	if b, found := h.batchOf(index); found {
-		t.Apply = min(b.applied.within(request), rest)
+		t.Apply = min(b.applied.overlap(request), rest)
 		rest -= t.Apply
 		if !b.logged.IsZero() && !b.logged.After(b.applied.from) { // otherwise the leader's clock is ahead
-			t.Commit = min(span{b.logged, b.applied.from}.within(request), rest)
+			t.Commit = min(span{b.logged, b.applied.from}.overlap(request), rest)
 			t.Queue = rest - t.Commit
 			return t
 		}
@@ -91,11 +91,11 @@ func (h *History) Of(took time.Duration, index uint64, mayBeLogged bool) Times {
 
 // withLeader returns for how much of s the node had a leader.
 func (h *History) withLeader(s span) (with time.Duration) {
-	for i, led := range h.periods {
-		if h.hasLeader && i == h.last {
-			led.to = s.to
+	for i, period := range h.periods {
+		if h.hasLeader && i == h.newestPeriod {
+			period.to = s.to
 		}
-		with += led.within(s)
+		with += period.overlap(s)
 	}
 	return with
 }
@@ -109,8 +109,8 @@ func (h *History) batchOf(index uint64) (batch, bool) {
 	return batch{}, false
 }
 
-// within returns the length of the overlap of s and other.
-func (s span) within(other span) time.Duration {
+// overlap returns the length of the overlap of s and other.
+func (s span) overlap(other span) time.Duration {
 	if s.from.Before(other.from) {
 		s.from = other.from
 	}

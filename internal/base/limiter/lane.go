@@ -25,8 +25,8 @@ type Lane struct {
 	start          time.Time
 	lastForeground atomic.Int64 // start of the latest foreground operation, in ns since start; 0 if never
 
-	mu      sync.Mutex
-	waiting int // total size of the waiting operations
+	mu          sync.Mutex
+	waitingSize int // total size of the waiting operations
 }
 
 // idleAfter is the time without foreground operations after which a lane stops throttling.
@@ -77,7 +77,8 @@ func (l *Lane) Begin(ctx context.Context, size, slots int) (end func(), err erro
 	if l.foregroundIdle() {
 		return func() {}, nil
 	}
-	taken, arrived := int64(min(slots, l.config.Slots)), time.Now()
+	taken := int64(min(slots, l.config.Slots))
+	arrived := time.Now()
 	if err := l.acquireSlots(ctx, size, taken); err != nil {
 		return nil, err
 	}
@@ -94,7 +95,8 @@ func (l *Lane) Begin(ctx context.Context, size, slots int) (end func(), err erro
 			return
 		}
 		pause := time.Duration(l.config.Pause) * (time.Since(l.start) - begun)
-		if waitedTooLong || time.Duration(l.lastForeground.Load()) < begun {
+		noForegroundSince := time.Duration(l.lastForeground.Load()) < begun
+		if waitedTooLong || noForegroundSince {
 			pause = 0
 		}
 		l.releaseAfter(pause, release)
@@ -125,15 +127,15 @@ func (l *Lane) acquireSlots(ctx context.Context, size int, slots int64) error {
 func (l *Lane) enqueue(size int) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.waiting > 0 && l.waiting+size > l.config.MaxQueued {
+	if l.waitingSize > 0 && l.waitingSize+size > l.config.MaxQueued {
 		return false
 	}
-	l.waiting += size
+	l.waitingSize += size
 	return true
 }
 
 func (l *Lane) dequeue(size int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.waiting -= size
+	l.waitingSize -= size
 }

@@ -40,7 +40,8 @@ func (l *Limiter) Begin(ctx context.Context) error {
 		return nil
 	}
 	granted := make(chan struct{})
-	waiter, ended := l.waiting.PushBack(granted), l.ended
+	waiter := l.waiting.PushBack(granted)
+	endedBefore := l.ended
 	l.mu.Unlock()
 
 	check := time.NewTicker(l.timeout)
@@ -52,18 +53,18 @@ func (l *Limiter) Begin(ctx context.Context) error {
 		case <-ctx.Done():
 			return l.abandonWait(waiter, ctx.Err())
 		case <-check.C:
-			now := l.Ended()
-			if now == ended {
+			endedNow := l.Ended()
+			if endedNow == endedBefore { // no operation has finished for a whole timeout
 				return l.abandonWait(waiter, ErrStuck)
 			}
-			ended = now
+			endedBefore = endedNow
 		}
 	}
 }
 
-// abandonWait removes a waiter from the queue, and returns the error why. If the waiter has just
-// been granted a slot, abandonWait returns nil instead.
-func (l *Limiter) abandonWait(waiter *list.Element, why error) error {
+// abandonWait removes a waiter from the queue, and returns reason. If the waiter has just been
+// granted a slot, abandonWait returns nil instead.
+func (l *Limiter) abandonWait(waiter *list.Element, reason error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	select {
@@ -71,7 +72,7 @@ func (l *Limiter) abandonWait(waiter *list.Element, why error) error {
 		return nil
 	default:
 		l.waiting.Remove(waiter)
-		return why
+		return reason
 	}
 }
 

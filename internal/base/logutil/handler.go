@@ -46,16 +46,17 @@ type entry interface {
 	reportDropped(entries uint64) // logs how many entries were dropped after this entry
 }
 
-// line is a queued slog record.
-type line struct {
+// queuedRecord is an slog record that waits to be passed to its handler.
+type queuedRecord struct {
 	to     slog.Handler
 	ctx    context.Context
 	record slog.Record
 }
 
-func (l line) write() { _ = l.to.Handle(l.ctx, l.record) } // ignores the error, as slog.Logger does
+// write ignores the handler's error, as slog.Logger does.
+func (l queuedRecord) write() { _ = l.to.Handle(l.ctx, l.record) }
 
-func (l line) reportDropped(lines uint64) {
+func (l queuedRecord) reportDropped(lines uint64) {
 	r := slog.NewRecord(time.Now(), slog.LevelWarn, "log lines were dropped: the log handler was too slow", 0)
 	r.AddAttrs(slog.Uint64("lines", lines))
 	_ = l.to.Handle(l.ctx, r)
@@ -82,12 +83,12 @@ func (h *AsyncHandler) WithGroup(name string) slog.Handler {
 
 // Handle implements slog.Handler. It never fails.
 func (h *AsyncHandler) Handle(ctx context.Context, r slog.Record) error {
-	own := slog.NewRecord(r.Time, r.Level, r.Message, r.PC)
+	frozen := slog.NewRecord(r.Time, r.Level, r.Message, r.PC)
 	r.Attrs(func(a slog.Attr) bool {
-		own.AddAttrs(freeze(a))
+		frozen.AddAttrs(freeze(a))
 		return true
 	})
-	h.add(line{h.to, context.WithoutCancel(ctx), own})
+	h.add(queuedRecord{h.to, context.WithoutCancel(ctx), frozen})
 	return nil
 }
 
@@ -153,11 +154,13 @@ func (q *queue) run() {
 func (q *queue) take() (entries []entry, dropped uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	entries, q.waiting = q.waiting, nil
+	entries = q.waiting
+	q.waiting = nil
 	if entries == nil {
 		close(q.idle)
 	}
-	dropped, q.reported = q.dropped-q.reported, q.dropped
+	dropped = q.dropped - q.reported
+	q.reported = q.dropped
 	return entries, dropped
 }
 

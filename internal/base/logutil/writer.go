@@ -27,16 +27,18 @@ func (w *AsyncWriter) Unwrap() io.Writer { return w.to }
 
 // Write implements io.Writer.
 func (w *AsyncWriter) Write(p []byte) (int, error) {
-	w.add(text{w, bytes.Clone(p)})
+	w.add(queuedWrite{w, bytes.Clone(p)})
 	return len(p), nil
 }
 
-// text holds the data of one call of Write.
-type text struct {
-	to      *AsyncWriter
+// queuedWrite holds the data of one call of Write.
+type queuedWrite struct {
+	writer  *AsyncWriter
 	content []byte
 }
 
-func (t text) write() { _, _ = t.to.to.Write(t.content) }
+func (q queuedWrite) write() { _, _ = q.writer.to.Write(q.content) }
 
-func (t text) reportDropped(calls uint64) { fmt.Fprintf(t.to.to, t.to.droppedFormat, calls) }
+func (q queuedWrite) reportDropped(calls uint64) {
+	fmt.Fprintf(q.writer.to, q.writer.droppedFormat, calls)
+}

@@ -45,10 +45,10 @@ func (s *Coalescer[T]) DoWhile(ctx context.Context, beforeWait func()) (T, error
 		c = &call[T]{done: make(chan struct{})}
 		s.next = c
 	}
-	first := !s.running
+	wasIdle := !s.running
 	s.running = true
 	s.mu.Unlock()
-	if first && !s.wg.Go(s.work) {
+	if wasIdle && !s.wg.Go(s.work) {
 		s.work() // the owner has stopped, so the run's context is already canceled
 	}
 	if beforeWait != nil {

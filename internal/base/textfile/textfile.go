@@ -21,8 +21,9 @@ func IsUTF16(line []byte) bool {
 		return bytes.IndexByte(line, 0) >= 0 // otherwise a binary key
 	}
 	ascii := func(c byte) bool { return c == '\t' || ' ' <= c && c <= '~' }
-	return len(line) >= 4 && (ascii(line[0]) && line[1] == 0 && ascii(line[2]) && line[3] == 0 ||
-		line[0] == 0 && ascii(line[1]) && line[2] == 0 && ascii(line[3]))
+	littleEndian := len(line) >= 4 && ascii(line[0]) && line[1] == 0 && ascii(line[2]) && line[3] == 0
+	bigEndian := len(line) >= 4 && line[0] == 0 && ascii(line[1]) && line[2] == 0 && ascii(line[3])
+	return littleEndian || bigEndian
 }
 
 // ErrBareCR means that a text has the line ends of classic Mac OS, as Excel's "CSV (Macintosh)"

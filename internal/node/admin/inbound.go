@@ -164,7 +164,7 @@ func (l *Leader) checkInbound(ctx context.Context) (blocked []string, nextLeader
 			voters = append(voters, string(s.ID))
 		}
 	}
-	total := len(voters) + len(unreachable) + 1
+	total := len(voters) + len(unreachable) + 1 // with this node
 	if total < 3 {
 		return nil, "" // no other voter could form a quorum without this node
 	}

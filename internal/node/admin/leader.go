@@ -91,9 +91,10 @@ func (l *Leader) Do(ctx context.Context, c membership.Change) error {
 		return errs.ContextError(ctx)
 	}
 	for try := 0; ; try++ {
-		changed := l.config.Replica.LeaderChanged()
-		if transferLacksLeader(c) {
-			// This node may not know the current leader yet. A read index ensures that it does.
+		leaderChanged := l.config.Replica.LeaderChanged()
+		if isTransferWithoutOldLeader(c) {
+			// A transfer to any voter must name the leader that is to step down, or a retry would
+			// transfer the leadership again. A read index ensures that this node knows that leader.
 			if _, err := l.config.Replica.ReadIndex(ctx, replica.ByHeartbeats); err != nil {
 				return err
 			}
@@ -110,21 +111,21 @@ func (l *Leader) Do(ctx context.Context, c membership.Change) error {
 		if !retryable.noEffect {
 			c.Again = true // the retry must succeed even if this attempt has made the change
 		}
-		stop := l.config.Replica.PauseForLeader(ctx, try, changed)
+		giveUp := l.config.Replica.PauseForLeader(ctx, try, leaderChanged)
 		removesSelf := c.Op == membership.OpLeave && c.Address == l.config.Address
 		switch {
-		case stop == nil: // retry
+		case giveUp == nil: // retry
 		case removesSelf && errors.Is(context.Cause(l.config.Life.Context), errs.ErrNodeRemoved):
 			return nil // this node learned of its removal before the reply arrived
 		default:
-			return session.GaveUp(stop, retryable.error)
+			return session.GaveUp(giveUp, retryable.error)
 		}
 	}
 }
 
-// transferLacksLeader reports whether c transfers the leadership to any voter, but does not yet
-// name the leader that must step down. Without that name, a retry would transfer it again.
-func transferLacksLeader(c membership.Change) bool {
+// isTransferWithoutOldLeader reports whether c transfers the leadership to any voter, but does not
+// yet name the leader that must step down. Without that name, a retry would transfer it again.
+func isTransferWithoutOldLeader(c membership.Change) bool {
 	return c.Op == membership.OpTransfer && c.Address == "" && c.From == ""
 }
 
@@ -140,7 +141,7 @@ func (e retryableError) Unwrap() error { return e.error }
 // tryChange makes one attempt at a change, on this node or by a request to the leader. It returns a
 // retryableError if another attempt may succeed.
 func (l *Leader) tryChange(ctx context.Context, c membership.Change) error {
-	if transferLacksLeader(c) {
+	if isTransferWithoutOldLeader(c) {
 		return retryableError{error: errs.ErrNoLeader, noEffect: true}
 	}
 	err := l.config.Replica.AtLeader(ctx, func(ctx context.Context) error {

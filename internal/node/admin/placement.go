@@ -144,7 +144,8 @@ func (p *placer) place(ctx context.Context, c placement.Change) error {
 // leadership if the other voters cannot connect to this node.
 func (l *Leader) Run(ctx context.Context, c *placement.Controller) {
 	var loops sync.WaitGroup
-	loops.Go(func() { c.Run(ctx, &placer{leader: l}, max(l.config.HeartbeatTimeout, 10*time.Millisecond)) })
+	placementInterval := max(l.config.HeartbeatTimeout, 10*time.Millisecond)
+	loops.Go(func() { c.Run(ctx, &placer{leader: l}, placementInterval) })
 	loops.Go(func() { l.watchPendingVoters(ctx) })
 	loops.Go(func() { l.watchInbound(ctx) })
 	loops.Wait()

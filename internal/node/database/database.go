@@ -64,9 +64,9 @@ type Database struct {
 
 	ProcessViews, ClientViews openviews.Set // open views of in-process callers, and of remote clients
 
-	config       Config
-	created      time.Time
-	lastPosition atomic.Pointer[feed.Position] // caches the latest result of hashAt
+	config     Config
+	created    time.Time
+	cachedHash atomic.Pointer[feed.Position] // caches the latest result of hashAt
 }
 
 // Parts holds the components that exist only after the node has started. No operation runs before

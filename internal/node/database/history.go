@@ -53,11 +53,11 @@ func (h history) Read(index uint64) (*feed.Commit, error) {
 	if err != nil || c.Kind != command.KindWrite {
 		return nil, err
 	}
-	known, err := h.State.ClearSkippedWrites(index, c.Writes)
+	effectsKnown, err := h.State.ClearSkippedWrites(index, c.Writes) // zeroes writes without effect
 	if err != nil {
 		return nil, ReadError(err)
 	}
-	if !known {
+	if !effectsKnown {
 		return nil, &feed.CompactedError{Wanted: index}
 	}
 	previous, hasPrevious, err := h.State.Previous(index)
@@ -181,7 +181,7 @@ func (h history) hashAt(index uint64) (uint64, error) {
 		return 0, err
 	}
 	defer h.config.Life.Done()
-	cached := h.lastPosition.Load() // an idle node is asked for the same position repeatedly
+	cached := h.cachedHash.Load() // an idle node is asked for the same position repeatedly
 	hash := uint64(0)
 	for i := index; i > 0 && hash == 0; i-- {
 		if cached != nil && cached.Index == i {
@@ -196,7 +196,7 @@ func (h history) hashAt(index uint64) (uint64, error) {
 		}
 		hash = hashOf(&entry)
 	}
-	h.lastPosition.Store(&feed.Position{Index: index, Hash: hash})
+	h.cachedHash.Store(&feed.Position{Index: index, Hash: hash})
 	return hash, nil
 }
 

@@ -52,9 +52,9 @@ type Watch interface {
 type watch struct {
 	*Handle
 	ranges             []util.Range
-	progress           time.Duration // requested interval between progress notifications
-	previous           bool          // the caller wants previous values
-	progressViaCurrent bool          // the caller polls Current for notifications while Next blocks
+	requestedInterval  time.Duration // requested interval between progress notifications
+	wantsPrevious      bool          // the caller wants previous values
+	callerPollsCurrent bool          // the caller polls Current for notifications while Next blocks
 	changes            *feed.Watcher // nil before Begin
 
 	lastNotified  atomic.Int64  // time of the last notification, from Next or Current, since Database.created
@@ -65,7 +65,13 @@ type watch struct {
 
 // Watch returns a new watch. The caller must call Begin first, and Close at the end.
 func (h *Handle) Watch(r protocol.WatchRequest) Watch {
-	return &watch{Handle: h, ranges: r.Ranges, progress: r.Progress, previous: r.Previous, progressViaCurrent: r.Marks}
+	return &watch{
+		Handle:             h,
+		ranges:             r.Ranges,
+		requestedInterval:  r.Progress,
+		wantsPrevious:      r.Previous,
+		callerPollsCurrent: r.Marks,
+	}
 }
 
 // Latest returns a watch position that includes every write that was acknowledged anywhere in the
@@ -80,7 +86,7 @@ func (h *Handle) Latest(ctx context.Context) (feed.Position, error) {
 // checkPrevious returns an error if the caller wants previous values, but the cluster does not keep
 // them for the watched ranges, or c was written without them.
 func (w *watch) checkPrevious(c feed.Commit) error {
-	if !w.previous {
+	if !w.wantsPrevious {
 		return nil
 	}
 	for _, r := range w.ranges {
@@ -164,7 +170,7 @@ func (w *watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error)
 		switch {
 		case w.notifyIndex > 0: // a notification is pending, so do not wait for new changes
 			timeout = 0
-		case w.progressViaCurrent: // Current provides the notifications while Next blocks
+		case w.callerPollsCurrent: // Current provides the notifications while Next blocks
 			timeout = feed.Never
 		}
 		c, err = w.changes.Next(ctx, timeout, w.notifyIndex)
@@ -237,11 +243,11 @@ func (w *watch) untilNotification() time.Duration {
 	}
 	dueAt := w.lastDelivered + interval
 	switch {
-	case w.progressViaCurrent:
+	case w.callerPollsCurrent:
 		// Current yields no notification while changes keep arriving. Next then sends one itself, a
 		// quarter of an interval late.
 		return dueAt + interval/4 - now
-	case w.progress < DefaultProgress: // short intervals are not aligned
+	case w.requestedInterval < DefaultProgress: // short intervals are not aligned
 		return dueAt - now
 	}
 	// Round up, so that the notifications of many watches share one read index request.
@@ -251,11 +257,11 @@ func (w *watch) untilNotification() time.Duration {
 // interval returns the time between progress notifications. It is longer than the caller requested
 // if the node has many watches.
 func (w *watch) interval() time.Duration {
-	if w.progress < DefaultProgress {
-		return w.progress
+	if w.requestedInterval < DefaultProgress {
+		return w.requestedInterval
 	}
 	throttled := time.Duration(w.Feed.Watchers()) * time.Second / notificationsPerSecond
-	return max(w.progress, min(throttled, longestInterval))
+	return max(w.requestedInterval, min(throttled, longestInterval))
 }
 
 // noteNotified records that Next or Begin is returning a progress notification.
@@ -268,7 +274,7 @@ func (w *watch) noteNotified() {
 // A watch that has returned all changes up to notifyIndex has seen every write that was
 // acknowledged before the call.
 func (w *watch) scheduleNotification(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, max(w.progress, w.config.RPCTimeout))
+	ctx, cancel := context.WithTimeout(ctx, max(w.requestedInterval, w.config.RPCTimeout))
 	defer cancel()
 	if w.Await(replica.ResetClientWait(ctx), protocol.LinearizableReads) != nil {
 		return false
@@ -296,8 +302,8 @@ func (w *watch) Current(ctx context.Context, index uint64) (bool, error) {
 	// The caller polls at its requested interval or slightly faster, even when this node throttles
 	// notifications. So it soon notices if this node is partitioned.
 	sinceNotified := time.Since(w.created) - time.Duration(w.lastNotified.Load())
-	notDueYet := sinceNotified < w.interval()-w.progress/2 // half a poll early is close enough
-	throttled := w.interval() > w.progress
+	notDueYet := sinceNotified < w.interval()-w.requestedInterval/2 // half a poll early is close enough
+	throttled := w.interval() > w.requestedInterval
 	if throttled && notDueYet || !w.changes.Current(ctx, index) {
 		return false, nil
 	}
@@ -317,7 +323,7 @@ func (w *watch) contextError(ctx context.Context) error {
 
 // sleepOneInterval waits for the progress interval, or until ctx is done or the node stops.
 func (w *watch) sleepOneInterval(ctx context.Context) {
-	timer := time.NewTimer(w.progress)
+	timer := time.NewTimer(w.requestedInterval)
 	defer timer.Stop()
 	select {
 	case <-timer.C:
@@ -369,7 +375,8 @@ func (w *watch) Rewind(after uint64) error {
 }
 
 func (w *watch) rewind(after uint64) {
-	w.deferred, w.notifyIndex = nil, 0
+	w.deferred = nil
+	w.notifyIndex = 0
 	w.changes.Rewind(after)
 }
 

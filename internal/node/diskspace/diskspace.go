@@ -44,7 +44,10 @@ func Reserve(logStep, state int64) int64 {
 
 // Floor returns a node's floor: the log's next growth step, the store's unflushed bytes, and a
 // margin for metadata and snapshot markers.
-func Floor(logStep, unflushed int64) int64 { return logStep + unflushed + 256<<10 }
+func Floor(logStep, unflushed int64) int64 {
+	const margin = 256 << 10
+	return logStep + unflushed + margin
+}
 
 // Low reports whether it is time to warn: the free space is below twice the reserve.
 func (r Report) Low() bool { return r.Free < 2*r.Reserve }

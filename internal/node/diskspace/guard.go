@@ -20,9 +20,9 @@ const (
 	// A voter is polled early once 1/pollFraction of its space above the threshold has been logged,
 	// because a fast disk can fill within pollInterval.
 	pollFraction = 16
-	// copies is how many times a logged byte is stored: once in the log, and once in the state
-	// store.
-	copies = 2
+	// copiesOnDisk is how many times a logged byte is stored: once in the log, and once in the
+	// state store.
+	copiesOnDisk = 2
 	// maxWait bounds how long a command waits for current reports before it is refused.
 	maxWait = 250 * time.Millisecond
 	// floorWait bounds how long a deletion waits for log truncation and compaction to free space.
@@ -46,10 +46,10 @@ type Config struct {
 type Guard struct {
 	config Config
 
-	mu      sync.Mutex
-	logged  int64 // total bytes of all admitted commands
-	voters  map[string]*voter
-	changed chan struct{} // closed when a poll finishes
+	mu          sync.Mutex
+	loggedBytes int64 // total bytes of all admitted commands
+	voters      map[string]*voter
+	pollDone    chan struct{} // closed when a poll finishes
 	// Fast path: commands are admitted without checking the voters until logged reaches
 	// fastPathLimit, or until the time fastPathUntil. A limit of 0 disables the fast path.
 	fastPathLimit int64
@@ -70,16 +70,16 @@ func bulkFloor(r Report) int64   { return r.Floor + r.Compaction }
 // voter is the leader's view of one voter's disk. The zero value counts as having enough space.
 type voter struct {
 	report         Report
-	loggedAtReport int64     // Guard.logged when report was requested
+	loggedAtReport int64     // Guard.loggedBytes when report was requested
 	polledAt       time.Time // when the latest poll started
-	loggedAtPoll   int64     // Guard.logged at polledAt
+	loggedAtPoll   int64     // Guard.loggedBytes at polledAt
 	polling        bool
 	unreachable    bool // the latest poll has failed
 }
 
 // NewGuard returns a guard that has no reports yet.
 func NewGuard(c Config) *Guard {
-	return &Guard{config: c, voters: map[string]*voter{}, changed: make(chan struct{}), spent: budget{}}
+	return &Guard{config: c, voters: map[string]*voter{}, pollDone: make(chan struct{}), spent: budget{}}
 }
 
 // Admit accounts for a command of size bytes that is about to be logged, or returns an
@@ -92,12 +92,12 @@ func (g *Guard) Admit(ctx context.Context, size int, cost func() Cost) error {
 	case !c.writes: // a tiny command, such as opening a session, is always admitted
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		g.logged += int64(size)
+		g.loggedBytes += int64(size)
 		return nil
 	case c.data || !g.spend(c): // user data, or control records beyond their budget
 		return g.admitData(ctx, int64(size))
 	}
-	return g.admitExempt(ctx, int64(size))
+	return g.admitIntoReserve(ctx, int64(size))
 }
 
 // admitData admits a command that adds data. It waits briefly for fresh reports before it rejects
@@ -123,9 +123,9 @@ func (g *Guard) admitData(ctx context.Context, size int64) error {
 	}
 }
 
-// admitExempt admits deletions and control records, which may use the reserve. It waits up to
+// admitIntoReserve admits deletions and control records, which may use the reserve. It waits up to
 // floorWait until they fit above the floor.
-func (g *Guard) admitExempt(ctx context.Context, size int64) error {
+func (g *Guard) admitIntoReserve(ctx context.Context, size int64) error {
 	minFree := floor
 	if size >= bulkSize {
 		minFree = bulkFloor
@@ -168,8 +168,8 @@ func (g *Guard) tryAdmit(size int64, minFree threshold) (pollDone <-chan struct{
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now := time.Now()
-	if g.logged+size < g.fastPathLimit && now.Before(g.fastPathUntil) {
-		g.logged += size
+	if g.loggedBytes+size < g.fastPathLimit && now.Before(g.fastPathUntil) {
+		g.loggedBytes += size
 		return nil, nil
 	}
 	g.syncVoters(g.config.Voters())
@@ -181,7 +181,7 @@ func (g *Guard) tryAdmit(size int64, minFree threshold) (pollDone <-chan struct{
 		// An unreachable voter may have recovered, so its poll is worth a short wait.
 		replyExpected := !v.unreachable || now.Sub(v.polledAt) < maxWait
 		if v.polling && replyExpected {
-			pollDone = g.changed
+			pollDone = g.pollDone
 		}
 	}
 	if g.fullVoters(size, reserve) == nil {
@@ -191,7 +191,7 @@ func (g *Guard) tryAdmit(size int64, minFree threshold) (pollDone <-chan struct{
 	}
 	full = g.fullVoters(size, minFree)
 	if full == nil {
-		g.logged += size
+		g.loggedBytes += size
 	}
 	return pollDone, full
 }
@@ -204,7 +204,7 @@ func (g *Guard) fullVoters(size int64, minFree threshold) (full []string) {
 	for address, v := range g.voters {
 		switch {
 		case v.unreachable: // its last report may be outdated
-		case v.belowThreshold(g.logged+size, minFree):
+		case v.belowThreshold(g.loggedBytes+size, minFree):
 			full = append(full, fmt.Sprintf("%s has %v", address, v.report))
 		default:
 			withSpace++
@@ -230,11 +230,11 @@ func (g *Guard) syncVoters(addresses []string) {
 	}
 }
 
-// belowThreshold estimates whether the voter would be below a threshold once Guard.logged has
+// belowThreshold estimates whether the voter would be below a threshold once Guard.loggedBytes has
 // reached logged.
 func (v *voter) belowThreshold(logged int64, minFree threshold) bool {
 	required := minFree(v.report) // 0 if the voter has no such threshold
-	estimatedFree := v.report.Free - copies*(logged-v.loggedAtReport)
+	estimatedFree := v.report.Free - copiesOnDisk*(logged-v.loggedAtReport)
 	return required > 0 && estimatedFree < required
 }
 
@@ -255,14 +255,14 @@ func (v *voter) bytesPerPoll(minFree threshold) int64 {
 // poll is due. The caller holds mu.
 func (g *Guard) pollIfDue(address string, v *voter, now time.Time, size int64, minFree threshold) {
 	bytesPerPoll := v.bytesPerPoll(minFree)
-	loggedSincePoll := g.logged - v.loggedAtPoll
+	loggedSincePoll := g.loggedBytes - v.loggedAtPoll
 	reportIsOld := now.Sub(v.polledAt) >= pollInterval || loggedSincePoll >= bytesPerPoll
 	// Also poll if the report showed enough space, and only the estimate since then says otherwise.
 	reportedSpace := !v.unreachable && v.report.Free > minFree(v.report)
-	fullByEstimate := loggedSincePoll > 0 && reportedSpace && v.belowThreshold(g.logged+size, minFree)
+	fullByEstimate := loggedSincePoll > 0 && reportedSpace && v.belowThreshold(g.loggedBytes+size, minFree)
 	if (reportIsOld || fullByEstimate) && !v.polling {
 		v.polledAt = now
-		v.loggedAtPoll = g.logged
+		v.loggedAtPoll = g.loggedBytes
 		v.polling = g.config.Tasks.Go(func() { g.poll(address, v) })
 	}
 	g.fastPathLimit = min(g.fastPathLimit, v.loggedAtPoll+bytesPerPoll)
@@ -283,6 +283,6 @@ func (g *Guard) poll(address string, v *voter) {
 		v.loggedAtReport = v.loggedAtPoll
 	}
 	g.fastPathLimit = 0 // makes the next command check the new report
-	close(g.changed)
-	g.changed = make(chan struct{})
+	close(g.pollDone)
+	g.pollDone = make(chan struct{})
 }

@@ -24,11 +24,11 @@ type Life struct {
 	phase   Phase
 	started time.Time
 
-	closing atomic.Pointer[string] // description of the step that Stop is waiting for
-	closed  chan struct{}          // closed when the node has stopped
-	result  error                  // result of Stop; set before closed is closed
+	closingStep atomic.Pointer[string] // description of the step that Stop is waiting for
+	closed      chan struct{}          // closed when the node has stopped
+	result      error                  // result of Stop; set before closed is closed
 
-	cause    atomic.Pointer[error] // the fatal error, or nil
+	failure  atomic.Pointer[error] // the fatal error, or nil
 	failed   chan struct{}         // closed when the failure is reported
 	failOnce sync.Once
 	report   func(failure error)
@@ -113,10 +113,10 @@ func (l *Life) BeginStop() (before Phase) {
 }
 
 // SetClosing records a description of the step that Stop is waiting for.
-func (l *Life) SetClosing(what string) { l.closing.Store(&what) }
+func (l *Life) SetClosing(what string) { l.closingStep.Store(&what) }
 
 // Closing returns the description from the last call of SetClosing.
-func (l *Life) Closing() string { return *l.closing.Load() }
+func (l *Life) Closing() string { return *l.closingStep.Load() }
 
 // Close records that everything is closed, and the result of Stop.
 func (l *Life) Close(result error) {
@@ -221,7 +221,7 @@ func (l *Life) Drain(ctx context.Context, limit time.Duration) {
 // Operations return the failure until Stop is called. Only the first call has an effect.
 func (l *Life) Fail(err error) {
 	l.failOnce.Do(func() {
-		l.cause.Store(&err)
+		l.failure.Store(&err)
 		l.report(err)
 		close(l.failed)
 	})
@@ -232,7 +232,7 @@ func (l *Life) Failed() <-chan struct{} { return l.failed }
 
 // Failure returns why the node has stopped itself, nil if it has not.
 func (l *Life) Failure() error {
-	if err := l.cause.Load(); err != nil {
+	if err := l.failure.Load(); err != nil {
 		return *err
 	}
 	return nil

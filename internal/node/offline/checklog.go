@@ -32,7 +32,8 @@ func (c *checker) checkEntries(path string) error {
 		}
 		term = entry.Term
 	}
-	c.report.Term, c.report.LogLastTerm = term, term // the node's term is at least this
+	c.report.LogLastTerm = term
+	c.report.Term = term // a lower bound, until checkTerm reads the stored term
 	return nil
 }
 

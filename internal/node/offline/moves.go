@@ -30,7 +30,8 @@ func badMoves(format string, args ...any) error { return &MovesError{fmt.Sprintf
 // ParseMoves converts a map from old to new addresses to canonical form, and drops the pairs that
 // change nothing. The error is a [*MovesError].
 func ParseMoves(given map[string]string) (Moves, error) {
-	m, targets := Moves{}, map[string]bool{}
+	m := Moves{}
+	targets := map[string]bool{} // the new addresses so far
 	for old, next := range given {
 		from, err := address.Canonical(old)
 		if err != nil {
@@ -96,7 +97,8 @@ func (m Moves) rewriteConfiguration(data []byte) ([]byte, error) {
 	}
 	for i, s := range c.Servers {
 		to := m.newAddress(string(s.ID))
-		c.Servers[i].ID, c.Servers[i].Address = raft.ServerID(to), raft.ServerAddress(to)
+		c.Servers[i].ID = raft.ServerID(to)
+		c.Servers[i].Address = raft.ServerAddress(to)
 	}
 	return raft.EncodeConfiguration(c), nil
 }

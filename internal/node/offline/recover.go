@@ -130,7 +130,10 @@ func planRecovery(s *survey, id wire.ClusterID, now int64) (datadir.Recovery, er
 		return datadir.Recovery{}, notMember("the known members (%s) do not include %s", strings.Join(s.members, ", "), s.address)
 	}
 	return datadir.Recovery{
-		ClusterID: id.String(), Index: startIndex(s.last.Index, s.time, now), Term: s.term + 1,
+		ClusterID: id.String(),
+		Index:     startIndex(s.last.Index, s.time, now),
+		Term:      s.term + 1,
+		// The remaining fields describe the old cluster.
 		OldClusterID: s.clusterID, Members: s.members,
 		LastIndex: s.last.Index, LastTerm: s.last.Term, Applied: s.applied, Unapplied: s.unapplied,
 	}, nil

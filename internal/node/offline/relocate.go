@@ -178,6 +178,7 @@ func (r *relocation) copyVote(old, next *raftlog.Log) error {
 
 // copyLog copies all log entries in batches, with the addresses and the cluster ID rewritten.
 func (r *relocation) copyLog(ctx context.Context, old, next raft.LogStore) error {
+	const maxBatchEntries = 1024
 	var batch []*raft.Log
 	size := 0
 	flush := func() error {
@@ -197,7 +198,7 @@ func (r *relocation) copyLog(ctx context.Context, old, next raft.LogStore) error
 		}
 		batch = append(batch, moved)
 		size += len(moved.Data)
-		if size < statemachine.MaxBatch && len(batch) < 1024 {
+		if size < statemachine.MaxBatch && len(batch) < maxBatchEntries {
 			return nil
 		}
 		return flush()
@@ -283,7 +284,8 @@ func (r *relocation) moveMemberRecords(store *storage.Store, b *storage.Batch) e
 
 // complete replaces the old raft directory with the new directory, and updates the identity.
 func (r *relocation) complete() error {
-	moved, raftDir := r.dir.Path(movedRaft), r.dir.Path("raft")
+	moved := r.dir.Path(movedRaft)
+	raftDir := r.dir.Path("raft")
 	switch _, err := os.Stat(moved); {
 	case err == nil:
 		if err := r.step(func() error { return os.RemoveAll(raftDir) }); err != nil {

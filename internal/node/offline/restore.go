@@ -50,9 +50,10 @@ func Restore(ctx context.Context, dir, address string, b *backup.Reader) (err er
 // may still exist, so the new cluster does not count as its successor.
 func planRestore(m *backup.Manifest, now int64) datadir.Recovery {
 	var id wire.ClusterID
-	rand.Read(id[:]) // never fails, see its documentation
+	rand.Read(id[:])                  // never fails, see its documentation
+	backupTime := max(m.Made, m.Time) // its creation time, or the time of its last entry
 	return datadir.Recovery{
-		ClusterID: id.String(), Index: startIndex(m.Index, max(m.Made, m.Time), now), Term: m.Term + 1,
+		ClusterID: id.String(), Index: startIndex(m.Index, backupTime, now), Term: m.Term + 1,
 		LastIndex: m.Index, LastTerm: m.Term, Applied: m.Index,
 	}
 }
@@ -64,8 +65,8 @@ func importBackup(v disk.Volume, b *backup.Reader) (*storage.Store, error) {
 		return nil, err
 	}
 	name := storage.NewStateName()
-	at := storage.Marker{Position: storage.Position{Index: b.Manifest.Index, Term: b.Manifest.Term}, Applied: b.Manifest.Index}
-	store, err := storage.Import(root, name, nil, b, at)
+	marker := storage.Marker{Position: storage.Position{Index: b.Manifest.Index, Term: b.Manifest.Term}, Applied: b.Manifest.Index}
+	store, err := storage.Import(root, name, nil, b, marker)
 	if err != nil {
 		return nil, backup.Explain(err)
 	}

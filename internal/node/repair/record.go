@@ -43,6 +43,7 @@ func recentRepairs(id datadir.Identity) (recent []string) {
 
 // recordRepair records a repair that has just succeeded, and clears the record of the corruption.
 func recordRepair(id *datadir.Identity) {
-	id.Repairs = strings.Join(append(recentRepairs(*id), strconv.FormatInt(time.Now().Unix(), 10)), " ")
+	repairTimes := append(recentRepairs(*id), strconv.FormatInt(time.Now().Unix(), 10))
+	id.Repairs = strings.Join(repairTimes, " ")
 	id.DamagedState, id.Damage = "", ""
 }

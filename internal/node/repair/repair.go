@@ -52,8 +52,8 @@ type Repair struct {
 	// Load returns an error unless this version can run a state machine on a store.
 	Load func(*storage.Store) error
 
-	history *storage.History // of Old; nil if it cannot be read
-	reached uint64           // the last log index that Old covers; 0 if it cannot be read
+	oldHistory *storage.History // of Old; nil if it cannot be read
+	reached    uint64           // the last log index that Old covers; 0 if it cannot be read
 }
 
 // Run fetches a copy of the state, trying the most up-to-date source first, and makes it the
@@ -140,13 +140,13 @@ func (r *Repair) prepare() error {
 		history, errHistory := r.Old.History()
 		reached, errReached := disk.Reached(r.Old)
 		if errHistory == nil && errReached == nil {
-			r.history = &history
+			r.oldHistory = &history
 			r.reached = reached.Index
 			storeTerm = reached.Term
 		}
 	}
 	last, err := r.Log.LastIndex()
-	if err == nil && last == 0 && r.history == nil {
+	if err == nil && last == 0 && r.oldHistory == nil {
 		return errors.New("the log is empty, so it is unknown what this node has acknowledged")
 	}
 	return errors.Join(err, r.Log.CheckTerm(storeTerm))
@@ -202,8 +202,8 @@ func (r *Repair) verify(next *storage.Store) error {
 	if err != nil {
 		return err
 	}
-	if r.history != nil && r.history.Contradicts(theirs) {
-		return &statemachine.DivergedError{Index: r.history.Applied.Index}
+	if r.oldHistory != nil && r.oldHistory.Contradicts(theirs) {
+		return &statemachine.DivergedError{Index: r.oldHistory.Applied.Index}
 	}
 	return r.Load(next)
 }

@@ -55,7 +55,7 @@ func (r *Replica) awaitPeerApplied(ctx context.Context, peer string) error {
 		return nil
 	}
 	for try := 0; ; try++ {
-		_, err := r.progress.coalescerFor(r, peer).Do(ctx)
+		_, err := r.peerProgress.coalescerFor(r, peer).Do(ctx)
 		if err == nil || r.config.Retry.Pause(ctx, try, nil) != nil {
 			return err
 		}

@@ -83,7 +83,8 @@ func (r *Replica) awaitApplyPause() bool {
 func (r *Replica) awaitCommit(ctx context.Context, leader string) error {
 	pollCtx, cancel := context.WithTimeout(ctx, r.config.InactivityTimeout)
 	defer cancel()
-	reply, err := r.peers.Call(pollCtx, leader, protocol.MethodCommitted, binary.BigEndian.AppendUint64(nil, r.state.Applied()+1))
+	nextIndex := r.state.Applied() + 1
+	reply, err := r.peers.Call(pollCtx, leader, protocol.MethodCommitted, binary.BigEndian.AppendUint64(nil, nextIndex))
 	switch {
 	case err != nil && pollCtx.Err() != nil && ctx.Err() == nil: // only the long poll has timed out
 		return nil

@@ -20,7 +20,7 @@ type lanes struct {
 
 	// Used on followers, in bytes of background commands:
 	forwarded *budget.Share // in flight to the leader
-	held      *budget.Share // in flight, or waiting to be forwarded
+	accepted  *budget.Share // in flight, or waiting to be forwarded
 }
 
 const (
@@ -61,7 +61,7 @@ func newLanes(maxHold time.Duration, clientMemory int64) lanes {
 		large: limiter.NewLane(limiter.LaneConfig{
 			Slots: maxLargeCost, Pause: largePause, MaxHold: largeMaxHold, MaxQueued: int(clientMemory / largeMemoryDivisor), MaxWait: largeMaxWait,
 		}),
-		held:      budget.NewPool(waitingLimit, waitingLimit).NewShare(),
+		accepted:  budget.NewPool(waitingLimit, waitingLimit).NewShare(),
 		forwarded: budget.NewPool(maxForwarded, maxForwarded).NewShare(),
 	}
 }
@@ -73,14 +73,14 @@ func (l *lanes) beginForward(ctx context.Context, cmd []byte) (end func(), err e
 		return func() {}, nil
 	}
 	size := max(len(cmd), minForwarded)
-	if !l.held.TryAcquire(size) {
+	if !l.accepted.TryAcquire(size) {
 		return nil, limiter.ErrFull
 	}
 	if l.forwarded.Acquire(ctx, size) != nil {
-		l.held.Release(size)
+		l.accepted.Release(size)
 		return nil, errs.ContextError(ctx)
 	}
-	return func() { l.forwarded.Release(size); l.held.Release(size) }, nil
+	return func() { l.forwarded.Release(size); l.accepted.Release(size) }, nil
 }
 
 // beginPropose blocks until the leader may propose a command. Only background commands and large

@@ -24,7 +24,8 @@ func (r *Replica) newKeeper() *lease.Keeper {
 		Address: r.config.Address, Logger: r.config.Logger, Read: r.state.Read,
 		Write: func(ctx context.Context, w command.Write, background bool) (uint64, error) {
 			write := session.NewWrite(w)
-			write.Versioned, write.Background = true, background
+			write.Versioned = true // the keeper needs the write's version
+			write.Background = background
 			receipt, err := r.Write(ctx, "", write)
 			return receipt.Version, err
 		},

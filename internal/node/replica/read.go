@@ -107,10 +107,10 @@ func (r *Replica) tryReadIndex(ctx context.Context, mode ReadMode, beforeWait fu
 	case mode == ByLease: // lease reads do not share requests
 	case r.raft.Leader() == r.config.Address:
 		return r.raft.ReadIndexWhile(ctx, beforeWait)
-	case r.reads.Claim(): // no other read is in flight, so ask the leader directly
-		defer r.reads.Release()
+	case r.readIndexes.Claim(): // no other read is in flight, so ask the leader directly
+		defer r.readIndexes.Release()
 	default:
-		return r.reads.DoWhile(ctx, beforeWait)
+		return r.readIndexes.DoWhile(ctx, beforeWait)
 	}
 	ctx, cancel := r.config.UntilStopped(ctx)
 	defer cancel()

@@ -66,30 +66,30 @@ type Replica struct {
 	state  *statemachine.Machine
 	ctx    context.Context // canceled when the node stops
 
-	reads      *syncutil.Coalescer[uint64] // shares one read index request among waiting reads
-	readMisses missRate                    // how often the state is behind the read index
-	writers    writers
-	lanes      lanes
-	space      *diskspace.Guard   // refuses commands when the disks are full
-	retryLocks keyqueue.Queues    // used while this node is the leader
-	lockCalls  protocol.LockCalls // limits the concurrent LockKey requests to the leader
-	progress   progressPoller     // waits for other members to apply the log
-	leases     *lease.Keeper
-	catchUp    catchUp
+	readIndexes  *syncutil.Coalescer[uint64] // shares one read index request among waiting reads
+	readMisses   missRate                    // how often the state is behind the read index
+	writers      writers
+	lanes        lanes
+	spaceGuard   *diskspace.Guard   // refuses commands when the disks are full
+	retryLocks   keyqueue.Queues    // used while this node is the leader
+	lockCalls    protocol.LockCalls // limits the concurrent LockKey requests to the leader
+	peerProgress progressPoller     // waits for other members to apply the log
+	leases       *lease.Keeper
+	catchUp      catchUp
 }
 
 // New returns the replica of a starting node. ctx is canceled when the node stops. The replica
 // starts goroutines in wg, for which the node waits.
 func New(ctx context.Context, wg *syncutil.Group, c Config) *Replica {
 	r := &Replica{config: c, raft: c.Raft, peers: c.Peers, state: c.State, ctx: ctx}
-	r.reads = syncutil.NewCoalescer(ctx, wg, errs.ContextError, func(ctx context.Context) (uint64, error) {
+	r.readIndexes = syncutil.NewCoalescer(ctx, wg, errs.ContextError, func(ctx context.Context) (uint64, error) {
 		return r.fetchReadIndex(ctx, ByHeartbeats)
 	})
 	r.writers = r.newWriters()
 	r.lanes = newLanes(c.RPCTimeout, c.ClientMemory)
-	r.space = r.newSpaceGuard(wg)
+	r.spaceGuard = r.newSpaceGuard(wg)
 	r.lockCalls = make(protocol.LockCalls, protocol.MaxLockCalls)
-	r.progress.wg = wg
+	r.peerProgress.wg = wg
 	r.leases = r.newKeeper()
 	return r
 }

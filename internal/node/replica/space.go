@@ -19,15 +19,16 @@ func (r *Replica) newSpaceGuard(wg *syncutil.Group) *diskspace.Guard {
 
 // checkSpace returns an [errs.ErrNoSpace] if too few voters have disk space for a command.
 func (r *Replica) checkSpace(ctx context.Context, cmd []byte) error {
-	return r.space.Admit(ctx, len(cmd), func() diskspace.Cost {
+	return r.spaceGuard.Admit(ctx, len(cmd), func() diskspace.Cost {
 		c, err := command.Decode(cmd)
 		if err != nil {
 			return diskspace.DataCost
 		}
-		return diskspace.CostOf(c, func(key []byte) (int, bool) {
+		storedSize := func(key []byte) (int, bool) {
 			_, size, err := r.state.Store().Version(key)
 			return size, err == nil
-		})
+		}
+		return diskspace.CostOf(c, storedSize)
 	})
 }
 

@@ -19,15 +19,15 @@ import (
 // concurrent use.
 type conn struct {
 	*Server
-	secured   *secure.Accepted // nil for a node without TLS
-	caller    access.Caller
-	db        Database
-	quota     *quota
-	views     *registry[database.View]
-	watches   *registry[*remoteWatch]
-	shared    *sharedPoll
-	sessions  session.ConnQuota  // limits the sessions that this connection opens
-	lockCalls protocol.LockCalls // limits its concurrent LockKey requests
+	secured    *secure.Accepted // nil for a node without TLS
+	caller     access.Caller
+	db         Database
+	quota      *quota
+	views      *registry[database.View]
+	watches    *registry[*remoteWatch]
+	sharedPoll *sharedPoll
+	sessions   session.ConnQuota  // limits the sessions that this connection opens
+	lockCalls  protocol.LockCalls // limits its concurrent LockKey requests
 
 	mu       sync.Mutex
 	busy     int       // requests whose reply is not queued yet, except pings
@@ -64,7 +64,7 @@ func (c *conn) Close() {
 	c.credentials.remove(c.secured)
 	c.views.closeAll()
 	c.watches.closeAll()
-	c.shared.workers.Wait()
+	c.sharedPoll.workers.Wait()
 }
 
 // sent completes a request, and releases its reply's memory. It is called when a successful reply

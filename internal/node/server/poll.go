@@ -68,12 +68,12 @@ func (c *conn) poll(ctx context.Context, payload []byte) ([]byte, error) {
 		return msgpack.Marshal(&reply) // at most smallReply bytes
 	}
 	select {
-	case c.shared.requests <- struct{}{}:
-		defer func() { <-c.shared.requests }() // also bounds the replies that wait for memory
+	case c.sharedPoll.requests <- struct{}{}:
+		defer func() { <-c.sharedPoll.requests }() // also bounds the replies that wait for memory
 	default: // MaxPolls requests are already waiting
 		return msgpack.Marshal(&reply)
 	}
-	data, err := protocol.Encode(c.shared.collect(ctx))
+	data, err := protocol.Encode(c.sharedPoll.collect(ctx))
 	// Charge a large reply to the connection's memory budget, until conn.sent releases it.
 	if len(data) > smallReply && c.quota.replies.Acquire(ctx, len(data)) != nil {
 		return nil, errs.ContextError(ctx)
@@ -84,7 +84,7 @@ func (c *conn) poll(ctx context.Context, payload []byte) ([]byte, error) {
 // resume makes a watch produce its next result, and reports whether it will. The watch counts as
 // being read until it has produced the result, so that it cannot expire meanwhile.
 func (c *conn) resume(id, after uint64) bool {
-	if results, _ := c.shared.count(); results >= maxWatches {
+	if results, _ := c.sharedPoll.count(); results >= maxWatches {
 		return false // the client resumes watches without collecting their results
 	}
 	e, err := c.watches.beginRead(id)
@@ -92,8 +92,8 @@ func (c *conn) resume(id, after uint64) bool {
 		return false
 	}
 	e.value.startWorker.Do(func() {
-		c.shared.update(func() { c.shared.running++ })
-		c.shared.workers.Go(func() { c.runWorker(id, e) })
+		c.sharedPoll.update(func() { c.sharedPoll.running++ })
+		c.sharedPoll.workers.Go(func() { c.runWorker(id, e) })
 	})
 	select {
 	case e.value.resumed <- after:
@@ -106,7 +106,7 @@ func (c *conn) resume(id, after uint64) bool {
 
 // runWorker produces one result for each resumption of a watch, until the watch is closed.
 func (c *conn) runWorker(id uint64, e *entry[*remoteWatch]) {
-	shared := c.shared
+	shared := c.sharedPoll
 	w := e.value
 	defer shared.update(func() { shared.running-- })
 	for {

@@ -77,7 +77,8 @@ func (s *registry[V]) evictIdle(maxIdle time.Duration) {
 	var oldest *entry[V]
 	for id, e := range s.byID {
 		if e.readers == 0 && (oldest == nil || e.expiry.Before(oldest.expiry)) {
-			oldestID, oldest = id, e
+			oldestID = id
+			oldest = e
 		}
 	}
 	if oldest == nil {

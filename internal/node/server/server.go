@@ -59,12 +59,12 @@ func (s *Server) Accept(info rpc.ClientInfo) (wire.Config, rpc.Session) {
 	quota := s.memory.newQuota()
 	c := &conn{
 		Server: s, secured: info.Secured, caller: caller, db: s.node.Database(caller),
-		quota:     quota,
-		views:     newRegistry(protocol.MaxViews, s.node.ViewTimeout, database.View.Release),
-		watches:   newRegistry(maxWatches, s.node.ViewTimeout, func(w *remoteWatch) { w.Close(); quota.watches.Release(w.units) }),
-		shared:    newSharedPoll(),
-		lockCalls: make(protocol.LockCalls, protocol.MaxLockCallsPerConn),
-		lastUsed:  time.Now(),
+		quota:      quota,
+		views:      newRegistry(protocol.MaxViews, s.node.ViewTimeout, database.View.Release),
+		watches:    newRegistry(maxWatches, s.node.ViewTimeout, func(w *remoteWatch) { w.Close(); quota.watches.Release(w.units) }),
+		sharedPoll: newSharedPoll(),
+		lockCalls:  make(protocol.LockCalls, protocol.MaxLockCallsPerConn),
+		lastUsed:   time.Now(),
 	}
 	return wire.Config{
 		Handler: c.serve, Batch: c.getTogether, BatchMethod: protocol.MethodGet, Sent: c.sent, Budget: c.quota.requests,

@@ -64,7 +64,8 @@ func (c *conn) watch(ctx context.Context, payload []byte) (reply []byte, err err
 	if len(r.Ranges) == 0 || r.Progress < 0 {
 		return nil, protocol.ErrMalformed
 	}
-	r.Progress = max(r.Progress, 100*time.Millisecond)
+	const minProgressInterval = 100 * time.Millisecond
+	r.Progress = max(r.Progress, minProgressInterval)
 	if err := protocol.CheckRanges(r.Ranges); err != nil {
 		return nil, err
 	}

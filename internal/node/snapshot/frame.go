@@ -10,8 +10,9 @@ import (
 )
 
 const (
-	// maxHead limits the size of an encoded head. Its only large part is the configuration.
-	maxHead = 1 << 20
+	// maxHeader limits the size of an encoded transferHeader. Its only large part is the Raft
+	// configuration.
+	maxHeader = 1 << 20
 	// maxToken limits the size of the token that identifies a received state. The Raft transport
 	// carries at most 64 bytes.
 	maxToken = 64

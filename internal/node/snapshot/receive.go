@@ -20,7 +20,7 @@ func (t *Transfers) Receive(from string, conn io.ReadWriteCloser) error {
 	endReceive := t.preempt(conn)
 	defer endReceive()
 	r := bufio.NewReaderSize(conn, pieceSize)
-	h, err := readHead(r)
+	h, err := readHeader(r)
 	if err != nil {
 		return fmt.Errorf("receive snapshot: %w", err)
 	}
@@ -28,7 +28,7 @@ func (t *Transfers) Receive(from string, conn io.ReadWriteCloser) error {
 		return fmt.Errorf("receive snapshot: remove an unused state: %w", err)
 	}
 	free, _ := t.config.Root.Free()
-	if err := t.noSpace.check(h.Size, free); err != nil {
+	if err := t.fullDiskBackoff.check(h.Size, free); err != nil {
 		return fmt.Errorf("receive snapshot: %w", err)
 	}
 	progress, end := t.track(Transfer{Peer: from, Receiving: true, Index: h.Marker.Index, Total: h.Size})
@@ -40,7 +40,7 @@ func (t *Transfers) Receive(from string, conn io.ReadWriteCloser) error {
 	if err != nil {
 		err = errors.Join(err, t.config.Root.Remove(next.name))
 		free, _ = t.config.Root.Free()
-		return t.noSpace.record(err, h.Size, free)
+		return t.fullDiskBackoff.record(err, h.Size, free)
 	}
 	if err := t.setReceived(next); err != nil {
 		return err
@@ -48,8 +48,8 @@ func (t *Transfers) Receive(from string, conn io.ReadWriteCloser) error {
 	return writeFrame(conn, []byte(next.token))
 }
 
-func readHead(r io.Reader) (h head, err error) {
-	encoded, err := readFrame(r, maxHead)
+func readHeader(r io.Reader) (h transferHeader, err error) {
+	encoded, err := readFrame(r, maxHeader)
 	if err == nil {
 		err = msgpackutil.Unmarshal(encoded, &h)
 	}
@@ -103,11 +103,11 @@ func keepAlive(w io.Writer) (stop func()) {
 // meteredReader reports how many bytes are read.
 type meteredReader struct {
 	io.Reader
-	read func(n int)
+	onRead func(n int)
 }
 
 func (m meteredReader) Read(b []byte) (int, error) {
 	n, err := m.Reader.Read(b)
-	m.read(n)
+	m.onRead(n)
 	return n, err
 }

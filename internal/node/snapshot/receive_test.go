@@ -129,12 +129,12 @@ func FuzzReadFrame(f *testing.F) {
 	var b bytes.Buffer
 	require.NoError(f, writeFrame(&b, []byte("token")))
 	f.Add(b.Bytes())
-	f.Add(binary.BigEndian.AppendUint64(nil, maxHead<<32))
+	f.Add(binary.BigEndian.AppendUint64(nil, maxHeader<<32))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r := bytes.NewReader(b)
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		got, err := readFrame(r, maxHead)
+		got, err := readFrame(r, maxHeader)
 		runtime.ReadMemStats(&after)
 		if used := after.TotalAlloc - before.TotalAlloc; used > 64<<10+4*uint64(len(b)) {
 			t.Errorf("%d bytes were allocated for %d", used, len(b))
@@ -180,7 +180,7 @@ func TestNewTransferAbortsPreviousTransfer(t *testing.T) {
 			defer near.Close()
 			first := make(chan error, 1)
 			go func() { first <- to.Receive("leader", far) }()
-			announcement, err := msgpack.Marshal(&head{storage.Marker{Position: storage.Position{Index: 5, Term: 1}}, 1 << 20})
+			announcement, err := msgpack.Marshal(&transferHeader{storage.Marker{Position: storage.Position{Index: 5, Term: 1}}, 1 << 20})
 			require.NoError(t, err)
 			require.NoError(t, writeFrame(near, announcement))
 			_, err = near.Write([]byte{0}) // once this byte is read, the import has started

@@ -13,12 +13,12 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// The wire protocol of a transfer: the sender writes a head, then the chunks of
+// The wire protocol of a transfer: the sender writes a transferHeader, then the chunks of
 // storage.Snapshot.Export. The receiver replies with empty frames while it is working, and finally
-// with a token. The head, the empty frames and the token are framed by writeFrame.
+// with a token. The header, the empty frames and the token are framed by writeFrame.
 
-// head is the header of a transfer.
-type head struct {
+// transferHeader is the first message of a snapshot transfer.
+type transferHeader struct {
 	Marker storage.Marker
 	Size   int64 // approximate number of bytes that follow
 }
@@ -103,7 +103,7 @@ func (o *Outgoing) TakeHold() *raftlog.Hold {
 
 // Send writes the state to a follower and returns the follower's token for it.
 func (o *Outgoing) Send(ctx context.Context, to string, conn net.Conn) ([]byte, error) {
-	announcement, err := msgpack.Marshal(&head{Marker: o.Marker, Size: o.size})
+	header, err := msgpack.Marshal(&transferHeader{Marker: o.Marker, Size: o.size})
 	if err != nil {
 		return nil, err
 	}
@@ -113,8 +113,8 @@ func (o *Outgoing) Send(ctx context.Context, to string, conn net.Conn) ([]byte, 
 		o.hold.Use() // the transfer is making progress, so the hold on the log is still needed
 		progress(n)
 	}
-	w := bufio.NewWriterSize(&limitedWriter{ctx: ctx, w: conn, limiter: o.transfers.limiter, written: onWritten}, pieceSize)
-	if err := writeFrame(w, announcement); err != nil {
+	w := bufio.NewWriterSize(&limitedWriter{ctx: ctx, w: conn, limiter: o.transfers.limiter, onWritten: onWritten}, pieceSize)
+	if err := writeFrame(w, header); err != nil {
 		return nil, err
 	}
 	if err := o.view.Export(w, o.transfers.config.ChunkSize); err != nil {
@@ -140,10 +140,10 @@ const MinRate = pieceSize
 
 // limitedWriter writes no faster than a limiter allows.
 type limitedWriter struct {
-	ctx     context.Context
-	w       io.Writer
-	limiter *rate.Limiter
-	written func(n int)
+	ctx       context.Context
+	w         io.Writer
+	limiter   *rate.Limiter
+	onWritten func(n int)
 }
 
 func (l *limitedWriter) Write(b []byte) (int, error) {
@@ -155,7 +155,7 @@ func (l *limitedWriter) Write(b []byte) (int, error) {
 		}
 		n, err := l.w.Write(piece)
 		done += n
-		l.written(n)
+		l.onWritten(n)
 		if err != nil {
 			return done, err
 		}

@@ -57,10 +57,10 @@ type Config struct {
 // Transfers sends and receives states for one node. All methods are safe for concurrent use,
 // except that Restore must not be called while the machine applies entries.
 type Transfers struct {
-	config  Config
-	limiter *rate.Limiter
-	noSpace noSpaceBackoff
-	exports atomic.Int32 // running calls of Serve
+	config          Config
+	limiter         *rate.Limiter
+	fullDiskBackoff noSpaceBackoff
+	exports         atomic.Int32 // running calls of Serve
 
 	mu       sync.Mutex
 	received *receivedState    // the latest received state, until it is restored
