@@ -16,7 +16,7 @@ type Queue[T any] struct {
 
 	mu      sync.Mutex
 	items   []T
-	total   int
+	total   int           // sum of the items' sizes
 	changed chan struct{} // closed when items changes
 }
 
@@ -50,6 +50,8 @@ func (q *Queue[T]) HasCapacity(item T) bool {
 	return q.hasRoom(q.size(item))
 }
 
+// hasRoom reports whether an item of this size fits. Any item fits while the queued items have a
+// total size of 0. The caller holds mu.
 func (q *Queue[T]) hasRoom(size int) bool { return q.total == 0 || q.total+size <= q.capacity }
 
 // TakeAll removes and returns all items, without blocking. The result may be empty.

@@ -37,10 +37,12 @@ func (m *Memory) Half(largest int64) *Memory {
 	return &Memory{small: m.small.Half(smallPerClient), large: m.large.Half(largePerClient)}
 }
 
-// Held returns the bytes in use by all clients, without exempt messages.
+// Held returns the bytes in use by all clients. It omits the one tiny message that each client may
+// hold outside the budget.
 func (m *Memory) Held() int64 { return m.small.Held() + m.large.Held() }
 
-// MemoryShare is one client's quota of a Memory. It is safe for concurrent use.
+// MemoryShare is one client's quota of a Memory. The client may also hold one "exempt" message of
+// up to maxExempt bytes, which is not charged to the budget. It is safe for concurrent use.
 type MemoryShare struct {
 	small, large *Share
 
@@ -57,7 +59,7 @@ func (m *Memory) NewShare() *MemoryShare {
 }
 
 // Acquire reserves memory for a message of n bytes. It blocks until the memory is available, or ctx
-// is done.
+// is done. A client may hold one tiny message outside the budget, for which it does not wait.
 func (s *MemoryShare) Acquire(ctx context.Context, n int) error {
 	if s.takeExempt(n) {
 		return nil
@@ -70,14 +72,15 @@ func (s *MemoryShare) TryAcquire(n int) bool {
 	return s.takeExempt(n) || s.shareFor(n).TryAcquire(n+perMessage)
 }
 
-// Release releases the memory of a message of n bytes.
+// Release releases the memory of a message of n bytes, unless the message was never charged.
 func (s *MemoryShare) Release(n int) {
 	if !s.releaseExempt(n) {
 		s.shareFor(n).Release(n + perMessage)
 	}
 }
 
-// takeExempt reports whether a message of n bytes gets the client's one exempt slot.
+// takeExempt reports whether a message of n bytes gets the client's exempt slot, which holds one
+// tiny message without a charge to the budget.
 func (s *MemoryShare) takeExempt(n int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -88,8 +91,8 @@ func (s *MemoryShare) takeExempt(n int) bool {
 	return true
 }
 
-// releaseExempt frees the exempt slot if it holds a message of n bytes. Messages of the same size
-// are interchangeable, so it need not be the same message.
+// releaseExempt frees the client's slot for one uncharged message, if it holds a message of n
+// bytes. Messages of the same size are interchangeable, so it need not be the same message.
 func (s *MemoryShare) releaseExempt(n int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -89,4 +89,5 @@ func release(semaphores []*semaphore.Weighted, n int64) {
 	}
 }
 
+// clamp limits n to what one client may hold, because a larger request could never succeed.
 func (s *Share) clamp(n int) int64 { return min(int64(n), s.pool.perClient) }

@@ -86,6 +86,7 @@ func (c *Cluster) Measure(others []string, ask func(voter string) (int64, error)
 	asking.Wait()
 }
 
+// recordOffset stores a measurement: offset is what the voter's clock showed at c.start.
 func (c *Cluster) recordOffset(voter string, offset int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -96,6 +97,7 @@ func (c *Cluster) recordOffset(voter string, offset int64) {
 func (c *Cluster) update(others []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	// Each clock is represented by what it showed at c.start. This node's clock comes first.
 	clocks := []int64{c.wall() - c.elapsed()}
 	for _, voter := range others {
 		offset, known := c.others[voter]

@@ -35,7 +35,7 @@ func Plan() Limits { return plan(limit()) }
 
 // plan divides a descriptor limit. The table files get what the connections leave.
 func plan(limit int) Limits {
-	free := max(limit-reserve, 16)
+	free := max(limit-reserve, 16) // the minimum leaves each use at least two descriptors
 	arriving := min(free/8, maxArriving)
 	http := min(max(free/16, 2), maxHTTP)
 	clients := free / 2

@@ -55,11 +55,13 @@ type writeError struct {
 
 func (e *writeError) Error() string { return fmt.Sprintf("%v: %v", e.kind, e.cause) }
 
-// Is matches the write's kind, and anything in the cause except the cause's own kind.
+// Is matches the write's kind, such as ErrNotApplied, and anything in the cause except the cause's
+// own kind, which the wrapper foreign hides.
 func (e *writeError) Is(target error) bool {
 	return errors.Is(e.kind, target) || (&foreign{e.cause}).Is(target)
 }
 
+// As searches the cause, without the errors that the wrapper foreign hides.
 func (e *writeError) As(target any) bool { return (&foreign{e.cause}).As(target) }
 
 // Foreign wraps the error of another operation. The result has the same text, but matches none of
@@ -67,7 +69,8 @@ func (e *writeError) As(target any) bool { return (&foreign{e.cause}).As(target)
 // so only errors.Is and errors.As can look inside.
 func Foreign(err error) error { return &foreign{err} }
 
-// foreign is the wrapper that Foreign returns.
+// foreign wraps the error of another operation. It hides that error's kind of write error, such as
+// ErrNotApplied, from errors.Is.
 type foreign struct{ err error }
 
 func (e *foreign) Error() string        { return e.err.Error() }

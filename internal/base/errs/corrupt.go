@@ -23,6 +23,7 @@ func Corruptf(format string, args ...any) error {
 // a damaged file, into an ErrCorrupt. That includes a memory fault in a memory-mapped file.
 // Libraries also panic with operating system errors, which CatchCorruption returns unchanged.
 func CatchCorruption(do func() error) (err error) {
+	// Turn memory faults into panics now, and restore the previous setting on return.
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		p := recover()

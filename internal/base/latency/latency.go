@@ -20,7 +20,7 @@ const (
 	// subBits sets the resolution. Each power of two of nanoseconds is divided into 1<<subBits
 	// buckets, so a bucket's width is at most about 6% of its values.
 	subBits = 4
-	buckets = (63-subBits)<<subBits + 1<<subBits
+	buckets = (63-subBits)<<subBits + 1<<subBits // enough for every time.Duration
 )
 
 // Window records durations in a cumulative histogram, and in a sliding window for quantiles. It is
@@ -93,9 +93,12 @@ func (w *Window) add(took time.Duration, now time.Time, n uint32) {
 	w.slots[epoch%slots][bucketOf(uint64(took))].add(epoch, n)
 }
 
-// epoch returns the epoch of t. Epochs start at 1, so that an unused counter belongs to no epoch.
+// epoch returns the number of the slotLength interval that contains t. Epochs start at 1, so that
+// an unused counter belongs to no epoch.
 func (w *Window) epoch(t time.Time) uint64 { return 1 + uint64(t.Sub(w.start)/slotLength) }
 
+// add adds n to the count in the low 32 bits. If the epoch in the high 32 bits is older than the
+// given epoch, the count starts over.
 func (c *counter) add(epoch uint64, n uint32) {
 	for {
 		old := c.Load()
@@ -109,7 +112,7 @@ func (c *counter) add(epoch uint64, n uint32) {
 	}
 }
 
-// count returns the count, or 0 if it belongs to an epoch before oldest.
+// count returns the count (the low 32 bits), or 0 if its epoch (the high 32 bits) is before oldest.
 func (c *counter) count(oldest uint64) uint64 {
 	v := c.Load()
 	if v>>32 < oldest {
@@ -125,7 +128,7 @@ func (w *Window) Quantiles(qs ...float64) []time.Duration {
 	var counts [buckets]uint64
 	total := uint64(0)
 	now := w.epoch(time.Now())
-	oldest := max(now, slots) - slots + 1
+	oldest := max(now, slots) - slots + 1 // the first epoch that is still in the window
 	for slot := range w.slots {
 		for b := range counts {
 			n := w.slots[slot][b].count(oldest)
@@ -146,7 +149,9 @@ func (w *Window) Quantiles(qs ...float64) []time.Duration {
 	return out
 }
 
-// bucketOf returns the bucket of n: its highest bit and the subBits below it.
+// bucketOf returns the bucket of n in a log-linear histogram, as in HdrHistogram. The position of
+// n's highest bit selects a power of two, and the next subBits bits select a bucket within it.
+// Numbers below 1<<subBits have one bucket each.
 func bucketOf(n uint64) int {
 	if n < 1<<subBits {
 		return int(n)
@@ -156,7 +161,7 @@ func bucketOf(n uint64) int {
 	return (shift+1)<<subBits | subBucket
 }
 
-// bucketLimit returns the greatest number in a bucket.
+// bucketLimit returns the greatest number that bucketOf maps to a bucket.
 func bucketLimit(bucket int) uint64 {
 	shift := bucket>>subBits - 1
 	if shift < 0 {

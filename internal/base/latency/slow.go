@@ -17,6 +17,7 @@ type History struct {
 	nextBatch    int        // next index to write in batches
 }
 
+// span is a period of time.
 type span struct{ from, to time.Time }
 
 // batch describes log entries that were applied together.
@@ -93,13 +94,14 @@ func (h *History) Of(took time.Duration, index uint64, mayBeLogged bool) Times {
 func (h *History) withLeader(s span) (with time.Duration) {
 	for i, period := range h.periods {
 		if h.hasLeader && i == h.newestPeriod {
-			period.to = s.to
+			period.to = s.to // the period is still open
 		}
 		with += period.overlap(s)
 	}
 	return with
 }
 
+// batchOf returns the remembered batch that contains a log index. Index 0 is in no batch.
 func (h *History) batchOf(index uint64) (batch, bool) {
 	for _, b := range h.batches {
 		if index > 0 && b.first <= index && index <= b.last {

@@ -134,6 +134,7 @@ func (l *Lane) enqueue(size int) bool {
 	return true
 }
 
+// dequeue undoes a successful enqueue.
 func (l *Lane) dequeue(size int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -103,7 +103,7 @@ func (q *queue) add(e entry) {
 	}
 	q.waiting = append(q.waiting, e)
 	select {
-	case <-q.idle:
+	case <-q.idle: // closed, so no writing goroutine is running
 		q.idle = make(chan struct{})
 		go q.run()
 	default:
@@ -123,7 +123,7 @@ func freeze(a slog.Attr) slog.Attr {
 		a.Value = slog.GroupValue(group...)
 	case slog.KindAny:
 		switch v := a.Value.Any().(type) {
-		case nil, error, *slog.Source, slog.Level:
+		case nil, error, *slog.Source, slog.Level: // passed on unchanged
 		case []byte:
 			a.Value = slog.AnyValue(bytes.Clone(v))
 		default:

@@ -81,7 +81,7 @@ func (s *Coalescer[T]) Release() {
 	waiting := s.running
 	s.mu.Unlock()
 	if waiting && !s.wg.Go(s.work) {
-		s.work()
+		s.work() // the owner has stopped, and starts no more goroutines
 	}
 }
 

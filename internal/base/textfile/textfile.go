@@ -18,8 +18,9 @@ var ErrUTF16 = errors.New(`encoded in UTF-16, as Windows PowerShell writes it fo
 // byte-order mark.
 func IsUTF16(line []byte) bool {
 	if bytes.HasPrefix(line, []byte("\xff\xfe")) || bytes.HasPrefix(line, []byte("\xfe\xff")) {
-		return bytes.IndexByte(line, 0) >= 0 // otherwise a binary key
+		return bytes.IndexByte(line, 0) >= 0 // without a NUL byte, it is binary data such as a key
 	}
+	// Without a byte-order mark, look for two ASCII characters that are each padded with a NUL.
 	ascii := func(c byte) bool { return c == '\t' || ' ' <= c && c <= '~' }
 	littleEndian := len(line) >= 4 && ascii(line[0]) && line[1] == 0 && ascii(line[2]) && line[3] == 0
 	bigEndian := len(line) >= 4 && line[0] == 0 && ascii(line[1]) && line[2] == 0 && ascii(line[3])

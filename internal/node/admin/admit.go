@@ -27,6 +27,7 @@ func (l *Leader) Admit(ctx context.Context, p membership.Process) (entry storage
 	if err != nil {
 		return entry, err
 	}
+	// Ask the node at that address for its identity, to check that it is the process p.
 	hello, err := l.Hello(ctx, p.Address)
 	if errors.Is(err, errs.ErrUnreachable) && ctx.Err() == nil && l.warned.First(p.Address, time.Hour) { // warn once an hour
 		l.config.Warn(membership.CannotReach(p.Address, err), "a member cannot be reached")

@@ -26,7 +26,7 @@ func (l *Leader) Change(ctx context.Context, c membership.Change) error {
 	case membership.OpLeave:
 		err := l.remove(ctx, c)
 		if err == nil {
-			l.promotePending(ctx)
+			l.promotePending(ctx) // the removal may allow promotions that were deferred
 		}
 		return err
 	case membership.OpMove:
@@ -95,8 +95,8 @@ func (l *Leader) checkJoiner(ctx context.Context, address string) (membership.He
 }
 
 // rejoin handles a join request for an existing member. If the member has lost its disk and is
-// waiting to be added, rejoin prompts it to request admission. If the member is running, it is able
-// to vote when rejoin returns.
+// waiting to be added, rejoin prompts it to request admission: the log entry that lets its new data
+// directory take part in Raft. If the member is running, it is able to vote when rejoin returns.
 func (l *Leader) rejoin(ctx context.Context, address string) error {
 	if address != l.config.Address {
 		switch h, err := l.Hello(ctx, address); {
@@ -124,7 +124,8 @@ func mayJoin(h membership.Hello) error {
 }
 
 // checkGroup returns an error if the node belongs to a Raft group and every member belongs to a
-// different group. The node's clients would then get the wrong group's data.
+// different group. The node's clients would then get the wrong group's data. A process can run
+// several Raft groups, and a node's address then includes the name of its group.
 func checkGroup(node string, members []raft.Server) error {
 	_, group := address.SplitGroup(node)
 	for _, m := range members {
@@ -198,10 +199,10 @@ func (l *Leader) CatchUp(ctx context.Context, address string) error {
 	}
 }
 
-// awaitCanVote blocks until an admitted member has the log up to the position of its admission (see
-// Admit), which it needs before it may vote. Those entries may still have been in flight when the
-// member caught up. A voter that cannot vote yet is as good as down, and the cluster may not
-// survive the loss of a second voter.
+// awaitCanVote blocks until a member has the log up to its admission, the entry that lets it take
+// part in Raft (see Admit). It may not vote before that. Those entries may still have been in
+// flight when the member caught up. A voter that cannot vote yet is as good as down, and the
+// cluster may not survive the loss of a second voter.
 func (l *Leader) awaitCanVote(ctx context.Context, address string) error {
 	if err := l.Barrier(ctx); err != nil {
 		return err
@@ -221,6 +222,7 @@ func (l *Leader) remove(ctx context.Context, c membership.Change) error {
 	case c.Address == l.config.Address:
 		return l.handOver(ctx)
 	}
+	// If the remaining voters would have no quorum, first make the promotions that were deferred.
 	l.promoteToReplace(ctx, c.Address)
 	err := l.Reconfigure(ctx, func(servers []raft.Server) (consensus.Change, error) {
 		s, member := consensus.Find(servers, c.Address)
@@ -294,7 +296,8 @@ func (l *Leader) move(ctx context.Context, c membership.Change) error {
 	return l.promote(ctx, c.Address)
 }
 
-// addMoved adds the node at a member's new address as a nonvoter.
+// addMoved adds the node at a member's new address, c.Address, as a nonvoter. The node must confirm
+// that it has moved from c.From.
 func (l *Leader) addMoved(ctx context.Context, c membership.Change) error {
 	h, err := l.Hello(ctx, c.Address)
 	if err != nil {

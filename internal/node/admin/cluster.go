@@ -88,6 +88,8 @@ func (l liveCluster) Hello(ctx context.Context, peer string) (membership.Hello, 
 	return l.config.Hello(ctx, peer)
 }
 
+// HelloToJoiner requests the identity and status of a node that is about to join. It translates
+// errors for the operator who has asked for the join.
 func (l liveCluster) HelloToJoiner(ctx context.Context, peer string) (membership.Hello, error) {
 	h, err := l.config.Hello(ctx, peer)
 	switch {
@@ -105,13 +107,16 @@ func (l liveCluster) HelloToJoiner(ctx context.Context, peer string) (membership
 
 func (l liveCluster) CheckLevel(h membership.Hello) error { return l.config.CheckLevel(h) }
 
+// StoredPendingVoters returns the nonvoters whose promotion is deferred. It maps each address to
+// the log index of the entry that admitted the node.
 func (l liveCluster) StoredPendingVoters() map[string]uint64 { return l.config.PendingVoters() }
 
 func (l liveCluster) UpdatePendingVoters(ctx context.Context, change func(all map[string]uint64)) error {
 	return l.config.UpdatePendingVoters(ctx, change)
 }
 
-// AskPolicy asks the policy about the member as if it were a standby, and all members were healthy.
+// AskPolicy asks the placement policy whether it wants the member as a voter. It assumes that all
+// members are healthy, and that this member is a standby: a nonvoter that the policy may promote.
 func (l liveCluster) AskPolicy(address string, at command.Location) (hasPolicy, wantsVoter bool) {
 	p, hasPolicy := l.config.Policy()
 	if !hasPolicy {
@@ -130,10 +135,13 @@ func (l liveCluster) AskPolicy(address string, at command.Location) (hasPolicy, 
 	return true, p.Wants(members, address)
 }
 
+// Notify tells peer that its membership has changed, and that it should ask this node about it.
 func (l liveCluster) Notify(ctx context.Context, peer string) error {
 	return l.config.Replica.Notify(ctx, peer, protocol.MethodNotice, []byte(l.config.Address))
 }
 
+// NotifyRemoved calls Notify in the background. A node that misses the notification detects its
+// removal by itself.
 func (l liveCluster) NotifyRemoved(peer string) {
 	l.config.Life.Tasks.Go(func() {
 		ctx, cancel := context.WithTimeout(l.config.Life.Context, l.config.RPCTimeout)

@@ -48,6 +48,7 @@ func (l *Leader) Connections(ctx context.Context, addresses, known []string) ([]
 	defer cancel()
 	return collectConcurrently(addresses, func(to string) []string {
 		_, err := l.config.Peers.Call(ctx, to, protocol.MethodPing, nil)
+		// An error reply or a refusal also proves that the network path is open.
 		if err == nil || rpc.Answered(err) || errors.Is(err, errs.ErrPeerRefused) {
 			return []string{to}
 		}
@@ -149,7 +150,7 @@ func (l *Leader) watchInbound(ctx context.Context) {
 
 // checkInbound returns the voters that cannot connect to this node, and the voter that should take
 // over, if any. It returns nothing unless this node is the leader and those voters are a majority.
-// It also admits any of those voters that is waiting for admission.
+// It also admits any of those voters that is still waiting to take part in Raft, see Leader.Admit.
 func (l *Leader) checkInbound(ctx context.Context) (blocked []string, nextLeader string) {
 	if _, err := l.Term(); err != nil {
 		return nil, ""
@@ -185,11 +186,13 @@ func (l *Leader) checkInbound(ctx context.Context) (blocked []string, nextLeader
 			l.config.Logger.Debug("cannot admit a voter that cannot connect to this node", "voter", voter, "err", err)
 		}
 	}
+	// The blocked voters are the candidates. Ask them which of the other voters they can reach.
 	return blocked, successor(blocked, total, l.askConnections(ctx, blocked, voters))
 }
 
 // offerAdmission admits a voter that is waiting for admission, but cannot connect to request it.
-// The voter must be admitted so that it can vote for the next leader.
+// Admission is the log entry that lets a process take part in Raft, see Leader.Admit. The voter
+// needs it to vote for the next leader.
 func (l *Leader) offerAdmission(ctx context.Context, voter string) error {
 	hello, err := l.Hello(ctx, voter)
 	if err != nil || hello.Start.Number > 0 { // only a node that is already admitted has a start number

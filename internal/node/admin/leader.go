@@ -66,7 +66,9 @@ type Config struct {
 // State is the replicated state, as far as this node has applied the log.
 type State interface {
 	Applied() uint64
+	// Admitted returns the record of the log entry that made a process the member at address.
 	Admitted(address string) (statemachine.Admission, bool)
+	// Location returns a member's region and zone, and whether a placement policy may promote it.
 	Location(address string) command.Location
 }
 
@@ -142,6 +144,7 @@ func (e retryableError) Unwrap() error { return e.error }
 // retryableError if another attempt may succeed.
 func (l *Leader) tryChange(ctx context.Context, c membership.Change) error {
 	if isTransferWithoutOldLeader(c) {
+		// Do has found no leader to name as the one that must step down.
 		return retryableError{error: errs.ErrNoLeader, noEffect: true}
 	}
 	err := l.config.Replica.AtLeader(ctx, func(ctx context.Context) error {

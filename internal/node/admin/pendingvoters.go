@@ -23,7 +23,8 @@ import (
 // stays a nonvoter for as long as the cluster could not tolerate losing it as a voter. Such a
 // member is a pending voter.
 
-// pendingVoterTimeout is how long a pending voter may be unresponsive before the leader removes it.
+// pendingVoterTimeout is how long a pending voter, a nonvoter whose promotion is deferred, may be
+// unresponsive before the leader removes it.
 const pendingVoterTimeout = 24 * time.Hour
 
 // responsesNeeded returns how many of the current voters must be responsive before a pending voter
@@ -42,7 +43,7 @@ func votersWithout(servers []raft.Server, addresses ...string) []raft.Server {
 }
 
 // promoteOrDefer promotes a node that has joined on startup, if enough voters are responsive.
-// Otherwise it records the node as a pending voter.
+// Otherwise it records the node as a pending voter: a nonvoter that the leader promotes later.
 func (l *Leader) promoteOrDefer(ctx context.Context, address string) error {
 	return l.Reconfigure(ctx, func(servers []raft.Server) (consensus.Change, error) {
 		promote, err := promotion(servers, address)
@@ -59,8 +60,9 @@ func (l *Leader) promoteOrDefer(ctx context.Context, address string) error {
 	})
 }
 
-// recordPending stores a member as a pending voter, and warns about the unresponsive voters that
-// delay its promotion. It does nothing if the member is already pending.
+// recordPending stores a member as a pending voter (a nonvoter whose promotion is deferred), and
+// warns about the unresponsive voters that delay it. It does nothing if the member is already
+// pending.
 func (l *Leader) recordPending(ctx context.Context, address string, unresponsive []string) error {
 	if slices.Contains(l.PendingVoterAddresses(), address) {
 		return nil
@@ -68,6 +70,7 @@ func (l *Leader) recordPending(ctx context.Context, address string, unresponsive
 	admitted, _ := l.config.State.Admitted(address)
 	err := l.UpdatePendingVoters(ctx, func(all map[string]uint64) {
 		l.prunePending(all)
+		// The index of the entry that admitted the node tells it from later nodes at its address.
 		all[address] = admitted.Index
 	})
 	if err != nil {
@@ -91,15 +94,17 @@ func VotePending(unresponsive []string) error {
 		strings.Join(short, ", "), short[0])
 }
 
-// PendingVoterAddresses returns the sorted addresses of the pending voters. It works on any node.
+// PendingVoterAddresses returns the sorted addresses of the nonvoters whose promotion is deferred.
+// It works on any node.
 func (l *Leader) PendingVoterAddresses() []string {
 	return slices.Sorted(maps.Keys(l.prunePending(l.StoredPendingVoters())))
 }
 
 // prunePending deletes the obsolete entries from a map of pending voters, and returns that map. The
-// map's values are the log indexes of the members' admissions. An entry is obsolete if the member
-// was removed, was promoted, or is a standby. It is also obsolete if the admission index differs: a
-// different node, such as a read replica, now has the address.
+// map's values are the log indexes of the entries that admitted the members. A map entry is
+// obsolete if the member was removed, was promoted, or is a standby, which only the placement
+// policy promotes. It is also obsolete if the admission index differs: a different node, such as a
+// read replica, now has the address.
 func (l *Leader) prunePending(pending map[string]uint64) map[string]uint64 {
 	servers := l.Servers()
 	maps.DeleteFunc(pending, func(address string, index uint64) bool {
@@ -110,7 +115,7 @@ func (l *Leader) prunePending(pending map[string]uint64) map[string]uint64 {
 	return pending
 }
 
-// clearPending removes a member from the pending voters, so that it stays a nonvoter.
+// clearPending cancels a member's deferred promotion, so that it stays a nonvoter.
 func (l *Leader) clearPending(ctx context.Context, address string) error {
 	if !slices.Contains(l.PendingVoterAddresses(), address) {
 		return nil
@@ -118,9 +123,9 @@ func (l *Leader) clearPending(ctx context.Context, address string) error {
 	return l.UpdatePendingVoters(ctx, func(all map[string]uint64) { delete(l.prunePending(all), address) })
 }
 
-// promotePending promotes the responsive pending voters, if enough voters are responsive now. If a
-// placement policy has been set, the policy decides instead. promotePending returns the
-// unresponsive pending voters.
+// promotePending promotes the responsive pending voters (nonvoters whose promotion was deferred),
+// if enough voters are responsive now. If a placement policy has been set, the policy decides
+// instead. promotePending returns the unresponsive pending voters.
 func (l *Leader) promotePending(ctx context.Context) (unresponsive []string) {
 	pending := l.PendingVoterAddresses()
 	if len(pending) == 0 {
@@ -142,13 +147,13 @@ func (l *Leader) promotePending(ctx context.Context) (unresponsive []string) {
 			ready = append(ready, address)
 		}
 	}
-	const onStartup = true
+	const onStartup = true // as for a node that joins on startup: the promotion may be deferred again
 	l.retryAdd(ctx, ready, onStartup)
 	return unresponsive
 }
 
-// promoteToReplace promotes pending voters if the remaining voters would otherwise have no quorum
-// after the removal of a voter.
+// promoteToReplace promotes pending voters (nonvoters whose promotion was deferred) if the
+// remaining voters would otherwise have no quorum after the removal of the voter leaving.
 func (l *Leader) promoteToReplace(ctx context.Context, leaving string) {
 	pending := l.PendingVoterAddresses()
 	servers := l.Servers()
@@ -187,8 +192,8 @@ func (l *Leader) retryAdd(ctx context.Context, pending []string, onStartup bool)
 	adding.Wait()
 }
 
-// PendingVoters promotes and removes pending voters while this node is the leader. The zero value
-// is ready to use.
+// PendingVoters promotes and removes pending voters, the nonvoters whose promotion is deferred,
+// while this node is the leader. The zero value is ready to use.
 type PendingVoters struct {
 	unresponsiveSince map[string]time.Time // when each pending voter was first seen to be unresponsive
 }

@@ -132,6 +132,7 @@ func (p *placer) place(ctx context.Context, c placement.Change) error {
 		}
 		return l.Demote(ctx, c.Address, p.servers)
 	default: // remove the member
+		// A member that still answers a direct request is not lost.
 		if _, err := l.Hello(ctx, c.Address); err == nil {
 			return fmt.Errorf("%s is reachable, so it is not removed", c.Address)
 		}

@@ -41,6 +41,7 @@ func (l *Leader) TransferTo(ctx context.Context, target, oldLeader string) error
 	if err := l.Transfer(ctx, target); err != nil {
 		return err
 	}
+	// Wait for the result of the election.
 	for {
 		changed := l.config.Replica.LeaderChanged()
 		switch leader := l.config.Raft.Leader(); {

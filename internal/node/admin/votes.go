@@ -68,7 +68,8 @@ func (l *Leader) handOver(ctx context.Context) error {
 	return errs.WithCause(consensus.ErrNotLeading, err) // the caller retries
 }
 
-// recordLocation records the location of a member in the replicated state, if it differs.
+// recordLocation records a member's region, zone and standby flag in the replicated state, if they
+// differ from the stored ones.
 func (l *Leader) recordLocation(ctx context.Context, address string, location command.Location) error {
 	if l.config.State.Location(address) == location {
 		return nil
@@ -88,8 +89,8 @@ func (u *Locations) Update(ctx context.Context, l *Leader, addresses []string) (
 	before := u.recorded
 	u.recorded = make(map[string]wire.Progress, len(addresses))
 	for _, address := range addresses {
-		current := l.config.Progress(address)
-		current.Term, current.Index = 0, 0 // compare only the fields that change with a restart
+		current := l.config.Progress(address) // its data directory, process start and log position
+		current.Term, current.Index = 0, 0    // compare only the fields that change with a restart
 		recorded, known := before[address]
 		sameProcess := known && recorded == current
 		if sameProcess && address != l.config.Address { // this node's own location needs no request
@@ -116,6 +117,8 @@ func (l *Leader) updateLocation(ctx context.Context, address string) error {
 	return l.recordLocation(ctx, address, location)
 }
 
+// helloForLocation asks a member for its self-description. For this node it sends no request, and
+// fills in only the region and zone.
 func (l *Leader) helloForLocation(ctx context.Context, address string) (membership.Hello, error) {
 	if address == l.config.Address {
 		return membership.Hello{Region: l.config.Region, Zone: l.config.Zone}, nil

@@ -22,10 +22,10 @@ type Counters struct {
 	Reads [protocol.MaxConsistency + 1]struct{ OK, Failed atomic.Uint64 } // by consistency level
 
 	WriteTimes, ReadTimes *latency.Window
-	created               time.Time
+	created               time.Time // base for the method now
 
 	slowAfter time.Duration
-	slow      func(SlowRequest)
+	slow      func(SlowRequest) // called for each request that has taken slowAfter or more
 }
 
 // SlowRequest describes a read or write that took at least Config.SlowAfter.
@@ -49,7 +49,7 @@ func (c *Counters) countWrite(begun time.Time, err error) {
 	switch {
 	case err == nil:
 		c.writesApplied(begun, 1, 0 /* conflicts */)
-	case errors.Is(err, errs.ErrConflict), errors.Is(err, errs.ErrReadOnly): // as in countOutcomes
+	case errors.Is(err, errs.ErrConflict), errors.Is(err, errs.ErrReadOnly): // both count as conflicts
 		c.writesApplied(begun, 1, 1 /* conflicts */)
 	case errors.Is(err, errs.ErrRejected): // the caller's mistake, such as a denied write
 	default:
@@ -57,7 +57,8 @@ func (c *Counters) countWrite(begun time.Time, err error) {
 	}
 }
 
-// countCommand counts the writes in a client's command.
+// countCommand counts the writes in a remote client's command, which is a batch of writes that
+// becomes one log entry.
 func (c *Counters) countCommand(begun time.Time, writes int, res command.Result, err error) {
 	switch {
 	case writes == 0:

@@ -66,7 +66,7 @@ type Database struct {
 
 	config     Config
 	created    time.Time
-	cachedHash atomic.Pointer[feed.Position] // caches the latest result of hashAt
+	cachedHash atomic.Pointer[feed.Position] // caches the latest result of history.hashAt
 }
 
 // Parts holds the components that exist only after the node has started. No operation runs before

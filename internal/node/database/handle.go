@@ -70,7 +70,7 @@ func (d *Database) RecordDenial(c access.Caller, err error) {
 // permission at all. Before it denies a request, it catches up with the leader and checks again,
 // because the permission may have just been granted.
 func (h *Handle) May(ctx context.Context, need access.Need) error {
-	if h.caller == "" {
+	if h.caller == "" { // the embedding program has all permissions
 		return nil
 	}
 	rights, err := h.appliedPermissions()
@@ -97,7 +97,7 @@ func (h *Handle) appliedPermissions() (*access.Table, error) {
 // out admin requests without checking permissions again, so the node first catches up, in case the
 // permission was revoked.
 func (h *Handle) MayAdminister(ctx context.Context) error {
-	if h.caller == "" {
+	if h.caller == "" { // the embedding program has all permissions
 		return nil
 	}
 	if h.config.TLS { // access control requires TLS
@@ -116,7 +116,7 @@ func (h *Handle) Get(ctx context.Context, consistency byte, key []byte, ro *opt.
 	if err = h.readWhenCurrent(ctx, consistency, read); err == nil {
 		err = h.translateError(readErr)
 	} else {
-		value, version = nil, 0
+		value, version = nil, 0 // discard the result of a speculative read
 	}
 	h.Counters.Read(begun, consistency, err)
 	return value, version, err
@@ -167,7 +167,8 @@ func (h *Handle) Has(ctx context.Context, consistency byte, key []byte, ro *opt.
 	return has, err
 }
 
-// TimeOf returns when a version was written, in microseconds since 1970.
+// TimeOf returns when a version, which is a log index, was written, in microseconds since 1970. The
+// error is leveldb.ErrNotFound if the version is not applied, or its time is unknown.
 func (h *Handle) TimeOf(ctx context.Context, consistency byte, version uint64) (int64, error) {
 	if err := h.Await(ctx, consistency); err != nil {
 		return 0, err

@@ -42,7 +42,7 @@ func (h history) Read(index uint64) (*feed.Commit, error) {
 	switch {
 	case errors.Is(err, raft.ErrLogNotFound):
 		return nil, &feed.CompactedError{Wanted: index}
-	case err != nil || entry.Type != raft.LogCommand:
+	case err != nil || entry.Type != raft.LogCommand: // raft's own entries yield nil, nil
 		return nil, ReadError(err)
 	}
 	stamp, err := command.DecodeStamp(entry.Extensions)
@@ -95,6 +95,7 @@ func (h history) Fetch(ctx context.Context, index uint64, ranges []util.Range) (
 	compactedReplies := 0
 	anyBehind := false
 	request := protocol.HistoryRequest{From: index, Ranges: ranges}
+	// Ask one member after the other, with hedging, until the callback returns true.
 	rpc.First(ctx, h.others(), func(ctx context.Context, _ int, member string) bool {
 		reply, err := h.fetchFrom(ctx, member, request)
 		mu.Lock()
@@ -103,7 +104,7 @@ func (h history) Fetch(ctx context.Context, index uint64, ranges []util.Range) (
 		case found.Next > index: // another member was faster
 		case err != nil:
 			lastErr = fmt.Errorf("ask %s for the history: %w", member, err)
-		case reply.Next > index:
+		case reply.Next > index: // the member has the entry
 			found = reply
 		case reply.Oldest == 0: // the member has not applied the entry yet
 			anyBehind = true
@@ -165,7 +166,8 @@ func hashOf(entry *raft.Log) uint64 {
 // may have to resume from a cursor that another node returned.
 func (h history) returnsHashes() bool { return h.State.Level() >= command.LevelHashes }
 
-// positionAt returns the watch position after the applied entry at index.
+// positionAt returns the point from which a watch resumes after the applied entry at index: the
+// index, and a hash that identifies the history up to it.
 func (h history) positionAt(index uint64) (feed.Position, error) {
 	if !h.returnsHashes() {
 		return feed.Position{Index: index}, nil
@@ -200,10 +202,11 @@ func (h history) hashAt(index uint64) (uint64, error) {
 	return hash, nil
 }
 
-// verify returns feed.ErrUnknownVersion if the hash in a watch position belongs to a different
-// history. This node must have applied position.Index. If neither this node nor a responsive member
-// still has the last write before the position, the hash is accepted: the history after the
-// position may still be complete, as on a node that has just received a snapshot.
+// verify checks the position from which a watch resumes: a log index, and the hash of the last
+// write up to it. It returns feed.ErrUnknownVersion if the hash belongs to a different history.
+// This node must have applied position.Index. If neither this node nor a responsive member still
+// has that write, the hash is accepted: the history after the position may still be complete, as on
+// a node that has just received a snapshot.
 func (h history) verify(ctx context.Context, position feed.Position) error {
 	clusterHash, err := h.hashAt(position.Index)
 	if err != nil {
@@ -215,6 +218,7 @@ func (h history) verify(ctx context.Context, position feed.Position) error {
 		var remoteHash atomic.Uint64
 		rpc.First(ctx, h.others(), func(ctx context.Context, _ int, member string) bool {
 			reply, _ := h.fetchFrom(ctx, member, protocol.HistoryRequest{From: position.Index + 1, OnlyHash: true})
+			// Before is the member's hash of that write, or 0 if unknown. The first hash wins.
 			return reply.Before != 0 && remoteHash.CompareAndSwap(0, reply.Before)
 		})
 		clusterHash = remoteHash.Load()

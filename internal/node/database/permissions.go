@@ -29,7 +29,7 @@ func (h *Handle) ChangeRights(ctx context.Context, changes []access.Change) erro
 		return err
 	}
 	defer done()
-	if !h.State.Rights().On() {
+	if !h.State.Rights().On() { // access control is off, and the changes may turn it on
 		if err := h.config.CheckAccessControl(ctx); err != nil {
 			return err
 		}

@@ -45,6 +45,7 @@ func (h *Handle) serveHas(ctx context.Context, payload []byte) ([]byte, error) {
 	return protocol.EncodeBool(has), err
 }
 
+// serveTimeOf serves MethodTimeOf. The payload is a consistency level and an 8-byte version.
 func (h *Handle) serveTimeOf(ctx context.Context, payload []byte) ([]byte, error) {
 	consistency, version, err := protocol.CutConsistency(payload)
 	if err != nil || len(version) != 8 {
@@ -59,6 +60,7 @@ func (h *Handle) serveProperty(ctx context.Context, name []byte) ([]byte, error)
 	return []byte(value), err
 }
 
+// serveCheckToken serves MethodCheckToken. The payload is the hash of an access token.
 func (h *Handle) serveCheckToken(ctx context.Context, hash []byte) ([]byte, error) {
 	if len(hash) != len(access.Token{}) {
 		return nil, protocol.ErrMalformed

@@ -46,7 +46,7 @@ func (h *Handle) View(ctx context.Context, consistency byte) (View, error) {
 		return nil, err
 	}
 	v := &view{handle: h, snap: snap}
-	if h.caller != "" {
+	if h.caller != "" { // the empty caller, the embedding program, has all permissions
 		if v.rights, err = h.State.RightsIn(snap); err == nil {
 			err = v.rights.Check(h.caller, access.Any)
 		}
@@ -68,7 +68,8 @@ type view struct {
 	open   *openviews.View
 }
 
-// mayRead returns an error unless the caller had the permission need at the time of the snapshot.
+// mayRead returns an error unless the caller had the required permission at the time of the
+// snapshot. The empty caller is the embedding program, which has all permissions.
 func (v *view) mayRead(need access.Need) error {
 	if v.handle.caller == "" {
 		return nil
@@ -78,6 +79,8 @@ func (v *view) mayRead(need access.Need) error {
 
 func (v *view) Node() string { return v.handle.Node() }
 
+// Get returns a key's value and version. Permissions are checked for all but the empty caller,
+// which is the embedding program.
 func (v *view) Get(_ context.Context, key []byte, ro *opt.ReadOptions) ([]byte, uint64, error) {
 	if v.handle.caller != "" {
 		if err := v.mayRead(access.Key(access.Read, key)); err != nil {
@@ -88,6 +91,8 @@ func (v *view) Get(_ context.Context, key []byte, ro *opt.ReadOptions) ([]byte, 
 	return value, version, ReadError(err)
 }
 
+// Has reports whether a key exists. Permissions are checked for all but the empty caller, which is
+// the embedding program.
 func (v *view) Has(_ context.Context, key []byte, ro *opt.ReadOptions) (bool, error) {
 	if v.handle.caller != "" {
 		if err := v.mayRead(access.Key(access.Read, key)); err != nil {
@@ -98,13 +103,15 @@ func (v *view) Has(_ context.Context, key []byte, ro *opt.ReadOptions) (bool, er
 	return has, ReadError(err)
 }
 
+// Iterator returns an iterator over slice. If the caller may not read slice, the iterator is empty
+// and reports the error. The empty caller is the embedding program, which has all permissions.
 func (v *view) Iterator(_ func() context.Context, slice *util.Range, ro *opt.ReadOptions) txn.VersionedIterator {
 	if v.handle.caller != "" && slice != nil {
 		if err := v.mayRead(access.Range(access.Read, *slice)); err != nil {
 			return deniedIterator{iterator.NewEmptyIterator(err)}
 		}
 	}
-	v.open.Use()
+	v.open.Use() // the view counts as open until the iterator is released too
 	return &viewIterator{Iterator: v.snap.NewIterator(slice, ro), view: v}
 }
 
@@ -114,12 +121,14 @@ func (v *view) Keys(ctx func() context.Context, slice *util.Range, ro *opt.ReadO
 	return v.Iterator(ctx, slice, ro)
 }
 
+// Hash hashes the first key-value pairs of a range. For trim and size, see [rangehash.Of].
 func (v *view) Hash(ctx context.Context, keys util.Range, trim int, size int64) (rangehash.Hash, error) {
 	it := v.Iterator(nil, &keys, nil)
 	defer it.Release()
 	return rangehash.Of(ctx, it, trim, min(size, protocol.MaxHashBytes))
 }
 
+// Backup returns the piece of a backup that follows the stored key after.
 func (v *view) Backup(_ context.Context, after []byte) (backup.Piece, error) {
 	if err := v.mayRead(access.Administration); err != nil {
 		return backup.Piece{}, err
@@ -128,6 +137,7 @@ func (v *view) Backup(_ context.Context, after []byte) (backup.Piece, error) {
 	return p, ReadError(err)
 }
 
+// Version returns the index of the last log entry that the view includes.
 func (v *view) Version() (uint64, error) {
 	applied, err := v.snap.Applied()
 	return applied.Index, ReadError(err)

@@ -74,8 +74,8 @@ func (h *Handle) Watch(r protocol.WatchRequest) Watch {
 	}
 }
 
-// Latest returns a watch position that includes every write that was acknowledged anywhere in the
-// cluster before the call.
+// Latest returns a watch position (a log index, and a hash of the history up to it) that includes
+// every write that was acknowledged anywhere in the cluster before the call.
 func (h *Handle) Latest(ctx context.Context) (feed.Position, error) {
 	if err := h.Await(ctx, protocol.LinearizableReads); err != nil {
 		return feed.Position{}, err
@@ -111,6 +111,9 @@ func (w *watch) mayRead(ctx context.Context) error {
 	return nil
 }
 
+// Begin starts the watch after a position, which is a log index with an optional hash of the
+// history up to it. With atLatest, it starts at the latest version instead. It returns the starting
+// position.
 func (w *watch) Begin(ctx context.Context, after feed.Position, atLatest bool) (feed.Position, error) {
 	if atLatest || after.Index > w.State.Applied() {
 		if err := w.Await(ctx, protocol.LinearizableReads); err != nil {
@@ -120,6 +123,7 @@ func (w *watch) Begin(ctx context.Context, after feed.Position, atLatest bool) (
 	if err := w.mayRead(ctx); err != nil {
 		return after, err
 	}
+	// With an empty commit, this checks only that the wanted previous values are being kept.
 	if err := w.checkPrevious(feed.Commit{}); err != nil {
 		return after, err
 	}
@@ -152,9 +156,9 @@ func (w *watch) checkApplied(index uint64) error {
 }
 
 // Next returns the next commit with changes, or a progress notification. stale marks a notification
-// for which the node could not confirm that it is up to date. A notification that is due waits
-// until all changes up to the log index w.notifyIndex have been returned; see the example at
-// [watch].
+// for which the node could not confirm that it is up to date. Once a notification is due by the
+// clock, it is scheduled for the log index w.notifyIndex. It is returned after all changes up to
+// that index; see the example at [watch].
 func (w *watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error) {
 	if w.deferred != nil {
 		c = *w.deferred
@@ -168,9 +172,9 @@ func (w *watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error)
 			return w.staleNotification(ctx)
 		}
 		switch {
-		case w.notifyIndex > 0: // a notification is pending, so do not wait for new changes
+		case w.notifyIndex > 0: // a notification is scheduled, so do not wait for new changes
 			timeout = 0
-		case w.callerPollsCurrent: // Current provides the notifications while Next blocks
+		case w.callerPollsCurrent: // the caller gets notifications from Current while Next blocks
 			timeout = feed.Never
 		}
 		c, err = w.changes.Next(ctx, timeout, w.notifyIndex)
@@ -181,9 +185,9 @@ func (w *watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error)
 		case err != nil:
 			return c, false, cmp.Or(w.contextError(ctx), err)
 		case w.notifyIndex > 0 && c.Index > w.notifyIndex && len(c.Changes) > 0:
-			// The commit follows the pending notification, so defer it to the next call. Notify for
-			// the index before the commit, because [watch.Gather] may already have returned commits
-			// beyond notifyIndex.
+			// The commit follows the scheduled notification, so defer it to the next call. Notify
+			// for the index before the commit, because [watch.Gather] may already have returned
+			// commits beyond notifyIndex.
 			later := c // copy c, which is overwritten with the notification
 			w.deferred = &later
 			c, err = w.notification(c.Index-1, w.mayDeliver(ctx, c))
@@ -204,7 +208,8 @@ func (w *watch) mayDeliver(ctx context.Context, c feed.Commit) error {
 }
 
 // staleNotification returns the results of Next if the node cannot confirm that the watch has seen
-// all changes: a progress notification for the watch's position, marked as stale.
+// all changes: a progress notification for the log index that the watch has reached, marked as
+// stale.
 func (w *watch) staleNotification(ctx context.Context) (c feed.Commit, stale bool, err error) {
 	c, err = w.notification(w.changes.Position(), w.contextError(ctx))
 	return c, true, err
@@ -229,7 +234,7 @@ const (
 
 // untilNotification returns the time until the next progress notification is due. It first updates
 // lastDelivered, from which the interval is counted. Points in time are relative to
-// Database.created.
+// Database.created. Notifications come from Next, or from Current if the caller polls for them.
 func (w *watch) untilNotification() time.Duration {
 	now := time.Since(w.created)
 	interval := w.interval()
@@ -276,6 +281,7 @@ func (w *watch) noteNotified() {
 func (w *watch) scheduleNotification(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, max(w.requestedInterval, w.config.RPCTimeout))
 	defer cancel()
+	// The time that the request has waited for changes must not shorten its wait for a leader.
 	if w.Await(replica.ResetClientWait(ctx), protocol.LinearizableReads) != nil {
 		return false
 	}
@@ -296,6 +302,7 @@ func (w *watch) notification(index uint64, err error) (feed.Commit, error) {
 // Current reports whether the caller may send a progress notification for index, see [Watch]. It
 // returns false if the node throttles notifications and the next one is not due yet.
 func (w *watch) Current(ctx context.Context, index uint64) (bool, error) {
+	// With an empty commit, this checks only the permissions and the setting for previous values.
 	if err := w.mayDeliver(ctx, feed.Commit{}); err != nil {
 		return false, err
 	}
@@ -366,6 +373,7 @@ func (w *watch) Gather(ctx context.Context, c feed.Commit) (commits []feed.Commi
 	return commits, nil
 }
 
+// Rewind makes the watch resume after an applied log index, as if it had returned no later commit.
 func (w *watch) Rewind(after uint64) error {
 	if err := w.checkApplied(after); err != nil {
 		return err
@@ -374,6 +382,8 @@ func (w *watch) Rewind(after uint64) error {
 	return nil
 }
 
+// rewind is Rewind without the check. It drops a scheduled progress notification, and the commit
+// that was held back for it.
 func (w *watch) rewind(after uint64) {
 	w.deferred = nil
 	w.notifyIndex = 0

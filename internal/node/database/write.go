@@ -71,7 +71,8 @@ func (h *Handle) Resolve(ctx context.Context, token session.Token) (session.Rece
 	return h.Replica.Resolve(ctx, token)
 }
 
-// Reached reports whether a write has reached a commit level, see [replica.Replica.Reached].
+// Reached reports whether a write has reached a commit level: whether the members that the request
+// asks for, beyond Raft's quorum, have applied it. See [replica.Replica.Reached].
 func (h *Handle) Reached(ctx context.Context, r commitlevel.Request) (commitlevel.Reply, error) {
 	if err := h.May(ctx, access.Any); err != nil {
 		return commitlevel.Reply{}, err
@@ -84,7 +85,8 @@ func (h *Handle) Reached(ctx context.Context, r commitlevel.Request) (commitleve
 	return h.Replica.Reached(ctx, r)
 }
 
-// LockKey blocks until the caller holds the advisory retry lock for a key, see package keyqueue.
+// LockKey blocks until the caller holds the advisory retry lock for a key. Transactions that
+// conflict on the key use the lock to retry one at a time, see package keyqueue.
 func (h *Handle) LockKey(ctx context.Context, key []byte) (id uint64, err error) {
 	// The lock delays other callers, so it requires the permission to read the key.
 	if err := h.May(ctx, access.Key(access.Read, key)); err != nil {
@@ -151,7 +153,8 @@ func (h *Handle) checkGrantKey(q lease.Request) error {
 	return nil
 }
 
-// KeepPrevious sets the key prefixes for which the state keeps previous values.
+// KeepPrevious sets the key prefixes for which the state keeps previous values, so that watches can
+// return the value before each change.
 func (h *Handle) KeepPrevious(ctx context.Context, prefixes [][]byte) error {
 	if len(prefixes) > command.MaxPrefixes {
 		return errs.WithCause(errs.ErrRejected, fmt.Errorf("%d prefixes, the limit is %d", len(prefixes), command.MaxPrefixes))

@@ -8,7 +8,8 @@ import (
 )
 
 const (
-	// maxControlRecord is the largest size of a control record's key and value, in bytes.
+	// maxControlRecord is the largest size of a control record's key and value, in bytes. Control
+	// records are small internal keys, such as leases, that may still be written on full disks.
 	maxControlRecord = 16 << 10
 	// controlBudget is how many bytes the control records of one prefix may grow by on full disks.
 	// Each prefix has its own budget, so that a flood of locks cannot block 'mirror promote'.
@@ -30,7 +31,8 @@ type Cost struct {
 var DataCost = Cost{writes: true, data: true}
 
 // CostOf returns the cost of a command. storedSize returns the size of a key's value, if the key
-// exists.
+// exists. Any put other than that of a control record (a small internal key, such as a lease) makes
+// the cost DataCost.
 func CostOf(c *command.Command, storedSize func(key []byte) (size int, exists bool)) Cost {
 	cost := Cost{growth: map[keyspace.Space]int64{}}
 	for _, w := range c.Writes {
@@ -55,7 +57,8 @@ func CostOf(c *command.Command, storedSize func(key []byte) (size int, exists bo
 	return cost
 }
 
-// budget is the number of bytes by which control records have grown, by prefix.
+// budget is the number of bytes by which control records (small internal keys, such as leases) have
+// grown while the disks are full, by prefix. Each prefix may spend up to controlBudget.
 type budget map[keyspace.Space]int64
 
 // spend adds a command's growth if all of it fits, and reports whether it did.

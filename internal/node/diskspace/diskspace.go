@@ -42,8 +42,8 @@ func Reserve(logStep, state int64) int64 {
 	return max(logStep, minLogReserve) + min(2*state, maxStateReserve)
 }
 
-// Floor returns a node's floor: the log's next growth step, the store's unflushed bytes, and a
-// margin for metadata and snapshot markers.
+// Floor returns the free space below which a node's next writes could fail: the log's next growth
+// step, the store's unflushed bytes, and a margin for metadata and snapshot markers.
 func Floor(logStep, unflushed int64) int64 {
 	const margin = 256 << 10
 	return logStep + unflushed + margin

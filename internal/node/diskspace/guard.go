@@ -59,7 +59,9 @@ type Guard struct {
 	renewed time.Time // when spent was cleared
 }
 
-// A threshold selects the free space that a voter must keep.
+// A threshold selects the free space that a voter must keep. User data must leave the reserve.
+// Deletions must leave only the floor, below which the node's own writes could fail. Bulk deletions
+// must also leave space for a compaction.
 type threshold func(Report) int64
 
 func reserve(r Report) int64     { return r.Reserve }
@@ -83,7 +85,8 @@ func NewGuard(c Config) *Guard {
 }
 
 // Admit accounts for a command of size bytes that is about to be logged, or returns an
-// [errs.ErrNoSpace]. cost is called only when space is short.
+// [errs.ErrNoSpace]. cost is called only when space is short. Then user data is refused, but
+// deletions and control records (small internal keys, such as leases) may use the disks' reserve.
 func (g *Guard) Admit(ctx context.Context, size int, cost func() Cost) error {
 	if _, full := g.tryAdmit(int64(size), reserve); full == nil {
 		return nil
@@ -123,8 +126,9 @@ func (g *Guard) admitData(ctx context.Context, size int64) error {
 	}
 }
 
-// admitIntoReserve admits deletions and control records, which may use the reserve. It waits up to
-// floorWait until they fit above the floor.
+// admitIntoReserve admits deletions and control records (small internal keys, such as leases),
+// which may use the disks' reserve. It waits up to floorWait until they fit above the floor: the
+// free space that a node needs for its own next writes.
 func (g *Guard) admitIntoReserve(ctx context.Context, size int64) error {
 	minFree := floor
 	if size >= bulkSize {
@@ -148,9 +152,10 @@ func (g *Guard) admitIntoReserve(ctx context.Context, size int64) error {
 	}
 }
 
-// spend charges a command to the budgets for control records, and reports whether it fits. The
-// budgets are renewed once per pollInterval while a majority still has half of its reserve free. So
-// control records keep working indefinitely, but renewals never let them use the other half.
+// spend charges a command to the budgets for control records (small internal keys, such as leases),
+// and reports whether it fits. The budgets are renewed once per pollInterval while a majority still
+// has half of its reserve free. So control records keep working indefinitely, but renewals never
+// let them use the other half.
 func (g *Guard) spend(c Cost) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -168,6 +173,7 @@ func (g *Guard) tryAdmit(size int64, minFree threshold) (pollDone <-chan struct{
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now := time.Now()
+	// Fast path: the last check found enough space, and no poll has become due since.
 	if g.loggedBytes+size < g.fastPathLimit && now.Before(g.fastPathUntil) {
 		g.loggedBytes += size
 		return nil, nil
@@ -187,7 +193,7 @@ func (g *Guard) tryAdmit(size int64, minFree threshold) (pollDone <-chan struct{
 	if g.fullVoters(size, reserve) == nil {
 		clear(g.spent) // space is not short, so the budgets for control records start over
 	} else {
-		g.fastPathLimit = 0
+		g.fastPathLimit = 0 // space is short, so check every command
 	}
 	full = g.fullVoters(size, minFree)
 	if full == nil {
@@ -230,8 +236,8 @@ func (g *Guard) syncVoters(addresses []string) {
 	}
 }
 
-// belowThreshold estimates whether the voter would be below a threshold once Guard.loggedBytes has
-// reached logged.
+// belowThreshold estimates whether the voter's free space would be below a threshold once the
+// leader has logged this many bytes in total.
 func (v *voter) belowThreshold(logged int64, minFree threshold) bool {
 	required := minFree(v.report) // 0 if the voter has no such threshold
 	estimatedFree := v.report.Free - copiesOnDisk*(logged-v.loggedAtReport)

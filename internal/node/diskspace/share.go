@@ -6,8 +6,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// shares is the registry of this process's open shares, with what each node adds to the reports of
-// the others.
+// shares is the registry of this process's nodes. It maps each open [Share] to the disk space that
+// its node needs, which the other nodes on the same file system add to their own reports.
 var shares = struct {
 	sync.Mutex
 	reports map[*Share]Report
@@ -34,7 +34,8 @@ func NewShare(dir string) *Share {
 }
 
 // Total stores the node's own report. It returns the report with the needs of the other nodes on
-// the same file system added. A report without a reserve is returned unchanged.
+// the same file system added. A report without a reserve is returned unchanged. A node's floor is
+// the free space that its next writes need.
 //
 // floorWhenFull is the node's floor on a nearly full disk, and is what the node adds to the floors
 // of the others. Its current floor would be too much: a log segment takes up to a sixteenth of the

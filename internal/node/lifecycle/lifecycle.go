@@ -31,8 +31,8 @@ type Life struct {
 	failure  atomic.Pointer[error] // the fatal error, or nil
 	failed   chan struct{}         // closed when the failure is reported
 	failOnce sync.Once
-	report   func(failure error)
-	classify func(failure error) error
+	report   func(failure error)       // called once, when the node fails
+	classify func(failure error) error // converts the failure into the error that operations return
 }
 
 // Phase is a stage of a node's lifecycle. A node never returns to an earlier phase.

@@ -29,13 +29,13 @@ type Report struct {
 	Format      int
 	Address     string
 	ClusterID   string // hexadecimal; empty while not known
-	Incarnation string
+	Incarnation string // the random ID of the data directory
 	LogStore    raftlog.Kind
 
 	Term              uint64
 	AppliedIndex      uint64 // the last entry in the state store
 	AppliedTerm       uint64
-	SnapshotIndex     uint64 // of the snapshot marker
+	SnapshotIndex     uint64 // log index of the latest Raft snapshot
 	LogFirst, LogLast uint64 // 0 if the log is empty
 	LogLastTerm       uint64 // of the entry at LogLast
 
@@ -222,13 +222,14 @@ func (c *checker) checkIdentity() error {
 	return nil
 }
 
-// checkState opens the current state store and verifies all of it.
+// checkState opens the current state store and verifies all of it. Most damage is recorded in the
+// report instead of being returned, so that the remaining checks still run.
 func (c *checker) checkState() (err error) {
 	storePath, err := c.currentState()
 	if err != nil {
 		return err
 	}
-	if storePath == "" {
+	if storePath == "" { // there is no store yet, so check the log against an empty one
 		c.store, err = storage.OpenMemory(nil)
 		return err
 	}
@@ -277,8 +278,9 @@ func (c *checker) currentState() (string, error) {
 	return root.Path(name), nil
 }
 
-// checkPositions reads the store's applied position and snapshot marker into the report. It checks
-// the marker's configuration, and that the store belongs to the directory's cluster.
+// checkPositions reads the store's last applied entry and its snapshot marker, which is the
+// metadata of the latest Raft snapshot, into the report. It checks the marker's configuration, and
+// that the store belongs to the directory's cluster.
 func (c *checker) checkPositions() error {
 	applied, err := c.store.Applied()
 	if err != nil {
@@ -338,8 +340,8 @@ func (c *checker) checkContent() error {
 	return nil
 }
 
-// checkContinuity checks that the store, its marker and the log are consistent, as a node does at
-// startup.
+// checkContinuity checks that the store, its latest Raft snapshot and the log are consistent, as a
+// node does at startup. It also reports the store's truncated files.
 func (c *checker) checkContinuity() {
 	continuous := c.store != nil && c.log != nil
 	if continuous {

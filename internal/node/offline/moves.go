@@ -115,11 +115,11 @@ func (m Moves) rewriteEntry(l raft.Log) (*raft.Log, error) {
 			break
 		}
 		switch c.Kind {
-		case command.KindAdmit:
+		case command.KindAdmit: // names the data directory that is the member at an address
 			l.Data = command.EncodeAdmit(m.newAddress(c.Address), c.Incarnation[:])
 		case command.KindLocation:
 			l.Data = command.EncodeLocation(m.newAddress(c.Address), c.Location)
-		case command.KindInit:
+		case command.KindInit: // sets the cluster ID
 			id := m.newClusterID(wire.ClusterID(c.ClusterID))
 			l.Data = command.EncodeInit(id[:])
 		}
@@ -127,7 +127,8 @@ func (m Moves) rewriteEntry(l raft.Log) (*raft.Log, error) {
 	return &l, err
 }
 
-// plan validates the moves against a node's directory, and returns the plan for its relocation.
+// plan validates the moves against s, the summary of a node's directory, and returns the plan for
+// the node's relocation.
 func (m Moves) plan(s *survey) (plan datadir.Relocation, err error) {
 	listedAddress := s.address // the address under which the cluster lists this node
 	if s.movedFrom != "" && slices.Contains(s.members, s.movedFrom) {

@@ -39,6 +39,7 @@ func refuseDamaged(ctx context.Context, dir string) error {
 	}
 	var found []string
 	for _, p := range c.report.Problems {
+		// Ignore damage that the log repairs, and an interrupted recovery or relocation.
 		if !p.Repairable && !p.Recovering {
 			found = append(found, p.File+": "+p.Text)
 		}

@@ -180,8 +180,8 @@ func (r *Recovery) raiseTerm(context.Context) error { return r.log.SetTerm(r.Pla
 
 // applyLog applies the rest of the log to the state, as raft does with committed entries.
 func (r *Recovery) applyLog(ctx context.Context) error {
-	reached, err := disk.Reached(r.store)
-	if err != nil || reached.Index >= r.Plan.Last() {
+	reached, err := disk.Reached(r.store)             // the last entry that the store covers
+	if err != nil || reached.Index >= r.Plan.Last() { // Last is the old cluster's last log index
 		return err
 	}
 	machine, err := r.newFSM(r.store)
@@ -213,6 +213,7 @@ func (r *Recovery) bootstrap(context.Context) error {
 		return err
 	}
 	ownAddress := r.self.Address
+	// The admission makes this data directory (its incarnation) the member at ownAddress.
 	admission := statemachine.Admission{Term: r.Plan.Term, Index: r.Plan.Index}
 	if _, err := hex.Decode(admission.Incarnation[:], []byte(r.self.Incarnation)); err != nil {
 		return fmt.Errorf("incarnation of the directory: %w", err)
@@ -221,6 +222,7 @@ func (r *Recovery) bootstrap(context.Context) error {
 	configuration := storage.Configuration{Index: start.Index, Data: raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{
 		{Suffrage: raft.Voter, ID: raft.ServerID(ownAddress), Address: raft.ServerAddress(ownAddress)},
 	}})}
+	// Extend the store's history as if it had applied an empty entry at start.
 	history, err := r.store.History()
 	if err != nil {
 		return err
@@ -228,6 +230,7 @@ func (r *Recovery) bootstrap(context.Context) error {
 	if history.Applied.Position != start { // equal if the step is being repeated
 		history.Follow(start, nil, nil)
 	}
+	// The records that watches need for each log entry are useless once the log is emptied.
 	if err := r.store.DeleteEntryRecords(); err != nil {
 		return err
 	}

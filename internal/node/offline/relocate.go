@@ -63,7 +63,7 @@ func (r *relocation) run(ctx context.Context) (done datadir.Relocation, err erro
 			return done, err
 		}
 		fallthrough
-	case !interrupted.Written:
+	case !interrupted.Written: // the log and the store have not both been rewritten yet
 		if err := r.write(ctx); err != nil {
 			return done, err
 		}
@@ -138,7 +138,8 @@ func (r *relocation) step(do func() error) error {
 	return do()
 }
 
-// writeRaft writes the new raft directory.
+// writeRaft writes the new raft directory under a temporary name: the term, the vote and the log,
+// with the new addresses. It first removes what an interrupted attempt has left.
 func (r *relocation) writeRaft(ctx context.Context, old *raftlog.Log) (err error) {
 	path := r.dir.Path(movedRaft)
 	if err := os.RemoveAll(path); err != nil {
@@ -210,8 +211,8 @@ func (r *relocation) copyLog(ctx context.Context, old, next raft.LogStore) error
 }
 
 // writeState rewrites the store's cluster ID and all addresses in it, in one synced write: the
-// configuration, the snapshot marker, the admissions and the locations. It does nothing if the
-// store already has the new cluster ID.
+// configuration, the metadata of the latest Raft snapshot (its marker), and the records about each
+// member. It does nothing if the store already has the new cluster ID.
 func (r *relocation) writeState(store *storage.Store) error {
 	newClusterID, err := hex.DecodeString(r.plan.ClusterID)
 	if err != nil {
@@ -250,8 +251,9 @@ func (r *relocation) writeState(store *storage.Store) error {
 	return store.WriteMarked(&b, marker)
 }
 
-// moveMemberRecords adds to b the writes that move each member's admission and location to its new
-// address. All deletions precede the puts, because one member may take over another's address.
+// moveMemberRecords adds to b the writes that move each member's records to its new address: its
+// admission (which data directory is that member) and its location (region and zone). All deletions
+// precede the puts, because one member may take over another's address.
 func (r *relocation) moveMemberRecords(store *storage.Store, b *storage.Batch) error {
 	admissions := map[string][]byte{}
 	err := store.Admitted(func(address string, admission []byte) error {

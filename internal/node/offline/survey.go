@@ -24,7 +24,7 @@ type survey struct {
 
 	clusterID string   // hexadecimal; empty if it is not known
 	members   []string // of the latest configuration, sorted
-	admitted  []string // addresses at which a process has been admitted
+	admitted  []string // addresses at which a process has been a member, now or earlier
 	wasMember bool     // some configuration contains the node
 
 	applied   uint64           // index of the last entry in the store
@@ -37,7 +37,8 @@ type survey struct {
 	reached     storage.Position // the last log position that the store covers, see disk.Reached
 }
 
-// inspect surveys the store and the log. It returns an error if this version cannot apply the log.
+// inspect reads the store and the log, and summarizes what they say about the cluster. It returns
+// an error if this version cannot apply the log.
 func inspect(id datadir.Identity, store *storage.Store, log *raftlog.Log) (*survey, error) {
 	s, err := inspectReadOnly(id, store, log)
 	if err != nil {
@@ -123,6 +124,7 @@ func (s *survey) addConfiguration(c storage.Configuration) error {
 	return nil
 }
 
+// readLog adds what the log's entries say about the cluster. readState must have run.
 func (s *survey) readLog(log raft.LogStore) error {
 	return eachEntry(log, func(entry *raft.Log) error {
 		if err := s.addEntry(entry); err != nil {
@@ -156,9 +158,9 @@ func (s *survey) addEntry(entry *raft.Log) error {
 		return err
 	}
 	switch latest := command.SupportedLevels.Latest().Number; {
-	case c.Kind == command.KindInit && s.clusterID == "":
+	case c.Kind == command.KindInit && s.clusterID == "": // only the first such entry sets the ID
 		s.clusterID = hex.EncodeToString(c.ClusterID)
-	case c.Kind == command.KindLevel && c.Level > latest:
+	case c.Kind == command.KindLevel && c.Level > latest: // a feature level that this version lacks
 		return &statemachine.OutdatedError{Level: c.Level, Since: c.Since, Supported: latest}
 	}
 	return nil

@@ -37,7 +37,7 @@ func Upgrade(ctx context.Context, v disk.Volume, logger *slog.Logger) error {
 // nothing is changed. precheck may be nil.
 func upgradeFor(ctx context.Context, v disk.Volume, logger *slog.Logger, precheck func(*survey) error) error {
 	d, ok := v.(disk.Dir)
-	if !ok || !d.Identity().Outdated() {
+	if !ok || !d.Identity().Outdated() { // not a directory, or already in the current format
 		return nil
 	}
 	if err := verifyUpgrade(ctx, d, precheck); err != nil {
@@ -109,8 +109,8 @@ func verifyUpgrade(ctx context.Context, d disk.Dir, precheck func(*survey) error
 	return precheck(s)
 }
 
-// openState opens the store at a path read-only, or an empty store if the path is "". A non-nil err
-// is returned as is.
+// openState opens the store at a path read-only, or an empty store if the path is "". It takes both
+// results of checker.currentState, and returns a non-nil err as is.
 func openState(path string, err error) (*storage.Store, error) {
 	switch {
 	case err != nil:
@@ -175,7 +175,8 @@ func (u *upgrade) steps() []func() error {
 	}
 }
 
-// takeSnapshot deletes all sessions, and sets the snapshot marker at the last applied entry.
+// takeSnapshot deletes all sessions, and takes a Raft snapshot at the last applied entry. A
+// snapshot is only a marker in the store, which says that the store is durable up to that entry.
 func (u *upgrade) takeSnapshot() error {
 	applied, err := u.store.Applied()
 	if err != nil || applied.Index == 0 {

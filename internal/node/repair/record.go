@@ -20,9 +20,9 @@ func Allowed(id datadir.Identity) error {
 	switch {
 	case id.ClusterID == "":
 		return errors.New("the node has not joined a cluster yet")
-	case id.Gone == datadir.Left, id.Gone == datadir.Removed:
+	case id.Gone == datadir.Left, id.Gone == datadir.Removed: // Gone says why its membership ended
 		return errors.New("the node is no longer a member")
-	case id.Diverged > 0:
+	case id.Diverged > 0: // it has applied an entry that the cluster does not have
 		return errors.New("the node has diverged from its cluster")
 	case len(recentRepairs(id)) >= maxRepairs:
 		return fmt.Errorf("it was repaired %d times within a day; replace the disk", maxRepairs)
@@ -30,8 +30,8 @@ func Allowed(id datadir.Identity) error {
 	return nil
 }
 
-// recentRepairs returns the entries of id.Repairs that are within 24 hours of now, in either
-// direction. So entries in the future expire too if the clock was set back.
+// recentRepairs returns the Unix times in id.Repairs that are within 24 hours of now, in either
+// direction. So times in the future expire too if the clock was set back.
 func recentRepairs(id datadir.Identity) (recent []string) {
 	for entry := range strings.FieldsSeq(id.Repairs) {
 		if at, err := strconv.ParseInt(entry, 10, 64); err == nil && time.Since(time.Unix(at, 0)).Abs() < 24*time.Hour {

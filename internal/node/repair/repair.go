@@ -84,7 +84,7 @@ func (r *Repair) Run(ctx context.Context) (source string, index uint64, err erro
 	return "", 0, errors.Join(failures...)
 }
 
-// candidate is a source, and the log index of the state that it offers.
+// candidate is a node from which the state may be fetched, and the log index of that state.
 type candidate struct {
 	address   string
 	reachable bool // the dial has succeeded
@@ -167,7 +167,8 @@ func (r *Repair) fetch(ctx context.Context, source string) (state snapshot.Fetch
 	return state, nil
 }
 
-// accept decides from the transfer's header whether a state is usable, before it is received.
+// accept decides from the transfer's header whether a state is usable, before it is received. m has
+// the state's log position, and size is its estimated number of bytes.
 func (r *Repair) accept(m storage.Marker, size int64) error {
 	if free, known := r.Root.Free(); known && size > free {
 		return snapshot.NoSpace(size, free)
@@ -189,7 +190,8 @@ func covers(index, first, last, reached uint64) bool {
 	return first <= index+1 && max(index, last) >= reached
 }
 
-// verify returns an error if next must not replace the old store.
+// verify returns an error if the fetched store next must not replace the old store: it belongs to
+// another cluster, has applied different entries, or cannot be loaded by this version.
 func (r *Repair) verify(next *storage.Store) error {
 	id, err := next.ClusterID()
 	if err != nil {
@@ -234,8 +236,8 @@ type InstallError struct{ Err error }
 func (e *InstallError) Error() string { return "install the repaired state: " + e.Err.Error() }
 func (e *InstallError) Unwrap() error { return e.Err }
 
-// HasGap reports whether entries are missing between a store's snapshot marker and the start of the
-// log, for example because the store has lost its journal.
+// HasGap reports whether entries are missing between a store's latest Raft snapshot (its marker)
+// and the start of the log, for example because the store has lost its journal.
 func HasGap(state *storage.Store, log *raftlog.Log) bool {
 	marker, errMarker := state.Marker()
 	first, errFirst := log.FirstIndex()

@@ -48,6 +48,7 @@ func (s Scrubber) scrubNext(ctx context.Context) (wait time.Duration) {
 		return min(s.Interval, time.Hour)
 	}
 	table, passEnd := nextTable(tables, id.ScrubTable, id.ScrubEnd)
+	// The store itself reports corruption, so only a cancellation is handled here.
 	if err := state.Scrub(ctx, table); ctx.Err() != nil && err != nil {
 		return s.Interval
 	}

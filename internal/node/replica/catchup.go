@@ -13,7 +13,7 @@ import (
 // a node behind.
 type Behind struct {
 	Leader               string
-	First, Applied, Last uint64 // log indexes: at the start, now, and the target
+	First, Applied, Last uint64 // log indexes: applied at the start, applied now, and the target
 }
 
 func (b *Behind) Error() string {

@@ -35,7 +35,7 @@ func ResetClientWait(ctx context.Context) context.Context {
 
 type clientRequestKey struct{}
 
-// Value implements context.Context.
+// Value returns c for clientRequestKey, so that clientOf also finds c in derived contexts.
 func (c *clientRequest) Value(key any) any {
 	if key == (clientRequestKey{}) {
 		return c

@@ -40,6 +40,7 @@ func (r *Replica) MeasureClocks() {
 	r.config.Time.Measure(consensus.Addresses(r.raft.OtherVoters()), r.askClock)
 }
 
+// askClock returns a voter's wall clock, in microseconds since 1970.
 func (r *Replica) askClock(voter string) (int64, error) {
 	ctx, cancel := context.WithTimeout(r.ctx, r.config.RPCTimeout)
 	defer cancel()

@@ -24,7 +24,7 @@ func (r *Replica) Reached(ctx context.Context, req commitlevel.Request) (commitl
 	noneApplied := func(string) bool { return false }
 	if req.Version == 0 {
 		members := r.withLocations(r.state.Members())
-		reply := req.Await(ctx, members, r.canReach)
+		reply := req.Await(ctx, members, r.canReach)           // a reachable member counts as having applied it
 		reply.Needed = req.Check(members, noneApplied).Missing // the members that count towards the level
 		return reply, nil
 	}

@@ -120,7 +120,8 @@ func (r *Replica) serveCommitted(ctx context.Context, payload []byte) ([]byte, e
 	return r.commitmentOf(c).encode(), nil
 }
 
-// commitmentOf adds this node's last applied entry to c, for the reply to a follower.
+// commitmentOf returns the reply that tells a follower that entry c is committed. It adds this
+// node's last applied entry, with which the follower can detect that its history has diverged.
 func (r *Replica) commitmentOf(c consensus.Committed) commitment {
 	return commitment{term: c.Term, entry: storage.Position{Index: c.Index, Term: c.EntryTerm}, applied: r.state.Latest()}
 }
@@ -140,6 +141,7 @@ func (c commitment) toCommitted(leader string) consensus.Committed {
 	return consensus.Committed{Leader: leader, Term: c.term, Index: c.entry.Index, EntryTerm: c.entry.Term}
 }
 
+// encode returns the commitment as six big-endian numbers of 8 bytes each.
 func (c commitment) encode() []byte {
 	b := binary.BigEndian.AppendUint64(nil, c.entry.Index)
 	b = binary.BigEndian.AppendUint64(b, c.entry.Term)

@@ -24,6 +24,7 @@ type lanes struct {
 }
 
 const (
+	// A lane is a throttled queue for background commands or for large commands (limiter.Lane).
 	// backgroundPause and largePause are the pause after a command in a lane, as a multiple of the
 	// command's duration. Normal commands have the leader to themselves during the pause.
 	// largePause is short, because a large write must still finish before its deadline.
@@ -54,6 +55,9 @@ const (
 	minForwarded = 64 << 10
 )
 
+// newLanes returns the throttles for background and large commands. maxHold limits how long a
+// running background command blocks the next. clientMemory is the node's memory for client
+// requests, of which the waiting commands get a part.
 func newLanes(maxHold time.Duration, clientMemory int64) lanes {
 	waitingLimit := min(maxWaiting, clientMemory/backgroundMemoryDivisor)
 	return lanes{
@@ -84,7 +88,8 @@ func (l *lanes) beginForward(ctx context.Context, cmd []byte) (end func(), err e
 }
 
 // beginPropose blocks until the leader may propose a command. Only background commands and large
-// commands wait. The caller must call end after the command is applied.
+// commands wait, each kind in its own throttled queue (lane). The caller must call end after the
+// command is applied.
 func (l *lanes) beginPropose(ctx context.Context, leader *consensus.Raft, cmd []byte) (end func(), err error) {
 	lane := l.background
 	slots := 1

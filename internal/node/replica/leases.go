@@ -26,7 +26,7 @@ func (r *Replica) newKeeper() *lease.Keeper {
 			write := session.NewWrite(w)
 			write.Versioned = true // the keeper needs the write's version
 			write.Background = background
-			receipt, err := r.Write(ctx, "", write)
+			receipt, err := r.Write(ctx, "", write) // the empty caller has all permissions
 			return receipt.Version, err
 		},
 		WriteFor: func(ctx context.Context, c access.Caller, w command.Write) (uint64, error) {
@@ -52,7 +52,7 @@ func (r *Replica) keepLeases() {
 		if r.raft.IsLeader() && r.awaitLevel(ctx, command.LevelLeases) == nil {
 			r.leases.Serve(ctx)
 		}
-		<-ctx.Done()
+		<-ctx.Done() // wait for the next leader change
 		cancel()
 	}
 }

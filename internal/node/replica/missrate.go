@@ -3,7 +3,8 @@ package replica
 import "sync/atomic"
 
 const (
-	// missWeight is the number of hits that cancel out one miss.
+	// missWeight is the number of hits that cancel out one miss. A miss is a read that finds the
+	// state behind its read index.
 	missWeight = 4
 	// toleratedMisses is the longest burst of misses that still counts as a low rate. One write can
 	// cause such a burst, among the reads that were waiting during it.
@@ -17,9 +18,9 @@ const (
 // while misses are rare. It is safe for concurrent use. The zero value has seen no misses.
 type missRate struct{ score atomic.Int32 }
 
-// record counts one read. Under a read-only load, hits do not write to the score, so callers do not
-// contend for its cache line. Concurrent calls can overshoot the bounds by one step each, which is
-// harmless.
+// record counts one read; missed means that the state was behind its read index. Under a read-only
+// load, hits do not write to the score, so callers do not contend for its cache line. Concurrent
+// calls can overshoot the bounds by one step each, which is harmless.
 func (m *missRate) record(missed bool) {
 	switch score := m.score.Load(); {
 	case missed && score < maxMissScore:

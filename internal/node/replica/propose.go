@@ -67,7 +67,7 @@ func (r *Replica) forward(ctx context.Context, leader string, caller access.Call
 	}
 	defer end()
 	method := protocol.MethodPropose
-	if caller != "" { // only this case copies the command
+	if caller != "" { // the caller's name is prepended, which copies the command
 		method = protocol.MethodProposeFor
 		cmd = protocol.WithCaller(string(caller), cmd)
 	}
@@ -83,7 +83,7 @@ func (r *Replica) forward(ctx context.Context, leader string, caller access.Call
 
 // apply applies a caller's command on this node, the leader, and returns its result.
 func (r *Replica) apply(ctx context.Context, caller access.Caller, cmd []byte) (command.Result, error) {
-	if _, err := r.raft.Term(); err != nil {
+	if _, err := r.raft.Term(); err != nil { // fails unless this node is the leader
 		return command.Result{}, errs.WithCause(errs.ErrNotApplied, err)
 	}
 	return r.proposeFor(ctx, caller, cmd)
@@ -170,6 +170,7 @@ func (r *Replica) Decode(cmd []byte) (*command.Command, error) {
 	return c, nil
 }
 
+// writesReserved reports whether any write touches a key outside all key spaces of this version.
 func writesReserved(writes []command.Write) bool {
 	for _, w := range writes {
 		if slices.ContainsFunc(w.Ops, func(op command.Op) bool { return keyspace.IsReserved(op.Key) }) {
@@ -190,7 +191,7 @@ func (r *Replica) expireIdleSessions() {
 				return err
 			})
 		}
-		<-ctx.Done()
+		<-ctx.Done() // wait for the next leader change
 		cancel()
 	}
 }

@@ -62,8 +62,8 @@ func (r *Replica) ReadIndex(ctx context.Context, mode ReadMode) (uint64, error) 
 	return r.readIndex(ctx, mode, nil)
 }
 
-// readIndex implements ReadIndex. For beforeWait, see tryReadIndex; it is used only in the first
-// attempt.
+// readIndex implements ReadIndex. If the first attempt must wait for a request that another
+// goroutine sends, it first calls beforeWait, which may be nil.
 func (r *Replica) readIndex(ctx context.Context, mode ReadMode, beforeWait func()) (uint64, error) {
 	changed := r.LeaderChanged()
 	alreadyDone := ctx.Err() != nil
@@ -104,12 +104,12 @@ func (r *Replica) TryReadIndex(ctx context.Context, mode ReadMode) (uint64, erro
 // goroutine sends, it first calls beforeWait, which may be nil.
 func (r *Replica) tryReadIndex(ctx context.Context, mode ReadMode, beforeWait func()) (uint64, error) {
 	switch {
-	case mode == ByLease: // lease reads do not share requests
+	case mode == ByLease: // lease reads do not share requests; each is sent below
 	case r.raft.Leader() == r.config.Address:
 		return r.raft.ReadIndexWhile(ctx, beforeWait)
-	case r.readIndexes.Claim(): // no other read is in flight, so ask the leader directly
+	case r.readIndexes.Claim(): // no other read is in flight, so ask the leader directly, below
 		defer r.readIndexes.Release()
-	default:
+	default: // share the next request with the other waiting reads
 		return r.readIndexes.DoWhile(ctx, beforeWait)
 	}
 	ctx, cancel := r.config.UntilStopped(ctx)

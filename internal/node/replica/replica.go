@@ -68,14 +68,14 @@ type Replica struct {
 
 	readIndexes  *syncutil.Coalescer[uint64] // shares one read index request among waiting reads
 	readMisses   missRate                    // how often the state is behind the read index
-	writers      writers
-	lanes        lanes
-	spaceGuard   *diskspace.Guard   // refuses commands when the disks are full
-	retryLocks   keyqueue.Queues    // used while this node is the leader
-	lockCalls    protocol.LockCalls // limits the concurrent LockKey requests to the leader
-	peerProgress progressPoller     // waits for other members to apply the log
-	leases       *lease.Keeper
-	catchUp      catchUp
+	writers      writers                     // sessions for the writes that start on this node
+	lanes        lanes                       // throttles background commands and large commands
+	spaceGuard   *diskspace.Guard            // refuses commands when the disks are full
+	retryLocks   keyqueue.Queues             // used while this node is the leader
+	lockCalls    protocol.LockCalls          // limits the concurrent LockKey requests to the leader
+	peerProgress progressPoller              // waits for other members to apply the log
+	leases       *lease.Keeper               // grants and expires leases while this node is the leader
+	catchUp      catchUp                     // the log index at which this node has caught up
 }
 
 // New returns the replica of a starting node. ctx is canceled when the node stops. The replica
@@ -126,8 +126,8 @@ func (r *Replica) AtLeader(ctx context.Context, local func(context.Context) erro
 	}
 }
 
-// untilLeaderChanges derives a context from ctx that is also canceled when epoch is done, see
-// [consensus.Raft.Epoch].
+// untilLeaderChanges derives a context from ctx that is also canceled when the leader may have
+// changed. epoch signals that, and comes from [consensus.Raft.Epoch].
 func untilLeaderChanges(ctx, epoch context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(epoch, func() { cancel(consensus.ErrLeaderChanged) })

@@ -7,8 +7,9 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/txn/keyqueue"
 )
 
-// LockKey blocks until the caller holds the advisory retry lock for a key, see package keyqueue.
-// The leader keeps the queues.
+// LockKey blocks until the caller holds the advisory retry lock for a key. Transactions that
+// conflict on the key use the lock to retry one at a time, see package keyqueue. The leader keeps
+// the queues.
 func (r *Replica) LockKey(ctx context.Context, key []byte) (id uint64, err error) {
 	err = r.AtLeader(ctx, func(ctx context.Context) (err error) {
 		ctx, cancel := r.raft.WhileLeading(ctx)
@@ -16,6 +17,7 @@ func (r *Replica) LockKey(ctx context.Context, key []byte) (id uint64, err error
 		id, err = r.retryLocks.Take(ctx, keyqueue.HashKey(key))
 		return err
 	}, func(ctx context.Context, leader string) (err error) {
+		// lockCalls limits the number of these requests, which can block for long.
 		id, err = r.lockCalls.Take(ctx, func() (uint64, error) {
 			return protocol.DecodeLockID(r.peers.Call(ctx, leader, protocol.MethodLockKey, key))
 		})
@@ -36,6 +38,7 @@ func (r *Replica) UnlockKey(ctx context.Context, id uint64) {
 	})
 }
 
+// serveLockKey serves another node's LockKey. It replies with the lock's ID once the lock is held.
 func (r *Replica) serveLockKey(ctx context.Context, key []byte) ([]byte, error) {
 	id, err := r.retryLocks.Take(ctx, keyqueue.HashKey(key))
 	return protocol.EncodeLockID(id), err

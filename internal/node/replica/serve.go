@@ -21,10 +21,14 @@ var Requests = protocol.Table[*Replica]{
 	protocol.MethodSpace:       protocol.Typed(protocol.NoRequest((*Replica).serveSpace)),
 }
 
+// servePropose applies a command that a follower has forwarded for the empty caller, which has all
+// permissions.
 func (r *Replica) servePropose(ctx context.Context, cmd []byte) ([]byte, error) {
 	return r.applyForwarded(ctx, "", cmd)
 }
 
+// serveProposeFor applies a forwarded command with the permissions of the caller that the payload
+// names.
 func (r *Replica) serveProposeFor(ctx context.Context, payload []byte) ([]byte, error) {
 	caller, cmd, err := protocol.CutCaller(payload)
 	if err != nil {

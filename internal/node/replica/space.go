@@ -13,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
+// newSpaceGuard returns the guard with which the leader refuses commands when the disks are full.
 func (r *Replica) newSpaceGuard(wg *syncutil.Group) *diskspace.Guard {
 	return diskspace.NewGuard(diskspace.Config{Voters: r.voters, Ask: r.askSpace, Tasks: wg})
 }

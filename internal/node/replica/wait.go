@@ -59,6 +59,7 @@ func (r *Replica) awaitAppliedUntil(ctx context.Context, index uint64, deadline 
 	return r.config.WaitApplied(ctx, index)
 }
 
+// errLagging means that a remote client's wait for this node to apply an entry has timed out.
 var errLagging = fmt.Errorf("%w: this node lags behind the leader", context.DeadlineExceeded)
 
 // WaitFor blocks until this node and another member have applied everything that was acknowledged
@@ -93,6 +94,8 @@ func (r *Replica) WaitAppliedAt(ctx context.Context, peer string, index uint64) 
 	return r.Notify(ctx, peer, protocol.MethodWaitApplied, binary.BigEndian.AppendUint64(nil, index))
 }
 
+// serveWaitApplied waits until this node has applied the log index in the 8-byte payload, and
+// replies with its applied index.
 func (r *Replica) serveWaitApplied(ctx context.Context, payload []byte) ([]byte, error) {
 	if len(payload) != 8 {
 		return nil, protocol.ErrMalformed

@@ -18,7 +18,7 @@ type writers struct {
 
 func (r *Replica) newWriters() writers {
 	return writers{
-		own:        r.newWriter(""),
+		own:        r.newWriter(""), // the empty caller is the embedding program
 		byRole:     session.NewWriters(r.newWriter),
 		large:      session.NewWriters(r.newWriter),
 		background: session.NewWriters(r.newBackgroundWriter),
@@ -30,12 +30,14 @@ func (r *Replica) newWriter(c access.Caller) *session.Writer {
 	return r.newWriterTo(func(ctx context.Context, cmd []byte) (command.Result, error) { return r.Send(ctx, c, cmd) })
 }
 
+// newBackgroundWriter is like newWriter, but marks each command as one that may be throttled.
 func (r *Replica) newBackgroundWriter(c access.Caller) *session.Writer {
 	return r.newWriterTo(func(ctx context.Context, cmd []byte) (command.Result, error) {
 		return r.Send(ctx, c, command.InBackground(cmd))
 	})
 }
 
+// newWriterTo returns a session writer that calls send for each attempt to apply a command.
 func (r *Replica) newWriterTo(send func(context.Context, []byte) (command.Result, error)) *session.Writer {
 	return session.New(r.ctx, session.Config{
 		Send: send, LeaderChanged: r.LeaderChanged, ClusterID: r.config.ClusterID, Retry: r.config.Retry,

@@ -32,7 +32,7 @@ func (s *Server) callerOf(info rpc.ClientInfo) access.Caller {
 			caller = caller.As(role)
 		}
 	}
-	if len(caller) > command.MaxCaller {
+	if len(caller) > command.MaxCaller { // too long for a log entry, so treat it as anonymous
 		return access.Client("")
 	}
 	return caller
@@ -79,6 +79,7 @@ func (s *Server) trackCredential(info rpc.ClientInfo, caller access.Caller) {
 	}
 }
 
+// add tracks a connection. valid reports whether its certificate or token is still valid.
 func (t *credentialChecks) add(c *secure.Accepted, valid func() bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -94,6 +95,7 @@ func (t *credentialChecks) remove(c *secure.Accepted) {
 	delete(t.conns, c)
 }
 
+// all returns a copy of the tracked connections, each with the check of its credential.
 func (t *credentialChecks) all() map[*secure.Accepted]func() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

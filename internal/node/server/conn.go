@@ -21,11 +21,11 @@ type conn struct {
 	*Server
 	secured    *secure.Accepted // nil for a node without TLS
 	caller     access.Caller
-	db         Database
-	quota      *quota
+	db         Database // with the permissions of caller
+	quota      *quota   // its share of the node's memory for clients
 	views      *registry[database.View]
 	watches    *registry[*remoteWatch]
-	sharedPoll *sharedPoll
+	sharedPoll *sharedPoll        // serves many watches with a few long polls
 	sessions   session.ConnQuota  // limits the sessions that this connection opens
 	lockCalls  protocol.LockCalls // limits its concurrent LockKey requests
 
@@ -34,7 +34,8 @@ type conn struct {
 	lastUsed time.Time // when the last such request completed
 }
 
-// beginRequest counts a request as busy until endRequest is called.
+// beginRequest counts a request as busy until endRequest is called. A connection with busy requests
+// is not idle.
 func (c *conn) beginRequest() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -77,7 +78,7 @@ func (c *conn) sent(method byte, reply []byte) {
 		c.quota.sent(len(reply)) // only these methods charge their replies to the quota
 	}
 	if method == protocol.MethodScan {
-		protocol.ReuseScan(reply)
+		protocol.ReuseScan(reply) // returns the buffer to a pool
 	}
 	c.endRequest()
 }
@@ -100,7 +101,7 @@ func (c *conn) serve(ctx context.Context, method byte, payload []byte) (reply []
 	defer cancel()
 	ctx, end, err := c.node.Begin(ctx, isLongPoll(method))
 	if err != nil {
-		if method == protocol.MethodSubmit {
+		if method == protocol.MethodSubmit { // tell the client that its write has had no effect
 			err = errs.WithCause(errs.ErrNotApplied, err)
 		}
 		return nil, protocol.EncodeError(err)

@@ -59,7 +59,7 @@ func NewShared(bytes int64) *Shared {
 	return &Shared{newMemory(bytes, 0 /* largestBatch */, 0 /* largestReply */)}
 }
 
-// half returns one node's part of the budget.
+// half returns one node's part of the shared budget, which is limited to half of each pool.
 func (s *Shared) half(largestBatch, largestReply int64) *memory {
 	return &memory{
 		requests: s.all.requests.Half(largestBatch + requestOverhead),
@@ -107,14 +107,17 @@ func (q *quota) scan(ctx context.Context, fn func() ([]byte, error)) ([]byte, er
 	return q.buildWithinBudget(ctx, q.scans, fn)
 }
 
-// sent releases the charge for a reply of n bytes that read or scan has returned.
+// sent releases the charge for a reply of n bytes that read or scan has returned. Replies up to
+// smallReply were never charged.
 func (q *quota) sent(n int) {
 	if n > smallReply {
 		q.replies.Release(n)
 	}
 }
 
-// buildWithinBudget implements read and scan. building limits the concurrent calls of fn.
+// buildWithinBudget calls fn to build a reply, and charges the reply to the budget. If it does not
+// fit, buildWithinBudget drops it, waits to reserve that many bytes, and calls fn again. building
+// limits the concurrent calls of fn.
 func (q *quota) buildWithinBudget(ctx context.Context, building *budget.Share, fn func() ([]byte, error)) ([]byte, error) {
 	for reserved := 0; ; {
 		reply, fits, err := q.tryBuild(ctx, building, reserved, fn)

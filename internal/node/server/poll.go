@@ -48,8 +48,9 @@ func newSharedPoll() *sharedPoll {
 	}
 }
 
-// poll serves MethodPoll. It does not wait if the connection has no workers, so that a connection
-// without watches becomes idle.
+// poll serves MethodPoll, one long poll for many watches. It asks the listed watches for their next
+// results, and waits for a result of any watch on the connection. It does not wait if no watch has
+// a worker goroutine, so that a connection without watches becomes idle.
 func (c *conn) poll(ctx context.Context, payload []byte) ([]byte, error) {
 	var r protocol.PollRequest
 	if err := msgpackutil.Unmarshal(payload, &r); err != nil {
@@ -81,8 +82,9 @@ func (c *conn) poll(ctx context.Context, payload []byte) ([]byte, error) {
 	return data, err
 }
 
-// resume makes a watch produce its next result, and reports whether it will. The watch counts as
-// being read until it has produced the result, so that it cannot expire meanwhile.
+// resume asks the worker goroutine of a watch for the next result after a log index, and reports
+// whether the worker will produce it. The watch counts as being read until then, so that it cannot
+// expire meanwhile.
 func (c *conn) resume(id, after uint64) bool {
 	if results, _ := c.sharedPoll.count(); results >= maxWatches {
 		return false // the client resumes watches without collecting their results
@@ -104,7 +106,9 @@ func (c *conn) resume(id, after uint64) bool {
 	}
 }
 
-// runWorker produces one result for each resumption of a watch, until the watch is closed.
+// runWorker is the goroutine of one watch. Each time the client asks for the watch's next result
+// (see conn.resume), it queues one result for the connection's long polls. It exits when the watch
+// is closed.
 func (c *conn) runWorker(id uint64, e *entry[*remoteWatch]) {
 	shared := c.sharedPoll
 	w := e.value
@@ -116,7 +120,7 @@ func (c *conn) runWorker(id uint64, e *entry[*remoteWatch]) {
 			if w.ctx.Err() != nil { // the client has closed the watch, and expects no result
 				return
 			}
-			c.watches.endRead(e)
+			c.watches.endRead(e) // ends the read that conn.resume began, so the watch can expire again
 			shared.update(func() { shared.ready = append(shared.ready, r) })
 		case <-w.ctx.Done():
 			return
@@ -146,13 +150,15 @@ func (s *sharedPoll) update(change func()) {
 	syncutil.Signal(s.changed)
 }
 
+// count returns the number of uncollected results, and of the watches' worker goroutines.
 func (s *sharedPoll) count() (results, workers int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.ready), s.running
 }
 
-// collect waits for a result, and returns it with all others that are ready.
+// collect waits for the result of any watch, and returns it with the others that are ready. It does
+// not wait if no watch has a worker goroutine. Only one call collects at a time.
 func (s *sharedPoll) collect(ctx context.Context) (protocol.PollReply, error) {
 	select {
 	case s.collector <- struct{}{}:
@@ -185,7 +191,7 @@ func (s *sharedPoll) drain() (reply protocol.PollReply) {
 		r := s.ready[taken]
 		size += idSize
 		switch i, seen := positions[string(r.reply)]; {
-		case r.reply == nil:
+		case r.reply == nil: // large or an error: the client fetches it with a separate request
 			reply.Separate = append(reply.Separate, r.id)
 		case seen:
 			reply.Results[i].IDs = append(reply.Results[i].IDs, r.id)

@@ -46,6 +46,7 @@ func (c *conn) getTogether(ctx context.Context, requests [][]byte, answer func(i
 			_ = c.reportPanic(protocol.MethodGet, p)
 		}
 	}()
+	// Group the gets by consistency level. Stale reads go first, because they do not wait.
 	var gets [protocol.MaxConsistency + 1][]batchedGet
 	for i, request := range requests {
 		if consistency, key, err := protocol.CutGet(request); err == nil {

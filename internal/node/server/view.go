@@ -15,7 +15,8 @@ import (
 	"github.com/skiffdb/skiff/internal/node/database"
 )
 
-// openView opens a view under an id that the client has chosen, and returns its version.
+// openView opens a view, a read-only snapshot of the state, under an ID that the client has chosen.
+// It returns the view's version, which is its log index.
 func (c *conn) openView(ctx context.Context, payload []byte) ([]byte, error) {
 	id, rest, err := cutID(payload)
 	if err != nil {
@@ -70,6 +71,7 @@ func (c *conn) inView(id uint64, fn func(database.View) error) error {
 	return err
 }
 
+// getInView serves MethodViewGet: it reads a key from a snapshot that the client has opened.
 func (c *conn) getInView(ctx context.Context, payload []byte) (reply []byte, err error) {
 	id, key, err := cutID(payload)
 	if err != nil {
@@ -83,6 +85,7 @@ func (c *conn) getInView(ctx context.Context, payload []byte) (reply []byte, err
 	return reply, err
 }
 
+// hasInView serves MethodViewHas: it checks for a key in a snapshot that the client has opened.
 func (c *conn) hasInView(ctx context.Context, payload []byte) (reply []byte, err error) {
 	id, key, err := cutID(payload)
 	if err != nil {
@@ -96,6 +99,7 @@ func (c *conn) hasInView(ctx context.Context, payload []byte) (reply []byte, err
 	return reply, err
 }
 
+// hash serves MethodHash: it hashes the first pairs of a range in an open view, see [rangehash.Of].
 func (c *conn) hash(ctx context.Context, r protocol.HashRequest) (h rangehash.Hash, err error) {
 	err = c.inView(r.View, func(v database.View) error {
 		h, err = v.Hash(ctx, r.Range, max(r.Trim, 0), r.Size)

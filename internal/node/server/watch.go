@@ -29,7 +29,7 @@ type remoteWatch struct {
 	database.Watch
 	units int // units acquired from quota.watches
 
-	// For the worker of a sharedPoll:
+	// For the worker goroutine that produces the watch's results for a sharedPoll:
 	ctx         context.Context // cancelled by Close
 	cancel      context.CancelFunc
 	startWorker sync.Once
@@ -43,8 +43,9 @@ type remoteWatch struct {
 	unsharedLeft int        // how many more replies tell the client not to use the sharedPoll
 }
 
-// unsharedReplies is the number of replies for which a watch keeps using separate requests after a
-// large reply. A large result in a sharedPoll costs a round trip and a second read of the log.
+// unsharedReplies is the number of replies for which a watch keeps using its own requests after a
+// large reply, instead of the long poll that a connection's watches share. A large result in that
+// sharedPoll costs a round trip and a second read of the log.
 const unsharedReplies = 16
 
 // Close closes the watch, and makes its worker exit.
@@ -69,6 +70,7 @@ func (c *conn) watch(ctx context.Context, payload []byte) (reply []byte, err err
 	if err := protocol.CheckRanges(r.Ranges); err != nil {
 		return nil, err
 	}
+	// A watch's first request (r.Begin) is answered at once, with the starting position.
 	if reply, err := c.beginWatch(ctx, r); err != nil || r.Begin {
 		return reply, err
 	}
@@ -83,7 +85,7 @@ func (c *conn) watch(ctx context.Context, payload []byte) (reply []byte, err err
 }
 
 // beginWatch opens a watch, unless the request continues a watch that is open. The reply is used
-// only if r.Begin is set.
+// only if r.Begin is set, which marks the client's first request for the watch.
 func (c *conn) beginWatch(ctx context.Context, r protocol.WatchRequest) ([]byte, error) {
 	isOpen := func() bool { return c.watches.read(r.ID, func(*remoteWatch) error { return nil }) == nil }
 	if !r.Begin && isOpen() {
@@ -94,6 +96,7 @@ func (c *conn) beginWatch(ctx context.Context, r protocol.WatchRequest) ([]byte,
 		units:   1 + protocol.RangesSize(r.Ranges)/watchUnitBytes,
 		resumed: make(chan uint64, 1),
 	}
+	// With r.Now, the watch starts at the latest entry instead of at r.After.
 	start, err := w.Begin(ctx, feed.Position{Index: r.After, Hash: r.Hash}, r.Now)
 	if err != nil {
 		return nil, err
@@ -147,7 +150,8 @@ func (c *conn) marks(ctx context.Context, r protocol.MarksRequest) (reply protoc
 	return reply, nil
 }
 
-// stateOf converts the result of database.Watch.Current to a state in a MarksReply.
+// stateOf converts the result of database.Watch.Current, which says whether a watch has delivered
+// all changes, to the watch's state in a reply with progress notifications (MarksReply).
 func stateOf(current bool, err error) byte {
 	switch {
 	case err != nil:
@@ -232,8 +236,9 @@ func (w *remoteWatch) nextAfter(ctx context.Context, after uint64) (c feed.Commi
 	return w.Next(ctx)
 }
 
-// pollSmall is like poll, for the worker of a sharedPoll. If the reply would be large, pollSmall
-// returns nil and keeps the commits for the next call of poll. The caller holds mu.
+// pollSmall waits for changes after an index, and returns the encoded reply, for the long poll that
+// a connection's watches share. If the reply would be large, pollSmall returns nil and keeps the
+// commits for the client's separate request, which calls poll. The caller holds mu.
 func (w *remoteWatch) pollSmall(after uint64, q *quota) ([]byte, error) {
 	first, stale, err := w.nextAfter(w.ctx, after)
 	if err != nil {
@@ -251,12 +256,12 @@ func (w *remoteWatch) pollSmall(after uint64, q *quota) ([]byte, error) {
 		// Rewind only to just before these commits, not to the client's position: the log may no
 		// longer reach back to an idle watch's last change.
 		err := w.Rewind(first.Index - 1)
-		w.quietUpTo = first.Index - 1
+		w.quietUpTo = first.Index - 1 // there are no changes between the client's position and here
 		w.mustRewind = err != nil
 		return nil, err
 	}
 	r := replyWith(commits, stale)
-	r.Shared = true
+	r.Shared = true // the client may keep using the shared long poll
 	w.sentUpTo = r.Index
 	w.mustRewind = false
 	return r.AppendTo(make([]byte, 0, 256)), nil
@@ -271,7 +276,8 @@ func isSmall(commits []feed.Commit) bool {
 	return size <= smallReply
 }
 
-// replyWith returns the reply for a list of commits, or for a single commit without changes.
+// replyWith returns the reply for a list of commits, or for a progress notification, which is a
+// single commit without changes. stale means that the node could not confirm that it is up to date.
 func replyWith(commits []feed.Commit, stale bool) protocol.WatchReply {
 	last := commits[len(commits)-1]
 	r := protocol.WatchReply{Index: last.Index, Stale: stale}

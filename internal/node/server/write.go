@@ -59,6 +59,8 @@ func (c *conn) countDenied(cmd *command.Command, res command.Result) {
 			denial := &access.DeniedError{Caller: c.caller}
 			// A client that reuses a sequence number receives another write's result, so check the
 			// bounds.
+			// r.Write and cmd.Seq are the sequence numbers of this write and of the first write.
+			// missing is the index of the missing permission among those that the write needs.
 			if i := r.Write - cmd.Seq; i < uint64(len(cmd.Writes)) {
 				if needs := access.Needs(cmd.Writes[i].Ops, cmd.Writes[i].Conditions); missing < len(needs) {
 					denial.Need = needs[missing]

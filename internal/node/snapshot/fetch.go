@@ -53,8 +53,8 @@ func Fetch(conn net.Conn, root storage.Root, o *opt.Options, accept func(m stora
 	return state, nil
 }
 
-// Peek returns the marker of the state that another member would send. The caller then closes the
-// connection, which aborts the transfer.
+// Peek returns the marker (log position and configuration) of the state that another member would
+// send. The caller then closes the connection, which aborts the transfer.
 func Peek(conn net.Conn) (storage.Marker, error) {
 	_, _, h, err := requestTransfer(conn)
 	return h.Marker, explainEOF(err)

@@ -22,8 +22,8 @@ func (t *Transfers) InProgress() []Transfer {
 	return list
 }
 
-// track lists a transfer as in progress until end is called. count adds to its byte count, and
-// calls Config.OnProgress about once per MiB.
+// track lists a transfer as in progress until end is called. The returned function count adds n to
+// the transfer's Bytes, and calls Config.OnProgress about once per MiB.
 func (t *Transfers) track(started Transfer) (count func(n int), end func()) {
 	const step = 1 << 20
 	reported := int64(0)

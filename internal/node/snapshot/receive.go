@@ -28,6 +28,7 @@ func (t *Transfers) Receive(from string, conn io.ReadWriteCloser) error {
 		return fmt.Errorf("receive snapshot: remove an unused state: %w", err)
 	}
 	free, _ := t.config.Root.Free()
+	// Refuse at once if a state of about this size has recently filled the disk.
 	if err := t.fullDiskBackoff.check(h.Size, free); err != nil {
 		return fmt.Errorf("receive snapshot: %w", err)
 	}
@@ -48,6 +49,7 @@ func (t *Transfers) Receive(from string, conn io.ReadWriteCloser) error {
 	return writeFrame(conn, []byte(next.token))
 }
 
+// readHeader reads the first frame of a transfer, which has the state's log position and size.
 func readHeader(r io.Reader) (h transferHeader, err error) {
 	encoded, err := readFrame(r, maxHeader)
 	if err == nil {

@@ -19,8 +19,8 @@ import (
 
 // transferHeader is the first message of a snapshot transfer.
 type transferHeader struct {
-	Marker storage.Marker
-	Size   int64 // approximate number of bytes that follow
+	Marker storage.Marker // the state's log position and Raft configuration
+	Size   int64          // approximate number of bytes that follow
 }
 
 // Outgoing is a read view of the state store that will be sent to a follower.
@@ -45,7 +45,8 @@ func (t *Transfers) Open() (*Outgoing, error) {
 	return out, err
 }
 
-// open implements Open. The returned Outgoing takes ownership of hold.
+// open implements Open. The returned Outgoing takes ownership of hold, which keeps the log entries
+// after the view from being compacted.
 func (t *Transfers) open(hold *raftlog.Hold) (*Outgoing, error) {
 	store := t.config.Machine.Store()
 	view, err := store.Snapshot()
@@ -67,7 +68,7 @@ func markerOf(view *storage.Snapshot) (storage.Marker, error) {
 	if err != nil {
 		return storage.Marker{}, err
 	}
-	stored, err := view.Marker()
+	stored, err := view.Marker() // of the latest Raft snapshot
 	if err != nil {
 		return stored, err
 	}
@@ -84,7 +85,8 @@ func markerOf(view *storage.Snapshot) (storage.Marker, error) {
 	return m, nil
 }
 
-// Close releases the view, and the hold on the log unless TakeHold has been called.
+// Close releases the view. Unless TakeHold has been called, it also releases the hold that keeps
+// the log entries after the view from being compacted.
 func (o *Outgoing) Close() error {
 	o.view.Release()
 	if o.hold != nil {
@@ -93,15 +95,16 @@ func (o *Outgoing) Close() error {
 	return nil
 }
 
-// TakeHold transfers ownership of the hold on the log entries after the view. The caller must
-// release it.
+// TakeHold transfers ownership of the hold that keeps the log entries after the view from being
+// compacted. The caller must release it.
 func (o *Outgoing) TakeHold() *raftlog.Hold {
 	h := o.hold
 	o.hold = nil
 	return h
 }
 
-// Send writes the state to a follower and returns the follower's token for it.
+// Send writes the state to a follower. It returns the token with which the follower identifies the
+// received state, and which raft's InstallSnapshot then carries instead of the data.
 func (o *Outgoing) Send(ctx context.Context, to string, conn net.Conn) ([]byte, error) {
 	header, err := msgpack.Marshal(&transferHeader{Marker: o.Marker, Size: o.size})
 	if err != nil {

@@ -73,11 +73,11 @@ type Transfers struct {
 
 // receivedState is a state that was received and is not current yet.
 type receivedState struct {
-	token  string
+	token  string // random; the leader names the state by it, see Restore
 	store  *storage.Store
-	name   string
-	from   string // the node that sent it
-	marker storage.Marker
+	name   string         // of the store in Config.Root
+	from   string         // the node that sent it
+	marker storage.Marker // its log position and Raft configuration
 }
 
 // New returns a Transfers that is ready for use. The caller must call [Transfers.Close].
@@ -111,7 +111,7 @@ func (t *Transfers) setReceived(next *receivedState) error {
 	if old == nil {
 		return nil
 	}
-	return old.store.Retire()
+	return old.store.Retire() // closes the store and removes its directory
 }
 
 // takeReceived returns the received state if its token matches, and passes its ownership to the
@@ -140,6 +140,7 @@ func (t *Transfers) Restore(token string) (Restored, error) {
 	if err != nil {
 		return Restored{}, err
 	}
+	// A diverged history, or a feature level that this version lacks, is fatal for the node.
 	if err := t.config.Machine.CheckSuccessor(next.store); err != nil {
 		t.config.Machine.Fail(err)
 		return Restored{}, errors.Join(err, next.store.Retire())
@@ -169,7 +170,8 @@ func (t *Transfers) Restore(token string) (Restored, error) {
 	return Restored{Peer: next.from, Index: next.marker.Index}, nil
 }
 
-// adopt switches the machine to a received store, and then reconciles the log with it.
+// adopt switches the state machine to a received store, and then removes the log entries that
+// conflict with it.
 func (t *Transfers) adopt(next *receivedState) error {
 	if err := t.config.Machine.Replace(next.store); err != nil {
 		return err
