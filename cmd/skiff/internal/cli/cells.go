@@ -35,7 +35,8 @@ func SizeCell(bytes int64) string {
 	case bytes < 1024:
 		return fmt.Sprintf("%d B", bytes)
 	}
-	value, unit := float64(bytes)/1024, 0
+	value := float64(bytes) / 1024
+	unit := 0 // index in units
 	for value >= 1000 {
 		value /= 1024
 		unit++

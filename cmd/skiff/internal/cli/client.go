@@ -78,7 +78,8 @@ func NewWriter(e *Env, cmd *cobra.Command) *Client {
 
 // withCommitLevel returns db with the commit level from --commit.
 func (c *Client) withCommitLevel(db *skiff.DB) (*skiff.DB, error) {
-	level, members := skiff.CommitQuorum, []string(nil)
+	level := skiff.CommitQuorum
+	var members []string
 	for _, word := range commitWords(c.commit) {
 		domain, number, _ := strings.Cut(word, "=")
 		levelFor := map[string]func(int) skiff.CommitLevel{"zones": skiff.CommitZones, "regions": skiff.CommitRegions}[domain]
@@ -211,7 +212,8 @@ func (c *Client) CompleteOptions(o skiff.DialOptions) (skiff.DialOptions, error)
 		return o, err
 	}
 	o.TLS, err = TLSOptions(&c.TLS, token != "")
-	o.Token, o.RequestTimeout = token, cmp.Or(o.RequestTimeout, c.Timeout)
+	o.Token = token
+	o.RequestTimeout = cmp.Or(o.RequestTimeout, c.Timeout)
 	return o, err
 }
 
@@ -298,6 +300,8 @@ func (c *Client) WithTLS(o *skiff.TLS) *Client {
 		return c
 	}
 	other := *c
-	other.TLS, other.TokenFile, other.getenv = *o, "", func(string) string { return "" }
+	other.TLS = *o
+	other.TokenFile = ""
+	other.getenv = func(string) string { return "" } // hides SKIFF_TOKEN
 	return &other
 }

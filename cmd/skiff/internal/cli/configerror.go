@@ -20,13 +20,16 @@ func explainConfig(content string, err error) string {
 	case errors.Is(err, io.EOF):
 		return "the file is empty: " + wantObject
 	case errors.Is(err, io.ErrUnexpectedEOF):
-		offset, cause = len(strings.TrimRight(content, blanks)), `the file ends too early: a closing ", ] or } is missing`
+		offset = len(strings.TrimRight(content, blanks))
+		cause = `the file ends too early: a closing ", ] or } is missing`
 	case errors.As(err, &mismatch):
-		offset, cause = int(mismatch.Offset)-1, explainType(mismatch.Field)
+		offset = int(mismatch.Offset) - 1
+		cause = explainType(mismatch.Field)
 	case errors.As(err, &syntax):
 		offset, cause = explainSyntax(content, syntax)
 	case unknown: // encoding/json has neither a type nor an offset for this error
-		offset, cause = strings.Index(content, name), "unknown field "+name+": 'skiff help settings' lists the names"
+		offset = strings.Index(content, name)
+		cause = "unknown field " + name + ": 'skiff help settings' lists the names"
 	default:
 		return err.Error()
 	}
@@ -40,7 +43,8 @@ func explainConfig(content string, err error) string {
 // explainSyntax returns the offset of a syntax error, and its likely cause.
 func explainSyntax(content string, err *json.SyntaxError) (offset int, cause string) {
 	offset = max(int(err.Offset)-1, 0)
-	before, rest := strings.TrimRight(content[:offset], blanks), content[offset:]
+	before := strings.TrimRight(content[:offset], blanks)
+	rest := content[offset:]
 	switch {
 	case strings.Contains(err.Error(), "escape"):
 		return offset, `a backslash in a JSON string has to be doubled, as in "C:\\certs\\ca.pem"`

@@ -44,7 +44,8 @@ func useFlagNames(line string) string {
 		case match == "WithResync":
 			return "--resync"
 		case hasFlag: // the message names the option and its flag: keep only the flag
-			return match[:len(match)-len(strings.TrimLeft(match, " ("))] + "--" + strings.TrimSuffix(flag, ")")
+			leadingPunctuation := match[:len(match)-len(strings.TrimLeft(match, " ("))]
+			return leadingPunctuation + "--" + strings.TrimSuffix(flag, ")")
 		}
 		// An option without its flag. The match starts with the space or parenthesis before it.
 		return match[:1] + FlagOf(strings.TrimPrefix(name[1:], "Options."))

@@ -54,8 +54,9 @@ func PrintRows[T any](w io.Writer, format string, rows []T, header string, cells
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, header)
+	escape := func(c string) string { return strings.Trim(strconv.Quote(c), `"`) }
 	for _, row := range rows {
-		fmt.Fprintln(t, controlChars.ReplaceAllStringFunc(cells(row), func(c string) string { return strings.Trim(strconv.Quote(c), `"`) }))
+		fmt.Fprintln(t, controlChars.ReplaceAllStringFunc(cells(row), escape))
 	}
 	return t.Flush()
 }

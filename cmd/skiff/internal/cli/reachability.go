@@ -61,7 +61,8 @@ func noLeader(err error) string {
 			down = append(down, nodeProblem{address.Short(v.Address), causeOf(v.Error)})
 		}
 	}
-	up, verb := len(e.voters)-len(down), "are"
+	up := len(e.voters) - len(down)
+	verb := "are"
 	if up == 1 {
 		verb = "is"
 	}

@@ -18,7 +18,9 @@ func CheckTilde(e *Env, cmd *cobra.Command) (err error) {
 		path := f.Value.String()
 		rest, isTilde := strings.CutPrefix(path, "~/")
 		// A path flag is recognized by the placeholder in its usage text.
-		if kind, _ := pflag.UnquoteUsage(f); err != nil || !isTilde || kind != "directory" && kind != "file" {
+		placeholder, _ := pflag.UnquoteUsage(f)
+		isPath := placeholder == "directory" || placeholder == "file"
+		if err != nil || !isTilde || !isPath {
 			return
 		}
 		home, homeErr := os.UserHomeDir()

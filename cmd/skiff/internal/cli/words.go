@@ -80,7 +80,8 @@ func (s *splitter) split(line string) ([]string, error) {
 		if err != nil {
 			return nil, err
 		}
-		words, line = append(words, word), line[size:]
+		words = append(words, word)
+		line = line[size:]
 	}
 }
 

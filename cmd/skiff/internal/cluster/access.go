@@ -91,11 +91,11 @@ func (r *rightsFlags) rights() (skiff.Rights, error) {
 // shell variable.
 func (r *rightsFlags) warnEmptyPrefixes(e *cli.Env, role string) {
 	for _, f := range []struct {
-		name     string
-		prefixes []string
-		silent   bool
+		name       string
+		prefixes   []string
+		allFlagSet bool // --read-all, --write-all or --create-all
 	}{{"read", r.read, r.readAll}, {"write", r.write, r.writeAll}, {"create", r.create, r.createAll}} {
-		if !f.silent && slices.Contains(f.prefixes, "") {
+		if !f.allFlagSet && slices.Contains(f.prefixes, "") {
 			fmt.Fprintf(e.Stderr, "warning: %[1]s may %[2]s all keys now, since a prefix is empty; --%[2]s-all says so without this warning\n", role, f.name)
 		}
 	}

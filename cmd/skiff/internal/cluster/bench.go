@@ -62,7 +62,8 @@ Choose a prefix that nothing else uses.`,
 			return err
 		}
 		targets := benchTargets(stats)
-		o.progress = cli.NewSteps(e.Stderr, 2+len(targets)*len(o.operations)*len(o.clients))
+		const setupSteps = 2 // write the keys, and delete them
+		o.progress = cli.NewSteps(e.Stderr, setupSteps+len(targets)*len(o.operations)*len(o.clients))
 		rows, err := bench(cmd.Context(), c, targets, &o)
 		o.progress.Done()
 		return errors.Join(printBench(e, format, rows), err)

@@ -97,7 +97,8 @@ func predictIndex(ctx context.Context, c *cli.Client, nodes []string, leadTime t
 		return 0, err
 	}
 	after = max(after, before) // the most advanced node may have missed the second poll
-	return after + 1 + uint64(float64(after-before)*leadTime.Seconds()/time.Since(start).Seconds()), nil
+	entriesInLeadTime := float64(after-before) * leadTime.Seconds() / time.Since(start).Seconds()
+	return after + 1 + uint64(entriesInLeadTime), nil
 }
 
 // newestIndex returns the highest applied index among the nodes that respond. It fails only if none

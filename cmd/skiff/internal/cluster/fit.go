@@ -17,20 +17,22 @@ type column[T any] struct {
 // fitColumns selects the columns that fit into width, and returns the header and cell function for
 // cli.PrintRows.
 func fitColumns[T any](columns []column[T], rows []T, width int) (header string, cells func(T) string) {
-	order := make([]int, len(columns))
-	for i := range order {
-		order[i] = i
+	byRank := make([]int, len(columns))
+	for i := range byRank {
+		byRank[i] = i
 	}
-	slices.SortStableFunc(order, func(a, b int) int { return columns[a].rank - columns[b].rank })
-	const gap = 2
-	shown, used := []int{}, -gap
-	for _, i := range order {
+	slices.SortStableFunc(byRank, func(a, b int) int { return columns[a].rank - columns[b].rank })
+	const gap = 2     // spaces between two columns
+	shown := []int{}  // indexes in columns
+	usedWidth := -gap // the first column has no gap before it
+	for _, i := range byRank {
 		widest := len(columns[i].name)
 		for _, r := range rows {
 			widest = max(widest, utf8.RuneCountInString(columns[i].cell(r)))
 		}
-		if columns[i].rank == 0 || used+gap+widest <= width {
-			shown, used = append(shown, i), used+gap+widest
+		if columns[i].rank == 0 || usedWidth+gap+widest <= width {
+			shown = append(shown, i)
+			usedWidth += gap + widest
 		}
 	}
 	slices.Sort(shown)

@@ -60,9 +60,11 @@ and 'skiff placement plan' shows what is missing.`,
 				}
 			}
 			for flag, change := range map[string]func(){
-				"voters": func() { p.Voters = *voters }, "survive": func() { p.Survive = survive.Value },
+				"voters":        func() { p.Voters = *voters },
+				"survive":       func() { p.Survive = survive.Value },
 				"prefer":        func() { p.Prefer = prefer },
-				"replace-after": func() { p.ReplaceAfter = *replaceAfter }, "remove-after": func() { p.RemoveAfter = *removeAfter },
+				"replace-after": func() { p.ReplaceAfter = *replaceAfter },
+				"remove-after":  func() { p.RemoveAfter = *removeAfter },
 			} {
 				if cmd.Flags().Changed(flag) {
 					change()

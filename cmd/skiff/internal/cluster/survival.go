@@ -23,10 +23,12 @@ func countVoters(ctx context.Context, db *skiff.DB) (n int) {
 }
 
 // warnIfLessTolerant prints a warning if the cluster tolerates fewer failures than before a member
-// left. before is the number of voters at that time.
-func warnIfLessTolerant(ctx context.Context, e *cli.Env, db *skiff.DB, before int) {
-	n := countVoters(ctx, db)
-	if failures := (n - 1) / 2; n > 0 && failures < (before-1)/2 {
-		fmt.Fprintf(e.Stderr, "%d voters are left: the cluster now loses its quorum if it loses %d of them\n", n, failures+1)
+// left.
+func warnIfLessTolerant(ctx context.Context, e *cli.Env, db *skiff.DB, votersBefore int) {
+	n := countVoters(ctx, db) // 0 if unknown
+	tolerated := (n - 1) / 2
+	toleratedBefore := (votersBefore - 1) / 2
+	if n > 0 && tolerated < toleratedBefore {
+		fmt.Fprintf(e.Stderr, "%d voters are left: the cluster now loses its quorum if it loses %d of them\n", n, tolerated+1)
 	}
 }

@@ -12,7 +12,8 @@ import (
 // yet.
 func faultTolerance(peers []skiff.MemberStatus) string {
 	up, all := availableVoters(peers)
-	quorum, count := all/2+1, fmt.Sprintf("voters available: %d of %d", up, all)
+	quorum := all/2 + 1
+	count := fmt.Sprintf("voters available: %d of %d", up, all)
 	switch spare := up - quorum; {
 	case all == 0:
 		return ""

@@ -106,10 +106,10 @@ type TopRow struct {
 	ReadsPerSecond  float64 `json:"reads_per_second"`
 }
 
-// topRows returns the rows for peers. It computes the rates from the previous sample, before.
-func topRows(before, peers []skiff.MemberStatus) []TopRow {
+// topRows returns the rows for peers. It computes the rates since the previous sample.
+func topRows(previous, peers []skiff.MemberStatus) []TopRow {
 	earlier := map[string]*skiff.Stats{}
-	for _, p := range before {
+	for _, p := range previous {
 		earlier[p.Address] = p.Stats
 	}
 	now := time.Now()

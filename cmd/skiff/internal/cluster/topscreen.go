@@ -47,11 +47,11 @@ func statsCell(cell func(*skiff.Stats) string) func(TopRow) string {
 
 // screen prints the rows of top.
 type screen struct {
-	e      *cli.Env
-	format string
-	live   bool // update the table in place: a terminal, and NO_COLOR is not set
-	width  func() int
-	used   bool // show has printed to standard output before
+	e          *cli.Env
+	format     string
+	live       bool // update the table in place: a terminal, and NO_COLOR is not set
+	width      func() int
+	hasPrinted bool // show has printed to standard output before
 }
 
 func newScreen(e *cli.Env, format string) *screen {
@@ -83,8 +83,9 @@ func (s *screen) cancelOnQuitKey(ctx context.Context) (_ context.Context, restor
 	ctx, cancel := context.WithCancel(ctx)
 	go func() { // may leak, but the process exits soon after top returns
 		defer cancel()
+		const quitKeys = "qQ\x03\x04" // the last two are Ctrl-C and Ctrl-D
 		for key := make([]byte, 1); ; {
-			if _, err := stdin.Read(key); err != nil || strings.Contains("qQ\x03\x04", string(key)) {
+			if _, err := stdin.Read(key); err != nil || strings.Contains(quitKeys, string(key)) {
 				return
 			}
 		}
@@ -105,7 +106,7 @@ func (s *screen) show(rows []TopRow, failure error) error {
 	case failure != nil:
 		cli.Report(&text, failure, false)
 	default:
-		if s.used && !s.live && s.format == "table" {
+		if s.hasPrinted && !s.live && s.format == "table" {
 			fmt.Fprintln(&text)
 		}
 		header, cells := fitColumns(topColumns, rows, s.maxWidth())
@@ -117,7 +118,7 @@ func (s *screen) show(rows []TopRow, failure error) error {
 		}
 		s.showProblems(&text, rows)
 	}
-	s.used = true
+	s.hasPrinted = true
 	out := text.String()
 	if s.live {
 		out = redrawInPlace(out, rows)

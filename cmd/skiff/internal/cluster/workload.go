@@ -79,13 +79,14 @@ func (w *workload) clear(ctx context.Context, db *skiff.DB) error {
 // writeAll calls add for each of the workload's keys, and writes the results in batches of about 1
 // MiB.
 func (w *workload) writeAll(ctx context.Context, db *skiff.DB, add func(*leveldb.Batch, []byte)) error {
-	step := 1 + (1<<20)/(w.valueSize+len(w.prefix)+20)
-	for from := 0; from < w.keys; from += step {
+	recordSize := w.valueSize + len(w.prefix) + 20 // about 20 for the key's number and framing
+	keysPerBatch := 1 + (1<<20)/recordSize
+	for from := 0; from < w.keys; from += keysPerBatch {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
 		batch := new(leveldb.Batch)
-		for i := from; i < min(from+step, w.keys); i++ {
+		for i := from; i < min(from+keysPerBatch, w.keys); i++ {
 			add(batch, w.key(i))
 		}
 		if err := db.Write(batch, nil); err != nil {

@@ -76,14 +76,14 @@ func (o *APIOptions) Publish(e *cli.Env, tlsOptions *skiff.TLS, node *skiff.Node
 	return server.Close, err
 }
 
-// withProbes serves /healthz and /readyz, and passes all other requests to keys. Load balancers
+// withProbes serves /healthz and /readyz, and passes all other requests to keyAPI. Load balancers
 // probe the port that they send traffic to. Probes need no token, and may use any Host header. A
 // ServeMux is not used, because it would redirect PUT /kv/a//b to a different key.
-func withProbes(node ProbeTarget, keys http.Handler) http.Handler {
+func withProbes(node ProbeTarget, keyAPI http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		probe := Probes["GET "+r.URL.Path]
 		if probe == nil || r.Method != http.MethodGet && r.Method != http.MethodHead {
-			keys.ServeHTTP(w, r)
+			keyAPI.ServeHTTP(w, r)
 			return
 		}
 		ok, line := probe(node)

@@ -52,7 +52,9 @@ func AddHTTPFlags(flags *pflag.FlagSet) *HTTPOptions {
 // CheckExposure returns an error if other machines could read the pprof profiles, which expose
 // memory contents. allowed disables the check.
 func (o *HTTPOptions) CheckExposure(allowed bool) error {
-	if _, _, err := net.SplitHostPort(o.Address); o.pprof && err == nil && !o.IsLoopback() && !allowed {
+	_, _, err := net.SplitHostPort(o.Address)
+	exposed := err == nil && !o.IsLoopback() // Listen reports an invalid address
+	if o.pprof && exposed && !allowed {
 		return cli.Usagef("everybody who can reach %s could read the profiles, which expose memory contents: use TLS, or --insecure", o.Address)
 	}
 	return nil

@@ -69,7 +69,7 @@ func (h *httpConns) onStateChange(c net.Conn, state http.ConnState) {
 		h.conns[c] = time.Now()
 	case !known: // already closed by httpConns
 	case state == http.StateActive:
-		h.conns[c] = time.Time{}
+		h.conns[c] = time.Time{} // busy
 	case state == http.StateIdle:
 		h.conns[c] = time.Now()
 	default:

@@ -32,15 +32,17 @@ func newCSVTable(header []byte) (*csvTable, error) {
 		if err != nil {
 			continue
 		}
-		spaced := len(names) > 1 && strings.HasPrefix(names[1], " ")
+		spaceAfterDelimiter := len(names) > 1 && strings.HasPrefix(names[1], " ")
 		for i, name := range names {
 			names[i] = strings.ToLower(strings.TrimSpace(name))
 		}
-		t.columns, t.key, t.value = len(names), slices.Index(names, "key"), slices.Index(names, "value")
+		t.columns = len(names)
+		t.key = slices.Index(names, "key")
+		t.value = slices.Index(names, "value")
 		if t.key < 0 || t.value < 0 {
 			continue
 		}
-		if spaced { // the rows probably have that space too, and it would become part of the data
+		if spaceAfterDelimiter { // the rows probably have that space too, and it would become part of the data
 			return nil, fmt.Errorf("%q has a space after the delimiter: remove it, there and in the rows", header)
 		}
 		for i, name := range names {
@@ -115,14 +117,16 @@ func (t *csvTable) cutQuotedCell(row []byte) (cell, rest []byte, more bool, err 
 		case after[0] != '"':
 			return nil, nil, false, fmt.Errorf("more follows the closing quote of %.100q", cell)
 		}
-		cell, row = append(cell, '"'), after[1:]
+		cell = append(cell, '"') // "" is an escaped quote
+		row = after[1:]
 	}
 }
 
 // splitRows returns a [bufio.SplitFunc] like [bufio.ScanLines], but for the rows of a CSV file: a
 // quoted cell can span several lines.
 func splitRows() bufio.SplitFunc {
-	seen, quoted := 0, false // seen is the number of bytes of data already scanned
+	seen := 0       // bytes of the current row that are already scanned, also by earlier calls
+	quoted := false // inside a quoted cell
 	return func(data []byte, atEOF bool) (int, []byte, error) {
 		for ; seen < len(data); seen++ {
 			switch c := data[seen]; {

@@ -60,9 +60,10 @@ type dumpLines struct {
 	*cli.Lines
 	checkOrigin func(dumpOrigin) error // called with the header of a dump
 
-	isDump, complete bool // the header has been read; the trailer has been read and verified
-	records          int  // records read so far
-	sum              hash.Hash
+	isDump   bool // the header has been read
+	complete bool // the trailer has been read and verified
+	records  int  // records read so far
+	sum      hash.Hash
 }
 
 func newDumpLines(in *cli.Lines, checkOrigin func(dumpOrigin) error) *dumpLines {

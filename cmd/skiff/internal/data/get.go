@@ -62,7 +62,8 @@ less precise for older versions.`,
 					return timeErr
 				}
 			}
-			newline := cli.IsTerminal(e.Stdout) && cmd.Flag("output").Value.String() != format // not if raw was requested explicitly
+			formatRequested := cmd.Flag("output").Value.String() == format
+			newline := cli.IsTerminal(e.Stdout) && !formatRequested // "-o raw" adds nothing
 			if printErr := printValue(e.Stdout, format, r, newline); printErr != nil {
 				return printErr
 			}

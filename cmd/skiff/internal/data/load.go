@@ -36,8 +36,8 @@ type loadOptions struct {
 	levelDB string // goleveldb directory to load instead of a file
 	name    string // --name: identifies a --leveldb import in the cluster
 
-	listOwned func() ([][]byte, error) // returns the prefixes that only their owner may write
-	skipped   int                      // keys of a backup that were skipped because of an owned prefix
+	listOwned    func() ([][]byte, error) // returns the prefixes that only their owner may write
+	skippedOwned int                      // keys of a backup that were skipped because of an owned prefix
 }
 
 func NewLoadCmd(e *cli.Env) *cobra.Command {
@@ -202,8 +202,8 @@ func load(ctx context.Context, e *cli.Env, db *skiff.DB, name string, o *loadOpt
 				fmt.Fprintln(e.Stderr, "keys that had a TTL never expire: 'skiff restore' keeps TTLs, and 'skiff load --ttl' sets one for all keys")
 			}
 		}
-		if o.skipped > 0 {
-			fmt.Fprintf(e.Stderr, "skipped %d keys that only their owner can change, such as a mirror's replica\n", o.skipped)
+		if o.skippedOwned > 0 {
+			fmt.Fprintf(e.Stderr, "skipped %d keys that only their owner can change, such as a mirror's replica\n", o.skippedOwned)
 		}
 		l.appended.warnIfAhead(ctx, e, db, o.timeout)
 	case l.records > 0:
@@ -217,7 +217,8 @@ func load(ctx context.Context, e *cli.Env, db *skiff.DB, name string, o *loadOpt
 func (o *loadOptions) chooseFormat(in io.Reader, name string) error {
 	f, regular, err := regularFile(in)
 	extension := strings.TrimPrefix(filepath.Ext(strings.TrimSuffix(strings.ToLower(name), ".gz")), ".")
-	if err != nil || !regular || o.formatGiven || extension != "csv" && extension != "tsv" {
+	isTable := extension == "csv" || extension == "tsv"
+	if err != nil || !regular || o.formatGiven || !isTable {
 		return err
 	}
 	if text, err := cli.Gunzip(f); err == nil { // the load itself reports the error
@@ -279,7 +280,8 @@ type latestAppended struct {
 
 func (a *latestAppended) add(key []byte) {
 	if version := command.AppendedAt(key); version > a.version {
-		a.key, a.version = bytes.Clone(key), version
+		a.key = bytes.Clone(key)
+		a.version = version
 	}
 }
 

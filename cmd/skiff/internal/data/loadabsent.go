@@ -21,20 +21,21 @@ func writeAbsent(ctx context.Context, db *skiff.DB, b *leveldb.Batch) (existed i
 		if err := b.Replay(values); err != nil {
 			return 0, err
 		}
-		all := len(values)
+		keyCount := len(values)
 		if err := values.removeExisting(db); err != nil {
 			return 0, err
 		}
 		if len(values) == 0 {
-			return all, nil
+			return keyCount, nil
 		}
-		absent, conditions := new(leveldb.Batch), []skiff.Condition{}
+		absent := new(leveldb.Batch)
+		conditions := []skiff.Condition{}
 		for key, value := range values {
 			absent.Put([]byte(key), value)
 			conditions = append(conditions, skiff.IfAbsent([]byte(key)))
 		}
 		if _, err := db.WriteIf(ctx, absent, conditions...); !errors.Is(err, skiff.ErrConflict) {
-			return all - len(values), err
+			return keyCount - len(values), err
 		}
 	}
 }

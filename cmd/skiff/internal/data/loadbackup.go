@@ -38,7 +38,7 @@ func (o *loadOptions) openText(r io.Reader) (io.Reader, error) {
 		return buffered, nil
 	}
 	o.format.Value = "jsonl"
-	o.skipped = 0
+	o.skippedOwned = 0
 	t := &backupText{o: o}
 	if t.in, err = backup.NewReader(buffered); err == nil {
 		t.owned, err = o.listOwned()
@@ -77,7 +77,7 @@ func (t *backupText) convertRecord(key, value []byte) error {
 	}
 	key = keyspace.Users.Key(key)
 	if slices.ContainsFunc(t.owned, func(prefix []byte) bool { return bytes.HasPrefix(key, prefix) }) {
-		t.o.skipped++
+		t.o.skippedOwned++
 		return nil
 	}
 	plain, _ := storage.DecodeValue(value)

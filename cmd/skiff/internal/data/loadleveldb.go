@@ -34,10 +34,10 @@ func loadLevelDB(ctx context.Context, e *cli.Env, db *skiff.DB, o *loadOptions) 
 	bar := cli.NewProgress(e.Stderr, -1)
 	defer bar.Done()
 	begun := time.Now()
-	var first *importleveldb.Progress
+	var initial *importleveldb.Progress // the first report: what an earlier import has loaded
 	p, err := importleveldb.Load(ctx, db.InBackground(), o.levelDB, importleveldb.Options{Name: o.name, Timeout: o.timeout, Progress: func(p importleveldb.Progress) {
-		if first == nil {
-			first = &p
+		if initial == nil {
+			initial = &p
 			if p.Resumed {
 				fmt.Fprintf(e.Stderr, "%d records are loaded already\n", p.Keys)
 			}
@@ -48,12 +48,12 @@ func loadLevelDB(ctx context.Context, e *cli.Env, db *skiff.DB, o *loadOptions) 
 		bar.Show(p.Bytes, p.Total)
 	}})
 	bar.Done()
-	if err != nil && first != nil {
+	if err != nil && initial != nil {
 		return fmt.Errorf("%w\n%d records are loaded; the same command continues from there", err, p.Keys)
 	}
 	if err != nil {
 		return err
 	}
-	fmt.Fprintln(e.Stderr, loadSummary(p.Keys-first.Keys, p.Bytes-first.Bytes, time.Since(begun)))
+	fmt.Fprintln(e.Stderr, loadSummary(p.Keys-initial.Keys, p.Bytes-initial.Bytes, time.Since(begun)))
 	return nil
 }

@@ -97,7 +97,7 @@ continues without the lock.
 		defer stop()
 		return c.Session(ctx, func(db *skiff.DB) error {
 			record := newOnceRecord(db, args[0])
-			held, err := locker{o, *wait, *try, c.Timeout}.acquire(ctx, db, args[0])
+			held, err := locker{options: o, wait: *wait, try: *try, timeout: c.Timeout}.acquire(ctx, db, args[0])
 			if err != nil {
 				return fmt.Errorf("lock %q: %w", args[0], err)
 			}
@@ -135,7 +135,9 @@ var errLockLost = errors.New("the lock was lost before the command exited")
 // sends the other signals to the command itself.
 func runLocked(ctx context.Context, e *cli.Env, held *lock.Lock, grace time.Duration, args []string) error {
 	cmd := exec.Command(args[0], args[1:]...) //nolint:noctx // it is ended below
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = e.ChildStdin(), e.Stdout, e.ChildStderr()
+	cmd.Stdin = e.ChildStdin()
+	cmd.Stdout = e.Stdout
+	cmd.Stderr = e.ChildStderr()
 	cmd.Env = append(cmd.Environ(), fmt.Sprintf("SKIFF_LOCK_TOKEN=%d", held.Token()))
 	ownGroup := setProcessGroup(e, cmd)
 	signals := make(chan os.Signal, 10)
@@ -151,7 +153,9 @@ func runLocked(ctx context.Context, e *cli.Env, held *lock.Lock, grace time.Dura
 	}
 	exited := make(chan error, 1)
 	go func() { exited <- cmd.Wait() }()
-	lost, killTimer, interrupted := held.Context().Done(), (<-chan time.Time)(nil), false
+	lost := held.Context().Done()
+	var killTimer <-chan time.Time // starts when the lock is lost
+	interrupted := false           // a SIGINT has arrived
 	sendSignal := func(s syscall.Signal) {
 		if err := signalGroup(cmd, s); err != nil { // for example, a command run with sudo
 			fmt.Fprintf(e.Stderr, "skiff: the command could not be killed, and is still running: %v\n", err)
@@ -177,7 +181,8 @@ func runLocked(ctx context.Context, e *cli.Env, held *lock.Lock, grace time.Dura
 			}
 			interrupted = interrupted || s == os.Interrupt
 		case <-lost:
-			lost, killTimer = nil, time.After(grace)
+			lost = nil // handle the loss only once
+			killTimer = time.After(grace)
 			fmt.Fprintln(e.Stderr, "skiff: the lock is lost; terminating the command")
 			sendSignal(syscall.SIGTERM)
 		case <-killTimer:

@@ -80,7 +80,7 @@ func (r onceRecord) checkSpace(ctx context.Context, now time.Time) error {
 // runOnce calls run and records its success. It skips run if another run has succeeded within the
 // given time, or while this process was waiting for the lock. timeout limits the requests to the
 // cluster.
-func (r onceRecord) runOnce(ctx context.Context, e *cli.Env, held *lock.Lock, within, timeout time.Duration, run func() error) error {
+func (r onceRecord) runOnce(ctx context.Context, e *cli.Env, held *lock.Lock, window, timeout time.Duration, runCommand func() error) error {
 	requestCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	now, err := r.clusterTime(requestCtx)
@@ -96,7 +96,9 @@ func (r onceRecord) runOnce(ctx context.Context, e *cli.Env, held *lock.Lock, wi
 	// lost its queue entry and rejoined, its token is newer, so the record's age is also compared
 	// with the waiting time. A time far in the future does not count as recent.
 	ago := now.Sub(last)
-	if version > held.Token() || ago > -within && ago < max(within, time.Since(r.queued)) {
+	succeededDuringWait := version > held.Token()
+	succeededRecently := ago > -window && ago < max(window, time.Since(r.queued))
+	if succeededDuringWait || succeededRecently {
 		fmt.Fprintf(e.Stderr, "skiff: the command is not run: a command under the lock %q succeeded %v ago\n", r.name, max(ago, 0).Round(time.Second))
 		return nil
 	}
@@ -104,7 +106,7 @@ func (r onceRecord) runOnce(ctx context.Context, e *cli.Env, held *lock.Lock, wi
 	if err := r.checkSpace(requestCtx, now); err != nil {
 		return err
 	}
-	if err := run(); err != nil {
+	if err := runCommand(); err != nil {
 		return err
 	}
 	recordCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
@@ -116,11 +118,11 @@ func (r onceRecord) runOnce(ctx context.Context, e *cli.Env, held *lock.Lock, wi
 }
 
 // checkOnce validates --once.
-func checkOnce(cmd *cobra.Command, within time.Duration, places int) error {
+func checkOnce(cmd *cobra.Command, window time.Duration, places int) error {
 	switch {
 	case !cmd.Flags().Changed("once"):
 		return nil
-	case within <= 0:
+	case window <= 0:
 		return cli.Usagef("--once has to be positive")
 	case places > 1:
 		return cli.Usagef("--once requires --places 1")

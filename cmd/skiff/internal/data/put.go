@@ -129,14 +129,15 @@ func deletePrefix(ctx context.Context, e *cli.Env, c *cli.Client, keys *cli.KeyP
 		return err
 	}
 	return c.Session(ctx, func(db *skiff.DB) error {
-		total, err := int64(0), error(nil)
-		for progress := true; progress; {
+		var total int64
+		var err error
+		for again := true; again; {
 			roundCtx, cancel := context.WithTimeout(ctx, c.Timeout) // per round, not for the whole prefix
 			var deleted int64
 			deleted, err = db.DeleteRange(roundCtx, util.BytesPrefix(keyPrefix))
 			cancel()
 			total += deleted
-			progress = errors.Is(err, context.DeadlineExceeded) && deleted > 0
+			again = errors.Is(err, context.DeadlineExceeded) && deleted > 0
 		}
 		fmt.Fprintln(e.Stdout, total)
 		return err

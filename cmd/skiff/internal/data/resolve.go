@@ -60,9 +60,11 @@ func printResolved(w io.Writer, format string, version uint64, err error) error 
 	case errors.Is(err, skiff.ErrUnknownOutcome):
 		return err
 	case errors.Is(err, skiff.ErrConflict):
-		r.Outcome, err = "rejected", cli.AlreadyReported(err)
+		r.Outcome = "rejected"
+		err = cli.AlreadyReported(err) // exit code 4
 	case errors.Is(err, skiff.ErrNotApplied):
-		r.Outcome, err = "not applied", cli.AlreadyReported(leveldb.ErrNotFound)
+		r.Outcome = "not applied"
+		err = cli.AlreadyReported(leveldb.ErrNotFound) // exit code 3
 	default:
 		return err
 	}

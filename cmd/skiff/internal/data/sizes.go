@@ -48,7 +48,8 @@ to a table file. Deleted data counts until it is compacted, see "skiff compact".
 		if format == "table" {
 			query.top = sizeTableRows
 		}
-		if query.prefix, err = keys.Parse(append(args, "")[0]); err != nil {
+		prefixArg := append(args, "")[0] // "" without an argument
+		if query.prefix, err = keys.Parse(prefixArg); err != nil {
 			return err
 		}
 		if cmd.Flags().Changed("separator") {

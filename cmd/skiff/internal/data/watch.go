@@ -164,7 +164,9 @@ func (p *commitPrinter) print(ctx context.Context, c skiff.Commit) error {
 // the command gets its own process group, which awaitExit terminates.
 func (p *commitPrinter) runCommand(ctx context.Context, c skiff.Commit) error {
 	cmd := exec.Command("sh", "-c", p.command) //nolint:noctx // it is ended below
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(records.AppendCommit(p.buf, c)), p.e.Stdout, p.e.ChildStderr()
+	cmd.Stdin = bytes.NewReader(records.AppendCommit(p.buf, c))
+	cmd.Stdout = p.e.Stdout
+	cmd.Stderr = p.e.ChildStderr()
 	cmd.Env = append(os.Environ(), "SKIFF_CURSOR="+string(c.Cursor))
 	cmd.WaitDelay = time.Second
 	setProcessGroup(p.e, cmd)

@@ -59,7 +59,9 @@ nodes: anyone who has it can issue certificates.`,
 			Example: "  skiff cert node db-1.example 10.0.0.1",
 			RunE: func(_ *cobra.Command, hosts []string) error {
 				for _, host := range hosts {
-					if m, err := address.Parse(net.JoinHostPort(host, "1")); err != nil || address.Host(m.String()) != strings.ToLower(host) {
+					const anyPort = "1" // Parse needs a port, but only the host is checked
+					parsed, err := address.Parse(net.JoinHostPort(host, anyPort))
+					if err != nil || address.Host(parsed.String()) != strings.ToLower(host) {
 						return cli.Usagef("%q is not a host name or an IP address", host)
 					}
 				}
@@ -87,8 +89,9 @@ nodes: anyone who has it can issue certificates.`,
 	return cli.AsGroup(cmd)
 }
 
-// lifetime returns the validity of a new certificate: --days if it is set, otherwise days.
-func (f *certFiles) lifetime(days int) time.Duration {
+// lifetime returns the validity of a new certificate: --days if it is set, otherwise defaultDays.
+func (f *certFiles) lifetime(defaultDays int) time.Duration {
+	days := defaultDays
 	if f.days != 0 {
 		days = f.days
 	}
@@ -160,7 +163,10 @@ func writeFile(name string, content []byte, mode fs.FileMode) error {
 	if err != nil {
 		return err
 	}
-	if f.Path != "" && (mode == 0o600 || statErr != nil) {
+	isRegular := f.Path != "" // otherwise a device or pipe, whose mode must not change
+	isKey := mode == 0o600
+	isNew := statErr != nil
+	if isRegular && (isKey || isNew) {
 		err = f.Chmod(mode)
 	}
 	if err == nil {

@@ -38,7 +38,7 @@ var errRepairable = errors.New("the state is damaged, and a restart repairs it f
 func keepServing(ctx context.Context, e *cli.Env, address string, serve func(context.Context) (started bool, err error)) error {
 	var everStarted bool
 	var lastReported error
-	wait := minRestartBackoff
+	backoff := minRestartBackoff
 	lastHadMemory := time.Now() // start of the current run of out-of-memory failures
 	for {
 		begun := time.Now()
@@ -49,7 +49,8 @@ func keepServing(ctx context.Context, e *cli.Env, address string, serve func(con
 			return err
 		}
 		if time.Since(begun) >= maxRestartBackoff {
-			wait, lastHadMemory = minRestartBackoff, time.Now()
+			backoff = minRestartBackoff
+			lastHadMemory = time.Now()
 		}
 		howLong := "until that is over"
 		switch {
@@ -64,10 +65,10 @@ func keepServing(ctx context.Context, e *cli.Env, address string, serve func(con
 			fmt.Fprintf(e.Stderr, "failed %s: %v; trying again %s\n", address, cause, howLong)
 			lastReported = cause
 		}
-		if !syncutil.Sleep(ctx, wait) {
+		if !syncutil.Sleep(ctx, backoff) {
 			return nil // stopped by a signal
 		}
-		wait = min(2*wait, maxRestartBackoff)
+		backoff = min(2*backoff, maxRestartBackoff)
 	}
 }
 

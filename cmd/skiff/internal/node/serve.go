@@ -247,8 +247,8 @@ type nodeServer struct {
 	tls     *skiff.TLS // for links, mirrors and HTTP; options.TLS is nil on a shared Network
 	events  bool       // print events
 
-	replicated bool // the cluster had other members during the node's latest run
-	monitor    *monitor
+	hasOtherMembers bool // the cluster had other members during the node's latest run
+	monitor         *monitor
 	// publish exposes one run of the node, for example by the HTTP API, until the caller calls
 	// unpublish.
 	publish func(*skiff.Node) (unpublish func() error, err error)
@@ -276,7 +276,7 @@ func (s *nodeServer) serve(ctx context.Context) (started bool, err error) {
 		defer printer.Wait()
 	}
 	defer func() { // mark a damaged state as repairable, so that keepServing restarts the node
-		if damaged := node.Stats().Damage != ""; damaged && s.replicated && errors.Is(err, skiff.ErrCorrupt) {
+		if damaged := node.Stats().Damage != ""; damaged && s.hasOtherMembers && errors.Is(err, skiff.ErrCorrupt) {
 			err = fmt.Errorf("%w: %w", errRepairable, err)
 		}
 	}()
@@ -287,7 +287,7 @@ func (s *nodeServer) serve(ctx context.Context) (started bool, err error) {
 		return false, err
 	}
 	makeCurrent()
-	s.replicated = len(node.Stats().Peers) > 1
+	s.hasOtherMembers = len(node.Stats().Peers) > 1
 	if o.AwaitJoin {
 		fmt.Fprintf(e.Stderr, "waiting %s\n", node.Address())
 	}
@@ -315,7 +315,8 @@ func waitReady(ctx context.Context, e *cli.Env, node *skiff.Node) error {
 		err := node.WaitReady(ctx)
 		// A leader can get ErrPeersDisagree only if it is the sole member of its cluster.
 		alone := errors.Is(err, skiff.ErrPeersDisagree) && node.Leader() == node.Address()
-		if !alone && !errors.Is(err, skiff.ErrRolledBack) || ctx.Err() != nil || errors.Is(err, skiff.ErrFailed) {
+		keepWaiting := alone || errors.Is(err, skiff.ErrRolledBack)
+		if !keepWaiting || ctx.Err() != nil || errors.Is(err, skiff.ErrFailed) {
 			return err
 		}
 		if !reported {
@@ -364,11 +365,11 @@ func (s *nodeServer) superviseNode(ctx context.Context, node *skiff.Node) error 
 // awaitStop waits for a reason to stop the node. It returns nil when ctx is done, the node's error
 // if the node stopped itself, and errRepairable when a restart would repair the node.
 func (s *nodeServer) awaitStop(ctx context.Context, node *skiff.Node) error {
-	// A Joined event only wakes the loop, so that it updates s.replicated.
+	// A Joined event only wakes the loop, so that it updates s.hasOtherMembers.
 	events := node.Subscribe(16, skiff.KindRepairable, skiff.KindJoined)
 	defer events.Close()
 	for {
-		s.replicated = s.replicated || len(node.Stats().Peers) > 1
+		s.hasOtherMembers = s.hasOtherMembers || len(node.Stats().Peers) > 1
 		select {
 		case <-ctx.Done():
 			return nil

@@ -100,7 +100,8 @@ func newGroupServers(common nodeServer, network *skiff.Network, names []string, 
 	groups := make([]*groupServer, len(names))
 	for i, name := range names {
 		g := &groupServer{nodeServer: common, name: name}
-		g.address, g.options = network.Address(name), groupopts.Group(common.options, network, name)
+		g.address = network.Address(name)
+		g.options = groupopts.Group(common.options, network, name)
 		g.monitor = &monitor{handlerOf: webUI}
 		g.publish = func(node *skiff.Node) (func() error, error) {
 			g.node.Store(node)
@@ -156,10 +157,12 @@ func groupsHandler(o *daemon.HTTPOptions, groups []*groupServer) http.Handler {
 	addGroupUIs(private, groups)
 	for path, probe := range daemon.Probes {
 		mux.HandleFunc(path, func(w http.ResponseWriter, _ *http.Request) {
-			allOK, lines := true, make([]string, len(groups))
+			allOK := true
+			lines := make([]string, len(groups))
 			for i, g := range groups {
 				ok, line := g.probe(probe)
-				allOK, lines[i] = allOK && ok, g.name+": "+line
+				allOK = allOK && ok
+				lines[i] = g.name + ": " + line
 			}
 			daemon.AnswerProbe(w, allOK, strings.Join(lines, "\n"))
 		})
@@ -169,7 +172,7 @@ func groupsHandler(o *daemon.HTTPOptions, groups []*groupServer) http.Handler {
 
 // probe answers a health probe for this group. A removed group passes, so that it does not fail the
 // probe of the whole process.
-func (g *groupServer) probe(probe func(daemon.ProbeTarget) (bool, string)) (ok bool, line string) {
+func (g *groupServer) probe(check func(daemon.ProbeTarget) (bool, string)) (ok bool, line string) {
 	switch {
 	case g.removed.Load():
 		return true, string(skiff.StateRemoved)
@@ -177,9 +180,9 @@ func (g *groupServer) probe(probe func(daemon.ProbeTarget) (bool, string)) (ok b
 		return false, string(skiff.StateFailed)
 	}
 	if node := g.node.Load(); node != nil {
-		return probe(node)
+		return check(node)
 	}
-	return probe(noNode{})
+	return check(noNode{})
 }
 
 // noNode is the probe target for a node that has not started yet, or is waiting for a restart.

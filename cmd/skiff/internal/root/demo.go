@@ -118,7 +118,7 @@ func demo(ctx context.Context, e *cli.Env, dir string, tls *skiff.TLS, o demoOpt
 		defer func() { err = errors.Join(err, stopWebUI()) }()
 	}
 	err = runScript(ctx, e, s, cli.NewLines(cli.InputName(script), buffered, maxScriptLine), o.keepGoing)
-	if err != nil || s.used || !o.tour {
+	if err != nil || s.ranCommand || !o.tour {
 		return err
 	}
 	return s.runTour(ctx)

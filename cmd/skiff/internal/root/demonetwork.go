@@ -71,7 +71,8 @@ func (t demoTransport) Dial(ctx context.Context, address multiaddr.Multiaddr) (n
 		return nil, err
 	}
 	to := slices.Index(t.addresses, address.String())
-	c := &demoConn{conn, t.demoNetwork, [2]int{min(t.node, to), max(t.node, to)}}
+	link := [2]int{min(t.node, to), max(t.node, to)}
+	c := &demoConn{conn, t.demoNetwork, link}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.cut[c.link] {

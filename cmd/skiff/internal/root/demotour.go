@@ -55,7 +55,8 @@ func (s *shell) awaitInput(in *bufio.Reader, hasTour bool) (stop func() error) {
 	}
 	url, stop, err := ServeDemo(s.outer, s.cluster)
 	if err != nil {
-		stop, url = func() error { return nil }, fmt.Sprintf("not available (%v)", err)
+		stop = func() error { return nil }
+		url = fmt.Sprintf("not available (%v)", err)
 	}
 	hint := "'help' lists them"
 	if hasTour {

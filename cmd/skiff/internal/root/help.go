@@ -134,14 +134,16 @@ func rejectUnknownHelpTopics(root *cobra.Command) {
 
 // printOverview prints the top-level help, which lists the commands of each group by name only.
 func printOverview(root *cobra.Command) {
+	const maxWidth = 79   // fits an 80-column terminal
+	const titleWidth = 11 // as in the format below
 	out := root.OutOrStdout()
 	_, _ = io.WriteString(out, overviewHead)
 	eachGroup(root, func(title string, commands []*cobra.Command) {
 		line := fmt.Sprintf("%-11s", title)
 		for _, c := range commands {
-			if len(line)+1+len(c.Name()) > 79 {
+			if len(line)+1+len(c.Name()) > maxWidth {
 				fmt.Fprintln(out, line)
-				line = strings.Repeat(" ", 11)
+				line = strings.Repeat(" ", titleWidth)
 			}
 			line += " " + c.Name()
 		}

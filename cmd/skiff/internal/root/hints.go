@@ -46,7 +46,12 @@ func explainUsage(cmd *cobra.Command, err error) error {
 	dashArg := regexp.MustCompile(`^unknown shorthand flag: .* in (-.+)`).FindStringSubmatch(text)
 	// An unknown short flag is probably a value if it is a negative number, or stands where the
 	// command expects VALUE.
-	isValue := dashArg != nil && (dashArg[1][1] >= '0' && dashArg[1][1] <= '9' || strings.Contains(cmd.Use, "VALUE") && cmd.Flags().NArg() == 1)
+	isValue := false
+	if dashArg != nil {
+		afterDash := dashArg[1][1]
+		isNegativeNumber := afterDash >= '0' && afterDash <= '9'
+		isValue = isNegativeNumber || strings.Contains(cmd.Use, "VALUE") && cmd.Flags().NArg() == 1
+	}
 	argCount := regexp.MustCompile(`^(?:accepts|requires) .* arg\(s\), (?:only )?received (\d+)$`).FindStringSubmatch(text)
 	switch {
 	case text == "unknown flag: --prefix" && strings.Contains(cmd.Use, "PREFIX"):

@@ -85,17 +85,29 @@ func newRootCmd(e *cli.Env) *cobra.Command {
 	root.Version = skiff.Version
 	root.SetVersionTemplate("skiff {{.Version}}\n")
 	// The demo lacks these commands, because it buffers a command's output until the command exits.
-	top, watch, mirror, link, outbox, lock := cluster.NewTopCmd(e), data.NewWatchCmd(e), sites.NewMirrorCmd(e), sites.NewLinkCmd(e), sites.NewOutboxCmd(e), data.NewLockCmd(e)
-	top.GroupID, watch.GroupID, mirror.GroupID, link.GroupID, outbox.GroupID, lock.GroupID = "Cluster:", "Data:", "Cluster:", "Cluster:", "Data:", "Data:"
+	top := cluster.NewTopCmd(e)
+	top.GroupID = "Cluster:"
+	watch := data.NewWatchCmd(e)
+	watch.GroupID = "Data:"
+	mirror := sites.NewMirrorCmd(e)
+	mirror.GroupID = "Cluster:"
+	link := sites.NewLinkCmd(e)
+	link.GroupID = "Cluster:"
+	outbox := sites.NewOutboxCmd(e)
+	outbox.GroupID = "Data:"
+	lock := data.NewLockCmd(e)
+	lock.GroupID = "Data:"
 	root.AddCommand(top, watch, mirror, link, outbox, lock)
+
 	demo, serve := newDemoCmd(e), node.NewServeCmd(e)
 	disableOnWindows(runtime.GOOS, demo, serve)
 	addGroup(root, "Nodes:", demo, serve, node.NewCertCmd(e), node.NewCheckCmd(e), node.NewCompactCmd(e), node.NewBackupCmd(e), node.NewRestoreCmd(e), node.NewRecoverCmd(e), node.NewRelocateCmd(e))
 	shell := newShellCmd(e)
 	shell.GroupID = "Cluster:"
 	root.AddCommand(shell)
+	longRunning := []string{"serve", "mirror", "watch", "top", "load", "dump", "backup", "bench", "lock"}
 	for _, cmd := range root.Commands() {
-		if slices.Contains([]string{"serve", "mirror", "watch", "top", "load", "dump", "backup", "bench", "lock"}, cmd.Name()) {
+		if slices.Contains(longRunning, cmd.Name()) {
 			cli.UseAsyncLog(e, cmd)
 		}
 	}

@@ -19,12 +19,12 @@ var errQuit = errors.New("quit")
 // shell runs command lines in a demo. It offers skiff's commands, which run on the current node,
 // and commands that control the demo.
 type shell struct {
-	outer   *cli.Env // environment of the demo itself
-	cluster *DemoCluster
-	current *demoNode
-	inner   *cli.Env     // environment of the commands
-	out     bytes.Buffer // output of the current line, which "expect" inspects
-	used    bool         // a command has run
+	outer      *cli.Env // environment of the demo itself
+	cluster    *DemoCluster
+	current    *demoNode
+	inner      *cli.Env     // environment of the commands
+	out        bytes.Buffer // output of the current line, which "expect" inspects
+	ranCommand bool         // a command has run
 }
 
 func newShell(e *cli.Env, c *DemoCluster) *shell {
@@ -75,7 +75,7 @@ func (s *shell) run(ctx context.Context, line string) error {
 	if len(words) == 0 {
 		return nil
 	}
-	s.used = true
+	s.ranCommand = true
 	s.out.Reset()
 	err = s.execute(ctx, words)
 	if s.out.Len() > 0 && !bytes.HasSuffix(s.out.Bytes(), []byte("\n")) {

@@ -85,8 +85,8 @@ there and copy it to all nodes of this cluster. See --partner-cert.`,
 		Args:    cobra.MinimumNArgs(2),
 	}
 	prefix := cmd.Flags().String("prefix", "", "replicate the keys with this `prefix`")
-	names := slices.DeleteFunc(slices.Sorted(maps.Keys(link.Resolvers)), func(n string) bool { return n == "" })
-	resolve := cli.Choice{Words: names}
+	resolverNames := slices.DeleteFunc(slices.Sorted(maps.Keys(link.Resolvers)), func(n string) bool { return n == "" })
+	resolve := cli.Choice{Words: resolverNames}
 	cli.AddChoice(cmd, cmd.Flags(), &resolve, "resolve", "", "conflict resolution: which value to keep (default latest)")
 	accept := cmd.Flags().Bool("accept", false, "start even if the clusters have different values for some keys")
 	tlsFlags := addRemoteTLSFlags(cmd.Flags(), "partner", "partner")
@@ -110,7 +110,9 @@ there and copy it to all nodes of this cluster. See --partner-cert.`,
 			} else if !errors.Is(err, link.ErrNoPartner) {
 				return err
 			}
-			p.Nodes, p.Accept, p.TLS = nodes, *accept, cmp.Or(tlsOptions, p.TLS)
+			p.Nodes = nodes
+			p.Accept = *accept
+			p.TLS = cmp.Or(tlsOptions, p.TLS)
 			if cmd.Flags().Changed("prefix") {
 				p.Prefix = []byte(*prefix)
 			}
@@ -194,14 +196,15 @@ type LinkRow struct {
 // p.Status, A is the direction from this cluster to the partner, and B is the reverse.
 func linkRowOf(p link.PartnerStatus) LinkRow {
 	r := LinkRow{Name: p.Name, Prefix: string(p.Prefix), Resolve: cmp.Or(p.Resolve, "latest"), Nodes: p.Nodes, Conflicts: p.Status.Conflicts, Refused: p.Status.Refused, State: "running"}
-	seconds := func(direction link.Progress) *float64 {
+	lagSeconds := func(direction link.Progress) *float64 {
 		if direction.Current.IsZero() {
 			return nil
 		}
 		s := p.Delay(direction).Seconds()
 		return &s
 	}
-	r.Sent, r.Received = seconds(p.Status.A), seconds(p.Status.B)
+	r.Sent = lagSeconds(p.Status.A)
+	r.Received = lagSeconds(p.Status.B)
 	r.Waiting = p.Status.A.Waiting + p.Status.B.Waiting
 	reason := strings.Join(cli.Messages(errors.New(p.Error)), "; ")
 	switch {
@@ -463,13 +466,13 @@ missing. Refused keys are retried every minute; all other keys keep replicating.
 			if err != nil {
 				return err
 			}
-			names := map[string]string{}
+			nameBySite := map[string]string{}
 			for _, p := range partners {
-				names[p.Status.B.Site] = p.Name
+				nameBySite[p.Status.B.Site] = p.Name // B is the partner's side
 			}
 			rows := make([]RefusedRow, len(refusals))
 			for i, r := range refusals {
-				rows[i] = RefusedRow{cmp.Or(names[r.Site], r.Site), string(r.Key), r.Group, sideOf(r), r.Since, r.Reason}
+				rows[i] = RefusedRow{cmp.Or(nameBySite[r.Site], r.Site), string(r.Key), r.Group, sideOf(r), r.Since, r.Reason}
 			}
 			return cli.PrintRows(e.Stdout, format, rows, "PARTNER\tKEY\tREFUSED\tSINCE\tREASON", func(r RefusedRow) string {
 				return fmt.Sprintf("%s\t%q\t%s\t%s\t%s", r.Partner, r.Key, r.Refused, r.Since.Format(time.DateTime), r.Reason)

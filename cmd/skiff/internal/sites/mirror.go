@@ -43,7 +43,8 @@ func addTargetFlags(e *cli.Env, cmd *cobra.Command) *mirrorEndpoints {
 	cli.AddList(flags, &m.to.Nodes, "to", "", "node `addresses` of the target cluster")
 	flags.StringVar(&m.dir, "to-dir", "", "use a plain goleveldb in this `directory` as the target")
 	flags.StringVar(&m.into, "into", "", "key `prefix` in the target (default: the same as in the source)")
-	m.toFlag, m.intoFlag = flags.Lookup("to"), flags.Lookup("into")
+	m.toFlag = flags.Lookup("to")
+	m.intoFlag = flags.Lookup("into")
 	flags.StringVar(&m.to.TokenFile, "to-token-file", "", "`file` with an access token for the target")
 	flags.DurationVar(&m.to.Timeout, "timeout", cli.RequestTimeout, "timeout of the connection, and of status and promote")
 	cli.AddTLSFlags(flags, &m.to.TLS)
@@ -74,7 +75,8 @@ func (m *mirrorEndpoints) withSource(ctx context.Context, do func(*skiff.DB) err
 	if err != nil {
 		return err
 	}
-	m.from.Timeout, m.from.TLS = m.to.Timeout, m.to.TLS
+	m.from.Timeout = m.to.Timeout
+	m.from.TLS = m.to.TLS
 	from := m.from.WithTLS(tlsOptions)
 	from.TokenFile = tokenFile
 	connected := false
@@ -185,7 +187,7 @@ of the target's keys, or lacks keys that no mirror wrote. Restart it with
 	flags := cmd.Flags()
 	endpoints := addTargetFlags(e, cmd)
 	endpoints.addSourceFlags(flags)
-	r := mirrorRun{e: e, endpoints: endpoints, selection: addSelectionFlags(flags)}
+	r := mirrorCommand{e: e, endpoints: endpoints, selection: addSelectionFlags(flags)}
 	flags.BoolVar(&r.options.Once, "once", false, "exit when the target has everything that the source had at the start")
 	flags.DurationVar(&r.every, "every", 0, "connect at this `interval`, catch up, and disconnect")
 	flags.BoolVar(&r.options.Compare, "compare", false, "compare source and target at the start; required to change --prefix or --exclude")
@@ -237,8 +239,8 @@ func (s *mirrorSelection) apply(o *mirror.Options) error {
 	return nil
 }
 
-// mirrorRun is a run of "skiff mirror".
-type mirrorRun struct {
+// mirrorCommand is a run of "skiff mirror".
+type mirrorCommand struct {
 	e         *cli.Env
 	endpoints *mirrorEndpoints
 	selection *mirrorSelection
@@ -250,7 +252,7 @@ type mirrorRun struct {
 }
 
 // run validates the flags, serves the metrics, and runs the mirror. An interrupt is not an error.
-func (r *mirrorRun) run(ctx context.Context) error {
+func (r *mirrorCommand) run(ctx context.Context) error {
 	o := &r.options
 	if err := r.selection.apply(o); err != nil {
 		return err
@@ -272,7 +274,7 @@ func (r *mirrorRun) run(ctx context.Context) error {
 	return errors.Join(err, server.Close())
 }
 
-func (r *mirrorRun) latestStatus() mirror.Status {
+func (r *mirrorCommand) latestStatus() mirror.Status {
 	if s := r.status.Load(); s != nil {
 		return *s
 	}
@@ -281,9 +283,10 @@ func (r *mirrorRun) latestStatus() mirror.Status {
 
 // repeat runs the mirror once or, with --every, periodically. With --every, an unreachable or
 // leaderless cluster is only reported, and the next run tries again.
-func (r *mirrorRun) repeat(ctx context.Context) error {
+func (r *mirrorCommand) repeat(ctx context.Context) error {
 	for {
-		r.options.Once, r.options.Every = r.options.Once || r.every > 0, r.every
+		r.options.Once = r.options.Once || r.every > 0
+		r.options.Every = r.every
 		err := r.runOnce(ctx)
 		switch {
 		case r.every == 0:
@@ -301,28 +304,32 @@ func (r *mirrorRun) repeat(ctx context.Context) error {
 
 // runOnce connects to source and target, and calls mirror.Run. It shows a progress bar while keys
 // are copied, and prints a line when replication stalls and when it continues.
-func (r *mirrorRun) runOnce(ctx context.Context) error {
+func (r *mirrorCommand) runOnce(ctx context.Context) error {
 	return r.endpoints.withSourceAndTarget(ctx, true, func(source *skiff.DB, target mirror.Target) error {
 		o := r.options
 		bar := cli.NewProgress(r.e.Stderr, -1)
 		defer bar.Done()
-		copying, lastError := false, ""
+		wasCopying := false
+		lastError := "" // what stalled replication; "" while it is running
 		o.OnProgress = func(s mirror.Status) {
 			r.status.Store(&s)
 			// Print only the transitions between stalled and running.
-			if message := fmt.Sprint(s.Trouble); (s.Trouble == nil) != (lastError == "") {
+			stalled := s.Trouble != nil
+			wasStalled := lastError != ""
+			if message := fmt.Sprint(s.Trouble); stalled != wasStalled {
 				lastError = message
-				if s.Trouble == nil {
-					lastError, message = "", "it continues"
+				if !stalled {
+					lastError = ""
+					message = "it continues"
 				}
 				fmt.Fprintf(r.e.Stderr, "%s %s\n", time.Now().Format(time.DateTime), message)
 			}
 			if s.Copying {
 				bar.Show(s.Bytes, s.Expected)
-			} else if copying {
+			} else if wasCopying {
 				bar.Done()
 			}
-			copying = s.Copying
+			wasCopying = s.Copying
 		}
 		return mirror.Run(ctx, source, target, o)
 	})
@@ -400,7 +407,8 @@ func mirrorRowOf(s mirror.Status) MirrorRow {
 		delay := max(time.Since(s.Current).Seconds(), 0)
 		r.Delay = &delay
 	}
-	r.Name, r.Nodes = s.Name, append([]string{}, s.Nodes...)
+	r.Name = s.Name
+	r.Nodes = append([]string{}, s.Nodes...) // [] in JSON, not null
 	if s.Trouble != nil {
 		r.Reason = strings.Join(cli.Messages(s.Trouble), "; ")
 	}
@@ -408,12 +416,14 @@ func mirrorRowOf(s mirror.Status) MirrorRow {
 		r.Stopped = &s.Stopped
 		r.Reason = cmp.Or(r.Reason, "nobody has run it since "+s.Stopped.Local().Format(time.DateTime))
 	}
+	stalledTooLong := s.Trouble != nil && time.Since(s.Current) > maxDelay
+	diskFull := strings.Contains(r.Reason, skiff.ErrNoSpace.Error())
 	switch {
 	case s.Promoted:
 		r.State, r.Reason = "promoted", ""
 	case s.Paused && r.Stopped != nil:
 		r.State, r.Reason = "paused", ""
-	case r.Stopped != nil, s.Trouble != nil && time.Since(s.Current) > maxDelay, strings.Contains(r.Reason, skiff.ErrNoSpace.Error()):
+	case r.Stopped != nil, stalledTooLong, diskFull:
 		r.State = "stopped"
 	case s.Copying:
 		r.State = "copying"

@@ -109,7 +109,9 @@ To update a mirror, add it again. Omitted flags keep their values, except
 		if err := selection.apply(&o); err != nil {
 			return err
 		}
-		m.Prefix, m.Exclude, m.OnDifference = o.Prefix, o.Exclude, o.OnDifference
+		m.Prefix = o.Prefix
+		m.Exclude = o.Exclude
+		m.OnDifference = o.OnDifference
 		m.Compare = flags.Changed("prefix") || flags.Changed("exclude")
 		if flags.Changed("into") {
 			m.Into = []byte(*into)

@@ -46,10 +46,10 @@ Programs in any language POST events to 'skiff outbox serve'. Scripts use
 // events.
 type outboxDir struct {
 	*cli.Client
-	dir, prefix string
-	options     outbox.Options
-	flags       *pflag.FlagSet
-	yields      bool // Open does not create waitingFile, so it never interrupts the holder
+	dir, prefix  string
+	options      outbox.Options
+	flags        *pflag.FlagSet
+	waitsQuietly bool // Open does not create waitingFile, so it never interrupts the holder
 }
 
 // addOutboxDir adds --dir and the client flags to cmd.
@@ -114,18 +114,21 @@ func (o *outboxDir) Open(ctx context.Context, create bool, connect func(context.
 	}
 	waitingPath := filepath.Join(o.dir, waitingFile)
 	defer func() { _ = os.Remove(waitingPath) }() // other waiters recreate it
-	for begun, opened := time.Now(), o.lastOpened(); ; {
+	waitingSince := time.Now()                    // for the current holder
+	holderOpened := o.lastOpened()
+	for {
 		box, err := outbox.Open(o.dir, connect, o.options)
 		if !errors.Is(err, skiff.ErrInUse) {
 			return box, err
 		}
-		if latest := o.lastOpened(); !latest.Equal(opened) { // the holder has changed
-			begun, opened = time.Now(), latest
+		if latest := o.lastOpened(); !latest.Equal(holderOpened) { // the holder has changed
+			waitingSince = time.Now()
+			holderOpened = latest
 		}
-		if time.Since(begun) > openTimeout {
+		if time.Since(waitingSince) > openTimeout {
 			return nil, fmt.Errorf("%w; while 'skiff outbox serve' has it open, POST events to its --http address, and GET /status there", err)
 		}
-		if !o.yields {
+		if !o.waitsQuietly {
 			_ = os.WriteFile(waitingPath, nil, 0o600) // best effort: the holder just keeps the outbox longer
 		}
 		if !syncutil.Sleep(ctx, openRetryInterval) {
@@ -266,7 +269,8 @@ func (p *eventPutter) putLines(ctx context.Context, e *cli.Env, maxEvent int) er
 	}
 	defer func() { _ = in.Close() }()
 	r := &lineStorer{eventPutter: p, ctx: ctx, in: in}
-	for lines := cli.NewLines(cli.InputName("-"), r, maxEvent+len("\r\n")+1); ; {
+	lines := cli.NewLines(cli.InputName("-"), r, maxEvent+len("\r\n")+1)
+	for {
 		line, err := lines.Next()
 		switch {
 		case err != nil:
@@ -343,7 +347,7 @@ the outbox.`,
 		if err := o.Check(); err != nil {
 			return err
 		}
-		o.yields = true
+		o.waitsQuietly = true
 		return o.flush(cmd.Context(), e)
 	}
 	return cmd
@@ -386,7 +390,9 @@ func (o *outboxDir) flush(ctx context.Context, e *cli.Env) error {
 func (o *outboxDir) deliverAll(ctx context.Context, e *cli.Env, box *outbox.Outbox) (complete bool, err error) {
 	bar := cli.NewProgress(e.Stderr, -1)
 	defer bar.Done()
-	for totalBytes, begun := box.Status().Bytes, time.Now(); ; {
+	totalBytes := box.Status().Bytes
+	begun := time.Now()
+	for {
 		flushCtx, cancel := context.WithTimeout(ctx, cli.ProgressInterval)
 		err := box.Flush(flushCtx)
 		cancel()
