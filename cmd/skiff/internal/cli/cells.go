@@ -12,6 +12,7 @@ func TimeCell(d time.Duration) string {
 	if d < 0 {
 		return "-"
 	}
+	// Round to three significant digits, but to at least microseconds and at most seconds.
 	unit := time.Microsecond
 	for unit < time.Second && d >= 1000*unit {
 		unit *= 10
@@ -19,6 +20,7 @@ func TimeCell(d time.Duration) string {
 	return d.Round(unit).String()
 }
 
+// NumberCell formats a count for a table, or returns "-" if it is negative (unknown).
 func NumberCell(n int64) string {
 	if n < 0 {
 		return "-"
@@ -44,6 +46,7 @@ func SizeCell(bytes int64) string {
 	return fmt.Sprintf("%.1f %ciB", value, units[unit])
 }
 
+// RateCell formats a rate for a table, or returns "-" if it is negative (unknown).
 func RateCell(perSecond float64) string {
 	if perSecond < 0 {
 		return "-"

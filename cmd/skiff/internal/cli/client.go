@@ -76,7 +76,9 @@ func NewWriter(e *Env, cmd *cobra.Command) *Client {
 	return c
 }
 
-// withCommitLevel returns db with the commit level from --commit.
+// withCommitLevel returns a handle of db whose writes wait for the replicas that --commit names.
+// The flag takes one level (quorum, all, zones=N or regions=N), and addresses of members that must
+// have the write too.
 func (c *Client) withCommitLevel(db *skiff.DB) (*skiff.DB, error) {
 	level := skiff.CommitQuorum
 	var members []string
@@ -96,7 +98,7 @@ func (c *Client) withCommitLevel(db *skiff.DB) (*skiff.DB, error) {
 				return nil, Usagef("--commit %s: %q is not a valid number of %s", word, number, domain)
 			}
 			level = levelFor(n)
-		case !strings.Contains(word, ":") && !strings.HasPrefix(word, "/"):
+		case !strings.Contains(word, ":") && !strings.HasPrefix(word, "/"): // not an address
 			return nil, Usagef("--commit %s: want quorum, all, zones=N, regions=N, or addresses of members", word)
 		default:
 			members = append(members, word)
@@ -114,7 +116,8 @@ func commitWords(values []string) (words []string) {
 	return words
 }
 
-// Request connects and runs do, both within the timeout.
+// Request connects and runs do, both within the timeout. On a client from [NewWriter], it marks an
+// error that proves that nothing was written, so that the error summary can say so.
 func (c *Client) Request(ctx context.Context, do func(context.Context, *skiff.DB) error) error {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
@@ -129,7 +132,9 @@ func (c *Client) Request(ctx context.Context, do func(context.Context, *skiff.DB
 	return err
 }
 
-// wasNotApplied reports whether err proves that a write had no effect.
+// wasNotApplied reports whether err proves that a write had no effect. An error can match several
+// sentinels, so it must also not say that the write was applied (ErrNotEverywhere) or may have
+// been.
 func wasNotApplied(err error) bool {
 	return matchesAny(skiff.ErrNotApplied, skiff.ErrRejected)(err) && !matchesAny(skiff.ErrUnknownOutcome, skiff.ErrNotEverywhere)(err)
 }
@@ -272,8 +277,8 @@ func (c *Client) AnyNodeStats(ctx context.Context) (skiff.Stats, error) {
 	return stats, err
 }
 
-// MemberStats is like AnyNodeStats, but guarantees that Peers is not empty. It is for commands that
-// work on all members.
+// MemberStats returns the statistics of a node that knows the cluster's members, so Peers is not
+// empty. It is for commands that work on all members.
 func (c *Client) MemberStats(ctx context.Context) (stats skiff.Stats, err error) {
 	err = c.Request(ctx, func(ctx context.Context, db *skiff.DB) error {
 		for {

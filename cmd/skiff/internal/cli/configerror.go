@@ -9,6 +9,7 @@ import (
 	"strings"
 )
 
+// wantObject is the advice for a config file that is not a JSON object.
 const wantObject = `the settings have to be a JSON object, as in {"timeout": "5s"}`
 
 // explainConfig returns the line and the cause of an error from decoding a config file.
@@ -36,11 +37,13 @@ func explainConfig(content string, err error) string {
 	if offset < 0 {
 		return cause
 	}
+	// Count the line endings before offset: CRLF, LF or a bare CR.
 	before := strings.ReplaceAll(content[:offset], "\r\n", "\n")
 	return fmt.Sprintf("line %d: %s", 1+strings.Count(before, "\n")+strings.Count(before, "\r"), cause)
 }
 
-// explainSyntax returns the offset of a syntax error, and its likely cause.
+// explainSyntax returns the offset of a JSON syntax error, and its likely cause. It guesses the
+// cause from the message of encoding/json, and from the text before and after the error.
 func explainSyntax(content string, err *json.SyntaxError) (offset int, cause string) {
 	offset = max(int(err.Offset)-1, 0)
 	before := strings.TrimRight(content[:offset], blanks)

@@ -69,8 +69,9 @@ func (NoInput) Read([]byte) (int, error) {
 	return 0, errors.New("standard input is in use for the shell's script: name a file, or skip a confirmation with --yes")
 }
 
-// ChildStdin returns the standard input for a child process. In a shell script it returns nil (the
-// null device), because os/exec would report the read error of [NoInput] after the child has run.
+// ChildStdin returns the standard input for a child process. While "skiff shell" runs a script, it
+// returns nil (the null device), because os/exec would report the read error of [NoInput] after the
+// child has run.
 func (e *Env) ChildStdin() io.Reader {
 	if _, script := e.Stdin.(NoInput); script {
 		return nil

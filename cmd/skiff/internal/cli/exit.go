@@ -31,11 +31,12 @@ func OutcomeOf(err error) Outcome {
 		return Outcome{0, "ok"}
 	case errors.As(err, &command): // the child of "skiff lock"; codes follow shell conventions
 		return Outcome{command.code, "command"}
+	// ErrCursor means an invalid cursor in "watch --after".
 	case errors.As(err, &usage), errors.As(err, &option), errors.Is(err, skiff.ErrCursor):
 		return Outcome{2, "usage"}
 	case errors.Is(err, skiff.ErrUnknownOutcome): // whatever the cause
 		return Outcome{8, "unknown_outcome"}
-	case errors.Is(err, skiff.ErrNotEverywhere):
+	case errors.Is(err, skiff.ErrNotEverywhere): // applied, but short of the --commit level
 		return Outcome{10, "not_everywhere"}
 	case errors.Is(err, leveldb.ErrNotFound), errors.Is(err, skiff.ErrNotMember), errors.Is(err, ErrNoSuchPermission), errors.Is(err, link.ErrNoPartner), errors.Is(err, mirror.ErrNoMirror), errors.Is(err, skiff.ErrLeaseEnded):
 		return Outcome{3, "not_found"}
@@ -131,8 +132,9 @@ func Report(w io.Writer, err error, asJSON bool) {
 	fmt.Fprintf(w, "skiff: %s\n", detail)
 }
 
-// Messages returns the lines of an error, without the prefix "skiff:". If the outcome of a write
-// can be resolved, it appends a line with the "skiff resolve" command.
+// Messages returns the lines of an error, without the prefix "skiff:", and with flags in place of
+// Go API names. If the cluster can still look up the unknown outcome of a write, it appends a line
+// with the "skiff resolve" command.
 func Messages(err error) []string {
 	lines := strings.Split(err.Error(), "\n")
 	for i, line := range lines {

@@ -31,11 +31,12 @@ var apiName = regexp.MustCompile(`"(?:[^"\\]|\\.)*"` +
 // and commands.
 func useFlagNames(line string) string {
 	return apiName.ReplaceAllStringFunc(line, func(match string) string {
+		// Each case handles alternatives of the regular expression apiName.
 		name, flag, hasFlag := strings.Cut(match, "--")
 		switch {
-		case match[0] == '"', strings.HasSuffix(match, "iB"):
+		case match[0] == '"', strings.HasSuffix(match, "iB"): // quoted text or a unit, not a name
 			return match
-		case strings.HasPrefix(match, " (Max"), match == "Options.Accept, ":
+		case strings.HasPrefix(match, " (Max"), match == "Options.Accept, ": // omitted
 			return ""
 		case match == "AsNonvoter":
 			return "'skiff join --nonvoter'"

@@ -16,9 +16,9 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// headlines summarize the most common errors. The first matching row wins, so outcomes are listed
-// before causes, and causes before their symptoms. A summary may be empty. docs/troubleshooting.md
-// has a row for each summary.
+// headlines lists the one-line summaries that [Report] prints above the most common errors. The
+// first matching row wins, so outcomes are listed before causes, and causes before their symptoms.
+// A summary may be empty. docs/troubleshooting.md has a row for each summary.
 var headlines = []struct {
 	matches func(error) bool
 	summary func(error) string
@@ -56,9 +56,9 @@ func headline(err error) string {
 	return ""
 }
 
-// summarySuffices reports whether the headline of err contains the complete reason. That is the
-// case if the cluster rejected a single request, and the command added no context such as a line
-// number.
+// summarySuffices reports whether the one-line summary of err contains the complete reason, so that
+// the full error need not be printed. That is the case if the cluster rejected a single request,
+// and the command added no context such as a line number.
 func summarySuffices(err error) bool {
 	if e, ok := err.(*notAppliedError); ok { //nolint:errorlint // any other wrapper adds context
 		err = e.error
@@ -111,6 +111,7 @@ func unknownOutcome(err error) string {
 	return summary + " Check its effect before you retry."
 }
 
+// quotedText matches a string in double quotes, as %q prints it.
 var quotedText = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
 
 // withoutQuoted blanks out quoted text, so that a key is never mistaken for part of the message. It
@@ -119,9 +120,9 @@ func withoutQuoted(text string) string {
 	return quotedText.ReplaceAllStringFunc(text, func(q string) string { return strings.Repeat("_", len(q)) })
 }
 
-// withReason returns a summary function that appends to title the text after the sentinel's
-// message. Errors from other nodes arrive as a sentinel plus text, so there is no typed error to
-// take the reason from.
+// withReason returns a function that summarizes an error as "title: reason.". The reason is the
+// text that follows the sentinel's message, without a "refused by ADDRESS". Errors from other nodes
+// arrive as a sentinel plus text, so there is no typed error to take the reason from.
 func withReason(title string, sentinel error) func(error) string {
 	return func(err error) string {
 		marker := sentinel.Error() + ": "
@@ -167,13 +168,14 @@ var failedNode = regexp.MustCompile(`(/\S+): ` + skiff.ErrFailed.Error() + `: ([
 // Errno values are not sent over the network, so it searches for their text.
 func nodeWithFullDisk(err error) string {
 	for _, match := range failedNode.FindAllStringSubmatch(withoutQuoted(err.Error()), -1) {
-		if mentionsDiskFull(match[2]) {
+		if mentionsDiskFull(match[2]) { // match[1] is the address, match[2] the cause
 			return address.Short(match[1])
 		}
 	}
 	return ""
 }
 
+// mentionsDiskFull reports whether an error message contains the text of ENOSPC or EDQUOT.
 func mentionsDiskFull(text string) bool {
 	return strings.Contains(text, syscall.ENOSPC.Error()) || strings.Contains(text, syscall.EDQUOT.Error())
 }

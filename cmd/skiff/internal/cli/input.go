@@ -78,7 +78,7 @@ func NewLines(name string, r io.Reader, max int) *Lines {
 // Split sets the function that splits the input, so that Next can return items other than lines.
 func (l *Lines) Split(f bufio.SplitFunc) {
 	l.scanner.Split(func(data []byte, atEOF bool) (int, []byte, error) {
-		l.current = data
+		l.current = data // for the hint in Next, if the item turns out to be too long
 		return f(data, atEOF)
 	})
 }
@@ -97,6 +97,7 @@ func (l *Lines) Next() ([]byte, error) {
 	}
 	line := l.scanner.Bytes()
 	l.current = line
+	// Advance past the previous item, which may have spanned several lines, as a CSV row can.
 	l.Number += l.lineBreaks + 1
 	l.lineBreaks = int64(bytes.Count(line, []byte{'\n'}))
 	if l.Number == 1 && textfile.IsUTF16(line) {
@@ -157,7 +158,7 @@ func (e *lineError) Unwrap() error { return e.err }
 // standard input.
 func ReadValue(ctx context.Context, e *Env, args []string, file string, fromFile bool) ([]byte, error) {
 	switch {
-	case fromFile == (len(args) == 1):
+	case fromFile == (len(args) == 1): // both or neither
 		return nil, Usagef("give the value as an argument, as - for standard input, or with --file")
 	case !fromFile && args[0] != "-":
 		return []byte(args[0]), nil

@@ -68,6 +68,7 @@ func (r *KeyRange) Parse() (*util.Range, error) {
 	if err != nil {
 		return nil, err
 	}
+	// Narrow the prefix's range to the greatest start and the smallest limit.
 	result := util.BytesPrefix(prefix)
 	for _, start := range [][]byte{from, after} {
 		if bytes.Compare(start, result.Start) > 0 {

@@ -84,6 +84,8 @@ func NewRecordWriter(w io.Writer, format string) *RecordWriter {
 	return &RecordWriter{w: bufio.NewWriterSize(w, 64<<10), encode: encode, array: format == "json", End: '\n'}
 }
 
+// Write buffers one record. In a JSON array, "[" or a comma precedes it. Otherwise w.End follows
+// it.
 func (w *RecordWriter) Write(r records.Record) error {
 	w.buf = w.buf[:0]
 	switch {

@@ -69,19 +69,20 @@ func WriteOutput(e *Env, name string, write func(io.Writer) error) error {
 	return f.Commit()
 }
 
-// CreateOutput opens path for writing. The caller must call Commit or Discard. A new file is
-// readable only by its owner.
+// CreateOutput opens path for writing. For a regular file, it opens a temporary file that Commit
+// renames to path. The caller must call Commit or Discard. A new file is readable only by its
+// owner.
 func CreateOutput(path string) (*OutputFile, error) {
 	old, err := os.Stat(path)
 	switch {
-	case errors.Is(err, fs.ErrNotExist):
+	case errors.Is(err, fs.ErrNotExist): // a new file; old is nil
 	case err != nil:
 		return nil, err
 	case old.IsDir():
 		return nil, fmt.Errorf("%s is a directory", path)
 	case isStdout(old): // reopening it would overwrite it from the start
 		return &OutputFile{File: withoutSIGPIPE(os.Stdout)}, nil
-	case !old.Mode().IsRegular():
+	case !old.Mode().IsRegular(): // a device or pipe is written directly
 		f, err := os.OpenFile(path, os.O_WRONLY, 0)
 		return &OutputFile{File: f}, err
 	}
@@ -131,7 +132,8 @@ func (f *OutputFile) copyOwnerAndMode(old fs.FileInfo) error {
 	return f.Chmod(mode)
 }
 
-// Commit syncs a regular file and renames it to its final name.
+// Commit syncs the temporary file and renames it to f.Path. A file that is written directly, such
+// as a pipe, has no Path and is only closed.
 func (f *OutputFile) Commit() error {
 	if f.Path == "" {
 		return f.Close()

@@ -84,7 +84,7 @@ var unreachableNode = regexp.MustCompile(`unreachable: (/[^\n;]+?): ([^\n;]+)`)
 func unreachable(err error) string {
 	var down []nodeProblem
 	for _, match := range unreachableNode.FindAllStringSubmatch(withoutQuoted(err.Error()), -1) {
-		node := address.Short(match[1])
+		node := address.Short(match[1]) // match[2] is the cause
 		if !slices.ContainsFunc(down, func(p nodeProblem) bool { return p.node == node }) {
 			down = append(down, nodeProblem{node, causeOf(match[2])})
 		}
@@ -125,9 +125,10 @@ func causeOf(text string) string {
 	return "no answer"
 }
 
+// nodeProblem is the address of a node, and a short reason why a request to it failed.
 type nodeProblem struct{ node, cause string }
 
-// maxListed is the number of nodes that a headline names for one cause.
+// maxListed is the number of nodes that an error summary names for one cause.
 const maxListed = 3
 
 // listProblems groups nodes by cause, as in "a:1, b:1: connection refused; c:1: timeout".

@@ -31,7 +31,7 @@ func TLSOptions(o *skiff.TLS, hasToken bool) (*skiff.TLS, error) {
 		return nil, Usagef("--tls-ca (SKIFF_TLS_CA) is missing")
 	case hasToken && o.AllowPlain:
 		return nil, Usagef("an access token is not sent without TLS: leave out --tls-allow-plain")
-	case o.CertFile == "" && o.KeyFile == "" && hasToken:
+	case o.CertFile == "" && o.KeyFile == "" && hasToken: // valid
 	case o.CertFile == "":
 		return nil, Usagef("--tls-cert (SKIFF_TLS_CERT) is missing")
 	case o.KeyFile == "":

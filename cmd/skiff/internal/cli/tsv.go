@@ -21,6 +21,7 @@ func AppendTSV(dst []byte, r records.Record) []byte {
 	return dst
 }
 
+// appendEscaped appends content with backslash escapes for all that is not printable UTF-8.
 func appendEscaped(dst, content []byte) []byte {
 	for len(content) > 0 {
 		c, size := utf8.DecodeRune(content)
@@ -83,7 +84,8 @@ func Unescape(text []byte) ([]byte, error) {
 	}
 }
 
-// unescapeOne decodes the escape after a backslash.
+// unescapeOne decodes the escape at the start of rest, the text after a backslash. It returns the
+// decoded byte, and how many bytes of rest the escape takes.
 func unescapeOne(rest []byte) (b byte, size int, err error) {
 	if len(rest) == 0 {
 		return 0, 0, errors.New(`a backslash at the end: write it as \\`)

@@ -58,7 +58,8 @@ type splitter struct {
 	badJSON        error  // why the first malformed JSON word is invalid; see firstWord
 }
 
-// split returns the words of line, and records the causes for warnings in s.
+// split returns the words of line, up to a # comment. It notes probable quoting mistakes in
+// s.badJSON and s.needlessEscape.
 func (s *splitter) split(line string) ([]string, error) {
 	var words []string
 	for {
@@ -85,7 +86,9 @@ func (s *splitter) split(line string) ([]string, error) {
 	}
 }
 
-// firstWord returns the first word of line, and the number of bytes consumed.
+// firstWord returns the first word of line, and the number of bytes consumed. A JSON object or
+// array is one word, taken verbatim. Any other word is unquoted as in a shell. If it looks like
+// malformed JSON, s.badJSON records the reason for a warning.
 func (s *splitter) firstWord(line string) (word string, size int, err error) {
 	size, jsonErr := jsonSize(line)
 	if size > 0 {
@@ -138,7 +141,7 @@ func (s *splitter) unquote(line string) (word string, size int, err error) {
 			quote = c
 		case quote != 0 && c == quote:
 			quote = 0
-		case c != '\\' || quote == '\'':
+		case c != '\\' || quote == '\'': // a literal; in the cases below, c is a backslash
 			b.WriteByte(c)
 		case i+1 == len(line):
 			return "", 0, errors.New("a backslash at the end of the line: put it into single quotes")

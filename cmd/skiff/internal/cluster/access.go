@@ -101,8 +101,8 @@ func (r *rightsFlags) warnEmptyPrefixes(e *cli.Env, role string) {
 	}
 }
 
-// newRightsCmd returns the command "grant" or "revoke". change applies the permissions from the
-// flags to the role.
+// newRightsCmd returns the command "access grant" or "access revoke", as name says. The function
+// change grants or revokes the permissions (rights) from the flags.
 func newRightsCmd(e *cli.Env, name, short string, change func(skiff.Cluster, context.Context, string, skiff.Rights) error) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: name + " ROLE", Short: short, Args: cobra.ExactArgs(1),
@@ -116,7 +116,7 @@ func newRightsCmd(e *cli.Env, name, short string, change func(skiff.Cluster, con
 			return err
 		}
 		return c.Cluster(cmd.Context(), func(ctx context.Context, cluster skiff.Cluster) error {
-			roles, err := cluster.Roles(ctx)
+			roles, err := cluster.Roles(ctx) // before the change, for the warnings below
 			if err == nil {
 				err = change(cluster, ctx, args[0], rights)
 			}
@@ -303,6 +303,7 @@ Otherwise the exit code is 9.`,
 			return err
 		}
 		warnUnlessEnforced(e, roles)
+		// Evaluate the roles locally, with the same code as the nodes.
 		table := &access.Table{}
 		for _, r := range roles {
 			table.Roles = append(table.Roles, access.Role{Name: r.Name, Read: r.Read, Write: r.Write, Create: r.Create, Administer: r.Administer})
@@ -323,6 +324,7 @@ func parsePermission(args []string) (access.Need, error) {
 	case args[0] == "administer" && len(args) == 1:
 		return access.Administration, nil
 	case needsKey && len(args) == 2:
+		// Permissions are checked on internal keys, so add the prefix of the user key space.
 		return access.Key(right, keyspace.Users.Name([]byte(args[1]))), nil
 	}
 	return access.Need{}, cli.Usagef("want 'read KEY', 'write KEY', 'create KEY' or 'administer'")

@@ -79,6 +79,7 @@ func (o *benchOptions) validate() error {
 	}
 	// Each value must be at least 1. --count and --value-size may be 0, so 1 is added to them.
 	for name, n := range map[string]int{
+		// The appended 1 keeps slices.Min from panicking on an empty list.
 		"clients": slices.Min(append(o.clients, 1)), "duration": int(o.duration), "keys": o.workload.keys,
 		"batch": o.workload.batch, "scan": o.workload.scan, "count": int(o.count) + 1, "value-size": o.workload.valueSize + 1,
 	} {
@@ -115,8 +116,8 @@ type BenchRow struct {
 	P99       float64 `json:"p99_ms"`
 }
 
-// bench writes the keys, measures all rows, and deletes the keys. After an error, it returns the
-// rows so far.
+// bench writes the workload's keys, runs all measurements at each target node, and deletes the
+// keys. It returns one row per measurement. After an error, it returns the rows so far.
 func bench(ctx context.Context, c *cli.Client, targets []benchTarget, o *benchOptions) (rows []BenchRow, err error) {
 	err = c.Session(ctx, func(db *skiff.DB) (err error) {
 		defer func() {

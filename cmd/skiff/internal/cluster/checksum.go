@@ -134,8 +134,8 @@ func checksumOf(ctx context.Context, c *cli.Client, clusterID, node string, inde
 	return sum, err
 }
 
-// compareChecksums compares the answers. verdict is nil if all nodes have answered and agree. If
-// final is false, the nodes were at different indexes, and a retry may succeed.
+// compareChecksums compares the nodes' checksums. The verdict is nil if all nodes have answered and
+// agree. If final is false, the nodes were at different log indexes, and a retry may succeed.
 func compareChecksums(answers []cli.Answer[skiff.Checksum]) (verdict error, final bool) {
 	byIndex := map[uint64]skiff.Checksum{}
 	for _, a := range answers {
@@ -184,7 +184,7 @@ func printChecksums(e *cli.Env, format string, answers []cli.Answer[skiff.Checks
 		}
 	}
 	// Truncate the checksums if the terminal is too narrow. A prefix is enough to compare them.
-	leftWidth := 0
+	leftWidth := 0 // of the columns ADDRESS and INDEX
 	for _, r := range rows {
 		leftWidth = max(leftWidth, len(fmt.Sprintf("%s  %5d  ", r.Address, r.Index)))
 	}

@@ -59,6 +59,7 @@ damaged or full disks, and what to do about a joined node that is still waiting 
 // printPeerNotes prints the members' errors and disk problems, and the cluster's fault tolerance.
 func printPeerNotes(w io.Writer, peers []skiff.MemberStatus) {
 	for _, p := range peers {
+		// VotePending says why a member that has joined is not a voter yet.
 		for _, problem := range []string{p.Error, p.VotePending} {
 			if problem != "" {
 				fmt.Fprintf(w, "%s: %s\n", p.Address, problem)
@@ -73,7 +74,8 @@ func printPeerNotes(w io.Writer, peers []skiff.MemberStatus) {
 	}
 }
 
-// peerColumns are the columns of peers from left to right.
+// peerColumns are the columns of "skiff peers" from left to right. The number is the rank: a narrow
+// terminal omits high ranks first, and always shows rank 0.
 var peerColumns = []column[skiff.MemberStatus]{
 	{"ADDRESS", 0, func(p skiff.MemberStatus) string { return p.Address }},
 	{"ROLE", 0, roleCell},
@@ -94,6 +96,7 @@ func peerLatencyCell(p skiff.MemberStatus) string {
 	return cli.TimeCell(p.Latency)
 }
 
+// tlsCell returns a member's TLS mode, or "-" if it is unknown.
 func tlsCell(p skiff.MemberStatus) string {
 	if p.Stats == nil || p.Stats.TLS == "" {
 		return "-"
@@ -112,6 +115,8 @@ func roleCell(p skiff.MemberStatus) string {
 	return "unreachable"
 }
 
+// suffrageCell returns whether a member votes. A standby is a nonvoter that the placement policy
+// may promote.
 func suffrageCell(p skiff.MemberStatus) string {
 	switch {
 	case p.Voter:
@@ -122,6 +127,7 @@ func suffrageCell(p skiff.MemberStatus) string {
 	return "nonvoter"
 }
 
+// zoneCell returns "region/zone", only the part that is set, or "-".
 func zoneCell(p skiff.MemberStatus) string {
 	return cmp.Or(strings.Trim(p.Region+"/"+p.Zone, "/"), "-")
 }

@@ -14,8 +14,8 @@ type column[T any] struct {
 	cell func(T) string
 }
 
-// fitColumns selects the columns that fit into width, and returns the header and cell function for
-// cli.PrintRows.
+// fitColumns selects the columns that fit into width, lowest rank first. Columns of rank 0 are
+// always shown. It returns the header and the cell function for cli.PrintRows.
 func fitColumns[T any](columns []column[T], rows []T, width int) (header string, cells func(T) string) {
 	byRank := make([]int, len(columns))
 	for i := range byRank {
@@ -35,7 +35,7 @@ func fitColumns[T any](columns []column[T], rows []T, width int) (header string,
 			usedWidth += gap + widest
 		}
 	}
-	slices.Sort(shown)
+	slices.Sort(shown) // back to left-to-right order
 	line := func(text func(i int) string) string {
 		words := make([]string, len(shown))
 		for n, i := range shown {

@@ -50,7 +50,8 @@ func (m *measurement) run(ctx context.Context) {
 	m.took = time.Since(start)
 }
 
-// runClient runs the operation as long as more returns true.
+// runClient runs the operation until more returns false or the operation fails. It then merges its
+// latencies and its error into m.
 func (m *measurement) runClient(more func() bool) error {
 	var latencies latency.Distribution
 	var err error

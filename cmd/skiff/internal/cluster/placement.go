@@ -54,7 +54,7 @@ and 'skiff placement plan' shows what is missing.`,
 			if err != nil {
 				return err
 			}
-			if p.Voters == 0 {
+			if p.Voters == 0 { // there is no policy yet
 				if p.Voters, err = defaultVoterCount(ctx, cluster); err != nil {
 					return err
 				}
@@ -156,7 +156,7 @@ are listed on standard error.`,
 				return cli.PrintJSON(e.Stdout, plan)
 			}
 			printPlan(e.Stdout, plan)
-			for _, m := range plan.Lost {
+			for _, m := range plan.Lost { // unreachable or far behind for --replace-after
 				fmt.Fprintf(e.Stderr, "%s is lost\n", m)
 			}
 			return nil
@@ -165,6 +165,8 @@ are listed on standard error.`,
 	return cmd
 }
 
+// printPlan prints the leader's next change under the placement policy, what it is waiting for, and
+// why the policy is not satisfied ("degraded"). It prints nothing if all is well.
 func printPlan(w io.Writer, p skiff.PlacementPlan) {
 	if p.Change != "" {
 		fmt.Fprintf(w, "%s %s: %s\n", p.Change, p.Address, p.Reason)

@@ -17,12 +17,14 @@ func diskProblems(s *skiff.Stats) (lines []string) {
 	if diskFull(s) {
 		lines = append(lines, fmt.Sprintf("%s: its disk is full: %s are free, and --disk-reserve is %s", s.Address, cli.SizeCell(s.DiskFree), cli.SizeCell(s.DiskReserve)))
 	}
+	// WaitingFor says why the node is not ready. A hung disk is recognized by its text.
 	if s != nil && strings.HasPrefix(s.WaitingFor, consensus.HungText) {
 		lines = append(lines, fmt.Sprintf("%s: %s", s.Address, s.WaitingFor))
 	}
 	return lines
 }
 
+// diskFull reports whether a node's free space is below its --disk-reserve. s may be nil.
 func diskFull(s *skiff.Stats) bool { return s != nil && s.DiskFree < s.DiskReserve }
 
 // readOnly reports whether full disks make the cluster read-only. It mirrors the leader's rule: new

@@ -94,7 +94,7 @@ func printStats(e *cli.Env, format string, answers []cli.Answer[skiff.Stats]) er
 	return err
 }
 
-// statsLines defines the lines of the stats table.
+// statsLines defines the lines of the "skiff stats" table, which has one column per node.
 var statsLines = []struct {
 	name   string
 	cell   func(skiff.Stats) string
@@ -129,8 +129,8 @@ var statsLines = []struct {
 	{name: "FEATURE LEVEL", cell: levelCell},
 }
 
-// levelCell returns the cluster's feature level, plus the level that the node supports if it
-// differs.
+// levelCell returns the cluster's feature level, which gates new features during a rolling upgrade.
+// It adds the highest level that this node supports, if that differs.
 func levelCell(s skiff.Stats) string {
 	if s.FeatureLevel == s.SupportedLevel {
 		return fmt.Sprint(s.FeatureLevel)
@@ -158,6 +158,8 @@ func latencyCell(l skiff.Latency) string {
 	return fmt.Sprintf("p50 %s, p99 %s", cli.TimeCell(l.P50), cli.TimeCell(l.P99))
 }
 
+// viewsCell returns the number of open views (snapshots, iterators and transactions), and the age
+// of the oldest.
 func viewsCell(v skiff.OpenViews) string {
 	if v.Open == 0 {
 		return "0"
@@ -169,6 +171,7 @@ func clientsCell(c skiff.ClientStats) string {
 	return fmt.Sprintf("%d connections, %d refused, %d requests denied, %s in memory", c.Connections, c.Refused, c.Denied, cli.SizeCell(c.Memory))
 }
 
+// transfersCell lists the Raft snapshots that a node is sending or receiving, with their progress.
 func transfersCell(transfers []skiff.SnapshotTransfer) string {
 	if len(transfers) == 0 {
 		return "-"

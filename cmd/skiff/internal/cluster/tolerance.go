@@ -55,6 +55,8 @@ func availableVoters(peers []skiff.MemberStatus) (up, all int) {
 			continue
 		}
 		all++
+		// Stats is nil if the member did not respond. A waiting member has yet to join or be
+		// readmitted.
 		if p.Stats != nil && p.Role != skiff.StateWaiting {
 			up++
 		}

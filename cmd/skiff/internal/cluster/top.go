@@ -64,7 +64,7 @@ func top(ctx context.Context, c *cli.Client, e *cli.Env, db *skiff.DB, o topOpti
 	defer restore()
 	ticker := time.NewTicker(o.interval)
 	defer ticker.Stop()
-	var before []skiff.MemberStatus
+	var before []skiff.MemberStatus // the last successful sample, for the rates
 	for n := 1; ; n++ {
 		peers, err := fetchPeers(ctx, c, db)
 		if ctx.Err() != nil {

@@ -16,7 +16,8 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 )
 
-// topColumns are the columns of top from left to right.
+// topColumns are the columns of "skiff top" from left to right. The number is the rank: a narrow
+// terminal omits high ranks first, and always shows rank 0.
 var topColumns = []column[TopRow]{
 	{"ADDRESS", 0, func(r TopRow) string { return r.Address }},
 	{"ROLE", 0, func(r TopRow) string { return roleCell(r.MemberStatus) }},
@@ -45,13 +46,13 @@ func statsCell(cell func(*skiff.Stats) string) func(TopRow) string {
 	}
 }
 
-// screen prints the rows of top.
+// screen prints the output of "skiff top".
 type screen struct {
 	e          *cli.Env
 	format     string
-	live       bool // update the table in place: a terminal, and NO_COLOR is not set
-	width      func() int
-	hasPrinted bool // show has printed to standard output before
+	live       bool       // update the table in place: a terminal, and NO_COLOR is not set
+	width      func() int // of the terminal, which may be resized
+	hasPrinted bool       // show has printed to standard output before
 }
 
 func newScreen(e *cli.Env, format string) *screen {
@@ -96,7 +97,9 @@ func (s *screen) cancelOnQuitKey(ctx context.Context) (_ context.Context, restor
 	}, nil
 }
 
-// show prints rows, or failure if it is not nil.
+// show prints one update of "skiff top": the rows, or failure if it is not nil. A live screen (a
+// terminal) is redrawn in place, and shows a failure instead of the table. Otherwise tables follow
+// each other, and a failure goes to standard error.
 func (s *screen) show(rows []TopRow, failure error) error {
 	var text bytes.Buffer
 	switch {
@@ -158,7 +161,7 @@ func slowLine(rows []TopRow) string {
 	if latest == nil {
 		return ""
 	}
-	phase, longest := "leader", latest.Leader
+	phase, longest := "leader", latest.Leader // time spent waiting for a leader
 	for _, p := range []struct {
 		name string
 		took time.Duration
@@ -197,9 +200,9 @@ func redrawInPlace(table string, rows []TopRow) string {
 	for i, line := range strings.Split(strings.TrimSuffix(table, "\n"), "\n") {
 		colour := ""
 		switch {
-		case i == 0:
+		case i == 0: // the header
 			colour = bold
-		case i <= len(rows):
+		case i <= len(rows): // lines below the rows get no colour
 			colour = rowColour(rows[i-1])
 		}
 		if colour != "" {

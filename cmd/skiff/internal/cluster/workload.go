@@ -57,6 +57,7 @@ func (w *workload) writeBatch(db *skiff.DB, value []byte) error {
 	return db.Write(batch, nil)
 }
 
+// scanFrom reads and discards up to w.scan records, starting at key.
 func (w *workload) scanFrom(db *skiff.DB, key []byte) error {
 	it := db.NewIterator(&util.Range{Start: key}, nil)
 	defer it.Release()

@@ -61,8 +61,9 @@ func hasPort(address string) bool {
 	return err == nil
 }
 
-// Publish serves the HTTP API of node until the caller calls stop. Without --api it does nothing.
-// The port is closed while the node waits for a restart, so that clients fail over to another node.
+// Publish serves the HTTP key-value API of node until the caller calls stop. Without --api it does
+// nothing. The caller publishes each started node anew, so the port is closed while a failed node
+// waits for its restart, and clients fail over to another node.
 func (o *APIOptions) Publish(e *cli.Env, tlsOptions *skiff.TLS, node *skiff.Node) (stop func() error, err error) {
 	if o.Address == "" {
 		return func() error { return nil }, nil

@@ -27,6 +27,8 @@ const (
 // address is not assigned, a name does not resolve, or the clock is not set yet (on a machine
 // without a battery-backed clock). Exiting would not do, because a supervisor gives up after a few
 // restarts. After bootTimeout the error is returned. Other errors are returned immediately.
+//
+// The TLS settings o and the node's address addr serve only to detect a wrong clock. o may be nil.
 func RetryDuringBoot(ctx context.Context, e *cli.Env, o *skiff.TLS, addr string, serve func() error) error {
 	begun := time.Now() // monotonic, so unaffected when the wall clock is set
 	lastReported := ""
@@ -66,9 +68,10 @@ func certificateNotYetValid(o *skiff.TLS, addr string) bool {
 	layer, err := secure.New(secure.Config(*o))
 	if err == nil {
 		if a, parseErr := address.Parse(addr); parseErr == nil {
-			err = layer.Identify(a.String())
+			err = layer.Identify(a.String()) // verifies the certificate as other members would
 		}
 	}
 	invalid, ok := errors.AsType[x509.CertificateInvalidError](err)
+	// x509.Expired covers both ends of the validity period.
 	return ok && invalid.Reason == x509.Expired && time.Now().Before(invalid.Cert.NotBefore)
 }

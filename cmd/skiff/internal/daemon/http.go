@@ -33,7 +33,7 @@ type HTTPOptions struct {
 	flag    string // name of the address flag; empty means --http
 	Address string
 	pprof   bool
-	hosts   []string // see requireTrustedHost
+	hosts   []string // --http-host: names allowed in the Host header
 	Conns   int      // connection limit; 0 derives it from the file descriptor budget
 
 	Protocols   []string // ALPN protocols in addition to HTTP/1.1
@@ -50,7 +50,7 @@ func AddHTTPFlags(flags *pflag.FlagSet) *HTTPOptions {
 }
 
 // CheckExposure returns an error if other machines could read the pprof profiles, which expose
-// memory contents. allowed disables the check.
+// memory contents. The caller sets allowed to skip the check, with TLS or --insecure.
 func (o *HTTPOptions) CheckExposure(allowed bool) error {
 	_, _, err := net.SplitHostPort(o.Address)
 	exposed := err == nil && !o.IsLoopback() // Listen reports an invalid address
@@ -156,9 +156,11 @@ func (o *HTTPOptions) Handler(node *skiff.Node) http.Handler {
 	return mux
 }
 
-// Mux returns a mux that serves metrics and, with --pprof, profiles. It passes other paths to the
-// second mux, private. With TLS, both metrics and private require a client certificate. Without
-// TLS, private requires a trusted Host header.
+// Mux returns the server's root mux, which serves /metrics, and a mux for private pages, which gets
+// all other paths. With --pprof, the private mux serves profiles. The caller adds its own pages.
+//
+// With TLS, metrics and private pages require a client certificate. Without TLS, private pages
+// require a trusted Host header, against DNS rebinding.
 func (o *HTTPOptions) Mux(metrics http.Handler) (mux, private *http.ServeMux) {
 	mux, private = http.NewServeMux(), http.NewServeMux()
 	mux.Handle("/", requireCertificate(o.requireTrustedHost(private)))
@@ -216,7 +218,8 @@ func addProbes(mux *http.ServeMux, node ProbeTarget) {
 }
 
 // Probes maps the ServeMux pattern of each health probe to its check, which returns the result and
-// the response text. See addProbes.
+// the response text. /healthz fails if the process should be restarted, and /readyz fails if it
+// should get no requests.
 var Probes = map[string]func(ProbeTarget) (ok bool, line string){
 	"GET /healthz": func(node ProbeTarget) (bool, string) {
 		state := node.State()

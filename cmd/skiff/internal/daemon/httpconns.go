@@ -35,6 +35,7 @@ func newHTTPConns(max int, origins ...string) *httpConns {
 // are exempt, because a supervisor would otherwise restart a node that is merely busy.
 func (h *httpConns) limitRequests(handler http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		// Every request counts while it runs. Only the first case serves it; the others refuse it.
 		defer h.running.Add(-1)
 		switch {
 		case h.running.Add(1) <= int64(h.max), Probes["GET "+r.URL.Path] != nil:
@@ -66,13 +67,13 @@ func (h *httpConns) onStateChange(c net.Conn, state http.ConnState) {
 			closeRaw(c)
 			return
 		}
-		h.conns[c] = time.Now()
+		h.conns[c] = time.Now() // idle until its first request
 	case !known: // already closed by httpConns
 	case state == http.StateActive:
 		h.conns[c] = time.Time{} // busy
 	case state == http.StateIdle:
 		h.conns[c] = time.Now()
-	default:
+	default: // closed or hijacked
 		delete(h.conns, c)
 	}
 }

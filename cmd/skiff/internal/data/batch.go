@@ -57,8 +57,8 @@ For conditional writes, use 'skiff txn'.`,
 	return cmd
 }
 
-// transaction extends records.Transaction with a parser for operations and conditions written as
-// shell words.
+// transaction holds the writes and conditions of "skiff batch" or "skiff txn". The embedded type
+// parses JSON lines. This type adds lines of shell words, such as "put KEY VALUE".
 type transaction struct{ records.Transaction }
 
 func newTransaction(conditional bool) *transaction {
@@ -66,7 +66,8 @@ func newTransaction(conditional bool) *transaction {
 }
 
 // readTransaction parses args or, if args is empty, the lines of a file. An error in an argument is
-// a usage error. conditional allows "if" lines, which "txn" accepts and "batch" does not.
+// a usage error. If conditional is set, "if" lines are allowed: "txn" accepts them, "batch" does
+// not.
 func readTransaction(ctx context.Context, e *cli.Env, args []string, file string, conditional bool) (*transaction, error) {
 	t := newTransaction(conditional)
 	if len(args) > 0 {

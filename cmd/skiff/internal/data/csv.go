@@ -19,7 +19,7 @@ var errNoRecord = errors.New("empty line")
 // endings within a cell.
 type csvTable struct {
 	delimiter  byte
-	columns    int
+	columns    int // number of cells in the header
 	key, value int // column indexes
 }
 
@@ -130,9 +130,10 @@ func splitRows() bufio.SplitFunc {
 	return func(data []byte, atEOF bool) (int, []byte, error) {
 		for ; seen < len(data); seen++ {
 			switch c := data[seen]; {
+			// A quote closes a quoted cell, or opens one at the start of a cell.
 			case c == '"' && (quoted || seen == 0 || strings.IndexByte(",;\t", data[seen-1]) >= 0):
 				quoted = !quoted
-			case c == '"' && data[seen-1] == '"': // "" is an escaped quote in a quoted cell
+			case c == '"' && data[seen-1] == '"': // "" is an escaped quote: reopen the cell
 				quoted = true
 			case c == '\n' && !quoted:
 				row := data[:seen]

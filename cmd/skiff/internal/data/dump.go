@@ -87,8 +87,9 @@ func dump(ctx context.Context, db *skiff.DB, w io.Writer, format string, compres
 	return out.Written, out.Close()
 }
 
-// latestVersion returns the cluster's ID and current version. The version is at least as high as
-// every acknowledged write, and lower than every later write.
+// latestVersion returns the cluster's ID and current version. A version is the log index of a
+// write. The result is at least as high as every acknowledged write, and lower than every later
+// write.
 func latestVersion(ctx context.Context, db *skiff.DB) (version uint64, cluster string, err error) {
 	if _, err := db.Has(nil, nil); err != nil { // read barrier: the node applies all acknowledged writes
 		return 0, "", err

@@ -21,6 +21,7 @@ import (
 // contains a tab.
 const dumpFormat = 1
 
+// dumpHeader is the first line of a dump.
 type dumpHeader struct {
 	Dump *dumpOrigin `json:"skiff_dump"`
 }
@@ -32,6 +33,7 @@ type dumpOrigin struct {
 	Cluster string `json:"cluster"`
 }
 
+// dumpTrailer is the last line of a dump.
 type dumpTrailer struct {
 	End *dumpEnd `json:"skiff_dump_end"`
 }
@@ -70,7 +72,8 @@ func newDumpLines(in *cli.Lines, checkOrigin func(dumpOrigin) error) *dumpLines 
 	return &dumpLines{Lines: in, checkOrigin: checkOrigin, sum: sha256.New()}
 }
 
-// Next is like Lines.Next, but also verifies dumps.
+// Next returns the next line, or io.EOF. If the input is a dump, it returns the header and trailer
+// as empty lines, and verifies the record count and checksum in the trailer.
 func (d *dumpLines) Next() ([]byte, error) {
 	line, err := d.Lines.Next()
 	switch {
@@ -84,7 +87,7 @@ func (d *dumpLines) Next() ([]byte, error) {
 		return nil, err
 	case d.Number == 1 && isHeaderOrTrailer(line, headerPrefix):
 		return nil, d.readHeader(line)
-	case !d.isDump, d.complete && len(line) == 0:
+	case !d.isDump, d.complete && len(line) == 0: // nothing to verify
 		return line, nil
 	case d.complete:
 		return nil, d.Fail(errors.New("unexpected data after the end of the dump"))

@@ -73,7 +73,8 @@ less precise for older versions.`,
 	return cmd
 }
 
-// timeOf returns when a version was written, or the zero time if that is unknown.
+// timeOf returns when the write with the given version was made, or the zero time if that is
+// unknown.
 func timeOf(ctx context.Context, db *skiff.DB, version uint64) (time.Time, error) {
 	written, err := db.TimeOf(ctx, version)
 	if errors.Is(err, leveldb.ErrNotFound) {

@@ -20,7 +20,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// loadOptions are the flags of load.
+// loadOptions holds the flags of "skiff load", and the state for loading a backup.
 type loadOptions struct {
 	format                   cli.Choice
 	formatGiven              bool // if false, the file extension decides; see chooseFormat
@@ -36,8 +36,8 @@ type loadOptions struct {
 	levelDB string // goleveldb directory to load instead of a file
 	name    string // --name: identifies a --leveldb import in the cluster
 
-	listOwned    func() ([][]byte, error) // returns the prefixes that only their owner may write
-	skippedOwned int                      // keys of a backup that were skipped because of an owned prefix
+	listOwned    func() ([][]byte, error) // prefixes reserved for one writer, such as a mirror
+	skippedOwned int                      // keys of a backup that were skipped for such a prefix
 }
 
 func NewLoadCmd(e *cli.Env) *cobra.Command {
@@ -186,7 +186,7 @@ func load(ctx context.Context, e *cli.Env, db *skiff.DB, name string, o *loadOpt
 		return fmt.Errorf("%s: %w", cli.InputName(name), err)
 	}
 	start := time.Now()
-	l := newLoader(db.InBackground(), o, resume, cancel, e.Stderr)
+	l := newLoader(db.InBackground(), o, resume, cancel, e.Stderr) // low-priority writes
 	input := newDumpLines(o.newLines(cli.InputName(name), text), checkOrigin)
 	err = l.load(ctx, input)
 	bar.Done()
@@ -221,8 +221,9 @@ func (o *loadOptions) chooseFormat(in io.Reader, name string) error {
 	if err != nil || !regular || o.formatGiven || !isTable {
 		return err
 	}
-	if text, err := cli.Gunzip(f); err == nil { // the load itself reports the error
+	if text, err := cli.Gunzip(f); err == nil { // otherwise the load itself reports the error
 		in := cli.NewLines(name, text, o.maxLine)
+		// Find the first record: skip empty lines and the header of a dump.
 		line, err := in.Next()
 		for err == nil && (len(line) == 0 || isHeaderOrTrailer(line, headerPrefix)) {
 			line, err = in.Next()
@@ -272,12 +273,15 @@ func (o *loadOptions) checkDumpVersion(ctx context.Context, db *skiff.DB, name s
 		name, from.Cluster, from.Version, cluster, version)
 }
 
-// latestAppended tracks the highest version among the loaded keys that 'skiff append' created.
+// latestAppended tracks the newest of the loaded keys that 'skiff append' created. Such a key ends
+// with the version (log index) at which it was appended.
 type latestAppended struct {
 	key     []byte
 	version uint64
 }
 
+// add remembers key if its suffix has a higher version than all keys so far. Keys that 'skiff
+// append' did not create count as version 0.
 func (a *latestAppended) add(key []byte) {
 	if version := command.AppendedAt(key); version > a.version {
 		a.key = bytes.Clone(key)
@@ -302,8 +306,9 @@ func (a *latestAppended) warnIfAhead(ctx context.Context, e *cli.Env, db *skiff.
 		"reached that version, new keys sort before such keys, and can be equal to deleted ones; append under another prefix\n", a.key, a.version)
 }
 
-// verifyDumpFile verifies a dump in a regular file, and rewinds the file. It skips other inputs,
-// which can be read only once.
+// verifyDumpFile checks the record count and checksum of a dump in a regular file before anything
+// is written, and rewinds the file. It calls checkOrigin with the dump's header. It skips other
+// inputs, which can be read only once.
 func (o *loadOptions) verifyDumpFile(in io.Reader, name string, checkOrigin func(dumpOrigin) error) error {
 	f, regular, err := regularFile(in)
 	if err != nil || !regular {
@@ -320,8 +325,9 @@ func (o *loadOptions) verifyDumpFile(in io.Reader, name string, checkOrigin func
 	return err
 }
 
-// describeLoad returns the resume state at line 0. It identifies the input and, with --resume, the
-// cluster, so that the state file of another load is refused.
+// describeLoad returns the content of a --resume state file for a load that has not started. It
+// identifies the input and, with --resume, the cluster, so that the state file of another load is
+// refused.
 func describeLoad(ctx context.Context, db *skiff.DB, name string, in io.Reader, o *loadOptions) (resumeState, error) {
 	state := resumeState{Input: name, Size: -1, Format: o.format.Value}
 	if f, ok := in.(*os.File); ok {

@@ -43,10 +43,12 @@ func writeAbsent(ctx context.Context, db *skiff.DB, b *leveldb.Batch) (existed i
 // batchValues maps each key in a batch to its last value.
 type batchValues map[string][]byte
 
+// Put and Delete implement leveldb.BatchReplay. A load has no deletions.
 func (v batchValues) Put(key, value []byte) { v[string(key)] = value }
 func (v batchValues) Delete([]byte)         {}
 
-// removeExisting removes from v the keys that exist in db.
+// removeExisting removes from v the keys that exist in db. It walks one iterator along the sorted
+// keys, instead of making a request per key. v must not be empty.
 func (v batchValues) removeExisting(db *skiff.DB) error {
 	keys := slices.Sorted(maps.Keys(v))
 	it := db.NewKeyIterator(&util.Range{Start: []byte(keys[0])}, nil)

@@ -19,9 +19,9 @@ import (
 // backupText is an io.Reader that converts the user keys in a backup to a dump in jsonl format.
 type backupText struct {
 	o     *loadOptions
-	owned [][]byte // prefixes whose keys are skipped, see ownedPrefixes
+	owned [][]byte // prefixes reserved for one writer, such as a mirror; their keys are skipped
 	in    *backup.Reader
-	out   *dumpWriter
+	out   *dumpWriter  // writes to text
 	text  bytes.Buffer // converted output that has not been read yet
 	err   error        // returned once text is drained
 }
@@ -38,7 +38,7 @@ func (o *loadOptions) openText(r io.Reader) (io.Reader, error) {
 		return buffered, nil
 	}
 	o.format.Value = "jsonl"
-	o.skippedOwned = 0
+	o.skippedOwned = 0 // a regular file is read twice: to verify it, and to load it
 	t := &backupText{o: o}
 	if t.in, err = backup.NewReader(buffered); err == nil {
 		t.owned, err = o.listOwned()
@@ -70,17 +70,17 @@ func (t *backupText) Read(b []byte) (int, error) {
 }
 
 // convertRecord adds one record of the backup to the dump. It skips the cluster's internal keys,
-// and user keys under an owned prefix.
+// and keys under a prefix that only its owner, such as a mirror, may write.
 func (t *backupText) convertRecord(key, value []byte) error {
 	if !keyspace.Users.Has(key) {
 		return nil
 	}
-	key = keyspace.Users.Key(key)
+	key = keyspace.Users.Key(key) // strips the key space's prefix
 	if slices.ContainsFunc(t.owned, func(prefix []byte) bool { return bytes.HasPrefix(key, prefix) }) {
 		t.o.skippedOwned++
 		return nil
 	}
-	plain, _ := storage.DecodeValue(value)
+	plain, _ := storage.DecodeValue(value) // strips the version
 	return t.out.Write(records.Record{Key: key, Value: plain})
 }
 

@@ -12,14 +12,14 @@ import (
 // loadBatch is a part of the input that is written atomically.
 type loadBatch struct {
 	leveldb.Batch
-	input       string // name of the input, for errors
-	first, last int64  // line numbers
-	bytes       int    // total size of keys and values
-	keys        map[string]struct{}
+	input       string              // name of the input, for errors
+	first, last int64               // line numbers
+	bytes       int                 // total size of keys and values
+	keys        map[string]struct{} // to order batches that share a key
 
 	done    chan struct{} // closed when the batch is acknowledged or has failed
 	acked   bool
-	existed int // records skipped by writeAbsent
+	existed int // keys that --if-absent skipped because they exist
 }
 
 func newLoadBatch(input string) *loadBatch {

@@ -28,23 +28,24 @@ type loader struct {
 	slots   chan struct{} // semaphore: holds one element per batch in inFlight
 	writers sync.WaitGroup
 
-	appended latestAppended // used only by the goroutine of load
-	warnings io.Writer      // used only by the goroutine of load
+	// Used only by the goroutine of load.
+	appended latestAppended // the newest loaded key from 'skiff append', for a warning
+	warnings io.Writer
 
 	mu             sync.Mutex
 	inFlight       []*loadBatch // in line order, starting at the first unacknowledged batch
-	resume         *resumeFile
-	records, bytes int64 // acknowledged, up to the line in resume
-	existed        int64 // how many of those records writeAbsent skipped
-	err            error // the first failure
+	resume         *resumeFile  // holds the line up to which all records are acknowledged
+	records, bytes int64        // acknowledged, up to the line in resume
+	existed        int64        // how many of those records --if-absent skipped
+	err            error        // the first failure
 }
 
 func newLoader(db *skiff.DB, o *loadOptions, resume *resumeFile, cancel func(), warnings io.Writer) *loader {
 	return &loader{db: db, o: o, cancel: cancel, slots: make(chan struct{}, o.parallel), resume: resume, warnings: warnings}
 }
 
-// load writes all records after the resume point. If a line is invalid, the records before it are
-// still written.
+// load writes all records that an earlier attempt (--resume) has not loaded. If a line is invalid,
+// the records before it are still written.
 func (l *loader) load(ctx context.Context, in *dumpLines) error {
 	err := l.selectDecoder(in)
 	if err == nil {
@@ -138,7 +139,9 @@ func (l *loader) nextRecord(in *dumpLines) (records.Record, error) {
 		if err != nil {
 			return records.Record{}, in.Fail(err)
 		}
-		if !in.isDump { // for a dump, checkDumpVersion has checked the version
+		// Track keys from 'skiff append', which may be ahead of this cluster's versions. For a
+		// dump, checkDumpVersion has checked the version in the header instead.
+		if !in.isDump {
 			l.appended.add(r.Key)
 		}
 		if !in.isDump && l.o.format.Value != "jsonl" && isHeader(r) {
@@ -270,13 +273,13 @@ func (l *loader) finish(b *loadBatch, err error) {
 }
 
 // advance removes the acknowledged batches at the front of inFlight, and moves the resume point
-// past them. The caller must hold l.mu.
+// (the line up to which all records are loaded) past them. The caller must hold l.mu.
 func (l *loader) advance() error {
 	line := l.resume.state.Line
 	for len(l.inFlight) > 0 && l.inFlight[0].acked {
 		b := l.inFlight[0]
 		l.inFlight = l.inFlight[1:]
-		<-l.slots
+		<-l.slots // lets submit start another batch
 		l.records += int64(b.Len())
 		l.bytes += int64(b.bytes)
 		l.existed += int64(b.existed)

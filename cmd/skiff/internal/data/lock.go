@@ -19,6 +19,7 @@ import (
 	"github.com/skiffdb/skiff/lock"
 )
 
+// defaultLockTTL is how long a lock stays held after its holder dies, unless --ttl is given.
 const defaultLockTTL = 15 * time.Second
 
 func NewLockCmd(e *cli.Env) *cobra.Command {
@@ -191,10 +192,11 @@ func runLocked(ctx context.Context, e *cli.Env, held *lock.Lock, grace time.Dura
 	}
 }
 
-// printHolders prints the value of each current holder of a lock.
+// printHolders prints the --value of each current holder of a lock. lock.Holders yields the current
+// holders first, and then again after each change.
 func printHolders(ctx context.Context, e *cli.Env, db *skiff.DB, name string) error {
 	for holders, err := range lock.Holders(ctx, db, name) {
-		if err != nil && ctx.Err() != nil {
+		if err != nil && ctx.Err() != nil { // timed out or interrupted
 			return holdersUnknownError(err)
 		}
 		if err != nil {

@@ -15,16 +15,18 @@ import (
 	"github.com/skiffdb/skiff/lock"
 )
 
-// onceRecord stores the last success for "skiff lock --once". It is an extension key named after
-// the lock, whose value is the time at which a command last exited with code 0. All times come from
-// the cluster's clock, because the machines' clocks may differ.
+// onceRecord stores the last success for "skiff lock --once". It is a key with the lock's name in a
+// separate key space (see [skiff.DB.Extension]). Its value is the time at which a command last
+// exited with code 0. All times come from the cluster's clock, because the machines' clocks may
+// differ.
 type onceRecord struct {
 	db     *skiff.DB
 	name   string    // name of the lock
 	queued time.Time // when this process started waiting for the lock (monotonic clock)
 }
 
-// newOnceRecord must be called before the caller waits for the lock.
+// newOnceRecord returns the record of the named lock. Call it before waiting for the lock, since it
+// notes when the wait began.
 func newOnceRecord(db *skiff.DB, name string) onceRecord {
 	return onceRecord{db.Extension(keyspace.OnceExtension), name, time.Now()}
 }
@@ -77,9 +79,9 @@ func (r onceRecord) checkSpace(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// runOnce calls run and records its success. It skips run if another run has succeeded within the
-// given time, or while this process was waiting for the lock. timeout limits the requests to the
-// cluster.
+// runOnce calls runCommand and records its success. It skips the call if a command under this lock
+// has succeeded within window (--once), or while this process was waiting for the lock. The timeout
+// limits the requests to the cluster.
 func (r onceRecord) runOnce(ctx context.Context, e *cli.Env, held *lock.Lock, window, timeout time.Duration, runCommand func() error) error {
 	requestCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -111,6 +113,7 @@ func (r onceRecord) runOnce(ctx context.Context, e *cli.Env, held *lock.Lock, wi
 	}
 	recordCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()
+	// Record the end in cluster time, and only if this process still holds the lock.
 	if err := r.recordSuccess(recordCtx, now.Add(time.Since(began)), held.Condition()); err != nil {
 		return fmt.Errorf("the command has succeeded, but another machine may run it again, since that is not recorded: %w", err)
 	}

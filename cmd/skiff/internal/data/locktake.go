@@ -30,7 +30,7 @@ func (l locker) acquire(ctx context.Context, db *skiff.DB, name string) (*lock.L
 		defer cancel()
 		held, err := lock.Take(waitCtx, db, name, l.options)
 		switch {
-		case err == nil || waitCtx.Err() == nil || ctx.Err() != nil:
+		case err == nil || waitCtx.Err() == nil || ctx.Err() != nil: // not a timeout of --wait
 			return held, err
 		case errors.Is(err, skiff.ErrNoLeader):
 			return nil, holdersUnknownError(err)
@@ -43,7 +43,7 @@ func (l locker) acquire(ctx context.Context, db *skiff.DB, name string) (*lock.L
 	switch {
 	case errors.Is(err, lock.ErrTaken):
 		return nil, fmt.Errorf("%w: others have it", skiff.ErrConflict)
-	case err != nil && tryCtx.Err() != nil && ctx.Err() == nil:
+	case err != nil && tryCtx.Err() != nil && ctx.Err() == nil: // the request timed out
 		return nil, holdersUnknownError(err)
 	}
 	return held, err

@@ -4,4 +4,5 @@ package data
 
 import "syscall"
 
+// killOnParentDeath does nothing: it is implemented only on Linux.
 func killOnParentDeath(*syscall.SysProcAttr) {}

@@ -11,9 +11,11 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 )
 
-// Without process groups and signals, signalGroup can only kill the command itself.
+// setProcessGroup does nothing, since process groups exist only on Unix. It returns true, so that
+// the caller passes interrupts on to the command.
 func setProcessGroup(*cli.Env, *exec.Cmd) bool { return true }
 
+// signalGroup kills the command itself, whatever the signal.
 func signalGroup(cmd *exec.Cmd, _ syscall.Signal) error {
 	if err := cmd.Process.Kill(); !errors.Is(err, os.ErrProcessDone) {
 		return err

@@ -81,7 +81,7 @@ the batches. After an interruption, run the command again to delete the rest.
 	}
 	prefix := cmd.Flags().String("prefix", "", "delete all keys with this `PREFIX`")
 	cmd.Args = func(_ *cobra.Command, args []string) error {
-		if given := cmd.Flags().Changed("prefix"); given == (len(args) > 0) {
+		if given := cmd.Flags().Changed("prefix"); given == (len(args) > 0) { // both or neither
 			return cli.Usagef("name keys, or a prefix with --prefix")
 		} else if given && *prefix == "" {
 			return cli.Usagef("--prefix is empty, which would delete all keys")

@@ -51,8 +51,9 @@ type Resolution struct {
 	Version uint64 `json:"version,omitempty"`
 }
 
-// printResolved prints the result of [skiff.DB.Resolve], unless the outcome is still unknown. The
-// returned error determines the exit code.
+// printResolved prints whether a write was applied, given the version and error from
+// [skiff.DB.Resolve]. It prints nothing if the outcome is still unknown. The returned error
+// determines the exit code.
 func printResolved(w io.Writer, format string, version uint64, err error) error {
 	r := Resolution{"applied", version}
 	switch {

@@ -52,7 +52,7 @@ func openResumeFile(path string, want resumeState) (*resumeFile, error) {
 	if err := d.Decode(&found); err != nil || found.Line < 0 {
 		return nil, fmt.Errorf("%s is not the state file of a load", path)
 	}
-	want.Line = found.Line
+	want.Line = found.Line // all other fields must match
 	if found != want {
 		return nil, cli.Usagef("%s belongs to another load: it is of %s, %d bytes, %s, into cluster %s; remove it to start over",
 			path, found.Input, found.Size, found.Format, found.Cluster)

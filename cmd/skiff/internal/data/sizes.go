@@ -76,10 +76,11 @@ to a table file. Deleted data counts until it is compacted, see "skiff compact".
 	return cmd
 }
 
-// printSizeTable prints the largest prefixes, the rest and the total.
+// printSizeTable prints the largest prefixes, the rest and the total. Notes on the accuracy go to
+// standard error.
 func printSizeTable(e *cli.Env, usage diskUsage, separator []byte) error {
 	top := usage.rows[:min(len(usage.rows), sizeTableRows)]
-	complete := usage.complete && len(top) == len(usage.rows)
+	complete := usage.complete && len(top) == len(usage.rows) // the table has every prefix
 	if !complete {
 		top = slices.DeleteFunc(slices.Clone(top), func(r sizeRow) bool { return r.bytes == 0 })
 	}
@@ -99,7 +100,7 @@ func printSizeTable(e *cli.Env, usage diskUsage, separator []byte) error {
 	switch {
 	case usage.total == 0 && len(usage.rows) > 0:
 		fmt.Fprintln(e.Stderr, `these keys are too recent or too small to measure; "skiff compact" flushes recent writes`)
-	case usage.missed > 0:
+	case usage.missed > 0: // the search gave up; missed bounds each unmeasured prefix
 		fmt.Fprintf(e.Stderr, "stopped after %d prefixes; each of the others is at most %s\n", maxPrefixes, cli.SizeCell(usage.missed))
 	}
 	isKey := func(r sizeRow) bool { return !bytes.HasSuffix(r.prefix, separator) }
@@ -115,6 +116,7 @@ type sizeRow struct {
 	bytes  int64
 }
 
+// MarshalJSON encodes the row by hand, because a prefix that is not UTF-8 becomes "prefix_b64".
 func (r sizeRow) MarshalJSON() ([]byte, error) {
 	row := append(records.AppendField([]byte{'{'}, "prefix", r.prefix), `,"bytes":`...)
 	return append(strconv.AppendInt(row, r.bytes, 10), '}'), nil

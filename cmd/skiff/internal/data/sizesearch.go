@@ -47,7 +47,8 @@ type sizedRange struct {
 }
 
 // run searches until it has found the q.top largest prefixes, has measured all prefixes, or has
-// measured maxPrefixes of them.
+// measured maxPrefixes of them. Each round takes the largest unexplored range, measures the prefix
+// in its middle, and queues the ranges on both sides.
 func (q sizeQuery) run(ctx context.Context, db sizeSource) (diskUsage, error) {
 	all := util.BytesPrefix(q.prefix)
 	it := db.NewKeyIterator(all, nil)
@@ -68,10 +69,10 @@ func (q sizeQuery) run(ctx context.Context, db sizeSource) (diskUsage, error) {
 		switch {
 		case !ok && it.Error() != nil:
 			return diskUsage{}, it.Error()
-		case !ok:
+		case !ok: // no keys
 			continue
 		case len(usage.rows) >= q.top && usage.rows[q.top-1].bytes >= next.bytes:
-			return usage, nil
+			return usage, nil // no remaining range can hold a larger prefix
 		case len(usage.rows) == maxPrefixes:
 			usage.missed = next.bytes
 			return usage, nil
@@ -82,7 +83,7 @@ func (q sizeQuery) run(ctx context.Context, db sizeSource) (diskUsage, error) {
 		if sizes, err = db.SizeOf(parts); err != nil {
 			return diskUsage{}, err
 		}
-		usage.add(sizeRow{parts[0].Start, sizes[0]})
+		usage.add(sizeRow{parts[0].Start, sizes[0]}) // parts[0] is the prefix in the middle
 		for i := 1; i < len(parts); i++ {
 			queue = append(queue, sizedRange{parts[i], sizes[i]})
 		}
@@ -105,6 +106,7 @@ func (u *diskUsage) add(row sizeRow) {
 // in r.
 func (q sizeQuery) split(r util.Range, key, first, last []byte) []util.Range {
 	key = bytes.Clone(key)
+	// A key without the separator counts as a prefix of its own.
 	middle := util.Range{Start: key, Limit: append(bytes.Clone(key), 0)}
 	if i := bytes.Index(key[len(q.prefix):], q.separator); i >= 0 {
 		middle = *util.BytesPrefix(key[:len(q.prefix)+i+len(q.separator)])

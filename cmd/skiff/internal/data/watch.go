@@ -104,7 +104,7 @@ applies the changes. COMMAND also runs for empty parts.`,
 				if err != nil {
 					return err
 				}
-				if len(commit.Changes) > 0 && !commit.Copy {
+				if len(commit.Changes) > 0 && !commit.Copy { // snapshots do not count for --limit
 					left--
 					if left == 0 {
 						return nil
@@ -120,7 +120,8 @@ applies the changes. COMMAND also runs for empty parts.`,
 // commandGracePeriod is how long the --exec command may keep running after an interrupt.
 const commandGracePeriod = 10 * time.Second
 
-// commitPrinter prints commits, or passes them to a command.
+// commitPrinter prints the commits of a watch, or passes them to a command. A commit is the set of
+// changes in one log entry.
 type commitPrinter struct {
 	e       *cli.Env
 	jsonl   bool
@@ -136,13 +137,13 @@ func (p *commitPrinter) print(ctx context.Context, c skiff.Commit) error {
 	p.buf = p.buf[:0]
 	switch {
 	case p.command != "":
-		if len(c.Changes) == 0 && c.Covers == nil {
+		if len(c.Changes) == 0 && c.Covers == nil { // Covers: the key range of a snapshot part
 			return nil
 		}
 		return p.runCommand(ctx, c)
 	case p.jsonl:
 		p.buf = records.AppendCommit(p.buf, c)
-	case c.Stale:
+	case c.Stale: // the node has no leader
 		_, err := fmt.Fprintf(p.e.Stderr, "no leader: changes after version %d may be missing until there is one\n", c.Version)
 		return err
 	default:

@@ -73,6 +73,7 @@ modified.`,
 // turns out to be corrupt, it starts over at another node. That is impossible on standard output,
 // where part of the backup is already written.
 func writeBackup(ctx context.Context, e *cli.Env, db *skiff.DB, name string, perSecond int64) (r skiff.BackupReport, err error) {
+	// The snapshot is only a probe for a leader: Backup itself has no timeout.
 	s, err := db.GetSnapshot() // fails within --timeout if there is no leader
 	if err != nil {
 		return r, err
@@ -83,7 +84,9 @@ func writeBackup(ctx context.Context, e *cli.Env, db *skiff.DB, name string, per
 			r, err = db.Cluster().Backup(ctx, rateLimited(ctx, w, perSecond))
 			return err
 		})
-		// The loop is finite: the client reports this pair of errors at most once per node.
+		// ErrCorrupt together with ErrViewLost means that the node's state is corrupt, and that a
+		// new attempt would use another node. The loop is finite: the client reports this pair at
+		// most once per node.
 		retry = name != "-" && errors.Is(err, skiff.ErrCorrupt) && errors.Is(err, skiff.ErrViewLost)
 		if retry {
 			fmt.Fprintf(e.Stderr, "warning: %v; restarting the backup at another node\n", err)
@@ -137,7 +140,7 @@ func rateLimited(ctx context.Context, w io.Writer, perSecond int64) io.Writer {
 	if perSecond == 0 {
 		return w
 	}
-	chunkSize := int(min(max(perSecond/10, 1), 1<<20))
+	chunkSize := int(min(max(perSecond/10, 1), 1<<20)) // 100 ms worth, at most 1 MiB
 	return &limitedWriter{ctx, w, rate.NewLimiter(rate.Limit(perSecond), chunkSize), chunkSize}
 }
 

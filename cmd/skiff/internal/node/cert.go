@@ -163,7 +163,7 @@ func writeFile(name string, content []byte, mode fs.FileMode) error {
 	if err != nil {
 		return err
 	}
-	isRegular := f.Path != "" // otherwise a device or pipe, whose mode must not change
+	isRegular := f.Path != "" // not standard output, a device or a pipe
 	isKey := mode == 0o600
 	isNew := statErr != nil
 	if isRegular && (isKey || isNew) {

@@ -39,7 +39,7 @@ func keepServing(ctx context.Context, e *cli.Env, address string, serve func(con
 	var everStarted bool
 	var lastReported error
 	backoff := minRestartBackoff
-	lastHadMemory := time.Now() // start of the current run of out-of-memory failures
+	lastHadMemory := time.Now() // start of the current series of out-of-memory failures
 	for {
 		begun := time.Now()
 		started, err := serve(ctx)
@@ -48,7 +48,7 @@ func keepServing(ctx context.Context, e *cli.Env, address string, serve func(con
 		if !everStarted || cause == nil || ctx.Err() != nil {
 			return err
 		}
-		if time.Since(begun) >= maxRestartBackoff {
+		if time.Since(begun) >= maxRestartBackoff { // the node ran for a while: a new series
 			backoff = minRestartBackoff
 			lastHadMemory = time.Now()
 		}

@@ -12,9 +12,10 @@ import (
 // eventBuffer is the number of events buffered for a slow reader. Further events are dropped.
 const eventBuffer = 1024
 
-// printEvents prints the events of a node as JSON lines until the node stops.
+// printEvents prints the events of a node as JSON lines until the node stops. It reports on
+// standard error how many events the subscription has dropped because its buffer was full.
 func printEvents(e *cli.Env, events *skiff.Subscription) {
-	var reported uint64
+	var reported uint64 // dropped events that were already reported
 	for event := range events.C {
 		if err := PrintEvent(e.Stdout, event); err != nil {
 			fmt.Fprintf(e.Stderr, "skiff: events: %v\n", err)
@@ -30,6 +31,7 @@ func printEvents(e *cli.Env, events *skiff.Subscription) {
 
 // PrintEvent prints an event as one line of JSON, with its kind in the field "Event".
 func PrintEvent(w io.Writer, event skiff.Event) error {
+	// Convert the event to a map, so that fields can be added and replaced.
 	text, err := json.Marshal(event)
 	if err != nil {
 		return err

@@ -11,9 +11,9 @@ import (
 	"github.com/skiffdb/skiff/mirror"
 )
 
-// remoteDialer returns a function that connects to the other cluster of a link or mirror. The
-// function uses that cluster's TLS settings, remoteTLS, or the node's own if remoteTLS is nil. flag
-// names the flag that sets remoteTLS, for a hint in errors.
+// remoteDialer returns a function that connects to another cluster, the partner of a link or the
+// source of a mirror. The function uses remoteTLS, or nodeTLS if remoteTLS is nil. If the other
+// cluster then refuses the node's own certificate, the error suggests the given flag.
 func remoteDialer(e *cli.Env, nodeTLS *skiff.TLS, flag string) func(ctx context.Context, nodes []string, remoteTLS *skiff.TLS) (*skiff.DB, error) {
 	return func(ctx context.Context, nodes []string, remoteTLS *skiff.TLS) (*skiff.DB, error) {
 		db, _, err := e.Open(ctx, nodes, skiff.DialOptions{TLS: cmp.Or(remoteTLS, nodeTLS)})
@@ -24,13 +24,14 @@ func remoteDialer(e *cli.Env, nodeTLS *skiff.TLS, flag string) func(ctx context.
 	}
 }
 
-// serveLinks runs the links of a node's cluster until ctx is done.
+// serveLinks runs the links (active-active replication) of a node's cluster until ctx is done.
 func serveLinks(ctx context.Context, e *cli.Env, node *skiff.Node, nodeTLS *skiff.TLS, logger *slog.Logger) error {
 	dial := remoteDialer(e, nodeTLS, "--partner-cert")
 	return link.ServePartners(ctx, node, func(ctx context.Context, p link.Partner) (*skiff.DB, error) { return dial(ctx, p.Nodes, p.TLS) }, logger)
 }
 
-// serveMirrors runs the mirrors stored in a node's cluster until ctx is done.
+// serveMirrors runs the mirrors (asynchronous replicas of other clusters) that are stored in a
+// node's cluster, until ctx is done.
 func serveMirrors(ctx context.Context, e *cli.Env, node *skiff.Node, nodeTLS *skiff.TLS, logger *slog.Logger) error {
 	dial := remoteDialer(e, nodeTLS, "--from-cert")
 	return mirror.ServeStored(ctx, node, func(ctx context.Context, m mirror.Stored) (*skiff.DB, error) { return dial(ctx, m.Nodes, m.TLS) }, logger)

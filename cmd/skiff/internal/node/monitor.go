@@ -15,7 +15,7 @@ type monitor struct {
 	current   atomic.Pointer[monitorTarget]
 }
 
-// monitorTarget is one run of the node, with its HTTP handler.
+// monitorTarget is a node with its HTTP handler. Each restart creates a new one.
 type monitorTarget struct {
 	node    *skiff.Node
 	handler http.Handler

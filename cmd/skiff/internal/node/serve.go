@@ -176,7 +176,8 @@ Until then, warnings name the nodes that this node is waiting for.`,
 	return cmd
 }
 
-// serveNode runs one node, and restarts it after disk failures. The --http server runs throughout.
+// serveNode runs one node, and restarts it after failures that may clear, such as a full disk. The
+// --http server runs throughout. The --api server is closed while the node waits for a restart.
 func serveNode(ctx context.Context, s nodeServer, httpOptions *daemon.HTTPOptions, api *daemon.APIOptions) (err error) {
 	if _, err := skiff.New(s.address, s.options); err != nil {
 		return err // validate the options before opening a port
@@ -244,26 +245,26 @@ type nodeServer struct {
 	e       *cli.Env
 	address string
 	options skiff.Options
-	tls     *skiff.TLS // for links, mirrors and HTTP; options.TLS is nil on a shared Network
+	tls     *skiff.TLS // for links, mirrors and HTTP; options.TLS is nil with --group
 	events  bool       // print events
 
-	hasOtherMembers bool // the cluster had other members during the node's latest run
-	monitor         *monitor
-	// publish exposes one run of the node, for example by the HTTP API, until the caller calls
-	// unpublish.
+	hasOtherMembers bool     // as of the latest node; only then can a restart repair it
+	monitor         *monitor // tells the --http server which node to report on
+	// publish exposes each new node, for example by the HTTP API, until the caller calls unpublish.
 	publish func(*skiff.Node) (unpublish func() error, err error)
 	// notifyReady and notifyStopping inform systemd. They may be called several times.
 	notifyReady, notifyStopping func()
 }
 
-// serve runs a node until ctx is done or the node fails. It reports whether the node started.
+// serve creates a node, and runs it with its links and mirrors until ctx is done or the node fails.
+// It reports whether the node started.
 func (s *nodeServer) serve(ctx context.Context) (started bool, err error) {
 	e, o := s.e, s.options
 	node, err := skiff.New(s.address, o)
 	if err != nil {
 		return false, err
 	}
-	makeCurrent := s.monitor.prepare(node)
+	makeCurrent := s.monitor.prepare(node) // --http shows the previous node until makeCurrent
 	unpublish, err := s.publish(node)
 	if err != nil {
 		return false, errors.Join(err, node.Stop(ctx)) // never started, but Stop closes its subscriptions
@@ -332,6 +333,7 @@ func waitReady(ctx context.Context, e *cli.Env, node *skiff.Node) error {
 // is done.
 func (s *nodeServer) superviseNode(ctx context.Context, node *skiff.Node) error {
 	e := s.e
+	// Until the node is ready, extend systemd's start timeout whenever the node makes progress.
 	startupCtx, cancelStartup := context.WithCancel(ctx)
 	var catchingUp sync.WaitGroup
 	catchingUp.Go(func() {

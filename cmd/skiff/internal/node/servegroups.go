@@ -20,8 +20,8 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
-// checkGroups validates a command line with --group. It returns the canonical form of addr, and
-// canonicalizes the addresses in o.
+// checkGroups validates a command line with --group, which runs one node for each of several Raft
+// groups on one port. It returns the canonical form of addr, and canonicalizes the addresses in o.
 func checkGroups(addr string, groups []string, o *skiff.Options) (_ string, err error) {
 	if len(groups) == 0 {
 		return "", cli.Usagef("--group names no group; leave it out to run one node")
@@ -40,13 +40,13 @@ func checkGroups(addr string, groups []string, o *skiff.Options) (_ string, err 
 	if o.Dir != "" {
 		err = groupopts.CheckDir(o.Dir)
 	}
-	if errors.Is(err, groupopts.ErrOneNode) {
+	if errors.Is(err, groupopts.ErrOneNode) { // --dir holds the data of a node without --group
 		return "", cli.Usagef("with --group: %w", err)
 	}
 	return addr, err
 }
 
-// groupServer runs the node of one group.
+// groupServer runs this process's node of one Raft group (--group).
 type groupServer struct {
 	nodeServer
 	name    string
@@ -94,7 +94,7 @@ func serveGroups(ctx context.Context, common nodeServer, names []string, httpOpt
 // newGroupServers returns a server for each group. systemd is told that the process is ready once
 // every group is ready, removed or permanently failed.
 func newGroupServers(common nodeServer, network *skiff.Network, names []string, webUI func(*skiff.Node) http.Handler) []*groupServer {
-	var unready atomic.Int64
+	var unready atomic.Int64 // groups that have not called notifyReady yet
 	unready.Store(int64(len(names)))
 	common.notifyStopping = sync.OnceFunc(func() { daemon.NotifyService(common.e, daemon.ServiceStopping) })
 	groups := make([]*groupServer, len(names))
@@ -130,6 +130,7 @@ func (g *groupServer) run(ctx context.Context) error {
 		}
 		return fmt.Errorf("group %s: %w", g.name, err)
 	}
+	// If keepServing returns nil while ctx is live, the running node was removed from its cluster.
 	if alreadyRemoved || ctx.Err() == nil {
 		g.removed.Store(true)
 		g.notifyReady()
@@ -170,8 +171,8 @@ func groupsHandler(o *daemon.HTTPOptions, groups []*groupServer) http.Handler {
 	return mux
 }
 
-// probe answers a health probe for this group. A removed group passes, so that it does not fail the
-// probe of the whole process.
+// probe runs the check of /healthz or /readyz on this group's node. A removed group passes, so that
+// it does not fail the probe of the whole process.
 func (g *groupServer) probe(check func(daemon.ProbeTarget) (bool, string)) (ok bool, line string) {
 	switch {
 	case g.removed.Load():

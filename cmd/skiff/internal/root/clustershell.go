@@ -35,6 +35,7 @@ standard input.`,
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		s := &clusterShell{outer: e, shellCmd: cmd, client: c}
+		// Fail now if no node is reachable. Each command makes its own connection.
 		if err := c.Session(cmd.Context(), func(*skiff.DB) error { return nil }); err != nil {
 			return err
 		}
@@ -102,6 +103,7 @@ func (s *clusterShell) run(ctx context.Context, line string) error {
 	return errors.Join(err, out.terminateLine())
 }
 
+// newRootCmd returns a command tree for TAB completion. Its commands print nothing.
 func (s *clusterShell) newRootCmd() *cobra.Command { return s.commandTree(s.newEnv(io.Discard)) }
 
 // commandTree returns the command tree of the shell: all commands except demo, serve and shell,
@@ -124,7 +126,8 @@ func (s *clusterShell) newEnv(stdout io.Writer) *cli.Env {
 	return &cli.Env{Stdin: s.stdin, Stdout: stdout, Stderr: s.outer.Stderr, Getenv: s.getenv, Open: s.outer.Open}
 }
 
-// getenv exposes the shell's flags to its commands as SKIFF_* environment variables.
+// getenv exposes the shell's flags to its commands as SKIFF_* environment variables, such as
+// --tls-ca as SKIFF_TLS_CA. All other variables come from the shell's own environment.
 func (s *clusterShell) getenv(name string) string {
 	setting, isSetting := strings.CutPrefix(name, "SKIFF_")
 	if name == "SKIFF_TOKEN" && s.client.TokenFile != "" {

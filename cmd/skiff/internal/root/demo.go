@@ -22,8 +22,8 @@ const maxScriptLine = 1 << 20
 // demoOptions controls where the demo reads its commands, and how it runs them.
 type demoOptions struct {
 	script    string // a file, "-", or empty for standard input or the prompt
-	keepGoing bool
-	tour      bool // run the tour if the input has no command
+	keepGoing bool   // continue after a failed command
+	tour      bool   // run a scripted walk-through if the input has no command
 }
 
 func newDemoCmd(e *cli.Env) *cobra.Command {
@@ -91,8 +91,8 @@ func withDemoDir(dir string, do func(dir string) error) (err error) {
 	return do(dir)
 }
 
-// demo starts a cluster in dir, and runs commands on it: from a prompt, from a script, or the tour
-// if the input has no command.
+// demo starts a cluster in dir, and runs commands on it, from a prompt or from a script. If the
+// input has no command, it may run the tour, a built-in walk-through.
 func demo(ctx context.Context, e *cli.Env, dir string, tls *skiff.TLS, o demoOptions) (err error) {
 	script := cmp.Or(o.script, "-")
 	interactive := o.script == "" && cli.IsTerminal(e.Stdin) && cli.IsTerminal(e.Stdout)

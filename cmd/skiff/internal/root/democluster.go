@@ -133,10 +133,10 @@ func (n *demoNode) restart(ctx context.Context) error {
 	return n.start(ctx)
 }
 
-// heal heals all partitions, and restarts the killed nodes.
+// heal heals all network partitions, and restarts the killed nodes.
 func (c *DemoCluster) heal(ctx context.Context) error {
 	for _, link := range c.network.Cuts() {
-		c.network.Cut(link[0], link[1], false)
+		c.network.Cut(link[0], link[1], false) // false reconnects the two nodes
 	}
 	for _, n := range c.nodes {
 		if err := n.restart(ctx); err != nil {
@@ -179,7 +179,7 @@ func (c *DemoCluster) leader(ctx context.Context) (*demoNode, error) {
 	if l := leader.Load(); l != nil {
 		return l, nil
 	}
-	return nil, cmp.Or(append(errs, skiff.ErrNoLeader)...)
+	return nil, cmp.Or(append(errs, skiff.ErrNoLeader)...) // the first non-nil error
 }
 
 // nodeAt returns the node at an address, or nil.

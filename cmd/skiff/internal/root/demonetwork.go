@@ -49,7 +49,7 @@ func (n *demoNetwork) Cut(a, b int, cut bool) {
 	}
 }
 
-// demoTransport is the transport of one node.
+// demoTransport is the transport of one demo node: real sockets, but with simulated partitions.
 type demoTransport struct {
 	sockets.Transport
 	*demoNetwork
@@ -60,7 +60,7 @@ type demoTransport struct {
 type demoConn struct {
 	net.Conn
 	network *demoNetwork
-	link    [2]int
+	link    [2]int // indexes of the two nodes, lower first
 }
 
 // Dial connects to another node, unless the link is partitioned. It registers the connection, so

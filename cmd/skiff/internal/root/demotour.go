@@ -40,14 +40,15 @@ func (s *shell) runTour(ctx context.Context) error {
 const inputNoticeDelay = time.Second
 
 // awaitInput waits for the first byte of standard input, or EOF. After inputNoticeDelay, it starts
-// the web UI, and prints a notice to standard error. The caller must call stop.
+// the web UI, and prints a notice to standard error. With hasTour, the notice mentions that EOF
+// starts the tour. The caller must call stop, which stops the web UI.
 func (s *shell) awaitInput(in *bufio.Reader, hasTour bool) (stop func() error) {
 	hasInput := make(chan struct{})
 	go func() {
 		defer close(hasInput)
 		_, _ = in.Peek(1) // a pipe returns its error again to the next read
 	}()
-	defer s.failOverIfKilled()
+	defer s.failOverIfKilled() // the user may stop the current node in the web UI meanwhile
 	select {
 	case <-hasInput:
 		return func() error { return nil }

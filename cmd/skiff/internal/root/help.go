@@ -123,6 +123,7 @@ func rejectUnknownHelpTopics(root *cobra.Command) {
 	for _, c := range root.Commands() {
 		if c.Name() == "help" {
 			c.Args = func(_ *cobra.Command, args []string) error {
+				// Find returns the deepest matching command, and the arguments that are left over.
 				if found, left, err := root.Find(args); err != nil || found.HasSubCommands() && len(left) > 0 {
 					return cli.Usagef("there is no command or topic %q; 'skiff' lists them", strings.Join(args, " "))
 				}

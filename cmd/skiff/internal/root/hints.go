@@ -41,7 +41,8 @@ func suggestCommands(root *cobra.Command) {
 // explainUsage rewrites a command line parsing error so that it says what to type instead.
 func explainUsage(cmd *cobra.Command, err error) error {
 	text := err.Error()
-	// Cobra's errors have no types, so they are recognized by their text.
+	// Cobra's errors have no types, so they are recognized by their text. Submatch 1 is the
+	// offending argument, or in argCount the number of arguments.
 	extraArg := regexp.MustCompile(`^unknown command (".*") for `).FindStringSubmatch(text)
 	dashArg := regexp.MustCompile(`^unknown shorthand flag: .* in (-.+)`).FindStringSubmatch(text)
 	// An unknown short flag is probably a value if it is a negative number, or stands where the
@@ -85,7 +86,7 @@ const didYouMean = "Did you mean this?\n"
 // come before commands that are only spelled similarly.
 func synonymsFirst(text string) string {
 	problem, list, _ := strings.Cut(text, didYouMean)
-	typed := strings.Split(problem, `"`)[1]
+	typed := strings.Split(problem, `"`)[1] // from: unknown command "NAME" for ...
 	rank := func(name string) int {
 		if slices.Contains(commandSynonyms[name], typed) {
 			return 0
@@ -100,6 +101,8 @@ func synonymsFirst(text string) string {
 // optionErrorText returns the message of an OptionError, with option names replaced by the flags of
 // cmd that set them.
 func optionErrorText(cmd *cobra.Command, invalid *skiff.OptionError) string {
+	// flagOf returns the flag for a library option, such as --peer for Peers, or "" if cmd has no
+	// such flag.
 	flagOf := func(option string) string {
 		flag := cli.FlagOf(option)
 		if first, _, _ := strings.Cut(flag[2:], " "); cmd.Flags().Lookup(first) == nil {
@@ -115,6 +118,7 @@ func optionErrorText(cmd *cobra.Command, invalid *skiff.OptionError) string {
 	case name == "":
 		return invalid.Error()
 	}
+	// The reason can name further options. Replace each capitalized word that has a flag.
 	reason := regexp.MustCompile(`\b[A-Z][A-Za-z]+\b`).ReplaceAllStringFunc(invalid.Reason, func(word string) string {
 		if flag := flagOf(word); flag != "" {
 			return flag

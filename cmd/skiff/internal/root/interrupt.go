@@ -9,8 +9,8 @@ import (
 // catchInterrupts keeps SIGINT from terminating this process, and from canceling the context of
 // Main.
 func catchInterrupts() {
-	signal.Reset(os.Interrupt)
-	signal.Notify(make(chan os.Signal, 1), os.Interrupt)
+	signal.Reset(os.Interrupt)                           // unregisters the handler of Main
+	signal.Notify(make(chan os.Signal, 1), os.Interrupt) // never read: signals are dropped
 }
 
 // runUntilInterrupt executes a line. Ctrl-C cancels only this command: the shell continues, and a

@@ -101,7 +101,8 @@ func completeLine(r runner, line string) []string {
 	return lines
 }
 
-// completeWords returns the possible completions of the last word.
+// completeWords returns the possible completions of the last word. It runs Cobra's hidden
+// completion command, and parses its output.
 func completeWords(r runner, words []string) []string {
 	var out bytes.Buffer
 	root := r.newRootCmd()

@@ -57,7 +57,7 @@ func execute(ctx context.Context, e *cli.Env, root *cobra.Command, args []string
 	switch {
 	case err != nil && !ranCommand:
 		err = cli.Usagef("%w", explainUsage(cmd, err))
-	case errors.As(err, &invalid):
+	case errors.As(err, &invalid): // name the flag instead of the library's option
 		err = cli.Usagef("%w", errors.New(strings.Replace(err.Error(), invalid.Error(), optionErrorText(cmd, invalid), 1)))
 	}
 	return cmd, err
@@ -84,7 +84,8 @@ func newRootCmd(e *cli.Env) *cobra.Command {
 	root.Short = "A replicated key-value store"
 	root.Version = skiff.Version
 	root.SetVersionTemplate("skiff {{.Version}}\n")
-	// The demo lacks these commands, because it buffers a command's output until the command exits.
+	// These commands are not in newBaseCmd, which the demo shares: the demo buffers a command's
+	// output until the command exits. GroupID is the heading in the help.
 	top := cluster.NewTopCmd(e)
 	top.GroupID = "Cluster:"
 	watch := data.NewWatchCmd(e)

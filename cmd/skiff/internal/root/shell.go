@@ -21,7 +21,7 @@ var errQuit = errors.New("quit")
 type shell struct {
 	outer      *cli.Env // environment of the demo itself
 	cluster    *DemoCluster
-	current    *demoNode
+	current    *demoNode    // the node that commands run on
 	inner      *cli.Env     // environment of the commands
 	out        bytes.Buffer // output of the current line, which "expect" inspects
 	ranCommand bool         // a command has run
@@ -63,7 +63,8 @@ func (s *shell) open(ctx context.Context, nodes []string, o skiff.DialOptions) (
 	return nil, nil, fmt.Errorf("%w: %s is killed; use another node, or restart it", skiff.ErrUnreachable, strings.Join(nodes, ", "))
 }
 
-// run executes a line and prints its output.
+// run executes a line of the demo. Commands write to the buffer s.out, which run prints afterwards,
+// with a final newline.
 func (s *shell) run(ctx context.Context, line string) error {
 	words, err := cli.SplitWords(line)
 	if err != nil {

@@ -43,6 +43,7 @@ func (s *shell) printNodes(format string) error {
 	})
 }
 
+// newUseCmd returns the demo's "use" command, which changes the node that commands run on.
 func (s *shell) newUseCmd() *cobra.Command {
 	return &cobra.Command{
 		Use: "use NODE", Short: "Select the node for later commands: 1, 2, 3, leader or follower",
@@ -65,6 +66,8 @@ func (s *shell) find(ctx context.Context, name string) (*demoNode, error) {
 	return s.cluster.find(ctx, name)
 }
 
+// newOnCmd returns the demo's "on" command, which makes a node current for a single command. It
+// then selects the previous node again, or a running one if that has been killed.
 func (s *shell) newOnCmd() *cobra.Command {
 	return s.newPrefixCmd("on NODE COMMAND...", "Run one command on a node", s.completeNode,
 		func(ctx context.Context, node string, command []string) error {
@@ -81,6 +84,7 @@ func (s *shell) newOnCmd() *cobra.Command {
 		})
 }
 
+// newExpectCmd returns the demo's "expect" command, with which a script asserts a command's output.
 func (s *shell) newExpectCmd() *cobra.Command {
 	return s.newPrefixCmd("expect OUTPUT COMMAND...", `Fail unless a command prints OUTPUT, with \n and \t for newline and tab`, nil,
 		func(ctx context.Context, output string, command []string) error {
@@ -88,7 +92,7 @@ func (s *shell) newExpectCmd() *cobra.Command {
 			if err != nil {
 				return cli.Usagef("%w", err)
 			}
-			before := s.out.Len()
+			before := s.out.Len() // commands append their output to s.out
 			if err := s.execute(ctx, command); err != nil {
 				return err
 			}
@@ -100,6 +104,7 @@ func (s *shell) newExpectCmd() *cobra.Command {
 		})
 }
 
+// newFailsCmd returns the demo's "fails" command, with which a script asserts an exit code.
 func (s *shell) newFailsCmd() *cobra.Command {
 	return s.newPrefixCmd("fails CODE COMMAND...", "Fail unless a command fails with this exit code", nil,
 		func(ctx context.Context, code string, command []string) error {
@@ -134,7 +139,7 @@ func (s *shell) newPrefixCmd(use, short string, complete cobra.CompletionFunc, r
 			return complete(cmd, args, word)
 		},
 	}
-	cmd.Flags().SetInterspersed(false)
+	cmd.Flags().SetInterspersed(false) // later flags belong to the wrapped command
 	return cmd
 }
 
@@ -210,6 +215,7 @@ func newQuitCmd() *cobra.Command {
 	}
 }
 
+// completeNode completes a first argument that names a demo node.
 func (s *shell) completeNode(_ *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 	if len(args) > 0 {
 		return nil, cobra.ShellCompDirectiveNoFileComp

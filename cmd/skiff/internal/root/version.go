@@ -66,7 +66,8 @@ var linkedCommit string
 //go:embed commit.txt
 var archiveCommitFile string
 
-// buildCommit returns the commit that the binary was built from, or "" if it is unknown.
+// buildCommit returns the commit that the binary was built from, or "" if it is unknown. It tries
+// the linker flag, then Go's build information, then the file that "git archive" fills in.
 func buildCommit() string {
 	built := ""
 	if info, ok := debug.ReadBuildInfo(); ok {

@@ -61,7 +61,7 @@ func (o *remoteTLS) options(hasToken bool) (*skiff.TLS, error) {
 	switch {
 	case o.TLS == skiff.TLS{}:
 		return nil, nil
-	case o.CAFile != "" && hasToken && o.CertFile == "" && o.KeyFile == "":
+	case o.CAFile != "" && hasToken && o.CertFile == "" && o.KeyFile == "": // valid
 	case o.CAFile == "" || o.CertFile == "" || o.KeyFile == "":
 		return nil, cli.Usagef("%s-ca, %[1]s-cert and %[1]s-key belong together", o.prefix)
 	}
@@ -125,7 +125,8 @@ there and copy it to all nodes of this cluster. See --partner-cert.`,
 	return cmd
 }
 
-// partnerNamed returns the stored partner with the given name, or link.ErrNoPartner.
+// partnerNamed returns the stored configuration of the link with the named partner cluster, or
+// link.ErrNoPartner.
 func partnerNamed(ctx context.Context, db *skiff.DB, name string) (link.Partner, error) {
 	partners, err := link.Partners(ctx, db)
 	if err != nil {
@@ -192,12 +193,12 @@ type LinkRow struct {
 	State     string   `json:"state"`
 }
 
-// linkRowOf converts a partner's status to a row. State names the most serious problem. In
-// p.Status, A is the direction from this cluster to the partner, and B is the reverse.
+// linkRowOf converts the status of a link to a row of "link status". State names the most serious
+// problem. In p.Status, A is the direction from this cluster to the partner, and B is the reverse.
 func linkRowOf(p link.PartnerStatus) LinkRow {
 	r := LinkRow{Name: p.Name, Prefix: string(p.Prefix), Resolve: cmp.Or(p.Resolve, "latest"), Nodes: p.Nodes, Conflicts: p.Status.Conflicts, Refused: p.Status.Refused, State: "running"}
 	lagSeconds := func(direction link.Progress) *float64 {
-		if direction.Current.IsZero() {
+		if direction.Current.IsZero() { // the lag is not known yet
 			return nil
 		}
 		s := p.Delay(direction).Seconds()
@@ -210,13 +211,13 @@ func linkRowOf(p link.PartnerStatus) LinkRow {
 	switch {
 	case p.Paused:
 		r.State = "paused"
-	case p.Error != "" && p.Compare:
+	case p.Error != "" && p.Compare: // the link cannot resume where it left off
 		r.State = "will compare all keys: " + reason
 	case p.Error != "":
 		r.State = reason
 	case !p.Running():
 		r.State = "not running"
-	case p.Status.A.Hot != nil:
+	case p.Status.A.Hot != nil: // a key is written too often to be merged
 		r.State = hotKeyState(r.Waiting, p.Status.A.Hot, "sent")
 	case p.Status.B.Hot != nil:
 		r.State = hotKeyState(r.Waiting, p.Status.B.Hot, "received")
@@ -243,7 +244,8 @@ func formatSeconds(seconds *float64) string {
 	return time.Duration(*seconds * float64(time.Second)).Round(time.Second).String()
 }
 
-// withPartner runs do with connections to this cluster and to the named partner.
+// withPartner runs do with connections to this cluster (db) and to the linked cluster with the
+// given name (remote). It first checks that both have a quorum.
 func withPartner(ctx context.Context, c *cli.Client, name string, do func(db, remote *skiff.DB, p link.Partner) error) error {
 	return c.Session(ctx, func(db *skiff.DB) error {
 		if err := checkQuorum(db); err != nil {
@@ -487,12 +489,12 @@ type RefusedRow struct {
 	Partner string    `json:"partner"` // its name, or its site ID if it has no name here
 	Key     string    `json:"key"`
 	Group   bool      `json:"group"`   // Key is the prefix of a group of keys
-	Refused string    `json:"refused"` // see sideOf
+	Refused string    `json:"refused"` // "here", or "there" if the partner refuses the key
 	Since   time.Time `json:"since"`
 	Reason  string    `json:"reason"`
 }
 
-// sideOf returns which of two clusters refuses a key.
+// sideOf returns which of two linked clusters refuses a key: "there" is the partner.
 func sideOf(r link.Refusal) string {
 	if r.There {
 		return "there"

@@ -25,15 +25,16 @@ import (
 	"github.com/skiffdb/skiff/skiffprom"
 )
 
-// mirrorEndpoints connects a command to the source and the target of a mirror.
+// mirrorEndpoints connects a command to the source and the target of a mirror (an asynchronous
+// replica). The source is a cluster. The target is a cluster or a goleveldb directory.
 type mirrorEndpoints struct {
-	from, to *cli.Client
+	from, to *cli.Client // source and target cluster
 	fromTLS  *remoteTLS
 	node     []string // --node: the target, unless --to or --to-dir is given
 	dir      string   // directory of a goleveldb target
 	into     string   // --into: key prefix in the target
 
-	toFlag, intoFlag *pflag.Flag
+	toFlag, intoFlag *pflag.Flag // to tell an omitted flag from an empty one
 }
 
 // addTargetFlags adds the flags that identify a mirror by its target.
@@ -78,9 +79,10 @@ func (m *mirrorEndpoints) withSource(ctx context.Context, do func(*skiff.DB) err
 	m.from.Timeout = m.to.Timeout
 	m.from.TLS = m.to.TLS
 	from := m.from.WithTLS(tlsOptions)
-	from.TokenFile = tokenFile
+	from.TokenFile = tokenFile // WithTLS drops the token
 	connected := false
 	err = from.Session(ctx, func(db *skiff.DB) error { connected = true; return do(db) })
+	// Suggest --from-cert only for an error of this connection. An error of do may be the target's.
 	if tlsOptions == nil && !connected {
 		err = cli.WithOtherCertificate(err, "--from-cert")
 	}
@@ -94,7 +96,7 @@ func (m *mirrorEndpoints) withTarget(ctx context.Context, create bool, do func(m
 		m.to.Nodes = m.node
 	}
 	switch {
-	case (m.dir == "") == (len(m.to.Nodes) == 0):
+	case (m.dir == "") == (len(m.to.Nodes) == 0): // both or neither
 		return cli.Usagef("name one target: --to or --to-dir")
 	case m.dir == "":
 		return m.to.Session(ctx, func(db *skiff.DB) error { return do(mirror.Cluster(db)) })
@@ -106,7 +108,7 @@ func (m *mirrorEndpoints) withTarget(ctx context.Context, create bool, do func(m
 	if err != nil {
 		return fmt.Errorf("open %s: %w", m.dir, err)
 	}
-	defer datadir.KeepOwner(m.dir)
+	defer datadir.KeepOwner(m.dir) // under sudo, give new files to the directory's owner
 	return errors.Join(do(mirror.LevelDB(db)), db.Close())
 }
 
@@ -131,8 +133,9 @@ func (m *mirrorEndpoints) statuses(ctx context.Context, target mirror.Target) ([
 	return mirror.Statuses(ctx, target)
 }
 
-// selectMirror returns the status of the mirror that --into names. Without --into, the target must
-// have exactly one mirror.
+// selectMirror returns the status of one mirror into the target. A mirror is identified by its key
+// prefix in the target, which --into gives. Without --into, the target must have exactly one
+// mirror.
 func (m *mirrorEndpoints) selectMirror(ctx context.Context, target mirror.Target) (mirror.Status, error) {
 	all, err := m.statuses(ctx, target)
 	if err != nil {
@@ -157,7 +160,8 @@ func (m *mirrorEndpoints) selectMirror(ctx context.Context, target mirror.Target
 	return mirror.Status{}, cli.Usagef("name one mirror with --into; the target has %s", strings.Join(names, ", "))
 }
 
-// withSourceAndTarget runs do with both ends of the mirror. create is as in withTarget.
+// withSourceAndTarget runs do with both ends of the mirror. If create is set, a --to-dir directory
+// may be missing or empty.
 func (m *mirrorEndpoints) withSourceAndTarget(ctx context.Context, create bool, do func(*skiff.DB, mirror.Target) error) error {
 	return m.withSource(ctx, func(source *skiff.DB) error {
 		return m.withTarget(ctx, create, func(target mirror.Target) error { return do(source, target) })
@@ -227,6 +231,7 @@ func (s *mirrorSelection) apply(o *mirror.Options) error {
 			o.Exclude = append(o.Exclude, []byte(x))
 		}
 	}
+	// By default, the mirror stops rather than destroy data that only the target has.
 	o.OnDifference = mirror.Stop
 	switch {
 	case s.merge && s.replace:
@@ -239,13 +244,13 @@ func (s *mirrorSelection) apply(o *mirror.Options) error {
 	return nil
 }
 
-// mirrorCommand is a run of "skiff mirror".
+// mirrorCommand holds the flags and the state of "skiff mirror", which replicates in this process.
 type mirrorCommand struct {
 	e         *cli.Env
 	endpoints *mirrorEndpoints
 	selection *mirrorSelection
 	options   mirror.Options
-	every     time.Duration // interval between runs; 0 means a single run
+	every     time.Duration // --every: pause between two catch-ups; 0 means connect only once
 	http      string        // address for /metrics
 
 	status atomic.Pointer[mirror.Status] // the latest one, for the metrics
@@ -274,6 +279,7 @@ func (r *mirrorCommand) run(ctx context.Context) error {
 	return errors.Join(err, server.Close())
 }
 
+// latestStatus returns the status that the mirror last reported, or a zero status before that.
 func (r *mirrorCommand) latestStatus() mirror.Status {
 	if s := r.status.Load(); s != nil {
 		return *s
@@ -285,6 +291,8 @@ func (r *mirrorCommand) latestStatus() mirror.Status {
 // leaderless cluster is only reported, and the next run tries again.
 func (r *mirrorCommand) repeat(ctx context.Context) error {
 	for {
+		// With --every, each call of runOnce returns when it has caught up. Options.Every keeps
+		// mirrors of other sources out of the target's keys between the calls.
 		r.options.Once = r.options.Once || r.every > 0
 		r.options.Every = r.every
 		err := r.runOnce(ctx)
@@ -397,7 +405,9 @@ type MirrorRow struct {
 // maxDelay is the replication lag above which a mirror that reports an error counts as stopped.
 const maxDelay = 30 * time.Second
 
-// mirrorRowOf converts a mirror's status to a row, and derives its state.
+// mirrorRowOf converts a mirror's status to a row of "mirror status", and derives its state.
+// s.Current is the time up to which the replica has all writes of the source. s.Trouble is the
+// error that stalls or has stopped the mirror.
 func mirrorRowOf(s mirror.Status) MirrorRow {
 	r := MirrorRow{Into: string(s.Into), Prefix: string(s.Prefix), Exclude: []string{}, Source: s.Source, Version: s.Version, State: "following"}
 	for _, x := range s.Exclude {

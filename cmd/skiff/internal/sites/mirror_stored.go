@@ -16,7 +16,8 @@ import (
 	"github.com/skiffdb/skiff/mirror"
 )
 
-// onTarget makes cmd run do on the mirror's target cluster.
+// onTarget adds the client flags to cmd, and makes it run do with a connection to the mirror's
+// target cluster, which --node or --to names. It returns cmd.
 func onTarget(e *cli.Env, cmd *cobra.Command, do func(ctx context.Context, db *skiff.DB, args []string) error) *cobra.Command {
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	var to []string
@@ -41,8 +42,8 @@ func mirrorNamed(ctx context.Context, db *skiff.DB, name string) (mirror.Stored,
 	return all[i], true, nil
 }
 
-// canonicalNodes returns addresses in canonical form. Discovery sources are validated, and returned
-// unchanged.
+// canonicalNodes returns node addresses in canonical form. Discovery sources, such as
+// dns:HOST:PORT, are validated, and returned unchanged.
 func canonicalNodes(nodes []string) ([]string, error) {
 	var all []string
 	for _, a := range address.Split(strings.Join(nodes, "\n")) {
@@ -112,6 +113,7 @@ To update a mirror, add it again. Omitted flags keep their values, except
 		m.Prefix = o.Prefix
 		m.Exclude = o.Exclude
 		m.OnDifference = o.OnDifference
+		// A mirror whose keys have changed cannot resume: it must first compare source and target.
 		m.Compare = flags.Changed("prefix") || flags.Changed("exclude")
 		if flags.Changed("into") {
 			m.Into = []byte(*into)

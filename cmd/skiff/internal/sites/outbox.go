@@ -42,14 +42,14 @@ Programs in any language POST events to 'skiff outbox serve'. Scripts use
 	return cli.AsGroup(cmd)
 }
 
-// outboxDir holds the directory of an outbox, and the client for the cluster that receives its
-// events.
+// outboxDir holds the directory of an outbox (a store-and-forward queue of events), and the client
+// for the cluster that receives its events. Only one process, the holder, can have the outbox open.
 type outboxDir struct {
 	*cli.Client
 	dir, prefix  string
 	options      outbox.Options
 	flags        *pflag.FlagSet
-	waitsQuietly bool // Open does not create waitingFile, so it never interrupts the holder
+	waitsQuietly bool // Open does not ask the holder to finish; see waitingFile
 }
 
 // addOutboxDir adds --dir and the client flags to cmd.
@@ -67,8 +67,8 @@ func (o *outboxDir) addEventFlags() {
 }
 
 const (
-	// openTimeout is how long a command waits for a single holder to close the outbox. The timeout
-	// restarts whenever another process opens the outbox.
+	// openTimeout is how long a command waits for the holder, the one process that has the outbox
+	// open, to close it. The timeout restarts whenever another process opens the outbox.
 	openTimeout = 3 * time.Second
 	// openRetryInterval is the polling interval for opening the outbox. There is no way to wait for
 	// a file lock with a timeout.
@@ -81,7 +81,8 @@ const (
 	waitingFile = "skiff-outbox-waiting"
 )
 
-// lastOpened returns when the outbox was last opened. goleveldb rewrites CURRENT on each open.
+// lastOpened returns when any process last opened the outbox, or the zero time if that is unknown.
+// The outbox is a goleveldb, which rewrites its file CURRENT on each open.
 func (o *outboxDir) lastOpened() time.Time {
 	info, err := os.Stat(filepath.Join(o.dir, "CURRENT"))
 	if err != nil {
@@ -171,15 +172,16 @@ next put, 'skiff outbox flush' or 'skiff outbox serve' delivers the rest.`,
 		if err != nil {
 			return err
 		}
-		if *lines == (len(args) == 1) {
+		if *lines == (len(args) == 1) { // both or neither
 			return cli.Usagef("give the event as an argument, as - for standard input, or events with --lines")
 		}
 		if format == "json" && !*lines {
 			format = "jsonl" // one object, not an array
 		}
-		if _, err := o.CompleteOptions(skiff.DialOptions{}); err != nil {
+		if _, err := o.CompleteOptions(skiff.DialOptions{}); err != nil { // validates the flags
 			return err
 		}
+		// A failed connection attempt cancels onlineCtx, so that deliverSome gives up at once.
 		onlineCtx, markOffline := context.WithCancelCause(cmd.Context())
 		defer markOffline(nil)
 		box, err := o.Open(cmd.Context(), true, func(ctx context.Context) (*skiff.DB, error) {
@@ -219,6 +221,7 @@ const putDeliveryTime = time.Second
 // delivery is stalled, unless the cluster is simply unreachable.
 func (o *outboxDir) deliverSome(ctx context.Context, box *outbox.Outbox) error {
 	for begun := time.Now(); time.Since(begun) < putDeliveryTime && ctx.Err() == nil && !o.hasWaiter(); {
+		// Flush in short steps, to notice a waiting command soon.
 		flushCtx, cancel := context.WithTimeout(ctx, openRetryInterval)
 		err := box.Flush(flushCtx)
 		cancel()
@@ -226,7 +229,7 @@ func (o *outboxDir) deliverSome(ctx context.Context, box *outbox.Outbox) error {
 			return nil
 		}
 	}
-	reason := cmp.Or(context.Cause(ctx), box.Status().Trouble)
+	reason := cmp.Or(context.Cause(ctx), box.Status().Trouble) // Trouble: why delivery is stalled
 	if errors.Is(reason, skiff.ErrUnreachable) || errors.Is(reason, context.Canceled) {
 		return nil
 	}
@@ -268,12 +271,13 @@ func (p *eventPutter) putLines(ctx context.Context, e *cli.Env, maxEvent int) er
 		return err
 	}
 	defer func() { _ = in.Close() }()
+	// The loop only collects lines in r.events. r stores them before each read of the input.
 	r := &lineStorer{eventPutter: p, ctx: ctx, in: in}
 	lines := cli.NewLines(cli.InputName("-"), r, maxEvent+len("\r\n")+1)
 	for {
 		line, err := lines.Next()
 		switch {
-		case err != nil:
+		case err != nil: // including io.EOF
 			r.storePending()
 			if r.err != nil {
 				err = r.err
@@ -323,6 +327,7 @@ func (r *lineStorer) storePending() {
 	}
 	keys, err := r.box.PutAll(r.ctx, r.events...)
 	if err != nil {
+		// keys has one element per stored event, so the next event is the one that failed.
 		r.err = cli.AtLine(cli.InputName("-"), r.numbers[len(keys)], err)
 	}
 	for _, key := range keys {
@@ -347,7 +352,7 @@ the outbox.`,
 		if err := o.Check(); err != nil {
 			return err
 		}
-		o.waitsQuietly = true
+		o.waitsQuietly = true // a flush does not interrupt a command that has the outbox open
 		return o.flush(cmd.Context(), e)
 	}
 	return cmd
@@ -393,6 +398,7 @@ func (o *outboxDir) deliverAll(ctx context.Context, e *cli.Env, box *outbox.Outb
 	totalBytes := box.Status().Bytes
 	begun := time.Now()
 	for {
+		// Flush in short steps, to update the bar and to notice a waiting command.
 		flushCtx, cancel := context.WithTimeout(ctx, cli.ProgressInterval)
 		err := box.Flush(flushCtx)
 		cancel()
@@ -400,6 +406,7 @@ func (o *outboxDir) deliverAll(ctx context.Context, e *cli.Env, box *outbox.Outb
 			return true, err
 		}
 		s := box.Status()
+		// Trouble is the error that stalls delivery. It is nil if the step has merely timed out.
 		if s.Trouble != nil || o.hasWaiter() && time.Since(begun) > flushTimeSlice {
 			return false, s.Trouble
 		}
@@ -481,6 +488,7 @@ func stateOfOutbox(box *outbox.Outbox) OutboxState {
 
 // printState prints the backlog of the local outbox, without delivering events.
 func (o *outboxDir) printState(ctx context.Context, e *cli.Env, format string) error {
+	// The connect function never connects, so no event is delivered.
 	box, err := o.Open(ctx, false, func(ctx context.Context) (*skiff.DB, error) {
 		<-ctx.Done()
 		return nil, ctx.Err()

@@ -116,9 +116,9 @@ func (s *outboxServer) serverTLS(c *cli.Client, h *daemon.HTTPOptions) (*skiff.T
 		return nil, err // local programs need no certificates
 	}
 	if o.TLS != nil && o.TLS.CertFile != "" {
-		// A client certificate names no host, so HTTP clients could not verify it as a server
-		// certificate.
 		pair, err := tls.LoadX509KeyPair(o.TLS.CertFile, o.TLS.KeyFile)
+		// Use the certificate only if it names a host. A client certificate names none, so HTTP
+		// clients could not verify it as a server certificate.
 		if err != nil || len(pair.Leaf.DNSNames)+len(pair.Leaf.IPAddresses) > 0 {
 			return o.TLS, err
 		}
@@ -206,8 +206,8 @@ type PostError struct {
 	Error string `json:"error"`
 }
 
-// respondJSON sends a JSON response, whose body write produces. Write errors can be ignored, since
-// they mean that the client is gone.
+// respondJSON sends a JSON response, and calls write for its body. Write errors can be ignored,
+// since they mean that the client is gone.
 func respondJSON(w http.ResponseWriter, status int, write func(io.Writer)) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
