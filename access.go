@@ -198,7 +198,8 @@ func (n *Node) grantInitialAdmin() {
 	ticker := time.NewTicker(2 * n.options.ElectionTimeout)
 	defer ticker.Stop()
 	grant := []access.Change{{Op: access.Grant, Role: n.options.Administrator, Right: access.Administer}}
-	for warned := false; !n.fsm.Rights().On(); {
+	warned := false
+	for !n.fsm.Rights().On() {
 		if _, err := n.raft.Term(); err == nil { // this node leads, and is ready to serve
 			// The empty caller is the node's own process, which has full access.
 			err := n.database.As("", nil).ChangeRights(n.life.Context, grant)

@@ -52,7 +52,8 @@ func (s *Snapshot) HashRange(ctx context.Context, keys util.Range, trim int, siz
 		return RangeHash{}, err
 	}
 	defer runtime.KeepAlive(s)
-	h, err := s.view.Hash(ctx, *s.db.space.Range(&keys), len(s.db.space)+trim, size)
+	keySpacePrefixLen := len(s.db.space)
+	h, err := s.view.Hash(ctx, *s.db.space.Range(&keys), keySpacePrefixLen+trim, size)
 	if err != nil {
 		return RangeHash{}, s.db.wrap(ctx, "hash", err)
 	}

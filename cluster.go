@@ -93,7 +93,8 @@ func (c Cluster) Peers(ctx context.Context) ([]MemberStatus, error) {
 func (db *DB) askPeers(ctx context.Context) ([]MemberStatus, error) {
 	peers, err := requestPeers.send(ctx, db.backend, nil)
 	listsItself := slices.ContainsFunc(peers, func(p MemberStatus) bool { return p.Self })
-	if r, ok := db.backend.(*remote); ok && err == nil && !listsItself && r.FindMembers(ctx) {
+	client, isClient := db.backend.(*remote)
+	if isClient && err == nil && !listsItself && client.FindMembers(ctx) {
 		return requestPeers.send(ctx, db.backend, nil)
 	}
 	return peers, err
@@ -321,7 +322,9 @@ func (p *MemberStatus) setLocation(stored command.Location) {
 	p.Region, p.Zone = stored.Region, stored.Zone
 	p.Standby = stored.Standby && !p.Voter
 	if p.Stats != nil {
-		p.Region, p.Zone, p.Tags = p.Stats.Region, p.Stats.Zone, p.Stats.Tags
+		p.Region = p.Stats.Region
+		p.Zone = p.Stats.Zone
+		p.Tags = p.Stats.Tags
 	}
 }
 

@@ -55,7 +55,7 @@ type backend interface {
 	admin(ctx context.Context, c membership.Change) error
 	// call executes a request on the node. The remote backend sends it in msgpack, and decodes the
 	// reply. The local backend skips the encoding, and calls runLocally instead; see [request].
-	call(ctx context.Context, method byte, request, reply any, runLocally func(*local) error) error
+	call(ctx context.Context, method byte, arg, reply any, runLocally func(*local) error) error
 	// as returns a backend that is restricted to the permissions of a role; see [DB.As].
 	as(role string) backend
 	close() error
@@ -101,11 +101,12 @@ var (
 )
 
 // send executes the request on the backend's node.
-func (r request[Q, R]) send(ctx context.Context, b backend, q Q) (reply R, err error) {
-	err = b.call(ctx, r.method, q, &reply, func(l *local) (err error) {
-		reply, err = r.handler(l, ctx, q)
+func (r request[Q, R]) send(ctx context.Context, b backend, arg Q) (reply R, err error) {
+	runLocally := func(l *local) (err error) {
+		reply, err = r.handler(l, ctx, arg)
 		return err
-	})
+	}
+	err = b.call(ctx, r.method, arg, &reply, runLocally)
 	return reply, err
 }
 
@@ -187,8 +188,8 @@ func (r *remote) checksum(ctx context.Context, index uint64) (sum Checksum, err 
 
 func (r *remote) admin(ctx context.Context, c membership.Change) error { return r.Change(ctx, c) }
 
-func (r *remote) call(ctx context.Context, method byte, request, reply any, _ func(*local) error) error {
-	return r.Ask(ctx, method, request, reply)
+func (r *remote) call(ctx context.Context, method byte, arg, reply any, _ func(*local) error) error {
+	return r.Ask(ctx, method, arg, reply)
 }
 
 func (r *remote) as(role string) backend { return &remote{r.As(role)} }

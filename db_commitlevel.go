@@ -165,7 +165,7 @@ func (db *DB) checkReachable(ctx context.Context) (needed []string, err error) {
 			return nil, err
 		}
 	}
-	reply, err := db.commitGoal.query(ctx, db.backend, 0, 0) // version 0: asks about a future write
+	reply, err := db.commitGoal.query(ctx, db.backend, 0 /* version */, 0 /* wait */) // asks about a future write
 	switch {
 	case err != nil || reply.Reached:
 		return reply.Needed, err

@@ -27,9 +27,9 @@ const fullDiskDeleteBatchSize = 64 << 10
 // space when they compact; see [DB.CompactRange].
 func (db *DB) DeleteRange(ctx context.Context, keys *util.Range) (deleted int64, err error) {
 	db = db.WithContext(ctx)
-	var rest util.Range
+	var remaining util.Range
 	if keys != nil {
-		rest = *keys
+		remaining = *keys
 	}
 	limits, err := db.Cluster().Limits(ctx) // the node's limits can be lower than the handle's
 	if err != nil {
@@ -39,13 +39,13 @@ func (db *DB) DeleteRange(ctx context.Context, keys *util.Range) (deleted int64,
 		db.lease = nil // deletions need no TTL
 	}
 	maxSize := min(db.limits.Batch, limits.MaxBatchSize) - db.writeOverhead()
-	batch, next, err := db.nextDeleteBatch(rest, maxSize)
+	batch, next, err := db.nextDeleteBatch(remaining, maxSize)
 	if next != nil { // the range needs several batches, so use small, low-priority batches
 		db = db.InBackground()
 		maxSize = min(deleteBatchSize, maxSize)
-		batch, next, err = db.nextDeleteBatch(rest, maxSize)
+		batch, next, err = db.nextDeleteBatch(remaining, maxSize)
 	}
-	for ; err == nil && batch.Len() > 0; batch, next, err = db.nextDeleteBatch(rest, maxSize) {
+	for ; err == nil && batch.Len() > 0; batch, next, err = db.nextDeleteBatch(remaining, maxSize) {
 		err := db.Write(batch, nil)
 		refusedForSpace := errors.Is(err, ErrNoSpace) && errors.Is(err, ErrNotApplied)
 		canShrink := len(batch.Dump()) > fullDiskDeleteBatchSize && maxSize > fullDiskDeleteBatchSize
@@ -58,7 +58,7 @@ func (db *DB) DeleteRange(ctx context.Context, keys *util.Range) (deleted int64,
 			return deleted, err
 		}
 		deleted += int64(batch.Len())
-		rest.Start = next
+		remaining.Start = next
 		if next == nil {
 			break
 		}

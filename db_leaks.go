@@ -23,7 +23,7 @@ const reapInterval = 2 * time.Second
 type leakTracker struct {
 	warn       func(err error, msg string, args ...any)
 	background func(func(context.Context)) // starts a goroutine; see newSharedState
-	startOnce  sync.Once                   // the first guard starts run
+	startOnce  sync.Once                   // the first guard starts reapPeriodically
 	warned     atomic.Bool
 
 	// dropped is allocated separately, and is all that cleanups refer to. The runtime retains a
@@ -73,7 +73,7 @@ func guardAgainstLeak[T any](l *leakTracker, holder *T, what string, release fun
 	l.startOnce.Do(func() {
 		l.dropped = new(droppedIDs)
 		l.open = map[uint64]leak{}
-		l.background(l.run)
+		l.background(l.reapPeriodically)
 	})
 	l.reap() // keeps leaks from exhausting a client's view limit between two ticks
 	l.mu.Lock()
@@ -100,7 +100,7 @@ func (l *leakTracker) remove(id uint64) (entry leak, open bool) {
 	return entry, open
 }
 
-func (l *leakTracker) run(ctx context.Context) {
+func (l *leakTracker) reapPeriodically(ctx context.Context) {
 	for range syncutil.Every(ctx, reapInterval) {
 		l.reap()
 	}

@@ -75,7 +75,8 @@ func (db *DB) AppendLeased(ctx context.Context, ttl time.Duration, prefix, value
 		if err := db.limits.Check(command.Write{Ops: ops}); err != nil {
 			return nil, nil, db.tooLargeError("append", err)
 		}
-		req.Name, req.Value = ops[0].Key, value
+		req.Name = ops[0].Key
+		req.Value = value
 	}
 	granted, err := db.grantLease(ctx, req)
 	if err != nil {
@@ -100,9 +101,9 @@ func (db *DB) AppendLeased(ctx context.Context, ttl time.Duration, prefix, value
 // startKeepAlive returns a Lease for a granted ID, and starts renewing it. sent is when the grant
 // request was sent.
 func (db *DB) startKeepAlive(id uint64, ttl time.Duration, sent time.Time) *Lease {
-	base := *db
-	base.lease = nil
-	l := &Lease{db: &base, id: id, ttl: ttl}
+	withoutLease := *db
+	withoutLease.lease = nil
+	l := &Lease{db: &withoutLease, id: id, ttl: ttl}
 	l.ctx, l.cancel = context.WithCancelCause(context.Background())
 	l.expiry = time.AfterFunc(time.Until(l.validUntil(sent)), func() { l.cancel(ErrLeaseEnded) })
 	renewing, stop := context.WithCancel(l.ctx)
@@ -402,7 +403,7 @@ func leaseStatusOf(l lease.Lease) LeaseStatus {
 // permission, because a lease's ID is enough to use the lease.
 func (l Leases) All(ctx context.Context) iter.Seq2[LeaseStatus, error] {
 	return func(yield func(LeaseStatus, error) bool) {
-		var after uint64
+		var lastID uint64
 		for {
 			err := l.db.checkOpen()
 			if err == nil {
@@ -410,7 +411,7 @@ func (l Leases) All(ctx context.Context) iter.Seq2[LeaseStatus, error] {
 			}
 			var page lease.Reply
 			if err == nil {
-				page, err = requestLease.send(ctx, l.db.backend, lease.Request{Op: lease.List, ID: after})
+				page, err = requestLease.send(ctx, l.db.backend, lease.Request{Op: lease.List, ID: lastID})
 			}
 			if err != nil {
 				yield(LeaseStatus{}, l.db.wrap(ctx, "list leases", err))
@@ -420,7 +421,7 @@ func (l Leases) All(ctx context.Context) iter.Seq2[LeaseStatus, error] {
 				return
 			}
 			for _, entry := range page.Leases {
-				after = entry.ID
+				lastID = entry.ID
 				if !yield(leaseStatusOf(entry), nil) {
 					return
 				}
@@ -490,7 +491,8 @@ func (p *ttlLeasePool) leaseFor(ctx context.Context, db *DB, ttl time.Duration) 
 	}
 	defer unlock()
 	now := time.Now()
-	earliest, latest := now.Add(ttl), now.Add(ttl+ttl/10)
+	earliest := now.Add(ttl)
+	latest := now.Add(ttl + ttl/10)
 	p.leases = slices.DeleteFunc(p.leases, func(l pooledLease) bool { return l.expiry.Before(now) })
 	fits := func(l pooledLease) bool {
 		// Round(0) selects the wall clock. The monotonic clock stops while the machine is suspended.

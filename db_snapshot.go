@@ -157,7 +157,8 @@ func (s *Snapshot) Cursor(ctx context.Context) (Cursor, error) {
 	} else if ctx.Err() != nil {
 		return "", s.db.wrap(ctx, "get cursor", contextError(ctx))
 	}
-	return cursorAt(hex.EncodeToString(cluster[:])+":", position), nil
+	clusterPrefix := hex.EncodeToString(cluster[:]) + ":"
+	return cursorAt(clusterPrefix, position), nil
 }
 
 // Release releases the snapshot. Later reads return leveldb.ErrSnapshotReleased. Release may be

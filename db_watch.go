@@ -78,7 +78,8 @@ type Cursor string
 
 // cursorAt formats a feed position as a cursor. prefix is the cluster ID followed by a colon.
 func cursorAt(prefix string, pos feed.Position) Cursor {
-	text := make([]byte, 0, len(prefix)+40)
+	const maxPositionLen = 40 // enough for VERSION:HASH
+	text := make([]byte, 0, len(prefix)+maxPositionLen)
 	text = strconv.AppendUint(append(text, prefix...), pos.Index, 10)
 	if pos.Hash != 0 {
 		text = strconv.AppendUint(append(text, ':'), pos.Hash, 16)
@@ -89,7 +90,7 @@ func cursorAt(prefix string, pos feed.Position) Cursor {
 // position parses the cursor. It returns ErrCursor if the cursor is malformed, belongs to another
 // cluster, or points into a resync snapshot.
 func (c Cursor) position(cluster wire.ClusterID) (pos feed.Position, err error) {
-	id, rest, ok := strings.Cut(string(c), ":")
+	id, rest, hasVersion := strings.Cut(string(c), ":")
 	version, hash, hasHash := strings.Cut(rest, ":")
 	pos.Index, err = strconv.ParseUint(version, 10, 63)
 	if err == nil && hasHash {
@@ -98,7 +99,7 @@ func (c Cursor) position(cluster wire.ClusterID) (pos feed.Position, err error) 
 	if _, _, inSnapshot := c.cutNextKey(); inSnapshot {
 		return pos, fmt.Errorf("%w: %s points into an unfinished snapshot; resume it with WithResync", ErrCursor, c)
 	}
-	if !ok || err != nil || len(id) != hex.EncodedLen(len(cluster)) {
+	if !hasVersion || err != nil || len(id) != hex.EncodedLen(len(cluster)) {
 		return pos, fmt.Errorf("%w: %.100q is not a cursor, which is CLUSTER:VERSION or CLUSTER:VERSION:HASH", ErrCursor, string(c))
 	}
 	if id != hex.EncodeToString(cluster[:]) {
@@ -123,7 +124,7 @@ type WatchOption func(*watchOptions)
 type watchOptions struct {
 	ranges   []*util.Range
 	cursor   Cursor
-	state    bool // start with a snapshot; see WithState
+	snapshot bool // start with a snapshot; see WithState
 	resync   bool
 	progress time.Duration
 	previous bool
@@ -138,7 +139,7 @@ func After(c Cursor) WatchOption { return func(o *watchOptions) { o.cursor = c }
 // The caller's loop may take up to an hour for each chunk. Concurrent changes are buffered in this
 // process, up to 64 MiB, and further changes are read from the Raft log later. If the loop is so
 // slow that the log is truncated first, the watch fails with [ErrRejected].
-func WithState() WatchOption { return func(o *watchOptions) { o.state = true } }
+func WithState() WatchOption { return func(o *watchOptions) { o.snapshot = true } }
 
 // AndRange adds another key range to a watch. Each commit contains the changes in all ranges. A
 // watch can have up to 64 ranges.
@@ -209,10 +210,10 @@ func (db *DB) Watch(ctx context.Context, keys *util.Range, options ...WatchOptio
 		for _, r := range o.ranges {
 			w.ranges = append(w.ranges, *db.space.Range(r))
 		}
-		running, cancel := context.WithCancel(ctx)
+		watchCtx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer context.AfterFunc(db.handle.ctx, cancel)()
-		switch err := w.run(running); {
+		switch err := w.run(watchCtx); {
 		case err == nil, errors.Is(err, errLoopExited):
 		case ctx.Err() == context.DeadlineExceeded && errors.Is(err, ErrNoLeader):
 			yield(Commit{}, db.wrap(ctx, "watch", withCause(ErrNoLeader, contextError(ctx))))
@@ -254,7 +255,7 @@ func (w *watchLoop) run(ctx context.Context) (err error) {
 	if w.options.resync {
 		return w.runWithResync(ctx, cluster)
 	}
-	if w.options.cursor == "" && w.options.state {
+	if w.options.cursor == "" && w.options.snapshot {
 		return w.runWithState(ctx)
 	}
 	var after feed.Position

@@ -127,7 +127,8 @@ func (r *resync) run(ctx context.Context) error {
 
 // complete reports whether the snapshot has delivered all watched keys.
 func (r *resync) complete() bool {
-	return r.nextKey != nil && bytes.Compare(r.nextKey, r.ranges[len(r.ranges)-1].Limit) >= 0
+	started := r.nextKey != nil
+	return started && bytes.Compare(r.nextKey, r.ranges[len(r.ranges)-1].Limit) >= 0
 }
 
 // advanceSnapshot delivers chunks from one read view, and then the changes that were buffered
@@ -288,17 +289,17 @@ func (r *resync) stripRangePrefix(prefixed util.Range) *util.Range {
 }
 
 // mergeRanges sorts ranges, and merges ranges that overlap or are adjacent.
-func mergeRanges(ranges []util.Range) (ordered []util.Range) {
+func mergeRanges(ranges []util.Range) (merged []util.Range) {
 	ranges = slices.SortedFunc(slices.Values(ranges), func(a, b util.Range) int { return bytes.Compare(a.Start, b.Start) })
 	for _, r := range ranges {
-		last := len(ordered) - 1
-		if last < 0 || bytes.Compare(r.Start, ordered[last].Limit) > 0 {
-			ordered = append(ordered, r)
-		} else if bytes.Compare(r.Limit, ordered[last].Limit) > 0 {
-			ordered[last].Limit = r.Limit
+		last := len(merged) - 1
+		if last < 0 || bytes.Compare(r.Start, merged[last].Limit) > 0 {
+			merged = append(merged, r)
+		} else if bytes.Compare(r.Limit, merged[last].Limit) > 0 {
+			merged[last].Limit = r.Limit
 		}
 	}
-	return ordered
+	return merged
 }
 
 // withNextKey returns a cursor within a snapshot that has delivered all keys before next. It

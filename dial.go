@@ -141,7 +141,8 @@ func (o DialOptions) toOptions(addresses []string) (Options, []string, error) {
 		return opts, nil, err
 	}
 	opts.Peers = canonical
-	if o.Token != "" && o.TLS.CertFile == "" && o.TLS.KeyFile == "" {
+	tokenOnly := o.Token != "" && o.TLS.CertFile == "" && o.TLS.KeyFile == ""
+	if tokenOnly {
 		opts.TLS = nil // skips TLS.validate: a client with a token needs no certificate
 	}
 	err := opts.validate()

@@ -123,7 +123,9 @@ func (m memberNetwork) Introduce(ctx context.Context, addr string) (intro member
 	if err := msgpackutil.Unmarshal(reply, &cluster); err != nil {
 		return intro, err
 	}
-	if canonical, err := address.Canonical(cluster.Node); cluster.Node != "" && (err != nil || canonical != cluster.Node) {
+	canonical, parseErr := address.Canonical(cluster.Node)
+	isCanonical := parseErr == nil && canonical == cluster.Node
+	if cluster.Node != "" && !isCanonical {
 		return intro, fmt.Errorf("%w: address %q", protocol.ErrMalformed, cluster.Node)
 	}
 	return membership.Introduction{Address: cluster.Node, Cluster: cluster.ClusterID, Members: cluster.Members}, nil

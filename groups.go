@@ -150,7 +150,8 @@ func (n *Network) register(node *Node) error {
 	for _, other := range n.nodes {
 		files += other.options.maxOpenFiles()
 	}
-	if limit := descriptors.Plan().Tables; files > limit && len(n.nodes) > 0 {
+	isFirstNode := len(n.nodes) == 0
+	if limit := descriptors.Plan().Tables; files > limit && !isFirstNode {
 		return fmt.Errorf("%d nodes need %d open files, but this process has only %d available for them; raise its limit (ulimit -n): %w", len(n.nodes)+1, files, limit, syscall.EMFILE)
 	}
 	n.nodes[node.address] = node
@@ -177,7 +178,7 @@ func (o Options) withNetworkSettings(addr string) (Options, error) {
 	if o.Network == nil {
 		return o, nil
 	}
-	if port, _ := address.SplitGroup(addr); port != o.Network.address {
+	if withoutGroup, _ := address.SplitGroup(addr); withoutGroup != o.Network.address {
 		return o, &OptionError{"address", fmt.Sprintf("%s is not on the Network at %s; use Network.Address", addr, o.Network.address)}
 	}
 	for _, f := range []struct {
@@ -192,7 +193,9 @@ func (o Options) withNetworkSettings(addr string) (Options, error) {
 		}
 	}
 	shared := o.Network.options
-	o.Listen, o.TLS, o.Transport = shared.Listen, shared.TLS, shared.Transport
+	o.Listen = shared.Listen
+	o.TLS = shared.TLS
+	o.Transport = shared.Transport
 	// One node may use at most half of the Network's client limits.
 	o.MaxClients = (shared.MaxClients + 1) / 2
 	o.ClientMemory = max(shared.ClientMemory/2, minClientMemory)
@@ -216,10 +219,10 @@ func (o *Options) checkGroup(addr string) error {
 		return nil
 	}
 	for _, list := range []struct {
-		field string
-		all   []string
+		field     string
+		addresses []string
 	}{{"Peers", o.Peers}, {"Join", o.Join}} {
-		for i, a := range list.all {
+		for i, a := range list.addresses {
 			if _, group := address.SplitGroup(a); group != "" && group != ownGroup {
 				return &OptionError{fmt.Sprintf("%s[%d]", list.field, i), fmt.Sprintf("%s is not in the same group as %s; each group is a separate database", a, addr)}
 			}

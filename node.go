@@ -60,7 +60,7 @@ type Node struct {
 	member    *membership.Member // bootstraps or joins the cluster, and tracks this node's membership
 	fsm       *fsm
 	snapshots *snapshotStore
-	space     *spaceMonitor
+	diskSpace *spaceMonitor
 	security  *secure.Layer // nil without TLS
 	network   *rpc.Endpoint
 	peers     *rpc.Pool        // for requests to other nodes
@@ -123,7 +123,8 @@ func New(addr string, o Options) (*Node, error) {
 	n.life = lifecycle.New(n.reportFailure, classifyFailure)
 	n.slowRequests = &slowRequestReporter{logger: n.logger, emit: n.emit}
 	n.database = n.newDatabase()
-	n.shared = newSharedState(n.warn, func(run func(context.Context)) { n.life.Tasks.Go(func() { run(n.life.Context) }) })
+	runInBackground := func(task func(context.Context)) { n.life.Tasks.Go(func() { task(n.life.Context) }) }
+	n.shared = newSharedState(n.warn, runInBackground)
 	n.clients = n.newServer()
 	n.repairer = &repairer{node: n}
 	n.services = rpc.Services{
@@ -161,7 +162,7 @@ func (n *Node) newReplica() *replica.Replica {
 		HeartbeatTimeout: o.HeartbeatTimeout, ElectionTimeout: o.ElectionTimeout,
 		RPCTimeout: o.RPCTimeout, RequestTimeout: o.RequestTimeout, InactivityTimeout: o.InactivityTimeout,
 		ClientMemory: o.ClientMemory, Retry: session.RetryPolicy{Wait: o.RetryWait, Count: o.RetryCount},
-		ClusterID: n.knownClusterID, Space: n.space.check, WaitApplied: n.fsm.waitApplied, UntilStopped: n.life.UntilStopped, Diverged: n.stopDiverged,
+		ClusterID: n.knownClusterID, Space: n.diskSpace.check, WaitApplied: n.fsm.waitApplied, UntilStopped: n.life.UntilStopped, Diverged: n.stopDiverged,
 	})
 }
 
@@ -277,7 +278,7 @@ func (n *Node) openState(ctx context.Context) (err error) {
 	if err := n.repairer.loadOrRepair(ctx); err != nil {
 		return err
 	}
-	n.space = newSpaceMonitor(n)
+	n.diskSpace = newSpaceMonitor(n)
 	if err := n.log.Replay(n.fsm.Applied()); err != nil {
 		return err
 	}
@@ -347,7 +348,7 @@ func (n *Node) startBackground() {
 	n.life.Tasks.Go(func() { n.member.Run(n.life.Context) })
 	n.life.Tasks.Go(n.warnWhileWaiting)
 	n.life.Tasks.Go(n.watchLevel)
-	n.life.Tasks.Go(n.space.run)
+	n.life.Tasks.Go(n.diskSpace.run)
 	n.life.Tasks.Go(n.watchHungDisk)
 	n.life.Tasks.Go(n.damage.run)
 	n.life.Tasks.Go(n.damage.scrub)

@@ -40,9 +40,9 @@ const (
 type damageMonitor struct {
 	node *Node
 
-	current    atomic.Pointer[stateDamage] // nil while no damage is known
-	found      chan struct{}               // signaled when current is set
-	repairable atomic.Bool                 // Repairable was emitted
+	current           atomic.Pointer[stateDamage] // nil while no damage is known
+	found             chan struct{}               // signaled when current is set
+	emittedRepairable atomic.Bool                 // the node has asked for a restart; see [Repairable]
 }
 
 func newDamageMonitor(n *Node) *damageMonitor {
@@ -86,9 +86,11 @@ func (m *damageMonitor) description() string {
 // persist stores the current damage, or its absence, in the data directory for the next start.
 func (m *damageMonitor) persist() {
 	err := m.node.volume.Update(func(id *datadir.Identity) {
-		id.DamagedState, id.Damage = "", ""
+		id.DamagedState = ""
+		id.Damage = ""
 		if d := m.current.Load(); d != nil && d.storeName != "" {
-			id.DamagedState, id.Damage = d.storeName, d.err.Error()
+			id.DamagedState = d.storeName
+			id.Damage = d.err.Error()
 		}
 	})
 	if err != nil {
@@ -172,7 +174,7 @@ func (m *damageMonitor) whileDamaged(ctx context.Context) {
 		}
 		if source := plan.sourceIfRepairable(ctx); source != "" {
 			lastRepairable = time.Now()
-			m.repairable.Store(true)
+			m.emittedRepairable.Store(true)
 			n.emit(Repairable{Source: source})
 		}
 	}
@@ -252,7 +254,7 @@ func (p *repairPlan) findSource(ctx context.Context) (string, error) {
 func (p *repairPlan) checkQuorum(members []MemberStatus) error {
 	// ready counts the other voters that are ready. damagedAhead counts those among them that are
 	// damaged too, and restart before this node.
-	voters, ready, damagedAhead := 0, 0, 0
+	var voters, ready, damagedAhead int
 	for _, m := range members {
 		if !m.Voter {
 			continue

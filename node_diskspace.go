@@ -99,8 +99,8 @@ func (m *spaceMonitor) run() {
 	}
 }
 
-// minHistory is how many bytes of the log are kept on a full disk, for watches that lag slightly.
-const minHistory = 1 << 20
+// minKeptLogBytes is how many bytes of the log are kept on a full disk, for watches that lag slightly.
+const minKeptLogBytes = 1 << 20
 
 // truncateLog removes the oldest log entries to get back above the reserve. Deletions grow the log,
 // and the normal retention could be larger than the disk.
@@ -115,7 +115,7 @@ func (m *spaceMonitor) truncateLog(ctx context.Context) {
 	}
 	// Files are removed whole, so a small deficit needs a larger step to free anything.
 	bytesToRemove := max(space.Reserve-space.Free, n.log.Size()/8)
-	bytesToKeep := min(minHistory, space.Free/4)
+	bytesToKeep := min(minKeptLogBytes, space.Free/4)
 	// Shed only lets the next snapshot remove the entries, and a Hold protects entries from that.
 	if !n.log.Shed(bytesToRemove, bytesToKeep) {
 		return

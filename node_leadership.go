@@ -107,17 +107,17 @@ func (n *Node) weaken(ctx context.Context, d time.Duration) error {
 		return fmt.Errorf("%w: there is no other voter", ErrQuorum)
 	}
 	until := time.Now().Add(d)
-	ended := n.weakness.Begin(until)
+	period := n.weakness.Begin(until)
 	defer n.reporter.stateChanged()
 	if n.raft.State() == raft.Leader {
 		if err := n.admin.HandOver(ctx); err != nil && n.raft.State() == raft.Leader {
-			n.weakness.End(ended) // the transfer has failed, so undo Begin
+			n.weakness.End(period) // the transfer has failed, so undo Begin
 			return err
 		}
 	}
 	n.emit(Weakened{Until: until})
 	leader := n.leader()
-	n.life.Tasks.Go(func() { n.watchWeakness(leader, until, ended) })
+	n.life.Tasks.Go(func() { n.watchWeakness(leader, until, period) })
 	return nil
 }
 
@@ -139,22 +139,22 @@ func (n *Node) awaitMembership(ctx context.Context) error {
 }
 
 // watchWeakness clears the weakened state at the time until, or when a node other than oldLeader
-// and this node is elected. It returns once ended is closed, which means that this period of
+// and this node is elected. It returns once period is closed, which means that this period of
 // weakness was canceled or replaced.
-func (n *Node) watchWeakness(oldLeader string, until time.Time, ended <-chan struct{}) {
+func (n *Node) watchWeakness(oldLeader string, until time.Time, period <-chan struct{}) {
 	defer n.reporter.stateChanged()
 	timer := time.NewTimer(time.Until(until))
 	defer timer.Stop()
 	for {
 		changed := n.replica.LeaderChanged()
 		if current := n.leader(); current != "" && current != oldLeader && current != n.address {
-			n.weakness.End(ended)
+			n.weakness.End(period)
 		}
 		select {
 		case <-changed:
 		case <-timer.C:
-			n.weakness.End(ended)
-		case <-ended:
+			n.weakness.End(period)
+		case <-period:
 			return
 		case <-n.life.Context.Done():
 			return
@@ -188,6 +188,7 @@ func (n *Node) serveWeaken(ctx context.Context, payload []byte) ([]byte, error) 
 	if len(payload) != 8 {
 		return nil, protocol.ErrMalformed
 	}
-	ms := min(binary.BigEndian.Uint64(payload), 1<<40)
+	const maxMilliseconds = 1 << 40 // about 35 years
+	ms := min(binary.BigEndian.Uint64(payload), maxMilliseconds)
 	return nil, n.weaken(ctx, time.Duration(ms)*time.Millisecond)
 }

@@ -84,7 +84,7 @@ type memberNetwork struct{ n *Node }
 
 // Hello asks a peer to describe itself, for example its version and the cluster that it is in.
 func (m memberNetwork) Hello(ctx context.Context, peer string) (membership.Hello, error) {
-	return requestHello(ctx, m.n.peers, peer, "")
+	return requestHello(ctx, m.n.peers, peer, "" /* from */)
 }
 
 // HelloAnyCluster is Hello for a peer that may belong to another cluster. Such a peer refuses
@@ -178,9 +178,9 @@ func (n *Node) helloNow(ctx context.Context, peer string) (membership.Hello, err
 	n.network.RetryNow(peer)
 	ctx, cancel := context.WithTimeout(ctx, n.options.RPCTimeout)
 	defer cancel()
-	h, err := requestHello(ctx, n.peers, peer, "")
+	h, err := requestHello(ctx, n.peers, peer, "" /* from */)
 	if errors.Is(err, wire.ErrConnLost) { // the connection may have been to a previous process
-		h, err = requestHello(ctx, n.peers, peer, "")
+		h, err = requestHello(ctx, n.peers, peer, "" /* from */)
 	}
 	return h, err
 }

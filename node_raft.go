@@ -83,9 +83,9 @@ func (n *Node) initCluster(ctx context.Context) error {
 	if err := n.raiseLevel(ctx, members, majority); err != nil {
 		return err
 	}
-	id := make([]byte, 16)
-	rand.Read(id) // never fails, see its documentation
-	_, err := n.replica.Propose(ctx, command.EncodeInit(id))
+	clusterID := make([]byte, 16)
+	rand.Read(clusterID) // never fails, see its documentation
+	_, err := n.replica.Propose(ctx, command.EncodeInit(clusterID))
 	return err
 }
 
@@ -172,9 +172,9 @@ func (r raftNode) Leading(term uint64) {
 func (r raftNode) Weaken(d time.Duration) {
 	n := r.n
 	until := time.Now().Add(d)
-	ended := n.weakness.Begin(until)
+	period := n.weakness.Begin(until)
 	n.emit(Weakened{Until: until})
-	n.life.Tasks.Go(func() { n.watchWeakness(n.address, until, ended) })
+	n.life.Tasks.Go(func() { n.watchWeakness(n.address, until, period) })
 }
 
 func (r raftNode) Warn(err error, msg string, args ...any) { r.n.warn(err, msg, args...) }

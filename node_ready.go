@@ -128,7 +128,7 @@ func (n *Node) WaitReady(ctx context.Context) (err error) {
 	var incomplete *incompleteError // the most recent reason, if it is of this type
 	doneBeforeCall := ctx.Err() != nil
 	for try := 0; ; try++ {
-		changed := n.replica.LeaderChanged()
+		leaderChanged := n.replica.LeaderChanged()
 		if err := n.member.Bootstrapper.Problem(); err != nil {
 			return n.wrap("wait until ready", nil, err)
 		}
@@ -142,7 +142,7 @@ func (n *Node) WaitReady(ctx context.Context) (err error) {
 		if ctx.Err() == nil {
 			incomplete, _ = errors.AsType[*incompleteError](err)
 		}
-		if stop := (session.RetryPolicy{Wait: n.options.RetryWait}).Pause(ctx, try, changed); stop != nil {
+		if stop := (session.RetryPolicy{Wait: n.options.RetryWait}).Pause(ctx, try, leaderChanged); stop != nil {
 			if incomplete != nil && n.life.Context.Err() == nil {
 				n.warn(n.waitingFor(), "WaitReady timed out, and the node is still catching up")
 				return nil
@@ -169,14 +169,14 @@ func (n *Node) watchReady() {
 		tick = ticker.C
 	}
 	var retry <-chan time.Time
-	changed := n.replica.LeaderChanged()
-	pause := firstReadyPause
+	leaderChanged := n.replica.LeaderChanged()
+	backoff := initialReadyBackoff
 	for {
 		select {
 		case <-n.readiness.checkDue:
-			pause = firstReadyPause
-		case <-changed: // also fires when this node becomes ready to lead
-			pause = firstReadyPause
+			backoff = initialReadyBackoff
+		case <-leaderChanged: // also fires when this node becomes ready to lead
+			backoff = initialReadyBackoff
 		case <-tick:
 		case <-retry:
 		case <-n.life.Context.Done():
@@ -184,22 +184,21 @@ func (n *Node) watchReady() {
 			return
 		}
 		retry = nil
-		changed = n.replica.LeaderChanged()
+		leaderChanged = n.replica.LeaderChanged()
 		err := n.readiness.check(n.life.Context)
 		if _, incomplete := errors.AsType[*incompleteError](err); incomplete {
 			retry = time.After(n.options.HeartbeatTimeout / 10)
 			n.compareWithLeader(n.life.Context) // a diverged node may never catch up
 		} else if err != nil || !n.compareWithLeader(n.life.Context) {
-			retry = time.After(min(pause, n.options.HeartbeatTimeout))
-			pause = min(2*pause, n.options.HeartbeatTimeout)
+			retry = time.After(min(backoff, n.options.HeartbeatTimeout))
+			backoff = min(2*backoff, n.options.HeartbeatTimeout)
 		}
 	}
 }
 
-// firstReadyPause is the initial backoff between readiness checks after a leader change, because
-// the new leader may not be ready for the first requests. The backoff doubles up to
-// HeartbeatTimeout.
-const firstReadyPause = 2 * time.Millisecond
+// initialReadyBackoff is the first delay between readiness checks after a leader change, because
+// the new leader may not be ready for the first requests. The delay doubles up to HeartbeatTimeout.
+const initialReadyBackoff = 2 * time.Millisecond
 
 // compareWithLeader compares this node's history with the leader's by requesting a read index, so
 // that even an idle node detects divergence. If the histories differ, the node stops; see

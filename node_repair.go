@@ -51,7 +51,8 @@ func (r *repairer) loadOrRepair(ctx context.Context) error {
 			return errors.Join(loadErr, err)
 		}
 	}
-	if deadline, ok := ctx.Deadline(); ok && loadErr == nil { // leave time to start without a repair
+	canStartUnrepaired := loadErr == nil
+	if deadline, ok := ctx.Deadline(); ok && canStartUnrepaired { // keep a quarter of the time for that
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)*3/4)
 		defer cancel()

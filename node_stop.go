@@ -71,7 +71,7 @@ func (n *Node) prepareToStop(ctx context.Context) {
 	}
 	defer done()
 	if n.options.LeaveOnStop && ctx.Err() == nil && n.member.Admitted() {
-		if n.damage.repairable.Load() {
+		if n.damage.emittedRepairable.Load() {
 			n.warn(errors.New("only a member can repair its state"), "stopping without leaving the cluster")
 		} else if left := n.leaveOnStop(ctx); left {
 			return
@@ -147,7 +147,7 @@ func (n *Node) close() error {
 		{name: "a snapshot transfer", exists: n.snapshots != nil, close: func() error { return n.snapshots.transfers.Close() }},
 		{name: "the state's disk", exists: n.fsm != nil, close: func() error { return n.fsm.Store().Close() }},
 		{name: "the record of damage", exists: n.damage.current.Load() != nil, close: func() error { n.damage.persist(); return nil }},
-		{name: "the disk reserve", exists: n.space != nil, close: func() error { return n.space.close() }},
+		{name: "the disk reserve", exists: n.diskSpace != nil, close: func() error { return n.diskSpace.close() }},
 		{name: "the log's disk", exists: n.log != nil, close: func() error { return n.log.Close() }},
 		{name: "the data directory", exists: n.volume != nil, close: func() error { return n.volume.Close() }},
 	} {

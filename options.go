@@ -372,8 +372,8 @@ type Storage struct {
 // withDefaults returns a copy in which all unset fields have their defaults.
 func (o Options) withDefaults(addr string) Options {
 	if len(o.Listen) == 0 {
-		port, _ := address.SplitGroup(addr)
-		o.Listen = []string{port}
+		withoutGroup, _ := address.SplitGroup(addr)
+		o.Listen = []string{withoutGroup}
 	}
 	if o.levels == nil {
 		o.levels = command.SupportedLevels
@@ -501,9 +501,9 @@ func (o *Options) validateAddresses() error {
 	return nil
 }
 
-// maxTags is the maximum total size of the tags in bytes. Every status reply of the node includes
+// maxTagBytes is the maximum total size of the tags in bytes. Every status reply of the node includes
 // them.
-const maxTags = 4 << 10
+const maxTagBytes = 4 << 10
 
 // validateLocation checks Region, Zone and Tags.
 func (o *Options) validateLocation() error {
@@ -519,8 +519,8 @@ func (o *Options) validateLocation() error {
 			return &OptionError{"Tags", "must not have an empty name"}
 		}
 	}
-	if size > maxTags {
-		return &OptionError{"Tags", fmt.Sprintf("have %d bytes; the limit is %d", size, maxTags)}
+	if size > maxTagBytes {
+		return &OptionError{"Tags", fmt.Sprintf("have %d bytes; the limit is %d", size, maxTagBytes)}
 	}
 	return nil
 }

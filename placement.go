@@ -177,10 +177,11 @@ func (p *PlacementPlan) addUnresponsive(peers []MemberStatus) {
 // leadersPlan returns the plan of the leader with the highest term, or nil if no member reports a
 // plan.
 func leadersPlan(peers []MemberStatus) (plan *PlacementPlan) {
-	term := uint64(0)
+	var highestTerm uint64
 	for _, p := range peers {
-		if p.Stats != nil && p.Stats.Placement != nil && p.Stats.Term > term {
-			plan, term = p.Stats.Placement, p.Stats.Term
+		if p.Stats != nil && p.Stats.Placement != nil && p.Stats.Term > highestTerm {
+			plan = p.Stats.Placement
+			highestTerm = p.Stats.Term
 		}
 	}
 	return plan

@@ -186,7 +186,7 @@ func (n *Node) Stats() Stats {
 	s.FeatureLevel = n.fsm.Level()
 	s.Placement = n.placementPlan()
 	s.LogSize = n.log.Size()
-	space := n.space.report()
+	space := n.diskSpace.report()
 	s.DiskFree, s.DiskReserve = space.Free, space.Reserve
 	if !n.options.InMemory {
 		s.DiskSize = datadir.Capacity(n.options.Dir)
@@ -324,9 +324,9 @@ func (n *Node) Latencies() Latencies {
 }
 
 func histogramOf(h *latency.Histogram) Histogram {
-	count, within := h.Counts()
-	out := Histogram{Count: count, Sum: h.Sum(), Within: make(map[time.Duration]uint64, len(within))}
-	for i, n := range within {
+	count, cumulative := h.Counts()
+	out := Histogram{Count: count, Sum: h.Sum(), Within: make(map[time.Duration]uint64, len(cumulative))}
+	for i, n := range cumulative {
 		out.Within[latency.Bounds[i]] = n
 	}
 	return out

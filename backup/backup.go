@@ -40,8 +40,10 @@ func Verify(ctx context.Context, r io.Reader) (skiff.BackupReport, error) {
 	if !errors.Is(err, io.EOF) {
 		return skiff.BackupReport{}, wrap("verify backup", err)
 	}
-	m := &backupReader.Manifest
-	report.ClusterID, report.Version, report.Time = m.ClusterID, m.Index, time.UnixMicro(m.Made)
+	manifest := &backupReader.Manifest
+	report.ClusterID = manifest.ClusterID
+	report.Version = manifest.Index
+	report.Time = time.UnixMicro(manifest.Made)
 	return report, nil
 }
 

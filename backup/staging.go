@@ -45,7 +45,7 @@ func openStaging(dir string) (*staging, error) {
 	}
 	s.lock = flock.New(filepath.Join(s.path, "LOCK"))
 	locked, err := s.lock.TryLock()
-	if err == nil && (!locked || !s.hasLock()) {
+	if err == nil && (!locked || !s.lockFileStillInPlace()) {
 		err = &datadir.InUseError{Dir: s.path, Holder: "another restore"}
 	}
 	if err != nil {
@@ -88,9 +88,9 @@ func (s *staging) explainUnusableTarget(err error) error {
 	return fmt.Errorf("%w; name a new directory, such as %s", err, suggestion)
 }
 
-// hasLock reports whether the locked file is still at its path. Another restore may have just
-// finished and removed it.
-func (s *staging) hasLock() bool {
+// lockFileStillInPlace reports whether the locked file is still at its path. Another restore may
+// have just finished and removed it.
+func (s *staging) lockFileStillInPlace() bool {
 	locked, err := s.lock.Stat()
 	if err != nil {
 		return false

@@ -93,7 +93,9 @@ func (c *Cache) Status() Status {
 func (c *Cache) Wait(ctx context.Context, version uint64) error {
 	for {
 		c.mu.RLock()
-		caughtUp, err, changed := c.version >= version, c.err, c.changed
+		caughtUp := c.version >= version
+		err := c.err
+		changed := c.changed
 		c.mu.RUnlock()
 		switch {
 		case caughtUp:
@@ -160,7 +162,8 @@ func (c *Cache) update(commit skiff.Commit, snapshot map[string]string, freshAsO
 		c.values = snapshot
 	}
 	apply(c.values, commit.Changes)
-	if len(commit.Changes) == 0 && !commit.Stale {
+	isProgressNotification := len(commit.Changes) == 0
+	if isProgressNotification && !commit.Stale {
 		c.current = freshAsOf
 	}
 	if commit.Version > c.version || snapshot != nil { // a snapshot of another history can have a lower version

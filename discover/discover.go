@@ -39,8 +39,8 @@ func From(source string) (skiff.Discoverer, error) {
 	if kind == "file" {
 		return file(rest), nil
 	}
-	name, group, grouped := strings.Cut(rest, "/")
-	if grouped {
+	name, group, hasGroup := strings.Cut(rest, "/")
+	if hasGroup {
 		if err := address.CheckGroup(group); err != nil {
 			return nil, err
 		}

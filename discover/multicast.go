@@ -109,11 +109,11 @@ func sendQuery(ctx context.Context, network string, iface *net.Interface) (answe
 		return nil, err
 	}
 	defer func() { _ = conn.Close() }()
-	group := &net.UDPAddr{IP: net.IPv4(224, 0, 0, 251), Port: 5353}
+	mdnsAddr := &net.UDPAddr{IP: net.IPv4(224, 0, 0, 251), Port: 5353}
 	if network == "udp4" {
 		err = ipv4.NewPacketConn(conn).SetMulticastInterface(iface)
 	} else {
-		group = &net.UDPAddr{IP: net.ParseIP("ff02::fb"), Port: 5353, Zone: iface.Name}
+		mdnsAddr = &net.UDPAddr{IP: net.ParseIP("ff02::fb"), Port: 5353, Zone: iface.Name}
 		err = ipv6.NewPacketConn(conn).SetMulticastInterface(iface)
 	}
 	if err != nil {
@@ -125,10 +125,11 @@ func sendQuery(ctx context.Context, network string, iface *net.Interface) (answe
 	if err != nil {
 		return nil, err
 	}
-	if _, err := conn.WriteToUDP(packed, group); err != nil {
+	if _, err := conn.WriteToUDP(packed, mdnsAddr); err != nil {
 		return nil, err
 	}
-	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
+	interruptRead := func() { _ = conn.SetDeadline(time.Unix(1, 0)) } // a deadline in the past
+	defer context.AfterFunc(ctx, interruptRead)()
 	if err := conn.SetReadDeadline(time.Now().Add(queryTimeout)); err != nil {
 		return nil, err
 	}
@@ -149,7 +150,8 @@ func sendQuery(ctx context.Context, network string, iface *net.Interface) (answe
 // name.
 func (m multicast) addressesIn(answer *dns.Msg) (addresses []string) {
 	var ips []net.IP
-	port, nameMatches := 0, false
+	var port int
+	var nameMatches bool
 	for _, record := range slices.Concat(answer.Answer, answer.Extra) {
 		switch r := record.(type) {
 		case *dns.SRV:
@@ -229,12 +231,12 @@ func Announce(ctx context.Context, name, addr string) error {
 	defer func() { _ = a.update(nil) }() // stops all servers
 	ticker := time.NewTicker(interfaceInterval)
 	defer ticker.Stop()
-	for started := false; ; started = true {
+	for firstRound := true; ; firstRound = false {
 		ifaces, err := multicastInterfaces()
 		if err == nil {
 			err = a.update(ifaces)
 		}
-		if err != nil && !started {
+		if err != nil && firstRound {
 			return fmt.Errorf("announce %s: %w", name, err)
 		}
 		select {
@@ -266,11 +268,11 @@ type announcer struct {
 	servers map[string]*mdns.Server
 }
 
-// update starts and stops servers, so that each interface in all has one. It returns an interface's
-// error only if no server is running.
-func (a *announcer) update(all []networkInterface) (firstErr error) {
+// update starts and stops servers, so that exactly the given interfaces have one. It returns an
+// interface's error only if no server is running.
+func (a *announcer) update(ifaces []networkInterface) (firstErr error) {
 	wanted := map[string]bool{}
-	for _, iface := range all {
+	for _, iface := range ifaces {
 		key := fmt.Sprint(iface.Name, iface.ips)
 		wanted[key] = true
 		if a.servers[key] != nil {
