@@ -102,17 +102,17 @@ func (t *Transport) skipAhead(id raft.ServerID, to raft.ServerAddress, args *raf
 	}
 }
 
-// recordSkipAttempt records that skipAhead tries a position for a follower. It returns false if the
-// previous attempt had the same position. A follower with conflicting entries rejects many requests
-// in a row, and one check is enough.
-func (t *Transport) recordSkipAttempt(id raft.ServerID, position Match) (isNew bool) {
+// recordSkipAttempt records that skipAhead checks a follower's last entry. attempt holds the
+// leader's term and the index of that entry. It returns false if the previous attempt was the same.
+// A follower with conflicting entries rejects many requests in a row, and one check is enough.
+func (t *Transport) recordSkipAttempt(id raft.ServerID, attempt Match) (isNew bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.skips == nil {
 		t.skips = map[raft.ServerID]Match{}
 	}
-	isNew = t.skips[id] != position
-	t.skips[id] = position
+	isNew = t.skips[id] != attempt
+	t.skips[id] = attempt
 	return isNew
 }
 

@@ -25,8 +25,8 @@ const (
 	// writeMargin is the election timeout as a multiple of the local write latency. An election
 	// takes up to six writes of term or vote, each with two fsyncs where the log needs one.
 	writeMargin = 16
-	// answerMargin is the election timeout as a multiple of the time that a majority took to reply.
-	answerMargin = 4
+	// replyMargin is the election timeout as a multiple of the time that a majority took to reply.
+	replyMargin = 4
 	// quietMargin is the time without pre-votes as a multiple of one write of term or vote. The
 	// last voter finishes three such writes after the candidate.
 	quietMargin = 4
@@ -148,7 +148,7 @@ func (t *electionTimer) voteEnded(e *election, answered bool) {
 func (t *electionTimer) backOff() time.Duration {
 	forLogWrites := writeMargin * t.member.writeLatency()
 	forVoteWrites := writeMargin / 2 * t.lastWriteTook
-	forReplies := answerMargin * t.majorityLatency
+	forReplies := replyMargin * t.majorityLatency
 	timeout := min(max(forLogWrites, forVoteWrites, forReplies), maxElectionTimeout)
 	timeout = max(timeout, t.configured)
 	t.member.setElectionTimeout(timeout)
@@ -182,20 +182,20 @@ func (t *electionTimer) mayPreVote() error {
 	return nil
 }
 
-// timedStable reports the duration of each write to an [electionTimer].
-type timedStable struct {
+// timedStableStore reports the duration of each write to an [electionTimer].
+type timedStableStore struct {
 	raft.StableStore
 	timer *electionTimer
 }
 
 // Set implements raft.StableStore.
-func (s timedStable) Set(key, value []byte) error {
+func (s timedStableStore) Set(key, value []byte) error {
 	defer s.timer.recordWrite(time.Now())
 	return s.StableStore.Set(key, value)
 }
 
 // SetUint64 implements raft.StableStore.
-func (s timedStable) SetUint64(key []byte, value uint64) error {
+func (s timedStableStore) SetUint64(key []byte, value uint64) error {
 	defer s.timer.recordWrite(time.Now())
 	return s.StableStore.SetUint64(key, value)
 }

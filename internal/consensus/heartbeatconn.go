@@ -32,7 +32,7 @@ func (c *heartbeatConn) Read(b []byte) (int, error) {
 	for {
 		n, err := c.Conn.Read(b)
 		handle := c.t.handleHeartbeat.Load()
-		c.passThrough = c.passThrough || err != nil || handle == nil || !c.isHeartbeat(b[:n])
+		c.passThrough = c.passThrough || err != nil || handle == nil || !c.decodeHeartbeat(b[:n])
 		if c.passThrough {
 			return n, err
 		}
@@ -53,9 +53,9 @@ func (c *heartbeatConn) Read(b []byte) (int, error) {
 	}
 }
 
-// isHeartbeat reports whether b is exactly one heartbeat, by the criteria of raft's transport. If
-// so, c.request holds the decoded heartbeat.
-func (c *heartbeatConn) isHeartbeat(b []byte) bool {
+// decodeHeartbeat decodes b into c.request. It reports whether b is exactly one heartbeat, by the
+// criteria of raft's transport.
+func (c *heartbeatConn) decodeHeartbeat(b []byte) bool {
 	if len(b) == 0 || len(b) > maxHeartbeat || b[0] != rpcAppendEntries {
 		return false
 	}
@@ -77,7 +77,8 @@ func (c *heartbeatConn) encode(r raft.RPCResponse) error {
 	answer, _ := r.Response.(*raft.AppendEntriesResponse)
 	errorText := ""
 	if r.Error != nil {
-		answer, errorText = nil, r.Error.Error()
+		answer = nil
+		errorText = r.Error.Error()
 	}
 	if answer != nil && sameAnswer(answer, c.answer) {
 		return nil

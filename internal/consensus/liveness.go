@@ -59,7 +59,8 @@ func (p *liveness) recordHeartbeat(peer raft.ServerID, term uint64, err error) {
 	state.next = make(chan struct{})
 	if term != state.term { // discard the outage of an earlier term
 		state.term = term
-		state.downSince, state.loggedAt = time.Time{}, time.Time{}
+		state.downSince = time.Time{}
+		state.loggedAt = time.Time{}
 	}
 	p.logChange(peer, state, err)
 }
@@ -74,7 +75,8 @@ func (p *liveness) logChange(peer raft.ServerID, state *peerLiveness, err error)
 		if !state.loggedAt.IsZero() {
 			p.logger.Info("peer answers again", "peer", peer, "away", now.Sub(state.downSince).Round(time.Millisecond))
 		}
-		state.downSince, state.loggedAt = time.Time{}, time.Time{}
+		state.downSince = time.Time{}
+		state.loggedAt = time.Time{}
 	case state.downSince.IsZero():
 		state.downSince = now
 	case now.Sub(state.downSince) >= p.logAfter && logDue:

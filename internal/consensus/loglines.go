@@ -67,9 +67,9 @@ func isHarmless(arg any) bool {
 	}, func(harmless error) bool { return errors.Is(err, harmless) })
 }
 
-// isRoutine reports whether raft warns about an election only because the node has just started,
-// and has not had a leader yet.
-func isRoutine(msg string, args []any) bool {
+// isStartupElection reports whether raft warns about an election only because the node has just
+// started, and has not had a leader yet.
+func isStartupElection(msg string, args []any) bool {
 	return msg == "heartbeat timeout reached, starting election" && slices.Contains(args, any(raft.ServerAddress("")))
 }
 

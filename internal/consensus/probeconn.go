@@ -41,11 +41,11 @@ var errNotFollowing = errors.New("the heartbeat was not accepted")
 type probeConn struct {
 	net.Conn
 
-	deadlinesDue time.Time // when the deadlines have to be set again
-	request      []byte    // the encoded heartbeat for sent.Term
-	sent         Ack       // the latest heartbeat
-	input        []byte    // the bytes of its reply received so far
-	accepted     []byte    // the last successful reply; an identical reply skips decoding
+	renewDeadlinesAt time.Time // when the deadlines have to be set again
+	request          []byte    // the encoded heartbeat for sent.Term
+	sent             Ack       // the latest heartbeat
+	input            []byte    // the bytes of its reply received so far
+	lastReply        []byte    // the last successful reply; an identical reply skips decoding
 }
 
 // send writes a heartbeat for heartbeat.Term, and remembers it as the request in flight.
@@ -58,9 +58,9 @@ func (c *probeConn) send(header raft.RPCHeader, heartbeat Ack) error {
 		c.request = request.Bytes()
 	}
 	c.sent = heartbeat
-	if !heartbeat.Sent.Before(c.deadlinesDue) { // reuse recent deadlines: setting a deadline may wake a thread
-		c.deadlinesDue = heartbeat.Sent.Add(probeWait)
-		readDeadline := c.deadlinesDue.Add(probeWait)
+	if !heartbeat.Sent.Before(c.renewDeadlinesAt) { // reuse recent deadlines: setting a deadline may wake a thread
+		c.renewDeadlinesAt = heartbeat.Sent.Add(probeWait)
+		readDeadline := c.renewDeadlinesAt.Add(probeWait)
 		writeDeadline := heartbeat.Sent.Add(probeWriteTimeout)
 		if err := errors.Join(c.SetReadDeadline(readDeadline), c.SetWriteDeadline(writeDeadline)); err != nil {
 			return err
@@ -72,7 +72,7 @@ func (c *probeConn) send(header raft.RPCHeader, heartbeat Ack) error {
 
 // extendDeadline gives the pending reply more time.
 func (c *probeConn) extendDeadline(timeout time.Duration) error {
-	c.deadlinesDue = time.Time{}
+	c.renewDeadlinesAt = time.Time{}
 	return c.SetReadDeadline(time.Now().Add(timeout))
 }
 
@@ -86,7 +86,7 @@ func (c *probeConn) receive() (Ack, error) {
 		if err != nil {
 			return Ack{}, err
 		}
-		sameAsLastReply := n > 0 && bytes.Equal(c.input, c.accepted)
+		sameAsLastReply := n > 0 && bytes.Equal(c.input, c.lastReply)
 		if !sameAsLastReply {
 			err := checkAnswer(c.input)
 			incomplete := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
@@ -96,7 +96,7 @@ func (c *probeConn) receive() (Ack, error) {
 			if err != nil {
 				return Ack{}, err
 			}
-			c.accepted = append(c.accepted[:0], c.input...)
+			c.lastReply = append(c.lastReply[:0], c.input...)
 		}
 		c.input = c.input[:0]
 		return c.sent, nil

@@ -56,15 +56,15 @@ type probePool struct {
 // probeSlot is the pool's state for one follower. While taken is set, the fields after it belong to
 // the goroutine that set it. Otherwise the pool's lock guards them.
 type probeSlot struct {
-	peer       raft.Server
-	voterRound int // the latest round under heavy load in which the peer was a voter
-	taken      bool
+	peer           raft.Server
+	lastVoterRound int // the latest round under heavy load in which the peer was a voter
+	taken          bool
 
-	conn        *probeConn    // nil if it is closed
-	latency     time.Duration // moving average of the round trip
-	usedRound   int           // the latest round in which it was chosen
-	lateReplies int           // consecutive late replies
-	notBefore   time.Time     // backoff: do not use or dial until then
+	conn          *probeConn    // nil if it is closed
+	latency       time.Duration // moving average of the round trip
+	lastUsedRound int           // the latest round in which it was chosen
+	lateReplies   int           // consecutive late replies
+	notBefore     time.Time     // backoff: do not use or dial until then
 }
 
 // ask sends a heartbeat to just enough other voters for a majority, and waits up to twice probeWait
@@ -146,13 +146,13 @@ func (p *probePool) take(buffer []*probeSlot, servers []raft.Server) []*probeSlo
 	remeasure := p.rounds%trialInterval == 0 // use the least recently used slots, to update their latency
 	slices.SortFunc(ready, func(a, b *probeSlot) int {
 		if remeasure {
-			return cmp.Compare(a.usedRound, b.usedRound)
+			return cmp.Compare(a.lastUsedRound, b.lastUsedRound)
 		}
 		return cmp.Compare(a.latency, b.latency)
 	})
 	for _, s := range ready[:needed] {
 		s.taken = true
-		s.usedRound = p.rounds
+		s.lastUsedRound = p.rounds
 	}
 	return ready[:needed]
 }
@@ -194,7 +194,7 @@ func (p *probePool) slot(peer raft.Server) *probeSlot {
 		s = &probeSlot{peer: peer}
 		p.slots[peer.ID] = s
 	}
-	s.voterRound = p.rounds
+	s.lastVoterRound = p.rounds
 	return s
 }
 
@@ -231,7 +231,7 @@ func (p *probePool) sweep() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for id, s := range p.slots {
-		if !s.taken && s.voterRound <= p.roundsAtSweep {
+		if !s.taken && s.lastVoterRound <= p.roundsAtSweep {
 			p.disconnect(s)
 			delete(p.slots, id)
 		}

@@ -78,7 +78,8 @@ func (r *Raft) watchProgress() {
 			r.progressTimeout().Round(time.Second), strings.Join(stuck, ", "))
 		switch {
 		case time.Since(steppedAsideAt) >= stepAsideInterval && r.othersCanElect():
-			steppedAsideAt, warnedAt = time.Now(), time.Now()
+			steppedAsideAt = time.Now()
+			warnedAt = time.Now()
 			r.config.Node.Warn(why, "this leader commits nothing; stepping aside for a new election")
 			r.config.Node.Weaken(stepAsideInterval)
 			r.steppedAsideIn.Store(seen.term)

@@ -193,7 +193,7 @@ func (r *Raft) Start(s Stores) error {
 	r.Transport.open(s.Network, s.Log)
 	var instance *raft.Raft
 	err := s.Log.StartRaft(func(entries raft.LogStore, stable raft.StableStore) (err error) {
-		stable = timedStable{StableStore: stable, timer: &r.Transport.elections}
+		stable = timedStableStore{StableStore: stable, timer: &r.Transport.elections}
 		state := timedState{StateMachine: s.State, applyWatch: &r.applyWatch}
 		instance, err = raft.NewRaft(r.raftConfig(), state, entries, stable, s.Snapshots, r.Transport)
 		return err

@@ -140,7 +140,8 @@ func (r *Raft) IndexFor(ctx context.Context, applied uint64, read func(context.C
 	}
 	var entry raft.Log
 	if r.stores.Log.GetLog(index, &entry) == nil && r.CurrentTerm() == term {
-		c.Term, c.EntryTerm = term, entry.Term
+		c.Term = term
+		c.EntryTerm = entry.Term
 	}
 	return c, nil
 }

@@ -24,8 +24,8 @@ import (
 // merely slow thus causes at most one election. With a fixed limit, there could be no leader at all
 // if all disks are slow. The upper bound is for disks on which one write took minutes.
 func maxStall(heartbeatTimeout, longest time.Duration) time.Duration {
-	least := 4 * heartbeatTimeout
-	return min(max(least, 2*longest), 8*least)
+	minLimit := 4 * heartbeatTimeout
+	return min(max(minLimit, 2*longest), 8*minLimit)
 }
 
 // stalled returns an error while a write to the log or the state has taken longer than maxStall.

@@ -159,7 +159,8 @@ func (t *Transport) considerVote(rpc raft.RPC, leader raft.ServerAddress) (_ raf
 			rpc.Respond(&raft.RequestPreVoteResponse{Term: t.member.Term()}, nil)
 			return rpc, false
 		}
-		if leader != "" && leader != self && t.stickiness.expired() {
+		followsLeader := leader != "" && leader != self
+		if followsLeader && t.stickiness.expired() {
 			// While raft has a leader, it rejects pre-vote requests without that leader's address.
 			// It uses the address for nothing else (raft.go, requestPreVote).
 			r.Addr = t.EncodePeer("", leader)

@@ -36,23 +36,23 @@ func newClientLimit(max, perNode int) *clientLimit {
 // connection can be evicted.
 func (l *clientLimit) admit(t *trackedConn) bool {
 	l.mu.Lock()
-	node := &t.endpoint.clients
+	nodeCount := &t.endpoint.clients
 	var evicted *trackedConn
 	switch {
-	case node.open >= l.perNode:
+	case nodeCount.open >= l.perNode:
 		evicted = l.takeIdle(t.endpoint)
 	case l.all.open >= l.max:
 		evicted = l.takeIdle(nil)
 	}
 	// Each node always accepts one client, even if the clients of other nodes have used up the
 	// limit.
-	admitted := node.open == 0 || node.open < l.perNode && l.all.open < l.max
+	admitted := nodeCount.open == 0 || nodeCount.open < l.perNode && l.all.open < l.max
 	if admitted {
 		l.conns[t] = nil
-		node.open++
+		nodeCount.open++
 		l.all.open++
 	} else {
-		node.refused++
+		nodeCount.refused++
 	}
 	l.mu.Unlock()
 	evicted.hangUp()

@@ -69,7 +69,8 @@ func (c *Conn) Call(ctx context.Context, method byte, payload []byte) ([]byte, e
 	if err == nil || Answered(err) {
 		c.growWindow()
 	}
-	if canceled := ctx.Err() != nil && errors.Is(err, ctx.Err()); !canceled {
+	canceled := ctx.Err() != nil && errors.Is(err, ctx.Err())
+	if !canceled {
 		return reply, err
 	}
 	if errors.Is(err, wire.ErrNotSent) {

@@ -54,7 +54,7 @@ func (d *dialer) dial(ctx context.Context, to string, kind wire.Kind) (net.Conn,
 	d.peers.dialling(to)
 	c, remote, err := d.open(ctx, to, kind)
 	switch {
-	case err != nil && forRaft(kind) && errors.Is(err, errs.ErrPeerRefused):
+	case err != nil && carriesRaftData(kind) && errors.Is(err, errs.ErrPeerRefused):
 		return nil, err // the node is reachable, and may accept other connections
 	case err != nil && ctx.Err() == nil:
 		d.peers.failed(to, err)
@@ -121,8 +121,8 @@ func limitSendBuffer(c net.Conn) {
 // connect calls Transport.Dial, which is application code and may hang. Once ctx is done, connect
 // waits another quarter of the timeout for the call, and then abandons it.
 func (d *dialer) connect(ctx context.Context, to string) (net.Conn, error) {
-	port, _ := address.SplitGroup(to)
-	addr, err := address.Parse(port)
+	listenerAddr, _ := address.SplitGroup(to)
+	addr, err := address.Parse(listenerAddr)
 	if err != nil {
 		return nil, err
 	}

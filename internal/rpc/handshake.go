@@ -47,9 +47,9 @@ type HandshakeID struct {
 	Identity  wire.Identity  // zero for a client
 }
 
-// forRaft reports whether connections of kind k carry Raft RPCs or a complete state (a snapshot or
-// a repair).
-func forRaft(k wire.Kind) bool {
+// carriesRaftData reports whether connections of kind k carry Raft RPCs or a complete state (a
+// snapshot or a repair).
+func carriesRaftData(k wire.Kind) bool {
 	return k == wire.KindRaft || k == wire.KindSnapshot || k == wire.KindRepair
 }
 
@@ -71,12 +71,12 @@ func checkPreface(p wire.Preface, listener listenerState) (why wire.Refusal, tex
 		return refuse(wire.RefusedAddress, "this is %s, not %s; all have to use the address that it was started with", listener.self, p.To)
 	case !ownCluster.IsZero() && !p.ClusterID.IsZero() && ownCluster != p.ClusterID:
 		return refuse(wire.RefusedCluster, "%s belongs to cluster %s, not %s", listener.self, ownCluster, p.ClusterID)
-	case !ownCluster.IsZero() && p.ClusterID.IsZero() && forRaft(p.Kind):
+	case !ownCluster.IsZero() && p.ClusterID.IsZero() && carriesRaftData(p.Kind):
 		// The cluster ID is the first command that a cluster commits, so every member with
 		// something to send has the ID, at least in its log. This dialer belongs to another
 		// cluster, which was just bootstrapped by members that had lost their disks.
 		return refuse(wire.RefusedCluster, "%s is in cluster %s, and %s has no cluster ID yet", listener.self, ownCluster, p.From)
-	case ownCluster.IsZero() && listener.initialMembers != nil && !slices.Contains(listener.initialMembers, p.From) && forRaft(p.Kind):
+	case ownCluster.IsZero() && listener.initialMembers != nil && !slices.Contains(listener.initialMembers, p.From) && carriesRaftData(p.Kind):
 		return refuse(wire.RefusedCluster, "%s has not joined a cluster yet, and does not list %s in Peers", listener.self, p.From)
 	case listener.replaced:
 		return refuse(wire.RefusedStale, "%s was replaced by a newer process", p.From)
@@ -216,7 +216,7 @@ func (d *dialer) preface(to string, kind wire.Kind) wire.Preface {
 	}
 	p.From = d.endpoint.config.Address
 	p.Greeting = d.endpoint.config.Node.Greeting(to)
-	if p.ClusterID.IsZero() && forRaft(kind) {
+	if p.ClusterID.IsZero() && carriesRaftData(kind) {
 		p.ClusterID = d.endpoint.config.Node.LoggedClusterID()
 	}
 	return p

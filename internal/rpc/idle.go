@@ -75,7 +75,8 @@ func (r *idleClosingConn) SetDeadline(t time.Time) error {
 		if err != nil {
 			return err // subsequent reads and writes fail too
 		}
-		r.conn, r.idleClosed = c, false
+		r.conn = c
+		r.idleClosed = false
 		r.timer.Reset(r.idle)
 	}
 	r.lastUsed = time.Now()

@@ -49,13 +49,13 @@ func (d *idleDetector) keepWaiting() bool {
 		d.heardAt = now
 		d.pingedAt = time.Time{}
 	}
-	waiting, lastFinished := d.conn.waiting()
-	if !waiting || lastFinished != d.lastFinished {
+	pending, lastFinished := d.conn.waiting()
+	if !pending || lastFinished != d.lastFinished {
 		d.lastFinished = lastFinished
 		d.pendingSince = now
 	}
 	switch {
-	case d.pingedAt.IsZero() && now.Sub(d.heardAt) >= d.pingDelay(waiting):
+	case d.pingedAt.IsZero() && now.Sub(d.heardAt) >= d.pingDelay(pending):
 		d.pingedAt = now
 		d.pool.wg.Go(d.ping)
 	case !d.pingedAt.IsZero() && now.Sub(d.pingedAt) >= d.pool.pingTimeout():
@@ -67,9 +67,9 @@ func (d *idleDetector) keepWaiting() bool {
 
 // pingDelay returns how long the connection may receive nothing before the node is pinged. The
 // delay grows while requests stay pending at a node that replies to its pings.
-func (d *idleDetector) pingDelay(waiting bool) time.Duration {
+func (d *idleDetector) pingDelay(pending bool) time.Duration {
 	timeout := d.pool.dialer.timeout
-	if !waiting {
+	if !pending {
 		return timeout
 	}
 	aliveWhilePending := d.heardAt.Sub(d.pendingSince)

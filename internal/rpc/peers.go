@@ -145,7 +145,8 @@ func (table *peerTable) failed(peer string, err error) {
 	table.mu.Lock()
 	defer table.mu.Unlock()
 	state := table.stateOf(peer)
-	wait := min(minDialWait<<min(state.failures, 10), maxDialWait)
+	doublings := min(state.failures, 10) // bounded, so that the shift cannot overflow
+	wait := min(minDialWait<<doublings, maxDialWait)
 	state.failures++
 	state.failure = err
 	state.nextDialAt = time.Now().Add(wait/2 + rand.N(wait/2+1))

@@ -165,8 +165,8 @@ func (p *Port) acquireEndpoint(group string) (e *Endpoint, starting bool) {
 // acceptLoop accepts connections until the Port stops. It waits for a handshake slot before each
 // Accept, and backs off after errors.
 func (p *Port) acceptLoop() {
-	const maxDelay = time.Second
-	delay := 5 * time.Millisecond
+	const minDelay, maxDelay = 5 * time.Millisecond, time.Second
+	delay := minDelay
 	for {
 		select {
 		case p.handshakes <- struct{}{}:
@@ -176,7 +176,7 @@ func (p *Port) acceptLoop() {
 		c, err := p.config.Listener.Accept()
 		switch {
 		case err == nil:
-			delay = 5 * time.Millisecond
+			delay = minDelay
 			p.wg.Go(func() { p.handle(c) })
 			continue
 		case p.ctx.Err() != nil || errors.Is(err, net.ErrClosed):
@@ -263,7 +263,8 @@ func (p *Port) readPreface(c net.Conn, secured *secure.Accepted) (preface wire.P
 // not reveal the reason to dialers without a certificate or a token.
 func (p *Port) refuseGroup(c net.Conn, secured *secure.Accepted, preface wire.Preface, starting bool) error {
 	_, group := address.SplitGroup(preface.To)
-	if _, dialerGroup := address.SplitGroup(preface.From); group == "" && dialerGroup == "" && preface.Kind != wire.KindClient {
+	_, dialerGroup := address.SplitGroup(preface.From)
+	if group == "" && dialerGroup == "" && preface.Kind != wire.KindClient {
 		return fmt.Errorf("%w: there is no node without a group", errs.ErrPeerRefused) // no reply: older versions then treat the node as unreachable
 	}
 	reply := p.fallback.checkSecurity(c, secured, preface)
@@ -274,7 +275,8 @@ func (p *Port) refuseGroup(c net.Conn, secured *secure.Accepted, preface wire.Pr
 	case group == "":
 		reply.Refused, reply.Message = wire.RefusedGroup, "only groups are served there; name one, as in HOST:PORT/GROUP"
 	default:
-		reply.Refused, reply.Message = wire.RefusedGroup, fmt.Sprintf("no node serves the group %q there", group)
+		reply.Refused = wire.RefusedGroup
+		reply.Message = fmt.Sprintf("no node serves the group %q there", group)
 	}
 	return errors.Join(fmt.Errorf("%w: %s: %s", errs.ErrPeerRefused, reply.Refused, reply.Message), wire.WritePrefaceReply(c, reply))
 }

@@ -31,7 +31,7 @@ func dialerOf(p wire.Preface) peerInfo {
 // isStalePeer reports whether p is a Raft, snapshot or repair connection with a process that has
 // been replaced.
 func (e *Endpoint) isStalePeer(p peerInfo) bool {
-	return forRaft(p.kind) && e.config.Node.Replaced(p.address, p.id)
+	return carriesRaftData(p.kind) && e.config.Node.Replaced(p.address, p.id)
 }
 
 // track registers a connection, or closes it if the Endpoint is closed. An inbound connection is

@@ -78,8 +78,16 @@ func Group(o skiff.Options, network *skiff.Network, group string) skiff.Options 
 		}
 		return all
 	}
-	o.Network, o.Listen, o.TLS, o.Transport, o.MaxClients, o.ClientMemory = network, nil, nil, nil, 0, 0
-	o.Peers, o.Join = inGroup(o.Peers), inGroup(o.Join)
+	o.Network = network
+	// The shared Network has these options, so they must be empty for a node that uses it.
+	o.Listen = nil
+	o.TLS = nil
+	o.Transport = nil
+	o.MaxClients = 0
+	o.ClientMemory = 0
+
+	o.Peers = inGroup(o.Peers)
+	o.Join = inGroup(o.Join)
 	if o.MovedFrom != "" {
 		o.MovedFrom = address.WithGroup(o.MovedFrom, group)
 	}

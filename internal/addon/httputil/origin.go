@@ -34,7 +34,8 @@ func NormalizeOrigin(origin string) (string, error) {
 	if port := u.Port(); port != "" && port != defaultPort[u.Scheme] {
 		host += ":" + port
 	}
-	u.Host, u.Path = host, strings.TrimSuffix(u.Path, "/")
+	u.Host = host
+	u.Path = strings.TrimSuffix(u.Path, "/")
 	return u.String(), nil
 }
 

@@ -40,7 +40,9 @@ func Decompress(h http.Handler) http.Handler {
 		}
 		if gzipped {
 			unpacked := *r
-			unpacked.Body, unpacked.ContentLength, unpacked.Header = &gzipBody{ReadCloser: r.Body}, -1, r.Header.Clone()
+			unpacked.Body = &gzipBody{ReadCloser: r.Body}
+			unpacked.ContentLength = -1 // the decompressed length is unknown
+			unpacked.Header = r.Header.Clone()
 			unpacked.Header.Del("Content-Encoding")
 			r = &unpacked
 		}

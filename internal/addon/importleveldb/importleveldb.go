@@ -88,14 +88,14 @@ func load(ctx context.Context, db *skiff.DB, dir string, o Options) (p Progress,
 		return p, err
 	}
 	defer source.close()
-	r := newRecord(db, o, source.files.fingerprint)
-	l := &loader{source: source, record: r, progress: o.Progress}
-	setupCtx, cancel := r.withTimeout(ctx)
+	record := newRecord(db, o, source.files.fingerprint)
+	l := &loader{source: source, record: record, progress: o.Progress}
+	setupCtx, cancel := record.withTimeout(ctx)
 	defer cancel()
 	if l.limits, err = db.Cluster().Limits(setupCtx); err != nil {
 		return p, err
 	}
-	if l.written, err = r.begin(setupCtx); err != nil {
+	if l.written, err = record.begin(setupCtx); err != nil {
 		return p, err
 	}
 	err = l.copyAll(ctx)
@@ -103,7 +103,7 @@ func load(ctx context.Context, db *skiff.DB, dir string, o Options) (p Progress,
 		err = source.checkUnchanged()
 	}
 	if err == nil {
-		err = r.remove(ctx)
+		err = record.remove(ctx)
 	}
 	if err == nil {
 		l.written.Total = l.written.Bytes

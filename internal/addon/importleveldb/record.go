@@ -65,7 +65,8 @@ func (r *record) begin(ctx context.Context) (position, error) {
 	for {
 		last, version, err := r.lastRun(ctx)
 		if err == nil {
-			changed = changed || version != 0 && last.Files != r.fingerprint
+			filesDiffer := version != 0 && last.Files != r.fingerprint
+			changed = changed || filesDiffer
 			err = r.takeOver(ctx, last, version)
 		}
 		if errors.Is(err, skiff.ErrConflict) { // another run has started concurrently
@@ -121,7 +122,10 @@ func (r *record) readCheckpoint(ctx context.Context) (written position, err erro
 	if err == nil {
 		err = json.Unmarshal(stored, &saved)
 	}
-	written.Resumed, written.Keys, written.Bytes, written.after = true, saved.Keys, saved.Bytes, append([]byte{}, saved.After...)
+	written.Resumed = true
+	written.Keys = saved.Keys
+	written.Bytes = saved.Bytes
+	written.after = append([]byte{}, saved.After...) // not nil, even for the empty key
 	return written, err
 }
 
@@ -134,7 +138,8 @@ func (r *record) writeBatch(ctx context.Context, b *batch, written position, max
 		if err != nil {
 			return err
 		}
-		if b.size+2*r.keySize()+len(encoded) <= maxSize {
+		metadataSize := 2*r.keySize() + len(encoded) // the condition on runKey, and the checkpoint
+		if b.size+metadataSize <= maxSize {
 			metadata.Put(r.checkpointKey, encoded)
 		}
 	}

@@ -133,14 +133,15 @@ func (s *source) checkUnchanged() error {
 	return err
 }
 
-// estimateTotal extrapolates the total bytes of all keys and values, given that the pairs up to key
-// add up to bytes.
-func (s *source) estimateTotal(bytes int64, key []byte) int64 {
-	before, err := s.db.SizeOf([]util.Range{{Limit: key}})
-	if err != nil || before.Sum() == 0 {
-		return max(bytes, s.files.tables+s.files.journals)
+// estimateTotal extrapolates the total bytes of all keys and values. loadedBytes is the size of the
+// pairs up to lastKey.
+func (s *source) estimateTotal(loadedBytes int64, lastKey []byte) int64 {
+	loadedOnDisk, err := s.db.SizeOf([]util.Range{{Limit: lastKey}})
+	if err != nil || loadedOnDisk.Sum() == 0 {
+		return max(loadedBytes, s.files.tableBytes+s.files.journalBytes)
 	}
-	return max(bytes, int64(float64(bytes)*float64(s.files.tables)/float64(before.Sum())))
+	extrapolated := float64(loadedBytes) * float64(s.files.tableBytes) / float64(loadedOnDisk.Sum())
+	return max(loadedBytes, int64(extrapolated))
 }
 
 func (s *source) close() {
@@ -150,8 +151,8 @@ func (s *source) close() {
 
 // files describes the files of a goleveldb.
 type files struct {
-	fingerprint      string // hash that differs if a file has changed
-	tables, journals int64  // total sizes in bytes
+	fingerprint              string // hash that differs if a file has changed
+	tableBytes, journalBytes int64  // total sizes of the table files, and of the journal files
 }
 
 // listFiles fingerprints the files by name, size and modification time. The time is needed although
@@ -169,9 +170,9 @@ func listFiles(dir string) (f files, err error) {
 		}
 		switch filepath.Ext(e.Name()) {
 		case ".ldb", ".sst":
-			f.tables += info.Size()
+			f.tableBytes += info.Size()
 		case ".log":
-			f.journals += info.Size()
+			f.journalBytes += info.Size()
 		default:
 			if !strings.HasPrefix(e.Name(), "CURRENT") && !strings.HasPrefix(e.Name(), "MANIFEST-") {
 				continue // LOCK, and goleveldb's diagnostic LOG

@@ -51,7 +51,9 @@ func (e Encoder) AppendJSON(dst []byte, r Record) []byte {
 		dst = strconv.AppendUint(append(dst, `,"version":`...), r.Version, 10)
 	}
 	if !r.Written.IsZero() {
-		dst = append(r.Written.UTC().AppendFormat(append(dst, `,"written":"`...), time.RFC3339), '"')
+		dst = append(dst, `,"written":"`...)
+		dst = r.Written.UTC().AppendFormat(dst, time.RFC3339)
+		dst = append(dst, '"')
 	}
 	return append(dst, '}')
 }
@@ -65,7 +67,8 @@ func (e Encoder) AppendField(dst []byte, name string, content []byte) []byte {
 		dst = append(dst, `":"`...)
 	} else {
 		dst = append(dst, `_b64":"`...)
-		appendChunk, chunkEnd = base64.StdEncoding.AppendEncode, func([]byte) int { return chunkSize }
+		appendChunk = base64.StdEncoding.AppendEncode
+		chunkEnd = func([]byte) int { return chunkSize }
 	}
 	for len(content) > chunkSize {
 		n := chunkEnd(content)

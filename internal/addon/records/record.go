@@ -27,7 +27,9 @@ func (e Encoder) AppendCommit(dst []byte, c skiff.Commit) []byte {
 		dst = strconv.AppendQuote(append(dst, `,"cursor":`...), string(c.Cursor))
 	}
 	if !c.Time.IsZero() {
-		dst = append(c.Time.UTC().AppendFormat(append(dst, `,"time":"`...), time.RFC3339Nano), '"')
+		dst = append(dst, `,"time":"`...)
+		dst = c.Time.UTC().AppendFormat(dst, time.RFC3339Nano)
+		dst = append(dst, '"')
 	}
 	if c.Copy {
 		dst = append(dst, `,"copy":true`...)
@@ -54,7 +56,9 @@ func (e Encoder) AppendCommit(dst []byte, c skiff.Commit) []byte {
 			dst = append(dst[:len(dst)-1], `,"deleted":true}`...)
 		}
 		if ch.Previous != nil {
-			dst = append(e.AppendField(append(dst[:len(dst)-1], ','), "previous", ch.Previous), '}')
+			dst = append(dst[:len(dst)-1], ',')
+			dst = e.AppendField(dst, "previous", ch.Previous)
+			dst = append(dst, '}')
 		}
 	}
 	return append(dst, "]}\n"...)

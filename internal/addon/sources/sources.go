@@ -61,7 +61,8 @@ func (m *multiSource) Discover(ctx context.Context) ([]string, error) {
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)*9/10)
 		defer cancel()
 	}
-	found, errs := make([][]string, len(*m)), make([]error, len(*m))
+	found := make([][]string, len(*m))
+	errs := make([]error, len(*m))
 	var queries sync.WaitGroup
 	for i, d := range *m {
 		queries.Go(func() { found[i], errs[i] = d.Discover(ctx) })

@@ -18,7 +18,7 @@ import (
 	manet "github.com/multiformats/go-multiaddr/net"
 )
 
-const accepted = "valid forms are HOST:PORT, such as 127.0.0.1:9490, [::1]:9490 or db-1.example:9490, " +
+const validForms = "valid forms are HOST:PORT, such as 127.0.0.1:9490, [::1]:9490 or db-1.example:9490, " +
 	"and the multiaddrs /ip4|ip6|dns|dns4|dns6/HOST/tcp/PORT and /unix/PATH, such as /ip4/127.0.0.1/tcp/9490; " +
 	"the name of a group follows the port, as in 127.0.0.1:9490/customers or /ip4/127.0.0.1/tcp/9490/http-path/customers"
 
@@ -39,16 +39,16 @@ func Parse(s string) (multiaddr.Multiaddr, error) {
 	if !strings.HasPrefix(s, "/") {
 		var err error
 		if text, err = fromHostPort(s); err != nil {
-			return nil, fmt.Errorf("address %q: %w; %s", s, err, accepted)
+			return nil, fmt.Errorf("address %q: %w; %s", s, err, validForms)
 		}
 	}
 	m, err := multiaddr.NewMultiaddr(text)
 	if err != nil {
-		return nil, fmt.Errorf("address %q: %w; %s", s, err, accepted)
+		return nil, fmt.Errorf("address %q: %w; %s", s, err, validForms)
 	}
 	text, err = canonicalText(m)
 	if err != nil {
-		return nil, fmt.Errorf("address %q: %w; %s", s, err, accepted)
+		return nil, fmt.Errorf("address %q: %w; %s", s, err, validForms)
 	}
 	return multiaddr.NewMultiaddr(text)
 }
@@ -71,8 +71,8 @@ func Canonical(s string) (string, error) {
 
 // Short formats a canonical address for humans, as HOST:PORT, HOST:PORT/GROUP or a socket path.
 func Short(canonical string) string {
-	port, group := SplitGroup(canonical)
-	m, err := multiaddr.NewMultiaddr(port)
+	listenerAddr, group := SplitGroup(canonical)
+	m, err := multiaddr.NewMultiaddr(listenerAddr)
 	if err != nil {
 		return canonical
 	}
@@ -88,7 +88,7 @@ func Short(canonical string) string {
 
 // fromHostPort converts HOST:PORT or HOST:PORT/GROUP into the text of a multiaddr.
 func fromHostPort(s string) (string, error) {
-	s, group := cutGroup(s)
+	s, groupSuffix := cutGroup(s)
 	host, port, err := net.SplitHostPort(s)
 	var addrErr *net.AddrError
 	if errors.As(err, &addrErr) {
@@ -106,7 +106,8 @@ func fromHostPort(s string) (string, error) {
 	protocol := "dns"
 	if ip, err := netip.ParseAddr(host); err == nil {
 		ip = ip.Unmap()
-		protocol, host = "ip6", ip.String()
+		host = ip.String()
+		protocol = "ip6"
 		if ip.Is4() {
 			protocol = "ip4"
 		}
@@ -118,7 +119,7 @@ func fromHostPort(s string) (string, error) {
 	} else if endsInNumber(host) {
 		return "", fmt.Errorf("%q is neither an IP address nor a name", host)
 	}
-	return "/" + protocol + "/" + host + "/tcp/" + port + group, nil
+	return "/" + protocol + "/" + host + "/tcp/" + port + groupSuffix, nil
 }
 
 // endsInNumber reports whether the last label of a host name has only digits. Such a name is

@@ -23,22 +23,22 @@ func CheckGroup(name string) error {
 	return nil
 }
 
-// WithGroup appends a group name to port, the canonical address of a listener. An empty name
-// denotes the node without a group, whose address is port itself.
-func WithGroup(port, group string) string {
+// WithGroup appends a group name to the canonical address of a listener. An empty name denotes the
+// node without a group, which has the address of the listener itself.
+func WithGroup(listenerAddr, group string) string {
 	if group == "" {
-		return port
+		return listenerAddr
 	}
-	return port + groupPart + group
+	return listenerAddr + groupPart + group
 }
 
 // SplitGroup is the inverse of WithGroup, for a canonical address.
-func SplitGroup(canonical string) (port, group string) {
+func SplitGroup(canonical string) (listenerAddr, group string) {
 	if strings.HasPrefix(canonical, "/unix/") {
 		return canonical, "" // the rest is a path
 	}
-	port, group, _ = strings.Cut(canonical, groupPart)
-	return port, group
+	listenerAddr, group, _ = strings.Cut(canonical, groupPart)
+	return listenerAddr, group
 }
 
 // cutGroup splits HOST:PORT/GROUP. It returns the group as a multiaddr suffix, or "".

@@ -22,11 +22,11 @@ const (
 	// snapshot can be far larger, but its receiver sends keep-alives.
 	maxMessage = 1 << 30
 
-	// maxAnswers limits the bytes of buffered, unread replies.
-	maxAnswers = 1 << 20
+	// maxUnreadReplies limits the bytes of buffered, unread replies.
+	maxUnreadReplies = 1 << 20
 )
 
-var errAnswers = errors.New("the peer sent too many unsolicited replies")
+var errUnsolicitedReplies = errors.New("the peer sent too many unsolicited replies")
 
 // sender supports one reader and one writer concurrently.
 type sender struct {
@@ -41,7 +41,7 @@ type sender struct {
 
 	buffer  [4 << 10]byte // owned by the reading goroutine
 	input   []byte        // an incomplete frame
-	answers bytes.Buffer  // reply bytes for Read
+	replies bytes.Buffer  // reply bytes for Read
 
 	window   float64       // how many pieces may be in flight
 	inFlight []time.Time   // send time of each unacknowledged piece
@@ -71,7 +71,8 @@ func Sender(c net.Conn, timeout, delay time.Duration, progress func()) net.Conn 
 func (s *sender) SetDeadline(time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.prevMessageSize, s.messageSize = s.messageSize, 0
+	s.prevMessageSize = s.messageSize
+	s.messageSize = 0
 	return nil
 }
 
@@ -81,11 +82,11 @@ func (s *sender) SetReadDeadline(time.Time) error    { return nil }
 // Write sends b, and waits for acknowledgements whenever the window is full.
 func (s *sender) Write(b []byte) (written int, err error) {
 	for written < len(b) {
-		window, err := s.awaitWindow()
+		freeBytes, err := s.awaitWindow()
 		if err != nil {
 			return written, err
 		}
-		part := b[written:min(len(b), written+window)]
+		part := b[written:min(len(b), written+freeBytes)]
 		now := time.Now()
 		s.recordSent(len(part), now)
 		if err := s.Conn.SetWriteDeadline(now.Add(s.timeout)); err != nil {
@@ -126,10 +127,10 @@ func (s *sender) recordSent(n int, now time.Time) {
 func (s *sender) Read(b []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.await(func() bool { return s.answers.Len() > 0 || len(b) == 0 }); err != nil {
+	if err := s.await(func() bool { return s.replies.Len() > 0 || len(b) == 0 }); err != nil {
 		return 0, err
 	}
-	n, _ := s.answers.Read(b) // cannot fail: the buffer has data
+	n, _ := s.replies.Read(b) // cannot fail: the buffer has data
 	return n, nil
 }
 
@@ -170,8 +171,8 @@ func (s *sender) read() error {
 	s.mu.Lock()
 	s.input = append(s.input, s.buffer[:n]...)
 	s.parse()
-	if s.answers.Len() > maxAnswers {
-		return errAnswers
+	if s.replies.Len() > maxUnreadReplies {
+		return errUnsolicitedReplies
 	}
 	return err
 }
@@ -191,7 +192,7 @@ func (s *sender) parse() {
 		if len(rest) < 2+int(head) {
 			break
 		}
-		s.answers.Write(rest[2:][:head])
+		s.replies.Write(rest[2:][:head])
 		rest = rest[2+int(head):]
 	}
 	s.input = append(s.input[:0], rest...)

@@ -91,11 +91,13 @@ func (a *Authority) issue(template *x509.Certificate, lifetime time.Duration) (p
 	if err != nil {
 		return p, err
 	}
-	if template.SerialNumber, err = rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127)); err != nil {
+	serialLimit := new(big.Int).Lsh(big.NewInt(1), 127)
+	if template.SerialNumber, err = rand.Int(rand.Reader, serialLimit); err != nil {
 		return p, err
 	}
 	now := time.Now()
-	template.NotBefore, template.NotAfter = now.Add(-clockSkew), now.Add(lifetime)
+	template.NotBefore = now.Add(-clockSkew)
+	template.NotAfter = now.Add(lifetime)
 	parent, signer := a.certificate, a.key
 	if parent == nil {
 		parent, signer = template, key

@@ -82,7 +82,8 @@ func ReadPEM(name string) ([]byte, error) {
 	if bytes.HasPrefix(content, []byte("\xff\xfe")) || bytes.HasPrefix(content, []byte("\xfe\xff")) {
 		return nil, fmt.Errorf("%s is encoded in UTF-16: save it as UTF-8", name)
 	}
-	if !bytes.Contains(bytes.TrimSpace(content), []byte("\n")) {
+	hasLineFeeds := bytes.Contains(bytes.TrimSpace(content), []byte("\n"))
+	if !hasLineFeeds {
 		content = bytes.ReplaceAll(content, []byte("\r"), []byte("\n"))
 	}
 	return bytes.TrimPrefix(content, []byte("\ufeff")), nil
@@ -140,16 +141,16 @@ const checkEvery = time.Second
 // the disk may be hung.
 func (l *Layer) current() *credentials {
 	l.mu.Lock()
-	before := l.creds
-	member := l.member
+	previous := l.creds
+	memberAddr := l.member
 	if l.checking || time.Since(l.checked) < checkEvery {
 		l.mu.Unlock()
-		return before
+		return previous
 	}
 	l.checking = true
 	l.mu.Unlock()
 
-	creds, err := l.reload(before, member)
+	creds, err := l.reload(previous, memberAddr)
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -162,21 +163,21 @@ func (l *Layer) current() *credentials {
 	return l.creds
 }
 
-// reload loads the files if they have changed, and otherwise returns before. It fails if the new
-// certificate is not valid for the address member; see checkMember.
-func (l *Layer) reload(before *credentials, member string) (*credentials, error) {
+// reload loads the files if they have changed, and otherwise returns previous. It fails if the new
+// certificate is not valid for memberAddr, this process's address; see checkMember.
+func (l *Layer) reload(previous *credentials, memberAddr string) (*credentials, error) {
 	versions, err := l.config.versions()
 	if err != nil {
 		return nil, err
 	}
-	if slices.EqualFunc(versions[:], before.versions[:], fileVersion.is) {
-		return before, nil
+	if slices.EqualFunc(versions[:], previous.versions[:], fileVersion.is) {
+		return previous, nil
 	}
 	creds, err := l.config.load()
 	if err != nil {
 		return nil, err
 	}
-	return creds, l.checkMember(creds, member)
+	return creds, l.checkMember(creds, memberAddr)
 }
 
 // Check returns an error if this process's certificate needs attention: the changed files cannot be

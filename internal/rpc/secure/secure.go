@@ -45,12 +45,13 @@ type Layer struct {
 
 // New loads the files and returns a Layer.
 func New(c Config) (*Layer, error) {
+	const maxRetries = 5
 	for try := 0; ; try++ {
 		creds, err := c.load()
 		switch {
 		case err == nil:
 			return &Layer{config: c, creds: creds, checked: time.Now()}, nil
-		case try == 5:
+		case try == maxRetries:
 			return nil, fmt.Errorf("TLS: %w", err)
 		}
 		time.Sleep(20 * time.Millisecond) // the files may be in the middle of a replacement
@@ -67,10 +68,10 @@ func (l *Layer) Identify(addr string) error {
 	return l.checkMember(l.creds, addr)
 }
 
-// checkMember returns an error if other members would reject the certificate for the address
-// member. It ignores the certificate's expiry, which Check reports.
-func (l *Layer) checkMember(creds *credentials, member string) error {
-	if member == "" || len(creds.certificates) == 0 {
+// checkMember returns an error if other members would reject the certificate for a member at
+// memberAddr. It ignores the certificate's expiry, which Check reports.
+func (l *Layer) checkMember(creds *credentials, memberAddr string) error {
+	if memberAddr == "" || len(creds.certificates) == 0 {
 		return nil
 	}
 	leaf := creds.certificates[0].Leaf
@@ -84,7 +85,7 @@ func (l *Layer) checkMember(creds *credentials, member string) error {
 	}{
 		{usage: x509.ExtKeyUsageServerAuth},
 		{usage: x509.ExtKeyUsageClientAuth},
-		{name: l.memberName(member), usage: x509.ExtKeyUsageAny},
+		{name: l.memberName(memberAddr), usage: x509.ExtKeyUsageAny},
 	} {
 		err := verifyAt(when, creds.certificates[0], creds.authorities, use.name, use.usage)
 		if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.IncompatibleUsage {

@@ -571,8 +571,8 @@ func (c *Conn) answer(ctx context.Context, request frame, reply []byte, err erro
 
 // errorFrame returns the frame that reports a handler's error, truncated to fit into one frame.
 func (c *Conn) errorFrame(id uint64, err error) frame {
-	room := min(c.cfg.MaxMessage, maxFrame) - headerSize
-	return frame{typ: frameError, id: id, payload: remoteError(err, room).encode()}
+	maxSize := min(c.cfg.MaxMessage, maxFrame) - headerSize
+	return frame{typ: frameError, id: id, payload: remoteError(err, maxSize).encode()}
 }
 
 // writeLoop writes until nothing is queued, or the connection fails.

@@ -168,11 +168,11 @@ func remoteError(err error, size int) *RemoteError {
 	if !ok {
 		e = &RemoteError{Message: err.Error()}
 	}
-	room := size - errorHeaderSize
-	if len(e.Message)+len(e.Detail) <= room {
+	maxContent := size - errorHeaderSize
+	if len(e.Message)+len(e.Detail) <= maxContent {
 		return e
 	}
-	return &RemoteError{Code: e.Code, Message: clip(e.Message, room)}
+	return &RemoteError{Code: e.Code, Message: clip(e.Message, maxContent)}
 }
 
 func (e *RemoteError) encode() []byte {

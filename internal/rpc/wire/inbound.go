@@ -20,7 +20,10 @@ type inbound struct {
 }
 
 // resetFrame records that the reader is between two frames.
-func (in *inbound) resetFrame() { in.inFrame, in.frameDeadline = false, time.Time{} }
+func (in *inbound) resetFrame() {
+	in.inFrame = false
+	in.frameDeadline = time.Time{}
+}
 
 // Read implements io.Reader.
 func (in *inbound) Read(p []byte) (int, error) {

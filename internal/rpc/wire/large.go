@@ -96,8 +96,9 @@ func (c *Conn) sendLargeReply(ctx context.Context, f frame) (last frame) {
 		_, _ = c.queue.put(ctx, frame{typ: frameLargeReply, id: f.id, payload: encodeSize(f.payload)})
 	}
 	f.typ = frameReplyPart
-	for ; len(f.payload) > maxPayload && ctx.Err() == nil; f.payload = f.payload[maxPayload:] {
+	for len(f.payload) > maxPayload && ctx.Err() == nil {
 		_, _ = c.queue.put(ctx, frame{typ: f.typ, id: f.id, payload: f.payload[:maxPayload]})
+		f.payload = f.payload[maxPayload:]
 	}
 	return f
 }

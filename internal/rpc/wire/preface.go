@@ -255,7 +255,8 @@ func WritePreface(w io.Writer, p Preface) error {
 	buf = appendString(buf, p.To)
 	buf = appendString(buf, p.Token)
 	buf = appendString(buf, p.As)
-	buf = p.Greeting.append(p.Identity.Append(buf))
+	buf = p.Identity.Append(buf)
+	buf = p.Greeting.append(buf)
 	if _, err := w.Write(buf); err != nil {
 		return fmt.Errorf("wire: write preface: %w", err)
 	}
@@ -277,7 +278,8 @@ func readPreface(r io.Reader) (p Preface, err error) {
 	if err != nil {
 		return p, err
 	}
-	p.Kind, p.ClusterID = Kind(kind), id
+	p.Kind = Kind(kind)
+	p.ClusterID = id
 	for _, s := range []*string{&p.From, &p.To, &p.Token, &p.As} {
 		if *s, err = readString(r); err != nil {
 			return p, err
@@ -294,7 +296,8 @@ func readPreface(r io.Reader) (p Preface, err error) {
 func WritePrefaceReply(w io.Writer, p PrefaceReply) error {
 	buf := appendOpening(nil, byte(p.Refused), p.ClusterID)
 	buf = appendString(buf, clip(p.Message, maxStringLen))
-	buf = p.Greeting.append(p.Identity.Append(buf))
+	buf = p.Identity.Append(buf)
+	buf = p.Greeting.append(buf)
 	if _, err := w.Write(buf); err != nil {
 		return fmt.Errorf("wire: write preface reply: %w", err)
 	}
@@ -316,7 +319,8 @@ func readPrefaceReply(r io.Reader) (p PrefaceReply, err error) {
 	if err != nil {
 		return p, err
 	}
-	p.Refused, p.ClusterID = Refusal(refused), id
+	p.Refused = Refusal(refused)
+	p.ClusterID = id
 	if p.Message, err = readString(r); err != nil {
 		return p, err
 	}
