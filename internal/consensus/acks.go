@@ -45,7 +45,8 @@ func (a *Acks) SetPeerStickiness(peer string, stickiness time.Duration) {
 	a.stickiness[raft.ServerID(peer)] = stickiness
 }
 
-// begin assigns a sequence number to a request that is about to be sent.
+// begin assigns a sequence number to a request that is about to be sent. Pass the result to record
+// if the peer accepts the request.
 func (a *Acks) begin(term uint64) Ack {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -94,7 +95,8 @@ func (a *Acks) Majority(self raft.ServerID, servers []raft.Server, ok func(Ack) 
 	return agree > voters/2
 }
 
-// Count returns how many voters count toward Majority, and the total number of voters in servers.
+// Count returns the total number of voters in servers, and how many of them agree. A voter agrees
+// if it is self, or if ok is true for its latest Ack.
 func (a *Acks) Count(self raft.ServerID, servers []raft.Server, ok func(Ack) bool) (agree, voters int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -20,9 +20,10 @@ func (t *Transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, args 
 	return t.appendEntries(id, to, args, resp)
 }
 
-// appendEntries sends a request if this member may still lead, and records the result in liveness,
-// Acks and Match. It holds back requests other than heartbeats while the follower is unreachable.
-// It reports accepted entries to raft only after they are on this member's disk too.
+// appendEntries sends a request if this member may still lead. It records whether the follower is
+// reachable (liveness), what it has accepted (Acks), and its match index. It holds back requests
+// other than heartbeats while the follower is unreachable. It reports accepted entries to raft only
+// after they are on this member's disk too.
 func (t *Transport) appendEntries(id raft.ServerID, to raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	if err := t.member.MayLead(args.Term); err != nil {
 		return err
@@ -37,7 +38,7 @@ func (t *Transport) appendEntries(id raft.ServerID, to raft.ServerAddress, args 
 	request := t.Acks.begin(args.Term)
 	err := t.sendEntries(id, to, args, resp)
 	if err == nil && !resp.Success && !heartbeat {
-		t.skipAhead(id, to, args, resp)
+		t.skipAhead(id, to, args, resp) // may turn the rejection into a success
 	}
 	// Ignore a failed heartbeat if the follower has accepted a later request in the meantime.
 	outdatedFailure := err != nil && t.Acks.acceptedAfter(id, request)
@@ -52,7 +53,7 @@ func (t *Transport) appendEntries(id raft.ServerID, to raft.ServerAddress, args 
 		t.Match.record(id, args)
 	}
 	if n := len(args.Entries); n > 0 {
-		t.continueCatchUp(id)
+		t.continueCatchUp(id) // after a snapshot, keeps the follower's next entries from compaction
 		return t.log.AwaitStored(t.ctx.Done(), args.Entries[n-1].Index)
 	}
 	return nil

@@ -27,9 +27,9 @@ func (t *Transport) RequestVote(id raft.ServerID, to raft.ServerAddress, args *r
 	return errors.Join(err, t.member.MayCampaign()) // discard the vote if this member may no longer campaign
 }
 
-// requestVote retries a request that times out, until the term has a leader or is over. The voter
-// may still be writing its vote to disk, and gives the same reply to a duplicate (raft.go,
-// requestVote).
+// requestVote sends a vote request, unless this member may not campaign. It retries after a
+// timeout, until the term has a leader or is over. The voter may still be writing its vote to disk,
+// and gives the same reply to a duplicate (raft.go, requestVote).
 func (t *Transport) requestVote(id raft.ServerID, to raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
 	for start := time.Now(); ; {
 		if err := errors.Join(t.member.Permit(args), t.member.MayCampaign(), t.mayRequestVotes(args)); err != nil {
@@ -53,8 +53,9 @@ func (t *Transport) timedOut(sent time.Time, err error) bool {
 	return err != nil && !errors.Is(err, errs.ErrUnreachable) && time.Since(sent) >= t.config.Timeout
 }
 
-// wakeDelay lets raft's main goroutine restart its timer before it receives the pre-vote. If both
-// were pending, its select would choose at random.
+// wakeDelay is how long a granted pre-vote is held back after the election timeout was extended. It
+// lets raft's main goroutine restart its timer before it receives the pre-vote. If both were
+// pending, its select would choose at random.
 const wakeDelay = 10 * time.Millisecond
 
 // RequestPreVote implements raft.WithPreVote. It requests a peer's pre-vote, unless this member
@@ -77,6 +78,7 @@ func (t *Transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, args
 // a TimeoutNow, raft does not become a candidate, but the flag stays set for its next election
 // (raft.go, timeoutNow). Voters would then vote against a leader that relies on its lease.
 func (t *Transport) dropStaleTransferFlag(r *raft.RequestVoteRequest) *raft.RequestVoteRequest {
+	// transferTerm is the latest term whose leader asked this member to take over.
 	if !r.LeadershipTransfer || r.Term == t.transferTerm.Load()+1 {
 		return r
 	}

@@ -32,8 +32,9 @@ type commitNotifier struct {
 	awaitingEntry atomic.Pointer[Committed]
 }
 
-// Commit notifies raft that an entry is committed, unless a notification for a later entry is
-// pending. It does not block.
+// Commit tells a follower's raft that an entry is committed, so that a read need not wait for the
+// leader's next AppendEntries. It does nothing if a notification for a later entry is pending. It
+// does not block.
 func (t *Transport) Commit(c Committed) {
 	n := &t.commits
 	n.mu.Lock()

@@ -160,9 +160,9 @@ func (c *completeness) checkCandidate(from raft.RPCHeader) error {
 	return nil
 }
 
-// askSender starts the completeness check of the leader or candidate that sent a request, if
-// needed. raft must not receive the request until the returned channel is closed. A nil channel
-// means that there is no need to wait.
+// askSender asks the leader or candidate that sent a request, if needed, whether it has this
+// member's last applied entry; see [completeness]. raft must not receive the request until the
+// returned channel is closed. A nil channel means that there is no need to wait.
 func (t *Transport) askSender(request any) (ready <-chan struct{}) {
 	var from raft.RPCHeader
 	var term uint64
@@ -186,9 +186,9 @@ func (t *Transport) askSender(request any) (ready <-chan struct{}) {
 	return t.completeness.askLeader(t.ctx, t.wg.Go, string(from.Addr), term)
 }
 
-// afterSenderCheck calls handle with rpc once the completeness check of the sender allows raft to
-// receive it. If the check is still running, it returns at once, and another goroutine calls
-// handle.
+// afterSenderCheck calls handle with rpc. If the sender is a new leader, it first waits for that
+// leader to say whether it has this member's last applied entry, or for a timeout; see
+// [completeness]. That wait and the call then happen on another goroutine.
 func (t *Transport) afterSenderCheck(rpc raft.RPC, handle func(raft.RPC)) {
 	ready := t.askSender(rpc.Command)
 	if ready == nil {

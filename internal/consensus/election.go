@@ -88,8 +88,8 @@ func (t *electionTimer) electionOfPreVote(r *raft.RequestPreVoteRequest) *electi
 
 // preVoteGranted counts a granted pre-vote, and must be called before raft receives it. With a
 // majority, raft's main goroutine starts its disk writes, and would then find the old timer
-// expired. So preVoteGranted applies the backoff at that point, and reports whether it extended the
-// timeout.
+// expired. So at that point preVoteGranted adapts the election timeout to slow disks, and reports
+// whether it extended the timeout.
 func (t *electionTimer) preVoteGranted(e *election) (extended bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -172,7 +172,9 @@ func (t *electionTimer) recordWrite(start time.Time) {
 
 var errQuiet = errors.New("an election on slow disks may still be running")
 
-// mayPreVote returns an error while this member must neither request nor grant pre-votes.
+// mayPreVote returns an error while this member must neither request nor grant pre-votes. That is
+// the case after slow writes of term or vote: an election may still be running, and a new one would
+// depose its winner.
 func (t *electionTimer) mayPreVote() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -182,7 +184,7 @@ func (t *electionTimer) mayPreVote() error {
 	return nil
 }
 
-// timedStableStore reports the duration of each write to an [electionTimer].
+// timedStableStore reports the duration of each write of term or vote to an [electionTimer].
 type timedStableStore struct {
 	raft.StableStore
 	timer *electionTimer

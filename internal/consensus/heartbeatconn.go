@@ -11,10 +11,11 @@ import (
 // maxHeartbeat is an upper bound on the size of an encoded heartbeat, in bytes.
 const maxHeartbeat = 1 << 10
 
-// heartbeatConn is an inbound connection, and the follower's fast path for a [probeConn]. As long
-// as only complete heartbeats arrive, Read replies to them itself, using the same handler as raft's
-// transport. Consecutive heartbeats are identical, as are most replies, so it caches their decoding
-// and encoding. After the first input of any other kind, it passes everything to raft's transport.
+// heartbeatConn is an inbound Raft connection, with a fast path for the heartbeats that a leader
+// sends to confirm reads (see [probeConn]). As long as only complete heartbeats arrive, Read
+// replies to them itself, using the same handler as raft's transport. Consecutive heartbeats are
+// identical, as are most replies, so it caches their decoding and encoding. After the first input
+// of any other kind, it passes everything to raft's transport.
 type heartbeatConn struct {
 	net.Conn
 	t           *Transport
@@ -36,7 +37,7 @@ func (c *heartbeatConn) Read(b []byte) (int, error) {
 		if c.passThrough {
 			return n, err
 		}
-		request := c.request
+		request := c.request // a copy, because c.request is reused for the next heartbeat
 		(*handle)(raft.RPC{Command: &request, RespChan: c.answers})
 		select {
 		case answer := <-c.answers:
@@ -59,7 +60,7 @@ func (c *heartbeatConn) decodeHeartbeat(b []byte) bool {
 	if len(b) == 0 || len(b) > maxHeartbeat || b[0] != rpcAppendEntries {
 		return false
 	}
-	if bytes.Equal(b, c.input) {
+	if bytes.Equal(b, c.input) { // same as the previous heartbeat, which c.request still holds
 		return true
 	}
 	c.input = bytes.Clone(b)

@@ -44,7 +44,8 @@ func (h idleIntervals) betweenAppends(ackAge time.Duration) time.Duration {
 	return h.appends
 }
 
-// awaitHeartbeatDue delays one of raft's heartbeats until it is due.
+// awaitHeartbeatDue slows down raft's heartbeats. It sleeps until the follower's latest accepted
+// request is one heartbeat interval old.
 func (t *Transport) awaitHeartbeatDue(to raft.ServerID) {
 	wait := t.intervals.interval - t.Acks.age(to)
 	if wait <= 0 {

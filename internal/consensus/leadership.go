@@ -34,7 +34,7 @@ func (r *Raft) observe(instance *raft.Raft) {
 		case raft.PeerObservation:
 			r.memberChanges.Add(1)
 		}
-		return false
+		return false // the observer has no channel to deliver to
 	}))
 	node.StateChanged(instance.State())
 	node.LeaderChanged(r.Leader())
@@ -51,8 +51,8 @@ func leaderOf(instance *raft.Raft, self string) string {
 	return string(id)
 }
 
-// watchLeader starts a new epoch (see Epoch) whenever raft's leader changes, and prepares this
-// member to serve when it is elected.
+// watchLeader wakes the callers that depend on the current leader (see [Raft.Epoch]) whenever
+// raft's leader changes. It also prepares this member to serve when it is elected.
 func (r *Raft) watchLeader() {
 	instance := r.raft.Load()
 	observations := make(chan raft.Observation, 16)

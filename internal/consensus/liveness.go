@@ -105,9 +105,9 @@ func isHeartbeat(r *raft.AppendEntriesRequest) bool {
 	return r.PrevLogEntry == 0 && r.PrevLogTerm == 0 && len(r.Entries) == 0 && r.LeaderCommitIndex == 0
 }
 
-// awaitPeer blocks while a peer is unreachable, as long as MayWait allows. It runs on raft's
-// replication goroutine for the peer. raft's heartbeat goroutine outlives that goroutine, so there
-// is always a next heartbeat to wait for.
+// awaitPeer blocks while a peer is unreachable, as long as this member leads the term and the peer
+// is a member. It runs on raft's replication goroutine for the peer. raft's heartbeat goroutine
+// outlives that goroutine, so there is always a next heartbeat to wait for.
 func (t *Transport) awaitPeer(peer raft.ServerID, term uint64) error {
 	for {
 		unreachable, next := t.liveness.unreachable(peer)

@@ -17,8 +17,8 @@ import (
 // raftLogger adapts a slog.Handler to hclog.Logger, the interface that raft logs to. It is
 // immutable and safe for concurrent use.
 type raftLogger struct {
-	root    slog.Handler // without name and implied
-	handler slog.Handler // root with name and implied
+	root    slog.Handler // the application's handler
+	handler slog.Handler // root, with the name and the implied arguments as attributes
 	name    string
 	implied []any // alternating keys and values, as passed to With
 	repeats *repeatFilter
@@ -100,7 +100,7 @@ func (l *raftLogger) log(level hclog.Level, msg string, args []any) {
 		return
 	}
 	var pc [1]uintptr
-	runtime.Callers(3, pc[:])
+	runtime.Callers(3, pc[:]) // skips Callers, log, and the method that raft called
 	r := slog.NewRecord(time.Now(), slogLevel(level), msg, pc[0])
 	r.AddAttrs(raftAttrs(args)...)
 	_ = l.handler.Handle(context.Background(), r) // as slog.Logger does
@@ -169,6 +169,7 @@ func (l *raftLogger) StandardWriter(opts *hclog.StandardLoggerOptions) io.Writer
 	return w
 }
 
+// lineWriter is an io.Writer that logs each write, such as "[WARN] message", as one record.
 type lineWriter struct {
 	to    *raftLogger
 	force hclog.Level // NoLevel: use the line's prefix

@@ -70,6 +70,7 @@ func isHarmless(arg any) bool {
 // isStartupElection reports whether raft warns about an election only because the node has just
 // started, and has not had a leader yet.
 func isStartupElection(msg string, args []any) bool {
+	// raft logs the address of the last leader with this message. It is empty if there was none.
 	return msg == "heartbeat timeout reached, starting election" && slices.Contains(args, any(raft.ServerAddress("")))
 }
 

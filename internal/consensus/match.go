@@ -39,7 +39,7 @@ func (m *MatchIndex) record(peer raft.ServerID, r *raft.AppendEntriesRequest) {
 
 // voted records that a peer has replied to a vote request, and so has the given term on its disk.
 func (m *MatchIndex) voted(peer raft.ServerID, term uint64) {
-	m.record(peer, &raft.AppendEntriesRequest{Term: term})
+	m.record(peer, &raft.AppendEntriesRequest{Term: term}) // match index 0 in that term
 }
 
 // Latest returns the latest term in which a peer replied to this member as a leader or a candidate,

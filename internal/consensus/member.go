@@ -49,10 +49,10 @@ func (m member) MayWait(peer raft.ServerID, term uint64) bool {
 	return known && m.r.leadsIn(term)
 }
 
-// MayLead returns an error if this member has failed, is not admitted, has stepped aside in this
-// term, or has a hung disk. Its heartbeats would prevent the election of another leader, and raft
-// sends heartbeats even if it cannot read its log. Without heartbeats, raft steps down after its
-// lease timeout, and the waiting callers get a reply.
+// MayLead returns an error if this member has failed, is not admitted to the cluster, has given up
+// this term because it cannot replicate, or has a hung disk. Its heartbeats would prevent the
+// election of another leader, and raft sends heartbeats even if it cannot read its log. Without
+// heartbeats, raft steps down after its lease timeout, and the waiting callers get a reply.
 //
 // MayLead also returns an error if this member has stepped down, or leads a different term. For a
 // short time after such a change, raft keeps sending heartbeats. It also keeps sending entries to a

@@ -10,7 +10,7 @@ import (
 // AppendEntriesPipeline implements raft.Transport. It opens a [leaderPipeline] to a follower that
 // has caught up.
 func (t *Transport) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddress) (raft.AppendPipeline, error) {
-	t.endCatchUp(id)
+	t.endCatchUp(id) // releases the log entries that were kept for it after a snapshot
 	inner, err := t.NetworkTransport.AppendEntriesPipeline(id, to)
 	if err != nil {
 		return nil, err
@@ -45,9 +45,9 @@ type leaderPipeline struct {
 
 // leaderChecks holds the callbacks into the member and the log that a pipeline to one peer needs.
 type leaderChecks struct {
-	mayLead     func(term uint64) error
-	awaitStored func(ended <-chan struct{}, index uint64) error
-	recordMatch func(*raft.AppendEntriesRequest)
+	mayLead     func(term uint64) error                         // fails if this member must not send as the leader
+	awaitStored func(ended <-chan struct{}, index uint64) error // waits for this member's own disk
+	recordMatch func(*raft.AppendEntriesRequest)                // advances the peer's match index
 }
 
 func newLeaderPipeline(inner raft.AppendPipeline, checks leaderChecks, keepalive func() time.Duration) *leaderPipeline {

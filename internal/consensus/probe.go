@@ -27,7 +27,7 @@ type prober struct {
 	peers map[raft.ServerID]*probe
 }
 
-// probe is the state of one peer. It is guarded by the prober's lock.
+// probe is the [prober]'s state for one peer. It is guarded by the prober's lock.
 type probe struct {
 	running bool   // a goroutine is sending heartbeats to the peer
 	next    uint64 // the term of the next heartbeat; 0 if none was requested

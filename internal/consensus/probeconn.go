@@ -34,10 +34,10 @@ var msgpack = func() *codec.MsgpackHandle {
 
 var errNotFollowing = errors.New("the heartbeat was not accepted")
 
-// probeConn is the leader's end of a probe connection, which carries only the heartbeats of a
-// [probePool]. It has at most one heartbeat in flight, so each reply belongs to the latest
-// heartbeat. It must be closed after any error except a timeout of receive. It is not safe for
-// concurrent use.
+// probeConn is the leader's end of a probe connection, which carries only the heartbeats that
+// confirm leadership for reads; see [probePool]. It has at most one heartbeat in flight, so each
+// reply belongs to the latest heartbeat. It must be closed after any error except a timeout of
+// receive. It is not safe for concurrent use.
 type probeConn struct {
 	net.Conn
 
@@ -72,7 +72,7 @@ func (c *probeConn) send(header raft.RPCHeader, heartbeat Ack) error {
 
 // extendDeadline gives the pending reply more time.
 func (c *probeConn) extendDeadline(timeout time.Duration) error {
-	c.renewDeadlinesAt = time.Time{}
+	c.renewDeadlinesAt = time.Time{} // the next send restores the short deadline
 	return c.SetReadDeadline(time.Now().Add(timeout))
 }
 

@@ -14,8 +14,8 @@ import (
 )
 
 // BusyRounds is the number of read index rounds per sweepInterval at which a leader starts to use
-// probe connections. The fault suite lowers it before it starts any node, so that its few clients
-// exercise both paths.
+// probe connections: dedicated connections for the heartbeats that confirm its leadership. The
+// fault suite lowers it before it starts any node, so that its few clients exercise both paths.
 var BusyRounds = 100
 
 const (
@@ -53,8 +53,9 @@ type probePool struct {
 	sweepTimer    *time.Timer // nil while there are no rounds
 }
 
-// probeSlot is the pool's state for one follower. While taken is set, the fields after it belong to
-// the goroutine that set it. Otherwise the pool's lock guards them.
+// probeSlot holds the [probePool]'s heartbeat connection to one follower. A round is one attempt to
+// confirm leadership. While taken is set, the fields after it belong to the goroutine that set it.
+// Otherwise the pool's lock guards them.
 type probeSlot struct {
 	peer           raft.Server
 	lastVoterRound int // the latest round under heavy load in which the peer was a voter
@@ -71,7 +72,7 @@ type probeSlot struct {
 // for the replies, which it records in Acks. If too few connections are ready, it sends nothing and
 // returns false.
 func (p *probePool) ask(servers []raft.Server, term uint64) bool {
-	var buffer [4]*probeSlot
+	var buffer [4]*probeSlot // scratch space; a slot holds the connection to one follower
 	chosen := p.take(buffer[:0], servers)
 	if len(chosen) == 0 || p.t.member.MayLead(term) != nil {
 		for _, s := range chosen {
@@ -113,8 +114,9 @@ func (p *probePool) receive(s *probeSlot) error {
 	return nil
 }
 
-// receiveLate waits in the background for a reply that missed its round. The slot then backs off
-// exponentially, so a distant follower eventually delays at most one round per sweepInterval.
+// receiveLate waits in the background for a heartbeat reply that came too late for its read. The
+// follower's slot then backs off exponentially, so a distant follower eventually delays at most one
+// leadership confirmation per sweepInterval.
 func (p *probePool) receiveLate(s *probeSlot) {
 	err := s.conn.extendDeadline(p.t.config.Timeout)
 	if err == nil {
@@ -126,9 +128,10 @@ func (p *probePool) receiveLate(s *probeSlot) {
 	p.release(s, err)
 }
 
-// take starts a round, that is, one attempt to confirm leadership. It returns the fastest slots, as
-// many as a majority needs, or nil if the leader is not busy or too few slots are ready. buffer is
-// scratch space. The caller must release the slots.
+// take starts a round, that is, one attempt to confirm leadership. It returns the slots
+// (connections) of the fastest followers, as many as a majority needs. It returns nil if the read
+// load is below BusyRounds, or too few slots are ready. buffer is scratch space. The caller must
+// release the slots.
 func (p *probePool) take(buffer []*probeSlot, servers []raft.Server) []*probeSlot {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -157,8 +160,9 @@ func (p *probePool) take(buffer []*probeSlot, servers []raft.Server) []*probeSlo
 	return ready[:needed]
 }
 
-// usableSlots appends the usable slots to buffer, and returns how many replies a majority needs. It
-// opens missing connections in the background. The caller holds the lock.
+// usableSlots appends to buffer the slots of the other voters whose connections are open and free.
+// It also returns how many replies a majority needs. It opens missing connections in the
+// background. The caller holds the lock.
 func (p *probePool) usableSlots(buffer []*probeSlot, servers []raft.Server) (ready []*probeSlot, needed int) {
 	now := time.Now()
 	voters := 0
@@ -175,6 +179,7 @@ func (p *probePool) usableSlots(buffer []*probeSlot, servers []raft.Server) (rea
 		switch s := p.slot(server); {
 		case s.taken || now.Before(s.notBefore): // in use, or backing off
 		case s.conn == nil:
+			// connect releases the slot. Go returns false if the transport is closing.
 			s.taken = p.t.wg.Go(func() { p.connect(s) })
 		default:
 			buffer = append(buffer, s)
@@ -198,7 +203,8 @@ func (p *probePool) slot(peer raft.Server) *probeSlot {
 	return s
 }
 
-// connect opens the probe connection of a taken slot, and then releases the slot.
+// connect dials the follower of a slot that the caller has marked as taken, and then releases the
+// slot. After a failure, release delays the next attempt.
 func (p *probePool) connect(s *probeSlot) {
 	dialer, ok := p.t.network.(ProbeDialer)
 	if !ok || p.t.Unreachable(s.peer.ID) {
@@ -224,9 +230,10 @@ func (p *probePool) release(s *probeSlot, err error) {
 	s.taken = false
 }
 
-// sweep runs every sweepInterval while the pool is in use, and decides whether the leader is busy.
-// It closes the connections that no round has considered since the last sweep, because the load has
-// dropped or the peer is no longer a voter.
+// sweep runs every sweepInterval while the pool is in use. It decides from the number of rounds
+// (leadership confirmations for reads) whether the leader is busy. It closes the connections that
+// no round has considered since the last sweep, because the load has dropped or the peer is no
+// longer a voter.
 func (p *probePool) sweep() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -53,19 +53,20 @@ func (p *ackedPieces) countOf(peer raft.ServerID) uint64 {
 
 // peerProgress is a follower's last observed progress, and when it was first observed.
 type peerProgress struct {
-	match, pieces uint64
-	since         time.Time
+	match  uint64 // the match index
+	pieces uint64 // how often it has acknowledged parts of large messages
+	since  time.Time
 }
 
 // replication tracks the progress of a leader's followers while entries are waiting to be
 // committed.
 type replication struct {
-	term, commit uint64
+	term, commit uint64 // the leader's term and commit index; a change restarts the tracking
 	peers        map[raft.ServerID]peerProgress
 }
 
-// watchProgress warns if this leader cannot replicate entries to a majority. The leader also steps
-// aside if the other voters can elect a successor.
+// watchProgress warns if this leader cannot replicate entries to a majority. If the other voters
+// can elect a successor, the leader also steps aside: it sends nothing for the rest of its term.
 func (r *Raft) watchProgress() {
 	var seen replication
 	var warnedAt, steppedAsideAt time.Time
@@ -81,8 +82,8 @@ func (r *Raft) watchProgress() {
 			steppedAsideAt = time.Now()
 			warnedAt = time.Now()
 			r.config.Node.Warn(why, "this leader commits nothing; stepping aside for a new election")
-			r.config.Node.Weaken(stepAsideInterval)
-			r.steppedAsideIn.Store(seen.term)
+			r.config.Node.Weaken(stepAsideInterval) // let the other members campaign first
+			r.steppedAsideIn.Store(seen.term)       // makes MayLead fail in this term
 		case time.Since(warnedAt) >= stepAsideInterval:
 			warnedAt = time.Now()
 			r.config.Node.Warn(why, "this leader commits nothing")
@@ -96,9 +97,9 @@ func (r *Raft) progressTimeout() time.Duration {
 	return max(noProgressTimeout, min(writeMargin*r.writeLatency(), maxElectionTimeout))
 }
 
-// stuckVoters updates seen, the progress at the previous call, and returns the voters that lack the
-// oldest uncommitted entry and have made no progress for progressTimeout. It returns nil if the
-// remaining voters are a majority.
+// stuckVoters returns the voters that lack the oldest uncommitted entry and have made no progress
+// for progressTimeout. It returns nil if the remaining voters are a majority. seen holds the
+// followers' progress at the previous call, and is updated.
 func (r *Raft) stuckVoters(seen *replication) (stuck []string) {
 	term, commit := r.CurrentTerm(), r.CommitIndex()
 	if !r.IsLeader() || r.LastIndex() <= commit || r.stalled() != nil {

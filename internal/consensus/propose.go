@@ -48,7 +48,7 @@ func (r *Raft) Propose(ctx context.Context, entry raft.Log) (any, error) {
 		return err
 	})
 	if errors.Is(err, errNotSubmitted) {
-		r.proposals.End()
+		r.proposals.End() // the function above never ran
 		err = &NotProposedError{err}
 	}
 	if err != nil {
@@ -77,16 +77,17 @@ func (r *Raft) apply(ctx context.Context, entry raft.Log) (any, error) {
 	}
 }
 
-// awaitWhileLeading is like await, but also returns when another member becomes the leader, or when
-// this leader stalls. raft would eventually respond too, but may first write the new leader's
-// entries to disk, or wait for the state machine.
+// awaitWhileLeading runs call, which calls into raft, on another goroutine, and returns its result.
+// It returns early when ctx is done, another member becomes the leader, or this leader's disk
+// stalls. raft would eventually respond too, but may first write the new leader's entries to disk,
+// or wait for the state machine.
 func (r *Raft) awaitWhileLeading(ctx context.Context, call func() error) error {
 	done := make(chan error, 1)
 	if !r.pending.Go(func() { done <- call() }) {
 		return errNotSubmitted
 	}
 	for {
-		epoch := r.Epoch()
+		epoch := r.Epoch() // canceled when the leader may have changed
 		leader := r.Leader()
 		otherLeads := leader != "" && leader != r.config.Self
 		if otherLeads || r.leaderStalled.Load() {

@@ -27,7 +27,7 @@ func (r *Raft) Reached(servers []raft.Server) (int, error) {
 }
 
 // Unresponsive returns the addresses of the servers that do not reply to this leader. It returns as
-// soon as the number of responsive servers reaches enough, or after HeartbeatTimeout.
+// soon as the given number (enough) of servers have replied, or after HeartbeatTimeout.
 func (r *Raft) Unresponsive(ctx context.Context, servers []raft.Server, enough int) ([]string, error) {
 	acks := &r.Transport.Acks
 	lastSent := acks.Latest()

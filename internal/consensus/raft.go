@@ -182,7 +182,7 @@ func New(ctx context.Context, c Config) *Raft {
 	r.Transport.elections = electionTimer{configured: max(c.ElectionTimeout, c.HeartbeatTimeout), member: r}
 	r.reads = syncutil.NewCoalescer(ctx, &r.wg, c.Cause, r.readIndex)
 	r.epoch, r.endEpoch = context.WithCancel(context.Background())
-	r.memberChanges.Store(1)
+	r.memberChanges.Store(1) // 0 would match the empty cache of isSingleNodeLeader
 	return r
 }
 
@@ -256,7 +256,7 @@ func (r *Raft) BeginShutdown() {
 		return
 	}
 	select {
-	case <-r.muted:
+	case <-r.muted: // one of raft's goroutines was terminated, so the futures may never resolve
 	default:
 		futuresResolved := make(chan struct{})
 		go func() { r.wg.Wait(); r.pending.Wait(); close(futuresResolved) }()

@@ -39,9 +39,9 @@ func (r *Raft) ReadIndexWhile(ctx context.Context, beforeWait func()) (uint64, e
 	return r.reads.DoWhile(ctx, beforeWait)
 }
 
-// indexByProbes is the fast path of readIndex: it confirms leadership on this goroutine, over probe
-// connections; see [probePool]. If ok is false, the caller must use the slow path, which also
-// determines the error.
+// indexByProbes is the fast path of readIndex: it confirms leadership on this goroutine, over
+// dedicated heartbeat connections; see [probePool]. If ok is false, the caller must use the slow
+// path, which also determines the error.
 func (r *Raft) indexByProbes() (index uint64, ok bool) {
 	term, err := r.Term()
 	if err != nil {
@@ -128,9 +128,10 @@ func (r *Raft) LeaseIndex(ctx context.Context) (uint64, error) {
 	return r.ReadIndex(ctx)
 }
 
-// IndexFor returns a read index for a follower that has applied the entries up to applied. read is
-// ReadIndex or LeaseIndex. If the follower has not reached the read index, the result includes the
-// terms that it needs for [Transport.Commit]. Otherwise the terms are 0.
+// IndexFor returns a read index for a follower whose applied index is applied. read is ReadIndex or
+// LeaseIndex. If the follower is behind the read index, the result includes the leader's term and
+// the entry's term. With these, [Transport.Commit] can tell the follower's raft that the entry is
+// committed. Otherwise the terms are 0.
 func (r *Raft) IndexFor(ctx context.Context, applied uint64, read func(context.Context) (uint64, error)) (Committed, error) {
 	term := r.CurrentTerm() // before leadership is confirmed
 	index, err := read(ctx)
@@ -197,7 +198,7 @@ func (r *Raft) lastCommittedWrite() (uint64, error) {
 func (r *Raft) confirmLeadership(ctx context.Context, term uint64) error {
 	t := r.Transport
 	lastSent := t.Acks.Latest()
-	epoch := r.Epoch()
+	epoch := r.Epoch() // canceled when the leader may have changed
 	t.Probe(r.OtherVoters(), term)
 	timeout := time.NewTimer(r.config.Timeout)
 	defer timeout.Stop()

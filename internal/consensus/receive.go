@@ -31,8 +31,8 @@ func (t *Transport) receive() {
 // Receive handles a request as if it had come from the network.
 func (t *Transport) Receive(rpc raft.RPC) { t.afterSenderCheck(rpc, t.handle) }
 
-// handle passes an inbound request to raft, unless the request is refused, or asks for a vote that
-// leader stickiness forbids.
+// handle passes an inbound request to raft, unless the request is refused, or asks for a vote too
+// soon after a leader's request (leader stickiness).
 func (t *Transport) handle(rpc raft.RPC) {
 	if t.refuseOrAdjust(rpc) {
 		return
@@ -54,9 +54,9 @@ func (t *Transport) toRaft(rpc raft.RPC) {
 	}
 }
 
-// passSnapshot reads the snapshot token (see [Snapshot]) that follows an InstallSnapshot request,
-// and then passes the request on. raft would read the token on its main goroutine, and a slow
-// sender could block that.
+// passSnapshot reads the body of an InstallSnapshot request, and then passes the request on. The
+// body is only a short token for a state that was sent separately; see [Snapshot]. raft would read
+// the token on its main goroutine, and a slow sender could block that.
 func (t *Transport) passSnapshot(rpc raft.RPC) {
 	token, err := io.ReadAll(io.LimitReader(rpc.Reader, MaxToken))
 	if err == nil {
@@ -115,10 +115,10 @@ func (t *Transport) admitRequest(request any) error {
 	if err := t.member.Permit(request); err != nil {
 		return err
 	}
-	if err := t.completeness.check(request); err != nil {
+	if err := t.completeness.check(request); err != nil { // the sender lacks applied entries
 		return err
 	}
-	if err := t.mayDepose(request); err != nil {
+	if err := t.mayDepose(request); err != nil { // raft's reply could depose a leader too early
 		return err
 	}
 	if _, ok := request.(*raft.TimeoutNowRequest); ok {

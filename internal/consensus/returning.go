@@ -31,7 +31,9 @@ type deposeGuard struct {
 var errUnproven = errors.New("this member is in a later term, and is checking whether a majority follows the sender")
 
 // mayDepose returns an error if raft must not see a leader's request yet, because raft's reply
-// could depose that leader.
+// could depose that leader. This concerns only a leader of an earlier term, while this member has
+// had no leader since its start. mayDepose then asks that leader, in the background, to prove that
+// a majority follows it.
 func (t *Transport) mayDepose(request any) error {
 	r, ok := request.(*raft.AppendEntriesRequest)
 	if !ok || r.Term >= t.member.Term() {

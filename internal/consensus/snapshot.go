@@ -30,9 +30,10 @@ type Hold interface {
 	Release()
 }
 
-// InstallSnapshot implements raft.Transport. It sends the state on a separate connection, and then
-// raft's request with the follower's token; see [Snapshot]. raft calls it on the peer's replication
-// goroutine. Heartbeats continue during the transfer.
+// InstallSnapshot implements raft.Transport. It sends the state on a separate connection, and gets
+// a token for it from the follower. raft's own request then carries only that token; see
+// [Snapshot]. raft calls it on the peer's replication goroutine. Heartbeats continue during the
+// transfer.
 func (t *Transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	snapshot, ok := data.(Snapshot)
 	if !ok {
@@ -64,8 +65,8 @@ func (t *Transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, arg
 	return nil
 }
 
-// SendSnapshot sends a state to a member and returns its token. The member uses the state only
-// after raft has sent it the token.
+// SendSnapshot sends a state to a member, and returns the token by which the member identifies that
+// state. The member uses the state only after raft has sent it the token.
 func (t *Transport) SendSnapshot(to string, s Snapshot) ([]byte, error) {
 	c, err := t.network.DialSnapshot(t.ctx, to)
 	if err != nil {
@@ -80,7 +81,8 @@ func (t *Transport) SendSnapshot(to string, s Snapshot) ([]byte, error) {
 	return token, err
 }
 
-// startCatchUp holds the log entries that a follower needs after it has installed a snapshot.
+// startCatchUp keeps h, which protects from compaction the log entries that a follower needs after
+// it has installed a snapshot.
 func (t *Transport) startCatchUp(id raft.ServerID, h Hold) {
 	t.endCatchUp(id)
 	h.Use()
@@ -89,7 +91,8 @@ func (t *Transport) startCatchUp(id raft.ServerID, h Hold) {
 	t.catchUps[id] = h
 }
 
-// continueCatchUp renews the hold of startCatchUp, if there is one, so that it does not expire.
+// continueCatchUp renews the [Hold] that protects a follower's next log entries from compaction, if
+// there is one, so that it does not expire.
 func (t *Transport) continueCatchUp(id raft.ServerID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -98,8 +101,9 @@ func (t *Transport) continueCatchUp(id raft.ServerID) {
 	}
 }
 
-// endCatchUp releases the hold of startCatchUp. It is called when raft switches the follower to
-// pipelined replication, because the follower has caught up by then.
+// endCatchUp allows compaction of the log entries that startCatchUp kept for a follower. It is
+// called when raft switches the follower to pipelined replication, because the follower has caught
+// up by then.
 func (t *Transport) endCatchUp(id raft.ServerID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

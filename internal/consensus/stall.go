@@ -52,10 +52,10 @@ func (s timedState) ApplyBatch(logs []*raft.Log) []any {
 	return s.StateMachine.ApplyBatch(logs)
 }
 
-// watchStalls logs a warning for each stall. On a leader it also starts a new epoch at the start
-// and at the end of a stall, so that local callers stop waiting for raft. While the state machine
-// is blocked, raft's main goroutine may be blocked on it too, and not notice that another member
-// was elected (raft.go, processLogs).
+// watchStalls logs a warning for each stalled disk write. On a leader it also signals a leader
+// change (see [Raft.Epoch]) at the start and at the end of a stall, so that local callers stop
+// waiting for raft. While the state machine is blocked, raft's main goroutine may be blocked on it
+// too, and not notice that another member was elected (raft.go, processLogs).
 func (r *Raft) watchStalls() {
 	var warned bool
 	for range syncutil.Every(r.ctx, r.config.HeartbeatTimeout) {

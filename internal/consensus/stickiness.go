@@ -35,8 +35,8 @@ type stickiness struct {
 	pendingVotes int       // vote requests pending in raft under the promise; at 0 the promise is released
 }
 
-// recordLeader records a request of a leader. It must be called before raft sees the request. If it
-// returns an error, raft must not see it.
+// recordLeader records a request of a leader. It must be called before raft sees the request. It
+// returns an error while this member is voting in a later term; raft must then not see the request.
 func (s *stickiness) recordLeader(from string, term uint64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -57,7 +57,8 @@ func (s *stickiness) lastRequest() time.Time {
 	return s.receivedAt
 }
 
-// expired reports whether the member may campaign, and vote for any candidate.
+// expired reports whether no leader has sent a request for the timeout. The member may then
+// campaign, and vote for any candidate.
 func (s *stickiness) expired() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -89,8 +90,9 @@ func (s *stickiness) consider(candidate string, term uint64, transfer bool) (all
 	return true, true
 }
 
-// releasePromise releases a promise of consider. If raft granted the vote, it is now in the new
-// term, and rejects earlier terms itself.
+// releasePromise is called after raft has replied to a vote request. Once no such request is
+// pending, it lifts the promise, made in consider, to refuse leaders of earlier terms. If raft
+// granted the vote, it is now in the new term, and rejects earlier terms itself.
 func (s *stickiness) releasePromise() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -138,9 +140,9 @@ func (t *Transport) recordLeader(h raft.RPCHeader, term uint64) error {
 // errSticky is the error that raft gets if it asks for votes too early.
 var errSticky = errors.New("received a heartbeat of the leader recently")
 
-// mayRequestVotes returns an error while this member's vote requests would violate its own
-// stickiness. At this point raft has already moved to its new term, and rejects all further
-// requests from the leader.
+// mayRequestVotes returns an error if this member has received a leader's request within
+// HeartbeatTimeout (leader stickiness), except in a leadership transfer. At this point raft has
+// already moved to its new term, and rejects all further requests from the leader.
 func (t *Transport) mayRequestVotes(r *raft.RequestVoteRequest) error {
 	if r.LeadershipTransfer || t.stickiness.expired() {
 		return nil
@@ -148,9 +150,10 @@ func (t *Transport) mayRequestVotes(r *raft.RequestVoteRequest) error {
 	return errSticky
 }
 
-// considerVote rejects vote and pre-vote requests that would violate this member's stickiness. Once
-// stickiness has expired, it rewrites the requests so that raft considers them even if raft still
-// follows a leader. leader is the leader that raft knows.
+// considerVote enforces leader stickiness: it rejects vote and pre-vote requests that come within
+// HeartbeatTimeout of a leader's request, except those of that leader and votes in a leadership
+// transfer. After that time, it rewrites the requests so that raft considers them even if raft
+// still follows a leader. leader is the leader that raft knows.
 func (t *Transport) considerVote(rpc raft.RPC, leader raft.ServerAddress) (_ raft.RPC, allowed bool) {
 	self := raft.ServerAddress(t.config.Self)
 	switch r := rpc.Command.(type) {
@@ -171,7 +174,7 @@ func (t *Transport) considerVote(rpc raft.RPC, leader raft.ServerAddress) (_ raf
 		case !allowed: // the same reply that raft gives while it has a leader
 			rpc.Respond(&raft.RequestVoteResponse{Term: t.member.Term()}, nil)
 			return rpc, false
-		case promised:
+		case promised: // until raft has replied, this member refuses leaders of earlier terms
 			// With this flag raft votes even if it has a leader (raft.go, requestVote). A leader
 			// does not vote against itself.
 			r.LeadershipTransfer = r.LeadershipTransfer || leader != self

@@ -107,7 +107,7 @@ func (r *Raft) awaitMatch(ctx context.Context, voter raft.Server, term uint64) e
 	match := &r.Transport.Match
 	for {
 		matchAdvanced := match.Changed()
-		epoch := r.Epoch()
+		epoch := r.Epoch() // canceled when the leader may have changed
 		if !r.leadsIn(term) {
 			return fmt.Errorf("%w: %w", errs.ErrNoLeader, raft.ErrLeadershipLost)
 		}
@@ -127,7 +127,7 @@ func (r *Raft) awaitMatch(ctx context.Context, voter raft.Server, term uint64) e
 // refuses. It repeats the request periodically: if a heartbeat arrives while raft handles the
 // request, raft does not become a candidate (raft.go, timeoutNow).
 func (r *Raft) awaitElection(ctx context.Context, term uint64, askToCampaign func(context.Context) <-chan error) error {
-	r.transferTerm.Store(term)
+	r.transferTerm.Store(term) // disables lease reads for the rest of the term
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	answer := askToCampaign(ctx) // nil while no request is in flight
@@ -135,7 +135,7 @@ func (r *Raft) awaitElection(ctx context.Context, term uint64, askToCampaign fun
 	retry := time.NewTicker(r.config.ElectionTimeout / 4)
 	defer retry.Stop()
 	for {
-		epoch := r.Epoch()
+		epoch := r.Epoch() // canceled when the leader may have changed
 		if !r.leadsIn(term) {
 			return nil
 		}

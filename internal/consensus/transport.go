@@ -108,17 +108,17 @@ type Transport struct {
 	member     Member
 	network    Network // network and log are nil until open
 	log        EntryLog
-	rpcs       chan raft.RPC // inbound requests for raft
-	prober     prober
-	probes     probePool
-	intervals  idleIntervals
-	stickiness stickiness
-	elections  electionTimer
-	commits    commitNotifier
-	liveness   liveness
+	rpcs       chan raft.RPC  // inbound requests for raft
+	prober     prober         // sends heartbeats on demand, to confirm leadership
+	probes     probePool      // does the same faster, under heavy read load
+	intervals  idleIntervals  // how often an idle leader sends
+	stickiness stickiness     // refuses votes shortly after a leader's request
+	elections  electionTimer  // extends the election timeout on slow disks
+	commits    commitNotifier // tells a follower's raft the commit index for reads
+	liveness   liveness       // which peers reply to heartbeats
 
-	completeness completeness
-	deposeGuard  deposeGuard
+	completeness completeness // refuses leaders that lack entries that this member has applied
+	deposeGuard  deposeGuard  // after a start, delays deposing a leader of an earlier term
 
 	mu       sync.Mutex
 	catchUps map[raft.ServerID]Hold  // for followers that are catching up after a snapshot

@@ -14,7 +14,7 @@ type clientLimit struct {
 
 	mu    sync.Mutex
 	conns map[*trackedConn]func() time.Duration // returns the idle time; nil until the connection is served
-	all   clientCount
+	all   clientCount                           // the count for the whole port
 }
 
 // clientCount counts the client connections of one node, or of the whole port. It is guarded by
@@ -32,8 +32,9 @@ func newClientLimit(max, perNode int) *clientLimit {
 	return &clientLimit{max: max, perNode: perNode, conns: map[*trackedConn]func() time.Duration{}}
 }
 
-// admit counts a connection until remove is called. It returns false if the limit is reached and no
-// connection can be evicted.
+// admit counts a new client connection until remove is called. If the node or the whole port is at
+// its limit, admit first evicts an idle connection. It returns false if the connection must be
+// rejected.
 func (l *clientLimit) admit(t *trackedConn) bool {
 	l.mu.Lock()
 	nodeCount := &t.endpoint.clients

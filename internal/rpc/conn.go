@@ -48,7 +48,7 @@ func NewConn(c net.Conn, window int, cause func(context.Context) error) *Conn {
 		Conn: wire.NewConn(c, wire.Config{}), cause: cause, slots: make(chan struct{}, MaxRequests),
 		closedSlots: MaxRequests - window, idleSince: time.Now(),
 	}
-	for range conn.closedSlots {
+	for range conn.closedSlots { // placeholders that keep the window small; growWindow removes them
 		conn.slots <- struct{}{}
 	}
 	return conn
@@ -79,7 +79,7 @@ func (c *Conn) Call(ctx context.Context, method byte, payload []byte) ([]byte, e
 	return nil, fmt.Errorf("no reply yet: %w", c.cause(ctx))
 }
 
-// Ping sends a ping and waits for the reply. It does not need a slot.
+// Ping sends a ping and waits for the reply. It bypasses the limit on requests in flight.
 func (c *Conn) Ping(ctx context.Context) error {
 	_, err := c.Conn.Call(ctx, MethodPing, nil)
 	return err
@@ -112,9 +112,9 @@ func (c *Conn) Usable() bool {
 	return !c.retired && c.Err() == nil
 }
 
-// acquireSlot waits for a free slot. Normally replies grow the window. A caller that has waited for
-// a random time of up to maxSlotWait also grows it, because replies can be slow, for example while
-// there is no leader.
+// acquireSlot waits until the window, the limit on requests in flight, allows one more request.
+// Normally replies grow the window (slow start). A caller that has waited for a random time of up
+// to maxSlotWait also grows it, because replies can be slow, for example while there is no leader.
 func (c *Conn) acquireSlot(ctx context.Context) error {
 	select {
 	case c.slots <- struct{}{}:
@@ -135,7 +135,8 @@ func (c *Conn) acquireSlot(ctx context.Context) error {
 	}
 }
 
-// growWindow opens one more slot, up to MaxRequests.
+// growWindow allows one more request in flight, up to MaxRequests. A slot that slow start has not
+// opened yet is a placeholder in the semaphore c.slots, so growWindow removes one placeholder.
 func (c *Conn) growWindow() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

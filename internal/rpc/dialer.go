@@ -46,7 +46,8 @@ func (s StartingNode) Dial(ctx context.Context, to string, kind wire.Kind) (net.
 	return c, err
 }
 
-// dial connects and performs the handshake. The error is ErrUnreachable or ErrPeerRefused.
+// dial connects and performs the handshake. It updates the peer's dial backoff, and registers a
+// node's connection with its Endpoint. The error is ErrUnreachable or ErrPeerRefused.
 func (d *dialer) dial(ctx context.Context, to string, kind wire.Kind) (net.Conn, error) {
 	if ctx.Err() != nil {
 		return nil, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, d.cause(ctx))
@@ -121,7 +122,7 @@ func limitSendBuffer(c net.Conn) {
 // connect calls Transport.Dial, which is application code and may hang. Once ctx is done, connect
 // waits another quarter of the timeout for the call, and then abandons it.
 func (d *dialer) connect(ctx context.Context, to string) (net.Conn, error) {
-	listenerAddr, _ := address.SplitGroup(to)
+	listenerAddr, _ := address.SplitGroup(to) // the Transport does not know groups
 	addr, err := address.Parse(listenerAddr)
 	if err != nil {
 		return nil, err

@@ -103,7 +103,7 @@ type Services struct {
 
 // ClientInfo holds the credentials of a client that has connected.
 type ClientInfo struct {
-	Token, As string           // see wire.Preface
+	Token, As string           // the access token, and roles that restrict the client's own role
 	Secured   *secure.Accepted // nil for a node without TLS
 }
 
@@ -162,7 +162,7 @@ func New(c Config) *Endpoint {
 // Address returns the node's advertised address.
 func (e *Endpoint) Address() string { return e.config.Address }
 
-// Serve starts to accept connections.
+// Serve starts to accept connections. If the Port is shared, Serve only registers the node with it.
 func (e *Endpoint) Serve() {
 	e.port.set(e.group, e)
 	if ownsPort := e.config.Port == nil; ownsPort {
@@ -193,8 +193,8 @@ func (e *Endpoint) Disconnect() {
 	}
 }
 
-// CloseReplaced closes the Raft, snapshot and repair connections with processes that were replaced.
-// Call it whenever the result of Node.Replaced may have changed.
+// CloseReplaced closes the Raft, snapshot and repair connections with processes that are no longer
+// the member at their address. Call it whenever the result of Node.Replaced may have changed.
 func (e *Endpoint) CloseReplaced() {
 	e.mu.Lock()
 	var outdated []*trackedConn
@@ -238,7 +238,8 @@ func (e *Endpoint) AcceptRaft() (net.Conn, error) {
 	}
 }
 
-// handle passes an accepted connection to the service for its kind.
+// handle passes an inbound connection, after its handshake, to the service for the kind that its
+// preface names. secured is nil on a node without TLS.
 func (e *Endpoint) handle(t *trackedConn, secured *secure.Accepted, p wire.Preface) {
 	caller := dialerOf(p)
 	if p.Kind != wire.KindClient {
@@ -263,13 +264,13 @@ func (e *Endpoint) handle(t *trackedConn, secured *secure.Accepted, p wire.Prefa
 		e.serve(t, wire.Config{Handler: e.config.Services.Node, Budget: e.memory.NewShare()}, func() {})
 	case wire.KindClient:
 		cfg, session := e.config.Services.Client(ClientInfo{Token: p.Token, As: p.As, Secured: secured})
-		e.port.clients.setIdleFunc(t, session.Idle)
+		e.port.clients.setIdleFunc(t, session.Idle) // lets the client limit evict the connection
 		e.serve(t, cfg, session.Close)
 	case wire.KindSnapshot:
 		if err := e.config.Services.Snapshot(p.From, t); err != nil {
 			e.config.Warn(fmt.Errorf("from %s: %w", p.From, err), "snapshot transfer failed")
 		}
-		_ = t.Close() // the sender has its token, or will retry
+		_ = t.Close() // the sender has received the reply, or will retry
 	case wire.KindRepair:
 		if err := e.config.Services.Repair(p.From, t); err != nil {
 			e.config.Warn(fmt.Errorf("to %s: %w", p.From, err), "cannot send the state for a repair")

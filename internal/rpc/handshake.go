@@ -57,7 +57,7 @@ func carriesRaftData(k wire.Kind) bool {
 type listenerState struct {
 	self           string         // the address of the listening node
 	clusterID      wire.ClusterID // its cluster; zero while unknown
-	initialMembers []string       // see Config.InitialMembers
+	initialMembers []string       // who may send Raft data while clusterID is zero; nil: any node
 	replaced       bool           // a newer process has replaced the dialer
 }
 
@@ -86,8 +86,9 @@ func checkPreface(p wire.Preface, listener listenerState) (why wire.Refusal, tex
 	return wire.Accepted, ""
 }
 
-// answerPreface registers an inbound connection and replies to its preface. If it returns an error,
-// it has closed the connection. secured is nil without TLS.
+// answerPreface is the listener's side of the handshake. It registers an inbound connection, and
+// replies to its preface, the dialer's first message. If it returns an error, it has closed the
+// connection. secured is nil without TLS.
 func (e *Endpoint) answerPreface(c net.Conn, secured *secure.Accepted, p wire.Preface) (*trackedConn, error) {
 	defer e.pendingReplies.Add(-1)
 	if e.pendingReplies.Add(1) > e.port.maxPendingReplies() {
@@ -109,7 +110,7 @@ func (e *Endpoint) answerPreface(c net.Conn, secured *secure.Accepted, p wire.Pr
 		e.config.Node.PeerConnected(p.From, dialerOf(p).id, p.Greeting, false /* dialled */)
 	}
 	if err == nil {
-		err = t.SetDeadline(time.Time{})
+		err = t.SetDeadline(time.Time{}) // clears the handshake's deadline
 	}
 	if err != nil {
 		e.config.Logger.Debug("connection refused", "remote", t.RemoteAddr(), "err", err)
@@ -118,8 +119,9 @@ func (e *Endpoint) answerPreface(c net.Conn, secured *secure.Accepted, p wire.Pr
 	return t, err
 }
 
-// decideReply accepts or refuses a preface, and returns the reply. It counts an accepted client
-// toward the connection limit, and reports a node's preface to Node.PrefaceReceived.
+// decideReply accepts or refuses a dialer's handshake message (its preface), and returns the reply.
+// It counts an accepted client toward the connection limit, and reports a node's preface to
+// Node.PrefaceReceived.
 func (e *Endpoint) decideReply(t *trackedConn, p wire.Preface) wire.PrefaceReply {
 	self := e.config.Node.Self()
 	reply := wire.PrefaceReply{ClusterID: self.ClusterID, Identity: self.Identity}
@@ -145,12 +147,13 @@ func (e *Endpoint) decideReply(t *trackedConn, p wire.Preface) wire.PrefaceReply
 	return reply
 }
 
-// sendPreface sends the preface on a dialled connection, reads the reply, and returns the peer's
-// identity. The error is ErrUnreachable or ErrPeerRefused.
+// sendPreface is the dialer's side of the handshake. It sends the preface, reads the reply, and
+// returns the peer's identity. The error is ErrUnreachable or ErrPeerRefused.
 func (d *dialer) sendPreface(ctx context.Context, c net.Conn, to string, kind wire.Kind) (remote HandshakeID, err error) {
-	// Abort the handshake when ctx is done.
+	// Abort the handshake when ctx is done, by setting a deadline in the past.
 	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
 	defer func() {
+		// If stop returns false, the abort has started and the connection is unusable.
 		if !stop() && !errors.Is(err, errs.ErrPeerRefused) {
 			err = fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, d.cause(ctx))
 		}
@@ -207,16 +210,18 @@ func (d *dialer) checkCluster(to string, reported wire.ClusterID) error {
 	}
 }
 
-// preface returns the preface for a connection to a node.
+// preface returns the handshake message that opens a connection to a node.
 func (d *dialer) preface(to string, kind wire.Kind) wire.Preface {
 	self := d.self()
 	p := wire.Preface{Kind: kind, ClusterID: self.ClusterID, Identity: self.Identity, From: d.from, To: to, Token: d.token, As: d.as}
-	if d.endpoint == nil {
+	if d.endpoint == nil { // a client, or a node that is still starting
 		return p
 	}
 	p.From = d.endpoint.config.Address
 	p.Greeting = d.endpoint.config.Node.Greeting(to)
 	if p.ClusterID.IsZero() && carriesRaftData(kind) {
+		// Peers refuse such a connection without a cluster ID, so send the one in the Raft log,
+		// which may not be committed yet.
 		p.ClusterID = d.endpoint.config.Node.LoggedClusterID()
 	}
 	return p

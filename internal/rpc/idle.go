@@ -89,6 +89,7 @@ func (r *idleClosingConn) SetReadDeadline(t time.Time) error { return r.current(
 // SetWriteDeadline implements net.Conn.
 func (r *idleClosingConn) SetWriteDeadline(t time.Time) error { return r.current().SetWriteDeadline(t) }
 
+// current returns the underlying connection, which each redial replaces.
 func (r *idleClosingConn) current() net.Conn {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -37,7 +37,8 @@ func (p *Pool) newIdleDetector(conn *Conn) *idleDetector {
 	return &idleDetector{pool: p, conn: conn, heardAt: now, pendingSince: now}
 }
 
-// keepWaiting pings the node if needed, and reports whether the client should keep waiting for it.
+// keepWaiting is a client's periodic liveness check of a node. It pings a node that has sent
+// nothing for a while. It returns false if nothing arrives after that ping either.
 func (d *idleDetector) keepWaiting() bool {
 	now := time.Now()
 	if received := d.conn.Received(); received != d.received {

@@ -67,8 +67,8 @@ type ClientConfig struct {
 	Idle           time.Duration               // idle timeout of a connection; 0: never close
 	ClusterID      func() wire.ClusterID       // zero while unknown
 	KnowsOtherNode func() bool                 // whether the client knows another node
-	Cause          func(context.Context) error // see Config
-	Token, As      string                      // see wire.Preface
+	Cause          func(context.Context) error // returns why a context is done; default context.Cause
+	Token, As      string                      // the access token, and roles that restrict the client's own role
 }
 
 // NewClientPool returns a Pool for the requests of a client.
@@ -115,7 +115,8 @@ func (p *Pool) CallOn(ctx context.Context, conn *Conn, to string, method byte, p
 	return nil, closed, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, err)
 }
 
-// Uses returns the number of calls started so far, including calls of CountUse.
+// Uses returns the number of calls started so far, including calls of CountUse. A client compares
+// two results to find out whether it was idle in between.
 func (p *Pool) Uses() uint64 { return p.uses.Load() }
 
 // CountUse increments Uses, for a use of the Pool that bypasses Call and CallOn.
@@ -173,7 +174,8 @@ func (p *Pool) HangUp(to string) {
 	}
 }
 
-// redial replaces a node's connection; the caller holds its lock.
+// redial closes old, which may be nil, and opens a new connection to the node. The caller holds the
+// lock of the node's poolEntry.
 func (p *Pool) redial(ctx context.Context, to string, old *Conn) (*Conn, error) {
 	if old != nil {
 		_ = old.Close() // it is already unusable

@@ -93,6 +93,8 @@ func NewPort(c PortConfig) *Port {
 		nodes:           map[string]*Endpoint{},
 		awaitingPreface: map[net.Conn]struct{}{},
 	}
+	// The fallback checks connections that reach no node. Without a node it cannot verify access
+	// tokens, so it accepts any.
 	p.fallback = &Endpoint{port: p, config: Config{Address: c.Address, Warn: c.Warn, Logger: c.Logger, Services: Services{
 		Token: func(string) error { return nil }, AccessControlOn: func() bool { return false },
 	}}}
@@ -123,7 +125,8 @@ func (p *Port) stop() error {
 	return err
 }
 
-// memoryOfNode returns the budget for requests to one of the nodes.
+// memoryOfNode returns the memory budget for requests to one node. On a shared Port, a node may use
+// only half of the total.
 func (p *Port) memoryOfNode() *budget.Memory {
 	if !p.config.Shared {
 		return p.memory
@@ -203,24 +206,25 @@ func (p *Port) handle(c net.Conn) {
 	}
 	preface, node, err := p.readPreface(c, secured)
 	if err != nil {
-		<-p.handshakes
+		<-p.handshakes // release the slot that acceptLoop took
 		p.config.Logger.Debug("connection refused", "remote", c.RemoteAddr(), "err", err)
 		_ = c.Close() // no request was accepted on it
 		return
 	}
-	defer node.wg.Done()
+	defer node.wg.Done() // readPreface has acquired the Endpoint
 	t, err := node.answerPreface(c, secured, preface)
-	<-p.handshakes
+	<-p.handshakes // release the slot that acceptLoop took
 	if err == nil {
 		node.handle(t, secured, preface)
 	}
 }
 
-// readPreface reads the preface of a connection, and returns the addressed node. If it fails, it
-// has already sent any refusal that is due. secured is nil without TLS.
+// readPreface reads the dialer's handshake message, and returns the addressed node. The caller must
+// then call node.wg.Done. If readPreface fails, it has already sent any refusal that is due.
+// secured is nil without TLS.
 func (p *Port) readPreface(c net.Conn, secured *secure.Accepted) (preface wire.Preface, node *Endpoint, err error) {
 	p.mu.Lock()
-	p.awaitingPreface[c] = struct{}{}
+	p.awaitingPreface[c] = struct{}{} // so that stop can close it
 	p.mu.Unlock()
 	defer func() {
 		p.mu.Lock()
@@ -285,6 +289,7 @@ func (p *Port) refuseGroup(c net.Conn, secured *secure.Accepted, preface wire.Pr
 // be parsed.
 func (p *Port) refuseVersion(c net.Conn) error {
 	reply := wire.PrefaceReply{Refused: wire.RefusedVersion, Message: fmt.Sprintf("%s speaks protocol version %d", p.config.Address, wire.Version)}
+	// The addressed group is unknown, so reply with the identity of the node without a group.
 	if node, _ := p.acquireEndpoint(""); node != nil {
 		defer node.wg.Done()
 		self := node.config.Node.Self()

@@ -13,7 +13,8 @@ import (
 )
 
 // checkSecurity refuses a dialer that must use TLS but does not, a TLS client without valid
-// credentials, and a node whose certificate does not match its claimed address.
+// credentials, and a node whose certificate does not match its claimed address. It returns the zero
+// reply, whose Refused is wire.Accepted, if the dialer passes.
 func (e *Endpoint) checkSecurity(c net.Conn, secured *secure.Accepted, p wire.Preface) (reply wire.PrefaceReply) {
 	switch {
 	case secured == nil: // this node has no TLS

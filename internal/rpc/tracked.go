@@ -23,13 +23,13 @@ type peerInfo struct {
 	kind    wire.Kind
 }
 
-// dialerOf describes the node that has sent a preface.
+// dialerOf describes the node that has opened an inbound connection, from its handshake message.
 func dialerOf(p wire.Preface) peerInfo {
 	return peerInfo{address: p.From, id: HandshakeID{ClusterID: p.ClusterID, Identity: p.Identity}, kind: p.Kind}
 }
 
-// isStalePeer reports whether p is a Raft, snapshot or repair connection with a process that has
-// been replaced.
+// isStalePeer reports whether p is a Raft, snapshot or repair connection with a process that is no
+// longer the member at its address; see Node.Replaced.
 func (e *Endpoint) isStalePeer(p peerInfo) bool {
 	return carriesRaftData(p.kind) && e.config.Node.Replaced(p.address, p.id)
 }

@@ -33,6 +33,7 @@ func Check(addr string, o skiff.Options) (string, skiff.Options, error) {
 	return addr, o, err
 }
 
+// canonical returns the canonical address of a machine, with the default port if it has none.
 func canonical(text string) (string, error) {
 	c, err := address.Canonical(address.WithPort(text, defaultPort))
 	if err != nil {

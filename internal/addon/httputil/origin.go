@@ -11,6 +11,8 @@ import (
 	"strings"
 )
 
+// hostName matches the host names that a browser can send. defaultPort holds the port that it omits
+// from an origin, by scheme.
 var (
 	hostName    = regexp.MustCompile(`^[a-z0-9._-]+$`)
 	defaultPort = map[string]string{"http": "80", "https": "443"}

@@ -88,14 +88,14 @@ func load(ctx context.Context, db *skiff.DB, dir string, o Options) (p Progress,
 		return p, err
 	}
 	defer source.close()
-	record := newRecord(db, o, source.files.fingerprint)
+	record := newRecord(db, o, source.files.fingerprint) // the load's state in the cluster
 	l := &loader{source: source, record: record, progress: o.Progress}
 	setupCtx, cancel := record.withTimeout(ctx)
 	defer cancel()
 	if l.limits, err = db.Cluster().Limits(setupCtx); err != nil {
 		return p, err
 	}
-	if l.written, err = record.begin(setupCtx); err != nil {
+	if l.written, err = record.begin(setupCtx); err != nil { // resumes from the checkpoint, if any
 		return p, err
 	}
 	err = l.copyAll(ctx)

@@ -31,12 +31,12 @@ const (
 // loader copies the pairs of a source. Only the goroutine that calls copyAll uses it.
 type loader struct {
 	source   *source
-	record   *record
+	record   *record // the load's state in the cluster; writes the batches
 	limits   skiff.Limits
 	progress func(Progress)
 
 	pending     []*batch // batches in flight, in key order
-	pendingSize int
+	pendingSize int      // total size of those batches
 	written     position // covers everything before the first pending batch
 	reportedAt  time.Time
 }
@@ -52,10 +52,12 @@ type batch struct {
 	err  error
 }
 
+// newBatch returns an empty batch, whose buffer has 25% more capacity than batchSize.
 func newBatch() *batch {
 	return &batch{Batch: *leveldb.MakeBatch(batchSize + batchSize/4), done: make(chan struct{})}
 }
 
+// add appends a pair. size is the size of the pair as the cluster's batch limit counts it.
 func (b *batch) add(key, value []byte, size int) {
 	b.Put(key, value)
 	b.size += size
@@ -63,7 +65,8 @@ func (b *batch) add(key, value []byte, size int) {
 	b.last = append(b.last[:0], key...)
 }
 
-// copyAll writes all pairs after l.written. When it returns, no write is in flight.
+// copyAll writes the source's pairs to the cluster in batches, starting after the last key that is
+// already written. When it returns, no write is in flight.
 func (l *loader) copyAll(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer func() {
@@ -112,15 +115,17 @@ func (l *loader) copyAll(ctx context.Context) error {
 	return nil
 }
 
-// capacity returns the maximum total size of the pairs in one batch.
+// capacity returns the maximum total size of the pairs in one batch. It leaves space for the
+// version condition that each write carries.
 func (l *loader) capacity() int { return l.limits.MaxBatchSize - l.record.keySize() }
 
-// checkSize returns an error if a pair does not fit into a batch of its own.
+// checkSize returns an error if a pair does not fit into a batch of its own. size is the size of
+// the pair as the cluster's batch limit counts it.
 func (l *loader) checkSize(key, value []byte, size int) error {
 	for _, limit := range []struct {
-		what  string
+		what  string // the subject of the error message
 		size  int
-		name  string
+		name  string // the name of the limit
 		limit int
 	}{
 		{"it", len(key), "MaxKeySize", l.limits.MaxKeySize},
@@ -141,7 +146,7 @@ func (l *loader) startWrite(ctx context.Context, b *batch) error {
 			return err
 		}
 	}
-	written := l.written
+	written := l.written // the progress before all pending batches; becomes the checkpoint
 	go func() {
 		defer close(b.done)
 		b.err = l.record.writeBatch(ctx, b, written, l.limits.MaxBatchSize)

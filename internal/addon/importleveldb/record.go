@@ -31,9 +31,10 @@ type record struct {
 	version               uint64 // version of runKey, unique to this run
 }
 
-// run is stored as JSON when a load starts or resumes. New fields can be added.
+// run describes one attempt of a load. It is stored as JSON when a load starts or resumes. New
+// fields can be added.
 type run struct {
-	Files string // see files.fingerprint
+	Files string // fingerprint of the source's files; differs if a file has changed
 }
 
 // checkpoint is the stored progress of a load: all keys up to and including After are written. New
@@ -57,11 +58,14 @@ func newRecord(db *skiff.DB, o Options, fingerprint string) *record {
 	}
 }
 
+// metadata returns a handle for the key space that holds the load's state, apart from the user
+// keys.
 func (r *record) metadata() *skiff.DB { return r.db.Extension(extension) }
 
-// begin takes over from any earlier run, and returns the position from which to resume.
+// begin registers this run of the load in the cluster, which fences off any earlier run of the same
+// name. It returns the progress from which to resume.
 func (r *record) begin(ctx context.Context) (position, error) {
-	changed := false
+	changed := false // whether the source's files differ from an earlier run's; kept across retries
 	for {
 		last, version, err := r.lastRun(ctx)
 		if err == nil {
@@ -84,7 +88,8 @@ func (r *record) begin(ctx context.Context) (position, error) {
 	}
 }
 
-// lastRun returns the previous run. version is 0 if there is no previous run.
+// lastRun returns the stored description of the previous attempt of this load, and the version of
+// its key. version is 0 if there is no such attempt.
 func (r *record) lastRun(ctx context.Context) (last run, version uint64, err error) {
 	stored, version, err := r.metadata().GetVersioned(ctx, r.runKey)
 	if errors.Is(err, leveldb.ErrNotFound) {
@@ -96,8 +101,9 @@ func (r *record) lastRun(ctx context.Context) (last run, version uint64, err err
 	return last, version, err
 }
 
-// takeOver makes this run the current one, if runKey still has the given version. It discards the
-// checkpoint if the files differ from those of the last run.
+// takeOver makes this attempt of the load the current one, if runKey still has the given version.
+// Writes of earlier attempts fail from then on. It discards the checkpoint if the source's files
+// differ from those of the last attempt.
 func (r *record) takeOver(ctx context.Context, last run, version uint64) error {
 	encoded, err := json.Marshal(&run{r.fingerprint})
 	if err != nil {
@@ -108,7 +114,7 @@ func (r *record) takeOver(ctx context.Context, last run, version uint64) error {
 	if last.Files != r.fingerprint {
 		metadata.Delete(r.checkpointKey)
 	}
-	r.version, err = r.write(ctx, nil, metadata, version)
+	r.version, err = r.write(ctx, nil /* data */, metadata, version)
 	return err
 }
 
@@ -150,15 +156,15 @@ func (r *record) writeBatch(ctx context.Context, b *batch, written position, max
 	return err
 }
 
-// keySize returns an upper bound for the bytes that one key of the record adds to a batch.
+// keySize returns an upper bound for the bytes that runKey or checkpointKey adds to a batch.
 func (r *record) keySize() int { return len(r.checkpointKey) + len(extension) + 3*pairOverhead }
 
-// remove deletes the record of a completed load.
+// remove deletes the state of a completed load from the cluster.
 func (r *record) remove(ctx context.Context) error {
 	metadata := new(leveldb.Batch)
 	metadata.Delete(r.runKey)
 	metadata.Delete(r.checkpointKey)
-	_, err := r.write(ctx, nil, metadata, r.version)
+	_, err := r.write(ctx, nil /* data */, metadata, r.version)
 	if errors.Is(err, skiff.ErrConflict) {
 		if _, _, readErr := r.metadata().GetVersioned(ctx, r.runKey); errors.Is(readErr, leveldb.ErrNotFound) { // deleted by an earlier attempt
 			return nil

@@ -29,6 +29,8 @@ type source struct {
 	files files // state of the files when the source was opened
 }
 
+// openSource locks the goleveldb in dir and opens it read-only. It fails with ErrNotPlain if the
+// directory holds anything but an application's own goleveldb.
 func openSource(ctx context.Context, dir string) (*source, error) {
 	if err := checkDir(dir); err != nil {
 		return nil, err
@@ -63,7 +65,7 @@ func checkDir(dir string) error {
 	}
 	isDB := false
 	for _, e := range entries {
-		if e.Name() == "skiff.json" {
+		if e.Name() == "skiff.json" { // marks the data directory of a node
 			return nodeDataError()
 		}
 		isDB = isDB || strings.HasPrefix(e.Name(), "CURRENT") || strings.HasPrefix(e.Name(), "MANIFEST-")

@@ -30,6 +30,7 @@ type Runner[J any] struct {
 	running map[string]*runningJob[J]
 }
 
+// runningJob is a job whose goroutine has been started.
 type runningJob[J any] struct {
 	job    J
 	cancel context.CancelFunc
@@ -52,7 +53,7 @@ func (r *Runner[J]) Serve(ctx context.Context) error {
 		r.Logger = slog.New(slog.DiscardHandler)
 	}
 	r.running = map[string]*runningJob[J]{}
-	defer r.reconcile(ctx, nil)
+	defer r.reconcile(ctx, nil) // stops all jobs
 	ticker := time.NewTicker(listInterval)
 	defer ticker.Stop()
 	for {

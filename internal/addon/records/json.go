@@ -21,6 +21,8 @@ type Encoder struct {
 	Spill func(dst []byte) []byte
 }
 
+// spill passes the buffer to Spill once it holds chunkSize bytes. It returns the slice to continue
+// appending to.
 func (e Encoder) spill(dst []byte) []byte {
 	if e.Spill == nil || len(dst) < chunkSize {
 		return dst
@@ -62,6 +64,7 @@ func (e Encoder) AppendJSON(dst []byte, r Record) []byte {
 // encoded in base64, and the name gets the suffix _b64.
 func (e Encoder) AppendField(dst []byte, name string, content []byte) []byte {
 	dst = append(append(dst, '"'), name...)
+	// A large value is encoded in chunks, so that Spill can flush the buffer in between.
 	appendChunk, chunkEnd := appendText, textChunkEnd
 	if utf8.Valid(content) {
 		dst = append(dst, `":"`...)
@@ -84,6 +87,7 @@ func appendText(dst, content []byte) []byte {
 	e := json.NewEncoder(&text)
 	e.SetEscapeHTML(false)
 	_ = e.Encode(string(content)) // a string and a buffer cannot fail
+	// Drop the opening quote, and the closing quote and newline, that Encode has added.
 	return append(dst, text.Bytes()[1:text.Len()-len("\"\n")]...)
 }
 

@@ -52,6 +52,7 @@ func (e Encoder) AppendCommit(dst []byte, c skiff.Commit) []byte {
 		}
 		r := Record{Key: ch.Key, Value: ch.Value, KeyOnly: ch.Deleted, Versioned: c.Copy, Version: ch.Version}
 		dst = e.AppendJSON(dst, r)
+		// Both extra fields replace the closing brace of the object that AppendJSON has written.
 		if ch.Deleted {
 			dst = append(dst[:len(dst)-1], `,"deleted":true}`...)
 		}

@@ -16,7 +16,7 @@ type Transaction struct {
 	Batch       leveldb.Batch
 }
 
-// ErrUnconditional means that a batch has a condition.
+// ErrUnconditional means that the input has a condition, although Transaction.Conditional is false.
 var ErrUnconditional = errors.New(`a batch has no conditions: use "skiff txn"`)
 
 // DecodeJSON decodes one JSON object, which is an operation or a condition, and adds it to t.
@@ -50,6 +50,7 @@ func (t *Transaction) DecodeJSON(line []byte) error {
 	return fmt.Errorf(`"op" is %q, not "put" or "del"`, op)
 }
 
+// decodeJSONCondition adds a condition such as {"if":"version","key":"k","version":7} to t.
 func (t *Transaction) decodeJSONCondition(fields Fields) error {
 	if !t.Conditional {
 		return ErrUnconditional

@@ -18,6 +18,7 @@ import (
 	manet "github.com/multiformats/go-multiaddr/net"
 )
 
+// validForms is the help text that follows the error about an invalid address.
 const validForms = "valid forms are HOST:PORT, such as 127.0.0.1:9490, [::1]:9490 or db-1.example:9490, " +
 	"and the multiaddrs /ip4|ip6|dns|dns4|dns6/HOST/tcp/PORT and /unix/PATH, such as /ip4/127.0.0.1/tcp/9490; " +
 	"the name of a group follows the port, as in 127.0.0.1:9490/customers or /ip4/127.0.0.1/tcp/9490/http-path/customers"
@@ -163,6 +164,7 @@ func canonicalText(m multiaddr.Multiaddr) (string, error) {
 	return "", errForm
 }
 
+// canonicalUnix validates the path of a unix socket, and returns its canonical multiaddr.
 func canonicalUnix(p string) (string, error) {
 	p = path.Clean(p)
 	switch {
@@ -190,6 +192,7 @@ func checkDNSName(name string) error {
 	return nil
 }
 
+// notInLabel reports whether r is invalid in a label, a dot-separated part of a DNS name.
 func notInLabel(r rune) bool {
 	switch {
 	case 'a' <= r && r <= 'z', 'A' <= r && r <= 'Z', '0' <= r && r <= '9', r == '-', r == '_':

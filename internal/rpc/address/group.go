@@ -10,7 +10,8 @@ import (
 	"github.com/multiformats/go-multiaddr"
 )
 
-// groupPart is the multiaddr component that precedes a group name.
+// groupPart is the multiaddr component that precedes a group name. The name selects one of several
+// Raft groups that share a listener.
 const groupPart = "/http-path/"
 
 var groupName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,62}$`)

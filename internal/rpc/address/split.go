@@ -36,8 +36,10 @@ func Split(text string) []string {
 	return all
 }
 
-// isPath reports whether s, which contains separators, can be a single path item.
+// isPath reports whether s, although it contains commas or spaces, can be a single list item: a
+// discovery source file:PATH, or the address of a unix socket.
 func isPath(s string) bool {
+	// In a valid address such as file:9490, "file" is a host name.
 	if strings.HasPrefix(s, "file:") && !valid(strings.Fields(s)[0]) {
 		return !strings.ContainsAny(s, ",\"\n")
 	}

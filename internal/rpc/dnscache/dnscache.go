@@ -82,6 +82,7 @@ func (l *Lookups[T]) begin(name string) (running, latest *lookup[T]) {
 	defer l.mu.Unlock()
 	e := l.names[name]
 	if e == nil {
+		// Each new name triggers the eviction of names that are no longer used.
 		maps.DeleteFunc(l.names, func(_ string, e *entry[T]) bool { return e.running == nil && time.Since(e.used) > retention })
 		e = &entry[T]{}
 		l.names[name] = e

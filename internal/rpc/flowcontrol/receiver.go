@@ -20,12 +20,13 @@ import (
 )
 
 const (
-	pieceSize = 16 << 10 // bytes
-	ackFlag   = 1 << 15
+	pieceSize = 16 << 10    // the unit, in bytes, in which the receiver acknowledges data
+	ackFlag   = 1 << 15     // set in a frame header that acknowledges pieces
 	maxFrame  = ackFlag - 1 // reply bytes, or pieces, per frame
 )
 
-// receiver supports one reader and several concurrent writers.
+// receiver is the end of a connection that reads large messages, and acknowledges them piece by
+// piece. It supports one reader and several concurrent writers.
 type receiver struct {
 	net.Conn
 	unacked int // bytes read but not yet acknowledged
@@ -40,7 +41,7 @@ func Receiver(c net.Conn) net.Conn { return &receiver{Conn: c, writing: make(cha
 
 // Read reads the sender's data, and acknowledges each complete piece.
 func (r *receiver) Read(b []byte) (int, error) {
-	n, err := r.Conn.Read(b[:min(len(b), pieceSize*maxFrame)])
+	n, err := r.Conn.Read(b[:min(len(b), pieceSize*maxFrame)]) // so that one frame can acknowledge it all
 	r.unacked += n
 	if pieces := r.unacked / pieceSize; pieces > 0 {
 		r.unacked %= pieceSize
@@ -62,6 +63,7 @@ func (r *receiver) Write(b []byte) (written int, err error) {
 	return written, nil
 }
 
+// writeFrame sends a two-byte header and the reply bytes b in one write.
 func (r *receiver) writeFrame(head uint16, b []byte) error {
 	r.writing <- struct{}{}
 	defer func() { <-r.writing }()

@@ -28,11 +28,13 @@ const (
 
 var errUnsolicitedReplies = errors.New("the peer sent too many unsolicited replies")
 
-// sender supports one reader and one writer concurrently.
+// sender is the end of a connection that writes large messages. It limits the unacknowledged pieces
+// (pieceSize bytes each) to a window. It supports one reader and one writer concurrently.
 type sender struct {
 	net.Conn
-	timeout, delay time.Duration
-	progress       func()
+	timeout  time.Duration // how long the peer may neither accept data nor reply
+	delay    time.Duration // the queueing delay that the data in flight may cause
+	progress func()        // called when pieces of a large message are acknowledged; may be nil
 
 	mu      sync.Mutex
 	changed sync.Cond // signaled after each read, successful or not
@@ -115,7 +117,7 @@ func (s *sender) recordSent(n int, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.inFlight) == 0 {
-		s.minRTT = 0
+		s.minRTT = 0 // onAck measures it anew
 	}
 	s.messageSize = min(s.messageSize+n, maxMessage)
 	for s.partial += n; s.partial >= pieceSize; s.partial -= pieceSize {
@@ -158,7 +160,7 @@ func (s *sender) await(satisfied func() bool) error {
 // during the read.
 func (s *sender) read() error {
 	processing := int64(s.prevMessageSize) // bytes that the peer may be busy processing
-	if len(s.inFlight) == 0 {
+	if len(s.inFlight) == 0 {              // no piece of the current message is still in transit
 		processing += int64(s.messageSize)
 	}
 	timeout := s.timeout + time.Duration(processing)*time.Second/minDiskRate

@@ -30,6 +30,7 @@ func Find(n int) ([]int, error) {
 	var ports []int
 	for tries := 0; len(ports) < n; tries++ {
 		port := firstPort + rand.IntN(endPort-firstPort)
+		// Skip a port that is in use, but give up after as many tries as the range has ports.
 		switch err := reserve(port); {
 		case err == nil:
 			ports = append(ports, port)

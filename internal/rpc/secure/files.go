@@ -23,6 +23,7 @@ type credentials struct {
 // fileVersion identifies one version of a file, by inode, size and modification time.
 type fileVersion struct{ os.FileInfo }
 
+// is reports whether v and other are the same version of a file. Two zero values are the same.
 func (v fileVersion) is(other fileVersion) bool {
 	if v.FileInfo == nil || other.FileInfo == nil {
 		return v == other
@@ -89,6 +90,7 @@ func ReadPEM(name string) ([]byte, error) {
 	return bytes.TrimPrefix(content, []byte("\ufeff")), nil
 }
 
+// loadPair is tls.LoadX509KeyPair, but reads the files with [ReadPEM].
 func loadPair(certFile, keyFile string) (tls.Certificate, error) {
 	cert, err := ReadPEM(certFile)
 	if err != nil {

@@ -77,7 +77,7 @@ func (l *Layer) checkMember(creds *credentials, memberAddr string) error {
 	leaf := creds.certificates[0].Leaf
 	when := time.Now()
 	if when.After(leaf.NotAfter) {
-		when = leaf.NotAfter
+		when = leaf.NotAfter // verify an expired certificate as of its last valid moment
 	}
 	for _, use := range []struct {
 		name  string // the host name to verify, or ""
@@ -149,7 +149,7 @@ const plainReply = "skiff"
 // process's certificate. That error arrives only after the handshake has completed locally.
 func Refused(err error) bool {
 	op, ok := errors.AsType[*net.OpError](err)
-	return ok && op.Op == "remote error"
+	return ok && op.Op == "remote error" // how crypto/tls reports an alert from the peer
 }
 
 // conn is a TLS connection that closes without a close_notify alert, because sending the alert

@@ -28,7 +28,7 @@ func (Transport) dial(ctx context.Context, network, to string) (net.Conn, error)
 	if network == "unix" || err != nil {
 		return d.DialContext(ctx, network, to)
 	}
-	if _, err := netip.ParseAddr(host); err == nil {
+	if _, err := netip.ParseAddr(host); err == nil { // an IP address needs no lookup
 		return d.DialContext(ctx, network, to)
 	}
 	ips, err := lookups[network].Get(ctx, host)

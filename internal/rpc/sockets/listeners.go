@@ -18,9 +18,9 @@ func CloseAll(all []net.Listener) error {
 // listeners is the merged listener that Join returns.
 type listeners struct {
 	all    []net.Listener
-	next   chan accepted
+	next   chan accepted // the results of all listeners, for Accept
 	closed chan struct{}
-	close  func() error
+	close  func() error   // closes all listeners, once
 	wg     sync.WaitGroup // one accept goroutine per listener
 }
 

@@ -20,13 +20,13 @@ type BatchHandler func(ctx context.Context, requests [][]byte, answer func(i int
 // maxBatch limits the size of a batch, so that a burst of requests is spread over several cores.
 const maxBatch = 16
 
-// addToBatch holds a request until the next flushBatch. Like startServing, it waits for a serving
-// slot and for memory.
+// addToBatch collects a request for the BatchHandler, until the next flushBatch. It first waits
+// until Config.MaxServing and the memory budget allow one more request.
 func (c *Conn) addToBatch(f frame) error {
 	if err := c.acquireCapacity(f, len(f.payload)); err != nil {
 		return err
 	}
-	if err := c.reserveID(f, len(f.payload), nil); err != nil {
+	if err := c.reserveID(f, len(f.payload), nil /* cancel */); err != nil {
 		return err
 	}
 	c.batch = append(c.batch, f)

@@ -296,8 +296,9 @@ func (c *Conn) Call(ctx context.Context, method byte, payload []byte) ([]byte, e
 	return o.reply, o.err
 }
 
-// failedCallError returns the error for a call whose connection failed after its request was queued
-// at position: ErrConnLost if the request may have been sent, and otherwise ErrNotSent.
+// failedCallError returns the error for a call whose connection failed after its request was
+// queued: ErrConnLost if the request may have been sent, and otherwise ErrNotSent. position is the
+// offset of the request's last frame in the outgoing byte stream.
 func (c *Conn) failedCallError(position int64) error {
 	if c.queue.mayBeSent(position) {
 		return fmt.Errorf("%w: %w", ErrConnLost, c.Err())
@@ -305,7 +306,8 @@ func (c *Conn) failedCallError(position int64) error {
 	return fmt.Errorf("%w: %w", ErrNotSent, c.Err())
 }
 
-// register allocates a request ID, and adds it to the pending requests.
+// register allocates a request ID, and adds it to the pending requests. The call's reply or error
+// arrives on ch.
 func (c *Conn) register() (id uint64, ch chan outcome, err error) {
 	ch = c.outcomes.Get().(chan outcome)
 	c.mu.Lock()
@@ -338,19 +340,20 @@ func (c *Conn) takePending(id uint64) (ch chan outcome, ok bool) {
 }
 
 // readLoop reads until the connection fails. It must never wait for a write: if both sides did,
-// they would wait forever. It waits only for a slot, and for memory for a small request.
+// they would wait forever. It waits only for one of the Config.MaxServing slots, and for memory for
+// a single-frame request.
 func (c *Conn) readLoop() {
 	in := &inbound{c: c}
 	r := bufio.NewReaderSize(in, readBuffer)
 	for {
 		in.resetFrame()
-		_, err := r.Peek(1)
+		_, err := r.Peek(1) // waits for the next frame to begin
 		in.inFrame = true
 		if err == nil {
 			err = c.readNext(r)
 		}
 		if err != nil || !holdsFrame(r) {
-			c.flushBatch()
+			c.flushBatch() // collected requests must not wait while the next read blocks
 		}
 		if err != nil {
 			c.fail(readError(err))
@@ -391,15 +394,15 @@ func (c *Conn) dispatch(f frame) error {
 			return c.addToBatch(f)
 		}
 		return c.startServing(f, len(f.payload))
-	case frameAsk:
+	case frameAsk: // the peer asks for permission to send a large request
 		size, err := c.announcedSize(f)
 		if err != nil {
 			return err
 		}
 		return c.startServing(f, size)
-	case frameGo:
+	case frameGo: // the peer permits this side's large request
 		c.permit(f.id)
-	case frameLargeReply:
+	case frameLargeReply: // a reply follows in parts
 		return c.expectReply(f)
 	case frameAlive:
 		c.aliveFrames.Add(1)
@@ -424,8 +427,9 @@ func (c *Conn) deliver(id uint64, o outcome) {
 	}
 }
 
-// startServing waits for a slot, and then runs the handler on a worker goroutine. For a small
-// request, it first waits for memory too. size is the size of the request's payload.
+// startServing waits for one of the Config.MaxServing slots, and then runs the handler on a worker
+// goroutine. For a single-frame request, it first waits for memory too. size is the size of the
+// request's payload.
 func (c *Conn) startServing(f frame, size int) error {
 	if err := c.acquireCapacity(f, size); err != nil {
 		return err
@@ -527,8 +531,8 @@ func (c *Conn) cancelServing(id uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch cancel, ok := c.serving[id]; {
-	case !ok:
-	case cancel == nil:
+	case !ok: // not being served, for example already answered
+	case cancel == nil: // the request is in a batch, and has no handler of its own
 		delete(c.serving, id) // tells serveAlone to skip the request
 	default:
 		cancel()
@@ -558,7 +562,7 @@ func (c *Conn) answer(ctx context.Context, request frame, reply []byte, err erro
 	case f.size() > c.cfg.MaxMessage:
 		f = c.errorFrame(request.id, fmt.Errorf("wire: the reply's %d bytes exceed the limit of %d", f.size(), c.cfg.MaxMessage))
 	case len(reply) > maxPayload:
-		f = c.sendLargeReply(ctx, f)
+		f = c.sendLargeReply(ctx, f) // queues all parts but the last, which f now holds
 	}
 	c.releaseID(request.id) // before the last frame, after which the peer may reuse the ID
 	if ctx.Err() == nil {   // otherwise the caller has canceled

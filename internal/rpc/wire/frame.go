@@ -28,14 +28,14 @@ const (
 )
 
 const (
-	lengthSize      = 4
+	lengthSize      = 4     // the length field that starts each frame
 	headerSize      = 1 + 8 // type and id
 	errorHeaderSize = 2 + 4 // code and length of the message
 
 	// maxPayload is the longest payload of a frame. A message with a longer one is sent in parts,
 	// with other frames in between.
 	maxPayload = 64 << 10
-	maxFrame   = headerSize + 1 + maxPayload
+	maxFrame   = headerSize + 1 + maxPayload // the 1 is a request's method byte
 )
 
 // frame is one protocol message, or one part of a large message. doc.go describes the layout.
@@ -48,15 +48,16 @@ type frame struct {
 
 func (t frameType) hasMethod() bool { return t == frameRequest || t == frameAsk }
 
-// size returns the value of the length field.
+// size returns the value of the frame's length field: the number of bytes that follow that field.
 func (f frame) size() int {
 	n := headerSize + len(f.payload)
 	if f.typ.hasMethod() {
-		n++
+		n++ // the method byte
 	}
 	return n
 }
 
+// appendFrame appends the encoding of f to buf.
 func appendFrame(buf []byte, f frame) []byte {
 	buf = binary.BigEndian.AppendUint32(buf, uint32(f.size()))
 	buf = append(buf, byte(f.typ))
@@ -175,6 +176,7 @@ func remoteError(err error, size int) *RemoteError {
 	return &RemoteError{Code: e.Code, Message: clip(e.Message, maxContent)}
 }
 
+// encode returns the payload of an error frame: code, message length, message and detail.
 func (e *RemoteError) encode() []byte {
 	buf := make([]byte, 0, errorHeaderSize+len(e.Message)+len(e.Detail))
 	buf = binary.BigEndian.AppendUint16(buf, e.Code)
@@ -190,7 +192,7 @@ func decodeRemoteError(payload []byte) (*RemoteError, error) {
 		return nil, protocolErrorf("an error frame's payload of %d bytes is too short", len(payload))
 	}
 	code := binary.BigEndian.Uint16(payload)
-	length := binary.BigEndian.Uint32(payload[2:])
+	length := binary.BigEndian.Uint32(payload[2:]) // of the message; follows the code
 	rest := payload[errorHeaderSize:]
 	if int64(length) > int64(len(rest)) {
 		return nil, protocolErrorf("an error frame announces a message of %d bytes and has %d", length, len(rest))

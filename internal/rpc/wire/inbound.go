@@ -25,7 +25,8 @@ func (in *inbound) resetFrame() {
 	in.frameDeadline = time.Time{}
 }
 
-// Read implements io.Reader.
+// Read reads from the connection under the idle timeout or the frame's deadline. While a frame is
+// arriving, it also tells the peer that this side is alive.
 func (in *inbound) Read(p []byte) (int, error) {
 	if err := in.setDeadline(); err != nil {
 		return 0, err
@@ -38,8 +39,9 @@ func (in *inbound) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// setDeadline sets an exact deadline while a frame is arriving. The idle deadline may be up to a
-// quarter too early, so that it need not be moved at each Read.
+// setDeadline sets the read deadline: ReadTimeout for a frame that is arriving, and IdleTimeout
+// between frames. The idle deadline may be up to a quarter too early, so that it need not be moved
+// at each Read.
 func (in *inbound) setDeadline() error {
 	want := in.deadline
 	idle := in.c.cfg.IdleTimeout

@@ -52,8 +52,9 @@ func (c *Conn) announcedSize(f frame) (int, error) {
 	return int(size), nil
 }
 
-// sendRequest queues a request, and returns the queue position of its last frame. The peer cannot
-// have the whole request before that position is written.
+// sendRequest queues a request. For a large request, it first asks the peer for permission, and
+// then queues the payload in parts. position is the offset of the last frame in the outgoing byte
+// stream. The peer cannot have the whole request before that frame is written.
 func (c *Conn) sendRequest(ctx context.Context, f frame) (position int64, err error) {
 	if len(f.payload) <= maxPayload {
 		return c.queue.put(ctx, f)
@@ -79,7 +80,8 @@ func (c *Conn) sendRequest(ctx context.Context, f frame) (position int64, err er
 	return position, err
 }
 
-// sendParts queues a payload in parts, and returns the queue position of the last part.
+// sendParts queues a payload in parts, and returns the offset of the last part in the outgoing byte
+// stream.
 func (c *Conn) sendParts(ctx context.Context, typ frameType, id uint64, payload []byte) (position int64, err error) {
 	for len(payload) > 0 && err == nil {
 		n := min(len(payload), maxPayload)
@@ -103,7 +105,7 @@ func (c *Conn) sendLargeReply(ctx context.Context, f frame) (last frame) {
 	return f
 }
 
-// permit lets sendRequest continue with a large request.
+// permit handles the peer's permission to send a large request: it wakes the waiting sendRequest.
 func (c *Conn) permit(id uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -127,7 +129,8 @@ func (c *Conn) expectReply(f frame) error {
 	return nil
 }
 
-// serveLarge serves a request that has been announced, as soon as there is memory for it.
+// serveLarge handles the peer's announcement of a large request. It reserves size bytes of memory,
+// receives the payload, and serves the request.
 func (c *Conn) serveLarge(ctx context.Context, request frame, size int) {
 	if c.cfg.Budget.Acquire(ctx, size) != nil {
 		c.releaseID(request.id)
@@ -143,8 +146,8 @@ func (c *Conn) serveLarge(ctx context.Context, request frame, size int) {
 	}
 }
 
-// receiveRequest permits a large request, and waits until it is complete. It returns false if the
-// caller has canceled or the connection has failed.
+// receiveRequest permits the peer to send a large request, and waits until all parts have arrived.
+// It returns false if the caller has canceled or the connection has failed.
 func (c *Conn) receiveRequest(ctx context.Context, id uint64, size int) (payload []byte, ok bool) {
 	b := &body{size: size, complete: make(chan struct{})}
 	c.mu.Lock()

@@ -70,7 +70,7 @@ type Identity struct {
 	Term, Index uint64
 }
 
-// Later reports whether i was admitted after other.
+// Later reports whether the node i was admitted to the cluster at a later log position than other.
 func (i Identity) Later(other Identity) bool {
 	return i.Term > other.Term || i.Term == other.Term && i.Index > other.Index
 }
@@ -123,6 +123,7 @@ type Greeting struct {
 
 const greetingLen = 3*8 + 16 + 4*8 // Start and Stickiness; the incarnation and the numbers of Recalled
 
+// append appends the encoded form: seven uint64 values, and then the recalled incarnation.
 func (g Greeting) append(buf []byte) []byte {
 	r := g.Recalled
 	for _, v := range [...]uint64{g.Start.Number, g.Start.Nonce, g.Stickiness, r.Start.Number, r.Start.Nonce, r.Term, r.Index} {
@@ -131,6 +132,7 @@ func (g Greeting) append(buf []byte) []byte {
 	return append(buf, r.Incarnation[:]...)
 }
 
+// readGreeting reads what [Greeting.append] has written, in the same order.
 func readGreeting(r io.Reader) (g Greeting, err error) {
 	var buf [greetingLen]byte
 	if err := readRest(r, buf[:]); err != nil {
@@ -342,7 +344,7 @@ func appendOpening(buf []byte, kindOrRefusal byte, id ClusterID) []byte {
 // readOpening reads the prefix that appendOpening writes. It reads the magic and the version
 // separately first, because a foreign peer may never send the remaining bytes.
 func readOpening(r io.Reader) (kindOrRefusal byte, id ClusterID, err error) {
-	var buf [1 + len(id)]byte
+	var buf [1 + len(id)]byte // holds magic and version first, and then kindOrRefusal and id
 	head := buf[:len(magic)+1]
 	if _, err := io.ReadFull(r, head); err != nil {
 		return 0, id, err
@@ -368,6 +370,7 @@ func appendString(buf []byte, s string) []byte {
 	return append(buf, s...)
 }
 
+// readString reads a uint16 length, and then a string of that many bytes.
 func readString(r io.Reader) (string, error) {
 	var length [2]byte
 	if err := readRest(r, length[:]); err != nil {

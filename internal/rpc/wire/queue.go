@@ -60,8 +60,8 @@ func newSendQueue(done <-chan struct{}, startWriter func()) *sendQueue {
 	}
 }
 
-// put queues a copy of f, and returns the position of its first byte. If the queue is full, senders
-// wait in FIFO order. After an error the frame is not in the queue.
+// put queues a copy of f, and returns the offset of its first byte in the outgoing byte stream. If
+// the queue is full, senders wait in FIFO order. After an error the frame is not in the queue.
 func (q *sendQueue) put(ctx context.Context, f frame) (position int64, err error) {
 	q.mu.Lock()
 	if q.waiting > 0 || !q.fits(f) {
@@ -120,7 +120,8 @@ func (q *sendQueue) fits(f frame) bool {
 	return queued+lengthSize+int64(f.size()) <= maxQueued
 }
 
-// append adds f to the queue, and starts the writer goroutine if needed. Call with mu held.
+// append adds f to the queue, and starts the writer goroutine if needed. It returns the offset of f
+// in the outgoing byte stream. Call with mu held.
 func (q *sendQueue) append(f frame) (position int64, err error) {
 	if q.closed {
 		return 0, errQueueClosed
@@ -187,8 +188,8 @@ func (q *sendQueue) close() {
 	q.closed = true
 }
 
-// mayBeSent reports whether any byte of the frame at the given position may have been sent. The
-// result is final once the queue is closed.
+// mayBeSent reports whether any byte of a frame may have been sent. position is the frame's stream
+// offset, as put has returned it. The result is final once the queue is closed.
 func (q *sendQueue) mayBeSent(position int64) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
