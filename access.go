@@ -161,13 +161,14 @@ func (db *DB) AsToken(ctx context.Context, token string) (*DB, error) {
 	return db.As(access.RoleOfToken(hash)), nil
 }
 
-// checkMayAffectOthers returns an error if the handle comes from As and lacks the admin permission.
-// It guards operations that affect other handles.
+// checkMayAffectOthers returns an error if the handle comes from [DB.As] and lacks the admin
+// permission. It guards Close and SetReadOnly, which affect all handles of the connection.
 func (db *DB) checkMayAffectOthers() error {
 	if !db.hasRole {
 		return nil
 	}
-	_, err := requestRights.send(db.callContext(), db.backend, nil) // reading the table needs the admin permission
+	// Only an admin may read the permission table, so this request serves as the check.
+	_, err := requestRights.send(db.callContext(), db.backend, nil)
 	return err
 }
 
@@ -199,7 +200,7 @@ func (n *Node) grantInitialAdmin() {
 	defer ticker.Stop()
 	grant := []access.Change{{Op: access.Grant, Role: n.options.Administrator, Right: access.Administer}}
 	warned := false
-	for !n.fsm.Rights().On() {
+	for !n.fsm.Rights().On() { // until access control is on
 		if _, err := n.raft.Term(); err == nil { // this node leads, and is ready to serve
 			// The empty caller is the node's own process, which has full access.
 			err := n.database.As("", nil).ChangeRights(n.life.Context, grant)

@@ -58,7 +58,7 @@ func (s *Snapshot) HashRange(ctx context.Context, keys util.Range, trim int, siz
 		return RangeHash{}, s.db.wrap(ctx, "hash", err)
 	}
 	if h.Next != nil {
-		h.Next = s.db.space.Key(h.Next)
+		h.Next = s.db.space.Key(h.Next) // strips the key space prefix
 	}
 	return RangeHash(h), nil
 }
@@ -109,7 +109,7 @@ func (n *Node) viewAt(ctx context.Context, index uint64) (*storage.Snapshot, err
 	if n.fsm.Applied() < index {
 		select {
 		case view := <-reached:
-			if view != nil {
+			if view != nil { // nil: the state machine has passed the index
 				return view, nil
 			}
 		case <-time.After(n.options.RPCTimeout):

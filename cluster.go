@@ -88,8 +88,8 @@ func (c Cluster) Peers(ctx context.Context) ([]MemberStatus, error) {
 	return peers, c.db.wrap(ctx, "list peers", err)
 }
 
-// askPeers returns the members. A client switches to another node if its current node does not list
-// itself as a member yet.
+// askPeers returns the members. If a client's node does not list itself as a member yet, the client
+// switches to a node with a usable member list (FindMembers), and asks again.
 func (db *DB) askPeers(ctx context.Context) ([]MemberStatus, error) {
 	peers, err := requestPeers.send(ctx, db.backend, nil)
 	listsItself := slices.ContainsFunc(peers, func(p MemberStatus) bool { return p.Self })
@@ -178,7 +178,8 @@ type status struct {
 	Contacts map[string]time.Duration
 }
 
-// status returns the node's health. The caller must have registered an operation with n.life.
+// status returns the node's health. The caller must keep the node from closing, for example with
+// n.life.Enter.
 func (n *Node) status() *status {
 	s := &status{Stats: n.Stats(), LastContact: -1}
 	switch lastContact := n.raft.LastContact(); {
@@ -269,7 +270,7 @@ func describePeers(answers []statusAnswer, log *raftlog.Log) []MemberStatus {
 	for i, a := range answers {
 		p := MemberStatus{
 			Address: a.member.Address, Voter: a.member.Voter, Latency: a.latency,
-			LastContact: -1, Lag: -1, LagBytes: -1,
+			LastContact: -1, Lag: -1, LagBytes: -1, // unknown
 		}
 		if a.err != nil {
 			p.setError(a.err)
@@ -373,14 +374,14 @@ func (c Cluster) Backup(ctx context.Context, w io.Writer) (BackupReport, error) 
 	return r, c.db.wrap(ctx, "back up", err)
 }
 
-// backup opens a read view, and copies it to w piece by piece.
+// backup opens a read view (a snapshot of the node's state), and copies it to w piece by piece.
 func (c Cluster) backup(ctx context.Context, w io.Writer) (report BackupReport, err error) {
 	v, err := openView(ctx, c.db.backend, LinearizableReads)
 	if err != nil {
 		return report, err
 	}
 	defer v.Release()
-	stopKeepAlive := keepViewOpen(ctx, v, nil) // w may be slow
+	stopKeepAlive := keepViewOpen(ctx, v, nil) // w may be so slow that the view would time out
 	defer stopKeepAlive()
 	manifest, err := backup.Write(ctx, w, func(ctx context.Context, after []byte) (backup.Piece, error) {
 		if ctx.Err() != nil {

@@ -48,7 +48,7 @@ type DB struct {
 	levels      command.Levels // the feature levels that this version supports
 	commitGoal  *commitGoal    // which replicas a write waits for; nil means a quorum; see WithCommit
 	onApplied   func()         // optional; called once a write is applied, before the wait for its commit level
-	background  bool           // see InBackground
+	background  bool           // writes have low priority; see InBackground
 	lease       leaseProvider  // nil: written keys do not expire; see WithTTL
 	hasRole     bool           // true for handles returned by As
 	owner       backend        // the original backend, unchanged by As; Close closes it
@@ -72,10 +72,10 @@ type handle struct {
 // sharedState is the state shared by all DBs of one node, or of one client.
 type sharedState struct {
 	warn      func(err error, msg string, args ...any)
-	ttlLeases ttlLeasePool // see WithTTL
-	leaks     leakTracker
+	ttlLeases ttlLeasePool // the leases that writes with a TTL share; see WithTTL
+	leaks     leakTracker  // releases leaked iterators, snapshots and transactions
 
-	warnedOfTableIn atomic.Bool // see Tx.warnIgnoredOptions
+	warnedOfTableIn atomic.Bool // the warning about the deprecated Table.In was logged
 }
 
 // newSharedState returns the shared state for a node or client. background must run its argument in
@@ -88,6 +88,8 @@ func newSharedState(warn func(error, string, ...any), background func(func(conte
 	}
 }
 
+// newDB returns a new handle for the application's keys (keyspace.Users). It can be closed
+// independently of the other handles that share s.
 func newDB(b backend, s *sharedState, o Options) *DB {
 	h := &handle{sharedState: s, deadlines: syncutil.NewDeadlines(o.RequestTimeout)}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
@@ -127,7 +129,8 @@ func (db *DB) InBackground() *DB {
 	return &derived
 }
 
-// callContext returns the context for one call.
+// callContext returns the context for a method that takes none: the one set by [DB.WithContext], or
+// else one that expires after RequestTimeout.
 func (db *DB) callContext() context.Context {
 	if db.ctx != nil {
 		return db.ctx
@@ -236,7 +239,8 @@ func (db *DB) Write(batch *leveldb.Batch, wo *opt.WriteOptions) error {
 	return db.write("write", command.Write{Ops: ops})
 }
 
-// opsOf converts a batch, which may be nil, into operations on a key space.
+// opsOf converts a batch, which may be nil, into operations whose keys have the prefix of a key
+// space: the application's, or that of a [DB.Extension].
 func opsOf(batch *leveldb.Batch, space keyspace.Space) ([]command.Op, error) {
 	if batch == nil {
 		return nil, nil
@@ -278,8 +282,8 @@ func (db *DB) write(op string, w command.Write) error {
 }
 
 // propose submits a write with the handle's options, and waits for its result. op names the
-// operation in errors. proposeLeased and proposeWhile each add one option to the write, and then
-// call propose again on a handle without that option.
+// operation in errors. proposeLeased adds the handle's lease to the write, and proposeWhile its
+// [DB.While] conditions. Each then calls propose again on a handle without that option.
 func (db *DB) propose(ctx context.Context, op string, w *session.Write) (session.Receipt, error) {
 	if db.lease != nil {
 		return db.proposeLeased(ctx, op, w)
@@ -302,7 +306,7 @@ func (db *DB) propose(ctx context.Context, op string, w *session.Write) (session
 	w.Background = db.background
 	write := db.backend.Write
 	if db.commitGoal != nil {
-		write = db.writeWithCommit
+		write = db.writeWithCommit // also waits for the replicas that WithCommit requires
 	}
 	receipt, err := write(ctx, w)
 	if err == nil {

@@ -23,7 +23,7 @@ import (
 
 // backend executes the operations of a DB. [local] uses a node in this process, and [remote] a
 // client connection. goleveldb's errors are returned unwrapped. Keys include their key space prefix
-// (package keyspace calls them names). Consistency arguments are byte(Consistency).
+// (keyspace.Space.Name adds it). Consistency arguments are byte(Consistency).
 type backend interface {
 	// Node returns the address of the node that currently serves the requests.
 	Node() string
@@ -38,6 +38,7 @@ type backend interface {
 	// TimeOf returns when a version was written, in Unix microseconds.
 	TimeOf(ctx context.Context, consistency byte, version uint64) (int64, error)
 	Write(ctx context.Context, w *session.Write) (session.Receipt, error)
+	// Resolve returns the result of a write whose outcome was unknown; see [DB.Resolve].
 	Resolve(ctx context.Context, token session.Token) (session.Receipt, error)
 	// LockKey waits until the caller is first in the leader's queue for a key, in which conflicting
 	// transactions take turns to retry. UnlockKey leaves the queue.
@@ -63,17 +64,18 @@ type backend interface {
 
 // watch is a backend's stream of changes to some key ranges. It is not safe for concurrent use.
 type watch interface {
-	// Begin starts the stream after the given position, or at the latest version if fromNow is set.
-	// It returns the starting position.
+	// Begin starts the stream after the given position (a log index and a hash of the history), or
+	// at the latest version if fromNow is set. It returns the starting position.
 	Begin(ctx context.Context, after feed.Position, fromNow bool) (feed.Position, error)
-	// Next blocks until the next commit with changes, or the next progress notification. stale is
-	// [Commit.Stale].
+	// Next blocks until the next commit with changes, or the next progress notification. stale
+	// means that the cluster may have newer changes; see [Commit.Stale].
 	Next(ctx context.Context) (c feed.Commit, stale bool, err error)
 	Close()
 }
 
-// request is a typed RPC that works with both backends. The local backend calls the handler
-// directly. The remote backend sends the method number and the argument to its node.
+// request is a typed RPC that works with both backends. Q is the type of its argument, and R of its
+// reply. The local backend calls the handler directly. The remote backend sends the method number
+// and the argument to its node.
 type request[Q, R any] struct {
 	method  byte
 	handler func(*local, context.Context, Q) (R, error)
@@ -83,7 +85,10 @@ func newRequest[Q, R any](method byte, handler func(*local, context.Context, Q) 
 	return request[Q, R]{method, handler}
 }
 
+// The typed RPCs of a [DB]. Each pairs a method number with the handler for the local backend.
+// NoRequest and NoReply adapt handlers that have no argument, or no result except an error.
 var (
+	// requestReached asks whether a write has reached its commit level; see [DB.WithCommit].
 	requestReached      = newRequest(protocol.MethodReached, (*local).Reached)
 	requestLease        = newRequest(protocol.MethodLease, (*local).Lease)
 	requestLimits       = newRequest(protocol.MethodLimits, protocol.NoRequest((*local).Limits))
@@ -124,6 +129,7 @@ func (l *local) AwaitView(ctx context.Context, consistency byte) (database.View,
 	return l.View(ctx, consistency)
 }
 
+// nodeStats returns [Node.Stats]. Like memberPeers, it is open to every role (access.Any).
 func (l *local) nodeStats(ctx context.Context) (Stats, error) {
 	if err := l.May(ctx, access.Any); err != nil {
 		return Stats{}, err
@@ -152,6 +158,8 @@ func (l *local) admin(ctx context.Context, c membership.Change) error {
 	return l.n.administer(ctx, c)
 }
 
+// call runs a request's handler in this process. It ignores the arguments that only the remote
+// backend needs: the method number, the argument and the reply.
 func (l *local) call(_ context.Context, _ byte, _, _ any, runLocally func(*local) error) error {
 	return runLocally(l)
 }
@@ -160,7 +168,7 @@ func (l *local) as(role string) backend { return &local{Handle: l.As(role), n: l
 
 func (l *local) close() error { return nil } // the node keeps running
 
-// remote implements backend with a client.
+// remote implements backend for a client ([Dial]), which sends each operation to a node.
 type remote struct{ *client.Client }
 
 func (r *remote) View(ctx context.Context, consistency byte) (database.View, error) {
@@ -173,6 +181,8 @@ func (r *remote) AwaitView(ctx context.Context, consistency byte) (database.View
 
 func (r *remote) watch(q protocol.WatchRequest) watch { return r.Watch(q) }
 
+// checksum asks the node to hash its state at a log index. An empty payload, for index 0, selects
+// the current state.
 func (r *remote) checksum(ctx context.Context, index uint64) (sum Checksum, err error) {
 	var payload []byte
 	if index != 0 {
@@ -202,12 +212,13 @@ func (r *remote) close() error {
 // wrappedView wraps a backend's read view, so that its iterators return errors of type [*Error].
 type wrappedView struct{ database.View }
 
-// openView opens a read view whose iterators return errors of type [*Error]. awaitView does the
-// same, but waits while a client has too many open views.
+// openView opens a read view, a snapshot of the node's state, whose iterators return errors of type
+// [*Error].
 func openView(ctx context.Context, b backend, c Consistency) (database.View, error) {
 	return wrapView(b.View(ctx, byte(c)))
 }
 
+// awaitView is like openView, but waits while a client has too many open views.
 func awaitView(ctx context.Context, b backend, c Consistency) (database.View, error) {
 	return wrapView(b.AwaitView(ctx, byte(c)))
 }
@@ -223,6 +234,7 @@ func (v wrappedView) Iterator(ctx func() context.Context, slice *util.Range, ro 
 	return viewIterator{VersionedIterator: v.View.Iterator(ctx, slice, ro), ctx: ctx, node: v.Node()}
 }
 
+// Keys is like Iterator, for callers that need no values.
 func (v wrappedView) Keys(ctx func() context.Context, slice *util.Range, ro *opt.ReadOptions) txn.VersionedIterator {
 	return viewIterator{VersionedIterator: v.View.Keys(ctx, slice, ro), ctx: ctx, node: v.Node()}
 }

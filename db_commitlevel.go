@@ -71,7 +71,7 @@ func (db *DB) WithCommit(c CommitLevel, members ...string) *DB {
 		return &derived
 	}
 	goal := &commitGoal{querySlots: make(chan struct{}, maxCommitQueries), Goal: commitlevel.Goal{All: c == CommitAll}}
-	if c > 0 {
+	if c > 0 { // from CommitZones or CommitRegions
 		goal.Zones = int(c) & zoneMask
 		goal.Regions = int(c) >> regionShift
 	}
@@ -122,14 +122,15 @@ type commitGoal struct {
 // maxCommitQueries is the capacity of commitGoal.querySlots.
 const maxCommitQueries = 16
 
-// writeWithCommit applies a write, and waits until it has reached the handle's commit level.
+// writeWithCommit applies a write, and waits until the replicas that [DB.WithCommit] requires have
+// applied it too.
 func (db *DB) writeWithCommit(ctx context.Context, w *session.Write) (session.Receipt, error) {
 	if err := db.commitGoal.invalid; err != nil {
 		return session.Receipt{}, withCause(ErrRejected, err)
 	}
 	needed, err := db.checkReachable(ctx)
 	switch {
-	case err != nil && w.Token != nil: // an earlier attempt may have been applied
+	case err != nil && w.Token != nil: // a retry (WithToken): an earlier attempt may have been applied
 		return session.Receipt{}, session.UnknownOutcome(*w.Token, err)
 	case errors.Is(err, ErrUnsupported):
 		return session.Receipt{}, err
@@ -169,7 +170,7 @@ func (db *DB) checkReachable(ctx context.Context) (needed []string, err error) {
 	switch {
 	case err != nil || reply.Reached:
 		return reply.Needed, err
-	case reply.Never != "": // waiting cannot help
+	case reply.Never != "": // Never says why waiting cannot help
 		return nil, &CommitError{Missing: reply.Missing, Reason: reply.Never}
 	}
 	return nil, fmt.Errorf("%w: %w", ErrUnreachable, &CommitError{Missing: reply.Missing, Reason: "required for the commit level"})

@@ -119,6 +119,7 @@ func (db *DB) proposeWhile(ctx context.Context, op string, w *session.Write) (se
 	withoutWhile := *db
 	withoutWhile.whileConditions = nil
 	r, err := withoutWhile.propose(ctx, op, write)
+	// conflict.Condition is the index of the condition that failed.
 	conflict := new(session.Conflict)
 	isConflict := errors.Is(err, ErrConflict) && errors.As(err, &conflict)
 	if isConflict && conflict.Condition < len(fencing.Conditions) { // a While condition has failed
@@ -169,6 +170,8 @@ func (db *DB) Append(ctx context.Context, prefix, value []byte) (key []byte, err
 	if err != nil && !errors.Is(err, ErrNotEverywhere) {
 		return nil, err
 	}
+	// Rebuild the key as the state machine has built it, from the log index and the write's
+	// sequence number.
 	return append(slices.Clone(prefix), command.AppendSuffix(r.Version, r.Seq)...), err
 }
 
@@ -206,10 +209,10 @@ func (w *conditionalWrite) add(space keyspace.Space, conditions []Condition) err
 		case c.hasToken:
 			token := session.Token(c.token)
 			w.token = &token
-		case c.condition.Kind == 0:
+		case c.condition.Kind == 0: // the zero Condition
 			return withCause(ErrRejected, errors.New("an empty condition"))
 		default:
-			c.condition.Key = space.Name(c.condition.Key)
+			c.condition.Key = space.Name(c.condition.Key) // adds the key space prefix
 			w.Conditions = append(w.Conditions, c.condition)
 		}
 	}

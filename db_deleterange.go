@@ -66,8 +66,8 @@ func (db *DB) DeleteRange(ctx context.Context, keys *util.Range) (deleted int64,
 	return deleted, err
 }
 
-// writeOverhead returns how many bytes the handle's conditions and lease add to each write. They
-// count towards [Limits.MaxBatchSize].
+// writeOverhead returns how many bytes the handle's [DB.While] conditions and its lease add to each
+// write. They count towards [Limits.MaxBatchSize].
 func (db *DB) writeOverhead() int {
 	var w conditionalWrite
 	_ = w.add(db.space, db.whileConditions) // the write itself reports any error
@@ -96,11 +96,12 @@ func (db *DB) nextDeleteBatch(keys util.Range, size int) (batch *leveldb.Batch, 
 // open a new view on another node. It returns false if the client has too many open views.
 func isNodeLost(err error) bool { return errors.Is(err, ErrViewLost) && !errors.Is(err, ErrRejected) }
 
-// readDeleteBatch is one attempt of nextDeleteBatch.
+// readDeleteBatch is one attempt of nextDeleteBatch: it scans the range, and adds deletions to a
+// batch until size bytes are used up. next is the first key that did not fit, or nil.
 func (db *DB) readDeleteBatch(keys util.Range, size int) (batch *leveldb.Batch, next []byte, err error) {
 	perKey := 16 + len(db.space.Name(nil)) // the batch overhead per key (see Limits), and the key space prefix
 	if db.lease != nil {
-		size /= 2 // each key counts twice; see Lease.DB
+		size /= 2 // a leased write also deletes each key's lease attachment record
 	}
 	it := db.NewKeyIterator(&keys, nil)
 	defer it.Release()

@@ -92,6 +92,7 @@ func (g *leakGuard) stop() {
 	}
 }
 
+// remove unregisters a guarded object. open is false if it was already unregistered.
 func (l *leakTracker) remove(id uint64) (entry leak, open bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

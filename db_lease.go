@@ -91,6 +91,7 @@ func (db *DB) AppendLeased(ctx context.Context, ttl time.Duration, prefix, value
 		db.handle.directWrites.Record(false /* isCommit */, ops)
 		return l, slices.Clone(db.space.Key(granted.Key)), nil
 	}
+	// The grant has only created the lease, so append in a second write.
 	if key, err = l.DB().Append(ctx, prefix, value); err != nil {
 		_ = l.Close(ctx)
 		return nil, nil, err
@@ -99,7 +100,8 @@ func (db *DB) AppendLeased(ctx context.Context, ttl time.Duration, prefix, value
 }
 
 // startKeepAlive returns a Lease for a granted ID, and starts renewing it. sent is when the grant
-// request was sent.
+// request was sent. The lease's context is canceled shortly before the TTL has passed since then,
+// unless a renewal succeeds.
 func (db *DB) startKeepAlive(id uint64, ttl time.Duration, sent time.Time) *Lease {
 	withoutLease := *db
 	withoutLease.lease = nil
@@ -122,9 +124,10 @@ func checkTTL(ttl time.Duration) error {
 	return nil
 }
 
-// grantLease validates the TTL, and asks the leader for a new lease. If ctx comes from
-// [lease.WithFirstCheck], it also reports there whether the appended key is the first with its
-// prefix.
+// grantLease validates the TTL, and asks the leader for a new lease. The request may also append a
+// key; see [DB.AppendLeased]. If ctx comes from [lease.WithFirstCheck], grantLease reports through
+// it whether that key is the first with its prefix. Package lock uses that to acquire a free lock
+// without reading its queue.
 func (db *DB) grantLease(ctx context.Context, req lease.Request) (lease.Lease, error) {
 	if err := checkTTL(req.TTL); err != nil {
 		return lease.Lease{}, err
@@ -135,7 +138,7 @@ func (db *DB) grantLease(ctx context.Context, req lease.Request) (lease.Lease, e
 	if err := db.requireLevel(ctx, command.LevelLeases); err != nil {
 		return lease.Lease{}, db.wrap(ctx, "begin lease", err)
 	}
-	isFirst := lease.FirstCheckOf(ctx)
+	isFirst := lease.FirstCheckOf(ctx) // the caller's result variable, or nil
 	req.Op = lease.Grant
 	req.CheckFirst = isFirst != nil
 	reply, err := requestLease.send(ctx, db.backend, req)
@@ -218,7 +221,8 @@ func (l *Lease) Close(ctx context.Context) error {
 	return err
 }
 
-// leaseProvider supplies the lease to which a handle's writes are attached.
+// leaseProvider supplies the lease to which a handle's writes are attached: one fixed lease
+// ([Lease.DB]), or a lease from a pool that matches a TTL ([DB.WithTTL]).
 type leaseProvider interface {
 	// current returns the lease for a write that starts now.
 	current(ctx context.Context) (id uint64, err error)
@@ -279,7 +283,8 @@ func (db *DB) proposeAttached(ctx context.Context, op string, w *session.Write, 
 	}
 }
 
-// currentLeases returns an attachment for each element of leased, in the same order.
+// currentLeases asks each element's provider for the lease ID to use now. It returns the IDs with
+// their operations, in the order of leased.
 func currentLeases(ctx context.Context, leased []leasedOps) ([]attachment, error) {
 	attachments := make([]attachment, len(leased))
 	for i, l := range leased {
@@ -411,6 +416,7 @@ func (l Leases) All(ctx context.Context) iter.Seq2[LeaseStatus, error] {
 			}
 			var page lease.Reply
 			if err == nil {
+				// The reply is the next page: the leases after lastID.
 				page, err = requestLease.send(ctx, l.db.backend, lease.Request{Op: lease.List, ID: lastID})
 			}
 			if err != nil {
@@ -445,7 +451,8 @@ func (db *DB) WithTTL(ttl time.Duration) *DB {
 	return &derived
 }
 
-// ttlLease is the leaseProvider of WithTTL. It takes its leases from the ttlLeasePool.
+// ttlLease is the leaseProvider of [DB.WithTTL]. For each write, it takes a lease that expires
+// about ttl from now out of the ttlLeasePool.
 type ttlLease struct {
 	db  *DB
 	ttl time.Duration

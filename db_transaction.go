@@ -202,7 +202,8 @@ func (tr *Transaction) Discard() {
 	runtime.KeepAlive(tr)
 }
 
-// transactor adapts a DB to the interfaces of package txn.
+// transactor adapts a DB to the interfaces through which package txn opens views and takes retry
+// locks. committer adds the commit.
 type transactor struct{ db *DB }
 
 func (t transactor) Context() context.Context { return t.db.callContext() }
@@ -217,6 +218,8 @@ const commitOp = "commit"
 
 func (t transactor) Wrap(op string, err error) error { return t.db.wrap(t.db.ctx, op, err) }
 
+// LockKey waits until the caller is first in the leader's queue for a key, in which conflicting
+// transactions take turns to retry. UnlockKey leaves the queue.
 func (t transactor) LockKey(ctx context.Context, key []byte) (id uint64, err error) {
 	return t.db.backend.LockKey(ctx, key)
 }
@@ -330,7 +333,9 @@ type txnRunner struct {
 // grows to about a dozen commits.
 var conflictBackoff = session.RetryPolicy{Wait: 4 * time.Millisecond}
 
-// runTransaction calls r.fn in new transactions until an attempt needs no retry, or ctx is done.
+// runTransaction implements Update and View. It calls r.fn in new transactions until an attempt
+// needs no retry, or ctx is done. After a conflict, the call takes the retry lock: it queues with
+// the other transactions that conflict on the same key.
 func (db *DB) runTransaction(ctx context.Context, r txnRunner) error {
 	r.db = db.WithContext(ctx)
 	r.retryLock = txn.NewRetryLock(transactor{r.db}, &db.handle.hotKeys)
@@ -356,7 +361,7 @@ func (db *DB) runTransaction(ctx context.Context, r txnRunner) error {
 func (r *txnRunner) waitForRetry() bool {
 	failedDespiteLock := r.retryLock.Held()
 	backoffStep := r.retries
-	if r.retryLock.Acquire(r.db.ctx, r.lastErr) {
+	if r.retryLock.Acquire(r.db.ctx, r.lastErr) { // lastErr names the conflicting key
 		if !failedDespiteLock {
 			return true // waiting for the lock replaces the backoff
 		}

@@ -52,12 +52,12 @@ func (db *DB) checkSameCaller(other *DB) error {
 	return nil
 }
 
-// sameRole reports whether two backends of the same node or client have the same role.
+// sameRole reports whether two backends of the same node or client have the same role ([DB.As]).
 func sameRole(a, b backend) bool {
 	switch a := a.(type) {
 	case *local:
 		b, ok := b.(*local)
-		return ok && *a.Handle == *b.Handle
+		return ok && *a.Handle == *b.Handle // a Handle includes the caller's roles
 	case *remote:
 		b, ok := b.(*remote)
 		return ok && a.Client == b.Client // each role has its own Client
@@ -86,7 +86,7 @@ func (o *commitOptions) write(tr *Transaction, ops []command.Op) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	db := tr.writeDB
-	if db == tr.db {
+	if db == tr.db { // the handle that started the transaction
 		if err := tr.txn.Write(ops...); err != nil {
 			return err
 		}
@@ -108,8 +108,8 @@ func (o *commitOptions) write(tr *Transaction, ops []command.Op) error {
 	return nil
 }
 
-// recordOptions records db's lease for the keys of ops, and adds db's conditions and commit level
-// to the commit. The caller holds o.mu.
+// recordOptions records db's lease for the keys of ops, and adds db's [DB.While] conditions and
+// commit level to the commit. The caller holds o.mu.
 func (o *commitOptions) recordOptions(db *DB, ops []command.Op) {
 	if o.leases == nil {
 		o.leases = map[string]leaseProvider{}
@@ -119,7 +119,7 @@ func (o *commitOptions) recordOptions(db *DB, ops []command.Op) {
 		o.leases[string(op.Key)] = db.lease
 	}
 	for _, c := range db.whileConditions {
-		if !o.hasCondition[c.spaceWrite] {
+		if !o.hasCondition[c.spaceWrite] { // this pointer identifies a While condition
 			o.hasCondition[c.spaceWrite] = true
 			o.whileConditions = append(o.whileConditions, c)
 		}
@@ -182,7 +182,8 @@ func (o *commitOptions) groupByLease(ops []command.Op, defaultLease leaseProvide
 	return groups
 }
 
-// committer adapts a DB for one transaction. It adds the transaction's commitOptions to the commit.
+// committer implements txn.Database for one transaction. It adds the leases, conditions and commit
+// level that the transaction has collected ([Tx.WithDB]) to the commit.
 type committer struct {
 	transactor
 	options *commitOptions
@@ -204,7 +205,8 @@ func init() {
 	}
 }
 
-// warnIgnoredOptions logs, once per node or client, that Table.In does not apply an option of db.
+// warnIgnoredOptions logs, once per node or client, that the deprecated Table.In of package table
+// does not apply an option of db, such as its TTL. db is the handle of the named table.
 func (tx *Tx) warnIgnoredOptions(db *DB, table string) {
 	shared := tx.tr.db.handle.sharedState
 	if shared.warnedOfTableIn.Load() {

@@ -76,7 +76,8 @@ type Change struct {
 // cannot detect that a rollback has reused versions for other writes.
 type Cursor string
 
-// cursorAt formats a feed position as a cursor. prefix is the cluster ID followed by a colon.
+// cursorAt formats a position in the change feed as CLUSTER:VERSION or CLUSTER:VERSION:HASH. prefix
+// is the cluster ID followed by a colon. The hash identifies the last write, and is 0 if unknown.
 func cursorAt(prefix string, pos feed.Position) Cursor {
 	const maxPositionLen = 40 // enough for VERSION:HASH
 	text := make([]byte, 0, len(prefix)+maxPositionLen)
@@ -87,8 +88,9 @@ func cursorAt(prefix string, pos feed.Position) Cursor {
 	return Cursor(text)
 }
 
-// position parses the cursor. It returns ErrCursor if the cursor is malformed, belongs to another
-// cluster, or points into a resync snapshot.
+// position parses a cursor of the form CLUSTER:VERSION or CLUSTER:VERSION:HASH. It returns
+// ErrCursor if the cursor is malformed, belongs to another cluster, or points into an unfinished
+// snapshot of [WithResync].
 func (c Cursor) position(cluster wire.ClusterID) (pos feed.Position, err error) {
 	id, rest, hasVersion := strings.Cut(string(c), ":")
 	version, hash, hasHash := strings.Cut(rest, ":")
@@ -123,11 +125,11 @@ type WatchOption func(*watchOptions)
 
 type watchOptions struct {
 	ranges   []*util.Range
-	cursor   Cursor
-	snapshot bool // start with a snapshot; see WithState
-	resync   bool
-	progress time.Duration
-	previous bool
+	cursor   Cursor        // resume after this commit; see After
+	snapshot bool          // start with a snapshot; see WithState
+	resync   bool          // fill gaps in the history with a snapshot; see WithResync
+	progress time.Duration // idle time before a progress notification
+	previous bool          // include the previous values; see WithPrevious
 }
 
 // After resumes a watch after the commit with cursor c. An empty cursor has no effect.
@@ -168,6 +170,7 @@ func (c Cluster) KeepPrevious(ctx context.Context, prefixes ...[]byte) error {
 	return c.db.wrap(ctx, "keep previous values", err)
 }
 
+// The minimum and the default interval of progress notifications; see [ProgressEvery].
 const (
 	minProgress     = 100 * time.Millisecond
 	defaultProgress = 10 * time.Second
@@ -212,7 +215,7 @@ func (db *DB) Watch(ctx context.Context, keys *util.Range, options ...WatchOptio
 		}
 		watchCtx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		defer context.AfterFunc(db.handle.ctx, cancel)()
+		defer context.AfterFunc(db.handle.ctx, cancel)() // closing the DB cancels the watch
 		switch err := w.run(watchCtx); {
 		case err == nil, errors.Is(err, errLoopExited):
 		case ctx.Err() == context.DeadlineExceeded && errors.Is(err, ErrNoLeader):
@@ -234,7 +237,7 @@ type watchLoop struct {
 	options      watchOptions
 	ranges       []util.Range // with the key space prefix
 	yield        func(Commit, error) bool
-	cursorPrefix string // cursor prefix: the cluster ID and a colon
+	cursorPrefix string // the cluster ID and a colon
 	latestTime   int64  // highest commit time so far, in Unix microseconds
 }
 
@@ -268,8 +271,9 @@ func (w *watchLoop) run(ctx context.Context) (err error) {
 	return w.runAfter(ctx, after, fromNow)
 }
 
-// runAfter delivers a progress notification, and then all changes after the given position. If
-// fromNow is set, it starts at the current position instead.
+// runAfter delivers a progress notification (a commit without changes), and then all changes after
+// the given position in the change feed. If fromNow is set, it starts at the current position
+// instead.
 func (w *watchLoop) runAfter(ctx context.Context, after feed.Position, fromNow bool) error {
 	changes, after, err := w.openWatch(ctx, after, fromNow)
 	if err != nil {
@@ -317,7 +321,8 @@ func (w *watchLoop) deliver(c Commit) error {
 	return nil
 }
 
-// toCommit converts a feed commit to the public type.
+// toCommit converts a commit of the internal change feed to the public type, and strips the key
+// space prefix from its keys. stale means that the cluster may have newer changes.
 func (w *watchLoop) toCommit(c feed.Commit, stale bool) Commit {
 	commit := Commit{Version: c.Index, Stale: stale, Cursor: cursorAt(w.cursorPrefix, c.Position())}
 	if len(c.Changes) > 0 {
@@ -340,8 +345,8 @@ func (w *watchLoop) toCommit(c feed.Commit, stale bool) Commit {
 	return commit
 }
 
-// runWithState delivers the initial snapshot, then the changes that were buffered during the
-// snapshot, and then all later changes.
+// runWithState implements [WithState]. It delivers the initial snapshot, then the changes that were
+// buffered during the snapshot, and then all later changes.
 func (w *watchLoop) runWithState(ctx context.Context) error {
 	buffer, err := w.deliverInitialSnapshot(ctx)
 	if err != nil {
@@ -405,7 +410,7 @@ func (w *watchLoop) deliverView(ctx context.Context, restarted bool) (result *ch
 	for i := 0; i < len(w.ranges) && err == nil; i++ {
 		err = w.deliverViewRange(ctx, v, &w.ranges[i], version)
 	}
-	if err == nil {
+	if err == nil { // a progress notification marks the end of the snapshot
 		err = w.deliver(w.toCommit(feed.Commit{Index: start.Index, Hash: start.Hash}, false /* stale */))
 	}
 	if err != nil {
@@ -424,12 +429,10 @@ type changeBuffer struct {
 	cancel context.CancelFunc
 	done   chan struct{}
 
-	// These fields are valid once done is closed. All changes up to position were queued. err is
-	// why the buffer stopped, or nil if it was canceled. overflowed is set if the queue ever ran out of
-	// space.
-	position   feed.Position
-	err        error
-	overflowed bool
+	// These fields are valid once done is closed.
+	position   feed.Position // all changes up to this point in the change feed were queued
+	err        error         // why the buffer stopped; nil if it was canceled
+	overflowed bool          // the queue was full at least once
 }
 
 // bufferChanges starts a goroutine that queues the commits of changes, a watch that has begun at
@@ -555,8 +558,8 @@ func (w *watchLoop) readChunk(it txn.VersionedIterator) (chunk []Change) {
 	return chunk
 }
 
-// deliverChunk delivers a snapshot chunk, and keeps the view open while the caller processes it.
-// readableKey is any prefixed key that the caller has permission to read.
+// deliverChunk delivers a snapshot chunk. While the caller processes it, deliverChunk keeps the
+// view from timing out by reading readableKey, which is any prefixed key that the caller may read.
 func (w *watchLoop) deliverChunk(ctx context.Context, v database.View, chunk Commit, readableKey []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, chunkTimeout)
 	defer cancel()

@@ -75,13 +75,14 @@ type resync struct {
 // complete.
 const maxSlowSnapshots = 3
 
-// checkRestart returns nil if the snapshot may restart after err. Otherwise it returns the error
-// with which the watch fails.
+// checkRestart returns nil if the snapshot may restart after err, a gap in the history. It returns
+// the watch's final error once maxSlowSnapshots snapshots in a row have failed because the caller
+// was too slow: the change buffer overflowed, and the log was truncated meanwhile.
 func (r *resync) checkRestart(err error) error {
 	buffer := r.buffer
 	r.buffer = nil
 	switch {
-	case r.complete():
+	case r.complete(): // the last snapshot has succeeded
 		r.slowSnapshots = 0
 	case buffer != nil && buffer.overflowed && errors.Is(err, ErrCompacted):
 		r.slowSnapshots++
@@ -92,7 +93,9 @@ func (r *resync) checkRestart(err error) error {
 	return nil
 }
 
-// resume continues from the cursor, which may be empty or point into a snapshot.
+// resume starts the watch at the caller's cursor. An empty cursor starts a new snapshot. A cursor
+// from within a snapshot continues that snapshot at its next key. Any other cursor needs no
+// snapshot.
 func (r *resync) resume(ctx context.Context, cluster wire.ClusterID) error {
 	if r.options.cursor == "" {
 		return r.run(ctx)
@@ -125,21 +128,22 @@ func (r *resync) run(ctx context.Context) error {
 	return r.follow(ctx, changes)
 }
 
-// complete reports whether the snapshot has delivered all watched keys.
+// complete reports whether the snapshot has delivered all watched keys, that is, whether its next
+// key is past the last of the sorted ranges.
 func (r *resync) complete() bool {
 	started := r.nextKey != nil
 	return started && bytes.Compare(r.nextKey, r.ranges[len(r.ranges)-1].Limit) >= 0
 }
 
-// advanceSnapshot delivers chunks from one read view, and then the changes that were buffered
-// during that time.
+// advanceSnapshot delivers the next chunks of the snapshot from one read view, and then the changes
+// that were buffered during that time. A large snapshot needs several calls; see maxViewTime.
 func (r *resync) advanceSnapshot(ctx context.Context) error {
 	buffer, err := r.deliverFromNewView(ctx)
 	if err != nil {
 		return err
 	}
 	defer buffer.stop()
-	if r.complete() {
+	if r.complete() { // a progress notification marks the end of the snapshot
 		if err := r.deliver(r.progressNotification()); err != nil {
 			return err
 		}
@@ -182,11 +186,13 @@ func (r *resync) deliverFromNewView(ctx context.Context) (result *changeBuffer, 
 	return buffer, nil
 }
 
-// catchUp delivers the changes to already delivered keys, up to a version.
+// catchUp brings the keys that the snapshot has already delivered up to a version. It delivers
+// their changes from r.position, the point in the change feed that the caller has reached.
 func (r *resync) catchUp(ctx context.Context, version uint64) error {
 	if r.nextKey == nil {
-		return nil
+		return nil // no keys were delivered yet
 	}
+	// Frequent progress notifications let the loop finish even if no watched key has changed.
 	changes := r.db.backend.watch(protocol.WatchRequest{Ranges: r.ranges, Progress: minProgress, Previous: r.options.previous})
 	defer changes.Close()
 	if _, err := changes.Begin(ctx, r.position, false /* fromNow */); err != nil {

@@ -48,7 +48,7 @@ func addressFinder(d Discoverer, ownGroup string) func(context.Context) ([]strin
 	if d == nil {
 		return nil
 	}
-	calling := make(chan struct{}, 1)
+	calling := make(chan struct{}, 1) // allows one call of d at a time
 	return func(ctx context.Context) ([]string, error) {
 		discovered, err := callDiscoverer(ctx, d, calling)
 		var addresses []string
@@ -112,7 +112,7 @@ func (m memberNetwork) Introduce(ctx context.Context, addr string) (intro member
 	pool := rpc.NewClientPool(rpc.ClientConfig{
 		Transport: m.n.options.Transport, Security: m.n.security, Timeout: m.n.options.RPCTimeout, Cause: contextError,
 		ClusterID:      func() wire.ClusterID { return wire.ClusterID{} }, // zero means unknown
-		KnowsOtherNode: func() bool { return true },
+		KnowsOtherNode: func() bool { return true },                       // shortens the wait for an unresponsive node
 	})
 	defer pool.Close()
 	reply, err := pool.Call(ctx, addr, protocol.MethodCluster, protocol.WithDeadline(ctx, nil))
@@ -141,7 +141,7 @@ func (o *Options) resolveBootstrap(addr string) error {
 	initialMembers := len(otherPeers) + 1
 	switch {
 	case len(o.Peers) > 0 && !listedInPeers && canJoin:
-		o.Peers, o.Expect = nil, 0
+		o.Peers, o.Expect = nil, 0 // this node joins
 	case o.Nonvoter && (len(o.Peers) > 0 || o.Expect > 0):
 		return &OptionError{"Nonvoter", "is only for a node that joins a cluster, but this node can bootstrap one; remove Peers and Expect here"}
 	case len(o.Peers) > 0 && o.Expect > 0 && o.Expect != initialMembers:
@@ -150,6 +150,8 @@ func (o *Options) resolveBootstrap(addr string) error {
 	return nil
 }
 
+// validateDiscovery checks Discover and Expect, the number of nodes that must respond before they
+// bootstrap a cluster.
 func (o *Options) validateDiscovery() error {
 	if err := checkDiscoverer(o.Discover, o.TLS); err != nil {
 		return err

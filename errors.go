@@ -333,6 +333,8 @@ func errorBeforeWrite(err error) error {
 // the last attempt's error, which may be nil.
 func gaveUp(reason, last error) error { return session.GaveUp(reason, last) }
 
+// contextError returns why ctx is done. It wraps a custom cause, so that the cause cannot be
+// mistaken for the operation's own result.
 func contextError(ctx context.Context) error { return errs.ContextError(ctx) }
 
 // matchContext makes the *Error in err match both context.Cause(ctx) and ctx.Err(). Exported

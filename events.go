@@ -52,6 +52,7 @@ type Event interface {
 	// Info returns the event's time, node and term.
 	Info() EventInfo
 
+	// stamped returns a copy of the event with the given EventInfo.
 	stamped(EventInfo) Event
 }
 
@@ -323,6 +324,8 @@ func (Damaged) Kind() EventKind          { return KindDamaged }
 func (Repairable) Kind() EventKind       { return KindRepairable }
 func (Repaired) Kind() EventKind         { return KindRepaired }
 
+// Each stamped method returns a copy of its event with the time, the node and the term filled in.
+
 func (e Started) stamped(i EventInfo) Event          { e.EventInfo = i; return e }
 func (e Stopped) stamped(i EventInfo) Event          { e.EventInfo = i; return e }
 func (e Warning) stamped(i EventInfo) Event          { e.EventInfo = i; return e }
@@ -360,9 +363,9 @@ type Subscription struct {
 	// has stopped.
 	C <-chan Event
 
-	c      chan Event
-	kinds  []EventKind
-	missed atomic.Uint64
+	c      chan Event    // the sending side of C
+	kinds  []EventKind   // empty: all kinds
+	missed atomic.Uint64 // events dropped because c was full
 	source *events
 }
 
@@ -385,8 +388,8 @@ type events struct {
 	mu     sync.Mutex
 	subs   []*Subscription
 	queued []Event // emitted before open, and not delivered yet
-	opened bool
-	closed bool
+	opened bool    // the node has started
+	closed bool    // the node has stopped
 }
 
 func (e *events) subscribe(buffer int, kinds []EventKind) *Subscription {

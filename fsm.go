@@ -80,8 +80,8 @@ func (f *fsm) apply(logs []*raft.Log) ([]command.Result, error) {
 	return results, machineError(err)
 }
 
-// Snapshot implements raft.FSM. It only captures the applied index, and copies no data; see
-// snapshotStore.
+// Snapshot implements raft.FSM. The state is already on disk, so Snapshot only captures the applied
+// index, and copies no data; see snapshotStore.
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	if err := f.Failure(); err != nil {
 		return nil, machineError(err)

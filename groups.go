@@ -130,7 +130,8 @@ func (n *Network) Close() error {
 	return nil
 }
 
-// maxOpenFiles returns how many open files a node on a Network may need.
+// maxOpenFiles returns how many open files a node on a Network may need: a fixed number for its log
+// and its member connections, plus the SSTables that goleveldb keeps open.
 func (o *Options) maxOpenFiles() int {
 	return descriptors.PerNode + max(o.StateOptions.OpenFilesCacheCapacity, 0)
 }
@@ -156,7 +157,7 @@ func (n *Network) register(node *Node) error {
 	}
 	n.nodes[node.address] = node
 	_, group := address.SplitGroup(node.address)
-	n.port.Expect(group)
+	n.port.Expect(group) // dialers are told to retry until the node serves
 	return nil
 }
 

@@ -51,9 +51,9 @@ func (e *LevelError) Error() string {
 
 func (e *LevelError) Unwrap() error { return ErrUnsupported }
 
-// requireLevel waits until the cluster has reached a feature level. Every feature that needs a
-// level calls it before writing. The error is a [*LevelError] if some members do not support the
-// level or are unreachable.
+// requireLevel waits until the cluster has reached a feature level, the cluster-wide version. Every
+// feature that needs a level calls it before writing. The error is a [*LevelError] if some members
+// do not support the level or are unreachable.
 func (db *DB) requireLevel(ctx context.Context, level uint64) error {
 	for try := 0; db.handle.knownLevel.Load() < level; try++ {
 		current, behind, err := db.askLevel(ctx, level)
@@ -64,6 +64,7 @@ func (db *DB) requireLevel(ctx context.Context, level uint64) error {
 			db.handle.knownLevel.Store(current)
 			return nil
 		case len(behind) > 0:
+			// db.levels starts at level 1.
 			return &LevelError{Level: level, Since: db.levels[level-1].Since, Current: current, Behind: behind}
 		}
 		// All members support the level, so the leader will raise it soon.
@@ -151,8 +152,9 @@ func (n *Node) levelRaised(level uint64) {
 	n.emit(LevelRaised{Level: level})
 }
 
-// refuseOutdated returns an error if a joining node does not support the cluster's feature level,
-// or if the node is in a group and other members may be too old to connect to it.
+// refuseOutdated checks h, the self-description of a joining node. It returns an error if that node
+// does not support the cluster's feature level. It also does so if the node shares a port as part
+// of a group (see [Network]), and other members may be too old to connect to it.
 func (n *Node) refuseOutdated(h membership.Hello) error {
 	level := n.fsm.Level()
 	if _, group := address.SplitGroup(h.Address); group != "" && level < command.LevelGroups {

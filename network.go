@@ -66,7 +66,8 @@ func (t *TLS) mode() TLSMode {
 	return TLSRequired
 }
 
-// layer loads the certificate files. It returns nil if t is nil.
+// layer loads the certificate files, and returns the layer that secures connections with them. It
+// returns nil if t is nil.
 func (t *TLS) layer() (*secure.Layer, error) {
 	if t == nil {
 		return nil, nil
@@ -110,6 +111,7 @@ func (n *Node) listen(ctx context.Context) (err error) {
 		Observe: n.emitConnection, Warn: n.warn, Logger: n.logger, Cause: contextError,
 	}
 	if network := n.options.Network; network != nil {
+		// The node shares the Network's port and certificate with other nodes.
 		n.security = network.security
 		config.Port = network.port
 		n.warnIfLoopback(network.listenAddr)
@@ -134,6 +136,7 @@ func (o *Options) listen(ctx context.Context, addr string, logger *slog.Logger) 
 		return nil, nil, err
 	}
 	if security != nil {
+		// Identify fails if the other members would reject the certificate for this address.
 		if err := security.Identify(addr); err != nil {
 			return nil, nil, &OptionError{"TLS.CertFile", err.Error()}
 		}
@@ -197,8 +200,8 @@ func (n *Node) watchCertificates() {
 	ticker := time.NewTicker(certificateCheckInterval)
 	defer ticker.Stop()
 	var warned logutil.RepeatFilter
-	for expiry := n.security.Until(); ; {
-		if err := n.security.Check(); err != nil && warned.First(err.Error(), 24*time.Hour) {
+	for expiry := n.security.Until(); ; { // a different expiry means that the certificate was replaced
+		if err := n.security.Check(); err != nil && warned.First(err.Error(), 24*time.Hour) { // once a day
 			n.warn(err, "problem with the TLS certificate")
 		}
 		if current := n.security.Until(); !current.Equal(expiry) {

@@ -60,21 +60,21 @@ type Node struct {
 	member    *membership.Member // bootstraps or joins the cluster, and tracks this node's membership
 	fsm       *fsm
 	snapshots *snapshotStore
-	diskSpace *spaceMonitor
+	diskSpace *spaceMonitor // watches the free disk space
 	security  *secure.Layer // nil without TLS
 	network   *rpc.Endpoint
 	peers     *rpc.Pool        // for requests to other nodes
 	replica   *replica.Replica // routes reads and writes through the leader
 	admin     *admin.Leader    // executes membership and leadership changes
 
-	database *database.Database // Start sets its Parts
-	shared   *sharedState
+	database *database.Database // serves reads, writes and watches; Start sets its Parts
+	shared   *sharedState       // common to all handles from DB
 
 	clusterID           membership.ClusterID
 	weakness            membership.Weakness // keeps the node from leading; see Weaken
 	placementController placement.Controller
-	reporter            *stateReporter
-	readiness           *readiness
+	reporter            *stateReporter // emits StateChanged and NewLeader
+	readiness           *readiness     // emits Ready and NotReady
 	events              events
 	placementChanges    atomic.Uint64        // number of changes made by the placement policy
 	logLimiter          logutil.RepeatFilter // rate-limits repeated log messages
@@ -83,8 +83,8 @@ type Node struct {
 	clientRecheck       chan struct{}  // signaled when clients' credentials may have become invalid
 	wallClock           func() int64   // this machine's wall clock
 	clusterClock        *clock.Cluster // cluster time, used to timestamp commands
-	damage              *damageMonitor
-	repairer            *repairer
+	damage              *damageMonitor // tracks corruption of the state store
+	repairer            *repairer      // replaces a corrupt state store during Start
 }
 
 // New returns a node that other nodes reach at addr. The address is either host:port, such as
@@ -148,6 +148,8 @@ func (n *Node) newDatabase() *database.Database {
 		ClusterID: n.knownClusterID, Members: n.members,
 		MayServeStale: n.mayServeStale, CheckAccessControl: n.requireTLS, Denied: n.logDenied,
 		SlowAfter: n.options.slowAfter(), Slow: n.slowRequests.report,
+		// Answer serves the client requests that concern the node rather than the data, such as
+		// Stats.
 		Answer: func(ctx context.Context, caller *database.Handle, method byte, payload []byte) ([]byte, error) {
 			return clientRequests.Answer(ctx, &local{Handle: caller, n: n}, method, payload)
 		},
@@ -192,7 +194,8 @@ func (n *Node) Start(ctx context.Context) (err error) {
 	return nil
 }
 
-// enterRunning makes the node accept operations, and emits Started.
+// enterRunning makes the node accept operations. Before the first one can start, it emits Started,
+// followed by the events that were queued during startup.
 func (n *Node) enterRunning() {
 	n.life.Run(func() { n.events.open(n.stamp(Started{})) })
 }
@@ -200,6 +203,7 @@ func (n *Node) enterRunning() {
 // start opens and starts the node's components in dependency order. After an error, the caller must
 // close the components that were opened.
 func (n *Node) start(ctx context.Context) error {
+	// Tests can inject a wall clock through ctx, and a hook that changes the request handlers.
 	if wall := clock.From(ctx); wall != nil {
 		n.wallClock = wall
 	}
@@ -279,6 +283,7 @@ func (n *Node) openState(ctx context.Context) (err error) {
 		return err
 	}
 	n.diskSpace = newSpaceMonitor(n)
+	// Show the unapplied entries to the log's observer, n.fence. Replay applies nothing.
 	if err := n.log.Replay(n.fsm.Applied()); err != nil {
 		return err
 	}
@@ -323,8 +328,9 @@ func (n *Node) loadState() error {
 	return nil
 }
 
-// openLog opens the Raft log. The log passes its entries to n.fence, which closes the connections
-// with a process once an entry has admitted a newer process at the same address.
+// openLog opens the Raft log. The log passes its entries to n.fence, which looks for admissions:
+// entries that make a new process the current one at a member's address. The node then closes its
+// connections with the process that was replaced.
 func (n *Node) openLog() (err error) {
 	n.fence = membership.NewFence(func() {
 		if n.network != nil { // nil while Start reads the log

@@ -20,8 +20,9 @@ type stateDamage struct {
 	err       error
 }
 
-// mayClear reports whether the damage can disappear without a repair: a read error can be
-// transient, and an operator can restore a file between two runs.
+// mayClear reports whether the damage can disappear without a repair. A read error can be
+// transient. Damage that an earlier run of the node has recorded may be gone because an operator
+// has restored the file.
 func (d *stateDamage) mayClear() bool {
 	return storage.IsUnreadable(d.err) || errors.Is(d.err, errRecordedDamage)
 }
@@ -75,7 +76,7 @@ func (m *damageMonitor) report(storeName string, err error) {
 	syncutil.Signal(m.found)
 }
 
-// description returns [Stats.Damage].
+// description returns the text of the known damage for [Stats.Damage], or "" if there is none.
 func (m *damageMonitor) description() string {
 	if d := m.current.Load(); d != nil {
 		return d.err.Error()
@@ -88,7 +89,7 @@ func (m *damageMonitor) persist() {
 	err := m.node.volume.Update(func(id *datadir.Identity) {
 		id.DamagedState = ""
 		id.Damage = ""
-		if d := m.current.Load(); d != nil && d.storeName != "" {
+		if d := m.current.Load(); d != nil && d.storeName != "" { // no name: the store did not load
 			id.DamagedState = d.storeName
 			id.Damage = d.err.Error()
 		}
@@ -98,15 +99,16 @@ func (m *damageMonitor) persist() {
 	}
 }
 
-// scrub verifies the tables in the background until the node stops.
+// scrub verifies the state store's SSTables in the background until the node stops.
 func (m *damageMonitor) scrub() {
 	if n := m.node; n.options.ScrubInterval > 0 && !n.options.InMemory {
 		repair.Scrubber{Volume: n.volume, State: n.fsm.Store, Interval: n.options.ScrubInterval}.Run(n.life.Context)
 	}
 }
 
-// run waits for damage, records it in the data directory, and runs recheck and whileDamaged until
-// the damage is gone. It repeats this until the node stops.
+// run waits for damage, and records it in the data directory. Until the damage is gone, it
+// re-verifies the tables (recheck), and avoids leadership and asks for a restart (whileDamaged). It
+// repeats this until the node stops.
 func (m *damageMonitor) run() {
 	for {
 		select {
@@ -121,7 +123,7 @@ func (m *damageMonitor) run() {
 		m.whileDamaged(ctx)
 		cancel()
 		rechecks.Wait()
-		m.persist()
+		m.persist() // clears the record if the damage is gone
 	}
 }
 
@@ -145,8 +147,9 @@ func (m *damageMonitor) recheck(ctx context.Context) {
 	}
 }
 
-// whileDamaged keeps the node from leading, since a damaged leader could send no snapshots, and
-// emits Repairable. It returns when ctx is done or the damage is gone.
+// whileDamaged keeps the node from leading ("weakens" it), since a damaged leader could send no
+// snapshots. It also emits Repairable when a restart would repair the node. It returns when ctx is
+// done or the damage is gone.
 func (m *damageMonitor) whileDamaged(ctx context.Context) {
 	n := m.node
 	var lastTransfer, lastRepairable time.Time

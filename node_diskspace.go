@@ -27,7 +27,7 @@ type spaceMonitor struct {
 func newSpaceMonitor(n *Node) *spaceMonitor {
 	dir := n.stateRoot.Path("")
 	if _, known := n.stateRoot.Free(); !known {
-		dir = ""
+		dir = "" // the node then shares its reserve with no other node
 	}
 	return &spaceMonitor{node: n, share: diskspace.NewShare(dir), belowReserve: make(chan struct{}, 1)}
 }
@@ -37,8 +37,8 @@ func (m *spaceMonitor) close() error {
 	return nil
 }
 
-// report returns the node's free space and reserve. Both are 0 if the free space is unknown, and
-// the reserve is 0 if it is disabled.
+// report returns the node's free disk space, and its reserve: the free space below which the node
+// counts as full. Both are 0 if the free space is unknown, and the reserve is 0 if it is disabled.
 func (m *spaceMonitor) report() diskspace.Report {
 	n := m.node
 	free, known := n.stateRoot.Free()
@@ -47,18 +47,21 @@ func (m *spaceMonitor) report() diskspace.Report {
 	}
 	state := n.fsm.Store()
 	logGrowth, logGrowthWhenFull := n.log.NextGrowth()
+	// Floor is the free space below which the next writes could fail: the log's next growth plus
+	// the unflushed writes. Compaction is the additional space for reclaiming deleted keys.
 	r := diskspace.Report{
 		Free: free, Reserve: diskspace.Reserve(logGrowth, state.DiskUsage()),
 		Floor: diskspace.Floor(logGrowth, state.Unflushed()), Compaction: state.CompactionSpace(),
 	}
 	if configured := n.options.DiskReserve; configured > 0 {
-		// A small reserve must still leave space for deletions. So the floor (the space for the log's
-		// next growth and for unflushed writes) gets at most half of it, and the floor and the space
-		// for compactions together get at most three quarters.
+		// A small reserve must still leave space for deletions. So Floor gets at most half of it,
+		// and Floor and Compaction together get at most three quarters.
 		r.Reserve = configured
 		r.Floor = min(r.Floor, configured/2)
 		r.Compaction = min(r.Compaction, configured*3/4-r.Floor)
 	}
+	// Add the needs of this process's other nodes on the same file system. They in turn count this
+	// node with the floor that it would have on a nearly full disk.
 	floorWhenFull := min(r.Floor, diskspace.Floor(logGrowthWhenFull, state.Unflushed()))
 	return m.share.Total(r, floorWhenFull)
 }
@@ -81,7 +84,8 @@ func (m *spaceMonitor) check() diskspace.Report {
 	return r
 }
 
-// run checks the free space until the node stops.
+// run checks the free space periodically, and truncates the log when the space is below the
+// reserve. It returns when the node stops.
 func (m *spaceMonitor) run() {
 	ctx := m.node.life.Context
 	ticker := time.NewTicker(spaceCheckInterval)

@@ -17,7 +17,7 @@ import (
 
 // Leader returns the address of the leader, or "" if this node knows no leader.
 func (n *Node) Leader() string {
-	if n.life.Begin() != nil {
+	if n.life.Begin() != nil { // the node is not running
 		return ""
 	}
 	defer n.life.Done()
@@ -44,7 +44,7 @@ func (n *Node) TransferLeadership(ctx context.Context, address string) error {
 // serveCampaign starts an election at the request of a leader that transfers its leadership, like
 // Raft's TimeoutNow. The payload is the leader's term.
 func (n *Node) serveCampaign(ctx context.Context, payload []byte) ([]byte, error) {
-	if len(payload) != 8 {
+	if len(payload) != 8 { // one uint64
 		return nil, protocol.ErrMalformed
 	}
 	if n.member.Leaving() {
@@ -86,6 +86,8 @@ func (n *Node) Weaken(ctx context.Context, d time.Duration) error {
 	return n.wrapIfError(ctx, "weaken", n.weaken(ctx, d))
 }
 
+// weaken implements [Node.Weaken]: it keeps this node from leading for the duration d, and
+// transfers its leadership if it leads.
 func (n *Node) weaken(ctx context.Context, d time.Duration) error {
 	ctx, done, err := n.life.Enter(ctx)
 	if err != nil {
@@ -107,7 +109,7 @@ func (n *Node) weaken(ctx context.Context, d time.Duration) error {
 		return fmt.Errorf("%w: there is no other voter", ErrQuorum)
 	}
 	until := time.Now().Add(d)
-	period := n.weakness.Begin(until)
+	period := n.weakness.Begin(until) // identifies this call's period, so that End cancels no later one
 	defer n.reporter.stateChanged()
 	if n.raft.State() == raft.Leader {
 		if err := n.admin.HandOver(ctx); err != nil && n.raft.State() == raft.Leader {
@@ -127,7 +129,7 @@ func (n *Node) awaitMembership(ctx context.Context) error {
 	if n.member.IsMember() {
 		return nil
 	}
-	if !n.member.Waiting() {
+	if !n.member.Waiting() { // a node that waits to be added has no cluster to catch up with
 		if err := n.database.Await(ctx, protocol.LinearizableReads); err != nil {
 			return err
 		}
@@ -138,9 +140,9 @@ func (n *Node) awaitMembership(ctx context.Context) error {
 	return nil
 }
 
-// watchWeakness clears the weakened state at the time until, or when a node other than oldLeader
-// and this node is elected. It returns once period is closed, which means that this period of
-// weakness was canceled or replaced.
+// watchWeakness lets a weakened node (see [Node.Weaken]) lead again at the time until, or when a
+// node other than oldLeader and this node is elected. period is the result of weakness.Begin. It is
+// closed when this period of weakness is canceled or replaced, and watchWeakness then returns.
 func (n *Node) watchWeakness(oldLeader string, until time.Time, period <-chan struct{}) {
 	defer n.reporter.stateChanged()
 	timer := time.NewTimer(time.Until(until))
@@ -162,7 +164,8 @@ func (n *Node) watchWeakness(oldLeader string, until time.Time, period <-chan st
 	}
 }
 
-// weakenMember weakens the node at addr, which may be this node.
+// weakenMember keeps the node at addr, which may be this node, from leading for the duration d; see
+// [Node.Weaken].
 func (n *Node) weakenMember(ctx context.Context, addr string, d time.Duration) (err error) {
 	defer matchContext(ctx, &err)
 	peer, err := address.Canonical(addr)
@@ -182,10 +185,11 @@ func (n *Node) weakenMember(ctx context.Context, addr string, d time.Duration) (
 	return n.wrapIfError(context.Background(), "weaken "+peer, err) // the deferred matchContext handles ctx
 }
 
-// serveWeaken weakens this node at another node's request. The payload is the duration in
-// milliseconds, which is capped so that it cannot overflow a time.Duration.
+// serveWeaken keeps this node from leading, at another node's request; see [Node.Weaken]. The
+// payload is the duration in milliseconds, which is capped so that it cannot overflow a
+// time.Duration.
 func (n *Node) serveWeaken(ctx context.Context, payload []byte) ([]byte, error) {
-	if len(payload) != 8 {
+	if len(payload) != 8 { // one uint64
 		return nil, protocol.ErrMalformed
 	}
 	const maxMilliseconds = 1 << 40 // about 35 years

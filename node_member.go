@@ -68,8 +68,10 @@ func (m memberRaft) Match(peer string) (term, index uint64) {
 	return match.Term, match.Index
 }
 
+// LatestLeader returns the leader with the highest term that has sent this node a request.
 func (m memberRaft) LatestLeader() (leader string, term uint64) { return m.Transport.LatestLeader() }
 
+// ForgetMatch discards the match index of a peer whose data directory has changed.
 func (m memberRaft) ForgetMatch(peer string) { m.Transport.Match.Forget(raft.ServerID(peer)) }
 
 // SetPeerStickiness records a peer's leader stickiness: how long after a leader's request the peer
@@ -108,8 +110,8 @@ func requestHello(ctx context.Context, peers *rpc.Pool, peer, from string) (h me
 	return h, err
 }
 
-// Status asks a peer what it knows about the membership of process, which identifies one run of a
-// node at a member's address.
+// Status asks a peer whether process, which identifies one run of a node at a member's address, is
+// still a member, or was removed or replaced.
 func (m memberNetwork) Status(ctx context.Context, peer string, process membership.Process) (s membership.Status, err error) {
 	err = m.call(ctx, peer, protocol.MethodMember, process, &s)
 	return s, err
@@ -147,6 +149,7 @@ func (m memberNetwork) call(ctx context.Context, peer string, method byte, reque
 	return msgpackutil.Unmarshal(answer, reply)
 }
 
+// RequestJoin asks the leader to add this node to its cluster, or to record its new address.
 func (m memberNetwork) RequestJoin(ctx context.Context, leader string, p membership.JoinRequest) error {
 	return m.n.admin.RequestJoin(ctx, leader, p)
 }
@@ -158,14 +161,22 @@ type memberNode struct {
 }
 
 func (m *memberNode) Warn(err error, msg string, args ...any) { m.n.warn(err, msg, args...) }
+
+// Changed is called when the node starts or stops waiting for its cluster.
 func (m *memberNode) Changed() {
 	m.n.reporter.stateChanged()
 	m.n.readiness.checkSoon()
 }
-func (m *memberNode) Removed()              { m.removedOnce.Do(func() { m.n.emit(Removed{}) }) }
+
+// Removed is called, possibly repeatedly, when the node is no longer a member.
+func (m *memberNode) Removed() { m.removedOnce.Do(func() { m.n.emit(Removed{}) }) }
+
+// Diverged stops the node because, at or before index, it has applied an entry that its cluster
+// does not have.
 func (m *memberNode) Diverged(index uint64) { _ = m.n.stopDiverged(index) }
-func (m *memberNode) Fail(err error)        { m.n.life.Fail(err) }
-func (m *memberNode) Failed() bool          { return m.n.life.Failure() != nil }
+
+func (m *memberNode) Fail(err error) { m.n.life.Fail(err) }
+func (m *memberNode) Failed() bool   { return m.n.life.Failure() != nil }
 
 // refuseSecondCluster returns an error if this node has data from one cluster while its peers are
 // in a different cluster.
@@ -173,7 +184,8 @@ func (n *Node) refuseSecondCluster(ctx context.Context) error {
 	return n.member.Bootstrapper.RefuseSecondCluster(ctx)
 }
 
-// helloNow requests a node's Hello immediately, bypassing the reconnect backoff.
+// helloNow requests a node's Hello, its self-description, immediately. It bypasses the reconnect
+// backoff.
 func (n *Node) helloNow(ctx context.Context, peer string) (membership.Hello, error) {
 	n.network.RetryNow(peer)
 	ctx, cancel := context.WithTimeout(ctx, n.options.RPCTimeout)
@@ -186,10 +198,10 @@ func (n *Node) helloNow(ctx context.Context, peer string) (membership.Hello, err
 }
 
 // permitRaftRequest returns an error if an incoming Raft request must be withheld from raft, or if
-// an outgoing vote request must not be sent. It also stops the node if an AppendEntries request
-// admits another process at this node's address.
+// an outgoing vote request must not be sent. It also stops the node if an AppendEntries request has
+// an entry that replaces this process with another one at the same address.
 func (n *Node) permitRaftRequest(request any) error {
-	ownIdentity := n.member.Identity()
+	ownIdentity := n.member.Identity() // read before Permit, because a detected rollback changes it
 	if err := n.member.Permit(request); err != nil {
 		return err
 	}
@@ -215,8 +227,8 @@ func (n *Node) membershipChanged(changes []statemachine.MemberChange) {
 			n.recheckClients()
 		}
 	}
-	n.network.CloseReplaced()
-	n.member.Applied()
+	n.network.CloseReplaced() // connections with processes that a newer process has replaced
+	n.member.Applied()        // makes the node check whether it is still a member
 }
 
 // recheckClients triggers a check of the connected clients' credentials. The state machine calls
@@ -225,6 +237,7 @@ func (n *Node) recheckClients() {
 	syncutil.Signal(n.clientRecheck)
 }
 
+// membershipEvent converts an applied membership change to its public event.
 func (n *Node) membershipEvent(c statemachine.MemberChange) Event {
 	switch c.Kind {
 	case statemachine.Promoted:
@@ -232,7 +245,7 @@ func (n *Node) membershipEvent(c statemachine.MemberChange) Event {
 	case statemachine.Demoted:
 		return Demoted{Peer: c.Member.Address}
 	case statemachine.Readmitted:
-		admission, _ := n.fsm.Admitted(c.Member.Address)
+		admission, _ := n.fsm.Admitted(c.Member.Address) // the member's current process
 		// An incarnation identifies a data directory. If this node knows another one for the member,
 		// the member has lost its data.
 		hadData := n.member.RollbackDetector.IncarnationChanged(c.Member.Address, admission.Incarnation)

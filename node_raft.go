@@ -131,12 +131,16 @@ func (r raftNode) AskToCampaign(ctx context.Context, voter string, term uint64) 
 	return r.n.replica.Notify(ctx, voter, protocol.MethodCampaign, binary.BigEndian.AppendUint64(nil, term))
 }
 
+// StateChanged is called for each change of raft's state. It emits the event, and triggers a
+// readiness check.
 func (r raftNode) StateChanged(s raft.RaftState) {
 	r.n.reporter.stateChanged(s)
 	r.recordLeaderPresence() // raft reports no leader change when this node steps down
 	r.n.readiness.checkSoon()
 }
 
+// LeaderChanged is called for each change of the leader; "" means that there is none. It emits
+// NewLeader for a new one, and triggers a readiness check.
 func (r raftNode) LeaderChanged(leader string) {
 	r.n.member.Established() // records that the cluster has had a leader
 	r.n.reporter.leaderChanged(leader)
@@ -151,8 +155,9 @@ func (r raftNode) recordLeaderPresence() {
 	r.n.slowRequests.history.Leader(hasLeader)
 }
 
-// Prepare runs on a new leader before it serves. It initializes a new cluster, and fails while this
-// node is a single-node cluster in a split brain.
+// Prepare runs on a new leader before it serves. It gives a new cluster its ID and feature level.
+// To prevent split brain, it fails while this node is its cluster's only member and a second
+// cluster exists.
 func (r raftNode) Prepare(ctx context.Context) error {
 	if r.n.knownClusterID().IsZero() {
 		if err := r.n.initCluster(ctx); err != nil {
@@ -162,13 +167,14 @@ func (r raftNode) Prepare(ctx context.Context) error {
 	return r.n.member.Bootstrapper.MayServeAlone(ctx)
 }
 
+// Leading is called once per term, when this node is ready to serve as the leader.
 func (r raftNode) Leading(term uint64) {
 	r.n.logger.Info("leading", "term", term)
 	r.n.emit(Leading{}) // must precede Ready
 }
 
-// Weaken is called when this leader steps aside by itself. It keeps the node from campaigning for
-// the duration d, or until another node is elected.
+// Weaken is called when this leader steps aside because it cannot replicate. It keeps the node from
+// campaigning for the duration d, or until another node is elected.
 func (r raftNode) Weaken(d time.Duration) {
 	n := r.n
 	until := time.Now().Add(d)
@@ -192,6 +198,7 @@ type raftNetwork struct {
 	maxHeartbeatDelay time.Duration   // how long log entries may delay heartbeats on the same link
 }
 
+// Accept returns the next incoming Raft connection, with the receiving side of flow control.
 func (r raftNetwork) Accept() (net.Conn, error) {
 	c, err := r.network.AcceptRaft()
 	if err != nil {
@@ -280,9 +287,9 @@ func (n *Node) mayTruncate(first uint64) error {
 	return nil
 }
 
-// checkSnapshotConflict applies mayTruncate to an AppendEntries request whose previous entry
-// conflicts with the snapshot at which this node's log starts. Without this check, raft would
-// request earlier entries forever.
+// checkSnapshotConflict refuses an AppendEntries request whose previous entry conflicts with the
+// snapshot at which this node's log starts, because that entry is committed (see mayTruncate).
+// Without this check, raft would request earlier entries forever.
 func (n *Node) checkSnapshotConflict(r *raft.AppendEntriesRequest) error {
 	if r.Term >= n.raft.CurrentTerm() && n.log.ContradictsBase(r.PrevLogEntry, r.PrevLogTerm) {
 		return n.mayTruncate(r.PrevLogEntry)

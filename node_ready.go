@@ -73,7 +73,7 @@ func (r *readiness) report(reason error) {
 	defer r.mu.Unlock()
 	ready := reason == nil && r.ctx.Err() == nil // the node may have stopped since the check
 	if ready || !isLeaderChange(reason) {
-		r.changingSince = time.Time{}
+		r.changingSince = time.Time{} // no leader change is in progress
 	} else if r.changingSince.IsZero() {
 		r.changingSince = time.Now()
 	}
@@ -125,11 +125,11 @@ func (n *Node) WaitReady(ctx context.Context) (err error) {
 		return n.wrap("wait until ready", nil, err)
 	}
 	defer done()
-	var incomplete *incompleteError // the most recent reason, if it is of this type
+	var incomplete *incompleteError // set if the last check found quorum, and this node still catching up
 	doneBeforeCall := ctx.Err() != nil
 	for try := 0; ; try++ {
 		leaderChanged := n.replica.LeaderChanged()
-		if err := n.member.Bootstrapper.Problem(); err != nil {
+		if err := n.member.Bootstrapper.Problem(); err != nil { // waiting cannot make the node a member
 			return n.wrap("wait until ready", nil, err)
 		}
 		_, err := n.replica.TryReadIndex(ctx, replica.ByHeartbeats) // succeeds only if a leader has quorum
@@ -173,7 +173,7 @@ func (n *Node) watchReady() {
 	backoff := initialReadyBackoff
 	for {
 		select {
-		case <-n.readiness.checkDue:
+		case <-n.readiness.checkDue: // signaled by checkSoon
 			backoff = initialReadyBackoff
 		case <-leaderChanged: // also fires when this node becomes ready to lead
 			backoff = initialReadyBackoff
@@ -187,9 +187,11 @@ func (n *Node) watchReady() {
 		leaderChanged = n.replica.LeaderChanged()
 		err := n.readiness.check(n.life.Context)
 		if _, incomplete := errors.AsType[*incompleteError](err); incomplete {
+			// The cluster has quorum, but this node still has to catch up or to be promoted.
 			retry = time.After(n.options.HeartbeatTimeout / 10)
 			n.compareWithLeader(n.life.Context) // a diverged node may never catch up
 		} else if err != nil || !n.compareWithLeader(n.life.Context) {
+			// The node is not ready, or has not yet confirmed that its history matches the leader's.
 			retry = time.After(min(backoff, n.options.HeartbeatTimeout))
 			backoff = min(2*backoff, n.options.HeartbeatTimeout)
 		}
@@ -223,7 +225,7 @@ func (n *Node) compareWithLeader(ctx context.Context) bool {
 // Having a leader implies quorum: raft forgets a leader that sends no heartbeats, and a leader
 // without quorum steps down. ReadyVoters can require more than a quorum.
 func (n *Node) notReadyReason(ctx context.Context) error {
-	if err := n.raft.Hung(); err != nil {
+	if err := n.raft.Hung(); err != nil { // a disk write is stuck
 		return err
 	}
 	if err := n.checkReadyVoters(ctx); err != nil {
@@ -271,7 +273,7 @@ func (n *Node) askReachedVoters(ctx context.Context, leader string) (int, error)
 	if err != nil {
 		return 0, fmt.Errorf("ask %s how many voters it reaches: %w", leader, err)
 	}
-	if len(reply) != 4 {
+	if len(reply) != 4 { // one uint32
 		return 0, fmt.Errorf("%s sent a malformed reply of %d bytes", leader, len(reply))
 	}
 	return int(binary.BigEndian.Uint32(reply)), nil
@@ -286,13 +288,14 @@ func (n *Node) serveReachedVoters(context.Context, []byte) ([]byte, error) {
 // waitingFor explains why this node is not ready. It reports either the catch-up progress, or the
 // nodes that this node is waiting for with their last known errors. It sends no requests.
 func (n *Node) waitingFor() error {
-	if err := n.raft.Hung(); err != nil {
+	if err := n.raft.Hung(); err != nil { // a disk write is stuck
 		return err
 	}
 	if leader := n.leader(); leader != "" && leader != n.address {
 		if progress := n.catchUpProgress(); progress != "" {
 			return fmt.Errorf("catching up with the leader, %s: %s", address.Short(leader), progress)
 		}
+		// The node may take part in Raft, but the leader may not have granted its join request yet.
 		if n.member.Admitted() && n.member.Bootstrapper.Problem() == nil {
 			if err := n.member.Bootstrapper.Incomplete(); err != nil {
 				return err
@@ -315,6 +318,7 @@ func (n *Node) catchUpProgress() string {
 			return fmt.Sprintf("it has received %d of about %d MiB%s", t.Bytes>>20, total>>20, n.readiness.eta.remaining(t.Bytes, total))
 		}
 	}
+	// First is the applied index when the catch-up began, and Last is its target.
 	done := behind.Applied - behind.First
 	total := behind.Last - behind.First
 	return fmt.Sprintf("it has applied %d of %d log entries%s", done, total, n.readiness.eta.remaining(int64(done), int64(total)))

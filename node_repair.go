@@ -22,6 +22,7 @@ const repairBackoff = time.Hour
 // recordedDamage is corruption that an earlier run of the node recorded in the data directory.
 type recordedDamage string
 
+// errRecordedDamage lets errors.Is tell a recordedDamage from corruption found in this run.
 var errRecordedDamage = errors.New("found by an earlier run")
 
 func (d recordedDamage) Error() string   { return string(d) }
@@ -66,7 +67,7 @@ func (r *repairer) loadOrRepair(ctx context.Context) error {
 	if err != nil {
 		n.damage.report(damage.storeName, damage.err)
 		n.warn(err, "the damaged state was not repaired")
-		if !errors.Is(err, repair.ErrNoSource) {
+		if !errors.Is(err, repair.ErrNoSource) { // no backoff if no member was reachable
 			r.retryAt = time.Now().Add(repairBackoff)
 		}
 		if loadErr != nil {
@@ -86,9 +87,9 @@ func (r *repairer) loadOrRepair(ctx context.Context) error {
 	return n.loadState()
 }
 
-// damageAtStart returns the corruption that needs a repair, or nil. loadErr is the result of
-// loadState. Corruption of the log, the vote or the identity is not repaired here, because it
-// requires a readmission.
+// damageAtStart returns the state store's corruption that needs a repair, or nil. loadErr is the
+// result of loadState. Corruption of the log, the vote or the identity is not repaired here: the
+// node may have forgotten votes or entries, so the cluster has to readmit it.
 func (r *repairer) damageAtStart(loadErr error) *stateDamage {
 	n := r.node
 	storeName := "" // stays empty if the state could not be loaded
@@ -114,6 +115,7 @@ func (r *repairer) newRepair() *repair.Repair {
 	n := r.node
 	job := &repair.Repair{
 		Volume: n.volume, Root: n.stateRoot, Log: n.log, StateOptions: n.options.StateOptions, Dial: r.dial,
+		// Load checks that this version can run a state machine on the received copy.
 		Load: func(s *storage.Store) error {
 			_, err := newStateMachine(s, statemachine.Config{Levels: n.options.levels})
 			return err
@@ -134,7 +136,7 @@ func (r *repairer) newRepair() *repair.Repair {
 // dial connects to a member during startup, before this node has its own RPC endpoint.
 func (r *repairer) dial(ctx context.Context, to string) (net.Conn, error) {
 	n := r.node
-	self, err := membership.SelfOf(n.volume.Identity())
+	self, err := membership.SelfOf(n.volume.Identity()) // this node's identity for the handshake
 	if err != nil {
 		return nil, err
 	}

@@ -16,7 +16,8 @@ import (
 
 // serveNode handles a request from another node.
 func (n *Node) serveNode(ctx context.Context, method byte, payload []byte) ([]byte, error) {
-	// MethodCommitted is a long poll, for which Stop does not wait.
+	// MethodCommitted waits until a log index is committed. Stop does not wait for such a long
+	// poll.
 	isLongPoll := method == protocol.MethodCommitted
 	ctx, done, err := n.life.BeginRequest(ctx, isLongPoll)
 	if err != nil {
@@ -36,7 +37,8 @@ func (n *Node) serveNode(ctx context.Context, method byte, payload []byte) ([]by
 }
 
 // nodeRequests maps the methods that other nodes can call to their handlers. [replica.Requests] has
-// the remaining methods.
+// the remaining methods. protocol.Typed adds the msgpack encoding; the other handlers use raw
+// bytes.
 var nodeRequests = protocol.Table[*Node]{
 	protocol.MethodPing:       func(*Node, context.Context, []byte) ([]byte, error) { return nil, nil },
 	protocol.MethodHello:      (*Node).serveHello,
@@ -57,6 +59,8 @@ var nodeRequests = protocol.Table[*Node]{
 	protocol.MethodAdmitted:    protocol.Typed(protocol.NoReply((*Node).serveAdmitted)),
 }
 
+// serveHello returns this node's self-description, such as its version and its cluster. from is
+// empty, or the address of a sender that checks whether this node is in another cluster.
 func (n *Node) serveHello(_ context.Context, from []byte) ([]byte, error) {
 	return protocol.Encode(n.member.Bootstrapper.ServeHello(string(from)), nil)
 }
@@ -72,13 +76,16 @@ func (n *Node) serveHistory(ctx context.Context, r protocol.HistoryRequest) (pro
 	return n.database.History(ctx, r)
 }
 
+// serveClock returns this machine's wall clock, as one input for the cluster time.
 func (n *Node) serveClock(context.Context, []byte) ([]byte, error) {
 	return protocol.EncodeTime(n.wallClock()), nil
 }
 
 func (n *Node) serveStatus(context.Context) (*status, error) { return n.status(), nil }
 
-// serveAdmit runs on the leader, and makes p the current process at its member's address.
+// serveAdmit runs on the leader, and makes p the current process at its member's address. A node
+// needs that after it has lost its disk, for example. The result is a log index and term that the
+// node's log must reach.
 func (n *Node) serveAdmit(ctx context.Context, p membership.Process) (storage.Position, error) {
 	return n.admin.Admit(ctx, p)
 }
@@ -100,6 +107,7 @@ func (n *Node) serveChange(ctx context.Context, c membership.Change) error {
 	return n.admin.Apply(ctx, c)
 }
 
+// serveMemberStatus tells the process p whether it is still a member, or was removed or replaced.
 func (n *Node) serveMemberStatus(ctx context.Context, p membership.Process) (membership.Status, error) {
 	return n.member.StatusOf(ctx, p)
 }
@@ -126,7 +134,7 @@ func (n *Node) clusterView() protocol.ClusterView {
 func (n *Node) newServer() *server.Server {
 	var shared *server.Shared
 	if network := n.options.Network; network != nil {
-		shared = network.memory
+		shared = network.memory // the client memory budget of all nodes on the Network
 	}
 	return server.New(server.Node{
 		Address: n.address, Logger: n.logger, Limits: n.options.limits(), Shared: shared,
@@ -136,7 +144,7 @@ func (n *Node) newServer() *server.Server {
 		},
 		Database: func(c access.Caller) server.Database { return n.database.As(c, &n.database.ClientViews) },
 		// These are closures because Start sets n.replica and n.fsm later.
-		Admits: func(t access.Token) bool {
+		Admits: func(t access.Token) bool { // whether a client with this token may stay connected
 			rights := n.fsm.Rights()
 			// With access control on, a revoked token may stay connected, since its requests are denied.
 			return rights.On() || rights.HasToken(t)
@@ -150,7 +158,8 @@ func (n *Node) newServer() *server.Server {
 }
 
 // maxClientMessage is the size of the largest request or reply. The largest is a watch commit, with
-// the values of one batch plus up to 16 MiB of previous values.
+// the values of one batch plus up to 16 MiB of previous values. A batch may exceed its limit by an
+// eighth; see [DB.Owners].
 const maxClientMessage = maxBatchSizeLimit*9/8 + 20<<20
 
 // clientRequests maps node-level client methods to their handlers. Package database handles the
@@ -185,7 +194,8 @@ func (l *local) serveAdmin(ctx context.Context, c membership.Change) error {
 	return withoutOp(l.admin(ctx, c))
 }
 
-// withoutOp strips the operation from an *Error, because the client adds its own.
+// withoutOp removes the [*Error] wrapper, with its operation name and node address, because the
+// client adds its own. It keeps the sentinel error and the cause.
 func withoutOp(err error) error {
 	e := innerError(err)
 	switch {

@@ -36,7 +36,7 @@ func (n *Node) State() State {
 	if failure := n.life.Failure(); failure != nil {
 		return stateAfter(failure)
 	}
-	if n.life.Begin() != nil {
+	if n.life.Begin() != nil { // the node is not running
 		return StateStopped
 	}
 	defer n.life.Done()
@@ -72,7 +72,7 @@ func stateAfter(failure error) State {
 	if errors.Is(classifyFailure(failure), ErrFailed) {
 		return StateFailed
 	}
-	return StateRemoved
+	return StateRemoved // the node was removed or replaced
 }
 
 // stateReporter emits StateChanged and NewLeader, without duplicates. The StateChanged events form
@@ -100,7 +100,7 @@ func (r *stateReporter) stateChanged(seen ...raft.RaftState) {
 		return // raft reports its first state once it has started
 	}
 	if r.state == "" {
-		r.state = StateStopped
+		r.state = StateStopped // the Old of the first event
 	}
 	for _, s := range append(seen, r.raft.State()) {
 		if old, now := r.state, r.stateOf(s); now != old {

@@ -24,8 +24,8 @@ import (
 // that. It is also safe to exit the process.
 func (n *Node) Stop(ctx context.Context) error {
 	minDeadline := time.Now().Add(minStopWait)
-	switch n.life.BeginStop() {
-	case lifecycle.Created:
+	switch n.life.BeginStop() { // returns the phase before the call
+	case lifecycle.Created: // never started, so there is nothing to close
 		n.life.End(ErrNotRunning)
 		n.events.close(n.stamp(Stopped{}))
 		n.life.Close(nil)
@@ -55,7 +55,7 @@ func (n *Node) stop(ctx context.Context) {
 	}
 	n.prepareToStop(ctx)
 	n.life.Change(lifecycle.HandingOver, lifecycle.Stopping)
-	n.life.Drain(ctx, n.options.RPCTimeout)
+	n.life.Drain(ctx, n.options.RPCTimeout) // lets operations in flight finish
 	err := n.wrapIfError(ctx, "stop", n.close())
 	n.logger.Info("stopped")
 	n.logHandler.Flush(time.Second)
@@ -71,7 +71,7 @@ func (n *Node) prepareToStop(ctx context.Context) {
 	}
 	defer done()
 	if n.options.LeaveOnStop && ctx.Err() == nil && n.member.Admitted() {
-		if n.damage.emittedRepairable.Load() {
+		if n.damage.emittedRepairable.Load() { // the node is probably restarting for a repair
 			n.warn(errors.New("only a member can repair its state"), "stopping without leaving the cluster")
 		} else if left := n.leaveOnStop(ctx); left {
 			return
@@ -137,7 +137,7 @@ func (n *Node) close() error {
 	n.quiesce()
 	var errs []error
 	for _, part := range []struct {
-		name   string
+		name   string // appears in the error of Stop if this step hangs
 		exists bool
 		close  func() error
 	}{
@@ -173,7 +173,7 @@ func (n *Node) quiesce() {
 	n.life.Tasks.Wait()
 }
 
-// reportFailure emits the events of a failure.
+// reportFailure emits the events of a failure, an error for which the node stops itself.
 func (n *Node) reportFailure(err error) {
 	if !errors.Is(err, ErrNodeRemoved) { // reported by the Removed event
 		n.emit(Warning{Err: classifyFailure(err)}) // must precede StateChanged
@@ -213,7 +213,8 @@ func (n *Node) watchFailure() {
 	case <-n.life.Context.Done():
 	}
 	select {
-	case <-n.raft.Muted(): // quiesce would block, because raft's callers wait until it shuts down
+	case <-n.raft.Muted():
+		// raft has lost a goroutine, so its callers wait until it shuts down. quiesce would block.
 	default:
 		if n.life.Failure() == nil {
 			return // a normal Stop, which shuts down Raft itself

@@ -21,8 +21,8 @@ type CheckReport struct {
 
 	Format      int      `json:"format"` // if below 3, the next start upgrades the directory
 	Address     string   `json:"address"`
-	ClusterID   string   `json:"cluster_id"` // hexadecimal; empty while not known
-	Incarnation string   `json:"incarnation"`
+	ClusterID   string   `json:"cluster_id"`  // hexadecimal; empty while not known
+	Incarnation string   `json:"incarnation"` // random ID of the directory; new after a wipe
 	LogStore    LogStore `json:"log_store"`
 
 	Term          uint64 `json:"term"`
@@ -154,6 +154,7 @@ func Recover(ctx context.Context, dir string) (RecoverReport, error) {
 	return recoverReport(dir, address, recovery), nil
 }
 
+// recoverReport converts the recovery plan that the data directory has recorded to the public type.
 func recoverReport(dir, address string, recovery datadir.Recovery) RecoverReport {
 	return RecoverReport{
 		Dir: dir, Address: address,

@@ -40,7 +40,7 @@ const (
 	maxReadSetLimit   = 32 << 20
 	minClientMemory   = 16 << 20
 	minTimeout        = 10 * time.Millisecond
-	minViewTimeout    = 3 * client.RenewView
+	minViewTimeout    = 3 * client.RenewView // three keep-alive intervals of a client's read view
 )
 
 // Options configures a [Node]. Dir (or InMemory) is required. A cluster of more than one node also
@@ -627,6 +627,9 @@ func (o *Options) validateSizes() error {
 	return nil
 }
 
+// retention returns how much of the Raft log is kept after a snapshot, and after how much growth
+// the next snapshot is due. A hold protects the entries that a follower needs after a snapshot
+// transfer, and must outlast a stalled transfer.
 func (o *Options) retention() raftlog.Retention {
 	return raftlog.Retention{Entries: o.TrailingLogs, Time: o.TrailingTime, Bytes: o.TrailingBytes, Grown: o.SnapshotBytes, HoldTimeout: 2 * snapshot.StallTimeout}
 }

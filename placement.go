@@ -145,7 +145,7 @@ func decodePlacement(encoded []byte) (p Placement, err error) {
 func (c Cluster) PlacementPlan(ctx context.Context) (PlacementPlan, error) {
 	for try := 0; ; try++ {
 		// This read also makes a client fail over if its node has no leader.
-		if p, err := c.Placement(ctx); err != nil || p.Voters == 0 {
+		if p, err := c.Placement(ctx); err != nil || p.Voters == 0 { // 0: no policy is set
 			return PlacementPlan{}, err
 		}
 		peers, err := c.Peers(ctx)
@@ -162,8 +162,9 @@ func (c Cluster) PlacementPlan(ctx context.Context) (PlacementPlan, error) {
 	}
 }
 
-// addUnresponsive adds members to Waiting that did not respond to the status request, unless the
-// leader's plan already lists them.
+// addUnresponsive adds members to Waiting that did not respond to the status request (their Stats
+// are nil), unless the leader's plan already lists them. An entry about a member starts with its
+// address.
 func (p *PlacementPlan) addUnresponsive(peers []MemberStatus) {
 	for _, m := range peers {
 		isAboutMember := func(entry string) bool { return strings.HasPrefix(entry, m.Address+" ") }
@@ -238,13 +239,16 @@ func (n *Node) reportPlacement(c placement.Change) {
 const pendingVotersKey = "newcomers"
 
 // pendingVoters reads the members that are waiting for promotion to voter from this node's local
-// state. The result maps each address to the log index of that member's admission.
+// state. The result maps each address to the index of the log entry that admitted the member's
+// process to the cluster.
 func (n *Node) pendingVoters() map[string]uint64 {
 	stored, _, err := n.fsm.Get(keyspace.Extension(placementExtension).Name([]byte(pendingVotersKey)), nil)
 	return n.decodePendingVoters(stored, err)
 }
 
-// updatePendingVoters changes the list of pending voters in a transaction.
+// updatePendingVoters changes the replicated list of members that are waiting for promotion to
+// voter, in a transaction. change edits the map, which is keyed by address, and may be called again
+// after a conflict.
 func (n *Node) updatePendingVoters(ctx context.Context, change func(pending map[string]uint64)) error {
 	return n.DB().Extension(placementExtension).Update(ctx, func(tx *Tx) error {
 		stored, err := tx.Get([]byte(pendingVotersKey))
@@ -261,8 +265,9 @@ func (n *Node) updatePendingVoters(ctx context.Context, change func(pending map[
 	})
 }
 
-// decodePendingVoters decodes the result of reading the list. A missing or unreadable list counts
-// as empty. The result is never nil.
+// decodePendingVoters decodes the stored list of members that are waiting for promotion to voter.
+// err is the error from reading it. A missing or unreadable list counts as empty. The result is
+// never nil.
 func (n *Node) decodePendingVoters(stored []byte, err error) map[string]uint64 {
 	var pending map[string]uint64
 	if err == nil {

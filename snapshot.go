@@ -116,8 +116,10 @@ func (m markerSnapshot) Persist(to raft.SnapshotSink) error {
 // Release implements raft.FSMSnapshot; there is nothing to release.
 func (markerSnapshot) Release() {}
 
-// snapshotSink implements raft.SnapshotSink. raft uses it in two ways: Persist sets the marker and
-// writes nothing, and a snapshot transfer writes its token.
+// snapshotSink implements raft.SnapshotSink. raft uses it in two ways. For a local snapshot,
+// Persist stores the marker (index, term and configuration) in the state store, and writes nothing
+// to the sink. For a received snapshot, raft writes only its token: a short ID of the data, which
+// has arrived on a separate connection.
 type snapshotSink struct {
 	store  *snapshotStore
 	id     string
@@ -135,6 +137,7 @@ func (s *snapshotStore) Create(_ raft.SnapshotVersion, index, term uint64, c raf
 
 func (s *snapshotSink) ID() string { return s.id }
 
+// Write buffers the token of a received snapshot. It refuses anything larger than a token.
 func (s *snapshotSink) Write(b []byte) (int, error) {
 	if s.token.Len()+len(b) > consensus.MaxToken {
 		return 0, errors.New("raft must carry the token of a snapshot, not data")
@@ -154,10 +157,11 @@ func (s *snapshotSink) Close() error {
 
 func (s *snapshotSink) Cancel() error { return nil }
 
-// List implements raft.SnapshotStore. It returns the marker of the current state.
+// List implements raft.SnapshotStore. It returns at most one snapshot: the marker in the state
+// store, which records up to which log entry the state is durable.
 func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 	m, err := s.machine.Store().Marker()
-	if err != nil || m.Index == 0 {
+	if err != nil || m.Index == 0 { // 0: no snapshot was taken yet
 		return nil, err
 	}
 	meta, err := snapshotMeta(fmt.Sprintf("%d-%d", m.Term, m.Index), m)
@@ -215,11 +219,13 @@ func (outgoingSnapshot) Read([]byte) (int, error) {
 	return 0, errors.New("only skiff's own transport sends a snapshot")
 }
 
-// TakeHold implements consensus.Snapshot.
+// TakeHold implements consensus.Snapshot. It hands over the hold that keeps the log entries after
+// the snapshot from being truncated. The caller must release the hold.
 func (o outgoingSnapshot) TakeHold() consensus.Hold { return o.Outgoing.TakeHold() }
 
-// restore replaces the state with a received snapshot. raft calls it on its FSM goroutine, while
-// its main goroutine waits.
+// restore replaces the state with a received snapshot. r yields only the snapshot's token, the ID
+// of data that has already arrived. raft calls restore on its FSM goroutine, while its main
+// goroutine waits.
 func (s *snapshotStore) restore(r io.Reader) error {
 	token, err := io.ReadAll(io.LimitReader(r, consensus.MaxToken+1))
 	if err != nil {

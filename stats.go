@@ -140,7 +140,7 @@ func viewStatsOf(d *database.Database) (s ViewStats) {
 
 // Term returns the current Raft term, or 0 if the node is not running.
 func (n *Node) Term() uint64 {
-	if n.life.Begin() != nil {
+	if n.life.Begin() != nil { // the node is not running
 		return 0
 	}
 	defer n.life.Done()
@@ -164,7 +164,7 @@ func (n *Node) Stats() Stats {
 		Placed:  n.placementChanges.Load(),
 		Version: Version, GoVersion: goVersion(), Uptime: n.life.Uptime(),
 	}
-	if n.life.Begin() != nil {
+	if n.life.Begin() != nil { // the node is not running
 		return s
 	}
 	defer n.life.Done()
@@ -315,7 +315,7 @@ type Histogram struct {
 func (n *Node) Latencies() Latencies {
 	l := Latencies{Writes: histogramOf(&n.database.Counters.WriteTimes.Histogram), Reads: histogramOf(&n.database.Counters.ReadTimes.Histogram)}
 	syncs := new(latency.Histogram)
-	if n.life.Begin() == nil {
+	if n.life.Begin() == nil { // the node is running
 		defer n.life.Done()
 		syncs = n.log.SyncLatency()
 	}

@@ -9,7 +9,8 @@ import (
 	"github.com/multiformats/go-multiaddr"
 )
 
-// noNetwork is a [skiff.Transport] that neither makes nor accepts connections.
+// noNetwork is a [skiff.Transport] that neither makes nor accepts connections. Restore uses it for
+// the temporary node that it starts on the restored data.
 type noNetwork struct{}
 
 var errNoNetwork = errors.New("a node that is being restored has no network")
@@ -22,7 +23,7 @@ func (noNetwork) Listen(_ context.Context, address multiaddr.Multiaddr) (net.Lis
 	return &idleListener{address: address.String(), closed: make(chan struct{})}, nil
 }
 
-// idleListener is a listener whose Accept blocks until Close.
+// idleListener is a listener whose Accept blocks until Close. It is also its own net.Addr.
 type idleListener struct {
 	address string
 	once    sync.Once

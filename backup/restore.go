@@ -47,6 +47,8 @@ func Restore(ctx context.Context, r io.Reader, address, dir string) (RestoreRepo
 	return report, wrap("restore "+dir, err)
 }
 
+// restore implements [Restore]. It builds the data directory in a staging directory next to dir,
+// and renames it to dir as the last step.
 func restore(ctx context.Context, r io.Reader, addr, dir string) (report RestoreReport, err error) {
 	addr, err = address.Canonical(addr)
 	if err != nil {
@@ -75,8 +77,10 @@ func restore(ctx context.Context, r io.Reader, addr, dir string) (report Restore
 	return report, stage.finish()
 }
 
-// detach pauses the restored cluster's links and mirrors, and keeps link partners from mistaking it
-// for the original cluster. It starts a temporary node without a network for that.
+// detach disconnects the restored data from the original cluster's replication. It pauses links
+// (active-active replication) and mirrors (asynchronous replicas), and keeps link partners from
+// mistaking the new cluster for the original one. It starts a temporary node without a network for
+// that.
 func (r *RestoreReport) detach(ctx context.Context, dir string) (err error) {
 	node, err := skiff.New(r.Address, skiff.Options{
 		Dir: dir, Transport: noNetwork{}, Logger: slog.New(slog.DiscardHandler),
@@ -101,7 +105,8 @@ func (r *RestoreReport) detach(ctx context.Context, dir string) (err error) {
 	return r.pauseMirrors(ctx, node.DB())
 }
 
-// pauseMirrors pauses all mirrors that are not paused yet, and lists them in the report.
+// pauseMirrors pauses all mirrors (asynchronous replication; see package mirror) that are not
+// paused yet, and lists them in the report.
 func (r *RestoreReport) pauseMirrors(ctx context.Context, db *skiff.DB) error {
 	mirrors, err := mirror.List(ctx, db)
 	if err != nil {
@@ -112,7 +117,7 @@ func (r *RestoreReport) pauseMirrors(ctx context.Context, db *skiff.DB) error {
 			continue
 		}
 		m.Paused = true
-		if err := mirror.Add(ctx, db, m); err != nil {
+		if err := mirror.Add(ctx, db, m); err != nil { // replaces the mirror's settings
 			return err
 		}
 		r.Mirrors = append(r.Mirrors, m.Name)

@@ -61,7 +61,7 @@ func openStaging(dir string) (*staging, error) {
 // the final rename: it replaces the target with an empty directory of the same owner and mode. So a
 // mount point or a missing permission fails now, and not after hours of restoring.
 func (s *staging) prepare() error {
-	if err := os.RemoveAll(s.dataDir()); err != nil || s.oldTarget == nil {
+	if err := os.RemoveAll(s.dataDir()); err != nil || s.oldTarget == nil { // nil: no target to replace
 		return err
 	}
 	datadir.GiveTo(s.path, s.oldTarget) // the data inherits the owner of the target

@@ -26,7 +26,7 @@ type Cache struct {
 	mu      sync.RWMutex
 	values  map[string]string
 	version uint64
-	current time.Time     // see Status.Current
+	current time.Time     // when the cache was last known to contain all earlier writes
 	changed chan struct{} // closed when version or err changes
 	err     error         // why the watch has stopped
 }
@@ -52,7 +52,7 @@ func Open(ctx context.Context, db *skiff.DB, keys *util.Range) (*Cache, error) {
 		defer close(c.done)
 		c.setErr(c.follow(watching, db, keys))
 	}()
-	if err := c.Wait(ctx, 1); err != nil {
+	if err := c.Wait(ctx, 1); err != nil { // the version is 0 until the first snapshot is loaded
 		c.Close()
 		return nil, err
 	}
@@ -130,11 +130,11 @@ func (c *Cache) follow(ctx context.Context, db *skiff.DB, keys *util.Range) erro
 		if commit.Covers != nil && bytes.Equal(commit.Covers.Start, keys.Start) { // a snapshot starts or restarts
 			snapshot = map[string]string{}
 		}
-		if commit.Copy {
+		if commit.Copy { // part of a snapshot that is still incomplete
 			apply(snapshot, commit.Changes)
 			continue
 		}
-		if snapshot == nil {
+		if snapshot == nil { // otherwise this commit completes a snapshot, which keeps the earlier time
 			freshAsOf = time.Now()
 		}
 		c.update(commit, snapshot, freshAsOf)

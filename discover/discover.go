@@ -52,6 +52,7 @@ func From(source string) (skiff.Discoverer, error) {
 	case "srv":
 		return srv{name, group}, nil
 	}
+	// The remaining kind is mdns.
 	if !validName.MatchString(name) {
 		return nil, fmt.Errorf("%q cannot be announced: a name has up to 63 letters, digits, '-', '_' and '.'", name)
 	}

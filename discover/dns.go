@@ -29,7 +29,8 @@ var (
 	})
 )
 
-// hosts finds all IP addresses of a host.
+// hosts is the source dns:HOST:PORT, which finds all IP addresses of a host. group is "", or the
+// suffix "/NAME" that selects a Raft group on that port; see [skiff.Network].
 type hosts struct{ host, port, group string }
 
 func newDNS(hostPort, group string) (skiff.Discoverer, error) {
@@ -54,7 +55,8 @@ func (d hosts) Discover(ctx context.Context) ([]string, error) {
 // errIPAddresses means that a source returns IP addresses, which the certificates do not match.
 var errIPAddresses = errors.New("the source returns IP addresses, but certificates contain host names: set MemberName (--tls-member-name) to a name that all members' certificates have, or use an srv source")
 
-// CheckTLS is called by package skiff, see [skiff.Discoverer].
+// CheckTLS refuses TLS without MemberName, because certificates do not contain the discovered IP
+// addresses. Package skiff calls it; see [skiff.Discoverer].
 func (d hosts) CheckTLS(t *skiff.TLS) error {
 	if t != nil && t.MemberName == "" {
 		return fmt.Errorf("dns:%s:%s with TLS: %w", d.host, d.port, errIPAddresses)
@@ -62,7 +64,8 @@ func (d hosts) CheckTLS(t *skiff.TLS) error {
 	return nil
 }
 
-// srv finds the hosts and ports in SRV records.
+// srv is the source srv:NAME, which finds the hosts and ports in SRV records. group is "", or the
+// suffix "/NAME" that selects a Raft group.
 type srv struct{ name, group string }
 
 // Discover implements skiff.Discoverer.

@@ -46,10 +46,12 @@ var discardLog = log.New(io.Discard, "", 0)
 // errNoMulticast means that no network interface has multicast.
 var errNoMulticast = errors.New("no network interface allows multicast")
 
-// multicast finds the nodes in the local network that announce a name.
+// multicast is the source mdns:NAME, which finds the nodes in the local network that announce a
+// name. group is "", or the suffix "/NAME" that selects a Raft group.
 type multicast struct{ name, group string }
 
-// CheckTLS is called by package skiff, see [skiff.Discoverer].
+// CheckTLS requires TLS with MemberName and without AllowPlain. Package skiff calls it; see
+// [skiff.Discoverer].
 func (m multicast) CheckTLS(t *skiff.TLS) error {
 	switch {
 	case t == nil || t.AllowPlain:
@@ -236,7 +238,7 @@ func Announce(ctx context.Context, name, addr string) error {
 		if err == nil {
 			err = a.update(ifaces)
 		}
-		if err != nil && firstRound {
+		if err != nil && firstRound { // later errors are retried at the next tick
 			return fmt.Errorf("announce %s: %w", name, err)
 		}
 		select {
@@ -247,6 +249,7 @@ func Announce(ctx context.Context, name, addr string) error {
 	}
 }
 
+// portOf returns the TCP port of a node address in any form that [skiff.New] accepts.
 func portOf(addr string) (int, error) {
 	canonical, err := address.Canonical(addr)
 	if err != nil {
