@@ -59,7 +59,7 @@ func (c *Client) findNode(ctx context.Context) (addrs []string, found int, answe
 		if ctx.Err() != nil || !retryMayHelp || time.Since(begun) >= c.config.WaitTimeout {
 			return nil, 0, answer, err
 		}
-		if stop := c.retry.Pause(ctx, try, nil); stop != nil {
+		if stop := c.retry.Pause(ctx, try, nil /* wake */); stop != nil {
 			return nil, 0, answer, fmt.Errorf("%w; last attempt: %w", stop, err)
 		}
 	}

@@ -163,7 +163,8 @@ func (it *iterator) setPage(s scanResult, r util.Range, backward bool) bool {
 // moveTo moves to a pair of the current page, and returns true.
 func (it *iterator) moveTo(pos int) bool {
 	it.view.renewIfDue()
-	it.pos, it.state = pos, onPair
+	it.pos = pos
+	it.state = onPair
 	return true
 }
 
@@ -171,7 +172,8 @@ func (it *iterator) moveTo(pos int) bool {
 // returns false.
 func (it *iterator) moveOutside(to iteratorPosition) bool {
 	it.cancelPrefetch()
-	it.page, it.state = nil, to
+	it.page = nil
+	it.state = to
 	return false
 }
 

@@ -31,9 +31,9 @@ func (c *Client) followMembers() {
 	var lastUses uint64 // the connection pool's usage count after the last refresh
 	interval := FollowEvery/2 + rand.N(FollowEvery/2)
 	var lastDiscovery time.Time // time of the last rediscover
-	// failures sets the backoff. unanswered counts consecutive failed requests: once it reaches the
-	// number of known nodes, the client discovers new addresses.
-	for failures, unanswered := 0, 0; ; {
+	failovers := 0              // failovers since the last successful refresh; sets the backoff
+	unanswered := 0             // consecutive failed requests; one per known node starts a discovery
+	for {
 		wait := interval
 		if c.cluster.get().IsZero() {
 			wait = bootstrapInterval
@@ -61,14 +61,14 @@ func (c *Client) followMembers() {
 		unresponsive := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, wire.ErrConnLost)
 		switch {
 		case err == nil && c.updateMembers(view):
-			failures = 0
+			failovers = 0
 		case err == nil: // a node of another cluster, dialled before the ID was known
 			c.peers.HangUp(node)
 			c.failOver(node)
 		case c.ctx.Err() == nil && unresponsive:
 			c.failOver(node) // also triggers a refresh at the next node
-			_ = session.RetryPolicy{Wait: c.retry.Wait}.Pause(c.ctx, failures, nil)
-			failures++
+			_ = session.RetryPolicy{Wait: c.retry.Wait}.Pause(c.ctx, failovers, nil /* wake */)
+			failovers++
 		}
 		lastUses = c.peers.Uses()
 	}

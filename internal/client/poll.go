@@ -129,16 +129,18 @@ func (p *sharedPoll) takeUnsent() (r protocol.PollRequest) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	n := min(len(p.unsent.IDs), maxResumed)
-	r.IDs, p.unsent.IDs = p.unsent.IDs[:n], p.unsent.IDs[n:]
-	r.After, p.unsent.After = p.unsent.After[:n], p.unsent.After[n:]
+	r.IDs = p.unsent.IDs[:n]
+	r.After = p.unsent.After[:n]
+	p.unsent.IDs = p.unsent.IDs[n:]
+	p.unsent.After = p.unsent.After[n:]
 	p.starting = false
 	p.startRequest()
 	return r
 }
 
-// roundTrip sends a request. It returns the reply, and in replies the decoded form of each of
-// reply.Results.
-func (p *sharedPoll) roundTrip(r protocol.PollRequest) (reply protocol.PollReply, replies []protocol.WatchReply, err error) {
+// roundTrip sends a request. It returns the node's reply. decoded[i] is the decoded form of
+// reply.Results[i].Reply.
+func (p *sharedPoll) roundTrip(r protocol.PollRequest) (reply protocol.PollReply, decoded []protocol.WatchReply, err error) {
 	payload, err := msgpack.Marshal(&r)
 	if err != nil {
 		return reply, nil, err
@@ -149,11 +151,11 @@ func (p *sharedPoll) roundTrip(r protocol.PollRequest) (reply protocol.PollReply
 		return reply, nil, err
 	}
 	err = msgpackutil.Unmarshal(data, &reply)
-	replies = make([]protocol.WatchReply, len(reply.Results))
-	for i := 0; i < len(replies) && err == nil; i++ {
-		err = msgpackutil.Unmarshal(reply.Results[i].Reply, &replies[i])
+	decoded = make([]protocol.WatchReply, len(reply.Results))
+	for i := 0; i < len(decoded) && err == nil; i++ {
+		err = msgpackutil.Unmarshal(reply.Results[i].Reply, &decoded[i])
 	}
-	return reply, replies, err
+	return reply, decoded, err
 }
 
 // deliver answers a watch, if it still waits. The caller holds mu.

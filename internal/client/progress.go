@@ -119,7 +119,7 @@ func (p *progressPoller) takeDue() map[string][]idleWatch {
 	}
 	due := map[string][]idleWatch{}
 	for w := range p.watches {
-		if node := w.nodeIfDue(now.Add(w.progress / 2)); nodesToAsk[node] {
+		if node := w.nodeIfDue(now.Add(w.progressInterval / 2)); nodesToAsk[node] {
 			due[node] = append(due[node], w.beginNotification(now))
 			p.inFlight[node] = true
 		}
@@ -142,7 +142,7 @@ func (p *progressPoller) request(node string, watches []idleWatch) {
 	interval := time.Hour
 	for _, idle := range watches {
 		request.IDs = append(request.IDs, idle.id)
-		interval = min(interval, idle.watch.progress)
+		interval = min(interval, idle.watch.progressInterval)
 	}
 	ctx, cancel := context.WithTimeout(p.client.ctx, max(interval, p.client.timeout))
 	defer cancel()
@@ -176,7 +176,7 @@ func (w *Watch) untilDue(inFlight map[string]bool) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.waiting || inFlight[w.polledNode] {
-		return w.progress
+		return w.progressInterval
 	}
 	return time.Until(w.notifyDue)
 }
@@ -197,7 +197,7 @@ func (w *Watch) nodeIfDue(deadline time.Time) string {
 func (w *Watch) beginNotification(now time.Time) idleWatch {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.notifyDue = now.Add(w.progress)
+	w.notifyDue = now.Add(w.progressInterval)
 	return idleWatch{watch: w, id: w.id, waitSeq: w.waitSeq}
 }
 

@@ -24,9 +24,9 @@ import (
 // A long poll is either a separate MethodWatch request for this watch alone, or part of the
 // connection's sharedPoll. Progress notifications come from the client's progressPoller.
 type Watch struct {
-	client   *Client
-	progress time.Duration // interval between progress notifications
-	buffered []feed.Commit // received, but not yet returned by Next
+	client           *Client
+	progressInterval time.Duration // interval between progress notifications
+	buffered         []feed.Commit // received, but not yet returned by Next
 	// cancelPending cancels the request for the next changes, which can outlast a call of Next. It
 	// is nil if there is no such request. Each request, cancelled or not, sends one value to
 	// answers.
@@ -59,11 +59,11 @@ type answer struct {
 func (c *Client) Watch(r protocol.WatchRequest) *Watch {
 	r.Marks = true // the progressPoller fetches the progress notifications
 	return &Watch{
-		client:        c,
-		progress:      r.Progress,
-		answers:       make(chan answer, 1),
-		notifications: make(chan notification, 1),
-		request:       r,
+		client:           c,
+		progressInterval: r.Progress,
+		answers:          make(chan answer, 1),
+		notifications:    make(chan notification, 1),
+		request:          r,
 	}
 }
 
@@ -182,7 +182,7 @@ func (w *Watch) markWaiting() {
 	w.waitSeq++
 	w.waiting = true
 	if w.notifyDue.IsZero() {
-		w.notifyDue = time.Now().Add(w.progress)
+		w.notifyDue = time.Now().Add(w.progressInterval)
 	}
 	select {
 	case <-w.notifications: // left over from an earlier wait
@@ -197,7 +197,7 @@ func (w *Watch) endWait(isNotification bool) {
 	defer w.mu.Unlock()
 	w.waiting = false
 	if isNotification {
-		w.notifyDue = time.Now().Add(w.progress)
+		w.notifyDue = time.Now().Add(w.progressInterval)
 	}
 }
 

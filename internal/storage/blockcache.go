@@ -34,7 +34,8 @@ func WithBlockCache(o *opt.Options, capacity int) *opt.Options {
 	if o != nil {
 		*fixed = *o
 	}
-	fixed.BlockCacher, fixed.BlockCacheCapacity = nil, capacity
+	fixed.BlockCacher = nil // goleveldb's plain LRU cache
+	fixed.BlockCacheCapacity = capacity
 	return fixed
 }
 
@@ -67,7 +68,8 @@ var blockCaches = cacheBudget{limit: cacheLimit, growth: map[*growingCache]int64
 
 // cacheLimit returns how many bytes the growing caches of this process may take together.
 func cacheLimit() int64 {
-	return min(maxBlockCaches, min(debug.SetMemoryLimit(-1), machineMemory())/memoryPerCache)
+	goLimit := debug.SetMemoryLimit(-1) // a negative argument only reads the limit
+	return min(maxBlockCaches, min(goLimit, machineMemory())/memoryPerCache)
 }
 
 // machineMemory returns the memory limit of the process's cgroup, or else the physical memory.
@@ -80,13 +82,13 @@ var machineMemory = sync.OnceValue(func() int64 {
 })
 
 // resize adapts c to a state with tables of the given size in bytes. It ignores a nil cache.
-func (b *cacheBudget) resize(c *growingCache, tables int64) {
+func (b *cacheBudget) resize(c *growingCache, tableBytes int64) {
 	if c == nil {
 		return
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.growth[c] = max(tables/statePerCache-c.initial, 0)
+	b.growth[c] = max(tableBytes/statePerCache-c.initial, 0)
 	b.divide()
 }
 
@@ -103,13 +105,15 @@ func (b *cacheBudget) remove(c *growingCache) {
 func (b *cacheBudget) divide() {
 	var initial, wanted int64
 	for c, growth := range b.growth {
-		initial, wanted = initial+c.initial, wanted+growth
+		initial += c.initial
+		wanted += growth
 	}
-	granted := 0.0
+	grantedFraction := 0.0
 	if wanted > 0 { // small states never read the cgroup's files
-		granted = min(float64(max(b.limit()-initial, 0))/float64(wanted), 1)
+		available := max(b.limit()-initial, 0)
+		grantedFraction = min(float64(available)/float64(wanted), 1)
 	}
 	for c, growth := range b.growth {
-		c.SetCapacity(int(c.initial + int64(granted*float64(growth))))
+		c.SetCapacity(int(c.initial + int64(grantedFraction*float64(growth))))
 	}
 }

@@ -73,13 +73,13 @@ func TestDefaultCacheGrowsWithTheState(t *testing.T) {
 		require.NoError(t, err)
 	}
 	s.background.Wait()
-	if got, want := s.blocks.Capacity(), int(s.Size()/statePerCache); got != want || want < 16<<10 {
+	if got, want := s.blockCache.Capacity(), int(s.Size()/statePerCache); got != want || want < 16<<10 {
 		t.Errorf("the cache has %d bytes, want %d", got, want)
 	}
 	require.NoError(t, s.Close())
 	blockCaches.mu.Lock()
 	defer blockCaches.mu.Unlock()
-	if _, counted := blockCaches.growth[s.blocks]; counted {
+	if _, counted := blockCaches.growth[s.blockCache]; counted {
 		t.Error("the cache of a closed store still counts")
 	}
 }

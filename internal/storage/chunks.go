@@ -15,6 +15,9 @@ const (
 	chunkBlock  = 32 << 10
 	chunkHeader = 7
 	sectorSize  = 512
+
+	chunkLengthOffset = 4 // in the header, after the CRC
+	chunkTypeOffset   = 6 // the header's last byte
 )
 
 // Chunk types. A record is either one full chunk, or a first chunk, middle chunks and a last chunk.
@@ -38,17 +41,19 @@ func chunksEnd(data []byte) (end int, torn bool, problem error) {
 			offset += left
 			continue
 		}
-		if allZero(data[min(len(data), offset+chunkHeader-1):]) { // the type is the header's last byte
+		if allZero(data[min(len(data), offset+chunkTypeOffset):]) { // no type, and nothing after it
 			return end, true, fmt.Errorf("torn at offset %d", offset)
 		}
 		if firstSectorUnwritten(data, offset) {
 			return end, true, fmt.Errorf("torn at offset %d: the record's first sector is missing", offset)
 		}
-		size, torn, err := nextChunk(data[offset:min(len(data), offset+left)], offset, len(data)-offset <= left)
+		restOfBlock := data[offset:min(len(data), offset+left)]
+		inLastBlock := len(data)-offset <= left
+		size, torn, err := nextChunk(restOfBlock, offset, inLastBlock)
 		if err != nil {
 			return end, torn, err
 		}
-		kind := data[offset+6]
+		kind := data[offset+chunkTypeOffset]
 		if begins := kind == fullChunk || kind == firstChunk; begins == inRecord {
 			return end, false, fmt.Errorf("chunk of type %d at offset %d is out of sequence", kind, offset)
 		}
@@ -65,41 +70,42 @@ func chunksEnd(data []byte) (end int, torn bool, problem error) {
 }
 
 // nextChunk verifies the chunk at the start of rest, which is the remainder of a block, and returns
-// the chunk's size. offset is the chunk's position in the file. last reports whether the block is
-// the file's last block.
-func nextChunk(rest []byte, offset int, last bool) (size int, torn bool, err error) {
+// the chunk's size. offset is the chunk's position in the file. torn means that a crash during the
+// last write explains err, which is possible only at the end of the file.
+func nextChunk(rest []byte, offset int, inLastBlock bool) (size int, torn bool, err error) {
 	if len(rest) < chunkHeader {
 		return 0, true, fmt.Errorf("torn at offset %d", offset)
 	}
-	size = chunkHeader + int(binary.LittleEndian.Uint16(rest[4:]))
-	kind := rest[6]
+	size = chunkHeader + int(binary.LittleEndian.Uint16(rest[chunkLengthOffset:]))
+	kind := rest[chunkTypeOffset]
 	switch {
 	case kind < fullChunk || kind > lastChunk:
 		return 0, false, fmt.Errorf("invalid chunk type %d at offset %d", kind, offset)
 	case size <= len(rest) && checksumMatches(rest, size):
 		return size, false, nil
 	case size <= len(rest):
-		return 0, last && allZero(rest[size:]) && hasZeroSector(rest[:size], offset), fmt.Errorf("checksum mismatch in the chunk at offset %d", offset)
-	case last && hasValidPrefix(rest):
+		torn = inLastBlock && allZero(rest[size:]) && hasZeroSector(rest[:size], offset)
+		return 0, torn, fmt.Errorf("checksum mismatch in the chunk at offset %d", offset)
+	case inLastBlock && hasValidPrefix(rest):
 		return 0, false, fmt.Errorf("invalid length of the chunk at offset %d", offset)
 	}
-	return 0, last, fmt.Errorf("torn at offset %d", offset)
+	return 0, inLastBlock, fmt.Errorf("torn at offset %d", offset)
 }
 
 // firstSectorUnwritten reports whether the record at offset at is the file's last record, and its
 // first sector is all zeros. A crash can cause that even if later sectors were written, because a
 // disk may write sectors in any order.
 func firstSectorUnwritten(data []byte, offset int) bool {
-	sector := offset + max(chunkHeader, sectorSize-offset%sectorSize)
-	if sector > len(data) || !allZero(data[offset:sector]) {
+	sectorEnd := offset + max(chunkHeader, sectorSize-offset%sectorSize)
+	if sectorEnd > len(data) || !allZero(data[offset:sectorEnd]) {
 		return false
 	}
-	for ; sector+chunkHeader <= len(data); sector++ {
-		rest := data[sector:min(len(data), sector+chunkBlock-sector%chunkBlock)]
-		if len(rest) < chunkHeader || rest[6] != fullChunk && rest[6] != firstChunk {
+	for at := sectorEnd; at+chunkHeader <= len(data); at++ {
+		rest := data[at:min(len(data), at+chunkBlock-at%chunkBlock)]
+		if len(rest) < chunkHeader || rest[chunkTypeOffset] != fullChunk && rest[chunkTypeOffset] != firstChunk {
 			continue
 		}
-		size := chunkHeader + int(binary.LittleEndian.Uint16(rest[4:]))
+		size := chunkHeader + int(binary.LittleEndian.Uint16(rest[chunkLengthOffset:]))
 		if size <= len(rest) && checksumMatches(rest, size) {
 			return false // a valid record follows, so this is corruption and not a torn tail
 		}
@@ -110,7 +116,7 @@ func firstSectorUnwritten(data []byte, offset int) bool {
 // checksumMatches verifies the CRC of the chunk in chunk[:size], which covers the type and the
 // data.
 func checksumMatches(chunk []byte, size int) bool {
-	return binary.LittleEndian.Uint32(chunk) == util.NewCRC(chunk[6:size]).Value()
+	return binary.LittleEndian.Uint32(chunk) == util.NewCRC(chunk[chunkTypeOffset:size]).Value()
 }
 
 // hasValidPrefix reports whether the checksum in a chunk's header matches some prefix of rest. If
@@ -118,7 +124,7 @@ func checksumMatches(chunk []byte, size int) bool {
 // is corrupt.
 func hasValidPrefix(rest []byte) bool {
 	var sum util.CRC
-	for i := chunkHeader - 1; i < len(rest); i++ {
+	for i := chunkTypeOffset; i < len(rest); i++ {
 		sum = sum.Update(rest[i : i+1])
 		if sum.Value() == binary.LittleEndian.Uint32(rest) {
 			return true
@@ -131,7 +137,8 @@ func hasValidPrefix(rest []byte) bool {
 // all zeros, which means that it was never written. offset is the chunk's position in the file.
 func hasZeroSector(chunk []byte, offset int) bool {
 	const minZeros = 16 // bytes; more zeros than a valid record ends with
-	for at := (sectorSize - offset%sectorSize) % sectorSize; at+minZeros <= len(chunk); at += sectorSize {
+	firstSectorStart := (sectorSize - offset%sectorSize) % sectorSize
+	for at := firstSectorStart; at+minZeros <= len(chunk); at += sectorSize {
 		if allZero(chunk[at:min(len(chunk), at+sectorSize)]) {
 			return true
 		}

@@ -14,7 +14,8 @@ import (
 func (s *Store) CompactRange(r util.Range) error { return s.compactInParts(r, maxCompaction) }
 
 func (s *Store) compactInParts(r util.Range, maxBytes int64) error {
-	for rest, more := *withoutSystem(&r), true; more; {
+	rest := *withoutSystem(&r)
+	for more := true; more; {
 		part := rest
 		part.Limit, more = s.endOfPart(rest, maxBytes)
 		if err := s.compactKeys(part); err != nil {
@@ -76,7 +77,7 @@ const maxCompaction = 32 << 20
 func (s *Store) endOfPart(r util.Range, maxBytes int64) (limit []byte, more bool) {
 	s.compacting.RLock()
 	defer s.compacting.RUnlock()
-	size := func(limit []byte) int64 {
+	sizeUpTo := func(limit []byte) int64 {
 		if limit == nil {
 			limit = bytes.Repeat([]byte{0xff}, 64)
 		}
@@ -86,7 +87,7 @@ func (s *Store) endOfPart(r util.Range, maxBytes int64) (limit []byte, more bool
 		}
 		return sizes.Sum()
 	}
-	if size(r.Limit) <= maxBytes {
+	if sizeUpTo(r.Limit) <= maxBytes {
 		return r.Limit, false
 	}
 	// Binary search: the part up to low is too small, and the part up to high is too large. If a
@@ -94,7 +95,7 @@ func (s *Store) endOfPart(r util.Range, maxBytes int64) (limit []byte, more bool
 	low, high := r.Start, r.Limit
 	for range 1024 {
 		middle := keyBetween(low, high)
-		switch n := size(middle); {
+		switch n := sizeUpTo(middle); {
 		case n < maxBytes/2:
 			low = middle
 		case n > maxBytes:

@@ -80,7 +80,8 @@ func (d *deletionCollector) Delete(key []byte) {
 	d.skipped = 0
 	d.keys = append(d.keys, string(key))
 	if len(d.keys) == maxDeletionKeys {
-		d.keys, d.stride = dropEverySecond(d.keys), 2*d.stride
+		d.keys = dropEverySecond(d.keys)
+		d.stride *= 2
 	}
 }
 
@@ -94,11 +95,12 @@ func dropEverySecond(keys []string) []string {
 
 // take returns the sample and clears it. It returns nothing if more than half of the deletions
 // happened after the oldest open snapshot was opened, because compaction cannot drop those
-// tombstones yet. oldest is the result of deletionsAtOldestSnapshot.
-func (d *deletionSample) take(oldest uint64) (keys []string, stride int) {
+// tombstones yet. countAtOldestSnapshot is what d.count was when that snapshot was opened.
+func (d *deletionSample) take(countAtOldestSnapshot uint64) (keys []string, stride int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if oldest+uint64(len(d.keys)*d.stride/2) < d.count.Load() {
+	deletions := len(d.keys) * d.stride // how many the sample stands for
+	if countAtOldestSnapshot+uint64(deletions/2) < d.count.Load() {
 		return nil, 0
 	}
 	keys, stride = d.keys, d.stride
@@ -111,14 +113,16 @@ func (d *deletionSample) restore(keys []string, stride int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for d.stride < stride {
-		d.keys, d.stride = dropEverySecond(d.keys), 2*d.stride
+		d.keys = dropEverySecond(d.keys)
+		d.stride *= 2
 	}
 	for ; stride < d.stride; stride *= 2 {
 		keys = dropEverySecond(keys)
 	}
 	d.keys = append(keys, d.keys...)
 	if len(d.keys) >= maxDeletionKeys {
-		d.keys, d.stride = dropEverySecond(d.keys), 2*d.stride
+		d.keys = dropEverySecond(d.keys)
+		d.stride *= 2
 	}
 }
 
@@ -155,11 +159,11 @@ func (s *Store) sweep() {
 // background.
 func (s *Store) rangesToSweep() (ranges []util.Range) {
 	var stats leveldb.DBStats
-	oldest := s.deletionsAtOldestSnapshot()
+	countAtOldestSnapshot := s.deletionsAtOldestSnapshot()
 	if s.Stats(&stats) != nil {
 		return nil
 	}
-	keys, stride := s.deletions.take(oldest)
+	keys, stride := s.deletions.take(countAtOldestSnapshot)
 	if len(keys) == 0 {
 		return nil
 	}
@@ -168,20 +172,21 @@ func (s *Store) rangesToSweep() (ranges []util.Range) {
 	budgetPerKey := int64(stride) * bytesPerDeletion
 	slices.Sort(keys)
 	var dense []string
-	size := int64(maxCompaction) // bytes in the last range of ranges
+	lastRangeSize := int64(maxCompaction) // in bytes; a full range makes the next group start a new one
 	for group := range slices.Chunk(keys, deletionGroup) {
 		r := util.Range{Start: []byte(group[0]), Limit: append([]byte(group[len(group)-1]), 0)}
 		sizes, err := s.db.SizeOf([]util.Range{r})
 		if err != nil || sizes.Sum() > budgetPerKey*int64(len(group)) {
-			size = maxCompaction // the next group starts a new range
+			lastRangeSize = maxCompaction // too few tombstones: skip this group, and end the range
 			continue
 		}
 		dense = append(dense, group...)
-		if size < maxCompaction {
+		if lastRangeSize < maxCompaction {
 			ranges[len(ranges)-1].Limit = r.Limit
-			size += sizes.Sum()
+			lastRangeSize += sizes.Sum()
 		} else {
-			ranges, size = append(ranges, r), sizes.Sum()
+			ranges = append(ranges, r)
+			lastRangeSize = sizes.Sum()
 		}
 	}
 	if len(ranges) == 0 || budgetPerKey*int64(len(dense)) < cost {

@@ -103,7 +103,8 @@ func (s *Store) History() (h History, err error) {
 		return h, err
 	}
 	head, err := s.historyHead()
-	h.Applied.Sum, h.Time = head.sum, head.time
+	h.Applied.Sum = head.sum
+	h.Time = head.time
 	return h, err
 }
 

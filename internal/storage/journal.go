@@ -79,7 +79,8 @@ func (s *crashSafeStorage) Open(fd storage.FileDesc) (storage.Reader, error) {
 		return nil, err
 	}
 	if fd.Type == storage.TypeManifest {
-		s.nextSeq, s.seqFromManifest = firstUnflushedSequence(data), true
+		s.nextSeq = firstUnflushedSequence(data)
+		s.seqFromManifest = true
 	}
 	return memoryReader{bytes.NewReader(data)}, nil
 }
@@ -120,7 +121,7 @@ const batchHeader = 8 + 4
 func (s *crashSafeStorage) intactJournal(fd storage.FileDesc, data []byte) ([]byte, error) {
 	var intact bytes.Buffer
 	w := journal.NewWriter(&intact)
-	r := journal.NewReader(bytes.NewReader(data), nil, true, true)
+	r := journal.NewReader(bytes.NewReader(data), nil /* dropper */, true /* strict */, true /* checksum */)
 	for !s.recoveryStopped {
 		record, err := nextRecord(r)
 		if errors.Is(err, io.EOF) {
@@ -139,12 +140,15 @@ func (s *crashSafeStorage) intactJournal(fd storage.FileDesc, data []byte) ([]by
 		// When goleveldb recovers several journals, it records a sequence number in the manifest
 		// that is too high by one. Tolerating that hides no lost batch, because every batch of the
 		// state store has more than one key.
-		if s.nextSeq != 0 && seq != s.nextSeq && (!s.seqFromManifest || seq+1 != s.nextSeq) {
+		manifestOffByOne := s.seqFromManifest && seq+1 == s.nextSeq
+		if s.nextSeq != 0 && seq != s.nextSeq && !manifestOffByOne {
 			s.recoveryStopped = true
 			s.recordTruncation(fd, fmt.Errorf("record has sequence number %d, expected %d", seq, s.nextSeq))
 			break
 		}
-		s.nextSeq, s.seqFromManifest = seq+uint64(binary.LittleEndian.Uint32(record[8:])), false
+		writes := binary.LittleEndian.Uint32(record[8:]) // each takes one sequence number
+		s.nextSeq = seq + uint64(writes)
+		s.seqFromManifest = false
 		if err := appendRecord(w, record); err != nil {
 			return nil, err
 		}

@@ -16,15 +16,15 @@ import (
 // journal every few milliseconds, and data that was flushed to tables need not reach the disk
 // twice.
 type journals struct {
-	mu   sync.Mutex
-	last *safeWriter   // the current journal
-	full []*safeWriter // closed by goleveldb, but neither synced nor removed; oldest first
+	mu      sync.Mutex
+	current *safeWriter   // the journal that goleveldb writes to
+	full    []*safeWriter // closed by goleveldb, but neither synced nor removed; oldest first
 }
 
 func (j *journals) setCurrent(w *safeWriter) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.last = w
+	j.current = w
 }
 
 // deferClose queues a journal that goleveldb closes, for syncFull or discard. It returns false, and
@@ -32,7 +32,7 @@ func (j *journals) setCurrent(w *safeWriter) {
 func (j *journals) deferClose(w *safeWriter) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.last == w {
+	if j.current == w {
 		return false
 	}
 	j.full = append(j.full, w)
@@ -83,7 +83,8 @@ const (
 // been flushed to a table. The first journal record must have this number. It returns 0 if the
 // manifest has no sequence number.
 func firstUnflushedSequence(manifest []byte) (next uint64) {
-	for r := journal.NewReader(bytes.NewReader(manifest), nil, true, true); ; {
+	r := journal.NewReader(bytes.NewReader(manifest), nil /* dropper */, true /* strict */, true /* checksum */)
+	for {
 		from, err := r.Next()
 		if err != nil {
 			return next

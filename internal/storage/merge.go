@@ -33,7 +33,7 @@ func (s *Store) countRead() {
 	if s.readStats.reads.Add(1)%readsPerCheck == 0 && s.readStats.busy.CompareAndSwap(false, true) {
 		s.background.Go(func() {
 			defer s.readStats.busy.Store(false)
-			blockCaches.resize(s.blocks, s.Size())
+			blockCaches.resize(s.blockCache, s.Size())
 			s.maybeMergeLevel0()
 		})
 	}
@@ -50,8 +50,11 @@ func (s *Store) maybeMergeLevel0() {
 	readsPerFlush := readsPerCheck * float64(s.throttle.buffer) / float64(max(written, 1))
 	// The merge rewrites levels 0 and 1. In each deeper level it compacts one table, together with
 	// the tables that it overlaps in the next level.
-	cost := stats.LevelSizes[:min(2, len(stats.LevelSizes))].Sum() + int64(max(len(stats.LevelSizes)-2, 0))*(levelRatio+1)*tableSize
-	if readsPerFlush*float64(stats.LevelTablesCounts[0])*bytesPerRead < float64(cost) {
+	upperLevelBytes := stats.LevelSizes[:min(2, len(stats.LevelSizes))].Sum()
+	deeperLevels := int64(max(len(stats.LevelSizes)-2, 0))
+	cost := upperLevelBytes + deeperLevels*(levelRatio+1)*tableSize
+	budget := readsPerFlush * float64(stats.LevelTablesCounts[0]) * bytesPerRead
+	if budget < float64(cost) {
 		return
 	}
 	_ = s.mergeLevel0() // OnFailure reports an error

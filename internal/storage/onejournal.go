@@ -23,13 +23,13 @@ type oneJournal struct {
 	join  bool // concatenate the journals; if false, Open only records first
 }
 
-// openReadOnlyDB opens the storage that layer returns. If goleveldb fails on a second journal,
-// openReadOnlyDB calls layer again for a fresh storage, and retries with the journals concatenated.
-func openReadOnlyDB(layer func() storage.Storage, o *opt.Options) (*leveldb.DB, error) {
-	stor := &oneJournal{Storage: layer()}
+// openReadOnlyDB opens the storage that newStorage returns. If goleveldb fails on a second
+// journal, openReadOnlyDB calls newStorage again, and retries with the journals concatenated.
+func openReadOnlyDB(newStorage func() storage.Storage, o *opt.Options) (*leveldb.DB, error) {
+	stor := &oneJournal{Storage: newStorage()}
 	db, err := openDB(stor, o)
 	if err == io.EOF && !stor.first.Zero() {
-		return openDB(&oneJournal{Storage: layer(), first: stor.first, join: true}, o)
+		return openDB(&oneJournal{Storage: newStorage(), first: stor.first, join: true}, o)
 	}
 	return db, err
 }
@@ -91,7 +91,8 @@ func (s *oneJournal) copyRecords(w *journal.Writer, fd storage.FileDesc) error {
 		return err
 	}
 	defer func() { _ = from.Close() }() // nothing was written
-	for r := journal.NewReader(from, nil, true, true); ; {
+	r := journal.NewReader(from, nil /* dropper */, true /* strict */, true /* checksum */)
+	for {
 		record, err := nextRecord(r)
 		if errors.Is(err, io.EOF) {
 			return nil

@@ -57,7 +57,8 @@ func (v *Snapshot) Part(after []byte) (p Part, err error) {
 			break
 		}
 		content = appendBytes(appendBytes(content, it.key), it.value)
-		p.Pairs, p.Last = p.Pairs+1, append(p.Last[:0], it.key...) // copy: Next overwrites it.key
+		p.Pairs++
+		p.Last = append(p.Last[:0], it.key...) // copy: Next overwrites it.key
 		if keyspace.Users.Has(it.key) {
 			p.Keys++
 		}
@@ -99,7 +100,8 @@ func WriteParts(w io.Writer, next func(after []byte) (Part, error)) error {
 		if err != nil {
 			return err
 		}
-		if crc32.Checksum(p.Packed, castagnoli) != p.Sum || len(p.Last) > 0 && bytes.Compare(p.Last, after) <= 0 {
+		noProgress := len(p.Last) > 0 && bytes.Compare(p.Last, after) <= 0
+		if crc32.Checksum(p.Packed, castagnoli) != p.Sum || noProgress {
 			return fmt.Errorf("%w: received an invalid part of the state", ErrCorrupt)
 		}
 		if len(p.Packed) > 0 {

@@ -39,7 +39,8 @@ func OpenReadOnly(path string, o *opt.Options) (*Store, error) {
 		return nil, asDamageError(path, err)
 	}
 	s := wrapDB(db, files)
-	s.path, s.truncated = path, stor.truncated
+	s.path = path
+	s.truncated = stor.truncated
 	return s, nil
 }
 

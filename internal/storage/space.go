@@ -37,9 +37,10 @@ func (s *Store) compactionSpace() (int64, error) {
 	if err := s.db.Stats(&stats); err != nil {
 		return 0, err
 	}
-	upper := stats.LevelSizes[:min(2, len(stats.LevelSizes))].Sum()  // the first step
-	lower := min(stats.LevelSizes.Sum(), (levelRatio+3)*s.tableSize) // any later step
-	return max(upper, lower), nil
+	firstStep := stats.LevelSizes[:min(2, len(stats.LevelSizes))].Sum() // levels 0 and 1
+	// One table, the about levelRatio tables that it overlaps, and two more as a margin.
+	laterStep := min(stats.LevelSizes.Sum(), (levelRatio+3)*s.tableSize)
+	return max(firstStep, laterStep), nil
 }
 
 // checkSpace returns an [errs.ErrNoSpace] unless the largest step of a manual compaction fits on

@@ -46,10 +46,10 @@ type Store struct {
 	mu     sync.RWMutex
 	closed bool
 
-	free      func() (bytes int64, known bool) // free space on the store's disk
-	unflushed *atomic.Int64                    // bytes in the current journal
-	tableSize int64                            // target size of a table, in bytes
-	blocks    *growingCache                    // nil if the block cache has a fixed size
+	free       func() (bytes int64, known bool) // free space on the store's disk
+	unflushed  *atomic.Int64                    // bytes in the current journal
+	tableSize  int64                            // target size of a table, in bytes
+	blockCache *growingCache                    // nil if the block cache has a fixed size
 
 	onDamage *damageHook
 	failure  *failure
@@ -85,7 +85,8 @@ func Open(root Root, name string, o *opt.Options) (*Store, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open state %s: %w", root.Path(name), err), files.Close())
 	}
-	s.remove, s.free = func() error { return root.Remove(name) }, root.Free
+	s.remove = func() error { return root.Remove(name) }
+	s.free = root.Free
 	return s, nil
 }
 
@@ -102,17 +103,22 @@ func OpenDir(path string, o *opt.Options) (*Store, error) {
 func openFiles(files Files, dir string, o *opt.Options) (*Store, error) {
 	stor := &crashSafeStorage{Files: files, path: dir}
 	o = effectiveOptions(o)
-	blocks := newGrowingCache(o)
+	cache := newGrowingCache(o)
 	db, err := openDB(stor, o)
 	if err != nil {
 		return nil, asDamageError(dir, stor.failure.withCause(err))
 	}
 	s := wrapDB(db, files)
-	s.blocks = blocks
-	blockCaches.resize(blocks, s.Size())
-	s.path, s.truncated, s.failure, s.throttle = dir, stor.truncated, &stor.failure, newWriteThrottle(o)
+	s.blockCache = cache
+	blockCaches.resize(cache, s.Size())
+	s.path = dir
+	s.truncated = stor.truncated
+	s.throttle = newWriteThrottle(o)
+	s.tableSize = int64(o.GetCompactionTableSize(0))
+	// The store shares these with stor, which sees the I/O of goleveldb's background goroutines.
+	s.failure = &stor.failure
 	s.onDamage = &stor.onDamage
-	s.unflushed, s.tableSize = &stor.unflushed, int64(o.GetCompactionTableSize(0))
+	s.unflushed = &stor.unflushed
 	return s, nil
 }
 
@@ -128,7 +134,8 @@ func openDB(stor storage.Storage, o *opt.Options) (*leveldb.DB, error) {
 // the caller may replace.
 func wrapDB(db *leveldb.DB, files storage.Storage) *Store {
 	s := &Store{db: db, files: files, failure: new(failure), onDamage: new(damageHook), remove: func() error { return nil }, views: map[view]struct{}{}}
-	s.free, s.unflushed = func() (int64, bool) { return 0, false }, new(atomic.Int64)
+	s.free = func() (int64, bool) { return 0, false } // the free space is unknown
+	s.unflushed = new(atomic.Int64)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }
@@ -167,9 +174,9 @@ const (
 	// repeatedly, that halves the bytes that compactions write. A start after a crash may have to
 	// replay that much.
 	writeBuffer = 8 << 20
-	// blockCache is four times goleveldb's default: decoding a block costs more than
+	// blockCacheSize is four times goleveldb's default: decoding a block costs more than
 	// finding a key in it.
-	blockCache = 32 << 20
+	blockCacheSize = 32 << 20
 	// blockSize is the size of a table block, four times goleveldb's default: moving to the next
 	// block costs as much as iterating over about twenty keys. In return, reading an uncached key
 	// costs 20% more.
@@ -205,7 +212,7 @@ func Defaults() *opt.Options {
 		Filter:                 filter.NewBloomFilter(10),
 		WriteBuffer:            writeBuffer,
 		BlockCacher:            growingCacher,
-		BlockCacheCapacity:     blockCache,
+		BlockCacheCapacity:     blockCacheSize,
 		OpenFilesCacheCapacity: min(openTables, descriptors.Plan().Tables),
 		BlockSize:              blockSize,
 		CompactionTotalSize:    level1Size / levelRatio, CompactionTotalSizeMultiplier: levelRatio,
@@ -268,7 +275,7 @@ func (s *Store) Close() error {
 	err := s.checkDamage(s.failure.withCause(s.db.Close()))
 	s.compacting.Unlock()
 	s.background.Wait()
-	blockCaches.remove(s.blocks)
+	blockCaches.remove(s.blockCache)
 	return errors.Join(err, s.files.Close())
 }
 

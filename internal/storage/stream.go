@@ -175,15 +175,16 @@ func (c *chunkReader) next() ([]byte, error) {
 	if _, err := io.ReadFull(c.r, head[:]); err != nil {
 		return nil, fmt.Errorf("chunk header: %w", noEOF(err))
 	}
-	n, sum := binary.BigEndian.Uint32(head[:]), binary.BigEndian.Uint32(head[4:])
+	length := binary.BigEndian.Uint32(head[:])
+	sum := binary.BigEndian.Uint32(head[4:])
 	switch {
-	case n == 0 && sum == 0:
+	case length == 0 && sum == 0: // the stream's trailer
 		return nil, c.end()
-	case n == 0 || n > uint32(snappy.MaxEncodedLen(maxChunk)):
-		return nil, fmt.Errorf("%w: chunk of %d bytes", ErrCorrupt, n)
+	case length == 0 || length > uint32(snappy.MaxEncodedLen(maxChunk)):
+		return nil, fmt.Errorf("%w: chunk of %d bytes", ErrCorrupt, length)
 	}
 	c.packed.Reset()
-	if _, err := io.CopyN(&c.packed, c.r, int64(n)); err != nil {
+	if _, err := io.CopyN(&c.packed, c.r, int64(length)); err != nil {
 		return nil, fmt.Errorf("chunk: %w", noEOF(err))
 	}
 	if crc32.Checksum(c.packed.Bytes(), castagnoli) != sum {

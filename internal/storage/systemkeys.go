@@ -247,8 +247,8 @@ func (v *Snapshot) Time() (int64, error) {
 	if err != nil || b == nil {
 		return 0, err
 	}
-	r, err := decodeHistoryHead(b)
-	return r.time, err
+	head, err := decodeHistoryHead(b)
+	return head.time, err
 }
 
 func (v *Snapshot) optionalSystem(key []byte) ([]byte, error) {

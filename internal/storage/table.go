@@ -138,7 +138,8 @@ func readBlock(r io.ReaderAt, h blockHandle) ([]byte, error) {
 	if _, err := r.ReadAt(data, int64(h.offset)); err != nil {
 		return nil, err
 	}
-	content, compressed := data[:h.length], data[h.length] == 1
+	content := data[:h.length]
+	compressed := data[h.length] == 1 // the trailer's first byte is the type; 1 means snappy
 	if !compressed {
 		return content, nil
 	}
@@ -160,22 +161,26 @@ func eachEntry(b []byte, fn func(key string, value []byte) error) error {
 	}
 	b = b[:uint64(len(b))-4*(restarts+1)]
 	for key := ""; len(b) > 0; {
-		var n [3]uint64 // lengths: shared with the previous key, rest of the key, value
-		for i := range n {
+		var lengths [3]uint64
+		for i := range lengths {
 			v, width := binary.Uvarint(b)
 			if width <= 0 {
 				return bad
 			}
-			n[i], b = v, b[width:]
+			lengths[i] = v
+			b = b[width:]
 		}
-		if n[0] > uint64(len(key)) || n[1] > uint64(len(b)) || n[2] > uint64(len(b))-n[1] {
+		shared := lengths[0]   // bytes that the key has in common with the previous key
+		unshared := lengths[1] // bytes in the rest of the key
+		valueLen := lengths[2]
+		if shared > uint64(len(key)) || unshared > uint64(len(b)) || valueLen > uint64(len(b))-unshared {
 			return bad
 		}
-		key = key[:n[0]] + string(b[:n[1]])
-		if err := fn(key, b[n[1]:n[1]+n[2]]); err != nil {
+		key = key[:shared] + string(b[:unshared])
+		if err := fn(key, b[unshared:unshared+valueLen]); err != nil {
 			return err
 		}
-		b = b[n[1]+n[2]:]
+		b = b[unshared+valueLen:]
 	}
 	return nil
 }

@@ -35,9 +35,10 @@ func (w *tableWriter) Write(b []byte) (int, error) {
 // compaction runs for as long as it had to wait, so that busy application goroutines cannot starve
 // it.
 func (w *tableWriter) yield() {
-	if before := time.Now(); !before.Before(w.nextYield) {
+	if start := time.Now(); !start.Before(w.nextYield) {
 		runtime.Gosched()
-		w.nextYield = before.Add(2 * time.Since(before))
+		waited := time.Since(start)
+		w.nextYield = start.Add(2 * waited)
 	}
 }
 

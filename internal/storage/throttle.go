@@ -57,8 +57,11 @@ type writeThrottle struct {
 func newWriteThrottle(o *opt.Options) writeThrottle {
 	buffer := o.GetWriteBuffer()
 	return writeThrottle{
-		slow: max(o.GetWriteL0SlowdownTrigger(), o.GetCompactionL0Trigger()), stop: o.GetWriteL0PauseTrigger(),
-		buffer: buffer, interval: buffer / checksPerBuffer, written: -2 * buffer,
+		slow:     max(o.GetWriteL0SlowdownTrigger(), o.GetCompactionL0Trigger()),
+		stop:     o.GetWriteL0PauseTrigger(),
+		buffer:   buffer,
+		interval: buffer / checksPerBuffer,
+		written:  -2 * buffer, // exempts the first two write buffers
 	}
 }
 
@@ -66,8 +69,10 @@ func newWriteThrottle(o *opt.Options) writeThrottle {
 // interval. tables is the number of tables in level 0. flushes is the number of flushes during the
 // running manual compaction, if any.
 func (t *writeThrottle) delay(tables, flushes int, isLeader bool, maxDelay time.Duration) time.Duration {
-	written, slow := t.written, t.slow
-	t.written, t.interval = 0, t.buffer/checksPerBuffer
+	written := t.written
+	t.written = 0
+	t.interval = t.buffer / checksPerBuffer
+	slow := t.slow // number of tables at which throttling starts
 	if !isLeader {
 		slow = max(slow, (slow+t.stop)/2)
 	}
@@ -75,7 +80,9 @@ func (t *writeThrottle) delay(tables, flushes int, isLeader bool, maxDelay time.
 		return 0
 	}
 	// pressure rises from 0 to 1, and lowers the rate exponentially to minWriteRate.
-	pressure := min(max(float64(tables-slow+1)/float64(max(t.stop-slow, 1)), float64(flushes)/flushesToMinRate), 1)
+	tablePressure := float64(tables-slow+1) / float64(max(t.stop-slow, 1))
+	flushPressure := float64(flushes) / flushesToMinRate
+	pressure := min(max(tablePressure, flushPressure), 1)
 	rate := minWriteRate * math.Pow(maxRateFactor, 1-pressure)
 	t.interval = min(t.interval, int(rate*throttlePause.Seconds()))
 	return min(time.Duration(float64(written)/rate*float64(time.Second)), maxDelay)
@@ -91,7 +98,9 @@ func (s *Store) Throttle(ctx context.Context, isLeader bool, maxDelay time.Durat
 	// An error means that the store is closed. That counts as 0 tables.
 	count, _ := s.GetProperty("leveldb.num-files-at-level0")
 	tables, _ := strconv.Atoi(count)
-	delay := s.throttle.delay(tables, s.manual.addWritten(s.throttle.written)/max(s.throttle.buffer, 1), isLeader, maxDelay)
+	// Each write buffer that fills during a manual compaction causes a flush, which prolongs it.
+	flushes := s.manual.addWritten(s.throttle.written) / max(s.throttle.buffer, 1)
+	delay := s.throttle.delay(tables, flushes, isLeader, maxDelay)
 	if delay == 0 {
 		return
 	}

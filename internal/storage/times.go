@@ -16,16 +16,16 @@ type VersionTime struct {
 const versionTimeLen = 8 + 8
 
 // SetVersionTime stores a row of the time table, replacing any row in the same slot.
-func (b *Batch) SetVersionTime(w VersionTime) {
-	value := binary.BigEndian.AppendUint64(make([]byte, 0, versionTimeLen), w.Version)
-	b.b.Put(numberedKey(prefixVersionTimes, w.Place), binary.BigEndian.AppendUint64(value, uint64(w.Time)))
+func (b *Batch) SetVersionTime(row VersionTime) {
+	value := binary.BigEndian.AppendUint64(make([]byte, 0, versionTimeLen), row.Version)
+	b.b.Put(numberedKey(prefixVersionTimes, row.Place), binary.BigEndian.AppendUint64(value, uint64(row.Time)))
 }
 
 // VersionTimes returns all rows of the time table.
 func (s *Store) VersionTimes() (rows []VersionTime, err error) {
 	err = s.eachNumbered(prefixVersionTimes, 0, func(slot uint64, value []byte) error {
-		w, err := decodeVersionTime(slot, value)
-		rows = append(rows, w)
+		row, err := decodeVersionTime(slot, value)
+		rows = append(rows, row)
 		return err
 	})
 	return rows, err
@@ -35,7 +35,11 @@ func decodeVersionTime(slot uint64, value []byte) (VersionTime, error) {
 	if len(value) != versionTimeLen {
 		return VersionTime{}, fmt.Errorf("%w: time table row has an invalid length of %d bytes", ErrCorrupt, len(value))
 	}
-	return VersionTime{slot, binary.BigEndian.Uint64(value), int64(binary.BigEndian.Uint64(value[8:]))}, nil
+	return VersionTime{
+		Place:   slot,
+		Version: binary.BigEndian.Uint64(value),
+		Time:    int64(binary.BigEndian.Uint64(value[8:])),
+	}, nil
 }
 
 // historyHead is the running hash and the time of a [History]. It is stored with every batch of
@@ -65,5 +69,5 @@ func decodeHistoryHead(b []byte) (historyHead, error) {
 	if len(b) != historyHeadLen {
 		return historyHead{}, fmt.Errorf("%w: history record has an invalid length of %d bytes", ErrCorrupt, len(b))
 	}
-	return historyHead{binary.BigEndian.Uint64(b), int64(binary.BigEndian.Uint64(b[8:]))}, nil
+	return historyHead{sum: binary.BigEndian.Uint64(b), time: int64(binary.BigEndian.Uint64(b[8:]))}, nil
 }

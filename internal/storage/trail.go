@@ -25,7 +25,8 @@ func (t *Trail) Reset(at Point) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	clear(t.points)
-	t.firstIndex, t.pending = at.Index, Point{}
+	t.firstIndex = at.Index
+	t.pending = Point{}
 	t.add(at)
 }
 

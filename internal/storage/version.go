@@ -4,10 +4,10 @@ import "encoding/binary"
 
 // EncodeValue returns the stored form of a value: its version, followed by the value.
 func EncodeValue(value []byte, version uint64) []byte {
-	return append(binary.BigEndian.AppendUint64(make([]byte, 0, 8+len(value)), version), value...)
+	return append(binary.BigEndian.AppendUint64(make([]byte, 0, versionSize+len(value)), version), value...)
 }
 
 // DecodeValue is the inverse of EncodeValue. The value aliases stored.
 func DecodeValue(stored []byte) (value []byte, version uint64) {
-	return stored[8:], binary.BigEndian.Uint64(stored)
+	return stored[versionSize:], binary.BigEndian.Uint64(stored)
 }

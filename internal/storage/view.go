@@ -235,7 +235,8 @@ func (it *Iterator) Release() {
 		it.mu.Unlock()
 		return
 	}
-	it.released, it.key, it.value = true, nil, nil
+	it.released = true
+	it.key, it.value = nil, nil
 	if !it.abandoned {
 		it.Iterator.Release()
 	}

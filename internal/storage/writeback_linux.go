@@ -60,7 +60,8 @@ func (w *writeBackWriter) Write(b []byte) (int, error) {
 		// gVisor refuses WAIT_BEFORE without WAIT_AFTER.
 		err = w.syncRange(w.prevStart, w.submitted, unix.SYNC_FILE_RANGE_WAIT_BEFORE|unix.SYNC_FILE_RANGE_WAIT_AFTER)
 	}
-	w.prevStart, w.submitted = w.submitted, w.size
+	w.prevStart = w.submitted
+	w.submitted = w.size
 	return n, err // the kernel reports a write-back error only once, so Sync would miss it
 }
 

@@ -93,16 +93,16 @@ func (d *Dir) Update(change func(*Identity)) error {
 	return d.change("identity", func(next *Identity) error { change(next); return nil })
 }
 
-// change applies a function to the identity, and rewrites skiff.json if the identity has changed.
-// what names the change in errors.
-func (d *Dir) change(what string, change func(*Identity) error) error {
+// change calls edit with a copy of the identity. If the copy differs afterwards, change writes it
+// to skiff.json and adopts it. what names the change in errors.
+func (d *Dir) change(what string, edit func(*Identity) error) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.closed {
 		return fmt.Errorf("data directory %s: record %s: %w", d.path, what, fs.ErrClosed)
 	}
 	next := d.identity
-	if err := change(&next); err != nil || next == d.identity {
+	if err := edit(&next); err != nil || next == d.identity {
 		return err
 	}
 	if err := d.write(next); err != nil {
@@ -186,7 +186,8 @@ func (d *Dir) create(address, logStore string) error {
 	if err := d.write(id); err != nil {
 		return err
 	}
-	d.identity, d.fresh = id, true
+	d.identity = id
+	d.fresh = true
 	return nil
 }
 
@@ -269,9 +270,10 @@ func refuseForeign(dir string) error {
 	}
 	child := filepath.Join(dir, foreign)
 	_, errChild := os.Lstat(filepath.Join(child, identityName))
+	childIsDataDir := errChild == nil
 	// Checked last, since another process may be creating the directory.
 	switch _, err := os.Lstat(filepath.Join(dir, identityName)); {
-	case errors.Is(err, fs.ErrNotExist) && errChild == nil:
+	case errors.Is(err, fs.ErrNotExist) && childIsDataDir:
 		return fmt.Errorf("data directory %s: %w: it is a folder with data directories of nodes, such as %s; name one of them, or serve the groups that they belong to (skiff serve --group)",
 			dir, ErrForeign, child)
 	case errors.Is(err, fs.ErrNotExist):

@@ -81,7 +81,13 @@ func (id *Identity) EndRecovery() {
 	}
 	id.ClusterID = id.Recovery.ClusterID
 	id.RecoveredFrom = strings.TrimSpace(id.RecoveredFrom + " " + id.Recovery.OldClusterID)
-	id.AdmittedTerm, id.AdmittedIndex = 0, 0
-	id.MovedFrom, id.MovedReplica, id.Gone = "", false, ""
-	id.Recovery, id.RolledBack, id.Diverged, id.YieldsTo, id.Untried = nil, false, 0, "", true
+	id.Recovery = nil
+	id.AdmittedTerm, id.AdmittedIndex = 0, 0 // no log entry admits an initial member
+	id.MovedFrom = ""                        // the new cluster knows the node only by its current address
+	id.MovedReplica = false
+	id.Gone = ""          // the node is a member, even if it had left the old cluster or was removed
+	id.RolledBack = false // the node's data defines the new cluster, so it is not outdated
+	id.Diverged = 0       // nor does it contradict the cluster's history
+	id.YieldsTo = ""      // forget the rival nodes for whose sake it refused writes
+	id.Untried = true     // it has served no request yet, and the old cluster may still be running
 }

@@ -27,7 +27,9 @@ func (id *Identity) EndRelocation() {
 	if id.Relocation == nil {
 		return
 	}
-	id.Address, id.ClusterID = id.Relocation.Address, id.Relocation.ClusterID
-	id.MovedFrom, id.MovedReplica = "", false
+	id.Address = id.Relocation.Address
+	id.ClusterID = id.Relocation.ClusterID
+	id.MovedFrom = "" // the cluster knows the node only by its new address
+	id.MovedReplica = false
 	id.Relocation = nil
 }

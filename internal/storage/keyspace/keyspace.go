@@ -52,11 +52,11 @@ const UserExtension = "user/"
 // are spelled the same. ok is false if r is not within one user extension.
 func AsUsers(r util.Range) (users util.Range, ok bool) {
 	rest, ok := bytes.CutPrefix(r.Start, []byte(extensions))
-	n, width := binary.Uvarint(rest)
-	if !ok || width <= 0 || n > uint64(len(rest)-width) || !bytes.HasPrefix(rest[width:width+int(n)], []byte(UserExtension)) {
+	nameLen, width := binary.Uvarint(rest) // an extension's prefix continues with its name
+	if !ok || width <= 0 || nameLen > uint64(len(rest)-width) || !bytes.HasPrefix(rest[width:width+int(nameLen)], []byte(UserExtension)) {
 		return users, false
 	}
-	space := Space(r.Start[:len(extensions)+width+int(n)])
+	space := Space(r.Start[:len(extensions)+width+int(nameLen)])
 	if !space.Covers(r) {
 		return users, false
 	}
@@ -149,10 +149,10 @@ func Describe(internalKey []byte) string {
 		return fmt.Sprintf("%.100q", Users.Key(internalKey))
 	}
 	if rest, ok := bytes.CutPrefix(internalKey, []byte(extensions)); ok {
-		n, width := binary.Uvarint(rest)
-		if width > 0 && n <= uint64(len(rest)-width) {
-			rest = rest[width:]
-			return fmt.Sprintf("%.100q of extension %.100q", rest[n:], rest[:n])
+		nameLen, width := binary.Uvarint(rest)
+		if width > 0 && nameLen <= uint64(len(rest)-width) {
+			rest = rest[width:] // the extension's name, followed by the key
+			return fmt.Sprintf("%.100q of extension %.100q", rest[nameLen:], rest[:nameLen])
 		}
 	}
 	return fmt.Sprintf("%.100q", internalKey)

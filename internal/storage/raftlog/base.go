@@ -66,7 +66,8 @@ func (l *basedLog) ReconcileSnapshot(snapshot Position, raftRunning bool) error 
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.base, l.stale = snapshot, stale
+	l.base = snapshot
+	l.stale = stale
 	return nil
 }
 

@@ -136,7 +136,8 @@ func stripEntryChecksum(l *raft.Log) bool {
 
 // entryChecksum returns the CRC-32C of the entry's fields that are equal on all nodes.
 func entryChecksum(l *raft.Log) uint32 {
-	head := binary.BigEndian.AppendUint64(make([]byte, 0, 21+len(l.Extensions)), l.Index)
+	const fixedSize = 8 + 8 + 1 + 4 // index, term, type, length of Extensions
+	head := binary.BigEndian.AppendUint64(make([]byte, 0, fixedSize+len(l.Extensions)), l.Index)
 	head = binary.BigEndian.AppendUint64(head, l.Term)
 	head = binary.BigEndian.AppendUint32(append(head, byte(l.Type)), uint32(len(l.Extensions)))
 	head = append(head, l.Extensions...)

@@ -51,8 +51,8 @@ func (l *Log) probeReads() error {
 	if err != nil {
 		return err
 	}
-	for _, end := range []func() (uint64, error){l.FirstIndex, l.LastIndex} {
-		index, err := end()
+	for _, readIndex := range []func() (uint64, error){l.FirstIndex, l.LastIndex} {
+		index, err := readIndex()
 		if err == nil && index > 0 {
 			err = l.raft.GetLog(index, new(raft.Log))
 		}
@@ -129,7 +129,7 @@ func (g *guardedLog) StoreLogs(logs []*raft.Log) error {
 // replacing conflicting entries with a new leader's entries, see retainedLog. If Config.MayTruncate
 // forbids that, raft rejects the leader's entries and keeps running.
 func (g *guardedLog) DeleteRange(first, last uint64) error {
-	if end, err := g.LastIndex(); err == nil && end > 0 && last >= end {
+	if logEnd, err := g.LastIndex(); err == nil && logEnd > 0 && last >= logEnd {
 		if err := g.config.MayTruncate(first); err != nil {
 			return err
 		}

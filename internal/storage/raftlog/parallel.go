@@ -46,7 +46,7 @@ type parallelLog struct {
 	mu       sync.Mutex
 	unstored []*raft.Log   // queued entries that follow the last entry in LogStore, in order
 	bytes    int           // size of their data
-	running  bool          // whether run is active
+	running  bool          // whether the goroutine of writeQueued is active
 	err      error         // the first write error; nothing is stored after it
 	progress chan struct{} // closed and replaced after each background write
 }
@@ -79,7 +79,7 @@ func (l *parallelLog) StoreLogs(logs []*raft.Log) error {
 	l.bytes += sizeOfEntries(logs)
 	if !l.running {
 		l.running = true
-		l.wg.Go(l.run)
+		l.wg.Go(l.writeQueued)
 	}
 	return nil
 }
@@ -90,8 +90,9 @@ func (l *parallelLog) mayReturnEarly(logs []*raft.Log) bool {
 	return l.leads() && !l.onlyVoter() && !slices.ContainsFunc(logs, votersChange)
 }
 
-// run stores queued entries until the queue is empty or a write fails.
-func (l *parallelLog) run() {
+// writeQueued is the background writer. It stores queued entries until the queue is empty or a
+// write fails.
+func (l *parallelLog) writeQueued() {
 	syncutil.GrowStack()
 	for logs := l.nextBatch(); logs != nil; logs = l.nextBatch() {
 		err := l.store(logs)
@@ -103,7 +104,7 @@ func (l *parallelLog) run() {
 }
 
 // nextBatch returns all queued entries, which stay in the queue until finishBatch. It returns nil,
-// and marks run as stopped, if the queue is empty or a write has failed.
+// and marks the background writer as stopped, if the queue is empty or a write has failed.
 func (l *parallelLog) nextBatch() []*raft.Log {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -171,7 +172,9 @@ func (l *parallelLog) unstoredRange() (first, last uint64) {
 func (l *parallelLog) waitUntil(cancel <-chan struct{}, ok func() bool) error {
 	for {
 		l.mu.Lock()
-		satisfied, err, progress := ok(), l.err, l.progress
+		satisfied := ok()
+		err := l.err
+		progress := l.progress // closed after the next background write
 		l.mu.Unlock()
 		switch {
 		case satisfied:
@@ -214,10 +217,11 @@ func (l *parallelLog) GetLog(index uint64, out *raft.Log) error {
 
 // FirstIndex implements raft.LogStore.
 func (l *parallelLog) FirstIndex() (uint64, error) {
-	unstored, _ := l.unstoredRange() // read the queue first: run may move entries from it to LogStore
+	// Read the queue first: the background writer may move entries from it to LogStore.
+	firstQueued, _ := l.unstoredRange()
 	first, err := l.LogStore.FirstIndex()
 	if err == nil && first == 0 {
-		first = unstored
+		first = firstQueued
 	}
 	return first, err
 }

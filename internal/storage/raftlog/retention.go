@@ -74,7 +74,9 @@ func (l *retainedLog) StoreLogs(logs []*raft.Log) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if logs[0].Index != l.first+uint64(len(l.entries)) {
-		l.first, l.entries = logs[0].Index, nil
+		// The new entries do not follow the tracked entries, so tracking starts anew.
+		l.first = logs[0].Index
+		l.entries = nil
 	}
 	for _, entry := range logs {
 		l.entries = append(l.entries, entryInfo{len(entry.Data), time.Since(l.opened)})
@@ -98,7 +100,8 @@ func (l *retainedLog) DeleteRange(first, last uint64) error {
 	if err != nil {
 		return err
 	}
-	if last < end {
+	isCompaction := last < end
+	if isCompaction {
 		if last, err = l.lastRemovable(first, last, end); err != nil || last < first {
 			return err
 		}
@@ -109,12 +112,12 @@ func (l *retainedLog) DeleteRange(first, last uint64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch trackedEnd := l.first + uint64(len(l.entries)); {
-	case last < end && len(l.entries) > 0 && last >= l.first: // a prefix was removed
+	case isCompaction && len(l.entries) > 0 && last >= l.first: // a prefix was removed
 		l.entries = append([]entryInfo(nil), l.entries[last+1-l.first:]...)
 		l.first = last + 1
-	case last >= end && first > l.first && first < trackedEnd: // a suffix was removed
+	case !isCompaction && first > l.first && first < trackedEnd: // a suffix was removed
 		l.entries = l.entries[:first-l.first]
-	case last >= end: // forget all tracked entries
+	case !isCompaction: // forget all tracked entries
 		l.first, l.entries = 0, nil
 	}
 	maps.DeleteFunc(l.raftOnly, func(index uint64, _ bool) bool { return first <= index && index <= last })
@@ -128,9 +131,11 @@ func IsForState(entry *raft.Log) bool {
 
 // IsStateMachineEntry reports whether raft passes the entry at index to the state machine. It reads
 // the entry only if the entry was stored before the log was opened.
-func (l *Log) IsStateMachineEntry(index uint64) (bool, error) { return l.retained.forState(index) }
+func (l *Log) IsStateMachineEntry(index uint64) (bool, error) {
+	return l.retained.isStateMachineEntry(index)
+}
 
-func (l *retainedLog) forState(index uint64) (bool, error) {
+func (l *retainedLog) isStateMachineEntry(index uint64) (bool, error) {
 	l.mu.Lock()
 	if index >= l.first && index < l.first+uint64(len(l.entries)) {
 		defer l.mu.Unlock()
@@ -145,14 +150,17 @@ func (l *retainedLog) forState(index uint64) (bool, error) {
 // lastRemovable returns the last index, at most last, that compaction may remove under the
 // retention policy and the holds. first and end are the first and the last index of the log.
 func (l *retainedLog) lastRemovable(first, last, end uint64) (uint64, error) {
-	firstKept, bytes := end, int64(0)              // the first entry to keep
+	firstKept := end
+	var bytes int64                                // data size of the entries from index to end
 	cutoff := time.Since(l.opened) - l.policy.Time // Retention.Time keeps entries after this
 	for index := end; index >= first; index-- {
 		entry, err := l.infoAt(index)
 		if err != nil {
 			return 0, err
 		}
-		if end-index >= l.policy.Entries && (l.policy.Time == 0 || entry.appendedAt <= cutoff) {
+		keptByCount := end-index < l.policy.Entries
+		keptByAge := l.policy.Time != 0 && entry.appendedAt > cutoff
+		if !keptByCount && !keptByAge {
 			break
 		}
 		bytes += int64(entry.size)
@@ -186,16 +194,16 @@ func (l *Log) Shed(bytes, keep int64) bool {
 	for ; end > first && keep > size(end); end-- {
 		keep -= size(end)
 	}
-	next := first
-	for ; next < end && bytes > 0; next++ {
-		bytes -= size(next)
+	firstKept := first
+	for ; firstKept < end && bytes > 0; firstKept++ {
+		bytes -= size(firstKept)
 	}
-	if next == first {
+	if firstKept == first {
 		return false
 	}
 	l.retained.mu.Lock()
 	defer l.retained.mu.Unlock()
-	l.retained.shedUpTo = next - 1
+	l.retained.shedUpTo = firstKept - 1
 	return true
 }
 

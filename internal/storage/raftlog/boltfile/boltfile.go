@@ -51,6 +51,11 @@ const (
 	elementSize = 16 // of a branch or leaf page
 	bucketHead  = 16 // root, sequence
 
+	// Offsets in a page's header, which starts with the page id.
+	pageFlagsOffset    = 8
+	pageCountOffset    = 10 // number of entries
+	pageOverflowOffset = 12 // number of further pages that the page extends over
+
 	branchPage   = 0x01
 	leafPage     = 0x02
 	metaPage     = 0x04
@@ -137,26 +142,27 @@ func (v *verifier) readMeta() error {
 	first, err := v.metaAt(0)
 	if err == nil {
 		second, err := v.metaAt(int64(v.pageSize))
-		return v.chooseMeta(first, second, 0, err)
+		return v.chooseMeta(first, second, 0 /* validPage */, err)
 	}
 	// The first meta page is unreadable, so the page size, and with it the offset of the second
 	// meta page, is unknown. Try every size.
 	for size := minPageSize; size <= maxPageSize; size *= 2 {
 		second, secondErr := v.metaAt(int64(size))
 		if secondErr == nil && v.pageSize == size {
-			return v.chooseMeta(second, meta{}, 1, err)
+			return v.chooseMeta(second, meta{}, 1 /* validPage */, err)
 		}
 	}
 	return damaged("no meta page: %w", err)
 }
 
-// chooseMeta selects the newer of the two meta pages. m is the valid meta page, and which is its
-// page number. err is the error from reading the other meta page.
-func (v *verifier) chooseMeta(m, other meta, which uint64, err error) error {
+// chooseMeta selects the newer of the two meta pages. m is a valid meta page, and validPage is its
+// page number, 0 or 1. otherErr is the error from reading the other meta page.
+func (v *verifier) chooseMeta(m, other meta, validPage uint64, otherErr error) error {
+	otherPage := 1 - validPage
 	switch {
-	case err != nil && (m.txid > 1 || !v.isBlank(1-which)):
-		return damaged("meta page %d: %w", 1-which, err)
-	case err != nil: // the file's creation was interrupted, and it contains no data
+	case otherErr != nil && (m.txid > 1 || !v.isBlank(otherPage)):
+		return damaged("meta page %d: %w", otherPage, otherErr)
+	case otherErr != nil: // the file's creation was interrupted, and it contains no data
 	case m.txid+1 != other.txid && other.txid+1 != m.txid:
 		return damaged("the meta pages have non-consecutive transaction ids %d and %d", m.txid, other.txid)
 	case other.txid > m.txid:
@@ -182,11 +188,11 @@ func (v *verifier) metaAt(offset int64) (m meta, err error) {
 	if _, err := v.file.ReadAt(b, offset); err != nil {
 		return m, err
 	}
-	flags := order.Uint16(b[8:])
+	flags := order.Uint16(b[pageFlagsOffset:])
 	b = b[pageHeader:]
 	sum := fnv.New64a()
 	sum.Write(b[:metaSize-8])
-	size := order.Uint32(b[8:])
+	pageSize := order.Uint32(b[8:])
 	switch {
 	case flags != metaPage:
 		return m, fmt.Errorf("it has flags %#x", flags)
@@ -194,10 +200,10 @@ func (v *verifier) metaAt(offset int64) (m meta, err error) {
 		return m, errors.New("magic number or version is wrong")
 	case order.Uint64(b[metaSize-8:]) != sum.Sum64():
 		return m, errors.New("checksum does not match")
-	case size < minPageSize || size > maxPageSize || size&(size-1) != 0:
-		return m, fmt.Errorf("page size is %d", size)
+	case pageSize < minPageSize || pageSize > maxPageSize || pageSize&(pageSize-1) != 0:
+		return m, fmt.Errorf("page size is %d", pageSize)
 	}
-	v.pageSize = int(size)
+	v.pageSize = int(pageSize)
 	return meta{
 		root: order.Uint64(b[16:]), freelist: order.Uint64(b[32:]),
 		pages: order.Uint64(b[40:]), txid: order.Uint64(b[48:]),
@@ -229,7 +235,7 @@ func (v *verifier) readPage(id uint64) (page, bool) {
 		v.add(fmt.Errorf("page %d: %w", id, err))
 		return page{}, false
 	}
-	overflow := uint64(order.Uint32(head[12:]))
+	overflow := uint64(order.Uint32(head[pageOverflowOffset:]))
 	if order.Uint64(head) != id || overflow >= v.meta.pages-id || overflow >= uint64(maxPageBytes/v.pageSize) {
 		v.reportf("page %d has id %d and %d more pages", id, order.Uint64(head), overflow)
 		return page{}, false
@@ -241,7 +247,7 @@ func (v *verifier) readPage(id uint64) (page, bool) {
 		}
 		v.used[i] = true
 	}
-	p := page{id: id, flags: order.Uint16(head[8:]), count: int(order.Uint16(head[10:])), data: make([]byte, int(overflow+1)*v.pageSize)}
+	p := page{id: id, flags: order.Uint16(head[pageFlagsOffset:]), count: int(order.Uint16(head[pageCountOffset:])), data: make([]byte, int(overflow+1)*v.pageSize)}
 	if _, err := v.file.ReadAt(p.data, int64(id)*int64(v.pageSize)); err != nil {
 		v.add(fmt.Errorf("page %d: %w", id, err))
 		return page{}, false
@@ -258,7 +264,8 @@ func (v *verifier) checkFreelist() {
 	ids := p.data[pageHeader:]
 	count := uint64(p.count)
 	if p.count == 0xFFFF { // the count overflowed the header, and is the first element
-		count, ids = order.Uint64(ids), ids[8:]
+		count = order.Uint64(ids)
+		ids = ids[8:]
 	}
 	if p.flags != freelistPage || count > uint64(len(ids)/8) {
 		v.reportf("the list of free pages, page %d, has flags %#x and %d entries", p.id, p.flags, count)
@@ -292,7 +299,7 @@ func (v *verifier) walkRoot(buckets []string) {
 			v.walkBucket(string(key), value)
 		}
 	}}
-	tree.walkPage(v.meta.root, nil, nil, 0)
+	tree.walkPage(v.meta.root, nil /* low */, nil /* limit */, 0 /* depth */)
 }
 
 // walkBucket walks a bucket, whose root is a page of its own, or inline in its value.
@@ -305,15 +312,16 @@ func (v *verifier) walkBucket(name string, value []byte) {
 		}
 	}}
 	if root := order.Uint64(value); root != 0 {
-		tree.walkPage(root, nil, nil, 0)
+		tree.walkPage(root, nil /* low */, nil /* limit */, 0 /* depth */)
 		return
 	}
 	inline := value[bucketHead:]
-	if len(inline) < pageHeader || order.Uint16(inline[8:]) != leafPage {
+	if len(inline) < pageHeader || order.Uint16(inline[pageFlagsOffset:]) != leafPage {
 		v.reportf("bucket %q has an invalid inline page", name)
 		return
 	}
-	tree.walkLeaf(page{flags: leafPage, count: int(order.Uint16(inline[10:])), data: inline}, nil, nil)
+	inlinePage := page{flags: leafPage, count: int(order.Uint16(inline[pageCountOffset:])), data: inline}
+	tree.walkLeaf(inlinePage, nil /* low */, nil /* limit */)
 }
 
 // walker walks the B+tree of one bucket, and calls leaf with each pair.
@@ -348,7 +356,8 @@ func (w walker) walkBranch(p page, low, limit []byte, depth int) {
 	}
 	var all []branch
 	ok := w.eachEntry(p, low, limit, func(head, key, _ []byte) {
-		all = append(all, branch{key, order.Uint64(head[8:])})
+		childID := order.Uint64(head[8:])
+		all = append(all, branch{key, childID})
 	})
 	if !ok {
 		return // the page's child references cannot be trusted
@@ -364,7 +373,8 @@ func (w walker) walkBranch(p page, low, limit []byte, depth int) {
 
 func (w walker) walkLeaf(p page, low, limit []byte) {
 	w.eachEntry(p, low, limit, func(head, key, value []byte) {
-		w.leaf(order.Uint32(head), key, value)
+		flags := order.Uint32(head)
+		w.leaf(flags, key, value)
 	})
 }
 
@@ -381,9 +391,13 @@ func (w walker) eachEntry(p page, low, limit []byte, fn func(head, key, value []
 	for i := range p.count {
 		at := pageHeader + i*elementSize
 		head := p.data[at : at+elementSize]
-		pos, ksize, vsize := order.Uint32(head), order.Uint32(head[4:]), uint32(0)
-		if p.flags == leafPage {
-			pos, ksize, vsize = order.Uint32(head[4:]), order.Uint32(head[8:]), order.Uint32(head[12:])
+		pos := order.Uint32(head) // offset of the key, relative to head
+		ksize := order.Uint32(head[4:])
+		vsize := uint32(0)       // a branch has no value
+		if p.flags == leafPage { // a leaf's head starts with its flags
+			pos = order.Uint32(head[4:])
+			ksize = order.Uint32(head[8:])
+			vsize = order.Uint32(head[12:])
 		}
 		size := uint64(ksize) + uint64(vsize)
 		if uint64(at)+uint64(pos) != uint64(end) || ksize == 0 || size > uint64(len(p.data)-end) {

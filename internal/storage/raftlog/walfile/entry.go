@@ -14,7 +14,8 @@ const entryCodec = 1
 // AppendEntry appends an entry to buf, in the format of a segment.
 func AppendEntry(buf []byte, entry *raft.Log) ([]byte, error) {
 	if buf == nil {
-		buf = make([]byte, 0, 5*binary.MaxVarintLen64+len(entry.Data)+len(entry.Extensions)+16)
+		const maxOverhead = 5*binary.MaxVarintLen64 + 16 // the five varints, and the time
+		buf = make([]byte, 0, maxOverhead+len(entry.Data)+len(entry.Extensions))
 	}
 	buf = binary.AppendUvarint(buf, entry.Index)
 	buf = binary.AppendUvarint(buf, entry.Term)
@@ -27,8 +28,11 @@ func AppendEntry(buf []byte, entry *raft.Log) ([]byte, error) {
 // DecodeEntry is the inverse of AppendEntry. The entry does not alias data.
 func DecodeEntry(data []byte, entry *raft.Log) error {
 	d := decoder{data: data}
-	entry.Index, entry.Term, entry.Type = d.number(), d.number(), raft.LogType(d.number())
-	entry.Data, entry.Extensions = d.bytes(), d.bytes()
+	entry.Index = d.number()
+	entry.Term = d.number()
+	entry.Type = raft.LogType(d.number())
+	entry.Data = d.bytes()
+	entry.Extensions = d.bytes()
 	if d.truncated {
 		return io.ErrUnexpectedEOF
 	}

@@ -194,8 +194,8 @@ func (l *Log) GetLog(index uint64, entry *raft.Log) error {
 	if index == 0 || index < first || index > last {
 		return raft.ErrLogNotFound
 	}
-	after := sort.Search(len(l.segments), func(i int) bool { return l.segments[i].BaseIndex > index })
-	data, err := l.segments[after-1].reader.GetLog(index)
+	nextSegment := sort.Search(len(l.segments), func(i int) bool { return l.segments[i].BaseIndex > index })
+	data, err := l.segments[nextSegment-1].reader.GetLog(index)
 	if err != nil {
 		return err
 	}
@@ -330,9 +330,11 @@ func (l *Log) deleteAfter(last uint64) error {
 // or 0 if the segment has no index.
 func (l *Log) seal(indexOffset uint64) error {
 	segments := slices.Clone(l.segments)
-	end := &segments[len(segments)-1]
-	end.SealTime, end.MaxIndex, end.IndexStart = time.Now(), l.tail.LastIndex(), indexOffset
-	return l.addSegment(segments, end.MaxIndex+1)
+	oldTail := &segments[len(segments)-1]
+	oldTail.SealTime = time.Now()
+	oldTail.MaxIndex = l.tail.LastIndex()
+	oldTail.IndexStart = indexOffset
+	return l.addSegment(segments, oldTail.MaxIndex+1)
 }
 
 // addSegment replaces the segment list with sealed plus a new tail that starts at base. If that

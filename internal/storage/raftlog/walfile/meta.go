@@ -81,7 +81,9 @@ func (m *Meta) Load(dir string) (state types.PersistentState, err error) {
 		if b == nil {
 			return damaged(file, "bucket %q is missing", metadb.MetaBucket)
 		}
-		data, sum, closed = bytes.Clone(b.Get(keyState)), bytes.Clone(b.Get(keySum)), bytes.Clone(b.Get(keyClosed))
+		data = bytes.Clone(b.Get(keyState))
+		sum = bytes.Clone(b.Get(keySum))
+		closed = bytes.Clone(b.Get(keyClosed))
 		return nil
 	})
 	if err != nil {
@@ -119,7 +121,8 @@ func decodeState(data, sum, closed []byte) (state types.PersistentState, last ui
 		return state, 0, errors.New("the segment list does not match its checksum")
 	}
 	if len(closed) > 0 {
-		if len(closed) != 12 || !bytes.Equal(closed[8:], checksum(keyClosed, closed[:8])) {
+		const indexSize = 8 // the index is followed by its checksum
+		if len(closed) != indexSize+crc32.Size || !bytes.Equal(closed[indexSize:], checksum(keyClosed, closed[:indexSize])) {
 			return state, 0, errors.New("the last index does not match its checksum")
 		}
 		last = binary.BigEndian.Uint64(closed)

@@ -26,6 +26,9 @@ const (
 	frameCommit = 3
 )
 
+// toEndOfFile is a length for io.NewSectionReader that exceeds every file.
+const toEndOfFile = 1 << 62
+
 // VerifyTail detects corruption in a segment that raft-wal scans from its start to find the end of
 // the log. A crash may leave a torn batch after the last complete batch. But if a complete batch
 // follows the invalid data, the segment is corrupt, because a batch is written only after the
@@ -46,7 +49,7 @@ func VerifyTail(file string) error {
 	if err != nil {
 		return err
 	}
-	batchFollows, err := containsBatch(io.NewSectionReader(f, end, 1<<62))
+	batchFollows, err := containsBatch(io.NewSectionReader(f, end, toEndOfFile))
 	if err == nil && batchFollows {
 		err = damaged(file, "corrupt data at offset %d, followed by valid batches", end)
 	}
@@ -77,7 +80,7 @@ func rewrite(file string) (err error) {
 // validPrefixLen returns the offset after the last batch that precedes any torn or corrupt data.
 func validPrefixLen(f io.ReaderAt) (end int64, err error) {
 	sum := crc32.New(castagnoli)
-	r := bufio.NewReaderSize(io.NewSectionReader(f, 0, 1<<62), 64<<10)
+	r := bufio.NewReaderSize(io.NewSectionReader(f, 0, toEndOfFile), 64<<10)
 	offset, err := io.CopyN(sum, r, segmentHeader)
 	for err == nil {
 		var head [frameHeader]byte
@@ -88,8 +91,10 @@ func validPrefixLen(f io.ReaderAt) (end int64, err error) {
 		switch kind := binary.LittleEndian.Uint32(head[:]); kind {
 		case frameEntry, frameIndex:
 			sum.Write(head[:])
+			length := int64(binary.LittleEndian.Uint32(head[4:]))
+			paddedLength := (length + frameHeader - 1) / frameHeader * frameHeader
 			var n int64
-			n, err = io.CopyN(sum, r, (int64(binary.LittleEndian.Uint32(head[4:]))+frameHeader-1)/frameHeader*frameHeader)
+			n, err = io.CopyN(sum, r, paddedLength)
 			offset += n
 		case frameCommit:
 			if !commitMatches(sum, head[:]) {
@@ -136,7 +141,8 @@ func containsBatch(r io.Reader) (bool, error) {
 			if sawCommit && commitMatches(sum, word) {
 				return true, nil
 			}
-			sawCommit, start = true, at+frameHeader
+			sawCommit = true
+			start = at + frameHeader
 			sum.Reset()
 		}
 		sum.Write(block[min(start, len(block)):])
