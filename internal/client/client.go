@@ -68,8 +68,8 @@ type Client struct {
 	refresh          chan struct{}      // signalled to make followMembers refresh the member list
 	wg               sync.WaitGroup     // background goroutines; add to it only under mu
 	cluster          *clusterIdentity   // shared with the clients that As returns
-	progress         *progressPoller
-	slots            viewSlots
+	progress         *progressPoller    // fetches progress notifications for idle watches
+	slots            viewSlots          // queues transactions beyond the node's limit of open views
 
 	mu             sync.Mutex
 	nodes          []string                // known addresses; the first is the current node
@@ -109,6 +109,7 @@ func New(config Config) *Client {
 		Token: config.Token, As: config.As,
 	})
 	c.lockCalls = make(protocol.LockCalls, protocol.MaxLockCalls)
+	// Ordinary, large and low-priority writes each have a writer with its own session.
 	c.writer = c.newWriter(c.send)
 	c.largeWriter = c.newWriter(c.send)
 	c.backgroundWriter = c.newWriter(func(ctx context.Context, cmd []byte) (command.Result, error) {
@@ -156,6 +157,7 @@ func (c *Client) As(role string) *Client {
 	}
 	config := c.config
 	config.Nodes = slices.Clone(c.nodes)
+	// config.As lists the roles that restrict the client. Add the new role to it.
 	switch {
 	case config.As != "":
 		config.As += access.Separator + role
@@ -170,7 +172,7 @@ func (c *Client) As(role string) *Client {
 		child.cancel(leveldb.ErrClosed)
 		return child
 	}
-	child.wg.Go(child.followMembers)
+	child.wg.Go(child.followMembers) // keeps the child's member list up to date
 	if c.children == nil {
 		c.children = map[string]*Client{}
 	}
@@ -214,8 +216,9 @@ func (c *Client) goWithTimeout(fn func(context.Context)) bool {
 	})
 }
 
-// tokenClusterID returns the cluster ID that is embedded in retry tokens (session.Token). If the ID
-// is not known yet, it returns zero and triggers a refresh in the background.
+// tokenClusterID returns the cluster ID that is embedded in a session.Token, with which a caller
+// can later ask for the result of a write. If the ID is not known yet, it returns zero, and has the
+// ID fetched in the background, with the member list.
 func (c *Client) tokenClusterID() wire.ClusterID {
 	id := c.cluster.get()
 	if id.IsZero() {

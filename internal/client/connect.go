@@ -27,7 +27,7 @@ func (c *Client) Connect(ctx context.Context) error {
 	c.nodes = slices.Concat(addrs[foundIndex:], addrs[:foundIndex]) // rotate the node that has answered to the front
 	c.mu.Unlock()
 	c.updateMembers(answer)
-	if !knowsMembers(answer) {
+	if !knowsMembers(answer) { // a new member may have no usable list yet; try another node
 		c.switchFrom(ctx, addrs[foundIndex], answer.Leader)
 	}
 	for _, node := range addrs {
@@ -47,7 +47,7 @@ func (c *Client) findNode(ctx context.Context) (addrs []string, found int, answe
 	for try := 0; ; try++ {
 		discovered, discoverErr := c.discover(ctx)
 		addrs = slices.Concat(c.seeds, discovered)
-		found, answer, failures := c.firstAnswer(ctx, addrs)
+		found, answer, failures := c.firstAnswer(ctx, addrs) // err is still from the previous attempt
 		switch {
 		case found >= 0:
 			return addrs, found, answer, nil
@@ -104,16 +104,17 @@ func (c *Client) rediscover() {
 }
 
 // mayBeStarting reports whether the errors are consistent with a cluster that is starting or
-// briefly unresponsive.
+// briefly unresponsive: some node is not listening or not answering, and none has refused the
+// client.
 func mayBeStarting(failures []error) bool {
 	anyDown := slices.ContainsFunc(failures, func(err error) bool { return rpc.NotListening(err) || rpc.Unresponsive(err) })
 	anyRefused := slices.ContainsFunc(failures, func(err error) bool { return errors.Is(err, errs.ErrPeerRefused) })
 	return anyDown && !anyRefused
 }
 
-// firstAnswer probes the addresses in order, see [rpc.First], and returns the index and the reply
-// of the first usable node. If no node is usable, found is -1, and failures holds the error of each
-// probed address.
+// firstAnswer probes the addresses in order, as a hedged request (see [rpc.First]), and returns the
+// index and the reply of the first usable node. If no node is usable, found is -1, and failures
+// holds the error of each probed address.
 func (c *Client) firstAnswer(ctx context.Context, addrs []string) (found int, answer protocol.ClusterView, failures []error) {
 	var first sync.Once
 	found = -1
@@ -131,7 +132,8 @@ func (c *Client) firstAnswer(ctx context.Context, addrs []string) (found int, an
 }
 
 // probe requests a node's view of its cluster. The error explains why the client cannot use the
-// node.
+// node. A pinned client, which uses only its configured nodes, also accepts a node that is not a
+// member yet.
 func (c *Client) probe(ctx context.Context, node string) (protocol.ClusterView, error) {
 	view, err := c.askCluster(ctx, node)
 	if err == nil && view.Waiting != "" && !c.pinned { // the node is not a member yet, and Waiting says why

@@ -15,7 +15,7 @@ const corruptionExpiry = time.Hour
 
 // readWithFailover is like withFailover, but also retries after ErrCorrupt, once per node.
 func (c *Client) readWithFailover(ctx context.Context, attempt func(ctx context.Context, node string) error) error {
-	var damaged []string
+	var damaged []string // the nodes that have returned ErrCorrupt
 	for {
 		var lastNode string
 		err := c.withFailover(ctx, func(ctx context.Context, node string) error {

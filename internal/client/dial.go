@@ -19,7 +19,7 @@ import (
 type dialAttempt struct {
 	done chan struct{} // closed when the other fields are set
 	conn *rpc.Conn
-	poll *sharedPoll // nil if err is set
+	poll *sharedPoll // multiplexes the watches on conn; nil if err is set
 	err  error
 }
 
@@ -97,8 +97,8 @@ func deniedIfTokenRefused(err error) error {
 }
 
 // dialWait returns how long a request waits for a connection. With other nodes to try, that is
-// rpc.Stagger or three round trips, whichever is longer. Otherwise the request waits for the dial's
-// result.
+// rpc.Stagger (the delay of a hedged request) or three round trips, whichever is longer. Otherwise
+// the request waits for the dial's result.
 func (c *Client) dialWait() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()

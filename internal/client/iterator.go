@@ -18,7 +18,7 @@ import (
 // and a full scan are cheap.
 const firstPageBytes = 16 << 10
 
-// Values for the parameter backward.
+// The directions of a scan, as values for the parameter "backward" of the iterator's methods.
 const scanForward, scanBackward = false, true
 
 // iterator iterates over a remote view, one page at a time. It behaves like goleveldb's iterators,
@@ -147,6 +147,7 @@ func (it *iterator) setPage(s scanResult, r util.Range, backward bool) bool {
 	it.state = onPair
 	it.pos = 0
 	it.pageBytes = min(2*it.pageBytes, protocol.MaxScanBytes)
+	// hasFirst and hasLast say whether the page reaches the two ends of the iterator's range.
 	it.hasFirst = bytes.Equal(r.Start, it.slice.Start)
 	it.hasLast = !s.more
 	positionIfEmpty := afterLast
@@ -162,7 +163,7 @@ func (it *iterator) setPage(s scanResult, r util.Range, backward bool) bool {
 
 // moveTo moves to a pair of the current page, and returns true.
 func (it *iterator) moveTo(pos int) bool {
-	it.view.renewIfDue()
+	it.view.renewIfDue() // buffered pairs cause no requests, so keep the view open at the node
 	it.pos = pos
 	it.state = onPair
 	return true
@@ -203,6 +204,7 @@ func (it *iterator) scan(ctx context.Context, r util.Range, backward bool, size 
 	return scanResult{pairs: pairs, more: size <= 0 || it.keysOnly}
 }
 
+// First moves to the first pair of the range. It fetches a page unless the current page has it.
 func (it *iterator) First() bool {
 	it.pageBytes = firstPageBytes
 	switch {
@@ -214,6 +216,7 @@ func (it *iterator) First() bool {
 	return it.fetchPage(it.slice, scanForward)
 }
 
+// Last moves to the last pair of the range. It fetches a page unless the current page has it.
 func (it *iterator) Last() bool {
 	it.pageBytes = firstPageBytes
 	switch {
@@ -225,6 +228,7 @@ func (it *iterator) Last() bool {
 	return it.fetchPage(it.slice, scanBackward)
 }
 
+// Seek moves to the first pair whose key is at or after key.
 func (it *iterator) Seek(key []byte) bool {
 	if !it.usable() {
 		return false
@@ -242,6 +246,7 @@ func (it *iterator) Seek(key []byte) bool {
 	return it.fetchPage(r, scanForward)
 }
 
+// Next moves to the next pair. At the end of the current page, it fetches the following page.
 func (it *iterator) Next() bool {
 	switch {
 	case !it.usable() || it.state == afterLast:
@@ -250,12 +255,13 @@ func (it *iterator) Next() bool {
 		return it.First()
 	case it.pos+1 < len(it.page):
 		return it.moveTo(it.pos + 1)
-	case it.hasLast:
+	case it.hasLast: // the page ends with the last pair of the range
 		return it.moveOutside(afterLast)
 	}
 	return it.fetchNext()
 }
 
+// Prev moves to the previous pair. At the start of the current page, it fetches the preceding page.
 func (it *iterator) Prev() bool {
 	switch {
 	case !it.usable() || it.state == beforeFirst:
@@ -264,7 +270,7 @@ func (it *iterator) Prev() bool {
 		return it.Last()
 	case it.pos > 0:
 		return it.moveTo(it.pos - 1)
-	case it.hasFirst:
+	case it.hasFirst: // the page starts with the first pair of the range
 		return it.moveOutside(beforeFirst)
 	}
 	return it.fetchPage(util.Range{Start: it.slice.Start, Limit: it.page[it.pos].Key}, scanBackward)
@@ -289,6 +295,7 @@ func (it *iterator) Version() uint64 { return it.current().Version }
 
 func (it *iterator) Error() error { return it.err }
 
+// Release releases the iterator, and its reference to the view. It may be called twice.
 func (it *iterator) Release() {
 	if !it.Released() {
 		it.cancelPrefetch()

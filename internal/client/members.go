@@ -21,8 +21,9 @@ import (
 // together.
 const FollowEvery = 30 * time.Second
 
-// bootstrapInterval replaces that interval while a bootstrapping cluster has no ID yet. Without the
-// ID, the client would not notice if another cluster replaced it.
+// bootstrapInterval is the interval between requests for the member list while a bootstrapping
+// cluster has no ID yet. Without the ID, the client would not notice if another cluster replaced
+// it.
 const bootstrapInterval = time.Second
 
 // followMembers refreshes the member list while the client is in use. It also fails over from an
@@ -83,7 +84,7 @@ func (c *Client) updateMembers(v protocol.ClusterView) bool {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.pinned && len(v.Members) > 0 {
+	if !c.pinned && len(v.Members) > 0 { // a pinned client uses only its configured nodes
 		wanted := slices.Concat(c.seeds, v.Members)
 		nodes := c.nodes[:1:1]                                // the current node stays first
 		for _, node := range slices.Concat(c.nodes, wanted) { // the old order, then the new nodes
@@ -100,7 +101,7 @@ func (c *Client) updateMembers(v protocol.ClusterView) bool {
 }
 
 // knowsMembers reports whether a node's member list is usable. A new member has no list until its
-// first snapshot is installed, and an outdated one until it has replayed its own admission.
+// first snapshot is installed, and an outdated one until it has applied the entry that added it.
 func knowsMembers(v protocol.ClusterView) bool {
 	return len(v.Members) > 0 && (v.Node == "" || slices.Contains(v.Members, v.Node)) // old nodes send no Node
 }

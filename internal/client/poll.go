@@ -38,12 +38,12 @@ var (
 	errPollFailed           = errors.New("the result may be lost") // the watch needs a new ID
 )
 
-// maxResumed limits the watches in one request. The node does not charge a waiting request to the
-// connection's memory if it is smaller than 4 KiB.
+// maxResumed limits the watches that one MethodPoll request asks changes for. The node does not
+// charge a waiting request to the connection's memory if it is smaller than 4 KiB.
 const maxResumed = 200
 
-// sharedPollAt returns the sharedPoll of the latest connection to a node, or nil without a
-// connection.
+// sharedPollAt returns the sharedPoll, which multiplexes the long polls of watches, of the latest
+// connection to a node. It returns nil without a connection.
 func (c *Client) sharedPollAt(node string) *sharedPoll {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -59,8 +59,8 @@ func (c *Client) sharedPollAt(node string) *sharedPoll {
 	}
 }
 
-// resume requests the changes of a watch after a log index. Exactly one answer is sent to the
-// channel, which must not block.
+// resume asks for a watch's next changes, those after a log index, by adding the watch to the next
+// shared long poll. Exactly one answer is sent to the channel, which must not block.
 func (p *sharedPoll) resume(id, after uint64, answers chan<- answer) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -77,8 +77,9 @@ func (p *sharedPoll) cancel(id uint64) {
 	p.deliver(id, answer{err: errPollFailed})
 }
 
-// startRequest starts a request if there are unsent resumptions, or too few requests wait at the
-// node. The caller holds mu.
+// startRequest starts a long poll if watches have asked for changes since the last one was sent, or
+// if too few long polls wait at the node for results. It does nothing if a request is about to be
+// sent (p.starting). The caller holds mu.
 func (p *sharedPoll) startRequest() {
 	wantedRequests := min(len(p.waiting), protocol.MaxPolls)
 	needed := len(p.unsent.IDs) > 0 || p.requests < wantedRequests
@@ -88,14 +89,14 @@ func (p *sharedPoll) startRequest() {
 	p.starting = p.client.goUnlessClosed(p.runRequest)
 	if p.starting {
 		p.requests++
-	} else {
+	} else { // the client is closed
 		p.failAll()
 	}
 }
 
-// runRequest sends one request, and passes the results to their watches.
+// runRequest sends one long poll on behalf of many watches, and passes the results to them.
 func (p *sharedPoll) runRequest() {
-	runtime.Gosched() // let the other watches that the same reply has woken resume too
+	runtime.Gosched() // let the other watches that the same reply has woken join this request
 	reply, decoded, err := p.roundTrip(p.takeUnsent())
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -110,7 +111,7 @@ func (p *sharedPoll) runRequest() {
 		p.failAll()
 		return
 	}
-	for _, id := range reply.Separate {
+	for _, id := range reply.Separate { // watches that must ask with a MethodWatch request of their own
 		p.deliver(id, answer{err: errNeedsSeparateRequest})
 	}
 	for i, result := range reply.Results {
@@ -123,8 +124,8 @@ func (p *sharedPoll) runRequest() {
 	p.startRequest()
 }
 
-// takeUnsent returns a request with up to maxResumed of the queued resumptions, and starts another
-// request if one is needed.
+// takeUnsent dequeues up to maxResumed watches that have asked for their next changes, and returns
+// the request for them. It starts another request if one is needed.
 func (p *sharedPoll) takeUnsent() (r protocol.PollRequest) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -133,7 +134,7 @@ func (p *sharedPoll) takeUnsent() (r protocol.PollRequest) {
 	r.After = p.unsent.After[:n]
 	p.unsent.IDs = p.unsent.IDs[n:]
 	p.unsent.After = p.unsent.After[n:]
-	p.starting = false
+	p.starting = false // watches that ask from now on need another request
 	p.startRequest()
 	return r
 }

@@ -30,9 +30,9 @@ type progressPoller struct {
 // notification is a node's report on the progress of one watch.
 type notification struct {
 	node     string
-	position feed.Position
-	state    byte // protocol.WatchCurrent or WatchEnded; not set if stale
-	stale    bool // the node cannot confirm that it is up to date
+	position feed.Position // the log index, and its hash, up to which the node reports
+	state    byte          // protocol.WatchCurrent or WatchEnded; not set if stale
+	stale    bool          // the node cannot confirm that it is up to date
 }
 
 // idleWatch identifies one wait of a watch for changes. A notification is valid only for that wait:
@@ -69,7 +69,8 @@ func (p *progressPoller) remove(w *Watch) {
 	delete(p.watches, w)
 }
 
-// run requests notifications until no watch is left.
+// run requests progress notifications for idle watches whenever their interval has passed, with one
+// request per node. It returns when no watch is left, or the client is closed.
 func (p *progressPoller) run() {
 	for {
 		wait, ok := p.untilDue()
@@ -92,7 +93,8 @@ func (p *progressPoller) run() {
 	}
 }
 
-// untilDue returns the time until the next watch may be due. ok is false if run must exit.
+// untilDue returns the time until the next watch may need a progress notification. ok is false if
+// the poller's goroutine must exit, because no watch is left or the client is closed.
 func (p *progressPoller) untilDue() (wait time.Duration, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -135,11 +137,12 @@ func (p *progressPoller) finishRequest(node string) {
 	syncutil.Signal(p.changed) // the node's other watches may be due already
 }
 
-// request fetches the notifications for the watches at one node. Nodes before version 0.7.0 reject
-// the request, and send notifications in reply to the long polls instead.
+// request fetches the progress notifications ("marks" in the protocol) for the watches at one node.
+// Nodes before version 0.7.0 reject the request, and send notifications in reply to the long polls
+// instead.
 func (p *progressPoller) request(node string, watches []idleWatch) {
 	var request protocol.MarksRequest
-	interval := time.Hour
+	interval := time.Hour // becomes the shortest notification interval of the watches
 	for _, idle := range watches {
 		request.IDs = append(request.IDs, idle.id)
 		interval = min(interval, idle.watch.progressInterval)
@@ -192,8 +195,9 @@ func (w *Watch) nodeIfDue(deadline time.Time) string {
 	return w.polledNode
 }
 
-// beginNotification is called when a notification is requested for the watch. It schedules the
-// following notification, and returns the identity of the current wait.
+// beginNotification is called when a progress notification is requested for the watch. It schedules
+// the following notification. The result identifies the current wait of Next for changes, because
+// the requested notification is valid only during that wait.
 func (w *Watch) beginNotification(now time.Time) idleWatch {
 	w.mu.Lock()
 	defer w.mu.Unlock()

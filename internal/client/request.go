@@ -31,7 +31,7 @@ func (c *Client) Call(ctx context.Context, method byte, payload []byte) (reply [
 func (c *Client) read(ctx context.Context, method byte, payload []byte) (reply []byte, err error) {
 	err = c.readWithFailover(ctx, func(ctx context.Context, node string) (err error) {
 		reply, err = c.callNode(ctx, node, method, payload)
-		return protocol.TooSlow(ctx, err)
+		return protocol.TooSlow(ctx, err) // marks a node's timeout as a reason to fail over
 	})
 	return reply, err
 }
@@ -60,7 +60,7 @@ func (c *Client) Change(ctx context.Context, ch membership.Change) error {
 			return err
 		}
 		_, err = c.callNode(ctx, node, protocol.MethodAdmin, payload)
-		// A node that still waits for admission has changed nothing, so Again stays unset.
+		// A node that is not yet a member has changed nothing, so Again stays unset.
 		answer := protocol.DecodeError(err)
 		awaitsAdmission := errors.Is(answer, errs.ErrNotMember) && errors.Is(answer, errs.ErrNoLeader)
 		notSent := errors.Is(err, errs.ErrUnreachable) || errors.Is(err, errs.ErrPeerRefused)
@@ -114,6 +114,7 @@ func (c *Client) withFailover(ctx context.Context, attempt func(ctx context.Cont
 			}
 			return session.GaveUp(errs.ContextError(ctx), cmp.Or(bestErr, err))
 		}
+		// Only this node has failed. Remember its error, and try the next node after a backoff.
 		bestErr = session.BetterError(bestErr, &session.NodeError{Node: node, Err: protocol.NoAnswer(node, protocol.DecodeError(err))})
 		c.failOver(node)
 		stop := c.retry.Pause(ctx, try, c.ctx.Done())

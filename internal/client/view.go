@@ -44,7 +44,8 @@ type View struct {
 // pairs. Without them, the node would close the view as idle.
 const RenewView = 10 * time.Second
 
-// renewIfDue sends a keep-alive if one is due. An iterator calls it for each buffered pair.
+// renewIfDue sends a keep-alive if one is due, so that the node does not close the view as idle. An
+// iterator calls it for each buffered pair.
 func (v *View) renewIfDue() {
 	if !v.renewDue.Load() || !v.renewDue.CompareAndSwap(true, false) { // cheaper than reading the clock
 		return
@@ -76,7 +77,7 @@ func (c *Client) openView(ctx context.Context, node string, consistency byte) (*
 		return nil, err
 	}
 	v := &View{client: c, node: node, conn: conn, id: c.lastID.Add(1), opened: time.Now()}
-	v.renewTimer = time.AfterFunc(RenewView, func() { v.renewDue.Store(true) })
+	v.renewTimer = time.AfterFunc(RenewView, func() { v.renewDue.Store(true) }) // a keep-alive is due
 	v.refs.Store(1)
 	reply, err := conn.Call(ctx, protocol.MethodOpenView, protocol.WithDeadline(ctx, v.withID([]byte{consistency})))
 	switch {
@@ -90,7 +91,7 @@ func (c *Client) openView(ctx context.Context, node string, consistency byte) (*
 			v.renewTimer.Stop()
 			conn.Release()
 		}
-		return nil, protocol.TooSlow(ctx, err)
+		return nil, protocol.TooSlow(ctx, err) // marks a node's timeout as a reason to fail over
 	}
 	v.index = binary.BigEndian.Uint64(reply)
 	return v, nil
@@ -99,7 +100,7 @@ func (c *Client) openView(ctx context.Context, node string, consistency byte) (*
 // useConn returns the connection to a node. The connection is not closed as idle until the caller
 // calls its Release method.
 func (c *Client) useConn(ctx context.Context, node string) (*rpc.Conn, error) {
-	c.peers.CountUse()
+	c.peers.CountUse() // so that the client does not look idle, and keeps refreshing its member list
 	for {
 		conn, err := c.connTo(ctx, node, c.dialWait())
 		if err != nil || conn.Hold() == nil {
@@ -168,7 +169,8 @@ func (v *View) Hash(ctx context.Context, keys util.Range, trim int, size int64) 
 	return h, msgpackutil.Unmarshal(reply, &h)
 }
 
-// Backup returns the piece of a backup of the view that follows the stored key afterKey.
+// Backup returns the next piece of a backup of the view: the pairs that follow the internal key
+// afterKey, or the first pairs if afterKey is empty.
 func (v *View) Backup(ctx context.Context, afterKey []byte) (p backup.Piece, err error) {
 	reply, err := v.call(ctx, protocol.MethodBackup, v.withID(afterKey))
 	if err != nil {
@@ -205,7 +207,7 @@ func (v *View) Release() {
 	}
 	v.renewTimer.Stop()
 	started := v.client.goWithTimeout(func(ctx context.Context) {
-		defer v.client.slots.noteClosed(v)
+		defer v.client.slots.noteClosed(v) // lets a transaction proceed that waits to open a view
 		defer v.conn.Release()
 		_, _ = v.conn.Call(ctx, protocol.MethodCloseView, protocol.WithDeadline(ctx, v.withID(nil)))
 	})

@@ -49,7 +49,8 @@ func (c *Client) AwaitView(ctx context.Context, consistency byte) (*View, error)
 	return v, err
 }
 
-// acquire acquires a slot, in FIFO order. It returns false if ctx is done or no time is left.
+// acquire takes a slot, the permit to open one view, in FIFO order. It returns false if ctx is
+// done, or once timeLeft, which reports the rest of the caller's timeout, is no longer positive.
 func (s *viewSlots) acquire(ctx context.Context, timeLeft func() time.Duration) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -63,7 +64,7 @@ func (s *viewSlots) acquire(ctx context.Context, timeLeft func() time.Duration) 
 		}
 	}
 	cancel()
-	return <-taken
+	return <-taken // Acquire may have succeeded just before the cancellation
 }
 
 // openViewWithRetry opens a view. While the node refuses it because too many views are open, it

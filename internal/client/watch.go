@@ -67,8 +67,9 @@ func (c *Client) Watch(r protocol.WatchRequest) *Watch {
 	}
 }
 
-// Begin starts the watch after a position, or at the latest entry if atLatest is set. It returns
-// the start position.
+// Begin opens the watch at a node. The watch starts after a position (a log index, and a hash of
+// the last write up to it), or at the latest entry if atLatest is set. Begin returns the start
+// position.
 func (w *Watch) Begin(ctx context.Context, after feed.Position, atLatest bool) (feed.Position, error) {
 	w.position = after
 	w.request.Now = atLatest
@@ -80,8 +81,9 @@ func (w *Watch) Begin(ctx context.Context, after feed.Position, atLatest bool) (
 	return w.advance(reply.Position()), err
 }
 
-// advance records that the client has all changes up to p. If p repeats the index without a hash,
-// advance keeps the known hash.
+// advance records that the client has all changes up to p.Index, and returns the watch's position.
+// p.Hash identifies the last write up to that index, or is 0 if unknown. If p repeats the index
+// without a hash, advance keeps the known hash.
 func (w *Watch) advance(p feed.Position) feed.Position {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -117,9 +119,9 @@ func (w *Watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error)
 // starts a long poll unless one is still pending from an earlier call.
 func (w *Watch) awaitReply(ctx context.Context) (protocol.WatchReply, error) {
 	for {
-		watchCount := w.client.progress.add(w)
+		watchCount := w.client.progress.add(w) // registers w for progress notifications
 		if w.cancelPending == nil {
-			share := watchCount > 1
+			share := watchCount > 1 // several watches share one long poll
 			w.startRequest(ctx, share)
 		}
 		// A sharedPoll does not know ctx, so select on it here. A separate request runs with ctx,
@@ -157,7 +159,9 @@ func (w *Watch) awaitReply(ctx context.Context) (protocol.WatchReply, error) {
 	}
 }
 
-// handleAnswer processes the answer to a request. It returns false if another request is needed.
+// handleAnswer processes the answer to a long poll. It returns false if another request is needed.
+// Only a reply with Shared set lets the watch join the connection's shared long poll next time;
+// otherwise the watch sends a separate request, for itself alone.
 func (w *Watch) handleAnswer(a answer) bool {
 	if !a.reply.Shared { // after an error, or if the node asks for it, send a separate request next
 		w.shared = nil
@@ -168,7 +172,7 @@ func (w *Watch) handleAnswer(a answer) bool {
 		return false
 	case errors.Is(a.err, errNeedsSeparateRequest):
 		return false
-	case a.reply.Stale:
+	case a.reply.Stale: // the node cannot confirm that it is up to date
 		w.client.failOver(w.node) // another node may reach the leader
 	}
 	return true
@@ -179,7 +183,7 @@ func (w *Watch) handleAnswer(a answer) bool {
 func (w *Watch) markWaiting() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.waitSeq++
+	w.waitSeq++ // invalidates notifications that were requested during earlier waits
 	w.waiting = true
 	if w.notifyDue.IsZero() {
 		w.notifyDue = time.Now().Add(w.progressInterval)
@@ -201,8 +205,9 @@ func (w *Watch) endWait(isNotification bool) {
 	}
 }
 
-// startRequest requests the next changes. If share is set, it uses the sharedPoll where possible.
-// Otherwise it sends a separate request, which is faster if the client has only one watch.
+// startRequest requests the next changes, whose answer arrives on w.answers. If share is set, it
+// joins the long poll that the connection's watches share, where possible. Otherwise it sends a
+// separate request, which is faster if the client has only one watch.
 func (w *Watch) startRequest(ctx context.Context, share bool) {
 	w.inSharedPoll = share && w.shared != nil && w.node == w.client.Node() && ctx.Err() == nil
 	if w.inSharedPoll {
@@ -251,11 +256,11 @@ func (w *Watch) callWithFailover(ctx context.Context) (reply protocol.WatchReply
 		}
 		data, err := w.client.callNode(ctx, node, protocol.MethodWatch, payload)
 		if err != nil {
-			return protocol.TooSlow(ctx, err)
+			return protocol.TooSlow(ctx, err) // marks a node's timeout as a reason to fail over
 		}
 		reply = protocol.WatchReply{}
 		if err = msgpackutil.Unmarshal(data, &reply); err == nil && reply.Shared {
-			w.shared = w.client.sharedPollAt(node)
+			w.shared = w.client.sharedPollAt(node) // later requests may join the shared long poll
 		}
 		return err
 	})
@@ -271,7 +276,8 @@ func (w *Watch) closeAtNode() {
 	id := binary.BigEndian.AppendUint64(nil, w.request.ID)
 	w.node = ""
 	w.shared = nil
-	// No timeout: a watch that was resumed in a sharedPoll does not expire at the node.
+	// No timeout: a watch that waits in the connection's shared long poll never expires at the
+	// node.
 	w.client.Go(func(ctx context.Context) { _, _ = w.client.callNode(ctx, node, protocol.MethodCloseWatch, id) })
 }
 

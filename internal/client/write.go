@@ -14,7 +14,8 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// Write applies a write at most once, see [session.Writer.Write].
+// Write applies a write at most once, see [session.Writer.Write]. Low-priority and large writes
+// have writers of their own, because the leader may hold them back.
 func (c *Client) Write(ctx context.Context, w *session.Write) (session.Receipt, error) {
 	switch {
 	case w.Background:
@@ -37,7 +38,7 @@ func (c *Client) send(ctx context.Context, cmd []byte) (command.Result, error) {
 	c.mu.Lock()
 	target := c.nodes[0] // the current node
 	leader := c.leader
-	tooEarlyToDial := time.Now().Before(c.dialLeaderAt)
+	tooEarlyToDial := time.Now().Before(c.dialLeaderAt) // clients spread their dials to a new leader
 	c.mu.Unlock()
 	if leader != "" && leader != target && !c.pinned && !tooEarlyToDial {
 		if _, err := c.connTo(ctx, leader, 0 /* wait */); err == nil {
@@ -48,7 +49,7 @@ func (c *Client) send(ctx context.Context, cmd []byte) (command.Result, error) {
 	if err != nil {
 		return command.Result{}, c.handleWriteFailure(target, err)
 	}
-	leader, result, err := protocol.CutLeader(reply)
+	leader, result, err := protocol.CutLeader(reply) // the reply starts with the leader's address
 	if err != nil {
 		return command.Result{}, fmt.Errorf("%s: %w", target, err)
 	}
@@ -86,7 +87,7 @@ func (c *Client) handleWriteFailure(target string, err error) error {
 	}
 	c.mu.Unlock()
 	if rpc.Answered(err) && !protocol.RetryElsewhere(err) {
-		return protocol.SendError(err)
+		return protocol.SendError(err) // every node would return this error
 	}
 	if session.IsPermanent(err) {
 		return err

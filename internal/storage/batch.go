@@ -39,13 +39,14 @@ func (b *Batch) Delete(key []byte) {
 	b.deletes = true
 }
 
-// SetApplied records the position of the last log entry in the batch.
+// SetApplied records the index and term of the last log entry that the batch applies.
 func (b *Batch) SetApplied(p Position) error { return b.setSystem(keyApplied, &p) }
 
 // SetConfiguration records the Raft configuration.
 func (b *Batch) SetConfiguration(c Configuration) error { return b.setSystem(keyConfig, &c) }
 
-// SetLevel records the feature level.
+// SetLevel records the cluster's feature level, which determines what the state store and the log
+// may contain.
 func (b *Batch) SetLevel(l Level) error { return b.setSystem(keyLevel, &l) }
 
 // SetAccess records the encoded table of roles and their permissions.
@@ -54,17 +55,19 @@ func (b *Batch) SetAccess(table []byte) { b.b.Put(keyAccess, table) }
 // SetClusterID records the cluster's id.
 func (b *Batch) SetClusterID(id []byte) { b.b.Put(keyCluster, id) }
 
-// SetAdmitted records the identity of the process that was most recently admitted at an address.
+// SetAdmitted records which process the leader has most recently accepted as the member at an
+// address. identity is an encoded statemachine.Admission, which contains the random id of the
+// process's data directory.
 func (b *Batch) SetAdmitted(address string, identity []byte) {
 	b.b.Put(append(append([]byte(nil), prefixAdmitted...), address...), identity)
 }
 
-// DeleteAdmitted deletes the admission record of an address.
+// DeleteAdmitted deletes the record that [Batch.SetAdmitted] stored for an address.
 func (b *Batch) DeleteAdmitted(address string) {
 	b.b.Delete(append(append([]byte(nil), prefixAdmitted...), address...))
 }
 
-// SetLocation records the location of the member at an address.
+// SetLocation records the region, zone and standby flag of the member at an address.
 func (b *Batch) SetLocation(address string, l Location) error {
 	return b.setSystem(slices.Concat(prefixLocations, []byte(address)), &l)
 }
@@ -74,14 +77,15 @@ func (b *Batch) DeleteLocation(address string) {
 	b.b.Delete(slices.Concat(prefixLocations, []byte(address)))
 }
 
-// SetSession records an encoded session.
+// SetSession records an encoded client session. Sessions deduplicate retried writes.
 func (b *Batch) SetSession(id uint64, data []byte) { b.b.Put(sessionKey(id), data) }
 
 // DeleteSession deletes a session.
 func (b *Batch) DeleteSession(id uint64) { b.b.Delete(sessionKey(id)) }
 
-// SetRecentHead records the header of the recent-writes record (see package conflict). If data is
-// nil, it deletes the header.
+// SetRecentHead stores the header of package conflict's record of recently written keys, against
+// which optimistic transactions are checked. The header says how far back the record reaches. If
+// data is nil, SetRecentHead deletes the header.
 func (b *Batch) SetRecentHead(data []byte) {
 	if data == nil {
 		b.b.Delete(keyRecent)
@@ -90,7 +94,8 @@ func (b *Batch) SetRecentHead(data []byte) {
 	}
 }
 
-// SetRecentEntry records the keys that a log entry has written.
+// SetRecentEntry records the keys that a log entry has written, so that later transactions can be
+// checked for conflicts with it.
 func (b *Batch) SetRecentEntry(index uint64, data []byte) {
 	b.b.Put(numberedKey(prefixRecent, index), data)
 }
@@ -98,7 +103,8 @@ func (b *Batch) SetRecentEntry(index uint64, data []byte) {
 // DeleteRecentEntry deletes the record that [Batch.SetRecentEntry] stored for a log entry.
 func (b *Batch) DeleteRecentEntry(index uint64) { b.b.Delete(numberedKey(prefixRecent, index)) }
 
-// SetPrevValueConfig records for which keys, and since when, previous values are stored.
+// SetPrevValueConfig records for which keys, and since when, the store retains overwritten values
+// for watches.
 func (b *Batch) SetPrevValueConfig(k PrevValueConfig) error {
 	return b.setSystem(keyPrevValueConfig, &k)
 }
@@ -149,15 +155,15 @@ func (s *Store) DeleteEntryRecords() error {
 // Size returns the size of the batch in bytes.
 func (b *Batch) Size() int { return len(b.b.Dump()) }
 
-// Write applies a batch atomically. It is durable after the next [Store.Mark]. After an error the
-// store accepts no more writes.
+// Write applies a batch atomically. It does not sync: the batch is durable after the next synced
+// write, such as [Store.Mark]. After an error the store accepts no more writes.
 func (s *Store) Write(b *Batch) error { return s.writeBatch(b, nil) }
 
 // WriteSynced is like [Store.Write], but the batch is durable when it returns nil.
 func (s *Store) WriteSynced(b *Batch) error { return s.writeBatch(b, &opt.WriteOptions{Sync: true}) }
 
-// writeBatch writes a batch, and counts it for the throttle, the merging of level 0 and the
-// sweeping of tombstones.
+// writeBatch writes a batch, and updates the counters behind three decisions: when to slow the
+// writer down, when to merge level 0 for faster reads, and when to compact tombstones away.
 func (s *Store) writeBatch(b *Batch, wo *opt.WriteOptions) error {
 	if err := s.rlockIfOpen(); err != nil {
 		return err
@@ -178,8 +184,9 @@ func (s *Store) write(b *Batch, wo *opt.WriteOptions) error {
 	return s.failure.write(func() error { return s.checkDamage(s.db.Write(&b.b, wo)) })
 }
 
-// Mark makes all writes so far durable and records the marker of a snapshot. It
-// may be called while another goroutine writes.
+// Mark takes a Raft snapshot without copying any data: it makes all writes so far durable, and
+// stores m, which names the log position that they cover. It may be called while another goroutine
+// writes.
 func (s *Store) Mark(m Marker) error { return s.WriteMarked(&Batch{}, m) }
 
 // WriteMarked combines [Store.Write] and [Store.Mark] atomically: after a crash the store contains

@@ -39,7 +39,8 @@ func WithBlockCache(o *opt.Options, capacity int) *opt.Options {
 	return fixed
 }
 
-// growingCache is the block cache of a store with default options.
+// growingCache is the block cache of a store with default options. Its capacity grows with the size
+// of the store's tables, so that their indexes and filters fit.
 type growingCache struct {
 	cache.Cacher
 	initial int64 // initial and minimum capacity, in bytes
@@ -92,7 +93,7 @@ func (b *cacheBudget) resize(c *growingCache, tableBytes int64) {
 	b.divide()
 }
 
-// remove gives the share of c to the other caches.
+// remove takes c out of the budget, and gives its share of the memory to the other caches.
 func (b *cacheBudget) remove(c *growingCache) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

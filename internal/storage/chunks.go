@@ -54,6 +54,7 @@ func chunksEnd(data []byte) (end int, torn bool, problem error) {
 			return end, torn, err
 		}
 		kind := data[offset+chunkTypeOffset]
+		// A chunk must begin a record exactly if no record is open.
 		if begins := kind == fullChunk || kind == firstChunk; begins == inRecord {
 			return end, false, fmt.Errorf("chunk of type %d at offset %d is out of sequence", kind, offset)
 		}
@@ -83,16 +84,17 @@ func nextChunk(rest []byte, offset int, inLastBlock bool) (size int, torn bool, 
 		return 0, false, fmt.Errorf("invalid chunk type %d at offset %d", kind, offset)
 	case size <= len(rest) && checksumMatches(rest, size):
 		return size, false, nil
-	case size <= len(rest):
+	case size <= len(rest): // the chunk is complete, but its checksum is wrong
 		torn = inLastBlock && allZero(rest[size:]) && hasZeroSector(rest[:size], offset)
 		return 0, torn, fmt.Errorf("checksum mismatch in the chunk at offset %d", offset)
 	case inLastBlock && hasValidPrefix(rest):
 		return 0, false, fmt.Errorf("invalid length of the chunk at offset %d", offset)
 	}
+	// The chunk extends past its block. In the last block, the file may just have been cut off.
 	return 0, inLastBlock, fmt.Errorf("torn at offset %d", offset)
 }
 
-// firstSectorUnwritten reports whether the record at offset at is the file's last record, and its
+// firstSectorUnwritten reports whether the record at offset is the file's last record, and its
 // first sector is all zeros. A crash can cause that even if later sectors were written, because a
 // disk may write sectors in any order.
 func firstSectorUnwritten(data []byte, offset int) bool {
@@ -100,6 +102,7 @@ func firstSectorUnwritten(data []byte, offset int) bool {
 	if sectorEnd > len(data) || !allZero(data[offset:sectorEnd]) {
 		return false
 	}
+	// The record's length is lost, so try every later offset as the start of another record.
 	for at := sectorEnd; at+chunkHeader <= len(data); at++ {
 		rest := data[at:min(len(data), at+chunkBlock-at%chunkBlock)]
 		if len(rest) < chunkHeader || rest[chunkTypeOffset] != fullChunk && rest[chunkTypeOffset] != firstChunk {

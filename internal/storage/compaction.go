@@ -13,6 +13,7 @@ import (
 // compacts a part it runs no other table compaction, so writes may stall.
 func (s *Store) CompactRange(r util.Range) error { return s.compactInParts(r, maxCompaction) }
 
+// compactInParts compacts a range, without the system keys, in consecutive parts of about maxBytes.
 func (s *Store) compactInParts(r util.Range, maxBytes int64) error {
 	rest := *withoutSystem(&r)
 	for more := true; more; {
@@ -36,9 +37,10 @@ func (s *Store) compactKeys(r util.Range) error {
 	return s.compact(r)
 }
 
-// manualCompactions tracks the calls of compactKeys. goleveldb runs them one at a time.
+// manualCompactions tracks the compactions that the store requests with compactKeys, so that
+// [Store.Throttle] can slow writes down during them. goleveldb runs them one at a time.
 type manualCompactions struct {
-	running atomic.Int32
+	running atomic.Int32 // number of compactKeys calls in progress
 	written atomic.Int64 // bytes written since the current compaction started
 }
 
@@ -79,7 +81,7 @@ func (s *Store) endOfPart(r util.Range, maxBytes int64) (limit []byte, more bool
 	defer s.compacting.RUnlock()
 	sizeUpTo := func(limit []byte) int64 {
 		if limit == nil {
-			limit = bytes.Repeat([]byte{0xff}, 64)
+			limit = bytes.Repeat([]byte{0xff}, 64) // stands for the end of the key space
 		}
 		sizes, err := s.db.SizeOf([]util.Range{{Start: r.Start, Limit: limit}})
 		if err != nil {
@@ -111,10 +113,10 @@ func (s *Store) endOfPart(r util.Range, maxBytes int64) (limit []byte, more bool
 // high means the end of the key space.
 func keyBetween(low, high []byte) []byte {
 	size := max(len(low), len(high)) + 1
-	fraction := func(key []byte) *big.Int {
+	fraction := func(key []byte) *big.Int { // pads key with zeros to size bytes
 		return new(big.Int).SetBytes(append(bytes.Clone(key), make([]byte, size-len(key))...))
 	}
-	end := new(big.Int).Lsh(big.NewInt(1), uint(8*size))
+	end := new(big.Int).Lsh(big.NewInt(1), uint(8*size)) // the fraction 1.0
 	if high != nil {
 		end = fraction(high)
 	}

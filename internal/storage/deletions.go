@@ -37,8 +37,9 @@ const (
 	sweepInterval = 2 * time.Second
 )
 
-// deletionSample is a sample of the keys that were deleted since the last sweep. When the sample is
-// full, every second key is dropped and the stride doubles.
+// deletionSample is a sample of the keys that were deleted since the last sweep, a background
+// compaction of ranges with many tombstones. When the sample is full, every second key is dropped
+// and the stride doubles.
 type deletionSample struct {
 	mu       sync.Mutex
 	keys     []string // every stride-th deleted key
@@ -49,7 +50,8 @@ type deletionSample struct {
 	count atomic.Uint64 // deletions since the store was opened, except of system keys
 }
 
-// recordDeletions samples the deletions of a written batch, and starts a sweep if there are enough.
+// recordDeletions samples the deletions of a written batch. Once there are enough, it starts a
+// sweep, which compacts their tombstones away in the background.
 func (s *Store) recordDeletions(b *leveldb.Batch) {
 	d := &s.deletions
 	d.mu.Lock()
@@ -67,6 +69,7 @@ type deletionCollector deletionSample
 
 func (*deletionCollector) Put(_, _ []byte) {}
 
+// Delete counts a deleted key, and adds every stride-th key to the sample. It ignores system keys.
 func (d *deletionCollector) Delete(key []byte) {
 	if keyspace.IsSystem(key) {
 		return
@@ -79,7 +82,7 @@ func (d *deletionCollector) Delete(key []byte) {
 	}
 	d.skipped = 0
 	d.keys = append(d.keys, string(key))
-	if len(d.keys) == maxDeletionKeys {
+	if len(d.keys) == maxDeletionKeys { // full: halve the sample and the sampling rate
 		d.keys = dropEverySecond(d.keys)
 		d.stride *= 2
 	}
@@ -108,7 +111,9 @@ func (d *deletionSample) take(countAtOldestSnapshot uint64) (keys []string, stri
 	return keys, stride
 }
 
-// restore merges keys that take returned back into the sample, which may have grown since.
+// restore merges keys that take returned back into the sample, which may have grown since. Each of
+// the keys stands for stride deletions. restore first thins out the denser of the two samples, so
+// that both have the same stride.
 func (d *deletionSample) restore(keys []string, stride int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

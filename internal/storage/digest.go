@@ -14,9 +14,10 @@ import (
 )
 
 // Checksum returns a hash of the snapshot's content, which is equal on all replicas at the same log
-// index. It covers, in key order, all keys with their values and versions, and the system keys such
-// as sessions, the cluster id and admissions. It excludes the snapshot marker, which is local to
-// each node, as well as the applied position, the history and the Raft configuration.
+// index. It covers, in key order, all keys with their values and versions, and the state machine's
+// own records, such as sessions, the cluster id and the members' identities. It excludes the record
+// of the latest Raft snapshot, which is local to each node, as well as the applied index and term,
+// the [History] of applied entries and the Raft configuration.
 func (v *Snapshot) Checksum(ctx context.Context) ([sha256.Size]byte, error) {
 	return v.ChecksumEach(ctx, func(_, _ []byte) {})
 }

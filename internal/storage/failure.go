@@ -21,6 +21,7 @@ type failure struct {
 	notify func(error) // called with first; may be nil
 }
 
+// get returns the first write error, or nil.
 func (f *failure) get() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -96,13 +97,14 @@ func (s *Store) OnFailure(fn func(error)) {
 	}
 }
 
-// SetMeta implements storage.Storage. It points CURRENT at a manifest. Its error is sticky.
+// SetMeta implements storage.Storage. It points CURRENT at a manifest. If it fails, all later
+// writes fail too.
 func (s *crashSafeStorage) SetMeta(fd storage.FileDesc) error {
 	return s.failure.write(func() error { return s.Files.SetMeta(fd) })
 }
 
-// Create implements storage.Storage. It wraps the new file in a safeWriter. A new journal becomes
-// the current journal.
+// Create implements storage.Storage. It wraps the new file in a safeWriter, whose first error stops
+// all writes to the store. A new journal becomes the current journal.
 func (s *crashSafeStorage) Create(fd storage.FileDesc) (w storage.Writer, err error) {
 	err = s.failure.write(func() error { w, err = s.Files.Create(fd); return err })
 	if err != nil {
@@ -130,8 +132,8 @@ func (s *crashSafeStorage) Remove(fd storage.FileDesc) error {
 	return s.failure.remove(func() error { return s.Files.Remove(fd) })
 }
 
-// safeWriter is a file that crashSafeStorage has created. Its write and sync errors are sticky, see
-// failure.
+// safeWriter is a file that crashSafeStorage has created. After a write or a sync has failed, all
+// later writes to the store fail too, see [failure].
 type safeWriter struct {
 	storage.Writer
 	stor      *crashSafeStorage
@@ -173,8 +175,9 @@ func (w *safeWriter) sync() error {
 	})
 }
 
-// Close implements storage.Writer. It syncs the current journal before closing it. A full journal
-// stays open, see journals.
+// Close implements storage.Writer. It syncs the current journal before closing it. A full journal,
+// which has a successor, stays open and unsynced: goleveldb usually removes it soon, after the
+// memtable flush, which saves the sync.
 func (w *safeWriter) Close() error {
 	if w.fd.Type == storage.TypeJournal && w.stor.journals.deferClose(w) {
 		return nil // syncFull or discard closes it later

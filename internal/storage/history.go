@@ -28,7 +28,8 @@ type History struct {
 const maxEnds = 256
 
 // Follow extends the history by the next applied entry, and reports whether that changed Ends.
-// stamp and data are the entry's encoded command.Stamp and its data; both go into the hash.
+// Ends grows when the entry starts a new term. stamp is the entry's encoded time and caller
+// (command.Stamp), and data is its command; both go into the hash.
 func (h *History) Follow(next Position, stamp, data []byte) (changed bool) {
 	last := h.Applied
 	h.Applied = Point{next, last.Sum}
@@ -52,7 +53,7 @@ func (p *Point) add(stamp, data []byte) {
 	}
 	sums := uint64(crc32.Checksum(stamp, castagnoli))<<32 | uint64(crc32.Checksum(data, castagnoli))
 	for _, v := range [...]uint64{p.Index, p.Term, sums} {
-		p.Sum = (p.Sum ^ v) * 0x9e3779b97f4a7c15
+		p.Sum = (p.Sum ^ v) * 0x9e3779b97f4a7c15 // 2^64 divided by the golden ratio, as in Fibonacci hashing
 		p.Sum ^= p.Sum >> 32
 	}
 	p.Sum = max(p.Sum, 1)
@@ -67,12 +68,14 @@ func (p Point) Differs(other Point) bool {
 // Contradicts reports whether the two histories prove that their replicas have applied different
 // entries.
 func (h History) Contradicts(other History) bool {
+	// A term that is over in both histories must have ended with the same entry.
 	for _, end := range h.Ends {
 		i := slices.IndexFunc(other.Ends, func(e Point) bool { return e.Term == end.Term })
 		if i >= 0 && (other.Ends[i].Index != end.Index || other.Ends[i].Differs(end)) {
 			return true
 		}
 	}
+	// One replica may be behind the other, but then its last entry is in the other's history.
 	return !h.contains(other.Applied) && !other.contains(h.Applied)
 }
 
@@ -94,7 +97,8 @@ func (h History) contains(p Point) bool {
 	return i == 0 || len(h.Ends) == 0 // p is older than all recorded terms
 }
 
-// History returns the store's history.
+// History returns the [History] of the entries that the store has applied: the last entry of each
+// earlier term, and the last applied entry with its running hash.
 func (s *Store) History() (h History, err error) {
 	if h.Ends, err = getSystem[[]Point](s.getSystem, keyTerms); err != nil {
 		return h, err

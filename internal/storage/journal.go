@@ -62,7 +62,7 @@ func (s *crashSafeStorage) Open(fd storage.FileDesc) (storage.Reader, error) {
 			return nil, errors.Join(err, r.Close())
 		}
 		return r, nil
-	case storage.TypeJournal, storage.TypeManifest:
+	case storage.TypeJournal, storage.TypeManifest: // handled below
 	default:
 		return r, nil
 	}
@@ -129,7 +129,7 @@ func (s *crashSafeStorage) intactJournal(fd storage.FileDesc, data []byte) ([]by
 		}
 		if err != nil {
 			s.recoveryStopped = true
-			_, _, problem := chunksEnd(data)
+			_, _, problem := chunksEnd(data) // for a description that includes the offset
 			if problem == nil {
 				problem = err
 			}

@@ -27,8 +27,8 @@ func (j *journals) setCurrent(w *safeWriter) {
 	j.current = w
 }
 
-// deferClose queues a journal that goleveldb closes, for syncFull or discard. It returns false, and
-// does not queue the journal, if no newer journal exists.
+// deferClose keeps a journal open that goleveldb closes, until syncFull syncs it or discard drops
+// it. It returns false, and does nothing, if w is still the current journal.
 func (j *journals) deferClose(w *safeWriter) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -102,7 +102,7 @@ func firstUnflushedSequence(manifest []byte) (next uint64) {
 // lastSequenceIn returns the "last sequence number" field of a manifest record, if the record has
 // that field.
 func lastSequenceIn(record []byte) (sequence uint64, found bool) {
-	number := func() uint64 {
+	number := func() uint64 { // consumes a uvarint; an invalid one ends the record
 		n, width := binary.Uvarint(record)
 		record = record[max(width, 0):]
 		if width <= 0 {
@@ -115,7 +115,7 @@ func lastSequenceIn(record []byte) (sequence uint64, found bool) {
 		record = record[min(n, uint64(len(record))):]
 	}
 	for len(record) > 0 {
-		switch number() {
+		switch number() { // the field's tag
 		case fieldComparer:
 			skip()
 		case fieldJournal, fieldNextFile, fieldFormerJournal:
@@ -123,17 +123,17 @@ func lastSequenceIn(record []byte) (sequence uint64, found bool) {
 		case fieldSequence:
 			sequence, found = number(), true
 		case fieldCompaction:
-			number()
-			skip()
-		case fieldRemoved:
-			number()
-			number()
-		case fieldAdded:
-			number()
-			number()
-			number()
-			skip()
-			skip()
+			number() // level
+			skip()   // key
+		case fieldRemoved: // a table
+			number() // level
+			number() // file number
+		case fieldAdded: // a table
+			number() // level
+			number() // file number
+			number() // size
+			skip()   // smallest key
+			skip()   // largest key
 		}
 	}
 	return sequence, found

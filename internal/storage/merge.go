@@ -47,6 +47,7 @@ func (s *Store) maybeMergeLevel0() {
 	if s.Stats(&stats) != nil || len(stats.LevelTablesCounts) == 0 || stats.LevelTablesCounts[0] == 0 {
 		return
 	}
+	// Extrapolate the reads per written byte, since the last check, to a full write buffer.
 	readsPerFlush := readsPerCheck * float64(s.throttle.buffer) / float64(max(written, 1))
 	// The merge rewrites levels 0 and 1. In each deeper level it compacts one table, together with
 	// the tables that it overlaps in the next level.

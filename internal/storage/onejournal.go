@@ -34,7 +34,8 @@ func openReadOnlyDB(newStorage func() storage.Storage, o *opt.Options) (*leveldb
 	return db, err
 }
 
-// List implements storage.Storage. If join is set, the only journal that it lists is the last.
+// List implements storage.Storage. If the journals are to be joined, it lists only the last of
+// them, so that goleveldb opens a single journal.
 func (s *oneJournal) List(types storage.FileType) ([]storage.FileDesc, error) {
 	fds, err := s.Storage.List(types)
 	if !s.join || err != nil {
@@ -54,7 +55,8 @@ func (s *oneJournal) journals() ([]storage.FileDesc, error) {
 	return fds, err
 }
 
-// Open implements storage.Storage. If join is set, opening any journal returns the concatenation.
+// Open implements storage.Storage. If the journals are to be joined, opening any journal returns
+// their concatenation. Otherwise Open remembers the first journal that goleveldb asks for.
 func (s *oneJournal) Open(fd storage.FileDesc) (storage.Reader, error) {
 	switch {
 	case fd.Type != storage.TypeJournal:
@@ -85,6 +87,7 @@ func (s *oneJournal) joined() (storage.Reader, error) {
 	return memoryReader{bytes.NewReader(all.Bytes())}, nil
 }
 
+// copyRecords appends all records of the journal fd to w.
 func (s *oneJournal) copyRecords(w *journal.Writer, fd storage.FileDesc) error {
 	from, err := s.Storage.Open(fd)
 	if err != nil {

@@ -36,12 +36,13 @@ const partSize = 1 << 20
 // writes and previous values). Previous values can also contain deleted data.
 var backupExcluded = [][]byte{prefixSessions, prefixAdmitted, prefixLocations, prefixNoEffect, prefixPrevious}
 
-// Part returns the next part after the internal key after, or the first part if after is nil. It
-// omits the keys in backupExcluded, and the snapshot marker, which describes one node's disk.
+// Part returns about partSize bytes of pairs for a backup. after is Part.Last of the previous part,
+// or nil for the first part. Part omits the keys that only the original cluster can use
+// (backupExcluded), and the record of the latest Raft snapshot, which describes one node's disk.
 func (v *Snapshot) Part(after []byte) (p Part, err error) {
 	start := util.Range{}
 	if len(after) > 0 {
-		start.Start = append(bytes.Clone(after), 0)
+		start.Start = append(bytes.Clone(after), 0) // the smallest key that is greater
 	}
 	it := v.newIterator(&start, noCacheFill)
 	defer it.Release()
@@ -67,7 +68,7 @@ func (v *Snapshot) Part(after []byte) (p Part, err error) {
 		return Part{}, fmt.Errorf("export state: %w", err)
 	}
 	if len(content) < partSize {
-		p.Last = nil
+		p.Last = nil // the keys ran out, so this is the final part
 	}
 	if len(content) > 0 {
 		p.Packed = snappy.Encode(nil, content)
@@ -90,8 +91,8 @@ func skipExcluded(it *Iterator) bool {
 	return true
 }
 
-// WriteParts writes an export stream to w. It calls next for one part after the other, see
-// [Snapshot.Part].
+// WriteParts writes an export stream to w, with one chunk per part. next fetches a part, like
+// [Snapshot.Part]: its argument is the last key of the previous part, or nil for the first part.
 func WriteParts(w io.Writer, next func(after []byte) (Part, error)) error {
 	out := chunkWriter{w: w}
 	var pairs uint64
@@ -120,7 +121,7 @@ func WriteParts(w io.Writer, next func(after []byte) (Part, error)) error {
 // StreamReader reads the pairs of an export stream without importing them into a store.
 type StreamReader struct {
 	in    chunkReader
-	pairs uint64
+	pairs uint64 // read so far; in.pairs is the total that the stream's trailer states
 }
 
 // NewStreamReader returns a reader for a stream that Export or WriteParts has written.

@@ -48,7 +48,7 @@ func OpenReadOnly(path string, o *opt.Options) (*Store, error) {
 type readOnlyFiles string
 
 // creationInterrupted reports whether the directory has no CURRENT file, and no goleveldb files
-// other than manifests.
+// other than manifests. A crash leaves that behind while goleveldb creates a database.
 func (f readOnlyFiles) creationInterrupted() (bool, error) {
 	if _, err := os.Stat(filepath.Join(string(f), CurrentFile)); !errors.Is(err, fs.ErrNotExist) {
 		return false, err

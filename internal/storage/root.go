@@ -112,8 +112,9 @@ func openDirFiles(path string) (Files, error) {
 	return dirFiles{stor, path}, err
 }
 
-// Create implements storage.Storage. It waits if no file descriptor is free. It adds incremental
-// write-back to journals and tables, and buffering to tables.
+// Create implements storage.Storage. It waits if no file descriptor is free. Journals and tables
+// are written back to the disk as they grow, so that their final sync is short. Tables are also
+// buffered.
 func (f dirFiles) Create(fd storage.FileDesc) (storage.Writer, error) {
 	w, err := descriptors.Await(func() (storage.Writer, error) { return f.Storage.Create(fd) })
 	if err != nil {

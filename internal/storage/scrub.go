@@ -82,9 +82,10 @@ func (s *Store) verifyTable(ctx context.Context, fd storage.FileDesc, t Table, b
 	case size != t.Size:
 		return &DamageError{file, fmt.Errorf("the file has %d bytes, but %d were written", size, t.Size)}
 	}
+	// The limiter's burst is an eighth of a second at scrubRate.
 	r := &scrubReader{ctx: ctx, r: f, limiter: rate.NewLimiter(bytesPerSecond, scrubRate/8)}
 	err = verifyBlocks(r, fd, t.Size)
-	return cmp.Or(r.err, asDamageError(s.path, err))
+	return cmp.Or(r.err, asDamageError(s.path, err)) // a failed read explains any error of verifyBlocks
 }
 
 // verifyBlocks verifies the checksums of a table's blocks: first the filters, then the index and
@@ -100,7 +101,7 @@ func verifyBlocks(f io.ReaderAt, fd storage.FileDesc, size int64) error {
 	defer r.Release()
 	it := r.NewIterator(nil, nil)
 	defer it.Release()
-	for it.Next() {
+	for it.Next() { // reading a block verifies its checksum
 	}
 	return it.Error()
 }
@@ -114,6 +115,8 @@ type scrubReader struct {
 	err     error
 }
 
+// ReadAt implements io.ReaderAt. It waits for the rate limiter, and keeps the first error other
+// than io.EOF in w.err.
 func (w *scrubReader) ReadAt(b []byte, at int64) (n int, err error) {
 	if err = w.limiter.WaitN(w.ctx, min(len(b), w.limiter.Burst())); err == nil {
 		n, err = w.r.ReadAt(b, at)

@@ -271,7 +271,7 @@ func (s *Store) Close() error {
 		v.abandon()
 	}
 	s.cancel()
-	s.compacting.Lock()
+	s.compacting.Lock() // waits for running manual compactions
 	err := s.checkDamage(s.failure.withCause(s.db.Close()))
 	s.compacting.Unlock()
 	s.background.Wait()
@@ -299,10 +299,11 @@ func (s *Store) Retire() error {
 	return nil
 }
 
+// closeAndRemove closes the store, and removes its files.
 func (s *Store) closeAndRemove() error { return errors.Join(s.Close(), s.remove()) }
 
-// track registers a view. The caller holds s.mu for reading, and has checked that the store is
-// open.
+// track registers an open snapshot or iterator, so that Close releases it, and a retired store
+// stays open for it. The caller holds s.mu for reading, and has checked that the store is open.
 func (s *Store) track(v view) {
 	s.viewsMu.Lock()
 	s.views[v] = struct{}{}
@@ -310,8 +311,8 @@ func (s *Store) track(v view) {
 }
 
 // trackUnlessRetired is like track, for a view that is opened directly on the store and not from a
-// snapshot. It returns false if the store is retired, because the store could close while the view
-// is in use.
+// snapshot. It returns false if the store has been replaced (see [Store.Retire]), because the
+// store could close while the view is in use.
 func (s *Store) trackUnlessRetired(v view) bool {
 	s.viewsMu.Lock()
 	defer s.viewsMu.Unlock()
@@ -322,7 +323,8 @@ func (s *Store) trackUnlessRetired(v view) bool {
 	return true
 }
 
-// untrack removes a released view.
+// untrack unregisters a released snapshot or iterator. If the store has been replaced (see
+// [Store.Retire]), and this was its last view, untrack closes the store and removes its files.
 func (s *Store) untrack(v view) {
 	s.viewsMu.Lock()
 	_, tracked := s.views[v]
@@ -346,7 +348,9 @@ func (s *Store) rlockIfOpen() error {
 	return nil
 }
 
-// Get returns a copy of a value and its version, or leveldb.ErrNotFound.
+// Get returns a copy of a value and its version, or leveldb.ErrNotFound. The version is the index
+// of the log entry that wrote the value. The state machine's own records (system keys) are not
+// found.
 func (s *Store) Get(key []byte, ro *opt.ReadOptions) ([]byte, uint64, error) {
 	if err := s.rlockIfOpen(); err != nil {
 		return nil, 0, err

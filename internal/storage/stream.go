@@ -27,8 +27,8 @@ const maxChunk = 64 << 20
 // noCacheFill keeps a scan of the whole store from evicting the block cache.
 var noCacheFill = &opt.ReadOptions{DontFillCache: true}
 
-// Export writes the snapshot's content, except the marker, in chunks of about chunkSize bytes. It
-// needs memory for about two chunks.
+// Export writes the snapshot's content in chunks of about chunkSize bytes. It omits the [Marker],
+// this node's record of its latest Raft snapshot. It needs memory for about two chunks.
 func (v *Snapshot) Export(w io.Writer, chunkSize int) error {
 	it := v.newIterator(&util.Range{}, noCacheFill)
 	defer it.Release()
@@ -93,9 +93,9 @@ func appendBytes(to, b []byte) []byte {
 	return append(binary.AppendUvarint(to, uint64(len(b))), b...)
 }
 
-// Import creates a store in root from a stream that Export wrote, and sets its snapshot marker to
-// m. The imported applied index must equal m.Applied. On success the store is complete and durable.
-// After an error, the caller must remove the store.
+// Import creates a store in root from a stream that Export wrote, and records m as the store's
+// latest Raft snapshot. The imported applied index must equal m.Applied. On success the store is
+// complete and durable. After an error, the caller must remove the store.
 func Import(root Root, name string, o *opt.Options, r io.Reader, m Marker) (*Store, error) {
 	s, err := Open(root, name, o)
 	if err != nil {
@@ -157,7 +157,7 @@ func (s *Store) importPairs(r io.Reader) error {
 }
 
 // streamChunkHeader is the length of a chunk's header.
-const streamChunkHeader = 4 + 4
+const streamChunkHeader = 4 + 4 // length, CRC-32C
 
 // chunkReader reads and verifies the chunks of a stream.
 type chunkReader struct {

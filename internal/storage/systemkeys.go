@@ -23,15 +23,15 @@ var (
 	keyMarker          = systemKey("marker")    // Marker: the latest snapshot
 	keyLevel           = systemKey("level")     // Level: the feature level
 	keyAccess          = systemKey("access")    // the roles and their permissions
-	keyTerms           = systemKey("terms")     // History.Ends
-	keyHistoryHead     = systemKey("reached")   // History.Applied.Sum and History.Time
+	keyTerms           = systemKey("terms")     // History.Ends: the last entry of each earlier term
+	keyHistoryHead     = systemKey("reached")   // running hash and latest time of the applied entries
 	prefixSessions     = systemKey("session/")  // client sessions, by id
-	prefixAdmitted     = systemKey("admitted/") // admissions (incarnations) of members, by address
+	prefixAdmitted     = systemKey("admitted/") // which process is the member, by address
 	prefixLocations    = systemKey("location/") // Locations of members, by address
-	keyRecent          = systemKey("recent")    // header of the recent-writes record, see package conflict
+	keyRecent          = systemKey("recent")    // how far back prefixRecent reaches, see package conflict
 	prefixRecent       = systemKey("recent/")   // the keys that a log entry has written, by index
-	prefixVersionTimes = systemKey("written/")  // VersionTime rows, by slot
-	keyPrevValueConfig = systemKey("kept")      // PrevValueConfig
+	prefixVersionTimes = systemKey("written/")  // VersionTime: when a version was written, by slot
+	keyPrevValueConfig = systemKey("kept")      // PrevValueConfig: the keys that prefixPrevious covers
 	prefixPrevious     = systemKey("previous/") // the values that a log entry has overwritten, by index
 	prefixNoEffect     = systemKey("noeffect/") // the writes of a log entry that had no effect, by index
 )
@@ -71,7 +71,8 @@ type PrevValueConfig struct {
 	Since    uint64   // previous values exist for the log entries after this index
 }
 
-// Location is the stored form of command.Location.
+// Location is where a member runs, and whether it is a standby. It is the stored form of
+// command.Location.
 type Location struct {
 	Region, Zone string
 	Standby      bool
@@ -95,13 +96,14 @@ func (s *Store) Configuration() (Configuration, error) {
 	return getSystem[Configuration](s.getSystem, keyConfig)
 }
 
-// Marker returns the marker of the latest Raft snapshot, or zero if no snapshot was taken.
+// Marker returns the latest Raft snapshot, or zero if no snapshot was taken. A snapshot is only a
+// record of the log position up to which the store is durable.
 func (s *Store) Marker() (Marker, error) { return getSystem[Marker](s.getSystem, keyMarker) }
 
 // Level returns the feature level, zero if no entry has raised it.
 func (s *Store) Level() (Level, error) { return getSystem[Level](s.getSystem, keyLevel) }
 
-// Access returns the table that [Batch.SetAccess] stored, or nil.
+// Access returns the encoded table of roles and their permissions, or nil if there is none.
 func (s *Store) Access() ([]byte, error) { return s.optionalSystem(keyAccess) }
 
 // ClusterID returns the cluster's id, or nil if it is not set yet.
@@ -118,7 +120,7 @@ func (s *Store) optionalSystem(key []byte) ([]byte, error) {
 	return value, err
 }
 
-// Sessions calls fn with each encoded session.
+// Sessions calls fn with each encoded client session. Sessions deduplicate retried writes.
 func (s *Store) Sessions(fn func(id uint64, data []byte) error) error {
 	return s.eachNumbered(prefixSessions, 0, fn)
 }
@@ -126,17 +128,18 @@ func (s *Store) Sessions(fn func(id uint64, data []byte) error) error {
 // Session returns an encoded session, or nil if the session does not exist.
 func (s *Store) Session(id uint64) ([]byte, error) { return s.optionalSystem(sessionKey(id)) }
 
-// RecentHead returns the header that [Batch.SetRecentHead] stored, or nil.
+// RecentHead returns the header of package conflict's record of recently written keys, or nil. The
+// header says how far back the record reaches, see [Batch.SetRecentHead].
 func (s *Store) RecentHead() ([]byte, error) { return s.optionalSystem(keyRecent) }
 
-// RecentEntries calls fn with each record that [Batch.SetRecentEntry] stored, in log order,
-// starting at index first.
+// RecentEntries calls fn with the encoded keys that each recent log entry has written, in log
+// order, starting at index first. See [Batch.SetRecentEntry].
 func (s *Store) RecentEntries(first uint64, fn func(index uint64, data []byte) error) error {
 	return s.eachNumbered(prefixRecent, first, fn)
 }
 
-// NoEffect returns the record that [Batch.SetNoEffect] stored for a log entry, and whether it
-// exists.
+// NoEffect returns the record of which writes of a log entry were rejected or were duplicates, and
+// whether the entry has such a record. See [Batch.SetNoEffect].
 func (s *Store) NoEffect(index uint64) (data []byte, found bool, err error) {
 	data, err = s.getSystem(numberedKey(prefixNoEffect, index))
 	if errors.Is(err, leveldb.ErrNotFound) {
@@ -145,29 +148,32 @@ func (s *Store) NoEffect(index uint64) (data []byte, found bool, err error) {
 	return data, err == nil, err
 }
 
-// PrevValueConfig returns for which keys, and since when, previous values are stored.
+// PrevValueConfig returns for which keys, and since when, the store retains overwritten values for
+// watches.
 func (s *Store) PrevValueConfig() (PrevValueConfig, error) {
 	return getSystem[PrevValueConfig](s.getSystem, keyPrevValueConfig)
 }
 
-// Previous returns the record that [Batch.SetPrevious] stored for a log entry, or nil.
+// Previous returns the encoded values that a log entry has overwritten, or nil if they are not
+// stored. See [Batch.SetPrevious].
 func (s *Store) Previous(index uint64) ([]byte, error) {
 	return s.optionalSystem(numberedKey(prefixPrevious, index))
 }
 
-// EachPrevious calls fn with the log index and the size of each record that [Batch.SetPrevious]
-// stored.
+// EachPrevious calls fn with the log index and the size of each record of overwritten values, see
+// [Batch.SetPrevious].
 func (s *Store) EachPrevious(fn func(index uint64, size int)) error {
 	return s.eachNumbered(prefixPrevious, 0, func(index uint64, data []byte) error { fn(index, len(data)); return nil })
 }
 
-// EachNoEffect calls fn with the log index of each record that [Batch.SetNoEffect] stored, starting
-// at index first.
+// EachNoEffect calls fn with the index of each log entry that has a record of rejected or duplicate
+// writes, starting at index first. See [Batch.SetNoEffect].
 func (s *Store) EachNoEffect(first uint64, fn func(index uint64)) error {
 	return s.eachNumbered(prefixNoEffect, first, func(index uint64, _ []byte) error { fn(index); return nil })
 }
 
-// Admitted calls fn with the address of each admitted member, and its recorded identity.
+// Admitted calls fn with each address at which a leader has accepted a process as a member, and
+// with that process's encoded identity. See [Batch.SetAdmitted].
 func (s *Store) Admitted(fn func(address string, identity []byte) error) error {
 	return s.eachSystem(prefixAdmitted, nil, func(rest, value []byte) error { return fn(string(rest), value) })
 }
@@ -221,7 +227,7 @@ func (s *Store) getSystem(key []byte) ([]byte, error) {
 	}
 	defer s.mu.RUnlock()
 	value, err := s.db.Get(key, nil)
-	return bytes.Clone(value), s.checkDamage(err) // see splitGet
+	return bytes.Clone(value), s.checkDamage(err) // value may be part of a shared, cached block
 }
 
 // Applied returns the position of the last entry in the snapshot.
@@ -232,7 +238,7 @@ func (v *Snapshot) Configuration() (Configuration, error) {
 	return getSystem[Configuration](v.getSystem, keyConfig)
 }
 
-// Access returns the table that [Batch.SetAccess] stored, or nil.
+// Access returns the encoded table of roles and their permissions, or nil if there is none.
 func (v *Snapshot) Access() ([]byte, error) { return v.optionalSystem(keyAccess) }
 
 // ClusterID returns the cluster's id, or nil if it is not set yet.
@@ -241,7 +247,8 @@ func (v *Snapshot) ClusterID() ([]byte, error) { return v.optionalSystem(keyClus
 // Level returns the feature level, zero if no entry has raised it.
 func (v *Snapshot) Level() (Level, error) { return getSystem[Level](v.getSystem, keyLevel) }
 
-// Time returns [History.Time].
+// Time returns the latest timestamp of an applied entry, in microseconds since 1970, or 0 if there
+// is none. See [History.Time].
 func (v *Snapshot) Time() (int64, error) {
 	b, err := v.optionalSystem(keyHistoryHead)
 	if err != nil || b == nil {
@@ -251,6 +258,7 @@ func (v *Snapshot) Time() (int64, error) {
 	return head.time, err
 }
 
+// optionalSystem returns the value of a system key, or nil if the key does not exist.
 func (v *Snapshot) optionalSystem(key []byte) ([]byte, error) {
 	value, err := v.getSystem(key)
 	if errors.Is(err, leveldb.ErrNotFound) {
@@ -259,16 +267,17 @@ func (v *Snapshot) optionalSystem(key []byte) ([]byte, error) {
 	return value, err
 }
 
-// Marker returns the marker in the snapshot.
+// Marker returns the record of the latest Raft snapshot at the time when this read view was opened.
 func (v *Snapshot) Marker() (Marker, error) { return getSystem[Marker](v.getSystem, keyMarker) }
 
+// getSystem returns a copy of the value of a system key, or leveldb.ErrNotFound.
 func (v *Snapshot) getSystem(key []byte) ([]byte, error) {
 	if err := v.rlockIfOpen(); err != nil {
 		return nil, err
 	}
 	defer v.mu.RUnlock()
 	value, err := v.snap.Get(key, nil)
-	return bytes.Clone(value), v.store.checkDamage(err) // see splitGet
+	return bytes.Clone(value), v.store.checkDamage(err) // value may be part of a shared, cached block
 }
 
 // getSystem reads a system key with get, and decodes its msgpack value. A missing key yields the

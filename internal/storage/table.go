@@ -18,7 +18,7 @@ import (
 // goleveldb verifies neither a table's footer, which has no checksum, nor its filter blocks. This
 // file verifies both. For the layout, see goleveldb's table package.
 const (
-	tableFooter      = 48
+	tableFooter      = 48      // bytes: the handles of the metaindex and the index, and a magic number
 	blockTrailer     = 5       // type, CRC-32C
 	maxMetaindexSize = 1 << 20 // bytes; a larger metaindex block counts as corrupt
 )
@@ -55,7 +55,7 @@ func readFooter(r io.ReaderAt, size int64) (metaindex blockHandle, err error) {
 	}
 	metaindex, rest, err := cutHandle(footer, size)
 	if err == nil {
-		_, _, err = cutHandle(rest, size)
+		_, _, err = cutHandle(rest, size) // the index block's handle
 	}
 	if err != nil {
 		return metaindex, fmt.Errorf("table footer: %w", err)
@@ -79,7 +79,8 @@ func checkFooter(r storage.Reader, fd storage.FileDesc) error {
 	return err
 }
 
-// verifyFilters verifies the filter blocks of a table. goleveldb ignores corrupt filters.
+// verifyFilters verifies the filter blocks of a table, which its metaindex block lists under keys
+// that start with "filter.". goleveldb ignores corrupt filters.
 func verifyFilters(r io.ReaderAt, fd storage.FileDesc, size int64) error {
 	metaindex, err := readFooter(r, size)
 	var content []byte
@@ -123,6 +124,7 @@ func verifyBlock(r io.ReaderAt, h blockHandle) error {
 	if _, err := r.ReadAt(trailer[:], int64(h.offset+h.length)); err != nil {
 		return err
 	}
+	// The trailer is the block's type, which the checksum covers too, followed by the checksum.
 	if sum.Update(trailer[:1]).Value() != binary.LittleEndian.Uint32(trailer[1:]) {
 		return fmt.Errorf("checksum mismatch in the block at offset %d", h.offset)
 	}
@@ -149,7 +151,9 @@ func readBlock(r io.ReaderAt, h blockHandle) ([]byte, error) {
 	return snappy.Decode(nil, content)
 }
 
-// eachEntry calls fn with the entries of a block.
+// eachEntry calls fn with the entries of a table block. The block ends with its restart points and
+// their count, 4 bytes each, which a sequential scan does not need. Each entry starts with three
+// lengths.
 func eachEntry(b []byte, fn func(key string, value []byte) error) error {
 	bad := errors.New("block does not decode")
 	if len(b) < 4 {

@@ -65,15 +65,15 @@ func newWriteThrottle(o *opt.Options) writeThrottle {
 	}
 }
 
-// delay returns how long to sleep for the bytes written since the last call, and starts the next
-// interval. tables is the number of tables in level 0. flushes is the number of flushes during the
-// running manual compaction, if any.
+// delay returns how long the writer must sleep for the bytes written since the last call. It also
+// sets t.interval, the number of bytes until the next call. tables is the number of tables in level
+// 0. flushes is the number of memtable flushes during the running manual compaction, if any.
 func (t *writeThrottle) delay(tables, flushes int, isLeader bool, maxDelay time.Duration) time.Duration {
 	written := t.written
 	t.written = 0
 	t.interval = t.buffer / checksPerBuffer
 	slow := t.slow // number of tables at which throttling starts
-	if !isLeader {
+	if !isLeader { // a follower starts halfway to the stall, since it cannot slow clients down
 		slow = max(slow, (slow+t.stop)/2)
 	}
 	if tables < slow && flushes == 0 {
@@ -84,7 +84,7 @@ func (t *writeThrottle) delay(tables, flushes int, isLeader bool, maxDelay time.
 	flushPressure := float64(flushes) / flushesToMinRate
 	pressure := min(max(tablePressure, flushPressure), 1)
 	rate := minWriteRate * math.Pow(maxRateFactor, 1-pressure)
-	t.interval = min(t.interval, int(rate*throttlePause.Seconds()))
+	t.interval = min(t.interval, int(rate*throttlePause.Seconds())) // keeps each sleep short
 	return min(time.Duration(float64(written)/rate*float64(time.Second)), maxDelay)
 }
 

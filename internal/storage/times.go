@@ -13,15 +13,16 @@ type VersionTime struct {
 	Time    int64 // microseconds since 1970
 }
 
-const versionTimeLen = 8 + 8
+const versionTimeLen = 8 + 8 // bytes: Version, Time
 
-// SetVersionTime stores a row of the time table, replacing any row in the same slot.
+// SetVersionTime stores when a version was written, as a row of the time table. It replaces any row
+// in the same slot (row.Place).
 func (b *Batch) SetVersionTime(row VersionTime) {
 	value := binary.BigEndian.AppendUint64(make([]byte, 0, versionTimeLen), row.Version)
 	b.b.Put(numberedKey(prefixVersionTimes, row.Place), binary.BigEndian.AppendUint64(value, uint64(row.Time)))
 }
 
-// VersionTimes returns all rows of the time table.
+// VersionTimes returns all rows of the time table, which records when versions were written.
 func (s *Store) VersionTimes() (rows []VersionTime, err error) {
 	err = s.eachNumbered(prefixVersionTimes, 0, func(slot uint64, value []byte) error {
 		row, err := decodeVersionTime(slot, value)
@@ -42,21 +43,22 @@ func decodeVersionTime(slot uint64, value []byte) (VersionTime, error) {
 	}, nil
 }
 
-// historyHead is the running hash and the time of a [History]. It is stored with every batch of
-// entries; the position has a key of its own.
+// historyHead is the part of a [History] that is stored with every batch of entries. The index and
+// term of the last applied entry have a key of their own.
 type historyHead struct {
-	sum  uint64
-	time int64
+	sum  uint64 // running hash of all applied entries
+	time int64  // latest timestamp of an entry, in microseconds since 1970
 }
 
-const historyHeadLen = 8 + 8
+const historyHeadLen = 8 + 8 // bytes: sum, time
 
 func (r historyHead) encode() []byte {
 	b := binary.BigEndian.AppendUint64(make([]byte, 0, historyHeadLen), r.sum)
 	return binary.BigEndian.AppendUint64(b, uint64(r.time))
 }
 
-// historyHead returns the stored historyHead, or zero for an empty store.
+// historyHead returns the running hash and the latest timestamp of the applied entries, or zero for
+// an empty store.
 func (s *Store) historyHead() (historyHead, error) {
 	b, err := s.optionalSystem(keyHistoryHead)
 	if err != nil || b == nil {

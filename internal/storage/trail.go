@@ -5,8 +5,9 @@ import "sync"
 // trailLength is how many log indexes a Trail covers.
 const trailLength = 4096
 
-// Trail is a ring buffer of the most recent points of a [History]. It detects divergence by
-// comparing them with points from other replicas. Create it with [NewTrail]. It is safe for
+// Trail is a ring buffer of the most recent points of a [History]. A [Point] is an applied entry's
+// index and term, with a running hash of all entries up to it. The trail detects divergence by
+// comparing its points with points from other replicas. Create it with [NewTrail]. It is safe for
 // concurrent use.
 type Trail struct {
 	mu         sync.Mutex
@@ -30,8 +31,8 @@ func (t *Trail) Reset(at Point) {
 	t.add(at)
 }
 
-// Add appends newly applied points. It returns false if they contradict a point that was passed to
-// Compare earlier.
+// Add appends the points (index, term and running hash) of newly applied entries. It returns false
+// if they contradict t.pending, another replica's point that Compare could not check yet.
 func (t *Trail) Add(points []Point) (ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

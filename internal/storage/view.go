@@ -33,7 +33,7 @@ func (s *Store) Snapshot() (*Snapshot, error) {
 		return nil, err
 	}
 	v := &Snapshot{store: s, snap: snap, deletions: deletions}
-	if !s.trackUnlessRetired(v) {
+	if !s.trackUnlessRetired(v) { // the store has been replaced, and may close at any time
 		snap.Release()
 		return nil, leveldb.ErrClosed
 	}
@@ -111,6 +111,7 @@ func (v *Snapshot) Release() {
 	v.store.untrack(v)
 }
 
+// abandon releases the snapshot because the store is closing. Later reads return leveldb.ErrClosed.
 func (v *Snapshot) abandon() {
 	v.mu.Lock()
 	v.abandoned = true
@@ -126,7 +127,7 @@ func (s *Store) NewIterator(slice *util.Range, ro *opt.ReadOptions) *Iterator {
 	}
 	defer s.mu.RUnlock()
 	it := &Iterator{store: s, Iterator: s.db.NewIterator(withoutSystem(slice), readOptions(ro))}
-	if !s.trackUnlessRetired(it) {
+	if !s.trackUnlessRetired(it) { // the store has been replaced, and may close at any time
 		it.Iterator.Release()
 		return &Iterator{store: s, Iterator: iterator.NewEmptyIterator(leveldb.ErrClosed)}
 	}
@@ -220,7 +221,7 @@ func (it *Iterator) Error() error {
 	case it.released:
 		return it.Iterator.Error()
 	}
-	if it.Iterator.Valid() {
+	if it.Iterator.Valid() { // Value hides a value that is too short to have a version
 		if _, _, err := splitValue(it.Iterator.Value()); err != nil {
 			return it.store.checkDamage(err)
 		}
@@ -261,6 +262,8 @@ func (it *Iterator) SetReleaser(r util.Releaser) {
 	it.releaser = r
 }
 
+// abandon releases the goleveldb iterator because the store is closing. From then on, Error returns
+// leveldb.ErrClosed.
 func (it *Iterator) abandon() {
 	it.mu.Lock()
 	defer it.mu.Unlock()

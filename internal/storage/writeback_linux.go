@@ -48,7 +48,9 @@ type writeBackWriter struct {
 	prevStart, submitted, size int64
 }
 
-// Write implements storage.Writer.
+// Write implements storage.Writer. Once writeBackSize new bytes have accumulated, it asks the
+// kernel to start writing them to the disk. If w.waits is set, it then waits for the previous
+// range, which limits the file's dirty pages.
 func (w *writeBackWriter) Write(b []byte) (int, error) {
 	n, err := w.Writer.Write(b)
 	w.size += int64(n)

@@ -31,7 +31,7 @@ const (
 // Dir is an open data directory. All methods may be called concurrently.
 type Dir struct {
 	path  string // absolute
-	fresh bool
+	fresh bool   // this Open has created skiff.json
 	lock  *flock.Flock
 
 	mu       sync.Mutex // guards the fields below and writes of skiff.json
@@ -114,8 +114,8 @@ func (d *Dir) change(what string, edit func(*Identity) error) error {
 	return nil
 }
 
-// Move changes the node address that a directory belongs to. It does nothing if the address is
-// already to. It returns the same errors as Open, or fs.ErrNotExist.
+// Move changes the node address that a directory belongs to. It does nothing if the directory
+// already has the new address. It returns the same errors as Open, or fs.ErrNotExist.
 func Move(path, from, to string) error {
 	path, err := filepath.Abs(path)
 	if err != nil {
@@ -161,7 +161,8 @@ func (d *Dir) Close() error {
 	return nil
 }
 
-// load reads and checks the identity, or creates it. The lock is held.
+// load reads skiff.json, and checks that it matches the node's address and log store. If the file
+// is missing, load creates it. The caller has locked the directory.
 func (d *Dir) load(address, logStore string) error {
 	file := d.Path(identityName)
 	if err := os.Remove(file + tempSuffix); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -181,6 +182,7 @@ func (d *Dir) load(address, logStore string) error {
 	return nil
 }
 
+// create writes skiff.json for a new directory.
 func (d *Dir) create(address, logStore string) error {
 	id := NewIdentity(address, logStore)
 	if err := d.write(id); err != nil {
@@ -191,6 +193,7 @@ func (d *Dir) create(address, logStore string) error {
 	return nil
 }
 
+// write replaces skiff.json atomically and durably.
 func (d *Dir) write(id Identity) error {
 	data, err := encode(id)
 	if err != nil {
@@ -256,7 +259,7 @@ func refuseForeign(dir string) error {
 	if err != nil {
 		return fmt.Errorf("data directory: %w", err)
 	}
-	var foreign string
+	var foreign string // name of an entry that counts as content
 	for _, e := range entries {
 		switch name := e.Name(); {
 		case name == lockName, name == identityName+tempSuffix: // left by a killed first start

@@ -51,6 +51,7 @@ func (e *MismatchError) Error() string {
 
 func (e *MismatchError) Unwrap() error { return errs.ErrMismatch }
 
+// advice tells the operator how to resolve the mismatch.
 func (e *MismatchError) advice() string {
 	switch e.Field {
 	case "format":
@@ -62,7 +63,7 @@ func (e *MismatchError) advice() string {
 		return "give each node its own directory, if two were swapped; or say that the node has moved (MovedFrom, --moved-from); another node begins with an empty directory"
 	case "log store":
 		return "open it with its own log store; or, if the other members have a leader, move the directory away and let the node join again"
-	default:
+	default: // "cluster id"
 		return "join the cluster that it belongs to, or use another directory"
 	}
 }

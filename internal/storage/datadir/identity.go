@@ -25,6 +25,7 @@ const (
 
 func isKnownFormat(f int) bool { return f == format || f == olderFormat || f == upgradingFormat }
 
+// incarnationSize is the length in bytes of a data directory's random id, Identity.Incarnation.
 const incarnationSize = 16
 
 // Identity records which node and cluster a directory belongs to.
@@ -105,7 +106,7 @@ type Identity struct {
 	Relocation *Relocation `json:"relocation,omitempty"`
 }
 
-// The values of Identity.Gone.
+// The values of Identity.Gone, which says why a node is no longer a member.
 const (
 	Left    = "left"    // the node has left
 	Removed = "removed" // another node has removed it
@@ -161,14 +162,16 @@ func (id Identity) Check(dir, address, logStore string) error {
 // offline.Upgrade may modify them then.
 func (id Identity) Outdated() bool { return id.Format != format }
 
-// BeginUpgrade records that the state store and the log may contain a mix of both formats.
+// BeginUpgrade records that the state store and the log may contain a mix of the older and the
+// current format.
 func (id *Identity) BeginUpgrade() { id.Format = upgradingFormat }
 
 // EndUpgrade records that the state store and the log are in the current format.
 func (id *Identity) EndUpgrade() { id.Format = format }
 
-// Move changes the identity's address. It returns a [*MismatchError] for dir if the current address
-// is neither from nor to.
+// Move changes the node's address, and records in MovedFrom the address by which the cluster still
+// knows the node. It returns a [*MismatchError] for dir if the identity has neither of the two
+// addresses.
 func (id *Identity) Move(dir, from, to string) error {
 	switch id.Address {
 	case to:
@@ -240,6 +243,7 @@ func decode(data []byte) (Identity, error) {
 	return id, id.validate()
 }
 
+// validate returns an error if a required field of a decoded identity is missing or malformed.
 func (id Identity) validate() error {
 	if id.Address == "" {
 		return errors.New(`"address" is missing`)

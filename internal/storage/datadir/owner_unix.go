@@ -53,6 +53,7 @@ func GiveTo(path string, reference fs.FileInfo) {
 // needsChown reports whether this process runs as root while file belongs to another user.
 func needsChown(file fs.FileInfo) bool { return os.Geteuid() == 0 && owner(file).Uid != 0 }
 
+// owner returns a file's stat data, for its Uid, Gid and Nlink. All are 0 if they are unavailable.
 func owner(file fs.FileInfo) *syscall.Stat_t {
 	if stat, ok := file.Sys().(*syscall.Stat_t); ok {
 		return stat

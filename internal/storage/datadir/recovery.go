@@ -35,7 +35,8 @@ type Recovery struct {
 	Unapplied    uint64   `json:"unapplied"`            // number of entries that were not applied yet
 }
 
-// Last returns the index of the last entry of the old cluster.
+// Last returns the index of the last entry of the old cluster. Plans that an early version wrote
+// have no LastIndex; their new cluster starts right after that entry.
 func (r *Recovery) Last() uint64 { return cmp.Or(r.LastIndex, r.Index-1) }
 
 // OpenExisting locks any node's data directory, even if a recovery or a relocation was interrupted.
@@ -60,7 +61,9 @@ func OpenExisting(path string) (*Dir, error) {
 	return d, nil
 }
 
-// SetUntried sets [Identity.Untried] in the directory of a stopped node.
+// SetUntried marks the directory of a stopped node as restored or recovered, and not used since.
+// Before it serves, the node then checks whether another cluster still has a member at its address.
+// See [Identity.Untried].
 func SetUntried(path string) error {
 	d, err := OpenExisting(path)
 	if err != nil {

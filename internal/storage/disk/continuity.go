@@ -7,7 +7,9 @@ import (
 )
 
 // CheckContinuity returns an error if there is a gap between the state store and the Raft log. It
-// also removes log entries that a snapshot has superseded, and that a crash left behind.
+// also removes log entries that a snapshot has superseded, and that a crash left behind. The
+// store's marker is its latest Raft snapshot: a record of the log position up to which it is
+// durable.
 func CheckContinuity(store *storage.Store, log *raftlog.Log) error {
 	applied, err := store.Applied()
 	if err != nil {
@@ -34,8 +36,9 @@ func CheckContinuity(store *storage.Store, log *raftlog.Log) error {
 	return log.ReconcileSnapshot(raftlog.Position(marker.Position), false /* raftRunning */)
 }
 
-// Reached returns the last log position that a store covers: its applied position or its snapshot
-// marker, whichever is later. The store needs no log entries up to that position.
+// Reached returns the last log position that a store covers: its last applied entry or its latest
+// Raft snapshot, whichever is later. The snapshot is later if it ends with no-ops or barriers,
+// which are never applied. The store needs no log entries up to that position.
 func Reached(store *storage.Store) (storage.Position, error) {
 	applied, err := store.Applied()
 	if err != nil {

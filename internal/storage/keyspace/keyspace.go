@@ -37,8 +37,9 @@ const Users Space = "\x01"
 // extension's name as a uvarint, and the name.
 const extensions = "\x02"
 
-// Extension returns the key space of an extension. Different names yield disjoint key spaces,
-// whatever bytes they contain.
+// Extension returns the key space of an extension: a feature, such as locks or leases, that keeps
+// its records apart from the user keys. Different names yield disjoint key spaces, whatever bytes
+// they contain.
 func Extension(name string) Space {
 	prefix := binary.AppendUvarint([]byte(extensions), uint64(len(name)))
 	return Space(append(prefix, name...))
@@ -49,7 +50,8 @@ func Extension(name string) Space {
 const UserExtension = "user/"
 
 // AsUsers maps a range within a user extension (see [UserExtension]) to the range of user keys that
-// are spelled the same. ok is false if r is not within one user extension.
+// are spelled the same, whose permissions govern access to it. Both are ranges of internal keys. ok
+// is false if r is not within one user extension.
 func AsUsers(r util.Range) (users util.Range, ok bool) {
 	rest, ok := bytes.CutPrefix(r.Start, []byte(extensions))
 	nameLen, width := binary.Uvarint(rest) // an extension's prefix continues with its name
@@ -61,7 +63,7 @@ func AsUsers(r util.Range) (users util.Range, ok bool) {
 		return users, false
 	}
 	keys := util.Range{Start: space.Key(r.Start)}
-	if space.Has(r.Limit) {
+	if space.Has(r.Limit) { // otherwise r reaches the end of the space, and keys has no limit
 		keys.Limit = space.Key(r.Limit)
 	}
 	return *Users.Range(&keys), true
@@ -77,7 +79,7 @@ func IsReserved(internalKey []byte) bool {
 	return len(internalKey) > 0 && internalKey[0] > extensions[0]
 }
 
-// Name returns the internal key for a key in this space.
+// Name returns the internal key for a key in this space: the space's prefix, followed by key.
 func (s Space) Name(key []byte) []byte {
 	return s.AppendName(make([]byte, 0, len(s)+len(key)), key)
 }

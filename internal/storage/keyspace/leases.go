@@ -40,6 +40,7 @@ func IsLease(internalKey []byte) bool { return isLeaseKey(internalKey, leaseReco
 // IsLeaseUsed reports whether an internal key is a [LeaseUsed] key.
 func IsLeaseUsed(internalKey []byte) bool { return isLeaseKey(internalKey, leaseUsed) }
 
+// isLeaseKey reports whether an internal key consists of the Leases prefix, kind and a lease's id.
 func isLeaseKey(internalKey []byte, kind Space) bool {
 	return len(internalKey) == len(Leases)+len(kind)+leaseIDLen && (Leases + kind).Has(internalKey)
 }
@@ -49,7 +50,8 @@ func AllLeases(after uint64) *util.Range {
 	return &util.Range{Start: append(Lease(after), 0), Limit: util.BytesPrefix(Leases.Name([]byte(leaseRecord))).Limit}
 }
 
-// Attachment returns the internal key of the record that attaches a key to a lease.
+// Attachment returns the internal key of the record that attaches a key to a lease. An attached key
+// is deleted when the lease expires or is revoked.
 func Attachment(id uint64, internalKey []byte) []byte {
 	return append(binary.BigEndian.AppendUint64(Leases.Name([]byte(leaseAttached)), id), internalKey...)
 }

@@ -32,8 +32,8 @@ type basedLog struct {
 }
 
 // ReconcileSnapshot removes log entries that conflict with a snapshot, given the position of its
-// last entry, and makes the snapshot the base. Call it before raft starts, or, with raftRunning
-// set, while raft waits for the snapshot to be installed. Once it has returned nil, the
+// last entry, and remembers that position as the log's base. Call it before raft starts, or, with
+// raftRunning set, while raft waits for the snapshot to be installed. Once it has returned nil, the
 // installation must not fail, because the log relies on the snapshot.
 func (l *basedLog) ReconcileSnapshot(snapshot Position, raftRunning bool) error {
 	first, err := l.FirstIndex()
@@ -46,7 +46,7 @@ func (l *basedLog) ReconcileSnapshot(snapshot Position, raftRunning bool) error 
 	}
 	stale := false
 	switch {
-	case last == 0:
+	case last == 0: // the log is empty
 	case first > snapshot.Index+1:
 		return errs.Corruptf("the snapshot is at log index %d, and the log begins after that, at %d", snapshot.Index, first)
 	case last < snapshot.Index:
@@ -56,7 +56,7 @@ func (l *basedLog) ReconcileSnapshot(snapshot Position, raftRunning bool) error 
 		var conflict bool
 		conflict, err = l.Conflicts(snapshot)
 		if conflict && raftRunning && last > snapshot.Index {
-			stale = true
+			stale = true // raft has cached its last index; the entries go when raft truncates the log
 		} else if conflict {
 			err = l.LogStore.DeleteRange(first, last)
 		}
@@ -81,8 +81,8 @@ func (l *basedLog) Conflicts(at Position) (bool, error) {
 	return entry.Term != at.Term, err
 }
 
-// AtBase reports whether index and term identify the snapshot's last entry. If so, entries that
-// follow that entry may be appended.
+// AtBase reports whether index and term identify the log's base, which is the last entry of the
+// latest installed snapshot. If so, entries that follow that entry may be appended.
 func (l *basedLog) AtBase(index, term uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -108,8 +108,9 @@ func (l *basedLog) ContradictsBase(index, term uint64) bool {
 	return index != 0 && l.base.Index == index && l.base.Term != term
 }
 
-// DeleteRange implements raft.LogStore. When raft removes the stale entries after the base,
-// DeleteRange also removes all earlier entries, which makes the log consistent again.
+// DeleteRange implements raft.LogStore. The log is stale if it conflicts with an installed snapshot
+// at l.base, the snapshot's last entry. When raft removes the entries after the base from a stale
+// log, DeleteRange also removes all earlier entries, which makes the log consistent again.
 func (l *basedLog) DeleteRange(first, last uint64) error {
 	end, err := l.LastIndex()
 	if err != nil || end == 0 {

@@ -19,7 +19,7 @@ func withCacheAndChecksums(s *Stores) (raft.LogStore, error) {
 // cachedLog returns the original errors.
 type cachedLog struct {
 	*raft.LogCache
-	below *writeResult
+	below *writeResult // the store under the cache; it keeps the original error
 }
 
 func newCachedLog(store raft.LogStore) (raft.LogStore, error) {
@@ -37,7 +37,7 @@ func (c cachedLog) StoreLog(l *raft.Log) error { return c.StoreLogs([]*raft.Log{
 // StoreLogs implements raft.LogStore.
 func (c cachedLog) StoreLogs(logs []*raft.Log) error {
 	if c.LogCache.StoreLogs(logs) != nil {
-		return c.below.err
+		return c.below.err // the store's original error, which LogCache flattens to text
 	}
 	return nil
 }

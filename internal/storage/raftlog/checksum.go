@@ -131,6 +131,7 @@ func stripEntryChecksum(l *raft.Log) bool {
 	if end == 0 {
 		l.Extensions = nil // restore the original nil
 	}
+	// An entry that an earlier version wrote has a different checksum, and no other Extensions.
 	return sum == entryChecksum(l) || end == 0 && sum == oldFormatChecksum(l)
 }
 

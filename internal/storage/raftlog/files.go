@@ -134,7 +134,7 @@ func openBolt(ctx context.Context, path string, readOnly bool) (raft.LogStore, f
 		return nil, nil, err
 	}
 	log, err := openVerified(path, readOnly)
-	if log == nil {
+	if log == nil { // an error, or no data to open read-only
 		return nil, nil, err
 	}
 	return log, log.Close, nil
@@ -223,10 +223,10 @@ func openWAL(_ context.Context, path string, readOnly bool) (raft.LogStore, func
 	w := &walLog{Log: log, meta: meta}
 	last, err := log.LastIndex()
 	if err == nil {
-		err = meta.VerifyEnd(last)
+		err = meta.VerifyEnd(last) // the log must not be shorter than at its last clean close
 	}
 	if err == nil {
-		err = meta.RewriteTail(last)
+		err = meta.RewriteTail(last) // after a failed sync, entries may be only in the page cache
 	}
 	if err != nil {
 		return nil, nil, errors.Join(err, log.Close(), meta.Close())
@@ -255,6 +255,7 @@ func (w *walLog) DeleteRange(first, last uint64) error {
 	return w.recordResult(w.Log.DeleteRange(first, last))
 }
 
+// recordResult returns err, the result of a write, and remembers if it is a failure.
 func (w *walLog) recordResult(err error) error {
 	if err != nil {
 		w.failed.Store(true)

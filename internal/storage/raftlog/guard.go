@@ -28,7 +28,7 @@ import (
 // Until start returns, the log returns its errors normally. raft flattens some of them to text, so
 // after a failure StartRaft reads the log again to return the original error.
 func (l *Log) StartRaft(start func(raft.LogStore, raft.StableStore) error) error {
-	err := errors.New("term or vote cannot be stored")
+	err := errors.New("term or vote cannot be stored") // the result if Goexit interrupts start
 	done := make(chan struct{})
 	go func() { // separate goroutine, because the stable store may call Goexit
 		defer close(done)
@@ -74,8 +74,8 @@ type guardedLog struct {
 	writeErr atomic.Pointer[error]
 }
 
-// GetLog implements raft.LogStore. On an error it terminates the calling goroutine (see the top of
-// this file), except when raft reads entries to replicate them (replication.go,
+// GetLog implements raft.LogStore. On an error it terminates the calling goroutine, because raft
+// would panic. The exception is when raft reads entries to replicate them (replication.go,
 // setupAppendEntries). raft handles the error there. If that goroutine exited, pipelineDecode would
 // never return, and Shutdown would wait for it forever.
 //
@@ -126,8 +126,9 @@ func (g *guardedLog) StoreLogs(logs []*raft.Log) error {
 }
 
 // DeleteRange implements raft.LogStore. A range that reaches the end of the log means that raft is
-// replacing conflicting entries with a new leader's entries, see retainedLog. If Config.MayTruncate
-// forbids that, raft rejects the leader's entries and keeps running.
+// replacing conflicting entries with a new leader's entries: compaction always keeps the last
+// entry. If Config.MayTruncate forbids the replacement, raft rejects the leader's entries and keeps
+// running.
 func (g *guardedLog) DeleteRange(first, last uint64) error {
 	if logEnd, err := g.LastIndex(); err == nil && logEnd > 0 && last >= logEnd {
 		if err := g.config.MayTruncate(first); err != nil {
@@ -160,8 +161,8 @@ func (g *guardedLog) fail(what string, err error) error {
 }
 
 // guardedStable is the stable store that raft uses. When the term or the vote cannot be stored, it
-// terminates the calling goroutine (see the top of this file). The caller is raft's main goroutine,
-// or a goroutine that handles a heartbeat.
+// terminates the calling goroutine, because raft would panic (see the top of this file). The caller
+// is raft's main goroutine, or a goroutine that handles a heartbeat.
 type guardedStable struct {
 	raft.StableStore
 	failed func(error)
@@ -184,7 +185,7 @@ func (s *guardedStable) Set(key, value []byte) error {
 // the node becomes a candidate would restore the previous term (raft.go, appendEntries).
 func (s *guardedStable) SetUint64(key []byte, value uint64) error {
 	if bytes.Equal(key, keyCurrentTerm) {
-		s.storing <- struct{}{}
+		s.storing <- struct{}{} // locks s.term
 		defer func() { <-s.storing }()
 		if value < s.term {
 			runtime.Goexit()
@@ -198,7 +199,7 @@ func (s *guardedStable) SetUint64(key []byte, value uint64) error {
 }
 
 // exitOnError returns nil if err is nil. Otherwise it reports err, and terminates the calling
-// goroutine.
+// goroutine: raft panics if it cannot store its term, which would kill the host program.
 func (s *guardedStable) exitOnError(err error) error {
 	if err != nil {
 		s.failed(fmt.Errorf("store term or vote: %w", err))

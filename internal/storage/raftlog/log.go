@@ -113,16 +113,18 @@ func (c Config) withDefaults() Config {
 // All methods may be called concurrently, but there must be only one writer at a time. Once raft
 // has started, raft is that writer.
 type Log struct {
-	*basedLog
-	retained *retainedLog
-	parallel *parallelLog
-	stable   checkedStable
-	raft     *guardedLog
-	stores   *Stores
-	config   Config
+	*basedLog               // keeps the log consistent with the snapshot; wraps the next two layers
+	retained  *retainedLog  // decides which entries log compaction keeps
+	parallel  *parallelLog  // lets a leader write and replicate concurrently
+	stable    checkedStable // term and vote, with checksums
+	raft      *guardedLog   // the log as raft sees it; wraps basedLog
+	stores    *Stores
+	config    Config
 }
 
-// Open calls open to get the underlying stores, and wraps them in the layers of a Log.
+// Open calls open to get the underlying stores, and wraps them in the layers of a Log. From the
+// disk upwards, the layers add checksums, a cache, background writes on the leader, the retention
+// policy, the observer, consistency with the snapshot, and error handling for raft.
 func Open(open func() (*Stores, error), c Config) (*Log, error) {
 	stores, err := open()
 	if err != nil {
@@ -180,12 +182,12 @@ func (l *Log) AwaitStored(cancel <-chan struct{}, index uint64) error {
 }
 
 // WriteTimes returns how long the current write has been running, or 0 if the log is idle, and the
-// duration of the longest completed write. Both exclude an allowance for the write's size, see
-// [Stopwatch].
+// duration of the longest completed write. Both exclude the time that a slow but working disk
+// needs for the write's size, see [Stopwatch].
 func (l *Log) WriteTimes() (current, longest time.Duration) { return l.parallel.writing.Times() }
 
-// WriteLatency returns how long the last write of entries took, excluding an allowance for its
-// size.
+// WriteLatency returns how long the last write of entries took, excluding the time that a slow but
+// working disk needs for its size.
 func (l *Log) WriteLatency() time.Duration { return time.Duration(l.parallel.writing.latest.Load()) }
 
 // SyncLatency returns a histogram of the time to write and sync entries, with one sample per batch.

@@ -84,7 +84,9 @@ func (l *parallelLog) StoreLogs(logs []*raft.Log) error {
 	return nil
 }
 
-// mayReturnEarly reports whether StoreLogs may return before the entries are on disk.
+// mayReturnEarly reports whether StoreLogs may return before the entries are on disk. Only a leader
+// may, and only if a commit needs a follower's acknowledgement, which the transport holds back
+// until the entries are stored here.
 func (l *parallelLog) mayReturnEarly(logs []*raft.Log) bool {
 	votersChange := func(entry *raft.Log) bool { return entry.Type == raft.LogConfiguration }
 	return l.leads() && !l.onlyVoter() && !slices.ContainsFunc(logs, votersChange)
@@ -201,7 +203,8 @@ func (l *parallelLog) queuedEntry(index uint64) *raft.Log {
 }
 
 // GetLog implements raft.LogStore. A leader reads a queued entry from the queue. Any other node
-// waits until the entry is on disk, see parallelLog.
+// waits until the entry is on disk, because a deposed leader must neither acknowledge nor apply an
+// entry that a crash could still lose.
 func (l *parallelLog) GetLog(index uint64, out *raft.Log) error {
 	if entry := l.queuedEntry(index); entry != nil {
 		if l.leads() {

@@ -36,7 +36,8 @@ func OpenReadOnly(ctx context.Context, dir string, kind Kind, report func(file s
 	}, Config{})
 }
 
-// frozenLog ignores DeleteRange.
+// frozenLog is the log store of a read-only log. It ignores DeleteRange, so that code that would
+// trim the log runs without changing it.
 type frozenLog struct{ raft.LogStore }
 
 func (frozenLog) DeleteRange(uint64, uint64) error { return nil }
@@ -50,7 +51,7 @@ func ReadTerm(ctx context.Context, dir string, report func(file string, err erro
 	}
 	checkBolt(path, report)
 	stable, err := openVerified(path, true /* readOnly */)
-	if stable == nil {
+	if stable == nil { // an error, or the file is empty or missing
 		return 0, err
 	}
 	defer func() { _ = stable.Close() }() // nothing was written

@@ -94,7 +94,7 @@ func (l *retainedLog) StoreLogs(logs []*raft.Log) error {
 }
 
 // DeleteRange implements raft.LogStore. It shortens a compaction (a range that stops before the end
-// of the log) according to the policy and the holds.
+// of the log), so that the entries remain that the retention policy or a [Hold] protects.
 func (l *retainedLog) DeleteRange(first, last uint64) error {
 	end, err := l.LastIndex()
 	if err != nil {
@@ -111,6 +111,7 @@ func (l *retainedLog) DeleteRange(first, last uint64) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	// l.entries tracks the size and time of the entries from index l.first on. Trim it to match.
 	switch trackedEnd := l.first + uint64(len(l.entries)); {
 	case isCompaction && len(l.entries) > 0 && last >= l.first: // a prefix was removed
 		l.entries = append([]entryInfo(nil), l.entries[last+1-l.first:]...)
@@ -148,7 +149,8 @@ func (l *retainedLog) isStateMachineEntry(index uint64) (bool, error) {
 }
 
 // lastRemovable returns the last index, at most last, that compaction may remove under the
-// retention policy and the holds. first and end are the first and the last index of the log.
+// retention policy, and without removing entries that a follower holds (see [Hold]). first and end
+// are the first and the last index of the log.
 func (l *retainedLog) lastRemovable(first, last, end uint64) (uint64, error) {
 	firstKept := end
 	var bytes int64                                // data size of the entries from index to end
@@ -170,7 +172,7 @@ func (l *retainedLog) lastRemovable(first, last, end uint64) (uint64, error) {
 		firstKept = index
 	}
 	l.mu.Lock()
-	firstKept = max(firstKept, min(l.shedUpTo+1, end))
+	firstKept = max(firstKept, min(l.shedUpTo+1, end)) // low disk space overrides the policy
 	l.mu.Unlock()
 	return l.applyHolds(first, min(last, firstKept-1), end)
 }
@@ -191,6 +193,7 @@ func (l *Log) Shed(bytes, keep int64) bool {
 		entry, _ := l.retained.infoAt(index) // the entry was just removed, or raft will report the error
 		return int64(entry.size) + entryOverhead
 	}
+	// Move end back past the newest entries, then count the oldest entries until enough is freed.
 	for ; end > first && keep > size(end); end-- {
 		keep -= size(end)
 	}
@@ -207,8 +210,9 @@ func (l *Log) Shed(bytes, keep int64) bool {
 	return true
 }
 
-// applyHolds lowers last, the last index to remove, so that held entries are kept. It ignores the
-// holds if the held entries exceed maxHoldFactor times Retention.Bytes.
+// applyHolds lowers last, the last index to remove, so that the entries remain that followers need
+// after the snapshot that they are receiving (see [Hold]). first and end are the bounds of the log.
+// It ignores the holds if the held entries exceed maxHoldFactor times Retention.Bytes.
 func (l *retainedLog) applyHolds(first, last, end uint64) (uint64, error) {
 	from, held := l.lowestHold(first)
 	if !held || from > last {
@@ -248,6 +252,8 @@ func (l *Log) SizeOf(first, last uint64) (bytes int64, known bool) {
 	return l.retained.sizeOfRange(first, last)
 }
 
+// sizeOfRange sums the data sizes of the entries from first to last. ok is false unless l.entries,
+// which covers only entries stored since the log was opened, contains all of them.
 func (l *retainedLog) sizeOfRange(first, last uint64) (bytes int64, ok bool) {
 	if first > last {
 		return 0, true
@@ -290,7 +296,8 @@ type Hold struct {
 // Retention.HoldTimeout.
 func (l *Log) Hold(index uint64) *Hold { return l.retained.hold(index) }
 
-// Held returns the lowest held index, and whether there is any hold.
+// Held returns the lowest index that a [Hold] protects from compaction, and whether there is any
+// hold.
 func (l *Log) Held() (lowest uint64, held bool) { return l.retained.lowestHold(0) }
 
 func (l *retainedLog) hold(index uint64) *Hold {
@@ -301,7 +308,8 @@ func (l *retainedLog) hold(index uint64) *Hold {
 	return h
 }
 
-// Use renews the hold. Call it whenever the follower makes progress.
+// Use renews the hold, which protects a follower's entries from log compaction until it expires.
+// Call it whenever the follower makes progress.
 func (h *Hold) Use() {
 	h.log.mu.Lock()
 	defer h.log.mu.Unlock()
@@ -315,10 +323,10 @@ func (h *Hold) Release() {
 	delete(h.log.holds, h)
 }
 
-// lowestHold implements [Log.Held] for a log that starts at first. It also removes holds that have
-// expired, or whose entries are gone: this node may itself have received a snapshot, which replaced
-// its log. The entry at a hold's index is covered by the snapshot, so only the entries after it
-// must exist.
+// lowestHold returns the lowest index that a [Hold] protects from compaction, in a log that starts
+// at first. It also removes holds that have expired, or whose entries are gone: this node may
+// itself have received a snapshot, which replaced its log. The entry at a hold's index is covered
+// by the snapshot that the follower receives, so only the entries after it must exist.
 func (l *retainedLog) lowestHold(first uint64) (lowest uint64, held bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -21,14 +21,15 @@ type Stopwatch struct {
 // second.
 const minDiskRate = 4 << 20
 
-// Start is called before a batch of entries.
+// Start starts timing a batch of entries. The batch's allowance, which does not count towards its
+// duration, is the time that its size takes at minDiskRate.
 func (s *Stopwatch) Start(logs []*raft.Log) {
 	s.allowed.Store(int64(sizeOfEntries(logs)) * int64(time.Second) / minDiskRate)
 	now := time.Now()
 	s.since.Store(&now)
 }
 
-// Stop is called after the batch.
+// Stop ends the timing of the batch, and records its duration.
 func (s *Stopwatch) Stop() {
 	current, longest := s.Times()
 	s.longest.Store(int64(max(current, longest)))

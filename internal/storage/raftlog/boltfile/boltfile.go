@@ -105,13 +105,15 @@ type meta struct {
 	root, freelist, pages, txid uint64
 }
 
+// verify checks the meta pages, the B+trees of all buckets, and the freelist of a file of size
+// bytes. It returns the problems that it finds.
 func verify(ctx context.Context, file io.ReaderAt, size int64, buckets []string, visit Visitor) error {
 	v := &verifier{ctx: ctx, file: file, size: size, visit: visit}
 	if err := v.readMeta(); err != nil {
 		return err
 	}
 	v.used = make([]bool, v.meta.pages)
-	v.used[0], v.used[1] = true, true
+	v.used[0], v.used[1] = true, true // the meta pages
 	v.walkRoot(buckets)
 	if v.meta.freelist != noFreelist {
 		v.checkFreelist()
@@ -189,6 +191,8 @@ func (v *verifier) metaAt(offset int64) (m meta, err error) {
 		return m, err
 	}
 	flags := order.Uint16(b[pageFlagsOffset:])
+	// A meta has these fields, by offset: 0 magic, 4 version, 8 page size, 16 root page,
+	// 32 freelist page, 40 number of pages, 48 transaction id, 56 checksum of the bytes before it.
 	b = b[pageHeader:]
 	sum := fnv.New64a()
 	sum.Write(b[:metaSize-8])
@@ -214,19 +218,19 @@ func (v *verifier) metaAt(offset int64) (m meta, err error) {
 type page struct {
 	id    uint64
 	flags uint16
-	count int
+	count int // number of entries
 	data  []byte
 }
 
 // readPage reads a page and marks it as used. A second reference to a page is a problem.
 func (v *verifier) readPage(id uint64) (page, bool) {
-	if v.ctx.Err() != nil {
+	if v.ctx.Err() != nil { // report the cancellation only once
 		if len(v.problems) == 0 || !errors.Is(v.problems[len(v.problems)-1], context.Cause(v.ctx)) {
 			v.add(context.Cause(v.ctx))
 		}
 		return page{}, false
 	}
-	if id < 2 || id >= v.meta.pages {
+	if id < 2 || id >= v.meta.pages { // pages 0 and 1 are the meta pages
 		v.reportf("page %d is out of range (%d pages)", id, v.meta.pages)
 		return page{}, false
 	}
@@ -261,7 +265,7 @@ func (v *verifier) checkFreelist() {
 	if !ok {
 		return
 	}
-	ids := p.data[pageHeader:]
+	ids := p.data[pageHeader:] // page ids of 8 bytes each
 	count := uint64(p.count)
 	if p.count == 0xFFFF { // the count overflowed the header, and is the first element
 		count = order.Uint64(ids)
@@ -302,7 +306,8 @@ func (v *verifier) walkRoot(buckets []string) {
 	tree.walkPage(v.meta.root, nil /* low */, nil /* limit */, 0 /* depth */)
 }
 
-// walkBucket walks a bucket, whose root is a page of its own, or inline in its value.
+// walkBucket walks a bucket, whose root is a page of its own, or inline in its value. value
+// starts with the id of the root page, which is 0 for an inline bucket.
 func (v *verifier) walkBucket(name string, value []byte) {
 	tree := walker{v: v, leaf: func(flags uint32, key, value []byte) {
 		if flags&isBucket != 0 {
@@ -378,11 +383,13 @@ func (w walker) walkLeaf(p page, low, limit []byte) {
 	})
 }
 
-// eachEntry calls fn with the entries of a page, and reports whether the page is valid. Keys and
-// values are stored back to back, so a gap or an overlap reveals a corrupt length or count.
+// eachEntry calls fn with the entries of a page, and reports whether the page is valid. The keys
+// must ascend, be at least low, and be below limit unless it is nil. A page has a fixed-size head
+// for each entry, followed by all keys and values. They are stored back to back, so a gap or an
+// overlap reveals a corrupt length or count.
 func (w walker) eachEntry(p page, low, limit []byte, fn func(head, key, value []byte)) bool {
 	place := fmt.Sprintf("page %d", p.id)
-	end := pageHeader + p.count*elementSize
+	end := pageHeader + p.count*elementSize // where the next key must start
 	if end > len(p.data) {
 		w.v.reportf("%s has %d entries", place, p.count)
 		return false

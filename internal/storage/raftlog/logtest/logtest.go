@@ -45,7 +45,7 @@ func Spans(t testing.TB, l raft.LogStore) []Span {
 			t.Fatalf("entry %d of %d to %d: %v, index %d", i, first, last, err, e.Index)
 		}
 		if n := len(spans); n > 0 && spans[n-1].Term() == e.Term {
-			spans[n-1][1] = i
+			spans[n-1][1] = i // extend the span's last index
 		} else {
 			spans = append(spans, Span{i, i, e.Term})
 		}

@@ -18,6 +18,7 @@ func NewFiler(dir string, readOnly bool) types.SegmentFiler {
 	return filer{segment.NewFiler(dir, vfs)}
 }
 
+// filer is raft-wal's segment filer, except that it can open a sealed segment that has no index.
 type filer struct{ *segment.Filer }
 
 // Open implements types.SegmentFiler. A sealed segment lacks its index if the log's tail was

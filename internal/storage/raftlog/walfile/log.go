@@ -174,7 +174,7 @@ func (l *Log) boundsLocked() (first, last uint64, err error) {
 		return 0, 0, types.ErrClosed
 	}
 	last = l.tail.LastIndex()
-	if last == 0 && len(l.segments) > 1 {
+	if last == 0 && len(l.segments) > 1 { // the tail is empty, so the log ends in the segment before it
 		last = l.segments[len(l.segments)-1].BaseIndex - 1
 	}
 	if last == 0 {
@@ -221,15 +221,16 @@ func (l *Log) StoreLogs(entries []*raft.Log) error {
 		l.writeMu.Unlock()
 		return err
 	}
-	go func() {
+	go func() { // takes over writeMu, so that the next change waits
 		defer l.writeMu.Unlock()
 		_ = l.seal(indexOffset) // the next append returns the error
 	}()
 	return nil
 }
 
-// append appends entries to the tail. It reports whether the tail is now full, and if so returns
-// the file offset of the segment's index.
+// append appends entries to the tail, the log's last segment. It reports whether the tail is now
+// full, and if so returns the file offset of the table of entry offsets (the segment's index) that
+// was written at its end. The caller holds writeMu.
 func (l *Log) append(entries []*raft.Log) (full bool, indexOffset uint64, err error) {
 	_, last, err := l.bounds()
 	if err != nil {
@@ -258,7 +259,7 @@ func (l *Log) append(entries []*raft.Log) (full bool, indexOffset uint64, err er
 		encoded[i] = types.LogEntry{Index: entry.Index, Data: data}
 	}
 	if empty && l.segments[0].BaseIndex != entries[0].Index {
-		err = l.addSegment(nil, entries[0].Index)
+		err = l.addSegment(nil, entries[0].Index) // replace the empty tail with one that starts there
 	} else {
 		err = l.completeTail()
 	}
@@ -295,7 +296,7 @@ func (l *Log) deleteBefore(first, last uint64) error {
 	kept := slices.Clone(l.segments)
 	for len(kept) > 0 {
 		end := kept[0].MaxIndex
-		if len(kept) == 1 {
+		if len(kept) == 1 { // the tail has no MaxIndex yet
 			end = last
 		}
 		if end >= first {
@@ -308,7 +309,7 @@ func (l *Log) deleteBefore(first, last uint64) error {
 		}
 		kept = kept[1:]
 	}
-	return l.addSegment(nil, last+1)
+	return l.addSegment(nil, last+1) // no entry remains: start over with an empty tail
 }
 
 // deleteAfter removes the entries after index last. It drops later segments, seals the segment that
@@ -326,8 +327,8 @@ func (l *Log) deleteAfter(last uint64) error {
 	return l.addSegment(kept, last+1)
 }
 
-// seal seals the tail and adds a new tail. indexOffset is the file offset of the segment's index,
-// or 0 if the segment has no index.
+// seal marks the tail, the log's last segment, as complete, and adds a new tail. indexOffset is the
+// file offset of the segment's index (its table of entry offsets), or 0 if it has none.
 func (l *Log) seal(indexOffset uint64) error {
 	segments := slices.Clone(l.segments)
 	oldTail := &segments[len(segments)-1]
@@ -358,7 +359,9 @@ func (l *Log) addSegment(sealed []logSegment, base uint64) (err error) {
 	return nil
 }
 
-// sizeAfter returns the size for a new segment that follows segments.
+// sizeAfter returns the size for a new segment that follows segments: twice the size of the last
+// segment, but at most 1/freeFraction of the free disk space. The result is at least
+// MinSegmentSize, unless l.segmentSize, the maximum, is smaller.
 func (l *Log) sizeAfter(segments []logSegment) uint32 {
 	size := int64(0)
 	if n := len(segments); n > 0 {

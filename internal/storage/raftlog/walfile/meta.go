@@ -96,7 +96,7 @@ func (m *Meta) Load(dir string) (state types.PersistentState, err error) {
 		return state, &DamageError{file, err}
 	}
 	for _, s := range state.Segments {
-		m.tail = filepath.Join(dir, segment.FileName(s))
+		m.tail = filepath.Join(dir, segment.FileName(s)) // ends up as the last segment
 		if s.IndexStart != 0 {
 			continue // the segment has an index, so it is not scanned
 		}
@@ -104,7 +104,7 @@ func (m *Meta) Load(dir string) (state types.PersistentState, err error) {
 			return state, err
 		}
 	}
-	if m.ReadOnly || m.lastAtClose != 0 {
+	if m.ReadOnly || m.lastAtClose != 0 { // after a clean close, the segment list is durable
 		return state, nil
 	}
 	// The last commit may have been interrupted during its sync. It is then readable from the page
@@ -115,7 +115,8 @@ func (m *Meta) Load(dir string) (state types.PersistentState, err error) {
 }
 
 // decodeState verifies and decodes the segment list. last is the log's last index at its last clean
-// close, or 0 if it was not closed cleanly.
+// close, or 0 if it was not closed cleanly. The arguments are the stored values: data is the list
+// as JSON, sum is its checksum, and closed encodes last or is empty.
 func decodeState(data, sum, closed []byte) (state types.PersistentState, last uint64, err error) {
 	if !bytes.Equal(sum, checksum(keySum, data)) {
 		return state, 0, errors.New("the segment list does not match its checksum")
@@ -139,10 +140,10 @@ func (m *Meta) open(dir, file string) error {
 	}
 	info, err := os.Stat(file)
 	switch {
-	case err == nil && info.Size() > 0:
+	case err == nil && info.Size() > 0: // the file exists
 	case err != nil && !errors.Is(err, os.ErrNotExist):
 		return err
-	default:
+	default: // the file is missing or empty
 		if err := checkNoSegments(dir, file); err != nil || m.ReadOnly {
 			return err
 		}

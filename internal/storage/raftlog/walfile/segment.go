@@ -77,7 +77,9 @@ func rewrite(file string) (err error) {
 	return errors.Join(f.Sync(), datadir.SyncDir(filepath.Dir(file)))
 }
 
-// validPrefixLen returns the offset after the last batch that precedes any torn or corrupt data.
+// validPrefixLen returns the offset after the last batch that precedes any torn or corrupt data. A
+// batch is a series of frames that ends with a commit frame, which holds the batch's CRC. A frame's
+// header is its kind, followed by its length or, in a commit frame, the CRC.
 func validPrefixLen(f io.ReaderAt) (end int64, err error) {
 	sum := crc32.New(castagnoli)
 	r := bufio.NewReaderSize(io.NewSectionReader(f, 0, toEndOfFile), 64<<10)
@@ -112,14 +114,16 @@ func validPrefixLen(f io.ReaderAt) (end int64, err error) {
 	return end, err
 }
 
+// commitMatches reports whether the CRC in the second half of a commit frame equals sum.
 func commitMatches(sum hash.Hash32, commit []byte) bool {
 	return binary.LittleEndian.Uint32(commit[4:]) == sum.Sum32()
 }
 
 var zeros [64 << 10]byte
 
-// containsBatch reports whether there is a complete batch between any two words that look like
-// commit frames.
+// containsBatch reports whether r contains a complete batch of frames. The frame boundaries are
+// unknown, so it looks for 8-byte words that resemble a commit frame. A batch is complete if the
+// CRC in such a word matches the bytes since the previous such word.
 func containsBatch(r io.Reader) (bool, error) {
 	sum := crc32.New(castagnoli)
 	sawCommit := false // a possible commit frame has been seen
@@ -131,7 +135,7 @@ func containsBatch(r io.Reader) (bool, error) {
 			sum.Write(block)
 			block = nil
 		}
-		start := 0
+		start := 0 // the first byte of block that is not in sum yet
 		for at := 0; at < len(block); at += frameHeader {
 			word := block[at : at+frameHeader]
 			if binary.LittleEndian.Uint32(word) != frameCommit {
