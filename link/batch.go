@@ -107,7 +107,9 @@ func (e *exchange) runAndUpdateLists(ctx context.Context) error {
 // tryFastCopy copies a single key's change if it supersedes the target's state. It reads only the
 // records, and writes on condition that the keys still match them. If not done, call exchange.run.
 func (e *exchange) tryFastCopy(ctx context.Context) (done bool, err error) {
-	source, target, change, start := e.source, e.source.peer, e.change, time.Now()
+	source, target := e.source, e.source.peer
+	change := e.change
+	start := time.Now()
 	if e.key.isGroup || change.isRetry || e.refusals.entry(e.key) != nil {
 		return false, nil
 	}

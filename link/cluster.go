@@ -102,7 +102,7 @@ func putJSONInBatch(batch *leveldb.Batch, key []byte, value any) error {
 	return err
 }
 
-func (c *clusterHandle) addDeletions(ctx context.Context, batch *leveldb.Batch, prefix string) error {
+func (c *clusterHandle) deletePrefixInBatch(ctx context.Context, batch *leveldb.Batch, prefix string) error {
 	return c.scanMetadata(ctx, prefix, nil /* from */, func(suffix, _ []byte) error {
 		batch.Delete(slices.Concat([]byte(prefix), suffix))
 		return nil

@@ -167,7 +167,7 @@ func (c *clusterHandle) cleanConflicts(ctx context.Context, expiry time.Time) er
 // deleteConflictsIf removes selected entries, oldest first. It adds an entry's own size to Size.
 func (c *clusterHandle) deleteConflictsIf(ctx context.Context, selected func(*Lost) bool) error {
 	batch := new(leveldb.Batch)
-	err := c.scanMetadata(ctx, conflictPrefix, nil /* from */, func(rest, value []byte) error {
+	err := c.scanMetadata(ctx, conflictPrefix, nil /* from */, func(id, value []byte) error {
 		var lost Lost
 		if err := json.Unmarshal(value, &lost); err != nil {
 			return err
@@ -176,8 +176,8 @@ func (c *clusterHandle) deleteConflictsIf(ctx context.Context, selected func(*Lo
 		if !selected(&lost) {
 			return nil
 		}
-		batch.Delete(slices.Concat([]byte(conflictPrefix), rest))
-		batch.Delete(slices.Concat([]byte(lostPrefix), rest))
+		batch.Delete(slices.Concat([]byte(conflictPrefix), id))
+		batch.Delete(slices.Concat([]byte(lostPrefix), id))
 		if batch.Len() < 1000 {
 			return nil
 		}

@@ -73,9 +73,9 @@ func cutLengthPrefixed(value []byte) (part, rest []byte, err error) {
 	return value[width:end:end], value[end:], nil
 }
 
-func forEachPair(value []byte, do func(key, value []byte)) error {
-	for last := []byte(nil); len(value) > 0; {
-		k, rest, err := cutLengthPrefixed(value)
+func forEachPair(encodedGroup []byte, do func(key, value []byte)) error {
+	for previousKey := []byte(nil); len(encodedGroup) > 0; {
+		k, rest, err := cutLengthPrefixed(encodedGroup)
 		if err != nil {
 			return err
 		}
@@ -83,11 +83,11 @@ func forEachPair(value []byte, do func(key, value []byte)) error {
 		if err != nil {
 			return err
 		}
-		if last != nil && bytes.Compare(last, k) >= 0 {
+		if previousKey != nil && bytes.Compare(previousKey, k) >= 0 {
 			return fmt.Errorf("%w: keys are not in order", errMalformedGroup)
 		}
 		do(k, v)
-		last, value = k, rest
+		previousKey, encodedGroup = k, rest
 	}
 	return nil
 }

@@ -60,9 +60,8 @@ func (m versionMatrix) allInclude(writes versionVector) bool {
 	return true
 }
 
-// peerKey returns KIND/PEER/PREFIX, a metadata key of the link with a peer. kind ends with a slash.
-func peerKey(kind, peer string, prefix []byte) []byte {
-	return []byte(kind + peer + "/" + string(prefix))
+func peerKey(kindWithSlash, peerID string, linkPrefix []byte) []byte {
+	return []byte(kindWithSlash + peerID + "/" + string(linkPrefix))
 }
 
 func knowledgeKey(prefix []byte) []byte { return []byte(knowledgePrefix + string(prefix)) }
@@ -116,13 +115,14 @@ func (l *link) advance(ctx context.Context, source *linkedCluster, processed pos
 	}
 	source.unsaved = source.unsaved || changed
 	sinceSave := time.Since(source.savedAt)
-	due := merged.Version >= goalVersion || sinceSave >= idleInterval || source.unsaved && sinceSave >= saveInterval
-	if due {
+	saveIsDue := merged.Version >= goalVersion || sinceSave >= idleInterval || source.unsaved && sinceSave >= saveInterval
+	if saveIsDue {
 		source.unsaved, source.savedAt = false, time.Now()
 	}
-	toStore, knowledge, knowledgeVersion := source.progress, source.knowledge, source.knowledgeVersion
+	toStore := source.progress
+	knowledge, knowledgeVersion := source.knowledge, source.knowledgeVersion
 	source.mu.Unlock()
-	if !due {
+	if !saveIsDue {
 		return nil
 	}
 	source.lookahead.dropUpTo(processed.Version)

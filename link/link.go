@@ -130,10 +130,11 @@ func withLink(ctx context.Context, a, b *skiff.DB, o Options, do func(*link, con
 			return err
 		}
 		if l.accepted { // the same clusters need no second acceptance
-			o.Accept, o.lastSiteIDs = true, [2]string{l.local.id, l.remote.id}
+			o.Accept = true
+			o.lastSiteIDs = [2]string{l.local.id, l.remote.id}
 		}
 		deletions := new(leveldb.Batch) // dropping refusals loses no write: the cursors are before them
-		if err := errors.Join(l.local.addDeletions(ctx, deletions, string(refusalKey(l.remote.id, o.Prefix, ""))), l.local.meta.WithContext(ctx).Write(deletions, nil)); err != nil {
+		if err := errors.Join(l.local.deletePrefixInBatch(ctx, deletions, string(refusalKey(l.remote.id, o.Prefix, ""))), l.local.meta.WithContext(ctx).Write(deletions, nil)); err != nil {
 			return err
 		}
 	}

@@ -25,7 +25,8 @@ func merge(first, second state, resolve func(a, b Version) (Version, error)) (me
 		}
 		result = mergeResult{state: stateOf(kept), combined: kept.Merged}
 	}
-	result.Writes, result.Time = first.Writes.union(second.Writes), max(first.Time, second.Time)
+	result.Writes = first.Writes.union(second.Writes)
+	result.Time = max(first.Time, second.Time)
 	for _, input := range []state{first, second} {
 		if !result.combined && !input.sameValue(&result.record) {
 			result.lost = append(result.lost, input)

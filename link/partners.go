@@ -112,7 +112,7 @@ func RemovePartner(ctx context.Context, db *skiff.DB, name string) error {
 	batch.Delete(partnerKey(name))
 	batch.Delete(statusKey(name))
 	if peerID := p.Status.B.Site; err == nil && peerID != "" {
-		err = cluster.addDeletions(ctx, batch, string(refusalKey(peerID, p.Prefix, "")))
+		err = cluster.deletePrefixInBatch(ctx, batch, string(refusalKey(peerID, p.Prefix, "")))
 	}
 	if err == nil {
 		_, err = cluster.meta.WriteIf(ctx, batch, skiff.IfPresent(partnerKey(name)))
@@ -175,7 +175,7 @@ func Partners(ctx context.Context, db *skiff.DB) ([]PartnerStatus, error) {
 // Linked returns the prefixes for which either cluster has the other as a [Partner], paused or not.
 func Linked(ctx context.Context, a, b *skiff.DB) (prefixes [][]byte, err error) {
 	for _, dbs := range [][2]*skiff.DB{{a, b}, {b, a}} {
-		stored, _, err := dbs[1].Extension(extension).GetVersioned(ctx, []byte(identityKey))
+		remoteIdentity, _, err := dbs[1].Extension(extension).GetVersioned(ctx, []byte(identityKey))
 		if errors.Is(err, leveldb.ErrNotFound) {
 			return nil, nil
 		}
@@ -187,7 +187,7 @@ func Linked(ctx context.Context, a, b *skiff.DB) (prefixes [][]byte, err error) 
 			return nil, err
 		}
 		for _, p := range partners {
-			if id := p.Status.B.Site; id != "" && bytes.Equal(stored, identityValue(id)) {
+			if peerID := p.Status.B.Site; peerID != "" && bytes.Equal(remoteIdentity, identityValue(peerID)) {
 				prefixes = append(prefixes, p.Prefix)
 			}
 		}
@@ -295,8 +295,7 @@ func SyncPartner(ctx context.Context, db, there *skiff.DB, p Partner) error {
 	return errors.Join(syncErr, wrap("sync", ignore(err, skiff.ErrConflict))) // on a conflict, the running link has stored the id
 }
 
-// cursorIsCompacted reports whether this cluster's history no longer reaches the partner's cursor.
-func (r *partnerRunner) cursorIsCompacted(ctx context.Context, p Partner, peerID string) bool {
+func (r *partnerRunner) partnerCursorIsCompacted(ctx context.Context, p Partner, peerID string) bool {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	var stored progress
@@ -324,9 +323,11 @@ func (r *partnerRunner) saveStatus(ctx context.Context, p Partner, status *Statu
 	if status != nil {
 		last.Status = *status
 	}
-	last.At, last.Error, last.Compare = time.Now(), "", false
+	last.At = time.Now()
+	last.Error, last.Compare = "", false
 	if trouble != nil {
-		last.Error, last.Compare = trouble.Error(), r.cursorIsCompacted(ctx, p, last.Status.B.Site)
+		last.Error = trouble.Error()
+		last.Compare = r.partnerCursorIsCompacted(ctx, p, last.Status.B.Site)
 	}
 	_, _ = r.putJSON(ctx, statusKey(p.Name), &last, skiff.IfVersion(partnerKey(p.Name), partnerVersion))
 }

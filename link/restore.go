@@ -50,14 +50,14 @@ func (l *link) checkRestore(ctx context.Context) error {
 	}
 	round := firstAfter.Begun + 1
 	return errors.Join(
-		first.raiseCounters(ctx, l.options.Prefix, restoreCheck{Begun: round}),
-		second.raiseCounters(ctx, l.options.Prefix, restoreCheck{Done: round}),
-		first.raiseCounters(ctx, l.options.Prefix, restoreCheck{Done: round}),
+		first.raiseRestoreCounters(ctx, l.options.Prefix, restoreCheck{Begun: round}),
+		second.raiseRestoreCounters(ctx, l.options.Prefix, restoreCheck{Done: round}),
+		first.raiseRestoreCounters(ctx, l.options.Prefix, restoreCheck{Done: round}),
 	)
 }
 
-// raiseCounters raises the stored counters. If that write is fast, it also sets clockOffset.
-func (c *linkedCluster) raiseCounters(ctx context.Context, prefix []byte, atLeast restoreCheck) error {
+// raiseRestoreCounters raises the stored counters. If that write is fast, it also sets clockOffset.
+func (c *linkedCluster) raiseRestoreCounters(ctx context.Context, prefix []byte, atLeast restoreCheck) error {
 	var start time.Time
 	version, err := modifyJSON(ctx, c.clusterHandle, peerKey(restoreCheckPrefix, c.peer.id, prefix), func(old restoreCheck) restoreCheck {
 		start = time.Now()
@@ -121,7 +121,7 @@ func replaceSiteID(ctx context.Context, cluster *clusterHandle) error {
 		withoutCursor := progress{Linked: p.Linked}
 		return putJSONInBatch(batch, slices.Concat([]byte(progressPrefix), key), &withoutCursor)
 	})
-	countersErr := cluster.addDeletions(ctx, batch, restoreCheckPrefix)
+	countersErr := cluster.deletePrefixInBatch(ctx, batch, restoreCheckPrefix)
 	knowledgeErr := scanJSON(ctx, cluster, knowledgePrefix, func(prefix []byte, knowledge versionMatrix) error {
 		knowledge[newID] = knowledge[oldID].with(oldID, lastOldVersion[string(prefix)])
 		delete(knowledge, oldID)

@@ -53,7 +53,7 @@ func readRecord(ctx context.Context, meta reader, key []byte) (r record, version
 	return r, version, err
 }
 
-func (c *clusterHandle) readKeyOrGroup(ctx context.Context, snapshot *skiff.Snapshot, key keyOrGroup, prefix []byte) (storedState, error) {
+func (c *clusterHandle) readKeyOrGroup(ctx context.Context, snapshot *skiff.Snapshot, key keyOrGroup, linkPrefix []byte) (storedState, error) {
 	stored, meta := storedState{siteID: c.id}, snapshot.Extension(extension)
 	var parallel errgroup.Group
 	parallel.Go(func() (err error) {
@@ -66,7 +66,7 @@ func (c *clusterHandle) readKeyOrGroup(ctx context.Context, snapshot *skiff.Snap
 	}
 	if err == nil && stored.value == nil && stored.recordVersion == 0 {
 		var knowledge versionMatrix
-		_, err = readJSON(ctx, meta, knowledgeKey(prefix), &knowledge)
+		_, err = readJSON(ctx, meta, knowledgeKey(linkPrefix), &knowledge)
 		stored.mergedWrites = knowledge[c.id].with(c.id, stored.snapshotVersion) // the snapshot lacks the cluster's later writes
 	}
 	return stored, err

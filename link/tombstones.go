@@ -88,7 +88,8 @@ func (c *linkedCluster) cleanTombstones(ctx context.Context, prefix []byte, expi
 // removeTombstone removes an obsolete tombstone with its index entry and offer. If the key has a
 // live record again, it removes only the entry.
 func (c *linkedCluster) removeTombstone(ctx context.Context, indexEntry []byte, knowledge versionMatrix, expiry time.Time) (removed bool, err error) {
-	storedAt, id := time.UnixMicro(int64(binary.BigEndian.Uint64(indexEntry))), indexEntry[8:] // see timeKey
+	storedAt := time.UnixMicro(int64(binary.BigEndian.Uint64(indexEntry)))
+	id := indexEntry[8:] // see timeKey
 	key, batch := slices.Concat([]byte(recordPrefix), id), new(leveldb.Batch)
 	rec, version, err := readRecord(ctx, c.meta, key)
 	if err != nil {

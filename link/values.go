@@ -135,8 +135,7 @@ func Counters(ctx context.Context, c Conflict) (Version, error) {
 	return Version{Value: value, Merged: true}, err
 }
 
-// survivor reports whether one version is a deletion, and if so returns the other one.
-func survivor(c Conflict) (Version, bool) {
+func survivor(c Conflict) (other Version, oneDeleted bool) {
 	if c.A.Deleted {
 		return c.B, true
 	}

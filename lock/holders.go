@@ -45,15 +45,15 @@ type holderWatcher struct {
 
 // follow yields the holders after each change. It returns nil if the caller leaves the loop.
 func (w *holderWatcher) follow(ctx context.Context, yield func([]Holder, error) bool) error {
-	first := true
+	isFirstEvent := true
 	for commit, err := range w.queue.Watch(ctx, util.BytesPrefix(w.prefix)) {
 		if err != nil {
 			return err
 		}
-		if !first && len(commit.Changes) == 0 {
+		if !isFirstEvent && len(commit.Changes) == 0 {
 			continue
 		}
-		first = false
+		isFirstEvent = false
 		holders, err := readHolders(ctx, w.queue, w.prefix)
 		if err != nil {
 			return err

@@ -81,7 +81,10 @@ func (m *keyMapping) toOperation(key, value []byte, deleted bool) (op operation,
 }
 
 // size returns the bytes that the operation counts against the cluster's batch size limit.
-func (op operation) size() int { return len(op.key) + len(op.value) + 16 }
+func (op operation) size() int {
+	const overheadPerOperation = 16
+	return len(op.key) + len(op.value) + overheadPerOperation
+}
 
 // section is a subrange of the source's range that is either fully mirrored or fully excluded.
 type section struct {

@@ -105,7 +105,7 @@ func checkTargetOverlap(own *record, targetRecords []record) error {
 // range. The keys would then be copied in an endless loop or, if Into equals Prefix, be overwritten
 // with older values. linked lists the prefixes of all links between the source and the target.
 func checkLinked(own *record, linked [][]byte) error {
-	if slices.ContainsFunc(own.Exclude, func(x []byte) bool { return bytes.HasPrefix(own.Into, x) }) {
+	if slices.ContainsFunc(own.Exclude, func(excluded []byte) bool { return bytes.HasPrefix(own.Into, excluded) }) {
 		return nil // the mirror does not read the keys that a link would copy back
 	}
 	for _, prefix := range linked {

@@ -45,11 +45,11 @@ func (m *replicator) applyWithSpace(ctx context.Context, commits []skiff.Commit)
 		if !errors.Is(err, skiff.ErrNoSpace) {
 			return err
 		}
-		if n := slices.IndexFunc(commits, m.hasPut); n > 0 {
-			if err := m.apply(ctx, commits[:n]); err != nil {
+		if firstPut := slices.IndexFunc(commits, m.hasPut); firstPut > 0 {
+			if err := m.apply(ctx, commits[:firstPut]); err != nil {
 				return err
 			}
-			commits = commits[n:]
+			commits = commits[firstPut:]
 		}
 		return err
 	})

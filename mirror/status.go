@@ -106,7 +106,9 @@ func (s *Status) applyHeartbeat(last heartbeat) {
 // addStored adds a stored mirror's configuration to the status, and its last error unless the
 // mirror has run since.
 func (s *Status) addStored(m *storedMirror) {
-	s.Name, s.Nodes, s.Paused = m.Name, m.Nodes, m.Paused
+	s.Name = m.Name
+	s.Nodes = m.Nodes
+	s.Paused = m.Paused
 	if s.Paused && s.Stopped.IsZero() && s.runnerName == m.Name {
 		s.Stopped = m.Added // the leader stops it within seconds, or has crashed without a final heartbeat
 	}

@@ -161,8 +161,8 @@ func (d *delivery) dropDelivered() error {
 // delivery position), delivers a batch, or waits until there are events. Events that the position
 // in the cluster already covers are dropped unsent.
 func (d *delivery) step(ctx context.Context) error {
-	if first, complete := d.spool.firstPart(); complete {
-		return d.finishPart(ctx, first)
+	if oldest, complete := d.spool.firstPart(); complete {
+		return d.finishPart(ctx, oldest)
 	}
 	watermark := d.spool.watermark()
 	next := d.nextBatch()

@@ -83,10 +83,11 @@ func (s *spool) nextPart() part {
 
 // firstPart returns the oldest part. complete means that all its events are delivered, and that a
 // newer part exists.
-func (s *spool) firstPart() (first part, complete bool) {
+func (s *spool) firstPart() (oldest part, complete bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.parts[0], len(s.parts) > 1 && s.parts[1].first <= s.dropped.Last+1
+	nextToDeliver := s.dropped.Last + 1
+	return s.parts[0], len(s.parts) > 1 && s.parts[1].first <= nextToDeliver
 }
 
 // removeFirstPart removes the first part, which must be complete.

@@ -94,6 +94,7 @@ var firstRelease = time.Date(2026, time.January, 1, 0, 0, 0, 0, time.UTC)
 // positionRetention, by the cluster's clock. Thousands of outboxes can share a prefix, and each of
 // them calls it. So it checks at most 100 positions, from a random starting point.
 func removeOldPositions(ctx context.Context, db *skiff.DB, prefix []byte) error {
+	const maxChecked = 100
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	now, err := clusterTime(ctx, db)
@@ -104,7 +105,7 @@ func removeOldPositions(ctx context.Context, db *skiff.DB, prefix []byte) error 
 	randomStart := part{prefix: string(prefix), name: newPartName()}.positionKey()
 	it := positions.NewIterator(&util.Range{Start: randomStart, Limit: util.BytesPrefix(prefix).Limit}, nil)
 	defer it.Release()
-	for range 100 {
+	for range maxChecked {
 		var p position
 		if !it.Next() || json.Unmarshal(it.Value(), &p) != nil {
 			break

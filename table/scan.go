@@ -42,33 +42,33 @@ func (r Range[K]) refuseLimit() error {
 	return nil
 }
 
-// cursor is an iterator that is positioned at a row. The slices are valid until the next step.
-type cursor interface {
+// rawRow is an iterator that is positioned at a row. The slices are valid until the next step.
+type rawRow interface {
 	Key() []byte
 	Value() []byte
 }
 
 // walk visits the stored rows in a range without decoding them. If after is not nil, it visits only
 // the rows that follow that key. open creates the iterator. An error is the last item.
-func (t *Table[K, V]) walk(ctx context.Context, r Range[K], after *K, open func(*util.Range) iterator.Iterator) iter.Seq2[cursor, error] {
+func (t *Table[K, V]) walk(ctx context.Context, r Range[K], after *K, open func(*util.Range) iterator.Iterator) iter.Seq2[rawRow, error] {
 	keys, err := t.encodeRange(r, after)
-	return func(yield func(cursor, error) bool) {
+	return func(yield func(rawRow, error) bool) {
 		if err != nil {
 			yield(nil, err)
 			return
 		}
 		it := open(keys)
 		defer it.Release()
-		move, next := it.First, it.Next
+		move, laterMove := it.First, it.Next
 		if r.Reverse {
-			move, next = it.Last, it.Prev
+			move, laterMove = it.Last, it.Prev
 		}
-		current := cursor(it)
+		current := rawRow(it)
 		for n := 0; r.Limit == 0 || n < r.Limit; n++ {
 			if !move() {
 				break
 			}
-			move = next
+			move = laterMove
 			if ctx.Err() != nil { // a node's own iterator does not check it
 				yield(nil, &skiff.Error{Op: "scan", Err: contextCause(ctx)})
 				return
@@ -84,7 +84,7 @@ func (t *Table[K, V]) walk(ctx context.Context, r Range[K], after *K, open func(
 }
 
 // rows decodes the rows of a walk.
-func (t *Table[K, V]) rows(walk iter.Seq2[cursor, error]) iter.Seq2[Row[K, V], error] {
+func (t *Table[K, V]) rows(walk iter.Seq2[rawRow, error]) iter.Seq2[Row[K, V], error] {
 	return func(yield func(Row[K, V], error) bool) {
 		for current, err := range walk {
 			var row Row[K, V]
@@ -98,7 +98,7 @@ func (t *Table[K, V]) rows(walk iter.Seq2[cursor, error]) iter.Seq2[Row[K, V], e
 	}
 }
 
-func countRows(walk iter.Seq2[cursor, error]) (n int64, _ error) {
+func countRows(walk iter.Seq2[rawRow, error]) (n int64, _ error) {
 	for _, err := range walk {
 		if err != nil {
 			return 0, err

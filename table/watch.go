@@ -109,7 +109,9 @@ func (t *Table[K, V]) yieldCommit(commit skiff.Commit, previousCursor skiff.Curs
 	}
 	for i, raw := range commit.Changes {
 		c, err := t.decodeChange(raw)
-		c.Time, c.Copy, c.Cursor = commit.Time, commit.Copy, commit.Cursor
+		c.Time = commit.Time
+		c.Copy = commit.Copy
+		c.Cursor = commit.Cursor
 		c.More = i < len(commit.Changes)-1
 		if c.More {
 			c.Cursor = previousCursor
