@@ -86,6 +86,7 @@ func (l *link) exchangeAll(ctx context.Context, source *linkedCluster, changes m
 	return group.Wait()
 }
 
+// runAndUpdateLists merges the key, and updates the lists of hot keys to retry and of refused keys.
 func (e *exchange) runAndUpdateLists(ctx context.Context) error {
 	refusalBefore := e.refusals.entry(e.key)
 	bothMerged, err := e.run(ctx)
@@ -104,8 +105,8 @@ func (e *exchange) runAndUpdateLists(ctx context.Context) error {
 	return e.updateRefusals(ctx, e.key, refusalBefore, err)
 }
 
-// tryFastCopy copies a single key's change if it supersedes the target's state. It reads only the
-// records, and writes on condition that the keys still match them. If not done, call exchange.run.
+// tryFastCopy copies a single key's change if it supersedes the target's state. It reads only
+// records (version vectors), and writes if the keys match them. If not done, call exchange.run.
 func (e *exchange) tryFastCopy(ctx context.Context) (done bool, err error) {
 	source, target := e.source, e.source.peer
 	change := e.change
@@ -121,7 +122,7 @@ func (e *exchange) tryFastCopy(ctx context.Context) (done bool, err error) {
 	if change.value != nil {
 		src.valueVersion = change.version
 	}
-	unrecorded := src.Version < change.version
+	unrecorded := src.Version < change.version // the source's record predates the change
 	if unrecorded {
 		if recorded, err := e.recordChange(ctx, &src); !recorded {
 			return false, err
@@ -150,7 +151,7 @@ func (e *exchange) tryFastCopy(ctx context.Context) (done bool, err error) {
 	return err == nil, err
 }
 
-// recordChange stores the source's record for the change. It fails if the key has changed again.
+// recordChange adds the change to the source's version vector. It fails if the key changed again.
 func (e *exchange) recordChange(ctx context.Context, src *storedState) (recorded bool, err error) {
 	timestamp := e.source.timestamp(e.change.time)
 	var tombstoneGone bool
@@ -168,8 +169,8 @@ func (e *exchange) recordChange(ctx context.Context, src *storedState) (recorded
 	return err == nil, err
 }
 
-// targetMatches reports whether the target's key agrees with its record r. A comparison checks the
-// value. For a feed's change it checks existence, as comparisons miss keys that both clusters lack.
+// targetMatches reports whether the target's key agrees with its metadata r: by value in a full
+// comparison, by existence for a feed's change, as comparisons miss keys that both clusters lack.
 func (e *exchange) targetMatches(ctx context.Context, r *record) (bool, error) {
 	db, key := e.source.peer.db, []byte(e.key.name)
 	if e.change.fromFeed {

@@ -56,7 +56,7 @@ func newClusterHandle(db *skiff.DB) *clusterHandle {
 func openCluster(ctx context.Context, db *skiff.DB) (*clusterHandle, error) {
 	cluster := newClusterHandle(db.WithConsistency(skiff.LinearizableReads).WithCommit(skiff.CommitQuorum))
 	for {
-		stored, _, err := cluster.meta.GetVersioned(ctx, []byte(identityKey))
+		stored, _, err := cluster.meta.GetVersioned(ctx, []byte(identityKey)) // FORMAT/SITEID
 		if err == nil {
 			storedFormat, id, _ := strings.Cut(string(stored), "/")
 			cluster.id = id
@@ -116,7 +116,7 @@ func modifyJSON[T any](ctx context.Context, cluster *clusterHandle, key []byte, 
 		if err == nil {
 			version, err = cluster.putJSON(ctx, key, change(value), skiff.IfVersion(key, version))
 		}
-		if !errors.Is(err, skiff.ErrConflict) {
+		if !errors.Is(err, skiff.ErrConflict) { // retry only a lost compare-and-swap
 			return version, err
 		}
 	}

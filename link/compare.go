@@ -38,7 +38,7 @@ func (l *link) compareAll(ctx context.Context, withoutCursor ...*linkedCluster) 
 func (c *linkedCluster) currentPosition(ctx context.Context, prefix []byte) (skiff.Commit, error) {
 	start := time.Now()
 	for commit, err := range c.db.Watch(ctx, util.BytesPrefix(prefix), skiff.ProgressEvery(0)) {
-		commit.Time = start
+		commit.Time = start // a notification has no time; it covers all writes before start
 		if err != nil || commit.Cursor != "" {
 			return commit, err
 		}
@@ -70,7 +70,7 @@ const (
 )
 
 // compareRange merges a cluster's keys in a range, except mergedKeys, and returns how far it got.
-// For the remote cluster it also fills mergedKeys, and stops after partsPerRange to bound it.
+// Only the remote cluster adds to mergedKeys, and stops after partsPerRange chunks to bound it.
 func (l *link) compareRange(ctx context.Context, cluster *linkedCluster, keys util.Range, mergedKeys map[keyOrGroup]bool) (limit []byte, err error) {
 	parts := 0
 	for part, err := range cluster.db.Watch(ctx, &keys, skiff.WithState()) {
@@ -92,7 +92,7 @@ func (l *link) compareRange(ctx context.Context, cluster *linkedCluster, keys ut
 		if parts >= partsPerRange && hasChanges(part) {
 			limit = slices.Concat(part.Changes[len(part.Changes)-1].Key, []byte{0}) // just after the last key
 			limit = limit[:min(len(limit), maxRangeEndSize)]
-			if bytes.Compare(limit, keys.Start) > 0 {
+			if bytes.Compare(limit, keys.Start) > 0 { // a truncated limit may make no progress
 				return limit, nil
 			}
 		}

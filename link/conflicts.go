@@ -53,7 +53,7 @@ func (c *linkedCluster) logConflict(ctx context.Context, key keyOrGroup, lost []
 	for _, loser := range lost {
 		entry := Lost{Key: []byte(key.name), Group: key.isGroup, Lost: versionOf(loser), Kept: versionOf(kept), Size: len(loser.value)}
 		entry.Lost.Value, entry.Kept.Value = nil, nil
-		withoutTime, err := json.Marshal(&entry)
+		withoutTime, err := json.Marshal(&entry) // At is unset, so a repeat gets the same id
 		if err != nil {
 			return err
 		}
@@ -99,7 +99,7 @@ func Conflicts(ctx context.Context, db *skiff.DB, follow bool) iter.Seq2[Lost, e
 					return
 				}
 			}
-			if !commit.Copy && !follow {
+			if !commit.Copy && !follow { // the initial snapshot is complete
 				return
 			}
 		}
@@ -123,7 +123,7 @@ func (l Lost) TakeBack(ctx context.Context, db *skiff.DB) error {
 		case !l.Group:
 			return tx.Put(l.Key, l.Lost.Value)
 		}
-		it := tx.NewIterator(util.BytesPrefix(l.Key))
+		it := tx.NewIterator(util.BytesPrefix(l.Key)) // a group: replace all its keys
 		defer it.Release()
 		for it.Next() {
 			err = cmp.Or(err, tx.Delete(it.Key()))
@@ -178,7 +178,7 @@ func (c *clusterHandle) deleteConflictsIf(ctx context.Context, selected func(*Lo
 		}
 		batch.Delete(slices.Concat([]byte(conflictPrefix), id))
 		batch.Delete(slices.Concat([]byte(lostPrefix), id))
-		if batch.Len() < 1000 {
+		if batch.Len() < 1000 { // deletions per write
 			return nil
 		}
 		defer batch.Reset()

@@ -11,8 +11,8 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// maxAttempts is how often an exchange may lose its compare-and-swap to users. A hot counter can
-// need four: find the conflict, store an offer, lose to the Add that takes it, change the record.
+// maxAttempts is how often merging a key may lose its compare-and-swap to users. A hot counter can
+// need four: find the conflict, store an [offer], lose to the Add that takes it, change the record.
 const maxAttempts = 4
 
 var errHotKey = errors.New("the key is written too often to be merged")
@@ -74,8 +74,8 @@ func (e *exchange) readState(ctx context.Context, cluster *linkedCluster) (store
 	}
 }
 
-// detectUserWrite updates stored, in memory only, if a user has written the key since its record:
-// it adds that write's version and time. change is from the cluster's feed, or nil.
+// detectUserWrite adds a user's write to stored, in memory only, if the key's record (its version
+// vector and value hash) lacks that write. change is from the cluster's feed, or nil.
 func (e *exchange) detectUserWrite(ctx context.Context, cluster *linkedCluster, stored *storedState, change *keyChange) error {
 	noValueOrRecord := stored.mergedWrites != nil
 	if noValueOrRecord || stored.describes(stored.value, stored.valueVersion) {
@@ -108,13 +108,13 @@ func (e *exchange) tombstoneMayBeRemoved(ctx context.Context, deletion *keyChang
 	if time.Since(time.UnixMicro(e.source.timestamp(deletion.time))) >= e.options.KeepDeletions {
 		return true, nil
 	}
-	var knowledge versionMatrix
+	var knowledge versionMatrix // [x][y] is the version up to which x has merged y's writes
 	_, err := readJSON(ctx, e.source.meta, knowledgeKey(e.options.Prefix), &knowledge)
 	return knowledge[e.source.peer.id][e.source.id] >= deletion.version, err // the peer has merged it
 }
 
-// recordSourceWrite stores a new record in the source, if src is a user's write that has none yet.
-// Only other links can conflict with that. After [skiff.ErrConflict], read the source again.
+// recordSourceWrite stores a new record (version vector) in the source, if src is a user's write
+// without one. Only other links can conflict; after [skiff.ErrConflict], read the source again.
 func (e *exchange) recordSourceWrite(ctx context.Context, src *storedState) error {
 	if err := e.detectUserWrite(ctx, e.source, src, e.change); err != nil {
 		return err

@@ -47,7 +47,7 @@ const (
 
 func commitSize(c skiff.Commit) (size int) {
 	for _, ch := range c.Changes {
-		size += len(ch.Key) + len(ch.Value) + 16
+		size += len(ch.Key) + len(ch.Value) + 16 // overhead per change
 	}
 	return size
 }
@@ -56,7 +56,7 @@ const noGoal = math.MaxUint64 // as a goalVersion: replicate until canceled
 
 func (l *link) followBoth(ctx context.Context, goalVersion func(*linkedCluster) uint64) error {
 	withoutCursor := slices.DeleteFunc(l.clusters(), func(cluster *linkedCluster) bool { return cluster.processedPosition().Cursor != "" })
-	if len(withoutCursor) > 0 {
+	if len(withoutCursor) > 0 { // no place in the feed to resume from, as in the first run
 		if err := l.compareAll(ctx, withoutCursor...); err != nil {
 			return err
 		}
@@ -92,6 +92,7 @@ func (l *link) follow(ctx context.Context, source *linkedCluster, goalVersion ui
 	}
 }
 
+// mergeQueued merges batches of source's commits into its peer, and retries keys that were too hot.
 func (l *link) mergeQueued(ctx context.Context, source *linkedCluster, queue *backlog.Queue[skiff.Commit], goalVersion uint64) error {
 	for catchUp := backlog.NewCatchUp(); ; {
 		takeCtx, cancel := ctx, func() {}
@@ -124,7 +125,6 @@ func (l *link) mergeQueued(ctx context.Context, source *linkedCluster, queue *ba
 
 func hasChanges(c skiff.Commit) bool { return len(c.Changes) > 0 }
 
-// queueFeed watches source from its processed position, and queues commits and notifications.
 func (l *link) queueFeed(ctx context.Context, source *linkedCluster, queue *backlog.Queue[skiff.Commit], frequentProgress bool) error {
 	interval, lastReceived := time.Second, time.Time{}
 	if frequentProgress {
@@ -159,7 +159,7 @@ func (l *link) latestChanges(commits []skiff.Commit, lowPriority bool) map[keyOr
 			if earlier := changes[key]; earlier != nil {
 				change.hasEarlierChange, change.deletion = true, earlier.deletion
 			}
-			changes[key] = change
+			changes[key] = change // only the latest change of each key is merged
 			if ch.Deleted {
 				change.deletion = change
 			} else {

@@ -21,7 +21,7 @@ type progress struct {
 	By    string    `json:",omitempty"`
 }
 
-type position struct {
+type position struct { // a point in a cluster's change feed
 	Cursor  skiff.Cursor
 	Version uint64
 	Current time.Time // all writes before this time are at or before the position
@@ -48,7 +48,7 @@ func (m versionMatrix) union(other versionMatrix) versionMatrix {
 
 // includes reports whether a cluster has made or merged all the writes.
 func (m versionMatrix) includes(siteID string, writes versionVector) bool {
-	return m[siteID].with(siteID, math.MaxUint64).includes(writes)
+	return m[siteID].with(siteID, math.MaxUint64).includes(writes) // it has all its own writes
 }
 
 func (m versionMatrix) allInclude(writes versionVector) bool {
@@ -77,8 +77,8 @@ func (c *linkedCluster) loadKnowledge(ctx context.Context, prefix []byte) error 
 	return err
 }
 
-// hasOrHadSiteID reports whether id is the cluster's current or former id: after [Renew],
-// its knowledge lists the old id as merged. A reinstalled cluster has merged nothing.
+// hasOrHadSiteID reports whether id is the cluster's current or former id. After [Renew], the
+// cluster counts as having merged the old id's writes. A reinstalled cluster has merged nothing.
 func (c *linkedCluster) hasOrHadSiteID(id string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -97,9 +97,9 @@ const (
 	idleInterval = time.Minute // the same, without changes
 )
 
-// advance notes that each change of source up to processed is merged, waiting or refused. When a
-// save is due, or goalVersion is reached, it stores the cursor and the peer's knowledge. Neither
-// may pass a change that the peer has not merged: the peer would seem to have deleted that key.
+// advance notes that source's changes up to processed are merged, waiting or refused. Periodically,
+// and at goalVersion, it stores the cursor and the peer's knowledge (the writes it has merged). If
+// either passed an unmerged change, the peer would seem to have deleted that key.
 func (l *link) advance(ctx context.Context, source *linkedCluster, processed position, changed bool, goalVersion uint64) error {
 	source.mu.Lock()
 	source.processed = processed
@@ -108,7 +108,7 @@ func (l *link) advance(ctx context.Context, source *linkedCluster, processed pos
 	merged, _, _ := source.mergedPosition()
 	hasRefusals := l.refusals.count() > 0
 	source.mu.Lock()
-	if hasRefusals {
+	if hasRefusals { // the cursor stays before the refused keys; only Ahead moves
 		source.progress.Ahead, source.progress.By = &merged, l.local.id
 	} else {
 		source.progress = progress{position: merged, Linked: source.progress.Linked}

@@ -126,7 +126,7 @@ func withLink(ctx context.Context, a, b *skiff.DB, o Options, do func(*link, con
 		if errors.Is(err, skiff.ErrOtherCluster) {
 			return fmt.Errorf("%w: %w", ErrStranger, err)
 		}
-		if !errors.Is(err, errRestored) {
+		if !errors.Is(err, errRestored) { // errRestored: a rolled-back cluster got a new site id
 			return err
 		}
 		if l.accepted { // the same clusters need no second acceptance
@@ -157,9 +157,9 @@ func (l *link) run(ctx context.Context) error {
 		return runEvery(ctx, refusalRetryInterval, func() error { return l.retryRefused(ctx) })
 	})
 	every(time.Second, func() error { l.reportStatus(ctx); return nil })
-	every(restoreCheckInterval, func() error {
+	every(restoreCheckInterval, func() error { // detects rollbacks, and measures clock offsets
 		if !l.changedSinceRestoreCheck.Swap(false) && !l.local.clockIsSkewed() && !l.remote.clockIsSkewed() {
-			return nil
+			return nil // the link is idle, and the clocks are right
 		}
 		return l.checkRestore(ctx)
 	})
@@ -285,7 +285,7 @@ func (l *link) loadState(ctx context.Context) error {
 		if err := cluster.loadKnowledge(ctx, l.options.Prefix); err != nil {
 			return err
 		}
-		cluster.processed = cluster.progress.position
+		cluster.processed = cluster.progress.position // resume the feed at the stored cursor
 		if cluster.progress.Ahead != nil && cluster.progress.By == l.local.id && l.refusals.count() > 0 {
 			cluster.processed = *cluster.progress.Ahead // l.refusals has the changes that this skips
 		}

@@ -53,7 +53,7 @@ func (l *link) addToLookahead(cluster *linkedCluster, commit skiff.Commit) {
 	}
 	ahead.mu.Lock()
 	defer ahead.mu.Unlock()
-	if commit.Version <= ahead.end.Version {
+	if commit.Version <= ahead.end.Version { // already indexed: two watches add commits
 		return
 	}
 	ahead.end = position{Cursor: commit.Cursor, Version: commit.Version}
@@ -74,7 +74,7 @@ func (ahead *lookahead) searchCommits(version uint64) (int, bool) {
 func (ahead *lookahead) dropUpTo(version uint64) {
 	ahead.mu.Lock()
 	defer ahead.mu.Unlock()
-	n, _ := ahead.searchCommits(version + 1)
+	n, _ := ahead.searchCommits(version + 1) // the number of commits up to version
 	ahead.commits = ahead.commits[n:]
 	for hash, versions := range ahead.deletions {
 		n, _ := slices.BinarySearch(versions, version+1)
@@ -106,7 +106,7 @@ func (ahead *lookahead) endPosition() position {
 	return ahead.end
 }
 
-// extendLookahead watches the feed until the lookahead reaches upTo, unless queueFeed did so.
+// extendLookahead watches the feed until the index of commit times reaches version upTo.
 func (l *link) extendLookahead(ctx context.Context, cluster *linkedCluster, upTo uint64) error {
 	ahead := cluster.lookahead
 	if ahead.endPosition().Version >= upTo {
@@ -116,7 +116,7 @@ func (l *link) extendLookahead(ctx context.Context, cluster *linkedCluster, upTo
 		return err
 	}
 	defer ahead.extending.Release(1)
-	if from := ahead.endPosition(); from.Version < upTo {
+	if from := ahead.endPosition(); from.Version < upTo { // it may have grown during the wait
 		for commit, err := range cluster.db.Watch(ctx, util.BytesPrefix(l.options.Prefix), skiff.After(from.Cursor), skiff.ProgressEvery(0)) {
 			if l.addToLookahead(cluster, commit); err != nil || ahead.endPosition().Version >= upTo {
 				return err

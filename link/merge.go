@@ -56,7 +56,7 @@ func (stored *storedState) alreadyIncludes(next *state) bool {
 // keepsValue reports whether storing next changes only the record.
 func (stored *storedState) keepsValue(next *state) bool {
 	if next.Deleted {
-		return stored.valueVersion == 0
+		return stored.valueVersion == 0 // already absent
 	}
 	return stored.value != nil && bytes.Equal(stored.value, next.value)
 }
@@ -64,6 +64,6 @@ func (stored *storedState) keepsValue(next *state) bool {
 // overwroteDeletion reports whether a link has written over a user's deletion that the record
 // lacks. Compare-and-swap cannot prevent that: a key that was put and deleted is absent as before.
 func (stored *storedState) overwroteDeletion(deletion *keyChange) bool {
-	lastRecorded := max(stored.Writes[stored.siteID], stored.Gone) // a user's write, or a link's deletion
+	lastRecorded := max(stored.Writes[stored.siteID], stored.Gone) // Gone: a link's last deletion
 	return deletion != nil && lastRecorded < deletion.version && deletion.version < stored.Version
 }

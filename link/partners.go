@@ -99,7 +99,7 @@ func (c *clusterHandle) setPartner(ctx context.Context, p Partner) error {
 	}
 	moved := !bytes.Equal(before.Prefix, p.Prefix) || !slices.ContainsFunc(p.Nodes, func(a string) bool { return slices.Contains(before.Nodes, a) })
 	if before.Paused == p.Paused && (moved || strings.Contains(before.Error, ErrStranger.Error())) {
-		batch.Delete(statusKey(p.Name))
+		batch.Delete(statusKey(p.Name)) // but a pause or resume always keeps it
 	}
 	return c.meta.WithContext(ctx).Write(batch, nil)
 }
@@ -111,7 +111,7 @@ func RemovePartner(ctx context.Context, db *skiff.DB, name string) error {
 	batch := new(leveldb.Batch)
 	batch.Delete(partnerKey(name))
 	batch.Delete(statusKey(name))
-	if peerID := p.Status.B.Site; err == nil && peerID != "" {
+	if peerID := p.Status.B.Site; err == nil && peerID != "" { // B is the partner's cluster
 		err = cluster.deletePrefixInBatch(ctx, batch, string(refusalKey(peerID, p.Prefix, "")))
 	}
 	if err == nil {
@@ -174,10 +174,10 @@ func Partners(ctx context.Context, db *skiff.DB) ([]PartnerStatus, error) {
 
 // Linked returns the prefixes for which either cluster has the other as a [Partner], paused or not.
 func Linked(ctx context.Context, a, b *skiff.DB) (prefixes [][]byte, err error) {
-	for _, dbs := range [][2]*skiff.DB{{a, b}, {b, a}} {
+	for _, dbs := range [][2]*skiff.DB{{a, b}, {b, a}} { // is dbs[1] a partner of dbs[0]?
 		remoteIdentity, _, err := dbs[1].Extension(extension).GetVersioned(ctx, []byte(identityKey))
 		if errors.Is(err, leveldb.ErrNotFound) {
-			return nil, nil
+			return nil, nil // without a site id, the cluster is not linked
 		}
 		if err != nil {
 			return nil, wrap("find links", err)
@@ -268,7 +268,7 @@ func (r *partnerRunner) run(ctx context.Context, p Partner) error {
 }
 
 func (p *Partner) options(ctx context.Context, db *skiff.DB) (Options, error) {
-	var last PartnerStatus
+	var last PartnerStatus // has the partner's last site id, to detect a replaced cluster
 	_, err := readJSON(ctx, newClusterHandle(db).meta, statusKey(p.Name), &last)
 	return Options{Prefix: p.Prefix, Resolve: Resolvers[p.Resolve], Accept: p.Accept, lastSiteIDs: [2]string{"", last.Status.B.Site}}, err
 }
@@ -289,7 +289,7 @@ func SyncPartner(ctx context.Context, db, there *skiff.DB, p Partner) error {
 	local, status := newClusterHandle(db), PartnerStatus{}
 	version, err := readJSON(ctx, local.meta, statusKey(p.Name), &status)
 	if err == nil {
-		status.Status.B.Site = peerID
+		status.Status.B.Site = peerID // so that a later run detects a replaced cluster
 		_, err = local.putJSON(ctx, statusKey(p.Name), &status, skiff.IfVersion(statusKey(p.Name), version), skiff.IfPresent(partnerKey(p.Name)))
 	}
 	return errors.Join(syncErr, wrap("sync", ignore(err, skiff.ErrConflict))) // on a conflict, the running link has stored the id
@@ -300,12 +300,12 @@ func (r *partnerRunner) partnerCursorIsCompacted(ctx context.Context, p Partner,
 	defer cancel()
 	var stored progress
 	_, err := readJSON(ctx, r.meta, peerKey(progressPrefix, peerID, p.Prefix), &stored)
-	from := cmp.Or(stored.Ahead, &stored.position)
+	from := cmp.Or(stored.Ahead, &stored.position) // Ahead is set while keys are refused
 	if err != nil || from.Cursor == "" {
 		return false
 	}
 	for commit, err := range r.db.Watch(ctx, util.BytesPrefix(p.Prefix), skiff.After(from.Cursor), skiff.ProgressEvery(0)) {
-		if err != nil || commit.Version > from.Version {
+		if err != nil || commit.Version > from.Version { // the first event only repeats the cursor
 			return errors.Is(err, skiff.ErrCompacted)
 		}
 	}

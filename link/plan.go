@@ -83,8 +83,7 @@ func tryComputePlan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, 
 	return plan, nil
 }
 
-// predictRefusals adds a refusal for each range of db that a mirror owns and that overlaps prefix.
-// checkSize adds one if a key or value exceeds the limits of db, at most maxExamples times.
+// predictRefusals adds to p what db would not accept. Call checkSize with each pair that db gets.
 func (p *Plan) predictRefusals(ctx context.Context, db *skiff.DB, prefix []byte, isB bool) (checkSize func(key, value []byte), err error) {
 	limits, err := db.Cluster().Limits(ctx)
 	if err != nil {

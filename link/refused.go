@@ -58,10 +58,9 @@ func isRefusal(err error) bool {
 	return refused
 }
 
-// asRefusal wraps err in a refusedError if the key is mirrored (read-only), too large or denied.
 func (c *clusterHandle) asRefusal(err error) error {
 	if errors.Is(err, skiff.ErrReadOnly) || errors.Is(err, skiff.ErrTooLarge) || errors.Is(err, skiff.ErrDenied) {
-		return &refusedError{refusedBy: c, error: err}
+		return &refusedError{refusedBy: c, error: err} // ErrReadOnly: a mirror owns the key
 	}
 	return err
 }
@@ -96,13 +95,13 @@ func (list *refusalList) set(key keyOrGroup, refusal *Refusal) (ok bool) {
 	if refusal != nil && len(list.entries) < maxRefused {
 		list.entries[key] = refusal
 	}
-	return list.entries[key] == refusal
+	return list.entries[key] == refusal // false only if the list was full
 }
 
 func (list *refusalList) sample(n int) (sample []Refusal, total int) {
 	list.mu.Lock()
 	defer list.mu.Unlock()
-	for _, refusal := range list.entries {
+	for _, refusal := range list.entries { // map order varies, so samples differ
 		sample = append(sample, *refusal)
 		if len(sample) == n {
 			break
@@ -161,7 +160,6 @@ func (l *link) updateRefusals(ctx context.Context, key keyOrGroup, entryBefore *
 	return nil
 }
 
-// addRefusal adds or replaces the entry of a refused key, in memory and in the local cluster.
 func (l *link) addRefusal(ctx context.Context, key keyOrGroup, cause *refusedError) error {
 	previous := cmp.Or(l.refusals.entry(key), &Refusal{Since: time.Now()})
 	refusal := &Refusal{

@@ -43,9 +43,9 @@ func (l *link) checkRestore(ctx context.Context) error {
 	}
 	firstBefore, secondNow, firstAfter := counters[0], counters[1], counters[2]
 	switch {
-	case secondNow.Done < firstBefore.Done:
+	case secondNow.Done < firstBefore.Done: // second has lost a check that first saw completed
 		return handleRollback(ctx, second.clusterHandle)
-	case firstAfter.Begun < secondNow.Done:
+	case firstAfter.Begun < secondNow.Done: // first has lost the start of a check
 		return handleRollback(ctx, first.clusterHandle)
 	}
 	round := firstAfter.Begun + 1
@@ -56,7 +56,6 @@ func (l *link) checkRestore(ctx context.Context) error {
 	)
 }
 
-// raiseRestoreCounters raises the stored counters. If that write is fast, it also sets clockOffset.
 func (c *linkedCluster) raiseRestoreCounters(ctx context.Context, prefix []byte, atLeast restoreCheck) error {
 	var start time.Time
 	version, err := modifyJSON(ctx, c.clusterHandle, peerKey(restoreCheckPrefix, c.peer.id, prefix), func(old restoreCheck) restoreCheck {
@@ -67,7 +66,7 @@ func (c *linkedCluster) raiseRestoreCounters(ctx context.Context, prefix []byte,
 		return err
 	}
 	c.checkedVersion.Store(version)
-	if time.Since(start) > time.Second {
+	if time.Since(start) > time.Second { // too slow to measure the clock offset with this write
 		return nil
 	}
 	written, err := c.db.TimeOf(ctx, version)
@@ -108,8 +107,8 @@ func handleRollback(ctx context.Context, cluster *clusterHandle) error {
 	return cmp.Or(ignore(replaceSiteID(ctx, cluster), skiff.ErrConflict), errRestored) // conflict: another link was faster
 }
 
-// replaceSiteID gives a cluster a new id. It atomically resets the cursors and rollback counters,
-// and moves the cluster's knowledge to the new id, which counts as having merged the old id.
+// replaceSiteID gives a cluster a new id, and atomically resets its cursors and rollback counters.
+// In the knowledge (which writes each site has merged), the new id has merged the old id's writes.
 func replaceSiteID(ctx context.Context, cluster *clusterHandle) error {
 	oldID, newID := cluster.id, newSiteID()
 	batch := new(leveldb.Batch)

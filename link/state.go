@@ -65,7 +65,7 @@ func hashOf(value []byte) []byte {
 	return sum[:16]
 }
 
-// describes reports whether r is the record of a value that was written at a version. An absent
+// describes reports whether r is still current for a key with this value and version. An absent
 // key has a nil value and version 0.
 func (r *record) describes(value []byte, version uint64) bool {
 	return r.Deleted == (value == nil) && version <= r.Version && bytes.Equal(r.Sum, hashOf(value))

@@ -41,13 +41,12 @@ func readValue(ctx context.Context, from reader, key []byte) ([]byte, uint64, er
 
 func recordKey(key keyOrGroup) []byte { return slices.Concat([]byte(recordPrefix), key.id()) }
 
-// readRecord reads a record, and replaces a Version of 0 by the version that it stands for.
 func readRecord(ctx context.Context, meta reader, key []byte) (r record, version uint64, err error) {
 	version, err = readJSON(ctx, meta, key, &r)
-	if r.Version == 0 {
+	if r.Version == 0 { // a link wrote key and record together, or there is no record
 		r.Version = version
 		if r.Deleted {
-			r.Gone = version
+			r.Gone = version // Gone is the version of the latest deletion by a link
 		}
 	}
 	return r, version, err
@@ -65,7 +64,7 @@ func (c *clusterHandle) readKeyOrGroup(ctx context.Context, snapshot *skiff.Snap
 		stored.snapshotVersion, err = snapshot.Version()
 	}
 	if err == nil && stored.value == nil && stored.recordVersion == 0 {
-		var knowledge versionMatrix
+		var knowledge versionMatrix // tells "deleted, tombstone removed" from "never received"
 		_, err = readJSON(ctx, meta, knowledgeKey(linkPrefix), &knowledge)
 		stored.mergedWrites = knowledge[c.id].with(c.id, stored.snapshotVersion) // the snapshot lacks the cluster's later writes
 	}
@@ -97,7 +96,7 @@ func (c *clusterHandle) compareAndSwap(ctx context.Context, key keyOrGroup, old 
 	keepsValue := old.keepsValue(&next)
 	next.Version, next.Gone = 0, old.Gone // Version 0 stands for the version of this write
 	if keepsValue {
-		next.Version = max(old.Version, noVersion)
+		next.Version = max(old.Version, noVersion) // the key is not written, so avoid 0
 	}
 	data, meta := new(leveldb.Batch), new(leveldb.Batch)
 	if err := putJSONInBatch(meta, recordKey(key), &next.record); err != nil {
@@ -131,8 +130,8 @@ func (c *clusterHandle) compareAndSwap(ctx context.Context, key keyOrGroup, old 
 	return version, c.asRefusal(err)
 }
 
-// writeGroup replaces the keys of a group. The conditions of db detect rewritten keys, and the
-// transaction detects added ones.
+// writeGroup swaps a group's keys from old to next (both from encodePairs), and writes meta. The
+// conditions of db (see DB.While) detect rewritten keys, and the transaction detects added ones.
 func writeGroup(db *skiff.DB, group keyOrGroup, old, next []byte, meta *leveldb.Batch) error {
 	data := new(leveldb.Batch)
 	if err := errors.Join(forEachPair(old, func(key, _ []byte) { data.Delete(key) }), forEachPair(next, data.Put)); err != nil {

@@ -16,7 +16,6 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// timeKey returns a key that sorts by time: prefix, 8 bytes of microseconds since 1970, and rest.
 func timeKey(prefix string, at time.Time, rest []byte) []byte {
 	return append(binary.BigEndian.AppendUint64([]byte(prefix), uint64(at.UnixMicro())), rest...)
 }
@@ -43,11 +42,12 @@ func (l *link) cleanMetadata(ctx context.Context, cluster *linkedCluster) error 
 		err = cluster.cleanConflicts(timeoutCtx, expiry)
 	}
 	if timeoutCtx.Err() != nil {
-		return nil
+		return nil // timed out or canceled; neither is a failure of the link
 	}
 	return err
 }
 
+// scanTombstones calls do with the index entry (8 bytes of time, id) of each deleted key in prefix.
 func (c *clusterHandle) scanTombstones(ctx context.Context, prefix, from []byte, do func(entry []byte) bool) error {
 	return ignore(c.scanMetadata(ctx, tombstonePrefix, from, func(entry, name []byte) error {
 		if len(entry) > 8 && bytes.HasPrefix(name, prefix[:min(len(prefix), maxUnhashedName)]) && !do(entry) {
@@ -80,7 +80,7 @@ func (c *linkedCluster) cleanTombstones(ctx context.Context, prefix []byte, expi
 	})
 	stopped := retained.Load() >= maxRetained
 	if err = cmp.Or(group.Wait(), err); err == nil && !stopped {
-		c.resumeCleanupAt = nil
+		c.resumeCleanupAt = nil // the pass is complete, so the next one starts at the beginning
 	}
 	return err
 }
@@ -89,7 +89,7 @@ func (c *linkedCluster) cleanTombstones(ctx context.Context, prefix []byte, expi
 // live record again, it removes only the entry.
 func (c *linkedCluster) removeTombstone(ctx context.Context, indexEntry []byte, knowledge versionMatrix, expiry time.Time) (removed bool, err error) {
 	storedAt := time.UnixMicro(int64(binary.BigEndian.Uint64(indexEntry)))
-	id := indexEntry[8:] // see timeKey
+	id := indexEntry[8:] // keyOrGroup.id, after the 8 bytes of time; see timeKey
 	key, batch := slices.Concat([]byte(recordPrefix), id), new(leveldb.Batch)
 	rec, version, err := readRecord(ctx, c.meta, key)
 	if err != nil {

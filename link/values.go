@@ -199,7 +199,7 @@ func Sets(ctx context.Context, c Conflict) (Version, error) {
 	}
 	for element, inB := range b {
 		if inA, found := a[element]; !found || inB.Time > inA.Time || inB.Time == inA.Time && inA.Removed {
-			a[element] = inB
+			a[element] = inB // on a tie, the addition wins
 		}
 	}
 	value, err := encodeMarked(setMarker, a)
@@ -252,7 +252,6 @@ func (c *clusterHandle) storeOffer(ctx context.Context, key keyOrGroup, src stat
 	return ignore(err, skiff.ErrTooLarge) // offers are optional
 }
 
-// mergeCRDTs merges two counters or two sets. It returns nil for any other values.
 func mergeCRDTs(a, b []byte) []byte {
 	for marker, resolve := range map[string]Resolver{counterMarker: Counters, setMarker: Sets} {
 		if bytes.HasPrefix(a, []byte(marker)) && bytes.HasPrefix(b, []byte(marker)) {
@@ -261,11 +260,11 @@ func mergeCRDTs(a, b []byte) []byte {
 			}
 		}
 	}
-	return nil
+	return nil // not two counters or two sets
 }
 
-// takeOffer deletes the offer for an existing key, and returns the key's value merged with it. If
-// the record includes the offer, the value stays: a user may have reset the key since.
+// takeOffer deletes an existing key's [offer] (another cluster's CRDT), and merges it into value.
+// If the key's record has the offered writes, value stays: a user may have reset the key since.
 func takeOffer(meta *skiff.Tx, key, value []byte) ([]byte, error) {
 	single := keyOrGroup{name: string(key)}
 	encoded, err := meta.Get(offerKey(single.id()))
@@ -286,8 +285,8 @@ func takeOffer(meta *skiff.Tx, key, value []byte) ([]byte, error) {
 	return value, meta.Delete(offerKey(single.id()))
 }
 
-// updateCRDT changes a counter or set in a transaction, which also merges the key's offer. It does
-// without the offer if the caller may not read it, or if the result would be too large.
+// updateCRDT changes a counter or set in a transaction. It also merges the key's [offer] (another
+// cluster's value), unless the caller may not read that or the result would be too large.
 func updateCRDT(ctx context.Context, db *skiff.DB, key []byte, change func(value []byte) ([]byte, error)) (err error) {
 	for _, withOffer := range []bool{true, false} {
 		err = db.Update(ctx, func(tx *skiff.Tx) error {

@@ -19,8 +19,8 @@ type waitingKey struct {
 	since, lastTry time.Time
 }
 
-// updateWaiting adds a key to c.waiting if its exchange failed with errHotKey. Only a finished
-// retry removes it: any other exchange may have read the source before the waiting change.
+// updateWaiting lists a key for a retry if merging it failed with errHotKey. Only a finished retry
+// unlists it: any other merge of the key may have read the source before the waiting change.
 func (c *linkedCluster) updateWaiting(key keyOrGroup, change *keyChange, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -36,7 +36,7 @@ func (c *linkedCluster) updateWaiting(key keyOrGroup, change *keyChange, err err
 	}
 }
 
-// addRetries adds a retry to a batch for each waiting key that is due, or that has changed again.
+// addRetries adds each unmerged hot key to changes, after retryInterval or if it has changed again.
 func (c *linkedCluster) addRetries(changes map[keyOrGroup]*keyChange) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -51,7 +51,7 @@ func (w *holderWatcher) follow(ctx context.Context, yield func([]Holder, error) 
 			return err
 		}
 		if !isFirstEvent && len(commit.Changes) == 0 {
-			continue
+			continue // a progress notification; only the first one triggers the initial read
 		}
 		isFirstEvent = false
 		holders, err := readHolders(ctx, w.queue, w.prefix)
@@ -70,6 +70,7 @@ func (w *holderWatcher) follow(ctx context.Context, yield func([]Holder, error) 
 	return ctx.Err()
 }
 
+// readHolders returns the current holders of the lock whose queue has this key prefix.
 func readHolders(ctx context.Context, queue *skiff.DB, prefix []byte) (holders []Holder, err error) {
 	err = iterateWithRetry(ctx, queue, util.BytesPrefix(prefix), func(it iterator.Iterator) error {
 		holders, err = firstHolders(it, prefix)
@@ -78,8 +79,9 @@ func readHolders(ctx context.Context, queue *skiff.DB, prefix []byte) (holders [
 	return holders, err
 }
 
-// firstHolders returns the entries at the head of the queue that hold the lock. An entry holds it
-// if fewer entries precede it than the smallest number of permits among them and itself.
+// firstHolders returns the entries at the head of the queue that hold the lock. Each entry has its
+// caller's limit of concurrent holders (permits). An entry holds the lock if fewer entries precede
+// it than the smallest limit among them and itself.
 func firstHolders(it iterator.Iterator, prefix []byte) (holders []Holder, err error) {
 	for permits := math.MaxInt; it.Next(); {
 		if !belongsTo(it.Key(), prefix) {

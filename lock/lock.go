@@ -139,6 +139,7 @@ func acquireOnce(ctx context.Context, db *skiff.DB, name string, o Options, wait
 	if *isFirst { // later keys sort after this one, so it stays first
 		return l, nil
 	}
+	// Stop waiting if the lease expires, because that deletes the entry.
 	waitCtx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(lease.Context(), func() { cancel(context.Cause(lease.Context())) })()
@@ -158,6 +159,7 @@ func (l *Lock) Token() uint64 { return l.token }
 // Condition returns a condition for [skiff.DB.WriteIf] that holds as long as this lock or permit is
 // held. Otherwise the write fails with [skiff.ErrConflict].
 func (l *Lock) Condition() skiff.Condition {
+	// The caller's queue entry exists until its lease ends, and the token is that entry's version.
 	return l.queue.Also(nil, skiff.IfVersion(l.key, l.token))
 }
 

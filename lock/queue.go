@@ -56,7 +56,7 @@ func decodeEntry(b []byte) (entry, error) {
 }
 
 // awaitTurn waits until the caller holds the lock. If wait is false, it returns ErrTaken instead of
-// waiting.
+// waiting. blockerKey is the queue entry ahead that keeps the caller out, or nil; see Lock.blocker.
 func (l *Lock) awaitTurn(ctx context.Context, prefix []byte, permits int, wait bool) error {
 	blockerKey, err := l.blockerOptimistic(ctx, prefix, permits)
 	for err == nil && blockerKey != nil {
@@ -68,9 +68,10 @@ func (l *Lock) awaitTurn(ctx context.Context, prefix []byte, permits int, wait b
 	return err
 }
 
-// blockerOptimistic is like blocker, but first tries a stale read, which needs no request to the
-// leader. If a stale state contains the caller's key and shows it as a holder, the caller is still
-// a holder, because new keys are only appended behind it.
+// blockerOptimistic returns the queue entry that blocks the caller, or nil if the caller holds the
+// lock. Unlike blocker, it first tries a stale read, which needs no request to the leader. If a
+// stale state contains the caller's key and shows it as a holder, the caller is still a holder,
+// because new keys are only appended behind it.
 func (l *Lock) blockerOptimistic(ctx context.Context, prefix []byte, permits int) (blockerKey []byte, err error) {
 	blockerKey, err = l.blockerIn(ctx, l.queue.WithConsistency(skiff.StaleReads), prefix, permits)
 	if err != nil || blockerKey != nil {
@@ -91,7 +92,8 @@ func (l *Lock) blocker(ctx context.Context, prefix []byte, permits int) (blocker
 	return l.blockerIn(ctx, l.queue, prefix, permits)
 }
 
-// blockerIn is like blocker, but reads through the given handle.
+// blockerIn returns the queue entry that blocks the caller, or nil if the caller holds the lock;
+// see Lock.blocker. It reads through queue, whose consistency level applies.
 func (l *Lock) blockerIn(ctx context.Context, queue *skiff.DB, prefix []byte, permits int) (blockerKey []byte, err error) {
 	throughOwnKey := &util.Range{Start: prefix, Limit: append(bytes.Clone(l.key), 0)}
 	err = iterateWithRetry(ctx, queue, throughOwnKey, func(it iterator.Iterator) error {
@@ -148,9 +150,9 @@ func iterateWithRetry(ctx context.Context, queue *skiff.DB, keys *util.Range, fn
 	}
 }
 
-// awaitChange waits until the result of blocker differs from blockerKey, and returns that result.
-// It watches only the keys from blockerKey up to the caller's key, so a release wakes only as many
-// waiters as the lock has permits.
+// awaitChange waits until blockerKey is no longer the queue entry that blocks the caller. It
+// returns the new blocker, or nil if the caller holds the lock. It watches only the keys from
+// blockerKey up to the caller's key, so a release wakes only as many waiters as there are permits.
 func (l *Lock) awaitChange(ctx context.Context, prefix []byte, permits int, blockerKey []byte) ([]byte, error) {
 	rechecked := false
 	for commit, err := range l.queue.Watch(ctx, &util.Range{Start: blockerKey, Limit: l.key}) {

@@ -59,7 +59,7 @@ func (c *comparison) compareSection(ctx context.Context, s section, partSize int
 		var sourceHash skiff.RangeHash
 		var err error
 		if s.excluded {
-			sourceHash, err = skiff.HashPairs(emptyIterator, 0, 0)
+			sourceHash, err = skiff.HashPairs(emptyIterator, 0 /* trim */, 0 /* size */)
 		} else {
 			sourceHash, err = c.source.Hash(ctx, s.keys, len(c.mapping.prefix), partSize)
 		}
@@ -99,7 +99,8 @@ func (c *comparison) compareSection(ctx context.Context, s section, partSize int
 }
 
 // hashAll hashes a range. If the range is too large for one hash, Next is set and Sum covers only
-// the first part. Keys always counts the whole range.
+// the first part. Keys always counts the whole range. The first trim bytes of each key are not
+// hashed, so that equal data under different prefixes has the same hash.
 func hashAll(ctx context.Context, v view, r util.Range, trim int) (skiff.RangeHash, error) {
 	first, err := v.Hash(ctx, r, trim, math.MaxInt64)
 	for next := first.Next; next != nil && err == nil; {
@@ -129,7 +130,7 @@ func (c *comparison) comparePairs(ctx context.Context, s section, do func(operat
 	}
 	if !s.excluded {
 		err := eachPair(ctx, c.source, s.keys, func(key, value []byte) error {
-			op, _ := c.mapping.toOperation(key, value, false /* deleted */)
+			op, _ := c.mapping.toOperation(key, value, false /* deleted */) // s is not excluded
 			if err := deleteWhile(func(key []byte) bool { return bytes.Compare(key, op.key) < 0 }); err != nil {
 				return err
 			}

@@ -40,18 +40,19 @@ const (
 	maxQueued = 64 << 20
 )
 
-// follow applies the source's commits after the record's cursor. Commits that arrive while the
-// target writes a batch are buffered, and form the next batch.
+// follow applies the source's commits to the target. It starts after m.record.Cursor, the position
+// in the source's change feed that the copy has reached. Commits that arrive while the target
+// writes a batch are buffered, and form the next batch.
 func (m *replicator) follow(ctx context.Context) error {
-	buffer := m.buffered
+	buffer := m.buffered // a comparison leaves the commits that arrived while it copied
 	m.buffered = nil
 	if buffer == nil {
 		buffer = m.bufferChanges(ctx, m.record.Cursor)
 	}
 	defer buffer.close()
 	group, ctx := errgroup.WithContext(ctx)
-	group.Go(func() error { return buffer.wait(ctx) })
-	group.Go(func() error { return m.watchOrigins(ctx) })
+	group.Go(func() error { return buffer.wait(ctx) })    // fails if the watch fails
+	group.Go(func() error { return m.watchOrigins(ctx) }) // fails on a replication cycle
 	group.Go(func() error {
 		for {
 			commits, err := buffer.queue.Take(ctx, min(m.limits.MaxBatchSize/2, batchSize))
@@ -69,9 +70,9 @@ func (m *replicator) follow(ctx context.Context) error {
 	return group.Wait()
 }
 
-// addHistoryHash adds the history hash to a snapshot's cursor, which lacks it. With that hash, a
-// later watch detects that the source was rolled back. addHistoryHash takes the complete cursor
-// from the first event of a watch that starts at c.
+// addHistoryHash completes a snapshot's cursor, which lacks the hash of the last write up to it.
+// With that hash, a later watch detects that the source was rolled back. addHistoryHash takes the
+// complete cursor from the first event of a watch that starts at c. Any readable range will do.
 func (m *replicator) addHistoryHash(ctx context.Context, c skiff.Cursor) (skiff.Cursor, error) {
 	for commit, err := range m.source.Watch(ctx, &m.mapping.copiedSections()[0].keys, skiff.After(c)) {
 		return commit.Cursor, err
@@ -118,10 +119,10 @@ func (b *changeBuffer) close() {
 func (m *replicator) queueCommits(ctx context.Context, after skiff.Cursor, q *backlog.Queue[skiff.Commit]) error {
 	options := []skiff.WatchOption{skiff.After(after), skiff.ProgressEvery(time.Second)}
 	if m.options.Once {
-		options = append(options, skiff.ProgressEvery(0))
+		options = append(options, skiff.ProgressEvery(0)) // as often as possible, to finish early
 	}
 	sections := m.mapping.copiedSections()
-	if len(sections) > maxWatched { // keyMapping.toOperation filters excluded keys
+	if len(sections) > maxWatched { // watch the whole prefix; toOperation filters excluded keys
 		sections = []section{{keys: *m.mapping.sourceRange()}}
 	}
 	for _, s := range sections[1:] {
@@ -164,9 +165,9 @@ func (m *replicator) watchOrigins(ctx context.Context) error {
 	}
 }
 
-// apply writes the commits and the updated record to the target in one batch. If the commits are
-// only progress notifications, it writes at most once per idleInterval, or when a run with
-// Options.Once has caught up.
+// apply writes the commits to the target, in one batch with the record that holds the mirror's new
+// position in the source. If the commits are only progress notifications, it writes at most once
+// per idleInterval, or when a run with Options.Once has caught up.
 func (m *replicator) apply(ctx context.Context, commits []skiff.Commit) error {
 	next := m.record
 	batch := new(leveldb.Batch)
@@ -174,7 +175,7 @@ func (m *replicator) apply(ctx context.Context, commits []skiff.Commit) error {
 	changes := 0 // changes in the commits, including those that are not mirrored
 	lowPriority := false
 	if o := m.currentOrigins.Load(); o != nil {
-		next.Origins = *o
+		next.Origins = *o // where the data comes from; other mirrors read it to detect cycles
 	}
 	for _, c := range commits {
 		for _, ch := range c.Changes {
@@ -188,9 +189,9 @@ func (m *replicator) apply(ctx context.Context, commits []skiff.Commit) error {
 		}
 		changes += len(c.Changes)
 		next.Cursor, next.Version = c.Cursor, c.Version
-		next.Current = c.Time
+		next.Current = c.Time // the copy has all writes up to this time
 		if len(c.Changes) > 0 {
-			next.Time = c.Time
+			next.Time = c.Time // the time of the latest change
 		}
 	}
 	reachedGoal := m.options.Once && next.Version >= m.goalVersion
@@ -217,7 +218,7 @@ func (m *replicator) throttle(ctx context.Context, size int) error {
 	if m.options.Rate <= 0 {
 		return nil
 	}
-	for burst := m.limiter.Burst(); size > 0; size -= burst {
+	for burst := m.limiter.Burst(); size > 0; size -= burst { // WaitN refuses more than a burst
 		if err := m.limiter.WaitN(ctx, min(size, burst)); err != nil {
 			return err
 		}

@@ -15,11 +15,11 @@ import (
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
-// heartbeat shows that a run is alive. A run stores a heartbeat in the target every ten seconds,
-// also while it copies or waits, and a final heartbeat when it stops. The field names are a stored
-// format; new fields can be added.
+// heartbeat shows that a run (one call of [Run]) is alive. A run stores a heartbeat in the target
+// every ten seconds, also while it copies or waits, and a final heartbeat when it stops. The field
+// names are a stored format; new fields can be added.
 type heartbeat struct {
-	Run     string // record.Run
+	Run     string // the run's random ID, as in record.Run
 	Name    string `json:",omitempty"` // Stored.Name, if the run is a stored mirror
 	At      time.Time
 	Ended   bool   `json:",omitempty"` // this is the final heartbeat of the run
@@ -84,14 +84,16 @@ func (m *replicator) newHeartbeat() heartbeat {
 	return beat
 }
 
-// controlExtension is the extension that holds heartbeats (by Into) and stored mirrors. It is
-// separate from the records, because earlier releases decode every key in that extension as a
-// record.
+// controlExtension names the key space (see [skiff.DB.Extension]) that holds heartbeats, by target
+// prefix, and the configurations of stored mirrors. It is separate from recordExtension, because
+// earlier releases decode every key there as a mirror's record.
 const controlExtension = "mirrors"
 
 // heartbeatKey returns the key of a mirror's heartbeat in controlExtension.
 func heartbeatKey(into []byte) []byte { return append([]byte("life/"), into...) }
 
+// storeHeartbeat implements Target. It writes only while beat.Run, the ID of a run, is registered
+// as the owner of the target prefix into. A replaced run thus cannot overwrite a newer heartbeat.
 func (c cluster) storeHeartbeat(ctx context.Context, into []byte, beat *heartbeat) error {
 	encoded, err := json.Marshal(beat)
 	if err != nil {
@@ -104,6 +106,7 @@ func (c cluster) storeHeartbeat(ctx context.Context, into []byte, beat *heartbea
 	return err
 }
 
+// lastHeartbeat returns the latest heartbeat of the run that wrote r, or the zero value.
 func (c cluster) lastHeartbeat(ctx context.Context, r *record) (beat heartbeat, err error) {
 	encoded, _, err := c.db.Extension(controlExtension).GetVersioned(ctx, heartbeatKey(r.Into))
 	if errors.Is(err, leveldb.ErrNotFound) {
@@ -118,16 +121,16 @@ func (c cluster) lastHeartbeat(ctx context.Context, r *record) (beat heartbeat, 
 	return beat, err
 }
 
-// hasStopped reports whether a timeout passes without a new heartbeat or write of the record, or
-// the record is removed. It waits instead of looking at the heartbeat's age, to avoid comparing the
-// clocks of two machines.
+// hasStopped reports whether the run that wrote the mirror record r has stopped: a timeout passes
+// without a new heartbeat or write of the record, or the record is removed. It waits instead of
+// looking at the heartbeat's age, to avoid comparing the clocks of two machines.
 func (c cluster) hasStopped(ctx context.Context, r *record) (bool, error) {
 	first, err := c.lastHeartbeat(ctx, r)
 	if err != nil {
 		return false, err
 	}
 	timeout := heartbeatTimeout
-	if first.Ended {
+	if first.Ended { // a clean stop: wait only for a quick restart
 		timeout = restartGrace
 	}
 	for begun := time.Now(); time.Since(begun) < timeout; {
@@ -152,13 +155,13 @@ func (c cluster) hasStopped(ctx context.Context, r *record) (bool, error) {
 	return true, nil
 }
 
-// checkTakeover returns an error if this run must not take over the range of r. That is the case
-// while a mirror of another source is active there. A stored mirror also does not take over from an
-// active run that was started manually.
+// checkTakeover returns an error if this run must not take over the target range from the run that
+// wrote r. That is the case while a mirror of another source is active there. A stored mirror (one
+// that the leader runs, see [Add]) also does not take over from an active manual call of [Run].
 func (m *replicator) checkTakeover(ctx context.Context, r *record) error {
 	otherSource := r.Source != m.initialRecord.Source
 	startedManually := m.options.storedName == ""
-	if !otherSource && startedManually {
+	if !otherSource && startedManually { // a manual run replaces any run of the same source
 		return nil
 	}
 	beat, err := m.target.lastHeartbeat(ctx, r)

@@ -104,7 +104,7 @@ func (m *keyMapping) sections() (all []section) {
 			break // the exclusion extends to the end of the key space
 		}
 	}
-	if rest.Start != nil || len(m.exclude) == 0 {
+	if rest.Start != nil || len(m.exclude) == 0 { // without exclusions, nil is the empty prefix
 		all = append(all, section{keys: rest})
 	}
 	isEmpty := func(s section) bool { return s.keys.Limit != nil && bytes.Compare(s.keys.Start, s.keys.Limit) >= 0 }
@@ -114,7 +114,7 @@ func (m *keyMapping) sections() (all []section) {
 // targetRange translates a source range to the target. It ignores MapKey.
 func (m *keyMapping) targetRange(r util.Range) util.Range {
 	target := util.Range{Start: slices.Concat(m.into, r.Start[len(m.prefix):]), Limit: util.BytesPrefix(m.into).Limit}
-	if r.Limit != nil && bytes.HasPrefix(r.Limit, m.prefix) {
+	if r.Limit != nil && bytes.HasPrefix(r.Limit, m.prefix) { // r ends inside the source prefix
 		target.Limit = slices.Concat(m.into, r.Limit[len(m.prefix):])
 	}
 	return target

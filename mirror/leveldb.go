@@ -54,6 +54,8 @@ func (l *levelTarget) loadAll(context.Context) ([]record, error) {
 	return allRecords(l.db.NewIterator(util.BytesPrefix([]byte(recordPrefix)), nil))
 }
 
+// save writes data and the mirror record next in one batch. It is a compare-and-swap: it returns
+// ErrTakenOver unless the stored record is still last. A nil last means that none may exist.
 func (l *levelTarget) save(_ context.Context, data *leveldb.Batch, last, next *record, _ bool) error {
 	lastEncoded, encoded, err := next.encodeAfter(last)
 	if err != nil {
@@ -96,6 +98,7 @@ func checkNoReservedKeys(b *leveldb.Batch) error {
 // reservedKeyFinder is a leveldb.BatchReplay that notes a key under recordPrefix.
 type reservedKeyFinder struct{ key []byte }
 
+// Put checks the key in the same way as Delete. Neither writes anything.
 func (c *reservedKeyFinder) Put(key, _ []byte) { c.Delete(key) }
 
 func (c *reservedKeyFinder) Delete(key []byte) {
@@ -104,6 +107,8 @@ func (c *reservedKeyFinder) Delete(key []byte) {
 	}
 }
 
+// promote turns the copy into ordinary data by deleting its mirror record, so that the mirror's
+// later writes fail. It returns ErrTakenOver if the record has changed since last was read.
 func (l *levelTarget) promote(_ context.Context, last *record) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -117,6 +122,8 @@ func (l *levelTarget) promote(_ context.Context, last *record) error {
 	return l.db.Delete(recordKey(last.Into), &opt.WriteOptions{Sync: true})
 }
 
+// write writes a batch of the initial copy or of a repair. It returns ErrTakenOver unless the
+// stored mirror record still names r.Run, the ID of this run, as its writer.
 func (l *levelTarget) write(ctx context.Context, data *leveldb.Batch, r *record) error {
 	if err := checkNoReservedKeys(data); err != nil {
 		return err
@@ -134,6 +141,7 @@ func (l *levelTarget) write(ctx context.Context, data *leveldb.Batch, r *record)
 	return l.db.Write(data, nil)
 }
 
+// storeHeartbeat keeps beat in memory, unless another run has taken over the target prefix into.
 func (l *levelTarget) storeHeartbeat(ctx context.Context, into []byte, beat *heartbeat) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -155,8 +163,8 @@ func (l *levelTarget) lastHeartbeat(_ context.Context, r *record) (heartbeat, er
 	if last := l.heartbeats[string(r.Into)]; last.Run == r.Run {
 		return last, nil
 	}
-	latest := r.Current
-	if r.Time.After(latest) {
+	latest := r.Current       // up to when the copy has all writes
+	if r.Time.After(latest) { // the time of its latest change
 		latest = r.Time
 	}
 	return heartbeat{Run: r.Run, At: latest, Ended: true}, nil

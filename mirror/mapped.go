@@ -49,11 +49,11 @@ func (h keyHash) inShard(shard, shards uint64) bool {
 // useless here, because the values and the key order can differ between the two sides.
 func (c *comparison) eachMappedDifference(ctx context.Context, do func(operation) error) error {
 	// The hashes serve only to count the keys.
-	sourceHash, err := hashAll(ctx, c.source, *c.mapping.sourceRange(), 0)
+	sourceHash, err := hashAll(ctx, c.source, *c.mapping.sourceRange(), 0 /* trim */)
 	if err != nil {
 		return err
 	}
-	targetHash, err := hashAll(ctx, c.target, *util.BytesPrefix(c.mapping.into), 0)
+	targetHash, err := hashAll(ctx, c.target, *util.BytesPrefix(c.mapping.into), 0 /* trim */)
 	if err != nil {
 		return err
 	}
@@ -87,7 +87,7 @@ func (c *comparison) compareShard(ctx context.Context, shard, shards uint64, do 
 		}
 		return &entries[i]
 	}
-	var mappedKeys []keyHash
+	var mappedKeys []keyHash // the target key of each source pair, to find duplicates
 	err = c.eachOperation(ctx, func(_ []byte, op operation) error {
 		h := hashKey(op.key)
 		if !h.inShard(shard, shards) || op.deletes {

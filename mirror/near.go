@@ -61,7 +61,7 @@ func (n *Near) WithContext(ctx context.Context) *Near {
 // Get returns the value of key, or leveldb.ErrNotFound.
 func (n *Near) Get(key []byte, ro *opt.ReadOptions) (value []byte, err error) {
 	err = n.read(singleKeyRange(key), func(s *skiff.Snapshot, r util.Range, _ int) error {
-		value, err = s.Get(r.Start, ro)
+		value, err = s.Get(r.Start, ro) // r.Start is key, with the copy's prefix if s is the copy
 		return err
 	})
 	return value, err
@@ -141,8 +141,9 @@ const writeTimeout = 10 * time.Second
 // source, prefixLen is -1.
 func (n *Near) read(keys util.Range, fn func(s *skiff.Snapshot, r util.Range, prefixLen int) error) error {
 	if keys.Limit != nil && bytes.Compare(keys.Start, keys.Limit) > 0 {
-		keys.Limit = keys.Start
+		keys.Limit = keys.Start // an inverted range is empty
 	}
+	// Try the copy first, unless the mirror is known not to cover these keys.
 	if cached := n.shared.mapping.Load(); cached == nil || cached.mirrorsRange(keys) {
 		ctx, cancel := context.WithTimeout(n.ctx, Patience)
 		s, mapping := n.freshSnapshot(ctx)
@@ -165,7 +166,7 @@ func (n *Near) read(keys util.Range, fn func(s *skiff.Snapshot, r util.Range, pr
 // mirrorsAnyKey reports whether a batch contains a mirrored key.
 func (m *keyMapping) mirrorsAnyKey(b *leveldb.Batch) bool {
 	c := mirroredKeyFinder{mapping: m}
-	return b.Replay(&c) != nil || c.found
+	return b.Replay(&c) != nil || c.found // after an error, assume that it does
 }
 
 // mirroredKeyFinder is a leveldb.BatchReplay that notes whether a batch has a mirrored key.
@@ -174,6 +175,7 @@ type mirroredKeyFinder struct {
 	found   bool
 }
 
+// Put checks the key in the same way as Delete. Neither writes anything.
 func (c *mirroredKeyFinder) Put(key, _ []byte) { c.Delete(key) }
 
 func (c *mirroredKeyFinder) Delete(key []byte) {
@@ -239,6 +241,7 @@ func (n *Near) awaitLastWrite(ctx context.Context) error {
 	written := n.shared.lastWritten.Load()
 	key := singleKeyRange(n.into)
 	records := n.copy.Extension(recordExtension)
+	// The mirror stores its position under the key n.into. Read it again after each event.
 	for _, err := range records.Watch(ctx, &key) {
 		if err != nil {
 			return err

@@ -20,7 +20,7 @@ func (m *replicator) updateStatus(change func(*Status)) {
 	}
 }
 
-// reportRecord updates the status from the current record.
+// reportRecord updates the status from m.record, the mirror's stored position and state.
 func (m *replicator) reportRecord() { m.reportCopied(0, 0) }
 
 // reportCopied adds copied keys and bytes to the run's totals, and updates the rest of the status

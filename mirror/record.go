@@ -53,11 +53,11 @@ type origin struct {
 const recordFormat = 1
 
 // encodeAfter encodes r as the successor of last, which is nil for the first record. It returns the
-// encodings of last and of r.
+// encodings of last and of r: the old and the new value for a compare-and-swap.
 func (r *record) encodeAfter(last *record) (lastEncoded, encoded []byte, err error) {
 	if last != nil {
 		lastEncoded = last.stored
-		r.Writes = last.Writes + 1
+		r.Writes = last.Writes + 1 // so that the two encodings always differ
 	}
 	r.Format = recordFormat
 	r.stored, err = json.Marshal(r)
@@ -103,7 +103,8 @@ func checkTargetOverlap(own *record, targetRecords []record) error {
 
 // checkLinked returns an error if a link would replicate the copy back into the mirrored source
 // range. The keys would then be copied in an endless loop or, if Into equals Prefix, be overwritten
-// with older values. linked lists the prefixes of all links between the source and the target.
+// with older values. own is this mirror's record. linked lists the prefixes of all links
+// (active-active replication, see package link) between the source and the target.
 func checkLinked(own *record, linked [][]byte) error {
 	if slices.ContainsFunc(own.Exclude, func(excluded []byte) bool { return bytes.HasPrefix(own.Into, excluded) }) {
 		return nil // the mirror does not read the keys that a link would copy back
@@ -118,8 +119,8 @@ func checkLinked(own *record, linked [][]byte) error {
 }
 
 // originsOf returns the ranges that the mirrored keys come from, directly or through other mirrors.
-// sourceRecords are the records of the mirrors into the source. originsOf returns an error if the
-// keys come from the target range, which would be a cycle.
+// own describes this mirror, and sourceRecords describe the mirrors that write into its source.
+// originsOf returns an error if the keys come from the target range, which would be a cycle.
 func originsOf(own *record, targetID string, sourceRecords []record) ([]origin, error) {
 	origins := []origin{{Cluster: own.Source, Prefix: own.Prefix}}
 	for _, r := range sourceRecords {

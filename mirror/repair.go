@@ -107,7 +107,7 @@ func (m *replicator) compareAndCopy(ctx context.Context) error {
 	next.Copying = false
 	next.Current, next.Time = snapshotTime, snapshotTime
 	stillMerged := m.record.Merged && m.options.OnDifference != Replace
-	next.Merged = keptExtraKeys || stillMerged
+	next.Merged = keptExtraKeys || stillMerged // the target has keys of its own, which Merge kept
 	if err := m.save(ctx, nil, next, false /* lowPriority */); err != nil {
 		return err
 	}
@@ -116,7 +116,9 @@ func (m *replicator) compareAndCopy(ctx context.Context) error {
 	return nil
 }
 
-// reloadRecord reads the record again, because an interrupted save may still have been applied.
+// reloadRecord reads the mirror's record (its position and state) from the target again, because an
+// interrupted save may still have been applied. It returns ErrTakenOver if another run has taken
+// over the range, or if the copy was promoted.
 func (m *replicator) reloadRecord(ctx context.Context) error {
 	if !m.ownsRange {
 		return nil
@@ -135,7 +137,7 @@ func (m *replicator) reloadRecord(ctx context.Context) error {
 // and marks the record as copying. Other clients can write until the claim succeeds, so after a new
 // claim the loop runs a second time, to repeat the check.
 func (m *replicator) claimRange(ctx context.Context, source view, sourceID string) error {
-	hasRecord := m.record.stored != nil
+	hasRecord := m.record.stored != nil // the target has metadata of a mirror into this range
 	notACopy := !hasRecord || m.record.Promoted
 	otherSource := !notACopy && (m.record.Source != sourceID || !m.record.sameSelection(&m.initialRecord))
 	for {
@@ -194,6 +196,7 @@ func (m *replicator) checkLosses(ctx context.Context, source view, notACopy, oth
 	if m.options.OnDifference != Stop || m.targetIsEmpty(target) {
 		return nil
 	}
+	// record.Merged means that the range still has keys of its own, which an earlier Merge kept.
 	diff := DifferenceError{Into: m.initialRecord.Into, Foreign: notACopy || m.record.Merged}
 	c := comparison{mapping: &m.mapping, source: source, target: target, lossesOnly: true}
 	err = c.eachDifference(ctx, func(op operation) error {

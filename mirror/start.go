@@ -181,9 +181,10 @@ func (m *replicator) checkLimits(ctx context.Context) error {
 	return nil
 }
 
-// resume loads the record that an earlier run (a call of Run) has left in the target, checks that
-// this run may continue from it, and takes ownership of the range. If there is no record, or the
-// copy was promoted, it only requests a comparison, which claims the range.
+// resume loads the record (position and state) that an earlier call of Run has left in the target,
+// checks that this run may continue from it, and becomes the range's only writer. If there is no
+// record, or [Promote] has made the copy writable, it only requests a comparison of both sides. The
+// comparison then claims the range.
 func (m *replicator) resume(ctx context.Context) error {
 	for {
 		var err error
@@ -219,8 +220,8 @@ func (m *replicator) resume(ctx context.Context) error {
 	}
 }
 
-// findOrigins returns the ranges that the source's keys come from. It returns an error if they come
-// from the target, through mirrors or through a link.
+// findOrigins returns the ranges that the source's keys come from. It returns an error for a
+// replication cycle: if they come from the target, through mirrors or an active-active link.
 func (m *replicator) findOrigins(ctx context.Context) ([]origin, error) {
 	targetID, err := m.target.id(ctx)
 	if err != nil {
@@ -242,8 +243,9 @@ func (m *replicator) findOrigins(ctx context.Context) ([]origin, error) {
 	return originsOf(&m.initialRecord, targetID, sourceRecords)
 }
 
-// save writes a batch, which may be nil, atomically with the next record; see Target.save. After a
-// successful save, this run owns the range.
+// save writes a batch, which may be nil, atomically with next, the mirror's new position and state.
+// It returns ErrTakenOver unless the target still holds m.record. After a successful save, this run
+// owns the range.
 func (m *replicator) save(ctx context.Context, batch *leveldb.Batch, next record, lowPriority bool) error {
 	if batch == nil {
 		batch = new(leveldb.Batch)
@@ -253,7 +255,7 @@ func (m *replicator) save(ctx context.Context, batch *leveldb.Batch, next record
 		last = nil
 	}
 	begun := time.Now()
-	m.saveStart.Store(&begun)
+	m.saveStart.Store(&begun) // lets pollStatus report a slow target
 	defer m.saveStart.Store(nil)
 	if err := m.target.save(ctx, batch, last, &next, lowPriority); err != nil {
 		return err

@@ -52,6 +52,8 @@ func Statuses(ctx context.Context, target Target) ([]Status, error) {
 	return all, wrap("get status", err)
 }
 
+// statuses joins two lists by target prefix: the records that runs have written, and the
+// configurations that [Add] has stored. A mirror can be in either list or in both.
 func statuses(ctx context.Context, target Target) ([]Status, error) {
 	records, err := target.loadAll(ctx)
 	if err != nil {
@@ -104,7 +106,8 @@ func (s *Status) applyHeartbeat(last heartbeat) {
 }
 
 // addStored adds a stored mirror's configuration to the status, and its last error unless the
-// mirror has run since.
+// mirror has run since. s.runnerName is the stored mirror that sent the latest heartbeat. Pausing
+// goes through [Add], so m.Added is also the time of the pause.
 func (s *Status) addStored(m *storedMirror) {
 	s.Name = m.Name
 	s.Nodes = m.Nodes

@@ -64,6 +64,7 @@ type storedMirror struct {
 	failure failure
 }
 
+// storedMirrors returns the configurations that [Add] has stored, each with its last error.
 func (c cluster) storedMirrors(ctx context.Context) ([]storedMirror, error) {
 	all, err := List(ctx, c.db)
 	mirrors := make([]storedMirror, len(all))

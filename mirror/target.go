@@ -93,7 +93,7 @@ func (c cluster) id(ctx context.Context) (string, error) {
 // clusterOf returns the ID of a snapshot's cluster.
 func clusterOf(ctx context.Context, s *skiff.Snapshot) (string, error) {
 	cursor, err := s.Cursor(ctx)
-	id, _, _ := strings.Cut(string(cursor), ":")
+	id, _, _ := strings.Cut(string(cursor), ":") // a cursor begins with "CLUSTER:"
 	return id, err
 }
 
@@ -131,9 +131,9 @@ func allRecords(it iterator.Iterator) (records []record, err error) {
 	return records, it.Error()
 }
 
-// save atomically writes data and the record next, if the stored record is still last; see Target.
-// The same write updates the owner of the range: a new run becomes the owner, and a promotion
-// removes the owner.
+// save atomically writes data and next, the mirror's new position and state, if the stored record
+// is still last. The same write updates the range's owner, its only permitted writer (see
+// [skiff.DB.Owners]): a new run becomes the owner, and a promotion removes the owner.
 func (c cluster) save(ctx context.Context, data *leveldb.Batch, last, next *record, lowPriority bool) error {
 	lastEncoded, encoded, err := next.encodeAfter(last)
 	if err != nil {
@@ -175,6 +175,8 @@ func (c cluster) save(ctx context.Context, data *leveldb.Batch, last, next *reco
 	})
 }
 
+// promote makes the copy writable for all clients: saving a promoted record removes the range's
+// owner. It returns ErrTakenOver unless the stored record is still last.
 func (c cluster) promote(ctx context.Context, last *record) error {
 	if last.Promoted {
 		return nil
@@ -184,6 +186,8 @@ func (c cluster) promote(ctx context.Context, last *record) error {
 	return c.save(ctx, new(leveldb.Batch), last, &next, false /* lowPriority */)
 }
 
+// remove deletes the mirror's record, if it still equals last. The same write deletes the range's
+// owner, which lifts the write protection. The copied keys stay.
 func (c cluster) remove(ctx context.Context, last *record) error {
 	recordBatch, ownerBatch := new(leveldb.Batch), new(leveldb.Batch)
 	recordBatch.Delete(last.Into)
@@ -194,6 +198,8 @@ func (c cluster) remove(ctx context.Context, last *record) error {
 	})
 }
 
+// write writes a batch of the initial copy or of a repair, at low priority. It returns ErrTakenOver
+// unless r.Run, the ID of this run, still owns the target prefix.
 func (c cluster) write(ctx context.Context, data *leveldb.Batch, r *record) error {
 	isOwner := c.db.Owners().Also(nil, skiff.IfValue(r.Into, []byte(r.Run)))
 	return retryUnknownOutcome(ctx, func() error {

@@ -27,13 +27,15 @@ func Verify(ctx context.Context, source *skiff.DB, target Target, o Options) (*R
 	return r, wrap("verify", err)
 }
 
+// verify takes the target's snapshot first, so the source's snapshot is at least as new. Keys that
+// changed in the source between the two may differ, and are not reported as wrong.
 func verify(ctx context.Context, source *skiff.DB, target Target, o Options) (*Report, error) {
 	targetSnapshot, err := target.view(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer targetSnapshot.Release()
-	r, err := targetSnapshot.record(o.Into)
+	r, err := targetSnapshot.record(o.Into) // the mirror's configuration and position
 	if err == nil && r.Copying {
 		err = ErrIncomplete
 	}

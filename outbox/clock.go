@@ -56,9 +56,9 @@ func (d *delivery) isFarAhead(ctx context.Context, t time.Time) (now time.Time, 
 	return now, clusterTimeKnown && t.After(now.Add(maxAhead)), err
 }
 
-// correctTime starts a new part with a corrected timestamp if the local clock was once far ahead,
-// and reports whether it did. Timestamps never decrease within a part, so all later events would
-// otherwise have wrong times too.
+// correctTime recovers from a local clock that was once far ahead, and reports whether it did.
+// Timestamps never decrease within a [part] (a series of consecutive events), so all later events
+// would have wrong times too. It therefore starts a new part at the cluster's time.
 func (d *delivery) correctTime(ctx context.Context) (corrected bool, err error) {
 	last := d.spool.lastTime()
 	now, ahead, err := d.isFarAhead(ctx, last)
@@ -67,7 +67,7 @@ func (d *delivery) correctTime(ctx context.Context) (corrected bool, err error) 
 	}
 	d.options.Logger.Warn("local clock was far ahead and has been corrected; readers may have gone past the timestamps of new events",
 		"outbox", d.spool.dir, "was", last, "is", now)
-	d.position, d.prefetched = nil, nil
+	d.position, d.prefetched = nil, nil // the next step reads both again
 	if err := d.spool.resetTimestamps(now); err != nil {
 		return false, err
 	}
@@ -87,8 +87,8 @@ func (s *spool) lastTime() time.Time {
 	return time.Unix(0, s.stored.Time)
 }
 
-// resetTimestamps starts a new part, and resets the lower bound for timestamps to t. Later events
-// can then sort before earlier events.
+// resetTimestamps resets the lower bound for timestamps to t. Later events can then sort before
+// earlier events, so they start a new [part], which has its own name in their keys.
 func (s *spool) resetTimestamps(t time.Time) error {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()

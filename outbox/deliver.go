@@ -77,6 +77,8 @@ func (b *Outbox) connectAndDeliver(ctx context.Context, onSuccess func()) (err e
 		return err
 	}
 	d := &delivery{Outbox: b, db: db}
+	// Clean up first: expired positions (the cluster's records of delivery progress), timestamps
+	// from a wrong clock, and the position of an earlier Open that had no events.
 	// ErrDenied is ignored here. The delivery then fails too, with an error text that is the same
 	// on every attempt.
 	if err := removeOldPositions(ctx, db, b.options.Prefix); err != nil && !errors.Is(err, skiff.ErrDenied) {
@@ -112,7 +114,9 @@ func checkLeader(ctx context.Context, db *skiff.DB) error {
 	return nil
 }
 
-// delivery is the state of delivering events over one connection.
+// delivery is the state of delivering events over one connection. A [part] is a series of
+// consecutive events, normally those of one Open. Its [position] records in the cluster how far it
+// has been delivered.
 type delivery struct {
 	*Outbox
 	db         *skiff.DB
@@ -148,7 +152,7 @@ func (d *delivery) readBatch(after uint64, maxEvents int) (b batch) {
 	return b
 }
 
-// dropDelivered removes delivered events from the spool.
+// dropDelivered removes delivered events from the spool, the queue on the local disk.
 func (d *delivery) dropDelivered() error {
 	err := d.spool.drop(d.toDrop)
 	if err == nil {
@@ -164,7 +168,7 @@ func (d *delivery) step(ctx context.Context) error {
 	if oldest, complete := d.spool.firstPart(); complete {
 		return d.finishPart(ctx, oldest)
 	}
-	watermark := d.spool.watermark()
+	watermark := d.spool.watermark() // events that are not yet on disk have no earlier timestamp
 	next := d.nextBatch()
 	events := next.events
 	err := next.err
@@ -192,7 +196,8 @@ func (d *delivery) step(ctx context.Context) error {
 }
 
 // writeAndPrefetch writes undelivered, which is a suffix of events, to the cluster. To overlap disk
-// and network, it meanwhile drops the previous batch from the spool and reads the next.
+// and network, it meanwhile drops the previous batch from the spool and reads the next. watermark
+// is a lower bound for the timestamps of events that are not yet in the spool.
 func (d *delivery) writeAndPrefetch(ctx context.Context, events, undelivered []spooledEvent, watermark time.Time) error {
 	var prefetched batch
 	var reading sync.WaitGroup
@@ -206,7 +211,7 @@ func (d *delivery) writeAndPrefetch(ctx context.Context, events, undelivered []s
 	delivered, err := d.writeEvents(ctx, undelivered, watermark)
 	reading.Wait()
 	if !delivered {
-		return err
+		return err // nil if the next step should simply try again
 	}
 	d.toDrop = events
 	if prefetched.err != nil {
@@ -219,7 +224,8 @@ func (d *delivery) writeAndPrefetch(ctx context.Context, events, undelivered []s
 	return d.dropDelivered() // drop now: Flush may be waiting, or the part may be complete
 }
 
-// loadPosition reads a part's position from the cluster, and makes that part the current one.
+// loadPosition reads from the cluster how far the events of eventPart have been delivered, and
+// makes that part the current one.
 func (d *delivery) loadPosition(ctx context.Context, eventPart part) error {
 	p, err := readPosition(ctx, d.db, eventPart.positionKey())
 	if err == nil {
@@ -228,9 +234,10 @@ func (d *delivery) loadPosition(ctx context.Context, eventPart part) error {
 	return err
 }
 
-// writeEvents writes events and the new position atomically. It returns false without an error if
-// the step must be retried, with a reloaded position or a smaller batch. watermark is a lower bound
-// for the timestamps of events that are not yet in the spool.
+// writeEvents writes events to the cluster, atomically with the position that marks them as
+// delivered. It returns false without an error if the step must be retried, with a reloaded
+// position or a smaller batch. watermark is a lower bound for the timestamps of events that are not
+// yet in the spool.
 func (d *delivery) writeEvents(ctx context.Context, events []spooledEvent, watermark time.Time) (delivered bool, err error) {
 	var b leveldb.Batch
 	for _, e := range events {
@@ -246,7 +253,7 @@ func (d *delivery) writeEvents(ctx context.Context, events []spooledEvent, water
 		version:  d.position.version,
 	}
 	if next.Pending == 0 && watermark.After(next.Until) {
-		next.Until = watermark
+		next.Until = watermark // nothing is pending, so all events before watermark are delivered
 	}
 	db := d.db
 	if isBacklog := d.catchUp.Includes(time.Unix(0, events[0].time)); isBacklog {
@@ -270,7 +277,7 @@ func (d *delivery) writeEvents(ctx context.Context, events []spooledEvent, water
 	case errors.Is(err, skiff.ErrRejected) && len(events) > 1: // too large, or one event is refused
 		d.batchLimit = (len(events) + 1) / 2
 		return false, nil
-	case errors.Is(err, context.DeadlineExceeded):
+	case errors.Is(err, context.DeadlineExceeded): // the network may be too slow for this size
 		d.batchLimit = (len(events) + 1) / 2
 	}
 	return false, fmt.Errorf("deliver %q: %w", events[0].key, err)
@@ -296,15 +303,15 @@ func (d *delivery) reportOrWait(ctx context.Context, watermark time.Time) error 
 	return nil
 }
 
-// reportIdle writes a position which states that nothing is pending, and that all events before
-// watermark are delivered.
+// reportIdle updates the outbox's position, its progress record in the cluster: nothing is pending,
+// and all events before watermark are delivered.
 func (d *delivery) reportIdle(ctx context.Context, watermark time.Time) error {
 	next := *d.position
 	if corrected, err := d.correctTime(ctx); corrected || err != nil {
 		return err // after a correction, watermark is wrong; the next step takes a new one
 	}
 	d.reportedAt = time.Now()
-	if !next.exists() {
+	if !next.exists() { // note the new position on disk first, so that a later Open can remove it
 		if err := d.spool.rememberIdlePart(d.part); err != nil {
 			return err
 		}
@@ -321,8 +328,9 @@ func (d *delivery) reportIdle(ctx context.Context, watermark time.Time) error {
 	return err
 }
 
-// closeReplacedPosition closes the position of an earlier part that never had an event, and that a
-// new part has replaced. Otherwise List would return the outbox twice.
+// closeReplacedPosition deletes a leftover position (progress record) from the cluster. Each Open
+// starts a [part] with its own position, and replaces the previous part if that had no events.
+// Without the deletion, List would return the outbox twice.
 func (d *delivery) closeReplacedPosition(ctx context.Context) error {
 	key, err := d.spool.replacedPositionKey()
 	if err != nil || key == nil {
@@ -338,7 +346,8 @@ func (d *delivery) closeReplacedPosition(ctx context.Context) error {
 	return err
 }
 
-// finishPart marks a fully delivered part as done in the cluster, and removes it from the spool.
+// finishPart retires a [part] (normally the events of an earlier Open) that is fully delivered. It
+// marks the part's position in the cluster as done, and removes the part from the local spool.
 func (d *delivery) finishPart(ctx context.Context, finished part) error {
 	if err := d.loadPosition(ctx, finished); err != nil {
 		return err
@@ -356,9 +365,10 @@ func (d *delivery) finishPart(ctx context.Context, finished part) error {
 	return d.spool.removeFirstPart()
 }
 
-// closePosition marks the position of a part as done, or deletes it if the part had no events. The
-// same write creates the position of the next part, so List always includes the outbox. If the
-// connection failed between two separate writes, readers would stop waiting for this outbox.
+// closePosition retires p, the cluster's record of how far a [part] (a series of events) has been
+// delivered. It marks p as done, or deletes it if the part had no events. The same write creates
+// the position of the next part, so List always includes the outbox. If the connection failed
+// between two separate writes, readers would stop waiting for this outbox.
 func (d *delivery) closePosition(ctx context.Context, key []byte, p position) error {
 	nextPart := d.spool.nextPart()
 	now := time.Now()
@@ -399,7 +409,7 @@ func (d *delivery) closePosition(ctx context.Context, key []byte, p position) er
 
 // isCloned reports whether another machine has delivered different events for this part. That
 // happens if a running machine is cloned: both machines continue with the same part and the same
-// sequence numbers.
+// sequence numbers. d.position has the number and key of the last event that the cluster received.
 func (d *delivery) isCloned(events []spooledEvent) bool {
 	if d.position.hasEvents() && d.spool.isLastPart(d.part) && !d.sentKeys[string(d.position.Key)] {
 		return true // the position has a key that this process never sent
@@ -412,8 +422,8 @@ func (d *delivery) isCloned(events []spooledEvent) bool {
 	return false
 }
 
-// forkPart moves the undelivered events of a cloned outbox to a new part. Events that both machines
-// hold can be delivered twice.
+// forkPart moves the undelivered events of a cloned outbox to a new [part], so that each machine
+// has its own delivery position. Events that both machines hold can be delivered twice.
 func (d *delivery) forkPart() error {
 	d.options.Logger.Warn("outbox was cloned while running; events that both machines hold may be delivered twice", "outbox", d.spool.dir, "name", d.part.name)
 	d.position, d.prefetched = nil, nil

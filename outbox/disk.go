@@ -25,8 +25,8 @@ const diskReserve = 64 << 20
 // compaction may rewrite the pending events. goleveldb compacts by itself only after many writes.
 const minCompactBytes = 8 << 20
 
-// checkEmpty returns an error unless the database is empty. It is called if there are no parts. An
-// outbox writes a part first, so any other key belongs to another program.
+// checkEmpty returns an error unless the database is empty. It is called if the database has no key
+// with partPrefix. An outbox writes such a key first, so any other key belongs to another program.
 func (s *spool) checkEmpty() error {
 	it := s.db.NewIterator(nil, nil)
 	defer it.Release()
@@ -62,7 +62,7 @@ func (s *spool) closeDB() error {
 	}
 	err := errors.Join(s.db.Close(), s.dbFiles.Close())
 	s.db = nil
-	datadir.KeepOwner(s.dir)
+	datadir.KeepOwner(s.dir) // after a run as root, give the new files to the directory's owner
 	return err
 }
 
@@ -144,8 +144,9 @@ func (s *spool) reopen() error {
 	return nil
 }
 
-// reconcile makes the database match s.stored, s.dropped and s.parts; see reopen. The caller holds
-// s.dbMu exclusively, which keeps other writers out.
+// reconcile makes a reopened database match the state in memory; see reopen. Afterwards it holds
+// only the events after s.dropped.Last (delivered) up to s.stored.Last (acknowledged by Put). The
+// caller holds s.dbMu exclusively, which keeps other writers out.
 func (s *spool) reconcile() error {
 	var storedOnDisk, droppedOnDisk counters
 	if err := errors.Join(getJSON(s.db, storedKey, &storedOnDisk), getJSON(s.db, droppedKey, &droppedOnDisk)); err != nil {

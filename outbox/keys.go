@@ -20,7 +20,7 @@ const partNameLength = 13
 func newPartName() string { return strings.ToLower(rand.Text())[:partNameLength] }
 
 // eventKey returns the key of an event in the cluster: the prefix, the time, "-" and the part's
-// name.
+// name. That name is random, so events of different outboxes with equal times do not collide.
 func eventKey(prefix []byte, at time.Time, part string) []byte {
 	key := slices.Grow(slices.Clone(prefix), len(timeFormat)+1+len(part))
 	return append(append(at.UTC().AppendFormat(key, timeFormat), '-'), part...)

@@ -47,8 +47,8 @@ func (s *spool) partAt(number uint64) (p part, last uint64) {
 	return s.parts[i], math.MaxUint64
 }
 
-// beginPart starts a part at the sequence number first, which must be undelivered. It replaces a
-// part with the same start.
+// beginPart starts a [part], a series of events with its own delivery position, at the sequence
+// number first, which must be undelivered. It replaces a part with the same start.
 func (s *spool) beginPart(first uint64, prefix string) error {
 	p := part{first: first, prefix: prefix, name: newPartName()}
 	return s.withDB(func(db *leveldb.DB) error {
@@ -104,14 +104,15 @@ func (s *spool) removeFirstPart() error {
 	})
 }
 
-// rememberIdlePart records that the cluster has a position for a part that may have no events. The
-// next Open replaces an empty part, and this record lets closeReplacedPosition find its position.
+// rememberIdlePart notes on disk that the cluster has a position (a progress record) for p, which
+// may never get an event. The next Open replaces a part without events. The note then lets
+// closeReplacedPosition find and delete the leftover position.
 func (s *spool) rememberIdlePart(p part) error {
 	return s.withDB(func(db *leveldb.DB) error { return db.Put(idleKey, p.positionKey(), &opt.WriteOptions{Sync: true}) })
 }
 
-// replacedPositionKey returns the position key that rememberIdlePart recorded, if the spool no
-// longer has that part. Otherwise it returns nil.
+// replacedPositionKey returns the cluster key of a position (a progress record) that may be left
+// over: rememberIdlePart noted it, and the spool no longer has its part. Otherwise it returns nil.
 func (s *spool) replacedPositionKey() (key []byte, err error) {
 	err = s.withDB(func(db *leveldb.DB) error {
 		key, err = db.Get(idleKey, nil)

@@ -90,9 +90,9 @@ const positionRetention = 365 * 24 * time.Hour
 // never set: machines without a battery start in 1970 or 2000.
 var firstRelease = time.Date(2026, time.January, 1, 0, 0, 0, 0, time.UTC)
 
-// removeOldPositions garbage-collects positions under a prefix that are older than
-// positionRetention, by the cluster's clock. Thousands of outboxes can share a prefix, and each of
-// them calls it. So it checks at most 100 positions, from a random starting point.
+// removeOldPositions garbage-collects positions (records of delivery progress) under a prefix that
+// are older than positionRetention, by the cluster's clock. Thousands of outboxes can share a
+// prefix, and each of them calls it. So it checks only a few, from a random starting point.
 func removeOldPositions(ctx context.Context, db *skiff.DB, prefix []byte) error {
 	const maxChecked = 100
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
@@ -150,12 +150,12 @@ func List(ctx context.Context, db *skiff.DB, prefixes ...[]byte) (all []Info, er
 		for it.Next() {
 			var p position
 			key := it.Key()
-			nameStart := len(key) - partNameLength
+			nameStart := len(key) - partNameLength // the key is prefix, separator, name
 			isPositionKey := nameStart >= 1 && key[nameStart-1] == separator[0]
 			if !isPositionKey || json.Unmarshal(it.Value(), &p) != nil {
 				continue // any client with write permission can store other data here
 			}
-			if !p.Done {
+			if !p.Done { // otherwise the outbox now reports under a newer name
 				all = append(all, Info{
 					Prefix:   slices.Clone(key[:nameStart-1]),
 					Name:     string(key[nameStart:]),

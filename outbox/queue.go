@@ -119,11 +119,11 @@ func (s *spool) writeGroup(group []*putRequest) {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
 	s.mu.Lock()
-	totals := s.stored // becomes s.stored once the group is on disk
-	partName := s.parts[len(s.parts)-1].name
+	totals := s.stored                       // becomes s.stored once the group is on disk
+	partName := s.parts[len(s.parts)-1].name // the random suffix of new keys
 	pendingEvents := s.stored.Count - s.dropped.Count
 	pendingBytes := s.stored.Bytes - s.dropped.Bytes + eventOverhead*pendingEvents
-	s.writeStart = s.now()
+	s.writeStart = s.now() // keeps watermark from passing these events until they are stored
 	now := s.writeStart.UnixNano()
 	s.mu.Unlock()
 	var b leveldb.Batch

@@ -86,7 +86,8 @@ func numberedKey(prefix string, n uint64) []byte {
 	return binary.BigEndian.AppendUint64([]byte(prefix), n)
 }
 
-// openSpool opens or creates the spool in dir, loads its counters and parts, and starts a new part.
+// openSpool opens or creates the on-disk event queue in dir, and loads its state. It starts a new
+// [part]: the events of this Open get their own name and delivery position.
 func openSpool(dir string, openFiles func() (storage.Files, error), o Options) (*spool, error) {
 	s := &spool{
 		dir:          dir,
@@ -151,8 +152,9 @@ func decodeEvent(spoolKey, value []byte) (spooledEvent, error) {
 	return spooledEvent{}, fmt.Errorf("the event %x is damaged", spoolKey)
 }
 
-// read returns the next events after the sequence number after, and their part. It stops at the end
-// of the part, or at maxEvents or maxBytes. The first event may exceed maxBytes.
+// read returns the next events whose sequence numbers exceed after. They all belong to one [part],
+// because a batch updates one delivery position. read stops at the end of that part, or at
+// maxEvents or maxBytes. The first event may exceed maxBytes.
 func (s *spool) read(after uint64, maxEvents, maxBytes int) (events []spooledEvent, eventPart part, err error) {
 	s.mu.Lock()
 	from := after + 1
@@ -208,7 +210,7 @@ func (s *spool) drop(events []spooledEvent) error {
 		if err == nil { // update s.dropped before reopen can run, which redoes unsynced removals
 			s.mu.Lock()
 			s.dropped = dropped
-			startCompaction = !s.compacting
+			startCompaction = !s.compacting // one goroutine at most; it decides whether to compact
 			s.compacting = true
 			s.mu.Unlock()
 		}

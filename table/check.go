@@ -29,13 +29,13 @@ const (
 func (c valueCodec) encode(pointer any) ([]byte, error) {
 	b, err := c.marshal(pointer)
 	v := reflect.ValueOf(pointer).Elem()
-	if err != nil || c.shapeOf(v.Type()).alwaysSafe {
+	if err != nil || c.shapeOf(v.Type()).alwaysSafe { // no value of this type needs the checks
 		return b, err
 	}
-	bad := c.findDropped(v, 0)
+	bad := c.findDropped(v, 0 /* depth */)
 	if bad == nil {
 		if err := c.tryDecode(b, v.Type()); err != nil {
-			bad = c.findUndecodable(v, err, 0)
+			bad = c.findUndecodable(v, err, 0 /* depth */)
 		}
 	}
 	if bad != nil {
@@ -81,20 +81,21 @@ func (p *badPart) path(root reflect.Type) string {
 		b.WriteString("…")
 		steps = steps[:maxPathSteps]
 	}
-	for _, s := range slices.Backward(steps) {
+	for _, s := range slices.Backward(steps) { // steps has the innermost first
 		switch {
 		case s.field != "":
 			b.WriteString("." + s.field)
 		case s.key.IsValid():
 			fmt.Fprintf(&b, "[%.50s]", fmt.Sprint(s.key))
 		default:
-			fmt.Fprintf(&b, "[%d]", s.index-1)
+			fmt.Fprintf(&b, "[%d]", s.index-1) // index counts from 1
 		}
 	}
 	return b.String()
 }
 
-// layoutOfValue returns the layout that applies to v, which depends on whether v is addressable.
+// layoutOfValue returns which fields or which marshaler the library uses for v. That can depend on
+// whether v is addressable, because a marshaler with a pointer receiver may need an address.
 func (f *format) layoutOfValue(v reflect.Value) *layout {
 	s := f.shapeOf(v.Type())
 	if v.CanAddr() {
@@ -170,14 +171,15 @@ func (f *format) findDropped(v reflect.Value, depth int) *badPart {
 	return nil
 }
 
-// droppedFieldError returns the error for a dropped field of t.
+// droppedFieldError returns the error for fld, a field of struct t that has content which the
+// encoding library would silently leave out.
 func (l *layout) droppedFieldError(t reflect.Type, fld field) *badPart {
 	const remedy = `export a field, add marshal and unmarshal methods, or omit it with the tag json:"-"`
 	switch {
 	case l.promotedFrom != "":
 		return &badPart{steps: []step{{field: fld.name}}, err: fmt.Errorf(
 			"would be lost, because the marshaler of the embedded %s encodes the whole struct; give that field a name", l.promotedFrom)}
-	case len(l.stored) > 0:
+	case len(l.stored) > 0: // t stores other fields; fld is an embedded struct that adds none
 		return &badPart{steps: []step{{field: fld.name}}, err: fmt.Errorf("would be lost, because no field of the embedded %v is stored; %s", fld.typ, remedy)}
 	}
 	return &badPart{err: fmt.Errorf("would be lost, because no field of %v is stored, such as %s; %s", t, fld.name, remedy)}

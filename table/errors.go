@@ -53,6 +53,8 @@ func contextCause(ctx context.Context) error {
 // take it for the outcome of its own call.
 type foreignCause struct{ error }
 
+// Is matches the wrapped error, except for outcomes and rejections, which may describe the other
+// operation.
 func (c foreignCause) Is(target error) bool {
 	switch target {
 	case skiff.ErrNotApplied, skiff.ErrUnknownOutcome, skiff.ErrNotEverywhere, skiff.ErrNotFound:

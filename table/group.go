@@ -47,6 +47,8 @@ type groupContext struct {
 	err    error // set once, before cancel
 }
 
+// Err returns the error that group.cancel has chosen, such as context.DeadlineExceeded. The
+// embedded context would always report context.Canceled.
 func (c *groupContext) Err() error {
 	if c.Context.Err() == nil {
 		return nil
@@ -85,7 +87,7 @@ func (g *group) run() {
 	g.finish(err)
 }
 
-// admit adds waiting calls to the group, and returns all members, or none if the group is canceled.
+// admit adds queued Update calls to the group. It returns all members, or none after cancellation.
 // grown reports whether there are more members than before. admit forgets the members' replies to
 // an earlier attempt, which was not applied. updater.mu must be held.
 func (g *group) admit() (members []*call, grown bool) {
@@ -93,7 +95,7 @@ func (g *group) admit() (members []*call, grown bool) {
 		return nil, false
 	}
 	limit := maxGroupSize
-	if g.sealed {
+	if g.sealed { // a retry after errStaleRead takes no new members
 		limit = g.size
 	}
 	for e := g.queue.Front(); e != nil && len(members) < limit; e = e.Next() {
@@ -147,10 +149,10 @@ func (g *group) runMember(c *call, value rowState) (next rowState, ok bool) {
 	defer timeout.Stop()
 	c.input <- value
 	var r reply
-	state := slow
+	state := slow // unless the function replies in time
 	select {
 	case r = <-c.output:
-		state = staged
+		state = staged // its result becomes part of the transaction
 		if r.err != nil {
 			state = failed
 		}

@@ -56,6 +56,8 @@ var textMarshaler = marshaler{
 	method: func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("MarshalText") },
 }
 
+// jsonFormat describes which tags and methods encoding/json uses, so that Encode can detect content
+// that it would drop.
 var jsonFormat = &format{
 	name: "json",
 	tags: []string{"json"},

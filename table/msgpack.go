@@ -39,6 +39,8 @@ func (Msgpack[T]) Decode(b []byte) (v T, err error) {
 	return v, err
 }
 
+// msgpackFormat describes which tags, methods and fields the library uses, so that Encode can
+// detect content that the library would drop.
 var msgpackFormat = &format{
 	name: "msgpack",
 	tags: []string{"codec", "json"},
@@ -60,7 +62,7 @@ var msgpackFormat = &format{
 }
 
 func marshalMsgpack(pointer any) (b []byte, err error) {
-	if err := checkEncodable(reflect.ValueOf(pointer).Elem(), 0); err != nil {
+	if err := checkEncodable(reflect.ValueOf(pointer).Elem(), 0 /* depth */); err != nil {
 		return nil, err
 	}
 	err = codec.NewEncoderBytes(&b, msgpackHandle).Encode(pointer)
@@ -112,7 +114,8 @@ func checkEncodable(v reflect.Value, depth int) error {
 	return err
 }
 
-// checkFields is checkEncodable for a struct.
+// checkFields is checkEncodable for a struct: it checks each field that the encoder stores. It
+// refuses a type such as big.Int, which stores no field and has its content only as text or JSON.
 func checkFields(v reflect.Value, depth int) error {
 	t := v.Type()
 	hasStoredField := false

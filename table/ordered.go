@@ -47,7 +47,7 @@ func (c Ordered[K]) Decode(b []byte) (K, error) {
 		return zero, err
 	}
 	if v.Kind() == reflect.String {
-		return key, nil
+		return key, nil // any bytes are a valid string key
 	}
 	// parseKey is lenient, so check that the key encodes back to the same bytes.
 	if reencoded, err := c.Encode(key); err != nil || !bytes.Equal(reencoded, b) {
@@ -128,6 +128,7 @@ var textFormat = &format{name: "text", marshalers: []marshaler{textMarshaler}}
 // appendText appends the MarshalText encoding of a key. It returns an error if the text omits part
 // of the key, or does not decode back to the same key.
 func appendText(dst []byte, v reflect.Value) ([]byte, error) {
+	// A MarshalText that is promoted from an embedded field ignores the struct's other fields.
 	if l := textFormat.layoutOfValue(v); l.promotedFrom != "" && (v.NumField() > 1 || len(l.dropped) > 0) {
 		return nil, fmt.Errorf("%v has only the MarshalText of its embedded %s, so different keys would collide; use a Pair", v.Type(), l.promotedFrom)
 	}

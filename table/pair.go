@@ -49,7 +49,8 @@ func appendPair(dst []byte, v reflect.Value) ([]byte, error) {
 	return appendKey(dst, v.Field(1))
 }
 
-// appendFirst appends the first part of a pair and the separator.
+// appendFirst appends the first part of a pair and the separator. It percent-encodes the bytes up
+// to pairEscape, so the part contains no separator and keeps its sort order.
 func appendFirst(dst []byte, v reflect.Value) ([]byte, error) {
 	first, err := appendKey(nil, v)
 	if err != nil {
@@ -65,7 +66,8 @@ func appendFirst(dst []byte, v reflect.Value) ([]byte, error) {
 	return append(dst, pairSeparator), nil
 }
 
-// parsePair is parseKey for a pair.
+// parsePair sets the pair v to the key that b encodes: the first part with %XX escapes, the
+// separator, and the second part. It ignores bad escapes; Ordered.Decode detects them.
 func parsePair(b []byte, v reflect.Value) error {
 	escaped, second, _ := bytes.Cut(b, []byte{pairSeparator})
 	first := make([]byte, 0, len(escaped))

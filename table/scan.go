@@ -108,8 +108,8 @@ func countRows(walk iter.Seq2[rawRow, error]) (n int64, _ error) {
 	return n, nil
 }
 
-// encodeRange returns the intersection of the bounds, the prefix and, if after is not nil, the keys
-// that follow it in the direction of the scan.
+// encodeRange returns the database keys that r selects: those within its bounds and its prefix. A
+// non-nil after narrows that to the keys which follow *after in the direction of the scan.
 func (t *Table[K, V]) encodeRange(r Range[K], after *K) (*util.Range, error) {
 	if r.Limit < 0 {
 		return nil, &skiff.OptionError{Field: "Range.Limit", Reason: fmt.Sprintf("is %d; use 0 for no limit", r.Limit)}

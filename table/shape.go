@@ -77,8 +77,8 @@ func (f *format) shapeOf(t reflect.Type) *shape {
 	return s
 }
 
-// isAlwaysSafe computes shape.alwaysSafe for t. seen holds the types visited so far, which stops the
-// recursion in a recursive type.
+// isAlwaysSafe reports whether every value of t decodes again without losing content. seen holds
+// the types visited so far, which stops the recursion in a recursive type.
 func (f *format) isAlwaysSafe(t reflect.Type, seen map[reflect.Type]bool) bool {
 	if seen[t] || t == timeType {
 		return true
@@ -111,7 +111,8 @@ func behindUnexportedPointer(t reflect.Type, fld field) bool {
 	return false
 }
 
-// layoutOf returns the layout of t when the methods of receiver, t or *t, are available.
+// layoutOf returns how the library encodes t: by which marshaler or which fields, and which fields
+// it silently drops. receiver is t or *t, whichever provides the methods that the library can call.
 func (f *format) layoutOf(t, receiver reflect.Type) (l layout) {
 	if t.Kind() == reflect.Pointer || t.Kind() == reflect.Interface {
 		return l // the methods belong to the value that it holds
@@ -218,8 +219,8 @@ func (f *format) tagOf(sf reflect.StructField) (name string, omitted bool) {
 	return "", false
 }
 
-// origin returns the index of the embedded field from which a struct gets the method. It is empty
-// if the struct declares the method itself.
+// origin returns the index path of the embedded field from which struct t gets m's marshal method.
+// It is empty if the struct declares the method itself.
 func (m *marshaler) origin(t reflect.Type) []int {
 	seen := map[reflect.Type]bool{}
 	for queue := []field{{typ: t}}; len(queue) > 0; queue = queue[1:] { // breadth first, as in Go's method promotion

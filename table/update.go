@@ -71,7 +71,8 @@ func (m modifier) run(input rowState) *reply {
 }
 
 // update applies modify to a key, in a group with the concurrent calls for the same key. If applied
-// is true, the key was set to the result of the last run of modify.
+// is true, the key was set to the result of the last run of modify. The group shares one
+// transaction, whose result is c.err. A call that is too slow for it gets its own transaction.
 func (u *updater) update(ctx context.Context, key []byte, modify modifier) (applied bool, err error) {
 	if ctx.Err() != nil {
 		return false, updateError(skiff.ErrNotApplied, contextCause(ctx))
@@ -113,8 +114,8 @@ func (u *updater) enqueue(key []byte) *call {
 	return c
 }
 
-// serveGroup runs modify whenever the group asks, until the call is done. It returns the last run, nil
-// if there was none.
+// serveGroup runs modify on the caller's goroutine each time the shared transaction sends the row's
+// current value, until the call is done. It returns the last reply, or nil if modify never ran.
 func (u *updater) serveGroup(ctx context.Context, c *call, modify modifier) (lastRun *reply) {
 	defer u.leaveGroup(ctx, c) // also if modify panics or exits
 	for {
