@@ -31,6 +31,9 @@ type diagnosis struct {
 	Command string // a command line that is shown after Todo
 }
 
+// noCommand is the Command of a diagnosis that suggests no command line.
+const noCommand = ""
+
 // diagnose returns the most urgent diagnosis. Each rule returns the zero value if it does not
 // apply. The rules after diagnoseNoLeader assume that there is a leader.
 func (s *situation) diagnose() diagnosis {
@@ -49,13 +52,13 @@ func (s *situation) diagnose() diagnosis {
 func (s *situation) diagnoseOwnNode() diagnosis {
 	switch {
 	case s.self.State == skiff.StateFailed:
-		return diagnosis{signBad, "Failed: this node has stopped itself to protect its data.", s.stopReason, ""}
+		return diagnosis{signBad, "Failed: this node has stopped itself to protect its data.", s.stopReason, noCommand}
 	case s.self.State == skiff.StateRemoved:
-		return diagnosis{signWarn, "This node was removed from the cluster.", s.stopReason, ""}
+		return diagnosis{signWarn, "This node was removed from the cluster.", s.stopReason, noCommand}
 	case s.self.State == skiff.StateStopped:
-		return diagnosis{signWait, "This node is not running.", "It is starting or stopping.", ""}
+		return diagnosis{signWait, "This node is not running.", "It is starting or stopping.", noCommand}
 	case len(s.voters()) == 0:
-		return diagnosis{signWait, "This node has not joined a cluster yet.", sentence(s.self.WaitingFor), ""}
+		return diagnosis{signWait, "This node has not joined a cluster yet.", sentence(s.self.WaitingFor), noCommand}
 	}
 	return diagnosis{}
 }
@@ -66,19 +69,20 @@ func (s *situation) diagnoseNoLeader() diagnosis {
 	if s.leader() != nil {
 		return diagnosis{}
 	}
-	total, lost := len(s.voters()), s.lostVoters()
+	total := len(s.voters())
+	lost := s.lostVoters()
 	takesLong := !s.leaderlessSince.IsZero() && s.now.Sub(s.leaderlessSince) > slowElection
-	d := diagnosis{signWait, "Electing a leader.", "No action is needed. Writes wait for about a second.", ""}
+	d := diagnosis{signWait, "Electing a leader.", "No action is needed. Writes wait for about a second.", noCommand}
 	switch hiddenLeader := s.first(func(m *member) bool { return m.cutOffFromHere }); {
 	case hiddenLeader != nil:
-		return diagnosis{signWarn, fmt.Sprintf("Partition: this node cannot connect to the leader, %s.", hiddenLeader.shortName()), connectionAdvice("this node", hiddenLeader), ""}
+		return diagnosis{signWarn, fmt.Sprintf("Partition: this node cannot connect to the leader, %s.", hiddenLeader.shortName()), connectionAdvice("this node", hiddenLeader), noCommand}
 	case s.spareVoters() < 0:
 		return s.diagnoseNoQuorum(lost)
 	case takesLong && len(s.cuts) > 0:
-		return diagnosis{signBad, "No quorum: no node can reach a majority.", "Writes are blocked; committed data is safe. Reconnect a link.", ""}
+		return diagnosis{signBad, "No quorum: no node can reach a majority.", "Writes are blocked; committed data is safe. Reconnect a link.", noCommand}
 	case takesLong:
 		return diagnosis{signBad, fmt.Sprintf("No leader%s, although %d of %d voters are reachable.", s.sinceSuffix(s.leaderlessSince), total-len(lost), total),
-			"Writes are blocked; committed data is safe. " + sentence(s.self.WaitingFor), ""}
+			"Writes are blocked; committed data is safe. " + sentence(s.self.WaitingFor), noCommand}
 	case len(lost) > 0:
 		d.Head = fmt.Sprintf("Electing a leader: %s unreachable.", namesWithVerb(lost))
 	}
@@ -87,7 +91,8 @@ func (s *situation) diagnoseNoLeader() diagnosis {
 
 // diagnoseNoQuorum names the lost voters, and how many of them must be restarted for a quorum.
 func (s *situation) diagnoseNoQuorum(lost []*member) diagnosis {
-	names, missing := shortNames(lost), -s.spareVoters()
+	names := shortNames(lost)
+	missing := -s.spareVoters()
 	toRestart := joinNames(names, "or")
 	switch {
 	case missing == len(lost):
@@ -96,13 +101,14 @@ func (s *situation) diagnoseNoQuorum(lost []*member) diagnosis {
 		toRestart = fmt.Sprintf("%d of %s", missing, joinNames(names, "and"))
 	}
 	d := diagnosis{signBad, fmt.Sprintf("No quorum: %s unreachable%s.", joinNames(names, "and"), s.sinceSuffix(lastUnreachableSince(lost))),
-		"Writes are blocked; committed data is safe. Restart " + toRestart + ".", ""}
+		"Writes are blocked; committed data is safe. Restart " + toRestart + ".", noCommand}
 	switch {
 	case s.playground:
 	case strings.Contains(s.self.WaitingFor, "skiff "): // the node has more specific advice, such as for lost disks
 		d.Todo = sentence(s.self.WaitingFor)
 	default:
-		d.Todo, d.Command = d.Todo+" If the nodes are running, check the network. If their disks are permanently lost:", "skiff help recover"
+		d.Todo += " If the nodes are running, check the network. If their disks are permanently lost:"
+		d.Command = "skiff help recover"
 	}
 	return d
 }
@@ -117,9 +123,13 @@ const replaceAfter = 10 * time.Minute
 // diagnoseDownMembers applies if members are down while the cluster has a leader. It mentions
 // nonvoters only if no voter is down.
 func (s *situation) diagnoseDownMembers() diagnosis {
-	lost, total, kind := s.lostVoters(), len(s.voters()), "voters"
+	lost := s.lostVoters()
+	total := len(s.voters())
+	kind := "voters"
 	if len(lost) == 0 {
-		lost, total, kind = s.filter((*member).down), len(s.members), "members"
+		lost = s.filter((*member).down)
+		total = len(s.members)
+		kind = "members"
 	}
 	if len(lost) == 0 {
 		return diagnosis{}
@@ -162,10 +172,10 @@ func (s *situation) diagnosePartition() diagnosis {
 	leader := s.leader().shortName()
 	if m := s.first(func(m *member) bool { return m.partitioned && m.Self }); m != nil {
 		return diagnosis{signWarn, fmt.Sprintf("%s is the leader, but nothing arrives here: can the others connect to %s?", leader, hostPort(m.Address)),
-			"Outgoing connections work. Check this node's firewall, port mapping and listen address. " + s.toleranceText(), ""}
+			"Outgoing connections work. Check this node's firewall, port mapping and listen address. " + s.toleranceText(), noCommand}
 	}
 	if m := s.first(func(m *member) bool { return m.partitioned }); m != nil {
-		d := diagnosis{signWarn, fmt.Sprintf("Partition: %s is running, but the leader, %s, cannot reach it.", m.shortName(), leader), connectionAdvice(leader, m), ""}
+		d := diagnosis{signWarn, fmt.Sprintf("Partition: %s is running, but the leader, %s, cannot reach it.", m.shortName(), leader), connectionAdvice(leader, m), noCommand}
 		if s.playground {
 			d.Todo = "Reconnect the link, and it catches up."
 		}
@@ -173,7 +183,7 @@ func (s *situation) diagnosePartition() diagnosis {
 		return d
 	}
 	if m := s.first(func(m *member) bool { return m.cutOffFromHere }); m != nil {
-		return diagnosis{signWarn, fmt.Sprintf("Partition: the leader can reach %s, but this node cannot.", m.shortName()), connectionAdvice("this node", m), ""}
+		return diagnosis{signWarn, fmt.Sprintf("Partition: the leader can reach %s, but this node cannot.", m.shortName()), connectionAdvice("this node", m), noCommand}
 	}
 	return diagnosis{}
 }
@@ -189,7 +199,7 @@ func (s *situation) diagnoseDamage() diagnosis {
 		return diagnosis{}
 	}
 	return diagnosis{signWarn, fmt.Sprintf("Corruption: %s damaged.", namesWithVerb(damaged)),
-		"A node repairs its state from a healthy replica when it restarts. Check its disk. " + sentence(withoutKeys(damaged[0].Stats.Damage)), ""}
+		"A node repairs its state from a healthy replica when it restarts. Check its disk. " + sentence(withoutKeys(damaged[0].Stats.Damage)), noCommand}
 }
 
 // diagnoseWarnings applies to a cluster that works, but needs an operator: a member lags or is
@@ -198,20 +208,21 @@ func (s *situation) diagnoseWarnings() diagnosis {
 	const checkSlow = "Writes do not wait for it while the other voters are healthy. Check its disk, CPU load and network."
 	leader := s.leader()
 	if m := s.first((*member).failsToKeepUp); m != nil {
-		return diagnosis{signWarn, fmt.Sprintf("Replication lag: %s cannot keep up with the writes.", m.shortName()), checkSlow, ""}
+		return diagnosis{signWarn, fmt.Sprintf("Replication lag: %s cannot keep up with the writes.", m.shortName()), checkSlow, noCommand}
 	}
 	if m := s.first(func(m *member) bool { return m.slow }); m != nil {
-		d := diagnosis{signWarn, fmt.Sprintf("High latency: %s responds much more slowly than the others.", m.shortName()), checkSlow, ""}
+		d := diagnosis{signWarn, fmt.Sprintf("High latency: %s responds much more slowly than the others.", m.shortName()), checkSlow, noCommand}
 		if m == leader && len(s.voters()) > 1 {
-			d.Todo, d.Command = "It is the leader, so all writes wait for it. Check its disk, CPU load and network, and transfer the leadership:", "skiff transfer"
+			d.Todo = "It is the leader, so all writes wait for it. Check its disk, CPU load and network, and transfer the leadership:"
+			d.Command = "skiff transfer"
 		}
 		return d
 	}
 	if m := s.first(func(m *member) bool { return m.VotePending != "" }); m != nil {
-		return diagnosis{signWarn, m.shortName() + " has not been promoted to voter yet.", sentence(m.VotePending), ""}
+		return diagnosis{signWarn, m.shortName() + " has not been promoted to voter yet.", sentence(m.VotePending), noCommand}
 	}
 	if plan := leader.Stats.Placement; plan != nil && plan.Degraded != "" {
-		return diagnosis{signWarn, "The placement policy is not met.", sentence(plan.Degraded), ""}
+		return diagnosis{signWarn, "The placement policy is not met.", sentence(plan.Degraded), noCommand}
 	}
 	return diagnosis{}
 }
@@ -222,12 +233,13 @@ func (s *situation) diagnoseCatchUp() diagnosis {
 	if m == nil {
 		return diagnosis{}
 	}
-	d := diagnosis{signWait, fmt.Sprintf("Catching up: %s is replicating the log entries that it missed.", m.shortName()), "No action is needed.", ""}
-	if m.transferProgress < 1 {
+	d := diagnosis{signWait, fmt.Sprintf("Catching up: %s is replicating the log entries that it missed.", m.shortName()), "No action is needed.", noCommand}
+	if m.isReceivingSnapshot() {
 		d.Head = fmt.Sprintf("Catching up: %s is receiving a snapshot.", m.shortName())
 	}
 	if !s.playground {
-		d.Todo, d.Command = "No action is needed. Before you stop another node, wait for this one:", "skiff wait "+hostPort(m.Address)
+		d.Todo = "No action is needed. Before you stop another node, wait for this one:"
+		d.Command = "skiff wait " + hostPort(m.Address)
 	}
 	return d
 }
@@ -239,7 +251,7 @@ func (s *situation) diagnoseNotReady() diagnosis {
 	if m == nil {
 		return diagnosis{}
 	}
-	d := diagnosis{signWait, m.shortName() + " is not ready.", strings.TrimSpace(sentence(m.Stats.WaitingFor) + " " + s.toleranceText()), ""}
+	d := diagnosis{signWait, m.shortName() + " is not ready.", strings.TrimSpace(sentence(m.Stats.WaitingFor) + " " + s.toleranceText()), noCommand}
 	if s.tolerance() < s.spareVoters() {
 		d.Sign = signWarn
 	}
@@ -248,7 +260,8 @@ func (s *situation) diagnoseNotReady() diagnosis {
 
 // diagnoseHealthy applies to a cluster whose members are all healthy.
 func (s *situation) diagnoseHealthy() diagnosis {
-	total, leader := len(s.voters()), s.leader()
+	total := len(s.voters())
+	leader := s.leader()
 	switch total {
 	case 1:
 		return diagnosis{signWarn, "No fault tolerance: " + leader.shortName() + " is the only voter.", "It is healthy, but no node can take over. To survive a failure, add two voters:", "skiff join NEW_ADDRESS"}
@@ -259,7 +272,7 @@ func (s *situation) diagnoseHealthy() diagnosis {
 	if since := s.sinceSuffix(s.leaderSince); since != "" {
 		leads = leader.shortName() + " has been the leader" + since
 	}
-	d := diagnosis{signOK, fmt.Sprintf("Healthy: %d of %d voters are up, and %s.", total, total, leads), s.toleranceText(), ""}
+	d := diagnosis{signOK, fmt.Sprintf("Healthy: %d of %d voters are up, and %s.", total, total, leads), s.toleranceText(), noCommand}
 	if s.survivesZone() {
 		d.Todo += " It also survives the loss of any one zone."
 	}
@@ -288,10 +301,10 @@ func namesWithVerb(members []*member) string {
 
 // survivesZone reports whether the cluster keeps its quorum after the loss of any one zone.
 func (s *situation) survivesZone() bool {
-	zones := map[string]int{}
+	votersPerZone := map[string]int{}
 	for _, m := range s.voters() {
-		zones[zone(m)]++
-		if zone(m) == "" || zones[zone(m)] > s.spareVoters() {
+		votersPerZone[zone(m)]++
+		if zone(m) == "" || votersPerZone[zone(m)] > s.spareVoters() {
 			return false
 		}
 	}
@@ -330,9 +343,11 @@ func sentence(text string) string {
 // formatSize formats a number of bytes with a binary unit, such as "1.5 GiB".
 func formatSize(bytes int64) string {
 	for _, unit := range []string{"TiB", "GiB", "MiB", "KiB"} {
-		power := int64(1) << (10 * (strings.Index("KMGT", unit[:1]) + 1))
-		if bytes >= power {
-			return strconv.FormatFloat(float64(bytes*10/power)/10, 'g', 4, 64) + " " + unit
+		exponent := strings.Index("KMGT", unit[:1]) + 1
+		unitSize := int64(1) << (10 * exponent)
+		if bytes >= unitSize {
+			tenths := bytes * 10 / unitSize
+			return strconv.FormatFloat(float64(tenths)/10, 'g', 4, 64) + " " + unit
 		}
 	}
 	return "0 KiB"

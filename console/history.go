@@ -129,7 +129,9 @@ func (h *history) onLeader(leader string, term uint64, at time.Time) {
 	if term <= h.term {
 		return // stale or already recorded
 	}
-	h.term, h.leaderSince, h.termSeen = term, at, at
+	h.term = term
+	h.leaderSince = at
+	h.termSeen = at
 	h.addNote(at, signLead, leader, fmt.Sprintf("is the leader in term %d", term))
 }
 
@@ -142,13 +144,17 @@ func (h *history) trackLeader(s *situation) {
 		h.leaderlessSince = s.now
 	case leader == nil:
 	case h.term == 0: // the first leader seen; its election time is unknown
-		h.term, h.termSeen, h.leaderlessSince = leader.Stats.Term, s.now, time.Time{}
+		h.term = leader.Stats.Term
+		h.termSeen = s.now
+		h.leaderlessSince = time.Time{}
 	default:
 		h.onLeader(leader.Address, leader.Stats.Term, s.now)
 		h.leaderlessSince = time.Time{}
 	}
 	h.noteLeaderless(s.now)
-	s.leaderSince, s.leaderlessSince, s.tenure = h.leaderSince, h.leaderlessSince, s.now.Sub(h.termSeen)
+	s.leaderSince = h.leaderSince
+	s.leaderlessSince = h.leaderlessSince
+	s.tenure = s.now.Sub(h.termSeen)
 }
 
 // onUnreachable records that a member has been unreachable since at. The earliest report wins.
@@ -199,12 +205,17 @@ func (h *history) addSample(now time.Time, s skiff.Stats) {
 		h.leaderlessSince = time.Time{}
 	}
 	h.noteLeaderless(now)
-	peers, polled := h.peers.take(now)
-	l := loadOf(h.lastStats, s).plus(peers)
+	othersLoad, polled := h.peers.take(now)
+	total := loadOf(h.lastStats, s).plus(othersLoad)
 	ms := func(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 	h.samples = append(h.samples, sample{
-		At: now.Unix(), Commits: commitRate(h.lastStats, s), Local: !polled && len(s.Peers) > 1,
-		Writes: l.writes, Reads: l.reads, P50: ms(l.p50), P99: ms(l.p99),
+		At:      now.Unix(),
+		Commits: commitRate(h.lastStats, s),
+		Local:   !polled && len(s.Peers) > 1,
+		Writes:  total.writes,
+		Reads:   total.reads,
+		P50:     ms(total.p50),
+		P99:     ms(total.p99),
 	})
 	h.samples = h.samples[max(0, len(h.samples)-maxSamples):]
 	h.lastStats = s

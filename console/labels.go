@@ -34,7 +34,7 @@ func (s *situation) roleAndState(m *member) (role, state string) {
 		role = "read replica"
 	}
 	switch {
-	case m.transferProgress < 1:
+	case m.isReceivingSnapshot():
 		state = "receiving a snapshot"
 	case m.Stats.Damage != "":
 		state = "damaged"
@@ -56,21 +56,22 @@ func (s *situation) roleAndState(m *member) (role, state string) {
 
 // caption returns the caption of the cluster diagram.
 func (s *situation) caption() string {
-	all, need := len(s.voters()), s.majority()
+	voters := len(s.voters())
+	quorum := s.majority()
 	for _, m := range s.members {
-		if m.transferProgress < 1 {
+		if m.isReceivingSnapshot() {
 			return m.shortName() + " needs entries that the leader's log no longer has, so the leader sends it a snapshot."
 		}
 	}
 	switch {
-	case all == 0:
+	case voters == 0:
 		return ""
 	case s.leader() == nil:
-		return fmt.Sprintf("A candidate needs the votes of %d of %d voters. Writes wait until there is a leader.", need, all)
-	case all == 1:
+		return fmt.Sprintf("A candidate needs the votes of %d of %d voters. Writes wait until there is a leader.", quorum, voters)
+	case voters == 1:
 		return "A write is committed when the only voter has it on disk."
 	}
-	text := fmt.Sprintf("A write, in slow motion: the leader replicates it, and it is committed when %d of %d voters have it on disk.", need, all)
+	text := fmt.Sprintf("A write, in slow motion: the leader replicates it, and it is committed when %d of %d voters have it on disk.", quorum, voters)
 	if len(s.filter(func(m *member) bool { return m.Standby })) > 0 {
 		text += " A standby is promoted when a voter is lost."
 	}
@@ -79,7 +80,8 @@ func (s *situation) caption() string {
 
 // hint returns a suggestion for the next action in a playground.
 func (s *situation) hint() string {
-	down, leader := s.filter((*member).down), s.leader()
+	down := s.filter((*member).down)
+	leader := s.leader()
 	switch {
 	case s.spareVoters() < 0:
 		return "Without a quorum, no write can commit. Start a node."
@@ -104,7 +106,8 @@ func (s *situation) raftMetrics() [][2]string {
 	}
 	var term, commit uint64
 	for _, m := range running {
-		term, commit = max(term, m.Stats.Term), max(commit, m.Stats.CommitIndex)
+		term = max(term, m.Stats.Term)
+		commit = max(commit, m.Stats.CommitIndex)
 	}
 	if leader := s.leader(); leader != nil {
 		term = leader.Stats.Term // a partitioned candidate can have a higher one
@@ -127,7 +130,8 @@ func (s *situation) memberTable(loads map[string]load) [][]string {
 		if m.isRunning() {
 			row = append(row, m.cells(loads[m.Address])...)
 		}
-		rows = append(rows, append(row, make([]string, len(rows[0])-len(row))...))
+		emptyCells := make([]string, len(rows[0])-len(row))
+		rows = append(rows, append(row, emptyCells...))
 	}
 	return rows
 }

@@ -75,7 +75,8 @@ func (p *peerLoad) add(l load, previous, now time.Time) {
 func (p *peerLoad) take(now time.Time) (l load, known bool) {
 	if p.seconds > 0 {
 		p.average = load{p.sum.writes / p.seconds, p.sum.reads / p.seconds, p.sum.p50, p.sum.p99}
-		p.sum, p.seconds = load{}, 0
+		p.sum = load{}
+		p.seconds = 0
 	}
 	if now.Sub(p.polledAt) > maxPollGap {
 		return load{}, false

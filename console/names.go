@@ -13,7 +13,8 @@ var tcpAddress = regexp.MustCompile(`^/(?:ip4|ip6|dns|dns4|dns6)/([^/]+)/tcp/(\d
 // hostPort converts a canonical multiaddr to host:port, or to the path of a Unix socket.
 func hostPort(address string) string {
 	if m := tcpAddress.FindStringSubmatch(address); m != nil {
-		return net.JoinHostPort(m[1], m[2]) + m[3]
+		host, port, httpPath := m[1], m[2], m[3]
+		return net.JoinHostPort(host, port) + httpPath
 	}
 	return strings.TrimPrefix(address, "/unix")
 }
@@ -30,13 +31,15 @@ var shortForms = []*regexp.Regexp{
 // shorten splits each name into prefix, short name and suffix, by the first of shortForms that
 // gives unique short names.
 func shorten(names []string) [][3]string {
-	parts, shorts := make([][3]string, len(names)), make([]string, len(names))
+	parts := make([][3]string, len(names))
+	shorts := make([]string, len(names))
 	for _, form := range shortForms {
 		unique := map[string]bool{}
 		for i, name := range names {
 			if m := form.FindStringSubmatch(name); m != nil {
-				parts[i], shorts[i] = [3]string(m[1:]), m[2]
-				unique[m[2]] = true
+				parts[i] = [3]string(m[1:])
+				shorts[i] = m[2]
+				unique[shorts[i]] = true
 			}
 		}
 		if len(unique) == len(names) {
@@ -45,7 +48,8 @@ func shorten(names []string) [][3]string {
 	}
 	prefixLen, shorts := clipNames(shorts)
 	for i, p := range parts {
-		parts[i] = [3]string{p[0] + p[1][:prefixLen], shorts[i], p[2]}
+		prefix, unclipped, suffix := p[0], p[1], p[2]
+		parts[i] = [3]string{prefix + unclipped[:prefixLen], shorts[i], suffix}
 	}
 	return parts
 }
@@ -58,7 +62,8 @@ func clipNames(names []string) (prefixLen int, clipped []string) {
 		for _, name := range names {
 			clipped = append(clipped, clip(name[prefixLen:], 12))
 		}
-		if len(slices.Compact(slices.Sorted(slices.Values(clipped)))) == len(names) {
+		distinct := slices.Compact(slices.Sorted(slices.Values(clipped)))
+		if len(distinct) == len(names) {
 			return prefixLen, clipped
 		}
 	}

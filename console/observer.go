@@ -73,7 +73,8 @@ func (o *observer) update() {
 	loads := o.recordPoll(&s)
 	if o.pollAddons != nil && s.self.Ready && time.Since(o.addonsPolledAt) >= 10*time.Second {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-		o.addonLines, o.addonsPolledAt = o.pollAddons(ctx), time.Now()
+		o.addonLines = o.pollAddons(ctx)
+		o.addonsPolledAt = time.Now()
 		cancel()
 	}
 	o.latest = newView(&s, loads, o.history, o.addonLines)
@@ -87,7 +88,8 @@ func (o *observer) recordPoll(s *situation) map[string]load {
 	}
 	o.history.mu.Lock()
 	defer o.history.mu.Unlock()
-	loads, previous := map[string]load{}, o.members
+	loads := map[string]load{}
+	previous := o.members
 	o.members = map[string]*memberHistory{} // drops former members
 	for i := range s.members {
 		m := &s.members[i]
@@ -96,13 +98,15 @@ func (o *observer) recordPoll(s *situation) map[string]load {
 			past = &memberHistory{}
 		}
 		o.members[m.Address] = past
-		m.transferProgress = 1 // no transfer, unless findTransfers finds one
+		m.transferProgress = noTransfer // unless findTransfers finds one
 		if !m.isRunning() {
-			m.keys, past.latencies = past.keys, nil
+			m.keys = past.keys
+			past.latencies = nil
 			if m.LastContact >= 0 || past.stats != nil {
 				// The leader's last contact can be from an earlier term, and older than the
 				// member's last response to this node.
-				o.history.onUnreachable(m.Address, s.now.Add(-min(max(m.LastContact, 0), s.now.Sub(past.respondedAt))))
+				unreachableFor := min(max(m.LastContact, 0), s.now.Sub(past.respondedAt))
+				o.history.onUnreachable(m.Address, s.now.Add(-unreachableFor))
 			}
 			m.unreachableSince = o.history.unreachableSince[m.Address]
 			continue
@@ -113,11 +117,11 @@ func (o *observer) recordPoll(s *situation) map[string]load {
 		}
 		past.update(m, s.now)
 	}
-	var peers load
+	var othersLoad load
 	for _, m := range s.filter(func(m *member) bool { return !m.Self }) {
-		peers = peers.plus(loads[m.Address])
+		othersLoad = othersLoad.plus(loads[m.Address])
 	}
-	o.history.peers.add(peers, o.polledAt, s.now)
+	o.history.peers.add(othersLoad, o.polledAt, s.now)
 	o.polledAt = s.now
 	o.history.trackLeader(s)
 	s.findSlow()
@@ -146,12 +150,16 @@ func compareMembers(a, b member) int {
 
 // update records a member's response, and sets m.lagging, m.minLatency and m.slow.
 func (past *memberHistory) update(m *member, now time.Time) {
-	const maxLatencies, timeout = 5, 20 * time.Second
+	const maxLatencies = 5
+	const timeout = 20 * time.Second
 	if !m.isCatchingUp() || m.Lag < past.lag || now.Sub(past.respondedAt) > timeout {
-		past.lag, past.lagAt = m.Lag, now
+		past.lag = m.Lag
+		past.lagAt = now
 	}
-	past.respondedAt, m.lagging = now, now.Sub(past.lagAt) > timeout
-	past.stats, past.keys = m.Stats, m.keys
+	past.respondedAt = now
+	m.lagging = now.Sub(past.lagAt) > timeout
+	past.stats = m.Stats
+	past.keys = m.keys
 	past.latencies = append(past.latencies, m.Latency)
 	past.latencies = past.latencies[max(0, len(past.latencies)-maxLatencies):]
 	m.minLatency = slices.Min(past.latencies)
@@ -162,18 +170,20 @@ func (past *memberHistory) update(m *member, now time.Time) {
 // their region. Other regions have other network latencies, so a member that is alone in a remote
 // region is never slow.
 func (s *situation) findSlow() {
-	const minSlowLatency, slowFactor = 50 * time.Millisecond, 5
+	const minSlowLatency = 50 * time.Millisecond
+	const slowFactor = 5
 	for _, m := range s.filter(func(m *member) bool { return m.slow }) {
 		others := s.filter(func(other *member) bool {
 			return other != m && other.isRunning() && !other.Self && other.Region == m.Region
 		})
 		hasBaseline := len(others) > 0 || m.Region == s.self.Region // there is a baseline for its latency
-		m.slow = hasBaseline && m.minLatency > minSlowLatency && !slices.ContainsFunc(others, func(other *member) bool { return m.minLatency < slowFactor*other.minLatency })
+		comparablySlow := func(other *member) bool { return m.minLatency < slowFactor*other.minLatency }
+		m.slow = hasBaseline && m.minLatency > minSlowLatency && !slices.ContainsFunc(others, comparablySlow)
 	}
 }
 
 // findTransfers sets transferProgress for the members that are receiving a snapshot. Either end can
-// report a transfer. The progress stays below 1, which means no transfer.
+// report a transfer. The progress stays below 1, which is noTransfer.
 func (s *situation) findTransfers() {
 	for _, from := range s.filter((*member).isRunning) {
 		for _, t := range from.Stats.SnapshotTransfers {
@@ -191,7 +201,8 @@ func (s *situation) findTransfers() {
 // findPartitions finds partial partitions: members that the leader can reach but this node cannot,
 // or the reverse.
 func (s *situation) findPartitions() {
-	const partitionAfter, recentContact = 5 * time.Second, 3 * time.Second
+	const partitionAfter = 5 * time.Second
+	const recentContact = 3 * time.Second
 	leader := s.leader()
 	for _, m := range s.filter(func(m *member) bool { return m != leader }) {
 		switch {

@@ -36,7 +36,8 @@ type Playground interface {
 // that could come from DNS rebinding.
 func Play(p Playground) http.Handler {
 	o := newObserver(func(ctx context.Context) situation { return pollPlayground(ctx, p) })
-	page, origins := pageHandler(o), http.NewCrossOriginProtection()
+	page := pageHandler(o)
+	origins := http.NewCrossOriginProtection()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !httputil.TrustedHost(r, nil) {
 			http.Error(w, "this host name is refused to prevent DNS rebinding: use an IP address or localhost", http.StatusForbidden)
@@ -78,7 +79,8 @@ func performAction(ctx context.Context, p Playground, r *http.Request) error {
 	case action == "start" && exists(node, err):
 		return p.Start(ctx, node)
 	case action == "cut" && exists(node, err) && exists(other, otherErr) && node < other:
-		p.Cut(node, other, !slices.Contains(p.Cuts(), [2]int{node, other}))
+		wasCut := slices.Contains(p.Cuts(), [2]int{node, other})
+		p.Cut(node, other, !wasCut)
 		return nil
 	}
 	return errors.New("unknown action or node")
@@ -110,9 +112,13 @@ func pollPlayground(ctx context.Context, p Playground) situation {
 	nonvoters := map[string]bool{}
 	for i, n := range p.Nodes() {
 		m := member{name: [3]string{"", fmt.Sprintf("node %d", i+1), ""}}
-		m.Address, m.LastContact = n.Address(), -1
+		m.Address = n.Address()
+		m.LastContact = -1
 		if stats := n.Stats(); isRunningState(stats.State) {
-			m.Stats, m.Role, m.Version, m.Connected = &stats, stats.State, stats.Version, true
+			m.Stats = &stats
+			m.Role = stats.State
+			m.Version = stats.Version
+			m.Connected = true
 			m.keys = newestKeys(ctx, n)
 			for _, peer := range stats.Peers {
 				nonvoters[peer.Address] = !peer.Voter
@@ -158,7 +164,11 @@ func newestKeys(ctx context.Context, n *skiff.Node) (l keyList) {
 		version uint64
 	}
 	var entries []entry
-	text := func(b []byte) string { return clip(strings.ToValidUTF8(string(b[:min(len(b), 200)]), "�"), 18) }
+	const maxBytes = 200
+	const runesPerEnd = 18
+	displayText := func(b []byte) string {
+		return clip(strings.ToValidUTF8(string(b[:min(len(b), maxBytes)]), "�"), runesPerEnd)
+	}
 	db := n.DB().WithConsistency(skiff.StaleReads).WithContext(ctx)
 	keys := db.NewKeyIterator(nil, nil)
 	defer keys.Release()
@@ -168,7 +178,7 @@ func newestKeys(ctx context.Context, n *skiff.Node) (l keyList) {
 			break
 		}
 		if value, version, err := db.GetVersioned(ctx, keys.Key()); err == nil { // it may just have been deleted
-			entries = append(entries, entry{[2]string{text(keys.Key()), text(value)}, version})
+			entries = append(entries, entry{[2]string{displayText(keys.Key()), displayText(value)}, version})
 		}
 	}
 	slices.SortStableFunc(entries, func(a, b entry) int { return cmp.Compare(b.version, a.version) })

@@ -34,7 +34,7 @@ type member struct {
 	lagging          bool          // it is far behind, and is not catching up
 	partitioned      bool          // it is running, but the leader cannot reach it
 	cutOffFromHere   bool          // the page's node cannot reach it, but it is the leader or responds to the leader
-	transferProgress float64       // progress of its snapshot transfer; 1 if there is no transfer
+	transferProgress float64       // progress of its snapshot transfer, from 0 to 0.99, or noTransfer
 	keys             keyList       // set only in a playground
 }
 
@@ -56,13 +56,13 @@ func shortNames(members []*member) []string {
 }
 
 // filter returns the members for which a condition holds.
-func (s *situation) filter(condition func(*member) bool) (some []*member) {
+func (s *situation) filter(condition func(*member) bool) (matches []*member) {
 	for i := range s.members {
 		if condition(&s.members[i]) {
-			some = append(some, &s.members[i])
+			matches = append(matches, &s.members[i])
 		}
 	}
-	return some
+	return matches
 }
 
 // first returns the first member for which a condition holds, or nil.
@@ -113,7 +113,8 @@ func (s *situation) tolerance() int {
 		up = min(up, leader.Stats.ReachedVoters)
 	}
 	// The cluster is read-only if its quorum depends on a full disk.
-	return up - len(s.filter(func(m *member) bool { return m.Voter && m.diskFull() })) - s.majority()
+	fullDisks := len(s.filter(func(m *member) bool { return m.Voter && m.diskFull() }))
+	return up - fullDisks - s.majority()
 }
 
 // downFor returns a lower bound for how long the leader has been unable to reach a member.
@@ -133,9 +134,14 @@ const behindThreshold = 1000
 
 // failsToKeepUp reports whether a member replicates writes more slowly than they arrive, as with a
 // slow disk. A member that is receiving a snapshot does not count.
-func (m *member) failsToKeepUp() bool { return m.lagging && m.transferProgress == 1 }
+func (m *member) failsToKeepUp() bool { return m.lagging && m.transferProgress == noTransfer }
+
+// noTransfer is the transferProgress of a member that is not receiving a snapshot.
+const noTransfer = 1
+
+func (m *member) isReceivingSnapshot() bool { return m.transferProgress < noTransfer }
 
 // isCatchingUp reports whether a running member is receiving a snapshot, or is far behind.
 func (m *member) isCatchingUp() bool {
-	return m.isRunning() && (m.transferProgress < 1 || m.Lag > behindThreshold)
+	return m.isRunning() && (m.isReceivingSnapshot() || m.Lag > behindThreshold)
 }

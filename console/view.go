@@ -60,9 +60,19 @@ func newView(s *situation, loads map[string]load, h *history, addonLines [][2]st
 	leader := s.leader()
 	_, offset := s.now.Zone()
 	v := &view{
-		diagnosis: s.diagnose(), Now: s.now.Unix(), Offset: offset, Caption: s.caption(), Leader: s.indexOf(leader),
-		Voters: len(s.voters()), Majority: s.majority(), Cuts: s.cuts, Playground: s.playground,
-		Figures: s.raftMetrics(), Table: s.memberTable(loads), Disk: s.disk(), Also: addonLines,
+		diagnosis:  s.diagnose(),
+		Now:        s.now.Unix(),
+		Offset:     offset,
+		Caption:    s.caption(),
+		Leader:     s.indexOf(leader),
+		Voters:     len(s.voters()),
+		Majority:   s.majority(),
+		Cuts:       s.cuts,
+		Playground: s.playground,
+		Figures:    s.raftMetrics(),
+		Table:      s.memberTable(loads),
+		Disk:       s.disk(),
+		Also:       addonLines,
 	}
 	v.Seen = "demo on this machine"
 	if !s.playground {
@@ -71,7 +81,8 @@ func newView(s *situation, loads map[string]load, h *history, addonLines [][2]st
 		v.Hint = s.hint()
 	}
 	if leader != nil {
-		v.Term, v.Written = leader.Stats.Term, leader.Stats.CommitIndex
+		v.Term = leader.Stats.Term
+		v.Written = leader.Stats.CommitIndex
 	}
 	displayNames := map[string]string{}
 	for i := range s.members {
@@ -92,14 +103,24 @@ func newView(s *situation, loads map[string]load, h *history, addonLines [][2]st
 
 func (s *situation) memberView(m *member) memberView {
 	role, state := s.roleAndState(m)
-	full := m.transferProgress
-	if m.isRunning() && m.transferProgress == 1 && m.Lag > behindThreshold {
-		full = max(0.1, 1-math.Log10(float64(m.Lag))/6) // logarithmic: half full at a lag of 1,000
+	fillLevel := m.transferProgress
+	if m.isRunning() && m.transferProgress == noTransfer && m.Lag > behindThreshold {
+		fillLevel = max(0.1, 1-math.Log10(float64(m.Lag))/6) // logarithmic: half full at a lag of 1,000
 	}
 	return memberView{
-		Name: m.name, Title: hostPort(m.Address), Role: role, State: state, Zone: zone(m), Votes: m.Voter, Runs: m.isRunning() || m.cutOffFromHere,
-		Reached: !m.down() && !m.partitioned, Slow: m.slow || m.failsToKeepUp(), Full: full, Transfer: m.transferProgress < 1,
-		Keys: m.keys.newest, KeysNote: m.keys.note(),
+		Name:     m.name,
+		Title:    hostPort(m.Address),
+		Role:     role,
+		State:    state,
+		Zone:     zone(m),
+		Votes:    m.Voter,
+		Runs:     m.isRunning() || m.cutOffFromHere,
+		Reached:  !m.down() && !m.partitioned,
+		Slow:     m.slow || m.failsToKeepUp(),
+		Full:     fillLevel,
+		Transfer: m.isReceivingSnapshot(),
+		Keys:     m.keys.newest,
+		KeysNote: m.keys.note(),
 	}
 }
 
@@ -115,14 +136,14 @@ func (s *situation) disk() *diskView {
 	if len(s.members) > 1 {
 		d.Head = "Fullest disk: " + fullest.shortName()
 	}
-	if all := float64(stats.DiskSize); all > 0 {
+	if diskSize := float64(stats.DiskSize); diskSize > 0 {
 		used := max(stats.DiskSize-stats.DiskFree, 0)
 		// Sparse and compressed files take less than their size.
 		state := min(stats.StateSize, used)
 		log := min(stats.LogSize, used-state)
 		other := used - state - log
-		d.Parts = []float64{float64(log) / all, float64(state) / all, float64(other) / all}
-		d.Text = fmt.Sprintf("%.0f%% of %s used: %s, other files %s", math.Ceil(100*float64(used)/all), formatSize(stats.DiskSize), d.Text, formatSize(other))
+		d.Parts = []float64{float64(log) / diskSize, float64(state) / diskSize, float64(other) / diskSize}
+		d.Text = fmt.Sprintf("%.0f%% of %s used: %s, other files %s", math.Ceil(100*float64(used)/diskSize), formatSize(stats.DiskSize), d.Text, formatSize(other))
 	}
 	d.Text += "; " + formatSize(stats.DiskFree) + " free"
 	return d

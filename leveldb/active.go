@@ -72,7 +72,8 @@ func (m *member) open(ctx context.Context, o *opt.Options) (backend, error) {
 // openExclusive waits for the lock, so that no other machine has the database open. holder is the
 // lock's current holder, if any.
 func (m *member) openExclusive(ctx context.Context, locks *skiff.DB, holder string) (backend, error) {
-	logWait, self := m.waitLogger(), address.Short(m.replica.address)
+	logWait := m.waitLogger()
+	self := address.Short(m.replica.address)
 	if holder != "" {
 		logWait(holder + " has its lock") // may be an earlier process on this machine
 	}
@@ -81,17 +82,17 @@ func (m *member) openExclusive(ctx context.Context, locks *skiff.DB, holder stri
 	if err := lock.RemoveWaiters(ctx, locks, lockName, []byte(self)); err != nil {
 		m.log().Warn("could not remove this machine's old entries from the lock's queue; the next failover may take 20 s", "reason", err)
 	}
-	waiting, stop := context.WithCancel(ctx)
+	logCtx, stopLogging := context.WithCancel(ctx)
 	var logging sync.WaitGroup
 	logging.Go(func() {
-		for holders, err := range lock.Holders(waiting, locks, lockName) {
+		for holders, err := range lock.Holders(logCtx, locks, lockName) {
 			if err == nil && len(holders) > 0 && string(holders[0].Value) != self {
 				logWait(string(holders[0].Value) + " has its lock")
 			}
 		}
 	})
 	held, err := lock.Take(ctx, locks, lockName, lock.Options{TTL: lockTTL, Value: []byte(self)})
-	stop()
+	stopLogging()
 	logging.Wait()
 	if err != nil {
 		return nil, err

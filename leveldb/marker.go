@@ -117,9 +117,11 @@ func putMarker(path string, mark marker) error {
 		return err
 	}
 	_ = os.Remove(path) // succeeds only for an empty directory
-	markerPath, replace := freeName(path+".before-skiff"), os.Rename
+	markerPath := freeName(path + ".before-skiff")
+	replace := os.Rename
 	if isDir(path) {
-		mark.Before, replace = markerPath, exchange
+		mark.Before = markerPath
+		replace = exchange
 	}
 	if err := datadir.WriteFileAtomic(markerPath, mark.text()); err != nil {
 		return err

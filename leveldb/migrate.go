@@ -101,7 +101,10 @@ func (state *migrationState) nextStep(self string, initial []string) step {
 
 // unreported returns the initial members that have not reported yet.
 func (state *migrationState) unreported(initial []string) []string {
-	return slices.DeleteFunc(slices.Clone(initial), func(machine string) bool { _, reported := state.machines[machine]; return reported })
+	return slices.DeleteFunc(slices.Clone(initial), func(machine string) bool {
+		_, reported := state.machines[machine]
+		return reported
+	})
 }
 
 // withData returns the machines that have data, sorted.
@@ -174,10 +177,11 @@ func (m *member) ensureMigrated(ctx context.Context, o *opt.Options) error {
 	if err := checkReplaceable(m.path); err != nil {
 		return err
 	}
-	if err := m.migrate(ctx, localDB, o.GetErrorIfMissing() || o.GetReadOnly()); err != nil {
+	mustExist := o.GetErrorIfMissing() || o.GetReadOnly()
+	if err := m.migrate(ctx, localDB, mustExist); err != nil {
 		return err
 	}
-	if now, err := inspect(ctx, m.path); err != nil || now != localDB {
+	if current, err := inspect(ctx, m.path); err != nil || current != localDB {
 		return cmp.Or(err, fmt.Errorf("a program has written to %s since this one has started: stop it, and start this one again", m.path))
 	}
 	if report, err = m.loadReport(); err == nil && report.Path != m.path { // a machine that joined later has not reported yet
@@ -240,8 +244,8 @@ func (m *member) migrate(ctx context.Context, localDB importleveldb.Inspection, 
 	reported := false
 	var conflictErr error // while several machines have data
 	var conflictSince time.Time
-	for c, err := range m.metadata().Watch(ctx, nil, skiff.WithResync(), skiff.ProgressEvery(time.Second)) {
-		if conflictErr != nil && err == nil && len(c.Changes) == 0 {
+	for commit, err := range m.metadata().Watch(ctx, nil, skiff.WithResync(), skiff.ProgressEvery(time.Second)) {
+		if conflictErr != nil && err == nil && len(commit.Changes) == 0 {
 			if time.Since(conflictSince) > conflictGracePeriod {
 				return conflictErr
 			}
@@ -260,7 +264,8 @@ func (m *member) migrate(ctx context.Context, localDB importleveldb.Inspection, 
 		}
 		switch state.nextStep(m.replica.address, initial) {
 		case stepConflict:
-			conflictErr, conflictSince = state.conflictError(), time.Now()
+			conflictErr = state.conflictError()
+			conflictSince = time.Now()
 			continue
 		case stepUse:
 			return m.checkLocalData(localDB, state.origin)
@@ -324,9 +329,9 @@ func (m *member) readMigrationState(err error) (*migrationState, error) {
 	}
 	defer s.Release()
 	state := &migrationState{machines: map[string]machineReport{}}
-	users := s.NewIterator(nil, nil)
-	state.hasUserKeys = users.First()
-	users.Release()
+	userKeys := s.NewIterator(nil, nil)
+	state.hasUserKeys = userKeys.First()
+	userKeys.Release()
 	it := s.Extension(extension).NewIterator(nil, nil)
 	defer it.Release()
 	for it.Next() {
@@ -339,7 +344,7 @@ func (m *member) readMigrationState(err error) (*migrationState, error) {
 			err = errors.Join(err, json.Unmarshal(it.Value(), &state.origin))
 		}
 	}
-	return state, errors.Join(err, users.Error(), it.Error())
+	return state, errors.Join(err, userKeys.Error(), it.Error())
 }
 
 // loadReport returns this machine's stored report, or the zero value.
@@ -377,7 +382,8 @@ func (m *member) setOrigin(ctx context.Context, state *migrationState, o origin)
 		unchanged = skiff.IfValue([]byte(originKey), state.encodedOrigin)
 	}
 	if _, err = m.metadata().WriteIf(ctx, &b, unchanged); err == nil {
-		state.origin, state.encodedOrigin = &o, text
+		state.origin = &o
+		state.encodedOrigin = text
 	}
 	return err
 }

@@ -187,7 +187,11 @@ func newReplica(addr string, o skiff.Options, local []string) (*replica, error) 
 	}
 	// Validate the remaining options now, before the first database is opened. The listener's
 	// options are validated when it opens.
-	o.Listen, o.TLS, o.Transport, o.MaxClients, o.ClientMemory = nil, nil, nil, 0, 0
+	o.Listen = nil
+	o.TLS = nil
+	o.Transport = nil
+	o.MaxClients = 0
+	o.ClientMemory = 0
 	_, err = skiff.New(address.WithGroup(addr, "check"), o)
 	return r, err
 }

@@ -69,8 +69,9 @@ func (c *linkCollector) Collect(ch chan<- prometheus.Metric) {
 				sendGauge(ch, c.delay, p.Delay(progress).Seconds(), p.Name, direction)
 			}
 		}
-		sendGauge(ch, c.behind, float64(p.Status.A.Latest-min(p.Status.A.Version, p.Status.A.Latest)), p.Name)
-		sendGauge(ch, c.deletions, float64(p.Status.A.Deletions), p.Name)
+		sent := p.Status.A
+		sendGauge(ch, c.behind, float64(sent.Latest-min(sent.Version, sent.Latest)), p.Name)
+		sendGauge(ch, c.deletions, float64(sent.Deletions), p.Name)
 		sendGauge(ch, c.conflicts, float64(p.Status.Conflicts), p.Name)
 		sendGauge(ch, c.refused, float64(p.Status.Refused), p.Name)
 		sendGauge(ch, c.clocks, p.Status.Clocks.Seconds(), p.Name)

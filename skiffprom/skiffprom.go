@@ -99,18 +99,18 @@ type collector struct {
 
 // descriptions holds the descriptors of a node's metrics. all lists them for Describe.
 type descriptions struct {
-	build, state, ready, uptime, term, level, members *prometheus.Desc
-	placed, degraded                                  *prometheus.Desc
-	last, commit, applied, snapshot                   *prometheus.Desc
-	logSize, stateSize, diskFree, reserve, damaged    *prometheus.Desc
-	writes, reads, writeTime, readTime                *prometheus.Desc
-	logDropped                                        *prometheus.Desc
-	writeHistogram, readHistogram, syncHistogram      *prometheus.Desc
-	reached, peer, certificateExpiry                  *prometheus.Desc
-	watches, views, oldestView                        *prometheus.Desc
-	connections, transferred, transferSize            *prometheus.Desc
-	clients, clientsRefused, clientsDenied            *prometheus.Desc
-	clientMemory                                      *prometheus.Desc
+	build, state, ready, uptime, term, featureLevel, members *prometheus.Desc
+	placementChanges, placementDegraded                      *prometheus.Desc
+	lastIndex, commitIndex, appliedIndex, snapshotIndex      *prometheus.Desc
+	logSize, stateSize, diskFree, diskReserve, damaged       *prometheus.Desc
+	writes, reads, writeTime, readTime                       *prometheus.Desc
+	logDropped                                               *prometheus.Desc
+	writeHistogram, readHistogram, syncHistogram             *prometheus.Desc
+	reachedVoters, peerInfo, certificateExpiry               *prometheus.Desc
+	watches, views, oldestView                               *prometheus.Desc
+	connections, transferred, transferSize                   *prometheus.Desc
+	clients, clientsRefused, clientsDenied                   *prometheus.Desc
+	clientMemory                                             *prometheus.Desc
 
 	all []*prometheus.Desc
 }
@@ -127,21 +127,21 @@ func newDescriptions(node string) *descriptions {
 	d.ready = describe("ready", "1 if the cluster can be used from this node, otherwise 0.")
 	d.uptime = describe("uptime_seconds", "Time since the node was started.")
 	d.term = describe("term", "Raft's current term.")
-	d.level = describe("feature_level", "The cluster's feature level.")
+	d.featureLevel = describe("feature_level", "The cluster's feature level.")
 	d.members = describe("members", "Members of the cluster.", "voter")
-	d.peer = describe("peer_info", "A member that this node knows; the value is 1.", "peer", "voter")
-	d.reached = describe("reached_voters", "Voters in recent contact with this leader, including the leader.")
-	d.placed = describe("placement_changes_total", "Changes that this node has made by the placement policy.")
-	d.degraded = describe("placement_degraded", "1 if the placement policy is not fulfilled, otherwise 0.")
-	d.last = describe("log_last_index", "Index of the last entry in the log.")
-	d.commit = describe("log_commit_index", "Index of the last entry known to be at a majority.")
-	d.applied = describe("applied_index", "Index of the last entry in the state.")
-	d.snapshot = describe("snapshot_index", "Index of the last entry covered by a snapshot.")
+	d.peerInfo = describe("peer_info", "A member that this node knows; the value is 1.", "peer", "voter")
+	d.reachedVoters = describe("reached_voters", "Voters in recent contact with this leader, including the leader.")
+	d.placementChanges = describe("placement_changes_total", "Changes that this node has made by the placement policy.")
+	d.placementDegraded = describe("placement_degraded", "1 if the placement policy is not fulfilled, otherwise 0.")
+	d.lastIndex = describe("log_last_index", "Index of the last entry in the log.")
+	d.commitIndex = describe("log_commit_index", "Index of the last entry known to be at a majority.")
+	d.appliedIndex = describe("applied_index", "Index of the last entry in the state.")
+	d.snapshotIndex = describe("snapshot_index", "Index of the last entry covered by a snapshot.")
 	d.logSize = describe("log_size_bytes", "Size of the files of the log.")
 	d.stateSize = describe("state_size_bytes", "Size of the tables of the state.")
 	d.damaged = describe("state_damaged", "1 if the node has found corruption in its state, and has not been repaired yet.")
 	d.diskFree = describe("disk_free_bytes", "Free space on the disk of the data directory.")
-	d.reserve = describe("disk_reserve_bytes", "Free space below which the disk counts as full.")
+	d.diskReserve = describe("disk_reserve_bytes", "Free space below which the disk counts as full.")
 	d.certificateExpiry = describe("certificate_expiry_timestamp_seconds", "Unix time at which the node's TLS certificate or its CA expires.")
 	d.writes = describe("writes_total", "Writes by local callers and by clients of this node.", "outcome")
 	d.reads = describe("reads_total", "Reads by local callers and by clients of this node.", "consistency", "outcome")
@@ -229,7 +229,7 @@ func (c *collector) collectCounts(ch chan<- prometheus.Metric, s skiff.Stats) {
 	counter(c.writes, s.Writes.NotApplied, "not_applied")
 	counter(c.writes, s.Writes.Unknown, "unknown")
 	counter(c.logDropped, s.LogDropped)
-	counter(c.placed, s.Placed)
+	counter(c.placementChanges, s.Placed)
 	for consistency, counts := range map[skiff.Consistency]skiff.ReadCounts{
 		skiff.LinearizableReads: s.Reads.Linearizable, skiff.LeaseReads: s.Reads.Lease, skiff.StaleReads: s.Reads.Stale,
 	} {
@@ -267,25 +267,25 @@ func quantileSeconds(d time.Duration) float64 {
 // views, connections and snapshot transfers.
 func (c *collector) collectData(ch chan<- prometheus.Metric, s skiff.Stats) {
 	sendGauge(ch, c.term, float64(s.Term))
-	sendGauge(ch, c.level, float64(s.FeatureLevel))
+	sendGauge(ch, c.featureLevel, float64(s.FeatureLevel))
 	members := map[bool]int{}
 	for _, m := range s.Peers {
 		members[m.Voter]++
-		sendGauge(ch, c.peer, 1, m.Address, strconv.FormatBool(m.Voter))
+		sendGauge(ch, c.peerInfo, 1, m.Address, strconv.FormatBool(m.Voter))
 	}
 	for _, voter := range []bool{true, false} {
 		sendGauge(ch, c.members, float64(members[voter]), strconv.FormatBool(voter))
 	}
 	if s.State == skiff.StateLeader {
-		sendGauge(ch, c.reached, float64(s.ReachedVoters))
+		sendGauge(ch, c.reachedVoters, float64(s.ReachedVoters))
 	}
 	if s.Placement != nil {
-		sendGauge(ch, c.degraded, boolValue(s.Placement.Degraded != ""))
+		sendGauge(ch, c.placementDegraded, boolValue(s.Placement.Degraded != ""))
 	}
-	sendGauge(ch, c.last, float64(s.LastIndex))
-	sendGauge(ch, c.commit, float64(s.CommitIndex))
-	sendGauge(ch, c.applied, float64(s.AppliedIndex))
-	sendGauge(ch, c.snapshot, float64(s.SnapshotIndex))
+	sendGauge(ch, c.lastIndex, float64(s.LastIndex))
+	sendGauge(ch, c.commitIndex, float64(s.CommitIndex))
+	sendGauge(ch, c.appliedIndex, float64(s.AppliedIndex))
+	sendGauge(ch, c.snapshotIndex, float64(s.SnapshotIndex))
 	sendGauge(ch, c.logSize, float64(s.LogSize))
 	sendGauge(ch, c.stateSize, float64(s.StateSize))
 	for holder, views := range map[string]skiff.OpenViews{"process": s.Views.Process, "client": s.Views.Clients} {
@@ -307,7 +307,7 @@ func (c *collector) collectResources(ch chan<- prometheus.Metric, s skiff.Stats)
 	// the second case, or its alert would resolve.
 	if s.DiskFree > 0 || runtime.GOOS == "linux" && s.LogStore != "memory" {
 		sendGauge(ch, c.diskFree, float64(s.DiskFree))
-		sendGauge(ch, c.reserve, float64(s.DiskReserve))
+		sendGauge(ch, c.diskReserve, float64(s.DiskReserve))
 	}
 	if !s.CertificateExpiry.IsZero() {
 		sendGauge(ch, c.certificateExpiry, float64(s.CertificateExpiry.Unix()))

@@ -253,7 +253,8 @@ func (c *Cluster) running() []int {
 // Leader returns the running node that most of the running nodes consider the leader, or -1 if
 // there is none. It may already have been replaced.
 func (c *Cluster) Leader() int {
-	running, votes := c.running(), map[string]int{}
+	running := c.running()
+	votes := map[string]int{}
 	for _, i := range running {
 		votes[c.Node(i).Leader()]++
 	}
@@ -289,7 +290,8 @@ func (c *Cluster) WaitLeader() int {
 func (c *Cluster) leaderOfAnyReadyNode(ctx context.Context) (leader string) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	leaders, asked := make(chan string), 0
+	leaders := make(chan string)
+	asked := 0
 	for _, i := range c.running() {
 		n := c.Node(i)
 		asked++
@@ -314,7 +316,8 @@ func (c *Cluster) leaderOfAnyReadyNode(ctx context.Context) (leader string) {
 // node had lost its disk, Settle also waits until it is a voter again.
 func (c *Cluster) Settle(i int) {
 	c.t.Helper()
-	m, n := c.members.get(i), c.Node(i)
+	m := c.members.get(i)
+	n := c.Node(i)
 	if n == nil {
 		c.t.Fatalf("cannot settle node %d: it is down", i)
 	}

@@ -48,7 +48,11 @@ func (m *machines) useSharedNetwork(i int, o *skiff.Options) (err error) {
 		m.sharedNetworks[i] = network
 	}
 	o.Network = m.sharedNetworks[i]
-	o.Listen, o.TLS, o.Transport, o.MaxClients, o.ClientMemory = nil, nil, nil, 0, 0
+	o.Listen = nil
+	o.TLS = nil
+	o.Transport = nil
+	o.MaxClients = 0
+	o.ClientMemory = 0
 	return nil
 }
 

@@ -53,7 +53,8 @@ func (c *Cluster) Partition(groups ...[]int) {
 	for _, i := range c.Members() {
 		hosts = append(hosts, machineAddress(i))
 	}
-	groupHosts, seen := make([][]string, len(groups)), map[int]bool{}
+	groupHosts := make([][]string, len(groups))
+	seen := map[int]bool{}
 	for g, nodes := range groups {
 		for _, i := range nodes {
 			if seen[i] {

@@ -35,7 +35,8 @@ func (c *Cluster) tryStart(i int, o skiff.Options) error {
 	}
 	ctx, cancel := operationContext()
 	defer cancel()
-	ctx = clock.With(disk.With(ctx, m.disk), func() int64 { return clock.Wall() + m.clockOffset.Load() })
+	nodeClock := func() int64 { return clock.Wall() + m.clockOffset.Load() }
+	ctx = clock.With(disk.With(ctx, m.disk), nodeClock)
 	c.leaks.run(func() { err = n.Start(ctx) })
 	if err == nil {
 		m.instance.Store(&instance{n, n.DB()})
@@ -62,7 +63,8 @@ func (c *Cluster) options(i int) skiff.Options {
 	}
 	m.nonvoter = o.Nonvoter
 	o.Nonvoter = o.Nonvoter && !o.AwaitJoin // with AwaitJoin, Add passes AsNonvoter instead
-	o.Dir, o.InMemory = fmt.Sprintf("the disk of node %d", i), false
+	o.Dir = fmt.Sprintf("the disk of node %d", i)
+	o.InMemory = false
 	o.Transport = c.Transport(c.Address(i))
 	return o
 }
@@ -230,7 +232,8 @@ func (c *Cluster) stoppedMember(i int) *member {
 func (c *Cluster) CopyDisk(i int) {
 	c.t.Helper()
 	m := c.mustMember(i)
-	m.diskCopy, m.hasDiskCopy = m.disk.Copy(), true
+	m.diskCopy = m.disk.Copy()
+	m.hasDiskCopy = true
 }
 
 // PutBackDisk rolls back the disk of a node that is down or has stopped itself, to the last copy

@@ -27,6 +27,7 @@ func (c *Cluster) InZone(zone string) []int {
 	return slices.DeleteFunc(c.Members(), func(i int) bool {
 		o := c.options(i)
 		location := strings.TrimPrefix(o.Region+"/"+o.Zone, "/")
-		return location != zone && (!strings.HasSuffix(zone, "/") || !strings.HasPrefix(location, zone))
+		inRegion := strings.HasSuffix(zone, "/") && strings.HasPrefix(location, zone)
+		return location != zone && !inRegion
 	})
 }

@@ -64,8 +64,10 @@ func (b *bodyReader) read(gzipped bool) ([]byte, error) {
 	if err != nil {
 		return nil, bodyError(err, limit)
 	}
-	b.earlierBytes, b.laterBytes = cap(compressed), 0
-	return b.readAll(decompressed, -1, limit)
+	b.earlierBytes = cap(compressed)
+	b.laterBytes = 0
+	const unknownLength = -1
+	return b.readAll(decompressed, unknownLength, limit)
 }
 
 // receive reads the body from the client, up to limit bytes.
@@ -102,7 +104,8 @@ func (b *bodyReader) readAll(from io.ReadCloser, announced, limit int) (content 
 			return nil, err
 		}
 		larger := make([]byte, size)
-		n, err := fill(in, larger[copy(larger, content):])
+		copied := copy(larger, content)
+		n, err := fill(in, larger[copied:])
 		content = larger[:len(content)+n]
 		if err == nil && len(content) == limit {
 			_, err = fill(in, make([]byte, 1)) // at the limit, so this returns EOF or an error
@@ -132,7 +135,8 @@ func (b *bodyReader) allocate(size, claim int) error {
 	}
 	// The client is not to blame for this wait, and over HTTP/2 deadlines also fire between reads.
 	control := http.NewResponseController(b.w)
-	_, _ = control.SetReadDeadline(time.Time{}), control.SetWriteDeadline(time.Time{}) // not all writers support deadlines
+	_ = control.SetReadDeadline(time.Time{}) // not all writers support deadlines
+	_ = control.SetWriteDeadline(time.Time{})
 	var timeout, stalled <-chan time.Time
 	if !admitted {
 		timeout = time.After(b.s.options.Timeout)
@@ -149,7 +153,8 @@ func (b *bodyReader) allocate(size, claim int) error {
 		case <-b.Context().Done():
 			return errNoBodyMemory
 		case <-stalled:
-			if b.s.windows.add(b.RemoteAddr, 0) > 1 { // other bodies share this connection's window
+			bodiesOnConn := b.s.windows.add(b.RemoteAddr, 0) // adding 0 only reads the count
+			if bodiesOnConn > 1 {                            // other bodies share this connection's window
 				return errStallsOthers
 			}
 		}

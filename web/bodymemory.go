@@ -58,7 +58,8 @@ func (a *allocation) grow(size, claim int64) (granted <-chan struct{}, admitted 
 	}
 	claim = min(claim, m.size)
 	a.admitted = a.admitted && claim <= a.claim
-	a.want, a.claim = min(size, claim), claim
+	a.want = min(size, claim)
+	a.claim = claim
 	if a.tryGrant(len(m.queue) > 0) {
 		return nil, true
 	}
@@ -77,7 +78,9 @@ func (a *allocation) tryGrant(othersWaiting bool) bool {
 	}
 	m.free -= a.want - a.held
 	m.reserve += a.reserved
-	a.held, a.reserved, a.admitted = a.want, 0, true
+	a.held = a.want
+	a.reserved = 0
+	a.admitted = true
 	return true
 }
 
@@ -89,13 +92,13 @@ func (a *allocation) release() {
 	m.free += a.held
 	m.reserve += a.reserved
 	a.held, a.reserved = 0, 0
-	blocked := false
+	othersWaiting := false
 	m.queue = slices.DeleteFunc(m.queue, func(next *allocation) bool {
 		if next == a {
 			return true
 		}
-		if !next.tryGrant(blocked) {
-			blocked = true
+		if !next.tryGrant(othersWaiting) {
+			othersWaiting = true
 			return false
 		}
 		close(next.granted)

@@ -108,7 +108,8 @@ func (c *tokenCache) put(hash access.Token, exists bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.exists == nil || len(c.exists) == maxCachedTokens || time.Since(c.since) >= tokenRecheckInterval {
-		c.since, c.exists = time.Now(), map[access.Token]bool{}
+		c.since = time.Now()
+		c.exists = map[access.Token]bool{}
 	}
 	c.exists[hash] = exists
 }

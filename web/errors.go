@@ -54,7 +54,8 @@ func statusOf(err error) int {
 
 // writeError sends an error response.
 func writeError(w http.ResponseWriter, err error) {
-	response, status := errorResponse{Error: err.Error()}, statusOf(err)
+	response := errorResponse{Error: err.Error()}
+	status := statusOf(err)
 	if e, ok := errors.AsType[*skiff.Error](err); ok {
 		response.Token = e.Token
 	}

@@ -15,7 +15,8 @@ import (
 func HTTP2Config() *http.HTTP2Config {
 	// net/http documents connection windows below 4 MiB. A stream's window must not be below the
 	// protocol's initial one, which clients use until they have received the settings.
-	const streams, window = 64, 1<<16 - 1
+	const streams = 64
+	const window = 1<<16 - 1
 	return &http.HTTP2Config{
 		MaxConcurrentStreams:          streams,
 		MaxReceiveBufferPerStream:     window,

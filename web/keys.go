@@ -41,7 +41,8 @@ func (q *request) get(w http.ResponseWriter) error {
 		return err
 	}
 	defer q.s.responses.release(result)
-	value, version := result.changes[0].Value, result.changes[0].Version
+	value := result.changes[0].Value
+	version := result.changes[0].Version
 	w.Header().Set("ETag", etag(version))
 	if !q.ifMatchHolds(version) {
 		return &statusError{http.StatusPreconditionFailed, fmt.Errorf("the key's ETag does not match %s", q.Header.Get("If-Match"))}
@@ -189,7 +190,7 @@ func (l *listing) sendUntilFull(reserved *reservation) (size int, err error) {
 	defer func() { reserved.release() }()
 	it := l.snapshot.NewIterator(l.keys, nil)
 	defer it.Release()
-	json := records.Encoder{Spill: l.spill}
+	encoder := records.Encoder{Spill: l.spill}
 	for ; l.left != 0 && it.Next(); l.left-- {
 		if size := len(it.Value()); size > pieceSize && reserved == nil {
 			reserved = l.s.responses.tryReserve(l.caller(), size)
@@ -198,7 +199,7 @@ func (l *listing) sendUntilFull(reserved *reservation) (size int, err error) {
 				return size, nil
 			}
 		}
-		l.buf = append(json.AppendJSON(l.buf, records.Record{Key: it.Key(), Value: it.Value()}), '\n')
+		l.buf = append(encoder.AppendJSON(l.buf, records.Record{Key: it.Key(), Value: it.Value()}), '\n')
 		if len(l.buf) >= pieceSize/2 {
 			if err := l.flush(); err != nil {
 				return 0, err
@@ -234,7 +235,8 @@ func (l *listing) flush() error {
 
 // listRange returns the key range of a list request, and its limit, or -1 for no limit.
 func (q *request) listRange() (*util.Range, int, error) {
-	keys, limit := util.BytesPrefix([]byte(q.query.Get("prefix"))), -1
+	keys := util.BytesPrefix([]byte(q.query.Get("prefix")))
+	limit := -1
 	if after := q.query.Get("after"); q.query.Has("after") && after >= string(keys.Start) {
 		keys.Start = append([]byte(after), 0)
 	}

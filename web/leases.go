@@ -59,15 +59,15 @@ func (q *request) leaseStatus(w http.ResponseWriter) error {
 	return q.callLease(w, skiff.Leases.Status)
 }
 
-// callLease calls use with the lease ID in the path, and responds with the lease's status.
-func (q *request) callLease(w http.ResponseWriter, use func(skiff.Leases, context.Context, uint64) (skiff.LeaseStatus, error)) error {
+// callLease calls method with the lease ID in the path, and responds with the lease's status.
+func (q *request) callLease(w http.ResponseWriter, method func(skiff.Leases, context.Context, uint64) (skiff.LeaseStatus, error)) error {
 	id, err := leaseID(q.pathParam)
 	if err != nil {
 		return err
 	}
 	ctx, cancel := q.writeContext()
 	defer cancel()
-	l, err := use(q.db.Leases(), ctx, id)
+	l, err := method(q.db.Leases(), ctx, id)
 	if err != nil {
 		return leaseError(err)
 	}

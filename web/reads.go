@@ -40,16 +40,16 @@ type target struct {
 // keyReads is the state of the reads for one target.
 type keyReads struct {
 	target
-	running int    // number of reads in progress, at most maxRunningReads
-	next    *batch // nil if no request waits for a read
+	running int        // number of reads in progress, at most maxRunningReads
+	next    *readBatch // nil if no request waits for a read
 	// memoryWait is a lock, so that only one request for the target waits for memory at a time. The
 	// others can then share its value.
 	memoryWait chan struct{}
 }
 
-// batch is a group of requests that wait for a running read to finish, and then share the next
+// readBatch is a group of requests that wait for a running read to finish, and then share the next
 // read.
-type batch struct {
+type readBatch struct {
 	waiting int           // includes the request that reads
 	mayRead chan struct{} // signals one of the requests to do the read
 	done    chan struct{} // closed when result and err are set
@@ -65,7 +65,7 @@ func newReadCoalescer(slots int64) *readCoalescer {
 
 // join registers a request. It returns the state of the key, and the batch to wait in. The batch is
 // nil if the request may read at once.
-func (r *readCoalescer) join(t target) (*keyReads, *batch) {
+func (r *readCoalescer) join(t target) (*keyReads, *readBatch) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	reads := r.keys[t]
@@ -78,7 +78,7 @@ func (r *readCoalescer) join(t target) (*keyReads, *batch) {
 		return reads, nil
 	}
 	if reads.next == nil {
-		reads.next = &batch{mayRead: make(chan struct{}, 1), done: make(chan struct{})}
+		reads.next = &readBatch{mayRead: make(chan struct{}, 1), done: make(chan struct{})}
 	}
 	reads.next.waiting++
 	return reads, reads.next
@@ -98,7 +98,7 @@ func (r *readCoalescer) finish(reads *keyReads) {
 }
 
 // leave removes a canceled request from its batch.
-func (r *readCoalescer) leave(reads *keyReads, b *batch, responses *responseBudget) {
+func (r *readCoalescer) leave(reads *keyReads, b *readBatch, responses *responseBudget) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	b.waiting--
@@ -162,7 +162,7 @@ func (q *request) readShared(ctx context.Context, db *skiff.DB) (*payload, error
 }
 
 // readForBatch reads the value for all requests in b, or only for this request if b is nil.
-func (q *request) readForBatch(ctx context.Context, db *skiff.DB, reads *keyReads, b *batch) (result *payload, err error) {
+func (q *request) readForBatch(ctx context.Context, db *skiff.DB, reads *keyReads, b *readBatch) (result *payload, err error) {
 	defer func() {
 		r := q.s.reads
 		r.mu.Lock()
@@ -221,7 +221,8 @@ func (q *request) tryFetch(ctx context.Context, db *skiff.DB, reserved *reservat
 		return nil, 0, err
 	}
 	changes := []skiff.Change{{Key: []byte(q.pathParam), Value: value, Version: version}}
-	result = q.s.responses.acquire(q.caller, payloadKey{q.pathParam, q.pathParam, version}, changes, reserved)
+	key := payloadKey{prefix: q.pathParam, first: q.pathParam, version: version}
+	result = q.s.responses.acquire(q.caller, key, changes, reserved)
 	if result == nil && (q.Method == http.MethodHead || q.notModified(version)) { // the response has no body
 		result = &payload{changes: changes}
 	}

@@ -75,7 +75,8 @@ func (r *responseBudget) acquire(callerOf func() string, key payloadKey, changes
 		defer r.mu.Unlock()
 		shared = r.add(caller, changes, size, reserved)
 		if shared != nil {
-			shared.key, r.payloads[key] = key, shared
+			shared.key = key
+			r.payloads[key] = shared
 		}
 		return shared
 	}
@@ -133,8 +134,9 @@ func sameChange(a, b skiff.Change) bool {
 
 // sizeOf estimates the memory that changes use, in bytes.
 func sizeOf(changes []skiff.Change) (n int) {
+	const overheadPerChange = 128
 	for _, c := range changes {
-		n += len(c.Key) + len(c.Value) + 128
+		n += len(c.Key) + len(c.Value) + overheadPerChange
 	}
 	return n
 }

@@ -36,11 +36,11 @@ func (q *request) watch(w http.ResponseWriter) error {
 	cursor := cmp.Or(q.Header.Get("Last-Event-ID"), q.query.Get("lastEventId"), q.query.Get("after"))
 	events := &watchStream{request: q, keys: util.BytesPrefix([]byte(q.query.Get("prefix"))), out: out, tokenCheckedAt: time.Now(), reached: skiff.Cursor(cursor)}
 	defer func() { events.reserved.release() }()
-	snapshot := cursor == resetID || cursor == "" && q.query.Has("state")
-	if !snapshot {
+	needsSnapshot := cursor == resetID || cursor == "" && q.query.Has("state")
+	if !needsSnapshot {
 		err = events.sendChanges()
 	}
-	if snapshot || errors.Is(err, skiff.ErrCompacted) || errors.Is(err, skiff.ErrCursor) {
+	if needsSnapshot || errors.Is(err, skiff.ErrCompacted) || errors.Is(err, skiff.ErrCursor) {
 		if err = events.sendSnapshot(); err == nil {
 			err = events.sendChanges()
 		}
@@ -112,7 +112,8 @@ func (w *watchStream) sendSnapshot() error {
 		return err
 	}
 	defer release()
-	preamble, notifications := resetEvent, 0
+	preamble := resetEvent
+	notifications := 0
 	for commit, err := range w.db.Watch(ctx, w.keys, skiff.WithState(), skiff.ProgressEvery(0)) { // 0: notify as soon as it has caught up
 		if err != nil {
 			return err
@@ -190,11 +191,12 @@ func (w *watchStream) send(ctx context.Context, commit *skiff.Commit, preamble [
 
 // sendCommit sends the preamble, and then the commit as an event.
 func (w *watchStream) sendCommit(ctx context.Context, commit skiff.Commit, preamble []byte) error {
-	event, id := slices.Clone(preamble), ""
+	event := slices.Clone(preamble)
+	id := ""
 	if !commit.Copy {
 		id = fmt.Sprintf("id: %s\n", commit.Cursor)
 	}
-	json := records.Encoder{Spill: func(part []byte) []byte {
+	encoder := records.Encoder{Spill: func(part []byte) []byte {
 		if ctx.Err() == nil { // otherwise the snapshot was preempted, or the client has left
 			return w.out.spill(part)
 		}
@@ -209,11 +211,11 @@ func (w *watchStream) sendCommit(ctx context.Context, commit skiff.Commit, pream
 		}
 		// The id comes last. Otherwise fetch-event-source would resume after an event that was
 		// truncated.
-		event = json.AppendCommit(append(event, "data: "...), commit)
+		event = encoder.AppendCommit(append(event, "data: "...), commit)
 		event = append(append(event, id...), '\n')
 	case len(commit.Changes) > 0:
 		event = append(event, id...)
-		event = append(json.AppendCommit(append(event, "data: "...), commit), '\n')
+		event = append(encoder.AppendCommit(append(event, "data: "...), commit), '\n')
 	default:
 		event = append(append(event, id...), ":\n\n"...)
 	}

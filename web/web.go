@@ -94,10 +94,17 @@ type Options struct {
 // that stop reading hold their requests, and an upload that has to wait for memory gets 503 after a
 // second if it stalls other uploads on its connection.
 func Handler(db *skiff.DB, o Options) http.Handler {
-	o.Timeout, o.Memory, o.MaxStreams = cmp.Or(o.Timeout, 10*time.Second), cmp.Or(o.Memory, 64<<20), cmp.Or(o.MaxStreams, 1024)
+	o.Timeout = cmp.Or(o.Timeout, 10*time.Second)
+	o.Memory = cmp.Or(o.Memory, 64<<20)
+	o.MaxStreams = cmp.Or(o.MaxStreams, 1024)
 	s := &service{
-		db: db, options: o, memory: newBodyMemory(o.Memory), responses: newResponseBudget(4 * o.Memory),
-		reads: newReadCoalescer(max(o.Memory/largeValue, 1)), streams: newStreamLimiter(o.MaxStreams), snapshots: &snapshotLimiter{limit: max(o.MaxStreams/64, 1)},
+		db:        db,
+		options:   o,
+		memory:    newBodyMemory(o.Memory),
+		responses: newResponseBudget(4 * o.Memory),
+		reads:     newReadCoalescer(max(o.Memory/largeValue, 1)),
+		streams:   newStreamLimiter(o.MaxStreams),
+		snapshots: &snapshotLimiter{limit: max(o.MaxStreams/64, 1)},
 	}
 	s.origins = newOriginPolicy(o.Origins)
 	return s
@@ -269,10 +276,12 @@ func (q *request) route() (_ map[string]action, err error) {
 	case byQuery == (rest != ""):
 		return nil, badRequest(errors.New("name one key: /kv/KEY or /kv?key=KEY"))
 	case byQuery:
-		q.pathParam, hasSubpath = q.query.Get("key"), true
+		q.pathParam = q.query.Get("key")
+		hasSubpath = true
 	}
 	if hasSubpath {
-		name += cmp.Or(map[string]string{"kv": "/KEY", "lease": "/ID", "outcome": "/TOKEN"}[name], "/")
+		placeholders := map[string]string{"kv": "/KEY", "lease": "/ID", "outcome": "/TOKEN"}
+		name += cmp.Or(placeholders[name], "/")
 	}
 	route, ok := endpoints[name]
 	if !ok {

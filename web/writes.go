@@ -21,15 +21,15 @@ func (q *request) transact(w http.ResponseWriter) error {
 	}
 	defer release()
 	t := records.Transaction{Conditional: true}
-	number := 0
+	lineNumber := 0
 	for line := range bytes.Lines(bytes.TrimPrefix(body, []byte("\ufeff"))) {
-		number++
+		lineNumber++
 		line = bytes.TrimSpace(line)
 		if len(line) == 0 {
 			continue
 		}
 		if err := t.DecodeJSON(line); err != nil {
-			return badRequest(fmt.Errorf("line %d: %w", number, err))
+			return badRequest(fmt.Errorf("line %d: %w", lineNumber, err))
 		}
 	}
 	if len(t.Conditions) == 0 && t.Batch.Len() == 0 {

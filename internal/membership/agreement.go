@@ -156,7 +156,7 @@ func findConflictingAgreement(list []string, answers []Hello) *Hello {
 }
 
 func overlap(a, b []string) bool {
-	return slices.ContainsFunc(a, func(one string) bool { return slices.Contains(b, one) })
+	return slices.ContainsFunc(a, func(s string) bool { return slices.Contains(b, s) })
 }
 
 // expectMismatch returns the error for two nodes with different values of Expect.

@@ -59,7 +59,8 @@ func splitBrainChecks(c Config, members []string) (checks []splitBrainCheck) {
 	if isOnly(c.Address, members) {
 		// Otherwise the only member would keep running alone, and appear to have joined.
 		checks = append(checks, splitBrainCheck{
-			peers: without(c.Join, c.Address), conflicts: func(h Hello) bool { return len(h.Members) > 0 },
+			peers:     without(c.Join, c.Address),
+			conflicts: func(h Hello) bool { return len(h.Members) > 0 },
 			describe: func(peers string) string {
 				return "whose only member it is, and was told to join " + peers + ", of another cluster. " +
 					"To join that, and lose the data here, move this directory away. To keep the data here, start this node without Join (--join)"
@@ -68,7 +69,8 @@ func splitBrainChecks(c Config, members []string) (checks []splitBrainCheck) {
 	}
 	nonMembers := slices.DeleteFunc(slices.Clone(c.Peers), func(p string) bool { return p == c.Address || slices.Contains(members, p) })
 	return append(checks, splitBrainCheck{
-		peers: nonMembers, conflicts: func(h Hello) bool { return h.lists(c.Address) },
+		peers:     nonMembers,
+		conflicts: func(h Hello) bool { return h.lists(c.Address) },
 		describe: func(peers string) string {
 			return "and " + peers + ", which it lists in Peers, have since bootstrapped another cluster that includes this node. " +
 				"To keep the data here, stop the others, start this node, move the directories of the others away, and start them with Join: --join " + c.Address + ". " +
@@ -152,7 +154,9 @@ func (m *Bootstrapper) isInOtherCluster(ctx context.Context, check splitBrainChe
 	// this node's cluster, and an override needs the peer's member list. A peer that has not
 	// bootstrapped yet will not do so after this request; see ServeHello.
 	inconclusive := func(h Hello) bool {
-		return check.conflicts(h) && h.Cluster.IsZero() || check.override != nil && h.isStarting()
+		needsClusterID := check.conflicts(h) && h.Cluster.IsZero()
+		needsMembers := check.override != nil && h.isStarting()
+		return needsClusterID || needsMembers
 	}
 	h, err := m.config.Network.HelloAnyCluster(ctx, peer)
 	for try := 0; err == nil && inconclusive(h); try++ {

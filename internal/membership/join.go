@@ -32,7 +32,8 @@ func startupJoinRequest(c Config, joining bool, movedFrom string, movedNonvoter,
 	}
 	self, member := members.Find(c.Address)
 	promotable := member && !self.Voter && !c.Nonvoter && !standby
-	return JoinRequest{Address: c.Address, Nonvoter: c.Nonvoter}, c.joins() && (joining || promotable)
+	needed := c.joins() && (joining || promotable)
+	return JoinRequest{Address: c.Address, Nonvoter: c.Nonvoter}, needed
 }
 
 // requestJoin retries the node's join request until a leader grants it. If no request is needed at
@@ -51,7 +52,7 @@ func (m *Bootstrapper) requestJoin(ctx context.Context) {
 			return
 		}
 	}
-	var reminder WaitLogLimiter
+	var logLimiter WaitLogLimiter
 	for try := 0; ; try++ {
 		err := m.sendJoinRequest(ctx, request)
 		if err != nil && (m.leaving.Load() || ctx.Err() != nil) {
@@ -65,7 +66,7 @@ func (m *Bootstrapper) requestJoin(ctx context.Context) {
 				m.setJoinGranted(true)
 				return
 			}
-			if reminder.Due(err.Error()) {
+			if logLimiter.Due(err.Error()) {
 				m.config.Node.Warn(err, "not added to the cluster")
 			}
 		}

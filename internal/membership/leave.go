@@ -83,10 +83,10 @@ func (m *Member) forgetLeaving() {
 
 // recordGone durably stores why the node is no longer a member: datadir.Leaving, Left or Removed.
 // "" means that it is a member.
-func (m *Member) recordGone(how string) error {
+func (m *Member) recordGone(reason string) error {
 	return m.config.Directory.Update(func(i *datadir.Identity) {
-		i.Gone = how
-		if how == datadir.Removed || how == datadir.Left {
+		i.Gone = reason
+		if reason == datadir.Removed || reason == datadir.Left {
 			i.RolledBack = false // the node can only return as a new member
 		}
 	})

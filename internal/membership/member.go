@@ -165,16 +165,20 @@ type Member struct {
 // when ctx is done. Raft must have started. If the node has diverged, Run stops the node and
 // returns immediately.
 func (m *Member) Run(ctx context.Context) {
-	if at := m.config.Directory.Identity().Diverged; at > 0 {
-		m.config.Node.Diverged(at)
+	if divergedAt := m.config.Directory.Identity().Diverged; divergedAt > 0 {
+		m.config.Node.Diverged(divergedAt)
 		return
 	}
 	m.Bootstrapper.warnAlone()
 	var loops sync.WaitGroup
 	for _, loop := range []func(context.Context){
-		m.Bootstrapper.becomeMember, m.Bootstrapper.requestJoin, m.watchStatus,
-		m.RollbackDetector.watchSuspicions, m.RollbackDetector.watchRollback,
-		m.Bootstrapper.watchClusters, m.Bootstrapper.watchPeersWithoutID,
+		m.Bootstrapper.becomeMember,
+		m.Bootstrapper.requestJoin,
+		m.watchStatus,
+		m.RollbackDetector.watchSuspicions,
+		m.RollbackDetector.watchRollback,
+		m.Bootstrapper.watchClusters,
+		m.Bootstrapper.watchPeersWithoutID,
 	} {
 		loops.Go(func() { loop(ctx) })
 	}
@@ -190,14 +194,25 @@ func (m *Member) Hello() Hello {
 	}
 	slices.Sort(members)
 	return Hello{
-		Address: m.config.Address, Incarnation: m.Identity().Incarnation,
-		Initial: m.Bootstrapper.initialMembers(), Members: members, Voters: voters(servers),
-		Cluster: m.config.Cluster.Known(), Established: m.Established(), Leader: m.config.Raft.Leader(),
-		Waiting: m.Waiting(), MovedFrom: m.movedFrom(), Start: m.admittedStart(),
-		Level: m.config.Level, Version: m.config.Version,
-		Region: m.config.Region, Zone: m.config.Zone,
-		Expect: m.config.Expect, Agreed: m.Bootstrapper.agreed.Load(),
-		Serves: m.Bootstrapper.serves.Load() && isOnly(m.config.Address, members), YieldsTo: m.config.Directory.Identity().YieldsTo,
+		Address:     m.config.Address,
+		Incarnation: m.Identity().Incarnation,
+		Initial:     m.Bootstrapper.initialMembers(),
+		Members:     members,
+		Voters:      voters(servers),
+		Cluster:     m.config.Cluster.Known(),
+		Established: m.Established(),
+		Leader:      m.config.Raft.Leader(),
+		Waiting:     m.Waiting(),
+		MovedFrom:   m.movedFrom(),
+		Start:       m.admittedStart(),
+		Level:       m.config.Level,
+		Version:     m.config.Version,
+		Region:      m.config.Region,
+		Zone:        m.config.Zone,
+		Expect:      m.config.Expect,
+		Agreed:      m.Bootstrapper.agreed.Load(),
+		Serves:      m.Bootstrapper.serves.Load() && isOnly(m.config.Address, members),
+		YieldsTo:    m.config.Directory.Identity().YieldsTo,
 	}
 }
 

@@ -55,7 +55,8 @@ func moveOnlyVoter(c raft.Configuration, from, to string) bool {
 	}
 	for i, s := range c.Servers {
 		if string(s.ID) == from {
-			c.Servers[i].ID, c.Servers[i].Address = raft.ServerID(to), raft.ServerAddress(to)
+			c.Servers[i].ID = raft.ServerID(to)
+			c.Servers[i].Address = raft.ServerAddress(to)
 		}
 	}
 	return true
@@ -82,7 +83,10 @@ func (m *Member) finishMove() {
 
 // forgetMove deletes the record of an address change from the data directory.
 func (m *Member) forgetMove() error {
-	return m.config.Directory.Update(func(i *datadir.Identity) { i.MovedFrom, i.MovedReplica = "", false })
+	return m.config.Directory.Update(func(i *datadir.Identity) {
+		i.MovedFrom = ""
+		i.MovedReplica = false
+	})
 }
 
 // latestConfiguration returns the last Raft configuration in the log, falling back to the state

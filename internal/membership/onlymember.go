@@ -109,11 +109,13 @@ func (m *Bootstrapper) checkOtherClusters(ctx context.Context) error {
 func (m *Bootstrapper) onlyMemberCheck(peers []string) splitBrainCheck {
 	self := m.config.Address
 	return splitBrainCheck{
-		peers: peers, override: m.mustYieldTo,
+		peers:    peers,
+		override: m.mustYieldTo,
 		conflicts: func(h Hello) bool {
 			// A peer's cluster with several members also conflicts, but only if this node's data
 			// was recovered. Otherwise this node's cluster has merely shrunk.
-			return isOnly(h.Address, h.Members) || len(h.Members) > 0 && m.config.Directory.Identity().RecoveredFrom != ""
+			peerIsAlone := isOnly(h.Address, h.Members)
+			return peerIsAlone || len(h.Members) > 0 && m.config.Directory.Identity().RecoveredFrom != ""
 		},
 		describe: func(peers string) string {
 			return "whose only member it is, and each of " + peers + ", which it lists in Peers or has discovered, is in another cluster, as after 'skiff recover' on several directories, or was when it last answered. " +

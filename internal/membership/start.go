@@ -27,11 +27,11 @@ func Open(c Config) (*Member, error) {
 		return nil, err
 	}
 	id := c.Directory.Identity()
-	joining, join, err := decideJoining(id, empty, c)
+	joining, joinAddresses, err := decideJoining(id, empty, c)
 	if err != nil {
 		return nil, err
 	}
-	c.Join = join
+	c.Join = joinAddresses
 	m := newMember(c)
 	m.Bootstrapper.joining.Store(joining)
 	if err := m.Bootstrapper.loadInitialMembers(id, empty); err != nil {
@@ -66,8 +66,19 @@ func Open(c Config) (*Member, error) {
 
 func newMember(c Config) *Member {
 	m := &Member{config: c, applied: make(chan struct{}, 1), clusterIDSet: make(chan struct{}, 1)}
-	m.Bootstrapper = &Bootstrapper{Member: m, switchedToJoin: make(chan struct{}), notices: make(chan struct{}, 1), peersWithoutID: make(chan string, 1), nextNotice: make(chan struct{})}
-	m.RollbackDetector = &RollbackDetector{Member: m, saveDue: make(chan struct{}, 1), suspected: make(chan struct{}, 1), needsReadmission: make(chan struct{}, 1)}
+	m.Bootstrapper = &Bootstrapper{
+		Member:         m,
+		switchedToJoin: make(chan struct{}),
+		notices:        make(chan struct{}, 1),
+		peersWithoutID: make(chan string, 1),
+		nextNotice:     make(chan struct{}),
+	}
+	m.RollbackDetector = &RollbackDetector{
+		Member:           m,
+		saveDue:          make(chan struct{}, 1),
+		suspected:        make(chan struct{}, 1),
+		needsReadmission: make(chan struct{}, 1),
+	}
 	return m
 }
 
@@ -94,14 +105,14 @@ func isEmpty(log *raftlog.Log, state *storage.Store) (bool, error) {
 //
 // A restart alone does not make a removed node a member again: an operator must request that. A
 // node that left only because of LeaveOnStop rejoins through its Peers.
-func decideJoining(id datadir.Identity, empty bool, c Config) (joining bool, join []string, err error) {
-	join = c.Join
+func decideJoining(id datadir.Identity, empty bool, c Config) (joining bool, joinAddresses []string, err error) {
+	joinAddresses = c.Join
 	switch {
 	case id.Gone == datadir.Left, id.Gone == datadir.Removed:
 		if id.Gone == datadir.Left && c.LeaveOnStop && !c.joins() {
-			join = c.Peers
+			joinAddresses = c.Peers
 		}
-		if !c.AwaitJoin && len(join) == 0 && c.Discover == nil {
+		if !c.AwaitJoin && len(joinAddresses) == 0 && c.Discover == nil {
 			return false, nil, fmt.Errorf("%w (%s): start with Join (--join MEMBER) to become a member again, or move the data directory away to start as a new node",
 				errs.ErrNodeRemoved, id.Gone)
 		}
@@ -110,11 +121,11 @@ func decideJoining(id datadir.Identity, empty bool, c Config) (joining bool, joi
 		mayBootstrap := len(c.Peers) > 0 || c.Expect != 0
 		joining = c.AwaitJoin || c.joins() && !mayBootstrap
 	}
-	knowsOnlyItself := c.Discover == nil && isOnly(c.Address, join)
+	knowsOnlyItself := c.Discover == nil && isOnly(c.Address, joinAddresses)
 	if joining && !c.AwaitJoin && knowsOnlyItself {
 		return false, nil, ErrJoinsItself
 	}
-	return joining, join, nil
+	return joining, joinAddresses, nil
 }
 
 // joins reports whether the node is configured to join a cluster.

@@ -72,14 +72,16 @@ func (m *Member) checkState() {
 	me := m.Identity()
 	members := m.config.State.Members()
 	_, member := members.Find(m.config.Address)
-	m.expelIfDue(me, Status{Member: member, Replaced: m.RollbackDetector.replacedInState(m.config.Address, me), Index: members.Index})
+	replaced := m.RollbackDetector.replacedInState(m.config.Address, me)
+	m.expelIfDue(me, Status{Member: member, Replaced: replaced, Index: members.Index})
 }
 
 // checkWithPeers asks another node for this node's status, and checks it.
 func (m *Member) checkWithPeers(ctx context.Context) {
 	answers, _ := m.Bootstrapper.askPeers(ctx)
 	m.Bootstrapper.mu.Lock()
-	m.Bootstrapper.answers, m.Bootstrapper.answeredAt = answers, time.Now()
+	m.Bootstrapper.answers = answers
+	m.Bootstrapper.answeredAt = time.Now()
 	m.Bootstrapper.mu.Unlock()
 	me := m.Identity()
 	s, err := m.requestStatus(ctx, answers, me)

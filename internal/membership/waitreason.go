@@ -136,9 +136,9 @@ func recoverAsSingleHint(address string) string {
 	return "stop all nodes, run 'skiff recover DIR --as-single' on this node's directory, start it, move the others' directories away, and let them join it (--join " + address + ")"
 }
 
-// describeNodes returns an error that lists which of nodes are unreachable or cannot help. what is
-// the start of the message, and kind is the plural noun for the nodes.
-func (s waitState) describeNodes(what string, nodes []string, kind string) error {
+// describeNodes returns an error that lists which of nodes are unreachable or cannot help. prefix is
+// the start of the message, and noun is the plural noun for the nodes.
+func (s waitState) describeNodes(prefix string, nodes []string, noun string) error {
 	var missing []string
 	for _, peer := range nodes {
 		if why := s.obstacle(peer); why != "" {
@@ -149,9 +149,9 @@ func (s waitState) describeNodes(what string, nodes []string, kind string) error
 		return fmt.Errorf("%s is the leader, but nothing arrives here: can the others connect to %s?", address.Short(leader), address.Short(s.Self.Address))
 	}
 	if len(missing) == 0 {
-		return fmt.Errorf("%s %d %s: all are reachable, but there is no leader yet", what, len(nodes), kind)
+		return fmt.Errorf("%s %d %s: all are reachable, but there is no leader yet", prefix, len(nodes), noun)
 	}
-	return fmt.Errorf("%s %d of %d %s: %s", what, len(missing), len(nodes), kind, strings.Join(missing, ", "))
+	return fmt.Errorf("%s %d of %d %s: %s", prefix, len(missing), len(nodes), noun, strings.Join(missing, ", "))
 }
 
 // unheardLeader returns a peer that claims to lead a cluster that includes this node, although this
@@ -219,8 +219,8 @@ func describeDialError(err error) string {
 	return err.Error()
 }
 
-func without(all []string, one string) []string {
-	return slices.DeleteFunc(slices.Clone(all), func(s string) bool { return s == one })
+func without(all []string, unwanted string) []string {
+	return slices.DeleteFunc(slices.Clone(all), func(s string) bool { return s == unwanted })
 }
 
 // setProblem stores the peers' replies, and why the node cannot become a member. problem is nil if
@@ -255,9 +255,17 @@ func (m *Bootstrapper) WaitingFor(readyVoters int, failure func(peer string) err
 	recent := time.Since(m.answeredAt) < 4*m.config.ElectionTimeout+m.config.RPCTimeout
 	m.mu.Unlock()
 	return waitingFor(waitState{
-		Self: m.Hello(), Admitted: m.Admitted(), RolledBack: m.RolledBack(), ReadyVoters: readyVoters,
-		Join: slices.Concat(m.config.Join, discovered.nodes), Discovers: m.config.Discover != nil, DiscoveryErr: discovered.err,
-		Problem: cmp.Or(m.Problem(), joinErr), Answers: answers, Recent: recent, Failure: failure,
+		Self:         m.Hello(),
+		Admitted:     m.Admitted(),
+		RolledBack:   m.RolledBack(),
+		ReadyVoters:  readyVoters,
+		Join:         slices.Concat(m.config.Join, discovered.nodes),
+		Discovers:    m.config.Discover != nil,
+		DiscoveryErr: discovered.err,
+		Problem:      cmp.Or(m.Problem(), joinErr),
+		Answers:      answers,
+		Recent:       recent,
+		Failure:      failure,
 	})
 }
 

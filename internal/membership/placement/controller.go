@@ -65,8 +65,8 @@ func (ctl *Controller) Run(ctx context.Context, l Leader, interval time.Duration
 
 // step observes the members and makes the next change. It reports whether it made a change.
 func (ctl *Controller) step(ctx context.Context, l Leader) (changed bool) {
-	seen, leads := l.Observe(ctx)
-	if !leads {
+	seen, isLeader := l.Observe(ctx)
+	if !isLeader {
 		ctl.forget()
 		return false
 	}
@@ -111,7 +111,8 @@ func (ctl *Controller) observe(now time.Time, p Policy, seen []Observation) {
 			h = &memberHistory{answers: observed.Answers, since: now, live: observed.Voter}
 		}
 		if h.answers != observed.Answers {
-			h.answers, h.since = observed.Answers, now
+			h.answers = observed.Answers
+			h.since = now
 		}
 		if now.Sub(h.since) >= p.ReplaceAfter {
 			h.live = h.answers
@@ -229,8 +230,14 @@ func (h *memberHistory) member(now time.Time, p Policy, observed Observation) Me
 	unchangedFor := now.Sub(h.since)
 	stable := h.answers && unchangedFor >= p.ReplaceAfter
 	return Member{
-		Address: observed.Address, Region: observed.Region, Zone: observed.Zone, Voter: observed.Voter, Leader: observed.Leader, Standby: observed.Standby,
-		Healthy: observed.Voter && h.live || stable, Stable: stable,
+		Address: observed.Address,
+		Region:  observed.Region,
+		Zone:    observed.Zone,
+		Voter:   observed.Voter,
+		Leader:  observed.Leader,
+		Standby: observed.Standby,
+		Healthy: observed.Voter && h.live || stable,
+		Stable:  stable,
 		Expired: p.RemoveAfter > 0 && !h.answers && unchangedFor >= p.RemoveAfter,
 	}
 }

@@ -177,17 +177,19 @@ func (p Policy) voterCount(candidates []Member) int {
 	for i := range candidates {
 		candidates[i].Healthy = true // assume that it returns or is replaced
 	}
-	best, bestFatal, bestTolerated := 0, 0, 0
+	var bestCount, bestFatal, bestTolerated int
 	minVoters := min(2, len(candidates)) // a single voter tolerates no failure, and holds the only copy
 	for n := min(len(candidates), p.Voters); n >= minVoters; n-- {
 		voters := p.spread(candidates, n)
 		fatal := len(p.fatalLosses(voters)) // domains whose loss would cost the quorum
 		tolerated := (n - 1) / 2            // node failures
-		if best == 0 || fatal < bestFatal || fatal == bestFatal && tolerated > bestTolerated {
-			best, bestFatal, bestTolerated = n, fatal, tolerated
+		if bestCount == 0 || fatal < bestFatal || fatal == bestFatal && tolerated > bestTolerated {
+			bestCount = n
+			bestFatal = fatal
+			bestTolerated = tolerated
 		}
 	}
-	return best
+	return bestCount
 }
 
 // spread chooses n members. It minimizes the number of chosen members in any one domain, and keeps
