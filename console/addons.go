@@ -11,9 +11,10 @@ import (
 	"github.com/skiffdb/skiff/outbox"
 )
 
-// addonSummary returns a label and a status for the cluster's mirrors, links, outboxes and leases.
-// It omits kinds that are unused or cannot be read in time. The count of leases stops at 1,000, and
-// is too low if ctx expires while they are listed.
+// addonSummary returns a label and a status for the cluster's mirrors (asynchronous replicas),
+// links (active-active replication), outboxes (store and forward) and leases. It omits kinds that
+// are unused or cannot be read in time. The count of leases stops at 1,000, and is too low if ctx
+// expires while they are listed.
 func addonSummary(ctx context.Context, node *skiff.Node) (lines [][2]string) {
 	const maxDelay = 15 * time.Second // healthy mirrors and links report every 10 s
 	db := node.DB().WithConsistency(skiff.StaleReads).WithContext(ctx)
@@ -39,7 +40,7 @@ func addonSummary(ctx context.Context, node *skiff.Node) (lines [][2]string) {
 	behind = 0
 	partners, _ := link.Partners(ctx, db)
 	for _, p := range partners {
-		if !p.Paused && (!p.Running() || p.Delay(p.Status.A) > maxDelay) {
+		if !p.Paused && (!p.Running() || p.Delay(p.Status.A) > maxDelay) { // A: from this cluster
 			behind++
 		}
 	}

@@ -34,7 +34,7 @@ func Handler(node *skiff.Node) http.Handler {
 	return pageHandler(o)
 }
 
-// pollNode returns the situation of a node's cluster. It asks every member for its status.
+// pollNode returns the observed state of a node's cluster. It asks every member for its status.
 func pollNode(ctx context.Context, node *skiff.Node) situation {
 	s := situation{self: node.Stats()}
 	if err := node.Err(); err != nil {

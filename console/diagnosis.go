@@ -73,12 +73,13 @@ func (s *situation) diagnoseNoLeader() diagnosis {
 	lost := s.lostVoters()
 	takesLong := !s.leaderlessSince.IsZero() && s.now.Sub(s.leaderlessSince) > slowElection
 	d := diagnosis{signWait, "Electing a leader.", "No action is needed. Writes wait for about a second.", noCommand}
+	// A member is cutOffFromHere if this node cannot connect to it, but still gets its heartbeats.
 	switch hiddenLeader := s.first(func(m *member) bool { return m.cutOffFromHere }); {
 	case hiddenLeader != nil:
 		return diagnosis{signWarn, fmt.Sprintf("Partition: this node cannot connect to the leader, %s.", hiddenLeader.shortName()), connectionAdvice("this node", hiddenLeader), noCommand}
-	case s.spareVoters() < 0:
+	case s.spareVoters() < 0: // fewer voters are reachable than a quorum
 		return s.diagnoseNoQuorum(lost)
-	case takesLong && len(s.cuts) > 0:
+	case takesLong && len(s.cuts) > 0: // a demo cluster with partitioned links
 		return diagnosis{signBad, "No quorum: no node can reach a majority.", "Writes are blocked; committed data is safe. Reconnect a link.", noCommand}
 	case takesLong:
 		return diagnosis{signBad, fmt.Sprintf("No leader%s, although %d of %d voters are reachable.", s.sinceSuffix(s.leaderlessSince), total-len(lost), total),
@@ -92,7 +93,7 @@ func (s *situation) diagnoseNoLeader() diagnosis {
 // diagnoseNoQuorum names the lost voters, and how many of them must be restarted for a quorum.
 func (s *situation) diagnoseNoQuorum(lost []*member) diagnosis {
 	names := shortNames(lost)
-	missing := -s.spareVoters()
+	missing := -s.spareVoters() // how many more voters a quorum needs
 	toRestart := joinNames(names, "or")
 	switch {
 	case missing == len(lost):
@@ -103,7 +104,7 @@ func (s *situation) diagnoseNoQuorum(lost []*member) diagnosis {
 	d := diagnosis{signBad, fmt.Sprintf("No quorum: %s unreachable%s.", joinNames(names, "and"), s.sinceSuffix(lastUnreachableSince(lost))),
 		"Writes are blocked; committed data is safe. Restart " + toRestart + ".", noCommand}
 	switch {
-	case s.playground:
+	case s.playground: // a demo cluster needs no further advice
 	case strings.Contains(s.self.WaitingFor, "skiff "): // the node has more specific advice, such as for lost disks
 		d.Todo = sentence(s.self.WaitingFor)
 	default:
@@ -141,7 +142,7 @@ func (s *situation) diagnoseDownMembers() diagnosis {
 		Todo: fmt.Sprintf("Writes continue, with %s as the leader. %s Restart %s.", s.leader().shortName(), s.toleranceText(), names),
 	}
 	if s.playground {
-		return d
+		return d // a demo cluster needs no further advice
 	}
 	for _, m := range lost {
 		if m.Connected && m.Error != "" { // it responds, but has stopped itself
@@ -202,8 +203,8 @@ func (s *situation) diagnoseDamage() diagnosis {
 		"A node repairs its state from a healthy replica when it restarts. Check its disk. " + sentence(withoutKeys(damaged[0].Stats.Damage)), noCommand}
 }
 
-// diagnoseWarnings applies to a cluster that works, but needs an operator: a member lags or is
-// slow, a promotion to voter is pending, or the placement policy is not met.
+// diagnoseWarnings returns a diagnosis for a cluster that works, but needs an operator: a member
+// lags or is slow, a promotion to voter is pending, or the placement policy is not met.
 func (s *situation) diagnoseWarnings() diagnosis {
 	const checkSlow = "Writes do not wait for it while the other voters are healthy. Check its disk, CPU load and network."
 	leader := s.leader()
@@ -252,6 +253,8 @@ func (s *situation) diagnoseNotReady() diagnosis {
 		return diagnosis{}
 	}
 	d := diagnosis{signWait, m.shortName() + " is not ready.", strings.TrimSpace(sentence(m.Stats.WaitingFor) + " " + s.toleranceText()), noCommand}
+	// spareVoters counts all reachable voters beyond a quorum, and tolerance only those that take
+	// part in commits.
 	if s.tolerance() < s.spareVoters() {
 		d.Sign = signWarn
 	}
@@ -299,7 +302,9 @@ func namesWithVerb(members []*member) string {
 	return joinNames(shortNames(members), "and") + " are"
 }
 
-// survivesZone reports whether the cluster keeps its quorum after the loss of any one zone.
+// survivesZone reports whether the cluster keeps its quorum after the loss of any one zone. No zone
+// may have more voters than are reachable beyond a quorum. A voter without a location makes the
+// result false.
 func (s *situation) survivesZone() bool {
 	votersPerZone := map[string]int{}
 	for _, m := range s.voters() {
@@ -340,7 +345,8 @@ func sentence(text string) string {
 	return strings.ToUpper(text[:1]) + text[1:] + "."
 }
 
-// formatSize formats a number of bytes with a binary unit, such as "1.5 GiB".
+// formatSize formats a number of bytes with a binary unit, such as "1.5 GiB". It rounds down to
+// tenths.
 func formatSize(bytes int64) string {
 	for _, unit := range []string{"TiB", "GiB", "MiB", "KiB"} {
 		exponent := strings.Index("KMGT", unit[:1]) + 1

@@ -2,7 +2,8 @@ package console
 
 import "fmt"
 
-// lowSpaceThreshold is the free space, in bytes, below which a member without a reserve gets a warning.
+// lowSpaceThreshold is the free space, in bytes, below which a member without a reserve gets a
+// warning. The reserve is the free space below which a member's disk counts as full.
 const lowSpaceThreshold = 256 << 20
 
 // freeSpaceAdvice precedes the command "skiff sizes" in a diagnosis.
@@ -31,6 +32,7 @@ func (m *member) diskLow() bool {
 // accepted while a majority of the voters is reachable and has more free space than its reserve.
 func (s *situation) diagnoseReadOnly() diagnosis {
 	full := s.filter(func(m *member) bool { return m.Voter && m.diskFull() })
+	// spareVoters is the number of reachable voters beyond a quorum.
 	if len(full) == 0 || len(full) <= s.spareVoters() {
 		return diagnosis{}
 	}

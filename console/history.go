@@ -11,8 +11,8 @@ import (
 
 const (
 	sampleEvery    = 3 * time.Second
-	maxSamples     = 201 // covers ten minutes
-	maxNotes       = 20
+	maxSamples     = 201  // covers ten minutes
+	maxNotes       = 20   // entries in the page's event list
 	maxUnreachable = 1000 // exceeds any member count; a node also tries configured addresses of non-members
 )
 
@@ -34,8 +34,8 @@ type history struct {
 
 // note is an entry in the page's event list.
 type note struct {
-	At   int64
-	Sign string
+	At   int64  // Unix seconds
+	Sign string // the icon, such as signOK
 	Peer string `json:"-"` // address of the member concerned, or ""
 	Text string
 }
@@ -74,7 +74,8 @@ func (h *history) record(node *skiff.Node, events *skiff.Subscription) {
 	}
 }
 
-// onEvent records an event of the node.
+// onEvent records an event of the node. Most events add a note to the page's event list, with an
+// icon (sign), the member concerned and a text.
 func (h *history) onEvent(e skiff.Event) {
 	at := e.Info().Time
 	h.mu.Lock()
@@ -83,7 +84,7 @@ func (h *history) onEvent(e skiff.Event) {
 	case skiff.NewLeader:
 		h.onLeader(e.Leader, e.Term, at)
 	case skiff.NotReady:
-		h.leaderlessSince = at
+		h.leaderlessSince = at // addSample clears it if the node has a leader
 	case skiff.Ready:
 		h.leaderlessSince = time.Time{}
 	case skiff.PeerFailed:
@@ -135,14 +136,14 @@ func (h *history) onLeader(leader string, term uint64, at time.Time) {
 	h.addNote(at, signLead, leader, fmt.Sprintf("is the leader in term %d", term))
 }
 
-// trackLeader records the leader that a poll has found, and sets leaderSince, leaderlessSince and
-// tenure in s.
+// trackLeader records the leader that a poll has found. It sets leaderSince, leaderlessSince and
+// tenure (how long the leader has led at least) in s.
 func (h *history) trackLeader(s *situation) {
 	leader := s.leader()
 	switch {
 	case leader == nil && h.leaderlessSince.IsZero():
 		h.leaderlessSince = s.now
-	case leader == nil:
+	case leader == nil: // still no leader
 	case h.term == 0: // the first leader seen; its election time is unknown
 		h.term = leader.Stats.Term
 		h.termSeen = s.now
@@ -162,7 +163,7 @@ func (h *history) onUnreachable(peer string, at time.Time) {
 	before, known := h.unreachableSince[peer]
 	if !known {
 		if len(h.unreachableSince) >= maxUnreachable {
-			clear(h.unreachableSince)
+			clear(h.unreachableSince) // bounds the memory
 		}
 		h.addNote(at, signBad, peer, "is unreachable")
 	}
@@ -171,6 +172,7 @@ func (h *history) onUnreachable(peer string, at time.Time) {
 	}
 }
 
+// onReachable records that a member responds, and adds a note if it was unreachable.
 func (h *history) onReachable(peer string, at time.Time) {
 	if _, known := h.unreachableSince[peer]; known {
 		delete(h.unreachableSince, peer)
@@ -211,7 +213,7 @@ func (h *history) addSample(now time.Time, s skiff.Stats) {
 	h.samples = append(h.samples, sample{
 		At:      now.Unix(),
 		Commits: commitRate(h.lastStats, s),
-		Local:   !polled && len(s.Peers) > 1,
+		Local:   !polled && len(s.Peers) > 1, // the other members' load is missing
 		Writes:  total.writes,
 		Reads:   total.reads,
 		P50:     ms(total.p50),

@@ -78,18 +78,19 @@ func (s *situation) caption() string {
 	return text
 }
 
-// hint returns a suggestion for the next action in a playground.
+// hint returns a suggestion for the next action in a playground, the demo cluster in which a user
+// stops nodes and partitions links.
 func (s *situation) hint() string {
 	down := s.filter((*member).down)
 	leader := s.leader()
 	switch {
-	case s.spareVoters() < 0:
+	case s.spareVoters() < 0: // fewer voters are reachable than a quorum
 		return "Without a quorum, no write can commit. Start a node."
 	case leader == nil:
 		return "Nodes that can reach a majority elect a new leader."
 	case len(s.cuts) > 0:
 		return "Write a key: only nodes that are connected to the leader receive it."
-	case len(down) > 0 && !slices.Equal(down[0].keys.newest, leader.keys.newest):
+	case len(down) > 0 && !slices.Equal(down[0].keys.newest, leader.keys.newest): // it has missed a write
 		return "Start " + down[0].shortName() + " again: it catches up."
 	case len(down) > 0:
 		return "Write a key: the others still have a quorum. Then start " + down[0].shortName() + " again."
@@ -120,7 +121,8 @@ func (s *situation) raftMetrics() [][2]string {
 	}
 }
 
-// memberTable returns the member table: a header row, and then a row for each member.
+// memberTable returns the member table: a header row, and then a row for each member. loads holds
+// the members' request rates, by address.
 func (s *situation) memberTable(loads map[string]load) [][]string {
 	rows := [][]string{{"address", "role", "state", "zone", "term", "commit index", "lag", "latency", "writes/s", "reads/s", "disk free", "version", "tags"}}
 	for i := range s.members {
@@ -136,7 +138,7 @@ func (s *situation) memberTable(loads map[string]load) [][]string {
 	return rows
 }
 
-// cells returns the columns from "term" on, which only a reachable member has.
+// cells returns the member table's columns from "term" on, which only a reachable member has.
 func (m *member) cells(l load) []string {
 	var lag, free string
 	if m.Lag >= 0 {

@@ -58,12 +58,14 @@ type peerLoad struct {
 	polledAt time.Time
 }
 
-// add records the load since the previous poll.
+// add records l, the other members' request rates between the polls at previous and now. It ignores
+// a gap longer than maxPollGap, during which no page was open.
 func (p *peerLoad) add(l load, previous, now time.Time) {
 	if now.Sub(previous) > maxPollGap {
 		return
 	}
 	seconds := now.Sub(previous).Seconds()
+	// Turn the write and read rates into counts, so that take can average them over time.
 	p.sum = p.sum.plus(load{l.writes * seconds, l.reads * seconds, l.p50, l.p99})
 	p.seconds += seconds
 	p.polledAt = now

@@ -8,6 +8,7 @@ import (
 	"unicode"
 )
 
+// tcpAddress matches a TCP multiaddr, and captures its host, its port and an optional HTTP path.
 var tcpAddress = regexp.MustCompile(`^/(?:ip4|ip6|dns|dns4|dns6)/([^/]+)/tcp/(\d+)(?:/http-path(/.+))?$`)
 
 // hostPort converts a canonical multiaddr to host:port, or to the path of a Unix socket.
@@ -25,11 +26,12 @@ var shortForms = []*regexp.Regexp{
 	regexp.MustCompile(`^()([^.:[/]*[A-Za-z][^.:[/]*)(.*)$`), // the first part of a host name
 	regexp.MustCompile(`^()(.+)(:\d+.*)$`),                   // the host
 	regexp.MustCompile(`^(.*)(:\d+)(.*)$`),                   // the port
-	regexp.MustCompile(`^()(.*)()$`),
+	regexp.MustCompile(`^()(.*)()$`),                         // the whole name
 }
 
 // shorten splits each name into prefix, short name and suffix, by the first of shortForms that
-// gives unique short names.
+// gives unique short names. For example, "db1.example.com:9163" can become "", "db1" and
+// ".example.com:9163".
 func shorten(names []string) [][3]string {
 	parts := make([][3]string, len(names))
 	shorts := make([]string, len(names))
@@ -38,7 +40,7 @@ func shorten(names []string) [][3]string {
 		for i, name := range names {
 			if m := form.FindStringSubmatch(name); m != nil {
 				parts[i] = [3]string(m[1:])
-				shorts[i] = m[2]
+				shorts[i] = m[2] // the second group is the short name
 				unique[shorts[i]] = true
 			}
 		}
@@ -55,12 +57,13 @@ func shorten(names []string) [][3]string {
 }
 
 // clipNames shortens long names while keeping them unique. It drops their common prefix, whose
-// length in bytes is prefixLen.
+// length in bytes is prefixLen. It tries a prefix of whole words first, and then any common prefix.
+// If neither keeps the names unique, it returns them unchanged.
 func clipNames(names []string) (prefixLen int, clipped []string) {
 	for _, prefixLen := range []int{sharedWords(names), sharedPrefix(names)} {
 		clipped = nil
 		for _, name := range names {
-			clipped = append(clipped, clip(name[prefixLen:], 12))
+			clipped = append(clipped, clip(name[prefixLen:], 12)) // keeps 12 runes at each end
 		}
 		distinct := slices.Compact(slices.Sorted(slices.Values(clipped)))
 		if len(distinct) == len(names) {

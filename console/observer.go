@@ -71,6 +71,7 @@ func (o *observer) update() {
 	o.pollStartedAt = time.Now()
 	s := o.poll(context.Background())
 	loads := o.recordPoll(&s)
+	// Mirrors, links, outboxes and leases are polled less often, and only while the node is ready.
 	if o.pollAddons != nil && s.self.Ready && time.Since(o.addonsPolledAt) >= 10*time.Second {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		o.addonLines = o.pollAddons(ctx)
@@ -100,8 +101,10 @@ func (o *observer) recordPoll(s *situation) map[string]load {
 		o.members[m.Address] = past
 		m.transferProgress = noTransfer // unless findTransfers finds one
 		if !m.isRunning() {
-			m.keys = past.keys
+			m.keys = past.keys // keep showing its last known keys
 			past.latencies = nil
+			// LastContact is -1 if it is unknown, and past.stats is nil if the member has never
+			// responded.
 			if m.LastContact >= 0 || past.stats != nil {
 				// The leader's last contact can be from an earlier term, and older than the
 				// member's last response to this node.
@@ -148,10 +151,13 @@ func compareMembers(a, b member) int {
 	return cmp.Or(strings.Compare(zone(&a), zone(&b)), cmp.Compare(len(a.Address), len(b.Address)), strings.Compare(a.Address, b.Address))
 }
 
-// update records a member's response, and sets m.lagging, m.minLatency and m.slow.
+// update records a member's response, and sets m.lagging, m.minLatency and m.slow. A member is
+// lagging if it is far behind, and its lag has not reached a new low within timeout.
 func (past *memberHistory) update(m *member, now time.Time) {
 	const maxLatencies = 5
 	const timeout = 20 * time.Second
+	// Restart the timer if the member is in sync, has reduced its lag, or was not observed
+	// recently.
 	if !m.isCatchingUp() || m.Lag < past.lag || now.Sub(past.respondedAt) > timeout {
 		past.lag = m.Lag
 		past.lagAt = now
@@ -176,7 +182,7 @@ func (s *situation) findSlow() {
 		others := s.filter(func(other *member) bool {
 			return other != m && other.isRunning() && !other.Self && other.Region == m.Region
 		})
-		hasBaseline := len(others) > 0 || m.Region == s.self.Region // there is a baseline for its latency
+		hasBaseline := len(others) > 0 || m.Region == s.self.Region // another member or this node is in its region
 		comparablySlow := func(other *member) bool { return m.minLatency < slowFactor*other.minLatency }
 		m.slow = hasBaseline && m.minLatency > minSlowLatency && !slices.ContainsFunc(others, comparablySlow)
 	}
@@ -198,8 +204,9 @@ func (s *situation) findTransfers() {
 	}
 }
 
-// findPartitions finds partial partitions: members that the leader can reach but this node cannot,
-// or the reverse.
+// findPartitions finds partial partitions. It sets partitioned for a running member that the leader
+// cannot reach. It sets cutOffFromHere for a member that this node cannot reach, although it is the
+// leader or responds to the leader. LastContact is -1 if it is unknown.
 func (s *situation) findPartitions() {
 	const partitionAfter = 5 * time.Second
 	const recentContact = 3 * time.Second
@@ -211,7 +218,7 @@ func (s *situation) findPartitions() {
 		case m.isRunning(): // Uptime excludes a member that has just started, and not heard from the leader yet
 			neverContacted := m.LastContact < 0 && m.Stats.Leader == ""
 			m.partitioned = leader != nil && m.Stats.Uptime > partitionAfter && (m.LastContact > partitionAfter || neverContacted)
-		case m.unreachableSince.IsZero() || s.now.Sub(m.unreachableSince) <= partitionAfter:
+		case m.unreachableSince.IsZero() || s.now.Sub(m.unreachableSince) <= partitionAfter: // too early to tell
 		case leader != nil:
 			m.cutOffFromHere = m.LastContact >= 0 && m.LastContact < recentContact
 		default:

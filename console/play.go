@@ -62,7 +62,8 @@ func Play(p Playground) http.Handler {
 	})
 }
 
-// performAction performs the action of a button.
+// performAction performs the action of a button. The form value "do" names the action. "node" and
+// "other" are indices in Playground.Nodes. "cut" toggles the partition of the link between them.
 func performAction(ctx context.Context, p Playground, r *http.Request) error {
 	if err := r.ParseForm(); err != nil {
 		return err
@@ -111,9 +112,9 @@ func pollPlayground(ctx context.Context, p Playground) situation {
 	s := situation{now: time.Now(), playground: true, cuts: p.Cuts()}
 	nonvoters := map[string]bool{}
 	for i, n := range p.Nodes() {
-		m := member{name: [3]string{"", fmt.Sprintf("node %d", i+1), ""}}
+		m := member{name: [3]string{"", fmt.Sprintf("node %d", i+1), ""}} // prefix, short name, suffix
 		m.Address = n.Address()
-		m.LastContact = -1
+		m.LastContact = -1 // unknown
 		if stats := n.Stats(); isRunningState(stats.State) {
 			m.Stats = &stats
 			m.Role = stats.State

@@ -20,7 +20,7 @@ type situation struct {
 	self       skiff.Stats // stats of the page's own node; not set in a playground
 	stopReason string      // why that node has stopped
 
-	playground bool
+	playground bool     // the cluster is an in-process demo; see Playground
 	cuts       [][2]int // partitioned network links of a playground
 }
 
@@ -38,6 +38,8 @@ type member struct {
 	keys             keyList       // set only in a playground
 }
 
+// shortName returns the member's display name, without the prefix and suffix that shorten splits
+// off.
 func (m *member) shortName() string { return m.name[1] }
 
 // isRunning reports whether the member has responded to the poll of the page's node.
@@ -67,7 +69,7 @@ func (s *situation) filter(condition func(*member) bool) (matches []*member) {
 
 // first returns the first member for which a condition holds, or nil.
 func (s *situation) first(condition func(*member) bool) *member {
-	return append(s.filter(condition), nil)[0]
+	return append(s.filter(condition), nil)[0] // the appended nil is first if nothing matches
 }
 
 func (s *situation) voters() []*member { return s.filter(func(m *member) bool { return m.Voter }) }
@@ -118,7 +120,8 @@ func (s *situation) tolerance() int {
 }
 
 // downFor returns a lower bound for how long the leader has been unable to reach a member.
-// LastContact alone is not such a bound: it can be from an earlier term, or be missing.
+// LastContact alone is not such a bound: it can be from an earlier term, or be missing (-1).
+// s.tenure is how long the leader has led at least.
 func (s *situation) downFor(m *member) time.Duration {
 	if m.LastContact < 0 {
 		return s.tenure

@@ -11,10 +11,10 @@ import (
 // view is the JSON state that page.js renders. The server produces its texts.
 type view struct {
 	diagnosis
-	Seen       string // names the node that serves the page
-	Now        int64  // time of the poll, in Unix seconds
-	Offset     int    // UTC offset of the times in the texts, in seconds
-	Caption    string
+	Seen       string      // names the node that serves the page
+	Now        int64       // time of the poll, in Unix seconds
+	Offset     int         // UTC offset of the times in the texts, in seconds
+	Caption    string      // caption of the cluster diagram
 	Figures    [][2]string // names and values, see raftMetrics
 	Members    []memberView
 	Leader     int // index in Members, or -1 without a leader
@@ -22,30 +22,30 @@ type view struct {
 	Written    uint64 // the leader's commit index
 	Voters     int
 	Majority   int
-	Cuts       [][2]int
-	Playground bool
-	Hint       string
-	Table      [][]string
-	Notes      []note
-	Samples    []sample
+	Cuts       [][2]int   // partitioned links of a playground, as indices in Members
+	Playground bool       // the cluster is an in-process demo
+	Hint       string     // suggests the next action in a playground
+	Table      [][]string // the member table, header first
+	Notes      []note     // the event list
+	Samples    []sample   // request rates and latencies over time
 	Disk       *diskView
 	Also       [][2]string // the features in use, see addonSummary
 }
 
 // memberView is one member in the page's cluster diagram.
 type memberView struct {
-	Name        [3]string
-	Title       string // the full address
+	Name        [3]string // prefix, short name and suffix
+	Title       string    // the full address
 	Role, State string
 	Zone        string
 	Votes       bool // it is a voter
 	Runs        bool // it responds to this node, or is known to be running behind a partition
 	Reached     bool // the leader can reach it
 	Slow        bool
-	Full        float64 // fill level of its circle in the diagram: how far it has caught up, 0 to 1
-	Transfer    bool    // it is receiving a snapshot
-	Keys        [][2]string
-	KeysNote    string // a remark if Keys is truncated
+	Full        float64     // fill level of its circle in the diagram: how far it has caught up, 0 to 1
+	Transfer    bool        // it is receiving a snapshot
+	Keys        [][2]string // its latest keys and values; only in a playground
+	KeysNote    string      // a remark if Keys is truncated
 }
 
 // diskView is the page's disk usage bar.
@@ -101,6 +101,8 @@ func newView(s *situation, loads map[string]load, h *history, addonLines [][2]st
 	return v
 }
 
+// memberView returns the data for one member in the page's cluster diagram. The fill level of the
+// member's circle shows how far it has caught up, from 0 to 1.
 func (s *situation) memberView(m *member) memberView {
 	role, state := s.roleAndState(m)
 	fillLevel := m.transferProgress

@@ -45,11 +45,13 @@ func Lost() <-chan struct{} { return lost }
 type activeMember struct {
 	*member
 	held    *lock.Lock
-	lost    atomic.Bool
+	lost    atomic.Bool // the lock was lost, and the database is closed
 	unwatch func() bool // stops treating the release of the lock as a loss
 }
 
-// open waits until this machine may use the database, and returns it.
+// open waits until this machine may use the database, and returns it. A read-only handle does not
+// need the lock. After ReplicateOne, open waits for the lock. After Replicate, it fails if a
+// machine holds the lock.
 func (m *member) open(ctx context.Context, o *opt.Options) (backend, error) {
 	if o.GetReadOnly() {
 		return m, m.SetReadOnly()
@@ -98,6 +100,7 @@ func (m *member) openExclusive(ctx context.Context, locks *skiff.DB, holder stri
 		return nil, err
 	}
 	m.log().Info("this machine has the database open")
+	// Fence the writes: they apply only while the lock is held.
 	m.DB = m.While(held.Condition())
 	a := &activeMember{member: m, held: held}
 	a.unwatch = context.AfterFunc(held.Context(), a.handleLockLoss)
@@ -123,7 +126,8 @@ func (r *replica) checkExclusive(path string) error {
 	return nil
 }
 
-// holderOf returns the address of the machine that holds the lock, or "" if the lock is free.
+// holderOf returns the address of the machine that holds the lock, or "" if the lock is free. A
+// holder stores its address as the lock's value. Only the first result of lock.Holders is used.
 func holderOf(ctx context.Context, db *skiff.DB) (string, error) {
 	for holders, err := range lock.Holders(ctx, db, lockName) {
 		if err != nil || len(holders) == 0 {

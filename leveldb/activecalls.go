@@ -16,7 +16,7 @@ import (
 // mapError returns ErrClosed in place of an error caused by the loss of the lock. If err is the
 // first sign of the loss, mapError also handles the loss.
 func (a *activeMember) mapError(err error) error {
-	if errors.Is(err, skiff.ErrConditionEnded) {
+	if errors.Is(err, skiff.ErrConditionEnded) { // the write was fenced: the lock is no longer held
 		a.handleLockLoss()
 		return ErrClosed
 	}
@@ -26,6 +26,7 @@ func (a *activeMember) mapError(err error) error {
 	return err
 }
 
+// Put, Delete and Write return ErrClosed if this machine has lost the database's lock.
 func (a *activeMember) Put(key, value []byte, wo *opt.WriteOptions) error {
 	return a.mapError(a.DB.Put(key, value, wo))
 }
@@ -50,6 +51,7 @@ func (a *activeMember) transaction() (transaction, error) {
 	return activeTransaction{tr, a}, err
 }
 
+// activeSnapshot is a snapshot whose iterators stop once this machine has lost the database's lock.
 type activeSnapshot struct {
 	*skiff.Snapshot
 	a *activeMember
@@ -59,6 +61,8 @@ func (s activeSnapshot) NewIterator(slice *util.Range, ro *opt.ReadOptions) iter
 	return activeIterator{s.Snapshot.NewIterator(slice, ro), s.a}
 }
 
+// activeTransaction is a transaction that returns ErrClosed once this machine has lost the
+// database's lock.
 type activeTransaction struct {
 	tr *skiff.Transaction
 	a  *activeMember

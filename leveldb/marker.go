@@ -112,6 +112,7 @@ func checkReplaceable(path string) error {
 }
 
 // putMarker creates a marker file at path, unless one exists. It moves an existing directory aside.
+// To do so, it writes the marker under the directory's new name, and then swaps the two.
 func putMarker(path string, mark marker) error {
 	if old, err := readMarker(path); err != nil || old != nil {
 		return err

@@ -73,7 +73,9 @@ const (
 	stepConflict             // data exists in more than one location
 )
 
-// nextStep returns the next migration step for the machine self.
+// nextStep returns the next migration step for the machine self. initial lists the machines that
+// must report whether they have data. Once an origin is stored, it has decided which machine
+// imports its data.
 func (state *migrationState) nextStep(self string, initial []string) step {
 	if o := state.origin; o != nil {
 		switch {
@@ -99,7 +101,8 @@ func (state *migrationState) nextStep(self string, initial []string) step {
 	return stepWait
 }
 
-// unreported returns the initial members that have not reported yet.
+// unreported returns the initial members that have not yet reported whether they have a local
+// database.
 func (state *migrationState) unreported(initial []string) []string {
 	return slices.DeleteFunc(slices.Clone(initial), func(machine string) bool {
 		_, reported := state.machines[machine]
@@ -181,6 +184,8 @@ func (m *member) ensureMigrated(ctx context.Context, o *opt.Options) error {
 	if err := m.migrate(ctx, localDB, mustExist); err != nil {
 		return err
 	}
+	// The local database must be unchanged, or the marker file would hide writes that were not
+	// imported.
 	if current, err := inspect(ctx, m.path); err != nil || current != localDB {
 		return cmp.Or(err, fmt.Errorf("a program has written to %s since this one has started: stop it, and start this one again", m.path))
 	}
@@ -245,16 +250,20 @@ func (m *member) migrate(ctx context.Context, localDB importleveldb.Inspection, 
 	var conflictErr error // while several machines have data
 	var conflictSince time.Time
 	for commit, err := range m.metadata().Watch(ctx, nil, skiff.WithResync(), skiff.ProgressEvery(time.Second)) {
+		// A progress notification has no changes, so the conflict persists. Fail after the grace
+		// period.
 		if conflictErr != nil && err == nil && len(commit.Changes) == 0 {
 			if time.Since(conflictSince) > conflictGracePeriod {
 				return conflictErr
 			}
 			continue
 		}
-		state, err := m.readMigrationState(err)
+		state, err := m.readMigrationState(err) // passes on an error of the watch
 		if err != nil {
 			return err
 		}
+		// Report this machine's data once, unless the source of the data (origin) is already
+		// decided.
 		if !reported && state.origin == nil {
 			reported = true
 			if err := m.storeReport(localDB); err != nil {
@@ -347,7 +356,8 @@ func (m *member) readMigrationState(err error) (*migrationState, error) {
 	return state, errors.Join(err, userKeys.Error(), it.Error())
 }
 
-// loadReport returns this machine's stored report, or the zero value.
+// loadReport returns this machine's stored report (its database path, and whether data is there),
+// or the zero value.
 func (m *member) loadReport() (report machineReport, err error) {
 	text, err := m.metadata().Get([]byte(machinePrefix+m.replica.address), nil)
 	if errors.Is(err, ErrNotFound) {
@@ -368,8 +378,9 @@ func (m *member) storeReport(localDB importleveldb.Inspection) error {
 	return m.metadata().Put([]byte(machinePrefix+m.replica.address), text, nil)
 }
 
-// setOrigin stores the origin. It fails with ErrConflict if another machine has changed the origin
-// since state was read.
+// setOrigin stores the origin, which records whose data the group imports, and how far the import
+// has come. It also updates state. It fails with ErrConflict if another machine has changed the
+// origin since state was read.
 func (m *member) setOrigin(ctx context.Context, state *migrationState, o origin) error {
 	text, err := json.Marshal(o)
 	if err != nil {
@@ -390,9 +401,11 @@ func (m *member) setOrigin(ctx context.Context, state *migrationState, o origin)
 
 // importData imports this machine's data into the cluster, or resumes an interrupted import.
 func (m *member) importData(ctx context.Context, state *migrationState, localDB importleveldb.Inspection) error {
-	if !localDB.Keys {
+	if !localDB.Keys { // the local database is missing or empty
 		return fmt.Errorf("the import from %s is incomplete, and the data there is now missing; put it back, or move %s away on all machines to start with an empty database", state.origin.Path, m.replica.options.Dir)
 	}
+	// The origin records the progress of the import. Start a new attempt if there is no origin, or
+	// if the fingerprint of the local files has changed.
 	o := state.origin
 	if o == nil || o.Files != localDB.Files {
 		o = &origin{Machine: m.replica.address, Path: m.path, Files: localDB.Files, Attempt: rand.Text()}
@@ -430,8 +443,9 @@ func (m *member) importData(ctx context.Context, state *migrationState, localDB 
 	return nil
 }
 
-// checkLocalData returns an error if this machine has local data other than the data that the cluster
-// imported.
+// checkLocalData returns an error if this machine has local data other than the data that the
+// cluster imported. o records the source of the cluster's data. Files is a fingerprint of a
+// database's files.
 func (m *member) checkLocalData(localDB importleveldb.Inspection, o *origin) error {
 	if !localDB.Keys || o.Machine == m.replica.address && o.Files == localDB.Files {
 		return nil

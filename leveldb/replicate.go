@@ -60,6 +60,8 @@ const (
 	activeOnOne = true  // see ReplicateOne
 )
 
+// replicate implements Replicate and ReplicateOne. With exclusive, only one machine at a time may
+// have the database open.
 func replicate(address string, o skiff.Options, local []string, exclusive bool) error {
 	r, err := newReplica(address, o, local)
 	if err != nil {
@@ -71,7 +73,7 @@ func replicate(address string, o skiff.Options, local []string, exclusive bool) 
 
 // configure makes r the process's replication settings. It fails if they are already set.
 func configure(r *replica) error {
-	r.lost = lost
+	r.lost = lost // the channel that Lost returns
 	if !configured.CompareAndSwap(nil, r) {
 		return errors.New("leveldb: Replicate was called before")
 	}
@@ -192,6 +194,7 @@ func newReplica(addr string, o skiff.Options, local []string) (*replica, error) 
 	o.Transport = nil
 	o.MaxClients = 0
 	o.ClientMemory = 0
+	// This node is never started, so its group name is arbitrary.
 	_, err = skiff.New(address.WithGroup(addr, "check"), o)
 	return r, err
 }
@@ -303,7 +306,7 @@ func (m *member) start(o *opt.Options) (db backend, err error) {
 	}()
 	options := groupopts.Group(m.replica.options, network, m.group)
 	if initial := m.initialMembers(); len(initial) > 1 {
-		options.Expect = len(initial)
+		options.Expect = len(initial) // bootstrap only when all machines have started
 	}
 	if m.node, err = skiff.New(network.Address(m.group), options); err != nil {
 		return nil, err

@@ -10,8 +10,8 @@ import (
 	"github.com/skiffdb/skiff/link"
 )
 
-// NewLinks returns a collector for the links stored in a cluster; see [link.Partners]. The metrics
-// are the same on all nodes of the cluster:
+// NewLinks returns a collector for the links (active-active replication) stored in a cluster; see
+// [link.Partners]. The metrics are the same on all nodes of the cluster:
 //
 //	skiff_link_up{partner}                          1 while the link runs, otherwise 0
 //	skiff_link_delay_seconds{partner,direction}     replication lag: direction="sent" or "received"
@@ -42,6 +42,7 @@ func NewLinks(db *skiff.DB) prometheus.Collector {
 	}
 }
 
+// linkCollector exports the stored status of a cluster's links; see [NewLinks].
 type linkCollector struct {
 	db                                                                *skiff.DB
 	up, delay, behind, deletions, conflicts, refused, clocks, compare *prometheus.Desc
@@ -64,6 +65,8 @@ func (c *linkCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 	for _, p := range partners {
 		sendGauge(ch, c.up, boolValue(p.Running()), p.Name)
+		// Status.A is the direction from this cluster to the partner, and Status.B the reverse.
+		// Current is zero while the lag is unknown.
 		for direction, progress := range map[string]link.Progress{"sent": p.Status.A, "received": p.Status.B} {
 			if !progress.Current.IsZero() {
 				sendGauge(ch, c.delay, p.Delay(progress).Seconds(), p.Name, direction)

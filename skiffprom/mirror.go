@@ -10,8 +10,8 @@ import (
 	"github.com/skiffdb/skiff/mirror"
 )
 
-// NewMirror returns a collector for a mirror that runs in this process. status must return the
-// latest status passed to [mirror.Options.OnProgress].
+// NewMirror returns a collector for a mirror (an asynchronous replica) that runs in this process.
+// status must return the latest status passed to [mirror.Options.OnProgress].
 func NewMirror(status func() mirror.Status) prometheus.Collector {
 	c := newMirrorCollector(func() []mirror.Status { return []mirror.Status{status()} })
 	c.copied = c.describe("copied_bytes", "Bytes that this run has copied.")
@@ -44,6 +44,8 @@ func NewMirrors(db *skiff.DB) prometheus.Collector {
 	return c
 }
 
+// newMirrorCollector returns a collector with the metrics that NewMirror and NewMirrors share. It
+// calls statuses at each scrape.
 func newMirrorCollector(statuses func() []mirror.Status) *mirrorCollector {
 	c := &mirrorCollector{statuses: statuses}
 	c.version = c.describe("version", "The copy is the source at this version.")
@@ -60,6 +62,8 @@ type mirrorCollector struct {
 	up, copied                      *prometheus.Desc // nil if this collector lacks the metric
 }
 
+// describe creates the descriptor of a metric, and adds it to c.all. The label "into" is the
+// mirror's key prefix in the target cluster.
 func (c *mirrorCollector) describe(name, help string) *prometheus.Desc {
 	d := prometheus.NewDesc("skiff_mirror_"+name, help, []string{"into"}, nil)
 	c.all = append(c.all, d)
@@ -79,7 +83,7 @@ func (c *mirrorCollector) Collect(ch chan<- prometheus.Metric) {
 		into := string(s.Into)
 		sendGauge(ch, c.version, float64(s.Version), into)
 		sendGauge(ch, c.behind, float64(max(s.Latest, s.Version)-s.Version), into)
-		if !s.Current.IsZero() {
+		if !s.Current.IsZero() { // the copy has all writes up to this time
 			sendGauge(ch, c.delay, max(time.Since(s.Current).Seconds(), 0), into)
 		}
 		sendGauge(ch, c.copying, boolValue(s.Copying), into)
@@ -87,6 +91,7 @@ func (c *mirrorCollector) Collect(ch chan<- prometheus.Metric) {
 			sendGauge(ch, c.copied, float64(s.Bytes), into)
 		}
 		if c.up != nil {
+			// Trouble is the error that stalls or has stopped the mirror.
 			sendGauge(ch, c.up, boolValue(s.Stopped.IsZero() && s.Trouble == nil), into)
 		}
 	}

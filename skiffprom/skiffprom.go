@@ -115,6 +115,8 @@ type descriptions struct {
 	all []*prometheus.Desc
 }
 
+// newDescriptions returns the descriptors of a node's metrics. Each has the label node, with the
+// given address.
 func newDescriptions(node string) *descriptions {
 	d := &descriptions{}
 	describe := func(name, help string, labels ...string) *prometheus.Desc {
@@ -220,6 +222,7 @@ func boolValue(b bool) float64 {
 	return 0
 }
 
+// collectCounts exports the counters, and the latency summaries of writes and reads.
 func (c *collector) collectCounts(ch chan<- prometheus.Metric, s skiff.Stats) {
 	counter := func(d *prometheus.Desc, value uint64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(value), labels...)
@@ -244,6 +247,8 @@ func (c *collector) collectCounts(ch chan<- prometheus.Metric, s skiff.Stats) {
 	summary(c.readTime, s.Reads.Total().OK, s.Reads.Latency)
 }
 
+// collectHistograms exports the latency histograms. Histogram.Within holds cumulative buckets, by
+// upper bound.
 func (c *collector) collectHistograms(ch chan<- prometheus.Metric) {
 	l := c.node.Latencies()
 	for d, h := range map[*prometheus.Desc]skiff.Histogram{c.writeHistogram: l.Writes, c.readHistogram: l.Reads, c.syncHistogram: l.LogSyncs} {

@@ -87,9 +87,9 @@ func New(t testing.TB, n int, options ...Option) *Cluster {
 func newMachines(t testing.TB, options []Option) *machines {
 	t.Helper()
 	m := &machines{t: t, seed: newSeed(t)}
-	m.leaks.id = fmt.Sprintf("%s's cluster %p", t.Name(), m)
+	m.leaks.id = fmt.Sprintf("%s's cluster %p", t.Name(), m) // labels the cluster's goroutines
 	for _, o := range options {
-		o(&Cluster{machines: m})
+		o(&Cluster{machines: m}) // a temporary Cluster: options change only the machines
 	}
 	t.Logf("the seed of the cluster is %d", m.seed) // for hangs and panics; needs -v
 	m.rnd = rand.New(rand.NewPCG(m.seed, 0))
@@ -132,7 +132,8 @@ func newSeed(t testing.TB) uint64 {
 	return seed
 }
 
-// dialClient creates the client.
+// dialClient creates the client that [Cluster.Client] returns. Its goroutines are checked for
+// leaks.
 func (c *Cluster) dialClient(addresses []string) {
 	c.t.Helper()
 	ctx, cancel := operationContext()
@@ -193,7 +194,8 @@ func (c *Cluster) otherAddresses(i int) []string {
 	return addresses
 }
 
-// machineAddress returns the address of a machine, which is also its name in the network.
+// machineAddress returns the address of a machine, which is also its name in the network. The
+// address exists only in the simulated network.
 func machineAddress(i int) string { return fmt.Sprintf("/ip4/10.0.%d.%d/tcp/9490", i/250, i%250+1) }
 
 // Node returns a node, or nil while it is down. Each start creates a new [skiff.Node]. A node that
@@ -206,7 +208,8 @@ func (c *Cluster) Node(i int) *skiff.Node {
 	return nil
 }
 
-// instance returns the current run of node i, or nil if it is down or does not exist.
+// instance returns the Node and DB from the latest start of node i, or nil if the node is down or
+// does not exist.
 func (c *Cluster) instance(i int) *instance {
 	if m := c.members.get(i); m != nil {
 		return m.instance.Load()
@@ -303,6 +306,7 @@ func (c *Cluster) leaderOfAnyReadyNode(ctx context.Context) (leader string) {
 			leaders <- n.Leader()
 		}()
 	}
+	// Receive from all goroutines, so that none of them leaks.
 	for range asked {
 		if l := <-leaders; l != "" && leader == "" {
 			leader = l
@@ -323,7 +327,7 @@ func (c *Cluster) Settle(i int) {
 	}
 	ctx, cancel := operationContext()
 	defer cancel()
-	err := n.ReadConsensus(ctx)
+	err := n.ReadConsensus(ctx) // a linearizable read barrier
 	for err != nil && ctx.Err() == nil && n.Err() == nil {
 		err = n.ReadConsensus(ctx)
 	}
@@ -346,7 +350,7 @@ func (c *Cluster) WantSame() {
 	sums := map[int]skiff.Checksum{}
 	for target := uint64(0); ; {
 		for _, i := range c.running() {
-			if sums[i].Index < max(target, 1) {
+			if sums[i].Index < max(target, 1) { // 1: in the first round, ask every node
 				sum, err := c.DB(i).ChecksumAt(ctx, target)
 				if err != nil {
 					c.t.Fatalf("checksum of node %d: %v", i, err)

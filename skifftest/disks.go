@@ -21,7 +21,7 @@ func (c *Cluster) FillDisk(i int) {
 // second while writes arrive, so the first writes after the change can still succeed.
 func (c *Cluster) SetDiskFree(i int, bytes int64) {
 	c.t.Helper()
-	c.mustMember(i).disk.ReportFree(max(bytes, 1))
+	c.mustMember(i).disk.ReportFree(max(bytes, 1)) // 0 would mean unknown
 }
 
 // CorruptState flips a byte in each goleveldb table of a node that is down, and reports whether
@@ -58,7 +58,8 @@ func (c *Cluster) HealDisk(i int) {
 	d.Slow(0)
 }
 
-// newDisk returns an empty disk.
+// newDisk returns an empty disk. In a synctest bubble, a slow or paused disk delays only the Raft
+// log: goleveldb holds mutexes during I/O, which would stop the fake clock.
 func (c *Cluster) newDisk() *simdisk.Disk {
 	d := simdisk.New(c.rnd.Uint64())
 	if inBubble() {

@@ -30,11 +30,11 @@ func NewGroups(t testing.TB, n int, names []string, options ...Option) (groups [
 }
 
 // useSharedNetwork makes a node of NewGroups use its machine's Network, and clears the options in o
-// that belong to the Network. If the machine has no Network yet, share opens one with those
-// options.
+// that belong to the Network. If the machine has no Network yet, useSharedNetwork opens one with
+// those options.
 func (m *machines) useSharedNetwork(i int, o *skiff.Options) (err error) {
 	if m.sharedNetworks == nil {
-		return nil
+		return nil // a cluster from New
 	}
 	if m.sharedNetworks[i] == nil {
 		shared := skiff.NetworkOptions{

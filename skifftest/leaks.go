@@ -37,9 +37,11 @@ func (l leakDetector) waitForExit(timeout time.Duration) error {
 }
 
 // remainingStacks returns the stacks with the label in the goroutine profile, each with a count.
+// Outside a synctest bubble, it ignores goleveldb's pool goroutine, which exits up to a second
+// late.
 func (l leakDetector) remainingStacks() (stacks []string) {
 	var profile bytes.Buffer
-	if err := pprof.Lookup("goroutine").WriteTo(&profile, 1); err != nil {
+	if err := pprof.Lookup("goroutine").WriteTo(&profile, 1); err != nil { // 1: text, with labels
 		return []string{err.Error()}
 	}
 	bubble := inBubble()
@@ -58,6 +60,7 @@ func isPoolDrain(stack string) bool { return strings.Contains(stack, "leveldb.(*
 // inBubble reports whether the caller is in a synctest bubble. There, waiting takes no real time,
 // and no goroutine may outlive the bubble.
 func inBubble() bool {
+	// The first line of a goroutine's stack trace names its bubble.
 	header := make([]byte, 256)
 	header = header[:runtime.Stack(header, false)]
 	state, _, _ := bytes.Cut(header, []byte("\n"))

@@ -60,6 +60,7 @@ func (m *members) get(i int) *member {
 	return m.all[i]
 }
 
+// numbers returns the numbers of the nodes that have not been removed, in ascending order.
 func (m *members) numbers() (numbers []int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

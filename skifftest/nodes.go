@@ -51,7 +51,7 @@ func (c *Cluster) options(i int) skiff.Options {
 	m := c.mustMember(i)
 	o := skiff.Options{Timing: skiff.Timing{HeartbeatTimeout: heartbeatTimeout}}
 	switch {
-	case m.peers == nil && !m.wiped:
+	case m.peers == nil && !m.wiped: // only initial members have peers
 		o.AwaitJoin = true // until it is added; no effect on later starts
 	case m.peers == nil || m.wiped && len(c.Members()) > 1:
 		o.Join = c.otherAddresses(i)
@@ -62,8 +62,8 @@ func (c *Cluster) options(i int) skiff.Options {
 		change(i, &o)
 	}
 	m.nonvoter = o.Nonvoter
-	o.Nonvoter = o.Nonvoter && !o.AwaitJoin // with AwaitJoin, Add passes AsNonvoter instead
-	o.Dir = fmt.Sprintf("the disk of node %d", i)
+	o.Nonvoter = o.Nonvoter && !o.AwaitJoin       // with AwaitJoin, Add passes AsNonvoter instead
+	o.Dir = fmt.Sprintf("the disk of node %d", i) // only a name: the disk is simulated
 	o.InMemory = false
 	o.Transport = c.Transport(c.Address(i))
 	return o
@@ -138,7 +138,7 @@ func (m *machines) kill(i int, clusters []*Cluster) {
 	}
 	if machineCrashes && (len(stops) > 0 || network != nil) {
 		m.net.Down(machineAddress(i))
-		m.net.Thaw(machineAddress(i))
+		m.net.Thaw(machineAddress(i)) // undoes a Pause
 	}
 	for _, stop := range stops {
 		stop()
@@ -246,7 +246,7 @@ func (c *Cluster) PutBackDisk(i int) {
 		c.t.Fatalf("the disk of node %d was not copied", i)
 	}
 	m.disk.PutBack(m.diskCopy)
-	m.wiped = true
+	m.wiped = true // it restarts and settles like a wiped node
 }
 
 // Add starts a new node and adds it to the cluster, as a voter unless the options say otherwise. It

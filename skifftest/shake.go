@@ -31,6 +31,7 @@ func (c *Cluster) Shake(d time.Duration) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	defer cancel()
+	// The nemesis injects the faults, in a random schedule of all kinds that this cluster supports.
 	s := nemesisSystem{c}
 	n := nemesis.Nemesis{System: s, Unit: heartbeatTimeout, Log: c.t.Logf, Wrong: c.t.Errorf}
 	n.Run(ctx, nemesis.NewSchedule(c.rnd.Uint64(), nemesis.Possible(s, nemesis.All())))

@@ -14,7 +14,7 @@ func WithZones(zones ...string) Option {
 	return WithOptions(func(i int, o *skiff.Options) {
 		region, zone, found := strings.Cut(zones[i%len(zones)], "/")
 		if !found {
-			region, zone = "", region
+			region, zone = "", region // without a slash, the whole text is the zone
 		}
 		o.Region, o.Zone = region, zone
 	})

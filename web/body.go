@@ -26,6 +26,7 @@ func (q *request) body(w http.ResponseWriter) (content []byte, release func(), e
 	if err != nil {
 		return nil, nil, &statusError{http.StatusUnsupportedMediaType, err}
 	}
+	// A body of unknown length (-1) also counts as small at first.
 	b := &bodyReader{request: q, w: w, memory: &allocation{memory: q.s.memory, small: q.ContentLength < budget.Small}}
 	if content, err = b.read(gzipped); err != nil {
 		b.memory.release()
@@ -44,10 +45,10 @@ type bodyReader struct {
 	// decompressed body can need. While it is decompressed, earlierBytes is the size of the
 	// compressed body's buffer.
 	earlierBytes, laterBytes int
-	sharesWindow             bool // the body is being received, and is counted in service.windows
+	sharesWindow             bool // the body is being received, and shares an HTTP/2 flow-control window
 }
 
-// read returns the body, decompressed.
+// read returns the body, decompressed. One body may use a quarter of Options.Memory.
 func (b *bodyReader) read(gzipped bool) ([]byte, error) {
 	limit := int(b.s.options.Memory / 4)
 	if !gzipped {
@@ -55,7 +56,7 @@ func (b *bodyReader) read(gzipped bool) ([]byte, error) {
 	}
 	// Decompress only after the whole body has arrived. A decompressor that waits for a slow client
 	// would use more memory than many bodies do.
-	b.laterBytes = limit
+	b.laterBytes = limit                                               // the most that the decompressed body can need
 	compressed, err := b.receive(limit + limit/64 + initialBufferSize) // gzip expands incompressible data
 	if err != nil || len(compressed) == 0 {
 		return compressed, err
@@ -64,7 +65,7 @@ func (b *bodyReader) read(gzipped bool) ([]byte, error) {
 	if err != nil {
 		return nil, bodyError(err, limit)
 	}
-	b.earlierBytes = cap(compressed)
+	b.earlierBytes = cap(compressed) // the compressed buffer stays in use
 	b.laterBytes = 0
 	const unknownLength = -1
 	return b.readAll(decompressed, unknownLength, limit)
@@ -75,6 +76,8 @@ func (b *bodyReader) receive(limit int) ([]byte, error) {
 	if b.ContentLength > int64(limit) {
 		return nil, tooLarge(limit)
 	}
+	// Over HTTP/2, an unread body can fill the connection's flow-control window, and stall other
+	// bodies. Count the bodies on such a connection, so that allocate can detect that.
 	b.sharesWindow = sharesWindow(b.Request)
 	if b.sharesWindow {
 		b.s.windows.add(b.RemoteAddr, 1)
@@ -92,11 +95,13 @@ func (b *bodyReader) readAll(from io.ReadCloser, announced, limit int) (content 
 	in := http.MaxBytesReader(b.w, from, int64(limit))
 	for size := 0; ; {
 		size = nextSize(size, announced, limit)
-		// The claim is the most memory that this buffer can need, see bodyMemory.
+		// The claim is the most memory that this buffer can need; see bodyMemory. It is smaller
+		// than the limit while the body keeps to its announced length. One extra byte detects EOF.
 		claim := limit
 		if size <= announced+1 {
 			claim = min(announced+1, limit)
 		}
+		// A gzipped body has two buffers. earlierBytes and laterBytes account for the other one.
 		err := b.allocate(b.earlierBytes+size, b.earlierBytes+claim+b.laterBytes)
 		_ = http.NewResponseController(b.w).SetReadDeadline(time.Now().Add(ioTimeout)) // not all writers support deadlines
 		b.s.extendWriteDeadline(b.w, ioTimeout)

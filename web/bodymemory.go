@@ -51,13 +51,14 @@ func (a *allocation) grow(size, claim int64) (granted <-chan struct{}, admitted 
 	m := a.memory
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	// A small body uses the reserve, a separate pool in which it does not wait.
 	if a.small && a.held == 0 && size <= budget.Small && size-a.reserved <= m.reserve {
 		m.reserve -= size - a.reserved
 		a.reserved = size
 		return nil, false
 	}
 	claim = min(claim, m.size)
-	a.admitted = a.admitted && claim <= a.claim
+	a.admitted = a.admitted && claim <= a.claim // a larger claim must be admitted again
 	a.want = min(size, claim)
 	a.claim = claim
 	if a.tryGrant(len(m.queue) > 0) {
@@ -68,23 +69,25 @@ func (a *allocation) grow(size, claim int64) (granted <-chan struct{}, admitted 
 	return a.granted, a.admitted
 }
 
-// tryGrant grants the wanted step if the rest of the claim is free, and reports whether it did.
-// othersWaiting means that bodies are ahead of this one in the queue. An admitted body may overtake
-// them, since they may be waiting for its memory. A new body may not: it could starve them.
+// tryGrant raises the allocation to a.want if the rest of its claim (the most that the body can
+// need) is free, and reports whether it did. othersWaiting means that bodies are ahead of this one
+// in the queue. An admitted body, which already has part of its claim, may overtake them, since
+// they may be waiting for its memory. A new body may not: it could starve them.
 func (a *allocation) tryGrant(othersWaiting bool) bool {
 	m := a.memory
 	if othersWaiting && !a.admitted || a.claim-a.held > m.free {
 		return false
 	}
 	m.free -= a.want - a.held
-	m.reserve += a.reserved
+	m.reserve += a.reserved // the body moves from the reserve to the main pool
 	a.held = a.want
 	a.reserved = 0
 	a.admitted = true
 	return true
 }
 
-// release frees the memory, and leaves the queue.
+// release frees the memory, and leaves the queue. It then grants the queued requests that can
+// proceed, oldest first, and removes them from the queue.
 func (a *allocation) release() {
 	m := a.memory
 	m.mu.Lock()

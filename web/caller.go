@@ -25,8 +25,8 @@ func (q *request) caller() string {
 	return q.callerName
 }
 
-// identify computes the result of caller, as Options.Caller documents it. Each kind of name has its
-// own prefix, so that names of different kinds cannot collide.
+// identify returns the name of the request's client for quotas, as Options.Caller documents it.
+// Each kind of name has its own prefix, so that names of different kinds cannot collide.
 func (q *request) identify() string {
 	if q.s.options.Caller != nil {
 		if name := q.s.options.Caller(q.Request); name != "" {
@@ -54,7 +54,8 @@ func (q *request) identify() string {
 	return "address " + host
 }
 
-// isLocal reports whether a request from host came over loopback or a Unix socket.
+// isLocal reports whether a request from host came over loopback or a Unix socket. Go reports the
+// address of an unnamed Unix socket as "@".
 func isLocal(r *http.Request, host string) bool {
 	if _, unix := r.Context().Value(http.LocalAddrContextKey).(*net.UnixAddr); unix || host == "@" {
 		return true
@@ -97,6 +98,8 @@ type tokenCache struct {
 	exists map[access.Token]bool
 }
 
+// get returns whether the token with this hash exists. cached is false if the cache has no current
+// result.
 func (c *tokenCache) get(hash access.Token) (exists, cached bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -104,6 +107,7 @@ func (c *tokenCache) get(hash access.Token) (exists, cached bool) {
 	return exists, cached && time.Since(c.since) < tokenRecheckInterval
 }
 
+// put stores a result. It first empties the cache if that is full or has expired.
 func (c *tokenCache) put(hash access.Token, exists bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -16,7 +16,7 @@ func HTTP2Config() *http.HTTP2Config {
 	// net/http documents connection windows below 4 MiB. A stream's window must not be below the
 	// protocol's initial one, which clients use until they have received the settings.
 	const streams = 64
-	const window = 1<<16 - 1
+	const window = 1<<16 - 1 // bytes per stream
 	return &http.HTTP2Config{
 		MaxConcurrentStreams:          streams,
 		MaxReceiveBufferPerStream:     window,

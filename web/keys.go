@@ -185,17 +185,18 @@ func (l *listing) send() error {
 
 // sendUntilFull sends keys and values, and may leave the last few in buf. If the response budget
 // cannot hold a large value, it stops and returns that value's size. It takes ownership of
-// reserved, which is for the first value.
+// reserved, which is memory for the first value, or nil.
 func (l *listing) sendUntilFull(reserved *reservation) (size int, err error) {
 	defer func() { reserved.release() }()
 	it := l.snapshot.NewIterator(l.keys, nil)
 	defer it.Release()
 	encoder := records.Encoder{Spill: l.spill}
 	for ; l.left != 0 && it.Next(); l.left-- {
+		// Only values larger than one write to the client (pieceSize) are charged to the budget.
 		if size := len(it.Value()); size > pieceSize && reserved == nil {
 			reserved = l.s.responses.tryReserve(l.caller(), size)
 			if reserved == nil {
-				l.keys.Start = bytes.Clone(it.Key())
+				l.keys.Start = bytes.Clone(it.Key()) // resume at this key
 				return size, nil
 			}
 		}
@@ -211,9 +212,9 @@ func (l *listing) sendUntilFull(reserved *reservation) (size int, err error) {
 	return 0, it.Error()
 }
 
-// spill sends part of a value, and keeps the snapshot alive. Sending one large value can take
-// longer than a node keeps an idle snapshot open for a gateway, which is a handler on a remote
-// client.
+// spill is the JSON encoder's callback for a full buffer. It sends part of a value, and keeps the
+// snapshot alive with a dummy read. If the handler runs on a remote client, the node closes an idle
+// snapshot, and sending one large value can take longer than that.
 func (l *listing) spill(part []byte) []byte {
 	if time.Since(l.keptAliveAt) > client.RenewView {
 		l.keptAliveAt = time.Now()
@@ -238,7 +239,7 @@ func (q *request) listRange() (*util.Range, int, error) {
 	keys := util.BytesPrefix([]byte(q.query.Get("prefix")))
 	limit := -1
 	if after := q.query.Get("after"); q.query.Has("after") && after >= string(keys.Start) {
-		keys.Start = append([]byte(after), 0)
+		keys.Start = append([]byte(after), 0) // the smallest key greater than after
 	}
 	if q.query.Has("limit") {
 		n, err := strconv.Atoi(q.query.Get("limit"))

@@ -18,6 +18,7 @@ type lease struct {
 	Left float64 `json:"left"`
 }
 
+// leaseID parses a decimal lease ID. The error has the status 400.
 func leaseID(text string) (uint64, error) {
 	id, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
@@ -33,11 +34,12 @@ func leaseError(err error) error {
 	case errors.Is(err, skiff.ErrLeaseEnded):
 		return &statusError{http.StatusNotFound, err}
 	case statusOf(err) == http.StatusServiceUnavailable, statusOf(err) == http.StatusGatewayTimeout:
-		return &statusError{http.StatusGatewayTimeout, errors.New(err.Error())} // drop the token: the client needs a lease, not the outcome
+		return &statusError{http.StatusGatewayTimeout, errors.New(err.Error())} // drop the retry token: the client needs a lease, not the outcome
 	}
 	return err
 }
 
+// grantLease serves POST /lease: it creates a lease with the TTL in the query.
 func (q *request) grantLease(w http.ResponseWriter) error {
 	ttl, err := duration.Parse(q.query.Get("ttl"))
 	if err != nil {

@@ -20,6 +20,8 @@ type streamLimiter struct {
 	byCaller                     map[string]int // streams per caller; mu guards this and the counts above
 }
 
+// newStreamLimiter returns a limiter with limit regular slots. Each of the two extra pools has an
+// eighth of that, at least 1 and at most 64.
 func newStreamLimiter(limit int) *streamLimiter {
 	return &streamLimiter{limit: limit, extra: min(max(limit/8, 1), 64), byCaller: map[string]int{}}
 }
@@ -37,11 +39,11 @@ func (s *streamLimiter) acquire(caller string, list bool) (release func(), err e
 	defer s.mu.Unlock()
 	pool := &s.regular
 	switch {
-	case s.regular < s.limit:
+	case s.regular < s.limit: // a regular slot is free
 	case list && s.lists < s.extra:
-		pool = &s.lists
+		pool = &s.lists // extra slots for lists
 	case s.byCaller[caller] == 0 && s.firstStreams < s.extra:
-		pool = &s.firstStreams
+		pool = &s.firstStreams // extra slots for callers without any stream
 	default:
 		return nil, &statusError{http.StatusServiceUnavailable, errors.New("too many lists and watches at a time: close some, or try again at another node")}
 	}
@@ -66,6 +68,7 @@ type snapshotLimiter struct {
 	running []*activeSnapshot // oldest first; guarded by mu
 }
 
+// activeSnapshot is a watch's initial snapshot that is being sent.
 type activeSnapshot struct {
 	started time.Time
 	cancel  context.CancelFunc

@@ -20,6 +20,8 @@ type originPolicy struct {
 	invalid error // set if Options.Origins is invalid
 }
 
+// newOriginPolicy returns the policy that allows the given origins. If an origin is invalid, the
+// policy refuses every request.
 func newOriginPolicy(origins []string) *originPolicy {
 	p := &originPolicy{csrf: http.NewCrossOriginProtection()}
 	for _, given := range origins {

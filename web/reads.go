@@ -12,9 +12,10 @@ import (
 	"github.com/skiffdb/skiff/internal/base/budget"
 )
 
-// maxRunningReads limits the concurrent reads per target. A further request waits for a running
-// read to finish, and then for the next read, which can double its latency. So the limit is high
-// enough that reads of small values rarely reach it.
+// maxRunningReads limits the concurrent reads per target (the same key, consistency and
+// permissions). A further request waits for a running read to finish, and then for the next read,
+// which can double its latency. So the limit is high enough that reads of small values rarely reach
+// it.
 const maxRunningReads = 16
 
 // readCoalescer lets requests for the same key with the same permissions share reads. A value that
@@ -63,8 +64,9 @@ func newReadCoalescer(slots int64) *readCoalescer {
 	return &readCoalescer{slots: budget.NewPool(slots, slots), keys: map[target]*keyReads{}}
 }
 
-// join registers a request. It returns the state of the key, and the batch to wait in. The batch is
-// nil if the request may read at once.
+// join registers a request for a target. It returns the state of the target's reads. If fewer than
+// maxRunningReads are running, the request may read at once, and the batch is nil. Otherwise the
+// request waits in the batch, whose requests share the next read.
 func (r *readCoalescer) join(t target) (*keyReads, *readBatch) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -84,7 +86,8 @@ func (r *readCoalescer) join(t target) (*keyReads, *readBatch) {
 	return reads, reads.next
 }
 
-// finish releases a running read's slot, or passes it to the waiting batch. The caller holds r.mu.
+// finish records that a read has finished. If a batch of requests is waiting, finish signals one of
+// them to read instead. The caller holds r.mu.
 func (r *readCoalescer) finish(reads *keyReads) {
 	switch {
 	case reads.next != nil:
@@ -97,7 +100,7 @@ func (r *readCoalescer) finish(reads *keyReads) {
 	}
 }
 
-// leave removes a canceled request from its batch.
+// leave removes a canceled request from b, the batch in which it waited for a shared read.
 func (r *readCoalescer) leave(reads *keyReads, b *readBatch, responses *responseBudget) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -105,14 +108,14 @@ func (r *readCoalescer) leave(reads *keyReads, b *readBatch, responses *response
 	select {
 	case <-b.done:
 		if b.result != nil {
-			responses.release(b.result)
+			responses.release(b.result) // the result already has a reference for this request
 		}
 		return
 	default:
 	}
 	switch {
-	case b.waiting > 0:
-	case reads.next == b:
+	case b.waiting > 0: // other requests remain in the batch
+	case reads.next == b: // the batch is empty, and was not told to read yet
 		reads.next = nil
 	default: // the batch was told to read, but has no request left
 		r.finish(reads)
@@ -136,11 +139,12 @@ func (q *request) target() target {
 	return t
 }
 
-// readShared returns the key's value once the response budget can hold it. The caller must release the
-// payload after sending it.
+// readShared returns the key's value once the response budget can hold it. Concurrent requests for
+// the key may share one read; see readCoalescer. The caller must release the payload after sending
+// it.
 func (q *request) readShared(ctx context.Context, db *skiff.DB) (*payload, error) {
 	if q.Method == http.MethodHead || q.Header.Get("If-None-Match") != "" { // such responses rarely have a body
-		return q.fetch(ctx, db, make(chan struct{}, 1))
+		return q.fetch(ctx, db, make(chan struct{}, 1)) // unshared, so with a lock of its own
 	}
 	for {
 		reads, b := q.s.reads.join(q.target())
@@ -154,6 +158,7 @@ func (q *request) readShared(ctx context.Context, db *skiff.DB) (*payload, error
 			if b.result != nil || b.err != nil {
 				return b.result, b.err
 			}
+			// The request that read for the batch was canceled. Try again.
 		case <-ctx.Done():
 			q.s.reads.leave(reads, b, q.s.responses)
 			return nil, errBusy
@@ -161,7 +166,9 @@ func (q *request) readShared(ctx context.Context, db *skiff.DB) (*payload, error
 	}
 }
 
-// readForBatch reads the value for all requests in b, or only for this request if b is nil.
+// readForBatch reads the value for all requests in b, or only for this request if b is nil. It then
+// passes the result to the waiting requests. An error is passed on only if this request was not
+// canceled; otherwise the others retry.
 func (q *request) readForBatch(ctx context.Context, db *skiff.DB, reads *keyReads, b *readBatch) (result *payload, err error) {
 	defer func() {
 		r := q.s.reads
@@ -172,7 +179,7 @@ func (q *request) readForBatch(ctx context.Context, db *skiff.DB, reads *keyRead
 			return
 		}
 		if err == nil && result != nil {
-			q.s.responses.addRefs(result, b.waiting-1)
+			q.s.responses.addRefs(result, b.waiting-1) // one for each other request in the batch
 			b.result = result
 		} else if ctx.Err() == nil {
 			b.err = err
@@ -183,7 +190,7 @@ func (q *request) readForBatch(ctx context.Context, db *skiff.DB, reads *keyRead
 }
 
 // fetch reads the value. If the response budget is exhausted, it waits for memory and reads again.
-// memoryWait is the lock keyReads.memoryWait.
+// memoryWait is a lock that lets only one request for the value wait for memory at a time.
 func (q *request) fetch(ctx context.Context, db *skiff.DB, memoryWait chan struct{}) (*payload, error) {
 	result, _, err := q.tryFetch(ctx, db, nil)
 	if result != nil || err != nil {
@@ -208,9 +215,10 @@ func (q *request) fetch(ctx context.Context, db *skiff.DB, memoryWait chan struc
 }
 
 // tryFetch reads the value once. If the response budget cannot hold the value, result is nil and
-// size is the memory needed. tryFetch takes ownership of reserved.
+// size is the memory needed. tryFetch takes ownership of reserved, which is memory from an earlier
+// wait, or nil.
 func (q *request) tryFetch(ctx context.Context, db *skiff.DB, reserved *reservation) (result *payload, size int, err error) {
-	ctx, slot := q.s.reads.slots.WithSlot(ctx)
+	ctx, slot := q.s.reads.slots.WithSlot(ctx) // limits concurrent reads on a local node
 	defer slot.Release()
 	value, version, err := db.GetVersioned(ctx, []byte(q.pathParam))
 	if errors.Is(err, leveldb.ErrNotFound) {

@@ -59,9 +59,10 @@ type payload struct {
 const maxUnchargedSize = 4 << 10
 
 // acquire returns a reference to the shared payload for changes, or nil if the budget cannot hold
-// them. It takes ownership of reserved, which may be nil. The caller must release the payload after
-// sending it. callerOf is called only for payloads that are charged, because it can cost a round
-// trip.
+// them. Responses with the same key and data share one payload. acquire takes ownership of
+// reserved, which is memory from an earlier wait, or nil. The caller must release the payload after
+// sending it. callerOf names the client whose quota is charged. It is called only for payloads that
+// are charged, because it can cost a round trip.
 func (r *responseBudget) acquire(callerOf func() string, key payloadKey, changes []skiff.Change, reserved *reservation) *payload {
 	size := sizeOf(changes)
 	if size <= maxUnchargedSize {
@@ -113,7 +114,7 @@ func (r *responseBudget) addRefs(shared *payload, more int) {
 // release drops a reference, and frees the payload's memory after the last one.
 func (r *responseBudget) release(p *payload) {
 	if p.reservation == nil {
-		return
+		return // not charged to the budget
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -156,14 +157,15 @@ type reservation struct {
 	size   int
 }
 
-// newReservation returns a reservation whose memory is not acquired yet.
+// newReservation returns a reservation whose memory is not acquired yet. It creates the caller's
+// quota if needed.
 func (r *responseBudget) newReservation(caller string, size int) *reservation {
 	r.quotaMu.Lock()
 	defer r.quotaMu.Unlock()
 	quota := r.quotas[caller]
 	if quota == nil {
 		quota = &callerQuota{MemoryShare: r.memory.NewShare()}
-		if caller != localCaller { // localCaller gets a fresh quota for each reservation
+		if caller != localCaller { // usually a reverse proxy; it gets a fresh quota each time
 			r.quotas[caller] = quota
 		}
 	}
@@ -171,7 +173,8 @@ func (r *responseBudget) newReservation(caller string, size int) *reservation {
 	return &reservation{r, caller, quota, size}
 }
 
-// drop discards a reservation that holds no memory.
+// drop discards a reservation that holds no memory. The caller's quota is deleted with its last
+// reservation.
 func (res *reservation) drop() {
 	res.owner.quotaMu.Lock()
 	defer res.owner.quotaMu.Unlock()

@@ -50,7 +50,8 @@ func (s *stream) write(part []byte) error {
 	return s.err
 }
 
-// spill adapts write to [records.Encoder]. The next write returns any error.
+// spill is the callback of a [records.Encoder] for a full buffer. It sends part, and returns the
+// emptied buffer. The next write returns any error.
 func (s *stream) spill(part []byte) []byte {
 	_ = s.write(part)
 	return part[:0]

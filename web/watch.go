@@ -36,6 +36,8 @@ func (q *request) watch(w http.ResponseWriter) error {
 	cursor := cmp.Or(q.Header.Get("Last-Event-ID"), q.query.Get("lastEventId"), q.query.Get("after"))
 	events := &watchStream{request: q, keys: util.BytesPrefix([]byte(q.query.Get("prefix"))), out: out, tokenCheckedAt: time.Now(), reached: skiff.Cursor(cursor)}
 	defer func() { events.reserved.release() }()
+	// An initial snapshot is sent if the client asks for the current state, or reconnects during a
+	// snapshot (resetID). It is also sent if the watch cannot resume at the cursor.
 	needsSnapshot := cursor == resetID || cursor == "" && q.query.Has("state")
 	if !needsSnapshot {
 		err = events.sendChanges()
@@ -71,8 +73,9 @@ func (q *request) wantsEvents() bool {
 	return strings.Contains(strings.ToLower(strings.Join(q.Header.Values("Accept"), ",")), "text/event-stream")
 }
 
-// endComment terminates lines that are not an event. SSE clients get no empty line after them,
-// because some libraries would dispatch an event without data.
+// endComment appends the line ending to SSE lines that are not an event, such as comments. SSE
+// clients get no empty line after them, because some libraries would dispatch an event without
+// data.
 func (q *request) endComment(lines string) string {
 	if q.wantsEvents() {
 		return lines + "\n"
@@ -112,7 +115,7 @@ func (w *watchStream) sendSnapshot() error {
 		return err
 	}
 	defer release()
-	preamble := resetEvent
+	preamble := resetEvent // sent once, before the first commit
 	notifications := 0
 	for commit, err := range w.db.Watch(ctx, w.keys, skiff.WithState(), skiff.ProgressEvery(0)) { // 0: notify as soon as it has caught up
 		if err != nil {
@@ -128,7 +131,7 @@ func (w *watchStream) sendSnapshot() error {
 			return err
 		}
 		preamble = nil
-		if !commit.Copy && len(commit.Changes) == 0 {
+		if !commit.Copy && len(commit.Changes) == 0 { // a progress notification, not a snapshot chunk
 			notifications++
 		}
 		if notifications == 2 { // the first notification completes the snapshot, the second the catch-up
@@ -138,8 +141,9 @@ func (w *watchStream) sendSnapshot() error {
 	return nil
 }
 
-// sendChanges sends the commits after w.reached, or from now on if that is empty, until an error
-// occurs.
+// sendChanges sends the commits after the cursor w.reached, or from now on if that is empty, until
+// an error occurs. If a commit does not fit into the response budget, sendChanges waits for memory,
+// and then watches again from the last commit sent.
 func (w *watchStream) sendChanges() error {
 	for {
 		size, err := w.sendUntilFull()
@@ -169,6 +173,7 @@ func (w *watchStream) sendUntilFull() (size int, err error) {
 // send sends a commit if its changes fit into the response budget. It replaces commit.Changes with
 // the copy that all watches share. The preamble is sent before the commit.
 func (w *watchStream) send(ctx context.Context, commit *skiff.Commit, preamble []byte) (fits bool, err error) {
+	// Check the credentials again now and then, because an access token can be revoked.
 	if w.s.options.DB == nil && time.Since(w.tokenCheckedAt) > tokenRecheckInterval {
 		w.tokenCheckedAt = time.Now()
 		if _, err := w.s.defaultDB(w.Request); err != nil {
@@ -193,7 +198,7 @@ func (w *watchStream) send(ctx context.Context, commit *skiff.Commit, preamble [
 func (w *watchStream) sendCommit(ctx context.Context, commit skiff.Commit, preamble []byte) error {
 	event := slices.Clone(preamble)
 	id := ""
-	if !commit.Copy {
+	if !commit.Copy { // a chunk of the initial snapshot has no cursor
 		id = fmt.Sprintf("id: %s\n", commit.Cursor)
 	}
 	encoder := records.Encoder{Spill: func(part []byte) []byte {
@@ -205,7 +210,7 @@ func (w *watchStream) sendCommit(ctx context.Context, commit skiff.Commit, pream
 	switch {
 	case commit.Copy && len(commit.Changes) == 0: // the snapshot restarts
 		event = append(event, resetEvent...)
-	case w.wantsEvents():
+	case w.wantsEvents(): // an SSE library
 		if len(commit.Changes) == 0 {
 			event = append(event, "event: progress\n"...)
 		}
@@ -216,7 +221,7 @@ func (w *watchStream) sendCommit(ctx context.Context, commit skiff.Commit, pream
 	case len(commit.Changes) > 0:
 		event = append(event, id...)
 		event = append(encoder.AppendCommit(append(event, "data: "...), commit), '\n')
-	default:
+	default: // a progress notification for other clients: the id, without data
 		event = append(append(event, id...), ":\n\n"...)
 	}
 	if err := ctx.Err(); err != nil {

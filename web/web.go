@@ -102,7 +102,7 @@ func Handler(db *skiff.DB, o Options) http.Handler {
 		options:   o,
 		memory:    newBodyMemory(o.Memory),
 		responses: newResponseBudget(4 * o.Memory),
-		reads:     newReadCoalescer(max(o.Memory/largeValue, 1)),
+		reads:     newReadCoalescer(max(o.Memory/largeValue, 1)), // one read at a time per 8 MiB
 		streams:   newStreamLimiter(o.MaxStreams),
 		snapshots: &snapshotLimiter{limit: max(o.MaxStreams/64, 1)},
 	}
@@ -125,7 +125,9 @@ func (s *service) database(r *http.Request) (*skiff.DB, error) {
 	return db, nil
 }
 
-// defaultDB is the default for Options.DB.
+// defaultDB is the default for Options.DB. It returns a handle with the permissions of the
+// request's access token, or else of its certificate's role. A request without TLS and without a
+// token gets the handler's own DB.
 func (s *service) defaultDB(r *http.Request) (*skiff.DB, error) {
 	token, hasToken := bearerToken(r)
 	role, hasCert := roleOf(r)
@@ -170,13 +172,13 @@ type service struct {
 	db        *skiff.DB
 	options   Options
 	origins   *originPolicy
-	memory    *bodyMemory
-	responses *responseBudget
-	reads     *readCoalescer
-	streams   *streamLimiter
-	snapshots *snapshotLimiter
-	windows   sharedWindows
-	tokens    tokenCache
+	memory    *bodyMemory      // memory for request bodies
+	responses *responseBudget  // memory for the values in responses
+	reads     *readCoalescer   // lets requests for the same key share a read
+	streams   *streamLimiter   // limits concurrent lists and watches
+	snapshots *snapshotLimiter // limits concurrent initial snapshots of watches
+	windows   sharedWindows    // counts bodies that share an HTTP/2 flow-control window
+	tokens    tokenCache       // which access tokens exist
 }
 
 // request is an HTTP request with its parsed URL and its database handle.
@@ -211,8 +213,9 @@ func (s *service) serve(w http.ResponseWriter, r *http.Request) error {
 		w.WriteHeader(http.StatusNoContent)
 		return nil
 	}
-	s.extendWriteDeadline(w, 0)
+	s.extendWriteDeadline(w, 0) // 0: reading a body extends the deadline again
 	db, err := s.database(r)
+	// An EventSource gives up after an error status, so a temporary error must ask it to reconnect.
 	if err != nil && r.URL.Path == "/watch" {
 		return (&request{Request: r}).askToReconnect(w, err)
 	}
@@ -272,13 +275,14 @@ func (q *request) route() (_ map[string]action, err error) {
 	}
 	// A key is named either in the path, as /kv/KEY, or in the query, as /kv?key=KEY.
 	switch byQuery := q.query.Has("key"); {
-	case name != "kv" || !hasSubpath && !byQuery:
-	case byQuery == (rest != ""):
+	case name != "kv" || !hasSubpath && !byQuery: // not a request for one key
+	case byQuery == (rest != ""): // both ways, or neither
 		return nil, badRequest(errors.New("name one key: /kv/KEY or /kv?key=KEY"))
 	case byQuery:
 		q.pathParam = q.query.Get("key")
 		hasSubpath = true
 	}
+	// Turn the path into its name in endpoints, such as "kv/KEY".
 	if hasSubpath {
 		placeholders := map[string]string{"kv": "/KEY", "lease": "/ID", "outcome": "/TOKEN"}
 		name += cmp.Or(placeholders[name], "/")

@@ -13,7 +13,8 @@ import (
 	"github.com/skiffdb/skiff/internal/addon/records"
 )
 
-// transact atomically applies the operations in the body, which is in JSON Lines format.
+// transact atomically applies the operations in the body, which is in JSON Lines format. The
+// operations can include conditions. A leading byte order mark is ignored.
 func (q *request) transact(w http.ResponseWriter) error {
 	body, release, err := q.body(w)
 	if err != nil {

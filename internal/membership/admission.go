@@ -48,8 +48,8 @@ type admission struct {
 	logReaches func(storage.Position) bool
 
 	mu          sync.Mutex
-	incarnation wire.Incarnation
-	granted     bool
+	incarnation wire.Incarnation // random ID of the data directory
+	granted     bool             // the node is admitted
 	entry       storage.Position // position of the admission; zero for an initial member
 	// suspendedBy holds the peers that recorded more progress for this node than it has on disk.
 	// The node takes no part in Raft while any value is true.
@@ -67,8 +67,9 @@ func (a *admission) grant(entry storage.Position) {
 	a.granted, a.entry = true, entry
 }
 
-// suspend keeps the node out of Raft until resume is called for the same peer. It does nothing and
-// returns false if that peer has caused a suspension before, or if the node is not admitted.
+// suspend keeps the node out of Raft until resume is called for the same peer, which has reported a
+// possible rollback of this node's disk. It does nothing and returns false if that peer has caused
+// a suspension before, or if the node is not admitted.
 func (a *admission) suspend(peer string) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -171,7 +172,8 @@ func (a *admission) leaseMayBeActive() bool { return time.Now().Before(a.noVotes
 // decides whether raft may send the request.
 func (m *Member) Permit(request any) error { return m.admission.check(request) }
 
-// MayLead returns an error if this node must not send any RPC as a leader.
+// MayLead returns [ErrNotAdmitted] if this node must not send any RPC as a leader: it is not
+// admitted, or is suspended because its disk may have been rolled back.
 func (m *Member) MayLead() error { return m.admission.check(nil) }
 
 // logReaches reports whether the log is at least as up-to-date (Raft paper, section 5.4.1) as p,

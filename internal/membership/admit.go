@@ -42,7 +42,7 @@ func (m *Bootstrapper) latestOffer() Admission {
 }
 
 // seekAdmission asks the leader to admit this process. After a nil result, the node may take part
-// in Raft.
+// in Raft. answers holds the peers' replies to hello requests, which name the leader.
 func (m *Bootstrapper) seekAdmission(ctx context.Context, answers []Hello) error {
 	leader, cluster, err := admittingLeader(m.config.Address, answers)
 	if err != nil {
@@ -79,8 +79,8 @@ func (m *Bootstrapper) recordAdmission(cluster wire.ClusterID, entry storage.Pos
 	}
 	return m.config.Directory.Update(func(i *datadir.Identity) {
 		i.AdmittedTerm, i.AdmittedIndex = entry.Term, entry.Index
-		i.Gone = "" // the node is a member again, if it had left or was removed
-		i.RolledBack = false
+		i.Gone = ""          // the node is a member again, if it had left or was removed
+		i.RolledBack = false // a rolled-back node is now readmitted
 	})
 }
 
@@ -90,7 +90,7 @@ func (m *Bootstrapper) recordAdmission(cluster wire.ClusterID, entry storage.Pos
 func admittingLeader(address string, answers []Hello) (leader string, cluster wire.ClusterID, err error) {
 	for _, h := range answers {
 		switch {
-		case h.Leader == "" || !h.lists(address):
+		case h.Leader == "" || !h.lists(address): // try the next reply
 		case h.Cluster.IsZero():
 			return "", cluster, fmt.Errorf("%w: the cluster has no id yet", errs.ErrNoLeader)
 		default:

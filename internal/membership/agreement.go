@@ -43,8 +43,9 @@ func shortList(addresses []string) string {
 func (m *Bootstrapper) loadInitialMembers(id datadir.Identity, empty bool) error {
 	list := m.config.initialMembers()
 	if m.discoversInitialMembers() {
-		list = []string{}
+		list = []string{} // decideStep fills it from the discovered nodes
 	}
+	// Founders is the agreed list, one address per line. A joining node ignores it.
 	if hasAgreed := id.Founders != ""; hasAgreed && !m.joining.Load() {
 		agreed := strings.Split(id.Founders, "\n") // as stored by agree
 		if empty && !slices.Contains(agreed, m.config.Address) {
@@ -86,8 +87,9 @@ type discoveryChoice struct {
 
 // chooseInitialMembers decides whether a node joins an existing cluster, bootstraps a cluster with
 // the nodes that it discovered, or waits. An error describes a conflict that prevents both joining
-// and bootstrapping. self describes this node, and answers the discovered nodes. A node that has
-// "agreed" has stored a list of initial members, and never bootstraps with another list.
+// and bootstrapping. self describes this node, and answers holds the replies of the discovered
+// nodes. A node that has "agreed" has stored a list of initial members, and never bootstraps with
+// another list.
 func chooseInitialMembers(self Hello, answers []Hello) (choice discoveryChoice, problem error) {
 	emptyNodes := []string{self.Address} // the nodes without data that could be initial members
 	agreedElsewhere := false             // a peer has agreed to a list without this node
@@ -155,11 +157,13 @@ func findConflictingAgreement(list []string, answers []Hello) *Hello {
 	return nil
 }
 
+// overlap reports whether a and b have an element in common.
 func overlap(a, b []string) bool {
 	return slices.ContainsFunc(a, func(s string) bool { return slices.Contains(b, s) })
 }
 
-// expectMismatch returns the error for two nodes with different values of Expect.
+// expectMismatch returns the error for two nodes with different values of Expect, the number of
+// initial members that must all reply before they bootstrap.
 func expectMismatch(self, other Hello) error {
 	expects := func(h Hello) string {
 		if h.Expect == 0 {
@@ -179,6 +183,8 @@ func decideDiscovered(self Hello, answers []Hello) (choice discoveryChoice, next
 		return choice, Wait, err
 	}
 	self.Initial = choice.initial
+	// Ignore nodes outside the chosen list. Also ignore nodes that have not bootstrapped and report
+	// another list, because their discovery may be incomplete.
 	relevant := slices.DeleteFunc(slices.Clone(answers), func(peer Hello) bool {
 		hasOtherListSoFar := len(peer.Members) == 0 && !slices.Equal(peer.Initial, choice.initial)
 		return !slices.Contains(choice.initial, peer.Address) || hasOtherListSoFar

@@ -42,14 +42,15 @@ func (m *Bootstrapper) askPeers(ctx context.Context) (answers []Hello, refused e
 	return answers, refused
 }
 
+// requestHello asks a peer for its self-description, and waits at most RPCTimeout.
 func (m *Bootstrapper) requestHello(ctx context.Context, peer string) (Hello, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
 	defer cancel()
 	return m.config.Network.Hello(ctx, peer)
 }
 
-// seeds returns the addresses of the initial members, Peers and Join. Until the node is admitted,
-// it adds the discovered nodes.
+// seeds returns the nodes to ask first for this node's cluster: the initial members, Config.Peers
+// and Config.Join. Until the node is admitted, it adds the discovered nodes.
 func (m *Bootstrapper) seeds(ctx context.Context) []string {
 	var found []string
 	if !m.Admitted() {
@@ -91,9 +92,9 @@ func (m *Bootstrapper) Notice(from string) {
 	if !slices.Contains(m.notifiers, from) && len(m.notifiers) < maxNotifiers {
 		m.notifiers = append(m.notifiers, from)
 	}
-	close(m.nextNotice)
+	close(m.nextNotice) // wakes all callers of pause
 	m.nextNotice = make(chan struct{})
-	syncutil.Signal(m.notices)
+	syncutil.Signal(m.notices) // wakes watchStatus
 }
 
 // pause waits before a retry. A call of Notice cuts the wait short.

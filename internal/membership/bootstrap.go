@@ -95,11 +95,11 @@ type Bootstrapper struct {
 	role         atomic.Int32 // roleBootstrap or roleNoBootstrap; 0 until decided
 	serves       atomic.Bool  // the node serves as the only member of its cluster
 	joinGranted  atomic.Bool  // the startup join request was granted, or none is needed
-	usedRecently bool         // see campaignAlone
+	usedRecently bool         // the data directory is empty or was used recently; see campaignAlone
 
 	notices        chan struct{} // signaled when another node reports a membership change
 	peersWithoutID chan string   // members that lack the cluster ID; see watchPeersWithoutID
-	claimWaitStart time.Time     // when refuseClaimed started to wait; used only there
+	claimWaitStart time.Time     // when refuseClaimed began to wait for a foreign cluster; used only there
 
 	mu            sync.Mutex
 	problem       error           // why the node cannot become a member; nil if it only has to wait
@@ -108,7 +108,7 @@ type Bootstrapper struct {
 	answeredAt    time.Time       // when those replies arrived
 	notifiers     []string        // nodes that have called Notice
 	nextNotice    chan struct{}   // closed by the next Notice
-	claimWarnedAt time.Time       // when recordClaim last warned
+	claimWarnedAt time.Time       // when recordClaim last warned that another cluster lists this node
 	claimer       string          // the latest foreign node that treated this node as a member
 	discovered    discoveryResult // cached by discover
 	offered       Admission       // the latest unsolicited admission; see Offer
@@ -121,7 +121,8 @@ const (
 	roleNoBootstrap
 )
 
-// decideRole sets the node's role unless it is already set, and returns the role.
+// decideRole sets the node's role, roleBootstrap or roleNoBootstrap, unless it is already set. It
+// returns the role that is in effect.
 func (m *Bootstrapper) decideRole(role int32) int32 {
 	m.role.CompareAndSwap(0, role)
 	return m.role.Load()
@@ -142,7 +143,7 @@ func (m *Bootstrapper) ServeHello(from string) Hello {
 // the node is admitted and has a Raft configuration, or when ctx is done.
 func (m *Bootstrapper) becomeMember(ctx context.Context) {
 	if m.RolledBack() {
-		return // see seekReadmission
+		return // seekReadmission handles a node whose data directory was rolled back
 	}
 	for try := 0; !m.isAdmittedAndConfigured(); try++ {
 		answers, refused := m.askPeers(ctx)
@@ -152,7 +153,7 @@ func (m *Bootstrapper) becomeMember(ctx context.Context) {
 		next, problem := m.decideStep(answers)
 		switch {
 		case next == Wait && problem == nil && len(answers) == 0:
-			problem = refused
+			problem = refused // no peer replied; nil unless a peer refused the request
 		case next == Agree:
 			problem = m.agree()
 		case next == Bootstrap && m.decideRole(roleBootstrap) == roleBootstrap:
@@ -195,6 +196,8 @@ func (m *Bootstrapper) decideStep(answers []Hello) (next Step, err error) {
 		}
 		m.switchToJoining()
 	}
+	// Ignore nodes that are neither initial members nor in an established cluster. Their member
+	// lists would otherwise count as a conflict.
 	if initial := m.initialMembers(); !m.joining.Load() {
 		onlyWaitsToJoin := func(peer Hello) bool { return !peer.Established && !slices.Contains(initial, peer.Address) }
 		answers = slices.DeleteFunc(slices.Clone(answers), onlyWaitsToJoin)

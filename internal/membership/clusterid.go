@@ -68,6 +68,7 @@ func (m *Member) LoggedClusterID() (id wire.ClusterID) {
 		if m.config.Log.GetLog(i, &entry) != nil {
 			return id
 		}
+		// KindInit is the command that sets the cluster ID.
 		if c, err := command.Decode(entry.Data); entry.Type == raft.LogCommand && err == nil && c.Kind == command.KindInit {
 			return wire.ClusterID(c.ClusterID)
 		}

@@ -26,9 +26,10 @@ import (
 //   - A node logs a warning when it is contacted by a member of another cluster that lists its
 //     address. It keeps running, because a foreign node must not be able to stop it.
 
-// checkOneCluster returns an error if the seed nodes report different cluster IDs.
+// checkOneCluster returns an error if the seed nodes (the configured and the discovered nodes)
+// report different cluster IDs.
 func checkOneCluster(seeds []string, answers []Hello) error {
-	var first Hello
+	var first Hello // the first reply of a seed that has a cluster ID
 	for _, peer := range answers {
 		switch {
 		case peer.Cluster.IsZero() || !slices.Contains(seeds, peer.Address):
@@ -148,7 +149,8 @@ func (m *Bootstrapper) peersInOtherCluster(ctx context.Context, check splitBrain
 	return others
 }
 
-// isInOtherCluster asks one peer of a check, and reports whether it belongs to a second cluster.
+// isInOtherCluster asks one peer of a split-brain check for its self-description, and reports
+// whether the peer belongs to a second cluster that conflicts with this node's.
 func (m *Bootstrapper) isInOtherCluster(ctx context.Context, check splitBrainCheck, peer string) bool {
 	// Ask again while the reply is inconclusive. A cluster without an ID may still turn out to be
 	// this node's cluster, and an override needs the peer's member list. A peer that has not
@@ -173,7 +175,8 @@ func (m *Bootstrapper) isInOtherCluster(ctx context.Context, check splitBrainChe
 }
 
 // isForeign reports whether other is neither the node's own cluster nor a cluster that the node's
-// data was recovered from.
+// data was recovered from. recoveredFrom lists the IDs of those earlier clusters, separated by
+// spaces.
 func isForeign(other, own wire.ClusterID, recoveredFrom string) bool {
 	return other != own && !strings.Contains(recoveredFrom, other.String())
 }
@@ -183,9 +186,9 @@ func isForeign(other, own wire.ClusterID, recoveredFrom string) bool {
 const splitBrainInterval = time.Minute
 
 // recordClaim is called when a peer treats this node as a member of the cluster other, whose ID may
-// still be zero. It remembers the peer for refuseClaimed, and logs a rate-limited warning. A member
-// of this node's own cluster that sends no ID has merely not received the ID yet, and is passed to
-// watchPeersWithoutID instead.
+// still be zero. It remembers the peer, so that refuseClaimed can keep a restored node from
+// serving, and logs a rate-limited warning. A member of this node's own cluster that sends no ID
+// has merely not received the ID yet, and is passed to watchPeersWithoutID instead.
 func (m *Bootstrapper) recordClaim(peer string, other wire.ClusterID) {
 	if other.IsZero() && slices.Contains(addresses(m.config.Raft.Servers()), peer) {
 		select {

@@ -76,8 +76,9 @@ func (m *Bootstrapper) discover(ctx context.Context) []string {
 	return result.nodes
 }
 
-// introductions calls Config.Discover and queries each address. It returns the replies by
-// discovered address.
+// introductions calls Config.Discover, and asks the node at each address to identify itself. It
+// returns the replies by discovered address, and omits nodes that do not reply. With an error, the
+// result may be incomplete.
 func (m *Bootstrapper) introductions(ctx context.Context) (map[string]Introduction, error) {
 	discoverCtx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
 	addrs, err := m.config.Discover(discoverCtx)

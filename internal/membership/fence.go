@@ -15,7 +15,7 @@ import (
 // the majority that commits an admission therefore rejects the older process, even before it learns
 // of the commit. Fence implements raftlog.Observer and is safe for concurrent use.
 type Fence struct {
-	changed func()
+	changed func() // called when an admission entry is appended
 
 	mu       sync.Mutex
 	admitted map[uint64]admittedProcess // by log index
@@ -49,8 +49,9 @@ func (f *Fence) Appending(logs []*raft.Log) {
 	}
 }
 
-// admissionIn returns the process that a log entry admits, if any. It ignores entries that fail to
-// decode: the state machine stops at such an entry.
+// admissionIn returns the process that a log entry admits, if any. The identity consists of the ID
+// of the process's data directory (incarnation), and the entry's term and index. admissionIn
+// ignores entries that fail to decode: the state machine stops at such an entry.
 func admissionIn(l *raft.Log) (process admittedProcess, ok bool) {
 	if l.Type != raft.LogCommand || !command.IsAdmit(l.Data) {
 		return process, false

@@ -27,18 +27,19 @@ func (m *RollbackDetector) Self() rpc.HandshakeID {
 func (m *RollbackDetector) Greeting(peer string) wire.Greeting {
 	g := wire.Greeting{Stickiness: uint64(m.config.HeartbeatTimeout), Start: m.admittedStart()}
 	if m.config.Directory.Identity().Diverged == 0 {
-		m.recordMatch(peer)
+		m.recordMatch(peer) // bring the record up to the current match index
 		g.Recalled = m.peers.of(peer)
 	}
 	return g
 }
 
-// PrefaceReceived implements rpc.Node. A peer that opens a Raft or snapshot connection regards this
-// node as a member. That tells a wiped node which cluster to ask for admission, and reveals another
-// cluster that lists this node's address.
+// PrefaceReceived implements rpc.Node. p is the handshake message of a peer that connects, and
+// reply is this node's reply. A peer that opens a Raft or snapshot connection regards this node as
+// a member. That tells a wiped node which cluster to ask for admission, and reveals another cluster
+// that lists this node's address.
 func (m *RollbackDetector) PrefaceReceived(p wire.Preface, reply wire.PrefaceReply) {
 	switch {
-	case p.Kind != wire.KindRaft && p.Kind != wire.KindSnapshot:
+	case p.Kind != wire.KindRaft && p.Kind != wire.KindSnapshot: // implies no membership
 	case reply.Refused == wire.Accepted && p.Kind == wire.KindRaft:
 		// The caller regards this node as a member. If this node is waiting to be added and has no
 		// Join, it has lost its disk, and must ask the caller's cluster for admission.
@@ -46,6 +47,7 @@ func (m *RollbackDetector) PrefaceReceived(p wire.Preface, reply wire.PrefaceRep
 			m.Bootstrapper.Notice(p.From)
 		}
 	case reply.Refused == wire.RefusedCluster && !reply.ClusterID.IsZero():
+		// This node has a cluster ID, and the peer has sent another ID or none.
 		m.Bootstrapper.recordClaim(p.From, p.ClusterID)
 	}
 }
@@ -57,6 +59,7 @@ func (m *RollbackDetector) PeerConnected(peer string, remote rpc.HandshakeID, g 
 	if dialled {
 		m.config.Raft.SetPeerStickiness(peer, time.Duration(g.Stickiness))
 	}
+	// Recorded progress is comparable only within one cluster.
 	if remote.ClusterID.IsZero() || remote.ClusterID != m.config.Cluster.Known() {
 		return
 	}
@@ -91,8 +94,9 @@ func (m *RollbackDetector) IncarnationChanged(peer string, incarnation wire.Inca
 	return recorded.Start.Number > 0 && recorded.Incarnation != incarnation
 }
 
-// collectPeerStarts asks the members whose latest start is not recorded yet; see recordPeerStart. A
-// handshake normally reports it, unless the member was not admitted yet, or the cluster had no ID.
+// collectPeerStarts asks the members for which no start (the number and nonce of a process) is
+// recorded yet; see recordPeerStart. A handshake normally reports the start, unless the member was
+// not admitted yet, or the cluster had no ID.
 //
 // It does nothing until the cluster has an ID. Until then, an initial member that loses its data
 // may bootstrap the same cluster again with a new data directory; see hasLostData.

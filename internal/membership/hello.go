@@ -10,7 +10,7 @@ import (
 // cluster, and to a leader that is asked to admit the node.
 type Hello struct {
 	Address     string
-	Incarnation wire.Incarnation
+	Incarnation wire.Incarnation // random ID of the node's data directory
 	// Initial lists the initial members that the node would bootstrap with, itself included,
 	// sorted.
 	Initial []string
@@ -31,7 +31,8 @@ type Hello struct {
 	MovedFrom string
 	// Leader is the leader's address, "" if unknown.
 	Leader string
-	// Start identifies the current run of the node. It is zero if the node is not admitted.
+	// Start identifies the node's current process, by a start number and a nonce. It is zero if the
+	// node is not admitted.
 	Start wire.Start
 	// Level is the highest feature level that the node supports.
 	Level   uint64

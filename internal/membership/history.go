@@ -44,7 +44,8 @@ type Comparison struct {
 	Committed bool
 }
 
-// sumOf returns the Entry.Sum of a log entry. It is never 0.
+// sumOf returns the Entry.Sum of a log entry: the CRCs of its extensions and its data. It is never
+// 0, because 0 stands for an unknown sum.
 func sumOf(entry *raft.Log) uint64 {
 	table := crc32.MakeTable(crc32.Castagnoli)
 	extensionsSum := uint64(crc32.Checksum(entry.Extensions, table))
@@ -59,7 +60,7 @@ func relate(e Entry, last uint64, local *raft.Log) Relation {
 	case local == nil && last < e.Index:
 		return Missing
 	case local == nil:
-		return Unknown
+		return Unknown // the entry was compacted
 	case local.Term != e.Term || e.Sum != 0 && e.Sum != sumOf(local):
 		return Other
 	}
@@ -90,7 +91,7 @@ func (m *RollbackDetector) lastApplied() (e Entry, err error) {
 	var entry raft.Log
 	err = m.config.Log.Committed(at.Index, &entry)
 	if errors.Is(err, raft.ErrLogNotFound) {
-		return e, nil
+		return e, nil // compacted: Sum stays 0
 	}
 	e.Sum = sumOf(&entry)
 	return e, err

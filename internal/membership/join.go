@@ -26,6 +26,9 @@ type JoinRequest struct {
 //   - The node is configured to join as a voter, but is a nonvoter. An earlier request may have
 //     been interrupted. This excludes standbys, which are nonvoters because of the placement
 //     policy.
+//
+// joining means that the node must be added to an existing cluster. movedFrom is the old address of
+// a node that has moved, and movedNonvoter means that it was a nonvoter there.
 func startupJoinRequest(c Config, joining bool, movedFrom string, movedNonvoter, standby bool, members statemachine.Members) (JoinRequest, bool) {
 	if movedFrom != "" {
 		return JoinRequest{Address: c.Address, From: movedFrom, Nonvoter: movedNonvoter}, true
@@ -39,6 +42,8 @@ func startupJoinRequest(c Config, joining bool, movedFrom string, movedNonvoter,
 // requestJoin retries the node's join request until a leader grants it. If no request is needed at
 // startup, it waits in case the node switches to joining later.
 func (m *Bootstrapper) requestJoin(ctx context.Context) {
+	// MovedFrom is the node's old address if it has moved. MovedReplica means that it was a
+	// nonvoter.
 	id := m.config.Directory.Identity()
 	standby := m.config.State.Location(m.config.Address).Standby
 	request, needed := startupJoinRequest(m.config, m.joining.Load(), id.MovedFrom, id.MovedReplica, standby, m.config.State.Members())
@@ -70,7 +75,7 @@ func (m *Bootstrapper) requestJoin(ctx context.Context) {
 				m.config.Node.Warn(err, "not added to the cluster")
 			}
 		}
-		request.Again = true
+		request.Again = true // this attempt may have taken effect
 		if m.pause(ctx, try) != nil {
 			return
 		}
@@ -103,6 +108,8 @@ func (m *Bootstrapper) sendJoinRequest(ctx context.Context, request JoinRequest)
 	switch {
 	case i >= 0:
 		err := m.config.Network.RequestJoin(ctx, answers[i].Leader, request)
+		// An ErrUnreachable without these other causes is the leader's report that it cannot
+		// connect to this node.
 		dialBackFailed := errors.Is(err, errs.ErrUnreachable) && !errors.Is(err, errs.ErrNoLeader) && !errors.Is(err, errs.ErrPeerRefused)
 		if dialBackFailed {
 			return &dialBackError{leader: answers[i].Leader, self: request.Address, cause: err}

@@ -40,7 +40,7 @@ func (m *Member) LeaveOnStop(ctx context.Context, remove func(context.Context) e
 		err = m.recordGone(datadir.Left)
 		m.config.Node.Removed()
 	case errors.Is(err, errRefused):
-		err = errors.Join(err, m.recordGone(""))
+		err = errors.Join(err, m.recordGone("")) // clear the stored intent to leave
 	}
 	return err
 }
@@ -70,6 +70,8 @@ func (m *Member) whileLeaderKnown(ctx context.Context) (context.Context, context
 // forgetLeaving clears a stored intent to leave from before the last restart, once the node has a
 // leader and finds that it is still a member.
 func (m *Member) forgetLeaving() {
+	// Gone is the stored reason why the node is no longer a member. Leaving means that the outcome
+	// of its request to leave is unknown.
 	intentFromEarlierRun := m.config.Directory.Identity().Gone == datadir.Leaving && !m.stopping.Load()
 	if !intentFromEarlierRun || m.config.Raft.Leader() == "" || !m.IsMember() {
 		return

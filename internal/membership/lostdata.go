@@ -8,9 +8,10 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
-// bootstrapLost returns an error if so many initial members lost their disks, after all had agreed
-// but before the cluster was established, that the rest has no quorum. It needs replies from all
-// initial members, because an unreachable member may have data.
+// bootstrapLost returns an error if so many initial members lost their disks, after all had stored
+// the member list but before the cluster had its first leader, that the rest has no quorum. It
+// needs replies from all initial members, because an unreachable member may have data. It applies
+// only with Expect, the two-phase bootstrap in agreement.go.
 func bootstrapLost(self Hello, answers []Hello) error {
 	anyBootstrapped := false
 	var lost []string // initial members that no longer have the agreed member list on disk
@@ -27,7 +28,7 @@ func bootstrapLost(self Hello, answers []Hello) error {
 	replyMissing := slices.ContainsFunc(self.Initial, func(a string) bool {
 		return !slices.ContainsFunc(all, func(h Hello) bool { return h.Address == a })
 	})
-	tolerated := (len(self.Initial) - 1) / 2
+	tolerated := (len(self.Initial) - 1) / 2 // losses that leave a majority
 	if self.Expect == 0 || !anyBootstrapped || replyMissing || len(lost) <= tolerated {
 		return nil
 	}

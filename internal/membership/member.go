@@ -151,7 +151,7 @@ type Member struct {
 
 	config    Config
 	admission *admission
-	thisStart wire.Start // identifies this run of the node; see progress.go
+	thisStart wire.Start // number and nonce of this process; see progress.go
 
 	established atomic.Bool // the cluster is known to have had a leader; never reset
 	leaving     atomic.Bool // the node has asked to be removed
@@ -162,8 +162,8 @@ type Member struct {
 }
 
 // Run bootstraps or joins a cluster, and detects when the node is no longer a member. It returns
-// when ctx is done. Raft must have started. If the node has diverged, Run stops the node and
-// returns immediately.
+// when ctx is done. Raft must have started. If the node has diverged (applied an entry that its
+// cluster does not have), Run stops the node and returns immediately.
 func (m *Member) Run(ctx context.Context) {
 	if divergedAt := m.config.Directory.Identity().Diverged; divergedAt > 0 {
 		m.config.Node.Diverged(divergedAt)
@@ -172,13 +172,13 @@ func (m *Member) Run(ctx context.Context) {
 	m.Bootstrapper.warnAlone()
 	var loops sync.WaitGroup
 	for _, loop := range []func(context.Context){
-		m.Bootstrapper.becomeMember,
-		m.Bootstrapper.requestJoin,
-		m.watchStatus,
-		m.RollbackDetector.watchSuspicions,
-		m.RollbackDetector.watchRollback,
-		m.Bootstrapper.watchClusters,
-		m.Bootstrapper.watchPeersWithoutID,
+		m.Bootstrapper.becomeMember,        // bootstraps, or obtains admission
+		m.Bootstrapper.requestJoin,         // asks the leader to add this node
+		m.watchStatus,                      // detects removal and replacement
+		m.RollbackDetector.watchSuspicions, // checks reports that this disk was rolled back
+		m.RollbackDetector.watchRollback,   // saves the peers' progress, obtains readmission
+		m.Bootstrapper.watchClusters,       // warns of split brain
+		m.Bootstrapper.watchPeersWithoutID, // warns of one-way connectivity
 	} {
 		loops.Go(func() { loop(ctx) })
 	}
@@ -212,7 +212,7 @@ func (m *Member) Hello() Hello {
 		Expect:      m.config.Expect,
 		Agreed:      m.Bootstrapper.agreed.Load(),
 		Serves:      m.Bootstrapper.serves.Load() && isOnly(m.config.Address, members),
-		YieldsTo:    m.config.Directory.Identity().YieldsTo,
+		YieldsTo:    m.config.Directory.Identity().YieldsTo, // nodes in whose favor this node refuses writes
 	}
 }
 
@@ -264,6 +264,7 @@ func voters(servers []raft.Server) []string {
 	return addresses(slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool { return s.Suffrage != raft.Voter }))
 }
 
+// addresses returns the addresses of the servers. Skiff uses a member's address as its Raft ID.
 func addresses(servers []raft.Server) []string {
 	all := make([]string, len(servers))
 	for i, s := range servers {

@@ -40,8 +40,8 @@ func (r *progressReports) record(peer string, p wire.Progress) (before wire.Prog
 
 var errMemoryRolledBack = errors.New("the memory of this process was rolled back, for example by restoring a VM snapshot")
 
-// stopIfMemoryRolledBack stops this node if a peer has recorded progress that this very process
-// made and has since lost.
+// stopIfMemoryRolledBack stops this node if a peer has recorded progress (a term and a log index)
+// that this very process made and has since lost, as after the restore of a VM snapshot.
 //
 // A report counts only if it is ahead of the peer's earlier reports. The first report can predate
 // this process, and refer to a history that a majority has since replaced.
@@ -65,9 +65,9 @@ func (m *RollbackDetector) stopIfMemoryRolledBack(peer string, recorded wire.Pro
 	}
 }
 
-// isOwnLog reports whether the peer's record may refer to entries that this node wrote as the
-// leader. A candidate of version 0.3 records these entries under its own term, which this node does
-// not know yet.
+// isOwnLog reports whether the progress that a peer has recorded for this node, although ahead of
+// own, may refer to entries that this node wrote as the leader. A candidate of version 0.3 records
+// these entries under its own term, which this node does not know yet.
 func (m *RollbackDetector) isOwnLog(recorded, own wire.Progress) bool {
 	return m.config.Raft.Leader() == m.config.Address && recorded.Term == own.Term+1 && recorded.Index <= own.Index
 }

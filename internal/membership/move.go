@@ -22,7 +22,7 @@ func (m *Member) beginMove() error {
 		return nil
 	}
 	if old, known := m.config.State.Members().Find(from); known {
-		err := m.config.Directory.Update(func(i *datadir.Identity) { i.MovedReplica = !old.Voter })
+		err := m.config.Directory.Update(func(i *datadir.Identity) { i.MovedReplica = !old.Voter }) // replica: nonvoter
 		if err != nil {
 			return err
 		}
@@ -116,7 +116,7 @@ func (m *Member) latestConfiguration() (raft.Configuration, error) {
 	if err != nil {
 		return raft.Configuration{}, err
 	}
-	marker, err := state.Marker() // describes the latest snapshot
+	marker, err := state.Marker() // the latest snapshot's metadata, with its configuration
 	if err != nil {
 		return raft.Configuration{}, err
 	}

@@ -59,6 +59,7 @@ func (m *Bootstrapper) claimWait() time.Duration {
 // has reused the address by mistake, or the quorum was never lost. Once the node has served, it
 // skips this check, because a foreign cluster must not be able to stop it.
 func (m *Bootstrapper) refuseClaimed(ctx context.Context) error {
+	// Untried is set by a restore or a recovery, and cleared when the node first serves.
 	if !m.config.Directory.Identity().Untried {
 		return nil // not restored or recovered, or the node has served since
 	}
@@ -67,7 +68,7 @@ func (m *Bootstrapper) refuseClaimed(ctx context.Context) error {
 	}
 	for try := 0; ; try++ {
 		m.mu.Lock()
-		peer := m.claimer
+		peer := m.claimer // the latest foreign node that treated this node as a member
 		m.mu.Unlock()
 		if peer != "" && m.isClaimedBy(ctx, peer) {
 			m.claimWaitStart = time.Now() // restart the wait: the claim may lapse only for an election
@@ -104,8 +105,8 @@ func (m *Bootstrapper) checkOtherClusters(ctx context.Context) error {
 	return m.refuseSecondCluster(ctx, append(checks, m.onlyMemberCheck(peers)))
 }
 
-// onlyMemberCheck returns the additional check that the only member of a cluster makes before it
-// serves.
+// onlyMemberCheck returns the additional split-brain check that the only member of a cluster makes
+// before it serves. It looks for peers that are in a cluster of their own.
 func (m *Bootstrapper) onlyMemberCheck(peers []string) splitBrainCheck {
 	self := m.config.Address
 	return splitBrainCheck{
@@ -149,7 +150,8 @@ func (m *Bootstrapper) mustYieldTo(peer string, h Hello, err error, inOtherClust
 	return conflict
 }
 
-// recordYield durably adds peer to YieldsTo if yields is true, and otherwise removes it.
+// recordYield durably adds peer to YieldsTo if yields is true, and otherwise removes it. YieldsTo
+// lists the nodes of other clusters in whose favor this node refuses writes.
 func (m *Bootstrapper) recordYield(peer string, yields bool) {
 	err := m.config.Directory.Update(func(i *datadir.Identity) {
 		peers := without(strings.Fields(i.YieldsTo), peer)

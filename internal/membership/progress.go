@@ -22,7 +22,7 @@ import (
 // start has the number 4, but its peers have recorded 5, which reveals the rollback.
 
 // isBehind reports whether a node's own progress is less than the progress that a peer has recorded
-// for it.
+// for it. That means that the node's data directory may have been rolled back.
 func isBehind(own, recorded wire.Progress) bool {
 	switch {
 	case recorded.Start.Number == 0 || recorded.Incarnation != own.Incarnation:
@@ -38,16 +38,18 @@ func isAhead(a, b wire.Progress) bool {
 	return a.Term > b.Term || a.Term == b.Term && a.Index > b.Index
 }
 
-// peerProgress is the progress that a node has recorded for its peers. The zero value is empty. It
-// is safe for concurrent use.
+// peerProgress is the progress that a node has recorded for its peers: their latest start, term and
+// log index. Handshakes return it to each peer, which can then detect a rollback of its disk. The
+// zero value is empty. It is safe for concurrent use.
 type peerProgress struct {
 	mu      sync.Mutex
 	members map[string]wire.Progress // by address
 	changed bool                     // since the last encode
 }
 
-// recordStart records a start of the node at address, and reports whether that start is new.
-// incarnation is the ID of the node's data directory; a new ID discards the earlier record.
+// recordStart records a start (the number and nonce of a process) of the node at address, and
+// reports whether that start is new. incarnation is the ID of the node's data directory; a new ID
+// discards the earlier record.
 func (p *peerProgress) recordStart(address string, incarnation wire.Incarnation, s wire.Start) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -19,6 +19,7 @@ func isReplaced(process, admitted wire.Identity) bool {
 // replaced by a newer process according to the state store or the Raft log.
 func (m *RollbackDetector) Replaced(address string, process rpc.HandshakeID) bool {
 	admitted, known := m.admittedAt(address)
+	// The Fence also knows admission entries that are in the log, but not applied yet.
 	if logged, found := m.config.Fence.latest(address); found && (!known || logged.Later(admitted)) {
 		admitted, known = logged, true
 	}

@@ -18,8 +18,8 @@ type RollbackDetector struct {
 	peers   peerProgress    // what this node has recorded for its peers
 	reports progressReports // what the peers have recorded for this node
 
-	// stickiness is how long after its start this node may still be bound by leader stickiness from
-	// its previous run.
+	// stickiness is how long after its start this node may still be bound by a promise from before
+	// the restart not to vote for other candidates (leader stickiness).
 	stickiness time.Duration
 
 	saveDue          chan struct{} // signaled when peers should be saved
@@ -27,8 +27,9 @@ type RollbackDetector struct {
 	needsReadmission chan struct{} // signaled when the node needs readmission after a rollback
 }
 
-// ownProgress returns this node's progress. known is false before raft has started, and while the
-// disk is unreadable.
+// ownProgress returns this node's progress: the ID of its data directory, its current start, its
+// term and its last index on disk. known is false before raft has started, and while the disk is
+// unreadable.
 func (m *RollbackDetector) ownProgress() (p wire.Progress, known bool) {
 	last, err := m.lastIndex()
 	term := m.config.Raft.CurrentTerm() // read last: a later term may have truncated the log
@@ -60,6 +61,7 @@ func (m *RollbackDetector) watchSuspicions(ctx context.Context) {
 			return
 		}
 		for _, peer := range m.admission.suspendingPeers() {
+			// A commit index above 0 means that it is too late to revoke; see suspectRollback.
 			if !m.contradicts(ctx, peer) && m.config.Raft.CommitIndex() == 0 {
 				m.markRolledBack(peer)
 			}
@@ -73,7 +75,7 @@ func (m *RollbackDetector) watchSuspicions(ctx context.Context) {
 // lost its disk; see admission. The node keeps its log and state, which are part of the cluster's
 // committed history.
 func (m *RollbackDetector) markRolledBack(peer string) {
-	id := datadir.NewIdentity(m.config.Address, "")
+	id := datadir.NewIdentity(m.config.Address, "") // used only for its new random incarnation
 	if !m.admission.revoke(incarnationOf(id)) {
 		return
 	}
@@ -107,7 +109,7 @@ func (m *RollbackDetector) watchRollback(ctx context.Context) {
 		_, _ = m.Bootstrapper.askPeers(ctx) // the handshakes carry the recorded progress
 	}
 	stickinessExpired := time.After(m.stickiness)
-	tick := time.NewTimer(time.Second)
+	tick := time.NewTimer(time.Second) // later ticks are progressSaveInterval apart
 	defer tick.Stop()
 	for {
 		select {
@@ -186,6 +188,7 @@ func (m *RollbackDetector) recordMatch(peer string) {
 func (m *RollbackDetector) seekReadmission(ctx context.Context) {
 	for try := 0; !m.Admitted(); try++ {
 		answers, _ := m.Bootstrapper.askPeers(ctx)
+		// A node that has moved is still listed under its old address, and so is not removed.
 		if s, err := m.requestStatus(ctx, answers, m.Identity()); err == nil && !s.Member && m.movedFrom() == "" {
 			m.Expel(errs.ErrNodeRemoved)
 			return
@@ -196,6 +199,7 @@ func (m *RollbackDetector) seekReadmission(ctx context.Context) {
 		}
 		if problem != nil {
 			problem = fmt.Errorf("%w: %w", errs.ErrRolledBack, problem)
+			// Warn only when the problem first appears.
 			if m.Bootstrapper.Problem() == nil {
 				m.config.Node.Warn(problem, "no member can readmit this node")
 			}

@@ -37,12 +37,12 @@ func Open(c Config) (*Member, error) {
 	if err := m.Bootstrapper.loadInitialMembers(id, empty); err != nil {
 		return nil, err
 	}
-	m.leaving.Store(id.Gone == datadir.Leaving)
+	m.leaving.Store(id.Gone == datadir.Leaving) // it asked to leave, and has not seen the result
 	m.Bootstrapper.usedRecently = empty || time.Since(time.Unix(id.Used, 0)).Abs() < recentUseWindow
 	m.admission = &admission{logReaches: m.logReaches, incarnation: incarnationOf(id)}
 	m.RollbackDetector.stickiness = id.Stickiness
 	if empty {
-		err = consensus.ForgetBootstrap(c.Log)
+		err = consensus.ForgetBootstrap(c.Log) // undoes an interrupted bootstrap
 	} else {
 		// A leader may hold a lease that this node confirmed before the restart. The node must not
 		// vote until that lease has expired.
@@ -82,7 +82,8 @@ func newMember(c Config) *Member {
 	return m
 }
 
-// isEmpty reports whether a node has neither a log nor a state.
+// isEmpty reports whether a node has neither a log nor a state. It also returns an error if the
+// stored Raft term is older than the node's data, which means that the term and the vote were lost.
 func isEmpty(log *raftlog.Log, state *storage.Store) (bool, error) {
 	last, err := log.LastIndex()
 	if err != nil {
@@ -108,7 +109,7 @@ func isEmpty(log *raftlog.Log, state *storage.Store) (bool, error) {
 func decideJoining(id datadir.Identity, empty bool, c Config) (joining bool, joinAddresses []string, err error) {
 	joinAddresses = c.Join
 	switch {
-	case id.Gone == datadir.Left, id.Gone == datadir.Removed:
+	case id.Gone == datadir.Left, id.Gone == datadir.Removed: // a former member
 		if id.Gone == datadir.Left && c.LeaveOnStop && !c.joins() {
 			joinAddresses = c.Peers
 		}
@@ -137,6 +138,7 @@ func (m *Member) recordNewStart() error {
 	var nonce [8]byte
 	rand.Read(nonce[:]) // never fails
 	err := m.config.Directory.Update(func(i *datadir.Identity) {
+		// Stickiness is the longest time for which the node may promise a leader not to vote.
 		i.Stickiness = max(i.Stickiness, m.config.HeartbeatTimeout)
 		i.Start++
 		i.StartNonce = hex.EncodeToString(nonce[:])

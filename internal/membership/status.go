@@ -66,7 +66,8 @@ func (m *Member) watchStatus(ctx context.Context) {
 	}
 }
 
-// checkState checks the node's status against its own applied state.
+// checkState checks the node's status against its own applied state. It stops the node if that
+// state shows it as removed or replaced.
 func (m *Member) checkState() {
 	m.finishMove()
 	me := m.Identity()
@@ -76,7 +77,8 @@ func (m *Member) checkState() {
 	m.expelIfDue(me, Status{Member: member, Replaced: replaced, Index: members.Index})
 }
 
-// checkWithPeers asks another node for this node's status, and checks it.
+// checkWithPeers asks another node whether this process is still a member, and stops the node if it
+// was removed or replaced. It also stores the peers' replies for WaitingFor.
 func (m *Member) checkWithPeers(ctx context.Context) {
 	answers, _ := m.Bootstrapper.askPeers(ctx)
 	m.Bootstrapper.mu.Lock()

@@ -35,6 +35,8 @@ type waitState struct {
 }
 
 // waitingFor returns an error that names the nodes that a node is waiting for, and their problems.
+// The first case that applies determines the text. self.Waiting means that the node will not
+// bootstrap, and must be added to a cluster.
 func waitingFor(s waitState) error {
 	if s.Problem != nil {
 		return s.Problem
@@ -87,7 +89,8 @@ func waitingFor(s waitState) error {
 }
 
 // forInitialMembers returns the error for a node that is still discovering its initial members. The
-// error lists the nodes found so far.
+// error lists the nodes found so far. It needs exactly Expect nodes without data, and adds a hint
+// for each node that does not count.
 func (s waitState) forInitialMembers() error {
 	emptyNodes := []string{address.Short(s.Self.Address)}
 	hints := ""
@@ -136,8 +139,8 @@ func recoverAsSingleHint(address string) string {
 	return "stop all nodes, run 'skiff recover DIR --as-single' on this node's directory, start it, move the others' directories away, and let them join it (--join " + address + ")"
 }
 
-// describeNodes returns an error that lists which of nodes are unreachable or cannot help. prefix is
-// the start of the message, and noun is the plural noun for the nodes.
+// describeNodes returns an error that lists which of nodes are unreachable or cannot help. prefix
+// is the start of the message, and noun is the plural noun for the nodes.
 func (s waitState) describeNodes(prefix string, nodes []string, noun string) error {
 	var missing []string
 	for _, peer := range nodes {
@@ -168,7 +171,8 @@ func (s waitState) unheardLeader() string {
 	return ""
 }
 
-// obstacle returns why a peer cannot help this node, or "" if it can.
+// obstacle returns why a peer cannot help this node to become ready, or "" if it can. The text
+// follows the peer's address in a message.
 func (s waitState) obstacle(peer string) string {
 	if peer == s.Self.Address {
 		return ""
@@ -177,7 +181,7 @@ func (s waitState) obstacle(peer string) string {
 		return describeDialError(err)
 	}
 	if s.Admitted {
-		return ""
+		return "" // an admitted node only needs a connection
 	}
 	i := slices.IndexFunc(s.Answers, func(h Hello) bool { return h.Address == peer })
 	if i < 0 {
@@ -219,6 +223,7 @@ func describeDialError(err error) string {
 	return err.Error()
 }
 
+// without returns a copy of all that lacks unwanted.
 func without(all []string, unwanted string) []string {
 	return slices.DeleteFunc(slices.Clone(all), func(s string) bool { return s == unwanted })
 }
@@ -238,6 +243,7 @@ func (m *Bootstrapper) setProblem(problem error, answers []Hello) {
 func (m *Bootstrapper) Problem() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	// A dialBackError means that the leader cannot connect to this node yet, so waiting can help.
 	if _, temporary := errors.AsType[*dialBackError](m.joinErr); m.joinErr != nil && !temporary {
 		return m.joinErr
 	}

@@ -95,7 +95,8 @@ func (ctl *Controller) forget() {
 	ctl.retryAt = time.Time{}
 }
 
-// observe updates the members' histories from a new observation.
+// observe updates the members' histories from a new observation. A member without a history starts
+// as live only if it is a voter.
 func (ctl *Controller) observe(now time.Time, p Policy, seen []Observation) {
 	ctl.mu.Lock()
 	defer ctl.mu.Unlock()
@@ -146,16 +147,17 @@ func expectedAfter(c Change, seen []Observation) []Observation {
 	seen = slices.Clone(seen)
 	for i, observed := range seen {
 		switch {
-		case observed.Address != c.Address:
+		case observed.Address != c.Address: // another member
 		case c.Kind == Remove:
 			return slices.Delete(seen, i, i+1)
-		case c.Kind != Transfer:
+		case c.Kind != Transfer: // Promote or Demote
 			seen[i].Voter = c.Kind == Promote
 		}
 	}
 	return seen
 }
 
+// sameVoters reports whether two observations have the same set of voters.
 func sameVoters(a, b []Observation) bool {
 	voters := func(seen []Observation) (all []string) {
 		for _, s := range seen {
@@ -226,6 +228,8 @@ func (ctl *Controller) hasSeen(votes map[string]bool) bool {
 }
 
 // member combines an observation with the member's history into the debounced input for Next.
+// h.answers is the member's current responsiveness, and h.live follows it only after
+// Policy.ReplaceAfter.
 func (h *memberHistory) member(now time.Time, p Policy, observed Observation) Member {
 	unchangedFor := now.Sub(h.since)
 	stable := h.answers && unchangedFor >= p.ReplaceAfter
@@ -246,6 +250,7 @@ func (h *memberHistory) member(now time.Time, p Policy, observed Observation) Me
 // returns "" if there is no such state.
 func (h *memberHistory) unsettled(now time.Time, p Policy, observed Observation) string {
 	unchangedFor := now.Sub(h.since)
+	// h.answers is the current responsiveness, and h.live its debounced value.
 	settled := h.live == h.answers && (h.live || unchangedFor >= p.ReplaceAfter)
 	isReadReplica := !observed.Voter && !observed.Standby // never promoted, so its health is irrelevant
 	switch {

@@ -155,7 +155,8 @@ func (p Policy) leaderTransfer(voters []Member) Change {
 }
 
 // chooseVoters returns the members that should vote. It keeps a lost voter if there is no
-// replacement.
+// replacement. The candidates are the current voters and the healthy standbys (nonvoters that may
+// be promoted).
 func (p Policy) chooseVoters(members []Member) []Member {
 	candidates := filter(members, func(m Member) bool { return m.Voter || m.Healthy && m.Standby })
 	healthy := filter(candidates, func(m Member) bool { return m.Healthy })
@@ -170,8 +171,8 @@ func (p Policy) chooseVoters(members []Member) []Member {
 }
 
 // voterCount returns how many of the candidates should vote, at most Voters. It chooses the count
-// with the fewest domains whose loss would cost the quorum, then the count that tolerates the most
-// node failures, and then the larger count.
+// with the fewest failure domains (nodes, zones or regions) whose loss would cost the quorum, then
+// the count that tolerates the most node failures, and then the larger count.
 func (p Policy) voterCount(candidates []Member) int {
 	candidates = slices.Clone(candidates)
 	for i := range candidates {
@@ -276,7 +277,8 @@ func (p Policy) preferred(members []Member) []Member {
 	return members
 }
 
-// domainOf returns the name of the domain that a member is in.
+// domainOf returns the name of the failure domain that a member is in: its region, its
+// "region/zone", or its address.
 func domainOf(d Domain, m Member) string {
 	switch d {
 	case Region:
@@ -297,7 +299,8 @@ func countInDomain(members []Member, d Domain, m Member) (n int) {
 	return n
 }
 
-// fatalLosses returns the domains whose loss would leave the voters without a quorum, sorted.
+// fatalLosses returns the failure domains, of the kind in p.Survive, whose loss would leave the
+// voters without a quorum, sorted.
 func (p Policy) fatalLosses(voters []Member) (fatal []string) {
 	for _, v := range voters {
 		d := domainOf(p.Survive, v)
