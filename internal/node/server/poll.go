@@ -83,8 +83,8 @@ func (c *conn) poll(ctx context.Context, payload []byte) ([]byte, error) {
 }
 
 // resume asks the worker goroutine of a watch for the next result after a log index, and reports
-// whether the worker will produce it. The watch counts as being read until then, so that it cannot
-// expire meanwhile.
+// whether the worker will produce it. The watch counts as being read until the result is ready, so
+// that it cannot expire meanwhile.
 func (c *conn) resume(id, after uint64) bool {
 	if results, _ := c.sharedPoll.count(); results >= maxWatches {
 		return false // the client resumes watches without collecting their results
