@@ -16,18 +16,18 @@ type batch struct {
 	changes       storage.Batch
 	appliedBefore uint64                      // the applied index before this batch
 	last          storage.Position            // the last entry in the batch, if any
-	history       storage.History             // as of last
-	points        []storage.Point             // the history after each entry of the batch
+	history       storage.History             // running hash of the entries, as of last
+	points        []storage.Point             // position and running hash after each entry
 	newTerm       bool                        // the batch contains the first entry of a term
 	dirtySessions map[uint64]*command.Session // sessions to be written
 	level         uint64                      // the feature level as of last
 	permissions   *access.Table               // as of last
-	owners        *owners                     // as of last
+	owners        *owners                     // owned key prefixes, as of last
 	configured    Members                     // as of last; zero unless this batch changes the configuration
 	caller        access.Caller               // the caller of the entry at last
 	clusterID     []byte                      // the cluster's id, if an entry of this batch sets it
 	memberUpdates []func(*membership)         // membership changes to publish after the write
-	timeRows      []storage.VersionTime       // new rows of the time table
+	timeRows      []storage.VersionTime       // new rows of the version-to-time table
 
 	// pending is an overlay of this batch's writes, against which conditions are evaluated. It is
 	// built lazily from writes, when it is first needed.
@@ -82,9 +82,9 @@ func (b *batch) applyEntry(e Entry) (command.Result, error) {
 		return command.Result{}, nil // already applied; raft is replaying the log
 	}
 	b.last = storage.Position{Index: e.Index, Term: e.Term}
-	b.m.skipped.advance(e.Index, &b.changes)
+	b.m.skipped.advance(e.Index, &b.changes) // deletes expired records of skipped writes
 	b.extendHistory(e)
-	stamp, err := command.DecodeStamp(e.Stamp)
+	stamp, err := command.DecodeStamp(e.Stamp) // the time and caller that the leader has attached
 	if err != nil {
 		return command.Result{}, err
 	}
@@ -95,7 +95,7 @@ func (b *batch) applyEntry(e Entry) (command.Result, error) {
 	}
 	c, err := command.Decode(e.Data)
 	if err == nil {
-		err = b.checkLevel(c)
+		err = b.checkLevel(c) // the cluster's feature level must allow the command
 	}
 	if err != nil {
 		return command.Result{}, err
@@ -151,8 +151,8 @@ func (b *batch) initClusterID(id []byte) error {
 	return nil
 }
 
-// configure applies a new Raft configuration, and deletes the locations of the members that it
-// removes.
+// configure applies a new Raft configuration, and deletes the stored locations (region and zone) of
+// the members that it removes.
 func (b *batch) configure(c storage.Configuration) error {
 	members, err := b.m.config.DecodeMembers(c.Data)
 	if err != nil {
@@ -172,21 +172,23 @@ func (b *batch) configure(c storage.Configuration) error {
 	return b.changes.SetConfiguration(c)
 }
 
-// admit records that a process was admitted as the member at an address, see [Admission].
+// admit records which process, identified by its data directory, is from now on the member at an
+// address; see [Admission].
 func (b *batch) admit(address string, a Admission) {
 	b.memberUpdates = append(b.memberUpdates, func(m *membership) { m.admit(address, a) })
 	b.changes.SetAdmitted(address, a.Encode())
 }
 
+// recordLocation stores a member's region and zone. Readers see them after the batch is written.
 func (b *batch) recordLocation(address string, l command.Location) error {
 	b.memberUpdates = append(b.memberUpdates, func(m *membership) { m.recordLocation(address, l) })
 	return b.changes.SetLocation(address, storage.Location(l))
 }
 
-// applyWrite applies a write if the caller has permission, the write respects owned prefixes, and
-// all its conditions hold. Otherwise it returns the first reason for rejection. An append has the
-// implicit condition that its key does not exist. seq is the write's sequence number in its
-// session, and index is the log index.
+// applyWrite applies a write if the caller has permission, no key is under a prefix that another
+// writer owns, and all conditions hold. Otherwise it returns the first reason for rejection. An
+// append has the implicit condition that its key does not exist. seq is the write's sequence number
+// in its session, and index is the log index.
 func (b *batch) applyWrite(w command.Write, seq, index uint64) (rejection *command.Rejection, err error) {
 	explicitConditions := w.Conditions // the caller's own, without the implicit conditions of appends
 	for i, op := range w.Ops {
@@ -206,7 +208,7 @@ func (b *batch) applyWrite(w command.Write, seq, index uint64) (rejection *comma
 		return rejection, err
 	}
 	for _, op := range w.Ops {
-		if err := b.recordPrevious(op.Key); err != nil {
+		if err := b.recordPrevious(op.Key); err != nil { // the overwritten value, for watches
 			return nil, err
 		}
 		b.applyOp(op, index)
@@ -227,10 +229,11 @@ func (b *batch) applyOp(op command.Op, version uint64) {
 		b.changes.Put(op.Key, op.Value, version)
 		b.m.versions.wrote(op.Key, keyInfo{version: version, size: len(op.Value)})
 	}
-	b.m.recent.Write(op.Key, version)
-	if keyspace.Owners.Has(op.Key) {
+	b.m.recent.Write(op.Key, version) // for conditions on ranges
+	if keyspace.Owners.Has(op.Key) {  // the operation claims or releases a key prefix
 		b.changeOwner(op)
 	}
+	// Later reads in the batch must see this write. The first such read builds the overlay.
 	w := versionedOp{op, version}
 	if b.pending != nil {
 		w.addTo(b.pending)
@@ -248,8 +251,8 @@ func (w versionedOp) addTo(o *overlay.Overlay) {
 	}
 }
 
-// commit writes the batch, and then serves the ViewAt requests for indexes below next, the index of
-// the entry that follows the batch.
+// commit writes the batch. It then hands snapshots to the callers of [Machine.ViewAt] that wait for
+// a log index below next, the index of the entry that follows the batch.
 func (b *batch) commit(next uint64) error {
 	if err := b.flush(); err != nil {
 		return err
@@ -265,7 +268,8 @@ func (b *batch) flush() error {
 	if b.last.Index == 0 { // the batch has no entries
 		return nil
 	}
-	if !b.m.trail.Add(b.points) { // another replica has reported a different hash for one of these entries
+	// Fail if another replica has reported a different running hash for one of these entries.
+	if !b.m.trail.Add(b.points) {
 		return &DivergedError{Index: b.last.Index}
 	}
 	if err := b.changes.SetHistory(b.history, b.newTerm); err != nil {

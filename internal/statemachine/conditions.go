@@ -34,7 +34,7 @@ func (b *batch) checkConditions(conditions []command.Condition) (*command.Reject
 // recent writes does not reach back to its version.
 func (b *batch) holds(c command.Condition) (holds, tooOld bool, err error) {
 	switch c.Kind {
-	case command.CondRange:
+	case command.CondRange: // was any key in [c.Key, c.Limit) written after c.Version?
 		answer := b.m.recent.Since(c.Version, c.Key, c.Limit, b.last.Index)
 		return answer == conflict.Unchanged, answer == conflict.TooOld, nil
 	case command.CondVersion:
@@ -69,7 +69,7 @@ func (b *batch) get(key []byte) (value []byte, version uint64, err error) {
 	switch {
 	case !inBatch:
 		value, version, err = b.store.Get(key, nil)
-	case err == nil:
+	case err == nil: // otherwise the batch has deleted the key
 		value, version = storage.DecodeValue(pending)
 	}
 	if errors.Is(err, leveldb.ErrNotFound) {
@@ -88,7 +88,7 @@ func (b *batch) version(key []byte) (uint64, error) {
 	switch {
 	case !inBatch:
 		info.version, info.size, err = b.store.Version(key)
-	case err == nil:
+	case err == nil: // otherwise the batch has deleted the key
 		var value []byte
 		value, info.version = storage.DecodeValue(pending)
 		info.size = len(value)

@@ -16,30 +16,32 @@ import (
 // HistoryLength is the number of most recent log entries for which skipped writes are recorded.
 const HistoryLength = 1 << 20
 
-// skippedWrites tracks which log entries have a "no effect" record, so that old records can be
-// deleted. The deletions are deterministic: they depend only on the log.
+// skippedWrites tracks which log entries have a "no effect" record. That record lists the entry's
+// rejected and duplicate writes, which watches must omit. The tracking lets old records be deleted.
+// The deletions are deterministic: they depend only on the log.
 type skippedWrites struct {
 	recorded [HistoryLength / 64]uint64 // a bit for each index modulo HistoryLength
 	upTo     uint64                     // the last index that was passed to advance
 	latest   *atomic.Uint64             // no entry after this index has a record
 }
 
-// loadSkippedWrites finds the records of the last HistoryLength entries in a store. latest points
-// to Machine.lastSkipped.
+// loadSkippedWrites finds out which of the last HistoryLength log entries have a stored record of
+// skipped (rejected or duplicate) writes. latest points to Machine.lastSkipped.
 func loadSkippedWrites(store *storage.Store, applied uint64, latest *atomic.Uint64) (*skippedWrites, error) {
 	s := &skippedWrites{upTo: applied, latest: latest}
 	oldest := applied - min(applied, HistoryLength-1)
 	return s, store.EachNoEffect(oldest, func(index uint64) { s.markRecorded(index) })
 }
 
-// markRecorded notes that the entry at index has a record.
+// markRecorded notes that the store has a record of skipped writes for the log entry at index.
+// s.recorded is a circular bitmap with one bit per log entry.
 func (s *skippedWrites) markRecorded(index uint64) {
 	s.recorded[index%HistoryLength/64] |= 1 << (index % 64)
 	s.latest.Store(max(index, s.latest.Load())) // never decrease: readers use it while a new store is loaded
 }
 
-// advance deletes the records that fall out of the last HistoryLength entries when the entry at
-// index is applied.
+// advance deletes the records of skipped writes that fall out of the last HistoryLength log entries
+// when the entry at index is applied.
 func (s *skippedWrites) advance(index uint64, changes *storage.Batch) {
 	for ; e.upTo < index; e.upTo++ {
 		next := e.upTo + 1
@@ -53,8 +55,8 @@ func (s *skippedWrites) advance(index uint64, changes *storage.Batch) {
 	}
 }
 
-// record stores the positions of an entry's skipped writes. Empty positions mean that all its
-// writes were skipped.
+// record stores which writes of the log entry at index had no effect, by their positions in the
+// command. Empty positions mean that all its writes were skipped.
 func (s *skippedWrites) record(index uint64, positions []int, changes *storage.Batch) {
 	s.markRecorded(index)
 	changes.SetNoEffect(index, encodePositions(positions))
@@ -72,7 +74,8 @@ func encodePositions(positions []int) []byte {
 	return b
 }
 
-// dropPositions zeroes the writes at the positions that b encodes.
+// dropPositions zeroes the writes at the positions in b, which are delta-encoded uvarints. An empty
+// b means all writes.
 func dropPositions(writes []command.Write, b []byte) error {
 	if len(b) == 0 {
 		clear(writes)

@@ -16,7 +16,8 @@ func (e *DivergedError) Error() string {
 	return fmt.Sprintf("the state has diverged from the cluster's at log index %d or before", e.Index)
 }
 
-// Latest returns the last point of the machine's history, which other replicas pass to Compare.
+// Latest returns the last applied log position, with a running hash of all entries up to it. Other
+// replicas pass it to Compare to detect divergence.
 func (m *Machine) Latest() storage.Point { return m.trail.Latest() }
 
 // Compare reports whether a point from another replica is consistent with this machine's history;

@@ -30,7 +30,7 @@ func LevelOf(store *storage.Store, supported command.Levels) (uint64, error) {
 	if err != nil {
 		return 0, fmt.Errorf("read feature level: %w", err)
 	}
-	return max(level.Number, 1), checkSupport(level, supported)
+	return max(level.Number, 1), checkSupport(level, supported) // every cluster has level 1
 }
 
 // checkSupport returns an [OutdatedError] if level is above all supported levels.

@@ -85,9 +85,9 @@ type Machine struct {
 	config      Config
 	applied     appliedIndex
 	trail       *storage.Trail // recent points of the history, to detect divergence
-	views       viewRequests
+	views       viewRequests   // pending calls of ViewAt
 	membership  membership
-	times       timeTable
+	times       timeTable // when versions were written
 	store       atomic.Pointer[storage.Store]
 	permissions permissions
 	level       atomic.Uint64
@@ -97,10 +97,10 @@ type Machine struct {
 
 	// Used only by Apply and Replace.
 	recent        *conflict.Record // recently written keys, for range conditions
-	history       storage.History
-	skipped       *skippedWrites
-	previous      *previousValues
-	owners        *owners
+	history       storage.History  // running hash of the applied entries
+	skipped       *skippedWrites   // which entries have writes without effect, for watches
+	previous      *previousValues  // overwritten values, for watches
+	owners        *owners          // key prefixes that only their owner may write
 	versions      *versionCache
 	reusableBatch *batch // nil before the first batch
 
@@ -237,8 +237,9 @@ func (m *Machine) Apply(entries []Entry) ([]command.Result, error) {
 	return results, nil
 }
 
-// apply applies entries, and fills in results. It commits a batch when it reaches MaxBatch, when a
-// ViewAt request is due, and after the last entry.
+// apply applies entries, and fills in results. It writes a batch to the store when the batch
+// reaches MaxBatch, when a caller of ViewAt waits for a snapshot at that log index, and after the
+// last entry.
 func (m *Machine) apply(entries []Entry, results []command.Result) (err error) {
 	b := m.newBatch()
 	for i, e := range entries {

@@ -90,10 +90,10 @@ const (
 type membership struct {
 	mu        sync.Mutex
 	members   Members
-	past      []Members // consecutive earlier configurations, oldest first; not persisted
-	admitted  map[string]Admission
-	locations map[string]command.Location
-	changes   []MemberChange // not yet reported
+	past      []Members                   // consecutive earlier configurations, oldest first; not persisted
+	admitted  map[string]Admission        // by address: which process is the member
+	locations map[string]command.Location // by address: region and zone
+	changes   []MemberChange              // not yet reported
 }
 
 // Members returns the membership that the machine has applied.
@@ -120,14 +120,15 @@ func (m *Machine) MembersAt(index uint64) (at Members, known bool) {
 	return Members{}, false
 }
 
-// Location returns the location of the member at an address, zero if it is not known.
+// Location returns the region and zone of the member at an address, zero if they are not known.
 func (m *Machine) Location(address string) command.Location {
 	m.membership.mu.Lock()
 	defer m.membership.mu.Unlock()
 	return m.membership.locations[address]
 }
 
-// Admitted returns the latest admission at an address, if there was one.
+// Admitted returns which process, identified by its data directory, was last admitted as the member
+// at an address. It returns false if no process was.
 func (m *Machine) Admitted(address string) (Admission, bool) {
 	m.membership.mu.Lock()
 	defer m.membership.mu.Unlock()
@@ -142,7 +143,8 @@ func (m *Machine) membershipChanged() {
 	}
 }
 
-// load replaces the membership with the membership in a store.
+// load replaces the membership with the one in a store: the Raft configuration, the process that is
+// admitted at each address, and the members' locations. decode decodes a Raft configuration.
 func (m *membership) load(store *storage.Store, decode func([]byte) ([]Member, error)) error {
 	c, err := store.Configuration()
 	if err != nil {
@@ -211,8 +213,9 @@ func (m *membership) recordLocation(address string, l command.Location) {
 	m.locations[address] = l
 }
 
-// admit records an admission. The first admission of a nonvoter is a normal part of joining, and is
-// not reported as Readmitted.
+// admit records which process is the member at an address. If the process has another incarnation
+// (data directory) than before, admit reports the member as Readmitted. The exception is the first
+// admission of a nonvoter, which is a normal part of joining.
 func (m *membership) admit(address string, a Admission) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

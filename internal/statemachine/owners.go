@@ -20,6 +20,8 @@ type owners struct {
 // maxOwners limits the number of owned prefixes.
 const maxOwners = 1 << 14
 
+// loadOwners reads from a store which key prefixes have an owner, such as a mirror. Only the owner
+// may write under such a prefix.
 func loadOwners(store *storage.Store) (*owners, error) {
 	o := &owners{prefixes: map[string]bool{}, lengths: map[int]int{}}
 	it := store.NewIterator(keyspace.Owners.Range(nil), nil)
@@ -45,7 +47,8 @@ func (o *owners) clone() *owners {
 	return c
 }
 
-// apply applies an operation on a key in keyspace.Owners.
+// apply updates the set for an operation on an ownership record, which is a key in keyspace.Owners.
+// A put marks the record's prefix as owned, and a deletion releases it.
 func (o *owners) apply(op command.Op) {
 	prefix := ownedPrefix(op.Key)
 	exists := op.Kind != command.OpDelete
@@ -63,7 +66,8 @@ func (o *owners) apply(op command.Op) {
 	}
 }
 
-// changeOwner applies an operation on a key in keyspace.Owners to the batch's set of owners.
+// changeOwner applies a put or deletion of an ownership record (a key in keyspace.Owners) to the
+// batch's set of owned prefixes.
 func (b *batch) changeOwner(op command.Op) {
 	if b.owners == b.m.owners { // copy on write: the machine's set changes only when the batch is flushed
 		b.owners = b.owners.clone()
@@ -94,9 +98,9 @@ func (o *owners) firstRejected(ops []command.Op, conditions []command.Condition)
 	return 0, false
 }
 
-// provesOwner reports whether the conditions include a CondValue on the prefix's key in
-// keyspace.Owners. It does not compare the value: if the caller is not the owner, that condition
-// fails and rejects the write.
+// provesOwner reports whether a write claims to own prefix: it has a condition on the value of the
+// prefix's ownership record in keyspace.Owners. That value identifies the owner. provesOwner does
+// not compare it: if the caller is not the owner, the condition fails and rejects the write.
 func provesOwner(conditions []command.Condition, prefix []byte) bool {
 	return slices.ContainsFunc(conditions, func(c command.Condition) bool {
 		return c.Kind == command.CondValue && keyspace.Owners.Has(c.Key) &&

@@ -104,7 +104,7 @@ func (m *Machine) ReadAs(c access.Caller, n access.Need, fn func(*storage.Store)
 
 // GetAs is like Get, but checks that the caller may read the key.
 func (m *Machine) GetAs(c access.Caller, key []byte, ro *opt.ReadOptions) (value []byte, version uint64, err error) {
-	if c == "" {
+	if c == "" { // the node itself
 		return m.Get(key, ro)
 	}
 	err = m.permissions.read(c, access.Key(access.Read, key), func() (err error) {

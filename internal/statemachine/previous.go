@@ -37,12 +37,15 @@ type previousValues struct {
 	lastChange  int    // number of the last change in entryRecord
 }
 
-// recordInfo describes a stored record: its log index, and its size including previousCost.
+// recordInfo describes the stored record of the values that one log entry has overwritten: its log
+// index, and its size including previousCost.
 type recordInfo struct {
 	index uint64
 	size  int
 }
 
+// loadPrevious reads from a store for which key prefixes overwritten values are retained, and the
+// sizes of the records that hold those values.
 func (m *Machine) loadPrevious(store *storage.Store) (*previousValues, error) {
 	config, err := store.PrevValueConfig()
 	if err != nil {
@@ -52,12 +55,14 @@ func (m *Machine) loadPrevious(store *storage.Store) (*previousValues, error) {
 	return p, store.EachPrevious(func(index uint64, size int) { p.addRecord(index, size) })
 }
 
+// addRecord counts the record of the log entry at index towards the retention limit, maxPrevious.
 func (p *previousValues) addRecord(index uint64, size int) {
 	p.records = append(p.records, recordInfo{index: index, size: size + previousCost})
 	p.totalBytes += size + previousCost
 }
 
-// set replaces the prefixes. Watches can ask for previous values from this entry on.
+// set replaces the key prefixes whose overwritten values are retained. Watches can ask for those
+// values for the log entries after index.
 func (p *previousValues) set(prefixes [][]byte, index uint64) {
 	p.config.Store(&storage.PrevValueConfig{Prefixes: prefixes, Since: index})
 }
@@ -67,8 +72,9 @@ func retainsPrefix(config *storage.PrevValueConfig, prefix []byte) bool {
 	return slices.ContainsFunc(config.Prefixes, func(p []byte) bool { return bytes.HasPrefix(prefix, p) })
 }
 
-// recordPrevious records the value that the entry's next change overwrites, if it is to be
-// retained. It must be called for every change, because it also numbers the changes.
+// recordPrevious appends the current version and value of key to the log entry's record of previous
+// values, which watches can request. It does so only under the configured key prefixes. It must be
+// called before every put and deletion, because it also numbers the entry's changes.
 func (b *batch) recordPrevious(key []byte) error {
 	p := b.m.previous
 	change := p.changeCount
@@ -94,6 +100,7 @@ func (b *batch) recordPrevious(key []byte) error {
 	} else {
 		value = nil
 	}
+	// Three uvarints precede the value: the change number as a delta, the version, and the size.
 	p.entryRecord = binary.AppendUvarint(p.entryRecord, uint64(change-p.lastChange))
 	p.entryRecord = binary.AppendUvarint(p.entryRecord, version)
 	p.entryRecord = append(binary.AppendUvarint(p.entryRecord, uint64(sizePlusOne)), value...)
@@ -101,8 +108,8 @@ func (b *batch) recordPrevious(key []byte) error {
 	return nil
 }
 
-// endEntry stores the previous values of an entry, and deletes the oldest records while the total
-// exceeds maxPrevious.
+// endEntry stores the values that the log entry at index has overwritten, as one record, and resets
+// the state for the next entry. It deletes the oldest records while the total exceeds maxPrevious.
 func (p *previousValues) endEntry(index uint64, changes *storage.Batch) {
 	if len(p.entryRecord) > 0 {
 		changes.SetPrevious(index, p.entryRecord)
@@ -124,7 +131,7 @@ func (p *previousValues) endEntry(index uint64, changes *storage.Batch) {
 	}
 }
 
-// save adds the configuration to a batch if it has changed.
+// save adds the retention settings (key prefixes and start index) to a batch if they have changed.
 func (p *previousValues) save(changes *storage.Batch) error {
 	config := p.config.Load()
 	if config == p.saved {
@@ -177,7 +184,9 @@ func (m *Machine) KeepsPrevious(prefix []byte) bool {
 // PreviousSince returns the log index after which previous values are available.
 func (m *Machine) PreviousSince() uint64 { return m.prevConfig.Load().Since }
 
-// decodePrevious decodes the record of one log entry. For the format, see previousValues.
+// decodePrevious decodes the values that one log entry has overwritten, by the number of the change
+// in the entry. Each has three uvarints, followed by the value: the change number as a delta, the
+// old version, and the value's size plus 1.
 func decodePrevious(b []byte) (map[int]Previous, error) {
 	values := map[int]Previous{}
 	change := uint64(0)

@@ -22,12 +22,12 @@ const (
 // open it has not been applied yet. It also returns true if the store cannot be read.
 func (m *Machine) HasSession(id uint64) bool {
 	applied := m.Applied()
-	if id > applied {
+	if id > applied { // a session's id is the log index of the entry that opens it
 		return true
 	}
 	data, err := m.Store().Session(id)
 	if err != nil || data == nil {
-		return err != nil
+		return err != nil // true if unreadable, false if absent
 	}
 	s, err := command.DecodeSession(data)
 	if err != nil {
@@ -44,8 +44,8 @@ func (m *Machine) CloseIdleCommands(index uint64, keep, limit int) (commands [][
 	return m.sessions.CloseIdleCommands(index, keep, limit)
 }
 
-// register opens a session whose id is the entry's index. It first deletes expired sessions. It
-// fails if MaxSessions exist and none of them can be evicted.
+// register opens a session whose id is the entry's index. It first deletes expired sessions; idle
+// time is counted in log entries. It fails if MaxSessions exist and none of them can be evicted.
 func (b *batch) register(c *command.Command, index uint64) command.Result {
 	sessions := b.m.sessions
 	for {
@@ -113,9 +113,10 @@ func (b *batch) closeSession(c *command.Command, index uint64) command.Result {
 	return command.Result{Index: index}
 }
 
-// write applies the command's writes that have not been applied before, and returns the outcomes of
-// all its writes. It does not read a new outcome back from the session, because the session may
-// drop it immediately.
+// write applies a write command with deduplication: it applies only the writes whose sequence
+// numbers the session has not seen, and returns the outcomes of all writes. It records which writes
+// had no effect, so that watches omit them. It does not read a new outcome back from the session,
+// because the session may drop it immediately.
 func (b *batch) write(c *command.Command, index uint64) (command.Result, error) {
 	r := command.Result{Index: index}
 	s, owner := b.session(c, index)
@@ -124,9 +125,11 @@ func (b *batch) write(c *command.Command, index uint64) (command.Result, error) 
 		b.m.skipped.record(index, nil, &b.changes) // nil: all writes were skipped
 		return r, nil
 	}
-	defer b.m.sessions.Account(s)
-	var skipped []int // positions of the writes without effect
-	if owner {        // a single-write token must not advance the low-water mark
+	defer b.m.sessions.Account(s) // limits the memory of the stored outcomes
+	var skipped []int             // positions of the writes without effect
+	// Drop the outcomes that the sender no longer needs. Only the session's owner may ask for that,
+	// not the holder of a retry token for a single write.
+	if owner {
 		s.Advance(c.Low, c.Kept)
 	}
 	for i := 0; i < len(c.Writes); {
@@ -145,7 +148,7 @@ func (b *batch) write(c *command.Command, index uint64) (command.Result, error) 
 			for _, rejected := range o.Rejected {
 				skipped = append(skipped, int(rejected.Write-c.Seq))
 			}
-		} else {
+		} else { // duplicates, or writes that were canceled or whose outcome was dropped
 			for k := range o.Count {
 				skipped = append(skipped, i+int(k))
 			}

@@ -21,20 +21,22 @@ import (
 
 const (
 	microsPerSecond = 1_000_000
-	rowsPerLevel    = 32 // 32 levels suffice until the year 2106
+	// rowsPerLevel is the size of each ring buffer of the time table. There is one ring buffer per
+	// bit of a Unix time in seconds, so 32 of them suffice until the year 2106.
+	rowsPerLevel = 32
 )
 
-// timeTable is an in-memory copy of the state's time and of the time table. Reading the rows from
-// the store would be slow: they are overwritten constantly, and goleveldb would have to skip all
-// their old versions.
+// timeTable maps sampled versions to the times at which they were written, and holds the latest
+// timestamp. It is an in-memory copy of rows in the store. Reading them from the store would be
+// slow: they are overwritten constantly, and goleveldb would have to skip all their old versions.
 type timeTable struct {
 	mu   sync.Mutex
 	now  int64
 	rows map[uint64]storage.VersionTime // by slot
 }
 
-// advanceTime advances the state's time to an entry's timestamp, and adds a row to the time table
-// if a new second has started.
+// advanceTime advances the state's time to an entry's timestamp, in microseconds. For the first
+// entry of each second, it adds a row to the time table, which maps versions to times.
 func (b *batch) advanceTime(timestamp int64, index uint64) {
 	previousTime := b.history.Time
 	if timestamp <= previousTime {

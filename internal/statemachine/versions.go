@@ -43,7 +43,8 @@ func (v *versionCache) get(key []byte) (info keyInfo, known bool) {
 	return info, known
 }
 
-// add caches a key that is not in the newer generation.
+// add caches a key that is not in the newer generation. If that generation is full, it first
+// replaces the older generation.
 func (v *versionCache) add(key []byte, info keyInfo) {
 	v.size += len(key) + versionCost
 	if v.size > v.limit {
@@ -60,8 +61,8 @@ func (v *versionCache) forget(key []byte) {
 	delete(v.older, string(key))
 }
 
-// wrote updates a key if it is cached, and adds it if its value is large. It must be called for
-// every write of a key.
+// wrote updates the cached version of a key. It adds an uncached key only if the value is large,
+// and so expensive to read back. It must be called for every write of a key.
 func (v *versionCache) wrote(key []byte, info keyInfo) {
 	if _, known := v.newer[string(key)]; known {
 		v.newer[string(key)] = info

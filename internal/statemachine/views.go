@@ -25,7 +25,7 @@ func (m *Machine) ViewAt(index uint64) (view <-chan *storage.Snapshot, cancel fu
 	return m.views.add(index)
 }
 
-// add registers a request, see [Machine.ViewAt].
+// add registers a request for a snapshot of the state at a log index; see [Machine.ViewAt].
 func (v *viewRequests) add(index uint64) (view <-chan *storage.Snapshot, cancel func()) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -64,14 +64,15 @@ func (v *viewRequests) updateLowest() {
 	v.lowest.Store(lowest)
 }
 
-// due reports whether any request is for an index below next.
+// due reports whether a request must be answered before the log entry at index next is applied.
 func (v *viewRequests) due(next uint64) bool {
 	lowest := v.lowest.Load()
 	return lowest != 0 && lowest < next
 }
 
-// serve answers the requests for indexes below next. applied is the applied index, and next is the
-// index of the next entry to apply.
+// serve sends a snapshot of store to each request for a log index below next, or nil if the state
+// is already past that index. applied is the applied index, and next is the index of the next entry
+// to apply.
 func (v *viewRequests) serve(store *storage.Store, applied, next uint64) {
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -50,8 +50,8 @@ type Piece struct {
 	Part     storage.Part
 }
 
-// PieceOf returns the piece of view that follows the stored key after. If after is empty, it
-// returns the first piece.
+// PieceOf returns the next piece of a backup of view. after is the last key of the previous piece.
+// If after is empty, PieceOf returns the first piece, which includes the manifest.
 func PieceOf(view *storage.Snapshot, after []byte) (p Piece, err error) {
 	if len(after) == 0 {
 		m, err := manifestOf(view)
@@ -93,8 +93,9 @@ func manifestOf(view *storage.Snapshot) (*Manifest, error) {
 	}, err
 }
 
-// Write writes a backup to w from the pieces that next returns. It fetches the next piece while it
-// writes the current piece.
+// Write writes a backup to w: the manifest, the state and a checksum. It gets the backup piece by
+// piece from next, whose argument after is the last key of the previous piece, or empty at first.
+// Write fetches the next piece while it writes the current piece.
 func Write(ctx context.Context, w io.Writer, next func(ctx context.Context, after []byte) (Piece, error)) (m Manifest, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	fetcher := prefetcher{next: func(after []byte) (Piece, error) { return next(ctx, after) }}
@@ -144,7 +145,7 @@ func (f *prefetcher) get(after []byte) (Piece, error) {
 	}
 	f.wait()
 	p, err := f.piece, f.err
-	if err == nil && len(p.Part.Last) > 0 {
+	if err == nil && len(p.Part.Last) > 0 { // Last is empty in the final piece
 		f.startFetch(p.Part.Last)
 	}
 	return p, err
@@ -168,6 +169,7 @@ func (f *prefetcher) wait() {
 	}
 }
 
+// decodeManifest decodes the first line of a backup.
 func decodeManifest(line []byte) (Manifest, error) {
 	var first firstLine
 	if err := json.Unmarshal(line, &first); err != nil || first.Backup == nil {

@@ -23,8 +23,8 @@ type Reader struct {
 	Manifest Manifest
 
 	in     *bufio.Reader
-	sum    hash.Hash
-	stream *storage.StreamReader
+	sum    hash.Hash             // SHA-256 of the manifest and of the stream so far
+	stream *storage.StreamReader // decodes the state, which it reads through Reader.Read
 }
 
 // NewReader reads the manifest. The error is ErrNotBackup for another kind of file, errs.ErrCorrupt
@@ -40,7 +40,7 @@ func NewReader(r io.Reader) (*Reader, error) {
 		return nil, fmt.Errorf("%w: a shell has changed it, as Windows PowerShell does for \">\"; name a file instead", errs.ErrCorrupt)
 	case err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, bufio.ErrBufferFull):
 		return nil, err
-	case !Is(line):
+	case !Is(line): // the magic prefix is missing
 		return nil, ErrNotBackup
 	case err != nil: // the first line has no end
 		return nil, explain(unexpectedEOF(err))

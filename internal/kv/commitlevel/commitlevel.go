@@ -49,7 +49,8 @@ const MaxMembers = 256
 // MaxWait is the longest time that a node waits to answer a request.
 const MaxWait = 5 * time.Second
 
-// Check evaluates the goal. hasApplied reports whether a member has applied the write.
+// Check reports whether the members that have applied a write satisfy the commit level g, and which
+// members are missing. hasApplied reports whether a member has applied the write.
 func (g Goal) Check(members []Member, hasApplied func(address string) bool) (r Reply) {
 	for _, m := range members {
 		required := (g.All && m.Voter) || slices.Contains(g.Members, m.Address)

@@ -29,10 +29,11 @@ type Commit struct {
 // that cannot read it.
 type Position struct{ Index, Hash uint64 }
 
-// Position returns the position after the commit.
+// Position returns the point from which a watch resumes after this commit.
 func (c *Commit) Position() Position { return Position{c.Index, c.Hash} }
 
-// SetHashes sets the hashes of received commits. Members of earlier versions send no hashes.
+// SetHashes fills in Commit.Hash, which is transmitted separately from the commits. Members of
+// earlier versions send no hashes.
 func SetHashes(commits []Commit, hashes []uint64) {
 	for i := range min(len(commits), len(hashes)) {
 		commits[i].Hash = hashes[i]
@@ -64,7 +65,7 @@ func (c *Commit) Size() (n int) {
 func (c *Commit) Part(ranges []util.Range) Commit {
 	isOutside := func(ch Change) bool { return !containsAny(ranges, ch.Name) }
 	if !slices.ContainsFunc(c.Changes, isOutside) {
-		return *c
+		return *c // all changes are in the ranges, so share the slice
 	}
 	part := Commit{Index: c.Index, Time: c.Time, Previous: c.Previous, Hash: c.Hash}
 	for _, ch := range c.Changes {

@@ -5,11 +5,12 @@ import (
 	"slices"
 )
 
-// maxCacheBytes is the size of a scanner's commit cache, in bytes. Watchers read older commits from the
-// log.
+// maxCacheBytes is the size of a log scanner's commit cache, in bytes. Watchers read older commits
+// from the log.
 const maxCacheBytes = 16 << 20
 
-// commitCache holds the latest commits of a scanner. The zero value is empty.
+// commitCache holds the changes of the latest log entries that a [logScanner] has read, so that its
+// watchers need not read them again. The zero value is empty.
 type commitCache struct {
 	commits []*Commit // ascending
 	bytes   int

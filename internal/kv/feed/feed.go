@@ -79,9 +79,9 @@ type Feed struct {
 	near, far catchUpQueue // for lagging watchers, see maxNearLag
 }
 
-// catchUpQueue holds the scanners for lagging watchers. A watcher that needs entries that the
-// running scanner has already passed joins the waiting scanner, which starts next. A running
-// scanner never moves back, so it finishes however many watchers arrive.
+// catchUpQueue holds the two log scanners that serve lagging watchers. A watcher that needs entries
+// that the running scanner has already passed joins the waiting scanner, which starts next. A
+// running scanner never moves back, so it finishes however many watchers arrive.
 type catchUpQueue struct{ running, waiting *logScanner }
 
 // New returns a feed that stops when ctx is done. It starts its goroutines on wg.
@@ -102,8 +102,10 @@ func (f *Feed) Watchers() int { return int(f.openWatchers.Load()) }
 // The signal may be outdated.
 func (f *Feed) FirstWatcher() <-chan struct{} { return f.firstWatcher }
 
-// attach adds a watcher to a scanner that will read all entries that it needs. The caller holds mu.
-// w.nextIndex is the first index that the watcher needs.
+// attach adds a watcher to a log scanner that will read all entries from w.nextIndex on. That is
+// the live scanner, which follows the applied index, unless the watcher lags behind it. Lagging
+// watchers share catch-up scanners, with separate queues for short and long lags. The caller holds
+// mu.
 func (f *Feed) attach(w *Watcher) {
 	applied := f.source.Applied()
 	switch {
@@ -120,7 +122,9 @@ func (f *Feed) attach(w *Watcher) {
 	}
 }
 
-// catchUp adds a lagging watcher to a scanner of a catch-up queue. The caller holds mu.
+// catchUp adds a lagging watcher to the running log scanner of a queue, if that scanner has not
+// passed the watcher yet. Otherwise the watcher joins the waiting scanner, which will start at the
+// oldest entry that its watchers need. The caller holds mu.
 func (f *Feed) catchUp(queue *catchUpQueue, w *Watcher) {
 	if queue.running != nil && queue.running.delivered < w.nextIndex {
 		queue.running.add(w)

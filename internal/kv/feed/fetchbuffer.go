@@ -16,7 +16,7 @@ type fetchBuffer struct {
 // get returns an entry's changes, or nil for an entry without changes. covered is false if the
 // buffer does not cover the index. Indexes must be requested in ascending order.
 func (f *fetchBuffer) get(index uint64) (c *Commit, covered bool) {
-	for len(f.commits) > 0 && f.commits[0].Index < index {
+	for len(f.commits) > 0 && f.commits[0].Index < index { // drop the commits that were skipped
 		f.commits[0] = Commit{}
 		f.commits = f.commits[1:]
 	}
@@ -33,7 +33,8 @@ func (f *fetchBuffer) get(index uint64) (c *Commit, covered bool) {
 	return nil, true
 }
 
-// fetch refills the buffer from index onwards, and returns the changes of that entry.
+// fetch refills the buffer from another member, with the changes in ranges from the log entry at
+// index onwards. It returns the changes of that entry.
 func (f *fetchBuffer) fetch(ctx context.Context, source Source, index uint64, ranges []util.Range) (*Commit, error) {
 	commits, next, err := source.Fetch(ctx, index, ranges)
 	if err != nil {

@@ -19,6 +19,7 @@ type logScanner struct {
 	waiters   map[uint64]chan struct{} // by index, see whenDelivered
 }
 
+// add attaches a watcher, so that the scanner queues the entries that change the watcher's keys.
 func (s *logScanner) add(w *Watcher) {
 	w.scanner = s
 	s.attached.add(w)
@@ -49,6 +50,7 @@ func (f *Feed) startScanner(s *logScanner) {
 		for f.keepRunning(s) {
 			c, err := f.readNext(s, &fetched)
 			if errors.Is(err, ErrCompacted) { // for example after a snapshot transfer
+				// The entry must come from another member. A few watchers fetch it themselves.
 				if f.detachIfFew(s) {
 					continue
 				}
@@ -59,8 +61,9 @@ func (f *Feed) startScanner(s *logScanner) {
 	})
 }
 
-// keepRunning reports whether a scanner is still needed, and retires it otherwise. A scanner that
-// has caught up becomes the live scanner, or hands its watchers to the existing one.
+// keepRunning reports whether a log scanner still has watchers, and retires it otherwise. The live
+// scanner is the one that follows the applied index. A catch-up scanner that has caught up becomes
+// the live scanner, or hands its watchers to the existing one.
 func (f *Feed) keepRunning(s *logScanner) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -150,8 +153,9 @@ func (f *Feed) deliver(s *logScanner, c *Commit, err error) {
 	}
 }
 
-// fail passes an error to the watchers that need the next entry. The scanner then skips to the
-// first entry that the remaining watchers need.
+// fail handles a log entry that the scanner could not read. The watchers that need the entry get
+// the error, and leave the scanner. The scanner then skips to the first entry that the remaining
+// watchers need.
 func (s *logScanner) fail(err error) {
 	missing := s.delivered + 1 // index of the entry that could not be read
 	skipTo := uint64(math.MaxUint64)

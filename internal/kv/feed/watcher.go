@@ -36,7 +36,7 @@ type Watcher struct {
 
 	// Guarded by feed.mu.
 	scanner   *logScanner // fills the queue; nil if the watcher is not attached
-	waiting   bool        // Next has returned everything before the queue, and is waiting
+	waiting   bool        // Next is blocked, and has returned all changes that are not in queue
 	detached  bool        // the watcher reads the log itself until it has caught up
 	closed    bool
 	nextIndex uint64   // first index that was neither dequeued nor read
@@ -67,7 +67,8 @@ func (w *Watcher) Close() {
 	w.unsubscribe()
 }
 
-// Rewind makes the watcher continue after an index, and drops its buffered commits.
+// Rewind makes the watcher continue after a log index, and drops its buffered commits. The next
+// call of Next attaches it to a suitable log scanner.
 func (w *Watcher) Rewind(after uint64) {
 	w.dequeued = nil
 	w.fetched = fetchBuffer{}
@@ -126,8 +127,8 @@ func (w *Watcher) enqueue(index uint64) {
 	w.wake()
 }
 
-// detach drops the queue, and makes the watcher read the queued and all later entries from the log
-// itself. The caller holds feed.mu.
+// detach takes the watcher off its shared log scanner, and drops its queue. The watcher then reads
+// the log itself, from the first entry that it has not consumed. The caller holds feed.mu.
 func (w *Watcher) detach() {
 	w.nextIndex = max(w.nextIndex, w.scanner.delivered+1)
 	if len(w.queue) > 0 {
@@ -186,9 +187,10 @@ func (w *Watcher) Next(ctx context.Context, timeout time.Duration, minProgress u
 	}
 }
 
-// Current reports whether Next is waiting, and has returned all changes up to a log index, which
-// must be applied. If so, a progress notification for that index can be sent to the client. Current
-// waits until the feed has read that entry. It may be called concurrently with Next.
+// Current reports whether the watcher is up to date: Next is blocked, and has returned all changes
+// up to a log index, which must be applied. If so, a progress notification for that index can be
+// sent to the client. Current waits until the feed has read that entry. It may be called
+// concurrently with Next.
 func (w *Watcher) Current(ctx context.Context, index uint64) bool {
 	for {
 		current, recheck := w.checkCurrent(index)
@@ -205,20 +207,22 @@ func (w *Watcher) Current(ctx context.Context, index uint64) bool {
 	}
 }
 
-// checkCurrent is Current without waiting. If recheck is not nil, the scanner has not reached the
-// index yet: the caller must wait for that channel and check again.
+// checkCurrent reports whether Next is waiting, and has returned all changes up to a log index. If
+// recheck is not nil, the log scanner has not reached the index yet. The caller must then ignore
+// current, wait for that channel, and check again.
 func (w *Watcher) checkCurrent(index uint64) (current bool, recheck <-chan struct{}) {
 	w.feed.mu.Lock()
 	defer w.feed.mu.Unlock()
 	switch {
-	case !w.waiting || w.scanner == nil:
+	case !w.waiting || w.scanner == nil: // Next is busy, or no scanner fills the queue
 		return false, nil
-	case len(w.queue) > 0:
+	case len(w.queue) > 0: // the queue holds the log indexes of changes that Next has yet to return
 		return w.queue[0] > index, nil
 	}
 	return true, w.scanner.whenDelivered(index)
 }
 
+// startIdleTimer starts the timer after which Next returns a progress notification.
 func (w *Watcher) startIdleTimer(timeout time.Duration) {
 	if w.idleTimer == nil {
 		w.idleTimer = time.NewTimer(timeout)

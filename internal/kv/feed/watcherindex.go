@@ -16,6 +16,8 @@ type watcherIndex struct {
 	lengths  map[int]int                      // number of prefixes, by length
 }
 
+// add indexes a watcher under the common key prefix of each of its ranges. x.lengths counts the
+// prefixes by length, so that a lookup knows which prefixes of a key to try.
 func (x *watcherIndex) add(w *Watcher) {
 	if x.all == nil {
 		*x = watcherIndex{
@@ -37,6 +39,8 @@ func (x *watcherIndex) add(w *Watcher) {
 	}
 }
 
+// remove drops a watcher from the index, together with the prefixes and prefix lengths that no
+// other watcher uses.
 func (x *watcherIndex) remove(w *Watcher) {
 	delete(x.all, w)
 	for _, r := range w.ranges {

@@ -9,6 +9,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
+// firstCheckKey is the context key of the result variable of [WithFirstCheck].
 type firstCheckKey struct{}
 
 // WithFirstCheck returns a context for one call of DB.AppendLeased. The call sets *first if the

@@ -97,8 +97,9 @@ func (k *Keeper) awaitRequest(ctx context.Context) {
 	}
 }
 
-// setTerm publishes the result of a takeover, or with two nils the end of a term, and wakes the
-// requests in awaitTerm.
+// setTerm publishes the result of taking over the leases: the leader's in-memory lease state t, or
+// the error. Two nils mean that this node no longer manages the leases. setTerm wakes the requests
+// in awaitTerm.
 func (k *Keeper) setTerm(t *term, takeoverErr error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -107,7 +108,8 @@ func (k *Keeper) setTerm(t *term, takeoverErr error) {
 	k.changed = make(chan struct{})
 }
 
-// Do serves a request on the leader.
+// Do serves a lease request on the leader. It first waits until this node has taken over the
+// leases. The request is canceled when the node stops managing them.
 func (k *Keeper) Do(ctx context.Context, req Request) (r Reply, err error) {
 	t, err := k.awaitTerm(ctx)
 	if err != nil {
@@ -138,12 +140,12 @@ func (k *Keeper) Do(ctx context.Context, req Request) (r Reply, err error) {
 	return r, err
 }
 
-// awaitTerm waits until this node has taken over the leases, and returns its term. It fails if a
-// takeover is refused for lack of disk space.
+// awaitTerm waits until this node has taken over the leases, and returns its in-memory lease state
+// (a [term], which is not a Raft term). It fails if the takeover is refused for lack of disk space.
 func (k *Keeper) awaitTerm(ctx context.Context) (*term, error) {
 	k.waiting.Add(1)
 	defer k.waiting.Add(-1)
-	syncutil.Signal(k.requested)
+	syncutil.Signal(k.requested) // a leader without leases takes over only on demand
 	// An error from before this request may be outdated, so wait for the next takeover attempt.
 	for waited := false; ; waited = true {
 		k.mu.Lock()
@@ -163,7 +165,8 @@ func (k *Keeper) awaitTerm(ctx context.Context) (*term, error) {
 	}
 }
 
-// needsTakeover reports whether any lease exists, or a request is waiting.
+// needsTakeover reports whether this leader must start to manage leases: a lease exists, or a
+// request is waiting.
 func (k *Keeper) needsTakeover(ctx context.Context) (needed bool, err error) {
 	if k.waiting.Load() > 0 {
 		return true, nil
@@ -181,8 +184,9 @@ func (k *Keeper) needsTakeover(ctx context.Context) (needed bool, err error) {
 	return needed, err
 }
 
-// takeOver makes this node the keeper, and loads the leases. It returns a nil term if there are
-// neither leases nor requests.
+// takeOver makes this node the keeper, the one leader that manages the leases. It overwrites the
+// record at keeperKey, which fences off earlier leaders, and loads the leases into memory. It
+// returns nil and no error if there are neither leases nor requests.
 func (k *Keeper) takeOver(ctx context.Context) (*term, error) {
 	if needed, err := k.needsTakeover(ctx); err != nil || !needed {
 		return nil, err

@@ -14,13 +14,13 @@ func (q queue) Swap(i, j int) {
 	q[i].heapIndex, q[j].heapIndex = i, j
 }
 
-// Push implements heap.Interface. Use add.
+// Push implements heap.Interface. Only package heap calls it; other callers use add.
 func (q *queue) Push(l any) {
 	l.(*lease).heapIndex = len(*q)
 	*q = append(*q, l.(*lease))
 }
 
-// Pop implements heap.Interface. Use remove.
+// Pop implements heap.Interface. Only package heap calls it; other callers use remove.
 func (q *queue) Pop() any {
 	last := len(*q) - 1
 	l := (*q)[last]
@@ -29,7 +29,7 @@ func (q *queue) Pop() any {
 	return l
 }
 
-// add inserts a lease at the time at which it is now due.
+// add inserts a lease, sorted by the time of its next checkpoint or its expiry.
 func (q *queue) add(l *lease) {
 	l.queuedDue = l.due()
 	heap.Push(q, l)

@@ -25,10 +25,12 @@ func (r record) encode() []byte {
 	return binary.AppendUvarint(b, milliseconds(r.left))
 }
 
+// milliseconds returns d in milliseconds, rounded up.
 func milliseconds(d time.Duration) uint64 {
 	return uint64((d + time.Millisecond - 1) / time.Millisecond)
 }
 
+// decodeRecord decodes a lease's TTL and remaining time: two uvarints, in milliseconds.
 func decodeRecord(b []byte) (r record, err error) {
 	for _, d := range []*time.Duration{&r.ttl, &r.left} {
 		ms, n := binary.Uvarint(b)

@@ -25,6 +25,7 @@ func (t *term) grant(ctx context.Context, ttl time.Duration) (Lease, error) {
 	}
 	defer t.unlockLease(l)
 	if _, err := t.Write(ctx, t.grantWrite(l), normalPriority); err != nil {
+		// If the write may still be applied, the lease must stay in memory, so that it expires.
 		if errors.Is(err, errs.ErrNoSpace) && errors.Is(err, errs.ErrNotApplied) {
 			t.removeLease(l) // there is nothing to revoke
 		}
@@ -91,20 +92,20 @@ func (t *term) grantWithKey(ctx context.Context, req Request) (status Lease, err
 		return nil
 	})
 	if err == nil && status.Key == nil {
-		err = errs.ErrLeaseEnded
+		err = errs.ErrLeaseEnded // the lease was revoked, or its key was never written
 	}
 	return status, err
 }
 
 // writeGrantWithKey writes the record and the first key of a lease that the caller has locked, and
 // unlocks the lease. It waits for the result even if the requester gives up, because a later
-// revocation must see the key. Once the term is over, the write has no effect.
+// revocation must see the key. After the next takeover of the leases, the write has no effect.
 func (t *term) writeGrantWithKey(l *lease, req Request) (Lease, error) {
 	defer t.unlockLease(l)
 	w := t.grantWrite(l)
 	appendKey := command.Op{Kind: command.OpAppend, Key: req.Name, Value: req.Value}
 	attachKey := command.Op{Kind: command.OpAppend, Key: keyspace.Attachment(l.id, req.Name)}
-	markUsed := command.Op{Key: keyspace.LeaseUsed(l.id)} // see buildDeletions
+	markUsed := command.Op{Key: keyspace.LeaseUsed(l.id)} // makes a concurrent revocation conflict
 	w.Ops = append(w.Ops, appendKey, attachKey, markUsed)
 	if _, err := t.WriteFor(t.ctx, req.Caller, w); err != nil {
 		refusedForSpace := errors.Is(err, errs.ErrNoSpace) && errors.Is(err, errs.ErrNotApplied)
@@ -148,6 +149,7 @@ func NewID(written ...[]byte) uint64 {
 	}
 }
 
+// idBits is the size of a lease ID. A JavaScript number holds 53 bits exactly.
 const idBits = 53
 
 // IsID reports whether id is in the range that [NewID] returns.
@@ -158,7 +160,7 @@ func IsID(id uint64) bool { return id != 0 && id>>idBits == 0 }
 // confirms leadership. Otherwise it first writes the full TTL to the record.
 func (t *term) renew(ctx context.Context, id uint64) (Lease, error) {
 	arrived := time.Now()
-	l, err := t.awaitLease(ctx, id)
+	l, err := t.awaitLease(ctx, id) // locks t.mu on success
 	if err != nil {
 		return Lease{}, err
 	}
@@ -191,7 +193,8 @@ func (t *term) timeToLive(ctx context.Context, id uint64) (Lease, error) {
 	if err := t.confirmKeeper(ctx); err != nil {
 		return Lease{}, err
 	}
-	l, err := t.awaitLease(ctx, id) // after the confirmation, during which the lease may have expired
+	// Look the lease up after the confirmation, during which it may have expired.
+	l, err := t.awaitLease(ctx, id) // locks t.mu on success
 	if err != nil {
 		return Lease{}, err
 	}
@@ -201,7 +204,7 @@ func (t *term) timeToLive(ctx context.Context, id uint64) (Lease, error) {
 
 // revokeNow serves a Revoke request.
 func (t *term) revokeNow(ctx context.Context, id uint64) error {
-	l, err := t.awaitLease(ctx, id)
+	l, err := t.awaitLease(ctx, id) // locks t.mu on success
 	if err != nil {
 		return err
 	}
@@ -232,7 +235,7 @@ func (t *term) updateRecord(ctx context.Context, l *lease, background bool, ops 
 		if err != nil {
 			return err
 		}
-		if version == 0 {
+		if version == 0 { // no record: report that only if this node still manages the leases
 			return cmp.Or(t.confirmKeeper(ctx), errs.ErrLeaseEnded)
 		}
 		err = t.writeFenced(ctx, command.Write{
@@ -241,6 +244,7 @@ func (t *term) updateRecord(ctx context.Context, l *lease, background bool, ops 
 		if !errors.Is(err, errs.ErrConflict) {
 			return err
 		}
+		// The record has changed since it was read. Retry with its new version.
 	}
 }
 

@@ -21,13 +21,17 @@ const (
 // revoke deletes a lease and its keys, after a Revoke request or on expiry. The caller has locked
 // the lease. A lease with few keys takes a single write. Otherwise a first write marks the lease as
 // revoking, so that no more keys can be attached, and background writes delete the keys in batches.
+// background gives the single write low priority.
 func (t *term) revoke(ctx context.Context, l *lease, background bool) error {
 	w, complete, err := t.buildDeletions(l.id, maxDeleteKeys)
 	if err == nil && complete {
+		// Also delete the lease's record, under either of its two keys, and its usage marker.
 		w.Ops = append(w.Ops, deletion(keyspace.Lease(l.id)), deletion(keyspace.LeaseUsed(l.id)), deletion(revokingKey(l.id)))
 		err = t.writeFenced(ctx, w, background)
 	}
 	tooManyKeys := err == nil && !complete
+	// ErrConflict: a key or the lease was written concurrently. ErrReadOnly: a key is under a
+	// prefix that only its owner, such as a mirror, may write.
 	if tooManyKeys || errors.Is(err, errs.ErrConflict) || errors.Is(err, errs.ErrReadOnly) {
 		err = t.revokeInBatches(ctx, l)
 	}
@@ -37,8 +41,8 @@ func (t *term) revoke(ctx context.Context, l *lease, background bool) error {
 	return err
 }
 
-// writeFenced applies w on the condition that this term is still the keeper. The error is
-// ErrNotKeeper if another leader has taken over.
+// writeFenced applies w on the condition that no other leader has taken over the leases. If one
+// has, the error is ErrNotKeeper. background gives the write low priority.
 func (t *term) writeFenced(ctx context.Context, w command.Write, background bool) error {
 	w.Conditions = append(w.Conditions, t.fencingCondition())
 	_, err := t.Write(ctx, w, background)

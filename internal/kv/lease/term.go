@@ -57,9 +57,11 @@ type lease struct {
 	heapIndex int       // index in the queue
 }
 
+// deadline returns when the lease expires, unless it is renewed.
 func (l *lease) deadline() time.Time { return l.since.Add(l.left) }
 
-// due returns when the leader must next expire or checkpoint the lease.
+// due returns when the leader must next act on the lease: expire it, or write its remaining time to
+// its record (a checkpoint). After a failed write, that is not before retryAt.
 func (l *lease) due() time.Time {
 	due := l.deadline()
 	interval := firstCheckpoint
@@ -87,6 +89,8 @@ const (
 	retryAfter = time.Second
 )
 
+// newTerm returns the empty lease state of a leader that has just taken over the leases.
+// keeperVersion is the version of its takeover write, and fences all its later writes.
 func newTerm(ctx context.Context, c Config, keeperVersion uint64) *term {
 	t := &term{Config: c, keeperVersion: keeperVersion, leases: map[uint64]*lease{}, wake: make(chan struct{}, 1)}
 	t.ctx, t.cancel = context.WithCancelCause(ctx)
@@ -126,8 +130,8 @@ func (t *term) run() {
 	}
 }
 
-// dispatch starts a goroutine for each lease that is due, up to maxWorkers at a time. It returns
-// how long to wait before the next call.
+// dispatch starts a goroutine for each lease that is due for expiry or a checkpoint, up to
+// maxWorkers at a time. It returns how long to wait before the next call.
 func (t *term) dispatch() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -146,8 +150,9 @@ func (t *term) dispatch() time.Duration {
 	return time.Hour // or until wake is signaled
 }
 
-// expireOrCheckpoint expires or checkpoints a due lease that the caller has locked, and unlocks the
-// lease.
+// expireOrCheckpoint revokes a lease whose deadline has passed. Otherwise it writes the remaining
+// time to the lease's record (a checkpoint). The caller has locked the lease, and
+// expireOrCheckpoint unlocks it.
 func (t *term) expireOrCheckpoint(l *lease) {
 	var err error
 	if now := time.Now(); !now.Before(l.deadline()) {
@@ -174,6 +179,7 @@ func (t *term) expireOrCheckpoint(l *lease) {
 	t.wakeDispatcher()
 }
 
+// wakeDispatcher makes term.run look again for leases that are due.
 func (t *term) wakeDispatcher() {
 	syncutil.Signal(t.wake)
 }

@@ -46,7 +46,8 @@ func CutDeadline(ctx context.Context, payload []byte) (context.Context, context.
 	return ctx, cancel, payload[timeoutLen:], nil
 }
 
-// ShortestLimit returns the shortest timeout among the requests, but at most longest.
+// ShortestLimit returns the shortest timeout among the requests, but at most longest. Each request
+// starts with its timeout in milliseconds, or 0 for none; see [WithDeadline].
 func ShortestLimit(requests [][]byte, longest time.Duration) time.Duration {
 	for _, payload := range requests {
 		if len(payload) < timeoutLen {
@@ -73,7 +74,8 @@ func WithCaller(caller string, cmd []byte) []byte {
 	return append(append(append(payload, byte(len(caller))), caller...), cmd...)
 }
 
-// CutCaller is the inverse of WithCaller.
+// CutCaller splits a payload into the caller's name and the command. The first byte is the length
+// of the name; see [WithCaller].
 func CutCaller(payload []byte) (caller string, cmd []byte, err error) {
 	if len(payload) == 0 || len(payload) <= int(payload[0]) {
 		return "", nil, ErrMalformed
@@ -86,12 +88,13 @@ func CutCaller(payload []byte) (caller string, cmd []byte, err error) {
 // byte, followed by the result. The client can send its next commands to that address.
 func WithLeader(leader string, result []byte) []byte {
 	if len(leader) > math.MaxUint8 {
-		leader = ""
+		leader = "" // the length does not fit in one byte
 	}
 	return append(append([]byte{byte(len(leader))}, leader...), result...)
 }
 
-// CutLeader is the inverse of WithLeader.
+// CutLeader splits a reply to MethodSubmit into the leader's address and the result. The first byte
+// is the length of the address; see [WithLeader].
 func CutLeader(reply []byte) (leader string, result []byte, err error) {
 	if len(reply) < 1 || len(reply) < 1+int(reply[0]) {
 		return "", nil, ErrMalformed
@@ -116,7 +119,7 @@ func CutConsistency(payload []byte) (consistency byte, rest []byte, err error) {
 	return payload[0], payload[1:], nil
 }
 
-// EncodeVersioned encodes a value with its version.
+// EncodeVersioned encodes a version in 8 bytes, followed by the value.
 func EncodeVersioned(value []byte, version uint64) []byte {
 	return append(binary.BigEndian.AppendUint64(make([]byte, 0, 8+len(value)), version), value...)
 }

@@ -62,7 +62,8 @@ var remoteErrors = []error{
 	31: errs.ErrNoSpace,
 }
 
-// EncodeError returns the wire form of err, or nil if err is nil.
+// EncodeError returns the wire form of err: its text, and one code for each sentinel error that it
+// matches. It returns nil if err is nil.
 func EncodeError(err error) error {
 	if err == nil {
 		return nil
@@ -76,7 +77,8 @@ func EncodeError(err error) error {
 	return remote
 }
 
-// DecodeError is the inverse of EncodeError.
+// DecodeError turns an error from another node into an error that matches the same sentinel errors
+// as the original; see [EncodeError]. Other errors are returned unchanged.
 func DecodeError(err error) error {
 	var remote *wire.RemoteError
 	if !errors.As(err, &remote) {
@@ -92,14 +94,14 @@ func DecodeError(err error) error {
 		}
 	}
 	if len(failure.sentinels) == 1 && IsLevelDB(failure.sentinels[0]) {
-		return failure.sentinels[0]
+		return failure.sentinels[0] // unwrapped, because callers compare it with ==
 	}
 	return failure
 }
 
 // remoteFailure is an error that another node has returned.
 type remoteFailure struct {
-	sentinels []error
+	sentinels []error // what the original error matched
 	text      string
 }
 

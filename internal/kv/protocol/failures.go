@@ -10,7 +10,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// SendError converts the error of rpc.Pool.Call for a request with a command. The result is
+// SendError classifies the error of an RPC that carried a command for the Raft log. The result is
 // ErrNotApplied if the command certainly had no effect.
 func SendError(err error) error {
 	var remote *wire.RemoteError
@@ -19,7 +19,7 @@ func SendError(err error) error {
 		return DecodeError(err)
 	case errors.Is(err, errs.ErrUnreachable), errors.Is(err, errs.ErrPeerRefused):
 		return errs.WithCause(errs.ErrNotApplied, err)
-	case errors.Is(err, wire.ErrConnLost):
+	case errors.Is(err, wire.ErrConnLost): // the command may have arrived
 		return fmt.Errorf("%w: %w", errs.ErrUnreachable, err)
 	}
 	return err
@@ -63,6 +63,7 @@ func TooSlow(ctx context.Context, err error) error {
 	return err
 }
 
+// errTooSlow marks a timeout at the node that left the caller time to try another node.
 var errTooSlow = errors.New("too slow")
 
 // RetryElsewhere reports whether an error is specific to the node that returned it, so that another

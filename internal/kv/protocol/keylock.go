@@ -22,7 +22,8 @@ const (
 	MaxLockCallsPerConn = MaxLockCalls / 8 // served for one client connection
 )
 
-// Take acquires a slot, calls wait, and releases the slot.
+// Take acquires a slot of the semaphore, calls wait, and releases the slot. wait blocks until the
+// advisory key lock is granted, and returns the ID of that lock.
 func (c LockCalls) Take(ctx context.Context, wait func() (id uint64, err error)) (id uint64, err error) {
 	select {
 	case c <- struct{}{}:
@@ -36,7 +37,8 @@ func (c LockCalls) Take(ctx context.Context, wait func() (id uint64, err error))
 // EncodeLockID encodes the ID that MethodLockKey returns.
 func EncodeLockID(id uint64) []byte { return binary.BigEndian.AppendUint64(nil, id) }
 
-// DecodeLockID returns the id in a reply to MethodLockKey, or in a request of MethodUnlockKey.
+// DecodeLockID returns the id in a reply to MethodLockKey, or in a request of MethodUnlockKey. It
+// returns err if that is not nil.
 func DecodeLockID(reply []byte, err error) (id uint64, _ error) {
 	if err == nil && len(reply) != 8 {
 		err = ErrMalformed

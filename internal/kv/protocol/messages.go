@@ -64,12 +64,13 @@ const MaxScanBytes = 1 << 20
 // tells the client that there are no more pairs.
 func ScanSize(key, value []byte) int { return len(key) + len(value) + 16 }
 
-// HistoryRequest requests the changes in some ranges of internal keys, from the log index From
-// onwards.
+// HistoryRequest asks another member for the changes in some ranges of internal keys, from the log
+// index From onwards.
 type HistoryRequest struct {
 	From   uint64
 	Ranges []util.Range
-	// OnlyHash requests nothing but HistoryReply.Before. Members of earlier versions ignore it.
+	// OnlyHash requests nothing but HistoryReply.Before, the hash of the last write before From.
+	// Members of earlier versions ignore it.
 	OnlyHash bool
 }
 
@@ -161,7 +162,8 @@ type WatchReply struct {
 	Shared bool `msgpack:",omitempty"`
 }
 
-// Position returns the position up to which the reply contains all changes.
+// Position returns the point from which a watch resumes after this reply: the log index up to which
+// the reply contains all changes, and the last hash in the reply.
 func (r *WatchReply) Position() feed.Position {
 	p := feed.Position{Index: r.Index}
 	if n := len(r.Hashes); n > 0 {

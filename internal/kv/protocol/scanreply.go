@@ -35,7 +35,8 @@ var scanBuffers = sync.Pool{New: func() any {
 // largeScan is the smallest page size that uses a pooled buffer.
 const largeScan = 64 << 10
 
-// scanCapacity returns the buffer capacity for a page, whose last pair may exceed the page size.
+// scanCapacity returns the buffer capacity for a page of size bytes. It adds a margin of 1/16 plus
+// 4 KiB, because the last pair may exceed the page size.
 func scanCapacity(size int) int { return size + size/16 + 4<<10 }
 
 // NewScanWriter returns a writer for a page of size bytes. size must not exceed MaxScanBytes.
@@ -105,7 +106,9 @@ func DecodeScan(b []byte) ([]Pair, error) {
 	return reply.Pairs, err
 }
 
-// cutPairs decodes a ScanWriter's output. It returns false for any other encoding.
+// cutPairs is the fast path for decoding a ScanReply. It accepts only the msgpack that [ScanWriter]
+// produces: a fixed header, the number of pairs in 4 bytes, and an array of key, value and version
+// per pair. It returns false for any other encoding.
 func cutPairs(b []byte) ([]Pair, bool) {
 	rest, ok := bytes.CutPrefix(b, scanReplyHeader)
 	if !ok || len(rest) < 4 {
@@ -139,7 +142,8 @@ func cutPairs(b []byte) ([]Pair, bool) {
 	return pairs, len(rest) == 0
 }
 
-// cutBytes is the inverse of appendBytes.
+// cutBytes splits a msgpack binary string or nil off the start of buf. The header is a type code,
+// followed by the length in 1 or 4 bytes. b aliases buf.
 func cutBytes(buf []byte) (b, rest []byte, ok bool) {
 	var length, headerSize int
 	switch {

@@ -25,7 +25,8 @@ func (t Table[Server]) Answer(ctx context.Context, s Server, method byte, payloa
 // None is an empty request or reply.
 type None = *struct{}
 
-// Typed returns the handler for a request and a reply in msgpack.
+// Typed turns a typed function into a [Handler]. The handler decodes the request from msgpack,
+// unless its type is [None], calls answer, and encodes the reply in msgpack.
 func Typed[Server, Request, Reply any](answer func(Server, context.Context, Request) (Reply, error)) Handler[Server] {
 	return func(s Server, ctx context.Context, payload []byte) ([]byte, error) {
 		var request Request

@@ -26,13 +26,13 @@ type group struct {
 	secret      command.Proof // the session's secret
 	span        command.Span  // sequence numbers of the writes
 	tokenIssued bool          // a caller got ErrUnknownOutcome, with a retry token for a write in span
-	keptResults int           // number of Kept results whose Forget is still to be called
+	keptResults int           // results retained for Write.Keep and not yet released by Kept.Forget
 	released    bool          // Writer.releaseGroup has retired the sequence numbers
 	lastErr     error         // most informative error of the attempts so far
 }
 
-// send sends a group, and retries until the group has a result, no caller is waiting, the retries
-// are used up, or an error makes retrying pointless.
+// send sends a group (a batch of writes in one Raft command), and retries until the group has a
+// result, no caller is waiting, the retries are used up, or an error makes retrying pointless.
 func (w *Writer) send(g *group) {
 	for retries := 0; ; retries++ {
 		leaderChanged := w.config.LeaderChanged()
@@ -77,7 +77,7 @@ func (w *Writer) attempt(g *group) error {
 	default:
 		return err
 	}
-	if !isForgotten(res) {
+	if !isForgotten(res) { // the state machine still has the session
 		return w.deliverResults(g, res)
 	}
 	w.dropSession(g.session)
@@ -92,7 +92,7 @@ func (w *Writer) attempt(g *group) error {
 
 // prepareCommand returns the encoded command of a group, or nil if no writes are left. isResend
 // reports whether an earlier attempt may have reached the Raft log. prepareCommand blocks while the
-// group would be too far ahead of the oldest outstanding group.
+// window of sequence numbers is full, because an older group has no result yet.
 func (w *Writer) prepareCommand(g *group) (cmd []byte, isResend bool, err error) {
 	for {
 		session, err := w.openSession(g.ctx)
@@ -136,6 +136,7 @@ func (w *Writer) assignNumbers(g *group, session uint64) (cmd []byte, isResend b
 	g.session = session
 	g.secret = w.sequencer.secret
 	g.span = span
+	// The command also tells the state machine which earlier results it must retain.
 	lowWaterMark, keptSpans := w.sequencer.retention()
 	g.cmd = command.EncodeWrites(session, g.secret, g.span.First, lowWaterMark, keptSpans, encoded)
 	g.mayBeInLog = true
@@ -175,7 +176,7 @@ func (w *Writer) deliverResults(g *group, res command.Result) error {
 			outcomes = outcomes[1:]
 		}
 		r, err := resultOf(outcomes[0], seq, p.encoded)
-		if err == errs.ErrSessionExpired {
+		if err == errs.ErrSessionExpired { // the state machine has dropped this result
 			err = w.unknownOutcome(g, i, err)
 		}
 		if err == nil && p.Keep {
@@ -186,8 +187,8 @@ func (w *Writer) deliverResults(g *group, res command.Result) error {
 	return nil
 }
 
-// retainResult makes the cluster retain the result of an applied write, and returns a handle with
-// the write's token. The caller holds mu.
+// retainResult makes the cluster retain the result of an applied write. It returns the write's
+// retry token, and a function that releases the result. The caller holds mu.
 func (w *Writer) retainResult(g *group, seq uint64) *Kept {
 	g.keptResults++
 	return &Kept{Token: w.retryToken(g, seq), Forget: func() {
@@ -195,7 +196,7 @@ func (w *Writer) retainResult(g *group, seq uint64) *Kept {
 		defer w.mu.Unlock()
 		g.keptResults--
 		resultsNeeded := g.keptResults > 0 || g.tokenIssued
-		if g.released && !resultsNeeded { // before the release, releaseGroup makes this decision
+		if g.released && !resultsNeeded { // if releaseGroup has not run yet, it will decide
 			w.sequencer.forget(g.session, g.span)
 		}
 	}}

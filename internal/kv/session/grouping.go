@@ -26,8 +26,8 @@ type Write struct {
 	command.Write
 	encoded []byte
 
-	// Versioned is set if the caller uses the returned version, and relies on no later write of the
-	// same keys having that version.
+	// Versioned is set if the caller uses the returned version. All writes in one log entry get the
+	// same version, so a later write of the same keys must go into another entry.
 	Versioned bool
 	// Keep makes the cluster retain the result after the caller has received it, for as long as it
 	// retains the result of a write with an unknown outcome. See [Receipt.Kept].
@@ -96,7 +96,7 @@ func (g *groupBuilder) overwritesVersionedKey(w *pendingWrite) bool {
 	// then the index is never used.
 	for _, v := range g.unindexed {
 		for _, op := range v.Ops {
-			if !keyspace.IsLeaseUsed(op.Key) { // every write under a lease sets this key; order is irrelevant
+			if !keyspace.IsLeaseUsed(op.Key) { // a marker that all writes under a lease set
 				g.versionedKeys[string(op.Key)] = true
 			}
 		}

@@ -53,6 +53,8 @@ func ExpireIdle(ctx context.Context, table Table, capacity int, propose func(ctx
 		applied = append(applied, table.Applied())
 		const maxHistory = int(longIdle/idleCheckInterval) + 1
 		applied = applied[max(0, len(applied)-maxHistory):]
+		// Close sessions in batches, until none qualifies or a proposal fails. The fuller the table
+		// is, the shorter the idle timeout.
 		for closedSome := true; closedSome; {
 			cmds := closeIdleFor(longIdle, capacity/2)
 			if len(cmds) == 0 {

@@ -24,8 +24,8 @@ const (
 	maxUncountedPrefix = 64      // prefix bytes per key that Limits.Batch does not count
 )
 
-// ForOwner returns the higher limits that apply to writes with a condition on the owner of their
-// keys.
+// ForOwner returns the higher limits for a write by the owner of a key prefix, such as a mirror. An
+// owner copies other writes, with longer keys, and the copy of any valid write must fit.
 func (l Limits) ForOwner() Limits {
 	l.Key += ownerKeyExtra
 	l.Batch += l.Batch / ownerBatchDivisor
@@ -46,7 +46,8 @@ func ownerAllowance(conditions []command.Condition) (uncountedBytes int, byOwner
 	return uncountedBytes, byOwner
 }
 
-// Check returns an error if a write exceeds the limits.
+// Check returns an error if a write exceeds the limits. The owner of a key prefix, such as a
+// mirror, gets higher limits.
 func (l Limits) Check(w command.Write) error {
 	if _, byOwner := ownerAllowance(w.Conditions); byOwner {
 		l = l.ForOwner()
@@ -71,7 +72,9 @@ func (l Limits) Check(w command.Write) error {
 	return nil
 }
 
-// Size returns how many bytes of a write count towards Limits.Batch.
+// Size returns how many bytes of a write count towards Limits.Batch. If the writer owns a key
+// prefix, as a mirror does, the first bytes of that prefix are not counted in the keys of
+// operations.
 func Size(w command.Write) (total int) {
 	uncountedBytes, _ := ownerAllowance(w.Conditions)
 	for _, op := range w.Ops {
@@ -90,9 +93,10 @@ func keySize(op command.Op) int {
 	if attached, ok := keyspace.Attached(key); ok {
 		key = attached
 	}
-	size := len(key) - len(keyspace.Users) // an extension's key also pays for its longer prefix
+	// The key space prefix of a user key is free. Other key spaces pay for their longer prefixes.
+	size := len(key) - len(keyspace.Users)
 	if op.Kind == command.OpAppend {
-		size += command.SuffixLen
+		size += command.SuffixLen // the suffix that the state machine generates
 	}
 	return size
 }
@@ -113,8 +117,9 @@ func checkNoDuplicateValueConditions(conditions []command.Condition) error {
 	return nil
 }
 
-// CheckAll checks the writes of one command. If there are several writes, their total [CheckCost]
-// must not exceed MaxGroupReads, which is the most that a Writer would put into one group.
+// CheckAll checks the writes of one command. If there are several writes, the bytes that their
+// conditions read ([CheckCost]) must not exceed MaxGroupReads. A Writer never batches more than
+// that.
 func (l Limits) CheckAll(writes []command.Write) error {
 	reads := 0
 	for _, w := range writes {

@@ -18,8 +18,8 @@ type Receipt struct {
 	Kept    *Kept  // nil unless Write.Keep was set
 }
 
-// Kept refers to the result of an applied write that the cluster retains. Token looks the result
-// up.
+// Kept refers to the result of an applied write that the cluster retains on request; see
+// Write.Keep. Token looks the result up.
 type Kept struct {
 	Token  Token
 	Forget func() // releases the result; call it at most once
@@ -70,8 +70,8 @@ type Conflict struct {
 
 func (c *Conflict) Error() string { return c.Reason.Error() }
 
-// conflictCause returns an error that describes the condition that failed, or nil if encoded is
-// nil.
+// conflictCause returns an error that describes which condition of the encoded write has failed. It
+// returns nil if encoded is nil.
 func conflictCause(encoded []byte, r command.Rejection) error {
 	if encoded == nil {
 		return nil
@@ -117,7 +117,7 @@ func readOnlyCause(encoded []byte, opIndex int) error {
 	switch {
 	case err != nil || opIndex >= len(w.Ops):
 		return err
-	case keyspace.Owners.Has(w.Ops[opIndex].Key):
+	case keyspace.Owners.Has(w.Ops[opIndex].Key): // the operation claims ownership of a prefix
 		return errors.New("there are too many owners")
 	}
 	return fmt.Errorf("only the owner of its prefix can change key %s", keyspace.Describe(w.Ops[opIndex].Key))
@@ -168,7 +168,7 @@ func covers(outcomes []command.Outcome, span command.Span) bool {
 }
 
 // isForgotten reports whether a command applied nothing because the state machine has dropped its
-// session, or all of its sequence numbers.
+// session, or the deduplication records of all its writes.
 func isForgotten(res command.Result) bool {
 	if res.Status != command.StatusOK {
 		return true

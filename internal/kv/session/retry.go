@@ -52,7 +52,8 @@ func (p RetryPolicy) Pause(ctx context.Context, retry int, wake <-chan struct{})
 
 // GaveUp returns the error of an operation that is not retried any more. It combines the reason for
 // giving up with the last attempt's error, which may be nil. The combined error matches none of the
-// kinds of write errors, because an earlier attempt may have had a different outcome.
+// errors that state a write's outcome, such as ErrNotApplied, because an earlier attempt may have
+// had a different outcome.
 func GaveUp(reason, last error) error {
 	if last == nil {
 		return reason
@@ -67,8 +68,9 @@ func (e *gaveUp) Error() string {
 	return fmt.Sprintf("%v; last attempt: %s", e.reason, withoutKind(e.last))
 }
 
-// Is matches both wrapped errors, except for the kinds of write errors and ErrNotFound, which the
-// caller would take for the result of the whole operation.
+// Is matches both wrapped errors. The exceptions are ErrNotFound and the errors that state a
+// write's outcome, such as ErrNotApplied. The caller would take those for the result of the whole
+// operation.
 func (e *gaveUp) Is(target error) bool {
 	if errs.IsKind(target) || target == leveldb.ErrNotFound {
 		return false
@@ -94,7 +96,7 @@ func withoutKind(err error) string {
 // node, each chosen by the same rule.
 func BetterError(earlier, later error) error {
 	if nodeErr, ok := later.(*NodeError); ok { //nolint:errorlint // a nested one belongs to another node's attempt
-		perNode, _ := earlier.(nodeErrors) //nolint:errorlint // only BetterError makes them
+		perNode, _ := earlier.(nodeErrors) //nolint:errorlint // only BetterError creates this type
 		return perNode.with(nodeErr)
 	}
 	if earlier != nil && errors.Is(later, errs.ErrUnreachable) && !errors.Is(earlier, errs.ErrUnreachable) {
@@ -123,7 +125,8 @@ func (e *NodeError) Error() string {
 // nodeErrors holds one error per node, in the order in which the nodes were first tried.
 type nodeErrors []*NodeError
 
-// with returns a copy of es that includes e, the error of a later attempt.
+// with returns a copy of es that includes e, the error of a later attempt. If es already has an
+// error for that node, [BetterError] chooses between the two.
 func (es nodeErrors) with(e *NodeError) nodeErrors {
 	es = slices.Clone(es)
 	for i, before := range es {

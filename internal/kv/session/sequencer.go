@@ -62,7 +62,7 @@ type sequencer struct {
 // outstandingSpan holds the sequence numbers of a group that may still be sent or resent.
 type outstandingSpan struct {
 	command.Span
-	gapStart     uint64 // start of the gap before the span
+	gapStart     uint64 // first of the unused numbers before the span; see [sequencer]
 	ordinal      int    // position of the group in the session, from 1
 	writesBefore int    // number of writes numbered before this group
 }
@@ -75,9 +75,10 @@ type keptSpan struct {
 	delivered bool // all callers have their results, so this span is evicted first
 }
 
-// assign returns the sequence numbers for a group of n writes, after skipping gap numbers. The span
-// is outstanding until retire is called. ok is false if the group would be more than maxOvertaking
-// groups or command.MaxAhead writes ahead of the oldest outstanding group.
+// assign returns consecutive sequence numbers for a group of n writes. It first skips gap numbers,
+// so that clones of this process pick different numbers. The span is outstanding (it may be resent)
+// until retire is called. ok is false if the group would be more than maxOvertaking groups or
+// command.MaxAhead writes ahead of the oldest outstanding group.
 func (s *sequencer) assign(n int, gap uint32) (span command.Span, ok bool) {
 	gapStart := s.last + 1
 	span = command.Span{First: gapStart + uint64(gap), Count: uint64(n)}
@@ -108,8 +109,10 @@ func (s *sequencer) assign(n int, gap uint32) (span command.Span, ok bool) {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// randomGap returns a gap for [sequencer.assign]. Clones of a process may draw the same random
-// numbers, so the gap also depends on the time and on the encoded writes.
+// randomGap returns how many sequence numbers to skip before a group of writes. The gap keeps
+// clones of a process, such as a VM snapshot that is resumed twice, from using the same numbers.
+// Clones may draw the same random numbers, so the gap also depends on the time and on the encoded
+// writes.
 func randomGap(writes [][]byte) uint32 {
 	var seed [16]byte
 	_, _ = rand.Read(seed[:8]) // never fails
@@ -137,10 +140,13 @@ func (s *sequencer) wakeWaiters() {
 	}
 }
 
-// retire records that a span will never be sent again. If keep is true, a caller holds a token for
-// one of its writes, and the span becomes a kept span. delivered means that all callers have
-// received their results anyway. When there are command.MaxKept kept spans, the first delivered
-// span is evicted, or else the first span. Spans of an earlier session are ignored.
+// retire records that the writes with the sequence numbers in span will never be sent again. Spans
+// of an earlier session are ignored.
+//
+// If keep is true, a caller holds a retry token for one of these writes. The span is then added to
+// s.kept, so that the state machine retains its results. delivered means that all callers have
+// received their results anyway. If s.kept is full, the first delivered span is evicted, or else
+// the first span.
 func (s *sequencer) retire(session uint64, span command.Span, keep, delivered bool) {
 	if session != s.session {
 		return
@@ -163,7 +169,7 @@ func (s *sequencer) retire(session uint64, span command.Span, keep, delivered bo
 	s.kept = slices.Insert(s.kept, position, keptSpan{Span: span, retiredAt: now, delivered: delivered})
 }
 
-// forget removes a kept span, because no caller will ask for its results.
+// forget lets the state machine drop the results of a span, because no caller will ask for them.
 func (s *sequencer) forget(session uint64, span command.Span) {
 	if session == s.session {
 		s.kept = slices.DeleteFunc(s.kept, func(k keptSpan) bool { return k.Span == span })

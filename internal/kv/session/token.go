@@ -18,7 +18,8 @@ import (
 // the write retried, later. Its format is cluster-session-sequence-proof.
 type Token string
 
-// writeID is the content of a token. The proof is valid for this write only.
+// writeID is the content of a retry token. proof authorizes its holder to look up or retry this one
+// write, without knowing the session's secret.
 type writeID struct {
 	cluster      wire.ClusterID
 	session, seq uint64
@@ -29,8 +30,8 @@ func (id writeID) token() Token {
 	return Token(fmt.Sprintf("%s-%d-%d-%x", id.cluster, id.session, id.seq, id.proof))
 }
 
-// parse decodes a token. It returns errMalformedToken unless the token is exactly what
-// writeID.token produces.
+// parse decodes a token of the form cluster-session-sequence-proof. It returns errMalformedToken
+// unless the token is exactly what writeID.token produces.
 func (t Token) parse() (id writeID, err error) {
 	parts := strings.Split(string(t), "-")
 	if len(parts) != 4 {
@@ -45,7 +46,7 @@ func (t Token) parse() (id writeID, err error) {
 	}
 	id = writeID{cluster: cluster, session: session, seq: seq}
 	copy(id.proof[:], proof)
-	spanOverflows := seq == math.MaxUint64 // the write's span ends at seq+1
+	spanOverflows := seq == math.MaxUint64 // the write's range of numbers ends at seq+1
 	if spanOverflows || id.token() != t {
 		return writeID{}, errMalformedToken
 	}
@@ -105,7 +106,7 @@ func (w *Writer) sendWithToken(ctx context.Context, token Token, buildCommand fu
 			return Receipt{}, err
 		case err == nil:
 			r, err := resultOf(outcome, id.seq, nil)
-			if err == errs.ErrSessionExpired {
+			if err == errs.ErrSessionExpired { // the cluster no longer has the result
 				err = UnknownOutcome(token, err)
 			}
 			return r, err

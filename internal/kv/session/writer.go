@@ -58,7 +58,7 @@ type Writer struct {
 	forming        bool        // a goroutine has started, but has not yet formed its group
 	groupsInFlight int         // number of groups, including a group that is forming
 	writesInFlight int         // number of writes in those groups
-	expectedWrites int         // writes that the next group can expect, see awaitCallers
+	expectedWrites int         // likely size of the next group, see awaitCallers
 	sequencer      sequencer
 }
 
@@ -85,14 +85,14 @@ func New(ctx context.Context, c Config) *Writer {
 		defer w.mu.Unlock()
 		w.maybeStartGroup()
 	})
-	w.lingerTimer.Stop()
+	w.lingerTimer.Stop() // maybeStartGroup arms it when writes wait for a larger group
 	return w
 }
 
 // Write applies a write and returns its receipt. An error matches exactly one of
 // errs.ErrNotApplied, errs.ErrRejected and errs.ErrUnknownOutcome.
 func (w *Writer) Write(ctx context.Context, write *Write) (Receipt, error) {
-	if write.Token != nil {
+	if write.Token != nil { // a retry of a write whose outcome is unknown
 		return w.retryWithToken(ctx, *write.Token, write.encoded)
 	}
 	if ctx.Err() != nil {
@@ -129,6 +129,7 @@ func (w *Writer) maybeStartGroup() {
 		return
 	}
 	lingerLeft := w.linger - time.Since(w.waiting[0].queuedAt)
+	// Each group costs an fsync on every member, so a small group waits briefly for more writes.
 	groupIsSmall := len(w.waiting) < w.writesInFlight
 	if groupIsSmall && lingerLeft > 0 {
 		w.lingerTimer.Reset(lingerLeft)
@@ -222,13 +223,13 @@ func (w *Writer) nextGroup() *group {
 	return g
 }
 
-// releaseGroup retires the sequence numbers of a finished group, which is never sent again, and
-// lets the next group start.
+// releaseGroup records that a finished group will never be sent again, so that the state machine
+// may drop its results unless a caller still needs them. It then lets the next group start.
 func (w *Writer) releaseGroup(g *group) {
 	g.cancel(nil)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if g.mayBeInLog {
+	if g.mayBeInLog { // otherwise the group holds no sequence numbers
 		keep := g.tokenIssued || g.keptResults > 0 // a caller may still look up a result
 		delivered := !g.tokenIssued                // no caller was left with an unknown outcome
 		w.sequencer.retire(g.session, g.span, keep, delivered)
@@ -270,6 +271,7 @@ func (w *Writer) openSession(ctx context.Context) (uint64, error) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	// Wake the groups that wait for sequence numbers of the old session.
 	w.sequencer.wakeWaiters()
 	w.sequencer = sequencer{session: res.Index, secret: secret} // a session's ID is its log index
 	return res.Index, nil
@@ -309,8 +311,8 @@ func (w *Writer) Idle() bool {
 }
 
 // EndSession detaches the writer from its session, and returns the command that closes the session.
-// It does nothing and returns nil if there is no session, if a group is outstanding, or if a caller
-// holds a token for a write in the session.
+// It does nothing and returns nil if there is no session, if writes may still be resent, or if a
+// caller holds a retry token for a write in the session.
 func (w *Writer) EndSession() []byte {
 	w.mu.Lock()
 	defer w.mu.Unlock()

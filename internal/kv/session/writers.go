@@ -55,8 +55,9 @@ func (w *Writers) Of(c access.Caller) (*Writer, error) {
 	return cached.Writer, nil
 }
 
-// evictIdle evicts the least recently used idle writer, and reports whether there was one. The
-// writer is retired but not closed, because a caller may have just received it from Of.
+// evictIdle evicts the least recently used idle writer, and reports whether there was one. It
+// closes only that writer's session (see [Writer.Retire]). The writer stays usable, because a
+// caller may have just received it from Of.
 func (w *Writers) evictIdle() bool {
 	var oldestCaller access.Caller
 	var oldest *lruWriter

@@ -35,7 +35,8 @@ func (t *Transaction) Commit() error {
 	}
 }
 
-// finish marks the transaction as done, and returns its writes with their conditions.
+// finish marks the transaction as done. It returns the buffered writes as one conditional write,
+// whose conditions validate the read set.
 func (t *Transaction) finish() (w command.Write, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -56,7 +57,7 @@ func (t *Transaction) finish() (w command.Write, err error) {
 	switch {
 	case len(w.Ops) == 0:
 		return w, nil
-	case t.readErr != nil:
+	case t.readErr != nil: // the caller may have mistaken the failed read for the end of a range
 		return w, errs.WithCause(errs.ErrNotApplied, t.readErr)
 	case t.reads.tooLarge():
 		return w, ErrReadSetTooLarge
@@ -68,7 +69,7 @@ func (t *Transaction) finish() (w command.Write, err error) {
 // conditions returns the conditions that validate the read set. The read set must be consistent
 // with view v.
 func (t *Transaction) conditions(v View) ([]command.Condition, error) {
-	var version uint64
+	var version uint64 // only conditions on ranges need the view's log index
 	if len(t.reads.intervals) > 0 {
 		var err error
 		if version, err = v.Version(); err != nil {

@@ -27,9 +27,14 @@ type txIterator struct {
 	err        error
 }
 
+// newTxIterator wraps base, an iterator over the range r of t's snapshot, so that each move is
+// recorded in t's read set.
 func newTxIterator(t *Transaction, base VersionedIterator, r *util.Range) *txIterator {
 	return &txIterator{t: t, base: base, bounds: interval{lo: string(r.Start), hi: string(r.Limit)}}
 }
+
+// Each move names the key interval that it searches, and the step of the underlying iterator. The
+// part of the interval that the move crosses is added to the transaction's read set.
 
 func (it *txIterator) First() bool { return it.forward(it.bounds, iterator.Iterator.First) }
 func (it *txIterator) Last() bool  { return it.backward(it.bounds, iterator.Iterator.Last) }
@@ -40,9 +45,8 @@ func (it *txIterator) Seek(key []byte) bool {
 	return it.forward(ahead, func(base iterator.Iterator) bool { return base.Seek(key) })
 }
 
-// Next and Prev search from the current key. If the iterator is not positioned on a key, they may
-// cross any part of its bounds, so they start with the whole range.
-
+// Next searches from the current key to the upper bound. If the iterator is not on a key, it may
+// cross any part of its bounds.
 func (it *txIterator) Next() bool {
 	ahead := it.bounds
 	if it.valid {
@@ -51,6 +55,8 @@ func (it *txIterator) Next() bool {
 	return it.forward(ahead, iterator.Iterator.Next)
 }
 
+// Prev searches from the current key back to the lower bound. If the iterator is not on a key, it
+// may cross any part of its bounds.
 func (it *txIterator) Prev() bool {
 	behind := it.bounds
 	if it.valid {

@@ -24,6 +24,8 @@ type interval struct {
 	lo, hi string
 }
 
+// tooLarge reports whether the read set has exceeded its size limit. It then records nothing more,
+// and the transaction cannot commit writes.
 func (s *readSet) tooLarge() bool { return s.size > s.limit }
 
 // addKey records a key and its version, 0 meaning that it does not exist.
@@ -117,7 +119,8 @@ func (s *readSet) has(key string) bool {
 	return read || slices.ContainsFunc(s.intervals, func(span interval) bool { return span.lo <= key && key < span.hi })
 }
 
-// unchangedIn reports whether another view has the same keys and versions in all intervals.
+// unchangedIn reports whether another snapshot has the same keys and versions in all scanned
+// intervals. iterate opens an iterator over a range of that snapshot.
 func (s *readSet) unchangedIn(iterate func(*util.Range) VersionedIterator) (bool, error) {
 	keys := slices.Sorted(maps.Keys(s.versions))
 	for _, span := range s.intervals {
@@ -133,8 +136,8 @@ func (s *readSet) unchangedIn(iterate func(*util.Range) VersionedIterator) (bool
 	return true, nil
 }
 
-// matchesIterator reports whether an iterator returns exactly these keys, with the recorded versions. It
-// releases the iterator.
+// matchesIterator reports whether an iterator returns exactly these keys, with the recorded
+// versions. It releases the iterator.
 func (s *readSet) matchesIterator(keys []string, it VersionedIterator) (bool, error) {
 	defer it.Release()
 	for it.Next() {

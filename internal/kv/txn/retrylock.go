@@ -43,7 +43,7 @@ func (l *RetryLock) Acquire(ctx context.Context, reason error) bool {
 	if l.Held() && time.Now().Before(l.expires) {
 		return true
 	}
-	l.Release()
+	l.Release() // drop an expired lock
 	var conflict *session.Conflict
 	if !errors.As(reason, &conflict) {
 		return false
@@ -55,7 +55,7 @@ func (l *RetryLock) Acquire(ctx context.Context, reason error) bool {
 	}
 	l.id = id
 	l.expires = time.Now().Add(keyqueue.Limit)
-	if keyqueue.Contended(id) {
+	if keyqueue.Contended(id) { // another transaction was ahead in the queue
 		l.hotKeys.add(conflict.Key)
 	}
 	return true

@@ -41,7 +41,7 @@ func (d *DirectWrites) StartRecording(r *WriteRecorder) {
 	d.recorderCount.Add(1)
 }
 
-// StopRecording stops adding keys to r.
+// StopRecording stops adding the keys of writes to r.
 func (d *DirectWrites) StopRecording(r *WriteRecorder) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

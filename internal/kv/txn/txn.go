@@ -136,13 +136,14 @@ func (t *Transaction) NewIterator(r *util.Range, ro *opt.ReadOptions) iterator.I
 	}
 	it := newTxIterator(t, t.view.Iterator(t.db.Context, r, ro), r)
 	t.iterators[it] = struct{}{}
-	return t.writes.NewIterator(it, r)
+	return t.writes.NewIterator(it, r) // merges the buffered writes over the snapshot
 }
 
 func (t *Transaction) iteratorDoneError() error {
 	return t.db.Wrap("iterate in transaction", errs.ErrTransactionDone)
 }
 
+// removeIterator forgets a released iterator, so that Close need not invalidate it.
 func (t *Transaction) removeIterator(it *txIterator) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -213,6 +214,7 @@ func (t *Transaction) Done() bool {
 	return t.isDone()
 }
 
+// isDone is Done for a caller that holds mu.
 func (t *Transaction) isDone() bool { return t.done || t.db.Writable() == leveldb.ErrClosed }
 
 func (t *Transaction) markDone() {

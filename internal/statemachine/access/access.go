@@ -101,13 +101,14 @@ func ClientWithToken(hash Token) Caller { return Client(RoleOfToken(hash)) }
 // RoleOfToken returns the pseudo-role that stands for an access token, for use with [Caller.As].
 func RoleOfToken(hash Token) string { return tokenPrefix + hex.EncodeToString(hash[:]) }
 
-// As returns a Caller that is allowed only the operations that both c and the role allow.
+// As returns a Caller that is allowed only the operations that both c and the role allow. A Caller
+// is a list of roles; the empty Caller is the node itself, which may do everything.
 func (c Caller) As(role string) Caller {
 	next := c + Separator + Caller(role)
 	if c == "" {
 		next = Client(role)
 	}
-	if len(next) > command.MaxCaller { // too long for a stamp; fall back to a client without a role
+	if len(next) > command.MaxCaller { // too long for a log entry; use a client without a role
 		return Client("")
 	}
 	return next
@@ -152,15 +153,17 @@ var Administration = Need{Right: Administer}
 
 // Key returns the Need for a permission on one internal key.
 func Key(r Right, key []byte) Need {
+	// The range [key, key+"\x00") contains only key.
 	return Need{Right: r, Keys: util.Range{Start: key, Limit: append(slices.Clip(key), 0)}}
 }
 
 // Range returns the Need for a permission on a range of internal keys.
 func Range(r Right, keys util.Range) Need { return Need{Right: r, Keys: keys} }
 
+// String describes the operation, to complete the message "... may not".
 func (n Need) String() string {
 	switch {
-	case n.Right == 0:
+	case n.Right == 0: // Any
 		return "do anything"
 	case n.Right == Administer:
 		return "administer the cluster"
@@ -184,7 +187,7 @@ func (e *DeniedError) Error() string { return fmt.Sprintf("%v may not %v", e.Cal
 // Check returns a [*DeniedError] if the caller lacks the permission n. It allows everything while
 // access control is off, see [Table.On].
 func (t *Table) Check(c Caller, n Need) error {
-	if c == "" || len(t.Roles) == 0 {
+	if c == "" || len(t.Roles) == 0 { // the empty Caller is the node itself
 		return nil
 	}
 	for _, name := range c.roles() {
@@ -243,7 +246,7 @@ func (r *Role) allows(n Need) bool {
 		return true
 	case n.Right == Administer:
 		return r.Administer
-	case keyspace.InExtensions(n.Keys):
+	case keyspace.InExtensions(n.Keys): // the records of a feature, such as leases
 		return r.Administer || r.allowsInExtension(n)
 	case !keyspace.Users.Covers(n.Keys):
 		return false // the range is not within one key space; only a faulty client sends that
@@ -311,8 +314,9 @@ func covers(prefix, start, limit []byte) bool {
 	}
 }
 
-// usesLease reports whether an operation only touches the usage marker of a lease, with an empty
-// value and on the condition that the lease exists. Every role may do that.
+// usesLease reports whether an operation only sets a lease's usage marker, with an empty value and
+// on the condition that the lease exists. The marker is a key that every write under the lease
+// sets, so that a revocation notices newly attached keys. Every role may set it in this way.
 func usesLease(op command.Op, conditions []command.Condition) bool {
 	return len(op.Value) == 0 && slices.ContainsFunc(conditions, func(c command.Condition) bool {
 		return c.Kind == command.CondPresent && keyspace.IsLease(c.Key) && bytes.Equal(keyspace.LeaseUsedOf(c.Key), op.Key)
@@ -370,4 +374,5 @@ func createdBy(ops []command.Op, conditions []command.Condition) map[string]bool
 	return created
 }
 
+// isAbsent reports whether a condition requires that its key does not exist.
 func isAbsent(c command.Condition) bool { return c.Kind == command.CondVersion && c.Version == 0 }

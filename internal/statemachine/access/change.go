@@ -78,7 +78,7 @@ func (t *Table) Apply(changes []Change) (*Table, error) {
 	return next, nil
 }
 
-// apply applies one change in place. t must be a copy that only Apply has seen.
+// apply applies one change in place. t must be the private copy that Apply has made.
 func (t *Table) apply(c Change) error {
 	i, found := t.find(c.Role)
 	switch {

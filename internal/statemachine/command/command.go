@@ -151,7 +151,8 @@ func AppendSuffix(index, seq uint64) string {
 	return sortable.EncodeToString(b)
 }
 
-// VersionOf returns the version of a key that an OpAppend has written: the log index in its [AppendSuffix].
+// VersionOf returns the version of a key that an OpAppend has written: the log index in its
+// [AppendSuffix]. It returns 0 if the suffix does not decode.
 func VersionOf(appended []byte) uint64 {
 	b, err := sortable.DecodeString(string(appended[max(0, len(appended)-SuffixLen):]))
 	if err != nil || len(b) < 8 {
@@ -222,12 +223,13 @@ func EncodeInit(clusterID []byte) []byte {
 	return encode(KindInit, func(e *msgpack.Encoder) error { return e.EncodeBytes(clusterID) })
 }
 
-// EncodeRegister encodes the command that opens a session.
+// EncodeRegister encodes the command that opens a session. Later commands need secret to use it.
 func EncodeRegister(secret Proof) []byte {
 	return encode(KindRegister, func(e *msgpack.Encoder) error { return e.EncodeBytes(secret[:]) })
 }
 
-// EncodeAdmit encodes the command that admits an incarnation of a member.
+// EncodeAdmit encodes the command that makes a process the member at an address. incarnation is the
+// random id of that process's data directory.
 func EncodeAdmit(address string, incarnation []byte) []byte {
 	return encode(KindAdmit, func(e *msgpack.Encoder) error {
 		must(e.EncodeBytes([]byte(address)))
@@ -290,8 +292,9 @@ func IsAdmit(entry []byte) bool {
 	return len(entry) > 1 && entry[0] == Version && entry[1] == byte(KindAdmit)
 }
 
-// EncodeWrites assembles a write command from writes encoded by EncodeWrite. For the other
-// arguments, see the fields of [Command].
+// EncodeWrites assembles a write command from writes encoded by EncodeWrite. proof authorizes the
+// use of the session, and seq is the sequence number of the first write. The state machine may drop
+// the outcomes of sequence numbers below low, except for those in kept.
 func EncodeWrites(session uint64, proof Proof, seq, low uint64, kept []Span, writes [][]byte) []byte {
 	const maxHeaderSize, maxSpanSize = 64, 18 // encoded bytes
 	size := maxHeaderSize + maxSpanSize*len(kept)

@@ -85,6 +85,7 @@ func (d *decoder) unknown(what string, number uint8) {
 	}
 }
 
+// command reads a command's kind, and then the fields of that kind. Errors are left in d.err.
 func (d *decoder) command() *Command {
 	c := &Command{Kind: Kind(d.uintUpTo(math.MaxUint8))}
 	switch c.Kind {
@@ -109,7 +110,7 @@ func (d *decoder) command() *Command {
 		c.Proof = d.proof()
 		c.Seq = d.uint()
 		c.Low = d.uint()
-		c.Kept = d.spansBelow(c.Low)
+		c.Kept = d.spansBelow(c.Low) // older sequence numbers whose outcomes must be retained
 		c.Writes = d.writes(c.Seq)
 	case KindResolve:
 		c.Session = d.uint()
@@ -134,6 +135,7 @@ func (d *decoder) command() *Command {
 // MaxPrefixes is the maximum number of prefixes in a KindPrevious command.
 const MaxPrefixes = 1024
 
+// prefixes reads an array of at most MaxPrefixes key prefixes.
 func (d *decoder) prefixes() (prefixes [][]byte) {
 	n := d.arrayLen()
 	if n > MaxPrefixes {
@@ -161,6 +163,7 @@ func (d *decoder) writes(seq uint64) []Write {
 	return writes
 }
 
+// write reads one write: an array of conditions, and then an array of operations.
 func (d *decoder) write() Write {
 	var w Write
 	n := d.arrayLen()
@@ -246,7 +249,7 @@ func (d *decoder) arrayLen() int {
 	return 0
 }
 
-// key reads a key, and refuses system keys.
+// key reads a key. It refuses system keys, which hold the state machine's own records.
 func (d *decoder) key() []byte {
 	key := d.bytes()
 	if d.err == nil && keyspace.IsSystem(key) {
@@ -272,6 +275,7 @@ func (d *decoder) bytes() []byte {
 	return d.input[at : at+n : at+n]
 }
 
+// proof reads the 16 bytes that authorize a command to use a session.
 func (d *decoder) proof() (p Proof) {
 	b := d.bytes()
 	if d.err == nil && len(b) != len(p) {

@@ -47,8 +47,9 @@ func LargeCost(cmd []byte) (cost int) {
 	if Kind(d.uint()) != KindWrite {
 		return 0
 	}
-	d.uint() // session
-	d.proof()
+	// Skip the fields that precede the writes.
+	d.uint()               // session
+	d.proof()              // the sender's right to use the session
 	d.uint()               // sequence number
 	d.spansBelow(d.uint()) // low-water mark and kept spans
 	large := false
@@ -64,8 +65,8 @@ func LargeCost(cmd []byte) (cost int) {
 	return cost
 }
 
-// cost returns the cost of the next write. For the last write of a command, it skips decoding the
-// operations.
+// cost returns the [Cost] of the next write. The last write of a command takes all the remaining
+// bytes, so its size is known without decoding its operations.
 func (d *decoder) cost(last bool) int {
 	remainingAtStart := d.remaining()
 	conditions := d.arrayLen()

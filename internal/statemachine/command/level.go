@@ -35,8 +35,8 @@ var SupportedLevels = Levels{
 	{5, "0.7.0", "the right to create keys without changing any, and writes that wait for several regions", KindLocation, CondValue, OpAppend},
 }
 
-// LevelHashes is the first level at which nodes return history hashes, which watch cursors then
-// include.
+// LevelHashes is the first feature level at which nodes return history hashes. A watch cursor
+// includes such a hash, to detect that the cluster was rolled back.
 const LevelHashes = 2
 
 // LevelUserExtensions is the first level at which a key in an extension named user/… requires only
@@ -67,8 +67,10 @@ const LevelSources = 2
 // Latest returns the highest level.
 func (l Levels) Latest() Level { return l[len(l)-1] }
 
-// LowestFor returns the lowest level that supports a command of kind k with these writes. If no
-// level does, it returns the latest level plus 1.
+// LowestFor returns the lowest feature level that supports a command of kind k with these writes.
+// If no level does, it returns the latest level plus 1. Kinds of commands, conditions and
+// operations are numbered in the order of their introduction, and a level lists the highest that it
+// allows.
 func (l Levels) LowestFor(k Kind, writes ...Write) uint64 {
 	var highestCondition ConditionKind
 	var highestOp OpKind

@@ -69,20 +69,23 @@ type Rejection struct {
 }
 
 // Denied returns the Rejection for a write whose caller lacks a permission. missing is the position
-// of that permission in the result of access.Needs.
+// of that permission in the result of access.Needs. It is stored in the upper half of Condition's
+// range, counting down from MaxUint32.
 func Denied(missing int) *Rejection { return &Rejection{Condition: math.MaxUint32 - uint32(missing)} }
 
-// MissingPermission reports whether r was created by [Denied], and if so returns Denied's argument.
+// MissingPermission reports whether r was created by [Denied], and if so returns the position of
+// the missing permission in the result of access.Needs.
 func (r Rejection) MissingPermission() (missing int, denied bool) {
 	return int(math.MaxUint32 - r.Condition), r.Condition > math.MaxUint32/2
 }
 
 // ReadOnly returns the Rejection for a write to a key under a prefix that another writer owns, or
 // for a write that would create too many owned prefixes. op is the position of the first such
-// operation.
+// operation. It is stored in Condition, counting down from MaxUint32/2.
 func ReadOnly(op int) *Rejection { return &Rejection{Condition: math.MaxUint32/2 - uint32(op)} }
 
-// ReadOnlyOp reports whether r was created by [ReadOnly], and if so returns ReadOnly's argument.
+// ReadOnlyOp reports whether r was created by [ReadOnly], and if so returns the position of the
+// refused operation. Such rejections use the second quarter of Condition's range.
 func (r Rejection) ReadOnlyOp() (op int, readOnly bool) {
 	readOnly = math.MaxUint32/4 < r.Condition && r.Condition <= math.MaxUint32/2
 	return int(math.MaxUint32/2 - r.Condition), readOnly
@@ -170,7 +173,8 @@ func (r Rejection) reason() uint64 {
 	return reason
 }
 
-// outcomes is the inverse of encodeOutcomes.
+// outcomes is the inverse of encodeOutcomes. Each outcome's sequence numbers are relative to the
+// end of the previous outcome, and its log index is stored as the distance below maxIndex.
 func (d *decoder) outcomes(maxIndex uint64) (outcomes []Outcome) {
 	var prevEnd uint64
 	n := d.arrayLen()

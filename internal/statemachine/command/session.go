@@ -51,9 +51,10 @@ type Session struct {
 	accounted    int      // the weight that is included in Sessions.weight
 }
 
-// Lookup returns the outcome of the longest prefix of span whose writes share one outcome. If seen
-// is true, these writes must not be applied. If seen is false, they are new, and only the span of o
-// is set.
+// Lookup deduplicates writes by their sequence numbers. It returns the outcome of the longest
+// prefix of span whose writes share one outcome. If seen is true, these writes must not be applied:
+// they have a stored outcome, or are so old that it may have been dropped. If seen is false, they
+// are new, and only the span of o is set.
 func (s *Session) Lookup(span Span) (o Outcome, seen bool) {
 	i, found := slices.BinarySearchFunc(s.outcomes, span.First, func(o Outcome, seq uint64) int { return o.compare(seq) })
 	if found {
@@ -62,21 +63,21 @@ func (s *Session) Lookup(span Span) (o Outcome, seen bool) {
 	if i < len(s.outcomes) { // stop before the next stored outcome
 		span.Count = min(span.Count, s.outcomes[i].First-span.First)
 	}
-	retained := s.retained()
+	retained := s.retained() // the numbers for which no outcome was dropped
 	i, found = slices.BinarySearchFunc(retained, span.First, Span.compare)
 	if found { // an outcome would have been retained, so the writes are new
 		span.Count = min(span.Count, retained[i].End()-span.First)
 		return Outcome{Span: span}, false
 	}
-	// Any outcome was dropped. That holds up to the next retained number.
+	// If these writes had an outcome, it was dropped. That holds up to the next retained number.
 	if i < len(retained) {
 		span.Count = min(span.Count, retained[i].First-span.First)
 	}
 	return Outcome{Span: span, Status: StatusForgotten}, true
 }
 
-// retained returns the sequence numbers that the sender may still ask about: kept, and all numbers
-// from low on.
+// retained returns the sequence numbers that the sender may still ask about: all numbers from the
+// low-water mark s.low on, and the older spans in s.kept.
 func (s *Session) retained() []Span {
 	return append(slices.Clone(s.kept), Span{First: s.low, Count: math.MaxUint64 - s.low})
 }
@@ -117,9 +118,9 @@ func (s *Session) mergeCanceled(i int) {
 	}
 }
 
-// Advance raises the low-water mark to low, and drops the outcomes below it, except for the spans
-// in kept. These spans must be ascending and below low. Advance does nothing if the mark is already
-// higher. Dropped outcomes stay dropped.
+// Advance drops the outcomes that the sender no longer needs: those with sequence numbers below
+// low, the new low-water mark, except for the spans in kept. These spans must be ascending and
+// below low. Advance does nothing if the mark is already higher. Dropped outcomes stay dropped.
 func (s *Session) Advance(low uint64, kept []Span) {
 	if low < s.low {
 		return
@@ -136,7 +137,7 @@ func (s *Session) Advance(low uint64, kept []Span) {
 	s.trim(MaxRemembered)
 }
 
-// dropUnretained drops the outcomes that are outside the retained sequence numbers.
+// dropUnretained drops the outcomes that the sender can no longer ask about.
 func (s *Session) dropUnretained() {
 	retained := s.retained()
 	var outcomes []Outcome
@@ -148,7 +149,7 @@ func (s *Session) dropUnretained() {
 	s.outcomes = outcomes
 }
 
-// weight returns the weight of all outcomes, see MaxRemembered.
+// weight approximates the memory of the stored outcomes, for the limit MaxRemembered.
 func (s *Session) weight() (weight int) {
 	for _, o := range s.outcomes {
 		weight += o.weight()
@@ -156,8 +157,9 @@ func (s *Session) weight() (weight int) {
 	return weight
 }
 
-// trim drops the outcomes with the lowest sequence numbers until the weight is at most maxWeight,
-// and moves the low-water mark past them.
+// trim limits the memory of a session. It drops the outcomes with the lowest sequence numbers until
+// their weight is at most maxWeight. It then moves the low-water mark and the kept spans past them,
+// so that a retry of those writes is not taken for a new write.
 func (s *Session) trim(maxWeight int) {
 	weight := s.weight()
 	dropCount := 0
@@ -178,6 +180,7 @@ func (s *Session) trim(maxWeight int) {
 	s.dropUnretained()
 }
 
+// weight approximates the memory of an outcome: 1 per rejected write, and at least 1.
 func (o Outcome) weight() int { return max(1, len(o.Rejected)) }
 
 // intersect returns the parts of s that are in spans, which are ascending.
@@ -226,7 +229,8 @@ func encodeSpans(e *msgpack.Encoder, spans []Span) {
 	}
 }
 
-// spansBelow is the inverse of encodeSpans. It accepts at most MaxKept spans, all below low.
+// spansBelow reads ascending ranges of sequence numbers, as encodeSpans writes them. It accepts at
+// most MaxKept spans, all below low.
 func (d *decoder) spansBelow(low uint64) (spans []Span) {
 	var prevEnd uint64
 	n := d.arrayLen()

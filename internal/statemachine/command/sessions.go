@@ -6,10 +6,10 @@ import (
 	"sync"
 )
 
-// MaxAllRemembered is a soft limit on the total weight of all sessions; see MaxRemembered for the
-// weight. Above the limit, each session that changes is trimmed to an equal share. Idle sessions
-// keep the larger shares that they got when there were fewer sessions, so the total can reach
-// several times the limit.
+// MaxAllRemembered is a soft limit on the total weight of all sessions, which is roughly the number
+// of write outcomes that they store; see MaxRemembered. Above the limit, each session that changes
+// is trimmed to an equal share. Idle sessions keep the larger shares that they got when there were
+// fewer sessions, so the total can reach several times the limit.
 const MaxAllRemembered = 1 << 19
 
 // Sessions is the state machine's session table, kept in least-recently-used order. The cost of an
@@ -18,9 +18,11 @@ const MaxAllRemembered = 1 << 19
 type Sessions struct {
 	weight int // total weight of all sessions
 
-	mu       sync.Mutex // held to modify the fields below, and by CloseIdleCommands to read them
-	byID     map[uint64]*Session
-	sentinel Session // of the circular list: older is the most recently used session, newer the least
+	mu   sync.Mutex // held to modify the fields below, and by CloseIdleCommands to read them
+	byID map[uint64]*Session
+	// sentinel closes the circular LRU list. sentinel.newer is the least recently used session, and
+	// sentinel.older the most recently used.
+	sentinel Session
 }
 
 // NewSessions returns a table with the sessions in byID.
@@ -35,13 +37,13 @@ func (t *Sessions) Replace(byID map[uint64]*Session) {
 	t.mu.Lock()
 	t.byID = map[uint64]*Session{}
 	t.weight = 0
-	t.sentinel.older, t.sentinel.newer = &t.sentinel, &t.sentinel
+	t.sentinel.older, t.sentinel.newer = &t.sentinel, &t.sentinel // an empty LRU list
 	t.mu.Unlock()
 	ids := make([]uint64, 0, len(byID))
 	for id := range byID {
 		ids = append(ids, id)
 	}
-	// No two sessions share a LastIndex: an entry belongs to one session.
+	// Rebuild the LRU order. No two sessions share a LastIndex: an entry belongs to one session.
 	slices.SortFunc(ids, func(a, b uint64) int { return cmp.Compare(byID[a].LastIndex, byID[b].LastIndex) })
 	for _, id := range ids {
 		t.Add(id, byID[id])
@@ -80,14 +82,14 @@ func (t *Sessions) Remove(id uint64) {
 	defer t.mu.Unlock()
 	if s := t.byID[id]; s != nil {
 		s.unlink()
-		t.weight -= s.accounted
+		t.weight -= s.accounted // the session's share of the stored outcomes
 		delete(t.byID, id)
 	}
 }
 
 // Oldest returns the least recently used session. ok is false if the table is empty.
 func (t *Sessions) Oldest() (id, lastIndex uint64, ok bool) {
-	s := t.sentinel.newer
+	s := t.sentinel.newer // the list is circular, so the oldest session follows the sentinel
 	return s.id, s.LastIndex, s != &t.sentinel
 }
 
@@ -131,6 +133,7 @@ func (t *Sessions) linkNewest(s *Session) {
 	t.sentinel.older = s
 }
 
+// unlink removes the session from the LRU list.
 func (s *Session) unlink() {
 	s.older.newer = s.newer
 	s.newer.older = s.older

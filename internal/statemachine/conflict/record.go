@@ -45,14 +45,14 @@ type Record struct {
 type header struct {
 	horizon   uint64 // all writes after this log index are recorded
 	olderEnd  uint64 // the last log entry of the older generation
-	lastQuery uint64 // the latest log entry with a query; 0 if recording is off
+	lastQuery uint64 // the latest log entry that called Record.Since; 0 if recording is off
 }
 
 // generation holds the keys that a run of consecutive log entries has written.
 type generation struct {
 	entries     []entry // ascending
 	keys, bytes int
-	latest      *node // the keys with their latest versions
+	latest      *node // search tree of the keys, with their latest versions
 }
 
 // entry lists the distinct keys that one log entry has written, and their total size.
@@ -62,7 +62,8 @@ type entry struct {
 	bytes int
 }
 
-// Load reads the record from a state store.
+// Load reads the record of recently written keys from a state store. The store holds a header, and
+// the keys of each log entry after the horizon, the index up to which writes are forgotten.
 func Load(s *storage.Store) (*Record, error) {
 	r := &Record{maxKeys: MaxKeys}
 	data, err := s.RecentHead()
@@ -102,7 +103,7 @@ func (r *Record) Save(b *storage.Batch) {
 		b.SetRecentHead(r.encode())
 		r.savedHeader = r.header
 	}
-	for _, index := range r.dropped {
+	for _, index := range r.dropped { // log entries whose keys are no longer recorded
 		b.DeleteRecentEntry(index)
 	}
 	r.dropped = nil
@@ -130,8 +131,9 @@ func (h header) encode() (data []byte) {
 	return data
 }
 
-// Write records that the log entry at index writes key. The index must not decrease from one call
-// to the next.
+// Write records that the log entry at index writes key, for later range queries by [Record.Since].
+// The index must not decrease from one call to the next. The record holds two generations of
+// entries, and forgets the older one when the newer one is full.
 func (r *Record) Write(key []byte, index uint64) {
 	if r.lastQuery == 0 { // recording is off
 		return
@@ -141,7 +143,7 @@ func (r *Record) Write(key []byte, index uint64) {
 		r.lastQuery = 0
 		return
 	}
-	if index <= r.horizon { // the record has restarted during this entry, and omits all its writes
+	if index <= r.horizon { // restart was called during this entry; none of its writes are recorded
 		return
 	}
 	g := &r.newer
@@ -159,7 +161,8 @@ func (r *Record) Write(key []byte, index uint64) {
 	}
 }
 
-// restart discards all recorded writes, and moves the horizon to index.
+// restart discards all recorded writes. Afterwards the record covers only the log entries after
+// index.
 func (r *Record) restart(index uint64) {
 	r.drop(&r.older)
 	r.drop(&r.newer)
@@ -211,7 +214,7 @@ func (r *Record) Since(version uint64, start, limit []byte, index uint64) Answer
 		r.restart(index)
 	}
 	r.lastQuery = index
-	if version < r.horizon {
+	if version < r.horizon { // writes up to the horizon are not recorded
 		return TooOld
 	}
 	lo, hi := string(start), string(limit)

@@ -11,7 +11,7 @@ import (
 type node struct {
 	key         string
 	version     uint64
-	newest      uint64 // of the subtree
+	newest      uint64 // highest version in the subtree
 	priority    uint32
 	left, right *node
 }
@@ -26,7 +26,9 @@ func (n *node) update() {
 	}
 }
 
-// put sets the version of a key, and returns its previous version, or 0 if the key is new.
+// put sets the version of a key in the treap at *root, and returns its previous version, or 0 if
+// the key is new. It rotates a child with a higher random priority above its parent, which keeps
+// the tree balanced.
 func put(root **node, key string, version uint64) (oldVersion uint64) {
 	n := *root
 	if n == nil {
@@ -67,5 +69,6 @@ func (n *node) newestIn(lo, hi *string) uint64 {
 	case hi != nil && n.key >= *hi:
 		return n.left.newestIn(lo, hi)
 	}
+	// n is in the range, so only lo can exclude keys on the left, and only hi on the right.
 	return max(n.version, n.left.newestIn(lo, nil), n.right.newestIn(nil, hi))
 }

@@ -33,6 +33,7 @@ func (o *Overlay) Put(key, value []byte) { o.set(key, present, value) }
 // Delete records that key is deleted. The key is copied.
 func (o *Overlay) Delete(key []byte) { o.set(key, deleted, nil) }
 
+// set stores a write. The stored value starts with flag, which is present or deleted.
 func (o *Overlay) set(key []byte, flag byte, value []byte) {
 	v := make([]byte, 1, 1+len(value))
 	v[0] = flag
@@ -65,7 +66,7 @@ func (o *Overlay) Each(fn func(key, value []byte, deleted bool)) {
 // see later writes. NewIterator takes constant time. base must be limited to slice, and is released
 // with the returned iterator, which behaves like a goleveldb iterator.
 func (o *Overlay) NewIterator(base iterator.Iterator, slice *util.Range) iterator.Iterator {
-	o.epoch++
+	o.epoch++ // later writes copy the tree nodes that this iterator can see
 	return &mergeIterator{
 		base: child{Iterator: base}, over: child{Iterator: newTreeIterator(o.root, slice)},
 		key: []byte{}, // Key must not return nil for the empty key
@@ -118,6 +119,8 @@ func (m *mergeIterator) usable() bool {
 	return m.err == nil
 }
 
+// First moves both children, the database's iterator (base) and the overlay's (over), to their
+// first keys, and picks the lowest key that is not deleted. Last and Seek work likewise.
 func (m *mergeIterator) First() bool {
 	if !m.usable() {
 		return false
@@ -145,6 +148,8 @@ func (m *mergeIterator) Seek(key []byte) bool {
 	return m.findVisible(false /* backward */)
 }
 
+// Next advances whichever of the database's iterator (base) and the overlay's (over) is on the
+// current key, and picks the nearest key that is not deleted.
 func (m *mergeIterator) Next() bool {
 	switch {
 	case !m.usable():
@@ -165,6 +170,8 @@ func (m *mergeIterator) Next() bool {
 	return m.findVisible(false /* backward */)
 }
 
+// Prev moves back whichever of the database's iterator (base) and the overlay's (over) is on the
+// current key, and picks the nearest key that is not deleted.
 func (m *mergeIterator) Prev() bool {
 	switch {
 	case !m.usable():
@@ -186,7 +193,9 @@ func (m *mergeIterator) Prev() bool {
 	return m.findVisible(true /* backward */)
 }
 
-// findVisible moves to the nearest key that is not deleted, starting from the children's positions.
+// findVisible moves to the nearest key that is not deleted, starting from the positions of the
+// database's iterator (base) and the overlay's (over). An overlay value starts with a flag byte,
+// present or deleted.
 func (m *mergeIterator) findVisible(backward bool) bool {
 	m.backward = backward
 	for m.base.ok || m.over.ok {

@@ -20,7 +20,9 @@ type node struct {
 	key, value  []byte // never modified in place; value[0] is the flag deleted or present
 }
 
-// insert adds a write, and returns the new root. It copies key, and retains value.
+// insert adds a write to the AA tree, and returns the new root. It copies key, and retains value.
+// epoch counts the iterators opened so far. A node of an earlier epoch may be in use by an
+// iterator, so insert copies it instead of modifying it.
 func (n *node) insert(epoch uint64, key, value []byte) *node {
 	if n == nil {
 		return &node{epoch: epoch, level: 1, key: append([]byte{}, key...), value: value}
@@ -42,10 +44,8 @@ func (n *node) insert(epoch uint64, key, value []byte) *node {
 	return n.skew().split()
 }
 
-// skew and split restore the AA tree's invariants after an insertion: a node's level must be higher
-// than the levels of its left child and of its right grandchild. They modify only nodes on the
-// insertion path, which insert has already copied.
-
+// skew rotates right if n's left child has n's level, which an AA tree forbids. It returns the new
+// root. It modifies only nodes on the insertion path, which insert has already copied.
 func (n *node) skew() *node {
 	l := n.left
 	if l == nil || l.level != n.level {
@@ -55,6 +55,8 @@ func (n *node) skew() *node {
 	return l
 }
 
+// split rotates left and raises the new root if n's right grandchild has n's level, which an AA
+// tree forbids. Like skew, it modifies only nodes on the insertion path.
 func (n *node) split() *node {
 	r := n.right
 	if r == nil || r.right == nil || r.right.level != n.level {

@@ -80,7 +80,7 @@ func (q *Queues) enqueue(keyHash uint64) (*ticket, error) {
 	if q.byHash[keyHash] == nil {
 		q.byHash[keyHash] = list.New()
 	} else {
-		t.id++
+		t.id++ // an odd ID tells the caller that the lock was contended
 	}
 	q.tickets[t.id] = t
 	t.element = q.byHash[keyHash].PushBack(t)
@@ -113,7 +113,7 @@ func (q *Queues) grantFirst(keyHash uint64) {
 		delete(q.byHash, keyHash)
 		return
 	}
-	if t := first.Value.(*ticket); t.expiry == nil {
+	if t := first.Value.(*ticket); t.expiry == nil { // not granted yet
 		t.expiry = time.AfterFunc(Limit, func() { q.End(t.id) })
 		close(t.granted)
 	}
