@@ -43,8 +43,8 @@ func (s *skippedWrites) markRecorded(index uint64) {
 // advance deletes the records of skipped writes that fall out of the last HistoryLength log entries
 // when the entry at index is applied.
 func (s *skippedWrites) advance(index uint64, changes *storage.Batch) {
-	for ; e.upTo < index; e.upTo++ {
-		next := e.upTo + 1
+	for ; s.upTo < index; s.upTo++ {
+		next := s.upTo + 1
 		// Entry next reuses the bit of entry next-HistoryLength.
 		word := &s.recorded[next%HistoryLength/64]
 		bit := uint64(1) << (next % 64)
