@@ -46,7 +46,8 @@ Programs in any language POST events to 'skiff outbox serve'. Scripts use
 // for the cluster that receives its events. Only one process, the holder, can have the outbox open.
 type outboxDir struct {
 	*cli.Client
-	dir, prefix  string
+	dir          string
+	prefix       *string // --prefix of a command that accepts events; nil for other commands
 	options      outbox.Options
 	flags        *pflag.FlagSet
 	waitsQuietly bool // Open does not ask the holder to finish; see waitingFile
@@ -61,7 +62,7 @@ func addOutboxDir(e *cli.Env, cmd *cobra.Command) *outboxDir {
 
 // addEventFlags adds the flags of a command that accepts events.
 func (o *outboxDir) addEventFlags() {
-	o.flags.StringVar(&o.prefix, "prefix", "", "key `prefix` of the events (default: the last one used with this directory)")
+	o.prefix = o.flags.String("prefix", "", "key `prefix` of the events (default: the last one used with this directory)")
 	o.flags.Int64Var(&o.options.MaxBytes, "max-bytes", 1<<30, "maximum `bytes` of undelivered events")
 	o.flags.IntVar(&o.options.MaxEvent, "max-event", 1<<20, "maximum size of an event in `bytes`")
 }
@@ -110,8 +111,8 @@ func (o *outboxDir) Open(ctx context.Context, create bool, connect func(context.
 	if create && (o.options.MaxBytes < 1 || o.options.MaxEvent < 1) {
 		return nil, cli.Usagef("--max-bytes and --max-event have to be positive")
 	}
-	if o.flags.Changed("prefix") {
-		o.options.Prefix = []byte(o.prefix)
+	if o.prefix != nil && o.flags.Changed("prefix") { // the --prefix of status is only a filter
+		o.options.Prefix = []byte(*o.prefix)
 	}
 	waitingPath := filepath.Join(o.dir, waitingFile)
 	defer func() { _ = os.Remove(waitingPath) }() // other waiters recreate it

@@ -33,6 +33,7 @@ func TestOutbox(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "outbox")
 	c := clitest.On(addresses...)
 	keys := (&clitest.CLI{}).OK(t, "outbox", "put", "--dir", dir, "--prefix", "s/", "a")
+	c.OK(t, "outbox", "status", "--dir", dir, "--prefix", "t") // this filter must not change the outbox's prefix
 	keys += c.With("\ufeffb\r\n\r\nc").OK(t, "outbox", "put", "--dir", dir, "--lines")
 	if got := c.OK(t, "outbox", "status", "--dir", dir, "-o", "json"); !strings.HasPrefix(got, `{"pending":3,"bytes":3,"oldest":"2`) {
 		t.Errorf("the status is %s", got)
@@ -56,7 +57,7 @@ func TestOutbox(t *testing.T) {
 	for i, key := range strings.Fields(keys) {
 		fmt.Fprintf(&want, "%s\t%c\n", key, "abcd"[i])
 	}
-	if got := c.OK(t, "scan"); got != want.String() || !strings.HasPrefix(got, "s/") {
+	if got := c.OK(t, "scan"); got != want.String() || strings.Count("\n"+got, "\ns/") != 4 {
 		t.Errorf("the cluster has\n%swant\n%s", got, &want)
 	}
 	if got := c.OK(t, "outbox", "status", "--prefix", "s"); !strings.Contains(got, "\n\"s/\"") {
