@@ -88,3 +88,20 @@ func TestCancelledDialFailsAlone(t *testing.T) {
 		}
 	})
 }
+
+// A caller can look up a node's entry just before Close, and lock it just after.
+func TestCallersThatRaceWithCloseReturn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		transport, p := newDeadEnd()
+		if _, err := p.entryOf(addrB); err != nil {
+			t.Fatal(err)
+		}
+		entries := p.nodes
+		p.Close()
+		p.closed, p.nodes = false, entries // what such a caller has seen
+		p.HangUp(addrB)
+		if _, err := p.Conn(t.Context(), addrB); !errors.Is(err, net.ErrClosed) || transport.dials.Load() != 0 {
+			t.Errorf("got %v after %d dials, want net.ErrClosed without a dial", err, transport.dials.Load())
+		}
+	})
+}

@@ -38,8 +38,9 @@ type Pool struct {
 // poolEntry holds the connection to one node. Its lock is held while dialing. If the dial fails,
 // callers that were waiting for the lock, or that arrive during the backoff, get the same error.
 type poolEntry struct {
-	lock chan struct{} // a mutex whose wait can be canceled; guards conn
-	conn *Conn         // nil until a dial succeeds
+	lock   chan struct{} // a mutex whose wait can be canceled; guards conn and closed
+	conn   *Conn         // nil until a dial succeeds
+	closed bool          // Pool.Close has visited this entry, so nothing may be dialed
 }
 
 // NewPool returns a Pool for requests to other nodes. idle is the idle timeout of its connections;
@@ -135,6 +136,9 @@ func (p *Pool) Conn(ctx context.Context, to string) (*Conn, error) {
 	case <-ctx.Done():
 		return nil, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, p.dialer.cause(ctx))
 	}
+	if entry.closed {
+		return nil, poolClosedError(to)
+	}
 	if entry.conn != nil && entry.conn.Usable() {
 		return entry.conn, nil
 	}
@@ -150,7 +154,7 @@ func (p *Pool) entryOf(to string) (*poolEntry, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
-		return nil, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, net.ErrClosed)
+		return nil, poolClosedError(to)
 	}
 	entry := p.nodes[to]
 	if entry == nil {
@@ -158,6 +162,10 @@ func (p *Pool) entryOf(to string) (*poolEntry, error) {
 		p.nodes[to] = entry
 	}
 	return entry, nil
+}
+
+func poolClosedError(to string) error {
+	return fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, net.ErrClosed)
 }
 
 // HangUp closes the connection to a node, if any. Calls in flight on it fail, and the next call
@@ -253,6 +261,8 @@ func (p *Pool) Close() {
 		if entry.conn != nil {
 			_ = entry.conn.Close() // the error does not matter
 		}
+		entry.closed = true
+		<-entry.lock
 	}
 	p.wg.Wait()
 }
