@@ -1,6 +1,7 @@
 package skiff
 
 import (
+	"maps"
 	"runtime/debug"
 	"strings"
 	"time"
@@ -160,7 +161,7 @@ func (n *Node) Stats() Stats {
 		Clients:        ClientStats{Denied: n.database.Counters.Denied.Load()},
 		SupportedLevel: n.options.levels.Latest().Number,
 		SlowRequest:    n.slowRequests.latest(),
-		Region:         n.options.Region, Zone: n.options.Zone, Tags: n.options.Tags,
+		Region:         n.options.Region, Zone: n.options.Zone, Tags: maps.Clone(n.options.Tags),
 		Placed:  n.placementChanges.Load(),
 		Version: Version, GoVersion: goVersion(), Uptime: n.life.Uptime(),
 	}

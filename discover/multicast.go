@@ -130,11 +130,11 @@ func sendQuery(ctx context.Context, network string, iface *net.Interface) (answe
 	if _, err := conn.WriteToUDP(packed, mdnsAddr); err != nil {
 		return nil, err
 	}
-	interruptRead := func() { _ = conn.SetDeadline(time.Unix(1, 0)) } // a deadline in the past
-	defer context.AfterFunc(ctx, interruptRead)()
 	if err := conn.SetReadDeadline(time.Now().Add(queryTimeout)); err != nil {
 		return nil, err
 	}
+	interruptRead := func() { _ = conn.SetDeadline(time.Unix(1, 0)) } // a deadline in the past
+	defer context.AfterFunc(ctx, interruptRead)()
 	buf := make([]byte, 64<<10)
 	for len(answers) < maxAnswers {
 		n, err := conn.Read(buf)

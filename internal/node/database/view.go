@@ -106,7 +106,10 @@ func (v *view) Has(_ context.Context, key []byte, ro *opt.ReadOptions) (bool, er
 // Iterator returns an iterator over slice. If the caller may not read slice, the iterator is empty
 // and reports the error. The empty caller is the embedding program, which has all permissions.
 func (v *view) Iterator(_ func() context.Context, slice *util.Range, ro *opt.ReadOptions) txn.VersionedIterator {
-	if v.handle.caller != "" && slice != nil {
+	if slice == nil {
+		slice = new(util.Range) // all keys
+	}
+	if v.handle.caller != "" {
 		if err := v.mayRead(access.Range(access.Read, *slice)); err != nil {
 			return deniedIterator{iterator.NewEmptyIterator(err)}
 		}

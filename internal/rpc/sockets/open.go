@@ -20,7 +20,7 @@ func ListenAll(ctx context.Context, listen func(context.Context, multiaddr.Multi
 	for _, a := range addresses {
 		addr, err := address.Parse(a)
 		if err != nil {
-			return nil, err
+			return nil, errors.Join(err, CloseAll(open))
 		}
 		port, _ := addr.ValueForProtocol(multiaddr.P_TCP)
 		ipv6Wildcard := "/ip6/::/tcp/" + port

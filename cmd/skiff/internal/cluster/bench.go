@@ -77,13 +77,16 @@ func (o *benchOptions) validate() error {
 			return cli.Usagef("--operations: %q is not one of %q", operation, workloadOperations())
 		}
 	}
-	// Each value must be at least 1. --count and --value-size may be 0, so 1 is added to them.
-	for name, n := range map[string]int{
-		// The appended 1 keeps slices.Min from panicking on an empty list.
-		"clients": slices.Min(append(o.clients, 1)), "duration": int(o.duration), "keys": o.workload.keys,
-		"batch": o.workload.batch, "scan": o.workload.scan, "count": int(o.count) + 1, "value-size": o.workload.valueSize + 1,
+	for name, tooSmall := range map[string]bool{
+		"clients":    len(o.clients) > 0 && slices.Min(o.clients) < 1,
+		"duration":   o.duration <= 0,
+		"keys":       o.workload.keys < 1,
+		"batch":      o.workload.batch < 1,
+		"scan":       o.workload.scan < 1,
+		"count":      o.count < 0,
+		"value-size": o.workload.valueSize < 0,
 	} {
-		if n < 1 {
+		if tooSmall {
 			return cli.Usagef("--%s is too small", name)
 		}
 	}
