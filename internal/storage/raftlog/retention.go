@@ -229,7 +229,7 @@ func (l *retainedLog) applyHolds(first, last, end uint64) (uint64, error) {
 			return last, nil
 		}
 	}
-	return from - 1, nil
+	return max(from, first) - 1, nil // from can be 0
 }
 
 // infoAt returns the size and the append time of an entry. It reads the entry only if the entry was

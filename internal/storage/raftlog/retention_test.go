@@ -97,18 +97,20 @@ func TestHoldMovesWithLog(t *testing.T) {
 }
 
 // If the snapshot's last entry is just before the log's first entry, the receiver needs the whole
-// log.
+// log. So does a new member, whose applied index is 0.
 func TestHoldJustBeforeLog(t *testing.T) {
-	l := newRetainedLog(raft.NewInmemStore(), Retention{Entries: 1, Bytes: 1000, HoldTimeout: time.Minute})
-	for index := uint64(101); index <= 110; index++ {
-		require.NoError(t, l.StoreLog(&raft.Log{Index: index, Term: 2, Data: []byte("x")}))
+	for _, held := range []uint64{100, 0} {
+		l := newRetainedLog(raft.NewInmemStore(), Retention{Entries: 1, Bytes: 1000, HoldTimeout: time.Minute})
+		for index := held + 1; index <= held+10; index++ {
+			require.NoError(t, l.StoreLog(&raft.Log{Index: index, Term: 2, Data: []byte("x")}))
+		}
+		h := l.hold(held)
+		require.NoError(t, l.DeleteRange(held+1, held+9))
+		if first, err := l.FirstIndex(); err != nil || first != held+1 {
+			t.Errorf("with a hold at %d, the log begins at %d, %v", held, first, err)
+		}
+		h.Release()
 	}
-	h := l.hold(100)
-	require.NoError(t, l.DeleteRange(101, 109))
-	if first, err := l.FirstIndex(); err != nil || first != 101 {
-		t.Errorf("the log begins at %d, %v", first, err)
-	}
-	h.Release()
 }
 
 // A range that reaches the end of the log is removed in full, despite policy and holds: its entries
@@ -170,7 +172,7 @@ func TestRetainingLogModel(t *testing.T) {
 				if first == 0 || next-first < 2 {
 					return
 				}
-				held := first + rapid.Uint64Range(0, next-first).Draw(t, "held")
+				held := rapid.Uint64Range(first-1, next).Draw(t, "held")
 				h := l.hold(held)
 				defer h.Release()
 				last := first + rapid.Uint64Range(0, next-2-first).Draw(t, "last")
@@ -180,7 +182,7 @@ func TestRetainingLogModel(t *testing.T) {
 				switch now, _ := l.FirstIndex(); {
 				case now < first || now > last+1:
 					t.Fatalf("asked to remove from %d to %d, and it begins at %d", first, last, now)
-				case now > held && next-now > 4:
+				case now > max(held, first) && next-now > 4:
 					t.Fatalf("held from %d, and it begins at %d", held, now)
 				}
 			},
