@@ -75,7 +75,7 @@ func (u *uncheckedErrors) markChecked(it *keyspace.Iterator) {
 	delete(u.failed, it)
 }
 
-// err returns any one of the unchecked errors, or nil.
+// err returns one of the iterator errors that the application has not checked, or nil.
 func (u *uncheckedErrors) err() error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -102,8 +102,9 @@ func (db *DB) OpenTransaction() (*Transaction, error) {
 // newTransaction returns a transaction that reads from v, and releases v when it finishes.
 // maxReadSet limits its read set in bytes; a read-only transaction passes 0.
 func (db *DB) newTransaction(v txn.View, maxReadSet int) *Transaction {
-	// options is allocated separately from sharedTxn. txn refers to options, and a pointer into
-	// sharedTxn would keep a leaked transaction reachable.
+	// The leak guard discards a transaction after its sharedTxn has been garbage collected, and
+	// keeps the txn.Transaction alive until then. That object points to options. So options must
+	// not be a part of sharedTxn, which would then never be collected.
 	options := &commitOptions{commitGoal: db.commitGoal}
 	database := committer{transactor: transactor{db}, options: options}
 	shared := &sharedTxn{txn: txn.New(database, v, maxReadSet), commitOptions: options}

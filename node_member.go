@@ -227,7 +227,7 @@ func (n *Node) membershipChanged(changes []statemachine.MemberChange) {
 			n.recheckClients()
 		}
 	}
-	n.network.CloseReplaced() // connections with processes that a newer process has replaced
+	n.network.CloseReplaced() // Raft, snapshot and repair connections of processes that are no longer the member
 	n.member.Applied()        // makes the node check whether it is still a member
 }
 

@@ -56,9 +56,9 @@ func shorten(names []string) [][3]string {
 	return parts
 }
 
-// clipNames shortens long names while keeping them unique. It drops their common prefix, whose
-// length in bytes is prefixLen. It tries a prefix of whole words first, and then any common prefix.
-// If neither keeps the names unique, it returns them unchanged.
+// clipNames shortens long names while keeping them unique. It drops a common prefix of prefixLen
+// bytes, and clips the middle of the rest. It first tries a long prefix of whole words, if any, and
+// then the whole common prefix. If neither keeps the names unique, it returns them unchanged.
 func clipNames(names []string) (prefixLen int, clipped []string) {
 	for _, prefixLen := range []int{sharedWords(names), sharedPrefix(names)} {
 		clipped = nil

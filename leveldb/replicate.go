@@ -61,7 +61,7 @@ const (
 )
 
 // replicate implements Replicate and ReplicateOne. With exclusive, only one machine at a time may
-// have the database open.
+// have the database open for writing.
 func replicate(address string, o skiff.Options, local []string, exclusive bool) error {
 	r, err := newReplica(address, o, local)
 	if err != nil {

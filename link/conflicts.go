@@ -77,8 +77,8 @@ func (c *linkedCluster) logConflict(ctx context.Context, key keyOrGroup, lost []
 
 // Conflicts returns the versions that have lost conflicts, oldest first. With follow, it then
 // returns new ones until ctx is done. Both clusters of the link keep them for
-// [Options.KeepDeletions], up to 10,000 entries and 256 MiB. At that limit, the latest ten of each
-// key stay longest.
+// [Options.KeepDeletions], up to 10,000 entries and 256 MiB. When the log is full, entries beyond
+// the latest ten of their key are evicted first.
 func Conflicts(ctx context.Context, db *skiff.DB, follow bool) iter.Seq2[Lost, error] {
 	return func(yield func(Lost, error) bool) {
 		meta, keys := db.Extension(extension), util.BytesPrefix([]byte(conflictPrefix))
@@ -99,7 +99,7 @@ func Conflicts(ctx context.Context, db *skiff.DB, follow bool) iter.Seq2[Lost, e
 					return
 				}
 			}
-			if !commit.Copy && !follow { // the initial snapshot is complete
+			if !commit.Copy && !follow { // Copy marks the stored conflicts, which come before new ones
 				return
 			}
 		}

@@ -60,7 +60,7 @@ func isRefusal(err error) bool {
 
 func (c *clusterHandle) asRefusal(err error) error {
 	if errors.Is(err, skiff.ErrReadOnly) || errors.Is(err, skiff.ErrTooLarge) || errors.Is(err, skiff.ErrDenied) {
-		return &refusedError{refusedBy: c, error: err} // ErrReadOnly: a mirror owns the key
+		return &refusedError{refusedBy: c, error: err} // ErrReadOnly: the key has an owner, such as a mirror
 	}
 	return err
 }

@@ -52,7 +52,7 @@ func (m *replicator) follow(ctx context.Context) error {
 	defer buffer.close()
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return buffer.wait(ctx) })    // fails if the watch fails
-	group.Go(func() error { return m.watchOrigins(ctx) }) // fails on a replication cycle
+	group.Go(func() error { return m.watchOrigins(ctx) }) // fails on a replication cycle, or if a peer refuses the connection
 	group.Go(func() error {
 		for {
 			commits, err := buffer.queue.Take(ctx, min(m.limits.MaxBatchSize/2, batchSize))

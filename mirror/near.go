@@ -201,12 +201,13 @@ func rangesOverlap(a, b util.Range) bool {
 	return isBefore(a.Start, b.Limit) && isBefore(b.Start, a.Limit)
 }
 
-// freshSnapshot returns a snapshot of the copy that includes all writes through this Near. It
+// freshSnapshot returns a snapshot of the copy that includes all writes through this Near, and the
+// mapping from the source's keys to the copy's keys. It also caches the mapping for later reads. It
 // returns nil if the copy is unusable, or does not catch up before ctx is done.
 func (n *Near) freshSnapshot(ctx context.Context) (*skiff.Snapshot, *keyMapping) {
 	for {
-		r, err := Cluster(n.copy).load(ctx, n.into)
-		if err != nil || r.Copying || r.Promoted {
+		r, err := Cluster(n.copy).load(ctx, n.into) // the mirror's progress record
+		if err != nil || r.Copying || r.Promoted {  // unreadable, incomplete, or no longer a mirror
 			n.shared.mapping.Store(nil)
 			return nil, nil
 		}

@@ -146,13 +146,15 @@ func (m *replicator) probeSource(ctx context.Context) (id string, err error) {
 }
 
 // checkLimits returns an error if the largest write that the source accepts might not fit into the
-// target. It allows for keys that grow by Into, and for the record.
+// target. A mirrored write is larger than the original if Options.Into lengthens its keys, and
+// because it also updates the mirror's progress record.
 func (m *replicator) checkLimits(ctx context.Context) error {
 	source, err := m.source.Cluster().Limits(ctx)
 	if err != nil {
 		return fmt.Errorf("source: %w", err)
 	}
-	// The owner of a range may exceed the target's limits by some margins; see skiff.DB.Owners.
+	// The mirror owns its range in the target, and an owner's writes may exceed the target's limits
+	// by these margins; see skiff.DB.Owners.
 	const (
 		keyMargin          = 1 << 10 // bytes added to MaxKeySize
 		batchMarginDivisor = 8       // MaxBatchSize grows by 1/8

@@ -11,7 +11,7 @@ import (
 )
 
 // NewLinks returns a collector for the links (active-active replication) stored in a cluster; see
-// [link.Partners]. The metrics are the same on all nodes of the cluster:
+// [link.Partners]. All nodes report the same links, each from its own, possibly stale, state:
 //
 //	skiff_link_up{partner}                          1 while the link runs, otherwise 0
 //	skiff_link_delay_seconds{partner,direction}     replication lag: direction="sent" or "received"

@@ -102,7 +102,7 @@ func Handler(db *skiff.DB, o Options) http.Handler {
 		options:   o,
 		memory:    newBodyMemory(o.Memory),
 		responses: newResponseBudget(4 * o.Memory),
-		reads:     newReadCoalescer(max(o.Memory/largeValue, 1)), // one read at a time per 8 MiB
+		reads:     newReadCoalescer(max(o.Memory/largeValue, 1)), // on a local node, one concurrent read per 8 MiB of o.Memory
 		streams:   newStreamLimiter(o.MaxStreams),
 		snapshots: &snapshotLimiter{limit: max(o.MaxStreams/64, 1)},
 	}

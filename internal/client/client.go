@@ -34,12 +34,16 @@ type Config struct {
 	Nodes []string // canonical addresses; may be empty if Discover is set
 	// Discover returns canonical addresses of possible nodes, and an error if the list may be
 	// incomplete. It may be nil.
-	Discover  func(context.Context) ([]string, error)
-	Pinned    bool // optional: use only Nodes, and send writes to the current node
+	Discover func(context.Context) ([]string, error)
+	// Pinned is optional. A pinned client connects only to Nodes. It sends its writes to the node
+	// that serves its reads, instead of directly to the leader.
+	Pinned    bool
 	Transport rpc.Transport
 	Security  *secure.Layer // nil without TLS
-	Token, As string        // access token and restricting roles; may be empty, see wire.Preface
-	Timeout   time.Duration // for a dial, and for a request without data
+	// Token is the access token. As lists roles, joined by access.Separator, and limits the client
+	// to what each of them permits. Both may be empty; see wire.Preface.
+	Token, As string
+	Timeout   time.Duration // for a dial, and for requests that the client makes on its own, such as for the members
 	Idle      time.Duration // idle time after which a connection is closed
 	// WaitTimeout is how long Connect retries unreachable nodes, and how long AwaitView waits for a
 	// view to close.

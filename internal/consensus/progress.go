@@ -99,9 +99,12 @@ func (r *Raft) progressTimeout() time.Duration {
 
 // stuckVoters returns the voters that lack the oldest uncommitted entry and have made no progress
 // for progressTimeout. It returns nil if the remaining voters are a majority. seen holds the
-// followers' progress at the previous call, and is updated.
+// followers' progress at the previous call, and is updated. A follower makes progress when its
+// match index rises, or when it acknowledges a piece of a large message.
 func (r *Raft) stuckVoters(seen *replication) (stuck []string) {
 	term, commit := r.CurrentTerm(), r.CommitIndex()
+	// The followers are not to blame if nothing is uncommitted, or if this node's own disk has
+	// stalled.
 	if !r.IsLeader() || r.LastIndex() <= commit || r.stalled() != nil {
 		*seen = replication{}
 		return nil

@@ -17,9 +17,9 @@ import (
 // depose their leader, win the election with its longer log, and undo the majority's commits since
 // the rollback.
 //
-// So until the member has followed a leader or become the leader, it first asks each such leader to
-// prove that a majority follows it. If a leader proves that and has a different history, the member
-// stops.
+// So a member that knows no leader, and has not followed one since its start, first asks each such
+// leader to prove that a majority follows it. If a leader proves that and has a different history,
+// the member stops.
 type deposeGuard struct {
 	mu     sync.Mutex
 	leader string // the leader that was asked last
@@ -31,16 +31,16 @@ type deposeGuard struct {
 var errUnproven = errors.New("this member is in a later term, and is checking whether a majority follows the sender")
 
 // mayDepose returns an error if raft must not see a leader's request yet, because raft's reply
-// could depose that leader. This concerns only a leader of an earlier term, while this member has
-// had no leader since its start. mayDepose then asks that leader, in the background, to prove that
-// a majority follows it.
+// could depose that leader. This concerns only a leader of an earlier term, while this member knows
+// no leader and has not followed one since its start. mayDepose then asks that leader, in the
+// background, to prove that a majority follows it.
 func (t *Transport) mayDepose(request any) error {
 	r, ok := request.(*raft.AppendEntriesRequest)
 	if !ok || r.Term >= t.member.Term() {
 		return nil
 	}
 	if _, followedTerm := t.LatestLeader(); followedTerm > 0 || t.member.Leader() != "" {
-		return nil // this member has had a leader since its start; see deposeGuard
+		return nil // this member has followed a leader, or knows one; see deposeGuard
 	}
 	guard := &t.deposeGuard
 	leader := string(r.Addr)

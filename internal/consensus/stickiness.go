@@ -35,7 +35,7 @@ type stickiness struct {
 	pendingVotes int       // vote requests pending in raft under the promise; at 0 the promise is released
 }
 
-// recordLeader records a request of a leader. It must be called before raft sees the request. It
+// recordLeader records a request from a leader. It must be called before raft sees the request. It
 // returns an error while this member is voting in a later term; raft must then not see the request.
 func (s *stickiness) recordLeader(from string, term uint64) error {
 	s.mu.Lock()

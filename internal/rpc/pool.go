@@ -39,7 +39,7 @@ type Pool struct {
 // callers that were waiting for the lock, or that arrive during the backoff, get the same error.
 type poolEntry struct {
 	lock   chan struct{} // a mutex whose wait can be canceled; guards conn and closed
-	conn   *Conn         // nil until a dial succeeds
+	conn   *Conn         // from the latest dial; nil if there was none, or it failed
 	closed bool          // Pool.Close has visited this entry, so nothing may be dialed
 }
 

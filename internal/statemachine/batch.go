@@ -179,7 +179,8 @@ func (b *batch) admit(address string, a Admission) {
 	b.changes.SetAdmitted(address, a.Encode())
 }
 
-// recordLocation stores a member's region and zone. Readers see them after the batch is written.
+// recordLocation stores a member's region, zone and standby flag. Readers see them after the batch
+// is written.
 func (b *batch) recordLocation(address string, l command.Location) error {
 	b.memberUpdates = append(b.memberUpdates, func(m *membership) { m.recordLocation(address, l) })
 	return b.changes.SetLocation(address, storage.Location(l))

@@ -168,9 +168,11 @@ func promotion(servers []raft.Server, address string) (consensus.Change, error) 
 
 // CatchUp blocks until a member has caught up with this leader. It works in rounds: the member has
 // caught up when it applies, within one ElectionTimeout, everything that the leader had applied at
-// the start of the round (Ongaro's thesis, section 4.2.1). Each round also notifies the member, so
-// that a node without data requests admission. When CatchUp returns nil, the member is able to
-// vote.
+// the start of the round (Ongaro's thesis, section 4.2.1). When CatchUp returns nil, the member is
+// able to vote.
+//
+// A node that started with an empty directory stays out of Raft until the cluster admits it. Each
+// round therefore starts with a notification, which makes such a node ask to be admitted.
 func (l *Leader) CatchUp(ctx context.Context, address string) error {
 	for try := 0; ; try++ {
 		if _, err := l.Term(); err != nil {

@@ -280,8 +280,8 @@ type latestAppended struct {
 	version uint64
 }
 
-// add remembers key if its suffix has a higher version than all keys so far. Keys that 'skiff
-// append' did not create count as version 0.
+// add remembers key if its suffix has a higher version than all keys so far. Keys without the
+// suffix of 'skiff append' count as version 0.
 func (a *latestAppended) add(key []byte) {
 	if version := command.AppendedAt(key); version > a.version {
 		a.key = bytes.Clone(key)

@@ -256,8 +256,8 @@ type nodeServer struct {
 	notifyReady, notifyStopping func()
 }
 
-// serve creates a node, and runs it with its links and mirrors until ctx is done or the node fails.
-// It reports whether the node started.
+// serve creates a node, and runs it with its links and mirrors until ctx is done, or the node
+// fails, is removed or needs a restart. It reports whether the node started.
 func (s *nodeServer) serve(ctx context.Context) (started bool, err error) {
 	e, o := s.e, s.options
 	node, err := skiff.New(s.address, o)
