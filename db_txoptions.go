@@ -108,8 +108,9 @@ func (o *commitOptions) write(tr *Transaction, ops []command.Op) error {
 	return nil
 }
 
-// recordOptions records db's lease for the keys of ops, and adds db's [DB.While] conditions and
-// commit level to the commit. The caller holds o.mu.
+// recordOptions adds the write options of the handle db to the transaction's commit. Its lease or
+// TTL, if any, applies to the keys of ops. Its [DB.While] conditions and its commit level
+// (commitGoal) apply to the whole commit. The caller holds o.mu.
 func (o *commitOptions) recordOptions(db *DB, ops []command.Op) {
 	if o.leases == nil {
 		o.leases = map[string]leaseProvider{}
@@ -119,7 +120,9 @@ func (o *commitOptions) recordOptions(db *DB, ops []command.Op) {
 		o.leases[string(op.Key)] = db.lease
 	}
 	for _, c := range db.whileConditions {
-		if !o.hasCondition[c.spaceWrite] { // this pointer identifies a While condition
+		// Add each condition once. Conditions are not comparable, so a pointer inside serves as the
+		// key.
+		if !o.hasCondition[c.spaceWrite] {
 			o.hasCondition[c.spaceWrite] = true
 			o.whileConditions = append(o.whileConditions, c)
 		}

@@ -94,8 +94,9 @@ type raftNode struct{ n *Node }
 
 func (r raftNode) Permit(request any) error { return r.n.permitRaftRequest(request) }
 
-// MayCampaign returns an error while the node is weakened (see [Node.Weaken]), unless it has not
-// heard from a leader for weakenedElectionDelay election timeouts.
+// MayCampaign returns an error if the node should not start an election, because [Node.Weaken] has
+// asked it to leave leadership to others. So that the cluster does not stay leaderless, the node
+// campaigns anyway after weakenedElectionDelay election timeouts without a leader.
 func (r raftNode) MayCampaign() error {
 	return r.n.weakness.Check(r.n.raft.Transport.HeardLeader(), weakenedElectionDelay*r.n.options.ElectionTimeout)
 }

@@ -85,12 +85,12 @@ type rejection struct{ text string }
 func (r *rejection) Error() string { return r.text }
 func (r *rejection) Unwrap() error { return ErrRejected }
 
-// NewControl returns a sentinel error that Skiff uses to decide whether and where to retry. A
-// caller can cancel a context with any error as its cause, so the result of [ContextError] never
-// matches such a sentinel.
+// NewControl returns a sentinel error for control flow: Skiff tests for it to decide whether and
+// where to retry. An application could cancel its context with such an error as the cause, and
+// trigger a wrong retry. To prevent that, [ContextError] hides these sentinels from errors.Is.
 func NewControl(text string) error { return &control{text} }
 
-// control is the type of the errors from NewControl.
+// control is the type of the errors from NewControl, by which ContextError recognizes them.
 type control struct{ text string }
 
 func (c *control) Error() string { return c.text }
