@@ -213,7 +213,7 @@ func Defaults() *opt.Options {
 		WriteBuffer:            writeBuffer,
 		BlockCacher:            growingCacher,
 		BlockCacheCapacity:     blockCacheSize,
-		OpenFilesCacheCapacity: min(openTables, descriptors.Plan().Tables),
+		OpenFilesCacheCapacity: min(openTables, descriptors.Plan().TablesPerStore()),
 		BlockSize:              blockSize,
 		CompactionTotalSize:    level1Size / levelRatio, CompactionTotalSizeMultiplier: levelRatio,
 		CompactionTableSize: tableSize,

@@ -46,6 +46,14 @@ func plan(limit int) Limits {
 // and state store, and its connections with other members.
 const PerNode = 20
 
+// TablesPerStore returns how many table files the state store of a process's only node may keep
+// open. After a snapshot transfer, open views keep the previous store open too, so each store gets
+// half of Tables. Under a low limit it gets goleveldb's default instead, as far as Tables allows.
+func (l Limits) TablesPerStore() int {
+	const goleveldbDefault = 500
+	return max(l.Tables/2, min(l.Tables, goleveldbDefault))
+}
+
 // TablesPerGroup returns how many table files a node may keep open if its process runs many nodes,
 // one per Raft group.
 func (l Limits) TablesPerGroup() int { return max(l.Tables/512, 16) }

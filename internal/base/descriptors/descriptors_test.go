@@ -18,6 +18,9 @@ func TestPlan(t *testing.T) {
 		if p.Arriving > 10_000 {
 			t.Errorf("%d: %+v: connections without a handshake could use too much memory", limit, p)
 		}
+		if n := p.TablesPerStore(); n > p.Tables || p.Tables >= 1000 && 2*n > p.Tables {
+			t.Errorf("%d: %+v: a store may open %d tables", limit, p, n)
+		}
 		if all := p.Clients + p.Arriving + p.HTTP + p.Tables + reserve; limit >= 64 && all > limit {
 			t.Errorf("%d: %+v is too much", limit, p)
 		}
