@@ -107,12 +107,16 @@ func (db *DB) startKeepAlive(id uint64, ttl time.Duration, sent time.Time) *Leas
 	withoutLease.lease = nil
 	l := &Lease{db: &withoutLease, id: id, ttl: ttl}
 	l.ctx, l.cancel = context.WithCancelCause(context.Background())
-	l.expiry = time.AfterFunc(time.Until(l.validUntil(sent)), func() { l.cancel(ErrLeaseEnded) })
+	timeLeft := time.Until(l.validUntil(sent))
+	l.expiry = time.AfterFunc(timeLeft, func() { l.cancel(ErrLeaseEnded) })
+	if timeLeft <= 0 { // the reply was late, and the caller must not see a live context even briefly
+		l.cancel(ErrLeaseEnded)
+	}
 	renewing, stop := context.WithCancel(l.ctx)
 	l.stopRenewal = stop
 	l.renewal.Go(func() {
 		defer context.AfterFunc(db.handle.ctx, stop)() // closing the DB stops the renewal
-		l.keepAlive(renewing)
+		l.keepAlive(renewing, sent)
 	})
 	return l
 }
@@ -156,19 +160,19 @@ func (l *Lease) validUntil(sent time.Time) time.Time { return sent.Add(l.ttl - l
 // keepAlive renews the lease periodically, and postpones l.expiry after each renewal. It retries a
 // failed renewal after a tenth of the interval. It returns when ctx is done, the lease no longer
 // exists, the handle is closed or the node has stopped.
-func (l *Lease) keepAlive(ctx context.Context) {
+func (l *Lease) keepAlive(ctx context.Context, grantSent time.Time) {
 	interval := lease.RenewEvery(l.ttl)
-	wait := interval
+	wait := time.Until(grantSent.Add(interval)) // a slow grant has used up a part of the TTL
 	for {
 		if !syncutil.Sleep(ctx, wait) {
 			return
 		}
-		wait = interval
 		sent := time.Now()
 		_, err := requestLease.send(ctx, l.db.backend, lease.Request{Op: lease.Renew, ID: l.id})
 		switch {
 		case err == nil:
 			l.expiry.Reset(time.Until(l.validUntil(sent)))
+			wait = time.Until(sent.Add(interval))
 		case errors.Is(err, ErrLeaseEnded):
 			l.cancel(ErrLeaseEnded)
 			return

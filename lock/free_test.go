@@ -60,6 +60,39 @@ func TestFreeLockNeedsNoView(t *testing.T) {
 	}
 }
 
+// If the grant's reply is late, the lease has little or no time left. Take must still return a lock
+// that is valid, and stays so.
+func TestFreeLockWithLateReply(t *testing.T) {
+	const ttl = 3 * time.Second
+	for _, delay := range []time.Duration{ttl * 7 / 10, ttl * 95 / 100, 2 * ttl} {
+		t.Run(delay.String(), func(t *testing.T) {
+			clustertest.Bubble(t, func(t *testing.T) {
+				var delayed atomic.Bool
+				intercepted := clustertest.WithClientHandler(t.Context(), func(serve wire.Handler) wire.Handler {
+					return func(ctx context.Context, method byte, payload []byte) ([]byte, error) {
+						if method == protocol.MethodLease && !delayed.Swap(true) {
+							defer time.Sleep(delay)
+						}
+						return serve(ctx, method, payload)
+					}
+				})
+				c := clustertest.Prepare(t, 1, nil)
+				c.Nodes[0] = c.NewNode(0)
+				require.NoError(t, c.Node(0).Start(intercepted))
+				c.WaitReady()
+				db := clustertest.Dial(c)
+				held, err := lock.Take(t.Context(), db, "job", lock.Options{TTL: ttl})
+				require.NoError(t, err)
+				defer leave(t, held)
+				time.Sleep(2 * ttl)
+				require.NoError(t, context.Cause(held.Context()))
+				_, err = db.WriteIf(t.Context(), nil, held.Condition())
+				require.NoError(t, err)
+			})
+		})
+	}
+}
+
 // withoutFirstCheck returns a lease request as an old leader decodes it.
 func withoutFirstCheck(t *testing.T, payload []byte) []byte {
 	const deadlineSize = 4

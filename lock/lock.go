@@ -136,7 +136,7 @@ func acquireOnce(ctx context.Context, db *skiff.DB, name string, o Options, wait
 	l.lease = lease
 	l.key = key
 	l.token = command.VersionOf(key)
-	if *isFirst { // later keys sort after this one, so it stays first
+	if *isFirst && lease.Context().Err() == nil { // later keys sort after this one, so it stays first
 		return l, nil
 	}
 	// Stop waiting if the lease expires, because that deletes the entry.
