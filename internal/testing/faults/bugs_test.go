@@ -52,7 +52,7 @@ var coreBugs = []bug{
 `,
 			new: `	var response any
 	committed := make(chan struct{})
-	r.progress.wg.Go(func() { response, err = r.raft.Propose(ctx, raft.Log{Data: cmd, Extensions: stamp}); close(committed) })
+	r.peerProgress.wg.Go(func() { response, err = r.raft.Propose(ctx, raft.Log{Data: cmd, Extensions: stamp}); close(committed) })
 	hasty, cancel := context.WithTimeout(context.Background(), r.config.HeartbeatTimeout/5)
 	defer cancel()
 	c, _ := command.Decode(cmd)
