@@ -194,6 +194,7 @@ func (r *Raft) Start(s Stores) error {
 	var instance *raft.Raft
 	err := s.Log.StartRaft(func(entries raft.LogStore, stable raft.StableStore) (err error) {
 		stable = timedStableStore{StableStore: stable, timer: &r.Transport.elections}
+		stable = &voteStore{StableStore: stable}
 		state := timedState{StateMachine: s.State, applyWatch: &r.applyWatch}
 		instance, err = raft.NewRaft(r.raftConfig(), state, entries, stable, s.Snapshots, r.Transport)
 		return err

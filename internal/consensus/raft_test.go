@@ -74,8 +74,13 @@ func (noNetwork) Disconnect()                                            {}
 // inMemoryLog returns a log over a store.
 func inMemoryLog(t *testing.T, store raft.LogStore) *raftlog.Log {
 	t.Helper()
+	return logOver(t, store, raft.NewInmemStore())
+}
+
+func logOver(t *testing.T, store raft.LogStore, stable raft.StableStore) *raftlog.Log {
+	t.Helper()
 	log, err := raftlog.Open(func() (*raftlog.Stores, error) {
-		return &raftlog.Stores{Log: store, Stable: raft.NewInmemStore(), InMemory: true, Close: func() error { return nil }}, nil
+		return &raftlog.Stores{Log: store, Stable: stable, InMemory: true, Close: func() error { return nil }}, nil
 	}, raftlog.Config{Retention: raftlog.Retention{Entries: 1}})
 	require.NoError(t, err)
 	return log
@@ -85,6 +90,11 @@ func inMemoryLog(t *testing.T, store raft.LogStore) *raftlog.Log {
 // end of the test.
 func startAlone(t *testing.T) (*Raft, *testNode) {
 	t.Helper()
+	return startAloneOn(t, inMemoryLog(t, raft.NewInmemStore()))
+}
+
+func startAloneOn(t *testing.T, log *raftlog.Log) (*Raft, *testNode) {
+	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	node, network := new(testNode), noNetwork{make(chan struct{})}
 	r := New(ctx, Config{
@@ -93,7 +103,7 @@ func startAlone(t *testing.T) (*Raft, *testNode) {
 		SnapshotInterval: time.Hour, SnapshotThreshold: 1 << 20, Logger: slog.New(slog.DiscardHandler),
 	})
 	require.NoError(t, r.Start(Stores{
-		Network: network, Log: inMemoryLog(t, raft.NewInmemStore()), State: new(lastEntry), Snapshots: raft.NewInmemSnapshotStore(),
+		Network: network, Log: log, State: new(lastEntry), Snapshots: raft.NewInmemSnapshotStore(),
 	}))
 	t.Cleanup(func() {
 		cancel()

@@ -51,6 +51,21 @@ func TestWorkaroundsAreDocumented(t *testing.T) {
 	}
 }
 
+// A node has voted for b in term 2, and crashes between the two writes of its vote for c in term 3.
+// It then grants b a vote in term 3, although b's log is behind its own.
+func TestUpstreamTornVoteSkipsTheLogCheck(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := inMemory()
+		r := startPlain(t, s, newPeers(silent))
+		require.NoError(t, s.stable.Set([]byte("LastVoteCand"), []byte("b")))
+		require.NoError(t, s.stable.SetUint64([]byte("LastVoteTerm"), 3)) // the first of the two writes
+		withEmptyLog := &raft.RequestVoteRequest{RPCHeader: from("b"), Term: 3}
+		if !ask[raft.RequestVoteResponse](t, r.peers, withEmptyLog, nil).Granted {
+			fixed(t, "votestore.go")
+		}
+	})
+}
+
 // A leader of term 2 receives a heartbeat of term 3 while its main goroutine waits for work. The
 // next write goes into its log as an entry of term 3, which belongs to another leader.
 func TestUpstreamDeposedLeaderWritesInTheNextTerm(t *testing.T) {

@@ -40,7 +40,7 @@ func (l *Log) Vote() (term uint64, candidate []byte, err error) {
 	}
 	candidate, errCandidate := l.stable.Get(keyLastVoteCandidate)
 	if isNotFound(errCandidate) {
-		// raft stores the term and the candidate separately, and replies only after both. So a crash
+		// Version 0.8.0 stores the term before the candidate, and replies only after both. So a crash
 		// between the two writes of the first vote means that no vote was cast.
 		return 0, nil, err
 	}
