@@ -20,7 +20,7 @@ func (t *Transport) RequestVote(id raft.ServerID, to raft.ServerAddress, args *r
 	args = t.dropStaleTransferFlag(args)
 	election := t.elections.electionOfTerm(args.Term)
 	err := t.requestVote(id, to, args, resp)
-	t.elections.voteEnded(election, err == nil)
+	t.elections.voteEnded(election, err == nil, err == nil && resp.Granted)
 	if err == nil {
 		t.Match.voted(id, resp.Term)
 	}

@@ -71,7 +71,9 @@ type election struct {
 	term    uint64
 	began   time.Time // when the pre-votes reached a majority; zero before
 
-	preVotes, answers, failures int
+	preVotes int // granted pre-votes
+	answers  int // replies to vote requests, whether granted or not
+	lost     int // vote requests that have failed or were refused
 }
 
 // electionOfPreVote returns the election to which a pre-vote request belongs. The first request of
@@ -118,27 +120,29 @@ func (t *electionTimer) electionOfTerm(term uint64) *election {
 }
 
 // voteEnded records the outcome of a vote request: a reply, whether granted or not, or a failure.
-// Once a majority has replied, it adapts the election timeout to the time that this took. Once too
-// many requests have failed for a majority, it restores the configured timeout.
-func (t *electionTimer) voteEnded(e *election, answered bool) {
+// Once a majority has replied, it adapts the election timeout to the time that this took. Once the
+// election cannot be won, it restores the configured timeout, so that a split vote is repeated soon.
+// The quiet period protects a slow winner from that repetition; see mayPreVote.
+func (t *electionTimer) voteEnded(e *election, answered, granted bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	voters := t.member.voters()
-	if !answered {
-		e.failures++
-		majorityPossible := voters-e.failures > voters/2
-		if e == t.current && !majorityPossible {
-			t.member.setElectionTimeout(t.configured)
-		}
-		return
+	if answered {
+		e.answers++
 	}
-	e.answers++
-	if e.answers == voters/2 { // with the candidate itself, a majority
+	if !granted {
+		e.lost++
+	}
+	majorityReplied := answered && e.answers == voters/2 // with the candidate itself, a majority
+	if majorityReplied {
 		t.majorityLatency = time.Since(e.began)
-		inNextPreVote := t.current.began.IsZero() // pre-votes keep the configured timeout
-		if !inNextPreVote {
-			t.backOff()
-		}
+	}
+	inNextPreVote := t.current.began.IsZero() // pre-votes keep the configured timeout
+	switch canWin := voters-t.current.lost > voters/2; {
+	case !canWin:
+		t.member.setElectionTimeout(t.configured)
+	case majorityReplied && !inNextPreVote:
+		t.backOff()
 	}
 }
 
