@@ -120,8 +120,8 @@ func (m *spaceMonitor) truncateLog(ctx context.Context) {
 	// Files are removed whole, so a small deficit needs a larger step to free anything.
 	bytesToRemove := max(space.Reserve-space.Free, n.log.Size()/8)
 	bytesToKeep := min(minKeptLogBytes, space.Free/4)
-	// Shed only lets the next snapshot remove the entries, and a Hold protects entries from that.
-	if !n.log.Shed(bytesToRemove, bytesToKeep) {
+	upTo := n.log.OldestEntries(bytesToRemove, bytesToKeep)
+	if upTo == 0 {
 		return
 	}
 	for _, a := range n.askMembers(ctx, n.memberList()) {
@@ -129,7 +129,8 @@ func (m *spaceMonitor) truncateLog(ctx context.Context) {
 			defer n.log.Hold(a.status.Stats.AppliedIndex).Release()
 		}
 	}
-	if err := n.raft.Snapshot(ctx); err != nil && ctx.Err() == nil {
+	err := n.log.Shed(upTo, func() error { return n.raft.Snapshot(ctx) })
+	if err != nil && ctx.Err() == nil {
 		n.logger.Debug("the log was not truncated to free disk space", "err", err)
 	}
 }

@@ -172,7 +172,9 @@ func (l *retainedLog) lastRemovable(first, last, end uint64) (uint64, error) {
 		firstKept = index
 	}
 	l.mu.Lock()
-	firstKept = max(firstKept, min(l.shedUpTo+1, end)) // low disk space overrides the policy
+	// Low disk space overrides the policy. The entry at last stays, because it may be the snapshot's
+	// last entry: raft needs it for the consistency check, if a new leader replaces the later entries.
+	firstKept = max(firstKept, min(l.shedUpTo+1, last))
 	l.mu.Unlock()
 	return l.applyHolds(first, min(last, firstKept-1), end)
 }
@@ -180,14 +182,13 @@ func (l *retainedLog) lastRemovable(first, last, end uint64) (uint64, error) {
 // entryOverhead is the approximate size of an entry on disk in addition to its data, in bytes.
 const entryOverhead = 64
 
-// Shed overrides the retention policy when disk space is low. It lets the next snapshot remove the
-// oldest entries, up to roughly the given number of bytes, unless a [Hold] protects them. The
-// newest entries, up to keep bytes, are not shed. Shed reports whether there is anything to remove.
-func (l *Log) Shed(bytes, keep int64) bool {
+// OldestEntries returns the index up to which the log's oldest entries take roughly the given
+// number of bytes. It excludes the newest entries, up to keep bytes, and returns 0 if none are left.
+func (l *Log) OldestEntries(bytes, keep int64) (upTo uint64) {
 	first, errFirst := l.retained.FirstIndex()
 	end, errEnd := l.retained.LastIndex()
 	if errFirst != nil || errEnd != nil {
-		return false
+		return 0
 	}
 	size := func(index uint64) int64 {
 		entry, _ := l.retained.infoAt(index) // the entry was just removed, or raft will report the error
@@ -202,12 +203,24 @@ func (l *Log) Shed(bytes, keep int64) bool {
 		bytes -= size(firstKept)
 	}
 	if firstKept == first {
-		return false
+		return 0
 	}
-	l.retained.mu.Lock()
-	defer l.retained.mu.Unlock()
-	l.retained.shedUpTo = firstKept - 1
-	return true
+	return firstKept - 1
+}
+
+// Shed calls snapshot while the retention policy is overridden, because disk space is low. The
+// compaction after that snapshot may remove the entries up to an index, unless a [Hold] protects
+// them. Calls of Shed must not overlap.
+func (l *Log) Shed(upTo uint64, snapshot func() error) error {
+	l.retained.setShedUpTo(upTo)
+	defer l.retained.setShedUpTo(0)
+	return snapshot()
+}
+
+func (l *retainedLog) setShedUpTo(index uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.shedUpTo = index
 }
 
 // applyHolds lowers last, the last index to remove, so that the entries remain that followers need

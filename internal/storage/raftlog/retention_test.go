@@ -217,3 +217,15 @@ func TestRetainingLogModel(t *testing.T) {
 		})
 	})
 }
+
+// A partitioned leader has a snapshot at index 6, and uncommitted entries after it. Shedding keeps
+// entry 6, so that a new leader can replace those entries without a snapshot transfer.
+func TestSheddingKeepsTheSnapshotsEntry(t *testing.T) {
+	l := newRetainedLog(raft.NewInmemStore(), Retention{Entries: 50, Bytes: 1000})
+	storeSizes(t, l, 10, 10, 10, 10, 10, 10, 10, 10, 10, 10)
+	l.setShedUpTo(9)
+	require.NoError(t, l.DeleteRange(1, 6))
+	if first, err := l.FirstIndex(); err != nil || first != 6 {
+		t.Errorf("the log begins at %d, %v", first, err)
+	}
+}

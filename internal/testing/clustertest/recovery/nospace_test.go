@@ -196,6 +196,7 @@ func TestFullDiskTruncatesTheLog(t *testing.T) {
 		}
 		c.SetDiskFree(leader, 900<<10)
 		time.Sleep(30 * time.Second)
+		require.NoError(t, c.Node(leader).Snapshot(t.Context())) // an ordinary snapshot keeps them too
 		if size := c.Node(leader).Stats().LogSize; size < 3<<20 {
 			t.Errorf("the log has %d bytes while a member lacks entries", size)
 		}
