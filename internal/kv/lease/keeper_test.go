@@ -105,6 +105,8 @@ type leader struct {
 	proof        error
 	// inFlight makes writes take effect even if their context is canceled.
 	inFlight bool
+	// maxOps makes larger writes fail as on a nearly full disk; 0 means no limit.
+	maxOps int
 	// late holds the writes that were abandoned, and may still arrive.
 	late []command.Write
 }
@@ -130,9 +132,12 @@ func (c *cluster) lead() *leader {
 		ConfirmLeadership: l.prove,
 		Write: func(ctx context.Context, w command.Write, _ bool) (uint64, error) {
 			l.mu.Lock()
-			before := l.before
+			before, maxOps := l.before, l.maxOps
 			l.mu.Unlock()
 			before()
+			if maxOps > 0 && len(w.Ops) > maxOps {
+				return 0, errs.WithCause(errs.ErrNotApplied, errs.ErrNoSpace)
+			}
 			if ctx.Err() != nil && !l.inFlight {
 				l.late = append(l.late, w)
 				return 0, errs.WithCause(errs.ErrUnknownOutcome, ctx.Err())
@@ -431,4 +436,29 @@ func FuzzRecord(f *testing.F) {
 			t.Errorf("%v, and then %v, %v", r, again, err)
 		}
 	})
+}
+
+// Nearly full disks accept only small batches of deletions. A lease with many keys still expires.
+func TestExpiryOnNearlyFullDisks(t *testing.T) {
+	for _, keys := range []int{maxDeleteKeys / 2, 2 * maxDeleteKeys} {
+		bubble(t, func(t *testing.T, c *cluster) {
+			leader := c.lead()
+			defer leader.stop()
+			l := leader.do(t, Request{Op: Grant, TTL: time.Second})
+			for i := range keys {
+				if err := c.put(fmt.Sprint("k", i), l.ID); err != nil {
+					t.Fatal(err)
+				}
+			}
+			leader.mu.Lock()
+			leader.maxOps = 100
+			leader.mu.Unlock()
+			time.Sleep(time.Minute)
+			for i := range keys {
+				if c.has(fmt.Sprint("k", i)) {
+					t.Fatalf("key %d of %d has not expired", i, keys)
+				}
+			}
+		})
+	}
 }

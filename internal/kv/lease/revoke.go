@@ -32,13 +32,20 @@ func (t *term) revoke(ctx context.Context, l *lease, background bool) error {
 	tooManyKeys := err == nil && !complete
 	// ErrConflict: a key or the lease was written concurrently. ErrReadOnly: a key is under a
 	// prefix that only its owner, such as a mirror, may write.
-	if tooManyKeys || errors.Is(err, errs.ErrConflict) || errors.Is(err, errs.ErrReadOnly) {
+	if tooManyKeys || tooLargeForDisks(w, err) || errors.Is(err, errs.ErrConflict) || errors.Is(err, errs.ErrReadOnly) {
 		err = t.revokeInBatches(ctx, l)
 	}
 	if err == nil {
 		t.removeLease(l)
 	}
 	return err
+}
+
+// tooLargeForDisks reports whether w has failed for lack of space, and could be split. Nearly full
+// disks accept only small batches of deletions.
+func tooLargeForDisks(w command.Write, err error) bool {
+	const opsForOneKey = 5 // the key, its attachment, and the lease's three records
+	return errors.Is(err, errs.ErrNoSpace) && len(w.Ops) > opsForOneKey
 }
 
 // writeFenced applies w on the condition that no other leader has taken over the leases. If one
@@ -76,6 +83,9 @@ func (t *term) revokeInBatches(ctx context.Context, l *lease) error {
 			return nil
 		case err == nil: // continue with the next batch
 		case errors.Is(err, errs.ErrConflict): // a key was written concurrently; read it again
+			err = nil
+		case tooLargeForDisks(batch, err):
+			maxKeys = max(len(batch.Ops)/8, 1) // a quarter of the keys, which have two operations each
 			err = nil
 		case errors.Is(err, errs.ErrReadOnly) && maxKeys > 1: // a key has an owner; continue key by key
 			maxKeys = 1
