@@ -87,9 +87,11 @@ func (m *damageMonitor) description() string {
 // persist stores the current damage, or its absence, in the data directory for the next start.
 func (m *damageMonitor) persist() {
 	err := m.node.volume.Update(func(id *datadir.Identity) {
-		id.DamagedState = ""
-		id.Damage = ""
-		if d := m.current.Load(); d != nil && d.storeName != "" { // no name: the store did not load
+		switch d := m.current.Load(); {
+		case d == nil:
+			id.DamagedState = ""
+			id.Damage = ""
+		case d.storeName != "": // without a name the store did not load, and an earlier record still applies
 			id.DamagedState = d.storeName
 			id.Damage = d.err.Error()
 		}
@@ -158,6 +160,7 @@ func (m *damageMonitor) whileDamaged(ctx context.Context) {
 		d := m.current.Load()
 		if d == nil || d.storeName != n.fsm.Store().Name() { // recheck has cleared it, or a snapshot has replaced the state
 			m.current.CompareAndSwap(d, nil)
+			m.emittedRepairable.Store(false)
 			n.weakness.End(nil) // the node may lead again
 			return
 		}

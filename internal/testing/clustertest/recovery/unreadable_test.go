@@ -112,6 +112,47 @@ func TestTransientReadErrorsOnAllNodes(t *testing.T) {
 	})
 }
 
+// After its damage has cleared, a node needs no repair, and LeaveOnStop applies again.
+func TestLeaveOnStopAfterTransientDamage(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c, _ := onBadSectors(t)
+		i := c.Follower()
+		c.Options.LeaveOnStop = true
+		c.restart(i)
+		events := c.Node(i).Subscribe(10, skiff.KindRepairable)
+		c.Disks[i].FailTables("", syscall.EIO)
+		_, _ = c.Node(i).DB().Get([]byte("k"), nil)
+		clustertest.NextOf[skiff.Repairable](t, events)
+		c.Disks[i].FailTables("", nil)
+		time.Sleep(time.Minute)
+		c.Stop(i)
+		if members := c.Node(c.Leader()).Stats().Peers; len(members) != 2 {
+			t.Errorf("the members are %v", members)
+		}
+	})
+}
+
+// A start that cannot open the state store does not erase the record of earlier damage.
+func TestFailedStartKeepsTheDamageRecord(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := newCorruptibleCluster(t, 1, nil)
+		c.corruptAndDetect(t, 0)
+		c.Stop(0)
+		manifests, _ := filepath.Glob(filepath.Join(c.DirOf(0), "state", "*", "MANIFEST-*"))
+		aside := filepath.Join(t.TempDir(), "manifest")
+		require.NoError(t, os.Rename(manifests[0], aside))
+		if err := c.NewNode(0).Start(t.Context()); !errors.Is(err, skiff.ErrCorrupt) {
+			t.Fatalf("without a manifest: %v", err)
+		}
+		require.NoError(t, os.Rename(aside, manifests[0]))
+		if c.Start(0).Stats().Damage == "" {
+			t.Error("the damage was forgotten")
+		}
+	})
+}
+
 // A checksum error stays recorded while the node runs, even if a later read succeeds, because the
 // disk cannot be trusted.
 func TestChecksumErrorDoesNotClear(t *testing.T) {
