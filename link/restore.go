@@ -35,25 +35,26 @@ func (l *link) checkRestore(ctx context.Context) error {
 	if first.id > second.id {
 		first, second = second, first
 	}
+	inOrder := []*linkedCluster{first, second, first} // for reads and writes, since the counters only grow
 	var counters [3]restoreCheck
-	for i, cluster := range []*linkedCluster{first, second, first} { // in this order, since the counters only grow
+	for i, cluster := range inOrder {
 		if _, err := readJSON(ctx, cluster.meta, peerKey(restoreCheckPrefix, cluster.peer.id, l.options.Prefix), &counters[i]); err != nil {
 			return err
 		}
 	}
-	firstBefore, secondNow, firstAfter := counters[0], counters[1], counters[2]
-	switch {
+	switch firstBefore, secondNow, firstAfter := counters[0], counters[1], counters[2]; {
 	case secondNow.Done < firstBefore.Done: // second has lost a check that first saw completed
 		return handleRollback(ctx, second.clusterHandle)
 	case firstAfter.Begun < secondNow.Done: // first has lost the start of a check
 		return handleRollback(ctx, first.clusterHandle)
 	}
-	round := firstAfter.Begun + 1
-	return errors.Join(
-		first.raiseRestoreCounters(ctx, l.options.Prefix, restoreCheck{Begun: round}),
-		second.raiseRestoreCounters(ctx, l.options.Prefix, restoreCheck{Done: round}),
-		first.raiseRestoreCounters(ctx, l.options.Prefix, restoreCheck{Done: round}),
-	)
+	round := counters[2].Begun + 1
+	for i, raised := range []restoreCheck{{Begun: round}, {Done: round}, {Done: round}} {
+		if err := inOrder[i].raiseRestoreCounters(ctx, l.options.Prefix, raised); err != nil {
+			return err // a later write would break the order of the counters, and look like a rollback
+		}
+	}
+	return nil
 }
 
 func (c *linkedCluster) raiseRestoreCounters(ctx context.Context, prefix []byte, atLeast restoreCheck) error {
@@ -117,8 +118,7 @@ func replaceSiteID(ctx context.Context, cluster *clusterHandle) error {
 	cursorsErr := scanJSON(ctx, cluster, progressPrefix, func(key []byte, p progress) error {
 		_, prefix, _ := strings.Cut(string(key), "/") // key is PEER/PREFIX, see peerKey
 		lastOldVersion[prefix] = max(lastOldVersion[prefix], p.Version)
-		withoutCursor := progress{Linked: p.Linked}
-		return putJSONInBatch(batch, slices.Concat([]byte(progressPrefix), key), &withoutCursor)
+		return putJSONInBatch(batch, slices.Concat([]byte(progressPrefix), key), &progress{Linked: p.Linked}) // no cursor
 	})
 	countersErr := cluster.deletePrefixInBatch(ctx, batch, restoreCheckPrefix)
 	knowledgeErr := scanJSON(ctx, cluster, knowledgePrefix, func(prefix []byte, knowledge versionMatrix) error {

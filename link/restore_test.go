@@ -151,3 +151,35 @@ func TestRestoredCounter(t *testing.T) {
 		}
 	})
 }
+
+// A cluster with full disks refuses the writes of the rollback check. That is no rollback.
+func TestFullDisksAreNoRollback(t *testing.T) {
+	for full := range 2 {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, o := t.Context(), link.Options{Accept: true}
+			both := []*skifftest.Cluster{skifftest.New(t, 1), skifftest.New(t, 1)}
+			a, b := both[0].Client(), both[1].Client()
+			siteIDs := func() (ids string) {
+				for _, db := range []*skiff.DB{a, b} {
+					id, err := db.Extension("link").Get([]byte("site"), nil)
+					require.NoError(t, err)
+					ids += string(id) + " "
+				}
+				return ids
+			}
+			require.NoError(t, link.Sync(ctx, a, b, o))
+			before := siteIDs()
+			both[full].SetDiskFree(0, 900<<10)
+			for range 3 {
+				time.Sleep(2 * time.Second)
+				_ = link.Sync(ctx, a, b, o)
+			}
+			both[full].HealDisk(0)
+			time.Sleep(2 * time.Second)
+			require.NoError(t, link.Sync(ctx, a, b, o))
+			if after := siteIDs(); after != before {
+				t.Errorf("the site ids %s have become %s", before, after)
+			}
+		})
+	}
+}
