@@ -269,3 +269,29 @@ func TestSecondSourceAfterWrongClock(t *testing.T) {
 		}
 	})
 }
+
+// While its first copy waits for space, a mirror holds no snapshot of the target. A snapshot would
+// keep compactions from freeing the space of deleted keys.
+func TestCopyIntoFullTargetHoldsNoSnapshot(t *testing.T) {
+	for name, free := range map[string]int64{"below the reserve": 900 << 10, "near zero": 1} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 1, func(p *pair) {
+				p.put(p.source, "a", "1")
+				p.to.SetDiskFree(0, free)
+				time.Sleep(2 * time.Second)
+				_ = p.target.Delete([]byte("none"), nil) // makes the leader poll its disk
+				stop := p.start(mirror.Options{})
+				time.Sleep(time.Minute)
+				if views := p.to.Node(0).Stats().Views.Clients; views.Oldest > 10*time.Second {
+					p.t.Errorf("the target's views are %+v", views)
+				}
+				p.wantTarget(map[string]string{})
+				p.to.HealDisk(0)
+				p.wantSame("")
+				if err := stop(); !errors.Is(err, context.Canceled) {
+					p.t.Errorf("the mirror has stopped with %v", err)
+				}
+			})
+		})
+	}
+}

@@ -44,13 +44,14 @@ func (e *DifferenceError) Error() string {
 const maxExamples = 5
 
 // repair makes the copy equal to the source. If the node that serves a snapshot is lost, repair
-// compares again, which skips the data that was already copied.
+// compares again, which skips the data that was already copied. It also does so if the target is
+// full: an open snapshot of the target would keep compactions from freeing space.
 //
 // repair compares hashes instead of using [skiff.WithResync]. A resync would send all keys again
 // after each gap, and could not count the losses before it applies the first key.
 func (m *replicator) repair(ctx context.Context) error {
 	for {
-		err := m.compareAndCopy(ctx)
+		err := m.retryWhileFull(ctx, func() error { return m.compareAndCopy(ctx) })
 		if !isViewLost(err) {
 			return err
 		}
@@ -274,11 +275,15 @@ func (m *replicator) copyDifferences(ctx context.Context, source view) (keptExtr
 		if err := m.throttle(ctx, size); err != nil {
 			return err
 		}
-		toWrite := batch
+		toWrite, bytes := batch, size
 		group.Go(func() error {
-			return m.retryWhileFull(ctx, func() error { return m.target.write(ctx, toWrite, &claim) })
+			if err := m.target.write(ctx, toWrite, &claim); err != nil {
+				return err
+			}
+			m.writeRefusal.Store(nil) // the target has space
+			m.reportCopied(toWrite.Len(), bytes)
+			return nil
 		})
-		m.reportCopied(toWrite.Len(), size)
 		batch, size = new(leveldb.Batch), 0
 		return nil
 	}

@@ -16,14 +16,19 @@ import (
 // Status.Trouble. With Once it returns the error instead, so that a scheduled run terminates.
 func (m *replicator) retryWhileFull(ctx context.Context, write func() error) error {
 	for {
+		start := time.Now()
 		err := write()
 		if !errors.Is(err, skiff.ErrNoSpace) || m.options.Once {
 			m.writeRefusal.Store(nil)
 			return err
 		}
 		m.writeRefusal.Store(new(fmt.Errorf("the target refuses writes: %w", err)))
-		if !syncutil.Sleep(ctx, time.Second) {
+		// An attempt can include a comparison of all keys, so pause longer after a long attempt.
+		if !syncutil.Sleep(ctx, min(max(2*time.Since(start), time.Second), time.Minute)) {
 			return errs.ContextCause(ctx)
+		}
+		if !m.ownsRange {
+			continue
 		}
 		// A full target refuses a write before it checks the owner, so check for a promotion here.
 		r, err := m.target.load(ctx, m.initialRecord.Into)

@@ -215,7 +215,8 @@ func (m *replicator) resume(ctx context.Context) error {
 		next.Run = m.initialRecord.Run // the run ID that owns the range
 		next.Every = m.initialRecord.Every
 		next.Origins = m.initialRecord.Origins
-		if err := m.save(ctx, nil, next, false /* lowPriority */); !errors.Is(err, ErrTakenOver) {
+		err = m.retryWhileFull(ctx, func() error { return m.save(ctx, nil, next, false /* lowPriority */) })
+		if !errors.Is(err, ErrTakenOver) {
 			return err
 		}
 		// The previous run wrote concurrently; retry.
