@@ -414,7 +414,7 @@ func TestInterruptedRevoke(t *testing.T) {
 					t.Errorf("request %d: %v", then, err)
 				}
 			}
-			time.Sleep(11 * time.Minute)
+			time.Sleep(5 * time.Second)
 			for i := range 2 * maxDeleteKeys {
 				if c.has(fmt.Sprint("k", i)) {
 					t.Fatalf("after request %d, key %d is still there", then, i)
@@ -440,7 +440,7 @@ func FuzzRecord(f *testing.F) {
 
 // Nearly full disks accept only small batches of deletions. A lease with many keys still expires.
 func TestExpiryOnNearlyFullDisks(t *testing.T) {
-	for _, keys := range []int{maxDeleteKeys / 2, 2 * maxDeleteKeys} {
+	for keys, maxOps := range map[int]int{maxDeleteKeys / 2: 100, 2 * maxDeleteKeys: 100, 41: 4} {
 		bubble(t, func(t *testing.T, c *cluster) {
 			leader := c.lead()
 			defer leader.stop()
@@ -451,7 +451,7 @@ func TestExpiryOnNearlyFullDisks(t *testing.T) {
 				}
 			}
 			leader.mu.Lock()
-			leader.maxOps = 100
+			leader.maxOps = maxOps
 			leader.mu.Unlock()
 			time.Sleep(time.Minute)
 			for i := range keys {

@@ -218,8 +218,6 @@ func (t *term) revokeNow(ctx context.Context, id uint64) error {
 func (t *term) checkpoint(ctx context.Context, l *lease, left time.Duration, background bool) error {
 	err := t.updateRecord(ctx, l, background, command.Op{Key: keyspace.Lease(l.id), Value: record{ttl: l.ttl, left: left}.encode()})
 	if errors.Is(err, errs.ErrLeaseEnded) { // a revocation was interrupted; resume it at once
-		l.since = time.Now()
-		l.left = 0
 		t.markRevoking(l)
 	}
 	return err

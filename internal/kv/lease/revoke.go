@@ -23,7 +23,7 @@ const (
 // revoking, so that no more keys can be attached, and background writes delete the keys in batches.
 // background gives the single write low priority.
 func (t *term) revoke(ctx context.Context, l *lease, background bool) error {
-	w, complete, err := t.buildDeletions(l.id, maxDeleteKeys)
+	w, keys, complete, err := t.buildDeletions(l.id, maxDeleteKeys)
 	if err == nil && complete {
 		// Also delete the lease's record, under either of its two keys, and its usage marker.
 		w.Ops = append(w.Ops, deletion(keyspace.Lease(l.id)), deletion(keyspace.LeaseUsed(l.id)), deletion(revokingKey(l.id)))
@@ -32,8 +32,10 @@ func (t *term) revoke(ctx context.Context, l *lease, background bool) error {
 	tooManyKeys := err == nil && !complete
 	// ErrConflict: a key or the lease was written concurrently. ErrReadOnly: a key is under a
 	// prefix that only its owner, such as a mirror, may write.
-	if tooManyKeys || tooLargeForDisks(w, err) || errors.Is(err, errs.ErrConflict) || errors.Is(err, errs.ErrReadOnly) {
-		err = t.revokeInBatches(ctx, l)
+	if tooManyKeys || errors.Is(err, errs.ErrConflict) || errors.Is(err, errs.ErrReadOnly) {
+		err = t.revokeInBatches(ctx, l, maxDeleteKeys)
+	} else if errors.Is(err, errs.ErrNoSpace) && keys > 1 {
+		err = t.revokeInBatches(ctx, l, fewerKeys(keys))
 	}
 	if err == nil {
 		t.removeLease(l)
@@ -41,12 +43,9 @@ func (t *term) revoke(ctx context.Context, l *lease, background bool) error {
 	return err
 }
 
-// tooLargeForDisks reports whether w has failed for lack of space, and could be split. Nearly full
-// disks accept only small batches of deletions.
-func tooLargeForDisks(w command.Write, err error) bool {
-	const opsForOneKey = 5 // the key, its attachment, and the lease's three records
-	return errors.Is(err, errs.ErrNoSpace) && len(w.Ops) > opsForOneKey
-}
+// fewerKeys returns the number of keys for the next batch, after a batch has failed for lack of
+// space. Nearly full disks accept only small batches of deletions.
+func fewerKeys(keys int) int { return max(keys/4, 1) }
 
 // writeFenced applies w on the condition that no other leader has taken over the leases. If one
 // has, the error is ErrNotKeeper. background gives the write low priority.
@@ -58,9 +57,9 @@ func (t *term) writeFenced(ctx context.Context, w command.Write, background bool
 
 // revokeInBatches revokes a lease that a single write could not. It first moves the lease's record
 // to revokingKey, so that no more keys can be attached, and a new leader resumes the revocation. It
-// then deletes the keys in batches. A key under a prefix that has an owner, such as a mirror, is
-// read-only: that key stays, and only its attachment is deleted.
-func (t *term) revokeInBatches(ctx context.Context, l *lease) error {
+// then deletes the keys in batches of maxKeys. A key under a prefix that has an owner, such as a
+// mirror, is read-only: that key stays, and only its attachment is deleted.
+func (t *term) revokeInBatches(ctx context.Context, l *lease, maxKeys int) error {
 	putRevoking := command.Op{Key: revokingKey(l.id), Value: record{ttl: l.ttl, left: 0}.encode()}
 	err := t.updateRecord(ctx, l, normalPriority, deletion(keyspace.Lease(l.id)), putRevoking)
 	if errors.Is(err, errs.ErrLeaseEnded) { // an earlier attempt has already marked the lease
@@ -69,8 +68,8 @@ func (t *term) revokeInBatches(ctx context.Context, l *lease) error {
 	if err == nil {
 		t.markRevoking(l)
 	}
-	for maxKeys := maxDeleteKeys; err == nil; {
-		batch, complete, readErr := t.buildDeletions(l.id, maxKeys)
+	for err == nil {
+		batch, keys, complete, readErr := t.buildDeletions(l.id, maxKeys)
 		if readErr != nil {
 			return readErr
 		}
@@ -84,8 +83,8 @@ func (t *term) revokeInBatches(ctx context.Context, l *lease) error {
 		case err == nil: // continue with the next batch
 		case errors.Is(err, errs.ErrConflict): // a key was written concurrently; read it again
 			err = nil
-		case tooLargeForDisks(batch, err):
-			maxKeys = max(len(batch.Ops)/8, 1) // a quarter of the keys, which have two operations each
+		case errors.Is(err, errs.ErrNoSpace) && keys > 1:
+			maxKeys = fewerKeys(keys)
 			err = nil
 		case errors.Is(err, errs.ErrReadOnly) && maxKeys > 1: // a key has an owner; continue key by key
 			maxKeys = 1
@@ -105,10 +104,12 @@ func deletion(key []byte) command.Op { return command.Op{Kind: command.OpDelete,
 // buildDeletions returns a write that deletes the first attachments of a lease, up to maxKeys, and
 // their keys. An attachment is the record that ties a key to the lease. A key that was overwritten
 // since it was attached is not deleted. The write fails if one of the keys to delete, or the lease,
-// changes first. complete reports whether the write covers all remaining attachments.
-func (t *term) buildDeletions(id uint64, maxKeys int) (w command.Write, complete bool, err error) {
+// changes first. count is the number of attachments in the write, and complete reports whether no
+// others remain.
+func (t *term) buildDeletions(id uint64, maxKeys int) (w command.Write, count int, complete bool, err error) {
 	err = t.Read(func(s *storage.Store) error {
 		w = command.Write{}
+		count = 0
 		complete = true
 		// Every write that attaches a key also sets the key LeaseUsed. Read its version before the
 		// attachments, so that the write fails if the iterator misses a new attachment.
@@ -125,7 +126,7 @@ func (t *term) buildDeletions(id uint64, maxKeys int) (w command.Write, complete
 			command.Condition{Kind: command.CondVersion, Key: keyspace.Lease(id), Version: recordVersion}) // fails after a renewal
 		it := s.NewIterator(keyspace.Attachments(id), nil)
 		defer it.Release()
-		for count, size := 0, 0; it.Next(); count++ {
+		for size := 0; it.Next(); count++ {
 			attachment := slices.Clone(it.Key())
 			size += len(attachment)
 			if count > 0 && (count == maxKeys || size > maxDeleteBytes) {
@@ -150,5 +151,5 @@ func (t *term) buildDeletions(id uint64, maxKeys int) (w command.Write, complete
 		}
 		return it.Error()
 	})
-	return w, complete, err
+	return w, count, complete, err
 }

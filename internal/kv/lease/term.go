@@ -212,12 +212,15 @@ func (t *term) removeLease(l *lease) {
 	delete(t.leases, l.id)
 }
 
-// markRevoking marks a lease as being revoked, so that requests no longer find it. The caller has
-// locked the lease.
+// markRevoking marks a lease as being revoked, so that requests no longer find it. It also makes
+// the lease expire now, so that an interrupted revocation resumes at once. The caller has locked
+// the lease.
 func (t *term) markRevoking(l *lease) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	l.revoking = true
+	l.since = time.Now()
+	l.left = 0
 }
 
 // awaitLease waits until the lease with this ID is unlocked, and returns it with mu held. On error,
