@@ -129,8 +129,12 @@ func acquireOnce(ctx context.Context, db *skiff.DB, name string, o Options, wait
 		if lease.Context().Err() != nil && ctx.Err() == nil {
 			err = skiff.ErrLeaseEnded // any other error is only a consequence of the expiry
 		}
-		if err != nil {
-			_ = lease.Close(ctx) // so that later callers need not wait for it to expire
+		if err == nil {
+			return
+		}
+		closeErr := lease.Close(ctx) // so that later callers need not wait for it to expire
+		if closeErr != nil && !wait && errors.Is(err, skiff.ErrLeaseEnded) {
+			err = closeErr // another attempt would mistake the remaining entry for a holder
 		}
 	}()
 	l.lease = lease

@@ -107,3 +107,19 @@ func TestManyLocksOfOneClient(t *testing.T) {
 		}
 	})
 }
+
+// On a slow disk, the lease expires before Try has the lock. Try must not mistake its own queue
+// entry for another holder.
+func TestTryIsNotBlockedByItself(t *testing.T) {
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := skifftest.New(t, 1)
+		clustertest.MustPut(t, c.Client(), "k", "v")
+		c.SlowDisk(0, 1500*time.Millisecond)
+		defer c.HealDisk(0)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if _, err := lock.Try(ctx, c.Client(), "job", lock.Options{TTL: time.Second}); err == nil || errors.Is(err, lock.ErrTaken) {
+			t.Errorf("got %v, want a timeout", err)
+		}
+	})
+}
