@@ -212,7 +212,7 @@ func init() {
 // does not apply an option of db, such as its TTL. db is the handle of the named table.
 func (tx *Tx) warnIgnoredOptions(db *DB, table string) {
 	shared := tx.tr.db.handle.sharedState
-	if shared.warnedOfTableIn.Load() {
+	if db == nil || shared.warnedOfTableIn.Load() { // In does not need a table to have a handle
 		return
 	}
 	if err := tx.ignoredOption(db); err != nil && shared.warnedOfTableIn.CompareAndSwap(false, true) {

@@ -120,8 +120,8 @@ type Options struct {
 	// LeaveOnStop makes Stop remove the node from the cluster first. If the removal is refused (see
 	// [Node.Leave]), fails, or takes longer than Stop's context allows, the node stays a member and
 	// emits a [Warning]. After a restart, the node asks the members in Join or Peers to add it
-	// again. A node that has emitted [Repairable] does not leave, so that the restart can repair
-	// it.
+	// again. A node that has emitted [Repairable] does not leave while the damage lasts, so that
+	// the restart can repair it.
 	LeaveOnStop bool
 
 	// MovedFrom is the node's previous address. Set it when the node starts at a new address with

@@ -283,6 +283,14 @@ func TestWithTxDuringAnOutage(t *testing.T) {
 	})
 }
 
+// With In, a table that is used only in transactions needs no handle.
+func TestInWithoutAHandle(t *testing.T) {
+	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
+		require.NoError(t, db.Update(t.Context(), func(tx *skiff.Tx) error { return numbersIn(nil).In(tx).Put("k", 1) }))
+		wantKeys(t, numbersIn(db), "k")
+	})
+}
+
 func TestInUsesTheTransactionsOptions(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, withTTL := t.Context(), db.WithTTL(time.Second)
