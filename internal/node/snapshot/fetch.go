@@ -62,7 +62,7 @@ func Peek(conn net.Conn) (storage.Marker, error) {
 
 // requestTransfer starts a transfer and reads its header. The caller reads the rest from r, and
 // writes replies to the returned connection.
-func requestTransfer(conn net.Conn) (_ net.Conn, r *bufio.Reader, h transferHeader, err error) {
+func requestTransfer(conn net.Conn) (_ net.Conn, r *bufio.Reader, h head, err error) {
 	conn = flowcontrol.WithTimeout(conn, StallTimeout)
 	if _, err := conn.Write([]byte{fetchRequest}); err != nil {
 		return nil, nil, h, err

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// maxHeader limits the size of an encoded transferHeader. Its only large part is the Raft
+	// maxHeader limits the size of an encoded header (type head). Its only large part is the Raft
 	// configuration.
 	maxHeader = 1 << 20
 	// maxToken limits the size of the token that identifies a received state. The Raft transport

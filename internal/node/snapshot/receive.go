@@ -50,7 +50,7 @@ func (t *Transfers) Receive(from string, conn io.ReadWriteCloser) error {
 }
 
 // readHeader reads the first frame of a transfer, which has the state's log position and size.
-func readHeader(r io.Reader) (h transferHeader, err error) {
+func readHeader(r io.Reader) (h head, err error) {
 	encoded, err := readFrame(r, maxHeader)
 	if err == nil {
 		err = msgpackutil.Unmarshal(encoded, &h)

@@ -13,12 +13,12 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// The wire protocol of a transfer: the sender writes a transferHeader, then the chunks of
+// The wire protocol of a transfer: the sender writes a header, then the chunks of
 // storage.Snapshot.Export. The receiver replies with empty frames while it is working, and finally
 // with a token. The header, the empty frames and the token are framed by writeFrame.
 
-// transferHeader is the first message of a snapshot transfer.
-type transferHeader struct {
+// head is the header of a snapshot transfer, its first message.
+type head struct {
 	Marker storage.Marker // the state's log position and Raft configuration
 	Size   int64          // approximate number of bytes that follow
 }
@@ -106,7 +106,7 @@ func (o *Outgoing) TakeHold() *raftlog.Hold {
 // Send writes the state to a follower. It returns the token with which the follower identifies the
 // received state, and which raft's InstallSnapshot then carries instead of the data.
 func (o *Outgoing) Send(ctx context.Context, to string, conn net.Conn) ([]byte, error) {
-	header, err := msgpack.Marshal(&transferHeader{Marker: o.Marker, Size: o.size})
+	header, err := msgpack.Marshal(&head{Marker: o.Marker, Size: o.size})
 	if err != nil {
 		return nil, err
 	}
