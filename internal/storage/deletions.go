@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -8,8 +9,6 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/util"
-
-	"errors"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
@@ -135,14 +134,15 @@ func (d *deletionSample) restore(keys []string, stride int) {
 func (s *Store) sweep() {
 	for {
 		start := time.Now()
-		ranges := s.rangesToSweep()
-		for _, r := range ranges {
+		for _, r := range s.rangesToSweep() {
 			err := s.compactKeys(r)
-			if errors.Is(err, errs.ErrNoSpace) {
-				break // leave these tombstones to automatic or manual compactions
+			// Keep the range until it fits. Full disks refuse deletions, so no new sample would come.
+			for errors.Is(err, errs.ErrNoSpace) && syncutil.Sleep(s.ctx, sweepInterval) {
+				start = time.Now()
+				err = s.compactKeys(r)
 			}
 			// After any other error the store no longer compacts, and OnFailure reports the error.
-			if err != nil || !syncutil.Sleep(s.ctx, sweepPauseFactor*time.Since(start)) {
+			if err != nil || !s.pauseSweep(sweepPauseFactor*time.Since(start)) {
 				return
 			}
 			start = time.Now()
@@ -156,6 +156,17 @@ func (s *Store) sweep() {
 			return
 		}
 	}
+}
+
+// pauseSweep sleeps for d, and returns false if the store is closing. The pause ends early when the
+// disk is nearly full, because further deletions then wait for the next compaction.
+func (s *Store) pauseSweep(d time.Duration) bool {
+	for ; d > 0 && !s.nearlyFull(); d -= sweepInterval {
+		if !syncutil.Sleep(s.ctx, min(d, sweepInterval)) {
+			return false
+		}
+	}
+	return s.ctx.Err() == nil
 }
 
 // rangesToSweep takes the sample, and returns the ranges whose tombstones are dense enough to be
@@ -175,6 +186,9 @@ func (s *Store) rangesToSweep() (ranges []util.Range) {
 	// The fixed cost: levels 0 and 1 are rewritten as a whole for any range.
 	cost := stats.LevelSizes[:min(2, len(stats.LevelSizes))].Sum()
 	budgetPerKey := int64(stride) * bytesPerDeletion
+	if s.nearlyFull() { // the space is needed at any cost, and large values free the most
+		budgetPerKey = max(budgetPerKey, stats.LevelSizes.Sum())
+	}
 	slices.Sort(keys)
 	var dense []string
 	lastRangeSize := int64(maxCompaction) // in bytes; a full range makes the next group start a new one

@@ -3,6 +3,7 @@ package storage
 import (
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -74,7 +75,49 @@ func TestDeletedKeysAreCompactedAway(t *testing.T) {
 	})
 }
 
-// Sparse tombstones are not compacted, because that would cost more than skipping them.
+// Tombstones whose compaction does not fit on the disk are compacted once it fits, even if no more
+// keys are deleted. A full disk shortens the pause between compactions.
+func TestSweepOnAFullDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, err := OpenMemory(nil)
+		require.NoError(t, err)
+		defer time.Sleep(time.Minute) // one goleveldb goroutine briefly outlives Close
+		defer s.Close()
+		var free atomic.Int64
+		free.Store(1 << 30)
+		s.free = func() (int64, bool) { return free.Load(), true }
+		each := func(do func(b *Batch, key []byte)) {
+			write(t, s, func(b *Batch) {
+				for i := range 2 * minDeletions {
+					do(b, fmt.Appendf(nil, "%06d", i))
+				}
+			})
+		}
+		each(func(b *Batch, key []byte) { b.Put(key, nil, 1) })
+		require.NoError(t, s.CompactRange(util.Range{}))
+		before := s.Size()
+
+		begun := time.Now()
+		time.AfterFunc(time.Second, func() { free.Store(1) })
+		if !s.pauseSweep(time.Hour) || time.Since(begun) > sweepInterval {
+			t.Errorf("the pause took %v on a full disk", time.Since(begun))
+		}
+
+		each(func(b *Batch, key []byte) { b.Delete(key) })
+		time.Sleep(time.Minute)
+		if s.Size() < before {
+			t.Error("the store was compacted without space")
+		}
+		free.Store(1 << 30)
+		time.Sleep(time.Minute)
+		if s.Size() > before/4 {
+			t.Errorf("the store has %d bytes, and had %d before the deletions", s.Size(), before)
+		}
+	})
+}
+
+// Sparse tombstones are not compacted, because that would cost more than skipping them, unless the
+// disk is nearly full.
 func TestNoCompactionForFewDeletions(t *testing.T) {
 	s := newStore(t, "")
 	for i := range 100 {
@@ -86,13 +129,16 @@ func TestNoCompactionForFewDeletions(t *testing.T) {
 	}
 	require.NoError(t, s.CompactRange(util.Range{}))
 	d := &s.deletions
-	for i := range 100 {
-		d.keys = append(d.keys, fmt.Sprintf("%03d/000", i))
-	}
-	d.stride = 1
-	d.count.Store(100)
-	if ranges := s.rangesToSweep(); len(ranges) > 0 || len(d.keys) > 0 {
-		t.Errorf("%q is to be compacted, of %d deletions something is kept", ranges, len(d.keys))
+	for free, wantSweep := range map[int64]bool{1 << 30: false, s.Size(): true} {
+		s.free = func() (int64, bool) { return free, true }
+		for i := range 100 {
+			d.keys = append(d.keys, fmt.Sprintf("%03d/000", i))
+		}
+		d.stride = 1
+		d.count.Store(100)
+		if ranges := s.rangesToSweep(); (len(ranges) > 0) != wantSweep || len(d.keys) > 0 {
+			t.Errorf("with %d bytes free, %q is to be compacted, and %d keys stay in the sample", free, ranges, len(d.keys))
+		}
 	}
 }
 

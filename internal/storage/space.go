@@ -43,6 +43,12 @@ func (s *Store) compactionSpace() (int64, error) {
 	return max(firstStep, laterStep), nil
 }
 
+// nearlyFull reports whether the free space is less than twice what a compaction needs.
+func (s *Store) nearlyFull() bool {
+	free, known := s.free()
+	return known && free < 2*(s.CompactionSpace()+s.Unflushed())
+}
+
 // checkSpace returns an [errs.ErrNoSpace] unless the largest step of a manual compaction fits on
 // the disk. A failed write would stop the node.
 func (s *Store) checkSpace() error {

@@ -140,7 +140,7 @@ func (g *Guard) admitIntoReserve(ctx context.Context, size int64) error {
 			return nil
 		}
 		if time.Since(begun) >= floorWait {
-			return fmt.Errorf("%w, even for deletions: %s; delete fewer keys at a time, close open snapshots and iterators, or free other space on the disks",
+			return fmt.Errorf("%w, even for deletions: %s; close open snapshots and iterators and run 'skiff compact', delete fewer keys at a time, or free other space on the disks",
 				errs.ErrNoSpace, strings.Join(fullVoters, ", "))
 		}
 		select {
