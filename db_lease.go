@@ -204,8 +204,9 @@ func (l *Lease) Context() context.Context { return l.ctx }
 // lease.
 func (l *Lease) ID() uint64 { return l.id }
 
-// Close revokes the lease. If it returns nil, the lease's keys have been deleted. After an error,
-// the lease expires after its TTL. Close may be called more than once.
+// Close revokes the lease, and waits until its keys have been deleted. After an error, the lease
+// expires after its TTL. Close may be called more than once. If the lease has already expired, or
+// an earlier revocation has begun, Close returns nil while the leader may still be deleting keys.
 //
 // If ctx is done, as is common during shutdown, Close still tries for up to two seconds. It never
 // takes longer than the TTL.
