@@ -3,10 +3,13 @@ package skiff
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
+	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
@@ -18,13 +21,18 @@ const deleteBatchSize = 1 << 20
 // fullDiskDeleteBatchSize is the fallback batch size after a batch has failed with ErrNoSpace.
 const fullDiskDeleteBatchSize = 64 << 10
 
+// reclaimWait is how long DeleteRange waits on full disks for the nodes to compact the keys that it
+// has deleted so far. A tombstone takes space too, until a compaction drops it with its key.
+const reclaimWait = time.Minute
+
 // DeleteRange deletes the keys in a range; nil means all keys. It returns the number of deleted
 // keys, even with an error. Repeat the call to delete the rest.
 //
 // The deletion is atomic if it fits into one batch (see [Limits]) and the disks have space for that
 // batch. Otherwise DeleteRange writes several low-priority batches ([DB.InBackground]) in key
 // order, and keys that are written concurrently may or may not be deleted. Nodes reclaim the disk
-// space when they compact; see [DB.CompactRange].
+// space when they compact; see [DB.CompactRange]. If the disks fill up between two batches,
+// DeleteRange waits up to a minute for such a compaction, and then returns [ErrNoSpace].
 func (db *DB) DeleteRange(ctx context.Context, keys *util.Range) (deleted int64, err error) {
 	db = db.WithContext(ctx)
 	var remaining util.Range
@@ -39,29 +47,47 @@ func (db *DB) DeleteRange(ctx context.Context, keys *util.Range) (deleted int64,
 		db.lease = nil // deletions need no TTL
 	}
 	maxSize := min(db.limits.Batch, limits.MaxBatchSize) - db.writeOverhead()
+	return db.deleteInBatches(ctx, remaining, maxSize)
+}
+
+// deleteInBatches deletes a range in batches of at most maxSize bytes. ctx is the handle's context.
+func (db *DB) deleteInBatches(ctx context.Context, remaining util.Range, maxSize int) (deleted int64, err error) {
 	batch, next, err := db.nextDeleteBatch(remaining, maxSize)
 	if next != nil { // the range needs several batches, so use small, low-priority batches
 		db = db.InBackground()
 		maxSize = min(deleteBatchSize, maxSize)
 		batch, next, err = db.nextDeleteBatch(remaining, maxSize)
 	}
+	var (
+		lastProgress time.Time // when the latest batch was applied
+		refused      bool      // a batch has been refused for lack of space since then
+	)
 	for ; err == nil && batch.Len() > 0; batch, next, err = db.nextDeleteBatch(remaining, maxSize) {
-		err := db.Write(batch, nil)
-		refusedForSpace := errors.Is(err, ErrNoSpace) && errors.Is(err, ErrNotApplied)
-		canShrink := len(batch.Dump()) > fullDiskDeleteBatchSize && maxSize > fullDiskDeleteBatchSize
-		if refusedForSpace && canShrink { // retry the same keys in smaller batches
-			db = db.InBackground()
-			maxSize = fullDiskDeleteBatchSize
+		if err = db.Write(batch, nil); err == nil {
+			deleted += int64(batch.Len())
+			if next == nil {
+				return deleted, nil
+			}
+			remaining.Start, lastProgress, refused = next, time.Now(), false
 			continue
 		}
-		if err != nil {
-			return deleted, err
-		}
-		deleted += int64(batch.Len())
-		remaining.Start = next
-		if next == nil {
+		if !errors.Is(err, ErrNoSpace) || !errors.Is(err, ErrNotApplied) {
 			break
 		}
+		refused = true
+		if min(len(batch.Dump()), maxSize) > fullDiskDeleteBatchSize { // retry in smaller batches
+			db, maxSize = db.InBackground(), fullDiskDeleteBatchSize
+			continue
+		}
+		if deleted == 0 || time.Since(lastProgress) >= reclaimWait {
+			break
+		}
+		if !syncutil.Sleep(ctx, time.Second) {
+			return deleted, errs.WithCause(err, errs.ContextError(ctx))
+		}
+	}
+	if refused && errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, ErrNoSpace) {
+		err = errs.WithCause(err, ErrNoSpace) // the reason for the timeout
 	}
 	return deleted, err
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/syndtr/goleveldb/leveldb"
@@ -121,8 +122,13 @@ the batches. After an interruption, run the command again to delete the rest.
 	return cmd
 }
 
+// reclaimWait is how long deletePrefix waits on full disks for the nodes to compact the keys that
+// it has deleted so far.
+const reclaimWait = time.Minute
+
 // deletePrefix deletes all keys with a prefix, and prints their number, also after an error. A
-// DeleteRange call that times out is repeated as long as it has deleted some keys.
+// DeleteRange call that times out is repeated as long as it has deleted some keys. A call that
+// lacks disk space is repeated for reclaimWait after the last progress.
 func deletePrefix(ctx context.Context, e *cli.Env, c *cli.Client, keys *cli.KeyParser, prefix string) error {
 	keyPrefix, err := keys.Parse(prefix)
 	if err != nil {
@@ -130,14 +136,18 @@ func deletePrefix(ctx context.Context, e *cli.Env, c *cli.Client, keys *cli.KeyP
 	}
 	return c.Session(ctx, func(db *skiff.DB) error {
 		var total int64
+		var lastProgress time.Time
 		var err error
 		for again := true; again; {
 			roundCtx, cancel := context.WithTimeout(ctx, c.Timeout) // per round, not for the whole prefix
 			var deleted int64
 			deleted, err = db.DeleteRange(roundCtx, util.BytesPrefix(keyPrefix))
 			cancel()
-			total += deleted
-			again = errors.Is(err, context.DeadlineExceeded) && deleted > 0
+			if deleted > 0 {
+				total, lastProgress = total+deleted, time.Now()
+			}
+			reclaiming := errors.Is(err, skiff.ErrNoSpace) && total > 0 && time.Since(lastProgress) < reclaimWait
+			again = reclaiming || errors.Is(err, context.DeadlineExceeded) && deleted > 0
 		}
 		fmt.Fprintln(e.Stdout, total)
 		return err

@@ -276,6 +276,33 @@ func TestFeaturesInDegradedModes(t *testing.T) {
 	}
 }
 
+// "del --prefix" outlasts its request timeout when the disks fill up after its first batches, and
+// the nodes need time to reclaim the space.
+func TestDelPrefixWaitsForSpace(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		const fullFor = 45 * time.Second
+		s := newSite(t)
+		db := s.dial("main")
+		for i := range 300 { // 18 MB, more than one batch can hold
+			clustertest.MustPut(t, db, fmt.Sprintf("old/%060000d", i), "")
+		}
+		for _, m := range s.machines {
+			disk := m.disks["main"]
+			disk.Slow(500 * time.Millisecond)
+			time.AfterFunc(3*time.Second, func() { disk.ReportFree(1) })
+			defer time.AfterFunc(fullFor, func() { disk.ReportFree(1 << 30) }).Stop()
+		}
+		begun := time.Now()
+		if r := s.run("del", "--prefix", "old/"); r.Code != 0 || time.Since(begun) < fullFor {
+			t.Errorf("after %v: %+v", time.Since(begun), r)
+		}
+		if has, err := db.Has(fmt.Appendf(nil, "old/%060000d", 299), nil); has || err != nil {
+			t.Errorf("the last key is left: %v", err)
+		}
+	})
+}
+
 // outcome uses a feature with the default request timeout, and returns the result as a table cell.
 func (s *site) outcome(f feature, db *skiff.DB) string {
 	ctx, cancel := context.WithTimeout(s.t.Context(), 10*time.Second)

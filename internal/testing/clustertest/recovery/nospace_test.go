@@ -1,6 +1,7 @@
 package recovery_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -179,6 +180,64 @@ func TestNearZeroEveryWriteIsRefused(t *testing.T) {
 		})
 		require.NoError(t, db.Delete([]byte("k"), nil))
 	})
+}
+
+// When the disks fill up in the middle of a range, DeleteRange waits for the nodes to reclaim space.
+// If they do not, its error names the lack of space, also after a timeout.
+func TestDeleteRangeWaitsForSpace(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		fullFor, timeout time.Duration
+		want             []error
+	}{
+		"space is reclaimed": {fullFor: 40 * time.Second, timeout: time.Hour},
+		"disks stay full":    {fullFor: 2 * time.Minute, timeout: time.Hour, want: []error{skiff.ErrNoSpace, skiff.ErrNotApplied}},
+		"timeout":            {fullFor: 2 * time.Minute, timeout: 30 * time.Second, want: []error{skiff.ErrNoSpace, context.DeadlineExceeded}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				const keys = 200 // of 10 kB, which takes 16 batches
+				c := skifftest.New(t, 3, skifftest.WithOptions(func(_ int, o *skiff.Options) {
+					o.MaxBatchSize, o.MaxValueSize = 128<<10, 1<<10
+				}))
+				db := c.Client()
+				for i := range keys {
+					clustertest.MustPut(t, db, fmt.Sprintf("%010000d", i), "")
+				}
+				setFree := func(free int64) {
+					for _, i := range c.Members() {
+						c.SetDiskFree(i, free)
+					}
+				}
+				for _, i := range c.Members() {
+					c.SlowDisk(i, 500*time.Millisecond)
+				}
+				c.WantSame() // the last put has reached node 0
+				go func() { // fills the disks after the first batch
+					for commit := range c.DB(0).Watch(t.Context(), nil) {
+						if len(commit.Changes) > 0 {
+							setFree(1)
+							return
+						}
+					}
+				}()
+				defer time.AfterFunc(test.fullFor, func() { setFree(1 << 30) }).Stop()
+
+				ctx, cancel := context.WithTimeout(t.Context(), test.timeout)
+				defer cancel()
+				begun := time.Now()
+				deleted, err := db.DeleteRange(ctx, nil)
+				if test.want == nil && (err != nil || deleted != keys || time.Since(begun) < test.fullFor) {
+					t.Errorf("%d of %d keys were deleted in %v: %v", deleted, keys, time.Since(begun), err)
+				}
+				for _, want := range test.want {
+					if !errors.Is(err, want) || deleted == 0 {
+						t.Errorf("after %d keys: %v, want %v", deleted, err, want)
+					}
+				}
+			})
+		})
+	}
 }
 
 // Below its disk reserve a node truncates its Raft log, but keeps the entries that a reachable
