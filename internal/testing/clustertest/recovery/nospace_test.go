@@ -213,7 +213,7 @@ func TestDeleteRangeWaitsForSpace(t *testing.T) {
 					c.SlowDisk(i, 500*time.Millisecond)
 				}
 				c.WantSame() // the last put has reached node 0
-				go func() { // fills the disks after the first batch
+				go func() {  // fills the disks after the first batch
 					for commit := range c.DB(0).Watch(t.Context(), nil) {
 						if len(commit.Changes) > 0 {
 							setFree(1)
