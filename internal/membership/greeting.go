@@ -63,10 +63,11 @@ func (m *RollbackDetector) PeerConnected(peer string, remote rpc.HandshakeID, g 
 	if remote.ClusterID.IsZero() || remote.ClusterID != m.config.Cluster.Known() {
 		return
 	}
-	if own, known := m.ownProgress(); known && isBehind(own, g.Recalled) {
+	recorded := afterAdmission(g.Recalled, m.Identity())
+	if own, known := m.ownProgress(); known && isBehind(own, recorded) {
 		m.suspectRollback(peer)
 	}
-	m.stopIfMemoryRolledBack(peer, g.Recalled)
+	m.stopIfMemoryRolledBack(peer, recorded)
 	if !m.Replaced(peer, remote) {
 		m.recordPeerStart(peer, remote.Identity.Incarnation, g.Start)
 	}

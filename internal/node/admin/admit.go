@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/membership"
@@ -51,6 +53,8 @@ func (l *Leader) Admit(ctx context.Context, p membership.Process) (entry storage
 	if err := l.Propose(ctx, command.EncodeAdmit(p.Address, p.Identity.Incarnation[:])); err != nil {
 		return entry, err
 	}
+	// The match index belongs to an earlier process, whose log this process may not have.
+	l.config.Raft.Transport.Match.Forget(raft.ServerID(p.Address))
 	entry = storage.Position{Index: l.LastIndex(), Term: term}
 	// Terms only increase. If the term is the same before and after LastIndex, the last entry has
 	// that term.

@@ -11,7 +11,9 @@ import (
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
@@ -383,4 +385,41 @@ func testReplacement(t *testing.T, leads bool) {
 	if err := second.DB().Put([]byte("k"), []byte("last"), nil); err != nil {
 		t.Error(err)
 	}
+}
+
+// A removed member returns with an empty data directory, under the same leader. The leader must not
+// credit it with the entries that its old directory had acknowledged. The node would conclude that
+// it was rolled back, and stop.
+func TestWipedNodeReturnsAfterRemoval(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clustertest.New(t, 3, nil)
+		leader := c.Leader()
+		returning := c.Add(clustertest.Standby)
+		c.Join(leader, returning, skiff.AsNonvoter)
+		c.Fill(leader, 8<<20)
+		c.WantSameState()
+		c.Leave(leader, returning)
+		c.WantRemoved(returning)
+		c.Stop(returning)
+		c.Wipe(returning)
+		time.Sleep(time.Minute) // the leader deletes its record of the old directory
+
+		c.Net.SetLink(c.Addrs[leader], c.Addrs[returning], memnet.Link{Bandwidth: 1 << 20})
+		node := c.Start(returning)
+		joined := make(chan error, 1)
+		go func() { joined <- c.Node(leader).Join(clustertest.Context(t), c.Addrs[returning], skiff.AsNonvoter) }()
+		var recorded wire.Progress
+		clustertest.Until(t, "the leader has recorded progress for the new directory", func() bool {
+			conn, reply := clustertest.Handshake(t, c.Net.Host("observer"), wire.Preface{Kind: wire.KindRPC, From: c.Addrs[returning], To: c.Addrs[leader]})
+			require.NoError(t, conn.Close())
+			recorded = reply.Greeting.Recalled
+			return recorded.Index > 0
+		})
+		if last := node.Stats().LastIndex; recorded.Index > last {
+			t.Errorf("the leader has recorded entry %d for a node whose log ends at %d", recorded.Index, last)
+		}
+		require.NoError(t, <-joined)
+		c.WantSameState()
+	})
 }
