@@ -71,8 +71,8 @@ func (m memberRaft) Match(peer string) (term, index uint64) {
 // LatestLeader returns the leader with the highest term that has sent this node a request.
 func (m memberRaft) LatestLeader() (leader string, term uint64) { return m.Transport.LatestLeader() }
 
-// ForgetMatch discards the match index of a peer whose data directory has changed.
-func (m memberRaft) ForgetMatch(peer string) { m.Transport.Match.Forget(raft.ServerID(peer)) }
+// RecheckMatch makes Match return zero for a peer until its next reply.
+func (m memberRaft) RecheckMatch(peer string) { m.Transport.Match.Recheck(raft.ServerID(peer)) }
 
 // SetPeerStickiness records a peer's leader stickiness: how long after a leader's request the peer
 // refuses to vote for other candidates. The leader lease must not outlast that time.

@@ -63,11 +63,10 @@ func (m *RollbackDetector) PeerConnected(peer string, remote rpc.HandshakeID, g 
 	if remote.ClusterID.IsZero() || remote.ClusterID != m.config.Cluster.Known() {
 		return
 	}
-	recorded := afterAdmission(g.Recalled, m.Identity())
-	if own, known := m.ownProgress(); known && isBehind(own, recorded) {
+	if own, known := m.ownProgress(); known && isBehind(own, g.Recalled) {
 		m.suspectRollback(peer)
 	}
-	m.stopIfMemoryRolledBack(peer, recorded)
+	m.stopIfMemoryRolledBack(peer, g.Recalled)
 	if !m.Replaced(peer, remote) {
 		m.recordPeerStart(peer, remote.Identity.Incarnation, g.Start)
 	}
@@ -78,10 +77,13 @@ func (m *RollbackDetector) PeerConnected(peer string, remote rpc.HandshakeID, g 
 // to the peer, so that it can detect a rollback of its disk; see progress.go. A new start is saved
 // to disk soon.
 func (m *RollbackDetector) recordPeerStart(peer string, incarnation wire.Incarnation, start wire.Start) {
-	recorded := m.peers.of(peer).Incarnation
-	directoryChanged := recorded != incarnation && recorded != (wire.Incarnation{})
-	if peerIsAdmitted := start.Number > 0; peerIsAdmitted && directoryChanged {
-		m.config.Raft.ForgetMatch(peer) // the match index was for another data directory
+	m.matchMu.Lock()
+	defer m.matchMu.Unlock()
+	// A record holds only replies that arrived after it was created. Match indexes are kept by
+	// address, so an earlier reply may be from another data directory, such as a removed member's.
+	newRecord := m.peers.of(peer).Incarnation != incarnation
+	if peerIsAdmitted := start.Number > 0; peerIsAdmitted && newRecord {
+		m.config.Raft.RecheckMatch(peer)
 	}
 	if m.peers.recordStart(peer, incarnation, start) {
 		syncutil.Signal(m.saveDue)

@@ -96,8 +96,8 @@ type Raft interface {
 
 	// Match returns the match index of a peer, and the term of the leader whose log it refers to.
 	Match(peer string) (term, index uint64)
-	// ForgetMatch discards the match index of a peer whose data directory has changed.
-	ForgetMatch(peer string)
+	// RecheckMatch makes Match return zero for a peer until its next reply.
+	RecheckMatch(peer string)
 	// SetPeerStickiness records the leader stickiness that a peer has announced in a handshake: how
 	// long after a leader's request the peer refuses to vote for other candidates. This node's
 	// leader lease must be shorter than that.

@@ -187,7 +187,7 @@ func (r worldRaft) Bootstrap(_ context.Context, voters []string) error {
 }
 func (r worldRaft) ReadApplied(context.Context) (uint64, error) { return 0, consensus.ErrNotLeading }
 func (r worldRaft) Match(string) (term, index uint64)           { return 0, 0 }
-func (r worldRaft) ForgetMatch(string)                          {}
+func (r worldRaft) RecheckMatch(string)                         {}
 func (r worldRaft) CampaignNow() error                          { return nil }
 func (r worldRaft) SetPeerStickiness(string, time.Duration)     {}
 

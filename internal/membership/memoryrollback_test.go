@@ -68,36 +68,3 @@ func TestProgressOfAnOldLeader(t *testing.T) {
 		}
 	})
 }
-
-// A peer may credit a newly admitted node with entries that an earlier process at its address has
-// acknowledged. These entries end at the node's admission, so only later progress shows a rollback.
-func TestProgressBeforeAdmission(t *testing.T) {
-	const admittedAt = 9 // in term 1; the node's log ends at 3
-	for _, test := range []struct {
-		name        string
-		term, index uint64
-		rolledBack  bool
-	}{
-		{"before the admission", 1, admittedAt - 1, false},
-		{"up to the admission", 1, admittedAt, false},
-		{"after the admission", 1, admittedAt + 1, true},
-		{"a later term", 2, 0, true},
-	} {
-		for _, commit := range []uint64{0, 3} { // a rollback suspends the node before a commit, and stops it later
-			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t)
-				w.hasLog(3)
-				w.commit, w.identity.ClusterID, w.leader = commit, wire.ClusterID{1}.String(), addrB
-				w.identity.AdmittedTerm, w.identity.AdmittedIndex = 1, admittedAt
-				m := w.open(Config{Peers: threeAddrs[1:]})
-				recorded := wire.Progress{Incarnation: m.Identity().Incarnation, Start: m.thisStart, Term: test.term, Index: test.index}
-				for _, report := range []wire.Progress{{}, recorded} {
-					m.RollbackDetector.PeerConnected(addrB, rpc.HandshakeID{ClusterID: wire.ClusterID{1}}, wire.Greeting{Recalled: report}, false)
-				}
-				if err := m.Permit(&raft.AppendEntriesRequest{Term: 9}); (err != nil) != test.rolledBack {
-					t.Errorf("%s, commit index %d: Permit returns %v, and the node's failure is %v", test.name, commit, err, w.failure)
-				}
-			})
-		}
-	}
-}

@@ -33,17 +33,6 @@ func isBehind(own, recorded wire.Progress) bool {
 	return recorded.Start.Number > own.Start.Number || isAhead(recorded, own)
 }
 
-// afterAdmission returns the progress that a peer has recorded for a node, without the term and
-// index unless they are past the node's admission. Peers track match indexes by address, so entries
-// up to the admission may have been acknowledged by an earlier process. Ignoring them is safe: the
-// node does not vote until its log has reached the admission.
-func afterAdmission(recorded wire.Progress, node wire.Identity) wire.Progress {
-	if !isAhead(recorded, wire.Progress{Term: node.Term, Index: node.Index}) {
-		recorded.Term, recorded.Index = 0, 0
-	}
-	return recorded
-}
-
 // isAhead reports whether a has a later term than b, or the same term and a higher index.
 func isAhead(a, b wire.Progress) bool {
 	return a.Term > b.Term || a.Term == b.Term && a.Index > b.Index

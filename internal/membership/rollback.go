@@ -3,6 +3,7 @@ package membership
 import (
 	"context"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
@@ -17,6 +18,7 @@ type RollbackDetector struct {
 	*Member
 	peers   peerProgress    // what this node has recorded for its peers
 	reports progressReports // what the peers have recorded for this node
+	matchMu sync.Mutex      // keeps a record from being replaced while a match index is copied into it
 
 	// stickiness is how long after its start this node may still be bound by a promise from before
 	// the restart not to vote for other candidates (leader stickiness).
@@ -179,6 +181,8 @@ func (m *RollbackDetector) SaveProgress() {
 
 // recordMatch copies a peer's match index into its recorded progress.
 func (m *RollbackDetector) recordMatch(peer string) {
+	m.matchMu.Lock()
+	defer m.matchMu.Unlock()
 	term, index := m.config.Raft.Match(peer)
 	m.peers.recordIndex(peer, term, index)
 }

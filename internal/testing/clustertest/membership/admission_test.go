@@ -387,39 +387,58 @@ func testReplacement(t *testing.T, leads bool) {
 	}
 }
 
-// A removed member returns with an empty data directory, under the same leader. The leader must not
-// credit it with the entries that its old directory had acknowledged. The node would conclude that
-// it was rolled back, and stop.
-func TestWipedNodeReturnsAfterRemoval(t *testing.T) {
+// Another data directory takes the address of a removed member, under the same leader. The leader
+// must not credit it with the entries that the removed member had acknowledged. The node would
+// conclude that it was rolled back.
+func TestReusedAddressInheritsNoProgress(t *testing.T) {
 	t.Parallel()
-	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.New(t, 3, nil)
-		leader := c.Leader()
-		returning := c.Add(clustertest.Standby)
-		c.Join(leader, returning, skiff.AsNonvoter)
-		c.Fill(leader, 8<<20)
-		c.WantSameState()
-		c.Leave(leader, returning)
-		c.WantRemoved(returning)
-		c.Stop(returning)
-		c.Wipe(returning)
-		time.Sleep(time.Minute) // the leader deletes its record of the old directory
+	for _, successor := range []string{"wiped node", "moved member"} {
+		t.Run(successor, func(t *testing.T) {
+			t.Parallel()
+			clustertest.Bubble(t, func(t *testing.T) {
+				c := clustertest.New(t, 3, nil)
+				leader, behind := c.Leader(), c.Follower()
+				removed := c.Add(clustertest.Standby)
+				c.Join(leader, removed, skiff.AsNonvoter)
+				c.Kill(behind)
+				c.Fill(leader, 8<<20)
+				c.WantSameState()
+				c.Leave(leader, removed)
+				c.WantRemoved(removed)
+				c.Stop(removed)
+				c.Wipe(removed)
+				time.Sleep(time.Minute) // the leader deletes its record of the removed member
 
-		c.Net.SetLink(c.Addrs[leader], c.Addrs[returning], memnet.Link{Bandwidth: 1 << 20})
-		node := c.Start(returning)
-		joined := make(chan error, 1)
-		go func() { joined <- c.Node(leader).Join(clustertest.Context(t), c.Addrs[returning], skiff.AsNonvoter) }()
-		var recorded wire.Progress
-		clustertest.Until(t, "the leader has recorded progress for the new directory", func() bool {
-			conn, reply := clustertest.Handshake(t, c.Net.Host("observer"), wire.Preface{Kind: wire.KindRPC, From: c.Addrs[returning], To: c.Addrs[leader]})
-			require.NoError(t, conn.Close())
-			recorded = reply.Greeting.Recalled
-			return recorded.Index > 0
+				address := c.Addrs[removed]
+				c.Net.SetLink(c.Addrs[leader], address, memnet.Link{Bandwidth: 1 << 20})
+				next := removed
+				if successor == "moved member" {
+					old := c.Addrs[behind]
+					next, c.Addrs[behind] = behind, address
+					c.Joiners[next] = func(o *skiff.Options) { o.MovedFrom = old }
+				} else {
+					c.Joiners[next] = func(o *skiff.Options) { o.Join, o.Nonvoter = c.AddrsOf(leader), true }
+				}
+				node := c.Start(next)
+				if recorded, last := awaitRecordedIndex(t, c, leader, address), node.Stats().LastIndex; recorded > last {
+					t.Errorf("the leader has recorded entry %d for a node whose log ends at %d", recorded, last)
+				}
+				c.WaitReady()
+				c.WantSameState()
+			})
 		})
-		if last := node.Stats().LastIndex; recorded.Index > last {
-			t.Errorf("the leader has recorded entry %d for a node whose log ends at %d", recorded.Index, last)
-		}
-		require.NoError(t, <-joined)
-		c.WantSameState()
+	}
+}
+
+// awaitRecordedIndex waits until a node's handshake reports a log index for the peer at address,
+// and returns that index.
+func awaitRecordedIndex(t *testing.T, c *clustertest.Cluster, node int, address string) (index uint64) {
+	t.Helper()
+	clustertest.Until(t, "an index is recorded for "+address, func() bool {
+		conn, reply := clustertest.Handshake(t, c.Net.Host("observer"), wire.Preface{Kind: wire.KindRPC, From: address, To: c.Addrs[node]})
+		require.NoError(t, conn.Close())
+		index = reply.Greeting.Recalled.Index
+		return index > 0
 	})
+	return index
 }
