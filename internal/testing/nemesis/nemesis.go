@@ -117,8 +117,9 @@ type Gray interface {
 	HealDisk(i int)
 	LimitMTU(i, bytes int)
 
-	// Corrupt damages the state store of a running node, and leaves the node down. StartRepairing
-	// tries to start a node that is down, and reports whether its whole state is then readable.
+	// Corrupt takes a running node down, and damages its state store unless its log may be empty.
+	// StartRepairing tries to start a node that is down, and reports whether its whole state is
+	// then readable.
 	Corrupt(i int)
 	StartRepairing(i int) bool
 }

@@ -187,6 +187,33 @@ func TestStateThatDoesNotOpenIsRepaired(t *testing.T) {
 	}
 }
 
+// After a snapshot transfer, only the state store records what the node has acknowledged. If that
+// store does not open, the node refuses a repair. It returns with an empty data directory, as the
+// error advises.
+func TestNoRepairWithAnEmptyLog(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clustertest.NewLaggard(t, 1<<20, func(*skiff.Options) {})
+		c.Net.Heal()
+		c.WaitInstalled(c.Away)
+		synctest.Wait() // until raft has finished the installation
+		if s := c.Node(c.Away).Stats(); s.LastIndex != s.SnapshotIndex {
+			t.Fatalf("the log ends at %d, after the snapshot at %d", s.LastIndex, s.SnapshotIndex)
+		}
+		c.Kill(c.Away)
+		manifests, _ := filepath.Glob(filepath.Join(c.DirOf(c.Away), "state", "*", "MANIFEST-*"))
+		require.NoError(t, os.Remove(manifests[0]))
+		if err := c.NewNode(c.Away).Start(t.Context()); !errors.Is(err, skiff.ErrCorrupt) || !strings.Contains(err.Error(), "the log is empty") {
+			t.Fatalf("Start returns %v", err)
+		}
+
+		c.Wipe(c.Away)
+		c.Start(c.Away)
+		c.WaitReady()
+		c.WantSameState()
+	})
+}
+
 // After a repair, the node's state is ahead of the entries that the leader sends next, and its Raft
 // log is empty. The leader continues from that state, and sends no snapshot.
 func TestRepairedNodeNeedsNoSnapshot(t *testing.T) {
