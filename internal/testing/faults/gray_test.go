@@ -17,7 +17,7 @@ func (c cluster) LimitMTU(i, bytes int)           { c.SetMTU(i, bytes) }
 
 func (c cluster) Corrupt(i int) {
 	c.Stop(i)
-	c.Restart(i) // writes the journal to a table
+	c.Restart(i)                     // writes the journal to a table
 	repairable := c.awaitLogEntry(i) // a node whose log is empty refuses a repair
 	c.Kill(i)
 	if repairable {
