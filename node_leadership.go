@@ -62,9 +62,14 @@ func (n *Node) serveCampaign(ctx context.Context, payload []byte) ([]byte, error
 	return nil, err
 }
 
-// weakenedElectionDelay is how many election timeouts a weakened node waits for the other nodes to
-// elect a leader before it campaigns itself.
-const weakenedElectionDelay = 4
+// How many election timeouts a weakened node waits for the other nodes to elect a leader, before it
+// campaigns itself.
+const (
+	weakenedElectionDelay = 4
+	// steppedAsideElectionDelay applies to a leader that could not replicate. It outlasts several
+	// split votes, because the cluster would commit nothing if this node won again.
+	steppedAsideElectionDelay = 20
+)
 
 // Weaken keeps this node from becoming the leader, for example before maintenance. The effect lasts
 // for the duration d, or until a different leader is elected after Weaken has returned. A weakened
@@ -109,7 +114,8 @@ func (n *Node) weaken(ctx context.Context, d time.Duration) error {
 		return fmt.Errorf("%w: there is no other voter", ErrQuorum)
 	}
 	until := time.Now().Add(d)
-	period := n.weakness.Begin(until) // identifies this call's period, so that End cancels no later one
+	// period identifies this call's period, so that End cancels no later one.
+	period := n.weakness.Begin(until, weakenedElectionDelay*n.options.ElectionTimeout)
 	defer n.reporter.stateChanged()
 	if n.raft.State() == raft.Leader {
 		if err := n.admin.HandOver(ctx); err != nil && n.raft.State() == raft.Leader {

@@ -96,9 +96,9 @@ func (r raftNode) Permit(request any) error { return r.n.permitRaftRequest(reque
 
 // MayCampaign returns an error if the node should not start an election, because [Node.Weaken] has
 // asked it to leave leadership to others. So that the cluster does not stay leaderless, the node
-// campaigns anyway after weakenedElectionDelay election timeouts without a leader.
+// campaigns anyway after a time without a leader; see weakenedElectionDelay.
 func (r raftNode) MayCampaign() error {
-	return r.n.weakness.Check(r.n.raft.Transport.HeardLeader(), weakenedElectionDelay*r.n.options.ElectionTimeout)
+	return r.n.weakness.Check(r.n.raft.Transport.HeardLeader())
 }
 
 // InCluster reports whether the node knows its cluster's ID, at least from an unapplied log entry.
@@ -179,7 +179,7 @@ func (r raftNode) Leading(term uint64) {
 func (r raftNode) Weaken(d time.Duration) {
 	n := r.n
 	until := time.Now().Add(d)
-	period := n.weakness.Begin(until)
+	period := n.weakness.Begin(until, steppedAsideElectionDelay*n.options.ElectionTimeout)
 	n.emit(Weakened{Until: until})
 	n.life.Tasks.Go(func() { n.watchWeakness(n.address, until, period) })
 }

@@ -16,22 +16,25 @@ import (
 //
 // The zero value is a node that is not weakened. Weakness is safe for concurrent use.
 type Weakness struct {
-	mu    sync.Mutex
-	began time.Time
-	until time.Time
-	ended chan struct{} // closed when the current period is canceled or replaced
+	mu            sync.Mutex
+	began         time.Time
+	until         time.Time
+	maxLeaderless time.Duration
+	ended         chan struct{} // closed when the current period is canceled or replaced
 }
 
 var errWeakened = errors.New("this node is weakened, and will not become leader for a while")
 
-// Begin weakens the node until the given time, replacing any earlier period. The returned channel
-// is closed when this period is canceled or replaced, but not when it expires.
-func (w *Weakness) Begin(until time.Time) (ended <-chan struct{}) {
+// Begin weakens the node until the given time, replacing any earlier period. maxLeaderless is how
+// long the node waits for the other nodes to elect a leader; see Check. The returned channel is
+// closed when this period is canceled or replaced, but not when it expires.
+func (w *Weakness) Begin(until time.Time, maxLeaderless time.Duration) (ended <-chan struct{}) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.finish()
 	w.began = time.Now()
 	w.until = until
+	w.maxLeaderless = maxLeaderless
 	w.ended = make(chan struct{})
 	return w.ended
 }
@@ -64,11 +67,11 @@ func (w *Weakness) Active() bool {
 // Check returns an error if the node must not campaign. lastLeaderContact is when the node last
 // received a request from a leader. A weakened node may campaign once maxLeaderless has passed
 // since both that contact and Begin.
-func (w *Weakness) Check(lastLeaderContact time.Time, maxLeaderless time.Duration) error {
+func (w *Weakness) Check(lastLeaderContact time.Time) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	leaderlessFor := min(time.Since(w.began), time.Since(lastLeaderContact))
-	if time.Now().Before(w.until) && leaderlessFor < maxLeaderless {
+	if time.Now().Before(w.until) && leaderlessFor < w.maxLeaderless {
 		return errWeakened
 	}
 	return nil

@@ -13,24 +13,24 @@ func TestWeakness(t *testing.T) {
 		var w Weakness
 		want := func(when string, active bool) {
 			t.Helper()
-			if err := w.Check(time.Now(), time.Second); w.Active() != active || (err != nil) != active {
+			if err := w.Check(time.Now()); w.Active() != active || (err != nil) != active {
 				t.Errorf("%s: active %v, %v", when, w.Active(), err)
 			}
 		}
 		want("never weakened", false)
-		first := w.Begin(time.Now().Add(time.Minute))
+		first := w.Begin(time.Now().Add(time.Minute), time.Second)
 		want("weakened", true)
-		second := w.Begin(time.Now().Add(time.Hour))
+		second := w.Begin(time.Now().Add(time.Hour), time.Second)
 		<-first
 		w.End(first)
 		want("after the end of the first one", true)
 		w.End(second)
 		<-second
 		want("after the end of the second one", false)
-		w.Begin(time.Now().Add(time.Minute))
+		w.Begin(time.Now().Add(time.Minute), time.Second)
 		time.Sleep(time.Minute)
 		want("when the time is over", false)
-		third := w.Begin(time.Now().Add(time.Minute))
+		third := w.Begin(time.Now().Add(time.Minute), time.Second)
 		w.End(nil)
 		<-third
 		want("when an operator has canceled it", false)
@@ -43,7 +43,7 @@ func TestWeaknessWithoutLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const maxLeaderless = time.Second
 		var w Weakness
-		w.Begin(time.Now().Add(time.Minute))
+		w.Begin(time.Now().Add(time.Minute), maxLeaderless)
 		heard := time.Time{} // the node itself was the leader
 		for _, step := range []struct {
 			after     time.Duration
@@ -57,7 +57,7 @@ func TestWeaknessWithoutLeader(t *testing.T) {
 			if step.heartbeat {
 				heard = time.Now()
 			}
-			if err := w.Check(heard, maxLeaderless); (err == nil) != step.may || !w.Active() {
+			if err := w.Check(heard); (err == nil) != step.may || !w.Active() {
 				t.Errorf("%+v: %v, active: %v", step, err, w.Active())
 			}
 		}

@@ -85,6 +85,41 @@ func TestLeaderWithSmallMTUStepsDownDespiteReads(t *testing.T) {
 	}
 }
 
+// A leader that has stepped aside gives the other nodes time for several elections, because they
+// may split their votes. If they still have no leader, it campaigns again.
+func TestLeaderThatSteppedAsideWaitsForSuccessor(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name      string
+		undecided time.Duration // how long the other nodes cannot elect a leader
+		reelected bool
+	}{
+		{name: "for 8 election timeouts", undecided: 800 * time.Millisecond},
+		{name: "for 50 election timeouts", undecided: 5 * time.Second, reelected: true},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := skifftest.New(t, 3)
+				old := c.WaitLeader()
+				clustertest.MustPut(t, c.DB(old), "small", "v")
+				warnings := c.Node(old).Subscribe(100, skiff.KindWarning)
+				c.SetMTU(old, 1000)
+				// The old leader has the longest log, so it votes for neither of the other nodes.
+				c.Cut((old+1)%3, (old+2)%3)
+				c.Cut((old+2)%3, (old+1)%3)
+				putLarge(t, c.DB(old))
+				awaitWarning(t, warnings, "MTU")
+
+				time.Sleep(tc.undecided)
+				if leads := c.Leader() == old; leads != tc.reelected {
+					t.Errorf("the old leader leads: %v, want %v", leads, tc.reelected)
+				}
+				c.Heal()
+			})
+		})
+	}
+}
+
 // A leader with a small MTU stays if the other nodes could not elect a successor. It can still
 // serve stale reads and status reports.
 func TestLeaderWithSmallMTUStaysIfOthersHaveNoQuorum(t *testing.T) {
