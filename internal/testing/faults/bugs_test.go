@@ -318,8 +318,8 @@ var coreBugs = []bug{
 		name: "weakened nodes leave the cluster without a leader",
 		edits: []edit{{
 			file: "node_leadership.go",
-			old:  "const weakenedElectionDelay = 4\n",
-			new:  "const weakenedElectionDelay = 1_000_000\n",
+			old:  "\tweakenedElectionDelay = 4\n",
+			new:  "\tweakenedElectionDelay = 1_000_000\n",
 		}},
 		says: `no leader`,
 		test: "TestOperatorMistakes",
