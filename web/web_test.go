@@ -273,7 +273,8 @@ func TestWatch(t *testing.T) {
 	if copied := with(); !strings.Contains(copied.data, "k0") || !strings.Contains(copied.data, "k1") || copied.id != "" {
 		t.Errorf("the state is %+v", copied)
 	}
-	lost := events(t, url, first.id[:2]+"00"+first.id[4:])
+	clusterID, position, _ := strings.Cut(first.id, ":")
+	lost := events(t, url, strings.Repeat("1", len(clusterID))+":"+position)
 	if reset, copied := lost(), lost(); reset.name != "reset" || !strings.Contains(copied.data, "k0") {
 		t.Errorf("after the cursor of another cluster: %+v, %+v", reset, copied)
 	}
