@@ -114,7 +114,7 @@ func (n *Node) weaken(ctx context.Context, d time.Duration) error {
 		return fmt.Errorf("%w: there is no other voter", ErrQuorum)
 	}
 	until := time.Now().Add(d)
-	// period identifies this call's period, so that End cancels no later one.
+	// Passing period to End cancels only this call's weakening, not that of a later call.
 	period := n.weakness.Begin(until, weakenedElectionDelay*n.options.ElectionTimeout)
 	defer n.reporter.stateChanged()
 	if n.raft.State() == raft.Leader {

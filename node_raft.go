@@ -94,9 +94,9 @@ type raftNode struct{ n *Node }
 
 func (r raftNode) Permit(request any) error { return r.n.permitRaftRequest(request) }
 
-// MayCampaign returns an error if the node should not start an election, because [Node.Weaken] has
-// asked it to leave leadership to others. So that the cluster does not stay leaderless, the node
-// campaigns anyway after a time without a leader; see weakenedElectionDelay.
+// MayCampaign returns an error if the node should not start an election, because it is weakened:
+// by [Node.Weaken], or after stepping aside. The node campaigns anyway if the cluster stays without
+// a leader; see weakenedElectionDelay and steppedAsideElectionDelay.
 func (r raftNode) MayCampaign() error {
 	return r.n.weakness.Check(r.n.raft.Transport.HeardLeader())
 }
