@@ -177,14 +177,16 @@ func (r *room) write(ctx context.Context, db *skiff.DB, l *lock.Lock) {
 func checkLease(ctx context.Context, t *testing.T, c *skifftest.Cluster, rnd *rand.Rand, key string) {
 	db := c.Client()
 	ttl := time.Duration(1000+rnd.IntN(4000)) * time.Millisecond
-	sent := time.Now()
+	earliestEnd := time.Now().Add(ttl)
 	if err := db.WithContext(ctx).WithTTL(ttl).Put([]byte(key), nil, nil); err != nil {
 		return
 	}
+	// The key may share an older lease with a longer TTL. That TTL counts only from a renewal.
 	var id uint64
+	var leaseTTL time.Duration
 	for l, err := range db.Leases().All(ctx) {
 		if err == nil && l.Key == fmt.Sprintf("%q", key) {
-			id, ttl = l.ID, l.TTL
+			id, leaseTTL = l.ID, l.TTL
 		}
 	}
 	for range rnd.IntN(10) {
@@ -197,14 +199,14 @@ func checkLease(ctx context.Context, t *testing.T, c *skifftest.Cluster, rnd *ra
 			break
 		}
 		if err == nil {
-			sent = now
+			earliestEnd = now.Add(leaseTTL)
 		}
 	}
 	for ctx.Err() == nil {
 		there, err := db.WithContext(ctx).Has([]byte(key), nil)
 		if err == nil && !there {
-			if lived := time.Since(sent); lived < ttl && id != 0 {
-				t.Errorf("%s has lived for %v, and has a lease of %v", key, lived, ttl)
+			if early := time.Until(earliestEnd); early > 0 {
+				t.Errorf("%s expired %v early; its TTL is %v, and its lease's TTL is %v", key, early, ttl, leaseTTL)
 			}
 			return
 		}
