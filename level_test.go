@@ -9,9 +9,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
@@ -427,4 +429,56 @@ func TestLinkPartnerDiscoveryNeedsFeatureLevel(t *testing.T) {
 		c.wantLevel(2)
 		require.NoError(t, set("srv:skiff.paris.example"))
 	})
+}
+
+// Up to version 0.3, a candidate reports the previous leader's entries under its own term. The
+// previous leader must not take that for a rollback of its memory, even if it has already stepped
+// down. Once the feature level rules out such members, the same report proves a rollback.
+func TestLeaderIsReportedAheadByItsSuccessor(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name               string
+		level              int
+		steppedDown, stops bool
+	}{
+		{name: "leader at level 4", level: 4},
+		{name: "former leader at level 4", level: 4, steppedDown: true},
+		{name: "leader at level 5", level: 5, stops: true},
+		{name: "former leader at level 5", level: 5, steppedDown: true, stops: true},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			clustertest.Bubble(t, func(t *testing.T) {
+				c := clustertest.New(t, 3, func(o *skiff.Options) { o.PlayVersion(command.SupportedLevels[:tc.level]) })
+				leader, successor := c.Leader(), c.Follower()
+				c.Put(leader, "key")
+				node := c.Node(leader)
+				if tc.steppedDown {
+					c.Kill(successor)
+					c.Kill(3 - leader - successor)
+					clustertest.Until(t, "the leader steps down", func() bool { return node.Stats().Leader == "" })
+				}
+
+				greet := func(p wire.Preface) wire.PrefaceReply {
+					p.Kind, p.From, p.To = wire.KindRPC, c.Addrs[successor], c.Addrs[leader]
+					conn, reply := clustertest.Handshake(t, c.Net.Host("observer"), p)
+					require.NoError(t, conn.Close())
+					synctest.Wait()
+					return reply
+				}
+				self, stats := greet(wire.Preface{}), node.Stats()
+				greet(wire.Preface{ClusterID: self.ClusterID}) // a peer's first report is only a baseline
+				greet(wire.Preface{ClusterID: self.ClusterID, Greeting: wire.Greeting{Recalled: wire.Progress{
+					Incarnation: self.Identity.Incarnation, Start: self.Greeting.Start, Term: stats.Term + 1, Index: stats.LastIndex,
+				}}})
+
+				if tc.stops {
+					if err := c.WantStopped(leader); !strings.Contains(err.Error(), "rolled back") {
+						t.Errorf("the node stopped with %v", err)
+					}
+				} else if err := node.Err(); err != nil {
+					t.Errorf("the node stopped with %v", err)
+				}
+			})
+		})
+	}
 }

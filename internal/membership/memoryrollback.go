@@ -65,9 +65,15 @@ func (m *RollbackDetector) stopIfMemoryRolledBack(peer string, recorded wire.Pro
 	}
 }
 
+// levelAfterVersion03 is the first feature level that rules out members of version 0.3 or earlier.
+const levelAfterVersion03 = 5
+
 // isOwnLog reports whether the progress that a peer has recorded for this node, although ahead of
-// own, may refer to entries that this node wrote as the leader. A candidate of version 0.3 records
-// these entries under its own term, which this node does not know yet.
+// own, may refer to entries that this node wrote as the leader. Up to version 0.3, a candidate
+// records these entries under its own term, which this node does not know yet.
+//
+// The node need not be the leader any more: raft steps down before it stores the candidate's term.
 func (m *RollbackDetector) isOwnLog(recorded, own wire.Progress) bool {
-	return m.config.Raft.Leader() == m.config.Address && recorded.Term == own.Term+1 && recorded.Index <= own.Index
+	return m.config.State.Level() < levelAfterVersion03 && m.config.Raft.HasLed(own.Term) &&
+		recorded.Term == own.Term+1 && recorded.Index <= own.Index
 }

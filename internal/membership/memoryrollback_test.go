@@ -20,22 +20,25 @@ func TestMemoryRollback(t *testing.T) {
 	for _, test := range []struct {
 		name    string
 		reports []remembered // one per connection; the node's last entry is index 3, term 1
-		leader  string
+		led     bool         // the node was the leader of term 1
 		stops   bool
 	}{
-		{"as far as it is", []remembered{{1, 1}, {1, 3}}, addrB, false},
-		{"a later entry", []remembered{{1, 3}, {1, 4}}, addrB, true},
-		{"an entry of a later term", []remembered{{1, 3}, {2, 3}}, addrB, true},
-		{"from before the start, of a history that is gone", []remembered{{4, 9}, {4, 9}, {4, 8}}, addrB, false},
-		{"a leader's entry, by a candidate of version 0.3", []remembered{{1, 3}, {2, 3}}, addrA, false},
-		{"an entry after a leader's", []remembered{{1, 3}, {2, 4}}, addrA, true},
-		{"a leader's entry, two terms later", []remembered{{1, 3}, {3, 3}}, addrA, true},
+		{"as far as it is", []remembered{{1, 1}, {1, 3}}, false, false},
+		{"a later entry", []remembered{{1, 3}, {1, 4}}, false, true},
+		{"an entry of a later term", []remembered{{1, 3}, {2, 3}}, false, true},
+		{"from before the start, of a history that is gone", []remembered{{4, 9}, {4, 9}, {4, 8}}, false, false},
+		{"a leader's entry, by a candidate of version 0.3", []remembered{{1, 3}, {2, 3}}, true, false},
+		{"an entry after a leader's", []remembered{{1, 3}, {2, 4}}, true, true},
+		{"a leader's entry, two terms later", []remembered{{1, 3}, {3, 3}}, true, true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t)
 			w.hasLog(3)
 			w.apply(3)
-			w.commit, w.identity.ClusterID, w.leader = 3, wire.ClusterID{1}.String(), test.leader
+			w.commit, w.identity.ClusterID, w.level = 3, wire.ClusterID{1}.String(), levelAfterVersion03-1
+			if test.led {
+				w.led = 1
+			}
 			m := w.open(Config{Peers: threeAddrs[1:]})
 			for _, r := range test.reports {
 				m.RollbackDetector.PeerConnected(addrB, rpc.HandshakeID{ClusterID: wire.ClusterID{1}}, wire.Greeting{
