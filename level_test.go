@@ -466,7 +466,6 @@ func TestLeaderIsReportedAheadByItsSuccessor(t *testing.T) {
 					return reply
 				}
 				self, stats := greet(wire.Preface{}), node.Stats()
-				greet(wire.Preface{ClusterID: self.ClusterID}) // a peer's first report is only a baseline
 				greet(wire.Preface{ClusterID: self.ClusterID, Greeting: wire.Greeting{Recalled: wire.Progress{
 					Incarnation: self.Identity.Incarnation, Start: self.Greeting.Start, Term: stats.Term + 1, Index: stats.LastIndex,
 				}}})

@@ -366,6 +366,7 @@ func TestRolledBackNodeDoesNotVote(t *testing.T) {
 			w.hasLog(3)
 			w.apply(3)
 			w.compared = test.compared
+			w.identity.Start = 1 // a disk is restored before a restart
 			w.commit, w.servers, w.identity.ClusterID = test.committed, serversOf(test.servers...), wire.ClusterID{1}.String()
 			m := w.open(Config{Peers: threeAddrs[1:]})
 			before := m.Identity()

@@ -44,18 +44,24 @@ var errMemoryRolledBack = errors.New("the memory of this process was rolled back
 // that this very process made and has since lost, as after the restore of a VM snapshot.
 //
 // A report counts only if it is ahead of the peer's earlier reports. The first report can predate
-// this process, and refer to a history that a majority has since replaced.
+// this process, and refer to a history that a majority has since replaced. The first process on a
+// data directory has no predecessor, and compares a first report with its admission instead: leaders
+// up to version 0.8 may credit it with the entries of a removed member at the same address.
 func (m *RollbackDetector) stopIfMemoryRolledBack(peer string, recorded wire.Progress) {
 	before, known := m.reports.record(peer, recorded)
+	id := m.Identity()
+	if firstProcess := m.thisStart.Number == 1; firstProcess && !known {
+		before, known = wire.Progress{Term: id.Term, Index: id.Index}, true
+	}
 	r := m.config.Raft
 	own := wire.Progress{Index: r.LastIndex()}
 	own.Term = r.CurrentTerm() // read last: a later term may have truncated the log
 	if !known || r.CommitIndex() == 0 {
-		// A peer's first report is only a baseline. Until this node has seen a commit,
-		// suspectRollback handles a peer that has recorded more progress.
+		// After a restart, a peer's first report is only a baseline. Until this node has seen a
+		// commit, suspectRollback handles a peer that has recorded more progress.
 		return
 	}
-	aboutThisProcess := recorded.Incarnation == m.Identity().Incarnation && recorded.Start == m.thisStart
+	aboutThisProcess := recorded.Incarnation == id.Incarnation && recorded.Start == m.thisStart
 	progressLost := isAhead(recorded, before) && isAhead(recorded, own)
 	if !aboutThisProcess || !progressLost || m.isOwnLog(recorded, own) {
 		return

@@ -36,6 +36,7 @@ func TestMemoryRollback(t *testing.T) {
 			w.hasLog(3)
 			w.apply(3)
 			w.commit, w.identity.ClusterID, w.level = 3, wire.ClusterID{1}.String(), levelAfterVersion03-1
+			w.identity.Start = 1 // so this is a restart
 			if test.led {
 				w.led = 1
 			}
@@ -47,6 +48,38 @@ func TestMemoryRollback(t *testing.T) {
 			}
 			if errors.Is(w.failure, errMemoryRolledBack) != test.stops || (m.Permit(&raft.AppendEntriesRequest{Term: 9}) != nil) != test.stops {
 				t.Errorf("%s: it stops with %v, and takes part: %v", test.name, w.failure, m.Permit(&raft.AppendEntriesRequest{Term: 9}))
+			}
+		})
+	}
+}
+
+// The first process on a data directory connects to its peers before it knows the cluster's ID, so
+// their first report may be the one that reveals a rollback. Entries up to its admission do not
+// count, because a removed member at the same address may have acknowledged them.
+func TestMemoryRollbackOfFirstProcess(t *testing.T) {
+	for _, test := range []struct {
+		name               string
+		admitted, reported uint64 // log indexes in term 1; the node's log ends at 3
+		stops              bool
+	}{
+		{name: "an initial member's own entries", reported: 3},
+		{name: "a later entry of an initial member", reported: 4, stops: true},
+		{name: "entries up to the admission", admitted: 9, reported: 9},
+		{name: "an entry after the admission", admitted: 9, reported: 10, stops: true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t)
+			w.hasLog(3)
+			w.commit, w.identity.ClusterID = 3, wire.ClusterID{1}.String()
+			if test.admitted > 0 {
+				w.identity.AdmittedTerm, w.identity.AdmittedIndex = 1, test.admitted
+			}
+			m := w.open(Config{Peers: threeAddrs[1:]})
+			m.RollbackDetector.PeerConnected(addrB, rpc.HandshakeID{ClusterID: wire.ClusterID{1}}, wire.Greeting{
+				Recalled: wire.Progress{Incarnation: m.Identity().Incarnation, Start: m.thisStart, Term: 1, Index: test.reported},
+			}, false)
+			if errors.Is(w.failure, errMemoryRolledBack) != test.stops {
+				t.Errorf("%s: the node's failure is %v", test.name, w.failure)
 			}
 		})
 	}
