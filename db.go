@@ -76,6 +76,7 @@ type sharedState struct {
 	leaks     leakTracker  // releases leaked iterators, snapshots and transactions
 
 	warnedOfTableIn atomic.Bool // the warning about the deprecated Table.In was logged
+	warnedTables    tableSet    // see warnOfTable
 }
 
 // newSharedState returns the shared state for a node or client. background must run its argument in

@@ -34,10 +34,21 @@ const reclaimWait = time.Minute
 // space when they compact; see [DB.CompactRange]. If the disks fill up between two batches,
 // DeleteRange waits up to a minute for such a compaction, and then returns [ErrNoSpace].
 func (db *DB) DeleteRange(ctx context.Context, keys *util.Range) (deleted int64, err error) {
+	return db.deleteMatching(ctx, keys, nil)
+}
+
+// keySelection is the keys of a range that match accepts; nil accepts all.
+type keySelection struct {
+	util.Range
+	match func(key []byte) bool
+}
+
+// deleteMatching is DeleteRange for the keys that match accepts.
+func (db *DB) deleteMatching(ctx context.Context, keys *util.Range, match func([]byte) bool) (deleted int64, err error) {
 	db = db.WithContext(ctx)
-	var remaining util.Range
+	remaining := keySelection{match: match}
 	if keys != nil {
-		remaining = *keys
+		remaining.Range = *keys
 	}
 	limits, err := db.Cluster().Limits(ctx) // the node's limits can be lower than the handle's
 	if err != nil {
@@ -51,7 +62,7 @@ func (db *DB) DeleteRange(ctx context.Context, keys *util.Range) (deleted int64,
 }
 
 // deleteInBatches deletes a range in batches of at most maxSize bytes. ctx is the handle's context.
-func (db *DB) deleteInBatches(ctx context.Context, remaining util.Range, maxSize int) (deleted int64, err error) {
+func (db *DB) deleteInBatches(ctx context.Context, remaining keySelection, maxSize int) (deleted int64, err error) {
 	batch, next, err := db.nextDeleteBatch(remaining, maxSize)
 	if next != nil { // the range needs several batches, so use small, low-priority batches
 		db = db.InBackground()
@@ -109,7 +120,7 @@ func (db *DB) writeOverhead() int {
 // nextDeleteBatch returns a batch that deletes the first keys of a range: as many as fit into size
 // bytes, but at least one. next is the first key that did not fit, or nil if all keys did. If a
 // client loses its node, the keys are read again from another node.
-func (db *DB) nextDeleteBatch(keys util.Range, size int) (batch *leveldb.Batch, next []byte, err error) {
+func (db *DB) nextDeleteBatch(keys keySelection, size int) (batch *leveldb.Batch, next []byte, err error) {
 	for {
 		batch, next, err = db.readDeleteBatch(keys, size)
 		if !isNodeLost(err) {
@@ -124,15 +135,21 @@ func isNodeLost(err error) bool { return errors.Is(err, ErrViewLost) && !errors.
 
 // readDeleteBatch is one attempt of nextDeleteBatch: it scans the range, and adds deletions to a
 // batch until size bytes are used up. next is the first key that did not fit, or nil.
-func (db *DB) readDeleteBatch(keys util.Range, size int) (batch *leveldb.Batch, next []byte, err error) {
+func (db *DB) readDeleteBatch(keys keySelection, size int) (batch *leveldb.Batch, next []byte, err error) {
 	perKey := 16 + len(db.space.Name(nil)) // the batch overhead per key (see Limits), and the key space prefix
 	if db.lease != nil {
 		size /= 2 // a leased write also deletes each key's lease attachment record
 	}
-	it := db.NewKeyIterator(&keys, nil)
+	it := db.NewKeyIterator(&keys.Range, nil)
 	defer it.Release()
 	batch = new(leveldb.Batch)
 	for it.Next() {
+		if db.ctx.Err() != nil { // a node's own iterator does not check it
+			return nil, nil, db.wrap(db.ctx, "delete range", withCause(ErrNotApplied, contextError(db.ctx)))
+		}
+		if keys.match != nil && !keys.match(it.Key()) {
+			continue
+		}
 		size -= len(it.Key()) + perKey
 		if size < 0 && batch.Len() > 0 {
 			return batch, append([]byte{}, it.Key()...), nil

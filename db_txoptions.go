@@ -8,7 +8,6 @@ import (
 	"sync"
 
 	"github.com/skiffdb/skiff/internal/kv/session"
-	"github.com/skiffdb/skiff/internal/kv/txn"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
@@ -199,13 +198,6 @@ func (c committer) Propose(ctx context.Context, w command.Write) error {
 	leased := c.options.groupByLease(w.Ops, c.db.lease)
 	_, err := db.proposeAttached(ctx, commitOp, session.NewWrite(w), leased)
 	return err
-}
-
-// init gives package table access to warnIgnoredOptions, without making it public API.
-func init() {
-	txn.WarnIgnoredOptions = func(tx, db any, table string) {
-		tx.(*Tx).warnIgnoredOptions(db.(*DB), table)
-	}
 }
 
 // warnIgnoredOptions logs, once per node or client, that the deprecated Table.In of package table

@@ -1,12 +1,15 @@
 package table
 
 import (
+	"bytes"
+	"container/list"
 	"errors"
 	"fmt"
 	"iter"
 	"reflect"
 	"slices"
 	"strings"
+	"time"
 )
 
 // valueCodec is a built-in codec for values, in a form that also works for their parts.
@@ -34,12 +37,12 @@ func (c valueCodec) encode(pointer any) ([]byte, error) {
 	}
 	bad := c.findDropped(v, 0 /* depth */)
 	if bad == nil {
-		if err := c.tryDecode(b, v.Type()); err != nil {
+		if _, err := c.tryDecode(b, v.Type()); err != nil {
 			bad = c.findUndecodable(v, err, 0 /* depth */)
 		}
 	}
 	if bad != nil {
-		return nil, fmt.Errorf("%s: %s: %w", c.name, bad.path(v.Type()), bad.err)
+		return nil, fmt.Errorf("%s: %s: %w%s", c.name, bad.path(v.Type()), bad.err, c.bypass)
 	}
 	return b, nil
 }
@@ -140,14 +143,14 @@ func (f *format) parts(v reflect.Value, l *layout) iter.Seq2[step, reflect.Value
 }
 
 // findDropped returns a part of v whose content the library would drop silently, or nil.
-func (f *format) findDropped(v reflect.Value, depth int) *badPart {
+func (c valueCodec) findDropped(v reflect.Value, depth int) *badPart {
 	if depth > maxWalkDepth {
 		return &badPart{err: errors.New("the value is cyclic")}
 	}
-	if f.shapeOf(v.Type()).alwaysSafe {
+	if c.shapeOf(v.Type()).alwaysSafe || equalsZero(v) {
 		return nil
 	}
-	l := f.layoutOfValue(v)
+	l := c.layoutOfValue(v)
 	for _, fld := range l.dropped {
 		part, err := v.FieldByIndexErr(fld.index)
 		if err != nil {
@@ -156,19 +159,50 @@ func (f *format) findDropped(v reflect.Value, depth int) *badPart {
 		if fld.embedded && part.Kind() == reflect.Pointer && !part.IsNil() {
 			part = part.Elem() // an embedded pointer to an empty struct has no content
 		}
-		if f.hasContent(part) {
+		if c.hasContent(part) {
 			return l.droppedFieldError(v.Type(), fld)
 		}
 	}
 	if l.marshaler != nil {
 		return nil // the type's own method decides how its parts are stored
 	}
-	for s, part := range f.parts(v, l) {
-		if bad := f.findDropped(part, depth+1); bad != nil {
+	for s, part := range c.parts(v, l) {
+		if bad := c.findDropped(part, depth+1); bad != nil {
 			return bad.addParentStep(s)
 		}
 	}
+	if l.checksText && c.changesText(v) {
+		return &badPart{err: fmt.Errorf("would lose content, because %v reads back with another MarshalText; "+
+			"add MarshalBinary and UnmarshalBinary, or use the JSON codec", v.Type())}
+	}
 	return nil
+}
+
+// equalsZero reports whether v is an empty list or UTC. Both have unexported content, but behave
+// like the zero value that is read back.
+func equalsZero(v reflect.Value) bool {
+	switch v.Type() {
+	case reflect.TypeFor[list.List]():
+		return v.CanInterface() && new(v.Interface().(list.List)).Len() == 0
+	case reflect.TypeFor[time.Location]():
+		return v.CanInterface() && reflect.DeepEqual(v.Interface(), *time.UTC)
+	}
+	return false
+}
+
+// changesText reports whether v has a text, and has another one after it is encoded and decoded.
+func (c valueCodec) changesText(v reflect.Value) bool {
+	if !v.CanInterface() {
+		return false
+	}
+	v = addressable(v)
+	before, errText := marshalText(v)
+	decoded, errDecode := c.roundTrip(v)
+	if errText != nil || errDecode != nil {
+		return false // encode reports a value that does not decode
+	}
+	after, err := marshalText(decoded)
+	return err != nil || !bytes.Equal(before, after)
 }
 
 // droppedFieldError returns the error for fld, a field of struct t that has content which the
@@ -176,20 +210,20 @@ func (f *format) findDropped(v reflect.Value, depth int) *badPart {
 func (l *layout) droppedFieldError(t reflect.Type, fld field) *badPart {
 	const remedy = `export a field, add marshal and unmarshal methods, or omit it with the tag json:"-"`
 	switch {
-	case l.promotedFrom != "":
+	case l.promotedFrom != nil:
 		return &badPart{steps: []step{{field: fld.name}}, err: fmt.Errorf(
-			"would be lost, because the marshaler of the embedded %s encodes the whole struct; give that field a name", l.promotedFrom)}
+			"would be lost, because the marshaler of the embedded %s encodes the whole struct; give that field a name", l.promotedFrom.Name)}
 	case len(l.stored) > 0: // t stores other fields; fld is an embedded struct that adds none
 		return &badPart{steps: []step{{field: fld.name}}, err: fmt.Errorf("would be lost, because no field of the embedded %v is stored; %s", fld.typ, remedy)}
 	}
 	return &badPart{err: fmt.Errorf("would be lost, because no field of %v is stored, such as %s; %s", t, fld.name, remedy)}
 }
 
-// hasContent reports whether a value differs from its zero value in more than the state of a lock,
+// hasContent reports whether a value differs from its zero value in more than a lock, a logger,
 // a field that its tag omits, or the allocation of an empty map or slice.
 func (f *format) hasContent(v reflect.Value) bool {
 	switch {
-	case isLock(v.Type()):
+	case isLockOrLogger(v.Type()):
 		return false
 	case v.Kind() == reflect.Map, v.Kind() == reflect.Slice:
 		return v.Len() > 0
@@ -204,9 +238,10 @@ func (f *format) hasContent(v reflect.Value) bool {
 	return !v.IsZero()
 }
 
-// tryDecode returns the error of decoding b as a t.
-func (c valueCodec) tryDecode(b []byte, t reflect.Type) error {
-	return catchPanic(func() error { return c.unmarshal(b, reflect.New(t).Interface()) })
+// tryDecode decodes b as a t.
+func (c valueCodec) tryDecode(b []byte, t reflect.Type) (reflect.Value, error) {
+	pointer := reflect.New(t)
+	return pointer.Elem(), catchPanic(func() error { return c.unmarshal(b, pointer.Interface()) })
 }
 
 // catchPanic calls a decoder. An unmarshaler that is promoted from an embedded pointer panics,
@@ -229,7 +264,10 @@ func (c valueCodec) findUndecodable(v reflect.Value, err error, depth int) *badP
 	hasDecodableParts := l.marshaler == nil && v.Kind() != reflect.Interface
 	if hasDecodableParts && depth < 2*maxPathSteps { // depth also counts pointers, which a path omits
 		for s, part := range c.parts(v, l) {
-			if err := c.roundTrip(part); err != nil {
+			if !part.CanInterface() || c.shapeOf(part.Type()).alwaysSafe {
+				continue
+			}
+			if _, err := c.roundTrip(part); err != nil {
 				return c.findUndecodable(part, err, depth+1).addParentStep(s)
 			}
 		}
@@ -241,22 +279,21 @@ func (c valueCodec) findUndecodable(v reflect.Value, err error, depth int) *badP
 	return &badPart{err: fmt.Errorf("could not be read back: %w; %s", err, remedy)}
 }
 
-// roundTrip returns the error of decoding a part after encoding it on its own.
-func (c valueCodec) roundTrip(part reflect.Value) error {
-	if !part.CanInterface() || c.shapeOf(part.Type()).alwaysSafe {
-		return nil
-	}
-	// marshal takes a pointer, so copy a part that has no address.
-	if part.CanAddr() {
-		part = part.Addr()
-	} else {
-		copied := reflect.New(part.Type())
-		copied.Elem().Set(part)
-		part = copied
-	}
-	b, err := c.marshal(part.Interface())
+// roundTrip encodes a part on its own, and decodes it.
+func (c valueCodec) roundTrip(part reflect.Value) (reflect.Value, error) {
+	b, err := c.marshal(addressable(part).Addr().Interface())
 	if err != nil {
-		return err
+		return reflect.Value{}, err
 	}
-	return c.tryDecode(b, part.Type().Elem())
+	return c.tryDecode(b, part.Type())
+}
+
+// addressable returns v, or a copy if v has no address.
+func addressable(v reflect.Value) reflect.Value {
+	if v.CanAddr() {
+		return v
+	}
+	copied := reflect.New(v.Type()).Elem()
+	copied.Set(v)
+	return copied
 }

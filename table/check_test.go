@@ -1,9 +1,12 @@
 package table_test
 
 import (
+	"container/list"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log"
+	"log/slog"
 	"math/big"
 	"net/netip"
 	"strings"
@@ -47,7 +50,24 @@ type (
 	}
 	// Secret stores an unexported field by its own marshalers.
 	Secret struct{ text string }
+	// Message has the shape that protoc generates. Its opaque API has no exported fields.
+	Message struct {
+		state         struct{ info *int }
+		hiddenName    string
+		unknownFields []byte
+		sizeCache     int32
+	}
+	// Money has an unexported field in its text.
+	Money struct {
+		Currency string
+		cents    int64
+		dirty    bool
+	}
 )
+
+func (*Message) ProtoMessage() {}
+
+func (m *Money) MarshalText() ([]byte, error) { return fmt.Append(nil, m.cents, " ", m.Currency), nil }
 
 func (*EventText) isPayload()                    {}
 func (Color) MarshalText() ([]byte, error)       { return []byte("red"), nil }
@@ -93,6 +113,13 @@ func wantRefused(t *testing.T, name string, err error, path string) {
 func TestLossyValuesAreRefused(t *testing.T) {
 	var counter struct{ Hits atomic.Int64 }
 	counter.Hits.Store(1)
+	var flag atomic.Bool
+	flag.Store(true)
+	queue := list.New()
+	queue.PushBack(1)
+	type Created struct{ time.Time }
+	type Updated struct{ time.Time }
+	type Amount big.Int
 	for _, test := range []struct {
 		name string
 		got  results
@@ -111,6 +138,21 @@ func TestLossyValuesAreRefused(t *testing.T) {
 			Name string
 		}{Day: Day(someTime)}), "value.Day"},
 		{"atomic", store(&counter), "value.Hits"},
+		{"set atomic.Bool", store(struct{ Done *atomic.Bool }{&flag}), "value.Done"},
+		{"list", store(struct{ Queue *list.List }{queue}), "value.Queue"},
+		{"location", store(struct{ Zone *time.Location }{time.FixedZone("UTC", 3600)}), "value.Zone"},
+		{"opaque protobuf message", store(&Message{hiddenName: "Ada"}), "Message"},
+		{"field named like protobuf's", store(struct{ state int }{1}), "value"},
+		{"only an embedded private struct", store(struct{ Private }{Private{"Ada"}}), "value"},
+		{"embedded named number", store(struct {
+			*Amount
+			Name string
+		}{Amount: (*Amount)(big.NewInt(7))}), "value.Amount"},
+		{"ambiguous marshalers", store(struct {
+			Created
+			Updated
+			Name string
+		}{Created: Created{someTime}}), "value.Time"},
 		{"in an interface", store(map[string]any{"err": errors.New("timeout")}), "value[err]"},
 		{"promoted marshaler", store(Stamped{someTime, "Ada"}), "Stamped.Name"},
 		{"promoted, behind an interface", store[any](&Stamped{someTime, "Ada"}), "value.Name"},
@@ -164,21 +206,33 @@ func TestValuesThatStayValid(t *testing.T) {
 	locked.Hidden.mu.Lock()
 	type Dated struct{ Born Day }
 	for name, got := range map[string]results{
-		"nil error":            store(Job{Name: "backup"}),
-		"nil oneof":            store(Event{}),
-		"no elements":          store(struct{ Colors []Color }{}),
-		"zero private field":   store(Private{}),
-		"zero named time":      store(struct{ Born Day }{}),
-		"empty private map":    store(struct{ seen map[string]bool }{map[string]bool{}}),
-		"zero sibling":         store(Stamped{Time: someTime}),
-		"embedded alone":       store(struct{ time.Time }{someTime}),
-		"empty struct":         store(struct{}{}),
-		"set":                  store(map[string]struct{}{"a": {}}),
-		"locked mutexes":       store(&locked),
-		"own marshaler":        store(Secret{"x"}),
-		"own marshaler, field": store([]Secret{{"x"}}),
-		"own, not promoted":    store(Date[string]{someTime, time.DateOnly}),
-		"any":                  store(map[string]any{"a": []any{1, Base{2}, someTime, nil}}),
+		"nil error":             store(Job{Name: "backup"}),
+		"nil oneof":             store(Event{}),
+		"no elements":           store(struct{ Colors []Color }{}),
+		"zero private field":    store(Private{}),
+		"zero named time":       store(struct{ Born Day }{}),
+		"empty private map":     store(struct{ seen map[string]bool }{map[string]bool{}}),
+		"zero sibling":          store(Stamped{Time: someTime}),
+		"embedded alone":        store(struct{ time.Time }{someTime}),
+		"empty struct":          store(struct{}{}),
+		"set":                   store(map[string]struct{}{"a": {}}),
+		"locked mutexes":        store(&locked),
+		"own marshaler":         store(Secret{"x"}),
+		"own marshaler, field":  store([]Secret{{"x"}}),
+		"own, not promoted":     store(Date[string]{someTime, time.DateOnly}),
+		"any":                   store(map[string]any{"a": []any{1, Base{2}, someTime, nil}}),
+		"loggers":               store([]any{slog.Default(), struct{ Log *log.Logger }{log.Default()}}),
+		"empty list":            store(struct{ Queue *list.List }{list.New()}),
+		"UTC":                   store(struct{ Zone *time.Location }{time.UTC}),
+		"used protobuf message": store(&Message{state: struct{ info *int }{new(1)}, unknownFields: []byte{8, 1}, sizeCache: 1}),
+		"embedded private state": store(struct {
+			Private
+			Balance int
+		}{Private{"unsent"}, 5}),
+		"embedded pointer to private state": store(struct {
+			*Private
+			Balance int
+		}{&Private{"unsent"}, 5}),
 		"omitted": store(struct {
 			Err error `json:"-"`
 			Day Day   `json:"-"`
@@ -208,6 +262,40 @@ func TestValuesThatStayValid(t *testing.T) {
 		}
 	}
 	require.NoError(t, storeWith(table.JSON[struct{ N *big.Int }]{}, struct{ N *big.Int }{big.NewInt(7)}))
+}
+
+func TestMsgpackRefusesChangedText(t *testing.T) {
+	price := Money{Currency: "EUR", cents: 250}
+	wantRefused(t, "alone", store(price).msgpack, "Money")
+	wantRefused(t, "field", store(struct{ Price *Money }{&price}).msgpack, "value.Price")
+	wantRefused(t, "embedded", store(struct{ Money }{price}).msgpack, "value")
+	wantRefused(t, "in a map", store(map[string]Money{"a": price}).msgpack, "value[a]")
+	require.NoError(t, store(Money{Currency: "EUR", dirty: true}).msgpack)
+	require.NoError(t, storeWith(table.Msgpack[struct{ *Money }]{}, struct{ *Money }{})) // its MarshalText panics
+}
+
+func TestUncheckedJSON(t *testing.T) {
+	event := Event{&EventText{"hi"}}
+	if err := store(event).json; err == nil || !strings.Contains(err.Error(), "table.UncheckedJSON") {
+		t.Errorf("got %v, want a refusal that names UncheckedJSON", err)
+	}
+	b, err := table.UncheckedJSON[Event]{}.Encode(event)
+	require.NoError(t, err)
+	read, err := table.UncheckedJSON[struct{ Payload json.RawMessage }]{}.Decode(b)
+	require.NoError(t, err)
+	equal(t, "payload", string(read.Payload), `{"Text":"hi"}`)
+}
+
+// In a key, an embedded struct with unexported fields is not run-time state.
+func TestKeysThatWouldCollideAreRefused(t *testing.T) {
+	type inner struct {
+		time.Time
+		Private
+	}
+	type key struct{ inner }
+	if b, err := (table.Ordered[key]{}).Encode(key{inner{someTime, Private{"a"}}}); err == nil {
+		t.Errorf("got %q, want an error", b)
+	}
 }
 
 // encoding/json ignores both fields called Next, so it does not notice the cycle.
@@ -304,4 +392,34 @@ func TestLargeNumbersInAnInterface(t *testing.T) {
 
 func TestInvalidStrictJSON(t *testing.T) {
 	wantInvalid(t, table.StrictJSON[record]{}, "", " ", "{", "{} {}", "{}}", "{}]", `{"Next":{"unknown":1}}`)
+}
+
+// docs/data.md lists these losses.
+func TestWhatMsgpackDropsOrReplaces(t *testing.T) {
+	type Left struct{ Name string }
+	type Right struct{ Name string }
+	type value struct {
+		*base
+		Left
+		Right
+		private      int
+		Func         func()
+		Complex      complex128
+		Time         time.Time
+		Empty        []int `json:",omitempty"`
+		ZeroTime     *time.Time
+		NilSlice     *[]int
+		InInterfaces []any
+	}
+	b, err := table.Msgpack[value]{}.Encode(value{
+		base: &base{1}, Left: Left{"l"}, Right: Right{"r"}, private: 1, Func: func() {}, Complex: 1i,
+		Time: someTime.In(time.FixedZone("", 3600)), Empty: []int{}, ZeroTime: new(time.Time), NilSlice: new([]int),
+		InInterfaces: []any{Base{1}, int8(-1), uint8(200), float32(0.5)},
+	})
+	require.NoError(t, err)
+	got, err := table.Msgpack[value]{}.Decode(b)
+	require.NoError(t, err)
+	equal(t, "decoded", got, value{
+		Left: Left{"r"}, Time: someTime, InInterfaces: []any{map[any]any{"ID": int64(1)}, int64(-1), uint64(200), 0.5},
+	})
 }

@@ -27,6 +27,7 @@ func (Raw) Decode(b []byte) ([]byte, error) { return b, nil }
 // Key returns the key of a row as the database stores it, with the table's prefix. Use it in
 // conditions such as [skiff.IfAbsent], and with package cache. The caller owns the result.
 func (t *Table[K, V]) Key(key K) ([]byte, error) {
+	t.warnOfKeyOrder()
 	k, err := t.keys.Encode(key)
 	if err != nil {
 		return nil, &skiff.Error{Op: fmt.Sprintf("encode a key of table %q", t.prefix), Kind: skiff.ErrRejected, Err: err}

@@ -19,8 +19,9 @@ import (
 //   - an exported field with content next to an embedded type whose marshaler is promoted, such as
 //     Name in struct{ time.Time; Name string }
 //
-// As in encoding/json, the unexported fields of a struct with exported fields are not stored, and
-// Decode ignores unknown fields and reads a number in an interface as a float64. See [StrictJSON].
+// As in encoding/json, the unexported fields of a struct with exported fields are not stored, nor
+// are those of its embedded structs. Decode ignores unknown fields, and reads a number in an
+// interface as a float64. See also [StrictJSON] and [UncheckedJSON].
 type JSON[T any] struct{}
 
 // Encode implements [Codec].
@@ -51,22 +52,36 @@ func (StrictJSON[T]) Decode(b []byte) (v T, err error) {
 	return v, err
 }
 
+// UncheckedJSON is [JSON] without its checks: it stores what encoding/json writes, even if that
+// loses content or does not decode as a T. Use it if readers have another type than the writer, such
+// as a json.RawMessage in place of an interface. Both codecs write the same bytes.
+type UncheckedJSON[T any] struct{}
+
+// Encode implements [Codec].
+func (UncheckedJSON[T]) Encode(v T) ([]byte, error) { return marshalJSON(&v) }
+
+// Decode implements [Codec].
+func (UncheckedJSON[T]) Decode(b []byte) (T, error) { return JSON[T]{}.Decode(b) }
+
+var jsonMarshaler = marshaler{
+	iface:  reflect.TypeFor[json.Marshaler](),
+	method: func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("MarshalJSON") },
+}
+
 var textMarshaler = marshaler{
 	iface:  reflect.TypeFor[encoding.TextMarshaler](),
 	method: func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("MarshalText") },
 }
 
 // jsonFormat describes which tags and methods encoding/json uses, so that Encode can detect content
-// that it would drop.
+// that it would drop. json_v2.go adds methods.
 var jsonFormat = &format{
-	name: "json",
-	tags: []string{"json"},
-	marshalers: []marshaler{{
-		iface:  reflect.TypeFor[json.Marshaler](),
-		method: func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("MarshalJSON") },
-	}, textMarshaler},
+	name:         "json",
+	tags:         []string{"json"},
+	marshalers:   []marshaler{jsonMarshaler, textMarshaler},
 	unmarshalers: []reflect.Type{reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[encoding.TextUnmarshaler]()},
 	needsAddress: true,
+	bypass:       "; table.UncheckedJSON skips this check",
 }
 
 // marshalJSON takes a pointer, so that methods with a pointer receiver apply as they do in decoding.

@@ -16,7 +16,8 @@ import (
 //
 // Encode refuses values that would not decode or would lose content, by the rules of [JSON]. It also
 // refuses those nested more than 256 levels deep, including cycles, and types such as big.Int that
-// expose their content only as text or JSON.
+// expose their content only as text or JSON. A struct with unexported fields and MarshalText is
+// refused if it would have another text after decoding.
 type Msgpack[T any] struct{}
 
 // msgpackHandle configures the encoding, so its settings are part of the stored format. This

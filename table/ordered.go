@@ -25,6 +25,10 @@ import (
 //   - A [Pair] is its two parts.
 //
 // For other types its methods return an error. Decode accepts only what Encode returns.
+//
+// Declare a time key as "type Stamp time.Time". A struct that embeds time.Time inherits its
+// MarshalText, and does not sort by time. A table warns of such keys. Its ranges can miss rows, and
+// scans can return rows from outside the bounds. DeleteRange skips those.
 type Ordered[K any] struct{}
 
 const (
@@ -123,14 +127,14 @@ func parseKey(b []byte, v reflect.Value) error {
 }
 
 // textFormat finds fields of a key that a promoted MarshalText leaves out.
-var textFormat = &format{name: "text", marshalers: []marshaler{textMarshaler}}
+var textFormat = &format{name: "text", marshalers: []marshaler{textMarshaler}, forKeys: true}
 
 // appendText appends the MarshalText encoding of a key. It returns an error if the text omits part
 // of the key, or does not decode back to the same key.
 func appendText(dst []byte, v reflect.Value) ([]byte, error) {
 	// A MarshalText that is promoted from an embedded field ignores the struct's other fields.
-	if l := textFormat.layoutOfValue(v); l.promotedFrom != "" && (v.NumField() > 1 || len(l.dropped) > 0) {
-		return nil, fmt.Errorf("%v has only the MarshalText of its embedded %s, so different keys would collide; use a Pair", v.Type(), l.promotedFrom)
+	if l := textFormat.layoutOfValue(v); l.promotedFrom != nil && (v.NumField() > 1 || len(l.dropped) > 0) {
+		return nil, fmt.Errorf("%v has only the MarshalText of its embedded %s, so different keys would collide; use a Pair", v.Type(), l.promotedFrom.Name)
 	}
 	text, err := marshalText(v)
 	if err != nil {

@@ -24,10 +24,15 @@ const (
 //
 // It stops at the first error. written is the number of rows, counted from the first, that were
 // written; the error's text includes it. After [skiff.ErrUnknownOutcome], the next batch may have
-// been written too.
+// been written too. PutAll checks ctx at each row, but cannot interrupt an iterator that blocks.
 func (t *Table[K, V]) PutAll(ctx context.Context, rows iter.Seq2[K, V]) (written int64, err error) {
 	w := batchWriter{db: t.db.WithContext(ctx)}
 	for key, value := range rows {
+		if ctx.Err() != nil {
+			w.pending = nil
+			err = &skiff.Error{Op: "write", Kind: skiff.ErrNotApplied, Err: contextCause(ctx)}
+			break
+		}
 		var k, v []byte
 		if k, v, err = t.encodeRow(key, value); err == nil {
 			err = w.add(k, v)

@@ -3,6 +3,7 @@ package table_test
 import (
 	"context"
 	"fmt"
+	"iter"
 	"math"
 	"slices"
 	"strings"
@@ -121,4 +122,41 @@ func fillDisks(c *skifftest.Cluster) {
 	for c.DB(0).Put([]byte("probe"), nil, nil) == nil {
 		time.Sleep(time.Second) // on the fake clock
 	}
+}
+
+// Each loop takes a second per row, and would take 100 s.
+func TestSlowLoopsStopAtTheDeadline(t *testing.T) {
+	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
+		numbers := table.New[int, int](db, "n/")
+		require.NoError(t, errorOf(numbers.PutAll(t.Context(), slices.All(make([]int, 100)))))
+		readSlowly := func(rows iter.Seq2[table.Row[int, int], error]) error {
+			for _, err := range rows {
+				if err != nil {
+					return err
+				}
+				time.Sleep(time.Second)
+			}
+			return nil
+		}
+		for name, loop := range map[string]func(context.Context) error{
+			"PutAll": func(ctx context.Context) error {
+				return errorOf(numbers.PutAll(ctx, func(yield func(int, int) bool) {
+					for i := 100; i < 200 && yield(i, i); i++ {
+						time.Sleep(time.Second)
+					}
+				}))
+			},
+			"Scan": func(ctx context.Context) error { return readSlowly(numbers.Scan(ctx, table.Range[int]{})) },
+			"Scan in a transaction": func(ctx context.Context) error {
+				return db.Update(ctx, func(tx *skiff.Tx) error { return readSlowly(numbers.WithTx(tx).Scan(table.Range[int]{})) })
+			},
+		} {
+			ctx, cancel := context.WithTimeout(t.Context(), 4500*time.Millisecond)
+			start := time.Now()
+			wantError(t, loop(ctx), skiff.ErrNotApplied, context.DeadlineExceeded)
+			cancel()
+			equal(t, name+" took", time.Since(start).Round(time.Second), 5*time.Second)
+		}
+		wantCount(t, numbers, 100)
+	})
 }

@@ -70,7 +70,7 @@ func (t *Table[K, V]) walk(ctx context.Context, r Range[K], after *K, open func(
 			}
 			move = laterMove
 			if ctx.Err() != nil { // a node's own iterator does not check it
-				yield(nil, &skiff.Error{Op: "scan", Err: contextCause(ctx)})
+				yield(nil, &skiff.Error{Op: "scan", Kind: skiff.ErrNotApplied, Err: contextCause(ctx)})
 				return
 			}
 			if !yield(current, nil) {
@@ -111,6 +111,7 @@ func countRows(walk iter.Seq2[rawRow, error]) (n int64, _ error) {
 // encodeRange returns the database keys that r selects: those within its bounds and its prefix. A
 // non-nil after narrows that to the keys which follow *after in the direction of the scan.
 func (t *Table[K, V]) encodeRange(r Range[K], after *K) (*util.Range, error) {
+	t.warnOfKeyOrder()
 	if r.Limit < 0 {
 		return nil, &skiff.OptionError{Field: "Range.Limit", Reason: fmt.Sprintf("is %d; use 0 for no limit", r.Limit)}
 	}

@@ -25,6 +25,10 @@ type format struct {
 	needsAddress bool
 	// skips reports whether the library silently leaves out an exported or embedded field; may be nil.
 	skips func(reflect.StructField) bool
+	// forKeys means that an embedded struct is never run-time state, since it tells keys apart.
+	forKeys bool
+	// bypass ends each refusal, and says how to store the value anyway; may be empty.
+	bypass string
 
 	shapes sync.Map // of *shape, by reflect.Type
 }
@@ -48,10 +52,11 @@ type shape struct {
 
 // layout describes which parts of a value are stored.
 type layout struct {
-	marshaler    *marshaler // nil unless a method encodes the value
-	promotedFrom string     // the embedded field from which that method is promoted, if any
-	stored       []field    // of a struct without a marshaler
-	dropped      []field    // fields that are silently not stored; a value with content in one is refused
+	marshaler    *marshaler           // nil unless a method encodes the value
+	promotedFrom *reflect.StructField // the embedded field from which that method is promoted, if any
+	stored       []field              // of a struct without a marshaler
+	dropped      []field              // fields that are silently not stored; content in one is refused
+	checksText   bool                 // the library ignores a MarshalText that may read unexported fields
 }
 
 // field is a field of a struct, or of a struct that is embedded in it.
@@ -85,7 +90,7 @@ func (f *format) isAlwaysSafe(t reflect.Type, seen map[reflect.Type]bool) bool {
 	}
 	seen[t] = true
 	l := f.layoutOf(t, reflect.PointerTo(t))
-	if l.marshaler != nil || len(l.dropped) > 0 || slices.ContainsFunc(f.unmarshalers, reflect.PointerTo(t).Implements) {
+	if l.marshaler != nil || len(l.dropped) > 0 || l.checksText || slices.ContainsFunc(f.unmarshalers, reflect.PointerTo(t).Implements) {
 		return false
 	}
 	switch t.Kind() {
@@ -128,7 +133,7 @@ func (f *format) layoutOf(t, receiver reflect.Type) (l layout) {
 	case l.marshaler != nil:
 		if origin := l.marshaler.origin(t); len(origin) > 0 {
 			// The method is promoted from an embedded field, so it stores nothing outside that field.
-			l.promotedFrom = t.FieldByIndex(origin).Name
+			l.promotedFrom = new(t.FieldByIndex(origin))
 			overlapsOrigin := func(fld field) bool {
 				n := min(len(fld.index), len(origin))
 				return slices.Equal(fld.index[:n], origin[:n])
@@ -138,6 +143,8 @@ func (f *format) layoutOf(t, receiver reflect.Type) (l layout) {
 	case len(stored) > 0:
 		l.stored = stored
 		l.dropped = emptyEmbeds
+		l.checksText = receiver.Implements(textMarshaler.iface) &&
+			slices.ContainsFunc(reflect.VisibleFields(t), func(sf reflect.StructField) bool { return !sf.IsExported() })
 	default: // the library stores no field at all
 		l.dropped = f.unstoredFields(t)
 	}
@@ -145,7 +152,7 @@ func (f *format) layoutOf(t, receiver reflect.Type) (l layout) {
 }
 
 // fieldsOf returns the fields of a struct that the library stores, with embedded structs inlined,
-// and the exported embedded structs that contribute no field.
+// and the exported embedded structs that contribute no field although they are data.
 func (f *format) fieldsOf(t reflect.Type) (stored, emptyEmbeds []field) {
 	var keys []string // keys[i] is the name under which stored[i] is encoded
 	// collect visits the fields of t. path is the index path to t, and outer lists t and the structs
@@ -167,7 +174,7 @@ func (f *format) fieldsOf(t reflect.Type) (stored, emptyEmbeds []field) {
 				before := len(stored) + len(emptyEmbeds)
 				collect(inner, fld.index, append(outer, inner))
 				addedNothing := len(stored)+len(emptyEmbeds) == before
-				if addedNothing && sf.IsExported() && len(f.unstoredFields(inner)) > 0 {
+				if addedNothing && sf.IsExported() && f.isOpaqueData(inner) && len(f.unstoredFields(inner)) > 0 {
 					emptyEmbeds = append(emptyEmbeds, fld)
 				}
 			}
@@ -175,6 +182,18 @@ func (f *format) fieldsOf(t reflect.Type) (stored, emptyEmbeds []field) {
 	}
 	collect(t, nil, []reflect.Type{t})
 	return withoutShadowed(stored, keys), emptyEmbeds
+}
+
+// isOpaqueData reports whether an embedded struct without stored fields is data, not run-time
+// state. It is data if it has a marshaler, or is defined from a struct of another package, such as
+// "type Day time.Time".
+func (f *format) isOpaqueData(t reflect.Type) bool {
+	for sf := range t.Fields() {
+		if !sf.IsExported() && sf.PkgPath != t.PkgPath() {
+			return true
+		}
+	}
+	return f.forKeys || slices.ContainsFunc(f.marshalers, func(m marshaler) bool { return m.declaredBy(t) })
 }
 
 // withoutShadowed removes each field that is shadowed by a less deeply embedded field with the same
@@ -195,13 +214,13 @@ func withoutShadowed(fields []field, keys []string) (visible []field) {
 }
 
 // unstoredFields is for a struct of which the library stores no field. It returns the fields whose
-// content would be lost: all except locks, zero-size fields and fields that a tag omits.
+// content would be lost: all except run-time state, zero-size fields and fields that a tag omits.
 func (f *format) unstoredFields(t reflect.Type) (fields []field) {
-	if isLock(t) {
+	if isLockOrLogger(t) {
 		return nil
 	}
 	for sf := range t.Fields() {
-		if _, omitted := f.tagOf(sf); !omitted && !isLock(sf.Type) && sf.Type.Size() > 0 {
+		if _, omitted := f.tagOf(sf); !omitted && !isLockOrLogger(sf.Type) && !isProtobufState(t, sf) && sf.Type.Size() > 0 {
 			fields = append(fields, field{name: sf.Name, index: sf.Index, typ: sf.Type, embedded: sf.Anonymous})
 		}
 	}
@@ -269,10 +288,17 @@ func indirect(t reflect.Type) reflect.Type {
 	return t
 }
 
-// isLock reports whether a type is a mutex or the like, whose state is not content.
-func isLock(t reflect.Type) bool {
+// isLockOrLogger reports whether a type is a mutex or the like, or a logger of any library. Their
+// state is not content.
+func isLockOrLogger(t reflect.Type) bool {
 	t = indirect(t)
-	return t.PkgPath() == "sync" && t != reflect.TypeFor[sync.Map]()
+	return t.PkgPath() == "sync" && t != reflect.TypeFor[sync.Map]() || t.Kind() == reflect.Struct && t.Name() == "Logger"
+}
+
+// isProtobufState reports whether sf is one of the fields that protoc adds to each message. Other
+// unexported fields of a message are content, as in protobuf's opaque API.
+func isProtobufState(t reflect.Type, sf reflect.StructField) bool {
+	return slices.Contains([]string{"state", "sizeCache", "unknownFields"}, sf.Name) && implements[interface{ ProtoMessage() }](t)
 }
 
 // isScalar reports whether t is a boolean, a number or a string.

@@ -14,12 +14,16 @@ package table
 import (
 	"context"
 	"iter"
+	"reflect"
 
 	"github.com/syndtr/goleveldb/leveldb/iterator"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/tablehook"
 )
+
+var hooks = tablehook.Get[*skiff.DB, *skiff.Tx]()
 
 // Table is a sorted map from K to V, stored under a key prefix. It is safe for concurrent use, and
 // needs no closing.
@@ -36,6 +40,8 @@ type Table[K, V any] struct {
 	keys    Codec[K]
 	values  Codec[V]
 	updates *updater
+
+	keyEmbedsTime bool // see timekey.go
 }
 
 // New returns the table whose keys begin with prefix. It reads and writes nothing. db is a node's
@@ -46,7 +52,8 @@ type Table[K, V any] struct {
 //
 // K is one of the types of [Ordered]. Other types need [Table.WithKeys], or calls fail.
 func New[K, V any](db *skiff.DB, prefix string) *Table[K, V] {
-	return &Table[K, V]{db: db, prefix: prefix, keys: Ordered[K]{}, values: JSON[V]{}, updates: newUpdater(db)}
+	t := Table[K, V]{db: db, prefix: prefix, values: JSON[V]{}, updates: newUpdater(db)}
+	return t.WithKeys(nil)
 }
 
 // WithDB returns a copy of the table that uses another handle, for example to give one row a TTL:
@@ -70,6 +77,8 @@ func (t *Table[K, V]) WithKeys(c Codec[K]) *Table[K, V] {
 	if c == nil {
 		table.keys = Ordered[K]{}
 	}
+	_, isOrdered := table.keys.(Ordered[K])
+	table.keyEmbedsTime = isOrdered && embedsTime(reflect.TypeFor[K]())
 	return &table
 }
 
@@ -128,7 +137,7 @@ func (t *Table[K, V]) Delete(ctx context.Context, key K) error {
 
 // DeleteRange removes the rows in a range, and returns their number, also with an error. It refuses
 // r.Limit with [skiff.ErrRejected]. It is atomic only if the deletions fit into one batch, see
-// [skiff.DB.DeleteRange].
+// [skiff.DB.DeleteRange]. For keys that embed a time, see [Ordered].
 func (t *Table[K, V]) DeleteRange(ctx context.Context, r Range[K]) (deleted int64, err error) {
 	if err := r.refuseLimit(); err != nil {
 		return 0, err
@@ -137,7 +146,7 @@ func (t *Table[K, V]) DeleteRange(ctx context.Context, r Range[K]) (deleted int6
 	if err != nil {
 		return 0, err
 	}
-	return t.db.DeleteRange(ctx, keys)
+	return hooks.DeleteMatching(t.db, ctx, keys, t.boundsFilter(r))
 }
 
 // Count returns the number of rows in a range, at most r.Limit if that is set. It reads the keys of

@@ -391,12 +391,12 @@ func TestTTL(t *testing.T) {
 	})
 }
 
-// The exception is the hook through which the deprecated In logs its warning.
+// Package tablehook lists the exceptions.
 func TestUsesOnlyThePublicAPI(t *testing.T) {
 	pkg, err := build.ImportDir(".", 0)
 	require.NoError(t, err)
 	for _, path := range pkg.Imports {
-		if strings.Contains(path, "/internal/") && !strings.HasSuffix(path, "/internal/kv/txn") {
+		if strings.Contains(path, "/internal/") && !strings.HasSuffix(path, "/internal/kv/tablehook") {
 			t.Errorf("imports %s", path)
 		}
 	}

@@ -2,15 +2,10 @@ package table
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"iter"
 
-	"github.com/syndtr/goleveldb/leveldb/iterator"
-	"github.com/syndtr/goleveldb/leveldb/util"
-
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/txn"
 )
 
 // Tx is a table within a transaction, see [Table.WithTx]. It reads the transaction's snapshot with
@@ -39,7 +34,7 @@ func (t *Table[K, V]) WithTx(tx *skiff.Tx) Tx[K, V] {
 // Deprecated: Use [Table.WithTx], which keeps the table's options. With In, a row can lose its TTL
 // or get another table's TTL.
 func (t *Table[K, V]) In(tx *skiff.Tx) Tx[K, V] {
-	txn.WarnIgnoredOptions(tx, t.db, t.prefix)
+	hooks.WarnIgnoredOptions(tx, t.db, t.prefix)
 	return Tx[K, V]{table: t, tx: tx}
 }
 
@@ -97,18 +92,18 @@ func (t Tx[K, V]) Delete(key K) error {
 // Scan is [Table.Scan] within the transaction. A loop does not see the writes made after it
 // started. Only the part of the range that the loop has covered can cause a conflict.
 func (t Tx[K, V]) Scan(r Range[K]) iter.Seq2[Row[K, V], error] {
-	return t.table.rows(t.table.walk(context.Background(), r, nil, t.newIterator))
+	return t.table.rows(t.walk(r, nil))
 }
 
 // ScanAfter is [Table.ScanAfter] within the transaction.
 func (t Tx[K, V]) ScanAfter(key K, r Range[K]) iter.Seq2[Row[K, V], error] {
-	return t.table.rows(t.table.walk(context.Background(), r, &key, t.newIterator))
+	return t.table.rows(t.walk(r, &key))
 }
 
 // Count returns the number of rows in a range, at most r.Limit if that is set. It decodes nothing,
 // but unlike in [Table.Count], a client receives the values.
 func (t Tx[K, V]) Count(r Range[K]) (int64, error) {
-	return countRows(t.table.walk(context.Background(), r, nil, t.newIterator))
+	return countRows(t.walk(r, nil))
 }
 
 // DeleteRange removes the rows in a range, and returns their number. It refuses r.Limit with
@@ -118,11 +113,15 @@ func (t Tx[K, V]) DeleteRange(r Range[K]) (deleted int64, err error) {
 	if err := r.refuseLimit(); err != nil {
 		return 0, err
 	}
-	for it, err := range t.table.walk(context.Background(), r, nil, t.newIterator) {
-		if err == nil {
-			err = t.tx.Delete(it.Key())
-		}
+	inBounds := t.table.boundsFilter(r)
+	for it, err := range t.walk(r, nil) {
 		if err != nil {
+			return deleted, err
+		}
+		if inBounds != nil && !inBounds(it.Key()) {
+			continue
+		}
+		if err := t.tx.Delete(it.Key()); err != nil {
 			return deleted, err
 		}
 		deleted++
@@ -130,9 +129,10 @@ func (t Tx[K, V]) DeleteRange(r Range[K]) (deleted int64, err error) {
 	return deleted, nil
 }
 
-func (t Tx[K, V]) newIterator(keys *util.Range) iterator.Iterator {
+// walk is Table.walk with the transaction's iterator and context.
+func (t Tx[K, V]) walk(r Range[K], after *K) iter.Seq2[rawRow, error] {
 	if t.err != nil {
-		return iterator.NewEmptyIterator(t.err)
+		return func(yield func(rawRow, error) bool) { yield(nil, t.err) }
 	}
-	return t.tx.NewIterator(keys)
+	return t.table.walk(hooks.Context(t.tx), r, after, t.tx.NewIterator)
 }

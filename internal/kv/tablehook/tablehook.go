@@ -1,0 +1,31 @@
+// Package tablehook gives package table access to the few parts of package skiff that it needs and
+// that are not public API.
+package tablehook
+
+import (
+	"context"
+
+	"github.com/syndtr/goleveldb/leveldb/util"
+)
+
+// Hooks are functions of package skiff. DB is *skiff.DB and Tx is *skiff.Tx, which this package
+// cannot import. A table is named by its key prefix.
+type Hooks[DB, Tx any] struct {
+	// Context returns the context of a transaction.
+	Context func(Tx) context.Context
+	// DeleteMatching is DB.DeleteRange for the keys that match accepts; nil accepts all. match may
+	// see a key several times, and must not keep it.
+	DeleteMatching func(db DB, ctx context.Context, keys *util.Range, match func(key []byte) bool) (int64, error)
+	// WarnOnce logs a warning, once per table on each node or client. db may be nil.
+	WarnOnce func(db DB, table, msg string, err error)
+	// WarnIgnoredOptions logs a warning if tx does not apply an option of db, such as a TTL.
+	WarnIgnoredOptions func(tx Tx, db DB, table string)
+}
+
+var registered any
+
+// Register sets the hooks. Package skiff calls it during its initialization.
+func Register[DB, Tx any](h Hooks[DB, Tx]) { registered = h }
+
+// Get returns the registered hooks.
+func Get[DB, Tx any]() Hooks[DB, Tx] { return registered.(Hooks[DB, Tx]) }
