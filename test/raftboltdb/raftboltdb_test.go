@@ -1,5 +1,5 @@
-// Package raftboltdb reads and writes the files of skiff.LogStoreBolt with hashicorp's raft-boltdb. It is in this module since programs that
-// use Skiff must not depend on raft-boltdb, see docs/internals/upstream.md.
+// Package raftboltdb checks that package portablebolt and a node, which uses raft-boltdb, can read
+// each other's files.
 package raftboltdb_test
 
 import (
@@ -9,16 +9,17 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
-	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+	"go.etcd.io/bbolt"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
+	"github.com/skiffdb/skiff/internal/storage/raftlog/portablebolt"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
 func TestMain(m *testing.M) { clustertest.Main(m) }
 
-// raft-boltdb can read a node's files, and a node can continue from files that raft-boltdb has
+// portablebolt can read a node's files, and a node can continue from files that portablebolt has
 // written.
 func TestFilesOfRaftBoltDB(t *testing.T) {
 	t.Parallel()
@@ -31,7 +32,7 @@ func TestFilesOfRaftBoltDB(t *testing.T) {
 		rewrite(t, path)
 	}
 	if after := c.Check(0); len(after.Problems) > 0 || !reflect.DeepEqual(after, before) || after.LogLast == 0 {
-		t.Errorf("with the files of raft-boltdb, the directory has %+v, want %+v", after, before)
+		t.Errorf("with the files of portablebolt, the directory has %+v, want %+v", after, before)
 	}
 
 	c.Start(0)
@@ -41,11 +42,11 @@ func TestFilesOfRaftBoltDB(t *testing.T) {
 	log := open(t, raftlog.LogPath(dir, raftlog.Bolt))
 	defer closed(t, log)
 	if last, err := log.LastIndex(); err != nil || last <= before.LogLast {
-		t.Errorf("raft-boltdb finds entries up to %d, %v; want some after %d", last, err, before.LogLast)
+		t.Errorf("portablebolt finds entries up to %d, %v; want some after %d", last, err, before.LogLast)
 	}
 }
 
-// rewrite uses raft-boltdb to copy the content of a file into a new file, which replaces the
+// rewrite uses portablebolt to copy the content of a file into a new file, which replaces the
 // original.
 func rewrite(t *testing.T, path string) {
 	t.Helper()
@@ -83,16 +84,16 @@ func rewrite(t *testing.T, path string) {
 	}
 }
 
-func open(t *testing.T, path string) *raftboltdb.BoltStore {
+func open(t *testing.T, path string) *portablebolt.Store {
 	t.Helper()
-	store, err := raftboltdb.NewBoltStore(path)
+	store, err := portablebolt.Open(path, new(bbolt.Options))
 	if err != nil {
 		t.Fatal(err)
 	}
 	return store
 }
 
-func closed(t *testing.T, store *raftboltdb.BoltStore) {
+func closed(t *testing.T, store *portablebolt.Store) {
 	t.Helper()
 	if err := store.Close(); err != nil {
 		t.Error(err)

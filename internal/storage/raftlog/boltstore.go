@@ -1,172 +1,68 @@
 package raftlog
 
 import (
-	"bytes"
-	"encoding/binary"
 	"errors"
+	"io"
 
-	"github.com/hashicorp/go-msgpack/v2/codec"
 	"github.com/hashicorp/raft"
 	"go.etcd.io/bbolt"
 )
 
-// The buckets of a boltStore.
+// The buckets of raft-boltdb.
 const (
 	bucketLogs = "logs" // entries by index, 8 bytes in big-endian order
 	bucketConf = "conf" // term and vote
 )
 
-// entryFormat is msgpack, with times in Go's binary format.
-var entryFormat = func() *codec.MsgpackHandle {
-	format := new(codec.MsgpackHandle)
-	format.TimeNotBuiltin = true
-	return format
-}()
+// boltFile is a file that raft-boltdb has opened, or package portablebolt where raft-boltdb does
+// not compile.
+type boltFile interface {
+	raft.LogStore
+	raft.StableStore
+	io.Closer
+}
 
-// boltStore implements raft.LogStore and raft.StableStore in a bbolt file. It is a file-compatible
-// replacement for github.com/hashicorp/raft-boltdb/v2, needed until a release of that module builds
-// with current versions of go-metrics. See docs/internals/upstream.md.
-type boltStore struct{ db *bbolt.DB }
+// boltStore is a boltFile with workarounds for raft-boltdb, see docs/internals/upstream.md.
+type boltStore struct {
+	raft.LogStore
+	raft.StableStore
+	io.Closer
+}
 
-// openBoltStore opens a bbolt file. Unless the options are read-only, it creates the file and its
-// buckets if necessary.
+// openBoltStore opens a raft-boltdb file. Unless the options are read-only, it creates the file and
+// its buckets if necessary.
 func openBoltStore(path string, options *bbolt.Options) (*boltStore, error) {
-	db, err := bbolt.Open(path, 0o600, options)
+	store, err := openBoltFile(path, options)
 	if err != nil {
 		return nil, err
 	}
 	if options.ReadOnly {
-		return &boltStore{db}, nil
+		// An interrupted first start leaves a file without buckets, on which raft-boltdb panics.
+		if found, err := hasBuckets(path, options); err != nil {
+			return nil, errors.Join(err, store.Close())
+		} else if !found {
+			empty := raft.NewInmemStore()
+			return &boltStore{empty, empty, store}, nil
+		}
 	}
-	if err := db.Update(func(tx *bbolt.Tx) error {
-		_, errLogs := tx.CreateBucketIfNotExists([]byte(bucketLogs))
-		_, errConf := tx.CreateBucketIfNotExists([]byte(bucketConf))
-		return errors.Join(errLogs, errConf)
-	}); err != nil {
-		return nil, errors.Join(err, db.Close())
-	}
-	return &boltStore{db}, nil
+	return &boltStore{store, store, store}, nil
 }
 
-// Close implements io.Closer.
-func (b *boltStore) Close() error { return b.db.Close() }
-
-// view calls read with a bucket in a read-only transaction. It skips the call if the bucket is
-// missing, which happens if the first start was interrupted and the file is opened read-only.
-func (b *boltStore) view(bucket string, read func(*bbolt.Bucket) error) error {
-	return b.db.View(func(tx *bbolt.Tx) error {
-		if found := tx.Bucket([]byte(bucket)); found != nil {
-			return read(found)
-		}
+// hasBuckets reports whether raft-boltdb has initialized the file.
+func hasBuckets(path string, readOnly *bbolt.Options) (found bool, err error) {
+	db, err := bbolt.Open(path, 0o600, readOnly)
+	if err != nil {
+		return false, err
+	}
+	err = db.View(func(tx *bbolt.Tx) error {
+		found = tx.Bucket([]byte(bucketLogs)) != nil && tx.Bucket([]byte(bucketConf)) != nil
 		return nil
 	})
+	return found, errors.Join(err, db.Close())
 }
 
-// update calls write with a bucket. The changes are durable when update returns nil.
-func (b *boltStore) update(bucket string, write func(*bbolt.Bucket) error) error {
-	return b.db.Update(func(tx *bbolt.Tx) error { return write(tx.Bucket([]byte(bucket))) })
-}
-
-func indexKey(index uint64) []byte { return binary.BigEndian.AppendUint64(nil, index) }
-
-// FirstIndex implements raft.LogStore.
-func (b *boltStore) FirstIndex() (uint64, error) { return b.indexAt((*bbolt.Cursor).First) }
-
-// LastIndex implements raft.LogStore.
-func (b *boltStore) LastIndex() (uint64, error) { return b.indexAt((*bbolt.Cursor).Last) }
-
-// indexAt returns the index of the entry that move puts a cursor on, or 0 if the log is empty.
-func (b *boltStore) indexAt(move func(*bbolt.Cursor) (key, value []byte)) (index uint64, err error) {
-	err = b.view(bucketLogs, func(logs *bbolt.Bucket) error {
-		if key, _ := move(logs.Cursor()); key != nil {
-			index = binary.BigEndian.Uint64(key)
-		}
-		return nil
-	})
-	return index, err
-}
-
-// GetLog implements raft.LogStore.
+// GetLog implements raft.LogStore. raft-boltdb would decode into the slices that entry has.
 func (b *boltStore) GetLog(index uint64, entry *raft.Log) error {
-	var data []byte
-	err := b.view(bucketLogs, func(logs *bbolt.Bucket) error {
-		data = bytes.Clone(logs.Get(indexKey(index)))
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	if data == nil {
-		return raft.ErrLogNotFound
-	}
 	*entry = raft.Log{}
-	return codec.NewDecoderBytes(data, entryFormat).Decode(entry)
-}
-
-// StoreLog implements raft.LogStore.
-func (b *boltStore) StoreLog(entry *raft.Log) error { return b.StoreLogs([]*raft.Log{entry}) }
-
-// StoreLogs implements raft.LogStore.
-func (b *boltStore) StoreLogs(entries []*raft.Log) error {
-	return b.update(bucketLogs, func(logs *bbolt.Bucket) error {
-		for _, entry := range entries {
-			var data []byte
-			if err := codec.NewEncoderBytes(&data, entryFormat).Encode(entry); err != nil {
-				return err
-			}
-			if err := logs.Put(indexKey(entry.Index), data); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-}
-
-// DeleteRange implements raft.LogStore.
-func (b *boltStore) DeleteRange(first, last uint64) error {
-	return b.update(bucketLogs, func(logs *bbolt.Bucket) error {
-		c := logs.Cursor()
-		key, _ := c.Seek(indexKey(first))
-		for key != nil && binary.BigEndian.Uint64(key) <= last {
-			if err := c.Delete(); err != nil {
-				return err
-			}
-			key, _ = c.Seek(key) // the cursor is invalid after a deletion
-		}
-		return nil
-	})
-}
-
-// errNoValue reports a missing key. raft compares its text, which must not change.
-var errNoValue = errors.New("not found")
-
-// Get implements raft.StableStore.
-func (b *boltStore) Get(key []byte) (value []byte, err error) {
-	err = b.view(bucketConf, func(conf *bbolt.Bucket) error {
-		value = bytes.Clone(conf.Get(key))
-		return nil
-	})
-	if err == nil && value == nil {
-		err = errNoValue
-	}
-	return value, err
-}
-
-// Set implements raft.StableStore.
-func (b *boltStore) Set(key, value []byte) error {
-	return b.update(bucketConf, func(conf *bbolt.Bucket) error { return conf.Put(key, value) })
-}
-
-// GetUint64 implements raft.StableStore.
-func (b *boltStore) GetUint64(key []byte) (uint64, error) {
-	value, err := b.Get(key)
-	if err != nil {
-		return 0, err
-	}
-	return binary.BigEndian.Uint64(value), nil
-}
-
-// SetUint64 implements raft.StableStore.
-func (b *boltStore) SetUint64(key []byte, value uint64) error {
-	return b.Set(key, binary.BigEndian.AppendUint64(nil, value))
+	return b.LogStore.GetLog(index, entry)
 }

@@ -12,11 +12,22 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/skiffdb/skiff/internal/storage/raftlog/logtest"
+	"github.com/skiffdb/skiff/internal/storage/raftlog/portablebolt"
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
-// raft-boltdb v2.3.1 writes the same bytes, so each implementation can read the other's files.
-func TestBoltFormat(t *testing.T) {
+// boltOpener opens a file with one implementation.
+type boltOpener func(t *testing.T, path string, options *bbolt.Options) boltFile
+
+func withEachBolt(t *testing.T, test func(*testing.T, boltOpener)) {
+	t.Run("default", func(t *testing.T) { test(t, mustOpenBolt) })
+	t.Run("portable", func(t *testing.T) { test(t, mustOpenPortableBolt) })
+}
+
+// Both implementations write the same bytes, so each can read the other's files.
+func TestBoltFormat(t *testing.T) { withEachBolt(t, testBoltFormat) }
+
+func testBoltFormat(t *testing.T, open boltOpener) {
 	path := filepath.Join(t.TempDir(), "log.db")
 	entries := []*raft.Log{
 		{
@@ -25,12 +36,15 @@ func TestBoltFormat(t *testing.T) {
 		},
 		{Index: 301, Term: 8},
 	}
-	s := mustOpenBolt(t, path, boltOptions())
+	s := open(t, path, boltOptions())
 	require.NoError(t, s.StoreLogs(entries))
 	require.NoError(t, s.SetUint64(keyCurrentTerm, 8))
 	require.NoError(t, s.Set(keyLastVoteCandidate, []byte("a")))
+	require.NoError(t, s.Close())
+	db, err := bbolt.Open(path, 0o600, nil)
+	require.NoError(t, err)
 	var got []string
-	require.NoError(t, s.db.View(func(tx *bbolt.Tx) error {
+	require.NoError(t, db.View(func(tx *bbolt.Tx) error {
 		return tx.ForEach(func(name []byte, b *bbolt.Bucket) error {
 			return b.ForEach(func(key, value []byte) error {
 				got = append(got, fmt.Sprintf("%s %x %x", name, key, value))
@@ -47,13 +61,17 @@ func TestBoltFormat(t *testing.T) {
 	if !slices.Equal(got, want) {
 		t.Errorf("the file has\n%q, want\n%q", got, want)
 	}
-	require.NoError(t, s.Close())
+	require.NoError(t, db.Close())
 
-	s = mustOpenBolt(t, path, boltReadOnly())
+	s = open(t, path, boltReadOnly())
 	for _, want := range entries {
-		got := raft.Log{Data: []byte("of another entry")}
+		other := []byte("of another entry")
+		got := raft.Log{Data: other}
 		if err := s.GetLog(want.Index, &got); err != nil || !reflect.DeepEqual(&got, want) {
 			t.Errorf("%+v, %v, want %+v", got, err, want)
+		}
+		if string(other) != "of another entry" {
+			t.Errorf("GetLog has overwritten the data of another entry with %q", other)
 		}
 	}
 	if term, err := s.GetUint64(keyCurrentTerm); err != nil || term != 8 {
@@ -63,7 +81,9 @@ func TestBoltFormat(t *testing.T) {
 }
 
 // A DeleteRange that spans many pages removes exactly the entries in its range.
-func TestBoltDeleteRange(t *testing.T) {
+func TestBoltDeleteRange(t *testing.T) { withEachBolt(t, testBoltDeleteRange) }
+
+func testBoltDeleteRange(t *testing.T, open boltOpener) {
 	for _, test := range []struct {
 		first, last uint64
 		want        []span
@@ -75,7 +95,7 @@ func TestBoltDeleteRange(t *testing.T) {
 		{3001, 3009, []span{{1, 3000, 1}}},
 	} {
 		t.Run(fmt.Sprintf("%d to %d", test.first, test.last), func(t *testing.T) {
-			s := mustOpenBolt(t, filepath.Join(t.TempDir(), "log.db"), boltOptions())
+			s := open(t, filepath.Join(t.TempDir(), "log.db"), boltOptions())
 			require.NoError(t, s.StoreLogs(span{1, 3000, 1}.Entries()))
 			require.NoError(t, s.DeleteRange(test.first, test.last))
 			if got := logtest.Spans(t, s); !slices.Equal(got, test.want) {
@@ -87,12 +107,14 @@ func TestBoltDeleteRange(t *testing.T) {
 }
 
 // The first start may be interrupted after bbolt has created the file.
-func TestBoltWithoutBuckets(t *testing.T) {
+func TestBoltWithoutBuckets(t *testing.T) { withEachBolt(t, testBoltWithoutBuckets) }
+
+func testBoltWithoutBuckets(t *testing.T, open boltOpener) {
 	path := filepath.Join(t.TempDir(), "log.db")
 	db, err := bbolt.Open(path, 0o600, nil)
 	require.NoError(t, err)
 	require.NoError(t, db.Close())
-	s := mustOpenBolt(t, path, boltReadOnly())
+	s := open(t, path, boltReadOnly())
 	if last, err := s.LastIndex(); err != nil || last != 0 {
 		t.Errorf("the log ends at %d, %v", last, err)
 	}
@@ -102,9 +124,16 @@ func TestBoltWithoutBuckets(t *testing.T) {
 	require.NoError(t, s.Close())
 }
 
-func mustOpenBolt(t *testing.T, path string, options *bbolt.Options) *boltStore {
+func mustOpenBolt(t *testing.T, path string, options *bbolt.Options) boltFile {
 	t.Helper()
 	s, err := openBoltStore(path, options)
+	require.NoError(t, err)
+	return s
+}
+
+func mustOpenPortableBolt(t *testing.T, path string, options *bbolt.Options) boltFile {
+	t.Helper()
+	s, err := portablebolt.Open(path, options)
 	require.NoError(t, err)
 	return s
 }
