@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"strconv"
 	"time"
 	"unicode"
@@ -131,7 +132,7 @@ func DecodeFields(line []byte) (Fields, error) {
 		}
 	}
 	if _, err := d.Token(); err != nil {
-		return nil, fmt.Errorf("not a JSON object: not valid JSON: %w", err)
+		return nil, fmt.Errorf("not a JSON object: %w", invalidJSON(err))
 	}
 	if len(bytes.TrimSpace(line[d.InputOffset():])) > 0 {
 		return nil, errors.New("more follows the JSON object, which needs a line of its own")
@@ -143,7 +144,7 @@ func DecodeFields(line []byte) (Fields, error) {
 func (f Fields) decodeNext(d *json.Decoder) error {
 	token, err := d.Token()
 	if err != nil {
-		return fmt.Errorf("not a JSON object: not valid JSON: %w", err)
+		return fmt.Errorf("not a JSON object: %w", invalidJSON(err))
 	}
 	name, isString := token.(string)
 	if !isString {
@@ -154,10 +155,19 @@ func (f Fields) decodeNext(d *json.Decoder) error {
 	}
 	var raw json.RawMessage
 	if err := d.Decode(&raw); err != nil {
-		return fmt.Errorf("%q: not valid JSON: %w", name, err)
+		return fmt.Errorf("%q: %w", name, invalidJSON(err))
 	}
 	f[name] = raw
 	return nil
+}
+
+// invalidJSON wraps an error of a decoder inside an object. For a truncated object, Go 1.26 returns
+// io.EOF, which a caller could take for the end of its input.
+func invalidJSON(err error) error {
+	if err == io.EOF {
+		err = io.ErrUnexpectedEOF
+	}
+	return fmt.Errorf("not valid JSON: %w", err)
 }
 
 // hasLoneSurrogate reports whether a JSON string contains an unpaired UTF-16 surrogate escape,

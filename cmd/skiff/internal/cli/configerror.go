@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"unicode/utf8"
 )
 
 // wantObject is the advice for a config file that is not a JSON object.
@@ -45,13 +46,16 @@ func explainConfig(content string, err error) string {
 // explainSyntax returns the offset of a JSON syntax error, and its likely cause. It guesses the
 // cause from the message of encoding/json, and from the text before and after the error.
 func explainSyntax(content string, err *json.SyntaxError) (offset int, cause string) {
-	offset = max(int(err.Offset)-1, 0)
+	offset = max(min(int(err.Offset), len(content))-1, 0)
+	for offset > 0 && !utf8.RuneStart(content[offset]) { // Go 1.27 points at a character's last byte
+		offset--
+	}
 	before := strings.TrimRight(content[:offset], blanks)
 	rest := content[offset:]
 	switch {
 	case strings.Contains(err.Error(), "escape"):
 		return offset, `a backslash in a JSON string has to be doubled, as in "C:\\certs\\ca.pem"`
-	case strings.Contains(err.Error(), "in string literal"):
+	case strings.Contains(err.Error(), " in string"):
 		return offset, "a string is not closed, or has a tab or another control character"
 	case hasAnyPrefix(rest, "#", "//", "/*"):
 		return offset, "JSON has no comments: remove this one"

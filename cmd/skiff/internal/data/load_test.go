@@ -273,7 +273,7 @@ func TestAdviceAfterFailedLoad(t *testing.T) {
 	c := clitest.Single(t)
 	for content, want := range map[string]string{
 		"k\tv\n":     "skiff: standard input:1: not a JSON object; for other formats there are --format csv and --format tsv\n",
-		"{\"key\"\n": "skiff: standard input:1: \"key\": not valid JSON: EOF\n",
+		"{\"key\"\n": "skiff: standard input:1: \"key\": not valid JSON: unexpected EOF\n",
 		`{"key":"k","value":"v"}` + "\nk\tv\n": "skiff: standard input:2: not a JSON object\n" +
 			"everything up to line 1 of standard input is loaded; loading it again from the start does no harm\n",
 		"{\n  \"key\": \"k\"\n}\n":                  "skiff: standard input:1: a JSON object of several lines: load needs each record on a line of its own, as jq -c . writes them\n",
