@@ -15,6 +15,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 
@@ -202,9 +203,15 @@ func (d *Dir) write(id Identity) error {
 	return WriteFileAtomic(d.Path(identityName), data)
 }
 
+// GOOS is runtime.GOOS, unless a test has changed it.
+var GOOS = runtime.GOOS
+
 // lockDir locks the directory, and writes this process's pid and address into LOCK. The file is
 // never removed: another process could be about to lock the removed file.
 func lockDir(dir, address string) (*flock.Flock, error) {
+	if GOOS == "windows" { // every writer of a data directory takes this lock
+		return nil, errWindows
+	}
 	file := filepath.Join(dir, lockName)
 	lock := flock.New(file)
 	locked, err := lock.TryLock()

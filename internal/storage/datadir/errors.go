@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
@@ -13,6 +14,13 @@ var (
 	// ErrNone means that a path is not a data directory: it has no skiff.json.
 	ErrNone error = &kindError{"not the data directory of a node", errs.ErrMismatch}
 )
+
+// errWindows refuses a data directory on Windows. It cannot sync a directory, so a node could lose
+// files with acknowledged writes.
+var errWindows error = &kindError{
+	"data directories are not supported on Windows; use Linux or macOS, for example in WSL or a container",
+	errors.ErrUnsupported,
+}
 
 // kindError is an error that matches a sentinel error, its kind, without repeating the sentinel's
 // text.
