@@ -26,7 +26,7 @@ func startNode(t *testing.T) *skiff.Node {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	t.Cleanup(cancel)
-	node, err := skiff.New("/unix/"+filepath.Join(t.TempDir(), "node"), skiff.Options{InMemory: true})
+	node, err := skiff.New("/unix/"+filepath.Join(testmode.SocketDir(t), "node"), skiff.Options{InMemory: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -34,6 +34,7 @@ func TestMain(m *testing.M) {
 		main()
 		return
 	}
+	testmode.Quick()
 	os.Exit(m.Run())
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/skiffdb/skiff/internal/base/descriptors"
+	"github.com/skiffdb/skiff/internal/base/fsync"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
@@ -120,12 +121,17 @@ func (f dirFiles) Create(fd storage.FileDesc) (storage.Writer, error) {
 	if err != nil {
 		return nil, err
 	}
-	w = writeBack(w, fd)
+	w = osWriter{writeBack(w, fd)}
 	if fd.Type == storage.TypeTable {
 		w = newTableWriter(w)
 	}
 	return w, nil
 }
+
+// osWriter is a file of the operating system.
+type osWriter struct{ storage.Writer }
+
+func (w osWriter) Sync() error { return fsync.File(w.Writer) }
 
 // Open implements storage.Storage. It waits if no file descriptor is free.
 func (f dirFiles) Open(fd storage.FileDesc) (storage.Reader, error) {

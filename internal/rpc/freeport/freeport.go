@@ -23,9 +23,8 @@ var (
 	reservations []net.PacketConn
 )
 
-// Find returns n TCP ports that were free on all interfaces, including loopback, at the time of the
-// call. While this process runs, no other call of Find returns these ports, even in another
-// process.
+// Find returns n TCP ports that were free on 127.0.0.1 at the time of the call. While this process
+// runs, no other call of Find returns these ports, even in another process.
 func Find(n int) ([]int, error) {
 	var ports []int
 	for tries := 0; len(ports) < n; tries++ {
@@ -42,12 +41,14 @@ func Find(n int) ([]int, error) {
 }
 
 // reserve checks that a TCP port is free, and reserves it with a UDP socket; see reservations.
+// It binds only loopback, since any other address makes the firewall of macOS raise a dialog.
 func reserve(port int) error {
-	holder, err := net.ListenPacket("udp4", fmt.Sprintf("127.0.0.1:%d", port))
+	address := fmt.Sprintf("127.0.0.1:%d", port)
+	holder, err := net.ListenPacket("udp4", address)
 	if err != nil {
 		return err
 	}
-	l, err := net.Listen("tcp", fmt.Sprintf(":%d", port))
+	l, err := net.Listen("tcp4", address)
 	if err == nil {
 		err = l.Close()
 	}

@@ -14,6 +14,8 @@ import (
 	"github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
 	"go.uber.org/goleak"
+
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 func mustMultiaddr(t *testing.T, s string) multiaddr.Multiaddr {
@@ -84,7 +86,7 @@ func TestTCP(t *testing.T) {
 
 func TestUnix(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
-	path := filepath.Join(t.TempDir(), "a.sock")
+	path := filepath.Join(testmode.SocketDir(t), "a.sock")
 	address := mustMultiaddr(t, "/unix"+path)
 	wantEcho(t, mustListen(t, address), address)
 	if _, err := os.Lstat(path); !errors.Is(err, os.ErrNotExist) {
@@ -93,7 +95,7 @@ func TestUnix(t *testing.T) {
 }
 
 func TestListenRemovesStaleSocket(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "a.sock")
+	path := filepath.Join(testmode.SocketDir(t), "a.sock")
 	address := mustMultiaddr(t, "/unix"+path)
 	killed := mustListen(t, address).(*net.UnixListener)
 	killed.SetUnlinkOnClose(false)
@@ -106,7 +108,7 @@ func TestListenRemovesStaleSocket(t *testing.T) {
 
 func TestListenFailsWhereAddressIsInUse(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
-	dir := t.TempDir()
+	dir := testmode.SocketDir(t)
 	used := mustMultiaddr(t, "/unix"+filepath.Join(dir, "a.sock"))
 	l := mustListen(t, used)
 	file := filepath.Join(dir, "precious")
@@ -132,7 +134,7 @@ func TestListenFailsWhereAddressIsInUse(t *testing.T) {
 }
 
 func TestErrorsNameTheAddress(t *testing.T) {
-	refused := "/unix" + filepath.Join(t.TempDir(), "nobody.sock")
+	refused := "/unix" + filepath.Join(testmode.SocketDir(t), "nobody.sock")
 	if _, err := (Transport{}).Dial(t.Context(), mustMultiaddr(t, refused)); err == nil || !strings.Contains(err.Error(), refused) {
 		t.Errorf("Dial without a listener: %v, want the address in it", err)
 	}

@@ -9,6 +9,7 @@ import (
 	"runtime"
 
 	"github.com/skiffdb/skiff/internal/base/descriptors"
+	"github.com/skiffdb/skiff/internal/base/fsync"
 )
 
 const tempSuffix = ".tmp"
@@ -42,7 +43,7 @@ func writeSynced(path string, data []byte) error {
 	}
 	_, err = f.Write(data)
 	if err == nil {
-		err = f.Sync()
+		err = fsync.File(f)
 	}
 	return errors.Join(err, f.Close())
 }
@@ -88,5 +89,5 @@ func SyncDir(path string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(f.Sync(), f.Close())
+	return errors.Join(fsync.File(f), f.Close())
 }

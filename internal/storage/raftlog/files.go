@@ -17,6 +17,7 @@ import (
 	bbolterrors "go.etcd.io/bbolt/errors"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/fsync"
 	"github.com/skiffdb/skiff/internal/storage/raftlog/boltfile"
 	"github.com/skiffdb/skiff/internal/storage/raftlog/walfile"
 )
@@ -155,7 +156,9 @@ func openVerified(path string, readOnly bool) (*boltStore, error) {
 // boltOptions selects the faster of bbolt's two freelist types. The freelist is still persisted.
 // Otherwise bbolt would rebuild it at startup by reading all pages on its own goroutine, where a
 // corrupt page causes a panic that cannot be recovered.
-func boltOptions() *bbolt.Options { return &bbolt.Options{FreelistType: bbolt.FreelistMapType} }
+func boltOptions() *bbolt.Options {
+	return &bbolt.Options{FreelistType: bbolt.FreelistMapType, NoSync: fsync.Skipped(), NoGrowSync: fsync.Skipped()}
+}
 
 // boltReadOnly returns the options for reading a stopped node's file.
 func boltReadOnly() *bbolt.Options { return &bbolt.Options{ReadOnly: true, Timeout: time.Second} }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // kinds lists the log stores to test; "" is the in-memory store.
@@ -43,4 +44,9 @@ func wantCorrupt(t *testing.T, err error, what string) {
 	if !errors.Is(err, errs.ErrCorrupt) || !strings.Contains(err.Error(), what) || !strings.Contains(err.Error(), errs.RepairAdvice) {
 		t.Errorf("got %v, want ErrCorrupt about %s, with repair advice", err, what)
 	}
+}
+
+func TestMain(m *testing.M) {
+	testmode.Quick()
+	m.Run()
 }

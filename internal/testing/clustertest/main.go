@@ -17,7 +17,6 @@ import (
 // Main is a TestMain that also fails if the package's tests leak a goroutine.
 func Main(m *testing.M) {
 	testmode.Quick()
-	flag.Parse()
 	if flag.Lookup("test.parallel").Value.String() == strconv.Itoa(runtime.GOMAXPROCS(0)) {
 		// Most tests mainly wait for timers, so more of them can run in parallel.
 		_ = flag.Set("test.parallel", strconv.Itoa(2*runtime.GOMAXPROCS(0)))

@@ -23,7 +23,6 @@ import (
 func TestMain(m *testing.M) {
 	testmode.Quick()
 	consensus.BusyRounds = 10
-	flag.Parse()
 	if flag.Lookup("test.parallel").Value.String() == strconv.Itoa(runtime.GOMAXPROCS(0)) {
 		// Tests mostly wait for timers.
 		_ = flag.Set("test.parallel", strconv.Itoa(2*runtime.GOMAXPROCS(0)))

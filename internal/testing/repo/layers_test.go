@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 const module = "github.com/skiffdb/skiff"
@@ -51,11 +53,33 @@ func TestLayersListTheirPackages(t *testing.T) {
 	}
 }
 
+// Only package testmode turns syncs off, and no package that users can import or build links it.
+func TestOnlyTestsSkipSyncs(t *testing.T) {
+	const testmode = "internal/testing/testmode"
+	for _, line := range goList(t, "-f", "{{.ImportPath}} {{join .Deps \" \"}}", "./...") {
+		paths := strings.Fields(line)
+		dir := filepath.Join(".", strings.TrimPrefix(paths[0], module))
+		if !strings.Contains(dir, "internal/") && slices.Contains(paths, module+"/"+testmode) {
+			t.Errorf("%s links %s", paths[0], testmode)
+		}
+		files, err := filepath.Glob(filepath.Join(dir, "*.go"))
+		require.NoError(t, err)
+		for _, file := range files {
+			source, err := os.ReadFile(file)
+			require.NoError(t, err)
+			if dir != testmode && !strings.HasSuffix(file, "_test.go") && strings.Contains(string(source), ".SkipInTests") {
+				t.Errorf("%s turns syncs off", file)
+			}
+		}
+	}
+}
+
 // Every program that imports package skiff links these modules. Add a module only for a good
 // reason.
 func TestLinkedModules(t *testing.T) {
 	want := strings.Fields(`
 		github.com/KimMachineGun/automemlimit github.com/pbnjay/memory
+		github.com/hashicorp/raft-boltdb/v2 github.com/boltdb/bolt
 		github.com/armon/go-metrics github.com/fatih/color github.com/gofrs/flock github.com/golang/snappy
 		github.com/hashicorp/go-hclog github.com/hashicorp/go-immutable-radix
 		github.com/hashicorp/go-metrics github.com/hashicorp/go-msgpack/v2 github.com/hashicorp/golang-lru

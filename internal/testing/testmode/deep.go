@@ -4,6 +4,8 @@ import (
 	"flag"
 	"os"
 	"testing"
+
+	"github.com/skiffdb/skiff/internal/base/fsync"
 )
 
 var deep = os.Getenv("SKIFF_TEST_DEEP") != ""
@@ -22,14 +24,18 @@ func OnlyDeep(t testing.TB) {
 }
 
 // Quick makes a package's tests cheaper, unless SKIFF_TEST_DEEP is set: temporary files are kept in
-// memory, and property tests try fewer cases. Call it in TestMain before flag.Parse, so that flags
-// can override it.
+// memory, and property tests try fewer cases. A plain "go test", without [Full] and without
+// benchmarks, also skips the syncs of real files. Quick parses the flags, which override its
+// defaults, so call it in TestMain after setting other defaults.
 func Quick() {
-	if deep {
-		return
+	if !deep {
+		if checks := flag.Lookup("rapid.checks"); checks != nil {
+			_ = checks.Value.Set("20")
+		}
+		tempInMemory()
 	}
-	if checks := flag.Lookup("rapid.checks"); checks != nil {
-		_ = checks.Value.Set("20")
+	flag.Parse()
+	if !Full() && flag.Lookup("test.bench").Value.String() == "" {
+		fsync.SkipInTests()
 	}
-	tempInMemory()
 }

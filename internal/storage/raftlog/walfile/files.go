@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 
 	"github.com/skiffdb/skiff/internal/base/descriptors"
+	"github.com/skiffdb/skiff/internal/base/fsync"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
@@ -83,7 +84,7 @@ type createdFile struct {
 
 // Sync implements types.WritableFile.
 func (f *createdFile) Sync() error {
-	if err := f.File.Sync(); err != nil || f.dirSynced.Load() {
+	if err := fsync.File(f.File); err != nil || f.dirSynced.Load() {
 		return err
 	}
 	err := datadir.SyncDir(f.dir)

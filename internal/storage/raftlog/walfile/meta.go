@@ -25,6 +25,7 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 	"go.etcd.io/bbolt"
 
+	"github.com/skiffdb/skiff/internal/base/fsync"
 	"github.com/skiffdb/skiff/internal/storage/raftlog/boltfile"
 )
 
@@ -154,7 +155,7 @@ func (m *Meta) open(dir, file string) error {
 			return err
 		}
 	}
-	m.db, err = bbolt.Open(file, 0o600, &bbolt.Options{ReadOnly: m.ReadOnly})
+	m.db, err = bbolt.Open(file, 0o600, &bbolt.Options{ReadOnly: m.ReadOnly, NoSync: fsync.Skipped(), NoGrowSync: fsync.Skipped()})
 	return err
 }
 

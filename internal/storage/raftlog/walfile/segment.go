@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/skiffdb/skiff/internal/base/fsync"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
@@ -74,7 +75,7 @@ func rewrite(file string) (err error) {
 	if _, err := io.CopyBuffer(io.NewOffsetWriter(f, 0), io.NewSectionReader(f, 0, end), make([]byte, 1<<20)); err != nil {
 		return err
 	}
-	return errors.Join(f.Sync(), datadir.SyncDir(filepath.Dir(file)))
+	return errors.Join(fsync.File(f), datadir.SyncDir(filepath.Dir(file)))
 }
 
 // validPrefixLen returns the offset after the last batch that precedes any torn or corrupt data. A

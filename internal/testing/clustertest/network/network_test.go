@@ -27,7 +27,7 @@ func TestRealNetworks(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
 	ports := freePorts(t, 10)
-	sockets := t.TempDir()
+	sockets := testmode.SocketDir(t)
 	for _, network := range []struct {
 		name   string
 		addrs  []string
@@ -92,17 +92,21 @@ func TestRealNetworks(t *testing.T) {
 // A node can listen on several addresses, and on all interfaces for IPv4 and IPv6.
 func TestListenOnSeveralAddresses(t *testing.T) {
 	t.Parallel()
-	port, socket := freePorts(t, 1)[0], filepath.Join(t.TempDir(), "socket")
+	port, socket := freePorts(t, 1)[0], filepath.Join(testmode.SocketDir(t), "socket")
 	c := clustertest.Prepare(t, 1, nil)
 	c.Addrs = []string{fmt.Sprintf("127.0.0.1:%d", port)}
-	c.ChangeNode = func(_ int, o *skiff.Options) {
-		o.Transport = nil
-		o.Listen = []string{fmt.Sprintf("0.0.0.0:%d", port), fmt.Sprintf("[::]:%d", port), "/unix" + socket}
+	listen, dial := []string{fmt.Sprintf("0.0.0.0:%d", port), "/unix" + socket}, []string{c.Addrs[0], "/unix" + socket}
+	if l, err := net.Listen("tcp6", "[::1]:0"); err != nil {
+		t.Logf("IPv6 is skipped: %v", err)
+	} else {
+		l.Close()
+		listen, dial = append(listen, fmt.Sprintf("[::]:%d", port)), append(dial, fmt.Sprintf("[::1]:%d", port))
 	}
+	c.ChangeNode = func(_ int, o *skiff.Options) { o.Transport, o.Listen = nil, listen }
 	for range 2 { // Stop closes all listeners
 		c.Start(0)
 		c.WaitReady()
-		for _, a := range []string{c.Addrs[0], fmt.Sprintf("[::1]:%d", port), "/unix" + socket} {
+		for _, a := range dial {
 			db, err := skiff.Dial(clustertest.Context(t), []string{a}, skiff.DialOptions{Pin: true})
 			if err != nil {
 				t.Errorf("dial %s: %v", a, err)
