@@ -21,6 +21,14 @@ import (
 	"github.com/skiffdb/skiff/web"
 )
 
+// send sends a request on a connection of its own. A connection that was opened in a synctest bubble
+// must be closed there, but each httptest.Server.Close closes those of http.DefaultTransport.
+func send(t *testing.T, r *http.Request) (*http.Response, error) {
+	client := &http.Client{Transport: new(http.Transport)}
+	t.Cleanup(client.CloseIdleConnections)
+	return client.Do(r)
+}
+
 // serve returns the URL of a handler.
 func serve(t *testing.T, db *skiff.DB, o web.Options) string {
 	t.Helper()
@@ -41,7 +49,7 @@ func call(t *testing.T, method, url, body string, headers ...string) (*http.Resp
 			r.Host = headers[i+1]
 		}
 	}
-	answer, err := http.DefaultClient.Do(r)
+	answer, err := send(t, r)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -212,7 +220,7 @@ func events(t *testing.T, url, last string) func() event {
 		t.Fatal(err)
 	}
 	r.Header.Set("Last-Event-ID", last)
-	answer, err := http.DefaultClient.Do(r)
+	answer, err := send(t, r)
 	if err != nil {
 		t.Fatal(err)
 	}

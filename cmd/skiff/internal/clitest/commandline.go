@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -27,6 +28,8 @@ type Result struct {
 type CLI struct {
 	stdin  string
 	Getenv map[string]string
+	// KeepWaitNotices keeps the lines in Result.Stderr that WithoutWaitNotices would remove.
+	KeepWaitNotices bool
 }
 
 // On returns a CLI that uses the given nodes.
@@ -43,8 +46,17 @@ func (c *CLI) Run(t testing.TB, args ...string) Result {
 		Getenv: func(name string) string { return c.Getenv[name] }, Open: cli.Dial,
 	}
 	code := root.Run(t.Context(), e, args)
-	return Result{stdout.String(), stderr.String(), code}
+	if c.KeepWaitNotices {
+		return Result{stdout.String(), stderr.String(), code}
+	}
+	return Result{stdout.String(), WithoutWaitNotices(stderr.String()), code}
 }
+
+var waitNotice = regexp.MustCompile(`(?m)^skiff: waiting for .*\n`)
+
+// WithoutWaitNotices removes the notices that a command waits for its nodes or its input. On a busy
+// machine, any command can print one.
+func WithoutWaitNotices(stderr string) string { return waitNotice.ReplaceAllString(stderr, "") }
 
 // OK runs a command line, which must succeed, and returns its output.
 func (c *CLI) OK(t testing.TB, args ...string) string {
@@ -87,7 +99,7 @@ func (c *CLI) Leader(t testing.TB) string {
 }
 
 // With returns a copy of c with the given standard input.
-func (c *CLI) With(stdin string) *CLI { return &CLI{stdin, c.Getenv} }
+func (c *CLI) With(stdin string) *CLI { return &CLI{stdin, c.Getenv, c.KeepWaitNotices} }
 
 // StartNodes starts a cluster in memory, and returns its nodes when they are ready.
 func StartNodes(t testing.TB, n int) []*skiff.Node {

@@ -46,7 +46,6 @@ func TestResolve(t *testing.T) {
 		{never, "jsonl", clitest.Result{Stdout: `{"outcome":"not applied"}` + "\n", Code: 3}},
 	} {
 		got := c.Run(t, "resolve", string(test.token), "-o", test.format)
-		got.Stderr = strings.TrimPrefix(got.Stderr, "skiff: waiting for "+node.Address()+"\n") // on a busy machine
 		if got != test.want {
 			t.Errorf("%s: %+v, want %+v", test.format, got, test.want)
 		}

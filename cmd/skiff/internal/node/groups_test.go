@@ -13,6 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
+	"github.com/skiffdb/skiff/cmd/skiff/internal/daemon"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
@@ -61,10 +62,10 @@ func TestCommandsWithGroups(t *testing.T) {
 }
 
 // serviceManager plays systemd. It returns a CLI with NOTIFY_SOCKET set, and a function that
-// returns the notifications received.
+// returns the notifications received, without those that only a slow start sends.
 func serviceManager(t *testing.T) (c *clitest.CLI, received func() string) {
 	t.Helper()
-	socket := filepath.Join(t.TempDir(), "notify")
+	socket := filepath.Join(testmode.SocketDir(t), "notify")
 	l, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket, Net: "unixgram"})
 	if err != nil {
 		t.Fatal(err)
@@ -82,7 +83,9 @@ func serviceManager(t *testing.T) (c *clitest.CLI, received func() string) {
 			if err != nil || string(message[:n]) == end {
 				return strings.Join(all, " ")
 			}
-			all = append(all, string(message[:n]))
+			if m := string(message[:n]); m != daemon.ServiceExtendTimeout {
+				all = append(all, m)
+			}
 		}
 	}
 }
@@ -143,8 +146,8 @@ func TestServeGroups(t *testing.T) {
 	clitest.On(at(1, "orders")).OK(t, "put", "k", "v")
 	second.Mute()
 	second.Stop()
-	if code := second.AwaitCode(t); code != 0 || received() != "READY=1 STOPPING=1" {
-		t.Errorf("exit code %d, or other messages than one of each kind", code)
+	if code, got := second.AwaitCode(t), received(); code != 0 || got != "READY=1 STOPPING=1" {
+		t.Errorf("exit code %d and messages %q, want 0 and one of each kind", code, got)
 	}
 
 	second = manager.StartServe(t, args(1)...)
@@ -154,8 +157,8 @@ func TestServeGroups(t *testing.T) {
 	awaitPage(t, pages+"/readyz", "customers: removed\norders: ready, ")
 	clitest.On(at(0, "orders")).OK(t, "leave", at(1, "orders"))
 	second.Mute()
-	if code := second.AwaitCode(t); code != 0 || received() != "READY=1" {
-		t.Errorf("after the last group: exit code %d, or other messages than that it was ready", code)
+	if code, got := second.AwaitCode(t), received(); code != 0 || got != "READY=1" {
+		t.Errorf("after the last group: exit code %d and messages %q, want 0 and only READY=1", code, got)
 	}
 	first.Mute()
 	first.Stop()

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
+	"github.com/skiffdb/skiff/cmd/skiff/internal/daemon"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
@@ -80,7 +81,7 @@ func TestServeUnderSystemd(t *testing.T) {
 
 func runUnderSystemd(t *testing.T, args ...string) {
 	t.Helper()
-	socket := filepath.Join(t.TempDir(), "notify")
+	socket := filepath.Join(testmode.SocketDir(t), "notify")
 	manager, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket, Net: "unixgram"})
 	if err != nil {
 		t.Fatal(err)
@@ -92,6 +93,9 @@ func runUnderSystemd(t *testing.T, args ...string) {
 			t.Error(err)
 		}
 		n, err := manager.Read(message)
+		for err == nil && string(message[:n]) == daemon.ServiceExtendTimeout { // after a slow start
+			n, err = manager.Read(message)
+		}
 		if err != nil {
 			t.Error(err)
 		}

@@ -65,12 +65,23 @@ func StartDemoCluster(ctx context.Context, dir string, tls *skiff.TLS) (_ *DemoC
 		}
 		c.nodes = append(c.nodes, n)
 	}
-	for _, n := range c.nodes {
-		if err := n.Node().WaitReady(ctx); err != nil {
-			return nil, err
-		}
+	if err := c.waitReady(ctx); err != nil {
+		return nil, err
 	}
 	return c, nil
+}
+
+// waitReady waits until each running node is ready.
+func (c *DemoCluster) waitReady(ctx context.Context) error {
+	for _, n := range c.nodes {
+		if n.killed.Load() {
+			continue
+		}
+		if err := n.Node().WaitReady(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // demoAddresses returns the node addresses stored in dir. On the first call for dir, it picks free

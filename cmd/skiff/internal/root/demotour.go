@@ -24,6 +24,13 @@ func (s *shell) runTour(ctx context.Context) error {
 		return err
 	}
 	for _, step := range tour {
+		// On a busy machine, an election or a restart can take longer than a command's timeout.
+		readyCtx, cancel := context.WithTimeout(ctx, time.Minute)
+		err := s.cluster.waitReady(readyCtx)
+		cancel()
+		if err != nil {
+			return err
+		}
 		fmt.Fprintf(s.outer.Stdout, "# %s\n%s%s\n", step.comment, s.prompt(), step.command)
 		if err := s.run(ctx, step.command); err != nil {
 			return err

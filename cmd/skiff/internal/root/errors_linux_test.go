@@ -39,15 +39,16 @@ func TestErrorsOnATerminal(t *testing.T) {
 		"with a cause":       {report(&skiff.Error{Op: "put", Kind: skiff.ErrNoLeader, Err: errors.New("timeout")}), 2},
 	} {
 		t.Run(name, func(t *testing.T) {
-			var piped strings.Builder
+			var pipe strings.Builder
 			user, program := clitest.OpenTerminal(t)
-			test.fail(&piped)
+			test.fail(&pipe)
 			test.fail(program)
 			_, _ = program.WriteString("\x00")
 			screen, _ := bufio.NewReader(user).ReadString(0)
-			screen = strings.NewReplacer("\r", "", "\x00", "").Replace(screen)
-			if strings.Count(piped.String(), "\n") != 2 || strings.Count(screen, "\n") != test.lines || !strings.HasPrefix(piped.String(), screen) {
-				t.Errorf("a pipe gets:\n%sa terminal gets:\n%s", &piped, screen)
+			screen = clitest.WithoutWaitNotices(strings.NewReplacer("\r", "", "\x00", "").Replace(screen))
+			piped := clitest.WithoutWaitNotices(pipe.String())
+			if strings.Count(piped, "\n") != 2 || strings.Count(screen, "\n") != test.lines || !strings.HasPrefix(piped, screen) {
+				t.Errorf("a pipe gets:\n%sa terminal gets:\n%s", piped, screen)
 			}
 		})
 	}

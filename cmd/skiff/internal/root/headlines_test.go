@@ -29,7 +29,7 @@ const notApplied = " The write was not applied."
 // In headline, … stands for any text.
 func wantHeadline(t *testing.T, r clitest.Result, code int, headline, detail string) {
 	t.Helper()
-	stderr := regexp.MustCompile(`^skiff: waiting for .*\n`).ReplaceAllString(r.Stderr, "") // on a busy machine
+	stderr := clitest.WithoutWaitNotices(r.Stderr)
 	first, rest, _ := strings.Cut(stderr, "\n")
 	pattern := "^skiff: " + strings.ReplaceAll(regexp.QuoteMeta(headline), "…", ".*") + "$"
 	if r.Code != code || !regexp.MustCompile(pattern).MatchString(first) || !strings.Contains(rest, detail) {

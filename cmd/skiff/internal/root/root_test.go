@@ -219,6 +219,7 @@ func TestCommandWaitsForNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := clitest.On(addresses...)
+	c.KeepWaitNotices = true
 	r := c.Run(t, "get", "k", "--timeout", "1500ms")
 	waits := "skiff: waiting for " + addresses[0] + "\n"
 	if failure, told := strings.CutPrefix(r.Stderr, waits); r.Code != 6 || !told || !strings.Contains(failure, addresses[0]) {
