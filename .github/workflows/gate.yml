@@ -17,3 +17,19 @@ jobs:
           go-version: "1.26" # the latest patch release; go.mod would select exactly 1.26.0
           check-latest: true
       - run: sudo env "PATH=$PATH" "HOME=$HOME" .ci/run # network namespaces and mounts need root
+  readme: # README's two commands, as a user runs them
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [ubuntu-latest, macos-latest]
+        go: ["1.26", "1.27"]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-go@v6
+        with:
+          go-version: ${{ matrix.go }}
+          check-latest: true
+      - run: go run ./cmd/skiff demo </dev/null
+      - run: go test ./...
