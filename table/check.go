@@ -171,7 +171,7 @@ func (c valueCodec) findDropped(v reflect.Value, depth int) *badPart {
 			return bad.addParentStep(s)
 		}
 	}
-	if l.checksText && c.changesText(v) {
+	if l.checksText && c.hasUnexportedContent(v) && c.changesText(v) {
 		return &badPart{err: fmt.Errorf("would lose content, because %v reads back with another MarshalText; "+
 			"add MarshalBinary and UnmarshalBinary, or use the JSON codec", v.Type())}
 	}
@@ -186,6 +186,25 @@ func equalsZero(v reflect.Value) bool {
 		return v.CanInterface() && new(v.Interface().(list.List)).Len() == 0
 	case reflect.TypeFor[time.Location]():
 		return v.CanInterface() && reflect.DeepEqual(v.Interface(), *time.UTC)
+	}
+	return false
+}
+
+// hasUnexportedContent reports whether v is a struct with content in an unexported field that is
+// not stored, or has such a struct as a field. checkEncodable has refused cycles in these fields.
+func (f *format) hasUnexportedContent(v reflect.Value) bool {
+	v = reflect.Indirect(v)
+	if v.Kind() != reflect.Struct || isLockOrLogger(v.Type()) || f.layoutOfValue(v).marshaler != nil {
+		return false
+	}
+	for sf, part := range v.Fields() {
+		isLost := f.hasContent
+		if sf.IsExported() || sf.Anonymous && part.Kind() == reflect.Struct {
+			isLost = f.hasUnexportedContent
+		}
+		if _, omitted := f.tagOf(sf); !omitted && isLost(part) {
+			return true
+		}
 	}
 	return false
 }

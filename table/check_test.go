@@ -120,6 +120,9 @@ func TestLossyValuesAreRefused(t *testing.T) {
 	type Created struct{ time.Time }
 	type Updated struct{ time.Time }
 	type Amount big.Int
+	type day time.Time
+	type Birth struct{ day }
+	type Logger struct{ Readings []int }
 	for _, test := range []struct {
 		name string
 		got  results
@@ -148,6 +151,14 @@ func TestLossyValuesAreRefused(t *testing.T) {
 			*Amount
 			Name string
 		}{Amount: (*Amount)(big.NewInt(7))}), "value.Amount"},
+		{"named time, embedded twice", store(struct {
+			Birth
+			Name string
+		}{Birth: Birth{day(someTime)}}), "value.Birth"},
+		{"data named Logger", store(struct {
+			time.Time
+			Device Logger
+		}{Device: Logger{[]int{1}}}), "value.Device"},
 		{"ambiguous marshalers", store(struct {
 			Created
 			Updated
@@ -264,6 +275,23 @@ func TestValuesThatStayValid(t *testing.T) {
 	require.NoError(t, storeWith(table.JSON[struct{ N *big.Int }]{}, struct{ N *big.Int }{big.NewInt(7)}))
 }
 
+// Slot has another text in UTC, and takes a lock for it.
+type Slot struct {
+	sync.Mutex
+	At time.Time
+}
+
+func (s *Slot) MarshalText() ([]byte, error) {
+	s.Lock()
+	defer s.Unlock()
+	return s.At.MarshalText()
+}
+
+// Price has an unexported field of another struct in its text.
+type Price struct{ Amount struct{ Units, cents int } }
+
+func (p Price) MarshalText() ([]byte, error) { return fmt.Append(nil, p.Amount), nil }
+
 func TestMsgpackRefusesChangedText(t *testing.T) {
 	price := Money{Currency: "EUR", cents: 250}
 	wantRefused(t, "alone", store(price).msgpack, "Money")
@@ -272,6 +300,15 @@ func TestMsgpackRefusesChangedText(t *testing.T) {
 	wantRefused(t, "in a map", store(map[string]Money{"a": price}).msgpack, "value[a]")
 	require.NoError(t, store(Money{Currency: "EUR", dirty: true}).msgpack)
 	require.NoError(t, storeWith(table.Msgpack[struct{ *Money }]{}, struct{ *Money }{})) // its MarshalText panics
+	wantRefused(t, "nested", store(Price{struct{ Units, cents int }{2, 50}}).msgpack, "Price")
+	wantRefused(t, "beside a promoted marshaler", store(struct {
+		time.Time
+		*big.Int
+	}{Int: big.NewInt(7)}).msgpack, "value.Int")
+
+	slot := &Slot{At: someTime.In(time.FixedZone("", 3600))}
+	slot.Lock()
+	require.NoError(t, storeWith(table.Msgpack[*Slot]{}, slot))
 }
 
 func TestUncheckedJSON(t *testing.T) {

@@ -143,8 +143,7 @@ func (f *format) layoutOf(t, receiver reflect.Type) (l layout) {
 	case len(stored) > 0:
 		l.stored = stored
 		l.dropped = emptyEmbeds
-		l.checksText = receiver.Implements(textMarshaler.iface) &&
-			slices.ContainsFunc(reflect.VisibleFields(t), func(sf reflect.StructField) bool { return !sf.IsExported() })
+		l.checksText = receiver.Implements(textMarshaler.iface)
 	default: // the library stores no field at all
 		l.dropped = f.unstoredFields(t)
 	}
@@ -185,15 +184,17 @@ func (f *format) fieldsOf(t reflect.Type) (stored, emptyEmbeds []field) {
 }
 
 // isOpaqueData reports whether an embedded struct without stored fields is data, not run-time
-// state. It is data if it has a marshaler, or is defined from a struct of another package, such as
-// "type Day time.Time".
+// state. It is data if it has a marshaler of any format, is defined from a struct of another
+// package, such as "type Day time.Time", or embeds such a type.
 func (f *format) isOpaqueData(t reflect.Type) bool {
 	for sf := range t.Fields() {
-		if !sf.IsExported() && sf.PkgPath != t.PkgPath() {
+		isForeign := !sf.IsExported() && sf.PkgPath != t.PkgPath()
+		if isForeign || sf.Anonymous && sf.Type.Kind() == reflect.Struct && f.isOpaqueData(sf.Type) {
 			return true
 		}
 	}
-	return f.forKeys || slices.ContainsFunc(f.marshalers, func(m marshaler) bool { return m.declaredBy(t) })
+	has := func(m marshaler) bool { return reflect.PointerTo(t).Implements(m.iface) }
+	return f.forKeys || has(textMarshaler) || has(jsonMarshaler) || slices.ContainsFunc(f.marshalers, has)
 }
 
 // withoutShadowed removes each field that is shadowed by a less deeply embedded field with the same
@@ -288,11 +289,14 @@ func indirect(t reflect.Type) reflect.Type {
 	return t
 }
 
-// isLockOrLogger reports whether a type is a mutex or the like, or a logger of any library. Their
-// state is not content.
+// isLockOrLogger reports whether a type is a mutex or the like, or an opaque logger of any
+// library. Their state is not content.
 func isLockOrLogger(t reflect.Type) bool {
 	t = indirect(t)
-	return t.PkgPath() == "sync" && t != reflect.TypeFor[sync.Map]() || t.Kind() == reflect.Struct && t.Name() == "Logger"
+	if t.Kind() == reflect.Struct && t.Name() == "Logger" {
+		return !slices.ContainsFunc(reflect.VisibleFields(t), reflect.StructField.IsExported)
+	}
+	return t.PkgPath() == "sync" && t != reflect.TypeFor[sync.Map]()
 }
 
 // isProtobufState reports whether sf is one of the fields that protoc adds to each message. Other

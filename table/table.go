@@ -77,8 +77,12 @@ func (t *Table[K, V]) WithKeys(c Codec[K]) *Table[K, V] {
 	if c == nil {
 		table.keys = Ordered[K]{}
 	}
-	_, isOrdered := table.keys.(Ordered[K])
-	table.keyEmbedsTime = isOrdered && embedsTime(reflect.TypeFor[K]())
+	switch table.keys.(type) {
+	case Ordered[K], *Ordered[K]:
+		table.keyEmbedsTime = embedsTime(reflect.TypeFor[K]())
+	default:
+		table.keyEmbedsTime = false
+	}
 	return &table
 }
 

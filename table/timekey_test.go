@@ -74,7 +74,7 @@ func TestEmbeddedTimeWarnsOncePerTable(t *testing.T) {
 		db, err := skiff.Dial(ctx, []string{c.Address(0)}, options)
 		require.NoError(t, err)
 		for range 2 {
-			require.NoError(t, table.New[embeddedTime, int](db, "written/").Put(ctx, key, 1))
+			require.NoError(t, table.New[embeddedTime, int](db, "written/").WithKeys(&table.Ordered[embeddedTime]{}).Put(ctx, key, 1))
 			wantCount(t, table.New[table.Pair[int, embeddedTime], int](db, "counted/"), 0)
 			require.NoError(t, table.New[embeddedTime, int](db, "codec/").WithKeys(table.JSON[embeddedTime]{}).Put(ctx, key, 1))
 			require.NoError(t, table.New[Day, int](db, "named/").Put(ctx, Day(someTime), 1))
