@@ -104,13 +104,16 @@ func (s *crashSafeStorage) SetMeta(fd storage.FileDesc) error {
 }
 
 // Create implements storage.Storage. It wraps the new file in a safeWriter, whose first error stops
-// all writes to the store. A new journal becomes the current journal.
-func (s *crashSafeStorage) Create(fd storage.FileDesc) (w storage.Writer, err error) {
-	err = s.failure.write(func() error { w, err = s.Files.Create(fd); return err })
+// all writes to the store. A new journal becomes the current journal. A manifest is kept short, see
+// [manifestWriter].
+func (s *crashSafeStorage) Create(fd storage.FileDesc) (storage.Writer, error) {
+	created, err := s.create(fd)
 	if err != nil {
 		return nil, err
 	}
-	created := &safeWriter{Writer: w, stor: s, fd: fd}
+	if fd.Type == storage.TypeManifest {
+		return newManifestWriter(created), nil
+	}
 	if fd.Type == storage.TypeJournal {
 		s.journals.setCurrent(created)
 		s.unflushed.Store(0)
@@ -121,6 +124,16 @@ func (s *crashSafeStorage) Create(fd storage.FileDesc) (w storage.Writer, err er
 		runtime.Gosched()
 	}
 	return created, nil
+}
+
+// create creates a file, unless an earlier write has failed.
+func (s *crashSafeStorage) create(fd storage.FileDesc) (*safeWriter, error) {
+	var w storage.Writer
+	err := s.failure.write(func() (err error) { w, err = s.Files.Create(fd); return err })
+	if err != nil {
+		return nil, err
+	}
+	return &safeWriter{Writer: w, stor: s, fd: fd}, nil
 }
 
 // Remove implements storage.Storage. If the file is a full journal that is still open, Remove

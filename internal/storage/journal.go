@@ -32,7 +32,8 @@ import (
 // error. goleveldb would skip corrupt records there, and lose tables.
 type crashSafeStorage struct {
 	Files
-	path string // the store's directory, for errors
+	path          string // the store's directory, for errors
+	manifestLimit int64  // see manifestWriter.rotationDue
 
 	failure  failure
 	onDamage damageHook

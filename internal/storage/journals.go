@@ -1,13 +1,10 @@
 package storage
 
 import (
-	"bytes"
-	"encoding/binary"
 	"errors"
 	"slices"
 	"sync"
 
-	"github.com/syndtr/goleveldb/leveldb/journal"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
 
@@ -64,77 +61,4 @@ func (j *journals) discard(fd storage.FileDesc) error {
 	w := j.full[i]
 	j.full = slices.Delete(j.full, i, i+1)
 	return w.Writer.Close()
-}
-
-// Field tags in manifest records, see goleveldb's session_record.go.
-const (
-	fieldComparer = iota + 1
-	fieldJournal
-	fieldNextFile
-	fieldSequence
-	fieldCompaction
-	fieldRemoved
-	fieldAdded
-	_
-	fieldFormerJournal
-)
-
-// firstUnflushedSequence returns the first sequence number that, according to a manifest, has not
-// been flushed to a table. The first journal record must have this number. It returns 0 if the
-// manifest has no sequence number.
-func firstUnflushedSequence(manifest []byte) (next uint64) {
-	r := journal.NewReader(bytes.NewReader(manifest), nil /* dropper */, true /* strict */, true /* checksum */)
-	for {
-		from, err := r.Next()
-		if err != nil {
-			return next
-		}
-		var record bytes.Buffer
-		if _, err := record.ReadFrom(from); err != nil {
-			return next
-		}
-		if sequence, ok := lastSequenceIn(record.Bytes()); ok {
-			next = sequence + 1
-		}
-	}
-}
-
-// lastSequenceIn returns the "last sequence number" field of a manifest record, if the record has
-// that field.
-func lastSequenceIn(record []byte) (sequence uint64, found bool) {
-	number := func() uint64 { // consumes a uvarint; an invalid one ends the record
-		n, width := binary.Uvarint(record)
-		record = record[max(width, 0):]
-		if width <= 0 {
-			record = nil
-		}
-		return n
-	}
-	skip := func() { // skips a length-prefixed byte string
-		n := number()
-		record = record[min(n, uint64(len(record))):]
-	}
-	for len(record) > 0 {
-		switch number() { // the field's tag
-		case fieldComparer:
-			skip()
-		case fieldJournal, fieldNextFile, fieldFormerJournal:
-			number()
-		case fieldSequence:
-			sequence, found = number(), true
-		case fieldCompaction:
-			number() // level
-			skip()   // key
-		case fieldRemoved: // a table
-			number() // level
-			number() // file number
-		case fieldAdded: // a table
-			number() // level
-			number() // file number
-			number() // size
-			skip()   // smallest key
-			skip()   // largest key
-		}
-	}
-	return sequence, found
 }

@@ -78,6 +78,7 @@ var anySetting = rapid.Custom(func(t *rapid.T) setting {
 
 func (s setting) options() *opt.Options {
 	o := &opt.Options{WriteBuffer: s.WriteBuffer, BlockSize: s.Block, CompactionTableSize: s.Table, CompactionTotalSize: 10 * s.Table}
+	o.MaxManifestFileSize = 1 // rotates as often as possible
 	if s.Uncompressed {
 		o.Compression = opt.NoCompression
 	}

@@ -26,7 +26,7 @@ func DirFiles(path string) (Files, error) {
 // crash safety as a state store. The caller closes the files after the database. dir is the
 // directory of the files, for corruption errors.
 func OpenDB(files Files, dir string, o *opt.Options) (*leveldb.DB, error) {
-	stor := &crashSafeStorage{Files: files, path: dir}
+	stor := &crashSafeStorage{Files: files, path: dir, manifestLimit: manifestLimit(o)}
 	db, err := openDB(stor, o)
 	return db, asDamageError(dir, stor.failure.withCause(err))
 }

@@ -100,7 +100,7 @@ func OpenDir(path string, o *opt.Options) (*Store, error) {
 // openFiles opens a store on files, with crashSafeStorage in between. dir is the directory of the
 // files, for errors.
 func openFiles(files Files, dir string, o *opt.Options) (*Store, error) {
-	stor := &crashSafeStorage{Files: files, path: dir}
+	stor := &crashSafeStorage{Files: files, path: dir, manifestLimit: manifestLimit(o)}
 	o = effectiveOptions(o)
 	cache := newGrowingCache(o)
 	db, err := openDB(stor, o)
@@ -234,7 +234,7 @@ func effectiveOptions(user *opt.Options) *opt.Options {
 		o.OpenFilesCacheCapacity = min(opt.DefaultOpenFilesCacheCapacity, descriptors.Plan().Tables)
 	}
 	// A rotated manifest can lose the sequence number, and with it committed keys
-	// (TestManifestRotationLosesKeys).
+	// (TestManifestRotationLosesKeys). manifestWriter bounds the manifest instead.
 	o.MaxManifestFileSize = math.MaxInt64
 	// Large batches must go through the journal too, so that all writes have a single order.
 	o.DisableLargeBatchTransaction = true

@@ -343,4 +343,22 @@ var featureBugs = []bug{
 		}},
 		says: `keys are left, want the one`, of: "internal/kv/lease", test: "TestManyKeys", alone: true,
 	},
+	{
+		name: "the old manifest is removed before the new one is current",
+		edits: []edit{{
+			file: "internal/storage/manifest.go",
+			old:  "		err = stor.SetMeta(file.fd)\n",
+			new:  "		err = errors.Join(stor.Remove(old.fd), stor.SetMeta(file.fd))\n",
+		}},
+		says: `crash after \d+ of`, of: "internal/storage", test: "TestCrashDuringManifestRotation", alone: true,
+	},
+	{
+		name: "the summary of a manifest keeps its first sequence number",
+		edits: []edit{{
+			file: "internal/storage/manifest.go",
+			old:  "		case fieldJournal:\n",
+			new:  "		case fieldSequence:\n			if m.summary[key] != nil {\n				continue\n			}\n		case fieldJournal:\n",
+		}},
+		says: `crash after \d+ of`, of: "internal/storage", test: "TestCrashDuringManifestRotation", alone: true,
+	},
 }
