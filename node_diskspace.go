@@ -66,9 +66,10 @@ func (m *spaceMonitor) report() diskspace.Report {
 	return m.share.Total(r, floorWhenFull)
 }
 
-// check is like report, but also warns and triggers log truncation. It warns when the free space
-// falls below twice the reserve. It warns again only after the free space has recovered to three
-// times the reserve, because compactions make both values fluctuate.
+// check is like report, but also warns, and lets the log and the state store free space.
+//
+// It warns when the free space falls below twice the reserve. It warns again only after the free
+// space has recovered to three times the reserve, because compactions make both values fluctuate.
 func (m *spaceMonitor) check() diskspace.Report {
 	r := m.report()
 	switch {
@@ -81,6 +82,7 @@ func (m *spaceMonitor) check() diskspace.Report {
 	if r.Free < r.Reserve {
 		syncutil.Signal(m.belowReserve)
 	}
+	m.node.fsm.Store().Reclaim(r.Free < r.Reserve)
 	return r
 }
 

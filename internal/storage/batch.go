@@ -162,8 +162,8 @@ func (s *Store) Write(b *Batch) error { return s.writeBatch(b, nil) }
 // WriteSynced is like [Store.Write], but the batch is durable when it returns nil.
 func (s *Store) WriteSynced(b *Batch) error { return s.writeBatch(b, &opt.WriteOptions{Sync: true}) }
 
-// writeBatch writes a batch, and updates the counters behind three decisions: when to slow the
-// writer down, when to merge level 0 for faster reads, and when to compact tombstones away.
+// writeBatch writes a batch, and updates the counters that decide when to slow the writer down,
+// when to merge level 0 for faster reads, and when to compact tombstones and other garbage away.
 func (s *Store) writeBatch(b *Batch, wo *opt.WriteOptions) error {
 	if err := s.rlockIfOpen(); err != nil {
 		return err
@@ -172,6 +172,7 @@ func (s *Store) writeBatch(b *Batch, wo *opt.WriteOptions) error {
 	err := s.write(b, wo)
 	s.throttle.written += b.Size()
 	s.readStats.written.Add(int64(b.Size()))
+	s.countWrite(b.Size())
 	if err == nil && b.deletes {
 		s.recordDeletions(&b.b)
 	}
@@ -181,6 +182,13 @@ func (s *Store) writeBatch(b *Batch, wo *opt.WriteOptions) error {
 // write passes a batch to goleveldb, unless an earlier write has failed. The caller holds s.mu for
 // reading.
 func (s *Store) write(b *Batch, wo *opt.WriteOptions) error {
+	s.writing <- struct{}{}
+	defer func() { <-s.writing }()
+	return s.writeLocked(b, wo)
+}
+
+// writeLocked is write for a caller that also holds s.writing.
+func (s *Store) writeLocked(b *Batch, wo *opt.WriteOptions) error {
 	return s.failure.write(func() error { return s.checkDamage(s.db.Write(&b.b, wo)) })
 }
 

@@ -7,11 +7,28 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
 // CompactRange compacts a range of keys, in parts of about maxCompaction bytes. While goleveldb
 // compacts a part it runs no other table compaction, so writes may stall.
-func (s *Store) CompactRange(r util.Range) error { return s.compactInParts(r, maxCompaction) }
+//
+// If the range has all user keys, CompactRange then also reclaims the garbage in the last level and
+// in the other key spaces.
+func (s *Store) CompactRange(r util.Range) error {
+	users := keyspace.Users.Range(nil)
+	allUsers := bytes.Compare(r.Start, users.Start) <= 0 && (r.Limit == nil || bytes.Compare(r.Limit, users.Limit) >= 0)
+	if err := s.compactInParts(r, maxCompaction); err != nil || !allUsers {
+		return err
+	}
+	for _, part := range s.planReclaim(s.eagerPolicy()) {
+		if err := s.reclaim(part); err != nil {
+			return err
+		}
+	}
+	return nil
+}
 
 // compactInParts compacts a range, without the system keys, in consecutive parts of about maxBytes.
 func (s *Store) compactInParts(r util.Range, maxBytes int64) error {
@@ -27,7 +44,7 @@ func (s *Store) compactInParts(r util.Range, maxBytes int64) error {
 	return nil
 }
 
-// compactKeys compacts a range of user keys. Every memtable flush overlaps such a range, and
+// compactKeys compacts a range of keys. Every memtable flush overlaps such a range, and
 // goleveldb repeats a manual compaction until one pass finishes without a flush. [Store.Throttle]
 // slows writes down until that happens.
 func (s *Store) compactKeys(r util.Range) error {

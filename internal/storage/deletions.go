@@ -18,7 +18,8 @@ import (
 // An iterator has to skip over tombstones until goleveldb compacts the tables that contain them,
 // and goleveldb schedules compactions by size only. A queue, whose first key is read repeatedly,
 // would get slower with every job that is deleted. So the store "sweeps": it compacts ranges with
-// many tombstones itself, in the background.
+// many tombstones itself, in the background. The sweep keeps iterators fast; reclaim.go bounds the
+// disk space.
 const (
 	// bytesPerDeletion is the compaction budget: how many bytes of tables may be compacted for each
 	// tombstone.
@@ -34,6 +35,8 @@ const (
 	sweepPauseFactor = 4
 	// sweepInterval is the time between checks for ranges that are worth compacting.
 	sweepInterval = 2 * time.Second
+	// pollInterval is how often a compaction that waits checks whether it may continue.
+	pollInterval = 200 * time.Millisecond
 )
 
 // deletionSample is a sample of the keys that were deleted since the last sweep, a background
@@ -142,7 +145,7 @@ func (s *Store) sweep() {
 				err = s.compactKeys(r)
 			}
 			// After any other error the store no longer compacts, and OnFailure reports the error.
-			if err != nil || !s.pauseSweep(sweepPauseFactor*time.Since(start)) {
+			if err != nil || !s.pauseUnless(sweepPauseFactor*time.Since(start), s.nearlyFull) {
 				return
 			}
 			start = time.Now()
@@ -158,11 +161,10 @@ func (s *Store) sweep() {
 	}
 }
 
-// pauseSweep sleeps for d, and returns false if the store is closing. The pause ends early when the
-// disk is nearly full, because further deletions then wait for the next compaction.
-func (s *Store) pauseSweep(d time.Duration) bool {
-	for ; d > 0 && !s.nearlyFull(); d -= sweepInterval {
-		if !syncutil.Sleep(s.ctx, min(d, sweepInterval)) {
+// pauseUnless sleeps for d, or until hurry returns true. It returns false if the store is closing.
+func (s *Store) pauseUnless(d time.Duration, hurry func() bool) bool {
+	for ; d > 0 && !hurry(); d -= pollInterval {
+		if !syncutil.Sleep(s.ctx, min(d, pollInterval)) {
 			return false
 		}
 	}
@@ -186,9 +188,6 @@ func (s *Store) rangesToSweep() (ranges []util.Range) {
 	// The fixed cost: levels 0 and 1 are rewritten as a whole for any range.
 	cost := stats.LevelSizes[:min(2, len(stats.LevelSizes))].Sum()
 	budgetPerKey := int64(stride) * bytesPerDeletion
-	if s.nearlyFull() { // the space is needed at any cost, and large values free the most
-		budgetPerKey = max(budgetPerKey, stats.LevelSizes.Sum())
-	}
 	slices.Sort(keys)
 	var dense []string
 	lastRangeSize := int64(maxCompaction) // in bytes; a full range makes the next group start a new one
@@ -219,12 +218,20 @@ func (s *Store) rangesToSweep() (ranges []util.Range) {
 // snapshot was opened, or the current count if no snapshot is open.
 func (s *Store) deletionsAtOldestSnapshot() uint64 {
 	oldest := s.deletions.count.Load()
+	for _, snapshot := range s.openSnapshots() {
+		oldest = min(oldest, snapshot.deletions)
+	}
+	return oldest
+}
+
+// openSnapshots returns the snapshots that have not been released.
+func (s *Store) openSnapshots() (open []*Snapshot) {
 	s.viewsMu.Lock()
 	defer s.viewsMu.Unlock()
 	for v := range s.views {
 		if snapshot, ok := v.(*Snapshot); ok {
-			oldest = min(oldest, snapshot.deletions)
+			open = append(open, snapshot)
 		}
 	}
-	return oldest
+	return open
 }

@@ -99,7 +99,7 @@ func TestSweepOnAFullDisk(t *testing.T) {
 
 		begun := time.Now()
 		time.AfterFunc(time.Second, func() { free.Store(1) })
-		if !s.pauseSweep(time.Hour) || time.Since(begun) > sweepInterval {
+		if !s.pauseUnless(time.Hour, s.nearlyFull) || time.Since(begun) > sweepInterval {
 			t.Errorf("the pause took %v on a full disk", time.Since(begun))
 		}
 
@@ -116,8 +116,7 @@ func TestSweepOnAFullDisk(t *testing.T) {
 	})
 }
 
-// Sparse tombstones are not compacted, because that would cost more than skipping them, unless the
-// disk is nearly full.
+// Sparse tombstones are not swept, because that would cost more than skipping them.
 func TestNoCompactionForFewDeletions(t *testing.T) {
 	s := newStore(t, "")
 	for i := range 100 {
@@ -129,16 +128,13 @@ func TestNoCompactionForFewDeletions(t *testing.T) {
 	}
 	require.NoError(t, s.CompactRange(util.Range{}))
 	d := &s.deletions
-	for free, wantSweep := range map[int64]bool{1 << 30: false, s.Size(): true} {
-		s.free = func() (int64, bool) { return free, true }
-		for i := range 100 {
-			d.keys = append(d.keys, fmt.Sprintf("%03d/000", i))
-		}
-		d.stride = 1
-		d.count.Store(100)
-		if ranges := s.rangesToSweep(); (len(ranges) > 0) != wantSweep || len(d.keys) > 0 {
-			t.Errorf("with %d bytes free, %q is to be compacted, and %d keys stay in the sample", free, ranges, len(d.keys))
-		}
+	for i := range 100 {
+		d.keys = append(d.keys, fmt.Sprintf("%03d/000", i))
+	}
+	d.stride = 1
+	d.count.Store(100)
+	if ranges := s.rangesToSweep(); len(ranges) > 0 || len(d.keys) > 0 {
+		t.Errorf("%q is to be compacted, and %d keys stay in the sample, want neither", ranges, len(d.keys))
 	}
 }
 

@@ -25,7 +25,7 @@ func (v *Snapshot) Checksum(ctx context.Context) ([sha256.Size]byte, error) {
 // Verify reads all tables of the snapshot's store, and returns the first corruption that it finds.
 // Unlike other reads, it bypasses all caches.
 func (v *Snapshot) Verify(ctx context.Context) (damage error) {
-	if _, inMemory := v.store.files.(memoryFiles); inMemory { // an in-memory file cannot be opened twice
+	if _, inMemory := v.store.files.(*memoryFiles); inMemory { // there is no disk to verify
 		return nil
 	}
 	err := v.store.VerifyTables(ctx, func(err error) { damage = cmp.Or(damage, err) })

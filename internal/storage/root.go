@@ -209,8 +209,29 @@ func (r *memoryRoot) SetCurrent(name string) error {
 	return nil
 }
 
-type memoryFiles struct{ storage.Storage }
+// memoryFiles implements [Files] in memory.
+type memoryFiles struct {
+	storage.Storage
+	opening sync.Mutex
+}
 
-func newMemoryFiles() Files { return memoryFiles{storage.NewMemStorage()} }
+func newMemoryFiles() Files { return &memoryFiles{Storage: storage.NewMemStorage()} }
 
-func (memoryFiles) SyncDirEntries() error { return nil }
+func (*memoryFiles) SyncDirEntries() error { return nil }
+
+// Open implements storage.Storage, for any number of readers per file. goleveldb's memory storage
+// allows only one, but a reader keeps working after it is closed.
+func (f *memoryFiles) Open(fd storage.FileDesc) (storage.Reader, error) {
+	f.opening.Lock()
+	defer f.opening.Unlock()
+	r, err := f.Storage.Open(fd)
+	if err != nil {
+		return nil, err
+	}
+	return closedReader{r}, r.Close()
+}
+
+// closedReader is a file in memory that needs no further Close.
+type closedReader struct{ storage.Reader }
+
+func (closedReader) Close() error { return nil }

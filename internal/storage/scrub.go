@@ -21,14 +21,20 @@ import (
 const scrubRate = 8 << 20
 
 // Table is a table file (SSTable) of a state store. Newer tables have higher numbers.
-type Table struct{ Number, Size int64 }
+type Table struct {
+	Number, Size int64
+	Level        int // changes when a compaction moves the table
+}
 
 // Tables returns the live tables, ordered by number, or nil if the store is closed.
 func (s *Store) Tables() (tables []Table) {
 	list, _ := s.GetProperty("leveldb.sstables")
+	level := -1
 	for line := range strings.Lines(list) {
-		var t Table
-		if _, err := fmt.Sscanf(line, "%d:%d[", &t.Number, &t.Size); err == nil { // skips level headings
+		t := Table{Level: level}
+		if strings.HasPrefix(line, "--- level ") {
+			level++
+		} else if _, err := fmt.Sscanf(line, "%d:%d[", &t.Number, &t.Size); err == nil {
 			tables = append(tables, t)
 		}
 	}
@@ -57,10 +63,11 @@ func (s *Store) Scrub(ctx context.Context, t Table) error { return s.verifyLive(
 func (s *Store) verifyLive(ctx context.Context, t Table, bytesPerSecond rate.Limit) error {
 	fd := storage.FileDesc{Type: storage.TypeTable, Num: t.Number}
 	err := s.verifyTable(ctx, fd, t, bytesPerSecond)
+	same := func(live Table) bool { return live.Number == t.Number && live.Size == t.Size }
 	switch {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
-	case err == nil || !slices.Contains(s.Tables(), t):
+	case err == nil || !slices.ContainsFunc(s.Tables(), same):
 		return nil
 	}
 	return s.checkDamage(asReadDamage(s.path, fd, err))

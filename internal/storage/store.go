@@ -50,6 +50,7 @@ type Store struct {
 	tableSize  int64                            // target size of a table, in bytes
 	blockCache *growingCache                    // nil if the block cache has a fixed size
 
+	writing  chan struct{} // a lock that is held during each write, see rewrite
 	onDamage *damageHook
 	failure  *failure
 	throttle writeThrottle
@@ -57,6 +58,7 @@ type Store struct {
 	compacting sync.RWMutex // read-locked during a manual compaction, write-locked to close db
 	manual     manualCompactions
 	deletions  deletionSample
+	reclaimer  reclaimer
 	readStats  readStats
 	background sync.WaitGroup // the store's own goroutines, which exit when ctx is canceled
 	ctx        context.Context
@@ -118,6 +120,7 @@ func openFiles(files Files, dir string, o *opt.Options) (*Store, error) {
 	s.failure = &stor.failure
 	s.onDamage = &stor.onDamage
 	s.unflushed = &stor.unflushed
+	s.scheduleReclaim()
 	return s, nil
 }
 
@@ -135,6 +138,8 @@ func wrapDB(db *leveldb.DB, files storage.Storage) *Store {
 	s := &Store{db: db, files: files, failure: new(failure), onDamage: new(damageHook), remove: func() error { return nil }, views: map[view]struct{}{}}
 	s.free = func() (int64, bool) { return 0, false } // the free space is unknown
 	s.unflushed = new(atomic.Int64)
+	s.writing = make(chan struct{}, 1)
+	s.tableSize = tableSize
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }

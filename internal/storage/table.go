@@ -21,6 +21,7 @@ const (
 	tableFooter      = 48      // bytes: the handles of the metaindex and the index, and a magic number
 	blockTrailer     = 5       // type, CRC-32C
 	maxMetaindexSize = 1 << 20 // bytes; a larger metaindex block counts as corrupt
+	maxBlockSize     = 1 << 30 // the same for other blocks
 )
 
 // blockHandle is the position of a block in a table file. length excludes the trailer.
@@ -43,24 +44,24 @@ func cutHandle(b []byte, size int64) (h blockHandle, rest []byte, err error) {
 	return h, b, nil
 }
 
-// readFooter verifies both block handles in a table's footer, and returns the metaindex handle.
+// readFooter verifies and returns both block handles in a table's footer.
 // goleveldb would allocate whatever length a corrupt handle specifies.
-func readFooter(r io.ReaderAt, size int64) (metaindex blockHandle, err error) {
+func readFooter(r io.ReaderAt, size int64) (metaindex, index blockHandle, err error) {
 	footer := make([]byte, tableFooter)
 	if size < tableFooter {
-		return metaindex, fmt.Errorf("table of %d bytes", size)
+		return metaindex, index, fmt.Errorf("table of %d bytes", size)
 	}
 	if _, err := r.ReadAt(footer, size-tableFooter); err != nil && !errors.Is(err, io.EOF) {
-		return metaindex, err
+		return metaindex, index, err
 	}
 	metaindex, rest, err := cutHandle(footer, size)
 	if err == nil {
-		_, _, err = cutHandle(rest, size) // the index block's handle
+		index, _, err = cutHandle(rest, size)
 	}
 	if err != nil {
-		return metaindex, fmt.Errorf("table footer: %w", err)
+		return metaindex, index, fmt.Errorf("table footer: %w", err)
 	}
-	return metaindex, nil
+	return metaindex, index, nil
 }
 
 // checkFooter verifies the footer of a table before goleveldb reads it.
@@ -69,7 +70,7 @@ func checkFooter(r storage.Reader, fd storage.FileDesc) error {
 	if err != nil {
 		return err
 	}
-	switch _, err := readFooter(r, size); {
+	switch _, _, err := readFooter(r, size); {
 	case errs.FromOS(err): // not ErrCorrupted, after which goleveldb never retries a compaction
 		return err
 	case err != nil:
@@ -82,13 +83,10 @@ func checkFooter(r storage.Reader, fd storage.FileDesc) error {
 // verifyFilters verifies the filter blocks of a table, which its metaindex block lists under keys
 // that start with "filter.". goleveldb ignores corrupt filters.
 func verifyFilters(r io.ReaderAt, fd storage.FileDesc, size int64) error {
-	metaindex, err := readFooter(r, size)
+	metaindex, _, err := readFooter(r, size)
 	var content []byte
-	if err == nil && metaindex.length > maxMetaindexSize {
-		err = fmt.Errorf("metaindex block of %d bytes", metaindex.length)
-	}
 	if err == nil {
-		content, err = readBlock(r, metaindex)
+		content, err = readBlock(r, metaindex, maxMetaindexSize)
 	}
 	if err == nil {
 		err = eachEntry(content, func(key string, value []byte) error {
@@ -112,7 +110,7 @@ func verifyFilters(r io.ReaderAt, fd storage.FileDesc, size int64) error {
 func verifyBlock(r io.ReaderAt, h blockHandle) error {
 	var sum util.CRC
 	var trailer [blockTrailer]byte
-	buf := make([]byte, 64<<10)
+	buf := make([]byte, min(h.length, 64<<10))
 	for from, end := h.offset, h.offset+h.length; from < end; {
 		piece := buf[:min(uint64(len(buf)), end-from)]
 		if _, err := r.ReadAt(piece, int64(from)); err != nil {
@@ -131,8 +129,29 @@ func verifyBlock(r io.ReaderAt, h blockHandle) error {
 	return nil
 }
 
-// readBlock verifies a metaindex block, and returns its decompressed content.
-func readBlock(r io.ReaderAt, h blockHandle) ([]byte, error) {
+// dataBlocks returns the positions of a table's data blocks, in ascending order.
+func dataBlocks(r io.ReaderAt, size int64) (blocks []blockHandle, err error) {
+	_, index, err := readFooter(r, size)
+	if err != nil {
+		return nil, err
+	}
+	content, err := readBlock(r, index, maxBlockSize)
+	if err != nil {
+		return nil, err
+	}
+	err = eachEntry(content, func(_ string, value []byte) error {
+		h, _, err := cutHandle(value, size)
+		blocks = append(blocks, h)
+		return err
+	})
+	return blocks, err
+}
+
+// readBlock verifies a block of at most maxSize bytes, and returns its decompressed content.
+func readBlock(r io.ReaderAt, h blockHandle, maxSize int) ([]byte, error) {
+	if h.length > uint64(maxSize) {
+		return nil, fmt.Errorf("block of %d bytes", h.length)
+	}
 	if err := verifyBlock(r, h); err != nil {
 		return nil, err
 	}
@@ -145,7 +164,7 @@ func readBlock(r io.ReaderAt, h blockHandle) ([]byte, error) {
 	if !compressed {
 		return content, nil
 	}
-	if n, err := snappy.DecodedLen(content); err == nil && n > maxMetaindexSize {
+	if n, err := snappy.DecodedLen(content); err == nil && n > maxSize {
 		return nil, fmt.Errorf("block of %d bytes", n)
 	}
 	return snappy.Decode(nil, content)

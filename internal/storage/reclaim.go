@@ -1,0 +1,232 @@
+package storage
+
+import (
+	"errors"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/syndtr/goleveldb/leveldb"
+
+	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
+)
+
+// goleveldb compacts a level only when it is too large, so garbage can stay forever. With ascending
+// keys it keeps moving the newest tables down, and the tombstones never reach their values. So the
+// store measures its garbage (garbage.go), and compacts the ranges in which it outweighs the live
+// data (reclaimplan.go).
+//
+// Invariant: unless an old snapshot is open, the tables return to about twice the live data, plus
+// levels 0 and 1, which goleveldb bounds, plus reclaimTables tables.
+const (
+	// reclaimTables is the least garbage that is worth a routine compaction, and the most live data
+	// that one compaction rewrites, in tables.
+	reclaimTables = 4
+	// quickProbes is the size of the first survey of a round, which usually finds nothing.
+	quickProbes = 128
+	// minExcessProbes is the excess of garbage, in probes, below which that survey may show noise.
+	minExcessProbes = 8
+	// probesPerTable is the density of the survey from which compactions are planned.
+	probesPerTable = 4
+	// reclaimInterval is the least time between routine rounds, unless much is written.
+	reclaimInterval = time.Minute
+	// surveyPauseFactor is the least time until the next routine round, as a multiple of the time
+	// that the surveys took. They are slow if values are large.
+	surveyPauseFactor = 100
+)
+
+// routinePolicy reclaims ranges that are more than half garbage.
+func (s *Store) routinePolicy() reclaimPolicy {
+	return reclaimPolicy{minLevel: 2, worth: 1, minGain: reclaimTables * s.tableSize}
+}
+
+// eagerPolicy reclaims nearly all garbage.
+func (s *Store) eagerPolicy() reclaimPolicy {
+	return reclaimPolicy{worth: 16, minGain: s.tableSize / 8}
+}
+
+// reclaimer schedules the rounds that look for garbage and compact it.
+type reclaimer struct {
+	written  atomic.Int64 // bytes written since the store was opened
+	dueAt    atomic.Int64 // value of written at which the writer starts a round
+	lowSpace atomic.Bool  // see Store.Reclaim
+
+	running        atomic.Bool // a round is running, and owns the fields below
+	routine, eager lastRound
+	flushedAt      uint64 // the count of deletions at the last flush by an eager round
+}
+
+// lastRound records the latest round with one policy.
+type lastRound struct {
+	clean     bool  // it left nothing to do
+	written   int64 // reclaimer.written when it began
+	notBefore time.Time
+}
+
+// Reclaim frees the space of deleted and overwritten values in the background, if there may be
+// enough of them. The store's owner calls it every few seconds. lowSpace makes the store reclaim
+// nearly all of them without pauses, until the next call.
+func (s *Store) Reclaim(lowSpace bool) {
+	s.reclaimer.lowSpace.Store(lowSpace || s.nearlyFull())
+	if s.rlockIfOpen() == nil {
+		defer s.mu.RUnlock()
+		s.startReclaim()
+	}
+}
+
+// countWrite starts a round after many bytes, so that garbage is bounded at any write rate. The
+// caller keeps the store open.
+func (s *Store) countWrite(bytes int) {
+	if s.reclaimer.written.Add(int64(bytes)) >= s.reclaimer.dueAt.Load() {
+		s.startReclaim()
+	}
+}
+
+// startReclaim runs reclaimIfDue in the background, unless it is running. The caller keeps the
+// store open.
+func (s *Store) startReclaim() {
+	if s.reclaimer.running.CompareAndSwap(false, true) {
+		s.background.Go(func() {
+			defer s.reclaimer.running.Store(false)
+			s.reclaimIfDue()
+		})
+	}
+}
+
+// scheduleReclaim sets the number of written bytes after which the next round starts.
+func (s *Store) scheduleReclaim() {
+	s.reclaimer.dueAt.Store(s.reclaimer.written.Load() + max(2*reclaimTables*s.tableSize, s.Size()/8))
+}
+
+// reclaimIfDue runs a round, unless the last one is recent, or nothing has changed since.
+func (s *Store) reclaimIfDue() {
+	r := &s.reclaimer
+	last, plan, interval, pauseFactor := &r.routine, s.planRoutine, reclaimInterval, time.Duration(surveyPauseFactor)
+	if r.lowSpace.Load() {
+		last, plan, interval, pauseFactor = &r.eager, s.planEager, sweepInterval, sweepPauseFactor
+	}
+	begun, written := time.Now(), r.written.Load()
+	unchanged := last.clean && last.written == written
+	if written < r.dueAt.Load() && (unchanged || begun.Before(last.notBefore)) {
+		return
+	}
+	s.scheduleReclaim()
+	parts := plan()
+	*last = lastRound{clean: true, written: written, notBefore: begun.Add(max(interval, pauseFactor*time.Since(begun)))}
+	if len(parts) == 0 || !s.awaitOpenSnapshots() {
+		return
+	}
+	before := s.Size()
+	err := s.reclaimPolitely(parts) // OnFailure and OnDamage report the errors that matter
+	// A round that frees nothing is not repeated, so an idle store always stops writing.
+	last.clean = s.Size() >= before && !errors.Is(err, errs.ErrNoSpace)
+}
+
+// planRoutine plans a routine round. If there is little garbage, it reads only quickProbes entries.
+func (s *Store) planRoutine() []reclaimPart {
+	policy := s.routinePolicy()
+	var stats leveldb.DBStats
+	if s.Stats(&stats) != nil || stats.LevelSizes[min(policy.minLevel, len(stats.LevelSizes)):].Sum() < policy.minGain {
+		return nil
+	}
+	quick, significant := s.survey(stats.LevelSizes.Sum()/quickProbes), policy
+	significant.minGain = max(policy.minGain, minExcessProbes*quick.step)
+	if quick.worthCompacting(significant) == nil {
+		return nil
+	}
+	return s.planReclaim(policy)
+}
+
+// planEager plans a round on a full disk. Deleted values may still be in the journal, so it
+// flushes that first.
+func (s *Store) planEager() []reclaimPart {
+	policy, deletions := s.eagerPolicy(), s.deletions.count.Load()
+	if deletions != s.reclaimer.flushedAt && s.Unflushed() >= policy.minGain && s.mergeLevel0() == nil {
+		s.reclaimer.flushedAt = deletions
+	}
+	return s.planReclaim(policy)
+}
+
+// planReclaim surveys each table, and returns the compactions that a policy asks for.
+func (s *Store) planReclaim(policy reclaimPolicy) (parts []reclaimPart) {
+	size := s.Size()
+	if size < policy.minGain {
+		return nil
+	}
+	v := s.survey(min(size/quickProbes, s.tableSize/probesPerTable))
+	for _, span := range v.worthCompacting(policy) {
+		parts = append(parts, v.parts(span, reclaimTables*s.tableSize)...)
+	}
+	return parts
+}
+
+// awaitOpenSnapshots waits until the snapshots that are open now have been released, since a
+// compaction keeps what they can read. It returns false if the store is closing.
+func (s *Store) awaitOpenSnapshots() bool {
+	for old := s.openSnapshots(); len(old) > 0; {
+		if !syncutil.Sleep(s.ctx, pollInterval) {
+			return false
+		}
+		s.viewsMu.Lock()
+		old = slices.DeleteFunc(old, func(v *Snapshot) bool { _, open := s.views[v]; return !open })
+		s.viewsMu.Unlock()
+	}
+	return true
+}
+
+// reclaimPolitely compacts the parts, with a pause after each. The pause ends when the writes have
+// used half of the space that the part freed, so that they cannot outpace the compactions.
+func (s *Store) reclaimPolitely(parts []reclaimPart) error {
+	r := &s.reclaimer
+	for _, part := range parts {
+		begun, written := time.Now(), r.written.Load()
+		if err := s.reclaim(part); err != nil {
+			return err
+		}
+		hurry := func() bool { return r.lowSpace.Load() || r.written.Load()-written >= part.garbage/2 }
+		if !s.pauseUnless(sweepPauseFactor*time.Since(begun), hurry) {
+			return leveldb.ErrClosed
+		}
+	}
+	return nil
+}
+
+// reclaim compacts one part.
+//
+// goleveldb rewrites a table of the last level only if a newer table overlaps it. But a value and
+// its tombstone both arrive there if a snapshot is open during their compaction. So reclaim first
+// rewrites one key of each table.
+func (s *Store) reclaim(part reclaimPart) error {
+	for _, key := range part.garbageKeys {
+		if err := s.rewrite([]byte(key)); err != nil {
+			return err
+		}
+	}
+	return s.checkDamage(s.compactKeys(part.keys))
+}
+
+// rewrite writes a key's current value and version again, or deletes it again if it is absent. It
+// excludes other writes meanwhile, so the content of the store does not change.
+func (s *Store) rewrite(key []byte) error {
+	if err := s.rlockIfOpen(); err != nil {
+		return err
+	}
+	defer s.mu.RUnlock()
+	if err := s.checkSpace(); err != nil {
+		return err
+	}
+	s.writing <- struct{}{}
+	defer func() { <-s.writing }()
+	var b Batch
+	b.b.Delete(keyFirst) // intactJournal relies on batches of more than one key
+	switch stored, err := s.db.Get(key, nil); err {
+	case nil:
+		b.b.Put(key, stored)
+	case leveldb.ErrNotFound:
+		b.b.Delete(key)
+	default:
+		return s.checkDamage(err)
+	}
+	return s.writeLocked(&b, nil)
+}
