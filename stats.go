@@ -70,6 +70,10 @@ type Stats struct {
 
 	Watches int `json:"watches"` // open watches, including clients' watches; see [DB.Watch]
 
+	// LeaseOverdue is how long ago the oldest lease expired whose keys are not yet deleted, in
+	// nanoseconds in JSON. Only the leader knows it, and a new leader counts from its election.
+	LeaseOverdue time.Duration `json:"lease_overdue"`
+
 	Region string            `json:"region,omitempty"` // [Options.Region]
 	Zone   string            `json:"zone,omitempty"`   // [Options.Zone]
 	Tags   map[string]string `json:"tags,omitempty"`   // [Options.Tags]
@@ -186,6 +190,7 @@ func (n *Node) Stats() Stats {
 	s.AppliedIndex = n.fsm.Applied()
 	s.FeatureLevel = n.fsm.Level()
 	s.Placement = n.placementPlan()
+	s.LeaseOverdue = n.replica.LeaseOverdue()
 	s.LogSize = n.log.Size()
 	space := n.diskSpace.report()
 	s.DiskFree, s.DiskReserve = space.Free, space.Reserve

@@ -43,6 +43,7 @@
 //	skiff_views{holder}                        open snapshots, iterators and transactions: holder="process" or "client"
 //	skiff_view_oldest_seconds{holder}          age of the oldest one
 //	skiff_watches                              open watches, including clients' watches
+//	skiff_lease_overdue_seconds                time since the oldest lease expired whose keys are not yet deleted; 0 on followers
 //	skiff_connections                          open connections
 //	skiff_client_connections                   open connections from clients
 //	skiff_client_connections_refused_total     client connections refused because of the limit
@@ -107,7 +108,7 @@ type descriptions struct {
 	logDropped                                               *prometheus.Desc
 	writeHistogram, readHistogram, syncHistogram             *prometheus.Desc
 	reachedVoters, peerInfo, certificateExpiry               *prometheus.Desc
-	watches, views, oldestView                               *prometheus.Desc
+	watches, views, oldestView, leaseOverdue                 *prometheus.Desc
 	connections, transferred, transferSize                   *prometheus.Desc
 	clients, clientsRefused, clientsDenied                   *prometheus.Desc
 	clientMemory                                             *prometheus.Desc
@@ -155,6 +156,7 @@ func newDescriptions(node string) *descriptions {
 	d.logDropped = describe("log_records_dropped_total", "Log records dropped because the logger was too slow.")
 	d.views = describe("views", "Open snapshots, iterators and transactions.", "holder")
 	d.oldestView = describe("view_oldest_seconds", "Age of the oldest open view.", "holder")
+	d.leaseOverdue = describe("lease_overdue_seconds", "Time since the oldest lease expired whose keys are not yet deleted.")
 	d.watches = describe("watches", "Open watches, including watches by clients.")
 	d.connections = describe("connections", "Open connections to or from nodes and clients.")
 	d.clients = describe("client_connections", "Open connections from clients.")
@@ -297,6 +299,7 @@ func (c *collector) collectData(ch chan<- prometheus.Metric, s skiff.Stats) {
 		sendGauge(ch, c.views, float64(views.Open), holder)
 		sendGauge(ch, c.oldestView, views.Oldest.Seconds(), holder)
 	}
+	sendGauge(ch, c.leaseOverdue, s.LeaseOverdue.Seconds())
 	sendGauge(ch, c.watches, float64(s.Watches))
 	sendGauge(ch, c.connections, float64(s.Connections))
 	sendGauge(ch, c.clients, float64(s.Clients.Connections))

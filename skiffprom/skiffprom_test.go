@@ -122,7 +122,8 @@ func TestMetricsMatchStats(t *testing.T) {
 		"skiff_write_duration_seconds": 4, "skiff_read_duration_seconds": 3, // with GetSnapshot
 		"skiff_write_latency_seconds": 4, "skiff_read_latency_seconds": 3, "skiff_reached_voters": 1,
 		"skiff_member_info " + node.Address() + " true": 1, "skiff_peer_info " + node.Address() + " true": 1,
-		"skiff_connections": float64(s.Connections), "skiff_watches": 0, "skiff_views process": 1, "skiff_views client": 0,
+		"skiff_lease_overdue_seconds": 0,
+		"skiff_connections":           float64(s.Connections), "skiff_watches": 0, "skiff_views process": 1, "skiff_views client": 0,
 	} {
 		m := got[name]
 		if m == nil || value(m) != want {

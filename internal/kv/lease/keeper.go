@@ -24,8 +24,8 @@ type Config struct {
 	// Read calls fn with the node's state, see [statemachine.Machine.Read].
 	Read func(fn func(*storage.Store) error) error
 	// Write applies a write, and returns when the node's state includes it. No later write of the
-	// same keys has the returned version. With background, the write has low priority.
-	Write func(ctx context.Context, w command.Write, background bool) (version uint64, err error)
+	// same keys has the returned version.
+	Write func(ctx context.Context, w command.Write, priority Priority) (version uint64, err error)
 	// WriteFor is like Write, with the permissions of caller c.
 	WriteFor func(ctx context.Context, c access.Caller, w command.Write) (version uint64, err error)
 	// ConfirmLeadership returns nil if the node was the leader at some point during the
@@ -34,11 +34,13 @@ type Config struct {
 	Logger            *slog.Logger
 }
 
-// Values for the background argument of Config.Write. The leader delays a low-priority write in
-// favor of other writes.
+// Priority says how the leader throttles a write.
+type Priority int
+
 const (
-	normalPriority = false
-	lowPriority    = true
+	Normal     Priority = iota // like any write: throttled if it is large
+	Background                 // delayed in favor of other writes
+	Overdue                    // never throttled; the keeper bounds these writes itself
 )
 
 // Keeper grants, renews and expires leases while its node is the leader, like etcd's lessor. It is
@@ -140,6 +142,18 @@ func (k *Keeper) Do(ctx context.Context, req Request) (r Reply, err error) {
 	return r, err
 }
 
+// Overdue returns how long ago the oldest lease expired whose keys are not yet deleted. It is 0 if
+// there is none, or if this node does not manage the leases.
+func (k *Keeper) Overdue() time.Duration {
+	k.mu.Lock()
+	t := k.term
+	k.mu.Unlock()
+	if t == nil {
+		return 0
+	}
+	return t.overdue()
+}
+
 // awaitTerm waits until this node has taken over the leases, and returns its in-memory lease state
 // (a [term], which is not a Raft term). It fails if the takeover is refused for lack of disk space.
 func (k *Keeper) awaitTerm(ctx context.Context) (*term, error) {
@@ -199,7 +213,7 @@ func (k *Keeper) takeOver(ctx context.Context) (*term, error) {
 	version, err := k.config.Write(ctx, command.Write{
 		Conditions: []command.Condition{{Kind: command.CondVersion, Key: keeperKey, Version: oldVersion}},
 		Ops:        []command.Op{{Key: keeperKey, Value: []byte(k.config.Address)}},
-	}, normalPriority)
+	}, Normal)
 	if err == nil {
 		err = k.config.ConfirmLeadership(ctx)
 	}

@@ -130,7 +130,7 @@ func (c *cluster) lead() *leader {
 	l.Keeper = New(Config{
 		Address: "a", Logger: slog.New(slog.DiscardHandler), Read: c.machine.Read,
 		ConfirmLeadership: l.prove,
-		Write: func(ctx context.Context, w command.Write, _ bool) (uint64, error) {
+		Write: func(ctx context.Context, w command.Write, _ Priority) (uint64, error) {
 			l.mu.Lock()
 			before, maxOps := l.before, l.maxOps
 			l.mu.Unlock()

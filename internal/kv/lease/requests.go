@@ -24,7 +24,7 @@ func (t *term) grant(ctx context.Context, ttl time.Duration) (Lease, error) {
 		return Lease{}, err
 	}
 	defer t.unlockLease(l)
-	if _, err := t.Write(ctx, t.grantWrite(l), normalPriority); err != nil {
+	if _, err := t.Write(ctx, t.grantWrite(l), Normal); err != nil {
 		// If the write may still be applied, the lease must stay in memory, so that it expires.
 		if errors.Is(err, errs.ErrNoSpace) && errors.Is(err, errs.ErrNotApplied) {
 			t.removeLease(l) // there is nothing to revoke
@@ -175,7 +175,7 @@ func (t *term) renew(ctx context.Context, id uint64) (Lease, error) {
 	t.lockLease(l)
 	t.mu.Unlock()
 	defer t.unlockLease(l)
-	if err := t.checkpoint(ctx, l, l.ttl, normalPriority); err != nil {
+	if err := t.checkpoint(ctx, l, l.ttl, Normal); err != nil {
 		return Lease{}, err
 	}
 	if l.since.Before(arrived) {
@@ -211,12 +211,12 @@ func (t *term) revokeNow(ctx context.Context, id uint64) error {
 	t.lockLease(l)
 	t.mu.Unlock()
 	defer t.unlockLease(l)
-	return t.revoke(ctx, l, normalPriority)
+	return t.revoke(ctx, l, Normal)
 }
 
 // checkpoint writes left, the remaining time, to the record of a lease that the caller has locked.
-func (t *term) checkpoint(ctx context.Context, l *lease, left time.Duration, background bool) error {
-	err := t.updateRecord(ctx, l, background, command.Op{Key: keyspace.Lease(l.id), Value: record{ttl: l.ttl, left: left}.encode()})
+func (t *term) checkpoint(ctx context.Context, l *lease, left time.Duration, priority Priority) error {
+	err := t.updateRecord(ctx, l, priority, command.Op{Key: keyspace.Lease(l.id), Value: record{ttl: l.ttl, left: left}.encode()})
 	if errors.Is(err, errs.ErrLeaseEnded) { // a revocation was interrupted; resume it at once
 		t.markRevoking(l)
 	}
@@ -226,7 +226,7 @@ func (t *term) checkpoint(ctx context.Context, l *lease, left time.Duration, bac
 // updateRecord applies ops, which change the record of a lease that the caller has locked, on the
 // condition that the record is unchanged. This fences off any abandoned write for the lease that is
 // still in flight. The error is [errs.ErrLeaseEnded] if the record no longer exists.
-func (t *term) updateRecord(ctx context.Context, l *lease, background bool, ops ...command.Op) error {
+func (t *term) updateRecord(ctx context.Context, l *lease, priority Priority, ops ...command.Op) error {
 	recordKey := keyspace.Lease(l.id)
 	for {
 		version, err := versionOf(t.Config, recordKey)
@@ -238,7 +238,7 @@ func (t *term) updateRecord(ctx context.Context, l *lease, background bool, ops 
 		}
 		err = t.writeFenced(ctx, command.Write{
 			Conditions: []command.Condition{{Kind: command.CondVersion, Key: recordKey, Version: version}}, Ops: ops,
-		}, background)
+		}, priority)
 		if !errors.Is(err, errs.ErrConflict) {
 			return err
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
@@ -16,24 +17,34 @@ const (
 	// deletes.
 	maxDeleteKeys  = 500
 	maxDeleteBytes = 256 << 10
+
+	// maxOverdue is for how long after a lease's deadline its deletions are throttled. Writers could
+	// outpace throttled deletions forever.
+	maxOverdue = 30 * time.Second
+	// maxOverdueKeys replaces maxDeleteKeys once a lease is overdue by twice maxOverdue. A lease has
+	// one batch in flight, so slow commits need large batches.
+	maxOverdueKeys = 2000
+	// maxOverdueOps limits the operations of all Overdue writes in flight, and so the delay of other
+	// writes. It fits two of the largest batches, with two operations per key.
+	maxOverdueOps = 1 << 13
 )
 
 // revoke deletes a lease and its keys, after a Revoke request or on expiry. The caller has locked
 // the lease. A lease with few keys takes a single write. Otherwise a first write marks the lease as
 // revoking, so that no more keys can be attached, and background writes delete the keys in batches.
-// background gives the single write low priority.
-func (t *term) revoke(ctx context.Context, l *lease, background bool) error {
-	w, keys, complete, err := t.buildDeletions(l.id, maxDeleteKeys)
+// priority applies to the single write.
+func (t *term) revoke(ctx context.Context, l *lease, priority Priority) error {
+	w, keys, complete, err := t.buildDeletions(l.id, nil, maxDeleteKeys)
 	if err == nil && complete {
 		// Also delete the lease's record, under either of its two keys, and its usage marker.
 		w.Ops = append(w.Ops, deletion(keyspace.Lease(l.id)), deletion(keyspace.LeaseUsed(l.id)), deletion(revokingKey(l.id)))
-		err = t.writeFenced(ctx, w, background)
+		err = t.writeDeletions(ctx, l, w, priority)
 	}
 	tooManyKeys := err == nil && !complete
 	// ErrConflict: a key or the lease was written concurrently. ErrReadOnly: a key is under a
 	// prefix that only its owner, such as a mirror, may write.
 	if tooManyKeys || errors.Is(err, errs.ErrConflict) || errors.Is(err, errs.ErrReadOnly) {
-		err = t.revokeInBatches(ctx, l, maxDeleteKeys)
+		err = t.revokeInBatches(ctx, l, maxOverdueKeys)
 	} else if errors.Is(err, errs.ErrNoSpace) && keys > 1 {
 		err = t.revokeInBatches(ctx, l, fewerKeys(keys))
 	}
@@ -48,39 +59,67 @@ func (t *term) revoke(ctx context.Context, l *lease, background bool) error {
 func fewerKeys(keys int) int { return max(keys/4, 1) }
 
 // writeFenced applies w on the condition that no other leader has taken over the leases. If one
-// has, the error is ErrNotKeeper. background gives the write low priority.
-func (t *term) writeFenced(ctx context.Context, w command.Write, background bool) error {
+// has, the error is ErrNotKeeper.
+func (t *term) writeFenced(ctx context.Context, w command.Write, priority Priority) error {
 	w.Conditions = append(w.Conditions, t.fencingCondition())
-	_, err := t.Write(ctx, w, background)
+	_, err := t.Write(ctx, w, priority)
 	return t.translateConflict(err)
+}
+
+// writeDeletions applies deletions for a lease with a priority, or unthrottled once the lease is
+// overdue. The conditions of w make it safe to send it twice.
+func (t *term) writeDeletions(ctx context.Context, l *lease, w command.Write, priority Priority) error {
+	if left := time.Until(l.deadline().Add(maxOverdue)); left > 0 {
+		throttled, cancel := context.WithTimeout(ctx, left)
+		defer cancel()
+		if err := t.writeFenced(throttled, w, priority); err == nil || throttled.Err() == nil || ctx.Err() != nil {
+			return err
+		}
+	}
+	ops := int64(len(w.Ops))
+	if t.overdueOps.Acquire(ctx, ops) != nil {
+		return errs.ContextError(ctx)
+	}
+	defer t.overdueOps.Release(ops)
+	return t.writeFenced(ctx, w, Overdue)
+}
+
+// batchKeys returns how many keys the next write may delete.
+func (l *lease) batchKeys() int {
+	if time.Since(l.deadline()) >= 2*maxOverdue {
+		return maxOverdueKeys
+	}
+	return maxDeleteKeys
 }
 
 // revokeInBatches revokes a lease that a single write could not. It first moves the lease's record
 // to revokingKey, so that no more keys can be attached, and a new leader resumes the revocation. It
-// then deletes the keys in batches of maxKeys. A key under a prefix that has an owner, such as a
-// mirror, is read-only: that key stays, and only its attachment is deleted.
+// then deletes the keys in batches of up to maxKeys. A key under a prefix that has an owner, such as
+// a mirror, is read-only: that key stays, and only its attachment is deleted.
 func (t *term) revokeInBatches(ctx context.Context, l *lease, maxKeys int) error {
 	putRevoking := command.Op{Key: revokingKey(l.id), Value: record{ttl: l.ttl, left: 0}.encode()}
-	err := t.updateRecord(ctx, l, normalPriority, deletion(keyspace.Lease(l.id)), putRevoking)
+	err := t.updateRecord(ctx, l, Normal, deletion(keyspace.Lease(l.id)), putRevoking)
 	if errors.Is(err, errs.ErrLeaseEnded) { // an earlier attempt has already marked the lease
 		err = nil
 	}
 	if err == nil {
 		t.markRevoking(l)
 	}
+	var from []byte // skips the tombstones of earlier batches
 	for err == nil {
-		batch, keys, complete, readErr := t.buildDeletions(l.id, maxKeys)
+		batch, keys, complete, readErr := t.buildDeletions(l.id, from, min(maxKeys, l.batchKeys()))
 		if readErr != nil {
 			return readErr
 		}
 		if complete {
 			batch.Ops = append(batch.Ops, deletion(keyspace.LeaseUsed(l.id)), deletion(revokingKey(l.id)))
 		}
-		err = t.writeFenced(ctx, batch, lowPriority)
+		err = t.writeDeletions(ctx, l, batch, Background)
 		switch {
 		case err == nil && complete:
 			return nil
 		case err == nil: // continue with the next batch
+			from = batch.Ops[0].Key // an attachment
 		case errors.Is(err, errs.ErrConflict): // a key was written concurrently; read it again
 			err = nil
 		case errors.Is(err, errs.ErrNoSpace) && keys > 1:
@@ -91,7 +130,7 @@ func (t *term) revokeInBatches(ctx context.Context, l *lease, maxKeys int) error
 			err = nil
 		case errors.Is(err, errs.ErrReadOnly): // this key has an owner; delete only its attachment
 			batch.Ops = slices.DeleteFunc(batch.Ops, func(op command.Op) bool { return !keyspace.Leases.Has(op.Key) })
-			if err = t.writeFenced(ctx, batch, lowPriority); errors.Is(err, errs.ErrConflict) {
+			if err = t.writeDeletions(ctx, l, batch, Background); errors.Is(err, errs.ErrConflict) {
 				err = nil
 			}
 		}
@@ -105,8 +144,8 @@ func deletion(key []byte) command.Op { return command.Op{Kind: command.OpDelete,
 // their keys. An attachment is the record that ties a key to the lease. A key that was overwritten
 // since it was attached is not deleted. The write fails if one of the keys to delete, or the lease,
 // changes first. count is the number of attachments in the write, and complete reports whether no
-// others remain.
-func (t *term) buildDeletions(id uint64, maxKeys int) (w command.Write, count int, complete bool, err error) {
+// others remain. If from is not nil, the lease has no attachments before it.
+func (t *term) buildDeletions(id uint64, from []byte, maxKeys int) (w command.Write, count int, complete bool, err error) {
 	err = t.Read(func(s *storage.Store) error {
 		w = command.Write{}
 		count = 0
@@ -124,7 +163,11 @@ func (t *term) buildDeletions(id uint64, maxKeys int) (w command.Write, count in
 		w.Conditions = append(w.Conditions,
 			command.Condition{Kind: command.CondVersion, Key: keyspace.LeaseUsed(id), Version: usedVersion},
 			command.Condition{Kind: command.CondVersion, Key: keyspace.Lease(id), Version: recordVersion}) // fails after a renewal
-		it := s.NewIterator(keyspace.Attachments(id), nil)
+		attachments := keyspace.Attachments(id)
+		if from != nil {
+			attachments.Start = from
+		}
+		it := s.NewIterator(attachments, nil)
 		defer it.Release()
 		for size := 0; it.Next(); count++ {
 			attachment := slices.Clone(it.Key())

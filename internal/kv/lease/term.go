@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/util"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
@@ -23,13 +24,15 @@ type term struct {
 	cancel        context.CancelCauseFunc
 	keeperVersion uint64 // version of the keeper record that this term wrote
 
-	running sync.WaitGroup // goroutines that process due leases
+	running    sync.WaitGroup      // goroutines that process due leases
+	overdueOps *semaphore.Weighted // operations of Overdue writes in flight
 
 	mu      sync.Mutex
 	leases  map[uint64]*lease
-	queue   queue         // the leases that are not locked
-	workers int           // number of goroutines in running, at most maxWorkers
-	wake    chan struct{} // signals that the head of the queue may have changed
+	expired map[uint64]time.Time // deadlines of the leases whose expiry has begun
+	queue   queue                // the leases that are not locked
+	workers int                  // number of goroutines in running, at most maxWorkers
+	wake    chan struct{}        // signals that the head of the queue may have changed
 }
 
 // lease is the leader's in-memory state of a lease.
@@ -93,6 +96,8 @@ const (
 // keeperVersion is the version of its takeover write, and fences all its later writes.
 func newTerm(ctx context.Context, c Config, keeperVersion uint64) *term {
 	t := &term{Config: c, keeperVersion: keeperVersion, leases: map[uint64]*lease{}, wake: make(chan struct{}, 1)}
+	t.expired = map[uint64]time.Time{}
+	t.overdueOps = semaphore.NewWeighted(maxOverdueOps)
 	t.ctx, t.cancel = context.WithCancelCause(ctx)
 	return t
 }
@@ -143,6 +148,9 @@ func (t *term) dispatch() time.Duration {
 		if wait := time.Until(l.queuedDue); wait > 0 {
 			return wait
 		}
+		if !time.Now().Before(l.deadline()) {
+			t.expired[l.id] = l.deadline()
+		}
 		t.lockLease(l)
 		t.workers++
 		t.running.Go(func() { t.expireOrCheckpoint(l) })
@@ -156,11 +164,14 @@ func (t *term) dispatch() time.Duration {
 func (t *term) expireOrCheckpoint(l *lease) {
 	var err error
 	if now := time.Now(); !now.Before(l.deadline()) {
-		background := !l.renewed // a renewed lease may hold a lock that other clients wait for
-		err = t.revoke(t.ctx, l, background)
+		priority := Background
+		if l.renewed { // it may hold a lock that other clients wait for
+			priority = Normal
+		}
+		err = t.revoke(t.ctx, l, priority)
 	} else {
 		left := l.deadline().Sub(now)
-		if err = t.checkpoint(t.ctx, l, left, lowPriority); err == nil {
+		if err = t.checkpoint(t.ctx, l, left, Background); err == nil {
 			l.since = now
 			l.left = left
 			l.checkpointed = true
@@ -177,6 +188,20 @@ func (t *term) expireOrCheckpoint(l *lease) {
 	t.workers--
 	t.mu.Unlock()
 	t.wakeDispatcher()
+}
+
+// overdue implements [Keeper.Overdue].
+func (t *term) overdue() (longest time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now := time.Now()
+	if l := t.queue.first(); l != nil { // it may be waiting for a worker
+		longest = now.Sub(l.deadline())
+	}
+	for _, deadline := range t.expired {
+		longest = max(longest, now.Sub(deadline))
+	}
+	return max(longest, 0)
 }
 
 // wakeDispatcher makes term.run look again for leases that are due.
@@ -199,6 +224,9 @@ func (t *term) unlockLease(l *lease) {
 	defer t.mu.Unlock()
 	close(l.locked)
 	l.locked = nil
+	if time.Now().Before(l.deadline()) { // renewed after a failed expiry
+		delete(t.expired, l.id)
+	}
 	if t.leases[l.id] == l { // otherwise the lease was deleted
 		t.queue.add(l)
 		t.wakeDispatcher()
@@ -210,17 +238,17 @@ func (t *term) removeLease(l *lease) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.leases, l.id)
+	delete(t.expired, l.id)
 }
 
 // markRevoking marks a lease as being revoked, so that requests no longer find it. It also makes
-// the lease expire now, so that an interrupted revocation resumes at once. The caller has locked
-// the lease.
+// the lease expire now at the latest, so that an interrupted revocation resumes at once. The caller
+// has locked the lease.
 func (t *term) markRevoking(l *lease) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	l.revoking = true
-	l.since = time.Now()
-	l.left = 0
+	l.left = min(l.left, time.Since(l.since))
 }
 
 // awaitLease waits until the lease with this ID is unlocked, and returns it with mu held. On error,

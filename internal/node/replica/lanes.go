@@ -87,6 +87,13 @@ func (l *lanes) beginForward(ctx context.Context, cmd []byte) (end func(), err e
 	return func() { l.forwarded.Release(size); l.accepted.Release(size) }, nil
 }
 
+type withoutLaneKey struct{}
+
+// withoutLane returns a context in which this node proposes a large command like a small one.
+func withoutLane(ctx context.Context) context.Context {
+	return context.WithValue(ctx, withoutLaneKey{}, true)
+}
+
 // beginPropose blocks until the leader may propose a command. Only background commands and large
 // commands wait, each kind in its own throttled queue (lane). The caller must call end after the
 // command is applied.
@@ -97,7 +104,7 @@ func (l *lanes) beginPropose(ctx context.Context, leader *consensus.Raft, cmd []
 		// For each lane that it bypasses, the command counts as foreground traffic.
 		l.background.NoteForeground()
 		slots = command.LargeCost(cmd)
-		if slots == 0 { // not a large command
+		if slots == 0 || ctx.Value(withoutLaneKey{}) != nil {
 			l.large.NoteForeground()
 			return func() {}, nil
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
@@ -22,10 +23,14 @@ import (
 func (r *Replica) newKeeper() *lease.Keeper {
 	return lease.New(lease.Config{
 		Address: r.config.Address, Logger: r.config.Logger, Read: r.state.Read,
-		Write: func(ctx context.Context, w command.Write, background bool) (uint64, error) {
+		Write: func(ctx context.Context, w command.Write, priority lease.Priority) (uint64, error) {
 			write := session.NewWrite(w)
 			write.Versioned = true // the keeper needs the write's version
-			write.Background = background
+			if priority == lease.Overdue {
+				receipt, err := r.writers.overdue.Write(ctx, write)
+				return receipt.Version, err
+			}
+			write.Background = priority == lease.Background
 			receipt, err := r.Write(ctx, "", write) // the empty caller has all permissions
 			return receipt.Version, err
 		},
@@ -44,6 +49,9 @@ func (r *Replica) newKeeper() *lease.Keeper {
 		},
 	})
 }
+
+// LeaseOverdue returns how far expiry is behind, see [lease.Keeper.Overdue].
+func (r *Replica) LeaseOverdue() time.Duration { return r.leases.Overdue() }
 
 // keepLeases runs the lease keeper whenever this node is the leader, until the node stops.
 func (r *Replica) keepLeases() {

@@ -14,6 +14,7 @@ type writers struct {
 	byRole     *session.Writers // for all other callers
 	large      *session.Writers // for large writes, which are throttled, see lanes
 	background *session.Writers // for background writes, which are throttled too
+	overdue    *session.Writer  // for the deletions of overdue leases, which are not throttled
 }
 
 func (r *Replica) newWriters() writers {
@@ -22,6 +23,9 @@ func (r *Replica) newWriters() writers {
 		byRole:     session.NewWriters(r.newWriter),
 		large:      session.NewWriters(r.newWriter),
 		background: session.NewWriters(r.newBackgroundWriter),
+		overdue: r.newWriterTo(func(ctx context.Context, cmd []byte) (command.Result, error) {
+			return r.Send(withoutLane(ctx), "", cmd)
+		}),
 	}
 }
 
@@ -76,5 +80,6 @@ func (r *Replica) Close(reason error) {
 	r.writers.own.Close(reason)
 	r.writers.byRole.Close(reason)
 	r.writers.large.Close(reason)
+	r.writers.overdue.Close(reason)
 	r.writers.background.Close(reason)
 }
