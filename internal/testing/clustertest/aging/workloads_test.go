@@ -1,0 +1,231 @@
+package aging_test
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"sync"
+	"time"
+
+	"github.com/syndtr/goleveldb/leveldb"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/link"
+	"github.com/skiffdb/skiff/lock"
+	"github.com/skiffdb/skiff/mirror"
+	"github.com/skiffdb/skiff/outbox"
+	"github.com/skiffdb/skiff/web"
+)
+
+// workload is a row of TestAging. Its live data is constant after the first round.
+type workload struct {
+	name     string
+	quick    bool // it runs in the gate
+	nodes    int  // default 1
+	logStore skiff.LogStore
+	steps    int // per round; a second passes after each
+	start    func(*cluster) (step func(i int))
+}
+
+func workloads() []workload {
+	return []workload{
+		{name: "ascending keys, 256 B", steps: 160, start: queue(ascending, 256)},
+		{name: "ascending keys, 8 KiB", steps: 160, start: queue(ascending, 8<<10), quick: true},
+		{name: "ascending keys, 64 KiB", steps: 160, start: queue(ascending, 64<<10)},
+		{name: "random keys, 256 B", steps: 160, start: queue(scattered, 256)},
+		{name: "random keys, 8 KiB", steps: 160, start: queue(scattered, 8<<10)},
+		{name: "random keys, 64 KiB", steps: 160, start: queue(scattered, 64<<10)},
+		{name: "the bolt log store", steps: 160, start: queue(ascending, 8<<10), logStore: skiff.LogStoreBolt},
+		{name: "a hot key", steps: 400, start: hotKey(8 << 10), quick: true},
+		{name: "previous values", steps: 1200, start: previousValues},
+		{name: "TTL keys, distant members", steps: 32, start: ttlKeys, nodes: 3},
+		{name: "locks", steps: 200, start: locks, quick: true},
+		{name: "clients", steps: 100, start: clients, quick: true},
+		{name: "elections", steps: 60, start: elections, nodes: 3},
+		{name: "members", steps: 24, start: members, quick: true},
+		{name: "groups", steps: 40, start: groups},
+		{name: "a link", steps: 320, start: linked},
+		{name: "a mirror", steps: 160, start: mirrored},
+		{name: "an outbox", steps: 400, start: throughOutbox},
+		{name: "the HTTP API", steps: 1000, start: overHTTP},
+		{name: "a day of idleness", steps: 8, start: idle},
+	}
+}
+
+func ascending(n int) []byte { return fmt.Appendf(nil, "event/%012d", n) }
+func scattered(n int) []byte { return fmt.Appendf(nil, "event/%.6x", sha256.Sum256(ascending(n))) }
+
+// value returns bytes that do not compress.
+func (c *cluster) value(size int) []byte {
+	value := make([]byte, size)
+	c.random.Read(value)
+	return value
+}
+
+// queue keeps the newest 2 MiB of values. Each step replaces a table's worth of them.
+func queue(key func(n int) []byte, size int) func(*cluster) func(int) {
+	live, perStep := 2<<20/size, tableSize/size
+	return func(c *cluster) func(int) {
+		return func(i int) {
+			b := new(leveldb.Batch)
+			for n := i * perStep; n < (i+1)*perStep; n++ {
+				b.Put(key(n+live), c.value(size))
+				b.Delete(key(n))
+			}
+			require.NoError(c.t, c.db.Write(b, nil))
+		}
+	}
+}
+
+func hotKey(size int) func(*cluster) func(int) {
+	return func(c *cluster) func(int) {
+		return func(int) { require.NoError(c.t, c.db.Put([]byte("hot"), c.value(size), nil)) }
+	}
+}
+
+// previousValues reaches their limit of 64 MiB in the first round.
+func previousValues(c *cluster) func(int) {
+	require.NoError(c.t, c.db.Cluster().KeepPrevious(c.t.Context(), []byte("hot")))
+	return hotKey(64 << 10)(c)
+}
+
+// ttlKeys writes faster than background writes can delete.
+func ttlKeys(c *cluster) func(int) {
+	c.Net.SetLinks(memnet.Link{Delay: 200 * time.Millisecond})
+	c.heapLimit = 3 * 32 << 20 // each node caches the versions of the keys in conditions
+	expiring := c.Node(c.Leader()).DB().WithTTL(10 * time.Second)
+	return func(i int) { startWrites(c.t, expiring, i*1500, 1500, time.Second)() }
+}
+
+func locks(c *cluster) func(int) {
+	return func(i int) {
+		held, err := lock.Take(c.t.Context(), c.db, fmt.Sprint("job ", i), lock.Options{Value: c.value(1 << 10)})
+		require.NoError(c.t, err)
+		require.NoError(c.t, held.Close(c.t.Context()))
+	}
+}
+
+func clients(c *cluster) func(int) {
+	return func(int) {
+		db, err := skiff.Dial(c.t.Context(), c.Addrs, clustertest.ClientOptions(c.Cluster))
+		require.NoError(c.t, err)
+		clustertest.MustPut(c.t, db, "k", "v")
+		clustertest.WantPairs(c.t, db, nil, "k=v")
+		require.NoError(c.t, db.Close())
+	}
+}
+
+func elections(c *cluster) func(int) {
+	return func(int) {
+		c.TransferBetween(0, 1, 1)
+		clustertest.MustPut(c.t, c.db, "k", "v")
+	}
+}
+
+// members adds a read replica at a new address, and removes it.
+func members(c *cluster) func(int) {
+	return func(int) {
+		i := c.Add(clustertest.Standby)
+		c.Join(0, i, skiff.AsNonvoter)
+		clustertest.MustPut(c.t, c.db, "k", "v")
+		c.Leave(0, i)
+		c.Stop(i)
+		c.Wipe(i)
+		time.Sleep(10 * time.Second)
+	}
+}
+
+func groups(c *cluster) func(int) {
+	const address = "/ip4/10.0.1.1/tcp/9490"
+	network, err := skiff.NewNetwork(address, skiff.NetworkOptions{Transport: c.Net.Host(address)})
+	require.NoError(c.t, err)
+	c.t.Cleanup(func() { network.Close() })
+	return func(i int) {
+		n, err := skiff.New(network.Address(fmt.Sprint("group", i)), skiff.Options{Network: network, InMemory: true})
+		require.NoError(c.t, err)
+		require.NoError(c.t, n.Start(c.t.Context()))
+		clustertest.MustPut(c.t, n.DB(), "k", "v")
+		require.NoError(c.t, n.Stop(c.t.Context()))
+	}
+}
+
+// replicate starts a remote cluster, and runs a replication to it until the test ends.
+func (c *cluster) replicate(run func(ctx context.Context, remote *skiff.DB) error) {
+	c.remote = newCluster(c.t, 1, "")
+	var running sync.WaitGroup
+	c.t.Cleanup(running.Wait)
+	running.Go(func() {
+		if err := run(c.t.Context(), c.remote.db); c.t.Context().Err() == nil {
+			c.t.Errorf("the replication stopped early: %v", err)
+		}
+	})
+}
+
+func linked(c *cluster) func(int) {
+	c.replicate(func(ctx context.Context, remote *skiff.DB) error { return link.Run(ctx, c.db, remote, link.Options{}) })
+	return queue(ascending, 8<<10)(c)
+}
+
+func mirrored(c *cluster) func(int) {
+	c.replicate(func(ctx context.Context, remote *skiff.DB) error {
+		return mirror.Run(ctx, c.db, mirror.Cluster(remote), mirror.Options{Into: []byte("copy/")})
+	})
+	return queue(ascending, 8<<10)(c)
+}
+
+func throughOutbox(c *cluster) func(int) {
+	c.outbox = c.t.TempDir()
+	box, err := outbox.Open(c.outbox, func(ctx context.Context) (*skiff.DB, error) {
+		return skiff.Dial(ctx, c.Addrs, clustertest.ClientOptions(c.Cluster))
+	}, outbox.Options{Prefix: []byte("event/")})
+	require.NoError(c.t, err)
+	c.t.Cleanup(func() { box.Close() })
+	return func(int) {
+		key, err := box.Put(c.t.Context(), c.value(48<<10))
+		require.NoError(c.t, errors.Join(err, box.Flush(c.t.Context()), c.db.Delete(key, nil)))
+	}
+}
+
+// overHTTP sends the requests of each step from a new address.
+func overHTTP(c *cluster) func(int) {
+	handler := web.Handler(c.db, web.Options{})
+	return func(i int) {
+		send := func(method, path string, body []byte) {
+			request, response := httptest.NewRequest(method, "http://localhost"+path, bytes.NewReader(body)), httptest.NewRecorder()
+			request.RemoteAddr = fmt.Sprintf("10.1.%d.%d:1", i/256, i%256)
+			if handler.ServeHTTP(response, request); response.Code >= http.StatusMultipleChoices {
+				c.t.Fatalf("%s %s: got %d %s, want success", method, path, response.Code, response.Body)
+			}
+		}
+		path := "/kv/" + string(ascending(i))
+		send(http.MethodPut, path, c.value(4<<10))
+		send(http.MethodGet, path, nil)
+		send(http.MethodGet, "/kv?prefix=event/", nil)
+		send(http.MethodDelete, path, nil)
+	}
+}
+
+// idle also checks that the state store writes nothing.
+func idle(c *cluster) func(int) {
+	fill := queue(ascending, 8<<10)(c)
+	for i := range 100 {
+		fill(i)
+	}
+	time.Sleep(time.Hour)
+	return func(int) {
+		var before, after leveldb.DBStats
+		require.NoError(c.t, c.db.Stats(&before))
+		time.Sleep(time.Hour)
+		require.NoError(c.t, c.db.Stats(&after))
+		if got := after.IOWrite - before.IOWrite; got > 0 {
+			c.t.Errorf("an idle node wrote %d bytes in an hour, want none", got)
+		}
+	}
+}
