@@ -2,6 +2,8 @@ package data
 
 import (
 	"context"
+	"fmt"
+	"io"
 
 	"github.com/spf13/cobra"
 	"github.com/syndtr/goleveldb/leveldb/iterator"
@@ -21,58 +23,109 @@ with escapes, which 'skiff load --format tsv' reads. -o raw does not escape.
 Keys can contain any bytes. To pass them to another command, use --keys-only -0
 with 'xargs -0', as in the examples.
 
-To paginate, pass the last key of a page as --after, or as --to with --reverse.`,
+To paginate, pass the last key of a page as --after, or as --to with --reverse.
+
+--count prints the number of keys instead, at most --limit. It reads each key of
+the range, but no values.`,
 		Example: `  skiff scan --prefix user/
   skiff scan --from a --to n --limit 10
   skiff scan --reverse --limit 1
   skiff scan --after user/17 --limit 100
+  skiff scan --prefix user/ --count
   skiff scan --keys-only -o hex
   skiff scan --prefix user/ --keys-only -0 | xargs -0 -r skiff del --if-present --
   skiff scan --prefix user/ -o jsonl | skiff load - --node OTHER`,
 		Args: cobra.NoArgs,
 	}
 	keys := cli.NewKeyRange(cmd)
-	limit := cmd.Flags().Int("limit", 0, "at most `n` keys (0: all)")
-	reverse := cmd.Flags().Bool("reverse", false, "scan in descending key order")
-	keysOnly := cmd.Flags().Bool("keys-only", false, "print keys without values")
-	null := cmd.Flags().BoolP("null", "0", false, "with --keys-only: print keys unescaped and NUL-terminated")
+	var o scanOptions
+	cmd.Flags().IntVar(&o.limit, "limit", 0, "at most `n` keys (0: all)")
+	cmd.Flags().BoolVar(&o.reverse, "reverse", false, "scan in descending key order")
+	cmd.Flags().BoolVar(&o.keysOnly, "keys-only", false, "print keys without values")
+	cmd.Flags().BoolVarP(&o.null, "null", "0", false, "with --keys-only: print keys unescaped and NUL-terminated")
+	cmd.Flags().BoolVar(&o.count, "count", false, "print only the number of keys")
 	c := cli.NewReader(e, cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		format, err := cli.OutputFormat(cmd, "table", "raw", "hex", "json", "jsonl")
+		format, err := o.outputFormat(cmd)
 		if err != nil {
 			return err
 		}
-		if *null {
-			if !*keysOnly || format != "raw" && cmd.Flag("output").Changed {
-				return cli.Usagef("--null needs --keys-only, and has a format of its own")
-			}
-			format = "raw"
-		}
-		if *limit < 0 {
-			return cli.Usagef("--limit %d is negative", *limit)
+		if o.limit < 0 {
+			return cli.Usagef("--limit %d is negative", o.limit)
 		}
 		slice, err := keys.Parse()
 		if err != nil {
 			return err
 		}
 		return c.Session(cmd.Context(), func(db *skiff.DB) error {
-			out := cli.NewRecordWriter(e.Stdout, format)
-			if *null {
-				out.End = 0
-			}
 			iterate := db.NewIterator
-			if *keysOnly {
+			if o.keysOnly || o.count {
 				iterate = db.NewKeyIterator
 			}
 			it := iterate(slice, nil)
 			defer it.Release()
-			if err := writeRecords(cmd.Context(), out, it, newScanDirection(*reverse), *limit, *keysOnly); err != nil {
-				return err
+			if o.count {
+				return o.printCount(cmd.Context(), e.Stdout, format, it)
 			}
-			return out.Close()
+			return o.printRecords(cmd.Context(), e.Stdout, format, it)
 		})
 	}
 	return cmd
+}
+
+// scanOptions holds the flags of "scan", except for the key range.
+type scanOptions struct {
+	limit                          int // 0 means all
+	reverse, keysOnly, null, count bool
+}
+
+// outputFormat returns the format that the flags select, or an error if they contradict each other.
+func (o scanOptions) outputFormat(cmd *cobra.Command) (string, error) {
+	if o.count {
+		if o.null {
+			return "", cli.Usagef("--count prints no keys, so it cannot be used with --null")
+		}
+		return cli.OutputFormat(cmd, "table", "raw", "json", "jsonl")
+	}
+	format, err := cli.OutputFormat(cmd, "table", "raw", "hex", "json", "jsonl")
+	if err != nil || !o.null {
+		return format, err
+	}
+	if !o.keysOnly || format != "raw" && cmd.Flag("output").Changed {
+		return "", cli.Usagef("--null needs --keys-only, and has a format of its own")
+	}
+	return "raw", nil
+}
+
+func (o scanOptions) printRecords(ctx context.Context, w io.Writer, format string, it iterator.Iterator) error {
+	out := cli.NewRecordWriter(w, format)
+	if o.null {
+		out.End = 0
+	}
+	if err := writeRecords(ctx, out, it, newScanDirection(o.reverse), o.limit, o.keysOnly); err != nil {
+		return err
+	}
+	return out.Close()
+}
+
+// printCount prints the number of keys. It prints nothing if the scan fails, since a partial count
+// looks like a result.
+func (o scanOptions) printCount(ctx context.Context, w io.Writer, format string, it iterator.Iterator) error {
+	var count int64
+	for (o.limit == 0 || count < int64(o.limit)) && it.Next() {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		count++
+	}
+	if err := it.Error(); err != nil {
+		return err
+	}
+	if format == "json" || format == "jsonl" {
+		return cli.PrintJSON(w, map[string]int64{"count": count})
+	}
+	_, err := fmt.Fprintln(w, count)
+	return err
 }
 
 // scanDirection holds the functions that move an iterator to the first record of a scan, and to the
