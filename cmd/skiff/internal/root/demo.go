@@ -32,7 +32,8 @@ func newDemoCmd(e *cli.Env) *cobra.Command {
 		Short: "Try a three-node cluster in one process",
 		Long: `Start a three-node cluster in this process, print the address of its web UI, and
 prompt for commands. Besides those of skiff, there are commands that kill and
-restart nodes; 'help' lists them. Ctrl-C cancels a command, not the demo.
+restart nodes, and partition and heal the network; 'help' lists them. Ctrl-C
+cancels a command, not the demo.
 
 In the web UI you can stop and start nodes, partition the network, and watch a
 write replicate. It listens on the loopback interface, unless SKIFF_DEMO_HTTP

@@ -84,6 +84,31 @@ func TestDemoKillsTheCurrentNode(t *testing.T) {
 	}
 }
 
+func TestDemoPartitionAndHeal(t *testing.T) {
+	testmode.OnlyFull(t)
+	t.Parallel()
+	r := (&clitest.CLI{}).With(`
+put k old
+expect old get k
+expect 'partitioned node 1 from the others' partition 1
+
+# The current node and "follower" are in the majority. The minority serves only stale reads.
+put k new
+expect new on follower get k
+fails 5 on 1 get k --timeout 300ms
+expect old on 1 get k --consistency stale
+heal
+expect new on 1 get k
+
+partition leader
+on leader put k newer
+fails 2 partition 4
+`).Run(t, "demo")
+	if r.Code != 0 || r.Stderr != "" {
+		t.Errorf("got %+v, want exit code 0 and no errors", r)
+	}
+}
+
 func TestDemoScriptFailures(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()

@@ -146,9 +146,7 @@ func (n *demoNode) restart(ctx context.Context) error {
 
 // heal heals all network partitions, and restarts the killed nodes.
 func (c *DemoCluster) heal(ctx context.Context) error {
-	for _, link := range c.network.Cuts() {
-		c.network.Cut(link[0], link[1], false) // false reconnects the two nodes
-	}
+	c.network.heal()
 	for _, n := range c.nodes {
 		if err := n.restart(ctx); err != nil {
 			return err
@@ -193,6 +191,11 @@ func (c *DemoCluster) leader(ctx context.Context) (*demoNode, error) {
 	return nil, cmp.Or(append(errs, skiff.ErrNoLeader)...) // the first non-nil error
 }
 
+// connected reports whether a node is running, and not partitioned from all others.
+func (c *DemoCluster) connected(n *demoNode) bool {
+	return !n.killed.Load() && !c.network.isolated(n.number-1)
+}
+
 // nodeAt returns the node at an address, or nil.
 func (c *DemoCluster) nodeAt(address string) *demoNode {
 	for _, n := range c.nodes {
@@ -214,7 +217,7 @@ func (c *DemoCluster) find(ctx context.Context, name string) (*demoNode, error) 
 			return nil, err
 		}
 		for _, n := range c.nodes {
-			if !n.killed.Load() && n != leader {
+			if c.connected(n) && n != leader {
 				return n, nil
 			}
 		}

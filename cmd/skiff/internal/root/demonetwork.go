@@ -49,6 +49,36 @@ func (n *demoNetwork) Cut(a, b int, cut bool) {
 	}
 }
 
+// isolate partitions the node with the given index from all others.
+func (n *demoNetwork) isolate(node int) {
+	for _, link := range n.linksOf(node) {
+		n.Cut(link[0], link[1], true)
+	}
+}
+
+// isolated reports whether the node with the given index is partitioned from all others.
+func (n *demoNetwork) isolated(node int) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return !slices.ContainsFunc(n.linksOf(node), func(link [2]int) bool { return !n.cut[link] })
+}
+
+func (n *demoNetwork) linksOf(node int) (links [][2]int) {
+	for other := range n.addresses {
+		if other != node {
+			links = append(links, [2]int{min(node, other), max(node, other)})
+		}
+	}
+	return links
+}
+
+// heal heals all partitions.
+func (n *demoNetwork) heal() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	clear(n.cut)
+}
+
 // demoTransport is the transport of one demo node: real sockets, but with simulated partitions.
 type demoTransport struct {
 	sockets.Transport

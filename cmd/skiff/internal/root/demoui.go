@@ -66,6 +66,8 @@ the network, and watch a write replicate. The commands of skiff work here, too:
   on 3 get greeting       any node serves linearizable reads
   kill leader             the other two elect a new leader, and no data is lost
   restart                 the killed node restarts and catches up
+  partition 3             node 3 loses its quorum, and the other two continue
+  heal                    node 3 reconnects and catches up
 
 'help' lists the commands, TAB completes, 'quit' or Ctrl-D exits.
 Other programs can use this cluster: export SKIFF_NODES=%s

@@ -106,7 +106,8 @@ func (s *shell) newRootCmd() *cobra.Command {
 	root.Long = "The commands of skiff, which run on the current node, and those that control the demo."
 	root.CompletionOptions.DisableDefaultCmd = true
 	addGroup(root, "Demo:",
-		s.newNodesCmd(), s.newUseCmd(), s.newOnCmd(), s.newKillCmd(), s.newRestartCmd(), s.newExpectCmd(), s.newFailsCmd(), newQuitCmd())
+		s.newNodesCmd(), s.newUseCmd(), s.newOnCmd(), s.newKillCmd(), s.newRestartCmd(),
+		s.newPartitionCmd(), s.newHealCmd(), s.newExpectCmd(), s.newFailsCmd(), newQuitCmd())
 	suggestCommands(root)
 	return root
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 
 	"github.com/spf13/cobra"
@@ -206,6 +207,36 @@ func (s *shell) restart(ctx context.Context, nodes []*demoNode) error {
 		fmt.Fprintf(s.inner.Stdout, "restarted node %d\n", n.number)
 	}
 	return nil
+}
+
+func (s *shell) newPartitionCmd() *cobra.Command {
+	return &cobra.Command{
+		Use: "partition NODE", Short: "Isolate a node; if it was the current node, select another",
+		Args: cobra.ExactArgs(1), ValidArgsFunction: s.completeNode,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			n, err := s.find(cmd.Context(), args[0])
+			if err != nil {
+				return err
+			}
+			s.cluster.network.isolate(n.number - 1)
+			if i := slices.IndexFunc(s.cluster.nodes, s.cluster.connected); n == s.current && i >= 0 {
+				s.current = s.cluster.nodes[i]
+			}
+			fmt.Fprintf(s.inner.Stdout, "partitioned node %d from the others\n", n.number)
+			return nil
+		},
+	}
+}
+
+func (s *shell) newHealCmd() *cobra.Command {
+	return &cobra.Command{
+		Use: "heal", Short: "Heal all network partitions", Args: cobra.NoArgs,
+		RunE: func(*cobra.Command, []string) error {
+			s.cluster.network.heal()
+			fmt.Fprintln(s.inner.Stdout, "healed all partitions")
+			return nil
+		},
+	}
 }
 
 func newQuitCmd() *cobra.Command {
