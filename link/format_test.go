@@ -25,6 +25,15 @@ func decodeRecord(stored []byte) (r record, err error) {
 	return r, err
 }
 
+// A partner's status stores its error as text, which setPartner of any version searches. The text
+// of ErrStranger is therefore a stored format, and must not change.
+func TestStoredStrangerText(t *testing.T) {
+	const released = "another cluster answers there; to link it, add the partner again"
+	if got := ErrStranger.Error(); got != released {
+		t.Errorf("ErrStranger: got %q, want %q", got, released)
+	}
+}
+
 // Later releases read the records of earlier ones. Add cases, and never change one.
 func TestStoredRecords(t *testing.T) {
 	for stored, want := range map[string]record{

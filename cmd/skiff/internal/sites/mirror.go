@@ -427,6 +427,7 @@ func mirrorRowOf(s mirror.Status) MirrorRow {
 		r.Reason = cmp.Or(r.Reason, "nobody has run it since "+s.Stopped.Local().Format(time.DateTime))
 	}
 	stalledTooLong := s.Trouble != nil && time.Since(s.Current) > maxDelay
+	// A stored status has only the text of its error.
 	diskFull := strings.Contains(r.Reason, skiff.ErrNoSpace.Error())
 	switch {
 	case s.Promoted:

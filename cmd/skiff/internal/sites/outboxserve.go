@@ -124,7 +124,8 @@ func (s *outboxServer) serverTLS(c *cli.Client, h *daemon.HTTPOptions) (*skiff.T
 		}
 	}
 	if s.token == "" {
-		return nil, cli.Usagef("everybody who can reach %s could put events: use --http-token-file, or --tls-cert with a certificate of this host", h.Address)
+		return nil, cli.Usagef("%s would accept events without authentication: "+
+			"use --http-token-file, or --tls-cert with a certificate of this host", h.Address)
 	}
 	return nil, nil
 }
