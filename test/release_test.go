@@ -101,7 +101,7 @@ func TestReleaseArchive(t *testing.T) {
 	shell(t, dir, `scripts/release "$1" "linux/$2"; tar -xzf dist/*.tar.gz -C dist`, skiff.Version, runtime.GOARCH)
 	unpacked := filepath.Join(dir, "dist", "skiff-"+skiff.Version+"-linux-"+runtime.GOARCH)
 	for _, name := range []string{
-		"README.md", "docs/deployment.md", "deploy/skiff.service", "licenses/LICENSE",
+		"README.md", "CHANGELOG.md", "docs/deployment.md", "deploy/skiff.service", "licenses/LICENSE",
 		"licenses/github.com/hashicorp/raft/LICENSE",
 		"licenses/github.com/prometheus/client_golang/internal/github.com/golang/gddo/LICENSE",
 	} {
@@ -110,6 +110,30 @@ func TestReleaseArchive(t *testing.T) {
 		}
 	}
 	want(t, exec.Command(filepath.Join(unpacked, "skiff"), "version"), skiff.Version)
+	checkArchiveLinks(t, unpacked, dir)
+}
+
+// checkArchiveLinks checks that each relative link in an unpacked archive has its target there, and
+// that each link to the released commit has its target in the checkout.
+func checkArchiveLinks(t *testing.T, archive, checkout string) {
+	t.Helper()
+	commit := strings.TrimSpace(shell(t, checkout, "git rev-parse --short=12 HEAD"))
+	code := regexp.MustCompile("(?sm)^ *```.*?^ *```|`[^`]+`")
+	link := regexp.MustCompile(`\]\(([^)#\s]+)`)
+	for page := range strings.FieldsSeq(shell(t, archive, `find . -name '*.md' ! -path './licenses/*'`)) {
+		text := shell(t, archive, `cat "$1"`, page)
+		for _, m := range link.FindAllStringSubmatch(code.ReplaceAllString(text, ""), -1) {
+			target := filepath.Join(archive, filepath.Dir(page), m[1])
+			if path, ok := strings.CutPrefix(m[1], "https://github.com/skiffdb/skiff/blob/"+commit); ok {
+				target = filepath.Join(checkout, path)
+			} else if strings.Contains(m[1], "://") {
+				continue
+			}
+			if _, err := os.Stat(target); err != nil {
+				t.Errorf("%s has a dead link to %s", page, m[1])
+			}
+		}
+	}
 }
 
 // README's commands pin a commit from a git URL, and another machine can load all packages. Git
