@@ -1,6 +1,6 @@
 package skiff
 
-// These aliases keep programs written for commit 12eff52 compiling. CHANGELOG.md lists the other
+// These aliases keep programs written before 0.1.0 compiling. docs/old-upgrades.md lists the other
 // API changes since then.
 
 const (

@@ -5,6 +5,7 @@
 //	node, err := skiff.New("10.0.0.1:9490", skiff.Options{
 //		Dir:    "data",
 //		Peers:  []string{"10.0.0.1:9490", "10.0.0.2:9490", "10.0.0.3:9490"}, // the same on each node
+//		Expect: 3, // a bootstrap needs all three, so two wiped nodes cannot start a second cluster
 //		Logger: slog.Default(),
 //	})
 //	err = node.Start(ctx)     // loads the data and starts listening
@@ -61,12 +62,21 @@
 //   - [github.com/skiffdb/skiff/skiffprom] exports Prometheus metrics.
 //   - [github.com/skiffdb/skiff/skifftest] runs clusters in tests.
 //
+// # For authors of add-ons
+//
+// Packages such as mirror and link are built on these. Applications rarely need them.
+//
+//   - Private key spaces: [DB.Extension]. [DB.Also] writes to several of them atomically.
+//   - Write protection for replicated prefixes: [DB.Owners].
+//   - Scans that return each key's version: [Snapshot.ScanVersioned].
+//   - Comparison of replicas by hash: [Snapshot.HashRange], [HashPairs], [RangeHash].
+//
 // # Types by task
 //
 //   - Run a node: [Node], [Options], [Storage], [LogStore], [Timing], [Limits], [State].
 //   - Connect: [DialOptions], [Network], [NetworkOptions], [Transport], [Discoverer], [TLS], [TLSMode].
 //   - Read and write: [DB], [Snapshot], [Tx], [Transaction], [Condition], [Consistency],
-//     [CommitLevel], [Token], [RangeHash].
+//     [CommitLevel], [Token].
 //   - Watch: [Commit], [Change], [Cursor], [WatchOption].
 //   - Expire keys: [Lease], [Leases], [LeaseStatus].
 //   - Administer: [Cluster], [Member], [MemberStatus], [JoinOption], [LeaveOption],
@@ -93,6 +103,9 @@
 //     acknowledge a write.
 //   - A [Token] identifies a write with an unknown outcome. An access token authenticates a client.
 //   - [Tx] is the transaction of [DB.Update]. [Transaction] has goleveldb's API, for existing code.
+//   - [Node.Stats] returns a node's status and metrics. [DB.NodeStats] returns the same for the
+//     node that serves a handle, also to a client. [DB.Stats] is goleveldb's method, and reports
+//     only on the storage engine.
 //   - A [Network] shares one port among groups. A [Transport] opens listeners and connections.
 //
 // [manual]: https://github.com/skiffdb/skiff/tree/main/docs

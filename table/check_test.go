@@ -431,7 +431,7 @@ func TestInvalidStrictJSON(t *testing.T) {
 	wantInvalid(t, table.StrictJSON[record]{}, "", " ", "{", "{} {}", "{}}", "{}]", `{"Next":{"unknown":1}}`)
 }
 
-// docs/data.md lists these losses.
+// docs/tables.md lists these losses.
 func TestWhatMsgpackDropsOrReplaces(t *testing.T) {
 	type Left struct{ Name string }
 	type Right struct{ Name string }

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -435,7 +436,7 @@ func TestLinks(t *testing.T) {
 		}
 		return list.String()
 	}
-	for _, page := range append(pages(t), "CONTRIBUTING.md", "SECURITY.md", "CHANGELOG.md") {
+	for _, page := range append(pages(t), "CONTRIBUTING.md", "SECURITY.md", "CHANGELOG.md", "examples/README.md", "internal/README.md") {
 		text, err := os.ReadFile(page)
 		if err != nil {
 			t.Fatal(err)
@@ -453,6 +454,24 @@ func TestLinks(t *testing.T) {
 				t.Errorf("%s: %v", page, err)
 			} else if anchor != "" && !strings.Contains(anchors(target), "#"+anchor+"\n") {
 				t.Errorf("%s: %s has no heading #%s", page, target, anchor)
+			}
+		}
+	}
+}
+
+// The two index pages link each page of the manual, and each example.
+func TestIndexesAreComplete(t *testing.T) {
+	examples, err := filepath.Glob("examples/*")
+	require.NoError(t, err)
+	for index, paths := range map[string][]string{"docs/README.md": pages(t), "examples/README.md": examples} {
+		text, err := os.ReadFile(index)
+		require.NoError(t, err)
+		links := linksOf(string(text))
+		for _, path := range paths {
+			link, err := filepath.Rel(filepath.Dir(index), path)
+			require.NoError(t, err)
+			if link != "README.md" && !slices.Contains(links, filepath.ToSlash(link)) {
+				t.Errorf("%s does not link %s", index, path)
 			}
 		}
 	}
