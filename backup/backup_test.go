@@ -97,7 +97,7 @@ func TestRestoredClusterKeepsDataAndVersions(t *testing.T) {
 		file, report := take(t, db)
 		require.NoError(t, db.Put([]byte("after"), nil, nil))
 		if verified, err := backup.Verify(ctx, bytes.NewReader(file)); err != nil || verified != report || report.Keys != uint64(len(want)) {
-			t.Errorf("the backup is %+v, %v, and was %+v", verified, err, report)
+			t.Errorf("Verify: got %+v, %v, want %+v", verified, err, report)
 		}
 
 		next, done := restored(t, file)
@@ -105,35 +105,35 @@ func TestRestoredClusterKeepsDataAndVersions(t *testing.T) {
 			t.Errorf("%d keys, want %d", len(got), len(want))
 		}
 		if value, err := next.Extension("outbox").Get([]byte("next"), nil); err != nil || string(value) != "5" {
-			t.Errorf("the extension has %q, %v", value, err)
+			t.Errorf("the extension has %q, %v, want '5'", value, err)
 		}
 		roles, err := next.Cluster().Roles(ctx)
 		if err != nil || len(roles) != 1 || roles[0].Name != "root" {
-			t.Errorf("the roles are %+v, %v", roles, err)
+			t.Errorf("the roles are %+v, %v, want only root", roles, err)
 		}
 		if p, err := next.Cluster().Placement(ctx); err != nil || p.Voters != 3 {
-			t.Errorf("the placement is %+v, %v", p, err)
+			t.Errorf("the placement is %+v, %v, want 3 voters", p, err)
 		}
 		if done.Version != report.Version || done.ClusterID == report.ClusterID || done.ClusterID == "" {
-			t.Errorf("restored %+v of %+v", done, report)
+			t.Errorf("got report %+v, want the version of %+v and a new cluster ID", done, report)
 		}
 
 		changed, err := next.CompareAndSwap(ctx, []byte("key-007"), version, []byte("new"))
 		require.NoError(t, err)
 		if changed < uint64(time.Now().Add(-time.Hour).UnixMicro()) {
-			t.Errorf("the new version is %d", changed)
+			t.Errorf("the new version is %d, want about the current time in microseconds", changed)
 		}
 		if _, err := next.CompareAndSwap(ctx, []byte("key-007"), version, []byte("old")); !errors.Is(err, skiff.ErrConflict) {
-			t.Errorf("a change with the old version: %v", err)
+			t.Errorf("a change with the old version: got %v, want ErrConflict", err)
 		}
 		later, err := next.Append(ctx, []byte("queue/"), []byte("new"))
 		require.NoError(t, err)
 		if bytes.Compare(later, first) <= 0 {
-			t.Errorf("%q was appended after %q", later, first)
+			t.Errorf("got appended key %q, want one after %q", later, first)
 		}
 		for _, err := range next.Watch(ctx, nil, skiff.After(cursor), skiff.ProgressEvery(0)) {
 			if !errors.Is(err, skiff.ErrCursor) {
-				t.Errorf("a watch after the old cursor: %v", err)
+				t.Errorf("a watch after the old cursor: got %v, want ErrCursor", err)
 			}
 			break
 		}
@@ -160,20 +160,20 @@ func TestRestoredClusterIsIsolated(t *testing.T) {
 
 		db, report := restored(t, file)
 		if !slices.Equal(report.Links, []string{"paris"}) || !slices.Equal(report.Mirrors, []string{"berlin"}) {
-			t.Errorf("paused were %q and %q", report.Links, report.Mirrors)
+			t.Errorf("got paused links %q and mirrors %q, want paris and berlin", report.Links, report.Mirrors)
 		}
 		partners, err := link.Partners(ctx, db)
 		if err != nil || len(partners) != 2 || !partners[0].Paused || !partners[1].Paused {
-			t.Errorf("the partners are %+v, %v", partners, err)
+			t.Errorf("the partners are %+v, %v, want two paused partners", partners, err)
 		}
 		mirrors, err := mirror.List(ctx, db)
 		if err != nil || len(mirrors) != 1 || !mirrors[0].Paused {
-			t.Errorf("the mirrors are %+v, %v", mirrors, err)
+			t.Errorf("the mirrors are %+v, %v, want one paused mirror", mirrors, err)
 		}
 
 		require.NoError(t, db.Put([]byte("tried"), []byte("out"), nil))
 		if err := link.SyncPartner(ctx, partner, db, there); !errors.Is(err, link.ErrStranger) {
-			t.Errorf("the partner's link: %v", err)
+			t.Errorf("the partner's link: got %v, want link.ErrStranger", err)
 		}
 		wantKeys(t, partner, "later")
 		wantKeys(t, db, "lost", "tried")

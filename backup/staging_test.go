@@ -38,19 +38,19 @@ func TestTargets(t *testing.T) {
 			before, _ := os.Lstat(dir)
 			_, err := backup.Restore(t.Context(), bytes.NewReader(file), restoredAddress, dir)
 			if test.ok && err != nil || !test.ok && !errors.Is(err, fs.ErrExist) {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: got %v, want success for a usable directory, otherwise ErrExist", name, err)
 			}
 			if after, err := os.Lstat(dir); !test.ok && (err != nil || !os.SameFile(before, after)) {
-				t.Errorf("%s: it is gone: %v", name, err)
+				t.Errorf("%s: the refused restore removed or replaced the path: %v", name, err)
 			}
 			if test.ok {
 				report, err := skiff.Check(t.Context(), dir)
 				if err != nil || len(report.Problems) > 0 {
-					t.Errorf("%s: %+v, %v", name, report, err)
+					t.Errorf("%s: got %+v, %v, want no problems", name, report, err)
 				}
 			}
 			if left, err := filepath.Glob(filepath.Join(filepath.Dir(dir), "*.restoring")); err != nil || len(left) > 0 {
-				t.Errorf("%s: left is %q, %v", name, left, err)
+				t.Errorf("%s: got staging directories %q, %v, want none", name, left, err)
 			}
 		}
 	})

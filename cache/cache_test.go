@@ -74,14 +74,14 @@ func TestCache(t *testing.T) {
 		check("after a deletion", put("other", "y"))
 		time.Sleep(3 * time.Second)
 		if s := c.Status(); time.Since(s.Current) > 2*time.Second || s.Err != nil {
-			t.Errorf("the status is %+v", s)
+			t.Errorf("the status is %+v, want current within 2s, and no error", s)
 		}
 		c.Close()
 		if _, exists := c.Get("flags/1"); !exists {
 			t.Error("the values are gone after Close")
 		}
 		if err := c.Wait(ctx, c.Status().Version+1); !errors.Is(err, context.Canceled) {
-			t.Errorf("after Close: %v", err)
+			t.Errorf("after Close: got %v, want context.Canceled", err)
 		}
 	})
 }
@@ -102,10 +102,10 @@ func TestCacheWithoutLeader(t *testing.T) {
 		cluster.Kill(2)
 		time.Sleep(30 * time.Second)
 		if s := c.Status(); time.Since(s.Current) < 20*time.Second || s.Err != nil {
-			t.Errorf("the status is %+v", s)
+			t.Errorf("the status is %+v, want at least 20s behind, and no error", s)
 		}
 		if v, _ := c.Get("k"); v != "v" {
-			t.Errorf("the value is %q", v)
+			t.Errorf("the value is %q, want 'v'", v)
 		}
 	})
 }
@@ -148,7 +148,7 @@ func TestCacheAfterGap(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := c.All(); !maps.Equal(got, map[string]string{"new": "99"}) {
-			t.Errorf("the cache has %q", got)
+			t.Errorf("the cache has %q, want only new=99", got)
 		}
 	})
 }

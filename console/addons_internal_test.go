@@ -19,7 +19,7 @@ func TestAddonSummary(t *testing.T) {
 		c := clustertest.New(t, 1, nil)
 		db, ctx := c.Node(0).DB(), t.Context()
 		if got := addonSummary(ctx, c.Node(0)); len(got) > 0 {
-			t.Errorf("a new cluster has %q", got)
+			t.Errorf("a new cluster has %q, want none", got)
 		}
 
 		must := func(err error) {

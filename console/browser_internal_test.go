@@ -123,7 +123,7 @@ func openPage(t *testing.T, page http.Handler, script string) (says func(want st
 					return
 				}
 			case <-ctx.Done():
-				t.Fatalf("the page does not say %q, but %q", want, latest)
+				t.Fatalf("want %q in the web UI, got %q", want, latest)
 			}
 		}
 	}
@@ -152,7 +152,7 @@ func TestPageInBrowser(t *testing.T) {
 	}
 	says(fmt.Sprintf("! Skiff: 1 of 3 voters down: node %d unreachable since ", leader+1))
 	if n := asked.Load() - before; n > 5 {
-		t.Errorf("the page has asked %d times until it said so", n)
+		t.Errorf("the web UI needed %d polls, want at most 5", n)
 	}
 	if err := p.Start(t.Context(), leader); err != nil {
 		t.Fatal(err)
@@ -204,7 +204,7 @@ func TestChartsAndFrozenNodeInBrowser(t *testing.T) {
 	frozen.Store(true)
 	says("! Skiff: This node has been unresponsive since 14:13.")
 	if abandoned.Load() > 0 {
-		t.Error("the page has waited for the timeout of its poll")
+		t.Error("the web UI waited for its poll to time out")
 	}
 	close(thawed)
 	says("Skiff: Healthy")

@@ -49,16 +49,16 @@ func TestPollsOnceASecondForAllPages(t *testing.T) {
 		open.Wait()
 		for i := range asked[1:] {
 			if wait := asked[i+1].Sub(asked[i]); wait < time.Second {
-				t.Errorf("asked again after %v", wait)
+				t.Errorf("got a poll interval of %v, want at least 1s", wait)
 			}
 		}
 		if len(asked) < 10 {
-			t.Errorf("asked only %d times", len(asked))
+			t.Errorf("got %d polls, want at least 10", len(asked))
 		}
 		before := len(asked)
 		time.Sleep(time.Hour)
 		if len(asked) != before {
-			t.Errorf("asked %d times while no page was open", len(asked)-before)
+			t.Errorf("got %d polls without an open browser, want 0", len(asked)-before)
 		}
 	})
 }
@@ -79,7 +79,7 @@ func TestPagesShareSlowPolls(t *testing.T) {
 					begun := time.Now()
 					fetch(t, h)
 					if took := time.Since(begun); took > 2*timeout {
-						t.Errorf("a page has waited for %v", took)
+						t.Errorf("the request took %v, want at most twice the timeout", took)
 					}
 					time.Sleep(time.Second)
 				}
@@ -99,7 +99,7 @@ func await(t *testing.T, h http.Handler, sign, head string) time.Duration {
 			return time.Since(begun)
 		}
 	}
-	t.Fatalf("the page does not say %q, but: %s", head, v.Head)
+	t.Fatalf("want headline %q, got %s", head, v.Head)
 	return 0
 }
 
@@ -112,7 +112,7 @@ func TestReportsFailures(t *testing.T) {
 		within := func(what string, took time.Duration) {
 			t.Helper()
 			if took > 5*time.Second {
-				t.Errorf("%s: the page says so after %v", what, took)
+				t.Errorf("%s: the web UI updated after %v, want at most 5s", what, took)
 			}
 		}
 		await(t, h, signOK, "Healthy: 3 of 3 voters are up")
@@ -159,17 +159,17 @@ func TestRemembersWhileNoPageIsOpen(t *testing.T) {
 			t.Error(v.Head)
 		}
 		if n := len(v.Samples); n < 99 || n > 101 {
-			t.Errorf("%d samples of five minutes", n)
+			t.Errorf("got %d samples in five minutes, want 99 to 101", n)
 		}
 		writes := 0.
 		for _, s := range v.Samples {
 			writes += s.Writes * sampleEvery.Seconds()
 		}
 		if writes < 0.9 {
-			t.Errorf("the curves have %v writes", writes)
+			t.Errorf("the chart shows %v writes, want at least 0.9", writes)
 		}
 		if text, _ := json.Marshal(v); strings.Contains(string(text), "secret") {
-			t.Errorf("the page shows keys or values: %s", text)
+			t.Errorf("the web UI exposes keys or values: %s", text)
 		}
 	})
 }
@@ -183,11 +183,11 @@ func TestNotReadyWithALeader(t *testing.T) {
 		c.Kill(2)
 		time.Sleep(time.Minute)
 		if c.Node(0).Stats().Ready {
-			t.Error("the node is ready")
+			t.Error("the node is ready, want not ready")
 		}
 		for _, n := range fetch(t, h).Notes {
 			if strings.Contains(n.Text, "writes") {
-				t.Errorf("an event says: %s", n.Text)
+				t.Errorf("unexpected event about writes: %s", n.Text)
 			}
 		}
 	})

@@ -8,7 +8,7 @@ import (
 
 func TestShortNames(t *testing.T) {
 	if got := shorten(nil); len(got) != 0 {
-		t.Errorf("no names became %q", got)
+		t.Errorf("shorten(nil) = %q, want empty", got)
 	}
 	long := "skiff-orders-production-eu-central-1"
 	for _, test := range []struct{ names, short string }{
@@ -31,7 +31,7 @@ func TestShortNames(t *testing.T) {
 		var short []string
 		for i, parts := range shorten(names) {
 			if strings.Join(parts[:], "") != names[i] {
-				t.Errorf("%q became %q", names[i], parts)
+				t.Errorf("the parts of %q do not add up to it: %q", names[i], parts)
 			}
 			short = append(short, parts[1])
 		}

@@ -85,10 +85,10 @@ func TestRatesOfTheCluster(t *testing.T) {
 		}
 		near := func(got, want float64) bool { return math.Abs(got-want) <= want/3+0.01 }
 		if s := run(false); !s.Local || s.Commits < 3 || !near(s.Writes, 1) || s.Reads != 0 {
-			t.Errorf("while no page is open: %+v", s)
+			t.Errorf("without an open browser: got %+v, want this node's rates", s)
 		}
 		if s := run(true); s.Local || s.Commits < 3 || !near(s.Writes, 5) || !near(s.Reads, 4) {
-			t.Errorf("while a page is open: %+v", s)
+			t.Errorf("with an open browser: got %+v, want the cluster's rates", s)
 		}
 	})
 }
@@ -136,6 +136,6 @@ func TestDiskBarOfARealDisk(t *testing.T) {
 	require.NoError(t, node.Start(t.Context()))
 	require.NoError(t, node.WaitReady(t.Context()))
 	if d := fetch(t, Handler(node)).Disk; d == nil || len(d.Parts) != 3 {
-		t.Errorf("got %+v", d)
+		t.Errorf("got disk %+v, want 3 parts", d)
 	}
 }

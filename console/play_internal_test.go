@@ -77,7 +77,7 @@ func post(t *testing.T, h http.Handler, form string) (v view) {
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, r)
 	if w.Code != http.StatusOK {
-		t.Fatalf("%s: %d %s", form, w.Code, w.Body)
+		t.Fatalf("%s: got %d %s, want status 200", form, w.Code, w.Body)
 	}
 	if err := json.Unmarshal(w.Body.Bytes(), &v); err != nil {
 		t.Fatal(err)
@@ -121,7 +121,7 @@ func TestPlayground(t *testing.T) {
 		other := (leader + 1) % 3
 		v = post(t, h, "do=cut&node="+string(rune('0'+min(leader, other)))+"&other="+string(rune('0'+max(leader, other))))
 		if v.Sign != signWarn || !strings.HasPrefix(v.Head, "Partition") || len(v.Cuts) != 1 {
-			t.Errorf("a line is cut: %+v", v)
+			t.Errorf("after a partition: got %+v, want a warning and one partitioned link", v)
 		}
 		post(t, h, "do=cut&node="+string(rune('0'+min(leader, other)))+"&other="+string(rune('0'+max(leader, other))))
 		await(t, h, signOK, "Healthy")
@@ -145,7 +145,7 @@ func TestShowsKeysThatLookTheSame(t *testing.T) {
 			clustertest.MustPut(t, c.Node(0).DB(), formatCount(i), "v")
 		}
 		if got := newestKeys(t.Context(), c.Nodes[0]).note(); got != "3 of over 100 keys" {
-			t.Errorf("got %q", got)
+			t.Errorf("got %q, want '3 of over 100 keys'", got)
 		}
 	})
 }

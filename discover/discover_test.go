@@ -66,7 +66,7 @@ func TestFile(t *testing.T) {
 		}
 		got, err := d.Discover(t.Context())
 		if !slices.Equal(got, test.want) || (err == nil) != (test.err == "") || err != nil && !strings.Contains(err.Error(), test.err) {
-			t.Errorf("%s: %q, %v", name, got, err)
+			t.Errorf("%s: unexpected addresses %q or error %v", name, got, err)
 		}
 	}
 	missing, err := discover.From("file:" + filepath.Join(t.TempDir(), "none"))
@@ -84,7 +84,7 @@ func TestDNS(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := d.Discover(t.Context()); err != nil || !slices.Equal(got, []string{"127.0.0.1:9490/orders"}) {
-		t.Errorf("%q, %v", got, err)
+		t.Errorf("got %q, %v, want 127.0.0.1:9490/orders", got, err)
 	}
 }
 
@@ -115,7 +115,7 @@ func TestSourcesCheckTLS(t *testing.T) {
 func TestAnnounceChecksNames(t *testing.T) {
 	for _, test := range [][2]string{{"a shop", "10.0.0.1:9490"}, {"shop", "10.0.0.1"}, {"shop", "/unix/run/skiff"}} {
 		if err := discover.Announce(t.Context(), test[0], test[1]); err == nil {
-			t.Errorf("%q", test)
+			t.Errorf("Announce(%q) succeeded, want an error", test)
 		}
 	}
 }

@@ -63,6 +63,6 @@ func TestConsulIsInTheDocs(t *testing.T) {
 	_, rest, _ := strings.Cut(string(source), "\n// consul finds")
 	function, _, found := strings.Cut(rest, "\n}\n")
 	if !found || !strings.Contains(string(page), "// consul finds"+function+"\n}\n") {
-		t.Error("docs/discovery.md has another function")
+		t.Error("the function consul differs from its copy in docs/discovery.md")
 	}
 }

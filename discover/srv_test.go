@@ -52,7 +52,7 @@ func TestSRV(t *testing.T) {
 		}
 		got, err := d.Discover(t.Context())
 		if !slices.Equal(got, test.want) || (err == nil) != (test.err == "") || err != nil && !strings.Contains(err.Error(), test.err) {
-			t.Errorf("%s: %q, %v", name, got, err)
+			t.Errorf("%s: unexpected addresses %q or error %v", name, got, err)
 		}
 	}
 }

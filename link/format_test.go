@@ -42,7 +42,7 @@ func TestStoredRecords(t *testing.T) {
 	} {
 		got, err := decodeRecord([]byte(stored))
 		if err != nil || !reflect.DeepEqual(got, want) {
-			t.Errorf("%s: %+v, %v", stored, got, err)
+			t.Errorf("%s decodes incorrectly: got %+v, %v", stored, got, err)
 		}
 		if encoded, err := want.encode(); err != nil || string(encoded) != stored {
 			t.Errorf("%s is stored as %s, %v", stored, encoded, err)
@@ -57,7 +57,7 @@ func TestStoredProgress(t *testing.T) {
 	for _, stored := range []string{old, ahead} {
 		var p progress
 		if err := json.Unmarshal([]byte(stored), &p); err != nil || p.Version != 7 || !p.Linked {
-			t.Errorf("%s: %+v, %v", stored, p, err)
+			t.Errorf("%s: got %+v, %v, want version 7, linked", stored, p, err)
 		}
 		if encoded, err := json.Marshal(&p); err != nil || string(encoded) != stored {
 			t.Errorf("%s is stored as %s, %v", stored, encoded, err)
@@ -91,7 +91,7 @@ func FuzzRecord(f *testing.F) {
 			t.Fatal(err)
 		}
 		if again, err := decodeRecord(encoded); err != nil || compareRecords(&r, &again) != identical {
-			t.Errorf("%s became %s: %v", stored, encoded, err)
+			t.Errorf("the round trip changed %s to %s: %v", stored, encoded, err)
 		}
 	})
 }
@@ -112,7 +112,7 @@ func FuzzPairs(f *testing.F) {
 			t.Fatal(err)
 		}
 		if again, err := encodePairs(db.NewIterator(nil, nil)); err != nil || !bytes.Equal(again, value) {
-			t.Errorf("%q became %q: %v", value, again, err)
+			t.Errorf("the round trip changed %q to %q: %v", value, again, err)
 		}
 	})
 }
@@ -128,7 +128,7 @@ func FuzzValues(f *testing.F) {
 			x, err := resolve(t.Context(), c)
 			y, err2 := resolve(t.Context(), swapped)
 			if (err == nil) != (err2 == nil) || !bytes.Equal(x.Value, y.Value) {
-				t.Errorf("%s: %q, %v and the other way round %q, %v", name, x.Value, err, y.Value, err2)
+				t.Errorf("%s is not commutative: got %q, %v and %q, %v", name, x.Value, err, y.Value, err2)
 			}
 		}
 	})
@@ -152,7 +152,7 @@ func TestSkewedClockOfThirdCluster(t *testing.T) {
 		l.remote.clockOffset.Store(int64(2 * time.Hour))
 		err = errors.Join(err, l.sync(ctx), Sync(ctx, a, c, Options{Accept: true}))
 		if v, getErr := a.Get([]byte("k"), nil); string(v) != "later" {
-			t.Errorf("got %q, %v", v, errors.Join(err, getErr))
+			t.Errorf("got %q, %v, want 'later'", v, errors.Join(err, getErr))
 		}
 	})
 }

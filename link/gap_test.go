@@ -100,7 +100,7 @@ func TestWriteDuringComparison(t *testing.T) {
 				}
 				runFor(t, 10*time.Second, a, b, o)
 				if x, y := value(t, a, "k"), value(t, b, "k"); string(x) != "later" || string(y) != "later" {
-					t.Errorf("the clusters have %q and %q", x, y)
+					t.Errorf("the clusters have %q and %q, want later in both", x, y)
 				}
 			})
 		})
@@ -167,7 +167,7 @@ func TestOverwriteDuringAGap(t *testing.T) {
 			return nil
 		}}))
 		if got := value(t, b, "k"); string(got) != "new" {
-			t.Errorf("b has %q", got)
+			t.Errorf("b has %q, want 'new'", got)
 		}
 	})
 }
@@ -214,7 +214,7 @@ func TestNewGroupShrinksDuringAGap(t *testing.T) {
 		loseHistory(t, a)
 		require.NoError(t, link.Sync(t.Context(), a, b, o))
 		if x, y := contentOf(t, a)["k1"], contentOf(t, b)["k1"]; x != "kept" || y != "kept" {
-			t.Errorf("the clusters have %q and %q", x, y)
+			t.Errorf("the clusters have %q and %q, want kept in both", x, y)
 		}
 	})
 }
@@ -240,7 +240,7 @@ func TestGroupShrinksAfterItsTombstoneExpired(t *testing.T) {
 		loseHistory(t, a, b)
 		require.NoError(t, link.Sync(t.Context(), a, b, o))
 		if x, y := contentOf(t, a)["k1"], contentOf(t, b)["k1"]; x != "kept" || y != "kept" {
-			t.Errorf("the clusters have %q and %q", x, y)
+			t.Errorf("the clusters have %q and %q, want kept in both", x, y)
 		}
 	})
 }

@@ -202,7 +202,7 @@ func TestLagOfHotUnits(t *testing.T) {
 				}
 				runFor(t, 20*time.Second, a, b, w.options)
 				if t.Log("the worst lag is", worst); worst == 0 || worst >= 5*time.Second {
-					t.Error("that is not less than five seconds")
+					t.Error("want a worst lag between 0 and 5s")
 				}
 			})
 		})
@@ -243,7 +243,7 @@ func TestHotKeyIsReplicated(t *testing.T) {
 
 func noConflicts(t *testing.T) link.Resolver {
 	return func(ctx context.Context, c link.Conflict) (link.Version, error) {
-		t.Errorf("conflict on %q", c.Key)
+		t.Errorf("unexpected conflict on %q", c.Key)
 		return link.Latest(ctx, c)
 	}
 }
@@ -260,7 +260,7 @@ func TestTombstonesExpireBesideAHotGroup(t *testing.T) {
 		for i, db := range dbs {
 			require.NoError(t, link.CleanTombstones(ctx, db, o))
 			if left := metadata(t, db, "deleted/"); len(left) != 0 {
-				t.Errorf("cluster %d still has %q", i, left)
+				t.Errorf("cluster %d still has %q, want none", i, left)
 			}
 		}
 	})
@@ -290,7 +290,7 @@ func TestComparisonWithAHotKey(t *testing.T) {
 				writer.Wait()
 				require.NoError(t, err)
 				if x, y := contentOf(t, dbs[0]), contentOf(t, dbs[1]); len(x) != 2 || len(y) != 2 {
-					t.Errorf("the clusters have %q and %q", x, y)
+					t.Errorf("the clusters have %q and %q, want two keys each", x, y)
 				}
 			})
 		})
@@ -322,7 +322,7 @@ func TestComparisonWithAHotConflict(t *testing.T) {
 		require.NoError(t, link.Sync(t.Context(), a, b, link.Options{Resolve: noConflicts(t)}))
 		wantContent(t, []*skiff.DB{a, b}, map[string]string{"hot": "200"})
 		if conflicts.Load() != 1 {
-			t.Errorf("the resolver was called %d times", conflicts.Load())
+			t.Errorf("the resolver was called %d times, want 1", conflicts.Load())
 		}
 	})
 }

@@ -162,7 +162,7 @@ func TestIdleLinkWritesLittle(t *testing.T) {
 		defer stop()
 		_ = link.Run(run, dbs[0], dbs[1], link.Options{})
 		if n := commit() - before; n > 100 {
-			t.Errorf("%d writes in ten minutes without any change", n)
+			t.Errorf("%d writes in ten minutes without any change, want at most 100", n)
 		}
 	})
 }
@@ -309,7 +309,7 @@ func TestStatusDuringOutage(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		mu.Lock()
 		if silent := time.Since(last); silent > time.Minute {
-			t.Errorf("a running link has reported nothing for %v", silent)
+			t.Errorf("a running link has reported nothing for %v, want at most 1m", silent)
 		}
 		mu.Unlock()
 		b.Resume(0)
@@ -428,7 +428,7 @@ func TestStatusWithManyTombstones(t *testing.T) {
 			most, last = max(most, time.Since(last)), time.Now()
 		}})
 		if most = max(most, time.Since(last)); most > 30*time.Second {
-			t.Errorf("nothing is reported for %v", most)
+			t.Errorf("nothing is reported for %v, want at most 30s", most)
 		}
 	})
 }

@@ -151,7 +151,7 @@ func TestCountersAndSets(t *testing.T) {
 			syncAll(t, ctx, dbs, link.Options{Resolve: link.Counters})
 		}
 		if sum, err := link.Sum(value(t, dbs[0], "stock")); err != nil || sum != 30 {
-			t.Errorf("the sum is %d, %v", sum, err)
+			t.Errorf("the sum is %d, %v, want 30", sum, err)
 		}
 		require.NoError(t, dbs[0].Delete(stock, nil))
 		require.NoError(t, link.AddTo(ctx, dbs[0], tags, "a", "b"))
@@ -160,7 +160,7 @@ func TestCountersAndSets(t *testing.T) {
 		require.NoError(t, link.AddTo(ctx, dbs[1], tags, "c"))
 		syncAll(t, ctx, dbs, link.Options{Resolve: link.Sets})
 		if e, err := link.Elements(value(t, dbs[2], "tags")); err != nil || fmt.Sprint(e) != "[b c]" {
-			t.Errorf("the set has %q, %v", e, err)
+			t.Errorf("the set has %q, %v, want '[b c]'", e, err)
 		}
 	})
 }
@@ -178,7 +178,7 @@ func TestKeepBoth(t *testing.T) {
 		put(t, dbs[1], "k", "decided")
 		syncAll(t, ctx, dbs, o)
 		if got := value(t, dbs[2], "k"); string(got) != "decided" {
-			t.Errorf("got %q", got)
+			t.Errorf("got %q, want 'decided'", got)
 		}
 	})
 }
@@ -229,19 +229,19 @@ func TestConflictLog(t *testing.T) {
 			for lost, err := range link.Conflicts(ctx, db, false) {
 				require.NoError(t, err)
 				if n++; string(lost.Lost.Value) != "first" || lost.Kept.Deleted || lost.Kept.Time.Sub(lost.Lost.Time) < 500*time.Millisecond {
-					t.Errorf("cluster %d: %+v", i, lost)
+					t.Errorf("cluster %d: got conflict %+v, want the value first to lose against a later put", i, lost)
 				}
 				if i == 1 {
 					require.NoError(t, lost.TakeBack(ctx, db))
 				}
 			}
 			if n != 1 {
-				t.Errorf("cluster %d lists %d conflicts", i, n)
+				t.Errorf("cluster %d lists %d conflicts, want 1", i, n)
 			}
 		}
 		syncAll(t, ctx, dbs, link.Options{})
 		if got := value(t, dbs[0], "k"); string(got) != "first" {
-			t.Errorf("after TakeBack: %q", got)
+			t.Errorf("after TakeBack: got %q, want 'first'", got)
 		}
 	})
 }
@@ -255,10 +255,10 @@ func TestFirstRunNeedsAccept(t *testing.T) {
 		put(t, dbs[1], "d", "1")
 		var p *link.PlanError
 		if err := link.Sync(ctx, dbs[0], dbs[1], link.Options{}); !errors.As(err, &p) || p.Plan.OnlyA != 1 || p.Plan.OnlyB != 2 || p.Plan.Different != 1 {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want a PlanError with OnlyA = 1, OnlyB = 2 and Different = 1", err)
 		}
 		if got := contentOf(t, dbs[0]); len(got) != 2 {
-			t.Errorf("the cluster has %q", got)
+			t.Errorf("the cluster has %q, want 2 keys", got)
 		}
 		if err := link.Sync(ctx, dbs[0], dbs[0], link.Options{}); err == nil {
 			t.Error("a cluster is linked with itself")

@@ -65,7 +65,7 @@ func TestSnapshotHasNotSeenLaterWrites(t *testing.T) {
 		require.NoError(t, err)
 		target := storedState{state: stateAt(1, "v", versionVector{s.id: version})}
 		if got := source.mergeInput(&target); got.Deleted || len(got.Writes) != 0 {
-			t.Errorf("the source counts as %+v", got)
+			t.Errorf("the source counts as %+v, want no deletion and no writes", got)
 		}
 	})
 }

@@ -78,7 +78,7 @@ func TestRemoveFromTakesOffer(t *testing.T) {
 		putOffer(t, db, value(t, db, "other"))
 		require.NoError(t, link.RemoveFrom(ctx, db, []byte("k"), "x"))
 		if got, err := link.Elements(value(t, db, "k")); err != nil || fmt.Sprint(got) != "[a y]" {
-			t.Errorf("the set has %q, %v", got, err)
+			t.Errorf("the set has %q, %v, want '[a y]'", got, err)
 		}
 	})
 }
@@ -112,12 +112,12 @@ func TestHotSetWithoutPermissionForOffers(t *testing.T) {
 		}})
 		time.Sleep(3 * time.Second)
 		if s, offers := stop(), metadata(t, b, "offer/"); s.A.Waiting != 1 || len(offers) != 1 {
-			t.Errorf("the status is %+v, and the offers are %q", s.A, offers)
+			t.Errorf("the status is %+v, and the offers are %q, want one waiting key and one offer", s.A, offers)
 		}
 		pause()
 		syncAll(t, t.Context(), []*skiff.DB{a, b}, link.Options{Resolve: link.Sets})
 		if got, err := link.Elements(value(t, b, "k")); err != nil || len(got) != 2 {
-			t.Errorf("the set has %q, %v", got, err)
+			t.Errorf("the set has %q, %v, want exactly 2", got, err)
 		}
 	})
 }
@@ -175,7 +175,7 @@ func TestOfferIsDeleted(t *testing.T) {
 				syncAll(t, ctx, dbs, link.Options{})
 				require.NoError(t, remove(ctx, dbs[0]))
 				if offers := metadata(t, dbs[0], "offer/"); len(offers) != 0 {
-					t.Errorf("%q is left", offers)
+					t.Errorf("got offers %q, want none", offers)
 				}
 			})
 		})

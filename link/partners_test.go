@@ -37,22 +37,22 @@ func TestPartnerWithoutQuorum(t *testing.T) {
 			return partners[0].Error
 		}
 		if got := trouble(); got != "" {
-			t.Error("before:", got)
+			t.Error("unexpected link error before the outage:", got)
 		}
 		there.Kill(0)
 		there.Kill(1)
 		if got := trouble(); !strings.Contains(got, "2 of 3 voters") {
-			t.Errorf("while the link runs: %q", got)
+			t.Errorf("while the link runs: got %q, want text with '2 of 3 voters'", got)
 		}
 		stop()
 		require.NoError(t, link.SetPartner(t.Context(), db, link.Partner{Name: "paris", Nodes: []string{there.Address(2)}, Prefix: []byte("new/")}))
 		defer serve(t, here, there)()
 		if got := trouble(); !strings.Contains(got, "no leader") {
-			t.Errorf("when it starts: %q", got)
+			t.Errorf("when it starts: got %q, want text with 'no leader'", got)
 		}
 		there.Restart(0)
 		if got := trouble(); got != "" {
-			t.Error("afterwards:", got)
+			t.Error("unexpected link error after the outage:", got)
 		}
 	})
 }
@@ -94,7 +94,7 @@ func TestServe(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		partners, err := link.Partners(ctx, db)
 		if err != nil || len(partners) != 1 || partners[0].Error != "" || partners[0].Status.A.Version == 0 {
-			t.Errorf("%+v, %v", partners, err)
+			t.Errorf("got %+v, %v, want one partner with progress and no error", partners, err)
 		}
 		require.NoError(t, link.RemovePartner(ctx, db, "paris"))
 		if err := link.RemovePartner(ctx, db, "paris"); !errors.Is(err, link.ErrNoPartner) {
@@ -133,7 +133,7 @@ func TestOfflinePartner(t *testing.T) {
 		require.NoError(t, link.SetPartner(ctx, db, link.Partner{Name: "paris", Nodes: []string{there.Address(0)}}))
 		time.Sleep(9 * time.Second)
 		if partners, err := link.Partners(ctx, db); err != nil || partners[0].Error == "" {
-			t.Errorf("before the first contact: %+v, %v", partners, err)
+			t.Errorf("before the first contact: got %+v, %v, want a partner with an error", partners, err)
 		}
 		there.Restart(0)
 		put(t, db, "a", "1")
@@ -142,23 +142,23 @@ func TestOfflinePartner(t *testing.T) {
 			time.Sleep(time.Minute)
 			partners, err := link.Partners(ctx, db)
 			if err != nil || len(partners) != 1 {
-				t.Fatalf("%+v, %v", partners, err)
+				t.Fatalf("got %+v, %v, want one partner", partners, err)
 			}
 			return partners[0]
 		}
 		if p := status(); !p.Running() || p.Compare || time.Since(p.Status.A.Current) > time.Minute {
-			t.Errorf("while it runs: %+v", p)
+			t.Errorf("while it runs: got %+v, want running and current", p)
 		}
 		there.Kill(0)
 		for i := range 300 {
 			put(t, db, fmt.Sprint(i), "1")
 		}
 		if p := status(); p.Running() || !p.Compare || p.Status.A.Latest < p.Status.A.Version+250 {
-			t.Errorf("while it is offline: %+v", p)
+			t.Errorf("while it is offline: got %+v, want not running, behind, and due for a comparison", p)
 		}
 		there.Restart(0)
 		if p := status(); !p.Running() || p.Compare || p.Status.A.Latest > p.Status.A.Version+250 {
-			t.Errorf("when it is back: %+v", p)
+			t.Errorf("when it is back: got %+v, want running and caught up", p)
 		}
 		cancel()
 		<-ended
@@ -193,7 +193,7 @@ func TestStranger(t *testing.T) {
 		time.Sleep(time.Minute)
 		partners, err := link.Partners(ctx, db)
 		if err != nil || !strings.Contains(partners[0].Error, link.ErrStranger.Error()) || len(contentOf(t, db)) != 1 {
-			t.Errorf("%+v, %v", partners, err)
+			t.Errorf("got %+v, %v, want ErrStranger in the status, and no copied keys", partners, err)
 		}
 		require.NoError(t, link.SetPartner(ctx, db, p))
 		time.Sleep(time.Minute)

@@ -70,11 +70,11 @@ func TestRefusedKeyIsRetried(t *testing.T) {
 		}
 		wantRefused(t, a, "read-only", "conf/1")
 		if status := stop(); status.Refused != 1 || status.Refusal == nil || string(status.Refusal.Key) != "conf/1" || status.Refusal.There {
-			t.Errorf("%+v", status)
+			t.Errorf("got %+v, want one local refusal, of conf/1", status)
 		}
 		for _, dbs := range [][]*skiff.DB{{a, b}, {b, a}} { // each has its own list
 			if err := link.Sync(t.Context(), dbs[0], dbs[1], link.Options{}); !errors.Is(err, link.ErrRefused) || !strings.Contains(err.Error(), "conf/1") {
-				t.Error("sync:", err)
+				t.Error("Sync: want ErrRefused for conf/1, got", err)
 			}
 		}
 		stop = runLink(t, a, b, link.Options{})
@@ -82,12 +82,12 @@ func TestRefusedKeyIsRetried(t *testing.T) {
 		require.NoError(t, a.Owners().Delete([]byte("conf/"), nil))
 		time.Sleep(time.Minute)
 		if got := value(t, a, "conf/1"); string(got) != "x" {
-			t.Errorf("got %q", got)
+			t.Errorf("got %q, want 'x'", got)
 		}
 		wantRefused(t, a, "")
 		wantRefused(t, b, "")
 		if status := stop(); status.Refused != 0 {
-			t.Errorf("%+v", status)
+			t.Errorf("got %+v, want no refusals", status)
 		}
 	})
 }
@@ -191,7 +191,7 @@ func TestLargeValueLosesConflict(t *testing.T) {
 		for lost, err := range link.Conflicts(t.Context(), a, false) {
 			require.NoError(t, err)
 			if len(lost.Lost.Value) != 2000 {
-				t.Errorf("lost %q", lost.Lost.Value)
+				t.Errorf("got lost value %q, want 2000 bytes", lost.Lost.Value)
 			}
 			return
 		}
@@ -219,7 +219,7 @@ func TestTooManyRefusals(t *testing.T) {
 			n++
 		}
 		if n != 10_000 {
-			t.Errorf("%d keys are listed", n)
+			t.Errorf("%d keys are listed, want 10,000", n)
 		}
 	})
 }
@@ -239,7 +239,7 @@ func TestPlanShowsRefusals(t *testing.T) {
 			got = append(got, fmt.Sprintf("%s %t", r.Key, r.There))
 		}
 		if fmt.Sprint(got) != "[conf/ false large true]" {
-			t.Errorf("%+v", p.Refusals)
+			t.Errorf("got %+v, want refusals of conf/ and large", p.Refusals)
 		}
 	})
 }

@@ -87,7 +87,7 @@ func TestReinstalledPartner(t *testing.T) {
 		wantTuned(t, db)
 		partners, err := link.Partners(t.Context(), db)
 		if err != nil || !strings.Contains(partners[0].Error, link.ErrStranger.Error()) {
-			t.Errorf("%+v, %v", partners, err)
+			t.Errorf("got %+v, %v, want ErrStranger in the status", partners, err)
 		}
 
 		p.Accept = false
@@ -100,7 +100,7 @@ func TestReinstalledPartner(t *testing.T) {
 		time.Sleep(time.Minute)
 		wantTuned(t, fresh)
 		if n := len(contentOf(t, fresh)); n != 50 {
-			t.Errorf("the partner has %d settings", n)
+			t.Errorf("the partner has %d settings, want 50", n)
 		}
 	})
 }
@@ -139,7 +139,7 @@ func TestReinstallDuringRun(t *testing.T) {
 		wantTuned(t, db)
 		var differ *link.PlanError
 		if err := link.Run(t.Context(), db, handleOn(t, there), link.Options{}); !errors.As(err, &differ) {
-			t.Errorf("a later run: %v", err)
+			t.Errorf("a later run: got %v, want a PlanError", err)
 		}
 		wantTuned(t, db)
 	})

@@ -94,7 +94,7 @@ func TestRemovedTombstoneIsNotStoredAgain(t *testing.T) {
 				require.NoError(t, link.CleanTombstones(ctx, b, o))
 				syncPairs(t, o, c, b)
 				if records := metadata(t, b, "record/"); len(records) != 0 {
-					t.Errorf("b has %q", records)
+					t.Errorf("b has %q, want none", records)
 				}
 			})
 		})

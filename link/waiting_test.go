@@ -120,7 +120,7 @@ func TestWaitingKeyInFirstComparison(t *testing.T) {
 			stop := runLink(t, a, b.Client(), o)
 			time.Sleep(8 * time.Second)
 			if s := stop(); s.A.Waiting != 1 || s.A.Version != 0 {
-				t.Errorf("the status is %+v", s.A)
+				t.Errorf("the status is %+v, want one waiting key and version 0", s.A)
 			}
 		}
 		clustertest.WantValue(t, b.DB(0), "other", "v")

@@ -49,7 +49,7 @@ func TestOnlyBacklogIsLowPriority(t *testing.T) {
 		alone := catchUp()
 		defer p.keepWriting()()
 		if d := catchUp(); d < 10*5*write {
-			t.Errorf("what has piled up is copied in %v while others write, and in %v alone", d, alone)
+			t.Errorf("the backlog took %v beside other writes and %v alone, want it throttled", d, alone)
 		}
 
 		stop := p.start(o)
@@ -67,7 +67,7 @@ func TestOnlyBacklogIsLowPriority(t *testing.T) {
 			made++
 		}
 		if d := time.Since(begun); d > changes*4*write {
-			t.Errorf("%d live changes are copied in %v", changes, d)
+			t.Errorf("%d live changes are copied in %v, want no throttling", changes, d)
 		}
 		if err := stop(); !errors.Is(err, context.Canceled) {
 			t.Error(err)

@@ -43,7 +43,7 @@ func (p *pair) state() mirror.Status {
 	p.t.Helper()
 	all, err := mirror.Statuses(p.ctx, mirror.Cluster(p.target))
 	if err != nil || len(all) != 1 {
-		p.t.Fatalf("%+v, %v", all, err)
+		p.t.Fatalf("got %+v, %v, want one mirror", all, err)
 	}
 	return all[0]
 }
@@ -56,22 +56,22 @@ func TestStatusOfStoppedMirror(t *testing.T) {
 		ended := time.Now()
 		time.Sleep(time.Second)
 		if s := p.state(); s.Stopped.Sub(ended).Abs() > time.Second {
-			p.t.Errorf("after a run with Once: %+v", s)
+			p.t.Errorf("after a run with Once: got %+v, want Stopped at the end of the run", s)
 		}
 		stop := p.start(mirror.Options{})
 		time.Sleep(time.Minute)
 		if s := p.state(); !s.Stopped.IsZero() || s.Trouble != nil {
-			p.t.Errorf("while it runs: %+v", s)
+			p.t.Errorf("while it runs: got %+v, want running without an error", s)
 		}
 		p.from.Kill(0)
 		time.Sleep(time.Minute)
 		if s := p.state(); !s.Stopped.IsZero() || s.Trouble == nil {
-			p.t.Errorf("while its source is down: %+v", s)
+			p.t.Errorf("while its source is down: got %+v, want running with an error", s)
 		}
 		_ = stop()
 		time.Sleep(10 * time.Minute)
 		if s := p.state(); time.Since(s.Stopped).Round(time.Minute) != 10*time.Minute {
-			p.t.Errorf("ten minutes later: %+v", s)
+			p.t.Errorf("ten minutes later: got %+v, want stopped ten minutes ago", s)
 		}
 	})
 }
@@ -95,12 +95,12 @@ func TestSourceWithoutQuorum(t *testing.T) {
 				p.from.Kill(1)
 				time.Sleep(time.Minute)
 				if s := p.state(); !s.Stopped.IsZero() || s.Trouble == nil || !strings.Contains(s.Trouble.Error(), "2 of 3 voters") {
-					p.t.Errorf("without quorum: %+v", s)
+					p.t.Errorf("without quorum: got %+v, want running, with an error that names 2 of 3 voters", s)
 				}
 				p.from.Restart(0)
 				time.Sleep(time.Minute)
 				if s := p.state(); s.Trouble != nil {
-					p.t.Errorf("afterwards: %+v", s)
+					p.t.Errorf("afterwards: got %+v, want no error", s)
 				}
 				_ = stop()
 			})
@@ -120,7 +120,7 @@ func TestSourceThatIsNotReady(t *testing.T) {
 		p.put(p.source, "a", "1")
 		p.wantSame("")
 		if s := p.state(); s.Trouble != nil {
-			p.t.Errorf("%+v", s)
+			p.t.Errorf("got %+v, want no error", s)
 		}
 		_ = stop()
 	})
@@ -187,7 +187,7 @@ func TestSecondSource(t *testing.T) {
 		for range 120 {
 			time.Sleep(time.Second)
 			if got := from(); got != "first" {
-				p.t.Fatalf("the copy is that of the %s source", got)
+				p.t.Fatalf("the replica has the data of the %s source, want the first", got)
 			}
 		}
 		if errs := stopFirst(); len(errs) != 1 {
@@ -195,10 +195,10 @@ func TestSecondSource(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		if got := from(); got != "second" {
-			p.t.Errorf("when the first mirror has ended, the copy is still that of the %s source", got)
+			p.t.Errorf("after the first mirror stopped, the replica has the data of the %s source, want the second", got)
 		}
 		if errs := stopSecond(); !errors.Is(errs[0], mirror.ErrOverlap) {
-			p.t.Errorf("the second mirror: %v", errs[0])
+			p.t.Errorf("the second mirror: got %v, want mirror.ErrOverlap", errs[0])
 		}
 	})
 }
@@ -229,7 +229,7 @@ func TestSecondSourceBetweenRuns(t *testing.T) {
 			require.NoError(p.t, once(p.source))
 			time.Sleep(every)
 			if err := once(second); !errors.Is(err, mirror.ErrOverlap) {
-				p.t.Errorf("%s: a second source between two runs: %v", name, err)
+				p.t.Errorf("%s: a second source between two runs: got %v, want mirror.ErrOverlap", name, err)
 			}
 			time.Sleep(every)
 			if err := once(second); err != nil {
@@ -283,13 +283,13 @@ func TestCopyIntoFullTargetHoldsNoSnapshot(t *testing.T) {
 				stop := p.start(mirror.Options{})
 				time.Sleep(time.Minute)
 				if views := p.to.Node(0).Stats().Views.Clients; views.Oldest > 10*time.Second {
-					p.t.Errorf("the target's views are %+v", views)
+					p.t.Errorf("the target's views are %+v, want none older than 10s", views)
 				}
 				p.wantTarget(map[string]string{})
 				p.to.HealDisk(0)
 				p.wantSame("")
 				if err := stop(); !errors.Is(err, context.Canceled) {
-					p.t.Errorf("the mirror has stopped with %v", err)
+					p.t.Errorf("the mirror has stopped with %v, want context.Canceled", err)
 				}
 			})
 		})

@@ -44,7 +44,7 @@ func TestOtherValues(t *testing.T) {
 		p.put(p.source, "a", "1")
 		var d *mirror.DifferenceError
 		if err := p.once(mirror.Options{}); !errors.As(err, &d) || !d.Foreign || d.Changes != 1 {
-			p.t.Errorf("a value that no mirror wrote: %v", err)
+			p.t.Errorf("a value that no mirror wrote: got %v, want a DifferenceError with one foreign change", err)
 		}
 		p.wantTarget(map[string]string{"a": "precious"})
 		p.put(p.target, "a", "still writable")
@@ -54,7 +54,7 @@ func TestOtherValues(t *testing.T) {
 		p.source = skifftest.New(p.t, 1).Client()
 		p.put(p.source, "a", "of another cluster")
 		if err := p.once(mirror.Options{}); !errors.As(err, &d) || d.Changes != 1 {
-			p.t.Errorf("another source: %v", err)
+			p.t.Errorf("another source: got %v, want a DifferenceError with one change", err)
 		}
 		p.wantTarget(map[string]string{"a": "1"})
 	})
@@ -70,7 +70,7 @@ func TestMergedKeysAreKept(t *testing.T) {
 		require.NoError(p.t, p.once(mirror.Options{OnDifference: mirror.Merge}))
 		var d *mirror.DifferenceError
 		if err := p.once(mirror.Options{Compare: true}); !errors.As(err, &d) || !d.Foreign || d.Deletes != 1 {
-			p.t.Errorf("a comparison: %v", err)
+			p.t.Errorf("a comparison: got %v, want a DifferenceError with one foreign deletion", err)
 		}
 		require.NoError(p.t, p.once(mirror.Options{})) // resumes without a comparison
 		if _, err := p.target.Get([]byte("precious"), nil); err != nil {
@@ -108,7 +108,7 @@ func TestSizes(t *testing.T) {
 		p.wantSame(string(o.Into))
 		o.Into = bytes.Repeat([]byte("x"), 1100)
 		if err := p.once(o); !errors.Is(err, skiff.ErrTooLarge) || !strings.Contains(err.Error(), "MaxKeySize") {
-			t.Errorf("a prefix that is too long: %v", err)
+			t.Errorf("a prefix that is too long: got %v, want ErrTooLarge with 'MaxKeySize'", err)
 		}
 	})
 }
@@ -124,7 +124,7 @@ func TestWrongInput(t *testing.T) {
 		require.NoError(p.t, mirror.Run(p.ctx, p.source, target, mirror.Options{Once: true}))
 		p.put(p.source, "\x00skiff/mirror/", "not a record")
 		if err := mirror.Run(p.ctx, p.source, target, mirror.Options{Once: true}); err == nil || !strings.Contains(err.Error(), "records of mirrors") {
-			p.t.Errorf("a key of the source where the records are: %v", err)
+			p.t.Errorf("a key of the source where the records are: got %v, want an error with 'records of mirrors'", err)
 		}
 		if _, err := mirror.Statuses(p.ctx, target); err != nil {
 			p.t.Error(err)
@@ -133,7 +133,7 @@ func TestWrongInput(t *testing.T) {
 			{Exclude: [][]byte{{}}}, {Prefix: []byte("a"), Exclude: [][]byte{[]byte("a")}}, {Prefix: []byte("a"), Exclude: [][]byte{[]byte("b")}},
 		} {
 			if err := p.once(o); err == nil {
-				p.t.Errorf("%+v is accepted", o)
+				p.t.Errorf("invalid options %+v were accepted", o)
 			}
 		}
 	})

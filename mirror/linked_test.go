@@ -30,12 +30,12 @@ func TestTargetIsLinkedWithSource(t *testing.T) {
 		require.NoError(t, link.SetPartner(p.ctx, p.target, partner))
 		time.Sleep(time.Minute)
 		if err := stop(); !errors.Is(err, mirror.ErrOverlap) {
-			t.Error("when the link was added:", err)
+			t.Error("after the link was added: want ErrOverlap, got", err)
 		}
 		require.NoError(t, mirror.Promote(p.ctx, mirror.Cluster(p.target), nil, false))
 		for _, o := range []mirror.Options{{Into: []byte("copy/")}, {Into: []byte("copy/"), Exclude: [][]byte{[]byte("b/")}}} {
 			if err := p.once(o); !errors.Is(err, mirror.ErrOverlap) {
-				t.Fatalf("%+v: %v", o, err)
+				t.Fatalf("%+v: got %v, want mirror.ErrOverlap", o, err)
 			}
 		}
 		require.NoError(t, p.once(mirror.Options{Into: []byte("copy/"), Exclude: [][]byte{[]byte("copy/")}}))

@@ -113,11 +113,11 @@ func TestMirror(t *testing.T) {
 		p.wantTarget(map[string]string{"own": "kept", "copy/1": "new", "copy/3": "3"})
 
 		if err := p.target.Put([]byte("copy/1"), nil, nil); !errors.Is(err, skiff.ErrReadOnly) {
-			t.Errorf("somebody else writes to the copy: %v", err)
+			t.Errorf("a client's write to the replica: got %v, want ErrReadOnly", err)
 		}
 		statuses, err := mirror.Statuses(p.ctx, mirror.Cluster(p.target))
 		if err != nil || len(statuses) != 1 || string(statuses[0].Into) != "copy/" || statuses[0].Copying || statuses[0].Version == 0 {
-			t.Errorf("%+v, %v", statuses, err)
+			t.Errorf("got %+v, %v, want one mirror into copy/, past its initial snapshot", statuses, err)
 		}
 	})
 }
@@ -170,10 +170,10 @@ func TestPromote(t *testing.T) {
 		time.Sleep(time.Second)
 		p.wantTarget(map[string]string{"a": "promoted"})
 		if err := stop(); !errors.Is(err, mirror.ErrPromoted) {
-			t.Errorf("the mirror that ran: %v", err)
+			t.Errorf("the mirror that ran: got %v, want mirror.ErrPromoted", err)
 		}
 		if err := p.once(o); !errors.Is(err, mirror.ErrPromoted) {
-			t.Errorf("another run: %v", err)
+			t.Errorf("another run: got %v, want mirror.ErrPromoted", err)
 		}
 		p.put(p.target, "b", "promoted")
 		o.OnDifference = mirror.Replace
@@ -213,7 +213,7 @@ func TestLargeDeletions(t *testing.T) {
 			t.Helper()
 			d, ok := errors.AsType[*mirror.DifferenceError](err)
 			if !ok || d.Foreign != foreign || d.Deletes != deletes {
-				t.Fatalf("%+v, %v", d, err)
+				t.Fatalf("missing or wrong DifferenceError: got %+v, %v", d, err)
 			}
 		}
 		difference(p.once(mirror.Options{}), true, 1)
@@ -258,7 +258,7 @@ func TestOverlap(t *testing.T) {
 			"all of a cluster to back": copyTo(p.target, third, "", "a/"),
 		} {
 			if !errors.Is(err, mirror.ErrOverlap) {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: got %v, want mirror.ErrOverlap", name, err)
 			}
 		}
 		p.wantTarget(map[string]string{})
@@ -307,15 +307,15 @@ func TestExcludeLater(t *testing.T) {
 		require.NoError(t, p.once(mirror.Options{}))
 		o := mirror.Options{Exclude: [][]byte{[]byte("b")}}
 		if err := p.once(o); !errors.Is(err, mirror.ErrChanged) {
-			t.Errorf("other exclusions by mistake: %v", err)
+			t.Errorf("other exclusions by mistake: got %v, want mirror.ErrChanged", err)
 		}
 		o.Compare = true
 		require.NoError(t, p.once(o))
 		if got := pairsOf(t, p.target.NewIterator(nil, nil)); len(got) != 21 || got["c"] != "1" {
-			t.Errorf("%d keys", len(got))
+			t.Errorf("%d keys, want 21, with c=1", len(got))
 		}
 		if err := p.once(mirror.Options{Exclude: [][]byte{[]byte("a/"), []byte("b")}, Compare: true}); err == nil {
-			t.Error("most keys are deleted at once")
+			t.Error("the mirror deleted most keys at once, want a refusal")
 		}
 	})
 }
@@ -346,7 +346,7 @@ func TestHistoryIsGone(t *testing.T) {
 		var last mirror.Status
 		require.NoError(t, p.once(mirror.Options{OnProgress: func(s mirror.Status) { last = s }}))
 		if last.Keys == 0 || last.Keys > 100 {
-			t.Errorf("%d keys were copied", last.Keys)
+			t.Errorf("%d keys were copied, want 1 to 100", last.Keys)
 		}
 		p.wantSame("")
 	})
@@ -380,7 +380,7 @@ func TestHistoryIsShorterThanCopy(t *testing.T) {
 		time.Sleep(time.Minute)
 		p.wantSame("")
 		if err := stop(); copies != 1 || !errors.Is(err, context.Canceled) {
-			t.Errorf("%d copies, %v", copies, err)
+			t.Errorf("got %d initial snapshots and %v, want 1 and context.Canceled", copies, err)
 		}
 	})
 }
@@ -401,17 +401,17 @@ func TestLevelDB(t *testing.T) {
 		p.put(p.source, "b", "3")
 		require.NoError(t, run())
 		if got := pairsOf(t, db.NewIterator(util.BytesPrefix([]byte("a")), nil)); got["a"] != "1" {
-			t.Errorf("%q", got)
+			t.Errorf("got %q, want a=1", got)
 		}
 		require.NoError(t, db.Put([]byte("b"), []byte("wrong"), nil))
 		require.NoError(t, db.Put([]byte("c"), []byte("extra"), nil))
 		r, err := mirror.Verify(p.ctx, p.source, target, mirror.Options{})
 		if err != nil || r.Wrong != 1 || r.Extra != 1 || r.Keys != 3 {
-			t.Errorf("%+v, %v", r, err)
+			t.Errorf("got %+v, %v, want 3 keys, 1 wrong and 1 extra", r, err)
 		}
 		require.NoError(t, mirror.Promote(p.ctx, target, nil, false))
 		if got, want := pairsOf(t, db.NewIterator(nil, nil)), (map[string]string{"a": "1", "b": "wrong", "c": "extra"}); !maps.Equal(got, want) {
-			t.Errorf("after promote there is %q", got)
+			t.Errorf("after promote: got %q, want a=1, b=wrong and c=extra", got)
 		}
 		var differs *mirror.DifferenceError
 		if err := run(); !errors.As(err, &differs) || differs.Deletes != 1 || differs.Changes != 1 {
@@ -445,7 +445,7 @@ func TestPromoteRunningLevelDB(t *testing.T) {
 			t.Error(err)
 		}
 		if got, want := pairsOf(t, db.NewIterator(nil, nil)), (map[string]string{"a": "1"}); !maps.Equal(got, want) {
-			t.Errorf("there is %q", got)
+			t.Errorf("got %q, want only a=1", got)
 		}
 	})
 }
@@ -458,7 +458,7 @@ func TestNear(t *testing.T) {
 		want := func(key, value string) {
 			t.Helper()
 			if got, err := db.Get([]byte(key), nil); err != nil || string(got) != value {
-				t.Errorf("%s: %q, %v", key, got, err)
+				t.Errorf("%s: unexpected value %q or error %v", key, got, err)
 			}
 		}
 		want("a/1", "1") // there is no copy yet
@@ -470,7 +470,7 @@ func TestNear(t *testing.T) {
 		p.wantSame("copy/")
 		want("b/1", "x") // not mirrored
 		if got, want := pairsOf(t, db.NewIterator(util.BytesPrefix([]byte("a/")), nil)), (map[string]string{"a/1": "1", "a/2": "49"}); !maps.Equal(got, want) {
-			t.Errorf("%q", got)
+			t.Errorf("got %q, want a/1=1 and a/2=49", got)
 		}
 		_ = stop()
 		p.put(p.source, "a/1", "later")

@@ -21,15 +21,15 @@ func TestNearDeleteAndHas(t *testing.T) {
 		db := mirror.DB(p.target, p.source, []byte("copy/"))
 		for _, key := range [][]byte{[]byte("a/1"), []byte("b/1")} {
 			if has, err := db.Has(key, nil); !has || err != nil {
-				t.Errorf("Has(%s) = %v, %v", key, has, err)
+				t.Errorf("Has(%s) = %v, %v, want true", key, has, err)
 			}
 			require.NoError(t, db.Delete(key, nil))
 			if has, err := db.Has(key, nil); has || err != nil {
-				t.Errorf("after Delete, Has(%s) = %v, %v", key, has, err)
+				t.Errorf("after Delete, Has(%s) = %v, %v, want false", key, has, err)
 			}
 		}
 		if left := pairsOf(t, p.source.NewIterator(nil, nil)); len(left) > 0 {
-			t.Errorf("the source still has %q", left)
+			t.Errorf("the source still has %q, want none", left)
 		}
 	})
 }
@@ -44,17 +44,17 @@ func TestNearWithContext(t *testing.T) {
 		db := parent.WithContext(ctx)
 		require.NoError(t, parent.Put(key, []byte("new"), nil))
 		if got, err := db.Get(key, nil); string(got) != "new" || err != nil {
-			t.Errorf("Get = %q, %v", got, err)
+			t.Errorf("Get = %q, %v, want 'new'", got, err)
 		}
 		cancel()
 		_, hasErr := db.Has(key, nil)
 		for call, err := range map[string]error{"Has": hasErr, "Delete": db.Delete(key, nil)} {
 			if !errors.Is(err, context.Canceled) {
-				t.Errorf("%s after cancel: %v", call, err)
+				t.Errorf("%s after cancel: got %v, want context.Canceled", call, err)
 			}
 		}
 		if got, err := parent.Get(key, nil); string(got) != "new" || err != nil {
-			t.Errorf("the parent's Get = %q, %v", got, err)
+			t.Errorf("the parent's Get = %q, %v, want 'new'", got, err)
 		}
 	})
 }

@@ -41,7 +41,7 @@ func TestRecordFormat(t *testing.T) {
 	}
 	before, encoded, err := next.encodeAfter(first)
 	if err != nil || &before[0] != &first.stored[0] || next.Writes != 1 {
-		t.Errorf("%v, after %d writes", err, next.Writes)
+		t.Errorf("got %v after %d writes, want one write and the same stored record", err, next.Writes)
 	}
 	at := time.Date(2026, 1, 2, 3, 4, 5, 6000, time.UTC)
 	stored, last, why := sampleStored(at), &heartbeat{"RUN", "berlin", at, true, "no answer", 7}, &failure{at, "no answer"}

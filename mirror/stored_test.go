@@ -56,13 +56,13 @@ func TestServe(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		p.wantTarget(map[string]string{"copy/a": "2"})
 		if s := p.state(); s.Name != "berlin" || !s.Paused || s.Stopped.IsZero() {
-			p.t.Errorf("while it is paused: %+v", s)
+			p.t.Errorf("while it is paused: got %+v, want berlin, paused and stopped", s)
 		}
 		p.add(mirror.Stored{Into: []byte("copy/")})
 		time.Sleep(10 * time.Second)
 		p.wantTarget(map[string]string{"copy/a": "3"})
 		if s := p.state(); !s.Stopped.IsZero() || s.Trouble != nil {
-			p.t.Errorf("while it runs: %+v", s)
+			p.t.Errorf("while it runs: got %+v, want running without an error", s)
 		}
 
 		require.NoError(p.t, mirror.Remove(p.ctx, p.target, "berlin"))
@@ -88,12 +88,12 @@ func TestPausedAfterCrash(t *testing.T) {
 		p.to.Restart(0)
 		p.add(mirror.Stored{Paused: true})
 		if s := p.state(); !s.Paused || s.Stopped.IsZero() {
-			p.t.Errorf("%+v", s)
+			p.t.Errorf("got %+v, want paused and stopped", s)
 		}
 		defer p.start(mirror.Options{})() // a manual run
 		time.Sleep(time.Minute)
 		if s := p.state(); !s.Paused || !s.Stopped.IsZero() {
-			p.t.Errorf("while somebody runs it by hand: %+v", s)
+			p.t.Errorf("during a manual run: got %+v, want paused but running", s)
 		}
 	})
 }
@@ -109,7 +109,7 @@ func TestChoiceIsForFirstRun(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		p.wantTarget(map[string]string{"a": "precious"})
 		if s := p.state(); s.Stopped.IsZero() || s.Trouble == nil {
-			p.t.Errorf("before the choice: %+v", s)
+			p.t.Errorf("before the choice: got %+v, want stopped with an error", s)
 		}
 		p.add(mirror.Stored{OnDifference: mirror.Replace})
 		time.Sleep(20 * time.Second)
@@ -128,7 +128,7 @@ func TestChoiceIsForFirstRun(t *testing.T) {
 		time.Sleep(time.Minute)
 		p.wantTarget(map[string]string{"a": "1", "b": "2"})
 		if s := p.state(); s.Stopped.IsZero() || s.Trouble == nil {
-			p.t.Errorf("when the source is lost: %+v", s)
+			p.t.Errorf("when the source is lost: got %+v, want stopped with an error", s)
 		}
 	})
 }
@@ -142,7 +142,7 @@ func TestStoredMirrorIsRunByHand(t *testing.T) {
 		stop := p.start(mirror.Options{})
 		time.Sleep(time.Minute)
 		if err := stop(); !errors.Is(err, context.Canceled) {
-			p.t.Errorf("the process was interrupted: %v", err)
+			p.t.Errorf("the process was interrupted: got %v, want context.Canceled", err)
 		}
 		time.Sleep(20 * time.Second)
 		p.put(p.source, "a", "1")
@@ -163,7 +163,7 @@ func TestStoredMirrorIsRefused(t *testing.T) {
 		time.Sleep(time.Minute)
 		p.wantTarget(map[string]string{"a": "1"})
 		if s := p.state(); !s.Stopped.IsZero() || s.Trouble == nil {
-			p.t.Errorf("%+v", s)
+			p.t.Errorf("got %+v, want running with an error", s)
 		}
 		_ = stop()
 	})
@@ -195,7 +195,7 @@ func TestSourceWithAccessControl(t *testing.T) {
 			p.add(step.stored)
 			time.Sleep(9 * time.Second)
 			if s := p.state(); s.Stopped.IsZero() || s.Trouble == nil || !strings.Contains(s.Trouble.Error(), step.want) {
-				p.t.Errorf("%s: %+v", step.name, s)
+				p.t.Errorf("%s: got %+v, want stopped with this step's error", step.name, s)
 			}
 		}
 		p.add(mirror.Stored{Prefix: []byte("sales/"), TLS: p.from.TLS("centre")})
@@ -204,7 +204,7 @@ func TestSourceWithAccessControl(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		p.wantTarget(map[string]string{"sales/a": "1"})
 		if s := p.state(); !s.Stopped.IsZero() || s.Trouble != nil {
-			p.t.Errorf("while it runs: %+v", s)
+			p.t.Errorf("while it runs: got %+v, want running without an error", s)
 		}
 	})
 }

@@ -36,7 +36,7 @@ func TestTakeOverWhileBusy(t *testing.T) {
 			next := p.start(mirror.Options{})
 			time.Sleep(time.Second)
 			if err := stop(); !errors.Is(err, mirror.ErrTakenOver) {
-				p.t.Errorf("the process before: %v", err)
+				p.t.Errorf("the previous process: got %v, want ErrTakenOver", err)
 			}
 			stop = next
 		}
@@ -61,7 +61,7 @@ func TestConcurrentFirstRuns(t *testing.T) {
 			return value
 		}})
 		if err != nil || other != nil {
-			p.t.Errorf("%v and %v", err, other)
+			p.t.Errorf("got %v and %v, want no errors", err, other)
 		}
 	})
 }
@@ -108,7 +108,7 @@ func TestNearFallsBackWithoutWaiting(t *testing.T) {
 		get("a/1", time.Second)
 		get("b", time.Second)
 		if got := pairsOf(p.t, db.NewIterator(&util.Range{Start: []byte("a/2"), Limit: []byte("a/1")}, nil)); len(got) != 0 {
-			p.t.Errorf("a range that ends before it begins has %q", got)
+			p.t.Errorf("a range that ends before it begins has %q, want none", got)
 		}
 		p.to.Kill(0)
 		get("a/1", 2*mirror.Patience)
@@ -130,7 +130,7 @@ func TestTargetIsReplaced(t *testing.T) {
 		select {
 		case err := <-ended:
 			if err == nil {
-				p.t.Error("no error")
+				p.t.Error("got no error, want one")
 			}
 		case <-time.After(10 * time.Minute):
 			p.t.Error("the mirror waits for a cluster that is gone")

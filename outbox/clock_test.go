@@ -62,15 +62,15 @@ func TestClockWasDecadesAhead(t *testing.T) {
 					time.Sleep(2 * reportEvery)
 					if !again || events != nil { // otherwise the wrong time was never stored
 						if !log.has("readers may have gone past") {
-							t.Error("there is no warning")
+							t.Error("the log lacks the warning that readers may have gone past")
 						}
 					}
 					all, err := List(t.Context(), c.Client())
 					if err != nil || len(all) != 1 || time.Since(all[0].Until).Abs() > 2*reportEvery {
-						t.Errorf("the outboxes are %+v, %v", all, err)
+						t.Errorf("the outboxes are %+v, %v, want one with a current watermark", all, err)
 					}
 					if key := put(t, b, "c")[0]; !strings.HasPrefix(string(key), time.Now().UTC().Format("2006-")) {
-						t.Errorf("a new event has the key %s", key)
+						t.Errorf("a new event has the key %s, want the current year", key)
 					}
 					flushed(t, b)
 				})
@@ -93,7 +93,7 @@ func TestClockStartsIn1970(t *testing.T) {
 		setClock(b, time.Unix(0, 0))
 		time.Sleep(2 * reportEvery)
 		if next := put(t, b, "b")[0]; bytes.Compare(next, key) <= 0 {
-			t.Errorf("%s comes after %s", next, key)
+			t.Errorf("got key %s, want one after %s", next, key)
 		}
 	})
 }
@@ -117,7 +117,7 @@ func TestClockStartsIn1970AfterQuietDays(t *testing.T) {
 		p.offline.Store(false)
 		flushed(t, b)
 		if next := put(t, b, "b")[0]; bytes.Compare(next, key) <= 0 {
-			t.Errorf("%s comes after %s", next, key)
+			t.Errorf("got key %s, want one after %s", next, key)
 		}
 	})
 }

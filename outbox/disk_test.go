@@ -27,32 +27,32 @@ func TestFull(t *testing.T) {
 		b := p.open(Options{MaxBytes: 203, MaxEvent: 2})
 		put(t, b, "ab")
 		if _, err := b.Put(t.Context(), []byte("cd")); !errors.Is(err, ErrFull) {
-			t.Errorf("a full outbox: %v", err)
+			t.Errorf("a full outbox: got %v, want ErrFull", err)
 		}
 		if _, err := b.Put(t.Context(), []byte("efg")); !errors.Is(err, ErrTooLarge) {
-			t.Errorf("a large event: %v", err)
+			t.Errorf("a large event: got %v, want ErrTooLarge", err)
 		}
 		if keys, err := b.PutAll(t.Context(), []byte("j"), []byte("kl"), nil); len(keys) != 1 || !errors.Is(err, ErrFull) {
-			t.Errorf("several events: %q, %v", keys, err)
+			t.Errorf("several events: got %q, %v, want one key and ErrFull", keys, err)
 		}
 		p.offline.Store(false)
 		flushed(t, b)
 		if keys, err := b.PutAll(t.Context(), []byte("m"), []byte("nop"), nil); len(keys) != 1 || !errors.Is(err, ErrTooLarge) {
-			t.Errorf("several events, and one is large: %q, %v", keys, err)
+			t.Errorf("several events, and one is large: got %q, %v, want one key and ErrTooLarge", keys, err)
 		}
 		p.disk.Fill()
 		if keys, err := b.PutAll(t.Context(), []byte("q"), []byte("r")); len(keys) != 0 || err == nil {
-			t.Errorf("several events on a full disk: %q, %v", keys, err)
+			t.Errorf("several events on a full disk: got %q, %v, want no keys and an error", keys, err)
 		}
 		if _, err := b.Put(t.Context(), []byte("h")); err == nil || errors.Is(err, ErrFull) {
-			t.Errorf("a full disk: %v", err)
+			t.Errorf("a full disk: got %v, want an error other than ErrFull", err)
 		}
 		p.disk.Free()
 		put(t, b, "i")
 		p.offline.Store(false)
 		flushed(t, b)
 		if got := arrived(t, c.Client(), ""); got != "ab j m i" {
-			t.Errorf("%s has arrived", got)
+			t.Errorf("got events %s, want 'ab j m i'", got)
 		}
 		closed(t, b)
 	})
@@ -68,14 +68,14 @@ func TestKeepsDiskReserve(t *testing.T) {
 		put(t, b, "a")
 		room--
 		if _, err := b.Put(t.Context(), []byte("b")); !errors.Is(err, syscall.ENOSPC) {
-			t.Errorf("a disk that is almost full: %v", err)
+			t.Errorf("a disk that is almost full: got %v, want syscall.ENOSPC", err)
 		}
 		flushed(t, b)
 		room++
 		put(t, b, "c")
 		flushed(t, b)
 		if got := arrived(t, c.Client(), ""); got != "a c" {
-			t.Errorf("%s has arrived", got)
+			t.Errorf("got events %s, want 'a c'", got)
 		}
 		closed(t, b)
 	})
@@ -154,7 +154,7 @@ func TestCrashes(t *testing.T) {
 			}
 		}
 		if len(got) > 0 {
-			t.Errorf("these came twice, or in another order: %s", got)
+			t.Errorf("duplicate or reordered events: %s", got)
 		}
 		closed(t, b)
 	})
@@ -173,18 +173,18 @@ func TestAnotherDisk(t *testing.T) {
 		p.disk.PutBack(empty)
 		for range 2 {
 			if _, err := b.Put(t.Context(), []byte("c")); err == nil {
-				t.Error("an event was taken by another disk")
+				t.Error("Put succeeded on a different disk, want an error")
 			}
 		}
 		if b.Pending() != 2 {
-			t.Errorf("%d events wait", b.Pending())
+			t.Errorf("got %d pending events, want 2", b.Pending())
 		}
 		p.disk.PutBack(first)
 		p.offline.Store(false)
 		put(t, b, "d")
 		flushed(t, b)
 		if got := arrived(t, c.Client(), ""); got != "a b d" {
-			t.Errorf("%s has arrived", got)
+			t.Errorf("got events %s, want 'a b d'", got)
 		}
 		closed(t, b)
 	})
@@ -199,7 +199,7 @@ func TestFailedPut(t *testing.T) {
 		put(t, b, "a")
 		p.disk.Fail(simdisk.Sync, syscall.EIO)
 		if _, err := b.Put(t.Context(), []byte("b")); !errors.Is(err, syscall.EIO) {
-			t.Errorf("a failing disk: %v", err)
+			t.Errorf("a failing disk: got %v, want syscall.EIO", err)
 		}
 		p.disk.Fail(simdisk.Sync, nil)
 		closed(t, b)
@@ -208,7 +208,7 @@ func TestFailedPut(t *testing.T) {
 		put(t, b, "b")
 		flushed(t, b)
 		if got := arrived(t, c.Client(), ""); got != "a b" {
-			t.Errorf("%s has arrived", got)
+			t.Errorf("got events %s, want 'a b'", got)
 		}
 		closed(t, b)
 	})
@@ -231,7 +231,7 @@ func TestCanceledPut(t *testing.T) {
 		defer cancel()
 		buffer := []byte("one")
 		if _, err := b.Put(ctx, buffer); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("a slow disk: %v", err)
+			t.Errorf("a slow disk: got %v, want context.DeadlineExceeded", err)
 		}
 		copy(buffer, "two")
 		p.disk.Slow(0)
@@ -241,7 +241,7 @@ func TestCanceledPut(t *testing.T) {
 		put(t, b, string(buffer))
 		flushed(t, b)
 		if got := arrived(t, c.Client(), ""); got != "first two" {
-			t.Errorf("%s has arrived", got)
+			t.Errorf("got events %s, want 'first two'", got)
 		}
 		closed(t, b)
 	})
@@ -280,7 +280,7 @@ func TestDeliveredEventsReappear(t *testing.T) {
 				flushed(t, b)
 				closed(t, b)
 				if got := arrived(t, c.Client(), ""); got != "c" {
-					t.Fatalf("after a crash at operation %d with seed %d, the cluster has %s", 1+n, seed, got)
+					t.Fatalf("after a crash at operation %d with seed %d, the cluster has %s, want 'c'", 1+n, seed, got)
 				}
 				if err := c.Client().Delete(keys[0], nil); err != nil {
 					t.Fatal(err)
@@ -309,7 +309,7 @@ func TestRemovalWithAnError(t *testing.T) {
 		p.offline.Store(false)
 		flushed(t, b)
 		if s := b.Status(); s.Pending != 0 || s.Bytes != 0 {
-			t.Errorf("the status is %+v", s)
+			t.Errorf("the status is %+v, want nothing pending", s)
 		}
 	})
 }

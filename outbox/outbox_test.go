@@ -158,7 +158,7 @@ func TestEventsArriveInOrder(t *testing.T) {
 		begun := time.Now()
 		keys := put(t, b, "a", "b", "c")
 		if s := b.Status(); s.Pending != 3 || s.Bytes != 3 || s.Oldest.Before(begun) {
-			t.Errorf("the status is %+v", s)
+			t.Errorf("the status is %+v, want 3 recent pending events of 3 bytes in all", s)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
@@ -171,10 +171,10 @@ func TestEventsArriveInOrder(t *testing.T) {
 		p.offline.Store(false)
 		flushed(t, b)
 		if got := arrived(t, c.Client(), "till/"); got != "a b c d" || !slices.IsSortedFunc(keys, bytes.Compare) {
-			t.Errorf("%s has arrived, with the keys %q", got, keys)
+			t.Errorf("got events %s with keys %q, want a b c d in key order", got, keys)
 		}
 		if value, err := c.Client().Get(keys[3], nil); err != nil || string(value) != "d" {
-			t.Errorf("the last event is %s, %v", value, err)
+			t.Errorf("the last event is %s, %v, want 'd'", value, err)
 		}
 		between := Between([]byte("till/"), begun, time.Now().Add(time.Second))
 		if bytes.Compare(keys[0], between.Start) < 0 || bytes.Compare(keys[3], between.Limit) >= 0 {
@@ -182,11 +182,11 @@ func TestEventsArriveInOrder(t *testing.T) {
 		}
 		all, err := List(t.Context(), c.Client())
 		if err != nil || len(all) != 1 || string(all[0].Prefix) != "till/" || all[0].Pending != 0 {
-			t.Errorf("the outboxes are %+v, %v", all, err)
+			t.Errorf("the outboxes are %+v, %v, want only till/, with nothing pending", all, err)
 		}
 		closed(t, b)
 		if _, err := b.Put(t.Context(), nil); !errors.Is(err, ErrClosed) {
-			t.Errorf("put after close: %v", err)
+			t.Errorf("put after close: got %v, want ErrClosed", err)
 		}
 	})
 }
@@ -223,7 +223,7 @@ func TestCopiedAndRolledBack(t *testing.T) {
 		flushed(t, b)
 		flushed(t, copied)
 		if got := arrived(t, c.Client(), ""); got != "b c d e" {
-			t.Errorf("%s has arrived", got)
+			t.Errorf("got events %s, want 'b c d e'", got)
 		}
 		closed(t, b)
 		closed(t, copied)
@@ -250,7 +250,7 @@ func TestCloneOfARunningMachine(t *testing.T) {
 		got := strings.Fields(arrived(t, c.Client(), ""))
 		slices.Sort(got)
 		if fmt.Sprint(got) != "[a b c x y z]" {
-			t.Errorf("%s has arrived", got)
+			t.Errorf("got events %s, want '[a b c x y z]'", got)
 		}
 		closed(t, b)
 		closed(t, same)
@@ -274,21 +274,21 @@ func TestClockGoesBack(t *testing.T) {
 			time.Sleep(2 * reportEvery)
 			all, err := List(t.Context(), c.Client())
 			if err != nil || len(all) != 1 {
-				t.Fatalf("the outboxes are %+v, %v", all, err)
+				t.Fatalf("the outboxes are %+v, %v, want exactly 1", all, err)
 			}
 			return all[0].Until
 		}
 		setClock(time.Hour)
 		complete := until()
 		if complete.Before(time.Now().Add(time.Hour / 2)) {
-			t.Fatalf("everything is delivered up to %v", complete)
+			t.Fatalf("got watermark %v, want at least 30 minutes ahead", complete)
 		}
 		setClock(0)
 		if key := put(t, b, "a")[0]; bytes.Compare(key, Between(nil, complete, complete).Start) < 0 {
-			t.Errorf("a new event has the key %s, and nothing was missing up to %v", key, complete)
+			t.Errorf("the new key %s is before the watermark %v", key, complete)
 		}
 		if next := until(); next.Before(complete) {
-			t.Errorf("everything is delivered up to %v, and before up to %v", next, complete)
+			t.Errorf("the watermark moved back to %v from %v", next, complete)
 		}
 	})
 }
@@ -355,11 +355,11 @@ func TestDenied(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		if err := b.Flush(ctx); !errors.Is(err, skiff.ErrDenied) {
-			t.Errorf("flush: %v", err)
+			t.Errorf("flush: got %v, want ErrDenied", err)
 		}
 		closed(t, b)
 		if strings.Count(log.String(), "\n") != 1 {
-			t.Errorf("the log is\n%s", &log)
+			t.Errorf("want one log line, got:\n%s", &log)
 		}
 	})
 }
@@ -423,7 +423,7 @@ func TestRefusedEvent(t *testing.T) {
 			}
 			cancel()
 			if s := b.Status(); !errors.Is(s.Trouble, refusal.want) || strings.Contains(arrived(t, c.Client(), prefix), "after") {
-				t.Errorf("%s %+v", prefix, s)
+				t.Errorf("%s: got status %+v, want the refusal, and no later events delivered", prefix, s)
 			}
 			if prefix == "owned/" {
 				if err := owners.Delete([]byte("owned/"), nil); err != nil {
@@ -431,7 +431,7 @@ func TestRefusedEvent(t *testing.T) {
 				}
 				flushed(t, b)
 				if got := arrived(t, c.Client(), prefix); got != "before x after" {
-					t.Errorf("%s has arrived", got)
+					t.Errorf("got events %s, want 'before x after'", got)
 				}
 			}
 			closed(t, b)
@@ -469,7 +469,7 @@ func TestCloneWithManyEvents(t *testing.T) {
 			got = append(got, event[:min(2, len(event))])
 		}
 		if fmt.Sprint(got) != "[a b0 b1 b2 b3 x0 x1 x2 x3 x4 x5]" {
-			t.Errorf("%s has arrived", got)
+			t.Errorf("got events %s, want '[a b0 b1 b2 b3 x0 x1 x2 x3 x4 x5]'", got)
 		}
 		closed(t, b)
 		closed(t, same)
@@ -491,7 +491,7 @@ func TestMissingEvents(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, _, err := b.spool.read(0, 10, 1000); err == nil || !strings.Contains(err.Error(), "events 1 to 2 are missing") {
-			t.Errorf("the error is %v", err)
+			t.Errorf("the error is %v, want an error with 'events 1 to 2 are missing'", err)
 		}
 	})
 }
@@ -529,7 +529,7 @@ func TestBacklogIsLowPriority(t *testing.T) {
 			}
 		}()
 		if d := deliver(); d < batches*5*write {
-			t.Errorf("it is delivered in %v while others write, and in %v alone", d, alone)
+			t.Errorf("the delivery took %v beside other writes and %v alone, want it throttled", d, alone)
 		}
 		cancel()
 		<-ended

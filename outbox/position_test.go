@@ -35,7 +35,7 @@ func TestOldPositions(t *testing.T) {
 			left = append(left, o.Name)
 		}
 		if err != nil || fmt.Sprint(left) != "[zzzzzzzzzzzz3 zzzzzzzzzzzz4]" {
-			t.Errorf("the positions of %s are left, %v", left, err)
+			t.Errorf("the positions of %s are left, %v, want '[zzzzzzzzzzzz3 zzzzzzzzzzzz4]'", left, err)
 		}
 	})
 }
@@ -49,7 +49,7 @@ func TestOpenedAgainWithoutEvents(t *testing.T) {
 			time.Sleep(time.Second) // lets it report that nothing is pending
 			all, err := List(t.Context(), c.Client())
 			if err != nil || len(all) != 1 {
-				t.Errorf("the outboxes are %+v, %v", all, err)
+				t.Errorf("the outboxes are %+v, %v, want exactly 1", all, err)
 			}
 			closed(t, b)
 		}
@@ -122,11 +122,11 @@ func TestPrefixChanges(t *testing.T) {
 		put(t, b, "3")
 		flushed(t, b)
 		if a, b := arrived(t, c.Client(), "a/"), arrived(t, c.Client(), "b/"); a != "0 1" || b != "2 3" {
-			t.Errorf("%q has arrived below a/, and %q below b/", a, b)
+			t.Errorf("got %q in a/ and %q in b/, want '0 1' and '2 3'", a, b)
 		}
 		all, err := List(t.Context(), c.Client())
 		if err != nil || len(all) != 1 || string(all[0].Prefix) != "b/" {
-			t.Errorf("the outboxes are %+v, %v", all, err)
+			t.Errorf("the outboxes are %+v, %v, want only b/", all, err)
 		}
 		closed(t, b)
 	})

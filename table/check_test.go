@@ -346,7 +346,7 @@ func TestCycleThroughIgnoredField(t *testing.T) {
 	var r ring
 	r.Left.Next = &r
 	if err := storeWith(table.JSON[*ring]{}, &r); err == nil || len(err.Error()) > 200 {
-		t.Errorf("got %.300v", err)
+		t.Errorf("got %.300v, want an error of at most 200 bytes", err)
 	}
 }
 

@@ -270,7 +270,7 @@ func TestInvalidKeys(t *testing.T) {
 	wantInvalid(t, table.Ordered[table.Pair[string, string]]{}, "", "a", "a b#c", "%41#", "%0a#", "%#", "%2#", "%zz#")
 	for _, year := range []int{-1, 10000} {
 		if b, err := (table.Ordered[time.Time]{}).Encode(time.Date(year, 6, 1, 0, 0, 0, 0, time.UTC)); err == nil {
-			t.Errorf("year %d encodes as %q", year, b)
+			t.Errorf("year %d encodes as %q, want an error", year, b)
 		}
 	}
 }
@@ -298,7 +298,7 @@ func TestValuesThatWouldBeLost(t *testing.T) {
 		"big.Int": big.NewInt(7), "field": struct{ N big.Rat }{}, "embedded": struct{ big.Float }{}, "element": []*big.Int{big.NewInt(7)},
 	} {
 		if _, err := (table.Msgpack[any]{}).Encode(v); err == nil {
-			t.Errorf("%s encodes", name)
+			t.Errorf("%s was encoded, want an error", name)
 		}
 	}
 	if _, err := (table.JSON[*record]{}).Encode(chain(10_001)); err == nil {
@@ -321,7 +321,7 @@ func wantInvalid[T any](t *testing.T, c table.Codec[T], inputs ...string) {
 	t.Helper()
 	for _, input := range inputs {
 		if v, err := c.Decode([]byte(input)); err == nil {
-			t.Errorf("%T decodes %.40q to %v", c, input, v)
+			t.Errorf("%T decodes %.40q to %v, want an error", c, input, v)
 		}
 	}
 }

@@ -32,7 +32,7 @@ func TestRows(t *testing.T) {
 		require.NoError(t, orders.Delete(ctx, 7))
 		require.NoError(t, orders.Delete(ctx, 7))
 		if _, err := orders.Get(ctx, 7); err != skiff.ErrNotFound || err != leveldb.ErrNotFound {
-			t.Errorf("a deleted row: %v", err)
+			t.Errorf("a deleted row: got %v, want ErrNotFound", err)
 		}
 	})
 }
@@ -145,7 +145,7 @@ func TestCountFetchesNoValues(t *testing.T) {
 		begun := time.Now()
 		n, err := files.Count(t.Context(), table.Range[int]{})
 		if took := time.Since(begun); n != 8 || err != nil || took >= time.Second {
-			t.Errorf("counted %d rows in %v: %v", n, took, err)
+			t.Errorf("counted %d rows in %v: got %v, want 8 rows within 1s", n, took, err)
 		}
 	})
 }
@@ -278,13 +278,13 @@ func TestScanEndsWithAnError(t *testing.T) {
 			return errs
 		}
 		if errs := errorsOf(table.Range[int]{}); len(errs) != 2 || errs[0] != nil || !errors.Is(errs[1], context.Canceled) {
-			t.Errorf("canceled in the loop: %v", errs)
+			t.Errorf("canceled in the loop: got %v, want one row, then context.Canceled", errs)
 		}
 		if errs := errorsOf(table.Range[int]{}); len(errs) != 1 || !errors.Is(errs[0], context.Canceled) {
-			t.Errorf("canceled before: %v", errs)
+			t.Errorf("canceled before: got %v, want only context.Canceled", errs)
 		}
 		if errs := errorsOf(table.Range[int]{Limit: -1}); len(errs) != 1 || !errors.As(errs[0], new(*skiff.OptionError)) || !errors.Is(errs[0], skiff.ErrRejected) {
-			t.Errorf("a negative limit: %v", errs)
+			t.Errorf("a negative limit: got %v, want one OptionError", errs)
 		}
 	})
 }
@@ -397,7 +397,7 @@ func TestUsesOnlyThePublicAPI(t *testing.T) {
 	require.NoError(t, err)
 	for _, path := range pkg.Imports {
 		if strings.Contains(path, "/internal/") && !strings.HasSuffix(path, "/internal/kv/tablehook") {
-			t.Errorf("imports %s", path)
+			t.Errorf("package table must not import %s", path)
 		}
 	}
 }

@@ -95,7 +95,7 @@ func (c *caller) token() skiff.Token {
 	<-c.done
 	e, ok := errors.AsType[*skiff.Error](c.err)
 	if !ok {
-		c.t.Fatalf("%v is no *skiff.Error", c.err)
+		c.t.Fatalf("got %v, want a *skiff.Error", c.err)
 	}
 	return e.Token
 }
@@ -164,7 +164,7 @@ func TestFunctionThatFailsPanicsOrExitsIsLeftOut(t *testing.T) {
 		<-panics.done
 		<-exits.done
 		if panics.panicked != "boom" || exits.panicked != nil || !exits.returned.IsZero() || time.Since(begun) >= 100*time.Millisecond {
-			t.Errorf("after %v: %+v, %+v", time.Since(begun), panics, exits)
+			t.Errorf("a panic or Goexit was lost or late: after %v, got %+v, %+v", time.Since(begun), panics, exits)
 		}
 		wantValue(t, h.table, "k", "ab")
 	})
@@ -256,7 +256,7 @@ func TestResultsAndErrorsWaitForTheCommit(t *testing.T) {
 		fails.wantError(errDeclined)
 		a.want("a", "")
 		if !fails.returned.Equal(a.returned) || a.returned.Sub(begun) < 50*time.Millisecond {
-			t.Errorf("returned after %v and %v", fails.returned.Sub(begun), a.returned.Sub(begun))
+			t.Errorf("returned after %v and %v, want both together, after at least 50ms", fails.returned.Sub(begun), a.returned.Sub(begun))
 		}
 	})
 }
@@ -302,7 +302,7 @@ func TestCallerThatLeavesDuringTheCommit(t *testing.T) {
 		failed.wantError(skiff.ErrNotApplied, context.Canceled)
 		stays.want("ab", "a")
 		if !leaves.returned.Before(stays.returned) || errors.Is(failed.err, errDeclined) {
-			t.Errorf("%+v, %+v", leaves, failed)
+			t.Errorf("got %+v, %+v, want the first to return early, and the second without errDeclined", leaves, failed)
 		}
 		wantValue(t, h.table, "k", "ab")
 	})
@@ -349,7 +349,7 @@ func TestFailedFunctionInAGroupWithUnknownOutcome(t *testing.T) {
 		b.wantError(skiff.ErrUnknownOutcome)
 		failed.wantError(skiff.ErrNotApplied)
 		if a.token() == "" || a.token() != b.token() || failed.token() != "" || errors.Is(failed.err, errDeclined) {
-			t.Errorf("%v; %v; %v", a.err, b.err, failed.err)
+			t.Errorf("wrong tokens or causes: got %v; %v; %v", a.err, b.err, failed.err)
 		}
 	})
 }

@@ -81,7 +81,7 @@ func TestWatchResumesWithoutAGap(t *testing.T) {
 		within, end := w.want("put 0=0 more"), w.want("put 1=1")
 		w.want("delete 0", "progress")
 		if end.Version <= start.Version || end.Version != within.Version || end.Time.IsZero() {
-			t.Errorf("%+v, %+v, %+v", start, within, end)
+			t.Errorf("got %+v, %+v, %+v, want the last two at one later version, with a time", start, within, end)
 		}
 		watch(t, numbers, skiff.After(within.Cursor)).want("progress", "put 0=0 more", "put 1=1", "delete 0")
 		watch(t, numbers, skiff.After(end.Cursor)).want("progress", "delete 0")
@@ -165,7 +165,7 @@ func TestWatchContinuesAfterADecodeError(t *testing.T) {
 			c, err, _ := w.next()
 			wantDecodeError(t, err, test.key)
 			if c.Cursor == "" || c.Key != test.want.Key || c.Value != test.want.Value {
-				t.Errorf("%+v: %+v", test, c)
+				t.Errorf("case %+v: wrong key, value or cursor in %+v", test, c)
 			}
 		}
 		require.NoError(t, numbers.Put(ctx, 1, 6))

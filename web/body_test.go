@@ -57,7 +57,7 @@ func TestCompressedBodies(t *testing.T) {
 		{"two encodings", "PUT", "/kv/k", "gzip, gzip", packed, 415, "v"},
 	} {
 		if answer, got := call(t, test.method, url+test.path, test.body, "Content-Encoding", test.coding); answer.StatusCode != test.status {
-			t.Errorf("%s: %d %s", test.name, answer.StatusCode, got)
+			t.Errorf("%s: unexpected response %d %s", test.name, answer.StatusCode, got)
 		}
 		if _, got := call(t, "GET", url+"/kv/k", ""); got != test.want {
 			t.Errorf("%s: the key has %d bytes: %.100q", test.name, len(got), got)
@@ -73,7 +73,7 @@ func TestAppend(t *testing.T) {
 			answer, body := call(t, "POST", url+"/kv?prefix=event/", value)
 			var created struct{ Key string }
 			if err := json.Unmarshal([]byte(body), &created); err != nil || answer.StatusCode != http.StatusCreated {
-				t.Fatalf("%d %s", answer.StatusCode, body)
+				t.Fatalf("got %d %s, want status 201", answer.StatusCode, body)
 			}
 			if _, got := call(t, "GET", url+"/kv/"+created.Key, ""); got != value || created.Key <= last || !strings.HasPrefix(created.Key, "event/") {
 				t.Errorf("%s after %s has %q, want %q", created.Key, last, got, value)

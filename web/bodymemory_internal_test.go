@@ -31,7 +31,7 @@ func TestBodyMemoryNeverDeadlocks(t *testing.T) {
 		}
 		for len(bodies) > 0 {
 			if !slices.ContainsFunc(bodies, func(b *body) bool { return !waits(b) }) {
-				t.Fatalf("seed %d: all %d bodies wait", seed, len(bodies))
+				t.Fatalf("seed %d: deadlock: all %d bodies wait", seed, len(bodies))
 			}
 			i := random.IntN(len(bodies))
 			switch b := bodies[i]; {

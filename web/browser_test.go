@@ -99,7 +99,7 @@ func TestPageInBrowser(t *testing.T) {
 		select {
 		case <-restarts:
 		case <-ctx.Done():
-			t.Fatal("the browser does not connect again")
+			t.Fatal("the browser did not reconnect")
 		}
 		meanwhile()
 		away.Store(false)

@@ -96,7 +96,7 @@ func TestInventedTokens(t *testing.T) {
 					t.Errorf("%q for %s on %s: %d %s, want %d", authorization, url, on, answer.Code, answer.Body, status)
 				}
 				if _, secret, _ := strings.Cut(authorization, " "); secret != "" && strings.Contains(answer.Body.String(), secret) {
-					t.Errorf("the answer has the token: %s", answer.Body)
+					t.Errorf("the response leaks the token: %s", answer.Body)
 				}
 			}
 		}
@@ -145,7 +145,7 @@ func TestHandlerThatIsRefused(t *testing.T) {
 		r.Header.Set("Authorization", "Bearer "+token)
 		answer := httptest.NewRecorder()
 		if web.Handler(db, web.Options{}).ServeHTTP(answer, r); answer.Code != http.StatusForbidden {
-			t.Errorf("%d %s", answer.Code, answer.Body)
+			t.Errorf("got %d %s, want status 403", answer.Code, answer.Body)
 		}
 	})
 }
@@ -158,7 +158,7 @@ func TestTokenBeforeStart(t *testing.T) {
 	r.Header.Set("Authorization", "Bearer invented")
 	answer := httptest.NewRecorder()
 	if web.Handler(node.DB(), web.Options{}).ServeHTTP(answer, r); answer.Code != http.StatusServiceUnavailable {
-		t.Errorf("%d %s", answer.Code, answer.Body)
+		t.Errorf("got %d %s, want status 503", answer.Code, answer.Body)
 	}
 }
 
@@ -179,7 +179,7 @@ func TestWatchWithRevokedToken(t *testing.T) {
 		synctest.Wait()
 		select {
 		case <-ended:
-			t.Fatal("it has ended before")
+			t.Fatal("the request finished too early")
 		default:
 		}
 		require.NoError(t, c.Node(0).DB().Cluster().RevokeTokens(clustertest.Context(t), "mail"))
@@ -188,7 +188,7 @@ func TestWatchWithRevokedToken(t *testing.T) {
 		select {
 		case <-ended:
 		default:
-			t.Error("it goes on")
+			t.Error("the request is still running")
 		}
 	})
 }

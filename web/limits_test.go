@@ -51,7 +51,7 @@ func TestManyTabs(t *testing.T) {
 				answer, _ := visit(t.Context(), handler, address, "/watch")
 				if body, ended := answer(); ended {
 					if !strings.Contains(body, "retry: 2000") {
-						t.Errorf("a watch ends with %q", body)
+						t.Errorf("a watch ends with %q, want text with 'retry: 2000'", body)
 					}
 					return n
 				}
@@ -59,7 +59,7 @@ func TestManyTabs(t *testing.T) {
 			}
 		}
 		if n := watches("10.0.0.1"); n != 16 {
-			t.Errorf("the first address has %d watches", n)
+			t.Errorf("the first address has %d watches, want 16", n)
 		}
 		for _, address := range []string{"10.0.0.1", "10.0.0.2"} {
 			answer, _ := visit(t.Context(), handler, address, "/kv")
@@ -68,7 +68,7 @@ func TestManyTabs(t *testing.T) {
 			}
 		}
 		if second, third, fourth := watches("10.0.0.2"), watches("10.0.0.3"), watches("10.0.0.4"); second != 1 || third != 1 || fourth != 0 {
-			t.Errorf("other addresses have %d, %d and %d watches", second, third, fourth)
+			t.Errorf("other addresses have %d, %d and %d watches, want 1, 1 and 0", second, third, fourth)
 		}
 	})
 }
@@ -93,18 +93,18 @@ func TestSlowSnapshotIsPreempted(t *testing.T) {
 			return strings.Contains(body, "id: ")
 		}
 		if copied() {
-			t.Error("there is a third copy")
+			t.Error("a third initial snapshot was admitted")
 		}
 		time.Sleep(5 * time.Minute)
 		for range 2 {
 			if !copied() {
-				t.Error("no copy after ten minutes")
+				t.Error("no initial snapshot was admitted after ten minutes")
 			}
 		}
 		goOn()
 		synctest.Wait()
 		if !first[0].hasEnded() || second[0].hasEnded() {
-			t.Errorf("the first copy has ended: %v, the second: %v", first[0].hasEnded(), second[0].hasEnded())
+			t.Errorf("first snapshot closed: %v, second: %v, want only the first", first[0].hasEnded(), second[0].hasEnded())
 		}
 	})
 }
@@ -181,7 +181,7 @@ func TestChangesDuringSnapshot(t *testing.T) {
 		cancel()
 		<-ended
 		if got := link.Body.String(); strings.Count(got, value) != 2 || strings.Count(got, "event: reset") != 1 {
-			t.Errorf("the page has got %d values after %d resets", strings.Count(got, value), strings.Count(got, "event: reset"))
+			t.Errorf("the client got %d values and %d resets, want 2 and 1", strings.Count(got, value), strings.Count(got, "event: reset"))
 		}
 	})
 }

@@ -38,16 +38,16 @@ func TestOutcomes(t *testing.T) {
 		for _, key := range []string{"plain", "brief?ttl=1h"} {
 			status, token, body := ask(t, db, "PUT", "/kv/"+key)
 			if status != 503 && (status != 504 || token == "") {
-				t.Errorf("%s: %d, %s", key, status, body)
+				t.Errorf("%s: got %d, %s, want 503, or 504 with a token", key, status, body)
 			}
 			tokens[key] = token
 		}
 		if status, token, body := ask(t, db, "POST", "/lease?ttl=1h"); status != 504 || token != "" {
-			t.Errorf("a lease: %d, %s", status, body)
+			t.Errorf("a lease: got %d, %s, want 504 without a token", status, body)
 		}
 		for path, want := range map[string]int{"/kv/before": 503, "/kv/before?read=stale": 200, "/kv": 503, "/kv?read=stale": 200} {
 			if status, _, body := ask(t, db, "GET", path); status != want {
-				t.Errorf("%s: %d, %s", path, status, body)
+				t.Errorf("%s: unexpected response %d %s", path, status, body)
 			}
 		}
 		c.Net.Heal()
@@ -57,7 +57,7 @@ func TestOutcomes(t *testing.T) {
 			if token != "" {
 				status, _, body := ask(t, db, "GET", "/outcome/"+token)
 				if applied = strings.Contains(body, `"applied":true`); status != 200 {
-					t.Errorf("the result of %s: %d, %s", key, status, body)
+					t.Errorf("the result of %s: got %d, %s, want status 200", key, status, body)
 				}
 			}
 			path, _, _ := strings.Cut(key, "?")
@@ -79,7 +79,7 @@ func TestNotEverywhere(t *testing.T) {
 		c.Pause((leader + 1) % 3)
 		status, token, body := ask(t, db, "PUT", "/kv/k")
 		if status != 504 || !strings.Contains(body, "applied, but not everywhere") {
-			t.Errorf("%d, %s", status, body)
+			t.Errorf("got %d, %s, want status 504 with 'applied, but not everywhere'", status, body)
 		}
 		if status, _, body := ask(t, db, "GET", "/outcome/"+token); status != 200 || !strings.HasPrefix(body, `{"applied":true`) {
 			t.Errorf("its result: %d, %s", status, body)

@@ -40,7 +40,7 @@ func TestConcurrentReadsAreLimited(t *testing.T) {
 			waiting = append(waiting, get("missing"), get(fmt.Sprint("unknown", i)))
 		}
 		if held := places.Held(); held != 0 {
-			t.Errorf("%d requests without a leader have a place", held)
+			t.Errorf("%d requests hold a read slot while there is no leader, want 0", held)
 		}
 		all := places.NewShare()
 		require.NoError(t, all.Acquire(context.Background(), 8))
@@ -49,13 +49,13 @@ func TestConcurrentReadsAreLimited(t *testing.T) {
 		synctest.Wait()
 		for _, ended := range waiting {
 			if len(ended) > 0 {
-				t.Fatalf("a value was read without a place: %d", <-ended)
+				t.Fatalf("a read finished without a slot, with status %d", <-ended)
 			}
 		}
 		all.Release(8)
 		for _, ended := range waiting {
 			if status := <-ended; status != 404 {
-				t.Errorf("with a place: %d", status)
+				t.Errorf("with a free slot: got status %d, want 404", status)
 			}
 		}
 	})
@@ -77,7 +77,7 @@ func TestPollersShareReads(t *testing.T) {
 				answer := httptest.NewRecorder()
 				handler.ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost/kv/missing", nil))
 				if answer.Code != 404 {
-					t.Errorf("%d %s", answer.Code, answer.Body)
+					t.Errorf("got %d %s, want status 404", answer.Code, answer.Body)
 				}
 			})
 		}
@@ -113,7 +113,7 @@ func TestSharedReadSurvivesCancellations(t *testing.T) {
 				answer := httptest.NewRecorder()
 				service.ServeHTTP(answer, httptest.NewRequestWithContext(ctx, http.MethodGet, "http://localhost/kv/k", nil))
 				if stays && (answer.Code != 200 || answer.Body.Len() != 100<<10) {
-					t.Errorf("%d after %d bytes", answer.Code, answer.Body.Len())
+					t.Errorf("got status %d and %d bytes, want 200 and 100 KiB", answer.Code, answer.Body.Len())
 				}
 			})
 			synctest.Wait()
@@ -124,7 +124,7 @@ func TestSharedReadSurvivesCancellations(t *testing.T) {
 		c.Net.Heal()
 		staying.Wait()
 		if held := service.responses.memory.Held(); held != 0 || len(service.reads.keys) != 0 || len(service.responses.quotas) != 0 {
-			t.Errorf("%d bytes are held, by %d callers, and %d keys", held, len(service.responses.quotas), len(service.reads.keys))
+			t.Errorf("leaked %d bytes, %d quotas and %d keys", held, len(service.responses.quotas), len(service.reads.keys))
 		}
 	})
 }

@@ -77,7 +77,7 @@ func (p *phone) await(t *testing.T, point <-chan struct{}) {
 	select {
 	case <-point:
 	case <-p.ended:
-		t.Fatalf("the answer has ended after %d bytes: %d %.500s", p.taken, p.Code, p.Body)
+		t.Fatalf("the response ended early, after %d bytes: %d %.500s", p.taken, p.Code, p.Body)
 	}
 }
 
@@ -112,12 +112,12 @@ func TestManyLoadOneValue(t *testing.T) {
 			p.await(t, p.stalled)
 		}
 		if more := live() - before; more > 10*picture {
-			t.Errorf("400 phones of a %s need %d MiB", kind, more>>20)
+			t.Errorf("400 slow clients of a %s hold %d MiB, want at most 10 copies of the value", kind, more>>20)
 		}
 		goOn()
 		for _, p := range phones {
 			if <-p.ended; p.taken != picture || p.Header().Get("ETag") == "" {
-				t.Fatalf("a phone has got %d bytes, %v", p.taken, p.Header())
+				t.Fatalf("a slow client got %d bytes and headers %v, want the whole value and an ETag", p.taken, p.Header())
 			}
 		}
 	}
@@ -137,7 +137,7 @@ func TestManyWatchOneValue(t *testing.T) {
 		p.await(t, p.stalled)
 	}
 	if more := live() - before; more > 20*picture { // the node's state and log have it, too
-		t.Errorf("100 pages need %d MiB", more>>20)
+		t.Errorf("100 watches hold %d MiB, want at most 20 copies of the value", more>>20)
 	}
 	leave()
 	goOn()
@@ -164,7 +164,7 @@ func TestListsRespectResponseBudget(t *testing.T) {
 		p.await(t, p.stalled)
 	}
 	if more := live() - before; more > 10*picture {
-		t.Errorf("50 lists need %d MiB", more>>20)
+		t.Errorf("50 lists need %d MiB, want at most 10 copies of the value", more>>20)
 	}
 	free()
 	goOn()
@@ -198,34 +198,34 @@ func TestResponseBudgetExhausted(t *testing.T) {
 		synctest.Wait()
 		for _, path := range []string{"/kv/other", "/kv?prefix=other"} {
 			if answer, took := get(path); answer.Code != 503 || answer.Header().Get("Retry-After") == "" || took != 10*time.Second {
-				t.Errorf("%s without room: %d %.200s after %v", path, answer.Code, answer.Body, took)
+				t.Errorf("%s at the memory limit: got %d %.200s after %v, want 503, Retry-After, 10s", path, answer.Code, answer.Body, took)
 			}
 		}
 		for _, path := range []string{"/kv/small", "/kv?prefix=small"} {
 			if answer, took := get(path); answer.Code != 200 || took > 0 {
-				t.Errorf("%s without room for large values: %d after %v", path, answer.Code, took)
+				t.Errorf("%s at the memory limit: got %d after %v, want 200 immediately", path, answer.Code, took)
 			}
 		}
 		waiting, _ := visit(t.Context(), handler, "10.0.0.1", "/kv/other")
 		if _, ended := waiting(); ended {
-			t.Error("a request does not wait for room")
+			t.Error("a request did not wait at the memory limit")
 		}
 		if answer, took := get("/kv/other", "If-None-Match", "*"); answer.Code != 304 || took > 0 {
-			t.Errorf("an answer that needs no room: %d after %v", answer.Code, took)
+			t.Errorf("a response without a body: got %d after %v, want 304 immediately", answer.Code, took)
 		}
 		list, _ := visit(t.Context(), handler, "10.0.0.1", "/kv")
 		time.Sleep(5 * time.Second)
 		if _, ended := list(); ended {
-			t.Error("a list does not wait for room")
+			t.Error("a list did not wait at the memory limit")
 		}
 		goOn()
 		if waited, ended := list(); !ended || strings.Count(waited, "\n") != 4 {
-			t.Errorf("the list has %d bytes", len(waited))
+			t.Errorf("the list has %d bytes, want a complete list of 4 lines", len(waited))
 		} else if answer, _ := get("/kv"); answer.Body.String() != waited {
-			t.Error("a list that has waited for room differs")
+			t.Error("a list that waited for memory differs from one that did not")
 		}
 		if answer, took := get("/kv/other"); answer.Code != 200 || answer.Body.Len() != len(large) || took > 0 {
-			t.Errorf("with room: %d, %d bytes after %v", answer.Code, answer.Body.Len(), took)
+			t.Errorf("with free memory: got %d, %d bytes after %v, want 200, all, no wait", answer.Code, answer.Body.Len(), took)
 		}
 	})
 }
@@ -245,7 +245,7 @@ func TestSlowClientDoesNotStarveOthers(t *testing.T) {
 		synctest.Wait()
 		answer, _ := visit(t.Context(), handler, "10.0.0.1", "/kv/picture12")
 		if body, ended := answer(); !ended || len(body) != picture {
-			t.Errorf("another client has got %d bytes, and all of them: %v", len(body), ended)
+			t.Errorf("another client got %d bytes (finished: %v), want the whole value", len(body), ended)
 		}
 	})
 }
@@ -299,7 +299,7 @@ func TestWatchWaitsForMemory(t *testing.T) {
 				t.Errorf("with room after %v, the watch has sent %d large values, want %d", wait, got, events)
 			}
 			if ended := pages[0].hasEnded(); ended != (events == 0) {
-				t.Errorf("with room after %v, the watch has ended: %v", wait, ended)
+				t.Errorf("with free memory after %v: watch closed = %v, want the opposite", wait, ended)
 			}
 			leave()
 			<-pages[0].ended
@@ -361,7 +361,7 @@ func TestSharedValuesAreCurrent(t *testing.T) {
 				handler.ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), "GET", "http://localhost/kv/k", nil))
 				number, _, _ := strings.Cut(answer.Body.String(), "x")
 				if n, err := strconv.ParseInt(number, 10, 64); err != nil || n < least {
-					t.Errorf("%d %.10q, after %d was written", answer.Code, answer.Body, least)
+					t.Errorf("got %d %.10q, want a value of at least %d", answer.Code, answer.Body, least)
 					return
 				}
 			}
@@ -396,7 +396,7 @@ func TestReadsThatHang(t *testing.T) {
 			answer, _ := visit(t.Context(), handler, "10.0.0.1", path)
 			time.Sleep(time.Second)
 			if body, ended := answer(); !ended || body != "v" {
-				t.Errorf("%s has ended: %v, %s", path, ended, body)
+				t.Errorf("%s: finished = %v with body %s, want true and v", path, ended, body)
 			}
 		}
 		get("/kv/k")

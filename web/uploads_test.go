@@ -130,7 +130,7 @@ func TestParallelUploads(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				client, db := uploadClient(t, uploadMemory, test.http2, web.HTTP2Config())
 				if got := test.run(t, client); got[http.StatusNoContent] != 16 {
-					t.Fatalf("status codes: %v", got)
+					t.Fatalf("status codes: got %v, want 204 for all 16", got)
 				}
 				clustertest.WantValue(t, db, "15", value)
 			})
@@ -146,7 +146,7 @@ func TestParallelUploadsWithSharedWindow(t *testing.T) {
 		client, _ := uploadClient(t, uploadMemory, true, nil)
 		got := upload{strings.Repeat("x", uploadSize), 2 * time.Second, uploadSize, ""}.run(t, client)
 		if got[http.StatusNoContent] == 0 || got[http.StatusNoContent]+got[http.StatusServiceUnavailable] != 16 {
-			t.Errorf("status codes: %v", got)
+			t.Errorf("status codes: got %v, want only 204 and 503, and at least one 204", got)
 		}
 	})
 }
@@ -173,7 +173,7 @@ func TestStalledUploadsDoNotBlockOthers(t *testing.T) {
 				synctest.Wait()
 				for _, size := range []int{10, 50_000, uploadSize} {
 					if status := put(t, handler, bytes.NewReader(make([]byte, size)), int64(size)); status != http.StatusNoContent {
-						t.Errorf("a PUT of %d bytes: %d", size, status)
+						t.Errorf("a PUT of %d bytes: got %d, want status 204", size, status)
 					}
 				}
 			})
@@ -187,7 +187,7 @@ func TestBodyLongerThanAnnounced(t *testing.T) {
 	handler, value := web.Handler(db, web.Options{Memory: uploadMemory}), strings.Repeat("x", uploadSize)
 	for _, length := range []int64{0, 100, 100_000} {
 		if status := put(t, handler, strings.NewReader(value), length); status != http.StatusNoContent {
-			t.Fatalf("Content-Length %d: %d", length, status)
+			t.Fatalf("Content-Length %d: got %d, want status 204", length, status)
 		}
 		clustertest.WantValue(t, db, "k", value)
 	}

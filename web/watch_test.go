@@ -80,10 +80,10 @@ func TestCommentsOfWatches(t *testing.T) {
 				refused = watched(t, handler, "", accept, func() {})
 			})
 			if !regexp.MustCompile("^:" + end).MatchString(waiting) {
-				t.Errorf("%q, without a leader: %q", accept, waiting)
+				t.Errorf("%q, without a leader: got %q, want a comment line", accept, waiting)
 			}
 			if !regexp.MustCompile("^: too many .*\nretry: 2000" + end).MatchString(refused) {
-				t.Errorf("%q, without a place: %q", accept, refused)
+				t.Errorf("%q, at the watch limit: got %q, want a refusal with a retry interval", accept, refused)
 			}
 		}
 	})

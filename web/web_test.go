@@ -204,7 +204,7 @@ func TestLease(t *testing.T) {
 		{"DELETE", "/lease/" + id, 204, ""},
 	} {
 		if answer, got := call(t, step.method, url+step.path, ""); answer.StatusCode != step.status || !strings.Contains(got, step.want) {
-			t.Errorf("%s %s: %d, %q", step.method, step.path, answer.StatusCode, got)
+			t.Errorf("%s %s: unexpected response %d %q", step.method, step.path, answer.StatusCode, got)
 		}
 	}
 }
@@ -255,13 +255,13 @@ func TestWatch(t *testing.T) {
 	next := events(t, url, "")
 	first := next()
 	if first.id == "" || first.data != "" {
-		t.Errorf("the first event is %+v", first)
+		t.Errorf("the first event is %+v, want an id and no data", first)
 	}
 	clustertest.MustPut(t, db, "other", "")
 	clustertest.MustPut(t, db, "k1", "line 1\nline 2")
 	one := next()
 	if !strings.Contains(one.data, `"changes":[{"key":"k1","value":"line 1\nline 2"}]`) || one.name != "" {
-		t.Errorf("a change is %+v", one)
+		t.Errorf("a change is %+v, want an unnamed event with k1", one)
 	}
 	for _, last := range []string{first.id, ""} {
 		where := url
@@ -276,15 +276,15 @@ func TestWatch(t *testing.T) {
 	}
 	with := events(t, url+"&state", "")
 	if reset := with(); reset.name != "reset" {
-		t.Errorf("before the state comes %+v", reset)
+		t.Errorf("got %+v before the initial snapshot, want a reset", reset)
 	}
 	if copied := with(); !strings.Contains(copied.data, "k0") || !strings.Contains(copied.data, "k1") || copied.id != "" {
-		t.Errorf("the state is %+v", copied)
+		t.Errorf("got initial snapshot %+v, want k0 and k1 without an id", copied)
 	}
 	clusterID, position, _ := strings.Cut(first.id, ":")
 	lost := events(t, url, strings.Repeat("1", len(clusterID))+":"+position)
 	if reset, copied := lost(), lost(); reset.name != "reset" || !strings.Contains(copied.data, "k0") {
-		t.Errorf("after the cursor of another cluster: %+v, %+v", reset, copied)
+		t.Errorf("after the cursor of another cluster: got %+v, %+v, want a reset and an initial snapshot", reset, copied)
 	}
 }
 
@@ -314,11 +314,11 @@ func TestBehindOtherHandlers(t *testing.T) {
 		{"GET", "/hidden/api/watch", 500, "Unwrap"},
 	} {
 		if answer, got := call(t, test.method, server.URL+test.path, "v"); answer.StatusCode != test.status || !strings.Contains(got, test.want) {
-			t.Errorf("%s %s: %d, %q", test.method, test.path, answer.StatusCode, got)
+			t.Errorf("%s %s: unexpected response %d %q", test.method, test.path, answer.StatusCode, got)
 		}
 	}
 	if first := events(t, server.URL+"/wrapped/api/watch", "")(); first.id == "" {
-		t.Errorf("the first event is %+v", first)
+		t.Errorf("the first event is %+v, want an id", first)
 	}
 }
 
@@ -365,7 +365,7 @@ func TestServerWithWriteTimeout(t *testing.T) {
 			answer, err := client.Do(r)
 			require.NoError(t, err)
 			if _ = answer.Body.Close(); answer.StatusCode != http.StatusNoContent || answer.ProtoMajor != version {
-				t.Errorf("HTTP/%d: %s %s", version, answer.Proto, answer.Status)
+				t.Errorf("HTTP/%d: got %s %s, want the same protocol and status 204", version, answer.Proto, answer.Status)
 			}
 		})
 	}
@@ -392,7 +392,7 @@ func TestIdleWatchOverHTTP2(t *testing.T) {
 		for lines.Scan() && !strings.HasPrefix(lines.Text(), "id: ") {
 		}
 		if err := lines.Err(); err != nil || answer.ProtoMajor != 2 {
-			t.Errorf("%s: %v", answer.Proto, err)
+			t.Errorf("%s: got %v, want HTTP/2 and no error", answer.Proto, err)
 		}
 	})
 }
@@ -448,7 +448,7 @@ func TestHalfSentBodies(t *testing.T) {
 			}
 			synctest.Wait()
 			if status := put(strings.NewReader(strings.Repeat("x", 1<<20)), 1<<20); status != 204 {
-				t.Errorf("while 300 others have sent %d of %d bytes: %d", test.sent, test.length, status)
+				t.Errorf("while 300 others have sent %d of %d bytes: got %d, want status 204", test.sent, test.length, status)
 			}
 			for _, client := range clients {
 				_ = client.Close()

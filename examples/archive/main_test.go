@@ -134,7 +134,7 @@ func (m *machines) list(name string) (map[string]string, error) {
 		case line.Error != "":
 			return nil, errors.New(line.Error)
 		case line.Key <= last:
-			m.t.Errorf("%s comes after %s", line.Key, last)
+			m.t.Errorf("keys are out of order: %s after %s", line.Key, last)
 		}
 		all[line.Key], last = string(line.Event), line.Key
 	}
@@ -253,7 +253,7 @@ func TestLossOfZone(t *testing.T) {
 		t.Errorf("without a cluster: %v", err)
 	}
 	if _, err := m.list("a2"); err == nil || !strings.Contains(err.Error(), "cluster north") {
-		t.Errorf("a list without a cluster: %v", err)
+		t.Errorf("a list without a cluster: got %v, want an error with 'cluster north'", err)
 	}
 }
 
@@ -279,14 +279,14 @@ func TestEventInTwoClusters(t *testing.T) {
 		keys = append(keys, found.key)
 	}
 	if len(keys) != 1 || !bytes.Equal(keys[0], e.key) {
-		t.Errorf("the range has %q", keys)
+		t.Errorf("the range has %q, want only the event's key", keys)
 	}
 
 	cursors, seen := map[string]skiff.Cursor{}, 0
 	enough := errors.New("enough")
 	err = a.watch(ctx, cursors, func(found event) error {
 		if !bytes.Equal(found.key, e.key) {
-			t.Errorf("the watch has %s", found.key)
+			t.Errorf("the watch has %s, want the event's key", found.key)
 		}
 		if seen++; seen == len(a.clusters) {
 			return enough

@@ -31,6 +31,6 @@ func TestWatchMovesCursors(t *testing.T) {
 		return put()
 	})
 	if !errors.Is(err, enough) || len(cursors) != 1 {
-		t.Errorf("%v, with the cursors %v", err, cursors)
+		t.Errorf("watch: got %v and cursors %v, want the callback's error and one cursor", err, cursors)
 	}
 }

@@ -40,7 +40,7 @@ func TestSingleAccount(t *testing.T) {
 	for _, accounts := range []int{-1, 0, 1} {
 		b := &bank{accounts: accounts, tellers: 1, transfers: 1}
 		if err := b.run(t.Context(), io.Discard, nil); err == nil || !strings.Contains(err.Error(), "at least 2") {
-			t.Errorf("%d accounts: %v", accounts, err)
+			t.Errorf("%d accounts: got %v, want an error with 'at least 2'", accounts, err)
 		}
 	}
 }

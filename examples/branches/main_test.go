@@ -11,6 +11,6 @@ func TestTotals(t *testing.T) {
 		t.Fatal(err)
 	}
 	if want := "berlin has sold for 20\nlyon has sold for 40\nporto has sold for 60\ntogether: 120\n"; out.String() != want {
-		t.Errorf("got %q", out.String())
+		t.Errorf("unexpected output %q", out.String())
 	}
 }

@@ -56,7 +56,7 @@ func TestConvertAndVerify(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := verify(); err == nil || !strings.Contains(err.Error(), "package b differs") {
-		t.Fatalf("a changed value: %v", err)
+		t.Fatalf("a changed value: got %v, want an error with 'package b differs'", err)
 	}
 	if err := node.DB().Delete([]byte("b"), nil); err != nil {
 		t.Fatal(err)

@@ -11,6 +11,6 @@ func TestAllSitesHaveTheLatestPrice(t *testing.T) {
 		t.Fatal(err)
 	}
 	if want := "place1 sells for 4.50\nplace2 sells for 4.50\nplace3 sells for 4.50\n"; out.String() != want {
-		t.Errorf("got %q", out.String())
+		t.Errorf("unexpected output %q", out.String())
 	}
 }

@@ -87,7 +87,7 @@ func bootstrap(t *testing.T, all []*process) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if _, err := skiff.Dial(ctx, []string{all[0].raft}, skiff.DialOptions{}); !errors.Is(err, skiff.ErrPeerRefused) {
-		t.Errorf("a client without a certificate: %v", err)
+		t.Errorf("a client without a certificate: got %v, want ErrPeerRefused", err)
 	}
 }
 
@@ -122,7 +122,7 @@ func restartOneByOne(t *testing.T, all []*process) {
 		go func() {
 			for n := 1; ; n++ {
 				if status, body := all[(i+1)%3].do("POST", "/counters/rolling", ""); status != 200 {
-					t.Errorf("an increment while process %d restarts: %d %s", i, status, body)
+					t.Errorf("an increment while process %d restarts: got %d %s, want status 200", i, status, body)
 				}
 				select {
 				case <-restarted:

@@ -34,7 +34,7 @@ func TestDashboardKnowsWhatIsMissing(t *testing.T) {
 			}
 		}
 		if strings.Join(lines, "") != want {
-			t.Errorf("got\n%s", &out)
+			t.Errorf("unexpected output:\n%s", &out)
 		}
 	})
 }

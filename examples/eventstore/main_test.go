@@ -38,7 +38,7 @@ func TestNoSeatIsSoldTwice(t *testing.T) {
 					t.Errorf("%q is not in the output", line)
 				}
 				if !slices.Contains(orders, payload) {
-					t.Errorf("%q is not on record", payload)
+					t.Errorf("order %q was not stored", payload)
 				}
 			}
 		}
@@ -97,7 +97,7 @@ func TestEventsAreWrittenOnce(t *testing.T) {
 		}
 		for _, k := range [][]byte{key("s", 1), placed} {
 			if _, err := dbs[2].PutIfAbsent(t.Context(), k, []byte("forged")); !errors.Is(err, skiff.ErrConflict) {
-				t.Errorf("overwriting %s: %v", k, err)
+				t.Errorf("overwriting %s: got %v, want ErrConflict", k, err)
 			}
 		}
 		if got := events(t, s, "s", nil); slices.Contains(got, "forged") || len(got) != 2 {
@@ -152,7 +152,7 @@ func TestFollowerMissesNoAppends(t *testing.T) {
 				return err
 			}
 			if bytes.Compare(k, last) <= 0 {
-				t.Errorf("%s comes after %s", k, last)
+				t.Errorf("keys are out of order: %s after %s", k, last)
 			}
 			if got, want := fmt.Sprint(events(t, store{dbs[(i+1)%3]}, "s", last)), fmt.Sprintf("[%d]", i); got != want {
 				t.Errorf("events after %q: %s, want %s", last, got, want)

@@ -135,7 +135,7 @@ func TestEachJobIsAddedOnce(t *testing.T) {
 			}
 		}
 		if j, err := q.take(t.Context(), "late"); !errors.Is(err, errEmpty) {
-			t.Errorf("there is also %q (%v)", j.Payload, err)
+			t.Errorf("got job %q, %v, want an empty queue", j.Payload, err)
 		}
 		return nil
 	})

@@ -19,7 +19,7 @@ func TestRun(t *testing.T) {
 		names += line[:1]
 	}
 	if len(names) != 5 || names[0] != names[1] || names[1] == names[2] || names[2] != names[3] {
-		t.Errorf("%s", out.String())
+		t.Errorf("want five runs, with a failover after the second; got:\n%s", out.String())
 	}
 }
 

@@ -13,6 +13,6 @@ func TestLastPieceIsSoldTwice(t *testing.T) {
 	want := "the line is down, and both shops sell what they see\nshop 1 has sold 3\nshop 2 has sold 3\n" +
 		"the line is back: -3 pieces in stock, so 3 customers have to wait\n"
 	if out.String() != want {
-		t.Errorf("got %q", out.String())
+		t.Errorf("unexpected output %q", out.String())
 	}
 }

@@ -36,11 +36,11 @@ acme has ordered nothing
 globex has ordered a lamp for globex
 `
 		if out.String() != want {
-			t.Errorf("got %s", out.String())
+			t.Errorf("unexpected output:\n%s", out.String())
 		}
 		for i := range ports {
 			if got := fmt.Sprint(databases(t, filepath.Join(dir, fmt.Sprint(i)))); got != "[acme.2 customers globex.1]" {
-				t.Errorf("process %d has the databases %s", i, got)
+				t.Errorf("process %d has the databases %s, want '[acme.2 customers globex.1]'", i, got)
 			}
 		}
 	})
@@ -73,7 +73,7 @@ func TestDatabaseThatDoesNotStart(t *testing.T) {
 		require.NoError(t, err)
 		clustertest.MustPut(t, db, "k", "v")
 		if _, started := p.nodes.Load("acme.1"); started {
-			t.Error("acme's database runs in a file")
+			t.Error("acme's database started although its directory is a file")
 		}
 		require.NoError(t, os.Remove(obstacle))
 		db, err = p.database(ctx, "acme")
@@ -97,7 +97,7 @@ func TestLostDisks(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
 				if err := p.add(ctx, "initech"); err == nil {
-					t.Error("there is a new list of customers")
+					t.Error("add succeeded, so a new customer list was bootstrapped")
 				}
 			}
 		}

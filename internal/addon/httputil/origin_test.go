@@ -23,7 +23,7 @@ func TestNormalizeOrigin(t *testing.T) {
 	}
 	for _, never := range []string{"https://*.example", "https://bücher.example:443", "https://ada@app.example"} {
 		if got, err := NormalizeOrigin(never); got != never || err == nil {
-			t.Errorf("%s is sent as %q, %v", never, got, err)
+			t.Errorf("NormalizeOrigin(%s) = %q, %v, want the input and an error", never, got, err)
 		}
 	}
 }

@@ -48,7 +48,7 @@ func TestHandler(t *testing.T) {
 			got = string(content)
 		})).ServeHTTP(answer, r)
 		if answer.Code != test.status || got != test.want {
-			t.Errorf("%s: %d, %q", test.name, answer.Code, got)
+			t.Errorf("%s: unexpected status %d or body %q", test.name, answer.Code, got)
 		}
 	}
 }

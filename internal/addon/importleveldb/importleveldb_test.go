@@ -112,7 +112,7 @@ func TestLoad(t *testing.T) {
 				done, err := importleveldb.Load(t.Context(), db, dir, importleveldb.Options{})
 				require.NoError(t, err)
 				if done.Keys != int64(len(want)-1) || done.Total != done.Bytes || done.Resumed || done.Changed {
-					t.Errorf("the result is %+v", done)
+					t.Errorf("the result is %+v, want a complete load that is neither resumed nor changed", done)
 				}
 				wantPairs(t, db, want)
 			})

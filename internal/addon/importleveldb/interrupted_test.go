@@ -56,7 +56,7 @@ func TestInterruptedLoad(t *testing.T) {
 	var resumed atomic.Int64
 	t.Cleanup(func() {
 		if resumed.Load() == 0 {
-			t.Error("no run went on where another one was interrupted")
+			t.Error("no run resumed an interrupted load")
 		}
 	})
 	for seed := range uint64(6) {
@@ -146,7 +146,7 @@ func TestChangedDirectory(t *testing.T) {
 		db := skifftest.New(t, 1).Client()
 		ctx, cancel := context.WithCancel(t.Context())
 		if _, err := importleveldb.Load(ctx, db, dir, importleveldb.Options{Progress: func(importleveldb.Progress) { cancel() }}); !errors.Is(err, context.Canceled) {
-			t.Errorf("the interrupted load: %v", err)
+			t.Errorf("the interrupted load: got %v, want context.Canceled", err)
 		}
 		source, err := leveldb.OpenFile(dir, nil)
 		require.NoError(t, err)
@@ -154,7 +154,7 @@ func TestChangedDirectory(t *testing.T) {
 		require.NoError(t, source.Close())
 		p, err := importleveldb.Load(t.Context(), db, dir, importleveldb.Options{})
 		if err != nil || !p.Changed || p.Resumed {
-			t.Errorf("the result is %+v, %v", p, err)
+			t.Errorf("the result is %+v, %v, want Changed, and not Resumed", p, err)
 		}
 		wantPairs(t, db, map[string]string{"a": "3", "b": "2"})
 	})

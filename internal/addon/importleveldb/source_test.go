@@ -126,7 +126,7 @@ func TestRefusedDirectories(t *testing.T) {
 				dir := test.make(t, db)
 				_, err := importleveldb.Load(t.Context(), db, dir, importleveldb.Options{})
 				if !errors.Is(err, test.kind) || !strings.Contains(fmt.Sprint(err), test.text) {
-					t.Errorf("the error is %v", err)
+					t.Errorf("wrong error kind or text: %v", err)
 				}
 			})
 		})
@@ -150,7 +150,7 @@ func TestDataOfNode(t *testing.T) {
 	}
 	states, err := filepath.Glob(filepath.Join(dir, "state", "state-*"))
 	if err != nil || len(states) != 1 {
-		t.Fatalf("the states are %q, %v", states, err)
+		t.Fatalf("the states are %q, %v, want exactly 1", states, err)
 	}
 	refused(dir, importleveldb.ErrNotPlain)
 	refused(states[0], skiff.ErrInUse)
@@ -194,7 +194,7 @@ func TestKilledWriter(t *testing.T) {
 	}
 	db := skifftest.New(t, 1).Client()
 	if _, err := importleveldb.Load(t.Context(), db, dir, importleveldb.Options{}); !errors.Is(err, skiff.ErrInUse) {
-		t.Errorf("while the writer runs: %v", err)
+		t.Errorf("while the writer runs: got %v, want ErrInUse", err)
 	}
 	require.NoError(t, writer.Process.Kill())
 	for lines.Scan() {

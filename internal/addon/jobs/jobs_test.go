@@ -86,7 +86,7 @@ func TestServe(t *testing.T) {
 		cancel()
 		<-ended
 		if s.failed < 10 || len(s.running) > 0 {
-			t.Errorf("a job that fails has begun %d times, and at the end %v run", s.failed, s.running)
+			t.Errorf("the failing job started %d times, want at least 10; still running: %v, want none", s.failed, s.running)
 		}
 	})
 }

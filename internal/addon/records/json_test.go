@@ -33,7 +33,7 @@ func TestLargeFields(t *testing.T) {
 				t.Errorf("%s has a part of %d bytes", name, largest)
 			}
 			if whole, _ := json.Marshal(string(content)); name == "text" && !bytes.Contains(sent, bytes.ReplaceAll(whole, []byte(`\u003c`), []byte("<"))) {
-				t.Errorf("text of %d bytes is not as encoding/json has it", len(content))
+				t.Errorf("text of %d bytes is encoded differently than by encoding/json", len(content))
 			}
 		}
 	}

@@ -26,17 +26,17 @@ func TestCatchUp(t *testing.T) {
 		time.Sleep(100 * time.Second)
 		c := NewCatchUp()
 		if n := follow(c, before, 300, 100*time.Millisecond); n != 100 {
-			t.Errorf("at the start, %d changes are a backlog", n)
+			t.Errorf("at the start: got a backlog of %d changes, want 100", n)
 		}
 		cut := time.Now()
 		time.Sleep(5 * time.Second)
 		if n := follow(c, cut, 50, 100*time.Millisecond); n != 0 {
-			t.Errorf("after a moment, %d changes are a backlog", n)
+			t.Errorf("after a short outage: got a backlog of %d changes, want 0", n)
 		}
 		cut = time.Now()
 		time.Sleep(time.Minute)
 		if n := follow(c, cut, 300, 100*time.Millisecond); n != 60 {
-			t.Errorf("after a minute, %d changes are a backlog", n)
+			t.Errorf("after a minute: got a backlog of %d changes, want 60", n)
 		}
 	})
 }
@@ -46,7 +46,7 @@ func TestSlowCopyHasOneBacklog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := NewCatchUp()
 		if n := follow(c, time.Now(), 1000, 2*time.Second); n > 30 {
-			t.Errorf("%d changes are a backlog", n)
+			t.Errorf("got a backlog of %d changes, want at most 30", n)
 		}
 	})
 }
@@ -63,7 +63,7 @@ func TestCatchUpWithWrongClock(t *testing.T) {
 				time.Sleep(time.Second)
 			}
 			if polite > 3601 {
-				t.Errorf("%v ahead: %d changes are a backlog", ahead, polite)
+				t.Errorf("%v ahead: got a backlog of %d changes, want at most 3601", ahead, polite)
 			}
 		}
 	})

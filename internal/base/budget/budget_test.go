@@ -17,15 +17,15 @@ func TestMemory(t *testing.T) {
 			taken++
 		}
 		if taken < 5 || taken > 10 {
-			t.Errorf("one client has %d MiB", taken)
+			t.Errorf("one client has %d MiB, want 5 to 10", taken)
 		}
 		if !other.TryAcquire(1<<20) || !greedy.TryAcquire(100) {
-			t.Error("others wait for it, or small messages do")
+			t.Error("the greedy client blocks other clients, or its own small messages")
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := greedy.Acquire(ctx, 1<<20); err != context.DeadlineExceeded {
-			t.Errorf("more than the share: %v", err)
+			t.Errorf("more than the share: got %v, want context.DeadlineExceeded", err)
 		}
 		other.Release(1 << 20)
 		greedy.Release(100)
@@ -37,7 +37,7 @@ func TestMemory(t *testing.T) {
 		}
 		greedy.Release(1 << 30)
 		if held := m.Held(); held != 0 {
-			t.Errorf("%d bytes are held", held)
+			t.Errorf("%d bytes are held, want 0", held)
 		}
 	})
 }
@@ -69,7 +69,7 @@ func TestSmallMessagesDoNotWait(t *testing.T) {
 		}
 	}
 	if held := m.Held(); held != 0 {
-		t.Errorf("%d bytes are held", held)
+		t.Errorf("%d bytes are held, want 0", held)
 	}
 }
 
@@ -88,11 +88,11 @@ func TestHalf(t *testing.T) {
 	}
 	fill(greedy)
 	if held := greedy.Held(); held > all/2 || held < all/3 {
-		t.Errorf("one node has %d MiB of %d", held>>20, all>>20)
+		t.Errorf("one node has %d MiB of %d, want a third to a half", held>>20, all>>20)
 	}
 	fill(other)
 	if held := other.Held(); held < all/3 {
-		t.Errorf("the other one gets %d MiB of %d", held>>20, all>>20)
+		t.Errorf("the other one gets %d MiB of %d, want at least a third", held>>20, all>>20)
 	}
 	third := m.Half(1 << 20)
 	fill(third)

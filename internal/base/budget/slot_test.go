@@ -25,7 +25,7 @@ func TestSlotLimitsDerivedContexts(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := take(); !errors.Is(err, context.DeadlineExceeded) {
-			t.Fatalf("a second read of a pool with one slot: %v", err)
+			t.Fatalf("a second read of a pool with one slot: got %v, want context.DeadlineExceeded", err)
 		}
 		first.Release()
 		if _, err := take(); err != nil {

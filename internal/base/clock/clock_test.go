@@ -34,7 +34,7 @@ func TestMinorityOfWrongClocks(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := New(func() int64 { return Wall() + test.hours[0]*hour })
 			if c.Now() != 0 {
-				t.Error("a time before any clock is known")
+				t.Error("got a time before any clock is known, want 0")
 			}
 			var others []string
 			for _, hours := range test.hours[1:] {

@@ -55,7 +55,7 @@ func TestNothingDependsOnTheWallClock(t *testing.T) {
 			if pkg, ok := s.X.(*ast.Ident); ok && pkg.Name == "time" {
 				return true // time.Second and the like; time.Unix(1, 0) is a deadline in the past on any clock
 			}
-			t.Errorf("%s: %s tells the wall clock's time", files.Position(n.Pos()), s.Sel.Name)
+			t.Errorf("%s: %s reads the wall clock", files.Position(n.Pos()), s.Sel.Name)
 			return true
 		})
 	}
@@ -80,7 +80,7 @@ func librarySources(t *testing.T) (paths []string) {
 		return nil
 	})
 	if err != nil || len(paths) < 50 {
-		t.Fatalf("%d files, %v", len(paths), err)
+		t.Fatalf("found %d source files, %v, want at least 50", len(paths), err)
 	}
 	return paths
 }

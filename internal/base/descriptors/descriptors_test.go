@@ -13,7 +13,7 @@ func TestPlan(t *testing.T) {
 	for _, limit := range []int{0, 64, 256, 1024, 1 << 20, unlimited} {
 		p := plan(limit)
 		if p.Clients < 8 || p.Arriving < 2 || p.HTTP < 2 || p.Tables < 4 {
-			t.Errorf("%d: %+v is too little", limit, p)
+			t.Errorf("limit %d: a share of %+v is below its minimum", limit, p)
 		}
 		if p.Arriving > 10_000 {
 			t.Errorf("%d: %+v: connections without a handshake could use too much memory", limit, p)
@@ -22,7 +22,7 @@ func TestPlan(t *testing.T) {
 			t.Errorf("%d: %+v: a store may open %d tables", limit, p, n)
 		}
 		if all := p.Clients + p.Arriving + p.HTTP + p.Tables + reserve; limit >= 64 && all > limit {
-			t.Errorf("%d: %+v is too much", limit, p)
+			t.Errorf("limit %d: the shares of %+v exceed the limit", limit, p)
 		}
 	}
 }
@@ -38,12 +38,12 @@ func TestAwait(t *testing.T) {
 			return fs.ErrExist
 		})
 		if err != fs.ErrExist || tries < 10 || tries > 100 {
-			t.Errorf("after %d tries: %v", tries, err)
+			t.Errorf("after %d tries: got %v, want ErrExist after 10 to 100 tries", tries, err)
 		}
 		begun = time.Now()
 		err = AwaitDone(func() error { return exhausted })
 		if took := time.Since(begun); !errors.Is(err, syscall.EMFILE) || took < awaitTimeout || took > awaitTimeout+lastWait {
-			t.Errorf("after %v: %v", took, err)
+			t.Errorf("after %v: got %v, want EMFILE after awaitTimeout", took, err)
 		}
 	})
 }

@@ -105,10 +105,10 @@ func TestCountsAreExact(t *testing.T) {
 		}
 		wg.Wait()
 		if got := c.count(epoch); got != goroutines*each {
-			t.Fatalf("epoch %d: %d", epoch, got)
+			t.Fatalf("epoch %d: got count %d, want one for each observation", epoch, got)
 		}
 		if got := c.count(epoch + 1); got != 0 {
-			t.Fatalf("epoch %d has %d already", epoch+1, got)
+			t.Fatalf("epoch %d has %d already, want 0", epoch+1, got)
 		}
 	}
 }
@@ -117,7 +117,7 @@ func TestCountingAllocatesNothing(t *testing.T) {
 	w := New()
 	begun := time.Now()
 	if n := testing.AllocsPerRun(1000, func() { w.Since(begun, 1) }); n != 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("%v allocations, want 0", n)
 	}
 }
 

@@ -77,12 +77,12 @@ func TestHistoryForgets(t *testing.T) {
 		h.Applied(uint64(1+i), uint64(1+i), time.Time{}, time.Now())
 	}
 	if _, found := h.batchOf(1); found {
-		t.Error("the first entry is still there")
+		t.Error("the oldest entry was not evicted")
 	}
 	if _, found := h.batchOf(1000); !found {
-		t.Error("the last entry is not there")
+		t.Error("the newest entry is missing")
 	}
 	if _, found := h.batchOf(0); found {
-		t.Error("index 0 is that of an entry")
+		t.Error("found a batch for index 0, want none")
 	}
 }

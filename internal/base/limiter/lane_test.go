@@ -55,16 +55,16 @@ func TestLaneYieldsToForeground(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := NewLane(LaneConfig{Slots: 1, Pause: 9, MaxHold: time.Second, MaxQueued: 1000})
 		if d := run(t, l, 100); d != took {
-			t.Errorf("alone, they take %v", d)
+			t.Errorf("without other load: the operations took %v, want no throttling", d)
 		}
 		time.Sleep(took)
 		stop := others(l)
 		if d := run(t, l, 100); d < 99*10*took || d > 101*10*took {
-			t.Errorf("with others, they take %v", d)
+			t.Errorf("under load: the operations took %v, want ten times their total run time", d)
 		}
 		stop()
 		if d := run(t, l, 200); d > idleAfter+2*took {
-			t.Errorf("without others again, they take %v", d)
+			t.Errorf("after the load stopped: the operations took %v, want throttling to stop after idleAfter", d)
 		}
 	})
 }
@@ -91,7 +91,7 @@ func TestLaneSlots(t *testing.T) {
 			}
 			all.Wait()
 			if d, want := time.Since(begun), 2*took*time.Duration(40/c.beside); d < want-2*took || d > want+took {
-				t.Errorf("with %d places for each, they take %v, not %v", c.places, d, want)
+				t.Errorf("with %d slots each: the operations took %v, want %v", c.places, d, want)
 			}
 			time.Sleep(took)
 		}
@@ -105,7 +105,7 @@ func TestLaneSkipsPauseAfterLongWait(t *testing.T) {
 		l := NewLane(LaneConfig{Slots: 1, Pause: 9, MaxHold: time.Second, MaxQueued: 1000, MaxWait: 20 * took})
 		defer others(l)()
 		if d := run(t, l, 100); d < 2*10*took+97*took || d > 3*10*took+100*took {
-			t.Errorf("they take %v", d)
+			t.Errorf("the operations took %v, want only two or three to be throttled", d)
 		}
 	})
 }
@@ -123,16 +123,16 @@ func TestLaneWaitIsCanceled(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		if _, err := l.Begin(ctx, 1, 1); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("while another one runs: %v", err)
+			t.Errorf("while another one runs: got %v, want context.DeadlineExceeded", err)
 		}
 		end()
 		ctx, cancel = context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		if _, err := l.Begin(ctx, 1, 1); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("during the pause: %v", err)
+			t.Errorf("during the pause: got %v, want context.DeadlineExceeded", err)
 		}
 		if d := run(t, l, 1); d > 10*150*time.Millisecond {
-			t.Errorf("the next one takes %v", d)
+			t.Errorf("the next operation took %v, want at most 1.5s", d)
 		}
 	})
 }
@@ -147,7 +147,7 @@ func TestStuckOperationInLane(t *testing.T) {
 			t.Fatal(err)
 		}
 		if d := run(t, l, 1); d != time.Second+took {
-			t.Errorf("the next one takes %v", d)
+			t.Errorf("the next operation took %v, want its run time plus 1s", d)
 		}
 		end()
 	})
@@ -165,14 +165,14 @@ func TestFullLane(t *testing.T) {
 		var waiting sync.WaitGroup
 		waiting.Go(func() {
 			if end, err := l.Begin(t.Context(), 100, 1); err != nil {
-				t.Errorf("the only one that waits: %v", err)
+				t.Errorf("the only waiter was refused: %v", err)
 			} else {
 				end()
 			}
 		})
 		synctest.Wait()
 		if _, err := l.Begin(t.Context(), 1, 1); !errors.Is(err, ErrFull) {
-			t.Errorf("one more: %v", err)
+			t.Errorf("beyond the limit: got %v, want ErrFull", err)
 		}
 		end()
 		waiting.Wait()

@@ -30,11 +30,11 @@ func TestOrder(t *testing.T) {
 		all.Wait()
 		for i, got := range order {
 			if i != got {
-				t.Fatalf("the order is %v", order)
+				t.Fatalf("the order is %v, want FIFO", order)
 			}
 		}
 		if l.Ended() != 50 {
-			t.Errorf("%d have ended", l.Ended())
+			t.Errorf("Ended() = %d, want 50", l.Ended())
 		}
 	})
 }
@@ -47,7 +47,7 @@ func TestStuckCallDoesNotBlockOthers(t *testing.T) {
 		}
 		begun := time.Now()
 		if err := l.Begin(t.Context()); !errors.Is(err, ErrStuck) || time.Since(begun) != time.Second {
-			t.Errorf("%v after %v", err, time.Since(begun))
+			t.Errorf("got %v after %v, want ErrStuck after 1s", err, time.Since(begun))
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()

@@ -84,11 +84,11 @@ func TestHandlerNeverBlocks(t *testing.T) {
 			log.Info("m")
 		}
 		if time.Since(begun) > 0 || h.Dropped() != 5 {
-			t.Errorf("waited for %v, dropped %d", time.Since(begun), h.Dropped())
+			t.Errorf("waited for %v, dropped %d, want no wait and 5 dropped", time.Since(begun), h.Dropped())
 		}
 		h.Flush(time.Second)
 		if took := time.Since(begun); took != time.Second {
-			t.Errorf("Flush took %v", took)
+			t.Errorf("Flush took %v, want 1s", took)
 		}
 		close(open)
 		h.Flush(time.Second)
@@ -119,7 +119,7 @@ func TestWriterNeverBlocks(t *testing.T) {
 		w := logutil.NewAsyncWriter(below, "%d missing\n")
 		buffer := []byte("first\n")
 		if n, err := w.Write(buffer); n != len(buffer) || err != nil {
-			t.Errorf("%d, %v", n, err)
+			t.Errorf("Write: got %d, %v, want the full length and no error", n, err)
 		}
 		copy(buffer, "reused")
 		synctest.Wait()

@@ -12,15 +12,15 @@ func TestFilter(t *testing.T) {
 		var f RepeatFilter
 		for i := range maxRemembered + 10 {
 			if first := f.First(fmt.Sprint(i), time.Hour); first != (i < maxRemembered) {
-				t.Errorf("%d is reported: %t", i, first)
+				t.Errorf("First(%d) = %t, want the opposite", i, first)
 			}
 		}
 		if f.First("0", time.Hour) {
-			t.Error("it is reported again")
+			t.Error("a repeated message is reported again within the hour")
 		}
 		time.Sleep(time.Hour)
 		if !f.First("0", time.Hour) || !f.First("new", time.Hour) {
-			t.Error("it is not reported again after an hour")
+			t.Error("a message is still suppressed after an hour")
 		}
 	})
 }

@@ -122,7 +122,7 @@ func FuzzUnmarshal(f *testing.F) {
 				t.Fatalf("%+v does not decode: %v", v, err)
 			}
 			if got := marshal(t, again); len(got) != len(encoded) { // maps have no order
-				t.Errorf("%+v became %+v", v, again)
+				t.Errorf("the round trip changed %+v to %+v", v, again)
 			}
 		}
 	})

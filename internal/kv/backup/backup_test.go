@@ -53,7 +53,7 @@ func read(r io.Reader) (m Manifest, pairs int, err error) {
 func TestRead(t *testing.T) {
 	m, pairs, err := read(bytes.NewReader(sample(t)))
 	if err != nil || m.ClusterID != "ab" || m.Index != 5 || m.Term != 2 || pairs != 3 {
-		t.Errorf("%+v, %d pairs, %v", m, pairs, err)
+		t.Errorf("%+v, %d pairs, %v, want cluster ab, index 5, term 2 and 3 pairs", m, pairs, err)
 	}
 }
 
@@ -65,16 +65,16 @@ func TestDamagedBackup(t *testing.T) {
 	}
 	for i := range file {
 		if _, _, err := read(bytes.NewReader(file[:i])); !refused(err) {
-			t.Errorf("the first %d bytes: %v", i, err)
+			t.Errorf("truncated to %d bytes: got %v, want a refusal", i, err)
 		}
 		changed := bytes.Clone(file)
 		changed[i] ^= 0x10
 		if _, _, err := read(bytes.NewReader(changed)); !refused(err) {
-			t.Errorf("byte %d changed: %v", i, err)
+			t.Errorf("byte %d changed: got %v, want a refusal", i, err)
 		}
 	}
 	if _, _, err := read(bytes.NewReader(append(bytes.Clone(file), '\n'))); !refused(err) {
-		t.Errorf("a line break after the end: %v", err)
+		t.Errorf("a line break after the end: got %v, want a refusal", err)
 	}
 }
 
@@ -113,7 +113,7 @@ func FuzzRead(f *testing.F) {
 			return
 		}
 		if line, _, _ := bytes.Cut(file, []byte("\n")); m.Format != format || !json.Valid(line) {
-			t.Errorf("%+v was read", m)
+			t.Errorf("accepted an invalid header: %+v", m)
 		}
 	})
 }

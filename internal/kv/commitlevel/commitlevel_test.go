@@ -65,12 +65,12 @@ func TestAwait(t *testing.T) {
 		}
 		begun := time.Now()
 		if r := (Goal{Zones: 2}).Await(t.Context(), cluster, ask); !r.Reached || time.Since(begun) != 3*time.Second {
-			t.Errorf("%+v after %v", r, time.Since(begun))
+			t.Errorf("got %+v after %v, want Reached after 3s", r, time.Since(begun))
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		if r := (Goal{All: true}).Await(ctx, cluster, ask); r.Reached || !slices.Equal(r.Missing, []string{"c", "x"}) {
-			t.Errorf("%+v", r)
+			t.Errorf("got %+v, want not reached, with c and x missing", r)
 		}
 	})
 }

@@ -225,17 +225,17 @@ func TestNextReturnsOnCancel(t *testing.T) {
 		closed := next(t.Context())
 		closed.Close()
 		if err := <-ended; err != ErrClosed {
-			t.Errorf("after Close: %v", err)
+			t.Errorf("after Close: got %v, want ErrClosed", err)
 		}
 		defer next(caller).Close()
 		leave()
 		if err := <-ended; err != context.Canceled {
-			t.Errorf("after the end of its context: %v", err)
+			t.Errorf("after its context was canceled: got %v, want context.Canceled", err)
 		}
 		defer next(t.Context()).Close()
 		stop()
 		if err := <-ended; err != context.Canceled {
-			t.Errorf("after the end of the node: %v", err)
+			t.Errorf("after the node stopped: got %v, want context.Canceled", err)
 		}
 		wg.Wait()
 		if f.live != nil {
@@ -265,16 +265,16 @@ func TestManyWatchers(t *testing.T) {
 			woken += len(w.woken)
 		}
 		if woken != 2 {
-			t.Errorf("%d watchers are woken", woken)
+			t.Errorf("%d watchers are woken, want 2", woken)
 		}
 		if c, err := watchers[7].Next(ctx, 0, 0); err != nil || len(c.Changes) != 1 || c.Index != 1 {
-			t.Errorf("%+v, %v", c, err)
+			t.Errorf("got %+v, %v, want one change at index 1", c, err)
 		}
 		for _, w := range watchers {
 			w.Close()
 		}
 		if n := len(f.live.attached.prefixes) + len(f.live.attached.lengths) + len(f.live.attached.all); n != 0 {
-			t.Errorf("%d are left", n)
+			t.Errorf("the watcher index has %d entries left, want 0", n)
 		}
 		cancel()
 		wg.Wait()
@@ -313,7 +313,7 @@ func TestMarksCostNoReads(t *testing.T) {
 		}
 		waiting.Wait()
 		if m.reads > 2*entries {
-			t.Errorf("%d entries were read %d times", entries, m.reads)
+			t.Errorf("%d entries were read %d times, want at most twice each", entries, m.reads)
 		}
 		cancel()
 		stop()
@@ -348,10 +348,10 @@ func TestCurrent(t *testing.T) {
 				m.apply("a")
 			}
 			if c := <-next; len(c.Changes) != 1 {
-				t.Errorf("%+v", c)
+				t.Errorf("got %+v, want one change", c)
 			}
 			if c, err := w.Next(ctx, 0, 0); err != nil || len(c.Changes) > 0 {
-				t.Errorf("%+v, %v", c, err)
+				t.Errorf("got %+v, %v, want no changes", c, err)
 			}
 			if w.Current(ctx, m.Applied()) {
 				t.Error("a watcher is current while what it has returned may be on its way")
@@ -393,7 +393,7 @@ func TestWatchersResumeTogether(t *testing.T) {
 						defer w.Close()
 						if i == 0 && left.others > 1 {
 							if _, err := w.Next(ctx, 0, entries); !errors.Is(err, ErrCompacted) {
-								t.Errorf("the error is %v", err)
+								t.Errorf("the error is %v, want ErrCompacted", err)
 							}
 							return
 						}

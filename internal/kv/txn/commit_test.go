@@ -47,7 +47,7 @@ func TestRefresh(t *testing.T) {
 				t.Errorf("Commit returned %v, want %v", err, test.want)
 			}
 			if has, err := s.store.Has(named("written"), nil); has != (test.want == nil) || err != nil {
-				t.Errorf("written: %v, %v", has, err)
+				t.Errorf("Has(written) = %v, %v, want true only after a successful commit", has, err)
 			}
 		})
 	}
@@ -101,13 +101,13 @@ func TestNoCommitAfterFailedRead(t *testing.T) {
 				t.Errorf("Commit returned %v, want %v", err, test.result)
 			}
 			if has, err := s.store.Has(named("written"), nil); has != (test.write && test.result == nil) || err != nil {
-				t.Errorf("written: %v, %v", has, err)
+				t.Errorf("Has(written) = %v, %v, want true only after a committed write", has, err)
 			}
 			if err := tr.Commit(); err != errs.ErrTransactionDone {
-				t.Errorf("a second Commit returned %v", err)
+				t.Errorf("a second Commit returned %v, want errs.ErrTransactionDone", err)
 			}
 			if tr.Close(); view.released != 1 {
-				t.Errorf("the view was released %d times", view.released)
+				t.Errorf("the view was released %d times, want 1", view.released)
 			}
 		})
 	}

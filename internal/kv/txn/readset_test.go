@@ -125,7 +125,7 @@ func walk(t *rapid.T, tr userTransaction, state []string, seen map[string]bool) 
 		require.NoError(t, it.Error())
 		want := m.key(m.at)
 		if it.Valid() != (want != nil) || want != nil && string(it.Key()) != *want {
-			t.Fatalf("the iterator stands on %q, %v, the model at %d of %q", it.Key(), it.Valid(), m.at, m.keys)
+			t.Fatalf("the iterator is at %q (valid: %v), want position %d of %q", it.Key(), it.Valid(), m.at, m.keys)
 		}
 	}
 }
@@ -280,7 +280,7 @@ func TestReadSetIsBounded(t *testing.T) {
 		r.addKey("key 2", 1)
 		r.addInterval(interval{lo: "", hi: "z"})
 		if !r.tooLarge() || r.versions != nil || r.intervals != nil {
-			t.Errorf("after %s more: %+v", name, r)
+			t.Errorf("after %s more: got %+v, want a read set that is too large and cleared", name, r)
 		}
 	}
 }

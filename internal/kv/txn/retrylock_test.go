@@ -58,7 +58,7 @@ func TestHotKeyRequiresRetryLock(t *testing.T) {
 		take := func(id uint64) RetryLock {
 			lock := NewRetryLock(&fakeQueue{id: id}, &hotKeys)
 			if got := lock.Acquire(t.Context(), conflictOn(string(named("key")))); got != (id != 0) || lock.Held() != got {
-				t.Errorf("Take returned %v with id %d", got, id)
+				t.Errorf("Acquire returned %v with id %d, want true exactly if the id is not 0", got, id)
 			}
 			return lock
 		}
@@ -107,7 +107,7 @@ func TestRetryLockIsReleasedOnce(t *testing.T) {
 		lock.Release()
 		lock.Release()
 		if got := fmt.Sprint(q.ended); got != "[2 4]" {
-			t.Errorf("the released locks are %v", got)
+			t.Errorf("the released locks are %v, want '[2 4]'", got)
 		}
 	})
 }

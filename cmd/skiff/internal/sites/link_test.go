@@ -19,7 +19,7 @@ func TestLink(t *testing.T) {
 	a.OK(t, "put", "both", "1")
 	b.OK(t, "put", "both", "2")
 	if got := a.OK(t, "link", "plan", there); !strings.Contains(got, "only here: 1 keys") || !strings.Contains(got, "other values: 1 keys") {
-		t.Errorf("plan prints %q", got)
+		t.Errorf("plan prints %q, want text with 'only here: 1 keys' and 'other values: 1 keys'", got)
 	}
 	a.OK(t, "link", "add", "paris", there)
 	if r := a.Run(t, "link", "sync", "paris"); r.Code != 1 || !strings.Contains(r.Stderr, "use 'skiff link add NAME ADDRESS --accept'") {
@@ -35,7 +35,7 @@ func TestLink(t *testing.T) {
 	}
 	a.OK(t, "link", "pause", "paris")
 	if got := a.OK(t, "link", "status"); !strings.Contains(got, "paris") || !strings.Contains(got, "paused") {
-		t.Errorf("status prints %q", got)
+		t.Errorf("status prints %q, want text with 'paris' and 'paused'", got)
 	}
 	a.OK(t, "link", "resume", "paris")
 	a.OK(t, "link", "add", "paris", there)
@@ -45,10 +45,10 @@ func TestLink(t *testing.T) {
 	a.OK(t, "link", "renew")
 	a.OK(t, "link", "sync", "paris")
 	if r := a.Run(t, "link", "remove", "paris"); r.Code != 0 || !strings.Contains(r.Stderr, "with a TTL never expire here") {
-		t.Errorf("remove: %+v", r)
+		t.Errorf("remove: got %+v, want exit code 0 with 'with a TTL never expire here'", r)
 	}
 	if r := a.Run(t, "link", "sync", "paris"); r.Code != 3 {
-		t.Errorf("a partner that was removed: %+v", r)
+		t.Errorf("a partner that was removed: got %+v, want exit code 3", r)
 	}
 }
 
@@ -66,10 +66,10 @@ func TestLinkWithMirroredPrefix(t *testing.T) {
 	}
 	a.OK(t, "link", "add", "paris", there)
 	if r := a.Run(t, "link", "sync", "paris"); r.Code != 1 || !strings.Contains(r.Stderr, "conf/1") {
-		t.Errorf("sync: %+v", r)
+		t.Errorf("sync: got %+v, want exit code 1 with 'conf/1'", r)
 	}
 	if got := a.OK(t, "get", "k"); got != "v" {
-		t.Errorf("got %q", got)
+		t.Errorf("got %q, want 'v'", got)
 	}
 	if got := a.OK(t, "link", "refused"); !strings.Contains(got, `paris    "conf/1"  here`) || !strings.Contains(got, "read-only") {
 		t.Errorf("refused prints %q", got)
@@ -88,7 +88,7 @@ func TestLinkWithoutQuorum(t *testing.T) {
 	}
 	for _, command := range [][]string{{"link", "sync", "paris"}, {"link", "plan", there[0].Address()}} {
 		if r := a.Run(t, append(command, "--timeout", "1s")...); r.Code != 5 || !strings.Contains(r.Stderr, "no leader") {
-			t.Errorf("%s: %+v", command, r)
+			t.Errorf("%s: got %+v, want exit code 5 with 'no leader'", command, r)
 		}
 	}
 }
@@ -131,7 +131,7 @@ func TestRemoteClusterWithOtherCA(t *testing.T) {
 		}
 		here.OK(t, append(args, files(test.prefix)...)...)
 		if r := here.Run(t, append(args, files(test.prefix)[:2]...)...); r.Code != 2 {
-			t.Errorf("%q with only a CA: %+v", args, r)
+			t.Errorf("%q with only a CA: got %+v, want exit code 2", args, r)
 		}
 	}
 	here.OK(t, slices.Concat([]string{"mirror", "add", "all", "--from", addresses[1]}, clients[0], files("--from-"))...)

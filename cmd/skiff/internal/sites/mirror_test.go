@@ -31,34 +31,34 @@ func TestMirror(t *testing.T) {
 		t.Errorf("the target has %q", got)
 	}
 	if r := to.Run(t, "put", "copy/2", "z"); r.Code != 1 || !strings.Contains(r.Stderr, "read-only") {
-		t.Errorf("a write to the copy: %+v", r)
+		t.Errorf("a write to the copy: got %+v, want exit code 1 with 'read-only'", r)
 	}
 	if got := both.OK(t, mirror("verify")...); !strings.Contains(got, "1 keys, 0 wrong, 0 extra, 0 changing") {
-		t.Errorf("verify prints %q", got)
+		t.Errorf("verify prints %q, want text with '1 keys, 0 wrong, 0 extra, 0 changing'", got)
 	}
 	var rows []sites.MirrorRow
 	if err := json.Unmarshal([]byte(both.OK(t, "mirror", "status", "--to", target, "-o", "json")), &rows); err != nil || len(rows) != 1 || rows[0].State != "stopped" || rows[0].Stopped == nil {
-		t.Errorf("status prints %+v, %v", rows, err)
+		t.Errorf("status prints %+v, %v, want one stopped mirror", rows, err)
 	}
 	restored := clitest.StartNodes(t, 1)[0].Address()
 	if r := both.Run(t, "mirror", "verify", "--from", restored, "--to", target); r.Code != 1 || !strings.Contains(r.Stderr, "restored") {
-		t.Errorf("verify with a restored source: %+v", r)
+		t.Errorf("verify with a restored source: got %+v, want exit code 1 with 'restored'", r)
 	}
 	if r := both.Run(t, "mirror", "promote", "--yes", "--to", target, "--into", "copy/"); r.Code != 0 || !strings.Contains(r.Stderr, "with a TTL never expire here") {
-		t.Errorf("promote: %+v", r)
+		t.Errorf("promote: got %+v, want exit code 0 with 'with a TTL never expire here'", r)
 	}
 	to.OK(t, "put", "copy/2", "z")
 	if r := both.Run(t, mirror("verify")...); r.Code != 5 || !strings.Contains(r.Stdout, "1 extra") {
-		t.Errorf("verify after promote: %+v", r)
+		t.Errorf("verify after promote: got %+v, want exit code 5 with '1 extra'", r)
 	}
 	if r := both.Run(t, mirror("--prefix", "a/", "--once")...); r.Code != 1 || !strings.Contains(r.Stderr, "promoted") {
-		t.Errorf("a mirror after promote: %+v", r)
+		t.Errorf("a mirror after promote: got %+v, want exit code 1 with 'promoted'", r)
 	}
 
 	dir := filepath.Join(t.TempDir(), "reports")
 	both.OK(t, "mirror", "--from", source, "--to-dir", dir, "--once")
 	if got := both.OK(t, "mirror", "verify", "--from", source, "--to-dir", dir); !strings.Contains(got, "2 keys, 0 wrong") {
-		t.Errorf("verify prints %q", got)
+		t.Errorf("verify prints %q, want text with '2 keys, 0 wrong'", got)
 	}
 	for _, wrong := range [][]string{
 		{"mirror", "--to", target}, {"mirror", "--from", source}, {"mirror", "--from", source, "--to", target, "--to-dir", dir},
@@ -66,7 +66,7 @@ func TestMirror(t *testing.T) {
 		{"mirror", "--from", source, "--to", target, "--every", "1s", "--once"},
 	} {
 		if r := both.Run(t, wrong...); r.Code != 2 {
-			t.Errorf("%q: %+v", wrong, r)
+			t.Errorf("%q: got %+v, want exit code 2", wrong, r)
 		}
 	}
 }
@@ -86,7 +86,7 @@ func TestMirrorEvery(t *testing.T) {
 		time.Sleep(10 * time.Millisecond)
 	}
 	if r := clitest.On().Run(t, "mirror", "--from", other, "--to", target, "--once"); r.Code != 1 || !strings.Contains(r.Stderr, "every 1h") {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want exit code 1 with 'every 1h'", r)
 	}
 	stop()
 	<-ended

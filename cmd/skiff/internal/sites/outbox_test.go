@@ -39,7 +39,7 @@ func TestOutbox(t *testing.T) {
 		t.Errorf("the status is %s", got)
 	}
 	if r := c.Run(t, "outbox", "flush", "--dir", dir, "--timeout", "100ms"); r.Code != 6 {
-		t.Errorf("flush without a node: %+v", r)
+		t.Errorf("flush without a node: got %+v, want exit code 6", r)
 	}
 	if r := c.With("d\ntoo large\ne").Run(t, "outbox", "put", "--dir", dir, "--lines", "--max-event", "5"); r.Code != 1 ||
 		!strings.Contains(r.Stderr, "standard input:2: ") || strings.Count(r.Stdout, "\n") != 1 {
@@ -48,7 +48,7 @@ func TestOutbox(t *testing.T) {
 		keys += r.Stdout
 	}
 	if r := c.Run(t, "outbox", "put", "--dir", dir, ""); r.Code != 2 {
-		t.Errorf("an empty event: %+v", r)
+		t.Errorf("an empty event: got %+v, want exit code 2", r)
 	}
 
 	clitest.StartNode(t, addresses[0], skiff.Options{InMemory: true})
@@ -104,13 +104,13 @@ func TestConcurrentOutboxPuts(t *testing.T) {
 	for i := range 40 { // takes longer than a command waits for a single holder
 		all.Go(func() {
 			if r := c.Run(t, "outbox", "put", "--dir", dir, strconv.Itoa(i)); r.Code != 0 {
-				t.Errorf("put %d: %+v", i, r)
+				t.Errorf("put %d: got %+v, want exit code 0", i, r)
 			}
 		})
 	}
 	all.Wait()
 	if took := time.Since(begun); took > 30*time.Second { // a second of delivery per command would take 40 s
-		t.Errorf("it takes %v", took)
+		t.Errorf("the puts took %v, want at most 30s", took)
 	}
 	if got := c.OK(t, "outbox", "status", "--dir", dir, "-o", "json"); !strings.HasPrefix(got, `{"pending":40,`) {
 		t.Errorf("the status is %s", got)
@@ -176,7 +176,7 @@ func TestOutboxFlushOverSlowConnection(t *testing.T) {
 		select {
 		case code := <-code:
 			if code != 0 {
-				t.Errorf("flush ends with code %d", code)
+				t.Errorf("flush: got exit code %d, want 0", code)
 			}
 			return
 		case <-time.After(100 * time.Millisecond): // pause between two competing commands
@@ -225,7 +225,7 @@ func TestOutboxServe(t *testing.T) {
 		t.Errorf("the status is %d %s", status, body)
 	}
 	if r := c.Run(t, "outbox", "put", "--dir", dir, "c"); r.Code != 1 || !strings.Contains(r.Stderr, "in use") || !strings.Contains(r.Stderr, "POST") {
-		t.Errorf("another process: %+v", r)
+		t.Errorf("another process: got %+v, want exit code 1 with 'in use' and 'POST'", r)
 	}
 
 	node := clitest.StartNode(t, addresses[0], skiff.Options{InMemory: true})
@@ -242,6 +242,6 @@ func TestOutboxServe(t *testing.T) {
 	}
 	s.Stop()
 	if code := s.AwaitCode(t); code != 0 {
-		t.Errorf("exit code %d", code)
+		t.Errorf("exit code %d, want 0", code)
 	}
 }

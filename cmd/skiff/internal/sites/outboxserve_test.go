@@ -39,7 +39,7 @@ func TestIncompletePost(t *testing.T) {
 		t.Fatal(err)
 	}
 	if answer, err := io.ReadAll(conn); err != nil || !strings.HasPrefix(string(answer), "HTTP/1.1 400 ") {
-		t.Errorf("%s, %v", answer, err)
+		t.Errorf("got %s, %v, want HTTP status 400", answer, err)
 	}
 }
 
@@ -85,7 +85,7 @@ func TestOutboxServeIsProtected(t *testing.T) {
 		c.TLS = test.tls
 		security, err := (&outboxServer{token: test.token}).serverTLS(c, &daemon.HTTPOptions{Address: test.address})
 		if (err != nil) != test.refused || (security != nil) != test.https {
-			t.Errorf("%+v: %v, %v", test, security, err)
+			t.Errorf("case %+v: unexpected TLS config %v or error %v", test, security, err)
 		}
 	}
 
@@ -112,19 +112,19 @@ func TestOutboxServeIsProtected(t *testing.T) {
 		r.Header.Set("Authorization", test.sent)
 		(&outboxServer{token: test.token}).handler().ServeHTTP(w, r)
 		if w.Code != test.want {
-			t.Errorf("%+v: %d", test, w.Code)
+			t.Errorf("case %+v: got status %d", test, w.Code)
 		}
 	}
 	r, w := httptest.NewRequest(http.MethodGet, "/nothing", nil), httptest.NewRecorder()
 	r.Host = "evil.example:9480" // DNS rebinding: a foreign name that resolves to this machine
 	(&outboxServer{}).handler().ServeHTTP(w, r)
 	if w.Code != 401 {
-		t.Errorf("a request for another name: %d", w.Code)
+		t.Errorf("foreign Host header: got status %d, want 401", w.Code)
 	}
 	r, w = httptest.NewRequest(http.MethodPost, "/", strings.NewReader("e")), httptest.NewRecorder()
 	r.Header.Set("Origin", "http://elsewhere.example")
 	(&outboxServer{maxEvent: 100}).handler().ServeHTTP(w, r)
 	if w.Code != http.StatusForbidden {
-		t.Errorf("a page of another site: %d", w.Code)
+		t.Errorf("cross-site request: got status %d, want 403", w.Code)
 	}
 }

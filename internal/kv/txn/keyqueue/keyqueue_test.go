@@ -48,7 +48,7 @@ func TestTurnsAreFair(t *testing.T) {
 			t.Errorf("got %q, want %q", order, want)
 		}
 		if len(q.tickets)+len(q.byHash) != 0 {
-			t.Errorf("left over: %v, %v", q.tickets, q.byHash)
+			t.Errorf("leaked tickets %v and queues %v", q.tickets, q.byHash)
 		}
 	})
 }
@@ -68,7 +68,7 @@ func TestCancelledWaiterLeavesQueue(t *testing.T) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if n := q.byHash[1].Len(); n != 1 {
-		t.Errorf("%d are remembered", n)
+		t.Errorf("got queue length %d, want 1", n)
 	}
 }
 
@@ -80,13 +80,13 @@ func TestQueueIsBounded(t *testing.T) {
 		}
 	}
 	if _, err := q.enqueue(2); !errors.Is(err, ErrFull) {
-		t.Errorf("one more: %v", err)
+		t.Errorf("beyond the limit: got %v, want ErrFull", err)
 	}
 	for id := range q.lastID + 2 {
 		q.End(id)
 	}
 	if len(q.tickets)+len(q.byHash) != 0 {
-		t.Errorf("left over: %d, %d", len(q.tickets), len(q.byHash))
+		t.Errorf("leaked %d tickets and %d queues", len(q.tickets), len(q.byHash))
 	}
 }
 

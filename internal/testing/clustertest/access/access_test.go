@@ -102,16 +102,16 @@ func TestPermissions(t *testing.T) {
 				begun := time.Now()
 				err := test.do()
 				if ok := err == nil; ok != test.ok || !ok && (!errors.Is(err, skiff.ErrDenied) || !errors.Is(err, skiff.ErrRejected)) {
-					t.Errorf("%s, %s: %v", name, test.what, err)
+					t.Errorf("%s, %s: got %v, want success if permitted, otherwise ErrDenied", name, test.what, err)
 				}
 				if took := time.Since(begun); took > time.Second {
-					t.Errorf("%s, %s took %v: it was repeated", name, test.what, took)
+					t.Errorf("%s, %s took %v, want no retries", name, test.what, took)
 				}
 			}
 		}
 		denied := c.Node(0).Stats().Clients.Denied + c.Node(1).Stats().Clients.Denied + c.Node(2).Stats().Clients.Denied
 		if denied < 40 {
-			t.Errorf("%d denials are counted", denied)
+			t.Errorf("%d denials are counted, want at least 40", denied)
 		}
 	})
 }
@@ -165,11 +165,11 @@ func TestAccessTokens(t *testing.T) {
 			t.Errorf("another token: %v", err)
 		}
 		if _, err := dial(""); err == nil {
-			t.Error("neither a certificate nor a token is needed")
+			t.Error("Dial succeeded with neither a certificate nor a token")
 		}
 		require.NoError(t, cluster.RevokeTokens(ctx, "app"))
 		if err := db.Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrDenied) {
-			t.Errorf("a revoked token: %v", err)
+			t.Errorf("a revoked token: got %v, want ErrDenied", err)
 		}
 	})
 }
@@ -182,7 +182,7 @@ func TestFirstAndLastAdministrator(t *testing.T) {
 		ctx := clustertest.Context(t)
 		plain := clustertest.New(t, 1, nil)
 		if err := plain.Node(0).DB().Cluster().Grant(ctx, "root", skiff.Rights{Administer: true}); !errors.Is(err, skiff.ErrRejected) || !strings.Contains(err.Error(), "TLS") {
-			t.Errorf("without TLS: %v", err)
+			t.Errorf("without TLS: got %v, want ErrRejected with 'TLS'", err)
 		}
 
 		a := clustertest.NewAuthority(t)
@@ -207,11 +207,11 @@ func TestFirstAndLastAdministrator(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		if err := before.Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrDenied) {
-			t.Errorf("a client without a role: %v", err)
+			t.Errorf("a client without a role: got %v, want ErrDenied", err)
 		}
 		for _, err := range []error{root.RemoveRole(ctx, "root"), root.Revoke(ctx, "root", skiff.Rights{Administer: true})} {
 			if !errors.Is(err, skiff.ErrRejected) || !strings.Contains(err.Error(), "administer") {
-				t.Errorf("the last administrator: %v", err)
+				t.Errorf("the last administrator: got %v, want ErrRejected with 'administer'", err)
 			}
 		}
 		// A member's certificate can be used to replace a lost admin.
@@ -289,14 +289,14 @@ func TestMembersNeedTLSWithAccessControl(t *testing.T) {
 		}
 		require.NoError(t, n.Stop(clustertest.Context(t)))
 		if err := c.Node(0).Join(clustertest.Context(t), c.Addrs[stranger]); err == nil {
-			t.Error("a member has added it")
+			t.Error("Join added a node without a certificate")
 		}
 		c.WantMembers([]int{0, 1, 2}, nil)
 		plain, err := c.DialWith(nil)
 		require.NoError(t, err)
 		defer plain.Close()
 		if _, err := plain.Get([]byte("k"), nil); !errors.Is(err, skiff.ErrDenied) {
-			t.Errorf("a client without TLS: %v", err)
+			t.Errorf("a client without TLS: got %v, want ErrDenied", err)
 		}
 	})
 }
@@ -310,16 +310,16 @@ func TestLimitedHandle(t *testing.T) {
 		for name, db := range map[string]*skiff.DB{"on a node": c.Node(0).DB(), "a member's client": must(c.DialWith(a.MemberTLS(c.Addrs[0])))} {
 			for what, err := range map[string]error{"close": db.As("app").Close(), "read-only": db.As("app").SetReadOnly()} {
 				if !errors.Is(err, skiff.ErrDenied) {
-					t.Errorf("%s, %s: %v", name, what, err)
+					t.Errorf("%s, %s: got %v, want ErrDenied", name, what, err)
 				}
 			}
 			if err := db.As("root").As("app").Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrDenied) {
-				t.Errorf("%s: root as app: %v", name, err)
+				t.Errorf("%s: root as app: got %v, want ErrDenied", name, err)
 			}
 			require.NoError(t, db.Put([]byte("k"), nil, nil))
 			require.NoError(t, db.As("root").Close())
 			if err := db.Put([]byte("k"), nil, nil); err != leveldb.ErrClosed {
-				t.Errorf("%s: after Close: %v", name, err)
+				t.Errorf("%s: after Close: got %v, want leveldb.ErrClosed", name, err)
 			}
 		}
 	})
@@ -398,7 +398,7 @@ func TestRoleBeforeStart(t *testing.T) {
 			"statistics": db.Stats(new(leveldb.DBStats)), "compact": db.CompactRange(util.Range{}),
 		} {
 			if !errors.Is(err, skiff.ErrNotRunning) {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: got %v, want ErrNotRunning", name, err)
 			}
 		}
 	})

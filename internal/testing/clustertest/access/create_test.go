@@ -69,7 +69,7 @@ func TestRightToCreate(t *testing.T) {
 				}
 			}
 			if _, err := db.PutIfAbsent(ctx, []byte("event/old"), []byte("other")); !errors.Is(err, skiff.ErrConflict) {
-				t.Errorf("%s overwrites: %v", name, err)
+				t.Errorf("%s overwrites: got %v, want ErrConflict", name, err)
 			}
 			require.NoError(t, lease.Close(ctx))
 		}
@@ -82,7 +82,7 @@ func TestRightToCreate(t *testing.T) {
 		}
 		roles, err := root.Roles(ctx)
 		if err != nil || len(roles) != 2 || len(roles[1].Create) != 0 {
-			t.Errorf("%+v, %v", roles, err)
+			t.Errorf("got roles %+v, %v, want two, the second without the create permission", roles, err)
 		}
 	})
 }

@@ -27,13 +27,13 @@ func TestLongRoleHasNoPermissions(t *testing.T) {
 		db, all := c.Node(0).DB(), skiff.Rights{Administer: true}
 		for n := range 300 {
 			if err := db.As(strings.Repeat("x", n)).Cluster().Grant(clustertest.Context(t), "mallory", all); !errors.Is(err, skiff.ErrDenied) {
-				t.Fatalf("a role of %d bytes: %v", n, err)
+				t.Fatalf("a role of %d bytes: got %v, want ErrDenied", n, err)
 			}
 		}
 		for nested := range 130 {
 			db = db.As("a")
 			if err := db.Put([]byte("secret"), nil, nil); !errors.Is(err, skiff.ErrDenied) {
-				t.Fatalf("nested %d times: %v", nested, err)
+				t.Fatalf("nested %d times: got %v, want ErrDenied", nested, err)
 			}
 		}
 	})
@@ -47,7 +47,7 @@ func TestEmptyRoleHasNoPermissions(t *testing.T) {
 		defer member.Close()
 		for name, db := range map[string]*skiff.DB{"on a node": c.Node(0).DB(), "a client": member} {
 			if _, err := db.As("").Get([]byte("k"), nil); !errors.Is(err, skiff.ErrDenied) {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: got %v, want ErrDenied", name, err)
 			}
 		}
 	})
@@ -138,7 +138,7 @@ func TestResolveWithoutRole(t *testing.T) {
 			c.Net.Heal()
 			unknown, ok := errors.AsType[*skiff.Error](err)
 			if !ok || unknown.Token == "" {
-				t.Fatalf("%s: %v", name, err)
+				t.Fatalf("%s: got %v, want an error with a token", name, err)
 			}
 			time.Sleep(time.Second)
 			require.NoError(t, c.Node(0).DB().Cluster().RemoveRole(ctx, "app"))
@@ -166,7 +166,7 @@ func TestRoleWriteWithoutQuorumIsNotApplied(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
 		if err := c.Node(leader).DB().As("unknown").WithContext(ctx).Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrNotApplied) {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want ErrNotApplied", err)
 		}
 	})
 }
@@ -183,7 +183,7 @@ func TestConnectionsOfRoles(t *testing.T) {
 			require.NoError(t, err)
 		}
 		if n := c.Node(0).Stats().Clients.Connections; n > 3 {
-			t.Errorf("%d connections", n)
+			t.Errorf("%d connections, want at most 3", n)
 		}
 	})
 }
@@ -195,7 +195,7 @@ func TestKeyQueueNeedsPermission(t *testing.T) {
 		c, a := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes("a/")}})
 		app := c.RawClient(a, "app")
 		if _, err := app.LockKey(clustertest.Context(t), []byte("\x01counter")); !errors.Is(protocol.DecodeError(err), skiff.ErrDenied) {
-			t.Errorf("another key: %v", err)
+			t.Errorf("another key: got %v, want ErrDenied", err)
 		}
 		id, err := app.LockKey(clustertest.Context(t), []byte("\x01a/counter"))
 		require.NoError(t, err)

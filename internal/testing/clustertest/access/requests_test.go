@@ -34,7 +34,7 @@ func TestEveryRequestNeedsPermission(t *testing.T) {
 		n, _ := clustertest.StartSingleNode(t, ctx, nil)
 		grant := access.EncodeChanges([]access.Change{{Op: access.Grant, Role: "root", Right: access.Administer}})
 		if r, err := n.Replica.Propose(ctx, command.EncodeAccess(grant)); err != nil || r.Status != command.StatusOK {
-			t.Fatalf("%+v, %v", r, err)
+			t.Fatalf("grant: got %+v, %v, want StatusOK", r, err)
 		}
 		config, done := n.Clients.Accept(rpc.ClientInfo{})
 		defer done.Close()
@@ -93,7 +93,7 @@ func TestEveryRequestNeedsPermission(t *testing.T) {
 				_, result, err := protocol.CutLeader(reply)
 				require.NoError(t, err)
 				if r, err := command.DecodeResult(result); err != nil || r.Status != command.StatusDenied {
-					t.Errorf("a session: %+v, %v", r, err)
+					t.Errorf("session request: got %+v, %v, want StatusDenied", r, err)
 				}
 			case slices.Contains(free, method):
 				if err != nil {

@@ -213,7 +213,7 @@ func TestIntroduceTLS(t *testing.T) {
 		}
 		round(false, skiff.TLSOptional, skiff.TLSRequired)
 		if _, err := c.DialWith(nil); !errors.Is(err, skiff.ErrPeerRefused) {
-			t.Errorf("a client without TLS: %v", err)
+			t.Errorf("a client without TLS: got %v, want ErrPeerRefused", err)
 		}
 		c.WantSameState()
 	})
@@ -263,7 +263,7 @@ func TestReplaceCertificates(t *testing.T) {
 		old.Write(old.CaFile, after)
 		reconnect()
 		if _, err := c.DialWith(old.ClientTLS()); !errors.Is(err, skiff.ErrPeerRefused) {
-			t.Errorf("a client of the old authority: %v", err)
+			t.Errorf("a client of the old CA: got %v, want ErrPeerRefused", err)
 		}
 		next.CaFile = old.CaFile
 		db, err := c.DialWith(next.ClientTLS())
@@ -342,11 +342,11 @@ func TestUnknownToken(t *testing.T) {
 			return err
 		}
 		if err := dial(skiff.TLS{}); !errors.Is(err, skiff.ErrPeerRefused) || !errors.Is(err, skiff.ErrDenied) {
-			t.Errorf("an unknown token without access control: %v", err)
+			t.Errorf("an unknown token without access control: got %v, want ErrPeerRefused and ErrDenied", err)
 		}
 		require.NoError(t, c.Node(0).DB().Cluster().Grant(clustertest.Context(t), "root", skiff.Rights{Administer: true}))
 		if err := dial(skiff.TLS{}); !errors.Is(err, skiff.ErrPeerRefused) {
-			t.Errorf("a made-up token: %v", err)
+			t.Errorf("a made-up token: got %v, want ErrPeerRefused", err)
 		}
 		if _, wrong := errors.AsType[*skiff.OptionError](dial(skiff.TLS{AllowPlain: true})); !wrong {
 			t.Error("a token with AllowPlain was accepted, and could be sent in plaintext")
@@ -379,10 +379,10 @@ func TestRevokedTokenWithoutAccessControl(t *testing.T) {
 		time.Sleep(time.Second) // until each node has applied the revocation
 		for i, db := range clients {
 			if v, err := db.Get([]byte("k"), nil); !errors.Is(err, skiff.ErrDenied) {
-				t.Errorf("get at %s: %q, %v", c.Addrs[i], v, err)
+				t.Errorf("get at %s: got %q, %v, want ErrDenied", c.Addrs[i], v, err)
 			}
 			if err := db.Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrDenied) {
-				t.Errorf("put at %s: %v", c.Addrs[i], err)
+				t.Errorf("put at %s: got %v, want ErrDenied", c.Addrs[i], err)
 			}
 		}
 		clustertest.WantValue(t, certified, "k", "v")
@@ -412,10 +412,10 @@ func TestRevokedTokenAfterRestart(t *testing.T) {
 		c.Start(0)
 		require.NoError(t, c.Node(0).WaitReady(clustertest.Context(t)))
 		if _, err := db.Get([]byte("k"), nil); !errors.Is(err, skiff.ErrDenied) {
-			t.Errorf("get: %v", err)
+			t.Errorf("get: got %v, want ErrDenied", err)
 		}
 		if err := db.Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrDenied) || errors.Is(err, skiff.ErrUnknownOutcome) {
-			t.Errorf("put: %v", err)
+			t.Errorf("put: got %v, want ErrDenied, not ErrUnknownOutcome", err)
 		}
 	})
 }
@@ -438,7 +438,7 @@ func TestWarningBeforeCertificateExpires(t *testing.T) {
 		begun := time.Now()
 		w := (<-warnings.C).(skiff.Warning)
 		if after := time.Since(begun); !strings.Contains(w.Err.Error(), "expires at") || after < 40*time.Minute || after > 50*time.Minute {
-			t.Errorf("after %v: %v", after, w.Err)
+			t.Errorf("after %v: got %v, want an expiry warning after 40 to 50 minutes", after, w.Err)
 		}
 	})
 }

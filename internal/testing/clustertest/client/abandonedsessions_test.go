@@ -49,22 +49,22 @@ func TestAbandonedSessionsExpire(t *testing.T) {
 		gone.Wait()
 		late := dial()
 		if err := late.Put([]byte("late"), nil, nil); !errors.Is(err, skiff.ErrTooManyWriters) {
-			t.Fatalf("with %d sessions: %v", statemachine.MaxSessions, err)
+			t.Fatalf("with %d sessions: got %v, want ErrTooManyWriters", statemachine.MaxSessions, err)
 		}
 		time.Sleep(time.Minute + 5*time.Second)
 		require.NoError(t, late.Put([]byte("late"), nil, nil))
 
 		require.NoError(t, silent.Put([]byte("silent"), []byte("after"), nil))
 		if _, err := silent.Resolve(ctx, lost); !errors.Is(err, skiff.ErrSessionExpired) || !errors.Is(err, skiff.ErrUnknownOutcome) {
-			t.Errorf("the token of an expired session: %v", err)
+			t.Errorf("the token of an expired session: got %v, want ErrSessionExpired and ErrUnknownOutcome", err)
 		}
 		var b leveldb.Batch
 		b.Put([]byte("silent"), []byte("lost"))
 		if _, err := silent.WriteIf(ctx, &b, skiff.WithToken(lost)); !errors.Is(err, skiff.ErrSessionExpired) {
-			t.Errorf("a repetition with that token: %v", err)
+			t.Errorf("a retry with that token: got %v, want ErrSessionExpired", err)
 		}
 		if value, err := silent.Get([]byte("silent"), nil); err != nil || string(value) != "after" {
-			t.Errorf("got %q, %v", value, err)
+			t.Errorf("got %q, %v, want 'after'", value, err)
 		}
 	})
 }
@@ -78,7 +78,7 @@ func loseReply(t *testing.T, db *skiff.DB, cut func()) skiff.Token {
 	err := db.WithContext(ctx).Put([]byte("silent"), []byte("lost"), nil)
 	e := new(skiff.Error)
 	if !errors.As(err, &e) || e.Token == "" {
-		t.Fatalf("a write whose result is lost: %v", err)
+		t.Fatalf("a write whose result is lost: got %v, want an error with a token", err)
 	}
 	return e.Token
 }

@@ -168,16 +168,16 @@ func TestClientOfFormerCluster(t *testing.T) {
 				} {
 					for _, db := range []*skiff.DB{db, restricted} {
 						if err := do(db); !errors.Is(err, skiff.ErrPeerRefused) || !strings.Contains(err.Error(), "open a new client") {
-							t.Errorf("%s: %v", op, err)
+							t.Errorf("%s: got %v, want ErrPeerRefused with 'open a new client'", op, err)
 						}
 					}
 				}
 				if err := <-watched; !errors.Is(err, skiff.ErrPeerRefused) {
-					t.Errorf("Watch: %v", err)
+					t.Errorf("Watch: got %v, want ErrPeerRefused", err)
 				}
 				c.WaitReady()
 				if _, err := clustertest.DialFrom(t, c, c.Addrs[0]).Get([]byte("k"), nil); err != leveldb.ErrNotFound {
-					t.Errorf("a new client: %v", err)
+					t.Errorf("a new client: got %v, want leveldb.ErrNotFound", err)
 				}
 			})
 		})
@@ -288,11 +288,11 @@ func TestViewLost(t *testing.T) {
 			"Get": getErr, "Has": hasErr, "NewIterator": second.Error(), "in a transaction": trErr,
 		} {
 			if !errors.Is(err, skiff.ErrViewLost) {
-				t.Errorf("%s: %v", call, err)
+				t.Errorf("%s: got %v, want ErrViewLost", call, err)
 			}
 		}
 		if pairs := clustertest.KeysOf(t, db, nil); len(pairs) != 5 {
-			t.Errorf("a new iterator shows %d keys", len(pairs))
+			t.Errorf("a new iterator shows %d keys, want 5", len(pairs))
 		}
 	})
 }
@@ -473,11 +473,11 @@ func TestClientClose(t *testing.T) {
 		}
 		for range 2 {
 			if err := <-results; !errors.Is(err, leveldb.ErrClosed) {
-				t.Errorf("a call under way: %v", err)
+				t.Errorf("a call in flight: got %v, want leveldb.ErrClosed", err)
 			}
 		}
 		if _, err := snapshot.Get([]byte("k"), nil); err != leveldb.ErrClosed {
-			t.Errorf("snapshot: %v", err)
+			t.Errorf("snapshot: got %v, want leveldb.ErrClosed", err)
 		}
 		snapshot.Release()
 		it.Release()
@@ -499,6 +499,6 @@ func TestDialIsCanceled(t *testing.T) {
 	})
 	_, err := skiff.Dial(ctx, []string{deadAddr}, skiff.DialOptions{Transport: network.Host("client"), RPCTimeout: time.Hour})
 	if !errors.Is(err, context.Canceled) || !errors.Is(err, skiff.ErrUnreachable) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want context.Canceled and ErrUnreachable", err)
 	}
 }

@@ -168,7 +168,7 @@ func TestDialErrorListsEachAddress(t *testing.T) {
 	for _, asked := range []int{3, 1} { // the second time, the context is already canceled
 		_, err := skiff.Dial(ctx, addresses, skiff.DialOptions{Transport: network.Host("client"), RPCTimeout: time.Hour})
 		if !errors.Is(err, skiff.ErrUnreachable) || !errors.Is(err, context.Canceled) {
-			t.Fatalf("got %v", err)
+			t.Fatalf("got %v, want ErrUnreachable and context.Canceled", err)
 		}
 		lines := strings.Split(err.Error(), "\n")
 		if len(lines) != asked {

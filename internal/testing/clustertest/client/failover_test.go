@@ -117,7 +117,7 @@ func TestClientFailsOverFromFrozenNode(t *testing.T) {
 			return err == nil
 		})
 		if failed > 6 {
-			t.Errorf("%d calls of 500ms have failed before", failed)
+			t.Errorf("%d calls of 500ms failed before the failover, want at most 6", failed)
 		}
 	})
 }
@@ -198,7 +198,7 @@ func TestClientErrorListsEachNode(t *testing.T) {
 		_, getErr := db.Get([]byte("k"), nil)
 		for call, err := range map[string]error{"get": getErr, "put": db.Put([]byte("k"), nil, nil)} {
 			if !errors.Is(err, skiff.ErrNoLeader) || !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, skiff.ErrUnreachable) {
-				t.Errorf("%s: %v", call, err)
+				t.Errorf("%s: got %v, want ErrNoLeader and context.DeadlineExceeded, not ErrUnreachable", call, err)
 			}
 			for _, a := range c.Addrs {
 				if !strings.Contains(err.Error(), a+": ") {
@@ -227,10 +227,10 @@ func TestClientWithHighLatency(t *testing.T) {
 		begun := time.Now()
 		clustertest.WantValue(t, db, "k", "v")
 		if took := time.Since(begun); took > 700*time.Millisecond { // three round trips, two for handshakes and one for the request
-			t.Errorf("it took %v", took)
+			t.Errorf("the call took %v, want at most 700ms", took)
 		}
 		if now := c.ServedBy(db); now != node {
-			t.Errorf("node %d is asked now, and not %d", now, node)
+			t.Errorf("the client uses node %d, want %d", now, node)
 		}
 	})
 }

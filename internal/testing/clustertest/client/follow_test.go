@@ -34,7 +34,7 @@ func TestClientFollowsTheMembers(t *testing.T) {
 		}
 		require.NoError(t, db.Put([]byte("k"), []byte("v"), nil))
 		if v, err := db.Get([]byte("k"), nil); err != nil || string(v) != "v" {
-			t.Errorf("it has %q, %v", v, err)
+			t.Errorf("Get: got %q, %v, want v", v, err)
 		}
 	})
 }

@@ -32,11 +32,11 @@ func TestLaggingNodeRefusesClients(t *testing.T) {
 				t.Errorf("with a timeout of %v the wait took %v, want %v", limit, took, want)
 			}
 			if err = protocol.TooSlow(ctx, err); !protocol.RetryElsewhere(err) {
-				t.Errorf("the client stays after %v", err)
+				t.Errorf("the client would not retry at another node after %v", err)
 			}
 			if limit != 0 {
 				if err := n.Replica.AwaitApplied(ctx, never); !errors.Is(err, context.DeadlineExceeded) || time.Since(begun) != limit {
-					t.Errorf("here: %v after %v", err, time.Since(begun))
+					t.Errorf("local wait: got %v after %v, want DeadlineExceeded at the limit", err, time.Since(begun))
 				}
 			}
 		}
@@ -63,10 +63,10 @@ func TestIsolatedNodeDoesNotWaitForEntries(t *testing.T) {
 		begun := time.Now()
 		err := node.Replica.AwaitApplied(replica.ForClient(t.Context()), node.Machine.Applied()+1)
 		if took := time.Since(begun); took > time.Second { // HeartbeatTimeout is 150 ms
-			t.Errorf("it took %v", took)
+			t.Errorf("the call took %v, want at most 1s", took)
 		}
 		if !protocol.RetryElsewhere(protocol.EncodeError(err)) {
-			t.Errorf("the client stays after %v", err)
+			t.Errorf("the client would not retry at another node after %v", err)
 		}
 	})
 }

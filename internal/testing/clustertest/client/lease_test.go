@@ -59,7 +59,7 @@ func TestLeaseWithDifferentTimeouts(t *testing.T) {
 				for range 15 {
 					got, err := lease.WithContext(clustertest.ShortContext(t)).Get([]byte("k"), nil)
 					if err == nil && string(got) != next {
-						t.Errorf("a lease read gives %q, and %q was written since", got, next)
+						t.Errorf("stale lease read: got %q, want %q", got, next)
 					}
 				}
 				c.Net.Heal()

@@ -49,7 +49,7 @@ func TestMaxClients(t *testing.T) {
 		for i, db := range clients {
 			time.Sleep(aWhile)
 			if v, err := db.Get([]byte("k"), nil); err != nil || string(v) != "v" {
-				t.Errorf("client %d: %q, %v", i, v, err)
+				t.Errorf("client %d: got %q, %v, want 'v'", i, v, err)
 			}
 		}
 		synctest.Wait()
@@ -70,7 +70,7 @@ func TestMaxClients(t *testing.T) {
 		}
 		for i, s := range held {
 			if v, err := s.Get([]byte("k"), nil); err != nil || string(v) != "v" {
-				t.Errorf("snapshot %d: %q, %v", i, v, err)
+				t.Errorf("snapshot %d: got %q, %v, want 'v'", i, v, err)
 			}
 			s.Release()
 		}

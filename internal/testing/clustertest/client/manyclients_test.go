@@ -62,10 +62,10 @@ func TestThousandsOfClientsOnSlowDisks(t *testing.T) {
 		}
 		all.Wait()
 		if took := time.Since(begun); took < 2*leader.Options.RPCTimeout {
-			t.Errorf("%v for all is too little to show anything", took)
+			t.Errorf("the load lasted only %v, want at least twice RPCTimeout for a meaningful test", took)
 		}
 		if now := leader.Raft.CurrentTerm(); now != term {
-			t.Errorf("the term is %d, and was %d", now, term)
+			t.Errorf("got term %d, want %d (no election)", now, term)
 		}
 	})
 }
@@ -112,11 +112,11 @@ func TestClientsConnectToNewLeaderOverTime(t *testing.T) {
 			return open
 		}
 		if n := atLeader(); n > clients/10 {
-			t.Errorf("%d of %d clients come at once", n, clients)
+			t.Errorf("%d of %d clients moved to the leader at once, want at most a tenth", n, clients)
 		}
 		time.Sleep(client.LeaderDialSpread)
 		if n := atLeader(); n != clients {
-			t.Errorf("%d of %d clients have come", n, clients)
+			t.Errorf("%d of %d clients moved to the leader, want all", n, clients)
 		}
 	})
 }

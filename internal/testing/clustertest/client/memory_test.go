@@ -100,13 +100,13 @@ func TestUnreadRepliesAreBounded(t *testing.T) { // not in parallel: it measures
 					t.Errorf("%d MiB are held, with a ClientMemory of %d MiB", held>>20, room>>20)
 				}
 				if held := n.Clients.MemoryHeld(); held < valueSize || held > room {
-					t.Errorf("%d bytes are counted", held)
+					t.Errorf("MemoryHeld() = %d, want between one value and ClientMemory", held)
 				}
 				close(read)
 				wg.Wait()
 				synctest.Wait()
 				if held := n.Clients.MemoryHeld(); held != 0 {
-					t.Errorf("%d bytes are still counted", held)
+					t.Errorf("MemoryHeld() = %d, want 0", held)
 				}
 				for _, conn := range conns {
 					_ = conn.Close()
@@ -166,7 +166,7 @@ func TestGroupsShareClientMemory(t *testing.T) {
 					begun := time.Now()
 					_, err = db.Get([]byte("large"), nil)
 					if took := time.Since(begun); err != nil || took > 0 {
-						t.Errorf("a client of another group waited for %v: %v", took, err)
+						t.Errorf("a client of another group waited for %v: got %v, want 0", took, err)
 					}
 				}
 			}
@@ -219,7 +219,7 @@ func TestClientOnSlowLink(t *testing.T) {
 			took := time.Since(begun)
 			close(done)
 			if l := <-longest; l > 5*time.Second {
-				t.Errorf("%s: a small get took %v meanwhile", step.name, l)
+				t.Errorf("%s: a small get took %v meanwhile, want at most 5s", step.name, l)
 			}
 			if once := size * time.Second / bandwidth; took > once*5/4 {
 				t.Errorf("%s took %v, want %v", step.name, took, once)
@@ -241,7 +241,7 @@ func TestCommitLevelRequestIsBounded(t *testing.T) {
 		}
 		begun := time.Now()
 		if _, err := n.Replica.Reached(t.Context(), commitlevel.Request{Version: 1 << 60, Wait: time.Hour}); err != nil || time.Since(begun) > 2*commitlevel.MaxWait {
-			t.Errorf("it waits for %v: %v", time.Since(begun), err)
+			t.Errorf("Reached waited for %v, want at most twice MaxWait: %v", time.Since(begun), err)
 		}
 	})
 }

@@ -75,7 +75,7 @@ func TestPingWhileReadsWait(t *testing.T) {
 		leave()
 		wg.Wait()
 		if err := ask(ctx, protocol.MethodViewGet, append(view, 'k')); err != leveldb.ErrNotFound {
-			t.Errorf("the snapshot answers with %v", err)
+			t.Errorf("the snapshot answers with %v, want leveldb.ErrNotFound", err)
 		}
 	})
 }

@@ -52,7 +52,7 @@ func TestCloseRemovesSession(t *testing.T) {
 			require.NoError(t, db.Close())
 		}
 		if n := sessions(a); n != before {
-			t.Errorf("there are %d sessions, and %d before", n, before)
+			t.Errorf("got %d sessions, want %d", n, before)
 		}
 		db := newClient(a)
 		require.NoError(t, db.Put([]byte("k"), nil, nil))
@@ -60,7 +60,7 @@ func TestCloseRemovesSession(t *testing.T) {
 		ctx, cancel := context.WithTimeout(a.Ctx, 100*time.Millisecond)
 		defer cancel()
 		if err := db.WithContext(ctx).Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrUnknownOutcome) {
-			t.Errorf("a write whose answer is lost: %v", err)
+			t.Errorf("a write whose answer is lost: got %v, want ErrUnknownOutcome", err)
 		}
 		a.Net.Heal()
 		require.NoError(t, db.Close())
@@ -82,7 +82,7 @@ func TestSessionsPerClientAreLimited(t *testing.T) {
 			last = a.OpenSession(greedy)
 		}
 		if _, err := a.Call(greedy, protocol.MethodSubmit, command.EncodeRegister(command.Proof{})); !errors.Is(protocol.DecodeError(err), skiff.ErrTooManyWriters) {
-			t.Errorf("one more: %v", err)
+			t.Errorf("beyond the limit: got %v, want ErrTooManyWriters", err)
 		}
 		a.OpenSession(other)
 		_, err := a.Call(greedy, protocol.MethodSubmit, command.EncodeEnd(last, command.Proof{}))
@@ -110,7 +110,7 @@ func TestOneSessionPerClient(t *testing.T) {
 			}
 		}
 		if n := sessions(a) - known; n != clients {
-			t.Errorf("%d clients have %d sessions", clients, n)
+			t.Errorf("%d clients have %d sessions, want one each", clients, n)
 		}
 		if n := a.Nodes[0].Raft.LastIndex() - before; n > clients*(writes+1)+10 {
 			t.Errorf("%d log entries for %d writes of %d clients", n, clients*writes, clients)
@@ -140,7 +140,7 @@ func TestForeignSessionIsRefused(t *testing.T) {
 		sessions := sessionIDs(a)
 		session := sessions[len(sessions)-1]
 		if len(sessions) != len(before)+1 {
-			t.Fatalf("sessions %v, and %v before", sessions, before)
+			t.Fatalf("got sessions %v, want one more than %v", sessions, before)
 		}
 		next := uint64(2) // the victim's next sequence number
 		attacker := a.Client(0, wire.KindClient)
@@ -156,7 +156,7 @@ func TestForeignSessionIsRefused(t *testing.T) {
 			reply, err := a.Call(attacker, protocol.MethodSubmit, attack(next))
 			require.NoError(t, err)
 			if r, err := command.DecodeResult(reply[1+reply[0]:]); err != nil || r.Status != command.StatusNoSession {
-				t.Errorf("%s: the attacker gets %+v, %v", name, r, err)
+				t.Errorf("%s: the attacker gets %+v, %v, want StatusNoSession", name, r, err)
 			}
 			require.NoError(t, victim.Put([]byte(name), []byte("mine"), nil))
 			if v, err := victim.Get([]byte(name), nil); err != nil || string(v) != "mine" {

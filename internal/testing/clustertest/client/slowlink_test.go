@@ -61,7 +61,7 @@ func TestFollowerOnSlowLinkCatchesUp(t *testing.T) {
 				}
 			}
 			if n := c.Net.Exceeded(); n > 0 {
-				t.Fatalf("%s: %d messages were too long for the link", stop.name, n)
+				t.Fatalf("%s: %d messages were too long for the link, want 0", stop.name, n)
 			}
 		}
 	})
@@ -107,7 +107,7 @@ func TestLargeEntryOnSlowLinks(t *testing.T) {
 					t.Errorf("large: %v", err)
 				}
 				if took := time.Since(begun); took > takes*5/4 {
-					t.Errorf("took %v, and the link %v", took, takes)
+					t.Errorf("the transfer took %v, want at most a quarter more than %v", took, takes)
 				}
 				for range 10 {
 					if err := db.Put([]byte("small"), nil, nil); err != nil {
@@ -164,7 +164,7 @@ func TestElectionWithALargeEntry(t *testing.T) {
 			t.Error(err)
 		}
 		if took := time.Since(begun); took > 7500*time.Millisecond { // 10 s if the entry is sent twice
-			t.Errorf("took %v", took)
+			t.Errorf("took %v, want at most 7500ms", took)
 		}
 		c.Net.SetLinks(memnet.Link{})
 	})

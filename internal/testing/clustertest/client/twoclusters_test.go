@@ -126,7 +126,7 @@ func TestAddressInTwoClusters(t *testing.T) {
 	told := func(t *testing.T, n *skiff.Node, events *skiff.Subscription) {
 		t.Helper()
 		if e := clustertest.NextOf[skiff.Warning](t, events); !errors.Is(e.Err, skiff.ErrPeersDisagree) || !strings.Contains(e.Err.Error(), "two clusters") {
-			t.Errorf("warning: %v", e.Err)
+			t.Errorf("warning: got %v, want ErrPeersDisagree with 'two clusters'", e.Err)
 		}
 		if n.Err() != nil {
 			t.Errorf("the node has stopped: %v", n.Err())
@@ -214,7 +214,7 @@ func TestPeersOfTwoClusters(t *testing.T) {
 		}
 		for i := range 2 {
 			if peers := c.Node(i).Stats().Peers; len(peers) != 1 {
-				t.Errorf("cluster %d has members %v", i, peers)
+				t.Errorf("cluster %d has members %v, want exactly 1", i, peers)
 			}
 		}
 	})
@@ -255,7 +255,7 @@ func TestRecoveredNodesStartTogether(t *testing.T) {
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			if err := c.Node(i).DB().WithContext(ctx).Put([]byte("k"), nil, nil); err == nil {
-				t.Errorf("node %d takes writes", i)
+				t.Errorf("node %d accepts writes, want an error", i)
 			}
 			cancel()
 		}
@@ -315,7 +315,7 @@ func TestRecoveredNodesJoinEachOther(t *testing.T) {
 			}
 		}
 		if refused == 0 {
-			t.Error("there are two clusters")
+			t.Error("split brain: no node refused to form a second cluster")
 		}
 	})
 }
@@ -338,7 +338,7 @@ func TestRecoveredNodesMeetLater(t *testing.T) {
 		time.Sleep(time.Minute)
 		for i, e := range events {
 			if e := clustertest.NextOf[skiff.Warning](t, e); !errors.Is(e.Err, skiff.ErrPeersDisagree) || !strings.Contains(e.Err.Error(), "two clusters") {
-				t.Errorf("node %d warns: %v", i, e.Err)
+				t.Errorf("node %d warns: got %v, want ErrPeersDisagree with 'two clusters'", i, e.Err)
 			}
 		}
 	})
@@ -448,7 +448,7 @@ func TestRecoveredNodesDiscoverEachOther(t *testing.T) {
 			}
 		}
 		if ready > 1 {
-			t.Errorf("%d nodes take writes", ready)
+			t.Errorf("split brain: %d nodes accept writes", ready)
 		}
 	})
 }

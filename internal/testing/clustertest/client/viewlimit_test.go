@@ -50,7 +50,7 @@ func TestViewLimitIsNotRetried(t *testing.T) {
 			},
 		} {
 			if err := read(clustertest.Context(t)); !errors.Is(err, skiff.ErrViewLost) || !errors.Is(err, skiff.ErrRejected) {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: got %v, want ErrViewLost and ErrRejected", name, err)
 			}
 		}
 	})

@@ -60,7 +60,7 @@ func TestIdleViewsTimeOut(t *testing.T) {
 		forgotten.Last()
 		for what, err := range map[string]error{"snapshot": getErr, "transaction": trErr, "iterator": forgotten.Error()} {
 			if !errors.Is(err, skiff.ErrViewLost) || !strings.Contains(err.Error(), "it was idle for 1m0s") {
-				t.Errorf("%s: %v", what, err)
+				t.Errorf("%s: got %v, want ErrViewLost with 'it was idle for 1m0s'", what, err)
 			}
 		}
 		slow.Release()
@@ -261,7 +261,7 @@ func TestCloseDuringPrefetch(t *testing.T) {
 		begun := time.Now()
 		require.NoError(t, db.Close())
 		if waited := time.Since(begun); waited > 0 {
-			t.Errorf("Close has waited for %v", waited)
+			t.Errorf("Close has waited for %v, want 0", waited)
 		}
 		for it.Next() {
 		}

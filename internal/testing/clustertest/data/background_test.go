@@ -67,7 +67,7 @@ func TestWritesInBackground(t *testing.T) {
 				time.Sleep(d)
 				shared := stop()
 				if n := others(); shared < n/20 || shared > n/8 {
-					t.Errorf("%d writes beside %d others", shared, n)
+					t.Errorf("got %d background writes beside %d others, want 1/20 to 1/8 as many", shared, n)
 				}
 
 				time.Sleep(2 * time.Second)
@@ -75,7 +75,7 @@ func TestWritesInBackground(t *testing.T) {
 				time.Sleep(d)
 				// A client is slower until it has connected to the leader.
 				if again := stop(); again < alone*3/4 {
-					t.Errorf("%d writes alone, and then only %d", alone, again)
+					t.Errorf("the background rate did not recover: %d writes before, %d after", alone, again)
 				}
 			})
 		})
@@ -110,7 +110,7 @@ func TestNormalWritesOvertakeBackgroundWrites(t *testing.T) {
 			begun := time.Now()
 			require.NoError(t, db.Put([]byte("other"), make([]byte, size), nil))
 			if d := time.Since(begun); d > 50*time.Millisecond {
-				t.Errorf("a write of %d bytes took %v", size, d)
+				t.Errorf("a write of %d bytes took %v, want at most 50ms", size, d)
 			}
 		}
 		cancel()
@@ -158,7 +158,7 @@ func TestBackgroundWritesWithSmallClientMemory(t *testing.T) {
 			begun := time.Now()
 			require.NoError(t, db.Put([]byte("other"), make([]byte, 100<<10), nil))
 			if d := time.Since(begun); d > 200*time.Millisecond {
-				t.Errorf("a write took %v", d)
+				t.Errorf("a write took %v, want at most 200ms", d)
 			}
 		}
 		cancel()
@@ -186,7 +186,7 @@ func TestQueuedBackgroundWrite(t *testing.T) {
 		begun := time.Now()
 		err := db.WithContext(ctx).Put([]byte("second"), nil, nil)
 		if !errors.Is(err, context.DeadlineExceeded) || time.Since(begun) > 100*time.Millisecond {
-			t.Errorf("%v after %v", err, time.Since(begun))
+			t.Errorf("got %v after %v, want DeadlineExceeded within 100ms", err, time.Since(begun))
 		}
 		var b leveldb.Batch
 		b.Put([]byte("third"), nil)
@@ -198,7 +198,7 @@ func TestQueuedBackgroundWrite(t *testing.T) {
 		begun = time.Now()
 		require.NoError(t, <-written)
 		if d := time.Since(begun); d > 300*time.Millisecond {
-			t.Errorf("after the change of the leader, the write took another %v", d)
+			t.Errorf("after the change of the leader, the write took another %v, want at most 300ms", d)
 		}
 	})
 }

@@ -81,24 +81,24 @@ func TestCompareAndSwap(t *testing.T) {
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, c *clustertest.Cluster, db *skiff.DB) {
 		ctx, key := clustertest.Context(t), []byte("k")
 		if value, version, err := db.GetVersioned(ctx, key); value != nil || version != 0 || err != leveldb.ErrNotFound {
-			t.Fatalf("of an absent key: %q, %d, %v", value, version, err)
+			t.Fatalf("absent key: got %q, %d, %v, want version 0 and ErrNotFound", value, version, err)
 		}
 		first, err := db.CompareAndSwap(ctx, key, 0, []byte("1"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		if _, err := db.PutIfAbsent(ctx, key, []byte("x")); !errors.Is(err, skiff.ErrConflict) {
-			t.Errorf("put if absent: %v", err)
+			t.Errorf("put if absent: got %v, want ErrConflict", err)
 		}
 		if _, err := db.CompareAndSwap(ctx, key, 0, []byte("x")); !errors.Is(err, skiff.ErrConflict) {
-			t.Errorf("absent: %v", err)
+			t.Errorf("absent: got %v, want ErrConflict", err)
 		}
 		second, err := db.CompareAndSwap(ctx, key, first, []byte("1")) // writing the same value changes the version too
 		if err != nil || second <= first {
-			t.Fatalf("version %d after %d, %v", second, first, err)
+			t.Fatalf("got version %d, want more than %d; error: %v", second, first, err)
 		}
 		if _, err := db.CompareAndSwap(ctx, key, first, []byte("x")); !errors.Is(err, skiff.ErrConflict) {
-			t.Errorf("an old version: %v", err)
+			t.Errorf("an old version: got %v, want ErrConflict", err)
 		}
 		for i := range c.Nodes {
 			if value, version, err := c.Node(i).DB().GetVersioned(ctx, key); string(value) != "1" || version != second || err != nil {
@@ -110,7 +110,7 @@ func TestCompareAndSwap(t *testing.T) {
 		}
 		third, err := db.PutIfAbsent(ctx, key, nil)
 		if err != nil || third <= second {
-			t.Errorf("version %d after %d, %v", third, second, err)
+			t.Errorf("got version %d, want more than %d; error: %v", third, second, err)
 		}
 	})
 }
@@ -149,7 +149,7 @@ func TestAppendOrder(t *testing.T) {
 				t.Fatal(err)
 			}
 			if !bytes.HasPrefix(key, prefix) || len(key) != len(prefix)+20 || bytes.Compare(key, last) <= 0 {
-				t.Errorf("key %q after %q", key, last)
+				t.Errorf("got key %q, want the prefix and 20 digits, after %q", key, last)
 			}
 			clustertest.WantValue(t, db, string(key), fmt.Sprint(i))
 			last = key
@@ -166,7 +166,7 @@ func TestAppendOrder(t *testing.T) {
 					value := fmt.Sprintf("%d-%d", i, j)
 					key, err := db.Append(clustertest.Context(t), prefix, []byte(value))
 					if err != nil || bytes.Compare(key, last) <= 0 {
-						t.Errorf("key %q after %q, %v", key, last, err)
+						t.Errorf("got key %q, want one after %q; error: %v", key, last, err)
 					}
 					last = key
 					mu.Lock()

@@ -34,15 +34,15 @@ func TestContextCauseIsNotTheResult(t *testing.T) {
 				t.Helper()
 				for _, kind := range []error{skiff.ErrNotApplied, skiff.ErrUnknownOutcome, skiff.ErrRejected} {
 					if errors.Is(err, kind) != (kind == want) {
-						t.Errorf("%s, because %v: %v; is it %v: %v", how, cause, err, kind, kind != want)
+						t.Errorf("%s, cause %v: errors.Is(%v, %v) = %v, want the opposite", how, cause, err, kind, kind != want)
 					}
 				}
 				var e *skiff.Error
 				if !errors.As(err, &e) || e.Node == "another" || (e.Token != "") != (want == skiff.ErrUnknownOutcome) || e.Token == "its token" {
-					t.Errorf("%s, because %v: %#v", how, cause, err)
+					t.Errorf("%s, cause %v: wrong node or token in %#v", how, cause, err)
 				}
 				if cause == custom && !errors.Is(err, custom) {
-					t.Errorf("%s: %v is not its cause", how, err)
+					t.Errorf("%s: %v does not match the context's cause", how, err)
 				}
 			}
 			ended, end := context.WithCancelCause(clustertest.Context(t))
@@ -76,7 +76,7 @@ func TestContextCauseDoesNotSetToken(t *testing.T) {
 		for _, other := range []skiff.Token{"no token", skiff.Token(strings.Repeat("0a", 16) + "-1-1")} {
 			_, cause := c.Node(0).DB().Resolve(clustertest.Context(t), other)
 			if err := lostAnswer(c, repeat, cause); wantToken(t, err) != token || errors.Is(err, skiff.ErrRejected) {
-				t.Errorf("because %v: %v", cause, err)
+				t.Errorf("cause %v: got %v, want the same token, and not ErrRejected", cause, err)
 			}
 		}
 	})
@@ -114,7 +114,7 @@ func TestContextCauseIsNotAReply(t *testing.T) {
 			for what, read := range reads {
 				err := read(db)
 				if e, ok := errors.AsType[*skiff.Error](err); !ok || errors.Is(err, leveldb.ErrNotFound) {
-					t.Errorf("%s: %s: %#v", where, what, e)
+					t.Errorf("%s: %s: got %#v, want a *skiff.Error that is not ErrNotFound", where, what, e)
 				}
 			}
 		}
@@ -227,7 +227,7 @@ func TestStoppedNodeDoesNotReturnCanceled(t *testing.T) {
 		for what, call := range callsWithContext(node.DB(), node, c.Addrs[0]) {
 			calling.Go(func() {
 				if err := call(t.Context()); err == nil || errors.Is(err, context.Canceled) {
-					t.Errorf("%s: %v", what, err)
+					t.Errorf("%s: got %v, want an error other than context.Canceled", what, err)
 				}
 			})
 		}

@@ -210,7 +210,7 @@ func TestCancelledContext(t *testing.T) {
 					"Delete": ended.Delete([]byte("kept"), nil),
 				} {
 					if !errors.Is(err, skiff.ErrNotApplied) || !errors.Is(err, context.Canceled) {
-						t.Fatalf("%s: %v", call, err)
+						t.Fatalf("%s: got %v, want ErrNotApplied and context.Canceled", call, err)
 					}
 				}
 			}
@@ -350,7 +350,7 @@ func TestReadOnly(t *testing.T) {
 						continue // Commit was called before
 					}
 					if err != leveldb.ErrReadOnly {
-						t.Errorf("%s: %v", call, err)
+						t.Errorf("%s: got %v, want leveldb.ErrReadOnly", call, err)
 					}
 				}
 				clustertest.WantValue(t, db, "k", "before")
@@ -372,16 +372,16 @@ func TestCloseClosesDerivedHandles(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := db.Get(nil, nil); err != leveldb.ErrClosed {
-			t.Errorf("Get: %v", err)
+			t.Errorf("Get: got %v, want leveldb.ErrClosed", err)
 		}
 		if _, err := db.NodeStats(clustertest.Context(t)); err != leveldb.ErrClosed {
-			t.Errorf("NodeStats: %v", err)
+			t.Errorf("NodeStats: got %v, want leveldb.ErrClosed", err)
 		}
 		if _, err := db.Checksum(clustertest.Context(t)); err != leveldb.ErrClosed {
-			t.Errorf("Checksum: %v", err)
+			t.Errorf("Checksum: got %v, want leveldb.ErrClosed", err)
 		}
 		if err := db.Close(); err != leveldb.ErrClosed {
-			t.Errorf("second Close: %v", err)
+			t.Errorf("second Close: got %v, want leveldb.ErrClosed", err)
 		}
 		clustertest.MustPut(t, c.Node(0).DB(), "k", "v")
 	})
@@ -409,17 +409,17 @@ func TestLocalStatistics(t *testing.T) {
 				{Start: []byte("x"), Limit: []byte("y")},
 			})
 			if err != nil || len(sizes) != 4 {
-				t.Fatalf("sizes %v, %v", sizes, err)
+				t.Fatalf("sizes %v, %v, want exactly 4", sizes, err)
 			}
 			if sizes[1] < 20_000 || sizes[2] < 20_000 || sizes[0] < sizes[1]+sizes[2] || sizes[3] != 0 {
 				t.Errorf("sizes of all, two halves and nothing: %v", sizes)
 			}
 			var stats leveldb.DBStats
 			if err := db.Stats(&stats); err != nil || stats.LevelSizes.Sum() < 40_000 {
-				t.Errorf("statistics %+v, %v", stats, err)
+				t.Errorf("statistics %+v, %v, want level sizes of at least 40,000 bytes", stats, err)
 			}
 			if text, err := db.GetProperty("leveldb.stats"); err != nil || !strings.Contains(text, "Compactions") {
-				t.Errorf("leveldb.stats: %q, %v", text, err)
+				t.Errorf("leveldb.stats: got %q, %v, want text with 'Compactions'", text, err)
 			}
 		})
 	}
@@ -497,7 +497,7 @@ func TestReleaserOfAnIterator(t *testing.T) {
 			it.Release()
 			it.Release()
 			if released != 1 {
-				t.Errorf("released %d times", released)
+				t.Errorf("released %d times, want 1", released)
 			}
 			wantPanic(t, util.ErrReleased, func() { it.SetReleaser(&released) })
 		})

@@ -24,7 +24,7 @@ func TestWriteCanceledByEarlierErrorMayBeApplied(t *testing.T) {
 		time.AfterFunc(time.Second, func() { cancel(fmt.Errorf("get: %w", replica.ErrUnknownLeader)) })
 		_, err := c.Nodes[0].Replica.Send(ctx, "", command.EncodeRegister(command.Proof{}))
 		if !errors.Is(err, skiff.ErrNoLeader) || errors.Is(err, skiff.ErrNotApplied) {
-			t.Errorf("got %v", err)
+			t.Errorf("got %v, want ErrNoLeader, not ErrNotApplied", err)
 		}
 	})
 }

@@ -87,7 +87,7 @@ func TestCanceledContextIsNotAClusterError(t *testing.T) {
 		defer stop()
 		for name, call := range callsOf(expired, db) {
 			if err := call(); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, skiff.ErrUnreachable) {
-				t.Errorf("%s after the deadline: %v", name, err)
+				t.Errorf("%s after the deadline: got %v, want context.DeadlineExceeded, not ErrUnreachable", name, err)
 			}
 		}
 	})

@@ -219,7 +219,7 @@ func TestUpdateTwoKeySpaces(t *testing.T) {
 		clustertest.WantAbsent(t, db, "l")
 		err = db.View(ctx, func(tx *skiff.Tx) error { return tx.Extension("mirror").Delete([]byte("k")) })
 		if err != leveldb.ErrReadOnly {
-			t.Errorf("a write in a View: %v", err)
+			t.Errorf("a write in a View: got %v, want leveldb.ErrReadOnly", err)
 		}
 	})
 }
@@ -258,7 +258,7 @@ func TestExtensionKeysAreKept(t *testing.T) {
 		clustertest.MustPut(t, mirror(l.Leader), "cursor", "42")
 		after, err := l.Node(l.Leader).Checksum(clustertest.Context(t))
 		if err != nil || after.Sum == before.Sum {
-			t.Errorf("the checksum does not cover an extension's key, %v", err)
+			t.Errorf("the checksum does not cover an extension's key; error: %v", err)
 		}
 		l.Truncate(l.Leader, l.Other)
 		receiving := l.Node(l.Away).Subscribe(10, skiff.KindSnapshotReceived)
@@ -326,18 +326,18 @@ func TestOwners(t *testing.T) {
 			t.Error(err)
 		}
 		if _, err := db.WriteIf(ctx, batch("eu/a"), as("mirror 2")); !errors.Is(err, skiff.ErrConflict) {
-			t.Errorf("another owner: %v", err)
+			t.Errorf("another owner: got %v, want ErrConflict", err)
 		}
 		if _, err := db.WriteIf(ctx, batch("eu/a"), owners.Also(batch("eu/"), skiff.IfValue(eu, []byte("mirror 1")))); err != nil {
 			t.Errorf("a write that also changes the owner: %v", err)
 		}
 		if _, err := db.WriteIf(ctx, batch("eu/a"), as("mirror 1")); !errors.Is(err, skiff.ErrConflict) {
-			t.Errorf("the owner from before: %v", err)
+			t.Errorf("the previous owner: got %v, want ErrConflict", err)
 		}
 		// With nested owned prefixes, a write must name both owners.
 		clustertest.MustPut(t, owners, "", "all")
 		if _, err := db.WriteIf(ctx, batch("eu/a"), as("new")); !errors.Is(err, skiff.ErrReadOnly) {
-			t.Errorf("one of two owners: %v", err)
+			t.Errorf("one of two owners: got %v, want ErrReadOnly", err)
 		}
 		if _, err := db.WriteIf(ctx, batch("eu/a"), as("new"), owners.Also(nil, skiff.IfValue(nil, []byte("all")))); err != nil {
 			t.Errorf("both owners: %v", err)
@@ -395,11 +395,11 @@ func TestOwnersCopyTheLargestWrites(t *testing.T) {
 		own.Put([]byte("cursor"), make([]byte, 1000))
 		isOwner := db.Owners().Also(nil, skiff.IfValue([]byte("copy/"), []byte("mirror")))
 		if _, err := db.WriteIf(ctx, b, isOwner, db.Extension("mirror").Also(own)); err == nil {
-			t.Error("the client's own limits do not count")
+			t.Error("the write bypassed the client's own limits")
 		}
 		limits, err := db.Cluster().Limits(ctx)
 		if err != nil || limits.MaxKeySize != 100 {
-			t.Errorf("%+v, %v", limits, err)
+			t.Errorf("got %+v, %v, want MaxKeySize 100", limits, err)
 		}
 		if _, err := c.Node(0).DB().WriteIf(ctx, b, isOwner, db.Extension("mirror").Also(own)); err != nil {
 			t.Error(err)
@@ -428,10 +428,10 @@ func TestHashRange(t *testing.T) {
 		}
 		whole, part := hash("a/", 1<<20), hash("a/", 50)
 		if again := hash("copy/a/", 1<<20); whole.Sum != again.Sum || whole.Keys != 100 || whole.Next != nil {
-			t.Errorf("%+v and %+v", whole, again)
+			t.Errorf("got %+v and %+v, want equal, complete hashes of 100 keys", whole, again)
 		}
 		if part.Sum == whole.Sum || part.Keys != 15 || string(part.Next) != "a/15" {
-			t.Errorf("a part is %+v", part)
+			t.Errorf("partial hash: got %+v, want 15 keys and Next a/15", part)
 		}
 		cursor, err := snapshot.Cursor(clustertest.Context(t))
 		if err != nil {

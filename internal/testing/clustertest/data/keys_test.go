@@ -46,7 +46,7 @@ func TestKeysWithoutValues(t *testing.T) {
 				for it.Next() {
 					got = append(got, string(it.Key()))
 					if it.Value() != nil {
-						t.Fatalf("%s: the value of %s is there", name, it.Key())
+						t.Fatalf("%s: the keys-only iterator returned a value for %s", name, it.Key())
 					}
 				}
 				require.NoError(t, it.Error())

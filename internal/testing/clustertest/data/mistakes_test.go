@@ -78,7 +78,7 @@ func TestUncheckedIteratorError(t *testing.T) {
 		}
 		it.Release()
 		if err := tr.Commit(); !errors.Is(err, skiff.ErrNotApplied) || !errors.Is(err, context.Canceled) {
-			t.Errorf("commit: %v", err)
+			t.Errorf("commit: got %v, want ErrNotApplied and context.Canceled", err)
 		}
 	})
 }
@@ -144,7 +144,7 @@ func TestForgottenReleaseWarnsOnce(t *testing.T) {
 			}
 		}
 		if w := clustertest.NextOf[skiff.Warning](t, warnings); !strings.Contains(w.Err.Error(), "missing Release: an iterator") || len(warnings.C) > 0 {
-			t.Errorf("%v, and %d more", w.Err, len(warnings.C))
+			t.Errorf("got warning %v and %d more, want one about a missing Release", w.Err, len(warnings.C))
 		}
 	})
 }
@@ -210,7 +210,7 @@ func TestHandlesOfANodeShareLeases(t *testing.T) {
 			leases++
 		}
 		if leases != 1 {
-			t.Errorf("%d leases", leases)
+			t.Errorf("%d leases, want 1", leases)
 		}
 	})
 }
@@ -233,7 +233,7 @@ func TestCloseWithOpenWatchAndLock(t *testing.T) {
 		require.NoError(t, db.Close())
 		closed := time.Now()
 		if err := <-ended; err != leveldb.ErrClosed || time.Since(closed) > 0 {
-			t.Errorf("the watch has ended after %v: %v", time.Since(closed), err)
+			t.Errorf("the watch returned after %v with %v, want ErrClosed immediately", time.Since(closed), err)
 		}
 		select {
 		case <-l.Context().Done():
@@ -255,7 +255,7 @@ func TestPanicInTheLoopOfAWatch(t *testing.T) {
 			}()
 			time.Sleep(time.Second) // simulated time; a client closes views asynchronously
 			if n := openViews(t, db); n != 0 {
-				t.Errorf("%s: %d views are open", name, n)
+				t.Errorf("%s: %d views are open, want 0", name, n)
 			}
 		}
 	})

@@ -409,7 +409,7 @@ func (m *model) sizeOf(t *rapid.T) {
 	}
 	for _, size := range got {
 		if size < 0 {
-			t.Fatalf("sizes %v", got)
+			t.Fatalf("got a negative size in %v", got)
 		}
 	}
 }

@@ -106,11 +106,11 @@ func TestWrongOptions(t *testing.T) {
 			wrong.change(&o)
 			n, err := skiff.New(ownAddress, o)
 			if n != nil {
-				t.Error("there is a node")
+				t.Error("got a node despite invalid options")
 			}
 			clustertest.WantOptionError(t, err, wrong.field)
 			if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
-				t.Errorf("the data directory: %v", err)
+				t.Errorf("the data directory: got %v, want os.ErrNotExist", err)
 			}
 		})
 	}
@@ -120,12 +120,12 @@ func TestWrongOptions(t *testing.T) {
 type untouched struct{ t *testing.T }
 
 func (u untouched) Listen(context.Context, multiaddr.Multiaddr) (net.Listener, error) {
-	u.t.Error("it listens")
+	u.t.Error("unexpected call of Listen")
 	return nil, errors.ErrUnsupported
 }
 
 func (u untouched) Dial(context.Context, multiaddr.Multiaddr) (net.Conn, error) {
-	u.t.Error("it dials")
+	u.t.Error("unexpected call of Dial")
 	return nil, errors.ErrUnsupported
 }
 
@@ -163,7 +163,7 @@ func TestWrongDialOptions(t *testing.T) {
 		o.Transport = untouched{t}
 		db, err := skiff.Dial(clustertest.Context(t), []string{ownAddress}, o)
 		if db != nil {
-			t.Errorf("%s: there is a database", field)
+			t.Errorf("%s: got a DB despite invalid options", field)
 		}
 		clustertest.WantOptionError(t, err, field)
 	}
@@ -212,7 +212,7 @@ func TestOptionsAtTheirLimits(t *testing.T) {
 				return
 			}
 			if _, err := os.Stat(o.Dir); !errors.Is(err, os.ErrNotExist) {
-				t.Errorf("New alone has made the data directory: %v", err)
+				t.Errorf("New created the data directory before Start: %v", err)
 			}
 		})
 	}

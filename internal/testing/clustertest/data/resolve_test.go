@@ -136,7 +136,7 @@ func TestResolveCancelsWrite(t *testing.T) {
 		go func() { done <- c.Node(leader).DB().WithContext(ctx).Put([]byte("k"), []byte("v"), nil) }()
 		for c.Node(leader).Stats().LastIndex == before {
 			if ctx.Err() != nil {
-				t.Fatal("it is not proposed")
+				t.Fatal("the write was never proposed")
 			}
 			time.Sleep(time.Millisecond)
 		}
@@ -186,7 +186,7 @@ func TestWithToken(t *testing.T) {
 		version := <-versions
 		for range cap(versions) - 1 {
 			if v := <-versions; v != version {
-				t.Errorf("versions %d and %d", version, v)
+				t.Errorf("got versions %d and %d, want them equal", version, v)
 			}
 		}
 		wantOutcome(t, clustertest.Handles(c)[0], token, nil)
@@ -267,12 +267,12 @@ func TestTokenIsForOneWrite(t *testing.T) {
 			parts[2] = strconv.Itoa(seq + 1 + i)
 			forged := skiff.Token(strings.Join(parts, "-"))
 			if _, err := other.Resolve(clustertest.Context(t), forged); !errors.Is(err, skiff.ErrSessionExpired) {
-				t.Errorf("resolved by a forged token: %v", err)
+				t.Errorf("resolved by a forged token: got %v, want ErrSessionExpired", err)
 			}
 			var b leveldb.Batch
 			b.Put([]byte("k"), []byte("forged"))
 			if _, err := other.WriteIf(clustertest.Context(t), &b, skiff.WithToken(forged)); !errors.Is(err, skiff.ErrSessionExpired) {
-				t.Errorf("written by a forged token: %v", err)
+				t.Errorf("written by a forged token: got %v, want ErrSessionExpired", err)
 			}
 		}
 		for i := range 5 { // these writes get the sequence numbers that were forged above
@@ -301,7 +301,7 @@ func TestWriteErrorHasOneOfThreeKinds(t *testing.T) {
 			t.Helper()
 			for _, kind := range kinds {
 				if errors.Is(err, kind) != (kind == want) {
-					t.Errorf("%s: %v; is it %v: %v", what, err, kind, errors.Is(err, kind))
+					t.Errorf("%s: errors.Is(%v, %v) = %v, want the opposite", what, err, kind, errors.Is(err, kind))
 				}
 			}
 			var e *skiff.Error

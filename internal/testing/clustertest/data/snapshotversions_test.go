@@ -69,7 +69,7 @@ func TestVersionsOfReleasedSnapshot(t *testing.T) {
 		}
 		for i, err := range errs {
 			if err != leveldb.ErrSnapshotReleased {
-				t.Errorf("call %d returned %v", i, err)
+				t.Errorf("call %d returned %v, want leveldb.ErrSnapshotReleased", i, err)
 			}
 		}
 	})

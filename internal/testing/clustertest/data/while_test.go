@@ -77,10 +77,10 @@ func TestWhile(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := writing.WriteIf(ctx, batch, skiff.IfAbsent(k)); !errors.Is(err, skiff.ErrConflict) {
-			t.Errorf("a condition of the write itself: %v", err)
+			t.Errorf("a condition of the write itself: got %v, want ErrConflict", err)
 		}
 		if _, err := writing.WriteIf(ctx, batch, skiff.WithToken("malformed")); !errors.Is(err, skiff.ErrRejected) {
-			t.Errorf("a token of the write itself: %v", err)
+			t.Errorf("a token of the write itself: got %v, want ErrRejected", err)
 		}
 		if err := open.Delete([]byte("open"), nil); err != nil {
 			t.Fatal(err)
@@ -91,7 +91,7 @@ func TestWhile(t *testing.T) {
 		}
 		for name, c := range map[string]skiff.Condition{"empty": {}, "token": skiff.WithToken("t"), "batch": db.Also(batch)} {
 			if err := db.While(c).Put(k, nil, nil); !errors.Is(err, skiff.ErrRejected) || errors.Is(err, skiff.ErrConditionEnded) {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: got %v, want ErrRejected, not ErrConditionEnded", name, err)
 			}
 		}
 	})
@@ -111,7 +111,7 @@ func TestWhileErrorPrecedesConflict(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := tr.Commit(); !errors.Is(err, skiff.ErrConditionEnded) {
-			t.Errorf("commit: %v", err)
+			t.Errorf("commit: got %v, want ErrConditionEnded", err)
 		}
 	})
 }
@@ -123,7 +123,7 @@ func TestWhileAndConflictOnOneKey(t *testing.T) {
 		clustertest.MustPut(t, db, "k", "1")
 		present := db.While(skiff.IfPresent(k))
 		if _, err := present.PutIfAbsent(ctx, k, nil); !errors.Is(err, skiff.ErrConflict) || errors.Is(err, skiff.ErrConditionEnded) {
-			t.Errorf("PutIfAbsent: %v", err)
+			t.Errorf("PutIfAbsent: got %v, want ErrConflict, not ErrConditionEnded", err)
 		}
 		attempts := 0
 		err := present.Update(ctx, func(tx *skiff.Tx) error {
@@ -134,7 +134,7 @@ func TestWhileAndConflictOnOneKey(t *testing.T) {
 			return errors.Join(err, tx.Put(k, []byte("3")))
 		})
 		if err != nil || attempts != 2 {
-			t.Errorf("Update: %v after %d attempts", err, attempts)
+			t.Errorf("Update: %v after %d attempts, want success after 2", err, attempts)
 		}
 	})
 }

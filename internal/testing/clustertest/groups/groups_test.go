@@ -125,7 +125,7 @@ func TestGroupsAreIndependentClusters(t *testing.T) {
 			ids[m.nodes[m.addresses(group)[0]].Stats().ClusterID] = true
 		}
 		if len(ids) != len(groups) {
-			t.Errorf("the clusters are %v", ids)
+			t.Errorf("got cluster IDs %v, want one for each group", ids)
 		}
 		for _, group := range groups {
 			for _, address := range m.addresses(group) {
@@ -164,7 +164,7 @@ func TestMissingGroup(t *testing.T) {
 				t.Errorf("%s: %v", missing, err)
 			}
 			if took := time.Since(begun); took > 0 {
-				t.Errorf("%s: refused after %v", missing, took)
+				t.Errorf("%s: refused after %v, want 0", missing, took)
 			}
 		}
 
@@ -216,7 +216,7 @@ func TestDiscoveryWithSeveralGroups(t *testing.T) {
 		for _, given := range [][]string{nil, {m.ports[1].Address("bills")}} {
 			_, err := m.dial(skiff.DialOptions{Discover: leadsTo("customers", "orders"), RequestTimeout: time.Second}, given...)
 			if !errors.Is(err, skiff.ErrUnreachable) || !strings.Contains(err.Error(), "is not in the group") {
-				t.Errorf("with the addresses %v: %v", given, err)
+				t.Errorf("with the addresses %v: got %v, want ErrUnreachable with 'is not in the group'", given, err)
 			}
 		}
 		db, err := m.dial(skiff.DialOptions{Discover: leadsTo("orders")})
@@ -286,7 +286,7 @@ func TestCloseNamesRunningNodes(t *testing.T) {
 		second, err := skiff.New(node.Address(), skiff.Options{Network: port, InMemory: true})
 		require.NoError(t, err)
 		if err := second.Start(t.Context()); err == nil || !strings.Contains(err.Error(), "another node runs") {
-			t.Errorf("a second node at %s: %v", node.Address(), err)
+			t.Errorf("a second node at %s: got %v, want an error with 'another node runs'", node.Address(), err)
 		}
 		clustertest.MustPut(t, m.mustDial(node.Address()), "k", "v")
 		m.stop(node.Address())
@@ -294,7 +294,7 @@ func TestCloseNamesRunningNodes(t *testing.T) {
 		late, err := skiff.New(node.Address(), skiff.Options{Network: port, InMemory: true})
 		require.NoError(t, err)
 		if err := late.Start(t.Context()); err == nil || !strings.Contains(err.Error(), "closed") {
-			t.Errorf("a node on a closed Network: %v", err)
+			t.Errorf("a node on a closed Network: got %v, want an error with 'closed'", err)
 		}
 	})
 }
@@ -325,7 +325,7 @@ func TestNodesOfNetworkAreSmall(t *testing.T) {
 		var stats leveldb.DBStats
 		require.NoError(t, node.DB().Stats(&stats))
 		if stats.MemComp == 0 {
-			t.Error("3 MB are in the write buffer")
+			t.Error("the write buffer was not flushed after 3 MB")
 		}
 	})
 }
@@ -365,7 +365,7 @@ func TestGroupsWithTLS(t *testing.T) {
 		clustertest.MustPut(t, db, "k", "v")
 		for _, group := range []string{"a", "b"} { // a client without TLS cannot tell which groups exist
 			if _, err := m.dial(skiff.DialOptions{}, m.addresses(group)[0]); !errors.Is(err, skiff.ErrPeerRefused) || !strings.Contains(err.Error(), "only connections with TLS") {
-				t.Errorf("without TLS, to %s: %v", group, err)
+				t.Errorf("without TLS, to %s: got %v, want ErrPeerRefused with 'only connections with TLS'", group, err)
 			}
 		}
 	})
@@ -379,7 +379,7 @@ func TestOptionsOfNetworks(t *testing.T) {
 	_, err = skiff.New(port.Address("a"), skiff.Options{Network: port, InMemory: true})
 	require.NoError(t, err)
 	if got := port.Address("a"); got != "/ip4/10.0.0.1/tcp/9163/http-path/a" {
-		t.Errorf("the address is %s", got)
+		t.Errorf("the address is %s, want '/ip4/10.0.0.1/tcp/9163/http-path/a'", got)
 	}
 	for field, o := range map[string]skiff.Options{
 		"Listen":       {Listen: []string{"10.0.0.1:1"}},

@@ -57,7 +57,7 @@ func TestEventsOfFailedNode(t *testing.T) {
 				}
 			case skiff.StateChanged:
 				if e.Old != skiff.StateLeader || e.New != skiff.StateFailed {
-					t.Errorf("%s→%s", e.Old, e.New)
+					t.Errorf("got state change %s→%s, want leader→failed", e.Old, e.New)
 				}
 			}
 		}
@@ -80,7 +80,7 @@ func TestLeadingEventInEachTerm(t *testing.T) {
 			c.Elect(i)
 		}
 		if e := clustertest.NextOf[skiff.Leading](t, s); e.Info().Term != n.Raft.CurrentTerm() || len(s.C) > 0 {
-			t.Errorf("%+v came, and %d more", e, len(s.C))
+			t.Errorf("got %+v and %d more events, want one of the current term", e, len(s.C))
 		}
 	})
 }
@@ -100,7 +100,7 @@ func TestWarningWithoutVoterToTransferTo(t *testing.T) {
 		require.NoError(t, n.Stop(c.Ctx))
 		e := clustertest.NextOf[skiff.Warning](t, s)
 		if !strings.Contains(e.Err.Error(), "leadership transfer failed: ") {
-			t.Errorf("got %+v", e)
+			t.Errorf("got %+v, want text with 'leadership transfer failed: '", e)
 		}
 		clustertest.NextOf[skiff.Stopped](t, s)
 	})
@@ -117,11 +117,11 @@ func TestWarningOfFailedSnapshot(t *testing.T) {
 		}
 		require.NoError(t, n.Machine.Store().Close())
 		if err := n.Raft.Snapshot(t.Context()); err == nil {
-			t.Error("a closed state was marked")
+			t.Error("Snapshot succeeded on a closed state")
 		}
 		e := clustertest.NextOf[skiff.Warning](t, s)
 		if !errors.Is(e.Err, leveldb.ErrClosed) || !strings.Contains(e.Err.Error(), "no snapshot taken at log index ") {
-			t.Errorf("got %+v", e)
+			t.Errorf("got %+v, want leveldb.ErrClosed with 'no snapshot taken at log index '", e)
 		}
 		_ = n.Stop(t.Context()) // its state is already closed
 	})
@@ -141,7 +141,7 @@ func TestReadyWithoutRequests(t *testing.T) {
 		c.Net.Heal()
 		clustertest.NextOf[skiff.Ready](t, events)
 		if _, err := n.Pool.Call(c.Ctx, c.Addrs[0], protocol.MethodLiveVoters, nil); err == nil {
-			t.Error("a request was sent nevertheless")
+			t.Error("the request succeeded, want an error")
 		}
 	})
 }

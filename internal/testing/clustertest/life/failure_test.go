@@ -78,7 +78,7 @@ func TestFailedWriteToState(t *testing.T) {
 					t.Errorf("put on the failed node: %v, want ErrNotApplied", putErr)
 				}
 				if s := n.Stats(); s.State != skiff.StateFailed {
-					t.Errorf("the failed node is %q", s.State)
+					t.Errorf("the failed node is %q, want failed", s.State)
 				}
 				later := c.Put(healthy, "later")
 
@@ -308,7 +308,7 @@ func TestInvalidMessageFromPeer(t *testing.T) {
 		}
 		c.WantEverywhere("k", value)
 		if peers := c.Node(victim).Stats().Peers; len(peers) != 3 {
-			t.Errorf("the members are now %v", peers)
+			t.Errorf("the members are now %v, want exactly 3", peers)
 		}
 		// Restart the node, because an invalid entry in its log would show only then.
 		c.Kill(victim)
@@ -338,7 +338,7 @@ func TestNoVoteBeforeMembership(t *testing.T) {
 			// The sender has not been admitted anywhere yet.
 			conn, reply := greet(c, wire.Preface{Kind: wire.KindRaft, From: c.Addrs[1], To: c.Addrs[0]})
 			if reply.Refused != wire.Accepted {
-				t.Fatalf("%+v", reply)
+				t.Fatalf("the handshake was refused: %+v", reply)
 			}
 			payload := bytes.NewBuffer([]byte{request.kind})
 			if err := codec.NewEncoder(payload, &codec.MsgpackHandle{}).Encode(request.request); err != nil {

@@ -101,7 +101,7 @@ func TestDeposedLeaderServesNoReads(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
 		defer cancel()
 		if v, err := old.DB().WithContext(ctx).Get([]byte("k"), nil); err == nil && string(v) != value {
-			t.Errorf("it answered %q, and %q had been acknowledged", v, value)
+			t.Errorf("stale read: got %q, want the acknowledged %q", v, value)
 		}
 		t.Logf("the old leader still considered itself the leader: %v", old.Leader() == c.Addrs[slow])
 		c.Net.Heal()

@@ -31,12 +31,12 @@ func TestLogLinesOfDownPeer(t *testing.T) {
 		lines.take()
 		time.Sleep(25 * time.Minute)
 		if told := lines.take(); len(told) != 3 {
-			t.Errorf("in 25 minutes: %q", told)
+			t.Errorf("got log lines %q in 25 minutes, want 3", told)
 		}
 		c.Start(away)
 		time.Sleep(time.Second)
 		if told := lines.take(); !slices.Contains(told, "INFO peer answers again") {
-			t.Errorf("when it returns: %q", told)
+			t.Errorf("the peer's return was not logged: %q", told)
 		}
 		for i := range c.Nodes {
 			if i != leader {
@@ -45,7 +45,7 @@ func TestLogLinesOfDownPeer(t *testing.T) {
 		}
 		time.Sleep(25 * time.Minute)
 		if told := lines.take(); len(told) > 40 {
-			t.Errorf("without a majority: %q", told)
+			t.Errorf("without a quorum: got log lines %q, want at most 40", told)
 		}
 		c.Stop(leader)
 		for _, line := range lines.all {

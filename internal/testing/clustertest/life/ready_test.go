@@ -46,7 +46,7 @@ func TestReadyWithQuorum(t *testing.T) {
 			waitReadiness(t, n, s, false)
 			c.Put((away+1)%3, "k") // the others have quorum
 			if n.Stats().Ready {
-				t.Errorf("the %s is cut off, and ready", role)
+				t.Errorf("the %s is ready although it is partitioned", role)
 			}
 			c.Net.Heal()
 			waitReadiness(t, n, s, true)
@@ -147,7 +147,7 @@ func TestReadyVotersAboveNumberOfVoters(t *testing.T) {
 			err := n.WaitReady(ctx)
 			cancel()
 			if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "3 voters answer the leader") || !strings.Contains(err.Error(), "ReadyVoters is 4") {
-				t.Errorf("node %d: %v", i, err)
+				t.Errorf("node %d: got %v, want context.DeadlineExceeded with '3 voters answer the leader' and 'ReadyVoters is 4'", i, err)
 			}
 			if n.Stats().Ready {
 				t.Errorf("node %d says that it is ready", i)

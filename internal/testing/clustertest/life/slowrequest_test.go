@@ -20,7 +20,7 @@ func TestSlowRequestWithoutLeader(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		reports := c.Node(0).Subscribe(10, skiff.KindSlowRequest)
 		if s := c.Node(0).Stats(); s.SlowRequest != nil {
-			t.Errorf("before: %+v", s.SlowRequest)
+			t.Errorf("got slow request %+v, want none yet", s.SlowRequest)
 		}
 		c.Kill(1)
 		c.Kill(2)
@@ -29,7 +29,7 @@ func TestSlowRequestWithoutLeader(t *testing.T) {
 		c.Put(0, "k")
 		r := clustertest.NextOf[skiff.SlowRequest](t, reports).Times
 		if r.Request != "write" || r.Leader < 3*time.Second || r.Total-r.Leader > time.Second || r.Leader+r.Queue+r.Commit+r.Apply != r.Total {
-			t.Errorf("%+v", r)
+			t.Errorf("got %+v, want a write that mainly waited for a leader, with parts that add up", r)
 		}
 		time.Sleep(time.Minute)
 		if s := c.Node(0).Stats().SlowRequest; s == nil || s.RequestTimes != r || s.Ago < time.Minute {
@@ -53,13 +53,13 @@ func TestSlowRequestsAreReportedRarely(t *testing.T) {
 		}
 		r := clustertest.NextOf[skiff.SlowRequest](t, reports)
 		if r.Times.Commit < time.Second || r.Times.Commit < r.Times.Total/2 || r.Others != 0 {
-			t.Errorf("the first: %+v", r)
+			t.Errorf("first report: got %+v, want mostly commit time, and Others = 0", r)
 		}
 		if r := clustertest.NextOf[skiff.SlowRequest](t, reports); r.Others == 0 {
-			t.Errorf("the second: %+v", r)
+			t.Errorf("second report: got %+v, want Others > 0", r)
 		}
 		if more := len(reports.C); more < 2 || more > 5 {
-			t.Errorf("%d more reports in two minutes", more)
+			t.Errorf("%d more reports in two minutes, want 2 to 5", more)
 		}
 	})
 }
@@ -78,7 +78,7 @@ func TestSlowRequestThatFails(t *testing.T) {
 		c.StartAll()
 		reports, none := c.Node(0).Subscribe(10, skiff.KindSlowRequest), c.Node(1).Subscribe(10, skiff.KindSlowRequest)
 		if _, err := c.Node(0).DB().Get([]byte("k"), nil); err != leveldb.ErrNotFound || len(reports.C) > 0 {
-			t.Errorf("%v, and %d reports", err, len(reports.C))
+			t.Errorf("%v, and %d reports, want ErrNotFound and no report", err, len(reports.C))
 		}
 		c.Kill(2)
 		c.Isolate(0)
@@ -88,10 +88,10 @@ func TestSlowRequestThatFails(t *testing.T) {
 			}
 		}
 		if r := clustertest.NextOf[skiff.SlowRequest](t, reports).Times; r.Request != "read" || !strings.Contains(r.Error, "leader") {
-			t.Errorf("%+v", r)
+			t.Errorf("got %+v, want a read with an error about the leader", r)
 		}
 		if len(none.C) > 0 {
-			t.Errorf("%d reports with a negative SlowRequest", len(none.C))
+			t.Errorf("%d reports with a negative SlowRequest, want 0", len(none.C))
 		}
 	})
 }
@@ -110,7 +110,7 @@ func TestStatsOmitSlowRequestError(t *testing.T) {
 			t.Errorf("%v, reported as %+v", err, r)
 		}
 		if s := c.Node(0).Stats().SlowRequest; s == nil || s.Error != "" {
-			t.Errorf("the node's stats have %+v", s)
+			t.Errorf("the node's stats have %+v, want a slow request without its error text", s)
 		}
 	})
 }

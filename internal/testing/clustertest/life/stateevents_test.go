@@ -21,13 +21,13 @@ func allEvents(t *testing.T, s *skiff.Subscription) []skiff.Event {
 		case e, ok := <-s.C:
 			if !ok {
 				if s.Missed() > 0 {
-					t.Errorf("%d events were missed", s.Missed())
+					t.Errorf("%d events were missed, want 0", s.Missed())
 				}
 				return events
 			}
 			events = append(events, e)
 		case <-clustertest.Context(t).Done():
-			t.Fatal("the subscription does not end")
+			t.Fatal("the subscription was not closed")
 		}
 	}
 }
@@ -123,7 +123,7 @@ func TestEventsOfNode(t *testing.T) {
 				}
 				for _, e := range events {
 					if e.Info().Node != c.Addrs[0] || e.Info().Time.IsZero() {
-						t.Errorf("%s: %+v", e.Kind(), e.Info())
+						t.Errorf("%s: wrong node or no time in %+v", e.Kind(), e.Info())
 					}
 				}
 			})
@@ -165,7 +165,7 @@ func TestEventsOfNodeThatNeverRan(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := describe(allEvents(t, s)); !slices.Equal(got, []string{"stopped"}) {
-				t.Errorf("got %v", got)
+				t.Errorf("got events %v, want only stopped", got)
 			}
 		})
 	}

@@ -88,7 +88,7 @@ func operate(t *testing.T, db *skiff.DB) {
 		t.Fatal(err)
 	}
 	if err := tr.Commit(); !errors.Is(err, skiff.ErrConflict) {
-		t.Fatalf("commit: %v", err)
+		t.Fatalf("commit: got %v, want ErrConflict", err)
 	}
 	if err := db.Delete([]byte("b"), nil); err != nil {
 		t.Fatal(err)
@@ -134,14 +134,14 @@ func TestFailureCounts(t *testing.T) {
 		}
 		s := n.Stats()
 		if w := (skiff.WriteStats{NotApplied: 2}); s.Writes != w {
-			t.Errorf("writes: %+v", s.Writes)
+			t.Errorf("writes: got %+v, want only NotApplied = 2", s.Writes)
 		}
 		failed := skiff.ReadCounts{Failed: 1}
 		if r := (skiff.ReadStats{Linearizable: failed, Stale: failed}); s.Reads != r {
 			t.Errorf("reads: %+v", s.Reads)
 		}
 		if s.State != skiff.StateStopped || s.Address != c.Addrs[0] {
-			t.Errorf("of a node that has stopped: %+v", s)
+			t.Errorf("of a node that has stopped: got %+v, want the state stopped, and the node's address", s)
 		}
 	})
 }
@@ -169,10 +169,10 @@ func TestDiskStats(t *testing.T) {
 					t.Errorf("snapshot at index %d of term %d, in %+v", s.SnapshotIndex, s.SnapshotTerm, s)
 				}
 				if !s.Ready || s.State != skiff.StateLeader || s.Leader != s.Address || s.Uptime <= 0 || s.Version != skiff.Version {
-					t.Errorf("%+v", s)
+					t.Errorf("got %+v, want a ready leader with its uptime and version", s)
 				}
 				if want := []skiff.Member{{Address: c.Addrs[0], Voter: true}}; len(s.Peers) != 1 || s.Peers[0] != want[0] {
-					t.Errorf("members: %+v", s.Peers)
+					t.Errorf("members: got %+v, want only this node, as a voter", s.Peers)
 				}
 			})
 		})
@@ -204,11 +204,11 @@ func TestConnectionCount(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, clustertest.InMemory)
 		if got := c.Node(0).Stats().Connections; got != 0 {
-			t.Errorf("%d connections of a node on its own", got)
+			t.Errorf("%d connections of a node on its own, want 0", got)
 		}
 		db := clustertest.DialOnce(c, 0)
 		if got := c.Node(0).Stats().Connections; got != 1 {
-			t.Errorf("%d connections with one client", got)
+			t.Errorf("%d connections with one client, want 1", got)
 		}
 		if err := db.Close(); err != nil {
 			t.Fatal(err)
@@ -247,14 +247,14 @@ func TestSnapshotTransfersAreInTheStats(t *testing.T) {
 				return true
 			})
 			if in.Bytes >= 2<<20 || in.Index == 0 {
-				t.Errorf("node %d: %+v", node, in)
+				t.Errorf("node %d: got %+v, want a transfer in progress, with an index", node, in)
 			}
 			return in
 		}
 		received := onItsWay(l.Away)
 		sender := slices.Index(l.Addrs, received.Peer)
 		if !received.Receiving || sender < 0 || sender == l.Away {
-			t.Fatalf("%+v", received)
+			t.Fatalf("got %+v, want a transfer from another member", received)
 		}
 		if sent := onItsWay(sender); sent.Receiving || sent.Peer != l.Addrs[l.Away] || sent.Index != received.Index {
 			t.Errorf("sent %+v, received %+v", sent, received)
@@ -284,19 +284,19 @@ func TestPeers(t *testing.T) {
 		for i, db := range append(clustertest.Handles(c), clustertest.DialFrom(t, c, c.Addrs[2])) {
 			peers, err := db.Cluster().Peers(clustertest.Context(t))
 			if err != nil || len(peers) != 3 {
-				t.Fatalf("handle %d: %+v, %v", i, peers, err)
+				t.Fatalf("handle %d: got %+v, %v, want 3 peers", i, peers, err)
 			}
 			for j, p := range peers {
 				leads := p.Role == skiff.StateLeader
 				switch {
 				case p.Address != c.Addrs[j] || p.Self != (j == min(i, 2)) || leads != (j == leader):
-					t.Errorf("handle %d, peer %d: %+v", i, j, p)
+					t.Errorf("handle %d, peer %d: wrong address, Self or role in %+v", i, j, p)
 				case !p.Connected || p.Error != "" || !p.Voter || p.Version != skiff.Version || p.Stats == nil:
-					t.Errorf("handle %d, peer %d: %+v", i, j, p)
+					t.Errorf("handle %d, peer %d: got %+v, want a connected voter with version and stats", i, j, p)
 				case p.LastContact < 0 || leads != (p.LastContact == 0) || p.Self != (p.Latency == 0):
 					t.Errorf("handle %d, peer %d: contact %v ago, latency %v", i, j, p.LastContact, p.Latency)
 				case p.Lag < 0 || p.Stats.Address != p.Address || p.Stats.AppliedIndex == 0:
-					t.Errorf("handle %d, peer %d: %+v", i, j, p)
+					t.Errorf("handle %d, peer %d: wrong lag or stats in %+v", i, j, p)
 				}
 			}
 		}
@@ -310,16 +310,16 @@ func TestPeers(t *testing.T) {
 			}
 			peers, err := c.Node(i).Peers(clustertest.Context(t))
 			if err != nil || len(peers) != 3 {
-				t.Fatalf("node %d: %+v, %v", i, peers, err)
+				t.Fatalf("node %d: got %+v, %v, want 3 peers", i, peers, err)
 			}
 			for j, p := range peers {
 				if p.Connected != (j != down) || (p.Error != "") != (j == down) {
-					t.Errorf("node %d, peer %d: %+v", i, j, p)
+					t.Errorf("node %d, peer %d: wrong Connected or Error in %+v", i, j, p)
 				}
 			}
 			p := peers[down]
 			if p.Role != "" || p.Lag != -1 || p.LagBytes != -1 || p.Stats != nil || same && p.LastContact <= 0 {
-				t.Errorf("node %d, of the one that is down: %+v", i, p)
+				t.Errorf("node %d: got %+v for the stopped peer, want no role, lag or stats", i, p)
 			}
 		}
 	})
@@ -335,7 +335,7 @@ func TestPeersWithoutALeader(t *testing.T) {
 		ctx, cancel := context.WithCancel(clustertest.Context(t))
 		cancel()
 		if peers, err := c.Node(0).Peers(ctx); !errors.Is(err, context.Canceled) {
-			t.Errorf("with a canceled context: %v, %v", peers, err)
+			t.Errorf("with a canceled context: got %v, %v, want context.Canceled", peers, err)
 		}
 		peers, err := c.Node(0).Peers(clustertest.Context(t))
 		if err != nil || len(peers) != 3 {
@@ -343,11 +343,11 @@ func TestPeersWithoutALeader(t *testing.T) {
 		}
 		for i, p := range peers {
 			if p.Connected != (i == 0) || p.Lag != -1 || p.LagBytes != -1 {
-				t.Errorf("peer %d: %+v", i, p)
+				t.Errorf("peer %d: got %+v, want unknown lag, and only peer 0 connected", i, p)
 			}
 		}
 		if _, err := c.NewNode(0).Peers(clustertest.Context(t)); !errors.Is(err, skiff.ErrNotRunning) {
-			t.Errorf("of a node that does not run: %v", err)
+			t.Errorf("of a node that does not run: got %v, want ErrNotRunning", err)
 		}
 	})
 }

@@ -108,7 +108,7 @@ func TestStopReturnsWithItsContext(t *testing.T) {
 				begun := time.Now()
 				err := node.Stop(ctx)
 				if took := time.Since(begun); took > 5*time.Second {
-					t.Errorf("took %v", took)
+					t.Errorf("took %v, want at most 5s", took)
 				}
 				if test.unable && !errors.Is(err, skiff.ErrStopping) || !test.unable && err != nil {
 					t.Error(err)
@@ -155,7 +155,7 @@ func TestStopWithCancelledContext(t *testing.T) {
 		time.AfterFunc(time.Second, cancel)
 		begun := time.Now()
 		if err := node.Stop(ctx); !errors.Is(err, skiff.ErrStopping) || time.Since(begun) > 6*time.Second {
-			t.Errorf("%v after %v", err, time.Since(begun))
+			t.Errorf("Stop: got %v after %v, want ErrStopping within 6s", err, time.Since(begun))
 		}
 		c.Disks[leader].Thaw()
 		if err := node.Stop(clustertest.Context(t)); err != nil {

@@ -56,7 +56,7 @@ func TestWarningOfFailedAccept(t *testing.T) {
 		c.Nodes[0] = n
 		c.Start(1)
 		if e := clustertest.NextOf[skiff.Warning](t, s); !errors.Is(e.Err, syscall.EMFILE) || !strings.Contains(e.Err.Error(), "accept failed") {
-			t.Errorf("warning: %v", e.Err)
+			t.Errorf("warning: got %v, want syscall.EMFILE with 'accept failed'", e.Err)
 		}
 		c.WaitReady()
 	})
@@ -80,7 +80,7 @@ func TestWarningOfNonMemberPeers(t *testing.T) {
 		}
 		c.Nodes[0] = n
 		if e := clustertest.NextOf[skiff.Warning](t, s); !strings.Contains(e.Err.Error(), "has 3 nodes") || !strings.Contains(e.Err.Error(), "skiff join") {
-			t.Errorf("warning: %v", e.Err)
+			t.Errorf("warning: got %v, want text with 'has 3 nodes' and 'skiff join'", e.Err)
 		}
 		c.WaitReady()
 	})

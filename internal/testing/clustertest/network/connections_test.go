@@ -31,13 +31,13 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 				Kind: kind, ClusterID: c.Nodes[0].Cluster.Known(), From: "/ip4/10.0.0.9/tcp/9490", To: c.Addrs[0],
 			})
 			if reply.Refused != wire.Accepted {
-				t.Fatalf("%+v", reply)
+				t.Fatalf("the handshake was refused: %+v", reply)
 			}
 			began := time.Now()
 			require.NoError(t, conn.SetReadDeadline(began.Add(3*time.Minute)))
 			_, err := conn.Read(make([]byte, 1))
 			if took := time.Since(began); took != time.Minute || !errors.Is(err, io.EOF) {
-				t.Errorf("%s: after %v: %v", kind, took, err)
+				t.Errorf("%s: after %v: got %v, want EOF after a minute", kind, took, err)
 			}
 			require.NoError(t, conn.Close())
 		}
@@ -102,17 +102,17 @@ func TestConnectionEvents(t *testing.T) {
 				switch e := e.(type) {
 				case skiff.Reconnecting:
 					if tries++; e.Try != tries || failed == 0 {
-						t.Errorf("try %d is called %d, after %d failures", tries, e.Try, failed)
+						t.Errorf("attempt %d has Try = %d, after %d failures", tries, e.Try, failed)
 					}
 				case skiff.PeerFailed:
 					if failed++; !errors.Is(e.Err, skiff.ErrUnreachable) {
-						t.Errorf("it failed with %v", e.Err)
+						t.Errorf("PeerFailed has %v, want ErrUnreachable", e.Err)
 					}
 				case skiff.Disconnected:
 					lost++
 				case skiff.Connected:
 					if back++; back != lost {
-						t.Errorf("lost %d times, back %d times", lost, back)
+						t.Errorf("got %d disconnects and %d reconnects, want equal numbers", lost, back)
 					}
 				}
 			}
@@ -141,7 +141,7 @@ func TestLatencyEvent(t *testing.T) {
 		for e := range s.C {
 			if e := e.(skiff.RPCLatency); e.Peer == c.Addrs[0] {
 				if told = true; e.Duration != delay || e.Node != c.Addrs[1] {
-					t.Errorf("%+v", e)
+					t.Errorf("got %+v, want node 1 and the simulated delay", e)
 				}
 			}
 		}
@@ -177,11 +177,11 @@ func TestIdleConnectionsReconnect(t *testing.T) {
 			time.Sleep(20 * time.Second)
 			require.NoError(t, clustertest.RequestPreVote(c.Nodes[1], c.Nodes[2]))
 			if n := len(seen.Dials(c.Addrs[2])) - dials; n != 0 {
-				t.Errorf("%d dials, of what was in use", n)
+				t.Errorf("got %d dials while the connection was in use, want 0", n)
 			}
 			time.Sleep(31 * time.Second)
 			if connected(c.Addrs[2]) || c.Nodes[2].Network.Connected(c.Addrs[1]) {
-				t.Error("connected after a while without a request")
+				t.Error("the idle connection was not closed")
 			}
 		}
 		for _, e := range told() {
@@ -195,7 +195,7 @@ func TestIdleConnectionsReconnect(t *testing.T) {
 			time.Sleep(time.Minute)
 		}
 		if n := len(seen.Dials(c.Addrs[0])) - before; n != 0 {
-			t.Errorf("%d dials to the leader for 3 writes, a minute apart", n)
+			t.Errorf("%d dials to the leader for 3 writes, a minute apart, want 0", n)
 		}
 	})
 }
@@ -228,10 +228,10 @@ func TestUnreachablePeerDoesNotSlowOthers(t *testing.T) {
 				began := time.Now()
 				c.Put(node, "meanwhile")
 				if v, err := c.Nodes[1-node].DB().WithContext(c.Ctx).Get([]byte("k"), nil); err != nil || string(v) != "meanwhile" {
-					t.Errorf("%q, %v", v, err)
+					t.Errorf("got %q, %v, want 'meanwhile'", v, err)
 				}
 				if took := time.Since(began); took > 200*time.Millisecond {
-					t.Errorf("a write on node %d and a read on the other took %v", node, took)
+					t.Errorf("a write on node %d and a read on the other took %v, want at most 200ms", node, took)
 				}
 			}
 			time.Sleep(time.Second)
@@ -242,10 +242,10 @@ func TestUnreachablePeerDoesNotSlowOthers(t *testing.T) {
 			t.Errorf("%d goroutines at most in the first minute, and %d at least in the second", early, late)
 		}
 		if n := seen.AtOnce(dead); n > 6 { // the leader's heartbeats, entries, read indexes and probes, and the requests of both nodes
-			t.Errorf("%d dials at a time", n)
+			t.Errorf("%d dials at a time, want at most 6", n)
 		}
 		if n := len(seen.Dials(dead)) - before; n > 120 {
-			t.Errorf("%d dials in two minutes", n)
+			t.Errorf("%d dials in two minutes, want at most 120", n)
 		}
 	})
 }

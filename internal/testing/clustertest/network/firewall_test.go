@@ -79,7 +79,7 @@ func TestUnreachedLeaderStaysWithoutSuccessor(t *testing.T) {
 		}
 		changes.Close()
 		for e := range changes.C {
-			t.Errorf("%s: %+v", e.Kind(), e)
+			t.Errorf("unexpected event %s: %+v", e.Kind(), e)
 		}
 	})
 }

@@ -201,7 +201,7 @@ func TestClusterOverTLS(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), 200*time.Millisecond)
 		db, err := skiff.Dial(ctx, c.Addrs, skiff.DialOptions{Transport: transport})
 		if err == nil {
-			t.Errorf("%s: connected", name)
+			t.Errorf("%s: connected, want a refusal", name)
 			_ = db.Close()
 		}
 		cancel()

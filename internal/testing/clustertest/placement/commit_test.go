@@ -68,7 +68,7 @@ func TestCommitLevels(t *testing.T) {
 			}
 			wantAt(t, c, name, "zones", 3, 4)
 			if err := put(db.WithCommit(skiff.CommitZones(4)), "more zones"); !errors.Is(err, skiff.ErrNotApplied) || !strings.Contains(err.Error(), "3 zones") {
-				t.Errorf("%s: four of three zones: %v", name, err)
+				t.Errorf("%s: four of three zones: got %v, want ErrNotApplied with '3 zones'", name, err)
 			}
 			for _, bad := range []*skiff.DB{db.WithCommit(skiff.CommitZones(0)), db.WithCommit(skiff.CommitAll, "nonsense")} {
 				if err := put(bad, "bad"); !errors.Is(err, skiff.ErrRejected) || !isOptionError(err) {
@@ -76,7 +76,7 @@ func TestCommitLevels(t *testing.T) {
 				}
 			}
 			if err := put(db.WithCommit(skiff.CommitAll, "10.9.9.9:1"), "stranger"); !errors.Is(err, skiff.ErrNotApplied) {
-				t.Errorf("%s: a stranger: %v", name, err)
+				t.Errorf("%s: a non-member: got %v, want ErrNotApplied", name, err)
 			}
 			wantAt(t, c, name, "zones", 3, 4)
 		}
@@ -106,7 +106,7 @@ func TestCommitRegions(t *testing.T) {
 				wantAt(t, c, name, fmt.Sprint(n), 2)
 			}
 			if err := put(3, "too many"); !errors.Is(err, skiff.ErrNotApplied) || !strings.Contains(err.Error(), "2 regions") {
-				t.Errorf("%s: three of two regions: %v", name, err)
+				t.Errorf("%s: three of two regions: got %v, want ErrNotApplied with '2 regions'", name, err)
 			}
 			for _, bad := range []int{0, -1, 1 << 15, 1 << 20} {
 				if err := put(bad, "bad"); !errors.Is(err, skiff.ErrRejected) || !isOptionError(err) {
@@ -151,11 +151,11 @@ func TestNotEverywhere(t *testing.T) {
 			}
 			for _, other := range []error{skiff.ErrNotApplied, skiff.ErrUnknownOutcome, skiff.ErrRejected} {
 				if errors.Is(err, other) {
-					t.Errorf("%s: it is also %v: %v", name, other, err)
+					t.Errorf("%s: the error also matches %v: %v", name, other, err)
 				}
 			}
 			if got, err := db.Get(key, nil); err != nil || string(got) != "v" {
-				t.Errorf("%s: it is not applied: %q, %v", name, got, err)
+				t.Errorf("%s: the write was not applied: got %q, %v", name, got, err)
 			}
 			e, _ := errors.AsType[*skiff.Error](err)
 			_, written, _ := db.GetVersioned(t.Context(), key)
@@ -192,7 +192,7 @@ func TestNotEverywhere(t *testing.T) {
 				t.Errorf("%s: with a member that is down: %v", name, err)
 			}
 			if after, _, _ := db.GetVersioned(t.Context(), []byte("runs")); string(after) != string(before) {
-				t.Errorf("%s: it was written", name)
+				t.Errorf("%s: the refused write was applied", name)
 			}
 			c.Restart(away)
 			c.WaitReady()
@@ -224,7 +224,7 @@ func TestRepeatedWhileAVoterIsDown(t *testing.T) {
 		c.Kill(away)
 		time.Sleep(5 * time.Second)
 		if _, err = db.WriteIf(t.Context(), batch, skiff.WithToken(e.Token)); !errors.Is(err, skiff.ErrUnknownOutcome) || errors.Is(err, skiff.ErrNotApplied) {
-			t.Errorf("repeated: %v", err)
+			t.Errorf("repeated: got %v, want ErrUnknownOutcome, not ErrNotApplied", err)
 		}
 	})
 }
@@ -254,7 +254,7 @@ func TestCommitAllWithRemovedVoter(t *testing.T) {
 		added := c.Add()
 		_, err = c.DB(leader).WithCommit(skiff.CommitAll, c.Address(added)).WriteIf(t.Context(), new(leveldb.Batch), skiff.WithToken(e.Token))
 		if !errors.Is(err, skiff.ErrNotEverywhere) {
-			t.Errorf("at a later member: %v", err)
+			t.Errorf("at a later member: got %v, want ErrNotEverywhere", err)
 		}
 	})
 }
@@ -284,7 +284,7 @@ func TestNotEverywhereNamesMembers(t *testing.T) {
 			}
 		}
 		if seen == 0 {
-			t.Error("every write was everywhere in time")
+			t.Error("no write timed out, so this test proves nothing")
 		}
 	})
 }

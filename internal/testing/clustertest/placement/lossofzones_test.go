@@ -29,7 +29,7 @@ func TestFewMembersKeepTheirVotes(t *testing.T) {
 			c.Stop(i)
 			time.Sleep(time.Minute)
 			if now := voters(t, c); len(now) != 2 {
-				t.Errorf("without %d, the voters are %v", i, now)
+				t.Errorf("without %d, the voters are %v, want exactly 2", i, now)
 			}
 			if err := c.Client().Put([]byte("k"), nil, nil); err != nil {
 				t.Errorf("no writes while %d restarts: %v", i, err)
@@ -86,7 +86,7 @@ func TestPolicyIgnoresAMove(t *testing.T) {
 			time.Sleep(20 * time.Second)
 			select {
 			case e := <-events.C:
-				t.Errorf("move %d: %+v", i, e)
+				t.Errorf("move %d: unexpected event %+v", i, e)
 			default:
 			}
 			events.Close()

@@ -26,7 +26,7 @@ func awaitPlacement(t *testing.T, c *skifftest.Cluster, degraded bool) string {
 			break
 		}
 		if time.Since(begun) > 5*time.Minute {
-			t.Fatalf("still to do: %+v, %v", plan, err)
+			t.Fatalf("the placement has not settled after 5 minutes: %+v, %v", plan, err)
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
@@ -63,7 +63,7 @@ func TestPlacementReplacesLostVoters(t *testing.T) {
 		c := skifftest.New(t, 7, skifftest.WithZones("eu/a", "eu/b", "eu/c"))
 		setPlacement(t, c, skiff.Placement{Voters: 5, Survive: skiff.SurviveZone, ReplaceAfter: 2 * time.Second})
 		if zones := awaitPlacement(t, c, false); zones != "eu/a eu/a eu/b eu/b eu/c" && zones != "eu/a eu/a eu/b eu/c eu/c" && zones != "eu/a eu/b eu/b eu/c eu/c" {
-			t.Fatalf("the voters are in %s", zones)
+			t.Fatalf("the voters are in %s, want five voters, at most two per zone", zones)
 		}
 		lose := func(nodes ...int) {
 			t.Helper()
@@ -101,7 +101,7 @@ func TestPlacementPolicies(t *testing.T) {
 			{Voters: 2, Survive: skiff.SurviveZone}, {Voters: -1}, {Voters: 3, Survive: "planet"}, {Voters: 3, Prefer: []string{"eu", "eu"}}, {Voters: 3, ReplaceAfter: -1}, {ReplaceAfter: 1},
 		} {
 			if err := cluster.SetPlacement(t.Context(), bad); !isOptionError(err) {
-				t.Errorf("%+v: %v", bad, err)
+				t.Errorf("%+v: got %v, want an OptionError", bad, err)
 			}
 		}
 		if got, err := cluster.Placement(t.Context()); err != nil || !reflect.DeepEqual(got, skiff.Placement{}) {
@@ -179,7 +179,7 @@ func TestPlacementIgnoresShortAbsences(t *testing.T) {
 			time.Sleep(8 * time.Second)
 		}
 		if now := voters(t, c); slices.Contains(now, standby) || !slices.Contains(now, other) || len(now) != 3 {
-			t.Errorf("the voters are %v: %d comes and goes, and %d is well", now, standby, other)
+			t.Errorf("got voters %v, want three, without the flapping node %d and with the healthy node %d", now, standby, other)
 		}
 	})
 }
@@ -198,12 +198,12 @@ func TestStandbysAndReplicas(t *testing.T) {
 		c.Kill(0)
 		awaitPlacement(t, c, true)
 		if now := voters(t, c); !slices.Equal(now, []int{0, 1, 2}) {
-			t.Fatalf("the voters are %v: a read replica is no standby", now)
+			t.Fatalf("got voters %v, want [0 1 2]: a read replica must not be promoted", now)
 		}
 		c.Add()
 		awaitPlacement(t, c, true)
 		if now := voters(t, c); !slices.Equal(now, []int{1, 2, standby}) {
-			t.Fatalf("the voters are %v, and %d could step in", now, standby)
+			t.Fatalf("got voters %v, want 1, 2 and the standby %d", now, standby)
 		}
 		peers, err := c.DB(1).Cluster().Peers(t.Context())
 		if err != nil {
@@ -229,7 +229,7 @@ func TestStandbysAndReplicas(t *testing.T) {
 		c.Restart(2)
 		awaitPlacement(t, c, false)
 		if now := voters(t, c); !slices.Contains(now, 0) || len(now) != 3 {
-			t.Errorf("the voters are %v, and without 0 zone a has none", now)
+			t.Errorf("got voters %v, want three, including node 0 for zone a", now)
 		}
 	})
 }
@@ -254,7 +254,7 @@ func TestPreferredRegion(t *testing.T) {
 			t.Helper()
 			awaitPlacement(t, c, degraded)
 			if leader := c.WaitLeader(); !slices.Contains(c.InZone(region+"/"), leader) {
-				t.Fatalf("%d leads, and not one of region %s", leader, region)
+				t.Fatalf("got leader %d, want one in region %s", leader, region)
 			}
 		}
 		want("eu", false)

@@ -222,15 +222,15 @@ func TestCheckDetectsFlippedBytes(t *testing.T) {
 								t.Errorf("byte %d of %s: %v", offset, file, report.Problems)
 							}
 						case fmt.Sprint(report) != fmt.Sprint(s.report):
-							t.Errorf("byte %d of %s: nothing was seen, but %+v, not %+v", offset, file, report, s.report)
+							t.Errorf("byte %d of %s: undetected corruption: got %+v, want %+v", offset, file, report, s.report)
 						}
 					}
 					if seen == 0 && slices.Contains([]string{"MANIFEST", "CURRENT", "state's CURRENT", "journal", "segment", "skiff.json"}, kind) {
-						t.Errorf("no flipped byte was seen in %s", kind)
+						t.Errorf("no flipped byte was detected in %s", kind)
 					}
 				}
 				if got := s.check(); fmt.Sprint(got) != fmt.Sprint(s.report) {
-					t.Errorf("at the end: %+v, not %+v", got, s.report)
+					t.Errorf("final check: got %+v, want %+v", got, s.report)
 				}
 			})
 		})
@@ -404,11 +404,11 @@ func TestTruncatedJournal(t *testing.T) {
 			change(t, file)
 			report := d.check()
 			if len(report.Problems) == 0 || report.AppliedIndex >= s.report.AppliedIndex {
-				t.Fatalf("%+v", report)
+				t.Fatalf("got %+v, want problems and a lower applied index", report)
 			}
 			for _, p := range report.Problems {
 				if p.Repairable != repairable {
-					t.Errorf("%+v", p)
+					t.Errorf("wrong Repairable in %+v", p)
 				}
 			}
 			n := d.c.NewNode(0)
@@ -433,7 +433,7 @@ func TestTruncatedJournal(t *testing.T) {
 				t.Error(err)
 			}
 			if report := d.check(); len(report.Problems) > 0 || report.Keys != s.report.Keys {
-				t.Errorf("afterwards: %+v", report)
+				t.Errorf("afterwards: got %+v, want all keys and no problems", report)
 			}
 		})
 	}
@@ -571,7 +571,7 @@ func TestCheckChangesNothing(t *testing.T) {
 				before := stamps(t, s.dir)
 				s.check()
 				if after := stamps(t, s.dir); !maps.Equal(after, before) {
-					t.Errorf("%s, after damage to %q: something has changed", store, damage)
+					t.Errorf("%s, after damage to %q: the directory was modified", store, damage)
 				}
 			}
 		}
@@ -595,7 +595,7 @@ func TestCheckRefuses(t *testing.T) {
 		ctx, cancel := context.WithCancel(context.Background())
 		cancel()
 		if _, err := skiff.Check(ctx, dir); !errors.Is(err, context.Canceled) {
-			t.Errorf("with a canceled context: %v", err)
+			t.Errorf("with a canceled context: got %v, want context.Canceled", err)
 		}
 		check(filepath.Join(dir, "missing"), fs.ErrNotExist)
 		check(t.TempDir(), skiff.ErrMismatch)
@@ -628,11 +628,11 @@ func TestCheckReportsAll(t *testing.T) {
 		report := s.check()
 		for _, file := range damaged {
 			if !slices.ContainsFunc(report.Problems, func(p skiff.Problem) bool { return p.File == file }) {
-				t.Errorf("nothing of %s: %v", file, report.Problems)
+				t.Errorf("no problem names %s: %v", file, report.Problems)
 			}
 		}
 		if report.LogStore != skiff.LogStoreBolt || report.Sum == "" {
-			t.Errorf("%+v", report)
+			t.Errorf("got %+v, want LogStoreBolt and a checksum", report)
 		}
 	})
 }

@@ -66,7 +66,7 @@ func TestUnknownCommandInTheLog(t *testing.T) {
 						t.Errorf("round %d: %v does not say which version", round, err)
 					}
 					if state := n.State(); state != skiff.StateFailed {
-						t.Errorf("round %d: the node is %q", round, state)
+						t.Errorf("round %d: the node is %q, want failed", round, state)
 					}
 					if err := n.Stop(ctx); err != nil {
 						t.Errorf("round %d: stop: %v", round, err)
@@ -76,7 +76,7 @@ func TestUnknownCommandInTheLog(t *testing.T) {
 				// The state store contains no later entry.
 				v, _, err := n.Machine.Store().Get(clustertest.Name("k"), nil)
 				if err != nil || string(v) != "v" {
-					t.Errorf("the state has %q, %v", v, err)
+					t.Errorf("the state has %q, %v, want 'v'", v, err)
 				}
 			})
 		})
@@ -132,14 +132,14 @@ func TestVoteCannotBeStored(t *testing.T) {
 			t.Errorf("%v, want ErrFailed, ErrNotApplied and why", err)
 		}
 		if state := n.State(); state != skiff.StateFailed {
-			t.Errorf("the node is %q", state)
+			t.Errorf("the node is %q, want failed", state)
 		}
 		if err := n.Stop(ctx); err != nil {
 			t.Logf("stop: %v", err) // its store is already closed
 		}
 		n = clustertest.StartNode(t, ctx, addrs[sick], options(sick))
 		if v, err := n.DB().Get([]byte("k"), nil); err != nil || string(v) != "v" {
-			t.Errorf("got %q, %v", v, err)
+			t.Errorf("got %q, %v, want 'v'", v, err)
 		}
 	})
 }

@@ -137,7 +137,7 @@ func TestNodeOnFullDisk(t *testing.T) {
 				}
 				<-n.Done()
 				if !errors.Is(n.Err(), skiff.ErrFailed) {
-					t.Errorf("it stopped with %v", n.Err())
+					t.Errorf("the node stopped with %v, want ErrFailed", n.Err())
 				}
 				wantFull(t, "the node", n.Err())
 				_ = n.Stop(t.Context()) // it may fail to close its files
@@ -153,7 +153,7 @@ func TestNodeOnFullDisk(t *testing.T) {
 				n = clustertest.StartNode(t, t.Context(), addr, o).Node
 				require.NoError(t, n.WaitReady(t.Context()))
 				if v, err := n.DB().Get([]byte("k"), nil); err != nil || string(v) != "v" {
-					t.Errorf("then it has %q, %v", v, err)
+					t.Errorf("Get: got %q, %v, want v", v, err)
 				}
 				require.NoError(t, n.DB().Put([]byte("k"), []byte("w"), nil))
 				require.NoError(t, n.Stop(t.Context()))

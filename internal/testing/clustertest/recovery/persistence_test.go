@@ -175,7 +175,7 @@ func startNode(t *testing.T, c *clustertest.Cluster, addr string, o skiff.Option
 		t.Fatal(err)
 	}
 	if err = n.Start(clustertest.Context(t)); err == nil {
-		t.Error("the node has started")
+		t.Error("Start succeeded, want an error")
 	}
 	if stopErr := n.Stop(clustertest.Context(t)); stopErr != nil {
 		t.Errorf("stop after a failed start: %v", stopErr)
@@ -268,13 +268,13 @@ func TestFailedStartLeavesNothingOpen(t *testing.T) {
 				<-stuck.listening
 				// During Start, the node can be neither stopped nor started again.
 				if err := n.Stop(clustertest.Context(t)); err == nil || !strings.Contains(err.Error(), "Start has not returned") {
-					t.Errorf("Stop during Start: %v", err)
+					t.Errorf("Stop during Start: got %v, want an error with 'Start has not returned'", err)
 				}
 				if err := n.Start(clustertest.Context(t)); err == nil {
 					t.Error("Start during Start has returned nil")
 				}
 				if err := n.DB().Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrNotRunning) {
-					t.Errorf("Put during Start: %v", err)
+					t.Errorf("Put during Start: got %v, want ErrNotRunning", err)
 				}
 				cancel()
 				close(stuck.release)
@@ -388,7 +388,7 @@ func TestStopTransfersLeadership(t *testing.T) {
 		follower := (leader + 1) % 3
 		value := c.Put(follower, "k")
 		if now := c.Node(follower).Term(); now != term+1 {
-			t.Errorf("the term was %d, and after the hand-over it is %d", term, now)
+			t.Errorf("the leadership transfer changed the term from %d to %d, want one more", term, now)
 		}
 		if log.of(timeout) != timeouts {
 			t.Error("a follower timed out although leadership was transferred")

@@ -258,10 +258,10 @@ func TestRecoverReportsMissingData(t *testing.T) {
 				}
 				report := c.Recover(leader)
 				if report.LastIndex != mine.LogLast || report.LastTerm != mine.LogLastTerm {
-					t.Errorf("%+v, and the directory was %+v", report, mine)
+					t.Errorf("got report %+v, want the last index and term of %+v", report, mine)
 				}
 				if report.Unapplied == 0 || report.LastIndex < report.AppliedIndex+report.Unapplied {
-					t.Errorf("%+v", report)
+					t.Errorf("got %+v, want unapplied entries, within LastIndex", report)
 				}
 				c.Start(leader)
 				c.WantEverywhere("k", value)
@@ -291,7 +291,7 @@ func TestRecoverAReadmittedNode(t *testing.T) {
 		}
 		c.Recover(0)
 		if strings.Contains(c.Identity(0), "admitted_index") {
-			t.Errorf("it waits for an entry of the old cluster: %s", c.Identity(0))
+			t.Errorf("the node still waits for an entry of the old cluster: %s", c.Identity(0))
 		}
 		c.Start(0)
 		c.WaitReady()

@@ -71,14 +71,14 @@ func TestAppliedEntriesAreNeverDropped(t *testing.T) {
 				}
 				c.Start(0)
 				if err := c.WantStopped(0); !errors.Is(err, skiff.ErrDiverged) || !errors.Is(err, skiff.ErrFailed) {
-					t.Errorf("node 0 has stopped with %v", err)
+					t.Errorf("node 0 has stopped with %v, want ErrDiverged and ErrFailed", err)
 				}
 				c.WantEverywhereBut(0, "after0")
 
 				c.Stop(0)
 				c.Start(0)
 				if err := c.WantStopped(0); !errors.Is(err, skiff.ErrDiverged) {
-					t.Errorf("after a restart, node 0 has stopped with %v", err)
+					t.Errorf("after a restart, node 0 has stopped with %v, want ErrDiverged", err)
 				}
 
 				// Follow the advice in the error.
@@ -126,7 +126,7 @@ func TestIdleNodeDetectsDivergence(t *testing.T) {
 				c.TransferBetween(1, 2, 6) // so that nodes 1 and 2 have the highest term
 				c.Start(0)
 				if err := c.WantStopped(0); !errors.Is(err, skiff.ErrDiverged) {
-					t.Errorf("node 0 has stopped with %v", err)
+					t.Errorf("node 0 has stopped with %v, want ErrDiverged", err)
 				}
 			})
 		})
@@ -221,7 +221,7 @@ func TestMajorityIsRolledBack(t *testing.T) {
 		for i := 1; i < 3; i++ {
 			err := c.Node(i).WaitReady(clustertest.Context(t))
 			if !errors.Is(err, skiff.ErrRolledBack) || !strings.Contains(err.Error(), "skiff recover") {
-				t.Errorf("node %d: %v", i, err)
+				t.Errorf("node %d: got %v, want ErrRolledBack with 'skiff recover'", i, err)
 			}
 		}
 		for i := range 3 {

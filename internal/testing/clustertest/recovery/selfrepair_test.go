@@ -73,7 +73,7 @@ func (c corruptibleCluster) corruptAndDetect(t *testing.T, i int) (undo func()) 
 	t.Helper()
 	undo = c.corrupt(t, i, damagedKey)
 	if _, err := c.Node(i).DB().Get([]byte(rottingKey(damagedKey)), nil); !errors.Is(err, skiff.ErrCorrupt) {
-		t.Fatalf("the read of the damaged key: %v", err)
+		t.Fatalf("the read of the damaged key: got %v, want ErrCorrupt", err)
 	}
 	return undo
 }
@@ -101,7 +101,7 @@ func TestDamagedReplicaReportsAndRepairsItself(t *testing.T) {
 				events, others := c.Node(i).Subscribe(100, skiff.KindDamaged, skiff.KindRepairable), c.Node((i+1)%3).Subscribe(10, skiff.KindReadmitted)
 				c.corruptAndDetect(t, i)
 				if e := clustertest.NextOf[skiff.Damaged](t, events); !errors.Is(e.Err, skiff.ErrCorrupt) || !strings.Contains(e.Err.Error(), ".ldb") {
-					t.Errorf("the event has %v", e.Err)
+					t.Errorf("the event has %v, want ErrCorrupt with '.ldb'", e.Err)
 				}
 				clustertest.NextOf[skiff.Repairable](t, events)
 				time.Sleep(3 * time.Second)
@@ -144,7 +144,7 @@ func TestTwoDamagedReplicasRestartInSequence(t *testing.T) {
 			t.Fatal("both would restart at once")
 		}
 		if e := c.restart(0); e == nil || e.Source != c.Addrs[2] {
-			t.Fatalf("repaired: %+v", e)
+			t.Fatalf("got repair %+v, want one from node 2", e)
 		}
 		clustertest.NextOf[skiff.Repairable](t, second)
 		if c.restart(1) == nil {
@@ -173,7 +173,7 @@ func TestStateThatDoesNotOpenIsRepaired(t *testing.T) {
 				manifests, _ := filepath.Glob(filepath.Join(c.DirOf(damaged), "state", "*", "MANIFEST-*"))
 				require.NoError(t, os.Remove(manifests[0]))
 				if err := c.NewNode(damaged).Start(t.Context()); !errors.Is(err, skiff.ErrCorrupt) {
-					t.Fatalf("without a source: %v", err)
+					t.Fatalf("without a source: got %v, want ErrCorrupt", err)
 				}
 
 				c.Start(from)
@@ -204,7 +204,7 @@ func TestNoRepairWithAnEmptyLog(t *testing.T) {
 		manifests, _ := filepath.Glob(filepath.Join(c.DirOf(c.Away), "state", "*", "MANIFEST-*"))
 		require.NoError(t, os.Remove(manifests[0]))
 		if err := c.NewNode(c.Away).Start(t.Context()); !errors.Is(err, skiff.ErrCorrupt) || !strings.Contains(err.Error(), "the log is empty") {
-			t.Fatalf("Start returns %v", err)
+			t.Fatalf("Start returns %v, want ErrCorrupt with 'the log is empty'", err)
 		}
 
 		c.Wipe(c.Away)
@@ -315,7 +315,7 @@ func TestAtMostThreeRepairsInADay(t *testing.T) {
 			c.WaitReady()
 			c.corruptAndDetect(t, 0)
 			if repaired := c.restart(0) != nil; repaired != (round < 3) {
-				t.Fatalf("round %d: repaired: %v", round, repaired)
+				t.Fatalf("round %d: repaired: got %v, want true only in the first three rounds", round, repaired)
 			}
 		}
 		for i := range 3 {
@@ -475,7 +475,7 @@ func TestRepairNeverFallsBackToPlaintext(t *testing.T) {
 			t.Errorf("would repair from %s", e.Source)
 		}
 		if e := c.restart(damaged); e == nil || e.Source != c.Addrs[trusted] {
-			t.Errorf("repaired: %+v", e)
+			t.Errorf("got repair %+v, want one from the trusted node", e)
 		}
 	})
 }
@@ -494,7 +494,7 @@ func TestRepairPrefersTheMostRecentSource(t *testing.T) {
 		c.Net.Partition([]string{c.Addrs[lagging]}, []string{c.Addrs[recent]})
 		warnings := c.Start(lagging).Subscribe(100, skiff.KindWarning)
 		if e := c.restart(damaged); e == nil || e.Source != c.Addrs[recent] {
-			t.Errorf("repaired: %+v", e)
+			t.Errorf("got repair %+v, want one from the most recent replica", e)
 		}
 		clustertest.WantValue(t, c.Node(damaged).DB().WithConsistency(skiff.StaleReads), "late", value)
 		for synctest.Wait(); len(warnings.C) > 0; {

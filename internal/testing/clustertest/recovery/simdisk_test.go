@@ -98,7 +98,7 @@ func TestCrashesLoseNothingAcknowledged(t *testing.T) {
 			select {
 			case <-written.more:
 			case <-ctx.Done():
-				t.Fatal("nothing is acknowledged any more")
+				t.Fatal("writes are no longer acknowledged")
 			}
 		}
 		down := r.Perm(3)[:1+r.IntN(3)]
@@ -185,7 +185,7 @@ func TestDiskWithFailingWrites(t *testing.T) {
 						}
 					}
 					if s := n.State(); s != skiff.StateFailed {
-						t.Errorf("it is %s", s)
+						t.Errorf("got state %s, want failed", s)
 					}
 					during := c.Put(other, "during")
 

@@ -50,7 +50,7 @@ func TestBadSectorIsRepaired(t *testing.T) {
 				t.Error(err)
 			}
 			if err := c.WantStopped(i); !errors.Is(err, skiff.ErrCorrupt) {
-				t.Errorf("the node has stopped with %v", err)
+				t.Errorf("the node has stopped with %v, want ErrCorrupt", err)
 			}
 		},
 		"a compaction": func(t *testing.T, c corruptibleCluster, i int) {
@@ -67,13 +67,13 @@ func TestBadSectorIsRepaired(t *testing.T) {
 				c.Disks[i].FailTables("", syscall.EIO)
 				find(t, c, i)
 				if e := clustertest.NextOf[skiff.Damaged](t, events); !strings.Contains(e.Err.Error(), ".ldb") {
-					t.Errorf("the event has %v", e.Err)
+					t.Errorf("the event has %v, want text with '.ldb'", e.Err)
 				}
 				_ = c.Node(i).Stop(t.Context()) // goleveldb may return the error of its compaction
 				c.Forget(i)
 				c.Disks[i].FailTables("", nil) // new files get other sectors
 				if c.restart(i) == nil {
-					t.Error("not repaired")
+					t.Error("the restart did not repair the node")
 				}
 				clustertest.WantValue(t, c.Node(i).DB(), "k", value)
 			})
@@ -128,7 +128,7 @@ func TestLeaveOnStopAfterTransientDamage(t *testing.T) {
 		time.Sleep(time.Minute)
 		c.Stop(i)
 		if members := c.Node(c.Leader()).Stats().Peers; len(members) != 2 {
-			t.Errorf("the members are %v", members)
+			t.Errorf("the members are %v, want exactly 2", members)
 		}
 	})
 }
@@ -144,7 +144,7 @@ func TestFailedStartKeepsTheDamageRecord(t *testing.T) {
 		aside := filepath.Join(t.TempDir(), "manifest")
 		require.NoError(t, os.Rename(manifests[0], aside))
 		if err := c.NewNode(0).Start(t.Context()); !errors.Is(err, skiff.ErrCorrupt) {
-			t.Fatalf("without a manifest: %v", err)
+			t.Fatalf("without a manifest: got %v, want ErrCorrupt", err)
 		}
 		require.NoError(t, os.Rename(aside, manifests[0]))
 		if c.Start(0).Stats().Damage == "" {
@@ -190,11 +190,11 @@ func TestDeletedTableIsRepaired(t *testing.T) {
 			t.Errorf("the second backup: %+v, %v", report, err)
 		}
 		if e := clustertest.NextOf[skiff.Damaged](t, events); !strings.Contains(e.Err.Error(), ".ldb: is missing") {
-			t.Errorf("the event has %v", e.Err)
+			t.Errorf("the event has %v, want text with '.ldb: is missing'", e.Err)
 		}
 		clustertest.NextOf[skiff.Repairable](t, events)
 		if c.restart(0) == nil {
-			t.Error("not repaired")
+			t.Error("the restart did not repair the node")
 		}
 		c.WantSameState()
 	})

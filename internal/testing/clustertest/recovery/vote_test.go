@@ -26,7 +26,7 @@ func TestNoVoteSoonAfterRestart(t *testing.T) {
 				time.Sleep(time.Millisecond) // until it has bootstrapped its cluster
 			}
 			if err := n.Member.Permit(&raft.RequestVoteRequest{Term: 99}); (err != nil) != (o.Dir == again.Dir) {
-				t.Errorf("in %s: a vote: %v; only a node with a log does not give it", o.Dir, err)
+				t.Errorf("in %s: vote request: got %v, want a refusal only from the node with a log", o.Dir, err)
 			}
 			require.NoError(t, n.Member.Permit(&raft.RequestVoteRequest{Term: 99, LeadershipTransfer: true}))
 			require.NoError(t, n.Stop(t.Context()))

@@ -48,7 +48,7 @@ func TestDataOfEarlierVersions(t *testing.T) {
 		for i := range c.Nodes {
 			report, err := skiff.Check(t.Context(), filepath.Join(c.Dir, fmt.Sprint(i)))
 			if err != nil || len(report.Problems) > 0 {
-				t.Fatalf("node %d: %v %v", i, report.Problems, err)
+				t.Fatalf("node %d: got %v %v, want no problems", i, report.Problems, err)
 			}
 		}
 		for i := range c.Nodes {

@@ -61,7 +61,7 @@ func restoreKeptBackup(t *testing.T, file string) {
 	report, err := backup.Restore(ctx, f, c.Address, dir)
 	require.NoError(t, err)
 	if !reflect.DeepEqual(report.Links, []string{"bolt"}) {
-		t.Errorf("restored %+v", report)
+		t.Errorf("restored %+v, want the link bolt to be paused", report)
 	}
 	c.start(t, backedUpOf, dir, authority, memnet.New())
 	original.open(t, backedUpOf, authority, memnet.New())

@@ -109,7 +109,7 @@ func (c *keptCluster) open(t *testing.T, dir string, authority *clustertest.Auth
 	data := t.TempDir()
 	extract(t, filepath.Join(dir, c.Name+".tar.gz"), data)
 	if report, err := skiff.Check(t.Context(), data); err != nil || len(report.Problems) > 0 {
-		t.Fatalf("check %s: %v, %v", c.Name, report.Problems, err)
+		t.Fatalf("check %s: got %v, %v, want no problems", c.Name, report.Problems, err)
 	}
 	c.start(t, dir, data, authority, network)
 }

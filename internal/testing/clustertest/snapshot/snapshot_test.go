@@ -126,7 +126,7 @@ func TestSnapshotTransfer(t *testing.T) {
 					t.Fatal(err)
 				}
 				if !it.Next() || string(it.Key()) != "old-00" {
-					t.Fatalf("at %q, %v", it.Key(), it.Error())
+					t.Fatalf("the iterator is at %q, %v, want old-00", it.Key(), it.Error())
 				}
 
 				c.Net.Partition(c.Addrs, []string{c.Addrs[away]}, []string{c.Addrs[leader], c.Addrs[other]})
@@ -246,7 +246,7 @@ func TestLeaderLostDuringSnapshotTransfer(t *testing.T) {
 					t.Fatal("no snapshot transfer")
 				}
 				if at := c.Node(away).Stats().SnapshotIndex; at != 0 {
-					t.Errorf("half a state was installed, at %d", at)
+					t.Errorf("a partial snapshot was installed at index %d", at)
 				}
 				c.Kill(leader)
 				c.Net.OnWrite(nil)
@@ -254,7 +254,7 @@ func TestLeaderLostDuringSnapshotTransfer(t *testing.T) {
 
 				c.WantEverywhere("k", value)
 				if c.Node(away).Stats().SnapshotIndex == 0 {
-					t.Error("not installed")
+					t.Error("no snapshot was installed")
 				}
 				if !c.Options.InMemory {
 					c.Start(leader)
@@ -328,7 +328,7 @@ func TestSnapshotTransferOverConflictingLog(t *testing.T) {
 					}
 				}
 				if now := c.Node(old).Stats().SnapshotIndex; now != at {
-					t.Errorf("it had been installed up to %d, and then again up to %d", at, now)
+					t.Errorf("a snapshot was installed twice, at indexes %d and %d", at, now)
 				}
 				c.Net.Heal()
 				writers.Wait()

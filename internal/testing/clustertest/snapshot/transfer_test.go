@@ -37,7 +37,7 @@ func TestServiceDuringSnapshotTransfer(t *testing.T) {
 
 				progress := clustertest.NextOf[skiff.TransferProgress](t, receiving)
 				if !progress.Receiving || progress.Peer != l.Addrs[l.Leader] || progress.Bytes < 1<<20 || progress.Node != l.Addrs[l.Away] || progress.Index == 0 {
-					t.Errorf("progress where it is received: %+v", progress)
+					t.Errorf("unexpected progress event at the receiver: %+v", progress)
 				}
 				stale := l.Node(l.Away).DB().WithConsistency(skiff.StaleReads)
 				var value string
@@ -54,16 +54,16 @@ func TestServiceDuringSnapshotTransfer(t *testing.T) {
 						break // on a busy machine the transfer may be done; checked below
 					}
 					if err != leveldb.ErrNotFound {
-						t.Errorf("stale read of what is not installed yet: %v", err)
+						t.Errorf("stale read of what is not installed yet: got %v, want leveldb.ErrNotFound", err)
 					}
 				}
 				installed := clustertest.NextOf[skiff.SnapshotReceived](t, receiving)
 				if installed.Peer != l.Addrs[l.Leader] || installed.Index != progress.Index {
-					t.Errorf("installed: %+v", installed)
+					t.Errorf("got event %+v, want the leader and the transfer's index", installed)
 				}
 				sent := clustertest.NextOf[skiff.TransferProgress](t, sending)
 				if sent.Receiving || sent.Peer != l.Addrs[l.Away] || sent.Index != progress.Index || sent.Term != term || time.Since(sent.Time) > time.Minute {
-					t.Errorf("progress where it is sent: %+v", sent)
+					t.Errorf("unexpected progress event at the sender: %+v", sent)
 				}
 				if now := l.Node(l.Leader).Term(); now != term {
 					t.Errorf("the term was %d and is %d: a follower missed the leader's heartbeats", term, now)
@@ -73,7 +73,7 @@ func TestServiceDuringSnapshotTransfer(t *testing.T) {
 				receiving.Close()
 				for e := range receiving.C {
 					if e.Kind() == skiff.KindSnapshotReceived {
-						t.Error("it was installed twice")
+						t.Error("the snapshot was installed twice")
 					}
 				}
 				if receiving.Missed()+sending.Missed() > 0 {
@@ -96,7 +96,7 @@ func TestLogTruncationByBytes(t *testing.T) {
 	c.Fill(0, 3<<20)
 	e := clustertest.NextOf[skiff.SnapshotTaken](t, taken)
 	if e.Index == 0 || e.Node != c.Addrs[0] || e.Term == 0 || e.Duration <= 0 {
-		t.Errorf("got %+v", e)
+		t.Errorf("got %+v, want node 0, with an index, a term and a duration", e)
 	}
 }
 
@@ -114,17 +114,17 @@ func TestSubscribe(t *testing.T) {
 		indices = append(indices, clustertest.NextOf[skiff.SnapshotTaken](t, all).Index)
 	}
 	if !slices.IsSorted(indices) || indices[0] == indices[2] {
-		t.Errorf("snapshots at %v", indices)
+		t.Errorf("snapshots at %v, want increasing indexes", indices)
 	}
 	if e := clustertest.NextOf[skiff.SnapshotTaken](t, slow); e.Index != indices[0] || slow.Missed() != 2 {
-		t.Errorf("a slow subscriber got %+v, and missed %d", e, slow.Missed())
+		t.Errorf("a slow subscriber got %+v, and missed %d, want the first event and 2 missed", e, slow.Missed())
 	}
 	slow.Close()
 	slow.Close()
 	c.Put(0, "k")
 	c.Snapshot(0)
 	if e, ok := <-slow.C; ok || slow.Missed() != 2 {
-		t.Errorf("after Close came %+v, and %d were missed", e, slow.Missed())
+		t.Errorf("after Close: got %+v and %d missed, want no event and 2 missed", e, slow.Missed())
 	}
 	c.Stop(0)
 	var last skiff.Event
@@ -134,7 +134,7 @@ func TestSubscribe(t *testing.T) {
 		t.Errorf("the last event was %+v, and %d were missed", last, all.Missed())
 	}
 	if e, ok := <-other.C; ok {
-		t.Errorf("got %+v, which was not asked for", e)
+		t.Errorf("got %+v, which is not a subscribed kind", e)
 	}
 	late := n.Subscribe(0)
 	if _, ok := <-late.C; ok {

@@ -46,7 +46,7 @@ func TestContendedCounter(t *testing.T) {
 		}
 		wg.Wait()
 		if n := runs.Load(); n > 4*clients*each {
-			t.Errorf("%d runs for %d increments", n, clients*each)
+			t.Errorf("%d runs for %d increments, want at most four runs each", n, clients*each)
 		}
 		clustertest.WantValue(t, c.Node(0).DB(), "counter", strconv.Itoa(clients*each))
 	})

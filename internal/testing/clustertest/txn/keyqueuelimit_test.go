@@ -37,7 +37,7 @@ func TestKeyQueueRequestsPerClientAreLimited(t *testing.T) {
 		_, err := other.Call(ctx, protocol.MethodLockKey, protocol.WithDeadline(ctx, clustertest.Name("other")))
 		require.NoError(t, err)
 		if took := time.Since(begun); took > time.Second {
-			t.Errorf("a request for an uncontended key took %v", took)
+			t.Errorf("a request for an uncontended key took %v, want at most 1s", took)
 		}
 	})
 }

@@ -63,7 +63,7 @@ func TestFunctionConflictsWithItself(t *testing.T) {
 		}
 		for range 3 {
 			if w := clustertest.NextOf[skiff.Warning](t, warnings); !strings.Contains(w.Err.Error(), "conflict with itself") {
-				t.Errorf("a warning of the node: %v", w.Err)
+				t.Errorf("a warning of the node: got %v, want text with 'conflict with itself'", w.Err)
 			}
 		}
 		if n := strings.Count(log.String(), "conflict with itself"); n != 3 {
@@ -92,7 +92,7 @@ func TestContentionCausesNoSelfConflictWarning(t *testing.T) {
 		counting.Wait()
 		select {
 		case e := <-warnings.C:
-			t.Errorf("a warning: %v", e)
+			t.Errorf("unexpected warning: %v", e)
 		default:
 		}
 	})

@@ -83,7 +83,7 @@ func TestReadSetLimit(t *testing.T) {
 				for range 3 {
 					err := run(clustertest.Context(t), func(tx *skiff.Tx) error {
 						if n, err := countKeys(tx, "a/"); n != 10 || err != nil {
-							t.Errorf("%s, %s: %d keys, %v", name, op, n, err)
+							t.Errorf("%s, %s: %d keys, %v, want 10", name, op, n, err)
 						}
 						return readKeys("a/0", "a/5", "x", "yy", "zzz", "a/9")(tx)
 					})

@@ -62,7 +62,7 @@ func wantOneKind(t *testing.T, err error) {
 		}
 	}
 	if n != 1 {
-		t.Errorf("%v is of %d kinds", err, n)
+		t.Errorf("%v matches %d error kinds, want 1", err, n)
 	}
 }
 
@@ -94,7 +94,7 @@ func TestUpdateRetriesAfterNodeLoss(t *testing.T) {
 					return read(tx)
 				})
 				if err != nil || runs < 2 {
-					t.Errorf("%s, %s: %v after %d runs", op, name, err, runs)
+					t.Errorf("%s, %s: %v after %d runs, want success after a retry", op, name, err, runs)
 				}
 				c.Start(killed)
 				c.WaitReady()
@@ -154,7 +154,7 @@ func TestStaleUpdateIsSerializable(t *testing.T) {
 			return errors.Join(err, tx.Put([]byte("copy"), value))
 		})
 		if err != nil || read[0] != "before" || read[len(read)-1] != "after" {
-			t.Errorf("read %v, %v", read, err)
+			t.Errorf("read %v, %v, want 'before' first and 'after' last", read, err)
 		}
 		clustertest.WantValue(t, db, "copy", "after")
 	})
@@ -180,7 +180,7 @@ func TestUpdateDoesNotRetryUnknownOutcome(t *testing.T) {
 		clustertest.WantKinds(t, err, c.Addrs[leader], skiff.ErrUnknownOutcome, errOwn)
 		wantOneKind(t, err)
 		if e := new(skiff.Error); runs != 1 || !errors.As(err, &e) || e.Token == "" {
-			t.Errorf("%d runs, and then %#v", runs, err)
+			t.Errorf("got %d runs and %#v, want one run and an error with a token", runs, err)
 		}
 	})
 }
@@ -197,7 +197,7 @@ func TestUpdateOfClosedDB(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := db.Update(clustertest.Context(t), never); err != leveldb.ErrReadOnly {
-			t.Errorf("Update, read only: %v", err)
+			t.Errorf("Update, read only: got %v, want leveldb.ErrReadOnly", err)
 		}
 		if err := db.View(clustertest.Context(t), func(tx *skiff.Tx) error { _, err := tx.Has(nil); return err }); err != nil {
 			t.Errorf("View, read only: %v", err)
@@ -207,7 +207,7 @@ func TestUpdateOfClosedDB(t *testing.T) {
 		}
 		for op, err := range map[string]error{"Update": db.Update(clustertest.Context(t), never), "View": db.View(clustertest.Context(t), never)} {
 			if err != leveldb.ErrClosed {
-				t.Errorf("%s, closed: %v", op, err)
+				t.Errorf("%s, closed: got %v, want leveldb.ErrClosed", op, err)
 			}
 		}
 	})

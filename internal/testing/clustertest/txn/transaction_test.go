@@ -117,10 +117,10 @@ func TestNoWriteSkew(t *testing.T) {
 			}
 			wg.Wait()
 			if (errs[0] == nil) == (errs[1] == nil) || !errors.Is(errors.Join(errs...), skiff.ErrConflict) {
-				t.Fatalf("the commits gave %v and %v", errs[0], errs[1])
+				t.Fatalf("the commits gave %v and %v, want one success and one ErrConflict", errs[0], errs[1])
 			}
 			if left := clustertest.KeysOf(t, db, nil); len(left) != 1 {
-				t.Fatalf("on call: %v", left)
+				t.Fatalf("write skew check: got keys %v, want exactly one", left)
 			}
 		}
 	})
@@ -151,7 +151,7 @@ func TestTransactionUseAfterDone(t *testing.T) {
 				"Commit": tr.Commit(),
 			} {
 				if !errors.Is(err, skiff.ErrTransactionDone) {
-					t.Errorf("%s after %s: %v", call, name, err)
+					t.Errorf("%s after %s: got %v, want ErrTransactionDone", call, name, err)
 				}
 			}
 			it.Release()
@@ -246,7 +246,7 @@ func TestLongTransaction(t *testing.T) {
 		mustCommit(t, unchanged)
 		for name, tr := range map[string]*skiff.Transaction{"put": put, "deleted": deleted, "added": added} {
 			if err := tr.Commit(); !errors.Is(err, skiff.ErrConflict) {
-				t.Errorf("a range in which a key was %s: %v", name, err)
+				t.Errorf("a range in which a key was %s: got %v, want ErrConflict", name, err)
 			}
 		}
 	})

@@ -86,7 +86,7 @@ func TestTxReadsItsOwnWrites(t *testing.T) {
 			wantTxPairs(t, tx, &util.Range{Start: []byte("b")}, "b=own", "d=")
 			value, err := tx.Get([]byte("b"))
 			if _, gone := tx.Get([]byte("c")); err != nil || string(value) != "own" || gone != leveldb.ErrNotFound {
-				t.Errorf("b is %q, %v, c %v", value, err, gone)
+				t.Errorf("got b = %q, %v and c: %v, want own and ErrNotFound", value, err, gone)
 			}
 			if has, err := tx.Has([]byte("aa")); has || err != nil { // only the first run must not see it
 				return err
@@ -133,12 +133,12 @@ func TestReadOnlyUpdateRunsOnce(t *testing.T) {
 				value, err := tx.Get([]byte("b"))
 				has, hasErr := tx.Has([]byte("c"))
 				if string(value) != "1" || has {
-					t.Errorf("%s: b is %q, c is there: %v", name, value, has)
+					t.Errorf("%s: got b = %q and Has(c) = %v, want 1 and false", name, value, has)
 				}
 				return errors.Join(err, hasErr)
 			})
 			if err != nil || runs != 1 {
-				t.Errorf("%s ran %d times: %v", name, runs, err)
+				t.Errorf("%s ran %d times: got %v, want one successful run", name, runs, err)
 			}
 			if err := db.Delete([]byte("c"), nil); err != nil {
 				t.Fatal(err)
@@ -152,12 +152,12 @@ func TestViewCannotWrite(t *testing.T) {
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, _ *clustertest.Cluster, db *skiff.DB) {
 		err := db.View(clustertest.Context(t), func(tx *skiff.Tx) error {
 			if err := tx.Put(nil, nil); err != leveldb.ErrReadOnly {
-				t.Errorf("Put: %v", err)
+				t.Errorf("Put: got %v, want leveldb.ErrReadOnly", err)
 			}
 			return tx.Delete(nil)
 		})
 		if err != leveldb.ErrReadOnly {
-			t.Errorf("Delete: %v", err)
+			t.Errorf("Delete: got %v, want leveldb.ErrReadOnly", err)
 		}
 		clustertest.WantPairs(t, db, nil)
 	})
@@ -286,7 +286,7 @@ func TestTxFromManyGoroutines(t *testing.T) {
 			t.Fatal(err)
 		}
 		if pairs := clustertest.KeysOf(t, db, nil); len(pairs) != n {
-			t.Errorf("written were %v", pairs)
+			t.Errorf("wrong number of keys written: %v", pairs)
 		}
 	})
 }
@@ -306,7 +306,7 @@ func TestTxUsedAfterUpdate(t *testing.T) {
 					for started := sync.OnceFunc(underWay.Done); it.First(); started() {
 					}
 					if !errors.Is(it.Error(), skiff.ErrTransactionDone) {
-						t.Errorf("%s: iterator: %v", name, it.Error())
+						t.Errorf("%s: iterator: got %v, want ErrTransactionDone", name, it.Error())
 					}
 				})
 				wg.Go(func() {
@@ -315,7 +315,7 @@ func TestTxUsedAfterUpdate(t *testing.T) {
 						_, err = tx.Get([]byte("a"))
 					}
 					if !errors.Is(err, skiff.ErrTransactionDone) {
-						t.Errorf("%s: Get: %v", name, err)
+						t.Errorf("%s: Get: got %v, want ErrTransactionDone", name, err)
 					}
 				})
 				underWay.Wait()
@@ -343,7 +343,7 @@ func TestNestedUpdate(t *testing.T) {
 			return count(outer)
 		})
 		if err != nil || runs != 2 {
-			t.Errorf("ran %d times: %v", runs, err)
+			t.Errorf("ran %d times: got %v, want success after 2 runs", runs, err)
 		}
 		clustertest.WantValue(t, db, "counter", "2")
 	})

@@ -58,7 +58,7 @@ func TestFollowerRequestsCommitIndex(t *testing.T) {
 			time.Sleep(time.Millisecond - 2*delay)
 		}
 		if n := requests.Load(); n > 10 {
-			t.Errorf("%d requests for the commit index during 100 dense writes", n)
+			t.Errorf("%d requests for the commit index during 100 dense writes, want at most 10", n)
 		}
 	})
 }

@@ -44,7 +44,7 @@ func TestWatchOnFollowerAfterIdlePeriod(t *testing.T) {
 			require.NoError(t, c.Node(leader).DB().Put([]byte("k"), nil, nil))
 			written := time.Now()
 			if took := (<-seen).Sub(written); took > 0 {
-				t.Errorf("after %v it takes %v", silence, took)
+				t.Errorf("after %v idle, the delivery took %v, want no delay", silence, took)
 			}
 			time.Sleep(silence)
 		}
@@ -104,7 +104,7 @@ func TestManyReadReplicas(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 		}
 		if n := asked.Load(); n > 350 {
-			t.Errorf("%d requests for commits in a second", n)
+			t.Errorf("%d requests for commits in a second, want at most 350", n)
 		}
 		for round := range 5 {
 			clustertest.MustPut(t, c.Node(leader).DB(), "k", fmt.Sprint(round))
@@ -139,7 +139,7 @@ func TestWatchOnNodeThatIsCutOff(t *testing.T) {
 						require.NoError(t, c.Node((far+1)%3).DB().Put([]byte("k"), nil, nil))
 					case !written:
 						if !commit.Stale {
-							t.Errorf("it claims to be current: %+v", commit)
+							t.Errorf("got %+v, want Stale", commit)
 						}
 						written = true
 						c.Net.Heal()

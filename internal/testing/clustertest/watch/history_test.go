@@ -20,14 +20,14 @@ func TestHistoryOfEmptyLog(t *testing.T) {
 		require.NoError(t, n.DB().Put([]byte("k"), nil, nil))
 		everything := protocol.HistoryRequest{From: 1, Ranges: []util.Range{{Start: clustertest.Name("k"), Limit: clustertest.Name("l")}}}
 		if reply, err := askHistory(t, n, everything); err != nil || len(reply.Commits) != 1 {
-			t.Fatalf("%+v, %v", reply, err)
+			t.Fatalf("got %+v, %v, want one commit", reply, err)
 		}
 		last, err := n.Log.LastIndex()
 		require.NoError(t, err)
 		require.NoError(t, n.Log.LogStore.DeleteRange(1, last))
 		reply, err := askHistory(t, n, everything)
 		if err != nil || reply.Next != 1 || reply.Oldest != n.Machine.Applied()+1 {
-			t.Errorf("with an empty log: %+v, %v", reply, err)
+			t.Errorf("with an empty log: got %+v, %v, want Next = 1, and Oldest after the applied index", reply, err)
 		}
 	})
 }
@@ -39,7 +39,7 @@ func TestHistoryOfMemberThatIsBehind(t *testing.T) {
 		n, _ := clustertest.StartSingleNode(t, t.Context(), nil)
 		reply, err := askHistory(t, n, protocol.HistoryRequest{From: n.Machine.Applied() + 5})
 		if err != nil || reply.Oldest != 0 {
-			t.Errorf("%+v, %v", reply, err)
+			t.Errorf("got %+v, %v, want Oldest = 0", reply, err)
 		}
 	})
 }

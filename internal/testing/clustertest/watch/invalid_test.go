@@ -65,7 +65,7 @@ func TestWatchAfterFutureVersion(t *testing.T) {
 		require.NoError(t, ask(r))
 		r.Begin, r.Now, r.After = false, false, 1<<40
 		if err := ask(r); err == nil {
-			t.Error("the node continues after a version that there is not")
+			t.Error("the node resumed a watch after a version that does not exist")
 		}
 		db := c.Node(0).DB()
 		for commit, err := range db.Watch(clustertest.Context(t), nil) {
@@ -80,7 +80,7 @@ func TestWatchAfterFutureVersion(t *testing.T) {
 			r.Ranges = append(r.Ranges, util.Range{Start: []byte("\x01x/1"), Limit: []byte("\x01x/3")})
 		}
 		if err := ask(r); err == nil {
-			t.Error("a watch has a hundred ranges")
+			t.Error("the node accepted a watch with a hundred ranges")
 		}
 	})
 }
@@ -256,7 +256,7 @@ func testSlowWatch(t *testing.T, db *skiff.DB) {
 			}
 		}
 		if commit.Version < last || commit.Version == last && len(commit.Changes) > 0 {
-			t.Fatalf("version %d after %d", commit.Version, last)
+			t.Fatalf("commits are out of order: version %d after %d", commit.Version, last)
 		}
 		last = commit.Version
 		done := 0
@@ -282,7 +282,7 @@ func testSlowWatch(t *testing.T, db *skiff.DB) {
 		require.NoError(t, <-written)
 	}
 	if marks < 2 {
-		t.Errorf("%d progress notifications", marks)
+		t.Errorf("%d progress notifications, want at least 2", marks)
 	}
 }
 
@@ -311,7 +311,7 @@ func TestCursorAtNodeWithoutData(t *testing.T) {
 		defer client.Close()
 		for _, err := range client.Watch(ctx, nil, skiff.After(cursor)) {
 			if !errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("while the node waits: %v", err)
+				t.Errorf("while the node waits: got %v, want context.DeadlineExceeded", err)
 			}
 			break
 		}
@@ -319,7 +319,7 @@ func TestCursorAtNodeWithoutData(t *testing.T) {
 		for commit, err := range client.Watch(clustertest.Context(t), nil, skiff.After(cursor)) {
 			require.NoError(t, err)
 			if commit.Cursor != cursor {
-				t.Errorf("it continues after %s", commit.Cursor)
+				t.Errorf("the watch resumed at the wrong cursor %s", commit.Cursor)
 			}
 			break
 		}

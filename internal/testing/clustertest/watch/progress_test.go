@@ -158,7 +158,7 @@ func TestProgressForDistantClient(t *testing.T) {
 		}
 		writing.Wait()
 		if marks < 40 {
-			t.Errorf("%d progress notifications in a minute", marks)
+			t.Errorf("%d progress notifications in a minute, want at least 40", marks)
 		}
 	})
 }

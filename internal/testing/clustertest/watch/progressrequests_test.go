@@ -62,7 +62,7 @@ func testRequestsForMarks(t *testing.T, earlier bool) {
 				switch {
 				case ctx.Err() != nil:
 				case err != nil || commit.Stale:
-					t.Errorf("watch %d: %+v, %v", i, commit, err)
+					t.Errorf("watch %d: got %+v, %v, want a commit that is not stale", i, commit, err)
 				default:
 					marks.Add(1)
 				}

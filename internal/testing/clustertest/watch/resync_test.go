@@ -281,7 +281,7 @@ func TestResyncCoversRanges(t *testing.T) {
 		}
 		for _, err := range db.Watch(clustertest.Context(t), nil, skiff.After(cursors[0])) {
 			if !errors.Is(err, skiff.ErrCursor) || !strings.Contains(err.Error(), "WithResync") {
-				t.Errorf("without the option, the cursor of a part: %v", err)
+				t.Errorf("without the option, the cursor of a part: got %v, want ErrCursor with 'WithResync'", err)
 			}
 			break
 		}

@@ -132,7 +132,7 @@ func TestWatchesShareRequests(t *testing.T) {
 		}
 		time.Sleep(20 * time.Millisecond)
 		if n := waiting.Load(); n > 0 {
-			t.Errorf("%d requests wait without a watch", n)
+			t.Errorf("%d requests wait without a watch, want 0", n)
 		}
 	})
 }

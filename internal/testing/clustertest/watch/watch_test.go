@@ -62,7 +62,7 @@ func TestWatch(t *testing.T) {
 		for commit, err := range c.Node(0).DB().Watch(clustertest.Context(t), nil) {
 			require.NoError(t, err)
 			if len(commit.Changes) > 0 || commit.Version == 0 || commit.Stale {
-				t.Errorf("it begins with %+v", commit)
+				t.Errorf("got first commit %+v, want a current progress notification", commit)
 			}
 			begin = commit.Cursor
 			break
@@ -201,7 +201,7 @@ func TestWatchThroughFailures(t *testing.T) {
 		}
 		for i, r := range results[:3] {
 			if !slices.Equal(r, results[3]) {
-				t.Errorf("watcher %d gets %d commits, that of the client %d", i, len(r), len(results[3]))
+				t.Errorf("watcher %d differs from the client's: got %d commits, want %d", i, len(r), len(results[3]))
 			}
 		}
 	})
@@ -247,7 +247,7 @@ func TestWatchFromBeforeTheLog(t *testing.T) {
 		}
 		for _, err := range c.Node(joined).DB().Watch(clustertest.Context(t), nil, skiff.After(clustertest.WithoutHash(begin)+":1")) {
 			if !errors.Is(err, skiff.ErrCursor) { // the member that has the history knows the hash
-				t.Errorf("after another write: %v", err)
+				t.Errorf("after another write: got %v, want ErrCursor", err)
 			}
 			break
 		}
@@ -259,7 +259,7 @@ func TestWatchFromBeforeTheLog(t *testing.T) {
 			}
 		}
 		if !errors.Is(err, skiff.ErrCompacted) || !strings.Contains(err.Error(), "the oldest available version is") {
-			t.Errorf("without the member that has the history: %v", err)
+			t.Errorf("without the member that has the history: got %v, want ErrCompacted with 'the oldest available version is'", err)
 		}
 	})
 }
@@ -467,7 +467,7 @@ func TestWrongCursor(t *testing.T) {
 			for name, db := range map[string]*skiff.DB{"node": c.Node(0).DB(), "client": client} {
 				for _, err := range db.Watch(clustertest.Context(t), nil, skiff.After(skiff.Cursor(cursor))) {
 					if !errors.Is(err, skiff.ErrCursor) {
-						t.Errorf("%s, %q: %v", name, cursor, err)
+						t.Errorf("%s, %q: got %v, want ErrCursor", name, cursor, err)
 					}
 					break
 				}
@@ -502,15 +502,15 @@ func TestWatchWithPrevious(t *testing.T) {
 			return failure
 		}
 		if err := failure(client, keys); !errors.Is(err, skiff.ErrRejected) || !strings.Contains(err.Error(), "KeepPrevious") {
-			t.Errorf("before KeepPrevious: %v", err)
+			t.Errorf("before KeepPrevious: got %v, want ErrRejected with 'KeepPrevious'", err)
 		}
 		require.NoError(t, client.Cluster().KeepPrevious(clustertest.Context(t), []byte("a/")))
 		for name, db := range map[string]*skiff.DB{"node": c.Node(2).DB(), "client": client} {
 			if err := failure(db, nil); !errors.Is(err, skiff.ErrRejected) {
-				t.Errorf("%s, all keys: %v", name, err)
+				t.Errorf("%s, all keys: got %v, want ErrRejected", name, err)
 			}
 			if err := failure(db, keys, skiff.After(early)); !errors.Is(err, skiff.ErrCompacted) {
-				t.Errorf("%s, from before KeepPrevious: %v", name, err)
+				t.Errorf("%s, from before KeepPrevious: got %v, want ErrCompacted", name, err)
 			}
 			var got []string
 			for commit, err := range db.Watch(clustertest.Context(t), keys, skiff.WithPrevious()) {
@@ -545,7 +545,7 @@ func TestWatchNeedsPermission(t *testing.T) {
 		for name, db := range map[string]*skiff.DB{"client": c.As(a, "app"), "on a node": c.Node(1).DB().As("app")} {
 			for _, err := range db.Watch(clustertest.Context(t), nil) {
 				if !errors.Is(err, skiff.ErrDenied) {
-					t.Errorf("%s: all keys: %v", name, err)
+					t.Errorf("%s: all keys: got %v, want ErrDenied", name, err)
 				}
 				break
 			}
@@ -559,7 +559,7 @@ func TestWatchNeedsPermission(t *testing.T) {
 					continue
 				}
 				if !errors.Is(err, skiff.ErrDenied) {
-					t.Errorf("%s: after the permission was revoked: %v", name, err)
+					t.Errorf("%s: after the permission was revoked: got %v, want ErrDenied", name, err)
 				}
 				break
 			}
@@ -618,7 +618,7 @@ func TestSlowAndManyWatches(t *testing.T) {
 			}
 		}
 		if failed != cap(begun)-256 {
-			t.Errorf("%d of %d watches fail", failed, cap(begun))
+			t.Errorf("%d of %d watches fail, want all but 256", failed, cap(begun))
 		}
 		cancel()
 		watching.Wait()
@@ -652,7 +652,7 @@ func TestStopWithWatches(t *testing.T) {
 		before := time.Now()
 		c.Stop(0)
 		if took := time.Since(before); took > time.Second {
-			t.Errorf("Stop took %v", took)
+			t.Errorf("Stop took %v, want at most 1s", took)
 		}
 		require.NoError(t, client.Close())
 		watching.Wait()
