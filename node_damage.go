@@ -44,6 +44,11 @@ type damageMonitor struct {
 	current           atomic.Pointer[stateDamage] // nil while no damage is known
 	found             chan struct{}               // signaled when current is set
 	emittedRepairable atomic.Bool                 // the node has asked for a restart; see [Repairable]
+	reports           atomic.Uint64               // calls of report
+}
+
+func init() {
+	repair.MonitorOf = func(node any) repair.Monitor { return node.(*Node).damage }
 }
 
 func newDamageMonitor(n *Node) *damageMonitor {
@@ -58,6 +63,7 @@ func newDamageMonitor(n *Node) *damageMonitor {
 // damage that was reported during its verification, and a checksum error makes the damage
 // permanent.
 func (m *damageMonitor) report(storeName string, err error) {
+	defer m.reports.Add(1) // last, so that a caller who sees the count also sees the damage
 	reported := &stateDamage{storeName: storeName, err: err}
 	for !m.current.CompareAndSwap(nil, reported) {
 		known := m.current.Load()
@@ -74,6 +80,39 @@ func (m *damageMonitor) report(storeName string, err error) {
 	m.node.warn(stateError(err), "the state is damaged; a restart repairs it from another member")
 	m.node.emit(Damaged{Err: stateError(err)})
 	syncutil.Signal(m.found)
+}
+
+// Reports implements [repair.Monitor].
+func (m *damageMonitor) Reports() uint64 { return m.reports.Load() }
+
+// PrepareRepair implements [repair.Monitor].
+func (m *damageMonitor) PrepareRepair(ctx context.Context) (possible bool, err error) {
+	n := m.node
+	ctx, done, err := n.life.Enter(ctx)
+	if err != nil {
+		return false, err
+	}
+	defer done()
+	for plan := (repairPlan{node: n}); ; {
+		// A partitioned node finds no source, but that says nothing about the other members.
+		if err := n.ReadConsensus(ctx); err != nil {
+			return false, err
+		}
+		source, obstacle := plan.findSource(ctx)
+		switch {
+		case source != "":
+			m.persist() // the process may exit before run does that
+			m.emittedRepairable.Store(m.current.Load() != nil)
+			return true, nil
+		case ctx.Err() != nil:
+			return false, contextError(ctx)
+		case !errors.Is(obstacle, errOtherRepairFirst):
+			return false, nil
+		}
+		if !syncutil.Sleep(ctx, n.options.HeartbeatTimeout) {
+			return false, obstacle
+		}
+	}
 }
 
 // description returns the text of the known damage for [Stats.Damage], or "" if there is none.
@@ -207,6 +246,8 @@ type repairPlan struct {
 // Repairable.
 const maxWaitForOtherRepairs = 2 * damageReminderInterval
 
+var errOtherRepairFirst = errors.New("waiting for another damaged node to restart first")
+
 // sourceIfRepairable returns a member from which a restart would repair this node now. Otherwise it
 // returns "", and logs each new reason.
 func (p *repairPlan) sourceIfRepairable(ctx context.Context) string {
@@ -283,7 +324,7 @@ func (p *repairPlan) checkQuorum(members []MemberStatus) error {
 		p.quorumSince = time.Now()
 	}
 	if ready-damagedAhead < quorum && time.Since(p.quorumSince) < maxWaitForOtherRepairs {
-		return errors.New("waiting for another damaged node to restart first")
+		return errOtherRepairFirst
 	}
 	return nil
 }
