@@ -10,9 +10,11 @@ import (
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/opt"
+	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/rpc/address"
+	"github.com/skiffdb/skiff/internal/storage/keyspace"
 	"github.com/skiffdb/skiff/lock"
 )
 
@@ -24,9 +26,9 @@ const (
 	// lockName is the name of that lock. It must be the same in all releases, and docs/leveldb.md
 	// documents it.
 	lockName = "leveldb"
-	// lockTTL is how long the lock outlives a crashed holder. A holder that cannot renew the lock
-	// gives it up after 90% of this time.
-	lockTTL = 15 * time.Second
+	// defaultLockTTL is how long the lock outlives a crashed holder. A holder that cannot renew the
+	// lock gives it up after 90% of the TTL.
+	defaultLockTTL = 15 * time.Second
 	// releaseTimeout limits how long Close tries to release the lock. If that fails, the lock
 	// expires.
 	releaseTimeout = 2 * time.Second
@@ -35,16 +37,22 @@ const (
 // lost is closed when this process has lost its database.
 var lost = make(chan struct{})
 
-// Lost returns a channel that is closed when this process loses the database that it opened after
-// [ReplicateOne]. That happens if the process cannot reach a majority of the machines for 8 to 13
-// s, or is paused. All calls then return [ErrClosed], and another machine can open the database.
-// The process must exit, because its in-memory state is stale. It can be restarted.
+// Lost returns a channel that is closed when this process loses the database that it opened with
+// [ActiveOne]. That happens if:
+//   - The process is paused, or cannot reach a majority of the machines, for 8 to 13 s. These times
+//     scale with [Config.Failover].
+//   - Its replica is damaged, and a restart would repair it.
+//   - Its node has stopped, for example after a disk error.
+//
+// All calls then return [ErrClosed], and another machine can open the database. The process must
+// exit, because its in-memory state is stale. It can be restarted.
 func Lost() <-chan struct{} { return lost }
 
 // activeMember is a member that holds the lock, and so has exclusive use of the database.
 type activeMember struct {
 	*member
 	held    *lock.Lock
+	gate    *damageGate
 	lost    atomic.Bool // the lock was lost, and the database is closed
 	unwatch func() bool // stops treating the release of the lock as a loss
 }
@@ -57,54 +65,89 @@ func (m *member) open(ctx context.Context, o *opt.Options) (backend, error) {
 		return m, m.SetReadOnly()
 	}
 	locks := m.node.DB() // stays open when m.DB is closed
+	if m.replica.exclusive {
+		return m.openExclusive(ctx, locks)
+	}
 	holder, err := holderOf(ctx, locks)
 	if err != nil {
 		return nil, err
 	}
-	if m.replica.exclusive {
-		return m.openExclusive(ctx, locks, holder)
-	}
 	if holder != "" {
 		return nil, fmt.Errorf("%s has it open with SKIFF_ACTIVE=one: stop this program on all machines, and start it everywhere with the same value; "+
-			"the lock of a killed process expires within 20 s", holder)
+			"the lock of a killed process expires after SKIFF_FAILOVER, by default within 20 s", holder)
 	}
 	return m, nil
 }
 
-// openExclusive waits for the lock, so that no other machine has the database open. holder is the
-// lock's current holder, if any.
-func (m *member) openExclusive(ctx context.Context, locks *skiff.DB, holder string) (backend, error) {
-	logWait := m.waitLogger()
+// openExclusive waits for the lock, so that no other machine has the database open.
+func (m *member) openExclusive(ctx context.Context, locks *skiff.DB) (backend, error) {
+	held, err := m.takeLock(ctx, locks)
+	if err != nil {
+		return nil, err
+	}
+	m.claimLeadership(ctx)
+	a := &activeMember{member: m, held: held, gate: m.newDamageGate()}
+	if m.needsRepair(ctx) { // the lock can arrive before the event
+		m.watcher.cancel(errRepairable)
+	}
+	if ctx.Err() != nil {
+		_ = a.releaseLock() // otherwise the next start revokes it
+		return nil, context.Cause(ctx)
+	}
+	m.log().Info("this machine has the database open")
+	// Fence the writes: they apply only while the lock is held.
+	m.DB = m.While(held.Condition())
+	a.unwatch = context.AfterFunc(held.Context(), a.handleLockLoss)
+	m.tasks.Go(func() { m.keepLeadership(held.Context()) })
+	m.tasks.Go(func() {
+		<-ctx.Done()
+		a.resign(context.Cause(ctx))
+	})
+	return a, nil
+}
+
+// takeLock waits for the lock, and logs each machine that holds it meanwhile.
+func (m *member) takeLock(ctx context.Context, locks *skiff.DB) (*lock.Lock, error) {
 	self := address.Short(m.replica.address)
-	if holder != "" {
-		logWait(holder + " has its lock") // may be an earlier process on this machine
+	if err := revokePredecessors(ctx, locks, self); err != nil && ctx.Err() == nil {
+		m.log().Warn("could not revoke the lock of this machine's previous process; failover may wait until it expires", "reason", err)
 	}
-	// Only one process can listen at this address, so queue entries with this address belong to
-	// earlier processes.
-	if err := lock.RemoveWaiters(ctx, locks, lockName, []byte(self)); err != nil {
-		m.log().Warn("could not remove this machine's old entries from the lock's queue; the next failover may take 20 s", "reason", err)
-	}
-	logCtx, stopLogging := context.WithCancel(ctx)
 	var logging sync.WaitGroup
+	defer logging.Wait()
+	logCtx, stopLogging := context.WithCancel(ctx)
+	defer stopLogging()
 	logging.Go(func() {
+		logWait := m.waitLogger()
 		for holders, err := range lock.Holders(logCtx, locks, lockName) {
 			if err == nil && len(holders) > 0 && string(holders[0].Value) != self {
 				logWait(string(holders[0].Value) + " has its lock")
 			}
 		}
 	})
-	held, err := lock.Take(ctx, locks, lockName, lock.Options{TTL: lockTTL, Value: []byte(self)})
-	stopLogging()
-	logging.Wait()
-	if err != nil {
-		return nil, err
+	return lock.Take(ctx, locks, lockName, lock.Options{TTL: m.replica.lockTTL, Value: []byte(self)})
+}
+
+// revokePredecessors deletes the entries with the address self from the lock's queue, including a
+// holder's. The cluster admits one process per address, so they belong to earlier processes. A
+// write of theirs that is still in flight is fenced, since its condition is the deleted entry.
+//
+// Package lock does not offer this, because its holders need not fence their work. The layout of
+// the queue is a stored format; see lock/queue.go.
+func revokePredecessors(ctx context.Context, locks *skiff.DB, self string) error {
+	const onePermit = "\x01"
+	queue := locks.Extension(keyspace.LockExtension).WithContext(ctx)
+	it := queue.NewIterator(util.BytesPrefix([]byte(lockName+"\x00")), nil)
+	defer it.Release()
+	var stale Batch
+	for it.Next() {
+		if string(it.Value()) == onePermit+self {
+			stale.Delete(it.Key())
+		}
 	}
-	m.log().Info("this machine has the database open")
-	// Fence the writes: they apply only while the lock is held.
-	m.DB = m.While(held.Condition())
-	a := &activeMember{member: m, held: held}
-	a.unwatch = context.AfterFunc(held.Context(), a.handleLockLoss)
-	return a, nil
+	if err := it.Error(); err != nil {
+		return err
+	}
+	return queue.Write(&stale, nil)
 }
 
 // checkExclusive returns an error if, after ReplicateOne, the process has lost its database or
@@ -151,13 +194,35 @@ func (a *activeMember) lossReason() error {
 // handleLockLoss closes the database and signals Lost. It does nothing if the database is already
 // closed.
 func (a *activeMember) handleLockLoss() {
-	if a.DB.Close() != nil {
+	if !a.closeAsLost() {
 		return
 	}
-	a.lost.Store(true)
-	a.log().Error("this machine has lost the database, and another machine may be active: stop this process, and start it again", "reason", a.lossReason())
+	a.log().Error(lossMessage, "reason", a.lossReason())
 	close(a.replica.lost)
 	_ = a.releaseLock()
+}
+
+// resign gives up the database because the node is damaged or has stopped. It releases the lock
+// before it signals Lost, on which the program exits. It does nothing if the database is already
+// closed.
+func (a *activeMember) resign(reason error) {
+	if !a.closeAsLost() {
+		return
+	}
+	a.log().Error(lossMessage, "reason", reason)
+	_ = a.releaseLock() // fails at once on a stopped node; the restart then revokes the lock
+	close(a.replica.lost)
+}
+
+const lossMessage = "this machine has lost the database, and another machine may be active: stop this process, and start it again"
+
+// closeAsLost makes all calls return ErrClosed. It returns false if the database is already closed.
+func (a *activeMember) closeAsLost() bool {
+	if a.DB.Close() != nil {
+		return false
+	}
+	a.lost.Store(true)
+	return true
 }
 
 // Close closes the database, releases the lock, and stops this machine's member. After the lock was
@@ -168,7 +233,7 @@ func (a *activeMember) Close() error {
 		return err
 	}
 	if err := a.releaseLock(); err != nil {
-		a.log().Warn("could not release the lock; failover may take up to 20 s", "reason", err)
+		a.log().Warn("could not release the lock; failover waits until it expires", "reason", err)
 	}
 	return a.stop()
 }

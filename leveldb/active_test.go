@@ -14,6 +14,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/iterator"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 
+	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
@@ -45,6 +46,7 @@ func (m *machines) restart(i int) {
 		return
 	}
 	r.exclusive = true
+	r.reads, r.lockTTL, r.onNode, r.startContext = old.reads, old.lockTTL, old.onNode, old.startContext
 	m.replicas[i] = r
 }
 
@@ -285,24 +287,32 @@ func TestRefusedWrite(t *testing.T) {
 	}
 }
 
-// A program that is killed and restarted on the same machine gets the database as quickly as
-// another machine would.
-func TestSameMachineAfterCrash(t *testing.T) {
-	onMachines(t, 1, func(t *testing.T, m *machines, _ *memnet.Network) {
-		if err := m.openOne(0, nil).backend.(*activeMember).stop(); err != nil { // unlike Close, this does not release the lock
-			t.Error(err)
+// A restarted process revokes its predecessor's lock, so the failover takes only an election. That
+// is under 2 s unless votes are split.
+func TestFailoverAfterQuickRestart(t *testing.T) {
+	onTrio(t, nil, func(t *testing.T, c *trio, p activeProcess) {
+		fence := p.backend.(*activeMember).held.Condition()
+		c.kill(p.machine)
+		restarted := time.Now()
+		c.launch(p.machine)
+		next := c.nextActive(defaultLockTTL / 3)
+		t.Logf("a machine is active after %v", time.Since(restarted))
+		if err := next.node.DB().While(fence).Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrConditionEnded) {
+			t.Errorf("a late write of the predecessor: got %v, want ErrConditionEnded", err)
 		}
-		m.restart(0)
-		var log bytes.Buffer
-		m.replicas[0].logger = slog.New(slog.NewTextHandler(&log, nil))
-		begun := time.Now()
-		closeAll(t, []*DB{m.openOne(0, nil)})
-		if took := time.Since(begun); took > 20*time.Second {
-			t.Errorf("it has taken %v", took)
-		}
-		if !strings.Contains(log.String(), "has its lock") {
-			t.Errorf("the log says: %s", log.String())
-		}
+
+		c.kill(next.passive(1)) // a passive machine's restart must not revoke the lock
+		c.launch(next.passive(1))
+		time.Sleep(3 * time.Second)
+		require.NoError(t, next.Put([]byte("k"), nil, nil))
+	})
+}
+
+// Without a restart, the failover takes Config.Failover and an election.
+func TestShortFailover(t *testing.T) {
+	onTrio(t, func(c *trio, i int) { c.replicas[i].lockTTL = 5 * time.Second }, func(_ *testing.T, c *trio, p activeProcess) {
+		c.kill(p.machine)
+		c.nextActive(12 * time.Second)
 	})
 }
 
@@ -320,7 +330,7 @@ func TestFailoverAfterRestartOfStandbys(t *testing.T) {
 			// A killed process leaves a queue entry whose lease is not renewed. The entry holds the
 			// number of permits (1) and the address.
 			entry := "\x01" + address.Short(m.replicas[i].address)
-			queue := first.backend.(*activeMember).node.DB().Extension("user/lock").WithTTL(lockTTL)
+			queue := first.backend.(*activeMember).node.DB().Extension("user/lock").WithTTL(defaultLockTTL)
 			_, err := queue.Append(t.Context(), []byte(lockName+"\x00"), []byte(entry))
 			require.NoError(t, err)
 		}
@@ -329,11 +339,11 @@ func TestFailoverAfterRestartOfStandbys(t *testing.T) {
 		for i := 1; i < 3; i++ {
 			go func() { dbs[i] = m.openOne(i, nil); next <- i }()
 		}
-		time.Sleep(lockTTL / 3) // the standbys elect a leader, and queue
+		time.Sleep(defaultLockTTL / 3) // the standbys elect a leader, and queue
 		closing := time.Now()
 		dbs[0] = m.closeOne(0, first)
 		i := <-next
-		if took := time.Since(closing); took > lockTTL/3 {
+		if took := time.Since(closing); took > defaultLockTTL/3 {
 			t.Errorf("the failover took %v", took)
 		}
 		dbs[i] = m.closeOne(i, dbs[i])

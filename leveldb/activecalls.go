@@ -26,19 +26,36 @@ func (a *activeMember) mapError(err error) error {
 	return err
 }
 
-// Put, Delete and Write return ErrClosed if this machine has lost the database's lock.
+// write runs a write once the damageGate lets it pass. It returns ErrClosed if this machine has
+// lost the database, or gives it up for a repair.
+func (a *activeMember) write(do func() error) error {
+	switch err := a.gate.pass(a.held.Context()); {
+	case err == nil:
+		return a.mapError(do())
+	case errors.Is(err, errRepairable):
+		a.resign(err)
+		return ErrClosed
+	case a.lost.Load() || a.held.Context().Err() != nil:
+		return ErrClosed
+	default:
+		return err
+	}
+}
+
 func (a *activeMember) Put(key, value []byte, wo *opt.WriteOptions) error {
-	return a.mapError(a.DB.Put(key, value, wo))
+	return a.write(func() error { return a.DB.Put(key, value, wo) })
 }
+
 func (a *activeMember) Delete(key []byte, wo *opt.WriteOptions) error {
-	return a.mapError(a.DB.Delete(key, wo))
+	return a.write(func() error { return a.DB.Delete(key, wo) })
 }
+
 func (a *activeMember) Write(b *Batch, wo *opt.WriteOptions) error {
-	return a.mapError(a.DB.Write(b, wo))
+	return a.write(func() error { return a.DB.Write(b, wo) })
 }
 
 func (a *activeMember) NewIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Iterator {
-	return activeIterator{a.DB.NewIterator(slice, ro), a}
+	return activeIterator{Iterator: a.DB.NewIterator(slice, ro), a: a}
 }
 
 func (a *activeMember) snapshot() (snapshot, error) {
@@ -58,7 +75,7 @@ type activeSnapshot struct {
 }
 
 func (s activeSnapshot) NewIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Iterator {
-	return activeIterator{s.Snapshot.NewIterator(slice, ro), s.a}
+	return activeIterator{Iterator: s.Snapshot.NewIterator(slice, ro), a: s.a}
 }
 
 // activeTransaction is a transaction that returns ErrClosed once this machine has lost the
@@ -79,7 +96,7 @@ func (t activeTransaction) Has(key []byte, ro *opt.ReadOptions) (bool, error) {
 }
 
 func (t activeTransaction) NewIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Iterator {
-	return activeIterator{t.tr.NewIterator(slice, ro), t.a}
+	return activeIterator{Iterator: t.tr.NewIterator(slice, ro), a: t.a, inTransaction: true}
 }
 
 func (t activeTransaction) Put(key, value []byte, wo *opt.WriteOptions) error {
@@ -94,21 +111,38 @@ func (t activeTransaction) Write(b *Batch, wo *opt.WriteOptions) error {
 	return t.a.mapError(t.tr.Write(b, wo))
 }
 
-func (t activeTransaction) Commit() error { return t.a.mapError(t.tr.Commit()) }
-func (t activeTransaction) Discard()      { t.tr.Discard() }
+func (t activeTransaction) Commit() error {
+	defer t.tr.Discard() // in case the commit is not attempted
+	return t.a.write(t.tr.Commit)
+}
+
+func (t activeTransaction) Discard() { t.tr.Discard() }
 
 // activeIterator stops and reports ErrClosed once the lock is lost.
 type activeIterator struct {
 	iterator.Iterator
-	a *activeMember
+	a             *activeMember
+	inTransaction bool
 }
 
-func (it activeIterator) First() bool          { return !it.a.lost.Load() && it.Iterator.First() }
-func (it activeIterator) Last() bool           { return !it.a.lost.Load() && it.Iterator.Last() }
-func (it activeIterator) Seek(key []byte) bool { return !it.a.lost.Load() && it.Iterator.Seek(key) }
-func (it activeIterator) Next() bool           { return !it.a.lost.Load() && it.Iterator.Next() }
-func (it activeIterator) Prev() bool           { return !it.a.lost.Load() && it.Iterator.Prev() }
-func (it activeIterator) Valid() bool          { return !it.a.lost.Load() && it.Iterator.Valid() }
+// moved passes through the result of a move. The node learns of an iterator's corruption only in
+// Error, which many programs never call, and the damageGate must know of it. A transaction does
+// this itself, and would take the call for a check by the program.
+func (it activeIterator) moved(ok bool) bool {
+	if !ok && !it.inTransaction {
+		_ = it.Iterator.Error()
+	}
+	return ok
+}
+
+func (it activeIterator) First() bool { return !it.a.lost.Load() && it.moved(it.Iterator.First()) }
+func (it activeIterator) Last() bool  { return !it.a.lost.Load() && it.moved(it.Iterator.Last()) }
+func (it activeIterator) Seek(key []byte) bool {
+	return !it.a.lost.Load() && it.moved(it.Iterator.Seek(key))
+}
+func (it activeIterator) Next() bool  { return !it.a.lost.Load() && it.moved(it.Iterator.Next()) }
+func (it activeIterator) Prev() bool  { return !it.a.lost.Load() && it.moved(it.Iterator.Prev()) }
+func (it activeIterator) Valid() bool { return !it.a.lost.Load() && it.Iterator.Valid() }
 
 func (it activeIterator) Error() error {
 	if it.a.lost.Load() {

@@ -12,7 +12,7 @@ func isMount(dir, parent string) bool {
 	return unix.Stat(dir, &here) == nil && unix.Stat(parent, &above) == nil && here.Dev != above.Dev
 }
 
-// exchange swaps a marker file and a directory, atomically if the file system supports that.
+// exchange swaps a marker and a directory, atomically if the file system supports that.
 func exchange(markerPath, dir string) error {
 	err := unix.Renameat2(unix.AT_FDCWD, markerPath, unix.AT_FDCWD, dir, unix.RENAME_EXCHANGE)
 	if datadir.Unsupported(err) {

@@ -1,6 +1,7 @@
 package leveldb
 
 import (
+	"context"
 	"errors"
 	"math/rand/v2"
 	"strconv"
@@ -18,17 +19,24 @@ import (
 )
 
 // A single-process program runs on three machines: it reads a counter at startup, keeps it in
-// memory, and writes it after each increment. The active machine is repeatedly killed, frozen and
-// partitioned. Each acknowledged increment counts exactly once.
+// memory, and writes it after each increment. The active machine is repeatedly killed, restarted at
+// once, frozen, partitioned and damaged. Each acknowledged increment counts exactly once.
 func TestCounterUnderFaults(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
+	for _, reads := range []skiff.Consistency{skiff.LinearizableReads, skiff.LeaseReads} {
+		t.Run(reads.String(), func(t *testing.T) { countUnderFaults(t, reads) })
+	}
+}
+
+func countUnderFaults(t *testing.T, reads skiff.Consistency) {
+	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		seed, duration := faults.Seed(), faults.Duration(5*time.Minute)
+		seed, duration := faults.Seed(), faults.Duration(2*time.Minute)
 		defer faults.LogRepeatCommand(t, seed, duration)
-		c := newCounting(t, seed)
-		for begun := time.Now(); time.Since(begun) < duration && !t.Failed(); {
-			c.fault()
+		c := newCounting(t, seed, reads)
+		for begun, i := time.Now(), 0; time.Since(begun) < duration && !t.Failed(); i++ {
+			c.round(i)
 		}
 		c.end()
 		t.Logf("%d increments were acknowledged, and %d have an unknown result; %d processes have counted", c.acknowledged, c.unknown, c.processes)
@@ -52,15 +60,16 @@ type counting struct {
 // process is one run of the program on one machine.
 type process struct {
 	*replica
-	killed chan struct{}
-	db     *DB
+	killed   chan struct{}
+	db       *DB
+	downtime time.Duration // until the restart; set before killed is closed
 }
 
 // writeTimeout is the timeout of a write. A write sent before the loss of the lock can arrive while the
 // next machine is active.
 const writeTimeout = 30 * time.Second
 
-func newCounting(t *testing.T, seed uint64) *counting {
+func newCounting(t *testing.T, seed uint64, reads skiff.Consistency) *counting {
 	network := memnet.NewSeeded(seed)
 	c := &counting{
 		machines: newMachinesOn(t, network, 3), network: network, rnd: rand.New(rand.NewPCG(seed, 0)),
@@ -68,6 +77,7 @@ func newCounting(t *testing.T, seed uint64) *counting {
 	}
 	for i, r := range c.replicas {
 		r.exclusive, r.options.RequestTimeout = true, writeTimeout
+		r.reads, r.options.StateOptions = reads, uncached
 		c.running.Go(func() {
 			for c.run(i) {
 			}
@@ -88,6 +98,7 @@ func (c *counting) run(i int) (again bool) {
 	again = c.count(p)
 	if again { // it has lost the database, or is killed
 		_ = p.db.backend.(*activeMember).stop()
+		time.Sleep(p.downtime)
 		c.network.Up(p.address)
 		return true
 	}
@@ -135,22 +146,55 @@ func (c *counting) count(p *process) (again bool) {
 	}
 }
 
-// fault injects a temporary fault into the active machine, and waits until some machine is active
+// fault is something that happens to the active machine.
+type fault string
+
+const (
+	crash        fault = "crash"
+	quickRestart fault = "quick restart"
+	freeze       fault = "freeze"
+	partition    fault = "partition"
+	corruption   fault = "corruption"
+)
+
+// round injects each fault once, in random order. Only the first rounds corrupt, since a node
+// limits its repairs per day.
+func (c *counting) round(number int) {
+	kinds := []fault{crash, quickRestart, freeze, partition}
+	if number < 2 {
+		kinds = append(kinds, corruption)
+	}
+	for _, i := range c.rnd.Perm(len(kinds)) {
+		c.inject(kinds[i])
+	}
+}
+
+// inject injects a temporary fault into the active machine, and waits until some machine is active
 // again.
-func (c *counting) fault() {
+func (c *counting) inject(kind fault) {
 	p := <-c.opened
+	node := p.db.backend.(*activeMember).node
 	time.Sleep(time.Duration(c.rnd.IntN(6000)) * time.Millisecond)
-	begun, heal := time.Now(), func() {}
-	kind := c.rnd.IntN(3)
+	begun, limit, heal := time.Now(), 20*time.Second, func() {}
 	switch kind {
-	case 0:
-		c.network.Down(p.address)
-		close(p.killed)
-		_ = p.db.backend.(*activeMember).node.Stop(c.t.Context()) // cancels its calls
-	case 1:
+	case crash:
+		p.downtime = limit
+		c.kill(p)
+	case quickRestart:
+		limit = 2 * time.Second
+		c.kill(p)
+	case corruption:
+		limit = 2 * time.Second
+		storeCold(c.t, p.db, node)
+		corruptCold(c.t, p.options.Dir)
+		wantCorrupt(c.t, p.db)
+		if err := p.db.Put([]byte("n"), []byte("1"), nil); err != ErrClosed {
+			c.t.Errorf("the write after a failed read: got %v, want ErrClosed", err)
+		}
+	case freeze:
 		c.network.Freeze(p.address)
 		heal = func() { c.network.Thaw(p.address) }
-	case 2:
+	case partition:
 		for _, r := range c.replicas {
 			if r.address != p.address {
 				c.network.Cut(p.address, r.address)
@@ -161,12 +205,25 @@ func (c *counting) fault() {
 	}
 	for next := p; next == p; next = <-c.opened { // it has not noticed yet
 	}
-	if took := time.Since(begun); took > 20*time.Second {
-		c.t.Errorf("after fault %d, no other machine had the database open for %v", kind, took)
+	if took := time.Since(begun); took > limit {
+		c.t.Errorf("the failover after a %s took %v, want at most %v", kind, took, limit)
+	}
+	if kind != freeze && kind != partition { // no write is still in flight
+		time.Sleep(10 * time.Second) // let the machine rejoin
+		return
 	}
 	time.Sleep(time.Duration(c.rnd.IntN(20_000)) * time.Millisecond)
 	heal()
 	time.Sleep(writeTimeout + 10*time.Second) // let the machine rejoin, since the next fault takes down another machine
+}
+
+// kill ends a process without a message to the other machines.
+func (c *counting) kill(p *process) {
+	c.network.Down(p.address)
+	close(p.killed)
+	now, cancel := context.WithCancel(c.t.Context())
+	cancel()
+	_ = p.db.backend.(*activeMember).node.Stop(now) // cancels its calls
 }
 
 // end closes the database on one machine after the other, and checks the counter.

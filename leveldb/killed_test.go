@@ -63,13 +63,11 @@ func TestKilledDuringMigration(t *testing.T) {
 			timeout = time.Duration(rnd.IntN(700)) * time.Millisecond
 		}
 		opened = openUntilKilled(t, environment, timeout)
-		if info, err := os.Stat(path); err != nil {
+		if _, err := os.Stat(path); err != nil {
 			t.Fatalf("nothing is at the path of the database: %v", err)
-		} else if !info.IsDir() == opened {
-			continue
 		}
 		if n, err := readMarker(path); err != nil || opened && n == nil {
-			t.Fatalf("the notice is %v, %v, and the program has opened the database: %v", n, err, opened)
+			t.Fatalf("the marker is %v, %v, and the program has opened the database: %v", n, err, opened)
 		}
 	}
 	r, err := newReplica(addresses[0], optionsIn(filepath.Join(dir, "cluster")), nil)
@@ -86,7 +84,7 @@ func TestKilledDuringMigration(t *testing.T) {
 	}
 }
 
-func fillMany(t *testing.T, path string, n int) {
+func fillMany(t testing.TB, path string, n int) {
 	t.Helper()
 	db, err := leveldb.OpenFile(path, nil)
 	if err != nil {

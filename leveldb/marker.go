@@ -1,6 +1,7 @@
 package leveldb
 
 import (
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -13,15 +14,26 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// marker is the file that replaces the directory of a replicated database. goleveldb cannot open
+// marker replaces the directory of a replicated database. goleveldb can neither open nor recover
 // it. So a program that is started without its cluster configuration fails, instead of using stale
 // data or creating an empty database.
+//
+// A marker is a directory, because many programs call os.MkdirAll before OpenFile. It contains
+// markerFile and blockers. Versions up to 0.9.0 put the file itself at the path; such a marker
+// stays valid.
 type marker struct {
 	Group     string `json:"group"`
 	Address   string `json:"address"` // address of this machine's member
 	ClusterID string `json:"cluster_id"`
 	Before    string `json:"before,omitempty"` // where the local goleveldb was moved to
 }
+
+// markerFile is the name of the file with the marker's text.
+const markerFile = "MOVED-TO-SKIFF"
+
+// blockers are empty directories where goleveldb needs files. LOCK stops it from writing and
+// recovering, and CURRENT from opening read-only.
+var blockers = []string{"LOCK", "CURRENT"}
 
 // maxMarkerSize is an upper bound for the size of a marker file, in bytes.
 const maxMarkerSize = 64 << 10
@@ -37,9 +49,11 @@ func (mark marker) text() []byte {
 	return append([]byte(text), append(line, '\n')...)
 }
 
-// readMarker reads the marker file at path. It returns nil if path is missing or not a regular
-// file.
+// readMarker reads the marker at path, in either form. It returns nil if there is none.
 func readMarker(path string) (*marker, error) {
+	if isDir(path) {
+		path = filepath.Join(path, markerFile)
+	}
 	info, err := os.Lstat(path)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && !info.Mode().IsRegular() {
 		return nil, nil
@@ -67,6 +81,12 @@ func notAMarker(path string) error {
 	return fmt.Errorf("%s is a file, and neither a database nor the marker file of a replicated database", path)
 }
 
+// isMarker reports whether a valid marker is at path.
+func isMarker(path string) bool {
+	mark, _ := readMarker(path)
+	return mark != nil
+}
+
 func isDir(path string) bool {
 	info, err := os.Stat(path)
 	return err == nil && info.IsDir()
@@ -78,7 +98,7 @@ var databaseFile = regexp.MustCompile(`^(CURRENT(\.\w+)?|MANIFEST-\d+|LOCK|LOG(\
 // hasDatabase reports whether a directory contains a goleveldb. Any other file in it is an error,
 // because the migration moves the whole directory.
 func hasDatabase(dir string) (found bool, err error) {
-	if !isDir(dir) {
+	if !isDir(dir) || isMarker(dir) {
 		return false, nil
 	}
 	entries, err := os.ReadDir(dir)
@@ -91,46 +111,72 @@ func hasDatabase(dir string) (found bool, err error) {
 	return found, err
 }
 
-// checkReplaceable returns an error if putMarker could not create a marker file at path.
+// checkReplaceable returns an error if putMarker could not create a marker at path.
 func checkReplaceable(path string) error {
 	info, err := os.Lstat(path)
 	if err == nil && info.Mode()&fs.ModeSymlink != 0 {
-		return fmt.Errorf("%s is a symbolic link, so it cannot be replaced by a marker file: open the link's target", path)
+		return fmt.Errorf("%s is a symbolic link, so it cannot be replaced by a marker: open the link's target", path)
 	}
 	parent := filepath.Dir(path)
 	if err := os.MkdirAll(parent, 0o755); err != nil {
 		return err
 	}
 	if err == nil && isMount(path, parent) {
-		return fmt.Errorf("%s is a mount point, so it cannot be replaced by a marker file: open a directory below it", path)
+		return fmt.Errorf("%s is a mount point, so it cannot be replaced by a marker: open a directory below it", path)
 	}
 	probe, err := os.CreateTemp(parent, ".skiff-*")
 	if err != nil {
-		return fmt.Errorf("%w; the database must be replaced by a marker file: give this program write permission for %s", err, parent)
+		return fmt.Errorf("%w; the database must be replaced by a marker: give this program write permission for %s", err, parent)
 	}
 	return errors.Join(probe.Close(), os.Remove(probe.Name()))
 }
 
-// putMarker creates a marker file at path, unless one exists. It moves an existing directory aside.
-// To do so, it writes the marker under the directory's new name, and then swaps the two.
+// putMarker creates a marker at path, unless one exists. It moves an existing directory aside. To
+// do so, it writes the marker under the directory's new name, and then swaps the two.
 func putMarker(path string, mark marker) error {
 	if old, err := readMarker(path); err != nil || old != nil {
 		return err
 	}
 	_ = os.Remove(path) // succeeds only for an empty directory
-	markerPath := freeName(path + ".before-skiff")
-	replace := os.Rename
+	markerPath := path
 	if isDir(path) {
+		markerPath = freeName(path + ".before-skiff")
 		mark.Before = markerPath
-		replace = exchange
+		removeMarker(markerPath) // left by an interrupted attempt
 	}
-	if err := datadir.WriteFileAtomic(markerPath, mark.text()); err != nil {
-		return err
+	err := writeMarker(markerPath, mark)
+	if err == nil && markerPath != path {
+		err = exchange(markerPath, path)
 	}
-	return errors.Join(replace(markerPath, path), datadir.SyncDir(filepath.Dir(path)))
+	return errors.Join(err, datadir.SyncDir(filepath.Dir(path)))
 }
 
-// freeName returns name, with a numeric suffix if it is in use. A marker file left by an
+// writeMarker atomically creates a marker at path, which must not exist.
+func writeMarker(path string, mark marker) error {
+	temp := filepath.Join(filepath.Dir(path), ".skiff-"+rand.Text())
+	defer removeMarker(temp)
+	for _, name := range blockers {
+		if err := os.MkdirAll(filepath.Join(temp, name), 0o755); err != nil {
+			return err
+		}
+	}
+	if err := datadir.WriteFileAtomic(filepath.Join(temp, markerFile), mark.text()); err != nil { // also syncs temp
+		return err
+	}
+	return os.Rename(temp, path)
+}
+
+// removeMarker removes the marker at path, if there is one. It is not recursive, so any other files
+// in the directory stay.
+func removeMarker(path string) {
+	for _, name := range blockers {
+		_ = os.Remove(filepath.Join(path, name))
+	}
+	_ = os.Remove(filepath.Join(path, markerFile))
+	_ = os.Remove(path)
+}
+
+// freeName returns name, with a numeric suffix if it is in use. A marker left by an
 // interrupted attempt does not count as a use.
 func freeName(name string) string {
 	candidate := name
@@ -138,14 +184,14 @@ func freeName(name string) string {
 		if _, err := os.Lstat(candidate); err != nil {
 			return candidate
 		}
-		if mark, _ := readMarker(candidate); mark != nil {
+		if isMarker(candidate) {
 			return candidate
 		}
 		candidate = fmt.Sprint(name, "-", i)
 	}
 }
 
-// exchangeByRenaming swaps a marker file and a directory with three renames. If the process dies in
+// exchangeByRenaming swaps a marker and a directory with three renames. If the process dies in
 // between, the database's path can be missing until the program restarts with its cluster
 // configuration.
 func exchangeByRenaming(markerPath, dir string) error {

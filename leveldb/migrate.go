@@ -142,8 +142,8 @@ func (m *member) members() (machines []string) {
 // metadata returns a handle on the key space that holds the state of the migration.
 func (m *member) metadata() *skiff.DB { return m.Extension(extension) }
 
-// ensureMigrated returns when the migration is complete, and a marker file is at the path. If the
-// marker file already exists, it only checks that the file belongs to this cluster. It honors
+// ensureMigrated returns when the migration is complete, and a marker is at the path. If the
+// marker already exists, it only checks that it belongs to this cluster. It honors
 // ErrorIfExist and ErrorIfMissing in o.
 func (m *member) ensureMigrated(ctx context.Context, o *opt.Options) error {
 	if _, err := m.metadata().Has([]byte(originKey), nil); err != nil { // a linearizable read, after which the node knows the cluster's ID
@@ -184,7 +184,7 @@ func (m *member) ensureMigrated(ctx context.Context, o *opt.Options) error {
 	if err := m.migrate(ctx, localDB, mustExist); err != nil {
 		return err
 	}
-	// The local database must be unchanged, or the marker file would hide writes that were not
+	// The local database must be unchanged, or the marker would hide writes that were not
 	// imported.
 	if current, err := inspect(ctx, m.path); err != nil || current != localDB {
 		return cmp.Or(err, fmt.Errorf("a program has written to %s since this one has started: stop it, and start this one again", m.path))
@@ -212,14 +212,14 @@ func (m *member) checkOnlyPath(report machineReport, cluster string) error {
 	return nil
 }
 
-// otherClusterError returns the error for a marker file that belongs to another cluster.
+// otherClusterError returns the error for a marker that belongs to another cluster.
 func (m *member) otherClusterError(existing *marker, cluster string) error {
 	before := ""
 	if existing.Before != "" {
 		before = "; the data from before the cluster is in " + existing.Before
 	}
-	return fmt.Errorf("the marker file %s belongs to cluster %s, but this node is in cluster %s%s. "+
-		"If the cluster was recovered or restored from a backup, delete the file and start again. "+
+	return fmt.Errorf("the marker %s belongs to cluster %s, but this node is in cluster %s%s. "+
+		"If the cluster was recovered or restored from a backup, delete the marker and start again. "+
 		"If the path was renamed, undo that. "+
 		"Otherwise the cluster's data in %s is missing: put it back", m.path, existing.ClusterID, cluster, before, m.replica.options.Dir)
 }

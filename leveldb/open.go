@@ -23,13 +23,13 @@ func Recover(stor storage.Storage, o *opt.Options) (db *DB, err error) {
 	return wrap(goleveldb.Recover(stor, o))
 }
 
-// OpenFile opens or creates the database at path. Without [Replicate], it opens a local goleveldb,
+// OpenFile opens or creates the database at path. Without [Configure], it opens a local goleveldb,
 // and fails with [ErrReplicated] if the database has been migrated into a cluster.
 //
-// After Replicate, OpenFile starts this machine's member of the cluster and returns a handle on it,
+// After Configure, OpenFile starts this machine's member of the cluster and returns a handle on it,
 // unless path is one of the local paths. It waits until the cluster has a quorum. The first time,
 // it also waits until all machines have started, and until any existing data has been migrated.
-// After [ReplicateOne] it also waits until no other machine has the database open, unless o is
+// With [ActiveOne] it also waits until no other machine has the database open, unless o is
 // read-only.
 func OpenFile(path string, o *opt.Options) (db *DB, err error) {
 	if r := configured.Load(); r != nil && !r.staysLocal(path) {
@@ -45,7 +45,7 @@ func RecoverFile(path string, o *opt.Options) (db *DB, err error) {
 	if r == nil || r.staysLocal(path) {
 		return openLocal(path, o, goleveldb.RecoverFile)
 	}
-	if isDir(path) {
+	if isDir(path) && !isMarker(path) {
 		damaged, err := goleveldb.RecoverFile(path, o)
 		if err == nil {
 			err = damaged.Close()
@@ -61,16 +61,14 @@ func RecoverFile(path string, o *opt.Options) (db *DB, err error) {
 // configured for replication; see [Replicate].
 var ErrReplicated = errors.New("the database has moved into a cluster")
 
-// openLocal opens a local goleveldb with open. If that fails because a marker file is at path, the
-// error is ErrReplicated.
+// openLocal opens a local goleveldb with open, or returns ErrReplicated if a marker is at path. It
+// does not rely on the marker's empty directories, which some backup tools drop.
 func openLocal(path string, o *opt.Options, open func(string, *opt.Options) (*leveldb.DB, error)) (*DB, error) {
-	db, err := open(path, o)
-	if err != nil {
-		if mark, _ := readMarker(filepath.Clean(path)); mark != nil {
-			return nil, fmt.Errorf("%w: %s is in group %s at %s; call Replicate before OpenFile, or set SKIFF_ADDRESS for ReplicateFromEnv", ErrReplicated, path, mark.Group, mark.Address)
-		}
+	if mark, _ := readMarker(filepath.Clean(path)); mark != nil {
+		return nil, fmt.Errorf("%w: %s is in group %s at %s; call Replicate before OpenFile, or set SKIFF_ADDRESS for ReplicateFromEnv",
+			ErrReplicated, path, mark.Group, mark.Address)
 	}
-	return wrap(db, err)
+	return wrap(open(path, o))
 }
 
 func wrap(db *leveldb.DB, err error) (*DB, error) {

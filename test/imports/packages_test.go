@@ -17,7 +17,7 @@ type published struct {
 // The reasons why a test differs in a cluster. docs/leveldb.md lists the same differences for
 // users.
 const (
-	pathIsFile   = "The path is a file."
+	pathIsMarker = "The path contains only a marker."
 	sameName     = "The last parts of two paths are equal."
 	openedTwice  = "A process opens a database once, also with ReadOnly."
 	damagesFiles = "The test deletes a file of the database, and expects an error."
@@ -47,7 +47,7 @@ var packages = []published{
 	},
 	{
 		module:    "github.com/ipfs/go-ds-leveldb@v0.5.3",
-		cluster:   map[string]string{"TestDiskUsage": pathIsFile},
+		cluster:   map[string]string{"TestDiskUsage": pathIsMarker},
 		slowTests: []string{"TestSuite"},
 	},
 	{

@@ -25,7 +25,7 @@ import (
 	"github.com/skiffdb/skiff/table"
 )
 
-// feature is a row of the table "Degraded modes" in docs/guarantees.md. db is a client that
+// feature is an item of the lists under "Degraded modes" in docs/guarantees.md. db is a client that
 // connected to the affected member before the degraded mode started.
 type feature struct {
 	name string
@@ -138,7 +138,7 @@ func useOutbox(ctx context.Context, s *site, _ *skiff.DB) error {
 	return box.Flush(ctx)
 }
 
-// degradedMode is a column of the table "Degraded modes".
+// degradedMode is one of the modes under "Degraded modes".
 type degradedMode struct {
 	name   string
 	begin  func(*site)
@@ -239,7 +239,7 @@ func (s *site) setFree(bytes int64, machines ...int) {
 // the cause, and after the remedy every feature works at the first attempt.
 func TestFeaturesInDegradedModes(t *testing.T) {
 	t.Parallel()
-	documented := degradedTable(t)
+	documented := documentedOutcomes(t)
 	for _, mode := range degradedModes {
 		t.Run(mode.name, func(t *testing.T) {
 			t.Parallel()
@@ -303,7 +303,7 @@ func TestDelPrefixWaitsForSpace(t *testing.T) {
 	})
 }
 
-// outcome uses a feature with the default request timeout, and returns the result as a table cell.
+// outcome uses a feature with the default request timeout, and returns the result in the manual's words.
 func (s *site) outcome(f feature, db *skiff.DB) string {
 	ctx, cancel := context.WithTimeout(s.t.Context(), 10*time.Second)
 	defer cancel()
@@ -319,30 +319,30 @@ func (s *site) outcome(f feature, db *skiff.DB) string {
 	}
 }
 
-// degradedTable returns the cells of the table in the manual, by feature and mode.
-func degradedTable(t *testing.T) map[string]map[string]string {
+// documentedOutcomes returns what the manual promises, by feature and mode.
+func documentedOutcomes(t *testing.T) map[string]map[string]string {
 	page, err := os.ReadFile("../../../../docs/guarantees.md")
 	require.NoError(t, err)
-	_, section, _ := strings.Cut(string(page), "## Degraded modes\n")
-	section, _, _ = strings.Cut(section, "\n## ")
-	var columns []string
-	rows := map[string]map[string]string{}
-	for line := range strings.Lines(section) {
-		if !strings.HasPrefix(line, "| ") {
-			continue
-		}
-		cells := strings.Split(strings.Trim(line, "| \n"), " | ")
-		if columns == nil {
-			columns = cells
-			continue
-		}
-		rows[cells[0]] = map[string]string{}
-		for i, cell := range cells {
-			rows[cells[0]][columns[i]] = cell
+	const otherModes = "all features below work with one damaged replica or one hung disk. Without a quorum, all fail with `ErrNoLeader`."
+	if !strings.Contains(strings.ReplaceAll(string(page), "\n", " "), otherModes) {
+		t.Fatalf("the manual lacks %q", otherModes)
+	}
+	outcomes, listed := map[string]map[string]string{}, 0
+	for intro, readOnly := range map[string]string{
+		"In a read-only cluster, these work:": "works",
+		"These fail with `ErrNoSpace`:":       "`ErrNoSpace`",
+	} {
+		_, list, _ := strings.Cut(string(page), intro+"\n\n- ")
+		list, _, _ = strings.Cut(list, "\n\n")
+		for name := range strings.SplitSeq(list, "\n- ") {
+			listed++
+			outcomes[name] = map[string]string{
+				"read-only": readOnly, "one damaged replica": "works", "one hung disk": "works", "no quorum": "`ErrNoLeader`",
+			}
 		}
 	}
-	if len(rows) != len(features) || len(columns) != 1+len(degradedModes) {
-		t.Fatalf("the manual has %d features and the columns %q", len(rows), columns)
+	if listed != len(features) {
+		t.Fatalf("the manual lists %d features, want %d", listed, len(features))
 	}
-	return rows
+	return outcomes
 }

@@ -1,0 +1,92 @@
+package leveldb
+
+import (
+	"errors"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
+)
+
+// These tests change the process-wide configuration, so they do not run in parallel.
+
+func TestInvalidConfig(t *testing.T) {
+	defer configured.Store(nil)
+	o := skiff.Options{Dir: t.TempDir()}
+	for field, c := range map[string]Config{
+		"Active":   {},
+		"Reads":    {Active: ActiveOne, Reads: skiff.StaleReads},
+		"Failover": {Active: ActiveOne, Failover: time.Millisecond},
+	} {
+		require.NoError(t, Configure(c)) // ignored without an address
+		c.Address, c.Options = "10.0.0.1", o
+		clustertest.WantOptionError(t, Configure(c), field)
+	}
+	clustertest.WantOptionError(t, Replicate("", o), "address")
+	clustertest.WantOptionError(t, ReplicateOne("", o), "address")
+	if r := configured.Load(); r != nil {
+		t.Errorf("got the configuration %+v, want none", r)
+	}
+}
+
+func TestInvalidEnvironment(t *testing.T) {
+	t.Setenv("SKIFF_ADDRESS", "10.0.0.1")
+	for name, values := range map[string][]string{
+		"SKIFF_READS":          {"stale"},
+		"SKIFF_FAILOVER":       {"5", "0", "10ms", "-3s"},
+		"SKIFF_MAX_BATCH_SIZE": {"-1", "MiB", "3 apples", "17592186044417MiB"},
+	} {
+		for _, value := range values {
+			t.Setenv(name, value)
+			_, err := ConfigFromEnv()
+			clustertest.WantOptionError(t, err, name)
+		}
+		t.Setenv(name, "")
+	}
+}
+
+// The variables reach the database, and OnNode gets a new node for each OpenFile.
+func TestConfigFromEnv(t *testing.T) {
+	defer configured.Store(nil)
+	for name, value := range map[string]string{
+		"SKIFF_ADDRESS": "10.0.0.1", "SKIFF_DIR": t.TempDir(), "SKIFF_ACTIVE": "one", "SKIFF_READS": "lease", "SKIFF_FAILOVER": "5s",
+		"SKIFF_MAX_KEY_SIZE": "100", "SKIFF_MAX_VALUE_SIZE": "2KiB", "SKIFF_MAX_BATCH_SIZE": "32MiB",
+	} {
+		t.Setenv(name, value)
+	}
+	clustertest.Bubble(t, func(t *testing.T) {
+		c, err := ConfigFromEnv()
+		require.NoError(t, err)
+		c.Options.Transport = memnet.New().Host("/ip4/10.0.0.1/tcp/9163")
+		nodes := map[*skiff.Node]bool{}
+		c.OnNode = func(database string, node *skiff.Node) {
+			if nodes[node] = true; database != "db" {
+				t.Errorf("OnNode got the name %q, want db", database)
+			}
+		}
+		require.NoError(t, Configure(c))
+		r, limits := configured.Load(), skiff.Limits{MaxKeySize: 100, MaxValueSize: 2 << 10, MaxBatchSize: 32 << 20}
+		if r.reads != skiff.LeaseReads || r.lockTTL != 5*time.Second || r.options.Limits != limits {
+			t.Errorf("got %v, %v and %+v, want lease, 5s and %+v", r.reads, r.lockTTL, r.options.Limits, limits)
+		}
+		if own, node := r.logger.Enabled(t.Context(), slog.LevelInfo), r.options.Logger.Enabled(t.Context(), slog.LevelInfo); !own || node {
+			t.Errorf("info is logged for the migration: %v, and for the node: %v; want true and false", own, node)
+		}
+		path := t.TempDir() + "/db"
+		for range 2 {
+			db, err := OpenFile(path, nil)
+			require.NoError(t, err)
+			if err := db.Put(nil, make([]byte, 3<<10), nil); !errors.Is(err, skiff.ErrTooLarge) {
+				t.Errorf("a large value: got %v, want ErrTooLarge", err)
+			}
+			require.NoError(t, db.Close())
+		}
+		if len(nodes) != 2 {
+			t.Errorf("OnNode got %d nodes, want 2", len(nodes))
+		}
+	})
+}

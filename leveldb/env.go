@@ -1,0 +1,135 @@
+package leveldb
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"math"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/base/bytesize"
+	"github.com/skiffdb/skiff/internal/base/duration"
+	"github.com/skiffdb/skiff/internal/rpc/address"
+)
+
+// ReplicateFromEnv is a shorthand for [ConfigFromEnv] and [Configure]. Without SKIFF_ADDRESS it
+// changes nothing.
+func ReplicateFromEnv() error {
+	c, err := ConfigFromEnv()
+	if err != nil {
+		return err
+	}
+	return Configure(c)
+}
+
+// ConfigFromEnv reads a Config from environment variables. Without SKIFF_ADDRESS it returns the
+// zero Config, which [Configure] ignores.
+//
+//	SKIFF_ADDRESS    the address of this machine
+//	SKIFF_ACTIVE     "one" or "all"; unset means "all", with a warning
+//	SKIFF_PEERS      the addresses of all machines, separated by commas or spaces
+//	SKIFF_JOIN       on a machine that is added later: the addresses of some existing machines
+//	SKIFF_DIR        the directory for the cluster's data
+//	SKIFF_LOCAL      paths of databases that are not replicated, separated as in PATH
+//	SKIFF_READS      "linearizable" (the default) or "lease"
+//	SKIFF_FAILOVER   the TTL of the active machine's lock, such as 15s
+//	SKIFF_MAX_KEY_SIZE, SKIFF_MAX_VALUE_SIZE, SKIFF_MAX_BATCH_SIZE        see [skiff.Limits]
+//	SKIFF_TLS_CA, SKIFF_TLS_CERT, SKIFF_TLS_KEY, SKIFF_TLS_MEMBER_NAME    see [skiff.TLS]
+//
+// A size is a number of bytes, or has a unit, as in 32MiB. An invalid value gives an
+// [*skiff.OptionError]. The Config logs warnings and migration progress to slog.Default().
+func ConfigFromEnv() (Config, error) {
+	addr := strings.TrimSpace(os.Getenv("SKIFF_ADDRESS"))
+	if addr == "" {
+		if os.Getenv("SKIFF_PEERS") != "" || os.Getenv("SKIFF_JOIN") != "" {
+			slog.Warn("SKIFF_ADDRESS is not set, so databases stay on this machine, although SKIFF_PEERS or SKIFF_JOIN is set")
+		}
+		return Config{}, nil
+	}
+	c := Config{Address: addr, Local: filepath.SplitList(os.Getenv("SKIFF_LOCAL")), Options: skiff.Options{
+		Peers: address.Split(os.Getenv("SKIFF_PEERS")), Join: address.Split(os.Getenv("SKIFF_JOIN")),
+		Dir: os.Getenv("SKIFF_DIR"), TLS: tlsFromEnv(), Logger: slog.New(warnFilter{slog.Default().Handler()}),
+	}}
+	const size = "a number of bytes, or a size such as 8MiB, up to 32MiB"
+	if err := cmp.Or(
+		readEnv("SKIFF_ACTIVE", &c.Active, parseActive, "one or all"),
+		readEnv("SKIFF_READS", &c.Reads, parseReads, "linearizable or lease"),
+		readEnv("SKIFF_FAILOVER", &c.Failover, parseFailover, "a duration between one second and 100 years, such as 15s"),
+		readEnv("SKIFF_MAX_KEY_SIZE", &c.Options.MaxKeySize, parseSize, size),
+		readEnv("SKIFF_MAX_VALUE_SIZE", &c.Options.MaxValueSize, parseSize, size),
+		readEnv("SKIFF_MAX_BATCH_SIZE", &c.Options.MaxBatchSize, parseSize, size),
+	); err != nil {
+		return Config{}, err
+	}
+	if c.Active == "" {
+		c.Active = ActiveAll
+		slog.Warn("several machines can have a database open at the same time, and overwrite each other's changes: " +
+			"set SKIFF_ACTIVE=one, or SKIFF_ACTIVE=all if this program allows for that")
+	}
+	return c, nil
+}
+
+// tlsFromEnv returns nil if no TLS variable is set.
+func tlsFromEnv() *skiff.TLS {
+	security := skiff.TLS{
+		CAFile: os.Getenv("SKIFF_TLS_CA"), CertFile: os.Getenv("SKIFF_TLS_CERT"), KeyFile: os.Getenv("SKIFF_TLS_KEY"),
+		MemberName: os.Getenv("SKIFF_TLS_MEMBER_NAME"),
+	}
+	if security == (skiff.TLS{}) {
+		return nil
+	}
+	return &security
+}
+
+// readEnv parses a variable into field, unless it is empty. valid describes the valid values.
+func readEnv[T any](name string, field *T, parse func(string) (T, bool), valid string) error {
+	text := strings.TrimSpace(os.Getenv(name))
+	if text == "" {
+		return nil
+	}
+	value, ok := parse(text)
+	if !ok {
+		return &skiff.OptionError{Field: name, Reason: fmt.Sprintf("is %q; set %s", text, valid)}
+	}
+	*field = value
+	return nil
+}
+
+func parseActive(text string) (Active, bool) {
+	a := Active(text)
+	return a, a == ActiveOne || a == ActiveAll
+}
+
+func parseReads(text string) (skiff.Consistency, bool) {
+	if text == skiff.LeaseReads.String() {
+		return skiff.LeaseReads, true
+	}
+	return skiff.LinearizableReads, text == skiff.LinearizableReads.String()
+}
+
+func parseFailover(text string) (time.Duration, bool) {
+	d, err := duration.Parse(text)
+	return d, err == nil && validFailover(d)
+}
+
+func parseSize(text string) (int, bool) {
+	n, err := bytesize.Parse(text)
+	return int(n), err == nil && n >= 0 && n <= math.MaxInt32
+}
+
+// warnFilter drops a node's log records below LevelWarn, to keep them out of the program's log.
+type warnFilter struct{ slog.Handler }
+
+func (w warnFilter) Enabled(ctx context.Context, level slog.Level) bool {
+	return level >= slog.LevelWarn && w.Handler.Enabled(ctx, level)
+}
+
+func (w warnFilter) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return warnFilter{w.Handler.WithAttrs(attrs)}
+}
+func (w warnFilter) WithGroup(name string) slog.Handler { return warnFilter{w.Handler.WithGroup(name)} }

@@ -1,0 +1,78 @@
+package leveldb
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/opt"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
+)
+
+// wantRefused checks that a program without the cluster's configuration cannot use path.
+func wantRefused(t *testing.T, path string) {
+	t.Helper()
+	for _, o := range []*opt.Options{nil, {ReadOnly: true}} {
+		_, opened := leveldb.OpenFile(path, o)
+		if _, recovered := leveldb.RecoverFile(path, o); opened == nil || recovered == nil {
+			t.Errorf("goleveldb's OpenFile and RecoverFile: got %v and %v, want errors", opened, recovered)
+		}
+		_, opened = OpenFile(path, o)
+		if _, recovered := RecoverFile(path, o); !errors.Is(opened, ErrReplicated) || !errors.Is(recovered, ErrReplicated) {
+			t.Errorf("OpenFile and RecoverFile: got %v and %v, want ErrReplicated", opened, recovered)
+		}
+	}
+	if found, err := hasDatabase(path); found || err != nil {
+		t.Errorf("hasDatabase = %v, %v, want false", found, err)
+	}
+}
+
+// A program may call os.MkdirAll before each OpenFile. A marker file of version 0.9.0 stays valid
+// and unchanged, and deleting it gives a directory.
+func TestMarkerForms(t *testing.T) {
+	t.Parallel()
+	m := newMachines(t, 1)
+	m.fill(0, "db", "k")
+	path := m.path(0, "db")
+	reopen := func(wantDir bool) {
+		t.Helper()
+		if wantDir {
+			require.NoError(t, os.MkdirAll(path, 0o755))
+		}
+		dbs := m.mustOpen("db")
+		if got := keysOf(t, dbs[0]); got != "k" || isDir(path) != wantDir {
+			t.Errorf("got the keys %q and directory=%v, want k and %v", got, isDir(path), wantDir)
+		}
+		closeAll(t, dbs)
+		wantRefused(t, path)
+	}
+	reopen(true)
+	reopen(true)
+	require.NoError(t, errors.Join(os.Rename(filepath.Join(path, markerFile), path+".old"), os.RemoveAll(path), os.Rename(path+".old", path)))
+	reopen(false)
+	require.NoError(t, os.Remove(path))
+	reopen(true)
+}
+
+// A crash before the swap leaves a marker under the database's new name. The next attempt reuses
+// that name.
+func TestInterruptedMarker(t *testing.T) {
+	mark := marker{Group: "db", ClusterID: "1"}
+	for form, write := range map[string]func(string, marker) error{
+		"directory": writeMarker,
+		"file":      func(path string, mark marker) error { return os.WriteFile(path, mark.text(), 0o600) },
+	} {
+		path := filepath.Join(t.TempDir(), "db")
+		fillMany(t, path, 1)
+		require.NoError(t, write(path+".before-skiff", mark))
+		require.NoError(t, putMarker(path, mark))
+		wantRefused(t, path)
+		entries, _ := os.ReadDir(filepath.Dir(path))
+		if found, err := hasDatabase(path + ".before-skiff"); !found || len(entries) != 2 {
+			t.Errorf("%s: got %v, with database=%v, %v; want the marker and the old database", form, entries, found, err)
+		}
+	}
+}
