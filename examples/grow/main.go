@@ -6,7 +6,8 @@
 //	curl -d 'buy milk' 127.0.0.1:8080
 //	curl 127.0.0.1:8080
 //
-// docs/leveldb.md shows how to start it on three machines.
+// docs/leveldb.md shows how to start it on three machines. With -monitor, each machine then serves
+// /metrics and /readyz.
 package main
 
 import (
@@ -29,16 +30,35 @@ import (
 func main() {
 	path := flag.String("db", "notes", "directory of the notes")
 	address := flag.String("http", "127.0.0.1:8080", "address for browsers and curl")
+	monitorAddress := flag.String("monitor", "", "address for /metrics and /readyz in a cluster")
 	flag.Parse()
-	if err := run(*path, *address); err != nil {
+	if err := run(*path, *address, *monitorAddress); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(path, address string) (err error) {
-	if err := leveldb.ReplicateFromEnv(); err != nil {
+func run(path, address, monitorAddress string) error {
+	config, err := leveldb.ConfigFromEnv()
+	if err != nil {
 		return err
 	}
+	if monitorAddress != "" {
+		var m monitor
+		stop, err := m.serve(monitorAddress)
+		if err != nil {
+			return err
+		}
+		defer stop()
+		config.OnNode = m.setNode
+	}
+	if err := leveldb.Configure(config); err != nil {
+		return err
+	}
+	return serveNotes(path, address)
+}
+
+// serveNotes waits until this machine has the database, and serves it until a signal or its loss.
+func serveNotes(path, address string) (err error) {
 	db, err := leveldb.OpenFile(path, nil)
 	if err != nil {
 		return err
@@ -64,7 +84,7 @@ func run(path, address string) (err error) {
 	case err := <-served:
 		return err
 	case <-leveldb.Lost():
-		return errors.New("another machine has the notes: start this program again, to wait for them")
+		return errors.New("this machine has lost the notes: start this program again, to wait for them")
 	case <-ctx.Done():
 	}
 	ending, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)

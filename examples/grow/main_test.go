@@ -12,6 +12,9 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 func TestMain(m *testing.M) {
@@ -24,13 +27,7 @@ func TestMain(m *testing.M) {
 
 // Notes written on a single machine are still there after the move to three machines.
 func TestNotesSurviveMoveToCluster(t *testing.T) {
-	addresses, err := freeport.Addresses(6)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for i, a := range addresses {
-		addresses[i] = strings.NewReplacer("/ip4/", "", "/tcp/", ":").Replace(a)
-	}
+	addresses := freeAddresses(t, 6)
 	members, pages := addresses[:3], addresses[3:]
 	dir := t.TempDir()
 	path := func(i int) string { return filepath.Join(dir, fmt.Sprint(i), "notes") }
@@ -56,6 +53,41 @@ func TestNotesSurviveMoveToCluster(t *testing.T) {
 	for _, m := range running {
 		stop(t, m)
 	}
+}
+
+// Passive machines serve /readyz and /metrics too.
+func TestMonitorOnAllMachines(t *testing.T) {
+	testmode.OnlyFull(t)
+	addresses := freeAddresses(t, 9)
+	members, pages, monitors := addresses[:3], addresses[3:6], addresses[6:]
+	for i := range 3 {
+		cmd := exec.CommandContext(t.Context(), os.Args[0], "-db", filepath.Join(t.TempDir(), "notes"), "-http", pages[i], "-monitor", monitors[i])
+		cmd.Env = append(os.Environ(), "GROW=1", "SKIFF_ACTIVE=one", "SKIFF_READS=lease", "SKIFF_ADDRESS="+members[i],
+			"SKIFF_PEERS="+strings.Join(members, ","), "SKIFF_DIR="+t.TempDir())
+		require.NoError(t, cmd.Start())
+		t.Cleanup(func() { _ = cmd.Wait() }) // the end of the context has killed it
+	}
+	for _, address := range monitors {
+		clustertest.Until(t, address+" is ready", func() bool {
+			reply, err := http.Get("http://" + address + "/readyz")
+			return err == nil && reply.Body.Close() == nil && reply.StatusCode == http.StatusOK
+		})
+		if got := get(t, address+"/metrics"); !strings.Contains(got, "skiff_peer_info") {
+			t.Errorf("got the metrics %q, want skiff_peer_info in them", got)
+		}
+	}
+}
+
+func freeAddresses(t *testing.T, n int) []string {
+	t.Helper()
+	addresses, err := freeport.Addresses(n)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, a := range addresses {
+		addresses[i] = strings.NewReplacer("/ip4/", "", "/tcp/", ":").Replace(a)
+	}
+	return addresses
 }
 
 type machine struct {
