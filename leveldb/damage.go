@@ -11,7 +11,7 @@ import (
 	"github.com/skiffdb/skiff/internal/node/repair"
 )
 
-// defaultRequestTimeout is the default of [skiff.Timing.RequestTimeout].
+// defaultRequestTimeout is the default of [skiff.Options.RequestTimeout].
 const defaultRequestTimeout = 10 * time.Second
 
 // damageGate holds back the active machine's writes after its node has hit corruption. Many
