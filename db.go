@@ -283,15 +283,18 @@ func (db *DB) write(op string, w command.Write) error {
 }
 
 // propose submits a write with the handle's options, and waits for its result. op names the
-// operation in errors. proposeLeased adds the handle's lease to the write, and proposeWhile its
-// [DB.While] conditions. Each then calls propose again on a handle without that option.
+// operation in errors. The write takes three steps: proposeAttached adds the handle's lease,
+// proposeWhile adds its [DB.While] conditions, and submit sends it.
 func (db *DB) propose(ctx context.Context, op string, w *session.Write) (session.Receipt, error) {
+	var leased []leasedOps
 	if db.lease != nil {
-		return db.proposeLeased(ctx, op, w)
+		leased = []leasedOps{{provider: db.lease, ops: w.Ops}}
 	}
-	if db.whileConditions != nil {
-		return db.proposeWhile(ctx, op, w)
-	}
+	return db.proposeAttached(ctx, op, w, leased)
+}
+
+// submit checks a complete write against the limits, sends it, and waits for its result.
+func (db *DB) submit(ctx context.Context, op string, w *session.Write) (session.Receipt, error) {
 	if err := db.checkWritable(); err != nil {
 		return session.Receipt{}, err
 	}

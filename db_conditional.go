@@ -100,6 +100,9 @@ func (db *DB) While(c Condition) *DB {
 
 // proposeWhile proposes a write with the handle's [DB.While] conditions added.
 func (db *DB) proposeWhile(ctx context.Context, op string, w *session.Write) (session.Receipt, error) {
+	if db.whileConditions == nil {
+		return db.submit(ctx, op, w)
+	}
 	var fencing conditionalWrite
 	err := fencing.add(db.space, db.whileConditions)
 	if err == nil && (fencing.token != nil || len(fencing.Ops) > 0) {
@@ -116,9 +119,7 @@ func (db *DB) proposeWhile(ctx context.Context, op string, w *session.Write) (se
 	write.Keep = w.Keep
 	write.Token = w.Token
 	write.Background = w.Background
-	withoutWhile := *db
-	withoutWhile.whileConditions = nil
-	r, err := withoutWhile.propose(ctx, op, write)
+	r, err := db.submit(ctx, op, write)
 	// conflict.Condition is the index of the condition that failed.
 	conflict := new(session.Conflict)
 	isConflict := errors.Is(err, ErrConflict) && errors.As(err, &conflict)

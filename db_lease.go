@@ -254,25 +254,18 @@ type attachment struct {
 	ops   []command.Op
 }
 
-// proposeLeased proposes a write whose keys are all attached to the handle's lease.
-func (db *DB) proposeLeased(ctx context.Context, op string, w *session.Write) (session.Receipt, error) {
-	withoutLease := *db
-	withoutLease.lease = nil
-	return withoutLease.proposeAttached(ctx, op, w, []leasedOps{{provider: db.lease, ops: w.Ops}})
-}
-
 // proposeAttached proposes a write, and attaches the keys in leased to their leases. If a lease has
-// expired and its provider can replace it, the write is retried. db.lease must be nil.
+// expired and its provider can replace it, the write is retried. It ignores db.lease.
 func (db *DB) proposeAttached(ctx context.Context, op string, w *session.Write, leased []leasedOps) (session.Receipt, error) {
 	if len(leased) == 0 {
-		return db.propose(ctx, op, w)
+		return db.proposeWhile(ctx, op, w)
 	}
 	for {
 		attachments, err := currentLeases(ctx, leased)
 		if err != nil {
 			return session.Receipt{}, db.wrap(ctx, op, err)
 		}
-		r, err := db.propose(ctx, op, withAttachments(w, attachments))
+		r, err := db.proposeWhile(ctx, op, withAttachments(w, attachments))
 		conflict := new(session.Conflict)
 		if !errors.Is(err, ErrConflict) || !errors.As(err, &conflict) {
 			return r, err

@@ -139,13 +139,12 @@ func sameCommitGoal(a, b *commitGoal) bool {
 }
 
 // handleForCommit returns a copy of db, the handle that started the transaction, with the
-// conditions and the commit level of all handles that have written. The copy has no lease, because
-// each key can have a different one; see groupByLease.
+// conditions and the commit level of all handles that have written. Each key can have a different
+// lease; see groupByLease.
 func (o *commitOptions) handleForCommit(db *DB) *DB {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	merged := *db
-	merged.lease = nil
 	merged.whileConditions = slices.Concat(db.whileConditions, o.whileConditions)
 	merged.commitGoal = o.commitGoal
 	return &merged
