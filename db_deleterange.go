@@ -144,7 +144,7 @@ func (db *DB) readDeleteBatch(keys keySelection, size int) (batch *leveldb.Batch
 	defer it.Release()
 	batch = new(leveldb.Batch)
 	for it.Next() {
-		if db.ctx.Err() != nil { // a node's own iterator does not check it
+		if db.ctx != nil && db.ctx.Err() != nil { // a node's own iterator does not check it
 			return nil, nil, db.wrap(db.ctx, "delete range", withCause(ErrNotApplied, contextError(db.ctx)))
 		}
 		if keys.match != nil && !keys.match(it.Key()) {

@@ -6,6 +6,9 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
+// DeleteMatching is DeleteRange with a filter.
+var DeleteMatching = (*DB).deleteMatching
+
 // PlayVersion simulates another version of Skiff, which supports other feature levels.
 func (o *Options) PlayVersion(levels command.Levels) { o.levels = levels }
 

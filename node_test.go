@@ -1,6 +1,7 @@
 package skiff_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"testing"
@@ -9,6 +10,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -83,6 +85,21 @@ func TestStoppedNode(t *testing.T) {
 		err := db.Put([]byte("k"), nil, nil)
 		if !errors.Is(err, skiff.ErrNotRunning) || !errors.Is(err, skiff.ErrNotApplied) {
 			t.Errorf("Put after Stop: %v", err)
+		}
+	})
+}
+
+// A scan that finds nothing to delete never writes, so it must check the context itself.
+func TestDeleteRangeStopsScanningWhenCanceled(t *testing.T) {
+	clustertest.Bubble(t, func(t *testing.T) {
+		db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()
+		clustertest.MustPut(t, db, "a", "v")
+		clustertest.MustPut(t, db, "b", "v")
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		_, err := skiff.DeleteMatching(db, ctx, nil, func([]byte) bool { cancel(); return false })
+		if !errors.Is(err, context.Canceled) || !errors.Is(err, skiff.ErrNotApplied) {
+			t.Errorf("got %v, want ErrNotApplied and context.Canceled", err)
 		}
 	})
 }
