@@ -51,6 +51,10 @@ const slowCommit = 100 * time.Millisecond
 func withSlowCommits(t *testing.T, test func(*testing.T, *skiff.Node)) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 1, skifftest.WithOptions(func(_ int, o *skiff.Options) { o.HeartbeatTimeout = 2 * time.Second }))
+		// A snapshot postpones the sweeps. They take no simulated time, and so would hardly pause.
+		snapshot, err := c.DB(0).GetSnapshot()
+		require.NoError(t, err)
+		defer snapshot.Release()
 		c.SlowDisk(0, slowCommit)
 		test(t, c.Node(0))
 	})
@@ -62,7 +66,7 @@ func TestExpiryKeepsUpWithWrites(t *testing.T) {
 	for _, test := range []struct {
 		rate, seconds int
 		mode          func(testing.TB)
-	}{{1000, 90, testmode.OnlyFull}, {8000, 180, testmode.OnlyDeep}} {
+	}{{1000, 70, testmode.OnlyFull}, {8000, 120, testmode.OnlyDeep}} {
 		t.Run(fmt.Sprint(test.rate, " keys a second"), func(t *testing.T) {
 			test.mode(t)
 			withSlowCommits(t, func(t *testing.T, n *skiff.Node) {
