@@ -194,7 +194,7 @@ func (l *Lease) DB() *DB { return l.db.Leases().DB(l.id) }
 // Its cause is [ErrLeaseEnded].
 //
 // The cancellation comes too late in two cases: if another process revokes the lease with
-// [Leases.End], and if this process is paused, for example because its machine is suspended. A
+// [Leases.Revoke], and if this process is paused, for example because its machine is suspended. A
 // write that must not happen after the lease is lost therefore needs a fencing condition; see
 // [github.com/skiffdb/skiff/lock.Lock.Condition].
 func (l *Lease) Context() context.Context { return l.ctx }
@@ -219,7 +219,7 @@ func (l *Lease) Close(ctx context.Context) error {
 	defer cancel()
 	// The revocation outlives ctx by leaseCloseGrace.
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(leaseCloseGrace, cancel) })()
-	err := l.db.Leases().End(closing, l.id)
+	err := l.db.Leases().Revoke(closing, l.id)
 	if errors.Is(err, ErrLeaseEnded) {
 		return nil
 	}
@@ -371,13 +371,13 @@ func (l Leases) Status(ctx context.Context, id uint64) (LeaseStatus, error) {
 	return l.send(ctx, "get lease", lease.Request{Op: lease.TimeToLive, ID: id})
 }
 
-// End revokes a lease and deletes its keys, like [Lease.Close]. The holder notices at its next
+// Revoke deletes a lease and its keys, like [Lease.Close]. The holder notices at its next
 // renewal, within a third of the TTL. The error is [ErrLeaseEnded] if the lease has already expired
 // or was revoked.
 //
-// Keys written with [DB.WithTTL] share leases, so End can delete other writers' keys. To remove one
-// key, use [DB.Delete].
-func (l Leases) End(ctx context.Context, id uint64) error {
+// Keys written with [DB.WithTTL] share leases, so Revoke can delete other writers' keys. To remove
+// one key, use [DB.Delete].
+func (l Leases) Revoke(ctx context.Context, id uint64) error {
 	_, err := l.send(ctx, "end lease", lease.Request{Op: lease.Revoke, ID: id})
 	return err
 }

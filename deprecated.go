@@ -1,5 +1,10 @@
 package skiff
 
+import "context"
+
+// Deprecated: use [Leases.Revoke].
+func (l Leases) End(ctx context.Context, id uint64) error { return l.Revoke(ctx, id) }
+
 // These aliases keep programs written before 0.1.0 compiling. docs/old-upgrades.md lists the other
 // API changes since then.
 

@@ -267,7 +267,7 @@ func TestRefusedWrite(t *testing.T) {
 				}
 				a := db.backend.(*activeMember)
 				for l, err := range a.Leases().All(t.Context()) {
-					if err := errors.Join(err, a.Leases().End(t.Context(), l.ID)); err != nil {
+					if err := errors.Join(err, a.Leases().Revoke(t.Context(), l.ID)); err != nil {
 						t.Error(err)
 					}
 				}

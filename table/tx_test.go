@@ -99,7 +99,7 @@ func TestWithTxReplacesRevokedLeasesOfTTLs(t *testing.T) {
 		ctx, short, long := t.Context(), numbersIn(db.WithTTL(10*time.Second)), numbersIn(db.WithTTL(time.Minute))
 		require.NoError(t, commit(t, db, put(short, "short"), put(long, "long")))
 		for l, err := range db.Leases().All(ctx) {
-			require.NoError(t, errors.Join(err, db.Leases().End(ctx, l.ID)))
+			require.NoError(t, errors.Join(err, db.Leases().Revoke(ctx, l.ID)))
 		}
 		require.NoError(t, commit(t, db, put(short, "short 2"), put(long, "long 2")))
 		wantKeys(t, short, "long 2", "short 2")

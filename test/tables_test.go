@@ -62,7 +62,7 @@ func TestTablesOnAReleasedNode(t *testing.T) {
 	wantKeys(users, "user", "worker")
 	wantKeys(private, "private")
 
-	if err := errors.Join(db.Leases().End(ctx, lease.ID), db.Put([]byte("stop"), nil, nil)); err != nil {
+	if err := errors.Join(db.Leases().Revoke(ctx, lease.ID), db.Put([]byte("stop"), nil, nil)); err != nil {
 		t.Fatal(err)
 	}
 	if err := db.Update(ctx, login); !errors.Is(err, skiff.ErrConditionEnded) {

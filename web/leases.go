@@ -85,7 +85,7 @@ func (q *request) revokeLease(w http.ResponseWriter) error {
 	}
 	ctx, cancel := q.writeContext()
 	defer cancel()
-	if err := q.db.Leases().End(ctx, id); err != nil && !errors.Is(err, skiff.ErrLeaseEnded) {
+	if err := q.db.Leases().Revoke(ctx, id); err != nil && !errors.Is(err, skiff.ErrLeaseEnded) {
 		return leaseError(err)
 	}
 	w.WriteHeader(http.StatusNoContent)

@@ -97,7 +97,7 @@ held the lock or role that the keys represent.
 		}
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
 			for _, id := range ids {
-				if err := db.Leases().End(ctx, id); err != nil {
+				if err := db.Leases().Revoke(ctx, id); err != nil {
 					return fmt.Errorf("lease %d: %w", id, err)
 				}
 			}

@@ -19,7 +19,7 @@ func withOwnLease(ctx context.Context, db *skiff.DB, ttl time.Duration, put func
 	}
 	err = put(leases.DB(lease.ID))
 	if errors.Is(err, skiff.ErrRejected) && !errors.Is(err, skiff.ErrUnknownOutcome) {
-		_ = leases.End(ctx, lease.ID) // if this fails, the lease expires by itself
+		_ = leases.Revoke(ctx, lease.ID) // if this fails, the lease expires by itself
 	}
 	return err
 }
