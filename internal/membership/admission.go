@@ -67,6 +67,16 @@ func (a *admission) grant(entry storage.Position) {
 	a.granted, a.entry = true, entry
 }
 
+// advance moves the admission of an admitted node forward to entry. It never moves it back: that
+// would let a readmitted node vote before it has caught up.
+func (a *admission) advance(entry storage.Position) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.granted && entry.Index > a.entry.Index {
+		a.entry = entry
+	}
+}
+
 // suspend keeps the node out of Raft until resume is called for the same peer, which has reported a
 // possible rollback of this node's disk. It does nothing and returns false if that peer has caused
 // a suspension before, or if the node is not admitted.

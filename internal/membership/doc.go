@@ -11,6 +11,10 @@
 //     back takes no part in Raft until it is readmitted.
 //   - Only one process runs at a member's address. The most recently admitted process wins.
 //
+// Rollback detection rests on one invariant: a peer reports to a data directory only a position
+// that this directory has durably reached. A node that is behind such a report has therefore lost
+// data; see progress.go. TestLegitimateChurn in package skifftest checks the invariant.
+//
 // A new node joins a running cluster in these steps. Package admin implements the leader's side.
 //
 //  1. The node sends a join request to the leader ([Bootstrapper.requestJoin]), or an operator asks

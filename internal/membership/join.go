@@ -103,6 +103,9 @@ func (m *Bootstrapper) Incomplete() error {
 // sendJoinRequest asks the peers for the leader, and sends it the request. It returns
 // [errs.ErrNoLeader] if no reply names a leader.
 func (m *Bootstrapper) sendJoinRequest(ctx context.Context, request JoinRequest) error {
+	if request.From != "" && m.movedFrom() == "" {
+		return nil // the move is complete; the only member of a cluster has no peer to confirm that
+	}
 	answers, refused := m.askPeers(ctx)
 	i := slices.IndexFunc(answers, func(h Hello) bool { return h.Leader != "" })
 	switch {

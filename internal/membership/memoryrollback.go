@@ -12,8 +12,8 @@ import (
 // running, but has forgotten its later votes and acknowledged entries. There is no restart, so the
 // start number cannot reveal the rollback as it does for a restored disk (see progress.go). But
 // connections do not survive the restore, and peers report the member's recorded progress in the
-// next handshake. A member that finds itself behind that progress stops. Its next start treats the
-// data directory as rolled back.
+// next handshake. A member that finds itself behind that progress marks its data directory as
+// rolled back, and stops.
 
 // progressReports holds the progress that each peer has reported for this process. The zero value
 // is empty. It is safe for concurrent use.
@@ -66,9 +66,17 @@ func (m *RollbackDetector) stopIfMemoryRolledBack(peer string, recorded wire.Pro
 	if !aboutThisProcess || !progressLost || m.isOwnLog(recorded, own) {
 		return
 	}
-	if m.admission.revoke(recorded.Incarnation) { // revoke immediately: the peer may be a candidate
-		m.config.Node.Fail(fmt.Errorf("%w: %s has seen entry %d of term %d in its log, which ends at %d in term %d", errMemoryRolledBack, peer, recorded.Index, recorded.Term, own.Index, own.Term))
+	if !m.Admitted() {
+		return
 	}
+	// Revoke the admission immediately, since the peer may be a candidate.
+	if m.hasOtherVoters() {
+		m.markRolledBack(peer) // durably, since the peer may be down at the next start
+	} else {
+		m.admission.revoke(id.Incarnation) // until the next start: no voter could readmit the node
+	}
+	m.config.Node.Fail(fmt.Errorf("%w: %s has seen entry %d of term %d in its log, which ends at %d in term %d",
+		errMemoryRolledBack, peer, recorded.Index, recorded.Term, own.Index, own.Term))
 }
 
 // levelAfterVersion03 is the first feature level that rules out members of version 0.3 or earlier.

@@ -104,3 +104,26 @@ func TestProgressOfAnOldLeader(t *testing.T) {
 		}
 	})
 }
+
+// The peer that has revealed a memory rollback may be down when the node restarts. The only voter
+// must not wait for a readmission, which nobody could grant.
+func TestMemoryRollbackSurvivesRestart(t *testing.T) {
+	for voters, wantAdmitted := range map[int]bool{3: false, 1: true} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t)
+			w.hasLog(3)
+			w.servers = serversOf(threeAddrs[:voters]...)
+			w.commit, w.identity.ClusterID = 3, wire.ClusterID{1}.String()
+			m := w.open(Config{Peers: threeAddrs[1:]})
+			m.RollbackDetector.PeerConnected(addrB, rpc.HandshakeID{ClusterID: wire.ClusterID{1}}, wire.Greeting{
+				Recalled: wire.Progress{Incarnation: m.Identity().Incarnation, Start: m.thisStart, Term: 1, Index: 4},
+			}, false)
+			if !errors.Is(w.failure, errMemoryRolledBack) {
+				t.Fatalf("%d voters: got the failure %v, want a memory rollback", voters, w.failure)
+			}
+			if got := w.open(Config{Peers: threeAddrs[1:]}).Admitted(); got != wantAdmitted {
+				t.Errorf("%d voters: after a restart, Admitted is %v, want %v", voters, got, wantAdmitted)
+			}
+		})
+	}
+}

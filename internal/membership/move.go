@@ -76,9 +76,28 @@ func (m *Member) finishMove() {
 	if !member || oldAddressListed || wasVoter && !self.Voter {
 		return
 	}
-	if err := m.forgetMove(); err != nil {
+	if err := m.recordMoved(); err != nil {
 		m.config.Node.Warn(err, "cannot record that the node's address change is complete")
 	}
+}
+
+// recordMoved clears the stored move, and makes the last applied entry the node's admission.
+// Earlier entries say nothing about this node: its address was not a member's then, or was another
+// process's. The node may replay such entries after a power loss, and a lagging follower compares
+// them with the admission of its leader.
+func (m *Member) recordMoved() error {
+	at, err := m.config.State.Store().Applied()
+	if err != nil {
+		return err
+	}
+	m.admission.advance(at) // first, since only the stored move protects the node until then
+	return m.config.Directory.Update(func(i *datadir.Identity) {
+		if !i.RolledBack && at.Index > i.AdmittedIndex { // otherwise a readmission has the position
+			i.AdmittedTerm, i.AdmittedIndex = at.Term, at.Index
+		}
+		i.MovedFrom = ""
+		i.MovedReplica = false
+	})
 }
 
 // forgetMove deletes the record of an address change from the data directory.

@@ -67,7 +67,8 @@ func (m *RollbackDetector) StopIfReplaced(me wire.Identity, entries []*raft.Log)
 			continue
 		}
 		replacesMe := l.Index > me.Index && admitted.identity.Incarnation != me.Incarnation
-		if replacesMe && me == m.Identity() {
+		// A node that is moving may receive the admission of an earlier process at its new address.
+		if replacesMe && me == m.Identity() && m.movedFrom() == "" {
 			m.Expel(errs.ErrNodeReplaced)
 			return errs.ErrNodeReplaced
 		}

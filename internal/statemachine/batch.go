@@ -284,10 +284,11 @@ func (b *batch) flush() error {
 		return err
 	}
 	write := func() error { return b.store.Write(&b.changes) }
-	if b.newTerm {
+	if b.newTerm || len(b.memberUpdates) > 0 {
 		// Sync at the start of each term, so that after a crash this replica still knows every term
 		// that it has applied. That lets it detect a leader with a different history, see
-		// internal/consensus/completeness.go.
+		// internal/consensus/completeness.go. Also sync membership changes: the node records their
+		// effects in skiff.json, such as a completed move, and the state must not fall behind that.
 		write = func() error { return b.store.WriteSynced(&b.changes) }
 	}
 	permissionsChanged := b.permissions != b.m.permissions.current()
