@@ -52,6 +52,7 @@ func execute(ctx context.Context, e *cli.Env, root *cobra.Command, args []string
 	root.SetArgs(args)
 	rejectUnknownHelpTopics(root)
 	cli.AcceptDays(root)
+	cli.AcceptUnits(e, root)
 	cmd, err := root.ExecuteContextC(ctx)
 	var invalid *skiff.OptionError
 	switch {
