@@ -105,19 +105,21 @@ func (c *conn) beginWatch(ctx context.Context, r protocol.WatchRequest) ([]byte,
 	w.ctx, w.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	c.watches.close(r.ID) // the ID may belong to an expired watch
 	c.watches.evictIdle(abandonedAfter)
+	// Limits reject only new watches. An established watch retries or fails over: it reopens under
+	// a new ID, and its old ID counts until the request to close that arrives.
+	kind := errs.ErrRejected
+	if !r.Begin {
+		kind = errs.ErrNotRunning
+	}
 	if !c.quota.watches.TryAcquire(w.units) {
 		w.Close()
-		kind := errs.ErrRejected
-		if !r.Begin {
-			kind = errs.ErrNotRunning // makes an established watch fail over instead of failing
-		}
 		return nil, fmt.Errorf("%w: too many watches for this node's client memory", kind)
 	}
 	if err := c.watches.add(ctx, r.ID, w); err != nil {
 		w.Close()
 		c.quota.watches.Release(w.units)
 		if errors.Is(err, errs.ErrViewLost) { // the registry is full or closed; its error speaks of views
-			err = fmt.Errorf("%w: a client can have %d watches on one connection", errs.ErrRejected, maxWatches)
+			err = fmt.Errorf("%w: a client can have %d watches on one connection", kind, maxWatches)
 		}
 		return nil, err
 	}
