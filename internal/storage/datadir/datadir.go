@@ -106,12 +106,35 @@ func (d *Dir) change(what string, edit func(*Identity) error) error {
 	if err := edit(&next); err != nil || next == d.identity {
 		return err
 	}
+	// A skiff.json on a bare mount point would make that look like this directory without its data.
+	if err := d.checkPresent(); err != nil {
+		return err
+	}
 	if err := d.write(next); err != nil {
 		return err
 	}
 	d.identityMu.Lock()
 	defer d.identityMu.Unlock()
 	d.identity = next
+	return nil
+}
+
+// CheckPresent returns an [ErrGone] if the directory was deleted, moved, unmounted or replaced by
+// another node's. Writes to its open files would still succeed, but the next start would not find
+// them.
+func (d *Dir) CheckPresent() error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.checkPresent()
+}
+
+// checkPresent implements CheckPresent. It compares contents, since some file systems have no
+// stable inode numbers. A failed read proves nothing. The caller holds mu.
+func (d *Dir) checkPresent() error {
+	stored, err := ReadIdentity(d.path)
+	if errors.Is(err, ErrNone) || err == nil && stored.StartNonce != d.identity.StartNonce {
+		return fmt.Errorf("%w: %s was deleted, moved or unmounted while in use; bring it back before the node restarts", ErrGone, d.path)
+	}
 	return nil
 }
 

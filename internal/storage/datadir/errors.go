@@ -15,6 +15,9 @@ var (
 	ErrNone error = &kindError{"not the data directory of a node", errs.ErrMismatch}
 )
 
+// ErrGone means that a data directory that was in use is no longer at its path.
+var ErrGone = errors.New("the data directory is gone")
+
 // errWindows refuses a data directory on Windows. It cannot sync a directory, so a node could lose
 // files with acknowledged writes.
 var errWindows error = &kindError{

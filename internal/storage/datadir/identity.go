@@ -56,7 +56,7 @@ type Identity struct {
 	Stickiness time.Duration `json:"stickiness,omitempty"`
 
 	// AdmittedTerm and AdmittedIndex identify the log entry that admitted the node. They are zero
-	// if the node is an initial member.
+	// if the node is an initial member. A completed move counts as an admission.
 	AdmittedTerm  uint64 `json:"admitted_term,omitempty"`
 	AdmittedIndex uint64 `json:"admitted_index,omitempty"`
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
+	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
 // The backoff before a failed node is restarted. It doubles after each attempt.
@@ -44,7 +45,7 @@ func keepServing(ctx context.Context, e *cli.Env, address string, serve func(con
 		begun := time.Now()
 		started, err := serve(ctx)
 		cause := restartableCause(err)
-		everStarted = everStarted || started
+		everStarted = everStarted || started || cause == datadir.ErrGone
 		if !everStarted || cause == nil || ctx.Err() != nil {
 			return err
 		}
@@ -61,6 +62,9 @@ func keepServing(ctx context.Context, e *cli.Env, address string, serve func(con
 		default:
 			howLong = "for a minute"
 		}
+		if cause == datadir.ErrGone {
+			howLong = "until it is back at --dir; restart this process to accept an empty directory"
+		}
 		if started || cause != lastReported {
 			fmt.Fprintf(e.Stderr, "failed %s: %v; trying again %s\n", address, cause, howLong)
 			lastReported = cause
@@ -73,9 +77,13 @@ func keepServing(ctx context.Context, e *cli.Env, address string, serve func(con
 }
 
 // restartableCause returns the cause of err if a restart may fix it: a full or broken disk, a
-// damaged state store, too many open files, or a lack of memory. Otherwise it returns nil.
+// missing data directory, a damaged state store, too many open files, or a lack of memory.
+// Otherwise it returns nil.
 func restartableCause(err error) error {
-	for _, cause := range []error{errRepairable, syscall.ENOSPC, syscall.EDQUOT, syscall.EROFS, syscall.EIO, syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM} {
+	for _, cause := range []error{
+		datadir.ErrGone, errRepairable,
+		syscall.ENOSPC, syscall.EDQUOT, syscall.EROFS, syscall.EIO, syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM,
+	} {
 		if errors.Is(err, cause) {
 			return cause
 		}

@@ -1,10 +1,12 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -48,6 +50,9 @@ the node until the disk works. If memory is short, it retries for a minute. If t
 from the cluster, the line says how to repair it, and the command waits for a signal. Meanwhile
 --http keeps serving, and reports the state "failed". If the machine does not have the address yet,
 or the certificate is not valid yet by its clock, the command warns and retries for five minutes.
+If the data directory disappears, the command waits for it; only a new process accepts an empty one.
+
+Sizes: a plain number is bytes. Units are accepted, as in 512KiB, 64MiB or 1G.
 
 Groups: with --group, the command runs one node per group. Each group is a cluster of its own, with
 a folder in --dir. All share ADDRESS, whose default port is 9163, as in --peer, --join and
@@ -167,7 +172,7 @@ Until then, warnings name the nodes that this node is waiting for.`,
 		for _, name := range mdnsNames {
 			announcing.Go(func() { announce(ctx, e, name, address) })
 		}
-		s := nodeServer{e: e, address: address, options: o, tls: o.TLS, events: events}
+		s := nodeServer{e: e, address: address, options: o, tls: o.TLS, events: events, used: new(usedDir)}
 		if len(groups) > 0 {
 			return daemon.RetryDuringBoot(ctx, e, o.TLS, address, func() error { return serveGroups(ctx, s, groups, httpOptions) })
 		}
@@ -179,7 +184,7 @@ Until then, warnings name the nodes that this node is waiting for.`,
 // serveNode runs one node, and restarts it after failures that may clear, such as a full disk. The
 // --http server runs throughout. The --api server is closed while the node waits for a restart.
 func serveNode(ctx context.Context, s nodeServer, httpOptions *daemon.HTTPOptions, api *daemon.APIOptions) (err error) {
-	if _, err := skiff.New(s.address, s.options); err != nil {
+	if err := s.checkOptions(); err != nil {
 		return err // validate the options before opening a port
 	}
 	s.monitor = &monitor{handlerOf: httpOptions.Handler}
@@ -248,6 +253,10 @@ type nodeServer struct {
 	tls     *skiff.TLS // for links, mirrors and HTTP; options.TLS is nil with --group
 	events  bool       // print events
 
+	used *usedDir // shared by the copies that RetryDuringBoot runs
+	// rejoin means that a removal counts as having happened before this process started.
+	rejoin bool
+
 	hasOtherMembers bool     // as of the latest node; only then can a restart repair it
 	monitor         *monitor // tells the --http server which node to report on
 	// publish exposes each new node, for example by the HTTP API, until the caller calls unpublish.
@@ -256,9 +265,33 @@ type nodeServer struct {
 	notifyReady, notifyStopping func()
 }
 
-// serve creates a node, and runs it with its links and mirrors until ctx is done, or the node
-// fails, is removed or needs a restart. It reports whether the node started.
+// errRemovedWhileDown means that a starting node has learned of its removal, and has recorded that
+// in its data directory. Its next start joins the cluster again.
+var errRemovedWhileDown = errors.New("was removed while it was down")
+
+// serve is one attempt of keepServing. It reports whether a node started.
 func (s *nodeServer) serve(ctx context.Context) (started bool, err error) {
+	s.rejoin = !s.used.opened && s.mayRejoin()
+	started, err = s.runNode(ctx)
+	if errors.Is(err, errRemovedWhileDown) {
+		fmt.Fprintf(s.e.Stderr, "warning: %s %v; joining again\n", s.address, err)
+		s.rejoin = false
+		_, err = s.runNode(ctx)
+	}
+	if err != nil {
+		// A missing directory causes all kinds of errors. None may make the process exit, since
+		// its supervisor would start another one, which accepts an empty directory.
+		err = cmp.Or(s.checkDir(), err)
+	}
+	return started, err
+}
+
+// runNode creates a node, and runs it with its links and mirrors until ctx is done, or the node
+// fails, is removed or needs a restart. It reports whether the node started.
+func (s *nodeServer) runNode(ctx context.Context) (started bool, err error) {
+	if err := s.checkDir(); err != nil {
+		return false, err
+	}
 	e, o := s.e, s.options
 	node, err := skiff.New(s.address, o)
 	if err != nil {
@@ -288,6 +321,7 @@ func (s *nodeServer) serve(ctx context.Context) (started bool, err error) {
 		return false, err
 	}
 	makeCurrent()
+	s.rememberDir()
 	s.hasOtherMembers = len(node.Stats().Peers) > 1
 	if o.AwaitJoin {
 		fmt.Fprintf(e.Stderr, "waiting %s\n", node.Address())
@@ -314,6 +348,9 @@ func (s *nodeServer) serve(ctx context.Context) (started bool, err error) {
 func waitReady(ctx context.Context, e *cli.Env, node *skiff.Node) error {
 	for reported := false; ; reported = true {
 		err := node.WaitReady(ctx)
+		if errors.Is(err, skiff.ErrNoLeader) && node.Err() != nil {
+			return node.Err() // the node has no leader because it has stopped itself
+		}
 		// A leader can get ErrPeersDisagree only if it is the sole member of its cluster.
 		alone := errors.Is(err, skiff.ErrPeersDisagree) && node.Leader() == node.Address()
 		keepWaiting := alone || errors.Is(err, skiff.ErrRolledBack)
@@ -337,12 +374,17 @@ func (s *nodeServer) superviseNode(ctx context.Context, node *skiff.Node) error 
 	startupCtx, cancelStartup := context.WithCancel(ctx)
 	var catchingUp sync.WaitGroup
 	catchingUp.Go(func() {
-		daemon.WhileCatchingUp(startupCtx, node, func() { daemon.NotifyService(e, daemon.ServiceExtendTimeout) })
+		daemon.WhileCatchingUp(startupCtx, node, func() {
+			s.confirmMember(node)
+			daemon.NotifyService(e, daemon.ServiceExtendTimeout)
+		})
 	})
 	err := waitReady(ctx, e, node)
 	cancelStartup()
 	catchingUp.Wait()
 	if err == nil {
+		s.confirmMember(node)
+		s.rememberDir() // a new cluster has its ID now
 		fmt.Fprintf(e.Stderr, "ready %s\n", node.Address())
 		s.notifyReady()
 		err = s.awaitStop(ctx, node)
@@ -355,6 +397,9 @@ func (s *nodeServer) superviseNode(ctx context.Context, node *skiff.Node) error 
 		return node.Err()
 	}
 	removed := errors.Is(err, skiff.ErrNodeRemoved)
+	if removed && s.rejoin && ctx.Err() == nil {
+		return errRemovedWhileDown
+	}
 	if removed {
 		fmt.Fprintf(e.Stderr, "removed %s\n", node.Address())
 	}
@@ -362,6 +407,15 @@ func (s *nodeServer) superviseNode(ctx context.Context, node *skiff.Node) error 
 		err = nil // not a failure
 	}
 	return err
+}
+
+// confirmMember is called when the node is ready or catching up. If it does so as a member, a later
+// removal stops it for good.
+func (s *nodeServer) confirmMember(node *skiff.Node) {
+	listed := slices.ContainsFunc(node.Stats().Peers, func(p skiff.Member) bool { return p.Address == node.Address() })
+	if listed && node.Leader() != "" {
+		s.rejoin = false
+	}
 }
 
 // awaitStop waits for a reason to stop the node. It returns nil when ctx is done, the node's error
@@ -397,8 +451,8 @@ func checkExposure(addr string, o skiff.Options, insecure bool) error {
 	}
 	for _, a := range listen {
 		if m, err := address.Parse(a); err == nil && !address.IsLocal(m.String()) {
-			return cli.Usagef("everybody who can reach %s could read, write and remove members: use --tls-ca, --tls-cert and --tls-key "+
-				"(\"skiff cert\" makes the files), or --insecure on a private network", a)
+			return cli.Usagef("%s has no authentication, so any client could read, write and remove members: "+
+				"use --tls-ca, --tls-cert and --tls-key (\"skiff cert\" makes the files), or --insecure on a private network", a)
 		}
 	}
 	return nil

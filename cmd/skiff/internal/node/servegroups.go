@@ -66,8 +66,10 @@ func serveGroups(ctx context.Context, common nodeServer, names []string, httpOpt
 	}
 	defer func() { err = errors.Join(err, network.Close()) }()
 	groups := newGroupServers(common, network, names, httpOptions.WebUI)
-	if _, err := skiff.New(groups[0].address, groups[0].options); err != nil {
-		return err // a wrong option is reported once, not for each group
+	for _, g := range groups {
+		if err := g.checkOptions(); err != nil {
+			return err // a wrong option is reported once, not for each group
+		}
 	}
 	server, err := httpOptions.Listen(common.e, groupsHandler(httpOptions, groups), o.TLS)
 	if err != nil {
@@ -102,6 +104,7 @@ func newGroupServers(common nodeServer, network *skiff.Network, names []string, 
 		g := &groupServer{nodeServer: common, name: name}
 		g.address = network.Address(name)
 		g.options = groupopts.Group(common.options, network, name)
+		g.used = new(usedDir)
 		g.monitor = &monitor{handlerOf: webUI}
 		g.publish = func(node *skiff.Node) (func() error, error) {
 			g.node.Store(node)

@@ -1,0 +1,93 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/rpc/address"
+	"github.com/skiffdb/skiff/internal/storage/datadir"
+)
+
+// This file has what "skiff serve" decides from the content of --dir.
+
+// storedIdentity returns the content of the node's skiff.json, or datadir.ErrNone.
+func (s *nodeServer) storedIdentity() (datadir.Identity, error) {
+	if s.options.InMemory || s.options.Dir == "" {
+		return datadir.Identity{}, datadir.ErrNone
+	}
+	return datadir.ReadIdentity(s.options.Dir)
+}
+
+// checkOptions validates the node's options. If the node has a data directory, an --expect that
+// does not match --peer only gets a warning: both are for the bootstrap, and lists get edited later.
+func (s *nodeServer) checkOptions() error {
+	_, err := skiff.New(s.address, s.options)
+	if invalid, ok := errors.AsType[*skiff.OptionError](err); !ok || invalid.Field != "Expect" || s.options.Expect < 0 {
+		return err
+	}
+	// Not 0: the directory may be from before the bootstrap, which must still need all members.
+	matching := s.options
+	matching.Expect = countNodes(append([]string{s.address}, s.options.Peers...))
+	if _, otherErr := skiff.New(s.address, matching); otherErr != nil {
+		return err
+	}
+	if _, readErr := s.storedIdentity(); errors.Is(readErr, datadir.ErrNone) {
+		return fmt.Errorf("%w; to add this node to a running cluster, leave it out of --peer, and name a member in --join", err)
+	}
+	fmt.Fprintf(s.e.Stderr, "warning: --expect is %d, but --peer and this node make %d; both are only for the bootstrap, and %s is not new\n",
+		s.options.Expect, matching.Expect, s.options.Dir)
+	s.options = matching
+	return nil
+}
+
+// countNodes returns the number of different nodes in a list of addresses.
+func countNodes(addresses []string) int {
+	nodes := make([]string, len(addresses))
+	for i, a := range addresses {
+		nodes[i], _ = address.Canonical(a) // skiff.New reports invalid addresses
+	}
+	slices.Sort(nodes)
+	return len(slices.Compact(nodes))
+}
+
+// mayRejoin reports whether the data directory is a member's, and the options would make the node
+// join again after a removal. Such a node may have been removed while it was down.
+func (s *nodeServer) mayRejoin() bool {
+	id, err := s.storedIdentity()
+	if err != nil || id.ClusterID == "" || id.Gone == datadir.Removed || id.Gone == datadir.Left {
+		return false
+	}
+	o := s.options
+	returnsToPeers := id.Gone == datadir.Leaving && o.LeaveOnStop && len(o.Peers) > 0
+	return len(o.Join) > 0 || o.Discover != nil || o.AwaitJoin || returnsToPeers
+}
+
+// usedDir records the data directory that this process has used. Automatic restarts wait for that
+// directory. Otherwise they would create an empty database on the mount point of a volume that was
+// unmounted for fsck.
+type usedDir struct {
+	opened    bool
+	clusterID string // empty until known
+}
+
+// rememberDir records the data directory of the running node.
+func (s *nodeServer) rememberDir() {
+	if id, err := s.storedIdentity(); !errors.Is(err, datadir.ErrNone) && s.used.clusterID == "" {
+		*s.used = usedDir{opened: true, clusterID: id.ClusterID}
+	}
+}
+
+// checkDir returns a datadir.ErrGone if the directory that this process has used is missing, or if
+// another cluster's is in its place. It leaves other problems to Node.Start.
+func (s *nodeServer) checkDir() error {
+	if !s.used.opened {
+		return nil
+	}
+	id, err := s.storedIdentity()
+	if errors.Is(err, datadir.ErrNone) || err == nil && s.used.clusterID != "" && id.ClusterID != s.used.clusterID {
+		return fmt.Errorf("%w: %s", datadir.ErrGone, s.options.Dir)
+	}
+	return nil
+}
