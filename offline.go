@@ -68,7 +68,8 @@ func (p Problem) String() string {
 	case p.Repairable:
 		return fmt.Sprintf("%s: %s; the next start repairs it from the log", p.File, p.Text)
 	case p.InState:
-		return fmt.Sprintf("%s: %s; start the node and run 'skiff checksum', so that it finds the damage and repairs its state from another member. Only if that fails: %s",
+		return fmt.Sprintf("%s: %s; a single node needs a backup. If there are other members, start the node and run 'skiff checksum', "+
+			"so that it finds the damage and repairs its state. Only if that fails: %s",
 			p.File, p.Text, errs.RepairAdvice)
 	}
 	return fmt.Sprintf("%s: %s; %s", p.File, p.Text, errs.RepairAdvice)

@@ -199,8 +199,12 @@ func (s *situation) diagnoseDamage() diagnosis {
 	if len(damaged) == 0 {
 		return diagnosis{}
 	}
+	advice := "A node repairs its state from a healthy replica when it restarts. Check its disk. "
+	if len(damaged[0].Stats.Peers) == 1 {
+		advice = "No other member has a copy. Keep the data directory, and restore a backup. "
+	}
 	return diagnosis{signWarn, fmt.Sprintf("Corruption: %s damaged.", namesWithVerb(damaged)),
-		"A node repairs its state from a healthy replica when it restarts. Check its disk. " + sentence(withoutKeys(damaged[0].Stats.Damage)), noCommand}
+		advice + sentence(withoutKeys(damaged[0].Stats.Damage)), noCommand}
 }
 
 // diagnoseWarnings returns a diagnosis for a cluster that works, but needs an operator: a member

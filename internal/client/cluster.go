@@ -48,8 +48,9 @@ func (c *Client) classifyDialError(node string, err error) error {
 	}
 	c.inOtherCluster[node] = true
 	for _, other := range c.nodes {
-		if !c.inOtherCluster[other] {
-			return err
+		if !c.inOtherCluster[other] { // the client has adopted the cluster of the first node that answered
+			return fmt.Errorf("%w; this client uses another cluster: after a recovery or a restore, "+
+				"stop the old node, and open a new client", err)
 		}
 	}
 	return fmt.Errorf("%w: %w; if the cluster was bootstrapped again or recovered, open a new client to use it", errs.ErrOtherCluster, err)

@@ -204,15 +204,26 @@ func (m *Bootstrapper) recordClaim(peer string, other wire.ClusterID) {
 		m.claimWarnedAt = time.Now()
 	}
 	m.mu.Unlock()
-	if !warningDue {
-		return
+	if warningDue {
+		m.config.Node.Warn(m.claimError(peer, other), "two clusters have this address")
 	}
+}
+
+// claimError describes a peer that treats this node as a member of the cluster other. The usual
+// cause comes first: a machine that was lost before a recovery has booted with its old directory.
+func (m *Bootstrapper) claimError(peer string, other wire.ClusterID) error {
 	otherName := "which has no ID yet"
 	if !other.IsZero() {
 		otherName = other.String()
 	}
-	m.config.Node.Warn(fmt.Errorf("%w: %s treats this node as a member of its cluster, %s, but the data here is of cluster %s. "+
+	self := m.config.Address
+	err := fmt.Errorf("%w: %s is in another cluster, %s, and treats this node as a member, but the data here is of cluster %s. "+
+		"If this cluster was recovered or restored, stop the old node, %s, move its directory away and start it with Join (--join %s). "+
 		"To keep the data there, and lose what is here only, move this node's directory away and start it with Join (--join %s). "+
-		"To keep the data here, remove this node there (skiff leave %s --node %s); if it finds no leader here, %s",
-		errs.ErrPeersDisagree, peer, otherName, m.config.Cluster.Known(), peer, m.config.Address, peer, recoverAsSingleHint(m.config.Address)), "two clusters have this address")
+		"To keep both clusters, remove this node there (skiff leave %s --node %s)",
+		errs.ErrPeersDisagree, peer, otherName, m.config.Cluster.Known(), peer, self, peer, self, peer)
+	if m.config.Raft.Leader() == "" && m.RollbackDetector.hasOtherVoters() {
+		err = fmt.Errorf("%w. If this node's cluster has lost its quorum for good, %s", err, recoverAsSingleHint(self))
+	}
+	return err
 }

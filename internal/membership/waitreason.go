@@ -78,9 +78,10 @@ func waitingFor(s waitState) error {
 	}
 	err := s.describeNodes("waiting for", self.Voters, "voters")
 	if other := s.inOtherCluster(self.Voters); other != "" {
-		err = fmt.Errorf("%w; %s is in another cluster, which lacks the data here; to make this data the cluster again, and lose what is there only, %s; "+
-			"to join the cluster of %s, and lose what is here only, move this node's directory away and start it with Join (--join %s)",
-			err, other, recoverAsSingleHint(address.Short(self.Address)), other, other)
+		err = fmt.Errorf("%w; %s is in another cluster; if that was recovered or restored, this is an old node: "+
+			"stop it, move its directory away and start it with Join (--join %s), which loses what is here only; "+
+			"to make this data the cluster again, and lose what is there only, %s",
+			err, other, other, recoverAsSingleHint(address.Short(self.Address)))
 	}
 	if self.MovedFrom != "" {
 		err = fmt.Errorf("%w; if most members have moved at once, stop all nodes and run 'skiff relocate' on each data directory", err)
@@ -120,9 +121,12 @@ func (s waitState) forInitialMembers() error {
 // dataLossHint returns a suffix for the errors of empty nodes that wait for initial members. If a
 // cluster has lost most of its disks, an operator may be tempted to add a spare machine. That
 // machine would complete the initial members of a second, empty cluster.
+//
+// A normal first start looks the same, so the hint does not advise a recovery. quorumLost does, once
+// a node with data answers.
 func dataLossHint(expect int) string {
 	return fmt.Sprintf("; if there was data before, add no spare machine: any %d nodes without data bootstrap a new, empty cluster; "+
-		"start a machine that still has the data, or run 'skiff recover' there", expect)
+		"start a machine that still has the data", expect)
 }
 
 // discoveryHint returns an error suffix that describes the discovery error, or "".

@@ -35,7 +35,7 @@ func TestWaitingFor(t *testing.T) {
 		h.Address, h.Members, h.Voters, h.Established, h.Start = addrA, threeAddrs, threeAddrs, true, started
 		return h
 	}
-	const hadData = "if there was data before, add no spare machine: any 3 nodes without data bootstrap a new, empty cluster; start a machine that still has the data, or run 'skiff recover' there"
+	const hadData = "if there was data before, add no spare machine: any 3 nodes without data bootstrap a new, empty cluster; start a machine that still has the data"
 	for _, test := range []struct {
 		name string
 		s    waitState
@@ -59,7 +59,7 @@ func TestWaitingFor(t *testing.T) {
 				hadData},
 		{"while there are too many initial members", waitState{Self: Hello{Address: addrA, Expect: 2}, Discovers: true, Answers: []Hello{{Address: addrB}, {Address: addrC}}}, nil,
 			"3 nodes without data are here, 10.0.0.1:9490, 10.0.0.2:9490, 10.0.0.3:9490, and 2 are expected to bootstrap a cluster (--expect): stop the others until it has a leader, then they join it; " +
-				"if there was data before, add no spare machine: any 2 nodes without data bootstrap a new, empty cluster; start a machine that still has the data, or run 'skiff recover' there"},
+				"if there was data before, add no spare machine: any 2 nodes without data bootstrap a new, empty cluster; start a machine that still has the data"},
 		{"while an address has a typo", waitState{Self: Hello{Address: addrA, Initial: threeAddrs, Expect: 3}, Discovers: true, DiscoveryErr: io.EOF, Join: threeAddrs[1:2], Answers: []Hello{{Address: addrB}}}, nil,
 			"waiting for 1 of 3 initial members: 10.0.0.3:9490 has not answered yet; each of them has to find all others; addresses may be missing: EOF; " + hadData},
 		{"for voters, after it has joined", waitState{Self: member(Hello{Expect: 3}), Admitted: true, Discovers: true}, nil, "waiting for 3 voters: all are reachable, but there is no leader yet"},
@@ -76,9 +76,10 @@ func TestWaitingFor(t *testing.T) {
 		}, "waiting for 2 of 3 voters: 10.0.0.2:9490 no such host, 10.0.0.3:9490 does not answer"},
 		{"for an election", waitState{Self: member(Hello{}), Admitted: true}, nil, "waiting for 3 voters: all are reachable, but there is no leader yet"},
 		{"for voters of another cluster", waitState{Self: member(Hello{}), Admitted: true}, map[string]error{addrB: rpc.ErrOtherCluster},
-			"…; 10.0.0.2:9490 is in another cluster, which lacks the data here; to make this data the cluster again, and lose what is there only, " +
-				"stop all nodes, run 'skiff recover DIR --as-single' on this node's directory, start it, move the others' directories away, and let them join it (--join 10.0.0.1:9490); " +
-				"to join the cluster of 10.0.0.2:9490, and lose what is here only, move this node's directory away and start it with Join (--join 10.0.0.2:9490)"},
+			"…; 10.0.0.2:9490 is in another cluster; if that was recovered or restored, this is an old node: " +
+				"stop it, move its directory away and start it with Join (--join 10.0.0.2:9490), which loses what is here only; " +
+				"to make this data the cluster again, and lose what is there only, " +
+				"stop all nodes, run 'skiff recover DIR --as-single' on this node's directory, start it, move the others' directories away, and let them join it (--join 10.0.0.1:9490)"},
 		{"after it has moved", waitState{Self: member(Hello{MovedFrom: "/ip4/10.0.0.9/tcp/9490"}), Admitted: true}, nil,
 			"…if most members have moved at once, stop all nodes and run 'skiff relocate' on each data directory"},
 		{"for the leader", waitState{Self: member(Hello{Leader: addrB}), Admitted: true}, nil, "waiting until the leader, 10.0.0.2:9490, is ready"},

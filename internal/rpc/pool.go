@@ -214,23 +214,26 @@ func (p *Pool) watch(to string, conn *Conn) {
 		idleCheck = time.After(p.idle)
 	}
 	for {
-		keepOpen := true
 		select {
 		case <-ticker.C:
-			keepOpen = isAlive()
+			if !isAlive() {
+				conn.CloseWithCause(errUnresponsive) // fails the calls in flight
+				return
+			}
 		case <-idleCheck:
 			left, retired := conn.retire(p.idle)
+			if retired {
+				_ = conn.Close()
+				return
+			}
 			idleCheck = time.After(left)
-			keepOpen = !retired
 		case <-conn.Done():
-			return
-		}
-		if !keepOpen {
-			_ = conn.Close() // fails the calls in flight
 			return
 		}
 	}
 }
+
+var errUnresponsive = errors.New("the node is unresponsive: it may be frozen, overloaded or partitioned")
 
 // ping reports whether the peer replies to a ping, or sends anything else. On a slow link, the
 // reply may be queued behind a large value. ping also returns true if this process was itself

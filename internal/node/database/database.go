@@ -128,7 +128,8 @@ func ReadError(err error) error {
 // repair advice. The original error already names the file. Other errors pass through.
 func StateError(err error) error {
 	if err != nil && errors.Is(err, storage.ErrCorrupt) && !errors.Is(err, errs.ErrCorrupt) {
-		return fmt.Errorf("%w: %w; a restart repairs the state from another member, and 'skiff serve' restarts the node by itself. Only if that fails: %s",
+		return fmt.Errorf("%w: %w; a single node needs a backup. If there are other members, a restart repairs the state, "+
+			"and 'skiff serve' restarts the node by itself. Only if that fails: %s",
 			errs.ErrCorrupt, err, errs.RepairAdvice)
 	}
 	return err

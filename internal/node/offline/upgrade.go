@@ -55,7 +55,7 @@ func upgradeFor(ctx context.Context, v disk.Volume, logger *slog.Logger, prechec
 	if err = errors.Join(err, u.close()); err != nil {
 		return fmt.Errorf("upgrade data directory %s: %w", d.Path(), err)
 	}
-	logger.Info("upgraded the data directory from the format of commit 12eff52", "dir", d.Path())
+	logger.Info("upgraded the data directory from format 2", "dir", d.Path())
 	return nil
 }
 
@@ -64,17 +64,17 @@ func upgradeFor(ctx context.Context, v disk.Volume, logger *slog.Logger, prechec
 type UpgradeError struct{ Dir, Reason string }
 
 func (e *UpgradeError) Error() string {
-	return fmt.Sprintf("data directory %s: has the format of commit 12eff52 of Skiff, and %s", e.Dir, e.Reason)
+	return fmt.Sprintf("data directory %s: has format 2, from before Skiff 0.1.0, and %s", e.Dir, e.Reason)
 }
 
 func (e *UpgradeError) Unwrap() error { return errs.ErrMismatch }
 
 // The reasons of an UpgradeError.
 const (
-	unappliedReason = "its state lacks the log entries from %d on: start all nodes that have this format with that commit, wait until they are ready, " +
+	unappliedReason = "its state lacks the log entries from %d on: start all nodes that have this format with the old version, wait until they are ready, " +
 		"stop all writers, and a second later the nodes, before you start this version; if too few of the nodes are left for a leader, " +
-		"run \"skiff recover\" of that commit; if the cluster already has a leader with this version, move the directory away instead"
-	interruptedRecovery = `a recovery was interrupted here: run "skiff recover" of that commit again`
+		"run \"skiff recover\" of the old version; if the cluster already has a leader with this version, move the directory away instead"
+	interruptedRecovery = `a recovery was interrupted here: run "skiff recover" of the old version again`
 )
 
 // verifyUpgrade returns an error if a directory cannot be upgraded, or if the optional precheck

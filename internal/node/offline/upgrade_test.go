@@ -111,8 +111,8 @@ func TestUpgradeRefusesUnappliedEntries(t *testing.T) {
 		_, _, recoverErr := Recover(t.Context(), dir, nil)
 		_, relocateErr := Relocate(t.Context(), dir, Moves{from: to})
 		for what, err := range map[string]error{"upgrade": runUpgrade(t, dir), "check": checkErr, "recover": recoverErr, "relocate": relocateErr} {
-			if !errors.Is(err, errs.ErrMismatch) || !strings.Contains(err.Error(), "12eff52") || !strings.Contains(err.Error(), "entries from 3 on") ||
-				!strings.Contains(err.Error(), "stop all writers") || !strings.Contains(err.Error(), `"skiff recover" of that commit`) {
+			if !errors.Is(err, errs.ErrMismatch) || !strings.Contains(err.Error(), "format 2") || !strings.Contains(err.Error(), "entries from 3 on") ||
+				!strings.Contains(err.Error(), "stop all writers") || !strings.Contains(err.Error(), `"skiff recover" of the old version`) {
 				t.Errorf("%s %s: %v", what, name, err)
 			}
 		}

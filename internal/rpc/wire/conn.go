@@ -220,10 +220,15 @@ func (c *Conn) WhenDone(f func()) { context.AfterFunc(c.ctx, f) }
 // flight. It waits for all goroutines, including handlers, so a Handler must not call it. The error
 // is always nil.
 func (c *Conn) Close() error {
-	c.fail(net.ErrClosed)
+	c.CloseWithCause(net.ErrClosed)
+	return nil
+}
+
+// CloseWithCause is like Close, but Err and the calls in flight report cause.
+func (c *Conn) CloseWithCause(cause error) {
+	c.fail(cause)
 	c.queue.close() // stop wg from growing, even if a concurrent fail has not closed the queue yet
 	c.wg.Wait()
-	return nil
 }
 
 // fail shuts the connection down. It keeps only the first error; later errors are consequences of

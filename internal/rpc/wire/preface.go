@@ -31,7 +31,7 @@ type ErrVersion struct{ Got byte }
 func (e ErrVersion) Error() string {
 	program := "a later version of Skiff"
 	if e.Got < Version {
-		program = "commit 12eff52 of Skiff or an older one"
+		program = "Skiff before version 0.1.0"
 	}
 	return fmt.Sprintf("wire: the other side speaks protocol version %d, as %s does, and this side version %d", e.Got, program, Version)
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/rpc"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
@@ -56,12 +57,15 @@ func noLeader(err error) string {
 		return "no leader: the cluster has no quorum, or an election is in progress. 'skiff peers' shows which nodes are down."
 	}
 	var down []nodeProblem
+	var reachable []string
 	for _, v := range e.voters {
 		if v.Error != "" {
 			down = append(down, nodeProblem{address.Short(v.Address), causeOf(v.Error)})
+		} else {
+			reachable = append(reachable, address.Short(v.Address))
 		}
 	}
-	up := len(e.voters) - len(down)
+	up := len(reachable)
 	verb := "are"
 	if up == 1 {
 		verb = "is"
@@ -70,10 +74,17 @@ func noLeader(err error) string {
 	if len(down) > 0 {
 		count += " (" + listProblems(down) + ")"
 	}
-	if up <= len(e.voters)/2 {
-		return "no quorum: " + count + "."
+	// The other cluster is at a voter's address, or at another address in the client's list.
+	twoClusters := slices.ContainsFunc(down, func(p nodeProblem) bool { return p.cause == anotherCluster }) ||
+		errors.Is(err, rpc.ErrOtherCluster)
+	switch {
+	case up > len(e.voters)/2:
+		return "no leader: " + count + ", enough for a quorum, but none is elected yet."
+	case twoClusters && up > 0:
+		return fmt.Sprintf("another cluster: after a recovery or a restore, stop the old node (%s). Its cluster has no quorum: %s.",
+			strings.Join(reachable, ", "), count)
 	}
-	return "no leader: " + count + ", enough for a quorum, but none is elected yet."
+	return "no quorum: " + count + "."
 }
 
 // unreachableNode matches the error of one connection attempt, and captures address and cause.
@@ -95,8 +106,11 @@ func unreachable(err error) string {
 	return "cannot reach " + listProblems(down) + ". Check the address, and that the node is running."
 }
 
+const anotherCluster = "another cluster"
+
 // causes maps substrings of request errors to short descriptions. The first match wins.
 var causes = []struct{ substring, cause string }{
+	{rpc.ErrOtherCluster.Error(), anotherCluster},
 	{"connection refused", "connection refused"},
 	{"actively refused", "connection refused"}, // Windows
 	{"no such host", "unknown host"},

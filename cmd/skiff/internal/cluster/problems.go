@@ -12,7 +12,11 @@ import (
 // diskProblems returns a line for each disk problem of a node: damaged, full or hung. s may be nil.
 func diskProblems(s *skiff.Stats) (lines []string) {
 	if s != nil && s.Damage != "" {
-		lines = append(lines, fmt.Sprintf("%s: its state is damaged, and a restart repairs it from another member: %s", s.Address, s.Damage))
+		remedy := "a restart repairs it from another member"
+		if len(s.Peers) == 1 {
+			remedy = "no other member has a copy; keep the directory, and restore a backup"
+		}
+		lines = append(lines, fmt.Sprintf("%s: its state is damaged, and %s: %s", s.Address, remedy, s.Damage))
 	}
 	if diskFull(s) {
 		lines = append(lines, fmt.Sprintf("%s: its disk is full: %s are free, and --disk-reserve is %s", s.Address, cli.SizeCell(s.DiskFree), cli.SizeCell(s.DiskReserve)))

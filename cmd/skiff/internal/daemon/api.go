@@ -42,7 +42,7 @@ func (o *APIOptions) Check(node *skiff.Options, hasGroups bool, insecure bool) e
 	case !hasPort(o.Address):
 		return cli.Usagef("--api: %q is not host:port", o.Address)
 	case !o.IsLoopback() && node.TLS == nil && !insecure:
-		return cli.Usagef("everybody who can reach %s could read and write all keys: use TLS, or --insecure", o.Address)
+		return cli.Usagef("%s has no authentication, so any client could read and write all keys: use TLS, or --insecure", o.Address)
 	}
 	for _, origin := range o.Origins {
 		normalized, _ := httputil.NormalizeOrigin(origin) // Publish prints its warning

@@ -55,7 +55,7 @@ func (o *HTTPOptions) CheckExposure(allowed bool) error {
 	_, _, err := net.SplitHostPort(o.Address)
 	exposed := err == nil && !o.IsLoopback() // Listen reports an invalid address
 	if o.pprof && exposed && !allowed {
-		return cli.Usagef("everybody who can reach %s could read the profiles, which expose memory contents: use TLS, or --insecure", o.Address)
+		return cli.Usagef("%s has no authentication, so any client could read the profiles, which expose memory contents: use TLS, or --insecure", o.Address)
 	}
 	return nil
 }

@@ -78,7 +78,7 @@ as a new one, would reuse version numbers, so it refuses the dump. With reused
 versions, 'skiff cas --version' could overwrite data that its caller has not
 seen, and 'skiff append' could return a key that existed before. If no client
 depends on old versions or appended keys, --new-versions skips this check. Dumps
-from commit 12eff52 and other files lack the version that the check needs; if
+from before 0.1.0 and other files lack the version that the check needs; if
 they have keys from 'skiff append', the command prints a warning.
 
 Progress: the leader gives other writes priority, so an import is slower on a

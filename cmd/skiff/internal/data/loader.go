@@ -165,14 +165,17 @@ func (l *loader) isEmptyRow(in *dumpLines, line []byte) bool {
 	return l.o.format.Value == "tsv" && string(line) == "\t" && in.Number > 1 && !in.isDump
 }
 
+// exportsHint keeps users from loading an export with its values still encoded.
+const exportsHint = `; exports of Consul and etcd have base64 values, and need the recipes under "Load other data" in docs/backup.md`
+
 // explainNotJSON adds advice to the decoding error of the first line, if the input appears to be in
 // another format.
 func explainNotJSON(line []byte, err error) error {
 	switch start := bytes.TrimSpace(line); {
 	case bytes.HasPrefix(start, []byte("[")):
-		return errors.New("a JSON array: load needs each record on a line of its own, as jq -c '.[]' writes them")
+		return errors.New("a JSON array: load needs each record on a line of its own, as jq -c '.[]' writes them" + exportsHint)
 	case bytes.HasPrefix(start, []byte("{")) && (bytes.HasSuffix(start, []byte("{")) || bytes.HasSuffix(start, []byte(","))):
-		return errors.New("a JSON object of several lines: load needs each record on a line of its own, as jq -c . writes them")
+		return errors.New("a JSON object of several lines: load needs each record on a line of its own, as jq -c . writes them" + exportsHint)
 	case !bytes.HasPrefix(start, []byte("{")):
 		return fmt.Errorf("%w; for other formats there are --format csv and --format tsv", err)
 	}

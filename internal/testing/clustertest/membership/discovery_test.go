@@ -61,7 +61,7 @@ func TestExpectKeepsData(t *testing.T) {
 		}
 		c.Start(0)
 		c.Start(1)
-		wantNotReady(t, c, "skiff recover")
+		wantNotReady(t, c, "start a machine that still has the data")
 		c.Start(2)
 		wantNotReady(t, c, "skiff recover")
 		kept, err := c.Node(2).DB().WithConsistency(skiff.StaleReads).Get([]byte("k"), nil)
@@ -156,7 +156,7 @@ func TestSpareMachineBootstrapsNewCluster(t *testing.T) {
 			c.Wipe(i)
 			c.Start(i)
 		}
-		wantNotReady(t, c, "add no spare machine: any 3 nodes without data bootstrap a new, empty cluster; start a machine that still has the data, or run 'skiff recover' there")
+		wantNotReady(t, c, "add no spare machine: any 3 nodes without data bootstrap a new, empty cluster; start a machine that still has the data")
 		c.Start(3)
 		c.WantOneCluster()
 		c.Start(2)
