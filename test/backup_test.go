@@ -124,8 +124,12 @@ func (p *pods) runJob(pod corev1.PodSpec, u uploads) (output string) {
 		switch {
 		case v.Secret != nil:
 			volumes[v.Name] = p.certs
-		case v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == "data-skiff-0":
-			volumes[v.Name] = p.dirs[0]
+		case v.PersistentVolumeClaim != nil:
+			var i int
+			if _, err := fmt.Sscanf(v.PersistentVolumeClaim.ClaimName, "data-skiff-%d", &i); err != nil {
+				t.Fatal(err)
+			}
+			volumes[v.Name] = p.dirs[i]
 		default:
 			volumes[v.Name] = t.TempDir()
 		}

@@ -104,7 +104,7 @@ func TestKubernetesScheduling(t *testing.T) {
 // version.
 func TestImageNames(t *testing.T) {
 	image := regexp.MustCompile(`(?m)^ +image: (\S+)|(registry\.example/\S+)`)
-	for _, name := range []string{"deploy/kubernetes.yaml", "deploy/kubernetes-backup.yaml", "deploy/kubernetes-restore.yaml", "docs/deployment.md"} {
+	for _, name := range []string{"deploy/kubernetes.yaml", "deploy/kubernetes-backup.yaml", "deploy/kubernetes-restore.yaml", "deploy/kubernetes-volume.yaml", "docs/deployment.md"} {
 		found := image.FindAllStringSubmatch(source(t, name), -1)
 		if len(found) == 0 {
 			t.Errorf("%s names no image", name)
@@ -317,7 +317,7 @@ func (p *pods) startBeforeDNS(i int) {
 
 // The template works with a DNS server and processes: bootstrap in any order, a rolling upgrade in
 // which each pod returns with another IP address, a fourth pod with a late DNS record, commands,
-// metrics, a backup and its restore.
+// metrics, a recovery, a backup and its restore.
 func TestKubernetesPods(t *testing.T) {
 	t.Parallel()
 	_, _, set := template(t)
@@ -330,6 +330,7 @@ func TestKubernetesPods(t *testing.T) {
 	for _, pod := range p.running {
 		pod.awaitReady()
 	}
+	p.recoversFromOneVolume()
 
 	db, err := skiff.Dial(bounded(t), nil, skiff.DialOptions{TLS: p.tls(), Discover: discover.Func(func(context.Context) (all []string, err error) {
 		for _, ip := range p.lookup("skiff") {

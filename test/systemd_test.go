@@ -26,17 +26,19 @@ func settings(t *testing.T, unit, name string) (values []string) {
 type machine struct {
 	t        *testing.T
 	dir      string
+	address  string
 	localize *strings.Replacer
 }
 
-// newMachines returns three machines, whose /etc/skiff is as docs/deployment.md describes it.
-func newMachines(t *testing.T) (all []machine) {
+// newMachines returns n machines, whose /etc/skiff is as docs/deployment.md describes it. The first
+// three are the initial members.
+func newMachines(t *testing.T, n int) (all []machine) {
 	t.Helper()
 	binary, err := process.Binary()
 	if err != nil {
 		t.Fatal(err)
 	}
-	addresses, err := freeport.Addresses(3)
+	addresses, err := freeport.Addresses(n)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -44,10 +46,11 @@ func newMachines(t *testing.T) (all []machine) {
 	shell(t, certs, `"$1" cert ca; "$1" cert node 127.0.0.1`, binary)
 	for _, address := range addresses {
 		dir := t.TempDir()
-		m := machine{t, dir, strings.NewReplacer(
-			"db-1.example:9490,db-2.example:9490,db-3.example:9490", strings.Join(addresses, ","), "db-1.example:9490", address,
+		m := machine{t, dir, address, strings.NewReplacer(
+			"db-1.example:9490,db-2.example:9490,db-3.example:9490", strings.Join(addresses[:3], ","), "db-1.example:9490", address,
 			"db-1.example", "127.0.0.1", "--listen :9490", "--listen "+address, "127.0.0.1:9489", "127.0.0.1:0",
 			"/usr/local/bin/skiff", binary, "/etc/skiff", dir, "/var/lib", dir, "%%", "%",
+			"${SKIFF_JOIN}", `"${SKIFF_JOIN}"`, // systemd passes an empty variable as an empty argument
 		)}
 		shell(t, dir, `cp "$1/ca.pem" "$1"/127.0.0.1*.pem .; printf %s "$2" >env`, certs, m.localize.Replace(block(t, "docs/deployment.md", "SKIFF_ADDRESS=")))
 		all = append(all, m)
@@ -74,7 +77,7 @@ func (m machine) command(unit, line, path string) *exec.Cmd {
 // compaction. It then runs the commands of skiff-backup.service. confine wraps the commands of both.
 func runUnits(t *testing.T, confine func(unit string, cmd *exec.Cmd) *exec.Cmd) {
 	const node, backup = "skiff.service", "skiff-backup.service"
-	machines, u := newMachines(t), newUploads(t)
+	machines, u := newMachines(t, 3), newUploads(t)
 	serve := func(m machine) (stop func()) {
 		return start(t, confine(node, m.command(node, settings(t, node, "ExecStart")[0], u.path())))
 	}
