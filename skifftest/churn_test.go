@@ -235,9 +235,10 @@ func checkReport(peer, subject *inspectedNode) error {
 	index := subject.Raft.LastIndex()
 	term := subject.Raft.CurrentTerm() // read last: a later term may have truncated the log
 	isAhead := report.Term > term || report.Term == term && report.Index > index
-	if isAhead && report.Incarnation == subject.Member.Identity().Incarnation {
-		return fmt.Errorf("%s reports index %d in term %d, want at most %d in term %d",
-			peer.node.Address(), report.Index, report.Term, index, term)
+	ignored := term == 0 && report.Term < subject.Member.Identity().Term // see package membership
+	if isAhead && !ignored && report.Incarnation == subject.Member.Identity().Incarnation {
+		return fmt.Errorf("%s reports index %d in term %d, want at most %d in term %d (admitted in term %d)",
+			peer.node.Address(), report.Index, report.Term, index, term, subject.Member.Identity().Term)
 	}
 	return nil
 }

@@ -14,6 +14,9 @@
 // Rollback detection rests on one invariant: a peer reports to a data directory only a position
 // that this directory has durably reached. A node that is behind such a report has therefore lost
 // data; see progress.go. TestLegitimateChurn in package skifftest checks the invariant.
+// It holds once the directory has stored a term, and the node ignores reports until then. A lagging
+// follower may credit an empty directory with the log of a former leader at that address, but the
+// directory's first term, that of its admission, is later.
 //
 // A new node joins a running cluster in these steps. Package admin implements the leader's side.
 //

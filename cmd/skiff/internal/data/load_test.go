@@ -269,6 +269,7 @@ func compressed(t *testing.T, text string) string {
 
 // A failed load prints the error first, and then how far it got, if it loaded anything.
 func TestAdviceAfterFailedLoad(t *testing.T) {
+	const exports = "; exports of Consul and etcd have base64 values, and need the recipes under \"Load other data\" in docs/backup.md\n"
 	t.Parallel()
 	c := clitest.Single(t)
 	for content, want := range map[string]string{
@@ -276,8 +277,8 @@ func TestAdviceAfterFailedLoad(t *testing.T) {
 		"{\"key\"\n": "skiff: standard input:1: \"key\": not valid JSON: unexpected EOF\n",
 		`{"key":"k","value":"v"}` + "\nk\tv\n": "skiff: standard input:2: not a JSON object\n" +
 			"everything up to line 1 of standard input is loaded; loading it again from the start does no harm\n",
-		"{\n  \"key\": \"k\"\n}\n":                  "skiff: standard input:1: a JSON object of several lines: load needs each record on a line of its own, as jq -c . writes them\n",
-		"[\n  {\"key\":\"k\",\"value\":\"v\"}\n]\n": "skiff: standard input:1: a JSON array: load needs each record on a line of its own, as jq -c '.[]' writes them\n",
+		"{\n  \"key\": \"k\"\n}\n":                  "skiff: standard input:1: a JSON object of several lines: load needs each record on a line of its own, as jq -c . writes them" + exports,
+		"[\n  {\"key\":\"k\",\"value\":\"v\"}\n]\n": "skiff: standard input:1: a JSON array: load needs each record on a line of its own, as jq -c '.[]' writes them" + exports,
 	} {
 		if r := c.With(content).Run(t, "load", "-"); r.Code != 1 || r.Stderr != want {
 			t.Errorf("%q: %+v, want %q", content, r, want)

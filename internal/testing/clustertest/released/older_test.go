@@ -155,7 +155,7 @@ func TestOlderDataOfACrashedCluster(t *testing.T) {
 		extract(t, filepath.Join(olderData, "crashed.tar.gz"), dir)
 		for _, node := range []int{5, 7} {
 			_, err := startOlder(t, network, dir, node)
-			if !errors.Is(err, skiff.ErrMismatch) || !strings.Contains(err.Error(), "start all nodes that have this format with that commit") {
+			if !errors.Is(err, skiff.ErrMismatch) || !strings.Contains(err.Error(), "start all nodes that have this format with the old version") {
 				t.Errorf("start node %d: %v", node, err)
 			}
 		}
