@@ -75,6 +75,14 @@ func (r *Raft) Transfer(ctx context.Context, to string) error {
 	return err
 }
 
+// TransferTimeout returns the election timeout for a transfer. The target syncs its term and vote
+// before it deposes this leader, and its disk is probably as slow as this one. The timeout is
+// bounded, because writes wait for the transfer.
+func (r *Raft) TransferTimeout() time.Duration {
+	configured := r.config.ElectionTimeout
+	return max(configured, min(writeMargin*r.writeLatency(), 8*configured))
+}
+
 // TransferError means that a voter did not take over leadership.
 type TransferError struct {
 	To  string
@@ -92,7 +100,7 @@ func (e *TransferError) Unwrap() error { return e.Err }
 // timeout.
 func (r *Raft) transferTo(ctx context.Context, to raft.Server, term uint64, askToCampaign func(context.Context) <-chan error) error {
 	withElectionTimeout := func(step func(context.Context) error) error {
-		ctx, cancel := context.WithTimeoutCause(ctx, r.config.ElectionTimeout, errNotInTime)
+		ctx, cancel := context.WithTimeoutCause(ctx, r.TransferTimeout(), errNotInTime)
 		defer cancel()
 		return step(ctx)
 	}

@@ -17,7 +17,7 @@ func (l *Leader) TransferIfLeader(ctx context.Context) {
 	if ctx.Err() != nil || !l.config.Raft.IsLeader() || l.config.Raft.IsOnlyVoter() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, l.config.ElectionTimeout)
+	ctx, cancel := context.WithTimeout(ctx, l.config.Raft.TransferTimeout())
 	defer cancel()
 	if err := l.Transfer(ctx, "" /* any voter */); err != nil {
 		l.config.Warn(err, "leadership transfer failed")
