@@ -77,7 +77,7 @@ func (m *damageMonitor) report(storeName string, err error) {
 			return
 		}
 	}
-	m.node.warn(stateError(err), "the state is damaged; a restart repairs it from another member")
+	m.node.warn(stateError(err), "the state is damaged")
 	m.node.emit(Damaged{Err: stateError(err)})
 	syncutil.Signal(m.found)
 }

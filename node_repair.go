@@ -58,7 +58,7 @@ func (r *repairer) loadOrRepair(ctx context.Context) error {
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)*3/4)
 		defer cancel()
 	}
-	n.logger.Warn("the state is damaged; fetching a copy from another member", "damage", damage.err)
+	n.logger.Warn("the state is damaged; looking for a member that has a copy", "damage", damage.err)
 	source, index, err := r.newRepair().Run(ctx)
 	if _, installFailed := errors.AsType[*repair.InstallError](err); installFailed {
 		// Either the old store or the copy may be current on disk now, so the node must not start.
