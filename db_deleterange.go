@@ -25,6 +25,10 @@ const fullDiskDeleteBatchSize = 64 << 10
 // has deleted so far. A tombstone takes space too, until a compaction drops it with its key.
 const reclaimWait = time.Minute
 
+// truncationWait is how long DeleteRange waits on full disks before its first batch, for the nodes
+// to truncate their logs and to finish running compactions.
+const truncationWait = 5 * time.Second
+
 // DeleteRange deletes the keys in a range; nil means all keys. It returns the number of deleted
 // keys, even with an error. Repeat the call to delete the rest.
 //
@@ -69,17 +73,15 @@ func (db *DB) deleteInBatches(ctx context.Context, remaining keySelection, maxSi
 		maxSize = min(deleteBatchSize, maxSize)
 		batch, next, err = db.nextDeleteBatch(remaining, maxSize)
 	}
-	var (
-		lastProgress time.Time // when the latest batch was applied
-		refused      bool      // a batch has been refused for lack of space since then
-	)
+	waitUntil := time.Now().Add(truncationWait)
+	refused := false // a batch has been refused for lack of space since the last one was applied
 	for ; err == nil && batch.Len() > 0; batch, next, err = db.nextDeleteBatch(remaining, maxSize) {
 		if err = db.Write(batch, nil); err == nil {
 			deleted += int64(batch.Len())
 			if next == nil {
 				return deleted, nil
 			}
-			remaining.Start, lastProgress, refused = next, time.Now(), false
+			remaining.Start, waitUntil, refused = next, time.Now().Add(reclaimWait), false
 			continue
 		}
 		if !errors.Is(err, ErrNoSpace) || !errors.Is(err, ErrNotApplied) {
@@ -90,7 +92,7 @@ func (db *DB) deleteInBatches(ctx context.Context, remaining keySelection, maxSi
 			db, maxSize = db.InBackground(), fullDiskDeleteBatchSize
 			continue
 		}
-		if deleted == 0 || time.Since(lastProgress) >= reclaimWait {
+		if !time.Now().Before(waitUntil) {
 			break
 		}
 		if !syncutil.Sleep(ctx, time.Second) {

@@ -108,6 +108,9 @@ func (m *spaceMonitor) run() {
 // minKeptLogBytes is how many bytes of the log are kept on a full disk, for watches that lag slightly.
 const minKeptLogBytes = 1 << 20
 
+// snapshotMarkerSpace is the free space that a snapshot needs: a few blocks for its marker.
+const snapshotMarkerSpace = 16 << 10
+
 // truncateLog removes the oldest log entries to get back above the reserve. Deletions grow the log,
 // and the normal retention could be larger than the disk.
 //
@@ -131,7 +134,12 @@ func (m *spaceMonitor) truncateLog(ctx context.Context) {
 			defer n.log.Hold(a.status.Stats.AppliedIndex).Release()
 		}
 	}
-	err := n.log.Shed(upTo, func() error { return n.raft.Snapshot(ctx) })
+	err := n.log.Shed(upTo, func() error {
+		if m.report().Free < snapshotMarkerSpace {
+			return ErrNoSpace // a failed write would stop the node
+		}
+		return n.raft.Snapshot(ctx)
+	})
 	if err != nil && ctx.Err() == nil {
 		n.logger.Debug("the log was not truncated to free disk space", "err", err)
 	}

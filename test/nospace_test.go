@@ -15,6 +15,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/test/cluster"
 )
@@ -89,6 +90,33 @@ func fillCluster(t *testing.T, db *skiff.DB) int64 {
 	}
 	writers.Wait()
 	return written.Load()
+}
+
+// Another program keeps all disks at zero. Each new client is refused, and no node stops.
+func TestRefusalsOnDisksWithoutAFreeByte(t *testing.T) {
+	t.Parallel()
+	c, disks := onTmpfs(t, 64<<20)
+	wantNoneFull := watchFullDisks(c)
+	require.NoError(t, c.Client().Put([]byte("k"), nil, nil))
+	for i := range disks {
+		c.Settle(i)
+	}
+	time.Sleep(3 * time.Second) // an idle period, which outdates the leader's reports
+	for _, disk := range disks {
+		require.NoError(t, disk.Fill())
+	}
+	for range 30 {
+		db, err := skiff.Dial(bounded(t), []string{c.Address(0)}, skiff.DialOptions{})
+		require.NoError(t, err)
+		if err := db.Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrNoSpace) || !errors.Is(err, skiff.ErrNotApplied) {
+			t.Errorf("got %v, want ErrNoSpace with ErrNotApplied", err)
+		}
+		require.NoError(t, db.Close())
+	}
+	wantNoneFull(t)
+	for _, disk := range disks {
+		require.NoError(t, disk.Free())
+	}
 }
 
 // A compaction that needs more space than is free is refused, and the node keeps running.

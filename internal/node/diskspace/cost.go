@@ -20,8 +20,9 @@ const (
 // control records: small internal keys, such as leases and locks, that may still be written when
 // the disks are full.
 type Cost struct {
-	writes bool // the command puts or deletes keys; other commands are tiny, and always admitted
-	data   bool // the command puts keys other than control records (keyspace.ControlRecords)
+	writes  bool // the command puts or deletes keys
+	session bool // the command opens, uses or closes a session; each client sends such commands
+	data    bool // the command puts keys other than control records (keyspace.ControlRecords)
 	// growth is the number of bytes by which control records grow, by prefix. Overwriting a record
 	// with a value of the same size is free, so heartbeats never use up a budget.
 	growth map[keyspace.Space]int64
@@ -35,6 +36,10 @@ var DataCost = Cost{writes: true, data: true}
 // the cost DataCost.
 func CostOf(c *command.Command, storedSize func(key []byte) (size int, exists bool)) Cost {
 	cost := Cost{growth: map[keyspace.Space]int64{}}
+	switch c.Kind {
+	case command.KindRegister, command.KindWrite, command.KindResolve, command.KindEnd:
+		cost.session = true
+	}
 	for _, w := range c.Writes {
 		for _, op := range w.Ops {
 			cost.writes = true

@@ -3,8 +3,8 @@
 // a majority of voters:
 //
 //	above the reserve     everything
-//	below the reserve     deletions, and small control records within a budget
-//	below the floor       nothing; deletions wait for the nodes to free space
+//	below the reserve     sessions, deletions, and small control records within a budget
+//	below the floor       only administrative commands
 //
 // Bulk deletions are rejected earlier, so that the compaction that reclaims their space still fits.
 //

@@ -25,8 +25,9 @@ const (
 	copiesOnDisk = 2
 	// maxWait bounds how long a command waits for current reports before it is refused.
 	maxWait = 250 * time.Millisecond
-	// floorWait bounds how long a deletion waits for log truncation and compaction to free space.
-	floorWait = 5 * time.Second
+	// maxReportAge is the age at which a report is outdated. Reports get that old only while the
+	// cluster is idle.
+	maxReportAge = 2 * pollInterval
 	// bulkSize is the size, in bytes, from which a deletion command must leave space for a
 	// compaction.
 	bulkSize = 32 << 10
@@ -73,6 +74,7 @@ func bulkFloor(r Report) int64   { return r.Floor + r.Compaction }
 type voter struct {
 	report         Report
 	loggedAtReport int64     // Guard.loggedBytes when report was requested
+	reportedAt     time.Time // when report arrived
 	polledAt       time.Time // when the latest poll started
 	loggedAtPoll   int64     // Guard.loggedBytes at polledAt
 	polling        bool
@@ -86,70 +88,88 @@ func NewGuard(c Config) *Guard {
 
 // Admit accounts for a command of size bytes that is about to be logged, or returns an
 // [errs.ErrNoSpace]. cost is called only when space is short. Then user data is refused, but
-// deletions and control records (small internal keys, such as leases) may use the disks' reserve.
+// sessions, deletions and control records (small internal keys, such as leases) may use the disks'
+// reserve.
+//
+// Admit waits briefly for reports, but never for space. A caller that timed out meanwhile could not
+// tell whether its write was applied.
 func (g *Guard) Admit(ctx context.Context, size int, cost func() Cost) error {
+	awaitPolls(ctx, g.refreshAfterIdle)
 	if _, full := g.tryAdmit(int64(size), reserve); full == nil {
 		return nil
 	}
+	const belowReserve = "%w: %s; " + Remedies
+	const belowFloor = "%w, even for deletions: %s; close open snapshots and iterators and run 'skiff compact', " +
+		"delete fewer keys at a time, or free other space on the disks"
+	minFree, refusal := floor, belowFloor
 	switch c := cost(); {
-	case !c.writes: // a tiny command, such as opening a session, is always admitted
+	case !c.writes && !c.session: // tiny and rare, and needed to add members with larger disks
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		g.loggedBytes += int64(size)
 		return nil
 	case c.data || !g.spend(c): // user data, or control records beyond their budget
-		return g.admitData(ctx, int64(size))
-	}
-	return g.admitIntoReserve(ctx, int64(size))
-}
-
-// admitData admits a command that adds data. It waits briefly for fresh reports before it rejects
-// the command, so that writes resume as soon as space has been freed.
-func (g *Guard) admitData(ctx context.Context, size int64) error {
-	timeout := time.NewTimer(maxWait)
-	defer timeout.Stop()
-	for {
-		pollDone, fullVoters := g.tryAdmit(size, reserve)
-		if fullVoters == nil {
-			return nil
-		}
-		if pollDone != nil {
-			select {
-			case <-pollDone:
-				continue
-			case <-timeout.C:
-			case <-ctx.Done():
-				return errs.ContextError(ctx)
-			}
-		}
-		return fmt.Errorf("%w: %s; %s", errs.ErrNoSpace, strings.Join(fullVoters, ", "), Remedies)
-	}
-}
-
-// admitIntoReserve admits deletions and control records (small internal keys, such as leases),
-// which may use the disks' reserve. It waits up to floorWait until they fit above the floor: the
-// free space that a node needs for its own next writes.
-func (g *Guard) admitIntoReserve(ctx context.Context, size int64) error {
-	minFree := floor
-	if size >= bulkSize {
+		minFree, refusal = reserve, belowReserve
+	case size >= bulkSize:
 		minFree = bulkFloor
 	}
-	for begun := time.Now(); ; {
-		pollDone, fullVoters := g.tryAdmit(size, minFree)
-		if fullVoters == nil {
+	var full []string
+	awaitPolls(ctx, func() (pollDone <-chan struct{}) { // so that writes resume as soon as there is space
+		if pollDone, full = g.tryAdmit(int64(size), minFree); full == nil {
 			return nil
 		}
-		if time.Since(begun) >= floorWait {
-			return fmt.Errorf("%w, even for deletions: %s; close open snapshots and iterators and run 'skiff compact', delete fewer keys at a time, or free other space on the disks",
-				errs.ErrNoSpace, strings.Join(fullVoters, ", "))
-		}
+		return pollDone
+	})
+	if full != nil {
+		return fmt.Errorf(refusal, errs.ErrNoSpace, strings.Join(full, ", "))
+	}
+	return nil
+}
+
+// awaitPolls calls check, and again whenever the channel that it has returned is closed. It returns
+// when that channel is nil, after maxWait, or when ctx is done.
+func awaitPolls(ctx context.Context, check func() <-chan struct{}) {
+	pollDone := check()
+	if pollDone == nil {
+		return
+	}
+	timeout := time.NewTimer(maxWait)
+	defer timeout.Stop()
+	for ; pollDone != nil; pollDone = check() {
 		select {
 		case <-pollDone:
-		case <-time.After(maxWait):
+		case <-timeout.C:
+			return
 		case <-ctx.Done():
-			return errs.WithCause(errs.ErrNoSpace, errs.ContextError(ctx))
+			return
 		}
 	}
+}
+
+// refreshAfterIdle polls the voters whose reports are outdated: another program may have filled
+// their disks. It returns a channel if the caller should wait for a poll. One current report that
+// shows space is enough. That is normally the leader's own, so a write gains no round trip.
+func (g *Guard) refreshAfterIdle() (pollDone <-chan struct{}) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	now := time.Now()
+	if g.loggedBytes < g.fastPathLimit && now.Before(g.fastPathUntil) {
+		return nil
+	}
+	g.syncVoters(g.config.Voters())
+	for address, v := range g.voters {
+		if now.Sub(v.reportedAt) < maxReportAge {
+			if !v.belowThreshold(g.loggedBytes, reserve) {
+				return nil
+			}
+			continue
+		}
+		g.pollIfDue(address, v, now, 0, reserve)
+		if v.polling && !v.unreachable && now.Sub(v.polledAt) < maxWait {
+			pollDone = g.pollDone
+		}
+	}
+	return pollDone
 }
 
 // spend charges a command to the budgets for control records (small internal keys, such as leases),
@@ -286,6 +306,7 @@ func (g *Guard) poll(address string, v *voter) {
 	v.unreachable = err != nil
 	if err == nil {
 		v.report = report
+		v.reportedAt = time.Now()
 		v.loggedAtReport = v.loggedAtPoll
 	}
 	g.fastPathLimit = 0 // makes the next command check the new report

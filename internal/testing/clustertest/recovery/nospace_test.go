@@ -160,7 +160,7 @@ func TestDiskReserveOption(t *testing.T) {
 }
 
 // With almost no free space, even a deletion could fill a disk and stop its node. All writes then
-// wait for space, and eventually fail with ErrNoSpace.
+// fail with ErrNoSpace. Only DeleteRange waits for space.
 func TestNearZeroEveryWriteIsRefused(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -178,7 +178,44 @@ func TestNearZeroEveryWriteIsRefused(t *testing.T) {
 				c.SetDiskFree(i, 900<<10)
 			}
 		})
-		require.NoError(t, db.Delete([]byte("k"), nil))
+		_, err = db.DeleteRange(ctx, nil)
+		require.NoError(t, err)
+	})
+}
+
+// Another program fills the disks of an idle cluster. Any log entry would then stop the nodes, even
+// one that opens or closes a session. Refusals arrive before short timeouts.
+func TestRefusalsOnFullDisksStopNoNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := skifftest.New(t, 3)
+		c.SetLinks(skifftest.Link{Delay: time.Millisecond})
+		dial := func() *skiff.DB {
+			db, err := skiff.Dial(t.Context(), []string{c.Address(0)}, skiff.DialOptions{Transport: c.Transport("app")})
+			require.NoError(t, err)
+			t.Cleanup(func() { db.Close() })
+			return db
+		}
+		withSession := dial()
+		clustertest.MustPut(t, withSession, "k", "v")
+		time.Sleep(time.Minute)
+		for _, i := range c.Members() {
+			c.SetDiskFree(i, 0)
+			c.FillDisk(i)
+			defer c.HealDisk(i)
+		}
+		for _, db := range []*skiff.DB{dial(), withSession, c.DB(0), c.DB(1), dial()} {
+			ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+			wantNoSpace(t, db.WithContext(ctx).Put([]byte("k"), nil, nil))
+			wantNoSpace(t, db.WithContext(ctx).Delete([]byte("k"), nil))
+			cancel()
+			clustertest.WantValue(t, db, "k", "v")
+			require.NoError(t, db.Close())
+			time.Sleep(5 * time.Second)
+		}
+		for _, i := range c.Members() {
+			require.NoError(t, c.Node(i).Err())
+		}
 	})
 }
 
