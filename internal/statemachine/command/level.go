@@ -29,10 +29,10 @@ type Levels []Level
 // log.
 var SupportedLevels = Levels{
 	{1, "0.1.0", "the first release", KindLocation, CondValue, OpAppend},
-	{2, "0.2.0", "cursors with a hash, by which a watch notices another history", KindLocation, CondValue, OpAppend},
-	{3, "0.2.0", "outboxes and other extensions that need no right to administer", KindLocation, CondValue, OpAppend},
-	{4, "0.2.0", "leases, and locks on them", KindLocation, CondValue, OpAppend},
-	{5, "0.7.0", "the right to create keys without changing any, and writes that wait for several regions", KindLocation, CondValue, OpAppend},
+	{2, "0.2.0", "watch cursors that detect a rollback of the cluster", KindLocation, CondValue, OpAppend},
+	{3, "0.2.0", "outboxes and other extensions without the admin permission", KindLocation, CondValue, OpAppend},
+	{4, "0.2.0", "leases, TTLs and locks", KindLocation, CondValue, OpAppend},
+	{5, "0.7.0", "the create permission, and multi-region commit levels", KindLocation, CondValue, OpAppend},
 }
 
 // LevelHashes is the first feature level at which nodes return history hashes. A watch cursor

@@ -39,7 +39,7 @@ func TestDemoWelcomeAndCompletion(t *testing.T) {
 			t.Errorf("%s: %v", m[1], err)
 		}
 	}
-	if !regexp.MustCompile(`\nhello\nkilled node (\d)\nrestarted node \d\n$`).MatchString(out.String()) {
+	if !regexp.MustCompile(`\nhello\nkilled node (\d)\nrestarted node \d\npartitioned .*\nhealed .*\n$`).MatchString(out.String()) {
 		t.Errorf("the commands print:\n%s", out.String())
 	}
 	for line, want := range map[string][]string{

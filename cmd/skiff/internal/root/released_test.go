@@ -188,7 +188,8 @@ func offeredFields(t *testing.T) (lines []string) {
 // silent lists the commands that print no JSON.
 var silent = strings.Fields(`
 	put del compact batch load flush keep-previous join leave transfer weaken wait set clear grant revoke remove check token
-	ca node client demo lock add plan pause resume sync renew promote use on expect fails kill restart shell quit`)
+	ca node client demo lock add plan pause resume sync renew promote use on expect fails kill restart shell quit
+	partition heal`)
 
 // printed maps each command to samples of its JSON output: either values with all fields set, or
 // JSON text.
@@ -255,7 +256,7 @@ func printed(t *testing.T) map[string][]any {
 		"skiff relocate":       {filled(skiff.RelocateReport{})},
 		"skiff resolve":        {filled(data.Resolution{})},
 		"skiff restore":        {filled(backup.RestoreReport{})},
-		"skiff scan":           shown,
+		"skiff scan":           append(shown, output("scan", "--count")),
 		"skiff sizes":          {output("sizes")},
 		"skiff serve":          events,
 		"skiff stats":          {filled(cluster.StatsRow{})},
