@@ -183,11 +183,11 @@ type Options struct {
 // Timing groups the timeouts in [Options].
 type Timing struct {
 	// HeartbeatTimeout is how long a follower waits without a heartbeat from the leader before it
-	// starts an election. The actual timeout is randomized between one and three times this value.
-	// The leader sends heartbeats at intervals of about a third of LeaderLease. The default of 500
-	// ms usually replaces a lost leader in less than a second, and tolerates scheduling delays of
-	// 100 ms. Increase it for clusters that span regions or suffer CPU throttling; see
-	// docs/operations.md.
+	// starts an election. The voters take turns, an eighth of this value apart, so a failover takes
+	// little more than HeartbeatTimeout plus the round trips of the election. The leader sends
+	// heartbeats at intervals of about a third of LeaderLease. The default of 500 ms tolerates
+	// scheduling delays of 100 ms. Increase it for clusters that span regions or suffer CPU
+	// throttling; see docs/operations.md.
 	//
 	// It can be changed in a rolling restart. A node that restarts with a shorter timeout does not
 	// vote until its previous timeout has passed.

@@ -66,11 +66,23 @@ func (t *Transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, args
 	if err := errors.Join(t.member.Permit(args), t.member.MayCampaign(), t.elections.mayPreVote()); err != nil {
 		return err
 	}
+	t.openSpareConnection(id, to, *args)
 	err := errors.Join(t.NetworkTransport.RequestPreVote(id, to, args, resp), t.member.MayCampaign())
+	resp.Granted = resp.Granted && !t.ties.yields()
 	if err == nil && resp.Granted && t.elections.preVoteGranted(election) {
 		time.Sleep(wakeDelay)
 	}
 	return err
+}
+
+// openSpareConnection sends a duplicate of a pre-vote request during a failover, and ignores the
+// reply. That leaves a second connection in raft's pool. The winner needs one for entries and one
+// for heartbeats, and steps down unless it gets a reply within HeartbeatTimeout. Between regions,
+// that is too short to dial first.
+func (t *Transport) openSpareConnection(id raft.ServerID, to raft.ServerAddress, args raft.RequestPreVoteRequest) {
+	if lost, _ := t.LatestLeader(); lost != "" && lost != string(to) {
+		t.wg.Go(func() { _ = t.NetworkTransport.RequestPreVote(id, to, &args, new(raft.RequestPreVoteResponse)) })
+	}
 }
 
 // dropStaleTransferFlag clears the LeadershipTransfer flag of a vote request, unless the leader of

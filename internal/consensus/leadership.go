@@ -141,6 +141,23 @@ func (r *Raft) Term() (uint64, error) {
 	return term, nil
 }
 
+// AwaitReady waits while this member is a new leader that does not serve yet, for at most
+// HeartbeatTimeout. No event tells a follower when that ends, so a refusal would cost it a backoff.
+func (r *Raft) AwaitReady(ctx context.Context) {
+	preparing := func() bool { return r.IsLeader() && r.readyTerm.Load() != r.CurrentTerm() }
+	if !preparing() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, r.config.HeartbeatTimeout)
+	defer cancel()
+	for epoch := r.Epoch(); preparing() && ctx.Err() == nil; epoch = r.Epoch() {
+		select {
+		case <-epoch.Done():
+		case <-ctx.Done():
+		}
+	}
+}
+
 // leadsIn reports whether this member is the leader of a term.
 func (r *Raft) leadsIn(term uint64) bool { return r.IsLeader() && r.CurrentTerm() == term }
 

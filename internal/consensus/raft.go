@@ -209,6 +209,7 @@ func (r *Raft) Start(s Stores) error {
 	r.wg.Go(r.compactLog)
 	r.wg.Go(r.watchStalls)
 	r.wg.Go(r.watchProgress)
+	r.wg.Go(r.campaignOnTime)
 	return nil
 }
 

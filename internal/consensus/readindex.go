@@ -133,6 +133,7 @@ func (r *Raft) LeaseIndex(ctx context.Context) (uint64, error) {
 // the entry's term. With these, [Transport.Commit] can tell the follower's raft that the entry is
 // committed. Otherwise the terms are 0.
 func (r *Raft) IndexFor(ctx context.Context, applied uint64, read func(context.Context) (uint64, error)) (Committed, error) {
+	r.AwaitReady(ctx)
 	term := r.CurrentTerm() // before leadership is confirmed
 	index, err := read(ctx)
 	c := Committed{Leader: r.config.Self, Index: index}

@@ -162,6 +162,9 @@ func (t *Transport) considerVote(rpc raft.RPC, leader raft.ServerAddress) (_ raf
 			rpc.Respond(&raft.RequestPreVoteResponse{Term: t.member.Term()}, nil)
 			return rpc, false
 		}
+		if string(r.Addr) < t.config.Self {
+			rpc = t.yieldIfGranted(rpc)
+		}
 		followsLeader := leader != "" && leader != self
 		if followsLeader && t.stickiness.expired() {
 			// While raft has a leader, it rejects pre-vote requests without that leader's address.
@@ -178,7 +181,7 @@ func (t *Transport) considerVote(rpc raft.RPC, leader raft.ServerAddress) (_ raf
 			// With this flag raft votes even if it has a leader (raft.go, requestVote). A leader
 			// does not vote against itself.
 			r.LeadershipTransfer = r.LeadershipTransfer || leader != self
-			return t.onReply(rpc, t.stickiness.releasePromise), true
+			return t.onReply(rpc, func(raft.RPCResponse) { t.stickiness.releasePromise() }), true
 		}
 	}
 	return rpc, true
@@ -208,14 +211,14 @@ func (t *Transport) bypassVoterCheck(request any) {
 }
 
 // onReply wraps rpc so that callback runs after raft has replied, and before the reply is sent.
-func (t *Transport) onReply(rpc raft.RPC, callback func()) raft.RPC {
+func (t *Transport) onReply(rpc raft.RPC, callback func(raft.RPCResponse)) raft.RPC {
 	fromRaft := make(chan raft.RPCResponse, 1)
 	toSender := rpc.RespChan
 	rpc.RespChan = fromRaft
 	t.wg.Go(func() {
 		select {
 		case reply := <-fromRaft:
-			callback()
+			callback(reply)
 			toSender <- reply
 		case <-t.ctx.Done():
 			toSender <- raft.RPCResponse{Error: t.ctx.Err()}

@@ -114,6 +114,7 @@ type Transport struct {
 	intervals  idleIntervals  // how often an idle leader sends
 	stickiness stickiness     // refuses votes shortly after a leader's request
 	elections  electionTimer  // extends the election timeout on slow disks
+	ties       tieBreaker     // avoids split votes between distant candidates
 	commits    commitNotifier // tells a follower's raft the commit index for reads
 	liveness   liveness       // which peers reply to heartbeats
 
@@ -160,6 +161,7 @@ func newTransport(c TransportConfig) *Transport {
 		config: c, member: c.Member, rpcs: make(chan raft.RPC), catchUps: map[raft.ServerID]Hold{},
 		intervals:  newIdleIntervals(c.HeartbeatTimeout, c.LeaderLease),
 		stickiness: stickiness{timeout: c.HeartbeatTimeout},
+		ties:       tieBreaker{timeout: c.HeartbeatTimeout},
 		elections:  electionTimer{member: noopCandidate{}},
 		liveness:   liveness{logger: c.Logger, logAfter: c.HeartbeatTimeout},
 	}

@@ -131,6 +131,7 @@ func (r *Replica) applyForwarded(ctx context.Context, caller access.Caller, cmd 
 	if _, err := r.Decode(cmd); err != nil {
 		return nil, err
 	}
+	r.raft.AwaitReady(ctx)
 	res, err := r.apply(ctx, caller, cmd)
 	if err != nil {
 		return nil, withOutcome(err)

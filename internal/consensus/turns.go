@@ -1,0 +1,85 @@
+package consensus
+
+import (
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// raft checks a follower's timeout only at random intervals of one to two HeartbeatTimeouts
+// (raft.go, runFollower). The randomness avoids most split votes, but delays each failover. So the
+// voters campaign when the timeout expires, and take turns in the order of their addresses.
+//
+// Two candidates split the vote if they start within half a round trip of each other, which between
+// regions is longer than a turn. But each then receives the other's pre-vote request before the
+// reply to its own, and the later one in the order yields; see [tieBreaker].
+//
+// Safety depends on neither: raft's own timer could fire at the same moment, and to yield is like
+// losing a reply. That timer remains as the fallback.
+
+// campaignOnTime starts an election when the leader is silent, and this voter's turn has come.
+func (r *Raft) campaignOnTime() {
+	for wait := r.config.HeartbeatTimeout; r.pause(r.ctx, wait) == nil; {
+		wait = r.config.HeartbeatTimeout
+		leader, _ := r.Transport.LatestLeader()
+		turn, isVoter := r.turnAfter(leader)
+		silence := min(time.Since(r.LastContact()), time.Since(r.Transport.HeardLeader()))
+		switch {
+		case !isVoter || leader == "" || r.Leader() != leader: // there is no leader to replace
+		case silence < turn:
+			wait = turn - silence
+		default:
+			_ = r.CampaignNow() // raft checks the timeout again; after an error, its timer remains
+		}
+	}
+}
+
+// turnAfter returns how long leader must be silent before this member campaigns.
+func (r *Raft) turnAfter(leader string) (silence time.Duration, isVoter bool) {
+	timeout := r.config.HeartbeatTimeout
+	silence = timeout + timeout/50 // the leader's last request may have reached other voters later
+	for _, voter := range Addresses(Voters(r.Servers())) {
+		isVoter = isVoter || voter == r.config.Self
+		if voter < r.config.Self && voter != leader {
+			silence += timeout / 8
+		}
+	}
+	return silence, isVoter
+}
+
+// tieBreaker makes a member discard the pre-votes that it receives, for timeout after it has granted
+// its own to a candidate with an earlier turn. It yields only once per lost leader, so a candidate
+// that cannot win does not block the others. It is safe for concurrent use.
+type tieBreaker struct {
+	timeout time.Duration
+
+	mu        sync.Mutex
+	yieldedAt time.Time
+}
+
+// granted records a pre-vote for a candidate with an earlier turn. heardLeader is when the latest
+// request of a leader arrived.
+func (b *tieBreaker) granted(heardLeader time.Time) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.yieldedAt.Before(heardLeader) {
+		b.yieldedAt = time.Now()
+	}
+}
+
+func (b *tieBreaker) yields() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return time.Since(b.yieldedAt) < b.timeout
+}
+
+// yieldIfGranted wraps the pre-vote request of a candidate with an earlier turn, so that the
+// tieBreaker learns raft's reply.
+func (t *Transport) yieldIfGranted(rpc raft.RPC) raft.RPC {
+	return t.onReply(rpc, func(reply raft.RPCResponse) {
+		if r, ok := reply.Response.(*raft.RequestPreVoteResponse); ok && r.Granted {
+			t.ties.granted(t.HeardLeader())
+		}
+	})
+}

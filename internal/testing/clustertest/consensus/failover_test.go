@@ -1,0 +1,89 @@
+package consensus_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
+	"github.com/skiffdb/skiff/skifftest"
+)
+
+// productionTiming replaces skifftest's short timeouts by the defaults.
+var productionTiming = skifftest.WithOptions(func(_ int, o *skiff.Options) { o.Timing = skiff.Timing{} })
+
+// A put at a follower succeeds soon after HeartbeatTimeout, 500 ms, has passed since the leader was
+// killed. Between distant members, split votes would add seconds.
+func TestFailoverTime(t *testing.T) {
+	t.Parallel()
+	const ms = time.Millisecond
+	for i, test := range []struct {
+		voters                 int
+		roundTrip, median, p90 time.Duration
+	}{
+		{3, ms, 600 * ms, 700 * ms},
+		{5, ms, 600 * ms, 700 * ms},
+		{3, 20 * ms, 850 * ms, 950 * ms},
+		{3, 150 * ms, 2500 * ms, 3900 * ms},
+		{3, 200 * ms, 3000 * ms, 4400 * ms},
+	} {
+		t.Run(fmt.Sprintf("%d voters %v apart", test.voters, test.roundTrip), func(t *testing.T) {
+			if i > 0 {
+				testmode.OnlyDeep(t)
+			}
+			synctest.Test(t, func(t *testing.T) {
+				c := skifftest.New(t, test.voters, productionTiming)
+				c.SetLinks(skifftest.Link{Delay: test.roundTrip / 2, Jitter: test.roundTrip / 20})
+				random := rand.New(rand.NewPCG(c.Seed(), 0))
+				took := make([]time.Duration, 40)
+				for i := range took {
+					took[i] = timeFailover(t, c, random)
+				}
+				slices.Sort(took)
+				median, p90 := took[len(took)/2], took[len(took)*9/10]
+				t.Logf("median %v, p90 %v, longest %v", median, p90, slices.Max(took))
+				if median > test.median || p90 > test.p90 {
+					t.Errorf("median %v and p90 %v, want at most %v and %v", median, p90, test.median, test.p90)
+				}
+			})
+		})
+	}
+}
+
+// timeFailover kills the leader with puts in flight, and returns how long a put at a follower then
+// takes. It restarts the killed node.
+func timeFailover(t *testing.T, c *skifftest.Cluster, random *rand.Rand) (took time.Duration) {
+	upTo := func(d time.Duration) time.Duration { return time.Duration(random.Int64N(int64(d))) }
+	c.WaitReady()
+	time.Sleep(3 * time.Second)
+	leader := c.WaitLeader()
+	follower := c.DB((leader + 1) % len(c.Members()))
+	clustertest.MustPut(t, follower, "k", "v")
+	time.Sleep(time.Second + upTo(time.Second)) // any phase of the timers
+	ctx, cancel := context.WithCancel(t.Context())
+	db := c.DB(leader).WithContext(ctx)
+	var writing sync.WaitGroup
+	for range 20 {
+		writing.Go(func() { _ = db.Put([]byte("load"), nil, nil) })
+		time.Sleep(upTo(4 * time.Millisecond))
+	}
+	killed := time.Now()
+	writing.Go(func() { // concurrently, because Kill waits for the node's goroutines
+		if err := follower.Put([]byte("k"), nil, nil); err != nil {
+			t.Errorf("put during the failover: %v", err)
+		}
+		took = time.Since(killed)
+	})
+	c.Kill(leader)
+	cancel()
+	writing.Wait()
+	c.Restart(leader)
+	return took
+}
