@@ -164,7 +164,8 @@ func (n *Node) newReplica() *replica.Replica {
 		HeartbeatTimeout: o.HeartbeatTimeout, ElectionTimeout: o.ElectionTimeout,
 		RPCTimeout: o.RPCTimeout, RequestTimeout: o.RequestTimeout, InactivityTimeout: o.InactivityTimeout,
 		ClientMemory: o.ClientMemory, Retry: session.RetryPolicy{Wait: o.RetryWait, Count: o.RetryCount},
-		ClusterID: n.knownClusterID, Space: n.diskSpace.check, WaitApplied: n.fsm.waitApplied, UntilStopped: n.life.UntilStopped, Diverged: n.stopDiverged,
+		Process: n.member.RollbackDetector, ClusterID: n.knownClusterID, Space: n.diskSpace.check,
+		WaitApplied: n.fsm.waitApplied, UntilStopped: n.life.UntilStopped, Diverged: n.stopDiverged,
 	})
 }
 

@@ -94,8 +94,8 @@ func (r *Replica) readIndex(ctx context.Context, mode ReadMode, beforeWait func(
 }
 
 // TryReadIndex makes one attempt to get a read index. With ByHeartbeats, all reads that are waiting
-// on this node share one request to the leader. At the leader, the requests of all nodes share one
-// round of heartbeats.
+// on this node share one request to the leader. At the leader, the requests that need heartbeats
+// share one round.
 func (r *Replica) TryReadIndex(ctx context.Context, mode ReadMode) (uint64, error) {
 	return r.tryReadIndex(ctx, mode, nil)
 }
@@ -145,9 +145,8 @@ func (r *Replica) VerifyHistoryWith(ctx context.Context, leader string) error {
 // requestReadIndex requests a read index from the leader, which is another node. The reply also
 // shows whether this node's history has diverged from the leader's. If so, the node stops.
 func (r *Replica) requestReadIndex(ctx context.Context, leader string, mode ReadMode) (uint64, error) {
-	applied := r.state.Applied()
-	request := binary.BigEndian.AppendUint64([]byte{byte(mode)}, applied)
-	reply, err := r.peers.Call(ctx, leader, protocol.MethodReadIndex, request)
+	request := r.voucher.vouchFor(leader, mode)
+	reply, err := r.askForReadIndex(ctx, leader, mode, request)
 	if err != nil {
 		return 0, fmt.Errorf("%w: ask %s for a read index: %w", errs.ErrNoLeader, leader, err)
 	}
@@ -157,7 +156,7 @@ func (r *Replica) requestReadIndex(ctx context.Context, leader string, mode Read
 	}
 	// This node has diverged if it has applied entries beyond the leader's read index, or if the
 	// leader's last applied entry contradicts this node's history (Compare returns false).
-	if commit.entry.Index < applied || !r.state.Compare(commit.applied) {
+	if commit.entry.Index < request.applied || !r.state.Compare(commit.applied) {
 		return 0, r.config.Diverged(commit.applied.Index)
 	}
 	// The leader sends its term only if this node is behind. Tell raft that the entry is committed,

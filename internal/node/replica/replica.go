@@ -47,6 +47,7 @@ type Config struct {
 	ClientMemory                                  int64
 	Retry                                         session.RetryPolicy
 
+	Process   rpc.Node                // knows this process's identity, and which others were replaced
 	ClusterID func() wire.ClusterID   // zero while unknown
 	Space     func() diskspace.Report // this node's free disk space
 	// WaitApplied blocks until the state has applied all entries up to index.
@@ -68,6 +69,7 @@ type Replica struct {
 
 	readIndexes  *syncutil.Coalescer[uint64] // shares one read index request among waiting reads
 	readMisses   missRate                    // how often the state is behind the read index
+	voucher      voucher                     // confirms the leader's term in requests for a read index
 	writers      writers                     // sessions for the writes that start on this node
 	lanes        lanes                       // throttles background commands and large commands
 	spaceGuard   *diskspace.Guard            // refuses commands when the disks are full
@@ -85,6 +87,7 @@ func New(ctx context.Context, wg *syncutil.Group, c Config) *Replica {
 	r.readIndexes = syncutil.NewCoalescer(ctx, wg, errs.ContextError, func(ctx context.Context) (uint64, error) {
 		return r.fetchReadIndex(ctx, ByHeartbeats)
 	})
+	r.voucher = voucher{address: c.Address, applied: c.State.Applied, self: c.Process.Self, follows: c.Raft.Transport.Follows}
 	r.writers = r.newWriters()
 	r.lanes = newLanes(c.RPCTimeout, c.ClientMemory)
 	r.spaceGuard = r.newSpaceGuard(wg)

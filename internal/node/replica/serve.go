@@ -13,6 +13,7 @@ var Requests = protocol.Table[*Replica]{
 	protocol.MethodPropose:     (*Replica).servePropose,
 	protocol.MethodProposeFor:  (*Replica).serveProposeFor,
 	protocol.MethodReadIndex:   (*Replica).serveReadIndex,
+	protocol.MethodVouchedRead: (*Replica).serveVouchedRead,
 	protocol.MethodCommitted:   (*Replica).serveCommitted,
 	protocol.MethodWaitApplied: (*Replica).serveWaitApplied,
 	protocol.MethodLockKey:     (*Replica).serveLockKey,
