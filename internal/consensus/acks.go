@@ -31,6 +31,8 @@ type Ack struct {
 	// Stickiness is how long after Sent the peer refuses to vote for other candidates; 0 if
 	// unknown.
 	Stickiness time.Duration
+
+	took time.Duration // from Sent until the reply
 }
 
 // SetPeerStickiness records how long after each reply a peer refuses to vote for other candidates.
@@ -80,6 +82,7 @@ func (a *Acks) record(peer raft.ServerID, ack Ack) {
 	}
 	if ack.Number > a.latest[peer].Number {
 		ack.Stickiness = a.stickiness[peer]
+		ack.took = time.Since(ack.Sent)
 		a.latest[peer] = ack
 	}
 	if a.next != nil {
@@ -144,10 +147,13 @@ func (a *Acks) acceptedAfter(peer raft.ServerID, request Ack) bool {
 }
 
 // age returns the time since a peer's latest accepted request was sent.
-func (a *Acks) age(peer raft.ServerID) time.Duration {
+func (a *Acks) age(peer raft.ServerID) time.Duration { return time.Since(a.latestOf(peer).Sent) }
+
+// latestOf returns a peer's latest accepted request, or the zero Ack.
+func (a *Acks) latestOf(peer raft.ServerID) Ack {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return time.Since(a.latest[peer].Sent)
+	return a.latest[peer]
 }
 
 // Contacts returns, for each peer, the time since its latest accepted request was sent.

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
 // AppendEntriesPipeline implements raft.Transport. It opens a [leaderPipeline] to a follower that
@@ -20,6 +22,7 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddres
 		mayLead:     t.member.MayLead,
 		awaitStored: t.log.AwaitStored,
 		recordMatch: func(r *raft.AppendEntriesRequest) { t.Match.record(id, r) },
+		latestAck:   func() Ack { return t.Acks.latestOf(id) },
 	}, keepalive)
 	t.wg.Go(p.relay)
 	return p, nil
@@ -38,6 +41,8 @@ type leaderPipeline struct {
 	leaderChecks
 	answers chan raft.AppendFuture
 	latest  latestAppend
+	window  appendWindow
+	replied chan struct{} // signaled after each reply, and closed when relay exits
 
 	once   sync.Once
 	closed chan struct{}
@@ -48,12 +53,14 @@ type leaderChecks struct {
 	mayLead     func(term uint64) error                         // fails if this member must not send as the leader
 	awaitStored func(ended <-chan struct{}, index uint64) error // waits for this member's own disk
 	recordMatch func(*raft.AppendEntriesRequest)                // advances the peer's match index
+	latestAck   func() Ack                                      // returns the peer's latest heartbeat
 }
 
 func newLeaderPipeline(inner raft.AppendPipeline, checks leaderChecks, keepalive func() time.Duration) *leaderPipeline {
 	return &leaderPipeline{
 		AppendPipeline: inner, leaderChecks: checks, latest: latestAppend{keepalive: keepalive},
 		answers: make(chan raft.AppendFuture), closed: make(chan struct{}),
+		window: appendWindow{latestAck: checks.latestAck}, replied: make(chan struct{}, 1),
 	}
 }
 
@@ -98,7 +105,15 @@ func (p *leaderPipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *ra
 	if p.latest.isRedundant(args) {
 		return nil, nil // raft uses only the error (replication.go, pipelineSend)
 	}
-	return p.AppendPipeline.AppendEntries(args, resp)
+	p.window.sent(len(args.Entries) > 0)
+	future, err := p.AppendPipeline.AppendEntries(args, resp)
+	// Wait after the send, so that the entries that arrive meanwhile share the next request.
+	for err == nil && p.window.isFull() {
+		if _, open := <-p.replied; !open {
+			return nil, raft.ErrPipelineShutdown
+		}
+	}
+	return future, err
 }
 
 // Consumer implements raft.AppendPipeline.
@@ -113,6 +128,7 @@ func (p *leaderPipeline) Close() error {
 // relay forwards replies to raft until the pipeline is closed or a request fails. A request without
 // a reply counts as failed.
 func (p *leaderPipeline) relay() {
+	defer close(p.replied)
 	for {
 		var answer raft.AppendFuture
 		select {
@@ -122,6 +138,8 @@ func (p *leaderPipeline) relay() {
 		}
 		failed := !answer.Response().Success || answer.Response().Term > answer.Request().Term
 		if !failed {
+			p.window.answered(len(answer.Request().Entries) > 0, time.Since(answer.Start()))
+			syncutil.Signal(p.replied)
 			p.recordMatch(answer.Request())
 			if p.awaitEntries(answer.Request()) != nil {
 				break // raft must not count this reply toward a commit

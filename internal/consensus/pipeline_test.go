@@ -43,7 +43,7 @@ func TestRefusalEndsPipeline(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			p := newLeaderPipeline(inner, leaderChecks{func(uint64) error { return nil }, func(<-chan struct{}, uint64) error { return nil }, func(*raft.AppendEntriesRequest) {}}, func() time.Duration { return 0 })
+			p := newLeaderPipeline(inner, leaderChecks{mayLead: func(uint64) error { return nil }}, func() time.Duration { return 0 })
 			running.Go(p.relay)
 			defer p.Close()
 
@@ -88,6 +88,7 @@ type appendAnswer struct {
 	response *raft.AppendEntriesResponse
 }
 
+func (appendAnswer) Start() time.Time                        { return time.Now() }
 func (a appendAnswer) Request() *raft.AppendEntriesRequest   { return a.request }
 func (a appendAnswer) Response() *raft.AppendEntriesResponse { return a.response }
 

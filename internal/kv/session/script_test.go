@@ -140,7 +140,7 @@ func inBubble(t *testing.T, retries int, test func(*writerTest)) {
 		policy := RetryPolicy{Wait: retryWait, Count: retries}
 		p := &writerTest{newWriter(ctx, r, policy), t, r, end, make(chan *attempt, maxInFlight)}
 		p.gap = func([][]byte) uint32 { return 0 }
-		p.linger = 0
+		p.linger, p.groups = 0, maxInFlight
 		defer func() { // also on failure, which the bubble's deadlock error would otherwise hide
 			end(errStopped)
 			p.Close(errStopped)

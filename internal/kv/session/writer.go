@@ -20,7 +20,8 @@ import (
 // if a write has waited for maxLinger. The time limit matters when members are far apart, and a
 // round trip takes longer than an fsync.
 const (
-	maxInFlight = 4 // maximum number of groups in flight
+	maxInFlight = 4  // maximum number of groups in flight, unless a write has waited for maxLinger
+	maxGroups   = 32 // the maximum even then
 	maxLinger   = 5 * time.Millisecond
 )
 
@@ -50,6 +51,7 @@ type Writer struct {
 	// tests.
 	gap    func(writes [][]byte) uint32
 	linger time.Duration // maxLinger, except in tests
+	groups int           // maxGroups, except in tests
 
 	mu             sync.Mutex // guards the fields below, and the mutable fields of groups
 	closeReason    error      // reason passed to Close; nil while open
@@ -79,7 +81,7 @@ type result struct {
 
 // New returns a writer. To shut it down, cancel ctx and then call Close.
 func New(ctx context.Context, c Config) *Writer {
-	w := &Writer{ctx: ctx, config: c, opening: make(chan struct{}, 1), gap: randomGap, linger: maxLinger}
+	w := &Writer{ctx: ctx, config: c, opening: make(chan struct{}, 1), gap: randomGap, linger: maxLinger, groups: maxGroups}
 	w.lingerTimer = time.AfterFunc(maxLinger, func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -125,13 +127,13 @@ func (w *Writer) enqueue(p *pendingWrite) error {
 // maybeStartGroup starts a goroutine that sends the waiting writes as a group, unless they should
 // wait for more writes (see maxLinger) or for a group to finish. The caller holds mu.
 func (w *Writer) maybeStartGroup() {
-	if len(w.waiting) == 0 || w.forming || w.groupsInFlight == maxInFlight {
+	if len(w.waiting) == 0 || w.forming || w.groupsInFlight == w.groups {
 		return
 	}
 	lingerLeft := w.linger - time.Since(w.waiting[0].queuedAt)
 	// Each group costs an fsync on every member, so a small group waits briefly for more writes.
 	groupIsSmall := len(w.waiting) < w.writesInFlight
-	if groupIsSmall && lingerLeft > 0 {
+	if (groupIsSmall || w.groupsInFlight >= maxInFlight) && lingerLeft > 0 {
 		w.lingerTimer.Reset(lingerLeft)
 		return
 	}

@@ -105,8 +105,7 @@ func TestNoTimeoutDuringProgress(t *testing.T) {
 		if _, err := s.Read(make([]byte, 1)); err != nil {
 			t.Fatal(err)
 		}
-		_ = s.SetDeadline(time.Now()) // a new message,
-		_ = s.SetDeadline(time.Now()) // preceded by a small message
+		_ = s.SetDeadline(time.Now()) // a new message
 		begun := time.Now()
 		time.AfterFunc(time.Second, func() { n.Freeze("b") })
 		_, err := s.Write(make([]byte, size))
@@ -249,4 +248,25 @@ func TestAnswerToHugeMessage(t *testing.T) {
 			}
 		})
 	}
+}
+
+// In a pipeline, the peer gets time to write each unanswered message, and no answered one.
+func TestTimeoutCountsUnansweredMessages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		far := new(sink)
+		s := flowcontrol.Sender(far, timeout, delay, nil)
+		for _, size := range []int{8 << 20, 4 << 20, 1, 1} {
+			_ = s.SetWriteDeadline(time.Now())
+			if _, err := s.Write(make([]byte, size)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for i, want := range []time.Duration{timeout + 3*time.Second, timeout + time.Second, timeout, timeout} {
+			_ = s.SetReadDeadline(time.Now())
+			_, err := s.Read(make([]byte, 1))
+			if got := time.Until(far.deadline).Round(time.Millisecond); err != nil || got != want {
+				t.Errorf("reply %d: the timeout is %v, want %v; error: %v", i, got, want, err)
+			}
+		}
+	})
 }

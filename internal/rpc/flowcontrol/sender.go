@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"net"
+	"slices"
 	"sync"
 	"time"
 )
@@ -50,7 +51,8 @@ type sender struct {
 	partial  int           // bytes sent since the last whole piece
 	minRTT   time.Duration // lowest round-trip time of a piece since inFlight was last empty
 
-	messageSize, prevMessageSize int // sizes of the current and the previous message, capped at maxMessage
+	messageSize int   // bytes of the current message, capped at maxMessage
+	unanswered  []int // the same for earlier messages whose replies are outstanding, oldest first
 }
 
 // Sender wraps the end that writes large messages. Reads and writes fail if the peer neither
@@ -61,25 +63,41 @@ type sender struct {
 // progress is called when the peer acknowledges pieces of a large message. It may be nil, and must
 // not block.
 //
-// Deadlines have a special meaning: SetDeadline and SetWriteDeadline ignore the time, and mark the
-// start of a new message. SetReadDeadline does nothing.
+// The methods for deadlines ignore the time. They mark the boundaries of messages, at which raft's
+// transport calls them. SetDeadline starts a message when all earlier ones have their replies. In a
+// pipeline, SetWriteDeadline starts each message, and SetReadDeadline starts the wait for each reply.
 func Sender(c net.Conn, timeout, delay time.Duration, progress func()) net.Conn {
 	s := &sender{Conn: c, timeout: timeout, delay: delay, progress: progress, window: minWindow}
 	s.changed.L = &s.mu
 	return s
 }
 
-// SetDeadline marks the start of a new message, and ignores the time; see [Sender].
+// SetDeadline marks the start of the only message in flight; see [Sender].
 func (s *sender) SetDeadline(time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.prevMessageSize = s.messageSize
-	s.messageSize = 0
+	s.unanswered, s.messageSize = nil, 0
 	return nil
 }
 
-func (s *sender) SetWriteDeadline(t time.Time) error { return s.SetDeadline(t) }
-func (s *sender) SetReadDeadline(time.Time) error    { return nil }
+// SetWriteDeadline marks the start of a message in a pipeline.
+func (s *sender) SetWriteDeadline(time.Time) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.unanswered, s.messageSize = append(s.unanswered, s.messageSize), 0
+	return nil
+}
+
+// SetReadDeadline marks the start of the wait for a reply in a pipeline, so the preceding message has
+// its reply. The first call drops the message from before the pipeline, which may be empty.
+func (s *sender) SetReadDeadline(time.Time) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.unanswered) > 0 {
+		s.unanswered = slices.Delete(s.unanswered, 0, 1)
+	}
+	return nil
+}
 
 // Write sends b, and waits for acknowledgements whenever the window is full.
 func (s *sender) Write(b []byte) (written int, err error) {
@@ -156,14 +174,17 @@ func (s *sender) await(satisfied func() bool) error {
 }
 
 // read reads from the connection once, and handles the frames that have arrived. Its timeout
-// includes the time that the peer needs to write the latest messages to disk. It releases the lock
-// during the read.
+// includes the time that the peer needs to write all unanswered messages to disk. It releases the
+// lock during the read.
 func (s *sender) read() error {
-	processing := int64(s.prevMessageSize) // bytes that the peer may be busy processing
-	if len(s.inFlight) == 0 {              // no piece of the current message is still in transit
+	var processing int64 // bytes that the peer may be busy processing
+	for _, size := range s.unanswered {
+		processing += int64(size)
+	}
+	if len(s.inFlight) == 0 { // no piece of the current message is still in transit
 		processing += int64(s.messageSize)
 	}
-	timeout := s.timeout + time.Duration(processing)*time.Second/minDiskRate
+	timeout := s.timeout + time.Duration(min(processing, 2*maxMessage))*time.Second/minDiskRate
 	s.mu.Unlock()
 	err := s.Conn.SetReadDeadline(time.Now().Add(timeout))
 	n := 0
@@ -205,7 +226,8 @@ func (s *sender) parse() {
 // window grows only while it is full.
 func (s *sender) onAck(pieces int) {
 	// Heartbeats also add up to whole pieces, but do not prove that large packets get through.
-	if s.progress != nil && max(s.messageSize, s.prevMessageSize) >= pieceSize {
+	isLarge := func(size int) bool { return size >= pieceSize }
+	if s.progress != nil && (isLarge(s.messageSize) || slices.ContainsFunc(s.unanswered, isLarge)) {
 		s.progress()
 	}
 	now := time.Now()

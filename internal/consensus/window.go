@@ -1,0 +1,71 @@
+package consensus
+
+import (
+	"sync"
+	"time"
+)
+
+const (
+	minWindow, maxWindow = 2, 32                  // requests in flight to one follower
+	minWriteTime         = 250 * time.Microsecond // assumed, even if the follower is faster
+)
+
+// appendWindow limits the requests in flight on a replication pipeline.
+//
+// A follower syncs its log once per request. So two requests, raft's default, are best while the
+// network is faster than the disk: further entries wait, and share a request. To a distant follower
+// they would wait for half a round trip. The window therefore grows by as many requests as the
+// follower can write during one round trip. Whatever a request takes beyond the round trip counts as
+// its write time, so a queue at the disk or on the link shrinks the window.
+//
+// Heartbeats measure the round trip. They wait in the link's queue too, so they can raise the
+// estimate only while no entries are in flight. If a route gets longer under continuous writes, the
+// window stays too small until they pause.
+//
+// It is safe for concurrent use.
+type appendWindow struct {
+	latestAck func() Ack // the follower's latest heartbeat
+
+	mu        sync.Mutex
+	inFlight  int           // requests without a reply
+	writes    int           // those of them that have entries
+	idleSince time.Time     // when the latest request with entries got its reply
+	roundTrip time.Duration // of the link without a queue
+	growth    int           // the window minus minWindow
+}
+
+// sent counts a request that is about to be sent.
+func (w *appendWindow) sent(hasEntries bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.inFlight++
+	if !hasEntries {
+		return
+	}
+	ack := w.latestAck()
+	if onIdleLink := w.writes == 0 && !ack.Sent.Before(w.idleSince); onIdleLink || ack.took < w.roundTrip {
+		w.roundTrip = ack.took
+	}
+	w.writes++
+}
+
+// answered counts the reply to a request, and adapts the window to the time that it took.
+func (w *appendWindow) answered(hasEntries bool, took time.Duration) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.inFlight--
+	w.roundTrip = min(w.roundTrip, took)
+	if !hasEntries {
+		return
+	}
+	w.writes--
+	w.idleSince = time.Now()
+	writeTime := max(took-w.roundTrip, minWriteTime)
+	w.growth = int(min(w.roundTrip/writeTime, maxWindow-minWindow))
+}
+
+func (w *appendWindow) isFull() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.inFlight >= minWindow+w.growth
+}

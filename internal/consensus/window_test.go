@@ -1,0 +1,38 @@
+package consensus
+
+import (
+	"testing"
+	"time"
+)
+
+func TestAppendWindow(t *testing.T) {
+	const ms = time.Millisecond
+	for name, test := range map[string]struct {
+		idle, busy time.Duration // a heartbeat's round trip before and during the writes
+		write      time.Duration // that of a request with entries
+		want       int
+	}{
+		"near":                 {ms / 10, ms / 10, ms, minWindow},
+		"distant":              {20 * ms, 20 * ms, 22 * ms, minWindow + 10},
+		"distant, fast disk":   {20 * ms, 20 * ms, 20 * ms, maxWindow},
+		"queue at the disk":    {20 * ms, 20 * ms, 50 * ms, minWindow},
+		"queue on the link":    {20 * ms, 50 * ms, 50 * ms, minWindow},
+		"one heartbeat stalls": {20 * ms, ms / 10, ms, minWindow},
+	} {
+		heartbeat := test.idle
+		w := appendWindow{latestAck: func() Ack { return Ack{Sent: time.Now(), took: heartbeat} }}
+		w.sent(true)
+		heartbeat = test.busy
+		for range 100 {
+			w.sent(true)
+			w.answered(true, test.write)
+		}
+		got := 1
+		for ; !w.isFull(); got++ {
+			w.sent(true)
+		}
+		if got != test.want {
+			t.Errorf("%s: %d requests in flight, want %d", name, got, test.want)
+		}
+	}
+}
