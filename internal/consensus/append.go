@@ -40,10 +40,8 @@ func (t *Transport) appendEntries(id raft.ServerID, to raft.ServerAddress, args 
 	if err == nil && !resp.Success && !heartbeat {
 		t.skipAhead(id, to, args, resp) // may turn the rejection into a success
 	}
-	// Ignore a failed heartbeat if the follower has accepted a later request in the meantime.
-	outdatedFailure := err != nil && t.Acks.acceptedAfter(id, request)
-	if heartbeat && t.ctx.Err() == nil && !outdatedFailure {
-		t.liveness.recordHeartbeat(id, args.Term, err)
+	if heartbeat {
+		t.recordLiveness(id, request, err)
 	}
 	if err != nil || !resp.Success {
 		return err

@@ -94,6 +94,15 @@ func (p *liveness) unreachable(peer raft.ServerID) (bool, <-chan struct{}) {
 	return state.unreachable, state.next
 }
 
+// recordLiveness records the result of a heartbeat. It ignores a failure if the peer has accepted a
+// later request in the meantime.
+func (t *Transport) recordLiveness(peer raft.ServerID, heartbeat Ack, err error) {
+	outdatedFailure := err != nil && t.Acks.acceptedAfter(peer, heartbeat)
+	if t.ctx.Err() == nil && !outdatedFailure {
+		t.liveness.recordHeartbeat(peer, heartbeat.Term, err)
+	}
+}
+
 // Unreachable reports whether the latest heartbeat to a peer got no reply.
 func (t *Transport) Unreachable(peer raft.ServerID) bool {
 	unreachable, _ := t.liveness.unreachable(peer)

@@ -1,7 +1,6 @@
 package consensus
 
 import (
-	"context"
 	"sync"
 
 	"github.com/hashicorp/raft"
@@ -13,85 +12,75 @@ import (
 // sends heartbeats, but goes through raft's main goroutine, which under write load is mostly
 // blocked on the disk.
 //
-// Each peer has at most one heartbeat in flight. Callers that arrive during a heartbeat share the
-// next heartbeat. It is safe for concurrent use.
+// Each follower has one [probeStream]. A requested heartbeat is never dropped while this member may
+// lead: it gets a reply, or its failure is recorded in liveness. The prober leaves unreachable peers
+// to raft, which backs off between attempts. It is safe for concurrent use.
 type prober struct {
-	heartbeat func(to raft.Server, term uint64)
-	// unreachable reports whether a peer's latest heartbeat failed. The prober leaves such peers to
-	// raft, which backs off between attempts.
-	unreachable func(raft.ServerID) bool
-	ctx         context.Context // the Transport's context
-	wg          *syncutil.Group // the Transport's goroutines
+	t *Transport
 
-	mu    sync.Mutex
-	peers map[raft.ServerID]*probe
+	mu sync.Mutex
+	// wanted has a channel for each goroutine in run. A signal requests a heartbeat, and all callers
+	// share it until the goroutine takes it.
+	wanted map[probeTarget]chan struct{}
 }
 
-// probe is the [prober]'s state for one peer. It is guarded by the prober's lock.
-type probe struct {
-	running bool   // a goroutine is sending heartbeats to the peer
-	next    uint64 // the term of the next heartbeat; 0 if none was requested
-}
-
-// ask sends each reachable peer a heartbeat that starts after the call. It does not block.
-func (p *prober) ask(peers []raft.Server, term uint64) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, peer := range peers {
-		if p.unreachable(peer.ID) {
-			continue
-		}
-		state := p.stateOf(peer.ID)
-		state.next = term
-		if !state.running {
-			state.running = true
-			p.wg.Go(func() { p.run(peer, state) })
-		}
-	}
-}
-
-// stateOf returns the state of a peer, and creates it if needed. The caller holds the lock.
-func (p *prober) stateOf(peer raft.ServerID) *probe {
-	if p.peers == nil {
-		p.peers = map[raft.ServerID]*probe{}
-	}
-	state := p.peers[peer]
-	if state == nil {
-		state = &probe{}
-		p.peers[peer] = state
-	}
-	return state
-}
-
-// run sends heartbeats as long as they are requested.
-func (p *prober) run(peer raft.Server, state *probe) {
-	for term := p.takeTerm(state); term != 0; term = p.takeTerm(state) {
-		p.heartbeat(peer, term)
-	}
-}
-
-// takeTerm removes the pending heartbeat request, and returns its term. It returns 0 if there is no
-// request or the transport has stopped; run must then exit.
-func (p *prober) takeTerm(state *probe) uint64 {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	term := state.next
-	if p.ctx.Err() != nil {
-		term = 0
-	}
-	state.next = 0
-	state.running = term != 0
-	return term
-}
-
-// probe sends one heartbeat, as raft does (replication.go, heartbeat). appendEntries records the
-// result.
-func (t *Transport) probe(to raft.Server, term uint64) {
-	_ = t.appendEntries(to.ID, to.Address, &raft.AppendEntriesRequest{
-		RPCHeader: t.header(), Term: term,
-	}, new(raft.AppendEntriesResponse))
+// probeTarget is a follower in one term of this leader.
+type probeTarget struct {
+	id      raft.ServerID
+	address raft.ServerAddress
+	term    uint64
 }
 
 // Probe sends each reachable peer a heartbeat that starts after the call, so that a leader can
 // confirm that a majority still follows it. It does not block. The replies are recorded in Acks.
-func (t *Transport) Probe(peers []raft.Server, term uint64) { t.prober.ask(peers, term) }
+func (t *Transport) Probe(peers []raft.Server, term uint64) {
+	for _, peer := range peers {
+		if !t.Unreachable(peer.ID) {
+			t.prober.ask(probeTarget{peer.ID, peer.Address, term})
+		}
+	}
+}
+
+func (p *prober) ask(to probeTarget) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	wanted := p.wanted[to]
+	if wanted == nil {
+		wanted = make(chan struct{}, 1)
+		p.wanted[to] = wanted
+		p.t.wg.Go(func() { p.run(to, wanted) })
+	}
+	syncutil.Signal(wanted)
+}
+
+// run opens one stream after the other, as long as a heartbeat is requested.
+func (p *prober) run(to probeTarget, wanted chan struct{}) {
+	for p.takeRequest(to) {
+		attempt := p.t.Acks.begin(to.term)
+		s := probeStream{t: p.t, to: to, wanted: wanted}
+		switch err := s.run(); {
+		case err == nil:
+		case s.replied:
+			// The follower may have restarted. One heartbeat on a new connection replaces all that
+			// were lost.
+			syncutil.Signal(wanted)
+		default:
+			p.t.recordLiveness(to.id, attempt, err)
+		}
+	}
+}
+
+// takeRequest removes the pending request for a heartbeat. If it returns false, run must exit.
+func (p *prober) takeRequest(to probeTarget) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	select {
+	case <-p.wanted[to]:
+		if p.t.ctx.Err() == nil {
+			return true
+		}
+	default:
+	}
+	delete(p.wanted, to)
+	return false
+}

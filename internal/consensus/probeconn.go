@@ -51,11 +51,11 @@ type probeConn struct {
 // send writes a heartbeat for heartbeat.Term, and remembers it as the request in flight.
 func (c *probeConn) send(header raft.RPCHeader, heartbeat Ack) error {
 	if c.request == nil || c.sent.Term != heartbeat.Term {
-		request := bytes.NewBuffer([]byte{rpcAppendEntries})
-		if err := codec.NewEncoder(request, msgpack).Encode(&raft.AppendEntriesRequest{RPCHeader: header, Term: heartbeat.Term}); err != nil {
+		request, err := encodeHeartbeat(header, heartbeat.Term)
+		if err != nil {
 			return err
 		}
-		c.request = request.Bytes()
+		c.request = request
 	}
 	c.sent = heartbeat
 	if !heartbeat.Sent.Before(c.renewDeadlinesAt) { // reuse recent deadlines: setting a deadline may wake a thread
@@ -106,17 +106,26 @@ func (c *probeConn) receive() (Ack, error) {
 // checkAnswer returns an error unless b is exactly one successful reply in the encoding of raft's
 // transport.
 func checkAnswer(b []byte) error {
-	var errorText string
-	var answer raft.AppendEntriesResponse
 	d := codec.NewDecoderBytes(b, msgpack)
-	if err := d.Decode(&errorText); err != nil {
-		return err
-	}
-	if err := d.Decode(&answer); err != nil {
-		return err
-	}
-	if errorText != "" || !answer.Success || d.NumBytesRead() != len(b) {
+	accepted, _, err := decodeAnswer(d)
+	if err == nil && (!accepted || d.NumBytesRead() != len(b)) {
 		return errNotFollowing
 	}
-	return nil
+	return err
+}
+
+// encodeHeartbeat returns a heartbeat in the encoding of raft's transport.
+func encodeHeartbeat(header raft.RPCHeader, term uint64) ([]byte, error) {
+	request := bytes.NewBuffer([]byte{rpcAppendEntries})
+	err := codec.NewEncoder(request, msgpack).Encode(&raft.AppendEntriesRequest{RPCHeader: header, Term: term})
+	return request.Bytes(), err
+}
+
+// decodeAnswer decodes the reply to a heartbeat. errorText is the follower's error, if any.
+func decodeAnswer(d *codec.Decoder) (accepted bool, errorText string, err error) {
+	var answer raft.AppendEntriesResponse
+	if err = d.Decode(&errorText); err == nil {
+		err = d.Decode(&answer)
+	}
+	return err == nil && errorText == "" && answer.Success, errorText, err
 }

@@ -180,7 +180,7 @@ func New(ctx context.Context, c Config) *Raft {
 		RaftLogger: NewLogger(c.Logger), Logger: c.Logger,
 	})
 	r.Transport.elections = electionTimer{configured: max(c.ElectionTimeout, c.HeartbeatTimeout), member: r}
-	r.reads = syncutil.NewCoalescer(ctx, &r.wg, c.Cause, r.readIndex)
+	r.reads = syncutil.NewCoalescer(ctx, &r.wg, c.Cause, r.readIndex).Overlapping()
 	r.epoch, r.endEpoch = context.WithCancel(context.Background())
 	r.memberChanges.Store(1) // 0 would match the empty cache of isSingleNodeLeader
 	return r

@@ -14,7 +14,7 @@ import (
 // ReadIndex returns the index that a member must have applied before it serves a linearizable read.
 // It reads this leader's commit index, and then confirms that this member was the leader at that
 // time: a majority still follows it in the same term (Ongaro's thesis, section 6.4). Calls that
-// arrive during one confirmation share the next confirmation.
+// arrive during one confirmation share the next one. With distant followers, confirmations overlap.
 //
 // hashicorp/raft has no read index. Its VerifyLeader also counts replies to heartbeats that were
 // sent before the call (see [Acks]), and its Barrier writes to the log.

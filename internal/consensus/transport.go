@@ -169,7 +169,7 @@ func newTransport(c TransportConfig) *Transport {
 	t.completeness = completeness{mayFollow: c.Member.MayFollow, timeout: c.HeartbeatTimeout, queryTimeout: c.Timeout}
 	t.commits.t = t
 	t.probes.t = t
-	t.prober = prober{heartbeat: t.probe, unreachable: t.Unreachable, ctx: t.ctx, wg: &t.wg}
+	t.prober = prober{t: t, wanted: map[probeTarget]chan struct{}{}}
 	return t
 }
 

@@ -3,8 +3,10 @@ package syncutil
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 	"testing/synctest"
+	"time"
 )
 
 var (
@@ -85,4 +87,35 @@ func TestSharedRunBeginsAfterItsCallers(t *testing.T) {
 		gets("the fifth, when the owner ends", fifth, 0, errStopped)
 		wg.Wait()
 	})
+}
+
+// Only long runs overlap, and a caller still gets a run that started after its call.
+func TestOverlappingRuns(t *testing.T) {
+	for length, overlap := range map[time.Duration]bool{longRun / 2: false, 20 * time.Millisecond: true} {
+		synctest.Test(t, func(t *testing.T) {
+			var wg Group
+			defer wg.Wait()
+			s := NewCoalescer(t.Context(), &wg, context.Cause, func(context.Context) (time.Time, error) {
+				defer time.Sleep(length)
+				return time.Now(), nil
+			}).Overlapping()
+			waits := make([]time.Duration, 1000)
+			var callers Group
+			for i := range waits {
+				callers.Go(func() {
+					called := time.Now()
+					started, _ := s.Do(t.Context())
+					waits[i] = started.Sub(called)
+				})
+				time.Sleep(length / 21)
+			}
+			callers.Wait()
+			if shortest := slices.Min(waits); shortest < 0 {
+				t.Errorf("runs of %v: a caller joined a run %v after its start", length, -shortest)
+			}
+			if longest := slices.Max(waits[500:]); (longest <= length/runsPerRun) != overlap {
+				t.Errorf("runs of %v: callers wait up to %v; want an overlap: %v", length, longest, overlap)
+			}
+		})
+	}
 }

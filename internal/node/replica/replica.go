@@ -86,7 +86,7 @@ func New(ctx context.Context, wg *syncutil.Group, c Config) *Replica {
 	r := &Replica{config: c, raft: c.Raft, peers: c.Peers, state: c.State, ctx: ctx}
 	r.readIndexes = syncutil.NewCoalescer(ctx, wg, errs.ContextError, func(ctx context.Context) (uint64, error) {
 		return r.fetchReadIndex(ctx, ByHeartbeats)
-	})
+	}).Overlapping()
 	r.voucher = voucher{address: c.Address, applied: c.State.Applied, self: c.Process.Self, follows: c.Raft.Transport.Follows}
 	r.writers = r.newWriters()
 	r.lanes = newLanes(c.RPCTimeout, c.ClientMemory)

@@ -27,6 +27,8 @@ func TestFirstCandidateIsElected(t *testing.T) {
 			var subs []*skiff.Subscription
 			for _, n := range c.Nodes {
 				if n.Raft.State() == raft.Leader {
+					n.Raft.Transport.Probe(n.Raft.OtherVoters(), n.Raft.CurrentTerm()) // both get the last heartbeat
+					synctest.Wait()
 					continue
 				}
 				others = append(others, n.Address())

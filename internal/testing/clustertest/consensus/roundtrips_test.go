@@ -1,0 +1,141 @@
+package consensus_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
+	"github.com/skiffdb/skiff/skifftest"
+)
+
+const roundTrip = 20 * time.Millisecond
+
+// tripLimits is the table of round trips in docs/performance.md, with a margin for batching.
+var tripLimits = []struct {
+	name string
+	do   func(db *skiff.DB, key []byte) error
+
+	leader, followerOf3, followerOf5, replica float64
+}{
+	{"get", getKey, 1.15, 1.15, 2.2, 2.2},
+	{"lease get", with(skiff.LeaseReads, getKey), 0.05, 1.15, 1.15, 1.15},
+	{"put", putKey, 1.22, 2.25, 2.25, 2.25},
+	{"update", updateKey, 2.35, 3.35, 4.4, 4.4},
+	{"stale update", with(skiff.StaleReads, updateKey), 1.22, 2.25, 2.25, 2.25},
+}
+
+func getKey(db *skiff.DB, _ []byte) error {
+	_, err := db.Get([]byte("k"), nil)
+	return err
+}
+
+func putKey(db *skiff.DB, key []byte) error { return db.Put(key, make([]byte, 100), nil) }
+
+func updateKey(db *skiff.DB, key []byte) error {
+	return db.Update(context.Background(), func(tx *skiff.Tx) error {
+		if _, err := tx.Get([]byte("k")); err != nil {
+			return err
+		}
+		return tx.Put(key, nil)
+	})
+}
+
+func with(c skiff.Consistency, do func(*skiff.DB, []byte) error) func(*skiff.DB, []byte) error {
+	return func(db *skiff.DB, key []byte) error { return do(db.WithConsistency(c), key) }
+}
+
+// Independent requests do not wait for each other's round trips. Disks and CPUs take no time here.
+func TestRoundTrips(t *testing.T) {
+	t.Parallel()
+	testmode.OnlyFull(t)
+	rates := []int{2000}
+	if testmode.Deep {
+		rates = []int{20, 200, 2000}
+	}
+	for _, voters := range []int{3, 5} {
+		synctest.Test(t, func(t *testing.T) {
+			c := skifftest.New(t, voters, productionTiming, skifftest.WithOptions(func(i int, o *skiff.Options) { o.Nonvoter = i >= voters }))
+			replica, leader := c.Add(), c.WaitLeader()
+			c.SetLinks(skifftest.Link{Delay: roundTrip / 2})
+			for _, op := range tripLimits {
+				check := func(role string, node int, limit float64) {
+					clustertest.MustPut(t, c.DB(node), "k", "v") // opens the session
+					for _, rate := range rates {
+						got := meanTrips(t, c.DB(node), rate, op.do)
+						report := t.Logf
+						if got > limit {
+							report = t.Errorf
+						}
+						report("%d voters, %s at %s, %d/s: %.2f round trips, want at most %.2f", voters, op.name, role, rate, got, limit)
+					}
+				}
+				check("the leader", leader, op.leader)
+				if voters == 3 {
+					check("a follower", (leader+1)%voters, op.followerOf3)
+					check("a read replica", replica, op.replica)
+				} else {
+					check("a follower", (leader+1)%voters, op.followerOf5)
+				}
+			}
+		})
+	}
+}
+
+// meanTrips returns the mean latency of an operation in round trips, after a warm-up.
+func meanTrips(t *testing.T, db *skiff.DB, rate int, do func(*skiff.DB, []byte) error) float64 {
+	time.Sleep(time.Second) // each measurement starts on an idle cluster
+	warmUp, count := 100+rate/4, 200+rate/5
+	var total atomic.Int64
+	arrive(rate, warmUp+count, func(n int) {
+		begun := time.Now()
+		if err := do(db, fmt.Append(nil, "key", n)); err != nil {
+			t.Errorf("request %d: %v", n, err)
+		}
+		if n >= warmUp {
+			total.Add(int64(time.Since(begun)))
+		}
+	})
+	return float64(total.Load()) / float64(count) / float64(roundTrip)
+}
+
+// arrive starts count requests as a Poisson process with a rate per second, and waits for them.
+func arrive(rate, count int, request func(n int)) {
+	random := rand.New(rand.NewPCG(uint64(rate), 7))
+	var running sync.WaitGroup
+	for n := range count {
+		time.Sleep(time.Duration(random.ExpFloat64() * float64(time.Second) / float64(rate)))
+		running.Go(func() { request(n) })
+	}
+	running.Wait()
+}
+
+// Writes arrive twice as fast as a link of 5 Mbit/s carries them. They must queue at the leader, and
+// not on the link, where heartbeats would wait behind them.
+func TestOverloadedLinkCausesNoElection(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const bandwidth, rate, seconds = 5_000_000 / 8, 300, 4
+		c := skifftest.New(t, 3, productionTiming)
+		leader := c.Node(c.WaitLeader())
+		term := leader.Stats().Term
+		c.SetLinks(skifftest.Link{Delay: roundTrip / 2, Bandwidth: bandwidth})
+		time.Sleep(time.Second) // heartbeats measure the idle link
+		value := make([]byte, 2*bandwidth/rate)
+		arrive(rate, rate*seconds, func(n int) {
+			if err := leader.DB().Put([]byte("k"), value, nil); err != nil {
+				t.Errorf("put %d: %v", n, err)
+			}
+		})
+		if got := leader.Stats().Term; got != term {
+			t.Errorf("the term is %d, want still %d", got, term)
+		}
+	})
+}
