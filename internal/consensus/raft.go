@@ -210,6 +210,7 @@ func (r *Raft) Start(s Stores) error {
 	r.wg.Go(r.watchStalls)
 	r.wg.Go(r.watchProgress)
 	r.wg.Go(r.campaignOnTime)
+	r.wg.Go(r.drainFormerMembers)
 	return nil
 }
 

@@ -111,6 +111,7 @@ type Transport struct {
 	rpcs       chan raft.RPC  // inbound requests for raft
 	prober     prober         // sends heartbeats on demand, to confirm leadership
 	probes     probePool      // does the same faster, under heavy read load
+	dialed     dialedConns    // the outbound connections of raft's transport
 	intervals  idleIntervals  // how often an idle leader sends
 	stickiness stickiness     // refuses votes shortly after a leader's request
 	elections  electionTimer  // extends the election timeout on slow disks
@@ -161,6 +162,7 @@ func newTransport(c TransportConfig) *Transport {
 		config: c, member: c.Member, rpcs: make(chan raft.RPC), catchUps: map[raft.ServerID]Hold{},
 		intervals:  newIdleIntervals(c.HeartbeatTimeout, c.LeaderLease),
 		stickiness: stickiness{timeout: c.HeartbeatTimeout},
+		dialed:     dialedConns{open: map[*dialedConn]raft.ServerAddress{}},
 		ties:       tieBreaker{timeout: c.HeartbeatTimeout},
 		elections:  electionTimer{member: noopCandidate{}},
 		liveness:   liveness{logger: c.Logger, logAfter: c.HeartbeatTimeout},
@@ -187,7 +189,7 @@ func (s stream) Accept() (net.Conn, error) {
 
 // Dial ignores raft's timeout argument, because the network applies the same timeout itself.
 func (s stream) Dial(to raft.ServerAddress, _ time.Duration) (net.Conn, error) {
-	return s.t.network.Dial(s.t.ctx, string(to))
+	return s.t.dialed.dial(to, func() (net.Conn, error) { return s.t.network.Dial(s.t.ctx, string(to)) })
 }
 
 // Close does nothing: the network's owner closes it.
