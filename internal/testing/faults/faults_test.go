@@ -59,7 +59,7 @@ func (l *logs) options(seed uint64, more []skifftest.Option) []skifftest.Option 
 func newBubbleCluster(t testing.TB, seed uint64, more ...skifftest.Option) cluster {
 	t.Helper()
 	c := newCluster(t, seed, more...)
-	c.delay = 100 * time.Microsecond
+	c.delay = *linkDelay
 	c.Heal()
 	return c
 }
@@ -140,6 +140,22 @@ func TestAllFaultsInABubble(t *testing.T) {
 	})
 }
 
+// All workloads tolerate all faults between distant members. Clients pause for only a few round
+// trips, so that read rounds overlap, and replication windows fill.
+func TestAllFaultsAtADistance(t *testing.T) {
+	t.Parallel()
+	testmode.OnlyFull(t)
+	synctest.Test(t, func(t *testing.T) {
+		seed := faults.Seed()
+		c := newCluster(t, seed)
+		c.delay = max(*linkDelay, 5*time.Millisecond)
+		c.Heal()
+		faults.Run(t, c, faults.RunOptions{
+			Seed: seed, Duration: faults.Duration(2 * time.Second), Faults: chosen(), Rest: 10 * c.delay, Leases: true, MaxWait: maxWait,
+		})
+	})
+}
+
 // All workloads tolerate all faults with TLS, while certificates are rotated continuously and
 // clients attempt operations without permission.
 func TestAllFaultsWithTLS(t *testing.T) {
@@ -170,8 +186,9 @@ func TestAllFaultsWithTLS(t *testing.T) {
 }
 
 var (
-	only  = flag.String("faults.only", "", "have only faults whose name matches this regular expression")
-	steps = flag.Int("faults.steps", 1, "how often TestSingleFaults has a fault")
+	only      = flag.String("faults.only", "", "have only faults whose name matches this regular expression")
+	linkDelay = flag.Duration("faults.delay", 100*time.Microsecond, "one-way delay of all network links in a bubble")
+	steps     = flag.Int("faults.steps", 1, "how often TestSingleFaults has a fault")
 )
 
 func chosen() []nemesis.Fault {
