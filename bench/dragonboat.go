@@ -33,12 +33,16 @@ func openDragonboat(dir string, c *cluster) error {
 	if err != nil {
 		return err
 	}
+	listen, err := c.listenPorts(ports)
+	if err != nil {
+		return err
+	}
 	addresses := map[uint64]dragonboat.Target{}
 	for i, p := range ports {
-		addresses[uint64(i+1)] = fmt.Sprintf("127.0.0.1:%d", p)
+		addresses[uint64(i+1)] = loopback(p)
 	}
 	for replica := range uint64(3) {
-		m, err := openDragonMember(filepath.Join(dir, fmt.Sprint(replica)), replica+1, addresses, c)
+		m, err := openDragonMember(filepath.Join(dir, fmt.Sprint(replica)), loopback(listen[replica]), replica+1, addresses, c)
 		if err != nil {
 			return err
 		}
@@ -58,9 +62,9 @@ func (m dragonMember) leads() bool {
 	return err == nil && known && leader == m.replica
 }
 
-func openDragonMember(dir string, replica uint64, addresses map[uint64]dragonboat.Target, c *cluster) (m dragonMember, err error) {
+func openDragonMember(dir, listen string, replica uint64, addresses map[uint64]dragonboat.Target, c *cluster) (m dragonMember, err error) {
 	m.host, err = dragonboat.NewNodeHost(dragonconfig.NodeHostConfig{
-		NodeHostDir: filepath.Join(dir, "host"), RaftAddress: addresses[replica], RTTMillisecond: 10,
+		NodeHostDir: filepath.Join(dir, "host"), RaftAddress: addresses[replica], ListenAddress: listen, RTTMillisecond: 10,
 	})
 	if err != nil {
 		return m, err

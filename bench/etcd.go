@@ -31,13 +31,19 @@ func openEtcd(dir string, c *cluster) error {
 	if err != nil {
 		return err
 	}
+	listen, err := c.listenPorts(ports[:3])
+	if err != nil {
+		return err
+	}
 	var initial []string
 	for i := range 3 {
 		initial = append(initial, fmt.Sprintf("n%d=http://127.0.0.1:%d", i, ports[i]))
 	}
 	var members []*embed.Etcd
 	for i := range 3 {
-		m, err := embed.StartEtcd(etcdConfig(fmt.Sprintf("n%d", i), filepath.Join(dir, fmt.Sprint(i)), ports[i], ports[i+3], strings.Join(initial, ",")))
+		config := etcdConfig(fmt.Sprintf("n%d", i), filepath.Join(dir, fmt.Sprint(i)), ports[i], ports[i+3], strings.Join(initial, ","))
+		config.ListenPeerUrls[0].Host = loopback(listen[i])
+		m, err := embed.StartEtcd(config)
 		if err != nil {
 			return err
 		}

@@ -39,6 +39,14 @@ type failovers struct {
 	Each   []failoverResult `json:"each"`
 }
 
+// times returns the Seconds and the LoadGapSeconds of each failover.
+func (f failovers) times() (first, gaps []float64) {
+	for _, one := range f.Each {
+		first, gaps = append(first, one.Seconds), append(gaps, one.LoadGapSeconds)
+	}
+	return first, gaps
+}
+
 // measureFailovers repeatedly kills the leader of a three-member cluster, alternating between the
 // systems. After each kill, the member is restarted, and all members catch up.
 func measureFailovers(ctx context.Context, c config, dir string, r *results) error {

@@ -17,6 +17,7 @@ type section struct {
 var sections = []section{
 	{"runs", "Runs", renderRuns},
 	{"headline", "Headline figures", ofThroughput(renderHeadline)},
+	{"latency", "Headline latencies", renderLatency},
 	{"accuracy", "Accuracy", ofThroughput(renderAccuracy)},
 	{"baseline", "Compared with an older commit", ofThroughput(renderBaseline)},
 	{"embedded", "In the process", ofThroughput(renderEmbedded)},
@@ -24,6 +25,7 @@ var sections = []section{
 	{"sustained", "Writes with their background work", ofThroughput(renderSustained)},
 	{"watches", "Watches", ofThroughput(renderWatches)},
 	{"locks", "Locks", ofThroughput(renderLocks)},
+	{"distance", "Distant members", renderDistance},
 	{"links", "Linked clusters", renderLinks},
 	{"sizes", "Snapshots and starts", renderSizes},
 	{"failover", "Failover", renderFailovers},
@@ -86,6 +88,33 @@ func titleOf(system string) string {
 	return system
 }
 
+// renderLatency has the README's figures from the parts distance and failover.
+func renderLatency(r results) string {
+	t := newTable("system", fmt.Sprintf("get at a follower, members %d ms apart, mean", betweenZones.Milliseconds()), "failover after kill -9, median")
+	for _, d := range r.Distance {
+		if d.Workload != "get, follower" || d.RoundTripMicros != micros(betweenZones) {
+			continue
+		}
+		failover := ""
+		for _, f := range r.Failovers {
+			if first, _ := f.times(); f.System == d.System && len(first) > 0 {
+				failover = seconds(median(first))
+			}
+		}
+		t.add(titleOf(d.System), fromMicros(d.MeanMicros), failover)
+	}
+	return t.String()
+}
+
+func renderDistance(r results) string {
+	t := newTable("round trip", "workload", "system", "mean", "p99", "mean, in round trips", "p99, in round trips")
+	for _, d := range r.Distance {
+		t.add(fromMicros(d.RoundTripMicros), d.Workload, titleOf(d.System), fromMicros(d.MeanMicros), fromMicros(d.P99Micros),
+			sig3(d.MeanMicros/d.RoundTripMicros), sig3(d.P99Micros/d.RoundTripMicros))
+	}
+	return t.String()
+}
+
 func renderLinks(r results) string {
 	t := newTable("offered load", "puts per second, both clusters", "replication lag, p50", "p99", "longest")
 	for _, l := range r.Links {
@@ -110,10 +139,7 @@ func renderSizes(r results) string {
 func renderFailovers(r results) string {
 	t := newTable("system", "leaders killed", "next write, median", "longest", "gap in the load, median", "longest")
 	for _, f := range r.Failovers {
-		var first, gaps []float64
-		for _, one := range f.Each {
-			first, gaps = append(first, one.Seconds), append(gaps, one.LoadGapSeconds)
-		}
+		first, gaps := f.times()
 		if len(f.Each) > 0 {
 			t.add(titleOf(f.System), count(len(f.Each)), seconds(median(first)), seconds(slices.Max(first)), seconds(median(gaps)), seconds(slices.Max(gaps)))
 		}

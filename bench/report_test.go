@@ -47,7 +47,7 @@ func TestReport(t *testing.T) {
 		"`VerifyLeader`, which is not linearizable",
 		"control from 1, median case | 20.0% |",
 		"exclude 1 | 2 of 2 |",
-		"Of 2 cases, 1 reach it, 1 miss it, and in 0 the interval includes it. Skiff is slower than that peer in 1.",
+		"Skiff is faster in 1 of 2 cases and slower in 1. In 0 the interval includes 1.",
 		"0.80 (0.80–0.80) **slower**",
 		"Intervals entirely below 1: 2.",
 	} {

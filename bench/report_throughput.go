@@ -7,9 +7,6 @@ import (
 	"strings"
 )
 
-// goal is Skiff's target speedup over the fastest peer with the same guarantee.
-const goal = 2
-
 // peers maps each variant of Skiff to the systems that are called the same way: in process, or over
 // TCP.
 var peers = map[string][]string{"skiff": {"dragonboat", "raft"}, "skiff-dial": {"etcd", "nats"}}
@@ -146,18 +143,18 @@ func renderHeadline(r throughputResult) string {
 func renderEmbedded(r throughputResult) string {
 	table := r.byCase(about(basic, extreme), rate("skiff"), rate("skiff-bolt"), rate("dragonboat"), rate("raft"), rate("goleveldb"),
 		ratioTo("skiff", "dragonboat"), ratioTo("skiff", "raft"), ratioTo("skiff", "control"))
-	return paragraphs(withLegend(table, "raft"), r.goalLine("skiff"))
+	return paragraphs(withLegend(table, "raft"), r.tally("skiff"))
 }
 
 func renderTCP(r throughputResult) string {
 	table := r.byCase(about(basic, extreme), rate("skiff-dial"), rate("etcd"), rate("nats"),
 		ratioTo("skiff-dial", "etcd"), ratioTo("skiff-dial", "nats"))
-	return paragraphs(withLegend(table, "nats"), r.goalLine("skiff-dial"))
+	return paragraphs(withLegend(table, "nats"), r.tally("skiff-dial"))
 }
 
-// goalLine summarizes how many cases reach the goal, judged by their confidence intervals.
-func (r throughputResult) goalLine(ours string) string {
-	var cases, reached, missed, slower int
+// tally counts the cases in which Skiff is faster or slower, judged by their confidence intervals.
+func (r throughputResult) tally(ours string) string {
+	var cases, faster, slower int
 	for _, c := range r.Cases {
 		peer, e := c.fastestPeer(ours)
 		if peer == "" || !e.hasInterval() || !about(basic, extreme)(c) {
@@ -165,20 +162,17 @@ func (r throughputResult) goalLine(ours string) string {
 		}
 		cases++
 		switch {
-		case e.above(goal):
-			reached++
+		case e.above(1):
+			faster++
 		case e.below(1):
 			slower++
-			missed++
-		case e.below(goal):
-			missed++
 		}
 	}
 	if cases == 0 {
 		return ""
 	}
-	return fmt.Sprintf("The goal is %d times the fastest peer with the same guarantee. Of %d cases, %d reach it, %d miss it, and in %d the interval includes it. Skiff is slower than that peer in %d.",
-		goal, cases, reached, missed, cases-reached-missed, slower)
+	return fmt.Sprintf("Against the fastest peer with the same guarantee, Skiff is faster in %d of %d cases and slower in %d. In %d the interval includes 1.",
+		faster, cases, slower, cases-faster-slower)
 }
 
 func renderSustained(r throughputResult) string {

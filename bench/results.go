@@ -19,6 +19,7 @@ type results struct {
 	Runs       []runInfo         `json:"runs"`
 	Pauses     *pauses           `json:"pauses,omitempty"`
 	Throughput *throughputResult `json:"throughput,omitempty"`
+	Distance   []distanceResult  `json:"distance,omitempty"`
 	Links      []linkResult      `json:"links,omitempty"`
 	Sizes      []sizeResult      `json:"sizes,omitempty"`
 	Failovers  []failovers       `json:"failovers,omitempty"`
@@ -44,6 +45,7 @@ type runInfo struct {
 func (r *results) merge(o results) {
 	r.Runs = append(r.Runs, o.Runs...)
 	r.Pauses, r.Throughput = cmp.Or(o.Pauses, r.Pauses), cmp.Or(o.Throughput, r.Throughput)
+	r.Distance = append(r.Distance, o.Distance...)
 	r.Links = append(r.Links, o.Links...)
 	r.Sizes = append(r.Sizes, o.Sizes...)
 	r.Failovers = append(r.Failovers, o.Failovers...)

@@ -19,17 +19,26 @@ func openSkiff(store skiff.LogStore, connect func(context.Context, *skiff.Node) 
 	return func(dir string, c *cluster) error {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
-		addrs, err := freeport.Addresses(3)
+		ports, err := freeport.Find(3)
 		if err != nil {
 			return err
 		}
+		listen, err := c.listenPorts(ports)
+		if err != nil {
+			return err
+		}
+		addrs := skiffAddresses(ports)
 		var nodes []*skiff.Node
 		for i, a := range addrs {
-			n, err := skiff.New(a, skiff.Options{
+			o := skiff.Options{
 				Dir:     filepath.Join(dir, fmt.Sprint(i)),
 				Peers:   without(addrs, i),
 				Storage: skiff.Storage{LogStore: store},
-			})
+			}
+			if listen[i] != ports[i] {
+				o.Listen = skiffAddresses(listen[i : i+1])
+			}
+			n, err := skiff.New(a, o)
 			if err != nil {
 				return err
 			}

@@ -64,6 +64,8 @@ func systemNamed(name string) (system, error) {
 // cluster is a running system. A system without replication has a single member.
 type cluster struct {
 	members []client
+	// roundTrip is the delay between members, set before open. Only distanceSystems support it.
+	roundTrip time.Duration
 	// flushInterval is the period of the system's background flush timer, or 0.
 	flushInterval time.Duration
 	closers
