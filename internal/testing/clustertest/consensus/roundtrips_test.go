@@ -92,7 +92,9 @@ func TestRoundTrips(t *testing.T) {
 // meanTrips returns the mean latency of an operation in round trips, after a warm-up.
 func meanTrips(t *testing.T, db *skiff.DB, rate int, do func(*skiff.DB, []byte) error) float64 {
 	time.Sleep(time.Second) // each measurement starts on an idle cluster
-	warmUp, count := 100+rate/4, 200+rate/5
+	// Read rounds start to overlap once several have taken long.
+	arrive(100, 60, func(int) { _ = getKey(db, nil) })
+	warmUp, count := 10+rate/10, 200+rate/10
 	var total atomic.Int64
 	arrive(rate, warmUp+count, func(n int) {
 		begun := time.Now()
