@@ -35,15 +35,17 @@ func TestFollowerStopsVouching(t *testing.T) {
 			_ = tr.stickiness.recordLeader("another", m.term)
 		},
 	} {
-		synctest.Test(t, func(t *testing.T) {
-			m := &followerState{term: 3}
-			tr := newTransport(TransportConfig{Member: m, HeartbeatTimeout: time.Second})
-			require.NoError(t, tr.stickiness.recordLeader("leader", 3))
-			before := tr.Follows("leader")
-			change(tr, m)
-			if after := tr.Follows("leader"); before != 3 || after != 0 {
-				t.Errorf("%s: it vouches for term %d and then %d, want 3 and 0", name, before, after)
-			}
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				m := &followerState{term: 3}
+				tr := newTransport(TransportConfig{Member: m, HeartbeatTimeout: time.Second})
+				require.NoError(t, tr.stickiness.recordLeader("leader", 3))
+				before := tr.Follows("leader")
+				change(tr, m)
+				if after := tr.Follows("leader"); before != 3 || after != 0 {
+					t.Errorf("%s: it vouches for term %d and then %d, want 3 and 0", name, before, after)
+				}
+			})
 		})
 	}
 }
@@ -75,12 +77,14 @@ func TestLeaderRefusesVouch(t *testing.T) {
 			return term
 		},
 	} {
-		synctest.Test(t, func(t *testing.T) {
-			r, _ := startAlone(t)
-			_, before := r.VouchedIndex("b", r.CurrentTerm())
-			if _, after := r.VouchedIndex("b", prepare(r, r.CurrentTerm())); !before || after {
-				t.Errorf("%s: the vouch is accepted: %v and then %v, want true and false", name, before, after)
-			}
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r, _ := startAlone(t)
+				_, before := r.VouchedIndex("b", r.CurrentTerm())
+				if _, after := r.VouchedIndex("b", prepare(r, r.CurrentTerm())); !before || after {
+					t.Errorf("%s: the vouch is accepted: %v and then %v, want true and false", name, before, after)
+				}
+			})
 		})
 	}
 }
