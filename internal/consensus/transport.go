@@ -111,9 +111,11 @@ type Transport struct {
 	rpcs       chan raft.RPC  // inbound requests for raft
 	prober     prober         // sends heartbeats on demand, to confirm leadership
 	probes     probePool      // does the same faster, under heavy read load
+	dialed     dialedConns    // the outbound connections of raft's transport
 	intervals  idleIntervals  // how often an idle leader sends
 	stickiness stickiness     // refuses votes shortly after a leader's request
 	elections  electionTimer  // extends the election timeout on slow disks
+	ties       tieBreaker     // avoids split votes between distant candidates
 	commits    commitNotifier // tells a follower's raft the commit index for reads
 	liveness   liveness       // which peers reply to heartbeats
 
@@ -145,7 +147,7 @@ func NewTransport(c TransportConfig, n Network, l EntryLog) *Transport {
 func (t *Transport) open(n Network, l EntryLog) {
 	t.network, t.log = n, l
 	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: stream{t}, MaxPool: 3, Timeout: t.config.Timeout, Logger: t.config.RaftLogger,
+		Stream: stream{t}, MaxPool: 3, MaxRPCsInFlight: maxWindow, Timeout: t.config.Timeout, Logger: t.config.RaftLogger,
 	})
 	// TimeoutScale affects only snapshots, for which raft's transport sends a token of a few bytes.
 	// With a scale of 1, the follower gets Timeout per byte of the token to install the state.
@@ -160,6 +162,8 @@ func newTransport(c TransportConfig) *Transport {
 		config: c, member: c.Member, rpcs: make(chan raft.RPC), catchUps: map[raft.ServerID]Hold{},
 		intervals:  newIdleIntervals(c.HeartbeatTimeout, c.LeaderLease),
 		stickiness: stickiness{timeout: c.HeartbeatTimeout},
+		dialed:     dialedConns{open: map[*dialedConn]raft.ServerAddress{}},
+		ties:       tieBreaker{timeout: c.HeartbeatTimeout},
 		elections:  electionTimer{member: noopCandidate{}},
 		liveness:   liveness{logger: c.Logger, logAfter: c.HeartbeatTimeout},
 	}
@@ -167,7 +171,7 @@ func newTransport(c TransportConfig) *Transport {
 	t.completeness = completeness{mayFollow: c.Member.MayFollow, timeout: c.HeartbeatTimeout, queryTimeout: c.Timeout}
 	t.commits.t = t
 	t.probes.t = t
-	t.prober = prober{heartbeat: t.probe, unreachable: t.Unreachable, ctx: t.ctx, wg: &t.wg}
+	t.prober = prober{t: t, wanted: map[probeTarget]chan struct{}{}}
 	return t
 }
 
@@ -185,7 +189,7 @@ func (s stream) Accept() (net.Conn, error) {
 
 // Dial ignores raft's timeout argument, because the network applies the same timeout itself.
 func (s stream) Dial(to raft.ServerAddress, _ time.Duration) (net.Conn, error) {
-	return s.t.network.Dial(s.t.ctx, string(to))
+	return s.t.dialed.dial(to, func() (net.Conn, error) { return s.t.network.Dial(s.t.ctx, string(to)) })
 }
 
 // Close does nothing: the network's owner closes it.
