@@ -39,11 +39,20 @@ func TestFastestPeerHasTheSameGuarantee(t *testing.T) {
 	}
 }
 
+func TestPlainRatioOfEqualSystems(t *testing.T) {
+	c := steadyCase("put, leader", map[string]float64{"skiff": 5, "raft": 5})
+	if got, want := plainRatio("skiff").cell(c), "on par with raft by hand"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestReport(t *testing.T) {
 	text := strings.Join(strings.Fields(report(sampleResults())), " ")
 	for _, want := range []string{
-		"| get, leader | 1 | 6,000 | **3.00 (3.00–3.00)** | 0.75 (0.75–0.75) † | 500 | **5.00 (5.00–5.00)** | 2.50 (2.50–2.50) † |",
-		"| put, leader | 1 | 6,000 | 3.00 (3.00–3.00) | **0.75 (0.75–0.75)** | 500 | 5.00 (5.00–5.00) | **2.50 (2.50–2.50)** |",
+		"| get, leader | 1 | 6,000 | 3.0× dragonboat | 500 | 5.0× etcd |",
+		"| put, leader | 1 | 6,000 | 0.8× raft by hand | 500 | 2.5× NATS |",
+		"| **3.00 (3.00–3.00)** | 0.75 (0.75–0.75) † |",
+		"| 5.00 (5.00–5.00) | **2.50 (2.50–2.50)** |",
 		"`VerifyLeader`, which is not linearizable",
 		"control from 1, median case | 20.0% |",
 		"exclude 1 | 2 of 2 |",

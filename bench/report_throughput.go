@@ -129,15 +129,34 @@ func withLegend(table string, marked ...string) string {
 	return paragraphs(table, legend)
 }
 
+// renderHeadline renders README's table: plain ratios, at the lowest and highest concurrency.
 func renderHeadline(r throughputResult) string {
+	callers := []int{slices.Min(headlineCallers), slices.Max(headlineCallers)}
 	headline := func(c caseResult) bool {
-		return slices.Contains(headlineWorkloads, c.Workload) && slices.Contains(headlineCallers, c.Callers)
+		return slices.Contains(headlineWorkloads, c.Workload) && slices.Contains(callers, c.Callers)
 	}
 	embedded, dial := rate("skiff"), rate("skiff-dial")
 	embedded.title, dial.title = "embedded", "over TCP"
-	return withLegend(r.byCase(headline,
-		embedded, ratioTo("skiff", "dragonboat"), ratioTo("skiff", "raft"),
-		dial, ratioTo("skiff-dial", "etcd"), ratioTo("skiff-dial", "nats")), "raft", "nats")
+	table := r.byCase(headline, embedded, plainRatio("skiff"), dial, plainRatio("skiff-dial"))
+	if table == "" {
+		return ""
+	}
+	return paragraphs(table, "Operations per second, compared with the fastest measured peer that gives the same guarantee.")
+}
+
+// plainRatio returns a column that compares ours with its fastest peer. It claims no difference if
+// the confidence interval includes 1.
+func plainRatio(ours string) column {
+	return column{"compared", func(c caseResult) string {
+		peer, e := c.fastestPeer(ours)
+		switch {
+		case peer == "":
+			return ""
+		case e.hasInterval() && !e.below(1) && !e.above(1):
+			return "on par with " + titleOf(peer)
+		}
+		return fmt.Sprintf("%.1f× %s", e.median, titleOf(peer))
+	}}
 }
 
 func renderEmbedded(r throughputResult) string {
