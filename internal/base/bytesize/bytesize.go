@@ -32,7 +32,7 @@ func Parse(text string) (int64, error) {
 		return 0, errSyntax
 	}
 	size, ok := new(big.Rat).SetString(match[1])
-	if !ok {
+	if !ok || match[2] == "" && !size.IsInt() { // "1.5" lacks its unit
 		return 0, errSyntax
 	}
 	size.Mul(size, big.NewRat(sizeUnits[match[2]], 1))
