@@ -183,7 +183,6 @@ func (n *Node) warnIfLoopback(bound net.Addr) {
 func (n *Node) serve(context.Context) error {
 	n.network.Serve()
 	n.startBackground() // must follow Serve: the leader dials back before it answers a join request
-	n.life.Tasks.Go(n.watchDirectory)
 	return nil
 }
 

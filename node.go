@@ -356,6 +356,7 @@ func (n *Node) startBackground() {
 	n.life.Tasks.Go(n.warnWhileWaiting)
 	n.life.Tasks.Go(n.watchLevel)
 	n.life.Tasks.Go(n.diskSpace.run)
+	n.life.Tasks.Go(n.watchDirectory)
 	n.life.Tasks.Go(n.watchHungDisk)
 	n.life.Tasks.Go(n.damage.run)
 	n.life.Tasks.Go(n.damage.scrub)
