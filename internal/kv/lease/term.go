@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/logutil"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage"
@@ -24,8 +25,9 @@ type term struct {
 	cancel        context.CancelCauseFunc
 	keeperVersion uint64 // version of the keeper record that this term wrote
 
-	running    sync.WaitGroup      // goroutines that process due leases
-	overdueOps *semaphore.Weighted // operations of Overdue writes in flight
+	running    sync.WaitGroup       // goroutines that process due leases
+	overdueOps *semaphore.Weighted  // operations of Overdue writes in flight
+	warned     logutil.RepeatFilter // on a full disk, each lease fails once a second
 
 	mu      sync.Mutex
 	leases  map[uint64]*lease
@@ -180,7 +182,7 @@ func (t *term) expireOrCheckpoint(l *lease) {
 	if err != nil {
 		l.retryAt = time.Now().Add(retryAfter)
 	}
-	if err != nil && !errors.Is(err, errs.ErrLeaseEnded) && t.ctx.Err() == nil {
+	if err != nil && !errors.Is(err, errs.ErrLeaseEnded) && t.ctx.Err() == nil && t.warned.First("retry", time.Minute) {
 		t.Logger.Warn("failed to expire or checkpoint a lease; retrying", "lease", l.id, "err", err)
 	}
 	t.unlockLease(l)
