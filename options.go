@@ -283,8 +283,8 @@ type Storage struct {
 	// StateOptions are the goleveldb options for the state store. Skiff restricts some of them:
 	//   - Comparer must be nil.
 	//   - ErrorIfExist, ErrorIfMissing, ReadOnly and NoSync must be false.
-	//   - BlockCacheEvictRemoved, DisableLargeBatchTransaction, MaxManifestFileSize and Strict are
-	//     overridden.
+	//   - BlockCacheEvictRemoved, DisableLargeBatchTransaction and Strict are overridden.
+	//   - MaxManifestFileSize is at most 32 MiB. Skiff rotates the manifest itself.
 	//   - WriteL0PauseTrigger is at least CompactionL0Trigger.
 	//
 	// If StateOptions is not nil, its unset fields get goleveldb's defaults. If it is nil, Skiff
