@@ -103,3 +103,5 @@ func TestDeleteRangeStopsScanningWhenCanceled(t *testing.T) {
 		}
 	})
 }
+
+func TestMain(m *testing.M) { clustertest.Main(m) }

@@ -1,9 +1,0 @@
-package skiff_test
-
-import (
-	"testing"
-
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
-)
-
-func TestMain(m *testing.M) { clustertest.Main(m) }
