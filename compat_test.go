@@ -62,9 +62,7 @@ func TestDeprecatedNames(t *testing.T) {
 		node, ctx := c.Node(0), clustertest.Context(t)
 		b := new(leveldb.Batch)
 		b.Put([]byte("k"), []byte("v"))
-		if err := node.DB().WithConsistency(skiff.Linearizable).Write(b, nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, node.DB().WithConsistency(skiff.Linearizable).Write(b, nil))
 		if value, err := node.DB().WithConsistency(skiff.Stale).Get([]byte("k"), nil); err != nil || string(value) != "v" {
 			t.Errorf("got %q, %v", value, err)
 		}

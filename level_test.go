@@ -240,9 +240,7 @@ func TestUnreachableMemberKeepsFeatureLevel(t *testing.T) {
 	for name, end := range map[string]func(c *mixedCluster){
 		"until it is back": func(c *mixedCluster) { c.restart(2, 2) },
 		"until it is removed": func(c *mixedCluster) {
-			if err := c.Node(0).Leave(clustertest.Context(c.T), c.Addrs[2]); err != nil {
-				c.T.Fatal(err)
-			}
+			require.NoError(c.T, c.Node(0).Leave(clustertest.Context(c.T), c.Addrs[2]))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -350,16 +348,12 @@ func TestMemberReturnsBelowFeatureLevel(t *testing.T) {
 				c.Stop(2)
 				c.restart(0, 2)
 				c.restart(1, 2)
-				if err := c.Node(c.Leader()).RaiseLevel(clustertest.Context(t), versions[1]); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, c.Node(c.Leader()).RaiseLevel(clustertest.Context(t), versions[1]))
 				for i := range 2 {
 					c.mustAppend(c.Node(i).DB())
 				}
 				for i := 0; transfer && i < 2; i++ {
-					if err := c.Node(i).Snapshot(clustertest.Context(t)); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, c.Node(i).Snapshot(clustertest.Context(t)))
 				}
 				for range 2 {
 					wantOutdated(t, "return", c.tryStart(2, 1))

@@ -11,15 +11,14 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
 func TestOneNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db := skifftest.New(t, 1).DB(0)
-		if err := db.Put([]byte("k"), []byte("v"), nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, db.Put([]byte("k"), []byte("v"), nil))
 		if v, err := db.Get([]byte("k"), nil); err != nil || string(v) != "v" {
 			t.Fatalf("got %q, %v", v, err)
 		}
@@ -41,9 +40,7 @@ func TestEveryNodeServes(t *testing.T) {
 				c := skifftest.New(t, 3, skifftest.WithOptions(func(_ int, o *skiff.Options) { change(o) }))
 				for i := range 3 {
 					key := fmt.Appendf(nil, "key-%d", i)
-					if err := c.DB(i).Put(key, key, nil); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, c.DB(i).Put(key, key, nil))
 					for j := range 3 {
 						if v, err := c.DB(j).Get(key, nil); err != nil || string(v) != string(key) {
 							t.Fatalf("node %d: got %q, %v", j, v, err)
@@ -63,9 +60,7 @@ func TestLeaderLoss(t *testing.T) {
 			leader := c.WaitLeader()
 			c.Kill(leader)
 			key := fmt.Appendf(nil, "round-%d", round)
-			if err := c.DB((leader+1)%3).Put(key, []byte("v"), nil); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, c.DB((leader+1)%3).Put(key, []byte("v"), nil))
 			c.Restart(leader)
 			if v, err := c.DB(leader).Get(key, nil); err != nil || string(v) != "v" {
 				t.Fatalf("got %q, %v", v, err)

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestBadFlags(t *testing.T) {
@@ -31,9 +33,7 @@ func TestBadFlags(t *testing.T) {
 
 func TestQuickMeasuresTheHeadline(t *testing.T) {
 	c, err := parse([]string{"-quick"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var want []benchCase
 	for _, w := range headlineWorkloads {
 		for _, n := range headlineCallers {

@@ -4,19 +4,17 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // No linearizable read is faster than one round trip, unless members bypass the proxy.
 func TestMembersTalkThroughTheDelay(t *testing.T) {
 	run := distanceRun{schedule: schedule{Rounds: 1, Slice: 5 * time.Millisecond}, roundTrip: betweenRegions, names: []string{"skiff"}}
 	defer func() { run.close() }()
-	if err := run.open(t.TempDir()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, run.open(t.TempDir()))
 	var r results
-	if err := run.measure(t.Context(), "get, follower", &r); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, run.measure(t.Context(), "get, follower", &r))
 	if got := r.Distance[0]; got.Requests != 4 || got.MeanMicros < micros(betweenRegions) {
 		t.Errorf("got %+v, want 4 requests of at least %v", got, betweenRegions)
 	}

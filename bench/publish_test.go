@@ -7,14 +7,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func readFile(t *testing.T, path string) string {
 	t.Helper()
 	text, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return string(text)
 }
 
@@ -51,9 +51,7 @@ func misquotations(path, page string, r results) (problems []string) {
 
 func TestPagesQuoteTheResults(t *testing.T) {
 	r, err := loadResults("results")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if readFile(t, "results/report.md") != report(r) {
 		t.Error("results/report.md differs from the results; run `go run . publish`")
 	}
@@ -78,9 +76,7 @@ func TestPublish(t *testing.T) {
 	os.MkdirAll(dir, 0o755)
 	r.save(dir, "throughput")
 	os.WriteFile(readme, []byte("6,000 gets per second.\n<!-- bench:headline -->\nold\n<!-- /bench -->\nSince 1999.\n"), 0o644)
-	if err := publish(root); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, publish(root))
 	page := readFile(t, readme)
 	if !strings.Contains(page, renderHeadline(*r.Throughput)) || !strings.HasSuffix(page, "\n<!-- /bench -->\nSince 1999.\n") {
 		t.Fatalf("published page:\n%s", page)

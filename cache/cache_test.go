@@ -14,6 +14,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cache"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -35,24 +36,18 @@ func TestCache(t *testing.T) {
 			batch := new(leveldb.Batch)
 			batch.Put([]byte(key), []byte(value))
 			version, err := db.WriteIf(ctx, batch)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			return version
 		}
 		put("flags/a", "1")
 		put("other", "x")
 		c, err := cache.Open(ctx, db, util.BytesPrefix([]byte("flags/")))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer c.Close()
 		want := map[string]string{"flags/a": "1"}
 		check := func(when string, version uint64) {
 			t.Helper()
-			if err := c.Wait(ctx, version); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, c.Wait(ctx, version))
 			if got := c.All(); !maps.Equal(got, want) {
 				t.Errorf("%s: %q, want %q", when, got, want)
 			}
@@ -67,9 +62,7 @@ func TestCache(t *testing.T) {
 				cluster.Kill(0)
 			}
 		}
-		if err := db.Delete([]byte("flags/a"), nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, db.Delete([]byte("flags/a"), nil))
 		delete(want, "flags/a")
 		check("after a deletion", put("other", "y"))
 		time.Sleep(3 * time.Second)
@@ -90,13 +83,9 @@ func TestCache(t *testing.T) {
 func TestCacheWithoutLeader(t *testing.T) {
 	bubble(t, func(t *testing.T, ctx context.Context, cluster *skifftest.Cluster) {
 		db := cluster.DB(0)
-		if err := db.Put([]byte("k"), []byte("v"), nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, db.Put([]byte("k"), []byte("v"), nil))
 		c, err := cache.Open(ctx, db, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer c.Close()
 		cluster.Kill(1)
 		cluster.Kill(2)
@@ -120,33 +109,21 @@ func TestCacheAfterGap(t *testing.T) {
 		cluster := skifftest.New(t, 3, skifftest.WithOptions(func(_ int, o *skiff.Options) {
 			o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs = 20, 100*time.Millisecond, 10
 		}))
-		if err := cluster.DB(0).Put([]byte("old"), nil, nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, cluster.DB(0).Put([]byte("old"), nil, nil))
 		c, err := cache.Open(ctx, cluster.DB(0), nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer c.Close()
 		cluster.Partition([]int{0}, []int{1, 2})
 		db := cluster.DB(1).WithContext(ctx)
-		if err := db.Delete([]byte("old"), nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, db.Delete([]byte("old"), nil))
 		for i := range 100 {
-			if err := db.Put([]byte("new"), fmt.Append(nil, i), nil); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, db.Put([]byte("new"), fmt.Append(nil, i), nil))
 		}
 		time.Sleep(time.Second) // for a snapshot
 		cluster.Heal()
 		_, version, err := db.GetVersioned(ctx, []byte("new"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := c.Wait(ctx, version); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
+		require.NoError(t, c.Wait(ctx, version))
 		if got := c.All(); !maps.Equal(got, map[string]string{"new": "99"}) {
 			t.Errorf("the cache has %q, want only new=99", got)
 		}

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -104,9 +105,7 @@ func openPage(t *testing.T, page http.Handler, script string) (says func(want st
 		},
 	})
 	cmd.Args = append(cmd.Args, server.URL+"/")
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, cmd.Start())
 	t.Cleanup(func() {
 		stop()
 		_ = cmd.Wait() // fails because it was interrupted
@@ -147,16 +146,12 @@ func TestPageInBrowser(t *testing.T) {
 	says("colour = <i>green</i>, colour = <i>green</i>, colour = <i>green</i>; dashes: none,none,none")
 	leader := p.c.Leader()
 	before := asked.Load()
-	if err := p.Stop(leader); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, p.Stop(leader))
 	says(fmt.Sprintf("! Skiff: 1 of 3 voters down: node %d unreachable since ", leader+1))
 	if n := asked.Load() - before; n > 5 {
 		t.Errorf("the web UI needed %d polls, want at most 5", n)
 	}
-	if err := p.Start(t.Context(), leader); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, p.Start(t.Context(), leader))
 	says("Skiff: Healthy: 3 of 3 voters are up")
 }
 
@@ -216,18 +211,12 @@ func picture(t *testing.T, server *httptest.Server, width, height int, scheme st
 	defer server.Close()
 	defer server.CloseClientConnections()
 	commands, toBrowser, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	fromBrowser, answers, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	cmd := browser(t.Context(), t, "--remote-debugging-pipe")
 	cmd.ExtraFiles = []*os.File{commands, answers} // as file descriptors 3 and 4
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, cmd.Start())
 	commands.Close()
 	answers.Close()
 	lines, session := bufio.NewReader(fromBrowser), ""
@@ -266,9 +255,7 @@ func picture(t *testing.T, server *httptest.Server, width, height int, scheme st
 	if err == nil {
 		err = os.WriteFile(file, data, 0o600)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	session = ""
 	call("Browser.close", nil)
 	if err := cmd.Wait(); err != nil {
@@ -285,9 +272,7 @@ func TestPictures(t *testing.T) {
 	if *picturesIn == "" {
 		t.Skip("makes pictures with -console.pictures DIRECTORY")
 	}
-	if err := os.MkdirAll(*picturesIn, 0o700); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.MkdirAll(*picturesIn, 0o700))
 	for _, e := range examples {
 		t.Run(e.name, func(t *testing.T) {
 			s := e.of()

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -143,9 +144,7 @@ func TestRemembersWhileNoPageIsOpen(t *testing.T) {
 			if i == 0 {
 				c.Nodes[0] = c.NewNode(0)
 				h = Handler(c.Nodes[0]) // before it starts
-				if err := c.Nodes[0].Start(t.Context()); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, c.Nodes[0].Start(t.Context()))
 				continue
 			}
 			c.Start(i)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // playground implements Playground with a test cluster.
@@ -79,9 +80,7 @@ func post(t *testing.T, h http.Handler, form string) (v view) {
 	if w.Code != http.StatusOK {
 		t.Fatalf("%s: got %d %s, want status 200", form, w.Code, w.Body)
 	}
-	if err := json.Unmarshal(w.Body.Bytes(), &v); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal(w.Body.Bytes(), &v))
 	return v
 }
 

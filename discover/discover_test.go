@@ -13,6 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/discover"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -57,13 +58,9 @@ func TestFile(t *testing.T) {
 		"as PowerShell writes": {in16("\ufeff10.0.0.1:9490\r\n"), nil, "UTF-16"},
 	} {
 		path := filepath.Join(t.TempDir(), "nodes")
-		if err := os.WriteFile(path, []byte(test.content), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(path, []byte(test.content), 0o600))
 		d, err := discover.From("file:" + path)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		got, err := d.Discover(t.Context())
 		if !slices.Equal(got, test.want) || (err == nil) != (test.err == "") || err != nil && !strings.Contains(err.Error(), test.err) {
 			t.Errorf("%s: unexpected addresses %q or error %v", name, got, err)
@@ -80,9 +77,7 @@ func TestFile(t *testing.T) {
 
 func TestDNS(t *testing.T) {
 	d, err := discover.From("dns:127.0.0.1:9490/orders")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if got, err := d.Discover(t.Context()); err != nil || !slices.Equal(got, []string{"127.0.0.1:9490/orders"}) {
 		t.Errorf("got %q, %v, want 127.0.0.1:9490/orders", got, err)
 	}
@@ -100,9 +95,7 @@ func TestSourcesCheckTLS(t *testing.T) {
 		"file:nodes":          {"", "", ""},
 	} {
 		d, err := discover.From(source)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for i, tls := range []*skiff.TLS{named, &unnamed, nil} {
 			_, err := skiff.New("10.0.0.1:9490", skiff.Options{InMemory: true, TLS: tls, Discover: d})
 			if (err == nil) != (want[i] == "") || err != nil && !strings.Contains(err.Error(), want[i]) {

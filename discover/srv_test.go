@@ -10,15 +10,14 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/skiffdb/skiff/discover"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // An SRV record with the target "." says that there is no service (RFC 2782), and is no address.
 func TestSRV(t *testing.T) {
 	targets := map[string]string{"consul.test.": "db-1.node.dc1.consul.", "none.test.": "."}
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	server := &dns.Server{PacketConn: conn, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) {
 		answer := new(dns.Msg).SetReply(q)
 		name := q.Question[0].Name
@@ -47,9 +46,7 @@ func TestSRV(t *testing.T) {
 		"none.test.":   {err: "offers no service"},
 	} {
 		d, err := discover.From("srv:" + name)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		got, err := d.Discover(t.Context())
 		if !slices.Equal(got, test.want) || (err == nil) != (test.err == "") || err != nil && !strings.Contains(err.Error(), test.err) {
 			t.Errorf("%s: unexpected addresses %q or error %v", name, got, err)

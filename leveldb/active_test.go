@@ -214,9 +214,7 @@ func callsOf(t *testing.T, db *DB) map[string]func() error {
 	err := db.Put(k, nil, nil)
 	s, err2 := db.GetSnapshot()
 	tr, err3 := db.OpenTransaction()
-	if err := errors.Join(err, err2, err3); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(err, err2, err3))
 	calls := map[string]func() error{
 		"put":                   func() error { return db.Put([]byte("other"), nil, nil) },
 		"delete":                func() error { return db.Delete([]byte("other"), nil) },
@@ -262,9 +260,7 @@ func TestRefusedWrite(t *testing.T) {
 			onMachines(t, 1, func(t *testing.T, m *machines, _ *memnet.Network) {
 				db := m.openOne(0, nil)
 				tr, err := db.OpenTransaction()
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				a := db.backend.(*activeMember)
 				for l, err := range a.Leases().All(t.Context()) {
 					if err := errors.Join(err, a.Leases().Revoke(t.Context(), l.ID)); err != nil {

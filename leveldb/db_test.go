@@ -5,19 +5,17 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Until 2021, goleveldb returned an empty value as a non-nil slice. Programs that require such a
 // version rely on that.
 func TestEmptyValueIsNotNil(t *testing.T) {
 	db, err := Open(storage.NewMemStorage(), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer db.Close()
-	if err := db.Put([]byte("k"), nil, nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, db.Put([]byte("k"), nil, nil))
 	check := func(from Reader) {
 		t.Helper()
 		if value, err := from.Get([]byte("k"), nil); value == nil || err != nil {
@@ -28,20 +26,14 @@ func TestEmptyValueIsNotNil(t *testing.T) {
 		}
 	}
 	check(db)
-	if err := db.CompactRange(util.Range{}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, db.CompactRange(util.Range{}))
 	check(db)
 	snapshot, err := db.GetSnapshot()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer snapshot.Release()
 	check(snapshot)
 	tr, err := db.OpenTransaction()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer tr.Discard()
 	check(tr)
 }

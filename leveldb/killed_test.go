@@ -15,6 +15,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -42,9 +43,7 @@ func TestKilledDuringMigration(t *testing.T) {
 	t.Parallel()
 	const keys = 40_000
 	addresses, err := freeport.Addresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	dir := t.TempDir()
 	path := filepath.Join(dir, "db")
 	fillMany(t, path, keys)
@@ -71,13 +70,9 @@ func TestKilledDuringMigration(t *testing.T) {
 		}
 	}
 	r, err := newReplica(addresses[0], optionsIn(filepath.Join(dir, "cluster")), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	db, err := r.openFile(path, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer db.Close()
 	if got := strings.Count(keysOf(t, db), " ") + 1; got != keys {
 		t.Errorf("%d keys are left of %d", got, keys)
@@ -87,16 +82,12 @@ func TestKilledDuringMigration(t *testing.T) {
 func fillMany(t testing.TB, path string, n int) {
 	t.Helper()
 	db, err := leveldb.OpenFile(path, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var b leveldb.Batch
 	for i := range n {
 		b.Put(fmt.Appendf(nil, "%08d", i), make([]byte, 200))
 	}
-	if err := errors.Join(db.Write(&b, nil), db.Close()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(db.Write(&b, nil), db.Close()))
 }
 
 // openUntilKilled runs the child, and kills it after a timeout, or once it has opened the database.
@@ -109,9 +100,7 @@ func openUntilKilled(t *testing.T, environment []string, timeout time.Duration) 
 	if err == nil {
 		err = child.Start()
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	kill := time.AfterFunc(timeout, func() { _ = child.Process.Kill() })
 	defer kill.Stop()
 	for lines := bufio.NewScanner(out); !opened && lines.Scan(); {

@@ -18,6 +18,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -31,9 +32,7 @@ type machines struct {
 func newMachines(t *testing.T, n int) *machines {
 	t.Helper()
 	addresses, err := freeport.Addresses(n)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return newMachinesAt(t, addresses, func(string) skiff.Transport { return nil })
 }
 
@@ -56,9 +55,7 @@ func newMachinesAt(t *testing.T, addresses []string, transport func(host string)
 		o := optionsIn(filepath.Join(dir, "cluster"))
 		o.Peers, o.Transport = addresses, transport(a)
 		r, err := newReplica(a, o, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		m.replicas, m.dirs = append(m.replicas, r), append(m.dirs, filepath.Join(dir, "data"))
 	}
 	return m
@@ -74,17 +71,11 @@ func (m *machines) path(i int, name string) string { return filepath.Join(m.dirs
 func (m *machines) fill(i int, name string, keys ...string) {
 	m.t.Helper()
 	db, err := leveldb.OpenFile(m.path(i, name), nil)
-	if err != nil {
-		m.t.Fatal(err)
-	}
+	require.NoError(m.t, err)
 	for _, k := range keys {
-		if err := db.Put([]byte(k), []byte("of "+k), nil); err != nil {
-			m.t.Fatal(err)
-		}
+		require.NoError(m.t, db.Put([]byte(k), []byte("of "+k), nil))
 	}
-	if err := db.Close(); err != nil {
-		m.t.Fatal(err)
-	}
+	require.NoError(m.t, db.Close())
 }
 
 // open opens a database on all machines at once.
@@ -106,9 +97,7 @@ func (m *machines) open(name string, o *opt.Options) (dbs []*DB, errs []error) {
 func (m *machines) mustOpen(name string) []*DB {
 	m.t.Helper()
 	dbs, errs := m.open(name, nil)
-	if err := errors.Join(errs...); err != nil {
-		m.t.Fatal(err)
-	}
+	require.NoError(m.t, errors.Join(errs...))
 	return dbs
 }
 
@@ -146,18 +135,14 @@ func TestDataIsMigrated(t *testing.T) {
 	m := newMachines(t, 3)
 	m.fill(1, "accounts", "a", "b")
 	neighbour := m.path(1, "accounts.skiff")
-	if err := os.WriteFile(neighbour, []byte("a backup"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(neighbour, []byte("a backup"), 0o600))
 	dbs := m.mustOpen("accounts")
 	for i, db := range dbs {
 		if got := keysOf(t, db); got != "a b" {
 			t.Errorf("machine %d has the keys %s", i, got)
 		}
 	}
-	if err := dbs[0].Put([]byte("c"), nil, nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, dbs[0].Put([]byte("c"), nil, nil))
 	if got := keysOf(t, dbs[2]); got != "a b c" {
 		t.Errorf("the keys are %s", got)
 	}
@@ -176,9 +161,7 @@ func TestDataIsMigrated(t *testing.T) {
 		}
 	}
 	before, err := leveldb.OpenFile(m.path(1, "accounts.before-skiff"), &opt.Options{ErrorIfMissing: true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if got := keysOf(t, before); got != "a b" {
 		t.Errorf("the old directory has the keys %s", got)
 	}
@@ -204,17 +187,13 @@ func TestTwoMachinesHaveData(t *testing.T) {
 	}
 	for i, want := range map[int]string{0: "a", 2: "c"} {
 		db, err := leveldb.OpenFile(m.path(i, "db"), nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if got := keysOf(t, db); got != want {
 			t.Errorf("machine %d has the keys %s", i, got)
 		}
 		_ = db.Close()
 	}
-	if err := os.Rename(m.path(2, "db"), m.path(2, "old")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Rename(m.path(2, "db"), m.path(2, "old")))
 	if got := keysOf(t, m.mustOpen("db")[2]); got != "a" {
 		t.Errorf("the keys are %s", got)
 	}
@@ -260,9 +239,7 @@ func TestRefusedPaths(t *testing.T) {
 	m.fill(0, "Accounts", "a")
 	m.fill(0, "text", "a")
 	for _, file := range []string{"mixed/README.md", "damaged/CURRENT", "notes"} {
-		if err := os.WriteFile(m.path(0, file), []byte("hello"), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(m.path(0, file), []byte("hello"), 0o600))
 	}
 	for name, want := range map[string]string{
 		"mixed":    "README.md, which is not goleveldb's",
@@ -276,9 +253,7 @@ func TestRefusedPaths(t *testing.T) {
 		}
 	}
 	db, err := m.replicas[0].openFile(m.path(0, "text"), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer db.Close()
 	if _, err := m.replicas[0].openFile(m.path(0, "text"), nil); !errors.Is(err, skiff.ErrInUse) {
 		t.Errorf("opened twice: %v", err)
@@ -300,15 +275,11 @@ func TestSecondPath(t *testing.T) {
 		}
 		return err
 	}
-	if err := open("a/db"); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, open("a/db"))
 	if err := open("b/db"); err == nil || !strings.Contains(err.Error(), "must differ") || !strings.Contains(err.Error(), m.path(0, "a/db")) {
 		t.Errorf("the second path: %v", err)
 	}
-	if err := os.Rename(m.path(0, "a"), m.path(0, "c")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Rename(m.path(0, "a"), m.path(0, "c")))
 	if err := open("c/db"); err != nil {
 		t.Errorf("the path after it was moved: %v", err)
 	}
@@ -316,9 +287,7 @@ func TestSecondPath(t *testing.T) {
 
 func TestStaysLocal(t *testing.T) {
 	r, err := newReplica("10.0.0.1", skiff.Options{Dir: t.TempDir()}, []string{"/var/cache/x", ""})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for path, want := range map[string]bool{
 		"/var/cache/x": true, "/var/cache/x/": true, "/var/cache/x/y": true, "/var/cache/xy": false, "/var/cache": false, "/var/lib/x": false,
 	} {
@@ -356,9 +325,7 @@ func TestLostCluster(t *testing.T) {
 	t.Parallel()
 	m := newMachines(t, 1)
 	closeAll(t, m.mustOpen("db"))
-	if err := os.RemoveAll(m.replicas[0].options.Dir); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.RemoveAll(m.replicas[0].options.Dir))
 	_, errs := m.open("db", nil)
 	if errs[0] == nil || !strings.Contains(errs[0].Error(), "put it back") {
 		t.Errorf("the error is %v", errs[0])
@@ -376,9 +343,7 @@ func TestEnvironment(t *testing.T) {
 	} {
 		t.Setenv(name, value)
 	}
-	if err := ReplicateFromEnv(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, ReplicateFromEnv())
 	r := configured.Load()
 	if len(r.options.Peers) != 3 || r.address != "/ip4/10.0.0.1/tcp/9163" || r.options.Dir != dir || fmt.Sprint(r.local) != "[/a /b]" {
 		t.Errorf("the options are %+v", r)

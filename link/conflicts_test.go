@@ -10,6 +10,7 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb"
 
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -27,20 +28,14 @@ func TestHotKeyEvictsOnlyItsOwnConflicts(t *testing.T) {
 				key = fmt.Sprint("rare", i)
 			}
 			entry, err := json.Marshal(&Lost{Key: []byte(key), Lost: Version{Deleted: true}, At: time.Now()})
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			b.Put(timeKey(conflictPrefix, time.UnixMicro(int64(i)), nil), entry)
 		}
 		s := newClusterHandle(db)
-		if err := errors.Join(s.meta.Write(b, nil), s.cleanConflicts(t.Context(), time.Now().Add(-time.Hour))); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, errors.Join(s.meta.Write(b, nil), s.cleanConflicts(t.Context(), time.Now().Add(-time.Hour))))
 		left := map[string]int{}
 		for lost, err := range Conflicts(t.Context(), db, false) {
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			left[string(lost.Key)]++
 		}
 		if left["hot"] != maxConflicts-50 || len(left) != 51 {

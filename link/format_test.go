@@ -14,6 +14,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -70,9 +71,7 @@ func TestNewerFormat(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, b := skifftest.New(t, 1).Client(), skifftest.New(t, 1).Client()
-		if err := a.Extension(extension).Put([]byte(identityKey), []byte("2/A"), nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, a.Extension(extension).Put([]byte(identityKey), []byte("2/A"), nil))
 		if err := Sync(t.Context(), b, a, Options{}); !errors.Is(err, ErrFormat) {
 			t.Error(err)
 		}
@@ -87,9 +86,7 @@ func FuzzRecord(f *testing.F) {
 			return
 		}
 		encoded, err := r.encode()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if again, err := decodeRecord(encoded); err != nil || compareRecords(&r, &again) != identical {
 			t.Errorf("the round trip changed %s to %s: %v", stored, encoded, err)
 		}
@@ -104,13 +101,9 @@ func FuzzPairs(f *testing.F) {
 			return
 		}
 		db, err := leveldb.Open(storage.NewMemStorage(), nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer db.Close()
-		if err := db.Write(b, nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, db.Write(b, nil))
 		if again, err := encodePairs(db.NewIterator(nil, nil)); err != nil || !bytes.Equal(again, value) {
 			t.Errorf("the round trip changed %q to %q: %v", value, again, err)
 		}
@@ -143,9 +136,7 @@ func TestSkewedClockOfThirdCluster(t *testing.T) {
 		defer cancel()
 		a, b, c := skifftest.New(t, 1).Client(), skifftest.New(t, 1).Client(), skifftest.New(t, 1).Client()
 		l, err := openLink(ctx, a, b, Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		err = errors.Join(a.Put([]byte("k"), []byte("earlier"), nil))
 		time.Sleep(10 * time.Minute)
 		err = errors.Join(err, c.Put([]byte("k"), []byte("later"), nil), l.checkRestore(ctx))
@@ -163,9 +154,7 @@ func TestSkewedClockIsMeasuredAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		l, err := openLink(ctx, skifftest.New(t, 1).Client(), skifftest.New(t, 1).Client(), Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		ended := make(chan error)
 		go func() { ended <- l.run(ctx) }()
 		time.Sleep(time.Minute) // until the link is idle

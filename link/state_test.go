@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // modelSite is a cluster in the model.
@@ -29,9 +31,7 @@ func mergeKey(t *rapid.T, r Resolver, a, b *modelSite, key string) {
 	v, err := merge(a.states[key], b.states[key], func(x, y Version) (Version, error) {
 		return r(context.Background(), Conflict{A: x, B: y})
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	a.states[key], b.states[key] = v.state, v.state
 }
 

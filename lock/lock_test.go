@@ -107,9 +107,7 @@ func TestPlaces(t *testing.T) {
 		})
 		take := func(name string) *lock.Lock {
 			l, err := lock.Take(t.Context(), db, "places", lock.Options{Places: 2, Value: []byte(name)})
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			return l
 		}
 		var want []string
@@ -188,9 +186,7 @@ func TestHolderIsCutOff(t *testing.T) {
 		c.WaitReady()
 		away, db := c.Client(), c.DB(0)
 		first, err := lock.Take(t.Context(), away, "job", lock.Options{TTL: 10 * time.Second})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if _, err := db.WriteIf(t.Context(), nil, first.Condition()); err != nil {
 			t.Fatalf("with the lock: %v", err)
 		}
@@ -199,9 +195,7 @@ func TestHolderIsCutOff(t *testing.T) {
 			c.Cut(i, skifftest.Client)
 		}
 		second, err := lock.Take(t.Context(), db, "job", lock.Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if first.Context().Err() == nil {
 			t.Error("two have the lock")
 		}
@@ -222,18 +216,14 @@ func TestCloseAtTheEnd(t *testing.T) {
 		c.WaitReady()
 		ctx, interrupt := context.WithCancel(t.Context())
 		held, err := lock.Take(ctx, c.Client(), "job", lock.Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		interrupt()
 		if err := held.Close(ctx); err != nil {
 			t.Error(err)
 		}
 		begun := time.Now()
 		next, err := lock.Take(t.Context(), c.DB(0), "job", lock.Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if waited := time.Since(begun); waited > time.Second {
 			t.Errorf("the next one has waited for %v", waited)
 		}
@@ -253,9 +243,7 @@ func TestWaitAtNodeThatIsAway(t *testing.T) {
 		leader := c.WaitLeader()
 		away, other := (leader+1)%3, (leader+2)%3
 		first, err := lock.Take(t.Context(), c.DB(leader), "job", lock.Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		got := make(chan error)
 		go func() {
 			next, err := lock.Take(t.Context(), c.DB(away), "job", lock.Options{TTL: time.Minute})
@@ -292,23 +280,17 @@ func TestQueuesAreSeparate(t *testing.T) {
 			return lock.Take(ctx, db, name, lock.Options{TTL: time.Hour})
 		}
 		first, err := take(t.Context(), "a")
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		hasty, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		if _, err := take(hasty, "a"); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("a lock that is taken: %v", err)
 		}
 		other, err := take(t.Context(), "a\x00b")
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		leave(t, first)
 		again, err := take(t.Context(), "a")
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		leave(t, again)
 		leave(t, other)
 	})

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/lock"
 	"github.com/skiffdb/skiff/skifftest"
@@ -22,9 +23,7 @@ func TestTry(t *testing.T) {
 		c := skifftest.New(t, 3)
 		c.WaitReady()
 		first, err := lock.Try(t.Context(), c.Client(), "job", lock.Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		began := time.Now()
 		if _, err := lock.Try(t.Context(), c.DB(0), "job", lock.Options{}); !errors.Is(err, lock.ErrTaken) {
 			t.Errorf("a lock that is taken: %v", err)
@@ -46,9 +45,7 @@ func TestTry(t *testing.T) {
 		c.Restart(0)
 		c.WaitLeader()
 		again, err := lock.Try(t.Context(), c.DB(2), "job", lock.Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		leave(t, again)
 	})
 }
@@ -61,22 +58,16 @@ func TestFailedTryStaysOutOfTheQueue(t *testing.T) {
 		c.WaitReady()
 		db := c.DB(0)
 		held, err := lock.Take(t.Context(), db, "job", lock.Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		before, err := db.PutIfAbsent(t.Context(), []byte("before"), nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for range 100 {
 			if _, err := lock.Try(t.Context(), db, "job", lock.Options{}); !errors.Is(err, lock.ErrTaken) {
 				t.Errorf("a lock that is taken: %v", err)
 			}
 		}
 		after, err := db.PutIfAbsent(t.Context(), []byte("after"), nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if written := after - before; written >= 100 {
 			t.Errorf("100 tries have made %d log entries", written)
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/testing/golden"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func sampleRecord() *record {
@@ -27,9 +28,7 @@ func sampleStored(at time.Time) *Stored {
 func encodeJSON(t *testing.T, v any) []byte {
 	t.Helper()
 	encoded, err := json.Marshal(v)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return encoded
 }
 
@@ -59,9 +58,7 @@ func TestRecordFormat(t *testing.T) {
 func FuzzDecodeRecord(f *testing.F) {
 	r := sampleRecord()
 	_, encoded, err := r.encodeAfter(nil)
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	f.Add(encoded)
 	f.Add(encoded[:len(encoded)/2])
 	f.Fuzz(func(t *testing.T, b []byte) {

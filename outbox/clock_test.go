@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -106,9 +107,7 @@ func TestClockStartsIn1970AfterQuietDays(t *testing.T) {
 		p.offline.Store(true)
 		b := p.open(Options{})
 		defer func() { closed(t, b) }()
-		if err := c.Client().Put([]byte("k"), []byte("v"), nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.Client().Put([]byte("k"), []byte("v"), nil))
 		c.SetClock(0, 2*maxAhead)
 		time.Sleep(2 * time.Minute) // until the cluster's time has caught up with the clock
 		setClock(b, time.Now().Add(2*maxAhead))

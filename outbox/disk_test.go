@@ -14,6 +14,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff/internal/storage"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/simdisk"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
@@ -235,9 +236,7 @@ func TestCanceledPut(t *testing.T) {
 		}
 		copy(buffer, "two")
 		p.disk.Slow(0)
-		if err := <-first; err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, <-first)
 		put(t, b, string(buffer))
 		flushed(t, b)
 		if got := arrived(t, c.Client(), ""); got != "first two" {
@@ -270,9 +269,7 @@ func TestDeliveredEventsReappear(t *testing.T) {
 				p.disk.CrashAfter(0)
 				closed(t, b)
 				for _, key := range keys {
-					if err := c.Client().Delete(key, nil); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, c.Client().Delete(key, nil))
 				}
 
 				b = p.open(Options{})
@@ -282,9 +279,7 @@ func TestDeliveredEventsReappear(t *testing.T) {
 				if got := arrived(t, c.Client(), ""); got != "c" {
 					t.Fatalf("after a crash at operation %d with seed %d, the cluster has %s, want 'c'", 1+n, seed, got)
 				}
-				if err := c.Client().Delete(keys[0], nil); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, c.Client().Delete(keys[0], nil))
 			}
 		}
 	})

@@ -20,6 +20,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/simdisk"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
@@ -82,9 +83,7 @@ func (p *place) connect(context.Context) (*skiff.DB, error) {
 func (p *place) open(o Options) *Outbox {
 	p.t.Helper()
 	b, err := open("here", p.files, p.connect, o)
-	if err != nil {
-		p.t.Fatal(err)
-	}
+	require.NoError(p.t, err)
 	return b
 }
 
@@ -104,9 +103,7 @@ func put(t testing.TB, b *Outbox, events ...string) (keys [][]byte) {
 	t.Helper()
 	for _, e := range events {
 		key, err := b.Put(t.Context(), []byte(e))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		keys = append(keys, key)
 	}
 	return keys
@@ -116,9 +113,7 @@ func flushed(t testing.TB, b *Outbox) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	if err := b.Flush(ctx); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, b.Flush(ctx))
 }
 
 func closed(t testing.TB, b *Outbox) {
@@ -208,9 +203,7 @@ func TestCopiedAndRolledBack(t *testing.T) {
 		b = p.open(Options{})
 		put(t, b, "c")
 		flushed(t, b)
-		if err := c.Client().Delete(keys[0], nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.Client().Delete(keys[0], nil))
 		closed(t, b)
 
 		p.disk.PutBack(older)
@@ -308,26 +301,18 @@ func TestOtherDirectories(t *testing.T) {
 	}
 	dir := t.TempDir()
 	b, err := Open(dir, nobody, Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	refused(dir, skiff.ErrInUse)
 	closed(t, b)
 
 	node := t.TempDir()
-	if err := os.WriteFile(filepath.Join(node, "skiff.json"), nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(filepath.Join(node, "skiff.json"), nil, 0o600))
 	refused(node, skiff.ErrMismatch)
 
 	other := t.TempDir()
 	db, err := leveldb.OpenFile(other, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := errors.Join(db.Put([]byte("k"), nil, nil), db.Close()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, errors.Join(db.Put([]byte("k"), nil, nil), db.Close()))
 	refused(other, skiff.ErrMismatch)
 }
 
@@ -341,9 +326,7 @@ func TestDenied(t *testing.T) {
 		open := func(prefix string) *Outbox {
 			connect := func(context.Context) (*skiff.DB, error) { return c.Node(0).DB().As("till"), nil }
 			b, err := open("here", till.files, connect, Options{Prefix: []byte(prefix), Logger: slog.New(slog.NewTextHandler(&log, nil))})
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			return b
 		}
 		b := open("sales/")
@@ -370,9 +353,7 @@ func TestClusterDoesNotAnswer(t *testing.T) {
 		b, err := open("here", newPlace(t, c).files, func(ctx context.Context) (*skiff.DB, error) {
 			return skiff.Dial(ctx, []string{c.Address(0)}, skiff.DialOptions{Transport: c.Transport("till")})
 		}, Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer closed(t, b)
 		put(t, b, "a")
 		flushed(t, b)
@@ -409,9 +390,7 @@ func TestRefusedEvent(t *testing.T) {
 			"owned/": {"x", skiff.ErrReadOnly},
 		} {
 			owners := c.Client().Owners()
-			if err := owners.Put([]byte("owned/"), []byte("a mirror"), nil); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, owners.Put([]byte("owned/"), []byte("a mirror"), nil))
 			p := newPlace(t, c)
 			p.offline.Store(true)
 			b := p.open(Options{Prefix: []byte(prefix)})
@@ -426,9 +405,7 @@ func TestRefusedEvent(t *testing.T) {
 				t.Errorf("%s: got status %+v, want the refusal, and no later events delivered", prefix, s)
 			}
 			if prefix == "owned/" {
-				if err := owners.Delete([]byte("owned/"), nil); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, owners.Delete([]byte("owned/"), nil))
 				flushed(t, b)
 				if got := arrived(t, c.Client(), prefix); got != "before x after" {
 					t.Errorf("got events %s, want 'before x after'", got)
@@ -487,9 +464,7 @@ func TestMissingEvents(t *testing.T) {
 		var lost leveldb.Batch
 		lost.Delete(numberedKey(eventPrefix, 1))
 		lost.Delete(numberedKey(eventPrefix, 2))
-		if err := b.spool.withDB(func(db *leveldb.DB) error { return db.Write(&lost, nil) }); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, b.spool.withDB(func(db *leveldb.DB) error { return db.Write(&lost, nil) }))
 		if _, _, err := b.spool.read(0, 10, 1000); err == nil || !strings.Contains(err.Error(), "events 1 to 2 are missing") {
 			t.Errorf("the error is %v, want an error with 'events 1 to 2 are missing'", err)
 		}

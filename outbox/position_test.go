@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -22,13 +23,9 @@ func TestOldPositions(t *testing.T) {
 			"zzzzzzzzzzzz2": now.Add(-positionRetention - time.Hour), "zzzzzzzzzzzz3": now.Add(-positionRetention + time.Hour), "zzzzzzzzzzzz4": time.Unix(0, 0),
 		} { // removeOldPositions starts at a random name, which sorts before these
 			p := position{Last: 1, Reported: reported}
-			if err := p.write(t.Context(), c.Client(), part{prefix: "till/", name: name}.positionKey(), nil); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, p.write(t.Context(), c.Client(), part{prefix: "till/", name: name}.positionKey(), nil))
 		}
-		if err := removeOldPositions(t.Context(), c.Client(), []byte("till/")); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, removeOldPositions(t.Context(), c.Client(), []byte("till/")))
 		var left []string
 		all, err := List(t.Context(), c.Client())
 		for _, o := range all {
@@ -62,14 +59,10 @@ func TestStaysListed(t *testing.T) {
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		p := newPlace(t, c)
 		begin, err := c.Client().GetSnapshot()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer begin.Release()
 		cursor, err := begin.Cursor(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for _, events := range [][]string{{"a"}, {"b"}, nil, nil, {"c"}, nil} {
 			b := p.open(Options{})
 			put(t, b, events...)
@@ -78,19 +71,13 @@ func TestStaysListed(t *testing.T) {
 		}
 		listed := map[string]bool{}
 		last, err := c.Client().NodeStats(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for commit, err := range c.Client().Extension(positionExtension).Watch(t.Context(), nil, skiff.After(cursor), skiff.ProgressEvery(0)) {
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			for _, change := range commit.Changes {
 				var p position
 				if !change.Deleted {
-					if err := json.Unmarshal(change.Value, &p); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, json.Unmarshal(change.Value, &p))
 				}
 				if listed[string(change.Key)] = !change.Deleted && !p.Done; !listed[string(change.Key)] {
 					delete(listed, string(change.Key))

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/mirror"
 )
 
@@ -14,13 +15,9 @@ func TestMirrors(t *testing.T) {
 		t.Errorf("without mirrors: %v", metrics)
 	}
 	m := mirror.Stored{Name: "berlin", Nodes: []string{"/ip4/127.0.0.1/tcp/1"}, Into: []byte("berlin/"), Paused: true}
-	if err := mirror.Add(t.Context(), node.DB(), m); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, mirror.Add(t.Context(), node.DB(), m))
 	for _, into := range []string{"\xff/", "\xfe/"} { // two different prefixes that are invalid UTF-8
-		if err := mirror.Add(t.Context(), node.DB(), mirror.Stored{Name: fmt.Sprintf("%x", into), Nodes: m.Nodes, Into: []byte(into), Paused: true}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, mirror.Add(t.Context(), node.DB(), mirror.Stored{Name: fmt.Sprintf("%x", into), Nodes: m.Nodes, Into: []byte(into), Paused: true}))
 	}
 	metrics := gather(t, NewMirrors(node.DB()))
 	for _, into := range []string{`"\xff/"`, `"\xfe/"`} {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/golden"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/mirror"
 )
@@ -21,12 +22,8 @@ import (
 func TestMetricsOfReleasedVersions(t *testing.T) {
 	t.Parallel()
 	node := startNode(t)
-	if err := node.DB().Cluster().SetPlacement(t.Context(), skiff.Placement{Voters: 3}); err != nil {
-		t.Fatal(err)
-	}
-	if err := link.SetPartner(t.Context(), node.DB(), link.Partner{Name: "paris", Nodes: []string{"/ip4/127.0.0.1/tcp/1"}}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, node.DB().Cluster().SetPlacement(t.Context(), skiff.Placement{Voters: 3}))
+	require.NoError(t, link.SetPartner(t.Context(), node.DB(), link.Partner{Name: "paris", Nodes: []string{"/ip4/127.0.0.1/tcp/1"}}))
 	golden.Released(t, "testdata/released.txt", offered(t,
 		New(node), NewMemberInfo(node), transfer{New(node).(*collector)}, NewLinks(node.DB()),
 		NewMirror(func() mirror.Status { return mirror.Status{Current: time.Now()} })))

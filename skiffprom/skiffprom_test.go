@@ -18,6 +18,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 )
@@ -27,20 +28,14 @@ func startNode(t *testing.T) *skiff.Node {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	t.Cleanup(cancel)
 	node, err := skiff.New("/unix/"+filepath.Join(testmode.SocketDir(t), "node"), skiff.Options{InMemory: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := node.Start(ctx); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, node.Start(ctx))
 	t.Cleanup(func() {
 		if err := node.Stop(ctx); err != nil {
 			t.Error(err)
 		}
 	})
-	if err := node.WaitReady(ctx); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, node.WaitReady(ctx))
 	return node
 }
 
@@ -54,9 +49,7 @@ func gather(t *testing.T, collectors ...prometheus.Collector) map[string]*dto.Me
 		t.Fatal(problems, err)
 	}
 	families, err := registry.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	metrics := map[string]*dto.Metric{}
 	for _, f := range families {
 		for _, m := range f.Metric {
@@ -90,9 +83,7 @@ func TestMetricsMatchStats(t *testing.T) {
 	node := startNode(t)
 	db := node.DB()
 	for range 3 {
-		if err := db.Put([]byte("k"), []byte("v"), nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, db.Put([]byte("k"), []byte("v"), nil))
 	}
 	for range 2 {
 		if _, err := db.WithConsistency(skiff.StaleReads).Get([]byte("k"), nil); err != nil {
@@ -100,13 +91,9 @@ func TestMetricsMatchStats(t *testing.T) {
 		}
 	}
 	view, err := db.GetSnapshot()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer view.Release()
-	if err := db.Cluster().SetPlacement(t.Context(), skiff.Placement{Voters: 3}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, db.Cluster().SetPlacement(t.Context(), skiff.Placement{Voters: 3}))
 	for node.Stats().Placement.Degraded == "" { // until the leader has looked at the members
 		time.Sleep(10 * time.Millisecond)
 	}
@@ -190,9 +177,7 @@ func TestMetricsOfStoppedNodes(t *testing.T) {
 	t.Parallel()
 	node := startNode(t)
 	other, err := skiff.New("/ip4/127.0.0.1/tcp/9490", skiff.Options{InMemory: true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	gather(t, New(node), New(other))
 
 	got := gather(t, New(other))
@@ -214,9 +199,7 @@ func TestSnapshotTransfers(t *testing.T) {
 	got := map[string]float64{}
 	for m := range ch {
 		var out dto.Metric
-		if err := m.Write(&out); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, m.Write(&out))
 		name := "of"
 		if m.Desc() == c.transferSize {
 			name = "size"
@@ -270,9 +253,7 @@ func TestLinks(t *testing.T) {
 	if metrics := gather(t, NewLinks(node.DB())); len(metrics) != 0 {
 		t.Errorf("without links: %v", metrics)
 	}
-	if err := link.SetPartner(t.Context(), node.DB(), link.Partner{Name: "paris", Nodes: []string{"/ip4/127.0.0.1/tcp/1"}}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, link.SetPartner(t.Context(), node.DB(), link.Partner{Name: "paris", Nodes: []string{"/ip4/127.0.0.1/tcp/1"}}))
 	metrics := gather(t, NewLinks(node.DB()))
 	if up := metrics["skiff_link_up paris"]; up == nil || value(up) != 0 {
 		t.Errorf("a link that does not run: %v", metrics)

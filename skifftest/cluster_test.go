@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -21,9 +22,7 @@ func TestTheExample(t *testing.T) { testTickets(t) }
 
 func mustPut(t testing.TB, db *skiff.DB, key, value string) {
 	t.Helper()
-	if err := db.Put([]byte(key), []byte(value), nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, db.Put([]byte(key), []byte(value), nil))
 }
 
 func wantValue(t testing.TB, db *skiff.DB, key, value string) {
@@ -328,9 +327,7 @@ func TestShake(t *testing.T) {
 	cancel()
 	counting.Wait()
 	value, err := c.Client().Get([]byte("counter"), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	n, _ := strconv.Atoi(string(value))
 	if n < counted || n > counted+unknown {
 		t.Errorf("the counter is at %d after %d increments, and %d with unknown outcome", n, counted, unknown)

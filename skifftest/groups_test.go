@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -19,9 +20,7 @@ func TestGroupsShareMachines(t *testing.T) {
 			t.Errorf("the addresses are %s and %s", customers.Address(0), other.Address(0))
 		}
 		for _, c := range groups {
-			if err := c.Client().Put([]byte("group"), []byte(c.Address(0)), nil); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, c.Client().Put([]byte("group"), []byte(c.Address(0)), nil))
 		}
 		want := func(what string, ofCustomers, ofOther bool) {
 			t.Helper()
@@ -39,9 +38,7 @@ func TestGroupsShareMachines(t *testing.T) {
 		customers.Restart(1)
 		want("restarted", true, true)
 		customers.FillDisk(1)
-		if err := customers.Client().Put([]byte("k"), nil, nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, customers.Client().Put([]byte("k"), nil, nil))
 		want("full disk", false, true)
 		customers.HealDisk(1)
 		customers.Restart(1)

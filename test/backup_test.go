@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/yaml"
 
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/test/process"
 )
 
@@ -36,9 +37,7 @@ local_path() { case $1 in backups:skiff/*) echo '%s/'"${1#*/}" ;; *) echo "$1" ;
 `, u.remote)
 		err = os.WriteFile(filepath.Join(u.bin, "rclone"), []byte(script), 0o755) //nolint:gosec // it is run
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return u
 }
 
@@ -62,9 +61,7 @@ func (p *pods) backUp() uploads {
 	t := p.t
 	t.Helper()
 	var cron batchv1.CronJob
-	if err := yaml.UnmarshalStrict([]byte(source(t, "deploy/kubernetes-backup.yaml")), &cron); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, yaml.UnmarshalStrict([]byte(source(t, "deploy/kubernetes-backup.yaml")), &cron))
 	job, u := cron.Spec.JobTemplate.Spec, newUploads(t)
 	if deadline := job.ActiveDeadlineSeconds; deadline == nil || *deadline >= 3600 {
 		t.Error("a job that hangs prevents the next one")
@@ -81,9 +78,7 @@ func (p *pods) restore(u uploads) {
 	t := p.t
 	t.Helper()
 	files, err := os.ReadDir(u.remote)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var edits string
 	for line := range strings.Lines(block(t, "docs/deployment.md", "kubernetes-restore.yaml")) {
 		if strings.HasPrefix(line, "sed ") {
@@ -94,9 +89,7 @@ func (p *pods) restore(u uploads) {
 	shell(t, "..", `cp -r deploy "$1"`, dir)
 	shell(t, dir, "backup=$1\n"+edits, strings.TrimSuffix(files[0].Name(), ".skiff"))
 	var job batchv1.Job
-	if err := yaml.UnmarshalStrict([]byte(shell(t, dir, "cat job.yaml")), &job); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, yaml.UnmarshalStrict([]byte(shell(t, dir, "cat job.yaml")), &job))
 
 	for _, pod := range p.running {
 		pod.stop()
@@ -116,9 +109,7 @@ func (p *pods) runJob(pod corev1.PodSpec, u uploads) (output string) {
 	t := p.t
 	t.Helper()
 	host, err := p.lab.AddHost()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	volumes := map[string]string{}
 	for _, v := range pod.Volumes {
 		switch {

@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/test/process"
 )
 
@@ -30,14 +31,10 @@ type client struct {
 func startClient(t testing.TB, program, name string, addresses ...string) *client {
 	t.Helper()
 	log, err := os.Create(filepath.Join(t.ArtifactDir(), "client-"+name+".log"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	c := &client{t: t, name: name, log: log, saw: map[string]int{}, changed: make(chan struct{}, 1)}
 	c.process, err = process.Start(append([]string{program, name}, addresses...), c.handleOutput, log)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() {
 		if err := c.process.Signal(syscall.SIGKILL); err != nil {
 			t.Error(err)
@@ -105,9 +102,7 @@ func (c *client) more(during string, n int) {
 // stop stops the writes. The watch keeps running.
 func (c *client) stop() {
 	c.t.Helper()
-	if err := c.process.Signal(syscall.SIGTERM); err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, c.process.Signal(syscall.SIGTERM))
 	c.await("at the end", func() bool { return c.stopped })
 }
 

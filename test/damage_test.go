@@ -8,6 +8,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/test/cluster"
 )
 
@@ -68,9 +69,7 @@ func TestDamagedReplicasRepairThemselves(t *testing.T) {
 func damageTables(t *testing.T, c *cluster.Cluster, i int) {
 	t.Helper()
 	c.Settle(i)
-	if err := c.DB(i).CompactRange(util.Range{}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, c.DB(i).CompactRange(util.Range{}))
 	tables, _ := filepath.Glob(filepath.Join(c.Dir(i), "state", "*", "*.ldb"))
 	for _, table := range tables {
 		f, err := os.OpenFile(table, os.O_WRONLY, 0)

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/test/cluster"
 )
 
@@ -41,9 +42,7 @@ func smallDisks(t *testing.T, o cluster.Options) (c *cluster.Cluster, ail, heal 
 	c = cluster.New(t, o)
 	do := func(what func(*cluster.Tmpfs) error) func(i int) {
 		return func(i int) {
-			if err := what(disks[i]); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, what(disks[i]))
 		}
 	}
 	return c, do((*cluster.Tmpfs).Fill), do((*cluster.Tmpfs).Free)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/test/cluster"
 	"github.com/skiffdb/skiff/test/process"
 )
@@ -23,13 +24,9 @@ func TestLargeReadsWithLittleMemory(t *testing.T) {
 	}
 	t.Parallel()
 	c := cluster.New(t, cluster.Options{Flags: small, Limit: "-v 3000000"})
-	if err := c.Client().Put([]byte("large"), make([]byte, 8<<20), nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, c.Client().Put([]byte("large"), make([]byte, 8<<20), nil))
 	greedy, err := skiff.Dial(t.Context(), []string{c.Address(0), c.Address(1), c.Address(2)}, skiff.DialOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	l := newLedger()
 	stop := l.write("meanwhile", c.Client())
 	defer stop()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/test/cluster"
 )
 
@@ -27,9 +28,7 @@ func TestContentAfterFailedSync(t *testing.T) {
 				c.Settle(0) // the node has recovered by itself
 				seen := bytes.Equal(get(c.DB(0), unsure), value)
 				for i := range 5 {
-					if err := c.DB(0).Put(fmt.Append(nil, round, i), []byte("y"), nil); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, c.DB(0).Put(fmt.Append(nil, round, i), []byte("y"), nil))
 				}
 				c.Kill(0)
 				c.Restart(0)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/test/cluster"
 )
 
@@ -21,9 +22,7 @@ func TestLeaderWithSmallMTU(t *testing.T) {
 	c.LimitPackets(old, 1000)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if err := other.WithContext(ctx).Put([]byte("k"), make([]byte, 2000), nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, other.WithContext(ctx).Put([]byte("k"), make([]byte, 2000), nil))
 	c.Wait(warned, "node %d names the MTU", old)
 	c.Heal()
 	c.Settle(old)
@@ -38,9 +37,7 @@ func TestFollowerWithHungDisk(t *testing.T) {
 	c.Settle(hung)
 	notReady := c.Await(hung, func(e cluster.Event) bool { return e.Event == skiff.KindNotReady })
 	c.SlowDisk(hung, 15*time.Second)
-	if err := c.Client().Put([]byte("k"), nil, nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, c.Client().Put([]byte("k"), nil, nil))
 	c.Wait(notReady, "node %d is not ready", hung)
 	ready := c.Await(hung, func(e cluster.Event) bool { return e.Event == skiff.KindReady })
 	c.HealDisk(hung)

@@ -18,6 +18,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/test/cluster"
 	"github.com/skiffdb/skiff/test/netlab"
 	"github.com/skiffdb/skiff/test/process"
@@ -40,9 +41,7 @@ func newHosts(t *testing.T) *hosts {
 		t.Skip(err)
 	}
 	lab, err := netlab.New()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() {
 		if err := lab.Close(); err != nil {
 			t.Error(err)
@@ -59,9 +58,7 @@ func newHosts(t *testing.T) *hosts {
 		}
 	}
 	for from, to := range map[string]string{"ca.pem": "ca.crt", "skiff.pem": "tls.crt", "skiff-key.pem": "tls.key"} {
-		if err := os.Rename(filepath.Join(h.certs, from), filepath.Join(h.certs, to)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.Rename(filepath.Join(h.certs, from), filepath.Join(h.certs, to)))
 	}
 	return h
 }
@@ -89,9 +86,7 @@ func (h *hosts) serveDNS() (resolver string) {
 	h.t.Helper()
 	ip := h.lab.Outside().IP().String()
 	conn, err := net.ListenPacket("udp", net.JoinHostPort(ip, "53"))
-	if err != nil {
-		h.t.Fatal(err)
-	}
+	require.NoError(h.t, err)
 	server := &dns.Server{PacketConn: conn, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) {
 		answer := new(dns.Msg).SetReply(q)
 		name, ips := q.Question[0].Name, h.lookup(q.Question[0].Name)
@@ -116,9 +111,7 @@ func (h *hosts) serveDNS() (resolver string) {
 		<-ended
 	})
 	resolver = filepath.Join(h.t.TempDir(), "resolv.conf")
-	if err := os.WriteFile(resolver, []byte("nameserver "+ip+"\noptions timeout:1\n"), 0o644); err != nil {
-		h.t.Fatal(err)
-	}
+	require.NoError(h.t, os.WriteFile(resolver, []byte("nameserver "+ip+"\noptions timeout:1\n"), 0o644))
 	return resolver
 }
 
@@ -146,9 +139,7 @@ func (h *hosts) serve(host *netlab.Host, resolver string, args ...string) *serve
 func (h *hosts) serveWith(host *netlab.Host, resolver string, env []string, args ...string) *served {
 	h.t.Helper()
 	log, err := os.CreateTemp(h.t.TempDir(), "log")
-	if err != nil {
-		h.t.Fatal(err)
-	}
+	require.NoError(h.t, err)
 	s := &served{t: h.t, log: log, ready: make(chan struct{})}
 	command := slices.Concat([]string{"env"}, env, []string{h.binary, "serve", "--events"}, args)
 	if resolver != "" {
@@ -161,9 +152,7 @@ func (h *hosts) serveWith(host *netlab.Host, resolver string, env []string, args
 			once.Do(func() { close(s.ready) })
 		}
 	}, log)
-	if err != nil {
-		h.t.Fatal(err)
-	}
+	require.NoError(h.t, err)
 	h.t.Cleanup(s.stop)
 	return s
 }

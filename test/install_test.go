@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/test/process"
 )
 
@@ -20,9 +21,7 @@ import (
 func source(t *testing.T, name string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join("..", name))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return string(text)
 }
 
@@ -48,10 +47,8 @@ func TestSystemdOrdering(t *testing.T) {
 	dir := t.TempDir()
 	wants := filepath.Join(dir, "multi-user.target.wants")
 	unit := strings.ReplaceAll(source(t, "deploy/skiff.service"), "/usr/local/bin/skiff", "/bin/true")
-	if err := errors.Join(os.WriteFile(filepath.Join(dir, "skiff.service"), []byte(unit), 0o600),
-		os.Mkdir(wants, 0o700), os.Symlink("../skiff.service", filepath.Join(wants, "skiff.service"))); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(os.WriteFile(filepath.Join(dir, "skiff.service"), []byte(unit), 0o600),
+		os.Mkdir(wants, 0o700), os.Symlink("../skiff.service", filepath.Join(wants, "skiff.service"))))
 	verify := exec.Command("systemd-analyze", "verify", "--man=no", "multi-user.target", "skiff.service")
 	verify.Dir, verify.Env = dir, append(os.Environ(), "SYSTEMD_UNIT_PATH="+dir+":", "SYSTEMD_LOG_LEVEL=debug")
 	out, err := verify.Output() // at debug level, dumps both units; unrelated units may be invalid
@@ -111,9 +108,7 @@ func start(t *testing.T, cmd *exec.Cmd) (stop func()) {
 	t.Helper()
 	var log strings.Builder
 	cmd.Stderr = &log
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, cmd.Start())
 	stopped := false
 	stop = func() {
 		if stopped {
@@ -149,9 +144,7 @@ type image struct {
 func build(t *testing.T) *image {
 	t.Helper()
 	file, err := os.ReadFile("../Dockerfile")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	i := &image{root: t.TempDir()}
 	for line := range strings.Lines(string(file)) {
 		words := strings.Fields(line)
@@ -171,15 +164,11 @@ func build(t *testing.T) *image {
 			ids := strings.Split(words[1], ":")
 			uid, err1 := strconv.ParseUint(ids[0], 10, 32)
 			gid, err2 := strconv.ParseUint(ids[1], 10, 32)
-			if err := errors.Join(err1, err2); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, errors.Join(err1, err2))
 			i.uid, i.gid = uint32(uid), uint32(gid)
 		case "WORKDIR": // owned by the preceding USER
 			i.dir = words[1]
-			if err := errors.Join(os.MkdirAll(i.root+i.dir, 0o755), os.Chown(i.root+i.dir, int(i.uid), int(i.gid))); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, errors.Join(os.MkdirAll(i.root+i.dir, 0o755), os.Chown(i.root+i.dir, int(i.uid), int(i.gid))))
 		default:
 			t.Fatalf("this test does not know %s", instruction)
 		}
@@ -194,9 +183,7 @@ func (i *image) copy(t *testing.T, from, to string) {
 	if from != "dist/linux-${TARGETARCH}/skiff" {
 		return
 	}
-	if err := process.Build("..", "./cmd/skiff", i.root+to, "-trimpath", "-buildvcs=false"); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, process.Build("..", "./cmd/skiff", i.root+to, "-trimpath", "-buildvcs=false"))
 }
 
 // command returns a command that runs inside the image, as the image's user.
@@ -228,17 +215,13 @@ func TestImage(t *testing.T) {
 	}
 
 	addresses, err := freeport.Addresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	serve := []string{"serve", addresses[0], "--dir", "/data/skiff"}
 	put := []string{"put", "k", "v", "--node", addresses[0]}
 	get := []string{"get", "k", "--node", addresses[0]}
 
 	volume := i.root + "/data"
-	if err := errors.Join(os.Chown(volume, 0, 0)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(os.Chown(volume, 0, 0)))
 	root := *i
 	root.uid, root.gid = 0, 0
 	stop := start(t, root.command(serve...))
@@ -269,7 +252,5 @@ func giveToGroup(t *testing.T, volume string, group int) {
 		}
 		return errors.Join(os.Lchown(path, -1, group), os.Chmod(path, mode))
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 }

@@ -28,6 +28,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/discover"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/test/netlab"
 )
 
@@ -35,9 +36,7 @@ import (
 func template(t *testing.T) (corev1.Service, policyv1.PodDisruptionBudget, appsv1.StatefulSet) {
 	t.Helper()
 	file, err := os.ReadFile("../deploy/kubernetes.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var service corev1.Service
 	var budget policyv1.PodDisruptionBudget
 	var set appsv1.StatefulSet
@@ -46,9 +45,7 @@ func template(t *testing.T) (corev1.Service, policyv1.PodDisruptionBudget, appsv
 		t.Fatalf("%d objects", len(objects))
 	}
 	for i, object := range []any{&service, &budget, &set} {
-		if err := yaml.UnmarshalStrict(objects[i], object); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, yaml.UnmarshalStrict(objects[i], object))
 	}
 	return service, budget, set
 }
@@ -141,9 +138,7 @@ func (p *pods) start(i int) {
 func (p *pods) place(i int) {
 	p.t.Helper()
 	host, err := p.lab.AddHost()
-	if err != nil {
-		p.t.Fatal(err)
-	}
+	require.NoError(p.t, err)
 	for len(p.ips) <= i {
 		p.ips, p.running, p.dirs = append(p.ips, ""), append(p.running, nil), append(p.dirs, p.t.TempDir())
 	}
@@ -227,9 +222,7 @@ func (p *pods) scrape(i int) string {
 			TLS    map[string]string          `json:"tls_config"`
 		} `json:"scrape_configs"`
 	}
-	if err := yaml.Unmarshal([]byte(source(t, "deploy/prometheus.yaml")), &config); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, yaml.Unmarshal([]byte(source(t, "deploy/prometheus.yaml")), &config))
 	job := config.Jobs[0]
 	service, _, _ := template(t)
 	port := slices.IndexFunc(service.Spec.Ports, func(port corev1.ServicePort) bool {
@@ -239,18 +232,14 @@ func (p *pods) scrape(i int) string {
 		t.Fatalf("the service has no port for %+v", job)
 	}
 	file := func(name string) string { return filepath.Join(p.certs, filepath.Base(name)) }
-	if err := os.Link(file("ca.crt"), file("ca.pem")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Link(file("ca.crt"), file("ca.pem")))
 	want(t, exec.Command(p.binary, "cert", "client", "prometheus", "--dir", p.certs), "")
 	pair, pairErr := tls.LoadX509KeyPair(file(job.TLS["cert_file"]), file(job.TLS["key_file"]))
 	ca, caErr := os.ReadFile(file(job.TLS["ca_file"]))
 	security := &tls.Config{Certificates: []tls.Certificate{pair}, RootCAs: x509.NewCertPool(), ServerName: job.TLS["server_name"]}
 	security.RootCAs.AppendCertsFromPEM(ca)
 	_, metrics, err := p.get(i, security, fmt.Sprint(service.Spec.Ports[port].Port), "/metrics")
-	if err := errors.Join(pairErr, caErr, err); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(pairErr, caErr, err))
 	return metrics
 }
 
@@ -338,9 +327,7 @@ func TestKubernetesPods(t *testing.T) {
 		}
 		return all, nil
 	})})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer func() { _ = db.Close() }()
 	l := newLedger()
 	stop := l.write("pods", db)
@@ -439,9 +426,7 @@ func TestMulticast(t *testing.T) {
 	t.Parallel()
 	h := newHosts(t)
 	page, err := os.ReadFile("../docs/discovery.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	certs, serve := "", ""
 	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
 		switch {
@@ -470,9 +455,7 @@ func TestMulticast(t *testing.T) {
 	security := args[slices.Index(args, "--tls-ca"):]
 	start := func() (*netlab.Host, *served) {
 		host, err := h.lab.AddHost()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		own := slices.Clone(args)
 		own[0], own[slices.Index(own, "--dir")+1] = host.IP().String()+":9490", t.TempDir()
 		return host, h.serve(host, "", own...)

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // ledger runs clients that write one key after the other, and records the acknowledged keys. It is
@@ -92,9 +93,7 @@ func (l *ledger) missing(t testing.TB, db *skiff.DB) (missing []string) {
 		t.Fatal("the node does not run any more")
 	}
 	snapshot, err := db.WithContext(bounded(t)).GetSnapshot()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer snapshot.Release()
 	there := map[string]string{}
 	all := snapshot.NewIterator(nil, nil)
@@ -102,9 +101,7 @@ func (l *ledger) missing(t testing.TB, db *skiff.DB) (missing []string) {
 	for all.Next() {
 		there[string(all.Key())] = string(all.Value())
 	}
-	if err := all.Error(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, all.Error())
 	for _, key := range l.acknowledged {
 		if there[key] != key {
 			missing = append(missing, key)

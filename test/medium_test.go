@@ -15,6 +15,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // loopDisk is ext4 in a file. Changing that file damages the medium behind the page cache.
@@ -41,9 +42,7 @@ func (d loopDisk) zero(t *testing.T, text []byte) {
 	if err == nil {
 		_, err = f.Write(bytes.ReplaceAll(image, text, make([]byte, len(text))))
 	}
-	if err := errors.Join(err, f.Close()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(err, f.Close()))
 }
 
 // Each check finds a zeroed sector, although the page cache and the block cache have a good copy.
@@ -76,9 +75,7 @@ func TestChecksReadTheMedium(t *testing.T) {
 				o.ScrubInterval = time.Second
 			}
 			n, err := skiff.New("/unix/"+filepath.Join(t.TempDir(), "node"), o)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			defer n.Stop(t.Context())
 			err = errors.Join(n.Start(t.Context()), n.DB().Put([]byte("k"), value, nil), n.DB().CompactRange(util.Range{}))
 			if _, errGet := n.DB().Get([]byte("k"), nil); err != nil || errGet != nil { // fills both caches

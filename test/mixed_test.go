@@ -12,6 +12,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/test/cluster"
 	"github.com/skiffdb/skiff/test/process"
@@ -51,13 +52,11 @@ type mixed struct {
 func bootstrapMixed(t *testing.T, state released.State) *mixed {
 	sources, programs := released.Sources(t, state), t.TempDir()
 	old, oldClient, newClient := filepath.Join(programs, "skiff"), filepath.Join(programs, "old"), filepath.Join(programs, "new")
-	if err := errors.Join(
+	require.NoError(t, errors.Join(
 		process.BuildWithin(sources, "", old),
 		process.BuildWithin(sources, "client", oldClient),
 		process.Build(".", "./client", newClient),
-	); err != nil {
-		t.Fatal(err)
-	}
+	))
 	c := cluster.New(t, cluster.Options{
 		Command: old,
 		Flags:   []string{"--heartbeat-timeout", "300ms", "--snapshot-bytes", "200000", "--trailing-bytes", "1000000"},
@@ -118,9 +117,7 @@ func (m *mixed) readBusily(leader int) {
 	for i := range 2000 {
 		want := fmt.Sprint(i / 100)
 		if i%100 == 0 {
-			if err := db.Put(key, []byte(want), nil); err != nil {
-				m.t.Fatal(err)
-			}
+			require.NoError(m.t, db.Put(key, []byte(want), nil))
 		}
 		if got, err := db.Get(key, nil); err != nil || string(got) != want {
 			m.t.Fatalf("read %d: %q, %v", i, got, err)
@@ -258,9 +255,7 @@ func (m *mixed) wantNothingLost() {
 	if count, err := m.Client().Get([]byte("count"), nil); err != nil || string(count) != fmt.Sprint(increments) {
 		m.t.Errorf("the counter is %s after %d increments, %v", count, increments, err)
 	}
-	if err := m.Client().Put([]byte("end"), nil, nil); err != nil {
-		m.t.Fatal(err)
-	}
+	require.NoError(m.t, m.Client().Put([]byte("end"), nil, nil))
 	for _, watcher := range m.clients {
 		watcher.end()
 		for _, writer := range m.clients {

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/test/netlab"
 )
 
@@ -15,23 +16,17 @@ import (
 func (h *hosts) silentNameServer() (resolver string) {
 	h.t.Helper()
 	host, err := h.lab.AddHost()
-	if err != nil {
-		h.t.Fatal(err)
-	}
-	if err := host.On(func() error {
+	require.NoError(h.t, err)
+	require.NoError(h.t, host.On(func() error {
 		silent, err := net.ListenPacket("udp", net.JoinHostPort(host.IP().String(), "53"))
 		if err == nil {
 			h.t.Cleanup(func() { _ = silent.Close() })
 		}
 		return err
-	}); err != nil {
-		h.t.Fatal(err)
-	}
+	}))
 	h.serveDNS()
 	resolver = filepath.Join(h.t.TempDir(), "resolv.conf")
-	if err := os.WriteFile(resolver, []byte("nameserver "+host.IP().String()+"\nnameserver "+h.lab.Outside().IP().String()+"\n"), 0o644); err != nil {
-		h.t.Fatal(err)
-	}
+	require.NoError(h.t, os.WriteFile(resolver, []byte("nameserver "+host.IP().String()+"\nnameserver "+h.lab.Outside().IP().String()+"\n"), 0o644))
 	return resolver
 }
 
@@ -50,9 +45,7 @@ func TestFirstNameServerIsDown(t *testing.T) {
 	var all []*served
 	for _, name := range names {
 		host, err := h.lab.AddHost()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		h.name(name, host.IP().String())
 		machines = append(machines, machine{host, []string{
 			name + ":9490", "--listen", ":9490", "--insecure", "--dir", t.TempDir(), "--peer", "db-0.shop:9490,db-1.shop:9490,db-2.shop:9490",

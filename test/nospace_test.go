@@ -125,9 +125,7 @@ func TestCompactionOnATightDisk(t *testing.T) {
 	c, disks := onTmpfs(t, 256<<20)
 	writeMegabytes(t, c.Client(), 30)
 	c.Settle(0)
-	if err := disks[0].Leave(12 << 20); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, disks[0].Leave(12<<20))
 	if err := c.DB(0).CompactRange(util.Range{}); !errors.Is(err, skiff.ErrNoSpace) {
 		t.Errorf("with 12 MiB free: %v", err)
 	}
@@ -144,9 +142,7 @@ func TestSnapshotThatDoesNotFit(t *testing.T) {
 	follower := (c.Leader() + 1) % 3
 	c.Stop(follower)
 	writeMegabytes(t, c.Client(), 30)
-	if err := disks[follower].Leave(12 << 20); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, disks[follower].Leave(12<<20))
 	var received, refusals atomic.Int64
 	refused := c.Await(follower, func(e cluster.Event) bool {
 		if e.Event == skiff.KindTransferProgress {
@@ -159,9 +155,7 @@ func TestSnapshotThatDoesNotFit(t *testing.T) {
 	if received.Load() > 30<<20 {
 		t.Errorf("%d MiB were received", received.Load()>>20)
 	}
-	if err := disks[follower].Free(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, disks[follower].Free())
 	c.Settle(follower)
 }
 
@@ -244,9 +238,7 @@ func fillAndEmptySharedDisk(t *testing.T, groups int) {
 		if err == nil {
 			err = n.Start(t.Context())
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer n.Stop(t.Context())
 		nodes = append(nodes, n)
 	}

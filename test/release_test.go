@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/test/released"
 )
 
@@ -145,9 +146,7 @@ func TestPinnedCommit(t *testing.T) {
 		git init -q --bare "$1/skiff"
 		git push -q "$1/skiff" HEAD:refs/heads/main
 		git rev-parse --short=8 HEAD`, dir))
-	if err := os.WriteFile(filepath.Join(dir, "main.go"), []byte(block(t, "README.md", "package main")), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "main.go"), []byte(block(t, "README.md", "package main")), 0o600))
 	// The local module cache serves the dependencies. Each simulated machine starts with its own
 	// empty cache.
 	const machine = `

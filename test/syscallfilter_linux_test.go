@@ -20,6 +20,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Both units work under a seccomp filter built from their SystemCallFilter. The filter is stricter
@@ -39,9 +41,7 @@ func TestSystemdSystemCallFilter(t *testing.T) {
 	calls := allowed["skiff.service"]
 	delete(calls, "fsync")
 	cmd := underFilter(t, calls, newMachines(t, 3)[0].command("skiff.service", settings(t, "skiff.service", "ExecStart")[0], "PATH="+os.Getenv("PATH")))
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, cmd.Start())
 	defer time.AfterFunc(time.Minute, func() { _ = cmd.Process.Kill() }).Stop()
 	if err := cmd.Wait(); cmd.ProcessState.Sys().(syscall.WaitStatus).Signal() != syscall.SIGSYS {
 		t.Errorf("without fsync: %v", err)
@@ -53,9 +53,7 @@ func allowedCalls(t *testing.T, unit string) map[string]uint32 {
 	t.Helper()
 	dir := strings.TrimSpace(shell(t, ".", "go list -f {{.Dir}} golang.org/x/sys/unix"))
 	constants, err := os.ReadFile(filepath.Join(dir, "zsysnum_linux_"+runtime.GOARCH+".go"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	numbers := map[string]uint32{}
 	for _, m := range regexp.MustCompile(`SYS_(\w+) += (\d+)`).FindAllStringSubmatch(string(constants), -1) {
 		number, _ := strconv.ParseUint(m[2], 10, 32)
@@ -94,9 +92,7 @@ const filterVariable = "SKIFF_TEST_ALLOWED_CALLS"
 
 func underFilter(t *testing.T, allowed map[string]uint32, cmd *exec.Cmd) *exec.Cmd {
 	numbers, err := json.Marshal(slices.Collect(maps.Values(allowed)))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	filtered := exec.Command("/proc/self/exe", append([]string{cmd.Path}, cmd.Args[1:]...)...)
 	filtered.Dir, filtered.Env = cmd.Dir, append(cmd.Env, filterVariable+"="+string(numbers))
 	return filtered

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/test/process"
 )
 
@@ -35,13 +36,9 @@ type machine struct {
 func newMachines(t *testing.T, n int) (all []machine) {
 	t.Helper()
 	binary, err := process.Binary()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	addresses, err := freeport.Addresses(n)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	certs := t.TempDir()
 	shell(t, certs, `"$1" cert ca; "$1" cert node 127.0.0.1`, binary)
 	for _, address := range addresses {
@@ -65,9 +62,7 @@ func (m machine) command(unit, line, path string) *exec.Cmd {
 	cmd.Dir, cmd.Env = m.dir, append(settings(m.t, unit, "Environment"), path)
 	for _, name := range settings(m.t, unit, "EnvironmentFile") {
 		text, err := os.ReadFile(m.localize.Replace(name))
-		if err != nil {
-			m.t.Fatal(err)
-		}
+		require.NoError(m.t, err)
 		cmd.Env = append(cmd.Env, strings.Fields(string(text))...)
 	}
 	return cmd
@@ -125,9 +120,7 @@ func TestSystemdUnitsAreValid(t *testing.T) {
 	dir, args := t.TempDir(), []string{"verify"}
 	for _, unit := range []string{"skiff.service", "skiff-backup.service", "skiff-backup.timer"} {
 		file := filepath.Join(dir, unit)
-		if err := os.WriteFile(file, []byte(strings.ReplaceAll(source(t, "deploy/"+unit), "/usr/local/bin/skiff", "/bin/true")), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(file, []byte(strings.ReplaceAll(source(t, "deploy/"+unit), "/usr/local/bin/skiff", "/bin/true")), 0o600))
 		args = append(args, file)
 	}
 	if out, err := exec.Command("systemd-analyze", args...).CombinedOutput(); err != nil || strings.Contains(string(out), "skiff") {

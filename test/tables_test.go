@@ -12,6 +12,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/table"
 	"github.com/skiffdb/skiff/test/process"
 	"github.com/skiffdb/skiff/test/released"
@@ -22,9 +23,7 @@ func TestTablesOnAReleasedNode(t *testing.T) {
 	t.Parallel()
 	ctx, db := startReleasedNode(t)
 	lease, err := db.Leases().Grant(ctx, time.Hour)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	users := table.New[string, int](db, "row/")
 	sessions := users.WithDB(db.WithTTL(time.Second))
 	workers := users.WithDB(db.Leases().DB(lease.ID).While(skiff.IfAbsent([]byte("stop"))))
@@ -37,9 +36,7 @@ func TestTablesOnAReleasedNode(t *testing.T) {
 		t.Helper()
 		var got []string
 		for row, err := range tb.Scan(ctx, table.Range[string]{}) {
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			got = append(got, row.Key)
 		}
 		if !slices.Equal(got, want) {
@@ -52,9 +49,7 @@ func TestTablesOnAReleasedNode(t *testing.T) {
 		if err == nil && !begun {
 			begun, err = true, db.WithTTL(time.Second).Update(ctx, login)
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if change.Kind == table.Delete {
 			break
 		}
@@ -62,9 +57,7 @@ func TestTablesOnAReleasedNode(t *testing.T) {
 	wantKeys(users, "user", "worker")
 	wantKeys(private, "private")
 
-	if err := errors.Join(db.Leases().Revoke(ctx, lease.ID), db.Put([]byte("stop"), nil, nil)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(db.Leases().Revoke(ctx, lease.ID), db.Put([]byte("stop"), nil, nil)))
 	if err := db.Update(ctx, login); !errors.Is(err, skiff.ErrConditionEnded) {
 		t.Errorf("after the condition has failed: %v", err)
 	}
@@ -75,18 +68,12 @@ func TestTablesOnAReleasedNode(t *testing.T) {
 func startReleasedNode(t *testing.T) (context.Context, *skiff.DB) {
 	dir, address := t.TempDir(), clustertest.FreeAddresses(t, 1)[0]
 	old := filepath.Join(dir, "skiff")
-	if err := process.BuildWithin(released.Sources(t, released.States[len(released.States)-1]), "", old); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, process.BuildWithin(released.Sources(t, released.States[len(released.States)-1]), "", old))
 	log, err := os.Create(filepath.Join(t.ArtifactDir(), "node.log"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { _ = log.Close() })
 	node, err := process.Start([]string{old, "serve", address, "--in-memory"}, func([]byte) {}, log)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() {
 		if err := node.Signal(syscall.SIGKILL); err != nil {
 			t.Error(err)
@@ -95,9 +82,7 @@ func startReleasedNode(t *testing.T) (context.Context, *skiff.DB) {
 	})
 	ctx := bounded(t)
 	db, err := skiff.Dial(ctx, []string{address}, skiff.DialOptions{RequestTimeout: time.Minute})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { _ = db.Close() })
 	return ctx, db
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/test/cluster"
 )
 
@@ -69,9 +70,7 @@ func writeMegabytes(t *testing.T, db *skiff.DB, megabytes int) {
 			}
 			b.Put([]byte(strconv.Itoa(i*16+j)), value)
 		}
-		if err := db.Write(&b, nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, db.Write(&b, nil))
 	}
 }
 

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // podStatus is the status of a pod, as the API server reports it.
@@ -61,9 +63,7 @@ func (k *kubernetes) upgrade(t *testing.T) (output string, ok bool) {
 	const relay = "#!/bin/sh\nprintf '%s\\n' \"${0##*/} $*\" >&3\nread -r code out <&4\nprintf %b \"$out\"\nexit \"$code\"\n"
 	bin := t.TempDir()
 	for _, name := range []string{"kubectl", "sleep"} {
-		if err := os.WriteFile(filepath.Join(bin, name), []byte(relay), 0o755); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(filepath.Join(bin, name), []byte(relay), 0o755))
 	}
 	calls, callWriter, callErr := os.Pipe()
 	answerReader, answers, answerErr := os.Pipe()
@@ -73,9 +73,7 @@ func (k *kubernetes) upgrade(t *testing.T) (output string, ok bool) {
 	script := exec.CommandContext(t.Context(), "../deploy/kubernetes-upgrade.sh", "-n", "shop")
 	script.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"))
 	script.Stdout, script.Stderr, script.ExtraFiles = &out, &out, []*os.File{callWriter, answerReader}
-	if err := errors.Join(callErr, answerErr, script.Start(), callWriter.Close(), answerReader.Close()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(callErr, answerErr, script.Start(), callWriter.Close(), answerReader.Close()))
 	for lines := bufio.NewScanner(calls); lines.Scan(); {
 		text, ok := k.answer(t, lines.Text())
 		fmt.Fprintln(answers, map[bool]int{true: 0, false: 1}[ok], strings.NewReplacer(`\`, `\\`, "\n", `\n`).Replace(text))

@@ -32,9 +32,7 @@ func TestPageInBrowser(t *testing.T) {
 		t.Skip("there is no browser here that runs without a screen")
 	}
 	text, err := os.ReadFile("../docs/http.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	page := regexp.MustCompile("(?s)```html\n(.*?)```").FindSubmatch(text)[1]
 
 	db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()
@@ -70,9 +68,7 @@ func TestPageInBrowser(t *testing.T) {
 	cmd.Args = append(cmd.Args, server.URL+"/page")
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // lets it stop its child processes
 	cmd.WaitDelay = 10 * time.Second
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, cmd.Start())
 	defer func() {
 		stop()
 		_ = cmd.Wait() // fails because it was interrupted
@@ -107,9 +103,7 @@ func TestPageInBrowser(t *testing.T) {
 	expect("<li>&lt;b&gt;Ada&lt;/b&gt;</li><li>Grace</li>")
 	clustertest.MustPut(t, db, "user/3", "Joan")
 	expect("<li>&lt;b&gt;Ada&lt;/b&gt;</li><li>Grace</li><li>Joan</li>")
-	if err := db.Delete([]byte("user/2"), nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, db.Delete([]byte("user/2"), nil))
 	expect("<li>&lt;b&gt;Ada&lt;/b&gt;</li><li>Joan</li>")
 	server.CloseClientConnections() // the browser reconnects by itself
 	clustertest.MustPut(t, db, "user/4", "Mary")

@@ -9,14 +9,13 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A client cannot get further quotas by sending unverified Authorization headers.
 func TestCaller(t *testing.T) {
 	node, err := skiff.New("127.0.0.1:9490", skiff.Options{InMemory: true}) // not started, so it confirms no token
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	plain, secured := (*tls.ConnectionState)(nil), &tls.ConnectionState{}
 	certified := &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{{Subject: pkix.Name{CommonName: "mail"}}}}}
 	logins := func(*http.Request) (*skiff.DB, error) { return nil, nil }

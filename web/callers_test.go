@@ -24,17 +24,13 @@ func TestRoles(t *testing.T) {
 	c, authority := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{"mail": {Read: clustertest.Prefixes("mail/"), Write: clustertest.Prefixes("mail/")}})
 	server := httptest.NewUnstartedServer(web.Handler(c.Node(0).DB(), web.Options{}))
 	layer, err := secure.New(secure.Config(*authority.MemberTLS("/ip4/127.0.0.1/tcp/1")))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	server.Listener = tls.NewListener(server.Listener, layer.HTTP())
 	server.Start()
 	defer server.Close()
 	url := strings.Replace(server.URL, "http:", "https:", 1)
 	token, err := c.Node(0).DB().Cluster().NewToken(t.Context(), "mail")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, test := range []struct {
 		role, path string
 		want       int
@@ -47,23 +43,17 @@ func TestRoles(t *testing.T) {
 		if test.role != "" && !byToken {
 			files := authority.Files(authority.Client(test.role, time.Hour))
 			pair, err := tls.LoadX509KeyPair(files.CertFile, files.KeyFile)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			config.Certificates = []tls.Certificate{pair}
 		}
 		client := &http.Client{Transport: &http.Transport{TLSClientConfig: config}}
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodPut, url+test.path, strings.NewReader("v"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if byToken {
 			r.Header.Set("Authorization", test.role)
 		}
 		answer, err := client.Do(r)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		_ = answer.Body.Close()
 		client.CloseIdleConnections()
 		if answer.StatusCode != test.want {

@@ -19,15 +19,15 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // raftMessages returns the messages in raft's source, with the highest level of each.
 func raftMessages(t *testing.T) map[string]hclog.Level {
 	t.Helper()
 	pkg, err := build.Import("github.com/hashicorp/raft", ".", build.FindOnly)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	files, err := filepath.Glob(filepath.Join(pkg.Dir, "*.go"))
 	if err != nil || len(files) == 0 {
 		t.Fatal(files, err)
@@ -39,9 +39,7 @@ func raftMessages(t *testing.T) map[string]hclog.Level {
 			continue // the latter is not used
 		}
 		parsed, err := parser.ParseFile(token.NewFileSet(), file, nil, parser.SkipObjectResolution)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		ast.Inspect(parsed, func(node ast.Node) bool {
 			call, ok := node.(*ast.CallExpr)
 			if !ok || len(call.Args) == 0 {

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // If a follower rejects entries, for example because its disk is full, raft reads no more replies.
@@ -40,9 +42,7 @@ func TestRefusalEndsPipeline(t *testing.T) {
 				}
 			})
 			inner, err := leader.AppendEntriesPipeline("follower", follower.LocalAddr())
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			p := newLeaderPipeline(inner, leaderChecks{mayLead: func(uint64) error { return nil }}, func() time.Duration { return 0 })
 			running.Go(p.relay)
 			defer p.Close()
@@ -162,9 +162,7 @@ func testTime() <-chan time.Time { return time.After(20 * time.Second) }
 func tcpTransport(t *testing.T) *raft.NetworkTransport {
 	t.Helper()
 	tr, err := raft.NewTCPTransport("127.0.0.1:0", nil, 1, 10*time.Second, io.Discard)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { _ = tr.Close() })
 	return tr
 }

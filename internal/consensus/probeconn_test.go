@@ -9,6 +9,8 @@ import (
 
 	"github.com/hashicorp/go-msgpack/v2/codec"
 	"github.com/hashicorp/raft"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // scriptedConn returns its input in chunks of a fixed size, and records all writes.
@@ -26,17 +28,13 @@ func (*scriptedConn) SetWriteDeadline(time.Time) error { return nil }
 
 func encodedHeartbeat(t testing.TB) []byte {
 	conn := new(scriptedConn)
-	if err := (&probeConn{Conn: conn}).send(raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("a"), Addr: []byte("a")}, Ack{Term: 3}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, (&probeConn{Conn: conn}).send(raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("a"), Addr: []byte("a")}, Ack{Term: 3}))
 	return conn.output.Bytes()
 }
 
 func encodedAnswer(t testing.TB, r raft.RPCResponse) []byte {
 	var follower heartbeatConn
-	if err := follower.encode(r); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, follower.encode(r))
 	return follower.output
 }
 

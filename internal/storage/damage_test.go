@@ -19,6 +19,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -167,21 +168,15 @@ func aState(t testing.TB) (dir string, content map[string]string) {
 	dir = filepath.Join(t.TempDir(), "state")
 	content = map[string]string{}
 	s, err := OpenDir(dir, &opt.Options{WriteBuffer: 16 << 10, BlockSize: 512})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for i := uint64(1); i <= 400; i++ {
 		var b Batch
 		key, value := fmt.Sprintf("key-%d", i%300), fmt.Sprintf("value-%d %s", i, bytes.Repeat([]byte{'v'}, int(i%100)))
 		b.Put([]byte(key), []byte(value), i)
 		content[key] = value
-		if err := errors.Join(b.SetApplied(Position{Index: i, Term: 1}), s.Write(&b)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, errors.Join(b.SetApplied(Position{Index: i, Term: 1}), s.Write(&b)))
 	}
-	if err := errors.Join(s.CompactRange(util.Range{}), s.Mark(Marker{}), s.Close()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(s.CompactRange(util.Range{}), s.Mark(Marker{}), s.Close()))
 	return dir, content
 }
 
@@ -199,14 +194,10 @@ func filesOf(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	files := map[string]string{}
 	entries, err := os.ReadDir(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, e := range entries {
 		data, err := os.ReadFile(filepath.Join(dir, e.Name()))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		files[e.Name()] = string(data)
 	}
 	return files
@@ -216,9 +207,7 @@ func TestOpenReadOnly(t *testing.T) {
 	dir, content := aState(t)
 	before := filesOf(t, dir)
 	s, err := OpenReadOnly(dir, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if got, err := userContent(s); err != nil || !maps.Equal(got, content) {
 		t.Errorf("%d keys, %v, want %d", len(got), err, len(content))
 	}
@@ -245,9 +234,7 @@ func TestOpenReadOnly(t *testing.T) {
 	// A crash while the state was being created.
 	for name := range before {
 		if !strings.HasPrefix(name, "MANIFEST") {
-			if err := os.Remove(filepath.Join(dir, name)); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, os.Remove(filepath.Join(dir, name)))
 		}
 	}
 	if s, err = OpenReadOnly(dir, nil); err != nil {
@@ -275,9 +262,7 @@ func TestFlippedBytesInATable(t *testing.T) {
 	}
 	file := tables[len(tables)-1] // an older table may be obsolete, but not yet removed
 	data, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	rnd := rand.New(rand.NewPCG(7, 8))
 	offsets := []int{}
 	for i := range tableFooter {
@@ -289,17 +274,13 @@ func TestFlippedBytesInATable(t *testing.T) {
 	for _, at := range offsets {
 		flipped := bytes.Clone(data)
 		flipped[at] ^= byte(1 + rnd.IntN(255))
-		if err := os.WriteFile(file, flipped, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(file, flipped, 0o600))
 		s, err := OpenReadOnly(dir, nil)
 		if err != nil {
 			t.Fatalf("byte %d: %v", at, err)
 		}
 		seen := 0
-		if err := s.VerifyTables(t.Context(), func(err error) { seen++; wantNamed(t, err, file) }); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.VerifyTables(t.Context(), func(err error) { seen++; wantNamed(t, err, file) }))
 		got, err := userContent(s)
 		switch {
 		case err != nil:
@@ -341,9 +322,7 @@ func TestCorruptCurrentOrManifest(t *testing.T) {
 	dir, _ := aState(t)
 	current := filepath.Join(dir, CurrentFile)
 	name, err := os.ReadFile(current)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	manifest := filepath.Join(dir, strings.TrimSpace(string(name)))
 	wantRefused := func(file string) {
 		t.Helper()
@@ -357,38 +336,24 @@ func TestCorruptCurrentOrManifest(t *testing.T) {
 	}
 	// goleveldb would fall back to an older manifest.
 	old := filepath.Join(dir, "MANIFEST-000999")
-	if err := errors.Join(os.WriteFile(old, nil, 0o600), os.WriteFile(current+".bak", []byte("MANIFEST-000999\n"), 0o600)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(os.WriteFile(old, nil, 0o600), os.WriteFile(current+".bak", []byte("MANIFEST-000999\n"), 0o600)))
 	for _, content := range []string{"", "MANIFEST-000999", "MANIFEST-000777\n", "MANIFEST-1\n", "LOCK\n"} {
-		if err := os.WriteFile(current, []byte(content), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(current, []byte(content), 0o600))
 		wantRefused(current)
 	}
-	if err := errors.Join(os.WriteFile(current, name, 0o600), os.Remove(current+".bak"), os.Remove(old)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(os.WriteFile(current, name, 0o600), os.Remove(current+".bak"), os.Remove(old)))
 	data, err := os.ReadFile(manifest)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for at := range data {
 		flipped := bytes.Clone(data)
 		flipped[at] ^= 1
-		if err := os.WriteFile(manifest, flipped, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(manifest, flipped, 0o600))
 		wantRefused(manifest)
 	}
 	// A torn last record is tolerated, because it never took effect.
-	if err := os.WriteFile(manifest, append(data, data[:20]...), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(manifest, append(data, data[:20]...), 0o600))
 	s, err := OpenReadOnly(dir, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if cut := s.TruncatedFiles(); len(cut) != 1 {
 		t.Errorf("cut: %v", cut)
 	} else {
@@ -438,9 +403,7 @@ func FuzzVerifyFilters(f *testing.F) {
 	tables, _ := filepath.Glob(filepath.Join(dir, "*.ldb"))
 	for _, file := range tables {
 		data, err := os.ReadFile(file)
-		if err != nil {
-			f.Fatal(err)
-		}
+		require.NoError(f, err)
 		f.Add(data[len(data)-600:])
 	}
 	footer := binary.AppendUvarint(nil, 0)

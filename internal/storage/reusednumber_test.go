@@ -9,6 +9,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -35,15 +36,11 @@ func keysBehindOldBlocks(t *testing.T, o *opt.Options, rounds int) (lost int) {
 	t.Helper()
 	for range rounds {
 		db, err := leveldb.Open(storage.NewMemStorage(), o)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		everything := util.Range{Start: []byte{}, Limit: []byte("z")}
 		must := func(err error) {
 			t.Helper()
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 		}
 		key, other := []byte("key"), []byte("other")
 		must(db.Delete(key, nil))
@@ -65,10 +62,6 @@ func keysBehindOldBlocks(t *testing.T, o *opt.Options, rounds int) (lost int) {
 func transact(t *testing.T, db *leveldb.DB, do func(*leveldb.Transaction) error) {
 	t.Helper()
 	tr, err := db.OpenTransaction()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := errors.Join(do(tr), tr.Commit()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, errors.Join(do(tr), tr.Commit()))
 }

@@ -33,9 +33,7 @@ func newStore(t *testing.T, path string) *Store {
 		open = func(_ string, o *opt.Options) (*Store, error) { return OpenMemory(o) }
 	}
 	s, err := open(path, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() {
 		if err := s.Close(); err != nil {
 			t.Errorf("close: %v", err)
@@ -49,9 +47,7 @@ func write(t tb, s *Store, fill func(*Batch)) {
 	t.Helper()
 	var b Batch
 	fill(&b)
-	if err := s.Write(&b); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Write(&b))
 }
 
 func snapshot(t tb, s *Store) *Snapshot {
@@ -596,9 +592,7 @@ func TestValueIsCopied(t *testing.T) {
 		t.Fatal(err)
 	}
 	view, err := s.Snapshot()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer view.Release()
 	for range 2 {
 		for i := range 100 {

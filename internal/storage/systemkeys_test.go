@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/internal/testing/golden"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // setters returns the names of a Batch's methods that write system keys.
@@ -68,9 +69,7 @@ func TestSystemKeysOfReleasedVersions(t *testing.T) {
 		maps.Copy(all, written)
 	}
 	var marked Batch // the marker has no setter; only Store.WriteMarked writes it
-	if err := errors.Join(marked.setSystem(keyMarker, &Marker{}), marked.b.Replay(all)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(marked.setSystem(keyMarker, &Marker{}), marked.b.Replay(all)))
 	var names []string
 	for key := range all {
 		names = append(names, strconv.Quote(key))

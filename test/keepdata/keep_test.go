@@ -11,6 +11,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/test/process"
 	"github.com/skiffdb/skiff/test/released"
 )
@@ -23,13 +24,9 @@ func TestKeep(t *testing.T) {
 	dir := t.TempDir()
 	if *state == "" {
 		command, err := process.Binary()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer func() { _ = process.RemoveBinary() }()
-		if err := keep(t.Context(), command, dir); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, keep(t.Context(), command, dir))
 		return
 	}
 	i := slices.IndexFunc(released.States, func(s released.State) bool { return s.Name == *state })
@@ -42,20 +39,14 @@ func TestKeep(t *testing.T) {
 	}
 	sources, programs := released.Sources(t, released.States[i]), t.TempDir()
 	command, keepdata := filepath.Join(programs, "skiff"), filepath.Join(programs, "keepdata")
-	if err := errors.Join(process.BuildWithin(sources, "", command), process.BuildWithin(sources, "../keepdata", keepdata)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(process.BuildWithin(sources, "", command), process.BuildWithin(sources, "../keepdata", keepdata)))
 	if out, err := exec.Command(keepdata, command, dir).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	for _, store := range []string{"wal", "bolt"} {
-		if err := errors.Join(compress(filepath.Join(dir, store)), os.RemoveAll(filepath.Join(dir, store))); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, errors.Join(compress(filepath.Join(dir, store)), os.RemoveAll(filepath.Join(dir, store))))
 	}
-	if err := os.CopyFS(target, os.DirFS(dir)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.CopyFS(target, os.DirFS(dir)))
 }
 
 // compress writes the content of a directory to an archive next to it.

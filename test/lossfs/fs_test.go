@@ -25,9 +25,7 @@ func mount(t *testing.T) (*FS, string) {
 	}
 	path := t.TempDir()
 	f, err := Mount(path, 1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() {
 		if err := f.Close(); err != nil {
 			t.Error(err)

@@ -24,9 +24,7 @@ import (
 func rules(t *testing.T) []rulefmt.Rule {
 	t.Helper()
 	file, err := os.ReadFile("../../deploy/alerts.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	groups, errs := rulefmt.Parse(file, false, model.UTF8Validation, newParser(), slog.New(slog.DiscardHandler))
 	if len(errs) > 0 || len(groups.Groups) != 1 {
 		t.Fatal(errs)
@@ -167,9 +165,7 @@ func TestAlertWithoutAnyMetrics(t *testing.T) {
 func TestAlertsAreExplained(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile("../../docs/operations.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var anchors []string
 	for _, heading := range regexp.MustCompile(`(?m)^#+ (.*)$`).FindAllStringSubmatch(string(page), -1) {
 		anchors = append(anchors, strings.ReplaceAll(strings.ToLower(heading[1]), " ", "-"))
@@ -265,18 +261,14 @@ func (s *scrapes) has(selector *parser.VectorSelector) bool {
 func panels(t *testing.T, c cluster) map[string][]string {
 	t.Helper()
 	file, err := os.ReadFile("../../deploy/grafana.json")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var dashboard struct {
 		Panels []struct {
 			Title, Description string
 			Targets            []struct{ Expr string }
 		}
 	}
-	if err := json.Unmarshal(file, &dashboard); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal(file, &dashboard))
 	variables := strings.NewReplacer("$__rate_interval", "5m", "$job", c.job, "$group", c.group)
 	all := map[string][]string{}
 	for _, panel := range dashboard.Panels {

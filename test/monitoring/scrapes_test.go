@@ -24,6 +24,7 @@ import (
 	"github.com/prometheus/prometheus/util/annotations"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skiffprom"
 )
 
@@ -58,13 +59,9 @@ func gather(t *testing.T, nodes ...*skiff.Node) model.Vector {
 		registry.MustRegister(skiffprom.New(n), skiffprom.NewMemberInfo(n))
 	}
 	families, err := registry.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	samples, err := expfmt.ExtractSamples(&expfmt.DecodeOptions{}, families...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return samples
 }
 

@@ -7,6 +7,8 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestLinks(t *testing.T) {
@@ -14,9 +16,7 @@ func TestLinks(t *testing.T) {
 		t.Skip(err)
 	}
 	l, err := New()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() {
 		if err := l.Close(); err != nil {
 			t.Error(err)
@@ -39,17 +39,13 @@ func TestLinks(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			near, far := connect(t, test.from, test.to)
-			if err := test.trouble(); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, test.trouble())
 			send(t, near)
 			send(t, far)
 			if arrives(t, far, 100*time.Millisecond) != test.there || arrives(t, near, 100*time.Millisecond) != test.back {
 				t.Errorf("want %v there, %v back", test.there, test.back)
 			}
-			if err := l.Heal(); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, l.Heal())
 			if !test.there && !arrives(t, far, 5*time.Minute) || !test.back && !arrives(t, near, 30*time.Second) {
 				t.Error("does not arrive later")
 			}
@@ -63,20 +59,14 @@ func TestCutsApplyToAliases(t *testing.T) {
 		t.Skip(err)
 	}
 	l, err := New()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer l.Close()
 	a, b := addHost(t, l), addHost(t, l)
 	listener, err := net.Listen("tcp", netip.AddrPortFrom(b.Alias(), 0).String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer listener.Close()
 	near, far := connectTo(t, a, listener)
-	if err := l.Cut(a, b); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, l.Cut(a, b))
 	send(t, near)
 	if arrives(t, far, 100*time.Millisecond) {
 		t.Error("it arrived")
@@ -91,17 +81,11 @@ func TestNoLeftovers(t *testing.T) {
 		t.Skip(err)
 	}
 	l, err := New()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	addHost(t, l)
-	if err := l.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, l.Close())
 	left, err := namespaces()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, name := range left {
 		if len(name) >= len(l.prefix) && name[:len(l.prefix)] == l.prefix {
 			t.Error(name)
@@ -115,9 +99,7 @@ func TestNoLeftovers(t *testing.T) {
 func addHost(t *testing.T, l *Lab) *Host {
 	t.Helper()
 	h, err := l.AddHost()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return h
 }
 
@@ -141,9 +123,7 @@ func connectTo(t *testing.T, from *Host, listener net.Listener) (near, far *net.
 		return err
 	})
 	c, err := listener.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	far = c.(*net.TCPConn)
 	t.Cleanup(func() { near.Close(); far.Close() })
 	return near, far
@@ -151,9 +131,7 @@ func connectTo(t *testing.T, from *Host, listener net.Listener) (near, far *net.
 
 func on(t *testing.T, h *Host, open func() error) {
 	t.Helper()
-	if err := h.On(open); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, h.On(open))
 }
 
 func send(t *testing.T, c *net.TCPConn) {
@@ -165,9 +143,7 @@ func send(t *testing.T, c *net.TCPConn) {
 
 func arrives(t *testing.T, c *net.TCPConn, within time.Duration) bool {
 	t.Helper()
-	if err := c.SetReadDeadline(time.Now().Add(within)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, c.SetReadDeadline(time.Now().Add(within)))
 	_, err := c.Read(make([]byte, 1))
 	if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Fatal(err)

@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestMain(m *testing.M) {
@@ -21,14 +23,10 @@ func TestMain(m *testing.M) {
 func start(t *testing.T, line func([]byte), command ...string) (*Process, *os.File) {
 	t.Helper()
 	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { log.Close() })
 	p, err := Start(command, line, log)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return p, log
 }
 
@@ -79,9 +77,7 @@ func TestSignals(t *testing.T) {
 		t.Errorf("%d bytes of memory, %v", memory, err)
 	}
 	for _, s := range []syscall.Signal{syscall.SIGSTOP, syscall.SIGKILL} {
-		if err := p.Signal(s); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, p.Signal(s))
 	}
 	<-p.Done()
 	if exit, ok := errors.AsType[*exec.ExitError](p.Err()); !ok || exit.Sys().(syscall.WaitStatus).Signal() != syscall.SIGKILL {
@@ -101,18 +97,14 @@ func TestStartErrors(t *testing.T) {
 
 func TestBinary(t *testing.T) {
 	path, err := Binary()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if again, err := Binary(); err != nil || again != path {
 		t.Errorf("%s and then %s, %v", path, again, err)
 	}
 	if out, err := exec.Command(path, "version").CombinedOutput(); err != nil {
 		t.Errorf("%s: %v", out, err)
 	}
-	if err := RemoveBinary(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, RemoveBinary())
 	if _, err := os.Stat(filepath.Dir(path)); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("it is still there: %v", err)
 	}

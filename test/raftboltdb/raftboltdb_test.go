@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 	"github.com/skiffdb/skiff/internal/storage/raftlog/portablebolt"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestMain(m *testing.M) { clustertest.Main(m) }
@@ -52,44 +53,32 @@ func rewrite(t *testing.T, path string) {
 	t.Helper()
 	from, to := open(t, path), open(t, path+".new")
 	first, err := from.FirstIndex()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	last, err := from.LastIndex()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for i := first; i <= last && last > 0; i++ {
 		var entry raft.Log
 		if err := from.GetLog(i, &entry); err != nil || entry.Index != i {
 			t.Fatalf("entry %d: %+v, %v", i, entry, err)
 		}
-		if err := to.StoreLog(&entry); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, to.StoreLog(&entry))
 	}
 	for _, key := range []string{"CurrentTerm", "LastVoteTerm", "LastVoteCand"} { // raft's names
 		value, err := from.Get([]byte(key))
 		if err != nil {
 			continue // the key is in the other file
 		}
-		if err := to.Set([]byte(key), value); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, to.Set([]byte(key), value))
 	}
 	closed(t, from)
 	closed(t, to)
-	if err := os.Rename(path+".new", path); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Rename(path+".new", path))
 }
 
 func open(t *testing.T, path string) *portablebolt.Store {
 	t.Helper()
 	store, err := portablebolt.Open(path, new(bbolt.Options))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return store
 }
 

@@ -6,6 +6,8 @@ import (
 
 	"golang.org/x/exp/apidiff"
 	"golang.org/x/tools/go/packages"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 const module = "github.com/skiffdb/skiff"
@@ -33,9 +35,7 @@ func publicPackages(t *testing.T, dir string) *apidiff.Module {
 	// Loading the syntax of all dependencies avoids compiling them, which would take longer.
 	const mode = packages.NeedName | packages.NeedTypes | packages.NeedImports | packages.NeedDeps | packages.NeedSyntax
 	all, err := packages.Load(&packages.Config{Mode: mode, Dir: dir}, module+"/...")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	m := &apidiff.Module{Path: module}
 	for _, p := range all {
 		if len(p.Errors) > 0 {

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/test/sandbox"
 )
 
@@ -27,19 +28,13 @@ func TestKilledTests(t *testing.T) {
 	tests := exec.Command("/proc/self/exe", "-test.run", "^TestKilledTests$")
 	tests.Env = append(os.Environ(), "SKIFF_TEST_HANGS=1", "TMPDIR="+dir)
 	out, err := tests.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := tests.Start(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, tests.Start())
 	lines := bufio.NewReader(out)
 	if line, err := lines.ReadString('\n'); line != "hangs\n" {
 		t.Fatalf("%q, %v", line, err)
 	}
-	if err := tests.Process.Kill(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, tests.Process.Kill())
 	// The output reaches EOF once all processes have closed the pipe.
 	if rest, err := io.ReadAll(lines); len(rest) != 0 || err != nil {
 		t.Errorf("%q, %v", rest, err)
@@ -53,14 +48,10 @@ func TestKilledTests(t *testing.T) {
 
 // hang mounts a disk, starts a process, and never returns.
 func hang(t *testing.T) {
-	if err := syscall.Mount("tmpfs", t.TempDir(), "tmpfs", 0, ""); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, syscall.Mount("tmpfs", t.TempDir(), "tmpfs", 0, ""))
 	child := exec.Command("sleep", "infinity")
 	child.Stdout = os.Stdout
-	if err := child.Start(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, child.Start())
 	fmt.Println("hangs")
 	_ = child.Wait()
 }

@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A handler reads the decompressed body, and gets an error for a truncated body.
@@ -16,9 +18,7 @@ func TestHandler(t *testing.T) {
 	if _, err := io.WriteString(w, "21 °C"); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, w.Close())
 	for _, test := range []struct {
 		name, body string
 		codings    []string

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"strings"
 	"testing"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Large values are encoded in parts, which give the same text.
@@ -23,9 +25,7 @@ func TestLargeFields(t *testing.T) {
 				t.Errorf("%s of %d bytes differs if it is sent in parts", name, len(content))
 			}
 			fields, err := DecodeFields([]byte("{" + string(sent) + "}"))
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if got, err := fields.Take("value"); err != nil || !bytes.Equal(got, content) {
 				t.Errorf("%s of %d bytes: got %d bytes, %v", name, len(content), len(got), err)
 			}

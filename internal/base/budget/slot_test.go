@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/budget"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // The limit holds however many contexts are derived between the caller and the read.
@@ -21,9 +22,7 @@ func TestSlotLimitsDerivedContexts(t *testing.T) {
 			return slot, budget.SlotOf(ctx).Take(ctx)
 		}
 		first, err := take()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if _, err := take(); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("a second read of a pool with one slot: got %v, want context.DeadlineExceeded", err)
 		}

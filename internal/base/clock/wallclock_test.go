@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/internal/testing/golden"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // losesMonotonic lists the methods of time.Time that return the wall clock's time, or a time
@@ -41,9 +42,7 @@ func TestNothingDependsOnTheWallClock(t *testing.T) {
 	t.Chdir(golden.Path("."))
 	for _, path := range librarySources(t) {
 		f, err := parser.ParseFile(files, path, nil, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if filepath.ToSlash(filepath.Dir(path)) == "internal/base/clock" || readsWallClock[filepath.ToSlash(path)] != "" {
 			continue
 		}

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 const took = 10 * time.Millisecond
@@ -116,9 +118,7 @@ func TestLaneWaitIsCanceled(t *testing.T) {
 		l := NewLane(LaneConfig{Slots: 1, Pause: 9, MaxHold: time.Second, MaxQueued: 1000})
 		defer others(l)()
 		end, err := l.Begin(t.Context(), 1, 1)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		time.Sleep(100 * time.Millisecond)
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
@@ -143,9 +143,7 @@ func TestStuckOperationInLane(t *testing.T) {
 		l := NewLane(LaneConfig{Slots: 1, Pause: 9, MaxHold: time.Second, MaxQueued: 1000})
 		defer others(l)()
 		end, err := l.Begin(t.Context(), 1, 1)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if d := run(t, l, 1); d != time.Second+took {
 			t.Errorf("the next operation took %v, want its run time plus 1s", d)
 		}
@@ -159,9 +157,7 @@ func TestFullLane(t *testing.T) {
 		l := NewLane(LaneConfig{Slots: 1, Pause: 9, MaxHold: time.Second, MaxQueued: 10})
 		defer others(l)()
 		end, err := l.Begin(t.Context(), 100, 1)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		var waiting sync.WaitGroup
 		waiting.Go(func() {
 			if end, err := l.Begin(t.Context(), 100, 1); err != nil {

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Operations start in FIFO order, and do not time out as long as other operations finish.
@@ -42,9 +44,7 @@ func TestOrder(t *testing.T) {
 func TestStuckCallDoesNotBlockOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := New(1, time.Second)
-		if err := l.Begin(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, l.Begin(t.Context()))
 		begun := time.Now()
 		if err := l.Begin(t.Context()); !errors.Is(err, ErrStuck) || time.Since(begun) != time.Second {
 			t.Errorf("got %v after %v, want ErrStuck after 1s", err, time.Since(begun))

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // sample contains each field type that real messages use.
@@ -39,9 +41,7 @@ var full = sample{
 func marshal(t testing.TB, v any) []byte {
 	t.Helper()
 	b, err := msgpack.Marshal(v)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return b
 }
 

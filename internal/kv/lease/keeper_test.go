@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -32,9 +33,7 @@ type cluster struct {
 func bubble(t *testing.T, test func(*testing.T, *cluster)) {
 	synctest.Test(t, func(t *testing.T) {
 		store, err := storage.OpenMemory(nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		test(t, newCluster(t, store))
 		if err := store.Close(); err != nil {
 			t.Error(err)
@@ -45,9 +44,7 @@ func bubble(t *testing.T, test func(*testing.T, *cluster)) {
 
 func newCluster(t *testing.T, store *storage.Store) *cluster {
 	m, err := statemachine.New(store, statemachine.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	c := &cluster{t: t, machine: m}
 	c.apply(command.EncodeRegister(command.Proof{1}))
 	for _, level := range command.SupportedLevels[1:] {
@@ -59,9 +56,7 @@ func newCluster(t *testing.T, store *storage.Store) *cluster {
 func (c *cluster) apply(data []byte) command.Result {
 	c.index++
 	results, err := c.machine.Apply([]statemachine.Entry{{Index: c.index, Term: 1, Data: data}})
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	return results[0]
 }
 
@@ -161,9 +156,7 @@ func (l *leader) stop() {
 func (l *leader) do(t *testing.T, q Request) Lease {
 	t.Helper()
 	r, err := l.Do(t.Context(), q)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return r.Lease
 }
 
@@ -181,9 +174,7 @@ func TestLeaderWithoutLeases(t *testing.T) {
 		if _, err := c.write(command.Write{Ops: []command.Op{{Key: keyspace.Lease(1), Value: record{time.Minute, time.Minute}.encode()}}}); err != nil {
 			t.Fatal(err)
 		}
-		if err := c.put("k", 1); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.put("k", 1))
 		time.Sleep(time.Minute + leaseCheckInterval)
 		synctest.Wait()
 		if c.has("k") {
@@ -243,9 +234,7 @@ func TestLateEndHasNoEffect(t *testing.T) {
 		old := c.lead()
 		old.inFlight = true
 		l := old.do(t, Request{Op: Grant, TTL: 10 * time.Second})
-		if err := c.put("k", l.ID); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.put("k", l.ID))
 		late := make(chan struct{})
 		old.beforeWrites(func() { <-late })
 		time.Sleep(11 * time.Second)
@@ -276,9 +265,7 @@ func TestGivenUpEnd(t *testing.T) {
 			leader := c.lead()
 			l := leader.do(t, Request{Op: Grant, TTL: time.Minute})
 			for i := range keys {
-				if err := c.put(fmt.Sprint("k", i), l.ID); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, c.put(fmt.Sprint("k", i), l.ID))
 			}
 			ctx, leave := context.WithCancel(t.Context())
 			leader.beforeWrites(leave)
@@ -316,9 +303,7 @@ func testLeaderChanges(t *testing.T, ttl, term time.Duration) {
 		forgotten := leader.do(t, Request{Op: Grant, TTL: ttl})
 		kept := leader.do(t, Request{Op: Grant, TTL: ttl})
 		for name, l := range map[string]Lease{"forgotten": forgotten, "kept": kept} {
-			if err := c.put(name, l.ID); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, c.put(name, l.ID))
 		}
 		for n := 1; n < 30; n++ {
 			time.Sleep(term)
@@ -346,9 +331,7 @@ func TestManyKeys(t *testing.T) {
 		leader := c.lead()
 		l := leader.do(t, Request{Op: Grant, TTL: time.Minute})
 		for i := range 3 * maxDeleteKeys {
-			if err := c.put(fmt.Sprint("k", i), l.ID); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, c.put(fmt.Sprint("k", i), l.ID))
 		}
 		if _, err := c.write(command.Write{Ops: []command.Op{{Key: keyspace.Users.Name([]byte("k7"))}}}); err != nil {
 			t.Fatal(err)
@@ -394,9 +377,7 @@ func TestInterruptedRevoke(t *testing.T) {
 			leader := c.lead()
 			l := leader.do(t, Request{Op: Grant, TTL: 10 * time.Minute})
 			for i := range 2 * maxDeleteKeys {
-				if err := c.put(fmt.Sprint("k", i), l.ID); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, c.put(fmt.Sprint("k", i), l.ID))
 			}
 			ctx, leave := context.WithCancel(t.Context())
 			parts := 0
@@ -446,9 +427,7 @@ func TestExpiryOnNearlyFullDisks(t *testing.T) {
 			defer leader.stop()
 			l := leader.do(t, Request{Op: Grant, TTL: time.Second})
 			for i := range keys {
-				if err := c.put(fmt.Sprint("k", i), l.ID); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, c.put(fmt.Sprint("k", i), l.ID))
 			}
 			leader.mu.Lock()
 			leader.maxOps = maxOps

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
 	"github.com/skiffdb/skiff/internal/kv/feed"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // The hand-written encoding of a WatchReply is valid msgpack, and covers every field.
@@ -39,9 +40,7 @@ func FuzzPollRequest(f *testing.F) {
 		PollRequest{}, PollRequest{Numbers{1, math.MaxUint64}, Numbers{2, 3}}, map[string][]byte{"IDs": {1, 2, 3}},
 	} {
 		b, err := Encode(seed, nil)
-		if err != nil {
-			f.Fatal(err)
-		}
+		require.NoError(f, err)
 		f.Add(b)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {

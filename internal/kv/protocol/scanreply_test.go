@@ -9,6 +9,7 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 var samplePairs = []Pair{
@@ -39,9 +40,7 @@ func TestScanReplyIsMsgpack(t *testing.T) {
 			"a later version's": map[string]any{"New": []int{1, 2}, "Pairs": pairs},
 		} {
 			b, err := msgpack.Marshal(reply)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if got, err := DecodeScan(b); err != nil || !reflect.DeepEqual(got, pairs) {
 				t.Errorf("%d of %d pairs of %s reply are read, error %v", len(got), len(pairs), name, err)
 			}

@@ -6,15 +6,15 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb/comparer"
 	"github.com/syndtr/goleveldb/leveldb/memdb"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func pairs(t *testing.T, keysAndValues ...string) *memdb.DB {
 	t.Helper()
 	db := memdb.New(comparer.DefaultComparer, 0)
 	for i := 0; i < len(keysAndValues); i += 2 {
-		if err := db.Put([]byte(keysAndValues[i]), []byte(keysAndValues[i+1])); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, db.Put([]byte(keysAndValues[i]), []byte(keysAndValues[i+1])))
 	}
 	return db
 }
@@ -24,9 +24,7 @@ func hashOf(t *testing.T, db *memdb.DB, trim int, size int64) Hash {
 	it := db.NewIterator(nil)
 	defer it.Release()
 	h, err := Of(t.Context(), it, trim, size)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return h
 }
 

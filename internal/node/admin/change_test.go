@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // simulatedLeader is a leader without raft and network. It records what it does.
@@ -241,9 +242,7 @@ func TestLocationsAreUpdated(t *testing.T) {
 	var u Locations
 	update := func(want string) {
 		t.Helper()
-		if err := u.Update(t.Context(), m, []string{"a", "b", "c"}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, u.Update(t.Context(), m, []string{"a", "b", "c"}))
 		if got := strings.Join(l.done, ", "); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}

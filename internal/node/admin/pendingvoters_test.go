@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A pending voter is promoted only if the responsive voters would still be a quorum without it. A
@@ -170,9 +171,7 @@ func TestUnresponsivePendingVotersAreRemoved(t *testing.T) {
 // The warning names the dead voters and the command that removes them.
 func TestPendingVoterWarningGivesAdvice(t *testing.T) {
 	m, _, w := pendingVoterCluster(func(l *simulatedLeader, _ *fakeState) { l.dead = []string{"c", "d"} })
-	if err := m.Change(t.Context(), membership.Change{Op: membership.OpJoin, Address: "n", OnStartup: true}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, m.Change(t.Context(), membership.Change{Op: membership.OpJoin, Address: "n", OnStartup: true}))
 	if len(w.warnings) != 1 || !strings.Contains(w.warnings[0].Error(), "c, d; remove") || !strings.Contains(w.warnings[0].Error(), "skiff leave c") {
 		t.Errorf("%v", w.warnings)
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 const timeout = time.Minute
@@ -24,14 +25,10 @@ func read(h *registry[string], id uint64) error { return h.read(id, func(string)
 func TestIdleViewTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, released := newRegistryOfTwo()
-		if err := errors.Join(h.add(t.Context(), 1, "read"), h.add(t.Context(), 2, "unread")); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, errors.Join(h.add(t.Context(), 1, "read"), h.add(t.Context(), 2, "unread")))
 		for range 3 {
 			time.Sleep(timeout * 2 / 3)
-			if err := read(h, 1); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, read(h, 1))
 		}
 		if !slices.Equal(*released, []string{"unread"}) || !errors.Is(read(h, 2), errs.ErrViewLost) {
 			t.Errorf("released are %q, and reading returns %v", *released, read(h, 2))
@@ -86,9 +83,7 @@ func TestRegistryIsLimited(t *testing.T) {
 func TestRegistryEvictsIdleView(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, released := newRegistryOfTwo()
-		if err := errors.Join(h.add(t.Context(), 1, "left"), h.add(t.Context(), 2, "used")); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, errors.Join(h.add(t.Context(), 1, "left"), h.add(t.Context(), 2, "used")))
 		h.evictIdle(time.Second)
 		time.Sleep(2 * time.Second)
 		if len(*released) > 0 {

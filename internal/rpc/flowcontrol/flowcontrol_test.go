@@ -15,6 +15,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/rpc/flowcontrol"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -26,9 +27,7 @@ func connect(t *testing.T, n *memnet.Network) (a, b net.Conn) {
 	t.Helper()
 	address := multiaddr.StringCast("/ip4/10.0.0.2/tcp/9490")
 	l, err := n.Host("b").Listen(t.Context(), address)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if a, err = n.Host("a").Dial(t.Context(), address); err != nil {
 		t.Fatal(err)
 	}

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // renew returns a second certificate for the key of a CA, in PEM format.
@@ -16,9 +18,7 @@ func renew(t *testing.T, a *Authority, lifetime time.Duration) []byte {
 	template := *a.certificate
 	template.NotAfter = time.Now().Add(lifetime)
 	der, err := x509.CreateCertificate(rand.Reader, &template, &template, a.key.Public(), a.key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
 }
 
@@ -32,24 +32,16 @@ func TestExpiry(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				a, ca, err := NewAuthority("test", test.ca)
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				if test.renewedCA > 0 {
 					ca.Cert = append(ca.Cert, renew(t, a, test.renewedCA)...)
 				}
 				leaf, err := a.Member([]string{"a.example"}, test.leaf)
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				c := write(t, t.TempDir(), leaf)
-				if err := os.WriteFile(c.CAFile, ca.Cert, 0o600); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, os.WriteFile(c.CAFile, ca.Cert, 0o600))
 				l, err := New(c)
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				if got := time.Until(l.Expiry()); got != test.want {
 					t.Errorf("expires in %v, want %v", got, test.want)
 				}

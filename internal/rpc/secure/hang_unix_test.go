@@ -7,6 +7,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // While the disk with the certificates is hung, connections use the previous certificates.
@@ -14,17 +16,11 @@ func TestHangingFile(t *testing.T) {
 	dir := t.TempDir()
 	a := newAuthority(t, dir)
 	p, err := a.Member([]string{"a.example"}, time.Hour)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	c := write(t, dir, p)
 	l, err := New(c)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Remove(c.KeyFile); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, os.Remove(c.KeyFile))
 	if err := syscall.Mkfifo(c.KeyFile, 0o600); err != nil {
 		t.Skip("there are no pipes here: ", err)
 	}
@@ -32,15 +28,11 @@ func TestHangingFile(t *testing.T) {
 	done := make(chan *credentials)
 	go func() { done <- l.current() }()                   // opens the pipe, and waits for a writer
 	writer, err := os.OpenFile(c.KeyFile, os.O_WRONLY, 0) // waits for that reader
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if l.current() != l.creds { // must not wait for the blocked caller
 		t.Error("another content is in use")
 	}
-	if err := writer.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, writer.Close())
 	if m := <-done; len(m.certificates) != 1 || l.failure == nil {
 		t.Errorf("an empty key is in use: %v", l.failure)
 	}

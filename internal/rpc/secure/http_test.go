@@ -5,6 +5,8 @@ import (
 	"net"
 	"testing"
 	"time"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A client gets HTTP/2 if both sides support it. No ALPN offer is refused: without a common
@@ -12,13 +14,9 @@ import (
 func TestProtocolsOfHTTP(t *testing.T) {
 	dir := t.TempDir()
 	pair, err := newAuthority(t, dir).Member([]string{"localhost"}, time.Hour)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	layer, err := New(write(t, dir, pair))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, test := range []struct {
 		served, offered []string
 		want            string

@@ -14,14 +14,14 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func write(t *testing.T, dir string, p Pair) Config {
 	t.Helper()
 	c := Config{CertFile: filepath.Join(dir, "cert.pem"), KeyFile: filepath.Join(dir, "key.pem"), CAFile: filepath.Join(dir, "ca.pem")}
-	if err := errors.Join(os.WriteFile(c.CertFile, p.Cert, 0o600), os.WriteFile(c.KeyFile, p.Key, 0o600)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(os.WriteFile(c.CertFile, p.Cert, 0o600), os.WriteFile(c.KeyFile, p.Key, 0o600)))
 	return c
 }
 
@@ -31,9 +31,7 @@ func newAuthority(t *testing.T, dir string) *Authority {
 	if err == nil {
 		err = os.WriteFile(filepath.Join(dir, "ca.pem"), p.Cert, 0o600)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return a
 }
 
@@ -51,9 +49,7 @@ func TestVerify(t *testing.T) {
 	}
 	pair := func(p Pair, err error) Pair {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return p
 	}
 	for _, test := range []struct {
@@ -75,9 +71,7 @@ func TestVerify(t *testing.T) {
 		c := write(t, dir, test.pair)
 		c.MemberName = test.memberName
 		l, err := New(c)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if err := l.verify([]*x509.Certificate{l.current().certificates[0].Leaf}, addr); (err == nil) != test.ok {
 			t.Errorf("%s: %v", test.name, err)
 		}
@@ -88,25 +82,19 @@ func TestVerify(t *testing.T) {
 func TestByteOrderMark(t *testing.T) {
 	dir := t.TempDir()
 	p, err := newAuthority(t, dir).Member([]string{"db-1.example"}, time.Hour)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	c := write(t, dir, p)
 	for _, name := range c.files() {
 		content, err := os.ReadFile(name)
 		if err == nil {
 			err = os.WriteFile(name, append([]byte("\ufeff"), content...), 0o600)
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 	}
 	if _, err := New(c); err != nil {
 		t.Error(err)
 	}
-	if err := os.WriteFile(c.CAFile, []byte("\xff\xfe-\x00"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(c.CAFile, []byte("\xff\xfe-\x00"), 0o600))
 	if _, err := New(c); err == nil || !strings.Contains(err.Error(), "UTF-16") {
 		t.Errorf("in UTF-16: %v", err)
 	}
@@ -118,25 +106,19 @@ func TestReload(t *testing.T) {
 	a := newAuthority(t, dir)
 	load := func(host string) Pair {
 		p, err := a.Member([]string{host}, time.Hour)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return p
 	}
 	c := write(t, dir, load("a.example"))
 	l, err := New(c)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	next, wrong := load("a.example"), load("longer.example")
 	names := map[string]string{} // by certificate
 	for name, p := range map[string]Pair{"the next": next, "another host's": wrong} {
 		block, _ := pem.Decode(p.Cert)
 		names[string(block.Bytes)] = name
 	}
-	if err := l.Identify("/dns/a.example/tcp/9490"); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, l.Identify("/dns/a.example/tcp/9490"))
 	current := func() string {
 		l.mu.Lock()
 		l.checked = time.Time{} // as if checkEvery had passed
@@ -157,13 +139,9 @@ func TestReload(t *testing.T) {
 		{"no CA", c.CAFile, []byte("nothing"), "the next", true},
 	} {
 		if step.content != nil {
-			if err := os.WriteFile(step.file, step.content, 0o600); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, os.WriteFile(step.file, step.content, 0o600))
 			later := time.Now().Add(time.Duration(len(step.name)) * time.Second)
-			if err := os.Chtimes(step.file, later, later); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, os.Chtimes(step.file, later, later))
 		}
 		if got := current(); got != step.want {
 			t.Errorf("%s: the certificate is that of %s, want %s", step.name, got, step.want)
@@ -178,21 +156,13 @@ func TestReload(t *testing.T) {
 func FuzzHandshake(f *testing.F) {
 	dir := f.TempDir()
 	a, ca, err := NewAuthority("test", time.Hour)
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	p, err := a.Member([]string{"localhost"}, time.Hour)
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	c := Config{CertFile: filepath.Join(dir, "cert.pem"), KeyFile: filepath.Join(dir, "key.pem"), CAFile: filepath.Join(dir, "ca.pem")}
-	if err := errors.Join(os.WriteFile(c.CertFile, p.Cert, 0o600), os.WriteFile(c.KeyFile, p.Key, 0o600), os.WriteFile(c.CAFile, ca.Cert, 0o600)); err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, errors.Join(os.WriteFile(c.CertFile, p.Cert, 0o600), os.WriteFile(c.KeyFile, p.Key, 0o600), os.WriteFile(c.CAFile, ca.Cert, 0o600)))
 	l, err := New(c)
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	f.Add([]byte{})
 	f.Add([]byte("skiff\x03"))
 	f.Add([]byte{handshakeRecord, 3, 1, 0, 5, 1, 0, 0, 1, 0})
@@ -220,23 +190,15 @@ func testDamagedAuthority(t *testing.T) {
 	dir := t.TempDir()
 	a := newAuthority(t, dir)
 	p, err := a.Member([]string{"a.example"}, time.Hour)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	c := write(t, dir, p)
 	_, next, err := NewAuthority("next", time.Hour)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	first, err := os.ReadFile(c.CAFile)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for length := range len(next.Cert) {
 		err := os.WriteFile(c.CAFile, append(first[:len(first):len(first)], next.Cert[:length]...), 0o600)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		whole := length < len("-----BEGIN CERTIFICATE-----") || length == len(next.Cert)-1 // without the last newline
 		if _, err := New(c); (err == nil) != whole {
 			t.Fatalf("with %d of %d bytes: %v", length, len(next.Cert), err)
@@ -248,21 +210,13 @@ func testDamagedAuthority(t *testing.T) {
 func TestCheckAuthority(t *testing.T) {
 	dir := t.TempDir()
 	a, ca, err := NewAuthority("short", time.Minute)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	p, err := a.Member([]string{"a.example"}, 365*24*time.Hour)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	c := write(t, dir, p)
-	if err := os.WriteFile(c.CAFile, ca.Cert, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(c.CAFile, ca.Cert, 0o600))
 	l, err := New(c)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if l.Check() == nil {
 		t.Error("no error, although the CA expires in a minute")
 	}
@@ -272,22 +226,16 @@ func TestCheckAuthority(t *testing.T) {
 // would treat such a certificate as self-signed.
 func TestSubjectIsNotTheIssuer(t *testing.T) {
 	a, _, err := NewAuthority("skiff", time.Hour)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, issue := range []func() (Pair, error){
 		func() (Pair, error) { return a.Member([]string{"skiff"}, time.Hour) },
 		func() (Pair, error) { return a.Client("skiff", time.Hour) },
 	} {
 		p, err := issue()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		block, _ := pem.Decode(p.Cert)
 		c, err := x509.ParseCertificate(block.Bytes)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if c.Subject.CommonName != "skiff" || c.Subject.String() == c.Issuer.String() {
 			t.Errorf("subject %s, issuer %s", c.Subject, c.Issuer)
 		}

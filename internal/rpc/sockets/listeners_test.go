@@ -4,27 +4,23 @@ import (
 	"errors"
 	"net"
 	"testing"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestJoin(t *testing.T) {
 	var all []net.Listener
 	for range 3 {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		all = append(all, l)
 	}
 	joined := Join(all...)
 	for _, l := range all {
 		dialled, err := net.Dial("tcp", l.Addr().String())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		accepted, err := joined.Accept()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if accepted.RemoteAddr().String() != dialled.LocalAddr().String() {
 			t.Errorf("accepted from %s, want %s", accepted.RemoteAddr(), dialled.LocalAddr())
 		}

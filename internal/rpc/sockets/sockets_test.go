@@ -15,15 +15,14 @@ import (
 	manet "github.com/multiformats/go-multiaddr/net"
 	"go.uber.org/goleak"
 
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 func mustMultiaddr(t *testing.T, s string) multiaddr.Multiaddr {
 	t.Helper()
 	m, err := multiaddr.NewMultiaddr(s)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return m
 }
 
@@ -31,9 +30,7 @@ func mustMultiaddr(t *testing.T, s string) multiaddr.Multiaddr {
 func mustListen(t *testing.T, address multiaddr.Multiaddr) net.Listener {
 	t.Helper()
 	l, err := Transport{}.Listen(t.Context(), address)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { l.Close() })
 	return l
 }
@@ -73,13 +70,9 @@ func TestTCP(t *testing.T) {
 	for _, host := range []string{"/ip4/127.0.0.1", "/dns4/localhost", "/dns/localhost"} {
 		l := mustListen(t, mustMultiaddr(t, host+"/tcp/0"))
 		bound, err := manet.FromNetAddr(l.Addr())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		port, err := bound.ValueForProtocol(multiaddr.P_TCP)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		wantEcho(t, l, mustMultiaddr(t, host+"/tcp/"+port))
 	}
 }
@@ -112,9 +105,7 @@ func TestListenFailsWhereAddressIsInUse(t *testing.T) {
 	used := mustMultiaddr(t, "/unix"+filepath.Join(dir, "a.sock"))
 	l := mustListen(t, used)
 	file := filepath.Join(dir, "precious")
-	if err := os.WriteFile(file, []byte("data"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(file, []byte("data"), 0o600))
 	for _, address := range []multiaddr.Multiaddr{used, mustMultiaddr(t, "/unix"+file)} {
 		l, err := Transport{}.Listen(t.Context(), address)
 		if !errors.Is(err, syscall.EADDRINUSE) {
@@ -126,9 +117,7 @@ func TestListenFailsWhereAddressIsInUse(t *testing.T) {
 	}
 
 	probe, err := l.Accept() // the probe from the failed Listen
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	probe.Close()
 	wantEcho(t, l, used)
 }
@@ -162,9 +151,7 @@ func TestUnspecifiedAddress(t *testing.T) {
 		for _, host := range loopback {
 			l := mustListen(t, mustMultiaddr(t, unspecified))
 			_, port, err := net.SplitHostPort(l.Addr().String())
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			wantEcho(t, l, mustMultiaddr(t, host+"/tcp/"+port))
 		}
 	}

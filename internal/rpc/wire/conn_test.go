@@ -14,6 +14,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func echo(_ context.Context, _ byte, payload []byte) ([]byte, error) { return payload, nil }
@@ -35,18 +37,12 @@ func connPair(t testing.TB, a, b Config) (*Conn, *Conn) {
 func tcpPair(t testing.TB) (net.Conn, net.Conn) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer l.Close()
 	dialed, err := net.Dial("tcp", l.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	accepted, err := l.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return dialed, accepted
 }
 
@@ -75,9 +71,7 @@ func (p *rawPeer) send(f frame) {
 func (p *rawPeer) receive() frame {
 	p.t.Helper()
 	f, err := readFrame(p.r, maxFrame)
-	if err != nil {
-		p.t.Fatal(err)
-	}
+	require.NoError(p.t, err)
 	return f
 }
 

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/internal/testing/golden"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Nodes and clients of earlier versions send these bytes.
@@ -13,12 +14,10 @@ func TestGoldenProtocol(t *testing.T) {
 	identity := Identity{Incarnation: Incarnation{0: 1, 15: 2}, Term: 3, Index: 1 << 40}
 	greeting := Greeting{Start{1, 2}, 3, Progress{Incarnation{0: 4, 15: 5}, Start{6, 7}, 8, 9}}
 	var preface, reply bytes.Buffer
-	if err := errors.Join(
+	require.NoError(t, errors.Join(
 		WritePreface(&preface, Preface{Kind: KindRaft, ClusterID: testCluster, From: "/ip4/127.0.0.1/tcp/1", To: "/unix/tmp/skiff", Identity: identity, Greeting: greeting}),
 		WritePrefaceReply(&reply, PrefaceReply{Refused: RefusedCluster, ClusterID: testCluster, Message: "another cluster", Identity: identity, Greeting: greeting}),
-	); err != nil {
-		t.Fatal(err)
-	}
+	))
 	encodings := []golden.Encoding{{Name: "preface", Bytes: preface.Bytes()}, {Name: "preface reply", Bytes: reply.Bytes()}}
 	for _, f := range []struct {
 		name  string

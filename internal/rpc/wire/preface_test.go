@@ -6,6 +6,8 @@ import (
 	"io"
 	"strings"
 	"testing"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 var testCluster = ClusterID{0: 0xab, 15: 0x01}
@@ -29,9 +31,7 @@ func TestPrefaceRoundTrip(t *testing.T) {
 		{Kind: 200, From: strings.Repeat("f", maxStringLen), To: strings.Repeat("t", maxStringLen)},
 	} {
 		var w countingWriter
-		if err := WritePreface(&w, want); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, WritePreface(&w, want))
 		if w.writes != 1 {
 			t.Errorf("%d writes, want 1", w.writes)
 		}
@@ -55,9 +55,7 @@ func TestPrefaceReplyRoundTrip(t *testing.T) {
 		{Greeting: Greeting{Start{1, 2}, 3, Progress{Incarnation{0: 4, 15: 5}, Start{6, 7}, 8, 9}}},
 	} {
 		var w countingWriter
-		if err := WritePrefaceReply(&w, want); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, WritePrefaceReply(&w, want))
 		if w.writes != 1 {
 			t.Errorf("%d writes, want 1", w.writes)
 		}
@@ -82,9 +80,7 @@ func TestWritePrefaceRefusesLongAddress(t *testing.T) {
 // A refusal must arrive however long its message is.
 func TestWritePrefaceReplyCutsLongMessage(t *testing.T) {
 	var buf bytes.Buffer
-	if err := WritePrefaceReply(&buf, PrefaceReply{Message: "x" + strings.Repeat("é", maxStringLen)}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, WritePrefaceReply(&buf, PrefaceReply{Message: "x" + strings.Repeat("é", maxStringLen)}))
 	got, err := ReadPrefaceReply(&buf)
 	if want := "x" + strings.Repeat("é", maxStringLen/2-1); err != nil || got.Message != want {
 		t.Errorf("message of %d bytes, %v; want %d whole runes", len(got.Message), err, len(want))
@@ -132,9 +128,7 @@ func FuzzReadPreface(f *testing.F) {
 			return
 		}
 		var out bytes.Buffer
-		if err := WritePreface(&out, p); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, WritePreface(&out, p))
 		if read := in[:len(in)-r.Len()]; !bytes.Equal(out.Bytes(), read) {
 			t.Errorf("read %x, wrote %x", read, out.Bytes())
 		}
@@ -153,9 +147,7 @@ func FuzzReadPrefaceReply(f *testing.F) {
 			return
 		}
 		var out bytes.Buffer
-		if err := WritePrefaceReply(&out, p); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, WritePrefaceReply(&out, p))
 		if read := in[:len(in)-r.Len()]; !bytes.Equal(out.Bytes(), read) {
 			t.Errorf("read %x, wrote %x", read, out.Bytes())
 		}

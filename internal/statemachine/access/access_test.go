@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 	"github.com/skiffdb/skiff/internal/testing/golden"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func grant(role string, r Right, prefix string) Change {
@@ -21,9 +22,7 @@ func grant(role string, r Right, prefix string) Change {
 func table(t testing.TB, changes ...Change) *Table {
 	t.Helper()
 	next, err := (&Table{}).Apply(append(changes, Change{Op: Grant, Role: "root", Right: Administer}))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return next
 }
 

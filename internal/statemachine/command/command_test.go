@@ -16,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 	"github.com/skiffdb/skiff/internal/testing/golden"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 var clusterID = []byte("0123456789abcdef")
@@ -334,9 +335,7 @@ func TestDecodersRefuseInvalidInput(t *testing.T) {
 		{"a span that reaches beyond the low mark", decodeSession, "01" + proof + "09 91 0505 90"},
 	} {
 		b, err := hex.DecodeString(strings.ReplaceAll(test.hex, " ", ""))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if err := test.decode(b); !errors.Is(err, command.ErrMalformed) {
 			t.Errorf("%s: got %v, want ErrMalformed", test.name, err)
 		} else if strings.Contains(err.Error(), "this program knows") && !strings.Contains(test.name, "version") {
@@ -376,9 +375,7 @@ func TestDecodedSlicesHaveNoSpareCapacity(t *testing.T) {
 	b := command.EncodeWrites(1, secret, 2, 3, nil, [][]byte{command.EncodeWrite(sampleWrite)})
 	before := bytes.Clone(b)
 	c, err := command.Decode(b)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, op := range c.Writes[0].Ops {
 		_, _ = append(op.Key, "longer"...), append(op.Value, "longer"...)
 	}

@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/skiffdb/skiff/internal/statemachine/command"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // The least-recently-used order is correct after any sequence of uses, additions and removals.
@@ -120,9 +121,7 @@ func TestLoadKeepsResults(t *testing.T) {
 	loaded := map[uint64]*command.Session{}
 	for id := range last {
 		s, err := command.DecodeSession(table.Get(id + 1).Encode())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		loaded[id+1] = s
 	}
 	again := command.NewSessions(loaded)

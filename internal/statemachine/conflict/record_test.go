@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/skiffdb/skiff/internal/storage"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // model is a reference model of a Record: two lists of writes.
@@ -62,16 +63,12 @@ func (m *model) since(version uint64, start, limit string, index uint64) Answer 
 func TestRecordModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		store, err := storage.OpenMemory(nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer store.Close()
 		bound := rapid.IntRange(1, 12).Draw(t, "bound")
 		load := func() *Record {
 			r, err := Load(store)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			r.maxKeys = bound
 			return r
 		}
@@ -96,9 +93,7 @@ func TestRecordModel(t *testing.T) {
 			if rapid.Bool().Draw(t, "save") {
 				var b storage.Batch
 				r.Save(&b)
-				if err := store.Write(&b); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, store.Write(&b))
 				if rapid.Bool().Draw(t, "load") {
 					r = load()
 				}
@@ -106,9 +101,7 @@ func TestRecordModel(t *testing.T) {
 		}
 		var b storage.Batch
 		r.Save(&b)
-		if err := store.Write(&b); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, store.Write(&b))
 		var stored []write
 		err = store.RecentEntries(0, func(index uint64, data []byte) error {
 			keys, err := decodeKeys(data)

@@ -15,6 +15,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/skiffdb/skiff/internal/statemachine/overlay"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // tb is *testing.T or *rapid.T.
@@ -27,9 +28,7 @@ type tb interface {
 func openDB(t tb) *leveldb.DB {
 	t.Helper()
 	db, err := leveldb.Open(storage.NewMemStorage(), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return db
 }
 
@@ -73,9 +72,7 @@ func apply(t tb, db *leveldb.DB, ops []op) {
 		if o.delete {
 			err = db.Delete(o.key, nil)
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 	}
 }
 

@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 const (
@@ -42,42 +44,30 @@ func startHolder(t *testing.T, dir string) (*exec.Cmd, string) {
 	cmd.Env = append(os.Environ(), holderEnv+"="+dir)
 	cmd.Stderr = os.Stderr
 	stdin, err := cmd.StdinPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	stdout, err := cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, cmd.Start())
 	t.Cleanup(func() {
 		stdin.Close()
 		cmd.Wait()
 	})
 	line, err := bufio.NewReader(stdout).ReadString('\n')
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return cmd, strings.TrimSpace(line)
 }
 
 func mustOpen(t *testing.T, path, address string) *Dir {
 	t.Helper()
 	d, err := Open(path, address, "bolt")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { d.Close() })
 	return d
 }
 
 func mustClose(t *testing.T, d *Dir) {
 	t.Helper()
-	if err := d.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, d.Close())
 }
 
 func TestIdentitySurvivesReopen(t *testing.T) {
@@ -87,9 +77,7 @@ func TestIdentitySurvivesReopen(t *testing.T) {
 	if !d.Fresh() || first.Format != format || first.Address != addressA || first.LogStore != "bolt" || first.ClusterID != "" {
 		t.Fatalf("fresh %v, identity %+v", d.Fresh(), first)
 	}
-	if err := d.SetClusterID("00c0ffee"); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, d.SetClusterID("00c0ffee"))
 	if got, want := d.Path("raft", "stable.db"), filepath.Join(path, "raft", "stable.db"); got != want {
 		t.Errorf("Path = %s, want %s", got, want)
 	}
@@ -123,9 +111,7 @@ func TestRelativePathIsFixedAtOpen(t *testing.T) {
 	t.Chdir(base)
 	d := mustOpen(t, "node", addressA)
 	t.Chdir(t.TempDir())
-	if err := d.SetClusterID("ab"); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, d.SetClusterID("ab"))
 	mustClose(t, d)
 	if id := mustOpen(t, filepath.Join(base, "node"), addressA).Identity().ClusterID; id != "ab" {
 		t.Errorf("cluster id %q, want ab", id)
@@ -155,9 +141,7 @@ func TestLockOfKilledProcess(t *testing.T) {
 		t.Fatal(line)
 	}
 	wantInUse(t, path, fmt.Sprintf("pid %d, %s", holder.Process.Pid, addressB))
-	if err := holder.Process.Kill(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, holder.Process.Kill())
 	holder.Wait() // the lock is released when the process exits
 	if mustOpen(t, path, addressB).Fresh() {
 		t.Error("the killed process's identity is gone")
@@ -209,9 +193,7 @@ func TestSetClusterID(t *testing.T) {
 		}
 	}
 	for range 2 {
-		if err := d.SetClusterID("ab"); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, d.SetClusterID("ab"))
 	}
 	if _, ok := errors.AsType[*MismatchError](d.SetClusterID("cd")); !ok || d.Identity().ClusterID != "ab" {
 		t.Error("another cluster id was accepted")
@@ -226,16 +208,12 @@ func TestSetClusterID(t *testing.T) {
 func TestSetClusterIDFails(t *testing.T) {
 	path := t.TempDir()
 	d := mustOpen(t, path, addressA)
-	if err := os.Mkdir(filepath.Join(path, identityName+tempSuffix), 0o700); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Mkdir(filepath.Join(path, identityName+tempSuffix), 0o700))
 	if err := d.SetClusterID("ab"); err == nil || d.Identity().ClusterID != "" {
 		t.Fatalf("SetClusterID = %v, identity %+v", err, d.Identity())
 	}
 	// The failed write cleaned up, so the same call now succeeds.
-	if err := d.SetClusterID("ab"); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, d.SetClusterID("ab"))
 }
 
 func TestCorrupt(t *testing.T) {
@@ -330,9 +308,7 @@ func TestWriteFileAtomic(t *testing.T) {
 	file := filepath.Join(dir, "file")
 	writeFile(t, file+tempSuffix, "left by a crash, and longer than what is written next")
 	for _, want := range []string{"one", "", "two"} {
-		if err := WriteFileAtomic(file, []byte(want)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, WriteFileAtomic(file, []byte(want)))
 		if got, err := os.ReadFile(file); err != nil || string(got) != want {
 			t.Errorf("read %q, %v, want %q", got, err, want)
 		}
@@ -351,33 +327,21 @@ func TestWriteFileAtomic(t *testing.T) {
 // writeFile writes a file, and creates its parent directories.
 func writeFile(t *testing.T, path, content string) {
 	t.Helper()
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o700))
+	require.NoError(t, os.WriteFile(path, []byte(content), 0o600))
 }
 
 func TestUpdate(t *testing.T) {
 	path := t.TempDir()
 	d, err := Open(path, addressA, "bolt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := d.Update(func(i *Identity) { i.AdmittedTerm, i.AdmittedIndex = 3, 10 }); err != nil {
-		t.Fatal(err)
-	}
-	if err := d.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, d.Update(func(i *Identity) { i.AdmittedTerm, i.AdmittedIndex = 3, 10 }))
+	require.NoError(t, d.Close())
 	if err := d.Update(func(i *Identity) { i.Gone = Left }); !errors.Is(err, fs.ErrClosed) {
 		t.Errorf("Update after Close: %v", err)
 	}
 	d, err = Open(path, addressA, "bolt")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer d.Close()
 	if id := d.Identity(); id.AdmittedTerm != 3 || id.AdmittedIndex != 10 {
 		t.Errorf("read back as %+v", id)
@@ -391,25 +355,19 @@ func TestMove(t *testing.T) {
 		t.Errorf("a directory that does not exist: %v", err)
 	}
 	d, err := Open(path, addressA, "bolt")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	incarnation := d.Identity().Incarnation
 	var inUse *InUseError
 	if err := Move(path, addressA, addressB); !errors.As(err, &inUse) {
 		t.Errorf("while it is open: %v", err)
 	}
-	if err := d.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, d.Close())
 	var mismatch *MismatchError
 	if err := Move(path, "/ip4/10.0.0.9/tcp/9490", addressB); !errors.As(err, &mismatch) {
 		t.Errorf("from an address that is not its own: %v", err)
 	}
 	for range 2 {
-		if err := Move(path, addressA, addressB); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, Move(path, addressA, addressB))
 	}
 	if d, err = Open(path, addressB, "bolt"); err != nil {
 		t.Fatal(err)

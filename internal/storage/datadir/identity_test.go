@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 var example = Identity{
@@ -96,9 +98,7 @@ func FuzzDecode(f *testing.F) {
 			return
 		}
 		again, err := encode(id)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if got, err := decode(again); err != nil || got != id {
 			t.Fatalf("%+v is read back as %+v, %v", id, got, err)
 		}

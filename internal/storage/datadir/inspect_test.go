@@ -6,30 +6,24 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestHold(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "node")
 	d, err := Open(dir, "/ip4/127.0.0.1/tcp/1", "bolt")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var inUse *InUseError
 	if _, err := Hold(dir); !errors.As(err, &inUse) {
 		t.Errorf("of an open directory: %v", err)
 	}
-	if err := d.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, d.Close())
 	before, err := os.ReadFile(filepath.Join(dir, lockName))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for range 2 { // two holders at the same time
 		release, err := Hold(dir)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer func() {
 			if err := release(); err != nil {
 				t.Error(err)
@@ -46,13 +40,9 @@ func TestHold(t *testing.T) {
 
 func TestHoldACopy(t *testing.T) {
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, identityName), []byte("{}"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(filepath.Join(dir, identityName), []byte("{}"), 0o600))
 	release, err := Hold(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if err := release(); err != nil {
 		t.Error(err)
 	}
@@ -62,9 +52,7 @@ func TestHoldACopy(t *testing.T) {
 	if _, err := Hold(filepath.Join(dir, "missing")); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("of no directory: %v", err)
 	}
-	if err := os.Rename(filepath.Join(dir, identityName), filepath.Join(dir, "other")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Rename(filepath.Join(dir, identityName), filepath.Join(dir, "other")))
 	if _, err := Hold(dir); !errors.Is(err, ErrForeign) {
 		t.Errorf("of something else's directory: %v", err)
 	}
@@ -77,32 +65,22 @@ func TestReadIdentity(t *testing.T) {
 		t.Errorf("of nothing: %v", err)
 	}
 	d, err := Open(dir, "/ip4/127.0.0.1/tcp/1", "wal")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	want := d.Identity()
-	if err := d.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, d.Close())
 	if got, err := ReadIdentity(dir); err != nil || got != want {
 		t.Errorf("%+v, %v, want %+v", got, err, want)
 	}
 	other := want
 	other.Format++
 	data, err := encode(other)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(file, data, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(file, data, 0o600))
 	var mismatch *MismatchError
 	if _, err := ReadIdentity(dir); !errors.As(err, &mismatch) || mismatch.Field != "format" {
 		t.Errorf("of another format: %v", err)
 	}
-	if err := os.WriteFile(file, []byte("{}"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(file, []byte("{}"), 0o600))
 	var damaged *CorruptError
 	if _, err := ReadIdentity(dir); !errors.As(err, &damaged) || damaged.File != file {
 		t.Errorf("of a damaged file: %v", err)

@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Files that root creates in a service's directory are handed over to the service's user.
@@ -19,33 +21,17 @@ func TestRootKeepsOwner(t *testing.T) {
 	home := t.TempDir()
 	outside := filepath.Join(home, "outside")
 	for _, name := range []string{"service", "outside"} {
-		if err := os.Mkdir(filepath.Join(home, name), 0o755); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.Mkdir(filepath.Join(home, name), 0o755))
 	}
-	if err := os.Chown(filepath.Join(home, "service"), service, service); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Chown(filepath.Join(home, "service"), service, service))
 	dir := filepath.Join(home, "service", "nodes", "n0") // neither nodes nor n0 exists yet
 	d, err := Open(dir, addressA, "wal")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.MkdirAll(d.Path("state", "1"), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	if err := WriteFileAtomic(d.Path("state", "1", "CURRENT"), nil); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Symlink(outside, d.Path("link")); err != nil {
-		t.Fatal(err)
-	}
-	if err := errors.Join(os.Mkdir(d.Path("lost+found"), 0o700), os.WriteFile(d.Path(".DS_Store"), nil, 0o600)); err != nil {
-		t.Fatal(err)
-	}
-	if err := d.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, os.MkdirAll(d.Path("state", "1"), 0o700))
+	require.NoError(t, WriteFileAtomic(d.Path("state", "1", "CURRENT"), nil))
+	require.NoError(t, os.Symlink(outside, d.Path("link")))
+	require.NoError(t, errors.Join(os.Mkdir(d.Path("lost+found"), 0o700), os.WriteFile(d.Path(".DS_Store"), nil, 0o600)))
+	require.NoError(t, d.Close())
 	files := 0
 	err = filepath.WalkDir(home, func(path string, e fs.DirEntry, err error) error {
 		if err != nil {

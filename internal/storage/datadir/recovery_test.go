@@ -8,6 +8,8 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Between BeginRecovery and EndRecovery, nodes cannot start, and the plan can be read to complete
@@ -16,16 +18,12 @@ func TestRecovery(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "node")
 	d := mustOpen(t, path, addressA)
 	before := d.Identity()
-	if err := errors.Join(d.SetClusterID("ab"), d.Update(func(i *Identity) { i.AdmittedTerm, i.AdmittedIndex, i.Diverged = 3, 10, 9 })); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(d.SetClusterID("ab"), d.Update(func(i *Identity) { i.AdmittedTerm, i.AdmittedIndex, i.Diverged = 3, 10, 9 })))
 	mustClose(t, d)
 
 	want := Recovery{ClusterID: "cd", Index: 12, Term: 5, OldClusterID: "ab", Members: []string{addressA, addressB}, LastTerm: 4, Applied: 9, Unapplied: 2}
 	d = mustOpenExisting(t, path)
-	if err := d.Update(func(id *Identity) { id.BeginRecovery(want) }); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, d.Update(func(id *Identity) { id.BeginRecovery(want) }))
 	mustClose(t, d)
 	if _, err := Open(path, addressA, "bolt"); !errors.Is(err, ErrRecovering) || !strings.Contains(err.Error(), path) {
 		t.Fatalf("Open: %v, want ErrRecovering", err)
@@ -36,9 +34,7 @@ func TestRecovery(t *testing.T) {
 		t.Errorf("identity %+v, recovery %+v", got, got.Recovery)
 	}
 	for range 2 {
-		if err := d.Update((*Identity).EndRecovery); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, d.Update((*Identity).EndRecovery))
 	}
 	mustClose(t, d)
 	after := before
@@ -51,9 +47,7 @@ func TestRecovery(t *testing.T) {
 func mustOpenExisting(t *testing.T, path string) *Dir {
 	t.Helper()
 	d, err := OpenExisting(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { d.Close() })
 	return d
 }
@@ -92,9 +86,7 @@ func TestIncompleteRecoveryIsDamage(t *testing.T) {
 	path := t.TempDir()
 	mustClose(t, mustOpen(t, path, addressA))
 	d := mustOpenExisting(t, path)
-	if err := d.Update(func(id *Identity) { id.BeginRecovery(Recovery{ClusterID: "no hex", Index: 1, Term: 1}) }); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, d.Update(func(id *Identity) { id.BeginRecovery(Recovery{ClusterID: "no hex", Index: 1, Term: 1}) }))
 	mustClose(t, d)
 	if _, err := OpenExisting(path); !errors.As(err, new(*CorruptError)) {
 		t.Errorf("OpenExisting: %v, want a CorruptError", err)

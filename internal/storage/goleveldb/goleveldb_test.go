@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"github.com/syndtr/goleveldb/leveldb/opt"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestSafeOptions(t *testing.T) {
@@ -39,9 +41,7 @@ func TestSafeOptions(t *testing.T) {
 // they set the option themselves.
 func TestNoOtherCodeOpensGoleveldb(t *testing.T) {
 	here, err := os.Getwd()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	root := here
 	for !isModule(root) {
 		root = filepath.Dir(root)
@@ -64,9 +64,7 @@ func TestNoOtherCodeOpensGoleveldb(t *testing.T) {
 		}
 		return err
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	own, err := os.ReadFile("goleveldb.go")
 	if found := openers(t, own); err != nil || len(found) != 4 {
 		t.Errorf("the check finds %q in this package: %v", found, err)
@@ -81,9 +79,7 @@ func isModule(dir string) bool {
 // openers returns the goleveldb functions for opening a database that a source file refers to.
 func openers(t *testing.T, source []byte) (names []string) {
 	file, err := parser.ParseFile(token.NewFileSet(), "", source, parser.SkipObjectResolution)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var local string
 	for _, spec := range file.Imports {
 		if spec.Path.Value == `"github.com/syndtr/goleveldb/leveldb"` {

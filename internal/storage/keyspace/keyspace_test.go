@@ -8,6 +8,8 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/comparer"
 	"github.com/syndtr/goleveldb/leveldb/memdb"
 	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // For arbitrary extension names and keys, different keys have different internal keys, no key maps
@@ -54,9 +56,7 @@ func TestIteratorShowsKeys(t *testing.T) {
 	space := Extension("mirror")
 	for _, s := range []Space{Users, Extension("a"), space, Extension("z")} {
 		for _, key := range []string{"", "a", "c"} {
-			if err := db.Put(s.Name([]byte(key)), []byte(s)); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, db.Put(s.Name([]byte(key)), []byte(s)))
 		}
 	}
 	it := space.Iterator(db.NewIterator(space.Range(nil)))

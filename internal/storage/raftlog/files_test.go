@@ -107,24 +107,18 @@ func TestInterruptedRemoval(t *testing.T) {
 	dir := t.TempDir()
 	open := func() *Stores {
 		s, err := OpenDir(dir, WAL)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return s
 	}
 	s := open()
 	logtest.Fill(t, s.Log, logtest.Span{1, 10, 1})
 	for id := range 4 { // ids that the next segment could have
-		if err := os.WriteFile(filepath.Join(dir, "wal", fmt.Sprintf("%020d-%016x.wal", 6, id)), nil, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(filepath.Join(dir, "wal", fmt.Sprintf("%020d-%016x.wal", 6, id)), nil, 0o600))
 	}
 	if err := s.Log.DeleteRange(6, 10); err == nil {
 		t.Fatal("the next file can be made")
 	}
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.Close())
 	s = open()
 	defer s.Close()
 	if last, err := s.Log.LastIndex(); err != nil || last != 5 && last != 10 {

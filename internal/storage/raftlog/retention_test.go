@@ -163,9 +163,7 @@ func TestRetainingLogModel(t *testing.T) {
 					logs = append(logs, &raft.Log{Index: next, Term: term, Data: make([]byte, rapid.IntRange(0, 20).Draw(t, "size"))})
 					next++
 				}
-				if err := l.StoreLogs(logs); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, l.StoreLogs(logs))
 			},
 			"compact": func(t *rapid.T) {
 				first, _ := l.FirstIndex()
@@ -176,9 +174,7 @@ func TestRetainingLogModel(t *testing.T) {
 				h := l.hold(held)
 				defer h.Release()
 				last := first + rapid.Uint64Range(0, next-2-first).Draw(t, "last")
-				if err := l.DeleteRange(first, last); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, l.DeleteRange(first, last))
 				switch now, _ := l.FirstIndex(); {
 				case now < first || now > last+1:
 					t.Fatalf("asked to remove from %d to %d, and it begins at %d", first, last, now)
@@ -192,9 +188,7 @@ func TestRetainingLogModel(t *testing.T) {
 					return
 				}
 				from := first + rapid.Uint64Range(0, next-1-first).Draw(t, "from")
-				if err := l.DeleteRange(from, next-1); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, l.DeleteRange(from, next-1))
 				next, term = from, term+1
 			},
 			"reopen": func(*rapid.T) { l = newRetainedLog(store, l.policy) },
@@ -206,9 +200,7 @@ func TestRetainingLogModel(t *testing.T) {
 				}
 				for i := first; first > 0 && i <= last; i++ {
 					var entry raft.Log
-					if err := store.GetLog(i, &entry); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, store.GetLog(i, &entry))
 					if known, err := l.infoAt(i); err != nil || known.size != len(entry.Data) {
 						t.Fatalf("entry %d is %+v, %v, want %d bytes", i, known, err, len(entry.Data))
 					}

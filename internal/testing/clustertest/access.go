@@ -78,9 +78,7 @@ type Authority struct {
 func NewAuthority(t testing.TB) *Authority {
 	t.Helper()
 	ca, pair, err := secure.NewAuthority("test", 24*time.Hour)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	a := &Authority{t, ca, filepath.Join(t.TempDir(), "ca.pem")}
 	a.Write(a.CaFile, pair.Cert)
 	return a
@@ -88,18 +86,14 @@ func NewAuthority(t testing.TB) *Authority {
 
 func (a *Authority) Write(name string, content []byte) {
 	a.t.Helper()
-	if err := os.WriteFile(name, content, 0o600); err != nil {
-		a.t.Fatal(err)
-	}
+	require.NoError(a.t, os.WriteFile(name, content, 0o600))
 }
 
 // Files writes a certificate and its key to new files, and returns TLS options that name them. It
 // fails the test if err is not nil.
 func (a *Authority) Files(p secure.Pair, err error) *skiff.TLS {
 	a.t.Helper()
-	if err != nil {
-		a.t.Fatal(err)
-	}
+	require.NoError(a.t, err)
 	dir := a.t.TempDir()
 	o := &skiff.TLS{CertFile: filepath.Join(dir, "cert.pem"), KeyFile: filepath.Join(dir, "key.pem"), CAFile: a.CaFile}
 	a.Write(o.CertFile, p.Cert)

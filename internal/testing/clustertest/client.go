@@ -17,9 +17,7 @@ import (
 func Dial(c *Cluster) *skiff.DB {
 	c.T.Helper()
 	db, err := skiff.Dial(Context(c.T), c.Addrs, skiff.DialOptions{Transport: c.Net.Host("client")})
-	if err != nil {
-		c.T.Fatal(err)
-	}
+	require.NoError(c.T, err)
 	c.T.Cleanup(func() { _ = db.Close() })
 	return db
 }
@@ -28,9 +26,7 @@ func Dial(c *Cluster) *skiff.DB {
 func DialFrom(t testing.TB, c *Cluster, addresses ...string) *skiff.DB {
 	t.Helper()
 	db, err := skiff.Dial(Context(t), addresses, ClientOptions(c))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { _ = db.Close() }) // the test may have closed it
 	return db
 }
@@ -41,9 +37,7 @@ func DialOnce(c *Cluster, node int) *skiff.DB {
 	db, err := skiff.Dial(Context(c.T), []string{c.Addrs[node]}, skiff.DialOptions{
 		Transport: c.Net.Host("client"), Pin: true, RetryCount: 1, RetryWait: time.Millisecond,
 	})
-	if err != nil {
-		c.T.Fatal(err)
-	}
+	require.NoError(c.T, err)
 	c.T.Cleanup(func() { _ = db.Close() })
 	return db
 }
@@ -56,9 +50,7 @@ func ClientOptions(c *Cluster) skiff.DialOptions {
 func (c *Cluster) ServedBy(db *skiff.DB) int {
 	c.T.Helper()
 	s, err := db.NodeStats(Context(c.T))
-	if err != nil {
-		c.T.Fatal(err)
-	}
+	require.NoError(c.T, err)
 	for i, a := range c.Addrs {
 		if a == s.Address {
 			return i
@@ -71,9 +63,7 @@ func (c *Cluster) ServedBy(db *skiff.DB) int {
 // FreeAddresses returns n addresses with free ports.
 func FreeAddresses(tb testing.TB, n int) []string {
 	addrs, err := freeport.Addresses(n)
-	if err != nil {
-		tb.Fatal(err)
-	}
+	require.NoError(tb, err)
 	return addrs
 }
 

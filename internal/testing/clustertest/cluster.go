@@ -20,6 +20,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/storage/disk"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/simdisk"
 )
 
@@ -152,9 +153,7 @@ func (c *Cluster) NewNode(i int) *skiff.Node {
 		c.ChangeNode(i, &o)
 	}
 	n, err := skiff.New(c.Addrs[i], o)
-	if err != nil {
-		c.T.Fatal(err)
-	}
+	require.NoError(c.T, err)
 	return n
 }
 

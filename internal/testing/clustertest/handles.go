@@ -15,6 +15,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // These interfaces list the goleveldb methods that callers use, with goleveldb's signatures. The
@@ -61,9 +62,7 @@ type (
 
 func MustPut(t testing.TB, db LevelWriter, key, value string) {
 	t.Helper()
-	if err := db.Put([]byte(key), []byte(value), nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, db.Put([]byte(key), []byte(value), nil))
 }
 
 func WantValue(t testing.TB, db LevelReader, key, value string) {
@@ -148,9 +147,7 @@ func (c *Cluster) CheckOutcomes(outcomes map[string]error) {
 		} else if !has {
 			continue
 		}
-		if err := c.Node(0).DB().Delete([]byte(key), nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.Node(0).DB().Delete([]byte(key), nil))
 		outcomes[key] = fmt.Errorf("%w again", skiff.ErrNotApplied)
 	}
 	for i := range c.Nodes {
@@ -255,9 +252,7 @@ func InOrder[T any](steps ...func(T) error) func(T) error {
 func MustOpen(t testing.TB, db *skiff.DB) *skiff.Transaction {
 	t.Helper()
 	tr, err := db.OpenTransaction()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(tr.Discard) // no effect after Commit or Discard
 	return tr
 }
@@ -270,9 +265,7 @@ func KeysOf(t testing.TB, r LevelReader, slice *util.Range) (pairs []string) {
 	for it.Next() {
 		pairs = append(pairs, fmt.Sprintf("%s=%s", it.Key(), it.Value()))
 	}
-	if err := it.Error(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, it.Error())
 	return pairs
 }
 

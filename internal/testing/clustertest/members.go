@@ -10,14 +10,13 @@ import (
 	"strings"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Wipe deletes the data of node i, which must be stopped.
 func (c *Cluster) Wipe(i int) {
 	c.T.Helper()
-	if err := os.RemoveAll(filepath.Join(c.Dir, fmt.Sprint(i))); err != nil {
-		c.T.Fatal(err)
-	}
+	require.NoError(c.T, os.RemoveAll(filepath.Join(c.Dir, fmt.Sprint(i))))
 }
 
 // WantNoLeader fails if the running nodes elect a leader within a few election timeouts.

@@ -14,6 +14,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func (c *Cluster) DirOf(i int) string { return filepath.Join(c.Dir, fmt.Sprint(i)) }
@@ -92,9 +93,7 @@ func (c *Cluster) Check(i int) skiff.CheckReport {
 func (c *Cluster) Identity(i int) string {
 	c.T.Helper()
 	data, err := os.ReadFile(filepath.Join(c.DirOf(i), "skiff.json"))
-	if err != nil {
-		c.T.Fatal(err)
-	}
+	require.NoError(c.T, err)
 	return string(data)
 }
 
@@ -160,9 +159,7 @@ func (c *Cluster) TransferBetween(a, b, times int) {
 		if c.Leader() == a {
 			next = b
 		}
-		if err := c.Node(a).TransferLeadership(Context(c.T), c.Addrs[next]); err != nil {
-			c.T.Fatal(err)
-		}
+		require.NoError(c.T, c.Node(a).TransferLeadership(Context(c.T), c.Addrs[next]))
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // ManualSnapshots disables automatic snapshots, and keeps only one trailing log entry after a
@@ -84,9 +85,7 @@ func (c *Cluster) Fill(i, size int) {
 	for n := range size / valueSize {
 		value := make([]byte, valueSize)
 		_, _ = rnd.Read(value) // never fails
-		if err := c.Node(i).DB().Put(fmt.Appendf(nil, "fill-%d", n), value, nil); err != nil {
-			c.T.Fatal(err)
-		}
+		require.NoError(c.T, c.Node(i).DB().Put(fmt.Appendf(nil, "fill-%d", n), value, nil))
 	}
 }
 
@@ -118,9 +117,7 @@ func (c *Cluster) WriteInBackground(nodes ...int) (stop func()) {
 // caught up.
 func (c *Cluster) WaitInstalled(i int) {
 	c.T.Helper()
-	if err := c.Node(i).ReadConsensus(Context(c.T)); err != nil {
-		c.T.Fatal(err)
-	}
+	require.NoError(c.T, c.Node(i).ReadConsensus(Context(c.T)))
 	if c.Node(i).Stats().SnapshotIndex == 0 {
 		c.T.Error("not installed: there is no snapshot, and the node took none itself")
 	}

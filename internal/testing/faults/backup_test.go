@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff/backup"
 	"github.com/skiffdb/skiff/internal/testing/faults"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -161,9 +162,7 @@ func (b *backups) restored(file []byte) map[string]string {
 	t := b.t
 	fail := func(err error) {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 	}
 	dir := filepath.Join(t.TempDir(), "restored")
 	_, err := backup.Restore(t.Context(), bytes.NewReader(file), address, dir)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -65,9 +66,7 @@ func forgetWrites(t *testing.T, c *skifftest.Cluster) {
 	}
 	last := 1 + rnd.IntN(50)
 	for i := range last {
-		if err := c.Client().Put([]byte("last"), fmt.Append(nil, i+1), nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.Client().Put([]byte("last"), fmt.Append(nil, i+1), nil))
 	}
 	pause(time.Second)
 	c.Restart(third)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/faults"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -39,9 +40,7 @@ func TestLinksUnderFaults(t *testing.T) {
 			l.own = append(l.own, map[string]string{})
 		}
 		owner := l.clusters[refusing].Client().Owners()
-		if err := owner.Put([]byte("own-mirrored-"), []byte("a mirror"), nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, owner.Put([]byte("own-mirrored-"), []byte("a mirror"), nil))
 		fresh := skifftest.New(t, 1).Client()
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -60,9 +59,7 @@ func TestLinksUnderFaults(t *testing.T) {
 		}
 		cancel()
 		all.Wait()
-		if err := owner.Delete([]byte("own-mirrored-"), nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, owner.Delete([]byte("own-mirrored-"), nil))
 		l.sync(t.Context())
 		l.createConflicts(t.Context())
 		l.sync(t.Context())
@@ -131,9 +128,7 @@ func (l *linkTest) checkConflicts(ctx context.Context) {
 	listed := map[string]bool{}
 	for _, c := range l.clusters {
 		for lost, err := range link.Conflicts(ctx, c.Client(), false) {
-			if err != nil {
-				l.t.Fatal(err)
-			}
+			require.NoError(l.t, err)
 			listed[string(lost.Key)] = true
 		}
 	}
@@ -259,9 +254,7 @@ func (l *linkTest) sync(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 	defer cancel()
 	for i := range 6 {
-		if err := link.Sync(ctx, l.clusters[i%3].Client(), l.clusters[(i+1)%3].Client(), link.Options{Accept: true}); err != nil {
-			l.t.Fatal(err)
-		}
+		require.NoError(l.t, link.Sync(ctx, l.clusters[i%3].Client(), l.clusters[(i+1)%3].Client(), link.Options{Accept: true}))
 	}
 }
 
@@ -274,9 +267,7 @@ func (l *linkTest) check(ctx context.Context) {
 			pairs[string(it.Key())] = string(it.Value())
 		}
 		it.Release()
-		if err := it.Error(); err != nil {
-			l.t.Fatal(err)
-		}
+		require.NoError(l.t, it.Error())
 		contents = append(contents, pairs)
 	}
 	for i := range 3 {

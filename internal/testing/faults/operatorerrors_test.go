@@ -112,9 +112,7 @@ var operatorErrors = []operatorError{
 		put(t, c, "ahead")
 		setClocks(c, 0)
 		for commit, err := range c.Client().Watch(t.Context(), nil) {
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if len(commit.Changes) == 0 {
 				put(t, c, "mended")
 				continue
@@ -226,9 +224,7 @@ func (c *divergenceLog) Handle(_ context.Context, r slog.Record) error {
 func put(t *testing.T, c *skifftest.Cluster, key string) {
 	t.Helper()
 	for n := range 10 {
-		if err := c.Client().Put(fmt.Append(nil, key, n), nil, nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.Client().Put(fmt.Append(nil, key, n), nil, nil))
 	}
 }
 

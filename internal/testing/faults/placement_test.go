@@ -13,6 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/faults"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -28,9 +29,7 @@ func TestPlacementUnderFaults(t *testing.T) {
 		})
 		c := skifftest.New(t, 7, skifftest.WithSeed(faults.Seed()), skifftest.WithZones("eu/a", "eu/b", "us/a"), little)
 		policy := skiff.Placement{Voters: 5, Survive: skiff.SurviveZone, Prefer: []string{"eu"}, ReplaceAfter: 2 * time.Second}
-		if err := c.Client().Cluster().SetPlacement(t.Context(), policy); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.Client().Cluster().SetPlacement(t.Context(), policy))
 		p := &placementTest{Cluster: c, t: t, last: time.Now()}
 		ctx, cancel := context.WithCancel(t.Context())
 		var writers sync.WaitGroup

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/testing/golden"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -126,9 +127,7 @@ func plant(t *testing.T, edits []edit) (overlay string) {
 	for _, e := range edits {
 		file := golden.Path(e.file)
 		source, err := os.ReadFile(cmp.Or(replaced[file], file))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if n := strings.Count(string(source), e.old); n != 1 {
 			t.Errorf("%s has %d occurrences of %q, want 1; adapt the planted bug", e.file, n, e.old)
 		}
@@ -138,9 +137,7 @@ func plant(t *testing.T, edits []edit) (overlay string) {
 		writeFile(t, replaced[file], strings.Replace(string(source), e.old, e.new, 1))
 	}
 	replace, err := json.Marshal(map[string]map[string]string{"Replace": replaced})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	overlay = filepath.Join(dir, "overlay.json")
 	writeFile(t, overlay, string(replace))
 	return overlay
@@ -161,7 +158,5 @@ func build(t *testing.T, of, overlay string) (binary string) {
 
 func writeFile(t *testing.T, file, text string) {
 	t.Helper()
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
 }

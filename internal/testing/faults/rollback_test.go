@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -39,9 +40,7 @@ func thirdReturns(t *testing.T, round int, down bool) {
 	c.SetLinks(skifftest.Link{Delay: 100 * time.Microsecond, Jitter: time.Duration(round%7) * time.Millisecond})
 	write := func(key string) {
 		t.Helper()
-		if err := c.Client().Put([]byte(key), nil, nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.Client().Put([]byte(key), nil, nil))
 	}
 	stop := func() {
 		for i := range 3 {

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/multiformats/go-multiaddr"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A network drops a connection when neither end can be used any more.
@@ -32,17 +34,11 @@ func TestConnectionsAreReleased(t *testing.T) {
 			n := New()
 			address := multiaddr.StringCast("/ip4/10.0.0.2/tcp/9490")
 			l, err := n.Host("b").Listen(t.Context(), address)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			near, err := n.Host("a").Dial(t.Context(), address)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			far, err := l.Accept()
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			a, b := near.(*conn), far.(*conn)
 			test.do(n, a, b)
 			if got := len(n.conns); got != test.want {

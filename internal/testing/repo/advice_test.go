@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A node cannot know whether its directory is the last copy of the data. Messages, help texts and
@@ -33,7 +35,5 @@ func TestNoAdviceToDeleteADirectory(t *testing.T) {
 		}
 		return err
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 }

@@ -14,15 +14,15 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // docs/internals/architecture.md lists each source file of the root package and each package of the
 // command. Each path that it names exists.
 func TestArchitectureIsComplete(t *testing.T) {
 	page, err := os.ReadFile("docs/internals/architecture.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	named := map[string]bool{}
 	for _, m := range regexp.MustCompile("`([a-z0-9_]+\\.go|(?:cmd/skiff/)?internal/[a-z0-9_/.]+)`").FindAllSubmatch(page, -1) {
 		named[string(m[1])] = true
@@ -30,9 +30,7 @@ func TestArchitectureIsComplete(t *testing.T) {
 	exist := map[string]bool{}
 	for _, pattern := range []string{"*.go", "cmd/skiff/internal/*"} {
 		paths, err := filepath.Glob(pattern)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for _, path := range paths {
 			if path != "doc.go" && !strings.HasSuffix(path, "_test.go") {
 				exist[filepath.ToSlash(path)] = true
@@ -55,9 +53,7 @@ func TestArchitectureIsComplete(t *testing.T) {
 // that its row names.
 func TestArchitectureNamesFunctions(t *testing.T) {
 	page, err := os.ReadFile("docs/internals/architecture.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	rows := regexp.MustCompile("(?m)^\\| `(\\w+)\\.(\\w+)` \\| `([a-z_/]+\\.go)` \\|").FindAllStringSubmatch(string(page), -1)
 	if len(rows) < 40 {
 		t.Errorf("only %d rows name a function", len(rows))
@@ -77,9 +73,7 @@ func TestArchitectureNamesFunctions(t *testing.T) {
 // doc.go names each exported type and each public package.
 func TestPackageCommentIsComplete(t *testing.T) {
 	comment, err := os.ReadFile("doc.go")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var names []string
 	for _, path := range goList(t, "-f", `{{if ne .Name "main"}}{{.ImportPath}}{{end}}`, "./...") {
 		if path != module && !strings.Contains(path, "/internal/") && !strings.Contains(path, "/examples") {
@@ -88,9 +82,7 @@ func TestPackageCommentIsComplete(t *testing.T) {
 	}
 	for _, name := range goList(t, "-f", `{{join .GoFiles "\n"}}`, ".") {
 		file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.SkipObjectResolution)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		ast.Inspect(file, func(n ast.Node) bool {
 			if spec, ok := n.(*ast.TypeSpec); ok && spec.Name.IsExported() {
 				names = append(names, spec.Name.Name)
@@ -140,9 +132,7 @@ func TestDocLinks(t *testing.T) {
 func parseDocs(t *testing.T, importPath string) (_ *doc.Package, comments []string) {
 	t.Helper()
 	names, err := filepath.Glob("." + strings.TrimPrefix(importPath, module) + "/*.go")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	positions := token.NewFileSet()
 	var files []*ast.File
 	for _, name := range names {
@@ -150,18 +140,14 @@ func parseDocs(t *testing.T, importPath string) (_ *doc.Package, comments []stri
 			continue
 		}
 		file, err := parser.ParseFile(positions, name, nil, parser.ParseComments|parser.SkipObjectResolution)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		files = append(files, file)
 		for _, group := range file.Comments {
 			comments = append(comments, group.Text())
 		}
 	}
 	pkg, err := doc.NewFromFiles(positions, files, importPath, doc.AllDecls|doc.AllMethods)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return pkg, comments
 }
 

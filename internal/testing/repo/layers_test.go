@@ -40,9 +40,7 @@ func TestLayersListTheirPackages(t *testing.T) {
 		}
 	}
 	files, err := filepath.Glob("internal/*/*/*.go")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var exist []string
 	for _, file := range files {
 		exist = append(exist, filepath.ToSlash(filepath.Dir(file)))
@@ -124,9 +122,7 @@ func allowedImports(t *testing.T) map[string][]string {
 func layerRows(t *testing.T, columns int) (rows [][]string) {
 	t.Helper()
 	page, err := os.ReadFile("internal/README.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, m := range regexp.MustCompile("(?m)^\\| `(\\w+)` \\|(.*?) \\|$").FindAllStringSubmatch(string(page), -1) {
 		if row := append([]string{m[1]}, strings.Split(m[2], "|")...); len(row) == columns {
 			rows = append(rows, row)

@@ -23,9 +23,7 @@ import (
 func blocksOf(t *testing.T, page, language string) []string {
 	t.Helper()
 	text, err := os.ReadFile(page)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var blocks []string
 	for _, m := range regexp.MustCompile("(?sm)^```([a-z]*)\n(.*?)^```").FindAllSubmatch(text, -1) {
 		switch string(m[1]) {
@@ -45,9 +43,7 @@ func pages(t *testing.T) []string {
 	list := []string{"README.md"}
 	for _, pattern := range []string{"docs/*.md", "docs/internals/*.md"} {
 		docs, err := filepath.Glob(pattern)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		list = append(list, docs...)
 	}
 	return list
@@ -177,23 +173,15 @@ func goCommand(t *testing.T, program string, args ...string) {
 	t.Helper()
 	dir := t.TempDir()
 	file := filepath.Join(dir, "main.go")
-	if err := os.WriteFile(file, []byte(program), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(file, []byte(program), 0o600))
 	here, err := os.Getwd()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	overlay, err := json.Marshal(map[string]map[string]string{
 		"Replace": {filepath.Join(here, "internal/readme/main.go"): file},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	overlayFile := filepath.Join(dir, "overlay.json")
-	if err := os.WriteFile(overlayFile, overlay, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(overlayFile, overlay, 0o600))
 	args = append([]string{args[0], "-overlay", overlayFile}, args[1:]...)
 	out, err := exec.CommandContext(t.Context(), "go", append(args, "./internal/readme")...).CombinedOutput()
 	if err != nil {
@@ -422,9 +410,7 @@ func TestLinks(t *testing.T) {
 	t.Parallel()
 	anchors := func(page string) string {
 		text, err := os.ReadFile(page)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		var list strings.Builder
 		for _, m := range regexp.MustCompile(`(?m)^#+ (.*)$`).FindAllSubmatch(text, -1) {
 			anchor := regexp.MustCompile(`[^a-z0-9 -]`).ReplaceAllString(strings.ToLower(string(m[1])), "")
@@ -438,9 +424,7 @@ func TestLinks(t *testing.T) {
 	}
 	for _, page := range append(pages(t), "CONTRIBUTING.md", "SECURITY.md", "CHANGELOG.md", "examples/README.md", "internal/README.md") {
 		text, err := os.ReadFile(page)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for _, link := range linksOf(string(text)) {
 			if strings.Contains(link, "://") {
 				continue

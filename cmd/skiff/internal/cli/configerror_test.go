@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestConfigErrorsNameCauseAndLine(t *testing.T) {
@@ -30,9 +32,7 @@ func TestConfigErrorsNameCauseAndLine(t *testing.T) {
 		{"{\n\n\"timeout\": 5\n}", `line 3: "timeout" needs a unit`},
 		{"{\n\"node\": []}", `line 2: unknown field "node"`},
 	} {
-		if err := os.WriteFile(file, []byte(test.content), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(file, []byte(test.content), 0o600))
 		if _, err := ReadConfig(file); err == nil || !strings.Contains(err.Error(), file+": "+test.want) {
 			t.Errorf("%q: %v, want %s", test.content, err, test.want)
 		}

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/internal/base/textfile"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Lines strips line endings and byte-order marks, from both gzipped and plain input, and stops at a
@@ -20,9 +21,7 @@ func FuzzLines(f *testing.F) {
 	if _, err := io.WriteString(w, content); err != nil {
 		f.Fatal(err)
 	}
-	if err := w.Close(); err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, w.Close())
 	f.Add([]byte(content))
 	f.Add(packed.Bytes())
 	f.Add(packed.Bytes()[:packed.Len()-5])

@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cluster"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -111,9 +112,7 @@ func TestCluster(t *testing.T) {
 		}
 	})
 	t.Run("one node down", func(t *testing.T) {
-		if err := nodes[0].Stop(clitest.CanceledContext()); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, nodes[0].Stop(clitest.CanceledContext()))
 		if got := c.OK(t, "get", "k"); got != "v" {
 			t.Errorf("got %q", got)
 		}
@@ -145,9 +144,7 @@ func TestNoLeader(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	addresses, err := freeport.Addresses(2)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	clitest.StartNode(t, addresses[0], skiff.Options{InMemory: true, Peers: addresses[1:]})
 	if r := clitest.On(addresses[0]).Run(t, "leader"); r.Code != 5 || !strings.Contains(r.Stderr, "no leader is known") {
 		t.Errorf("%+v", r)
@@ -206,13 +203,9 @@ func TestChecksumOfTwoClusters(t *testing.T) {
 	t.Parallel()
 	nodes := clitest.StartNodes(t, 3)
 	addresses := clitest.AddressesOf(nodes)
-	if err := nodes[2].Stop(clitest.Bounded(t)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, nodes[2].Stop(clitest.Bounded(t)))
 	alone := clitest.StartNode(t, addresses[2], skiff.Options{InMemory: true})
-	if err := alone.WaitReady(clitest.Bounded(t)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, alone.WaitReady(clitest.Bounded(t)))
 	r := clitest.On(addresses[0]).Run(t, "checksum")
 	if r.Code != 5 || !strings.Contains(r.Stderr, addresses[2]+" differs") || strings.Count(r.Stdout, "differs") != 1 {
 		t.Errorf("%+v", r)

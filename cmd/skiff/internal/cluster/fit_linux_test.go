@@ -9,6 +9,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/root"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -26,9 +27,7 @@ func TestTablesOnATerminal(t *testing.T) {
 		screen := bufio.NewReader(user)
 		for range 4 {
 			line, err := screen.ReadString('\n')
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if line = strings.TrimRight(line, "\r\n"); utf8.RuneCountInString(line) > 80 {
 				t.Errorf("%s: longer than 80 columns: %q", command, line)
 			}

@@ -9,6 +9,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -17,9 +18,7 @@ func TestMembership(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	addresses, err := freeport.Addresses(3)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	first, second, third := addresses[0], addresses[1], addresses[2]
 	clitest.StartNode(t, first, skiff.Options{InMemory: true})
 	clitest.StartNode(t, second, skiff.Options{InMemory: true, Join: []string{first}})
@@ -103,9 +102,7 @@ func TestLeaveWithoutLeader(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := nodes[1].Stop(ctx); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, nodes[1].Stop(ctx))
 	for nodes[0].State() == skiff.StateLeader {
 		<-states.C
 	}

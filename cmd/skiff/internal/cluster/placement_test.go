@@ -10,6 +10,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -18,9 +19,7 @@ func TestPlacement(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	addresses, err := freeport.Addresses(4)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	nodes := make([]*skiff.Node, 4)
 	for i, zone := range []string{"a", "b", "c", "c"} {
 		o := skiff.Options{InMemory: true, Region: "eu", Zone: zone, Tags: map[string]string{"rack": zone + "1"}}
@@ -50,9 +49,7 @@ func TestPlacement(t *testing.T) {
 	}
 	done()
 	var peers []skiff.MemberStatus
-	if err := json.Unmarshal([]byte(c.OK(t, "peers", "-o", "json")), &peers); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal([]byte(c.OK(t, "peers", "-o", "json")), &peers))
 	for _, p := range peers {
 		if p.Region != "eu" || p.Tags["rack"] != p.Zone+"1" || p.Standby == p.Voter || p.Zone != "c" && !p.Voter {
 			t.Errorf("%+v", p)
@@ -68,9 +65,7 @@ func TestPlacement(t *testing.T) {
 			return p.Voter && p.Zone == "c" && strings.Contains(p.Address, a[strings.LastIndex(a, ":")+1:])
 		})
 	})
-	if err := nodes[lost].Stop(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, nodes[lost].Stop(t.Context()))
 	for !strings.Contains(c.OK(t, "peers"), "unreachable  standby") {
 		time.Sleep(50 * time.Millisecond)
 	}

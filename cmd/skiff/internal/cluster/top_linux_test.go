@@ -11,6 +11,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/root"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -30,9 +31,7 @@ func TestTopOnATerminal(t *testing.T) {
 	headers, leader := 0, false
 	for headers < 3 {
 		line, err := screen.ReadString('\n')
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		line = strings.TrimRight(escapes.ReplaceAllString(line, ""), "\r\n")
 		if utf8.RuneCountInString(line) > 80 {
 			t.Errorf("longer than 80 columns: %q", line)

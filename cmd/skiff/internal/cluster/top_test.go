@@ -10,6 +10,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/root"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -50,9 +51,7 @@ func TestTopContinuesAfterErrors(t *testing.T) {
 		t.Errorf("line 7 is %q", looked.Text())
 	}
 	go func() { _, _ = io.Copy(io.Discard, stdout) }()
-	if err := nodes[0].Stop(clitest.CanceledContext()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, nodes[0].Stop(clitest.CanceledContext()))
 	for range 2 {
 		if line := <-failed; !strings.HasPrefix(line, "skiff: list peers on ") {
 			t.Fatalf("on standard error: %q", line)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestTopRates(t *testing.T) {
@@ -50,13 +51,9 @@ func TestTopInPlace(t *testing.T) {
 		var out strings.Builder
 		s := &screen{e: &cli.Env{Stdout: &out, Stderr: &out}, format: "table", live: live, width: func() int { return 80 }}
 		for range 2 {
-			if err := s.show(rows, nil); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, s.show(rows, nil))
 		}
-		if err := s.show(nil, errors.New("nobody there")); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.show(nil, errors.New("nobody there")))
 		if !strings.HasPrefix(lastLine(out.String()), "skiff: nobody there") && !live {
 			t.Errorf("%q", out.String())
 		}

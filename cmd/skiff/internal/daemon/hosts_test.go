@@ -9,15 +9,14 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func parseHTTPFlags(t *testing.T, line string) *HTTPOptions {
 	t.Helper()
 	flags := pflag.NewFlagSet("serve", pflag.ContinueOnError)
 	o := AddHTTPFlags(flags)
-	if err := flags.Parse(strings.Fields(line)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, flags.Parse(strings.Fields(line)))
 	return o
 }
 
@@ -25,9 +24,7 @@ func parseHTTPFlags(t *testing.T, line string) *HTTPOptions {
 func TestHostCheck(t *testing.T) {
 	t.Parallel()
 	node, err := skiff.New("127.0.0.1:9490", skiff.Options{InMemory: true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer node.Stop(t.Context())
 	for _, test := range []struct {
 		flags, host string

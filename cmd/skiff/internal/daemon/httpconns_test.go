@@ -13,6 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Idle keep-alive connections do not lock out other clients, and the number of open connections
@@ -166,9 +167,7 @@ func TestHTTPRequestsAreBounded(t *testing.T) {
 func TestPagesCanReadRefusals(t *testing.T) {
 	api := AddAPIFlags(pflag.NewFlagSet("", pflag.ContinueOnError))
 	api.Address, api.Origins, api.Conns = "127.0.0.1:0", []string{"https://App.example:443/"}, 1
-	if err := api.Check(&skiff.Options{}, false, false); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, api.Check(&skiff.Options{}, false, false))
 	var handler http.Handler
 	refused := func(method, path, origin string) http.Header {
 		r, w := httptest.NewRequestWithContext(t.Context(), method, path, nil), httptest.NewRecorder()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // failedNode is a node that has failed.
@@ -21,25 +22,19 @@ func (failedNode) Stats() skiff.Stats { return skiff.Stats{State: skiff.StateFai
 func TestProbesOfNodesThatAreNotReady(t *testing.T) {
 	t.Parallel()
 	addresses, err := freeport.Addresses(3)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	alone, err := skiff.New(addresses[0], skiff.Options{InMemory: true, Peers: addresses[1:2]})
 	if err == nil {
 		err = alone.Start(t.Context())
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer func() {
 		if err := alone.Stop(t.Context()); err != nil {
 			t.Error(err)
 		}
 	}()
 	idle, err := skiff.New(addresses[2], skiff.Options{InMemory: true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, test := range []struct {
 		node    ProbeTarget
 		state   string

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // versionOf returns the version of a key.
@@ -132,9 +133,7 @@ func TestVersionsChain(t *testing.T) {
 	line := func(s string) string { return strings.TrimSuffix(s, "\n") }
 	inJSON := func(s string) string {
 		var got struct{ Version json.Number }
-		if err := json.Unmarshal([]byte(s), &got); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, json.Unmarshal([]byte(s), &got))
 		return got.Version.String()
 	}
 	version := line(c.OK(t, "cas", "k", "a", "--version", "0"))

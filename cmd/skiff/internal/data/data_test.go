@@ -8,15 +8,14 @@ import (
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestPutGetHasDel(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
 	file := filepath.Join(t.TempDir(), "value")
-	if err := os.WriteFile(file, []byte("from\na file\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(file, []byte("from\na file\n"), 0o600))
 	c.OK(t, "put", "plain", "value")
 	c.OK(t, "put", "empty", "")
 	c.OK(t, "put", "", "empty key")
@@ -184,9 +183,7 @@ func TestDelPrefix(t *testing.T) {
 func TestDelPrefixWithoutLeader(t *testing.T) {
 	t.Parallel()
 	nodes, err := freeport.Addresses(2)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	s := clitest.StartServe(t, nodes[0], "--in-memory", "--peer", nodes[1])
 	s.AwaitLine(t, "time=") // discards the rest of the log
 	if r := clitest.On(nodes[0]).Run(t, "del", "--prefix", "a", "--timeout", "300ms"); r.Code == 0 || r.Stdout != "0\n" {

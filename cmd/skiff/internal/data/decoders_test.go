@@ -10,18 +10,15 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A dump is accepted as complete only if it is unchanged.
 func FuzzDump(f *testing.F) {
 	var dump bytes.Buffer
 	w, err := newDumpWriter(&dump, "jsonl", dumpOrigin{Version: 7, Cluster: "c"})
-	if err != nil {
-		f.Fatal(err)
-	}
-	if err := w.Close(); err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
+	require.NoError(f, w.Close())
 	f.Add(dump.Bytes())
 	f.Add(bytes.Replace(dump.Bytes(), []byte("\n"), []byte("\n{\"key\":\"k\",\"value\":\"v\"}\n"), 1))
 	f.Add([]byte(`{"skiff_dump":null}`))
@@ -39,16 +36,12 @@ func FuzzDump(f *testing.F) {
 func FuzzStates(f *testing.F) {
 	state := resumeState{Input: "f", Size: 7, Format: "tsv", Cluster: "c", Line: 3}
 	encoded, err := json.Marshal(state)
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	f.Add(encoded)
 	f.Add([]byte("00ff"))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		file := filepath.Join(t.TempDir(), "state")
-		if err := os.WriteFile(file, data, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(file, data, 0o600))
 		r, err := openResumeFile(file, state)
 		if err == nil && (r.state.Line < 0 || r.state.Cluster != state.Cluster) {
 			t.Errorf("%q goes on with %+v", data, r.state)

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // TestImports runs the commands in docs/backup.md that load exports of other databases, on sample
@@ -20,17 +21,11 @@ func TestImports(t *testing.T) {
 		}
 	}
 	page, err := os.ReadFile("../../../../docs/backup.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	bin := t.TempDir()
 	binary, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Symlink(binary, filepath.Join(bin, "skiff")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, os.Symlink(binary, filepath.Join(bin, "skiff")))
 	for tool, test := range map[string]struct{ export, want string }{
 		"consul": {`[
 	{

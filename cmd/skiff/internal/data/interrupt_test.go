@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/internal/addon/records"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -40,13 +41,9 @@ func TestInterruptedWatch(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			fifo := filepath.Join(t.TempDir(), "fifo")
-			if err := syscall.Mkfifo(fifo, 0o600); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, syscall.Mkfifo(fifo, 0o600))
 			out, in, err := os.Pipe()
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			defer out.Close()
 			ctx, interrupt := context.WithCancel(t.Context())
 			p := commitPrinter{e: &cli.Env{Stdin: strings.NewReader(""), Stdout: in, Stderr: io.Discard}, command: "FIFO=" + fifo + "; " + test.command, gracePeriod: test.patience}

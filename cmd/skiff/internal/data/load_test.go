@@ -15,6 +15,7 @@ import (
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/generate"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -28,9 +29,7 @@ func TestDumpAndLoad(t *testing.T) {
 	for key, value := range want {
 		batch.Put([]byte(key), []byte(value))
 	}
-	if err := nodes[0].DB().Write(batch, nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, nodes[0].DB().Write(batch, nil))
 	original := from.OK(t, "scan", "-o", "hex")
 	if got := strings.Count(original, "\n"); got != len(want) {
 		t.Fatalf("%d records, want %d", got, len(want))
@@ -168,13 +167,9 @@ func TestLoadFailures(t *testing.T) {
 	if _, err := z.Write([]byte(`{"key":"k","value":"v"}`)); err != nil {
 		t.Fatal(err)
 	}
-	if err := z.Flush(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, z.Flush())
 	large, err := json.Marshal(strings.Repeat("k", 1<<20))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for name, test := range map[string]struct{ content, want string }{
 		"long line":   {`{"key":"` + strings.Repeat("k", 2<<20), ":1: line is longer than 1500000 bytes"},
 		"cut gzip":    {cut.String(), "unexpected EOF"},
@@ -261,9 +256,7 @@ func compressed(t *testing.T, text string) string {
 	if _, err := z.Write([]byte(text)); err != nil {
 		t.Fatal(err)
 	}
-	if err := z.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, z.Close())
 	return b.String()
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A program's goleveldb is imported into a cluster, and exported again into a directory that
@@ -27,9 +28,7 @@ func TestLoadLevelDB(t *testing.T) {
 		if err == nil {
 			err = db.Close()
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 	}
 	fill(dir, func(db *leveldb.DB) error {
 		for i := range 100 {
@@ -68,9 +67,7 @@ func TestLoadLevelDB(t *testing.T) {
 	c.OK(t, "load", "--leveldb", back)
 
 	file := filepath.Join(t.TempDir(), "file")
-	if err := os.WriteFile(file, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(file, nil, 0o600))
 	for code, all := range map[int][][]string{
 		1: {{"--leveldb", file}, {"--leveldb", filepath.Join(dir, "missing")}},
 		2: {{}, {"--leveldb", dir, file}, {"--leveldb", dir, "--resume", file}, {file, "--name", "x"}, {file, file}},

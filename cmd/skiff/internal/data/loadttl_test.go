@@ -8,6 +8,7 @@ import (
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -49,9 +50,7 @@ func TestEmptyRowsOfTSV(t *testing.T) {
 	c := clitest.Single(t)
 	table := filepath.Join(t.TempDir(), "table.tsv")
 	for content, want := range map[string]string{"a\t1\n\t\n\t\n": "a\t1\n", "\t\na\t1\n": "\t\na\t1\n"} {
-		if err := os.WriteFile(table, []byte(content), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(table, []byte(content), 0o600))
 		c.Run(t, "del", "")
 		c.OK(t, "load", table)
 		if got := c.OK(t, "scan"); got != want {

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // "skiff lock" forwards signals to the command, lets it write directly to standard error, and exits
@@ -29,9 +30,7 @@ func signalToLock(t *testing.T, signal os.Signal) {
 	t.Helper()
 	c := clitest.Single(t)
 	out, in, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer out.Close()
 	lock := clitest.StartProcess(t, func(cmd *exec.Cmd) { cmd.Stderr = in }, "lock", "job", "--node", c.Getenv["SKIFF_NODES"], "--",
 		// The background process reports its PID once it ignores SIGTERM. An earlier signal would

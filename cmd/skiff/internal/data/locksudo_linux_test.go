@@ -12,6 +12,7 @@ import (
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A command that runs as another user, as with sudo, cannot be killed when the lock is lost. "skiff
@@ -24,9 +25,7 @@ func TestLostLockOfCommandByAnotherUser(t *testing.T) {
 	}
 	c := clitest.Single(t)
 	out, in, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer out.Close()
 	lock := clitest.StartProcess(t, func(cmd *exec.Cmd) {
 		cmd.Args = append([]string{"setpriv", "--bounding-set", "-kill", cmd.Path}, cmd.Args[1:]...)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // lostValue marks the requests that [lossy] can drop.
@@ -117,9 +118,7 @@ func interrupted(t *testing.T, node *skiff.Node, write func(context.Context, *sk
 	t.Helper()
 	l := newLossy()
 	db, release, err := l.dial(t.Context(), []string{node.Address()}, skiff.DialOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer release()
 	wait := lose(l)
 	ctx, cancel := context.WithCancel(t.Context())

@@ -14,6 +14,7 @@ import (
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // TestDumpIntoExistingFiles checks which attributes of a file are preserved when a dump replaces
@@ -24,13 +25,9 @@ func TestDumpIntoExistingFiles(t *testing.T) {
 	c.OK(t, "put", "k", "v")
 	want, dir := c.OK(t, "dump"), t.TempDir()
 	file, link := filepath.Join(dir, "elsewhere", "backup"), filepath.Join(dir, "link")
-	if err := os.Mkdir(filepath.Dir(file), 0o700); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Mkdir(filepath.Dir(file), 0o700))
 	for target, name := range map[string]string{"elsewhere/backup": link, "link": link + "2"} {
-		if err := os.Symlink(target, name); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.Symlink(target, name))
 	}
 	check := func(what string, mode fs.FileMode) {
 		t.Helper()
@@ -51,16 +48,12 @@ func TestDumpIntoExistingFiles(t *testing.T) {
 	check("through links to nothing", 0o600)
 	for _, mode := range []fs.FileMode{0o644, 0o640} {
 		clitest.Write(t, file, "old")
-		if err := os.Chmod(file, mode); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.Chmod(file, mode))
 		c.OK(t, "dump", link+"2")
 		check("through links to a file", mode)
 	}
 	if os.Geteuid() == 0 {
-		if err := os.Chown(file, 1234, 2345); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.Chown(file, 1234, 2345))
 		c.OK(t, "dump", file)
 		info, err := os.Stat(file)
 		if stat := info.Sys().(*syscall.Stat_t); err != nil || stat.Uid != 1234 || stat.Gid != 2345 {
@@ -82,9 +75,7 @@ func TestDumpIntoPipe(t *testing.T) {
 	c := clitest.Single(t)
 	c.OK(t, "put", "k", "v")
 	want, pipe := c.OK(t, "dump"), filepath.Join(t.TempDir(), "pipe")
-	if err := syscall.Mkfifo(pipe, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, syscall.Mkfifo(pipe, 0o600))
 	got := make(chan string)
 	go func() {
 		content, _ := os.ReadFile(pipe)
@@ -108,16 +99,12 @@ func TestDumpIntoStdout(t *testing.T) {
 	want := "begin\n" + c.OK(t, "dump")
 	dir := t.TempDir()
 	link := filepath.Join(dir, "stdout") // stands in for /dev/stdout, which a bug must not replace
-	if err := os.Symlink("/proc/self/fd/1", link); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Symlink("/proc/self/fd/1", link))
 	if _, err := os.Stat(link); err != nil {
 		t.Skip("there is no /proc/self/fd")
 	}
 	out, err := os.Create(filepath.Join(dir, "out"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer out.Close()
 	if _, err := io.WriteString(out, "begin\n"); err != nil {
 		t.Fatal(err)
@@ -140,9 +127,7 @@ func TestKeysStayPrivate(t *testing.T) {
 	c := &clitest.CLI{}
 	mode := func(name string) fs.FileMode {
 		info, err := os.Stat(filepath.Join(dir, name))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return info.Mode()
 	}
 	for _, want := range []fs.FileMode{0o644, 0o664} {
@@ -151,9 +136,7 @@ func TestKeysStayPrivate(t *testing.T) {
 			t.Errorf("modes %v and %v, want %v and -rw-------", cert, key, want)
 		}
 		for _, name := range []string{"ca.pem", "ca-key.pem"} {
-			if err := os.Chmod(filepath.Join(dir, name), 0o664); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, os.Chmod(filepath.Join(dir, name), 0o664))
 		}
 	}
 }
@@ -161,13 +144,9 @@ func TestKeysStayPrivate(t *testing.T) {
 // TestMakePrivate checks the mode of the file to which a shell redirects "skiff access token".
 func TestMakePrivate(t *testing.T) {
 	f, err := os.OpenFile(filepath.Join(t.TempDir(), "token"), os.O_CREATE|os.O_WRONLY, 0o644)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer f.Close()
-	if err := cli.MakePrivate(f); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, cli.MakePrivate(f))
 	if info, err := f.Stat(); err != nil || info.Mode() != 0o600 {
 		t.Errorf("%v, %v", info, err)
 	}

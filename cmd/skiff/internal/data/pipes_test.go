@@ -16,15 +16,14 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // TestHangupDuringDump checks that an interrupted dump leaves nothing behind.
 func TestHangupDuringDump(t *testing.T) {
 	t.Parallel()
 	addresses, err := freeport.Addresses(2)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	clitest.StartNode(t, addresses[0], skiff.Options{InMemory: true, Peers: addresses}) // waits for its missing peer, so the dump blocks
 	dir := t.TempDir()
 	var log bytes.Buffer

@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/root"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestResolve(t *testing.T) {
@@ -106,9 +107,7 @@ func TestUnknownOutcomeIsResolved(t *testing.T) {
 		Error, Token   string
 		UnknownOutcome bool `json:"unknown_outcome"`
 	}
-	if err := json.Unmarshal([]byte(stderr.String()), &got); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal([]byte(stderr.String()), &got))
 	if !got.UnknownOutcome || got.Token == "" || !strings.Contains(got.Error, "skiff resolve "+got.Token) {
 		t.Fatalf("%+v", got)
 	}

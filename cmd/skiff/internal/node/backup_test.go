@@ -20,6 +20,7 @@ import (
 	"github.com/skiffdb/skiff/backup"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 )
@@ -33,9 +34,7 @@ func TestBackupCommands(t *testing.T) {
 	c.OK(t, "put", "k", "v")
 	c.OK(t, "put", "l", "w")
 	want := c.OK(t, "get", "--versions", "k")
-	if err := link.SetPartner(t.Context(), node.DB(), link.Partner{Name: "paris", Nodes: []string{"10.1.0.1:9490"}}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, link.SetPartner(t.Context(), node.DB(), link.Partner{Name: "paris", Nodes: []string{"10.1.0.1:9490"}}))
 	dir := t.TempDir()
 	file, restored := filepath.Join(dir, "cluster.skiff"), filepath.Join(dir, "a b")
 	var made, verified skiff.BackupReport
@@ -47,9 +46,7 @@ func TestBackupCommands(t *testing.T) {
 
 	c.OK(t, "put", "k", "changed")
 	c.OK(t, "del", "l")
-	if err := node.DB().Owners().Put([]byte("k"), []byte("a mirror"), nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, node.DB().Owners().Put([]byte("k"), []byte("a mirror"), nil))
 	if r := c.Run(t, "load", file); r.Code != 0 || !strings.Contains(r.Stderr, "skipped 1 keys") {
 		t.Errorf("load: %+v", r)
 	}
@@ -62,9 +59,7 @@ func TestBackupCommands(t *testing.T) {
 	}
 
 	addresses, err := freeport.Addresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	r := clitest.On().Run(t, "restore", file, addresses[0], "--dir", restored, "-o", "json")
 	var report backup.RestoreReport
 	decode(t, r.Stdout, &report)
@@ -98,9 +93,7 @@ func TestInvalidBackupFiles(t *testing.T) {
 	file := filepath.Join(dir, "cluster.skiff")
 	c.OK(t, "backup", file)
 	whole, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	c.OK(t, "del", "k")
 	for name, test := range map[string]struct{ text, want string }{
 		"cut off":        {string(whole[:len(whole)-1]), "cut off"},
@@ -147,9 +140,7 @@ func TestKilledBackupAndRestore(t *testing.T) {
 	c.OK(t, "put", "k", "old")
 	c.OK(t, "backup", file)
 	old, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for i := range 3 {
 		c.With(strings.Repeat(fmt.Sprint(i), 1<<20)).OK(t, "put", fmt.Sprint("large", i), "-")
 	}
@@ -166,20 +157,14 @@ func TestKilledBackupAndRestore(t *testing.T) {
 	}
 	yesterday := time.Now().Add(-24 * time.Hour)
 	clitest.Write(t, file+".mine.tmp", "of the user")
-	if err := errors.Join(os.Chtimes(left[0], yesterday, yesterday), os.Chtimes(file+".mine.tmp", yesterday, yesterday)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(os.Chtimes(left[0], yesterday, yesterday), os.Chtimes(file+".mine.tmp", yesterday, yesterday)))
 	c.OK(t, "backup", file)
 	wantFiles(t, dir, "cluster.skiff", "cluster.skiff.mine.tmp")
 
 	whole, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	in, out, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	half := clitest.StartProcess(t, func(cmd *exec.Cmd) { cmd.Stdin = in }, "restore", "-", "127.0.0.1:9490", "--dir", restored)
 	if _, err := out.Write(whole[:len(whole)/2]); err != nil {
 		t.Fatal(err)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -50,9 +51,7 @@ func TestServeBeforeItsCertificate(t *testing.T) {
 func TestServeBeforeItsAddress(t *testing.T) {
 	t.Parallel()
 	token := filepath.Join(t.TempDir(), "token")
-	if err := os.WriteFile(token, []byte("secret"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(token, []byte("secret"), 0o600))
 	const nowhere = "192.0.2.1:9490" // reserved for documentation, so no machine has it
 	for name, args := range map[string][]string{
 		"a node":    {"serve", nowhere, "--insecure", "--in-memory"},

@@ -11,14 +11,13 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cluster"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestCheck(t *testing.T) {
 	t.Parallel()
 	addresses, err := freeport.Addresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	dir := filepath.Join(t.TempDir(), "node")
 	s := clitest.StartServe(t, addresses[0], "--dir", dir, "--heartbeat-timeout", "100ms")
 	s.AwaitReady(t, addresses[0])
@@ -45,9 +44,7 @@ func TestCheck(t *testing.T) {
 	}
 
 	file := filepath.Join(dir, "state", "CURRENT")
-	if err := os.WriteFile(file, []byte("state-x"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(file, []byte("state-x"), 0o600))
 	r = c.Run(t, "check", dir)
 	if r.Code != 1 || !strings.Contains(r.Stderr, file) || !strings.Contains(r.Stderr, "otherwise keep it, and restore a backup") || !strings.Contains(r.Stdout, addresses[0]) {
 		t.Errorf("of a damaged directory: %+v", r)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -19,9 +20,7 @@ func TestServeDiverged(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	addresses, err := freeport.Addresses(3)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	dir := t.TempDir()
 	dirOf := func(i int) string { return filepath.Join(dir, string(rune('0'+i))) }
 	start := func(i int) *clitest.Serving {
@@ -52,20 +51,14 @@ func TestServeDiverged(t *testing.T) {
 	clitest.On(addresses[0]).OK(t, "put", "before", "v")
 	stop(2)
 	stop(1)
-	if err := os.CopyFS(filepath.Join(dir, "copy"), os.DirFS(dirOf(1))); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.CopyFS(filepath.Join(dir, "copy"), os.DirFS(dirOf(1))))
 	run(1)
 	clitest.On(addresses[0]).OK(t, "put", "lost", "v")
 	clitest.On(addresses[1]).OK(t, "get", "lost")
 	stop(0)
 	stop(1)
-	if err := os.RemoveAll(dirOf(1)); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Rename(filepath.Join(dir, "copy"), dirOf(1)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.RemoveAll(dirOf(1)))
+	require.NoError(t, os.Rename(filepath.Join(dir, "copy"), dirOf(1)))
 	run(1, 2)
 	clitest.On(addresses[1]).OK(t, "put", "after", "v")
 	for _, next := range []int{1, 2, 1, 2, 1} { // so that they have the latest term

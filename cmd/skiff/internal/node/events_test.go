@@ -12,6 +12,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Events are printed as JSON, one per line.
@@ -20,9 +21,7 @@ func TestServeEvents(t *testing.T) {
 	var out bytes.Buffer
 	e := &cli.Env{Stdout: &out, Stderr: &out}
 	node, err := skiff.New("/ip4/127.0.0.1/tcp/9490", skiff.Options{Dir: filepath.Join(t.TempDir(), "missing", "\x00")})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	events := node.Subscribe(eventBuffer)
 	if err := node.Start(t.Context()); err == nil {
 		t.Fatal("a directory without a possible name")
@@ -47,9 +46,7 @@ func TestServeEvents(t *testing.T) {
 	cause := errors.New("disk on fire")
 	for _, event := range []skiff.Event{skiff.Warning{Err: cause}, skiff.PeerFailed{Peer: "b", Err: cause}, skiff.Damaged{Err: cause}} {
 		out.Reset()
-		if err := PrintEvent(&out, event); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, PrintEvent(&out, event))
 		if got := out.String(); !strings.Contains(got, `"Err":"disk on fire"`) || !strings.Contains(got, fmt.Sprintf(`"Event":%q`, event.Kind())) {
 			t.Errorf("printed %s", got)
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/daemon"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -24,13 +25,9 @@ import (
 func TestCommandsWithGroups(t *testing.T) {
 	t.Parallel()
 	addresses, err := freeport.Addresses(2)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	network, err := skiff.NewNetwork(addresses[0], skiff.NetworkOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() {
 		if err := network.Close(); err != nil {
 			t.Error(err)
@@ -67,9 +64,7 @@ func serviceManager(t *testing.T) (c *clitest.CLI, received func() string) {
 	t.Helper()
 	socket := filepath.Join(testmode.SocketDir(t), "notify")
 	l, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket, Net: "unixgram"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { l.Close() })
 	return &clitest.CLI{Getenv: map[string]string{"NOTIFY_SOCKET": socket}}, func() string {
 		const end = "END" // sentinel, queued behind all earlier messages
@@ -111,9 +106,7 @@ func TestServeGroups(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	machines, err := freeport.Addresses(2)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	at := func(machine int, group string) string { return address.WithGroup(machines[machine], group) }
 	dir := t.TempDir()
 	args := func(machine int) []string {
@@ -172,13 +165,9 @@ func TestServeGroups(t *testing.T) {
 func TestServeGroupsWhenOneFails(t *testing.T) {
 	t.Parallel()
 	machines, err := freeport.Addresses(2)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	dir := t.TempDir()
-	if err := os.Mkdir(filepath.Join(dir, "orders"), 0o700); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Mkdir(filepath.Join(dir, "orders"), 0o700))
 	clitest.Write(t, filepath.Join(dir, "orders", "letter"), "of somebody else")
 	serve := []string{machines[0], "--dir", dir, "--http", address.Short(machines[1]), "--group"}
 
@@ -189,9 +178,7 @@ func TestServeGroupsWhenOneFails(t *testing.T) {
 		}
 	}()
 	resp, err := http.Get("http://" + address.Short(machines[1]) + "/healthz")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	body, err := io.ReadAll(resp.Body)
 	if want := "customers: leader\norders: failed\n"; err != nil || resp.StatusCode != http.StatusServiceUnavailable || string(body) != want {
 		t.Errorf("/healthz: %s %q, %v", resp.Status, body, err)
@@ -211,9 +198,7 @@ func TestServeGroupsWhenOneFails(t *testing.T) {
 func TestServeGroupsUsage(t *testing.T) {
 	t.Parallel()
 	machines, err := freeport.Addresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	here, dir, used := address.Short(machines[0]), t.TempDir(), t.TempDir()
 	s := clitest.StartServe(t, here, "--dir", used)
 	s.AwaitReady(t, machines[0])

@@ -40,9 +40,7 @@ func TestServeHTTP(t *testing.T) {
 	t.Parallel()
 	for _, pprof := range []bool{false, true} {
 		addresses, err := freeport.Addresses(1)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		args := []string{addresses[0], "--in-memory", "--http", "127.0.0.1:0"}
 		if pprof {
 			args = append(args, "--pprof")
@@ -83,13 +81,9 @@ func TestServeHTTP(t *testing.T) {
 func TestServeRejectsInvalidHTTPAddress(t *testing.T) {
 	t.Parallel()
 	addresses, err := freeport.Addresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer taken.Close()
 	dir := filepath.Join(t.TempDir(), "node")
 	for _, test := range []struct {
@@ -116,13 +110,9 @@ func TestServeRejectsInvalidHTTPAddress(t *testing.T) {
 func TestServeLeavesNothingWithoutItsHTTPAddress(t *testing.T) { // not parallel, since it counts goroutines
 	before := goleak.IgnoreCurrent()
 	addresses, err := freeport.Addresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer taken.Close()
 	r := (&clitest.CLI{}).Run(t, "serve", addresses[0], "--in-memory", "--http", taken.Addr().String())
 	if !strings.Contains(r.Stderr, "in use") {

@@ -19,6 +19,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/daemon"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -41,9 +42,7 @@ func TestServeWithoutReaderOfItsLog(t *testing.T) {
 				testmode.OnlyDeep(t) // slow: the process waits before it drops the last lines
 			}
 			addresses, err := freeport.Addresses(1)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			args := append([]string{"serve", addresses[0], "--in-memory", "--log-level", "debug", "--peer", ""}, test.args...)
 			node := clitest.StartProcess(t, func(cmd *exec.Cmd) { cmd.Stdout, cmd.Stderr = test.pipe, test.pipe }, args...)
 			c := clitest.On(addresses...)
@@ -65,9 +64,7 @@ func TestServeUnderSystemd(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	addresses, err := freeport.Addresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for name, args := range map[string][]string{
 		"a node":    {"serve", addresses[0], "--in-memory"},
 		"an outbox": {"outbox", "serve", "--dir", t.TempDir(), "--http", "127.0.0.1:0", "--node", addresses[0]},
@@ -83,9 +80,7 @@ func runUnderSystemd(t *testing.T, args ...string) {
 	t.Helper()
 	socket := filepath.Join(testmode.SocketDir(t), "notify")
 	manager, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket, Net: "unixgram"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer manager.Close()
 	next := func() string {
 		message := make([]byte, 100)
@@ -108,9 +103,7 @@ func runUnderSystemd(t *testing.T, args ...string) {
 	if got := next(); got != "READY=1" {
 		t.Errorf("got %q", got)
 	}
-	if err := node.Process.Signal(syscall.SIGHUP); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, node.Process.Signal(syscall.SIGHUP))
 	if got := next(); got != "STOPPING=1" {
 		t.Errorf("got %q", got)
 	}
@@ -131,13 +124,9 @@ func runUnderSystemd(t *testing.T, args ...string) {
 func TestServeWithNohup(t *testing.T) {
 	t.Parallel()
 	addresses, err := freeport.Addresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	log, in, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer log.Close()
 	node := clitest.StartProcess(t, func(cmd *exec.Cmd) {
 		cmd.Args = slices.Concat([]string{"sh", "-c", `trap "" HUP; exec "$0" "$@"`, cmd.Path}, cmd.Args[1:])
@@ -146,9 +135,7 @@ func TestServeWithNohup(t *testing.T) {
 	in.Close()
 	for s := bufio.NewScanner(log); s.Scan() && !strings.HasPrefix(s.Text(), "ready"); {
 	}
-	if err := node.Process.Signal(syscall.SIGHUP); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, node.Process.Signal(syscall.SIGHUP))
 	clitest.On(addresses...).OK(t, "put", "k", "v")
 	if err := clitest.SignalAndWait(t, node, syscall.SIGTERM); err != nil {
 		t.Error(err)
@@ -159,9 +146,7 @@ func TestServeWithNohup(t *testing.T) {
 func TestServeMoreGroupsThanFilesAllow(t *testing.T) {
 	t.Parallel()
 	machines, err := freeport.Addresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var log bytes.Buffer
 	cmd := clitest.StartProcess(t, func(cmd *exec.Cmd) {
 		cmd.Args = append([]string{"sh", "-c", `ulimit -n 200 && exec "$0" "$@"`, cmd.Path}, cmd.Args[1:]...)

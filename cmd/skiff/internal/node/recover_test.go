@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -22,9 +23,7 @@ import (
 func stoppedNode(t *testing.T) (address, dir string) {
 	t.Helper()
 	addresses, err := freeport.Addresses(3)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	dir = filepath.Join(t.TempDir(), "node")
 	var nodes []*skiff.Node
 	for i, a := range addresses {
@@ -34,12 +33,8 @@ func stoppedNode(t *testing.T) (address, dir string) {
 		}
 		nodes = append(nodes, clitest.StartNode(t, a, o))
 	}
-	if err := nodes[0].WaitReady(clitest.Bounded(t)); err != nil {
-		t.Fatal(err)
-	}
-	if err := nodes[0].DB().Put([]byte("k"), []byte("v"), nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, nodes[0].WaitReady(clitest.Bounded(t)))
+	require.NoError(t, nodes[0].DB().Put([]byte("k"), []byte("v"), nil))
 	if err := nodes[0].ReadConsensus(clitest.Bounded(t)); err != nil { // this node may not have applied the key yet
 		t.Fatal(err)
 	}
@@ -47,9 +42,7 @@ func stoppedNode(t *testing.T) (address, dir string) {
 		t.Errorf("of a running node: %+v", r)
 	}
 	for _, n := range nodes {
-		if err := n.Stop(clitest.Bounded(t)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, n.Stop(clitest.Bounded(t)))
 	}
 	return addresses[0], dir
 }
@@ -112,16 +105,12 @@ func TestRepairByRootKeepsOwner(t *testing.T) {
 	const service = 12345
 	_, dir := stoppedNode(t)
 	err := filepath.WalkDir(dir, func(path string, _ fs.DirEntry, _ error) error { return os.Chown(path, service, service) })
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	c := clitest.Single(t)
 	backup := filepath.Join(t.TempDir(), "backup")
 	c.OK(t, "backup", backup)
 	restored := filepath.Join(t.TempDir(), "restored")
-	if err := errors.Join(os.Mkdir(restored, 0o700), os.Chown(restored, service, service)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(os.Mkdir(restored, 0o700), os.Chown(restored, service, service)))
 	c.OK(t, "recover", dir, "--as-single", "--yes")
 	c.OK(t, "restore", backup, "127.0.0.1:9490", "--dir", restored)
 	for _, dir := range []string{dir, restored} {

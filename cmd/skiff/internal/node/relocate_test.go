@@ -8,14 +8,13 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestRelocate(t *testing.T) {
 	t.Parallel()
 	addresses, err := freeport.Addresses(2)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	from, to, dir := addresses[0], addresses[1], filepath.Join(t.TempDir(), "node")
 	s := clitest.StartServe(t, from, "--dir", dir)
 	s.AwaitReady(t, from)

@@ -7,14 +7,13 @@ import (
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestServe(t *testing.T) {
 	t.Parallel()
 	addresses, err := freeport.Addresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	address, dir := addresses[0], filepath.Join(t.TempDir(), "node")
 	args := []string{address, "--dir", dir, "--log-store", "wal", "--heartbeat-timeout", "100ms"}
 	c := clitest.On(address)
@@ -49,9 +48,7 @@ func TestServe(t *testing.T) {
 func TestDeprecatedServeFlags(t *testing.T) {
 	t.Parallel()
 	addresses, err := freeport.Addresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	s := clitest.StartServe(t, addresses[0], "--in-memory", "--standby", "--min-consensus", "1", "--install-rate", "65536")
 	for _, want := range []string{
 		"Flag --standby has been deprecated, use --await-join",
@@ -73,9 +70,7 @@ func TestDeprecatedServeFlags(t *testing.T) {
 func TestServeWithoutQuorum(t *testing.T) {
 	t.Parallel()
 	addresses, err := freeport.Addresses(2)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	s := clitest.StartServe(t, addresses[0], "--in-memory", "--peer", addresses[1])
 	if !s.Log.Scan() { // the node runs
 		t.Fatal("says nothing")

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestCert(t *testing.T) {
@@ -32,9 +33,7 @@ func TestCert(t *testing.T) {
 	c.OK(t, "cert", "node", "a.example", "10.0.0.1", "--dir", dir, "--days", "30")
 	c.OK(t, "cert", "node", "a.example", "10.0.0.1", "--dir", dir, "--replace")
 	pair, err := tls.LoadX509KeyPair(filepath.Join(dir, "a.example.pem"), filepath.Join(dir, "a.example-key.pem"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, host := range []string{"a.example", "10.0.0.1"} {
 		if err := pair.Leaf.VerifyHostname(host); err != nil {
 			t.Error(err)
@@ -49,9 +48,7 @@ func TestServeTLS(t *testing.T) {
 	t.Parallel()
 	dir, node, client := clitest.MakeCertificates(t)
 	addresses, err := freeport.Addresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	s := clitest.StartServe(t, append([]string{addresses[0], "--in-memory", "--http", "127.0.0.1:0"}, node...)...)
 	web := s.HTTPAddress(t)
 	s.AwaitReady(t, addresses[0])
@@ -65,9 +62,7 @@ func TestServeTLS(t *testing.T) {
 	}
 	config := filepath.Join(dir, "config.json")
 	content := `{"tls_ca": "` + client[1] + `", "tls_cert": "` + client[3] + `", "tls_key": "` + client[5] + `"}`
-	if err := os.WriteFile(config, []byte(content), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(config, []byte(content), 0o600))
 	if got := c.OK(t, "get", "k", "--config", config); got != "v" {
 		t.Errorf("with a configuration file: %q", got)
 	}
@@ -77,22 +72,16 @@ func TestServeTLS(t *testing.T) {
 	}
 
 	pair, err := tls.LoadX509KeyPair(client[3], client[5])
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	ca, err := os.ReadFile(client[1])
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM(ca)
 	for path, want := range map[string][2]int{"/readyz": {200, 200}, "/metrics": {403, 200}, "/": {403, 200}, "/state": {403, 200}} {
 		for i, certificates := range [][]tls.Certificate{nil, {pair}} {
 			transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: pool, Certificates: certificates}}
 			response, err := (&http.Client{Transport: transport}).Get("https://" + web + path)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			_, _ = io.Copy(io.Discard, response.Body)
 			response.Body.Close()
 			transport.CloseIdleConnections()
@@ -130,9 +119,7 @@ func TestAccess(t *testing.T) {
 	t.Parallel()
 	dir, node, client := clitest.MakeCertificates(t)
 	addresses, err := freeport.Addresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	s := clitest.StartServe(t, append([]string{addresses[0], "--in-memory"}, node...)...)
 	s.AwaitReady(t, addresses[0])
 	c := clitest.On(addresses[0])
@@ -198,9 +185,7 @@ func TestAccess(t *testing.T) {
 		t.Errorf("an event is changed: %+v", r)
 	}
 	file := filepath.Join(dir, "token")
-	if err := os.WriteFile(file, []byte(ok(node, "access", "token", "app")), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(file, []byte(ok(node, "access", "token", "app")), 0o600))
 	token := []string{"--tls-ca", client[1], "--token-file", file}
 	if got := ok(token, "get", "a/1"); got != "v" {
 		t.Errorf("with a token: %q", got)

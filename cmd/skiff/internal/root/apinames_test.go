@@ -16,6 +16,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -51,17 +52,11 @@ func TestNoErrorNamesGoOptions(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "-f", `{{with .Module}}{{if .Main}}{{$.Dir}}{{end}}{{end}}`, ".").Output()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	serve, _, err := newRootCmd(&cli.Env{}).Find([]string{"serve"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	here, err := os.Getwd()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var names []string
 	for _, o := range []any{skiff.Options{}, skiff.DialOptions{}} {
 		for _, f := range reflect.VisibleFields(reflect.TypeOf(o)) {
@@ -77,9 +72,7 @@ func TestNoErrorNamesGoOptions(t *testing.T) {
 			continue
 		}
 		files, err := filepath.Glob(filepath.Join(dir, "*.go"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for _, file := range files {
 			if strings.HasSuffix(file, "_test.go") {
 				continue
@@ -109,9 +102,7 @@ func TestNoErrorNamesGoOptions(t *testing.T) {
 func eachText(t *testing.T, file string, f func(text string, option bool)) {
 	t.Helper()
 	parsed, err := parser.ParseFile(token.NewFileSet(), file, nil, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var optionEnds token.Pos
 	ast.Inspect(parsed, func(n ast.Node) bool {
 		switch n := n.(type) {

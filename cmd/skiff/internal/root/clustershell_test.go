@@ -8,6 +8,7 @@ import (
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // TestShellOfARunningCluster checks that the shell's flags apply to the commands that it runs, also
@@ -17,9 +18,7 @@ func TestShellOfARunningCluster(t *testing.T) {
 	c := clitest.Single(t)
 	nodes := c.Getenv["SKIFF_NODES"]
 	file := filepath.Join(t.TempDir(), "nodes")
-	if err := os.WriteFile(file, []byte(nodes+"\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(file, []byte(nodes+"\n"), 0o600))
 	script := "put greeting 'hello world'\n# a comment\n\nskiff get greeting\nscan --prefix gr\nquit\nput never v\n"
 	nobody := clitest.On("/ip4/127.0.0.1/tcp/1")
 	for name, got := range map[string]string{

@@ -8,6 +8,7 @@ import (
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/root"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -126,9 +127,7 @@ func TestDemoScriptFailures(t *testing.T) {
 		t.Errorf("--keep-going: %+v", r)
 	}
 	stop, err := root.StartDemo(t.Context(), dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if r := c.Run(t, "demo", "--dir", dir); r.Code == 0 || !strings.Contains(r.Stderr, "in use") {
 		t.Errorf("a second demo in the same directory: %+v", r)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/root"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -74,9 +75,7 @@ func TestDemoSaysThatItWaits(t *testing.T) {
 		t.Fatalf("%q, %v", notice, err)
 	}
 	response, err := http.Post(url+"/change", "application/x-www-form-urlencoded", strings.NewReader("do=stop&node=0"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	response.Body.Close()
 	if response.StatusCode != http.StatusOK {
 		t.Errorf("stop a node: %s", response.Status)

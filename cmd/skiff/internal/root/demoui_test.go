@@ -11,6 +11,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/root"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -20,18 +21,14 @@ func TestDemoPage(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	cluster, err := root.StartDemoCluster(t.Context(), t.TempDir(), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer func() {
 		if err := cluster.Stop(); err != nil {
 			t.Error(err)
 		}
 	}()
 	page, end, err := root.ServeDemo(cli.ProcessEnv(), cluster)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer func() {
 		if err := end(); err != nil {
 			t.Error(err)
@@ -40,9 +37,7 @@ func TestDemoPage(t *testing.T) {
 	press := func(form string) {
 		t.Helper()
 		response, err := http.Post(page+"/change", "application/x-www-form-urlencoded", strings.NewReader(form))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer response.Body.Close()
 		if response.StatusCode != http.StatusOK {
 			t.Fatalf("%s: %s", form, response.Status)
@@ -56,9 +51,7 @@ func TestDemoPage(t *testing.T) {
 				Head   string
 				Leader int
 			}
-			if err := json.Unmarshal([]byte(state), &v); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, json.Unmarshal([]byte(state), &v))
 			if strings.HasPrefix(v.Head, head) && strings.Count(state, `["colour","green"]`) == copies {
 				return v.Leader
 			}

@@ -10,6 +10,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/root"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -22,12 +23,8 @@ func TestExamples(t *testing.T) {
 	}
 	bin := t.TempDir()
 	binary, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Symlink(binary, filepath.Join(bin, "skiff")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, os.Symlink(binary, filepath.Join(bin, "skiff")))
 	for name, test := range map[string]struct {
 		before string
 		want   string // pattern for the content of the database afterwards
@@ -49,9 +46,7 @@ func TestExamples(t *testing.T) {
 			t.Parallel()
 			c := clitest.Single(t)
 			cmd, _, err := root.NewRootCmd(cli.ProcessEnv()).Find([]string{name})
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			script := exec.CommandContext(t.Context(), "bash", "-e", "-c", test.before+"\n"+cmd.Example)
 			script.Dir = t.TempDir()
 			script.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), clitest.AsCommand+"=1", "SKIFF_NODES="+c.Getenv["SKIFF_NODES"])

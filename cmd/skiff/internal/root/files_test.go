@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Config files and the demo's address file are either decoded or rejected, without a panic.
@@ -15,9 +16,7 @@ func FuzzFiles(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		dir := t.TempDir()
 		file := filepath.Join(dir, "addresses.json")
-		if err := os.WriteFile(file, data, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(file, data, 0o600))
 		_, _ = cli.ReadConfig(file) // any text is accepted here; the flag checks it later
 		if addresses, err := demoAddresses(dir); err == nil && len(addresses) != DemoSize {
 			t.Errorf("%q is taken for %q", data, addresses)

@@ -19,6 +19,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/root"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -66,9 +67,7 @@ func TestHeadlinesOfTLS(t *testing.T) {
 	dir, member, client := clitest.MakeCertificates(t)
 	_, _, stranger := clitest.MakeCertificates(t)
 	addresses, err := freeport.Addresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	clitest.StartNode(t, addresses[0], skiff.Options{InMemory: true, TLS: &skiff.TLS{
 		CAFile: filepath.Join(dir, "ca.pem"), CertFile: filepath.Join(dir, "127.0.0.1.pem"), KeyFile: filepath.Join(dir, "127.0.0.1-key.pem"),
 	}})
@@ -93,9 +92,7 @@ func TestHeadlineOfRefusedConnection(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	addresses, err := freeport.Addresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	r := clitest.On(addresses...).Run(t, "put", "k", "v", "--timeout", "1s")
 	cause := "connection refused"
 	if !strings.Contains(r.Stderr, "connect: "+cause) { // a busy machine took the whole second
@@ -107,9 +104,7 @@ func TestHeadlineOfRefusedConnection(t *testing.T) {
 func TestHeadlinesOfLocalFiles(t *testing.T) {
 	t.Parallel()
 	addresses, err := freeport.Addresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	dir := t.TempDir()
 	clitest.StartNode(t, addresses[0], skiff.Options{Dir: dir})
 	c := clitest.On(addresses...)
@@ -164,16 +159,10 @@ func TestHeadlineCountsOnlyVoters(t *testing.T) {
 	t.Parallel()
 	nodes := clitest.StartNodes(t, 2)
 	addresses, err := freeport.Addresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	replica := clitest.StartNode(t, addresses[0], skiff.Options{InMemory: true, Join: clitest.AddressesOf(nodes), Nonvoter: true})
-	if err := replica.WaitReady(clitest.Bounded(t)); err != nil {
-		t.Fatal(err)
-	}
-	if err := nodes[1].Stop(clitest.CanceledContext()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, replica.WaitReady(clitest.Bounded(t)))
+	require.NoError(t, nodes[1].Stop(clitest.CanceledContext()))
 	// Counting the voters needs a response within the timeout, which a busy machine may miss.
 	for ctx := clitest.Bounded(t); ctx.Err() == nil; {
 		r := clitest.On(nodes[0].Address()).Run(t, "get", "k", "--timeout", "1s")

@@ -7,6 +7,7 @@ import (
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -17,9 +18,7 @@ func TestAddressesOnLines(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	addresses, err := freeport.Addresses(2)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	lines := strings.Join(addresses, "\r\n") + "\n"
 	var nodes []*clitest.Serving
 	for _, a := range addresses {
@@ -51,9 +50,7 @@ func TestAddressesOnLines(t *testing.T) {
 func TestEmptyPeerList(t *testing.T) {
 	t.Parallel()
 	addresses, err := freeport.Addresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	s := clitest.StartServe(t, addresses[0], "--in-memory", "--peer", "")
 	if line := s.AwaitLine(t, "warning: --peer"); !strings.Contains(line, "bootstraps a single-node cluster") {
 		t.Error(line)

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -15,9 +16,7 @@ func TestDemoWelcomeAndCompletion(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	cluster, err := StartDemoCluster(t.Context(), t.TempDir(), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer func() {
 		if err := cluster.Stop(); err != nil {
 			t.Error(err)

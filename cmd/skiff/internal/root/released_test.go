@@ -29,6 +29,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/sites"
 	"github.com/skiffdb/skiff/internal/addon/records"
 	"github.com/skiffdb/skiff/internal/testing/golden"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/mirror"
 )
@@ -102,9 +103,7 @@ func offeredSettings(t *testing.T) (lines []string) {
 	}
 	for _, cmd := range commands() {
 		cmd.InheritedFlags() // merges them into the command's flags
-		if err := root.ApplySettings(cmd, getenv); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, root.ApplySettings(cmd, getenv))
 	}
 	if _, err := cli.NewClient(&cli.Env{Getenv: getenv}, &cobra.Command{}, cli.RequestTimeout).CompleteOptions(skiff.DialOptions{}); err != nil {
 		t.Fatal(err)
@@ -150,14 +149,10 @@ func offeredExitCodes() (lines []string) {
 // offeredPaths returns the paths that "skiff serve --http" serves.
 func offeredPaths(t *testing.T) (lines []string) {
 	node, err := skiff.New("/ip4/127.0.0.1/tcp/9490", skiff.Options{InMemory: true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	flags := pflag.NewFlagSet("serve", pflag.ContinueOnError)
 	served := daemon.AddHTTPFlags(flags)
-	if err := flags.Parse([]string{"--pprof"}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, flags.Parse([]string{"--pprof"}))
 	handler := served.Handler(node)
 	for _, path := range []string{"/metrics", "/healthz", "/readyz", "/debug/pprof/"} {
 		w := httptest.NewRecorder()
@@ -196,9 +191,7 @@ var silent = strings.Fields(`
 func printed(t *testing.T) map[string][]any {
 	text := func(print func(w *bytes.Buffer) error) json.RawMessage {
 		var out bytes.Buffer
-		if err := print(&out); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, print(&out))
 		return out.Bytes()
 	}
 	c := clitest.Single(t)

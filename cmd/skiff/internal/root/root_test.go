@@ -16,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/root"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -94,9 +95,7 @@ func TestErrorsInJSON(t *testing.T) {
 		Error, Kind string
 		Exit        int
 	}
-	if err := json.Unmarshal([]byte(r.Stderr), &got); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal([]byte(r.Stderr), &got))
 	if got.Kind != "unreachable" || got.Exit != 6 || r.Code != 6 || got.Error == "" || r.Stdout != "" {
 		t.Errorf("%+v", r)
 	}
@@ -108,9 +107,7 @@ func TestSettings(t *testing.T) {
 	nodes := c.Getenv["SKIFF_NODES"]
 	write := func(content string) string {
 		path := filepath.Join(t.TempDir(), "skiff.json")
-		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(path, []byte(content), 0o600))
 		return path
 	}
 	file := write(fmt.Sprintf(`{"nodes": [%q], "timeout": "5s", "consistency": "stale", "output": "hex"}`, nodes))
@@ -215,9 +212,7 @@ func TestCommandWaitsForNode(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	addresses, err := freeport.Addresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	c := clitest.On(addresses...)
 	c.KeepWaitNotices = true
 	r := c.Run(t, "get", "k", "--timeout", "1500ms")

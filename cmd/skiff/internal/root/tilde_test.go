@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // --dir=~/data does not create a directory named "~", but uses it if it exists.
@@ -19,9 +20,7 @@ func TestTildeInFlag(t *testing.T) { // not in parallel: it changes the current 
 	if _, err := os.Lstat("~"); r.Code != 2 || !strings.Contains(r.Stderr, "use --dir=/home/ada/data\n") || !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("%v: %+v", err, r)
 	}
-	if err := os.MkdirAll(filepath.Join("~", "data"), 0o700); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.MkdirAll(filepath.Join("~", "data"), 0o700))
 	if r := c.Run(t, "cert", "ca", "--dir=~/data"); r.Code != 0 || !strings.HasPrefix(r.Stderr, "warning: --dir=~/data is below the current directory") {
 		t.Errorf("%+v", r)
 	}

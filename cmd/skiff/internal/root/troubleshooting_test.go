@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 const (
@@ -21,9 +23,7 @@ const (
 func readTroubleshooting(t *testing.T) string {
 	t.Helper()
 	page, err := os.ReadFile(filepath.Join(repository, troubleshooting))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return string(page)
 }
 
@@ -85,8 +85,6 @@ func stringLiterals(t *testing.T) string {
 		}
 		return err
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return all.String()
 }

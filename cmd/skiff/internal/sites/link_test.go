@@ -8,6 +8,7 @@ import (
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -83,9 +84,7 @@ func TestLinkWithoutQuorum(t *testing.T) {
 	here, there := clitest.StartNodes(t, 1)[0].Address(), clitest.StartNodes(t, 2)
 	a := clitest.On(here)
 	a.OK(t, "link", "add", "paris", there[0].Address())
-	if err := there[1].Stop(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, there[1].Stop(t.Context()))
 	for _, command := range [][]string{{"link", "sync", "paris"}, {"link", "plan", there[0].Address()}} {
 		if r := a.Run(t, append(command, "--timeout", "1s")...); r.Code != 5 || !strings.Contains(r.Stderr, "no leader") {
 			t.Errorf("%s: got %+v, want exit code 5 with 'no leader'", command, r)
@@ -99,9 +98,7 @@ func TestRemoteClusterWithOtherCA(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	addresses, err := freeport.Addresses(2)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var clients [2][]string
 	for i, a := range addresses {
 		var node []string

@@ -20,6 +20,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/root"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -27,9 +28,7 @@ import (
 func TestOutbox(t *testing.T) {
 	t.Parallel()
 	addresses, err := freeport.Addresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	dir := filepath.Join(t.TempDir(), "outbox")
 	c := clitest.On(addresses...)
 	keys := (&clitest.CLI{}).OK(t, "outbox", "put", "--dir", dir, "--prefix", "s/", "a")
@@ -73,9 +72,7 @@ func TestOutboxKeepsOtherFiles(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	note := filepath.Join(dir, "waiting")
-	if err := os.WriteFile(note, []byte("a note"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(note, []byte("a note"), 0o600))
 	(&clitest.CLI{}).OK(t, "outbox", "put", "--dir", dir, "event")
 	if _, err := os.Stat(note); err != nil {
 		t.Error(err)
@@ -86,9 +83,7 @@ func TestOutboxKeepsOtherFiles(t *testing.T) {
 func silentNode(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { l.Close() })
 	return l.Addr().String()
 }
@@ -123,9 +118,7 @@ func TestOutboxFlushYields(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	addresses, err := freeport.Addresses(1) // nothing listens there, so flush retries
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	dir := filepath.Join(t.TempDir(), "outbox")
 	(&clitest.CLI{}).OK(t, "outbox", "put", "--dir", dir, "0")
 	flush := clitest.On(addresses...).Start(t, "outbox", "flush", "--dir", dir, "--timeout", "6s")
@@ -152,9 +145,7 @@ func TestOutboxFlushOverSlowConnection(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	addresses, err := freeport.Addresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	clitest.StartNode(t, addresses[0], skiff.Options{InMemory: true})
 	dir := filepath.Join(t.TempDir(), "outbox")
 	(&clitest.CLI{}).OK(t, "outbox", "put", "--dir", dir, "0")
@@ -189,9 +180,7 @@ func TestOutboxFlushOverSlowConnection(t *testing.T) {
 func post(t *testing.T, address, event string) (status int, answer map[string]string) {
 	t.Helper()
 	response, err := http.Post("http://"+address, "", strings.NewReader(event))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer response.Body.Close()
 	if err := json.NewDecoder(response.Body).Decode(&answer); err != nil {
 		t.Error(err)
@@ -203,9 +192,7 @@ func TestOutboxServe(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	addresses, err := freeport.Addresses(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	dir := filepath.Join(t.TempDir(), "outbox")
 	c := clitest.On(addresses...)
 	s := c.Start(t, "outbox", "serve", "--dir", dir, "--http", "127.0.0.1:0", "--max-event", "4", "--max-bytes", "205")
@@ -230,9 +217,7 @@ func TestOutboxServe(t *testing.T) {
 
 	node := clitest.StartNode(t, addresses[0], skiff.Options{InMemory: true})
 	for commit, err := range node.DB().Watch(clitest.Bounded(t), nil, skiff.WithState()) {
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if len(commit.Changes) > 0 {
 			if got := commit.Changes[0]; string(got.Key) != key || string(got.Value) != "ab" {
 				t.Errorf("%s has arrived as %s, want %s", got.Value, got.Key, key)

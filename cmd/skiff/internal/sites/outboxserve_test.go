@@ -18,6 +18,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/daemon"
 	"github.com/skiffdb/skiff/internal/rpc/secure"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/spf13/cobra"
 )
 
@@ -27,17 +28,11 @@ func TestIncompletePost(t *testing.T) {
 	server := httptest.NewServer((&outboxServer{maxEvent: 100}).handler())
 	defer server.Close()
 	conn, err := net.Dial("tcp", server.Listener.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer conn.Close()
 	_, err = io.WriteString(conn, "POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 10\r\n\r\nabc")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := conn.(*net.TCPConn).CloseWrite(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, conn.(*net.TCPConn).CloseWrite())
 	if answer, err := io.ReadAll(conn); err != nil || !strings.HasPrefix(string(answer), "HTTP/1.1 400 ") {
 		t.Errorf("got %s, %v, want HTTP status 400", answer, err)
 	}
@@ -49,9 +44,7 @@ func certificates(t *testing.T) (host, ofClient skiff.TLS) {
 	dir := t.TempDir()
 	write := func(name string, pair secure.Pair, err error) (certFile, keyFile string) {
 		certFile, keyFile = filepath.Join(dir, name+".pem"), filepath.Join(dir, name+"-key.pem")
-		if err := errors.Join(err, os.WriteFile(certFile, pair.Cert, 0o600), os.WriteFile(keyFile, pair.Key, 0o600)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, errors.Join(err, os.WriteFile(certFile, pair.Cert, 0o600), os.WriteFile(keyFile, pair.Key, 0o600)))
 		return certFile, keyFile
 	}
 	authority, pair, err := secure.NewAuthority("skiff", time.Hour)

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestTurnsAreFair(t *testing.T) {
@@ -58,9 +60,7 @@ func TestCancelledWaiterLeavesQueue(t *testing.T) {
 	var q Queues
 	for range 1000 {
 		w, err := q.enqueue(1)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if w.id > 3 { // the first ticket stays
 			q.End(w.id)
 		}
@@ -100,9 +100,7 @@ func TestCancelledWaiterBehindOthersLeavesQueue(t *testing.T) {
 	}
 	for range 1000 {
 		gone, err := q.enqueue(1)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		q.End(gone.id)
 	}
 	q.mu.Lock()

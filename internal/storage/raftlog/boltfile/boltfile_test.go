@@ -15,6 +15,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -26,9 +27,7 @@ func sample(t testing.TB, entries int) (file string, data []byte) {
 	t.Helper()
 	file = filepath.Join(t.TempDir(), "sample.db")
 	db, err := bbolt.Open(file, 0o600, &bbolt.Options{NoSync: true, PageSize: minPageSize})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	update := func(fn func(logs, conf *bbolt.Bucket) error) {
 		err := db.Update(func(tx *bbolt.Tx) error {
 			logs, err := tx.CreateBucketIfNotExists([]byte("logs"))
@@ -41,9 +40,7 @@ func sample(t testing.TB, entries int) (file string, data []byte) {
 			}
 			return fn(logs, conf)
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 	}
 	key := func(i int) []byte { return binary.BigEndian.AppendUint64(nil, uint64(i)) }
 	for from := 0; from < entries; from += 10 {
@@ -64,13 +61,9 @@ func sample(t testing.TB, entries int) (file string, data []byte) {
 		}
 		return conf.Put([]byte("term"), []byte("seven"))
 	})
-	if err := db.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, db.Close())
 	data, err = os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return file, data
 }
 
@@ -89,9 +82,7 @@ func byBolt(t testing.TB, file string) map[string]string {
 	t.Helper()
 	pairs := map[string]string{}
 	db, err := bbolt.Open(file, 0o600, &bbolt.Options{ReadOnly: true, PreLoadFreelist: true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	err = db.View(func(tx *bbolt.Tx) error {
 		return tx.ForEach(func(name []byte, b *bbolt.Bucket) error {
 			return b.ForEach(func(k, v []byte) error {
@@ -110,17 +101,13 @@ func TestVerifyAcceptsValidFiles(t *testing.T) {
 	for _, entries := range []int{0, 10, 500} {
 		file, data := sample(t, entries)
 		pairs, err := contents(data)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if want := byBolt(t, file); !maps.Equal(pairs, want) {
 			t.Errorf("%d entries: %d pairs, want %d", entries, len(pairs), len(want))
 		}
 	}
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "empty"), nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "empty"), nil, 0o600))
 	for _, name := range []string{"empty", "missing"} {
 		if err := Verify(context.Background(), filepath.Join(dir, name), buckets, nil); err != nil {
 			t.Errorf("%s: %v", name, err)
@@ -128,9 +115,7 @@ func TestVerifyAcceptsValidFiles(t *testing.T) {
 	}
 	fresh := filepath.Join(dir, "fresh")
 	db, err := bbolt.Open(fresh, 0o600, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if err := errors.Join(db.Close(), Verify(context.Background(), fresh, buckets, nil)); err != nil {
 		t.Error(err)
 	}
@@ -156,9 +141,7 @@ func TestVerifyFindsFlippedBytes(t *testing.T) {
 		default:
 			nothing++
 			if nothing%10 == 0 { // bbolt is slow
-				if err := os.WriteFile(file, data, 0o600); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, os.WriteFile(file, data, 0o600))
 				if got := byBolt(t, file); !maps.Equal(got, want) {
 					t.Fatalf("byte %d: Verify sees nothing, and bbolt something else", at)
 				}
@@ -227,9 +210,7 @@ func FuzzVerify(f *testing.F) {
 			return
 		}
 		file := filepath.Join(t.TempDir(), "fuzz.db")
-		if err := os.WriteFile(file, data, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(file, data, 0o600))
 		if got := byBolt(t, file); !maps.Equal(got, pairs) {
 			t.Errorf("bbolt shows %d pairs, Verify %d", len(got), len(pairs))
 		}

@@ -9,14 +9,13 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skiffdb/skiff/internal/base/descriptors/exhaust"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // If the process is out of file descriptors, a log that needs a new segment waits.
 func TestOutOfDescriptors(t *testing.T) { // not parallel: the limit affects the whole process
 	log, err := open(t.TempDir(), false)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer log.close(t)
 	exhaust.For(t, 100*time.Millisecond)
 	for i := range uint64(50) {
@@ -24,7 +23,5 @@ func TestOutOfDescriptors(t *testing.T) { // not parallel: the limit affects the
 			t.Fatalf("entry %d: %v", i+1, err)
 		}
 	}
-	if err := log.DeleteRange(1, 40); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, log.DeleteRange(1, 40))
 }

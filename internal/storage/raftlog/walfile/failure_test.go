@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
 
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -154,9 +155,7 @@ func (r *failureRun) recordResult(err error, after []content) {
 
 func (r *failureRun) read() (c content) {
 	first, last, err := r.log.bounds()
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	require.NoError(r.t, err)
 	c.first = first
 	for i := first; i <= last && last > 0; i++ {
 		var l raft.Log
@@ -171,15 +170,11 @@ func (r *failureRun) read() (c content) {
 // stop simulates a clean shutdown, a process crash or a power loss.
 func (r *failureRun) stop() {
 	last, err := r.log.LastIndex()
-	if err := errors.Join(err, r.log.Close()); err != nil {
-		r.t.Fatal(err)
-	}
+	require.NoError(r.t, errors.Join(err, r.log.Close()))
 	r.disk.failIn = 0
 	how := r.disk.rand.IntN(3)
 	if how == 0 && !r.failed && !r.disk.failed {
-		if err := r.disk.SetClosed(last); err != nil {
-			r.t.Fatal(err)
-		}
+		require.NoError(r.t, r.disk.SetClosed(last))
 		r.disk.syncMeta()
 	}
 	r.disk.stop(r.t, how == 1)
@@ -203,9 +198,7 @@ func (r *failureRun) open() {
 		}
 		if err == nil {
 			err = log.Close()
-			if err != nil {
-				r.t.Fatal(err)
-			}
+			require.NoError(r.t, err)
 		}
 		r.disk.stop(r.t, r.disk.rand.IntN(2) == 0)
 	}
@@ -215,9 +208,7 @@ func (r *failureRun) open() {
 	if len(r.now.entries) > 0 {
 		last = r.now.next() - 1
 	}
-	if err := errors.Join(r.disk.VerifyEnd(last), r.disk.RewriteTail(last)); err != nil {
-		r.t.Fatal(err)
-	}
+	require.NoError(r.t, errors.Join(r.disk.VerifyEnd(last), r.disk.RewriteTail(last)))
 	if last != r.disk.lastAtClose && r.disk.tail != "" {
 		r.disk.sync(filepath.Base(r.disk.tail))
 	}
@@ -267,16 +258,12 @@ func (d *disk) syncMeta() { d.sync(metadb.FileName) }
 // stop closes the metadata. With powerFailure, some unsynced data is lost.
 func (d *disk) stop(t *testing.T, powerFailure bool) {
 	t.Helper()
-	if err := d.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, d.Close())
 	if !powerFailure {
 		return
 	}
 	names, err := os.ReadDir(d.dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, n := range names {
 		file := filepath.Join(d.dir, n.Name())
 		durable, named := d.files[n.Name()]
@@ -284,9 +271,7 @@ func (d *disk) stop(t *testing.T, powerFailure bool) {
 			continue
 		}
 		if !named && d.rand.IntN(2) == 0 {
-			if err := os.Remove(file); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, os.Remove(file))
 			continue
 		}
 		data := readFile(t, file)
@@ -300,9 +285,7 @@ func (d *disk) stop(t *testing.T, powerFailure bool) {
 		d.files[n.Name()] = left
 	}
 	for name, data := range d.files {
-		if err := os.WriteFile(filepath.Join(d.dir, name), data, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(filepath.Join(d.dir, name), data, 0o600))
 	}
 }
 

@@ -15,6 +15,8 @@ import (
 	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
 	"pgregory.net/rapid"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // raft-wal writes the same bytes.
@@ -60,18 +62,14 @@ func TestLogLikeModel(t *testing.T) {
 					model = append(model, e)
 					entries = append(entries, &e)
 				}
-				if err := log.StoreLogs(entries); err != nil {
-					r.Fatal(err)
-				}
+				require.NoError(r, log.StoreLogs(entries))
 			},
 			"delete the beginning": func(r *rapid.T) {
 				if len(model) == 0 {
 					return
 				}
 				n := rapid.IntRange(1, len(model)).Draw(r, "count")
-				if err := log.DeleteRange(model[0].Index, model[n-1].Index); err != nil {
-					r.Fatal(err)
-				}
+				require.NoError(r, log.DeleteRange(model[0].Index, model[n-1].Index))
 				model = model[n:]
 			},
 			"delete the end": func(r *rapid.T) {
@@ -79,9 +77,7 @@ func TestLogLikeModel(t *testing.T) {
 					return
 				}
 				n := rapid.IntRange(0, len(model)-1).Draw(r, "kept")
-				if err := log.DeleteRange(model[n].Index, model[len(model)-1].Index); err != nil {
-					r.Fatal(err)
-				}
+				require.NoError(r, log.DeleteRange(model[n].Index, model[len(model)-1].Index))
 				model = model[:n]
 			},
 			"open again": func(r *rapid.T) {
@@ -94,9 +90,7 @@ func TestLogLikeModel(t *testing.T) {
 			},
 			"": func(r *rapid.T) {
 				first, last, err := log.bounds()
-				if err != nil {
-					r.Fatal(err)
-				}
+				require.NoError(r, err)
 				if len(model) == 0 {
 					if first != 0 || last != 0 {
 						r.Fatalf("entries %d to %d in an empty log", first, last)
@@ -127,9 +121,7 @@ func TestCrashBeforeTheNextSegment(t *testing.T) {
 	dir := t.TempDir()
 	meta := &failingMeta{Meta: &Meta{}}
 	log, err := OpenLog(dir, meta, NewFiler(dir, false), segmentSize)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	meta.fail(errors.New("no power"))
 	o := opened{log, meta.Meta}
 	last := uint64(0)
@@ -157,15 +149,11 @@ func TestSegmentsGrow(t *testing.T) {
 	dir := t.TempDir()
 	meta := &Meta{}
 	log, err := OpenLog(dir, meta, NewFiler(dir, false), 3<<20)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	o := opened{log, meta}
 	defer o.close(t)
 	for i := range uint64(9) {
-		if err := o.StoreLog(&raft.Log{Index: i + 1, Term: 1, Data: make([]byte, 1<<20)}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, o.StoreLog(&raft.Log{Index: i + 1, Term: 1, Data: make([]byte, 1<<20)}))
 	}
 	o.writeMu.Lock() // the last segment is made in the background
 	segments := o.segments
@@ -193,9 +181,7 @@ func TestRefusedEntries(t *testing.T) {
 	o = mustOpen(t, dir, false)
 	defer o.close(t)
 	o.append(t, 1, 10)
-	if err := o.DeleteRange(0, math.MaxUint64); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, o.DeleteRange(0, math.MaxUint64))
 	if first, last := entries(t, o); first != 0 || last != 0 {
 		t.Errorf("entries %d to %d after all were removed", first, last)
 	}

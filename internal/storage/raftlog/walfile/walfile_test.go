@@ -19,6 +19,7 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 	"go.etcd.io/bbolt"
 
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -46,17 +47,13 @@ func open(dir string, readOnly bool) (opened, error) {
 func (o opened) close(t *testing.T) {
 	t.Helper()
 	last, err := o.LastIndex()
-	if err := errors.Join(err, o.Close(), o.meta.SetClosed(last), o.meta.Close()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(err, o.Close(), o.meta.SetClosed(last), o.meta.Close()))
 }
 
 // crash closes the log without recording its last index.
 func (o opened) crash(t *testing.T) {
 	t.Helper()
-	if err := errors.Join(o.Close(), o.meta.Close()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(o.Close(), o.meta.Close()))
 }
 
 func (o opened) append(t *testing.T, first, last uint64) {
@@ -66,18 +63,14 @@ func (o opened) append(t *testing.T, first, last uint64) {
 		for j := i; j <= min(i+1, last); j++ {
 			logs = append(logs, &raft.Log{Index: j, Term: 1, Data: bytes.Repeat([]byte{byte(j)}, 50+int(j%30))})
 		}
-		if err := o.StoreLogs(logs); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, o.StoreLogs(logs))
 	}
 }
 
 func mustOpen(t *testing.T, dir string, readOnly bool) opened {
 	t.Helper()
 	o, err := open(dir, readOnly)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return o
 }
 
@@ -85,13 +78,9 @@ func mustOpen(t *testing.T, dir string, readOnly bool) opened {
 func entries(t *testing.T, o opened) (first, last uint64) {
 	t.Helper()
 	first, err := o.FirstIndex()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	last, err = o.LastIndex()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for i := first; i <= last && last > 0; i++ {
 		var l raft.Log
 		if err := o.GetLog(i, &l); err != nil || l.Index != i {
@@ -105,14 +94,10 @@ func tree(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	files := map[string]string{}
 	names, err := os.ReadDir(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, n := range names {
 		data, err := os.ReadFile(filepath.Join(dir, n.Name()))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		files[n.Name()] = string(data)
 	}
 	return files
@@ -125,9 +110,7 @@ func TestEndRemovedAndOpenedAgain(t *testing.T) {
 	o := mustOpen(t, dir, false)
 	o.append(t, 1, 20)
 	for _, err := range []error{o.DeleteRange(15, 20), o.DeleteRange(1, 3)} {
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 	}
 	o.append(t, 15, 300) // enough for several segments
 	o.close(t)
@@ -154,9 +137,7 @@ func TestReadOnlyChangesNothing(t *testing.T) {
 	o.append(t, 1, 300)
 	o.close(t)
 	// A crash has left a segment that is not in use.
-	if err := os.WriteFile(filepath.Join(dir, fmt.Sprintf("%020d-%016x.wal", 1, 99)), []byte("x"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(filepath.Join(dir, fmt.Sprintf("%020d-%016x.wal", 1, 99)), []byte("x"), 0o600))
 	before := tree(t, dir)
 	o = mustOpen(t, dir, true)
 	if first, last := entries(t, o); first != 1 || last != 300 {
@@ -189,17 +170,13 @@ func TestFlippedByteLosesNoEntry(t *testing.T) {
 			t.Fatal(segments, err)
 		}
 		data, err := os.ReadFile(segments[0])
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		used := len(bytes.TrimRight(data, "\x00"))
 		refused := 0
 		for at := 0; at < used; at += step {
 			damaged := bytes.Clone(data)
 			damaged[at] ^= byte(1 + at%255)
-			if err := os.WriteFile(segments[0], damaged, 0o600); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, os.WriteFile(segments[0], damaged, 0o600))
 			o, err := open(dir, true)
 			if err != nil {
 				refused++
@@ -228,28 +205,20 @@ func TestTornBatch(t *testing.T) {
 	o := mustOpen(t, dir, false)
 	o.append(t, 1, 20)
 	segments, err := filepath.Glob(filepath.Join(dir, "*.wal"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	before, err := os.ReadFile(segments[0])
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	o.append(t, 21, 22)
 	o.crash(t)
 	after, err := os.ReadFile(segments[0])
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	from, to := len(bytes.TrimRight(before, "\x00")), len(bytes.TrimRight(after, "\x00"))
 	for at := from; at < to; at++ {
 		torn := slices.Concat(after[:at], before[at:])
 		if at%2 == 0 { // the start of the batch is lost
 			torn = slices.Concat(before[:at], after[at:])
 		}
-		if err := os.WriteFile(segments[0], torn, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(segments[0], torn, 0o600))
 		o := mustOpen(t, dir, true)
 		if _, last := entries(t, o); last != 20 && last != 22 {
 			t.Errorf("torn at %d: the log ends at %d", at, last)
@@ -264,12 +233,8 @@ func TestRewriteTail(t *testing.T) {
 	for _, inOrder := range []bool{false, true} {
 		dir := t.TempDir()
 		o, err := open(dir, false)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := o.StoreLog(&raft.Log{Index: 1, Data: []byte("one")}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
+		require.NoError(t, o.StoreLog(&raft.Log{Index: 1, Data: []byte("one")}))
 		if inOrder {
 			o.close(t)
 		} else {
@@ -279,9 +244,7 @@ func TestRewriteTail(t *testing.T) {
 		commits, content := o.commits(t), readFile(t, o.meta.tail)
 		o.crash(t)
 		o = mustOpen(t, dir, false)
-		if err := o.meta.RewriteTail(1); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, o.meta.RewriteTail(1))
 		if again := o.commits(t) != commits; again == inOrder {
 			t.Errorf("closed in order: %t; committed again: %t", inOrder, again)
 		}
@@ -295,18 +258,14 @@ func TestRewriteTail(t *testing.T) {
 // commits returns the number of commits to the metadata.
 func (o opened) commits(t *testing.T) (n int) {
 	t.Helper()
-	if err := o.meta.db.View(func(tx *bbolt.Tx) error { n = tx.ID(); return nil }); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, o.meta.db.View(func(tx *bbolt.Tx) error { n = tx.ID(); return nil }))
 	return n
 }
 
 func readFile(t *testing.T, file string) []byte {
 	t.Helper()
 	content, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return content
 }
 
@@ -317,9 +276,7 @@ func TestClosedAfterAChange(t *testing.T) {
 	o.append(t, 1, 10)
 	o.close(t)
 	o = mustOpen(t, dir, false)
-	if err := o.DeleteRange(1, 3); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, o.DeleteRange(1, 3))
 	o.close(t)
 	o = mustOpen(t, dir, false)
 	defer o.close(t)
@@ -345,13 +302,9 @@ func TestDamagedMetadata(t *testing.T) {
 			o.append(t, 1, 10)
 			o.close(t)
 			db, err := bbolt.Open(filepath.Join(dir, metadb.FileName), 0o600, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			err = db.Update(func(tx *bbolt.Tx) error { return damage(tx.Bucket([]byte(metadb.MetaBucket))) })
-			if err := errors.Join(err, db.Close()); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, errors.Join(err, db.Close()))
 			wantRefused(t, dir)
 		})
 	}
@@ -360,9 +313,7 @@ func TestDamagedMetadata(t *testing.T) {
 		o := mustOpen(t, dir, false)
 		o.append(t, 1, 10)
 		o.close(t)
-		if err := os.Remove(filepath.Join(dir, metadb.FileName)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.Remove(filepath.Join(dir, metadb.FileName)))
 		wantRefused(t, dir)
 	})
 }
@@ -383,22 +334,14 @@ func wantRefused(t *testing.T, dir string) {
 func FuzzVerifyTail(f *testing.F) {
 	dir := f.TempDir()
 	o, err := open(dir, false)
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	for i := range uint64(4) {
-		if err := o.StoreLog(&raft.Log{Index: i + 1, Data: make([]byte, 10)}); err != nil {
-			f.Fatal(err)
-		}
+		require.NoError(f, o.StoreLog(&raft.Log{Index: i + 1, Data: make([]byte, 10)}))
 	}
-	if err := errors.Join(o.Close(), o.meta.Close()); err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, errors.Join(o.Close(), o.meta.Close()))
 	segments, _ := filepath.Glob(filepath.Join(dir, "*.wal"))
 	data, err := os.ReadFile(segments[0])
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	data = bytes.TrimRight(data, "\x00")
 	f.Add(data)
 	for range 20 {
@@ -421,9 +364,7 @@ func FuzzVerifyTail(f *testing.F) {
 func FuzzDecodeState(f *testing.F) {
 	state := types.PersistentState{NextSegmentID: 3, Segments: []types.SegmentInfo{{ID: 1, BaseIndex: 1, MinIndex: 1, MaxIndex: 9, SizeLimit: segmentSize}, {ID: 2, BaseIndex: 10}}}
 	data, err := json.Marshal(state)
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	last := binary.BigEndian.AppendUint64(nil, 9)
 	f.Add(data, checksum(keySum, data), []byte{})
 	f.Add(data, checksum(keySum, data), append(last, checksum(keyClosed, last)...))

@@ -33,9 +33,7 @@ func TestTLS(t *testing.T) {
 		c.StartAll()
 		value := c.Put(1, "k")
 		db, err := c.DialWith(a.ClientTLS())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer db.Close()
 		if v, err := db.Get([]byte("k"), nil); err != nil || string(v) != value {
 			t.Errorf("a client reads %q, %v", v, err)
@@ -113,9 +111,7 @@ func TestRefusedWithTLS(t *testing.T) {
 				c.ChangeNode = func(_ int, o *skiff.Options) { o.TLS = test.node(a, other, c.Addrs[0]) }
 				n := c.NewNode(0)
 				warnings := n.Subscribe(100, skiff.KindWarning)
-				if err := n.Start(clustertest.Context(t)); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, n.Start(clustertest.Context(t)))
 				c.Nodes[0] = n
 				for range 5 {
 					if _, err := c.DialWith(test.client(a, other, c.Addrs[0])); !errors.Is(err, skiff.ErrPeerRefused) || !strings.Contains(err.Error(), test.clientError) {
@@ -191,9 +187,7 @@ func TestIntroduceTLS(t *testing.T) {
 				c.WaitReady()
 				write()
 				peers, err := c.Node(i).Peers(clustertest.Context(t))
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				for j, p := range peers {
 					want := modes[1]
 					if j > i {
@@ -230,13 +224,9 @@ func TestReplaceCertificates(t *testing.T) {
 		c.ChangeNode = func(i int, o *skiff.Options) { change(i, o); certificates[i] = o.TLS }
 		c.StartAll()
 		before, err := os.ReadFile(old.CaFile)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		after, err := os.ReadFile(next.CaFile)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		reconnect := func() {
 			t.Helper()
 			time.Sleep(2 * time.Second)
@@ -253,9 +243,7 @@ func TestReplaceCertificates(t *testing.T) {
 		reconnect()
 		for i, o := range certificates {
 			p, err := next.Member([]string{address.Host(c.Addrs[i])}, 24*time.Hour)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			next.Write(o.CertFile, p.Cert)
 			next.Write(o.KeyFile, p.Key)
 			reconnect()
@@ -267,9 +255,7 @@ func TestReplaceCertificates(t *testing.T) {
 		}
 		next.CaFile = old.CaFile
 		db, err := c.DialWith(next.ClientTLS())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if err := db.Close(); err != nil {
 			t.Error(err)
 		}
@@ -293,22 +279,14 @@ func TestMembersNeedTheirOwnCertificate(t *testing.T) {
 			"the member":     {a.MemberTLS(c.Addrs[1]), []wire.Kind{wire.KindRPC, wire.KindClient}},
 		} {
 			layer, err := secure.New(secure.Config(*test.certificate))
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			var accepted []wire.Kind
 			for _, kind := range []wire.Kind{wire.KindRaft, wire.KindRPC, wire.KindClient, wire.KindSnapshot} {
 				below, err := c.Net.Host("stranger").Dial(t.Context(), multiaddr.StringCast(c.Addrs[0]))
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				conn, err := layer.Client(t.Context(), below, c.Addrs[0])
-				if err != nil {
-					t.Fatal(err)
-				}
-				if err := wire.WritePreface(conn, wire.Preface{Kind: kind, From: c.Addrs[1], To: c.Addrs[0]}); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
+				require.NoError(t, wire.WritePreface(conn, wire.Preface{Kind: kind, From: c.Addrs[1], To: c.Addrs[0]}))
 				switch reply, err := wire.ReadPrefaceReply(conn); {
 				case err != nil:
 					t.Error(err)
@@ -431,9 +409,7 @@ func TestWarningBeforeCertificateExpires(t *testing.T) {
 		}
 		n := c.NewNode(0)
 		warnings := n.Subscribe(100, skiff.KindWarning)
-		if err := n.Start(context.Background()); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, n.Start(context.Background()))
 		c.Nodes[0] = n
 		begun := time.Now()
 		w := (<-warnings.C).(skiff.Warning)

@@ -41,9 +41,7 @@ func TestDialUsesAWorkingNode(t *testing.T) {
 		o := clustertest.ClientOptions(c)
 		o.RPCTimeout = 100 * time.Millisecond
 		db, err := skiff.Dial(clustertest.Context(t), []string{deadAddr, c.Addrs[0], foreign, c.Addrs[1]}, o)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer db.Close()
 		clustertest.MustPut(t, db, "k", "v")
 		clustertest.WantValue(t, c.Node(2).DB(), "k", "v")
@@ -201,9 +199,7 @@ func TestRemoteIteratorReadsOneSnapshot(t *testing.T) {
 			}
 			return c.Node(0).DB().Write(&b, nil)
 		}
-		if err := overwrite(0); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, overwrite(0))
 		forward, backward := db.NewIterator(nil, nil), db.NewIterator(nil, nil)
 		defer forward.Release()
 		defer backward.Release()
@@ -258,9 +254,7 @@ func TestViewLost(t *testing.T) {
 			clustertest.MustPut(t, db, fmt.Sprint(k), strings.Repeat("v", 10_000)) // more than an iterator fetches at once
 		}
 		snapshot, err := db.GetSnapshot()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer snapshot.Release()
 		tr := clustertest.MustOpen(t, db)
 		clustertest.MustPut(t, tr, "k", "v")
@@ -335,9 +329,7 @@ func TestDialOfAnotherService(t *testing.T) {
 func serveForeign(t *testing.T, network *memnet.Network, address string, answer func(net.Conn)) {
 	t.Helper()
 	l, err := network.Host(address).Listen(clustertest.Context(t), multiaddr.StringCast(address))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for {
@@ -408,9 +400,7 @@ func TestLimitOfOpenViews(t *testing.T) {
 		var snapshots []*skiff.Snapshot
 		for range 1024 {
 			s, err := db.GetSnapshot()
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			snapshots = append(snapshots, s)
 		}
 		_, err := db.GetSnapshot()
@@ -452,14 +442,10 @@ func TestClientClose(t *testing.T) {
 		synctest.Wait() // let the node's short-lived goroutines exit
 		before := goleak.IgnoreCurrent()
 		db, err := skiff.Dial(clustertest.Context(t), c.Addrs, clustertest.ClientOptions(c))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		clustertest.MustPut(t, db, "k", "v")
 		snapshot, err := db.GetSnapshot()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		it := db.NewIterator(&util.Range{}, nil)
 		it.First()
 		tr := clustertest.MustOpen(t, db)
@@ -468,9 +454,7 @@ func TestClientClose(t *testing.T) {
 		go func() { _, err := db.Get([]byte("k"), nil); results <- err }()
 		go func() { results <- db.Put([]byte("k"), nil, nil) }()
 
-		if err := db.Close(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, db.Close())
 		for range 2 {
 			if err := <-results; !errors.Is(err, leveldb.ErrClosed) {
 				t.Errorf("a call in flight: got %v, want leveldb.ErrClosed", err)

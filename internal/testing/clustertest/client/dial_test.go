@@ -16,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // TestDialSkipsUnresponsiveNodes lists unresponsive nodes first, with a timeout longer than the
@@ -81,9 +82,7 @@ func TestDialWaitsForSilentNode(t *testing.T) {
 		"behind a proxy": func(t *testing.T, c *clustertest.Cluster) func() {
 			c.Stop(0)
 			l, err := c.Net.Host("proxy").Listen(t.Context(), multiaddr.StringCast(c.Addrs[0]))
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			t.Cleanup(func() { _ = l.Close() })
 			go func() {
 				for {
@@ -103,9 +102,7 @@ func TestDialWaitsForSilentNode(t *testing.T) {
 				c := clustertest.New(t, 1, nil)
 				time.AfterFunc(7*time.Second, silence(t, c))
 				db, err := skiff.Dial(clustertest.Context(t), c.Addrs, clustertest.ClientOptions(c))
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				clustertest.MustPut(t, db, "k", "v")
 				if err := db.Close(); err != nil {
 					t.Error(err)
@@ -206,9 +203,7 @@ func TestDialUsesOneCluster(t *testing.T) {
 		o.Pin, o.RetryCount = true, 1
 		db, err := skiff.Dial(clustertest.Context(t), []string{slow.Addrs[0], other.Addrs[0]}, o)
 		close(dialled)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer db.Close()
 		other.Kill(0)
 		if value, err := db.Get([]byte("k"), nil); !errors.Is(err, skiff.ErrPeerRefused) {

@@ -10,6 +10,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -41,9 +42,7 @@ func wantWithin(t *testing.T, limits []time.Duration, call func() error) {
 	t.Helper()
 	for i, limit := range limits {
 		begun := time.Now()
-		if err := call(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, call())
 		if took := time.Since(begun); took > limit {
 			t.Errorf("call %d took %v, want at most %v", i, took, limit)
 		}
@@ -160,15 +159,11 @@ func TestClientBehindAPortForward(t *testing.T) {
 		within := func(what string, limit time.Duration, call func(db *skiff.DB) error) {
 			t.Helper()
 			db, err := skiff.Dial(clustertest.Context(t), []string{c.Addrs[node]}, clustertest.ClientOptions(c))
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			defer db.Close()
 			for i := range 3 {
 				begun := time.Now()
-				if err := call(db); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, call(db))
 				if took := time.Since(begun); took > limit {
 					t.Errorf("%s %d took %v, want at most %v", what, i, took, limit)
 				}

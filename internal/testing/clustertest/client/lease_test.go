@@ -6,6 +6,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // HeartbeatTimeout can be changed by a rolling restart. A partitioned leader must not rely on its
@@ -20,9 +21,7 @@ func TestLeaseWithDifferentTimeouts(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				c := clustertest.New(t, 3, func(o *skiff.Options) { o.HeartbeatTimeout = long })
 				lead := func() {
-					if err := c.Node(0).TransferLeadership(clustertest.Context(t), c.Addrs[0]); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, c.Node(0).TransferLeadership(clustertest.Context(t), c.Addrs[0]))
 				}
 				lead()
 				old := c.Put(0, "k")
@@ -51,9 +50,7 @@ func TestLeaseWithDifferentTimeouts(t *testing.T) {
 					restart()
 				}
 				for _, i := range []int{1, 2} {
-					if err := c.Node(i).WaitReady(clustertest.Context(t)); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, c.Node(i).WaitReady(clustertest.Context(t)))
 				}
 				next := c.Put(1, "k")
 				for range 15 {

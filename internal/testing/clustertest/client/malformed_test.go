@@ -238,32 +238,22 @@ func TestBackwardRangeInATransaction(t *testing.T) {
 		for i := range 100 {
 			b.Put(fmt.Appendf(nil, "b%02d", i), make([]byte, 200))
 		}
-		if err := a.Nodes[0].DB().Write(&b, nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, a.Nodes[0].DB().Write(&b, nil))
 		for _, n := range a.Nodes {
 			if _, err := n.DB().Has(nil, nil); err != nil { // the node has applied the batch
 				t.Fatal(err)
 			}
-			if err := n.DB().CompactRange(util.Range{}); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, n.DB().CompactRange(util.Range{}))
 		}
 		tr, err := a.Nodes[1].DB().OpenTransaction()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		it := tr.NewIterator(&util.Range{Start: []byte("z"), Limit: []byte("a")}, nil)
 		if it.Next() || it.Error() != nil {
 			t.Errorf("the iterator is at %q, %v", it.Key(), it.Error())
 		}
 		it.Release()
-		if err := tr.Put([]byte("k"), nil, nil); err != nil {
-			t.Fatal(err)
-		}
-		if err := tr.Commit(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, tr.Put([]byte("k"), nil, nil))
+		require.NoError(t, tr.Commit())
 	})
 }
 

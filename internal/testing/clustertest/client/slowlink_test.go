@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -139,9 +140,7 @@ func TestElectionWithALargeEntry(t *testing.T) {
 		leader := c.Leader()
 		for i := range c.Nodes {
 			if i != leader {
-				if err := c.Node(i).Weaken(clustertest.Context(t), time.Hour); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, c.Node(i).Weaken(clustertest.Context(t), time.Hour))
 			}
 		}
 		c.Net.SetBuffers(4 << 20)
@@ -221,13 +220,9 @@ func TestHeartbeatsPassLargeMessages(t *testing.T) {
 			value := make([]byte, 1<<20)
 			for i := range 20 {
 				rand.Read(value)
-				if err := c.Node(leader).DB().WithContext(clustertest.Context(t)).Put([]byte{byte(i)}, value, nil); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, c.Node(leader).DB().WithContext(clustertest.Context(t)).Put([]byte{byte(i)}, value, nil))
 			}
-			if err := c.Node(leader).Snapshot(clustertest.Context(t)); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, c.Node(leader).Snapshot(clustertest.Context(t)))
 			c.Net.SetLinks(slow)
 			installed := c.Start(away).Subscribe(1, skiff.KindSnapshotReceived)
 			clustertest.NextOf[skiff.SnapshotReceived](t, installed)

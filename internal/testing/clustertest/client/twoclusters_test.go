@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/discover"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -62,9 +63,7 @@ func TestRestartWithOutdatedPeers(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		value := c.Put(0, "k")
 		for _, i := range []int{1, 2} {
-			if err := c.Node(0).Leave(clustertest.Context(t), c.Addrs[i]); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, c.Node(0).Leave(clustertest.Context(t), c.Addrs[i]))
 			c.Stop(i)
 		}
 		c.Stop(0)
@@ -104,9 +103,7 @@ func TestJoinGivenCluster(t *testing.T) {
 				for round := range 20 {
 					value := c.Put(mine[0], fmt.Sprint(round))
 					c.Start(4)
-					if err := c.Node(4).WaitReady(clustertest.Context(t)); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, c.Node(4).WaitReady(clustertest.Context(t)))
 					if got, err := c.Node(4).DB().Get([]byte(fmt.Sprint(round)), nil); err != nil || string(got) != value {
 						t.Fatalf("round %d: got %q, %v, want %q; it is in the cluster of %v", round, got, err, value, c.Node(4).Stats().Peers)
 					}
@@ -271,9 +268,7 @@ func TestRecoveredNodesStartInSequence(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, value := recoveredCluster(t)
 		c.Start(0)
-		if err := c.Node(0).WaitReady(clustertest.Context(t)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.Node(0).WaitReady(clustertest.Context(t)))
 		for i := 1; i < 3; i++ {
 			c.Start(i)
 			if err := c.WaitProblem(i); !errors.Is(err, skiff.ErrPeersDisagree) || !strings.Contains(err.Error(), "skiff check") {
@@ -329,9 +324,7 @@ func TestRecoveredNodesMeetLater(t *testing.T) {
 		c.Net.Partition(c.Addrs[:2], c.Addrs[:1], c.Addrs[1:2])
 		for i := range 2 {
 			n := c.Start(i)
-			if err := n.WaitReady(clustertest.Context(t)); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, n.WaitReady(clustertest.Context(t)))
 		}
 		events := []*skiff.Subscription{c.Node(0).Subscribe(10, skiff.KindWarning), c.Node(1).Subscribe(10, skiff.KindWarning)}
 		c.Net.Heal()
@@ -352,9 +345,7 @@ func TestRecoveredNodeRestarts(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, _ := recoveredCluster(t)
 		c.Start(0)
-		if err := c.Node(0).WaitReady(clustertest.Context(t)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.Node(0).WaitReady(clustertest.Context(t)))
 		c.Start(1)
 		refuses := func() {
 			t.Helper()
@@ -388,9 +379,7 @@ func TestRecoveredNodeIsLost(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, _ := recoveredCluster(t)
 		c.Start(0)
-		if err := c.Node(0).WaitReady(clustertest.Context(t)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.Node(0).WaitReady(clustertest.Context(t)))
 		c.Start(1)
 		_ = c.WaitProblem(1)
 		c.Kill(0)
@@ -419,9 +408,7 @@ func TestRecoveredNodeFindsGrownCluster(t *testing.T) {
 		c.Wipe(2)
 		c.Joiners[2] = func(o *skiff.Options) { o.Join = c.AddrsOf(1) }
 		c.Start(2)
-		if err := c.Node(2).WaitReady(clustertest.Context(t)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.Node(2).WaitReady(clustertest.Context(t)))
 		c.Start(0)
 		if err := c.WaitProblem(0); !errors.Is(err, skiff.ErrPeersDisagree) {
 			t.Errorf("node 0: %v, want ErrPeersDisagree", err)

@@ -34,9 +34,7 @@ func TestIdleViewsTimeOut(t *testing.T) {
 			clustertest.MustPut(t, db, fmt.Sprintf("%02d", i), "v")
 		}
 		snapshot, err := db.GetSnapshot()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer snapshot.Release()
 		forgotten, slow := db.NewIterator(nil, nil), db.NewIterator(nil, nil)
 		defer forgotten.Release()
@@ -121,9 +119,7 @@ func TestClientIteratorSeeks(t *testing.T) {
 		for i := range keys {
 			batch.Put(fmt.Appendf(nil, "%04d", 2*i), make([]byte, 1000))
 		}
-		if err := db.Write(&batch, nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, db.Write(&batch, nil))
 		var received atomic.Int64
 		c.Net.OnWrite(func(from, _ string, bytes int) {
 			if from == c.Addrs[0] {
@@ -299,9 +295,7 @@ func TestLocalViewsAreCounted(t *testing.T) {
 		}
 		want(0, 0)
 		snapshot, err := db.GetSnapshot()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		time.Sleep(time.Hour)
 		it, other := snapshot.NewIterator(nil, nil), db.NewIterator(nil, nil)
 		want(2, time.Hour)

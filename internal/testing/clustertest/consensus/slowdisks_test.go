@@ -88,9 +88,7 @@ func (c *slowCluster) write(node int, limit time.Duration) time.Duration {
 	ctx, cancel := context.WithTimeout(c.Ctx, limit)
 	defer cancel()
 	begun := time.Now()
-	if err := c.Nodes[node].DB().WithContext(ctx).Put([]byte("k"), []byte("v"), nil); err != nil {
-		c.T.Fatal(err)
-	}
+	require.NoError(c.T, c.Nodes[node].DB().WithContext(ctx).Put([]byte("k"), []byte("v"), nil))
 	return time.Since(begun)
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // versionOf returns the version of a key, 0 if it does not exist.
@@ -51,9 +52,7 @@ func TestConditions(t *testing.T) {
 	}
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, c *clustertest.Cluster, db *skiff.DB) {
 		for _, test := range tests {
-			if err := errors.Join(clustertest.Wipe(db), clustertest.PutKey("a", "1")(db), clustertest.PutKey("b", "2")(db)); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, errors.Join(clustertest.Wipe(db), clustertest.PutKey("a", "1")(db), clustertest.PutKey("b", "2")(db)))
 			var batch leveldb.Batch
 			batch.Put([]byte("done"), []byte("v"))
 			batch.Delete(b)
@@ -84,9 +83,7 @@ func TestCompareAndSwap(t *testing.T) {
 			t.Fatalf("absent key: got %q, %d, %v, want version 0 and ErrNotFound", value, version, err)
 		}
 		first, err := db.CompareAndSwap(ctx, key, 0, []byte("1"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if _, err := db.PutIfAbsent(ctx, key, []byte("x")); !errors.Is(err, skiff.ErrConflict) {
 			t.Errorf("put if absent: got %v, want ErrConflict", err)
 		}
@@ -105,9 +102,7 @@ func TestCompareAndSwap(t *testing.T) {
 				t.Errorf("node %d: %q, %d, %v", i, value, version, err)
 			}
 		}
-		if err := db.Delete(key, nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, db.Delete(key, nil))
 		third, err := db.PutIfAbsent(ctx, key, nil)
 		if err != nil || third <= second {
 			t.Errorf("got version %d, want more than %d; error: %v", third, second, err)
@@ -145,9 +140,7 @@ func TestAppendOrder(t *testing.T) {
 		var last []byte
 		for i, db := range append(clustertest.Handles(c), clustertest.Handles(c)...) {
 			key, err := db.Append(clustertest.Context(t), prefix, fmt.Append(nil, i))
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if !bytes.HasPrefix(key, prefix) || len(key) != len(prefix)+20 || bytes.Compare(key, last) <= 0 {
 				t.Errorf("got key %q, want the prefix and 20 digits, after %q", key, last)
 			}

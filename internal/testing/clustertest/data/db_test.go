@@ -18,6 +18,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func cancelled() context.Context {
@@ -170,9 +171,7 @@ func TestReadConsensus(t *testing.T) {
 			value := fmt.Sprint(i)
 			clustertest.MustPut(t, c.Node(i%3).DB(), "k", value)
 			reader := c.Node((i + 1) % 3)
-			if err := reader.ReadConsensus(clustertest.Context(t)); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, reader.ReadConsensus(clustertest.Context(t)))
 			clustertest.WantValue(t, reader.DB().WithConsistency(skiff.StaleReads), "k", value)
 		}
 
@@ -199,9 +198,7 @@ func TestCancelledContext(t *testing.T) {
 				var b leveldb.Batch
 				b.Put([]byte(key), nil)
 				tr, err := db.OpenTransaction()
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				clustertest.MustPut(t, tr, key, "v")
 				tr.Discard()
 				for call, err := range map[string]error{
@@ -233,9 +230,7 @@ func TestContextOfATransaction(t *testing.T) {
 		db := c.Node(0).DB()
 		ctx, cancel := context.WithCancel(context.Background())
 		tr, err := db.WithContext(ctx).OpenTransaction()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		clustertest.MustPut(t, tr, "k", "v")
 		cancel()
 		clustertest.WantKinds(t, tr.Commit(), c.Addrs[0], skiff.ErrNotApplied, context.Canceled)
@@ -313,9 +308,7 @@ func TestErrorsNameOperationAndNode(t *testing.T) {
 		check("Delete", "delete", db.WithContext(clustertest.ShortContext(t)).Delete(nil, nil), skiff.ErrNotApplied, skiff.ErrNoLeader)
 		check("Write", "write", db.WithContext(clustertest.ShortContext(t)).Write(&b, nil), skiff.ErrNotApplied, skiff.ErrNoLeader)
 		tr, err := db.WithConsistency(skiff.StaleReads).WithContext(clustertest.ShortContext(t)).OpenTransaction()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		clustertest.MustPut(t, tr, "k", "v")
 		check("Commit", "commit", tr.Commit(), skiff.ErrNotApplied, skiff.ErrNoLeader)
 	})
@@ -330,14 +323,10 @@ func TestReadOnly(t *testing.T) {
 		for _, db := range []*skiff.DB{c.Node(0).DB(), clustertest.DialFrom(t, c, c.Addrs...)} {
 			clustertest.MustPut(t, db, "k", "before")
 			tr, err := db.OpenTransaction()
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			clustertest.MustPut(t, tr, "k", "in transaction")
 			view := db.WithConsistency(skiff.StaleReads).WithContext(clustertest.Context(t))
-			if err := view.SetReadOnly(); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, view.SetReadOnly())
 			for _, db := range []*skiff.DB{db, view} {
 				_, openErr := db.OpenTransaction()
 				var b leveldb.Batch
@@ -368,9 +357,7 @@ func TestCloseClosesDerivedHandles(t *testing.T) {
 		c := clustertest.New(t, 1, clustertest.InMemory)
 		db := c.Node(0).DB()
 		view := db.WithContext(clustertest.Context(t)).WithConsistency(skiff.LeaseReads)
-		if err := view.Close(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, view.Close())
 		if _, err := db.Get(nil, nil); err != leveldb.ErrClosed {
 			t.Errorf("Get: got %v, want leveldb.ErrClosed", err)
 		}
@@ -399,9 +386,7 @@ func TestLocalStatistics(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			fillHalves(t, db)
-			if err := db.CompactRange(util.Range{}); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, db.CompactRange(util.Range{}))
 			sizes, err := db.SizeOf([]util.Range{
 				{},
 				*util.BytesPrefix([]byte("a/")),
@@ -438,9 +423,7 @@ func fillHalves(t *testing.T, db *skiff.DB) {
 			b.Put(fmt.Appendf(nil, "%s%d", half, i), value)
 		}
 	}
-	if err := db.Write(&b, nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, db.Write(&b, nil))
 	if _, err := db.Has(nil, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -461,9 +444,7 @@ func TestNodeStatsAndChecksum(t *testing.T) {
 				t.Errorf("stats of %s: %+v, %v", want, s, err)
 			}
 			sum, err := db.Checksum(clustertest.Context(t))
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			sums = append(sums, sum)
 		}
 		for _, sum := range sums {
@@ -481,9 +462,7 @@ func TestReleaserOfAnIterator(t *testing.T) {
 	c := clustertest.New(t, 1, clustertest.InMemory)
 	db := c.Node(0).DB()
 	tr, err := db.OpenTransaction()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer tr.Discard()
 	for name, it := range map[string]iterator.Iterator{
 		"node":        db.NewIterator(nil, nil),

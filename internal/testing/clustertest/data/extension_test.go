@@ -13,6 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -71,13 +72,9 @@ func TestKeySpacesAreSeparate(t *testing.T) {
 		for name, view := range views {
 			want := fmt.Sprintf("=%s irror=%s to %s=x \xff=%s", name, name, name, name)
 			snapshot, err := view.GetSnapshot()
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			tr, err := view.OpenTransaction()
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			for other := range views {
 				_, err := view.Get([]byte("to "+other), nil)
 				has, err2 := snapshot.Has([]byte("to "+other), nil)
@@ -108,14 +105,10 @@ func TestSizeOfAndCompactRangeStayInKeySpace(t *testing.T) {
 		}
 		size := func(db *skiff.DB) int64 {
 			sizes, err := db.SizeOf([]util.Range{{}})
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			return sizes.Sum()
 		}
-		if err := mirror.CompactRange(util.Range{}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, mirror.CompactRange(util.Range{}))
 		if users, own := size(db), size(mirror); users != 0 || own == 0 {
 			t.Errorf("users' keys take %d bytes, the extension's %d", users, own)
 		}
@@ -134,9 +127,7 @@ func TestAlso(t *testing.T) {
 			return b
 		}
 		version, err := db.WriteIf(ctx, batch("user 1"), mirror.Also(batch("own 1"), skiff.IfAbsent(k)), skiff.IfAbsent(k))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for _, view := range []*skiff.DB{db, mirror} {
 			if _, v, err := view.GetVersioned(ctx, k); v != version || err != nil {
 				t.Errorf("version %d, %v, want %d", v, err, version)
@@ -179,16 +170,12 @@ func TestConflictsStayInKeySpace(t *testing.T) {
 		for i, read := range views {
 			for j, written := range views {
 				tr, err := read.OpenTransaction()
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				pairsOf(t, tr.NewIterator(nil, nil))
 				if _, err := tr.Get([]byte("k"), nil); err != nil && err != leveldb.ErrNotFound {
 					t.Fatal(err)
 				}
-				if err := tr.Extension("result").Put([]byte("k"), nil, nil); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, tr.Extension("result").Put([]byte("k"), nil, nil))
 				clustertest.MustPut(t, written, "k", "v")
 				if err := tr.Commit(); errors.Is(err, skiff.ErrConflict) != (i == j) || err != nil && i != j {
 					t.Errorf("view %d read, view %d was written: %v", i, j, err)
@@ -211,9 +198,7 @@ func TestUpdateTwoKeySpaces(t *testing.T) {
 			}
 			return err
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		clustertest.WantValue(t, db, "k", "user")
 		clustertest.WantValue(t, db.Extension("mirror"), "k", "own")
 		clustertest.WantAbsent(t, db, "l")
@@ -252,9 +237,7 @@ func TestExtensionKeysAreKept(t *testing.T) {
 		l := clustertest.NewLaggard(t, 1<<20, func(o *skiff.Options) {})
 		mirror := func(i int) *skiff.DB { return l.Node(i).DB().Extension("mirror") }
 		before, err := l.Node(l.Leader).Checksum(clustertest.Context(t))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		clustertest.MustPut(t, mirror(l.Leader), "cursor", "42")
 		after, err := l.Node(l.Leader).Checksum(clustertest.Context(t))
 		if err != nil || after.Sum == before.Sum {
@@ -343,9 +326,7 @@ func TestOwners(t *testing.T) {
 			t.Errorf("both owners: %v", err)
 		}
 		for _, prefix := range []string{"", "eu/"} {
-			if err := owners.Delete([]byte(prefix), nil); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, owners.Delete([]byte(prefix), nil))
 		}
 		clustertest.MustPut(t, db, "eu/a", "free again")
 	})
@@ -414,16 +395,12 @@ func TestHashRange(t *testing.T) {
 			clustertest.MustPut(t, db, fmt.Sprintf("copy/a/%02d", i), fmt.Sprint(i))
 		}
 		snapshot, err := db.GetSnapshot()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer snapshot.Release()
 		hash := func(prefix string, size int64) skiff.RangeHash {
 			t.Helper()
 			h, err := snapshot.HashRange(clustertest.Context(t), *util.BytesPrefix([]byte(prefix)), len(prefix), size)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			return h
 		}
 		whole, part := hash("a/", 1<<20), hash("a/", 50)
@@ -434,14 +411,10 @@ func TestHashRange(t *testing.T) {
 			t.Errorf("partial hash: got %+v, want 15 keys and Next a/15", part)
 		}
 		cursor, err := snapshot.Cursor(clustertest.Context(t))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		clustertest.MustPut(t, db, "z", "after")
 		for commit, err := range db.Watch(clustertest.Context(t), nil, skiff.After(cursor)) {
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if len(commit.Changes) > 0 {
 				if string(commit.Changes[0].Key) != "z" {
 					t.Errorf("%q comes first after the snapshot", commit.Changes[0].Key)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // limited sets small limits: keys of 10 bytes, values of 100, batches of 198, including 16 per
@@ -45,9 +46,7 @@ func TestLimits(t *testing.T) {
 		options := clustertest.ClientOptions(c)
 		options.MaxKeySize, options.MaxValueSize, options.MaxBatchSize = 10, 100, 198
 		client, err := skiff.Dial(clustertest.Context(t), c.Addrs, options)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer client.Close()
 		for _, db := range []*skiff.DB{c.Node(0).DB(), client} {
 			for _, p := range slices.Concat(fits, tooLarge) {
@@ -106,9 +105,7 @@ func TestTransactionLimit(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, limited)
 		tr, err := c.Node(0).DB().OpenTransaction()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		clustertest.MustPut(t, tr, "a", strings.Repeat("v", 100))
 		clustertest.MustPut(t, tr, "b", strings.Repeat("v", 100))
 		clustertest.WantTooLarge(t, "Commit", tr.Commit(), "MaxBatchSize")

@@ -18,6 +18,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -46,9 +47,7 @@ func TestModel(t *testing.T) {
 // checkModel makes n runs, unless -rapid.checks sets another number.
 func checkModel(t *testing.T, n int, open func(testing.TB) []*skiff.DB) {
 	if checks := flag.Lookup("rapid.checks"); checks.Value.String() == checks.DefValue {
-		if err := checks.Value.Set(strconv.Itoa(n)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, checks.Value.Set(strconv.Itoa(n)))
 		defer func() { _ = checks.Value.Set(checks.DefValue) }()
 	}
 	rapid.Check(t, func(rt *rapid.T) {
@@ -85,12 +84,8 @@ type both[T any] struct{ theirs, ours T }
 func newModel(t *rapid.T, ours []*skiff.DB) *model {
 	// Without this option goleveldb loses keys, see TestReusedFileNumberReturnsOldBlocks.
 	theirs, err := leveldb.Open(storage.NewMemStorage(), &opt.Options{BlockCacheEvictRemoved: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := clustertest.Wipe(ours[0]); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, clustertest.Wipe(ours[0]))
 	return &model{theirs: theirs, ours: ours}
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/discover"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 const ownAddress = "/ip4/10.0.0.1/tcp/9490"
@@ -202,9 +203,7 @@ func TestOptionsAtTheirLimits(t *testing.T) {
 			o := skiff.Options{Transport: untouched{t}}
 			change(&o)
 			n, err := skiff.New(ownAddress, o)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if n.Address() != ownAddress {
 				t.Errorf("address %s", n.Address())
 			}
@@ -231,9 +230,7 @@ func TestDefaultLimits(t *testing.T) {
 		clustertest.WantTooLarge(t, "value", db.Put(nil, make([]byte, 8<<20+1), nil), "MaxValueSize")
 		tr := clustertest.MustOpen(t, db)
 		for key := range 2 {
-			if err := tr.Put([]byte{byte(key)}, make([]byte, 8<<20), nil); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, tr.Put([]byte{byte(key)}, make([]byte, 8<<20), nil))
 		}
 		clustertest.WantTooLarge(t, "batch", tr.Commit(), "MaxBatchSize")
 	})

@@ -8,6 +8,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // If a write is applied and its reply is lost, the error must not be ErrNotApplied, regardless of
@@ -76,9 +77,7 @@ func TestRestartOfTheForwardingNode(t *testing.T) {
 		first, second := (leader+1)%3, (leader+2)%3
 		c.Net.Cut("client", c.Addrs[leader]) // so that a follower has to forward
 		db, err := skiff.Dial(clustertest.Context(t), []string{c.Addrs[first], c.Addrs[second]}, skiff.DialOptions{Transport: c.Net.Host("client"), RPCTimeout: 500 * time.Millisecond})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		t.Cleanup(func() { _ = db.Close() })
 		clustertest.MustPut(t, db, "k", "before")
 		before := versionOf(t, c.Node(leader).DB(), "k")

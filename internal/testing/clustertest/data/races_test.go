@@ -8,6 +8,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // races lists pairs of a read in a transaction and a concurrent write by another client, and
@@ -61,23 +62,15 @@ func TestTransactionConflicts(t *testing.T) {
 		for _, race := range races {
 			func() {
 				t.Log(race.name)
-				if err := errors.Join(clustertest.Wipe(db), clustertest.PutKey("a", "old")(db), clustertest.PutKey("b", "old")(db), clustertest.PutKey("c", "old")(db)); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, errors.Join(clustertest.Wipe(db), clustertest.PutKey("a", "old")(db), clustertest.PutKey("b", "old")(db), clustertest.PutKey("c", "old")(db)))
 				tr := clustertest.MustOpen(t, db)
 				clustertest.MustPut(t, tr, "own", "v")
-				if err := errors.Join(race.read(tr), race.write(c.Node(0).DB())); err != nil {
-					t.Fatal(err)
-				}
-				if err := tr.Delete([]byte("c"), nil); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, errors.Join(race.read(tr), race.write(c.Node(0).DB())))
+				require.NoError(t, tr.Delete([]byte("c"), nil))
 				before := clustertest.KeysOf(t, db, nil)
 				err := tr.Commit()
 				if !race.conflict {
-					if err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, err)
 					clustertest.WantValue(t, db, "own", "v")
 					clustertest.WantAbsent(t, db, "c")
 					return

@@ -14,6 +14,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // loseAnswer makes a write that is applied or rejected, but whose reply is lost. It returns the
@@ -260,9 +261,7 @@ func TestTokenIsForOneWrite(t *testing.T) {
 
 		parts := strings.Split(string(token), "-")
 		seq, err := strconv.Atoi(parts[2])
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for i := range 5 {
 			parts[2] = strconv.Itoa(seq + 1 + i)
 			forged := skiff.Token(strings.Join(parts, "-"))

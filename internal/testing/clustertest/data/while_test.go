@@ -10,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Every kind of write through a While handle succeeds while the condition holds, and fails
@@ -18,17 +19,13 @@ func TestWhile(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, k := clustertest.Context(t), []byte("k")
 		open := db.Extension("gate")
-		if err := open.Put([]byte("open"), nil, nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, open.Put([]byte("open"), nil, nil))
 		// The condition refers to the extension's key space, regardless of where the handle writes.
 		writing := db.While(open.Also(nil, skiff.IfPresent([]byte("open")))).While(skiff.IfAbsent([]byte("closed")))
 		batch := new(leveldb.Batch)
 		batch.Put(k, nil)
 		lease, err := writing.NewLease(ctx, time.Hour)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer lease.Close(ctx)
 		writes := map[string]func() error{
 			"put":       func() error { return writing.Put(k, nil, nil) },
@@ -64,9 +61,7 @@ func TestWhile(t *testing.T) {
 		check := func(want error) {
 			t.Helper()
 			for name, write := range writes {
-				if err := db.Put(k, nil, nil); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, db.Put(k, nil, nil))
 				if err := write(); !errors.Is(err, want) || errors.Is(err, skiff.ErrConflict) {
 					t.Errorf("%s: %v, want %v", name, err, want)
 				}
@@ -82,9 +77,7 @@ func TestWhile(t *testing.T) {
 		if _, err := writing.WriteIf(ctx, batch, skiff.WithToken("malformed")); !errors.Is(err, skiff.ErrRejected) {
 			t.Errorf("a token of the write itself: got %v, want ErrRejected", err)
 		}
-		if err := open.Delete([]byte("open"), nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, open.Delete([]byte("open"), nil))
 		check(skiff.ErrConditionEnded)
 		if _, err := writing.Get(k, nil); err != nil {
 			t.Errorf("a read: %v", err)
@@ -103,13 +96,9 @@ func TestWhileErrorPrecedesConflict(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		k := []byte("k")
 		tr, err := db.While(skiff.IfAbsent([]byte("closed"))).OpenTransaction()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		_, err = tr.Has(k, nil)
-		if err := errors.Join(err, tr.Put(k, nil, nil), db.Put(k, nil, nil), db.Put([]byte("closed"), nil, nil)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, errors.Join(err, tr.Put(k, nil, nil), db.Put(k, nil, nil), db.Put([]byte("closed"), nil, nil)))
 		if err := tr.Commit(); !errors.Is(err, skiff.ErrConditionEnded) {
 			t.Errorf("commit: got %v, want ErrConditionEnded", err)
 		}

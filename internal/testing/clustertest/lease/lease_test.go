@@ -23,9 +23,7 @@ func TestRevokeDeletesLeasedKeys(t *testing.T) {
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, c *clustertest.Cluster, db *skiff.DB) {
 		ctx := clustertest.Context(t)
 		l, err := db.NewLease(ctx, time.Minute)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		leased := l.DB()
 		var appended []byte
 		for name, write := range map[string]func() error{
@@ -56,9 +54,7 @@ func TestRevokeDeletesLeasedKeys(t *testing.T) {
 		if has, err := db.Has(appended, nil); !has || err != nil {
 			t.Errorf("%q: %v, %v", appended, has, err)
 		}
-		if err := l.Close(ctx); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, l.Close(ctx))
 		clustertest.WantPairs(t, db, nil, "stays=other")
 		if has, err := db.Extension("x").Has([]byte("k"), nil); has || err != nil {
 			t.Errorf("the extension's key is still there, %v", err)
@@ -83,12 +79,8 @@ func TestLeaseSurvivesLeaderChanges(t *testing.T) {
 		db := c.Client()
 		ctx := t.Context()
 		l, err := db.NewLease(ctx, 10*time.Second)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := l.DB().Put([]byte("here"), nil, nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
+		require.NoError(t, l.DB().Put([]byte("here"), nil, nil))
 		for range 3 {
 			leader := c.WaitLeader()
 			c.Kill(leader)
@@ -194,9 +186,7 @@ func TestPermissions(t *testing.T) {
 	ctx := clustertest.Context(t)
 	mail, root := c.As(authority, "mail"), c.As(authority, "root")
 	l, err := mail.NewLease(ctx, time.Minute)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer l.Close(ctx) //nolint:errcheck // a second time
 	if err := l.DB().Put([]byte("mail/1"), nil, nil); err != nil {
 		t.Error(err)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // TestAllocations limits the allocations of hot paths. Unlike durations, allocations do not depend
@@ -35,9 +36,7 @@ func testAllocations(t *testing.T) {
 	get := func(db *skiff.DB) func() error {
 		return func() error { _, err := db.Get(key, nil); return err }
 	}
-	if err := leader.Write(batch, nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, leader.Write(batch, nil))
 	for _, test := range []struct {
 		what  string
 		do    func() error

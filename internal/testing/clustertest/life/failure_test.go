@@ -23,6 +23,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A node that cannot write to its state store stops itself with an error. The other nodes continue,
@@ -47,12 +48,8 @@ func TestFailedWriteToState(t *testing.T) {
 				if err != nil || len(dirs) != 1 {
 					t.Fatal(dirs, err)
 				}
-				if err := os.Rename(dirs[0], dirs[0]+".away"); err != nil {
-					t.Fatal(err)
-				}
-				if err := os.WriteFile(dirs[0], nil, 0o600); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, os.Rename(dirs[0], dirs[0]+".away"))
+				require.NoError(t, os.WriteFile(dirs[0], nil, 0o600))
 				n := c.Node(sick)
 				ctx := clustertest.Context(t)
 				for i := 0; n.State() != skiff.StateFailed; i++ {
@@ -86,12 +83,8 @@ func TestFailedWriteToState(t *testing.T) {
 					t.Logf("stop of the failed node: %v", err) // it may fail to close its files
 				}
 				c.Forget(sick)
-				if err := os.Remove(dirs[0]); err != nil {
-					t.Fatal(err)
-				}
-				if err := os.Rename(dirs[0]+".away", dirs[0]); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, os.Remove(dirs[0]))
+				require.NoError(t, os.Rename(dirs[0]+".away", dirs[0]))
 				c.Start(sick)
 				c.WantEverywhere("k", value)
 				c.WantEverywhere("later", later)
@@ -106,9 +99,7 @@ func hostileConn(c *clustertest.Cluster, victim int, kind wire.Kind) net.Conn {
 	c.T.Helper()
 	imitated := (victim + 1) % 3
 	raw, err := hex.DecodeString(c.Node(victim).Stats().ClusterID)
-	if err != nil {
-		c.T.Fatal(err)
-	}
+	require.NoError(c.T, err)
 	p := wire.Preface{Kind: kind, From: c.Addrs[imitated], To: c.Addrs[victim]}
 	copy(p.ClusterID[:], raw)
 	// The receiving node may know the incarnation that was admitted at the sender's address. That
@@ -127,20 +118,12 @@ func hostileConn(c *clustertest.Cluster, victim int, kind wire.Kind) net.Conn {
 func greet(c *clustertest.Cluster, p wire.Preface) (net.Conn, wire.PrefaceReply) {
 	c.T.Helper()
 	addr, err := multiaddr.NewMultiaddr(p.To)
-	if err != nil {
-		c.T.Fatal(err)
-	}
+	require.NoError(c.T, err)
 	conn, err := c.Net.Host("mallory").Dial(clustertest.Context(c.T), addr)
-	if err != nil {
-		c.T.Fatal(err)
-	}
-	if err := wire.WritePreface(conn, p); err != nil {
-		c.T.Fatal(err)
-	}
+	require.NoError(c.T, err)
+	require.NoError(c.T, wire.WritePreface(conn, p))
 	reply, err := wire.ReadPrefaceReply(conn)
-	if err != nil {
-		c.T.Fatal(err)
-	}
+	require.NoError(c.T, err)
 	return conn, reply
 }
 
@@ -298,9 +281,7 @@ func TestInvalidMessageFromPeer(t *testing.T) {
 			t.Logf("%d: %s", attempt.kind, attempt.name)
 			var payload bytes.Buffer
 			payload.WriteByte(attempt.kind)
-			if err := codec.NewEncoder(&payload, &codec.MsgpackHandle{}).Encode(attempt.request()); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, codec.NewEncoder(&payload, &codec.MsgpackHandle{}).Encode(attempt.request()))
 			payload.WriteString(attempt.data)
 			attack(c, victim, wire.KindRaft, payload.Bytes(), 1)
 			c.WantEverywhere("k", value)
@@ -341,9 +322,7 @@ func TestNoVoteBeforeMembership(t *testing.T) {
 				t.Fatalf("the handshake was refused: %+v", reply)
 			}
 			payload := bytes.NewBuffer([]byte{request.kind})
-			if err := codec.NewEncoder(payload, &codec.MsgpackHandle{}).Encode(request.request); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, codec.NewEncoder(payload, &codec.MsgpackHandle{}).Encode(request.request))
 			if _, err := conn.Write(payload.Bytes()); err != nil {
 				t.Fatal(err)
 			}
@@ -353,9 +332,7 @@ func TestNoVoteBeforeMembership(t *testing.T) {
 				t.Fatal(err)
 			}
 			answer := codec.NewDecoder(conn, &codec.MsgpackHandle{})
-			if err := errors.Join(answer.Decode(&problem), answer.Decode(&vote)); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, errors.Join(answer.Decode(&problem), answer.Decode(&vote)))
 			if vote.Granted || vote.Success || problem == "" {
 				t.Errorf("%T was granted", request.request)
 			}

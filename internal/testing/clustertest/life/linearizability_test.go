@@ -7,6 +7,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // The reply to a write is lost, another client overwrites the key, and then the write is repeated.
@@ -31,16 +32,12 @@ func TestRetriedWriteIsAppliedOnce(t *testing.T) {
 						t.Fatal(err)
 					}
 					tr, err := db.OpenTransaction()
-					if err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, err)
 					defer tr.Discard()
 					if _, err := tr.Get(key, nil); err != nil {
 						t.Fatal(err)
 					}
-					if err := tr.Put(key, []byte("repeated"), nil); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, tr.Put(key, []byte("repeated"), nil))
 
 					c.Net.Cut(c.Addrs[leader], host)
 					done := make(chan error, 1)
@@ -52,9 +49,7 @@ func TestRetriedWriteIsAppliedOnce(t *testing.T) {
 						}
 					}()
 					c.WaitValue(leader, key, "repeated")
-					if err := c.Node(leader).DB().Put(key, []byte("after"), nil); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, c.Node(leader).DB().Put(key, []byte("after"), nil))
 					c.Net.Heal()
 					if err := <-done; err != nil {
 						t.Errorf("the write was applied, but returned %v", err)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // allEvents returns all events of a subscription until its node has stopped.
@@ -161,9 +162,7 @@ func TestEventsOfNodeThatNeverRan(t *testing.T) {
 			c := clustertest.Prepare(t, 1, nil)
 			n := c.NewNode(0)
 			s := n.Subscribe(100)
-			if err := way.end(c, n); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, way.end(c, n))
 			if got := describe(allEvents(t, s)); !slices.Equal(got, []string{"stopped"}) {
 				t.Errorf("got events %v, want only stopped", got)
 			}

@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A node counts the operations that it serves, by result, for callers in its process and for
@@ -77,22 +78,16 @@ func operate(t *testing.T, db *skiff.DB) {
 	clustertest.MustPut(t, db, "a", "1")
 	clustertest.MustPut(t, db, "b", "1")
 	tr, err := db.OpenTransaction() // counts as a read
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if _, err := tr.Get([]byte("a"), nil); err != nil { // does not count: it reads from the transaction's view
 		t.Fatal(err)
 	}
 	clustertest.MustPut(t, db, "a", "2")
-	if err := tr.Put([]byte("b"), []byte("2"), nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, tr.Put([]byte("b"), []byte("2"), nil))
 	if err := tr.Commit(); !errors.Is(err, skiff.ErrConflict) {
 		t.Fatalf("commit: got %v, want ErrConflict", err)
 	}
-	if err := db.Delete([]byte("b"), nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, db.Delete([]byte("b"), nil))
 	if ok, err := db.Has([]byte("b"), nil); ok || err != nil {
 		t.Fatal(ok, err)
 	}
@@ -184,14 +179,10 @@ func logFiles(t *testing.T, dir string) (bytes int64) {
 	t.Helper()
 	for _, pattern := range []string{"0/raft/log.db", "0/raft/wal/*"} {
 		paths, err := filepath.Glob(filepath.Join(dir, pattern))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for _, path := range paths {
 			info, err := os.Stat(path)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			bytes += info.Size()
 		}
 	}
@@ -210,9 +201,7 @@ func TestConnectionCount(t *testing.T) {
 		if got := c.Node(0).Stats().Connections; got != 1 {
 			t.Errorf("%d connections with one client, want 1", got)
 		}
-		if err := db.Close(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, db.Close())
 		clustertest.Until(t, "the connection is gone", func() bool { return c.Node(0).Stats().Connections == 0 })
 	})
 }

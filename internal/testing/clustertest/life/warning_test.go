@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // busyTransport creates listeners whose first Accept fails with EMFILE.
@@ -50,9 +51,7 @@ func TestWarningOfFailedAccept(t *testing.T) {
 		}
 		n := c.NewNode(0)
 		s := n.Subscribe(100)
-		if err := n.Start(clustertest.Context(t)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, n.Start(clustertest.Context(t)))
 		c.Nodes[0] = n
 		c.Start(1)
 		if e := clustertest.NextOf[skiff.Warning](t, s); !errors.Is(e.Err, syscall.EMFILE) || !strings.Contains(e.Err.Error(), "accept failed") {
@@ -75,9 +74,7 @@ func TestWarningOfNonMemberPeers(t *testing.T) {
 		c.ChangeNode = nil
 		n := c.NewNode(0)
 		s := n.Subscribe(100)
-		if err := n.Start(clustertest.Context(t)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, n.Start(clustertest.Context(t)))
 		c.Nodes[0] = n
 		if e := clustertest.NextOf[skiff.Warning](t, s); !strings.Contains(e.Err.Error(), "has 3 nodes") || !strings.Contains(e.Err.Error(), "skiff join") {
 			t.Errorf("warning: got %v, want text with 'has 3 nodes' and 'skiff join'", e.Err)

@@ -188,9 +188,7 @@ func TestReturningMemberFollowsReadmittedLeader(t *testing.T) {
 		away := (lost + 1) % 5
 		c.Kill(away)
 		forget()
-		if err := c.Node(lost).TransferLeadership(clustertest.Context(t), c.Addrs[lost]); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.Node(lost).TransferLeadership(clustertest.Context(t), c.Addrs[lost]))
 		c.Start(away)
 		c.WaitReady()
 		for i := range c.Nodes { // make the returned node's vote necessary
@@ -241,9 +239,7 @@ func TestWipedMemberWithoutPeersStaysSeparate(t *testing.T) {
 		c.Wipe(0)
 		c.Leader()
 		c.Start(0)
-		if err := c.Node(0).WaitReady(clustertest.Context(t)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.Node(0).WaitReady(clustertest.Context(t)))
 		if got := c.Node(0).Stats(); got.ClusterID == id || len(got.Peers) != 1 {
 			t.Errorf("it is in %s with %v", got.ClusterID, got.Peers)
 		}
@@ -306,9 +302,7 @@ func (w *twins) second() *skiff.Node {
 	if err == nil {
 		err = n.Start(clustertest.Context(w.T))
 	}
-	if err != nil {
-		w.T.Fatal(err)
-	}
+	require.NoError(w.T, err)
 	w.T.Cleanup(func() {
 		if err := n.Stop(clustertest.Context(w.T)); err != nil {
 			w.T.Error(err)
@@ -355,16 +349,12 @@ func testReplacement(t *testing.T, leads bool) {
 	w.Net.Partition(append(w.Addrs, w.host), w.Addrs[:1], append(others, w.host))
 	w.on.Store(true)
 	second := w.second()
-	if err := second.WaitReady(clustertest.Context(t)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, second.WaitReady(clustertest.Context(t)))
 	if got, err := second.DB().Get([]byte("k"), nil); err != nil || string(got) != value {
 		t.Errorf("the second has %q, %v", got, err)
 	}
 	if leads {
-		if err := w.Node(1).TransferLeadership(clustertest.Context(t), second.Address()); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, w.Node(1).TransferLeadership(clustertest.Context(t), second.Address()))
 	}
 	term := second.Term()
 	events := w.Node(0).Subscribe(10, skiff.KindRemoved)

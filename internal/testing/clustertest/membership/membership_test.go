@@ -129,9 +129,7 @@ func TestJoinRefused(t *testing.T) {
 	c := clustertest.New(t, 1, nil)
 	stranger := c.Add(func(*skiff.Options) {}) // bootstraps a cluster of its own
 	founder := c.Add(func(o *skiff.Options) { o.Peers = []string{"/ip4/10.0.0.99/tcp/9490"} })
-	if err := c.Node(stranger).WaitReady(clustertest.Context(t)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, c.Node(stranger).WaitReady(clustertest.Context(t)))
 	for _, test := range []struct {
 		name, address string
 		want          error
@@ -302,9 +300,7 @@ func TestLeaveRefused(t *testing.T) {
 			removed := make(chan error)
 			go func() { removed <- c.Node(leader).Leave(clustertest.Context(t), c.Addrs[alive], skiff.ForceLeave) }()
 			c.Start(dead) // only now is there a quorum
-			if err := <-removed; err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, <-removed)
 			c.WantRemoved(alive)
 			c.Stop(alive)
 			c.WantMembers([]int{leader, dead}, nil)
@@ -456,9 +452,7 @@ func TestLeaveOnStopOfIsolatedNode(t *testing.T) {
 			if answer == "lost" { // the node is removed, and the reply is lost
 				leader := c.Leader()
 				for leader == i {
-					if err := c.Node(0).TransferLeadership(clustertest.Context(t), c.Addrs[0]); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, c.Node(0).TransferLeadership(clustertest.Context(t), c.Addrs[0]))
 					leader = c.Leader()
 				}
 				for j := range 3 {

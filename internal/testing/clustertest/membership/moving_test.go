@@ -9,6 +9,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A member that restarts at a new address with its data and MovedFrom stays the same member.
@@ -120,9 +121,7 @@ func TestMoveOfRunningMember(t *testing.T) {
 		f := c.Follower()
 		c.Kill(f)
 		copied := filepath.Join(c.Dir, "copy")
-		if err := os.CopyFS(copied, os.DirFS(filepath.Join(c.Dir, fmt.Sprint(f)))); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.CopyFS(copied, os.DirFS(filepath.Join(c.Dir, fmt.Sprint(f)))))
 		c.Start(f)
 		c.WaitReady()
 		thief := c.Add(func(o *skiff.Options) { o.Dir, o.MovedFrom = copied, c.Addrs[f] })

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -36,9 +37,7 @@ func TestRollingRestartWaitsForCatchUp(t *testing.T) {
 				}
 				c.Truncate(next, stays) // the first node now needs a snapshot transfer
 				c.Start(first)
-				if err := c.Node(first).WaitReady(clustertest.Context(t)); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, c.Node(first).WaitReady(clustertest.Context(t)))
 				c.Kill(next)
 				start := time.Now()
 				clustertest.MustPut(t, c.Node(stays).DB(), "k", "v")
@@ -113,9 +112,7 @@ func TestJoiningNodeIsReadyWithItsVote(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		added := c.Reserve(func(o *skiff.Options) { o.Join = c.AddrsOf(0) })
 		c.Start(added)
-		if err := c.Node(added).WaitReady(clustertest.Context(t)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.Node(added).WaitReady(clustertest.Context(t)))
 		c.WantMembers([]int{0, 1, 2, 3}, nil)
 		c.Isolate(added)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -18,9 +18,7 @@ func TestWaitingForNamesNodes(t *testing.T) {
 		c := clustertest.Prepare(t, 3, nil)
 		n := c.NewNode(0)
 		warnings := n.Subscribe(10, skiff.KindWarning)
-		if err := n.Start(clustertest.Context(t)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, n.Start(clustertest.Context(t)))
 		c.Nodes[0] = n
 		const founding = "waiting for 2 of 3 initial members: 10.0.0.2:9490 connection refused, 10.0.0.3:9490 connection refused"
 		c.WantWaiting(0, founding)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // forever is longer than any test.
@@ -22,9 +23,7 @@ func TestWeakened(t *testing.T) {
 		other := 3 - leader - weak
 		n := c.Node(weak)
 		events := n.Subscribe(10, skiff.KindWeakened)
-		if err := n.Weaken(clustertest.Context(t), forever); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, n.Weaken(clustertest.Context(t), forever))
 		if e := clustertest.NextOf[skiff.Weakened](t, events); time.Until(e.Until) <= 0 {
 			t.Errorf("unexpected event %+v", e)
 		}
@@ -69,17 +68,13 @@ func TestAllFollowersWeakened(t *testing.T) {
 				strong := c.Leader()
 				a, b := (strong+1)%3, (strong+2)%3
 				for _, i := range []int{a, b} {
-					if err := c.Node(i).Weaken(clustertest.Context(t), test.d); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, c.Node(i).Weaken(clustertest.Context(t), test.d))
 				}
 				c.WantEverywhere("k", c.Put(strong, "k")) // so that the logs of both are recent enough to be elected
 				c.Kill(strong)
 				killed := time.Now()
 				if test.ended {
-					if err := c.Node(a).Weaken(clustertest.Context(t), 0); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, c.Node(a).Weaken(clustertest.Context(t), 0))
 				}
 				leader := c.Leader()
 				if early := time.Since(killed) < 3*c.Options.ElectionTimeout; early != test.early {
@@ -123,9 +118,7 @@ func TestWeakenedLeader(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		leader := c.Leader()
 		n := c.Node(leader)
-		if err := n.Weaken(clustertest.Context(t), forever); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, n.Weaken(clustertest.Context(t), forever))
 		now := n.Leader()
 		if now == "" || now == c.Addrs[leader] || n.State() != skiff.StateWeakened {
 			t.Errorf("%q leads, and the node is %s", now, n.State())
@@ -169,15 +162,11 @@ func TestWeakenedNodeIsNotElected(t *testing.T) {
 				strong := (leader + 1) % 5
 				for i := range c.Nodes {
 					if i != leader && i != strong {
-						if err := c.Node(i).Weaken(clustertest.Context(t), forever); err != nil {
-							t.Fatal(err)
-						}
+						require.NoError(t, c.Node(i).Weaken(clustertest.Context(t), forever))
 					}
 				}
 				leaders := c.Node(strong).Subscribe(10, skiff.KindNewLeader)
-				if err := give(c, leader); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, give(c, leader))
 				// A new leader clears the weakening of all nodes.
 				got := clustertest.NextOf[skiff.NewLeader](t, leaders)
 				for got.Leader == c.Addrs[leader] { // the old leader was re-elected, on a busy machine
@@ -201,9 +190,7 @@ func TestWeakenedWhileACandidate(t *testing.T) {
 		c.Net.Partition(c.Addrs, []string{c.Addrs[alone]}, []string{c.Addrs[(alone+1)%3], c.Addrs[(alone+2)%3]})
 		n := c.Node(alone)
 		waitForState(t, n, skiff.StateCandidate)
-		if err := n.Weaken(clustertest.Context(t), forever); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, n.Weaken(clustertest.Context(t), forever))
 		if s := n.State(); s != skiff.StateWeakened {
 			t.Errorf("the node is %s", s)
 		}
@@ -279,9 +266,7 @@ func TestTransferLeadership(t *testing.T) {
 			}
 		}
 		before := c.Leader()
-		if err := c.Node(replica).TransferLeadership(clustertest.Context(t), ""); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.Node(replica).TransferLeadership(clustertest.Context(t), ""))
 		if now := c.Leader(); now == before || now == replica {
 			t.Errorf("%d leads, and %d did before", now, before)
 		}

@@ -19,6 +19,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
 	"github.com/skiffdb/skiff/internal/rpc/sockets"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -75,9 +76,7 @@ func TestRealNetworks(t *testing.T) {
 
 			for _, addr := range network.addrs {
 				db, err := skiff.Dial(clustertest.Context(t), []string{addr}, skiff.DialOptions{})
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				if v, err := db.Get([]byte("k"), nil); err != nil || string(v) != value {
 					t.Errorf("client of %s: %q, %v, want %q", addr, v, err, value)
 				}
@@ -128,15 +127,11 @@ func TestPortInUse(t *testing.T) {
 	c.Addrs = []string{tcp("/ip4/127.0.0.1", port)}
 	c.ChangeNode = func(_ int, o *skiff.Options) { o.Transport = nil }
 	l, err := net.Listen("tcp4", fmt.Sprintf("127.0.0.1:%d", port))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if err := c.NewNode(0).Start(clustertest.Context(t)); !errors.Is(err, syscall.EADDRINUSE) {
 		t.Errorf("%v, want an address in use", err)
 	}
-	if err := l.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, l.Close())
 	c.Start(0)
 	c.WantEverywhere("k", c.Put(0, "k"))
 	// After Stop, the port is free.
@@ -144,9 +139,7 @@ func TestPortInUse(t *testing.T) {
 	if l, err = net.Listen("tcp4", fmt.Sprintf("127.0.0.1:%d", port)); err != nil {
 		t.Fatal(err)
 	}
-	if err := l.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, l.Close())
 }
 
 // A cluster works with a custom TLS transport on all connections, including snapshot transfers, and
@@ -186,9 +179,7 @@ func TestClusterOverTLS(t *testing.T) {
 	c.WantSameState()
 
 	db, err := skiff.Dial(clustertest.Context(t), c.Addrs, skiff.DialOptions{Transport: ours})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer db.Close()
 	if v, err := db.Get([]byte("k"), nil); err != nil || string(v) != value {
 		t.Errorf("a client with the certificate: %q, %v", v, err)
@@ -221,13 +212,9 @@ func newTLSTransport(t *testing.T) tlsTransport {
 	authority := clustertest.NewAuthority(t)
 	files := authority.Files(authority.Member([]string{name}, time.Hour))
 	pair, err := tls.LoadX509KeyPair(files.CertFile, files.KeyFile)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	ca, err := os.ReadFile(files.CAFile)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	trusted := x509.NewCertPool()
 	trusted.AppendCertsFromPEM(ca)
 	return tlsTransport{config: &tls.Config{
@@ -257,8 +244,6 @@ func tcp(host string, port int) string { return fmt.Sprintf("%s/tcp/%d", host, p
 func freePorts(t *testing.T, n int) []int {
 	t.Helper()
 	ports, err := freeport.Find(n)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return ports
 }

@@ -54,18 +54,12 @@ func TestCommitLevels(t *testing.T) {
 			put := func(db *skiff.DB, value string) error { return db.Put([]byte(name), []byte(value), nil) }
 			for n := range 20 {
 				value := fmt.Sprint(n)
-				if err := put(db.WithCommit(skiff.CommitAll), value); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, put(db.WithCommit(skiff.CommitAll), value))
 				wantAt(t, c, name, value, 0, 1, 2, 3, 4)
 			}
-			if err := put(db.WithCommit(skiff.CommitQuorum, c.Address(replica)), "replica"); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, put(db.WithCommit(skiff.CommitQuorum, c.Address(replica)), "replica"))
 			wantAt(t, c, name, "replica", replica)
-			if err := put(db.WithCommit(skiff.CommitZones(3)), "zones"); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, put(db.WithCommit(skiff.CommitZones(3)), "zones"))
 			wantAt(t, c, name, "zones", 3, 4)
 			if err := put(db.WithCommit(skiff.CommitZones(4)), "more zones"); !errors.Is(err, skiff.ErrNotApplied) || !strings.Contains(err.Error(), "3 zones") {
 				t.Errorf("%s: four of three zones: got %v, want ErrNotApplied with '3 zones'", name, err)
@@ -138,9 +132,7 @@ func TestNotEverywhere(t *testing.T) {
 		for name, db := range map[string]*skiff.DB{"client": c.Client(), "follower": c.DB((leader + 2) % 5), "leader": c.DB(leader)} {
 			everywhere := db.WithCommit(skiff.CommitAll)
 			for i := range 5 { // opens connections between all nodes
-				if err := c.DB(i).WithCommit(skiff.CommitAll).Put([]byte(name), nil, nil); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, c.DB(i).WithCommit(skiff.CommitAll).Put([]byte(name), nil, nil))
 			}
 			c.Pause(away)
 			ctx, cancel := context.WithTimeout(t.Context(), commitTimeout)
@@ -208,9 +200,7 @@ func TestRepeatedWhileAVoterIsDown(t *testing.T) {
 		c := skifftest.New(t, 3)
 		away := (c.WaitLeader() + 1) % 3
 		db := c.Client().WithCommit(skiff.CommitAll)
-		if err := db.Put([]byte("connects"), nil, nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, db.Put([]byte("connects"), nil, nil))
 		c.Pause(away)
 		ctx, cancel := context.WithTimeout(t.Context(), commitTimeout)
 		defer cancel()
@@ -238,9 +228,7 @@ func TestCommitAllWithRemovedVoter(t *testing.T) {
 		leader := c.WaitLeader()
 		away := (leader + 1) % 3
 		db := c.DB(leader).WithCommit(skiff.CommitAll).WithContext(t.Context()) // without a deadline
-		if err := db.Put([]byte("connects"), nil, nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, db.Put([]byte("connects"), nil, nil))
 		c.Pause(away)
 		done := make(chan error, 1)
 		go func() { done <- db.Put([]byte("k"), nil, nil) }()
@@ -268,9 +256,7 @@ func TestNotEverywhereNamesMembers(t *testing.T) {
 		seen := 0
 		for _, base := range []*skiff.DB{c.DB(0), c.DB(1), c.Client()} {
 			db := base.WithCommit(skiff.CommitAll)
-			if err := db.Put([]byte("connects"), nil, nil); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, db.Put([]byte("connects"), nil, nil))
 			for d := 5 * time.Millisecond; d < 150*time.Millisecond; d += 2 * time.Millisecond {
 				ctx, cancel := context.WithTimeout(t.Context(), d)
 				err := db.WithContext(ctx).Put([]byte("k"), nil, nil)

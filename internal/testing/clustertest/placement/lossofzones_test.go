@@ -10,6 +10,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -71,9 +72,7 @@ func TestPolicyIgnoresAMove(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
-		if err := c.Node(0).DB().Cluster().SetPlacement(clustertest.Context(t), skiff.Placement{Voters: 3, ReplaceAfter: 2 * time.Second}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.Node(0).DB().Cluster().SetPlacement(clustertest.Context(t), skiff.Placement{Voters: 3, ReplaceAfter: 2 * time.Second}))
 		time.Sleep(5 * time.Second)
 		c.Net.SetLinks(memnet.Link{Delay: 20 * time.Millisecond})
 		for i := range 5 {
@@ -110,9 +109,7 @@ func TestSlowVoterIsNotLost(t *testing.T) {
 		c.SlowDisk(slow, 600*time.Millisecond)
 		for range 3 {
 			for begun := time.Now(); time.Since(begun) < 10*time.Second; time.Sleep(20 * time.Millisecond) {
-				if err := c.Client().Put([]byte("k"), nil, nil); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, c.Client().Put([]byte("k"), nil, nil))
 			}
 			if now := voters(t, c); !slices.Equal(now, before) {
 				t.Fatalf("no node was down, but the voters changed from %v to %v", before, now)
@@ -148,14 +145,10 @@ func TestClearedPolicyKeepsVotes(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		cluster := c.Node(0).DB().Cluster()
-		if err := cluster.SetPlacement(clustertest.Context(t), skiff.Placement{Voters: 3, ReplaceAfter: 2 * time.Second}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, cluster.SetPlacement(clustertest.Context(t), skiff.Placement{Voters: 3, ReplaceAfter: 2 * time.Second}))
 		i := c.Add(func(o *skiff.Options) { o.Join = []string{c.Addrs[0], c.Addrs[1]} })
 		time.Sleep(10 * time.Second)
-		if err := cluster.SetPlacement(clustertest.Context(t), skiff.Placement{}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, cluster.SetPlacement(clustertest.Context(t), skiff.Placement{}))
 		c.Kill(i)
 		c.Start(i)
 		time.Sleep(10 * time.Second)
@@ -180,9 +173,7 @@ func TestVoterWithHungDiskIsReplaced(t *testing.T) {
 		c.SlowDisk(hung, 10*time.Minute)
 		defer c.HealDisk(hung)
 		for range 20 {
-			if err := c.Client().Put([]byte("k"), nil, nil); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, c.Client().Put([]byte("k"), nil, nil))
 			time.Sleep(time.Second)
 		}
 		if now := voters(t, c); slices.Contains(now, hung) || len(now) != 3 {
@@ -208,11 +199,9 @@ func TestPolicyIgnoresFlappingReplicas(t *testing.T) {
 		for range 8 {
 			c.Stop(replica)
 			time.Sleep(2 * time.Second)
-			if err := c.RestartWith(replica, func(o *skiff.Options) {
+			require.NoError(t, c.RestartWith(replica, func(o *skiff.Options) {
 				o.AwaitJoin, o.Nonvoter, o.Join = false, true, []string{c.Address(0), c.Address(1), c.Address(2), c.Address(3)}
-			}); err != nil {
-				t.Fatal(err)
-			}
+			}))
 			time.Sleep(5 * time.Second)
 		}
 		if now := voters(t, c); slices.Contains(now, lost) || len(now) != 3 {

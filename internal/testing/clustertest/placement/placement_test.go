@@ -11,6 +11,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -31,9 +32,7 @@ func awaitPlacement(t *testing.T, c *skifftest.Cluster, degraded bool) string {
 		time.Sleep(100 * time.Millisecond)
 	}
 	peers, err := c.Client().Cluster().Peers(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var zones []string
 	for _, p := range peers {
 		if p.Voter {
@@ -46,9 +45,7 @@ func awaitPlacement(t *testing.T, c *skifftest.Cluster, degraded bool) string {
 
 func setPlacement(t *testing.T, c *skifftest.Cluster, p skiff.Placement) {
 	t.Helper()
-	if err := c.Client().Cluster().SetPlacement(t.Context(), p); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, c.Client().Cluster().SetPlacement(t.Context(), p))
 	if got, err := c.Client().Cluster().Placement(t.Context()); err != nil || got.Voters != p.Voters {
 		t.Fatalf("the policy is %+v, %v", got, err)
 	}
@@ -108,15 +105,11 @@ func TestPlacementPolicies(t *testing.T) {
 			t.Errorf("without a policy: %+v, %v", got, err)
 		}
 		want := skiff.Placement{Voters: 3, Survive: skiff.SurviveNode, Prefer: []string{"eu"}, ReplaceAfter: 10 * time.Second, RemoveAfter: time.Hour}
-		if err := cluster.SetPlacement(t.Context(), skiff.Placement{Voters: 3, Prefer: want.Prefer, RemoveAfter: time.Hour}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, cluster.SetPlacement(t.Context(), skiff.Placement{Voters: 3, Prefer: want.Prefer, RemoveAfter: time.Hour}))
 		if got, err := cluster.Placement(t.Context()); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%+v, %v; want %+v", got, err, want)
 		}
-		if err := cluster.SetPlacement(t.Context(), skiff.Placement{}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, cluster.SetPlacement(t.Context(), skiff.Placement{}))
 		if got, err := cluster.PlacementPlan(t.Context()); err != nil || !reflect.DeepEqual(got, skiff.PlacementPlan{}) {
 			t.Errorf("the plan without a policy is %+v, %v", got, err)
 		}
@@ -127,9 +120,7 @@ func TestPlacementPolicies(t *testing.T) {
 func voters(t *testing.T, c *skifftest.Cluster) (numbers []int) {
 	t.Helper()
 	peers, err := c.DB(c.WaitLeader()).Cluster().Peers(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, i := range c.Members() {
 		if slices.ContainsFunc(peers, func(p skiff.MemberStatus) bool { return p.Voter && p.Address == c.Address(i) }) {
 			numbers = append(numbers, i)
@@ -206,9 +197,7 @@ func TestStandbysAndReplicas(t *testing.T) {
 			t.Fatalf("got voters %v, want 1, 2 and the standby %d", now, standby)
 		}
 		peers, err := c.DB(1).Cluster().Peers(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		var got []string
 		for _, p := range peers {
 			got = append(got, fmt.Sprintf("%s %s voter=%v standby=%v %s", p.Address, p.Zone, p.Voter, p.Standby, p.Tags["url"]))

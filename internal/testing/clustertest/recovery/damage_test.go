@@ -76,9 +76,7 @@ func newSpecimen(t *testing.T, store skiff.LogStore, late bool) *specimen {
 	}
 	s.write(36, 38)
 	sum, err := s.c.Node(0).Checksum(clustertest.Context(t))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	s.c.Kill(0)
 	s.report = s.check()
 	if r := s.report; len(r.Problems) > 0 || r.Sum != sum.String() || r.AppliedIndex != sum.Index || r.Keys != uint64(len(s.content)) {
@@ -96,18 +94,14 @@ func (s *specimen) write(from, to int) {
 			b.Put([]byte(key), []byte(value))
 			s.content[key] = value
 		}
-		if err := s.c.Node(0).DB().Write(&b, nil); err != nil {
-			s.t.Fatal(err)
-		}
+		require.NoError(s.t, s.c.Node(0).DB().Write(&b, nil))
 	}
 }
 
 func (s *specimen) check() skiff.CheckReport {
 	s.t.Helper()
 	report, err := skiff.Check(clustertest.Context(s.t), s.dir)
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	require.NoError(s.t, err)
 	return report
 }
 
@@ -143,9 +137,7 @@ func (s *specimen) files() map[string][]string {
 		}
 		return err
 	})
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	require.NoError(s.t, err)
 	if len(files) < 8 {
 		s.t.Errorf("files of %d kinds only", len(files))
 	}
@@ -156,9 +148,7 @@ func (s *specimen) files() map[string][]string {
 func used(t *testing.T, path string) []byte {
 	t.Helper()
 	f, err := os.Open(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer f.Close()
 	data := make([]byte, 1<<20)
 	n, _ := f.ReadAt(data, 0)
@@ -193,9 +183,7 @@ func overwrite(t *testing.T, file string, at int64, b byte) {
 		_, err = f.WriteAt([]byte{b}, at)
 		err = errors.Join(err, f.Close())
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 }
 
 // Check detects each flipped byte, except unused ones.
@@ -261,9 +249,7 @@ func (s *specimen) copyTo(t *testing.T, dir string) {
 		}
 		return os.Truncate(target, info.Size())
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 }
 
 // copyOf prepares a cluster whose only node has a copy of the directory.
@@ -420,9 +406,7 @@ func TestTruncatedJournal(t *testing.T) {
 				}
 				return
 			}
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if e := clustertest.NextOf[skiff.Warning](t, told); !strings.Contains(e.Err.Error(), "state store has a torn tail; replaying the Raft log: ") {
 				t.Errorf("warning: %v", e.Err)
 			}
@@ -438,9 +422,7 @@ func TestTruncatedJournal(t *testing.T) {
 		})
 	}
 	cut("torn", func(t *testing.T, file string) {
-		if err := os.Truncate(file, int64(len(used(t, file))-10)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.Truncate(file, int64(len(used(t, file))-10)))
 	}, true)
 	cut("damaged", func(t *testing.T, file string) {
 		data := used(t, file)
@@ -488,15 +470,11 @@ func TestDamagedTableOfRunningNode(t *testing.T) {
 			_, err = contentOf(db.NewIterator(nil, &opt.ReadOptions{Strict: opt.StrictOverride}))
 			isClear(where+" iterate, and never mind", err)
 			snap, err := db.GetSnapshot()
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			_, err = contentOf(snap.NewIterator(nil, nil))
 			isClear(where+" iterate over a snapshot", err)
 			tr, err := db.OpenTransaction()
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			_, err = contentOf(tr.NewIterator(nil, nil))
 			isClear(where+" iterate in a transaction", err)
 			tr.Discard()
@@ -551,9 +529,7 @@ func stamps(t *testing.T, dir string) map[string]string {
 		}
 		return err
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return stamps
 }
 
@@ -600,9 +576,7 @@ func TestCheckRefuses(t *testing.T) {
 		check(filepath.Join(dir, "missing"), fs.ErrNotExist)
 		check(t.TempDir(), skiff.ErrMismatch)
 		check(filepath.Join(dir, "raft"), skiff.ErrMismatch)
-		if err := os.WriteFile(filepath.Join(dir, "skiff.json"), identityOfFormat(t, 1), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(filepath.Join(dir, "skiff.json"), identityOfFormat(t, 1), 0o600))
 		check(dir, skiff.ErrMismatch)
 	})
 }
@@ -656,9 +630,7 @@ func TestCheckIncomplete(t *testing.T) {
 			{"state", false},
 			{"LOCK", false},
 		} {
-			if err := os.RemoveAll(filepath.Join(dir, step.remove)); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, os.RemoveAll(filepath.Join(dir, step.remove)))
 			report, err := skiff.Check(clustertest.Context(t), dir)
 			if err != nil || (len(report.Problems) > 0) != step.problems || report.Address != c.Addrs[0] {
 				t.Errorf("without %s: %+v, %v", step.remove, report, err)

@@ -19,6 +19,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A node that cannot decode a log entry must not skip it, because other nodes may have applied it.
@@ -38,12 +39,8 @@ func TestUnknownCommandInTheLog(t *testing.T) {
 				const addr = "/ip4/10.0.0.1/tcp/9490"
 				o := skiff.Options{Dir: filepath.Join(t.TempDir(), "node"), Transport: memnet.New().Host(addr), Timing: skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond}}
 				n := clustertest.StartNode(t, ctx, addr, o)
-				if err := n.WaitReady(ctx); err != nil {
-					t.Fatal(err)
-				}
-				if err := n.DB().Put([]byte("k"), []byte("v"), nil); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, n.WaitReady(ctx))
+				require.NoError(t, n.DB().Put([]byte("k"), []byte("v"), nil))
 				if _, err := n.Raft.Propose(ctx, raft.Log{Data: data}); err != nil {
 					t.Fatal(err)
 				}
@@ -106,20 +103,14 @@ func TestVoteCannotBeStored(t *testing.T) {
 			nodes = append(nodes, clustertest.StartNode(t, clustertest.WithStores(ctx, disk.Directory(options(i).Dir), stores), addr, options(i)))
 		}
 		for _, n := range nodes {
-			if err := n.WaitReady(ctx); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, n.WaitReady(ctx))
 		}
-		if err := nodes[0].DB().Put([]byte("k"), []byte("v"), nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, nodes[0].DB().Put([]byte("k"), []byte("v"), nil))
 
 		leader := slices.Index(addrs, nodes[0].Leader())
 		sick := (leader + 1) % 3
 		n := nodes[sick]
-		if err := votes[sick].Close(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, votes[sick].Close())
 		if err := nodes[leader].Stop(ctx); err != nil { // the others have to elect a leader
 			t.Fatal(err)
 		}

@@ -24,6 +24,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Acknowledged writes survive restarts under write load, both rolling and of all nodes at once.
@@ -66,9 +67,7 @@ func TestRestartKeepsAcknowledgedWrites(t *testing.T) {
 					t.Helper()
 					for i := range c.Nodes {
 						snap, err := c.Node(i).DB().GetSnapshot()
-						if err != nil {
-							t.Fatal(err)
-						}
+						require.NoError(t, err)
 						acknowledged.Range(func(key, value any) bool {
 							if v, err := snap.Get([]byte(key.(string)), nil); err != nil || string(v) != value.(string) {
 								t.Errorf("node %d: %s is %q, %v, and %q was acknowledged", i, key, v, err, value)
@@ -131,9 +130,7 @@ func TestDataDirectoryMismatch(t *testing.T) {
 	})
 	t.Run("something else's", func(t *testing.T) {
 		foreign := t.TempDir()
-		if err := os.WriteFile(filepath.Join(foreign, "thesis.tex"), []byte("Abstract"), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(filepath.Join(foreign, "thesis.tex"), []byte("Abstract"), 0o600))
 		err := startNode(t, c, c.Addrs[0], skiff.Options{Dir: foreign})
 		if !errors.Is(err, skiff.ErrMismatch) || !strings.Contains(err.Error(), "thesis.tex") {
 			t.Errorf("%v, want ErrMismatch and what is in the way", err)
@@ -142,24 +139,16 @@ func TestDataDirectoryMismatch(t *testing.T) {
 	t.Run("format", func(t *testing.T) {
 		file := filepath.Join(dir, "skiff.json")
 		before, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(file, identityOfFormat(t, 1), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
+		require.NoError(t, os.WriteFile(file, identityOfFormat(t, 1), 0o600))
 		if err := startNode(t, c, c.Addrs[0], skiff.Options{Dir: dir}); !errors.Is(err, skiff.ErrMismatch) || !strings.Contains(err.Error(), "format") {
 			t.Errorf("%v, want ErrMismatch for the format", err)
 		}
-		if err := os.WriteFile(file, []byte("{}"), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(file, []byte("{}"), 0o600))
 		if err := startNode(t, c, c.Addrs[0], skiff.Options{Dir: dir}); !errors.Is(err, skiff.ErrCorrupt) || !strings.Contains(err.Error(), file) {
 			t.Errorf("%v, want ErrCorrupt and the file", err)
 		}
-		if err := os.WriteFile(file, before, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(file, before, 0o600))
 	})
 	// The data is unharmed.
 	c.Start(0)
@@ -171,9 +160,7 @@ func startNode(t *testing.T, c *clustertest.Cluster, addr string, o skiff.Option
 	t.Helper()
 	o.Transport = c.Net.Host(addr)
 	n, err := skiff.New(addr, o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if err = n.Start(clustertest.Context(t)); err == nil {
 		t.Error("Start succeeded, want an error")
 	}
@@ -190,9 +177,7 @@ func identityOfFormat(t *testing.T, format int) []byte {
 		"identity": json.RawMessage(identity),
 		"crc32c":   fmt.Sprintf("%08x", crc32.Checksum(identity, crc32.MakeTable(crc32.Castagnoli))),
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return data
 }
 
@@ -222,35 +207,23 @@ func TestFailedStartLeavesNothingOpen(t *testing.T) {
 
 				// The port is in use.
 				addr, err := multiaddr.NewMultiaddr(c.Addrs[0])
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				l, err := c.Net.Host(c.Addrs[0]).Listen(t.Context(), addr)
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				if err := c.NewNode(0).Start(clustertest.Context(t)); !errors.Is(err, syscall.EADDRINUSE) {
 					t.Errorf("%v, want an address in use", err)
 				}
-				if err := l.Close(); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, l.Close())
 
 				// CURRENT names no directory.
 				current := filepath.Join(c.Dir, "0", "state", "CURRENT")
 				name, err := os.ReadFile(current)
-				if err != nil {
-					t.Fatal(err)
-				}
-				if err := os.WriteFile(current, []byte("../../etc"), 0o600); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
+				require.NoError(t, os.WriteFile(current, []byte("../../etc"), 0o600))
 				if err := c.NewNode(0).Start(clustertest.Context(t)); !errors.Is(err, skiff.ErrCorrupt) || !strings.Contains(err.Error(), current) {
 					t.Errorf("%v, want ErrCorrupt and the file", err)
 				}
-				if err := os.WriteFile(current, name, 0o600); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, os.WriteFile(current, name, 0o600))
 
 				// The context is canceled before Start, and then again while Start is in Listen.
 				ended, cancel := context.WithCancel(context.Background())
@@ -429,12 +402,8 @@ func TestStateOptionsAreUsed(t *testing.T) {
 		used := func(i int, when string) {
 			t.Helper()
 			before := tables[i].Load()
-			if err := c.Node(i).ReadConsensus(clustertest.Context(t)); err != nil {
-				t.Fatal(err)
-			}
-			if err := c.Node(i).DB().CompactRange(util.Range{}); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, c.Node(i).ReadConsensus(clustertest.Context(t)))
+			require.NoError(t, c.Node(i).DB().CompactRange(util.Range{}))
 			if tables[i].Load() == before {
 				t.Errorf("%s, node %d does not use the filter that it was given", when, i)
 			}

@@ -67,9 +67,7 @@ func TestRecover(t *testing.T) {
 				refused()
 				c.WantOnly("key19", values["key19"], []int{0}, nil)
 				c.Start(2)
-				if err := c.Node(1).WaitReady(clustertest.Context(t)); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, c.Node(1).WaitReady(clustertest.Context(t)))
 				after, before := c.Put(0, "after"), c.Put(1, "before")
 				c.WantOnly("after", after, []int{0}, []int{1, 2})
 				c.WantOnly("before", before, []int{1, 2}, []int{0})
@@ -341,15 +339,11 @@ func TestRecoverRefuses(t *testing.T) {
 
 		file := filepath.Join(c.DirOf(2), "raft", "log.db")
 		data, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for i := range data[:16<<10] {
 			data[i] ^= 0xff
 		}
-		if err := os.WriteFile(file, data, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(file, data, 0o600))
 		refuse(c.DirOf(2), skiff.ErrCorrupt, file)
 
 		c.Start(0) // the directory is unchanged
@@ -375,9 +369,7 @@ func filesIn(t *testing.T, dir string) (files []string) {
 		files = append(files, fmt.Sprintf("%s: %d bytes, %x", path, len(data), sha256.Sum256(data)))
 		return err
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return files
 }
 
@@ -397,9 +389,7 @@ func TestRecoverTwice(t *testing.T) {
 			c.Recover(0)
 		}
 		c.Start(0)
-		if err := c.Node(0).WaitReady(clustertest.Context(t)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.Node(0).WaitReady(clustertest.Context(t)))
 		c.WantOnly("k", value, []int{0}, nil)
 	})
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // A running member finds damage in its Raft log. It stops itself with an error that explains the
@@ -70,9 +71,7 @@ func flipInLog(t *testing.T, dir, text string) string {
 	t.Helper()
 	place := filepath.Join(dir, "raft", "log.db")
 	files, err := filepath.Glob(filepath.Join(dir, "raft", "wal", "*.wal"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if len(files) > 0 {
 		place = filepath.Join(dir, "raft", "wal")
 	} else {
@@ -81,9 +80,7 @@ func flipInLog(t *testing.T, dir, text string) string {
 	found := false
 	for _, file := range files {
 		f, err := os.OpenFile(file, os.O_RDWR, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		data := make([]byte, 1<<20)
 		n, _ := f.ReadAt(data, 0)
 		for at := 0; ; at++ {
@@ -97,9 +94,7 @@ func flipInLog(t *testing.T, dir, text string) string {
 				t.Fatal(err)
 			}
 		}
-		if err := f.Close(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, f.Close())
 	}
 	if !found {
 		t.Fatal("the entry is not in the log")

@@ -11,18 +11,15 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // copyDir replaces the directory to with a copy of the directory from.
 func copyDir(t *testing.T, to, from string) {
 	t.Helper()
-	if err := os.RemoveAll(to); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.CopyFS(to, os.DirFS(from)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.RemoveAll(to))
+	require.NoError(t, os.CopyFS(to, os.DirFS(from)))
 }
 
 // A majority continues without entries that node 0 has applied, because one member was rolled back
@@ -47,9 +44,7 @@ func TestAppliedEntriesAreNeverDropped(t *testing.T) {
 				copyDir(t, older, c.DirOf(1))
 				c.Start(1)
 				c.Put(0, "lost")
-				if err := c.Node(1).ReadConsensus(clustertest.Context(t)); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, c.Node(1).ReadConsensus(clustertest.Context(t)))
 				if how == "a term counted twice" {
 					c.Stop(0) // node 1 leads in the next term, and then in the same term again
 				} else {
@@ -64,9 +59,7 @@ func TestAppliedEntriesAreNeverDropped(t *testing.T) {
 				}
 				if how == "snapshot transfer" {
 					for i := 1; i < 3; i++ {
-						if err := c.Node(i).Snapshot(clustertest.Context(t)); err != nil {
-							t.Fatal(err)
-						}
+						require.NoError(t, c.Node(i).Snapshot(clustertest.Context(t)))
 					}
 				}
 				c.Start(0)
@@ -83,9 +76,7 @@ func TestAppliedEntriesAreNeverDropped(t *testing.T) {
 
 				// Follow the advice in the error.
 				c.Stop(0)
-				if err := os.RemoveAll(c.DirOf(0)); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, os.RemoveAll(c.DirOf(0)))
 				c.Start(0)
 				c.WaitReady()
 				c.WantSameState()
@@ -336,9 +327,7 @@ func TestReturningMemberWithOutdatedPeerRecord(t *testing.T) {
 		through := c.Leader()
 		gone, down := (through+1)%4, (through+2)%4
 		c.Leave(through, gone)
-		if err := c.Node(down).ReadConsensus(clustertest.Context(t)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, c.Node(down).ReadConsensus(clustertest.Context(t)))
 		c.Kill(down)
 		c.Stop(gone)
 		c.Wipe(gone)

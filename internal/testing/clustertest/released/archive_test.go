@@ -18,6 +18,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/golden"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // oldDataArchive contains the data directories of a three-node cluster, written by version 0.1.0.
@@ -95,25 +96,17 @@ func wantOldData(t *testing.T, db *skiff.DB) {
 func extract(t *testing.T, archive, dir string) {
 	t.Helper()
 	f, err := os.Open(archive)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer func() { _ = f.Close() }()
 	z, err := gzip.NewReader(f)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for r := tar.NewReader(z); ; {
 		h, err := r.Next()
 		if err == io.EOF {
 			return
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := extractOne(filepath.Join(dir, filepath.FromSlash(h.Name)), h, r); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
+		require.NoError(t, extractOne(filepath.Join(dir, filepath.FromSlash(h.Name)), h, r))
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -117,23 +118,17 @@ func TestSnapshotTransfer(t *testing.T) {
 				it := db.NewIterator(nil, nil)
 				defer it.Release()
 				snap, err := db.GetSnapshot()
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				defer snap.Release()
 				oldest, err := snap.Get([]byte("old-00"), nil)
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				if !it.Next() || string(it.Key()) != "old-00" {
 					t.Fatalf("the iterator is at %q, %v, want old-00", it.Key(), it.Error())
 				}
 
 				c.Net.Partition(c.Addrs, []string{c.Addrs[away]}, []string{c.Addrs[leader], c.Addrs[other]})
 				value := c.Put(leader, "k")
-				if err := c.Node(leader).DB().Delete([]byte("old-00"), nil); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, c.Node(leader).DB().Delete([]byte("old-00"), nil))
 				c.Truncate(leader, other)
 
 				stop := c.WriteInBackground(leader, other)
@@ -285,9 +280,7 @@ func TestSnapshotTransferOverConflictingLog(t *testing.T) {
 				for range 4 {
 					db := clustertest.Dial(c)
 					defer db.Close()
-					if err := db.Put([]byte("k"), []byte("v"), nil); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, db.Put([]byte("k"), []byte("v"), nil))
 					clients = append(clients, db)
 				}
 
@@ -323,9 +316,7 @@ func TestSnapshotTransferOverConflictingLog(t *testing.T) {
 				at := c.Node(old).Stats().SnapshotIndex
 				for range 3 {
 					value = c.Put(others[0], "k")
-					if err := c.Node(old).ReadConsensus(clustertest.Context(t)); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, c.Node(old).ReadConsensus(clustertest.Context(t)))
 				}
 				if now := c.Node(old).Stats().SnapshotIndex; now != at {
 					t.Errorf("a snapshot was installed twice, at indexes %d and %d", at, now)

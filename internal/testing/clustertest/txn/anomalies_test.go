@@ -8,6 +8,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // anomalies lists outcomes that weaker isolation levels allow: two transactions read the same
@@ -71,9 +72,7 @@ func TestNoAnomalies(t *testing.T) {
 		for _, a := range anomalies {
 			func() {
 				t.Log(a.name)
-				if err := clustertest.Wipe(db); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, clustertest.Wipe(db))
 				for _, key := range a.before {
 					clustertest.MustPut(t, db, key, "")
 				}

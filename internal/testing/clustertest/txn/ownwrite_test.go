@@ -11,6 +11,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // An Update function that reads a key and then writes it through the DB, instead of the Tx,
@@ -23,9 +24,7 @@ func TestFunctionConflictsWithItself(t *testing.T) {
 		o := clustertest.ClientOptions(c)
 		o.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		client, err := skiff.Dial(clustertest.Context(t), c.Addrs, o)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer client.Close()
 		warnings := c.Node(0).Subscribe(100, skiff.KindWarning)
 		key := []byte("counter")

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // readSets lists reads, and whether they fit a read set of 100 bytes. The keys a/0 to a/9 exist.
@@ -75,9 +76,7 @@ func TestReadSetLimit(t *testing.T) {
 				if has, err := local.Has([]byte("written"), nil); has != r.fits || err != nil {
 					t.Errorf("%s, %s: written %v, %v", name, r.name, has, err)
 				}
-				if err := local.Delete([]byte("written"), nil); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, local.Delete([]byte("written"), nil))
 			}
 			for op, run := range map[string]func(context.Context, func(*skiff.Tx) error) error{"Update": db.Update, "View": db.View} {
 				for range 3 {
@@ -136,9 +135,7 @@ func dialWithReadSet(t *testing.T, c *clustertest.Cluster, max int) *skiff.DB {
 	o := clustertest.ClientOptions(c)
 	o.MaxReadSet = max
 	db, err := skiff.Dial(clustertest.Context(t), c.Addrs, o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { _ = db.Close() })
 	return db
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // loseEachTime returns a function that reads k, which another handle then overwrites, so that each
@@ -193,18 +194,14 @@ func TestUpdateOfClosedDB(t *testing.T) {
 		c := clustertest.New(t, 1, clustertest.InMemory)
 		db := c.Node(0).DB()
 		never := func(*skiff.Tx) error { t.Error("the function was called"); return nil }
-		if err := db.SetReadOnly(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, db.SetReadOnly())
 		if err := db.Update(clustertest.Context(t), never); err != leveldb.ErrReadOnly {
 			t.Errorf("Update, read only: got %v, want leveldb.ErrReadOnly", err)
 		}
 		if err := db.View(clustertest.Context(t), func(tx *skiff.Tx) error { _, err := tx.Has(nil); return err }); err != nil {
 			t.Errorf("View, read only: %v", err)
 		}
-		if err := db.Close(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, db.Close())
 		for op, err := range map[string]error{"Update": db.Update(clustertest.Context(t), never), "View": db.View(clustertest.Context(t), never)} {
 			if err != leveldb.ErrClosed {
 				t.Errorf("%s, closed: got %v, want leveldb.ErrClosed", op, err)

@@ -13,13 +13,12 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/statemachine/conflict"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func mustCommit(t testing.TB, tr *skiff.Transaction) {
 	t.Helper()
-	if err := tr.Commit(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, tr.Commit())
 }
 
 // TestTransactionReadsItsOwnWrites checks that a transaction sees the state from when it was opened,
@@ -33,16 +32,12 @@ func TestTransactionReadsItsOwnWrites(t *testing.T) {
 		clustertest.MustPut(t, db, "a", "outside")
 		clustertest.MustPut(t, db, "d", "outside")
 		clustertest.MustPut(t, tr, "b", "own")
-		if err := tr.Delete([]byte("c"), nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, tr.Delete([]byte("c"), nil))
 		var b leveldb.Batch
 		b.Put([]byte("e"), []byte("own"))
 		b.Put([]byte("f"), nil)
 		b.Delete([]byte("f"))
-		if err := tr.Write(&b, nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, tr.Write(&b, nil))
 
 		clustertest.WantValue(t, tr, "a", "old")
 		clustertest.WantValue(t, tr, "b", "own")
@@ -63,9 +58,7 @@ func TestCommitIsAtomic(t *testing.T) {
 		clustertest.WantValue(t, tr, "gone", "v")
 		clustertest.MustPut(t, tr, "a", "v")
 		clustertest.MustPut(t, tr, "b", "v")
-		if err := tr.Delete([]byte("gone"), nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, tr.Delete([]byte("gone"), nil))
 		it := tr.NewIterator(nil, nil) // stays valid after Commit, as in goleveldb
 		defer it.Release()
 		for _, node := range clustertest.Handles(c) {
@@ -104,12 +97,8 @@ func TestNoWriteSkew(t *testing.T) {
 			clustertest.MustPut(t, db, "doctor/1", "on call")
 			clustertest.MustPut(t, db, "doctor/2", "on call")
 			first, second := clustertest.MustOpen(t, db), clustertest.MustOpen(t, c.Node(1).DB())
-			if err := errors.Join(look(first), look(second)); err != nil {
-				t.Fatal(err)
-			}
-			if err := errors.Join(first.Delete([]byte("doctor/1"), nil), second.Delete([]byte("doctor/2"), nil)); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, errors.Join(look(first), look(second)))
+			require.NoError(t, errors.Join(first.Delete([]byte("doctor/1"), nil), second.Delete([]byte("doctor/2"), nil)))
 			var wg sync.WaitGroup
 			errs := make([]error, 2)
 			for i, tr := range []*skiff.Transaction{first, second} {
@@ -240,9 +229,7 @@ func TestLongTransaction(t *testing.T) {
 		b.Put([]byte("b/1"), []byte("v"))
 		b.Delete([]byte("b/2"))
 		b.Put([]byte("d/1"), nil)
-		if err := db.Write(b, nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, db.Write(b, nil))
 		mustCommit(t, unchanged)
 		for name, tr := range map[string]*skiff.Transaction{"put": put, "deleted": deleted, "added": added} {
 			if err := tr.Commit(); !errors.Is(err, skiff.ErrConflict) {

@@ -93,9 +93,7 @@ func TestTxReadsItsOwnWrites(t *testing.T) {
 			}
 			return nil
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		clustertest.WantPairs(t, db, nil, "a=old", "aa=outside", "b=own", "d=")
 	})
 }
@@ -140,9 +138,7 @@ func TestReadOnlyUpdateRunsOnce(t *testing.T) {
 			if err != nil || runs != 1 {
 				t.Errorf("%s ran %d times: got %v, want one successful run", name, runs, err)
 			}
-			if err := db.Delete([]byte("c"), nil); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, db.Delete([]byte("c"), nil))
 		}
 	})
 }
@@ -282,9 +278,7 @@ func TestTxFromManyGoroutines(t *testing.T) {
 			wg.Wait()
 			return errors.Join(errs...)
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if pairs := clustertest.KeysOf(t, db, nil); len(pairs) != n {
 			t.Errorf("wrong number of keys written: %v", pairs)
 		}

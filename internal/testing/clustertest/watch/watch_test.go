@@ -36,9 +36,7 @@ func watchUntil(t testing.TB, db *skiff.DB, version uint64, keys *util.Range, op
 	t.Helper()
 	options = append(options, skiff.ProgressEvery(time.Second))
 	for c, err := range db.Watch(clustertest.Context(t), keys, options...) {
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if len(c.Changes) > 0 && !c.Copy {
 			commits = append(commits, fmt.Sprintf("%d: %s", c.Version, describeCommit(c)))
 		}
