@@ -184,7 +184,8 @@ func (n *Node) requireTLS(ctx context.Context) error {
 		case p.Stats == nil:
 			return withCause(ErrRejected, fmt.Errorf("access control requires TLS on all members, and %s is unreachable", p.Address))
 		case p.Stats.TLS != TLSRequired:
-			return withCause(ErrRejected, fmt.Errorf("access control requires TLS on all members, and the TLS mode is %q on %s", p.Stats.TLS, p.Address))
+			return withCause(ErrRejected,
+				fmt.Errorf("access control requires TLS on all members, and the TLS mode is %q on %s", p.Stats.TLS, p.Address))
 		}
 	}
 	return nil

@@ -76,7 +76,8 @@ func (db *DB) WithCommit(c CommitLevel, members ...string) *DB {
 		goal.Regions = int(c) >> regionShift
 	}
 	if c <= invalidLevel {
-		goal.invalid = &OptionError{"CommitLevel", fmt.Sprintf("is invalid: the number of zones or regions must be from 1 to %d", maxFailureDomains)}
+		goal.invalid = &OptionError{"CommitLevel",
+			fmt.Sprintf("is invalid: the number of zones or regions must be from 1 to %d", maxFailureDomains)}
 	}
 	if len(members) > commitlevel.MaxMembers {
 		goal.invalid = &OptionError{"members", fmt.Sprintf("has %d addresses; the limit is %d", len(members), commitlevel.MaxMembers)}

@@ -492,7 +492,9 @@ func (b *changeBuffer) drainTo(deliver func(Commit) error) error {
 // If err is ErrCompacted, the buffer must have stopped.
 func (b *changeBuffer) explainOverflow(err error) error {
 	if errors.Is(err, ErrCompacted) && b.overflowed {
-		return withCause(ErrRejected, fmt.Errorf("the watch's consumer was too slow for the initial snapshot: more than %d MiB of changes piled up, and the Raft log no longer has all of them", maxBufferedBytes>>20))
+		return withCause(ErrRejected, fmt.Errorf("the watch's consumer was too slow for the initial snapshot: "+
+			"more than %d MiB of changes piled up, and the Raft log no longer has all of them",
+			maxBufferedBytes>>20))
 	}
 	return err
 }

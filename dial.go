@@ -109,7 +109,9 @@ func (o DialOptions) toOptions(addresses []string) (Options, []string, error) {
 	// InMemory and the loopback address are placeholders that let a node's validation pass.
 	opts := Options{
 		InMemory: true, Peers: addresses, Transport: o.Transport, TLS: o.TLS,
-		Timing:         Timing{RPCTimeout: o.RPCTimeout, InactivityTimeout: o.InactivityTimeout, RetryWait: o.RetryWait, RetryCount: o.RetryCount},
+		Timing: Timing{
+			RPCTimeout: o.RPCTimeout, InactivityTimeout: o.InactivityTimeout, RetryWait: o.RetryWait, RetryCount: o.RetryCount,
+		},
 		RequestTimeout: o.RequestTimeout, Logger: o.Logger,
 		Limits: Limits{MaxKeySize: o.MaxKeySize, MaxValueSize: o.MaxValueSize, MaxBatchSize: o.MaxBatchSize, MaxReadSet: o.MaxReadSet},
 	}.withDefaults("/ip4/127.0.0.1/tcp/0")
@@ -127,7 +129,8 @@ func (o DialOptions) toOptions(addresses []string) (Options, []string, error) {
 		}
 		if _, group := address.SplitGroup(c); len(canonical) > 0 {
 			if _, firstGroup := address.SplitGroup(canonical[0]); group != firstGroup {
-				return opts, nil, &OptionError{fmt.Sprintf("addresses[%d]", i), fmt.Sprintf("%s is not in the same group as %s; each group is a separate database", a, canonical[0])}
+				return opts, nil, &OptionError{fmt.Sprintf("addresses[%d]", i),
+					fmt.Sprintf("%s is not in the same group as %s; each group is a separate database", a, canonical[0])}
 			}
 		}
 		if !slices.Contains(canonical, c) {

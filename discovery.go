@@ -145,7 +145,8 @@ func (o *Options) resolveBootstrap(addr string) error {
 	case o.Nonvoter && (len(o.Peers) > 0 || o.Expect > 0):
 		return &OptionError{"Nonvoter", "is only for a node that joins a cluster, but this node can bootstrap one; remove Peers and Expect here"}
 	case len(o.Peers) > 0 && o.Expect > 0 && o.Expect != initialMembers:
-		return &OptionError{"Expect", fmt.Sprintf("is %d, but Peers lists %d nodes, including this node; the numbers must match", o.Expect, initialMembers)}
+		return &OptionError{"Expect",
+			fmt.Sprintf("is %d, but Peers lists %d nodes, including this node; the numbers must match", o.Expect, initialMembers)}
 	}
 	return nil
 }

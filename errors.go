@@ -304,7 +304,8 @@ type divergedError struct{ index uint64 }
 
 func (e *divergedError) Error() string {
 	return fmt.Sprintf("%v, at log index %d or before: a majority continued without them, for example after a data directory was rolled back; "+
-		"to discard them, move this node's data directory away and restart it; to keep them and lose all later writes, stop all nodes and run 'skiff recover' on this directory",
+		"to discard them, move this node's data directory away and restart it; "+
+		"to keep them and lose all later writes, stop all nodes and run 'skiff recover' on this directory",
 		ErrDiverged, e.index)
 }
 

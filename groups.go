@@ -82,7 +82,10 @@ func NewNetwork(addr string, o NetworkOptions) (*Network, error) {
 	if err := opts.validate(); err != nil {
 		return nil, err
 	}
-	n := &Network{address: canonical, nodes: map[string]*Node{}, logHandler: logutil.NewAsyncHandler(opts.Logger.Handler()), memory: server.NewShared(opts.ClientMemory)}
+	n := &Network{
+		address: canonical, nodes: map[string]*Node{},
+		logHandler: logutil.NewAsyncHandler(opts.Logger.Handler()), memory: server.NewShared(opts.ClientMemory),
+	}
 	n.logger = slog.New(n.logHandler).With("network", canonical)
 	n.options = NetworkOptions{
 		Listen: opts.Listen, TLS: opts.TLS, Transport: opts.Transport, Logger: opts.Logger,
@@ -116,7 +119,10 @@ func (n *Network) Close() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if len(n.nodes) > 0 {
-		return &Error{Op: "close network", Node: n.address, Err: fmt.Errorf("nodes are still running; stop them first: %s", strings.Join(slices.Sorted(maps.Keys(n.nodes)), ", "))}
+		return &Error{
+			Op: "close network", Node: n.address,
+			Err: fmt.Errorf("nodes are still running; stop them first: %s", strings.Join(slices.Sorted(maps.Keys(n.nodes)), ", ")),
+		}
 	}
 	if n.closed {
 		return nil
@@ -153,7 +159,8 @@ func (n *Network) register(node *Node) error {
 	}
 	isFirstNode := len(n.nodes) == 0
 	if limit := descriptors.Plan().Tables; files > limit && !isFirstNode {
-		return fmt.Errorf("%d nodes need %d open files, but this process has only %d available for them; raise its limit (ulimit -n): %w", len(n.nodes)+1, files, limit, syscall.EMFILE)
+		return fmt.Errorf("%d nodes need %d open files, but this process has only %d available for them; raise its limit (ulimit -n): %w",
+			len(n.nodes)+1, files, limit, syscall.EMFILE)
 	}
 	n.nodes[node.address] = node
 	_, group := address.SplitGroup(node.address)
@@ -225,7 +232,8 @@ func (o *Options) checkGroup(addr string) error {
 	}{{"Peers", o.Peers}, {"Join", o.Join}} {
 		for i, a := range list.addresses {
 			if _, group := address.SplitGroup(a); group != "" && group != ownGroup {
-				return &OptionError{fmt.Sprintf("%s[%d]", list.field, i), fmt.Sprintf("%s is not in the same group as %s; each group is a separate database", a, addr)}
+				return &OptionError{fmt.Sprintf("%s[%d]", list.field, i),
+					fmt.Sprintf("%s is not in the same group as %s; each group is a separate database", a, addr)}
 			}
 		}
 	}

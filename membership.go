@@ -137,7 +137,8 @@ func (n *Node) changeMembership(ctx context.Context, op string, c membership.Cha
 	}
 	defer done()
 	if n.options.AwaitJoin && n.State() == StateWaiting { // the call would otherwise block indefinitely
-		return n.wrap(op, ErrNotMember, fmt.Errorf("%w here: this node is still waiting to be added to a cluster; call the method on a member", ErrNoLeader))
+		return n.wrap(op, ErrNotMember,
+			fmt.Errorf("%w here: this node is still waiting to be added to a cluster; call the method on a member", ErrNoLeader))
 	}
 	if err := n.admin.Do(ctx, c); err != nil {
 		return n.wrap(op, nil, err)

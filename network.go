@@ -174,7 +174,9 @@ func (n *Node) warnIfLoopback(bound net.Addr) {
 	}
 	onOtherHost := func(a string) bool { return !address.IsLocal(a) && address.Host(a) != host }
 	if o.Discover != nil || slices.ContainsFunc(slices.Concat(o.Peers, o.Join), onOtherHost) {
-		n.warn(fmt.Errorf("%s resolves to %s on this machine, so other machines cannot reach the node: add --listen :%d", host, tcp.IP, tcp.Port), "this node listens on the loopback interface only")
+		n.warn(fmt.Errorf("%s resolves to %s on this machine, so other machines cannot reach the node: add --listen :%d",
+			host, tcp.IP, tcp.Port),
+			"this node listens on the loopback interface only")
 	}
 }
 

@@ -160,7 +160,8 @@ func (n *Node) newDatabase() *database.Database {
 func (n *Node) newReplica() *replica.Replica {
 	o := n.options
 	return replica.New(n.life.Context, &n.life.Tasks, replica.Config{
-		Address: n.address, Raft: n.raft, Peers: n.peers, State: n.fsm.Machine, Levels: o.levels, Time: n.clusterClock, Feed: n.database.Feed, Logger: n.logger,
+		Address: n.address, Raft: n.raft, Peers: n.peers, State: n.fsm.Machine,
+		Levels: o.levels, Time: n.clusterClock, Feed: n.database.Feed, Logger: n.logger,
 		HeartbeatTimeout: o.HeartbeatTimeout, ElectionTimeout: o.ElectionTimeout,
 		RPCTimeout: o.RPCTimeout, RequestTimeout: o.RequestTimeout, InactivityTimeout: o.InactivityTimeout,
 		ClientMemory: o.ClientMemory, Retry: session.RetryPolicy{Wait: o.RetryWait, Count: o.RetryCount},

@@ -70,7 +70,8 @@ func (n *Node) newAdmin() *admin.Leader {
 		HeartbeatTimeout: o.HeartbeatTimeout, ElectionTimeout: o.ElectionTimeout, RPCTimeout: o.RPCTimeout,
 		Pause: session.RetryPolicy{Wait: o.RetryWait}.Pause,
 		Life:  n.life, Raft: n.raft, Replica: n.replica, Peers: n.peers, State: n.fsm, Logger: n.logger,
-		ClusterID: n.knownClusterID, Progress: n.member.RollbackDetector.ProgressOf, Warn: n.warn, Hello: n.helloNow, CheckLevel: n.refuseOutdated,
+		ClusterID: n.knownClusterID, Progress: n.member.RollbackDetector.ProgressOf,
+		Warn: n.warn, Hello: n.helloNow, CheckLevel: n.refuseOutdated,
 		Policy: n.placementPolicy, OnPlacement: n.reportPlacement,
 		PendingVoters: n.pendingVoters, UpdatePendingVoters: n.updatePendingVoters,
 	})

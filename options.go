@@ -632,7 +632,10 @@ func (o *Options) validateSizes() error {
 // the next snapshot is due. A hold protects the entries that a follower needs after a snapshot
 // transfer, and must outlast a stalled transfer.
 func (o *Options) retention() raftlog.Retention {
-	return raftlog.Retention{Entries: o.TrailingLogs, Time: o.TrailingTime, Bytes: o.TrailingBytes, Grown: o.SnapshotBytes, HoldTimeout: 2 * snapshot.StallTimeout}
+	return raftlog.Retention{
+		Entries: o.TrailingLogs, Time: o.TrailingTime, Bytes: o.TrailingBytes,
+		Grown: o.SnapshotBytes, HoldTimeout: 2 * snapshot.StallTimeout,
+	}
 }
 
 func (o *Options) limits() session.Limits {

@@ -224,7 +224,10 @@ func (n *Node) placementPlan() *PlacementPlan {
 		isVoter[m.Address] = m.Voter
 	}
 	p := n.placementController.Plan(policy, isVoter)
-	return &PlacementPlan{Change: string(p.Kind), Address: p.Address, Reason: p.Reason, Degraded: p.Degraded, Waiting: p.Waiting, Lost: p.Lost}
+	return &PlacementPlan{
+		Change: string(p.Kind), Address: p.Address, Reason: p.Reason,
+		Degraded: p.Degraded, Waiting: p.Waiting, Lost: p.Lost,
+	}
 }
 
 // reportPlacement counts a change made by the placement policy, and emits Placed.

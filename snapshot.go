@@ -128,7 +128,9 @@ type snapshotSink struct {
 }
 
 // Create implements raft.SnapshotStore.
-func (s *snapshotStore) Create(_ raft.SnapshotVersion, index, term uint64, c raft.Configuration, configIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
+func (s *snapshotStore) Create(
+	_ raft.SnapshotVersion, index, term uint64, c raft.Configuration, configIndex uint64, _ raft.Transport,
+) (raft.SnapshotSink, error) {
 	return &snapshotSink{store: s, id: fmt.Sprintf("%d-%d-%s", term, index, rand.Text()), marker: storage.Marker{
 		Position:      storage.Position{Index: index, Term: term},
 		Configuration: storage.Configuration{Index: configIndex, Data: raft.EncodeConfiguration(c)},

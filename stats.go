@@ -319,7 +319,10 @@ type Histogram struct {
 // Latencies returns the node's histograms. It does not block. LogSyncs is empty while the node is
 // not running.
 func (n *Node) Latencies() Latencies {
-	l := Latencies{Writes: histogramOf(&n.database.Counters.WriteTimes.Histogram), Reads: histogramOf(&n.database.Counters.ReadTimes.Histogram)}
+	l := Latencies{
+		Writes: histogramOf(&n.database.Counters.WriteTimes.Histogram),
+		Reads:  histogramOf(&n.database.Counters.ReadTimes.Histogram),
+	}
 	syncs := new(latency.Histogram)
 	if n.life.Begin() == nil { // the node is running
 		defer n.life.Done()

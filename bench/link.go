@@ -106,7 +106,8 @@ func (l *clusterPair) write(ctx context.Context, d time.Duration, rate float64) 
 			value := make([]byte, 256)
 			for n := 0; ctx.Err() == nil; n++ {
 				if rate > 0 {
-					time.Sleep(time.Until(begun.Add(time.Duration((float64(n) + float64(w)/float64(len(errs))) * float64(len(errs)) / rate * float64(time.Second)))))
+					time.Sleep(time.Until(begun.Add(time.Duration((float64(n) + float64(w)/float64(len(errs))) *
+						float64(len(errs)) / rate * float64(time.Second)))))
 				}
 				if time.Since(begun) >= d {
 					return

@@ -90,7 +90,8 @@ func titleOf(system string) string {
 
 // renderLatency has the README's figures from the parts distance and failover.
 func renderLatency(r results) string {
-	t := newTable("system", fmt.Sprintf("get at a follower, members %d ms apart, mean", betweenZones.Milliseconds()), "failover after kill -9, median")
+	t := newTable("system", fmt.Sprintf("get at a follower, members %d ms apart, mean", betweenZones.Milliseconds()),
+		"failover after kill -9, median")
 	for _, d := range r.Distance {
 		if d.Workload != "get, follower" || d.RoundTripMicros != micros(betweenZones) {
 			continue
@@ -124,7 +125,8 @@ func renderLinks(r results) string {
 }
 
 func renderSizes(r results) string {
-	t := newTable("system", "keys", "snapshot", "it writes", "start", "peak memory", "start after kill -9", "snapshot transfer", "peak memory, receiver / sender")
+	t := newTable("system", "keys", "snapshot", "it writes", "start", "peak memory",
+		"start after kill -9", "snapshot transfer", "peak memory, receiver / sender")
 	for _, s := range r.Sizes {
 		var took, memory string
 		if x := s.SnapshotTransfer; x.Seconds > 0 {
@@ -141,7 +143,8 @@ func renderFailovers(r results) string {
 	for _, f := range r.Failovers {
 		first, gaps := f.times()
 		if len(f.Each) > 0 {
-			t.add(titleOf(f.System), count(len(f.Each)), seconds(median(first)), seconds(slices.Max(first)), seconds(median(gaps)), seconds(slices.Max(gaps)))
+			t.add(titleOf(f.System), count(len(f.Each)),
+				seconds(median(first)), seconds(slices.Max(first)), seconds(median(gaps)), seconds(slices.Max(gaps)))
 		}
 	}
 	return t.String()

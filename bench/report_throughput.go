@@ -267,7 +267,8 @@ func renderAccuracy(r throughputResult) string {
 		t.add("intervals of Skiff ÷ control that exclude 1", fmt.Sprintf("%d of %d", excluded, intervals))
 	}
 	if len(waiting) > 0 {
-		t.add("CPU of a case's systems while they wait, median / worst case", percent(median(waiting))+" / "+percent(slices.Max(waiting))+" of one core")
+		t.add("CPU of a case's systems while they wait, median / worst case",
+			percent(median(waiting))+" / "+percent(slices.Max(waiting))+" of one core")
 	}
 	return t.String()
 }
@@ -289,7 +290,8 @@ func renderBaseline(r throughputResult) string {
 	}
 	table := r.byCase(func(caseResult) bool { return true }, rate("skiff"), versus("skiff", "baseline"),
 		rate("skiff-dial"), versus("skiff-dial", "baseline-dial"), ratioTo("skiff", "control"))
-	return paragraphs(table, fmt.Sprintf("Intervals entirely below 1: %d. By chance, up to one in 40 is; measure those cases again with more rounds.", slower))
+	return paragraphs(table,
+		fmt.Sprintf("Intervals entirely below 1: %d. By chance, up to one in 40 is; measure those cases again with more rounds.", slower))
 }
 
 func renderDetails(r throughputResult) string {

@@ -31,7 +31,10 @@ var systems = []system{
 	{name: "nats", title: "NATS", open: openNats, only: basicOnly},
 	{name: "dragonboat", title: "dragonboat", open: openDragonboat, only: basicOnly},
 	{name: "raft", title: "raft by hand", open: openRaft, only: basicOnly},
-	{name: "goleveldb", title: "goleveldb", open: openGoleveldb, only: named("stale get", "scan of 10,000, follower", "put, leader", "batch of 100, leader")},
+	{
+		name: "goleveldb", title: "goleveldb", open: openGoleveldb,
+		only: named("stale get", "scan of 10,000, follower", "put, leader", "batch of 100, leader"),
+	},
 	{name: "baseline", title: "baseline", open: openSkiff("", inProcess), baseline: true},
 	{name: "baseline-dial", title: "baseline by `Dial`", open: openSkiff("", overTCP), only: fitsOneConnection, baseline: true},
 }

@@ -38,7 +38,8 @@ const noCommand = ""
 // apply. The rules after diagnoseNoLeader assume that there is a leader.
 func (s *situation) diagnose() diagnosis {
 	for _, rule := range []func() diagnosis{
-		s.diagnoseOwnNode, s.diagnoseNoLeader, s.diagnoseReadOnly, s.diagnoseDownMembers, s.diagnosePartition, s.diagnoseDamage, s.diagnoseLowDisk,
+		s.diagnoseOwnNode, s.diagnoseNoLeader, s.diagnoseReadOnly, s.diagnoseDownMembers,
+		s.diagnosePartition, s.diagnoseDamage, s.diagnoseLowDisk,
 		s.diagnoseWarnings, s.diagnoseCatchUp, s.diagnoseNotReady,
 	} {
 		if d := rule(); d.Head != "" {
@@ -76,13 +77,16 @@ func (s *situation) diagnoseNoLeader() diagnosis {
 	// A member is cutOffFromHere if this node cannot connect to it, but still gets its heartbeats.
 	switch hiddenLeader := s.first(func(m *member) bool { return m.cutOffFromHere }); {
 	case hiddenLeader != nil:
-		return diagnosis{signWarn, fmt.Sprintf("Partition: this node cannot connect to the leader, %s.", hiddenLeader.shortName()), connectionAdvice("this node", hiddenLeader), noCommand}
+		return diagnosis{signWarn, fmt.Sprintf("Partition: this node cannot connect to the leader, %s.", hiddenLeader.shortName()),
+			connectionAdvice("this node", hiddenLeader), noCommand}
 	case s.spareVoters() < 0: // fewer voters are reachable than a quorum
 		return s.diagnoseNoQuorum(lost)
 	case takesLong && len(s.cuts) > 0: // a demo cluster with partitioned links
-		return diagnosis{signBad, "No quorum: no node can reach a majority.", "Writes are blocked; committed data is safe. Reconnect a link.", noCommand}
+		return diagnosis{signBad, "No quorum: no node can reach a majority.",
+			"Writes are blocked; committed data is safe. Reconnect a link.", noCommand}
 	case takesLong:
-		return diagnosis{signBad, fmt.Sprintf("No leader%s, although %d of %d voters are reachable.", s.sinceSuffix(s.leaderlessSince), total-len(lost), total),
+		return diagnosis{signBad,
+			fmt.Sprintf("No leader%s, although %d of %d voters are reachable.", s.sinceSuffix(s.leaderlessSince), total-len(lost), total),
 			"Writes are blocked; committed data is safe. " + sentence(s.self.WaitingFor), noCommand}
 	case len(lost) > 0:
 		d.Head = fmt.Sprintf("Electing a leader: %s unreachable.", namesWithVerb(lost))
@@ -150,7 +154,8 @@ func (s *situation) diagnoseDownMembers() diagnosis {
 		}
 	}
 	if i := slices.IndexFunc(lost, func(m *member) bool { return s.downFor(m) >= replaceAfter }); i >= 0 {
-		d.Todo += fmt.Sprintf(" If %s is permanently lost, start a new node with --await-join. Add it first, then remove the old one:", lost[i].shortName())
+		d.Todo += fmt.Sprintf(" If %s is permanently lost, start a new node with --await-join. "+
+			"Add it first, then remove the old one:", lost[i].shortName())
 		d.Command = replaceCommand(lost[i])
 	} else if i := slices.IndexFunc(lost, func(m *member) bool { return !m.Connected }); i >= 0 {
 		d.Todo += fmt.Sprintf(" If %s is running, check that the others can connect to %s.", lost[i].shortName(), hostPort(lost[i].Address))
@@ -176,7 +181,8 @@ func (s *situation) diagnosePartition() diagnosis {
 			"Outgoing connections work. Check this node's firewall, port mapping and listen address. " + s.toleranceText(), noCommand}
 	}
 	if m := s.first(func(m *member) bool { return m.partitioned }); m != nil {
-		d := diagnosis{signWarn, fmt.Sprintf("Partition: %s is running, but the leader, %s, cannot reach it.", m.shortName(), leader), connectionAdvice(leader, m), noCommand}
+		d := diagnosis{signWarn, fmt.Sprintf("Partition: %s is running, but the leader, %s, cannot reach it.", m.shortName(), leader),
+			connectionAdvice(leader, m), noCommand}
 		if s.playground {
 			d.Todo = "Reconnect the link, and it catches up."
 		}
@@ -184,7 +190,8 @@ func (s *situation) diagnosePartition() diagnosis {
 		return d
 	}
 	if m := s.first(func(m *member) bool { return m.cutOffFromHere }); m != nil {
-		return diagnosis{signWarn, fmt.Sprintf("Partition: the leader can reach %s, but this node cannot.", m.shortName()), connectionAdvice("this node", m), noCommand}
+		return diagnosis{signWarn, fmt.Sprintf("Partition: the leader can reach %s, but this node cannot.", m.shortName()),
+			connectionAdvice("this node", m), noCommand}
 	}
 	return diagnosis{}
 }
@@ -238,7 +245,8 @@ func (s *situation) diagnoseCatchUp() diagnosis {
 	if m == nil {
 		return diagnosis{}
 	}
-	d := diagnosis{signWait, fmt.Sprintf("Catching up: %s is replicating the log entries that it missed.", m.shortName()), "No action is needed.", noCommand}
+	d := diagnosis{signWait, fmt.Sprintf("Catching up: %s is replicating the log entries that it missed.", m.shortName()),
+		"No action is needed.", noCommand}
 	if m.isReceivingSnapshot() {
 		d.Head = fmt.Sprintf("Catching up: %s is receiving a snapshot.", m.shortName())
 	}
@@ -256,7 +264,8 @@ func (s *situation) diagnoseNotReady() diagnosis {
 	if m == nil {
 		return diagnosis{}
 	}
-	d := diagnosis{signWait, m.shortName() + " is not ready.", strings.TrimSpace(sentence(m.Stats.WaitingFor) + " " + s.toleranceText()), noCommand}
+	d := diagnosis{signWait, m.shortName() + " is not ready.",
+		strings.TrimSpace(sentence(m.Stats.WaitingFor) + " " + s.toleranceText()), noCommand}
 	// spareVoters counts all reachable voters beyond a quorum, and tolerance only those that take
 	// part in commits.
 	if s.tolerance() < s.spareVoters() {
@@ -271,9 +280,11 @@ func (s *situation) diagnoseHealthy() diagnosis {
 	leader := s.leader()
 	switch total {
 	case 1:
-		return diagnosis{signWarn, "No fault tolerance: " + leader.shortName() + " is the only voter.", "It is healthy, but no node can take over. To survive a failure, add two voters:", "skiff join NEW_ADDRESS"}
+		return diagnosis{signWarn, "No fault tolerance: " + leader.shortName() + " is the only voter.",
+			"It is healthy, but no node can take over. To survive a failure, add two voters:", "skiff join NEW_ADDRESS"}
 	case 2:
-		return diagnosis{signWarn, "No fault tolerance: a quorum needs both voters.", "Both are healthy, but writes stop if either fails. Add a third voter:", "skiff join NEW_ADDRESS"}
+		return diagnosis{signWarn, "No fault tolerance: a quorum needs both voters.",
+			"Both are healthy, but writes stop if either fails. Add a third voter:", "skiff join NEW_ADDRESS"}
 	}
 	leads := leader.shortName() + " is the leader"
 	if since := s.sinceSuffix(s.leaderSince); since != "" {

@@ -40,7 +40,8 @@ func (s *situation) diagnoseReadOnly() diagnosis {
 	if lost := s.lostVoters(); len(lost) > 0 {
 		todo += "Restart " + joinNames(shortNames(lost), "and") + ". "
 	}
-	return diagnosis{signBad, fmt.Sprintf("Read-only: the disk is full on %s.", joinNames(shortNames(full), "and")), todo + freeSpaceAdvice, "skiff sizes"}
+	return diagnosis{signBad, fmt.Sprintf("Read-only: the disk is full on %s.", joinNames(shortNames(full), "and")),
+		todo + freeSpaceAdvice, "skiff sizes"}
 }
 
 // diagnoseLowDisk applies if any running member is low on disk space.

@@ -124,7 +124,10 @@ func (s *situation) raftMetrics() [][2]string {
 // memberTable returns the member table: a header row, and then a row for each member. loads holds
 // the members' request rates, by address.
 func (s *situation) memberTable(loads map[string]load) [][]string {
-	rows := [][]string{{"address", "role", "state", "zone", "term", "commit index", "lag", "latency", "writes/s", "reads/s", "disk free", "version", "tags"}}
+	rows := [][]string{{
+		"address", "role", "state", "zone", "term", "commit index", "lag",
+		"latency", "writes/s", "reads/s", "disk free", "version", "tags",
+	}}
 	for i := range s.members {
 		m := &s.members[i]
 		role, state := s.roleAndState(m)

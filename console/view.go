@@ -145,7 +145,8 @@ func (s *situation) disk() *diskView {
 		log := min(stats.LogSize, used-state)
 		other := used - state - log
 		d.Parts = []float64{float64(log) / diskSize, float64(state) / diskSize, float64(other) / diskSize}
-		d.Text = fmt.Sprintf("%.0f%% of %s used: %s, other files %s", math.Ceil(100*float64(used)/diskSize), formatSize(stats.DiskSize), d.Text, formatSize(other))
+		d.Text = fmt.Sprintf("%.0f%% of %s used: %s, other files %s",
+			math.Ceil(100*float64(used)/diskSize), formatSize(stats.DiskSize), d.Text, formatSize(other))
 	}
 	d.Text += "; " + formatSize(stats.DiskFree) + " free"
 	return d

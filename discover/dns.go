@@ -53,7 +53,8 @@ func (d hosts) Discover(ctx context.Context) ([]string, error) {
 }
 
 // errIPAddresses means that a source returns IP addresses, which the certificates do not match.
-var errIPAddresses = errors.New("the source returns IP addresses, but certificates contain host names: set MemberName (--tls-member-name) to a name that all members' certificates have, or use an srv source")
+var errIPAddresses = errors.New("the source returns IP addresses, but certificates contain host names: " +
+	"set MemberName (--tls-member-name) to a name that all members' certificates have, or use an srv source")
 
 // CheckTLS refuses TLS without MemberName, because certificates do not contain the discovered IP
 // addresses. Package skiff calls it; see [skiff.Discoverer].

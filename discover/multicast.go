@@ -55,7 +55,8 @@ type multicast struct{ name, group string }
 func (m multicast) CheckTLS(t *skiff.TLS) error {
 	switch {
 	case t == nil || t.AllowPlain:
-		return fmt.Errorf("mdns:%s needs TLS: any host in the local network can respond, so members must be authenticated by certificates", m.name)
+		return fmt.Errorf("mdns:%s needs TLS: any host in the local network can respond, "+
+			"so members must be authenticated by certificates", m.name)
 	case t.MemberName == "":
 		return fmt.Errorf("mdns:%s: %w", m.name, errIPAddresses)
 	}

@@ -73,7 +73,8 @@ func (m *member) open(ctx context.Context, o *opt.Options) (backend, error) {
 		return nil, err
 	}
 	if holder != "" {
-		return nil, fmt.Errorf("%s has it open with SKIFF_ACTIVE=one: stop this program on all machines, and start it everywhere with the same value; "+
+		return nil, fmt.Errorf("%s has it open with SKIFF_ACTIVE=one: "+
+			"stop this program on all machines, and start it everywhere with the same value; "+
 			"the lock of a killed process expires after SKIFF_FAILOVER, by default within 20 s", holder)
 	}
 	return m, nil
@@ -164,7 +165,8 @@ func (r *replica) checkExclusive(path string) error {
 	}
 	r.onlyPath = cmp.Or(r.onlyPath, path)
 	if r.onlyPath != path {
-		return fmt.Errorf("this program already uses %s, and SKIFF_ACTIVE=one allows only one replicated database: list this path in SKIFF_LOCAL to keep it on this machine", r.onlyPath)
+		return fmt.Errorf("this program already uses %s, and SKIFF_ACTIVE=one allows only one replicated database: "+
+			"list this path in SKIFF_LOCAL to keep it on this machine", r.onlyPath)
 	}
 	return nil
 }

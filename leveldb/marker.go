@@ -104,7 +104,8 @@ func hasDatabase(dir string) (found bool, err error) {
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
 		if !databaseFile.MatchString(e.Name()) || e.IsDir() {
-			return false, fmt.Errorf("%s has %s, which is not goleveldb's: to move into a cluster, a database needs a directory of its own", dir, e.Name())
+			return false, fmt.Errorf("%s has %s, which is not goleveldb's: to move into a cluster, a database needs a directory of its own",
+				dir, e.Name())
 		}
 		found = found || !strings.HasPrefix(e.Name(), "LO") // LOCK and LOG files alone are not a database
 	}

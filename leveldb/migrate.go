@@ -402,7 +402,9 @@ func (m *member) setOrigin(ctx context.Context, state *migrationState, o origin)
 // importData imports this machine's data into the cluster, or resumes an interrupted import.
 func (m *member) importData(ctx context.Context, state *migrationState, localDB importleveldb.Inspection) error {
 	if !localDB.Keys { // the local database is missing or empty
-		return fmt.Errorf("the import from %s is incomplete, and the data there is now missing; put it back, or move %s away on all machines to start with an empty database", state.origin.Path, m.replica.options.Dir)
+		return fmt.Errorf("the import from %s is incomplete, and the data there is now missing; "+
+			"put it back, or move %s away on all machines to start with an empty database",
+			state.origin.Path, m.replica.options.Dir)
 	}
 	// The origin records the progress of the import. Start a new attempt if there is no origin, or
 	// if the fingerprint of the local files has changed.
@@ -454,7 +456,8 @@ func (m *member) checkLocalData(localDB importleveldb.Inspection, o *origin) err
 	if o.Machine != "" {
 		from = "has the data of " + o.Path + " on " + address.Short(o.Machine)
 	}
-	return fmt.Errorf("the cluster %s, but %s on this machine has different data, which would be ignored: move it away. To overwrite the cluster's keys with it: skiff load --leveldb DIR --node %s", from, m.path, address.Short(m.node.Address()))
+	return fmt.Errorf("the cluster %s, but %s on this machine has different data, which would be ignored: move it away. "+
+		"To overwrite the cluster's keys with it: skiff load --leveldb DIR --node %s", from, m.path, address.Short(m.node.Address()))
 }
 
 // conflictError returns the error for stepConflict, which lists all locations that have data.
@@ -466,5 +469,6 @@ func (state *migrationState) conflictError() error {
 	if state.hasUserKeys {
 		sources = append(sources, "the cluster")
 	}
-	return fmt.Errorf("only one machine's data can be migrated, but there is data in %s; nothing was changed: move all but one away, and start again", strings.Join(sources, " and in "))
+	return fmt.Errorf("only one machine's data can be migrated, but there is data in %s; "+
+		"nothing was changed: move all but one away, and start again", strings.Join(sources, " and in "))
 }

@@ -115,7 +115,8 @@ func (r *replica) openFile(path string, o *opt.Options) (*DB, error) {
 		return nil, fmt.Errorf("open %s: the last part of a replicated path names its group: %w; rename it, or let it stay local", path, err)
 	}
 	if o.GetComparer().Name() != comparer.DefaultComparer.Name() {
-		return nil, fmt.Errorf("open %s: a replicated database sorts keys bytewise, and does not support comparer %s", path, o.GetComparer().Name())
+		return nil, fmt.Errorf("open %s: a replicated database sorts keys bytewise, and does not support comparer %s",
+			path, o.GetComparer().Name())
 	}
 	if dir, err := filepath.Abs(r.options.Dir); err != nil || r.options.Dir != "" && (within(dir, path) || within(path, dir)) {
 		return nil, fmt.Errorf("open %s: %s is the cluster's data directory, and neither path may be within the other", path, r.options.Dir)

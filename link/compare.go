@@ -71,7 +71,9 @@ const (
 
 // compareRange merges a cluster's keys in a range, except mergedKeys, and returns how far it got.
 // Only the remote cluster adds to mergedKeys, and stops after partsPerRange chunks to bound it.
-func (l *link) compareRange(ctx context.Context, cluster *linkedCluster, keys util.Range, mergedKeys map[keyOrGroup]bool) (limit []byte, err error) {
+func (l *link) compareRange(
+	ctx context.Context, cluster *linkedCluster, keys util.Range, mergedKeys map[keyOrGroup]bool,
+) (limit []byte, err error) {
 	parts := 0
 	for part, err := range cluster.db.Watch(ctx, &keys, skiff.WithState()) {
 		if err != nil || !part.Copy { // the initial snapshot is complete

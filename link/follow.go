@@ -130,7 +130,8 @@ func (l *link) queueFeed(ctx context.Context, source *linkedCluster, queue *back
 	if frequentProgress {
 		interval = time.Second / 10
 	}
-	for commit, err := range source.db.Watch(ctx, util.BytesPrefix(l.options.Prefix), skiff.After(source.processedPosition().Cursor), skiff.ProgressEvery(interval)) {
+	for commit, err := range source.db.Watch(ctx, util.BytesPrefix(l.options.Prefix),
+		skiff.After(source.processedPosition().Cursor), skiff.ProgressEvery(interval)) {
 		if err != nil {
 			return err
 		}

@@ -134,7 +134,10 @@ func withLink(ctx context.Context, a, b *skiff.DB, o Options, do func(*link, con
 			o.lastSiteIDs = [2]string{l.local.id, l.remote.id}
 		}
 		deletions := new(leveldb.Batch) // dropping refusals loses no write: the cursors are before them
-		if err := errors.Join(l.local.deletePrefixInBatch(ctx, deletions, string(refusalKey(l.remote.id, o.Prefix, ""))), l.local.meta.WithContext(ctx).Write(deletions, nil)); err != nil {
+		if err := errors.Join(
+			l.local.deletePrefixInBatch(ctx, deletions, string(refusalKey(l.remote.id, o.Prefix, ""))),
+			l.local.meta.WithContext(ctx).Write(deletions, nil),
+		); err != nil {
 			return err
 		}
 	}
@@ -339,6 +342,7 @@ var ErrStranger = errors.New("another cluster answers there; to link it, add the
 type PlanError struct{ Plan Plan }
 
 func (e *PlanError) Error() string {
-	return fmt.Sprintf("%d keys differ between the clusters, such as %q; linking keeps only one value of each; to accept that, use Options.Accept, 'skiff link add NAME ADDRESS --accept'",
+	return fmt.Sprintf("%d keys differ between the clusters, such as %q; linking keeps only one value of each; "+
+		"to accept that, use Options.Accept, 'skiff link add NAME ADDRESS --accept'",
 		e.Plan.Different, e.Plan.Examples)
 }

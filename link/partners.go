@@ -66,7 +66,8 @@ func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 	if slices.ContainsFunc(p.Nodes, address.IsSource) {
 		stats, err := db.NodeStats(ctx)
 		if err == nil && stats.FeatureLevel < command.LevelSources { // any member may have to run the link
-			err = fmt.Errorf("%w: some members run a version without address discovery; upgrade them, or list plain addresses", skiff.ErrUnsupported)
+			err = fmt.Errorf("%w: some members run a version without address discovery; upgrade them, or list plain addresses",
+				skiff.ErrUnsupported)
 		}
 		if err != nil {
 			return wrap("set partner", err)
@@ -76,7 +77,8 @@ func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 	err := scanJSON(ctx, cluster, string(partnerKey("")), func(_ []byte, other Partner) error {
 		overlaps := bytes.HasPrefix(other.Prefix, p.Prefix) || bytes.HasPrefix(p.Prefix, other.Prefix)
 		if other.Name != p.Name && overlaps && !bytes.Equal(other.Prefix, p.Prefix) {
-			return fmt.Errorf("prefix %q overlaps with the prefix of partner %s, %q; use the same prefix or a disjoint one", p.Prefix, other.Name, other.Prefix)
+			return fmt.Errorf("prefix %q overlaps with the prefix of partner %s, %q; use the same prefix or a disjoint one",
+				p.Prefix, other.Name, other.Prefix)
 		}
 		return nil
 	})
@@ -97,7 +99,8 @@ func (c *clusterHandle) setPartner(ctx context.Context, p Partner) error {
 	if err := putJSONInBatch(batch, partnerKey(p.Name), &p); err != nil {
 		return err
 	}
-	moved := !bytes.Equal(before.Prefix, p.Prefix) || !slices.ContainsFunc(p.Nodes, func(a string) bool { return slices.Contains(before.Nodes, a) })
+	moved := !bytes.Equal(before.Prefix, p.Prefix) ||
+		!slices.ContainsFunc(p.Nodes, func(a string) bool { return slices.Contains(before.Nodes, a) })
 	if before.Paused == p.Paused && (moved || strings.Contains(before.Error, ErrStranger.Error())) {
 		batch.Delete(statusKey(p.Name)) // but a pause or resume always keeps it
 	}

@@ -93,7 +93,10 @@ func (p *Plan) predictRefusals(ctx context.Context, db *skiff.DB, prefix []byte,
 	defer it.Release()
 	for it.Next() {
 		if bytes.HasPrefix(it.Key(), prefix) || bytes.HasPrefix(prefix, it.Key()) {
-			p.Refusals = append(p.Refusals, Refusal{Key: bytes.Clone(it.Key()), Group: true, There: isB, Reason: "read-only: a mirror owns the keys with this prefix"})
+			p.Refusals = append(p.Refusals, Refusal{
+				Key: bytes.Clone(it.Key()), Group: true, There: isB,
+				Reason: "read-only: a mirror owns the keys with this prefix",
+			})
 		}
 	}
 	if err := it.Error(); err != nil && !errors.Is(err, skiff.ErrDenied) { // a read-only caller gets a plan too
@@ -103,7 +106,8 @@ func (p *Plan) predictRefusals(ctx context.Context, db *skiff.DB, prefix []byte,
 	return func(key, value []byte) {
 		if examplesLeft > 0 && (len(key) > limits.MaxKeySize || len(value) > limits.MaxValueSize) {
 			examplesLeft--
-			reason := fmt.Sprintf("too large: the key has %d bytes (limit %d), and the value %d (limit %d)", len(key), limits.MaxKeySize, len(value), limits.MaxValueSize)
+			reason := fmt.Sprintf("too large: the key has %d bytes (limit %d), and the value %d (limit %d)",
+				len(key), limits.MaxKeySize, len(value), limits.MaxValueSize)
 			p.Refusals = append(p.Refusals, Refusal{Key: bytes.Clone(key), There: isB, Reason: reason})
 		}
 	}, nil

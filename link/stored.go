@@ -92,7 +92,9 @@ func (stored *storedState) readValue(ctx context.Context, from *skiff.Snapshot, 
 //
 // If old is from a snapshot and its value stays, only the record must be unchanged. The merge then
 // counts as made at the snapshot, and whatever users have written since then follows it.
-func (c *clusterHandle) compareAndSwap(ctx context.Context, key keyOrGroup, old *storedState, next state, change *keyChange) (version uint64, err error) {
+func (c *clusterHandle) compareAndSwap(
+	ctx context.Context, key keyOrGroup, old *storedState, next state, change *keyChange,
+) (version uint64, err error) {
 	keepsValue := old.keepsValue(&next)
 	next.Version, next.Gone = 0, old.Gone // Version 0 stands for the version of this write
 	if keepsValue {

@@ -87,7 +87,9 @@ func (c *linkedCluster) cleanTombstones(ctx context.Context, prefix []byte, expi
 
 // removeTombstone removes an obsolete tombstone with its index entry and offer. If the key has a
 // live record again, it removes only the entry.
-func (c *linkedCluster) removeTombstone(ctx context.Context, indexEntry []byte, knowledge versionMatrix, expiry time.Time) (removed bool, err error) {
+func (c *linkedCluster) removeTombstone(
+	ctx context.Context, indexEntry []byte, knowledge versionMatrix, expiry time.Time,
+) (removed bool, err error) {
 	storedAt := time.UnixMicro(int64(binary.BigEndian.Uint64(indexEntry)))
 	id := indexEntry[8:] // keyOrGroup.id, after the 8 bytes of time; see timeKey
 	key, batch := slices.Concat([]byte(recordPrefix), id), new(leveldb.Batch)

@@ -175,8 +175,10 @@ func (m *replicator) checkTakeover(ctx context.Context, r *record) error {
 	freeAt := beat.At.Add(2 * r.Every) // At is from another machine's clock
 	reserved := r.Every > 0 && time.Now().Before(freeAt)
 	if otherSource && reserved {
-		return fmt.Errorf("%w: a mirror of another cluster, %s, writes to %q every %v; copy into another prefix, or stop that mirror and start this one after %s; "+
-			"to start it at once, promote the copy, and choose to merge or to replace", ErrOverlap, r.Source, r.Into, r.Every, freeAt.Format(time.RFC3339))
+		return fmt.Errorf("%w: a mirror of another cluster, %s, writes to %q every %v; "+
+			"copy into another prefix, or stop that mirror and start this one after %s; "+
+			"to start it at once, promote the copy, and choose to merge or to replace",
+			ErrOverlap, r.Source, r.Into, r.Every, freeAt.Format(time.RFC3339))
 	}
 	m.updateStatus(func(s *Status) {
 		*s = r.status()
@@ -190,7 +192,8 @@ func (m *replicator) checkTakeover(ctx context.Context, r *record) error {
 		m.updateStatus(func(s *Status) { s.Trouble = nil })
 		return nil
 	case otherSource:
-		return fmt.Errorf("%w: a mirror of another cluster, %s, writes to %q; stop that mirror, or copy into another prefix", ErrOverlap, r.Source, r.Into)
+		return fmt.Errorf("%w: a mirror of another cluster, %s, writes to %q; stop that mirror, or copy into another prefix",
+			ErrOverlap, r.Source, r.Into)
 	}
 	return ErrTakenOver
 }

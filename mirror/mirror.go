@@ -99,7 +99,8 @@ var (
 	ErrPromoted = errors.New("the copy was promoted")
 	// ErrRestored means that the copy was made from a different cluster than the source, or
 	// contains writes that the source has since lost.
-	ErrRestored = errors.New("the copy was made from a different cluster, or the source was restored; run the mirror, which compares both sides, and verify again")
+	ErrRestored = errors.New("the copy was made from a different cluster, or the source was restored; " +
+		"run the mirror, which compares both sides, and verify again")
 	// ErrNoMirror means that the target has no such mirror.
 	ErrNoMirror = errors.New("there is no such mirror")
 )

@@ -95,7 +95,8 @@ func overlap(a, b []byte) bool { return bytes.HasPrefix(a, b) || bytes.HasPrefix
 func checkTargetOverlap(own *record, targetRecords []record) error {
 	for _, r := range targetRecords {
 		if !r.Promoted && !bytes.Equal(r.Into, own.Into) && overlap(r.Into, own.Into) {
-			return fmt.Errorf("%w: a mirror of cluster %s writes to %q already; promote that copy if it is not needed any more", ErrOverlap, r.Source, r.Into)
+			return fmt.Errorf("%w: a mirror of cluster %s writes to %q already; promote that copy if it is not needed any more",
+				ErrOverlap, r.Source, r.Into)
 		}
 	}
 	return nil
@@ -112,7 +113,8 @@ func checkLinked(own *record, linked [][]byte) error {
 	for _, prefix := range linked {
 		// A key loops if the mirror writes it, the link copies it back, and the mirror reads it.
 		if overlap(prefix, own.Into) && overlap(prefix, own.Prefix) && overlap(own.Into, own.Prefix) {
-			return fmt.Errorf("%w: a link between the source and the target copies %q back to the source; exclude these keys from the mirror, or link others", ErrOverlap, own.Into)
+			return fmt.Errorf("%w: a link between the source and the target copies %q back to the source; "+
+				"exclude these keys from the mirror, or link others", ErrOverlap, own.Into)
 		}
 	}
 	return nil

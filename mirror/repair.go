@@ -37,7 +37,8 @@ func (e *DifferenceError) Error() string {
 	for i, k := range e.Examples {
 		examples[i] = fmt.Sprintf("%.100q", k)
 	}
-	return fmt.Sprintf("%s of the %d keys in the target that begin with %q, such as %s; choose to merge (keep keys that the source lacks) or to replace (delete them)",
+	return fmt.Sprintf("%s of the %d keys in the target that begin with %q, such as %s; "+
+		"choose to merge (keep keys that the source lacks) or to replace (delete them)",
 		what, e.Keys, e.Into, strings.Join(examples, ", "))
 }
 

@@ -177,7 +177,8 @@ func (m *replicator) checkLimits(ctx context.Context) error {
 		{name: "MaxBatchSize", needed: largestBatch, allowed: target.MaxBatchSize + target.MaxBatchSize/batchMarginDivisor},
 	} {
 		if limit.needed > limit.allowed {
-			return fmt.Errorf("%w: the source accepts larger writes than the target; raise %s in the target by %d", skiff.ErrTooLarge, limit.name, limit.needed-limit.allowed)
+			return fmt.Errorf("%w: the source accepts larger writes than the target; raise %s in the target by %d",
+				skiff.ErrTooLarge, limit.name, limit.needed-limit.allowed)
 		}
 	}
 	return nil
@@ -199,7 +200,8 @@ func (m *replicator) resume(ctx context.Context) error {
 			return err
 		}
 		if m.record.Promoted && m.options.OnDifference == Stop {
-			return fmt.Errorf("%w: %q; to make it a copy again, choose to merge (keep keys that the source lacks) or to replace (delete them)", ErrPromoted, m.record.Into)
+			return fmt.Errorf("%w: %q; to make it a copy again, "+
+				"choose to merge (keep keys that the source lacks) or to replace (delete them)", ErrPromoted, m.record.Into)
 		}
 		if !m.record.sameSelection(&m.initialRecord) && !m.options.Compare {
 			return fmt.Errorf("%w: %q without %q", ErrChanged, m.record.Prefix, m.record.Exclude)

@@ -425,7 +425,8 @@ func (d *delivery) isCloned(events []spooledEvent) bool {
 // forkPart moves the undelivered events of a cloned outbox to a new [part], so that each machine
 // has its own delivery position. Events that both machines hold can be delivered twice.
 func (d *delivery) forkPart() error {
-	d.options.Logger.Warn("outbox was cloned while running; events that both machines hold may be delivered twice", "outbox", d.spool.dir, "name", d.part.name)
+	d.options.Logger.Warn("outbox was cloned while running; events that both machines hold may be delivered twice",
+		"outbox", d.spool.dir, "name", d.part.name)
 	d.position, d.prefetched = nil, nil
 	if err := d.dropDelivered(); err != nil {
 		return err

@@ -43,7 +43,9 @@ func (s *spool) open() error {
 		return err
 	}
 	// Events are read once and in order, soon after they were written.
-	db, err := storage.OpenDB(files, s.dir, &opt.Options{BlockCacheCapacity: 1 << 20, BlockSize: 32 << 10, WriteBuffer: groupBytes, DisableBufferPool: true})
+	db, err := storage.OpenDB(files, s.dir, &opt.Options{
+		BlockCacheCapacity: 1 << 20, BlockSize: 32 << 10, WriteBuffer: groupBytes, DisableBufferPool: true,
+	})
 	if err != nil {
 		return errors.Join(err, files.Close())
 	}

@@ -233,7 +233,10 @@ func (l *layout) droppedFieldError(t reflect.Type, fld field) *badPart {
 		return &badPart{steps: []step{{field: fld.name}}, err: fmt.Errorf(
 			"would be lost, because the marshaler of the embedded %s encodes the whole struct; give that field a name", l.promotedFrom.Name)}
 	case len(l.stored) > 0: // t stores other fields; fld is an embedded struct that adds none
-		return &badPart{steps: []step{{field: fld.name}}, err: fmt.Errorf("would be lost, because no field of the embedded %v is stored; %s", fld.typ, remedy)}
+		return &badPart{
+			steps: []step{{field: fld.name}},
+			err:   fmt.Errorf("would be lost, because no field of the embedded %v is stored; %s", fld.typ, remedy),
+		}
 	}
 	return &badPart{err: fmt.Errorf("would be lost, because no field of %v is stored, such as %s; %s", t, fld.name, remedy)}
 }

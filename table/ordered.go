@@ -134,7 +134,8 @@ var textFormat = &format{name: "text", marshalers: []marshaler{textMarshaler}, f
 func appendText(dst []byte, v reflect.Value) ([]byte, error) {
 	// A MarshalText that is promoted from an embedded field ignores the struct's other fields.
 	if l := textFormat.layoutOfValue(v); l.promotedFrom != nil && (v.NumField() > 1 || len(l.dropped) > 0) {
-		return nil, fmt.Errorf("%v has only the MarshalText of its embedded %s, so different keys would collide; use a Pair", v.Type(), l.promotedFrom.Name)
+		return nil, fmt.Errorf("%v has only the MarshalText of its embedded %s, so different keys would collide; use a Pair",
+			v.Type(), l.promotedFrom.Name)
 	}
 	text, err := marshalText(v)
 	if err != nil {
@@ -172,5 +173,6 @@ func isBytes(t reflect.Type) bool {
 }
 
 func unsupportedKey(t reflect.Type) error {
-	return fmt.Errorf("%v is not a string, an integer, a time, bytes, a Pair or a type with MarshalText; give the table a codec with WithKeys", t)
+	return fmt.Errorf("%v is not a string, an integer, a time, bytes, a Pair or a type with MarshalText; "+
+		"give the table a codec with WithKeys", t)
 }

@@ -125,8 +125,11 @@ func (b *bodyReader) readAll(from io.ReadCloser, announced, limit int) (content 
 }
 
 var (
-	errNoBodyMemory = &statusError{http.StatusServiceUnavailable, errors.New("too many large requests at a time: try again, here or at another node")}
-	errStallsOthers = &statusError{http.StatusServiceUnavailable, errors.New("too many large requests at a time on this HTTP/2 connection: try again; the server can queue them if it uses web.HTTP2Config")}
+	errNoBodyMemory = &statusError{http.StatusServiceUnavailable,
+		errors.New("too many large requests at a time: try again, here or at another node")}
+	errStallsOthers = &statusError{http.StatusServiceUnavailable,
+		errors.New("too many large requests at a time on this HTTP/2 connection: try again; " +
+			"the server can queue them if it uses web.HTTP2Config")}
 )
 
 // allocate waits until the body holds size bytes of the memory budget. claim is the most that the
@@ -198,7 +201,8 @@ func bodyError(err error, limit int) error {
 		return tooLarge(limit)
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		return &statusError{http.StatusRequestTimeout, fmt.Errorf("the request body is arriving too slowly: a part of it took more than %v", ioTimeout)}
+		return &statusError{http.StatusRequestTimeout,
+			fmt.Errorf("the request body is arriving too slowly: a part of it took more than %v", ioTimeout)}
 	}
 	return badRequest(fmt.Errorf("read the body: %w", err))
 }

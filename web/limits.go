@@ -45,7 +45,8 @@ func (s *streamLimiter) acquire(caller string, list bool) (release func(), err e
 	case s.byCaller[caller] == 0 && s.firstStreams < s.extra:
 		pool = &s.firstStreams // extra slots for callers without any stream
 	default:
-		return nil, &statusError{http.StatusServiceUnavailable, errors.New("too many lists and watches at a time: close some, or try again at another node")}
+		return nil, &statusError{http.StatusServiceUnavailable,
+			errors.New("too many lists and watches at a time: close some, or try again at another node")}
 	}
 	*pool++
 	s.byCaller[caller]++
@@ -86,7 +87,8 @@ func (s *snapshotLimiter) acquire(ctx context.Context) (_ context.Context, relea
 	if len(s.running) == s.limit {
 		oldest := s.running[0]
 		if time.Since(oldest.started) < snapshotPreemptAfter {
-			return nil, nil, &statusError{http.StatusServiceUnavailable, errors.New("too many watches are receiving an initial snapshot: try again, here or at another node")}
+			return nil, nil, &statusError{http.StatusServiceUnavailable,
+				errors.New("too many watches are receiving an initial snapshot: try again, here or at another node")}
 		}
 		oldest.cancel()
 		s.running = s.running[1:]

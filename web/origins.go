@@ -44,11 +44,14 @@ func (p *originPolicy) admit(w http.ResponseWriter, r *http.Request) error {
 		return p.invalid
 	}
 	if !p.isSafeHost(r) {
-		return &statusError{http.StatusForbidden, fmt.Errorf("without TLS, host %q is refused to prevent DNS rebinding: use an IP address, or list the origin http://%s in Options.Origins (--api-origin)", r.Host, r.Host)}
+		return &statusError{http.StatusForbidden,
+			fmt.Errorf("without TLS, host %q is refused to prevent DNS rebinding: "+
+				"use an IP address, or list the origin http://%s in Options.Origins (--api-origin)", r.Host, r.Host)}
 	}
 	httputil.AllowOrigin(w, r, p.origins)
 	if err := p.csrf.Check(r); err != nil {
-		return &statusError{http.StatusForbidden, fmt.Errorf("cross-origin write refused: list the origin in Options.Origins (--api-origin): %w", err)}
+		return &statusError{http.StatusForbidden,
+			fmt.Errorf("cross-origin write refused: list the origin in Options.Origins (--api-origin): %w", err)}
 	}
 	return nil
 }

@@ -124,7 +124,8 @@ func (r *readCoalescer) leave(reads *keyReads, b *readBatch, responses *response
 
 var (
 	errNoKey = &statusError{http.StatusNotFound, errors.New("there is no such key")}
-	errBusy  = &statusError{http.StatusServiceUnavailable, errors.New("timed out behind earlier requests for this value: try again, here or at another node")}
+	errBusy  = &statusError{http.StatusServiceUnavailable,
+		errors.New("timed out behind earlier requests for this value: try again, here or at another node")}
 )
 
 // target returns what the request must have in common with others to share a read.

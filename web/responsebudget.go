@@ -35,7 +35,11 @@ type responseBudget struct {
 const largeValue = 8 << 20
 
 func newResponseBudget(bytes int64) *responseBudget {
-	return &responseBudget{memory: budget.NewMemory(bytes, max(bytes/4, largeValue)), payloads: map[payloadKey]*payload{}, quotas: map[string]*callerQuota{}}
+	return &responseBudget{
+		memory:   budget.NewMemory(bytes, max(bytes/4, largeValue)),
+		payloads: map[payloadKey]*payload{},
+		quotas:   map[string]*callerQuota{},
+	}
 }
 
 // payloadKey identifies a payload. Equal keys mean equal data, unless Options.DB returns different
@@ -199,7 +203,8 @@ func (r *responseBudget) reserve(ctx context.Context, caller string, size int) (
 	res := r.newReservation(caller, size)
 	if res.quota.Acquire(ctx, size) != nil {
 		res.drop()
-		return nil, &statusError{http.StatusServiceUnavailable, fmt.Errorf("no memory for a response of %d KiB while others are being sent: try again, here or at another node", size>>10)}
+		return nil, &statusError{http.StatusServiceUnavailable,
+			fmt.Errorf("no memory for a response of %d KiB while others are being sent: try again, here or at another node", size>>10)}
 	}
 	return res, nil
 }

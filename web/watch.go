@@ -20,7 +20,9 @@ import (
 // sends that id when it reconnects, and can resume on any node.
 func (q *request) watch(w http.ResponseWriter) error {
 	if !canFlush(w) {
-		return &statusError{http.StatusInternalServerError, errors.New("cannot stream events: middleware hides the Flush method of the ResponseWriter; add an Unwrap method to its writer")}
+		return &statusError{http.StatusInternalServerError,
+			errors.New("cannot stream events: middleware hides the Flush method of the ResponseWriter; " +
+				"add an Unwrap method to its writer")}
 	}
 	release, err := q.s.streams.acquire(q.caller(), forWatch)
 	if err != nil {

@@ -141,7 +141,8 @@ func (s *service) defaultDB(r *http.Request) (*skiff.DB, error) {
 	case role != "":
 		return s.db.As(role), nil
 	}
-	return nil, &statusError{http.StatusForbidden, errors.New("this needs a client certificate whose common name is a role, or an access token")}
+	return nil, &statusError{http.StatusForbidden,
+		errors.New("this needs a client certificate whose common name is a role, or an access token")}
 }
 
 // roleOf returns the role in the certificate of a request's client, if it has one.
@@ -156,7 +157,8 @@ func roleOf(r *http.Request) (role string, hasCert bool) {
 // until access control is enabled, even a role that does not exist has all permissions.
 func (s *service) withToken(ctx context.Context, token string, hasToken bool) (*skiff.DB, error) {
 	if !hasToken {
-		return nil, &statusError{http.StatusUnauthorized, errors.New("this needs an access token, or a client certificate whose common name is a role")}
+		return nil, &statusError{http.StatusUnauthorized,
+			errors.New("this needs an access token, or a client certificate whose common name is a role")}
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.options.Timeout)
 	defer cancel()
@@ -258,7 +260,10 @@ var endpoints = map[string]endpoint{
 	"lease/ID":      {map[string]action{http.MethodGet: (*request).leaseStatus, http.MethodPost: (*request).renewLease, http.MethodDelete: (*request).revokeLease}, nil},
 	"outcome/TOKEN": {map[string]action{http.MethodGet: (*request).outcome}, nil},
 	"kv/KEY": {
-		map[string]action{http.MethodGet: (*request).get, http.MethodHead: (*request).get, http.MethodPut: (*request).put, http.MethodDelete: (*request).remove},
+		map[string]action{
+			http.MethodGet: (*request).get, http.MethodHead: (*request).get,
+			http.MethodPut: (*request).put, http.MethodDelete: (*request).remove,
+		},
 		[]string{"key", "read", "lease", "ttl"},
 	},
 }
@@ -289,7 +294,8 @@ func (q *request) route() (_ map[string]action, err error) {
 	}
 	route, ok := endpoints[name]
 	if !ok {
-		return nil, &statusError{http.StatusNotFound, fmt.Errorf("unknown path; the endpoints are /%s", strings.Join(slices.Sorted(maps.Keys(endpoints)), ", /"))}
+		return nil, &statusError{http.StatusNotFound,
+			fmt.Errorf("unknown path; the endpoints are /%s", strings.Join(slices.Sorted(maps.Keys(endpoints)), ", /"))}
 	}
 	for parameter, values := range q.query {
 		if len(values) > 1 {

@@ -216,7 +216,9 @@ func (a *archive) events(ctx context.Context, from, to time.Time) iter.Seq2[even
 			}
 		}
 		for len(next) > 0 {
-			first := slices.MinFunc(slices.Collect(maps.Values(next)), func(a, b iterator.Iterator) int { return bytes.Compare(a.Key(), b.Key()) })
+			first := slices.MinFunc(slices.Collect(maps.Values(next)), func(a, b iterator.Iterator) int {
+				return bytes.Compare(a.Key(), b.Key())
+			})
 			e := event{bytes.Clone(first.Key()), bytes.Clone(first.Value())}
 			if !yield(e, nil) {
 				return

@@ -119,7 +119,8 @@ func serve(ctx context.Context, l layout, machine, dir string) (err error) {
 }
 
 var levels = map[string]skiff.CommitLevel{
-	"": skiff.CommitQuorum, "QUORUM": skiff.CommitQuorum, "ALL": skiff.CommitAll, "ZONES": skiff.CommitZones(2), "REGIONS": skiff.CommitRegions(2),
+	"": skiff.CommitQuorum, "QUORUM": skiff.CommitQuorum, "ALL": skiff.CommitAll,
+	"ZONES": skiff.CommitZones(2), "REGIONS": skiff.CommitRegions(2),
 }
 
 // handler accepts events as JSON, and lists all events as JSON lines.

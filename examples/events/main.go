@@ -101,7 +101,8 @@ func (d *dashboard) update(ctx context.Context, out io.Writer, db *skiff.DB) err
 		return err
 	}
 	begun := false // the first commit only confirms that the watch is running
-	for commit, err := range db.Watch(ctx, util.BytesPrefix([]byte(prefix)), skiff.After(d.cursor), skiff.WithResync(), skiff.ProgressEvery(100*time.Millisecond)) {
+	for commit, err := range db.Watch(ctx, util.BytesPrefix([]byte(prefix)),
+		skiff.After(d.cursor), skiff.WithResync(), skiff.ProgressEvery(100*time.Millisecond)) {
 		if err != nil {
 			return err
 		}

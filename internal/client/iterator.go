@@ -181,7 +181,9 @@ func (it *iterator) moveOutside(to iteratorPosition) bool {
 // scan requests a page of about size bytes. It reads only immutable fields, so it may run
 // concurrently with other methods.
 func (it *iterator) scan(ctx context.Context, r util.Range, backward bool, size int) scanResult {
-	payload, err := msgpack.Marshal(&protocol.ScanRequest{View: it.view.id, Range: r, Backward: backward, MaxBytes: size, KeysOnly: it.keysOnly})
+	payload, err := msgpack.Marshal(&protocol.ScanRequest{
+		View: it.view.id, Range: r, Backward: backward, MaxBytes: size, KeysOnly: it.keysOnly,
+	})
 	if err != nil {
 		return scanResult{err: err}
 	}

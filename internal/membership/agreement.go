@@ -25,7 +25,8 @@ import (
 // agreementConflict returns the error for two nodes that agreed to different member lists, so that
 // neither cluster can be bootstrapped.
 func agreementConflict(self, other Hello) error {
-	return fmt.Errorf("%w: %s has agreed to bootstrap a cluster of %s, and %s a cluster of %s; neither can be bootstrapped: move away the data directories of these nodes, which have no data, and start them again",
+	return fmt.Errorf("%w: %s has agreed to bootstrap a cluster of %s, and %s a cluster of %s; "+
+		"neither can be bootstrapped: move away the data directories of these nodes, which have no data, and start them again",
 		errs.ErrPeersDisagree, address.Short(self.Address), shortList(self.Initial), address.Short(other.Address), shortList(other.Initial))
 }
 
@@ -49,10 +50,12 @@ func (m *Bootstrapper) loadInitialMembers(id datadir.Identity, empty bool) error
 	if hasAgreed := id.Founders != ""; hasAgreed && !m.joining.Load() {
 		agreed := strings.Split(id.Founders, "\n") // as stored by agree
 		if empty && !slices.Contains(agreed, m.config.Address) {
-			return fmt.Errorf("%w: this node has agreed to bootstrap a cluster of %s, at its former address; start it there, or move away its directory, which has no data", errs.ErrPeersDisagree, shortList(agreed))
+			return fmt.Errorf("%w: this node has agreed to bootstrap a cluster of %s, at its former address; "+
+				"start it there, or move away its directory, which has no data", errs.ErrPeersDisagree, shortList(agreed))
 		}
 		if empty && len(list) > 0 && !slices.Equal(list, agreed) {
-			return fmt.Errorf("%w: this node has agreed to bootstrap a cluster of %s, and Peers (--peer) names %s; give it the former list, or move away its directory, which has no data",
+			return fmt.Errorf("%w: this node has agreed to bootstrap a cluster of %s, and Peers (--peer) names %s; "+
+				"give it the former list, or move away its directory, which has no data",
 				errs.ErrPeersDisagree, shortList(agreed), shortList(list))
 		}
 		list = agreed
@@ -104,7 +107,8 @@ func chooseInitialMembers(self Hello, answers []Hello) (choice discoveryChoice, 
 		case inCluster && peer.lists(self.Address) && !peer.Established:
 			continue // the peer has bootstrapped the cluster that this node agreed to
 		case inCluster && self.Agreed && !overlap(peer.Members, self.Initial):
-			problem = fmt.Errorf("%w: %s belongs to a cluster of %s, and this node has agreed to bootstrap a cluster of %s; to join the existing cluster, move away this node's directory, which has no data",
+			problem = fmt.Errorf("%w: %s belongs to a cluster of %s, and this node has agreed to bootstrap a cluster of %s; "+
+				"to join the existing cluster, move away this node's directory, which has no data",
 				errs.ErrPeersDisagree, address.Short(peer.Address), shortList(peer.Members), shortList(self.Initial))
 		case inCluster:
 			choice.joins = choice.joins || peer.Established && peer.Leader != ""
@@ -171,7 +175,8 @@ func expectMismatch(self, other Hello) error {
 		}
 		return fmt.Sprintf("%s has --expect %d", address.Short(h.Address), h.Expect)
 	}
-	return fmt.Errorf("%w: %s, and %s; give all nodes the same --expect, and start them again", errs.ErrPeersDisagree, expects(self), expects(other))
+	return fmt.Errorf("%w: %s, and %s; give all nodes the same --expect, and start them again",
+		errs.ErrPeersDisagree, expects(self), expects(other))
 }
 
 // decideDiscovered is DecideBootstrap for a node that discovers its peers. It first chooses the

@@ -48,8 +48,10 @@ func DecideBootstrap(self Hello, answers []Hello) (Step, error) {
 			listed = true
 		case self.Waiting: // a joining node does not compare lists
 		case len(peer.Members) > 0 && !peer.lists(self.Address):
-			return Wait, fmt.Errorf("%w: %s belongs to a cluster of %s already; to become a member of that, start this node with Join (--join %s) instead of Peers; "+
-				"if that cluster has no data, and was bootstrapped by mistake, move the data directories of all nodes away, and give them the same Peers",
+			return Wait, fmt.Errorf("%w: %s belongs to a cluster of %s already; "+
+				"to become a member of that, start this node with Join (--join %s) instead of Peers; "+
+				"if that cluster has no data, and was bootstrapped by mistake, "+
+				"move the data directories of all nodes away, and give them the same Peers",
 				errs.ErrNotMember, peer.Address, strings.Join(peer.Members, ", "), peer.Address)
 		case !slices.Equal(peer.Initial, self.Initial):
 			return Wait, fmt.Errorf("%w: %s lists %s; %s lists %s; give all nodes the same list, and start them again", errs.ErrPeersDisagree,

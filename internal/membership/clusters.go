@@ -74,7 +74,8 @@ func splitBrainChecks(c Config, members []string) (checks []splitBrainCheck) {
 		conflicts: func(h Hello) bool { return h.lists(c.Address) },
 		describe: func(peers string) string {
 			return "and " + peers + ", which it lists in Peers, have since bootstrapped another cluster that includes this node. " +
-				"To keep the data here, stop the others, start this node, move the directories of the others away, and start them with Join: --join " + c.Address + ". " +
+				"To keep the data here, stop the others, start this node, " +
+				"move the directories of the others away, and start them with Join: --join " + c.Address + ". " +
 				"To keep the other cluster, move this directory away, and start this node again"
 		},
 	})
@@ -110,7 +111,8 @@ func (m *Bootstrapper) refuseSecondCluster(ctx context.Context, checks []splitBr
 	defer cancel()
 	for _, check := range checks {
 		if others := m.peersInOtherCluster(ctx, check); len(others) > 0 {
-			return fmt.Errorf("%w: this node has data, of cluster %s, %s", errs.ErrPeersDisagree, m.config.Cluster.Known(), check.describe(strings.Join(others, ", ")))
+			return fmt.Errorf("%w: this node has data, of cluster %s, %s",
+				errs.ErrPeersDisagree, m.config.Cluster.Known(), check.describe(strings.Join(others, ", ")))
 		}
 	}
 	return nil

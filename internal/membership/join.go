@@ -133,7 +133,8 @@ type dialBackError struct {
 }
 
 func (e *dialBackError) Error() string {
-	return fmt.Sprintf("the leader, %s, cannot connect to this node at %s yet; retrying. If this lasts, check that the leader can resolve that name and reach that port. The leader's error: %v",
+	return fmt.Sprintf("the leader, %s, cannot connect to this node at %s yet; retrying. "+
+		"If this lasts, check that the leader can resolve that name and reach that port. The leader's error: %v",
 		address.Short(e.leader), address.Short(e.self), e.cause)
 }
 

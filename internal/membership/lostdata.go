@@ -32,7 +32,8 @@ func bootstrapLost(self Hello, answers []Hello) error {
 	if self.Expect == 0 || !anyBootstrapped || replyMissing || len(lost) <= tolerated {
 		return nil
 	}
-	return fmt.Errorf("%s have lost their disks while the cluster was bootstrapped, and there is no data yet: move away the data directories of all initial members, and start them again", strings.Join(lost, ", "))
+	return fmt.Errorf("%s have lost their disks while the cluster was bootstrapped, and there is no data yet: "+
+		"move away the data directories of all initial members, and start them again", strings.Join(lost, ", "))
 }
 
 // quorumLost returns an error if so many voters have lost data that the remaining voters cannot
@@ -63,6 +64,7 @@ func quorumLost(self Hello, answers []Hello) error {
 	slices.Sort(lost)
 	return fmt.Errorf("%d of %d voters (%s) have an empty data directory or were rolled back, so the cluster has lost its quorum: "+
 		"if the latest data of one of them still exists, for example on an unmounted disk, start that node with it; otherwise stop all nodes, "+
-		"run 'skiff recover' on the data directory with the most recent log (see 'skiff check'), start that node, move the others' directories away, and let them join it (--join)",
+		"run 'skiff recover' on the data directory with the most recent log (see 'skiff check'), "+
+		"start that node, move the others' directories away, and let them join it (--join)",
 		len(lost), len(voters), strings.Join(lost, ", "))
 }

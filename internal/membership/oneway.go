@@ -32,6 +32,7 @@ func (m *Bootstrapper) watchPeersWithoutID(ctx context.Context) {
 // CannotReach returns the error for one-way connectivity: the peer can connect to this node, but
 // this node cannot connect to the peer.
 func CannotReach(peer string, cause error) error {
-	return fmt.Errorf("%s reaches this node, but cannot be reached at %s: open that port there, as in the firewall. It gets no data until the port is open: %w",
+	return fmt.Errorf("%s reaches this node, but cannot be reached at %s: open that port there, as in the firewall. "+
+		"It gets no data until the port is open: %w",
 		address.Host(peer), address.Short(peer), cause)
 }

@@ -72,8 +72,10 @@ func (m *Bootstrapper) refuseClaimed(ctx context.Context) error {
 		m.mu.Unlock()
 		if peer != "" && m.isClaimedBy(ctx, peer) {
 			m.claimWaitStart = time.Now() // restart the wait: the claim may lapse only for an election
-			return fmt.Errorf("%w: the data here was just restored or recovered, and %s, which has a leader, lists this address as a member of its cluster, which is still running. "+
-				"To use the data here, remove the address there (skiff leave %s --node %s), or move the data to another one: stop this node, run 'skiff relocate DIR %s=OTHER', and start it at OTHER",
+			return fmt.Errorf("%w: the data here was just restored or recovered, "+
+				"and %s, which has a leader, lists this address as a member of its cluster, which is still running. "+
+				"To use the data here, remove the address there (skiff leave %s --node %s), or move the data to another one: "+
+				"stop this node, run 'skiff relocate DIR %s=OTHER', and start it at OTHER",
 				errs.ErrPeersDisagree, peer, m.config.Address, peer, m.config.Address)
 		}
 		if time.Since(m.claimWaitStart) >= m.claimWait() {
@@ -119,7 +121,8 @@ func (m *Bootstrapper) onlyMemberCheck(peers []string) splitBrainCheck {
 			return peerIsAlone || len(h.Members) > 0 && m.config.Directory.Identity().RecoveredFrom != ""
 		},
 		describe: func(peers string) string {
-			return "whose only member it is, and each of " + peers + ", which it lists in Peers or has discovered, is in another cluster, as after 'skiff recover' on several directories, or was when it last answered. " +
+			return "whose only member it is, and each of " + peers + ", which it lists in Peers or has discovered, is in another cluster, " +
+				"as after 'skiff recover' on several directories, or was when it last answered. " +
 				"Keep one of them; 'skiff check' shows which has the most recent log. " +
 				"To keep the data here, stop the others, move their directories away, and start them with Join: --join " + self + ". " +
 				"To keep another node's data, move this directory away, and start this node with Join. " +
@@ -169,7 +172,8 @@ func (m *Bootstrapper) recordYield(peer string, yields bool) {
 // other nodes.
 func (m *Bootstrapper) warnAlone() {
 	if listed := len(m.config.initialMembers()); listed > 1 && isOnly(m.config.Address, addresses(m.config.Raft.Servers())) {
-		m.config.Node.Warn(fmt.Errorf("the list of Peers (--peer) has %d nodes, but it is used only to bootstrap a cluster: add the others with 'skiff join', see docs/membership.md, "+
+		m.config.Node.Warn(fmt.Errorf("the list of Peers (--peer) has %d nodes, but it is used only to bootstrap a cluster: "+
+			"add the others with 'skiff join', see docs/membership.md, "+
 			"or remove them from the list", listed), "this node is the only member of its cluster")
 	}
 }

@@ -81,7 +81,8 @@ func (m *RollbackDetector) markRolledBack(peer string) {
 	if !m.admission.revoke(incarnationOf(id)) {
 		return
 	}
-	m.config.Node.Warn(fmt.Errorf("%w: %s has recorded a longer log for this node", errs.ErrRolledBack, peer), "data directory was rolled back; not taking part in Raft until readmitted")
+	m.config.Node.Warn(fmt.Errorf("%w: %s has recorded a longer log for this node", errs.ErrRolledBack, peer),
+		"data directory was rolled back; not taking part in Raft until readmitted")
 	if err := m.config.Directory.Update(func(i *datadir.Identity) {
 		i.Incarnation = id.Incarnation
 		i.AdmittedTerm, i.AdmittedIndex = 0, 0

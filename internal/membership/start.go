@@ -17,7 +17,8 @@ import (
 )
 
 // ErrJoinsItself means that a node without data was configured to join only itself.
-var ErrJoinsItself = errors.New("names the node itself only, which has no data; name a member of the cluster to join, or set neither Join nor Peers to bootstrap a single-node cluster")
+var ErrJoinsItself = errors.New("names the node itself only, which has no data; " +
+	"name a member of the cluster to join, or set neither Join nor Peers to bootstrap a single-node cluster")
 
 // Open loads a node's membership state from its data directory. The Raft log and the state store
 // must be open, and raft must not have started.
@@ -114,7 +115,8 @@ func decideJoining(id datadir.Identity, empty bool, c Config) (joining bool, joi
 			joinAddresses = c.Peers
 		}
 		if !c.AwaitJoin && len(joinAddresses) == 0 && c.Discover == nil {
-			return false, nil, fmt.Errorf("%w (%s): start with Join (--join MEMBER) to become a member again, or move the data directory away to start as a new node",
+			return false, nil, fmt.Errorf("%w (%s): start with Join (--join MEMBER) to become a member again, "+
+				"or move the data directory away to start as a new node",
 				errs.ErrNodeRemoved, id.Gone)
 		}
 		joining = true

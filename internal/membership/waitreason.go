@@ -48,7 +48,8 @@ func waitingFor(s waitState) error {
 	notMemberYet := len(self.Voters) == 0 || !s.Admitted
 	switch {
 	case s.RolledBack:
-		return fmt.Errorf("%w: %w", errs.ErrRolledBack, s.describeNodes("a majority of others has to readmit it; waiting for", without(self.Voters, self.Address), "voters"))
+		return fmt.Errorf("%w: %w", errs.ErrRolledBack,
+			s.describeNodes("a majority of others has to readmit it; waiting for", without(self.Voters, self.Address), "voters"))
 	case s.Discovers && !s.Admitted && len(s.Join) == 0 && s.DiscoveryErr != nil:
 		return fmt.Errorf("waiting for other nodes, and their addresses are not known: %w", s.DiscoveryErr)
 	case self.Waiting && len(s.Join) == 0 && s.Discovers:
@@ -56,18 +57,22 @@ func waitingFor(s waitState) error {
 	case self.Waiting && len(s.Join) == 0:
 		return fmt.Errorf("waiting until a member adds this node (skiff join %s)", address.Short(self.Address))
 	case self.Waiting && self.Expect > 0:
-		return fmt.Errorf("%w; if the cluster that this node has found is gone, restart the node", s.describeNodes("waiting to be added by", s.Join, "members"))
+		return fmt.Errorf("%w; if the cluster that this node has found is gone, restart the node",
+			s.describeNodes("waiting to be added by", s.Join, "members"))
 	case self.Waiting:
 		return s.describeNodes("waiting to be added by", s.Join, "members")
 	case s.Discovers && len(self.Initial) == 0 && len(self.Voters) == 0:
 		return s.forInitialMembers()
 	case notMemberYet && self.Expect > 0 && !self.Agreed && s.Discovers:
-		return fmt.Errorf("%w; each of them has to find all others%s%s", s.describeNodes("waiting for", self.Initial, "initial members"), s.discoveryHint(), dataLossHint(self.Expect))
+		return fmt.Errorf("%w; each of them has to find all others%s%s",
+			s.describeNodes("waiting for", self.Initial, "initial members"), s.discoveryHint(), dataLossHint(self.Expect))
 	case notMemberYet && self.Expect > 0 && !self.Agreed:
-		return fmt.Errorf("%w; all have to answer once, see Expect (--expect): at the first start, if one will not come, leave it out of Peers (--peer) everywhere, and join it later%s",
+		return fmt.Errorf("%w; all have to answer once, see Expect (--expect): "+
+			"at the first start, if one will not come, leave it out of Peers (--peer) everywhere, and join it later%s",
 			s.describeNodes("waiting for", self.Initial, "initial members"), dataLossHint(self.Expect))
 	case notMemberYet && self.Agreed:
-		return fmt.Errorf("%w; all have agreed to bootstrap the cluster: if one will never come, move away the data directories of the others, which have no data, and start them again",
+		return fmt.Errorf("%w; all have agreed to bootstrap the cluster: if one will never come, "+
+			"move away the data directories of the others, which have no data, and start them again",
 			s.describeNodes("waiting for", self.Initial, "initial members"))
 	case notMemberYet:
 		return s.describeNodes("waiting for", self.Initial, "initial members")
@@ -98,11 +103,13 @@ func (s waitState) forInitialMembers() error {
 	for _, peer := range s.Answers {
 		switch {
 		case peer.Waiting && peer.Expect > 0:
-			hints += fmt.Sprintf("; %s waits to be added to a cluster that it has found: if that is gone, restart the node", address.Short(peer.Address))
+			hints += fmt.Sprintf("; %s waits to be added to a cluster that it has found: if that is gone, restart the node",
+				address.Short(peer.Address))
 		case peer.Waiting:
 			hints += fmt.Sprintf("; %s only joins a cluster, since it has no --expect", address.Short(peer.Address))
 		case peer.Agreed:
-			hints += fmt.Sprintf("; %s has agreed to bootstrap a cluster of %s: if one of these will never come, move away the data directories of the others, which have no data, and start them again",
+			hints += fmt.Sprintf("; %s has agreed to bootstrap a cluster of %s: "+
+				"if one of these will never come, move away the data directories of the others, which have no data, and start them again",
 				address.Short(peer.Address), shortList(peer.Initial))
 		case len(peer.Members) > 0:
 			hints += fmt.Sprintf("; %s is in a cluster without a leader", address.Short(peer.Address))
@@ -111,7 +118,8 @@ func (s waitState) forInitialMembers() error {
 		}
 	}
 	if n := s.Self.Expect; len(emptyNodes) > n {
-		return fmt.Errorf("%d nodes without data are here, %s, and %d are expected to bootstrap a cluster (--expect): stop the others until it has a leader, then they join it%s%s",
+		return fmt.Errorf("%d nodes without data are here, %s, and %d are expected to bootstrap a cluster (--expect): "+
+			"stop the others until it has a leader, then they join it%s%s",
 			len(emptyNodes), strings.Join(emptyNodes, ", "), n, hints, dataLossHint(n))
 	}
 	return fmt.Errorf("waiting until %d nodes without data find each other (--expect), or a cluster; so far: %s%s%s%s",
@@ -140,7 +148,8 @@ func (s waitState) discoveryHint() string {
 // recoverAsSingleHint returns instructions for creating a new cluster from the data of the node at
 // address.
 func recoverAsSingleHint(address string) string {
-	return "stop all nodes, run 'skiff recover DIR --as-single' on this node's directory, start it, move the others' directories away, and let them join it (--join " + address + ")"
+	return "stop all nodes, run 'skiff recover DIR --as-single' on this node's directory, start it, " +
+		"move the others' directories away, and let them join it (--join " + address + ")"
 }
 
 // describeNodes returns an error that lists which of nodes are unreachable or cannot help. prefix
@@ -153,7 +162,8 @@ func (s waitState) describeNodes(prefix string, nodes []string, noun string) err
 		}
 	}
 	if leader := s.unheardLeader(); leader != "" {
-		return fmt.Errorf("%s is the leader, but nothing arrives here: can the others connect to %s?", address.Short(leader), address.Short(s.Self.Address))
+		return fmt.Errorf("%s is the leader, but nothing arrives here: can the others connect to %s?",
+			address.Short(leader), address.Short(s.Self.Address))
 	}
 	if len(missing) == 0 {
 		return fmt.Errorf("%s %d %s: all are reachable, but there is no leader yet", prefix, len(nodes), noun)

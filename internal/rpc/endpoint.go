@@ -153,7 +153,8 @@ func New(c Config) *Endpoint {
 	}
 	_, e.group = address.SplitGroup(c.Address)
 	e.dialer = &dialer{
-		transport: c.Transport, security: port.config.Security, timeout: c.Timeout, self: c.Node.Self, cause: c.Cause, peers: e.peers, endpoint: e,
+		transport: c.Transport, security: port.config.Security, timeout: c.Timeout,
+		self: c.Node.Self, cause: c.Cause, peers: e.peers, endpoint: e,
 	}
 	e.ctx, e.cancel = context.WithCancel(context.Background())
 	return e

@@ -79,7 +79,8 @@ func NewClientPool(c ClientConfig) *Pool {
 	}
 	return &Pool{
 		dialer: &dialer{
-			transport: c.Transport, security: c.Security, timeout: c.Timeout, self: func() HandshakeID { return HandshakeID{ClusterID: c.ClusterID()} },
+			transport: c.Transport, security: c.Security, timeout: c.Timeout,
+			self:  func() HandshakeID { return HandshakeID{ClusterID: c.ClusterID()} },
 			cause: c.Cause, peers: newPeerTable(func(Event) {}), token: c.Token, as: c.As,
 		},
 		kind: wire.KindClient, idle: c.Idle, window: initialWindow, knowsOtherNode: c.KnowsOtherNode, nodes: map[string]*poolEntry{},

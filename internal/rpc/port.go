@@ -288,7 +288,10 @@ func (p *Port) refuseGroup(c net.Conn, secured *secure.Accepted, preface wire.Pr
 // refuseVersion refuses a dialer with a different protocol version. The rest of its preface cannot
 // be parsed.
 func (p *Port) refuseVersion(c net.Conn) error {
-	reply := wire.PrefaceReply{Refused: wire.RefusedVersion, Message: fmt.Sprintf("%s speaks protocol version %d", p.config.Address, wire.Version)}
+	reply := wire.PrefaceReply{
+		Refused: wire.RefusedVersion,
+		Message: fmt.Sprintf("%s speaks protocol version %d", p.config.Address, wire.Version),
+	}
 	// The addressed group is unknown, so reply with the identity of the node without a group.
 	if node, _ := p.acquireEndpoint(""); node != nil {
 		defer node.wg.Done()

@@ -39,7 +39,8 @@ var States = []State{
 func Sources(t testing.TB, s State) string {
 	t.Helper()
 	if out, err := exec.Command("git", "cat-file", "-e", s.Commit+"^{commit}").CombinedOutput(); err != nil {
-		t.Fatalf("the sources of %s are not in this clone; `git fetch origin %s` gets them (%v: %s)", s.Name, s.Commit, err, bytes.TrimSpace(out))
+		t.Fatalf("the sources of %s are not in this clone; `git fetch origin %s` gets them (%v: %s)",
+			s.Name, s.Commit, err, bytes.TrimSpace(out))
 	}
 	dir := t.TempDir()
 	archive := filepath.Join(dir, "sources.zip")

@@ -68,7 +68,10 @@ func CheckDir(dir string) error {
 
 // Network returns the options of the port that the nodes share.
 func Network(o skiff.Options) skiff.NetworkOptions {
-	return skiff.NetworkOptions{Listen: o.Listen, TLS: o.TLS, Transport: o.Transport, Logger: o.Logger, MaxClients: o.MaxClients, ClientMemory: o.ClientMemory}
+	return skiff.NetworkOptions{
+		Listen: o.Listen, TLS: o.TLS, Transport: o.Transport, Logger: o.Logger,
+		MaxClients: o.MaxClients, ClientMemory: o.ClientMemory,
+	}
 }
 
 // Group returns the options of a group's node. Its data is in a subdirectory of o.Dir.

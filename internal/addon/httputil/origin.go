@@ -31,7 +31,8 @@ func NormalizeOrigin(origin string) (string, error) {
 	if ip, err := netip.ParseAddr(host); err == nil && ip.Is6() {
 		host = "[" + ip.String() + "]"
 	} else if u.User != nil || !hostName.MatchString(host) {
-		return origin, fmt.Errorf("no browser sends the origin %s: it needs one host in ASCII, such as xn--bcher-kva.example for bücher.example", origin)
+		return origin, fmt.Errorf("no browser sends the origin %s: "+
+			"it needs one host in ASCII, such as xn--bcher-kva.example for bücher.example", origin)
 	}
 	if port := u.Port(); port != "" && port != defaultPort[u.Scheme] {
 		host += ":" + port

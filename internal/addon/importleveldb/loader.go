@@ -133,7 +133,8 @@ func (l *loader) checkSize(key, value []byte, size int) error {
 		{"its batch", size + l.record.keySize(), "MaxBatchSize", l.limits.MaxBatchSize},
 	} {
 		if limit.size > limit.limit {
-			return fmt.Errorf("%w: key %.100q: %s has %d bytes, and the cluster's limit is %d (%s)", skiff.ErrTooLarge, key, limit.what, limit.size, limit.limit, limit.name)
+			return fmt.Errorf("%w: key %.100q: %s has %d bytes, and the cluster's limit is %d (%s)",
+				skiff.ErrTooLarge, key, limit.what, limit.size, limit.limit, limit.name)
 		}
 	}
 	return nil

@@ -77,7 +77,8 @@ func checkDir(dir string) error {
 }
 
 func nodeDataError() error {
-	return fmt.Errorf("%w: it has the data of a Skiff node; start the node, take a backup with 'skiff backup', and load that with 'skiff load'", ErrNotPlain)
+	return fmt.Errorf("%w: it has the data of a Skiff node; "+
+		"start the node, take a backup with 'skiff backup', and load that with 'skiff load'", ErrNotPlain)
 }
 
 // explainLock explains why a directory cannot be locked.

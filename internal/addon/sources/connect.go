@@ -15,7 +15,9 @@ import (
 // If the first attempt times out after five seconds, Connect calls onTimeout with the error, and
 // tries again. This gives early feedback to an operator who checks the status of a job that was
 // just set up.
-func Connect(ctx context.Context, list []string, dial func(ctx context.Context, nodes []string) (*skiff.DB, error), onTimeout func(error)) (*skiff.DB, error) {
+func Connect(
+	ctx context.Context, list []string, dial func(ctx context.Context, nodes []string) (*skiff.DB, error), onTimeout func(error),
+) (*skiff.DB, error) {
 	db, inTime, err := connect(ctx, 5*time.Second, list, dial)
 	if err != nil && !inTime && ctx.Err() == nil {
 		onTimeout(err)
@@ -25,7 +27,9 @@ func Connect(ctx context.Context, list []string, dial func(ctx context.Context, 
 }
 
 // connect makes one attempt. inTime is false if the timeout has expired, or ctx is done.
-func connect(ctx context.Context, timeout time.Duration, list []string, dial func(context.Context, []string) (*skiff.DB, error)) (db *skiff.DB, inTime bool, err error) {
+func connect(
+	ctx context.Context, timeout time.Duration, list []string, dial func(context.Context, []string) (*skiff.DB, error),
+) (db *skiff.DB, inTime bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	nodes, err := Resolve(ctx, list)

@@ -17,7 +17,8 @@ func IsKind(err error) bool {
 
 // hasKind reports whether err matches one of the four kinds of write errors.
 func hasKind(err error) bool {
-	return errors.Is(err, ErrNotApplied) || errors.Is(err, ErrUnknownOutcome) || errors.Is(err, ErrNotEverywhere) || errors.Is(err, ErrRejected)
+	return errors.Is(err, ErrNotApplied) || errors.Is(err, ErrUnknownOutcome) ||
+		errors.Is(err, ErrNotEverywhere) || errors.Is(err, ErrRejected)
 }
 
 // WithCause returns an error that matches both kind and cause. If kind is ErrNotApplied or

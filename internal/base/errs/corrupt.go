@@ -12,7 +12,8 @@ import (
 // whether its directory is the last copy of the data, so the advice must never destroy it. If the
 // other members have a leader, a majority has the data. A single intact member is not enough to
 // readmit the others.
-const RepairAdvice = "if the other members have a leader while this node is down, move the data directory away and restart the node; otherwise keep it, and restore a backup"
+const RepairAdvice = "if the other members have a leader while this node is down, move the data directory away and restart the node; " +
+	"otherwise keep it, and restore a backup"
 
 // Corruptf returns an ErrCorrupt with a description of the damage, and RepairAdvice.
 func Corruptf(format string, args ...any) error {

@@ -76,7 +76,9 @@ func (g Goal) Check(members []Member, hasApplied func(address string) bool) (r R
 // "zones" or "regions", and domainOf returns a member's zone or region. If too few domains have the
 // write, checkSpread adds the eligible members of the other domains to r.Missing. If fewer than
 // want domains exist, waiting cannot help, and it puts that reason in r.Never.
-func (g Goal) checkSpread(r *Reply, domainKind string, want int, members []Member, domainOf func(Member) string, hasApplied func(address string) bool) {
+func (g Goal) checkSpread(
+	r *Reply, domainKind string, want int, members []Member, domainOf func(Member) string, hasApplied func(address string) bool,
+) {
 	appliedIn := map[string]bool{} // per zone or region: whether a member there has the write
 	for _, m := range members {
 		if domain := domainOf(m); domain != "" && g.canCount(m) {

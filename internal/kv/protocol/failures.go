@@ -36,7 +36,8 @@ func NoAnswer(node string, err error) error {
 
 // HasStopped reports whether an error means that a node no longer serves requests.
 func HasStopped(err error) bool {
-	return errors.Is(err, errs.ErrNotRunning) || errors.Is(err, errs.ErrFailed) || errors.Is(err, errs.ErrNodeRemoved) || errors.Is(err, errs.ErrNodeReplaced)
+	return errors.Is(err, errs.ErrNotRunning) || errors.Is(err, errs.ErrFailed) ||
+		errors.Is(err, errs.ErrNodeRemoved) || errors.Is(err, errs.ErrNodeReplaced)
 }
 
 // RemoteStopped converts a reply that says that the remote node has stopped. The caller would take

@@ -143,7 +143,8 @@ func RangesSize(ranges []util.Range) (n int) {
 func CheckRanges(ranges []util.Range) error {
 	size := RangesSize(ranges)
 	if len(ranges) > maxWatchRanges || size > maxWatchBytes {
-		return fmt.Errorf("%w: a watch of %d ranges with %d bytes; the limit is %d ranges with %d bytes", errs.ErrRejected, len(ranges), size, maxWatchRanges, maxWatchBytes)
+		return fmt.Errorf("%w: a watch of %d ranges with %d bytes; the limit is %d ranges with %d bytes",
+			errs.ErrRejected, len(ranges), size, maxWatchRanges, maxWatchBytes)
 	}
 	return nil
 }

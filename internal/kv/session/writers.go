@@ -45,7 +45,8 @@ func (w *Writers) Of(c access.Caller) (*Writer, error) {
 	case w.closeReason != nil:
 		return nil, errs.WithCause(errs.ErrNotApplied, w.closeReason)
 	case len(w.byCaller) >= maxWriters && !w.evictIdle():
-		return nil, errs.WithCause(errs.ErrNotApplied, fmt.Errorf("%w: this node already has writes in flight for %d roles", errs.ErrTooManyWriters, maxWriters))
+		return nil, errs.WithCause(errs.ErrNotApplied,
+			fmt.Errorf("%w: this node already has writes in flight for %d roles", errs.ErrTooManyWriters, maxWriters))
 	default:
 		cached = &lruWriter{Writer: w.newWriter(c)}
 		w.byCaller[c] = cached

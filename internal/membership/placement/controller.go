@@ -204,7 +204,8 @@ func (ctl *Controller) Plan(p Policy, votes map[string]bool) Plan {
 		plan.Degraded = p.Misplaced(members)
 	}
 	if watched := now.Sub(ctl.watchingSince); watched < p.settleTime() {
-		plan.Waiting = append(plan.Waiting, fmt.Sprintf("the leader has watched the members for %v, and makes no change before %v", round(watched), p.settleTime()))
+		plan.Waiting = append(plan.Waiting,
+			fmt.Sprintf("the leader has watched the members for %v, and makes no change before %v", round(watched), p.settleTime()))
 	}
 	for _, observed := range ctl.latest {
 		h := ctl.members[observed.Address]
@@ -257,9 +258,11 @@ func (h *memberHistory) unsettled(now time.Time, p Policy, observed Observation)
 	case settled || isReadReplica:
 		return ""
 	case h.answers:
-		return fmt.Sprintf("%s has been reachable for %v, and counts as healthy after %v", observed.Address, round(unchangedFor), p.ReplaceAfter)
+		return fmt.Sprintf("%s has been reachable for %v, and counts as healthy after %v",
+			observed.Address, round(unchangedFor), p.ReplaceAfter)
 	default:
-		return fmt.Sprintf("%s has been unreachable for %v, and counts as lost after %v", observed.Address, round(unchangedFor), p.ReplaceAfter)
+		return fmt.Sprintf("%s has been unreachable for %v, and counts as lost after %v",
+			observed.Address, round(unchangedFor), p.ReplaceAfter)
 	}
 }
 

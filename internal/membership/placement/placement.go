@@ -111,7 +111,10 @@ func Next(p Policy, members []Member) Decision {
 	case len(missing) > 0 && len(surplus) > 0 && !surplus[0].Healthy && len(voters) >= len(wanted):
 		// Demote the lost voter first. An extra voter could raise the quorum size, and the quorum
 		// would then depend on the standby.
-		d.Change = Change{Kind: Demote, Address: surplus[0].Address, By: missing[0].Address, Reason: fmt.Sprintf("it is lost, and %s takes its place", missing[0].Address)}
+		d.Change = Change{
+			Kind: Demote, Address: surplus[0].Address, By: missing[0].Address,
+			Reason: fmt.Sprintf("it is lost, and %s takes its place", missing[0].Address),
+		}
 		return d
 	case len(missing) > 0:
 		d.Change = Change{Kind: Promote, Address: missing[0].Address, Reason: p.whyPromote(missing[0], voters)}

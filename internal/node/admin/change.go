@@ -115,12 +115,14 @@ func mayJoin(h membership.Hello) error {
 	case h.Waiting:
 		return nil
 	case h.Established && len(h.Members) == 0: // one of its peers already has data
-		return fmt.Errorf("%w: %s does not wait to join: it was started as a member of the cluster of %s; to add it to this one, start it with Join (--join) or AwaitJoin (--await-join) instead of Peers",
+		return fmt.Errorf("%w: %s does not wait to join: it was started as a member of the cluster of %s; "+
+			"to add it to this one, start it with Join (--join) or AwaitJoin (--await-join) instead of Peers",
 			errs.ErrPeerRefused, h.Address, strings.Join(h.Initial, ", "))
 	case len(h.Members) > 0:
 		return fmt.Errorf("%w: %s does not wait to join: it is a member of a cluster of %v", errs.ErrPeerRefused, h.Address, h.Members)
 	}
-	return fmt.Errorf("%w: %s is about to bootstrap a cluster of %v; start it with Options.Join or Options.AwaitJoin", errs.ErrPeerRefused, h.Address, h.Initial)
+	return fmt.Errorf("%w: %s is about to bootstrap a cluster of %v; start it with Options.Join or Options.AwaitJoin",
+		errs.ErrPeerRefused, h.Address, h.Initial)
 }
 
 // checkGroup returns an error if the node belongs to a Raft group and every member belongs to a
@@ -133,7 +135,8 @@ func checkGroup(node string, members []raft.Server) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("%w: %s belongs to another group than the members of this cluster; ask a member of that group to add it", errs.ErrPeerRefused, address.Short(node))
+	return fmt.Errorf("%w: %s belongs to another group than the members of this cluster; ask a member of that group to add it",
+		errs.ErrPeerRefused, address.Short(node))
 }
 
 // addNonvoter adds the node that has sent h as a nonvoter, unless it is already a member.

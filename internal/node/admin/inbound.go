@@ -217,7 +217,8 @@ func (l *Leader) stepDownFor(ctx context.Context, blocked []string, nextLeader s
 	for i, a := range blocked {
 		short[i] = address.Short(a)
 	}
-	why := fmt.Errorf("%s cannot connect to %s, though this node reaches them: open that port, as in the firewall. This node gets no data until the port is open",
+	why := fmt.Errorf("%s cannot connect to %s, though this node reaches them: open that port, as in the firewall. "+
+		"This node gets no data until the port is open",
 		strings.Join(short, ", "), address.Short(l.config.Address))
 	if err := l.Transfer(ctx, nextLeader); err != nil {
 		l.config.Warn(fmt.Errorf("%w; %s does not take over: %w", why, address.Short(nextLeader), err), "others cannot reach the leader")

@@ -104,7 +104,8 @@ func (p *placer) Apply(ctx context.Context, c placement.Change) error {
 	case c.Address == l.config.Address && errors.Is(err, errs.ErrNoLeader): // the next leader makes the change
 		l.config.Logger.Info("transferred the leadership", "because", fmt.Sprintf("%s: %s", c.Kind, c.Reason))
 	case err != nil:
-		l.config.Logger.Warn("a change by the placement policy has failed", "change", c.Kind, "member", c.Address, "because", c.Reason, "err", err)
+		l.config.Logger.Warn("a change by the placement policy has failed",
+			"change", c.Kind, "member", c.Address, "because", c.Reason, "err", err)
 	default:
 		l.config.Logger.Info("the placement policy made a change", "change", c.Kind, "member", c.Address, "because", c.Reason)
 		l.config.OnPlacement(c)

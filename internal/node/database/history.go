@@ -224,7 +224,8 @@ func (h history) verify(ctx context.Context, position feed.Position) error {
 		clusterHash = remoteHash.Load()
 	}
 	if clusterHash != 0 && clusterHash != position.Hash {
-		return fmt.Errorf("%w: the history up to version %d differs from the cursor's; the cluster's data was rolled back", feed.ErrUnknownVersion, position.Index)
+		return fmt.Errorf("%w: the history up to version %d differs from the cursor's; the cluster's data was rolled back",
+			feed.ErrUnknownVersion, position.Index)
 	}
 	return nil
 }

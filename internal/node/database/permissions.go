@@ -63,7 +63,8 @@ func (h *Handle) rightsError(s command.Status, changes []access.Change) error {
 	case command.StatusOK:
 		return nil
 	case command.StatusDenied:
-		return errs.WithCause(errs.ErrDenied, errors.New("changing permissions requires the admin permission; until a role has it, only a member may change them"))
+		return errs.WithCause(errs.ErrDenied,
+			errors.New("changing permissions requires the admin permission; until a role has it, only a member may change them"))
 	case command.StatusNoAdministrator:
 		return errs.WithCause(errs.ErrRejected, access.ErrNoAdministrator)
 	}

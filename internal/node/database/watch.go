@@ -91,7 +91,8 @@ func (w *watch) checkPrevious(c feed.Commit) error {
 	}
 	for _, r := range w.ranges {
 		if prefix := feed.CommonPrefix(r); !w.State.KeepsPrevious(prefix) {
-			return errs.WithCause(errs.ErrRejected, fmt.Errorf("no previous values are kept for %s; see Cluster.KeepPrevious", keyspace.Describe(prefix)))
+			return errs.WithCause(errs.ErrRejected,
+				fmt.Errorf("no previous values are kept for %s; see Cluster.KeepPrevious", keyspace.Describe(prefix)))
 		}
 	}
 	if since := w.State.PreviousSince(); len(c.Changes) > 0 && !c.Previous {

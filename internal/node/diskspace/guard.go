@@ -244,7 +244,8 @@ func (g *Guard) fullVoters(size int64, minFree threshold) (full []string) {
 }
 
 // Remedies is advice on how to free space, for error messages.
-const Remedies = "delete keys ('skiff del') and run 'skiff compact', lower --trailing-bytes, close open snapshots and iterators, or enlarge the disks"
+const Remedies = "delete keys ('skiff del') and run 'skiff compact', lower --trailing-bytes, " +
+	"close open snapshots and iterators, or enlarge the disks"
 
 // syncVoters makes g.voters match the configuration. The caller holds mu.
 func (g *Guard) syncVoters(addresses []string) {

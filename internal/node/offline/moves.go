@@ -139,7 +139,8 @@ func (m Moves) plan(s *survey) (plan datadir.Relocation, err error) {
 	case err != nil || !slices.Contains(s.members, listedAddress):
 		return plan, notMember("the known members (%s) do not include %s", strings.Join(s.members, ", "), listedAddress)
 	case listedAddress != s.address && m.newAddress(listedAddress) != s.address:
-		return plan, fmt.Errorf("%w: the node has already moved from %s to %s, but the moves give it the address %s", errs.ErrMismatch, listedAddress, s.address, m.newAddress(listedAddress))
+		return plan, fmt.Errorf("%w: the node has already moved from %s to %s, but the moves give it the address %s",
+			errs.ErrMismatch, listedAddress, s.address, m.newAddress(listedAddress))
 	}
 	if err := m.check(s); err != nil {
 		return plan, err

@@ -71,7 +71,8 @@ func (e *UpgradeError) Unwrap() error { return errs.ErrMismatch }
 
 // The reasons of an UpgradeError.
 const (
-	unappliedReason = "its state lacks the log entries from %d on: start all nodes that have this format with the old version, wait until they are ready, " +
+	unappliedReason = "its state lacks the log entries from %d on: " +
+		"start all nodes that have this format with the old version, wait until they are ready, " +
 		"stop all writers, and a second later the nodes, before you start this version; if too few of the nodes are left for a leader, " +
 		"run \"skiff recover\" of the old version; if the cluster already has a leader with this version, move the directory away instead"
 	interruptedRecovery = `a recovery was interrupted here: run "skiff recover" of the old version again`

@@ -74,7 +74,8 @@ func (c *conn) sent(method byte, reply []byte) {
 	switch method {
 	case protocol.MethodPing:
 		return
-	case protocol.MethodGet, protocol.MethodViewGet, protocol.MethodScan, protocol.MethodWatch, protocol.MethodPoll, protocol.MethodHash, protocol.MethodBackup:
+	case protocol.MethodGet, protocol.MethodViewGet, protocol.MethodScan,
+		protocol.MethodWatch, protocol.MethodPoll, protocol.MethodHash, protocol.MethodBackup:
 		c.quota.sent(len(reply)) // only these methods charge their replies to the quota
 	}
 	if method == protocol.MethodScan {
@@ -155,7 +156,9 @@ var requests = protocol.Table[*conn]{
 
 // withMemory wraps a handler so that its reply is charged to the connection's quota. charge is
 // quota.read or quota.scan.
-func withMemory(charge func(*quota, context.Context, func() ([]byte, error)) ([]byte, error), handler protocol.Handler[*conn]) protocol.Handler[*conn] {
+func withMemory(
+	charge func(*quota, context.Context, func() ([]byte, error)) ([]byte, error), handler protocol.Handler[*conn],
+) protocol.Handler[*conn] {
 	return func(c *conn, ctx context.Context, payload []byte) ([]byte, error) {
 		return charge(c.quota, ctx, func() ([]byte, error) { return handler(c, ctx, payload) })
 	}

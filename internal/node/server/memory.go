@@ -138,7 +138,9 @@ func (q *quota) buildWithinBudget(ctx context.Context, building *budget.Share, f
 // tryBuild builds a reply, and reports whether it fits into the budget. If it fits and exceeds
 // smallReply, it stays charged until sent is called. reserved is the number of bytes that the
 // caller has already acquired.
-func (q *quota) tryBuild(ctx context.Context, building *budget.Share, reserved int, fn func() ([]byte, error)) (reply []byte, fits bool, err error) {
+func (q *quota) tryBuild(
+	ctx context.Context, building *budget.Share, reserved int, fn func() ([]byte, error),
+) (reply []byte, fits bool, err error) {
 	if err := building.Acquire(ctx, 1); err != nil {
 		return nil, false, errs.ContextError(ctx)
 	}

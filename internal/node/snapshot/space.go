@@ -53,5 +53,6 @@ func (l *noSpaceBackoff) check(size, free int64) error {
 
 // NoSpace returns the error for a state of about size bytes that does not fit into free bytes.
 func NoSpace(size, free int64) error {
-	return fmt.Errorf("%w: a second copy of the state needs about %d MiB, has %d; free space on this node's disk", errs.ErrNoSpace, size>>20+1, free>>20)
+	return fmt.Errorf("%w: a second copy of the state needs about %d MiB, has %d; free space on this node's disk",
+		errs.ErrNoSpace, size>>20+1, free>>20)
 }

@@ -19,7 +19,8 @@ var groupName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,62}$`)
 // CheckGroup returns an error if name is not a valid group name.
 func CheckGroup(name string) error {
 	if !groupName.MatchString(name) {
-		return fmt.Errorf("%.100q is not the name of a group: up to 63 lower-case letters, digits, '-', '_' and '.', beginning with a letter or digit", name)
+		return fmt.Errorf("%.100q is not the name of a group: "+
+			"up to 63 lower-case letters, digits, '-', '_' and '.', beginning with a letter or digit", name)
 	}
 	return nil
 }

@@ -202,7 +202,8 @@ func (l *Layer) Check() error {
 		return fmt.Errorf("the certificate %s expires at %s", l.config.CertFile, leaf.NotAfter.Format(time.RFC3339))
 	}
 	if err := verifyAt(time.Now().Add(warningPeriod), certificates[0], creds.authorities, "", x509.ExtKeyUsageAny); err != nil {
-		return fmt.Errorf("the certificate %s will not be accepted in %v, because a CA certificate expires: %w", l.config.CertFile, warningPeriod, err)
+		return fmt.Errorf("the certificate %s will not be accepted in %v, because a CA certificate expires: %w",
+			l.config.CertFile, warningPeriod, err)
 	}
 	return nil
 }

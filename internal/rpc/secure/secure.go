@@ -92,7 +92,8 @@ func (l *Layer) checkMember(creds *credentials, memberAddr string) error {
 			return fmt.Errorf("the certificate %s is not for server and client authentication, as a member's must be", l.config.CertFile)
 		}
 		if err != nil {
-			return fmt.Errorf("other members would not accept the certificate %s, with the CAs in %s: %w", l.config.CertFile, l.config.CAFile, err)
+			return fmt.Errorf("other members would not accept the certificate %s, with the CAs in %s: %w",
+				l.config.CertFile, l.config.CAFile, err)
 		}
 	}
 	return nil
@@ -136,7 +137,8 @@ func (l *Layer) Client(ctx context.Context, c net.Conn, to string) (net.Conn, er
 		err = fmt.Errorf("no CA in %s has signed the node's certificate: %w", l.config.CAFile, err)
 	}
 	if _, ok := errors.AsType[x509.HostnameError](err); ok && l.config.MemberName == "" {
-		err = fmt.Errorf("%w; if the address comes from a registry, set MemberName (--tls-member-name) to a name that all members' certificates have", err)
+		err = fmt.Errorf("%w; if the address comes from a registry, "+
+			"set MemberName (--tls-member-name) to a name that all members' certificates have", err)
 	}
 	return nil, fmt.Errorf("TLS: %w", err)
 }

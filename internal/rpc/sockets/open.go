@@ -15,7 +15,9 @@ import (
 
 // ListenAll calls listen for each address, and merges the listeners. The IPv6 wildcard address
 // (/ip6/::) also serves IPv4, so ListenAll skips an IPv4 wildcard address with the same port.
-func ListenAll(ctx context.Context, listen func(context.Context, multiaddr.Multiaddr) (net.Listener, error), addresses []string) (net.Listener, error) {
+func ListenAll(
+	ctx context.Context, listen func(context.Context, multiaddr.Multiaddr) (net.Listener, error), addresses []string,
+) (net.Listener, error) {
 	var open []net.Listener
 	for _, a := range addresses {
 		addr, err := address.Parse(a)

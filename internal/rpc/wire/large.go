@@ -175,7 +175,8 @@ func (c *Conn) receiveRequest(ctx context.Context, id uint64, size int) (payload
 		// The request holds memory, so the peer must send at least one full frame per ReadTimeout.
 		progress := c.progress()
 		if gained := progress - lastProgress; gained < maxPayload {
-			c.fail(fmt.Errorf("wire: %d bytes came in %v, and a large request is not complete: %w", gained, c.cfg.ReadTimeout, os.ErrDeadlineExceeded))
+			c.fail(fmt.Errorf("wire: %d bytes came in %v, and a large request is not complete: %w",
+				gained, c.cfg.ReadTimeout, os.ErrDeadlineExceeded))
 			return nil, false
 		}
 		lastProgress = progress

@@ -53,7 +53,9 @@ type httpClient struct{ *registerClient }
 
 // request serves one HTTP request from db, and returns the response's status, body and version
 // (ETag).
-func (cl *httpClient) request(ctx context.Context, db *skiff.DB, method, path, body, condition string) (status int, content string, version uint64) {
+func (cl *httpClient) request(
+	ctx context.Context, db *skiff.DB, method, path, body, condition string,
+) (status int, content string, version uint64) {
 	r := httptest.NewRequestWithContext(ctx, method, "http://localhost"+path, strings.NewReader(body))
 	switch condition {
 	case "":

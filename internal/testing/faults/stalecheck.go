@@ -51,7 +51,8 @@ func checkStale(writes []versionedWrite, sessions []*staleSession) (wrong []stri
 				wrong = append(wrong, fmt.Sprintf("key %d has %d, and version %d is %d", r.key, r.number, r.version, n))
 			}
 			if want := latest(history[r.key], at); r.version < want {
-				wrong = append(wrong, fmt.Sprintf("client %d saw version %d, and then key %d of version %d and not %d", s.client, at, r.key, r.version, want))
+				wrong = append(wrong, fmt.Sprintf("client %d saw version %d, and then key %d of version %d and not %d",
+					s.client, at, r.key, r.version, want))
 			}
 			at = max(at, r.version)
 		}

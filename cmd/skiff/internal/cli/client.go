@@ -72,7 +72,8 @@ func NewReader(e *Env, cmd *cobra.Command) *Client {
 func NewWriter(e *Env, cmd *cobra.Command) *Client {
 	c := NewClient(e, cmd, RequestTimeout)
 	c.oneWrite = true
-	cmd.Flags().StringArrayVar(&c.commit, "commit", nil, "wait until the write is replicated to this `level`: quorum, all (voters), zones=N, regions=N, or member addresses (default quorum)")
+	cmd.Flags().StringArrayVar(&c.commit, "commit", nil,
+		"wait until the write is replicated to this `level`: quorum, all (voters), zones=N, regions=N, or member addresses (default quorum)")
 	return c
 }
 

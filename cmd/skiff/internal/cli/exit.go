@@ -38,7 +38,8 @@ func OutcomeOf(err error) Outcome {
 		return Outcome{8, "unknown_outcome"}
 	case errors.Is(err, skiff.ErrNotEverywhere): // applied, but short of the --commit level
 		return Outcome{10, "not_everywhere"}
-	case errors.Is(err, leveldb.ErrNotFound), errors.Is(err, skiff.ErrNotMember), errors.Is(err, ErrNoSuchPermission), errors.Is(err, link.ErrNoPartner), errors.Is(err, mirror.ErrNoMirror), errors.Is(err, skiff.ErrLeaseEnded):
+	case errors.Is(err, leveldb.ErrNotFound), errors.Is(err, skiff.ErrNotMember), errors.Is(err, ErrNoSuchPermission),
+		errors.Is(err, link.ErrNoPartner), errors.Is(err, mirror.ErrNoMirror), errors.Is(err, skiff.ErrLeaseEnded):
 		return Outcome{3, "not_found"}
 	case errors.Is(err, skiff.ErrDenied):
 		return Outcome{9, "denied"}

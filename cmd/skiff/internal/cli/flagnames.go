@@ -7,7 +7,10 @@ import (
 
 // optionFlags maps library options to flag names, where the flag is not simply the option in kebab
 // case.
-var optionFlags = map[string]string{"Peers": "peer", "Tags": "tag", "Region or Zone": "region or --zone", "Token": "token-file", "AllowPlain": "tls-allow-plain", "TLS.CAFile": "tls-ca", "TLS.CertFile": "tls-cert", "TLS.KeyFile": "tls-key"}
+var optionFlags = map[string]string{
+	"Peers": "peer", "Tags": "tag", "Region or Zone": "region or --zone", "Token": "token-file",
+	"AllowPlain": "tls-allow-plain", "TLS.CAFile": "tls-ca", "TLS.CertFile": "tls-cert", "TLS.KeyFile": "tls-key",
+}
 
 // FlagOf returns the flag that corresponds to a library option. It does not check that the flag
 // exists.

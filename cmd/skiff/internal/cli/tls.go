@@ -44,7 +44,8 @@ func TLSOptions(o *skiff.TLS, hasToken bool) (*skiff.TLS, error) {
 // connection over TLS. That cluster requires a certificate from its own CA, and the command used
 // this cluster's certificate or no certificate.
 func WithOtherCertificate(err error, flag string) error {
-	if errors.Is(err, skiff.ErrPeerRefused) && (strings.Contains(err.Error(), "certificate") || strings.Contains(err.Error(), "only connections with TLS")) {
+	if errors.Is(err, skiff.ErrPeerRefused) &&
+		(strings.Contains(err.Error(), "certificate") || strings.Contains(err.Error(), "only connections with TLS")) {
 		return fmt.Errorf("%w; to connect with a certificate from that cluster's CA, use %s", err, flag)
 	}
 	return err

@@ -36,7 +36,8 @@ func LineWarning(line string) string {
 	case err != nil:
 		return ""
 	case s.badJSON != nil:
-		return s.badJSON.Error() + "; it is read as in a shell, which drops quotes and splits at spaces; correct it, or put it into single quotes"
+		return s.badJSON.Error() + "; it is read as in a shell, which drops quotes and splits at spaces; " +
+			"correct it, or put it into single quotes"
 	case s.needlessEscape != "":
 		return "the backslash in " + s.needlessEscape + " is dropped, as in a shell; to keep it, put the word into single quotes"
 	}

@@ -34,7 +34,10 @@ func (c *CLI) Start(t *testing.T, args ...string) *Serving {
 	ctx, cancel := context.WithCancel(t.Context())
 	out, in := io.Pipe()
 	s := &Serving{Stop: cancel, Code: make(chan int, 1), Log: bufio.NewScanner(out), Mute: func() { _ = out.Close() }}
-	e := &cli.Env{Stdin: strings.NewReader(""), Stdout: io.Discard, Stderr: in, Getenv: func(name string) string { return c.Getenv[name] }, Open: cli.Dial}
+	e := &cli.Env{
+		Stdin: strings.NewReader(""), Stdout: io.Discard, Stderr: in,
+		Getenv: func(name string) string { return c.Getenv[name] }, Open: cli.Dial,
+	}
 	go func() {
 		code := root.Run(ctx, e, args)
 		_ = in.Close()

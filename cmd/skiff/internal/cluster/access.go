@@ -51,7 +51,8 @@ func addRightsFlags(flags *pflag.FlagSet) *rightsFlags {
 	r := &rightsFlags{}
 	flags.StringArrayVar(&r.read, "read", nil, "read keys with this `prefix`; '' means all keys")
 	flags.StringArrayVar(&r.write, "write", nil, "write and delete keys with this `prefix`; '' means all keys")
-	flags.StringArrayVar(&r.create, "create", nil, "create keys with this `prefix`, but not change or delete them (write-once); '' means all keys")
+	flags.StringArrayVar(&r.create, "create", nil,
+		"create keys with this `prefix`, but not change or delete them (write-once); '' means all keys")
 	flags.BoolVar(&r.readAll, "read-all", false, "read all keys")
 	flags.BoolVar(&r.writeAll, "write-all", false, "write and delete all keys")
 	flags.BoolVar(&r.createAll, "create-all", false, "create any key, but not change or delete keys (write-once)")
@@ -96,7 +97,8 @@ func (r *rightsFlags) warnEmptyPrefixes(e *cli.Env, role string) {
 		allFlagSet bool // --read-all, --write-all or --create-all
 	}{{"read", r.read, r.readAll}, {"write", r.write, r.writeAll}, {"create", r.create, r.createAll}} {
 		if !f.allFlagSet && slices.Contains(f.prefixes, "") {
-			fmt.Fprintf(e.Stderr, "warning: %[1]s may %[2]s all keys now, since a prefix is empty; --%[2]s-all says so without this warning\n", role, f.name)
+			fmt.Fprintf(e.Stderr, "warning: %[1]s may %[2]s all keys now, since a prefix is empty; --%[2]s-all says so without this warning\n",
+				role, f.name)
 		}
 	}
 }
@@ -127,7 +129,8 @@ func newRightsCmd(e *cli.Env, name, short string, change func(skiff.Cluster, con
 				flags.warnEmptyPrefixes(e, args[0])
 			}
 			if name == "grant" && rights.Administer && !isEnforced(roles) {
-				fmt.Fprintln(e.Stderr, "warning: permissions are enforced from now on: clients need a role with the required permission; `skiff access list` shows the roles")
+				fmt.Fprintln(e.Stderr, "warning: permissions are enforced from now on: "+
+					"clients need a role with the required permission; `skiff access list` shows the roles")
 				return nil
 			}
 			warnUnlessEnforced(e, roles)
@@ -176,7 +179,8 @@ func revoke(cluster skiff.Cluster, ctx context.Context, name string, rights skif
 	}{{"read", role.Read, rights.Read}, {"write", role.Write, rights.Write}, {"create", role.Create, rights.Create}} {
 		for _, p := range r.revoked {
 			if !slices.ContainsFunc(r.has, func(has []byte) bool { return bytes.Equal(has, p) }) {
-				return fmt.Errorf("%w: role %q has no permission to %s %q; it has %s", cli.ErrNoSuchPermission, name, r.right, p, quotePrefixes(toStrings(r.has)))
+				return fmt.Errorf("%w: role %q has no permission to %s %q; it has %s",
+					cli.ErrNoSuchPermission, name, r.right, p, quotePrefixes(toStrings(r.has)))
 			}
 		}
 	}
@@ -251,7 +255,8 @@ func newAccessListCmd(e *cli.Env) *cobra.Command {
 			rows[i] = RoleRow{r.Name, toStrings(r.Read), toStrings(r.Write), r.Administer, r.Tokens, toStrings(r.Create)}
 		}
 		return cli.PrintRows(e.Stdout, format, rows, "ROLE\tREAD\tWRITE\tADMINISTER\tTOKENS\tCREATE", func(r RoleRow) string {
-			return fmt.Sprintf("%s\t%s\t%s\t%t\t%d\t%s", r.Role, quotePrefixes(r.Read), quotePrefixes(r.Write), r.Administer, r.Tokens, quotePrefixes(r.Create))
+			return fmt.Sprintf("%s\t%s\t%s\t%t\t%d\t%s",
+				r.Role, quotePrefixes(r.Read), quotePrefixes(r.Write), r.Administer, r.Tokens, quotePrefixes(r.Create))
 		})
 	}
 	return cmd
@@ -306,7 +311,9 @@ Otherwise the exit code is 9.`,
 		// Evaluate the roles locally, with the same code as the nodes.
 		table := &access.Table{}
 		for _, r := range roles {
-			table.Roles = append(table.Roles, access.Role{Name: r.Name, Read: r.Read, Write: r.Write, Create: r.Create, Administer: r.Administer})
+			table.Roles = append(table.Roles, access.Role{
+				Name: r.Name, Read: r.Read, Write: r.Write, Create: r.Create, Administer: r.Administer,
+			})
 		}
 		if err := table.Check(access.Client(args[0]), need); err != nil {
 			return fmt.Errorf("%w: %w", skiff.ErrDenied, err)

@@ -126,7 +126,8 @@ func checksumOf(ctx context.Context, c *cli.Client, clusterID, node string, inde
 			return err
 		}
 		if clusterID != "" && stats.ClusterID != "" && stats.ClusterID != clusterID {
-			return fmt.Errorf("%w: %s has the data of cluster %s, not %s; its log says what to do", errOtherCluster, node, stats.ClusterID, clusterID)
+			return fmt.Errorf("%w: %s has the data of cluster %s, not %s; its log says what to do",
+				errOtherCluster, node, stats.ClusterID, clusterID)
 		}
 		sum, err = db.ChecksumAt(ctx, index)
 		return err
@@ -180,7 +181,9 @@ func printChecksums(e *cli.Env, format string, answers []cli.Answer[skiff.Checks
 	for i, a := range answers {
 		rows[i] = ChecksumRow{Address: a.Address, Index: a.Value.Index, Sum: a.Value.String()}
 		if a.Err != nil {
-			rows[i] = ChecksumRow{Address: a.Address, Differs: isDifferent(a.Err), Damaged: errors.Is(a.Err, skiff.ErrCorrupt), Error: a.Err.Error()}
+			rows[i] = ChecksumRow{
+				Address: a.Address, Differs: isDifferent(a.Err), Damaged: errors.Is(a.Err, skiff.ErrCorrupt), Error: a.Err.Error(),
+			}
 		}
 	}
 	// Truncate the checksums if the terminal is too narrow. A prefix is enough to compare them.

@@ -105,7 +105,8 @@ cluster then has no leader and accepts no writes until other members return.
 				warnIfLessTolerant(ctx, e, db, before)
 			}
 			if errors.Is(err, skiff.ErrNoLeader) {
-				err = fmt.Errorf("%w; start members that are down until there is a leader, or see 'skiff recover' if a majority is lost permanently", err)
+				err = fmt.Errorf("%w; start members that are down until there is a leader, "+
+					"or see 'skiff recover' if a majority is lost permanently", err)
 			}
 			return err
 		})

@@ -42,7 +42,8 @@ and 'skiff placement plan' shows what is missing.`,
 	}
 	survive := cli.Choice{Words: []string{skiff.SurviveNode, skiff.SurviveZone, skiff.SurviveRegion}}
 	cli.AddChoice(cmd, cmd.Flags(), &survive, "survive", "", "failure domain whose loss the cluster should survive (default node)")
-	voters := cmd.Flags().Int("voters", 0, "number of voters; other members are standbys (default: the current count, rounded down to an odd number, at least 3)")
+	voters := cmd.Flags().Int("voters", 0,
+		"number of voters; other members are standbys (default: the current count, rounded down to an odd number, at least 3)")
 	var prefer []string
 	cli.AddList(cmd.Flags(), &prefer, "prefer", "", "preferred `regions` for the leader, best first; '' for none")
 	replaceAfter := cmd.Flags().Duration("replace-after", 0, "how long a member must be unreachable before it is replaced (default 10s)")

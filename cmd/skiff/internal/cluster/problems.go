@@ -19,7 +19,8 @@ func diskProblems(s *skiff.Stats) (lines []string) {
 		lines = append(lines, fmt.Sprintf("%s: its state is damaged, and %s: %s", s.Address, remedy, s.Damage))
 	}
 	if diskFull(s) {
-		lines = append(lines, fmt.Sprintf("%s: its disk is full: %s are free, and --disk-reserve is %s", s.Address, cli.SizeCell(s.DiskFree), cli.SizeCell(s.DiskReserve)))
+		lines = append(lines, fmt.Sprintf("%s: its disk is full: %s are free, and --disk-reserve is %s",
+			s.Address, cli.SizeCell(s.DiskFree), cli.SizeCell(s.DiskReserve)))
 	}
 	// WaitingFor says why the node is not ready. A hung disk is recognized by its text.
 	if s != nil && strings.HasPrefix(s.WaitingFor, consensus.HungText) {

@@ -168,7 +168,8 @@ func viewsCell(v skiff.OpenViews) string {
 }
 
 func clientsCell(c skiff.ClientStats) string {
-	return fmt.Sprintf("%d connections, %d refused, %d requests denied, %s in memory", c.Connections, c.Refused, c.Denied, cli.SizeCell(c.Memory))
+	return fmt.Sprintf("%d connections, %d refused, %d requests denied, %s in memory",
+		c.Connections, c.Refused, c.Denied, cli.SizeCell(c.Memory))
 }
 
 // transfersCell lists the Raft snapshots that a node is sending or receiving, with their progress.

@@ -170,7 +170,8 @@ func slowLine(rows []TopRow) string {
 			phase, longest = p.name, p.took
 		}
 	}
-	return fmt.Sprintf("slow %s: %s (%s), %s ago at %s", latest.Request, cli.TimeCell(latest.Total), phase, latest.Ago.Round(time.Second), address)
+	return fmt.Sprintf("slow %s: %s (%s), %s ago at %s",
+		latest.Request, cli.TimeCell(latest.Total), phase, latest.Ago.Round(time.Second), address)
 }
 
 // maxWidth returns the terminal's width on a live screen, and math.MaxInt otherwise.

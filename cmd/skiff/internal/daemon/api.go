@@ -24,7 +24,8 @@ type APIOptions struct {
 // descriptor limit allows for clients, and at least 16.
 func AddAPIFlags(flags *pflag.FlagSet) *APIOptions {
 	o := &APIOptions{HTTPOptions: HTTPOptions{flag: "--api", Conns: max(descriptors.Plan().Clients/4, 16), Protocols: []string{"h2"}}}
-	flags.StringVar(&o.Address, "api", "", "serve the HTTP key-value API at this `host:port`; with TLS, clients need a certificate or an access token")
+	flags.StringVar(&o.Address, "api", "",
+		"serve the HTTP key-value API at this `host:port`; with TLS, clients need a certificate or an access token")
 	cli.AddList(flags, &o.Origins, "api-origin", "", "browser `origins` that may use --api (CORS), such as https://app.example")
 	return o
 }

@@ -39,7 +39,8 @@ func (o *HTTPOptions) requireTrustedHost(h http.Handler) http.Handler {
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !httputil.TrustedHost(r, allowed) {
-			http.Error(w, fmt.Sprintf("host %q is refused to prevent DNS rebinding: use an IP address or localhost, or allow the name with --http-host",
+			http.Error(w, fmt.Sprintf("host %q is refused to prevent DNS rebinding: "+
+				"use an IP address or localhost, or allow the name with --http-host",
 				httputil.HostName(r.Host)), http.StatusForbidden)
 			return
 		}

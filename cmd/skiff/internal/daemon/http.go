@@ -43,8 +43,11 @@ type HTTPOptions struct {
 // AddHTTPFlags adds the flags of serve for its monitoring server: --http, --http-host and --pprof.
 func AddHTTPFlags(flags *pflag.FlagSet) *HTTPOptions {
 	o := &HTTPOptions{}
-	flags.StringVar(&o.Address, "http", "", "`host:port` that serves the web UI at /, /metrics, /healthz and /readyz; with TLS, all but the last two need a client certificate")
-	cli.AddList(flags, &o.hosts, "http-host", "", "host `names` under which the web UI and profiles are served without TLS, besides IP addresses and localhost (default: any, unless --http is a loopback address)")
+	flags.StringVar(&o.Address, "http", "",
+		"`host:port` that serves the web UI at /, /metrics, /healthz and /readyz; with TLS, all but the last two need a client certificate")
+	cli.AddList(flags, &o.hosts, "http-host", "",
+		"host `names` under which the web UI and profiles are served without TLS, besides IP addresses and localhost "+
+			"(default: any, unless --http is a loopback address)")
 	flags.BoolVar(&o.pprof, "pprof", false, "also serve /debug/pprof at --http")
 	return o
 }
@@ -55,7 +58,8 @@ func (o *HTTPOptions) CheckExposure(allowed bool) error {
 	_, _, err := net.SplitHostPort(o.Address)
 	exposed := err == nil && !o.IsLoopback() // Listen reports an invalid address
 	if o.pprof && exposed && !allowed {
-		return cli.Usagef("%s has no authentication, so any client could read the profiles, which expose memory contents: use TLS, or --insecure", o.Address)
+		return cli.Usagef("%s has no authentication, so any client could read the profiles, which expose memory contents: "+
+			"use TLS, or --insecure", o.Address)
 	}
 	return nil
 }

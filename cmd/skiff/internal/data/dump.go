@@ -50,7 +50,8 @@ so loaded keys never expire; 'skiff backup' keeps TTLs.`,
 				return err
 			})
 			if err == nil {
-				fmt.Fprintf(e.Stderr, "dumped %d records to %s, without permissions and policies, and without TTLs: 'skiff backup' keeps all of that\n", records, cli.OutputName(name))
+				fmt.Fprintf(e.Stderr, "dumped %d records to %s, without permissions and policies, and without TTLs: "+
+					"'skiff backup' keeps all of that\n", records, cli.OutputName(name))
 			}
 			return err
 		})

@@ -111,7 +111,8 @@ func (d *dumpLines) readHeader(line []byte) error {
 		return d.Fail(errors.New("not the first line of a dump"))
 	}
 	if header.Dump.Format != dumpFormat {
-		return d.Fail(fmt.Errorf("a dump of format %d, which a later version of Skiff has made; this one reads format %d", header.Dump.Format, dumpFormat))
+		return d.Fail(fmt.Errorf("a dump of format %d, which a later version of Skiff has made; this one reads format %d",
+			header.Dump.Format, dumpFormat))
 	}
 	d.isDump = true
 	d.addToChecksum(line)

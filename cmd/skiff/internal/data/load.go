@@ -110,12 +110,15 @@ With access control enabled, this requires the admin permission.`,
 	cmd.Flags().IntVar(&o.batchBytes, "batch-bytes", 1<<20, "at most `n` bytes per batch, unless it has a single record")
 	cmd.Flags().IntVar(&o.parallel, "parallel", 4, "at most `n` concurrent batches")
 	cmd.Flags().IntVar(&o.maxLine, "max-line", 64<<20, "at most `n` bytes per line")
-	cmd.Flags().BoolVar(&o.newVersions, "new-versions", false, "load a dump even if versions will be reused; safe if no client depends on old versions or appended keys")
+	cmd.Flags().BoolVar(&o.newVersions, "new-versions", false,
+		"load a dump even if versions will be reused; safe if no client depends on old versions or appended keys")
 	cmd.Flags().BoolVar(&o.ifAbsent, "if-absent", false, "write only keys that do not exist")
 	cmd.Flags().StringVar(&o.resumePath, "resume", "", "record progress in this state `file`, and resume from it")
-	cmd.Flags().DurationVar(&o.ttl, "ttl", 0, "expire all loaded keys after this `time` (at least 1s, up to 10% late), unless they are overwritten")
+	cmd.Flags().DurationVar(&o.ttl, "ttl", 0,
+		"expire all loaded keys after this `time` (at least 1s, up to 10% late), unless they are overwritten")
 	cmd.Flags().StringVar(&o.levelDB, "leveldb", "", "import the plain goleveldb in this `directory`")
-	cmd.Flags().StringVar(&o.name, "name", "", "`name` of the import in the cluster, if two machines import the same path concurrently (default: the directory's path)")
+	cmd.Flags().StringVar(&o.name, "name", "",
+		"`name` of the import in the cluster, if two machines import the same path concurrently (default: the directory's path)")
 	c := cli.NewClient(e, cmd, 30*time.Second)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		o.timeout, o.formatGiven = c.Timeout, cmd.Flag("format").Changed
@@ -199,7 +202,8 @@ func load(ctx context.Context, e *cli.Env, db *skiff.DB, name string, o *loadOpt
 		if input.isDump {
 			fmt.Fprintln(e.Stderr, "permissions and policies were not loaded: to keep them, use 'skiff backup' and 'skiff restore'")
 			if o.ttl == 0 {
-				fmt.Fprintln(e.Stderr, "keys that had a TTL never expire: 'skiff restore' keeps TTLs, and 'skiff load --ttl' sets one for all keys")
+				fmt.Fprintln(e.Stderr, "keys that had a TTL never expire: "+
+					"'skiff restore' keeps TTLs, and 'skiff load --ttl' sets one for all keys")
 			}
 		}
 		if o.skippedOwned > 0 {

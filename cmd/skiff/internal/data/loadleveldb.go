@@ -35,18 +35,22 @@ func loadLevelDB(ctx context.Context, e *cli.Env, db *skiff.DB, o *loadOptions) 
 	defer bar.Done()
 	begun := time.Now()
 	var initial *importleveldb.Progress // the first report: what an earlier import has loaded
-	p, err := importleveldb.Load(ctx, db.InBackground(), o.levelDB, importleveldb.Options{Name: o.name, Timeout: o.timeout, Progress: func(p importleveldb.Progress) {
-		if initial == nil {
-			initial = &p
-			if p.Resumed {
-				fmt.Fprintf(e.Stderr, "%d records are loaded already\n", p.Keys)
+	p, err := importleveldb.Load(ctx, db.InBackground(), o.levelDB, importleveldb.Options{
+		Name: o.name, Timeout: o.timeout,
+		Progress: func(p importleveldb.Progress) {
+			if initial == nil {
+				initial = &p
+				if p.Resumed {
+					fmt.Fprintf(e.Stderr, "%d records are loaded already\n", p.Keys)
+				}
+				if p.Changed {
+					fmt.Fprintln(e.Stderr, "the directory has changed since an interrupted load, so the load starts over; "+
+						"keys that were deleted from it since then may still be in the cluster")
+				}
 			}
-			if p.Changed {
-				fmt.Fprintln(e.Stderr, "the directory has changed since an interrupted load, so the load starts over; keys that were deleted from it since then may still be in the cluster")
-			}
-		}
-		bar.Show(p.Bytes, p.Total)
-	}})
+			bar.Show(p.Bytes, p.Total)
+		},
+	})
 	bar.Done()
 	if err != nil && initial != nil {
 		return fmt.Errorf("%w\n%d records are loaded; the same command continues from there", err, p.Keys)

@@ -101,7 +101,8 @@ func (r onceRecord) runOnce(ctx context.Context, e *cli.Env, held *lock.Lock, wi
 	succeededDuringWait := version > held.Token()
 	succeededRecently := ago > -window && ago < max(window, time.Since(r.queued))
 	if succeededDuringWait || succeededRecently {
-		fmt.Fprintf(e.Stderr, "skiff: the command is not run: a command under the lock %q succeeded %v ago\n", r.name, max(ago, 0).Round(time.Second))
+		fmt.Fprintf(e.Stderr, "skiff: the command is not run: a command under the lock %q succeeded %v ago\n",
+			r.name, max(ago, 0).Round(time.Second))
 		return nil
 	}
 	began := time.Now()

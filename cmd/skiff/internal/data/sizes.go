@@ -37,7 +37,8 @@ to a table file. Deleted data counts until it is compacted, see "skiff compact".
 		Args: cobra.MaximumNArgs(1),
 	}
 	keys := cli.NewKeyParser(cmd)
-	separator := cmd.Flags().String("separator", "/", "`text` that ends a prefix, such as : for keys like user:1; hexadecimal with --hex-keys")
+	separator := cmd.Flags().String("separator", "/",
+		"`text` that ends a prefix, such as : for keys like user:1; hexadecimal with --hex-keys")
 	c := cli.NewReader(e, cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		format, err := cli.OutputFormat(cmd, "table", "json", "jsonl")

@@ -27,12 +27,16 @@ func remoteDialer(e *cli.Env, nodeTLS *skiff.TLS, flag string) func(ctx context.
 // serveLinks runs the links (active-active replication) of a node's cluster until ctx is done.
 func serveLinks(ctx context.Context, e *cli.Env, node *skiff.Node, nodeTLS *skiff.TLS, logger *slog.Logger) error {
 	dial := remoteDialer(e, nodeTLS, "--partner-cert")
-	return link.ServePartners(ctx, node, func(ctx context.Context, p link.Partner) (*skiff.DB, error) { return dial(ctx, p.Nodes, p.TLS) }, logger)
+	return link.ServePartners(ctx, node, func(ctx context.Context, p link.Partner) (*skiff.DB, error) {
+		return dial(ctx, p.Nodes, p.TLS)
+	}, logger)
 }
 
 // serveMirrors runs the mirrors (asynchronous replicas of other clusters) that are stored in a
 // node's cluster, until ctx is done.
 func serveMirrors(ctx context.Context, e *cli.Env, node *skiff.Node, nodeTLS *skiff.TLS, logger *slog.Logger) error {
 	dial := remoteDialer(e, nodeTLS, "--from-cert")
-	return mirror.ServeStored(ctx, node, func(ctx context.Context, m mirror.Stored) (*skiff.DB, error) { return dial(ctx, m.Nodes, m.TLS) }, logger)
+	return mirror.ServeStored(ctx, node, func(ctx context.Context, m mirror.Stored) (*skiff.DB, error) {
+		return dial(ctx, m.Nodes, m.TLS)
+	}, logger)
 }

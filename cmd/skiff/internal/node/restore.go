@@ -66,7 +66,8 @@ nodes had:
   skiff serve OTHER --dir DIR --join %s`, r.Version, cli.ShellWord(address), cli.ShellWord(r.Dir), cli.ShellWord(address))
 	for kind, names := range map[string][]string{"links": r.Links, "mirrors": r.Mirrors} {
 		if len(names) > 0 {
-			text += fmt.Sprintf("\n\nThese %s are paused until 'skiff %s resume': %s", kind, strings.TrimSuffix(kind, "s"), strings.Join(names, ", "))
+			text += fmt.Sprintf("\n\nThese %s are paused until 'skiff %s resume': %s",
+				kind, strings.TrimSuffix(kind, "s"), strings.Join(names, ", "))
 		}
 	}
 	return text

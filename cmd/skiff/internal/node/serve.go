@@ -88,7 +88,8 @@ Until then, warnings name the nodes that this node is waiting for.`,
 	flags.StringVar(&o.Dir, "dir", "", "data `directory`")
 	flags.BoolVar(&o.InMemory, "in-memory", false, "store nothing on disk; after a restart the node copies the data from the others")
 	cli.AddList(flags, &o.Peers, "peer", "", "`addresses` of all initial members, for bootstrap; the same list on each node")
-	cli.AddList(flags, &o.Join, "join", "", "member `addresses` of the cluster to join, or a discovery source: dns:HOST:PORT, srv:NAME, file:PATH, mdns:NAME")
+	cli.AddList(flags, &o.Join, "join", "",
+		"member `addresses` of the cluster to join, or a discovery source: dns:HOST:PORT, srv:NAME, file:PATH, mdns:NAME")
 	flags.IntVar(&o.Expect, "expect", 0, "bootstrap a cluster only when this `number` of nodes has answered, this one included")
 	cli.AddList(flags, &groups, "group", "", "`names` of groups that share ADDRESS, each with a subdirectory in --dir")
 	flags.BoolVar(&o.AwaitJoin, "await-join", false, "wait to be added by 'skiff join'")
@@ -100,13 +101,15 @@ Until then, warnings name the nodes that this node is waiting for.`,
 	flags.StringVar(&o.MovedFrom, "moved-from", "", "previous `address` of the node")
 	flags.IntVar(&o.ReadyVoters, "ready-voters", 0, "voters that must be alive before the node is ready (default a majority)")
 	flags.DurationVar(&o.ViewTimeout, "view-timeout", 0, "idle time after which a client's snapshot or iterator is closed (default 5m)")
-	flags.DurationVar(&o.SlowRequest, "slow-request", 0, "log reads and writes slower than this, a few per minute at most (default 1s; negative: never)")
+	flags.DurationVar(&o.SlowRequest, "slow-request", 0,
+		"log reads and writes slower than this, a few per minute at most (default 1s; negative: never)")
 	flags.DurationVar(&o.InactivityTimeout, "inactivity-timeout", 0, "idle time after which a connection is closed (default 30s)")
 	cli.AddList(flags, &o.Listen, "listen", "", "`addresses` to listen on (default ADDRESS)")
 	cli.AddChoice(cmd, flags, &logStore, "log-store", "", "Raft log store for a new data directory (default wal)")
 	cli.AddChoice(cmd, flags, &logLevel, "log-level", "", "log level")
 	flags.BoolVar(&events, "events", false, "print events to standard output, as JSON lines")
-	flags.DurationVar(&o.HeartbeatTimeout, "heartbeat-timeout", 0, "time without a heartbeat from the leader before an election (default 500ms)")
+	flags.DurationVar(&o.HeartbeatTimeout, "heartbeat-timeout", 0,
+		"time without a heartbeat from the leader before an election (default 500ms)")
 	flags.DurationVar(&o.ElectionTimeout, "election-timeout", 0, "how long a candidate waits for votes (default --heartbeat-timeout)")
 	flags.DurationVar(&o.RPCTimeout, "rpc-timeout", 0, "timeout of requests between nodes (default 2s)")
 	flags.Uint64Var(&o.SnapshotThreshold, "snapshot-threshold", 0, "log entries before the log is truncated (default 8192)")
@@ -114,11 +117,15 @@ Until then, warnings name the nodes that this node is waiting for.`,
 	flags.Uint64Var(&o.TrailingLogs, "trailing-logs", 0, "log entries kept after truncation (default 10240)")
 	flags.Int64Var(&o.TrailingBytes, "trailing-bytes", 0, "size limit of those entries in bytes (default 64 MiB)")
 	flags.DurationVar(&o.TrailingTime, "trailing-time", 0, "also keep log entries younger than this, up to --trailing-bytes")
-	flags.DurationVar(&o.ScrubInterval, "scrub-interval", 0, "how often each table is read in the background to find corruption (default 168h; negative: never)")
-	flags.Int64Var(&o.DiskReserve, "disk-reserve", 0, "free bytes below which this node counts as full; negative: none (default: by the size of the data, up to 320 MiB)")
-	flags.IntVar(&o.BlockCache, "block-cache", 0, "size of the block cache in bytes, per group (default: 1/64 of the data, up to 256 MiB per process)")
+	flags.DurationVar(&o.ScrubInterval, "scrub-interval", 0,
+		"how often each table is read in the background to find corruption (default 168h; negative: never)")
+	flags.Int64Var(&o.DiskReserve, "disk-reserve", 0,
+		"free bytes below which this node counts as full; negative: none (default: by the size of the data, up to 320 MiB)")
+	flags.IntVar(&o.BlockCache, "block-cache", 0,
+		"size of the block cache in bytes, per group (default: 1/64 of the data, up to 256 MiB per process)")
 	flags.Int64Var(&o.TransferRate, "transfer-rate", 0, "rate limit of snapshot transfers in bytes per second (default 64 MiB)")
-	flags.Int64Var(&o.ClientMemory, "client-memory", 0, "memory budget for client requests in bytes; plan for three times as much (default 256 MiB)")
+	flags.Int64Var(&o.ClientMemory, "client-memory", 0,
+		"memory budget for client requests in bytes; plan for three times as much (default 256 MiB)")
 	flags.StringVar(&o.Administrator, "administrator", "", "`role` that grants the first permissions (RBAC), see \"skiff access\"")
 	var tls skiff.TLS
 	cli.AddTLSFlags(flags, &tls)

@@ -43,7 +43,11 @@ func ServeDemo(e *cli.Env, c *DemoCluster) (url string, stop func() error, err e
 	if host, port, _ := net.SplitHostPort(address); net.ParseIP(host).IsUnspecified() {
 		address = "127.0.0.1:" + port // browsers refuse a wildcard address
 	}
-	server := &http.Server{Handler: console.Play(demoPlayground{c.network, c.nodes}), ReadHeaderTimeout: 5 * time.Second, ErrorLog: log.New(e.Stderr, "http: ", log.LstdFlags)}
+	server := &http.Server{
+		Handler:           console.Play(demoPlayground{c.network, c.nodes}),
+		ReadHeaderTimeout: 5 * time.Second,
+		ErrorLog:          log.New(e.Stderr, "http: ", log.LstdFlags),
+	}
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(l) }()
 	return "http://" + address, func() error {

@@ -103,7 +103,8 @@ func newRootCmd(e *cli.Env) *cobra.Command {
 
 	demo, serve := newDemoCmd(e), node.NewServeCmd(e)
 	disableOnWindows(runtime.GOOS, demo, serve)
-	addGroup(root, "Nodes:", demo, serve, node.NewCertCmd(e), node.NewCheckCmd(e), node.NewCompactCmd(e), node.NewBackupCmd(e), node.NewRestoreCmd(e), node.NewRecoverCmd(e), node.NewRelocateCmd(e))
+	addGroup(root, "Nodes:", demo, serve, node.NewCertCmd(e), node.NewCheckCmd(e), node.NewCompactCmd(e),
+		node.NewBackupCmd(e), node.NewRestoreCmd(e), node.NewRecoverCmd(e), node.NewRelocateCmd(e))
 	shell := newShellCmd(e)
 	shell.GroupID = "Cluster:"
 	root.AddCommand(shell)
@@ -132,10 +133,14 @@ func newBaseCmd(e *cli.Env) *cobra.Command {
 		}
 		return cli.ApplySettings(cmd, e.Getenv)
 	}
-	addGroup(base, "Data:", data.NewPutCmd(e), data.NewGetCmd(e), data.NewHasCmd(e), data.NewDelCmd(e), data.NewScanCmd(e), data.NewSizesCmd(e),
-		data.NewAppendCmd(e), data.NewCasCmd(e), data.NewBatchCmd(e), data.NewTxnCmd(e), data.NewResolveCmd(e), data.NewLeaseCmd(e), data.NewLoadCmd(e), data.NewDumpCmd(e))
-	addGroup(base, "Cluster:", cluster.NewPeersCmd(e), cluster.NewStatsCmd(e), cluster.NewLeaderCmd(e), cluster.NewChecksumCmd(e), data.NewKeepPreviousCmd(e), cluster.NewBenchCmd(e))
-	addGroup(base, "Membership:", cluster.NewJoinCmd(e), cluster.NewLeaveCmd(e), cluster.NewTransferCmd(e), cluster.NewWeakenCmd(e), cluster.NewWaitCmd(e), cluster.NewPlacementCmd(e), cluster.NewAccessCmd(e))
+	addGroup(base, "Data:",
+		data.NewPutCmd(e), data.NewGetCmd(e), data.NewHasCmd(e), data.NewDelCmd(e), data.NewScanCmd(e), data.NewSizesCmd(e),
+		data.NewAppendCmd(e), data.NewCasCmd(e), data.NewBatchCmd(e), data.NewTxnCmd(e), data.NewResolveCmd(e),
+		data.NewLeaseCmd(e), data.NewLoadCmd(e), data.NewDumpCmd(e))
+	addGroup(base, "Cluster:", cluster.NewPeersCmd(e), cluster.NewStatsCmd(e), cluster.NewLeaderCmd(e),
+		cluster.NewChecksumCmd(e), data.NewKeepPreviousCmd(e), cluster.NewBenchCmd(e))
+	addGroup(base, "Membership:", cluster.NewJoinCmd(e), cluster.NewLeaveCmd(e), cluster.NewTransferCmd(e),
+		cluster.NewWeakenCmd(e), cluster.NewWaitCmd(e), cluster.NewPlacementCmd(e), cluster.NewAccessCmd(e))
 	base.AddCommand(newVersionCmd(e))
 	return base
 }

@@ -124,7 +124,9 @@ func (s *shell) newFailsCmd() *cobra.Command {
 // newPrefixCmd returns a command that wraps another command, as in "on 2 get k". run receives the
 // first argument and the words of the wrapped command. complete completes the first argument, and
 // may be nil.
-func (s *shell) newPrefixCmd(use, short string, complete cobra.CompletionFunc, run func(ctx context.Context, arg string, command []string) error) *cobra.Command {
+func (s *shell) newPrefixCmd(
+	use, short string, complete cobra.CompletionFunc, run func(ctx context.Context, arg string, command []string) error,
+) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: use, Short: short, Args: cobra.MinimumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -146,7 +148,8 @@ func (s *shell) newPrefixCmd(use, short string, complete cobra.CompletionFunc, r
 
 func (s *shell) newKillCmd() *cobra.Command {
 	return &cobra.Command{
-		Use: "kill NODE", Short: "Crash a node; if it was the current node, select another", Args: cobra.ExactArgs(1), ValidArgsFunction: s.completeNode,
+		Use: "kill NODE", Short: "Crash a node; if it was the current node, select another",
+		Args: cobra.ExactArgs(1), ValidArgsFunction: s.completeNode,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			n, err := s.find(cmd.Context(), args[0])
 			switch {
@@ -180,7 +183,8 @@ func (s *shell) failOverIfKilled() {
 
 func (s *shell) newRestartCmd() *cobra.Command {
 	return &cobra.Command{
-		Use: "restart [NODE]", Short: "Restart a killed node, or all killed nodes", Args: cobra.MaximumNArgs(1), ValidArgsFunction: s.completeNode,
+		Use: "restart [NODE]", Short: "Restart a killed node, or all killed nodes",
+		Args: cobra.MaximumNArgs(1), ValidArgsFunction: s.completeNode,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			nodes := s.cluster.nodes
 			if len(args) == 1 {

@@ -16,7 +16,9 @@ func disableOnWindows(system string, commands ...*cobra.Command) {
 		c.Short += " (not on Windows)"
 		c.Args = cobra.ArbitraryArgs
 		c.RunE = func(cmd *cobra.Command, _ []string) error {
-			return fmt.Errorf("'%s' does not run on Windows: nodes run on Linux and macOS, for example in WSL or a container; commands for a running cluster work here", cmd.CommandPath())
+			return fmt.Errorf("'%s' does not run on Windows: "+
+				"nodes run on Linux and macOS, for example in WSL or a container; commands for a running cluster work here",
+				cmd.CommandPath())
 		}
 	}
 }

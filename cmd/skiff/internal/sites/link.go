@@ -33,7 +33,8 @@ other as a partner.`,
   skiff link add paris 10.1.0.1:9490
   skiff link status`,
 	})
-	cmd.AddCommand(newLinkAddCmd(e), newLinkStatusCmd(e), newLinkPlanCmd(e), newLinkPauseCmd(e), newLinkResumeCmd(e), newLinkSyncCmd(e), newLinkRemoveCmd(e), newLinkConflictsCmd(e), newLinkRefusedCmd(e), newLinkRenewCmd(e))
+	cmd.AddCommand(newLinkAddCmd(e), newLinkStatusCmd(e), newLinkPlanCmd(e), newLinkPauseCmd(e), newLinkResumeCmd(e),
+		newLinkSyncCmd(e), newLinkRemoveCmd(e), newLinkConflictsCmd(e), newLinkRefusedCmd(e), newLinkRenewCmd(e))
 	return cmd
 }
 
@@ -51,7 +52,8 @@ func addRemoteTLSFlags(flags *pflag.FlagSet, prefix, cluster string) *remoteTLS 
 	flags.StringVar(&o.CAFile, prefix+"-ca", "", "`file` with the CA certificate of the "+cluster)
 	flags.StringVar(&o.CertFile, prefix+"-cert", "", "client certificate `file` for the "+cluster+" (default: the usual certificate)")
 	flags.StringVar(&o.KeyFile, prefix+"-key", "", "private key `file` for that certificate")
-	flags.StringVar(&o.MemberName, prefix+"-member-name", "", "`name` in the certificate of every member of the "+cluster+" (default: the member's host)")
+	flags.StringVar(&o.MemberName, prefix+"-member-name", "",
+		"`name` in the certificate of every member of the "+cluster+" (default: the member's host)")
 	return o
 }
 
@@ -169,7 +171,9 @@ A link that another cluster added is listed on that cluster.`,
 				rows[i] = linkRowOf(p)
 			}
 			return cli.PrintRows(e.Stdout, format, rows, "NAME\tPREFIX\tRESOLVE\tSENT\tRECEIVED\tCONFLICTS\tNODES\tSTATE", func(r LinkRow) string {
-				return fmt.Sprintf("%s\t%q\t%s\t%s\t%s\t%d\t%s\t%s", r.Name, r.Prefix, r.Resolve, formatSeconds(r.Sent), formatSeconds(r.Received), r.Conflicts, strings.Join(r.Nodes, ","), r.State)
+				return fmt.Sprintf("%s\t%q\t%s\t%s\t%s\t%d\t%s\t%s",
+					r.Name, r.Prefix, r.Resolve, formatSeconds(r.Sent), formatSeconds(r.Received),
+					r.Conflicts, strings.Join(r.Nodes, ","), r.State)
 			})
 		})
 	}
@@ -196,7 +200,10 @@ type LinkRow struct {
 // linkRowOf converts the status of a link to a row of "link status". State names the most serious
 // problem. In p.Status, A is the direction from this cluster to the partner, and B is the reverse.
 func linkRowOf(p link.PartnerStatus) LinkRow {
-	r := LinkRow{Name: p.Name, Prefix: string(p.Prefix), Resolve: cmp.Or(p.Resolve, "latest"), Nodes: p.Nodes, Conflicts: p.Status.Conflicts, Refused: p.Status.Refused, State: "running"}
+	r := LinkRow{
+		Name: p.Name, Prefix: string(p.Prefix), Resolve: cmp.Or(p.Resolve, "latest"), Nodes: p.Nodes,
+		Conflicts: p.Status.Conflicts, Refused: p.Status.Refused, State: "running",
+	}
 	lagSeconds := func(direction link.Progress) *float64 {
 		if direction.Current.IsZero() { // the lag is not known yet
 			return nil
@@ -223,7 +230,8 @@ func linkRowOf(p link.PartnerStatus) LinkRow {
 		r.State = hotKeyState(r.Waiting, p.Status.B.Hot, "received")
 	case r.Refused > 0 && p.Status.Refusal != nil:
 		refusal := *p.Status.Refusal
-		r.State = fmt.Sprintf("running, but keys are refused: %d, such as %.100q %s: %s", r.Refused, refusal.Key, sideOf(refusal), refusal.Reason)
+		r.State = fmt.Sprintf("running, but keys are refused: %d, such as %.100q %s: %s",
+			r.Refused, refusal.Key, sideOf(refusal), refusal.Reason)
 	case p.Status.Clocks.Abs() > maxClockSkew:
 		r.State = fmt.Sprintf("running, but the clocks differ by %v", p.Status.Clocks.Abs().Round(time.Second))
 	}
@@ -233,7 +241,8 @@ func linkRowOf(p link.PartnerStatus) LinkRow {
 // hotKeyState returns the state of a link in which count keys are written too often to be merged.
 // hot is one of them, and direction is "sent" or "received".
 func hotKeyState(count int64, hot *link.HotKey, direction string) string {
-	return fmt.Sprintf("running, but hot keys wait for a pause in their writes: %d, such as %.100q, which cannot be %s", count, hot.Key, direction)
+	return fmt.Sprintf("running, but hot keys wait for a pause in their writes: %d, such as %.100q, which cannot be %s",
+		count, hot.Key, direction)
 }
 
 // formatSeconds formats seconds as a duration, or as "-" if seconds is nil.
@@ -314,7 +323,8 @@ owns and values that are too large. The link would skip those.`,
 				if err != nil {
 					return err
 				}
-				fmt.Fprintf(e.Stdout, "only here: %d keys\nonly there: %d keys\nsame value: %d keys\nother values: %d keys\n", p.OnlyA, p.OnlyB, p.Same, p.Different)
+				fmt.Fprintf(e.Stdout, "only here: %d keys\nonly there: %d keys\nsame value: %d keys\nother values: %d keys\n",
+					p.OnlyA, p.OnlyB, p.Same, p.Different)
 				for _, k := range p.Examples {
 					fmt.Fprintf(e.Stdout, "  %q\n", k)
 				}
@@ -529,7 +539,8 @@ func printLost(w io.Writer, format string, l link.Lost) error {
 	if cli.IsTerminal(w) {
 		maxBytes = 100
 	}
-	_, err := fmt.Fprintf(w, "%q\tlost %s of %s\tkept %s of %s\n", row.Key, describeVersion(l.Lost, maxBytes), row.Written.Format(time.DateTime), kept, row.Kept.Format(time.DateTime))
+	_, err := fmt.Fprintf(w, "%q\tlost %s of %s\tkept %s of %s\n",
+		row.Key, describeVersion(l.Lost, maxBytes), row.Written.Format(time.DateTime), kept, row.Kept.Format(time.DateTime))
 	return err
 }
 

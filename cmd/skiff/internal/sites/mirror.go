@@ -198,7 +198,8 @@ of the target's keys, or lacks keys that no mirror wrote. Restart it with
 	flags.Int64Var(&r.options.Rate, "rate", 0, "rate limit in `bytes` per second (0: no limit)")
 	flags.StringVar(&r.http, "http", "", "serve /metrics at this `host:port`")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return r.run(cmd.Context()) }
-	cmd.AddCommand(newMirrorAddCmd(e), newMirrorStatusCmd(e), newMirrorPauseCmd(e), newMirrorResumeCmd(e), newMirrorRemoveCmd(e), newMirrorPromoteCmd(e), newMirrorVerifyCmd(e))
+	cmd.AddCommand(newMirrorAddCmd(e), newMirrorStatusCmd(e), newMirrorPauseCmd(e), newMirrorResumeCmd(e),
+		newMirrorRemoveCmd(e), newMirrorPromoteCmd(e), newMirrorVerifyCmd(e))
 	return cmd
 }
 
@@ -379,7 +380,9 @@ to show.`,
 				rows[i] = mirrorRowOf(s)
 			}
 			return cli.PrintRows(e.Stdout, format, rows, "INTO\tPREFIX\tWITHOUT\tSOURCE\tVERSION\tDELAY\tSTATE\tNAME\tREASON", func(r MirrorRow) string {
-				return fmt.Sprintf("%q\t%q\t%q\t%s\t%d\t%s\t%s\t%s\t%s", r.Into, r.Prefix, r.Exclude, cmp.Or(r.Source, "-"), r.Version, formatSeconds(r.Delay), r.State, cmp.Or(r.Name, "-"), cmp.Or(r.Reason, "-"))
+				return fmt.Sprintf("%q\t%q\t%q\t%s\t%d\t%s\t%s\t%s\t%s",
+					r.Into, r.Prefix, r.Exclude, cmp.Or(r.Source, "-"), r.Version, formatSeconds(r.Delay),
+					r.State, cmp.Or(r.Name, "-"), cmp.Or(r.Reason, "-"))
 			})
 		})
 	}
@@ -409,7 +412,10 @@ const maxDelay = 30 * time.Second
 // s.Current is the time up to which the replica has all writes of the source. s.Trouble is the
 // error that stalls or has stopped the mirror.
 func mirrorRowOf(s mirror.Status) MirrorRow {
-	r := MirrorRow{Into: string(s.Into), Prefix: string(s.Prefix), Exclude: []string{}, Source: s.Source, Version: s.Version, State: "following"}
+	r := MirrorRow{
+		Into: string(s.Into), Prefix: string(s.Prefix), Exclude: []string{},
+		Source: s.Source, Version: s.Version, State: "following",
+	}
 	for _, x := range s.Exclude {
 		r.Exclude = append(r.Exclude, string(x))
 	}
@@ -471,7 +477,8 @@ replicated keys. Stop the mirror first, or it starts a new copy.`,
 				return err
 			}
 			if !*yes {
-				fmt.Fprintf(e.Stderr, "The copy %q (%s, with everything up to %s) will no longer follow its source.\n", s.Into, mirrorRowOf(s).State, s.Current.Format(time.DateTime))
+				fmt.Fprintf(e.Stderr, "The copy %q (%s, with everything up to %s) will no longer follow its source.\n",
+					s.Into, mirrorRowOf(s).State, s.Current.Format(time.DateTime))
 				if err := cli.Confirm(cmd.Context(), e); err != nil {
 					return err
 				}

@@ -450,7 +450,8 @@ connection.`,
 				rows[i] = OutboxRow{string(info.Prefix), info.Name, info.Pending, info.Until, info.Reported}
 			}
 			return cli.PrintRows(e.Stdout, format, rows, "PREFIX\tNAME\tPENDING\tUNTIL\tREPORTED", func(r OutboxRow) string {
-				return fmt.Sprintf("%q\t%s\t%d\t%s\t%s", r.Prefix, r.Name, r.Pending, r.Until.Local().Format(time.DateTime), r.Reported.Local().Format(time.DateTime))
+				return fmt.Sprintf("%q\t%s\t%d\t%s\t%s",
+					r.Prefix, r.Name, r.Pending, r.Until.Local().Format(time.DateTime), r.Reported.Local().Format(time.DateTime))
 			})
 		})
 	}

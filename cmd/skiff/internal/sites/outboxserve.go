@@ -141,7 +141,9 @@ func (s *outboxServer) handler() http.Handler {
 	return http.NewCrossOriginProtection().Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !s.permits(r) {
 			w.Header().Set("WWW-Authenticate", "Bearer")
-			respondError(w, http.StatusUnauthorized, errors.New("this needs a client certificate, or the token of --http-token-file; without them, the URL has to name localhost or an IP address"))
+			respondError(w, http.StatusUnauthorized,
+				errors.New("this needs a client certificate, or the token of --http-token-file; "+
+					"without them, the URL has to name localhost or an IP address"))
 			return
 		}
 		mux.ServeHTTP(w, r)
