@@ -218,20 +218,8 @@ func (s *Store) rangesToSweep() (ranges []util.Range) {
 // snapshot was opened, or the current count if no snapshot is open.
 func (s *Store) deletionsAtOldestSnapshot() uint64 {
 	oldest := s.deletions.count.Load()
-	for _, snapshot := range s.openSnapshots() {
+	for _, snapshot := range openViews[*Snapshot](s) {
 		oldest = min(oldest, snapshot.deletions)
 	}
 	return oldest
-}
-
-// openSnapshots returns the snapshots that have not been released.
-func (s *Store) openSnapshots() (open []*Snapshot) {
-	s.viewsMu.Lock()
-	defer s.viewsMu.Unlock()
-	for v := range s.views {
-		if snapshot, ok := v.(*Snapshot); ok {
-			open = append(open, snapshot)
-		}
-	}
-	return open
 }

@@ -74,7 +74,10 @@ func (s *Store) mergeLevel0() error {
 	if err := s.rlockIfOpen(); err != nil {
 		return err
 	}
-	err := s.write(&b, nil)
+	err := s.checkSpace() // even this small write could fail, and stop the node
+	if err == nil {
+		err = s.write(&b, nil)
+	}
 	s.mu.RUnlock()
 	if err != nil {
 		return err

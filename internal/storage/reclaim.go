@@ -23,6 +23,8 @@ const (
 	// reclaimTables is the least garbage that is worth a routine compaction, and the most live data
 	// that one compaction rewrites, in tables.
 	reclaimTables = 4
+	// eagerWorth is how many bytes may be rewritten to free one, when space is low.
+	eagerWorth = 16
 	// quickProbes is the size of the first survey of a round, which usually finds nothing.
 	quickProbes = 128
 	// minExcessProbes is the excess of garbage, in probes, below which that survey may show noise.
@@ -43,7 +45,7 @@ func (s *Store) routinePolicy() reclaimPolicy {
 
 // eagerPolicy reclaims nearly all garbage.
 func (s *Store) eagerPolicy() reclaimPolicy {
-	return reclaimPolicy{worth: 16, minGain: s.tableSize / 8}
+	return reclaimPolicy{worth: eagerWorth, minGain: s.tableSize / 8}
 }
 
 // reclaimer schedules the rounds that look for garbage and compact it.
@@ -112,15 +114,30 @@ func (s *Store) reclaimIfDue() {
 		return
 	}
 	s.scheduleReclaim()
+	before, writtenBefore := s.DiskUsage(), s.diskWrites()
 	parts := plan()
 	*last = lastRound{clean: true, written: written, notBefore: begun.Add(max(interval, pauseFactor*time.Since(begun)))}
-	if len(parts) == 0 || !s.awaitOpenSnapshots() {
+	// A compaction keeps what an older snapshot can read.
+	if len(parts) == 0 || !awaitRelease(s, openViews[*Snapshot](s)) {
 		return
 	}
-	before := s.Size()
 	err := s.reclaimPolitely(parts) // OnFailure and OnDamage report the errors that matter
-	// A round that frees nothing is not repeated, so an idle store always stops writing.
-	last.clean = s.Size() >= before && !errors.Is(err, errs.ErrNoSpace)
+	if errors.Is(err, errs.ErrNoSpace) {
+		last.clean = false
+		return
+	}
+	freed := before - s.DiskUsage()
+	last.clean = freed <= 0 // such a round is not repeated, so an idle store always stops writing
+	if freed*eagerWorth < s.diskWrites()-writtenBefore {
+		last.notBefore = time.Now().Add(reclaimInterval / 2) // a node can be low on space for months
+	}
+}
+
+// diskWrites returns the bytes that goleveldb has written, or 0 if the store is closed.
+func (s *Store) diskWrites() int64 {
+	var stats leveldb.DBStats
+	_ = s.Stats(&stats)
+	return int64(stats.IOWrite)
 }
 
 // planRoutine plans a routine round. If there is little garbage, it reads only quickProbes entries.
@@ -141,6 +158,9 @@ func (s *Store) planRoutine() []reclaimPart {
 // planEager plans a round on a full disk. Deleted values may still be in the journal, so it
 // flushes that first.
 func (s *Store) planEager() []reclaimPart {
+	if !awaitRelease(s, openViews[*Iterator](s)) { // see reclaimPolitely
+		return nil
+	}
 	policy, deletions := s.eagerPolicy(), s.deletions.count.Load()
 	if deletions != s.reclaimer.flushedAt && s.Unflushed() >= policy.minGain && s.mergeLevel0() == nil {
 		s.reclaimer.flushedAt = deletions
@@ -161,15 +181,15 @@ func (s *Store) planReclaim(policy reclaimPolicy) (parts []reclaimPart) {
 	return parts
 }
 
-// awaitOpenSnapshots waits until the snapshots that are open now have been released, since a
-// compaction keeps what they can read. It returns false if the store is closing.
-func (s *Store) awaitOpenSnapshots() bool {
-	for old := s.openSnapshots(); len(old) > 0; {
+// awaitRelease waits until the old views have been released. It returns false if the store is
+// closing.
+func awaitRelease[V view](s *Store, old []V) bool {
+	for len(old) > 0 {
 		if !syncutil.Sleep(s.ctx, pollInterval) {
 			return false
 		}
 		s.viewsMu.Lock()
-		old = slices.DeleteFunc(old, func(v *Snapshot) bool { _, open := s.views[v]; return !open })
+		old = slices.DeleteFunc(old, func(v V) bool { _, open := s.views[v]; return !open })
 		s.viewsMu.Unlock()
 	}
 	return true
@@ -180,6 +200,10 @@ func (s *Store) awaitOpenSnapshots() bool {
 func (s *Store) reclaimPolitely(parts []reclaimPart) error {
 	r := &s.reclaimer
 	for _, part := range parts {
+		// An iterator keeps the input of a compaction on the disk, which checkSpace does not expect.
+		if (r.lowSpace.Load() || s.nearlyFull()) && !awaitRelease(s, openViews[*Iterator](s)) {
+			return leveldb.ErrClosed
+		}
 		begun, written := time.Now(), r.written.Load()
 		if err := s.reclaim(part); err != nil {
 			return err

@@ -227,6 +227,28 @@ func TestReclaimOnAFullDisk(t *testing.T) {
 	})
 }
 
+// On a full disk, any write could fail and stop the node. With little space, so could a compaction
+// whose input an iterator keeps.
+func TestReclaimDoesNotFillTheDisk(t *testing.T) {
+	for name, free := range map[string]int64{"no space": 0, "an open iterator": 20 * smallTable} {
+		t.Run(name, func(t *testing.T) {
+			withSmallStore(t, func(s *smallStore) {
+				s.free = func() (int64, bool) { return free, true }
+				s.setAll(s.fill("k", 0, 4<<10)[:200], nil)
+				if s.set("unflushed", s.noise(smallTable/4)); free > 0 {
+					defer s.NewIterator(nil, nil).Release()
+				}
+				synctest.Wait()
+				before := s.diskWrites()
+				s.idle(10*time.Minute, true)
+				if got := s.diskWrites() - before; got > 0 {
+					s.t.Errorf("the store wrote %d bytes, want none", got)
+				}
+			})
+		})
+	}
+}
+
 func TestRewriteKeepsConcurrentWrites(t *testing.T) {
 	s := newStore(t, "")
 	key := []byte("k")

@@ -272,3 +272,15 @@ func (it *Iterator) abandon() {
 		it.Iterator.Release()
 	}
 }
+
+// openViews returns the store's snapshots or iterators that have not been released.
+func openViews[V view](s *Store) (open []V) {
+	s.viewsMu.Lock()
+	defer s.viewsMu.Unlock()
+	for v := range s.views {
+		if v, ok := v.(V); ok {
+			open = append(open, v)
+		}
+	}
+	return open
+}
