@@ -102,6 +102,8 @@ type leader struct {
 	inFlight bool
 	// maxOps makes larger writes fail as on a nearly full disk; 0 means no limit.
 	maxOps int
+	// congested makes background writes wait until they are canceled.
+	congested bool
 	// late holds the writes that were abandoned, and may still arrive.
 	late []command.Write
 }
@@ -125,11 +127,14 @@ func (c *cluster) lead() *leader {
 	l.Keeper = New(Config{
 		Address: "a", Logger: slog.New(slog.DiscardHandler), Read: c.machine.Read,
 		ConfirmLeadership: l.prove,
-		Write: func(ctx context.Context, w command.Write, _ Priority) (uint64, error) {
+		Write: func(ctx context.Context, w command.Write, priority Priority) (uint64, error) {
 			l.mu.Lock()
-			before, maxOps := l.before, l.maxOps
+			before, maxOps, congested := l.before, l.maxOps, l.congested
 			l.mu.Unlock()
 			before()
+			if congested && priority == Background {
+				<-ctx.Done()
+			}
 			if maxOps > 0 && len(w.Ops) > maxOps {
 				return 0, errs.WithCause(errs.ErrNotApplied, errs.ErrNoSpace)
 			}
@@ -440,4 +445,22 @@ func TestExpiryOnNearlyFullDisks(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Neither the checkpoint nor the deletion waits for ever behind other background writes.
+func TestExpiryWithCongestedBackground(t *testing.T) {
+	bubble(t, func(t *testing.T, c *cluster) {
+		leader := c.lead()
+		defer leader.stop()
+		leader.congested = true
+		require.NoError(t, c.put("k", leader.do(t, Request{Op: Grant, TTL: time.Minute}).ID))
+		time.Sleep(time.Minute + maxOverdue - time.Second)
+		if got, want := leader.Overdue(), maxOverdue-time.Second; got != want {
+			t.Errorf("overdue by %v, want %v", got, want)
+		}
+		time.Sleep(2 * time.Second)
+		if c.has("k") {
+			t.Error("the key of an overdue lease is present, want it deleted")
+		}
+	})
 }

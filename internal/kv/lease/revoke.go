@@ -69,12 +69,9 @@ func (t *term) writeFenced(ctx context.Context, w command.Write, priority Priori
 // writeDeletions applies deletions for a lease with a priority, or unthrottled once the lease is
 // overdue. The conditions of w make it safe to send it twice.
 func (t *term) writeDeletions(ctx context.Context, l *lease, w command.Write, priority Priority) error {
-	if left := time.Until(l.deadline().Add(maxOverdue)); left > 0 {
-		throttled, cancel := context.WithTimeout(ctx, left)
-		defer cancel()
-		if err := t.writeFenced(throttled, w, priority); err == nil || throttled.Err() == nil || ctx.Err() != nil {
-			return err
-		}
+	inTime, err := untilOverdue(ctx, l.deadline(), func(ctx context.Context) error { return t.writeFenced(ctx, w, priority) })
+	if inTime {
+		return err
 	}
 	ops := int64(len(w.Ops))
 	if t.overdueOps.Acquire(ctx, ops) != nil {
@@ -82,6 +79,18 @@ func (t *term) writeDeletions(ctx context.Context, l *lease, w command.Write, pr
 	}
 	defer t.overdueOps.Release(ops)
 	return t.writeFenced(ctx, w, Overdue)
+}
+
+// untilOverdue runs a throttled write, and cancels it maxOverdue after it was due. If inTime is
+// false, the write may or may not be applied, and the caller must repeat it without throttling.
+func untilOverdue(ctx context.Context, due time.Time, write func(context.Context) error) (inTime bool, err error) {
+	throttled, cancel := context.WithDeadline(ctx, due.Add(maxOverdue))
+	defer cancel()
+	if throttled.Err() != nil && ctx.Err() == nil {
+		return false, nil
+	}
+	err = write(throttled)
+	return err == nil || throttled.Err() == nil || ctx.Err() != nil, err
 }
 
 // batchKeys returns how many keys the next write may delete.

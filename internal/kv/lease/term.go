@@ -173,7 +173,7 @@ func (t *term) expireOrCheckpoint(l *lease) {
 		err = t.revoke(t.ctx, l, priority)
 	} else {
 		left := l.deadline().Sub(now)
-		if err = t.checkpoint(t.ctx, l, left, Background); err == nil {
+		if err = t.checkpointWhenDue(l, left); err == nil {
 			l.since = now
 			l.left = left
 			l.checkpointed = true
@@ -190,6 +190,16 @@ func (t *term) expireOrCheckpoint(l *lease) {
 	t.workers--
 	t.mu.Unlock()
 	t.wakeDispatcher()
+}
+
+// checkpointWhenDue writes a checkpoint in the background, unless it is overdue. It holds a worker
+// and the lease's lock, so it would otherwise delay expiry without bound.
+func (t *term) checkpointWhenDue(l *lease, left time.Duration) error {
+	inTime, err := untilOverdue(t.ctx, l.queuedDue, func(ctx context.Context) error { return t.checkpoint(ctx, l, left, Background) })
+	if inTime {
+		return err
+	}
+	return t.checkpoint(t.ctx, l, left, Normal)
 }
 
 // overdue implements [Keeper.Overdue].
