@@ -32,7 +32,7 @@ var SupportedLevels = Levels{
 	{2, "0.2.0", "watch cursors that detect a rollback of the cluster", KindLocation, CondValue, OpAppend},
 	{3, "0.2.0", "outboxes and other extensions without the admin permission", KindLocation, CondValue, OpAppend},
 	{4, "0.2.0", "leases, TTLs and locks", KindLocation, CondValue, OpAppend},
-	{5, "0.7.0", "the create permission, and multi-region commit levels", KindLocation, CondValue, OpAppend},
+	{5, "0.7.0", "the create permission, and commits across regions", KindLocation, CondValue, OpAppend},
 }
 
 // LevelHashes is the first feature level at which nodes return history hashes. A watch cursor
