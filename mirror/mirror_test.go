@@ -19,6 +19,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/mirror"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -120,6 +121,27 @@ func TestMirror(t *testing.T) {
 			t.Errorf("got %+v, %v, want one mirror into copy/, past its initial snapshot", statuses, err)
 		}
 	})
+}
+
+// A mirror starts although both sides lose a node, whichever of its first requests that hits.
+func TestNodesFailDuringStart(t *testing.T) {
+	testmode.OnlyFull(t)
+	for after := time.Millisecond / 2; after < 80*time.Millisecond; after += 2 * time.Millisecond {
+		t.Run(after.String(), func(t *testing.T) {
+			run(t, 3, func(p *pair) {
+				p.put(p.source, "k", "v")
+				p.put(p.target, "own", "v")
+				p.from.SetLinks(skifftest.Link{Delay: time.Millisecond})
+				p.to.SetLinks(skifftest.Link{Delay: time.Millisecond})
+				result := make(chan error)
+				go func() { result <- p.once(mirror.Options{Into: []byte("copy/")}) }()
+				time.Sleep(after)
+				p.from.Kill(p.from.Leader())
+				p.to.Kill(p.to.Leader())
+				require.NoError(p.t, <-result)
+			})
+		})
+	}
 }
 
 // A running mirror follows its source through failures on both sides.

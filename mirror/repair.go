@@ -145,7 +145,7 @@ func (m *replicator) claimRange(ctx context.Context, source view, sourceID strin
 	for {
 		if err := m.checkLosses(ctx, source, notACopy, otherSource); err != nil {
 			if notACopy && m.ownsRange { // undo the claim, so that the range is writable again
-				err = errors.Join(err, m.target.remove(ctx, &m.record))
+				err = errors.Join(err, m.undoClaim(ctx))
 			}
 			return err
 		}
@@ -173,6 +173,15 @@ func (m *replicator) claimRange(ctx context.Context, source view, sourceID strin
 	}
 }
 
+// undoClaim removes the mirror's record from the target. A retry then starts like a first attempt.
+func (m *replicator) undoClaim(ctx context.Context) error {
+	err := m.target.remove(ctx, &m.record)
+	if err == nil {
+		m.record, m.ownsRange = record{}, false
+	}
+	return err
+}
+
 // checkConcurrentClaims removes this run's record and returns an error if another mirror has
 // concurrently claimed an overlapping range.
 func (m *replicator) checkConcurrentClaims(ctx context.Context) error {
@@ -181,7 +190,7 @@ func (m *replicator) checkConcurrentClaims(ctx context.Context) error {
 		return err
 	}
 	if err := checkTargetOverlap(&m.record, targetRecords); err != nil {
-		return errors.Join(err, m.target.remove(ctx, &m.record))
+		return errors.Join(err, m.undoClaim(ctx))
 	}
 	return nil
 }

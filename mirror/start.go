@@ -50,7 +50,12 @@ const startTimeout = 30 * time.Second
 
 // start runs all checks that need no write, and then takes over from any earlier run.
 func start(ctx context.Context, source *skiff.DB, target Target, o Options) (*replicator, error) {
-	m, err := prepare(ctx, source, target, o)
+	preparing, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	m, err := prepare(preparing, source, target, o)
+	for isViewLost(err) && preparing.Err() == nil {
+		m, err = prepare(preparing, source, target, o)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -60,8 +65,6 @@ func start(ctx context.Context, source *skiff.DB, target Target, o Options) (*re
 // prepare applies the defaults, and checks size limits, read access to the source, overlaps with
 // other mirrors, and replication cycles. It writes nothing.
 func prepare(ctx context.Context, source *skiff.DB, target Target, o Options) (*replicator, error) {
-	ctx, cancel := context.WithTimeout(ctx, startTimeout)
-	defer cancel()
 	if o.MaxDeleted == 0 {
 		o.MaxDeleted = 0.1
 	}
@@ -93,9 +96,6 @@ func prepare(ctx context.Context, source *skiff.DB, target Target, o Options) (*
 		return nil, err
 	}
 	sourceID, err := m.probeSource(ctx)
-	for isViewLost(err) {
-		sourceID, err = m.probeSource(ctx)
-	}
 	if err != nil {
 		return nil, fmt.Errorf("source: %w", err)
 	}
