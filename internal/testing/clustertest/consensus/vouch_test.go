@@ -149,9 +149,9 @@ func TestLeaderWithoutVouchedReads(t *testing.T) {
 				}
 			})
 		}))
-		synctest.Wait()
-		outdated.Store(true)
 		for term := range int64(2) {
+			synctest.Wait()
+			outdated.Store(true)
 			for range 3 {
 				_, err := c.Nodes[1].Replica.TryReadIndex(c.Ctx, replica.ByHeartbeats)
 				require.NoError(t, err)
@@ -159,9 +159,9 @@ func TestLeaderWithoutVouchedReads(t *testing.T) {
 			if got := refused.Load(); got != term+1 {
 				t.Errorf("%d refused vouches, want %d: one per term", got, term+1)
 			}
+			outdated.Store(false) // the follower's own checks after an election can vouch concurrently
 			c.Elect(1)
 			c.Elect(0)
-			synctest.Wait()
 		}
 	})
 }

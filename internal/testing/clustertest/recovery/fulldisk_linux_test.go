@@ -119,6 +119,7 @@ func TestNodeOnFullDisk(t *testing.T) {
 				d := newSmallDisk(t, 8)
 				dir := filepath.Join(t.TempDir(), "node")
 				o := skiff.Options{Dir: dir, Storage: skiff.Storage{LogStore: skiff.LogStoreBolt}, Transport: memnet.New().Host(addr), Timing: skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond}}
+				o.DiskReserve = -1 // otherwise the leader usually refuses the write first
 				first := clustertest.StartNode(t, t.Context(), addr, o)
 				require.NoError(t, first.WaitReady(t.Context()))
 				require.NoError(t, first.DB().Put([]byte("k"), []byte("v"), nil))
@@ -135,7 +136,10 @@ func TestNodeOnFullDisk(t *testing.T) {
 				for err == nil {
 					err = n.DB().Put([]byte("more"), make([]byte, 256<<10), nil)
 				}
-				<-n.Done()
+				select {
+				case <-n.Done():
+				case <-time.After(time.Minute):
+				}
 				if !errors.Is(n.Err(), skiff.ErrFailed) {
 					t.Errorf("the node stopped with %v, want ErrFailed", n.Err())
 				}
