@@ -61,7 +61,7 @@ type reclaimer struct {
 
 // lastRound records the latest round with one policy.
 type lastRound struct {
-	clean     bool  // it left nothing to do
+	clean     bool  // repeating it would free nothing, unless more is written
 	written   int64 // reclaimer.written when it began
 	notBefore time.Time
 }
@@ -104,26 +104,31 @@ func (s *Store) scheduleReclaim() {
 // reclaimIfDue runs a round, unless the last one is recent, or nothing has changed since.
 func (s *Store) reclaimIfDue() {
 	r := &s.reclaimer
+	lowSpace := r.lowSpace.Load()
 	last, plan, interval, pauseFactor := &r.routine, s.planRoutine, reclaimInterval, time.Duration(surveyPauseFactor)
-	if r.lowSpace.Load() {
+	if lowSpace {
 		last, plan, interval, pauseFactor = &r.eager, s.planEager, sweepInterval, sweepPauseFactor
 	}
-	begun, written := time.Now(), r.written.Load()
+	written := r.written.Load()
 	unchanged := last.clean && last.written == written
-	if written < r.dueAt.Load() && (unchanged || begun.Before(last.notBefore)) {
+	if written < r.dueAt.Load() && (unchanged || time.Now().Before(last.notBefore)) {
 		return
 	}
 	s.scheduleReclaim()
-	before, writtenBefore := s.DiskUsage(), s.diskWrites()
-	parts := plan()
-	*last = lastRound{clean: true, written: written, notBefore: begun.Add(max(interval, pauseFactor*time.Since(begun)))}
-	// A compaction keeps what an older snapshot can read.
-	if len(parts) == 0 || !awaitRelease(s, openViews[*Snapshot](s)) {
+	if lowSpace && !awaitRelease(s, openViews[*Iterator](s)) { // planEager compacts, see reclaimPolitely
 		return
 	}
-	err := s.reclaimPolitely(parts) // OnFailure and OnDamage report the errors that matter
-	if errors.Is(err, errs.ErrNoSpace) {
-		last.clean = false
+	begun, before, writtenBefore := time.Now(), s.DiskUsage(), s.diskWrites()
+	parts, err := plan()
+	*last = lastRound{written: written, notBefore: begun.Add(max(interval, pauseFactor*time.Since(begun)))}
+	if len(parts) == 0 {
+		// A survey misses the tables that a compaction replaces meanwhile.
+		last.clean = err == nil && s.diskWrites() == writtenBefore
+		return
+	}
+	// A compaction keeps what an older snapshot can read. OnFailure and OnDamage report the errors
+	// that matter.
+	if !awaitRelease(s, openViews[*Snapshot](s)) || errors.Is(s.reclaimPolitely(parts), errs.ErrNoSpace) {
 		return
 	}
 	freed := before - s.DiskUsage()
@@ -141,31 +146,34 @@ func (s *Store) diskWrites() int64 {
 }
 
 // planRoutine plans a routine round. If there is little garbage, it reads only quickProbes entries.
-func (s *Store) planRoutine() []reclaimPart {
+func (s *Store) planRoutine() ([]reclaimPart, error) {
 	policy := s.routinePolicy()
 	var stats leveldb.DBStats
-	if s.Stats(&stats) != nil || stats.LevelSizes[min(policy.minLevel, len(stats.LevelSizes)):].Sum() < policy.minGain {
-		return nil
+	if err := s.Stats(&stats); err != nil {
+		return nil, err
+	}
+	if stats.LevelSizes[min(policy.minLevel, len(stats.LevelSizes)):].Sum() < policy.minGain {
+		return nil, nil
 	}
 	quick, significant := s.survey(stats.LevelSizes.Sum()/quickProbes), policy
 	significant.minGain = max(policy.minGain, minExcessProbes*quick.step)
 	if quick.worthCompacting(significant) == nil {
-		return nil
+		return nil, nil
 	}
-	return s.planReclaim(policy)
+	return s.planReclaim(policy), nil
 }
 
 // planEager plans a round on a full disk. Deleted values may still be in the journal, so it
-// flushes that first.
-func (s *Store) planEager() []reclaimPart {
-	if !awaitRelease(s, openViews[*Iterator](s)) { // see reclaimPolitely
-		return nil
-	}
+// flushes that first. It fails if there is no space for that.
+func (s *Store) planEager() ([]reclaimPart, error) {
 	policy, deletions := s.eagerPolicy(), s.deletions.count.Load()
-	if deletions != s.reclaimer.flushedAt && s.Unflushed() >= policy.minGain && s.mergeLevel0() == nil {
+	if deletions != s.reclaimer.flushedAt && s.Unflushed() >= policy.minGain {
+		if err := s.mergeLevel0(); err != nil {
+			return nil, err
+		}
 		s.reclaimer.flushedAt = deletions
 	}
-	return s.planReclaim(policy)
+	return s.planReclaim(policy), nil
 }
 
 // planReclaim surveys each table, and returns the compactions that a policy asks for.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/opt"
+	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff/internal/testing/require"
@@ -224,6 +225,69 @@ func TestReclaimOnAFullDisk(t *testing.T) {
 		free.Store(1 << 30)
 		s.idle(10*time.Second, true)
 		s.wantAtMost(s.live() * 11 / 10)
+	})
+}
+
+// The pause between rounds depends on how long they work, and not on how long they wait.
+func TestReclaimIsPromptAfterALongScan(t *testing.T) {
+	withSmallStore(t, func(s *smallStore) {
+		keys := s.fill("k", 0, 4<<10)
+		require.NoError(s.t, s.CompactRange(util.Range{}))
+		scan := s.NewIterator(nil, nil)
+		s.idle(10*time.Minute, true)
+		scan.Release()
+		s.idle(time.Minute, true)
+		s.setAll(keys[:len(keys)/2], nil)
+		s.idle(10*time.Second, true)
+		s.wantAtMost(s.live() * 11 / 10)
+	})
+}
+
+func TestReclaimRetriesARefusedFlush(t *testing.T) {
+	withSmallStore(t, func(s *smallStore) {
+		var free atomic.Int64
+		s.free = func() (int64, bool) { return free.Load(), true }
+		s.set("k", s.noise(smallTable/2))
+		s.set("k", nil)
+		s.idle(time.Minute, true)
+		free.Store(1 << 30)
+		s.idle(10*time.Second, true)
+		if got, want := s.DiskUsage(), int64(smallTable/8); got > want {
+			s.t.Errorf("the store has %d bytes and no keys, want at most %d", got, want)
+		}
+	})
+}
+
+// openHook calls a function before a file is opened.
+type openHook struct {
+	storage.Storage
+	before func()
+}
+
+func (h openHook) Open(fd storage.FileDesc) (storage.Reader, error) {
+	h.before()
+	return h.Storage.Open(fd)
+}
+
+// A survey misses the tables that a compaction replaces meanwhile, so it proves nothing.
+func TestReclaimRepeatsASurveyDuringACompaction(t *testing.T) {
+	withSmallStore(t, func(s *smallStore) {
+		s.reclaimer.running.Store(true) // no round starts yet
+		keys := s.fill("k", 0, 4<<10)
+		view, err := s.Snapshot() // makes the compaction keep the garbage
+		require.NoError(s.t, err)
+		s.setAll(keys, nil)
+		s.files = openHook{s.files, sync.OnceFunc(func() {
+			if err := s.db.CompactRange(util.Range{}); err != nil {
+				s.t.Error(err)
+			}
+			view.Release()
+			synctest.Wait() // until the old tables are removed
+		})}
+		s.reclaimIfDue()
+		s.reclaimer.running.Store(false)
+		s.idle(10*time.Minute, false)
+		s.wantAtMost(smallSlack)
 	})
 }
 
