@@ -17,10 +17,11 @@ import (
 
 // Each group costs an fsync on every member, so a writer avoids small groups. While groups are in
 // flight, it sends a further group only if at least as many writes are waiting as are in flight, or
-// if a write has waited for maxLinger. The time limit matters when members are far apart, and a
-// round trip takes longer than an fsync.
+// after maxLinger. The time limit matters when members are far apart, and a round trip takes longer
+// than an fsync. It counts from the start of the previous group, so that a write after a pause does
+// not wait at all.
 const (
-	maxInFlight = 4  // maximum number of groups in flight, unless a write has waited for maxLinger
+	maxInFlight = 4  // maximum number of groups in flight, until maxLinger has passed
 	maxGroups   = 32 // the maximum even then
 	maxLinger   = 5 * time.Millisecond
 )
@@ -56,7 +57,8 @@ type Writer struct {
 	mu             sync.Mutex // guards the fields below, and the mutable fields of groups
 	closeReason    error      // reason passed to Close; nil while open
 	waiting        []*pendingWrite
-	lingerTimer    *time.Timer // calls maybeStartGroup when the oldest waiting write has lingered
+	lingerTimer    *time.Timer // calls maybeStartGroup when maxLinger has passed
+	lastGroupAt    time.Time   // when the latest group started
 	forming        bool        // a goroutine has started, but has not yet formed its group
 	groupsInFlight int         // number of groups, including a group that is forming
 	writesInFlight int         // number of writes in those groups
@@ -130,7 +132,9 @@ func (w *Writer) maybeStartGroup() {
 	if len(w.waiting) == 0 || w.forming || w.groupsInFlight == w.groups {
 		return
 	}
-	lingerLeft := w.linger - time.Since(w.waiting[0].queuedAt)
+	// A write that did not fit into the previous group has waited longer than since its start.
+	now := time.Now()
+	lingerLeft := w.linger - max(now.Sub(w.lastGroupAt), now.Sub(w.waiting[0].queuedAt))
 	// Each group costs an fsync on every member, so a small group waits briefly for more writes.
 	groupIsSmall := len(w.waiting) < w.writesInFlight
 	if (groupIsSmall || w.groupsInFlight >= maxInFlight) && lingerLeft > 0 {
@@ -138,6 +142,7 @@ func (w *Writer) maybeStartGroup() {
 		return
 	}
 	w.forming = true
+	w.lastGroupAt = now
 	w.groupsInFlight++
 	w.running.Go(w.sendGroup)
 }

@@ -119,6 +119,36 @@ func arrive(rate, count int, request func(n int)) {
 	running.Wait()
 }
 
+// Callers that each wait for their previous write settle into several groups. No group may wait for
+// more writes in every round.
+func TestSequentialWritersTakeOneRoundTrip(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const puts, limit = 20, 1.18
+		c := skifftest.New(t, 3, productionTiming)
+		db := c.DB(c.WaitLeader())
+		c.SetLinks(skifftest.Link{Delay: roundTrip / 2})
+		clustertest.MustPut(t, db, "k", "v") // opens the session
+		for _, callers := range []int{4, 16, 64} {
+			time.Sleep(time.Second) // heartbeats measure the idle link
+			var total atomic.Int64
+			arrive(callers*int(time.Second/roundTrip), callers, func(n int) {
+				begun := time.Now()
+				for range puts {
+					if err := putKey(db, fmt.Append(nil, "key", n)); err != nil {
+						t.Errorf("caller %d: %v", n, err)
+					}
+				}
+				total.Add(int64(time.Since(begun)))
+			})
+			got := float64(total.Load()) / float64(callers*puts) / float64(roundTrip)
+			if got > limit {
+				t.Errorf("%d callers: a put takes %.2f round trips, want at most %.2f", callers, got, limit)
+			}
+		}
+	})
+}
+
 // Writes arrive twice as fast as a link of 5 Mbit/s carries them. They must queue at the leader, and
 // not on the link, where heartbeats would wait behind them.
 func TestOverloadedLinkCausesNoElection(t *testing.T) {
