@@ -1,6 +1,7 @@
 package test
 
 import (
+	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -197,7 +198,10 @@ func TestDeletionsLargerThanTheFreeSpace(t *testing.T) {
 					t.Errorf("compact node %d: %v", i, err)
 				}
 			}
-			writeMegabytes(t, db, 1)
+			// The leader's reports of free space can be a second old.
+			c.Eventually("writes resume", func(ctx context.Context) error {
+				return db.WithContext(ctx).Put([]byte("k"), make([]byte, 1<<20), nil)
+			})
 			wantNoneFull(t)
 		})
 	}

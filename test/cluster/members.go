@@ -24,7 +24,7 @@ func (c *Cluster) Add() (i int) {
 // awaitVoter waits until a node's own stats list it as a voter.
 func (c *Cluster) awaitVoter(n *node) {
 	c.t.Helper()
-	c.eventually("become a voter", func(ctx context.Context) error {
+	c.Eventually("become a voter", func(ctx context.Context) error {
 		db := c.DB(n.number)
 		if db == nil {
 			return errors.New("it does not run, or was never reached")
@@ -42,7 +42,7 @@ func (c *Cluster) Remove(i int) {
 	c.t.Helper()
 	n := c.node(i)
 	n.allowExit() // it stops when it learns of the removal
-	c.eventually("remove", func(ctx context.Context) error {
+	c.Eventually("remove", func(ctx context.Context) error {
 		return c.client.Cluster().Leave(ctx, n.address)
 	})
 	c.mu.Lock()
@@ -53,8 +53,8 @@ func (c *Cluster) Remove(i int) {
 	n.disk = nil
 }
 
-// eventually retries an operation until it succeeds, and fails the test after settleTime.
-func (c *Cluster) eventually(what string, attempt func(context.Context) error) {
+// Eventually retries an operation until it succeeds, and fails the test after settleTime.
+func (c *Cluster) Eventually(what string, attempt func(context.Context) error) {
 	c.t.Helper()
 	ctx, cancel := timeoutContext()
 	defer cancel()

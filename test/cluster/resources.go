@@ -36,7 +36,7 @@ func (c *Cluster) CheckResources() {
 		if memory > maxMemory && !process.Race {
 			c.t.Errorf("node %d uses %d MB of memory, and may use %d", i, memory>>20, maxMemory>>20)
 		}
-		c.eventually(fmt.Sprintf("node %d has no excess files or descriptors", i), func(context.Context) error {
+		c.Eventually(fmt.Sprintf("node %d has no excess files or descriptors", i), func(context.Context) error {
 			open, err := p.Files()
 			if err == nil && open > maxFiles {
 				err = fmt.Errorf("%d file descriptors are open, the limit is %d", open, maxFiles)

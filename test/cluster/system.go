@@ -108,7 +108,7 @@ func (c *Cluster) Heal() {
 func (c *Cluster) Settle(i int) {
 	c.t.Helper()
 	n := c.node(i)
-	c.eventually(fmt.Sprintf("node %d settles", i), func(ctx context.Context) error {
+	c.Eventually(fmt.Sprintf("node %d settles", i), func(ctx context.Context) error {
 		db := n.handle()
 		switch {
 		case n.current() == nil:
