@@ -52,8 +52,8 @@ func TestLocksUnderFaults(t *testing.T) {
 				}
 			})
 		}
-		for working.Err() == nil && !t.Failed() {
-			c.Shake(min(5*time.Second, duration))
+		for round := seed; working.Err() == nil && !t.Failed(); round++ {
+			faults.Shake(t, c, round, min(5*time.Second, duration))
 			time.Sleep(10 * time.Second) // each new leader restarts the TTL of all leases
 		}
 		running.Wait()

@@ -51,8 +51,8 @@ func TestOutboxesUnderFaults(t *testing.T) {
 			machines[i] = m
 			running.Go(func() { m.run(working) })
 		}
-		for working.Err() == nil && !t.Failed() {
-			c.Shake(min(20*time.Second, duration))
+		for round := seed; working.Err() == nil && !t.Failed(); round++ {
+			faults.Shake(t, c, round, min(20*time.Second, duration))
 		}
 		running.Wait()
 		for _, m := range machines {
@@ -247,30 +247,35 @@ func (m *shaken) settle() {
 	closed(m.t, b)
 }
 
-// check waits for the reader, and returns when it has all events of the machine.
-func (m *shaken) check(r *reader) {
-	m.t.Helper()
-	missing := -1
-	for range 1000 {
-		r.mu.Lock()
-		missing = 0
-		for n := range m.sure {
-			if !r.all[fmt.Sprintf("%s/%d", m.name, n)] {
-				missing++
-			}
-		}
-		r.mu.Unlock()
-		if missing == 0 {
-			return
-		}
-		time.Sleep(100 * time.Millisecond)
-	}
-	var lost []int
+// missing returns the acknowledged events of a machine that the reader has not seen, and how many
+// events of all machines it has seen.
+func (r *reader) missing(m *shaken) (events []int, seen int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	for n := range m.sure {
 		if !r.all[fmt.Sprintf("%s/%d", m.name, n)] {
-			lost = append(lost, n)
+			events = append(events, n)
 		}
 	}
+	return events, r.count
+}
+
+// check waits until the reader has all events of the machine. It fails if the reader stops making
+// progress. On slow links, the reader's deletions make it lag by minutes.
+func (m *shaken) check(r *reader) {
+	m.t.Helper()
+	lost, seen := r.missing(m)
+	for progressAt := time.Now(); len(lost) > 0 && time.Since(progressAt) < 100*time.Second; {
+		time.Sleep(time.Second)
+		before := seen
+		if lost, seen = r.missing(m); seen > before {
+			progressAt = time.Now()
+		}
+	}
+	if len(lost) == 0 {
+		return
+	}
 	slices.Sort(lost)
-	m.t.Errorf("%d of %d events of %s have never arrived: %v; what happened, by the number of the last event: %s", missing, len(m.sure), m.name, lost, strings.Join(m.story, ", "))
+	m.t.Errorf("%d of %d events of %s have never arrived: %v; what happened, by the number of the last event: %s",
+		len(lost), len(m.sure), m.name, lost, strings.Join(m.story, ", "))
 }

@@ -24,9 +24,8 @@ import (
 // cluster is a cluster in this process, with a simulated network and disks. It keeps a short log,
 // so nodes that were down often need a snapshot transfer.
 type cluster struct {
-	*skifftest.Cluster
-	t     testing.TB
-	delay time.Duration // minimum delay of each packet
+	faults.Delayed
+	t testing.TB
 	*logs
 }
 
@@ -45,7 +44,7 @@ var _ interface {
 func newCluster(t testing.TB, seed uint64, more ...skifftest.Option) cluster {
 	t.Helper()
 	l := &logs{blocked: map[int]chan struct{}{}}
-	return cluster{t: t, logs: l, Cluster: skifftest.New(t, 3, l.options(seed, more)...)}
+	return cluster{t: t, logs: l, Delayed: faults.Delayed{Cluster: skifftest.New(t, 3, l.options(seed, more)...)}}
 }
 
 func (l *logs) options(seed uint64, more []skifftest.Option) []skifftest.Option {
@@ -64,7 +63,7 @@ func (l *logs) options(seed uint64, more []skifftest.Option) []skifftest.Option 
 func newBubbleCluster(t testing.TB, seed uint64, more ...skifftest.Option) cluster {
 	t.Helper()
 	c := newCluster(t, seed, more...)
-	c.delay = *linkDelay
+	c.Delay = faults.Delay()
 	c.Heal()
 	return c
 }
@@ -86,18 +85,6 @@ func (c cluster) RestartSlower(i, times int) {
 	if err != nil {
 		c.t.Errorf("node %d: %v", i, err)
 	}
-}
-
-// Degrade implements nemesis.Degrader.
-func (c cluster) Degrade(l nemesis.Link) {
-	l.Delay += c.delay
-	c.SetLinks(skifftest.Link(l))
-}
-
-// Heal implements nemesis.System.
-func (c cluster) Heal() {
-	c.Cluster.Heal()
-	c.Degrade(nemesis.Link{})
 }
 
 // All workloads tolerate each single fault, and greedy clients do not block other clients. A normal
@@ -153,10 +140,10 @@ func TestAllFaultsAtADistance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		seed := faults.Seed()
 		c := newCluster(t, seed)
-		c.delay = max(*linkDelay, 5*time.Millisecond)
+		c.Delay = max(faults.Delay(), 5*time.Millisecond)
 		c.Heal()
 		faults.Run(t, c, faults.RunOptions{
-			Seed: seed, Duration: faults.Duration(2 * time.Second), Faults: chosen(), Rest: 10 * c.delay, Leases: true, MaxWait: maxWait,
+			Seed: seed, Duration: faults.Duration(2 * time.Second), Faults: chosen(), Rest: 10 * c.Delay, Leases: true, MaxWait: maxWait,
 		})
 	})
 }
@@ -191,9 +178,8 @@ func TestAllFaultsWithTLS(t *testing.T) {
 }
 
 var (
-	only      = flag.String("faults.only", "", "have only faults whose name matches this regular expression")
-	linkDelay = flag.Duration("faults.delay", 100*time.Microsecond, "one-way delay of all network links in a bubble")
-	steps     = flag.Int("faults.steps", 1, "how often TestSingleFaults has a fault")
+	only  = flag.String("faults.only", "", "have only faults whose name matches this regular expression")
+	steps = flag.Int("faults.steps", 1, "how often TestSingleFaults has a fault")
 )
 
 func chosen() []nemesis.Fault {

@@ -13,6 +13,7 @@ import (
 var (
 	seedFlag     = flag.Uint64("faults.seed", 0, "seed of faults and clients; 0: another one each time")
 	durationFlag = flag.Duration("faults.duration", 0, "how long a test goes on with faults; 0: a moment")
+	delayFlag    = flag.Duration("faults.delay", 100*time.Microsecond, "one-way delay of all network links in a bubble")
 )
 
 // Seed returns the value of -faults.seed, or a random seed if the flag is 0.
@@ -39,11 +40,15 @@ func Duration(d time.Duration) time.Duration {
 	return d
 }
 
+// Delay returns the value of -faults.delay.
+func Delay() time.Duration { return *delayFlag }
+
 // LogRepeatCommand logs the command that repeats the test, if the test has failed. The repetition
 // is not exact, because timing differs.
 func LogRepeatCommand(t testing.TB, seed uint64, d time.Duration) {
 	t.Helper()
 	if t.Failed() {
-		t.Logf("repeat it, in this package, with: go test -v -count=1 -run '^%s$' . -faults.seed=%d -faults.duration=%v", t.Name(), seed, d)
+		t.Logf("repeat it, in this package, with: go test -v -count=1 -run '^%s$' . -faults.seed=%d -faults.duration=%v -faults.delay=%v",
+			t.Name(), seed, d, Delay())
 	}
 }

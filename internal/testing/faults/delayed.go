@@ -1,0 +1,42 @@
+package faults
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/skiffdb/skiff/internal/testing/nemesis"
+	"github.com/skiffdb/skiff/skifftest"
+)
+
+// Delayed is a cluster whose network links keep a delay through all faults. Call Heal to apply it.
+type Delayed struct {
+	*skifftest.Cluster
+	Delay time.Duration // one way
+}
+
+// Degrade implements [nemesis.Degrader].
+func (c Delayed) Degrade(l nemesis.Link) {
+	l.Delay += c.Delay
+	c.SetLinks(skifftest.Link(l))
+}
+
+// Heal implements [nemesis.System].
+func (c Delayed) Heal() {
+	c.Cluster.Heal()
+	c.Degrade(nemesis.Link{})
+}
+
+// Shake is like [skifftest.Cluster.Shake], but the links keep the delay of -faults.delay. All
+// members must be running.
+func Shake(t testing.TB, c *skifftest.Cluster, seed uint64, d time.Duration) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), d)
+	defer cancel()
+	s := Delayed{c, Delay()}
+	s.Heal()
+	const heartbeatTimeout = 100 * time.Millisecond // that of skifftest
+	n := nemesis.Nemesis{System: s, Unit: heartbeatTimeout, Log: t.Logf, Wrong: t.Errorf}
+	n.Run(ctx, nemesis.NewSchedule(seed, nemesis.Possible(s, nemesis.All())))
+	t.Logf("injected faults and recovery times:\n%s", n.Report())
+}
