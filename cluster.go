@@ -251,6 +251,9 @@ func (n *Node) askStatus(ctx context.Context, m Member) statusAnswer {
 	start := time.Now()
 	reply, err := n.peers.Call(ctx, m.Address, protocol.MethodStatus, nil)
 	a.latency = time.Since(start)
+	if !rpc.Answered(err) && errors.Is(err, context.DeadlineExceeded) { // in a dial, a handshake or the request
+		err = fmt.Errorf("%w: %w", errs.ErrUnreachable, rpc.ErrUnresponsive)
+	}
 	var s status
 	if err == nil {
 		err = msgpackutil.Unmarshal(reply, &s)

@@ -219,3 +219,18 @@ func TestUnsentRequestIsRetried(t *testing.T) {
 		net.Heal() // which resets the connection
 	})
 }
+
+// A node that has left is never dialed again, so no later dial would replace its connection.
+func TestPoolDropsClosedConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := memnet.New()
+		a, b := newTestPeer(t, net, addrA, 0, nil), newTestPeer(t, net, addrB, 0, nil)
+		_, err := a.pool.Conn(t.Context(), addrB)
+		require.NoError(t, err)
+		require.NoError(t, b.Close())
+		synctest.Wait()
+		if a.pool.nodes[addrB].conn != nil {
+			t.Error("the pool still has the closed connection, want it dropped")
+		}
+	})
+}

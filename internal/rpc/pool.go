@@ -39,7 +39,7 @@ type Pool struct {
 // callers that were waiting for the lock, or that arrive during the backoff, get the same error.
 type poolEntry struct {
 	lock   chan struct{} // a mutex whose wait can be canceled; guards conn and closed
-	conn   *Conn         // from the latest dial; nil if there was none, or it failed
+	conn   *Conn         // from the latest dial; nil if that failed, or the connection has closed
 	closed bool          // Pool.Close has visited this entry, so nothing may be dialed
 }
 
@@ -146,8 +146,7 @@ func (p *Pool) Conn(ctx context.Context, to string) (*Conn, error) {
 	if err := p.dialer.peers.backoffError(to); err != nil {
 		return nil, err
 	}
-	entry.conn, err = p.redial(ctx, to, entry.conn)
-	return entry.conn, err
+	return p.redial(ctx, to, entry)
 }
 
 // entryOf returns a node's entry, and creates it if needed. It fails if the Pool is closed.
@@ -183,11 +182,12 @@ func (p *Pool) HangUp(to string) {
 	}
 }
 
-// redial closes old, which may be nil, and opens a new connection to the node. The caller holds the
-// lock of the node's poolEntry.
-func (p *Pool) redial(ctx context.Context, to string, old *Conn) (*Conn, error) {
-	if old != nil {
-		_ = old.Close() // it is already unusable
+// redial replaces an entry's unusable connection, if any, by a new one. The caller holds the entry's
+// lock.
+func (p *Pool) redial(ctx context.Context, to string, entry *poolEntry) (*Conn, error) {
+	if entry.conn != nil {
+		_ = entry.conn.Close() // the error does not matter
+		entry.conn = nil
 	}
 	c, err := p.dialer.dial(ctx, to, p.kind)
 	if err != nil {
@@ -195,8 +195,22 @@ func (p *Pool) redial(ctx context.Context, to string, old *Conn) (*Conn, error) 
 	}
 	// A concurrent Close waits for the lock, and then closes this connection too.
 	conn := NewConn(c, p.window, p.dialer.cause)
-	p.wg.Go(func() { p.watch(to, conn) })
+	entry.conn = conn
+	p.wg.Go(func() {
+		p.watch(to, conn)
+		entry.drop(conn)
+	})
 	return conn, nil
+}
+
+// drop frees a connection that has failed or was closed. The node may never be dialed again.
+func (e *poolEntry) drop(conn *Conn) {
+	_ = conn.Close() // waits for its goroutines
+	e.lock <- struct{}{}
+	defer func() { <-e.lock }()
+	if e.conn == conn {
+		e.conn = nil
+	}
 }
 
 // watch closes conn when the peer becomes unresponsive, so that callers can try another node, or
@@ -218,7 +232,7 @@ func (p *Pool) watch(to string, conn *Conn) {
 		select {
 		case <-ticker.C:
 			if !isAlive() {
-				conn.CloseWithCause(errUnresponsive) // fails the calls in flight
+				conn.CloseWithCause(ErrUnresponsive) // fails the calls in flight
 				return
 			}
 		case <-idleCheck:
@@ -234,7 +248,8 @@ func (p *Pool) watch(to string, conn *Conn) {
 	}
 }
 
-var errUnresponsive = errors.New("the node is unresponsive: it may be frozen, overloaded or partitioned")
+// ErrUnresponsive means that a node has not replied within the timeout.
+var ErrUnresponsive = errors.New("the node is unresponsive: it may be frozen, overloaded or partitioned")
 
 // ping reports whether the peer replies to a ping, or sends anything else. On a slow link, the
 // reply may be queued behind a large value. ping also returns true if this process was itself

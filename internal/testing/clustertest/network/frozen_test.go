@@ -1,16 +1,18 @@
 package network_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// A node closes its connection to a frozen member. Peers reports the reason for that.
+// Peers gives the same reason for a frozen member, whether a request, a ping or a handshake times out.
 func TestPeersNamesFrozenMember(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -22,16 +24,17 @@ func TestPeersNamesFrozenMember(t *testing.T) {
 		time.Sleep(777 * time.Millisecond) // so that requests and pings do not time out together
 		c.Pause(frozen)
 		defer c.Resume(frozen)
-		var got string
-		for range 5 {
+		for call := range 8 {
 			peers, err := c.Node(leader).Peers(t.Context())
 			require.NoError(t, err)
 			for _, p := range peers {
-				got += p.Error + "\n"
+				if !p.Connected && !strings.Contains(p.Error, "unresponsive") {
+					t.Errorf("call %d: got %q, want an unresponsive node", call, p.Error)
+				}
 			}
-		}
-		if strings.Contains(got, "closed") || !strings.Contains(got, "unresponsive") {
-			t.Errorf("got these errors, want an unresponsive node and no closed connection:\n%s", got)
+			if !slices.ContainsFunc(peers, func(p skiff.MemberStatus) bool { return !p.Connected }) {
+				t.Errorf("call %d: all members are connected, want one that is not", call)
+			}
 		}
 	})
 }
