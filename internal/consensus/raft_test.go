@@ -18,12 +18,21 @@ import (
 )
 
 // testNode is a node that permits everything, and counts how often it became the leader.
-type testNode struct{ led atomic.Int32 }
+type testNode struct {
+	led       atomic.Int32
+	suspended atomic.Bool
+}
+
+func (n *testNode) MayLead() error {
+	if n.suspended.Load() {
+		return errors.New("suspended")
+	}
+	return nil
+}
 
 func (*testNode) Permit(any) error                                { return nil }
 func (*testNode) InCluster() bool                                 { return true }
 func (*testNode) MayCampaign() error                              { return nil }
-func (*testNode) MayLead() error                                  { return nil }
 func (*testNode) MayFollow(context.Context, string, uint64) error { return nil }
 func (*testNode) AskToCampaign(context.Context, string, uint64) error {
 	return errors.New("nobody is there")

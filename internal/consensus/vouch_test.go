@@ -64,6 +64,15 @@ func TestLeaderRefusesVouch(t *testing.T) {
 		"earlier term": func(_ *Raft, term uint64) uint64 { return term - 1 },
 		"later term":   func(_ *Raft, term uint64) uint64 { return term + 1 },
 		"not ready":    func(r *Raft, term uint64) uint64 { r.readyTerm.Store(term - 1); return term },
+		"a voter is being added": func(r *Raft, term uint64) uint64 {
+			r.raft.Load().AddVoter("c", "c", 0, 0) // never commits
+			synctest.Wait()
+			return term
+		},
+		"suspended meanwhile": func(r *Raft, term uint64) uint64 {
+			r.stores.State = hookedState{r.stores.State, func() { r.config.Node.(*testNode).suspended.Store(true) }}
+			return term
+		},
 		"steps aside meanwhile": func(r *Raft, term uint64) uint64 {
 			r.stores.State = hookedState{r.stores.State, func() { r.steppedAsideIn.Store(term) }}
 			return term
@@ -87,4 +96,14 @@ func TestLeaderRefusesVouch(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The last check of the term is not enough. The leader could win the follower's term after it has
+// read its commit index, which then lacks the commits of the terms in between.
+func TestLeaderChecksTermBeforeIndex(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, _ := startAlone(t)
+		r.stores.State = hookedState{r.stores.State, func() { t.Error("the leader read an index for another term, want a refusal first") }}
+		r.VouchedIndex("b", r.CurrentTerm()+1)
+	})
 }

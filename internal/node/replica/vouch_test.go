@@ -25,6 +25,19 @@ func TestVouchReadsTermLast(t *testing.T) {
 	}
 }
 
+// The leader takes a vouch for one of its own cluster. So it could not tell that a follower without
+// a cluster ID has lost its data.
+func TestNoVouchWithoutClusterID(t *testing.T) {
+	s := voucher{
+		applied: func() uint64 { return 0 },
+		self:    func() rpc.HandshakeID { return rpc.HandshakeID{} },
+		follows: func(string) uint64 { return 3 },
+	}
+	if got := s.vouchFor("leader", ByHeartbeats).term; got != 0 {
+		t.Errorf("it vouches for term %d, want 0", got)
+	}
+}
+
 func TestVouchEncoding(t *testing.T) {
 	want := vouch{applied: 1, term: 2, identity: wire.Identity{Incarnation: wire.Incarnation{3}, Term: 4, Index: 5}, follower: "f"}
 	encoded := want.encode()
