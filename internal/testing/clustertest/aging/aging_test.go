@@ -84,7 +84,7 @@ func (c *cluster) allowed(name string, before usage) int64 {
 	case "live data", "other files": // the latter include the journal
 		return n + n/4 + 2*tableSize
 	case "heap":
-		return max(n+n/20+1<<20, c.heapLimit)
+		return max(n+n/20+c.heapSlack, c.heapLimit)
 	case "goroutines":
 		return n + n/10 + 8
 
@@ -92,6 +92,9 @@ func (c *cluster) allowed(name string, before usage) int64 {
 	case "manifest":
 		return max(2*maxManifest, before["tables"]/tableSize*400) // or twice a summary of each table
 	case "log":
+		if c.logStore == skiff.LogStoreBolt {
+			return 16 * logBytes // bbolt doubles its file, and reuses free pages
+		}
 		return 2*logBytes + 2*64<<20 // and two segments
 	case "outbox":
 		return 24 << 20 // its threshold for a compaction, and two write buffers
@@ -114,6 +117,8 @@ type cluster struct {
 	remote *cluster // the other end of a link or mirror, if any
 	outbox string   // the directory of an outbox, if any
 
+	logStore  skiff.LogStore
+	heapSlack int64 // bytes by which the heap may grow in a round, beyond 5%
 	heapLimit int64 // for a workload that fills a large cache too slowly for three rounds
 }
 
@@ -127,7 +132,7 @@ func newCluster(t *testing.T, nodes int, logStore skiff.LogStore) *cluster {
 		o.StateOptions.MaxManifestFileSize = maxManifest
 		o.BlockCache = 4 * tableSize
 	})
-	return &cluster{Cluster: c, t: t, db: c.Node(0).DB(), random: rand.NewChaCha8([32]byte{})}
+	return &cluster{Cluster: c, t: t, db: c.Node(0).DB(), random: rand.NewChaCha8([32]byte{}), logStore: logStore, heapSlack: 1 << 20}
 }
 
 func (c *cluster) runRound(step func(i int), first, steps int) usage {

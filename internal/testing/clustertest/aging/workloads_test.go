@@ -69,9 +69,11 @@ func (c *cluster) value(size int) []byte {
 	return value
 }
 
-// queue keeps the newest 2 MiB of values. Each step replaces a table's worth of them.
+const queueBytes = 2 << 20
+
+// queue keeps the newest queueBytes of values. Each step replaces a table's worth of them.
 func queue(key func(n int) []byte, size int) func(*cluster) func(int) {
-	live, perStep := 2<<20/size, tableSize/size
+	live, perStep := queueBytes/size, tableSize/size
 	return func(c *cluster) func(int) {
 		return func(i int) {
 			b := new(leveldb.Batch)
@@ -131,6 +133,7 @@ func elections(c *cluster) func(int) {
 
 // members adds a read replica at a new address, and removes it.
 func members(c *cluster) func(int) {
+	c.heapSlack = 300 << 10 // the harness keeps each stopped node; one pooled connection of raft has 256 KiB
 	return func(int) {
 		i := c.Add(clustertest.Standby)
 		c.Join(0, i, skiff.AsNonvoter)
@@ -168,16 +171,36 @@ func (c *cluster) replicate(run func(ctx context.Context, remote *skiff.DB) erro
 	})
 }
 
+// replicatedQueue is a queue whose changes must arrive at the remote cluster, below a prefix.
+func (c *cluster) replicatedQueue(prefix string) func(int) {
+	const size = 8 << 10
+	const live, perStep = queueBytes / size, tableSize / size
+	write := queue(ascending, size)(c)
+	return func(i int) {
+		write(i)
+		oldest := i * perStep // the remote cluster may lag by half of the queue
+		if oldest < 2*live {
+			return
+		}
+		for n, want := range map[int]bool{oldest - live/2: false, oldest + live/2: true} {
+			key := append([]byte(prefix), ascending(n)...)
+			if got, err := c.remote.db.Has(key, nil); got != want || err != nil {
+				c.t.Fatalf("step %d: the remote cluster has %s: got %t (%v), want %t", i, key, got, err, want)
+			}
+		}
+	}
+}
+
 func linked(c *cluster) func(int) {
 	c.replicate(func(ctx context.Context, remote *skiff.DB) error { return link.Run(ctx, c.db, remote, link.Options{}) })
-	return queue(ascending, 8<<10)(c)
+	return c.replicatedQueue("")
 }
 
 func mirrored(c *cluster) func(int) {
 	c.replicate(func(ctx context.Context, remote *skiff.DB) error {
 		return mirror.Run(ctx, c.db, mirror.Cluster(remote), mirror.Options{Into: []byte("copy/")})
 	})
-	return queue(ascending, 8<<10)(c)
+	return c.replicatedQueue("copy/")
 }
 
 func throughOutbox(c *cluster) func(int) {
