@@ -26,7 +26,7 @@ func TestLocksUnderFaults(t *testing.T) {
 	t.Parallel()
 	duration := faults.Duration(10 * time.Second)
 	synctest.Test(t, func(t *testing.T) {
-		c := skifftest.New(t, 3)
+		c := skifftest.New(t, 3, skifftest.WithOptions(faults.TinyTables))
 		c.WaitReady()
 		seed := faults.Seed()
 		defer faults.LogRepeatCommand(t, seed, duration)

@@ -33,7 +33,7 @@ func TestOutboxesUnderFaults(t *testing.T) {
 	t.Parallel()
 	duration := faults.Duration(5 * time.Second)
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := skifftest.New(t, 3)
+		c := skifftest.New(t, 3, skifftest.WithOptions(faults.TinyTables))
 		seed := faults.Seed()
 		defer faults.LogRepeatCommand(t, seed, duration)
 		ctx, stop := context.WithCancel(t.Context())

@@ -12,8 +12,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/syndtr/goleveldb/leveldb/opt"
-
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/faults"
 	"github.com/skiffdb/skiff/internal/testing/nemesis"
@@ -50,9 +48,7 @@ func newCluster(t testing.TB, seed uint64, more ...skifftest.Option) cluster {
 func (l *logs) options(seed uint64, more []skifftest.Option) []skifftest.Option {
 	return append(more, skifftest.WithSeed(seed), skifftest.WithOptions(func(i int, o *skiff.Options) {
 		o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs = 128, 300*time.Millisecond, 64
-		if i%2 == 1 { // these nodes flush, compact and rotate their manifests all the time
-			o.StateOptions = &opt.Options{WriteBuffer: 64 << 10, CompactionTableSize: 64 << 10, CompactionTotalSize: 16 << 10, MaxManifestFileSize: 1}
-		}
+		faults.TinyTables(i, o)
 		o.InactivityTimeout = 2 * time.Second
 		o.Logger = slog.New(logHandler{l, i})
 	}))

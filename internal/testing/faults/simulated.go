@@ -5,9 +5,20 @@ import (
 	"testing"
 	"time"
 
+	"github.com/syndtr/goleveldb/leveldb/opt"
+
+	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/nemesis"
 	"github.com/skiffdb/skiff/skifftest"
 )
+
+// TinyTables makes every second node flush, compact and rotate its manifest all the time. Pass it to
+// [skifftest.WithOptions].
+func TinyTables(i int, o *skiff.Options) {
+	if i%2 == 1 {
+		o.StateOptions = &opt.Options{WriteBuffer: 64 << 10, CompactionTableSize: 64 << 10, CompactionTotalSize: 16 << 10, MaxManifestFileSize: 1}
+	}
+}
 
 // Delayed is a cluster whose network links keep a delay through all faults. Call Heal to apply it.
 type Delayed struct {
