@@ -246,7 +246,10 @@ type repairPlan struct {
 // Repairable.
 const maxWaitForOtherRepairs = 2 * damageReminderInterval
 
-var errOtherRepairFirst = errors.New("waiting for another damaged node to restart first")
+var (
+	errOtherRepairFirst = errors.New("waiting for another damaged node to restart first")
+	errOnlyMember       = errors.New("no other member has a copy; keep the directory, and restore a backup")
+)
 
 // sourceIfRepairable returns a member from which a restart would repair this node now. Otherwise it
 // returns "", and logs each new reason.
@@ -254,7 +257,11 @@ func (p *repairPlan) sourceIfRepairable(ctx context.Context) string {
 	source, err := p.findSource(ctx)
 	if err != nil && ctx.Err() == nil && err.Error() != p.lastReason {
 		p.lastReason = err.Error()
-		p.node.logger.Warn("the repair of the damaged state is postponed", "reason", p.lastReason)
+		if errors.Is(err, errOnlyMember) {
+			p.node.logger.Warn("the damaged state cannot be repaired", "reason", p.lastReason)
+		} else {
+			p.node.logger.Warn("the repair of the damaged state is postponed", "reason", p.lastReason)
+		}
 	}
 	return source
 }
@@ -263,6 +270,9 @@ func (p *repairPlan) sourceIfRepairable(ctx context.Context) string {
 // explains why the node should not restart now, for example because it would cost the quorum.
 func (p *repairPlan) findSource(ctx context.Context) (string, error) {
 	n := p.node
+	if len(n.servers()) == 1 {
+		return "", errOnlyMember
+	}
 	if time.Now().Before(n.repairer.retryAt) {
 		return "", errors.New("the latest repair failed less than an hour ago")
 	}

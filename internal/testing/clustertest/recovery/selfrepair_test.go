@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -122,6 +123,41 @@ func TestDamagedReplicaReportsAndRepairsItself(t *testing.T) {
 			})
 		})
 	}
+}
+
+// repairLog receives the log lines that say why a node is not repaired. It drops them while full.
+type repairLog chan string
+
+func (l repairLog) Write(line []byte) (int, error) {
+	if text := string(line); strings.Contains(text, "damaged state") {
+		select {
+		case l <- text:
+		default:
+		}
+	}
+	return len(line), nil
+}
+
+// The only member of a cluster promises no repair, and advises restoring a backup.
+func TestDamagedSingleNodeAdvisesRestore(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		log := make(repairLog, 1)
+		c := newCorruptibleCluster(t, 1, func(o *skiff.Options) {
+			o.Logger = slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+		})
+		c.corruptAndDetect(t, 0)
+		select {
+		case line := <-log:
+			for _, want := range []string{"cannot be repaired", "no other member has a copy", "restore a backup"} {
+				if !strings.Contains(line, want) {
+					t.Errorf("got the warning %q, want %q in it", line, want)
+				}
+			}
+		case <-clustertest.Context(t).Done():
+			t.Fatal("got no warning about the repair, want one")
+		}
+	})
 }
 
 // A damaged node emits Repairable only when the cluster has a quorum without it. Two damaged nodes
