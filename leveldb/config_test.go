@@ -3,6 +3,7 @@ package leveldb
 import (
 	"errors"
 	"log/slog"
+	"strings"
 	"testing"
 	"time"
 
@@ -46,6 +47,35 @@ func TestInvalidEnvironment(t *testing.T) {
 			clustertest.WantOptionError(t, err, name)
 		}
 		t.Setenv(name, "")
+	}
+}
+
+// A tiny size without a unit is accepted as bytes, with a warning.
+func TestTinySizeInEnvironment(t *testing.T) {
+	defer slog.SetDefault(slog.Default())
+	t.Setenv("SKIFF_ADDRESS", "10.0.0.1")
+	t.Setenv("SKIFF_ACTIVE", "one")
+	for _, test := range []struct {
+		name, value string
+		warns       bool
+	}{
+		{"SKIFF_MAX_KEY_SIZE", "4", true},
+		{"SKIFF_MAX_KEY_SIZE", "256", false},
+		{"SKIFF_MAX_VALUE_SIZE", "16", true},
+		{"SKIFF_MAX_VALUE_SIZE", "16B", false},
+		{"SKIFF_MAX_VALUE_SIZE", "0", false},
+		{"SKIFF_MAX_BATCH_SIZE", "512", true},
+		{"SKIFF_MAX_BATCH_SIZE", "4096", false},
+	} {
+		var log strings.Builder
+		slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
+		t.Setenv(test.name, test.value)
+		_, err := ConfigFromEnv()
+		require.NoError(t, err)
+		if warns := strings.Contains(log.String(), test.name); warns != test.warns {
+			t.Errorf("%s=%s: got the log %q, want a warning: %t", test.name, test.value, log.String(), test.warns)
+		}
+		t.Setenv(test.name, "")
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"time"
 
@@ -66,12 +67,23 @@ func ConfigFromEnv() (Config, error) {
 	); err != nil {
 		return Config{}, err
 	}
+	warnIfTiny("SKIFF_MAX_KEY_SIZE", 64)
+	warnIfTiny("SKIFF_MAX_VALUE_SIZE", 1000)
+	warnIfTiny("SKIFF_MAX_BATCH_SIZE", 1000)
 	if c.Active == "" {
 		c.Active = ActiveAll
 		slog.Warn("several machines can have a database open at the same time, and overwrite each other's changes: " +
 			"set SKIFF_ACTIVE=one, or SKIFF_ACTIVE=all if this program allows for that")
 	}
 	return c, nil
+}
+
+// warnIfTiny warns if a size variable is a positive plain number below limit, since it was probably
+// meant as KiB or MiB.
+func warnIfTiny(name string, limit int) {
+	if n, err := strconv.Atoi(strings.TrimSpace(os.Getenv(name))); err == nil && n > 0 && n < limit {
+		slog.Warn(fmt.Sprintf("%s=%d means %[2]d bytes; add a unit: B, KiB or MiB", name, n))
+	}
 }
 
 // tlsFromEnv returns nil if no TLS variable is set.
