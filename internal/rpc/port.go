@@ -280,7 +280,7 @@ func (p *Port) refuseGroup(c net.Conn, secured *secure.Accepted, preface wire.Pr
 		reply.Refused, reply.Message = wire.RefusedGroup, "only groups are served there; name one, as in HOST:PORT/GROUP"
 	default:
 		reply.Refused = wire.RefusedGroup
-		reply.Message = fmt.Sprintf("no node serves the group %q there", group)
+		reply.Message = fmt.Sprintf("no node serves the group %q there: it is unknown, stopped or restarting (see the node's log)", group)
 	}
 	return errors.Join(fmt.Errorf("%w: %s: %s", errs.ErrPeerRefused, reply.Refused, reply.Message), wire.WritePrefaceReply(c, reply))
 }

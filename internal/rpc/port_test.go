@@ -78,6 +78,8 @@ func TestPortPassesConnectionsToGroups(t *testing.T) {
 		synctest.Wait()
 		if err := call(addrA + "/http-path/a"); !errors.Is(err, errs.ErrUnreachable) || NotListening(err) {
 			t.Errorf("after it was closed: %v", err)
+		} else if want := "stopped or restarting"; !strings.Contains(err.Error(), want) {
+			t.Errorf("after it was closed: got %v, want %q in it", err, want)
 		}
 		nodes["b"].port.Expect("a")
 		time.Sleep(time.Second)

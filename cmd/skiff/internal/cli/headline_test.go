@@ -42,6 +42,11 @@ func TestHeadline(t *testing.T) {
 			errors.Join(refused(1), refused(2), refused(1), refused(3), refused(4), refused(5)),
 			"cannot reach 10.0.0.1:1, 10.0.0.1:2, 10.0.0.1:3 and 2 more: connection refused. Check the address, and that the node is running.",
 		},
+		"a group that is not served": {
+			fmt.Errorf(`%w: /ip4/10.0.0.1/tcp/1/http-path/x: no node serves the group "x" there`, skiff.ErrUnreachable),
+			"cannot reach 10.0.0.1:1/x: no such group, or it is stopped or restarting (see the node's log). " +
+				"Check the address, and that the node is running.",
+		},
 		"half of the voters": {
 			voters("", "i/o timeout", "", "connection refused"),
 			"no quorum: 2 of 4 voters are reachable (db-2:9490: timeout; db-4:9490: connection refused).",

@@ -119,7 +119,7 @@ var causes = []struct{ substring, cause string }{
 	{"deadline exceeded", "timeout"},
 	{"timeout", "timeout"},
 	{"the node starts", "still starting"},
-	{"no node serves the group", "no such group"},
+	{"no node serves the group", "no such group, or it is stopped or restarting (see the node's log)"},
 	{"only groups are served", "the address needs a group"},
 	{"certificate", "wrong certificate"},
 	{skiff.ErrFailed.Error(), "failed"},
