@@ -272,6 +272,10 @@ func TestAdviceAfterFailedLoad(t *testing.T) {
 			"everything up to line 1 of standard input is loaded; loading it again from the start does no harm\n",
 		"{\n  \"key\": \"k\"\n}\n":                  "skiff: standard input:1: a JSON object of several lines: load needs each record on a line of its own, as jq -c . writes them" + exports,
 		"[\n  {\"key\":\"k\",\"value\":\"v\"}\n]\n": "skiff: standard input:1: a JSON array: load needs each record on a line of its own, as jq -c '.[]' writes them" + exports,
+
+		// The output of etcdctl get -w json, and a record that only lacks its key.
+		`{"header":{},"kvs":[{"key":"aw==","value":"dg=="}]}`: `skiff: standard input:1: no "key"` + exports,
+		`{"value":{"kvs":[]}}`:                                `skiff: standard input:1: no "key"` + "\n",
 	} {
 		if r := c.With(content).Run(t, "load", "-"); r.Code != 1 || r.Stderr != want {
 			t.Errorf("%q: %+v, want %q", content, r, want)

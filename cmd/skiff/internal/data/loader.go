@@ -179,6 +179,9 @@ func explainNotJSON(line []byte, err error) error {
 	case !bytes.HasPrefix(start, []byte("{")):
 		return fmt.Errorf("%w; for other formats there are --format csv and --format tsv", err)
 	}
+	if fields, _ := records.DecodeFields(line); fields["kvs"] != nil { // etcdctl get -w json
+		return fmt.Errorf("%w%s", err, exportsHint)
+	}
 	return err
 }
 
