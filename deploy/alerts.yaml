@@ -71,7 +71,7 @@ groups:
           severity: warning
         annotations:
           summary: The leader {{ $labels.node }} reaches only {{ $value }} voters
-          runbook_url: https://github.com/skiffdb/skiff/blob/main/docs/operations.md#a-voter-is-away
+          runbook_url: https://github.com/skiffdb/skiff/blob/main/docs/operations.md#a-voter-is-unreachable
       - alert: SkiffNodeBehind
         expr: |
           max by (job, group) (skiff_log_commit_index)
