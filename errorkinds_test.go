@@ -107,10 +107,10 @@ func TestReadErrorHidesOutcomeOfContextCause(t *testing.T) {
 	err := wrapError(t.Context(), "get", "node", gaveUp(cause, ErrUnreachable))
 	e, ok := errors.AsType[*Error](err)
 	if !ok || e.Op != "get" || e.Node != "node" || e.Token != "" {
-		t.Errorf("%#v", err)
+		t.Errorf("got %#v, want an *Error with Op get, Node node and no token", err)
 	}
 	if errors.Is(err, ErrUnknownOutcome) || !errors.Is(err, ErrNoLeader) || !errors.Is(err, ErrUnreachable) {
-		t.Errorf("%v", err)
+		t.Errorf("got %v, want ErrNoLeader and ErrUnreachable, but not ErrUnknownOutcome", err)
 	}
 }
 
@@ -188,7 +188,7 @@ func TestStoppedLeaderGivesErrNoLeader(t *testing.T) {
 func TestFailedNodeGivesErrFailedToClients(t *testing.T) {
 	err := protocol.DecodeError(protocol.EncodeError(fmt.Errorf("%w: write state: %w", ErrFailed, leveldb.ErrClosed)))
 	if !protocol.HasStopped(err) || protocol.IsLevelDB(err) {
-		t.Errorf("%v", err)
+		t.Errorf("got %v, want the error of a stopped node, not one of goleveldb", err)
 	}
 }
 

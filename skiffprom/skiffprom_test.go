@@ -182,7 +182,7 @@ func TestMetricsOfStoppedNodes(t *testing.T) {
 
 	got := gather(t, New(other))
 	if value(got["skiff_state stopped"]) != 1 || value(got["skiff_ready"]) != 0 || got["skiff_log_last_index"] != nil {
-		t.Errorf("%v", slices.Sorted(maps.Keys(got)))
+		t.Errorf("got %v, want the state stopped, skiff_ready 0 and no skiff_log_last_index", slices.Sorted(maps.Keys(got)))
 	}
 }
 

@@ -235,7 +235,7 @@ func TestAddAReadReplica(t *testing.T) {
 		}
 		for _, p := range peers {
 			if p.Voter != (p.Address != c.Address(i)) {
-				t.Errorf("%+v", p)
+				t.Errorf("got %+v, want every member but %s to be a voter", p, c.Address(i))
 			}
 		}
 		c.Kill(i)

@@ -95,7 +95,7 @@ func TestNames(t *testing.T) {
 	entries, err := os.ReadDir(path)
 	require.NoError(t, err)
 	if len(entries) != 2 || entries[0].Name() != "b" || entries[1].Name() != "dir" || !entries[1].IsDir() {
-		t.Errorf("%v", entries)
+		t.Errorf("got %v, want b and the directory dir", entries)
 	}
 	if got, err := os.ReadFile(b); err != nil || string(got) != "1" {
 		t.Errorf("%q, %v", got, err)

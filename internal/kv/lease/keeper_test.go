@@ -365,7 +365,7 @@ func TestManyKeys(t *testing.T) {
 			}
 		}
 		if left != 1 || !c.has("k7") {
-			t.Errorf("%d keys are left, want the one that somebody else has written", left)
+			t.Errorf("%d keys are left, want the one that another client has written", left)
 		}
 		if _, err := leader.Do(t.Context(), Request{Op: Renew, ID: l.ID}); !errors.Is(err, errs.ErrLeaseEnded) {
 			t.Errorf("renewed: %v", err)

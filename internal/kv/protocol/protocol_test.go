@@ -45,14 +45,14 @@ func FuzzReplies(f *testing.F) {
 	f.Add(WithLeader("a", command.EncodeResult(command.Result{Index: 3})))
 	f.Fuzz(func(t *testing.T, reply []byte) {
 		if value, version, err := DecodeVersioned(reply, nil); err == nil && !bytes.Equal(EncodeVersioned(value, version), reply) {
-			t.Errorf("%x is taken for %x@%d", reply, value, version)
+			t.Errorf("%x: got %x@%d, want an error or a value that encodes to the input", reply, value, version)
 		}
 		if yes, err := DecodeBool(reply, nil); err == nil && yes != bytes.Equal(reply, []byte{1}) {
-			t.Errorf("%x is taken for %v", reply, yes)
+			t.Errorf("%x: got %t, want an error or %t", reply, yes, !yes)
 		}
 		leader, result, err := CutLeader(reply)
 		if err == nil && !bytes.Equal(slices.Concat([]byte{byte(len(leader))}, []byte(leader), result), reply) {
-			t.Errorf("%x is taken for %q and %x", reply, leader, result)
+			t.Errorf("%x: got %q and %x, want an error or a value that encodes to the input", reply, leader, result)
 		}
 	})
 }

@@ -198,7 +198,7 @@ func TestResolveIsRetried(t *testing.T) {
 		for _, err := range []error{errLost, errNotLeader, errLost} {
 			a := p.next()
 			if a.cmd.Kind != command.KindResolve || a.cmd.Session != 3 || a.cmd.Seq != 9 {
-				t.Fatalf("%+v", a.cmd)
+				t.Fatalf("got %+v, want a resolve command for session 3, sequence number 9", a.cmd)
 			}
 			a.fail(err)
 			p.retries()

@@ -18,10 +18,10 @@ func FuzzToken(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		id, err := Token(text).parse()
 		if err == nil && id.token() != Token(text) {
-			t.Errorf("%q is taken for %s", text, id.token())
+			t.Errorf("%q: got %s, want an error or the same token", text, id.token())
 		}
 		if id, err := wire.ParseClusterID(text); err == nil && !strings.EqualFold(id.String(), text) {
-			t.Errorf("%q is taken for cluster %s", text, id)
+			t.Errorf("%q: got cluster %s, want an error or the same ID", text, id)
 		}
 	})
 }

@@ -97,7 +97,7 @@ func TestRetryLockIsReleasedOnce(t *testing.T) {
 		q := &fakeQueue{id: 2}
 		lock := NewRetryLock(q, new(HotKeys))
 		if lock.Acquire(t.Context(), errs.ErrConflict) || lock.Held() {
-			t.Error("the lock was taken for a conflict without a key")
+			t.Error("got the lock after a conflict without a key, want it to stay free")
 		}
 		lock.Acquire(t.Context(), conflictOn("key"))
 		q.id = 4

@@ -173,6 +173,6 @@ func TestPendingVoterWarningGivesAdvice(t *testing.T) {
 	m, _, w := pendingVoterCluster(func(l *simulatedLeader, _ *fakeState) { l.dead = []string{"c", "d"} })
 	require.NoError(t, m.Change(t.Context(), membership.Change{Op: membership.OpJoin, Address: "n", OnStartup: true}))
 	if len(w.warnings) != 1 || !strings.Contains(w.warnings[0].Error(), "c, d; remove") || !strings.Contains(w.warnings[0].Error(), "skiff leave c") {
-		t.Errorf("%v", w.warnings)
+		t.Errorf("got %v, want one warning that names c and d, and advises skiff leave c", w.warnings)
 	}
 }

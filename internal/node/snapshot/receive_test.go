@@ -142,7 +142,7 @@ func FuzzReadFrame(f *testing.F) {
 		var again bytes.Buffer
 		require.NoError(t, writeFrame(&again, got))
 		if err == nil && !bytes.Equal(again.Bytes(), b[:len(b)-r.Len()]) {
-			t.Errorf("%x is taken for %q", b, got)
+			t.Errorf("%x: got %q, want an error or a value that encodes to the input", b, got)
 		}
 	})
 }

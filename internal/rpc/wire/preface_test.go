@@ -159,10 +159,10 @@ func FuzzIdentity(f *testing.F) {
 	f.Add([]byte{}, "")
 	f.Fuzz(func(t *testing.T, in []byte, text string) {
 		if i, err := DecodeIdentity(in); err == nil && !bytes.Equal(i.Append(nil), in) {
-			t.Errorf("%x is taken for %+v", in, i)
+			t.Errorf("%x: got %+v, want an error or a value that encodes to the input", in, i)
 		}
 		if id, err := ParseClusterID(text); err == nil && !strings.EqualFold(id.String(), text) {
-			t.Errorf("%q is taken for %s", text, id)
+			t.Errorf("%q: got %s, want an error or the same ID", text, id)
 		}
 	})
 }

@@ -107,10 +107,10 @@ func TestCheck(t *testing.T) {
 	} {
 		err := rights.Check(test.caller, test.need)
 		if (err == nil) != test.ok {
-			t.Errorf("%s: %v", test.name, err)
+			t.Errorf("%s: got %v, want allowed: %t", test.name, err, test.ok)
 		}
 		if err := (&Table{}).Check(test.caller, test.need); err != nil {
-			t.Errorf("%s, without rights: %v", test.name, err)
+			t.Errorf("%s, with an empty permission table: got %v, want nil", test.name, err)
 		}
 	}
 }

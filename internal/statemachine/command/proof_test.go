@@ -32,7 +32,7 @@ func TestProofIsForOneWrite(t *testing.T) {
 		"derived from itself": p.ForWrite(7, 3),
 	} {
 		if p.Equal(q) {
-			t.Errorf("%s is taken for the proof", name)
+			t.Errorf("%s: got an equal proof, want a different one", name)
 		}
 	}
 }

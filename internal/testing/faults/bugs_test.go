@@ -6,7 +6,7 @@ import "slices"
 const (
 	// lostWrite matches the failures reported for an acknowledged write that was lost or never
 	// stored.
-	lostWrite = `not linearizable|incompatible order|G-single|sets: lost|was acknowledged|as somebody was told|` +
+	lostWrite = `not linearizable|incompatible order|G-single|sets: lost|was acknowledged|a client was told|` +
 		`not all answers are the same|has version|is lost|that the cluster does not have|does not have that entry|after the latest one`
 	earlyEnd   = `two have the lock|has lived for`
 	wrongWatch = `watches: .*(?: after|divides|want)`

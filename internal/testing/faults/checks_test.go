@@ -184,7 +184,7 @@ func TestTokensAreChecked(t *testing.T) {
 		{"forgotten, and not there", "", false, nil, nil},
 		{"two answers", "not all answers", false, []writeAnswer{yes, no}, []uint64{5}},
 		{"two reasons", "not all answers", false, []writeAnswer{no, conflict}, nil},
-		{"a lie about success", "and is there with versions []", false, []writeAnswer{yes}, nil},
+		{"a lie about success", "got stored versions []", false, []writeAnswer{yes}, nil},
 		{"a lie about failure", "not applied", false, []writeAnswer{no}, []uint64{5}},
 		{"a wrong version", "has version 6", false, []writeAnswer{yes}, []uint64{6}},
 		{"applied twice", "[5 6]", false, []writeAnswer{yes}, []uint64{5, 6}},

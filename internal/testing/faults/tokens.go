@@ -239,17 +239,17 @@ func (w *trackedWrite) validate(versions []uint64) string {
 		case a.outcome != first.outcome || a.rejected != first.rejected:
 			return fmt.Sprintf("not all answers are the same: %v", w.answers)
 		case a.outcome == applied && w.kind.never:
-			return "it was applied, as somebody was told, and its condition cannot hold"
+			return "a client was told that it was applied, want a rejection: its condition cannot hold"
 		case a.outcome == notApplied && len(versions) > 0:
-			return fmt.Sprintf("it was not applied, as somebody was told, and is there, of versions %d", versions)
+			return fmt.Sprintf("a client was told that it was not applied: got stored versions %d, want none", versions)
 		case a.outcome == applied && len(versions) != 1:
-			return fmt.Sprintf("it was applied, as somebody was told, and is there with versions %d", versions)
+			return fmt.Sprintf("a client was told that it was applied: got stored versions %d, want exactly one", versions)
 		case a.outcome == applied && a.version != 0 && a.version != versions[0]:
-			return fmt.Sprintf("it has version %d, and somebody was told %d", versions[0], a.version)
+			return fmt.Sprintf("it has version %d, want %d, which a client was told", versions[0], a.version)
 		}
 	}
 	if len(versions) > 1 {
-		return fmt.Sprintf("it is there with versions %d", versions)
+		return fmt.Sprintf("got stored versions %d, want at most one", versions)
 	}
 	return "" // without a result there is nothing to compare
 }

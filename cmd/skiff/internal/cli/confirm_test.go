@@ -14,6 +14,6 @@ func TestConfirmIsCanceledByContext(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := Confirm(ctx, &Env{Stdin: in, Stderr: io.Discard}); !errors.Is(err, context.Canceled) {
-		t.Errorf("%v", err)
+		t.Errorf("got %v, want context.Canceled", err)
 	}
 }

@@ -35,7 +35,7 @@ func TestCluster(t *testing.T) {
 		clitest.Unmarshal(t, c.OK(t, "peers", "-o", "json"), &peers)
 		for _, p := range peers {
 			if !slices.Contains(addresses, p.Address) || !p.Voter || (p.Role == skiff.StateLeader) != (p.Address == leader) {
-				t.Errorf("%+v", p)
+				t.Errorf("got %+v, want a voter among %q that leads only if it is %s", p, addresses, leader)
 			}
 		}
 		table := c.OK(t, "peers")
@@ -48,7 +48,7 @@ func TestCluster(t *testing.T) {
 		clitest.Unmarshal(t, c.OK(t, "stats", "-o", "json"), &stats)
 		for i, s := range stats {
 			if s.Address != addresses[i] || s.Leader != leader || s.Version != skiff.Version {
-				t.Errorf("%+v", s)
+				t.Errorf("got %+v, want address %s, leader %s and version %s", s, addresses[i], leader, skiff.Version)
 			}
 		}
 		lines := strings.Split(c.OK(t, "stats"), "\n") // one column per node
@@ -80,7 +80,7 @@ func TestCluster(t *testing.T) {
 		}
 		for i, r := range rows {
 			if r.Address != rows[i%3].Address || (r.WritesPerSecond == -1) != (i < 3) || (r.ReadsPerSecond == -1) != (i < 3) {
-				t.Errorf("%+v", r)
+				t.Errorf("got %+v, want address %s, and rates of -1 only in the first 3 rows (this is row %d)", r, rows[i%3].Address, i)
 			}
 		}
 		for _, args := range [][]string{{"--interval", "0s"}, {"--count", "-1"}} {
@@ -93,7 +93,7 @@ func TestCluster(t *testing.T) {
 		var rows []cluster.ChecksumRow
 		clitest.Unmarshal(t, c.OK(t, "checksum", "-o", "json"), &rows)
 		if len(rows) != 3 || rows[0].Sum != rows[1].Sum || rows[0].Sum != rows[2].Sum || len(rows[0].Sum) != 64 {
-			t.Errorf("%+v", rows)
+			t.Errorf("got %+v, want 3 equal sums of 64 digits", rows)
 		}
 	})
 	t.Run("bench", func(t *testing.T) {
@@ -101,7 +101,7 @@ func TestCluster(t *testing.T) {
 		clitest.Unmarshal(t, c.OK(t, "bench", "--count", "20", "--clients", "1,4", "--keys", "50", "--batch", "5", "--scan", "5", "-o", "json"), &rows)
 		for _, r := range rows {
 			if r.Count != 20 || r.PerSecond <= 0 || r.P99 < r.P50 || (r.At == "leader") != (r.Address == leader) {
-				t.Errorf("%+v", r)
+				t.Errorf("got %+v, want a count of 20, a positive rate, P99 >= P50, and \"leader\" only at %s", r, leader)
 			}
 		}
 		if len(rows) != 4*2*2 {
@@ -147,7 +147,7 @@ func TestNoLeader(t *testing.T) {
 	require.NoError(t, err)
 	clitest.StartNode(t, addresses[0], skiff.Options{InMemory: true, Peers: addresses[1:]})
 	if r := clitest.On(addresses[0]).Run(t, "leader"); r.Code != 5 || !strings.Contains(r.Stderr, "no leader is known") {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want exit code 5 and %q in stderr", r, "no leader is known")
 	}
 	for _, args := range [][]string{{"get", "k"}, {"put", "k", "v"}, {"scan"}} {
 		var r clitest.Result
@@ -186,11 +186,11 @@ func TestChecksumDuringWrites(t *testing.T) {
 		var rows []cluster.ChecksumRow
 		clitest.Unmarshal(t, c.OK(t, "checksum", "-o", "json"), &rows)
 		if len(rows) != 3 || rows[0].Sum == "" || rows[0].Index == 0 {
-			t.Fatalf("%+v", rows)
+			t.Fatalf("got %+v, want 3 rows with a sum and an index", rows)
 		}
 		for _, r := range rows {
 			if r.Index != rows[0].Index || r.Sum != rows[0].Sum {
-				t.Errorf("%+v", rows)
+				t.Errorf("got %+v, want the same index and sum in all rows", rows)
 			}
 		}
 	}
@@ -208,6 +208,6 @@ func TestChecksumOfTwoClusters(t *testing.T) {
 	require.NoError(t, alone.WaitReady(clitest.Bounded(t)))
 	r := clitest.On(addresses[0]).Run(t, "checksum")
 	if r.Code != 5 || !strings.Contains(r.Stderr, addresses[2]+" differs") || strings.Count(r.Stdout, "differs") != 1 {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want exit code 5, and only %s reported as differing", r, addresses[2])
 	}
 }

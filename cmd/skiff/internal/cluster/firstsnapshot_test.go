@@ -128,7 +128,7 @@ func TestCommandsDuringLogReplay(t *testing.T) {
 		c.SetLink(leader, added, skifftest.Link{Bandwidth: 20 << 10})
 		r := runIn(t, c, false, "compact --node "+c.Address(added))
 		if r.Code != 0 || strings.Count(r.Stderr, "compacted") != 4 {
-			t.Errorf("%+v", r)
+			t.Errorf("got %+v, want exit code 0 and \"compacted\" 4 times in stderr", r)
 		}
 	})
 }
@@ -138,6 +138,6 @@ func TestStatsOfEmptyNodeList(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "nodes.txt")
 	clitest.Write(t, file, "# none yet\n")
 	if r := clitest.On("file:"+file).Run(t, "stats"); r.Code != 6 || !strings.Contains(r.Stderr, file) {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want exit code 6 and %q in stderr", r, file)
 	}
 }

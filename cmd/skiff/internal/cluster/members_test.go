@@ -113,7 +113,7 @@ func TestLeaveWithoutLeader(t *testing.T) {
 		}
 	}
 	if r.Code != 5 || !strings.Contains(r.Stderr, "skiff recover") {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want exit code 5 and %q in stderr", r, "skiff recover")
 	}
 }
 

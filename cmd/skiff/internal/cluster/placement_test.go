@@ -52,7 +52,7 @@ func TestPlacement(t *testing.T) {
 	require.NoError(t, json.Unmarshal([]byte(c.OK(t, "peers", "-o", "json")), &peers))
 	for _, p := range peers {
 		if p.Region != "eu" || p.Tags["rack"] != p.Zone+"1" || p.Standby == p.Voter || p.Zone != "c" && !p.Voter {
-			t.Errorf("%+v", p)
+			t.Errorf("got %+v, want region eu, rack %s1, and a voter (or a standby in zone c)", p, p.Zone)
 		}
 	}
 	table := c.OK(t, "peers")

@@ -74,7 +74,7 @@ func TestTopInPlace(t *testing.T) {
 		}
 	}
 	if newScreen(&cli.Env{Stdout: &strings.Builder{}, Getenv: func(string) string { return "" }}, "table").live {
-		t.Error("what is no terminal is taken for one")
+		t.Error("got a live screen for output that is not a terminal, want plain output")
 	}
 }
 

@@ -58,11 +58,11 @@ func TestResumedCSV(t *testing.T) {
 	load := []string{"load", file, "--format", "csv", "--resume", state, "--batch", "1"}
 	clitest.Write(t, file, "key;value\na;\"1\n2\"\nb;\"3\"4\"\n")
 	if r := c.Run(t, load...); r.Code != 1 || !strings.Contains(r.Stderr, file+":4: more follows") {
-		t.Fatalf("%+v", r)
+		t.Fatalf("got %+v, want exit code 1 and %q in stderr", r, file+":4: more follows")
 	}
 	clitest.Write(t, file, "key;value\na;\"1\n2\"\nb;\"3 4\"\n")
 	if r := c.Run(t, load...); r.Code != 0 || !strings.HasPrefix(r.Stderr, "loaded 1 records") {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want exit code 0 and stderr starting with %q", r, "loaded 1 records")
 	}
 	if got := c.OK(t, "scan"); got != "a\t1\\n2\nb\t3 4\n" {
 		t.Errorf("got %q", got)

@@ -154,7 +154,7 @@ func TestBatch(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := c.With("del b\n"+test.line+"\n").Run(t, "batch")
 			if r.Code != 1 || !strings.Contains(r.Stderr, test.want) {
-				t.Errorf("%+v", r)
+				t.Errorf("got %+v, want exit code 1 and %q in stderr", r, test.want)
 			}
 		})
 	}
@@ -187,7 +187,7 @@ func TestDelPrefixWithoutLeader(t *testing.T) {
 	s := clitest.StartServe(t, nodes[0], "--in-memory", "--peer", nodes[1])
 	s.AwaitLine(t, "time=") // discards the rest of the log
 	if r := clitest.On(nodes[0]).Run(t, "del", "--prefix", "a", "--timeout", "300ms"); r.Code == 0 || r.Stdout != "0\n" {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want a failure, and the count 0 in stdout", r)
 	}
 	s.Stop()
 	s.AwaitCode(t)

@@ -27,7 +27,7 @@ func FuzzDump(f *testing.F) {
 		accepted := 0
 		d := newDumpLines(cli.NewLines("f", bytes.NewReader(data), 1000), func(dumpOrigin) error { accepted++; return nil })
 		if err := d.verifyAll(); err == nil && d.isDump && (!d.complete || accepted != 1) {
-			t.Errorf("%q is taken for complete", data)
+			t.Errorf("%q: got no error, complete %t and %d headers, want an error or a complete dump with 1 header", data, d.complete, accepted)
 		}
 	})
 }
@@ -48,7 +48,7 @@ func FuzzStates(f *testing.F) {
 		}
 		key, err := (&cli.KeyParser{Hex: true}).Parse(string(data))
 		if err == nil && !strings.EqualFold(hex.EncodeToString(key), string(data)) {
-			t.Errorf("%q is taken for %x", data, key)
+			t.Errorf("%q: got %x, want an error or a value that encodes to the input", data, key)
 		}
 	})
 }

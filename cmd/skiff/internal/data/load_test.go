@@ -81,7 +81,7 @@ func TestLoadOfRepeatedKeys(t *testing.T) {
 	}
 	r := c.With(in.String()).Run(t, "load", "-", "--format", "tsv", "--batch", "1", "--parallel", "16")
 	if r.Code != 0 || !strings.HasPrefix(r.Stderr, "loaded 500 records, ") {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want exit code 0 and stderr starting with %q", r, "loaded 500 records, ")
 	}
 	if got, want := c.OK(t, "scan"), "key0\t498\nkey1\t499\nkey2\t497\n"; got != want {
 		t.Errorf("got %q, want %q", got, want)
@@ -101,7 +101,7 @@ func TestLoadOfAbsentKeys(t *testing.T) {
 	c.OK(t, "put", "key-50", "new")
 	r := c.With(in.String()).Run(t, "load", "-", "--format", "tsv", "--batch", "30", "--if-absent")
 	if r.Code != 0 || !strings.Contains(r.Stderr, "90 of them were skipped") {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want exit code 0 and %q in stderr", r, "90 of them were skipped")
 	}
 	if got, want := c.OK(t, "scan"), strings.Replace(in.String(), "key-50\told", "key-50\tnew", 1); got != want {
 		t.Errorf("got %q, want %q", got, want)
@@ -123,7 +123,7 @@ func TestResumedLoad(t *testing.T) {
 
 	r := c.Run(t, load...)
 	if r.Code != 1 || !strings.Contains(r.Stderr, file+":51: ") || !strings.Contains(r.Stderr, "up to line 50 ") || !strings.Contains(r.Stderr, "--resume "+state) {
-		t.Fatalf("%+v", r)
+		t.Fatalf("got %+v, want exit code 1, and stderr naming line 51, line 50 and --resume %s", r, state)
 	}
 	if got := strings.Count(c.OK(t, "scan"), "\n"); got != 50 {
 		t.Fatalf("%d records before the bad line, want 50", got)
@@ -131,7 +131,7 @@ func TestResumedLoad(t *testing.T) {
 	c.OK(t, "del", "000")
 	clitest.Write(t, file, good.String())
 	if r := c.Run(t, load...); r.Code != 0 || !strings.HasPrefix(r.Stderr, "loaded 50 records") {
-		t.Fatalf("%+v", r)
+		t.Fatalf("got %+v, want exit code 0 and stderr starting with %q", r, "loaded 50 records")
 	}
 	if got := strings.Count(c.OK(t, "scan"), "\n"); got != 99 {
 		t.Errorf("%d records, want 99: all but the first, which was not loaded again", got)
@@ -184,7 +184,7 @@ func TestLoadFailures(t *testing.T) {
 			clitest.Write(t, file, test.content)
 			r := c.Run(t, "load", file, "--max-line", "1500000", "--batch-bytes", "10000000")
 			if r.Code != 1 || !strings.Contains(r.Stderr, test.want) {
-				t.Errorf("%+v", r)
+				t.Errorf("got %+v, want exit code 1 and %q in stderr", r, test.want)
 			}
 		})
 	}
@@ -217,7 +217,7 @@ func TestLoadOfAppendedKeys(t *testing.T) {
 			clitest.Write(t, file, records.String())
 			r := c.Run(t, "load", file)
 			if r.Code != 0 || strings.Contains(r.Stderr, "warning") != (test.warns != "") || !strings.Contains(r.Stderr, test.warns) {
-				t.Errorf("%+v", r)
+				t.Errorf("got %+v, want exit code 0 and the warning %q (none if empty)", r, test.warns)
 			}
 		})
 	}
@@ -286,7 +286,7 @@ func TestAdviceAfterFailedLoad(t *testing.T) {
 func TestFailedDumpLeavesNoFile(t *testing.T) {
 	dir := t.TempDir()
 	if r := clitest.On("/ip4/127.0.0.1/tcp/1").Run(t, "dump", "--timeout", "100ms", filepath.Join(dir, "dump")); r.Code != 6 {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want exit code 6", r)
 	}
 	if entries, err := os.ReadDir(dir); err != nil || len(entries) != 0 {
 		t.Errorf("left %v, %v", entries, err)

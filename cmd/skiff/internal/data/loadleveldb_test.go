@@ -39,7 +39,7 @@ func TestLoadLevelDB(t *testing.T) {
 		return nil
 	})
 	if r := c.Run(t, "load", "--leveldb", dir); r.Code != 0 || !strings.HasPrefix(r.Stderr, "loaded 100 records, 400 B in ") {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want exit code 0 and stderr starting with %q", r, "loaded 100 records, 400 B in ")
 	}
 	before := c.OK(t, "scan")
 	if n := strings.Count(before, "\n"); n != 100 {

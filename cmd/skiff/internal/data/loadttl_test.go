@@ -20,17 +20,17 @@ func TestDumpOfKeysWithTTL(t *testing.T) {
 	c.OK(t, "put", "session", "v", "--ttl", "1h")
 	dump := filepath.Join(t.TempDir(), "dump")
 	if r := c.Run(t, "dump", dump); r.Code != 0 || !strings.Contains(r.Stderr, "without TTLs") {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want exit code 0 and %q in stderr", r, "without TTLs")
 	}
 	if r := c.Run(t, "load", dump); r.Code != 0 || !strings.Contains(r.Stderr, "keys that had a TTL never expire") {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want exit code 0 and %q in stderr", r, "keys that had a TTL never expire")
 	}
 	if r := c.Run(t, "load", dump, "--ttl", "1s"); r.Code != 0 || strings.Contains(r.Stderr, "TTL") {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want exit code 0 and no %q in stderr", r, "TTL")
 	}
 	clustertest.Until(t, "the end of the loaded key", func() bool { return c.Run(t, "get", "session").Code == 3 })
 	if r := c.Run(t, "load", dump, "--ttl", "0s"); r.Code != 2 {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want exit code 2", r)
 	}
 }
 
@@ -39,7 +39,7 @@ func TestDumpOfKeysWithTTL(t *testing.T) {
 func TestLoadDirectory(t *testing.T) {
 	t.Parallel()
 	if r := clitest.Single(t).Run(t, "load", t.TempDir()); r.Code != 1 || !strings.Contains(r.Stderr, "--leveldb") {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want exit code 1 and %q in stderr", r, "--leveldb")
 	}
 }
 

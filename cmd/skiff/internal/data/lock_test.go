@@ -44,7 +44,7 @@ func TestLock(t *testing.T) {
 	go func() {
 		r := c.Run(t, "lock", "job", "--ttl", "2s", "--", "sh", "-c", "sleep 600 & wait")
 		if !strings.Contains(r.Stderr, "the lock is lost") {
-			t.Errorf("%+v", r)
+			t.Errorf("got %+v, want %q in stderr", r, "the lock is lost")
 		}
 		began <- r.Code
 	}()

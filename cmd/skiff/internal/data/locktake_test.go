@@ -48,7 +48,7 @@ func TestLockOnce(t *testing.T) {
 		r := <-results
 		switch {
 		case r.Code != 0:
-			t.Errorf("%+v", r)
+			t.Errorf("got %+v, want exit code 0", r)
 		case r.Stdout == "done\n":
 			ran++
 		case !strings.Contains(r.Stderr, "not run"):

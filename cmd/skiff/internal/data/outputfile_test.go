@@ -61,11 +61,11 @@ func TestDumpIntoExistingFiles(t *testing.T) {
 		}
 	}
 	if r := c.Run(t, "dump", dir); r.Code != 1 || !strings.Contains(r.Stderr, "is a directory") {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want exit code 1 and %q in stderr", r, "is a directory")
 	}
 	missing := filepath.Join(dir, "missing", "dump")
 	if r := c.Run(t, "dump", missing); r.Code != 1 || !strings.Contains(r.Stderr, missing+": no such file") {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want exit code 1 and %q in stderr", r, missing+": no such file")
 	}
 }
 

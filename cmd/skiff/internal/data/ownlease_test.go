@@ -13,7 +13,7 @@ func TestRefusedPutWithTTL(t *testing.T) {
 	c := clitest.Single(t)
 	c.OK(t, "put", "k", "v", "--ttl", "1h", "--if-absent")
 	if r := c.Run(t, "put", "k", "w", "--ttl", "1h", "--if-absent"); r.Code != 4 {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want exit code 4", r)
 	}
 	if leases := c.OK(t, "lease", "list", "-o", "jsonl"); strings.Count(leases, "\n") != 1 || c.OK(t, "get", "k") != "v" {
 		t.Errorf("the leases are:\n%s", leases)

@@ -109,7 +109,7 @@ func TestUnknownOutcomeIsResolved(t *testing.T) {
 	}
 	require.NoError(t, json.Unmarshal([]byte(stderr.String()), &got))
 	if !got.UnknownOutcome || got.Token == "" || !strings.Contains(got.Error, "skiff resolve "+got.Token) {
-		t.Fatalf("%+v", got)
+		t.Fatalf("got %+v, want an unknown outcome with a token, and an error that advises skiff resolve", got)
 	}
 	r := c.Run(t, "resolve", got.Token)
 	want := clitest.Result{Stdout: "applied " + versionOf(t, c, "k") + "\n"}

@@ -40,7 +40,7 @@ func TestCheck(t *testing.T) {
 	}
 	r := c.Run(t, "check", dir)
 	if r.Code != 0 || r.Stderr != "" || !strings.Contains(r.Stdout, addresses[0]) || !strings.Contains(r.Stdout, report.Sum) {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want exit code 0, no stderr, and %s and %s in stdout", r, addresses[0], report.Sum)
 	}
 
 	file := filepath.Join(dir, "state", "CURRENT")

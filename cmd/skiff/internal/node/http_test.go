@@ -116,7 +116,7 @@ func TestServeLeavesNothingWithoutItsHTTPAddress(t *testing.T) { // not parallel
 	defer taken.Close()
 	r := (&clitest.CLI{}).Run(t, "serve", addresses[0], "--in-memory", "--http", taken.Addr().String())
 	if !strings.Contains(r.Stderr, "in use") {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want %q in stderr", r, "in use")
 	}
 	goleak.VerifyNone(t, before)
 }

@@ -33,7 +33,7 @@ func TestRelocate(t *testing.T) {
 	var report skiff.RelocateReport
 	clitest.Unmarshal(t, (&clitest.CLI{}).OK(t, "relocate", dir, from+"="+to, "-o", "json"), &report)
 	if report.Address != to || len(report.Members) != 1 || report.Members[0] != to {
-		t.Errorf("%+v", report)
+		t.Errorf("got %+v, want %s as the address and the only member", report, to)
 	}
 	s = clitest.StartServe(t, to, "--dir", dir)
 	s.AwaitReady(t, to)

@@ -25,7 +25,7 @@ func TestCert(t *testing.T) {
 		t.Errorf("the files are %q, want %q", got, want)
 	}
 	if r := c.Run(t, "cert", "ca", "--dir", dir); r.Code != 1 || !strings.Contains(r.Stderr, "exists") {
-		t.Errorf("a second authority: %+v", r)
+		t.Errorf("a second CA: got %+v, want exit code 1 and \"exists\" in stderr", r)
 	}
 	if r := c.Run(t, "cert", "client", "../app", "--dir", dir); r.Code != 2 {
 		t.Errorf("a path as a name: %+v", r)
@@ -111,7 +111,7 @@ func TestServeRefusesExposure(t *testing.T) {
 	}
 	// With --insecure, serve passes the check, and fails on the directory.
 	if r := c.Run(t, "serve", "10.0.0.1:9490", "--insecure", "--dir", "/dev/null/x"); r.Code != 1 {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want exit code 1", r)
 	}
 }
 
@@ -133,7 +133,7 @@ func TestAccess(t *testing.T) {
 		return r.Stdout
 	}
 	if r := with(client, "access", "grant", "app", "--administer"); r.Code != 9 {
-		t.Errorf("a client gives itself the first rights: %+v", r)
+		t.Errorf("a client grants itself the first permissions: got %+v, want exit code 9", r)
 	}
 	for _, first := range []bool{true, false} {
 		if r := with(node, "access", "grant", "root", "--administer"); r.Code != 0 || strings.Contains(r.Stderr, "permissions are enforced from now on") != first {

@@ -67,7 +67,7 @@ frobnicate
 `)
 	r := (&clitest.CLI{}).Run(t, "demo", "--script", script)
 	if r.Code != 0 || r.Stderr != "" || !strings.HasSuffix(r.Stdout, "with \"quotes\"\n") {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want exit code 0, no stderr, and the quoted value at the end of stdout", r)
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) != 0 {
 		t.Errorf("left %v, %v", left, err)
@@ -81,7 +81,7 @@ func TestDemoKillsTheCurrentNode(t *testing.T) {
 	t.Parallel()
 	r := (&clitest.CLI{}).With("put k v\nuse leader\nkill leader\nexpect v get k\n").Run(t, "demo")
 	if r.Code != 0 || r.Stderr != "" {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want exit code 0 and no stderr", r)
 	}
 }
 
@@ -117,7 +117,7 @@ func TestDemoScriptFailures(t *testing.T) {
 	c := (&clitest.CLI{}).With("put k v\nexpect w get k\nget nosuch\nput k 'w\nhas k\n")
 	r := c.Run(t, "demo", "--dir", dir)
 	if want := "skiff: standard input:2: got \"v\", expected \"w\"\n"; r.Code != 1 || r.Stderr != want || r.Stdout != "v\n" {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want exit code 1, stdout \"v\\n\" and stderr %q", r, want)
 	}
 	if r := c.With("help\nwatch k\n").Run(t, "demo", "--dir", dir); r.Code != 2 || !strings.Contains(r.Stderr, "standard input:2: 'skiff watch' is not in the demo: run it in another shell") {
 		t.Errorf("watch: %+v", r)

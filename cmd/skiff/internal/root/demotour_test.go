@@ -29,7 +29,7 @@ func TestDemoRunsTourWithoutCommands(t *testing.T) {
 	t.Parallel()
 	r := (&clitest.CLI{}).With("\n# only a comment\n").Run(t, "demo")
 	if r.Code != 0 {
-		t.Fatalf("%+v", r)
+		t.Fatalf("got %+v, want exit code 0", r)
 	}
 	wantTour(t, r.Stdout)
 }
@@ -48,7 +48,7 @@ func TestDemoRunsNoTourForScripts(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			if r := (&clitest.CLI{}).With(test.stdin).Run(t, test.args...); r != (clitest.Result{}) {
-				t.Errorf("%+v", r)
+				t.Errorf("got %+v, want exit code 0 and no output", r)
 			}
 		})
 	}

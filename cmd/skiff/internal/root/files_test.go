@@ -19,7 +19,7 @@ func FuzzFiles(f *testing.F) {
 		require.NoError(t, os.WriteFile(file, data, 0o600))
 		_, _ = cli.ReadConfig(file) // any text is accepted here; the flag checks it later
 		if addresses, err := demoAddresses(dir); err == nil && len(addresses) != DemoSize {
-			t.Errorf("%q is taken for %q", data, addresses)
+			t.Errorf("%q: got %q, want an error or %d addresses", data, addresses, DemoSize)
 		}
 	})
 }

@@ -97,7 +97,7 @@ func TestErrorsInJSON(t *testing.T) {
 	}
 	require.NoError(t, json.Unmarshal([]byte(r.Stderr), &got))
 	if got.Kind != "unreachable" || got.Exit != 6 || r.Code != 6 || got.Error == "" || r.Stdout != "" {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want exit code 6, no stdout, and a JSON error of kind unreachable with exit 6", r)
 	}
 }
 

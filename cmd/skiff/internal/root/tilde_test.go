@@ -22,7 +22,7 @@ func TestTildeInFlag(t *testing.T) { // not in parallel: it changes the current 
 	}
 	require.NoError(t, os.MkdirAll(filepath.Join("~", "data"), 0o700))
 	if r := c.Run(t, "cert", "ca", "--dir=~/data"); r.Code != 0 || !strings.HasPrefix(r.Stderr, "warning: --dir=~/data is below the current directory") {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want exit code 0 and a warning about --dir=~/data", r)
 	}
 	if _, err := os.Stat("~/data/ca.pem"); err != nil {
 		t.Error(err)

@@ -15,6 +15,6 @@ func TestUnknownCommit(t *testing.T) {
 		t.Skipf("this test was built from %s", commit)
 	}
 	if r.Code != 0 || !strings.HasSuffix(r.Stdout, " commit unknown\n") || !strings.Contains(r.Stderr, "-X main.commit=") {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want exit code 0, \"commit unknown\" in stdout and \"-X main.commit=\" in stderr", r)
 	}
 }

@@ -45,7 +45,7 @@ func TestFollowerRefusesLeaderRequests(t *testing.T) {
 		c := clustertest.StartWithManualElections(t, 3, nil)
 		_, err := c.Nodes[1].Replica.Propose(c.Ctx, command.EncodeAdmit(c.Addrs[1], []byte("another process.")))
 		if !errors.Is(err, skiff.ErrNotApplied) || !errors.Is(err, skiff.ErrNoLeader) {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want ErrNotApplied and ErrNoLeader", err)
 		}
 	})
 }

@@ -142,7 +142,7 @@ func TestLeadershipTransferIsCanceled(t *testing.T) {
 		cancel(manyErrors{skiff.ErrNotApplied})
 		err := <-transferred
 		if _, ok := errors.AsType[manyErrors](err); !ok || errors.Is(err, skiff.ErrNotApplied) {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want the context's cause, without ErrNotApplied", err)
 		}
 		c.Net.Thaw(c.Addrs[1])
 	})

@@ -109,7 +109,7 @@ func hostileConn(c *clustertest.Cluster, victim int, kind wire.Kind) net.Conn {
 	p.Identity = asked.Identity
 	conn, reply := greet(c, p)
 	if reply.Refused != wire.Accepted {
-		c.T.Fatalf("%+v", reply)
+		c.T.Fatalf("got %+v, want an accepted handshake", reply)
 	}
 	return conn
 }

@@ -48,7 +48,7 @@ func TestPeersWithUnresponsiveMember(t *testing.T) {
 			t.Errorf("it took %v", took)
 		}
 		if len(peers) != 2 || peers[0].Connected || peers[0].Error == "" || !peers[1].Connected {
-			t.Errorf("%+v", peers)
+			t.Errorf("got %+v, want 2 peers: the first disconnected with an error, the second connected", peers)
 		}
 	})
 }

@@ -52,7 +52,7 @@ func TestFullDisksMakeTheClusterReadOnly(t *testing.T) {
 		events := c.Node(0).Subscribe(10, skiff.KindDiskLow)
 		fillDisks(c, 900<<10)
 		if e := clustertest.NextOf[skiff.DiskLow](t, events); e.Free != 900<<10 || e.Reserve < 1<<20 || c.Node(0).Stats().DiskReserve < 1<<20 {
-			t.Errorf("%+v", e)
+			t.Errorf("got %+v, want 900 KiB free, and a reserve of at least 1 MiB here and in Stats", e)
 		}
 		for i, db := range handles {
 			begun, key := time.Now(), fmt.Sprint("key", i)
