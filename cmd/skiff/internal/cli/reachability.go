@@ -116,6 +116,7 @@ var causes = []struct{ substring, cause string }{
 	{"no such host", "unknown host"},
 	{"no route to host", "no route to host"},
 	{"network is unreachable", "network is unreachable"},
+	{rpc.ErrUnresponsive.Error(), "timeout"},
 	{"deadline exceeded", "timeout"},
 	{"timeout", "timeout"},
 	{"the node starts", "still starting"},
