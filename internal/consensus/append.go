@@ -28,7 +28,7 @@ func (t *Transport) appendEntries(id raft.ServerID, to raft.ServerAddress, args 
 	if err := t.member.MayLead(args.Term); err != nil {
 		return err
 	}
-	trimEntries(args)
+	trimEntries(args, maxAppendBytes)
 	heartbeat := isHeartbeat(args)
 	if !heartbeat {
 		if err := t.awaitPeer(id, args.Term); err != nil {
@@ -115,15 +115,33 @@ func (t *Transport) recordSkipAttempt(id raft.ServerID, attempt Match) (isNew bo
 	return isNew
 }
 
-// trimEntries shortens a request to maxAppendBytes. raft continues after the last remaining entry.
-func trimEntries(args *raft.AppendEntriesRequest) {
+// trimEntries shortens a request to maxBytes. raft continues after the last remaining entry.
+func trimEntries(args *raft.AppendEntriesRequest, maxBytes int) {
+	n := entriesThatFit(args.Entries, maxBytes)
+	clear(args.Entries[n:]) // free the memory, because the request may be held for a long time
+	args.Entries = args.Entries[:n]
+}
+
+// splitRequest divides a request into consecutive requests of at most maxAppendBytes.
+func splitRequest(args *raft.AppendEntriesRequest) (parts []*raft.AppendEntriesRequest) {
+	for rest := *args; ; {
+		part, n := rest, entriesThatFit(rest.Entries, maxAppendBytes)
+		part.Entries, rest.Entries = rest.Entries[:n], rest.Entries[n:]
+		parts = append(parts, &part)
+		if len(rest.Entries) == 0 {
+			return parts
+		}
+		rest.PrevLogEntry, rest.PrevLogTerm = part.Entries[n-1].Index, part.Entries[n-1].Term
+	}
+}
+
+// entriesThatFit returns how many leading entries fit into maxBytes. The first one always does.
+func entriesThatFit(entries []*raft.Log, maxBytes int) int {
 	size := 0
-	for i, l := range args.Entries {
-		size += len(l.Data)
-		if i > 0 && size > maxAppendBytes {
-			clear(args.Entries[i:]) // free the memory, because the request may be held for a long time
-			args.Entries = args.Entries[:i]
-			return
+	for i, l := range entries {
+		if size += len(l.Data); i > 0 && size > maxBytes {
+			return i
 		}
 	}
+	return len(entries)
 }

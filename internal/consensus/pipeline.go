@@ -95,25 +95,40 @@ func (l *latestAppend) isRedundant(args *raft.AppendEntriesRequest) bool {
 	return false
 }
 
-// AppendEntries implements raft.AppendPipeline. It sends a request, unless this member may no
-// longer lead or the request is redundant.
-func (p *leaderPipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	if err := p.mayLead(args.Term); err != nil {
-		return nil, err
+// maxPipelinedBytes limits the entries that a pipeline takes from one of raft's requests. They stay
+// in memory, and the follower gets no newer commit index, until all of them are sent.
+const maxPipelinedBytes = maxWindow * maxAppendBytes
+
+// AppendEntries implements raft.AppendPipeline. It splits a large request, because raft would send
+// trimmed entries only with the next write, or after CommitTimeout. It returns no future: raft uses
+// only the error (replication.go, pipelineSend), and reads the replies from Consumer.
+func (p *leaderPipeline) AppendEntries(args *raft.AppendEntriesRequest, _ *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+	trimEntries(args, maxPipelinedBytes)
+	for _, part := range splitRequest(args) {
+		if err := p.send(part); err != nil {
+			return nil, err
+		}
 	}
-	trimEntries(args)
+	return nil, nil
+}
+
+// send sends a request, unless this member may no longer lead or the request is redundant.
+func (p *leaderPipeline) send(args *raft.AppendEntriesRequest) error {
+	if err := p.mayLead(args.Term); err != nil {
+		return err
+	}
 	if p.latest.isRedundant(args) {
-		return nil, nil // raft uses only the error (replication.go, pipelineSend)
+		return nil
 	}
 	p.window.sent(len(args.Entries) > 0)
-	future, err := p.AppendPipeline.AppendEntries(args, resp)
+	_, err := p.AppendPipeline.AppendEntries(args, new(raft.AppendEntriesResponse))
 	// Wait after the send, so that the entries that arrive meanwhile share the next request.
 	for err == nil && p.window.isFull() {
 		if _, open := <-p.replied; !open {
-			return nil, raft.ErrPipelineShutdown
+			return raft.ErrPipelineShutdown
 		}
 	}
-	return future, err
+	return err
 }
 
 // Consumer implements raft.AppendPipeline.
