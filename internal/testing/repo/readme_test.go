@@ -61,6 +61,8 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"os"
+	"path/filepath"
 	"net"
 	"net/http"
 	"strconv"
@@ -97,6 +99,8 @@ var (
 	_ = errors.Is
 	_ = fmt.Println
 	_ = log.Println
+	_ = os.Stat
+	_ = filepath.Join
 	_ = time.Now
 	_ = leveldb.ErrNotFound
 	_ = util.BytesPrefix

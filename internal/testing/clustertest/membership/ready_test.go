@@ -76,8 +76,12 @@ func TestNodeCatchesUp(t *testing.T) {
 		if err := n.WaitReady(ctx); err != nil || n.Stats().Ready {
 			t.Errorf("it has waited with %v, and is ready: %v", err, n.Stats().Ready)
 		}
-		if e := clustertest.NextOf[skiff.Warning](t, warnings); !strings.Contains(e.Err.Error(), "catching up with the leader") || !strings.Contains(e.Err.Error(), "MiB") {
-			t.Errorf("it warns: %v", e.Err)
+		e := clustertest.NextOf[skiff.Warning](t, warnings)
+		for errors.Is(e.Err, skiff.ErrPeerRefused) { // a transfer that arrives before the first heartbeat is refused, and retried
+			e = clustertest.NextOf[skiff.Warning](t, warnings)
+		}
+		if text := e.Err.Error(); !strings.Contains(text, "catching up with the leader") || !strings.Contains(text, "MiB") {
+			t.Errorf("got the warning %q, want the progress of the catch-up in MiB", text)
 		}
 		clustertest.MustPut(t, n.DB(), "k", "v")
 		clustertest.NextOf[skiff.Ready](t, warnings)
