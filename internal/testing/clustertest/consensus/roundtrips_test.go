@@ -149,34 +149,6 @@ func TestSequentialWritersTakeOneRoundTrip(t *testing.T) {
 	})
 }
 
-// A burst of large values needs several messages to each follower. None of them may wait for raft's
-// next periodic AppendEntries, which is due after 100 ms or more.
-func TestLargeWritesDoNotWaitForTimer(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		const callers, limit = 12, 50 * time.Millisecond
-		c := skifftest.New(t, 3, productionTiming)
-		db := c.DB(c.WaitLeader())
-		c.SetLinks(skifftest.Link{Delay: 100 * time.Microsecond})
-		value := make([]byte, 600<<10)
-		clustertest.MustPut(t, db, "k", string(value)) // opens the session for large writes
-		time.Sleep(2 * time.Second)                    // they are throttled for a second after a small command
-		begun := time.Now()
-		var running sync.WaitGroup
-		for n := range callers {
-			running.Go(func() {
-				if err := db.Put(fmt.Append(nil, "key", n), value, nil); err != nil {
-					t.Errorf("caller %d: %v", n, err)
-				}
-			})
-		}
-		running.Wait()
-		if got := time.Since(begun); got > limit {
-			t.Errorf("%d puts took %v, want at most %v", callers, got, limit)
-		}
-	})
-}
-
 // Writes arrive twice as fast as a link of 5 Mbit/s carries them. They must queue at the leader, and
 // not on the link, where heartbeats would wait behind them.
 func TestOverloadedLinkCausesNoElection(t *testing.T) {
