@@ -42,8 +42,9 @@ func ReplicateFromEnv() error {
 //	SKIFF_MAX_KEY_SIZE, SKIFF_MAX_VALUE_SIZE, SKIFF_MAX_BATCH_SIZE        see [skiff.Limits]
 //	SKIFF_TLS_CA, SKIFF_TLS_CERT, SKIFF_TLS_KEY, SKIFF_TLS_MEMBER_NAME    see [skiff.TLS]
 //
-// A size is a number of bytes, or has a unit, as in 32MiB. An invalid value gives an
-// [*skiff.OptionError]. The Config logs warnings and migration progress to slog.Default().
+// A size is a number of bytes, or has a unit, as in 32MiB; a tiny size without a unit causes a
+// warning. An invalid value gives an [*skiff.OptionError]. The Config logs warnings and migration
+// progress to slog.Default().
 func ConfigFromEnv() (Config, error) {
 	addr := strings.TrimSpace(os.Getenv("SKIFF_ADDRESS"))
 	if addr == "" {
