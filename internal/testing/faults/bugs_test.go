@@ -168,8 +168,8 @@ var coreBugs = []bug{
 			old:  "!t.probes.ask(r.Servers(), term) || !r.majorityAckedAfter(term, lastSent) {",
 			new:  "!t.probes.ask(r.Servers(), term) || lastSent == 0 {",
 		}},
-		says: lostWrite,
-		only: "times are|pause the leader|the leader is alone",
+		// Random faults need minutes to find it: only the first reads after a partition use these connections.
+		says: `with one of four followers`, of: "internal/testing/clustertest/consensus", test: "TestProbesNeedAMajority", alone: true,
 	},
 	{
 		name: "a late answer on a probe connection counts for a later read",

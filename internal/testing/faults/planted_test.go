@@ -84,15 +84,15 @@ func TestPlantedBugsAreFound(t *testing.T) {
 					t.Logf("found after %v: %s", time.Since(begun).Round(100*time.Millisecond), said)
 					return
 				}
-				t.Logf("the suite failed by something else:\n%s", failures.FindAll(out, 10))
+				t.Logf("the suite failed for another reason:\n%s", failures.FindAll(out, 10))
 			}
 			t.Error("not found")
 		})
 	}
 }
 
-// failures matches the lines with a test's errors.
-var failures = regexp.MustCompile(`(?m)^ +\w+\.go:\d+: .*$`)
+// failures matches the lines with a test's errors and panics, including its timeout.
+var failures = regexp.MustCompile(`(?m)^( +\w+\.go:\d+|panic): .*$`)
 
 // run runs the suite once, and returns its output.
 func (b bug) run(t *testing.T, binary string) (out []byte, failed bool) {
