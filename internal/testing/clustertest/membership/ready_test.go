@@ -77,7 +77,7 @@ func TestNodeCatchesUp(t *testing.T) {
 			t.Errorf("it has waited with %v, and is ready: %v", err, n.Stats().Ready)
 		}
 		e := clustertest.NextOf[skiff.Warning](t, warnings)
-		for errors.Is(e.Err, skiff.ErrPeerRefused) { // a transfer that arrives before the first heartbeat is refused, and retried
+		for !strings.Contains(e.Err.Error(), "WaitReady timed out") { // earlier warnings may precede the snapshot transfer
 			e = clustertest.NextOf[skiff.Warning](t, warnings)
 		}
 		if text := e.Err.Error(); !strings.Contains(text, "catching up with the leader") || !strings.Contains(text, "MiB") {
