@@ -27,18 +27,15 @@ const maxProposals = 1024
 // machine's response. Only Data and Extensions of the entry are used. After an error other than a
 // [NotProposedError], the entry may have been committed, or may still be.
 func (r *Raft) Propose(ctx context.Context, entry raft.Log) (any, error) {
-	if r.Transferring() {
-		return nil, &NotProposedError{ErrTransferring}
-	}
 	switch err := r.proposals.Begin(ctx); {
 	case errors.Is(err, limiter.ErrStuck):
 		return nil, &NotProposedError{fmt.Errorf("%w: %w", errs.ErrNoLeader, err)}
 	case err != nil:
 		return nil, &NotProposedError{r.config.Cause(ctx)}
 	}
-	if !r.IsLeader() { // it may have stepped down during the wait
+	if err := r.mayPropose(); err != nil { // after Begin, so that a transfer either waits for this proposal or refuses it
 		r.proposals.End()
-		return nil, &NotProposedError{ErrNotLeading}
+		return nil, &NotProposedError{err}
 	}
 	var response any // not a named result: the goroutine may set it after Propose has returned
 	err := r.awaitWhileLeading(ctx, func() (err error) {
@@ -55,6 +52,17 @@ func (r *Raft) Propose(ctx context.Context, entry raft.Log) (any, error) {
 		return nil, err
 	}
 	return response, nil
+}
+
+// mayPropose returns an error unless this member is the leader, and accepts writes.
+func (r *Raft) mayPropose() error {
+	switch {
+	case r.Transferring():
+		return ErrTransferring
+	case !r.IsLeader():
+		return ErrNotLeading
+	}
+	return nil
 }
 
 // apply submits an entry to raft's queue, and returns the state machine's response. It retries

@@ -57,6 +57,7 @@ func (r *Raft) Transfer(ctx context.Context, to string) error {
 		return ErrTransferring
 	}
 	defer r.transferring.Store(false)
+	r.awaitProposals(ctx)
 	var err error
 	for _, c := range candidates {
 		askToCampaign := func(ctx context.Context) <-chan error {
@@ -73,6 +74,20 @@ func (r *Raft) Transfer(ctx context.Context, to string) error {
 		err = &TransferError{To: string(c.ID), Err: err}
 	}
 	return err
+}
+
+// awaitProposals waits for the proposals that were accepted before a transfer began. If raft appended
+// one after the request to campaign, the target would lack it, and lose the election.
+//
+// raft reports only when an entry is applied, which can be much later than its append. So the wait is
+// short, and the transfer goes on after it in any case.
+func (r *Raft) awaitProposals(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, r.TransferTimeout()/4)
+	defer cancel()
+	select {
+	case <-r.proposals.Idle():
+	case <-ctx.Done():
+	}
 }
 
 // TransferTimeout returns the election timeout for a transfer. The target syncs its term and vote

@@ -16,18 +16,20 @@ var ErrStuck = errors.New("timed out in the queue: no running operation has fini
 
 // Limiter is a FIFO semaphore that detects a lack of progress. It is safe for concurrent use.
 type Limiter struct {
+	slots   int
 	timeout time.Duration
 
 	mu      sync.Mutex
-	free    int       // unused slots
-	ended   uint64    // number of finished operations
-	waiting list.List // of chan struct{}; each is closed when its waiter may start
+	free    int           // unused slots
+	ended   uint64        // number of finished operations
+	waiting list.List     // of chan struct{}; each is closed when its waiter may start
+	idle    chan struct{} // see Idle; nil if nobody waits
 }
 
 // New returns a limiter for max concurrent operations. A waiting operation gives up if no operation
 // finishes for timeout.
 func New(max int, timeout time.Duration) *Limiter {
-	return &Limiter{free: max, timeout: timeout}
+	return &Limiter{slots: max, free: max, timeout: timeout}
 }
 
 // Begin blocks until an operation may start. After it returns nil, the caller must call End. The
@@ -86,6 +88,27 @@ func (l *Limiter) End() {
 		return
 	}
 	l.free++
+	l.signalIdle()
+}
+
+// Idle returns a channel that is closed as soon as no operation is running or waiting.
+func (l *Limiter) Idle() <-chan struct{} {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.idle == nil {
+		l.idle = make(chan struct{})
+	}
+	idle := l.idle
+	l.signalIdle()
+	return idle
+}
+
+// signalIdle closes the channel of Idle if all slots are free. The caller holds mu.
+func (l *Limiter) signalIdle() {
+	if l.idle != nil && l.free == l.slots {
+		close(l.idle)
+		l.idle = nil
+	}
 }
 
 // Ended returns the number of operations that have finished so far.

@@ -41,6 +41,29 @@ func TestOrder(t *testing.T) {
 	})
 }
 
+// Idle waits for the running operation, and for the one that takes over its slot.
+func TestIdle(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := New(1, time.Minute)
+		<-l.Idle()
+		for range 2 {
+			go func() {
+				if err := l.Begin(t.Context()); err != nil {
+					t.Error(err)
+				}
+				time.Sleep(time.Second)
+				l.End()
+			}()
+		}
+		synctest.Wait()
+		begun := time.Now()
+		<-l.Idle()
+		if took := time.Since(begun); took != 2*time.Second {
+			t.Errorf("idle after %v, want 2s", took)
+		}
+	})
+}
+
 func TestStuckCallDoesNotBlockOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := New(1, time.Second)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -33,6 +34,39 @@ func TestTransferLeadershipOnSlowNetwork(t *testing.T) {
 		require.NoError(t, <-put)
 		if leader := c.Nodes[0].Leader(); leader != c.Addrs[1] {
 			t.Errorf("%s leads", leader)
+		}
+	})
+}
+
+// A write that the leader accepted before a transfer may not be in its log yet. If it were appended
+// after the request to campaign, the target would lose the election, and the cluster would have no
+// leader until the next one.
+func TestTransferLeadershipWithQueuedWrite(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c, log := newHeld(t, 3)
+		put := func(size int) {
+			if err := c.Nodes[0].DB().WithContext(c.Ctx).Put([]byte("k"), make([]byte, size), nil); err != nil {
+				t.Error(err)
+			}
+		}
+		sizes := []int{5 << 20, 1} // the first fills the log's write queue, so raft cannot append the second
+		for _, size := range sizes {
+			put(size) // opens the session for this size
+		}
+		log.Hold()
+		var writers sync.WaitGroup
+		defer writers.Wait()
+		for _, size := range sizes {
+			writers.Go(func() { put(size) })
+			time.Sleep(100 * time.Millisecond)
+		}
+		c.Net.SetLinks(memnet.Link{Delay: 4 * time.Millisecond})
+		time.AfterFunc(2*time.Millisecond, func() { log.Release(nil) })
+		term := c.Nodes[0].Raft.CurrentTerm()
+		require.NoError(t, c.Nodes[0].TransferLeadership(c.Ctx, c.Addrs[1]))
+		if elections := c.Nodes[1].Raft.CurrentTerm() - term; elections != 1 {
+			t.Errorf("the transfer took %d elections, want 1", elections)
 		}
 	})
 }
