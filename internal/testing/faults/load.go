@@ -229,13 +229,20 @@ func (l *Load) End() {
 		p.work.check(ctx)
 	}
 	l.compareReplicas(ctx)
-	if err := l.clear(ctx); err != nil {
+	err := l.clear()
+	if errors.Is(err, skiff.ErrNoSpace) {
+		time.Sleep(time.Second) // the longest that the leader relies on a report of full disks
+		err = l.clear()
+	}
+	if err != nil {
 		l.failf("clear: %v", err)
 	}
 }
 
 // clear deletes the load's keys, including the keys in the extension that Counters uses.
-func (l *Load) clear(ctx context.Context) error {
+func (l *Load) clear() error {
+	ctx, cancel := context.WithTimeout(context.Background(), 2*opTimeout)
+	defer cancel()
 	db := l.nodes.Client().WithContext(ctx)
 	return errors.Join(l.clearIn(db), l.clearIn(db.Extension(cursorCounter)))
 }
