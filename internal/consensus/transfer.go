@@ -76,11 +76,11 @@ func (r *Raft) Transfer(ctx context.Context, to string) error {
 	return err
 }
 
-// awaitProposals waits for the proposals that were accepted before a transfer began. If raft appended
+// awaitProposals waits for the proposals that were accepted before the transfer. If raft appended
 // one after the request to campaign, the target would lack it, and lose the election.
 //
 // raft reports only when an entry is applied, which can be much later than its append. So the wait is
-// short, and the transfer goes on after it in any case.
+// short, and its timeout does not fail the transfer.
 func (r *Raft) awaitProposals(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, r.TransferTimeout()/4)
 	defer cancel()

@@ -23,7 +23,7 @@ type Limiter struct {
 	free    int           // unused slots
 	ended   uint64        // number of finished operations
 	waiting list.List     // of chan struct{}; each is closed when its waiter may start
-	idle    chan struct{} // see Idle; nil if nobody waits
+	idle    chan struct{} // the channel of Idle, until it is closed
 }
 
 // New returns a limiter for max concurrent operations. A waiting operation gives up if no operation
