@@ -184,12 +184,19 @@ func StartWithoutLeader(t testing.TB, size int, change func(i int, s *Start)) *I
 	return c
 }
 
-// Elect makes node i the leader, as if another node had transferred its leadership.
+// Elect makes node i the leader, as if another node had transferred its leadership. Like a transfer,
+// it repeats the request to campaign, which raft drops if a heartbeat arrives at the same time.
 func (c *Inspected) Elect(i int) {
 	c.T.Helper()
 	n := c.Nodes[i]
-	require.NoError(c.T, n.Raft.Transport.Campaign(c.Ctx, n.Raft.CurrentTerm()))
-	Until(c.T, n.Address()+" leads", func() bool { return n.Leader() == n.Address() })
+	term := n.Raft.CurrentTerm()
+	require.NoError(c.T, n.Raft.Transport.Campaign(c.Ctx, term))
+	Until(c.T, n.Address()+" leads", func() bool {
+		if n.Raft.State() == raft.Follower {
+			_ = n.Raft.Transport.Campaign(c.Ctx, term) // refused if the election has begun
+		}
+		return n.Leader() == n.Address()
+	})
 	require.NoError(c.T, n.WaitReady(c.Ctx))
 }
 

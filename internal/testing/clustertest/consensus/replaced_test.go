@@ -146,8 +146,7 @@ func TestStandNowFromLeaderOnly(t *testing.T) {
 		if now := n.Raft.CurrentTerm(); now != term || n.Raft.State() != raft.Follower {
 			t.Errorf("%v in term %d", n.Raft.State(), now)
 		}
-		require.NoError(t, n.Raft.Transport.Campaign(c.Ctx, term))
-		clustertest.Until(t, "it leads", n.Raft.IsLeader)
+		c.Elect(1) // sends the request with the current term
 	})
 }
 

@@ -80,6 +80,7 @@ func TestCandidateDoesNotVouch(t *testing.T) {
 		}
 		c.Net.Cut(c.Addrs[1], c.Addrs[0])
 		c.Net.Cut(c.Addrs[1], c.Addrs[2])
+		synctest.Wait() // a heartbeat that is still being handled could cancel the campaign
 		require.NoError(t, follower.Transport.Campaign(c.Ctx, term))
 		synctest.Wait()
 		if follower.Transport.Follows(c.Addrs[0]) != 0 {
