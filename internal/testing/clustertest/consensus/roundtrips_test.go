@@ -122,6 +122,9 @@ func arrive(rate, count int, request func(n int)) {
 // Callers that each wait for their previous write settle into several groups. No group may wait for
 // more writes in every round.
 func TestSequentialWritersTakeOneRoundTrip(t *testing.T) {
+	if testmode.Race {
+		t.Skip("the race detector schedules goroutines in random order, which splits the groups")
+	}
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const puts, limit = 20, 1.18
