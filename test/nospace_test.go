@@ -51,12 +51,7 @@ func TestEqualDisksFillUp(t *testing.T) {
 				if _, err := db.DeleteRange(t.Context(), nil); err != nil {
 					t.Fatal(err)
 				}
-				for _, i := range c.Members() {
-					c.Settle(i)
-					if err := c.DB(i).WithContext(t.Context()).CompactRange(util.Range{}); err != nil {
-						t.Fatalf("compact node %d: %v", i, err)
-					}
-				}
+				compactAll(t, c)
 			}
 			c.Wait(warned, "node 0 warns")
 			wantNoneFull(t)
@@ -192,17 +187,28 @@ func TestDeletionsLargerThanTheFreeSpace(t *testing.T) {
 				t.Fatalf("%d of %d keys were deleted: %v", deleted, keys, err)
 			}
 			t.Logf("%d keys were deleted in %v", keys, time.Since(begun))
-			for _, i := range c.Members() {
-				c.Settle(i)
-				if err := c.DB(i).CompactRange(util.Range{}); err != nil {
-					t.Errorf("compact node %d: %v", i, err)
-				}
-			}
+			compactAll(t, c)
 			// The leader's reports of free space can be a second old.
 			c.Eventually("writes resume", func(ctx context.Context) error {
 				return db.WithContext(ctx).Put([]byte("k"), make([]byte, 1<<20), nil)
 			})
 			wantNoneFull(t)
+		})
+	}
+}
+
+// compactAll compacts each node. It retries after ErrNoSpace, because a node's background compaction
+// may still hold the free space.
+func compactAll(t *testing.T, c *cluster.Cluster) {
+	t.Helper()
+	for _, i := range c.Members() {
+		c.Settle(i)
+		c.Eventually(fmt.Sprint("compact node ", i), func(context.Context) error {
+			err := c.DB(i).WithContext(t.Context()).CompactRange(util.Range{})
+			if err != nil && !errors.Is(err, skiff.ErrNoSpace) {
+				t.Fatalf("compact node %d: %v", i, err)
+			}
+			return err
 		})
 	}
 }

@@ -60,7 +60,8 @@ func (s *Store) checkSpace() error {
 	need += s.Unflushed()
 	if err == nil && need > free {
 		return fmt.Errorf("%w: one step of the compaction needs up to %d MiB in %s, which has %d MiB free; "+
-			"close open snapshots and iterators, lower --trailing-bytes, or free other space on that disk", errs.ErrNoSpace, need>>20+1, s.path, free>>20)
+			"retry when background compactions have finished, close open snapshots and iterators, lower --trailing-bytes, "+
+			"or free other space on that disk", errs.ErrNoSpace, need>>20+1, s.path, free>>20)
 	}
 	return err
 }
