@@ -36,7 +36,7 @@ func (t *Transport) requestVote(id raft.ServerID, to raft.ServerAddress, args *r
 			return err
 		}
 		sent := time.Now()
-		err := t.NetworkTransport.RequestVote(id, to, args, resp)
+		err := t.retryIfStale(func() error { return t.NetworkTransport.RequestVote(id, to, args, resp) })
 		if !t.timedOut(sent, err) {
 			return err
 		}
@@ -67,12 +67,17 @@ func (t *Transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, args
 		return err
 	}
 	t.openSpareConnection(id, to, *args)
-	err := errors.Join(t.NetworkTransport.RequestPreVote(id, to, args, resp), t.member.MayCampaign())
+	err := errors.Join(t.requestPreVote(id, to, args, resp), t.member.MayCampaign())
 	resp.Granted = resp.Granted && !t.ties.yields()
 	if err == nil && resp.Granted && t.elections.preVoteGranted(election) {
 		time.Sleep(wakeDelay)
 	}
 	return err
+}
+
+// requestPreVote sends a pre-vote request.
+func (t *Transport) requestPreVote(id raft.ServerID, to raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+	return t.retryIfStale(func() error { return t.NetworkTransport.RequestPreVote(id, to, args, resp) })
 }
 
 // openSpareConnection sends a duplicate of a pre-vote request during a failover, and ignores the
@@ -81,7 +86,7 @@ func (t *Transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, args
 // that is too short to dial first.
 func (t *Transport) openSpareConnection(id raft.ServerID, to raft.ServerAddress, args raft.RequestPreVoteRequest) {
 	if lost, _ := t.LatestLeader(); lost != "" && lost != string(to) {
-		t.wg.Go(func() { _ = t.NetworkTransport.RequestPreVote(id, to, &args, new(raft.RequestPreVoteResponse)) })
+		t.wg.Go(func() { _ = t.requestPreVote(id, to, &args, new(raft.RequestPreVoteResponse)) })
 	}
 }
 

@@ -1,10 +1,12 @@
 package consensus
 
 import (
+	"errors"
 	"maps"
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -18,11 +20,16 @@ import (
 // a pipeline takes its connection from the pool, and never returns it. So opening and closing
 // pipelines drains the pool of one address.
 
+// maxPool is how many unused connections raft's transport keeps per address.
+const maxPool = 3
+
 // drainInterval is how often the connections to former members are freed.
 const drainInterval = 10 * time.Second
 
 // dialedConns tracks the connections that raft's transport holds. It is safe for concurrent use.
 type dialedConns struct {
+	closes atomic.Uint64 // how many were closed so far
+
 	mu       sync.Mutex
 	open     map[*dialedConn]raft.ServerAddress
 	draining raft.ServerAddress // is not dialed; "" if none
@@ -35,6 +42,7 @@ type dialedConn struct {
 }
 
 func (c *dialedConn) Close() error {
+	c.owner.closes.Add(1)
 	c.owner.mu.Lock()
 	delete(c.owner.open, c)
 	c.owner.mu.Unlock()
@@ -70,6 +78,22 @@ func (d *dialedConns) setDraining(address raft.ServerAddress) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.draining = address
+}
+
+// retryIfStale sends a request, and repeats it if its connection was broken, as pooled connections are
+// after the peer has restarted. raft would not repeat a vote request before the election timeout.
+//
+// raft hides the type of the error, but closes a broken connection. If it closes another one meanwhile,
+// a refused request is repeated too, so send must be idempotent.
+func (t *Transport) retryIfStale(send func() error) error {
+	for attempt, sent := 0, time.Now(); ; attempt++ {
+		closes := t.dialed.closes.Load()
+		err := send()
+		broken := err != nil && t.dialed.closes.Load() != closes
+		if !broken || attempt == maxPool || errors.Is(err, errs.ErrUnreachable) || t.timedOut(sent, err) {
+			return err
+		}
+	}
 }
 
 // drainFormerMembers frees the pooled connections to addresses that are not in the configuration. It

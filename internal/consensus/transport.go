@@ -147,7 +147,7 @@ func NewTransport(c TransportConfig, n Network, l EntryLog) *Transport {
 func (t *Transport) open(n Network, l EntryLog) {
 	t.network, t.log = n, l
 	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: stream{t}, MaxPool: 3, MaxRPCsInFlight: maxWindow, Timeout: t.config.Timeout, Logger: t.config.RaftLogger,
+		Stream: stream{t}, MaxPool: maxPool, MaxRPCsInFlight: maxWindow, Timeout: t.config.Timeout, Logger: t.config.RaftLogger,
 	})
 	// TimeoutScale affects only snapshots, for which raft's transport sends a token of a few bytes.
 	// With a scale of 1, the follower gets Timeout per byte of the token to install the state.

@@ -2,12 +2,14 @@ package consensus_test
 
 import (
 	"context"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
@@ -37,4 +39,29 @@ func TestConnectionsToFormerMemberAreFreed(t *testing.T) {
 			}
 		}
 	})
+}
+
+// Pooled connections to a voter that has restarted are broken. They must not cost an election.
+func TestVoteRequestsSurviveStaleConnections(t *testing.T) {
+	for name, request := range map[string]func(*testing.T, *clustertest.Inspected){
+		"pre-vote": func(t *testing.T, c *clustertest.Inspected) {
+			require.NoError(t, clustertest.RequestPreVote(c.Nodes[1], c.Nodes[0]))
+		},
+		"vote": func(_ *testing.T, c *clustertest.Inspected) { c.Elect(1) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			clustertest.Bubble(t, func(t *testing.T) {
+				c := clustertest.StartWithManualElections(t, 2, nil)
+				c.Net.SetLinks(memnet.Link{Delay: time.Millisecond})
+				var concurrent sync.WaitGroup
+				for range 8 { // fills the pool
+					concurrent.Go(func() { _ = clustertest.RequestPreVote(c.Nodes[1], c.Nodes[0]) })
+				}
+				concurrent.Wait()
+				c.Net.Shield(c.Addrs[0]) // resets the connections that it has accepted
+				c.Net.Heal()
+				request(t, c)
+			})
+		})
+	}
 }
