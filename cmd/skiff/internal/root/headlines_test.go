@@ -178,15 +178,11 @@ func TestHeadlineOfUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 1)
+		synctest.Wait()
 		c.SlowDisk(0, 200*time.Millisecond)
-		// Increase the timeout until it expires while the leader is syncing the write.
-		for timeout := 100 * time.Millisecond; timeout < 2*time.Second; timeout += 100 * time.Millisecond {
-			if r := runAt(t, c, 0, "put", "k", "v", "--timeout", timeout.String()); r.Code == 8 {
-				wantHeadline(t, r, 8, "unknown outcome: the write may or may not have been applied. Before you retry, run 'skiff resolve …'.", "outcome unknown")
-				return
-			}
-		}
-		t.Fatal("no outcome is unknown")
+		// The first sync opens the session. The timeout expires during the second, which is the write's.
+		r := runAt(t, c, 0, "put", "k", "v", "--timeout", "300ms")
+		wantHeadline(t, r, 8, "unknown outcome: the write may or may not have been applied. Before you retry, run 'skiff resolve …'.", "outcome unknown")
 	})
 }
 

@@ -35,14 +35,16 @@ func TestFailoverTime(t *testing.T) {
 		{3, 200 * ms, 3000 * ms, 4400 * ms},
 	} {
 		t.Run(fmt.Sprintf("%d voters %v apart", test.voters, test.roundTrip), func(t *testing.T) {
+			samples := 40
 			if i > 0 {
 				testmode.OnlyDeep(t)
+				samples = 100 // between regions, the p90 of 40 samples varies by more than a second
 			}
 			synctest.Test(t, func(t *testing.T) {
 				c := skifftest.New(t, test.voters, productionTiming)
 				c.SetLinks(skifftest.Link{Delay: test.roundTrip / 2, Jitter: test.roundTrip / 20})
 				random := rand.New(rand.NewPCG(c.Seed(), 0))
-				took := make([]time.Duration, 40)
+				took := make([]time.Duration, samples)
 				for i := range took {
 					took[i] = timeFailover(t, c, random)
 				}
