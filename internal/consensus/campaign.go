@@ -75,7 +75,7 @@ func (t *Transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, args
 	return err
 }
 
-// requestPreVote sends a pre-vote request.
+// requestPreVote sends a pre-vote request. It changes no term or vote, so a retry is safe.
 func (t *Transport) requestPreVote(id raft.ServerID, to raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
 	return t.retryIfStale(func() error { return t.NetworkTransport.RequestPreVote(id, to, args, resp) })
 }

@@ -28,7 +28,7 @@ const drainInterval = 10 * time.Second
 
 // dialedConns tracks the connections that raft's transport holds. It is safe for concurrent use.
 type dialedConns struct {
-	closes atomic.Uint64 // how many were closed so far
+	closes atomic.Uint64 // number of connections that were closed, to any address
 
 	mu       sync.Mutex
 	open     map[*dialedConn]raft.ServerAddress
@@ -83,8 +83,8 @@ func (d *dialedConns) setDraining(address raft.ServerAddress) {
 // retryIfStale sends a request, and repeats it if its connection was broken, as pooled connections are
 // after the peer has restarted. raft would not repeat a vote request before the election timeout.
 //
-// raft hides the type of the error, but closes a broken connection. If it closes another one meanwhile,
-// a refused request is repeated too, so send must be idempotent.
+// raft hides the type of the error, but closes a broken connection. A concurrent close of an unrelated
+// connection can cause a retry too, so send must be idempotent.
 func (t *Transport) retryIfStale(send func() error) error {
 	for attempt, sent := 0, time.Now(); ; attempt++ {
 		closes := t.dialed.closes.Load()

@@ -193,7 +193,7 @@ func (c *Inspected) Elect(i int) {
 	require.NoError(c.T, n.Raft.Transport.Campaign(c.Ctx, term))
 	Until(c.T, n.Address()+" leads", func() bool {
 		if n.Raft.State() == raft.Follower {
-			_ = n.Raft.Transport.Campaign(c.Ctx, term) // refused if the election has begun
+			_ = n.Raft.Transport.Campaign(c.Ctx, term) // refused once the term has changed
 		}
 		return n.Leader() == n.Address()
 	})

@@ -40,7 +40,7 @@ func TestTransferLeadershipOnSlowNetwork(t *testing.T) {
 
 // A write that the leader accepted before a transfer may not be in its log yet. If it were appended
 // after the request to campaign, the target would lose the election, and the cluster would have no
-// leader until the next one.
+// leader for an election timeout.
 func TestTransferLeadershipWithQueuedWrite(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
