@@ -32,8 +32,7 @@ func TestCounterUnderFaults(t *testing.T) {
 func countUnderFaults(t *testing.T, reads skiff.Consistency) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		seed, duration := faults.Seed(), faults.Duration(2*time.Minute)
-		defer faults.LogRepeatCommand(t, seed, duration)
+		seed, duration := faults.Setup(t, 2*time.Minute)
 		c := newCounting(t, seed, reads)
 		for begun, i := time.Now(), 0; time.Since(begun) < duration && !t.Failed(); i++ {
 			c.round(i)

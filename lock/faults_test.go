@@ -24,12 +24,10 @@ import (
 func TestLocksUnderFaults(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
-	duration := faults.Duration(10 * time.Second)
+	seed, duration := faults.Setup(t, 10*time.Second)
 	synctest.Test(t, func(t *testing.T) {
-		c := skifftest.New(t, 3, skifftest.WithOptions(faults.TinyTables))
+		c := skifftest.New(t, 3, skifftest.WithSeed(seed), skifftest.WithOptions(faults.TinyTables))
 		c.WaitReady()
-		seed := faults.Seed()
-		defer faults.LogRepeatCommand(t, seed, duration)
 		working, end := context.WithTimeout(t.Context(), duration)
 		defer end()
 		var running sync.WaitGroup

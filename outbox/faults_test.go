@@ -31,11 +31,9 @@ import (
 func TestOutboxesUnderFaults(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
-	duration := faults.Duration(5 * time.Second)
+	seed, duration := faults.Setup(t, 5*time.Second)
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := skifftest.New(t, 3, skifftest.WithOptions(faults.TinyTables))
-		seed := faults.Seed()
-		defer faults.LogRepeatCommand(t, seed, duration)
+		c := skifftest.New(t, 3, skifftest.WithSeed(seed), skifftest.WithOptions(faults.TinyTables))
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		r := &reader{t: t, db: c.Client(), seen: map[string]int{}, all: map[string]bool{}, begun: make(chan struct{})}

@@ -26,9 +26,9 @@ import (
 func TestBackupsUnderFaults(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
-	duration := faults.Duration(5 * time.Second)
+	seed, duration := faults.Setup(t, 5*time.Second)
 	synctest.Test(t, func(t *testing.T) {
-		c := skifftest.New(t, 3)
+		c := skifftest.New(t, 3, skifftest.WithSeed(seed))
 		b := &backups{t: t, db: c.Client()}
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -40,9 +40,7 @@ func TestBackupsUnderFaults(t *testing.T) {
 		<-begun
 		writers.Go(func() { (&mirrorTest{t: t, source: b.db}).write(ctx) })
 		writers.Go(func() { b.take(ctx) })
-		for end := time.Now().Add(duration); time.Now().Before(end) && !t.Failed(); {
-			c.Shake(min(20*time.Second, time.Until(end)))
-		}
+		shakeAll(t, duration, c)
 		cancel()
 		writers.Wait()
 		b.taken = append(b.taken, b.one(t.Context()))

@@ -64,6 +64,20 @@ func newBubbleCluster(t testing.TB, seed uint64, more ...skifftest.Option) clust
 	return c
 }
 
+// shakeAll injects faults into the clusters concurrently, for d or until the test fails. The seed of
+// each cluster determines its faults.
+func shakeAll(t *testing.T, d time.Duration, clusters ...*skifftest.Cluster) {
+	t.Helper()
+	for round, end := uint64(0), time.Now().Add(d); time.Now().Before(end) && !t.Failed(); round++ {
+		var shaken sync.WaitGroup
+		for _, c := range clusters {
+			seed := rand.NewPCG(c.Seed(), round).Uint64()
+			shaken.Go(func() { faults.Shake(t, c, seed, min(20*time.Second, time.Until(end))) })
+		}
+		shaken.Wait()
+	}
+}
+
 // RestartBootstrapping implements nemesis.Misconfigurer.
 func (c cluster) RestartBootstrapping(i int, others []int) {
 	err := c.RestartWith(i, func(o *skiff.Options) {

@@ -43,9 +43,18 @@ func Duration(d time.Duration) time.Duration {
 // Delay returns the value of -faults.delay.
 func Delay() time.Duration { return *delayFlag }
 
-// LogRepeatCommand logs the command that repeats the test, if the test has failed. The repetition
-// is not exact, because timing differs.
-func LogRepeatCommand(t testing.TB, seed uint64, d time.Duration) {
+// Setup returns [Seed] and [Duration] for a fault test that does not use [Run]. If the test fails,
+// it logs the command that repeats it.
+func Setup(t testing.TB, d time.Duration) (seed uint64, duration time.Duration) {
+	t.Helper()
+	seed, duration = Seed(), Duration(d)
+	t.Cleanup(func() { logRepeatCommand(t, seed, duration) })
+	return seed, duration
+}
+
+// logRepeatCommand logs the command that repeats the test, if the test has failed. The repetition
+// is not exact, because timing differs. .ci/run looks for this line, and does not retry such a test.
+func logRepeatCommand(t testing.TB, seed uint64, d time.Duration) {
 	t.Helper()
 	if t.Failed() {
 		t.Logf("repeat it, in this package, with: go test -v -count=1 -run '^%s$' . -faults.seed=%d -faults.duration=%v -faults.delay=%v",

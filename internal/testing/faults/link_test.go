@@ -29,14 +29,14 @@ import (
 func TestLinksUnderFaults(t *testing.T) {
 	t.Parallel()
 	faults.OnlyForLong(t)
-	duration := faults.Duration(5 * time.Second)
+	seed, duration := faults.Setup(t, 5*time.Second)
 	synctest.Test(t, func(t *testing.T) {
 		little := skifftest.WithOptions(func(_ int, o *skiff.Options) {
 			o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs = 200, time.Second, 200
 		})
 		l := &linkTest{t: t, shared: map[string][]write{}}
-		for range 3 {
-			l.clusters = append(l.clusters, skifftest.New(t, 3, little))
+		for i := range uint64(3) {
+			l.clusters = append(l.clusters, skifftest.New(t, 3, little, skifftest.WithSeed(seed+i)))
 			l.own = append(l.own, map[string]string{})
 		}
 		owner := l.clusters[refusing].Client().Owners()
@@ -50,13 +50,7 @@ func TestLinksUnderFaults(t *testing.T) {
 			all.Go(func() { l.link(ctx, i) })
 		}
 		all.Go(func() { l.reinstallPartner(ctx, fresh) })
-		for end := time.Now().Add(duration); time.Now().Before(end) && !t.Failed(); {
-			var shaken sync.WaitGroup
-			for _, c := range l.clusters {
-				shaken.Go(func() { c.Shake(min(20*time.Second, time.Until(end))) })
-			}
-			shaken.Wait()
-		}
+		shakeAll(t, duration, l.clusters...)
 		cancel()
 		all.Wait()
 		require.NoError(t, owner.Delete([]byte("own-mirrored-"), nil))

@@ -27,12 +27,12 @@ import (
 func TestMirrorUnderFaults(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
-	duration := faults.Duration(5 * time.Second)
+	seed, duration := faults.Setup(t, 5*time.Second)
 	synctest.Test(t, func(t *testing.T) {
 		little := skifftest.WithOptions(func(_ int, o *skiff.Options) {
 			o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs = 100, time.Second, 50
 		})
-		from, to := skifftest.New(t, 3, little), skifftest.New(t, 3, little)
+		from, to := skifftest.New(t, 3, little, skifftest.WithSeed(seed)), skifftest.New(t, 3, little, skifftest.WithSeed(seed+1))
 		m := &mirrorTest{
 			t: t, from: from, to: to, reinstalled: skifftest.New(t, 1),
 			source: from.Client(), target: to.Client(), staging: skifftest.New(t, 1).Client(), compared: make(chan struct{}),
@@ -45,13 +45,7 @@ func TestMirrorUnderFaults(t *testing.T) {
 		all.Go(func() { m.watch(ctx) })
 		mirrors.Go(func() { m.mirror(mirroring, rand.New(rand.NewPCG(from.Seed(), 0))) })
 
-		for end := time.Now().Add(duration); time.Now().Before(end) && !t.Failed(); {
-			var shaken sync.WaitGroup
-			for _, c := range []*skifftest.Cluster{from, to} {
-				shaken.Go(func() { c.Shake(min(20*time.Second, time.Until(end))) })
-			}
-			shaken.Wait()
-		}
+		shakeAll(t, duration, from, to)
 		select {
 		case <-m.compared:
 		case <-time.After(5 * time.Minute): // check reports it

@@ -22,15 +22,16 @@ import (
 func TestPlacementUnderFaults(t *testing.T) {
 	t.Parallel()
 	faults.OnlyForLong(t)
-	duration := faults.Duration(5 * time.Second)
+	seed, duration := faults.Setup(t, 5*time.Second)
 	synctest.Test(t, func(t *testing.T) {
 		little := skifftest.WithOptions(func(_ int, o *skiff.Options) {
 			o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs = 200, time.Second, 200
 		})
-		c := skifftest.New(t, 7, skifftest.WithSeed(faults.Seed()), skifftest.WithZones("eu/a", "eu/b", "us/a"), little)
+		c := skifftest.New(t, 7, skifftest.WithSeed(seed), skifftest.WithZones("eu/a", "eu/b", "us/a"), little)
 		policy := skiff.Placement{Voters: 5, Survive: skiff.SurviveZone, Prefer: []string{"eu"}, ReplaceAfter: 2 * time.Second}
 		require.NoError(t, c.Client().Cluster().SetPlacement(t.Context(), policy))
-		p := &placementTest{Cluster: c, t: t, last: time.Now()}
+		p := &placementTest{Delayed: faults.Delayed{Cluster: c, Delay: faults.Delay()}, t: t, last: time.Now()}
+		p.Heal()
 		ctx, cancel := context.WithCancel(t.Context())
 		var writers sync.WaitGroup
 		for i := range 3 {
@@ -54,7 +55,7 @@ func TestPlacementUnderFaults(t *testing.T) {
 }
 
 type placementTest struct {
-	*skifftest.Cluster
+	faults.Delayed
 	t *testing.T
 
 	mu                                sync.Mutex

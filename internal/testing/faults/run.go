@@ -161,5 +161,5 @@ func (r *run) report() {
 	if r.t.Failed() {
 		r.t.Logf("the last round:\n%s", strings.Join(r.roundLog, "\n"))
 	}
-	LogRepeatCommand(r.t, r.options.Seed, r.options.Duration)
+	logRepeatCommand(r.t, r.options.Seed, r.options.Duration)
 }

@@ -22,8 +22,7 @@ import (
 func TestLinearizableDuringMembershipChanges(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
-	seed, d := faults.Seed(), faults.Duration(time.Second)
-	defer faults.LogRepeatCommand(t, seed, d)
+	seed, d := faults.Setup(t, time.Second)
 	ch := newChurn(t, seed)
 	defer ch.logSteps()
 	for end := time.Now().Add(d); time.Now().Before(end) && !t.Failed(); {
