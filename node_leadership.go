@@ -33,9 +33,10 @@ func (n *Node) leader() string { return n.raft.Leader() }
 // The possible errors are:
 //   - [ErrNotMember] if address is not a voter.
 //   - [ErrQuorum] if there is no other voter.
-//   - [ErrUnreachable] if the voter does not respond.
+//   - [ErrUnreachable] if the leader has failed to reach the voter.
 //   - [ErrPeerRefused] if the voter refuses, for example because it is weakened, or if a different
-//     node was elected.
+//     node was elected. It also means that the voter did not take over in time, as when it has only
+//     just failed.
 //   - [ErrNoLeader] if there was no leader before ctx was done.
 func (n *Node) TransferLeadership(ctx context.Context, address string) error {
 	return n.changeMembership(ctx, "transfer leadership", membership.Change{Op: membership.OpTransfer, Address: address})

@@ -139,16 +139,3 @@ func (c *Cluster) WantWaiting(i int, want string) {
 		c.T.Errorf("Stats.WaitingFor is %q, want %q", got, want)
 	}
 }
-
-// WaitPeerFailed waits until the leader has emitted three PeerFailed events for node gone. By then
-// it has failed to reach that node for two heartbeats.
-func (c *Cluster) WaitPeerFailed(leader, gone int) {
-	c.T.Helper()
-	failures := c.Node(leader).Subscribe(100, skiff.KindPeerFailed)
-	defer failures.Close()
-	for times := 0; times < 3; {
-		if NextOf[skiff.PeerFailed](c.T, failures).Peer == c.Addrs[gone] {
-			times++
-		}
-	}
-}

@@ -279,21 +279,27 @@ func TestTransferLeadership(t *testing.T) {
 	})
 }
 
-// Leadership is not transferred to a dead node.
+// Leadership is not transferred to a dead node. Until a heartbeat to it has failed, a transfer waits
+// for the node to catch up, and times out. After that, a transfer fails at once.
 func TestTransferLeadershipWithUnreachableVoter(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) {
-			o.HeartbeatTimeout = time.Second // a transfer may take that long on a busy machine
+			o.HeartbeatTimeout = time.Second
 		})
 		for range 3 {
 			dead := c.Follower()
 			c.Kill(dead)
 			leader := c.Leader()
 			c.Put(leader, "k")
-			c.WaitPeerFailed(leader, dead)
-			if err := c.Node(leader).TransferLeadership(clustertest.Context(t), c.Addrs[dead]); !errors.Is(err, skiff.ErrUnreachable) {
-				t.Errorf("to the dead one: %v", err)
+			err := c.Node(leader).TransferLeadership(clustertest.Context(t), c.Addrs[dead])
+			if !errors.Is(err, skiff.ErrPeerRefused) && !errors.Is(err, skiff.ErrUnreachable) {
+				t.Errorf("first transfer to the dead voter: got %v, want ErrPeerRefused or ErrUnreachable", err)
+			}
+			begun := time.Now()
+			err = c.Node(leader).TransferLeadership(clustertest.Context(t), c.Addrs[dead])
+			if took := time.Since(begun); !errors.Is(err, skiff.ErrUnreachable) || took > 0 {
+				t.Errorf("second transfer to the dead voter: got %v after %v, want ErrUnreachable at once", err, took)
 			}
 			if err := c.Node(leader).TransferLeadership(clustertest.Context(t), ""); err != nil {
 				t.Error(err)
