@@ -30,6 +30,7 @@ var States = []State{
 	{Name: "0.7.0", Commit: "6f7fe7ed76e230a3008365a03070fc200c2e167f"},
 	{Name: "0.8.0", Commit: "eca1f1f1712f26a4a7cfa3c3c3015d54f3ce2082"},
 	{Name: "0.9.0", Commit: "4901b43c6f46e440c84a939b9d9d24872c103443"},
+	{Name: "0.10.0", Commit: "024238edd780804a77454d650010bd685cb8cd40"},
 }
 
 // Sources returns a temporary directory with the sources of s. Each test gets a different
