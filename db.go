@@ -569,7 +569,7 @@ const (
 	// read, anywhere in the cluster before the read started. This is the default. The node gets a
 	// read index from the leader (Ongaro's thesis, section 6.4), and then reads its local data. The
 	// leader confirms its leadership with one round trip to a majority, which all waiting reads
-	// share.
+	// share. With three voters, a follower's request is itself that confirmation.
 	LinearizableReads Consistency = iota
 
 	// LeaseReads skip that round trip and rely on the leader lease. After a majority has
