@@ -195,6 +195,7 @@ func (r *Raft) Start(s Stores) error {
 	err := s.Log.StartRaft(func(entries raft.LogStore, stable raft.StableStore) (err error) {
 		stable = timedStableStore{StableStore: stable, timer: &r.Transport.elections}
 		stable = &voteStore{StableStore: stable}
+		stable = termStore{StableStore: stable, term: r.CurrentTerm, heartbeats: r.Transport.heartbeatLock}
 		state := timedState{StateMachine: s.State, applyWatch: &r.applyWatch}
 		instance, err = raft.NewRaft(r.raftConfig(), state, entries, stable, s.Snapshots, r.Transport)
 		return err

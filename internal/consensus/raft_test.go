@@ -104,6 +104,16 @@ func startAlone(t *testing.T) (*Raft, *testNode) {
 
 func startAloneOn(t *testing.T, log *raftlog.Log) (*Raft, *testNode) {
 	t.Helper()
+	r, node := startMember(t, log, "a")
+	for _, err := r.Term(); err != nil; _, err = r.Term() {
+		time.Sleep(time.Second)
+	}
+	return r, node
+}
+
+// startMember starts the member "a" of a cluster with these voters. It reaches none of the others.
+func startMember(t *testing.T, log Log, voters ...string) (*Raft, *testNode) {
+	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	node, network := new(testNode), noNetwork{make(chan struct{})}
 	r := New(ctx, Config{
@@ -120,10 +130,7 @@ func startAloneOn(t *testing.T, log *raftlog.Log) (*Raft, *testNode) {
 		close(network.closed)
 		require.NoError(t, r.Transport.Close())
 	})
-	require.NoError(t, r.Bootstrap(ctx, []string{"a"}))
-	for _, err := r.Term(); err != nil; _, err = r.Term() {
-		time.Sleep(time.Second)
-	}
+	require.NoError(t, r.Bootstrap(ctx, voters))
 	return r, node
 }
 

@@ -160,7 +160,9 @@ func (r *Raft) leaseIndex() (index uint64, leased bool, err error) {
 		return 0, false, err
 	}
 	leased = r.majority(func(a Ack) bool { return a.Term == term && time.Since(a.Sent) < r.leaseDuration(a.Stickiness) })
-	return index, leased && r.transferTerm.Load() != term, nil // checked last: a transfer may have just started
+	// Checked last: a transfer may have just started, and a deposed leader may have counted the
+	// majority in its successor's configuration.
+	return index, leased && r.transferTerm.Load() != term && r.leadsIn(term), nil
 }
 
 // leaseDuration returns how long a leader may rely on a follower's heartbeat reply. stickiness is

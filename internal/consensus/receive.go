@@ -86,6 +86,8 @@ func (t *Transport) SetHeartbeatHandler(handle func(raft.RPC)) {
 		case ok && r.Term > t.member.Term():
 			t.toRaft(rpc)
 		default:
+			t.heartbeatLock.lock()
+			defer t.heartbeatLock.unlock() // handle may end the goroutine, see raftlog's guardedStable
 			handle(rpc)
 		}
 	}

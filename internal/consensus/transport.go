@@ -127,6 +127,7 @@ type Transport struct {
 	skips    map[raft.ServerID]Match // the latest attempt of skipAhead
 
 	handleHeartbeat atomic.Pointer[func(raft.RPC)] // nil until raft has set it
+	heartbeatLock   heartbeatLock                  // held while raft handles a heartbeat
 
 	// transferTerm is the latest term whose leader asked this member to take over leadership.
 	transferTerm atomic.Uint64
@@ -160,6 +161,8 @@ func (t *Transport) open(n Network, l EntryLog) {
 func newTransport(c TransportConfig) *Transport {
 	t := &Transport{
 		config: c, member: c.Member, rpcs: make(chan raft.RPC), catchUps: map[raft.ServerID]Hold{},
+		heartbeatLock: make(heartbeatLock, 1),
+
 		intervals:  newIdleIntervals(c.HeartbeatTimeout, c.LeaderLease),
 		stickiness: stickiness{timeout: c.HeartbeatTimeout},
 		dialed:     dialedConns{open: map[*dialedConn]raft.ServerAddress{}},

@@ -78,11 +78,7 @@ func TestLeaderRefusesVouch(t *testing.T) {
 			return term
 		},
 		"deposed meanwhile": func(r *Raft, term uint64) uint64 {
-			r.stores.State = hookedState{r.stores.State, func() {
-				reply := make(chan raft.RPCResponse, 1)
-				r.Transport.toRaft(raft.RPC{RespChan: reply, Command: &raft.AppendEntriesRequest{RPCHeader: r.Transport.header(), Term: term + 1}})
-				<-reply
-			}}
+			r.stores.State = hookedState{r.stores.State, func() { depose(r) }}
 			return term
 		},
 	} {
@@ -106,4 +102,24 @@ func TestLeaderChecksTermBeforeIndex(t *testing.T) {
 		r.stores.State = hookedState{r.stores.State, func() { t.Error("the leader read an index for another term, want a refusal first") }}
 		r.VouchedIndex("b", r.CurrentTerm()+1)
 	})
+}
+
+// Like the other ways to a read index, a lease read checks the term after the majority. A deposed
+// leader is a majority by itself if its successor has made it the only voter.
+func TestLeaseReadChecksTermLast(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, _ := startAlone(t)
+		r.stores.State = hookedState{r.stores.State, func() { depose(r) }}
+		if _, leased, _ := r.leaseIndex(); leased {
+			t.Error("a leader that was deposed during the call has its lease, want none")
+		}
+	})
+}
+
+// depose gives a member a heartbeat of the next term.
+func depose(r *Raft) {
+	reply := make(chan raft.RPCResponse, 1)
+	heartbeat := &raft.AppendEntriesRequest{RPCHeader: r.Transport.header(), Term: r.CurrentTerm() + 1}
+	r.Transport.toRaft(raft.RPC{RespChan: reply, Command: heartbeat})
+	<-reply
 }
