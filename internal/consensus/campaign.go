@@ -19,6 +19,9 @@ var ErrDeposed = errors.New("this node no longer leads")
 func (t *Transport) RequestVote(id raft.ServerID, to raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
 	args = t.dropStaleTransferFlag(args)
 	election := t.elections.electionOfTerm(args.Term)
+	if args.LeadershipTransfer { // a transfer has no pre-vote, see openSpareConnection
+		t.wg.Go(func() { _ = t.requestVote(id, to, args, new(raft.RequestVoteResponse)) })
+	}
 	err := t.requestVote(id, to, args, resp)
 	t.elections.voteEnded(election, err == nil, err == nil && resp.Granted)
 	if err == nil {
@@ -83,7 +86,7 @@ func (t *Transport) requestPreVote(id raft.ServerID, to raft.ServerAddress, args
 // openSpareConnection sends a duplicate of a pre-vote request during a failover, and ignores the
 // reply. That leaves a second connection in raft's pool. The winner needs one for entries and one
 // for heartbeats, and steps down unless it gets a reply within HeartbeatTimeout. Between regions,
-// that is too short to dial first.
+// that is too short to dial first. In a leadership transfer, RequestVote sends the duplicate.
 func (t *Transport) openSpareConnection(id raft.ServerID, to raft.ServerAddress, args raft.RequestPreVoteRequest) {
 	if lost, _ := t.LatestLeader(); lost != "" && lost != string(to) {
 		t.wg.Go(func() { _ = t.requestPreVote(id, to, &args, new(raft.RequestPreVoteResponse)) })

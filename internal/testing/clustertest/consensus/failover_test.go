@@ -89,3 +89,41 @@ func timeFailover(t *testing.T, c *skifftest.Cluster, random *rand.Rand) (took t
 	c.Restart(leader)
 	return took
 }
+
+// A leader that stops gracefully hands over to a successor, which must stay the leader. Between
+// regions it has too little time to dial its followers after the election.
+func TestGracefulStopBetweenRegionsCostsOneElection(t *testing.T) {
+	t.Parallel()
+	testmode.OnlyFull(t)
+	synctest.Test(t, func(t *testing.T) {
+		const stops = 10
+		c := skifftest.New(t, 3, productionTiming)
+		c.SetLinks(skifftest.Link{Delay: 75 * time.Millisecond, Jitter: 7 * time.Millisecond})
+		repeated := 0
+		for range stops {
+			c.WaitReady()
+			time.Sleep(65 * time.Second) // idle connections between followers close
+			leader := c.WaitLeader()
+			follower := c.Node((leader + 1) % 3)
+			term := follower.Term()
+			var puts sync.WaitGroup
+			puts.Go(func() {
+				for range 20 {
+					if err := putKey(follower.DB(), []byte("k")); err != nil {
+						t.Error(err)
+					}
+				}
+			})
+			time.Sleep(time.Second)
+			c.Stop(leader)
+			puts.Wait()
+			if follower.Term() > term+1 {
+				repeated++
+			}
+			c.Restart(leader)
+		}
+		if repeated > 1 {
+			t.Errorf("%d of %d graceful stops took more than one election, want at most 1", repeated, stops)
+		}
+	})
+}
