@@ -97,7 +97,7 @@ func (l *latestAppend) isRedundant(args *raft.AppendEntriesRequest) bool {
 
 // maxPipelinedBytes limits the entries that a pipeline takes from one of raft's requests. They stay
 // in memory, and the follower gets no newer commit index, until all of them are sent.
-const maxPipelinedBytes = maxWindow * maxAppendBytes
+const maxPipelinedBytes = 32 * maxAppendBytes
 
 // AppendEntries implements raft.AppendPipeline. It splits a large request, because raft would send
 // trimmed entries only with the next write, or after CommitTimeout. It returns no future: raft uses
@@ -123,6 +123,9 @@ func (p *leaderPipeline) send(args *raft.AppendEntriesRequest) error {
 	p.window.sent(len(args.Entries) > 0)
 	_, err := p.AppendPipeline.AppendEntries(args, new(raft.AppendEntriesResponse))
 	// Wait after the send, so that the entries that arrive meanwhile share the next request.
+	if err == nil && len(args.Entries) > 0 {
+		time.Sleep(p.window.gap()) // short, so it need not end with the pipeline
+	}
 	for err == nil && p.window.isFull() {
 		if _, open := <-p.replied; !open {
 			return raft.ErrPipelineShutdown

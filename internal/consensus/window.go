@@ -6,7 +6,7 @@ import (
 )
 
 const (
-	minWindow, maxWindow = 2, 32                  // requests in flight to one follower
+	minWindow, maxWindow = 2, 8                   // requests in flight to one follower
 	minWriteTime         = 250 * time.Microsecond // assumed, even if the follower is faster
 )
 
@@ -17,6 +17,11 @@ const (
 // they would wait for half a round trip. The window therefore grows by as many requests as the
 // follower can write during one round trip. Whatever a request takes beyond the round trip counts as
 // its write time, so a queue at the disk or on the link shrinks the window.
+//
+// Requests that were sent cannot be merged. If the disk suddenly slows down, each still costs a sync,
+// and later writes wait for all of them. With 8, syncs of a second still fit into the default request
+// timeout. A window of that size is spread evenly over the round trip, so an entry waits for at most a
+// seventh of it.
 //
 // Heartbeats measure the round trip. They wait in the link's queue too, so they can raise the
 // estimate only while no entries are in flight. If a route gets longer under continuous writes, the
@@ -68,4 +73,15 @@ func (w *appendWindow) isFull() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.inFlight >= minWindow+w.growth
+}
+
+// gap returns how long to wait after a request with entries. The reply to the first of maxWindow
+// requests is due just as the last one is sent.
+func (w *appendWindow) gap() time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if minWindow+w.growth < maxWindow {
+		return 0
+	}
+	return w.roundTrip / (maxWindow - 1)
 }

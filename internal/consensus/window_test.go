@@ -13,7 +13,7 @@ func TestAppendWindow(t *testing.T) {
 		want       int
 	}{
 		"near":                 {ms / 10, ms / 10, ms, minWindow},
-		"distant":              {20 * ms, 20 * ms, 22 * ms, minWindow + 10},
+		"distant":              {20 * ms, 20 * ms, 24 * ms, minWindow + 5},
 		"distant, fast disk":   {20 * ms, 20 * ms, 20 * ms, maxWindow},
 		"queue at the disk":    {20 * ms, 20 * ms, 50 * ms, minWindow},
 		"queue on the link":    {20 * ms, 50 * ms, 50 * ms, minWindow},

@@ -174,3 +174,34 @@ func TestOverloadedLinkCausesNoElection(t *testing.T) {
 		}
 	})
 }
+
+// Members are 70 ms apart, and the followers' syncs suddenly slow down, as on a throttled volume.
+// Each request that is already on its way costs a sync, so there must be few of them.
+func TestSyncsSlowDownBetweenRegions(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const slowSync = 400 * time.Millisecond
+		const limit = 12 * slowSync
+		c := skifftest.New(t, 3, productionTiming)
+		leader := c.WaitLeader()
+		c.SetLinks(skifftest.Link{Delay: 35 * time.Millisecond})
+		for i := range 3 {
+			c.SlowDisk(i, time.Millisecond)
+			defer c.HealDisk(i)
+		}
+		time.Sleep(3 * time.Second) // heartbeats measure the idle link
+		var puts sync.WaitGroup
+		puts.Go(func() {
+			arrive(200, 500, func(n int) {
+				begun := time.Now()
+				if err := putKey(c.DB(leader), []byte("k")); err != nil || time.Since(begun) > limit {
+					t.Errorf("put %d: got %v after %v, want success within %v", n, err, time.Since(begun), limit)
+				}
+			})
+		})
+		time.Sleep(500 * time.Millisecond)
+		c.SlowDisk((leader+1)%3, slowSync)
+		c.SlowDisk((leader+2)%3, slowSync)
+		puts.Wait()
+	})
+}
