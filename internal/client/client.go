@@ -82,6 +82,7 @@ type Client struct {
 	lastUsed       string                  // node of the latest request; "" after a failover from it
 	leader         string                  // receives writes; "" if unknown
 	dialLeaderAt   time.Time               // earliest time to dial the leader, see LeaderDialSpread
+	doubtedAt      time.Time               // when a command was first given up since the leader's last reply, or zero
 	dials          map[string]*dialAttempt // latest dial, by node
 	children       map[string]*Client      // created by As, by role
 

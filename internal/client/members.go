@@ -94,7 +94,7 @@ func (c *Client) updateMembers(v protocol.ClusterView) bool {
 		}
 		c.nodes = nodes
 	}
-	if c.leader == "" {
+	if c.leader == "" || c.leader == v.Node { // the leader knows best whether it still leads
 		c.setLeader(v.Leader)
 	}
 	return true

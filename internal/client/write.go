@@ -45,7 +45,11 @@ func (c *Client) send(ctx context.Context, cmd []byte) (command.Result, error) {
 			target = leader
 		}
 	}
+	sentAt := time.Now()
 	reply, err := c.callNode(ctx, target, protocol.MethodSubmit, cmd)
+	if err != nil && ctx.Err() != nil && !rpc.Answered(err) && c.staysWithLeader(target, sentAt) {
+		return command.Result{}, &session.NodeError{Node: target, Err: protocol.SendError(err)}
+	}
 	if err != nil {
 		return command.Result{}, c.handleWriteFailure(target, err)
 	}
@@ -64,9 +68,10 @@ func (c *Client) send(ctx context.Context, cmd []byte) (command.Result, error) {
 // writes, so a client that writes only once never connects to the leader.
 const LeaderDialSpread = 4 * time.Second
 
-// setLeader records the leader's address, schedules the dial to it, and adds it to the known nodes.
-// The caller holds mu.
+// setLeader records the leader's address from a reply, schedules the dial to it, and adds it to the
+// known nodes. The caller holds mu.
 func (c *Client) setLeader(leader string) {
+	c.doubtedAt = time.Time{}
 	if leader == c.leader {
 		return
 	}
@@ -76,6 +81,24 @@ func (c *Client) setLeader(leader string) {
 		c.nodes = append(slices.Clip(c.nodes), leader)
 		syncutil.Signal(c.refresh) // other members may be new too
 	}
+}
+
+// staysWithLeader reports whether the client keeps writing to a node, although the callers of a
+// command have given up on it. An overloaded leader leaves many commands unanswered, and a detour
+// through a follower would only add load. So the client asks the leader for the member list, and
+// fails over only if a later command is given up too, without any reply in between.
+func (c *Client) staysWithLeader(target string, sentAt time.Time) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if target != c.leader {
+		return false
+	}
+	if c.doubtedAt.IsZero() {
+		c.doubtedAt = time.Now()
+		syncutil.Signal(c.refresh)
+		return true
+	}
+	return sentAt.Before(c.doubtedAt)
 }
 
 // handleWriteFailure handles a failed write attempt. It fails over if another node may succeed, and

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -23,29 +24,66 @@ func (e *NotProposedError) Unwrap() error { return e.Err }
 // proposals would time out as if raft were hung, and raft's other work would wait behind them.
 const maxProposals = 1024
 
+// entryCost is added to the size of each proposal. By default raft syncs at most 64 entries at a
+// time, however small they are, and that many should fill the smallest window, of 16 KiB.
+const entryCost = 256
+
 // Propose appends an entry to the log, if this member is the leader, and returns the state
 // machine's response. Only Data and Extensions of the entry are used. After an error other than a
 // [NotProposedError], the entry may have been committed, or may still be.
+//
+// raft cannot withdraw an entry. So under overload, proposals wait in a [limiter.Queue].
 func (r *Raft) Propose(ctx context.Context, entry raft.Log) (any, error) {
-	switch err := r.proposals.Begin(ctx); {
+	queuedAt, size := time.Now(), len(entry.Data)+entryCost
+	ticket, err := r.proposals.Begin(ctx, size, r.Epoch().Done())
+	switch {
+	case errors.Is(err, limiter.ErrInterrupted):
+		return nil, &NotProposedError{ErrLeaderChanged}
 	case errors.Is(err, limiter.ErrStuck):
 		return nil, &NotProposedError{fmt.Errorf("%w: %w", errs.ErrNoLeader, err)}
 	case err != nil:
 		return nil, &NotProposedError{r.config.Cause(ctx)}
 	}
-	if err := r.mayPropose(); err != nil { // after Begin, so that a transfer either waits for this proposal or refuses it
-		r.proposals.End()
+	response, err := r.propose(ctx, entry, ticket)
+	if err != nil && ctx.Err() != nil {
+		r.proposals.GaveUp(queuedAt, size)
+	}
+	return response, err
+}
+
+// ProposeUrgent is like Propose, but never waits in the queue. The caller must bound such proposals.
+func (r *Raft) ProposeUrgent(ctx context.Context, entry raft.Log) (any, error) {
+	return r.propose(ctx, entry, r.proposals.BeginUrgent())
+}
+
+// Load reports whether this member, as the leader, keeps up with its proposals.
+func (r *Raft) Load() limiter.Load { return r.proposals.Load() }
+
+// SyncTime estimates how long the syncs take for which a commit waits. A follower knows only its own
+// disk. The leader also counts a whole commit, which includes a follower's sync.
+func (r *Raft) SyncTime() time.Duration {
+	if r.IsLeader() {
+		return max(r.writeLatency(), r.proposals.RoundTrip())
+	}
+	return r.writeLatency()
+}
+
+// propose submits an entry that has a ticket. It returns the ticket when raft has finished with the
+// entry, which may be after the caller has given up.
+func (r *Raft) propose(ctx context.Context, entry raft.Log, ticket limiter.Ticket) (any, error) {
+	if err := r.mayPropose(); err != nil { // with the ticket, so that a transfer either waits for this proposal or refuses it
+		r.proposals.End(ticket, false)
 		return nil, &NotProposedError{err}
 	}
-	var response any // not a named result: the goroutine may set it after Propose has returned
+	var response any // not a named result: the goroutine may set it after propose has returned
 	err := r.awaitWhileLeading(ctx, func() (err error) {
 		syncutil.GrowStack()
-		defer r.proposals.End()
+		defer func() { r.proposals.End(ticket, err == nil) }()
 		response, err = r.apply(ctx, entry)
 		return err
 	})
 	if errors.Is(err, errNotSubmitted) {
-		r.proposals.End() // the function above never ran
+		r.proposals.End(ticket, false) // the function above never ran
 		err = &NotProposedError{err}
 	}
 	if err != nil {

@@ -19,13 +19,14 @@ func TestOrder(t *testing.T) {
 		var all sync.WaitGroup
 		for i := range 50 {
 			all.Go(func() {
-				if err := l.Begin(t.Context()); err != nil {
+				ticket, err := l.Begin(t.Context(), 1, nil)
+				if err != nil {
 					t.Errorf("number %d: %v", i, err)
 					return
 				}
 				order = append(order, i)
 				time.Sleep(900 * time.Millisecond)
-				l.End()
+				l.End(ticket, true)
 			})
 			synctest.Wait()
 		}
@@ -48,11 +49,12 @@ func TestIdle(t *testing.T) {
 		<-l.Idle()
 		for range 2 {
 			go func() {
-				if err := l.Begin(t.Context()); err != nil {
+				ticket, err := l.Begin(t.Context(), 1, nil)
+				if err != nil {
 					t.Error(err)
 				}
 				time.Sleep(time.Second)
-				l.End()
+				l.End(ticket, true)
 			}()
 		}
 		synctest.Wait()
@@ -67,18 +69,19 @@ func TestIdle(t *testing.T) {
 func TestStuckCallDoesNotBlockOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := New(1, time.Second)
-		require.NoError(t, l.Begin(t.Context()))
+		ticket, err := l.Begin(t.Context(), 1, nil)
+		require.NoError(t, err)
 		begun := time.Now()
-		if err := l.Begin(t.Context()); !errors.Is(err, ErrStuck) || time.Since(begun) != time.Second {
+		if _, err := l.Begin(t.Context(), 1, nil); !errors.Is(err, ErrStuck) || time.Since(begun) != time.Second {
 			t.Errorf("got %v after %v, want ErrStuck after 1s", err, time.Since(begun))
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
-		if err := l.Begin(ctx); !errors.Is(err, context.DeadlineExceeded) {
+		if _, err := l.Begin(ctx, 1, nil); !errors.Is(err, context.DeadlineExceeded) {
 			t.Error(err)
 		}
-		l.End()
-		if err := l.Begin(t.Context()); err != nil {
+		l.End(ticket, true)
+		if _, err := l.Begin(t.Context(), 1, nil); err != nil {
 			t.Error(err)
 		}
 	})

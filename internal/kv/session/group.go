@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/limiter"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
@@ -14,6 +15,7 @@ import (
 type group struct {
 	ctx    context.Context // canceled when all callers have stopped waiting
 	cancel context.CancelCauseFunc
+	ticket limiter.Ticket // from Writer.waiting
 
 	writes          []*pendingWrite
 	size            int // number of writes when the group was formed
@@ -27,6 +29,7 @@ type group struct {
 	span        command.Span  // sequence numbers of the writes
 	tokenIssued bool          // a caller got ErrUnknownOutcome, with a retry token for a write in span
 	keptResults int           // results retained for Write.Keep and not yet released by Kept.Forget
+	answered    bool          // the state machine has returned the results
 	released    bool          // Writer.releaseGroup has retired the sequence numbers
 	lastErr     error         // most informative error of the attempts so far
 }
@@ -169,6 +172,9 @@ func (w *Writer) deliverResults(g *group, res command.Result) error {
 	if !covers(res.Outcomes, g.span) {
 		return fmt.Errorf("%w: it does not cover the command's %d writes", errBadResult, len(g.writes))
 	}
+	// Before the callers can write again, or they would count twice and look like a growing backlog.
+	w.waiting.Done(g.ticket, true)
+	g.answered = true
 	outcomes := res.Outcomes // each covers one or more consecutive sequence numbers
 	for i, p := range g.writes {
 		seq := g.span.First + uint64(i)
@@ -248,9 +254,9 @@ func (w *Writer) splitGroup(g *group, cause error) {
 		g.writes[0].done <- result{err: cause}
 		return
 	}
-	for _, p := range g.writes {
+	for _, p := range slices.Backward(g.writes) {
 		p.group = nil
 		p.alone = true
+		w.waiting.Return(&p.request)
 	}
-	w.waiting = append(slices.Clone(g.writes), w.waiting...)
 }

@@ -140,7 +140,7 @@ func inBubble(t *testing.T, retries int, test func(*writerTest)) {
 		policy := RetryPolicy{Wait: retryWait, Count: retries}
 		p := &writerTest{newWriter(ctx, r, policy), t, r, end, make(chan *attempt, maxInFlight)}
 		p.gap = func([][]byte) uint32 { return 0 }
-		p.linger, p.groups = 0, maxInFlight
+		p.linger, p.groups = func(time.Duration) time.Duration { return 0 }, maxInFlight
 		defer func() { // also on failure, which the bubble's deadlock error would otherwise hide
 			end(errStopped)
 			p.Close(errStopped)
@@ -148,8 +148,8 @@ func inBubble(t *testing.T, retries int, test func(*writerTest)) {
 		test(p)
 		end(errStopped)
 		p.Close(errStopped)
-		if p.groupsInFlight != 0 || len(p.sequencer.outstanding) != 0 || len(p.waiting) != 0 {
-			t.Errorf("left over: %d groups, numbers %v, %d writes", p.groupsInFlight, p.sequencer.outstanding, len(p.waiting))
+		if p.groupsInFlight != 0 || len(p.sequencer.outstanding) != 0 || p.waiting.Len() != 0 {
+			t.Errorf("left over: %d groups, numbers %v, %d writes", p.groupsInFlight, p.sequencer.outstanding, p.waiting.Len())
 		}
 	})
 }

@@ -4,12 +4,14 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"runtime"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/limiter"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
@@ -26,6 +28,20 @@ const (
 	maxLinger   = 5 * time.Millisecond
 )
 
+// lingerFor returns how long a small group waits, given the round trip of a group. Distant members'
+// disks are idle for most of a round trip, so waiting saves little. The wait is then just long enough
+// that 24 groups cover a round trip, which leaves some of maxGroups for jitter.
+func lingerFor(roundTrip time.Duration) time.Duration {
+	const distant, farLinger = 3 * maxLinger, time.Millisecond
+	if roundTrip < distant {
+		return maxLinger
+	}
+	return min(maxLinger, max(farLinger, roundTrip/24))
+}
+
+// overloaded explains why a write was never sent.
+const overloaded = "the cluster is overloaded: writes arrive faster than it commits them; retry with a backoff"
+
 // Config holds the dependencies of a Writer, which its node or client provides.
 type Config struct {
 	// Send makes one attempt to deliver a command to the leader. After ErrNotApplied, the command
@@ -37,6 +53,11 @@ type Config struct {
 	// ClusterID returns the cluster's ID, or zero while it is unknown.
 	ClusterID func() wire.ClusterID
 	Retry     RetryPolicy
+	// SyncTime is nil in a client, see [limiter.Queue.SyncTime].
+	SyncTime func() time.Duration
+	// GaveUp, if not nil, is called for each write whose caller stops waiting. sent is false if the
+	// write was withdrawn. It must not block.
+	GaveUp func(sent bool)
 }
 
 // Writer sends the writes of a node or client in one session, with group commit and retries. It is
@@ -51,29 +72,29 @@ type Writer struct {
 	// gap returns how many sequence numbers to skip before a group. It is randomGap, except in
 	// tests.
 	gap    func(writes [][]byte) uint32
-	linger time.Duration // maxLinger, except in tests
-	groups int           // maxGroups, except in tests
+	linger func(roundTrip time.Duration) time.Duration // lingerFor, except in tests
+	groups int                                         // maxGroups, except in tests
 
-	mu             sync.Mutex // guards the fields below, and the mutable fields of groups
-	closeReason    error      // reason passed to Close; nil while open
-	waiting        []*pendingWrite
-	lingerTimer    *time.Timer // calls maybeStartGroup when maxLinger has passed
-	lastGroupAt    time.Time   // when the latest group started
-	forming        bool        // a goroutine has started, but has not yet formed its group
-	groupsInFlight int         // number of groups, including a group that is forming
-	writesInFlight int         // number of writes in those groups
-	expectedWrites int         // likely size of the next group, see awaitCallers
+	mu             sync.Mutex                   // guards the fields below, and the mutable fields of groups
+	closeReason    error                        // reason passed to Close; nil while open
+	waiting        limiter.Queue[*pendingWrite] // also limits the bytes in flight under overload
+	lingerTimer    *time.Timer                  // calls maybeStartGroup when the linger has passed
+	lastGroupAt    time.Time                    // when the latest group started
+	forming        bool                         // a goroutine has started, but has not yet formed its group
+	groupsInFlight int                          // number of groups, including a group that is forming
+	writesInFlight int                          // number of writes in those groups
+	expectedWrites int                          // likely size of the next group, see awaitCallers
 	sequencer      sequencer
 }
 
 // pendingWrite is a write whose caller is waiting for the result.
 type pendingWrite struct {
 	*Write
-	queuedAt  time.Time
-	done      chan result // buffered, because the caller may have stopped waiting
-	group     *group      // nil until the write joins a group
-	abandoned bool        // the caller stopped waiting after the write was sent
-	alone     bool        // must be sent in a group of its own
+	request   limiter.Request[*pendingWrite] // its element of Writer.waiting
+	done      chan result                    // buffered, because the caller may have stopped waiting
+	group     *group                         // nil until the write joins a group
+	abandoned bool                           // the caller stopped waiting after the write was sent
+	alone     bool                           // must be sent in a group of its own
 }
 
 type result struct {
@@ -83,7 +104,8 @@ type result struct {
 
 // New returns a writer. To shut it down, cancel ctx and then call Close.
 func New(ctx context.Context, c Config) *Writer {
-	w := &Writer{ctx: ctx, config: c, opening: make(chan struct{}, 1), gap: randomGap, linger: maxLinger, groups: maxGroups}
+	w := &Writer{ctx: ctx, config: c, opening: make(chan struct{}, 1), gap: randomGap, linger: lingerFor, groups: maxGroups}
+	w.waiting.SyncTime = c.SyncTime
 	w.lingerTimer = time.AfterFunc(maxLinger, func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -102,7 +124,8 @@ func (w *Writer) Write(ctx context.Context, write *Write) (Receipt, error) {
 	if ctx.Err() != nil {
 		return Receipt{}, errs.WithCause(errs.ErrNotApplied, errs.ContextError(ctx))
 	}
-	p := &pendingWrite{Write: write, queuedAt: time.Now(), done: make(chan result, 1)}
+	p := &pendingWrite{Write: write, done: make(chan result, 1)}
+	p.request.Value, p.request.QueuedAt = p, time.Now()
 	if err := w.enqueue(p); err != nil {
 		return Receipt{}, err
 	}
@@ -121,7 +144,10 @@ func (w *Writer) enqueue(p *pendingWrite) error {
 	if w.closeReason != nil {
 		return errs.WithCause(errs.ErrNotApplied, w.closeReason)
 	}
-	w.waiting = append(w.waiting, p)
+	// Background writes are slow by design. The leader paces them per command, so smaller groups would
+	// only slow them down further.
+	w.waiting.Unlimited = p.Background
+	w.waiting.Push(&p.request)
 	w.maybeStartGroup()
 	return nil
 }
@@ -129,14 +155,14 @@ func (w *Writer) enqueue(p *pendingWrite) error {
 // maybeStartGroup starts a goroutine that sends the waiting writes as a group, unless they should
 // wait for more writes (see maxLinger) or for a group to finish. The caller holds mu.
 func (w *Writer) maybeStartGroup() {
-	if len(w.waiting) == 0 || w.forming || w.groupsInFlight == w.groups {
+	if w.waiting.Len() == 0 || w.forming || w.groupsInFlight == w.groups || w.waiting.Room() == 0 {
 		return
 	}
 	// A write that did not fit into the previous group has waited longer than since its start.
 	now := time.Now()
-	lingerLeft := w.linger - max(now.Sub(w.lastGroupAt), now.Sub(w.waiting[0].queuedAt))
+	lingerLeft := w.linger(w.waiting.RoundTrip()) - max(now.Sub(w.lastGroupAt), now.Sub(w.waiting.Oldest().QueuedAt))
 	// Each group costs an fsync on every member, so a small group waits briefly for more writes.
-	groupIsSmall := len(w.waiting) < w.writesInFlight
+	groupIsSmall := w.waiting.Len() < w.writesInFlight
 	if (groupIsSmall || w.groupsInFlight >= maxInFlight) && lingerLeft > 0 {
 		w.lingerTimer.Reset(lingerLeft)
 		return
@@ -159,9 +185,17 @@ func (w *Writer) abandon(ctx context.Context, p *pendingWrite) (Receipt, error) 
 	default:
 	}
 	g := p.group
+	w.waiting.GaveUp(p.request.QueuedAt, len(p.encoded))
+	if w.config.GaveUp != nil {
+		w.config.GaveUp(g != nil && g.mayBeInLog)
+	}
 	if g == nil { // the write is still in the queue
-		w.waiting = slices.DeleteFunc(w.waiting, func(other *pendingWrite) bool { return other == p })
-		return Receipt{}, errs.WithCause(errs.ErrNotApplied, errs.ContextError(ctx))
+		w.waiting.Remove(&p.request)
+		cause := errs.ContextError(ctx)
+		if w.waiting.Load() == limiter.Overloaded {
+			cause = fmt.Errorf("%w: %s", cause, overloaded)
+		}
+		return Receipt{}, errs.WithCause(errs.ErrNotApplied, cause)
 	}
 	index := slices.Index(g.writes, p)
 	cause := GaveUp(errs.ContextError(ctx), g.lastErr)
@@ -199,7 +233,7 @@ func (w *Writer) awaitCallers() {
 	const maxYields = 3
 	for range maxYields {
 		w.mu.Lock()
-		ready := len(w.waiting) >= w.expectedWrites
+		ready := w.waiting.Len() >= w.expectedWrites
 		w.mu.Unlock()
 		if ready {
 			return
@@ -209,23 +243,26 @@ func (w *Writer) awaitCallers() {
 }
 
 // nextGroup forms a group from the waiting writes. The group is empty if all their callers have
-// stopped waiting.
+// stopped waiting, or if the window has filled meanwhile.
 func (w *Writer) nextGroup() *group {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var builder groupBuilder
-	n := 0
-	for n < len(w.waiting) && builder.add(w.waiting[n]) {
-		n++
+	g := &group{writes: make([]*pendingWrite, 0, min(w.waiting.Len(), command.MaxWrites))}
+	for room := w.waiting.Room(); builder.bytes < room; {
+		r := w.waiting.Next()
+		if r == nil || !builder.add(r.Value) {
+			break
+		}
+		w.waiting.Remove(r)
+		r.Value.group = g
+		g.writes = append(g.writes, r.Value)
 	}
-	g := &group{writes: slices.Clone(w.waiting[:n]), size: n}
+	g.size = len(g.writes)
+	g.ticket = w.waiting.Send(g.size, builder.bytes)
 	g.ctx, g.cancel = context.WithCancelCause(w.ctx)
-	w.waiting = slices.Delete(w.waiting, 0, n)
-	for _, p := range g.writes {
-		p.group = g
-	}
 	w.forming = false
-	w.writesInFlight += n
+	w.writesInFlight += g.size
 	w.maybeStartGroup() // for the writes that did not fit
 	return g
 }
@@ -242,9 +279,12 @@ func (w *Writer) releaseGroup(g *group) {
 		w.sequencer.retire(g.session, g.span, keep, delivered)
 		g.released = true
 	}
+	if !g.answered {
+		w.waiting.Done(g.ticket, false)
+	}
 	w.groupsInFlight--
 	w.writesInFlight -= g.size
-	w.expectedWrites = g.size + len(w.waiting)
+	w.expectedWrites = g.size + w.waiting.Len()
 	w.maybeStartGroup()
 }
 
@@ -300,10 +340,10 @@ func (w *Writer) dropSession(session uint64) {
 func (w *Writer) Close(reason error) {
 	w.mu.Lock()
 	w.closeReason = reason
-	for _, p := range w.waiting {
-		p.done <- result{err: errs.WithCause(errs.ErrNotApplied, reason)}
+	for r := w.waiting.Oldest(); r != nil; r = w.waiting.Oldest() {
+		w.waiting.Remove(r)
+		r.Value.done <- result{err: errs.WithCause(errs.ErrNotApplied, reason)}
 	}
-	w.waiting = nil
 	w.lingerTimer.Stop()
 	w.mu.Unlock()
 	w.running.Wait()
@@ -314,7 +354,14 @@ func (w *Writer) Close(reason error) {
 func (w *Writer) Idle() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return len(w.waiting) == 0 && w.groupsInFlight == 0
+	return w.waiting.Len() == 0 && w.groupsInFlight == 0
+}
+
+// Load reports whether the cluster keeps up with this writer.
+func (w *Writer) Load() limiter.Load {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.waiting.Load()
 }
 
 // EndSession detaches the writer from its session, and returns the command that closes the session.

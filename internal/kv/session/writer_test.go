@@ -49,7 +49,7 @@ func TestWaitingWritesAreGrouped(t *testing.T) {
 // together, or after maxLinger.
 func TestGroupsWaitForWrites(t *testing.T) {
 	inBubble(t, 0, func(p *writerTest) {
-		p.linger = maxLinger
+		p.linger = lingerFor
 		p.write("a")
 		p.opens(7)
 		p.nextWrite(7, 1, 1, "a")

@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/limiter"
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 )
 
@@ -74,6 +75,16 @@ func (w *Writers) evictIdle() bool {
 	delete(w.byCaller, oldestCaller)
 	w.retired.Go(oldest.Retire)
 	return true
+}
+
+// Load returns the highest load among the writers.
+func (w *Writers) Load() (highest limiter.Load) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, cached := range w.byCaller {
+		highest = max(highest, cached.Load())
+	}
+	return highest
 }
 
 // Close closes all writers. Their context must be canceled first.

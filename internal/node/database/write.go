@@ -55,6 +55,9 @@ func (h *Handle) Write(ctx context.Context, w *session.Write) (r session.Receipt
 func (h *Handle) Submit(ctx context.Context, cmd []byte, writes int) (command.Result, error) {
 	begun := time.Now()
 	res, err := h.Replica.SendForClient(ctx, h.caller, cmd)
+	if err != nil && ctx.Err() != nil {
+		h.Replica.ClientGaveUp(writes)
+	}
 	h.Counters.countCommand(begun, writes, res, err)
 	exemptFromSlowLog := writes == 0 || command.IsInBackground(cmd)
 	h.Counters.reportIfSlowWrite(begun, exemptFromSlowLog, res.Index, err)

@@ -87,12 +87,13 @@ func (l *lanes) beginForward(ctx context.Context, cmd []byte) (end func(), err e
 	return func() { l.forwarded.Release(size); l.accepted.Release(size) }, nil
 }
 
-type withoutLaneKey struct{}
+type urgentKey struct{}
 
-// withoutLane returns a context in which this node proposes a large command like a small one.
-func withoutLane(ctx context.Context) context.Context {
-	return context.WithValue(ctx, withoutLaneKey{}, true)
-}
+// urgent returns a context in which this node, as the leader, proposes a command ahead of the
+// waiting ones, even if it is large.
+func urgent(ctx context.Context) context.Context { return context.WithValue(ctx, urgentKey{}, true) }
+
+func isUrgent(ctx context.Context) bool { return ctx.Value(urgentKey{}) != nil }
 
 // beginPropose blocks until the leader may propose a command. Only background commands and large
 // commands wait, each kind in its own throttled queue (lane). The caller must call end after the
@@ -104,7 +105,7 @@ func (l *lanes) beginPropose(ctx context.Context, leader *consensus.Raft, cmd []
 		// For each lane that it bypasses, the command counts as foreground traffic.
 		l.background.NoteForeground()
 		slots = command.LargeCost(cmd)
-		if slots == 0 || ctx.Value(withoutLaneKey{}) != nil {
+		if slots == 0 || isUrgent(ctx) {
 			l.large.NoteForeground()
 			return func() {}, nil
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/limiter"
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/consensus"
@@ -23,17 +24,7 @@ import (
 func (r *Replica) newKeeper() *lease.Keeper {
 	return lease.New(lease.Config{
 		Address: r.config.Address, Logger: r.config.Logger, Read: r.state.Read,
-		Write: func(ctx context.Context, w command.Write, priority lease.Priority) (uint64, error) {
-			write := session.NewWrite(w)
-			write.Versioned = true // the keeper needs the write's version
-			if priority == lease.Overdue {
-				receipt, err := r.writers.overdue.Write(ctx, write)
-				return receipt.Version, err
-			}
-			write.Background = priority == lease.Background
-			receipt, err := r.Write(ctx, "", write) // the empty caller has all permissions
-			return receipt.Version, err
-		},
+		Write: r.writeForKeeper,
 		WriteFor: func(ctx context.Context, c access.Caller, w command.Write) (uint64, error) {
 			write := session.NewWrite(w)
 			write.Versioned = true
@@ -48,6 +39,23 @@ func (r *Replica) newKeeper() *lease.Keeper {
 			return r.config.WaitApplied(ctx, index)
 		},
 	})
+}
+
+// writeForKeeper implements [lease.Config.Write]. Under overload, renewals and revocations skip the
+// queues, or holders would lose their locks, and could not release them. Otherwise they share groups
+// with the node's other writes, which saves syncs.
+func (r *Replica) writeForKeeper(ctx context.Context, w command.Write, priority lease.Priority) (version uint64, err error) {
+	write := session.NewWrite(w)
+	write.Versioned = true // the keeper needs the write's version
+	write.Background = priority == lease.Background
+	skipsQueues := priority == lease.Normal && !write.IsLarge() && max(r.raft.Load(), r.writers.own.Load()) >= limiter.Limited
+	var receipt session.Receipt
+	if priority == lease.Overdue || skipsQueues {
+		receipt, err = r.writers.urgent.Write(ctx, write)
+	} else {
+		receipt, err = r.Write(ctx, "", write) // the empty caller has all permissions
+	}
+	return receipt.Version, err
 }
 
 // LeaseOverdue returns how far expiry is behind, see [lease.Keeper.Overdue].

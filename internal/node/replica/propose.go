@@ -90,9 +90,9 @@ func (r *Replica) apply(ctx context.Context, caller access.Caller, cmd []byte) (
 }
 
 // Propose appends one of this node's own commands to the Raft log, and waits for the result. It
-// fails unless this node is the leader.
+// fails unless this node is the leader. Such commands are few, and do not wait under overload.
 func (r *Replica) Propose(ctx context.Context, cmd []byte) (command.Result, error) {
-	return r.proposeFor(ctx, "", cmd)
+	return r.proposeFor(urgent(ctx), "", cmd)
 }
 
 // proposeFor is Propose on behalf of a caller. It stamps the entry with the caller's name and the
@@ -108,7 +108,11 @@ func (r *Replica) proposeFor(ctx context.Context, caller access.Caller, cmd []by
 		return command.Result{}, errs.WithCause(errs.ErrNotApplied, err)
 	}
 	stamp := command.EncodeStamp(command.Stamp{Time: max(r.config.Time.Now(), r.state.Time()), Caller: string(caller)})
-	response, err := r.raft.Propose(ctx, raft.Log{Data: cmd, Extensions: stamp})
+	propose := r.raft.Propose
+	if isUrgent(ctx) {
+		propose = r.raft.ProposeUrgent
+	}
+	response, err := propose(ctx, raft.Log{Data: cmd, Extensions: stamp})
 	if notProposed := new(consensus.NotProposedError); errors.As(err, &notProposed) {
 		return command.Result{}, errs.WithCause(errs.ErrNotApplied, notProposed.Err)
 	}

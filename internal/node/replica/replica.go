@@ -77,6 +77,7 @@ type Replica struct {
 	lockCalls    protocol.LockCalls          // limits the concurrent LockKey requests to the leader
 	peerProgress progressPoller              // waits for other members to apply the log
 	leases       *lease.Keeper               // grants and expires leases while this node is the leader
+	overload     overload                    // counts the writes that were given up, and knows whether that is due to overload
 	catchUp      catchUp                     // the log index at which this node has caught up
 }
 
@@ -105,6 +106,7 @@ func (r *Replica) Run() {
 	running.Go(r.expireIdleSessions)
 	running.Go(r.followCommits)
 	running.Go(r.keepLeases)
+	running.Go(r.watchOverload)
 }
 
 // ErrUnknownLeader is an [errs.ErrNoLeader] for a request that was not sent to any node. Compare it

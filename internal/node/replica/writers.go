@@ -14,7 +14,7 @@ type writers struct {
 	byRole     *session.Writers // for all other callers
 	large      *session.Writers // for large writes, which are throttled, see lanes
 	background *session.Writers // for background writes, which are throttled too
-	overdue    *session.Writer  // for the deletions of overdue leases, which are not throttled
+	urgent     *session.Writer  // for lease writes that must not wait behind others, see writeForKeeper
 }
 
 func (r *Replica) newWriters() writers {
@@ -23,8 +23,8 @@ func (r *Replica) newWriters() writers {
 		byRole:     session.NewWriters(r.newWriter),
 		large:      session.NewWriters(r.newWriter),
 		background: session.NewWriters(r.newBackgroundWriter),
-		overdue: r.newWriterTo(func(ctx context.Context, cmd []byte) (command.Result, error) {
-			return r.Send(withoutLane(ctx), "", cmd)
+		urgent: r.newWriterTo(func(ctx context.Context, cmd []byte) (command.Result, error) {
+			return r.Send(urgent(ctx), "", cmd)
 		}),
 	}
 }
@@ -45,6 +45,7 @@ func (r *Replica) newBackgroundWriter(c access.Caller) *session.Writer {
 func (r *Replica) newWriterTo(send func(context.Context, []byte) (command.Result, error)) *session.Writer {
 	return session.New(r.ctx, session.Config{
 		Send: send, LeaderChanged: r.LeaderChanged, ClusterID: r.config.ClusterID, Retry: r.config.Retry,
+		SyncTime: r.raft.SyncTime, GaveUp: r.countGaveUp,
 	})
 }
 
@@ -80,6 +81,6 @@ func (r *Replica) Close(reason error) {
 	r.writers.own.Close(reason)
 	r.writers.byRole.Close(reason)
 	r.writers.large.Close(reason)
-	r.writers.overdue.Close(reason)
+	r.writers.urgent.Close(reason)
 	r.writers.background.Close(reason)
 }

@@ -1,0 +1,125 @@
+package limiter
+
+import (
+	"math"
+	"time"
+)
+
+const (
+	// queueDelay is the part of the target latency that requests may spend queueing. It bridges the
+	// pauses of schedulers and garbage collectors, and is a tenth of a typical short deadline.
+	queueDelay = 100 * time.Millisecond
+	// tolerance is how far a successful batch must miss the target to start a limit. It covers two of
+	// TCP's retransmission timeouts, which do not indicate a queue.
+	tolerance = 400 * time.Millisecond
+	// minWindow is the lowest limit in bytes. It takes queueDelay on a link of 1.3 Mbit/s.
+	minWindow = 16 << 10
+)
+
+// window limits the bytes in flight to as many as finish within a target latency. That keeps the
+// bottleneck busy, with only a short queue in front of it. Like BBR, it compares the latency of each
+// batch with that of a batch that was sent alone.
+type window struct {
+	inFlight  int           // bytes
+	limit     int           // bytes; 0 means unlimited
+	roundTrip time.Duration // the latency without a queue of this sender; 0 if unknown
+	measuring bool          // one request at a time, until one of them has shown the round trip
+	ceiling   time.Duration // an upper bound for the target, or 0; see Queue.ceiling
+}
+
+// Ticket describes a batch of requests in flight.
+type Ticket struct {
+	requests, bytes int
+	ahead           int // the bytes that were already in flight
+	sentAt          time.Time
+}
+
+// target returns the latency above which a batch is late. Without any overload, a batch may take up
+// to three round trips, because each of two disks finishes its previous sync first.
+func (w *window) target() time.Duration {
+	target := queueDelay + 3*w.roundTrip
+	if w.ceiling > 0 {
+		return min(target, w.ceiling)
+	}
+	return target
+}
+
+// needsLimit reports whether a batch was late enough to start a limit.
+func (w *window) needsLimit(took time.Duration, ok bool) bool {
+	return w.limit == 0 && (took > w.target()+tolerance || !ok && took > w.target())
+}
+
+// start sets the limit after a late batch. The round trip may have become longer, so it is measured
+// first.
+func (w *window) start(t Ticket, took time.Duration) {
+	w.limit, w.measuring = max(w.fits(t, took), minWindow), true
+}
+
+// lift removes the limit.
+func (w *window) lift() { w.limit, w.measuring = 0, false }
+
+// fits returns how many bytes finish within the target, given that a batch and the bytes ahead of it
+// have finished within took.
+func (w *window) fits(t Ticket, took time.Duration) int {
+	return scale(t.ahead+t.bytes, w.target(), took)
+}
+
+// room returns how many bytes the next batch should have, or 0 if the window is full.
+func (w *window) room() int {
+	switch {
+	case w.limit == 0:
+		return math.MaxInt
+	case w.inFlight >= w.limit, w.measuring && w.inFlight > 0:
+		return 0
+	case w.measuring:
+		return 1
+	}
+	return w.limit / 4 // a batch for each of two links and two disks on the way
+}
+
+func (w *window) send(requests, bytes int) Ticket {
+	t := Ticket{requests: requests, bytes: bytes, ahead: w.inFlight, sentAt: time.Now()}
+	w.inFlight += bytes
+	return t
+}
+
+// done records the end of a batch, and adapts the limit. If the batch has failed, took is only a
+// lower bound of its latency.
+func (w *window) done(t Ticket, took time.Duration, ok bool) {
+	w.inFlight -= t.bytes
+	if ok {
+		w.measure(took, t.ahead == 0 && w.inFlight == 0)
+	}
+	if w.limit == 0 {
+		return
+	}
+	switch fits := w.fits(t, took); {
+	case took > w.target() && fits < minWindow: // too few bytes for a queue: the path may be slower
+		w.start(t, took)
+	case took > w.target():
+		w.limit = min(w.limit, fits)
+	case ok:
+		// A full window grows by at least a half per round trip, because slow syncs leave little of the
+		// target. It grows at most threefold, because one fast batch can overstate the rate by far.
+		fits = max(fits, (t.ahead+t.bytes)*3/2)
+		w.limit = max(w.limit, min(fits, w.limit+2*t.bytes))
+	}
+}
+
+// measure updates the round trip with the latency of a successful batch. Only a batch that was alone
+// in flight can show that it has become longer.
+func (w *window) measure(took time.Duration, alone bool) {
+	before := w.target()
+	if alone || took < w.roundTrip || w.roundTrip == 0 {
+		w.roundTrip = took
+	}
+	if alone && w.measuring { // the same rate needs more bytes in flight on a longer path
+		w.limit, w.measuring = max(scale(w.limit, w.target(), before), minWindow), false
+	}
+}
+
+// scale returns bytes*to/from.
+func scale(bytes int, to, from time.Duration) int {
+	const most = 1 << 30 // far above any window, and safe for 32 bits
+	return int(min(float64(bytes)*float64(to)/float64(from), most))
+}

@@ -1,0 +1,134 @@
+package overload_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/skiffdb/skiff/internal/testing/load"
+	"github.com/skiffdb/skiff/skifftest"
+)
+
+const measured = 8 * time.Second
+
+// Callers that give up do not mean that a cluster is overloaded.
+func TestImpatientCallersSlowNobody(t *testing.T) {
+	run(t, []scenario{
+		{"deadline below the round trip", distant, true, func(c *cluster) {
+			op := put(100, c.atLeader())
+			c.beside(50, measured, 80*ms, op)
+			c.wantHealthy(load.Open(100, measured, defaultTimeout, op), 200*ms)
+		}},
+		{"deadline just above a sync", near, true, func(c *cluster) {
+			c.slowDisks(100 * ms)
+			op := put(2000, c.atLeader())
+			c.beside(100, measured, 120*ms, op)
+			c.wantHealthy(load.Open(200, measured, defaultTimeout, op), time.Second)
+		}},
+		{"slow disks", near, false, func(c *cluster) {
+			c.slowDisks(100 * ms)
+			op := put(2000, c.atLeader())
+			c.beside(50, measured, time.Hour, canceled(0, time.Second, op))
+			c.wantHealthy(load.Open(200, measured, defaultTimeout, op), time.Second)
+		}},
+		{"packet loss", skifftest.Link{Delay: 10 * ms, Drop: 0.005}, false, func(c *cluster) {
+			op := put(2000, c.atFollower())
+			c.beside(50, measured, time.Hour, canceled(0, 300*ms, op))
+			c.wantHealthy(load.Open(200, measured, defaultTimeout, op), 2*time.Second)
+		}},
+		{"a client with large writes", skifftest.Link{Delay: 20 * ms, Bandwidth: 10 * tenMbit}, false, func(c *cluster) {
+			c.beside(3, measured, 100*ms, put(800<<10, c.dial(1)...))
+			c.wantHealthy(load.Open(300, measured, defaultTimeout, put(2000, c.atLeader())), 500*ms)
+		}},
+	})
+}
+
+// A cluster that has become slower, but still keeps up, is not throttled for long.
+func TestSlowerClusterIsNotThrottled(t *testing.T) {
+	after := func(change func(*cluster), p99 time.Duration) func(*cluster) {
+		return func(c *cluster) {
+			op := put(2000, c.atLeader())
+			load.Open(300, time.Second, time.Second, op)
+			change(c)
+			c.wantHealthy(load.Open(300, measured, defaultTimeout, op), p99)
+		}
+	}
+	run(t, []scenario{
+		{"disks", near, true, after(func(c *cluster) { c.slowDisks(100 * ms) }, 2*time.Second)},
+		{"links", near, true, after(func(c *cluster) { c.linkMembers(skifftest.Link{Delay: 100 * ms}) }, 4*time.Second)},
+		{"disks, until some callers give up", near, true, func(c *cluster) {
+			op := put(2000, c.atLeader())
+			load.Open(300, time.Second, time.Second, op)
+			c.slowDisks(300 * ms) // a put takes two to four syncs
+			calls := load.Open(300, 2*measured, time.Second, op)
+			c.t.Log(calls)
+			if len(calls.Succeeded()) < len(calls)/4 {
+				c.t.Errorf("got %v, want at least a quarter to succeed", calls)
+			}
+		}},
+		{"after a lost quorum", distant, true, func(c *cluster) {
+			op := put(2000, c.atLeader())
+			c.beside(300, 2*measured, time.Second, op)
+			time.Sleep(time.Second)
+			c.Partition([]int{0}, []int{1}, []int{2})
+			time.Sleep(3 * time.Second)
+			c.Heal()
+			c.linkMembers(distant)
+			c.wantHealthy(load.Closed(1, 0, defaultTimeout, op), defaultTimeout)
+			time.Sleep(2 * time.Second)
+			c.wantHealthy(load.Open(50, measured/2, time.Second, op), 600*ms)
+		}},
+	})
+}
+
+// Callers that wait for each other saturate a cluster, but cannot overload it.
+func TestClosedLoadGetsNoTimeouts(t *testing.T) {
+	const callers = 3 * capacity // each call waits for 3 s
+	loader := func(c *cluster, op load.Op, p99 time.Duration) {
+		c.beside(5, 3*measured, time.Hour, canceled(0, defaultTimeout, op))
+		c.wantHealthy(load.Closed(callers, 3*measured, defaultTimeout, op), p99)
+	}
+	run(t, []scenario{
+		{"one loader", narrow, false, func(c *cluster) { loader(c, put(valueSize, c.atLeader()), 4*time.Second) }},
+		{"200 clients", narrow, true, func(c *cluster) { loader(c, put(valueSize, c.dial(200)...), 7*time.Second) }},
+		{"one large loader beside small ones", narrow, false, func(c *cluster) {
+			large := c.dial(1)
+			for _, db := range c.dial(50) {
+				c.running.Go(func() { load.Closed(9, 3*measured, time.Minute, put(valueSize, db)) })
+			}
+			time.Sleep(4 * time.Second)
+			c.wantHealthy(load.Closed(callers, 2*measured, defaultTimeout, put(valueSize, large...)), defaultTimeout)
+		}},
+		{"10,000 callers", near, true, func(c *cluster) {
+			c.slowDisks(300 * ms)
+			c.wantHealthy(load.Closed(10_000, 2*time.Second, defaultTimeout, put(100, c.atLeader())), 5*time.Second)
+		}},
+		{"a burst between regions", distant, true, func(c *cluster) {
+			op := put(2000, c.atLeader())
+			load.Open(10, time.Second, time.Second, op)
+			c.wantHealthy(load.Closed(2000, 0, defaultTimeout, op), 2*time.Second)
+		}},
+		{"background writes", skifftest.Link{Delay: 10 * ms}, false, func(c *cluster) {
+			op := put(2000, c.atLeader().InBackground())
+			c.beside(50, measured, time.Second, put(100, c.atLeader()))
+			c.beside(2, measured, 300*ms, op)
+			c.wantHealthy(load.Closed(500, measured, time.Minute, op), 4*time.Second)
+		}},
+		{"large writes", skifftest.Link{Delay: ms, Bandwidth: 12 * tenMbit}, false, func(c *cluster) {
+			c.beside(200, measured, time.Second, put(100, c.atLeader()))
+			time.Sleep(100 * ms)
+			c.wantHealthy(load.Closed(1100, 0, defaultTimeout, put(64<<10, c.atLeader())), defaultTimeout)
+		}},
+		{"after an outage", narrow, false, func(c *cluster) {
+			began := time.Now()
+			var calls load.Calls
+			c.running.Go(func() { calls = load.Closed(callers, time.Minute, defaultTimeout, put(valueSize, c.atLeader())) })
+			time.Sleep(5 * time.Second)
+			c.Partition([]int{0}, []int{1}, []int{2})
+			time.Sleep(9 * time.Second)
+			c.Heal()
+			c.linkMembers(narrow)
+			c.running.Wait()
+			c.wantHealthy(calls.Since(began.Add(35*time.Second)), defaultTimeout)
+		}},
+	})
+}
