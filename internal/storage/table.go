@@ -122,6 +122,11 @@ func verifyBlock(r io.ReaderAt, h blockHandle) error {
 	if _, err := r.ReadAt(trailer[:], int64(h.offset+h.length)); err != nil {
 		return err
 	}
+	return checkTrailer(h, sum, trailer[:])
+}
+
+// checkTrailer compares the checksum of a block's content with the one in its trailer.
+func checkTrailer(h blockHandle, sum util.CRC, trailer []byte) error {
 	// The trailer is the block's type, which the checksum covers too, followed by the checksum.
 	if sum.Update(trailer[:1]).Value() != binary.LittleEndian.Uint32(trailer[1:]) {
 		return fmt.Errorf("checksum mismatch in the block at offset %d", h.offset)
@@ -152,11 +157,11 @@ func readBlock(r io.ReaderAt, h blockHandle, maxSize int) ([]byte, error) {
 	if h.length > uint64(maxSize) {
 		return nil, fmt.Errorf("block of %d bytes", h.length)
 	}
-	if err := verifyBlock(r, h); err != nil {
+	data := make([]byte, h.length+blockTrailer)
+	if _, err := r.ReadAt(data, int64(h.offset)); err != nil {
 		return nil, err
 	}
-	data := make([]byte, h.length+1)
-	if _, err := r.ReadAt(data, int64(h.offset)); err != nil {
+	if err := checkTrailer(h, util.NewCRC(data[:h.length]), data[h.length:]); err != nil {
 		return nil, err
 	}
 	content := data[:h.length]
