@@ -43,7 +43,7 @@ func WithBlockCache(o *opt.Options, capacity int) *opt.Options {
 // of the store's tables, so that their indexes and filters fit.
 type growingCache struct {
 	cache.Cacher
-	initial int64 // initial and minimum capacity, in bytes
+	initial int64 // capacity for a small state, in bytes, unless GOMEMLIMIT is low
 }
 
 // newGrowingCache makes o use a new growing cache, if o asks for one. Otherwise it returns nil.
@@ -58,19 +58,25 @@ func newGrowingCache(o *opt.Options) *growingCache {
 
 // cacheBudget divides memory among growing caches. It is safe for concurrent use.
 type cacheBudget struct {
-	limit func() int64 // bytes for all caches together
+	limit        func() int64 // bytes to which all caches may grow together
+	initialLimit func() int64 // bytes for their initial capacities together
 
 	mu     sync.Mutex
 	growth map[*growingCache]int64 // bytes that each cache wants beyond its initial capacity
 }
 
 // blockCaches is the budget of this process.
-var blockCaches = cacheBudget{limit: cacheLimit, growth: map[*growingCache]int64{}}
+var blockCaches = cacheBudget{limit: cacheLimit, initialLimit: initialCacheLimit, growth: map[*growingCache]int64{}}
 
-// cacheLimit returns how many bytes the growing caches of this process may take together.
+// cacheLimit returns to how many bytes the growing caches of this process may grow together.
 func cacheLimit() int64 {
-	goLimit := debug.SetMemoryLimit(-1) // a negative argument only reads the limit
-	return min(maxBlockCaches, min(goLimit, machineMemory())/memoryPerCache)
+	return min(maxBlockCaches, initialCacheLimit(), machineMemory()/memoryPerCache)
+}
+
+// initialCacheLimit returns how many bytes those caches may take together before they grow. If they
+// took most of GOMEMLIMIT, the garbage collector would run all the time.
+func initialCacheLimit() int64 {
+	return debug.SetMemoryLimit(-1) / memoryPerCache // a negative argument only reads the limit
 }
 
 // machineMemory returns the memory limit of the process's cgroup, or else the physical memory.
@@ -101,20 +107,20 @@ func (b *cacheBudget) remove(c *growingCache) {
 	b.divide()
 }
 
-// divide gives each cache its initial capacity, and the same fraction of the growth that it wants.
-// The caller holds mu.
+// divide gives each cache the same fraction of its initial capacity, usually all of it, and the same
+// fraction of the growth that it wants. The caller holds mu.
 func (b *cacheBudget) divide() {
 	var initial, wanted int64
 	for c, growth := range b.growth {
 		initial += c.initial
 		wanted += growth
 	}
-	grantedFraction := 0.0
+	initialFraction, grantedFraction := min(float64(b.initialLimit())/float64(max(initial, 1)), 1), 0.0
 	if wanted > 0 { // small states never read the cgroup's files
 		available := max(b.limit()-initial, 0)
 		grantedFraction = min(float64(available)/float64(wanted), 1)
 	}
 	for c, growth := range b.growth {
-		c.SetCapacity(int(c.initial + int64(grantedFraction*float64(growth))))
+		c.SetCapacity(int(initialFraction*float64(c.initial) + grantedFraction*float64(growth)))
 	}
 }

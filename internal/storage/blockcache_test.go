@@ -16,16 +16,23 @@ func TestCacheBudget(t *testing.T) {
 	for _, test := range []struct {
 		name           string
 		limit, initial int     // MiB
+		initialLimit   int64   // MiB
 		states, want   []int64 // MiB
 	}{
-		{"a small state keeps the initial size", 256, 32, []int64{1024}, []int64{32}},
-		{"a large state gets 1/64 of its size", 256, 32, []int64{8192}, []int64{128}},
-		{"the limit caps the cache", 256, 32, []int64{100_000}, []int64{256}},
-		{"a low limit does not shrink the cache", 16, 32, []int64{8192}, []int64{32}},
-		{"groups share the limit", 256, 8, []int64{32768, 32768, 1}, []int64{124, 124, 8}},
+		{"a small state keeps the initial size", 256, 32, 256, []int64{1024}, []int64{32}},
+		{"a large state gets 1/64 of its size", 256, 32, 256, []int64{8192}, []int64{128}},
+		{"the limit caps the cache", 256, 32, 256, []int64{100_000}, []int64{256}},
+		{"a small machine does not shrink the cache", 16, 32, 256, []int64{8192}, []int64{32}},
+		{"a low GOMEMLIMIT does", 8, 32, 8, []int64{8192}, []int64{8}},
+		{"groups share a low GOMEMLIMIT", 8, 8, 8, []int64{1, 1, 1, 1024}, []int64{2, 2, 2, 2}},
+		{"groups share the limit", 256, 8, 256, []int64{32768, 32768, 1}, []int64{124, 124, 8}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			b := cacheBudget{limit: func() int64 { return int64(test.limit) << 20 }, growth: map[*growingCache]int64{}}
+			b := cacheBudget{
+				limit:        func() int64 { return int64(test.limit) << 20 },
+				initialLimit: func() int64 { return test.initialLimit << 20 },
+				growth:       map[*growingCache]int64{},
+			}
 			var caches []*growingCache
 			for _, size := range test.states {
 				c := newGrowingCache(&opt.Options{BlockCacher: growingCacher, BlockCacheCapacity: test.initial << 20})
@@ -53,6 +60,13 @@ func TestCacheLimitRespectsGOMEMLIMIT(t *testing.T) {
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(512 << 20))
 	if got := cacheLimit(); got > 64<<20 {
 		t.Errorf("the caches may take %d bytes of 512 MiB", got)
+	}
+}
+
+func TestInitialCacheRespectsGOMEMLIMIT(t *testing.T) {
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(64 << 20))
+	if got := newStore(t, "").blockCache.Capacity(); got > 8<<20 {
+		t.Errorf("the cache of a new store has %d bytes, want at most an eighth of 64 MiB", got)
 	}
 }
 
