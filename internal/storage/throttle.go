@@ -34,9 +34,11 @@ const (
 	maxRateFactor = 128
 	// checksPerBuffer is how often Throttle counts the tables while one write buffer fills.
 	checksPerBuffer = 16
-	// flushesToMinRate is the number of flushes during one manual compaction after which the rate
-	// is minWriteRate.
-	flushesToMinRate = 8
+	// stepsPerBuffer is the number of steps in which the rate falls to minWriteRate, while one write
+	// buffer fills during a manual compaction. Each flush makes that compaction rewrite levels 0 and
+	// 1 again, up to 128 MiB, so a fast writer gains little and prolongs its own delay. With the
+	// default options the first buffer lasts at least 5 s, and each later one 32 s.
+	stepsPerBuffer = 8
 	// throttlePause is the target length of each sleep of a throttled writer. Reads that wait for
 	// the next writes are delayed by as much.
 	throttlePause = 20 * time.Millisecond
@@ -67,8 +69,8 @@ func newWriteThrottle(o *opt.Options) writeThrottle {
 
 // delay returns how long the writer must sleep for the bytes written since the last call. It also
 // sets t.interval, the number of bytes until the next call. tables is the number of tables in level
-// 0. flushes is the number of memtable flushes during the running manual compaction, if any.
-func (t *writeThrottle) delay(tables, flushes int, isLeader bool, maxDelay time.Duration) time.Duration {
+// 0. steps is what was written during the running manual compaction, if any, see stepsPerBuffer.
+func (t *writeThrottle) delay(tables, steps int, isLeader bool, maxDelay time.Duration) time.Duration {
 	written := t.written
 	t.written = 0
 	t.interval = t.buffer / checksPerBuffer
@@ -76,13 +78,13 @@ func (t *writeThrottle) delay(tables, flushes int, isLeader bool, maxDelay time.
 	if !isLeader { // a follower starts halfway to the stall, since it cannot slow clients down
 		slow = max(slow, (slow+t.stop)/2)
 	}
-	if tables < slow && flushes == 0 {
+	if tables < slow && steps == 0 {
 		return 0
 	}
 	// pressure rises from 0 to 1, and lowers the rate exponentially to minWriteRate.
 	tablePressure := float64(tables-slow+1) / float64(max(t.stop-slow, 1))
-	flushPressure := float64(flushes) / flushesToMinRate
-	pressure := min(max(tablePressure, flushPressure), 1)
+	manualPressure := float64(steps) / stepsPerBuffer
+	pressure := min(max(tablePressure, manualPressure), 1)
 	rate := minWriteRate * math.Pow(maxRateFactor, 1-pressure)
 	t.interval = min(t.interval, int(rate*throttlePause.Seconds())) // keeps each sleep short
 	return min(time.Duration(float64(written)/rate*float64(time.Second)), maxDelay)
@@ -98,9 +100,8 @@ func (s *Store) Throttle(ctx context.Context, isLeader bool, maxDelay time.Durat
 	// An error means that the store is closed. That counts as 0 tables.
 	count, _ := s.GetProperty("leveldb.num-files-at-level0")
 	tables, _ := strconv.Atoi(count)
-	// Each write buffer that fills during a manual compaction causes a flush, which prolongs it.
-	flushes := s.manual.addWritten(s.throttle.written) / max(s.throttle.buffer, 1)
-	delay := s.throttle.delay(tables, flushes, isLeader, maxDelay)
+	steps := s.manual.addWritten(s.throttle.written) / max(s.throttle.buffer/stepsPerBuffer, 1)
+	delay := s.throttle.delay(tables, steps, isLeader, maxDelay)
 	if delay == 0 {
 		return
 	}
