@@ -189,7 +189,11 @@ func (s *Store) write(b *Batch, wo *opt.WriteOptions) error {
 
 // writeLocked is write for a caller that also holds s.writing.
 func (s *Store) writeLocked(b *Batch, wo *opt.WriteOptions) error {
-	return s.failure.write(func() error { return s.checkDamage(s.db.Write(&b.b, wo)) })
+	err := s.failure.write(func() error { return s.checkDamage(s.db.Write(&b.b, wo)) })
+	if err == nil {
+		s.samples.recordWrites(&b.b)
+	}
+	return err
 }
 
 // Mark takes a Raft snapshot without copying any data: it makes all writes so far durable, and

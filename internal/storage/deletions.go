@@ -18,8 +18,8 @@ import (
 // An iterator has to skip over tombstones until goleveldb compacts the tables that contain them,
 // and goleveldb schedules compactions by size only. A queue, whose first key is read repeatedly,
 // would get slower with every job that is deleted. So the store "sweeps": it compacts ranges with
-// many tombstones itself, in the background. The sweep keeps iterators fast; reclaim.go bounds the
-// disk space.
+// many tombstones itself, in the background. The sweep keeps iterators fast if the deleted values
+// are small. reclaim.go removes large ones, and bounds the disk space.
 const (
 	// bytesPerDeletion is the compaction budget: how many bytes of tables may be compacted for each
 	// tombstone.

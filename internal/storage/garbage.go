@@ -2,11 +2,13 @@ package storage
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"io"
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/opt"
@@ -14,75 +16,122 @@ import (
 )
 
 // This file measures garbage: tombstones, and values that were deleted or overwritten. It picks
-// evenly spaced bytes of the tables, and looks up whether the entry at each is still current. So
+// evenly spaced bytes of each table, and looks up whether the entry at each is still current. So
 // the estimate depends neither on the order and sizes of the keys, nor on when they were deleted.
 
-// keyTrailer is the size of what goleveldb appends to each key in a table: one byte for the type,
-// which is 0 for a tombstone, and the sequence number.
-const keyTrailer = 8
+const (
+	// keyTrailer is the size of what goleveldb appends to each key in a table: one byte for the type,
+	// which is 0 for a tombstone, and the sequence number.
+	keyTrailer = 8
+	// samplesPerTable is the density of the samples. The least garbage that routinePolicy compacts is
+	// then 16 samples in excess of the live ones, which is rarely chance.
+	samplesPerTable = 4
+	// minSamples raises the density in a small store, so that a sample stands for at most 1% of it.
+	minSamples = 128
+)
 
-// probe is a sampled entry of a table.
-type probe struct {
+// sample is an entry of a table that stands for the bytes around it.
+type sample struct {
 	key     string
 	table   Table
+	bytes   int64 // how much of the table it stands for
 	garbage bool
+	writes  uint64 // the result of sampleCache.watch for the key, before garbage was determined
 }
 
-// survey is a sample of a store's tables.
-type survey struct {
-	probes []probe // ordered by key
-	step   int64   // bytes of tables that each probe stands for
-}
+// survey is the samples of a store's tables, ordered by key.
+type survey []sample
 
-// survey probes the tables every step bytes. It skips a table that it cannot read: usually a
-// compaction has just removed it, and the scrub reports corruption.
-func (s *Store) survey(step int64) survey {
-	result := survey{step: max(step, 1)}
-	next := rand.N(result.step) // a fixed start would miss the same garbage each time
-	for _, t := range s.Tables() {
-		var offsets []int64
-		for ; next < t.Size; next += result.step {
-			offsets = append(offsets, next)
+// survey returns the samples of the tables in minLevel and the deeper levels. It reads only tables
+// that no earlier survey has read.
+//
+// If it cannot read a table, it returns the error together with the samples of the other tables.
+// Usually a compaction has just removed the table, and the scrub reports corruption.
+func (s *Store) survey(minLevel int) (result survey, err error) {
+	c := &s.samples
+	c.surveying.Lock()
+	defer c.surveying.Unlock()
+	tables, step := s.Tables(), max(min(s.Size()/minSamples, s.tableSize/samplesPerTable), 1)
+	c.refresh(tables)
+	for _, t := range tables {
+		if t.Level < minLevel {
+			continue
 		}
-		next -= t.Size
-		if len(offsets) > 0 && s.ctx.Err() == nil {
-			probes, _ := s.probeTable(t, offsets)
-			result.probes = append(result.probes, probes...)
+		if s.ctx.Err() != nil {
+			return nil, leveldb.ErrClosed
 		}
+		if c.tables[t.id()] == nil {
+			samples, readErr := s.sampleTable(t, step)
+			c.tables[t.id()], err = samples, cmp.Or(err, readErr)
+		}
+		result = append(result, c.tables[t.id()]...)
 	}
-	slices.SortFunc(result.probes, func(a, b probe) int { return strings.Compare(a.key, b.key) })
-	return result
+	slices.SortFunc(result, func(a, b sample) int { return strings.Compare(a.key, b.key) })
+	return result, err
 }
 
-// probeTable probes a table at ascending offsets.
-func (s *Store) probeTable(t Table, offsets []int64) (probes []probe, err error) {
-	f, err := s.files.Open(storage.FileDesc{Type: storage.TypeTable, Num: t.Number})
+// sampleTable samples a table about every step bytes, and at least once.
+func (s *Store) sampleTable(t Table, step int64) (samples []sample, err error) {
+	file, err := s.files.Open(storage.FileDesc{Type: storage.TypeTable, Num: t.Number})
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = f.Close() }() // nothing was written
+	defer func() { _ = file.Close() }() // nothing was written
+	f := countingReader{file, &s.samples.bytesRead}
 	blocks, err := dataBlocks(f, t.Size)
 	if err != nil || len(blocks) == 0 {
 		return nil, err
 	}
 	// The index and the filters grow with the data blocks, so the blocks stand for the whole file.
 	last := blocks[len(blocks)-1]
-	scale := float64(last.offset+last.length) / float64(t.Size)
-	for _, offset := range offsets {
-		at := uint64(float64(offset) * scale)
+	count := max((t.Size+step/2)/step, 1)
+	spacing := float64(last.offset+last.length) / float64(count)
+	start := rand.Float64() // a fixed start would miss the same garbage in each table
+	for i := range count {
+		at, previous := uint64((start+float64(i))*spacing), blocks[0]
 		for len(blocks) > 1 && blocks[1].offset <= at {
 			blocks = blocks[1:]
 		}
-		key, value, err := randomEntry(f, blocks[0])
-		if err != nil {
-			return nil, err
+		if i == 0 || blocks[0] != previous { // a large value is read only once
+			entry, err := s.sampleBlock(f, blocks[0])
+			if err != nil {
+				return nil, err
+			}
+			entry.table = t
+			samples = append(samples, entry)
 		}
-		p := probe{key: key[:len(key)-keyTrailer], table: t}
-		isTombstone := key[len(p.key)] == 0
-		p.garbage = isTombstone || s.isObsolete(p.key, value)
-		probes = append(probes, p)
+		samples[len(samples)-1].bytes += t.Size / count
 	}
-	return probes, nil
+	return samples, nil
+}
+
+// sampleBlock picks an entry of a data block, and determines whether it is garbage.
+func (s *Store) sampleBlock(r io.ReaderAt, h blockHandle) (entry sample, err error) {
+	key, value, err := randomEntry(r, h)
+	if err != nil {
+		return entry, err
+	}
+	entry.key = key[:len(key)-keyTrailer]
+	if isTombstone := key[len(entry.key)] == 0; isTombstone {
+		entry.garbage = true
+		return entry, nil
+	}
+	entry.writes = s.samples.watch(entry.key) // before the lookup, so that no write is missed
+	entry.garbage, err = s.isObsolete(entry.key, value)
+	return entry, err
+}
+
+// countingReader adds the bytes that it reads to a counter.
+type countingReader struct {
+	r     io.ReaderAt
+	bytes *atomic.Uint64
+}
+
+// ReadAt implements io.ReaderAt.
+func (c countingReader) ReadAt(b []byte, at int64) (int, error) {
+	n, err := c.r.ReadAt(b, at)
+	c.bytes.Add(uint64(n))
+	return n, err
 }
 
 // randomEntry returns an entry of a data block, with a probability in proportion to its size. The
@@ -107,12 +156,15 @@ func randomEntry(r io.ReaderAt, h blockHandle) (key string, value []byte, err er
 }
 
 // isObsolete reports whether a key has been deleted or overwritten since it had a stored value.
-// Equal user values differ by their version. It returns false if the key cannot be read.
-func (s *Store) isObsolete(key string, stored []byte) bool {
-	if s.rlockIfOpen() != nil {
-		return false
+// Equal user values differ by their version.
+func (s *Store) isObsolete(key string, stored []byte) (bool, error) {
+	if err := s.rlockIfOpen(); err != nil {
+		return false, err
 	}
 	defer s.mu.RUnlock()
 	current, err := s.db.Get([]byte(key), &opt.ReadOptions{DontFillCache: true})
-	return err == leveldb.ErrNotFound || err == nil && !bytes.Equal(current, stored)
+	if err == leveldb.ErrNotFound {
+		return true, nil
+	}
+	return err == nil && !bytes.Equal(current, stored), err
 }

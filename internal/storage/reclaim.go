@@ -25,22 +25,34 @@ const (
 	reclaimTables = 4
 	// eagerWorth is how many bytes may be rewritten to free one, when space is low.
 	eagerWorth = 16
-	// quickProbes is the size of the first survey of a round, which usually finds nothing.
-	quickProbes = 128
-	// minExcessProbes is the excess of garbage, in probes, below which that survey may show noise.
-	minExcessProbes = 8
-	// probesPerTable is the density of the survey from which compactions are planned.
-	probesPerTable = 4
+	// cheapWorth is the same for a compaction that the disk space does not require. Its range must be
+	// 8/9 garbage, which keys that are overwritten at random do not produce.
+	cheapWorth = 1.0 / 8
+	// drainedTables is the least garbage that is worth a compaction for the sake of iterators, in
+	// tables. That is half of the default block cache, so they skip less than that without I/O.
+	drainedTables = 2
 	// reclaimInterval is the least time between routine rounds, unless much is written.
 	reclaimInterval = time.Minute
-	// surveyPauseFactor is the least time until the next routine round, as a multiple of the time
-	// that the surveys took. They are slow if values are large.
-	surveyPauseFactor = 100
+	// firstDeepLevel is the first level that can keep garbage forever.
+	firstDeepLevel = 2
 )
 
-// routinePolicy reclaims ranges that are more than half garbage.
-func (s *Store) routinePolicy() reclaimPolicy {
-	return reclaimPolicy{minLevel: 2, worth: 1, minGain: reclaimTables * s.tableSize}
+// routinePolicy reclaims ranges that are more than half garbage, if a survey shows that the store
+// exceeds its bound. Otherwise it reclaims only cheap ranges. With random keys, the others are those
+// that goleveldb compacts next anyway, and each manual compaction delays the writer.
+func (s *Store) routinePolicy(v survey) reclaimPolicy {
+	policy := reclaimPolicy{minLevel: firstDeepLevel, worth: 1, minGain: reclaimTables * s.tableSize}
+	if v.gain(policy) < policy.minGain {
+		policy.worth = cheapWorth
+	}
+	return policy
+}
+
+// drainedPolicy reclaims ranges that are nearly all garbage, in any level, such as the head of a
+// drained queue. They need not matter for the disk space, but an iterator has to read through them.
+// The sweep misses them if the deleted values are large, since it counts tombstones.
+func (s *Store) drainedPolicy() reclaimPolicy {
+	return reclaimPolicy{worth: cheapWorth, minGain: drainedTables * s.tableSize}
 }
 
 // eagerPolicy reclaims nearly all garbage.
@@ -57,11 +69,12 @@ type reclaimer struct {
 	running        atomic.Bool // a round is running, and owns the fields below
 	routine, eager lastRound
 	flushedAt      uint64 // the count of deletions at the last flush by an eager round
+	drainedAt      uint64 // 1 + the count of deletions when drainedPolicy last found nothing
 }
 
 // lastRound records the latest round with one policy.
 type lastRound struct {
-	clean     bool  // repeating it would free nothing, unless more is written
+	futile    bool  // it compacted and freed nothing, so it is not repeated until more is written
 	written   int64 // reclaimer.written when it began
 	notBefore time.Time
 }
@@ -101,29 +114,30 @@ func (s *Store) scheduleReclaim() {
 	s.reclaimer.dueAt.Store(s.reclaimer.written.Load() + max(2*reclaimTables*s.tableSize, s.Size()/8))
 }
 
-// reclaimIfDue runs a round, unless the last one is recent, or nothing has changed since.
+// reclaimIfDue runs a round, unless the last one is recent or was futile, and little has been
+// written since.
 func (s *Store) reclaimIfDue() {
 	r := &s.reclaimer
-	lowSpace := r.lowSpace.Load()
-	last, plan, interval, pauseFactor := &r.routine, s.planRoutine, reclaimInterval, time.Duration(surveyPauseFactor)
-	if lowSpace {
-		last, plan, interval, pauseFactor = &r.eager, s.planEager, sweepInterval, sweepPauseFactor
+	lowSpace, written := r.lowSpace.Load(), r.written.Load()
+	busy := written >= r.dueAt.Load()
+	last, plan, interval := &r.routine, s.planQuiet, reclaimInterval
+	switch {
+	case lowSpace:
+		last, plan, interval = &r.eager, s.planEager, sweepInterval
+	case busy:
+		plan = s.planRoutine
 	}
-	written := r.written.Load()
-	unchanged := last.clean && last.written == written
-	if written < r.dueAt.Load() && (unchanged || time.Now().Before(last.notBefore)) {
+	if !busy && (last.futile && last.written == written || time.Now().Before(last.notBefore)) {
 		return
 	}
 	s.scheduleReclaim()
 	if lowSpace && !awaitRelease(s, openViews[*Iterator](s)) { // planEager compacts, see reclaimPolitely
 		return
 	}
-	begun, before, writtenBefore := time.Now(), s.DiskUsage(), s.diskWrites()
-	parts, err := plan()
-	*last = lastRound{written: written, notBefore: begun.Add(max(interval, pauseFactor*time.Since(begun)))}
+	before, writtenBefore := s.DiskUsage(), s.diskWrites()
+	parts := plan()
+	*last = lastRound{written: written, notBefore: time.Now().Add(interval)}
 	if len(parts) == 0 {
-		// A survey misses the tables that a compaction replaces meanwhile.
-		last.clean = err == nil && s.diskWrites() == writtenBefore
 		return
 	}
 	// A compaction keeps what an older snapshot can read. OnFailure and OnDamage report the errors
@@ -132,7 +146,7 @@ func (s *Store) reclaimIfDue() {
 		return
 	}
 	freed := before - s.DiskUsage()
-	last.clean = freed <= 0 // such a round is not repeated, so an idle store always stops writing
+	last.futile = freed <= 0 // so an idle store always stops writing
 	if freed*eagerWorth < s.diskWrites()-writtenBefore {
 		last.notBefore = time.Now().Add(reclaimInterval / 2) // a node can be low on space for months
 	}
@@ -145,48 +159,54 @@ func (s *Store) diskWrites() int64 {
 	return int64(stats.IOWrite)
 }
 
-// planRoutine plans a routine round. If there is little garbage, it reads only quickProbes entries.
-func (s *Store) planRoutine() ([]reclaimPart, error) {
-	policy := s.routinePolicy()
-	var stats leveldb.DBStats
-	if err := s.Stats(&stats); err != nil {
-		return nil, err
+// planRoutine plans a routine round. It reads the upper levels only if the deep ones have enough
+// garbage, because their tables are soon replaced, and their samples are lost.
+func (s *Store) planRoutine() []reclaimPart {
+	// The next round sees the tables that these surveys miss.
+	if deep, _ := s.survey(firstDeepLevel); deep.worthCompacting(s.routinePolicy(deep)) == nil {
+		return nil
 	}
-	if stats.LevelSizes[min(policy.minLevel, len(stats.LevelSizes)):].Sum() < policy.minGain {
-		return nil, nil
+	all, _ := s.survey(0)
+	return all.plan(s.routinePolicy(all), reclaimTables*s.tableSize)
+}
+
+// planQuiet plans a routine round that is due by time. If that has no work, it looks for drained
+// ranges, after deletions and after a start. A busy store does not: its upper levels are compacted
+// soon anyway, and each further compaction would delay the writer.
+func (s *Store) planQuiet() []reclaimPart {
+	parts, deletions := s.planRoutine(), 1+s.deletions.count.Load()
+	if len(parts) > 0 || deletions == s.reclaimer.drainedAt {
+		return parts
 	}
-	quick, significant := s.survey(stats.LevelSizes.Sum()/quickProbes), policy
-	significant.minGain = max(policy.minGain, minExcessProbes*quick.step)
-	if quick.worthCompacting(significant) == nil {
-		return nil, nil
+	parts, err := s.planReclaim(s.drainedPolicy())
+	if len(parts) == 0 && err == nil {
+		s.reclaimer.drainedAt = deletions
 	}
-	return s.planReclaim(policy), nil
+	return parts
 }
 
 // planEager plans a round on a full disk. Deleted values may still be in the journal, so it
-// flushes that first. It fails if there is no space for that.
-func (s *Store) planEager() ([]reclaimPart, error) {
+// flushes that first. It plans nothing if there is no space for that.
+func (s *Store) planEager() []reclaimPart {
 	policy, deletions := s.eagerPolicy(), s.deletions.count.Load()
 	if deletions != s.reclaimer.flushedAt && s.Unflushed() >= policy.minGain {
-		if err := s.mergeLevel0(); err != nil {
-			return nil, err
+		if s.mergeLevel0() != nil {
+			return nil
 		}
 		s.reclaimer.flushedAt = deletions
 	}
-	return s.planReclaim(policy), nil
+	parts, _ := s.planReclaim(policy) // the next round sees the tables that this one has missed
+	return parts
 }
 
-// planReclaim surveys each table, and returns the compactions that a policy asks for.
-func (s *Store) planReclaim(policy reclaimPolicy) (parts []reclaimPart) {
-	size := s.Size()
-	if size < policy.minGain {
-		return nil
+// planReclaim surveys all levels, and returns the compactions that a policy asks for. An error means
+// that the plan leaves out a table, see [Store.survey].
+func (s *Store) planReclaim(policy reclaimPolicy) ([]reclaimPart, error) {
+	if s.Size() < policy.minGain {
+		return nil, nil
 	}
-	v := s.survey(min(size/quickProbes, s.tableSize/probesPerTable))
-	for _, span := range v.worthCompacting(policy) {
-		parts = append(parts, v.parts(span, reclaimTables*s.tableSize)...)
-	}
-	return parts
+	v, err := s.survey(0)
+	return v.plan(policy, reclaimTables*s.tableSize), err
 }
 
 // awaitRelease waits until the old views have been released. It returns false if the store is

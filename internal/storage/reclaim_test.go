@@ -332,9 +332,34 @@ func TestRewriteKeepsConcurrentWrites(t *testing.T) {
 	}
 }
 
+// Manual compactions delay the writer, so a store within its bound compacts only ranges that are
+// nearly all garbage.
+func TestRoutinePolicy(t *testing.T) {
+	for _, test := range []struct {
+		name, samples string
+		want          []sampleSpan
+	}{
+		{"mostly garbage, within the bound", "xx.xx.xx.xx.....", nil},
+		{"mostly garbage, beyond the bound", "xx.xx.xx.xx", []sampleSpan{{0, 11}}},
+		{"only garbage, within the bound", "xxxx............", []sampleSpan{{0, 4}}},
+	} {
+		v := surveyOf(test.samples)
+		if got := v.worthCompacting((&Store{tableSize: 1}).routinePolicy(v)); !slices.Equal(got, test.want) {
+			t.Errorf("%s: got %v, want %v", test.name, got, test.want)
+		}
+	}
+}
+
+// surveyOf returns samples of one byte each: x is garbage, o is garbage in level 0, and a dot is live.
+func surveyOf(samples string) (v survey) {
+	for _, c := range samples {
+		v = append(v, sample{bytes: 1, garbage: c != '.', table: Table{Level: map[rune]int{'x': firstDeepLevel}[c]}})
+	}
+	return v
+}
+
 func TestWorthCompacting(t *testing.T) {
-	// x is garbage, o is garbage in level 0, and a dot is live.
-	for probes, want := range map[string][]probeSpan{
+	for samples, want := range map[string][]sampleSpan{
 		"":                nil,
 		"x.x.x.x.":        nil,
 		"oooooo":          nil,
@@ -342,12 +367,8 @@ func TestWorthCompacting(t *testing.T) {
 		"xx.xox.":         {{0, 6}},
 		"xxxxxx....xxx..": {{0, 6}, {10, 13}},
 	} {
-		v := survey{step: 1}
-		for _, c := range probes {
-			v.probes = append(v.probes, probe{garbage: c != '.', table: Table{Level: map[rune]int{'x': 2}[c]}})
-		}
-		if got := v.worthCompacting(reclaimPolicy{minLevel: 2, worth: 1, minGain: 3}); !slices.Equal(got, want) {
-			t.Errorf("%q: got %v, want %v", probes, got, want)
+		if got := surveyOf(samples).worthCompacting(reclaimPolicy{minLevel: 2, worth: 1, minGain: 3}); !slices.Equal(got, want) {
+			t.Errorf("%q: got %v, want %v", samples, got, want)
 		}
 	}
 }

@@ -26,6 +26,11 @@ type Table struct {
 	Level        int // changes when a compaction moves the table
 }
 
+// tableID identifies a table file. The number alone does not, since goleveldb can reuse it.
+type tableID struct{ number, size int64 }
+
+func (t Table) id() tableID { return tableID{t.Number, t.Size} }
+
 // Tables returns the live tables, ordered by number, or nil if the store is closed.
 func (s *Store) Tables() (tables []Table) {
 	list, _ := s.GetProperty("leveldb.sstables")
@@ -63,7 +68,7 @@ func (s *Store) Scrub(ctx context.Context, t Table) error { return s.verifyLive(
 func (s *Store) verifyLive(ctx context.Context, t Table, bytesPerSecond rate.Limit) error {
 	fd := storage.FileDesc{Type: storage.TypeTable, Num: t.Number}
 	err := s.verifyTable(ctx, fd, t, bytesPerSecond)
-	same := func(live Table) bool { return live.Number == t.Number && live.Size == t.Size }
+	same := func(live Table) bool { return live.id() == t.id() }
 	switch {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)

@@ -59,6 +59,7 @@ type Store struct {
 	manual     manualCompactions
 	deletions  deletionSample
 	reclaimer  reclaimer
+	samples    sampleCache
 	readStats  readStats
 	background sync.WaitGroup // the store's own goroutines, which exit when ctx is canceled
 	ctx        context.Context
@@ -410,13 +411,17 @@ func (s *Store) GetProperty(name string) (string, error) {
 	return s.db.GetProperty(name)
 }
 
-// Stats fills in goleveldb's statistics.
+// Stats fills in goleveldb's statistics. IORead includes the reads that measure the garbage.
 func (s *Store) Stats(stats *leveldb.DBStats) error {
 	if err := s.rlockIfOpen(); err != nil {
 		return err
 	}
 	defer s.mu.RUnlock()
-	return s.db.Stats(stats)
+	if err := s.db.Stats(stats); err != nil {
+		return err
+	}
+	stats.IORead += s.samples.bytesRead.Load()
+	return nil
 }
 
 // Size returns the size of the tables on disk, 0 if the store is closed.
