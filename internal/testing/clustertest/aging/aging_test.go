@@ -34,13 +34,15 @@ const (
 	// tableSlack is the constant in the bound on the tables: levels 0 and 1, and garbage that is not
 	// worth a compaction. Level 0 counts twice, since a batch can be as large as a write buffer.
 	tableSlack = (2*8 + 8 + 4) * tableSize
+	// ioSlack is the constant in the bounds on I/O. It covers the system keys of rows without payload.
+	ioSlack = 2 << 20
 	// measurements is how often a round is measured. Its result is the highest of each.
 	measurements = 4
 )
 
 // With constant live data, nothing grows with age: the last of three equal rounds takes no more
-// than the one before, within the tolerances of allowed. The rows run one at a time, because they
-// share the heap.
+// than the one before, within the tolerances of allowed. Nor is that bought with more I/O than the
+// row allows. The rows run one at a time, because they share the heap.
 func TestAging(t *testing.T) {
 	for _, w := range workloads() {
 		t.Run(w.name, func(t *testing.T) {
@@ -52,6 +54,7 @@ func TestAging(t *testing.T) {
 				c := newCluster(t, max(w.nodes, 1), w.logStore)
 				step := w.start(c)
 				var rounds [3]usage
+				before := c.measureIO()
 				for i := range rounds {
 					rounds[i] = c.runRound(step, i*w.steps, w.steps)
 				}
@@ -61,6 +64,7 @@ func TestAging(t *testing.T) {
 						t.Errorf("%s grows with age: got %d in the last round, want at most %d", name, got, want)
 					}
 				}
+				c.checkIO(before, w.io, len(rounds)*w.steps)
 			})
 		})
 	}
@@ -167,6 +171,31 @@ func (c *cluster) measure() usage {
 	}
 	time.Sleep(2 * time.Second) // a goroutine of each database in measureKeys outlives its Close
 	return u
+}
+
+// measureIO returns the bytes that the state stores have written and read so far.
+func (c *cluster) measureIO() usage {
+	u := usage{}
+	for site := c; site != nil; site = site.remote {
+		for _, i := range site.Running() {
+			var stats leveldb.DBStats
+			require.NoError(c.t, site.Node(i).DB().Stats(&stats))
+			u.raiseTo(usage{"written": int64(stats.IOWrite), "read": int64(stats.IORead)})
+		}
+	}
+	return u
+}
+
+// checkIO checks the I/O of a number of steps, since measureIO returned before.
+func (c *cluster) checkIO(before usage, limit ioLimit, steps int) {
+	after, payload := c.measureIO(), float64(steps*limit.stepBytes)
+	for name, perByte := range map[string]float64{"written": limit.written, "read": limit.read} {
+		got := float64(after[name] - before[name])
+		c.t.Logf("%-24s %10.0f bytes for %.0f", name, got, payload)
+		if want := perByte*payload + ioSlack; got > want {
+			c.t.Errorf("got %.0f bytes %s for a payload of %.0f, want at most %v per byte plus %d", got, name, payload, perByte, ioSlack)
+		}
+	}
 }
 
 func measureFiles(t *testing.T, dir string) usage {

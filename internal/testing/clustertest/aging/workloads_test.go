@@ -32,29 +32,37 @@ type workload struct {
 	logStore skiff.LogStore
 	steps    int // per round; a second passes after each
 	start    func(*cluster) (step func(i int))
+	io       ioLimit
+}
+
+// ioLimit bounds the I/O of each state store, including its journal. The factors are about 20% above
+// the measured ones.
+type ioLimit struct {
+	stepBytes     int     // the payload of a step: the size of its values, or else of its keys
+	written, read float64 // bytes per byte of payload
 }
 
 func workloads() []workload {
 	return []workload{
-		{name: "ascending keys, 256 B", steps: 160, start: queue(ascending, 256)},
-		{name: "ascending keys, 8 KiB", steps: 160, start: queue(ascending, 8<<10), quick: true},
-		{name: "ascending keys, 64 KiB", steps: 160, start: queue(ascending, 64<<10)},
-		{name: "random keys, 256 B", steps: 160, start: queue(scattered, 256)},
-		{name: "random keys, 8 KiB", steps: 160, start: queue(scattered, 8<<10)},
-		{name: "random keys, 64 KiB", steps: 160, start: queue(scattered, 64<<10)},
-		{name: "the bolt log store", steps: 160, start: queue(ascending, 8<<10), logStore: skiff.LogStoreBolt},
-		{name: "a hot key", steps: 400, start: hotKey(8 << 10), quick: true},
-		{name: "previous values", steps: 1200, start: previousValues},
-		{name: "TTL keys, distant members", steps: 32, start: ttlKeys, nodes: 3},
-		{name: "locks", steps: 200, start: locks, quick: true},
+		{name: "ascending keys, 256 B", steps: 160, start: queue(ascending, 256), io: ioLimit{tableSize, 6, 11}},
+		{name: "ascending keys, 8 KiB", steps: 160, start: queue(ascending, 8<<10), quick: true, io: ioLimit{tableSize, 5.7, 9}},
+		{name: "ascending keys, 64 KiB", steps: 160, start: queue(ascending, 64<<10), io: ioLimit{tableSize, 5.7, 9}},
+		{name: "random keys, 256 B", steps: 160, start: queue(scattered, 256), io: ioLimit{tableSize, 10, 15}},
+		{name: "random keys, 8 KiB", steps: 160, start: queue(scattered, 8<<10), io: ioLimit{tableSize, 7.5, 10.5}},
+		{name: "random keys, 64 KiB", steps: 160, start: queue(scattered, 64<<10), io: ioLimit{tableSize, 6, 9}},
+		{name: "the bolt log store", steps: 160, start: queue(ascending, 8<<10), logStore: skiff.LogStoreBolt, io: ioLimit{tableSize, 5.7, 9}},
+		{name: "a hot key", steps: 400, start: hotKey(8 << 10), quick: true, io: ioLimit{8 << 10, 2.5, 1.2}},
+		{name: "previous values", steps: 1200, start: previousValues, io: ioLimit{64 << 10, 7.5, 10}},
+		{name: "TTL keys, distant members", steps: 32, start: ttlKeys, nodes: 3, io: ioLimit{1500 * 18, 19, 12}},
+		{name: "locks", steps: 200, start: locks, quick: true, io: ioLimit{1 << 10, 3.6, 3.5}},
 		{name: "clients", steps: 100, start: clients, quick: true},
 		{name: "elections", steps: 60, start: elections, nodes: 3},
 		{name: "members", steps: 24, start: members, quick: true},
 		{name: "groups", steps: 40, start: groups},
-		{name: "a link", steps: 320, start: linked},
-		{name: "a mirror", steps: 160, start: mirrored},
-		{name: "an outbox", steps: 400, start: throughOutbox},
-		{name: "the HTTP API", steps: 1000, start: overHTTP},
+		{name: "a link", steps: 320, start: linked, io: ioLimit{tableSize, 7, 11}},
+		{name: "a mirror", steps: 160, start: mirrored, io: ioLimit{tableSize, 5.7, 9.5}},
+		{name: "an outbox", steps: 400, start: throughOutbox, io: ioLimit{48 << 10, 2.5, 1.2}},
+		{name: "the HTTP API", steps: 1000, start: overHTTP, io: ioLimit{4 << 10, 2.6, 2.5}},
 		{name: "a day of idleness", steps: 8, start: idle},
 	}
 }
