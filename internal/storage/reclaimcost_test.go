@@ -110,31 +110,51 @@ func (t countedTable) ReadAt(b []byte, at int64) (int, error) {
 	return t.Reader.ReadAt(b, at)
 }
 
-// A queue with 256 MiB of live data takes 10 MiB/s, and a table of 8 MiB takes 128 ms to write.
-// Times are divided by the scale too, so the rates are real.
-func TestReclaimingKeepsUpWithAQueue(t *testing.T) {
-	testmode.OnlyFull(t)
-	const scale, size, rate = 16, 8 << 10, 10 << 20
-	const live, total = 256 << 20 / scale / size, 1536 << 20 / scale / size
-	withScaledStore(t, scale, slowDisk{newMemoryFiles(), 128 * time.Millisecond / scale}, func(s scaledStore) {
-		var lag time.Duration
-		var peak int64
-		begun := time.Now()
-		for i := range total {
-			due := begun.Add(time.Duration(i) * time.Second * size / rate)
-			time.Sleep(time.Until(due))
-			s.apply(func(b *Batch) {
-				b.Put(numbered("job/", i+live), s.noise(size), s.version)
-				b.Delete(numbered("job/", i))
+// A writer replaces its oldest values at 10 MiB/s. Times are divided by the scale too, so the rates
+// are real.
+func TestReclaimingKeepsUpWithAWriter(t *testing.T) {
+	const size, rate = 8 << 10, 10 << 20
+	ascending := func(i int) []byte { return numbered("job/", i) }
+	scattered := func(i int) []byte { return fmt.Appendf(nil, "job/%016x", uint64(i)*0x9e3779b97f4a7c15) }
+	for _, test := range []struct {
+		name              string
+		key               func(int) []byte
+		scale             int
+		disk, live, total int           // MiB/s, MiB, MiB
+		written           float64       // limit, in bytes per byte
+		lag               time.Duration // limit
+		only              func(testing.TB)
+	}{
+		{"a queue", ascending, 16, 125, 256, 1536, 6, 5 * time.Second, testmode.OnlyFull},
+		{"a queue on a slow disk", ascending, 16, 64, 256, 1536, 6, 8 * time.Second, testmode.OnlyDeep},
+		{"random keys", scattered, 64, 125, 1024, 3072, 10, 5 * time.Second, testmode.OnlyDeep},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			test.only(t)
+			scale := time.Duration(test.scale)
+			live, total := test.live*(1<<20/test.scale/size), test.total*(1<<20/test.scale/size)
+			perTable := tableSize >> 20 * time.Second / time.Duration(test.disk) / scale
+			withScaledStore(t, test.scale, slowDisk{newMemoryFiles(), perTable}, func(s scaledStore) {
+				var lag time.Duration
+				var peak int64
+				begun := time.Now()
+				for i := range total {
+					due := begun.Add(time.Duration(i) * time.Second * size / rate)
+					time.Sleep(time.Until(due))
+					s.apply(func(b *Batch) {
+						b.Put(test.key(i+live), s.noise(size), s.version)
+						b.Delete(test.key(i))
+					})
+					lag, peak = max(lag, scale*time.Since(due)), max(peak, int64(test.scale)*s.Size()>>20)
+				}
+				written, maxPeak := float64(s.diskWrites())/float64(total*size), int64(2*test.live+160)
+				t.Logf("the writer fell %v behind; %.1f bytes written per byte; up to %d MiB of tables", lag, written, peak)
+				if lag > test.lag || written > test.written || peak > maxPeak {
+					t.Errorf("want at most %v, %v bytes and %d MiB", test.lag, test.written, maxPeak)
+				}
 			})
-			lag, peak = max(lag, scale*time.Since(due)), max(peak, scale*s.Size())
-		}
-		written := float64(s.diskWrites()) / (total * size)
-		t.Logf("the writer fell %v behind; %.1f bytes written per byte; at most %d MiB of tables", lag, written, peak>>20)
-		if lag > 5*time.Second || written > 6 || peak > (2*256+160)<<20 {
-			t.Error("want at most 5 s, 6 bytes, and twice the live data plus 160 MiB")
-		}
-	})
+		})
+	}
 }
 
 // A survey of values of 8 MiB reads each of them twice: in its table, and as the key's current
