@@ -107,8 +107,8 @@ func (b *cacheBudget) remove(c *growingCache) {
 	b.divide()
 }
 
-// divide gives each cache the same fraction of its initial capacity, usually all of it, and the same
-// fraction of the growth that it wants. The caller holds mu.
+// divide gives each cache the same fraction of its initial capacity, usually all of it, and the
+// same fraction of the growth that it wants. The caller holds mu.
 func (b *cacheBudget) divide() {
 	var initial, wanted int64
 	for c, growth := range b.growth {

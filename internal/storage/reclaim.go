@@ -15,7 +15,7 @@ import (
 // goleveldb compacts a level only when it is too large, so garbage can stay forever. With ascending
 // keys it keeps moving the newest tables down, and the tombstones never reach their values. So the
 // store measures its garbage (garbage.go), and compacts the ranges in which it outweighs the live
-// data (reclaimplan.go).
+// data (reclaimplan.go). samplecache.go keeps it from reading a table twice.
 //
 // Invariant: unless an old snapshot is open, the tables return to about twice the live data, plus
 // levels 0 and 1, which goleveldb bounds, plus reclaimTables tables.
@@ -38,8 +38,8 @@ const (
 )
 
 // routinePolicy reclaims ranges that are more than half garbage, if a survey shows that the store
-// exceeds its bound. Otherwise it reclaims only cheap ranges. With random keys, the others are those
-// that goleveldb compacts next anyway, and each manual compaction delays the writer.
+// exceeds its bound. Otherwise it reclaims only cheap ranges. With random keys, the others are
+// those that goleveldb compacts next anyway, and each manual compaction delays the writer.
 func (s *Store) routinePolicy(v survey) reclaimPolicy {
 	policy := reclaimPolicy{minLevel: firstDeepLevel, worth: 1, minGain: reclaimTables * s.tableSize}
 	if v.gain(policy) < policy.minGain {
@@ -74,9 +74,17 @@ type reclaimer struct {
 
 // lastRound records the latest round with one policy.
 type lastRound struct {
-	futile    bool  // it compacted and freed nothing, so it is not repeated until more is written
 	written   int64 // reclaimer.written when it began
+	futile    bool  // its compactions freed nothing
+	cleanAt   int64 // Store.diskWrites when it began, if it read all tables and found no work
 	notBefore time.Time
+}
+
+// isDue reports whether enough time has passed for another round, and that round could free
+// something. A futile round is not repeated without a write, so an idle store always stops writing.
+func (last lastRound) isDue(written, diskWrites int64) bool {
+	unchanged := last.futile && last.written == written || last.cleanAt == diskWrites
+	return !unchanged && !time.Now().Before(last.notBefore)
 }
 
 // Reclaim frees the space of deleted and overwritten values in the background, if there may be
@@ -114,8 +122,7 @@ func (s *Store) scheduleReclaim() {
 	s.reclaimer.dueAt.Store(s.reclaimer.written.Load() + max(2*reclaimTables*s.tableSize, s.Size()/8))
 }
 
-// reclaimIfDue runs a round, unless the last one is recent or was futile, and little has been
-// written since.
+// reclaimIfDue runs a round, unless the last one is recent, or nothing has changed since.
 func (s *Store) reclaimIfDue() {
 	r := &s.reclaimer
 	lowSpace, written := r.lowSpace.Load(), r.written.Load()
@@ -127,17 +134,20 @@ func (s *Store) reclaimIfDue() {
 	case busy:
 		plan = s.planRoutine
 	}
-	if !busy && (last.futile && last.written == written || time.Now().Before(last.notBefore)) {
+	if !busy && !last.isDue(written, s.diskWrites()) {
 		return
 	}
 	s.scheduleReclaim()
 	if lowSpace && !awaitRelease(s, openViews[*Iterator](s)) { // planEager compacts, see reclaimPolitely
 		return
 	}
-	before, writtenBefore := s.DiskUsage(), s.diskWrites()
-	parts := plan()
-	*last = lastRound{written: written, notBefore: time.Now().Add(interval)}
+	begun, before, writtenBefore := time.Now(), s.DiskUsage(), s.diskWrites()
+	parts, err := plan()
+	*last = lastRound{written: written, notBefore: begun.Add(max(interval, sweepPauseFactor*time.Since(begun)))}
 	if len(parts) == 0 {
+		if err == nil {
+			last.cleanAt = writtenBefore
+		}
 		return
 	}
 	// A compaction keeps what an older snapshot can read. OnFailure and OnDamage report the errors
@@ -146,7 +156,7 @@ func (s *Store) reclaimIfDue() {
 		return
 	}
 	freed := before - s.DiskUsage()
-	last.futile = freed <= 0 // so an idle store always stops writing
+	last.futile = freed <= 0
 	if freed*eagerWorth < s.diskWrites()-writtenBefore {
 		last.notBefore = time.Now().Add(reclaimInterval / 2) // a node can be low on space for months
 	}
@@ -161,46 +171,44 @@ func (s *Store) diskWrites() int64 {
 
 // planRoutine plans a routine round. It reads the upper levels only if the deep ones have enough
 // garbage, because their tables are soon replaced, and their samples are lost.
-func (s *Store) planRoutine() []reclaimPart {
-	// The next round sees the tables that these surveys miss.
-	if deep, _ := s.survey(firstDeepLevel); deep.worthCompacting(s.routinePolicy(deep)) == nil {
-		return nil
+func (s *Store) planRoutine() ([]reclaimPart, error) {
+	if deep, err := s.survey(firstDeepLevel); deep.worthCompacting(s.routinePolicy(deep)) == nil {
+		return nil, err
 	}
-	all, _ := s.survey(0)
-	return all.plan(s.routinePolicy(all), reclaimTables*s.tableSize)
+	all, err := s.survey(0)
+	return all.plan(s.routinePolicy(all), reclaimTables*s.tableSize), err
 }
 
 // planQuiet plans a routine round that is due by time. If that has no work, it looks for drained
 // ranges, after deletions and after a start. A busy store does not: its upper levels are compacted
 // soon anyway, and each further compaction would delay the writer.
-func (s *Store) planQuiet() []reclaimPart {
-	parts, deletions := s.planRoutine(), 1+s.deletions.count.Load()
-	if len(parts) > 0 || deletions == s.reclaimer.drainedAt {
-		return parts
+func (s *Store) planQuiet() ([]reclaimPart, error) {
+	deletions := 1 + s.deletions.count.Load()
+	if parts, err := s.planRoutine(); len(parts) > 0 || deletions == s.reclaimer.drainedAt {
+		return parts, err
 	}
 	parts, err := s.planReclaim(s.drainedPolicy())
 	if len(parts) == 0 && err == nil {
 		s.reclaimer.drainedAt = deletions
 	}
-	return parts
+	return parts, err
 }
 
 // planEager plans a round on a full disk. Deleted values may still be in the journal, so it
-// flushes that first. It plans nothing if there is no space for that.
-func (s *Store) planEager() []reclaimPart {
+// flushes that first. It fails if there is no space for that.
+func (s *Store) planEager() ([]reclaimPart, error) {
 	policy, deletions := s.eagerPolicy(), s.deletions.count.Load()
 	if deletions != s.reclaimer.flushedAt && s.Unflushed() >= policy.minGain {
-		if s.mergeLevel0() != nil {
-			return nil
+		if err := s.mergeLevel0(); err != nil {
+			return nil, err
 		}
 		s.reclaimer.flushedAt = deletions
 	}
-	parts, _ := s.planReclaim(policy) // the next round sees the tables that this one has missed
-	return parts
+	return s.planReclaim(policy)
 }
 
-// planReclaim surveys all levels, and returns the compactions that a policy asks for. An error means
-// that the plan leaves out a table, see [Store.survey].
+// planReclaim surveys all levels, and returns the compactions that a policy asks for. An error
+// means that the plan leaves out a table, see [Store.survey].
 func (s *Store) planReclaim(policy reclaimPolicy) ([]reclaimPart, error) {
 	if s.Size() < policy.minGain {
 		return nil, nil

@@ -332,6 +332,26 @@ func TestRewriteKeepsConcurrentWrites(t *testing.T) {
 	}
 }
 
+func TestRoundIsDue(t *testing.T) {
+	const written, diskWrites = 10, 100
+	for _, test := range []struct {
+		name string
+		last lastRound
+		want bool
+	}{
+		{"after a start", lastRound{}, true},
+		{"too soon", lastRound{notBefore: time.Now().Add(time.Hour)}, false},
+		{"futile, and only compactions since", lastRound{written: written, futile: true}, false},
+		{"futile, and a write since", lastRound{written: written - 1, futile: true}, true},
+		{"clean, and nothing since", lastRound{written: written, cleanAt: diskWrites}, false},
+		{"clean, and a compaction since", lastRound{written: written, cleanAt: diskWrites - 1}, true},
+	} {
+		if got := test.last.isDue(written, diskWrites); got != test.want {
+			t.Errorf("%s: got %t, want %t", test.name, got, test.want)
+		}
+	}
+}
+
 // Manual compactions delay the writer, so a store within its bound compacts only ranges that are
 // nearly all garbage.
 func TestRoutinePolicy(t *testing.T) {
@@ -350,7 +370,7 @@ func TestRoutinePolicy(t *testing.T) {
 	}
 }
 
-// surveyOf returns samples of one byte each: x is garbage, o is garbage in level 0, and a dot is live.
+// surveyOf returns samples of one byte: x is garbage, o is garbage in level 0, and a dot is live.
 func surveyOf(samples string) (v survey) {
 	for _, c := range samples {
 		v = append(v, sample{bytes: 1, garbage: c != '.', table: Table{Level: map[rune]int{'x': firstDeepLevel}[c]}})

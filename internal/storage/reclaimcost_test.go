@@ -15,8 +15,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// scaledStore is a store whose sizes are the defaults divided by a scale, in a synctest bubble. Like
-// the state machine, it writes a system key in each batch, and calls Throttle afterwards.
+// scaledStore is a store whose sizes are the defaults divided by a scale, in a synctest bubble.
+// Like the state machine, it writes a system key in each batch, and calls Throttle afterwards.
 type scaledStore struct {
 	*smallStore
 	scale int
@@ -202,19 +202,21 @@ func TestLargeValuesAreNotReadRepeatedly(t *testing.T) {
 	}
 }
 
-// An iterator reads the deleted values before its first key. They are too few for the sweep, and too
-// small a part of the store to matter for its size.
+// An iterator reads the deleted values before its first key. They are too few for the sweep, and
+// too small a part of the store to matter for its size.
 func TestDrainedQueueBecomesFast(t *testing.T) {
 	const scale, size = 256, 512 << 10
 	for _, test := range []struct {
 		name           string
 		other, backlog int // MiB
 		restart, deep  bool
+		busy           bool // the store goes on writing other keys, so no round is due by time
 	}{
 		{name: "in the upper levels", backlog: 48},
 		{name: "before a restart", backlog: 48, restart: true},
 		{name: "beside other data", other: 3072, backlog: 128},
 		{name: "in the last level", other: 512, backlog: 28, deep: true},
+		{name: "beside a busy writer", other: 1024, backlog: 48, deep: true, busy: true},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			withScaledStore(t, scale, newMemoryFiles(), func(s scaledStore) {
@@ -235,7 +237,13 @@ func TestDrainedQueueBecomesFast(t *testing.T) {
 				if test.restart {
 					s.restart()
 				}
-				s.idle(2*time.Minute, false)
+				if test.busy {
+					for i := range 512 {
+						s.put(numbered("other/", i), 1<<20)
+					}
+				} else {
+					s.idle(2*time.Minute, false)
+				}
 				got := s.reads(func() {
 					it := s.NewIterator(util.BytesPrefix([]byte("queue/")), nil)
 					defer it.Release()
@@ -246,6 +254,7 @@ func TestDrainedQueueBecomesFast(t *testing.T) {
 				if got > tableSize {
 					t.Errorf("First read %.0f MiB, want at most one table", got/(1<<20))
 				}
+				s.idle(2*time.Minute, false)
 				s.wantNoIO(func() { s.idle(time.Hour, false) })
 			})
 		})

@@ -30,6 +30,7 @@ func withSampledStore(t *testing.T, test func(s *smallStore, keys []string)) {
 	withSmallStore(t, func(s *smallStore) {
 		s.reclaimer.running.Store(true)
 		keys := s.fill("k", 0, 3*smallTable)
+		s.set("k", nil) // CompactRange can miss a full write buffer if the next one is empty
 		require.NoError(s.t, s.compactInParts(util.Range{}, maxCompaction))
 		test(s, keys)
 	})

@@ -37,7 +37,7 @@ const (
 	// stepsPerBuffer is the number of steps in which the rate falls to minWriteRate, while one write
 	// buffer fills during a manual compaction. Each flush makes that compaction rewrite levels 0 and
 	// 1 again, up to 128 MiB, so a fast writer gains little and prolongs its own delay. With the
-	// default options the first buffer lasts at least 5 s, and each later one 32 s.
+	// default options the first buffer lasts about 5 s, and each later one 32 s.
 	stepsPerBuffer = 8
 	// throttlePause is the target length of each sleep of a throttled writer. Reads that wait for
 	// the next writes are delayed by as much.

@@ -35,8 +35,8 @@ type workload struct {
 	io       ioLimit
 }
 
-// ioLimit bounds the I/O of each state store, including its journal. The factors are about 20% above
-// the measured ones.
+// ioLimit bounds the I/O of each state store, including its journal. The factors are about 20%
+// above the measured ones.
 type ioLimit struct {
 	stepBytes     int     // the payload of a step: the size of its values, or else of its keys
 	written, read float64 // bytes per byte of payload
