@@ -75,7 +75,7 @@ type reclaimer struct {
 // lastRound records the latest round with one policy.
 type lastRound struct {
 	written   int64 // reclaimer.written when it began
-	futile    bool  // its compactions freed nothing
+	futile    bool  // its compactions freed nothing, in an idle store
 	cleanAt   int64 // Store.diskWrites when it began, if it read all tables and found no work
 	notBefore time.Time
 }
@@ -143,6 +143,7 @@ func (s *Store) reclaimIfDue() {
 	}
 	begun, before, writtenBefore := time.Now(), s.DiskUsage(), s.diskWrites()
 	parts, err := plan()
+	idle := last.written == written // otherwise flushes can hide what the compactions free
 	*last = lastRound{written: written, notBefore: begun.Add(max(interval, sweepPauseFactor*time.Since(begun)))}
 	if len(parts) == 0 {
 		if err == nil {
@@ -156,7 +157,7 @@ func (s *Store) reclaimIfDue() {
 		return
 	}
 	freed := before - s.DiskUsage()
-	last.futile = freed <= 0
+	last.futile = idle && freed <= 0
 	if freed*eagerWorth < s.diskWrites()-writtenBefore {
 		last.notBefore = time.Now().Add(reclaimInterval / 2) // a node can be low on space for months
 	}

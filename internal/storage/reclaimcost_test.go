@@ -125,9 +125,9 @@ func TestReclaimingKeepsUpWithAWriter(t *testing.T) {
 		lag               time.Duration // limit
 		only              func(testing.TB)
 	}{
-		{"a queue", ascending, 16, 125, 256, 1536, 6, 5 * time.Second, testmode.OnlyFull},
+		{"a queue", ascending, 64, 125, 256, 1536, 6, 5 * time.Second, testmode.OnlyFull},
 		{"a queue on a slow disk", ascending, 16, 64, 256, 1536, 6, 8 * time.Second, testmode.OnlyDeep},
-		{"random keys", scattered, 64, 125, 1024, 3072, 10, 5 * time.Second, testmode.OnlyDeep},
+		{"random keys", scattered, 64, 125, 900, 3072, 10, 5 * time.Second, testmode.OnlyDeep},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			test.only(t)

@@ -3,6 +3,7 @@ package storage
 import (
 	"io/fs"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -75,6 +76,24 @@ func TestStatsIncludeSurveys(t *testing.T) {
 		if got, want := int64(after.IORead-before.IORead), 2*s.live()*99/100; got < want {
 			s.t.Errorf("IORead rose by %d bytes, want at least %d: each value and its lookup", got, want)
 		}
+	})
+}
+
+// The tables can grow during the round that the last write has started, since that write is still
+// being flushed. That does not show that further rounds are futile.
+func TestRoundThatSeemsFutileIsRepeated(t *testing.T) {
+	withSampledStore(t, func(s *smallStore, keys []string) {
+		s.setAll(keys[:4], nil)
+		s.set(keys[20], nil) // too little for routinePolicy
+		written := s.reclaimer.written.Load()
+		s.files = openHook{s.files, sync.OnceFunc(func() {
+			s.set("large", s.noise(20*smallTable))
+			s.reclaimer.written.Store(written)
+		})}
+		s.reclaimIfDue()
+		s.reclaimer.running.Store(false)
+		s.idle(5*time.Minute, false)
+		s.wantAtMost(s.live() + smallTable)
 	})
 }
 

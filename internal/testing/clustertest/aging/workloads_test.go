@@ -249,6 +249,11 @@ func idle(c *cluster) func(int) {
 	for i := range 100 {
 		fill(i)
 	}
+	// Reads make the store merge level 0 once. The node's own reads would take hours to do so.
+	for range 20_000 {
+		_, err := c.db.Has(ascending(0), nil)
+		require.NoError(c.t, err)
+	}
 	time.Sleep(time.Hour)
 	return func(int) {
 		var before, after leveldb.DBStats
