@@ -607,9 +607,14 @@ func (o *Options) validateSizes() error {
 		{"MaxReadSet", o.MaxReadSet, maxReadSetLimit},
 		{"TransferChunkSize", o.TransferChunkSize, 16 << 20},
 	} {
-		if s.value < 1 || s.value > s.max {
-			return &OptionError{s.field, fmt.Sprintf("%d is not between 1 and %d", s.value, s.max)}
+		if s.value >= 1 && s.value <= s.max {
+			continue
 		}
+		reason := fmt.Sprintf("%d is not between 1 and %d", s.value, s.max)
+		if fitsBatch := s.field == "MaxValueSize" || s.field == "MaxKeySize"; fitsBatch && s.value > s.max {
+			reason += fmt.Sprintf("; raise the batch limit (MaxBatchSize) too, to at most %d", maxBatchSizeLimit)
+		}
+		return &OptionError{s.field, reason}
 	}
 	switch {
 	case o.ReadyVoters < 0:

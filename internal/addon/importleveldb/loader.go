@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
@@ -119,9 +120,10 @@ func (l *loader) copyAll(ctx context.Context) error {
 // version condition that each write carries.
 func (l *loader) capacity() int { return l.limits.MaxBatchSize - l.record.keySize() }
 
-// checkSize returns an error if a pair does not fit into a batch of its own. size is the size of
-// the pair as the cluster's batch limit counts it.
+// checkSize returns an error if a pair does not fit into a batch of its own. The error names each
+// limit that the pair exceeds. size is the size of the pair as the cluster's batch limit counts it.
 func (l *loader) checkSize(key, value []byte, size int) error {
+	var exceeded []string
 	for _, limit := range []struct {
 		what  string // the subject of the error message
 		size  int
@@ -133,11 +135,14 @@ func (l *loader) checkSize(key, value []byte, size int) error {
 		{"its batch", size + l.record.keySize(), "MaxBatchSize", l.limits.MaxBatchSize},
 	} {
 		if limit.size > limit.limit {
-			return fmt.Errorf("%w: key %.100q: %s has %d bytes, and the cluster's limit is %d (%s)",
-				skiff.ErrTooLarge, key, limit.what, limit.size, limit.limit, limit.name)
+			exceeded = append(exceeded,
+				fmt.Sprintf("%s has %d bytes, and the cluster's limit is %d (%s)", limit.what, limit.size, limit.limit, limit.name))
 		}
 	}
-	return nil
+	if exceeded == nil {
+		return nil
+	}
+	return fmt.Errorf("%w: key %.100q: %s", skiff.ErrTooLarge, key, strings.Join(exceeded, "; "))
 }
 
 // startWrite waits until the batch fits within maxPending, and then writes it asynchronously.

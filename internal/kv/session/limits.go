@@ -1,7 +1,9 @@
 package session
 
 import (
+	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
@@ -46,30 +48,34 @@ func ownerAllowance(conditions []command.Condition) (uncountedBytes int, byOwner
 	return uncountedBytes, byOwner
 }
 
-// Check returns an error if a write exceeds the limits. The owner of a key prefix, such as a
-// mirror, gets higher limits.
+// Check returns an error if a write exceeds the limits. The error names each limit that the write
+// exceeds. The owner of a key prefix, such as a mirror, gets higher limits.
 func (l Limits) Check(w command.Write) error {
 	if _, byOwner := ownerAllowance(w.Conditions); byOwner {
 		l = l.ForOwner()
 	}
+	var largestKey, largestValue int
 	for _, op := range w.Ops {
-		switch size := keySize(op); {
-		case size > l.Key:
-			return fmt.Errorf("key of %d bytes, the limit is %d (MaxKeySize)", size, l.Key)
-		case len(op.Value) > l.Value:
-			return fmt.Errorf("value of %d bytes, the limit is %d (MaxValueSize)", len(op.Value), l.Value)
-		}
+		largestKey = max(largestKey, keySize(op))
+		largestValue = max(largestValue, len(op.Value))
+	}
+	var exceeded []string
+	if largestKey > l.Key {
+		exceeded = append(exceeded, fmt.Sprintf("key of %d bytes, the limit is %d (MaxKeySize)", largestKey, l.Key))
+	}
+	if largestValue > l.Value {
+		exceeded = append(exceeded, fmt.Sprintf("value of %d bytes, the limit is %d (MaxValueSize)", largestValue, l.Value))
 	}
 	if ReadCost(w.Conditions) > l.Reads {
-		return l.ReadSetError()
-	}
-	if err := checkNoDuplicateValueConditions(w.Conditions); err != nil {
-		return err
+		exceeded = append(exceeded, l.ReadSetError().Error())
 	}
 	if total := Size(w); total > l.Batch {
-		return fmt.Errorf("batch of %d bytes, the limit is %d (MaxBatchSize)", total, l.Batch)
+		exceeded = append(exceeded, fmt.Sprintf("batch of %d bytes, the limit is %d (MaxBatchSize)", total, l.Batch))
 	}
-	return nil
+	if exceeded != nil {
+		return errors.New(strings.Join(exceeded, "; "))
+	}
+	return checkNoDuplicateValueConditions(w.Conditions)
 }
 
 // Size returns how many bytes of a write count towards Limits.Batch. If the writer owns a key

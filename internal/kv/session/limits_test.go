@@ -6,7 +6,26 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/internal/statemachine/command"
+	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
+
+// An error names each limit that must be raised, and the size that it must allow.
+func TestErrorNamesEachLimit(t *testing.T) {
+	l := Limits{Key: 10, Value: 100, Batch: 500, Reads: 100}
+	put := func(key, value int) command.Op {
+		return command.Op{Key: keyspace.Users.Name(make([]byte, key)), Value: make([]byte, value)}
+	}
+	for want, ops := range map[string][]command.Op{
+		"<nil>": {put(10, 100)},
+		"value of 200 bytes, the limit is 100 (MaxValueSize)":                                                      {put(1, 101), put(1, 200)},
+		"key of 11 bytes, the limit is 10 (MaxKeySize); value of 101 bytes, the limit is 100 (MaxValueSize)":       {put(1, 101), put(11, 1)},
+		"value of 500 bytes, the limit is 100 (MaxValueSize); batch of 517 bytes, the limit is 500 (MaxBatchSize)": {put(1, 500)},
+	} {
+		if got := fmt.Sprint(l.Check(command.Write{Ops: ops})); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+}
 
 // The limit for the read set also applies to commands from clients, so that they cannot block the
 // state machine.

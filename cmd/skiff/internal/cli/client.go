@@ -34,6 +34,7 @@ type Client struct {
 	defaultTimeout time.Duration // default of --timeout, see Dial
 	wantsJSON      func() bool   // whether the command prints JSON
 	oneWrite       bool          // each Request is a single write, see NewWriter
+	limits         skiff.Limits  // the size limits of Session's handle, see UseNodeLimits
 }
 
 // NewClient returns a client, and adds its flags to cmd. timeout is the default of --timeout.
@@ -72,9 +73,17 @@ func NewReader(e *Env, cmd *cobra.Command) *Client {
 func NewWriter(e *Env, cmd *cobra.Command) *Client {
 	c := NewClient(e, cmd, RequestTimeout)
 	c.oneWrite = true
+	c.UseNodeLimits()
 	cmd.Flags().StringArrayVar(&c.commit, "commit", nil,
 		"wait until the write is replicated to this `level`: quorum, all (voters), zones=N, regions=N, or member addresses (default quorum)")
 	return c
+}
+
+// UseNodeLimits leaves the size limits of writes to the node, whose program may have raised them.
+// Otherwise the client also applies the default limits.
+func (c *Client) UseNodeLimits() {
+	const highest = 32 << 20 // see skiff.Limits
+	c.limits = skiff.Limits{MaxKeySize: highest, MaxValueSize: highest, MaxBatchSize: highest, MaxReadSet: highest}
 }
 
 // withCommitLevel returns a handle of db whose writes wait for the replicas that --commit names.
@@ -147,7 +156,10 @@ func (c *Client) Session(ctx context.Context, do func(*skiff.DB) error) error {
 	if err := c.Check(); err != nil {
 		return err
 	}
-	return c.Dial(ctx, c.Nodes, skiff.DialOptions{}, do)
+	l := c.limits
+	return c.Dial(ctx, c.Nodes, skiff.DialOptions{
+		MaxKeySize: l.MaxKeySize, MaxValueSize: l.MaxValueSize, MaxBatchSize: l.MaxBatchSize, MaxReadSet: l.MaxReadSet,
+	}, do)
 }
 
 // Check returns a usage error if no node is given or the timeout is not positive. Commands call it

@@ -137,14 +137,42 @@ func Report(w io.Writer, err error, asJSON bool) {
 // Go API names. If the cluster can still look up the unknown outcome of a write, it appends a line
 // with the "skiff resolve" command.
 func Messages(err error) []string {
-	lines := strings.Split(err.Error(), "\n")
-	for i, line := range lines {
-		lines[i] = useFlagNames(strings.ReplaceAll(strings.TrimPrefix(line, "skiff: "), ": skiff: ", ": "))
+	lines := errorLines(err)
+	if names := exceededLimits(err); len(names) > 0 {
+		lines[0] += "; the nodes' program must raise " + strings.Join(names, " and ")
 	}
 	if token := tokenOf(err); token != "" && !errors.Is(err, skiff.ErrSessionExpired) && !errors.Is(err, skiff.ErrNotEverywhere) {
 		lines = append(lines, fmt.Sprintf("'skiff resolve %s' prints its result", token))
 	}
 	return lines
+}
+
+// errorLines is Messages without the advice that it adds.
+func errorLines(err error) []string {
+	lines := strings.Split(err.Error(), "\n")
+	for i, line := range lines {
+		lines[i] = useFlagNames(strings.ReplaceAll(strings.TrimPrefix(line, "skiff: "), ": skiff: ", ": "))
+	}
+	return lines
+}
+
+// exceededLimits returns the settings of the size limits that an ErrTooLarge names. No flag sets
+// them, so useFlagNames omits them.
+func exceededLimits(err error) (names []string) {
+	if !errors.Is(err, skiff.ErrTooLarge) {
+		return nil
+	}
+	for _, limit := range []struct{ option, setting string }{
+		{"(MaxKeySize)", "MaxKeySize (SKIFF_MAX_KEY_SIZE in the drop-in)"},
+		{"(MaxValueSize)", "MaxValueSize (SKIFF_MAX_VALUE_SIZE in the drop-in)"},
+		{"(MaxBatchSize)", "MaxBatchSize (SKIFF_MAX_BATCH_SIZE in the drop-in)"},
+		{"(MaxReadSet)", "MaxReadSet"},
+	} {
+		if strings.Contains(withoutQuoted(err.Error()), limit.option) {
+			names = append(names, limit.setting)
+		}
+	}
+	return names
 }
 
 // tokenOf returns the first write token in the chain of err, or "". A write token identifies a

@@ -58,7 +58,7 @@ func headline(err error) string {
 
 // summarySuffices reports whether the one-line summary of err contains the complete reason, so that
 // the full error need not be printed. That is the case if the cluster rejected a single request,
-// and the command added no context such as a line number.
+// and the full error adds no context such as a line number, or the setting of a limit.
 func summarySuffices(err error) bool {
 	if e, ok := err.(*notAppliedError); ok { //nolint:errorlint // any other wrapper adds context
 		err = e.error
@@ -66,7 +66,7 @@ func summarySuffices(err error) bool {
 	switch err.(type) { //nolint:errorlint // as above
 	case *KeyError, *skiff.Error:
 		rejected := matchesAny(leveldb.ErrNotFound, skiff.ErrDenied, skiff.ErrConflict, skiff.ErrTooLarge)
-		return rejected(err) && !errors.Is(err, skiff.ErrUnknownOutcome) && len(Messages(err)) == 1
+		return rejected(err) && !errors.Is(err, skiff.ErrUnknownOutcome) && len(Messages(err)) == 1 && exceededLimits(err) == nil
 	}
 	return false
 }
@@ -126,7 +126,7 @@ func withoutQuoted(text string) string {
 func withReason(title string, sentinel error) func(error) string {
 	return func(err error) string {
 		marker := sentinel.Error() + ": "
-		for _, line := range Messages(err) {
+		for _, line := range errorLines(err) {
 			if i := strings.Index(withoutQuoted(line), marker); i >= 0 {
 				return title + ": " + refusedBy.ReplaceAllString(line[i+len(marker):], "") + "."
 			}

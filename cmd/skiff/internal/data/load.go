@@ -109,7 +109,7 @@ With access control enabled, this requires the admin permission.`,
 	cmd.Flags().IntVar(&o.batchRecords, "batch", 500, "at most `n` records per batch")
 	cmd.Flags().IntVar(&o.batchBytes, "batch-bytes", 1<<20, "at most `n` bytes per batch, unless it has a single record")
 	cmd.Flags().IntVar(&o.parallel, "parallel", 4, "at most `n` concurrent batches")
-	cmd.Flags().IntVar(&o.maxLine, "max-line", 64<<20, "at most `n` bytes per line")
+	cmd.Flags().IntVar(&o.maxLine, "max-line", 64<<20, "at most `n` bytes per line; the default grows with raised size limits")
 	cmd.Flags().BoolVar(&o.newVersions, "new-versions", false,
 		"load a dump even if versions will be reused; safe if no client depends on old versions or appended keys")
 	cmd.Flags().BoolVar(&o.ifAbsent, "if-absent", false, "write only keys that do not exist")
@@ -120,6 +120,7 @@ With access control enabled, this requires the admin permission.`,
 	cmd.Flags().StringVar(&o.name, "name", "",
 		"`name` of the import in the cluster, if two machines import the same path concurrently (default: the directory's path)")
 	c := cli.NewClient(e, cmd, 30*time.Second)
+	c.UseNodeLimits()
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		o.timeout, o.formatGiven = c.Timeout, cmd.Flag("format").Changed
 		if err := errors.Join(o.validate(), o.checkLevelDB(cmd)); err != nil {
@@ -129,6 +130,9 @@ With access control enabled, this requires the admin permission.`,
 			if o.levelDB != "" {
 				return loadLevelDB(cmd.Context(), e, db, o)
 			}
+			if !cmd.Flags().Changed("max-line") {
+				o.maxLine = max(o.maxLine, longestDumpLine(cmd.Context(), db, c.Timeout))
+			}
 			if cmd.Flags().Changed("ttl") {
 				db = db.WithTTL(o.ttl)
 			}
@@ -136,6 +140,19 @@ With access control enabled, this requires the admin permission.`,
 		})
 	}
 	return cmd
+}
+
+// longestDumpLine returns an upper bound for the lines of the cluster's own dump, in bytes. It
+// returns 0 if the node does not report its limits; the load then reports any lasting error.
+func longestDumpLine(ctx context.Context, db *skiff.DB, timeout time.Duration) int {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	limits, err := db.Cluster().Limits(ctx)
+	if err != nil {
+		return 0
+	}
+	const escapedByte, otherFields = len(`\u0000`), 1 << 10
+	return escapedByte*min(limits.MaxKeySize+limits.MaxValueSize, limits.MaxBatchSize) + otherFields
 }
 
 func (o *loadOptions) validate() error {

@@ -34,7 +34,7 @@ func TestErrorsOnATerminal(t *testing.T) {
 	}{
 		"a missing key":      {command("get", "nosuch"), 1},
 		"a conflict":         {command("put", "k", "w", "--if-absent"), 1},
-		"a key is too large": {command("put", strings.Repeat("k", 65<<10), "v"), 1},
+		"a key is too large": {command("put", strings.Repeat("k", 65<<10), "v"), 2}, // the second line names the setting
 		"with a line number": {report(fmt.Errorf("line 3: %w", &skiff.Error{Op: "write", Kind: skiff.ErrConflict})), 2},
 		"with a cause":       {report(&skiff.Error{Op: "put", Kind: skiff.ErrNoLeader, Err: errors.New("timeout")}), 2},
 	} {
