@@ -134,8 +134,8 @@ func Report(w io.Writer, err error, asJSON bool) {
 }
 
 // Messages returns the lines of an error, without the prefix "skiff:", and with flags in place of
-// Go API names. If the cluster can still look up the unknown outcome of a write, it appends a line
-// with the "skiff resolve" command.
+// Go API names. It names the settings of exceeded size limits. If the cluster can still look up the
+// unknown outcome of a write, it appends a line with the "skiff resolve" command.
 func Messages(err error) []string {
 	lines := errorLines(err)
 	if names := exceededLimits(err); len(names) > 0 {
