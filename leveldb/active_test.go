@@ -2,8 +2,8 @@ package leveldb
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
-	"fmt"
 	"log/slog"
 	"strconv"
 	"strings"
@@ -216,8 +216,11 @@ func callsOf(t *testing.T, db *DB) map[string]func() error {
 	tr, err3 := db.OpenTransaction()
 	require.NoError(t, errors.Join(err, err2, err3))
 	calls := map[string]func() error{
-		"put":                   func() error { return db.Put([]byte("other"), nil, nil) },
-		"delete":                func() error { return db.Delete([]byte("other"), nil) },
+		"write: put":            func() error { return db.Put([]byte("other"), nil, nil) },
+		"write: delete":         func() error { return db.Delete([]byte("other"), nil) },
+		"property":              func() error { _, err := db.GetProperty("leveldb.stats"); return err },
+		"stats":                 func() error { return db.Stats(new(DBStats)) },
+		"batch in transaction":  func() error { return tr.Write(new(Batch), nil) },
 		"size":                  func() error { _, err := db.SizeOf(nil); return err },
 		"put in transaction":    func() error { return tr.Put(k, nil, nil) },
 		"delete in transaction": func() error { return tr.Delete([]byte("other"), nil) },
@@ -229,10 +232,10 @@ func callsOf(t *testing.T, db *DB) map[string]func() error {
 		it := r.NewIterator(nil, nil)
 		t.Cleanup(it.Release)
 		walk := func(it iterator.Iterator) error {
-			if found, err := it.First(), it.Error(); found != (err == nil) {
-				return fmt.Errorf("found a key: %v, with the error %w", found, err)
+			if it.First() && it.Valid() {
+				return nil
 			}
-			return it.Error()
+			return cmp.Or(it.Error(), errors.New("no key and no error"))
 		}
 		calls["get from "+name] = func() error { _, err := r.Get(k, nil); return err }
 		calls["has in "+name] = func() error { _, err := r.Has(k, nil); return err }
@@ -262,11 +265,7 @@ func TestRefusedWrite(t *testing.T) {
 				tr, err := db.OpenTransaction()
 				require.NoError(t, err)
 				a := db.backend.(*activeMember)
-				for l, err := range a.Leases().All(t.Context()) {
-					if err := errors.Join(err, a.Leases().Revoke(t.Context(), l.ID)); err != nil {
-						t.Error(err)
-					}
-				}
+				require.NoError(t, revokeLeases(t.Context(), a.node.DB()))
 				if err := write(db, tr); !errors.Is(err, ErrClosed) {
 					t.Errorf("the error is %v", err)
 				}

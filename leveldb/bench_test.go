@@ -14,8 +14,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
-// BenchmarkCalls measures the table in docs/leveldb.md: one caller on a synced goleveldb, and on
-// the active one of three machines on loopback.
+// BenchmarkCalls measures the calls of one caller on a synced goleveldb, and on the active one
+// of three machines on loopback.
 func BenchmarkCalls(b *testing.B) {
 	b.Run("goleveldb", func(b *testing.B) {
 		db, err := OpenFile(b.TempDir(), nil)

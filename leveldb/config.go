@@ -34,19 +34,25 @@ type Config struct {
 	Active Active
 
 	// Reads is [skiff.LinearizableReads], the default, or [skiff.LeaseReads]. Lease reads on the
-	// leader need no network, and with ActiveOne the active machine becomes the leader. They can
-	// return old data after the machine was suspended.
+	// leader need no network. They can return old data after the machine was suspended.
+	//
+	// With ActiveOne, the active machine becomes the leader. If it loses the leadership, it tries
+	// again within a minute, except:
+	//   - while it is a nonvoter, weakened, damaged or not ready.
+	//   - for an hour after it has stepped aside because it could not replicate.
+	//   - while a placement policy prefers the current leader's region.
 	Reads skiff.Consistency
 
 	// Failover is the TTL of the active machine's lock: how long the others wait after it has
 	// crashed, unless it restarts earlier. The default is 15 s, and the minimum is 1 s. An election
-	// or a pause of half this time can make a healthy machine lose the database; see [Lost]. It has
-	// no effect with ActiveAll.
+	// or a pause of half this time can make a healthy machine lose the database; see [Lost]. An
+	// election takes a second or two, so stay at 5 s or more. It has no effect with ActiveAll.
 	Failover time.Duration
 
-	// OnNode is called for each node that has started, before OpenFile waits for a quorum or the
-	// lock. It is called again, with a new node, after a repair or a reopening. database is the
-	// last element of the path. OnNode runs on the goroutine of OpenFile, and may be nil.
+	// OnNode is called for each node that has started, before WaitActive or OpenFile waits for a
+	// quorum or the lock. It is called again, with a new node, after a repair or a reopening.
+	// database is the last element of the path. OnNode runs on the goroutine of that call, and may
+	// be nil.
 	//
 	// Use the node for metrics, readiness and the web UI. Do not stop it. Writes through its DB
 	// method bypass the lock of ActiveOne.
@@ -88,9 +94,17 @@ func Replicate(address string, o skiff.Options, local ...string) error {
 
 // ReplicateOne is [Replicate] with active/passive failover, for programs that were written to run
 // as a single process. Only one machine at a time has the database open. On the other machines
-// [OpenFile] blocks, while their members replicate the data. Failover is immediate after
-// [DB.Close], and takes up to 20 s after a crash. With ReadOnly, OpenFile does not wait for the
-// active machine.
+// [WaitActive] or [OpenFile] blocks, while their members replicate the data. Failover is immediate
+// after [DB.Close], and takes up to 20 s after a crash. With ReadOnly, OpenFile does not wait for
+// the active machine.
+//
+// As in goleveldb, calls do not time out, unless o.RequestTimeout is set. They wait until they
+// succeed, or until the database is closed or lost. o.RetryCount is ignored. A read fails with
+// skiff.ErrCorrupt only if no repair is possible, for example while one of three machines is down.
+//
+// A passive machine restarts its node if that repairs a damaged replica. If no repair is possible,
+// it may still become active. It leaves the lock's queue while its replica stalls; see [Lost] for
+// the time limit.
 //
 // A program can have only one such database. A process that loses the database must exit; see
 // [Lost]. [Configure] with [ActiveOne] offers more settings.
@@ -105,7 +119,7 @@ func configure(c Config) error {
 	}
 	r, err := newReplica(c.Address, c.Options, c.Local)
 	if err != nil {
-		return err
+		return withLimitVariables(err)
 	}
 	r.exclusive = c.Active == ActiveOne
 	r.reads = c.Reads

@@ -2,7 +2,10 @@ package leveldb
 
 import (
 	"errors"
+	"fmt"
 	"log/slog"
+	"os"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -76,6 +79,57 @@ func TestTinySizeInEnvironment(t *testing.T) {
 			t.Errorf("%s=%s: got the log %q, want a warning: %t", test.name, test.value, log.String(), test.warns)
 		}
 		t.Setenv(test.name, "")
+	}
+}
+
+// A path keeps what Docker's --env-file leaves in it, with a warning.
+func TestShellSyntaxInEnvironment(t *testing.T) {
+	defer slog.SetDefault(slog.Default())
+	t.Setenv("SKIFF_ADDRESS", "10.0.0.1")
+	t.Setenv("SKIFF_ACTIVE", "one")
+	for _, name := range []string{"SKIFF_DIR", "SKIFF_LOCAL", "SKIFF_TLS_CA", "SKIFF_TLS_CERT", "SKIFF_TLS_KEY"} {
+		for value, warns := range map[string]bool{
+			`"/data"`: true, `'/data'`: true, " /data": true, "/data\r": true, "~/data": true, "$HOME/data": true,
+			"/data": false, "my data/it's~": false,
+		} {
+			var log strings.Builder
+			slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
+			t.Setenv(name, value)
+			c, err := ConfigFromEnv()
+			require.NoError(t, err)
+			if strings.Contains(log.String(), name) != warns || c.Options.Dir != os.Getenv("SKIFF_DIR") {
+				t.Errorf("%s=%q: got the log %q and Dir %q; want a warning: %t, and no change", name, value, log.String(), c.Options.Dir, warns)
+			}
+		}
+		t.Setenv(name, "")
+	}
+}
+
+// An error about a size limit names each variable that must change.
+func TestLimitErrorsNameVariables(t *testing.T) {
+	defer configured.Store(nil)
+	t.Setenv("SKIFF_ADDRESS", "10.0.0.1")
+	t.Setenv("SKIFF_ACTIVE", "one")
+	t.Setenv("SKIFF_DIR", t.TempDir())
+	t.Setenv("SKIFF_MAX_VALUE_SIZE", "20MiB")
+	_, err := ConfigFromEnv()
+	require.NoError(t, err) // the program may still raise MaxBatchSize
+	configErr := ReplicateFromEnv()
+	clustertest.WantOptionError(t, configErr, "MaxValueSize")
+
+	var importErr error
+	clustertest.Bubble(t, func(t *testing.T) {
+		m := newMachinesOn(t, memnet.New(), 1)
+		m.replicas[0].options.Limits = skiff.Limits{MaxValueSize: 2000, MaxBatchSize: 3000}
+		db, err := OpenFile(m.path(0, "db"), nil)
+		require.NoError(t, err)
+		require.NoError(t, errors.Join(db.Put([]byte("k"), make([]byte, 4000), nil), db.Close()))
+		_, importErr = m.replicas[0].openFile(m.path(0, "db"), nil)
+	})
+	for _, err := range []error{configErr, importErr} {
+		if got := regexp.MustCompile(`SKIFF_\w+`).FindAllString(fmt.Sprint(err), -1); fmt.Sprint(got) != "[SKIFF_MAX_VALUE_SIZE SKIFF_MAX_BATCH_SIZE]" {
+			t.Errorf("got %v, want the variables of the value and the batch in it", err)
+		}
 	}
 }
 

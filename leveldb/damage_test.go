@@ -93,8 +93,8 @@ func TestCounterSurvivesDamage(t *testing.T) {
 		"snapshot and transaction": func(db *DB) error {
 			s, _ := db.GetSnapshot()
 			defer s.Release()
-			_, _ = s.Get(key, nil)
 			tr, _ := db.OpenTransaction()
+			_, _ = s.Get(key, nil)
 			_ = tr.Delete(key, nil)
 			return tr.Commit()
 		},
@@ -115,18 +115,64 @@ func TestCounterSurvivesDamage(t *testing.T) {
 	}
 }
 
-// Neither a partition nor the end of an I/O error lets the misled write through.
+// A read of repairable damage never fails while the program runs, whichever way it reads.
+func TestReadOfDamageWaitsForLoss(t *testing.T) {
+	key := []byte(coldKey)
+	seek := func(r Reader) {
+		it := r.NewIterator(nil, nil)
+		defer it.Release()
+		it.Seek(key)
+	}
+	for name, read := range map[string]func(*DB, *Snapshot, *Transaction){
+		"get":                       func(db *DB, _ *Snapshot, _ *Transaction) { _, _ = db.Get(key, nil) },
+		"iterator":                  func(db *DB, _ *Snapshot, _ *Transaction) { seek(db) },
+		"has in a snapshot":         func(_ *DB, s *Snapshot, _ *Transaction) { _, _ = s.Has(key, nil) },
+		"iterator of a transaction": func(_ *DB, _ *Snapshot, tr *Transaction) { seek(tr) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			prepare := func(c *trio, i int) {
+				c.simulateDisk(i)
+				longFailover(c, i)
+				c.replicas[i].reads = skiff.LeaseReads // so that the read itself needs no quorum
+			}
+			onTrio(t, prepare, func(t *testing.T, c *trio, p activeProcess) {
+				storeCold(t, p.DB, p.node)
+				s, err := p.GetSnapshot()
+				require.NoError(t, err)
+				defer s.Release()
+				tr, err := p.OpenTransaction()
+				require.NoError(t, err)
+				defer tr.Discard()
+				c.disks[p.machine].FailTables(coldValue, syscall.EIO)
+				address := c.replicas[p.machine].address
+				c.network.Freeze(address)
+				time.AfterFunc(2*defaultRequestTimeout, func() { c.network.Thaw(address) })
+				read(p.DB, s, tr)
+				if !p.isLost() {
+					t.Error("the read has returned before Lost")
+				}
+			})
+		})
+	}
+}
+
+// With a RequestTimeout, a read of damage can fail. Neither a partition nor the end of an I/O error
+// lets the misled write through.
 func TestCounterSurvivesTransientFaults(t *testing.T) {
 	prepare := func(c *trio, i int) {
 		c.simulateDisk(i)
-		c.replicas[i].lockTTL = time.Minute
+		longFailover(c, i)
+		c.replicas[i].options.RequestTimeout = defaultRequestTimeout
 	}
 	onTrio(t, prepare, func(t *testing.T, c *trio, p activeProcess) {
 		storeCold(t, p.DB, p.node)
-		c.disks[p.machine].FailTables(coldValue, syscall.EIO)
-		wantCorrupt(t, p)
-		c.disks[p.machine].FailTables("", nil)
+		s, err := p.GetSnapshot()
+		require.NoError(t, err)
+		defer s.Release()
 		c.network.Freeze(c.replicas[p.machine].address)
+		c.disks[p.machine].FailTables(coldValue, syscall.EIO)
+		wantCorrupt(t, s)
+		c.disks[p.machine].FailTables("", nil)
 		if err := resetCounter(p.DB); !errors.Is(err, skiff.ErrNotApplied) {
 			t.Errorf("a write during the partition: got %v, want ErrNotApplied", err)
 		}

@@ -137,8 +137,8 @@ func (db *DB) CompactRange(r util.Range) error { return db.backend.CompactRange(
 // SetReadOnly makes all later writes through this handle fail with [ErrReadOnly].
 func (db *DB) SetReadOnly() error { return db.backend.SetReadOnly() }
 
-// Close closes the database. In a cluster it also stops this machine's member, which then no longer
-// counts towards a quorum.
+// Close closes the database. In a cluster it also ends the calls that wait for the cluster, and
+// stops this machine's member, which then no longer counts towards a quorum.
 func (db *DB) Close() error { return db.backend.Close() }
 
 // Snapshot is a point-in-time view of the database. It is safe for concurrent use.

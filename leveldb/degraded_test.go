@@ -1,7 +1,6 @@
 package leveldb
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -59,8 +58,6 @@ func outcome(err error) string {
 		return "`ErrClosed`"
 	case errors.Is(err, skiff.ErrNoSpace):
 		return "`ErrNoSpace`"
-	case errors.Is(err, context.DeadlineExceeded):
-		return "times out"
 	}
 	return err.Error()
 }

@@ -3,6 +3,7 @@ package leveldb
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"math"
@@ -43,8 +44,9 @@ func ReplicateFromEnv() error {
 //	SKIFF_TLS_CA, SKIFF_TLS_CERT, SKIFF_TLS_KEY, SKIFF_TLS_MEMBER_NAME    see [skiff.TLS]
 //
 // A size is a number of bytes, or has a unit, as in 32MiB; a tiny size without a unit causes a
-// warning. An invalid value gives an [*skiff.OptionError]. The Config logs warnings and migration
-// progress to slog.Default().
+// warning. A path is used literally; quotes, spaces around it, or a leading ~ or $ cause a warning.
+// An invalid value gives an [*skiff.OptionError]. The Config logs warnings and migration progress
+// to slog.Default().
 func ConfigFromEnv() (Config, error) {
 	addr := strings.TrimSpace(os.Getenv("SKIFF_ADDRESS"))
 	if addr == "" {
@@ -68,6 +70,10 @@ func ConfigFromEnv() (Config, error) {
 	); err != nil {
 		return Config{}, err
 	}
+	warnOfShellSyntax("SKIFF_LOCAL", c.Local...)
+	for _, name := range []string{"SKIFF_DIR", "SKIFF_TLS_CA", "SKIFF_TLS_CERT", "SKIFF_TLS_KEY"} {
+		warnOfShellSyntax(name, os.Getenv(name))
+	}
 	warnIfTiny("SKIFF_MAX_KEY_SIZE", 64)
 	warnIfTiny("SKIFF_MAX_VALUE_SIZE", 1000)
 	warnIfTiny("SKIFF_MAX_BATCH_SIZE", 1000)
@@ -85,6 +91,37 @@ func warnIfTiny(name string, limit int) {
 	if n, err := strconv.Atoi(strings.TrimSpace(os.Getenv(name))); err == nil && n > 0 && n < limit {
 		slog.Warn(fmt.Sprintf("%s=%d means %[2]d bytes; add a unit: B, KiB or MiB", name, n))
 	}
+}
+
+// warnOfShellSyntax warns if a variable's paths contain what a shell would have removed or
+// expanded, but Docker's --env-file keeps. Correcting such a path would move existing data.
+func warnOfShellSyntax(name string, paths ...string) {
+	for _, path := range paths {
+		if path != strings.Trim(path, "\"' \t\r\n") || strings.HasPrefix(path, "~") || strings.HasPrefix(path, "$") {
+			absolute, _ := filepath.Abs(path) // empty after an error, which the path's user reports
+			slog.Warn(fmt.Sprintf("%s is used literally, with its quotes, spaces, ~ or $, so it means %q: "+
+				"if that is wrong, move any data from there, and correct the variable", name, absolute))
+		}
+	}
+}
+
+// withLimitVariables adds the environment variables of the size limits that err names. It returns
+// other errors unchanged.
+func withLimitVariables(err error) error {
+	option, isOption := err.(*skiff.OptionError) //nolint:errorlint // it must keep its type
+	if !isOption && !errors.Is(err, skiff.ErrTooLarge) {
+		return err
+	}
+	hint := ""
+	for _, limit := range []string{"Key", "Value", "Batch"} {
+		if name := "Max" + limit + "Size"; strings.Contains(err.Error(), name) {
+			hint += "; SKIFF_MAX_" + strings.ToUpper(limit) + "_SIZE sets " + name
+		}
+	}
+	if isOption {
+		return &skiff.OptionError{Field: option.Field, Reason: option.Reason + hint}
+	}
+	return fmt.Errorf("%w%s", err, hint)
 }
 
 // tlsFromEnv returns nil if no TLS variable is set.

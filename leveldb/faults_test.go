@@ -18,17 +18,20 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// A single-process program runs on three machines: it reads a counter at startup, keeps it in
-// memory, and writes it after each increment. The active machine is repeatedly killed, restarted at
-// once, frozen, partitioned and damaged. Each acknowledged increment counts exactly once.
+// Two single-process programs count on three machines, under random faults; see countUnderFaults
+// and countCarelessly.
 func TestCounterUnderFaults(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
-	for _, reads := range []skiff.Consistency{skiff.LinearizableReads, skiff.LeaseReads} {
+	for reads, failover := range map[skiff.Consistency]time.Duration{skiff.LinearizableReads: time.Minute, skiff.LeaseReads: defaultLockTTL} {
 		t.Run(reads.String(), func(t *testing.T) { countUnderFaults(t, reads) })
+		t.Run("careless with "+reads.String(), func(t *testing.T) { countCarelessly(t, reads, failover) })
 	}
 }
 
+// countUnderFaults runs a program that reads a counter at startup, keeps it in memory, and writes
+// it after each increment. The active machine is repeatedly killed, restarted at once, frozen,
+// partitioned and damaged. Each acknowledged increment counts exactly once.
 func countUnderFaults(t *testing.T, reads skiff.Consistency) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -183,12 +186,11 @@ func (c *counting) inject(kind fault) {
 		limit = 2 * time.Second
 		c.kill(p)
 	case corruption:
-		limit = 2 * time.Second
+		limit = 2*time.Second + exitGrace
 		storeCold(c.t, p.db, node)
 		corruptCold(c.t, p.options.Dir)
-		wantCorrupt(c.t, p.db)
-		if err := p.db.Put([]byte("n"), []byte("1"), nil); err != ErrClosed {
-			c.t.Errorf("the write after a failed read: got %v, want ErrClosed", err)
+		if _, err := p.db.Get([]byte(coldKey), nil); err != ErrClosed {
+			c.t.Errorf("reading the damaged key: got %v, want ErrClosed", err)
 		}
 	case freeze:
 		c.network.Freeze(p.address)

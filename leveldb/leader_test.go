@@ -59,7 +59,7 @@ func TestLeadershipIsReclaimed(t *testing.T) {
 		"stepped aside": {func(c *trio, p activeProcess) error {
 			events := p.node.Subscribe(1, skiff.KindWeakened)
 			c.network.SetMTU(c.replicas[p.machine].address, 1000)
-			_ = p.Put([]byte("k"), make([]byte, 2000), nil) // times out
+			_ = p.node.DB().Put([]byte("k"), make([]byte, 2000), nil) // times out
 			<-events.C
 			c.network.Heal()
 			return nil

@@ -5,75 +5,104 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
-
-	"github.com/syndtr/goleveldb/leveldb/opt"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/addon/groupopts"
+	"github.com/skiffdb/skiff/internal/addon/importleveldb"
+	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/lock"
 )
 
 // member is this machine's node in the Raft group of one database. A repair replaces DB, node and
-// watcher, but only before OpenFile returns.
+// watcher, but only before start returns.
 type member struct {
 	*skiff.DB
 	replica     *replica
+	network     *skiff.Network
 	path, group string
 	node        *skiff.Node
 	watcher     *nodeWatcher
 	tasks       sync.WaitGroup // goroutines that use the node; stopNode waits for them
-	migrated    bool           // ensureMigrated has succeeded
+	onlyVoter   atomic.Bool    // see trackVoters
+
+	started chan struct{} // closed when start has returned
+	backend backend       // the result of start; nil after an error
+	isOpen  bool          // OpenFile has returned the backend, or is about to; guarded by replica.mu
+
+	// The results of ensureMigrated:
+	migrated       bool
+	clusterID      string
+	pathWasMissing bool                     // the path had neither a marker nor data
+	localDB        importleveldb.Inspection // the goleveldb that the marker has yet to replace
 }
 
 func (m *member) snapshot() (snapshot, error)       { return m.GetSnapshot() }
 func (m *member) transaction() (transaction, error) { return m.OpenTransaction() }
 
-// start starts this machine's node for the database, and returns the database once this machine may
-// use it. A passive machine restarts its node if that repairs it, since the program has read
-// nothing yet. After an error, the node is stopped.
-func (m *member) start(o *opt.Options) (db backend, err error) {
-	network, err := m.replica.register(m.group, m.path)
-	if err != nil {
-		return nil, err
-	}
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, m.stop())
-		}
-	}()
-	failover := m.replica.exclusive && !o.GetReadOnly()
-	for { // the node limits the number of its repairs
-		if err := m.startNode(network, failover); err != nil {
-			return nil, err
-		}
-		ctx := m.watcher.usable // OpenFile takes no context; the node logs what it waits for
-		if db, err = m.awaitDatabase(ctx, o); err == nil {
-			return db, nil
-		}
-		if failover && errors.Is(err, skiff.ErrCorrupt) && m.needsRepair(ctx) {
-			err = errRepairable // the damage has hit the migration's or the lock's own keys
-		}
-		if err = cmp.Or(context.Cause(ctx), err); !errors.Is(err, errRepairable) {
-			return nil, err
-		}
+// start starts this machine's node for the database, and sets m.backend once this machine may use
+// it. A passive machine restarts its node if that repairs it, since the program has read nothing
+// yet. After an error, the member is stopped. ctx applies to this call only.
+func (m *member) start(ctx context.Context, mode openMode) error {
+	defer close(m.started)
+	err := m.startOnce(ctx, mode)
+	for ctx.Err() == nil && errors.Is(err, errRepairable) { // the node limits the number of its repairs
 		m.log().Warn("this machine's replica is damaged; restarting its node to repair it")
-		if err := m.stopNode(); err != nil && !errors.Is(err, skiff.ErrCorrupt) { // a store may report its damage on closing
-			return nil, err
+		if err = m.stopNode(); err == nil || errors.Is(err, skiff.ErrCorrupt) { // a store may report its damage on closing
+			err = m.startOnce(ctx, mode)
 		}
 	}
+	if err == nil {
+		return nil
+	}
+	err = cmp.Or(errs.ContextCause(ctx), err)
+	if stopErr := m.stop(); stopErr != nil { // not joined to err, since os.IsExist does not unwrap
+		m.log().Warn("could not stop the node", "reason", stopErr)
+	}
+	return err
+}
+
+// startOnce is start with one node. It returns errRepairable if that node has to restart.
+func (m *member) startOnce(ctx context.Context, mode openMode) error {
+	failover := m.replica.exclusive && !mode.readOnly
+	if err := m.startNode(ctx, failover); err != nil {
+		return err
+	}
+	watcher := m.watcher
+	detach := context.AfterFunc(ctx, func() { watcher.cancel(ctx.Err()) })
+	held, err := m.awaitDatabase(watcher.usable, mode)
+	if failover && errors.Is(err, skiff.ErrCorrupt) && m.needsRepair(watcher.usable) {
+		err = errRepairable // the damage has hit the migration's or the lock's own keys
+	}
+	detach()
+	if err = cmp.Or(ctx.Err(), context.Cause(watcher.usable), err); err != nil {
+		if held != nil {
+			_ = releaseLock(held) // otherwise the next start revokes it
+		}
+		return err
+	}
+	m.backend = m.newBackend(held)
+	return nil
 }
 
 // startNode starts a new node and its watcher, and passes the node to [Config.OnNode].
-func (m *member) startNode(network *skiff.Network, failover bool) (err error) {
-	options := groupopts.Group(m.replica.options, network, m.group)
+func (m *member) startNode(ctx context.Context, failover bool) (err error) {
+	options := groupopts.Group(m.replica.options, m.network, m.group)
 	if initial := m.initialMembers(); len(initial) > 1 {
 		options.Expect = len(initial) // bootstrap only when all machines have started
 	}
-	if m.node, err = skiff.New(network.Address(m.group), options); err != nil {
+	if m.replica.exclusive {
+		options.RetryCount = 0 // a limit would let reads fail during an election
+	}
+	if m.node, err = skiff.New(m.network.Address(m.group), options); err != nil {
 		return err
 	}
 	m.watcher = newNodeWatcher(m.node)
-	if err := m.node.Start(m.replica.startContext); err != nil {
+	starting, cancel := context.WithCancel(m.replica.startContext)
+	defer cancel()
+	defer context.AfterFunc(ctx, cancel)() // a repair makes Start slow
+	if err := m.node.Start(starting); err != nil {
 		return err
 	}
 	m.tasks.Go(func() { m.watcher.run(m.log(), failover) })
@@ -83,20 +112,43 @@ func (m *member) startNode(network *skiff.Network, failover bool) (err error) {
 	return nil
 }
 
-// awaitDatabase waits for a quorum, for the migration and, if necessary, for the lock.
-func (m *member) awaitDatabase(ctx context.Context, o *opt.Options) (backend, error) {
+// awaitDatabase waits for a quorum, for the migration and, if necessary, for the lock. A read-only
+// handle does not need the lock. After Replicate, awaitDatabase fails if a machine holds the lock.
+// held is nil unless this machine has taken it.
+func (m *member) awaitDatabase(ctx context.Context, mode openMode) (held *lock.Lock, err error) {
 	if err := m.node.WaitReady(ctx); err != nil {
 		return nil, err
 	}
-	m.DB = m.node.DB()
+	m.DB = m.node.DB().WithContext(ctx)
 	if !m.migrated { // a second check would fail with ErrorIfExist
-		if err := m.ensureMigrated(ctx, o); err != nil {
+		if err := m.ensureMigrated(ctx, mode); err != nil {
 			return nil, err
 		}
 		m.migrated = true
 	}
-	m.DB = m.WithConsistency(m.replica.reads)
-	return m.open(ctx, o)
+	switch {
+	case mode.readOnly:
+		return nil, nil
+	case m.replica.exclusive:
+		m.tasks.Go(func() { m.trackVoters(ctx) })
+		return m.awaitLock(ctx, mode)
+	}
+	if err := checkUnlocked(ctx, m.DB); err != nil || !mode.waitOnly {
+		return nil, err
+	}
+	return nil, m.markIfHasKeys(ctx)
+}
+
+// newBackend returns the database for the program. held is the result of awaitDatabase.
+func (m *member) newBackend(held *lock.Lock) backend {
+	m.DB = m.node.DB().WithConsistency(m.replica.reads)
+	switch {
+	case held != nil:
+		return m.activate(held)
+	case m.replica.exclusive && m.replica.options.RequestTimeout == 0:
+		m.DB = m.WithContext(context.Background()) // a read-only handle waits too, until its node stops
+	}
+	return m
 }
 
 // Close closes the database, and stops this machine's node.
@@ -121,7 +173,9 @@ func (m *member) stopNode() error {
 	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()
 	err := m.node.Stop(ctx)
-	m.watcher.cancel(skiff.ErrNotRunning) // a node with a hung disk may still be stopping
-	m.tasks.Wait()
+	m.watcher.cancel(skiff.ErrNotRunning)   // a node with a hung disk may still be stopping
+	if !errors.Is(err, skiff.ErrStopping) { // otherwise a task may be blocked on that disk
+		m.tasks.Wait()
+	}
 	return err
 }

@@ -1,7 +1,6 @@
 package leveldb
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -10,12 +9,9 @@ import (
 	"io/fs"
 	"log/slog"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/syndtr/goleveldb/leveldb/opt"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/addon/importleveldb"
@@ -142,60 +138,67 @@ func (m *member) members() (machines []string) {
 // metadata returns a handle on the key space that holds the state of the migration.
 func (m *member) metadata() *skiff.DB { return m.Extension(extension) }
 
-// ensureMigrated returns when the migration is complete, and a marker is at the path. If the
-// marker already exists, it only checks that it belongs to this cluster. It honors
-// ErrorIfExist and ErrorIfMissing in o.
-func (m *member) ensureMigrated(ctx context.Context, o *opt.Options) error {
-	if _, err := m.metadata().Has([]byte(originKey), nil); err != nil { // a linearizable read, after which the node knows the cluster's ID
-		return err
-	}
-	cluster := m.node.Stats().ClusterID
-	existing, err := readMarker(m.path)
+// ensureMigrated returns when the migration is complete, and a marker is at the path. For
+// WaitActive, it creates the marker only after an import from that path. If the marker already
+// exists, it only checks that it belongs to this cluster. fs.ErrExist and fs.ErrNotExist mean that
+// the database is not as mode expects.
+func (m *member) ensureMigrated(ctx context.Context, mode openMode) error {
+	report, err := m.loadReport() // a linearizable read, after which the node knows the cluster's ID
 	if err != nil {
 		return err
 	}
-	if existing != nil {
-		switch {
-		case existing.ClusterID != cluster:
-			return m.otherClusterError(existing, cluster)
-		case o.GetErrorIfExist():
-			return os.ErrExist
-		}
+	m.clusterID = m.node.Stats().ClusterID
+	switch existing, err := readMarker(m.path); {
+	case err != nil:
+		return err
+	case existing == nil:
+	case existing.ClusterID != m.clusterID:
+		return m.otherClusterError(existing, m.clusterID)
+	case mode.mustNotExist:
+		return fs.ErrExist
+	default:
 		return nil
 	}
-	report, err := m.loadReport()
-	if err != nil {
+	if err := m.checkOnlyPath(report, m.clusterID); err != nil {
 		return err
 	}
-	if err := m.checkOnlyPath(report, cluster); err != nil {
+	if m.localDB, err = inspect(ctx, m.path); err != nil {
 		return err
 	}
-	localDB, err := inspect(ctx, m.path)
-	if err != nil {
-		return err
-	}
-	if localDB.Keys && o.GetErrorIfExist() {
-		return os.ErrExist
+	m.pathWasMissing = !m.localDB.Keys
+	if m.localDB.Keys && mode.mustNotExist {
+		return fs.ErrExist
 	}
 	if err := checkReplaceable(m.path); err != nil {
 		return err
 	}
-	mustExist := o.GetErrorIfMissing() || o.GetReadOnly()
-	if err := m.migrate(ctx, localDB, mustExist); err != nil {
+	if err := m.migrate(ctx, m.localDB, mode.mustExist); err != nil {
 		return err
 	}
-	// The local database must be unchanged, or the marker would hide writes that were not
-	// imported.
-	if current, err := inspect(ctx, m.path); err != nil || current != localDB {
-		return cmp.Or(err, fmt.Errorf("a program has written to %s since this one has started: stop it, and start this one again", m.path))
-	}
 	if report, err = m.loadReport(); err == nil && report.Path != m.path { // a machine that joined later has not reported yet
-		err = m.storeReport(localDB)
+		err = m.storeReport(m.localDB)
 	}
+	if err != nil || mode.waitOnly && m.pathWasMissing {
+		return err
+	}
+	return m.ensureMarker(ctx)
+}
+
+// ensureMarker puts a marker at the path, unless one exists. The migration must be complete.
+func (m *member) ensureMarker(ctx context.Context) error {
+	// The local data must be unchanged, or the marker would hide writes that were not imported.
+	current, err := inspect(ctx, m.path)
 	if err != nil {
 		return err
 	}
-	return putMarker(m.path, marker{Group: m.group, Address: address.Short(m.node.Address()), ClusterID: cluster})
+	if current != m.localDB && (current.Keys || m.localDB.Keys) {
+		return fmt.Errorf("a program has written to %s since this one has started: stop it, and start this one again", m.path)
+	}
+	if err := putMarker(m.path, marker{Group: m.group, Address: address.Short(m.node.Address()), ClusterID: m.clusterID}); err != nil {
+		return err
+	}
+	m.localDB = importleveldb.Inspection{}
+	return nil
 }
 
 // checkOnlyPath returns an error if this machine already uses another path for the same group.
@@ -219,7 +222,7 @@ func (m *member) otherClusterError(existing *marker, cluster string) error {
 		before = "; the data from before the cluster is in " + existing.Before
 	}
 	return fmt.Errorf("the marker %s belongs to cluster %s, but this node is in cluster %s%s. "+
-		"If the cluster was recovered or restored from a backup, delete the marker and start again. "+
+		"If the cluster was recovered or restored from a backup, delete the marker with 'rm -r' and start again. "+
 		"If the path was renamed, undo that. "+
 		"Otherwise the cluster's data in %s is missing: put it back", m.path, existing.ClusterID, cluster, before, m.replica.options.Dir)
 }
@@ -289,7 +292,7 @@ func (m *member) migrate(ctx context.Context, localDB importleveldb.Inspection, 
 			}
 		case stepCreate:
 			if mustExist && !state.hasUserKeys {
-				return os.ErrNotExist
+				return fs.ErrNotExist
 			}
 			err = m.setOrigin(ctx, state, origin{Done: true})
 		}

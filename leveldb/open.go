@@ -1,6 +1,7 @@
 package leveldb
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -23,6 +24,32 @@ func Recover(stor storage.Storage, o *opt.Options) (db *DB, err error) {
 	return wrap(goleveldb.Recover(stor, o))
 }
 
+// WaitActive blocks until this machine may open the database at path. Afterwards OpenFile does not
+// wait, and the path exists if the database does. It returns at once if path is not replicated.
+//
+// Call it after [Configure], before the program looks at the path or listens for requests. The path
+// is missing on each new machine. Without WaitActive, a program that initializes a missing database
+// does so again at its first failover.
+//
+// WaitActive starts this machine's member, migrates any existing data, and takes the lock of
+// [ActiveOne]. The lock stays until [DB.Close], a loss (see [Lost]) or the exit of the process,
+// even if OpenFile fails, is read-only or is never called. Until then, further calls return at
+// once. With [ActiveAll] there is no lock, so several machines can still initialize the database.
+//
+// WaitActive creates the marker at path only after it has imported that directory, or if the
+// database has keys. It never deletes a marker, or the empty directory of a database without keys.
+// The options ErrorIfExist, ErrorIfMissing and ReadOnly of the next OpenFile test for the marker.
+//
+// If ctx is done first, WaitActive leaves the lock's queue, stops the member, and returns an error
+// that matches ctx.Err(). After it has returned, ctx has no effect. Its other errors are those of
+// [OpenFile]. It may be called concurrently.
+func WaitActive(ctx context.Context, path string) error {
+	if r := configured.Load(); r != nil && !r.staysLocal(path) {
+		return r.waitActive(ctx, path)
+	}
+	return nil
+}
+
 // OpenFile opens or creates the database at path. Without [Configure], it opens a local goleveldb,
 // and fails with [ErrReplicated] if the database has been migrated into a cluster.
 //
@@ -30,7 +57,16 @@ func Recover(stor storage.Storage, o *opt.Options) (db *DB, err error) {
 // unless path is one of the local paths. It waits until the cluster has a quorum. The first time,
 // it also waits until all machines have started, and until any existing data has been migrated.
 // With [ActiveOne] it also waits until no other machine has the database open, unless o is
-// read-only.
+// read-only. After [WaitActive], it waits for none of these.
+//
+// Without WaitActive, these rules apply to a replicated path:
+//   - ErrorIfMissing and ReadOnly fail only if the cluster is new and has no data.
+//   - ErrorIfExist fails if the path has a marker or data. With ActiveOne, it also fails if the
+//     database has keys once this machine has the lock.
+//   - With ActiveOne, after os.ErrNotExist, the next call that may create the database behaves as
+//     with ErrorIfExist. So only one machine can "open, or else create".
+//
+// os.IsExist and os.IsNotExist recognize these errors.
 func OpenFile(path string, o *opt.Options) (db *DB, err error) {
 	if r := configured.Load(); r != nil && !r.staysLocal(path) {
 		return r.openFile(path, o)

@@ -68,7 +68,7 @@ func TestReplicateRefusesInvalidOptions(t *testing.T) {
 	}
 }
 
-// After ReplicateOne, OpenFile waits until the active machine has closed the database.
+// After ReplicateOne, WaitActive waits until the active machine has closed the database.
 func TestReplicateOne(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		m := newMachinesOn(t, memnet.New(), 3)
@@ -80,8 +80,9 @@ func TestReplicateOne(t *testing.T) {
 		go func() { reader <- m.openOne(2, &opt.Options{ReadOnly: true}) }()
 		active := m.openOne(1, nil)
 		go func() {
+			waitErr := WaitActive(t.Context(), m.path(0, "db"))
 			db, err := OpenFile(m.path(0, "db"), nil)
-			if err != nil {
+			if err := errors.Join(waitErr, err); err != nil {
 				t.Error(err)
 			}
 			standby <- db
@@ -98,6 +99,18 @@ func TestReplicateOne(t *testing.T) {
 			t.Errorf("after the failover, the keys are %q", got)
 		}
 	})
+}
+
+// WaitActive neither waits for an unreplicated path, nor creates it.
+func TestWaitActiveWithLocalPath(t *testing.T) {
+	defer configured.Store(nil)
+	path := filepath.Join(t.TempDir(), "cache")
+	require.NoError(t, WaitActive(t.Context(), path))
+	require.NoError(t, ReplicateOne("10.0.0.1", skiff.Options{Dir: t.TempDir(), Transport: memnet.New().Host("unused")}, path))
+	require.NoError(t, WaitActive(t.Context(), path))
+	if _, err := os.Stat(path); !os.IsNotExist(err) {
+		t.Errorf("got %v, want a missing path", err)
+	}
 }
 
 // damage creates a database whose key k is in a table, and then corrupts its manifest.

@@ -1,8 +1,11 @@
 package leveldb
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"path/filepath"
 	"sync"
@@ -13,6 +16,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/addon/groupopts"
+	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
@@ -31,10 +35,11 @@ type replica struct {
 
 	startContext context.Context // for Node.Start; tests inject a simulated disk through it
 
-	mu       sync.Mutex
-	onlyPath string            // if exclusive: the only path that may be opened
-	network  *skiff.Network    // nil while no database is open
-	open     map[string]string // paths of open databases, by group
+	mu              sync.Mutex
+	onlyPath        string             // if exclusive: the only path that may be opened
+	reportedMissing string             // the path for which OpenFile last returned ErrNotExist; see modeOf
+	network         *skiff.Network     // nil while there are no members
+	members         map[string]*member // the members that are starting or running, by group
 }
 
 // newReplica validates the arguments of Replicate, and returns the configuration. It does not open
@@ -49,7 +54,7 @@ func newReplica(addr string, o skiff.Options, local []string) (*replica, error) 
 	}
 	r := &replica{
 		address: addr, options: o, logger: o.Logger, lockTTL: defaultLockTTL, startContext: context.Background(),
-		lost: make(chan struct{}), open: map[string]string{},
+		lost: make(chan struct{}), members: map[string]*member{},
 	}
 	if r.logger == nil {
 		r.logger = slog.New(slog.DiscardHandler)
@@ -110,54 +115,168 @@ func (r *replica) openFile(path string, o *opt.Options) (*DB, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &member{replica: r, path: path, group: filepath.Base(path)}
-	if err := address.CheckGroup(m.group); err != nil {
-		return nil, fmt.Errorf("open %s: the last part of a replicated path names its group: %w; rename it, or let it stay local", path, err)
+	if name := o.GetComparer().Name(); name != comparer.DefaultComparer.Name() {
+		return nil, openError(path, fmt.Errorf("a replicated database sorts keys bytewise, and does not support comparer %s", name))
 	}
-	if o.GetComparer().Name() != comparer.DefaultComparer.Name() {
-		return nil, fmt.Errorf("open %s: a replicated database sorts keys bytewise, and does not support comparer %s",
-			path, o.GetComparer().Name())
-	}
-	if dir, err := filepath.Abs(r.options.Dir); err != nil || r.options.Dir != "" && (within(dir, path) || within(path, dir)) {
-		return nil, fmt.Errorf("open %s: %s is the cluster's data directory, and neither path may be within the other", path, r.options.Dir)
-	}
-	db, err := m.start(o)
+	db, err := r.open(path, r.modeOf(path, o))
+	r.recordExistence(path, err)
 	if err != nil {
-		return nil, fmt.Errorf("open %s: %w", path, err)
+		return nil, openError(path, err)
 	}
 	return &DB{db}, nil
 }
 
-// register records that a database is open, and returns the shared Network. The first database
-// opens the Network.
-func (r *replica) register(group, path string) (*skiff.Network, error) {
+// open returns the backend of the member that WaitActive has started, or else of a new member.
+func (r *replica) open(path string, mode openMode) (backend, error) {
+	m, isNew, err := r.ensureMember(context.Background(), path, mode)
+	if err != nil {
+		return nil, err
+	}
+	if !isNew {
+		if err := r.claim(m, mode); err != nil {
+			return nil, err
+		}
+	}
+	if mode.readOnly {
+		_ = m.backend.SetReadOnly() // fails only after a loss, like all later calls
+	}
+	return m.backend, nil
+}
+
+// claim hands the member of WaitActive to OpenFile. After an error, it stays as it was.
+func (r *replica) claim(m *member, mode openMode) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if m.isOpen {
+		return errOpenAlready
+	}
+	err := m.checkMarker(mode)
+	m.isOpen = err == nil
+	return err
+}
+
+// waitActive implements [WaitActive] for a replicated path.
+func (r *replica) waitActive(ctx context.Context, path string) error {
+	path, err := filepath.Abs(path)
+	if err != nil {
+		return err
+	}
+	m, _, err := r.ensureMember(ctx, path, openMode{waitOnly: true})
+	if err != nil {
+		return openError(path, err)
+	}
+	if _, hasLock := m.backend.(*activeMember); r.exclusive && !hasLock {
+		return openError(path, fmt.Errorf("%w, read-only and without the lock: close it first", errOpenAlready))
+	}
+	return nil
+}
+
+// openError returns the error of OpenFile or WaitActive. os.IsExist and os.IsNotExist unwrap only a
+// PathError, and only one level.
+func openError(path string, err error) error {
+	return &fs.PathError{Op: "open", Path: path, Err: withLimitVariables(err)}
+}
+
+var errOpenAlready = fmt.Errorf("%w: this process has it open already", skiff.ErrInUse)
+
+// ensureMember returns the started member for a path. It starts a new one with mode, unless another
+// call has done so, or succeeds in doing so.
+func (r *replica) ensureMember(ctx context.Context, path string, mode openMode) (m *member, isNew bool, err error) {
+	if err := r.checkPath(path); err != nil {
+		return nil, false, err
+	}
+	for {
+		if m, isNew, err = r.register(path, mode); err != nil {
+			return nil, false, err
+		}
+		if isNew {
+			return m, true, m.start(ctx, mode)
+		}
+		select {
+		case <-m.started:
+		case <-ctx.Done():
+		}
+		if !isClosed(m.started) {
+			return nil, false, errs.ContextCause(ctx)
+		}
+		if m.backend != nil {
+			return m, false, nil
+		}
+	}
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
+// checkPath returns an error if a database at the absolute path cannot be replicated.
+func (r *replica) checkPath(path string) error {
+	if err := address.CheckGroup(filepath.Base(path)); err != nil {
+		return fmt.Errorf("the last part of a replicated path names its group: %w; rename it, or let it stay local", err)
+	}
+	if dir, err := filepath.Abs(r.options.Dir); err != nil || r.options.Dir != "" && (within(dir, path) || within(path, dir)) {
+		return fmt.Errorf("%s is the cluster's data directory, and neither path may be within the other", r.options.Dir)
+	}
+	return nil
+}
+
+// register returns the member for a path. The caller must start it if it is new. The first member
+// opens the shared Network.
+func (r *replica) register(path string, mode openMode) (m *member, isNew bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err := r.checkExclusive(path); err != nil {
-		return nil, err
+		return nil, false, err
 	}
-	if other, ok := r.open[group]; ok && other == path {
-		return nil, fmt.Errorf("%w: this process has it open already", skiff.ErrInUse)
-	} else if ok {
-		return nil, fmt.Errorf("%s is open as group %s, too: the last parts of all replicated paths must differ", other, group)
+	group := filepath.Base(path)
+	switch m = r.members[group]; {
+	case m == nil:
+	case m.path != path:
+		return nil, false, fmt.Errorf("%s is open as group %s, too: the last parts of all replicated paths must differ", m.path, group)
+	case m.isOpen && !mode.waitOnly:
+		return nil, false, errOpenAlready
+	default:
+		return m, false, nil
 	}
 	if r.network == nil {
-		network, err := skiff.NewNetwork(r.address, groupopts.Network(r.options))
-		if err != nil {
-			return nil, err
+		if r.network, err = skiff.NewNetwork(r.address, groupopts.Network(r.options)); err != nil {
+			return nil, false, err
 		}
-		r.network = network
 	}
-	r.open[group] = path
-	return r.network, nil
+	m = &member{replica: r, network: r.network, path: path, group: group, started: make(chan struct{}), isOpen: !mode.waitOnly}
+	r.members[group] = m
+	return m, true, nil
+}
+
+// checkExclusive returns an error if, after ReplicateOne, the process has lost its database or
+// opens a second path. Standby machines block in OpenFile for the first database, so they would
+// never start the members of a second. The first call records the path. The caller holds r.mu.
+func (r *replica) checkExclusive(path string) error {
+	if !r.exclusive {
+		return nil
+	}
+	if isClosed(r.lost) {
+		return errors.New("this process has lost the database: stop it, and start it again")
+	}
+	r.onlyPath = cmp.Or(r.onlyPath, path)
+	if r.onlyPath != path {
+		return fmt.Errorf("this program already uses %s, and SKIFF_ACTIVE=one allows only one replicated database: "+
+			"list this path in SKIFF_LOCAL to keep it on this machine", r.onlyPath)
+	}
+	return nil
 }
 
 // unregister records that a database is closed. The last database closes the Network.
 func (r *replica) unregister(group string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	delete(r.open, group)
-	if len(r.open) > 0 {
+	delete(r.members, group)
+	if len(r.members) > 0 {
 		return nil
 	}
 	err := r.network.Close()

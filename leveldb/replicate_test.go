@@ -217,7 +217,7 @@ func TestExistence(t *testing.T) {
 	}
 	for i, s := range steps {
 		db, err := m.replicas[0].openFile(m.path(0, "db"), &s.options)
-		if !errors.Is(err, s.want) {
+		if !errors.Is(err, s.want) || os.IsExist(err) != (s.want == os.ErrExist) || os.IsNotExist(err) != (s.want == os.ErrNotExist) {
 			t.Errorf("step %d: %v, want %v", i, err, s.want)
 		}
 		if err != nil {

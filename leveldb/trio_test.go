@@ -19,11 +19,12 @@ import (
 // trio is a program on three machines with ActiveOne and default timeouts.
 type trio struct {
 	*machines
-	network *memnet.Network
-	nodes   [3]atomic.Pointer[skiff.Node] // the latest argument of OnNode
-	disks   [3]*simdisk.Disk              // nil without simulateDisk
-	opened  chan activeProcess
-	running [3]sync.WaitGroup
+	addresses []string
+	network   *memnet.Network
+	nodes     [3]atomic.Pointer[skiff.Node] // the latest argument of OnNode
+	disks     [3]*simdisk.Disk              // nil without simulateDisk
+	opened    chan activeProcess
+	running   [3]sync.WaitGroup
 }
 
 // activeProcess is a process whose OpenFile has returned.
@@ -37,36 +38,43 @@ type activeProcess struct {
 // passive returns the index of the first or second other machine.
 func (p activeProcess) passive(n int) int { return (p.machine + n) % 3 }
 
-func (p activeProcess) isLost() bool {
-	select {
-	case <-p.lost:
-		return true
-	default:
-		return false
-	}
-}
+func (p activeProcess) isLost() bool { return isClosed(p.lost) }
 
 // onTrio runs a test in a bubble, once one machine is active and the others wait for the lock.
 // prepare, if not nil, configures a machine.
 func onTrio(t *testing.T, prepare func(c *trio, i int), test func(t *testing.T, c *trio, active activeProcess)) {
 	t.Parallel()
-	clustertest.Bubble(t, func(t *testing.T) {
-		c := &trio{network: memnet.New(), opened: make(chan activeProcess, 3)}
-		c.machines = newMachinesOn(t, c.network, 3)
-		for i, r := range c.replicas {
-			r.options.Timing, r.options.StateOptions, r.options.Logger = skiff.Timing{}, uncached, clustertest.Logger()
-			r.onNode = func(_ string, node *skiff.Node) { c.nodes[i].Store(node) }
-			if prepare != nil {
-				prepare(c, i)
-			}
-			c.launch(i)
-			defer c.kill(i)
-		}
-		active := c.nextActive(time.Minute)
-		time.Sleep(time.Second)
-		test(t, c, active)
-	})
+	clustertest.Bubble(t, func(t *testing.T) { runTrio(t, prepare, test) })
 }
+
+// runTrio is onTrio without a bubble of its own.
+func runTrio(t *testing.T, prepare func(c *trio, i int), test func(t *testing.T, c *trio, active activeProcess)) {
+	c := newTrio(t, memnet.New(), prepare)
+	for i := range c.replicas {
+		c.launch(i)
+		defer c.kill(i)
+	}
+	active := c.nextActive(time.Minute)
+	time.Sleep(time.Second)
+	test(t, c, active)
+}
+
+// newTrio returns three machines on which no process runs yet.
+func newTrio(t *testing.T, network *memnet.Network, prepare func(c *trio, i int)) *trio {
+	c := &trio{machines: newMachinesOn(t, network, 3), network: network, opened: make(chan activeProcess, 3)}
+	for i, r := range c.replicas {
+		c.addresses = append(c.addresses, r.address)
+		r.options.Timing, r.options.StateOptions, r.options.Logger = skiff.Timing{}, uncached, clustertest.Logger()
+		r.onNode = func(_ string, node *skiff.Node) { c.nodes[i].Store(node) }
+		if prepare != nil {
+			prepare(c, i)
+		}
+	}
+	return c
+}
+
+// split partitions all machines from each other, so that none has a quorum.
+func (c *trio) split() { c.network.Partition(c.addresses) }
 
 // uncached makes each read go to a table file in which values can be found.
 var uncached = &opt.Options{BlockCacher: opt.NoCacher, Compression: opt.NoCompression, WriteBuffer: 256 << 10}
@@ -93,7 +101,7 @@ func (c *trio) launch(i int) {
 		a := db.backend.(*activeMember)
 		c.opened <- activeProcess{DB: db, machine: i, node: a.node, lost: r.lost}
 		<-a.node.Done()
-		if !a.lost.Load() && a.held.Context().Err() != nil {
+		if context.Cause(a.ctx) == errClosedByProgram {
 			return // Close stops the member
 		}
 		_ = a.stop()

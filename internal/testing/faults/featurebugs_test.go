@@ -238,16 +238,61 @@ var featureBugs = []bug{
 			old:  "	m.DB = m.While(held.Condition())\n",
 			new:  "",
 		}},
-		says: `the counter is at`, of: "leveldb", test: "TestCounterUnderFaults",
+		says: `the error is <nil>`, of: "leveldb", test: "TestRefusedWrite", alone: true,
 	},
 	{
 		name: "a machine does not notice that it has lost the database",
 		edits: []edit{{
 			file: "leveldb/active.go",
-			old:  "context.AfterFunc(held.Context(), a.handleLockLoss)",
-			new:  "context.AfterFunc(context.Background(), a.handleLockLoss)",
+			old:  "context.AfterFunc(held.Context(), func",
+			new:  "context.AfterFunc(context.Background(), func",
 		}},
 		says: `the machine has noticed|before the loss`, of: "leveldb", test: "TestLoss", alone: true,
+	},
+	{
+		name: "the active machine's calls time out",
+		edits: []edit{{
+			file: "leveldb/active.go",
+			old:  "\tm.DB = m.WithContext(a.ctx)\n",
+			new:  "",
+		}},
+		says: `want it to wait and succeed`, of: "leveldb", test: "TestCallsWaitThroughOutage", alone: true,
+	},
+	{
+		name: "calls fail before the program has exited",
+		edits: []edit{{
+			file: "leveldb/active.go",
+			old:  "\t\ttime.Sleep(exitGrace)\n",
+			new:  "",
+		}},
+		says: `has failed 0s after Lost`, of: "leveldb", test: "TestNoCallFailsBeforeExit", alone: true,
+	},
+	{
+		name: "a read of repairable damage fails",
+		edits: []edit{{
+			file: "leveldb/activecalls.go",
+			old:  "\ta.loseUnlessExpected(a.gate.pass(a.ctx))\n",
+			new:  "",
+		}},
+		says: `returned before Lost`, of: "leveldb", test: "TestReadOfDamageWaitsForLoss", alone: true,
+	},
+	{
+		name: "a passive machine with a hung disk keeps its turn",
+		edits: []edit{{
+			file: "leveldb/passive.go",
+			old:  "if !m.awaitStall(ctx, stalls) {",
+			new:  "if true {",
+		}},
+		says: `no machine has become active`, of: "leveldb", test: "TestHungPassiveMachineGivesWay", alone: true,
+	},
+	{
+		name: "the first failover looks like a first start",
+		edits: []edit{{
+			file: "leveldb/existence.go",
+			old:  "\t\treturn m.markIfHasKeys(ctx)\n",
+			new:  "",
+		}},
+		says: `the counter is at 1`, of: "leveldb", test: "TestFirstFailoverIsNoFirstStart", alone: true,
 	},
 	{
 		name: "a new leader does not know the leases",

@@ -1,0 +1,181 @@
+package leveldb
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/skiffdb/skiff/internal/storage/disk"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/simdisk"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
+)
+
+// A call is reported after stallTicks whole ticks. Overlapping shorter calls never are.
+func TestStallDetector(t *testing.T) {
+	var d stallDetector
+	for range 3 {
+		slot := d.begin()
+		for i := range stallTicks {
+			if d.tick() {
+				t.Fatalf("a stall was reported at tick %d of %d", i+1, stallTicks)
+			}
+		}
+		d.end(slot)
+	}
+	d.begin()
+	ticks := 1
+	for ; !d.tick() && ticks < 3*stallTicks; ticks++ {
+	}
+	if ticks != stallTicks+1 {
+		t.Errorf("a stall was reported at tick %d, want %d", ticks, stallTicks+1)
+	}
+}
+
+// The active machine gives up the database once a call has waited for twice Config.Failover, and at
+// least 30 s.
+func TestHungDiskLosesDatabase(t *testing.T) {
+	for failover, want := range map[time.Duration]time.Duration{5 * time.Second: 30 * time.Second, 25 * time.Second: 50 * time.Second} {
+		t.Run(fmt.Sprint("failover=", failover), func(t *testing.T) {
+			prepare := func(c *trio, i int) {
+				c.simulateDisk(i)
+				c.replicas[i].lockTTL = failover
+			}
+			onTrio(t, prepare, func(t *testing.T, c *trio, p activeProcess) {
+				require.NoError(t, p.node.Weaken(t.Context(), time.Hour)) // so that no election endangers the lock
+				c.disks[p.machine].Freeze()
+				defer c.disks[p.machine].Thaw()
+				require.NoError(t, p.Put([]byte("k"), []byte("v"), nil))
+				begun := time.Now()
+				time.AfterFunc(2*want, c.disks[p.machine].Thaw)
+				_, err := p.Get([]byte("k"), nil)
+				if took := time.Since(begun) - exitGrace; err != ErrClosed || took < want || took > want+time.Second {
+					t.Fatalf("got %v and a loss after %v, want ErrClosed and %v", err, took, want)
+				}
+				clustertest.WantValue(t, c.nextActive(time.Second), "k", "v")
+			})
+		})
+	}
+}
+
+// No other machine could continue without the only voter.
+func TestOnlyVoterOutwaitsHungDisk(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		m, d := newMachinesOn(t, memnet.New(), 1), simdisk.New(1)
+		d.OnlyLogWaits()
+		m.replicas[0].startContext = disk.With(context.Background(), d)
+		m.restart(0)
+		db := m.openOne(0, nil)
+		defer db.backend.(*activeMember).stop()
+		d.Freeze()
+		time.AfterFunc(3*minStallLimit, d.Thaw)
+		require.NoError(t, db.Put([]byte("k"), nil, nil))
+	})
+}
+
+// A passive machine with a hung disk does not notice its turn. It must not block the next machine,
+// and queues again once it has recovered.
+func TestHungPassiveMachineGivesWay(t *testing.T) {
+	onTrio(t, (*trio).simulateDisk, func(t *testing.T, c *trio, p activeProcess) {
+		hung, healthy := c.queueBehind(p)
+		c.disks[hung].Freeze()
+		defer c.disks[hung].Thaw()
+		require.NoError(t, p.Close())
+		c.launch(p.machine)
+		if p = c.nextActive(minStallLimit + 5*time.Second); p.machine != healthy {
+			t.Fatalf("machine %d is active, want %d", p.machine, healthy)
+		}
+		c.disks[hung].Thaw()
+		clustertest.Until(t, "the recovered machine has queued", func() bool { return len(c.lockQueue(p.machine)) == 3 })
+		for range 2 { // the restarted machine is ahead of it
+			require.NoError(t, p.Close())
+			c.launch(p.machine)
+			p = c.nextActive(defaultLockTTL / 2)
+		}
+		if p.machine != hung {
+			t.Errorf("machine %d is active, want the recovered machine %d", p.machine, hung)
+		}
+	})
+}
+
+// queueBehind returns the passive machines in the order of the lock's queue. It makes the second
+// the leader: a hung machine cannot vote, and so could not renew its entry after an election.
+func (c *trio) queueBehind(p activeProcess) (first, second int) {
+	clustertest.Until(c.t, "all machines have queued", func() bool { return len(c.lockQueue(p.machine)) == 3 })
+	c.kill(p.passive(2))
+	before := c.lockQueue(p.machine)
+	c.launch(p.passive(2))
+	clustertest.Until(c.t, "the machine has queued again", func() bool {
+		queue := c.lockQueue(p.machine)
+		return len(queue) == 3 && queue[2] != before[len(before)-1]
+	})
+	require.NoError(c.t, p.node.Weaken(c.t.Context(), time.Hour))
+	leader := c.nodes[p.passive(2)].Load()
+	require.NoError(c.t, errors.Join(leader.WaitReady(c.t.Context()), leader.TransferLeadership(c.t.Context(), leader.Address())))
+	require.NoError(c.t, c.nodes[p.passive(1)].Load().ReadConsensus(c.t.Context()))
+	return p.passive(1), p.passive(2)
+}
+
+// onFreezableTrio is onTrio with disks on which Freeze also blocks reads, as in the kernel. That
+// needs the real clock; see simdisk.Disk.OnlyLogWaits.
+func onFreezableTrio(t *testing.T, test func(*testing.T, *trio, activeProcess)) {
+	testmode.OnlyDeep(t)
+	t.Parallel()
+	runTrio(t, func(c *trio, i int) {
+		c.disks[i] = simdisk.New(uint64(i))
+		c.replicas[i].startContext = disk.With(context.Background(), c.disks[i])
+	}, test)
+}
+
+// No context can end a read that is blocked on the disk. It counts as a stall anyway.
+func TestBlockedIteratorLosesDatabase(t *testing.T) {
+	onFreezableTrio(t, func(t *testing.T, c *trio, p activeProcess) {
+		storeCold(t, p.DB, p.node)
+		it := p.NewIterator(nil, nil)
+		defer it.Release()
+		c.disks[p.machine].Freeze()
+		defer c.disks[p.machine].Thaw()
+		results := startCalls(map[string]func() error{"seek": func() error { it.Seek([]byte(coldKey)); return it.Error() }})
+		c.nextActive(5 * minStallLimit)
+		<-p.lost
+		c.disks[p.machine].Thaw()
+		wantEnded(t, "seek", results()["seek"].err)
+	})
+}
+
+func TestSlowCompactionKeepsDatabase(t *testing.T) {
+	onFreezableTrio(t, func(t *testing.T, c *trio, p activeProcess) {
+		require.NoError(t, p.node.Weaken(t.Context(), time.Hour)) // a leader would read its disk for each renewal
+		require.NoError(t, p.Put([]byte("k"), nil, nil))
+		require.NoError(t, p.node.ReadConsensus(t.Context()))
+		c.disks[p.machine].Freeze()
+		begun := time.Now()
+		time.AfterFunc(2*minStallLimit, c.disks[p.machine].Thaw)
+		if err := p.CompactRange(util.Range{}); err != nil || time.Since(begun) < 2*minStallLimit {
+			t.Errorf("got %v after %v, want success after %v", err, time.Since(begun), 2*minStallLimit)
+		}
+	})
+}
+
+// A passive machine that is blocked on the disk cannot revoke its entry, so it lets it expire.
+func TestBlockedPassiveMachineGivesWay(t *testing.T) {
+	onFreezableTrio(t, func(t *testing.T, c *trio, p activeProcess) {
+		blocked, healthy := c.queueBehind(p)
+		node := c.nodes[blocked].Load()
+		require.NoError(t, node.DB().CompactRange(util.Range{})) // moves the queue into a table
+		c.disks[blocked].Freeze()
+		defer c.disks[blocked].Thaw()
+		require.NoError(t, p.Close())
+		c.launch(p.machine)
+		if p = c.nextActive(5 * minStallLimit); p.machine != healthy {
+			t.Errorf("machine %d is active, want %d", p.machine, healthy)
+		}
+	})
+}
