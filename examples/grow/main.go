@@ -59,16 +59,20 @@ func run(path, address, monitorAddress string) error {
 
 // serveNotes waits until this machine has the database, and serves it until a signal or its loss.
 func serveNotes(path, address string) (err error) {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	defer stop()
+	// A passive machine waits here. It does not listen yet, so it fails health checks.
+	if err := leveldb.WaitActive(ctx, path); errors.Is(err, context.Canceled) {
+		return nil
+	} else if err != nil {
+		return err
+	}
 	db, err := leveldb.OpenFile(path, nil)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
 
-	// Catch signals only now: OpenFile can block on other machines, and a signal must still
-	// terminate the program during that wait.
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
-	defer stop()
 	listener, err := net.Listen("tcp", address)
 	if err != nil {
 		return err

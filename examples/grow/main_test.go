@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -76,6 +77,25 @@ func TestMonitorOnAllMachines(t *testing.T) {
 			t.Errorf("got the metrics %q, want skiff_peer_info in them", got)
 		}
 	}
+}
+
+// A machine that waits for the database does not listen, and exits cleanly on a signal.
+func TestSignalWhileWaiting(t *testing.T) {
+	testmode.OnlyFull(t)
+	addresses := freeAddresses(t, 4)
+	members, page := addresses[:3], addresses[3]
+	m := begin(t, filepath.Join(t.TempDir(), "notes"), page, "SKIFF_ACTIVE=one", "SKIFF_ADDRESS="+members[0],
+		"SKIFF_PEERS="+strings.Join(members, ","), "SKIFF_DIR="+t.TempDir())
+	clustertest.Until(t, "the node listens", func() bool { return listens(members[0]) })
+	if listens(page) {
+		t.Error("the waiting machine passes a health check")
+	}
+	stop(t, m)
+}
+
+func listens(address string) bool {
+	conn, err := net.Dial("tcp", address)
+	return err == nil && conn.Close() == nil
 }
 
 func freeAddresses(t *testing.T, n int) []string {
