@@ -95,12 +95,13 @@ func (m *member) watchReplica(ctx context.Context, stalls *stallDetector, locks 
 			return
 		}
 		cancel(errRequeue)
-		m.log().Warn("this machine cannot read its replica, and will not become active until it can", "waited", m.replica.stallLimit())
 		select {
 		case <-stopped:
-		case <-time.After(2 * releaseTimeout):
+		case <-time.After(2 * releaseTimeout): // enough for lock.Take to revoke its entry
 			_ = locks.Close() // the attempt is blocked in the kernel, so let its lease expire
 		}
+		// Last, since the log may be on the same disk.
+		m.log().Warn("this machine cannot read its replica, and will not become active until it can", "waited", m.replica.stallLimit())
 	})
 	return ctx, func() error {
 		cause := context.Cause(ctx)

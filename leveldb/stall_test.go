@@ -4,11 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/util"
 
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/storage/disk"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
@@ -64,6 +67,20 @@ func TestHungDiskLosesDatabase(t *testing.T) {
 	}
 }
 
+// A write that stalls counts too, although the lock is still renewed.
+func TestStalledWriteLosesDatabase(t *testing.T) {
+	onTrio(t, nil, func(t *testing.T, _ *trio, p activeProcess) {
+		a := p.backend.(*activeMember)
+		err := a.write(func() error {
+			syncutil.Sleep(a.ctx, 2*minStallLimit)
+			return a.ctx.Err()
+		})
+		if err != ErrClosed || !p.isLost() {
+			t.Errorf("got %v and lost=%v, want ErrClosed and true", err, p.isLost())
+		}
+	})
+}
+
 // No other machine could continue without the only voter.
 func TestOnlyVoterOutwaitsHungDisk(t *testing.T) {
 	t.Parallel()
@@ -103,6 +120,53 @@ func TestHungPassiveMachineGivesWay(t *testing.T) {
 			t.Errorf("machine %d is active, want the recovered machine %d", p.machine, hung)
 		}
 	})
+}
+
+// A machine that has inherited the lock, and is blocked in a call that no context ends, cannot
+// release the lock. It stops renewing it.
+func TestBlockedHolderGivesWay(t *testing.T) {
+	var logs [3]*blockedLog
+	prepare := func(c *trio, i int) {
+		c.simulateDisk(i)
+		logs[i] = &blockedLog{Handler: slog.DiscardHandler, text: "has its lock", unblock: make(chan struct{})}
+		c.replicas[i].options.Logger = slog.New(logs[i])
+	}
+	onTrio(t, prepare, func(t *testing.T, c *trio, p activeProcess) {
+		close(logs[p.machine].unblock)
+		close(logs[p.passive(2)].unblock)
+		defer close(logs[p.passive(1)].unblock)
+		blocked, healthy := c.queueBehind(p)
+		require.NoError(t, p.Close())
+		c.launch(p.machine)
+		time.Sleep(5 * time.Second)
+		c.disks[blocked].Freeze()
+		defer c.disks[blocked].Thaw()
+		require.NoError(t, c.nodes[healthy].Load().DB().Put([]byte("k"), nil, nil))
+		if p = c.nextActive(minStallLimit + defaultLockTTL + 10*time.Second); p.machine != healthy {
+			t.Errorf("machine %d is active, want %d", p.machine, healthy)
+		}
+	})
+}
+
+// blockedLog is a slog.Handler that blocks on the records whose attributes contain text.
+type blockedLog struct {
+	slog.Handler
+	text    string
+	unblock chan struct{}
+}
+
+func (l *blockedLog) Enabled(_ context.Context, level slog.Level) bool {
+	return level >= slog.LevelWarn
+}
+func (l *blockedLog) WithAttrs([]slog.Attr) slog.Handler { return l }
+
+func (l *blockedLog) Handle(_ context.Context, r slog.Record) error {
+	for attr := range r.Attrs {
+		if strings.Contains(attr.String(), l.text) {
+			<-l.unblock
+		}
+	}
+	return nil
 }
 
 // queueBehind returns the passive machines in the order of the lock's queue. It makes the second
@@ -164,7 +228,7 @@ func TestSlowCompactionKeepsDatabase(t *testing.T) {
 	})
 }
 
-// A passive machine that is blocked on the disk cannot revoke its entry, so it lets it expire.
+// Giving way does not need the disk, not even for reading.
 func TestBlockedPassiveMachineGivesWay(t *testing.T) {
 	onFreezableTrio(t, func(t *testing.T, c *trio, p activeProcess) {
 		blocked, healthy := c.queueBehind(p)
