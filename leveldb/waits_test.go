@@ -280,6 +280,39 @@ func TestUnexpectedErrorLosesDatabase(t *testing.T) {
 	}
 }
 
+// A program's own mistakes do not cost it the database.
+func TestMisuseKeepsDatabase(t *testing.T) {
+	onMachines(t, 1, func(t *testing.T, m *machines, _ *memnet.Network) {
+		db := m.openOne(0, nil)
+		inverted := util.Range{Start: []byte("z"), Limit: []byte("a")}
+		s, err := db.GetSnapshot()
+		require.NoError(t, err)
+		s.Release()
+		tr, err := db.OpenTransaction()
+		require.NoError(t, err)
+		it := tr.NewIterator(&inverted, nil)
+		it.Release()
+		tr.Discard()
+		for name, test := range map[string]struct {
+			call func() error
+			want error
+		}{
+			"an unknown property":    {func() error { _, err := db.GetProperty("nosuch"); return err }, ErrNotFound},
+			"an inverted range":      {func() error { _, err := db.SizeOf([]util.Range{inverted}); return err }, nil},
+			"a released snapshot":    {func() error { return s.NewIterator(nil, nil).Error() }, ErrSnapshotReleased},
+			"a released iterator":    {func() error { it.Next(); return it.Error() }, ErrIterReleased},
+			"a finished transaction": {func() error { return tr.NewIterator(nil, nil).Error() }, skiff.ErrTransactionDone},
+			"a second commit":        {tr.Commit, skiff.ErrTransactionDone},
+			"a large key":            {func() error { return db.Put(make([]byte, 1<<20), nil, nil) }, skiff.ErrTooLarge},
+		} {
+			if err := test.call(); !errors.Is(err, test.want) {
+				t.Errorf("%s: got %v, want %v", name, err, test.want)
+			}
+		}
+		require.NoError(t, db.Close())
+	})
+}
+
 // A program that takes a failed Get for a missing key keeps its counter through any stall.
 func TestCounterSurvivesStall(t *testing.T) {
 	testmode.OnlyFull(t)
