@@ -27,7 +27,7 @@ type carelessProgram struct {
 	crash   chan struct{} // a value ends the active process
 }
 
-// countCarelessly runs the program under faults. Each value that it reports is above all earlier ones.
+// countCarelessly runs the program under faults. Each reported value must exceed all earlier ones.
 func countCarelessly(t *testing.T, reads skiff.Consistency, failover time.Duration) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {

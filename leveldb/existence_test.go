@@ -173,7 +173,7 @@ func TestWarningOfMissingPath(t *testing.T) {
 	})
 }
 
-// After WaitActive, the marker says whether the database exists, and OpenFile's options test for it.
+// After WaitActive, the marker says whether the database exists. OpenFile's options test for it.
 func TestPathAfterWaitActive(t *testing.T) {
 	mkdir := func(m *machines) { require.NoError(m.t, os.MkdirAll(m.path(0, "db"), 0o755)) }
 	keysElsewhere := func(m *machines) {
