@@ -1,7 +1,6 @@
 package table
 
 import (
-	"bytes"
 	"container/list"
 	"errors"
 	"fmt"
@@ -171,10 +170,6 @@ func (c valueCodec) findDropped(v reflect.Value, depth int) *badPart {
 			return bad.addParentStep(s)
 		}
 	}
-	if l.checksText && c.hasUnexportedContent(v) && c.changesText(v) {
-		return &badPart{err: fmt.Errorf("would lose content, because %v reads back with another MarshalText; "+
-			"add MarshalBinary and UnmarshalBinary, or use the JSON codec", v.Type())}
-	}
 	return nil
 }
 
@@ -188,40 +183,6 @@ func equalsZero(v reflect.Value) bool {
 		return v.CanInterface() && reflect.DeepEqual(v.Interface(), *time.UTC)
 	}
 	return false
-}
-
-// hasUnexportedContent reports whether v is a struct with content in an unexported field that is
-// not stored, or has such a struct as a field. checkEncodable has refused cycles in these fields.
-func (f *format) hasUnexportedContent(v reflect.Value) bool {
-	v = reflect.Indirect(v)
-	if v.Kind() != reflect.Struct || isLockOrLogger(v.Type()) || f.layoutOfValue(v).marshaler != nil {
-		return false
-	}
-	for sf, part := range v.Fields() {
-		isLost := f.hasContent
-		if sf.IsExported() || sf.Anonymous && part.Kind() == reflect.Struct {
-			isLost = f.hasUnexportedContent
-		}
-		if _, omitted := f.tagOf(sf); !omitted && isLost(part) {
-			return true
-		}
-	}
-	return false
-}
-
-// changesText reports whether v has a text, and has another one after it is encoded and decoded.
-func (c valueCodec) changesText(v reflect.Value) bool {
-	if !v.CanInterface() {
-		return false
-	}
-	v = addressable(v)
-	before, errText := marshalText(v)
-	decoded, errDecode := c.roundTrip(v)
-	if errText != nil || errDecode != nil {
-		return false // encode reports a value that does not decode
-	}
-	after, err := marshalText(decoded)
-	return err != nil || !bytes.Equal(before, after)
 }
 
 // droppedFieldError returns the error for fld, a field of struct t that has content which the

@@ -61,7 +61,6 @@ type (
 	Money struct {
 		Currency string
 		cents    int64
-		dirty    bool
 	}
 )
 
@@ -275,40 +274,35 @@ func TestValuesThatStayValid(t *testing.T) {
 	require.NoError(t, storeWith(table.JSON[struct{ N *big.Int }]{}, struct{ N *big.Int }{big.NewInt(7)}))
 }
 
-// Slot has another text in UTC, and takes a lock for it.
-type Slot struct {
-	sync.Mutex
-	At time.Time
+// Release remembers how its number was spelled, and prints it that way.
+type Release struct {
+	Major, Minor int
+	spelling     string
 }
 
-func (s *Slot) MarshalText() ([]byte, error) {
-	s.Lock()
-	defer s.Unlock()
-	return s.At.MarshalText()
-}
+func (r Release) MarshalText() ([]byte, error) { return []byte(r.spelling), nil }
 
-// Price has an unexported field of another struct in its text.
-type Price struct{ Amount struct{ Units, cents int } }
+// No check can tell whether an unexported field in a text is content, like Money.cents, or run-time
+// state, like Release.spelling. Version 0.9.0 stored both.
+func TestMsgpackIgnoresMarshalText(t *testing.T) {
+	equal(t, "release", throughMsgpack(t, Release{Major: 1, Minor: 2, spelling: "v1.2"}), Release{Major: 1, Minor: 2})
+	equal(t, "money", throughMsgpack(t, Money{Currency: "EUR", cents: 250}), Money{Currency: "EUR"})
+	equal(t, "in a slice", throughMsgpack(t, []*Money{{Currency: "EUR", cents: 250}}), []*Money{{Currency: "EUR"}})
 
-func (p Price) MarshalText() ([]byte, error) { return fmt.Append(nil, p.Amount), nil }
-
-func TestMsgpackRefusesChangedText(t *testing.T) {
-	price := Money{Currency: "EUR", cents: 250}
-	wantRefused(t, "alone", store(price).msgpack, "Money")
-	wantRefused(t, "field", store(struct{ Price *Money }{&price}).msgpack, "value.Price")
-	wantRefused(t, "embedded", store(struct{ Money }{price}).msgpack, "value")
-	wantRefused(t, "in a map", store(map[string]Money{"a": price}).msgpack, "value[a]")
-	require.NoError(t, store(Money{Currency: "EUR", dirty: true}).msgpack)
-	require.NoError(t, storeWith(table.Msgpack[struct{ *Money }]{}, struct{ *Money }{})) // its MarshalText panics
-	wantRefused(t, "nested", store(Price{struct{ Units, cents int }{2, 50}}).msgpack, "Price")
 	wantRefused(t, "beside a promoted marshaler", store(struct {
 		time.Time
 		*big.Int
 	}{Int: big.NewInt(7)}).msgpack, "value.Int")
+}
 
-	slot := &Slot{At: someTime.In(time.FixedZone("", 3600))}
-	slot.Lock()
-	require.NoError(t, storeWith(table.Msgpack[*Slot]{}, slot))
+// throughMsgpack encodes and decodes a value.
+func throughMsgpack[T any](t *testing.T, v T) T {
+	t.Helper()
+	b, err := table.Msgpack[T]{}.Encode(v)
+	require.NoError(t, err)
+	v, err = table.Msgpack[T]{}.Decode(b)
+	require.NoError(t, err)
+	return v
 }
 
 func TestUncheckedJSON(t *testing.T) {

@@ -16,8 +16,8 @@ import (
 //
 // Encode refuses values that would not decode or would lose content, by the rules of [JSON]. It also
 // refuses those nested more than 256 levels deep, including cycles, and types such as big.Int that
-// expose their content only as text or JSON. A struct with unexported fields and MarshalText is
-// refused if it would have another text after decoding.
+// expose their content only as text or JSON. Unexported fields beside exported ones are not stored,
+// even if MarshalText prints them.
 type Msgpack[T any] struct{}
 
 // msgpackHandle configures the encoding, so its settings are part of the stored format. This

@@ -56,7 +56,6 @@ type layout struct {
 	promotedFrom *reflect.StructField // the embedded field from which that method is promoted, if any
 	stored       []field              // of a struct without a marshaler
 	dropped      []field              // fields that are silently not stored; content in one is refused
-	checksText   bool                 // the library ignores a MarshalText that may read unexported fields
 }
 
 // field is a field of a struct, or of a struct that is embedded in it.
@@ -90,7 +89,7 @@ func (f *format) isAlwaysSafe(t reflect.Type, seen map[reflect.Type]bool) bool {
 	}
 	seen[t] = true
 	l := f.layoutOf(t, reflect.PointerTo(t))
-	if l.marshaler != nil || len(l.dropped) > 0 || l.checksText || slices.ContainsFunc(f.unmarshalers, reflect.PointerTo(t).Implements) {
+	if l.marshaler != nil || len(l.dropped) > 0 || slices.ContainsFunc(f.unmarshalers, reflect.PointerTo(t).Implements) {
 		return false
 	}
 	switch t.Kind() {
@@ -143,7 +142,6 @@ func (f *format) layoutOf(t, receiver reflect.Type) (l layout) {
 	case len(stored) > 0:
 		l.stored = stored
 		l.dropped = emptyEmbeds
-		l.checksText = receiver.Implements(textMarshaler.iface)
 	default: // the library stores no field at all
 		l.dropped = f.unstoredFields(t)
 	}
