@@ -32,6 +32,9 @@ func openStaging(dir string) (*staging, error) {
 	}
 	s := &staging{target: target, path: target + ".restoring"}
 	s.oldTarget, err = os.Lstat(target)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
 	if err == nil {
 		if !s.oldTarget.IsDir() {
 			return nil, fmt.Errorf("%w: %s is not a directory", fs.ErrExist, target)

@@ -105,8 +105,11 @@ func Open(dir string, connect func(context.Context) (*skiff.DB, error), o Option
 // dirFiles opens the files in a directory. It refuses a directory that is in use or belongs to a
 // node.
 func dirFiles(dir string) (storage.Files, error) {
-	if _, err := os.Stat(filepath.Join(dir, "skiff.json")); err == nil {
+	switch _, err := os.Stat(filepath.Join(dir, "skiff.json")); {
+	case err == nil:
 		return nil, fmt.Errorf("%w: the directory contains a node's data", skiff.ErrMismatch)
+	case !errors.Is(err, os.ErrNotExist):
+		return nil, err
 	}
 	files, err := storage.DirFiles(dir)
 	if errors.Is(err, syscall.EAGAIN) {

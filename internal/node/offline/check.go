@@ -214,9 +214,13 @@ func (c *checker) checkIdentity() error {
 		r.Problems = append(r.Problems, Problem{File: c.path("skiff.json"), Text: datadir.ErrRelocating.Error(), Recovering: true})
 	}
 	if r.LogStore == "" {
-		r.LogStore = raftlog.WAL
-		if _, err := os.Stat(raftlog.LogPath(c.path("raft"), raftlog.Bolt)); err == nil {
+		switch _, err := os.Stat(raftlog.LogPath(c.path("raft"), raftlog.Bolt)); {
+		case err == nil:
 			r.LogStore = raftlog.Bolt
+		case errors.Is(err, fs.ErrNotExist):
+			r.LogStore = raftlog.WAL
+		default:
+			return err
 		}
 	}
 	return nil

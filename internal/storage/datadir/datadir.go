@@ -27,6 +27,7 @@ import (
 const (
 	lockName     = "LOCK"
 	identityName = "skiff.json"
+	raftName     = "raft"
 )
 
 // Dir is an open data directory. All methods may be called concurrently.
@@ -120,22 +121,39 @@ func (d *Dir) change(what string, edit func(*Identity) error) error {
 }
 
 // CheckPresent returns an [ErrGone] if the directory was deleted, moved, unmounted or replaced by
-// another node's. Writes to its open files would still succeed, but the next start would not find
-// them.
+// another node's, or has lost its raft/. Writes to its open files would still succeed, but the next
+// start would not find them. Call it only after the Raft log has been opened.
 func (d *Dir) CheckPresent() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.checkPresent()
+	if err := d.checkPresent(); err != nil {
+		return err
+	}
+	return CheckRaftPresent(d.path)
 }
 
-// checkPresent implements CheckPresent. It compares contents, since some file systems have no
-// stable inode numbers. A failed read proves nothing. The caller holds mu.
+// CheckRaftPresent returns an [ErrGone] if a data directory has no raft/. Each directory has that
+// once its node has started. A failed stat proves nothing.
+func CheckRaftPresent(dir string) error {
+	path := filepath.Join(dir, raftName)
+	if exists, err := isDir(path); !exists && err == nil {
+		return goneError(path)
+	}
+	return nil
+}
+
+// checkPresent is CheckPresent for skiff.json only. It compares contents, since some file systems
+// have no stable inode numbers. A failed read proves nothing. The caller holds mu.
 func (d *Dir) checkPresent() error {
 	stored, err := ReadIdentity(d.path)
 	if errors.Is(err, ErrNone) || err == nil && stored.StartNonce != d.identity.StartNonce {
-		return fmt.Errorf("%w: %s was deleted, moved or unmounted while in use; bring it back before the node restarts", ErrGone, d.path)
+		return goneError(d.path)
 	}
 	return nil
+}
+
+func goneError(path string) error {
+	return fmt.Errorf("%w: %s was deleted, moved or unmounted while in use; bring it back before the node restarts", ErrGone, path)
 }
 
 // Move changes the node address that a directory belongs to. It does nothing if the directory

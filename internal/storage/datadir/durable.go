@@ -1,12 +1,14 @@
 package datadir
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"runtime"
+	"syscall"
 
 	"github.com/skiffdb/skiff/internal/base/descriptors"
 	"github.com/skiffdb/skiff/internal/base/fsync"
@@ -53,31 +55,44 @@ func writeSynced(path string, data []byte) error {
 // the entry of the deepest existing directory can be unsynced, and MakeDir syncs that entry too.
 func MakeDir(path string) error {
 	parent := filepath.Dir(path)
-	if isDir(path) {
-		err := SyncDir(parent)
-		if errors.Is(err, fs.ErrPermission) {
-			return nil // this user cannot have created the directory there
-		}
+	switch exists, err := isDir(path); {
+	case err != nil:
 		return err
-	}
-	if parent == path {
+	case exists:
+		return syncIfWritable(parent)
+	case parent == path:
 		return fmt.Errorf("%s: %w", path, fs.ErrNotExist)
 	}
 	if err := MakeDir(parent); err != nil {
 		return err
 	}
-	switch err := os.Mkdir(path, 0o700); {
-	case err == nil:
+	if err := os.Mkdir(path, 0o700); err == nil {
 		inheritOwner(path)
-	case !isDir(path): // otherwise another process created it first
-		return err
+	} else if exists, statErr := isDir(path); !exists { // otherwise another process created it first
+		return cmp.Or(statErr, err)
 	}
 	return SyncDir(parent)
 }
 
-func isDir(path string) bool {
+// isDir reports whether a directory is at path. It returns an error if that is unknown, as on an XFS
+// that has shut down.
+func isDir(path string) (bool, error) {
 	info, err := os.Stat(path)
-	return err == nil && info.IsDir()
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	return err == nil && info.IsDir(), err
+}
+
+// syncIfWritable is SyncDir, but ignores a directory in which this process cannot have created
+// anything: it lacks the permission, or the file system is read-only. On squashfs and erofs, fsync
+// fails with EINVAL.
+func syncIfWritable(path string) error {
+	err := SyncDir(path)
+	if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EINVAL) || errors.Is(err, syscall.EROFS) {
+		return nil
+	}
+	return err
 }
 
 // SyncDir makes created, renamed and removed names in a directory durable.

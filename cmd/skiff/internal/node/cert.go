@@ -138,8 +138,11 @@ func (f *certFiles) writePair(e *cli.Env, name string, pair secure.Pair, err err
 	}
 	certFile, keyFile := f.paths(name)
 	for _, file := range []string{certFile, keyFile} {
-		if _, err := os.Lstat(file); err == nil && !f.replace {
+		switch _, err := os.Lstat(file); {
+		case err == nil && !f.replace:
 			return fmt.Errorf("%s exists; use --replace to replace it", file)
+		case err != nil && !errors.Is(err, fs.ErrNotExist):
+			return err
 		}
 	}
 	for _, file := range []struct {
@@ -165,7 +168,7 @@ func writeFile(name string, content []byte, mode fs.FileMode) error {
 	}
 	isRegular := f.Path != "" // not standard output, a device or a pipe
 	isKey := mode == 0o600
-	isNew := statErr != nil
+	isNew := errors.Is(statErr, fs.ErrNotExist)
 	if isRegular && (isKey || isNew) {
 		err = f.Chmod(mode)
 	}

@@ -63,7 +63,7 @@ func keepServing(ctx context.Context, e *cli.Env, address string, serve func(con
 			howLong = "for a minute"
 		}
 		if cause == datadir.ErrGone {
-			howLong = "until it is back at --dir; restart this process to accept an empty directory"
+			howLong = "until it is back at --dir; restart this process to accept an empty directory, or another one"
 		}
 		if started || cause != lastReported {
 			fmt.Fprintf(e.Stderr, "failed %s: %v; trying again %s\n", address, cause, howLong)
@@ -77,9 +77,12 @@ func keepServing(ctx context.Context, e *cli.Env, address string, serve func(con
 }
 
 // restartableCause returns the cause of err if a restart may fix it: a full or broken disk, a
-// missing data directory, a damaged state store, too many open files, or a lack of memory.
-// Otherwise it returns nil.
+// missing or unreadable data directory, a damaged state store, too many open files, or a lack of
+// memory. Otherwise it returns nil.
 func restartableCause(err error) error {
+	if errno, ok := errors.AsType[syscall.Errno](err); ok && errors.Is(err, errUnreadableDir) {
+		return errno // any error, such as EUCLEAN from XFS or ESTALE from NFS
+	}
 	for _, cause := range []error{
 		datadir.ErrGone, errRepairable,
 		syscall.ENOSPC, syscall.EDQUOT, syscall.EROFS, syscall.EIO, syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM,

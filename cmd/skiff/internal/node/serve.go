@@ -50,7 +50,7 @@ the node until the disk works. If memory is short, it retries for a minute. If t
 from the cluster, the line says how to repair it, and the command waits for a signal. Meanwhile
 --http keeps serving, and reports the state "failed". If the machine does not have the address yet,
 or the certificate is not valid yet by its clock, the command warns and retries for five minutes.
-If the data directory disappears, the command waits for it; only a new process accepts an empty one.
+If the data directory disappears, the command waits for it; only a new process accepts another one.
 
 Sizes: a plain number is bytes. Units are accepted, as in 512KiB, 64MiB or 1G.
 
@@ -321,6 +321,7 @@ func (s *nodeServer) runNode(ctx context.Context) (started bool, err error) {
 			err = fmt.Errorf("%w: %w", errRepairable, err)
 		}
 	}()
+	s.used.laterStarts++
 	switch err := node.Start(ctx); {
 	case err != nil && ctx.Err() != nil:
 		return false, nil // stopped by a signal before the start was complete

@@ -3,6 +3,7 @@ package node
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 
 	"github.com/skiffdb/skiff"
@@ -65,29 +66,55 @@ func (s *nodeServer) mayRejoin() bool {
 }
 
 // usedDir records the data directory that this process has used. Automatic restarts wait for that
-// directory. Otherwise they would create an empty database on the mount point of a volume that was
-// unmounted for fsck.
+// directory. Otherwise they would serve whatever is on the mount point of a volume that was
+// unmounted for fsck: a new, empty database, or an older copy of the data.
 type usedDir struct {
-	opened    bool
-	clusterID string // empty until known
+	opened bool
+	// identity is from the latest successful start. It is zero if it could not be read.
+	identity datadir.Identity
+	// laterStarts counts the calls of Node.Start since then. One that fails may or may not have
+	// recorded itself in the directory.
+	laterStarts uint64
+}
+
+// matches reports whether id can be the identity of the used directory. A copy of that directory
+// has the same cluster ID, but other starts.
+func (u *usedDir) matches(id datadir.Identity) bool {
+	used := u.identity
+	switch {
+	case used.StartNonce == "":
+		return true
+	case used.ClusterID != "" && id.ClusterID != used.ClusterID:
+		return false
+	}
+	return id.StartNonce == used.StartNonce || used.Start < id.Start && id.Start <= used.Start+u.laterStarts
 }
 
 // rememberDir records the data directory of the running node.
 func (s *nodeServer) rememberDir() {
-	if id, err := s.storedIdentity(); !errors.Is(err, datadir.ErrNone) && s.used.clusterID == "" {
-		*s.used = usedDir{opened: true, clusterID: id.ClusterID}
+	id, err := s.storedIdentity()
+	if err == nil && s.used.matches(id) {
+		*s.used = usedDir{identity: id}
 	}
+	s.used.opened = !s.options.InMemory
 }
 
-// checkDir returns a datadir.ErrGone if the directory that this process has used is missing, or if
-// another cluster's is in its place. It leaves other problems to Node.Start.
+// errUnreadableDir means that the file system cannot tell whether the used directory is there.
+var errUnreadableDir = errors.New("the data directory cannot be read")
+
+// checkDir returns a datadir.ErrGone if the directory that this process has used is missing or has
+// lost its raft/, or if another directory is in its place. It returns errUnreadableDir after an
+// error of the file system, and leaves other problems to Node.Start.
 func (s *nodeServer) checkDir() error {
 	if !s.used.opened {
 		return nil
 	}
 	id, err := s.storedIdentity()
-	if errors.Is(err, datadir.ErrNone) || err == nil && s.used.clusterID != "" && id.ClusterID != s.used.clusterID {
+	if errors.Is(err, datadir.ErrNone) || err == nil && !s.used.matches(id) {
 		return fmt.Errorf("%w: %s", datadir.ErrGone, s.options.Dir)
 	}
-	return nil
+	if _, unreadable := errors.AsType[*fs.PathError](err); unreadable {
+		return fmt.Errorf("%w: %w", errUnreadableDir, err)
+	}
+	return datadir.CheckRaftPresent(s.options.Dir)
 }

@@ -2,10 +2,10 @@ package node_test
 
 import (
 	"errors"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
@@ -87,23 +87,49 @@ func TestRemovedWhileDownJoinsInOneStart(t *testing.T) {
 func TestServeWaitsForItsDirectory(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
-	for group, flags := range map[string][]string{"": nil, "/http-path/a": {"--group", "a"}} {
-		t.Run(group, func(t *testing.T) {
+	const gone = "the data directory is gone"
+	for name, test := range map[string]struct {
+		group   string
+		moved   string // the part of --dir that is moved away
+		inPlace string // what takes its place, if anything
+		cause   string
+	}{
+		"nothing in its place": {cause: gone},
+		"of a group":           {group: "a", cause: gone},
+		"without raft":         {moved: "raft", cause: gone},
+		"an older copy":        {inPlace: "older", cause: gone},
+		"unreadable":           {inPlace: "loop", cause: syscall.ELOOP.Error()},
+	} {
+		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			address, dir := freeAddresses(t, 1)[0], filepath.Join(t.TempDir(), "data")
-			s := serveIn(t, "ready", dir, append(flags, address)...)
+			work := t.TempDir()
+			dir, args := filepath.Join(work, "data"), freeAddresses(t, 1)
+			address, path, away := args[0], filepath.Join(dir, test.moved), filepath.Join(work, "away")
+			if test.group != "" {
+				address, args = address+"/http-path/"+test.group, append(args, "--group", test.group)
+			}
+			stopCleanly(t, serveIn(t, "ready", dir, args...))
+			require.NoError(t, errors.Join(os.CopyFS(filepath.Join(work, "older"), os.DirFS(dir)), os.Symlink("loop", filepath.Join(work, "loop"))))
+			s := serveIn(t, "ready", dir, args...)
 			defer stopCleanly(t, s)
-			c := clitest.On(address + group)
+			c := clitest.On(address)
 			c.OK(t, "put", "k", "v")
-			require.NoError(t, os.Rename(dir, dir+".away"))
-			s.AwaitLines(t, "failed "+address+group+": the data directory is gone")
-			if r := c.Run(t, "put", "k", "hidden", "--timeout", "1500ms"); r.Code == 0 { // spans a restart
+
+			require.NoError(t, os.Rename(path, away))
+			s.AwaitLines(t, "failed "+address+": "+gone)
+			if test.inPlace != "" {
+				require.NoError(t, os.Symlink(test.inPlace, path))
+			}
+			if test.cause != gone {
+				s.AwaitLines(t, "failed "+address+": "+test.cause)
+			}
+			if r := c.Run(t, "put", "k", "hidden", "--timeout", "2500ms"); r.Code == 0 { // spans a restart
 				t.Error("a put succeeds without the directory")
 			}
-			if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
-				t.Fatalf("stat: got %v, want no new directory", err)
+			if test.inPlace != "" {
+				require.NoError(t, os.Remove(path))
 			}
-			require.NoError(t, os.Rename(dir+".away", dir))
+			require.NoError(t, os.Rename(away, path)) // fails if a restart has created a directory
 			s.AwaitLines(t, "ready")
 			if got := c.OK(t, "get", "k"); got != "v" {
 				t.Errorf("got %q, want v", got)

@@ -118,7 +118,7 @@ func checkDir(dir string, create bool) error {
 	entries, err := os.ReadDir(dir)
 	isDB := slices.ContainsFunc(entries, func(e os.DirEntry) bool { return e.Name() == "CURRENT" })
 	switch {
-	case isDB || create && (len(entries) == 0 || errors.Is(err, os.ErrNotExist)):
+	case isDB || create && (err == nil && len(entries) == 0 || errors.Is(err, os.ErrNotExist)):
 		return nil
 	case err != nil:
 		return err

@@ -107,3 +107,22 @@ func wantCorrupt(t *testing.T, err error, what string) {
 		t.Errorf("got %v, want ErrCorrupt about %s, and the repair advice", err, what)
 	}
 }
+
+// Writes to the open files of a deleted log succeed, but the next start would not find them.
+func TestNodeStopsWithoutItsLog(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clustertest.New(t, 1, nil)
+		n := c.Node(0)
+		require.NoError(t, os.RemoveAll(filepath.Join(c.DirOf(0), "raft")))
+		time.Sleep(2 * time.Second) // the node checks once a second
+		if err := n.Err(); !errors.Is(err, skiff.ErrFailed) || !strings.Contains(err.Error(), "raft was deleted") {
+			t.Errorf("got %v, want ErrFailed about raft/", err)
+		}
+		if err := n.DB().Put([]byte("k"), nil, nil); err == nil {
+			t.Error("a write is acknowledged")
+		}
+		c.Forget(0)
+		_ = n.Stop(clustertest.Context(t)) // returns the node's failure
+	})
+}
