@@ -131,7 +131,8 @@ type RecoverReport struct {
 //     failed, or whose outcome is unknown, may appear.
 //   - The new cluster has a new ID. Members of the old cluster can join it only with empty data
 //     directories. If a majority of them restarts with their old directories, the old cluster keeps
-//     running next to the new cluster.
+//     running next to the new cluster; see [Stats.OtherClusterPeers]. So first make sure that the
+//     lost machines cannot start again.
 //   - To prevent split brain, the node does not become ready at its first start if the old cluster
 //     has a leader and still lists the node; see [ErrPeersDisagree].
 //   - If several directories are recovered, each becomes a separate cluster. Their nodes do not

@@ -30,6 +30,11 @@ type Stats struct {
 	Leader     string   `json:"leader"` // empty if unknown
 	Peers      []Member `json:"peers"`  // all members, including this node; [Node.Peers] adds their health
 
+	// OtherClusterPeers lists the members and [Options.Peers] that answer for another cluster (split
+	// brain), as when lost machines return after a [Recover]. Both clusters may accept writes. The
+	// node asks at its start and about once a minute. Members before version 0.11 do not ask.
+	OtherClusterPeers []string `json:"other_cluster_peers,omitempty"`
+
 	// FeatureLevel is the cluster's feature level. It rises once SupportedLevel has risen on all
 	// members; see [LevelError].
 	FeatureLevel   uint64 `json:"feature_level"`
@@ -184,6 +189,7 @@ func (n *Node) Stats() Stats {
 		s.WaitingFor = n.waitingFor().Error()
 	}
 	s.Peers = n.memberList()
+	s.OtherClusterPeers = n.member.Bootstrapper.OtherClusterPeers()
 	s.ReachedVoters, _ = n.raft.Reached(n.servers()) // 0 if this node does not lead
 	s.LastIndex = n.raft.LastIndex()
 	s.CommitIndex = n.raft.CommitIndex()

@@ -38,7 +38,7 @@ const noCommand = ""
 // apply. The rules after diagnoseNoLeader assume that there is a leader.
 func (s *situation) diagnose() diagnosis {
 	for _, rule := range []func() diagnosis{
-		s.diagnoseOwnNode, s.diagnoseNoLeader, s.diagnoseReadOnly, s.diagnoseDownMembers,
+		s.diagnoseOwnNode, s.diagnoseSplitBrain, s.diagnoseNoLeader, s.diagnoseReadOnly, s.diagnoseDownMembers,
 		s.diagnosePartition, s.diagnoseDamage, s.diagnoseLowDisk,
 		s.diagnoseWarnings, s.diagnoseCatchUp, s.diagnoseNotReady,
 	} {
@@ -62,6 +62,22 @@ func (s *situation) diagnoseOwnNode() diagnosis {
 		return diagnosis{signWait, "This node has not joined a cluster yet.", sentence(s.self.WaitingFor), noCommand}
 	}
 	return diagnosis{}
+}
+
+// diagnoseSplitBrain applies if any member has found nodes of another cluster.
+func (s *situation) diagnoseSplitBrain() diagnosis {
+	var others []string
+	for _, m := range s.filter((*member).isRunning) {
+		for _, other := range m.Stats.OtherClusterPeers {
+			others = append(others, hostPort(other))
+		}
+	}
+	if len(others) == 0 {
+		return diagnosis{}
+	}
+	slices.Sort(others)
+	return diagnosis{signBad, fmt.Sprintf("Split brain: another cluster answers at %s.", joinNames(slices.Compact(others), "and")),
+		`Clients may write to either cluster. Stop the nodes of one of them; see "Split brain" in docs/operations.md.`, noCommand}
 }
 
 // diagnoseNoLeader applies if no reachable member is the leader. It distinguishes a partition, a

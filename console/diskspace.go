@@ -16,6 +16,12 @@ func (m *member) knowsDisk() bool { return m.Stats.DiskFree > 0 || m.Stats.DiskR
 // diskFull reports whether a running member has less free space than its reserve.
 func (m *member) diskFull() bool { return m.isRunning() && m.Stats.DiskFree < m.Stats.DiskReserve }
 
+// diskExhausted reports whether a running member certainly has no space even for deletions. The
+// exact limit is not in its stats, but is at least 256 KiB, or half of a smaller reserve.
+func (m *member) diskExhausted() bool {
+	return m.isRunning() && m.Stats.DiskFree < min(256<<10, m.Stats.DiskReserve/2)
+}
+
 // diskLow reports whether a running member has less free space than twice its reserve, or than
 // lowSpaceThreshold if it has no reserve.
 func (m *member) diskLow() bool {
@@ -36,12 +42,17 @@ func (s *situation) diagnoseReadOnly() diagnosis {
 	if len(full) == 0 || len(full) <= s.spareVoters() {
 		return diagnosis{}
 	}
-	todo := "Reads and deletions still work, and writes resume when there is space. "
+	head := fmt.Sprintf("Read-only: the disk is full on %s.", joinNames(shortNames(full), "and"))
+	restart := ""
 	if lost := s.lostVoters(); len(lost) > 0 {
-		todo += "Restart " + joinNames(shortNames(lost), "and") + ". "
+		restart = "Restart " + joinNames(shortNames(lost), "and") + ". "
 	}
-	return diagnosis{signBad, fmt.Sprintf("Read-only: the disk is full on %s.", joinNames(shortNames(full), "and")),
-		todo + freeSpaceAdvice, "skiff sizes"}
+	if exhausted := s.filter(func(m *member) bool { return m.Voter && m.diskExhausted() }); len(exhausted) > s.spareVoters() {
+		return diagnosis{signBad, head, "Reads still work, but there is no space even for deletions. " + restart +
+			"Free other space on the disks, or enlarge them.", noCommand}
+	}
+	return diagnosis{signBad, head,
+		"Reads and deletions still work, and writes resume when there is space. " + restart + freeSpaceAdvice, "skiff sizes"}
 }
 
 // diagnoseLowDisk applies if any running member is low on disk space.

@@ -123,6 +123,15 @@ var examples = []struct {
 		signBad, "No quorum: db-1 and db-3 unreachable since 14:05.",
 		"Writes are blocked; committed data is safe. Restart db-1 or db-3. If the nodes are running, check the network. If their disks are permanently lost:", "skiff help recover",
 	}},
+	{"split brain", func() *situation {
+		return three().kill(3, 2).with(func(s *situation) {
+			s.members[0].Stats.OtherClusterPeers = []string{s.members[2].Address}
+			s.members[1].Stats.OtherClusterPeers = []string{"/dns/db-4.example/tcp/9490", s.members[2].Address}
+		})
+	}, diagnosis{
+		signBad, "Split brain: another cluster answers at db-3.example:9490 and db-4.example:9490.",
+		`Clients may write to either cluster. Stop the nodes of one of them; see "Split brain" in docs/operations.md.`, "",
+	}},
 	{"election", func() *situation {
 		return three().elect(-1).kill(0, 1).with(func(s *situation) { s.leaderlessSince = noon })
 	}, diagnosis{signWait, "Electing a leader: db-2 is unreachable.", "No action is needed. Writes wait for about a second.", ""}},
@@ -172,6 +181,10 @@ var examples = []struct {
 	}},
 	{"full disks", func() *situation { return three().free(0, 0).free(200, 2) }, diagnosis{
 		signBad, "Read-only: the disk is full on db-1 and db-3.", "Reads and deletions still work, and writes resume when there is space. " + freeSpaceAdvice, "skiff sizes",
+	}},
+	{"no free byte", func() *situation { return three().free(0, 0, 2) }, diagnosis{
+		signBad, "Read-only: the disk is full on db-1 and db-3.",
+		"Reads still work, but there is no space even for deletions. Free other space on the disks, or enlarge them.", "",
 	}},
 	{"full disk and a voter down", func() *situation { return three().free(200, 0).kill(1, 2) }, diagnosis{
 		signBad, "Read-only: the disk is full on db-1.", "Reads and deletions still work, and writes resume when there is space. Restart db-3. " + freeSpaceAdvice, "skiff sizes",

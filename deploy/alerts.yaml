@@ -29,6 +29,14 @@ groups:
         annotations:
           summary: The cluster {{ $labels.job }}{{ with $labels.group }}/{{ . }}{{ end }} has no leader with a quorum, and takes no writes
           runbook_url: https://github.com/skiffdb/skiff/blob/main/docs/operations.md#no-leader
+      # It fires at once: each write that the wrong cluster accepts will be lost.
+      - alert: SkiffSplitBrain
+        expr: max by (job, group) (skiff_other_cluster_peers) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: The nodes of {{ $labels.job }}{{ with $labels.group }}/{{ . }}{{ end }} are in different clusters, and each may accept writes
+          runbook_url: https://github.com/skiffdb/skiff/blob/main/docs/operations.md#split-brain
       # The minimum count keeps an idle cluster from alerting on one or two failures.
       - alert: SkiffWritesFail
         expr: |

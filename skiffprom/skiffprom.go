@@ -19,6 +19,7 @@
 //	skiff_feature_level                        the cluster's feature level
 //	skiff_members{voter}                       members of the cluster, voter="true" or "false"
 //	skiff_peer_info{peer,voter}                1 for each member that this node knows, by its address
+//	skiff_other_cluster_peers                  members and skiff.Options.Peers that answer for another cluster (split brain)
 //	skiff_reached_voters                       voters that recently responded to the leader, including itself; only on the leader
 //	skiff_placement_changes_total              changes that this node has made by the placement policy
 //	skiff_placement_degraded                   1 if the placement policy is not fulfilled, else 0; only on a leader with a policy
@@ -105,7 +106,7 @@ type descriptions struct {
 	lastIndex, commitIndex, appliedIndex, snapshotIndex      *prometheus.Desc
 	logSize, stateSize, diskFree, diskReserve, damaged       *prometheus.Desc
 	writes, reads, writeTime, readTime                       *prometheus.Desc
-	logDropped                                               *prometheus.Desc
+	logDropped, otherClusterPeers                            *prometheus.Desc
 	writeHistogram, readHistogram, syncHistogram             *prometheus.Desc
 	reachedVoters, peerInfo, certificateExpiry               *prometheus.Desc
 	watches, views, oldestView, leaseOverdue                 *prometheus.Desc
@@ -133,6 +134,7 @@ func newDescriptions(node string) *descriptions {
 	d.featureLevel = describe("feature_level", "The cluster's feature level.")
 	d.members = describe("members", "Members of the cluster.", "voter")
 	d.peerInfo = describe("peer_info", "A member that this node knows; the value is 1.", "peer", "voter")
+	d.otherClusterPeers = describe("other_cluster_peers", "Members and configured peers that answer for another cluster (split brain).")
 	d.reachedVoters = describe("reached_voters", "Voters in recent contact with this leader, including the leader.")
 	d.placementChanges = describe("placement_changes_total", "Changes that this node has made by the placement policy.")
 	d.placementDegraded = describe("placement_degraded", "1 if the placement policy is not fulfilled, otherwise 0.")
@@ -283,6 +285,7 @@ func (c *collector) collectData(ch chan<- prometheus.Metric, s skiff.Stats) {
 	for _, voter := range []bool{true, false} {
 		sendGauge(ch, c.members, float64(members[voter]), strconv.FormatBool(voter))
 	}
+	sendGauge(ch, c.otherClusterPeers, float64(len(s.OtherClusterPeers)))
 	if s.State == skiff.StateLeader {
 		sendGauge(ch, c.reachedVoters, float64(s.ReachedVoters))
 	}

@@ -100,6 +100,7 @@ type Bootstrapper struct {
 	usedRecently bool         // the data directory is empty or was used recently; see campaignAlone
 
 	notices        chan struct{} // signaled when another node reports a membership change
+	claimed        chan struct{} // signaled when recordClaim warns; wakes watchSplitBrain
 	peersWithoutID chan string   // members that lack the cluster ID; see watchPeersWithoutID
 	claimWaitStart time.Time     // when refuseClaimed began to wait for a foreign cluster; used only there
 
@@ -114,6 +115,8 @@ type Bootstrapper struct {
 	claimer       string          // the latest foreign node that treated this node as a member
 	discovered    discoveryResult // cached by discover
 	offered       Admission       // the latest unsolicited admission; see Offer
+
+	otherClusterPeers []string // see OtherClusterPeers; also guarded by mu
 }
 
 // A node decides only once whether it bootstraps a cluster. Other nodes may rely on that decision;
@@ -169,7 +172,7 @@ func (m *Bootstrapper) becomeMember(ctx context.Context) {
 			return
 		}
 	}
-	m.setProblem(nil, nil) // replies from before the cluster was formed are outdated
+	m.resetProblem(nil) // replies from before the cluster was formed are outdated
 	m.campaignAlone()
 }
 

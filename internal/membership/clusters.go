@@ -54,8 +54,9 @@ type splitBrainCheck struct {
 }
 
 // splitBrainChecks returns the checks that a node makes before it takes part in its cluster.
-// members is its Raft configuration. The members themselves are not checked: the node has no quorum
-// without them anyway.
+// members is its Raft configuration. The members themselves are not checked. So if one of them was
+// recovered or restored, a returning majority of the others continues the old cluster. That is
+// reported, not refused; see splitbrain.go.
 func splitBrainChecks(c Config, members []string) (checks []splitBrainCheck) {
 	if isOnly(c.Address, members) {
 		// Otherwise the only member would keep running alone, and appear to have joined.
@@ -183,8 +184,8 @@ func isForeign(other, own wire.ClusterID, recoveredFrom string) bool {
 	return other != own && !strings.Contains(recoveredFrom, other.String())
 }
 
-// splitBrainInterval is the interval of watchClusters, and the minimum time between warnings that
-// another cluster lists this node's address.
+// splitBrainInterval is the interval of watchClusters and watchSplitBrain, and the minimum time
+// between warnings that another cluster lists this node's address.
 const splitBrainInterval = time.Minute
 
 // recordClaim is called when a peer treats this node as a member of the cluster other, whose ID may
@@ -207,6 +208,7 @@ func (m *Bootstrapper) recordClaim(peer string, other wire.ClusterID) {
 	}
 	m.mu.Unlock()
 	if warningDue {
+		syncutil.Signal(m.claimed)
 		m.config.Node.Warn(m.claimError(peer, other), "two clusters have this address")
 	}
 }

@@ -112,7 +112,8 @@ type Raft interface {
 type Network interface {
 	// Hello asks a peer for its self-description.
 	Hello(ctx context.Context, peer string) (Hello, error)
-	// Introduce asks the node at a discovered address to identify itself.
+	// Introduce asks the node at an address to identify itself, whatever its cluster. It connects as
+	// a client, so it affects neither that node's decisions nor the connections between the nodes.
 	Introduce(ctx context.Context, addr string) (Introduction, error)
 	// HelloAnyCluster is Hello for a node that may belong to another cluster. It connects without a
 	// cluster ID, so that such a node does not refuse the connection. The request carries this
@@ -181,6 +182,7 @@ func (m *Member) Run(ctx context.Context) {
 		m.RollbackDetector.watchSuspicions, // checks reports that this disk was rolled back
 		m.RollbackDetector.watchRollback,   // saves the peers' progress, obtains readmission
 		m.Bootstrapper.watchClusters,       // warns of split brain
+		m.Bootstrapper.watchSplitBrain,     // finds the members and Peers in another cluster
 		m.Bootstrapper.watchPeersWithoutID, // warns of one-way connectivity
 	} {
 		loops.Go(func() { loop(ctx) })

@@ -42,7 +42,7 @@ func (m *Bootstrapper) MayServeAlone(ctx context.Context) error {
 		})
 	}
 	m.serves.Store(err == nil)
-	m.setProblem(err, nil)
+	m.resetProblem(err)
 	return err
 }
 

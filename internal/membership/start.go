@@ -71,6 +71,7 @@ func newMember(c Config) *Member {
 		Member:         m,
 		switchedToJoin: make(chan struct{}),
 		notices:        make(chan struct{}, 1),
+		claimed:        make(chan struct{}, 1),
 		peersWithoutID: make(chan string, 1),
 		nextNotice:     make(chan struct{}),
 	}

@@ -165,8 +165,11 @@ func (s waitState) describeNodes(prefix string, nodes []string, noun string) err
 		return fmt.Errorf("%s is the leader, but nothing arrives here: can the others connect to %s?",
 			address.Short(leader), address.Short(s.Self.Address))
 	}
-	if len(missing) == 0 {
+	switch {
+	case len(missing) == 0 && s.Recent:
 		return fmt.Errorf("%s %d %s: all are reachable, but there is no leader yet", prefix, len(nodes), noun)
+	case len(missing) == 0: // the nodes have not been asked yet
+		return fmt.Errorf("%s %d %s: there is no leader yet", prefix, len(nodes), noun)
 	}
 	return fmt.Errorf("%s %d of %d %s: %s", prefix, len(missing), len(nodes), noun, strings.Join(missing, ", "))
 }
@@ -194,11 +197,13 @@ func (s waitState) obstacle(peer string) string {
 	if err := s.Failure(peer); err != nil {
 		return describeDialError(err)
 	}
-	if s.Admitted {
-		return "" // an admitted node only needs a connection
-	}
 	i := slices.IndexFunc(s.Answers, func(h Hello) bool { return h.Address == peer })
-	if i < 0 {
+	switch {
+	case s.Admitted && s.Recent && i < 0: // a connection to a machine without power stays open
+		return "does not answer"
+	case s.Admitted:
+		return "" // any reply will do
+	case i < 0:
 		return "has not answered yet"
 	}
 	switch h := s.Answers[i]; {
@@ -250,6 +255,13 @@ func (m *Bootstrapper) setProblem(problem error, answers []Hello) {
 	m.problem = problem
 	m.answers = answers
 	m.answeredAt = time.Now()
+}
+
+// resetProblem is setProblem for a caller that has not asked the peers. It forgets their replies.
+func (m *Bootstrapper) resetProblem(problem error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.problem, m.answers, m.answeredAt = problem, nil, time.Time{}
 }
 
 // Problem returns the error that keeps the node from becoming a member, or nil if waiting may be

@@ -62,7 +62,7 @@ func TestWaitingFor(t *testing.T) {
 				"if there was data before, add no spare machine: any 2 nodes without data bootstrap a new, empty cluster; start a machine that still has the data"},
 		{"while an address has a typo", waitState{Self: Hello{Address: addrA, Initial: threeAddrs, Expect: 3}, Discovers: true, DiscoveryErr: io.EOF, Join: threeAddrs[1:2], Answers: []Hello{{Address: addrB}}}, nil,
 			"waiting for 1 of 3 initial members: 10.0.0.3:9490 has not answered yet; each of them has to find all others; addresses may be missing: EOF; " + hadData},
-		{"for voters, after it has joined", waitState{Self: member(Hello{Expect: 3}), Admitted: true, Discovers: true}, nil, "waiting for 3 voters: all are reachable, but there is no leader yet"},
+		{"for voters, after it has joined", waitState{Self: member(Hello{Expect: 3}), Admitted: true, Discovers: true}, nil, "waiting for 3 voters: there is no leader yet"},
 		{"after initial members have lost their disks", waitState{
 			Self: Hello{Address: addrA, Initial: threeAddrs, Members: threeAddrs, Voters: threeAddrs, Expect: 3, Agreed: true}, Admitted: true,
 			Answers: []Hello{{Address: addrB, Initial: threeAddrs, Expect: 3}, {Address: addrC, Initial: threeAddrs, Expect: 3}},
@@ -74,7 +74,11 @@ func TestWaitingFor(t *testing.T) {
 		{"for voters", waitState{Self: member(Hello{}), Admitted: true}, map[string]error{
 			addrB: &net.DNSError{Err: "no such host"}, addrC: context.DeadlineExceeded,
 		}, "waiting for 2 of 3 voters: 10.0.0.2:9490 no such host, 10.0.0.3:9490 does not answer"},
-		{"for an election", waitState{Self: member(Hello{}), Admitted: true}, nil, "waiting for 3 voters: all are reachable, but there is no leader yet"},
+		{"for an election", waitState{
+			Self: member(Hello{}), Admitted: true, Recent: true, Answers: []Hello{{Address: addrB, Start: started}, {Address: addrC, Start: started}},
+		}, nil, "waiting for 3 voters: all are reachable, but there is no leader yet"},
+		{"for voters whose connections are still open", waitState{Self: member(Hello{}), Admitted: true, Recent: true}, nil,
+			"waiting for 2 of 3 voters: 10.0.0.2:9490 does not answer, 10.0.0.3:9490 does not answer"},
 		{"for voters of another cluster", waitState{Self: member(Hello{}), Admitted: true}, map[string]error{addrB: rpc.ErrOtherCluster},
 			"…; 10.0.0.2:9490 is in another cluster; if that was recovered or restored, this is an old node: " +
 				"stop it, move its directory away and start it with Join (--join 10.0.0.2:9490), which loses what is here only; " +

@@ -79,6 +79,10 @@ var troubles = map[string]scenario{
 		nodes: 3, lasts: 13 * time.Minute, prepare: writeWithoutThird,
 		alerts: []string{"SkiffNodeBehind warning " + third, "SkiffVoterAway warning " + first},
 	},
+	"a lost voter has become a cluster of its own": {
+		nodes: 3, lasts: 2 * time.Minute, prepare: splitOffThird,
+		alerts: []string{"SkiffSplitBrain critical"},
+	},
 	"a state is corrupt": {
 		nodes: 1, lasts: 12 * time.Minute, gauges: gauges{"skiff_state_damaged": 1},
 		alerts: []string{"SkiffStateDamaged warning " + first},

@@ -164,6 +164,16 @@ func writeWithoutThird(c *clustertest.Cluster) {
 	}
 }
 
+// splitOffThird restarts the third node as the only member of a new cluster, as after a restore.
+func splitOffThird(c *clustertest.Cluster) {
+	c.Kill(2)
+	c.Disks[2] = simdisk.New(9)
+	c.Joiners[2] = func(*skiff.Options) {} // no Peers
+	c.Isolate(2)
+	require.NoError(c.T, c.Start(2).WaitReady(clustertest.Context(c.T)))
+	c.Net.Heal()
+}
+
 func requireFiveVoters(c *clustertest.Cluster) {
 	require.NoError(c.T, c.Node(0).DB().Cluster().SetPlacement(clustertest.Context(c.T), skiff.Placement{Voters: 5}))
 }

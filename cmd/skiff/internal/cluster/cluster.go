@@ -25,6 +25,9 @@ the number and size of the log entries that the member is behind the leader. LAT
 response time. TLS is "required", "optional" or "none". "-" means unknown. A narrow terminal omits
 the less important columns. A standby is a nonvoter that the placement policy may promote.
 
+Before the table, standard error warns of split brain: a member, or an address in a member's --peer,
+answers for another cluster.
+
 After the table, standard error has the fault tolerance: how many more voters can fail before the
 cluster loses its quorum. It is a warning if none can. Standard error also has the errors of members,
 damaged or full disks, and what to do about a joined node that is still waiting for its vote.`,
@@ -45,6 +48,9 @@ damaged or full disks, and what to do about a joined node that is still waiting 
 		})
 		if err != nil {
 			return err
+		}
+		if line := splitBrain(peers); line != "" && format == "table" {
+			fmt.Fprintln(e.Stderr, line)
 		}
 		header, cells := fitColumns(peerColumns, peers, terminalWidth(e.Stdout))
 		if err := cli.PrintRows(e.Stdout, format, peers, header, cells); err != nil || format != "table" {

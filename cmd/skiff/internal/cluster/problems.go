@@ -2,12 +2,33 @@ package cluster
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/internal/consensus"
+	"github.com/skiffdb/skiff/internal/rpc/address"
 )
+
+// splitBrain returns a warning if any member has found nodes of another cluster, or else "".
+func splitBrain(peers []skiff.MemberStatus) string {
+	var others []string
+	for _, p := range peers {
+		if p.Stats == nil {
+			continue
+		}
+		for _, other := range p.Stats.OtherClusterPeers {
+			others = append(others, address.Short(other))
+		}
+	}
+	if len(others) == 0 {
+		return ""
+	}
+	slices.Sort(others)
+	return fmt.Sprintf("warning: split brain: another cluster answers at %s, and clients may write to either. "+
+		"Stop the nodes of one cluster; see \"Split brain\" in docs/operations.md.", strings.Join(slices.Compact(others), ", "))
+}
 
 // diskProblems returns a line for each disk problem of a node: damaged, full or hung. s may be nil.
 func diskProblems(s *skiff.Stats) (lines []string) {

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/skiffdb/skiff"
@@ -17,5 +18,19 @@ func TestRemedyForDamagedState(t *testing.T) {
 		if got := diskProblems(s); !slices.Equal(got, []string{want}) {
 			t.Errorf("%d members: got %q, want %q", members, got, want)
 		}
+	}
+}
+
+func TestSplitBrainWarning(t *testing.T) {
+	reports := func(others ...string) skiff.MemberStatus {
+		return skiff.MemberStatus{Stats: &skiff.Stats{OtherClusterPeers: others}}
+	}
+	if got := splitBrain([]skiff.MemberStatus{reports(), {}}); got != "" {
+		t.Errorf("one cluster: got %q, want no warning", got)
+	}
+	const b, c = "/dns/b/tcp/9490", "/dns/c/tcp/9490"
+	const want = "warning: split brain: another cluster answers at b:9490, c:9490, and "
+	if got := splitBrain([]skiff.MemberStatus{reports(c), {}, reports(b, c)}); !strings.HasPrefix(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

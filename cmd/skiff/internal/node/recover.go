@@ -72,17 +72,17 @@ before; other nodes can join it.`,
 }
 
 // recoverWarning lists what Recover can lose.
-const recoverWarning = `  WRITES ARE LOST if other nodes acknowledged them and this directory does not
+const recoverWarning = `  FIRST MAKE SURE THAT THE LOST MACHINES CANNOT START SKIFF AGAIN. If a majority
+  of them returns, it continues the old cluster, and clients write to both
+  (split brain). To add an old node to the new cluster, move its directory away
+  and start it with --join. Do not start two of them with each other as --peer:
+  they would bootstrap a third cluster.
+
+  WRITES ARE LOST if other nodes acknowledged them and this directory does not
   have them.
 
   UNACKNOWLEDGED WRITES CAN APPEAR. The whole log in this directory counts as
   committed, including writes that failed. They cannot be told apart later.
-
-  NEVER RESTART ANOTHER NODE OF THE OLD CLUSTER with its old directory. It
-  cannot connect to the new cluster, but several such nodes could continue the
-  old one with different data (split brain). To add such a node to the new
-  cluster, move its directory away and start it with --join. Do not start two
-  of them with each other as --peer: they would bootstrap a third cluster.
 
   RECOVER ONLY ONE DIRECTORY. If several are recovered, their nodes do not
   become ready alongside each other.

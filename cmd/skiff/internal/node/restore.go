@@ -18,6 +18,10 @@ func NewRestoreCmd(e *cli.Env) *cobra.Command {
 standard input. The node is the only member of a new cluster. The command prints
 how to start it and how to join other nodes.
 
+If it replaces a lost cluster, first make sure that the lost machines cannot
+start Skiff again. If a majority of them returns, it continues the old cluster,
+and clients write to both (split brain).
+
 Keys keep their versions. New versions are greater than any that the old cluster
 has assigned. The old cluster can keep running: the new one's links and mirrors
 are paused until 'skiff link resume' and 'skiff mirror resume'.

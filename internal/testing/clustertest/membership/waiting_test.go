@@ -75,3 +75,24 @@ func TestJoinRetriesUntilTheLeaderCanConnect(t *testing.T) {
 		c.WantMembers([]int{0, 1, 2, joining}, nil)
 	})
 }
+
+// Machines without power close no connections. Their survivor must not report them as reachable.
+func TestWaitingForSilentVoters(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clustertest.New(t, 3, clustertest.InMemory)
+		survivor := c.Follower()
+		c.Isolate(survivor)
+		defer c.Net.Heal()
+		var reason string
+		for range 100 {
+			time.Sleep(100 * time.Millisecond)
+			if reason = c.Node(survivor).Stats().WaitingFor; strings.Contains(reason, "all are reachable") {
+				t.Fatalf("got %q", reason)
+			}
+		}
+		if !strings.HasPrefix(reason, "waiting for 2 of 3 voters: ") {
+			t.Errorf("got %q, want the two silent voters", reason)
+		}
+	})
+}
