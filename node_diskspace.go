@@ -74,7 +74,7 @@ func (m *spaceMonitor) check() diskspace.Report {
 	r := m.report()
 	switch {
 	case r.Low() && m.low.CompareAndSwap(false, true):
-		m.node.warn(fmt.Errorf("it has %v; %s", r, diskspace.Remedies),
+		m.node.warn(fmt.Errorf("it has %v; %s", r, r.Remedies()),
 			"disk space is low; writes are refused while a majority is below its reserve")
 		m.node.emit(DiskLow{Free: r.Free, Reserve: r.Reserve})
 	case r.Free >= 3*r.Reserve:

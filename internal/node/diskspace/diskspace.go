@@ -52,6 +52,21 @@ func Floor(logStep, unflushed int64) int64 {
 // Low reports whether it is time to warn: the free space is below twice the reserve.
 func (r Report) Low() bool { return r.Free < 2*r.Reserve }
 
+// Advice on how to free space. Below the floor, deletions and compactions are refused too.
+const (
+	reserveRemedies = "delete keys ('skiff del') and run 'skiff compact', lower --trailing-bytes, " +
+		"close open snapshots and iterators, or enlarge the disks"
+	floorRemedies = "close open snapshots and iterators, free other space on the disks, or enlarge them"
+)
+
+// Remedies returns advice on how to free space, for messages.
+func (r Report) Remedies() string {
+	if r.Free < r.Floor {
+		return floorRemedies
+	}
+	return reserveRemedies
+}
+
 // String returns the free space and the reserve, for messages.
 func (r Report) String() string {
 	shared := ""

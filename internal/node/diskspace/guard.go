@@ -98,9 +98,10 @@ func (g *Guard) Admit(ctx context.Context, size int, cost func() Cost) error {
 	if _, full := g.tryAdmit(int64(size), reserve); full == nil {
 		return nil
 	}
-	const belowReserve = "%w: %s; " + Remedies
-	const belowFloor = "%w, even for deletions: %s; close open snapshots and iterators and run 'skiff compact', " +
+	const belowReserve = "%w: %s; " + reserveRemedies
+	const tooManyDeletions = "%w, even for deletions: %s; close open snapshots and iterators and run 'skiff compact', " +
 		"delete fewer keys at a time, or free other space on the disks"
+	const belowFloor = "%w, even for deletions: %s; " + floorRemedies
 	minFree, refusal := floor, belowFloor
 	switch c := cost(); {
 	case !c.writes && !c.session: // tiny and rare, and needed to add members with larger disks
@@ -111,7 +112,7 @@ func (g *Guard) Admit(ctx context.Context, size int, cost func() Cost) error {
 	case c.data || !g.spend(c): // user data, or control records beyond their budget
 		minFree, refusal = reserve, belowReserve
 	case size >= bulkSize:
-		minFree = bulkFloor
+		minFree, refusal = bulkFloor, tooManyDeletions
 	}
 	var full []string
 	awaitPolls(ctx, func() (pollDone <-chan struct{}) { // so that writes resume as soon as there is space
@@ -120,10 +121,20 @@ func (g *Guard) Admit(ctx context.Context, size int, cost func() Cost) error {
 		}
 		return pollDone
 	})
-	if full != nil {
-		return fmt.Errorf(refusal, errs.ErrNoSpace, strings.Join(full, ", "))
+	if full == nil {
+		return nil
 	}
-	return nil
+	if g.refusesDeletions() { // advice to delete keys would lead to the next refusal
+		refusal = belowFloor
+	}
+	return fmt.Errorf(refusal, errs.ErrNoSpace, strings.Join(full, ", "))
+}
+
+// refusesDeletions reports whether the disks have no space even for the smallest deletion.
+func (g *Guard) refusesDeletions() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.fullVoters(0, floor) != nil
 }
 
 // awaitPolls calls check, and again whenever the channel that it has returned is closed. It returns
@@ -242,10 +253,6 @@ func (g *Guard) fullVoters(size int64, minFree threshold) (full []string) {
 	slices.Sort(full)
 	return full
 }
-
-// Remedies is advice on how to free space, for error messages.
-const Remedies = "delete keys ('skiff del') and run 'skiff compact', lower --trailing-bytes, " +
-	"close open snapshots and iterators, or enlarge the disks"
 
 // syncVoters makes g.voters match the configuration. The caller holds mu.
 func (g *Guard) syncVoters(addresses []string) {

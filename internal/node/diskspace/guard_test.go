@@ -65,6 +65,37 @@ func (d *disks) put(t *testing.T, size int) error {
 	return d.Admit(t.Context(), size, func() Cost { return DataCost })
 }
 
+// A refusal advises deleting keys only if a deletion would be admitted.
+func TestAdviceFitsTheFreeSpace(t *testing.T) {
+	deletion := Cost{writes: true}
+	for _, test := range []struct {
+		name       string
+		free       int64
+		size       int
+		cost       Cost
+		wantDelete bool
+	}{
+		{"a put below the reserve", 50 * mib, 100, DataCost, true},
+		{"a bulk deletion without room for a compaction", 15 * mib, bulkSize, deletion, true},
+		{"a put at zero", 0, 100, DataCost, false},
+		{"a deletion at zero", 0, 100, deletion, false},
+		{"a bulk deletion at zero", 0, bulkSize, deletion, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			report := Report{Free: test.free, Reserve: 100 * mib, Floor: 10 * mib, Compaction: 10 * mib}
+			err := newDisks(t, &report).Admit(t.Context(), test.size, func() Cost { return test.cost })
+			if !errors.Is(err, errs.ErrNoSpace) {
+				t.Fatalf("%s: got %v, want ErrNoSpace", test.name, err)
+			}
+			for _, advice := range []string{err.Error(), report.Remedies()} {
+				if strings.Contains(advice, "delete ") != test.wantDelete {
+					t.Errorf("%s: got %q, want advice to delete keys: %v", test.name, advice, test.wantDelete)
+				}
+			}
+		})
+	}
+}
+
 func TestMajorityNeedsSpace(t *testing.T) {
 	for name, test := range map[string]struct {
 		voters  []*Report

@@ -43,7 +43,7 @@ has enough voters, the node becomes a standby.`,
 		if *nonvoter {
 			options = append(options, skiff.AsNonvoter)
 		}
-		return c.Cluster(cmd.Context(), func(ctx context.Context, cluster skiff.Cluster) error {
+		return requestAbout(cmd.Context(), c, args[0], func(ctx context.Context, cluster skiff.Cluster) error {
 			return retryUntilStarted(ctx, func() error { return cluster.Join(ctx, args[0], options...) })
 		})
 	}
@@ -151,7 +151,7 @@ cluster has no leader for four election timeouts (2s by default).`,
 	d := cmd.Flags().Duration("for", time.Minute, "how long; 0 cancels it")
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return c.Cluster(cmd.Context(), func(ctx context.Context, cluster skiff.Cluster) error {
+		return requestAbout(cmd.Context(), c, args[0], func(ctx context.Context, cluster skiff.Cluster) error {
 			return cluster.Weaken(ctx, args[0], *d)
 		})
 	}
@@ -169,7 +169,7 @@ before this command. Stale reads on that node then see those writes.`,
 	}
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return c.Cluster(cmd.Context(), func(ctx context.Context, cluster skiff.Cluster) error {
+		return requestAbout(cmd.Context(), c, args[0], func(ctx context.Context, cluster skiff.Cluster) error {
 			return cluster.WaitFor(ctx, args[0])
 		})
 	}
