@@ -20,6 +20,18 @@ type service struct {
 	stop func()
 }
 
+func newServices(t *testing.T, n, initial int) (all []*service) {
+	for _, m := range newMachines(t, n, initial) {
+		all = append(all, &service{machine: m, path: newUploads(t).path()})
+	}
+	return all
+}
+
+// setFlags sets SKIFF_FLAGS in /etc/skiff/env.
+func (s *service) setFlags(flags string) {
+	shell(s.t, s.dir, `echo "SKIFF_FLAGS=\"$1\"" >>env`, flags)
+}
+
 func (s *service) start(env ...string) {
 	cmd := s.command("skiff.service", settings(s.t, "skiff.service", "ExecStart")[0], s.path)
 	cmd.Env = append(cmd.Env, env...)
@@ -81,10 +93,7 @@ func TestSystemdRunbooks(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	const join, moveAway = "SKIFF_JOIN=", "mv /var/lib/skiff/data"
-	var all []*service
-	for _, m := range newMachines(t, 4) {
-		all = append(all, &service{machine: m, path: newUploads(t).path()})
-	}
+	all := newServices(t, 4, 3)
 	a, b, lost, added := all[0], all[1], all[2], all[3]
 	for _, s := range all[:3] {
 		s.start()
@@ -112,6 +121,10 @@ func TestSystemdRunbooks(t *testing.T) {
 		out, _ := b.command("skiff.service", "skiff get k --timeout 1s --node $SKIFF_ADDRESS,"+a.address, b.path).CombinedOutput()
 		return strings.Contains(string(out), "skiff: another cluster: after a recovery or a restore, stop the old node")
 	})
+	clustertest.Until(t, "skiff peers leads with the split brain", func() bool {
+		out, _ := b.command("skiff.service", "skiff peers --node $SKIFF_ADDRESS", b.path).CombinedOutput()
+		return strings.HasPrefix(string(out), "warning: split brain: another cluster answers at 127.0.0.1:")
+	})
 	for _, s := range []*service{b, added} {
 		s.follow(moveAway, a)
 		s.follow(join, a)
@@ -126,4 +139,40 @@ func TestSystemdRunbooks(t *testing.T) {
 	a.follow(join, added)
 	b.follow(join, added)
 	wantCluster(t, "saved", a, b, added)
+}
+
+// SKIFF_FLAGS bootstraps five voters, and adds a read replica that can restart without SKIFF_JOIN.
+func TestSystemdFlags(t *testing.T) {
+	testmode.OnlyFull(t)
+	t.Parallel()
+	all := newServices(t, 6, 5)
+	voters, replica := all[:5], all[5]
+	for _, s := range voters {
+		s.setFlags("--expect 5 --zone east")
+		s.start()
+	}
+	voters[0].skiff("put k saved", "")
+	wantCluster(t, "saved", voters...)
+	voters[0].skiff("peers", " east ")
+
+	replica.setFlags("--nonvoter")
+	replica.follow("SKIFF_JOIN=", voters[0])
+	replica.stop()
+	replica.startUntilReady()
+	replica.skiff("peers", " nonvoter ")
+}
+
+// The backup still works when no initial member is left.
+func TestSystemdBackupAfterReplacement(t *testing.T) {
+	testmode.OnlyFull(t)
+	t.Parallel()
+	all := newServices(t, 2, 1)
+	initial, added := all[0], all[1]
+	initial.setFlags("--expect 1")
+	initial.startUntilReady()
+	added.follow("SKIFF_JOIN=", initial)
+	added.skiff("leave "+initial.address, "")
+	initial.stop()
+	const unit = "skiff-backup.service"
+	want(t, added.command(unit, settings(t, unit, "ExecStart")[0], added.path), "")
 }

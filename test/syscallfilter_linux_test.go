@@ -40,7 +40,7 @@ func TestSystemdSystemCallFilter(t *testing.T) {
 	// Check that the filter works: a node dies if a system call that it needs is removed.
 	calls := allowed["skiff.service"]
 	delete(calls, "fsync")
-	cmd := underFilter(t, calls, newMachines(t, 3)[0].command("skiff.service", settings(t, "skiff.service", "ExecStart")[0], "PATH="+os.Getenv("PATH")))
+	cmd := underFilter(t, calls, newMachines(t, 3, 3)[0].command("skiff.service", settings(t, "skiff.service", "ExecStart")[0], "PATH="+os.Getenv("PATH")))
 	require.NoError(t, cmd.Start())
 	defer time.AfterFunc(time.Minute, func() { _ = cmd.Process.Kill() }).Stop()
 	if err := cmd.Wait(); cmd.ProcessState.Sys().(syscall.WaitStatus).Signal() != syscall.SIGSYS {

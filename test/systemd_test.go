@@ -32,8 +32,8 @@ type machine struct {
 }
 
 // newMachines returns n machines, whose /etc/skiff is as docs/deployment.md describes it. The first
-// three are the initial members.
-func newMachines(t *testing.T, n int) (all []machine) {
+// ones are the initial members.
+func newMachines(t *testing.T, n, initial int) (all []machine) {
 	t.Helper()
 	binary, err := process.Binary()
 	require.NoError(t, err)
@@ -44,7 +44,7 @@ func newMachines(t *testing.T, n int) (all []machine) {
 	for _, address := range addresses {
 		dir := t.TempDir()
 		m := machine{t, dir, address, strings.NewReplacer(
-			"db-1.example:9490,db-2.example:9490,db-3.example:9490", strings.Join(addresses[:3], ","), "db-1.example:9490", address,
+			"db-1.example:9490,db-2.example:9490,db-3.example:9490", strings.Join(addresses[:initial], ","), "db-1.example:9490", address,
 			"db-1.example", "127.0.0.1", "--listen :9490", "--listen "+address, "127.0.0.1:9489", "127.0.0.1:0",
 			"/usr/local/bin/skiff", binary, "/etc/skiff", dir, "/var/lib", dir, "%%", "%",
 			"${SKIFF_JOIN}", `"${SKIFF_JOIN}"`, // systemd passes an empty variable as an empty argument
@@ -63,7 +63,9 @@ func (m machine) command(unit, line, path string) *exec.Cmd {
 	for _, name := range settings(m.t, unit, "EnvironmentFile") {
 		text, err := os.ReadFile(m.localize.Replace(name))
 		require.NoError(m.t, err)
-		cmd.Env = append(cmd.Env, strings.Fields(string(text))...)
+		for line := range strings.Lines(string(text)) {
+			cmd.Env = append(cmd.Env, strings.ReplaceAll(strings.TrimSpace(line), `"`, ""))
+		}
 	}
 	return cmd
 }
@@ -72,7 +74,7 @@ func (m machine) command(unit, line, path string) *exec.Cmd {
 // compaction. It then runs the commands of skiff-backup.service. confine wraps the commands of both.
 func runUnits(t *testing.T, confine func(unit string, cmd *exec.Cmd) *exec.Cmd) {
 	const node, backup = "skiff.service", "skiff-backup.service"
-	machines, u := newMachines(t, 3), newUploads(t)
+	machines, u := newMachines(t, 3, 3), newUploads(t)
 	serve := func(m machine) (stop func()) {
 		return start(t, confine(node, m.command(node, settings(t, node, "ExecStart")[0], u.path())))
 	}

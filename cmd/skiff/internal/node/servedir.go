@@ -24,6 +24,7 @@ func (s *nodeServer) storedIdentity() (datadir.Identity, error) {
 // checkOptions validates the node's options. If the node has a data directory, an --expect that
 // does not match --peer only gets a warning: both are for the bootstrap, and lists get edited later.
 func (s *nodeServer) checkOptions() error {
+	s.ignoreUnusedNonvoter()
 	_, err := skiff.New(s.address, s.options)
 	if invalid, ok := errors.AsType[*skiff.OptionError](err); !ok || invalid.Field != "Expect" || s.options.Expect < 0 {
 		return err
@@ -41,6 +42,19 @@ func (s *nodeServer) checkOptions() error {
 		s.options.Expect, matching.Expect, s.options.Dir)
 	s.options = matching
 	return nil
+}
+
+// ignoreUnusedNonvoter drops --nonvoter, with a warning, if the node is already a member and does
+// not join. The systemd unit passes --join only once, and its other flags at each start.
+func (s *nodeServer) ignoreUnusedNonvoter() {
+	o := &s.options
+	if !o.Nonvoter || len(o.Join) > 0 || o.Discover != nil || o.AwaitJoin {
+		return
+	}
+	if id, err := s.storedIdentity(); err == nil && id.ClusterID != "" {
+		fmt.Fprintf(s.e.Stderr, "warning: --nonvoter applies only with --join; the node keeps its role\n")
+		o.Nonvoter = false
+	}
 }
 
 // countNodes returns the number of different nodes in a list of addresses.

@@ -57,6 +57,18 @@ func TestExpectMismatchStopsOnlyNewNodes(t *testing.T) {
 	}
 }
 
+func TestNonvoterWithoutJoinStopsOnlyNewNodes(t *testing.T) {
+	t.Parallel()
+	address, dir := freeAddresses(t, 1)[0], t.TempDir()
+	if r := new(clitest.CLI).Run(t, "serve", address, "--dir", dir, "--nonvoter"); r.Code != 2 {
+		t.Errorf("a new node: got %+v, want exit code 2", r)
+	}
+	stopCleanly(t, serveIn(t, "ready", dir, address))
+	s := serveIn(t, "warning: --nonvoter", dir, address, "--nonvoter")
+	s.AwaitLines(t, "ready")
+	stopCleanly(t, s)
+}
+
 func TestRemovedWhileDownJoinsInOneStart(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
