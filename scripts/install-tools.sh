@@ -18,6 +18,11 @@ for tool; do
   case $tool in
     nft) debian+=(nftables) ;;
     ip) debian+=(iproute2) ;;
+    mkfs.ext4) debian+=(e2fsprogs) ;;
+    mkfs.xfs) debian+=(xfsprogs) ;;
+    mkfs.btrfs) debian+=(btrfs-progs) ;;
+    mksquashfs) debian+=(squashfs-tools) ;;
+    mkfs.erofs) debian+=(erofs-utils) ;;
     shellcheck | buildah | openssl) debian+=("$tool") ;;
     actionlint) conda+=(actionlint=1.7.12) ;;
     etcd) conda+=(etcd) ;;

@@ -36,8 +36,14 @@ func Run(tests func() int) int {
 		fmt.Fprintln(os.Stderr, "prepare the sandbox of the tests:", err)
 		return 1
 	}
+	active = true
 	return tests()
 }
+
+// Active reports whether this process runs in the namespaces that [Run] has created.
+func Active() bool { return active }
+
+var active bool // set before the tests start
 
 // runChild re-executes this program in new namespaces. An error means that the child did not exit
 // normally.
