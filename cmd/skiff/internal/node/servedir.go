@@ -107,10 +107,12 @@ func (u *usedDir) matches(id datadir.Identity) bool {
 // rememberDir records the data directory of the running node.
 func (s *nodeServer) rememberDir() {
 	id, err := s.storedIdentity()
-	if err == nil && s.used.matches(id) {
-		*s.used = usedDir{identity: id}
+	switch {
+	case err == nil && s.used.matches(id):
+		*s.used = usedDir{opened: true, identity: id}
+	case !errors.Is(err, datadir.ErrNone):
+		s.used.opened = true
 	}
-	s.used.opened = !s.options.InMemory
 }
 
 // errUnreadableDir means that the file system cannot tell whether the used directory is there.
