@@ -12,8 +12,8 @@ import (
 // are. If a majority of the old voters starts again, it elects a leader and continues the old
 // cluster. Both clusters then accept writes, often from clients with the same list of addresses.
 //
-// No node can tell which side is right. If the old members refused to serve beside a recovered node,
-// a mistaken recovery would lock out the good majority. So both sides only report the split.
+// No node can tell which side is right. If the old members refused to serve beside a recovered
+// node, a mistaken recovery would lock out the good majority. So both sides only report the split.
 
 // splitRecheckInterval is the interval of watchSplitBrain while it finds another cluster, so that
 // the report clears soon after an operator has stopped one side.
@@ -27,8 +27,8 @@ func (m *Bootstrapper) OtherClusterPeers() []string {
 	return slices.Clone(m.otherClusterPeers)
 }
 
-// watchSplitBrain keeps OtherClusterPeers up to date. It asks at the start, periodically, and when a
-// member of another cluster has connected.
+// watchSplitBrain keeps OtherClusterPeers up to date. It asks at the start, periodically, and when
+// a member of another cluster has connected.
 func (m *Bootstrapper) watchSplitBrain(ctx context.Context) {
 	for {
 		found := m.findOtherClusterPeers(ctx)
@@ -48,8 +48,9 @@ func (m *Bootstrapper) watchSplitBrain(ctx context.Context) {
 	}
 }
 
-// findOtherClusterPeers asks the members and Peers for their cluster ID, and returns those that have
-// another one, sorted. Unlike isForeign, it counts the cluster that this one was recovered from.
+// findOtherClusterPeers asks the members and Peers for their cluster ID, and returns those that
+// have another one, sorted. Unlike isForeign, it counts the cluster that this one was recovered
+// from.
 //
 // It uses Introduce, because HelloAnyCluster can keep an empty peer from bootstrapping.
 func (m *Bootstrapper) findOtherClusterPeers(ctx context.Context) (found []string) {

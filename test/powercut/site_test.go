@@ -23,7 +23,8 @@ import (
 // bootTimeout bounds one run of the workload, which takes a few seconds.
 const bootTimeout = 3 * time.Minute
 
-// site is a set of machines with one power supply. It runs the workload on them, one boot at a time.
+// site is a set of machines with one power supply. It runs the workload on them, one boot at a
+// time.
 type site struct {
 	t      *testing.T
 	rack   *loopdisk.Rack
@@ -129,8 +130,8 @@ func (s *site) killUnderLoad() {
 	}))
 }
 
-// cutAtFlush cuts the power at a random flush, at most perDisk flushes for each disk after the first
-// report for which from returns true.
+// cutAtFlush cuts the power at a random flush, at most perDisk flushes for each disk after the
+// first report for which from returns true.
 func (s *site) cutAtFlush(perDisk int, from func(report) bool) {
 	among := perDisk * len(s.next.Dirs)
 	flush, planned := 1+s.random.IntN(among), false

@@ -74,8 +74,8 @@ func MakeDir(path string) error {
 	return SyncDir(parent)
 }
 
-// isDir reports whether a directory is at path. It returns an error if that is unknown, as on an XFS
-// that has shut down.
+// isDir reports whether a directory is at path. It returns an error if that is unknown, as on an
+// XFS that has shut down.
 func isDir(path string) (bool, error) {
 	info, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
