@@ -196,6 +196,8 @@ func (n *Node) Stats() Stats {
 	s.AppliedIndex = n.fsm.Applied()
 	s.FeatureLevel = n.fsm.Level()
 	s.Placement = n.placementPlan()
+	s.Writes.AbandonedUnsent, s.Writes.AbandonedSent = n.replica.GaveUp()
+	s.Writes.Overloaded = n.replica.Overloaded()
 	s.LeaseOverdue = n.replica.LeaseOverdue()
 	s.LogSize = n.log.Size()
 	space := n.diskSpace.report()
@@ -243,6 +245,14 @@ type WriteStats struct {
 	Conflict   uint64 `json:"conflict"`    // rejected with [ErrConflict], or for a read-only key
 	NotApplied uint64 `json:"not_applied"` // [ErrNotApplied]
 	Unknown    uint64 `json:"unknown"`     // [ErrUnknownOutcome]
+
+	// AbandonedUnsent and AbandonedSent count the writes whose context ended before and after they
+	// were sent to the leader. A node sees only those writes of a client that it has received.
+	AbandonedUnsent uint64 `json:"abandoned_unsent"`
+	AbandonedSent   uint64 `json:"abandoned_sent"`
+	// Overloaded means that callers give up in this node's queues, because writes arrive faster than
+	// the cluster commits them. It follows the load with a delay of a few seconds.
+	Overloaded bool `json:"overloaded,omitempty"`
 
 	Latency Latency `json:"latency"` // of writes that were applied or rejected
 }

@@ -39,7 +39,7 @@ const noCommand = ""
 func (s *situation) diagnose() diagnosis {
 	for _, rule := range []func() diagnosis{
 		s.diagnoseOwnNode, s.diagnoseSplitBrain, s.diagnoseNoLeader, s.diagnoseReadOnly, s.diagnoseDownMembers,
-		s.diagnosePartition, s.diagnoseDamage, s.diagnoseLowDisk,
+		s.diagnosePartition, s.diagnoseOverload, s.diagnoseDamage, s.diagnoseLowDisk,
 		s.diagnoseWarnings, s.diagnoseCatchUp, s.diagnoseNotReady,
 	} {
 		if d := rule(); d.Head != "" {
@@ -108,6 +108,15 @@ func (s *situation) diagnoseNoLeader() diagnosis {
 		d.Head = fmt.Sprintf("Electing a leader: %s unreachable.", namesWithVerb(lost))
 	}
 	return d
+}
+
+// diagnoseOverload applies if callers give up in the queues of any member.
+func (s *situation) diagnoseOverload() diagnosis {
+	if s.first(func(m *member) bool { return m.isRunning() && m.Stats.Writes.Overloaded }) == nil {
+		return diagnosis{}
+	}
+	return diagnosis{signWarn, "Overloaded: writes arrive faster than the cluster commits them.",
+		"The excess fails at its deadline. Reduce the load, and retry with a backoff.", noCommand}
 }
 
 // diagnoseNoQuorum names the lost voters, and how many of them must be restarted for a quorum.

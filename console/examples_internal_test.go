@@ -123,6 +123,12 @@ var examples = []struct {
 		signBad, "No quorum: db-1 and db-3 unreachable since 14:05.",
 		"Writes are blocked; committed data is safe. Restart db-1 or db-3. If the nodes are running, check the network. If their disks are permanently lost:", "skiff help recover",
 	}},
+	{"overloaded", func() *situation {
+		return three().with(func(s *situation) { s.members[1].Stats.Writes.Overloaded = true })
+	}, diagnosis{
+		signWarn, "Overloaded: writes arrive faster than the cluster commits them.",
+		"The excess fails at its deadline. Reduce the load, and retry with a backoff.", "",
+	}},
 	{"split brain", func() *situation {
 		return three().kill(3, 2).with(func(s *situation) {
 			s.members[0].Stats.OtherClusterPeers = []string{s.members[2].Address}

@@ -98,8 +98,11 @@ var databaseFile = regexp.MustCompile(`^(CURRENT(\.\w+)?|MANIFEST-\d+|LOCK|LOG(\
 // hasDatabase reports whether a directory contains a goleveldb. Any other file in it is an error,
 // because the migration moves the whole directory.
 func hasDatabase(dir string) (found bool, err error) {
-	if !isDir(dir) || isMarker(dir) {
+	switch info, err := os.Stat(dir); {
+	case errors.Is(err, fs.ErrNotExist), err == nil && (!info.IsDir() || isMarker(dir)):
 		return false, nil
+	case err != nil: // a database may be there
+		return false, err
 	}
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {

@@ -147,6 +147,9 @@ func directoryInUse(err error) string {
 
 // noSpace summarizes a write or compaction that was rejected to keep a disk from filling up.
 func noSpace(err error) string {
+	if strings.Contains(withoutQuoted(err.Error()), "even for deletions") {
+		return "disk full: the cluster is read-only. There is no space even for deletions: free other space on the disks, or enlarge them."
+	}
 	if errors.Is(err, skiff.ErrNotApplied) {
 		return "disk full: the cluster is read-only. Delete keys and run 'skiff compact', or add disk space."
 	}

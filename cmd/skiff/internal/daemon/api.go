@@ -20,13 +20,14 @@ type APIOptions struct {
 	web.Options
 }
 
-// AddAPIFlags adds --api and --api-origin. The API gets a quarter of the connections that the file
+// AddAPIFlags adds --api and its companions. The API gets a quarter of the connections that the file
 // descriptor limit allows for clients, and at least 16.
 func AddAPIFlags(flags *pflag.FlagSet) *APIOptions {
 	o := &APIOptions{HTTPOptions: HTTPOptions{flag: "--api", Conns: max(descriptors.Plan().Clients/4, 16), Protocols: []string{"h2"}}}
 	flags.StringVar(&o.Address, "api", "",
 		"serve the HTTP key-value API at this `host:port`; with TLS, clients need a certificate or an access token")
 	cli.AddList(flags, &o.Origins, "api-origin", "", "browser `origins` that may use --api (CORS), such as https://app.example")
+	flags.DurationVar(&o.Timeout, "api-timeout", 0, "timeout of a request at --api; set it no higher than the clients' (default 10s)")
 	return o
 }
 
@@ -36,6 +37,8 @@ func (o *APIOptions) Check(node *skiff.Options, hasGroups bool, insecure bool) e
 	switch {
 	case o.Address == "" && len(o.Origins) > 0:
 		return cli.Usagef("--api-origin needs --api")
+	case o.Timeout < 0:
+		return cli.Usagef("--api-timeout: %v is negative", o.Timeout)
 	case o.Address == "":
 		return nil
 	case hasGroups:

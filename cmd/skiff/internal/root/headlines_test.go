@@ -208,5 +208,6 @@ func TestHeadlineOfReadOnlyCluster(t *testing.T) {
 			time.Sleep(time.Second) // simulated time
 		}
 		wantHeadline(t, runAt(t, c, 0, "put", "k", "v"), 1, "disk full: the cluster is read-only. …"+notApplied, "not enough disk space")
+		wantHeadline(t, runAt(t, c, 0, "del", "k"), 1, "disk full: the cluster is read-only. There is no space even for deletions: …", "not enough disk space")
 	})
 }

@@ -181,9 +181,11 @@ func checkKey(bucket string, key, _ []byte) error {
 // checkNoSegments is called when the metadata is empty. It returns an error if dir contains segment
 // files nevertheless, which would otherwise be deleted as leftovers.
 func checkNoSegments(dir, file string) error {
-	segments, err := filepath.Glob(filepath.Join(dir, "*.wal"))
-	if err == nil && len(segments) > 0 {
-		err = damaged(file, "the metadata does not list segment %s", segments[0])
+	entries, err := os.ReadDir(dir) // filepath.Glob would hide an I/O error
+	for _, e := range entries {
+		if filepath.Ext(e.Name()) == ".wal" {
+			return damaged(file, "the metadata does not list segment %s", filepath.Join(dir, e.Name()))
+		}
 	}
 	return err
 }
