@@ -34,7 +34,7 @@
 //	skiff_disk_free_bytes                      free space on the disk of the data directory; only on Linux
 //	skiff_certificate_expiry_timestamp_seconds Unix time at which the node's certificate or its CA expires; only with TLS
 //	skiff_writes_total{outcome}                writes: ok, conflict, not_applied, unknown
-//	skiff_writes_abandoned_total{stage}        writes whose callers gave up: unsent, sent
+//	skiff_writes_abandoned_total{outcome}      writes whose callers gave up before (not_applied) or after (unknown) they were sent
 //	skiff_reads_total{consistency,outcome}     reads: linearizable, lease, stale; ok, failed
 //	skiff_write_duration_seconds{quantile}     summary of the writes with outcome ok or conflict
 //	skiff_read_duration_seconds{quantile}      summary of the reads with outcome ok
@@ -150,7 +150,7 @@ func newDescriptions(node string) *descriptions {
 	d.diskReserve = describe("disk_reserve_bytes", "Free space below which the disk counts as full.")
 	d.certificateExpiry = describe("certificate_expiry_timestamp_seconds", "Unix time at which the node's TLS certificate or its CA expires.")
 	d.writes = describe("writes_total", "Writes by local callers and by clients of this node.", "outcome")
-	d.abandoned = describe("writes_abandoned_total", "Writes whose callers gave up, before or after they were sent.", "stage")
+	d.abandoned = describe("writes_abandoned_total", "Writes whose callers gave up, before or after they were sent.", "outcome")
 	d.reads = describe("reads_total", "Reads by local callers and by clients of this node.", "consistency", "outcome")
 	d.writeTime = describe("write_duration_seconds", "Latency of successful and conflicting writes; quantiles of the last minute.")
 	d.readTime = describe("read_duration_seconds", "Latency of successful reads; quantiles of the last minute.")
@@ -237,8 +237,8 @@ func (c *collector) collectCounts(ch chan<- prometheus.Metric, s skiff.Stats) {
 	counter(c.writes, s.Writes.Conflict, "conflict")
 	counter(c.writes, s.Writes.NotApplied, "not_applied")
 	counter(c.writes, s.Writes.Unknown, "unknown")
-	counter(c.abandoned, s.Writes.AbandonedUnsent, "unsent")
-	counter(c.abandoned, s.Writes.AbandonedSent, "sent")
+	counter(c.abandoned, s.Writes.AbandonedUnsent, "not_applied")
+	counter(c.abandoned, s.Writes.AbandonedSent, "unknown")
 	counter(c.logDropped, s.LogDropped)
 	counter(c.placementChanges, s.Placed)
 	for consistency, counts := range map[skiff.Consistency]skiff.ReadCounts{

@@ -104,7 +104,7 @@ func TestMetricsMatchStats(t *testing.T) {
 		"skiff_log_last_index": float64(s.LastIndex), "skiff_log_commit_index": float64(s.CommitIndex),
 		"skiff_applied_index": float64(s.AppliedIndex), "skiff_snapshot_index": float64(s.SnapshotIndex),
 		"skiff_log_size_bytes": float64(s.LogSize), "skiff_state_size_bytes": float64(s.StateSize),
-		"skiff_writes_total ok": 4, "skiff_writes_total unknown": 0,
+		"skiff_writes_total ok": 4, "skiff_writes_total unknown": 0, "skiff_writes_abandoned_total unknown": 0,
 		"skiff_reads_total stale ok": 2, "skiff_reads_total lease failed": 0,
 		"skiff_write_duration_seconds": 4, "skiff_read_duration_seconds": 3, // with GetSnapshot
 		"skiff_write_latency_seconds": 4, "skiff_read_latency_seconds": 3, "skiff_reached_voters": 1,

@@ -48,11 +48,11 @@ var coreBugs = []bug{
 		name: "the leader acknowledges what is not committed",
 		edits: []edit{{
 			file: "internal/node/replica/propose.go",
-			old: `	response, err := r.raft.Propose(ctx, raft.Log{Data: cmd, Extensions: stamp})
+			old: `	response, err := propose(ctx, raft.Log{Data: cmd, Extensions: stamp})
 `,
 			new: `	var response any
 	committed := make(chan struct{})
-	r.peerProgress.wg.Go(func() { response, err = r.raft.Propose(ctx, raft.Log{Data: cmd, Extensions: stamp}); close(committed) })
+	r.peerProgress.wg.Go(func() { response, err = propose(ctx, raft.Log{Data: cmd, Extensions: stamp}); close(committed) })
 	hasty, cancel := context.WithTimeout(context.Background(), r.config.HeartbeatTimeout/5)
 	defer cancel()
 	c, _ := command.Decode(cmd)

@@ -117,8 +117,8 @@ func TestNoRetryForUnreachablePeer(t *testing.T) {
 				time.Sleep(10 * time.Second)
 				dials := len(seen.Dials(c.Addrs[2]))
 				time.Sleep(time.Minute)
-				if n := len(seen.Dials(c.Addrs[2])) - dials; n > 0 {
-					t.Errorf("%d dials", n)
+				if n := len(seen.Dials(c.Addrs[2])) - dials; n > 1 {
+					t.Errorf("%d dials in a minute, want only that of the check for a split brain", n)
 				}
 			})
 		})
