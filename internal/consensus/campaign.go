@@ -19,8 +19,10 @@ var ErrDeposed = errors.New("this node no longer leads")
 func (t *Transport) RequestVote(id raft.ServerID, to raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
 	args = t.dropStaleTransferFlag(args)
 	election := t.elections.electionOfTerm(args.Term)
-	if args.LeadershipTransfer { // a transfer has no pre-vote, see openSpareConnection
-		t.wg.Go(func() { _ = t.requestVote(id, to, args, new(raft.RequestVoteResponse)) })
+	if args.LeadershipTransfer { // a transfer has no pre-vote of its own
+		t.openSpareConnection(id, to, raft.RequestPreVoteRequest{
+			RPCHeader: args.RPCHeader, Term: args.Term, LastLogIndex: args.LastLogIndex, LastLogTerm: args.LastLogTerm,
+		})
 	}
 	err := t.requestVote(id, to, args, resp)
 	t.elections.voteEnded(election, err == nil, err == nil && resp.Granted)
@@ -83,10 +85,10 @@ func (t *Transport) requestPreVote(id raft.ServerID, to raft.ServerAddress, args
 	return t.retryIfStale(func() error { return t.NetworkTransport.RequestPreVote(id, to, args, resp) })
 }
 
-// openSpareConnection sends a duplicate of a pre-vote request during a failover, and ignores the
+// openSpareConnection sends an extra pre-vote request during a failover or a transfer, and ignores the
 // reply. That leaves a second connection in raft's pool. The winner needs one for entries and one
 // for heartbeats, and steps down unless it gets a reply within HeartbeatTimeout. Between regions,
-// that is too short to dial first. In a leadership transfer, RequestVote sends the duplicate.
+// that is too short to dial first.
 func (t *Transport) openSpareConnection(id raft.ServerID, to raft.ServerAddress, args raft.RequestPreVoteRequest) {
 	if lost, _ := t.LatestLeader(); lost != "" && lost != string(to) {
 		t.wg.Go(func() { _ = t.requestPreVote(id, to, &args, new(raft.RequestPreVoteResponse)) })
