@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/limiter"
 )
 
 var (
@@ -91,11 +92,16 @@ func (r *Raft) awaitProposals(ctx context.Context) {
 }
 
 // TransferTimeout returns the election timeout for a transfer. The target syncs its term and vote
-// before it deposes this leader, and its disk is probably as slow as this one. The timeout is
-// bounded, because writes wait for the transfer.
+// before it deposes this leader, and its disk is probably as slow as this one. Under overload, it
+// must first receive the entries in flight; giving up on that would cost an election as well. The
+// timeout is bounded, because writes wait for the transfer.
 func (r *Raft) TransferTimeout() time.Duration {
 	configured := r.config.ElectionTimeout
-	return max(configured, min(writeMargin*r.writeLatency(), 8*configured))
+	needed := writeMargin * r.writeLatency()
+	if r.Load() != limiter.Normal {
+		needed += 4 * configured
+	}
+	return max(configured, min(needed, 8*configured))
 }
 
 // TransferError means that a voter did not take over leadership.

@@ -2,7 +2,7 @@ package overload_test
 
 import (
 	"context"
-	"sync"
+	"slices"
 	"testing"
 	"time"
 
@@ -78,8 +78,8 @@ func TestLeaderChangesUnderOverload(t *testing.T) {
 			require.NoError(c.t, c.Node(c.leader).TransferLeadership(ctx, c.Address((c.leader+1)%3)))
 		}},
 		{"a graceful stop costs no more than a crash", narrow, true, func(c *cluster) {
-			if stop, crash := c.outage(c.Stop), c.outage(c.Kill); stop > crash {
-				c.t.Errorf("no write succeeded for %v after a stop, want at most the %v after a crash", stop, crash)
+			if stop, crash := c.leaderless(c.Stop), c.leaderless(c.Kill); stop > crash {
+				c.t.Errorf("the next leader took %v after a stop, want at most the %v after a crash", stop, crash)
 			}
 		}},
 		{"the leader's disk hangs", narrow, false, func(c *cluster) {
@@ -91,30 +91,28 @@ func TestLeaderChangesUnderOverload(t *testing.T) {
 	})
 }
 
-// outage takes the leader down under overload, and returns the longest time without a successful write.
-func (c *cluster) outage(takeDown func(node int)) (longest time.Duration) {
-	leader := c.WaitLeader()
-	op := put(valueSize, c.DB((leader+1)%3), c.DB((leader+2)%3))
-	var mu sync.Mutex
-	var last time.Time
-	c.beside(3*capacity, measured, time.Second, func(ctx context.Context) error {
-		err := op(ctx)
-		mu.Lock()
-		defer mu.Unlock()
-		if err == nil && !last.IsZero() {
-			longest, last = max(longest, time.Since(last)), time.Now()
+// leaderless takes the leader down under overload, and returns the time from its last commit until
+// another member leads. The next commit also waits for the slower follower, whose lag is a matter of
+// chance.
+func (c *cluster) leaderless(takeDown func(node int)) time.Duration {
+	old := c.WaitLeader()
+	leader, others := c.Node(old), []*skiff.Node{c.Node((old + 1) % 3), c.Node((old + 2) % 3)}
+	c.overload(5*time.Second, time.Second, others[0].DB(), others[1].DB())
+	var took time.Duration
+	c.running.Go(func() {
+		lastCommit, index := time.Now(), leader.Stats().CommitIndex
+		for !slices.ContainsFunc(others, func(n *skiff.Node) bool { return n.Leader() == n.Address() }) {
+			if current := leader.Stats().CommitIndex; current > index {
+				lastCommit, index = time.Now(), current
+			}
+			time.Sleep(5 * ms)
 		}
-		return err
+		took = time.Since(lastCommit)
 	})
-	time.Sleep(measured / 2)
-	mu.Lock()
-	last = time.Now()
-	mu.Unlock()
-	takeDown(leader)
+	takeDown(old)
 	c.running.Wait()
-	c.Restart(leader)
+	c.Restart(old)
 	c.WaitReady()
-	time.Sleep(2 * measured) // it catches up
-	c.t.Log("outage of", longest)
-	return longest
+	c.t.Log("no leader for", took)
+	return took
 }

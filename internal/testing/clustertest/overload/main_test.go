@@ -59,10 +59,13 @@ func run(t *testing.T, scenarios []scenario, options ...skifftest.Option) {
 	t.Parallel()
 	testmode.OnlyFull(t)
 	options = append(options, skifftest.WithOptions(func(_ int, o *skiff.Options) { o.Timing = skiff.Timing{} }))
-	for _, s := range scenarios {
+	for i, s := range scenarios {
 		t.Run(s.name, func(t *testing.T) {
 			if !s.quick {
 				testmode.OnlyDeep(t)
+			}
+			if testmode.Race && i > 0 {
+				t.Skip("the race detector makes a scenario ten times slower, so it sees only the first of each test")
 			}
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
