@@ -186,8 +186,9 @@ type Timing struct {
 	// starts an election. The voters take turns, an eighth of this value apart, so a failover takes
 	// little more than HeartbeatTimeout plus the round trips of the election. The leader sends
 	// heartbeats at intervals of about a third of LeaderLease. The default of 500 ms tolerates
-	// scheduling delays of 100 ms. Increase it for clusters that span regions or suffer CPU
-	// throttling; see docs/operations.md.
+	// scheduling delays of 100 ms. It suffices for round trips of up to 150 ms; above that, use
+	// four times the longest round trip. Also increase it under CPU throttling; see
+	// docs/operations.md.
 	//
 	// It can be changed in a rolling restart. A node that restarts with a shorter timeout does not
 	// vote until its previous timeout has passed.

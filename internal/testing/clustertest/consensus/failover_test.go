@@ -95,10 +95,19 @@ func timeFailover(t *testing.T, c *skifftest.Cluster, random *rand.Rand) (took t
 func TestGracefulStopBetweenRegionsCostsOneElection(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyFull(t)
+	stopGracefully(t, 150*time.Millisecond, 0 /* the default */)
+	if testmode.Deep { // the advice of docs/operations.md
+		stopGracefully(t, 300*time.Millisecond, 4*300*time.Millisecond)
+	}
+}
+
+func stopGracefully(t *testing.T, roundTrip, heartbeatTimeout time.Duration) {
 	synctest.Test(t, func(t *testing.T) {
 		const stops = 10
-		c := skifftest.New(t, 3, productionTiming)
-		c.SetLinks(skifftest.Link{Delay: 75 * time.Millisecond, Jitter: 7 * time.Millisecond})
+		c := skifftest.New(t, 3, skifftest.WithOptions(func(_ int, o *skiff.Options) {
+			o.Timing = skiff.Timing{HeartbeatTimeout: heartbeatTimeout}
+		}))
+		c.SetLinks(skifftest.Link{Delay: roundTrip / 2, Jitter: roundTrip / 20})
 		repeated := 0
 		for range stops {
 			c.WaitReady()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/load"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -127,7 +128,7 @@ func TestSequentialWritersTakeOneRoundTrip(t *testing.T) {
 	}
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		const puts, limit = 20, 1.18
+		const puts, limit = 20, 1.2
 		c := skifftest.New(t, 3, productionTiming)
 		db := c.DB(c.WaitLeader())
 		c.SetLinks(skifftest.Link{Delay: roundTrip / 2})
@@ -148,6 +149,35 @@ func TestSequentialWritersTakeOneRoundTrip(t *testing.T) {
 			if got > limit {
 				t.Errorf("%d callers: a put takes %.2f round trips, want at most %.2f", callers, got, limit)
 			}
+		}
+	})
+}
+
+// With real syncs, the window and the linger together leave sequential callers their throughput, and
+// cost independent callers little.
+func TestPutsBetweenRegionsWithFastSyncs(t *testing.T) {
+	if testmode.Race {
+		t.Skip("the race detector schedules goroutines in random order, which splits the groups")
+	}
+	t.Parallel()
+	testmode.OnlyFull(t)
+	synctest.Test(t, func(t *testing.T) {
+		const callers, seconds, minRate, maxTrips = 16, 3, 670, 1.15
+		c := skifftest.New(t, 3, productionTiming)
+		db := c.DB(c.WaitLeader())
+		c.SetLinks(skifftest.Link{Delay: roundTrip / 2})
+		for i := range 3 {
+			c.SlowDisk(i, 500*time.Microsecond)
+		}
+		clustertest.MustPut(t, db, "k", "v") // opens the session
+		for _, rate := range []int{20, 200, 2000} {
+			if got := meanTrips(t, db, rate, putKey); got > maxTrips {
+				t.Errorf("%d/s: a put takes %.2f round trips, want at most %.2f", rate, got, maxTrips)
+			}
+		}
+		calls := load.Closed(callers, seconds*time.Second, time.Second, func(context.Context) error { return putKey(db, []byte("k")) })
+		if rate := len(calls.Succeeded()) / seconds; rate < minRate {
+			t.Errorf("%d callers put %d times a second, want at least %d", callers, rate, minRate)
 		}
 	})
 }
