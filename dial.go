@@ -61,7 +61,8 @@ type DialOptions struct {
 // Reads go to the connected node. Writes go to the leader, or to the connected node if the leader
 // is unreachable. The client fails over to another node, and retries its requests there, if its
 // node is lost, is unresponsive, has no leader for about the duration of an election, or lags far
-// behind. A write is still applied at most once.
+// behind. A write is still applied at most once. If its reads take 10 ms or more, and another node
+// answers three times faster, the client moves there; such a move never makes a stale read older.
 //
 // Snapshots, iterators and transactions are bound to one node. If that node is lost or stops, they
 // fail with [ErrViewLost] and must be reopened; [DB.Update] and [DB.View] do that automatically.

@@ -74,6 +74,7 @@ type Client struct {
 	cluster          *clusterIdentity   // shared with the clients that As returns
 	progress         *progressPoller    // fetches progress notifications for idle watches
 	slots            viewSlots          // queues transactions beyond the node's limit of open views
+	pace             readPace           // finds a faster node for reads
 
 	mu             sync.Mutex
 	nodes          []string                // known addresses; the first is the current node

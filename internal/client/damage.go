@@ -7,21 +7,30 @@ import (
 	"slices"
 	"time"
 
+	"github.com/syndtr/goleveldb/leveldb"
+
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
 // corruptionExpiry is how long a client remembers that a view read corrupt data at a node.
 const corruptionExpiry = time.Hour
 
-// readWithFailover is like withFailover, but also retries after ErrCorrupt, once per node.
+// readWithFailover is like withFailover, but also retries after ErrCorrupt, once per node, and
+// after a move to a faster node. So attempt may be called again after it has succeeded.
 func (c *Client) readWithFailover(ctx context.Context, attempt func(ctx context.Context, node string) error) error {
 	var damaged []string // the nodes that have returned ErrCorrupt
 	for {
 		var lastNode string
 		err := c.withFailover(ctx, func(ctx context.Context, node string) error {
 			lastNode = node
-			return attempt(ctx, node)
+			begun := time.Now()
+			err := attempt(ctx, node)
+			c.noteRead(time.Since(begun))
+			return err
 		})
+		if (err == nil || errors.Is(err, leveldb.ErrNotFound)) && c.movedFrom(ctx, lastNode) {
+			continue
+		}
 		if err == nil || ctx.Err() != nil || !errors.Is(err, errs.ErrCorrupt) || slices.Contains(damaged, lastNode) {
 			return err
 		}

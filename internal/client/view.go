@@ -60,11 +60,18 @@ func (v *View) renewIfDue() {
 // the view fail with errs.ErrViewLost.
 func (c *Client) View(ctx context.Context, consistency byte) (*View, error) {
 	var v *View
+	discard := func() { // a view at a node from which the client has moved
+		if v != nil {
+			v.Release()
+		}
+	}
 	err := c.readWithFailover(ctx, func(ctx context.Context, node string) (err error) {
+		discard()
 		v, err = c.openView(ctx, node, consistency)
 		return err
 	})
 	if err != nil {
+		discard()
 		return nil, err
 	}
 	return v, nil
