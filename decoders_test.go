@@ -25,6 +25,7 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/commitlevel"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/membership"
+	"github.com/skiffdb/skiff/internal/node/admin"
 	"github.com/skiffdb/skiff/internal/rpc"
 	"github.com/skiffdb/skiff/internal/rpc/rpctest"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
@@ -53,6 +54,7 @@ func messages() []any {
 		&member, &membership.Change{Op: membership.OpJoin, Address: "a", For: time.Second}, &membership.Status{Member: true, Index: 9},
 		&status{Stats: stats, Contacts: map[string]time.Duration{"b": time.Second}},
 		&storage.Position{Index: 300, Term: 2},
+		&admin.PaceRequest{To: []string{"a"}, Samples: 3}, &admin.Pace{Disk: time.Second, Links: map[string]time.Duration{"b": time.Second}},
 		&commitlevel.Request{Goal: commitlevel.Goal{All: true, Members: []string{"a"}}, Version: 9}, &commitlevel.Reply{Missing: []string{"a"}},
 		&protocol.ScanRequest{View: 1, Range: util.Range{Start: []byte("a")}, MaxBytes: 100},
 		&protocol.ScanReply{Pairs: []protocol.Pair{{Key: []byte("k"), Value: []byte("v"), Version: 300}, {}}},

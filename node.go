@@ -361,7 +361,7 @@ func (n *Node) startBackground() {
 	n.life.Tasks.Go(n.watchHungDisk)
 	n.life.Tasks.Go(n.damage.run)
 	n.life.Tasks.Go(n.damage.scrub)
-	n.life.Tasks.Go(func() { n.admin.Run(n.life.Context, &n.placementController) })
+	n.life.Tasks.Go(func() { n.admin.Run(n.life.Context, &n.placementController, n.damage.handover) })
 	n.life.Tasks.Go(n.watchCertificates)
 	n.life.Tasks.Go(n.grantInitialAdmin)
 }

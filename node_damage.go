@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/syncutil"
+	"github.com/skiffdb/skiff/internal/node/admin"
 	"github.com/skiffdb/skiff/internal/node/repair"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/storage"
@@ -28,8 +29,7 @@ func (d *stateDamage) mayClear() bool {
 }
 
 const (
-	// damageReminderInterval is the interval at which a damaged node repeats [Repairable], and at
-	// which a damaged leader tries to transfer its leadership.
+	// damageReminderInterval is the interval at which a damaged node repeats [Repairable].
 	damageReminderInterval = time.Minute
 	// The delay between verifications of the tables doubles from minRecheckDelay to
 	// maxRecheckDelay.
@@ -193,7 +193,7 @@ func (m *damageMonitor) recheck(ctx context.Context) {
 // done or the damage is gone.
 func (m *damageMonitor) whileDamaged(ctx context.Context) {
 	n := m.node
-	var lastTransfer, lastRepairable time.Time
+	var lastRepairable time.Time
 	plan := repairPlan{node: n}
 	for range syncutil.Every(ctx, 2*n.options.HeartbeatTimeout) {
 		d := m.current.Load()
@@ -203,16 +203,12 @@ func (m *damageMonitor) whileDamaged(ctx context.Context) {
 			n.weakness.End(nil) // the node may lead again
 			return
 		}
-		// A leader retries the leadership transfer once per interval. A follower is weakened again
-		// as soon as its previous period is over.
-		leads := n.raft.IsLeader()
-		transferDue := leads && time.Since(lastTransfer) >= damageReminderInterval
-		mayCampaign := !leads && !n.weakness.Active()
-		if len(n.raft.OtherVoters()) > 0 && (transferDue || mayCampaign) {
-			if leads {
-				lastTransfer = time.Now()
+		// A follower is weakened again as soon as its previous period is over. For a leader, see
+		// handover.
+		if len(n.raft.OtherVoters()) > 0 && !n.raft.IsLeader() && !n.weakness.Active() {
+			if err := m.weaken(ctx); err != nil {
+				n.logger.Debug("cannot weaken the damaged node", "err", err)
 			}
-			m.weaken(ctx)
 		}
 		if time.Since(lastRepairable) < damageReminderInterval {
 			continue
@@ -225,13 +221,19 @@ func (m *damageMonitor) whileDamaged(ctx context.Context) {
 	}
 }
 
+// handover is the [admin.Reason] of a leader whose state is damaged.
+func (m *damageMonitor) handover(context.Context) *admin.Handover {
+	if m.current.Load() == nil || m.node.raft.IsOnlyVoter() {
+		return nil
+	}
+	return &admin.Handover{Why: errors.New("a leader whose state is damaged can send no snapshots"), Transfer: m.weaken}
+}
+
 // weaken keeps the node from leading for an hour, and transfers its leadership if it leads.
-func (m *damageMonitor) weaken(ctx context.Context) {
+func (m *damageMonitor) weaken(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, m.node.options.RequestTimeout)
 	defer cancel()
-	if err := m.node.weaken(ctx, time.Hour); err != nil {
-		m.node.logger.Debug("cannot weaken the damaged node", "err", err)
-	}
+	return m.node.weaken(ctx, time.Hour)
 }
 
 // repairPlan decides when a running node asks for the restart that repairs it.

@@ -3,13 +3,11 @@ package skiff
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"time"
 
 	"github.com/hashicorp/raft"
 
-	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/rpc/address"
@@ -29,6 +27,9 @@ func (n *Node) leader() string { return n.raft.Leader() }
 // TransferLeadership makes the voter at address the leader, and returns once that voter leads. It
 // can be called on any member. An empty address selects the voter that responded to the leader most
 // recently. Writes wait during the transfer.
+//
+// A leader normally hands over to a voter that would commit three times faster. A leader that is
+// named here does not, until no other voter has looked that much faster for ten minutes.
 //
 // The possible errors are:
 //   - [ErrNotMember] if address is not a voter.
@@ -54,10 +55,7 @@ func (n *Node) serveCampaign(ctx context.Context, payload []byte) ([]byte, error
 		return nil, fmt.Errorf("%w: %s is leaving", ErrPeerRefused, n.address)
 	}
 	err := n.raft.Transport.Campaign(ctx, binary.BigEndian.Uint64(payload))
-	switch {
-	case errors.Is(err, consensus.ErrOtherTerm):
-		return nil, fmt.Errorf("%w: %w", ErrPeerRefused, err)
-	case err != nil && err == ctx.Err():
+	if err != nil && err == ctx.Err() {
 		return nil, contextError(ctx)
 	}
 	return nil, err

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skiffdb/skiff/internal/base/clock"
+	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/session"
@@ -72,7 +73,7 @@ func (n *Node) newAdmin() *admin.Leader {
 		Life:  n.life, Raft: n.raft, Replica: n.replica, Peers: n.peers, State: n.fsm, Logger: n.logger,
 		ClusterID: n.knownClusterID, Progress: n.member.RollbackDetector.ProgressOf,
 		Warn: n.warn, Hello: n.helloNow, CheckLevel: n.refuseOutdated,
-		Policy: n.placementPolicy, OnPlacement: n.reportPlacement,
+		Policy: n.placementPolicy, OnPlacement: n.reportPlacement, Weakened: n.weakness.Active,
 		PendingVoters: n.pendingVoters, UpdatePendingVoters: n.updatePendingVoters,
 	})
 }
@@ -130,7 +131,16 @@ func (r raftNode) MayFollow(ctx context.Context, leader string, term uint64) err
 
 // AskToCampaign asks a voter to start an election, to transfer leadership; see serveCampaign.
 func (r raftNode) AskToCampaign(ctx context.Context, voter string, term uint64) error {
-	return r.n.replica.Notify(ctx, voter, protocol.MethodCampaign, binary.BigEndian.AppendUint64(nil, term))
+	_, err := r.n.peers.Call(ctx, voter, protocol.MethodCampaign, binary.BigEndian.AppendUint64(nil, term))
+	declined := errors.Is(err, ErrUnreachable) || errors.Is(err, ErrPeerRefused) // not sent; see rpc.Pool.Call
+	if rpc.Answered(err) {
+		err = protocol.RemoteStopped(ErrUnreachable, voter, protocol.DecodeError(err))
+		declined = errors.Is(err, ErrPeerRefused)
+	}
+	if declined {
+		return errs.WithCause(consensus.ErrDeclined, err)
+	}
+	return protocol.NoAnswer(voter, err)
 }
 
 // StateChanged is called for each change of raft's state. It emits the event, and triggers a

@@ -7,6 +7,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/membership"
+	"github.com/skiffdb/skiff/internal/node/admin"
 	"github.com/skiffdb/skiff/internal/node/replica"
 	"github.com/skiffdb/skiff/internal/node/server"
 	"github.com/skiffdb/skiff/internal/statemachine/access"
@@ -56,6 +57,7 @@ var nodeRequests = protocol.Table[*Node]{
 	protocol.MethodCampaign:   (*Node).serveCampaign,
 
 	protocol.MethodConnections: protocol.Typed((*Node).serveConnections),
+	protocol.MethodPace:        protocol.Typed((*Node).servePace),
 	protocol.MethodAdmitted:    protocol.Typed(protocol.NoReply((*Node).serveAdmitted)),
 }
 
@@ -93,6 +95,11 @@ func (n *Node) serveAdmit(ctx context.Context, p membership.Process) (storage.Po
 // serveConnections returns those of the given addresses to which this node can connect.
 func (n *Node) serveConnections(ctx context.Context, to []string) ([]string, error) {
 	return n.admin.Connections(ctx, to, slices.Concat(n.options.Peers, n.options.Join))
+}
+
+// servePace measures this node's disk and links, for a leader that looks for a faster voter.
+func (n *Node) servePace(ctx context.Context, r admin.PaceRequest) (admin.Pace, error) {
+	return n.admin.ServePace(ctx, r), nil
 }
 
 // serveAdmitted receives an admission: the leader's confirmation that this process is the current

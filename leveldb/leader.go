@@ -32,7 +32,8 @@ func (m *member) keepLeadership(ctx context.Context) {
 }
 
 // claimLeadership transfers the leadership to this machine, if it is a follower that is fit to
-// lead. A failure is only logged.
+// lead. If it leads already, the claim keeps it from handing over to a faster voter, from which it
+// would take the leadership back. A failure is only logged.
 func (m *member) claimLeadership(ctx context.Context) {
 	stats := m.node.Stats()
 	if !fitToLead(stats) || m.watcher.steppedAsideWithin(stepAsideBackoff) {
@@ -49,10 +50,10 @@ func (m *member) claimLeadership(ctx context.Context) {
 	}
 }
 
-// fitToLead reports whether a node is a healthy voter that neither leads nor is weakened.
+// fitToLead reports whether a node is a healthy voter that is not weakened.
 func fitToLead(s skiff.Stats) bool {
 	isVoter := slices.Contains(s.Peers, skiff.Member{Address: s.Address, Voter: true})
-	return isVoter && s.State == skiff.StateFollower && s.Ready && s.Damage == ""
+	return isVoter && (s.State == skiff.StateFollower || s.State == skiff.StateLeader) && s.Ready && s.Damage == ""
 }
 
 // placementAllows reports whether the placement policy ranks this node's region at least as high as

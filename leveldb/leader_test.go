@@ -7,6 +7,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
@@ -81,4 +82,24 @@ func TestLeadershipIsReclaimed(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A distant active machine keeps the leadership, although another voter would commit faster.
+func TestDistantActiveMachineKeepsLeading(t *testing.T) {
+	testmode.OnlyFull(t)
+	onTrio(t, nil, func(t *testing.T, c *trio, p activeProcess) {
+		clustertest.Until(t, "the active machine leads", p.leads)
+		time.Sleep(11 * time.Minute) // its first claim no longer counts
+		term := p.node.Stats().Term
+		active, far := c.replicas[p.machine].address, memnet.Link{Delay: 50 * time.Millisecond}
+		for n := range 2 {
+			other := c.replicas[p.passive(n+1)].address
+			c.network.SetLink(active, other, far)
+			c.network.SetLink(other, active, far)
+		}
+		time.Sleep(3 * time.Minute)
+		if elections := p.node.Stats().Term - term; elections > 0 {
+			t.Errorf("%d elections", elections)
+		}
+	})
 }

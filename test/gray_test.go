@@ -29,6 +29,22 @@ func TestLeaderWithSmallMTU(t *testing.T) {
 	wantSameState(t, c)
 }
 
+// A leader whose syncs are slow hands over, and says why.
+func TestLeaderWithSlowDisk(t *testing.T) {
+	t.Parallel()
+	c := cluster.NewLossy(t, cluster.Options{})
+	slow := c.Leader()
+	warned := c.Await(slow, func(e cluster.Event) bool { return strings.Contains(e.Err, "gave up the leadership: a commit takes") })
+	c.SlowDisk(slow, 500*time.Millisecond)
+	require.NoError(t, c.Client().Put([]byte("k"), nil, nil))
+	c.Wait(warned, "node %d hands over", slow)
+	if c.Leader() == slow {
+		t.Errorf("node %d still leads", slow)
+	}
+	c.HealDisk(slow)
+	c.Settle(slow)
+}
+
 // A follower whose syncs hang is not ready. It becomes ready again when the syncs complete.
 func TestFollowerWithHungDisk(t *testing.T) {
 	t.Parallel()

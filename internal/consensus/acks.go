@@ -33,7 +33,11 @@ type Ack struct {
 	Stickiness time.Duration
 
 	took time.Duration // from Sent until the reply
+	mean time.Duration // a moving average of took, over about meanOver of the peer's requests
 }
+
+// meanOver is large enough that a single pause of a few heartbeats hardly moves Ack.mean.
+const meanOver = 32
 
 // SetPeerStickiness records how long after each reply a peer refuses to vote for other candidates.
 // Call it before the first reply on a connection. The duration is the peer's HeartbeatTimeout. It
@@ -80,11 +84,15 @@ func (a *Acks) record(peer raft.ServerID, ack Ack) {
 	if a.latest == nil {
 		a.latest = map[raft.ServerID]Ack{}
 	}
-	if ack.Number > a.latest[peer].Number {
+	latest := a.latest[peer]
+	ack.took = time.Since(ack.Sent)
+	mean := latest.mean + (ack.took-latest.mean)/meanOver
+	if ack.Number > latest.Number {
 		ack.Stickiness = a.stickiness[peer]
-		ack.took = time.Since(ack.Sent)
-		a.latest[peer] = ack
+		latest = ack
 	}
+	latest.mean = mean
+	a.latest[peer] = latest
 	if a.next != nil {
 		close(a.next)
 		a.next = nil

@@ -114,15 +114,17 @@ func (t *Transport) dropStaleTransferFlag(r *raft.RequestVoteRequest) *raft.Requ
 var ErrOtherTerm = errors.New("a later term has begun")
 
 // Campaign starts an election at the request of the given term's leader, as part of a leadership
-// transfer. It returns [ErrOtherTerm] if that is not the current term. If the term changes during
-// the call, raft's vote requests lose the LeadershipTransfer flag; see dropStaleTransferFlag.
+// transfer. If this member refuses, the error matches errs.ErrPeerRefused, and also [ErrOtherTerm] if
+// that is not the current term. If the term changes during the call, raft's vote requests lose the
+// LeadershipTransfer flag; see dropStaleTransferFlag.
 func (t *Transport) Campaign(ctx context.Context, term uint64) error {
 	request := &raft.TimeoutNowRequest{RPCHeader: t.header()}
 	if err := errors.Join(t.member.Permit(request), t.member.MayCampaign()); err != nil {
-		return err
+		return errs.WithCause(errs.ErrPeerRefused, err)
 	}
 	if current := t.member.Term(); current != term {
-		return fmt.Errorf("%w: the leader of term %d transfers its leadership, and this is term %d", ErrOtherTerm, term, current)
+		return fmt.Errorf("%w: %w: the leader of term %d transfers its leadership, and this is term %d",
+			errs.ErrPeerRefused, ErrOtherTerm, term, current)
 	}
 	t.transferTerm.Store(term)
 	answer := make(chan raft.RPCResponse, 1)

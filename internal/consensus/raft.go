@@ -73,7 +73,7 @@ type Node interface {
 	// follows it. MayFollow may block until ctx is done.
 	MayFollow(ctx context.Context, leader string, term uint64) error
 
-	// AskToCampaign asks a voter to call [Transport.Campaign] for a term.
+	// AskToCampaign asks a voter to call [Transport.Campaign] for a term. See [ErrDeclined].
 	AskToCampaign(ctx context.Context, voter string, term uint64) error
 
 	// StateChanged and LeaderChanged report each change of raft's state and leader; "" means no
@@ -145,8 +145,8 @@ type Raft struct {
 	// earlier terms, or 0. Only then does its applied index include everything that was ever
 	// acknowledged (Ongaro's thesis, section 6.4, step 1).
 	readyTerm atomic.Uint64
-	// transferTerm is the latest term in which this leader started a leadership transfer. In that
-	// term, another member may be elected before the lease expires.
+	// transferTerm is the latest term in which a voter may have got this leader's request to campaign.
+	// In that term, another member may be elected before the lease expires.
 	transferTerm atomic.Uint64
 	// transferring is set while this leader transfers its leadership and accepts no writes.
 	transferring atomic.Bool

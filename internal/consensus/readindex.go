@@ -149,8 +149,8 @@ func (r *Raft) IndexFor(ctx context.Context, applied uint64, read func(context.C
 }
 
 // leaseIndex returns the read index without a heartbeat round. The index may be used only if leased
-// is true: a majority has accepted a request within the lease duration, and this leader has not
-// started a leadership transfer in its term.
+// is true: a majority has accepted a request within the lease duration, and no voter may campaign
+// at this leader's request; see awaitElection.
 func (r *Raft) leaseIndex() (index uint64, leased bool, err error) {
 	term, err := r.Term()
 	if err != nil {

@@ -20,6 +20,9 @@ var (
 	ErrTransferring = fmt.Errorf("%w: leadership is being transferred", errs.ErrNoLeader)
 	// ErrNoCandidate means that no reachable voter can take over leadership.
 	ErrNoCandidate = errors.New("no other voter answers")
+	// ErrDeclined marks an error after which a request to campaign certainly has no effect, now or
+	// later: it was not sent, or the voter has refused it.
+	ErrDeclined = errors.New("no election was started")
 
 	errNotInTime = errors.New("not within an election timeout")
 )
@@ -155,8 +158,12 @@ func (r *Raft) awaitMatch(ctx context.Context, voter raft.Server, term uint64) e
 // awaitElection asks a voter to campaign, and waits until this member is deposed or the voter
 // refuses. It repeats the request periodically: if a heartbeat arrives while raft handles the
 // request, raft does not become a candidate (raft.go, timeoutNow).
+//
+// The voter's election overrides the promises on which the lease rests, and a request may arrive
+// arbitrarily late. So lease reads stay off for the rest of the term, unless every request of the
+// term was declined.
 func (r *Raft) awaitElection(ctx context.Context, term uint64, askToCampaign func(context.Context) <-chan error) error {
-	r.transferTerm.Store(term) // disables lease reads for the rest of the term
+	earlier := r.transferTerm.Swap(term) // no other transfer runs concurrently
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	answer := askToCampaign(ctx) // nil while no request is in flight
@@ -171,6 +178,9 @@ func (r *Raft) awaitElection(ctx context.Context, term uint64, askToCampaign fun
 		select {
 		case err := <-answer:
 			if err != nil && attempts == 1 && r.leadsIn(term) { // a repeated request may fail because the voter is already a candidate
+				if errors.Is(err, ErrDeclined) {
+					r.transferTerm.Store(earlier)
+				}
 				return err
 			}
 			answer = nil

@@ -51,6 +51,8 @@ type Log interface {
 	WriteTimes() (now, longest time.Duration)
 	// WriteLatency returns the duration of the last write of entries.
 	WriteLatency() time.Duration
+	// WrittenBytes returns the size of all entries that this process has written.
+	WrittenBytes() int64
 	// SnapshotDue returns a channel that is signaled when the log has grown large enough to need a
 	// snapshot.
 	SnapshotDue() <-chan struct{}

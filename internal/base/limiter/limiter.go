@@ -23,11 +23,12 @@ type Limiter struct {
 	slots   int
 	timeout time.Duration
 
-	mu    sync.Mutex
-	free  int    // unused slots; negative if urgent operations exceed them
-	ended uint64 // number of finished operations
-	queue Queue[waiter]
-	idle  chan struct{} // the channel of Idle, until it is closed
+	mu     sync.Mutex
+	pauses int    // calls of Pause that have not been resumed
+	free   int    // unused slots; negative if urgent operations exceed them
+	ended  uint64 // number of finished operations
+	queue  Queue[waiter]
+	idle   chan struct{} // the channel of Idle, until it is closed
 }
 
 // waiter is an operation in the queue.
@@ -87,7 +88,7 @@ func (l *Limiter) BeginUrgent() Ticket {
 }
 
 // hasRoom reports whether another operation may start. The caller holds mu.
-func (l *Limiter) hasRoom() bool { return l.free > 0 && l.queue.Room() > 0 }
+func (l *Limiter) hasRoom() bool { return l.free > 0 && l.pauses == 0 && l.queue.Room() > 0 }
 
 // start takes a slot. The caller holds mu.
 func (l *Limiter) start(bytes int) Ticket {
@@ -119,12 +120,30 @@ func (l *Limiter) End(t Ticket, ok bool) {
 	if urgent := t.requests == 0; !urgent {
 		l.queue.Done(t, ok)
 	}
+	l.startWaiters()
+	l.signalIdle()
+}
+
+// startWaiters starts as many waiters as fit. The caller holds mu.
+func (l *Limiter) startWaiters() {
 	for l.queue.Len() > 0 && l.hasRoom() {
 		r := l.queue.Next()
 		l.queue.Remove(r)
 		r.Value.granted <- l.start(r.Value.bytes)
 	}
-	l.signalIdle()
+}
+
+// Pause makes all but urgent operations wait until resume is called, which must happen once.
+func (l *Limiter) Pause() (resume func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.pauses++
+	return func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.pauses--
+		l.startWaiters()
+	}
 }
 
 // GaveUp records that the caller of a running operation has stopped waiting for it. It had called
@@ -149,7 +168,8 @@ func (l *Limiter) RoundTrip() time.Duration {
 	return l.queue.RoundTrip()
 }
 
-// Idle returns a channel that is closed as soon as no operation is running or waiting.
+// Idle returns a channel that is closed as soon as no operation is running. Except during a pause,
+// none is waiting then.
 func (l *Limiter) Idle() <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -86,3 +86,21 @@ func TestStuckCallDoesNotBlockOthers(t *testing.T) {
 		}
 	})
 }
+
+func TestPauseHoldsBackNewOperations(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := New(10, time.Minute)
+		running, _ := l.Begin(t.Context(), 1, nil)
+		resume := l.Pause()
+		time.AfterFunc(time.Second, func() { l.End(running, true) })
+		go func() {
+			<-l.Idle()
+			time.Sleep(time.Second)
+			resume()
+		}()
+		begun := time.Now()
+		if _, err := l.Begin(t.Context(), 1, nil); err != nil || time.Since(begun) != 2*time.Second {
+			t.Errorf("got %v after %v, want a start after 2s", err, time.Since(begun))
+		}
+	})
+}

@@ -36,6 +36,7 @@ const (
 	MethodSpace       byte = 63 // → diskspace.Report, from version 0.8.0 on
 	MethodHung        byte = 64 // address of the sender, whose disk is hung; leader; since version 0.8.0
 	MethodVouchedRead byte = 66 // applied index, term, identity, address → as MethodReadIndex; leader; since version 0.10.0
+	MethodPace        byte = 67 // admin.PaceRequest → admin.Pace; since version 0.11.0
 
 	// From clients. Each request starts with its timeout, see WithDeadline.
 	MethodSubmit    byte = 20 // command → leader and result

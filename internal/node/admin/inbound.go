@@ -13,7 +13,6 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
-	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/membership"
@@ -31,7 +30,6 @@ import (
 const (
 	inboundCheckInterval = 5 * time.Second  // interval between checks
 	stepDownAfter        = 10 * time.Second // how long the problem must last before the leader steps down
-	stepDownInterval     = time.Minute      // minimum time between two attempts to step down
 )
 
 // Connections returns the subset of addresses to which this node can connect. Each address must be
@@ -128,33 +126,40 @@ func successor(candidates []string, voters int, answers []connections) (best str
 	return best
 }
 
-// watchInbound makes the leader step down if a majority of the voters cannot connect to it.
-func (l *Leader) watchInbound(ctx context.Context) {
-	var blockedSince time.Time // zero while a majority can connect
-	var lastStepDown time.Time
-	for range syncutil.Every(ctx, inboundCheckInterval) {
-		blocked, nextLeader := l.checkInbound(ctx)
-		now := time.Now()
-		triedRecently := !lastStepDown.IsZero() && now.Sub(lastStepDown) < stepDownInterval
-		switch {
-		case len(blocked) == 0:
-			blockedSince = time.Time{}
-		case blockedSince.IsZero():
-			blockedSince = now
-		case nextLeader != "" && now.Sub(blockedSince) >= stepDownAfter && !triedRecently:
-			lastStepDown = now
-			l.stepDownFor(ctx, blocked, nextLeader)
-		}
+// inboundWatch is the state of the periodic check.
+type inboundWatch struct {
+	leader       *Leader
+	checkedAt    time.Time
+	blockedSince time.Time // zero while a majority can connect
+}
+
+// handover is the [Reason] of a leader to which a majority of the voters cannot connect.
+func (w *inboundWatch) handover(ctx context.Context) *Handover {
+	now := time.Now()
+	if w.checkedAt.IsZero() { // the voters are still connecting to a new leader
+		w.checkedAt = now
 	}
+	if now.Sub(w.checkedAt) < inboundCheckInterval {
+		return nil
+	}
+	w.checkedAt = now
+	switch blocked, nextLeader := w.leader.checkInbound(ctx); {
+	case len(blocked) == 0:
+		w.blockedSince = time.Time{}
+	case w.blockedSince.IsZero():
+		w.blockedSince = now
+	case nextLeader != "" && now.Sub(w.blockedSince) >= stepDownAfter:
+		// Transfer does not wait to hear from the new leader, which cannot connect to this node.
+		transfer := func(ctx context.Context) error { return w.leader.Transfer(ctx, nextLeader) }
+		return &Handover{Why: w.leader.blockedError(blocked), Transfer: transfer}
+	}
+	return nil
 }
 
 // checkInbound returns the voters that cannot connect to this node, and the voter that should take
-// over, if any. It returns nothing unless this node is the leader and those voters are a majority.
+// over, if any. It returns nothing unless those voters are a majority.
 // It also admits any of those voters that is still waiting to take part in Raft, see Leader.Admit.
 func (l *Leader) checkInbound(ctx context.Context) (blocked []string, nextLeader string) {
-	if _, err := l.Term(); err != nil {
-		return nil, ""
-	}
 	var voters, unreachable []string // the other voters, split by whether raft reaches them
 	for _, s := range consensus.Voters(l.Servers()) {
 		switch {
@@ -210,19 +215,13 @@ func (l *Leader) offerAdmission(ctx context.Context, voter string) error {
 	return err
 }
 
-// stepDownFor transfers leadership to nextLeader, and logs the reason. It does not wait to hear
-// from the new leader, which cannot connect to this node.
-func (l *Leader) stepDownFor(ctx context.Context, blocked []string, nextLeader string) {
+// blockedError tells the operator which voters cannot connect to this node.
+func (l *Leader) blockedError(blocked []string) error {
 	short := make([]string, len(blocked))
 	for i, a := range blocked {
 		short[i] = address.Short(a)
 	}
-	why := fmt.Errorf("%s cannot connect to %s, though this node reaches them: open that port, as in the firewall. "+
+	return fmt.Errorf("%s cannot connect to %s, though this node reaches them: open that port, as in the firewall. "+
 		"This node gets no data until the port is open",
 		strings.Join(short, ", "), address.Short(l.config.Address))
-	if err := l.Transfer(ctx, nextLeader); err != nil {
-		l.config.Warn(fmt.Errorf("%w; %s does not take over: %w", why, address.Short(nextLeader), err), "others cannot reach the leader")
-		return
-	}
-	l.config.Warn(why, "gave up the leadership")
 }

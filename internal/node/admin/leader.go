@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
@@ -50,6 +51,7 @@ type Config struct {
 	Warn        func(err error, msg string, args ...any) // reports a problem to the operator
 	OnPlacement func(placement.Change)                   // called after the placement policy has made a change
 	Policy      func() (p placement.Policy, set bool)    // returns the placement policy, if one is set
+	Weakened    func() bool                              // whether this node must not become the leader
 
 	// Hello requests a node's identity and status. It dials immediately, even if earlier
 	// connections to the node have failed.
@@ -78,6 +80,8 @@ type Leader struct {
 	cluster
 	config Config
 	warned logutil.RepeatFilter // rate-limits warnings about unreachable members
+
+	named atomic.Pointer[naming] // the latest transfer that has named this node, or nil
 }
 
 // New returns a node's Leader. Every node has one, whatever its Raft state.
@@ -206,6 +210,9 @@ func (l *Leader) RequestJoin(ctx context.Context, leader string, p membership.Jo
 // Apply validates a membership change or leadership transfer, and makes it on this node, which must
 // be the leader.
 func (l *Leader) Apply(ctx context.Context, c membership.Change) error {
+	if c.Op == membership.OpTransfer && c.Address == l.config.Address && l.config.Raft.IsLeader() {
+		l.stay() // even if this leader is not ready yet
+	}
 	if _, err := l.Term(); err != nil {
 		return err
 	}
@@ -215,7 +222,7 @@ func (l *Leader) Apply(ctx context.Context, c membership.Change) error {
 		}
 	}
 	if c.Op == membership.OpTransfer {
-		return l.TransferTo(ctx, c.Address, c.From)
+		return l.applyTransfer(ctx, c)
 	}
 	ctx, cancel := l.config.Raft.WhileLeading(ctx)
 	defer cancel()

@@ -142,14 +142,14 @@ func (p *placer) place(ctx context.Context, c placement.Change) error {
 }
 
 // Run runs the leader's background tasks until ctx is done. They act only while this node is the
-// leader: they enforce the placement policy with controller c, promote pending voters, and transfer
-// leadership if the other voters cannot connect to this node.
-func (l *Leader) Run(ctx context.Context, c *placement.Controller) {
+// leader: they enforce the placement policy with controller c, promote pending voters, and hand the
+// leadership over if another voter should have it. damaged is the node's own reason for that.
+func (l *Leader) Run(ctx context.Context, c *placement.Controller, damaged Reason) {
 	var loops sync.WaitGroup
 	placementInterval := max(l.config.HeartbeatTimeout, 10*time.Millisecond)
 	loops.Go(func() { c.Run(ctx, &placer{leader: l}, placementInterval) })
 	loops.Go(func() { l.watchPendingVoters(ctx) })
-	loops.Go(func() { l.watchInbound(ctx) })
+	loops.Go(func() { l.watchReasons(ctx, damaged) })
 	loops.Wait()
 }
 

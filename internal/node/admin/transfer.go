@@ -9,6 +9,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/consensus"
+	"github.com/skiffdb/skiff/internal/membership"
 )
 
 // TransferIfLeader transfers leadership to another voter if this node is the leader. A failure is
@@ -22,6 +23,18 @@ func (l *Leader) TransferIfLeader(ctx context.Context) {
 	if err := l.Transfer(ctx, "" /* any voter */); err != nil {
 		l.config.Warn(err, "leadership transfer failed")
 	}
+}
+
+// applyTransfer makes the transfer c. If c names the new leader, it then repeats the request there,
+// so that the new leader knows that it must stay; see stay.
+func (l *Leader) applyTransfer(ctx context.Context, c membership.Change) error {
+	err := l.TransferTo(ctx, c.Address, c.From)
+	if err == nil && c.Address != "" && c.Address != l.config.Address {
+		ctx, cancel := context.WithTimeout(ctx, l.config.RPCTimeout)
+		defer cancel()
+		_ = l.send(ctx, c.Address, c) // the transfer has succeeded, whatever happens to this request
+	}
+	return err
 }
 
 // TransferTo transfers leadership from this node to the voter target, or to any voter if target is
@@ -67,7 +80,7 @@ func (l *Leader) Transfer(ctx context.Context, to string) error {
 	switch {
 	case errors.Is(err, consensus.ErrNoCandidate):
 		return errs.WithCause(errs.ErrUnreachable, err)
-	case errors.As(err, &refused):
+	case errors.As(err, &refused) && !errors.Is(err, errs.ErrPeerRefused):
 		return errs.WithCause(errs.ErrPeerRefused, err)
 	}
 	return err

@@ -190,6 +190,9 @@ func (l *Log) WriteTimes() (current, longest time.Duration) { return l.parallel.
 // working disk needs for its size.
 func (l *Log) WriteLatency() time.Duration { return time.Duration(l.parallel.writing.latest.Load()) }
 
+// WrittenBytes returns the size of all entries that were written since the log was opened.
+func (l *Log) WrittenBytes() int64 { return l.parallel.writing.bytes.Load() }
+
 // SyncLatency returns a histogram of the time to write and sync entries, with one sample per batch.
 func (l *Log) SyncLatency() *latency.Histogram { return &l.parallel.synced }
 

@@ -15,6 +15,7 @@ type Stopwatch struct {
 	allowed atomic.Int64              // the current batch's allowance: its size at minDiskRate
 	longest atomic.Int64              // duration of the longest completed batch
 	latest  atomic.Int64              // duration of the last completed batch
+	bytes   atomic.Int64              // size of all batches
 }
 
 // minDiskRate is the throughput of the slowest disk that still counts as working, in bytes per
@@ -24,7 +25,9 @@ const minDiskRate = 4 << 20
 // Start starts timing a batch of entries. The batch's allowance, which does not count towards its
 // duration, is the time that its size takes at minDiskRate.
 func (s *Stopwatch) Start(logs []*raft.Log) {
-	s.allowed.Store(int64(sizeOfEntries(logs)) * int64(time.Second) / minDiskRate)
+	size := int64(sizeOfEntries(logs))
+	s.bytes.Add(size)
+	s.allowed.Store(size * int64(time.Second) / minDiskRate)
 	now := time.Now()
 	s.since.Store(&now)
 }

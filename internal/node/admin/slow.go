@@ -1,0 +1,231 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/skiffdb/skiff/internal/base/latency"
+	"github.com/skiffdb/skiff/internal/base/limiter"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
+	"github.com/skiffdb/skiff/internal/consensus"
+	"github.com/skiffdb/skiff/internal/membership"
+	"github.com/skiffdb/skiff/internal/rpc/address"
+)
+
+// Every commit waits for the leader's disk and for the leader's links. So a leader hands over to a
+// voter that would commit much faster.
+//
+// No measurement can tell whether the slowness would follow the leadership. So a leader that a
+// transfer has named, at the request of its predecessor or of a user, stays for stayFor. If another
+// voter looks faster during that time, either the load is the cause or the user wants it so, and the
+// time starts anew.
+
+const (
+	// stayFor outlasts the longest pause between two searches, so that the next one can renew it.
+	stayFor = 2 * latency.MaxPause
+	// busyRate is the growth of the log, in bytes per second, from which a leader's own entries may
+	// be what delays its links. It fills a link of 0.5 Mbit/s, so a link of less than 1 Mbit/s can
+	// cause a needless handover. Above it, packet loss cannot be told from a queue, and does not count.
+	busyRate = 64 << 10
+)
+
+// paceWatch is the state of a leader's search for a faster voter.
+type paceWatch struct {
+	leader *Leader
+	search latency.Search
+}
+
+// handover is the [Reason] of a slow leader. It sends nothing while the leader's syncs and heartbeats
+// are fast, and measures in full only if a single sample is promising.
+func (w *paceWatch) handover(ctx context.Context) *Handover {
+	l := w.leader
+	estimate := l.config.Raft.CommitEstimate()
+	if !w.search.Due(estimate) {
+		return nil
+	}
+	r := l.findRival(ctx, 1)
+	if estimate < latency.Factor*r.commit {
+		return nil
+	}
+	if l.mustStay() {
+		l.stay()
+		if l.warned.First("slow leader", time.Hour) {
+			l.config.Logger.Info("another voter looks faster, but a transfer has named this leader, so it stays",
+				"voter", r.address, "commit", estimate, "commit_there", r.commit)
+		}
+		return nil
+	}
+	stopWriting := l.keepDisksWriting(ctx)
+	r = l.findRival(ctx, paceSamples)
+	stopWriting()
+	stillSlow := l.config.Raft.CommitEstimate() >= latency.Factor*r.commit
+	if !latency.MuchFaster(r.commit, r.leaderCommit) || !stillSlow || l.mustStay() {
+		return nil
+	}
+	return &Handover{Why: r.explain(), Transfer: func(ctx context.Context) error {
+		// Catching up, the request to campaign and the election may each take that long.
+		ctx, cancel := context.WithTimeout(ctx, 3*l.config.Raft.TransferTimeout()+l.config.RPCTimeout)
+		defer cancel()
+		return l.applyTransfer(ctx, membership.Change{Op: membership.OpTransfer, Address: r.address})
+	}}
+}
+
+// keepDisksWriting commits empty entries until stop is called. An idle cluster would otherwise be
+// judged by its last write.
+func (l *Leader) keepDisksWriting(ctx context.Context) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var writer sync.WaitGroup
+	writer.Go(func() {
+		for !l.config.Raft.Transferring() && l.Barrier(ctx) == nil && syncutil.Sleep(ctx, 10*paceInterval) {
+		}
+	})
+	return func() { cancel(); writer.Wait() }
+}
+
+// rival is the voter that would commit fastest.
+type rival struct {
+	address      string
+	commit       time.Duration // if it led; latency.Never if no voter may take over
+	leaderCommit time.Duration
+	leaderDisk   time.Duration
+}
+
+func (r rival) explain() error {
+	round := func(d time.Duration) time.Duration { return d.Round(100 * time.Microsecond) }
+	return fmt.Errorf("a commit takes %v with this leader, whose disk takes %v, and would take %v with %s: check this node's disk and network",
+		round(r.leaderCommit), round(r.leaderDisk), round(r.commit), address.Short(r.address))
+}
+
+// findRival has the voters take n samples, and returns the fastest that the placement policy allows.
+func (l *Leader) findRival(ctx context.Context, n int) rival {
+	self := l.config.Address
+	paces := l.survey(ctx, n)
+	voters := len(consensus.Voters(l.Servers()))
+	best := rival{commit: latency.Never}
+	if len(paces) < 3 || voters < len(paces) { // each of two members needs the other; or one was removed
+		return best
+	}
+	best.leaderCommit, best.leaderDisk = commitTime(self, paces, voters), paces[self].Disk
+	for _, voter := range slices.Sorted(maps.Keys(paces)) {
+		if took := commitTime(voter, paces, voters); voter != self && took < best.commit && l.rank(voter) <= l.rank(self) {
+			best.address, best.commit = voter, took
+		}
+	}
+	return best
+}
+
+// survey returns the paces of the voters that are reachable and in sync, by address. It returns nil
+// if a voter is weakened, because any election would end that, or if a voter does not say so, like a
+// version before 0.11.0.
+func (l *Leader) survey(ctx context.Context, n int) map[string]Pace {
+	self, r := l.config.Address, l.config.Raft
+	others := slices.DeleteFunc(r.OtherVoters(), func(s raft.Server) bool { return r.Transport.Unreachable(s.ID) })
+	if len(others) < 2 {
+		return nil
+	}
+	voters := append(consensus.Addresses(others), self)
+	begun, written, committed, load := time.Now(), r.WrittenBytes(), r.CommitIndex(), r.Load()
+
+	var own measurement
+	var measuring sync.WaitGroup
+	measuring.Go(func() { own = l.measure(ctx, voters, n) })
+	paces, complete := l.askPaces(ctx, voters, n)
+	measuring.Wait()
+	if !complete {
+		return nil
+	}
+	maps.DeleteFunc(paces, func(voter string, _ Pace) bool {
+		return r.Transport.Match.Index(raft.ServerID(voter), r.CurrentTerm()) < committed
+	})
+
+	// A queue of the leader's own entries would move with the leadership, so it must not count.
+	paces[self] = own.pace(leaderQuantile)
+	switch busy := float64(r.WrittenBytes()-written) > busyRate*time.Since(begun).Seconds(); {
+	case max(load, r.Load()) != limiter.Normal:
+		ignoreLinks(paces)
+	case busy && n == paceSamples:
+		drained := l.drainedLinks(ctx, voters)
+		for to, took := range paces[self].Links {
+			paces[self].Links[to] = min(took, drained[to])
+		}
+	}
+	return paces
+}
+
+// askPaces has the other voters take n samples. complete is false if one is weakened or fails.
+func (l *Leader) askPaces(ctx context.Context, voters []string, n int) (paces map[string]Pace, complete bool) {
+	var mu sync.Mutex
+	paces = map[string]Pace{}
+	objectors := collectConcurrently(voters, func(voter string) []string {
+		if voter == l.config.Address {
+			return nil
+		}
+		p, err := l.askPace(ctx, voter, voters, n)
+		if err != nil || p.Weakened {
+			return []string{voter}
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		paces[voter] = p
+		return nil
+	})
+	return paces, len(objectors) == 0
+}
+
+// ignoreLinks makes each link that works count as instant.
+func ignoreLinks(paces map[string]Pace) {
+	for _, p := range paces {
+		for to, took := range p.Links {
+			if took < latency.Never {
+				p.Links[to] = 0
+			}
+		}
+	}
+}
+
+// commitTime estimates how long a commit takes if the given voter leads: the slower of its own disk
+// and of the follower that completes a majority. voters is the number of all voters, at least two.
+func commitTime(leader string, paces map[string]Pace, voters int) time.Duration {
+	var acks []time.Duration
+	for follower, roundTrip := range paces[leader].Links {
+		if p, inSync := paces[follower]; inSync {
+			acks = append(acks, roundTrip+p.Disk)
+		}
+	}
+	needed := voters / 2
+	if len(acks) < needed {
+		return latency.Never
+	}
+	slices.Sort(acks)
+	return max(paces[leader].Disk, acks[needed-1])
+}
+
+// rank returns the position of a member's region among those that the placement policy prefers for
+// the leader. Lower is better.
+func (l *Leader) rank(member string) int {
+	policy, _ := l.config.Policy()
+	if i := slices.Index(policy.Prefer, l.config.State.Location(member).Region); i >= 0 {
+		return i
+	}
+	return len(policy.Prefer)
+}
+
+// naming records that a transfer has named this node.
+type naming struct {
+	term uint64
+	at   time.Time
+}
+
+// stay keeps this leader from handing over to a faster voter, for stayFor or until its term ends.
+func (l *Leader) stay() { l.named.Store(&naming{l.config.Raft.CurrentTerm(), time.Now()}) }
+
+func (l *Leader) mustStay() bool {
+	n := l.named.Load()
+	return n != nil && n.term == l.config.Raft.CurrentTerm() && time.Since(n.at) < stayFor
+}

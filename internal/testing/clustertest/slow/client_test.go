@@ -1,0 +1,174 @@
+package slow_test
+
+import (
+	"context"
+	"encoding/binary"
+	"math/rand/v2"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/load"
+	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/skifftest"
+)
+
+// A client does not move without a reason, and rarely dials.
+func TestClientStays(t *testing.T) {
+	t.Parallel()
+	for _, s := range []struct {
+		name         string
+		link         skifftest.Link
+		moves, dials int64
+	}{
+		{"healthy", near, 0, 1},
+		{"far", far, 0, 8},
+		{"jitter", skifftest.Link{Delay: ms, Jitter: 80 * ms}, 0, 8},
+		{"2% loss", skifftest.Link{Delay: ms, Drop: 0.02}, 2, 20}, // random loss can make one node look slow
+	} {
+		t.Run(s.name, func(t *testing.T) {
+			run(t, 3, false, func(c *cluster) {
+				c.SetLinks(s.link)
+				db := c.dial(c.follower(1), skiff.DialOptions{})
+				last, moves := c.nodeOf(db), int64(0)
+				for range 60 {
+					load.Open(5, 10*time.Second, defaultTimeout, get(db))
+					if node := c.nodeOf(db); node != last {
+						last, moves = node, moves+1
+					}
+				}
+				if dials := c.dials.Load(); moves > s.moves || dials > s.dials {
+					c.t.Errorf("got %d moves and %d dials in ten minutes, want at most %d and %d", moves, dials, s.moves, s.dials)
+				}
+			})
+		})
+	}
+}
+
+func TestPinnedClientStays(t *testing.T) {
+	run(t, 3, true, func(c *cluster) {
+		slow := c.Address(c.follower(1))
+		db, err := skiff.Dial(c.t.Context(), []string{slow, c.Address(c.leader)}, skiff.DialOptions{Pin: true, Transport: c.Transport("client")})
+		require.NoError(c.t, err)
+		defer func() { require.NoError(c.t, db.Close()) }()
+		c.isolateBy(c.follower(1), far)
+		load.Open(10, 15*time.Second, defaultTimeout, get(db))
+		if node := c.nodeOf(db); node != slow {
+			c.t.Errorf("the client has moved to %s", node)
+		}
+	})
+}
+
+// Many clients leave a slow node evenly, and not at once.
+func TestClientsSpread(t *testing.T) {
+	run(t, 5, false, func(c *cluster) {
+		const clients = 300
+		slow := c.follower(1)
+		var dbs []*skiff.DB
+		for range clients {
+			dbs = append(dbs, c.dial(slow, skiff.DialOptions{}))
+		}
+		c.isolateBy(slow, far)
+		for _, db := range dbs {
+			c.running.Go(func() { load.Open(5, 10*time.Second, defaultTimeout, get(db)) })
+		}
+		for range 100 {
+			c.dials.Store(0)
+			time.Sleep(100 * ms)
+			if burst := c.dials.Load(); burst > clients/7 {
+				c.t.Errorf("%d dials in 100 ms", burst)
+			}
+		}
+		c.running.Wait()
+		at := map[string]int{}
+		for _, db := range dbs {
+			at[c.nodeOf(db)]++
+		}
+		for node, n := range at {
+			if node == c.Address(slow) || n > clients*2/5 {
+				c.t.Errorf("%d clients at %s", n, node)
+			}
+		}
+	})
+}
+
+var counterKey = []byte("n")
+
+// count sets the counter to 1, 2 and so on, up to n, and then lets the followers catch up.
+func (c *cluster) count(n uint64) {
+	for i := range n {
+		require.NoError(c.t, c.DB(c.leader).Put(counterKey, binary.BigEndian.AppendUint64(nil, i+1), nil))
+		time.Sleep(3 * ms)
+	}
+	time.Sleep(time.Second)
+}
+
+// readCounter makes overlapping stale reads until ctx is done, and fails the test if one returns less
+// than a read that had returned before it began.
+func (c *cluster) readCounter(ctx context.Context, db *skiff.DB) {
+	var seen atomic.Uint64
+	for stale := db.WithConsistency(skiff.StaleReads); ctx.Err() == nil; time.Sleep(rand.N(2 * ms)) {
+		c.running.Go(func() {
+			floor := seen.Load()
+			value, err := stale.Get(counterKey, nil)
+			if err != nil {
+				c.t.Error(err)
+				return
+			}
+			n := binary.BigEndian.Uint64(value)
+			if n < floor {
+				c.t.Errorf("a stale read has gone back from %d to %d", floor, n)
+			}
+			seen.Store(max(n, seen.Load()))
+		})
+	}
+}
+
+// watchCounter counts the counter's changes in watched until ctx is done, and fails the test at a gap.
+func (c *cluster) watchCounter(ctx context.Context, db *skiff.DB, watched *atomic.Uint64) {
+	for commit, err := range db.Watch(ctx, nil) {
+		if err != nil && ctx.Err() == nil {
+			c.t.Error(err)
+		}
+		for _, change := range commit.Changes {
+			if n := binary.BigEndian.Uint64(change.Value); n != watched.Add(1) {
+				c.t.Errorf("the watch has %d as change %d", n, watched.Load())
+			}
+		}
+	}
+}
+
+// The client moves from the leader, which is ahead, to a follower. Its snapshot stays, its watch
+// follows, and its stale reads do not go back.
+func TestMoveKeepsTheClientsPlace(t *testing.T) {
+	run(t, 3, true, func(c *cluster) {
+		const writes = 1200
+		c.SetLinks(skifftest.Link{Delay: 100 * time.Microsecond})
+		db := c.dial(c.leader, skiff.DialOptions{})
+		require.NoError(c.t, db.Put(counterKey, make([]byte, 8), nil))
+		snapshot, err := db.GetSnapshot()
+		require.NoError(c.t, err)
+		defer snapshot.Release()
+		ctx, cancel := context.WithCancel(c.t.Context())
+		var watched atomic.Uint64
+		c.running.Go(func() { c.watchCounter(ctx, db, &watched) })
+		time.Sleep(time.Second)
+
+		// Only the requests are slow, so the replies are as new as can be.
+		c.SetLink(skifftest.Client, c.leader, skifftest.Link{Delay: 30 * ms})
+		c.running.Go(func() { c.readCounter(ctx, db) })
+		c.count(writes)
+		cancel()
+		c.running.Wait()
+
+		value, err := snapshot.Get(counterKey, nil)
+		require.NoError(c.t, err)
+		if n := binary.BigEndian.Uint64(value); n != 0 || watched.Load() != writes {
+			c.t.Errorf("got %d in the snapshot and %d changes in the watch, want 0 and %d", n, watched.Load(), writes)
+		}
+		if c.nodeOf(db) == c.Address(c.leader) {
+			c.t.Error("the client has not moved")
+		}
+	})
+}
