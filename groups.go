@@ -29,7 +29,8 @@ import (
 // other members of a group run in other processes, on shared or dedicated ports.
 //
 // The nodes share the listener, the certificate, and the client limits, of which one node can use
-// at most half. Each connection belongs to one group. A Network is safe for concurrent use.
+// at most half. Each node always accepts at least one client. Each connection belongs to one group.
+// A Network is safe for concurrent use.
 type Network struct {
 	address    string // without a group
 	options    NetworkOptions

@@ -27,7 +27,8 @@ import (
 
 // LevelError is an [ErrUnsupported] that reports a feature which needs a higher feature level than
 // the cluster has. The feature level is the cluster-wide version: the leader raises it
-// automatically once all members support the higher level.
+// automatically once all members support the higher level. A new cluster starts at the lowest level
+// of the initial members that are up at its first election.
 type LevelError struct {
 	Level   uint64 // the level that the feature needs
 	Since   string // the first version of Skiff that supports it

@@ -29,8 +29,9 @@ func (f Func) Discover(ctx context.Context) ([]string, error) { return f(ctx) }
 //   - mdns:NAME: the nodes in the local network that [Announce] the name. It needs TLS with
 //     MemberName.
 //
-// Except with file, a group name can follow, as in dns:db.example:9163/customers. "dns:9490" is not
-// a source, but port 9490 of a host named dns. From only checks the syntax; it does no lookup.
+// Except with file, a group name can follow, as in dns:db.example:9163/customers. A node ignores
+// the addresses of other groups. "dns:9490" is not a source, but port 9490 of a host named dns.
+// From only checks the syntax; it does no lookup.
 func From(source string) (skiff.Discoverer, error) {
 	if !address.IsSource(source) {
 		return nil, fmt.Errorf("%q is not a discovery source; use dns:HOST:PORT, srv:NAME, file:PATH or mdns:NAME", source)

@@ -131,7 +131,10 @@ type Info struct {
 	Name    string `json:"name"`
 	Pending int64  `json:"pending"` // number of undelivered events at the time Reported
 	// Until is the time up to which all events have been delivered, by the clock of the outbox's
-	// machine.
+	// machine. If that clock was more than a day ahead of the cluster's, and is then set back by
+	// more than a day, events get correct timestamps from the next connection on. Earlier events
+	// keep their keys. The outbox logs a warning, because a reader that relies on Until may already
+	// have passed the new timestamps.
 	Until time.Time `json:"until"`
 	// Reported is when the outbox last updated this information. A connected outbox does so at
 	// least once a minute.

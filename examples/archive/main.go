@@ -1,7 +1,13 @@
 // Command archive is an append-only event log, sharded over several clusters. Six machines in three
 // zones and two regions run four clusters with three replicas each, as layout.json says. Any cluster
 // can take any event, and a read merges all clusters by key. archive.go has the part that other
-// programs can copy.
+// programs can copy. This kind of sharding works if each record:
+//
+//   - is written once, under a key that needs no lookup, such as a timestamp plus a random suffix;
+//   - is read by range, such as all events of one day, and not by its key alone;
+//   - shares no transaction or condition with other records.
+//
+// To run it:
 //
 //	go build ./examples/archive
 //	for machine in a1 a2 b1 b2 c1 c2; do ./archive -machine $machine & done
