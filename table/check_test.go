@@ -425,7 +425,7 @@ func TestInvalidStrictJSON(t *testing.T) {
 	wantInvalid(t, table.StrictJSON[record]{}, "", " ", "{", "{} {}", "{}}", "{}]", `{"Next":{"unknown":1}}`)
 }
 
-// docs/tables.md lists these losses.
+// The documentation of Msgpack lists these losses.
 func TestWhatMsgpackDropsOrReplaces(t *testing.T) {
 	type Left struct{ Name string }
 	type Right struct{ Name string }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"maps"
 	"os"
 	"time"
 
@@ -63,6 +64,67 @@ func ExampleTable_Update() {
 	// 2
 }
 
+// A reference count: the last release deletes the row.
+func ExampleTable_Update_remove() {
+	ctx := context.Background()
+	db, stop := openDB(ctx)
+	defer stop()
+
+	refs := table.New[string, int](db, "refs/")
+	check(refs.Put(ctx, "logo", 2))
+	for range 3 {
+		fmt.Println(refs.Update(ctx, "logo", func(n int, found bool) (int, error) {
+			switch {
+			case !found:
+				return 0, table.Keep // Update returns the current value, here 0
+			case n == 1:
+				return 0, table.Remove // Update returns the zero value
+			}
+			return n - 1, nil
+		}))
+	}
+	fmt.Println(refs.Has(ctx, "logo"))
+	// Output:
+	// 1 <nil>
+	// 0 <nil>
+	// 0 <nil>
+	// false <nil>
+}
+
+// A rate limiter permits two requests per user and minute. Each increment restarts the TTL, so the
+// counter of a busy user would never expire. The time window is therefore part of the key, and the
+// TTL only cleans up old windows.
+func ExampleTable_Update_rateLimiter() {
+	ctx := context.Background()
+	db, stop := openDB(ctx)
+	defer stop()
+
+	requests := table.New[string, int](db.WithTTL(2*time.Minute), "rate/") // create it once
+	allow := func(user string, now time.Time) (bool, error) {
+		window := now.UTC().Format("2006-01-02T15:04")
+		n, err := requests.Update(ctx, user+"/"+window, func(n int, _ bool) (int, error) { return n + 1, nil })
+		return err == nil && n <= 2, err
+	}
+	now := time.Now()
+	for range 3 {
+		fmt.Println(allow("ada", now))
+	}
+	// Output:
+	// true <nil>
+	// true <nil>
+	// false <nil>
+}
+
+func ExampleTable_PutAll() {
+	ctx := context.Background()
+	db, stop := openDB(ctx)
+	defer stop()
+
+	countries := table.New[string, string](db, "country/")
+	fmt.Println(countries.PutAll(ctx, maps.All(map[string]string{"fr": "France", "no": "Norway"})))
+	// Output: 2 <nil>
+}
+
 // Each table keeps its own lifetime: the session expires, and the user does not.
 func ExampleTable_WithTx() {
 	ctx := context.Background()
@@ -112,6 +174,33 @@ func ExampleTable_Watch() {
 	// Output:
 	// gear is 3
 	// gear is gone
+}
+
+// A loop keeps a map in sync with a table, also across gaps in the history.
+func ExampleTable_Watch_resync() {
+	ctx := context.Background()
+	db, stop := openDB(ctx)
+	defer stop()
+
+	stock := table.New[string, int](db, "stock/")
+	check(stock.Put(ctx, "gear", 3))
+
+	local := map[string]int{}
+	for change, err := range stock.Watch(ctx, skiff.WithResync()) {
+		check(err)
+		switch change.Kind {
+		case table.Put:
+			local[change.Key] = change.Value
+		case table.Delete:
+			delete(local, change.Key)
+		case table.Reset: // a snapshot of the table follows
+			clear(local)
+		case table.Progress: // the snapshot is complete; a real program keeps watching
+			fmt.Println(local)
+			return
+		}
+	}
+	// Output: map[gear:3]
 }
 
 // A secondary index is a second table, written in the same transaction.

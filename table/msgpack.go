@@ -14,10 +14,22 @@ import (
 // their `codec` or `json` tags if they have any. Times decode as UTC. Types with MarshalBinary and
 // UnmarshalBinary encode themselves.
 //
-// Encode refuses values that would not decode or would lose content, by the rules of [JSON]. It also
-// refuses those nested more than 256 levels deep, including cycles, and types such as big.Int that
-// expose their content only as text or JSON. Unexported fields beside exported ones are not stored,
-// even if MarshalText prints them.
+// Encode refuses values that would not decode or would lose content, by the rules of [JSON]. It
+// also refuses those nested more than 256 levels deep, including cycles. Types that expose their
+// content only as text or JSON, such as big.Int, are refused even if they are zero: use [JSON].
+//
+// These values change without an error:
+//   - An unexported field beside exported ones reads back as zero, even if MarshalText or
+//     MarshalJSON writes it.
+//   - A function, a complex number, or an embedded pointer to an unexported type reads back as
+//     zero.
+//   - Of two fields with the same name at the same depth, the first gets the second's value, and
+//     the second is zero.
+//   - An empty slice or map with omitempty reads back as nil.
+//   - A pointer to a zero time, or to a nil slice or map, reads back as nil.
+//   - A struct or a map in an interface reads back as a map[any]any.
+//   - A number in an interface reads back as an int64, a uint64 or a float64.
+//   - A field that T does not have is ignored, so [Table.Update] erases it.
 type Msgpack[T any] struct{}
 
 // msgpackHandle configures the encoding, so its settings are part of the stored format. This
