@@ -626,3 +626,127 @@ func ExampleWithResync() {
 	}
 	// Output: flags/dark is on
 }
+
+// A program keeps a map of some keys. A snapshot can restart, so it clears the map each time.
+func ExampleWithState() {
+	ctx := context.Background()
+	node, stop := startExample(ctx)
+	defer stop()
+	if err := node.DB().Put([]byte("flags/dark"), []byte("on"), nil); err != nil {
+		log.Fatal(err)
+	}
+
+	flags := map[string]string{}
+	version := uint64(0)
+	for commit, err := range node.DB().Watch(ctx, util.BytesPrefix([]byte("flags/")), skiff.WithState()) {
+		if err != nil {
+			log.Fatal(err)
+		}
+		if commit.Copy && commit.Version != version { // a snapshot starts or restarts
+			clear(flags)
+		}
+		version = commit.Version
+		for _, c := range commit.Changes {
+			if c.Deleted {
+				delete(flags, string(c.Key))
+			} else {
+				flags[string(c.Key)] = string(c.Value)
+			}
+		}
+		if !commit.Copy { // the snapshot is complete; a real program keeps watching
+			break
+		}
+	}
+	fmt.Println(flags)
+	// Output: map[flags/dark:on]
+}
+
+// One transaction writes a key, and records its origin in an extension's key space.
+func ExampleTx_Extension() {
+	ctx := context.Background()
+	node, stop := startExample(ctx)
+	defer stop()
+	db, key := node.DB(), []byte("apple")
+
+	err := db.Update(ctx, func(tx *skiff.Tx) error {
+		origins := tx.Extension("origin")
+		if known, err := origins.Has(key); known || err != nil {
+			return err
+		}
+		return errors.Join(tx.Put(key, []byte("red")), origins.Put(key, []byte("cluster 7")))
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	origin, err := db.Extension("origin").Get(key, nil)
+	fmt.Printf("%s %v\n", origin, err)
+	// Output: cluster 7 <nil>
+}
+
+// To replace a member, add the new one first.
+func ExampleNode_Join() {
+	ctx := context.Background()
+	var node *skiff.Node // any running member
+
+	if err := node.Join(ctx, "10.0.0.4:9490"); err != nil {
+		log.Fatal(err)
+	}
+	err := node.Leave(ctx, "10.0.0.3:9490")
+	if errors.Is(err, skiff.ErrQuorum) {
+		log.Print("the remaining live voters would have no quorum")
+	}
+}
+
+func ExampleCluster_SetPlacement() {
+	ctx := context.Background()
+	var db *skiff.DB // from Node.DB or Dial
+
+	policy := skiff.Placement{Voters: 3, Survive: skiff.SurviveZone}
+	if err := db.Cluster().SetPlacement(ctx, policy); err != nil {
+		log.Fatal(err)
+	}
+	plan, err := db.Cluster().PlacementPlan(ctx)
+	log.Printf("%+v %v", plan, err)
+}
+
+// Grant the admin permission last, because that turns access control on.
+func ExampleCluster_Grant() {
+	ctx := context.Background()
+	var db *skiff.DB // of a member, in a cluster with TLS
+
+	orders := [][]byte{[]byte("order/")}
+	if err := db.Cluster().Grant(ctx, "app", skiff.Rights{Read: orders, Write: orders}); err != nil {
+		log.Fatal(err)
+	}
+	if err := db.Cluster().Grant(ctx, "alice", skiff.Rights{Administer: true}); err != nil {
+		log.Fatal(err)
+	}
+	_, err := db.As("app").Get([]byte("price/1"), nil)
+	if errors.Is(err, skiff.ErrDenied) {
+		log.Print(err) // names the role and the denied operation
+	}
+}
+
+// A node and a client use the files that "skiff cert" has created.
+func ExampleTLS() {
+	ctx := context.Background()
+	node, err := skiff.New("db-1.example:9490", skiff.Options{
+		Dir: "data",
+		TLS: &skiff.TLS{CAFile: "ca.pem", CertFile: "db-1.example.pem", KeyFile: "db-1.example-key.pem"},
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	if err := node.Start(ctx); err != nil {
+		log.Fatal(err)
+	}
+	defer node.Stop(ctx)
+
+	db, err := skiff.Dial(ctx, []string{"db-1.example:9490"}, skiff.DialOptions{
+		TLS: &skiff.TLS{CAFile: "ca.pem", CertFile: "app.pem", KeyFile: "app-key.pem"},
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer db.Close()
+}

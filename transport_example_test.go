@@ -109,3 +109,40 @@ func selfSigned(name string) (*tls.Config, error) {
 		ClientAuth:   tls.RequireAndVerifyClientCert,
 	}, nil
 }
+
+// proxyTransport listens directly, and connects through a dialer such as that of a SOCKS proxy.
+type proxyTransport struct {
+	dial func(ctx context.Context, network, address string) (net.Conn, error)
+}
+
+func (proxyTransport) Listen(ctx context.Context, address multiaddr.Multiaddr) (net.Listener, error) {
+	network, host, err := manet.DialArgs(address)
+	if err != nil {
+		return nil, err
+	}
+	return new(net.ListenConfig).Listen(ctx, network, host)
+}
+
+func (t proxyTransport) Dial(ctx context.Context, address multiaddr.Multiaddr) (net.Conn, error) {
+	network, host, err := manet.DialArgs(address)
+	if err != nil {
+		return nil, err
+	}
+	return t.dial(ctx, network, host)
+}
+
+// A client connects through a proxy. A plain net.Dialer stands for the proxy's dialer here.
+func ExampleTransport_proxy() {
+	ctx := context.Background()
+	node, stop := startExample(ctx)
+	defer stop()
+
+	transport := proxyTransport{dial: new(net.Dialer).DialContext}
+	db, err := skiff.Dial(ctx, []string{node.Address()}, skiff.DialOptions{Transport: transport})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer db.Close()
+	fmt.Println(db.Put([]byte("k"), []byte("v"), nil))
+	// Output: <nil>
+}

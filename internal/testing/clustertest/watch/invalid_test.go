@@ -105,7 +105,7 @@ func TestInitialSnapshotRestartsEmpty(t *testing.T) {
 			if !commit.Copy {
 				break
 			}
-			if commit.Version != version { // as in docs/watch.md
+			if commit.Version != version { // as in ExampleWithState
 				state = map[string]bool{}
 			}
 			for _, ch := range commit.Changes {
