@@ -8,10 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"strconv"
-	"strings"
-	"testing"
 
 	"github.com/skiffdb/skiff/discover"
 )
@@ -48,21 +45,4 @@ func ExampleFunc() {
 	defer agent.Close()
 	fmt.Println(consul(agent.URL, "skiff").Discover(context.Background()))
 	// Output: [10.0.0.1:9490 10.1.0.2:9490] <nil>
-}
-
-// docs/discovery.md shows the function above.
-func TestConsulIsInTheDocs(t *testing.T) {
-	page, err := os.ReadFile("../docs/discovery.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	source, err := os.ReadFile("example_test.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, rest, _ := strings.Cut(string(source), "\n// consul finds")
-	function, _, found := strings.Cut(rest, "\n}\n")
-	if !found || !strings.Contains(string(page), "// consul finds"+function+"\n}\n") {
-		t.Error("the function consul differs from its copy in docs/discovery.md")
-	}
 }

@@ -7,7 +7,6 @@ import (
 	"net/http/httptest"
 	"os"
 	"os/exec"
-	"regexp"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -18,7 +17,7 @@ import (
 	"github.com/skiffdb/skiff/web"
 )
 
-// In a real browser, the page in docs/http.md shows the existing keys, and then each change. The
+// In a real browser, examples/http/users.html shows the existing keys, and then each change. The
 // reverse proxy returns 502 while the node restarts.
 func TestPageInBrowser(t *testing.T) {
 	testmode.OnlyDeep(t)
@@ -31,9 +30,8 @@ func TestPageInBrowser(t *testing.T) {
 	if browser == "" {
 		t.Skip("there is no browser here that runs without a screen")
 	}
-	text, err := os.ReadFile("../docs/http.md")
+	page, err := os.ReadFile("../examples/http/users.html")
 	require.NoError(t, err)
-	page := regexp.MustCompile("(?s)```html\n(.*?)```").FindSubmatch(text)[1]
 
 	db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()
 	clustertest.MustPut(t, db, "user/1", "<b>Ada</b>")

@@ -4,7 +4,7 @@
 //
 //	http.Handle("/", web.Handler(node.DB(), web.Options{}))
 //
-// docs/http.md is the API reference, with examples for curl, Python and a web page. The guarantees
+// docs/http.md is the API reference; examples/http has a Python client and a page. The guarantees
 // match [skiff.DB]: reads and writes are linearizable on any node, and a write with an unknown
 // outcome returns a token with which the client can look up the result. After an access token is
 // revoked, its watches can continue for up to 30 s.
