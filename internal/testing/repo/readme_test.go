@@ -29,7 +29,7 @@ func blocksOf(t *testing.T, page, language string) []string {
 		switch string(m[1]) {
 		case language:
 			blocks = append(blocks, string(m[2]))
-		case "go", "sh", "text", "python", "html":
+		case "go", "sh", "text":
 		default:
 			t.Errorf("%s has a block in %q, which no test compiles or runs", page, m[1])
 		}
@@ -54,53 +54,29 @@ func pages(t *testing.T) []string {
 const fragments = `package main
 
 import (
-	"bytes"
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log"
 	"os"
-	"path/filepath"
-	"net"
-	"net/http"
-	"strconv"
-	"strings"
 	"testing"
 	"time"
 
-	"github.com/multiformats/go-multiaddr"
-	manet "github.com/multiformats/go-multiaddr/net"
-	"github.com/prometheus/client_golang/prometheus"
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/cache"
-	"github.com/skiffdb/skiff/console"
-	"github.com/skiffdb/skiff/discover"
 	replicated "github.com/skiffdb/skiff/leveldb"
 	"github.com/skiffdb/skiff/lock"
-	"github.com/skiffdb/skiff/mirror"
-	"github.com/skiffdb/skiff/outbox"
-	"github.com/skiffdb/skiff/skiffprom"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 )
 
 var (
-	_ = prometheus.NewRegistry
-	_ = cache.Open
-	_ = console.Handler
-	_ = skiffprom.New
-	_ = bytes.Equal
-	_ = json.Marshal
 	_ = errors.Is
 	_ = fmt.Println
 	_ = log.Println
 	_ = os.Stat
-	_ = filepath.Join
 	_ = time.Now
 	_ = leveldb.ErrNotFound
 	_ = util.BytesPrefix
@@ -276,7 +252,7 @@ func TestReadmeShell(t *testing.T) {
 		script = strings.ReplaceAll(script, " m0 &\n", " m0 2>>log &\nawait 1 ready\n")
 		out := runReadme(t, dir, script)
 		parts := strings.Split(string(out), "and then\n")
-		if len(parts) != 3 || strings.Count(parts[1], " voter") != 5 || strings.Count(parts[2], " voter") != 5 || !strings.HasPrefix(parts[2], "Ada") {
+		if len(parts) != 3 || strings.Count(parts[1], " voter") != 3 || strings.Count(parts[2], " voter") != 3 || !strings.HasPrefix(parts[2], "Ada") {
 			t.Errorf("%s", out)
 		}
 	})
@@ -342,7 +318,9 @@ skiff get stock/k
 		script := strings.Join(blocksOf(t, "docs/http.md", "sh"), "curl -s --retry 20 --retry-all-errors -o /dev/null 127.0.0.1:8080/kv?prefix=none\n") + "curl -s $api/kv\n"
 		want := `Ada{"key":"user/1","value":"Ada"}` + "\n" + `{"key":"user/1","value":"Ada Lovelace"}` + "\n"
 		if _, err := exec.LookPath("python3"); err == nil {
-			script += "python3 - <<'END'\n" + blocksOf(t, "docs/http.md", "python")[0] + "END\n"
+			client, err := os.ReadFile("examples/http/client.py")
+			require.NoError(t, err)
+			script += "python3 - <<'END'\n" + string(client) + "END\n"
 			want += "2\n"
 		}
 		script = strings.NewReplacer(" &\n", " 2>>log &\nawait 1 ready\n", "127.0.0.1:8080", "127.0.0.1:9491").Replace(script)
