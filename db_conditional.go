@@ -241,9 +241,9 @@ func (w *conditionalWrite) addSpaceWrite(part *spaceWrite) error {
 //   - The session table is more than half full, and the session has been idle for ten minutes.
 //   - The session table is more than 90% full, and the session has been idle for one minute.
 //
-// A session keeps the results of writes with an unknown outcome for ten minutes, and the results of
-// its last 64 groups of writes. Once the result or its session has expired, the error is
-// [ErrSessionExpired].
+// A session keeps the results of writes with an unknown outcome for ten minutes, but only for the
+// last 64 groups of such writes. A group is the writes that were batched into one Raft proposal.
+// Once the result or its session has expired, the error is [ErrSessionExpired].
 type Token string
 
 // WithToken makes a write an idempotent retry of the write that token identifies. If any process
