@@ -34,7 +34,7 @@ type Client struct {
 	defaultTimeout time.Duration // default of --timeout, see Dial
 	wantsJSON      func() bool   // whether the command prints JSON
 	oneWrite       bool          // each Request is a single write, see NewWriter
-	limits         skiff.Limits  // the size limits of Session's handle, see UseNodeLimits
+	defaultLimits  bool          // see UseDefaultLimits
 }
 
 // NewClient returns a client, and adds its flags to cmd. timeout is the default of --timeout.
@@ -73,18 +73,14 @@ func NewReader(e *Env, cmd *cobra.Command) *Client {
 func NewWriter(e *Env, cmd *cobra.Command) *Client {
 	c := NewClient(e, cmd, RequestTimeout)
 	c.oneWrite = true
-	c.UseNodeLimits()
 	cmd.Flags().StringArrayVar(&c.commit, "commit", nil,
 		"wait until the write is replicated to this `level`: quorum, all (voters), zones=N, regions=N, or member addresses (default quorum)")
 	return c
 }
 
-// UseNodeLimits leaves the size limits of writes to the node, whose program may have raised them.
-// Otherwise the client also applies the default limits.
-func (c *Client) UseNodeLimits() {
-	const highest = 32 << 20 // see skiff.Limits
-	c.limits = skiff.Limits{MaxKeySize: highest, MaxValueSize: highest, MaxBatchSize: highest, MaxReadSet: highest}
-}
+// UseDefaultLimits makes the client apply the default size limits. Otherwise only the node's limits
+// apply, which its program may have raised.
+func (c *Client) UseDefaultLimits() { c.defaultLimits = true }
 
 // withCommitLevel returns a handle of db whose writes wait for the replicas that --commit names.
 // The flag takes one level (quorum, all, zones=N or regions=N), and addresses of members that must
@@ -156,10 +152,7 @@ func (c *Client) Session(ctx context.Context, do func(*skiff.DB) error) error {
 	if err := c.Check(); err != nil {
 		return err
 	}
-	l := c.limits
-	return c.Dial(ctx, c.Nodes, skiff.DialOptions{
-		MaxKeySize: l.MaxKeySize, MaxValueSize: l.MaxValueSize, MaxBatchSize: l.MaxBatchSize, MaxReadSet: l.MaxReadSet,
-	}, do)
+	return c.Dial(ctx, c.Nodes, skiff.DialOptions{}, do)
 }
 
 // Check returns a usage error if no node is given or the timeout is not positive. Commands call it
@@ -223,7 +216,7 @@ func (c *Client) Dial(ctx context.Context, nodes []string, o skiff.DialOptions, 
 }
 
 // CompleteOptions returns o with the TLS settings and the token from the flags. If o has no request
-// timeout, it gets the value of --timeout.
+// timeout, it gets the value of --timeout. It gets the highest size limits, so that the node decides.
 func (c *Client) CompleteOptions(o skiff.DialOptions) (skiff.DialOptions, error) {
 	token, err := c.accessToken()
 	if err != nil {
@@ -232,6 +225,10 @@ func (c *Client) CompleteOptions(o skiff.DialOptions) (skiff.DialOptions, error)
 	o.TLS, err = TLSOptions(&c.TLS, token != "")
 	o.Token = token
 	o.RequestTimeout = cmp.Or(o.RequestTimeout, c.Timeout)
+	if !c.defaultLimits {
+		const highest = 32 << 20 // see skiff.Limits
+		o.MaxKeySize, o.MaxValueSize, o.MaxBatchSize, o.MaxReadSet = highest, highest, highest, highest
+	}
 	return o, err
 }
 

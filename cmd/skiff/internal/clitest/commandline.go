@@ -16,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/root"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // Result is the output and the exit code of a command line.
@@ -137,6 +138,16 @@ func StartNode(t testing.TB, address string, o skiff.Options) *skiff.Node {
 		}
 	})
 	return node
+}
+
+// StartWithLimits starts a single node with the given size limits, and returns its address.
+func StartWithLimits(t testing.TB, limits skiff.Limits) string {
+	t.Helper()
+	addresses, err := freeport.Addresses(1)
+	require.NoError(t, err)
+	node := StartNode(t, addresses[0], skiff.Options{InMemory: true, Limits: limits})
+	require.NoError(t, node.WaitReady(Bounded(t)))
+	return node.Address()
 }
 
 // Single starts a single-node cluster, and returns a CLI for it.

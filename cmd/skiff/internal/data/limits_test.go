@@ -9,25 +9,15 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
-	"github.com/skiffdb/skiff/internal/rpc/freeport"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
-
-func startWithLimits(t *testing.T, limits skiff.Limits) *clitest.CLI {
-	t.Helper()
-	addresses, err := freeport.Addresses(1)
-	require.NoError(t, err)
-	node := clitest.StartNode(t, addresses[0], skiff.Options{InMemory: true, Limits: limits})
-	require.NoError(t, node.WaitReady(clitest.Bounded(t)))
-	return clitest.On(node.Address())
-}
 
 // With raised limits, the commands write whatever the cluster accepts, including its own dump.
 func TestNodeDecidesLimits(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
-	c := startWithLimits(t, skiff.Limits{MaxKeySize: 1 << 20, MaxValueSize: 12 << 20})
+	c := clitest.On(clitest.StartWithLimits(t, skiff.Limits{MaxKeySize: 1 << 20, MaxValueSize: 12 << 20}))
 	key := strings.Repeat("k", 100<<10)
 	value := strings.Repeat("\x00", 11<<20) // in a dump, longer than the default of --max-line
 	patience := "--timeout=" + clitest.Timeout.String()
@@ -52,7 +42,7 @@ func TestNodeDecidesLimits(t *testing.T) {
 // A refusal gives the node's limits, and names each setting that must change.
 func TestRefusalNamesSettings(t *testing.T) {
 	t.Parallel()
-	c := startWithLimits(t, skiff.Limits{MaxValueSize: 2000, MaxBatchSize: 3000})
+	c := clitest.On(clitest.StartWithLimits(t, skiff.Limits{MaxValueSize: 2000, MaxBatchSize: 3000}))
 	r := c.Run(t, "put", "k", strings.Repeat("v", 4000))
 	for _, want := range []string{"the limit is 2000", "the limit is 3000", "SKIFF_MAX_VALUE_SIZE", "SKIFF_MAX_BATCH_SIZE", "was not applied"} {
 		if r.Code != 1 || !strings.Contains(r.Stderr, want) || strings.Contains(r.Stderr, "MaxKeySize") {

@@ -120,7 +120,6 @@ With access control enabled, this requires the admin permission.`,
 	cmd.Flags().StringVar(&o.name, "name", "",
 		"`name` of the import in the cluster, if two machines import the same path concurrently (default: the directory's path)")
 	c := cli.NewClient(e, cmd, 30*time.Second)
-	c.UseNodeLimits()
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		o.timeout, o.formatGiven = c.Timeout, cmd.Flag("format").Changed
 		if err := errors.Join(o.validate(), o.checkLevelDB(cmd)); err != nil {

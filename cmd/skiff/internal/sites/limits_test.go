@@ -1,0 +1,58 @@
+package sites_test
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
+)
+
+// largeKey exceeds the default limit, but not raisedLimits.
+var (
+	largeKey     = strings.Repeat("k", 100<<10)
+	raisedLimits = skiff.Limits{MaxKeySize: 200 << 10, MaxValueSize: 10 << 20}
+)
+
+// Mirrors, links and outboxes write whatever a cluster with raised limits accepts.
+func TestNodeDecidesLimits(t *testing.T) {
+	t.Parallel()
+	for name, copyKey := range map[string]func(t *testing.T, source, target string){
+		"mirror": func(t *testing.T, source, target string) {
+			clitest.On().OK(t, "mirror", "--from", source, "--to", target, "--once")
+		},
+		"link": func(t *testing.T, source, target string) {
+			clitest.On(source).OK(t, "link", "add", "partner", target)
+			clitest.On(source).OK(t, "link", "sync", "partner")
+		},
+		"outbox": func(t *testing.T, _, target string) {
+			dir := filepath.Join(t.TempDir(), "outbox")
+			clitest.On().With(strings.Repeat("v", 9<<20)).OK(t, "outbox", "put", "--dir", dir, "--max-event", "10MiB", "-")
+			clitest.On(target).OK(t, "outbox", "flush", "--dir", dir, "--timeout", clitest.Timeout.String())
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			source, target := clitest.StartWithLimits(t, raisedLimits), clitest.StartWithLimits(t, raisedLimits)
+			clitest.On(source).OK(t, "put", largeKey, "v")
+			copyKey(t, source, target)
+			if got := clitest.On(target).OK(t, "scan"); len(got) < len(largeKey) {
+				t.Errorf("the target has %q, want the large pair", got)
+			}
+		})
+	}
+}
+
+// A source with raised limits can be mirrored to a target with the defaults. The error for a pair
+// that does not fit names the setting.
+func TestMirrorToLowerLimits(t *testing.T) {
+	t.Parallel()
+	source, target := clitest.StartWithLimits(t, raisedLimits), clitest.StartWithLimits(t, skiff.Limits{})
+	mirror := []string{"mirror", "--from", source, "--to", target, "--once"}
+	clitest.On().OK(t, mirror...)
+	clitest.On(source).OK(t, "put", largeKey, "v")
+	if r := clitest.On().Run(t, mirror...); r.Code != 1 || !strings.Contains(r.Stderr, "SKIFF_MAX_KEY_SIZE") {
+		t.Errorf("got exit code %d and %.500q, want 1 and SKIFF_MAX_KEY_SIZE", r.Code, r.Stderr)
+	}
+}
