@@ -26,7 +26,8 @@ var lost = make(chan struct{})
 //   - The process is paused, or cannot reach a majority of the machines, for 8 to 13 s. These times
 //     scale with [Config.Failover].
 //   - A read or a write has waited for twice Config.Failover, and at least 30 s, for example for a
-//     hung disk. That does not apply to the cluster's only voter, or to [DB.CompactRange].
+//     hung disk, or behind the program's own writes. That does not apply to the cluster's only
+//     voter, or to [DB.CompactRange].
 //   - Its replica is damaged, and a restart would repair it. That takes another member with a
 //     healthy replica, and a quorum without this machine.
 //   - Its node has stopped, for example after a disk error.
@@ -77,7 +78,7 @@ func (m *member) activate(held *lock.Lock) *activeMember {
 func (a *activeMember) supervise() {
 	defer close(a.mayFail)
 	if a.awaitStall(a.ctx, &a.stalls) {
-		a.end(fmt.Errorf("a call has waited for %v: check this machine's disk and network", a.replica.stallLimit()))
+		a.end(fmt.Errorf("a call has waited for %v: check the disk, the network and the program's load", a.replica.stallLimit()))
 	}
 	if reason := context.Cause(a.ctx); reason != errClosedByProgram {
 		a.signalLoss(reason)
@@ -86,7 +87,7 @@ func (a *activeMember) supervise() {
 }
 
 // signalLoss releases the lock, logs the reason, and closes Lost, on which the program exits. It
-// does not wait for the node's disk, which may hang.
+// does not wait for the node's disk or for the log, which may hang.
 func (a *activeMember) signalLoss(reason error) {
 	stillHeld := a.held.Context().Err() == nil
 	released := make(chan struct{})
@@ -105,6 +106,7 @@ func (a *activeMember) signalLoss(reason error) {
 	}
 	a.log().Error("this machine has lost the database, and another machine may be active: stop this process, and start it again",
 		"reason", reason)
+	a.replica.flushLog()
 	close(a.replica.lost)
 }
 

@@ -46,6 +46,7 @@ func (m *member) transaction() (transaction, error) { return m.OpenTransaction()
 // yet. After an error, the member is stopped. ctx applies to this call only.
 func (m *member) start(ctx context.Context, mode openMode) error {
 	defer close(m.started)
+	defer m.replica.flushLog()
 	err := m.startOnce(ctx, mode)
 	for ctx.Err() == nil && errors.Is(err, errRepairable) { // the node limits the number of its repairs
 		m.log().Warn("this machine's replica is damaged; restarting its node to repair it")
@@ -163,7 +164,10 @@ func (m *member) Close() error {
 const stopTimeout = 10 * time.Second
 
 // stop stops the node, and unregisters the database.
-func (m *member) stop() error { return errors.Join(m.stopNode(), m.replica.unregister(m.group)) }
+func (m *member) stop() error {
+	defer m.replica.flushLog()
+	return errors.Join(m.stopNode(), m.replica.unregister(m.group))
+}
 
 // stopNode stops the node, if there is one, and waits for the goroutines that use it.
 func (m *member) stopNode() error {

@@ -77,8 +77,8 @@ func (m *member) queueOnce(ctx context.Context, mode openMode) (*lock.Lock, erro
 }
 
 // watchReplica probes the replica until stop is called. The returned context is canceled with
-// errRequeue if a probe or another call of stalls takes too long. stop returns the cause of an
-// earlier cancellation, or nil.
+// errRequeue if a probe or another call of stalls takes too long. If stop does not follow a
+// cancellation, watchReplica closes locks. stop returns the cause of an earlier cancellation, or nil.
 func (m *member) watchReplica(ctx context.Context, stalls *stallDetector, locks *skiff.DB) (_ context.Context, stop func() error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	m.tasks.Go(func() {
@@ -91,17 +91,16 @@ func (m *member) watchReplica(ctx context.Context, stalls *stallDetector, locks 
 	stopped := make(chan struct{})
 	var watching sync.WaitGroup
 	watching.Go(func() {
-		if !m.awaitStall(ctx, stalls) {
-			return
+		if m.awaitStall(ctx, stalls) {
+			m.log().Warn("this machine cannot read its replica, and will not become active until it can: check its disk and network",
+				"waited", m.replica.stallLimit())
+			cancel(errRequeue)
 		}
-		cancel(errRequeue)
 		select {
 		case <-stopped:
 		case <-time.After(2 * releaseTimeout): // enough for lock.Take to revoke its entry
 			_ = locks.Close() // the attempt is blocked in the kernel, so let its lease expire
 		}
-		// Last, since the log may be on the same disk.
-		m.log().Warn("this machine cannot read its replica, and will not become active until it can", "waited", m.replica.stallLimit())
 	})
 	return ctx, func() error {
 		cause := context.Cause(ctx)

@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/addon/groupopts"
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/logutil"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
@@ -24,8 +25,9 @@ import (
 type replica struct {
 	address string // canonical, without a group
 	options skiff.Options
-	local   []string     // absolute paths that are not replicated
-	logger  *slog.Logger // for migration progress and failover
+	local   []string              // absolute paths that are not replicated
+	logger  *slog.Logger          // for migration progress and failover; never blocks, see flushLog
+	logs    *logutil.AsyncHandler // backs logger
 
 	exclusive bool          // see ReplicateOne
 	lost      chan struct{} // see Lost
@@ -53,15 +55,10 @@ func newReplica(addr string, o skiff.Options, local []string) (*replica, error) 
 		return nil, &skiff.OptionError{Field: "Network", Reason: "must be empty: Replicate opens its own"}
 	}
 	r := &replica{
-		address: addr, options: o, logger: o.Logger, lockTTL: defaultLockTTL, startContext: context.Background(),
+		address: addr, options: o, logs: newLogHandler(o.Logger), lockTTL: defaultLockTTL, startContext: context.Background(),
 		lost: make(chan struct{}), members: map[string]*member{},
 	}
-	if r.logger == nil {
-		r.logger = slog.New(slog.DiscardHandler)
-	}
-	if filter, ok := r.logger.Handler().(warnFilter); ok { // ConfigFromEnv quiets only the nodes
-		r.logger = slog.New(filter.Handler)
-	}
+	r.logger = slog.New(r.logs)
 	for _, path := range local {
 		if path == "" {
 			continue
@@ -88,6 +85,25 @@ func newReplica(addr string, o skiff.Options, local []string) (*replica, error) 
 	_, err = skiff.New(address.WithGroup(addr, "check"), o)
 	return r, err
 }
+
+// newLogHandler returns the handler for this package's own messages. It is asynchronous, because a
+// machine that waits for its log would keep the lock without using it. logger may be nil.
+func newLogHandler(logger *slog.Logger) *logutil.AsyncHandler {
+	if logger == nil {
+		return logutil.NewAsyncHandler(slog.DiscardHandler)
+	}
+	if filter, ok := logger.Handler().(warnFilter); ok { // ConfigFromEnv quiets only the nodes
+		return logutil.NewAsyncHandler(filter.Handler)
+	}
+	return logutil.NewAsyncHandler(logger.Handler())
+}
+
+// flushTimeout is how long a blocked log can delay Lost. It is less than the time between the loss
+// of a lock and its expiry, which is a tenth of the TTL, for a TTL of 5 s.
+const flushTimeout = 250 * time.Millisecond
+
+// flushLog waits until the log is written. Call it before each point at which the program may exit.
+func (r *replica) flushLog() { r.logs.Flush(flushTimeout) }
 
 // staysLocal reports whether a path is excluded from replication.
 func (r *replica) staysLocal(path string) bool {

@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -18,6 +21,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/simdisk"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
+	"github.com/skiffdb/skiff/lock"
 )
 
 // A call is reported after stallTicks whole ticks. Overlapping shorter calls never are.
@@ -123,50 +127,97 @@ func TestHungPassiveMachineGivesWay(t *testing.T) {
 }
 
 // A machine that has inherited the lock, and is blocked in a call that no context ends, cannot
-// release the lock. It stops renewing it.
+// release the lock. It stops renewing it after a stall, and also if WaitActive is canceled.
 func TestBlockedHolderGivesWay(t *testing.T) {
-	var logs [3]*blockedLog
-	prepare := func(c *trio, i int) {
-		c.simulateDisk(i)
-		logs[i] = &blockedLog{Handler: slog.DiscardHandler, text: "has its lock", unblock: make(chan struct{})}
-		c.replicas[i].options.Logger = slog.New(logs[i])
+	for name, test := range map[string]struct{ cancelAfter, wantAfter time.Duration }{
+		"stall":        {time.Hour, minStallLimit},
+		"cancellation": {time.Second, time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onTrio(t, nil, func(t *testing.T, c *trio, p activeProcess) {
+				m := c.member(p.passive(1))
+				ctx, cancel := context.WithTimeout(t.Context(), test.cancelAfter)
+				defer cancel()
+				locks := m.node.DB()
+				defer locks.Close()
+				held, err := lock.Take(ctx, locks, "other", lock.Options{})
+				require.NoError(t, err)
+				var stalls stallDetector
+				stalls.begin() // the blocked call
+				_, stop := m.watchReplica(ctx, &stalls, locks)
+				defer stop()
+				limit := test.wantAfter + 2*releaseTimeout + defaultLockTTL
+				if syncutil.Sleep(held.Context(), limit) {
+					t.Errorf("the lock is still renewed after %v", limit)
+				}
+			})
+		})
 	}
-	onTrio(t, prepare, func(t *testing.T, c *trio, p activeProcess) {
-		close(logs[p.machine].unblock)
-		close(logs[p.passive(2)].unblock)
-		defer close(logs[p.passive(1)].unblock)
-		blocked, healthy := c.queueBehind(p)
-		require.NoError(t, p.Close())
-		c.launch(p.machine)
-		time.Sleep(5 * time.Second)
-		c.disks[blocked].Freeze()
-		defer c.disks[blocked].Thaw()
-		require.NoError(t, c.nodes[healthy].Load().DB().Put([]byte("k"), nil, nil))
-		if p = c.nextActive(minStallLimit + defaultLockTTL + 10*time.Second); p.machine != healthy {
-			t.Errorf("machine %d is active, want %d", p.machine, healthy)
+}
+
+// A blocked log keeps a machine neither from becoming active, nor from noticing its loss.
+func TestBlockedLog(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		log := blockedLog{Handler: slog.NewTextHandler(io.Discard, nil), unblock: make(chan struct{})}
+		unblock := sync.OnceFunc(func() { close(log.unblock) })
+		defer unblock()
+		deadline := time.AfterFunc(time.Minute, func() { t.Error("a machine waits for its log"); unblock() })
+		defer deadline.Stop()
+		prepare := func(c *trio, i int) { c.replicas[i].options.Logger = slog.New(log) }
+		runTrio(t, prepare, func(t *testing.T, c *trio, p activeProcess) {
+			require.NoError(t, p.Close())
+			c.launch(p.machine)
+			p = c.nextActive(5 * time.Second)
+			c.split()
+			<-p.backend.(*activeMember).ctx.Done()
+			begun := time.Now()
+			<-p.lost
+			if took := time.Since(begun); took > flushTimeout {
+				t.Errorf("Lost came %v after the loss, want at most %v", took, flushTimeout)
+			}
+		})
+	})
+}
+
+// blockedLog is a slog.Handler that blocks on each record, until unblock is closed.
+type blockedLog struct {
+	slog.Handler
+	unblock chan struct{}
+}
+
+func (l blockedLog) WithAttrs([]slog.Attr) slog.Handler { return l }
+
+func (l blockedLog) Handle(context.Context, slog.Record) error {
+	<-l.unblock
+	return nil
+}
+
+// The program may exit as soon as Lost is closed, so the reason is in the log by then.
+func TestReasonIsLoggedBeforeLost(t *testing.T) {
+	onMachines(t, 1, func(t *testing.T, m *machines, _ *memnet.Network) {
+		var log slowLog
+		m.replicas[0].options.Logger = slog.New(warnFilter{slog.NewTextHandler(&log, nil)})
+		m.restart(0)
+		a := m.openOne(0, nil).backend.(*activeMember)
+		defer a.stop()
+		a.end(errRepairable)
+		<-a.replica.lost
+		if !log.hasLoss.Load() {
+			t.Error("Lost is closed, and the log does not have the reason")
 		}
 	})
 }
 
-// blockedLog is a slog.Handler that blocks on the records whose attributes contain text.
-type blockedLog struct {
-	slog.Handler
-	text    string
-	unblock chan struct{}
-}
+// slowLog is an io.Writer that takes some time for the record of a loss.
+type slowLog struct{ hasLoss atomic.Bool }
 
-func (l *blockedLog) Enabled(_ context.Context, level slog.Level) bool {
-	return level >= slog.LevelWarn
-}
-func (l *blockedLog) WithAttrs([]slog.Attr) slog.Handler { return l }
-
-func (l *blockedLog) Handle(_ context.Context, r slog.Record) error {
-	for attr := range r.Attrs {
-		if strings.Contains(attr.String(), l.text) {
-			<-l.unblock
-		}
+func (l *slowLog) Write(p []byte) (int, error) {
+	if strings.Contains(string(p), "has lost the database") {
+		time.Sleep(flushTimeout / 2)
+		l.hasLoss.Store(true)
 	}
-	return nil
+	return len(p), nil
 }
 
 // queueBehind returns the passive machines in the order of the lock's queue. It makes the second
