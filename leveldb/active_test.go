@@ -131,7 +131,7 @@ func TestFailoverAfterClose(t *testing.T) {
 		select {
 		case <-next:
 			t.Fatal("two machines have the database open")
-		case <-time.After(time.Hour):
+		case <-time.After(4 * minStallLimit):
 		}
 		if text := log.String(); strings.Count(text, "10.0.0.1:9163 has its lock") != 1 {
 			t.Errorf("the log of a machine that waits says: %s", text)
