@@ -35,6 +35,7 @@ type Config struct {
 
 	// Reads is [skiff.LinearizableReads], the default, or [skiff.LeaseReads]. Lease reads on the
 	// leader need no network. They can return old data after the machine was suspended.
+	// Writes are still fenced then.
 	//
 	// With ActiveOne, the active machine becomes the leader. If it loses the leadership, it tries
 	// again within a minute, except:
@@ -95,8 +96,11 @@ func Replicate(address string, o skiff.Options, local ...string) error {
 // ReplicateOne is [Replicate] with active/passive failover, for programs that were written to run
 // as a single process. Only one machine at a time has the database open. On the other machines
 // [WaitActive] or [OpenFile] blocks, while their members replicate the data. Failover is immediate
-// after [DB.Close], and takes up to 20 s after a crash. With ReadOnly, OpenFile does not wait for
-// the active machine.
+// after [DB.Close], and takes up to 20 s after a crash. If the crashed program is restarted, it
+// takes one election. Restarting a passive machine does not delay it.
+//
+// With ReadOnly, and without WaitActive, OpenFile does not wait for the active machine. Such a
+// handle has no lock, and is never lost. Its reads fail if its node is damaged or has stopped.
 //
 // As in goleveldb, calls do not time out, unless o.RequestTimeout is set. They wait until they
 // succeed, or until the database is closed or lost. o.RetryCount is ignored. A read fails with
@@ -104,7 +108,7 @@ func Replicate(address string, o skiff.Options, local ...string) error {
 //
 // A passive machine restarts its node if that repairs a damaged replica. If no repair is possible,
 // it may still become active. It leaves the lock's queue while its replica stalls; see [Lost] for
-// the time limit.
+// the time limit. If its node stops, WaitActive or OpenFile returns the node's error.
 //
 // A program can have only one such database. A process that loses the database must exit; see
 // [Lost]. [Configure] with [ActiveOne] offers more settings.

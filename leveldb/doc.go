@@ -12,4 +12,13 @@
 // has an existing goleveldb at the path, its data is migrated into the cluster. For failover, a
 // program also calls [WaitActive] first, and exits on [Lost]. docs/leveldb.md describes the
 // migration from one machine to three, and what differs in a cluster.
+//
+// # The version of goleveldb
+//
+// Importing this package raises a program's goleveldb to v1.0.1-0.20220721030215-126854af5e6d. With
+// a replace directive, the oldest version known to build is v1.0.1-0.20220614013038-64ee5596c38a.
+//
+// Two options of a local database differ, to avoid bugs in goleveldb. BlockCacheEvictRemoved is
+// always true. MaxManifestFileSize is math.MaxInt64 unless it is set, so the manifest grows until
+// the database is reopened for writing.
 package leveldb
