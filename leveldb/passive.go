@@ -78,7 +78,8 @@ func (m *member) queueOnce(ctx context.Context, mode openMode) (*lock.Lock, erro
 
 // watchReplica probes the replica until stop is called. The returned context is canceled with
 // errRequeue if a probe or another call of stalls takes too long. If stop does not follow a
-// cancellation, watchReplica closes locks. stop returns the cause of an earlier cancellation, or nil.
+// cancellation, watchReplica closes locks. stop returns the cause of an earlier cancellation, or
+// nil.
 func (m *member) watchReplica(ctx context.Context, stalls *stallDetector, locks *skiff.DB) (_ context.Context, stop func() error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	m.tasks.Go(func() {

@@ -216,7 +216,8 @@ func (c *Client) Dial(ctx context.Context, nodes []string, o skiff.DialOptions, 
 }
 
 // CompleteOptions returns o with the TLS settings and the token from the flags. If o has no request
-// timeout, it gets the value of --timeout. It gets the highest size limits, so that the node decides.
+// timeout, it gets the value of --timeout. It gets the highest size limits, so that the node
+// decides.
 func (c *Client) CompleteOptions(o skiff.DialOptions) (skiff.DialOptions, error) {
 	token, err := c.accessToken()
 	if err != nil {

@@ -80,8 +80,8 @@ func (m *mirrorEndpoints) withSource(ctx context.Context, do func(*skiff.DB) err
 	m.from.TLS = m.to.TLS
 	from := m.from.WithTLS(tlsOptions)
 	from.TokenFile = tokenFile // WithTLS drops the token
-	// A mirror does not start if the source's limits exceed the target's. With the defaults, a source
-	// with raised limits can be mirrored to any target, until a write is in fact too large.
+	// A mirror does not start if the source's limits exceed the target's. With the defaults, a
+	// source with raised limits can be mirrored until a write is in fact too large.
 	from.UseDefaultLimits()
 	connected := false
 	err = from.Session(ctx, func(db *skiff.DB) error { connected = true; return do(db) })
