@@ -2,7 +2,6 @@ package membership
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -15,7 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
-// Introduction is the self-description of the node at a discovered address.
+// Introduction is the self-description of the node at an address.
 type Introduction struct {
 	Address string // the node's advertised address; "" for version 0.1, which does not report it
 	Cluster wire.ClusterID
@@ -35,7 +34,7 @@ const (
 	// maxDiscovered is the maximum number of addresses that Config.Discover may return. It exceeds
 	// the size of any cluster.
 	maxDiscovered = 256
-	// maxIntroductions limits how many discovered addresses are queried concurrently.
+	// maxIntroductions limits how many addresses are queried concurrently.
 	maxIntroductions = 32
 )
 
@@ -76,9 +75,8 @@ func (m *Bootstrapper) discover(ctx context.Context) []string {
 	return result.nodes
 }
 
-// introductions calls Config.Discover, and asks the node at each address to identify itself. It
-// returns the replies by discovered address, and omits nodes that do not reply. With an error, the
-// result may be incomplete.
+// introductions calls introduce for the addresses from Config.Discover. With an error, the result
+// may be incomplete.
 func (m *Bootstrapper) introductions(ctx context.Context) (map[string]Introduction, error) {
 	discoverCtx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
 	addrs, err := m.config.Discover(discoverCtx)
@@ -89,6 +87,12 @@ func (m *Bootstrapper) introductions(ctx context.Context) (map[string]Introducti
 	if len(addrs) > maxDiscovered {
 		return nil, fmt.Errorf("discovery returned %d addresses; the limit is %d", len(addrs), maxDiscovered)
 	}
+	return m.introduce(ctx, addrs), err
+}
+
+// introduce asks the node at each address to identify itself, and returns the replies by address.
+// It omits nodes that do not reply.
+func (m *Bootstrapper) introduce(ctx context.Context, addrs []string) map[string]Introduction {
 	var mu sync.Mutex
 	all := map[string]Introduction{}
 	var queries errgroup.Group
@@ -99,7 +103,7 @@ func (m *Bootstrapper) introductions(ctx context.Context) (map[string]Introducti
 			defer cancel()
 			intro, err := m.config.Network.Introduce(ctx, addr)
 			if err != nil {
-				m.config.Logger.Debug("discovered address is unreachable", "address", addr, "err", err)
+				m.config.Logger.Debug("address is unreachable", "address", addr, "err", err)
 				return nil
 			}
 			mu.Lock()
@@ -108,7 +112,8 @@ func (m *Bootstrapper) introductions(ctx context.Context) (map[string]Introducti
 			return nil
 		})
 	}
-	return all, errors.Join(queries.Wait(), err)
+	_ = queries.Wait() // no query returns an error
+	return all
 }
 
 // warnOfForeignNodes warns if a node of another cluster responds at a discovered address. Any other

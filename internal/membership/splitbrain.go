@@ -4,8 +4,6 @@ import (
 	"context"
 	"slices"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 )
 
 // A recovery or a restore creates a new cluster, and leaves the old members' directories as they
@@ -59,23 +57,11 @@ func (m *Bootstrapper) findOtherClusterPeers(ctx context.Context) (found []strin
 		return nil
 	}
 	peers := peersToAsk(m.config.Address, m.config.Peers, addresses(m.config.Raft.Servers()))
-	inOther := make([]bool, len(peers))
-	var queries errgroup.Group
-	queries.SetLimit(maxIntroductions)
-	for i, peer := range peers {
-		queries.Go(func() error {
-			ctx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
-			defer cancel()
-			intro, err := m.config.Network.Introduce(ctx, peer)
-			inOther[i] = err == nil && !intro.Cluster.IsZero() && intro.Cluster != own
-			return nil
-		})
-	}
-	_ = queries.Wait() // no query returns an error
-	for i, peer := range peers {
-		if inOther[i] {
+	for peer, intro := range m.introduce(ctx, peers) {
+		if !intro.Cluster.IsZero() && intro.Cluster != own {
 			found = append(found, peer)
 		}
 	}
+	slices.Sort(found)
 	return found
 }
