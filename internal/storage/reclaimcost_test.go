@@ -63,7 +63,7 @@ func (s scaledStore) apply(fill func(*Batch)) {
 		fill(b)
 		require.NoError(s.t, b.SetApplied(Position{Index: s.version}))
 	})
-	s.Throttle(s.t.Context(), true, time.Second)
+	s.Throttle(s.t.Context(), true, time.Second/time.Duration(s.scale))
 }
 
 func numbered(prefix string, i int) []byte { return fmt.Appendf(nil, "%s%08d", prefix, i) }

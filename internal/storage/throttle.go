@@ -38,6 +38,9 @@ const (
 	// buffer fills during a manual compaction. Each flush makes that compaction rewrite levels 0 and
 	// 1 again, up to 128 MiB, so a fast writer gains little and prolongs its own delay. With the
 	// default options the first buffer lasts about 5 s, and each later one 32 s.
+	//
+	// That fails if each batch fills the buffer. The flushes are then at most Throttle's maxDelay
+	// apart, and a compaction whose passes take longer continues until the writer pauses.
 	stepsPerBuffer = 8
 	// throttlePause is the target length of each sleep of a throttled writer. Reads that wait for
 	// the next writes are delayed by as much.
