@@ -113,33 +113,34 @@ func (t countedTable) ReadAt(b []byte, at int64) (int, error) {
 // A writer replaces its oldest values at 10 MiB/s. Times are divided by the scale too, so the rates
 // are real.
 func TestReclaimingKeepsUpWithAWriter(t *testing.T) {
-	const size, rate = 8 << 10, 10 << 20
+	const rate = 10 << 20
 	ascending := func(i int) []byte { return numbered("job/", i) }
 	scattered := func(i int) []byte { return fmt.Appendf(nil, "job/%016x", uint64(i)*0x9e3779b97f4a7c15) }
 	for _, test := range []struct {
 		name              string
 		key               func(int) []byte
-		scale             int
+		scale, size       int           // size is that of a value, after scaling
 		disk, live, total int           // MiB/s, MiB, MiB
 		written           float64       // limit, in bytes per byte
 		lag               time.Duration // limit
 		only              func(testing.TB)
 	}{
-		{"a queue", ascending, 64, 125, 256, 1536, 6, 5 * time.Second, testmode.OnlyFull},
-		{"a queue on a slow disk", ascending, 16, 64, 256, 1536, 6, 8 * time.Second, testmode.OnlyDeep},
-		{"random keys", scattered, 64, 125, 900, 3072, 10, 5 * time.Second, testmode.OnlyDeep},
+		{"a queue", ascending, 64, 8 << 10, 125, 256, 1536, 6, 5 * time.Second, testmode.OnlyFull},
+		{"a queue on a slow disk", ascending, 16, 8 << 10, 64, 256, 1536, 6, 8 * time.Second, testmode.OnlyDeep},
+		{"random keys", scattered, 64, 8 << 10, 125, 900, 3072, 10, 5 * time.Second, testmode.OnlyDeep},
+		{"values of 8 MiB", ascending, 64, 128 << 10, 125, 256, 1536, 6, 5 * time.Second, testmode.OnlyFull},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			test.only(t)
-			scale := time.Duration(test.scale)
-			live, total := test.live*(1<<20/test.scale/size), test.total*(1<<20/test.scale/size)
+			scale, size := time.Duration(test.scale), test.size
+			live, total := test.live<<20/test.scale/size, test.total<<20/test.scale/size
 			perTable := tableSize >> 20 * time.Second / time.Duration(test.disk) / scale
 			withScaledStore(t, test.scale, slowDisk{newMemoryFiles(), perTable}, func(s scaledStore) {
 				var lag time.Duration
 				var peak int64
 				begun := time.Now()
 				for i := range total {
-					due := begun.Add(time.Duration(i) * time.Second * size / rate)
+					due := begun.Add(time.Duration(i*size) * time.Second / rate)
 					time.Sleep(time.Until(due))
 					s.apply(func(b *Batch) {
 						b.Put(test.key(i+live), s.noise(size), s.version)

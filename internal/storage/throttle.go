@@ -38,10 +38,12 @@ const (
 	// buffer fills during a manual compaction. Each flush makes that compaction rewrite levels 0 and
 	// 1 again, up to 128 MiB, so a fast writer gains little and prolongs its own delay. With the
 	// default options the first buffer lasts about 5 s, and each later one 32 s.
-	//
-	// That fails if each batch fills the buffer. The flushes are then at most Throttle's maxDelay
-	// apart, and a compaction whose passes take longer continues until the writer pauses.
 	stepsPerBuffer = 8
+	// largeBatchRate, in bytes per second, prolongs the sleep after a large batch during a manual
+	// compaction. A batch that fills the buffer causes a flush, and the compaction ends only if one of
+	// its passes fits between two flushes. The sleep takes half of the time that the stall detection
+	// allows for the batch's size; see raftlog.Stopwatch.
+	largeBatchRate = 8 << 20
 	// throttlePause is the target length of each sleep of a throttled writer. Reads that wait for
 	// the next writes are delayed by as much.
 	throttlePause = 20 * time.Millisecond
@@ -84,6 +86,9 @@ func (t *writeThrottle) delay(tables, steps int, isLeader bool, maxDelay time.Du
 	if tables < slow && steps == 0 {
 		return 0
 	}
+	if steps > 0 {
+		maxDelay += time.Duration(min(written, t.buffer)) * time.Second / largeBatchRate
+	}
 	// pressure rises from 0 to 1, and lowers the rate exponentially to minWriteRate.
 	tablePressure := float64(tables-slow+1) / float64(max(t.stop-slow, 1))
 	manualPressure := float64(steps) / stepsPerBuffer
@@ -94,8 +99,8 @@ func (t *writeThrottle) delay(tables, steps int, isLeader bool, maxDelay time.Du
 }
 
 // Throttle sleeps if compactions are falling behind the writes, for at most maxDelay or until ctx
-// is done. The writer calls it after its writes have become visible. Followers start to throttle
-// later than the leader.
+// is done; but see largeBatchRate. The writer calls it after its writes have become visible. Followers
+// start to throttle later than the leader.
 func (s *Store) Throttle(ctx context.Context, isLeader bool, maxDelay time.Duration) {
 	if s.throttle.written < s.throttle.interval {
 		return
