@@ -85,7 +85,10 @@ func (m *member) hasKeys(ctx context.Context) (bool, error) {
 // checkMarker implements the options of an OpenFile after WaitActive, and creates the marker. By
 // then the marker says whether the database exists, so checkMarker does not contact the cluster.
 func (m *member) checkMarker(mode openMode) error {
-	switch exists := isMarker(m.path); {
+	mark, err := readMarker(m.path)
+	switch exists := mark != nil; {
+	case err != nil: // the database may exist
+		return err
 	case exists && mode.mustNotExist:
 		return fs.ErrExist
 	case !exists && mode.mustExist:

@@ -5,8 +5,10 @@ import (
 	"errors"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -267,6 +269,16 @@ func TestWaitActiveKeepsLock(t *testing.T) {
 		require.NoError(t, db.Close())
 		require.NoError(t, <-results)
 	})
+}
+
+// A path that cannot be read is not a missing database, which the program would initialize.
+func TestUnreadableMarkerIsNotMissing(t *testing.T) {
+	loop := filepath.Join(t.TempDir(), "loop")
+	require.NoError(t, os.Symlink(loop, loop))
+	m := &member{path: filepath.Join(loop, "db")}
+	if err := m.checkMarker(openMode{mustExist: true}); !errors.Is(err, syscall.ELOOP) {
+		t.Errorf("got %v, want ELOOP", err)
+	}
 }
 
 func TestCanceledWaitActive(t *testing.T) {
