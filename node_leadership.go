@@ -26,7 +26,8 @@ func (n *Node) leader() string { return n.raft.Leader() }
 
 // TransferLeadership makes the voter at address the leader, and returns once that voter leads. It
 // can be called on any member. An empty address selects the voter that responded to the leader most
-// recently. Writes wait during the transfer.
+// recently. Writes wait during the transfer. If the voter neither takes over nor refuses, [LeaseReads]
+// cost as much as linearizable reads until the next election.
 //
 // A leader normally hands over to a voter that would commit three times faster. A leader that is
 // named here does not, until no other voter has looked that much faster for ten minutes.

@@ -132,12 +132,14 @@ func (r raftNode) MayFollow(ctx context.Context, leader string, term uint64) err
 // AskToCampaign asks a voter to start an election, to transfer leadership; see serveCampaign.
 func (r raftNode) AskToCampaign(ctx context.Context, voter string, term uint64) error {
 	_, err := r.n.peers.Call(ctx, voter, protocol.MethodCampaign, binary.BigEndian.AppendUint64(nil, term))
-	declined := errors.Is(err, ErrUnreachable) || errors.Is(err, ErrPeerRefused) // not sent; see rpc.Pool.Call
 	if rpc.Answered(err) {
 		err = protocol.RemoteStopped(ErrUnreachable, voter, protocol.DecodeError(err))
-		declined = errors.Is(err, ErrPeerRefused)
+		if errors.Is(err, ErrPeerRefused) { // all versions refuse before raft sees the request
+			return errs.WithCause(consensus.ErrDeclined, err)
+		}
+		return err
 	}
-	if declined {
+	if errors.Is(err, ErrUnreachable) || errors.Is(err, ErrPeerRefused) { // not sent; see rpc.Pool.Call
 		return errs.WithCause(consensus.ErrDeclined, err)
 	}
 	return protocol.NoAnswer(voter, err)

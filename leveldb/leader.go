@@ -45,7 +45,7 @@ func (m *member) claimLeadership(ctx context.Context) {
 	if allowed {
 		err = m.node.TransferLeadership(attempt, stats.Address)
 	}
-	if err != nil && ctx.Err() == nil {
+	if err != nil && ctx.Err() == nil && stats.State != skiff.StateLeader {
 		m.log().Info("the active machine could not become the leader, and will try again", "reason", err)
 	}
 }

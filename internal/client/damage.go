@@ -17,7 +17,7 @@ const corruptionExpiry = time.Hour
 
 // readWithFailover is like withFailover, but also retries after ErrCorrupt, once per node, and
 // after a move to a faster node. So attempt may be called again after it has succeeded.
-func (c *Client) readWithFailover(ctx context.Context, attempt func(ctx context.Context, node string) error) error {
+func (c *Client) readWithFailover(ctx context.Context, consistency byte, attempt func(ctx context.Context, node string) error) error {
 	var damaged []string // the nodes that have returned ErrCorrupt
 	for {
 		var lastNode string
@@ -25,7 +25,7 @@ func (c *Client) readWithFailover(ctx context.Context, attempt func(ctx context.
 			lastNode = node
 			begun := time.Now()
 			err := attempt(ctx, node)
-			c.noteRead(time.Since(begun))
+			c.noteRead(consistency, time.Since(begun))
 			return err
 		})
 		if (err == nil || errors.Is(err, leveldb.ErrNotFound)) && c.movedFrom(ctx, lastNode) {

@@ -39,10 +39,13 @@ type readPace struct {
 	took  [16]atomic.Int64 // ring of the durations of the latest reads
 	count atomic.Uint64
 
-	checking atomic.Bool // a goroutine runs checkPace, and owns search
-	search   latency.Search
+	checking  atomic.Bool // a goroutine runs checkPace, and owns the next three fields
+	node      string      // the current node at the last check
+	search    latency.Search
+	stayUntil time.Time
 
-	move atomic.Pointer[move] // the latest, or nil
+	move       atomic.Pointer[move] // the latest, or nil
+	readsStale atomic.Bool          // the client has made a stale read
 }
 
 // typical returns the median of the latest reads.
@@ -56,19 +59,26 @@ func (p *readPace) typical() time.Duration {
 }
 
 // noteRead records how long a read has taken. It does not block.
-func (c *Client) noteRead(took time.Duration) {
+func (c *Client) noteRead(consistency byte, took time.Duration) {
 	p := &c.pace
+	if consistency == protocol.StaleReads && !p.readsStale.Load() {
+		p.readsStale.Store(true)
+	}
 	p.took[p.count.Add(1)%uint64(len(p.took))].Store(int64(took))
 	if took >= latency.Margin && !c.pinned && !p.checking.Load() && !p.checking.Swap(true) {
-		c.Go(c.checkPace)
+		c.Go(func(ctx context.Context) { c.checkPace(ctx, consistency) })
 	}
 }
 
-// checkPace makes one attempt to find a faster node, if one is due.
-func (c *Client) checkPace(ctx context.Context) {
+// checkPace makes one attempt to find a node that is faster for reads of this consistency, if an
+// attempt is due.
+func (c *Client) checkPace(ctx context.Context, consistency byte) {
 	p := &c.pace
 	defer p.checking.Store(false)
-	if !p.search.Due(p.typical()) {
+	if node := c.Node(); node != p.node { // after a failover
+		p.node, p.search, p.stayUntil = node, latency.Search{}, time.Time{}
+	}
+	if time.Now().Before(p.stayUntil) || !p.search.Due(p.typical()) {
 		syncutil.Sleep(ctx, compareSpread/8) // so that not each slow read starts a goroutine
 		return
 	}
@@ -76,8 +86,8 @@ func (c *Client) checkPace(ctx context.Context) {
 		return
 	}
 	current, other := c.pickRival()
-	if other != "" && c.isMuchFaster(ctx, other, current) && c.moveTo(ctx, other, current) {
-		syncutil.Sleep(ctx, stayAfterMove)
+	if other != "" && c.isMuchFaster(ctx, consistency, other, current) && c.moveTo(ctx, other, current) {
+		p.node, p.search, p.stayUntil = other, latency.Search{}, time.Now().Add(stayAfterMove)
 	}
 }
 
@@ -96,13 +106,13 @@ func (c *Client) pickRival() (current, other string) {
 
 // isMuchFaster reports whether even the slowest read at the other node is much faster than a typical
 // read at the current node. So jitter or loss that all nodes share favors none.
-func (c *Client) isMuchFaster(ctx context.Context, other, current string) bool {
+func (c *Client) isMuchFaster(ctx context.Context, consistency byte, other, current string) bool {
 	typical := c.pace.typical()
-	if typical < latency.Margin || !latency.MuchFaster(c.timeRead(ctx, other), typical) {
+	if typical < latency.Margin || !latency.MuchFaster(c.timeRead(ctx, consistency, other), typical) {
 		return false
 	}
 	sample := func(node string) latency.Samples {
-		return latency.Sample(ctx, compareReads, compareInterval, func() time.Duration { return c.timeRead(ctx, node) })
+		return latency.Sample(ctx, compareReads, compareInterval, func() time.Duration { return c.timeRead(ctx, consistency, node) })
 	}
 	var there latency.Samples
 	var sampling sync.WaitGroup
@@ -112,9 +122,9 @@ func (c *Client) isMuchFaster(ctx context.Context, other, current string) bool {
 	return latency.MuchFaster(there.Quantile(1), min(here.Quantile(0.5), typical))
 }
 
-// timeRead returns how long a linearizable read of nothing takes at a node, without the time to
-// connect. It returns latency.Never if the read fails.
-func (c *Client) timeRead(ctx context.Context, node string) time.Duration {
+// timeRead returns how long a read of nothing takes at a node, without the time to connect. It
+// returns latency.Never if the read fails.
+func (c *Client) timeRead(ctx context.Context, consistency byte, node string) time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	conn, err := c.connTo(ctx, node, c.timeout)
@@ -123,7 +133,7 @@ func (c *Client) timeRead(ctx context.Context, node string) time.Duration {
 	}
 	begun := time.Now()
 	// Every version serves this request, and every role may make it.
-	noVersion := binary.BigEndian.AppendUint64([]byte{protocol.LinearizableReads}, math.MaxUint64)
+	noVersion := binary.BigEndian.AppendUint64([]byte{consistency}, math.MaxUint64)
 	_, err = conn.Call(ctx, protocol.MethodTimeOf, protocol.WithDeadline(ctx, noVersion))
 	if !errors.Is(protocol.DecodeError(err), leveldb.ErrNotFound) {
 		return latency.Never
@@ -132,9 +142,10 @@ func (c *Client) timeRead(ctx context.Context, node string) time.Duration {
 }
 
 // A move replaces the current node with a faster one. Stale reads must not go back in time because
-// of that. So from its start, the client holds back the results of the old node. It then makes a
-// linearizable read at the new node, which thereby has all that the client has returned. If that
-// succeeds, the reads that were held back are repeated at the new node. Otherwise the client stays.
+// of that. So from its start, a client that makes such reads holds back all results of the old node.
+// It then makes a linearizable read at the new node, which thereby has all that the client has
+// returned. If that succeeds, the requests that were held back are repeated at the new node.
+// Otherwise the client stays.
 type move struct {
 	from    string
 	decided chan struct{}
@@ -149,17 +160,25 @@ func (c *Client) moveTo(ctx context.Context, to, from string) (made bool) {
 	c.pace.move.Store(m)
 	ctx, cancel := context.WithTimeout(ctx, c.pace.typical())
 	defer cancel()
-	if m.made = c.timeRead(ctx, to) < latency.Never && c.Node() == from; m.made {
-		c.setCurrentNode(to)
+	if m.made = c.timeRead(ctx, protocol.LinearizableReads, to) < latency.Never && c.Node() == from; m.made {
+		c.replaceCurrentNode(to)
 	}
 	return m.made
+}
+
+// replaceCurrentNode makes node the current node, and the former one the last choice of a failover.
+func (c *Client) replaceCurrentNode(node string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	rest := slices.DeleteFunc(slices.Concat(c.nodes[1:], c.nodes[:1]), func(a string) bool { return a == node })
+	c.nodes = append([]string{node}, rest...)
 }
 
 // movedFrom reports whether a result of node must be discarded, because the client has moved away
 // from it. It waits for a move in progress, and also returns true if ctx is done before that.
 func (c *Client) movedFrom(ctx context.Context, node string) bool {
 	m := c.pace.move.Load()
-	if m == nil || m.from != node {
+	if m == nil || m.from != node || !c.pace.readsStale.Load() {
 		return false
 	}
 	select {

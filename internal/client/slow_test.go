@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/multiformats/go-multiaddr"
+
+	"github.com/skiffdb/skiff/internal/kv/protocol"
 )
 
 // blackHole is a transport whose dials never complete.
@@ -32,7 +34,7 @@ func TestClientStaysUnlessNewNodeCatchesUp(t *testing.T) {
 		synctest.Wait()
 
 		begun, attempts := time.Now(), 0
-		err := c.readWithFailover(t.Context(), func(context.Context, string) error { attempts++; return nil })
+		err := c.readWithFailover(t.Context(), protocol.StaleReads, func(context.Context, string) error { attempts++; return nil })
 		if took := time.Since(begun); err != nil || attempts != 1 || took != typical || c.Node() != slow {
 			t.Errorf("got %v after %d attempts and %v, at %s; want one attempt and %v, at %s", err, attempts, took, c.Node(), typical, slow)
 		}

@@ -65,7 +65,7 @@ func (c *Client) View(ctx context.Context, consistency byte) (*View, error) {
 			v.Release()
 		}
 	}
-	err := c.readWithFailover(ctx, func(ctx context.Context, node string) (err error) {
+	err := c.readWithFailover(ctx, consistency, func(ctx context.Context, node string) (err error) {
 		discard()
 		v, err = c.openView(ctx, node, consistency)
 		return err

@@ -54,8 +54,8 @@ const (
 	eagerFor = 10 * time.Second
 	// MaxPause is the longest pause of a Search.
 	MaxPause = 5 * time.Minute
-	// calmFor is how long the latency must stay below Margin before a Search forgets its pauses.
-	calmFor = time.Minute
+	// calmFor is how long the latency must stay low before a Search forgets that it was high.
+	calmFor = 10 * time.Second
 )
 
 // A Search schedules the attempts to find a faster node. Latency that all nodes share, as between
@@ -63,19 +63,27 @@ const (
 // or returns after a calm. The zero value is ready for use. It is not safe for concurrent use.
 type Search struct {
 	began     time.Time
-	level     time.Duration // the latency at that time
-	lastSlow  time.Time
+	level     time.Duration // the latency at that time, or a much lower one that has lasted since
+	lastHigh  time.Time     // when the latency was last above half of level
+	lastSlow  time.Time     // when it last reached Margin
 	attempted time.Time
 }
 
 // Due reports whether to make an attempt now, given the current latency.
 func (s *Search) Due(current time.Duration) bool {
-	if current < Margin {
-		return false
-	}
 	now := time.Now()
-	if current > 2*s.level || now.Sub(s.lastSlow) > calmFor {
-		s.began, s.level, s.attempted = now, current, now
+	switch {
+	case current < Margin:
+		if now.Sub(s.lastSlow) > calmFor {
+			s.level = 0
+		}
+		return false
+	case current > 2*s.level || now.Sub(s.lastSlow) > MaxPause: // the caller may be silent during a calm
+		*s = Search{began: now, level: current, lastHigh: now, attempted: now}
+	case current > s.level/2:
+		s.lastHigh = now
+	case now.Sub(s.lastHigh) > calmFor:
+		s.level, s.lastHigh = current, now
 	}
 	s.lastSlow = now
 	pause := min(s.attempted.Sub(s.began)-eagerFor, MaxPause) // doubles with each attempt

@@ -45,9 +45,11 @@ func TestSearch(t *testing.T) {
 			{"then with the longest pause", 3 * Margin, 3000, 10},
 			{"twice as slow", 5 * Margin, 10, 10},
 			{"pauses again", 5 * Margin, 590, 11},
-			{"a short calm", 0, 10, 0},
+			{"a short calm", 0, 5, 0},
 			{"changes nothing", 5 * Margin, 10, 0},
-			{"a long calm", 0, 61, 0},
+			{"much less slow", 2 * Margin, 20, 0},
+			{"as slow as before", 5 * Margin, 10, 10},
+			{"a long calm", 0, 11, 0},
 			{"starts anew", 2 * Margin, 10, 10},
 		} {
 			attempts := 0

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -24,44 +25,49 @@ type Handover struct {
 
 // watchReasons makes the handovers of this node, until ctx is done.
 func (l *Leader) watchReasons(ctx context.Context, damaged Reason) {
-	var (
-		reasons   []Reason // the most serious first
-		reasonsOf uint64   // their term
-		attempted time.Time
-	)
+	var current *reasons
+	var attempted time.Time
 	for range syncutil.Every(ctx, min(time.Second, 2*l.config.HeartbeatTimeout)) {
 		term, err := l.Term()
 		if err != nil {
 			continue
 		}
-		if term != reasonsOf {
-			reasonsOf = term
-			reasons = []Reason{damaged, (&inboundWatch{leader: l}).handover, (&paceWatch{leader: l}).handover}
+		if current == nil || current.term != term {
+			current = &reasons{term, damaged, (&inboundWatch{leader: l}).handover, (&paceWatch{leader: l}).handover}
 		}
-		// The checks also run during the backoff, because checkInbound admits voters.
-		if h := l.firstHandover(ctx, reasons); h != nil && time.Since(attempted) >= handoverBackoff {
+		leading, cancel := l.config.Raft.WhileLeading(ctx)
+		h := current.check(leading, time.Since(attempted) < handoverBackoff)
+		stillLeads := leading.Err() == nil
+		cancel()
+		if h != nil && stillLeads {
 			attempted = time.Now()
 			l.carryOut(ctx, h)
 		}
 	}
 }
 
-// firstHandover returns the handover of the first reason that applies, or nil.
-func (l *Leader) firstHandover(ctx context.Context, reasons []Reason) *Handover {
-	ctx, cancel := l.config.Raft.WhileLeading(ctx)
-	defer cancel()
-	for _, reason := range reasons {
-		if h := reason(ctx); h != nil && ctx.Err() == nil {
-			return h
-		}
+// reasons are the checks of one term.
+type reasons struct {
+	term                   uint64
+	damaged, inbound, slow Reason
+}
+
+// check returns the handover of the most serious reason that applies, or nil.
+func (r *reasons) check(ctx context.Context, backingOff bool) *Handover {
+	blocked := r.inbound(ctx) // in any case, because it also admits voters
+	if backingOff {
+		return nil
 	}
-	return nil
+	if h := cmp.Or(r.damaged(ctx), blocked); h != nil {
+		return h
+	}
+	return r.slow(ctx)
 }
 
 // carryOut makes a handover, and reports it to the operator.
 func (l *Leader) carryOut(ctx context.Context, h *Handover) {
 	switch err := h.Transfer(ctx); {
-	case err == nil:
+	case err == nil, !l.config.Raft.IsLeader(): // an error then concerns only the successor
 		l.config.Warn(h.Why, "gave up the leadership")
 	case ctx.Err() == nil:
 		l.config.Warn(fmt.Errorf("%w; the transfer has failed: %w", h.Why, err), "cannot give up the leadership")

@@ -37,35 +37,37 @@ const (
 
 // paceWatch is the state of a leader's search for a faster voter.
 type paceWatch struct {
-	leader *Leader
-	search latency.Search
+	leader   *Leader
+	search   latency.Search
+	previous time.Duration // the commit estimate at the last check
 }
 
 // handover is the [Reason] of a slow leader. It sends nothing while the leader's syncs and heartbeats
 // are fast, and measures in full only if a single sample is promising.
 func (w *paceWatch) handover(ctx context.Context) *Handover {
 	l := w.leader
-	estimate := l.config.Raft.CommitEstimate()
+	current := l.config.Raft.CommitEstimate()
+	estimate := min(current, w.previous) // ignores a busy disk's single slow syncs
+	w.previous = current
 	if !w.search.Due(estimate) {
 		return nil
 	}
-	r := l.findRival(ctx, 1)
-	if estimate < latency.Factor*r.commit {
+	if !latency.MuchFaster(l.findRival(ctx, 1).commit, estimate) {
+		return nil
+	}
+	stopWriting := l.keepDisksWriting(ctx)
+	r := l.findRival(ctx, paceSamples)
+	stopWriting()
+	stillSlow := l.config.Raft.CommitEstimate() >= latency.Factor*r.commit
+	if !latency.MuchFaster(r.commit, r.leaderCommit) || !stillSlow {
 		return nil
 	}
 	if l.mustStay() {
 		l.stay()
 		if l.warned.First("slow leader", time.Hour) {
-			l.config.Logger.Info("another voter looks faster, but a transfer has named this leader, so it stays",
-				"voter", r.address, "commit", estimate, "commit_there", r.commit)
+			l.config.Logger.Info("another voter would be faster, but a transfer has named this leader, so it stays",
+				"voter", r.address, "commit", r.leaderCommit, "commit_there", r.commit)
 		}
-		return nil
-	}
-	stopWriting := l.keepDisksWriting(ctx)
-	r = l.findRival(ctx, paceSamples)
-	stopWriting()
-	stillSlow := l.config.Raft.CommitEstimate() >= latency.Factor*r.commit
-	if !latency.MuchFaster(r.commit, r.leaderCommit) || !stillSlow || l.mustStay() {
 		return nil
 	}
 	return &Handover{Why: r.explain(), Transfer: func(ctx context.Context) error {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"math/rand/v2"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -43,6 +44,43 @@ func TestClientStays(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// Stale reads do not depend on the distance between members, so the comparison must not either.
+func TestClientWithStaleReadsMoves(t *testing.T) {
+	run(t, 3, true, func(c *cluster) {
+		for _, i := range c.Members() {
+			c.isolateBy(i, skifftest.Link{Delay: 20 * ms})
+			c.SetLink(i, skifftest.Client, near)
+			c.SetLink(skifftest.Client, i, near)
+		}
+		db := c.dial(c.follower(1), skiff.DialOptions{})
+		c.SetLink(skifftest.Client, c.follower(1), skifftest.Link{Delay: 100 * ms})
+		load.Open(10, 10*time.Second, defaultTimeout, get(db.WithConsistency(skiff.StaleReads)))
+		c.wantLeft(db, c.follower(1))
+	})
+}
+
+// If the faster node fails, the client does not settle on the slow one again.
+func TestClientDoesNotReturnToSlowNode(t *testing.T) {
+	run(t, 5, false, func(c *cluster) {
+		slow := c.follower(1)
+		db := c.dial(slow, skiff.DialOptions{})
+		c.isolateBy(slow, far)
+		load.Open(10, 10*time.Second, defaultTimeout, get(db))
+		c.wantLeft(db, slow)
+		faster := c.nodeOf(db)
+		c.Stop(slices.IndexFunc(c.Members(), func(i int) bool { return c.Address(i) == faster }))
+		load.Open(10, 15*time.Second, defaultTimeout, get(db))
+		c.wantLeft(db, slow)
+	})
+}
+
+func (c *cluster) wantLeft(db *skiff.DB, member int) {
+	c.t.Helper()
+	if c.nodeOf(db) == c.Address(member) {
+		c.t.Errorf("the client is at the slow member %d", member)
 	}
 }
 
@@ -167,8 +205,6 @@ func TestMoveKeepsTheClientsPlace(t *testing.T) {
 		if n := binary.BigEndian.Uint64(value); n != 0 || watched.Load() != writes {
 			c.t.Errorf("got %d in the snapshot and %d changes in the watch, want 0 and %d", n, watched.Load(), writes)
 		}
-		if c.nodeOf(db) == c.Address(c.leader) {
-			c.t.Error("the client has not moved")
-		}
+		c.wantLeft(db, c.leader)
 	})
 }

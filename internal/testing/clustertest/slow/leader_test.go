@@ -48,6 +48,12 @@ func slowDisk(c *cluster)  { c.SlowDisk(c.leader, slowSync) }
 
 func allLinks(l skifftest.Link) func(*cluster) { return func(c *cluster) { c.SetLinks(l) } }
 
+func (c *cluster) oneSlowSync(i int, d time.Duration) {
+	c.SlowDisk(i, d)
+	require.NoError(c.t, put(c.DB(i), 1)(c.t.Context()))
+	c.HealDisk(i)
+}
+
 // prefer sets a placement policy that prefers the members' regions, in this order.
 func (c *cluster) prefer(members ...int) {
 	p := skiff.Placement{Voters: 3}
@@ -88,6 +94,7 @@ func TestSlowLeaderHandsOverOnce(t *testing.T) {
 		}},
 		{name: "slow disk after a time of slow links", rate: 2, lasts: 10 * time.Second, fault: func(c *cluster) {
 			c.SetLinks(skifftest.Link{Delay: 10 * ms})
+			c.oneSlowSync(c.leader, 150*ms)
 			time.Sleep(3 * time.Minute)
 			slowDisk(c)
 		}},
@@ -108,9 +115,7 @@ func TestLeaderStaysIfNoVoterIsMuchFaster(t *testing.T) {
 			slowDisk(c)
 		}},
 		{name: "one slow sync", quick: true, lasts: 20 * time.Second, fault: func(c *cluster) {
-			c.SlowDisk(c.leader, 900*ms)
-			require.NoError(c.t, put(c.DB(c.leader), 1)(c.t.Context()))
-			c.HealDisk(c.leader)
+			c.oneSlowSync(c.leader, 900*ms)
 		}},
 		{name: "slow for 2 s in 10", rate: 10, lasts: 2 * time.Minute, fault: func(c *cluster) {
 			c.running.Go(func() {
@@ -154,21 +159,26 @@ func TestSlowLeaderRespectsTheOperator(t *testing.T) {
 	})
 }
 
-// A named leader stays while it is slow. If it was fast for ten minutes, it hands over like any other.
+// A named leader stays while it is slow. After ten minutes in which it was fast but for single syncs,
+// it hands over like any other.
 func TestNamedLeader(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct {
-		fastFor   time.Duration
-		elections uint64
-	}{"slow at once": {0, 1}, "slow later": {11 * time.Minute, 2}} {
-		fastFor, elections := c.fastFor, c.elections
-		t.Run(name, func(t *testing.T) {
-			run(t, 3, fastFor == 0, func(c *cluster) {
-				require.NoError(c.t, c.Client().Cluster().TransferLeadership(c.t.Context(), c.Address(c.follower(1))))
-				time.Sleep(fastFor)
-				c.isolateBy(c.follower(1), far)
+	for _, s := range []struct {
+		name        string
+		fastMinutes int
+		elections   uint64
+	}{{"slow at once", 0, 1}, {"slow later", 11, 2}} {
+		t.Run(s.name, func(t *testing.T) {
+			run(t, 3, s.fastMinutes == 0, func(c *cluster) {
+				named := c.follower(1)
+				require.NoError(c.t, c.Client().Cluster().TransferLeadership(c.t.Context(), c.Address(named)))
+				for range s.fastMinutes {
+					c.oneSlowSync(named, 50*ms)
+					time.Sleep(time.Minute)
+				}
+				c.isolateBy(named, far)
 				time.Sleep(20 * time.Second)
-				c.wantElections(elections)
+				c.wantElections(s.elections)
 			})
 		})
 	}
