@@ -12,7 +12,10 @@ import (
 //
 // All methods of the handle work as usual, with the same guarantees, but use only the extension's
 // keys. Other handles never return these keys. The length of name counts towards
-// [Limits.MaxKeySize].
+// [Limits.MaxKeySize]. The name may contain any bytes.
+//
+// All keys that one write changes get the same version, in any key space. A range read in a
+// transaction conflicts only with writes in its own key space.
 //
 // A client needs the admin permission; see [Cluster.Grant]. If name starts with "user/", the client
 // instead needs the permissions that it would need for the same keys in the application's key

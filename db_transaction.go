@@ -283,7 +283,8 @@ func (tx *Tx) Delete(key []byte) error {
 //
 // If fn reads a key through tx and writes it through db, it conflicts with itself on every attempt.
 // A slow fn can also starve while faster writers keep changing the keys that it reads. Update
-// reports both causes in a warning, and in the error that it returns when ctx is done.
+// reports both causes in a warning, and in the error that it returns when ctx is done. To avoid
+// starvation, do the slow work before Update, or make all writers of these keys take a lock.
 //
 // Transactions that conflict on the same key, or on the first key of the same range, queue up and
 // retry in arrival order. Each takes one read and one commit, so a hot key allows a few hundred

@@ -31,6 +31,9 @@ import (
 //
 // To rotate the CA, first add the new CA to CAFile on all nodes and clients. To enable TLS on a
 // running cluster, do one rolling restart with AllowPlain, and a second without it.
+//
+// A node emits a daily [Warning] in the last 14 days before its certificate expires. For a
+// short-lived certificate, the warnings start in the last quarter of its lifetime.
 type TLS struct {
 	CertFile, KeyFile string // the certificate and private key of this node or client
 	CAFile            string // the certificates of all trusted CAs

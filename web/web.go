@@ -8,6 +8,8 @@
 // match [skiff.DB]: reads and writes are linearizable on any node, and a write with an unknown
 // outcome returns a token with which the client can look up the result. After an access token is
 // revoked, its watches can continue for up to 30 s.
+//
+// If-Match accepts an ETag that a proxy has made weak or has extended, as in "5-gzip".
 package web
 
 import (
