@@ -10,6 +10,10 @@ import "github.com/hashicorp/raft"
 // A vouch is weaker than a heartbeat's reply, and is never recorded in [Acks]. The leader does not
 // know when it was made, so it proves nothing for other reads. It promises nothing about future
 // votes, so it extends no lease.
+//
+// Package internal/testing/readmodel checks this protocol by exhaustive search, with up to four
+// nodes, three terms and two membership changes. It omits snapshots and rolled-back disks, and
+// assumes that terms never fall. If you change a check here, or their order, change the model too.
 
 // Follows returns the term in which this member would now accept a heartbeat from leader, or 0.
 // This member has then neither voted nor accepted entries in a later term.
