@@ -418,4 +418,13 @@ var coreBugs = []bug{
 		}},
 		says: `has deposed the leader`, test: "TestThirdReturnsToTwoOlderCopies", alone: true,
 	},
+	{
+		name: "a heartbeat lowers the term in memory",
+		edits: []edit{{
+			file: "internal/consensus/termstore.go",
+			old:  "value > s.term()",
+			new:  "false",
+		}},
+		says: `the term has fallen`, of: "internal/consensus", test: "TestTermInMemoryNeverFalls", alone: true,
+	},
 }

@@ -1,6 +1,6 @@
 package faults_test
 
-// readBugs break the conditions under which vouched and overlapping reads are linearizable.
+// readBugs break the conditions under which vouched, overlapping and lease reads are linearizable.
 var readBugs = []bug{
 	{
 		name: "a follower vouches for an old term",
@@ -46,6 +46,15 @@ var readBugs = []bug{
 			new:  "true",
 		}},
 		says: `deposed meanwhile: the vouch is accepted`, of: "internal/consensus", test: "TestLeaderRefusesVouch", alone: true,
+	},
+	{
+		name: "a deposed leader serves a lease read",
+		edits: []edit{{
+			file: "internal/consensus/readindex.go",
+			old:  " && r.leadsIn(term), nil",
+			new:  ", nil",
+		}},
+		says: `deposed during the call has its lease`, of: "internal/consensus", test: "TestLeaseReadChecksTermLast", alone: true,
 	},
 	{
 		name: "a vouch needs no majority",
