@@ -36,6 +36,7 @@ var _ interface {
 	nemesis.LeaderMover
 	nemesis.Misconfigurer
 	nemesis.Resizer
+	nemesis.Slower
 	nemesis.Wiper
 } = cluster{}
 
@@ -72,7 +73,7 @@ func shakeAll(t *testing.T, d time.Duration, clusters ...*skifftest.Cluster) {
 		var shaken sync.WaitGroup
 		for _, c := range clusters {
 			seed := rand.NewPCG(c.Seed(), round).Uint64()
-			shaken.Go(func() { faults.Shake(t, c, seed, min(20*time.Second, time.Until(end))) })
+			shaken.Go(func() { faults.Shake(t, c, seed, min(time.Minute, time.Until(end))) })
 		}
 		shaken.Wait()
 	}

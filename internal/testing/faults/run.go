@@ -97,17 +97,28 @@ func (r *run) round() {
 	})
 	defer load.Stop()
 	load.Await(5 * len(load.parts))
-	ctx, cancel := context.WithTimeout(load.working, min(r.options.Round, r.options.Duration-time.Since(r.start)))
-	defer cancel()
-	for ctx.Err() == nil && r.more() {
-		r.step(ctx, load, r.schedule.Next())
-	}
+	r.injectFaults(load)
 	load.End()
 	for workload, n := range load.Operations() {
 		r.operations[workload] += n
 	}
 	r.measureHeap()
 	r.logProgress()
+}
+
+// injectFaults applies the steps of one round. A long step extends the round, but not the run.
+func (r *run) injectFaults(load *Load) {
+	runCtx, cancelRun := context.WithDeadline(load.working, r.start.Add(r.options.Duration))
+	defer cancelRun()
+	roundCtx, cancelRound := context.WithTimeout(runCtx, r.options.Round)
+	defer cancelRound()
+	for roundCtx.Err() == nil && r.more() {
+		if s := r.schedule.Next(); s.Long() {
+			r.step(runCtx, load, s)
+		} else {
+			r.step(roundCtx, load, s)
+		}
+	}
 }
 
 // step injects the faults of one step and heals them. If the faults spare some clients, it holds

@@ -32,6 +32,17 @@ func (c Delayed) Degrade(l nemesis.Link) {
 	c.SetLinks(skifftest.Link(l))
 }
 
+// DegradeNode implements [nemesis.Slower].
+func (c Delayed) DegradeNode(i int, l nemesis.Link) {
+	l.Delay += c.Delay
+	for _, peer := range append(c.Members(), skifftest.Client) {
+		if peer != i {
+			c.SetLink(i, peer, skifftest.Link(l))
+			c.SetLink(peer, i, skifftest.Link(l))
+		}
+	}
+}
+
 // Heal implements [nemesis.System].
 func (c Delayed) Heal() {
 	c.Cluster.Heal()

@@ -45,6 +45,10 @@ type Fault struct {
 	// could be lost than the cluster tolerates.
 	Alone bool
 
+	// Long means that the fault must last longer than nodes take to react to it. Only the end of
+	// the test should cut it short.
+	Long bool
+
 	// Possible reports whether the fault can be injected into a system. Nil means always.
 	Possible func(System) bool
 
@@ -128,7 +132,8 @@ func Possible(s System, faults []Fault) (possible []Fault) {
 
 // All returns all faults of this package.
 func All() []Fault {
-	return slices.Concat(NodeFaults(), NetworkFaults(), LeadershipFaults(), MemberFaults(), OperatorFaults(), GrayFaults())
+	return slices.Concat(NodeFaults(), NetworkFaults(), LeadershipFaults(), MemberFaults(), OperatorFaults(), GrayFaults(),
+		SlowMemberFaults())
 }
 
 // implements reports whether a system implements T.

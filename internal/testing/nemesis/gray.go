@@ -8,8 +8,8 @@ func GrayFaults() []Fault {
 	repairable := func(s System) bool { return implements[Gray](s) && len(s.Members()) >= 3 }
 	return []Fault{
 		{Name: "all disks are nearly full", Kind: OnNodes, Possible: implements[Gray], Begin: nearlyFull},
-		{Name: "a follower's disk hangs", Kind: OnNodes, Possible: implements[Gray], Begin: hangingDisk},
-		{Name: "the leader's MTU is too small", Kind: OnNetwork, Possible: implements[Gray], Begin: smallMTU},
+		{Name: "a follower's disk hangs", Kind: OnNodes, Long: true, Possible: implements[Gray], Begin: hangingDisk},
+		{Name: "the leader's MTU is too small", Kind: OnNetwork, Long: true, Possible: implements[Gray], Begin: smallMTU},
 		{Name: "a replica is corrupt", Kind: OnNodes, Possible: repairable, Begin: func(s *Scene) func() { return s.corrupt(s.anyNode()) }},
 		{Name: "two replicas are corrupt", Kind: OnNodes, Alone: true, Possible: repairable, Begin: func(s *Scene) func() {
 			return s.corrupt(s.all()[:2]...)

@@ -61,6 +61,15 @@ type Degrader interface {
 	Degrade(l Link)
 }
 
+// Slower is a [System] in which a single node can be slow.
+type Slower interface {
+	Disks
+
+	// DegradeNode gives this quality to a node's links with all members and with [Client], in both
+	// directions, until Heal.
+	DegradeNode(i int, l Link)
+}
+
 // Firewaller is a [System] that can put nodes behind firewalls.
 type Firewaller interface {
 	// Shield blocks incoming connections to a node, until Heal. The node can still dial other

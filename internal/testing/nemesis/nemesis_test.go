@@ -52,6 +52,8 @@ func (p *fakeSystem) Cut(from, to int) { p.begins("%d does not reach %d", from, 
 func (p *fakeSystem) Degrade(Link)     { p.begins("the network is bad") }
 func (p *fakeSystem) Shield(i int)     { p.begins("nobody reaches %d", i) }
 
+func (p *fakeSystem) DegradeNode(_ int, l Link) { p.Degrade(l) }
+
 func (p *fakeSystem) Heal() {
 	maps.DeleteFunc(p.active, func(what string, _ bool) bool {
 		var i, j int
@@ -190,6 +192,22 @@ func TestStepsHeal(t *testing.T) {
 		}
 		t.Logf("\n%s", n.Report())
 	})
+}
+
+// A slow member stays slow for slowFor, however short the step's Hold is.
+func TestSlowMemberStaysSlow(t *testing.T) {
+	for _, f := range SlowMemberFaults() {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPatient(t, 3)
+			n := Nemesis{System: p, Unit: 100 * time.Millisecond, Log: t.Logf, Wrong: t.Errorf}
+			step := Step{Faults: []Fault{f}, Hold: 1, seeds: []uint64{1}}
+			begun := time.Now()
+			n.Do(t.Context(), step)
+			if took := time.Since(begun); took < slowFor || !step.Long() {
+				t.Errorf("%s: took %v, long: %t; want a long step of at least %v", step, took, step.Long(), slowFor)
+			}
+		})
+	}
 }
 
 // A schedule depends only on the seed.

@@ -3,6 +3,7 @@ package nemesis
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 )
 
@@ -94,6 +95,11 @@ func (s Step) Spares() Clients {
 		return NoClients
 	}
 	return spared
+}
+
+// Long reports whether the step has a long fault; see [Fault.Long].
+func (s Step) Long() bool {
+	return slices.ContainsFunc(s.Faults, func(f Fault) bool { return f.Long })
 }
 
 func (s *Step) has(k Kind) bool {
