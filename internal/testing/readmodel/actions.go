@@ -208,7 +208,8 @@ func (m *model) switchConfig(s state, term uint8) {
 }
 
 // sendTimeoutNow is Raft.awaitElection, which sets Raft.transferTerm before its first request. The
-// earlier phases of a transfer only pause writes, so they need no action.
+// earlier phases of a transfer only pause writes, so they need no action. Nor does a request that
+// can never start an election.
 func (m *model) sendTimeoutNow(s state, term uint8) {
 	if t := &s.terms[term]; !t.timeoutNowSent {
 		t.timeoutNowSent = true

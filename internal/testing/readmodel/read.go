@@ -215,7 +215,7 @@ func (m *model) checkTermAgain(s *state) {
 }
 
 // transferAllowsLease is the check of Raft.transferTerm in Raft.leaseIndex. It shares a step with
-// the last check of the term, because neither can pass again once it has failed.
+// Raft.leadsIn, which follows it: a node that still leads in the term then has also led before.
 func (m *model) transferAllowsLease(t *termState) bool {
 	return !t.timeoutNowSent || t.transferFailed || m.has(leaseDuringTransfer)
 }
