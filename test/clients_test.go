@@ -20,11 +20,12 @@ type client struct {
 	process *process.Process
 	log     *os.File
 
-	mu      sync.Mutex
-	wrote   int
-	stopped bool
-	saw     map[string]int // writes of each client
-	changed chan struct{}  // signaled after each change
+	mu       sync.Mutex
+	wrote    int
+	notified int // progress notifications of the idle watch
+	stopped  bool
+	saw      map[string]int // writes of each client
+	changed  chan struct{}  // signaled after each change
 }
 
 // startClient starts a client that connects to the first of the addresses first.
@@ -56,6 +57,8 @@ func (c *client) handleOutput(line []byte) {
 		c.stopped = true
 	case strings.HasPrefix(text, "wrote "):
 		_, _ = fmt.Sscanf(text, "wrote %d", &c.wrote)
+	case strings.HasPrefix(text, "notified "):
+		_, _ = fmt.Sscanf(text, "notified %d", &c.notified)
 	default:
 		if _, err := fmt.Sscanf(text, "saw %s %d", &name, &n); err != nil {
 			c.t.Errorf("the client of %s prints %q", c.name, text)
@@ -74,7 +77,7 @@ func (c *client) await(during string, ready func() bool) {
 	c.t.Helper()
 	for ctx := bounded(c.t); ; {
 		c.mu.Lock()
-		is, wrote := ready(), c.wrote
+		is, wrote, notified := ready(), c.wrote, c.notified
 		c.mu.Unlock()
 		if is {
 			return
@@ -85,7 +88,8 @@ func (c *client) await(during string, ready func() bool) {
 			log, _ := os.ReadFile(c.log.Name())
 			c.t.Fatalf("%s, the client of %s fails: %v: %s", during, c.name, c.process.Err(), log)
 		case <-ctx.Done():
-			c.t.Fatalf("%s, the client of %s gets no further than to %d writes", during, c.name, wrote)
+			c.t.Fatalf("%s, the client of %s gets no further than to %d writes and %d progress notifications",
+				during, c.name, wrote, notified)
 		}
 	}
 }
@@ -97,6 +101,15 @@ func (c *client) more(during string, n int) {
 	target := c.wrote + n
 	c.mu.Unlock()
 	c.await(during, func() bool { return c.wrote >= target })
+}
+
+// moreNotifications waits for some more progress notifications of the idle watch.
+func (c *client) moreNotifications(during string, n int) {
+	c.t.Helper()
+	c.mu.Lock()
+	target := c.notified + n
+	c.mu.Unlock()
+	c.await(during, func() bool { return c.notified >= target })
 }
 
 // stop stops the writes. The watch keeps running.

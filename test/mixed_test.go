@@ -21,7 +21,7 @@ import (
 
 // A cluster bootstrapped by a released version is upgraded node by node, with some downgrades in
 // between, while clients of both versions write and watch. No client gets an error, loses a write,
-// or misses a change.
+// or misses a change, and idle watches keep getting progress notifications.
 func TestUpgradeOfReleasedStates(t *testing.T) {
 	for i, state := range released.States {
 		t.Run(state.Name, func(t *testing.T) {
@@ -86,6 +86,15 @@ func (m *mixed) work(during string, args ...any) {
 	}
 }
 
+// notify waits until the idle watches of all clients have got progress notifications. It is called
+// while all nodes have the same version, so it does not matter which node serves a watch.
+func (m *mixed) notify(during string) {
+	m.t.Helper()
+	for _, c := range m.clients {
+		c.moreNotifications(during, 3)
+	}
+}
+
 // lead makes a node the leader.
 func (m *mixed) lead(i int) {
 	m.t.Helper()
@@ -132,6 +141,7 @@ const currentVersion = "" // selects the current version's binary
 func (m *mixed) upgradeAndDowngrade() {
 	m.t.Helper()
 	m.work("with nodes of %s", m.release)
+	m.notify("with nodes of " + m.release)
 	m.lead(2)
 	m.wipe(0, currentVersion)
 	m.work("with a node of today that follows nodes of %s", m.release)
@@ -232,6 +242,7 @@ func (m *mixed) upgradeLast() {
 	}
 	m.lead(1)
 	m.work("with nodes of today")
+	m.notify("with nodes of today")
 }
 
 func (m *mixed) stats(i int) skiff.Stats {

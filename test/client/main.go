@@ -5,6 +5,7 @@
 // It prints these lines:
 //
 //	wrote N      N writes and N increments were acknowledged
+//	notified N   an idle watch got N progress notifications, each for a higher version
 //	stopped      SIGTERM has stopped the writes
 //	saw NAME N   the watch reached the key "end", and saw N writes of client NAME, each once and in order
 //
@@ -23,6 +24,7 @@ import (
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
 )
@@ -33,9 +35,13 @@ func main() {
 		os.Exit(2)
 	}
 	if err := run(os.Args[1], os.Args[2:]); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
+		exit(err)
 	}
+}
+
+func exit(err error) {
+	fmt.Fprintln(os.Stderr, err)
+	os.Exit(1)
 }
 
 // callTimeout is how long a call may take while nodes restart on a busy machine.
@@ -48,11 +54,9 @@ func run(name string, addresses []string) error {
 	if err != nil {
 		return err
 	}
-	go func() { // a second watch makes the client use shared requests, if the node supports them
-		for _, err := range db.Watch(context.Background(), nil) {
-			if err != nil {
-				return // the first watch reports errors
-			}
+	go func() { // a second watch also makes the client use shared requests, if the node supports them
+		if err := watchIdle(db); !errors.Is(err, leveldb.ErrClosed) {
+			exit(err)
 		}
 	}()
 	failed := make(chan error, 2)
@@ -128,4 +132,23 @@ func watch(db *skiff.DB) error {
 		}
 	}
 	return errors.New("watch: closed unexpectedly")
+}
+
+// watchIdle watches keys that no client writes, and reports the progress notifications.
+func watchIdle(db *skiff.DB) error {
+	notified, version := 0, uint64(0)
+	idle := util.BytesPrefix([]byte("idle "))
+	for commit, err := range db.Watch(context.Background(), idle, skiff.ProgressEvery(100*time.Millisecond)) {
+		switch {
+		case err != nil:
+			return fmt.Errorf("idle watch: %w", err)
+		case commit.Version < version:
+			return fmt.Errorf("idle watch: version %d follows version %d", commit.Version, version)
+		case commit.Version > version && !commit.Stale:
+			notified++
+			fmt.Println("notified", notified)
+		}
+		version = commit.Version
+	}
+	return errors.New("idle watch: closed unexpectedly")
 }
