@@ -91,8 +91,6 @@ func TestMessagesStayCompatible(t *testing.T) {
 		"protocol.HistoryReply":   new(protocol.HistoryReply),
 		"protocol.WatchRequest":   new(protocol.WatchRequest),
 		"protocol.WatchReply":     new(protocol.WatchReply),
-		"protocol.MarksRequest":   new(protocol.MarksRequest),
-		"protocol.MarksReply":     new(protocol.MarksReply),
 		"protocol.PollRequest":    new(protocol.PollRequest),
 		"protocol.PollReply":      new(protocol.PollReply),
 		"lease.Request":           new(lease.Request),

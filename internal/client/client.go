@@ -72,7 +72,7 @@ type Client struct {
 	refresh          chan struct{}      // signalled to make followMembers refresh the member list
 	wg               sync.WaitGroup     // background goroutines; add to it only under mu
 	cluster          *clusterIdentity   // shared with the clients that As returns
-	progress         *progressPoller    // fetches progress notifications for idle watches
+	openWatches      atomic.Int64       // watches share long polls if there are several
 	slots            viewSlots          // queues transactions beyond the node's limit of open views
 
 	mu             sync.Mutex
@@ -105,7 +105,6 @@ func New(config Config) *Client {
 		corruptSince:   map[string]time.Time{},
 		dials:          map[string]*dialAttempt{},
 	}
-	c.progress = newProgressPoller(c)
 	c.slots.free = semaphore.NewWeighted(protocol.MaxViews)
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	c.peers = rpc.NewClientPool(rpc.ClientConfig{

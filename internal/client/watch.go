@@ -5,8 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"sync"
-	"time"
 
 	"github.com/vmihailenco/msgpack/v5"
 
@@ -22,31 +20,16 @@ import (
 // resumes at the next node, after the last change received. It is not safe for concurrent use.
 //
 // A long poll is either a separate MethodWatch request for this watch alone, or part of the
-// connection's sharedPoll. Progress notifications come from the client's progressPoller.
+// connection's sharedPoll. The node answers it with changes, or with a progress notification.
 type Watch struct {
-	client           *Client
-	progressInterval time.Duration // interval between progress notifications
-	buffered         []feed.Commit // received, but not yet returned by Next
-	// cancelPending cancels the request for the next changes, which can outlast a call of Next. It
-	// is nil if there is no such request. Each request, cancelled or not, sends one value to
-	// answers.
-	cancelPending func()
-	answers       chan answer
-	inSharedPoll  bool              // the pending request is part of a sharedPoll
-	notifications chan notification // receives progress notifications from the progressPoller
+	client   *Client
+	request  protocol.WatchRequest
+	buffered []feed.Commit // received, but not yet returned by Next
+	position feed.Position // position after the buffered commits
 
-	// While a separate request is in flight, only its goroutine uses these fields:
-	request protocol.WatchRequest
 	node    string      // the node at which the watch is open; "" if none
 	shared  *sharedPoll // nil if the next request must be a separate one
-
-	mu         sync.Mutex
-	position   feed.Position // position after the buffered commits
-	waitSeq    uint64        // sequence number of the latest wait, see markWaiting
-	waiting    bool          // whether Next is waiting
-	notifyDue  time.Time     // when the next progress notification is due
-	polledNode string        // copy of node for the progressPoller
-	id         uint64        // copy of request.ID for the progressPoller
+	answers chan answer // receives one value for each request in the sharedPoll
 }
 
 // answer is the result of one request for changes.
@@ -55,16 +38,10 @@ type answer struct {
 	err   error
 }
 
-// Watch returns a watch for the key ranges in a request. The caller must close it.
+// Watch returns a watch for the key ranges in a request. The caller must close it once.
 func (c *Client) Watch(r protocol.WatchRequest) *Watch {
-	r.Marks = true // the progressPoller fetches the progress notifications
-	return &Watch{
-		client:           c,
-		progressInterval: r.Progress,
-		answers:          make(chan answer, 1),
-		notifications:    make(chan notification, 1),
-		request:          r,
-	}
+	c.openWatches.Add(1)
+	return &Watch{client: c, request: r, answers: make(chan answer, 1)}
 }
 
 // Begin opens the watch at a node. The watch starts after a position (a log index, and a hash of
@@ -85,8 +62,6 @@ func (w *Watch) Begin(ctx context.Context, after feed.Position, atLatest bool) (
 // p.Hash identifies the last write up to that index, or is 0 if unknown. If p repeats the index
 // without a hash, advance keeps the known hash.
 func (w *Watch) advance(p feed.Position) feed.Position {
-	w.mu.Lock()
-	defer w.mu.Unlock()
 	if p.Hash != 0 || p.Index != w.position.Index {
 		w.position = p
 	}
@@ -94,8 +69,7 @@ func (w *Watch) advance(p feed.Position) feed.Position {
 }
 
 // Next returns the next commit, or a progress notification, which is a commit without changes.
-// stale means that the node could not confirm that it is up to date. All calls must use the same
-// context.
+// stale means that the node could not confirm that it is up to date.
 func (w *Watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error) {
 	if len(w.buffered) == 0 {
 		reply, err := w.awaitReply(ctx)
@@ -115,47 +89,38 @@ func (w *Watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error)
 	return c, false, nil
 }
 
-// awaitReply returns the next changes or the next progress notification, whichever comes first. It
-// starts a long poll unless one is still pending from an earlier call.
+// awaitReply returns the next changes or the next progress notification, whichever comes first.
 func (w *Watch) awaitReply(ctx context.Context) (protocol.WatchReply, error) {
 	for {
-		watchCount := w.client.progress.add(w) // registers w for progress notifications
-		if w.cancelPending == nil {
-			share := watchCount > 1 // several watches share one long poll
-			w.startRequest(ctx, share)
+		var a answer
+		if w.canShare() && ctx.Err() == nil {
+			a = w.awaitShared(ctx)
+		} else {
+			a.reply, a.err = w.callWithFailover(ctx)
 		}
-		// A sharedPoll does not know ctx, so select on it here. A separate request runs with ctx,
-		// and fails with a more detailed error when ctx is done.
-		var ctxDone <-chan struct{}
-		if w.inSharedPoll {
-			ctxDone = ctx.Done()
+		if final := w.handleAnswer(a); final {
+			return a.reply, a.err
 		}
-		w.markWaiting()
-		select {
-		case <-ctxDone:
-			w.cancelRequest()
-			w.closeAtNode()
-			return protocol.WatchReply{}, errs.ContextError(ctx)
-		case result := <-w.answers:
-			isNotification := result.err == nil && len(result.reply.Commits) == 0
-			w.endWait(isNotification)
-			w.cancelPending = nil
-			if final := w.handleAnswer(result); final {
-				return result.reply, result.err
-			}
-		case note := <-w.notifications:
-			if note.state != protocol.WatchEnded && !note.stale {
-				return protocol.WatchReply{Index: note.position.Index, Hashes: []uint64{note.position.Hash}}, nil
-			}
-			// The node has ended the watch, or cannot confirm that it is up to date. The next
-			// request reopens the watch; in the second case, after a failover.
-			w.cancelRequest()
-			w.closeAtNode()
-			if note.stale {
-				w.client.failOver(note.node)
-				return protocol.WatchReply{Index: w.position.Index, Stale: true}, nil
-			}
-		}
+	}
+}
+
+// canShare reports whether the next request should join the connection's sharedPoll. A separate
+// request is faster if the client has only one watch.
+func (w *Watch) canShare() bool {
+	return w.shared != nil && w.client.openWatches.Load() > 1 && w.node == w.client.Node()
+}
+
+// awaitShared requests the next changes through the sharedPoll, and waits for the answer.
+func (w *Watch) awaitShared(ctx context.Context) answer {
+	w.shared.resume(w.request.ID, w.position.Index, w.answers)
+	select {
+	case a := <-w.answers:
+		return a
+	case <-ctx.Done():
+		w.shared.cancel(w.request.ID)
+		<-w.answers
+		w.closeAtNode() // the node would keep waiting for changes
+		return answer{err: errs.ContextError(ctx)}
 	}
 }
 
@@ -178,62 +143,6 @@ func (w *Watch) handleAnswer(a answer) bool {
 	return true
 }
 
-// markWaiting tells the progressPoller that Next is about to wait, so the watch may need a progress
-// notification. It does not block.
-func (w *Watch) markWaiting() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.waitSeq++ // invalidates notifications that were requested during earlier waits
-	w.waiting = true
-	if w.notifyDue.IsZero() {
-		w.notifyDue = time.Now().Add(w.progressInterval)
-	}
-	select {
-	case <-w.notifications: // left over from an earlier wait
-	default:
-	}
-}
-
-// endWait records that an answer has ended the wait. isNotification means that the answer is itself
-// a progress notification, which restarts the interval.
-func (w *Watch) endWait(isNotification bool) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.waiting = false
-	if isNotification {
-		w.notifyDue = time.Now().Add(w.progressInterval)
-	}
-}
-
-// startRequest requests the next changes, whose answer arrives on w.answers. If share is set, it
-// joins the long poll that the connection's watches share, where possible. Otherwise it sends a
-// separate request, which is faster if the client has only one watch.
-func (w *Watch) startRequest(ctx context.Context, share bool) {
-	w.inSharedPoll = share && w.shared != nil && w.node == w.client.Node() && ctx.Err() == nil
-	if w.inSharedPoll {
-		shared, id := w.shared, w.request.ID
-		w.cancelPending = func() { shared.cancel(id) }
-		shared.resume(id, w.position.Index, w.answers)
-		return
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	w.cancelPending = cancel
-	go func() { // awaitReply or cancelRequest waits for its answer
-		defer cancel()
-		reply, err := w.callWithFailover(ctx)
-		w.answers <- answer{reply: reply, err: err}
-	}()
-}
-
-// cancelRequest cancels the request for the next changes, if there is one.
-func (w *Watch) cancelRequest() {
-	if w.cancelPending != nil {
-		w.cancelPending()
-		<-w.answers
-		w.cancelPending = nil
-	}
-}
-
 // callWithFailover sends a separate MethodWatch request for the changes after w.position. If the
 // current node is not the watch's node, the request reopens the watch there under a new ID.
 func (w *Watch) callWithFailover(ctx context.Context) (reply protocol.WatchReply, err error) {
@@ -243,13 +152,8 @@ func (w *Watch) callWithFailover(ctx context.Context) (reply protocol.WatchReply
 			w.node = node
 			w.request.ID = w.client.lastID.Add(1)
 		}
-		w.mu.Lock()
-		// Tell the progressPoller where the watch is open.
-		w.polledNode = w.node
-		w.id = w.request.ID
 		w.request.After = w.position.Index
 		w.request.Hash = w.position.Hash
-		w.mu.Unlock()
 		payload, err := msgpack.Marshal(&w.request)
 		if err != nil {
 			return err
@@ -283,8 +187,7 @@ func (w *Watch) closeAtNode() {
 
 // Close closes the watch.
 func (w *Watch) Close() {
-	w.client.progress.remove(w)
-	w.cancelRequest()
+	w.client.openWatches.Add(-1)
 	w.closeAtNode()
 }
 

@@ -320,49 +320,6 @@ func TestMarksCostNoReads(t *testing.T) {
 	})
 }
 
-// A waiting watcher is current only if the feed has read the last entry, and none of the watcher's
-// keys has changed.
-func TestCurrent(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithCancel(t.Context())
-		m := newMemory()
-		f, stop := newFeed(ctx, m)
-		w := f.Watch([]util.Range{prefix("a")}, 0)
-		if w.Current(ctx, 0) {
-			t.Error("a watcher is current before it waits")
-		}
-		for _, name := range []string{"b", "a"} {
-			next := make(chan Commit, 1)
-			go func() {
-				c, _ := w.Next(ctx, time.Hour, 0)
-				next <- c
-			}()
-			synctest.Wait()
-			m.takes = time.Second
-			m.apply(name)
-			if got, want := w.Current(ctx, m.Applied()), name != "a"; got != want {
-				t.Errorf("after a change of %s, its watcher is current: %t", name, got)
-			}
-			m.takes = 0
-			if name == "b" {
-				m.apply("a")
-			}
-			if c := <-next; len(c.Changes) != 1 {
-				t.Errorf("got %+v, want one change", c)
-			}
-			if c, err := w.Next(ctx, 0, 0); err != nil || len(c.Changes) > 0 {
-				t.Errorf("got %+v, %v, want no changes", c, err)
-			}
-			if w.Current(ctx, m.Applied()) {
-				t.Error("a watcher is current while what it has returned may be on its way")
-			}
-		}
-		w.Close()
-		cancel()
-		stop()
-	})
-}
-
 // Watchers that resume together, for example after a restart, share the reads of the entries that
 // they missed. That also holds if the entries must be fetched from another member. A watcher whose
 // position is compacted does not affect the others.

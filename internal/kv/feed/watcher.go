@@ -3,7 +3,6 @@ package feed
 import (
 	"context"
 	"errors"
-	"math"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/util"
@@ -18,12 +17,8 @@ const maxQueued = 256
 // maxDequeueBytes is roughly how many bytes of commits a watcher takes from its queue at a time.
 const maxDequeueBytes = 64 << 10
 
-// Never is a timeout that never expires. It uses no timer, because tens of thousands of timers slow
-// down the Go scheduler.
-const Never = time.Duration(math.MaxInt64)
-
 // Watcher receives the changes in some ranges of internal keys (see package keyspace). Only Close
-// and Current may be called concurrently with other methods.
+// may be called concurrently with other methods.
 type Watcher struct {
 	feed   *Feed
 	ranges []util.Range
@@ -36,7 +31,6 @@ type Watcher struct {
 
 	// Guarded by feed.mu.
 	scanner   *logScanner // fills the queue; nil if the watcher is not attached
-	waiting   bool        // Next is blocked, and has returned all changes that are not in queue
 	detached  bool        // the watcher reads the log itself until it has caught up
 	closed    bool
 	nextIndex uint64   // first index that was neither dequeued nor read
@@ -76,7 +70,6 @@ func (w *Watcher) Rewind(after uint64) {
 	defer w.feed.mu.Unlock()
 	w.nextIndex = after + 1
 	w.detached = false
-	w.waiting = false
 	w.queue = nil
 	w.err = nil
 	w.unsubscribe()
@@ -143,8 +136,7 @@ func (w *Watcher) detach() {
 //
 // If no commit arrives within the timeout, and the watcher has read the log up to minProgress, Next
 // returns a progress notification: a Commit without changes, which means that there were none up to
-// its Index. The entry at the log index minProgress must be applied. With the timeout Never, Next
-// returns only changes.
+// its Index. The entry at the log index minProgress must be applied.
 func (w *Watcher) Next(ctx context.Context, timeout time.Duration, minProgress uint64) (Commit, error) {
 	var idle <-chan time.Time // nil until Next has to wait
 	timedOut := timeout <= 0
@@ -169,7 +161,7 @@ func (w *Watcher) Next(ctx context.Context, timeout time.Duration, minProgress u
 		case todo.notifyProgress:
 			return Commit{Index: todo.index}, nil
 		}
-		if idle == nil && !timedOut && timeout != Never {
+		if idle == nil && !timedOut {
 			w.startIdleTimer(timeout)
 			defer w.idleTimer.Stop()
 			idle = w.idleTimer.C
@@ -185,41 +177,6 @@ func (w *Watcher) Next(ctx context.Context, timeout time.Duration, minProgress u
 			return Commit{}, context.Cause(w.feed.ctx)
 		}
 	}
-}
-
-// Current reports whether the watcher is up to date: Next is blocked, and has returned all changes
-// up to a log index, which must be applied. If so, a progress notification for that index can be
-// sent to the client. Current waits until the feed has read that entry. It may be called
-// concurrently with Next.
-func (w *Watcher) Current(ctx context.Context, index uint64) bool {
-	for {
-		current, recheck := w.checkCurrent(index)
-		if recheck == nil {
-			return current
-		}
-		select {
-		case <-recheck:
-		case <-ctx.Done():
-			return false
-		case <-w.feed.ctx.Done():
-			return false
-		}
-	}
-}
-
-// checkCurrent reports whether Next is waiting, and has returned all changes up to a log index. If
-// recheck is not nil, the log scanner has not reached the index yet. The caller must then ignore
-// current, wait for that channel, and check again.
-func (w *Watcher) checkCurrent(index uint64) (current bool, recheck <-chan struct{}) {
-	w.feed.mu.Lock()
-	defer w.feed.mu.Unlock()
-	switch {
-	case !w.waiting || w.scanner == nil: // Next is busy, or no scanner fills the queue
-		return false, nil
-	case len(w.queue) > 0: // the queue holds the log indexes of changes that Next has yet to return
-		return w.queue[0] > index, nil
-	}
-	return true, w.scanner.whenDelivered(index)
 }
 
 // startIdleTimer starts the timer after which Next returns a progress notification.
@@ -250,7 +207,6 @@ func (w *Watcher) nextStep(timedOut bool, minProgress uint64) (step, error) {
 	f := w.feed
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	w.waiting = false
 	switch {
 	case w.closed:
 		return step{}, ErrClosed
@@ -283,9 +239,6 @@ func (w *Watcher) nextStep(timedOut bool, minProgress uint64) (step, error) {
 	w.nextIndex = max(w.scanner.delivered+1, w.nextIndex)
 	todo := step{index: w.nextIndex - 1, minProgressReached: w.scanner.whenDelivered(minProgress)}
 	todo.notifyProgress = timedOut && todo.index >= minProgress
-	// A result of Next may still be on its way to the client. Current must be false until Next is
-	// called again, or a notification that is based on Current could overtake that result.
-	w.waiting = !todo.notifyProgress // false if Next is about to return
 	return todo, nil
 }
 

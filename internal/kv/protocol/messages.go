@@ -96,34 +96,13 @@ type WatchRequest struct {
 	Hash uint64
 	// Begin is set in the first request, to which the node replies without waiting for changes.
 	Begin bool
-	// Progress is the interval of progress notifications. If Marks is set, the client requests them
-	// with MethodMarks instead.
+	// Progress is the interval of progress notifications.
 	Progress time.Duration
 	Previous bool // include previous values
-	Marks    bool // the client uses MethodMarks; ignored before version 0.7.0
+	// Marks is ignored, and must not be set. Clients of versions 0.7.0 to 0.10.0 set it. Nodes of
+	// those versions then hold back progress notifications until the client calls method 60.
+	Marks bool
 }
-
-// MarksRequest requests progress notifications for watches that are waiting for changes at the
-// node.
-type MarksRequest struct{ IDs []uint64 }
-
-// MarksReply holds one state for each watch of the request: WatchBehind, WatchCurrent or
-// WatchEnded.
-type MarksReply struct {
-	// Index includes every write acknowledged before the request, and Hash identifies the last
-	// write up to Index. Stale means that the node cannot confirm that it is up to date; States is
-	// then empty.
-	Index, Hash uint64
-	Stale       bool
-	States      []byte
-}
-
-// States of a watch in a MarksReply.
-const (
-	WatchBehind  byte = iota // changes are in transit, or the node cannot tell yet
-	WatchCurrent             // there were no changes up to Index
-	WatchEnded               // the client must reopen the watch, which returns any error
-)
 
 // Bounds of the ranges of a watch.
 const (

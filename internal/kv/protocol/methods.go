@@ -5,6 +5,9 @@ package protocol
 import "github.com/skiffdb/skiff/internal/rpc"
 
 // The methods that a node serves, as request → reply. The numbers are part of the protocol.
+//
+// Do not reuse 60. Clients of versions 0.7.0 to 0.10.0 call it for progress notifications. They
+// ignore the reply that it is unknown, and take the notifications from their long polls.
 const (
 	// From nodes and clients.
 	MethodPing = rpc.MethodPing // checks that the process is alive
@@ -67,6 +70,5 @@ const (
 	MethodReached      byte = 52 // commitlevel.Request → commitlevel.Reply
 	MethodBackup       byte = 53 // view id, stored key → backup.Piece after it
 	MethodCheckToken   byte = 59 // hash of an access token, from version 0.7.0 on
-	MethodMarks        byte = 60 // MarksRequest → MarksReply, from version 0.7.0 on
 	MethodPoll         byte = 65 // PollRequest → PollReply, a long poll for many watches; see WatchReply.Shared
 )

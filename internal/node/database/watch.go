@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/util"
@@ -19,8 +18,8 @@ import (
 )
 
 // Watch streams the changes to a set of key ranges. Between changes it returns progress
-// notifications, which are commits without changes; the protocol calls them marks. Only Current and
-// Close may be called concurrently with other methods.
+// notifications, which are commits without changes. Only Close may be called concurrently with
+// other methods.
 type Watch interface {
 	// Begin starts the watch after the given position, or at the latest version if atLatest is
 	// true. It returns the starting position.
@@ -34,10 +33,6 @@ type Watch interface {
 	// available after it, up to a size limit. If first is a progress notification, Gather returns
 	// only first. Afterwards the watch buffers no changes until the next call of Next.
 	Gather(ctx context.Context, first feed.Commit) ([]feed.Commit, error)
-	// Current reports whether a call of Next is blocked, and the watch has no changes up to the
-	// applied entry at index. If so, the caller can send a progress notification. After an error,
-	// the watch must be restarted.
-	Current(ctx context.Context, index uint64) (bool, error)
 	// Rewind makes the watch resume after the given index, as if it had returned no later commit.
 	Rewind(after uint64) error
 	Close()
@@ -51,36 +46,24 @@ type Watch interface {
 // 104, and keeps the commit in deferred for the following call.
 type watch struct {
 	*Handle
-	ranges             []util.Range
-	requestedInterval  time.Duration // requested interval between progress notifications
-	wantsPrevious      bool          // the caller wants previous values
-	callerPollsCurrent bool          // the caller polls Current for notifications while Next blocks
-	changes            *feed.Watcher // nil before Begin
+	ranges            []util.Range
+	requestedInterval time.Duration // requested interval between progress notifications
+	wantsPrevious     bool          // the caller wants previous values
+	changes           *feed.Watcher // nil before Begin
 
-	lastNotified  atomic.Int64  // time of the last notification, from Next or Current, since Database.created
-	lastDelivered time.Duration // time of the last notification that was certainly delivered
-	notifyIndex   uint64        // if not 0, notify once all changes up to this index are returned
-	deferred      *feed.Commit  // commit to return after the notification
+	lastNotified time.Duration // time of the last notification, since Database.created
+	notifyIndex  uint64        // if not 0, notify once all changes up to this index are returned
+	deferred     *feed.Commit  // commit to return after the notification
 }
 
 // Watch returns a new watch. The caller must call Begin first, and Close at the end.
 func (h *Handle) Watch(r protocol.WatchRequest) Watch {
 	return &watch{
-		Handle:             h,
-		ranges:             r.Ranges,
-		requestedInterval:  r.Progress,
-		wantsPrevious:      r.Previous,
-		callerPollsCurrent: r.Marks,
+		Handle:            h,
+		ranges:            r.Ranges,
+		requestedInterval: r.Progress,
+		wantsPrevious:     r.Previous,
 	}
-}
-
-// Latest returns a watch position (a log index, and a hash of the history up to it) that includes
-// every write that was acknowledged anywhere in the cluster before the call.
-func (h *Handle) Latest(ctx context.Context) (feed.Position, error) {
-	if err := h.Await(ctx, protocol.LinearizableReads); err != nil {
-		return feed.Position{}, err
-	}
-	return history{h.Database}.positionAt(h.State.Applied())
 }
 
 // checkPrevious returns an error if the caller wants previous values, but the cluster does not keep
@@ -168,15 +151,16 @@ func (w *watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error)
 	}
 	for {
 		timeout := w.untilNotification()
-		notificationDue := w.notifyIndex == 0 && timeout <= 0
-		if notificationDue && !w.scheduleNotification(ctx) { // the leader has not confirmed a read index
-			return w.staleNotification(ctx)
+		if w.notifyIndex == 0 && timeout <= 0 { // a notification is due
+			switch err := w.scheduleNotification(ctx); {
+			case protocol.HasStopped(err): // a client fails over, without a stale notification
+				return feed.Commit{}, false, err
+			case err != nil: // the leader has not confirmed a read index
+				return w.staleNotification(ctx)
+			}
 		}
-		switch {
-		case w.notifyIndex > 0: // a notification is scheduled, so do not wait for new changes
+		if w.notifyIndex > 0 { // a notification is scheduled, so do not wait for new changes
 			timeout = 0
-		case w.callerPollsCurrent: // the caller gets notifications from Current while Next blocks
-			timeout = feed.Never
 		}
 		c, err = w.changes.Next(ctx, timeout, w.notifyIndex)
 		switch {
@@ -233,27 +217,11 @@ const (
 	notificationAlignment  = 100 * time.Millisecond
 )
 
-// untilNotification returns the time until the next progress notification is due. It first updates
-// lastDelivered, from which the interval is counted. Points in time are relative to
-// Database.created. Notifications come from Next, or from Current if the caller polls for them.
+// untilNotification returns the time until the next progress notification is due.
 func (w *watch) untilNotification() time.Duration {
 	now := time.Since(w.created)
-	interval := w.interval()
-	notified := w.lastNotified.Load()
-	if age := now - time.Duration(notified); age > interval/10 {
-		w.lastDelivered = time.Duration(notified)
-	} else {
-		// The client discards a notification from Current if a change arrives first. A very recent
-		// notification therefore does not count as delivered.
-		w.lastNotified.CompareAndSwap(notified, int64(w.lastDelivered))
-	}
-	dueAt := w.lastDelivered + interval
-	switch {
-	case w.callerPollsCurrent:
-		// Current yields no notification while changes keep arriving. Next then sends one itself, a
-		// quarter of an interval late.
-		return dueAt + interval/4 - now
-	case w.requestedInterval < DefaultProgress: // short intervals are not aligned
+	dueAt := w.lastNotified + w.interval()
+	if w.requestedInterval < DefaultProgress { // short intervals are not aligned
 		return dueAt - now
 	}
 	// Round up, so that the notifications of many watches share one read index request.
@@ -271,23 +239,19 @@ func (w *watch) interval() time.Duration {
 }
 
 // noteNotified records that Next or Begin is returning a progress notification.
-func (w *watch) noteNotified() {
-	w.lastDelivered = time.Since(w.created)
-	w.lastNotified.Store(int64(w.lastDelivered))
-}
+func (w *watch) noteNotified() { w.lastNotified = time.Since(w.created) }
 
-// scheduleNotification waits for a read index, sets notifyIndex, and reports whether it succeeded.
-// A watch that has returned all changes up to notifyIndex has seen every write that was
-// acknowledged before the call.
-func (w *watch) scheduleNotification(ctx context.Context) bool {
+// scheduleNotification waits for a read index, and sets notifyIndex. A watch that has returned all
+// changes up to notifyIndex has seen every write that was acknowledged before the call.
+func (w *watch) scheduleNotification(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, max(w.requestedInterval, w.config.RPCTimeout))
 	defer cancel()
 	// The time that the request has waited for changes must not shorten its wait for a leader.
-	if w.Await(replica.ResetClientWait(ctx), protocol.LinearizableReads) != nil {
-		return false
+	if err := w.Await(replica.ResetClientWait(ctx), protocol.LinearizableReads); err != nil {
+		return err
 	}
 	w.notifyIndex = w.State.Applied()
-	return true
+	return nil
 }
 
 // notification returns a progress notification for index, and restarts the interval. It passes err
@@ -298,25 +262,6 @@ func (w *watch) notification(index uint64, err error) (feed.Commit, error) {
 	w.noteNotified()
 	position, hashErr := history{w.Database}.positionAt(index)
 	return feed.Commit{Index: index, Hash: position.Hash}, cmp.Or(err, hashErr)
-}
-
-// Current reports whether the caller may send a progress notification for index, see [Watch]. It
-// returns false if the node throttles notifications and the next one is not due yet.
-func (w *watch) Current(ctx context.Context, index uint64) (bool, error) {
-	// With an empty commit, this checks only the permissions and the setting for previous values.
-	if err := w.mayDeliver(ctx, feed.Commit{}); err != nil {
-		return false, err
-	}
-	// The caller polls at its requested interval or slightly faster, even when this node throttles
-	// notifications. So it soon notices if this node is partitioned.
-	sinceNotified := time.Since(w.created) - time.Duration(w.lastNotified.Load())
-	notDueYet := sinceNotified < w.interval()-w.requestedInterval/2 // half a poll early is close enough
-	throttled := w.interval() > w.requestedInterval
-	if throttled && notDueYet || !w.changes.Current(ctx, index) {
-		return false, nil
-	}
-	w.lastNotified.Store(int64(time.Since(w.created)))
-	return true, nil
 }
 
 // contextError returns an error if ctx is done or the node has stopped, and nil otherwise.

@@ -147,7 +147,6 @@ var requests = protocol.Table[*conn]{
 
 	protocol.MethodWatch:      (*conn).watch,
 	protocol.MethodPoll:       (*conn).poll,
-	protocol.MethodMarks:      protocol.Typed((*conn).marks),
 	protocol.MethodCloseWatch: (*conn).closeWatch,
 
 	protocol.MethodLockKey:   (*conn).lockKey,

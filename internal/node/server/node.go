@@ -5,7 +5,6 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/skiffdb/skiff/internal/kv/feed"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/node/database"
@@ -59,9 +58,6 @@ type Database interface {
 
 	View(ctx context.Context, consistency byte) (database.View, error)
 	Watch(request protocol.WatchRequest) database.Watch
-	// Latest returns a position that includes every write acknowledged, by any node, before the
-	// call.
-	Latest(ctx context.Context) (feed.Position, error)
 
 	// LockKey blocks until the caller is at the head of a key's queue. UnlockKey leaves the queue.
 	LockKey(ctx context.Context, key []byte) (id uint64, err error)

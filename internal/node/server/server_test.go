@@ -63,10 +63,7 @@ type fake struct {
 	Database
 	watch   *fakeWatch
 	opening func() // called by View, unless it is nil
-	latest  error  // returned by Latest
 }
-
-func (f fake) Latest(context.Context) (feed.Position, error) { return feed.Position{}, f.latest }
 
 func (f fake) View(context.Context, byte) (database.View, error) {
 	if f.opening != nil {
@@ -136,31 +133,6 @@ func TestOpenWhileNodeStops(t *testing.T) {
 		_, err := config.Handler(ctx, test.method, protocol.WithDeadline(ctx, test.payload))
 		if !protocol.RetryElsewhere(err) || running.Load() != 0 {
 			t.Errorf("%s: the client gets %v, and %d requests have not ended", test.what, err, running.Load())
-		}
-	}
-}
-
-// A node without a leader reports idle watches as stale. A stopping node returns an error instead,
-// so that they fail over without a stale notification.
-func TestProgressWithoutLeader(t *testing.T) {
-	for _, test := range []struct {
-		latest error
-		stale  bool
-	}{{errs.ErrNoLeader, true}, {errs.ErrNotRunning, false}, {errs.ErrFailed, false}} {
-		ask, _ := connect(t, fake{watch: &fakeWatch{}, latest: test.latest})
-		watch, err := msgpack.Marshal(&protocol.WatchRequest{ID: 1, Ranges: make([]util.Range, 1), Begin: true})
-		require.NoError(t, err)
-		_, err = ask(protocol.MethodWatch, watch)
-		require.NoError(t, err)
-		marks, err := msgpack.Marshal(&protocol.MarksRequest{IDs: []uint64{1}})
-		require.NoError(t, err)
-		data, err := ask(protocol.MethodMarks, marks)
-		var reply protocol.MarksReply
-		if err == nil {
-			require.NoError(t, msgpackutil.Unmarshal(data, &reply))
-		}
-		if reply.Stale != test.stale || !test.stale && !errors.Is(err, test.latest) {
-			t.Errorf("%v: %+v, %v", test.latest, reply, err)
 		}
 	}
 }

@@ -126,44 +126,6 @@ func (c *conn) beginWatch(ctx context.Context, r protocol.WatchRequest) ([]byte,
 	return msgpack.Marshal(&protocol.WatchReply{Index: start.Index, Hashes: []uint64{start.Hash}, Shared: true})
 }
 
-// marks serves MethodMarks, which fetches the progress notifications ("marks") of many watches at
-// once. It reports which watches have delivered all changes up to the latest entry. That costs a
-// tenth of answering each watch's long poll, after which the client would send a new one.
-func (c *conn) marks(ctx context.Context, r protocol.MarksRequest) (reply protocol.MarksReply, err error) {
-	if len(r.IDs) > maxWatches || !c.watches.hasOpen() {
-		return reply, protocol.ErrMalformed
-	}
-	latest, err := c.db.Latest(ctx)
-	switch {
-	case protocol.HasStopped(err): // the watches fail over to a node that can confirm their progress
-		return reply, err
-	case err != nil:
-		return protocol.MarksReply{Stale: true}, nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, c.node.WaitTimeout) // a lagging watch must not block the others
-	defer cancel()
-	reply = protocol.MarksReply{Index: latest.Index, Hash: latest.Hash, States: make([]byte, len(r.IDs))}
-	for i, id := range r.IDs {
-		_ = c.watches.read(id, func(w *remoteWatch) error { // the long poll reports a closed watch
-			reply.States[i] = stateOf(w.Current(ctx, latest.Index))
-			return nil
-		})
-	}
-	return reply, nil
-}
-
-// stateOf converts the result of database.Watch.Current, which says whether a watch has delivered
-// all changes, to the watch's state in a reply with progress notifications (MarksReply).
-func stateOf(current bool, err error) byte {
-	switch {
-	case err != nil:
-		return protocol.WatchEnded
-	case current:
-		return protocol.WatchCurrent
-	}
-	return protocol.WatchBehind
-}
-
 func (c *conn) closeWatch(_ context.Context, payload []byte) ([]byte, error) {
 	if len(payload) != 8 {
 		return nil, protocol.ErrMalformed

@@ -22,24 +22,6 @@ var featureBugs = []bug{
 		says: `but it has to reach`, of: "internal/kv/feed", test: "TestMarksCostNoReads", alone: true,
 	},
 	{
-		name: "a progress mark overtakes the changes before it",
-		edits: []edit{{
-			file: "internal/kv/feed/watcher.go",
-			old:  "w.waiting = !todo.notifyProgress //",
-			new:  "w.waiting = true //",
-		}},
-		says: `may be on its way`, of: "internal/kv/feed", test: "TestCurrent", alone: true,
-	},
-	{
-		name: "a client's idle watch calls older values current",
-		edits: []edit{{
-			file: "internal/kv/feed/watcher.go",
-			old:  "return true, w.scanner.whenDelivered(index)",
-			new:  "return true, nil",
-		}},
-		says: `its watcher is current: true`, of: "internal/kv/feed", test: "TestCurrent", alone: true,
-	},
-	{
 		name: "a watch divides a commit",
 		edits: []edit{{
 			file: "internal/kv/feed/commit.go",

@@ -63,7 +63,6 @@ func TestEveryRequestNeedsPermission(t *testing.T) {
 			protocol.MethodChangeRights: grant,
 			protocol.MethodCheckToken:   make([]byte, len(access.Token{})), // a token of no role
 			protocol.MethodHash:         nil,
-			protocol.MethodMarks:        nil, // needs a watch
 			protocol.MethodPoll:         nil,
 			protocol.MethodBackup:       nil,
 			protocol.MethodLimits:       nil,

@@ -127,38 +127,3 @@ func TestProgressWithManyWatches(t *testing.T) {
 		}
 	})
 }
-
-// A distant client may discard a progress notification because a change arrived first. The node
-// must not count such a notification as delivered.
-func TestProgressForDistantClient(t *testing.T) {
-	testmode.OnlyFull(t)
-	t.Parallel()
-	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.New(t, 1, nil)
-		client := clustertest.Dial(c)
-		c.Net.SetLinks(memnet.Link{Delay: 2 * time.Millisecond})
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		var writing sync.WaitGroup
-		writing.Go(func() {
-			for ctx.Err() == nil {
-				_ = c.Node(0).DB().WithContext(ctx).Put([]byte("k"), nil, nil)
-				time.Sleep(10 * time.Millisecond)
-			}
-		})
-		marks := 0
-		for commit, err := range client.Watch(ctx, nil, skiff.ProgressEvery(time.Second)) {
-			if ctx.Err() != nil {
-				break
-			}
-			require.NoError(t, err)
-			if len(commit.Changes) == 0 {
-				marks++
-			}
-		}
-		writing.Wait()
-		if marks < 40 {
-			t.Errorf("%d progress notifications in a minute, want at least 40", marks)
-		}
-	})
-}
