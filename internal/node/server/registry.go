@@ -14,6 +14,7 @@ import (
 var (
 	errUnknown   = errors.New("no such view")
 	errDuplicate = errors.New("a view with this id is open")
+	errFull      = errors.New("the registry is full or closed")
 )
 
 // registry holds the views, or the watches, of one client connection, under IDs that the client
@@ -56,8 +57,7 @@ func (s *registry[V]) add(ctx context.Context, id uint64, value V) error {
 	case s.byID[id] != nil:
 		return errDuplicate
 	case s.closed || len(s.byID) >= s.limit:
-		// ErrRejected keeps the client from treating this as a node failure and failing over.
-		return fmt.Errorf("%w: %w: a client may have %d snapshots and iterators open", errs.ErrRejected, errs.ErrViewLost, s.limit)
+		return errFull
 	}
 	e := &entry[V]{value: value, expiry: time.Now().Add(s.timeout)}
 	e.idleTimer = time.AfterFunc(s.timeout, func() { s.expire(e) })
@@ -107,6 +107,16 @@ func (s *registry[V]) read(id uint64, fn func(V) error) error {
 	}
 	defer s.endRead(e)
 	return fn(e.value)
+}
+
+// touch reports whether an entry is open. If so, it restarts the entry's idle timeout.
+func (s *registry[V]) touch(id uint64) bool {
+	e, err := s.beginRead(id)
+	if err != nil {
+		return false
+	}
+	s.endRead(e)
+	return true
 }
 
 // beginRead returns an open entry, and keeps it from expiring until endRead is called.

@@ -63,7 +63,7 @@ func TestRegistryIsLimited(t *testing.T) {
 		id   uint64
 		want error
 	}{
-		{gaveUp, 1, context.Canceled}, {t.Context(), 1, nil}, {t.Context(), 1, errDuplicate}, {t.Context(), 2, nil}, {t.Context(), 3, errs.ErrViewLost},
+		{gaveUp, 1, context.Canceled}, {t.Context(), 1, nil}, {t.Context(), 1, errDuplicate}, {t.Context(), 2, nil}, {t.Context(), 3, errFull},
 	} {
 		if err := h.add(test.ctx, test.id, "view"); !errors.Is(err, test.want) {
 			t.Errorf("view %d: %v, want %v", test.id, err, test.want)
@@ -74,7 +74,7 @@ func TestRegistryIsLimited(t *testing.T) {
 	if len(*released) != 2 || h.hasOpen() {
 		t.Errorf("released are %q, and any is %v", *released, h.hasOpen())
 	}
-	if err := h.add(t.Context(), 1, "late"); !errors.Is(err, errs.ErrViewLost) {
+	if err := h.add(t.Context(), 1, "late"); !errors.Is(err, errFull) {
 		t.Errorf("a view after the end: %v", err)
 	}
 }

@@ -41,6 +41,10 @@ func (c *conn) openView(ctx context.Context, payload []byte) ([]byte, error) {
 		err = fmt.Errorf("%w: %w", protocol.ErrMalformed, err)
 	case ctx.Err() != nil:
 		err = errs.ContextError(ctx)
+	case errors.Is(err, errFull):
+		// Clients expect ErrViewLost. ErrRejected keeps them from treating this as a node failure.
+		err = fmt.Errorf("%w: %w: a client may have %d snapshots and iterators open",
+			errs.ErrRejected, errs.ErrViewLost, protocol.MaxViews)
 	}
 	v.Release()
 	return nil, err

@@ -70,27 +70,26 @@ func (c *conn) watch(ctx context.Context, payload []byte) (reply []byte, err err
 	if err := protocol.CheckRanges(r.Ranges); err != nil {
 		return nil, err
 	}
-	// A watch's first request (r.Begin) is answered at once, with the starting position.
-	if reply, err := c.beginWatch(ctx, r); err != nil || r.Begin {
-		return reply, err
+	if r.Begin { // the watch's first request is answered at once, with the starting position
+		return c.openWatch(ctx, r)
+	}
+	if isOpen := c.watches.touch(r.ID); !isOpen { // the watch has expired, or comes from another node
+		if _, err := c.openWatch(ctx, r); err != nil {
+			return nil, err
+		}
 	}
 	err = c.watches.read(r.ID, func(w *remoteWatch) (err error) {
 		reply, err = w.poll(ctx, r.After, c.quota)
 		return err
 	})
-	if errors.Is(err, errUnknown) || errors.Is(err, errs.ErrViewLost) {
+	if errors.Is(err, errUnknown) || errors.Is(err, errs.ErrViewLost) { // closed or expired meanwhile
 		err = fmt.Errorf("%w: the watch was closed", errs.ErrNotRunning) // the client reopens it
 	}
 	return reply, err
 }
 
-// beginWatch opens a watch, unless the request continues a watch that is open. The reply is used
-// only if r.Begin is set, which marks the client's first request for the watch.
-func (c *conn) beginWatch(ctx context.Context, r protocol.WatchRequest) ([]byte, error) {
-	isOpen := func() bool { return c.watches.read(r.ID, func(*remoteWatch) error { return nil }) == nil }
-	if !r.Begin && isOpen() {
-		return nil, nil
-	}
+// openWatch opens a watch, and returns a reply with its starting position.
+func (c *conn) openWatch(ctx context.Context, r protocol.WatchRequest) ([]byte, error) {
 	w := &remoteWatch{
 		Watch:   c.db.Watch(r),
 		units:   1 + protocol.RangesSize(r.Ranges)/watchUnitBytes,
@@ -118,7 +117,7 @@ func (c *conn) beginWatch(ctx context.Context, r protocol.WatchRequest) ([]byte,
 	if err := c.watches.add(ctx, r.ID, w); err != nil {
 		w.Close()
 		c.quota.watches.Release(w.units)
-		if errors.Is(err, errs.ErrViewLost) { // the registry is full or closed; its error speaks of views
+		if errors.Is(err, errFull) {
 			err = fmt.Errorf("%w: a client can have %d watches on one connection", kind, maxWatches)
 		}
 		return nil, err
