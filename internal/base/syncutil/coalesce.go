@@ -29,7 +29,7 @@ type Coalescer[T any] struct {
 	running int      // goroutines in work, and callers that hold a Claim
 
 	overlapping bool          // see Overlapping
-	fastest     time.Duration // close to the shortest of the recent runs; 0 unless overlapping
+	fastest     time.Duration // estimate of the shortest run, see nextFastest; 0 unless overlapping
 	lastStart   time.Time     // of a run
 }
 
@@ -148,12 +148,8 @@ func (s *Coalescer[T]) work() {
 func (s *Coalescer[T]) take(took time.Duration) (c *call[T], start time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	switch {
-	case took == 0:
-	case s.fastest < longRun: // rises slowly, so that a few slow runs start no overlap
-		s.fastest = min(took, s.fastest*5/4+longRun/16)
-	default:
-		s.fastest = min(took, 4*s.fastest)
+	if took > 0 {
+		s.fastest = nextFastest(s.fastest, took)
 	}
 	// While others are in progress, a scheduled run waits for its timer. That spaces runs evenly.
 	if s.next == nil || s.next.scheduled && s.running > 1 {
@@ -162,4 +158,22 @@ func (s *Coalescer[T]) take(took time.Duration) (c *call[T], start time.Time) {
 	}
 	c, s.next, s.lastStart = s.next, nil, time.Now()
 	return c, s.lastStart
+}
+
+// nextFastest returns the new estimate of the shortest run, after a run that took this long. One
+// fast run lowers the estimate at once. A slow run raises it only by a step, because the cause may
+// be a pause of the process, and not the network.
+//
+// Below longRun, the step is a quarter of the estimate, plus longRun/16 to get away from zero. From
+// zero, n steps reach (1.25^n - 1) * longRun/4, which exceeds longRun at n = 8. So it takes eight
+// slow runs in a row to start overlapping, or six after a run of 100 µs.
+//
+// From longRun on, runs overlap already, and the estimate only spaces them. It may then quadruple,
+// which reaches a round trip of 100 ms in four more runs. One outlier therefore widens the spacing
+// to at most 4/runsPerRun of a normal run.
+func nextFastest(estimate, took time.Duration) time.Duration {
+	if estimate < longRun {
+		return min(took, estimate+estimate/4+longRun/16)
+	}
+	return min(took, 4*estimate)
 }

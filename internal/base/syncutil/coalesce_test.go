@@ -119,3 +119,20 @@ func TestOverlappingRuns(t *testing.T) {
 		})
 	}
 }
+
+// The figures are those in the comment of nextFastest.
+func TestFastestRisesInSteps(t *testing.T) {
+	const slow = 100 * time.Millisecond
+	for _, test := range []struct {
+		from, to time.Duration
+		runs     int
+	}{{0, longRun, 8}, {100 * time.Microsecond, longRun, 6}, {longRun, slow, 4}} {
+		runs := 0
+		for estimate := test.from; estimate < test.to; runs++ {
+			estimate = nextFastest(estimate, slow)
+		}
+		if runs != test.runs {
+			t.Errorf("from %v to %v: got %d slow runs, want %d", test.from, test.to, runs, test.runs)
+		}
+	}
+}
