@@ -201,8 +201,10 @@ func TestFollowerWithHungDiskIsNotReady(t *testing.T) {
 		}
 		c.SlowDisk(hung, time.Minute)
 		clustertest.MustPut(t, c.DB(leader), "k", "v")
-		c.HealDisk(hung) // the write in progress still takes a minute
 		want(9*time.Second, true, 3)
+		// Put returns once the other follower has the entry, which may be before this one has begun
+		// to write it. So heal the disk only now. The write in progress still takes a minute.
+		c.HealDisk(hung)
 		want(3*time.Second, false, 2)
 		want(40*time.Second, false, 2)
 		want(15*time.Second, true, 3)
