@@ -283,6 +283,7 @@ type crashEffort struct {
 // still differ between runs, because goleveldb compacts in the background.
 func crashRand(t *testing.T) *rand.Rand {
 	t.Helper()
+	testmode.NoRetry(t)
 	seed := uint64(1)
 	if s := os.Getenv("SKIFF_TEST_SEED"); s != "" {
 		_, err := fmt.Sscan(s, &seed)
@@ -307,6 +308,7 @@ func newCrashEffort() crashEffort {
 // entries, its log has all later entries that it had acknowledged, and it continues to work.
 func TestCrashAtEveryPoint(t *testing.T) {
 	t.Parallel()
+	testmode.NoRetry(t)
 	leader := leaderAt(t, 160)
 	for _, test := range []struct {
 		name    string
@@ -485,6 +487,7 @@ func TestFollowerWithStateBehindLogStartsOver(t *testing.T) {
 // on disk.
 func TestCrashTestsWithNodeInMemory(t *testing.T) {
 	t.Parallel()
+	testmode.NoRetry(t)
 	bubble(t, func(t *testing.T) {
 		inMemory := func(*crashDisk) storage.Root { return storage.NewMemoryRoot() }
 		recordLeader(t, inMemory, manyJournals())

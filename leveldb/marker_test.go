@@ -10,6 +10,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/opt"
 
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // wantRefused checks that a program without the cluster's configuration cannot use path.
@@ -60,6 +61,7 @@ func TestMarkerForms(t *testing.T) {
 // A crash before the swap leaves a marker under the database's new name. The next attempt reuses
 // that name.
 func TestInterruptedMarker(t *testing.T) {
+	testmode.NoRetry(t)
 	mark := marker{Group: "db", ClusterID: "1"}
 	for form, write := range map[string]func(string, marker) error{
 		"directory": writeMarker,

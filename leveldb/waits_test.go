@@ -316,6 +316,7 @@ func TestMisuseKeepsDatabase(t *testing.T) {
 // A program that takes a failed Get for a missing key keeps its counter through any stall.
 func TestCounterSurvivesStall(t *testing.T) {
 	testmode.OnlyFull(t)
+	testmode.NoRetry(t)
 	for _, s := range []struct {
 		disk               bool // otherwise the network
 		failover, duration time.Duration

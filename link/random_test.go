@@ -38,6 +38,7 @@ var (
 func TestRandomHistories(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
+	testmode.NoRetry(t)
 	n := *seedCount
 	if n == 0 {
 		if n = 6; testmode.Deep {

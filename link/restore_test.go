@@ -9,6 +9,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -122,6 +123,7 @@ func TestRestoredInRing(t *testing.T) {
 // An addition after Renew does not replace one that the rollback has lost.
 func TestRestoredCounter(t *testing.T) {
 	t.Parallel()
+	testmode.NoRetry(t)
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()

@@ -126,6 +126,7 @@ func TestMirror(t *testing.T) {
 // A mirror starts although both sides lose a node, whichever of its first requests that hits.
 func TestNodesFailDuringStart(t *testing.T) {
 	testmode.OnlyFull(t)
+	testmode.NoRetry(t)
 	for after := time.Millisecond / 2; after < 80*time.Millisecond; after += 2 * time.Millisecond {
 		t.Run(after.String(), func(t *testing.T) {
 			run(t, 3, func(p *pair) {

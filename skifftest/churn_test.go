@@ -29,6 +29,7 @@ var (
 func TestLegitimateChurn(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
+	testmode.NoRetry(t)
 	for seed := *churnSeed; seed < *churnSeed+*churnSeeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { runChurn(t, seed) })

@@ -37,6 +37,7 @@ func wantValue(t testing.TB, db *skiff.DB, key, value string) {
 func TestKill(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
+	testmode.NoRetry(t)
 	c := skifftest.New(t, 3)
 	for round := range 3 {
 		leader := c.WaitLeader()
@@ -63,6 +64,7 @@ func TestKill(t *testing.T) {
 func TestAcknowledgedWritesSurviveCrashesOfAll(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
+	testmode.NoRetry(t)
 	c := skifftest.New(t, 3)
 	for round := range 5 {
 		var acknowledged []string
@@ -105,6 +107,7 @@ func TestAcknowledgedWritesSurviveCrashesOfAll(t *testing.T) {
 func TestPause(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
+	testmode.NoRetry(t)
 	c := skifftest.New(t, 3)
 	old := c.WaitLeader()
 	c.Pause(old)
@@ -121,6 +124,7 @@ func TestPause(t *testing.T) {
 // A paused node can be killed.
 func TestKillWhilePaused(t *testing.T) {
 	t.Parallel()
+	testmode.NoRetry(t)
 	c := skifftest.New(t, 3)
 	i := c.WaitLeader()
 	c.Pause(i)
@@ -134,6 +138,7 @@ func TestKillWhilePaused(t *testing.T) {
 func TestPartition(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
+	testmode.NoRetry(t)
 	c := skifftest.New(t, 5)
 	leader := c.WaitLeader()
 	minority := []int{leader, (leader + 1) % 5}
@@ -174,6 +179,7 @@ func TestCutOneWay(t *testing.T) {
 func TestLinks(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
+	testmode.NoRetry(t)
 	c := skifftest.New(t, 3)
 	c.SetLinks(skifftest.Link{Delay: time.Millisecond, Jitter: 2 * time.Millisecond, Drop: 0.02, Duplicate: 0.1, Reorder: 0.1, Bandwidth: 4 << 20})
 	for i := range 10 {
@@ -191,6 +197,7 @@ func TestLinks(t *testing.T) {
 func TestWipe(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
+	testmode.NoRetry(t)
 	c := skifftest.New(t, 3)
 	mustPut(t, c.Client(), "k", "v")
 	for _, i := range c.Members() {
@@ -207,6 +214,7 @@ func TestWipe(t *testing.T) {
 // All members are replaced, one after the other.
 func TestAddAndRemove(t *testing.T) {
 	t.Parallel()
+	testmode.NoRetry(t)
 	c := skifftest.New(t, 3)
 	mustPut(t, c.Client(), "k", "v")
 	for i := range 3 {
@@ -248,6 +256,7 @@ func TestAddAReadReplica(t *testing.T) {
 // A leader whose disk is full or fails is replaced, and can be restarted when the disk works again.
 func TestDiskFaults(t *testing.T) {
 	testmode.OnlyFull(t)
+	testmode.NoRetry(t)
 	for _, fault := range []struct {
 		name  string
 		begin func(*skifftest.Cluster, int)
@@ -281,6 +290,7 @@ func TestDiskFaults(t *testing.T) {
 func TestSlowDisk(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
+	testmode.NoRetry(t)
 	c := skifftest.New(t, 3)
 	slow := (c.WaitLeader() + 1) % 3
 	c.SlowDisk(slow, time.Second)
@@ -304,6 +314,7 @@ func TestOptions(t *testing.T) {
 func TestShake(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
+	testmode.NoRetry(t)
 	c := skifftest.New(t, 3)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

@@ -14,6 +14,7 @@ import (
 // All operations work on nodes that are paused, down or have failed.
 func TestNodesInAnyState(t *testing.T) {
 	t.Parallel()
+	testmode.NoRetry(t)
 	c := skifftest.New(t, 3)
 	i := (c.WaitLeader() + 1) % 3
 	c.Pause(i)

@@ -223,6 +223,7 @@ func (m *machines) wantAll(name string, written map[string]string) {
 // A zone is lost while all machines write. No write with ONE or QUORUM fails, and no event is lost.
 func TestLossOfZone(t *testing.T) {
 	testmode.OnlyFull(t)
+	testmode.NoRetry(t)
 	m := startAll(t)
 	for _, name := range m.names() {
 		clustertest.Until(t, name+" takes events", func() bool { _, err := m.post(name, "REGIONS", `"first"`); return err == nil })
@@ -302,6 +303,7 @@ func TestEventInTwoClusters(t *testing.T) {
 func TestMachineIsReplaced(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
+	testmode.NoRetry(t)
 	m := startAll(t)
 	ctx := clustertest.Context(t)
 	a, err := open(m.layout, "a1", t.TempDir())

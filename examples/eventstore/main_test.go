@@ -19,6 +19,7 @@ import (
 
 func TestNoSeatIsSoldTwice(t *testing.T) {
 	t.Parallel()
+	testmode.NoRetry(t)
 	const seats, clerks = 10, 2
 	var out strings.Builder
 	onNodes(t, func(dbs []*skiff.DB) error {
@@ -86,6 +87,7 @@ func TestAppendWantsTheVersionOfTheStream(t *testing.T) {
 func TestEventsAreWrittenOnce(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
+	testmode.NoRetry(t)
 	onNodes(t, func(dbs []*skiff.DB) error {
 		s := store{dbs[0]}
 		if err := s.append(t.Context(), "s", 0, "id", []byte("numbered")); err != nil {
@@ -144,6 +146,7 @@ func TestAnOrderGetsOneSeat(t *testing.T) {
 func TestFollowerMissesNoAppends(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
+	testmode.NoRetry(t)
 	onNodes(t, func(dbs []*skiff.DB) error {
 		var last []byte
 		for i := range 9 {

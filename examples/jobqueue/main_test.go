@@ -18,6 +18,7 @@ import (
 func TestEachJobIsDoneOnce(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
+	testmode.NoRetry(t)
 	const jobs, workers = 20, 2
 	var out strings.Builder
 	onNodes(t, func(dbs []*skiff.DB) error { return run(t.Context(), &out, dbs, jobs, workers, 0) })
@@ -104,6 +105,7 @@ func TestWorkerConcurrency(t *testing.T) {
 // Each job is added once, although many writes have unknown outcomes.
 func TestEachJobIsAddedOnce(t *testing.T) {
 	t.Parallel()
+	testmode.NoRetry(t)
 	onNodes(t, func(dbs []*skiff.DB) error {
 		q := newQueue(dbs[0])
 		jobs, unknown := 0, 0

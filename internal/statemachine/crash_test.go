@@ -17,6 +17,7 @@ import (
 // never.
 func TestCrashLeavesConsistentState(t *testing.T) {
 	testmode.OnlyFull(t)
+	testmode.NoRetry(t)
 	path := filepath.Join(t.TempDir(), "state")
 	store, err := storage.OpenDir(path, nil)
 	require.NoError(t, err)

@@ -288,6 +288,7 @@ func TestSameLogGivesSameState(t *testing.T) {
 }
 
 func TestCommandIsAppliedOnce(t *testing.T) {
+	testmode.NoRetry(t)
 	m := freshMachine(t)
 	m.results(t, registerEntry(1))
 	put := func(index, seq, low uint64, value string) Entry {
@@ -349,6 +350,7 @@ func TestCommandIsAppliedOnce(t *testing.T) {
 
 // A command that occurs twice in one batch is also applied only once.
 func TestCommandIsAppliedOnceInOneBatch(t *testing.T) {
+	testmode.NoRetry(t)
 	m := freshMachine(t)
 	got := m.results(t, registerEntry(1),
 		writeEntry(2, 1, 1, 0, ops(putOp("k", "a"))),

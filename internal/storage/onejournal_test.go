@@ -7,11 +7,13 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // After any crash, the store can be opened read-only, however many journals there are, and however
 // many of them were already flushed to tables.
 func TestReadOnlyOpenAfterCrash(t *testing.T) {
+	testmode.NoRetry(t)
 	for name, h := range histories() {
 		t.Run(name, func(t *testing.T) {
 			d := newDisk(t, image{files: map[storage.FileDesc]*file{}})

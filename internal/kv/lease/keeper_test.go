@@ -216,6 +216,7 @@ func TestShortLeasesHaveExtraCapacity(t *testing.T) {
 
 // A renewal is acknowledged only after the leader has confirmed its leadership.
 func TestRenewalNeedsProof(t *testing.T) {
+	testmode.NoRetry(t)
 	bubble(t, func(t *testing.T, c *cluster) {
 		leader := c.lead()
 		l := leader.do(t, Request{Op: Grant, TTL: time.Minute})

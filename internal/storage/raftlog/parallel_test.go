@@ -14,6 +14,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/storage/raftlog/logtest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // parallelTest is a parallelLog over a log that can be blocked.
@@ -209,6 +210,7 @@ func TestParallelLogFails(t *testing.T) {
 // has stored or read, or for which a leader has waited.
 func TestParallelLogKeepsAcknowledgedEntries(t *testing.T) {
 	t.Parallel()
+	testmode.NoRetry(t)
 	for seed := range uint64(300) {
 		synctest.Test(t, func(t *testing.T) {
 			p := &raftSimulator{parallelTest: newParallelTest(t), rnd: rand.New(rand.NewPCG(seed, 0)), terms: []uint64{0}, promised: map[uint64]uint64{}}

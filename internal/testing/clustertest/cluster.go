@@ -22,6 +22,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/simdisk"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // Cluster is an in-process cluster on an in-memory network that can be partitioned.
@@ -103,8 +104,9 @@ func Logger() *slog.Logger {
 }
 
 // Seed returns the seed for random choices. To repeat a failed run, set SKIFF_TEST_SEED; timing
-// may still differ.
+// may still differ. The gate does not retry the test, because another seed would hide the failure.
 func Seed(t *testing.T) uint64 {
+	testmode.NoRetry(t)
 	seed := rand.Uint64()
 	if s := os.Getenv("SKIFF_TEST_SEED"); s != "" {
 		var err error

@@ -17,6 +17,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // raft-wal writes the same bytes.
@@ -118,6 +119,7 @@ func TestLogLikeModel(t *testing.T) {
 
 // A crash may happen after a segment is full, but before the metadata lists the next segment.
 func TestCrashBeforeTheNextSegment(t *testing.T) {
+	testmode.NoRetry(t)
 	dir := t.TempDir()
 	meta := &failingMeta{Meta: &Meta{}}
 	log, err := OpenLog(dir, meta, NewFiler(dir, false), segmentSize)

@@ -13,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -55,6 +56,7 @@ func TestLargeWritesDoNotWaitForTimer(t *testing.T) {
 // with the same data, which includes each acknowledged write.
 func TestFaultDuringLargeWrites(t *testing.T) {
 	t.Parallel()
+	testmode.NoRetry(t)
 	for name, fault := range map[string]func(c *skifftest.Cluster, leader, follower int) (undo func()){
 		"the leader is killed":   func(c *skifftest.Cluster, l, _ int) func() { c.Kill(l); return func() { c.Restart(l) } },
 		"the leader stops":       func(c *skifftest.Cluster, l, _ int) func() { c.Stop(l); return func() { c.Restart(l) } },

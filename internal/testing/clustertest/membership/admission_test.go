@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // A node that restarts without its data becomes a full member again by itself. The cluster then
@@ -70,6 +71,7 @@ func TestLostDisk(t *testing.T) {
 // node's vote.
 func TestLostDiskLosesNothing(t *testing.T) {
 	t.Parallel()
+	testmode.NoRetry(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		leader := c.Leader()

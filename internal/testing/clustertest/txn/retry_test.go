@@ -11,6 +11,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // loseEachTime returns a function that reads k, which another handle then overwrites, so that each
@@ -71,6 +72,7 @@ func wantOneKind(t *testing.T, err error) {
 // its read view is lost, regardless of what the function returns.
 func TestUpdateRetriesAfterNodeLoss(t *testing.T) {
 	t.Parallel()
+	testmode.NoRetry(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		db := clustertest.DialFrom(t, c, c.Addrs...)
@@ -138,6 +140,7 @@ func TestUpdateWithoutNodes(t *testing.T) {
 // based on those reads must not be committed.
 func TestStaleUpdateIsSerializable(t *testing.T) {
 	t.Parallel()
+	testmode.NoRetry(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
 		i := c.Follower()
