@@ -177,6 +177,7 @@ func others(c *skifftest.Cluster, i int) (addresses []string) {
 func TestOperatorMistakes(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
+	testmode.NoRetry(t)
 	for _, b := range operatorErrors {
 		t.Run(b.name, func(t *testing.T) {
 			t.Parallel()
