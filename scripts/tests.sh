@@ -1,0 +1,64 @@
+#!/usr/bin/env bash
+# How .ci/run and scripts/deep run "go test". Both source this file, and set pipefail.
+
+# The causes of failure after which a package runs again, as a regular expression.
+repeat_after=crash
+
+# The packages that passed only when they ran again.
+repeated=()
+
+# causes reads the output of "go test", and prints one line for each failed package:
+#
+#   PACKAGE crash       the race detector crashed in a synctest bubble (golang/go#78156), and no test failed
+#   PACKAGE tests A|B   these tests failed, and may be flaky
+#   PACKAGE final       anything else: a data race, a panic, a failed property test, a test that calls
+#                       testmode.NoRetry, or a failure outside the tests, such as leaked goroutines
+causes() {
+  awk '
+    /^WARNING: DATA RACE|^panic: |^fatal error: |\[rapid\] (failed|panic|flaky)|do not retry this test/ { final = 1 }
+    /^ThreadSanitizer: CHECK failed|^runtime\.\(\*timer\)\.maybeRunChan/ { crash = 1 }
+    /--- FAIL: / { failed = 1 }
+    /^--- FAIL: / { tests = tests (tests == "" ? "" : "|") $3 }
+    /^FAIL[ \t]/ {
+      if (!final && crash && !failed) print $2, "crash"
+      else if (!final && !crash && tests != "") print $2, "tests", tests
+      else print $2, "final"
+    }
+    /^(ok|FAIL)[ \t]/ { final = crash = failed = 0; tests = "" }'
+}
+
+# attempt runs "go test" once. It sets $failed to the output of causes.
+attempt() {
+  local log code=0
+  log=$(mktemp)
+  go test -count=1 "$@" 2>&1 </dev/null | tee "$log" || code=1
+  failed=$(causes <"$log")
+  rm "$log"
+  return $code
+}
+
+# may_repeat succeeds if all failures of the last attempt have a cause in $repeat_after.
+may_repeat() { ! grep -vE "^[^ ]+ ($repeat_after)( |\$)" <<<"$failed"; }
+
+# repeat runs "go test" with these arguments until it passes, twice at most.
+repeat() { attempt "$@" || { may_repeat && attempt "$@"; }; }
+
+# tests FLAG... PACKAGE... runs "go test", and repeats the packages that may be repeated. Each flag
+# must be one word, as in -timeout=20m.
+tests() {
+  local flags=() failed package cause names
+  while [[ ${1-} == -* ]]; do flags+=("$1"); shift; done
+  ! attempt "$@" "${flags[@]}" || return 0 # the flags of a test binary must follow the packages
+  may_repeat || return 1
+  while read -r package cause names; do
+    echo "== again: $package $cause $names"
+    repeat "$package" "${flags[@]}" ${names:+"-run=^($names)\$"} || return 1
+    repeated+=("$package $cause $names")
+  done <<<"$failed"
+}
+
+# gate_race_packages prints the packages that the gate tests with the race detector. scripts/deep
+# tests the others. Clusters that are mostly idle take long there, and share the code of these.
+gate_race_packages() {
+  go list ./internal/... | grep -Ev 'internal/testing/faults$|clustertest/(bench|lease|life|membership|network|overload|placement|recovery|released|snapshot)$'
+}
