@@ -138,6 +138,38 @@ func TestOpenWhileNodeStops(t *testing.T) {
 	}
 }
 
+// The errors for too many views and watches decide whether a client fails over. Released clients
+// rely on them.
+func TestErrorsAtTheLimits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { // with a real clock, an idle watch could be evicted
+		ask, _ := connect(t, fake{watch: &fakeWatch{}})
+		openView := func(id uint64) error {
+			_, err := ask(protocol.MethodOpenView, append(binary.BigEndian.AppendUint64(nil, id), 0))
+			return err
+		}
+		openWatch := func(id uint64, begin bool) error {
+			payload, err := msgpack.Marshal(&protocol.WatchRequest{ID: id, Ranges: make([]util.Range, 1), Begin: begin})
+			require.NoError(t, err)
+			_, err = ask(protocol.MethodWatch, payload)
+			return err
+		}
+		for id := range uint64(protocol.MaxViews) {
+			require.NoError(t, openView(id))
+		}
+		if err := openView(protocol.MaxViews); !errors.Is(err, errs.ErrRejected) || !errors.Is(err, errs.ErrViewLost) {
+			t.Errorf("a view: got %v, want ErrRejected and ErrViewLost", err)
+		}
+		for id := range uint64(maxWatches) {
+			require.NoError(t, openWatch(id, true))
+		}
+		for begin, want := range map[bool]error{true: errs.ErrRejected, false: errs.ErrNotRunning} {
+			if err := openWatch(maxWatches, begin); !errors.Is(err, want) || errors.Is(err, errs.ErrViewLost) {
+				t.Errorf("a watch with Begin = %t: got %v, want only %v", begin, err, want)
+			}
+		}
+	})
+}
+
 // fakeWatch has a commit for each index. Gather returns two.
 type fakeWatch struct {
 	database.Watch
