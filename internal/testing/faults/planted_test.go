@@ -14,12 +14,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skiffdb/skiff/internal/testing/faults"
 	"github.com/skiffdb/skiff/internal/testing/golden"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 var planted = flag.Bool("faults.planted", false, "test that the suite finds bugs that are planted for it; takes minutes")
+
+var plantedEvery = flag.Uint64("faults.every", 1, "plant only every nth bug; -faults.seed decides which")
 
 // bug is a source mutation that breaks a guarantee, and the failure that the suite must report for
 // it.
@@ -67,7 +70,11 @@ func TestPlantedBugsAreFound(t *testing.T) {
 	if !*planted {
 		t.Skip("set -faults.planted")
 	}
+	turn := faults.Seed() % *plantedEvery
 	for _, b := range bugs {
+		if turn++; turn%*plantedEvery != 0 {
+			continue
+		}
 		t.Run(b.name, func(t *testing.T) {
 			t.Parallel()
 			binary := build(t, b.of, plant(t, b.edits))
@@ -148,8 +155,10 @@ func build(t *testing.T, of, overlay string) (binary string) {
 	t.Helper()
 	of = golden.Path(cmp.Or(of, "internal/testing/faults"))
 	binary = filepath.Join(t.TempDir(), "faults.test")
-	// With -trimpath, unchanged packages are built once for all overlays.
-	out, err := exec.CommandContext(t.Context(), "go", "test", "-c", "-trimpath", "-overlay", overlay, "-o", binary, of).CombinedOutput()
+	// With -trimpath, unchanged packages are built once for all overlays. Vet and debug
+	// information would only take time.
+	args := []string{"test", "-c", "-trimpath", "-vet=off", "-ldflags=-w", "-overlay", overlay, "-o", binary, of}
+	out, err := exec.CommandContext(t.Context(), "go", args...).CombinedOutput()
 	if err != nil {
 		t.Fatal(fmt.Errorf("build: %w\n%s", err, out))
 	}
