@@ -51,7 +51,7 @@ tests() {
   ! attempt "$@" "${flags[@]}" || return 0 # the flags of a test binary must follow the packages
   may_repeat || return 1
   while read -r package cause names; do
-    echo "== again: $package $cause $names"
+    echo "== again: $package $cause${names:+ $names}"
     repeat "$package" "${flags[@]}" ${names:+"-run=^($names)\$"} || return 1
     repeated+=("$package $cause $names")
   done <<<"$failed"
@@ -62,3 +62,7 @@ tests() {
 gate_race_packages() {
   go list ./internal/... | grep -Ev 'internal/testing/faults$|clustertest/(bench|lease|life|membership|network|overload|placement|recovery|released|snapshot)$'
 }
+
+# The packages of the module "test" that the gate runs. scripts/deep runs the others.
+# shellcheck disable=SC2034 # the callers use it
+gate_test_packages=(./leveldb ./consumer ./raftboltdb ./released ./keepdata ./monitoring ./loopdisk ./lossfs ./netlab ./process ./proxy ./sandbox)
