@@ -25,6 +25,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // connect returns a function that sends one client's requests, and the state of the client's
@@ -63,10 +64,7 @@ type fake struct {
 	Database
 	watch   *fakeWatch
 	opening func() // called by View, unless it is nil
-	latest  error  // returned by Latest
 }
-
-func (f fake) Latest(context.Context) (feed.Position, error) { return feed.Position{}, f.latest }
 
 func (f fake) View(context.Context, byte) (database.View, error) {
 	if f.opening != nil {
@@ -140,29 +138,36 @@ func TestOpenWhileNodeStops(t *testing.T) {
 	}
 }
 
-// A node without a leader reports idle watches as stale. A stopping node returns an error instead,
-// so that they fail over without a stale notification.
-func TestProgressWithoutLeader(t *testing.T) {
-	for _, test := range []struct {
-		latest error
-		stale  bool
-	}{{errs.ErrNoLeader, true}, {errs.ErrNotRunning, false}, {errs.ErrFailed, false}} {
-		ask, _ := connect(t, fake{watch: &fakeWatch{}, latest: test.latest})
-		watch, err := msgpack.Marshal(&protocol.WatchRequest{ID: 1, Ranges: make([]util.Range, 1), Begin: true})
-		require.NoError(t, err)
-		_, err = ask(protocol.MethodWatch, watch)
-		require.NoError(t, err)
-		marks, err := msgpack.Marshal(&protocol.MarksRequest{IDs: []uint64{1}})
-		require.NoError(t, err)
-		data, err := ask(protocol.MethodMarks, marks)
-		var reply protocol.MarksReply
-		if err == nil {
-			require.NoError(t, msgpackutil.Unmarshal(data, &reply))
+// The errors for too many views and watches decide whether a client fails over. Released clients
+// rely on them.
+func TestErrorsAtTheLimits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { // with a real clock, an idle watch could be evicted
+		ask, _ := connect(t, fake{watch: &fakeWatch{}})
+		openView := func(id uint64) error {
+			_, err := ask(protocol.MethodOpenView, append(binary.BigEndian.AppendUint64(nil, id), 0))
+			return err
 		}
-		if reply.Stale != test.stale || !test.stale && !errors.Is(err, test.latest) {
-			t.Errorf("%v: %+v, %v", test.latest, reply, err)
+		openWatch := func(id uint64, begin bool) error {
+			payload, err := msgpack.Marshal(&protocol.WatchRequest{ID: id, Ranges: make([]util.Range, 1), Begin: begin})
+			require.NoError(t, err)
+			_, err = ask(protocol.MethodWatch, payload)
+			return err
 		}
-	}
+		for id := range uint64(protocol.MaxViews) {
+			require.NoError(t, openView(id))
+		}
+		if err := openView(protocol.MaxViews); !errors.Is(err, errs.ErrRejected) || !errors.Is(err, errs.ErrViewLost) {
+			t.Errorf("a view: got %v, want ErrRejected and ErrViewLost", err)
+		}
+		for id := range uint64(maxWatches) {
+			require.NoError(t, openWatch(id, true))
+		}
+		for begin, want := range map[bool]error{true: errs.ErrRejected, false: errs.ErrNotRunning} {
+			if err := openWatch(maxWatches, begin); !errors.Is(err, want) || errors.Is(err, errs.ErrViewLost) {
+				t.Errorf("a watch with Begin = %t: got %v, want only %v", begin, err, want)
+			}
+		}
+	})
 }
 
 // fakeWatch has a commit for each index. Gather returns two.
@@ -204,6 +209,7 @@ func (w *fakeWatch) Close() {}
 
 // A client receives every commit, even if a reply is lost or a request fails.
 func TestWatchResumesAtClientPosition(t *testing.T) {
+	testmode.NoRetry(t)
 	w := &fakeWatch{}
 	ask, _ := connect(t, fake{watch: w})
 	failure := errors.New("no room")

@@ -70,27 +70,26 @@ func (c *conn) watch(ctx context.Context, payload []byte) (reply []byte, err err
 	if err := protocol.CheckRanges(r.Ranges); err != nil {
 		return nil, err
 	}
-	// A watch's first request (r.Begin) is answered at once, with the starting position.
-	if reply, err := c.beginWatch(ctx, r); err != nil || r.Begin {
-		return reply, err
+	if r.Begin { // the watch's first request is answered at once, with the starting position
+		return c.openWatch(ctx, r)
+	}
+	if isOpen := c.watches.touch(r.ID); !isOpen { // the watch has expired, or comes from another node
+		if _, err := c.openWatch(ctx, r); err != nil {
+			return nil, err
+		}
 	}
 	err = c.watches.read(r.ID, func(w *remoteWatch) (err error) {
 		reply, err = w.poll(ctx, r.After, c.quota)
 		return err
 	})
-	if errors.Is(err, errUnknown) || errors.Is(err, errs.ErrViewLost) {
+	if errors.Is(err, errUnknown) || errors.Is(err, errs.ErrViewLost) { // closed or expired meanwhile
 		err = fmt.Errorf("%w: the watch was closed", errs.ErrNotRunning) // the client reopens it
 	}
 	return reply, err
 }
 
-// beginWatch opens a watch, unless the request continues a watch that is open. The reply is used
-// only if r.Begin is set, which marks the client's first request for the watch.
-func (c *conn) beginWatch(ctx context.Context, r protocol.WatchRequest) ([]byte, error) {
-	isOpen := func() bool { return c.watches.read(r.ID, func(*remoteWatch) error { return nil }) == nil }
-	if !r.Begin && isOpen() {
-		return nil, nil
-	}
+// openWatch opens a watch, and returns a reply with its starting position.
+func (c *conn) openWatch(ctx context.Context, r protocol.WatchRequest) ([]byte, error) {
 	w := &remoteWatch{
 		Watch:   c.db.Watch(r),
 		units:   1 + protocol.RangesSize(r.Ranges)/watchUnitBytes,
@@ -118,50 +117,12 @@ func (c *conn) beginWatch(ctx context.Context, r protocol.WatchRequest) ([]byte,
 	if err := c.watches.add(ctx, r.ID, w); err != nil {
 		w.Close()
 		c.quota.watches.Release(w.units)
-		if errors.Is(err, errs.ErrViewLost) { // the registry is full or closed; its error speaks of views
+		if errors.Is(err, errFull) {
 			err = fmt.Errorf("%w: a client can have %d watches on one connection", kind, maxWatches)
 		}
 		return nil, err
 	}
 	return msgpack.Marshal(&protocol.WatchReply{Index: start.Index, Hashes: []uint64{start.Hash}, Shared: true})
-}
-
-// marks serves MethodMarks, which fetches the progress notifications ("marks") of many watches at
-// once. It reports which watches have delivered all changes up to the latest entry. That costs a
-// tenth of answering each watch's long poll, after which the client would send a new one.
-func (c *conn) marks(ctx context.Context, r protocol.MarksRequest) (reply protocol.MarksReply, err error) {
-	if len(r.IDs) > maxWatches || !c.watches.hasOpen() {
-		return reply, protocol.ErrMalformed
-	}
-	latest, err := c.db.Latest(ctx)
-	switch {
-	case protocol.HasStopped(err): // the watches fail over to a node that can confirm their progress
-		return reply, err
-	case err != nil:
-		return protocol.MarksReply{Stale: true}, nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, c.node.WaitTimeout) // a lagging watch must not block the others
-	defer cancel()
-	reply = protocol.MarksReply{Index: latest.Index, Hash: latest.Hash, States: make([]byte, len(r.IDs))}
-	for i, id := range r.IDs {
-		_ = c.watches.read(id, func(w *remoteWatch) error { // the long poll reports a closed watch
-			reply.States[i] = stateOf(w.Current(ctx, latest.Index))
-			return nil
-		})
-	}
-	return reply, nil
-}
-
-// stateOf converts the result of database.Watch.Current, which says whether a watch has delivered
-// all changes, to the watch's state in a reply with progress notifications (MarksReply).
-func stateOf(current bool, err error) byte {
-	switch {
-	case err != nil:
-		return protocol.WatchEnded
-	case current:
-		return protocol.WatchCurrent
-	}
-	return protocol.WatchBehind
 }
 
 func (c *conn) closeWatch(_ context.Context, payload []byte) ([]byte, error) {
