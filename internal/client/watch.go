@@ -98,6 +98,10 @@ func (w *Watch) awaitReply(ctx context.Context) (protocol.WatchReply, error) {
 		} else {
 			a.reply, a.err = w.callWithFailover(ctx)
 		}
+		if a.err == nil && w.client.movedFrom(ctx, w.node) { // the new node may lack these changes yet
+			w.closeAtNode()
+			continue
+		}
 		if final := w.handleAnswer(a); final {
 			return a.reply, a.err
 		}

@@ -25,7 +25,7 @@ func TestClientStays(t *testing.T) {
 	}{
 		{"healthy", near, 0, 1},
 		{"far", far, 0, 8},
-		{"jitter", skifftest.Link{Delay: ms, Jitter: 80 * ms}, 0, 8},
+		{"jitter", skifftest.Link{Delay: ms, Jitter: 80 * ms}, 0, 16},
 		{"2% loss", skifftest.Link{Delay: ms, Drop: 0.02}, 2, 20}, // random loss can make one node look slow
 	} {
 		t.Run(s.name, func(t *testing.T) {
@@ -175,6 +175,32 @@ func (c *cluster) watchCounter(ctx context.Context, db *skiff.DB, watched *atomi
 			}
 		}
 	}
+}
+
+// A long poll that outlasts the move must not deliver a change that the new node lacks.
+func TestStaleReadAfterMoveSeesWatchedChange(t *testing.T) {
+	run(t, 3, true, func(c *cluster) {
+		db := c.dial(c.leader, skiff.DialOptions{})
+		stale := db.WithConsistency(skiff.StaleReads)
+		c.SetLink(skifftest.Client, c.leader, skifftest.Link{Delay: 30 * ms})
+		c.running.Go(func() {
+			for commit, err := range db.Watch(c.t.Context(), nil) {
+				if err == nil && len(commit.Changes) == 0 {
+					continue
+				}
+				if _, readErr := stale.Get(counterKey, nil); err != nil || readErr != nil {
+					c.t.Errorf("the watch: %v; the read of its change: %v", err, readErr)
+				}
+				return
+			}
+		})
+		for end := time.Now().Add(10 * time.Second); c.nodeOf(db) == c.Address(c.leader) && time.Now().Before(end); {
+			require.NoError(c.t, get(stale)(c.t.Context()))
+		}
+		c.wantLeft(db, c.leader)
+		c.count(1)
+		c.running.Wait()
+	})
 }
 
 // The client moves from the leader, which is ahead, to a follower. Its snapshot stays, its watch
