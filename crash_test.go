@@ -279,13 +279,13 @@ type crashEffort struct {
 	again  int     // one in this many crashes is followed by further crashes in the next run
 }
 
-// crashRand returns the random source, seeded with SKIFF_TEST_SEED if that is set. The recordings
+// crashRand returns the random source, seeded with SKIFFTEST_SEED if that is set. The recordings
 // still differ between runs, because goleveldb compacts in the background.
 func crashRand(t *testing.T) *rand.Rand {
 	t.Helper()
 	testmode.NoRetry(t)
 	seed := uint64(1)
-	if s := os.Getenv("SKIFF_TEST_SEED"); s != "" {
+	if s := os.Getenv("SKIFFTEST_SEED"); s != "" {
 		_, err := fmt.Sscan(s, &seed)
 		require.NoError(t, err)
 	}

@@ -348,7 +348,7 @@ func TestMemberReturnsBelowFeatureLevel(t *testing.T) {
 				c.Stop(2)
 				c.restart(0, 2)
 				c.restart(1, 2)
-				require.NoError(t, c.Node(c.Leader()).RaiseLevel(clustertest.Context(t), versions[1]))
+				require.NoError(t, c.Node(c.WaitLeader()).RaiseLevel(clustertest.Context(t), versions[1]))
 				for i := range 2 {
 					c.mustAppend(c.Node(i).DB())
 				}
@@ -443,12 +443,12 @@ func TestLeaderIsReportedAheadByItsSuccessor(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				c := clustertest.New(t, 3, func(o *skiff.Options) { o.PlayVersion(command.SupportedLevels[:tc.level]) })
-				leader, successor := c.Leader(), c.Follower()
+				leader, successor := c.WaitLeader(), c.Follower()
 				c.Put(leader, "key")
 				node := c.Node(leader)
 				if tc.steppedDown {
-					c.Kill(successor)
-					c.Kill(3 - leader - successor)
+					c.StopAbruptly(successor)
+					c.StopAbruptly(3 - leader - successor)
 					clustertest.Until(t, "the leader steps down", func() bool { return node.Stats().Leader == "" })
 				}
 

@@ -144,7 +144,7 @@ func TestPageInBrowser(t *testing.T) {
 	}), watch)
 	says("Skiff: Healthy: 3 of 3 voters are up")
 	says("colour = <i>green</i>, colour = <i>green</i>, colour = <i>green</i>; dashes: none,none,none")
-	leader := p.c.Leader()
+	leader := p.c.WaitLeader()
 	before := asked.Load()
 	require.NoError(t, p.Stop(leader))
 	says(fmt.Sprintf("! Skiff: 1 of 3 voters down: node %d unreachable since ", leader+1))

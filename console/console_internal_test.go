@@ -117,7 +117,7 @@ func TestReportsFailures(t *testing.T) {
 			}
 		}
 		await(t, h, signOK, "Healthy: 3 of 3 voters are up")
-		c.Kill(2)
+		c.StopAbruptly(2)
 		within("a node is killed", await(t, h, signWarn, "1 of 3 voters down: 10.0.0.3 unreachable since"))
 		c.Start(2)
 		within("it is back", await(t, h, signOK, "Healthy"))
@@ -125,8 +125,8 @@ func TestReportsFailures(t *testing.T) {
 		within("a node is silent", await(t, h, signWarn, "1 of 3 voters down: 10.0.0.3 unreachable since"))
 		c.Net.Heal()
 		await(t, h, signOK, "Healthy")
-		c.Kill(1)
-		c.Kill(2)
+		c.StopAbruptly(1)
+		c.StopAbruptly(2)
 		within("two nodes are killed", await(t, h, signBad, "No quorum: 10.0.0.2 and 10.0.0.3 unreachable since"))
 		c.Start(1)
 		c.Start(2)
@@ -179,7 +179,7 @@ func TestNotReadyWithALeader(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) { o.ReadyVoters = 3 })
 		h := Handler(c.Node(0))
 		time.Sleep(time.Minute)
-		c.Kill(2)
+		c.StopAbruptly(2)
 		time.Sleep(time.Minute)
 		if c.Node(0).Stats().Ready {
 			t.Error("the node is ready, want not ready")

@@ -21,7 +21,7 @@ func relaxed(o *skiff.Options) { o.InMemory, o.HeartbeatTimeout = true, 2*time.S
 func TestAdviceForAFrozenNode(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, relaxed)
-		leader, frozen := c.Leader(), c.Follower()
+		leader, frozen := c.WaitLeader(), c.Follower()
 		h := Handler(c.Node(leader))
 		await(t, h, signOK, "Healthy")
 		c.Isolate(frozen)
@@ -45,10 +45,10 @@ func TestNodeBehindAClosedPort(t *testing.T) {
 	for _, restarted := range []bool{false, true} {
 		clustertest.Bubble(t, func(t *testing.T) {
 			c := clustertest.New(t, 3, nil)
-			leader, closed := c.Leader(), c.Follower()
+			leader, closed := c.WaitLeader(), c.Follower()
 			c.Net.Shield(c.Addrs[closed])
 			if restarted { // with the other follower as the leader, which has never reached it
-				c.Kill(closed)
+				c.StopAbruptly(closed)
 				leader = 3 - leader - closed
 				require.NoError(t, c.Node(leader).TransferLeadership(t.Context(), c.Addrs[leader]))
 				c.Start(closed)
@@ -67,7 +67,7 @@ func TestNodeBehindAClosedPort(t *testing.T) {
 func TestRatesOfTheCluster(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, relaxed)
-		h, leader, follower := Handler(c.Node(c.Leader())), c.Node(c.Leader()).DB(), c.Node(c.Follower()).DB()
+		h, leader, follower := Handler(c.Node(c.WaitLeader())), c.Node(c.WaitLeader()).DB(), c.Node(c.Follower()).DB()
 		run := func(open bool) sample {
 			for range 15 {
 				clustertest.MustPut(t, leader, "k", "v")

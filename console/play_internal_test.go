@@ -44,7 +44,7 @@ func (p *playground) Cuts() [][2]int {
 }
 
 func (p *playground) Stop(i int) error {
-	p.c.Kill(i)
+	p.c.StopAbruptly(i)
 	return nil
 }
 

@@ -60,7 +60,7 @@ tests() {
 # gate_race_packages prints the packages that the gate tests with the race detector. scripts/deep
 # tests the others. Clusters that are mostly idle take long there, and share the code of these.
 gate_race_packages() {
-  go list ./internal/... | grep -Ev 'internal/testing/faults$|clustertest/(bench|lease|life|membership|network|overload|placement|recovery|released|snapshot)$'
+  go list ./internal/... | grep -Ev 'internal/testing/faults$|clustertest/(bench|lease|life|membership|network|overload|placement|recovery|released|slow|snapshot)$'
 }
 
 # The packages of the module "test" that the gate runs. scripts/deep runs the others.

@@ -381,7 +381,7 @@ func TestReadsThatHang(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
 		follower := c.Follower()
-		cutOff, connected := c.Node(follower).DB(), c.Node(c.Leader()).DB()
+		cutOff, connected := c.Node(follower).DB(), c.Node(c.WaitLeader()).DB()
 		for _, key := range []string{"k", "other", "new"} {
 			clustertest.MustPut(t, connected, key, "v")
 		}

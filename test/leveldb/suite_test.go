@@ -59,7 +59,7 @@ func TestGoleveldbSuite(t *testing.T) {
 	}{
 		{"a single node", single.Node(0).DB()},
 		{"a single node on disk", onDisk.Node(0).DB()},
-		{"the leader of three", three.Node(three.Leader()).DB()},
+		{"the leader of three", three.Node(three.WaitLeader()).DB()},
 		{"a follower of three", three.Node(three.Follower()).DB()},
 		{"a client", client},
 	} {

@@ -73,7 +73,7 @@ var troubles = map[string]scenario{
 	},
 	"a member is removed": {
 		nodes: 3, readReplica: true, lasts: 7 * time.Minute,
-		prepare: func(c *clustertest.Cluster) { c.Kill(3); c.Leave(0, 3) },
+		prepare: func(c *clustertest.Cluster) { c.StopAbruptly(3); c.Leave(0, 3) },
 	},
 	"a node is partitioned while others write": {
 		nodes: 3, lasts: 13 * time.Minute, prepare: writeWithoutThird,

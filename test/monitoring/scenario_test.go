@@ -99,7 +99,7 @@ func (tr scenario) start(t *testing.T) *clustertest.Cluster {
 		require.NoError(t, c.Node(i).WaitReady(clustertest.Context(t)))
 		c.WantMembers([]int{0, 1, 2}, []int{i})
 	}
-	if leader := c.Leader(); leader != 0 {
+	if leader := c.WaitLeader(); leader != 0 {
 		require.NoError(t, c.Node(leader).TransferLeadership(clustertest.Context(t), first))
 	}
 	return c
@@ -129,7 +129,7 @@ func (tr scenario) metrics(t *testing.T, c *clustertest.Cluster, elapsed time.Du
 func kill(nodes ...int) func(*clustertest.Cluster) {
 	return func(c *clustertest.Cluster) {
 		for _, i := range nodes {
-			c.Kill(i)
+			c.StopAbruptly(i)
 		}
 	}
 }
@@ -166,7 +166,7 @@ func writeWithoutThird(c *clustertest.Cluster) {
 
 // splitOffThird restarts the third node as the only member of a new cluster, as after a restore.
 func splitOffThird(c *clustertest.Cluster) {
-	c.Kill(2)
+	c.StopAbruptly(2)
 	c.Disks[2] = simdisk.New(9)
 	c.Joiners[2] = func(*skiff.Options) {} // no Peers
 	c.Isolate(2)

@@ -103,18 +103,18 @@ func Logger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug}))
 }
 
-// Seed returns the seed for random choices. To repeat a failed run, set SKIFF_TEST_SEED; timing
+// Seed returns the seed for random choices. To repeat a failed run, set SKIFFTEST_SEED; timing
 // may still differ. The gate does not retry the test, because another seed would hide the failure.
 func Seed(t *testing.T) uint64 {
 	testmode.NoRetry(t)
 	seed := rand.Uint64()
-	if s := os.Getenv("SKIFF_TEST_SEED"); s != "" {
+	if s := os.Getenv("SKIFFTEST_SEED"); s != "" {
 		var err error
 		if seed, err = strconv.ParseUint(s, 10, 64); err != nil {
 			t.Fatal(err)
 		}
 	}
-	t.Logf("repeat with SKIFF_TEST_SEED=%d", seed)
+	t.Logf("repeat with SKIFFTEST_SEED=%d", seed)
 	return seed
 }
 
@@ -220,8 +220,8 @@ func (c *Cluster) Node(i int) *skiff.Node {
 // Stop stops node i gracefully, if it is running.
 func (c *Cluster) Stop(i int) { c.StopWith(i, Context(c.T)) }
 
-// Kill stops node i without a leadership transfer.
-func (c *Cluster) Kill(i int) {
+// StopAbruptly stops node i without a leadership transfer. Unlike Crash, it loses no unsynced data.
+func (c *Cluster) StopAbruptly(i int) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	c.StopWith(i, ctx)
@@ -273,8 +273,8 @@ func (c *Cluster) WaitReady() {
 	}
 }
 
-// Leader waits until the running nodes have a leader, and returns its number.
-func (c *Cluster) Leader() int {
+// WaitLeader waits until the running nodes have a leader, and returns its number.
+func (c *Cluster) WaitLeader() int {
 	c.T.Helper()
 	ctx := Context(c.T)
 	for {
@@ -300,7 +300,7 @@ func (c *Cluster) Leader() int {
 // Follower returns a running node that is not the leader.
 func (c *Cluster) Follower() int {
 	c.T.Helper()
-	leader := c.Leader()
+	leader := c.WaitLeader()
 	for i := range c.Nodes {
 		if i != leader && c.Node(i) != nil {
 			return i

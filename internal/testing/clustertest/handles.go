@@ -286,7 +286,7 @@ func WantPairs(t testing.TB, r LevelReader, slice *util.Range, want ...string) {
 func EveryKindOfHandle(t *testing.T, test func(t *testing.T, c *Cluster, db *skiff.DB)) {
 	t.Parallel()
 	for kind, handle := range map[string]func(t *testing.T, c *Cluster) *skiff.DB{
-		"leader":   func(_ *testing.T, c *Cluster) *skiff.DB { return c.Node(c.Leader()).DB() },
+		"leader":   func(_ *testing.T, c *Cluster) *skiff.DB { return c.Node(c.WaitLeader()).DB() },
 		"follower": func(_ *testing.T, c *Cluster) *skiff.DB { return c.Node(c.Follower()).DB() },
 		"client":   func(t *testing.T, c *Cluster) *skiff.DB { return DialFrom(t, c, c.Addrs...) },
 	} {

@@ -134,7 +134,7 @@ func (c *Cluster) Relocate(moves map[string]string, nodes ...int) {
 // WipeAndReturn deletes the data of a node and restarts it.
 func (c *Cluster) WipeAndReturn(i int) {
 	c.T.Helper()
-	c.Kill(i)
+	c.StopAbruptly(i)
 	c.Wipe(i)
 	c.Start(i)
 	c.WaitReady()
@@ -158,7 +158,7 @@ func (c *Cluster) TransferBetween(a, b, times int) {
 	c.T.Helper()
 	for range times {
 		next := a
-		if c.Leader() == a {
+		if c.WaitLeader() == a {
 			next = b
 		}
 		require.NoError(c.T, c.Node(a).TransferLeadership(Context(c.T), c.Addrs[next]))

@@ -132,7 +132,7 @@ type Laggard struct {
 
 func NewLaggard(t *testing.T, size int, change func(*skiff.Options)) Laggard {
 	c := NewWithManualSnapshots(t, change)
-	l := Laggard{Cluster: c, Leader: c.Leader(), Away: c.Follower()}
+	l := Laggard{Cluster: c, Leader: c.WaitLeader(), Away: c.Follower()}
 	l.Other = 3 - l.Leader - l.Away
 	c.WantEverywhere("before", c.Put(l.Away, "before"))
 	c.Net.Partition(c.Addrs, []string{c.Addrs[l.Away]}, []string{c.Addrs[l.Leader], c.Addrs[l.Other]})

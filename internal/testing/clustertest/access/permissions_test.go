@@ -78,7 +78,7 @@ func TestRevokedAdministratorAtLaggingNode(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, a := clustertest.NewWithRoles(t, 3, map[string]skiff.Rights{"ops": {Administer: true}})
-		ctx, leader := clustertest.Context(t), c.Leader()
+		ctx, leader := clustertest.Context(t), c.WaitLeader()
 		follower, third := (leader+1)%3, (leader+2)%3
 		db, err := skiff.Dial(ctx, c.Addrs[follower:follower+1], skiff.DialOptions{
 			Transport: c.Net.Host("client"), TLS: a.Files(a.Client("ops", 24*time.Hour)), Pin: true,
@@ -104,7 +104,7 @@ func TestClientWithCertificateOfFormerMember(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, a := clustertest.NewWithRoles(t, 3, nil)
-		ctx, leader := clustertest.Context(t), c.Leader()
+		ctx, leader := clustertest.Context(t), c.WaitLeader()
 		gone := (leader + 1) % 3
 		db, err := skiff.Dial(ctx, c.Addrs[leader:leader+1], skiff.DialOptions{Transport: c.Net.Host("client"), TLS: a.MemberTLS(c.Addrs[gone]), Pin: true})
 		require.NoError(t, err)
@@ -124,7 +124,7 @@ func TestResolveWithoutRole(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		all := skiff.Rights{Read: clustertest.Prefixes(""), Write: clustertest.Prefixes("")}
 		c, a := clustertest.NewWithRoles(t, 3, map[string]skiff.Rights{"app": all})
-		ctx, leader := clustertest.Context(t), c.Leader()
+		ctx, leader := clustertest.Context(t), c.WaitLeader()
 		for name, db := range map[string]*skiff.DB{"on a node": c.Node(leader).DB().As("app"), "a client": c.As(a, "app")} {
 			require.NoError(t, db.Put([]byte("k"), nil, nil))
 			for i, addr := range c.Addrs {
@@ -156,10 +156,10 @@ func TestRoleWriteWithoutQuorumIsNotApplied(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, _ := clustertest.NewWithRoles(t, 3, nil)
-		leader := c.Leader()
+		leader := c.WaitLeader()
 		for i := range 3 {
 			if i != leader {
-				c.Kill(i)
+				c.StopAbruptly(i)
 			}
 		}
 		time.Sleep(10 * time.Second)

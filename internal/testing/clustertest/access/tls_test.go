@@ -38,8 +38,8 @@ func TestTLS(t *testing.T) {
 		if v, err := db.Get([]byte("k"), nil); err != nil || string(v) != value {
 			t.Errorf("a client reads %q, %v", v, err)
 		}
-		leader := c.Leader()
-		c.Kill(leader)
+		leader := c.WaitLeader()
+		c.StopAbruptly(leader)
 		value = c.Put((leader+1)%3, "k")
 		c.Start(leader)
 		c.WantEverywhere("k", value)
@@ -230,7 +230,7 @@ func TestReplaceCertificates(t *testing.T) {
 		reconnect := func() {
 			t.Helper()
 			time.Sleep(2 * time.Second)
-			leader := c.Leader()
+			leader := c.WaitLeader()
 			c.Net.Partition(c.Addrs[leader : leader+1]) // breaks all connections
 			time.Sleep(5 * time.Second)
 			c.Net.Heal()

@@ -110,7 +110,7 @@ func previousValues(c *cluster) func(int) {
 func ttlKeys(c *cluster) func(int) {
 	c.Net.SetLinks(memnet.Link{Delay: 200 * time.Millisecond})
 	c.heapLimit = 3 * 32 << 20 // each node caches the versions of the keys in conditions
-	expiring := c.Node(c.Leader()).DB().WithTTL(10 * time.Second)
+	expiring := c.Node(c.WaitLeader()).DB().WithTTL(10 * time.Second)
 	return func(i int) { startWrites(c.t, expiring, i*1500, 1500, time.Second)() }
 }
 

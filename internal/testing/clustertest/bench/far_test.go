@@ -16,6 +16,6 @@ func BenchmarkFarMembers(b *testing.B) {
 	c.Net.SetLinks(memnet.Link{Delay: 10 * time.Millisecond})
 	c.StartAll()
 	for _, clients := range []int{1, 16, 64, 256} {
-		b.Run(fmt.Sprintf("clients=%d", clients), func(b *testing.B) { runClients(b, c.Node(c.Leader()).DB(), clients, putOne) })
+		b.Run(fmt.Sprintf("clients=%d", clients), func(b *testing.B) { runClients(b, c.Node(c.WaitLeader()).DB(), clients, putOne) })
 	}
 }

@@ -66,11 +66,11 @@ func TestClientFailover(t *testing.T) {
 		write()
 		for name, victim := range map[string]func() int{
 			"the node that it talks to": func() int { return c.ServedBy(db) },
-			"the leader":                c.Leader,
+			"the leader":                c.WaitLeader,
 		} {
 			for range 2 {
 				i := victim()
-				c.Kill(i)
+				c.StopAbruptly(i)
 				t.Logf("killed %s, node %d", name, i)
 				write()
 				c.Start(i)
@@ -86,7 +86,7 @@ func TestClientSurvivesReplacementOfAllMembers(t *testing.T) {
 	testmode.NoRetry(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
-		db, leader := clustertest.Dial(c), c.Leader()
+		db, leader := clustertest.Dial(c), c.WaitLeader()
 		for range 10 { // until the client is connected only to the leader
 			clustertest.MustPut(t, db, "k", "v")
 			time.Sleep(time.Second)
@@ -101,7 +101,7 @@ func TestClientSurvivesReplacementOfAllMembers(t *testing.T) {
 			c.Stop(old)
 		}
 		clustertest.MustPut(t, db, "k", "v")
-		c.Kill(c.Leader())
+		c.StopAbruptly(c.WaitLeader())
 		clustertest.MustPut(t, db, "k", "v")
 	})
 }
@@ -140,7 +140,7 @@ func TestClientOfFormerCluster(t *testing.T) {
 				}()
 				synctest.Wait()
 				for i := range c.Nodes {
-					c.Kill(i)
+					c.StopAbruptly(i)
 				}
 				for i := range c.Nodes {
 					c.Wipe(i)
@@ -265,7 +265,7 @@ func TestViewLost(t *testing.T) {
 			t.Fatal(it.Error())
 		}
 		node := c.ServedBy(db)
-		c.Kill(node)
+		c.StopAbruptly(node)
 
 		for it.Next() {
 		}

@@ -205,7 +205,7 @@ func TestDialUsesOneCluster(t *testing.T) {
 		close(dialled)
 		require.NoError(t, err)
 		defer db.Close()
-		other.Kill(0)
+		other.StopAbruptly(0)
 		if value, err := db.Get([]byte("k"), nil); !errors.Is(err, skiff.ErrPeerRefused) {
 			t.Errorf("got %q, %v, want ErrPeerRefused by the node of another cluster", value, err)
 		}

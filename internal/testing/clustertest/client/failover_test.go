@@ -25,7 +25,7 @@ func throughEachRole(t *testing.T, name string, test func(t *testing.T, c *clust
 			t.Parallel()
 			clustertest.Bubble(t, func(t *testing.T) {
 				c := clustertest.New(t, 3, clustertest.InMemory)
-				node := c.Leader()
+				node := c.WaitLeader()
 				if role == "follower" {
 					node = c.Follower()
 				}
@@ -150,7 +150,7 @@ func TestClientBehindAPortForward(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
-		node, leader := c.Follower(), c.Leader()
+		node, leader := c.Follower(), c.WaitLeader()
 		for i, a := range c.Addrs {
 			if i != node {
 				c.Net.Cut("client", a)
@@ -174,7 +174,7 @@ func TestClientBehindAPortForward(t *testing.T) {
 		const aMoment = 50 * time.Millisecond
 		within("put", aMoment, put)
 		within("get", aMoment, get)
-		c.Kill(leader)
+		c.StopAbruptly(leader)
 		within("get during an election", 1500*time.Millisecond, get)
 		within("put after it", aMoment, put)
 	})

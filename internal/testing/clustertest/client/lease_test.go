@@ -33,7 +33,7 @@ func TestLeaseWithDifferentTimeouts(t *testing.T) {
 				}
 				restart := func() {
 					for i := 1; i < 3; i++ {
-						c.Kill(i)
+						c.StopAbruptly(i)
 						c.Start(i)
 					}
 				}

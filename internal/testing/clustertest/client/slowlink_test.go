@@ -23,7 +23,7 @@ func TestFollowerOnSlowLinkCatchesUp(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) { o.InMemory = true })
-		leader := c.Leader()
+		leader := c.WaitLeader()
 		behind, other := (leader+1)%3, (leader+2)%3
 		from, to := c.Addrs[leader], c.Addrs[behind]
 		c.WantEverywhere("k", c.Put(leader, "k")) // from now on raft pipelines entries to the followers
@@ -88,7 +88,7 @@ func TestLargeEntryOnSlowLinks(t *testing.T) {
 					o.HeartbeatTimeout = 500 * time.Millisecond // the default
 					o.MaxValueSize = 16 << 20
 				})
-				leader := c.Leader()
+				leader := c.WaitLeader()
 				c.WantEverywhere("k", c.Put(leader, "k")) // from now on raft pipelines entries to the followers
 				link := memnet.Link{Delay: time.Millisecond, Bandwidth: test.mbit * 1e6 / 8}
 				c.Net.SetBuffers(4 << 20)
@@ -137,7 +137,7 @@ func TestElectionWithALargeEntry(t *testing.T) {
 			o.HeartbeatTimeout = 500 * time.Millisecond
 			o.MaxValueSize = 16 << 20
 		})
-		leader := c.Leader()
+		leader := c.WaitLeader()
 		for i := range c.Nodes {
 			if i != leader {
 				require.NoError(t, c.Node(i).Weaken(clustertest.Context(t), time.Hour))
@@ -181,7 +181,7 @@ func TestHeartbeatsPassLargeMessages(t *testing.T) {
 			o.HeartbeatTimeout = 500 * time.Millisecond
 			change(o)
 		})
-		leader = c.Leader()
+		leader = c.WaitLeader()
 		c.Net.SetBuffers(4 << 20)
 		changes := c.Node(leader).Subscribe(10, skiff.KindStateChanged)
 		return c, leader, func() {

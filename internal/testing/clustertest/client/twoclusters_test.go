@@ -107,7 +107,7 @@ func TestJoinGivenCluster(t *testing.T) {
 					if got, err := c.Node(4).DB().Get([]byte(fmt.Sprint(round)), nil); err != nil || string(got) != value {
 						t.Fatalf("round %d: got %q, %v, want %q; it is in the cluster of %v", round, got, err, value, c.Node(4).Stats().Peers)
 					}
-					c.Kill(4)
+					c.StopAbruptly(4)
 					c.Wipe(4)
 					mine, other = other, mine
 				}
@@ -382,7 +382,7 @@ func TestRecoveredNodeIsLost(t *testing.T) {
 		require.NoError(t, c.Node(0).WaitReady(clustertest.Context(t)))
 		c.Start(1)
 		_ = c.WaitProblem(1)
-		c.Kill(0)
+		c.StopAbruptly(0)
 		if err := c.WaitProblem(1); !strings.Contains(err.Error(), "permanently lost, or separate clusters on purpose, start this node without Peers") {
 			t.Errorf("the error lacks the advice: %v", err)
 		}

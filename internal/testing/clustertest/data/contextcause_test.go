@@ -176,7 +176,7 @@ func TestErrorsMatchTheirContext(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
-		leader, follower := c.Node(c.Leader()), c.Node(c.Follower())
+		leader, follower := c.Node(c.WaitLeader()), c.Node(c.Follower())
 		clustertest.MustPut(t, leader.DB(), "k", "v")
 		client := clustertest.Dial(c)
 		cause := errors.New("another goroutine of the group has failed")
@@ -220,8 +220,8 @@ func TestStoppedNodeDoesNotReturnCanceled(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
 		node := c.Node(0)
-		c.Kill(1)
-		c.Kill(2)
+		c.StopAbruptly(1)
+		c.StopAbruptly(2)
 		time.Sleep(time.Minute) // the leader's lease expires
 		var calling sync.WaitGroup
 		for what, call := range callsWithContext(node.DB(), node, c.Addrs[0]) {
@@ -232,7 +232,7 @@ func TestStoppedNodeDoesNotReturnCanceled(t *testing.T) {
 			})
 		}
 		synctest.Wait()
-		c.Kill(0)
+		c.StopAbruptly(0)
 		calling.Wait()
 	})
 }

@@ -187,7 +187,7 @@ func TestCancelledContext(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
-		dbs := map[string]*skiff.DB{c.Addrs[0]: c.Node(c.Leader()).DB(), c.Addrs[1]: c.Node(c.Follower()).DB()}
+		dbs := map[string]*skiff.DB{c.Addrs[0]: c.Node(c.WaitLeader()).DB(), c.Addrs[1]: c.Node(c.Follower()).DB()}
 		client := clustertest.DialFrom(t, c, c.Addrs...)
 		dbs["client"] = client
 		for name, db := range dbs {
@@ -245,7 +245,7 @@ func TestKindsOfWriteErrors(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
-		leader := c.Leader()
+		leader := c.WaitLeader()
 		for _, db := range clustertest.Handles(c) {
 			clustertest.MustPut(t, db, "begin", "") // opens the session of each node
 		}
@@ -381,7 +381,7 @@ func TestLocalStatistics(t *testing.T) {
 	memory := clustertest.New(t, 3, clustertest.InMemory)
 	disk := clustertest.New(t, 1, nil)
 	for name, db := range map[string]*skiff.DB{
-		"leader": memory.Node(memory.Leader()).DB(), "follower": memory.Node(memory.Follower()).DB(),
+		"leader": memory.Node(memory.WaitLeader()).DB(), "follower": memory.Node(memory.Follower()).DB(),
 		"disk": disk.Node(0).DB(), "client": clustertest.DialFrom(t, memory, memory.Addrs...),
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -250,7 +250,7 @@ func TestExtensionKeysAreKept(t *testing.T) {
 		clustertest.WantValue(t, mirror(l.Away), "cursor", "42")
 		l.WantSameState()
 
-		l.Kill(l.Away)
+		l.StopAbruptly(l.Away)
 		report := l.Check(l.Away)
 		l.Start(l.Away)
 		l.WaitReady()
@@ -350,7 +350,7 @@ func TestOwnersAreKept(t *testing.T) {
 			l.WantSameState() // the restored node has rejected the write too
 		}
 		check()
-		l.Kill(l.Away)
+		l.StopAbruptly(l.Away)
 		l.Start(l.Away)
 		l.WaitReady()
 		check()

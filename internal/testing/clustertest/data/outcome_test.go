@@ -25,7 +25,7 @@ func TestLostReplyIsUnknownOutcome(t *testing.T) {
 		t.Parallel()
 		clustertest.Bubble(t, func(t *testing.T) {
 			c := clustertest.New(t, 3, clustertest.InMemory)
-			leader := c.Leader()
+			leader := c.WaitLeader()
 			db := clustertest.DialOnce(c, leader)
 			clustertest.MustPut(t, db, "first", "") // opens the session
 			before := c.Node(leader).Stats().LastIndex
@@ -61,7 +61,7 @@ func TestLostReplyIsUnknownOutcome(t *testing.T) {
 			done := make(chan error, 1)
 			go func() { done <- db.Put(key, []byte("v"), nil) }()
 			c.WaitValue(0, key, "v")
-			c.Kill(0)
+			c.StopAbruptly(0)
 			wantUnknown(t, <-done)
 			c.Start(0)
 			c.WaitValue(0, key, "v")
@@ -76,7 +76,7 @@ func TestRestartOfTheForwardingNode(t *testing.T) {
 	testmode.NoRetry(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
-		leader := c.Leader()
+		leader := c.WaitLeader()
 		first, second := (leader+1)%3, (leader+2)%3
 		c.Net.Cut("client", c.Addrs[leader]) // so that a follower has to forward
 		db, err := skiff.Dial(clustertest.Context(t), []string{c.Addrs[first], c.Addrs[second]}, skiff.DialOptions{Transport: c.Net.Host("client"), RPCTimeout: 500 * time.Millisecond})
@@ -97,7 +97,7 @@ func TestRestartOfTheForwardingNode(t *testing.T) {
 		}()
 		c.WaitValue(leader, []byte("k"), "after")
 		version := versionOf(t, c.Node(leader).DB(), "k")
-		c.Kill(first)
+		c.StopAbruptly(first)
 		if r := <-done; r.err != nil || r.version != version {
 			t.Errorf("version %d, %v; the first attempt was applied at %d", r.version, r.err, version)
 		}

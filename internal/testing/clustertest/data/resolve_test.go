@@ -28,7 +28,7 @@ func loseAnswer(c *clustertest.Cluster, write func(context.Context, *skiff.DB) e
 // write's error.
 func lostAnswer(c *clustertest.Cluster, write func(context.Context, *skiff.DB) error, cause error) error {
 	c.T.Helper()
-	leader := c.Leader()
+	leader := c.WaitLeader()
 	db := clustertest.DialOnce(c, leader)
 	clustertest.MustPut(c.T, db, "session", "is open")
 	ctx, cancel := context.WithCancelCause(clustertest.Context(c.T))
@@ -126,7 +126,7 @@ func TestResolveCancelsWrite(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
-		leader := c.Leader()
+		leader := c.WaitLeader()
 		for _, db := range clustertest.Handles(c) {
 			clustertest.MustPut(t, db, "session", "is open")
 		}
@@ -164,7 +164,7 @@ func TestWithToken(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
-		leader := c.Leader()
+		leader := c.WaitLeader()
 		clustertest.MustPut(t, c.Node(leader).DB(), "session", "is open")
 		c.Net.Partition(c.Addrs, c.Others(leader))
 		token := wantToken(t, c.Node(leader).DB().WithContext(clustertest.ShortContext(t)).Put([]byte("k"), []byte("first"), nil))
@@ -251,7 +251,7 @@ func TestTokenIsForOneWrite(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
-		leader := c.Leader()
+		leader := c.WaitLeader()
 		writer, other := c.Node(leader).DB(), c.Node((leader+1)%3).DB()
 		clustertest.MustPut(t, writer, "session", "is open")
 		c.Net.Partition(c.Addrs, c.Others(leader))
@@ -289,7 +289,7 @@ func TestWriteErrorHasOneOfThreeKinds(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) { o.InMemory = true; o.MaxKeySize = 10 })
-		leader := c.Leader()
+		leader := c.WaitLeader()
 		db := c.Node(leader).DB()
 		clustertest.MustPut(t, db, "k", "v")
 		k, ctx := []byte("k"), clustertest.Context(t)
@@ -343,7 +343,7 @@ func TestWriteErrorHasOneOfThreeKinds(t *testing.T) {
 			clustertest.MustPut(t, tr, "k", "v")
 			return tr.Commit()
 		}())
-		c.Kill(leader)
+		c.StopAbruptly(leader)
 		check("a node that is stopped", skiff.ErrNotApplied, db.Put(k, nil, nil))
 		check("a question to a node that is stopped", skiff.ErrUnknownOutcome, second(db.Resolve(ctx, wantToken(t, err))))
 	})

@@ -27,7 +27,7 @@ func testAllocations(t *testing.T) {
 		o.InMemory = true
 		o.StateOptions = &opt.Options{WriteBuffer: 32 << 20} // keeps all data out of tables
 	})
-	leader, follower := c.Node(c.Leader()).DB(), c.Node(c.Follower()).DB()
+	leader, follower := c.Node(c.WaitLeader()).DB(), c.Node(c.Follower()).DB()
 	key, value := []byte("0123456789abcdef"), make([]byte, 256)
 	batch := new(leveldb.Batch)
 	for i := range 100 {

@@ -36,7 +36,7 @@ func TestFailedWriteToState(t *testing.T) {
 				c := clustertest.New(t, 3, func(o *skiff.Options) {
 					o.StateOptions = &opt.Options{WriteBuffer: 16 << 10} // creates a new file every few writes
 				})
-				sick := c.Leader()
+				sick := c.WaitLeader()
 				if role == "follower" {
 					sick = c.Follower()
 				}
@@ -207,7 +207,7 @@ func TestInvalidMessageFromPeer(t *testing.T) {
 		victim := c.Follower()
 		header := raft.RPCHeader{
 			ProtocolVersion: raft.ProtocolVersionMax,
-			ID:              []byte(c.Addrs[c.Leader()]), Addr: []byte(c.Addrs[c.Leader()]),
+			ID:              []byte(c.Addrs[c.WaitLeader()]), Addr: []byte(c.Addrs[c.WaitLeader()]),
 		}
 		const (
 			rpcAppendEntries byte = iota
@@ -292,7 +292,7 @@ func TestInvalidMessageFromPeer(t *testing.T) {
 			t.Errorf("the members are now %v, want exactly 3", peers)
 		}
 		// Restart the node, because an invalid entry in its log would show only then.
-		c.Kill(victim)
+		c.StopAbruptly(victim)
 		c.Start(victim)
 		c.WantEverywhere("k", value)
 		c.WantSameState()

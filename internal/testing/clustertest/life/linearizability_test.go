@@ -24,7 +24,7 @@ func TestRetriedWriteIsAppliedOnce(t *testing.T) {
 					c := clustertest.New(t, 3, nil)
 					remote := clustertest.Dial(c)
 					defer remote.Close()
-					leader := c.Leader()
+					leader := c.WaitLeader()
 					db, host := remote, "client"
 					if through == "follower" {
 						i := c.Follower()
@@ -82,10 +82,10 @@ func TestDeposedLeaderServesNoReads(t *testing.T) {
 		c.WaitReady()
 		// Make the slow node the leader, by leaving it as the only possible target of a leadership
 		// transfer.
-		for c.Leader() != slow {
-			leader := c.Leader()
+		for c.WaitLeader() != slow {
+			leader := c.WaitLeader()
 			other := 3 - leader - slow
-			c.Kill(other)
+			c.StopAbruptly(other)
 			c.Put(leader, "k")
 			c.Stop(leader)
 			c.Start(leader)

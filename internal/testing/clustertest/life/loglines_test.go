@@ -26,7 +26,7 @@ func TestLogLinesOfDownPeer(t *testing.T) {
 			o.InMemory, o.HeartbeatTimeout, o.Logger = true, 500*time.Millisecond, slog.New(lines)
 		})
 		time.Sleep(time.Second) // until each node has logged that it is ready
-		leader, away := c.Leader(), c.Follower()
+		leader, away := c.WaitLeader(), c.Follower()
 		c.Stop(away)
 		lines.take()
 		time.Sleep(25 * time.Minute)
@@ -64,15 +64,15 @@ func TestFollowerLogsNewLeader(t *testing.T) {
 		c := clustertest.Prepare(t, 3, clustertest.InMemory)
 		c.ChangeNode = func(i int, o *skiff.Options) { o.Logger = slog.New(logs[i]) }
 		c.StartAll()
-		old := c.Leader()
+		old := c.WaitLeader()
 		for _, log := range logs {
 			log.take()
 		}
-		c.Kill(old)
+		c.StopAbruptly(old)
 		time.Sleep(time.Minute)
 		for i, log := range logs {
 			want := 1
-			if i == old || i == c.Leader() {
+			if i == old || i == c.WaitLeader() {
 				want = 0
 			}
 			if lines := log.take(); strings.Count(strings.Join(lines, "\n"), "INFO following a new leader") != want {

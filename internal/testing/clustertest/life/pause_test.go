@@ -14,7 +14,7 @@ func TestShortPauseCausesNoElection(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) { o.InMemory, o.HeartbeatTimeout = true, 500*time.Millisecond })
-		leader := c.Leader()
+		leader := c.WaitLeader()
 		changes := c.Node(leader).Subscribe(10, skiff.KindStateChanged)
 		for range 20 {
 			c.Net.Freeze(c.Addrs[leader])

@@ -36,7 +36,7 @@ func TestReadyWithQuorum(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		for _, role := range []string{"leader", "follower"} {
-			away := c.Leader()
+			away := c.WaitLeader()
 			if role == "follower" {
 				away = c.Follower()
 			}
@@ -109,7 +109,7 @@ func TestReadyVoters(t *testing.T) {
 			turns = append(turns, n.Subscribe(1000, skiff.KindReady, skiff.KindNotReady))
 		}
 		away := c.Follower()
-		c.Kill(away)
+		c.StopAbruptly(away)
 		for i := range c.Nodes {
 			if i != away {
 				waitReadiness(t, c.Node(i), turns[i], false)

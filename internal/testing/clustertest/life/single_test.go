@@ -23,8 +23,8 @@ func TestSingleNodeStartsAtOnce(t *testing.T) {
 	}{
 		{name: "new", before: func(*clustertest.Cluster) {}},
 		{name: "restarted", before: func(c *clustertest.Cluster) { c.Start(0); c.Put(0, "k"); c.Stop(0) }},
-		{name: "killed", before: func(c *clustertest.Cluster) { c.Start(0); c.Put(0, "k"); c.Kill(0) }},
-		{name: "founded before it could lead", before: func(c *clustertest.Cluster) { c.Start(0); c.Kill(0) }},
+		{name: "killed", before: func(c *clustertest.Cluster) { c.Start(0); c.Put(0, "k"); c.StopAbruptly(0) }},
+		{name: "founded before it could lead", before: func(c *clustertest.Cluster) { c.Start(0); c.StopAbruptly(0) }},
 		{name: "unused for a day", waits: true, before: func(c *clustertest.Cluster) {
 			c.Start(0)
 			c.Put(0, "k")

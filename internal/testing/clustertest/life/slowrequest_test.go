@@ -22,8 +22,8 @@ func TestSlowRequestWithoutLeader(t *testing.T) {
 		if s := c.Node(0).Stats(); s.SlowRequest != nil {
 			t.Errorf("got slow request %+v, want none yet", s.SlowRequest)
 		}
-		c.Kill(1)
-		c.Kill(2)
+		c.StopAbruptly(1)
+		c.StopAbruptly(2)
 		time.Sleep(time.Second) // until node 0 notices the loss of quorum
 		time.AfterFunc(3*time.Second, func() { c.Start(1) })
 		c.Put(0, "k")
@@ -44,7 +44,7 @@ func TestSlowRequestsAreReportedRarely(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) { o.HeartbeatTimeout, o.RPCTimeout = 20*time.Second, 30*time.Second })
-		leader := c.Leader()
+		leader := c.WaitLeader()
 		reports := c.Node(leader).Subscribe(100, skiff.KindSlowRequest)
 		c.Net.SetLinks(memnet.Link{Delay: time.Second})
 		begun := time.Now()
@@ -80,7 +80,7 @@ func TestSlowRequestThatFails(t *testing.T) {
 		if _, err := c.Node(0).DB().Get([]byte("k"), nil); err != leveldb.ErrNotFound || len(reports.C) > 0 {
 			t.Errorf("%v, and %d reports, want ErrNotFound and no report", err, len(reports.C))
 		}
-		c.Kill(2)
+		c.StopAbruptly(2)
 		c.Isolate(0)
 		for i := range 2 {
 			if _, err := c.Node(i).DB().Get([]byte("k"), nil); err == nil {

@@ -101,7 +101,7 @@ func TestEventsOfNode(t *testing.T) {
 		end  func(c *clustertest.Cluster)
 	}{
 		{"stopped", func(c *clustertest.Cluster) { c.Stop(0) }},
-		{"killed", func(c *clustertest.Cluster) { c.Kill(0) }},
+		{"killed", func(c *clustertest.Cluster) { c.StopAbruptly(0) }},
 	} {
 		t.Run(way.name, func(t *testing.T) {
 			t.Parallel()
@@ -180,11 +180,11 @@ func TestEventsOfCluster(t *testing.T) {
 		for i := range c.Nodes {
 			subs = append(subs, c.StartSubscribed(i))
 		}
-		for round, end := range []func(int){c.Stop, c.Kill} {
-			leader := c.Leader()
+		for round, end := range []func(int){c.Stop, c.StopAbruptly} {
+			leader := c.WaitLeader()
 			c.Put(leader, "k")
 			end(leader)
-			if next := c.Leader(); next == leader {
+			if next := c.WaitLeader(); next == leader {
 				t.Errorf("round %d: a stopped node leads", round)
 			}
 			subs = append(subs, c.StartSubscribed(leader))

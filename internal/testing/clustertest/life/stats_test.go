@@ -31,7 +31,7 @@ func TestOperationCounts(t *testing.T) {
 				c := clustertest.New(t, 3, clustertest.InMemory)
 				c.Net.SetLinks(memnet.Link{Delay: time.Millisecond}) // so that operations take time
 				at := c.Follower()
-				other := 3 - at - c.Leader()
+				other := 3 - at - c.WaitLeader()
 				db := open(c, at)
 				before, elsewhere := c.Node(at).Stats(), c.Node(other).Stats()
 				operate(t, db)
@@ -269,7 +269,7 @@ func TestPeers(t *testing.T) {
 		c.Net.SetLinks(memnet.Link{Delay: time.Millisecond})
 		value := c.Put(c.Follower(), "k")
 		c.WantEverywhere("k", value)
-		leader := c.Leader()
+		leader := c.WaitLeader()
 		for i, db := range append(clustertest.Handles(c), clustertest.DialFrom(t, c, c.Addrs[2])) {
 			peers, err := db.Cluster().Peers(clustertest.Context(t))
 			if err != nil || len(peers) != 3 {
@@ -291,8 +291,8 @@ func TestPeers(t *testing.T) {
 		}
 
 		down := (leader + 1) % 3
-		c.Kill(down)
-		same := c.Leader() == leader
+		c.StopAbruptly(down)
+		same := c.WaitLeader() == leader
 		for i := range c.Nodes {
 			if i == down {
 				continue

@@ -99,7 +99,7 @@ func TestStopReturnsWithItsContext(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				c, transport, log := gated(t)
-				leader := c.Leader()
+				leader := c.WaitLeader()
 				node := c.Node(leader)
 				release := test.hang(c, leader, transport, log)
 				time.Sleep(100 * time.Millisecond)
@@ -130,9 +130,9 @@ func TestBlockedLogger(t *testing.T) {
 		c, _, log := gated(t)
 		defer log.shut()()
 		for range 3 {
-			leader := c.Leader()
+			leader := c.WaitLeader()
 			c.WantEverywhere("k", c.Put(leader, "k"))
-			c.Kill(leader)
+			c.StopAbruptly(leader)
 			time.Sleep(time.Minute) // the other nodes log a lot in this time
 			c.WantEverywhere("k", c.Put(c.Follower(), "k"))
 			c.Start(leader)
@@ -145,7 +145,7 @@ func TestStopWithCancelledContext(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, _, _ := gated(t)
-		leader := c.Leader()
+		leader := c.WaitLeader()
 		node := c.Node(leader)
 		c.Disks[leader].Freeze()
 		go func() { _ = node.DB().Put([]byte("k"), nil, nil) }()

@@ -37,11 +37,11 @@ func TestLostDisk(t *testing.T) {
 					})
 					id := c.WantOneCluster()
 					value := c.Put(0, "k")
-					lost := c.Leader()
+					lost := c.WaitLeader()
 					if role == "follower" {
 						lost = c.Follower()
 					}
-					c.Kill(lost)
+					c.StopAbruptly(lost)
 					c.Wipe(lost)
 					other := (lost + 1) % 3
 					second := c.Put(other, "second")
@@ -52,11 +52,11 @@ func TestLostDisk(t *testing.T) {
 					c.WantEverywhere("k", value)
 					c.WantSameState()
 
-					c.Kill(other)
+					c.StopAbruptly(other)
 					third := c.Put(lost, "third")
 					c.WantEverywhere("second", second)
 					if store != "" {
-						c.Kill(lost) // the node keeps its data this time
+						c.StopAbruptly(lost) // the node keeps its data this time
 						c.Start(lost)
 						c.WantEverywhere("third", third)
 					}
@@ -74,15 +74,15 @@ func TestLostDiskLosesNothing(t *testing.T) {
 	testmode.NoRetry(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
-		leader := c.Leader()
+		leader := c.WaitLeader()
 		forgetful, behind := (leader+1)%3, (leader+2)%3
 		c.Put(leader, "k")
-		c.Kill(behind)
+		c.StopAbruptly(behind)
 		value := c.Put(leader, "k")
 
-		c.Kill(forgetful)
+		c.StopAbruptly(forgetful)
 		c.Wipe(forgetful)
-		c.Kill(leader)
+		c.StopAbruptly(leader)
 		c.Start(behind)
 		c.Start(forgetful)
 		c.WantNoLeader()
@@ -100,11 +100,11 @@ func TestLostDiskAndKilledAgain(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
-		leader := c.Leader()
+		leader := c.WaitLeader()
 		forgetful, behind := (leader+1)%3, (leader+2)%3
-		c.Kill(behind)
+		c.StopAbruptly(behind)
 		value := c.Put(leader, "k")
-		c.Kill(forgetful)
+		c.StopAbruptly(forgetful)
 		c.Wipe(forgetful)
 
 		c.Start(behind) // gives the leader a majority
@@ -112,10 +112,10 @@ func TestLostDiskAndKilledAgain(t *testing.T) {
 		// The node is killed after it was admitted, and before it has received the entries.
 		for range 5 {
 			c.Start(forgetful)
-			c.Kill(forgetful)
+			c.StopAbruptly(forgetful)
 		}
 		c.Start(forgetful)
-		c.Kill(leader)
+		c.StopAbruptly(leader)
 		c.Start(leader)
 		c.WaitReady()
 		c.WantEverywhere("k", value)
@@ -129,11 +129,11 @@ func TestReadmittedEvent(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		lost := c.Follower()
-		events := c.Node(c.Leader()).Subscribe(10, skiff.KindReadmitted, skiff.KindJoined, skiff.KindLeft)
-		c.Kill(lost)
+		events := c.Node(c.WaitLeader()).Subscribe(10, skiff.KindReadmitted, skiff.KindJoined, skiff.KindLeft)
+		c.StopAbruptly(lost)
 		c.Start(lost) // a normal restart emits nothing
 		c.WaitReady()
-		c.Kill(lost)
+		c.StopAbruptly(lost)
 		c.Wipe(lost)
 		c.Start(lost)
 		c.WaitReady()
@@ -178,9 +178,9 @@ func TestReturningMemberFollowsReadmittedLeader(t *testing.T) {
 		c := clustertest.New(t, 5, func(o *skiff.Options) {
 			o.HeartbeatTimeout = 2 * time.Second // a transfer may take that long on a busy machine
 		})
-		lost := c.Leader()
+		lost := c.WaitLeader()
 		forget := func() {
-			c.Kill(lost)
+			c.StopAbruptly(lost)
 			c.Wipe(lost)
 			c.Start(lost)
 			c.WaitReady()
@@ -188,14 +188,14 @@ func TestReturningMemberFollowsReadmittedLeader(t *testing.T) {
 		}
 		forget() // every node receives this admission
 		away := (lost + 1) % 5
-		c.Kill(away)
+		c.StopAbruptly(away)
 		forget()
 		require.NoError(t, c.Node(lost).TransferLeadership(clustertest.Context(t), c.Addrs[lost]))
 		c.Start(away)
 		c.WaitReady()
 		for i := range c.Nodes { // make the returned node's vote necessary
 			if i != away && i != lost && len(c.Running()) > 3 {
-				c.Kill(i)
+				c.StopAbruptly(i)
 			}
 		}
 		c.WantEverywhere("k", c.Put(lost, "k"))
@@ -213,7 +213,7 @@ func TestLostDiskOnStandby(t *testing.T) {
 		c.Join(0, i)
 		value := c.Put(i, "k")
 		for range 2 {
-			c.Kill(i)
+			c.StopAbruptly(i)
 			c.Wipe(i)
 			c.Start(i)
 			c.WaitReady()
@@ -221,7 +221,7 @@ func TestLostDiskOnStandby(t *testing.T) {
 			c.WantMembers([]int{0, 1, i}, nil)
 		}
 		c.Join(0, i) // the node is already a member
-		c.Kill(0)
+		c.StopAbruptly(0)
 		c.WantEverywhere("k", c.Put(i, "k")) // the new node's vote is needed
 	})
 }
@@ -237,9 +237,9 @@ func TestWipedMemberWithoutPeersStaysSeparate(t *testing.T) {
 		c.Join(0, b)
 		id := c.WantOneCluster()
 		value := c.Put(0, "k")
-		c.Kill(0)
+		c.StopAbruptly(0)
 		c.Wipe(0)
-		c.Leader()
+		c.WaitLeader()
 		c.Start(0)
 		require.NoError(t, c.Node(0).WaitReady(clustertest.Context(t)))
 		if got := c.Node(0).Stats(); got.ClusterID == id || len(got.Peers) != 1 {
@@ -373,7 +373,7 @@ func testReplacement(t *testing.T, leads bool) {
 	if now := second.Term(); now != term {
 		t.Errorf("the first process caused an election: the term went from %d to %d", term, now)
 	}
-	w.Kill(1) // makes the second process's vote necessary
+	w.StopAbruptly(1) // makes the second process's vote necessary
 	if err := second.DB().Put([]byte("k"), []byte("last"), nil); err != nil {
 		t.Error(err)
 	}
@@ -389,10 +389,10 @@ func TestReusedAddressInheritsNoProgress(t *testing.T) {
 			t.Parallel()
 			clustertest.Bubble(t, func(t *testing.T) {
 				c := clustertest.New(t, 3, nil)
-				leader, behind := c.Leader(), c.Follower()
+				leader, behind := c.WaitLeader(), c.Follower()
 				removed := c.Add(clustertest.Standby)
 				c.Join(leader, removed, skiff.AsNonvoter)
-				c.Kill(behind)
+				c.StopAbruptly(behind)
 				c.Fill(leader, 8<<20)
 				c.WantSameState()
 				c.Leave(leader, removed)

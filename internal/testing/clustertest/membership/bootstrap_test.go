@@ -116,20 +116,20 @@ func TestRestartDuringBootstrap(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Prepare(t, 3, nil)
 		c.Start(0) // alone, it cannot bootstrap
-		c.Kill(0)
+		c.StopAbruptly(0)
 		c.Start(1)
-		c.Kill(1)
+		c.StopAbruptly(1)
 
 		c.Start(0)
 		c.Start(1) // two are enough to bootstrap, so the next kill interrupts it
-		c.Kill(0)
+		c.StopAbruptly(0)
 		c.Start(2)
 		c.Start(0)
 		c.WantOneCluster()
 		value := c.Put(1, "k")
-		c.Kill(0)
-		c.Kill(1)
-		c.Kill(2)
+		c.StopAbruptly(0)
+		c.StopAbruptly(1)
+		c.StopAbruptly(2)
 
 		c.Start(2)
 		c.Start(1)
@@ -151,8 +151,8 @@ func TestBootstrapWhileOneNodeIsDown(t *testing.T) {
 		c.WaitReady()
 		value := c.Put(0, "k")
 		id := c.WantOneCluster()
-		down := c.Leader()
-		c.Kill(down)
+		down := c.WaitLeader()
+		c.StopAbruptly(down)
 		c.Start(2)
 		c.WantNoLeader()
 
@@ -161,7 +161,7 @@ func TestBootstrapWhileOneNodeIsDown(t *testing.T) {
 			t.Errorf("the cluster was %s and is %s", id, got)
 		}
 		c.WantEverywhere("k", value)
-		c.Kill(down) // the third node now has a vote
+		c.StopAbruptly(down) // the third node now has a vote
 		c.WantEverywhere("k", c.Put(2, "k"))
 	})
 }
@@ -188,7 +188,7 @@ func TestPeersDisagree(t *testing.T) {
 			}
 		}
 		// After the list was corrected, they bootstrap the cluster.
-		c.Kill(0)
+		c.StopAbruptly(0)
 		c.ChangeNode = nil
 		c.Start(0)
 		c.Start(2)
@@ -221,7 +221,7 @@ func TestNotMember(t *testing.T) {
 		if s := c.Node(3).Stats(); s.ClusterID != "" || len(s.Peers) != 0 {
 			t.Errorf("the stranger is in a cluster: %+v", s)
 		}
-		c.Kill(3)
+		c.StopAbruptly(3)
 		if got := c.WantOneCluster(); got != id {
 			t.Errorf("the cluster was %s and is %s", id, got)
 		}
@@ -274,7 +274,7 @@ func TestClusterOfOneIgnoresLaterPeers(t *testing.T) {
 		c.Start(0)
 		id := c.WantOneCluster()
 		value := c.Put(0, "k")
-		c.Kill(0)
+		c.StopAbruptly(0)
 
 		c.ChangeNode = nil
 		c.Start(0)
@@ -305,7 +305,7 @@ func TestNodeOfAnotherCluster(t *testing.T) {
 		stray := theirs.Put(2, "k")
 		theirs.WantEverywhere("k", stray)
 		lost := ours.Follower()
-		ours.Kill(lost)
+		ours.StopAbruptly(lost)
 		for i := range theirs.Nodes {
 			theirs.Stop(i)
 		}
@@ -318,7 +318,7 @@ func TestNodeOfAnotherCluster(t *testing.T) {
 			t.Errorf("the stray node: %v, want ErrNoLeader", err)
 		}
 		for i := range 10 { // the stray node must not receive these writes
-			ours.Put(ours.Leader(), fmt.Sprint(i))
+			ours.Put(ours.WaitLeader(), fmt.Sprint(i))
 		}
 		if v, err := n.DB().WithConsistency(skiff.StaleReads).Get([]byte("k"), nil); err != nil || string(v) != stray {
 			t.Errorf("the stray node has %q, %v, want its own %q", v, err, stray)
@@ -326,7 +326,7 @@ func TestNodeOfAnotherCluster(t *testing.T) {
 		if v, err := n.DB().WithConsistency(skiff.StaleReads).Get([]byte("0"), nil); err != leveldb.ErrNotFound {
 			t.Errorf("the stray node has taken over what is not its own: %q, %v", v, err)
 		}
-		theirs.Kill(lost)
+		theirs.StopAbruptly(lost)
 
 		ours.Start(lost)
 		if got := ours.WantOneCluster(); got != id {
@@ -350,7 +350,7 @@ func TestClientStaysWithItsCluster(t *testing.T) {
 		if v, err := db.Get([]byte("k"), nil); err != nil || string(v) != value {
 			t.Fatalf("got %q, %v", v, err)
 		}
-		ours.Kill(0)
+		ours.StopAbruptly(0)
 		theirs.Stop(0)
 		theirs.Net = ours.Net
 		theirs.Start(0)

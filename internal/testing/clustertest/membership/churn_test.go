@@ -387,7 +387,7 @@ func (ch *churn) leave() bool {
 }
 
 func (ch *churn) stop() bool { return ch.lose(ch.c.Stop) }
-func (ch *churn) kill() bool { return ch.lose(ch.c.Kill) }
+func (ch *churn) kill() bool { return ch.lose(ch.c.StopAbruptly) }
 
 func (ch *churn) lose(how func(i int)) bool {
 	i := ch.pick(ch.mayLose)

@@ -120,7 +120,7 @@ func TestDiscoveredNodesBootstrap(t *testing.T) {
 		for i := range c.Nodes {
 			c.WantMembersOf(i, 5)
 		}
-		c.Kill(1)
+		c.StopAbruptly(1)
 		same := c.ChangeNode
 		c.ChangeNode = func(i int, o *skiff.Options) {
 			if same(i, o); i == 1 {

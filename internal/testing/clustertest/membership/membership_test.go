@@ -45,12 +45,12 @@ func TestGrowFromOneToFive(t *testing.T) {
 				value := c.Put(4, "k")
 				c.WantEverywhere("k", value)
 				c.WantSameState()
-				c.Kill(0)
-				c.Kill(1)
+				c.StopAbruptly(0)
+				c.StopAbruptly(1)
 				c.WantEverywhere("k", value)
 				c.WantEverywhere("k", c.Put(2, "k"))
 				for i := 2; i < 5; i++ { // all restart as members
-					c.Kill(i)
+					c.StopAbruptly(i)
 				}
 				for i := range 5 {
 					c.Start(i)
@@ -69,8 +69,8 @@ func TestJoinOnStartup(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		value := c.Put(0, "k")
 		down := c.Follower()
-		c.Kill(down)
-		other := 3 - down - c.Leader()
+		c.StopAbruptly(down)
+		other := 3 - down - c.WaitLeader()
 		i := c.Add(func(o *skiff.Options) { o.Join = []string{c.Addrs[down], c.Addrs[other]} })
 		c.WaitReady()
 		if got, err := c.Node(i).DB().Get([]byte("k"), nil); err != nil || string(got) != value {
@@ -84,7 +84,7 @@ func TestJoinOnStartup(t *testing.T) {
 		c.WaitReady()
 		c.WantMembers([]int{0, 1, 2, 3}, nil)
 
-		c.Kill(i) // after a restart it does not ask to join again
+		c.StopAbruptly(i) // after a restart it does not ask to join again
 		c.Start(i)
 		c.WaitReady()
 		c.WantMembers([]int{0, 1, 2, 3}, nil)
@@ -106,8 +106,8 @@ func TestNonvoter(t *testing.T) {
 
 		c.Join(asked, replica, skiff.AsNonvoter) // changes nothing
 		c.WantMembers([]int{0}, []int{replica, asked})
-		c.Kill(replica) // its loss does not matter
-		c.Kill(asked)
+		c.StopAbruptly(replica) // its loss does not matter
+		c.StopAbruptly(asked)
 		value := c.Put(0, "k")
 		c.Start(replica)
 		c.Start(asked)
@@ -222,7 +222,7 @@ func TestLeave(t *testing.T) {
 			t.Parallel()
 			clustertest.Bubble(t, func(t *testing.T) {
 				c := clustertest.New(t, 3, nil)
-				leader := c.Leader()
+				leader := c.WaitLeader()
 				follower := c.Follower()
 				through, gone := test.of(leader, follower, 3-leader-follower)
 				left := []int{(gone + 1) % 3, (gone + 2) % 3}
@@ -239,11 +239,11 @@ func TestLeave(t *testing.T) {
 				c.Mu.Lock()
 				c.Nodes[gone] = nil // it continues to run, and must not disturb the cluster
 				c.Mu.Unlock()
-				term := c.Node(c.Leader()).Term()
+				term := c.Node(c.WaitLeader()).Term()
 				c.WantMembers(left, nil)
 				c.WantEverywhere("k", c.Put(left[1], "k"))
 				c.WantSameState()
-				if now := c.Node(c.Leader()).Term(); now != term {
+				if now := c.Node(c.WaitLeader()).Term(); now != term {
 					t.Errorf("the term went from %d to %d", term, now)
 				}
 				if err := c.Node(left[0]).Leave(clustertest.Context(t), c.Addrs[gone]); !errors.Is(err, skiff.ErrNotMember) {
@@ -278,8 +278,8 @@ func TestLeaveRefused(t *testing.T) {
 		clustertest.Bubble(t, func(t *testing.T) {
 			c := clustertest.New(t, 3, nil)
 			dead := c.Follower()
-			c.Kill(dead)
-			leader, alive := c.Leader(), c.Follower()
+			c.StopAbruptly(dead)
+			leader, alive := c.WaitLeader(), c.Follower()
 			if err := c.Node(alive).Leave(clustertest.Context(t), c.Addrs[alive]); !errors.Is(err, skiff.ErrQuorum) {
 				t.Errorf("refused with %v", err)
 			}
@@ -295,8 +295,8 @@ func TestLeaveRefused(t *testing.T) {
 		clustertest.Bubble(t, func(t *testing.T) {
 			c := clustertest.New(t, 3, nil)
 			dead := c.Follower()
-			c.Kill(dead)
-			leader, alive := c.Leader(), c.Follower()
+			c.StopAbruptly(dead)
+			leader, alive := c.WaitLeader(), c.Follower()
 			removed := make(chan error)
 			go func() { removed <- c.Node(leader).Leave(clustertest.Context(t), c.Addrs[alive], skiff.ForceLeave) }()
 			c.Start(dead) // only now is there a quorum
@@ -332,8 +332,8 @@ func TestRemovedWhileStopped(t *testing.T) {
 		})
 		gone := c.Follower()
 		c.Put(gone, "k")
-		c.Kill(gone)
-		through := c.Leader()
+		c.StopAbruptly(gone)
+		through := c.WaitLeader()
 		c.Leave(through, gone)
 		left := []int{(gone + 1) % 3, (gone + 2) % 3}
 		term := c.Node(through).Term()
@@ -357,7 +357,7 @@ func TestRemovedWhileStopped(t *testing.T) {
 		c.Join(left[0], gone)
 		c.WantMembers([]int{0, 1, 2}, nil)
 		c.WantEverywhere("k", value)
-		c.Kill(gone)
+		c.StopAbruptly(gone)
 		c.Start(gone)
 		c.WaitReady()
 		c.WantMembers([]int{0, 1, 2}, nil)
@@ -384,7 +384,7 @@ func TestRemovedNodeReturnsWithoutData(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		gone := c.Follower()
-		c.Leave(c.Leader(), gone)
+		c.Leave(c.WaitLeader(), gone)
 		c.WantRemoved(gone)
 		c.Stop(gone)
 		c.Wipe(gone)
@@ -419,7 +419,7 @@ func TestLeaveOnStop(t *testing.T) {
 		}
 		c.WaitReady()
 		c.WantEverywhere("k", value)
-		c.Kill(i) // a kill does not remove the node
+		c.StopAbruptly(i) // a kill does not remove the node
 		c.WantMembersOf(0, 3)
 	})
 }
@@ -450,10 +450,10 @@ func TestLeaveOnStopOfIsolatedNode(t *testing.T) {
 		for _, answer := range []string{"lost", "none"} {
 			own := c.Node(i).Subscribe(100, skiff.KindRemoved)
 			if answer == "lost" { // the node is removed, and the reply is lost
-				leader := c.Leader()
+				leader := c.WaitLeader()
 				for leader == i {
 					require.NoError(t, c.Node(0).TransferLeadership(clustertest.Context(t), c.Addrs[0]))
-					leader = c.Leader()
+					leader = c.WaitLeader()
 				}
 				for j := range 3 {
 					c.Net.Cut(c.Addrs[j], c.Addrs[i])
@@ -501,7 +501,7 @@ func TestWaitFor(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
-		leader, f := c.Leader(), c.Follower()
+		leader, f := c.WaitLeader(), c.Follower()
 		other := 3 - leader - f
 		for i, n := range []int{leader, f, other} {
 			value := c.Put(n, fmt.Sprint("k", i))

@@ -19,8 +19,8 @@ func TestMove(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		value := c.Put(0, "k")
 		moved := c.Follower()
-		c.Kill(moved)
-		through := c.Leader()
+		c.StopAbruptly(moved)
+		through := c.WaitLeader()
 		old := c.Addrs[moved]
 		c.Addrs[moved] = "/ip4/10.0.1.1/tcp/9490"
 		if err := c.NewNode(moved).Start(clustertest.Context(t)); !errors.Is(err, skiff.ErrMismatch) {
@@ -34,7 +34,7 @@ func TestMove(t *testing.T) {
 		events := c.Node(through).Subscribe(100, skiff.KindJoined, skiff.KindLeft, skiff.KindPromoted)
 		for range 2 { // the move resumes if the node is killed during it
 			c.Start(moved)
-			c.Kill(moved)
+			c.StopAbruptly(moved)
 		}
 		c.Start(moved)
 		clustertest.NextOf[skiff.Joined](t, events)
@@ -43,10 +43,10 @@ func TestMove(t *testing.T) {
 		c.WaitReady()
 		c.WantMembers([]int{0, 1, 2}, nil)
 		c.WantEverywhere("k", value)
-		c.Kill(through)
+		c.StopAbruptly(through)
 		c.WantEverywhere("k", c.Put(moved, "k"))
 		c.Start(through)
-		c.Kill(moved)
+		c.StopAbruptly(moved)
 		delete(c.Joiners, moved) // MovedFrom may stay set, but need not
 		c.Start(moved)
 		c.WaitReady()
@@ -66,7 +66,7 @@ func TestMoveToAnAddressThatWasUsed(t *testing.T) {
 		c.Leave(0, b)
 		c.WantRemoved(b)
 		c.Stop(b)
-		c.Kill(a)
+		c.StopAbruptly(a)
 		old := c.Addrs[a]
 		c.Addrs[a] = used
 		c.Joiners[a] = func(o *skiff.Options) { o.MovedFrom = old }
@@ -94,7 +94,7 @@ func TestMoveOnlyMember(t *testing.T) {
 					if how == "stopped" { // then the whole log is applied
 						c.Stop(0)
 					} else {
-						c.Kill(0)
+						c.StopAbruptly(0)
 					}
 					old := c.Addrs[0]
 					c.Addrs[0] = "/ip4/10.0.1.1/tcp/9490"
@@ -105,7 +105,7 @@ func TestMoveOnlyMember(t *testing.T) {
 						c.WantMembers([]int{0}, []int{replica})
 						c.WantEverywhere("k", value)
 						value = c.Put(replica, "k")
-						c.Kill(0)
+						c.StopAbruptly(0)
 					}
 				})
 			})
@@ -119,7 +119,7 @@ func TestMoveOfRunningMember(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		f := c.Follower()
-		c.Kill(f)
+		c.StopAbruptly(f)
 		copied := filepath.Join(c.Dir, "copy")
 		require.NoError(t, os.CopyFS(copied, os.DirFS(filepath.Join(c.Dir, fmt.Sprint(f)))))
 		c.Start(f)

@@ -29,7 +29,7 @@ func TestReturningMemberVotesForNewVoter(t *testing.T) {
 			t.Parallel()
 			clustertest.Bubble(t, func(t *testing.T) {
 				c := clustertest.New(t, 3, func(o *skiff.Options) { o.HeartbeatTimeout = time.Second })
-				leader := c.Leader()
+				leader := c.WaitLeader()
 				away, behind := (leader+1)%3, (leader+2)%3
 				added := c.Add(clustertest.Standby)
 				before(c, leader, added)
@@ -43,7 +43,7 @@ func TestReturningMemberVotesForNewVoter(t *testing.T) {
 				written, db := make(chan error, 1), c.Node(leader).DB()
 				go func() { written <- db.Put([]byte("k"), []byte("v"), nil) }()
 				clustertest.Until(t, "the new one has more", func() bool { return c.Node(added).Stats().LastIndex > last })
-				c.Kill(leader)
+				c.StopAbruptly(leader)
 				<-written
 				c.Net.Heal()
 				c.LeaderAmong(away, behind, added)

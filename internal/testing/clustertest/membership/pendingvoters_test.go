@@ -25,10 +25,10 @@ func TestDeadContainersDoNotTakeTheQuorum(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		for range 4 {
-			c.Kill(container(c))
+			c.StopAbruptly(container(c))
 			clustertest.MustPut(t, c.Node(0).DB(), "k", "v")
 		}
-		warnings := c.Node(c.Leader()).Subscribe(100, skiff.KindWarning)
+		warnings := c.Node(c.WaitLeader()).Subscribe(100, skiff.KindWarning)
 		defer warnings.Close()
 		last := container(c)
 		c.WantMembers([]int{0, 1, 2, 3, 4}, []int{5, 6, last})
@@ -52,7 +52,7 @@ func TestDeadContainersDoNotTakeTheQuorum(t *testing.T) {
 // promoted because node 2 is down.
 func waitingContainer(t *testing.T, change func(*skiff.Options)) (c *clustertest.Cluster, i int) {
 	c = clustertest.New(t, 3, change)
-	c.Kill(2)
+	c.StopAbruptly(2)
 	i = container(c)
 	c.WantMembers([]int{0, 1, 2}, []int{i})
 	return c, i
@@ -80,13 +80,13 @@ func TestPendingVoterReplacesAMember(t *testing.T) {
 			t.Parallel()
 			clustertest.Bubble(t, func(t *testing.T) {
 				c, i := waitingContainer(t, nil)
-				gone := c.Leader()
+				gone := c.WaitLeader()
 				if leaves == "the follower" {
 					gone = 1 - gone
 				}
 				c.Leave(i, gone)
 				c.WantRemoved(gone)
-				c.Kill(gone)
+				c.StopAbruptly(gone)
 				c.WantMembers([]int{1 - gone, 2, i}, nil)
 			})
 		})

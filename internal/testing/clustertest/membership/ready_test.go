@@ -28,7 +28,7 @@ func TestRollingRestartWaitsForCatchUp(t *testing.T) {
 				if wipe {
 					c.Wipe(first)
 				}
-				c.Fill(c.Leader(), 16<<20)
+				c.Fill(c.WaitLeader(), 16<<20)
 				var next, stays int
 				for i := range 3 {
 					if i != first {
@@ -38,7 +38,7 @@ func TestRollingRestartWaitsForCatchUp(t *testing.T) {
 				c.Truncate(next, stays) // the first node now needs a snapshot transfer
 				c.Start(first)
 				require.NoError(t, c.Node(first).WaitReady(clustertest.Context(t)))
-				c.Kill(next)
+				c.StopAbruptly(next)
 				start := time.Now()
 				clustertest.MustPut(t, c.Node(stays).DB(), "k", "v")
 				if _, err := c.Node(first).DB().Get([]byte("k"), nil); err != nil {
@@ -63,7 +63,7 @@ func TestNodeCatchesUp(t *testing.T) {
 		behind := c.Follower()
 		c.Stop(behind)
 		c.Wipe(behind)
-		c.Fill(c.Leader(), 8<<20)
+		c.Fill(c.WaitLeader(), 8<<20)
 		for i := range 3 {
 			if i != behind {
 				c.Truncate(i)
@@ -85,7 +85,7 @@ func TestNodeCatchesUp(t *testing.T) {
 		}
 		clustertest.MustPut(t, n.DB(), "k", "v")
 		clustertest.NextOf[skiff.Ready](t, warnings)
-		if behind := c.Node(c.Leader()).Stats().AppliedIndex - n.Stats().AppliedIndex; behind > 1 {
+		if behind := c.Node(c.WaitLeader()).Stats().AppliedIndex - n.Stats().AppliedIndex; behind > 1 {
 			t.Errorf("it is ready, and %d entries behind", behind)
 		}
 	})
@@ -98,7 +98,7 @@ func TestNodeIsReadyUnderLoad(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		behind := c.Follower()
 		c.Stop(behind)
-		stop := c.WriteInBackground(c.Leader())
+		stop := c.WriteInBackground(c.WaitLeader())
 		defer stop()
 		time.Sleep(time.Second)
 		c.Start(behind)

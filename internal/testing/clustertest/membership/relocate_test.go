@@ -34,7 +34,7 @@ func TestRelocate(t *testing.T) {
 							if how == "stopped" {
 								c.Stop(i)
 							} else {
-								c.Kill(i)
+								c.StopAbruptly(i)
 							}
 						}
 						moves := c.MoveTo(next)

@@ -38,8 +38,8 @@ func TestWaitingForNamesNodes(t *testing.T) {
 		if got := c.Node(0).Stats().WaitingFor; got != "" {
 			t.Errorf("ready, it waits for %q", got)
 		}
-		c.Kill(1)
-		c.Kill(2)
+		c.StopAbruptly(1)
+		c.StopAbruptly(2)
 		c.WantWaiting(0, "waiting for 2 of 3 voters: 10.0.0.2:9490 connection refused, 10.0.0.3:9490 connection refused")
 		for !strings.Contains(clustertest.NextOf[skiff.Warning](t, warnings).Err.Error(), "2 of 3 voters") {
 			// Skips an earlier warning about the first leader.
@@ -68,7 +68,7 @@ func TestJoinRetriesUntilTheLeaderCanConnect(t *testing.T) {
 			t.Fatalf("WaitReady has given up: %v", err)
 		case <-time.After(20 * time.Second):
 		}
-		c.WantWaiting(joining, fmt.Sprintf("the leader, 10.0.0.%d:9490, cannot connect to this node at 10.0.0.4:9490 yet; retrying", c.Leader()+1))
+		c.WantWaiting(joining, fmt.Sprintf("the leader, 10.0.0.%d:9490, cannot connect to this node at 10.0.0.4:9490 yet; retrying", c.WaitLeader()+1))
 
 		c.Net.Heal()
 		require.NoError(t, <-ready)

@@ -19,7 +19,7 @@ func TestWeakened(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, slowElections)
-		leader, weak := c.Leader(), c.Follower()
+		leader, weak := c.WaitLeader(), c.Follower()
 		other := 3 - leader - weak
 		n := c.Node(weak)
 		events := n.Subscribe(10, skiff.KindWeakened)
@@ -32,8 +32,8 @@ func TestWeakened(t *testing.T) {
 		}
 		c.WantEverywhere("k", c.Put(weak, "k")) // it serves requests
 
-		c.Kill(other)
-		c.Kill(leader)
+		c.StopAbruptly(other)
+		c.StopAbruptly(leader)
 		term := n.Term()
 		c.Start(other) // its log is complete, and it can win only with the vote of the weakened node
 		value := c.Put(other, "k")
@@ -65,18 +65,18 @@ func TestAllFollowersWeakened(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				c := clustertest.New(t, 3, slowElections)
 				c.WaitReady()
-				strong := c.Leader()
+				strong := c.WaitLeader()
 				a, b := (strong+1)%3, (strong+2)%3
 				for _, i := range []int{a, b} {
 					require.NoError(t, c.Node(i).Weaken(clustertest.Context(t), test.d))
 				}
 				c.WantEverywhere("k", c.Put(strong, "k")) // so that the logs of both are recent enough to be elected
-				c.Kill(strong)
+				c.StopAbruptly(strong)
 				killed := time.Now()
 				if test.ended {
 					require.NoError(t, c.Node(a).Weaken(clustertest.Context(t), 0))
 				}
-				leader := c.Leader()
+				leader := c.WaitLeader()
 				if early := time.Since(killed) < 3*c.Options.ElectionTimeout; early != test.early {
 					t.Errorf("%d leads after %v, with an election timeout of %v", leader, time.Since(killed), c.Options.ElectionTimeout)
 				}
@@ -116,7 +116,7 @@ func TestWeakenedLeader(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
-		leader := c.Leader()
+		leader := c.WaitLeader()
 		n := c.Node(leader)
 		require.NoError(t, n.Weaken(clustertest.Context(t), forever))
 		now := n.Leader()
@@ -157,7 +157,7 @@ func TestWeakenedNodeIsNotElected(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				// Prevents elections on a busy machine.
 				c := clustertest.New(t, 5, func(o *skiff.Options) { o.HeartbeatTimeout = 2 * time.Second })
-				leader := c.Leader()
+				leader := c.WaitLeader()
 				c.WantEverywhere("k", c.Put(leader, "k")) // all nodes have received the membership
 				strong := (leader + 1) % 5
 				for i := range c.Nodes {
@@ -208,7 +208,7 @@ func TestWeakenWithZeroDuration(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
-		leader := c.Leader()
+		leader := c.WaitLeader()
 		if err := c.Node(leader).Weaken(clustertest.Context(t), 0); err != nil {
 			t.Error(err)
 		}
@@ -216,7 +216,7 @@ func TestWeakenWithZeroDuration(t *testing.T) {
 		if err := c.Node(leader).Weaken(clustertest.Context(t), -time.Minute); !errors.As(err, &option) {
 			t.Errorf("for less than nothing: %v", err)
 		}
-		if now := c.Leader(); now != leader {
+		if now := c.WaitLeader(); now != leader {
 			t.Errorf("%d leads, and %d did", now, leader)
 		}
 	})
@@ -260,14 +260,14 @@ func TestTransferLeadership(t *testing.T) {
 				if err := c.Node(through).TransferLeadership(clustertest.Context(t), c.Addrs[to]); err != nil {
 					t.Fatalf("to %d through %d: %v", to, through, err)
 				}
-				if leader := c.Leader(); leader != to {
+				if leader := c.WaitLeader(); leader != to {
 					t.Errorf("%d leads, want %d", leader, to)
 				}
 			}
 		}
-		before := c.Leader()
+		before := c.WaitLeader()
 		require.NoError(t, c.Node(replica).TransferLeadership(clustertest.Context(t), ""))
-		if now := c.Leader(); now == before || now == replica {
+		if now := c.WaitLeader(); now == before || now == replica {
 			t.Errorf("%d leads, and %d did before", now, before)
 		}
 		for _, address := range []string{c.Addrs[replica], "/ip4/10.0.0.77/tcp/9490"} {
@@ -289,8 +289,8 @@ func TestTransferLeadershipWithUnreachableVoter(t *testing.T) {
 		})
 		for range 3 {
 			dead := c.Follower()
-			c.Kill(dead)
-			leader := c.Leader()
+			c.StopAbruptly(dead)
+			leader := c.WaitLeader()
 			c.Put(leader, "k")
 			err := c.Node(leader).TransferLeadership(clustertest.Context(t), c.Addrs[dead])
 			if !errors.Is(err, skiff.ErrPeerRefused) && !errors.Is(err, skiff.ErrUnreachable) {
@@ -304,7 +304,7 @@ func TestTransferLeadershipWithUnreachableVoter(t *testing.T) {
 			if err := c.Node(leader).TransferLeadership(clustertest.Context(t), ""); err != nil {
 				t.Error(err)
 			}
-			if now := c.Leader(); now == leader {
+			if now := c.WaitLeader(); now == leader {
 				t.Errorf("%d still leads", now)
 			}
 			c.Start(dead)

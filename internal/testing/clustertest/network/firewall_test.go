@@ -22,7 +22,7 @@ func TestUnreachedLeaderGivesWay(t *testing.T) {
 			t.Parallel()
 			clustertest.Bubble(t, func(t *testing.T) {
 				c := clustertest.New(t, nodes, nil)
-				leader := c.Leader()
+				leader := c.WaitLeader()
 				warnings := c.Node(leader).Subscribe(1000, skiff.KindWarning)
 				c.Net.Shield(c.Addrs[leader])
 				time.Sleep(20 * time.Second)
@@ -52,9 +52,9 @@ func TestUnreachedLeaderAdmitsLostVoter(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		c.WaitReady()
-		leader := c.Leader()
+		leader := c.WaitLeader()
 		lost, other := (leader+1)%3, (leader+2)%3
-		c.Kill(lost)
+		c.StopAbruptly(lost)
 		c.Net.Shield(c.Addrs[leader])
 		c.Wipe(lost)
 		c.Start(lost)
@@ -69,8 +69,8 @@ func TestUnreachedLeaderStaysWithoutSuccessor(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
-		leader := c.Leader()
-		c.Kill((leader + 1) % 3)
+		leader := c.WaitLeader()
+		c.StopAbruptly((leader + 1) % 3)
 		c.Net.Shield(c.Addrs[leader])
 		changes := c.Node(leader).Subscribe(1000, skiff.KindNewLeader, skiff.KindNotReady)
 		for range 10 {

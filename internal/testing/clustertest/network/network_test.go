@@ -67,7 +67,7 @@ func TestRealNetworks(t *testing.T) {
 			}
 			c.WantEverywhere("k", c.Put(0, "k"))
 			for i := range c.Nodes {
-				c.Kill(i)
+				c.StopAbruptly(i)
 				c.Start(i)
 			}
 			value := c.Put(1, "k")
@@ -171,8 +171,8 @@ func TestClusterOverTLS(t *testing.T) {
 	if c.Node(2).Stats().SnapshotIndex == 0 {
 		t.Error("the state was not installed")
 	}
-	leader := c.Leader()
-	c.Kill(leader)
+	leader := c.WaitLeader()
+	c.StopAbruptly(leader)
 	value = c.Put((leader+1)%3, "k")
 	c.Start(leader)
 	c.WantEverywhere("k", value)

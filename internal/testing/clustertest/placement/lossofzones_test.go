@@ -77,8 +77,8 @@ func TestPolicyIgnoresAMove(t *testing.T) {
 		c.Net.SetLinks(memnet.Link{Delay: 20 * time.Millisecond})
 		for i := range 5 {
 			moved, old := c.Follower(), ""
-			events := c.Node(c.Leader()).Subscribe(100, skiff.KindDemoted, skiff.KindPlaced)
-			c.Kill(moved)
+			events := c.Node(c.WaitLeader()).Subscribe(100, skiff.KindDemoted, skiff.KindPlaced)
+			c.StopAbruptly(moved)
 			old, c.Addrs[moved] = c.Addrs[moved], fmt.Sprintf("/ip4/10.0.1.%d/tcp/9490", i+1)
 			c.Joiners[moved] = func(o *skiff.Options) { o.MovedFrom = old }
 			c.Start(moved)
@@ -149,7 +149,7 @@ func TestClearedPolicyKeepsVotes(t *testing.T) {
 		i := c.Add(func(o *skiff.Options) { o.Join = []string{c.Addrs[0], c.Addrs[1]} })
 		time.Sleep(10 * time.Second)
 		require.NoError(t, cluster.SetPlacement(clustertest.Context(t), skiff.Placement{}))
-		c.Kill(i)
+		c.StopAbruptly(i)
 		c.Start(i)
 		time.Sleep(10 * time.Second)
 		peers, err := cluster.Peers(clustertest.Context(t))

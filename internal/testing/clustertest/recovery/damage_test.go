@@ -67,7 +67,7 @@ func newSpecimen(t *testing.T, store skiff.LogStore, late bool) *specimen {
 	s.write(0, 20)
 	s.c.Snapshot(0)
 	s.write(20, 30)
-	s.c.Kill(0)
+	s.c.StopAbruptly(0)
 	s.c.Start(0)
 	s.write(30, 33)
 	if late {
@@ -77,7 +77,7 @@ func newSpecimen(t *testing.T, store skiff.LogStore, late bool) *specimen {
 	s.write(36, 38)
 	sum, err := s.c.Node(0).Checksum(clustertest.Context(t))
 	require.NoError(t, err)
-	s.c.Kill(0)
+	s.c.StopAbruptly(0)
 	s.report = s.check()
 	if r := s.report; len(r.Problems) > 0 || r.Sum != sum.String() || r.AppliedIndex != sum.Index || r.Keys != uint64(len(s.content)) {
 		t.Fatalf("before any damage: %+v, the node had %v at %d and %d keys", r, sum, sum.Index, len(s.content))
@@ -568,7 +568,7 @@ func TestCheckRefuses(t *testing.T) {
 			}
 		}
 		check(dir, skiff.ErrInUse)
-		c.Kill(0)
+		c.StopAbruptly(0)
 		ctx, cancel := context.WithCancel(context.Background())
 		cancel()
 		if _, err := skiff.Check(ctx, dir); !errors.Is(err, context.Canceled) {
@@ -619,7 +619,7 @@ func TestCheckIncomplete(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, nil)
 		c.Put(0, "k")
-		c.Kill(0)
+		c.StopAbruptly(0)
 		dir := filepath.Join(c.Dir, "0")
 		for _, step := range []struct {
 			remove   string

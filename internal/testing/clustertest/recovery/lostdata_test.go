@@ -22,7 +22,7 @@ func TestMajorityLostItsDisks(t *testing.T) {
 		value := c.Put(0, "k")
 		c.WantEverywhere("k", value)
 		for _, i := range []int{1, 2} {
-			c.Kill(i)
+			c.StopAbruptly(i)
 			c.Wipe(i)
 			c.Start(i)
 		}
@@ -62,10 +62,10 @@ func TestRebootstrappedNodesDoNotElectOldMember(t *testing.T) {
 		clustertest.Bubble(t, func(t *testing.T) {
 			c := clustertest.New(t, 3, nil)
 			time.Sleep(50 * time.Millisecond) // the members record each other's data directories
-			c.Kill(2)
+			c.StopAbruptly(2)
 			c.Put(0, "acknowledged")
 			for _, i := range []int{0, 1} {
-				c.Kill(i)
+				c.StopAbruptly(i)
 				c.Wipe(i)
 			}
 			for _, i := range []int{0, 1} {

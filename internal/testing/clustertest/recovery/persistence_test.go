@@ -83,7 +83,7 @@ func TestRestartKeepsAcknowledgedWrites(t *testing.T) {
 
 				write(0, func() {
 					for i := range c.Nodes {
-						c.Kill(i)
+						c.StopAbruptly(i)
 					}
 				})
 				for i := range c.Nodes {
@@ -92,7 +92,7 @@ func TestRestartKeepsAcknowledgedWrites(t *testing.T) {
 				check()
 				write(1, func() {
 					for i := range c.Nodes {
-						c.Kill(i)
+						c.StopAbruptly(i)
 						c.Start(i)
 					}
 				})
@@ -117,7 +117,7 @@ func TestDataDirectoryMismatch(t *testing.T) {
 		}
 		c.WantEverywhere("k", value)
 	})
-	c.Kill(0)
+	c.StopAbruptly(0)
 	t.Run("address", func(t *testing.T) {
 		err := startNode(t, c, "/ip4/10.0.0.9/tcp/9490", skiff.Options{Dir: dir})
 		if !errors.Is(err, skiff.ErrMismatch) || !strings.Contains(err.Error(), c.Addrs[0]) {
@@ -205,7 +205,7 @@ func TestFailedStartLeavesNothingOpen(t *testing.T) {
 				c := clustertest.Prepare(t, 1, mode.Change)
 				c.Start(0)
 				value := c.Put(0, "k")
-				c.Kill(0)
+				c.StopAbruptly(0)
 
 				// The port is in use.
 				addr, err := multiaddr.NewMultiaddr(c.Addrs[0])
@@ -356,7 +356,7 @@ func TestStopTransfersLeadership(t *testing.T) {
 			o.HeartbeatTimeout = time.Second // prevents other elections on a busy machine
 			o.Logger = slog.New(log)
 		})
-		leader := c.Leader()
+		leader := c.WaitLeader()
 		c.WantEverywhere("k", c.Put(leader, "k"))
 		term, timeouts := c.Node(leader).Term(), log.of(timeout)
 		c.Stop(leader)
@@ -371,9 +371,9 @@ func TestStopTransfersLeadership(t *testing.T) {
 
 		c.Start(leader)
 		c.WantEverywhere("k", value)
-		leader = c.Leader()
+		leader = c.WaitLeader()
 		timeouts = log.of(timeout)
-		c.Kill(leader)
+		c.StopAbruptly(leader)
 		c.Put((leader+1)%3, "k")
 		if log.of(timeout) == timeouts {
 			t.Error("no follower timed out after a kill, so this test proves nothing")
@@ -419,7 +419,7 @@ func TestStateOptionsAreUsed(t *testing.T) {
 		c.Start(2)
 		c.Put(2, "k")
 		used(2, "after a snapshot transfer")
-		c.Kill(0)
+		c.StopAbruptly(0)
 		c.Start(0)
 		c.Put(0, "k")
 		used(0, "after a restart")

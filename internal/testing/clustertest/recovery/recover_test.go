@@ -40,7 +40,7 @@ func TestRecover(t *testing.T) {
 				c.WantEverywhere("key0", values["key0"]) // each node has applied all writes
 				applied := c.Node(0).Stats().AppliedIndex
 				for i := range c.Nodes {
-					c.Kill(i)
+					c.StopAbruptly(i)
 				}
 
 				report := c.Recover(0)
@@ -73,7 +73,7 @@ func TestRecover(t *testing.T) {
 				c.WantOnly("before", before, []int{1, 2}, []int{0})
 
 				// The new cluster can be restarted, and writes a log of its own.
-				c.Kill(0)
+				c.StopAbruptly(0)
 				if c.Check(0); t.Failed() {
 					return
 				}
@@ -187,7 +187,7 @@ func TestJoinRecoveredCluster(t *testing.T) {
 		value := c.Put(0, "k")
 		c.WantEverywhere("k", value)
 		for i := range c.Nodes {
-			c.Kill(i)
+			c.StopAbruptly(i)
 		}
 		c.Recover(0)
 		c.Start(0)
@@ -201,7 +201,7 @@ func TestJoinRecoveredCluster(t *testing.T) {
 		c.Join(0, 1) // waits until the node is a voter
 		c.WantMembers([]int{0, 1, 2}, nil)
 		c.WantEverywhere("k", value)
-		c.Kill(0)
+		c.StopAbruptly(0)
 		c.WantEverywhere("k", c.Put(1, "k"))
 		c.Start(0)
 		c.WaitReady()
@@ -221,7 +221,7 @@ func TestRecoverReportsMissingData(t *testing.T) {
 					mode.Change(o)
 					o.HeartbeatTimeout = time.Second // prevents unwanted elections
 				})
-				leader := c.Leader()
+				leader := c.WaitLeader()
 				value := c.Put(leader, "k")
 				large := bytes.Repeat([]byte("v"), 64<<10)
 				others := []int{(leader + 1) % 3, (leader + 2) % 3}
@@ -239,13 +239,13 @@ func TestRecoverReportsMissingData(t *testing.T) {
 				db := c.Node(leader).DB()
 				go func() { outcome <- db.Put([]byte("uncertain"), large, nil) }()
 				<-alone
-				c.Kill(leader)
+				c.StopAbruptly(leader)
 				if err := <-outcome; !errors.Is(err, skiff.ErrUnknownOutcome) {
 					t.Fatalf("%v, want ErrUnknownOutcome", err)
 				}
 				c.Put(others[0], "lost")
 				for i := range c.Nodes {
-					c.Kill(i)
+					c.StopAbruptly(i)
 				}
 				c.Net.Heal()
 
@@ -277,12 +277,12 @@ func TestRecoverAReadmittedNode(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		value := c.Put(0, "k")
-		c.Kill(0)
+		c.StopAbruptly(0)
 		c.Wipe(0)
 		c.Start(0)
 		c.WantEverywhere("k", value)
 		for i := range c.Nodes {
-			c.Kill(i)
+			c.StopAbruptly(i)
 		}
 		if !strings.Contains(c.Identity(0), "admitted_index") {
 			t.Fatalf("the node was not admitted again: %s", c.Identity(0))
@@ -382,7 +382,7 @@ func TestRecoverTwice(t *testing.T) {
 		value := c.Put(0, "k")
 		c.WantEverywhere("k", value)
 		for i := range c.Nodes {
-			c.Kill(i)
+			c.StopAbruptly(i)
 		}
 		c.Start(1)
 		for range 3 {

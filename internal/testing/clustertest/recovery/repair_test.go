@@ -27,7 +27,7 @@ func TestRepairOfDamagedLog(t *testing.T) {
 					mode.Change(o)
 					o.HeartbeatTimeout = time.Second // it must stay the leader, on a busy machine too
 				})
-				sick := c.Leader()
+				sick := c.WaitLeader()
 				away := (sick + 1) % 3
 				c.Net.Partition(c.Addrs, []string{c.Addrs[away]}, []string{c.Addrs[sick], c.Addrs[(sick+2)%3]})
 				c.Put(sick, "damaged")
@@ -58,7 +58,7 @@ func TestRepairOfDamagedLog(t *testing.T) {
 				c.WantOneCluster()
 				c.WantEverywhere("k", value)
 				c.WantSameState()
-				c.Kill(away) // the repaired node's vote is needed
+				c.StopAbruptly(away) // the repaired node's vote is needed
 				c.WantEverywhere("again", c.Put(sick, "again"))
 			})
 		})

@@ -48,9 +48,9 @@ func TestAppliedEntriesAreNeverDropped(t *testing.T) {
 				if how == "a term counted twice" {
 					c.Stop(0) // node 1 leads in the next term, and then in the same term again
 				} else {
-					c.Kill(0)
+					c.StopAbruptly(0)
 				}
-				c.Kill(1)
+				c.StopAbruptly(1)
 				copyDir(t, c.DirOf(1), older)
 				c.Start(1)
 				c.Start(2)
@@ -136,7 +136,7 @@ func TestRollbackIsDetected(t *testing.T) {
 				c := clustertest.New(t, 3, func(o *skiff.Options) { o.LogStore = skiff.LogStoreBolt })
 				older := filepath.Join(t.TempDir(), "copy")
 				time.Sleep(20 * time.Second) // all nodes have stored the positions of the others
-				leader := c.Leader()
+				leader := c.WaitLeader()
 				back, away := (leader+1)%3, (leader+2)%3
 				c.WantEverywhere("before", c.Put(leader, "before"))
 				if how == "copied while down" {
@@ -154,7 +154,7 @@ func TestRollbackIsDetected(t *testing.T) {
 				if how == "copied while down" {
 					c.Stop(leader) // the third node's record is enough
 				}
-				c.Kill(back)
+				c.StopAbruptly(back)
 				copyDir(t, c.DirOf(back), older)
 				var events *skiff.Subscription
 				if n := c.Node(leader); n != nil {
@@ -176,7 +176,7 @@ func TestRollbackIsDetected(t *testing.T) {
 				}
 				c.WantSameState()
 				// The rolled-back node can vote again.
-				c.Kill(leader)
+				c.StopAbruptly(leader)
 				c.WaitReady()
 				c.Put(back, "after")
 			})
@@ -273,7 +273,7 @@ func TestRollbackWithoutPeers(t *testing.T) {
 		c.Start(back)
 		c.WaitReady()
 		c.WantEverywhere("k", c.Put(0, "k"))
-		c.Kill(back)
+		c.StopAbruptly(back)
 		copyDir(t, c.DirOf(back), older)
 		events := c.Node(0).Subscribe(10, skiff.KindReadmitted)
 		c.Start(back)
@@ -290,14 +290,14 @@ func TestRolledBackMemberMoves(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) { o.LogStore = skiff.LogStoreBolt })
 		time.Sleep(20 * time.Second) // all nodes have stored the positions of the others
-		leader := c.Leader()
+		leader := c.WaitLeader()
 		back, away := (leader+1)%3, (leader+2)%3
 		older := filepath.Join(t.TempDir(), "copy")
 		copyDir(t, older, c.DirOf(back))
 		c.WantEverywhere("k", c.Put(leader, "k"))
 		c.Stop(away)
 		value := c.Put(leader, "k")
-		c.Kill(back)
+		c.StopAbruptly(back)
 		copyDir(t, c.DirOf(back), older)
 		c.Start(back)
 		c.WantNoLeaderAmong(back)
@@ -324,11 +324,11 @@ func TestReturningMemberWithOutdatedPeerRecord(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 4, nil)
 		time.Sleep(12 * time.Second) // all nodes have stored the positions of the others
-		through := c.Leader()
+		through := c.WaitLeader()
 		gone, down := (through+1)%4, (through+2)%4
 		c.Leave(through, gone)
 		require.NoError(t, c.Node(down).ReadConsensus(clustertest.Context(t)))
-		c.Kill(down)
+		c.StopAbruptly(down)
 		c.Stop(gone)
 		c.Wipe(gone)
 		c.Joiners[gone] = func(o *skiff.Options) { o.Join = []string{c.Addrs[through]} }
@@ -367,7 +367,7 @@ func TestRollbackToSingleMember(t *testing.T) {
 		c.WaitReady()
 		c.WantEverywhere("k", value)
 		c.WantSameState()
-		if leader := c.Leader(); leader == 0 {
+		if leader := c.WaitLeader(); leader == 0 {
 			t.Error("the rolled-back node is the leader")
 		}
 	})

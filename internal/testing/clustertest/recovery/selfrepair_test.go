@@ -94,7 +94,7 @@ func (c corruptibleCluster) restart(i int) *skiff.Repaired {
 
 func TestDamagedReplicaReportsAndRepairsItself(t *testing.T) {
 	t.Parallel()
-	for name, choose := range map[string]func(*clustertest.Cluster) int{"follower": (*clustertest.Cluster).Follower, "leader": (*clustertest.Cluster).Leader} {
+	for name, choose := range map[string]func(*clustertest.Cluster) int{"follower": (*clustertest.Cluster).Follower, "leader": (*clustertest.Cluster).WaitLeader} {
 		t.Run(name, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				c := newCorruptibleCluster(t, 3, nil)
@@ -200,12 +200,12 @@ func TestStateThatDoesNotOpenIsRepaired(t *testing.T) {
 				c := newCorruptibleCluster(t, 3, clustertest.ManualSnapshots)
 				damaged, from, third := 0, 1, 2
 				stopped := map[string]int{"behind": from, "ahead": damaged}[source]
-				c.Kill(stopped)
-				c.Kill(third)
+				c.StopAbruptly(stopped)
+				c.StopAbruptly(third)
 				c.Start(third) // a later term
 				value := c.Put(third, "late")
-				c.Kill(third)
-				c.Kill(damaged + from - stopped)
+				c.StopAbruptly(third)
+				c.StopAbruptly(damaged + from - stopped)
 				manifests, _ := filepath.Glob(filepath.Join(c.DirOf(damaged), "state", "*", "MANIFEST-*"))
 				require.NoError(t, os.Remove(manifests[0]))
 				if err := c.NewNode(damaged).Start(t.Context()); !errors.Is(err, skiff.ErrCorrupt) {
@@ -236,7 +236,7 @@ func TestNoRepairWithAnEmptyLog(t *testing.T) {
 		if s := c.Node(c.Away).Stats(); s.LastIndex != s.SnapshotIndex {
 			t.Fatalf("the log ends at %d, after the snapshot at %d", s.LastIndex, s.SnapshotIndex)
 		}
-		c.Kill(c.Away)
+		c.StopAbruptly(c.Away)
 		manifests, _ := filepath.Glob(filepath.Join(c.DirOf(c.Away), "state", "*", "MANIFEST-*"))
 		require.NoError(t, os.Remove(manifests[0]))
 		if err := c.NewNode(c.Away).Start(t.Context()); !errors.Is(err, skiff.ErrCorrupt) || !strings.Contains(err.Error(), "the log is empty") {
@@ -256,7 +256,7 @@ func TestRepairedNodeNeedsNoSnapshot(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := newCorruptibleCluster(t, 3, func(o *skiff.Options) { o.TrailingLogs = 150 })
-		leader, i := c.Leader(), c.Follower()
+		leader, i := c.WaitLeader(), c.Follower()
 		for n := range 200 { // so that the leader's log does not start at index 1
 			c.Put(leader, fmt.Sprint(n))
 		}
@@ -322,7 +322,7 @@ func TestSourceBehindTheLogIsNotUsed(t *testing.T) {
 		}
 		c.Truncate(0)
 		c.corruptAndDetect(t, 0)
-		c.Kill(2)
+		c.StopAbruptly(2)
 		c.Stop(0)
 		c.Start(1)
 		n := c.NewNode(0)
@@ -527,7 +527,7 @@ func TestRepairPrefersTheMostRecentSource(t *testing.T) {
 		value := c.Put(damaged, "late")
 		clustertest.WantValue(t, c.Node(recent).DB(), "late", value)
 		c.corruptAndDetect(t, damaged)
-		c.Kill(damaged)
+		c.StopAbruptly(damaged)
 		c.Net.Partition([]string{c.Addrs[lagging]}, []string{c.Addrs[recent]})
 		warnings := c.Start(lagging).Subscribe(100, skiff.KindWarning)
 		if e := c.restart(damaged); e == nil || e.Source != c.Addrs[recent] {

@@ -159,7 +159,7 @@ func TestDiskWithFailingWrites(t *testing.T) {
 				t.Parallel()
 				clustertest.Bubble(t, func(t *testing.T) {
 					c := startedOnDisks(t, 3, clustertest.Seed(t))
-					sick := c.Leader()
+					sick := c.WaitLeader()
 					if role == "follower" {
 						sick = c.Follower()
 					}
@@ -277,7 +277,7 @@ func TestSlowDisk(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := startedOnDisks(t, 3, clustertest.Seed(t))
-		slow := c.Leader()
+		slow := c.WaitLeader()
 		c.Disks[slow].Slow(20 * time.Millisecond)
 		for range 10 {
 			c.WantEverywhere("k", c.Put(slow, "k"))
@@ -293,7 +293,7 @@ func TestLeaderWithHangingDisk(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := startedOnDisks(t, 3, clustertest.Seed(t))
-		sick := c.Leader()
+		sick := c.WaitLeader()
 		other := (sick + 1) % 3
 		before := c.Put(other, "before")
 		events := c.Node(sick).Subscribe(100, skiff.KindWarning)

@@ -32,7 +32,7 @@ func TestReturningMajorityIsReported(t *testing.T) {
 				_, err := c.Node(0).DB().Cluster().Backup(clustertest.Context(t), &file)
 				require.NoError(t, err)
 				for i := range c.Nodes {
-					c.Kill(i)
+					c.StopAbruptly(i)
 				}
 				remake(c, file.Bytes())
 				c.Start(0)

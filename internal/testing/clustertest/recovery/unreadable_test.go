@@ -46,7 +46,7 @@ func TestBadSectorIsRepaired(t *testing.T) {
 			}
 		},
 		"a conditional write": func(t *testing.T, c corruptibleCluster, i int) {
-			if _, err := c.Node(c.Leader()).DB().WriteIf(t.Context(), nil, skiff.IfValue([]byte("k"), nil)); !errors.Is(err, skiff.ErrConflict) {
+			if _, err := c.Node(c.WaitLeader()).DB().WriteIf(t.Context(), nil, skiff.IfValue([]byte("k"), nil)); !errors.Is(err, skiff.ErrConflict) {
 				t.Error(err)
 			}
 			if err := c.WantStopped(i); !errors.Is(err, skiff.ErrCorrupt) {
@@ -127,7 +127,7 @@ func TestLeaveOnStopAfterTransientDamage(t *testing.T) {
 		c.Disks[i].FailTables("", nil)
 		time.Sleep(time.Minute)
 		c.Stop(i)
-		if members := c.Node(c.Leader()).Stats().Peers; len(members) != 2 {
+		if members := c.Node(c.WaitLeader()).Stats().Peers; len(members) != 2 {
 			t.Errorf("the members are %v, want exactly 2", members)
 		}
 	})

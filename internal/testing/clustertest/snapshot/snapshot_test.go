@@ -42,7 +42,7 @@ func TestLogIsTruncated(t *testing.T) {
 				}
 				for i := range c.Nodes {
 					before := c.Node(i).Stats().SnapshotIndex
-					c.Kill(i)
+					c.StopAbruptly(i)
 					c.Start(i)
 					if s := c.Node(i).Stats(); s.SnapshotIndex < before {
 						t.Errorf("node %d had a snapshot at %d, and came back with one at %d", i, before, s.SnapshotIndex)
@@ -50,7 +50,7 @@ func TestLogIsTruncated(t *testing.T) {
 					c.WantEverywhere("k", value)
 				}
 				for i := range c.Nodes {
-					c.Kill(i)
+					c.StopAbruptly(i)
 				}
 				for i := range c.Nodes {
 					c.Start(i)
@@ -80,7 +80,7 @@ func TestSnapshotOnDemand(t *testing.T) {
 				}
 				c.WantEverywhere("k", value)
 				if !c.Options.InMemory {
-					c.Kill(0)
+					c.StopAbruptly(0)
 					c.Start(0)
 					c.WantEverywhere("k", value)
 				}
@@ -111,7 +111,7 @@ func TestSnapshotTransfer(t *testing.T) {
 				for i := range 20 {
 					c.Put(0, fmt.Sprintf("old-%02d", i))
 				}
-				leader := c.Leader()
+				leader := c.WaitLeader()
 				away := c.Follower()
 				other := 3 - leader - away
 				db := c.Node(away).DB()
@@ -158,7 +158,7 @@ func TestSnapshotTransfer(t *testing.T) {
 				// iterator and snapshot were released.
 				it.Release()
 				snap.Release()
-				c.Kill(away)
+				c.StopAbruptly(away)
 				c.WantOneState(away)
 				c.Start(away)
 				c.WantEverywhere("k", value)
@@ -178,10 +178,10 @@ func TestSnapshotTransferAfterRestart(t *testing.T) {
 				away := c.Follower()
 				var last uint64
 				for round := range 2 {
-					c.Kill(away)
+					c.StopAbruptly(away)
 					var value string
 					for i := range 10 {
-						value = c.Put(c.Leader(), fmt.Sprintf("%d-%d", round, i))
+						value = c.Put(c.WaitLeader(), fmt.Sprintf("%d-%d", round, i))
 					}
 					c.Truncate((away+1)%3, (away+2)%3)
 					c.Start(away)
@@ -212,7 +212,7 @@ func TestLeaderLostDuringSnapshotTransfer(t *testing.T) {
 					o.TransferChunkSize = 64 << 10
 					mode.Change(o)
 				})
-				leader := c.Leader()
+				leader := c.WaitLeader()
 				away := c.Follower()
 				other := 3 - leader - away
 				c.Net.Partition(c.Addrs, []string{c.Addrs[away]}, []string{c.Addrs[leader], c.Addrs[other]})
@@ -243,7 +243,7 @@ func TestLeaderLostDuringSnapshotTransfer(t *testing.T) {
 				if at := c.Node(away).Stats().SnapshotIndex; at != 0 {
 					t.Errorf("a partial snapshot was installed at index %d", at)
 				}
-				c.Kill(leader)
+				c.StopAbruptly(leader)
 				c.Net.OnWrite(nil)
 				c.Net.Heal()
 
@@ -274,7 +274,7 @@ func TestSnapshotTransferOverConflictingLog(t *testing.T) {
 				for i := range c.Nodes {
 					c.Put(i, "k") // opens the session of each node
 				}
-				old := c.Leader()
+				old := c.WaitLeader()
 				others := []int{(old + 1) % 3, (old + 2) % 3}
 				var clients []*skiff.DB // each has its own pending proposals
 				for range 4 {
@@ -327,7 +327,7 @@ func TestSnapshotTransferOverConflictingLog(t *testing.T) {
 				c.WantEverywhere("k", c.Put(old, "k"))
 				c.WantSameState()
 				if !c.Options.InMemory {
-					c.Kill(old)
+					c.StopAbruptly(old)
 					c.Start(old)
 					c.WantEverywhere("lost-0-0", "v")
 					c.WantSameState()
@@ -349,10 +349,10 @@ func TestFollowerLostDuringSnapshotTransfer(t *testing.T) {
 					o.TransferChunkSize = 64 << 10
 					mode.Change(o)
 				})
-				leader := c.Leader()
+				leader := c.WaitLeader()
 				away := c.Follower()
 				other := 3 - leader - away
-				c.Kill(away)
+				c.StopAbruptly(away)
 				const size = 4 << 20
 				c.Fill(leader, size)
 				value := c.Put(other, "k")
@@ -372,12 +372,12 @@ func TestFollowerLostDuringSnapshotTransfer(t *testing.T) {
 				case <-clustertest.Context(t).Done():
 					t.Fatal("no snapshot transfer")
 				}
-				c.Kill(away)
+				c.StopAbruptly(away)
 				c.Net.OnWrite(nil)
 				c.Start(away)
 				c.WantEverywhere("k", value)
 				c.WantSameState()
-				c.Kill(away)
+				c.StopAbruptly(away)
 				c.WantOneState(away)
 			})
 		})

@@ -87,7 +87,7 @@ func TestUpdateRetriesAfterNodeLoss(t *testing.T) {
 				err := run(clustertest.Context(t), func(tx *skiff.Tx) error {
 					if runs++; runs == 1 {
 						killed = c.ServedBy(db)
-						c.Kill(killed)
+						c.StopAbruptly(killed)
 					}
 					if op == "Update" {
 						if err := tx.Put([]byte("run"), []byte{byte(runs)}); err != nil {
@@ -120,7 +120,7 @@ func TestUpdateWithoutNodes(t *testing.T) {
 			db := clustertest.DialFrom(t, c, c.Addrs...)
 			ctx, cancel := context.WithCancelCause(clustertest.Context(t))
 			err := run(db, ctx, func(tx *skiff.Tx) error {
-				c.Kill(0)
+				c.StopAbruptly(0)
 				_, err := tx.Has([]byte("k"))
 				time.AfterFunc(100*time.Millisecond, func() { cancel(errOwn) })
 				return err
@@ -170,7 +170,7 @@ func TestUpdateDoesNotRetryUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
-		leader := c.Leader()
+		leader := c.WaitLeader()
 		db := c.Node(leader).DB()
 		clustertest.MustPut(t, db, "begin", "") // opens the session
 		ctx, cancel := context.WithCancelCause(clustertest.Context(t))

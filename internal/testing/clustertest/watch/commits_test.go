@@ -34,7 +34,7 @@ func TestFollowerRequestsCommitIndex(t *testing.T) {
 			require.NoError(t, c.Node(i).Start(counting))
 		}
 		c.WaitReady()
-		leader, follower := c.Node(c.Leader()).DB(), c.Node(c.Follower()).DB()
+		leader, follower := c.Node(c.WaitLeader()).DB(), c.Node(c.Follower()).DB()
 		c.Net.SetLinks(memnet.Link{Delay: delay})
 
 		sent, begun := 0, time.Now()

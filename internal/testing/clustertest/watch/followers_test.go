@@ -24,7 +24,7 @@ func TestWatchOnFollowerAfterIdlePeriod(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
-		leader, follower := c.Leader(), c.Follower()
+		leader, follower := c.WaitLeader(), c.Follower()
 		seen := make(chan time.Time, 1)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -56,7 +56,7 @@ func TestStaleReadsSeeRecentWrites(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
-		leader, follower := c.Leader(), c.Follower()
+		leader, follower := c.WaitLeader(), c.Follower()
 		stale := c.Node(follower).DB().WithConsistency(skiff.StaleReads)
 		for range 100 {
 			require.NoError(t, c.Node(leader).DB().Put([]byte("k"), []byte(time.Now().String()), nil))
@@ -91,7 +91,7 @@ func TestManyReadReplicas(t *testing.T) {
 			c.Nodes[i] = c.NewNode(i)
 			require.NoError(t, c.Node(i).Start(counting))
 		}
-		leader := c.Leader()
+		leader := c.WaitLeader()
 		for range members - voters {
 			c.Add(func(o *skiff.Options) { o.Join, o.Nonvoter = c.AddrsOf(leader), true })
 		}
@@ -160,7 +160,7 @@ func TestProgressDuringElection(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) {
 			o.HeartbeatTimeout, o.ElectionTimeout = 200*time.Millisecond, time.Second // makes the election long enough to delay the client
 		})
-		leader, follower := c.Leader(), c.Follower()
+		leader, follower := c.WaitLeader(), c.Follower()
 		require.NoError(t, c.Node(follower).Weaken(t.Context(), time.Hour)) // the only other candidate wins at once
 		marks, marked := 0, time.Now()
 		for commit, err := range clustertest.DialOnce(c, follower).Watch(t.Context(), nil, skiff.ProgressEvery(progress)) {

@@ -28,7 +28,7 @@ func TestCallerMayChangeCommit(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
-		leader := c.Leader()
+		leader := c.WaitLeader()
 		behind := (leader + 1) % 3
 		c.Isolate(behind)
 		db := c.Node(leader).DB()
@@ -114,7 +114,7 @@ func TestInitialSnapshotRestartsEmpty(t *testing.T) {
 			if version == 0 {
 				at := c.ServedBy(client)
 				require.NoError(t, c.Node((at+1)%3).DB().Write(deletions, nil))
-				c.Kill(at)
+				c.StopAbruptly(at)
 			}
 			version = commit.Version
 		}
@@ -143,7 +143,7 @@ func TestProgressIsMonotonic(t *testing.T) {
 			switch marks++; marks {
 			case 1:
 				for i := range 500 {
-					clustertest.MustPut(t, c.Node(c.Leader()).DB(), fmt.Sprint(i), "")
+					clustertest.MustPut(t, c.Node(c.WaitLeader()).DB(), fmt.Sprint(i), "")
 				}
 			case 3:
 				c.Isolate(c.ServedBy(client))
@@ -185,7 +185,7 @@ func TestFetchedHistoryAfterRevocation(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, _ := clustertest.NewWithRoles(t, 3, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes("a/"), Write: clustertest.Prefixes("a/")}}, clustertest.ManualSnapshots)
-		leader := c.Leader()
+		leader := c.WaitLeader()
 		far := (leader + 1) % 3
 		db := c.Node(leader).DB()
 		var begin skiff.Cursor

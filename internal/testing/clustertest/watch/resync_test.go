@@ -217,7 +217,7 @@ func (m *disturbances) next() (stop bool) {
 			m.down = -1
 		} else {
 			m.down = m.IntN(3)
-			m.c.Kill(m.down)
+			m.c.StopAbruptly(m.down)
 		}
 	case 3:
 		return true

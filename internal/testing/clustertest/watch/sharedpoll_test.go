@@ -183,7 +183,7 @@ func TestSharedWatchesThroughFailures(t *testing.T) {
 				c.Net.Down("client")
 				c.Net.Up("client")
 			case 200:
-				c.Kill(c.ServedBy(db))
+				c.StopAbruptly(c.ServedBy(db))
 			}
 		}
 		time.Sleep(10 * time.Second)

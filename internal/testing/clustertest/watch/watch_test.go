@@ -171,9 +171,9 @@ func TestWatchThroughFailures(t *testing.T) {
 			})
 		}
 		for round := range 4 {
-			leader := c.Leader()
+			leader := c.WaitLeader()
 			if round%2 == 0 {
-				c.Kill(leader)
+				c.StopAbruptly(leader)
 				time.Sleep(3 * time.Second)
 				c.Start(leader)
 			} else {
