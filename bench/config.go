@@ -27,6 +27,7 @@ type config struct {
 
 	sizes       []int
 	failovers   int
+	values      []int // KiB
 	growth      int
 	large       int
 	largeTime   time.Duration
@@ -60,7 +61,7 @@ Flags:
 `
 
 // lists holds the flags that are parsed after the presets are applied.
-type lists struct{ parts, systems, workloads, callers, sizes string }
+type lists struct{ parts, systems, workloads, callers, sizes, values string }
 
 func (c *config) flags(l *lists) *flag.FlagSet {
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
@@ -68,7 +69,7 @@ func (c *config) flags(l *lists) *flag.FlagSet {
 	f.StringVar(&c.out, "out", "", "`directory` for results; each part replaces its own file there")
 	f.StringVar(&c.dir, "dir", "", "`directory` on the disk to measure (default: the temporary directory)")
 	f.StringVar(&l.parts, "parts", "",
-		"comma-separated `names`: throughput, distance, links, sizes, failover, idle, growth, large (default: all but the last two)")
+		"comma-separated `names`: throughput, distance, links, sizes, failover, overload, idle, growth, large (default: all but the last two)")
 	f.Bool("quick", false, "measure only the headline figures, in under five minutes")
 	f.StringVar(&c.baseline, "baseline", "", "compare this checkout with the library of an older `commit`")
 	f.StringVar(&l.systems, "systems", "", "comma-separated `names` of systems (default: all)")
@@ -80,11 +81,12 @@ func (c *config) flags(l *lists) *flag.FlagSet {
 	f.IntVar(&c.keys, "keys", 100_000, "keys in the part throughput")
 	f.StringVar(&l.sizes, "sizes", "10000,1000000", "comma-separated `numbers` of keys in the part sizes")
 	f.IntVar(&c.failovers, "failovers", 9, "leaders that each system loses in the part failover")
+	f.StringVar(&l.values, "values", "1,16", "comma-separated value sizes in `KiB` in the part overload")
 	f.IntVar(&c.growth, "growth", 10_000_000, "keys in the part growth")
 	f.IntVar(&c.large, "large", 50_000_000, "keys in the part large")
 	f.DurationVar(&c.largeTime, "large-time", 40*time.Minute, "time limit for loading in the part large; the size reached is measured")
 	f.BoolVar(&c.largeSorted, "large-sorted", false, "load the part large in key order, which needs fewer compactions")
-	f.StringVar(&c.profile, "cpuprofile", "", "`file` for a CPU profile of one system, in the part throughput or growth")
+	f.StringVar(&c.profile, "cpuprofile", "", "`file` for a CPU profile of one system, in the part throughput, overload or growth")
 	return f
 }
 
@@ -112,6 +114,9 @@ func parse(args []string) (c config, err error) {
 	}
 	if c.sizes, err = numbers(l.sizes); err != nil {
 		return c, fmt.Errorf("-sizes: %w", err)
+	}
+	if c.values, err = numbers(l.values); err != nil {
+		return c, fmt.Errorf("-values: %w", err)
 	}
 	return c, c.validate()
 }
@@ -178,6 +183,8 @@ func (c config) validate() error {
 		return fmt.Errorf("-keys %d: choose a multiple of %d, and at least %d", c.keys, batched, scanned)
 	case c.failovers < 1:
 		return fmt.Errorf("-failovers %d: choose at least 1", c.failovers)
+	case len(c.values) == 0 || slices.Max(c.values) > 1024:
+		return errors.New("-values: choose sizes of 1 to 1024 KiB")
 	case c.growth <= growthWriters:
 		return fmt.Errorf("-growth %d: choose more than %d, the number of writers", c.growth, growthWriters)
 	case c.large < batched || c.large%batched != 0:

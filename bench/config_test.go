@@ -20,6 +20,7 @@ func TestBadFlags(t *testing.T) {
 		"-sizes 0":                          "not a positive number",
 		"-large 150":                        "-large 150",
 		"-failovers 0":                      "-failovers 0",
+		"-values 2048":                      "1 to 1024 KiB",
 		"-workloads (":                      "-workloads",
 		"-callers 3":                        "select no case",
 		"-cpuprofile x -systems skiff,etcd": "one name",

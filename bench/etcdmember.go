@@ -68,6 +68,13 @@ func orAny(key []byte) string {
 
 func (m etcdMember) leads() bool { return m.server.Server.Leader() == m.server.Server.MemberID() }
 
+func (m etcdMember) term() uint64 { return m.server.Server.Term() }
+
+func (m etcdMember) put(ctx context.Context, key, value []byte) error {
+	_, err := m.client.Put(ctx, string(key), string(value))
+	return err
+}
+
 // snapshot copies the database to a file. This is the data that Maintenance.Snapshot sends, without
 // the network.
 func (m etcdMember) snapshot() (err error) {

@@ -55,6 +55,11 @@ func (g *group) observe(members []int, step func() error) (f footprint, err erro
 // sampleDisk samples the size of the members' data directories until stop is called. stop returns
 // the largest size seen.
 func (g *group) sampleDisk(members []int) (stop func() uint64) {
+	return samplePeak(time.Second, func() uint64 { return g.largestDir(members) })
+}
+
+// samplePeak calls sample at an interval, and a last time in stop. stop returns the largest result.
+func samplePeak(interval time.Duration, sample func() uint64) (stop func() uint64) {
 	var peak uint64
 	var sampling sync.WaitGroup
 	done := make(chan struct{})
@@ -63,15 +68,15 @@ func (g *group) sampleDisk(members []int) (stop func() uint64) {
 			select {
 			case <-done:
 				return
-			case <-time.After(time.Second):
-				peak = max(peak, g.largestDir(members))
+			case <-time.After(interval):
+				peak = max(peak, sample())
 			}
 		}
 	})
 	return func() uint64 {
 		close(done)
 		sampling.Wait()
-		return max(peak, g.largestDir(members))
+		return max(peak, sample())
 	}
 }
 

@@ -99,6 +99,18 @@ func (g *group) leader() (int, error) {
 	return 0, errors.New("no member leads")
 }
 
+// term returns the highest Raft term of any member.
+func (g *group) term() (highest int, err error) {
+	for _, m := range g.members {
+		var term int
+		if err := m.askJSON("term", nil, &term); err != nil {
+			return 0, err
+		}
+		highest = max(highest, term)
+	}
+	return highest, nil
+}
+
 // execAll sends a command to each member in turn.
 func (g *group) execAll(command string) error {
 	for _, m := range g.members {
@@ -139,7 +151,7 @@ func (g *group) dial() (groupClient, error) {
 // groupClient is a client outside the members' processes that knows all members. It is safe for
 // concurrent use.
 type groupClient struct {
-	put   func(ctx context.Context, key, value []byte) error
+	put   putFunc
 	batch func(keys, values [][]byte) error
 	close func() error
 }

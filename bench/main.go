@@ -28,6 +28,7 @@ var parts = []part{
 	{name: "links", measure: measureLinks},
 	{name: "sizes", measure: measureSizes},
 	{name: "failover", measure: measureFailovers},
+	{name: "overload", measure: measureOverload},
 	{name: "idle", measure: measureIdle},
 	{name: "growth", measure: measureGrowth, long: true},
 	{name: "large", measure: measureLarge, long: true},
@@ -53,6 +54,8 @@ func start(args []string) error {
 		// Internal commands, with which this program starts its child processes.
 		case "member":
 			return runMember(args[1:])
+		case "callers":
+			return runCallers(args[1:])
 		case "contest":
 			return host(args[1:], serveSubject)
 		case "grow":

@@ -20,6 +20,9 @@ type member interface {
 	// readLinearizable needs a leader with a quorum. The key need not exist.
 	readLinearizable(key []byte) error
 	leads() bool
+	term() uint64
+	// put is a putFunc. Unlike the other methods, it is safe for concurrent use.
+	put(ctx context.Context, key, value []byte) error
 	// snapshot takes the system's own kind of snapshot; see snapshotResult.
 	snapshot() error
 	// compact compacts this node's store.
@@ -112,13 +115,17 @@ func runMember(args []string) error {
 		if c == "stop" {
 			return m.stop()
 		}
-		answer, err := execCommand(m, c)
-		if err != nil {
-			answer = "error " + strings.ReplaceAll(err.Error(), "\n", "; ")
-		}
-		fmt.Println(answer)
+		printReply(execCommand(m, c))
 	}
 	return nil
+}
+
+// printReply prints the reply to a command, as one line.
+func printReply(answer string, err error) {
+	if err != nil {
+		answer = "error " + strings.ReplaceAll(err.Error(), "\n", "; ")
+	}
+	fmt.Println(answer)
 }
 
 func openMember(o memberOptions) (member, error) {
@@ -147,6 +154,10 @@ func execCommand(m member, command string) (string, error) {
 	switch verb {
 	case "leads":
 		return strconv.FormatBool(m.leads()), nil
+	case "term":
+		return strconv.FormatUint(m.term(), 10), nil
+	case "load":
+		return execLoad(m.put, argument)
 	case "await":
 		awaitLocal(m, argument)
 	case "snapshot":

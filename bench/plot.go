@@ -93,9 +93,9 @@ func plotBars(file, title string, all []bar) error {
 }
 
 // distinct returns the distinct values of a property, in order of appearance.
-func distinct[T comparable](bars []bar, of func(bar) T) (all []T) {
-	for _, b := range bars {
-		if v := of(b); !slices.Contains(all, v) {
+func distinct[E any, T comparable](elements []E, of func(E) T) (all []T) {
+	for _, e := range elements {
+		if v := of(e); !slices.Contains(all, v) {
 			all = append(all, v)
 		}
 	}

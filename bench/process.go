@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -106,6 +107,19 @@ func (p *process) ask(command string) (string, error) {
 		return "", fmt.Errorf("send %s: %w", command, err)
 	}
 	return l.text, nil
+}
+
+// askJSON sends a command with an argument in JSON, and decodes the reply into result.
+func (p *process) askJSON(verb string, argument, result any) error {
+	encoded, err := json.Marshal(argument)
+	if err != nil {
+		return err
+	}
+	answer, err := p.ask(verb + " " + string(encoded))
+	if err == nil && json.Unmarshal([]byte(answer), result) != nil {
+		err = fmt.Errorf("command %s failed: %s", verb, answer)
+	}
+	return err
 }
 
 // exec sends a command, and returns its duration in seconds, as measured by the member.

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 )
 
 // quotation matches a report section embedded in a documentation page, and captures its name. Both
@@ -16,13 +17,17 @@ import (
 //	<!-- /bench -->
 var quotation = regexp.MustCompile(`(?ms)^<!-- bench:(\S*) -->\n.*?^<!-- /bench -->$`)
 
+// plotLink matches the report's link to a plot. Only pages in docs/ quote such sections.
+var plotLink = regexp.MustCompile(`\]\(([\w-]+\.svg)\)`)
+
 // quotingPages returns the pages of the repository at root that may quote the report.
 func quotingPages(root string) []string {
 	pages, _ := filepath.Glob(filepath.Join(root, "docs", "*.md")) // the pattern is valid
 	return append(pages, filepath.Join(root, "README.md"))
 }
 
-// quote returns page with each quotation replaced by the current text of its section.
+// quote returns page with each quotation replaced by the current text of its section. An empty
+// quotation stays empty until its part has been measured.
 func quote(page string, r results) (_ string, err error) {
 	page = quotation.ReplaceAllStringFunc(page, func(old string) string {
 		name := quotation.FindStringSubmatch(old)[1]
@@ -33,9 +38,12 @@ func quote(page string, r results) (_ string, err error) {
 		}
 		text := sections[i].render(r)
 		if text == "" {
-			err = errors.Join(err, fmt.Errorf("section %q has no results; measure its part with -out results", name))
+			if strings.Count(old, "\n") > 1 {
+				err = errors.Join(err, fmt.Errorf("section %q has no results; measure its part with -out results", name))
+			}
 			return old
 		}
+		text = plotLink.ReplaceAllString(text, "](../bench/results/$1)")
 		return fmt.Sprintf("<!-- bench:%s -->\n\n%s\n<!-- /bench -->", name, text)
 	})
 	return page, err

@@ -18,6 +18,7 @@ var sections = []section{
 	{"runs", "Runs", renderRuns},
 	{"headline", "Headline figures", ofThroughput(renderHeadline)},
 	{"latency", "Headline latencies", renderLatency},
+	{"goodput", "Headline goodput", renderOverloadHeadline},
 	{"accuracy", "Accuracy", ofThroughput(renderAccuracy)},
 	{"baseline", "Compared with an older commit", ofThroughput(renderBaseline)},
 	{"embedded", "In the process", ofThroughput(renderEmbedded)},
@@ -29,6 +30,7 @@ var sections = []section{
 	{"links", "Linked clusters", renderLinks},
 	{"sizes", "Snapshots and starts", renderSizes},
 	{"failover", "Failover", renderFailovers},
+	{"overload", "Overload", renderOverload},
 	{"idle", "Idle members", renderIdle},
 	{"growth", "Growth", renderGrowth},
 	{"large", "A large cluster", renderLarge},
@@ -62,7 +64,10 @@ func writeReport(dir string) error {
 	if err != nil {
 		return err
 	}
-	if err := os.WriteFile(filepath.Join(dir, "report.md"), []byte(report(r)), 0o644); err != nil || r.Throughput == nil {
+	if err := os.WriteFile(filepath.Join(dir, "report.md"), []byte(report(r)), 0o644); err != nil {
+		return err
+	}
+	if err := plotOverload(dir, r.Overload); err != nil || r.Throughput == nil {
 		return err
 	}
 	return plotWorkloads(dir, r.Throughput.Cases)

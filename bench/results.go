@@ -23,6 +23,7 @@ type results struct {
 	Links      []linkResult      `json:"links,omitempty"`
 	Sizes      []sizeResult      `json:"sizes,omitempty"`
 	Failovers  []failovers       `json:"failovers,omitempty"`
+	Overload   []overloadResult  `json:"overload,omitempty"`
 	Idle       []idleResult      `json:"idle,omitempty"`
 	Growth     []growthResult    `json:"growth,omitempty"`
 	Large      []largeResult     `json:"large,omitempty"`
@@ -49,6 +50,7 @@ func (r *results) merge(o results) {
 	r.Links = append(r.Links, o.Links...)
 	r.Sizes = append(r.Sizes, o.Sizes...)
 	r.Failovers = append(r.Failovers, o.Failovers...)
+	r.Overload = append(r.Overload, o.Overload...)
 	r.Idle = append(r.Idle, o.Idle...)
 	r.Growth = append(r.Growth, o.Growth...)
 	r.Large = append(r.Large, o.Large...)

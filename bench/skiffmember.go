@@ -57,6 +57,12 @@ func (m skiffMember) readLinearizable(key []byte) error {
 
 func (m skiffMember) leads() bool { return m.node.State() == skiff.StateLeader }
 
+func (m skiffMember) term() uint64 { return m.node.Term() }
+
+func (m skiffMember) put(ctx context.Context, key, value []byte) error {
+	return m.node.DB().WithContext(ctx).Put(key, value, nil)
+}
+
 func (m skiffMember) snapshot() error {
 	ctx, cancel := memberContext()
 	defer cancel()
