@@ -132,7 +132,7 @@ func (l *Limiter) End(t Ticket, ok bool) {
 func (l *Limiter) GaveUp(queuedAt time.Time, bytes int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.queue.GaveUp(queuedAt, bytes)
+	l.queue.GaveUp(time.Since(queuedAt), bytes)
 }
 
 // Load returns the load on the limiter.

@@ -39,9 +39,10 @@ type Queue[T any] struct {
 
 	window      window
 	demand      demand
-	now         time.Time // of the latest event, so that Next and Room agree, and need not read the clock
-	neededAt    time.Time // when the limit started, or last held back an excess
-	succeededAt time.Time // when a batch last succeeded under a limit
+	syncTime    time.Duration // from SyncTime, which is too slow to call for each request
+	now         time.Time     // of the latest event, so that Next and Room agree, and need not read the clock
+	neededAt    time.Time     // when the limit started, or last held back an excess
+	succeededAt time.Time     // when a batch last succeeded under a limit
 }
 
 // Request is an element of a [Queue].
@@ -151,6 +152,9 @@ func (q *Queue[T]) Send(requests, bytes int) Ticket {
 
 // Done records the end of a batch. ok is false if the batch has failed or was abandoned.
 func (q *Queue[T]) Done(t Ticket, ok bool) {
+	if q.SyncTime != nil {
+		q.syncTime = q.SyncTime()
+	}
 	now := time.Now()
 	q.review(now)
 	took := max(now.Sub(t.sentAt), 1)
@@ -165,16 +169,20 @@ func (q *Queue[T]) Done(t Ticket, ok bool) {
 	}
 }
 
-// GaveUp records that the caller of a request has stopped waiting, in the queue or in flight.
-func (q *Queue[T]) GaveUp(queuedAt time.Time, bytes int) {
+// GaveUp records that the caller of a request has stopped waiting, in the queue or in flight. waited
+// is how long it was willing to wait.
+func (q *Queue[T]) GaveUp(waited time.Duration, bytes int) {
 	now := time.Now()
 	q.demand.advance(now)
-	q.demand.addGaveUp(now.Sub(queuedAt), bytes)
+	q.demand.addGaveUp(waited, bytes)
 	q.review(now)
 }
 
 // review lifts a limit that is no longer needed.
 func (q *Queue[T]) review(now time.Time) {
+	if now.Before(q.now) { // the caller of Push may have waited for a lock
+		now = q.now
+	}
 	q.demand.advance(now)
 	q.now = now
 	q.window.ceiling = q.ceiling()
@@ -198,7 +206,7 @@ func (q *Queue[T]) ceiling() time.Duration {
 	if q.SyncTime == nil || patience <= q.window.roundTrip { // no target would help such callers
 		return 0
 	}
-	return max(patience/3, q.window.roundTrip+2*q.SyncTime()+patience/10)
+	return max(patience/3, q.window.roundTrip+2*q.syncTime+patience/10)
 }
 
 // Load says whether a queue keeps up with its requests. Higher is worse.

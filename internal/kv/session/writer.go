@@ -91,10 +91,26 @@ type Writer struct {
 type pendingWrite struct {
 	*Write
 	request   limiter.Request[*pendingWrite] // its element of Writer.waiting
+	deadline  time.Time                      // of the caller's context, or zero
+	expired   bool                           // removed from the queue at its deadline, before the caller noticed that
 	done      chan result                    // buffered, because the caller may have stopped waiting
 	group     *group                         // nil until the write joins a group
 	abandoned bool                           // the caller stopped waiting after the write was sent
 	alone     bool                           // must be sent in a group of its own
+}
+
+// isDue reports whether the write's deadline has passed. In a process that is short of CPU time, its
+// caller may not notice that for a while.
+func (p *pendingWrite) isDue(now time.Time) bool {
+	return !p.deadline.IsZero() && !now.Before(p.deadline)
+}
+
+// waited returns how long the caller has been willing to wait.
+func (p *pendingWrite) waited(now time.Time) time.Duration {
+	if p.isDue(now) {
+		now = p.deadline
+	}
+	return now.Sub(p.request.QueuedAt)
 }
 
 type result struct {
@@ -126,6 +142,9 @@ func (w *Writer) Write(ctx context.Context, write *Write) (Receipt, error) {
 	}
 	p := &pendingWrite{Write: write, done: make(chan result, 1)}
 	p.request.Value, p.request.QueuedAt = p, time.Now()
+	if deadline, ok := ctx.Deadline(); ok {
+		p.deadline = deadline
+	}
 	if err := w.enqueue(p); err != nil {
 		return Receipt{}, err
 	}
@@ -185,12 +204,14 @@ func (w *Writer) abandon(ctx context.Context, p *pendingWrite) (Receipt, error) 
 	default:
 	}
 	g := p.group
-	w.waiting.GaveUp(p.request.QueuedAt, len(p.encoded))
+	w.waiting.GaveUp(p.waited(time.Now()), len(p.encoded))
 	if w.config.GaveUp != nil {
 		w.config.GaveUp(g != nil && g.mayBeInLog)
 	}
-	if g == nil { // the write is still in the queue
-		w.waiting.Remove(&p.request)
+	if g == nil { // the write was never sent
+		if !p.expired {
+			w.waiting.Remove(&p.request)
+		}
 		cause := errs.ContextError(ctx)
 		if w.waiting.Load() == limiter.Overloaded {
 			cause = fmt.Errorf("%w: %s", cause, overloaded)
@@ -249,8 +270,9 @@ func (w *Writer) nextGroup() *group {
 	defer w.mu.Unlock()
 	var builder groupBuilder
 	g := &group{writes: make([]*pendingWrite, 0, min(w.waiting.Len(), command.MaxWrites))}
+	now := time.Now()
 	for room := w.waiting.Room(); builder.bytes < room; {
-		r := w.waiting.Next()
+		r := w.nextInTime(now)
 		if r == nil || !builder.add(r.Value) {
 			break
 		}
@@ -265,6 +287,19 @@ func (w *Writer) nextGroup() *group {
 	w.writesInFlight += g.size
 	w.maybeStartGroup() // for the writes that did not fit
 	return g
+}
+
+// nextInTime returns the next write to send, or nil. It drops the writes whose deadlines have passed;
+// their callers are about to call abandon. The caller holds mu.
+func (w *Writer) nextInTime(now time.Time) *limiter.Request[*pendingWrite] {
+	for {
+		r := w.waiting.Next()
+		if r == nil || !r.Value.isDue(now) {
+			return r
+		}
+		w.waiting.Remove(r)
+		r.Value.expired = true
+	}
 }
 
 // releaseGroup records that a finished group will never be sent again, so that the state machine
