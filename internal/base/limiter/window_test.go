@@ -1,0 +1,96 @@
+package limiter
+
+import (
+	"math"
+	"testing"
+	"time"
+)
+
+const (
+	ms  = time.Millisecond
+	kib = 1 << 10
+	mib = 1 << 20
+)
+
+func TestWindowNeedsLimit(t *testing.T) {
+	w := window{roundTrip: 10 * ms} // the target is 130 ms
+	for _, c := range []struct {
+		took     time.Duration
+		ok, want bool
+	}{
+		{530 * ms, true, false},
+		{531 * ms, true, true},
+		{130 * ms, false, false},
+		{131 * ms, false, true},
+	} {
+		if got := w.needsLimit(c.took, c.ok); got != c.want {
+			t.Errorf("needsLimit(%v, %v) = %v, want %v", c.took, c.ok, got, c.want)
+		}
+	}
+}
+
+func TestWindowRoom(t *testing.T) {
+	for _, c := range []struct {
+		name string
+		w    window
+		want int
+	}{
+		{"unlimited", window{inFlight: mib}, math.MaxInt},
+		{"below the limit", window{limit: mib, inFlight: mib - 1}, mib / 4},
+		{"full", window{limit: mib, inFlight: mib}, 0},
+		{"measuring, and idle", window{limit: mib, measuring: true}, 1},
+		{"measuring, and busy", window{limit: mib, measuring: true, inFlight: 1}, 0},
+	} {
+		if got := c.w.room(); got != c.want {
+			t.Errorf("%s: got %d, want %d", c.name, got, c.want)
+		}
+	}
+}
+
+// In each case, a quarter of a full window finishes. The target is 400 ms.
+func TestWindowAdapts(t *testing.T) {
+	const limit = 400 * kib
+	for _, c := range []struct {
+		name      string
+		took      time.Duration
+		ok        bool
+		want      int
+		measuring bool
+	}{
+		{"twice the target", 800 * ms, true, limit / 2, false},
+		{"failed after twice the target", 800 * ms, false, limit / 2, false},
+		{"failed early", ms, false, limit, false},
+		{"at the target", 400 * ms, true, limit * 3 / 2, false},
+		{"far below the target", 100 * ms, true, limit + 2*limit/4, false},
+		{"too late for a queue", time.Minute, true, minWindow, true},
+	} {
+		w := window{limit: limit, inFlight: limit, roundTrip: 100 * ms}
+		w.done(Ticket{bytes: limit / 4, ahead: limit * 3 / 4}, c.took, c.ok)
+		if w.limit != c.want || w.measuring != c.measuring {
+			t.Errorf("%s: got %+v, want the limit %d, measuring %v", c.name, w, c.want, c.measuring)
+		}
+	}
+}
+
+func TestWindowMeasuresTheRoundTrip(t *testing.T) {
+	for _, c := range []struct {
+		name       string
+		took, want time.Duration
+		alone      bool
+	}{
+		{"slower, beside others", 50 * ms, 10 * ms, false},
+		{"slower, and alone", 50 * ms, 50 * ms, true},
+		{"faster", 5 * ms, 5 * ms, false},
+	} {
+		w := window{roundTrip: 10 * ms}
+		if w.measure(c.took, c.alone); w.roundTrip != c.want {
+			t.Errorf("%s: got %v, want %v", c.name, w.roundTrip, c.want)
+		}
+	}
+}
+
+func TestScaleDoesNotOverflow(t *testing.T) {
+	if got := scale(math.MaxInt32, time.Hour, 1); got != 1<<30 {
+		t.Errorf("got %d, want 1<<30", got)
+	}
+}
