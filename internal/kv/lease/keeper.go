@@ -38,9 +38,10 @@ type Config struct {
 type Priority int
 
 const (
-	Normal     Priority = iota // like any write: throttled if it is large
+	Normal     Priority = iota // throttled if it is large; otherwise it skips the queues of an overload
 	Background                 // delayed in favor of other writes
 	Overdue                    // never throttled; the keeper bounds these writes itself
+	Queued                     // like any write; for grants, which a client can request without bound
 )
 
 // Keeper grants, renews and expires leases while its node is the leader, like etcd's lessor. It is

@@ -24,7 +24,7 @@ func (t *term) grant(ctx context.Context, ttl time.Duration) (Lease, error) {
 		return Lease{}, err
 	}
 	defer t.unlockLease(l)
-	if _, err := t.Write(ctx, t.grantWrite(l), Normal); err != nil {
+	if _, err := t.Write(ctx, t.grantWrite(l), Queued); err != nil {
 		// If the write may still be applied, the lease must stay in memory, so that it expires.
 		if errors.Is(err, errs.ErrNoSpace) && errors.Is(err, errs.ErrNotApplied) {
 			t.removeLease(l) // there is nothing to revoke
