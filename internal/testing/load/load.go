@@ -14,11 +14,6 @@ import (
 // Op is one request. It must be safe for concurrent use.
 type Op func(context.Context) error
 
-// OneOf returns an Op that runs one of ops, chosen at random.
-func OneOf(ops ...Op) Op {
-	return func(ctx context.Context) error { return ops[rand.N(len(ops))](ctx) }
-}
-
 // Call is a finished request.
 type Call struct {
 	Began time.Time
