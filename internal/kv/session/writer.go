@@ -142,7 +142,7 @@ func (w *Writer) Write(ctx context.Context, write *Write) (Receipt, error) {
 	}
 	p := &pendingWrite{Write: write, done: make(chan result, 1)}
 	p.request.Value, p.request.QueuedAt = p, time.Now()
-	if deadline, ok := ctx.Deadline(); ok {
+	if deadline, ok := ctx.Deadline(); ok && ctx.Done() != nil { // a detached context may keep its deadline
 		p.deadline = deadline
 	}
 	if err := w.enqueue(p); err != nil {
