@@ -196,30 +196,48 @@ func (w *Writer) maybeStartGroup() {
 // withdraws it and returns ErrNotApplied. Otherwise the error is ErrUnknownOutcome. A result that
 // has already arrived takes precedence.
 func (w *Writer) abandon(ctx context.Context, p *pendingWrite) (Receipt, error) {
+	// Under overload most calls end here, so mu must be held briefly. ContextError can block, because
+	// the goroutine that cancels ctx wakes its waiters before it unlocks it.
+	cause := errs.ContextError(ctx)
+	r, load := w.leave(p, cause)
+	switch {
+	case r != nil:
+		return r.receipt, r.err
+	case load == limiter.Overloaded:
+		cause = fmt.Errorf("%w: %s", cause, overloaded)
+	}
+	return Receipt{}, errs.WithCause(errs.ErrNotApplied, cause)
+}
+
+// leave removes a write from the writer, and returns its result. If the write never joined a group,
+// leave returns no result, but the load of the queue.
+func (w *Writer) leave(p *pendingWrite, cause error) (*result, limiter.Load) {
+	waited := p.waited(time.Now())
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	select {
 	case r := <-p.done:
-		return r.receipt, r.err
+		return &r, limiter.Normal
 	default:
 	}
-	g := p.group
-	w.waiting.GaveUp(p.waited(time.Now()), len(p.encoded))
+	w.waiting.GaveUp(waited, len(p.encoded))
 	if w.config.GaveUp != nil {
-		w.config.GaveUp(g != nil && g.mayBeInLog)
+		w.config.GaveUp(p.group != nil && p.group.mayBeInLog)
 	}
-	if g == nil { // the write was never sent
-		if !p.expired {
-			w.waiting.Remove(&p.request)
-		}
-		cause := errs.ContextError(ctx)
-		if w.waiting.Load() == limiter.Overloaded {
-			cause = fmt.Errorf("%w: %s", cause, overloaded)
-		}
-		return Receipt{}, errs.WithCause(errs.ErrNotApplied, cause)
+	if p.group != nil {
+		return &result{err: w.leaveGroup(p, cause)}, limiter.Normal
 	}
+	if !p.expired {
+		w.waiting.Remove(&p.request)
+	}
+	return nil, w.waiting.Load()
+}
+
+// leaveGroup returns the error for a write whose caller gives up on its group. The caller holds mu.
+func (w *Writer) leaveGroup(p *pendingWrite, cause error) error {
+	g := p.group
 	index := slices.Index(g.writes, p)
-	cause := GaveUp(errs.ContextError(ctx), g.lastErr)
+	cause = GaveUp(cause, g.lastErr)
 	err := errs.WithCause(errs.ErrNotApplied, cause)
 	if g.mayBeInLog {
 		err = w.unknownOutcome(g, index, cause)
@@ -231,7 +249,7 @@ func (w *Writer) abandon(ctx context.Context, p *pendingWrite) (Receipt, error) 
 	if g.abandonedWrites >= len(g.writes) { // no caller is waiting any more
 		g.cancel(context.Canceled)
 	}
-	return Receipt{}, err
+	return err
 }
 
 // sendGroup is the goroutine of one group: it forms the group from the waiting writes, sends it
