@@ -91,10 +91,26 @@ type Writer struct {
 type pendingWrite struct {
 	*Write
 	request   limiter.Request[*pendingWrite] // its element of Writer.waiting
+	deadline  time.Time                      // of the caller's context, or zero
+	expired   bool                           // removed from the queue at its deadline, before the caller noticed that
 	done      chan result                    // buffered, because the caller may have stopped waiting
 	group     *group                         // nil until the write joins a group
 	abandoned bool                           // the caller stopped waiting after the write was sent
 	alone     bool                           // must be sent in a group of its own
+}
+
+// isDue reports whether the write's deadline has passed. In a process that is short of CPU time, its
+// caller may not notice that for a while.
+func (p *pendingWrite) isDue(now time.Time) bool {
+	return !p.deadline.IsZero() && !now.Before(p.deadline)
+}
+
+// waited returns how long the caller has been willing to wait.
+func (p *pendingWrite) waited(now time.Time) time.Duration {
+	if p.isDue(now) {
+		now = p.deadline
+	}
+	return now.Sub(p.request.QueuedAt)
 }
 
 type result struct {
@@ -126,6 +142,9 @@ func (w *Writer) Write(ctx context.Context, write *Write) (Receipt, error) {
 	}
 	p := &pendingWrite{Write: write, done: make(chan result, 1)}
 	p.request.Value, p.request.QueuedAt = p, time.Now()
+	if deadline, ok := ctx.Deadline(); ok && ctx.Done() != nil { // a detached context may keep its deadline
+		p.deadline = deadline
+	}
 	if err := w.enqueue(p); err != nil {
 		return Receipt{}, err
 	}
@@ -177,28 +196,48 @@ func (w *Writer) maybeStartGroup() {
 // withdraws it and returns ErrNotApplied. Otherwise the error is ErrUnknownOutcome. A result that
 // has already arrived takes precedence.
 func (w *Writer) abandon(ctx context.Context, p *pendingWrite) (Receipt, error) {
+	// Under overload most calls end here, so mu must be held briefly. ContextError can block, because
+	// the goroutine that cancels ctx wakes its waiters before it unlocks it.
+	cause := errs.ContextError(ctx)
+	r, load := w.leave(p, cause)
+	switch {
+	case r != nil:
+		return r.receipt, r.err
+	case load == limiter.Overloaded:
+		cause = fmt.Errorf("%w: %s", cause, overloaded)
+	}
+	return Receipt{}, errs.WithCause(errs.ErrNotApplied, cause)
+}
+
+// leave removes a write from the writer, and returns its result. If the write never joined a group,
+// leave returns no result, but the load of the queue.
+func (w *Writer) leave(p *pendingWrite, cause error) (*result, limiter.Load) {
+	waited := p.waited(time.Now())
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	select {
 	case r := <-p.done:
-		return r.receipt, r.err
+		return &r, limiter.Normal
 	default:
 	}
-	g := p.group
-	w.waiting.GaveUp(p.request.QueuedAt, len(p.encoded))
+	w.waiting.GaveUp(waited, len(p.encoded))
 	if w.config.GaveUp != nil {
-		w.config.GaveUp(g != nil && g.mayBeInLog)
+		w.config.GaveUp(p.group != nil && p.group.mayBeInLog)
 	}
-	if g == nil { // the write is still in the queue
+	if p.group != nil {
+		return &result{err: w.leaveGroup(p, cause)}, limiter.Normal
+	}
+	if !p.expired {
 		w.waiting.Remove(&p.request)
-		cause := errs.ContextError(ctx)
-		if w.waiting.Load() == limiter.Overloaded {
-			cause = fmt.Errorf("%w: %s", cause, overloaded)
-		}
-		return Receipt{}, errs.WithCause(errs.ErrNotApplied, cause)
 	}
+	return nil, w.waiting.Load()
+}
+
+// leaveGroup returns the error for a write whose caller gives up on its group. The caller holds mu.
+func (w *Writer) leaveGroup(p *pendingWrite, cause error) error {
+	g := p.group
 	index := slices.Index(g.writes, p)
-	cause := GaveUp(errs.ContextError(ctx), g.lastErr)
+	cause = GaveUp(cause, g.lastErr)
 	err := errs.WithCause(errs.ErrNotApplied, cause)
 	if g.mayBeInLog {
 		err = w.unknownOutcome(g, index, cause)
@@ -210,7 +249,7 @@ func (w *Writer) abandon(ctx context.Context, p *pendingWrite) (Receipt, error) 
 	if g.abandonedWrites >= len(g.writes) { // no caller is waiting any more
 		g.cancel(context.Canceled)
 	}
-	return Receipt{}, err
+	return err
 }
 
 // sendGroup is the goroutine of one group: it forms the group from the waiting writes, sends it
@@ -249,8 +288,9 @@ func (w *Writer) nextGroup() *group {
 	defer w.mu.Unlock()
 	var builder groupBuilder
 	g := &group{writes: make([]*pendingWrite, 0, min(w.waiting.Len(), command.MaxWrites))}
+	now := time.Now()
 	for room := w.waiting.Room(); builder.bytes < room; {
-		r := w.waiting.Next()
+		r := w.nextInTime(now)
 		if r == nil || !builder.add(r.Value) {
 			break
 		}
@@ -265,6 +305,19 @@ func (w *Writer) nextGroup() *group {
 	w.writesInFlight += g.size
 	w.maybeStartGroup() // for the writes that did not fit
 	return g
+}
+
+// nextInTime returns the next write to send, or nil. It drops the writes whose deadlines have passed;
+// their callers are about to call abandon. The caller holds mu.
+func (w *Writer) nextInTime(now time.Time) *limiter.Request[*pendingWrite] {
+	for {
+		r := w.waiting.Next()
+		if r == nil || !r.Value.isDue(now) {
+			return r
+		}
+		w.waiting.Remove(r)
+		r.Value.expired = true
+	}
 }
 
 // releaseGroup records that a finished group will never be sent again, so that the state machine
