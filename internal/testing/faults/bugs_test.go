@@ -373,8 +373,8 @@ var coreBugs = []bug{
 		name: "a leader to which nobody can connect stays",
 		edits: []edit{{
 			file: "internal/node/admin/inbound.go",
-			old:  "now.Sub(blockedSince) >= stepDownAfter",
-			new:  "now.Sub(blockedSince) >= time.Hour",
+			old:  "now.Sub(w.blockedSince) >= stepDownAfter",
+			new:  "now.Sub(w.blockedSince) >= time.Hour",
 		}},
 		says: `put on node`, of: "internal/testing/clustertest/network", test: "TestUnreachedLeaderGivesWay", alone: true,
 	},

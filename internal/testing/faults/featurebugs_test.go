@@ -262,8 +262,8 @@ var featureBugs = []bug{
 		name: "a passive machine with a hung disk keeps its turn",
 		edits: []edit{{
 			file: "leveldb/passive.go",
-			old:  "if !m.awaitStall(ctx, stalls) {",
-			new:  "if true {",
+			old:  "if m.awaitStall(ctx, stalls) {",
+			new:  "if <-ctx.Done(); false {",
 		}},
 		says: `no machine has become active`, of: "leveldb", test: "TestHungPassiveMachineGivesWay", alone: true,
 	},
