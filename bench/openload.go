@@ -7,6 +7,7 @@ import (
 	"iter"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -127,31 +128,44 @@ func offer(arrivals iter.Seq[time.Duration], phase time.Duration, call func(cont
 // its connections, because growing a new stack costs about as much CPU time as a call.
 type pool struct {
 	call    func(due time.Duration)
-	idle    chan time.Duration
+	next    chan time.Duration
+	idle    atomic.Int64
 	running sync.WaitGroup
 }
 
+// maxIdle bounds the goroutines that wait for a call. The garbage collector would scan and shrink the
+// stacks of all that a peak has left behind.
+const maxIdle = 1024
+
 func newPool(call func(due time.Duration)) *pool {
-	return &pool{call: call, idle: make(chan time.Duration)}
+	return &pool{call: call, next: make(chan time.Duration)}
 }
 
 // start never blocks.
 func (p *pool) start(due time.Duration) {
 	select {
-	case p.idle <- due:
+	case p.next <- due:
 	default:
 		p.running.Go(func() {
-			p.call(due)
-			for due := range p.idle {
+			for ok := true; ok; due, ok = p.await() {
 				p.call(due)
 			}
 		})
 	}
 }
 
+// await returns the next call. ok is false if the goroutine is no longer needed.
+func (p *pool) await() (due time.Duration, ok bool) {
+	defer p.idle.Add(-1)
+	if p.idle.Add(1) <= maxIdle {
+		due, ok = <-p.next
+	}
+	return due, ok
+}
+
 // close waits for all calls.
 func (p *pool) close() {
-	close(p.idle)
+	close(p.next)
 	p.running.Wait()
 }
 

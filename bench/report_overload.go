@@ -90,36 +90,26 @@ func renderOverloadPhases(all []overloadResult) string {
 	return paragraphs(t.String(), note)
 }
 
-// renderOverloadHeadline is the README's sentence. It gives each system's range over the value sizes.
+// renderOverloadHeadline is the README's line, with a sentence for each value size.
 func renderOverloadHeadline(r results) string {
-	var clauses []string
-	fellBehind := ""
-	for _, system := range distinct(r.Overload, func(o overloadResult) string { return o.System }) {
-		var shares []float64
-		for _, o := range r.Overload {
-			if o.System != system {
-				continue
-			}
-			shares = append(shares, o.heaviest().goodput()/o.Capacity.PutsPerSecond)
-			if o.heaviest().fellBehind() {
-				fellBehind = " In some runs, the load generator fell behind."
-			}
-		}
-		clauses = append(clauses, titleOf(system)+" "+percentRange(shares))
-	}
-	if clauses == nil {
+	if len(r.Overload) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("Goodput at %v times each system's capacity, with a deadline of %v s, as a share of that capacity: %s.%s\n",
-		slices.Max(loadFactors), putDeadline.Seconds(), strings.Join(clauses, ", "), fellBehind)
-}
-
-func percentRange(shares []float64) string {
-	low, high := fmt.Sprintf("%.0f", 100*slices.Min(shares)), fmt.Sprintf("%.0f", 100*slices.Max(shares))
-	if low == high {
-		return low + "%"
+	line := fmt.Sprintf("Goodput at %v times each system's capacity, with a deadline of %v s, as a share of that capacity.",
+		slices.Max(loadFactors), putDeadline.Seconds())
+	for _, size := range distinct(r.Overload, func(o overloadResult) int { return o.ValueBytes }) {
+		var shares []string
+		for _, o := range r.Overload {
+			if o.ValueBytes == size {
+				shares = append(shares, fmt.Sprintf("%s %.0f%%", titleOf(o.System), 100*o.heaviest().goodput()/o.Capacity.PutsPerSecond))
+			}
+		}
+		line += fmt.Sprintf(" Values of %s: %s.", kibibytes(size), strings.Join(shares, ", "))
 	}
-	return low + "–" + high + "%"
+	if slices.ContainsFunc(r.Overload, func(o overloadResult) bool { return o.heaviest().fellBehind() }) {
+		line += " In some runs, the load generator fell behind."
+	}
+	return line + "\n"
 }
 
 func overloadPlot(valueBytes int) string { return fileName("overload " + kibibytes(valueBytes)) }

@@ -12,7 +12,10 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-type skiffMember struct{ node *skiff.Node }
+type skiffMember struct {
+	node *skiff.Node
+	db   *skiff.DB
+}
 
 func openSkiffMember(o memberOptions) (member, error) {
 	addrs := skiffAddresses(o.ports[:o.nodes])
@@ -31,7 +34,7 @@ func openSkiffMember(o memberOptions) (member, error) {
 	}
 	ctx, cancel := memberContext()
 	defer cancel()
-	return skiffMember{n}, n.Start(ctx)
+	return skiffMember{n, n.DB()}, n.Start(ctx)
 }
 
 // skiffAddresses returns the multiaddrs of ports on loopback.
@@ -60,7 +63,7 @@ func (m skiffMember) leads() bool { return m.node.State() == skiff.StateLeader }
 func (m skiffMember) term() uint64 { return m.node.Term() }
 
 func (m skiffMember) put(ctx context.Context, key, value []byte) error {
-	return m.node.DB().WithContext(ctx).Put(key, value, nil)
+	return m.db.WithContext(ctx).Put(key, value, nil)
 }
 
 func (m skiffMember) snapshot() error {

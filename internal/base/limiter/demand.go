@@ -18,8 +18,10 @@ type demand struct {
 type period struct {
 	peak                   int // the most pending requests
 	sentBytes, gaveUpBytes int64
+	succeeded              int           // requests
 	gaveUp                 int           // requests whose callers stopped waiting
 	patience               time.Duration // the longest wait of those callers
+	refused                bool          // some of them did not wait; see Queue.Bound
 }
 
 // advance starts a new period if the current one is over.
@@ -41,9 +43,9 @@ func (d *demand) add(requests int) {
 	d.current.peak = max(d.current.peak, d.pending)
 }
 
-func (d *demand) addGaveUp(waited time.Duration, bytes int) {
-	d.current.gaveUpBytes += int64(bytes)
-	d.current.gaveUp++
+func (d *demand) addGaveUp(requests int, bytes int64, waited time.Duration) {
+	d.current.gaveUpBytes += bytes
+	d.current.gaveUp += requests
 	d.current.patience = max(d.current.patience, waited)
 }
 

@@ -9,6 +9,8 @@ const (
 	// limitLasts is how long a limit outlasts the excess. Random arrivals just above the capacity
 	// can go a whole period without one.
 	limitLasts = 2 * periodLength
+	// minBound is the lowest Bound. That many callers fill the largest batches, and cost little.
+	minBound = 4096
 )
 
 // Queue holds requests until they may be sent, and prevents congestion collapse.
@@ -159,6 +161,9 @@ func (q *Queue[T]) Done(t Ticket, ok bool) {
 	q.review(now)
 	took := max(now.Sub(t.sentAt), 1)
 	q.demand.add(-t.requests)
+	if ok {
+		q.demand.current.succeeded += t.requests
+	}
 	q.window.done(t, took, ok)
 	switch {
 	case q.window.needsLimit(took, ok) && !q.Unlimited && (q.Sole || q.demand.excess() >= minExcess):
@@ -174,8 +179,32 @@ func (q *Queue[T]) Done(t Ticket, ok bool) {
 func (q *Queue[T]) GaveUp(waited time.Duration, bytes int) {
 	now := time.Now()
 	q.demand.advance(now)
-	q.demand.addGaveUp(waited, bytes)
+	q.demand.addGaveUp(1, int64(bytes), waited)
 	q.review(now)
+}
+
+// Bound returns how many requests may be pending before the owner should refuse a caller who waits for
+// at most timeout. timeout is 0 if there is no bound.
+//
+// A waiting caller costs its process a goroutine and a timer. Tens of thousands of them take the CPU
+// time that the others need to finish. The bound is what finishes within a third of the callers'
+// patience, since Next would skip most of the rest anyway. An outage starts no bound: its callers may
+// succeed as soon as it ends.
+func (q *Queue[T]) Bound() (requests int, timeout time.Duration) {
+	d := &q.demand
+	succeeded := d.previous.succeeded + d.current.succeeded
+	if q.Unlimited || succeeded == 0 && !d.previous.refused && !d.current.refused {
+		return 0, 0
+	}
+	patience := d.patience(q.window.inFlight)
+	inTime := scale(succeeded, patience/3, periodLength+q.now.Sub(d.began))
+	return max(inTime, minBound), patience * 3 / 2 // as in Next
+}
+
+// Refused records requests that were refused because of the Bound, and their callers' timeout.
+func (q *Queue[T]) Refused(requests int, bytes int64, timeout time.Duration) {
+	q.demand.addGaveUp(requests, bytes, timeout)
+	q.demand.current.refused = true
 }
 
 // review lifts a limit that is no longer needed.

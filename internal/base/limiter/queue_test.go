@@ -335,3 +335,30 @@ func BenchmarkAbandon(b *testing.B) {
 		})
 	}
 }
+
+func TestBound(t *testing.T) {
+	succeed := func(q *Queue[int], requests int) { q.Done(q.Send(requests, 1), true) }
+	for _, c := range []struct {
+		name     string
+		events   func(*Queue[int])
+		requests int // if there is a bound
+	}{
+		{"nobody gives up", func(q *Queue[int]) { succeed(q, 30_000) }, 0},
+		{"an outage", func(q *Queue[int]) { q.GaveUp(time.Second, 1) }, 0},
+		{"an overload", func(q *Queue[int]) { succeed(q, 30_000); q.GaveUp(time.Second, 1) }, 9999},
+		{"of a slow receiver", func(q *Queue[int]) { succeed(q, 100); q.GaveUp(time.Second, 1) }, minBound},
+		{"background requests", func(q *Queue[int]) { q.Unlimited = true; succeed(q, 100); q.GaveUp(time.Second, 1) }, 0},
+		{"refusals keep it", func(q *Queue[int]) { q.Load(); q.Refused(1, 1, time.Second) }, minBound},
+		{"until they end", func(q *Queue[int]) { q.Load(); q.Refused(1, 1, time.Second); time.Sleep(2 * periodLength); q.Load() }, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			q := new(Queue[int])
+			q.Load() // starts a period
+			c.events(q)
+			requests, timeout := q.Bound()
+			if c.requests == 0 && timeout != 0 || c.requests > 0 && (requests != c.requests || timeout != 1500*ms) {
+				t.Errorf("%s: got %d requests and a timeout of %v, want %d requests", c.name, requests, timeout, c.requests)
+			}
+		})
+	}
+}

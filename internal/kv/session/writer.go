@@ -55,8 +55,8 @@ type Config struct {
 	Retry     RetryPolicy
 	// SyncTime is nil in a client, see [limiter.Queue.SyncTime].
 	SyncTime func() time.Duration
-	// GaveUp, if not nil, is called for each write whose caller stops waiting. sent is false if the
-	// write was withdrawn. It must not block.
+	// GaveUp, if not nil, is called for each write whose caller stops waiting or is refused. sent is
+	// false if the write was withdrawn. It must not block, and must be safe for concurrent use.
 	GaveUp func(sent bool)
 }
 
@@ -74,6 +74,8 @@ type Writer struct {
 	gap    func(writes [][]byte) uint32
 	linger func(roundTrip time.Duration) time.Duration // lingerFor, except in tests
 	groups int                                         // maxGroups, except in tests
+
+	admission admission
 
 	mu             sync.Mutex                   // guards the fields below, and the mutable fields of groups
 	closeReason    error                        // reason passed to Close; nil while open
@@ -103,6 +105,11 @@ type pendingWrite struct {
 // caller may not notice that for a while.
 func (p *pendingWrite) isDue(now time.Time) bool {
 	return !p.deadline.IsZero() && !now.Before(p.deadline)
+}
+
+// expiresWithin reports whether the caller waits for at most timeout. It is false for a timeout of 0.
+func (p *pendingWrite) expiresWithin(timeout time.Duration) bool {
+	return timeout > 0 && p.isDue(p.request.QueuedAt.Add(timeout))
 }
 
 // waited returns how long the caller has been willing to wait.
@@ -145,6 +152,13 @@ func (w *Writer) Write(ctx context.Context, write *Write) (Receipt, error) {
 	if deadline, ok := ctx.Deadline(); ok && ctx.Done() != nil { // a detached context may keep its deadline
 		p.deadline = deadline
 	}
+	if !w.admission.enter(p) {
+		if w.config.GaveUp != nil {
+			w.config.GaveUp(false /* sent */)
+		}
+		return Receipt{}, errRefused
+	}
+	defer w.admission.exit()
 	if err := w.enqueue(p); err != nil {
 		return Receipt{}, err
 	}
@@ -221,6 +235,7 @@ func (w *Writer) leave(p *pendingWrite, cause error) (*result, limiter.Load) {
 	default:
 	}
 	w.waiting.GaveUp(waited, len(p.encoded))
+	w.admission.update(&w.waiting)
 	if w.config.GaveUp != nil {
 		w.config.GaveUp(p.group != nil && p.group.mayBeInLog)
 	}
@@ -301,6 +316,7 @@ func (w *Writer) nextGroup() *group {
 	g.size = len(g.writes)
 	g.ticket = w.waiting.Send(g.size, builder.bytes)
 	g.ctx, g.cancel = context.WithCancelCause(w.ctx)
+	w.admission.update(&w.waiting)
 	w.forming = false
 	w.writesInFlight += g.size
 	w.maybeStartGroup() // for the writes that did not fit

@@ -1,9 +1,12 @@
 package overload_test
 
 import (
+	"context"
+	"errors"
 	"testing"
 	"time"
 
+	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/load"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -129,6 +132,30 @@ func TestClosedLoadGetsNoTimeouts(t *testing.T) {
 			c.linkMembers(narrow)
 			c.running.Wait()
 			c.wantHealthy(calls.Since(began.Add(35*time.Second)), defaultTimeout)
+		}},
+	})
+}
+
+// Once thousands of callers wait in vain, further ones fail at once. A patient caller still gets its
+// turn, and nobody is refused after the overload.
+func TestExcessCallersAreRefusedEarly(t *testing.T) {
+	run(t, []scenario{
+		{"by a client", narrow, true, func(c *cluster) {
+			const rate, overload = 10_000, 3 * time.Second
+			op := put(1000, c.dial(1)...)
+			settled := time.Now().Add(overload / 2)
+			c.running.Go(func() { c.wantHealthy(load.Open(5, overload, defaultTimeout, op), 4*time.Second) })
+			calls := load.Open(rate, overload, time.Second, op).Since(settled)
+			refused := calls.Failed().Where(func(call load.Call) bool { return call.Took == 0 })
+			c.t.Logf("%v; %d were refused", calls, len(refused))
+			if len(refused) < len(calls)/4 || len(calls.Succeeded()) < 1000 {
+				c.t.Fatalf("want a quarter to be refused, and 1,000 to succeed")
+			}
+			if err := refused[0].Err; !errors.Is(err, skiff.ErrNotApplied) || !errors.Is(err, context.DeadlineExceeded) {
+				c.t.Errorf("got %v, want ErrNotApplied and DeadlineExceeded, as after the wait", err)
+			}
+			time.Sleep(time.Second) // load.Open has waited for another
+			c.wantHealthy(load.Closed(5000, 0, defaultTimeout, op), defaultTimeout)
 		}},
 	})
 }
