@@ -135,11 +135,11 @@ func (c *Client) switchFrom(ctx context.Context, current, leader string) (switch
 	return switched
 }
 
-// setCurrentNode makes node the current node.
+// setCurrentNode makes node the current node, and the former one the last choice of a failover.
 func (c *Client) setCurrentNode(node string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	others := slices.DeleteFunc(slices.Clone(c.nodes), func(a string) bool { return a == node })
+	others := slices.DeleteFunc(slices.Concat(c.nodes[1:], c.nodes[:1]), func(a string) bool { return a == node })
 	c.nodes = append([]string{node}, others...)
 }
 

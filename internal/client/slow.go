@@ -161,17 +161,9 @@ func (c *Client) moveTo(ctx context.Context, to, from string) (made bool) {
 	ctx, cancel := context.WithTimeout(ctx, c.pace.typical())
 	defer cancel()
 	if m.made = c.timeRead(ctx, protocol.LinearizableReads, to) < latency.Never && c.Node() == from; m.made {
-		c.replaceCurrentNode(to)
+		c.setCurrentNode(to)
 	}
 	return m.made
-}
-
-// replaceCurrentNode makes node the current node, and the former one the last choice of a failover.
-func (c *Client) replaceCurrentNode(node string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	rest := slices.DeleteFunc(slices.Concat(c.nodes[1:], c.nodes[:1]), func(a string) bool { return a == node })
-	c.nodes = append([]string{node}, rest...)
 }
 
 // movedFrom reports whether a result of node must be discarded, because the client has moved away
