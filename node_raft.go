@@ -73,9 +73,15 @@ func (n *Node) newAdmin() *admin.Leader {
 		Life:  n.life, Raft: n.raft, Replica: n.replica, Peers: n.peers, State: n.fsm, Logger: n.logger,
 		ClusterID: n.knownClusterID, Progress: n.member.RollbackDetector.ProgressOf,
 		Warn: n.warn, Hello: n.helloNow, CheckLevel: n.refuseOutdated,
-		Policy: n.placementPolicy, OnPlacement: n.reportPlacement, Weakened: n.weakness.Active,
+		Policy: n.placementPolicy, OnPlacement: n.reportPlacement, Vetoes: n.vetoesHandover,
 		PendingVoters: n.pendingVoters, UpdatePendingVoters: n.updatePendingVoters,
 	})
+}
+
+// vetoesHandover implements [admin.Pace.Veto].
+func (n *Node) vetoesHandover() bool {
+	space := n.diskSpace.report()
+	return n.weakness.Active() || space.Free < space.Reserve
 }
 
 // initCluster proposes the initial feature level and a random ID for a new cluster.

@@ -51,7 +51,7 @@ type Config struct {
 	Warn        func(err error, msg string, args ...any) // reports a problem to the operator
 	OnPlacement func(placement.Change)                   // called after the placement policy has made a change
 	Policy      func() (p placement.Policy, set bool)    // returns the placement policy, if one is set
-	Weakened    func() bool                              // whether this node must not become the leader
+	Vetoes      func() bool                              // see Pace.Veto
 
 	// Hello requests a node's identity and status. It dials immediately, even if earlier
 	// connections to the node have failed.

@@ -37,9 +37,11 @@ type PaceRequest struct {
 
 // Pace is how long a voter takes for the parts of a commit.
 type Pace struct {
-	Disk     time.Duration            // a write to the log
-	Links    map[string]time.Duration // a round trip, by address
-	Weakened bool
+	Disk  time.Duration            // a write to the log
+	Links map[string]time.Duration // a round trip, by address
+	// Veto forbids a handover for speed. The voter is weakened, which any election would end. Or its
+	// disk is full, and the entries of a measurement or a new term could stop it.
+	Veto bool
 }
 
 // ServePace measures this node for the leader. It ignores addresses that are not members, so that a
@@ -47,7 +49,7 @@ type Pace struct {
 func (l *Leader) ServePace(ctx context.Context, r PaceRequest) Pace {
 	members := slices.DeleteFunc(consensus.Addresses(l.Servers()), func(a string) bool { return !slices.Contains(r.To, a) })
 	p := l.measure(ctx, members, min(max(r.Samples, 1), paceSamples)).pace(followerQuantile)
-	p.Weakened = l.config.Weakened()
+	p.Veto = l.config.Vetoes()
 	return p
 }
 

@@ -123,12 +123,11 @@ func (l *Leader) findRival(ctx context.Context, n int) rival {
 }
 
 // survey returns the paces of the voters that are reachable and in sync, by address. It returns nil
-// if a voter is weakened, because any election would end that, or if a voter does not say so, like a
-// version before 0.11.0.
+// if a voter vetoes a handover, or does not say whether it would, like a version before 0.11.0.
 func (l *Leader) survey(ctx context.Context, n int) map[string]Pace {
 	self, r := l.config.Address, l.config.Raft
 	others := slices.DeleteFunc(r.OtherVoters(), func(s raft.Server) bool { return r.Transport.Unreachable(s.ID) })
-	if len(others) < 2 {
+	if len(others) < 2 || l.config.Vetoes() {
 		return nil
 	}
 	voters := append(consensus.Addresses(others), self)
@@ -160,7 +159,7 @@ func (l *Leader) survey(ctx context.Context, n int) map[string]Pace {
 	return paces
 }
 
-// askPaces has the other voters take n samples. complete is false if one is weakened or fails.
+// askPaces has the other voters take n samples. complete is false if one vetoes or fails.
 func (l *Leader) askPaces(ctx context.Context, voters []string, n int) (paces map[string]Pace, complete bool) {
 	var mu sync.Mutex
 	paces = map[string]Pace{}
@@ -169,7 +168,7 @@ func (l *Leader) askPaces(ctx context.Context, voters []string, n int) (paces ma
 			return nil
 		}
 		p, err := l.askPace(ctx, voter, voters, n)
-		if err != nil || p.Weakened {
+		if err != nil || p.Veto {
 			return []string{voter}
 		}
 		mu.Lock()

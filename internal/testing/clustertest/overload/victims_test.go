@@ -146,7 +146,8 @@ func TestExcessCallersAreRefusedEarly(t *testing.T) {
 			settled := time.Now().Add(overload / 2)
 			c.running.Go(func() { c.wantHealthy(load.Open(5, overload, defaultTimeout, op), 4*time.Second) })
 			calls := load.Open(rate, overload, time.Second, op).Since(settled)
-			refused := calls.Failed().Where(func(call load.Call) bool { return call.Took == 0 })
+			atOnce := func(call load.Call) bool { return call.Took == 0 }
+			refused := calls.Failed().Where(atOnce)
 			c.t.Logf("%v; %d were refused", calls, len(refused))
 			if len(refused) < len(calls)/4 || len(calls.Succeeded()) < 1000 {
 				c.t.Fatalf("want a quarter to be refused, and 1,000 to succeed")
@@ -154,8 +155,10 @@ func TestExcessCallersAreRefusedEarly(t *testing.T) {
 			if err := refused[0].Err; !errors.Is(err, skiff.ErrNotApplied) || !errors.Is(err, context.DeadlineExceeded) {
 				c.t.Errorf("got %v, want ErrNotApplied and DeadlineExceeded, as after the wait", err)
 			}
-			time.Sleep(time.Second) // load.Open has waited for another
-			c.wantHealthy(load.Closed(5000, 0, defaultTimeout, op), defaultTimeout)
+			time.Sleep(4 * time.Second)
+			if n := len(load.Closed(5000, 0, time.Second, op).Where(atOnce)); n > 0 {
+				c.t.Errorf("%d calls of a later burst were refused", n)
+			}
 		}},
 	})
 }

@@ -142,6 +142,23 @@ func TestLeaderStaysIfNoVoterIsMuchFaster(t *testing.T) {
 	})
 }
 
+// A cluster with full disks serves reads for as long as nothing is written.
+func TestSlowLeaderWritesNothingToFullDisks(t *testing.T) {
+	t.Parallel()
+	for n, role := range []string{"leader", "follower"} {
+		t.Run(role, func(t *testing.T) {
+			run(t, 3, true, func(c *cluster) {
+				c.SetDiskFree(c.follower(n), 0)
+				c.FillDisk(c.follower(n))
+				farLeader(c)
+				time.Sleep(20 * time.Second)
+				require.NoError(c.t, get(c.DB(c.follower(n)))(c.t.Context()))
+				c.wantElections(0)
+			})
+		})
+	}
+}
+
 func TestSlowLeaderRespectsTheOperator(t *testing.T) {
 	wantElectionsIn(t, 0, []situation{
 		{name: "preferred region", quick: true, lasts: 20 * time.Second, fault: func(c *cluster) {
@@ -181,6 +198,31 @@ func TestNamedLeader(t *testing.T) {
 				c.wantElections(s.elections)
 			})
 		})
+	}
+}
+
+// A member can go away while the voters measure. A graceful stop does not wait for the measurement.
+func TestMemberStopsDuringMeasurement(t *testing.T) {
+	t.Parallel()
+	for n, role := range []string{"leader", "rival"} {
+		for name, stop := range map[string]func(*skifftest.Cluster, int){"stops": (*skifftest.Cluster).Stop, "is killed": (*skifftest.Cluster).Kill} {
+			t.Run(role+" "+name, func(t *testing.T) {
+				run(t, 3, true, func(c *cluster) {
+					farLeader(c)
+					for idle := c.Node(c.leader).Stats().LastIndex; c.Node(c.leader).Stats().LastIndex == idle; {
+						time.Sleep(100 * ms) // until the measurement's first entry
+					}
+					begun := time.Now()
+					stop(c.Cluster, c.follower(n))
+					if took := time.Since(begun); took > 2*time.Second {
+						c.t.Errorf("the stop took %v", took)
+					}
+					if calls := load.Open(5, 10*time.Second, defaultTimeout, put(c.DB((c.leader+2)%3), 100)); len(calls.Failed()) > 0 {
+						c.t.Error(calls)
+					}
+				})
+			})
+		}
 	}
 }
 
