@@ -92,6 +92,8 @@ func TestGoodputByBottleneck(t *testing.T) {
 		{"disks", near, false, func(c *cluster) {
 			op := put(100, c.dial(200)...)
 			c.slowDisks(200 * ms) // raft stores at most 64 entries per sync
+			// The leader learns the new round trip. TestSlowerClusterIsNotThrottled covers that time.
+			load.Closed(1, 3*time.Second, defaultTimeout, op)
 			c.offer(invariant.with(func(r *ramp) { r.capacity, r.timeout = 320, 2*time.Second }), op)
 		}},
 		{"a client's uplink", near, true, func(c *cluster) {
