@@ -110,7 +110,9 @@ func (r *Raft) commitChange(c Change) error {
 	leader := r.raft.Load()
 	future := r.beginChange(leader, c)
 	if future == nil {
-		return nil
+		// The configuration needs no change. But it may stem from an earlier attempt that was never
+		// committed, because this member has lost its leadership.
+		return leader.Barrier(0).Error()
 	}
 	changed := make(chan error, 1)
 	go func() { changed <- future.Error() }()

@@ -191,3 +191,18 @@ func transferOnce(ctx context.Context, leader *clustertest.Node, to string) erro
 	}
 	return protocol.DecodeError(err)
 }
+
+// A retried change may find the configuration as it should be, although a deposed leader's entry has
+// made it so. Only a leader that can still commit may report success.
+func TestChangeWithoutEffectNeedsACommit(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clustertest.StartWithManualElections(t, 3, nil)
+		unchanged := func([]raft.Server) (consensus.Change, error) { return consensus.Change{}, nil }
+		require.NoError(t, c.Nodes[0].Raft.Reconfigure(c.Ctx, unchanged))
+		require.NoError(t, c.Nodes[0].TransferLeadership(c.Ctx, c.Addrs[1]))
+		if err := c.Nodes[0].Raft.Reconfigure(c.Ctx, unchanged); !errors.Is(err, skiff.ErrNoLeader) {
+			t.Errorf("at the former leader: got %v, want ErrNoLeader", err)
+		}
+	})
+}
