@@ -56,7 +56,7 @@ func (r *Raft) Bootstrap(ctx context.Context, voters []string) error {
 	for _, v := range voters {
 		c.Servers = append(c.Servers, raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(v), Address: raft.ServerAddress(v)})
 	}
-	err := r.await(ctx, func() error { return r.raft.Load().BootstrapCluster(c).Error() })
+	err := r.await(ctx, func() error { return r.wait(r.raft.Load().BootstrapCluster(c)) })
 	if errors.Is(err, raft.ErrCantBootstrap) {
 		return nil // the log already has entries from a leader
 	}
@@ -112,10 +112,10 @@ func (r *Raft) commitChange(c Change) error {
 	if future == nil {
 		// The configuration needs no change. But it may stem from an earlier attempt that was never
 		// committed, because this member has lost its leadership.
-		return leader.Barrier(0).Error()
+		return r.wait(leader.Barrier(0))
 	}
 	changed := make(chan error, 1)
-	go func() { changed <- future.Error() }()
+	go func() { changed <- r.wait(future) }()
 	overdue := time.NewTimer(r.config.HeartbeatTimeout)
 	defer overdue.Stop()
 	select {

@@ -109,7 +109,7 @@ func (r *Raft) apply(ctx context.Context, entry raft.Log) (any, error) {
 	for {
 		completedBefore := r.proposals.Ended()
 		f := r.raft.Load().ApplyLog(entry, r.config.Timeout)
-		err := f.Error()
+		err := r.wait(f)
 		switch {
 		case err == nil:
 			return f.Response(), nil

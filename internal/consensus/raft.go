@@ -281,6 +281,7 @@ func (r *Raft) Shutdown() error {
 	r.Transport.Interrupt() // raft waits for its requests in flight
 	err := r.shutdown().Error()
 	r.wg.Wait()
+	r.pending.Wait()
 	return err
 }
 
@@ -318,12 +319,12 @@ func lostLeadership(err error) error {
 
 // Barrier returns when this leader has committed and applied all earlier entries.
 func (r *Raft) Barrier(ctx context.Context) error {
-	return r.await(ctx, func() error { return r.raft.Load().Barrier(0).Error() })
+	return r.await(ctx, func() error { return r.wait(r.raft.Load().Barrier(0)) })
 }
 
 // Snapshot takes a snapshot, if there is anything new, and truncates the log behind it.
 func (r *Raft) Snapshot(ctx context.Context) error {
-	err := r.await(ctx, func() error { return r.raft.Load().Snapshot().Error() })
+	err := r.await(ctx, func() error { return r.wait(r.raft.Load().Snapshot()) })
 	if errors.Is(err, raft.ErrNothingNewToSnapshot) {
 		return nil
 	}

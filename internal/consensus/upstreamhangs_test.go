@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"reflect"
 	"regexp"
 	"strings"
 	"sync"
@@ -391,6 +392,29 @@ func (h *hangingLog) StoreLogs(logs []*raft.Log) error {
 		<-h.hangs
 	}
 	return h.LogStore.StoreLogs(logs)
+}
+
+// A future that is in one of raft's queues after the shutdown is never resolved.
+func TestUpstreamFutureOutlivesShutdown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := startPlain(t, inMemory(), newPeers(agree))
+		require.NoError(t, r.Shutdown().Error())
+		for range 100 { // raft chooses between its queue and its shutdown at random
+			future, resolved := r.VerifyLeader(), make(chan error, 1)
+			release := make(chan struct{}) // lets the test end
+			if v := reflect.ValueOf(future); v.Kind() == reflect.Pointer && v.Elem().FieldByName("ShutdownCh").IsNil() {
+				v.Elem().FieldByName("ShutdownCh").Set(reflect.ValueOf(release))
+			}
+			go func() { resolved <- future.Error() }()
+			time.Sleep(time.Hour)
+			hangs := len(resolved) == 0
+			close(release)
+			if hangs {
+				return
+			}
+		}
+		fixed(t, "future.go")
+	})
 }
 
 // A leader with a hung disk keeps sending heartbeats, so no other node is elected.
