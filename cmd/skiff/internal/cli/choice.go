@@ -26,10 +26,18 @@ func (c *Choice) Set(s string) error {
 	return nil
 }
 
-// AddChoice adds c to flags, which belong to cmd, with completion.
-func AddChoice(cmd *cobra.Command, flags *pflag.FlagSet, c *Choice, name, short, usage string) {
-	flags.VarP(c, name, short, usage)
-	if err := cmd.RegisterFlagCompletionFunc(name, cobra.FixedCompletions(c.Words, cobra.ShellCompDirectiveNoFileComp)); err != nil {
-		panic(err) // the flag is registered twice
+// CompleteChoices registers the completion of each Choice flag of cmd and its subcommands. Call it
+// only to complete a line: Cobra keeps such flags, and so the whole command tree, in a global map
+// for ever, and a shell builds a tree for each line.
+func CompleteChoices(cmd *cobra.Command) {
+	register := func(f *pflag.Flag) {
+		if c, ok := f.Value.(*Choice); ok { // an error means that a parent has registered the flag
+			_ = cmd.RegisterFlagCompletionFunc(f.Name, cobra.FixedCompletions(c.Words, cobra.ShellCompDirectiveNoFileComp))
+		}
+	}
+	cmd.Flags().VisitAll(register)
+	cmd.PersistentFlags().VisitAll(register)
+	for _, sub := range cmd.Commands() {
+		CompleteChoices(sub)
 	}
 }

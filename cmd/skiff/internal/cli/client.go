@@ -63,7 +63,7 @@ func BareClient(e *Env, cmd *cobra.Command) *Client {
 func NewReader(e *Env, cmd *cobra.Command) *Client {
 	c := NewClient(e, cmd, RequestTimeout)
 	c.consistency.Words = []string{"linearizable", "lease", "stale"}
-	AddChoice(cmd, cmd.Flags(), &c.consistency, "consistency", "", "read consistency (default linearizable)")
+	cmd.Flags().Var(&c.consistency, "consistency", "read consistency (default linearizable)")
 	return c
 }
 

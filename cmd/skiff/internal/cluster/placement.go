@@ -41,7 +41,7 @@ and 'skiff placement plan' shows what is missing.`,
 		Args: cobra.NoArgs,
 	}
 	survive := cli.Choice{Words: []string{skiff.SurviveNode, skiff.SurviveZone, skiff.SurviveRegion}}
-	cli.AddChoice(cmd, cmd.Flags(), &survive, "survive", "", "failure domain whose loss the cluster should survive (default node)")
+	cmd.Flags().Var(&survive, "survive", "failure domain whose loss the cluster should survive (default node)")
 	voters := cmd.Flags().Int("voters", 0,
 		"number of voters; other members are standbys (default: the current count, rounded down to an odd number, at least 3)")
 	var prefer []string

@@ -33,7 +33,7 @@ so loaded keys never expire; 'skiff backup' keeps TTLs.`,
 		Args: cobra.MaximumNArgs(1),
 	}
 	format := cli.Choice{Value: "jsonl", Words: []string{"jsonl", "tsv"}}
-	cli.AddChoice(cmd, cmd.Flags(), &format, "format", "", "line format")
+	cmd.Flags().Var(&format, "format", "line format")
 	compress := cmd.Flags().Bool("gzip", false, "compress with gzip")
 	c := cli.NewReader(e, cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {

@@ -105,7 +105,7 @@ With access control enabled, this requires the admin permission.`,
 		}
 		return cobra.ExactArgs(1)(cmd, args)
 	}
-	cli.AddChoice(cmd, cmd.Flags(), &o.format, "format", "", "line format")
+	cmd.Flags().Var(&o.format, "format", "line format")
 	cmd.Flags().IntVar(&o.batchRecords, "batch", 500, "at most `n` records per batch")
 	cmd.Flags().IntVar(&o.batchBytes, "batch-bytes", 1<<20, "at most `n` bytes per batch, unless it has a single record")
 	cmd.Flags().IntVar(&o.parallel, "parallel", 4, "at most `n` concurrent batches")

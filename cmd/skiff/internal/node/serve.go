@@ -105,8 +105,8 @@ Until then, warnings name the nodes that this node is waiting for.`,
 		"log reads and writes slower than this, a few per minute at most (default 1s; negative: never)")
 	flags.DurationVar(&o.InactivityTimeout, "inactivity-timeout", 0, "idle time after which a connection is closed (default 30s)")
 	cli.AddList(flags, &o.Listen, "listen", "", "`addresses` to listen on (default ADDRESS)")
-	cli.AddChoice(cmd, flags, &logStore, "log-store", "", "Raft log store for a new data directory (default wal)")
-	cli.AddChoice(cmd, flags, &logLevel, "log-level", "", "log level")
+	flags.Var(&logStore, "log-store", "Raft log store for a new data directory (default wal)")
+	flags.Var(&logLevel, "log-level", "log level")
 	flags.BoolVar(&events, "events", false, "print events to standard output, as JSON lines")
 	flags.DurationVar(&o.HeartbeatTimeout, "heartbeat-timeout", 0,
 		"time without a heartbeat from the leader before an election (default 500ms)")

@@ -106,6 +106,7 @@ func completeLine(r runner, line string) []string {
 func completeWords(r runner, words []string) []string {
 	var out bytes.Buffer
 	root := r.newRootCmd()
+	cli.CompleteChoices(root)
 	root.SetOut(&out)
 	root.SetErr(io.Discard)
 	root.SetArgs(append([]string{cobra.ShellCompNoDescRequestCmd}, words...))

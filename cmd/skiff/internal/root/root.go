@@ -53,6 +53,9 @@ func execute(ctx context.Context, e *cli.Env, root *cobra.Command, args []string
 	rejectUnknownHelpTopics(root)
 	cli.AcceptDays(root)
 	cli.AcceptUnits(e, root)
+	if slices.Contains(args, cobra.ShellCompRequestCmd) || slices.Contains(args, cobra.ShellCompNoDescRequestCmd) {
+		cli.CompleteChoices(root)
+	}
 	cmd, err := root.ExecuteContextC(ctx)
 	var invalid *skiff.OptionError
 	switch {
@@ -125,7 +128,7 @@ func newBaseCmd(e *cli.Env) *cobra.Command {
 	base := &cobra.Command{SilenceUsage: true, SilenceErrors: true}
 	flags := base.PersistentFlags()
 	flags.String("config", "", "JSON configuration `file`")
-	cli.AddChoice(base, flags, &cli.Choice{Words: []string{"table", "json", "jsonl", "raw", "hex"}},
+	flags.VarP(&cli.Choice{Words: []string{"table", "json", "jsonl", "raw", "hex"}},
 		"output", "o", "output format (the default depends on the command)")
 	base.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		if err := cli.CheckTilde(e, cmd); err != nil {

@@ -89,7 +89,7 @@ there and copy it to all nodes of this cluster. See --partner-cert.`,
 	prefix := cmd.Flags().String("prefix", "", "replicate the keys with this `prefix`")
 	resolverNames := slices.DeleteFunc(slices.Sorted(maps.Keys(link.Resolvers)), func(n string) bool { return n == "" })
 	resolve := cli.Choice{Words: resolverNames}
-	cli.AddChoice(cmd, cmd.Flags(), &resolve, "resolve", "", "conflict resolution: which value to keep (default latest)")
+	cmd.Flags().Var(&resolve, "resolve", "conflict resolution: which value to keep (default latest)")
 	accept := cmd.Flags().Bool("accept", false, "start even if the clusters have different values for some keys")
 	tlsFlags := addRemoteTLSFlags(cmd.Flags(), "partner", "partner")
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
