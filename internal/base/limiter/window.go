@@ -25,12 +25,16 @@ type window struct {
 	roundTrip time.Duration // the latency without a queue of this sender; 0 if unknown
 	measuring bool          // one request at a time, until one of them has shown the round trip
 	ceiling   time.Duration // an upper bound for the target, or 0; see Queue.ceiling
+	// abandonedAt is when the latest failed batch was sent. The receiver may still work on that batch,
+	// and delay the next. It is zero once a later batch has succeeded.
+	abandonedAt time.Time
 }
 
 // Ticket describes a batch of requests in flight.
 type Ticket struct {
 	requests, bytes int
-	ahead           int // the bytes that were already in flight
+	ahead           int  // the bytes that were already in flight
+	alone           bool // nothing of this sender was ahead of it, not even an abandoned batch
 	sentAt          time.Time
 }
 
@@ -78,7 +82,7 @@ func (w *window) room() int {
 }
 
 func (w *window) send(requests, bytes int) Ticket {
-	t := Ticket{requests: requests, bytes: bytes, ahead: w.inFlight, sentAt: time.Now()}
+	t := Ticket{requests: requests, bytes: bytes, ahead: w.inFlight, alone: w.inFlight == 0 && w.abandonedAt.IsZero(), sentAt: time.Now()}
 	w.inFlight += bytes
 	return t
 }
@@ -87,8 +91,15 @@ func (w *window) send(requests, bytes int) Ticket {
 // lower bound of its latency.
 func (w *window) done(t Ticket, took time.Duration, ok bool) {
 	w.inFlight -= t.bytes
+	switch {
+	case t.sentAt.Before(w.abandonedAt):
+	case ok:
+		w.abandonedAt = time.Time{}
+	default:
+		w.abandonedAt = t.sentAt
+	}
 	if ok {
-		w.measure(took, t.ahead == 0 && w.inFlight == 0)
+		w.measure(took, t.alone && w.inFlight == 0)
 	}
 	if w.limit == 0 {
 		return
