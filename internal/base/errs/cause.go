@@ -40,8 +40,7 @@ func WithToken(kind, cause error, token string) error { return &writeError{kind,
 
 // TokenOf returns the retry token that err carries, or "".
 func TokenOf(err error) string {
-	var e *writeError
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*writeError](err); ok {
 		return e.token
 	}
 	return ""

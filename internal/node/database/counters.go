@@ -49,6 +49,8 @@ func (c *Counters) countWrite(begun time.Time, err error) {
 	switch {
 	case err == nil:
 		c.writesApplied(begun, 1, 0 /* conflicts */)
+	case errors.Is(err, errs.ErrNotApplied): // first, because it is the most frequent error under overload
+		c.writesFailed(1, err)
 	case errors.Is(err, errs.ErrConflict), errors.Is(err, errs.ErrReadOnly): // both count as conflicts
 		c.writesApplied(begun, 1, 1 /* conflicts */)
 	case errors.Is(err, errs.ErrRejected): // the caller's mistake, such as a denied write

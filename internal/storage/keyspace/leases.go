@@ -62,7 +62,10 @@ func Attachments(id uint64) *util.Range { return util.BytesPrefix(Attachment(id,
 // Attached returns the internal key that an attachment refers to. ok is false if the argument is
 // not an attachment.
 func Attached(attachment []byte) (internalKey []byte, ok bool) {
-	rest, ok := bytes.CutPrefix(attachment, []byte(Leases+leaseAttached))
+	if !Leases.Has(attachment) { // each key of each write comes here, so this must not allocate
+		return nil, false
+	}
+	rest, ok := bytes.CutPrefix(Leases.Key(attachment), []byte(leaseAttached))
 	if !ok || len(rest) < leaseIDLen {
 		return nil, false
 	}
