@@ -33,6 +33,9 @@ const (
 	// be what delays its links. It fills a link of 0.5 Mbit/s, so a link of less than 1 Mbit/s can
 	// cause a needless handover. Above it, packet loss cannot be told from a queue, and does not count.
 	busyRate = 64 << 10
+	// drainFor limits how long a busy leader keeps draining its links. On saturated links, about one
+	// drained sample in ten still looks slow, and this allows for several.
+	drainFor = time.Second
 )
 
 // paceWatch is the state of a leader's search for a faster voter.
@@ -151,12 +154,24 @@ func (l *Leader) survey(ctx context.Context, n int) map[string]Pace {
 	case max(load, r.Load()) != limiter.Normal:
 		ignoreLinks(paces)
 	case busy && n == paceSamples:
+		l.discountQueues(ctx, paces, voters)
+	}
+	return paces
+}
+
+// discountQueues lowers the leader's round trips in paces to the shortest that it sees while its entries
+// are drained. A reply may still queue behind forwarded writes, so it tries again while it looks slow.
+func (l *Leader) discountQueues(ctx context.Context, paces map[string]Pace, voters []string) {
+	self, all := l.config.Address, max(len(consensus.Voters(l.Servers())), len(voters))
+	isFaster := func(voter string) bool {
+		return latency.MuchFaster(commitTime(voter, paces, all), commitTime(self, paces, all))
+	}
+	for begun := time.Now(); slices.ContainsFunc(voters, isFaster) && time.Since(begun) < drainFor && ctx.Err() == nil; {
 		drained := l.drainedLinks(ctx, voters)
 		for to, took := range paces[self].Links {
 			paces[self].Links[to] = min(took, drained[to])
 		}
 	}
-	return paces
 }
 
 // askPaces has the other voters take n samples. complete is false if one vetoes or fails.
