@@ -23,7 +23,8 @@ import (
 // one of them as the cause of its outcome.
 //
 //   - [ErrNoLeader], [ErrUnreachable], context.DeadlineExceeded or another context error: no
-//     suitable node was found in time. Retry, or allow more time.
+//     suitable node was found in time, or the cluster is overloaded. Retry with a backoff, or allow
+//     more time. Under overload, a write that would time out may fail before its deadline.
 //   - [ErrTooManyWriters] (writes only): the cluster's session table is full.
 //   - [ErrNoSpace] (writes only): the disks are full. Delete data, and compact.
 //   - [ErrNotRunning], [ErrFailed], [ErrNodeRemoved], [ErrNodeReplaced], [ErrNotMember]: this node

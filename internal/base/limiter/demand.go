@@ -21,7 +21,6 @@ type period struct {
 	succeeded              int           // requests
 	gaveUp                 int           // requests whose callers stopped waiting
 	patience               time.Duration // the longest wait of those callers
-	refused                bool          // some of them did not wait; see Queue.Bound
 }
 
 // advance starts a new period if the current one is over.
@@ -43,9 +42,9 @@ func (d *demand) add(requests int) {
 	d.current.peak = max(d.current.peak, d.pending)
 }
 
-func (d *demand) addGaveUp(requests int, bytes int64, waited time.Duration) {
-	d.current.gaveUpBytes += bytes
-	d.current.gaveUp += requests
+func (d *demand) addGaveUp(bytes int, waited time.Duration) {
+	d.current.gaveUpBytes += int64(bytes)
+	d.current.gaveUp++
 	d.current.patience = max(d.current.patience, waited)
 }
 

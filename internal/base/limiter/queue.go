@@ -179,32 +179,34 @@ func (q *Queue[T]) Done(t Ticket, ok bool) {
 func (q *Queue[T]) GaveUp(waited time.Duration, bytes int) {
 	now := time.Now()
 	q.demand.advance(now)
-	q.demand.addGaveUp(1, int64(bytes), waited)
+	q.demand.addGaveUp(bytes, waited)
 	q.review(now)
 }
 
-// Bound returns how many requests may be pending before the owner should refuse a caller who waits for
-// at most timeout. timeout is 0 if there is no bound.
+// Bound limits the callers that wait for a [Queue]. Its owner should refuse the others.
 //
 // A waiting caller costs its process a goroutine and a timer. Tens of thousands of them take the CPU
-// time that the others need to finish. The bound is what finishes within a third of the callers'
-// patience, since Next would skip most of the rest anyway. An outage starts no bound: its callers may
-// succeed as soon as it ends.
-func (q *Queue[T]) Bound() (requests int, timeout time.Duration) {
-	d := &q.demand
-	succeeded := d.previous.succeeded + d.current.succeeded
-	if q.Unlimited || succeeded == 0 && !d.previous.refused && !d.current.refused {
-		return 0, 0
-	}
-	patience := d.patience(q.window.inFlight)
-	inTime := scale(succeeded, patience/3, periodLength+q.now.Sub(d.began))
-	return max(inTime, minBound), patience * 3 / 2 // as in Next
+// time that the others need to finish.
+type Bound struct {
+	Requests int           // how many may be pending
+	Timeout  time.Duration // callers that wait longer are exempt
+	Expires  time.Time     // an idle owner would otherwise apply it to a burst, much later
 }
 
-// Refused records requests that were refused because of the Bound, and their callers' timeout.
-func (q *Queue[T]) Refused(requests int, bytes int64, timeout time.Duration) {
-	q.demand.addGaveUp(requests, bytes, timeout)
-	q.demand.current.refused = true
+// Bound returns the current bound, or nil. There is one while many callers give up and others succeed.
+// In a lasting outage there is none, since its callers may succeed as soon as it ends.
+//
+// It admits as many requests as finish within the callers' patience. So it never refuses a fixed number
+// of callers that would all succeed in their order. Refusals must not count as callers that give up,
+// or a bound would sustain itself. So it lapses now and then under overload, until callers give up again.
+func (q *Queue[T]) Bound() *Bound {
+	d := &q.demand
+	succeeded, patience := d.previous.succeeded+d.current.succeeded, d.patience(q.window.inFlight)
+	if q.Unlimited || succeeded == 0 || patience == 0 {
+		return nil
+	}
+	inTime := scale(succeeded, patience, periodLength+q.now.Sub(d.began))
+	return &Bound{Requests: max(inTime, minBound), Timeout: patience * 3 / 2 /* as in Next */, Expires: q.now.Add(periodLength)}
 }
 
 // review lifts a limit that is no longer needed.

@@ -345,19 +345,23 @@ func TestBound(t *testing.T) {
 	}{
 		{"nobody gives up", func(q *Queue[int]) { succeed(q, 30_000) }, 0},
 		{"an outage", func(q *Queue[int]) { q.GaveUp(time.Second, 1) }, 0},
-		{"an overload", func(q *Queue[int]) { succeed(q, 30_000); q.GaveUp(time.Second, 1) }, 9999},
+		{"an overload", func(q *Queue[int]) { succeed(q, 30_000); q.GaveUp(time.Second, 1) }, 30_000},
 		{"of a slow receiver", func(q *Queue[int]) { succeed(q, 100); q.GaveUp(time.Second, 1) }, minBound},
 		{"background requests", func(q *Queue[int]) { q.Unlimited = true; succeed(q, 100); q.GaveUp(time.Second, 1) }, 0},
-		{"refusals keep it", func(q *Queue[int]) { q.Load(); q.Refused(1, 1, time.Second) }, minBound},
-		{"until they end", func(q *Queue[int]) { q.Load(); q.Refused(1, 1, time.Second); time.Sleep(2 * periodLength); q.Load() }, 0},
+		{"after it", func(q *Queue[int]) {
+			succeed(q, 100)
+			q.GaveUp(time.Second, 1)
+			time.Sleep(2 * periodLength)
+			succeed(q, 100)
+		}, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			q := new(Queue[int])
 			q.Load() // starts a period
 			c.events(q)
-			requests, timeout := q.Bound()
-			if c.requests == 0 && timeout != 0 || c.requests > 0 && (requests != c.requests || timeout != 1500*ms) {
-				t.Errorf("%s: got %d requests and a timeout of %v, want %d requests", c.name, requests, timeout, c.requests)
+			want := Bound{Requests: c.requests, Timeout: 1500 * ms, Expires: time.Now().Add(periodLength)}
+			if got := q.Bound(); (got != nil) != (c.requests > 0) || got != nil && *got != want {
+				t.Errorf("%s: got %+v, want %d requests", c.name, got, c.requests)
 			}
 		})
 	}

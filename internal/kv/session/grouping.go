@@ -21,10 +21,10 @@ const (
 	maxGroupConditions = 1 << 10
 )
 
-// Write is an encoded write with its options, for [Writer.Write].
+// Write is a write with its options, for [Writer.Write]. It is not safe for concurrent use.
 type Write struct {
 	command.Write
-	encoded []byte
+	encoded []byte // nil until encode is called, so that a refused write costs little
 
 	// Versioned is set if the caller uses the returned version. All writes in one log entry get the
 	// same version, so a later write of the same keys must go into another entry.
@@ -40,15 +40,29 @@ type Write struct {
 	Background bool
 }
 
-// NewWrite encodes w. The caller must not modify w afterwards.
-func NewWrite(w command.Write) *Write {
-	return &Write{Write: w, encoded: command.EncodeWrite(w)}
+// NewWrite returns w without options. The caller must not modify w while it uses the result.
+func NewWrite(w command.Write) *Write { return &Write{Write: w} }
+
+// encode sets and returns w.encoded.
+func (w *Write) encode() []byte {
+	if w.encoded == nil {
+		w.encoded = command.EncodeWrite(w.Write)
+	}
+	return w.encoded
 }
 
 // IsLarge reports whether the write takes the leader much longer than a small write. The leader
 // delays large writes in favor of small writes, so the two must use separate Writers.
 func (w *Write) IsLarge() bool {
-	return command.Cost(len(w.Conditions), len(w.Ops), len(w.encoded)) >= command.Large
+	isLarge := func(bytes int) bool { return command.Cost(len(w.Conditions), len(w.Ops), bytes) >= command.Large }
+	mostBytes := opOverhead // a bound on the encoded size
+	for _, op := range w.Ops {
+		mostBytes += len(op.Key) + len(op.Value) + opOverhead
+	}
+	for _, c := range w.Conditions {
+		mostBytes += len(c.Key) + len(c.Value) + len(c.Limit) + 2*opOverhead
+	}
+	return isLarge(mostBytes) && isLarge(len(w.encode()))
 }
 
 // groupBuilder tracks the totals of a group that is being formed, to decide how many of the waiting
@@ -68,7 +82,7 @@ func (g *groupBuilder) add(w *pendingWrite) bool {
 	if g.writes > 0 {
 		needsOwnGroup := g.alone || w.alone
 		exceedsLimits := g.writes == command.MaxWrites ||
-			g.bytes+len(w.encoded) > maxGroupBytes ||
+			g.bytes+len(w.encode()) > maxGroupBytes ||
 			g.reads+reads > MaxGroupReads ||
 			g.conditions+len(w.Conditions) > maxGroupConditions
 		if needsOwnGroup || exceedsLimits || g.overwritesVersionedKey(w) {
@@ -76,7 +90,7 @@ func (g *groupBuilder) add(w *pendingWrite) bool {
 		}
 	}
 	g.writes++
-	g.bytes += len(w.encoded)
+	g.bytes += len(w.encode())
 	g.reads += reads
 	g.conditions += len(w.Conditions)
 	g.alone = w.alone

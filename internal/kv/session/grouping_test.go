@@ -9,6 +9,23 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
+// A writer and the leader must agree on which writes are large.
+func TestIsLargeCountsEncodedBytes(t *testing.T) {
+	for size := range 20_000 / 7 {
+		value := strings.Repeat("v", 7*size)
+		for _, w := range []command.Write{
+			ops(putOp("k", value)),
+			ops(slices.Repeat([]command.Op{putOp("k", value[:size/8])}, 32)...),
+			{Conditions: []command.Condition{{Kind: command.CondRange, Limit: []byte(value), Version: 1 << 60}}},
+		} {
+			cost := command.Cost(len(w.Conditions), len(w.Ops), len(command.EncodeWrite(w)))
+			if got := NewWrite(w).IsLarge(); got != (cost >= command.Large) {
+				t.Fatalf("IsLarge is %v at a cost of %d", got, cost)
+			}
+		}
+	}
+}
+
 // A group takes as many writes as the limits allow. No write in it modifies a key of an earlier
 // versioned write in the group.
 func TestGrouping(t *testing.T) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"runtime"
 	"slices"
 	"sync"
@@ -38,9 +37,6 @@ func lingerFor(roundTrip time.Duration) time.Duration {
 	}
 	return min(maxLinger, max(farLinger, roundTrip/24))
 }
-
-// overloaded explains why a write was never sent.
-const overloaded = "the cluster is overloaded: writes arrive faster than it commits them; retry with a backoff"
 
 // Config holds the dependencies of a Writer, which its node or client provides.
 type Config struct {
@@ -107,11 +103,6 @@ func (p *pendingWrite) isDue(now time.Time) bool {
 	return !p.deadline.IsZero() && !now.Before(p.deadline)
 }
 
-// expiresWithin reports whether the caller waits for at most timeout. It is false for a timeout of 0.
-func (p *pendingWrite) expiresWithin(timeout time.Duration) bool {
-	return timeout > 0 && p.isDue(p.request.QueuedAt.Add(timeout))
-}
-
 // waited returns how long the caller has been willing to wait.
 func (p *pendingWrite) waited(now time.Time) time.Duration {
 	if p.isDue(now) {
@@ -129,6 +120,7 @@ type result struct {
 func New(ctx context.Context, c Config) *Writer {
 	w := &Writer{ctx: ctx, config: c, opening: make(chan struct{}, 1), gap: randomGap, linger: lingerFor, groups: maxGroups}
 	w.waiting.SyncTime = c.SyncTime
+	w.admission.init()
 	w.lingerTimer = time.AfterFunc(maxLinger, func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -142,23 +134,22 @@ func New(ctx context.Context, c Config) *Writer {
 // errs.ErrNotApplied, errs.ErrRejected and errs.ErrUnknownOutcome.
 func (w *Writer) Write(ctx context.Context, write *Write) (Receipt, error) {
 	if write.Token != nil { // a retry of a write whose outcome is unknown
-		return w.retryWithToken(ctx, *write.Token, write.encoded)
+		return w.retryWithToken(ctx, *write.Token, write.encode())
 	}
 	if ctx.Err() != nil {
 		return Receipt{}, errs.WithCause(errs.ErrNotApplied, errs.ContextError(ctx))
 	}
-	p := &pendingWrite{Write: write, done: make(chan result, 1)}
-	p.request.Value, p.request.QueuedAt = p, time.Now()
-	if deadline, ok := ctx.Deadline(); ok && ctx.Done() != nil { // a detached context may keep its deadline
-		p.deadline = deadline
-	}
-	if !w.admission.enter(p) {
+	now, deadline := time.Now(), deadlineOf(ctx)
+	if !w.admission.enter(now, deadline) {
 		if w.config.GaveUp != nil {
 			w.config.GaveUp(false /* sent */)
 		}
 		return Receipt{}, errRefused
 	}
 	defer w.admission.exit()
+	write.encode()
+	p := &pendingWrite{Write: write, deadline: deadline, done: make(chan result, 1)}
+	p.request.Value, p.request.QueuedAt = p, now
 	if err := w.enqueue(p); err != nil {
 		return Receipt{}, err
 	}
@@ -168,6 +159,14 @@ func (w *Writer) Write(ctx context.Context, write *Write) (Receipt, error) {
 	case <-ctx.Done():
 		return w.abandon(ctx, p)
 	}
+}
+
+// deadlineOf returns when ctx expires, or zero.
+func deadlineOf(ctx context.Context) time.Time {
+	if deadline, ok := ctx.Deadline(); ok && ctx.Done() != nil { // a detached context may keep its deadline
+		return deadline
+	}
+	return time.Time{}
 }
 
 // enqueue adds a write to the queue from which groups are formed.
@@ -218,7 +217,7 @@ func (w *Writer) abandon(ctx context.Context, p *pendingWrite) (Receipt, error) 
 	case r != nil:
 		return r.receipt, r.err
 	case load == limiter.Overloaded:
-		cause = fmt.Errorf("%w: %s", cause, overloaded)
+		cause = overloadError{cause}
 	}
 	return Receipt{}, errs.WithCause(errs.ErrNotApplied, cause)
 }
@@ -235,7 +234,7 @@ func (w *Writer) leave(p *pendingWrite, cause error) (*result, limiter.Load) {
 	default:
 	}
 	w.waiting.GaveUp(waited, len(p.encoded))
-	w.admission.update(&w.waiting)
+	w.admission.bound.Store(w.waiting.Bound())
 	if w.config.GaveUp != nil {
 		w.config.GaveUp(p.group != nil && p.group.mayBeInLog)
 	}
@@ -316,7 +315,7 @@ func (w *Writer) nextGroup() *group {
 	g.size = len(g.writes)
 	g.ticket = w.waiting.Send(g.size, builder.bytes)
 	g.ctx, g.cancel = context.WithCancelCause(w.ctx)
-	w.admission.update(&w.waiting)
+	w.admission.bound.Store(w.waiting.Bound())
 	w.forming = false
 	w.writesInFlight += g.size
 	w.maybeStartGroup() // for the writes that did not fit
