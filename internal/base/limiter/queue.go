@@ -196,9 +196,10 @@ type Bound struct {
 // Bound returns the current bound, or nil. There is one while many callers give up and others succeed.
 // In a lasting outage there is none, since its callers may succeed as soon as it ends.
 //
-// It admits as many requests as finish within the callers' patience. So it never refuses a fixed number
-// of callers that would all succeed in their order. Refusals must not count as callers that give up,
-// or a bound would sustain itself. So it lapses now and then under overload, until callers give up again.
+// It admits as many requests as finish within the callers' patience. So it does not keep refusing a
+// fixed number of callers that would all succeed in their order. Refusals must not count as callers that
+// give up, or a bound would sustain itself. It therefore lapses now and then under overload, until
+// callers give up again.
 func (q *Queue[T]) Bound() *Bound {
 	d := &q.demand
 	succeeded, patience := d.previous.succeeded+d.current.succeeded, d.patience(q.window.inFlight)

@@ -95,7 +95,7 @@ func (w *window) done(t Ticket, took time.Duration, ok bool) {
 	case t.sentAt.Before(w.abandonedAt):
 	case ok:
 		w.abandonedAt = time.Time{}
-	default:
+	case t.bytes > 0 && t.ahead+t.bytes >= minWindow: // fewer make no queue, and callers may cancel often
 		w.abandonedAt = t.sentAt
 	}
 	if ok {

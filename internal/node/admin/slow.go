@@ -163,10 +163,11 @@ func (l *Leader) survey(ctx context.Context, n int) map[string]Pace {
 // are drained. A reply may still queue behind forwarded writes, so it tries again while it looks slow.
 func (l *Leader) discountQueues(ctx context.Context, paces map[string]Pace, voters []string) {
 	self, all := l.config.Address, max(len(consensus.Voters(l.Servers())), len(voters))
-	isFaster := func(voter string) bool {
-		return latency.MuchFaster(commitTime(voter, paces, all), commitTime(self, paces, all))
+	winsByLinks := func(voter string) bool {
+		took := commitTime(voter, paces, all)
+		return latency.MuchFaster(took, commitTime(self, paces, all)) && !latency.MuchFaster(took, paces[self].Disk)
 	}
-	for begun := time.Now(); slices.ContainsFunc(voters, isFaster) && time.Since(begun) < drainFor && ctx.Err() == nil; {
+	for begun := time.Now(); slices.ContainsFunc(voters, winsByLinks) && time.Since(begun) < drainFor && ctx.Err() == nil; {
 		drained := l.drainedLinks(ctx, voters)
 		for to, took := range paces[self].Links {
 			paces[self].Links[to] = min(took, drained[to])
