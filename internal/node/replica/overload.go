@@ -13,6 +13,10 @@ import (
 // capacity from filling the log.
 const overloadStartsAfter, overloadEndsAfter = 2, 5
 
+// backlogEndsAfter replaces overloadEndsAfter while the queues still hold writes back. After a writer
+// has refused the excess, nobody gives up for as long as the callers' timeout, 10 s by default.
+const backlogEndsAfter = 30
+
 // overload is what a node reports about overload. It is safe for concurrent use.
 type overload struct {
 	active       atomic.Bool
@@ -56,7 +60,7 @@ func (r *Replica) watchOverload() {
 			r.overload.active.Store(true)
 			r.config.Logger.Warn("overloaded: writes arrive faster than the cluster commits them, and the excess fails; " +
 				"reduce the load, and retry with a backoff")
-		case !overloaded && differing >= overloadEndsAfter:
+		case load == limiter.Normal && differing >= overloadEndsAfter, load == limiter.Limited && differing >= backlogEndsAfter:
 			r.overload.active.Store(false)
 			r.config.Logger.Info("no longer overloaded", "after", time.Since(began).Round(time.Second))
 		default:

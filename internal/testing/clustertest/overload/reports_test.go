@@ -57,6 +57,18 @@ func TestOverloadIsReported(t *testing.T) {
 	}}}, log.option())
 }
 
+// With thousands of patient callers, the writer refuses the excess only half of the time.
+func TestLongOverloadIsReportedOnce(t *testing.T) {
+	log := new(logBuffer)
+	run(t, []scenario{{"default timeout", narrow, false, func(c *cluster) {
+		load.Open(3*4*capacity, 5*defaultTimeout, defaultTimeout, put(valueSize/4, c.atLeader()))
+		time.Sleep(10 * time.Second)
+		if began, ended := log.count(`"overloaded: `), log.count("no longer overloaded"); began != 1 || ended != 1 {
+			c.t.Errorf("the log has %d starts and %d ends of an overload, want one that is over", began, ended)
+		}
+	}}}, log.option())
+}
+
 func TestOverloadByClientsIsReported(t *testing.T) {
 	run(t, []scenario{{"at the leader", narrow, true, func(c *cluster) {
 		load.Open(3*capacity, measured, time.Second, put(valueSize, c.dial(200)...))
