@@ -54,6 +54,7 @@ type Repair struct {
 
 	oldHistory *storage.History // of Old; nil if it cannot be read
 	reached    uint64           // the last log index that Old covers; 0 if it cannot be read
+	oldMarker  storage.Marker   // of Old; zero if it cannot be read
 }
 
 // Run fetches a copy of the state, trying the most up-to-date source first, and makes it the
@@ -139,8 +140,9 @@ func (r *Repair) prepare() error {
 	if r.Old != nil {
 		history, errHistory := r.Old.History()
 		reached, errReached := disk.Reached(r.Old)
-		if errHistory == nil && errReached == nil {
-			r.oldHistory = &history
+		marker, errMarker := r.Old.Marker()
+		if errors.Join(errHistory, errReached, errMarker) == nil {
+			r.oldHistory, r.oldMarker = &history, marker
 			r.reached = reached.Index
 			storeTerm = reached.Term
 		}
@@ -161,10 +163,24 @@ func (r *Repair) fetch(ctx context.Context, source string) (state snapshot.Fetch
 	if err != nil {
 		return state, err
 	}
-	if err := errors.Join(r.verify(state.Store), state.Store.Close()); err != nil {
+	err = r.verify(state.Store)
+	if m := r.extend(state.Marker); err == nil && m.Index > state.Marker.Index {
+		state.Marker, err = m, state.Store.Mark(m)
+	}
+	if err := errors.Join(err, state.Store.Close()); err != nil {
 		return state, errors.Join(err, r.Root.Remove(state.Name))
 	}
 	return state, nil
+}
+
+// extend returns the latest marker that is valid for a copy with the marker m. A source does not know
+// of the no-ops and barriers that follow its last applied entry, but this node's log may already have
+// been compacted up to them.
+func (r *Repair) extend(m storage.Marker) storage.Marker {
+	if m.Applied != 0 && m.Applied == r.oldMarker.Applied && m.Index < r.oldMarker.Index {
+		return r.oldMarker
+	}
+	return m
 }
 
 // accept decides from the transfer's header whether a state is usable, before it is received. m has
@@ -178,7 +194,7 @@ func (r *Repair) accept(m storage.Marker, size int64) error {
 	if err := errors.Join(errFirst, errLast); err != nil {
 		return err
 	}
-	if !covers(m.Index, first, last, r.reached) {
+	if !covers(r.extend(m).Index, first, last, r.reached) {
 		return fmt.Errorf("its state is too old: it is at log index %d, and this node's log lacks entries after that index", m.Index)
 	}
 	return nil

@@ -202,8 +202,8 @@ var coreBugs = []bug{
 		name: "a repair takes a state that ends before the log",
 		edits: []edit{{
 			file: "internal/node/repair/repair.go",
-			old:  "	if !covers(m.Index, first, last, r.reached) {",
-			new:  "	if false && !covers(m.Index, first, last, r.reached) {",
+			old:  "	if !covers(r.extend(m).Index, first, last, r.reached) {",
+			new:  "	if false && !covers(r.extend(m).Index, first, last, r.reached) {",
 		}},
 		says: `the log begins after that`, of: "internal/testing/clustertest/recovery", test: "TestSourceBehindTheLogIsNotUsed", alone: true,
 	},

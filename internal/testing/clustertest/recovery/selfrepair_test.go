@@ -190,6 +190,27 @@ func TestTwoDamagedReplicasRestartInSequence(t *testing.T) {
 	})
 }
 
+// Elections write entries that are never applied. A copy is current although its index is below them.
+func TestRepairAfterElectionsInIdleCluster(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := newCorruptibleCluster(t, 3, nil)
+		for range 8 { // more than TrailingLogs
+			leader := c.WaitLeader()
+			require.NoError(t, c.Node(leader).TransferLeadership(t.Context(), c.Addrs[1+leader%2]))
+		}
+		c.corruptAndDetect(t, 0)
+		time.Sleep(time.Second)
+		if c.restart(0) == nil {
+			t.Fatal("the node is not repaired")
+		}
+		c.Stop(0)
+		c.Start(0) // checks that the state and the log fit together
+		c.Put(0, "later")
+		c.WantSameState()
+	})
+}
+
 // A node whose state store does not open fetches the state from another member, even without a
 // leader. The source may be behind the node's Raft log or far ahead of it.
 func TestStateThatDoesNotOpenIsRepaired(t *testing.T) {
