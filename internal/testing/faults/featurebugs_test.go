@@ -147,7 +147,8 @@ var featureBugs = []bug{
 			old:  "			if err := do(operation{key: bytes.Clone(targetIt.Key()), deletes: true}); err != nil {\n",
 			new:  "			if err := targetIt.Error(); err != nil {\n",
 		}},
-		says: `the copy is not the source|the copy differs`,
+		// Without the deletes, an empty source seems equal to the copy, and is not refused.
+		says: `the copy is not the source|the copy differs|an empty source has`,
 		test: "TestMirrorUnderFaults",
 	},
 	{

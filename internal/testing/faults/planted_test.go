@@ -91,15 +91,26 @@ func TestPlantedBugsAreFound(t *testing.T) {
 					t.Logf("found after %v: %s", time.Since(begun).Round(100*time.Millisecond), said)
 					return
 				}
-				t.Logf("the suite failed for another reason:\n%s", failures.FindAll(out, 10))
+				t.Logf("the suite failed for another reason:\n%s", firstPerSite(out))
 			}
 			t.Error("not found")
 		})
 	}
 }
 
-// failures matches the lines with a test's errors and panics, including its timeout.
-var failures = regexp.MustCompile(`(?m)^( +\w+\.go:\d+|panic): .*$`)
+// firstPerSite returns the first message from each line of code in a test's output, and its panic
+// or timeout. Errors look like log messages there, of which a few lines of code print thousands.
+func firstPerSite(out []byte) string {
+	var first []string
+	seen := map[string]bool{}
+	for _, m := range regexp.MustCompile(`(?m)^ *(\w+\.go:\d+|panic): .*$`).FindAllStringSubmatch(string(out), -1) {
+		if message, site := m[0], m[1]; !seen[site] {
+			seen[site] = true
+			first = append(first, message)
+		}
+	}
+	return strings.Join(first, "\n")
+}
 
 // run runs the suite once, and returns its output.
 func (b bug) run(t *testing.T, binary string) (out []byte, failed bool) {
