@@ -291,7 +291,8 @@ func renderBaseline(r throughputResult) string {
 	table := r.byCase(func(caseResult) bool { return true }, rate("skiff"), versus("skiff", "baseline"),
 		rate("skiff-dial"), versus("skiff-dial", "baseline-dial"), ratioTo("skiff", "control"))
 	return paragraphs(table,
-		fmt.Sprintf("Intervals entirely below 1: %d. By chance, up to one in 40 is; measure those cases again with more rounds.", slower))
+		fmt.Sprintf("Intervals entirely below 1: %d. By chance, one in 40 is, and more if a process has an unlucky layout. "+
+			"Measure those cases again in a new run.", slower))
 }
 
 func renderDetails(r throughputResult) string {
