@@ -60,7 +60,7 @@ func TestAging(t *testing.T) {
 				}
 				for _, name := range slices.Sorted(maps.Keys(rounds[2])) {
 					t.Logf("%-24s %10d %10d %10d", name, rounds[0][name], rounds[1][name], rounds[2][name])
-					if got, want := rounds[2][name], c.allowed(name, rounds[1]); got > want {
+					if got, want := rounds[2][name], max(c.allowed(name, rounds[1]), c.peaks[name]); got > want {
 						t.Errorf("%s grows with age: got %d in the last round, want at most %d", name, got, want)
 					}
 				}
@@ -88,7 +88,7 @@ func (c *cluster) allowed(name string, before usage) int64 {
 	case "live data", "other files": // the latter include the journal
 		return n + n/4 + 2*tableSize
 	case "heap":
-		return max(n+n/20+c.heapSlack, c.heapLimit)
+		return n + n/20 + c.heapSlack
 	case "goroutines":
 		return n + n/10 + 8
 
@@ -123,7 +123,7 @@ type cluster struct {
 
 	logStore  skiff.LogStore
 	heapSlack int64 // bytes by which the heap may grow in a round, beyond 5%
-	heapLimit int64 // for a workload that fills a large cache too slowly for three rounds
+	peaks     usage // limits of the workload that the measurements of a round need not reach
 }
 
 func newCluster(t *testing.T, nodes int, logStore skiff.LogStore) *cluster {

@@ -109,7 +109,15 @@ func previousValues(c *cluster) func(int) {
 // ttlKeys writes faster than background writes can delete.
 func ttlKeys(c *cluster) func(int) {
 	c.Net.SetLinks(memnet.Link{Delay: 200 * time.Millisecond})
-	c.heapLimit = 3 * 32 << 20 // each node caches the versions of the keys in conditions
+	// The backlog rises and falls. A key lives for up to 45 s with the delay of its deletion, and a
+	// step takes 2.5 s.
+	const maxKeys = 1500 * 45 / 2.5
+	c.peaks = usage{
+		"keys in the user's space": maxKeys,
+		"keys in skiff/leases":     maxKeys,
+		"live data":                maxKeys * 80,
+		"heap":                     3 * 32 << 20, // each node caches the versions of the keys in conditions
+	}
 	expiring := c.Node(c.WaitLeader()).DB().WithTTL(10 * time.Second)
 	return func(i int) { startWrites(c.t, expiring, i*1500, 1500, time.Second)() }
 }
