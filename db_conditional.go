@@ -57,8 +57,9 @@ func (db *DB) GetVersioned(ctx context.Context, key []byte) (value []byte, versi
 
 // TimeOf returns when a version (see [DB.GetVersioned]) was written, according to the clocks of a
 // majority of the voters. The result can be up to a second too early, or for older versions up to a
-// thirtieth of their age. If the version does not exist or its time is unknown, the error is
-// leveldb.ErrNotFound.
+// thirtieth of their age. Right after a start, until the leader has read those clocks, a write gets
+// the time of the write before it. If the version does not exist or its time is unknown, the error
+// is leveldb.ErrNotFound.
 func (db *DB) TimeOf(ctx context.Context, version uint64) (time.Time, error) {
 	if err := db.checkOpen(); err != nil {
 		return time.Time{}, err

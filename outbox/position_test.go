@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/skiffdb/skiff"
@@ -19,6 +20,7 @@ func TestOldPositions(t *testing.T) {
 		c.Stop(0)
 		c.SetClock(0, time.Until(now))
 		c.Restart(0)
+		synctest.Wait() // timestamps stand still until the node has read its clock
 		for name, reported := range map[string]time.Time{
 			"zzzzzzzzzzzz2": now.Add(-positionRetention - time.Hour), "zzzzzzzzzzzz3": now.Add(-positionRetention + time.Hour), "zzzzzzzzzzzz4": time.Unix(0, 0),
 		} { // removeOldPositions starts at a random name, which sorts before these
