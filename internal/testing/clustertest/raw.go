@@ -133,15 +133,25 @@ func Marshal(message any) []byte {
 }
 
 // FakeNode listens at addr as a node that belongs to no cluster, and serves requests from other
-// nodes with answer until the end of the test.
+// nodes with answer until the end of the test. That includes those that they send as clients, like
+// the check for a split brain.
 func FakeNode(t testing.TB, network *memnet.Network, addr string, answer wire.Handler) {
 	t.Helper()
 	host := network.Host(addr)
 	l, err := host.Listen(t.Context(), multiaddr.StringCast(addr))
 	require.NoError(t, err)
 	n := rpc.New(rpc.Config{
-		Address: addr, Listener: l, Transport: host, Timeout: time.Minute, Node: rpctest.InNoCluster, Services: rpc.Services{Node: answer},
+		Address: addr, Listener: l, Transport: host, Timeout: time.Minute, Node: rpctest.InNoCluster,
+		Services: rpc.Services{
+			Node:   answer,
+			Client: func(rpc.ClientInfo) (wire.Config, rpc.Session) { return wire.Config{Handler: answer}, noSession{} },
+		},
 	})
 	n.Serve()
 	t.Cleanup(func() { require.NoError(t, n.Close()) })
 }
+
+type noSession struct{}
+
+func (noSession) Idle() time.Duration { return 0 }
+func (noSession) Close()              {}
