@@ -132,13 +132,14 @@ func TestNodeDoesNotBootstrapSecondCluster(t *testing.T) {
 		asker := rpc.New(rpc.Config{Address: withData, Transport: net.Host(withData), Timeout: time.Second, Node: rpctest.InNoCluster}).NewPool(0)
 		defer asker.Close()
 		var asked atomic.Int64
-		again := make(chan struct{})
+		started, again := make(chan struct{}), make(chan struct{})
 		answer := func(ctx context.Context, method byte, _ []byte) ([]byte, error) {
 			if method != protocol.MethodHello {
 				return nil, errors.New("not this time")
 			}
 			switch asked.Add(1) {
 			case 1:
+				<-started // the node sends requests before it serves any
 				if _, err := asker.Call(ctx, self, protocol.MethodHello, []byte(withData)); err != nil {
 					t.Error(err)
 				}
@@ -151,6 +152,7 @@ func TestNodeDoesNotBootstrapSecondCluster(t *testing.T) {
 		n := clustertest.StartNode(t, ctx, self, skiff.Options{
 			InMemory: true, Peers: othersThan(self), Transport: net.Host(self), Timing: skiff.Timing{HeartbeatTimeout: time.Hour, RetryWait: time.Millisecond},
 		})
+		close(started)
 		wantNoCluster(t, ctx, n, again)
 	})
 }
