@@ -31,6 +31,7 @@ var States = []State{
 	{Name: "0.8.0", Commit: "eca1f1f1712f26a4a7cfa3c3c3015d54f3ce2082"},
 	{Name: "0.9.0", Commit: "4901b43c6f46e440c84a939b9d9d24872c103443"},
 	{Name: "0.10.0", Commit: "024238edd780804a77454d650010bd685cb8cd40"},
+	{Name: "0.11.0", Commit: "485530f00dafffc55a33f776d350564832b170b8"},
 }
 
 // Sources returns a temporary directory with the sources of s. Each test gets a different
