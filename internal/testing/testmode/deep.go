@@ -12,7 +12,7 @@ var deep = os.Getenv("SKIFF_TEST_DEEP") != ""
 
 // Deep is true if SKIFF_TEST_DEEP is set, as scripts/deep does, and the race detector is off. Tests
 // with many cases then run as many as time allows. Otherwise they run a sample, so that go test
-// takes a minute or two.
+// takes a few minutes.
 var Deep = deep && !Race
 
 // OnlyDeep skips a test that takes seconds of CPU time, unless SKIFF_TEST_DEEP is set.
