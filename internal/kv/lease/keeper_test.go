@@ -263,6 +263,39 @@ func TestLateEndHasNoEffect(t *testing.T) {
 	})
 }
 
+// A client writes after the leader has listed a lease's keys, and before it deletes them.
+func TestWriteDuringExpiry(t *testing.T) {
+	testmode.NoRetry(t)
+	for _, test := range []struct {
+		key   string
+		write func(c *cluster, id uint64) error
+		stays bool
+	}{
+		{"attached", func(c *cluster, id uint64) error { return c.put("attached", id) }, false},
+		{"overwritten", func(c *cluster, _ uint64) error {
+			_, err := c.write(command.Write{Ops: []command.Op{{Key: keyspace.Users.Name([]byte("overwritten"))}}})
+			return err
+		}, true},
+	} {
+		bubble(t, func(t *testing.T, c *cluster) {
+			leader := c.lead()
+			defer leader.stop()
+			l := leader.do(t, Request{Op: Grant, TTL: 10 * time.Second})
+			require.NoError(t, c.put("overwritten", l.ID))
+			written := make(chan struct{})
+			leader.beforeWrites(func() { <-written })
+			time.Sleep(11 * time.Second)
+			err := test.write(c, l.ID)
+			close(written)
+			require.NoError(t, err)
+			time.Sleep(time.Minute)
+			if got := c.has(test.key); got != test.stays {
+				t.Errorf("the %s key exists: got %v, want %v", test.key, got, test.stays)
+			}
+		})
+	}
+}
+
 // A Revoke request is abandoned, and the holder renews the lease. The revocation's writes that are
 // still in flight have no effect.
 func TestGivenUpEnd(t *testing.T) {

@@ -137,6 +137,7 @@ func TestNeeds(t *testing.T) {
 		{"a put if another key is absent", []command.Op{put(user("a"))}, []command.Condition{absent(user("b"))}, `[write key "a" read key "b"]`},
 		{"a put of a version", []command.Op{put(user("a"))}, []command.Condition{{Kind: command.CondVersion, Key: user("a"), Version: 7}}, `[write key "a" read key "a"]`},
 		{"a put of a value", []command.Op{put(user("a"))}, []command.Condition{{Kind: command.CondValue, Key: user("a")}}, `[write key "a" read key "a"]`},
+		{"a range", nil, []command.Condition{{Kind: command.CondRange, Key: user("a"), Limit: user("z")}}, `[read all keys from "a" on]`},
 		{"one of two puts", []command.Op{put(user("a")), put(user("b"))}, []command.Condition{absent(user("b"))}, `[write key "a" create key "b" create key "b"]`},
 		{"a deletion if absent", []command.Op{remove}, []command.Condition{absent(user("a"))}, `[write key "a" read key "a"]`},
 		{"a put and a deletion", []command.Op{put(user("a")), remove}, []command.Condition{absent(user("a"))}, `[create key "a" write key "a" create key "a"]`},

@@ -30,6 +30,7 @@ func TestLogEntryWithFlippedByte(t *testing.T) {
 		"stamp moved": func(l *raft.Log) { l.Data, l.Extensions = []byte("sentry"), l.Extensions[1:] },
 		"checksum":    func(l *raft.Log) { l.Extensions[5]++ },
 		"no checksum": func(l *raft.Log) { l.Extensions = nil },
+		"other entry": func(l *raft.Log) { *l = *appendEntryChecksum(&raft.Log{Index: 8, Term: 3}) },
 		"nothing":     func(*raft.Log) {},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -63,6 +63,8 @@ func TestCloseRemovesSession(t *testing.T) {
 			t.Errorf("a write whose answer is lost: got %v, want ErrUnknownOutcome", err)
 		}
 		a.Net.Heal()
+		time.Sleep(5 * time.Second)
+		require.NoError(t, db.Put([]byte("k"), nil, nil)) // so that Close can reach the leader
 		require.NoError(t, db.Close())
 		if n := sessions(a); n != before+1 {
 			t.Errorf("there are %d sessions, want the one of which an outcome may be asked for, and %d", n, before)
