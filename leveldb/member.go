@@ -71,13 +71,22 @@ func (m *member) startOnce(ctx context.Context, mode openMode) error {
 		return err
 	}
 	watcher := m.watcher
+	// watcher.usable outlives this call, so ctx may cancel it only until detach.
 	detach := context.AfterFunc(ctx, func() { watcher.cancel(ctx.Err()) })
 	held, err := m.awaitDatabase(watcher.usable, mode)
 	if failover && errors.Is(err, skiff.ErrCorrupt) && m.needsRepair(watcher.usable) {
 		err = errRepairable // the damage has hit the migration's or the lock's own keys
 	}
 	detach()
-	if err = cmp.Or(ctx.Err(), context.Cause(watcher.usable), err); err != nil {
+	// A canceled wait returns only a symptom, so the cause of the cancellation replaces its result.
+	// That includes a success, since the database would be unusable from the start.
+	switch {
+	case ctx.Err() != nil: // the caller has given up
+		err = ctx.Err()
+	case watcher.usable.Err() != nil: // the node has stopped, or needs a repair
+		err = context.Cause(watcher.usable)
+	}
+	if err != nil {
 		if held != nil {
 			_ = releaseLock(held) // otherwise the next start revokes it
 		}
@@ -134,10 +143,13 @@ func (m *member) awaitDatabase(ctx context.Context, mode openMode) (held *lock.L
 		m.tasks.Go(func() { m.trackVoters(ctx) })
 		return m.awaitLock(ctx, mode)
 	}
-	if err := checkUnlocked(ctx, m.DB); err != nil || !mode.waitOnly {
+	if err := checkUnlocked(ctx, m.DB); err != nil {
 		return nil, err
 	}
-	return nil, m.markIfHasKeys(ctx)
+	if mode.waitOnly {
+		return nil, m.markIfHasKeys(ctx)
+	}
+	return nil, nil
 }
 
 // newBackend returns the database for the program. held is the result of awaitDatabase.

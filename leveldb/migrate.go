@@ -143,31 +143,15 @@ func (m *member) metadata() *skiff.DB { return m.Extension(extension) }
 // exists, it only checks that it belongs to this cluster. fs.ErrExist and fs.ErrNotExist mean that
 // the database is not as mode expects.
 func (m *member) ensureMigrated(ctx context.Context, mode openMode) error {
-	report, err := m.loadReport() // a linearizable read, after which the node knows the cluster's ID
+	hasMarker, err := m.inspectPath(ctx)
 	if err != nil {
 		return err
 	}
-	m.clusterID = m.node.Stats().ClusterID
-	switch existing, err := readMarker(m.path); {
-	case err != nil:
-		return err
-	case existing == nil:
-	case existing.ClusterID != m.clusterID:
-		return m.otherClusterError(existing, m.clusterID)
-	case mode.mustNotExist:
+	if exists := hasMarker || m.localDB.Keys; exists && mode.mustNotExist {
 		return fs.ErrExist
-	default:
-		return nil
 	}
-	if err := m.checkOnlyPath(report, m.clusterID); err != nil {
-		return err
-	}
-	if m.localDB, err = inspect(ctx, m.path); err != nil {
-		return err
-	}
-	m.pathWasMissing = !m.localDB.Keys
-	if m.localDB.Keys && mode.mustNotExist {
-		return fs.ErrExist
+	if hasMarker {
+		return nil // an earlier start has completed the migration
 	}
 	if err := checkReplaceable(m.path); err != nil {
 		return err
@@ -175,13 +159,50 @@ func (m *member) ensureMigrated(ctx context.Context, mode openMode) error {
 	if err := m.migrate(ctx, m.localDB, mode.mustExist); err != nil {
 		return err
 	}
-	if report, err = m.loadReport(); err == nil && report.Path != m.path { // a machine that joined later has not reported yet
-		err = m.storeReport(m.localDB)
-	}
-	if err != nil || mode.waitOnly && m.pathWasMissing {
+	if err := m.ensureReported(); err != nil {
 		return err
 	}
+	if mode.waitOnly && m.pathWasMissing {
+		return nil // a marker would tell the program that its database exists
+	}
 	return m.ensureMarker(ctx)
+}
+
+// inspectPath finds out what is at the path, and sets m.clusterID. Without a marker, it also sets
+// m.localDB and m.pathWasMissing. It fails if the marker is another cluster's, or if the database
+// has another path on this machine.
+func (m *member) inspectPath(ctx context.Context) (hasMarker bool, err error) {
+	report, err := m.loadReport() // a linearizable read, after which the node knows the cluster's ID
+	if err != nil {
+		return false, err
+	}
+	m.clusterID = m.node.Stats().ClusterID
+	existing, err := readMarker(m.path)
+	if err != nil {
+		return false, err
+	}
+	if existing != nil {
+		if existing.ClusterID != m.clusterID {
+			return true, m.otherClusterError(existing, m.clusterID)
+		}
+		return true, nil
+	}
+	if err := m.checkOnlyPath(report, m.clusterID); err != nil {
+		return false, err
+	}
+	m.localDB, err = inspect(ctx, m.path)
+	m.pathWasMissing = !m.localDB.Keys
+	return false, err
+}
+
+// ensureReported records this machine's path for checkOnlyPath. migrate does not do that for a
+// machine that has joined after the migration.
+func (m *member) ensureReported() error {
+	report, err := m.loadReport()
+	if err != nil || report.Path == m.path {
+		return err
+	}
+	return m.storeReport(m.localDB)
 }
 
 // ensureMarker puts a marker at the path, unless one exists. The migration must be complete.
@@ -253,15 +274,18 @@ func (m *member) migrate(ctx context.Context, localDB importleveldb.Inspection, 
 	var conflictErr error // while several machines have data
 	var conflictSince time.Time
 	for commit, err := range m.metadata().Watch(ctx, nil, skiff.WithResync(), skiff.ProgressEvery(time.Second)) {
+		if err != nil {
+			return err
+		}
 		// A progress notification has no changes, so the conflict persists. Fail after the grace
 		// period.
-		if conflictErr != nil && err == nil && len(commit.Changes) == 0 {
+		if conflictErr != nil && len(commit.Changes) == 0 {
 			if time.Since(conflictSince) > conflictGracePeriod {
 				return conflictErr
 			}
 			continue
 		}
-		state, err := m.readMigrationState(err) // passes on an error of the watch
+		state, err := m.readMigrationState()
 		if err != nil {
 			return err
 		}
@@ -330,11 +354,8 @@ func (state *migrationState) waitingFor(initial []string) string {
 	return "these machines have not reported whether they have data: " + strings.Join(missing, ", ")
 }
 
-// readMigrationState returns the current migration state, or err if that is not nil.
-func (m *member) readMigrationState(err error) (*migrationState, error) {
-	if err != nil {
-		return nil, err
-	}
+// readMigrationState returns the current migration state.
+func (m *member) readMigrationState() (*migrationState, error) {
 	s, err := m.GetSnapshot()
 	if err != nil {
 		return nil, err
