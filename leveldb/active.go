@@ -4,7 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/semaphore"
 
 	"github.com/skiffdb/skiff/lock"
 )
@@ -13,10 +17,17 @@ import (
 // holds a lock in the database's group. A paused process does not notice at once that it has lost
 // the lock. So each write is fenced by the condition that the lock is still held.
 
-// exitGrace is how long calls stay blocked after Lost is closed. A program that ignores errors
-// would report a failed write as stored. It needs only milliseconds to exit, and the rest is a
-// margin for a busy machine.
+// exitGrace is how long calls stay blocked after Lost is closed, or Close has returned. A program
+// that ignores errors would report a failed write as stored. It needs only milliseconds to exit,
+// and the rest is a margin for a busy machine.
 const exitGrace = time.Second
+
+// drainTimeout is how long Close waits for the writes in flight. A write that Close interrupts
+// returns an error, although it may be applied.
+const drainTimeout = time.Second
+
+// allWrites is the size of activeMember.writes, which therefore limits nothing until Close.
+const allWrites = math.MaxInt64
 
 // lost is closed when this process has lost its database.
 var lost = make(chan struct{})
@@ -53,16 +64,19 @@ type activeMember struct {
 	held   *lock.Lock
 	gate   *damageGate
 	stalls stallDetector
+	writes *semaphore.Weighted // each write in flight holds one unit, and Close takes all
 
 	// ctx is canceled by Close or by a loss. The first cause decides which of the two it is.
 	ctx     context.Context
 	end     context.CancelCauseFunc
 	mayFail chan struct{} // closed after ctx, once calls may report that the database is closed
+	closed  atomic.Bool   // Close has finished, so new calls fail at once
 }
 
 // activate returns the database of a machine that holds the lock, and starts to watch for a loss.
 func (m *member) activate(held *lock.Lock) *activeMember {
 	a := &activeMember{member: m, held: held, gate: m.newDamageGate(), mayFail: make(chan struct{})}
+	a.writes = semaphore.NewWeighted(allWrites)
 	a.ctx, a.end = context.WithCancelCause(m.watcher.usable)
 	m.DB = m.WithContext(a.ctx)
 	// Fence the writes: they apply only while the lock is held.
@@ -74,15 +88,15 @@ func (m *member) activate(held *lock.Lock) *activeMember {
 	return a
 }
 
-// supervise waits until the database is closed or lost, and then lets the calls fail.
+// supervise waits until the database is closed or lost. After a loss, it lets the calls fail.
 func (a *activeMember) supervise() {
-	defer close(a.mayFail)
 	if a.awaitStall(a.ctx, &a.stalls) {
 		a.end(fmt.Errorf("a call has waited for %v: check the disk, the network and the program's load", a.replica.stallLimit()))
 	}
 	if reason := context.Cause(a.ctx); reason != errClosedByProgram {
 		a.signalLoss(reason)
 		time.Sleep(exitGrace)
+		close(a.mayFail)
 	}
 }
 
@@ -110,20 +124,35 @@ func (a *activeMember) signalLoss(reason error) {
 	close(a.replica.lost)
 }
 
-// Close ends the waiting calls, releases the lock, and stops this machine's member. After a loss it
-// only returns ErrClosed: the other calls stay blocked, and the member keeps running until the
-// process exits.
+// Close drains the writes, releases the lock, and stops this machine's member. That can take
+// seconds, during which the program may still serve requests. So the calls that overlap Close stay
+// blocked until exitGrace after it.
+//
+// After a loss, Close only returns ErrClosed: the other calls stay blocked, and the member keeps
+// running until the process exits.
 func (a *activeMember) Close() error {
-	a.end(errClosedByProgram)
+	a.drainAndCancel()
 	if context.Cause(a.ctx) != errClosedByProgram {
 		<-a.replica.lost
 		return ErrClosed
 	}
 	if err := a.DB.Close(); err != nil {
-		return err
+		return err // this is a second Close
 	}
 	if err := releaseLock(a.held); err != nil {
 		a.log().Warn("could not release the lock; failover waits until it expires", "reason", err)
 	}
-	return a.stop()
+	err := a.stop()
+	a.closed.Store(true)
+	time.AfterFunc(exitGrace, func() { close(a.mayFail) })
+	return err
+}
+
+// drainAndCancel cancels a.ctx once no write is in flight, or after drainTimeout. The semaphore is
+// FIFO, so it admits no write meanwhile.
+func (a *activeMember) drainAndCancel() {
+	cancel := func() { a.end(errClosedByProgram) }
+	defer time.AfterFunc(drainTimeout, cancel).Stop()
+	_ = a.writes.Acquire(a.ctx, allWrites) // fails only if a.ctx is canceled already
+	cancel()
 }

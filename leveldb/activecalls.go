@@ -50,8 +50,11 @@ func (a *activeMember) loseUnlessExpected(err error) {
 	}
 }
 
-// ended reports whether the database is closed or lost. After a loss it first blocks, until the
-// program has had time to exit.
+// refuses is ended for a call that has just begun. It does not block once Close has returned.
+func (a *activeMember) refuses() bool { return a.closed.Load() || a.ended() }
+
+// ended reports whether the database is closed or lost. If so, it first blocks until the program
+// has had time to exit.
 func (a *activeMember) ended() bool {
 	if a.ctx.Err() == nil {
 		return false
@@ -69,7 +72,7 @@ func (a *activeMember) examineFailure(err error) {
 
 // read runs a call that changes nothing in the cluster.
 func (a *activeMember) read(do func() error) error {
-	if a.ended() {
+	if a.refuses() {
 		return ErrClosed
 	}
 	defer a.stalls.end(a.stalls.begin())
@@ -85,9 +88,14 @@ func (a *activeMember) read(do func() error) error {
 
 // write runs a write once the damageGate lets it pass.
 func (a *activeMember) write(do func() error) error {
-	if a.ended() {
+	if a.refuses() {
 		return ErrClosed
 	}
+	if a.writes.Acquire(a.ctx, 1) != nil {
+		<-a.mayFail
+		return ErrClosed
+	}
+	defer a.writes.Release(1)
 	defer a.stalls.end(a.stalls.begin())
 	err := a.gate.pass(a.ctx)
 	if err == nil {
@@ -175,7 +183,7 @@ func (a *activeMember) SetReadOnly() error { return a.read(a.DB.SetReadOnly) }
 // CompactRange can take hours on a healthy disk, so it does not count as a stall. Its errors cannot
 // be mistaken for data.
 func (a *activeMember) CompactRange(r util.Range) error {
-	if a.ended() {
+	if a.refuses() {
 		return ErrClosed
 	}
 	err := a.DB.CompactRange(r)

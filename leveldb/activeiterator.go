@@ -55,5 +55,5 @@ func (it activeIterator) Seek(key []byte) bool {
 	return it.move(func() bool { return it.Iterator.Seek(key) })
 }
 
-func (it activeIterator) Valid() bool  { return !it.a.ended() && it.Iterator.Valid() }
+func (it activeIterator) Valid() bool  { return !it.a.refuses() && it.Iterator.Valid() }
 func (it activeIterator) Error() error { return it.a.read(it.Iterator.Error) }

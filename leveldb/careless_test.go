@@ -25,6 +25,7 @@ type carelessProgram struct {
 	counter int           // the latest value that a process has reported as stored
 	active  int           // the machine of that process
 	crash   chan struct{} // a value ends the active process
+	sigterm chan struct{} // a value makes it close the database, while it still serves
 }
 
 // countCarelessly runs the program under faults. Each reported value must exceed all earlier ones.
@@ -32,7 +33,7 @@ func countCarelessly(t *testing.T, reads skiff.Consistency, failover time.Durati
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		seed, duration := faults.Setup(t, 2*time.Minute)
-		c := &carelessProgram{rnd: rand.New(rand.NewPCG(seed, 1)), crash: make(chan struct{})}
+		c := &carelessProgram{rnd: rand.New(rand.NewPCG(seed, 1)), crash: make(chan struct{}), sigterm: make(chan struct{})}
 		c.trio = newTrio(t, memnet.NewSeeded(seed), func(c *trio, i int) {
 			c.simulateDisk(i)
 			c.replicas[i].reads, c.replicas[i].lockTTL = reads, failover
@@ -71,7 +72,10 @@ func (c *carelessProgram) run(ctx context.Context, i int) {
 	process, exit := context.WithCancel(ctx)
 	var serving sync.WaitGroup
 	serving.Go(func() { c.serve(process, r, path, i) })
+	closed := false
 	select {
+	case <-c.sigterm:
+		closed = m.backend.Close() != ErrClosed
 	case <-r.lost:
 		time.Sleep(exitGrace / 2) // it keeps serving while it exits
 	case <-c.crash:
@@ -82,7 +86,9 @@ func (c *carelessProgram) run(ctx context.Context, i int) {
 	_ = m.node.Stop(process)
 	serving.Wait()
 	_ = m.node.Stop(context.Background()) // a process cannot exit while its disk hangs
-	_ = m.stop()
+	if !closed {
+		_ = m.stop()
+	}
 }
 
 // serve is the program's code after WaitActive. It has no effect after the process has exited.
@@ -124,6 +130,8 @@ func (c *carelessProgram) round(failover time.Duration) {
 		begin func(active int)
 	}{
 		{"a crash", func(int) { crash() }},
+		{"a graceful stop", func(int) { c.sigterm <- struct{}{} }},
+		{"a graceful stop in an outage", func(int) { c.split(); c.sigterm <- struct{}{} }},
 		{"an outage", func(int) { c.split() }},
 		{"a stall of the active disk", func(active int) { c.disks[active].Freeze() }},
 		{"a crash, and a stall of a passive disk", func(active int) { c.disks[(active+1+c.rnd.IntN(2))%3].Freeze(); crash() }},

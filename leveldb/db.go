@@ -139,6 +139,10 @@ func (db *DB) SetReadOnly() error { return db.backend.SetReadOnly() }
 
 // Close closes the database. In a cluster it also ends the calls that wait for the cluster, and
 // stops this machine's member, which then no longer counts towards a quorum.
+//
+// With [ActiveOne], Close admits no new write, and gives those in flight a second to finish. A call
+// that it interrupts or refuses blocks until a second after Close has returned, so that the program
+// can exit first. Calls that begin after Close has returned fail at once.
 func (db *DB) Close() error { return db.backend.Close() }
 
 // Snapshot is a point-in-time view of the database. It is safe for concurrent use.

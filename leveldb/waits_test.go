@@ -164,20 +164,57 @@ func TestCloseEndsWaitingCalls(t *testing.T) {
 				c.split()
 				results := startCalls(calls)
 				time.Sleep(3 * time.Second)
-				closing := time.Now()
+				refused := startCalls(map[string]func() error{
+					"put while draining": func() error { time.Sleep(drainTimeout / 2); return p.Put(nil, nil, nil) },
+					"put while stopping": func() error { time.Sleep(drainTimeout + 1); return p.Put(nil, nil, nil) },
+				})
 				require.NoError(t, p.Close())
-				for name, r := range results() {
-					wantEnded(t, name, r.err)
-					if !r.at.Equal(closing) {
-						t.Errorf("%s has returned %v after the call of Close, want 0", name, r.at.Sub(closing))
+				closed := time.Now()
+				wantEndAfter := func(want time.Duration, results map[string]callResult) {
+					for name, r := range results {
+						wantEnded(t, name, r.err)
+						if got := r.at.Sub(closed); got != want {
+							t.Errorf("%s has returned %v after Close, want %v", name, got, want)
+						}
 					}
 				}
+				wantEndAfter(0, startCalls(calls)())
+				wantEndAfter(exitGrace, results())
+				wantEndAfter(exitGrace, refused())
 				if err := p.Close(); err != ErrClosed || p.isLost() {
 					t.Errorf("a second Close: got %v and lost=%v, want ErrClosed and false", err, p.isLost())
 				}
 			})
 		})
 	}
+}
+
+// As in goleveldb, a write that overlaps the Close of a healthy database either succeeds, or fails
+// with ErrClosed and is not stored.
+func TestCloseDrainsWrites(t *testing.T) {
+	testmode.NoRetry(t)
+	onTrio(t, nil, func(t *testing.T, c *trio, p activeProcess) {
+		c.network.SetLinks(memnet.Link{Delay: 10 * time.Millisecond})
+		var writers sync.WaitGroup
+		acknowledged := make([]int, 8)
+		for w := range acknowledged {
+			writers.Go(func() {
+				for ; ; acknowledged[w]++ {
+					if err := p.Put(fmt.Append(nil, w), fmt.Append(nil, acknowledged[w]+1), nil); err != nil {
+						wantEnded(t, "put", err)
+						return
+					}
+				}
+			})
+			time.Sleep(53 * time.Millisecond)
+		}
+		require.NoError(t, p.Close())
+		writers.Wait()
+		next := c.nextActive(time.Minute)
+		for w, want := range acknowledged {
+			clustertest.WantValue(t, next, fmt.Sprint(w), fmt.Sprint(want))
+		}
+	})
 }
 
 // Whatever causes a loss, no call fails until the program has had a second to exit on Lost. A Close
