@@ -27,6 +27,8 @@ type Config struct {
 	// port 9163.
 	Address string
 	// Options applies to the nodes of all databases. [Replicate] explains Peers, Join and Dir.
+	// MaxReadSet defaults to 4 MiB here. All other writes wait while the cluster checks a read set,
+	// so a much larger one can cost the active machine its lock.
 	Options skiff.Options
 	// Local lists paths at or under which databases are not replicated.
 	Local []string

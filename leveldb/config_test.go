@@ -90,7 +90,7 @@ func TestShellSyntaxInEnvironment(t *testing.T) {
 	for _, name := range []string{"SKIFF_DIR", "SKIFF_LOCAL", "SKIFF_TLS_CA", "SKIFF_TLS_CERT", "SKIFF_TLS_KEY"} {
 		for value, warns := range map[string]bool{
 			`"/data"`: true, `'/data'`: true, " /data": true, "/data\r": true, "~/data": true, "$HOME/data": true,
-			"/data": false, "my data/it's~": false,
+			"/data # comment": true, "/data\t#": true, "/data#1": false, "/data": false, "my data/it's~": false,
 		} {
 			var log strings.Builder
 			slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
@@ -133,12 +133,28 @@ func TestLimitErrorsNameVariables(t *testing.T) {
 	}
 }
 
+// An import that looks each key up before it writes it exceeds a Node's default MaxReadSet.
+func TestDefaultReadSetHoldsAnImport(t *testing.T) {
+	clustertest.Bubble(t, func(t *testing.T) {
+		db := newMachinesOn(t, memnet.New(), 1).openOne(0, nil)
+		defer db.Close()
+		tr, err := db.OpenTransaction()
+		require.NoError(t, err)
+		for i := range 30_000 {
+			key := fmt.Appendf(nil, "%032d", i)
+			_, err := tr.Has(key, nil)
+			require.NoError(t, errors.Join(err, tr.Put(key, nil, nil)))
+		}
+		require.NoError(t, tr.Commit())
+	})
+}
+
 // The variables reach the database, and OnNode gets a new node for each OpenFile.
 func TestConfigFromEnv(t *testing.T) {
 	defer configured.Store(nil)
 	for name, value := range map[string]string{
 		"SKIFF_ADDRESS": "10.0.0.1", "SKIFF_DIR": t.TempDir(), "SKIFF_ACTIVE": "one", "SKIFF_READS": "lease", "SKIFF_FAILOVER": "5s",
-		"SKIFF_MAX_KEY_SIZE": "100", "SKIFF_MAX_VALUE_SIZE": "2KiB", "SKIFF_MAX_BATCH_SIZE": "32MiB",
+		"SKIFF_MAX_KEY_SIZE": "100", "SKIFF_MAX_VALUE_SIZE": "2KiB", "SKIFF_MAX_BATCH_SIZE": "32MiB", "SKIFF_MAX_READ_SET": "8MiB",
 	} {
 		t.Setenv(name, value)
 	}
@@ -153,7 +169,7 @@ func TestConfigFromEnv(t *testing.T) {
 			}
 		}
 		require.NoError(t, Configure(c))
-		r, limits := configured.Load(), skiff.Limits{MaxKeySize: 100, MaxValueSize: 2 << 10, MaxBatchSize: 32 << 20}
+		r, limits := configured.Load(), skiff.Limits{MaxKeySize: 100, MaxValueSize: 2 << 10, MaxBatchSize: 32 << 20, MaxReadSet: 8 << 20}
 		if r.reads != skiff.LeaseReads || r.lockTTL != 5*time.Second || r.options.Limits != limits {
 			t.Errorf("got %v, %v and %+v, want lease, 5s and %+v", r.reads, r.lockTTL, r.options.Limits, limits)
 		}

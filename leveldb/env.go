@@ -41,12 +41,13 @@ func ReplicateFromEnv() error {
 //	SKIFF_READS      "linearizable" (the default) or "lease"
 //	SKIFF_FAILOVER   the TTL of the active machine's lock, such as 15s
 //	SKIFF_MAX_KEY_SIZE, SKIFF_MAX_VALUE_SIZE, SKIFF_MAX_BATCH_SIZE        see [skiff.Limits]
+//	SKIFF_MAX_READ_SET                                                    see [Config.Options]
 //	SKIFF_TLS_CA, SKIFF_TLS_CERT, SKIFF_TLS_KEY, SKIFF_TLS_MEMBER_NAME    see [skiff.TLS]
 //
 // A size is a number of bytes, or has a unit, as in 32MiB; a tiny size without a unit causes a
-// warning. A path is used literally; quotes, spaces around it, or a leading ~ or $ cause a warning.
-// An invalid value gives an [*skiff.OptionError]. The Config logs warnings and migration progress
-// to slog.Default().
+// warning. A path is used literally; quotes, spaces around it, a trailing comment, or a leading ~
+// or $ cause a warning. An invalid value gives an [*skiff.OptionError]. The Config logs warnings
+// and migration progress to slog.Default().
 func ConfigFromEnv() (Config, error) {
 	addr := strings.TrimSpace(os.Getenv("SKIFF_ADDRESS"))
 	if addr == "" {
@@ -67,6 +68,7 @@ func ConfigFromEnv() (Config, error) {
 		readEnv("SKIFF_MAX_KEY_SIZE", &c.Options.MaxKeySize, parseSize, size),
 		readEnv("SKIFF_MAX_VALUE_SIZE", &c.Options.MaxValueSize, parseSize, size),
 		readEnv("SKIFF_MAX_BATCH_SIZE", &c.Options.MaxBatchSize, parseSize, size),
+		readEnv("SKIFF_MAX_READ_SET", &c.Options.MaxReadSet, parseSize, size),
 	); err != nil {
 		return Config{}, err
 	}
@@ -77,6 +79,7 @@ func ConfigFromEnv() (Config, error) {
 	warnIfTiny("SKIFF_MAX_KEY_SIZE", 64)
 	warnIfTiny("SKIFF_MAX_VALUE_SIZE", 1000)
 	warnIfTiny("SKIFF_MAX_BATCH_SIZE", 1000)
+	warnIfTiny("SKIFF_MAX_READ_SET", 1000)
 	if c.Active == "" {
 		c.Active = ActiveAll
 		slog.Warn("several machines can have a database open at the same time, and overwrite each other's changes: " +
@@ -97,9 +100,10 @@ func warnIfTiny(name string, limit int) {
 // expanded, but Docker's --env-file keeps. Correcting such a path would move existing data.
 func warnOfShellSyntax(name string, paths ...string) {
 	for _, path := range paths {
-		if path != strings.Trim(path, "\"' \t\r\n") || strings.HasPrefix(path, "~") || strings.HasPrefix(path, "$") {
+		hasComment := strings.Contains(path, " #") || strings.Contains(path, "\t#")
+		if path != strings.Trim(path, "\"' \t\r\n") || strings.HasPrefix(path, "~") || strings.HasPrefix(path, "$") || hasComment {
 			absolute, _ := filepath.Abs(path) // empty after an error, which the path's user reports
-			slog.Warn(fmt.Sprintf("%s is used literally, with its quotes, spaces, ~ or $, so it means %q: "+
+			slog.Warn(fmt.Sprintf("%s is used literally, with its quotes, spaces, #, ~ or $, so it means %q: "+
 				"if that is wrong, move any data from there, and correct the variable", name, absolute))
 		}
 	}
@@ -113,9 +117,9 @@ func withLimitVariables(err error) error {
 		return err
 	}
 	hint := ""
-	for _, limit := range []string{"Key", "Value", "Batch"} {
-		if name := "Max" + limit + "Size"; strings.Contains(err.Error(), name) {
-			hint += "; SKIFF_MAX_" + strings.ToUpper(limit) + "_SIZE sets " + name
+	for _, limit := range []string{"Key_Size", "Value_Size", "Batch_Size", "Read_Set"} {
+		if name := "Max" + strings.ReplaceAll(limit, "_", ""); strings.Contains(err.Error(), name) {
+			hint += "; SKIFF_MAX_" + strings.ToUpper(limit) + " sets " + name
 		}
 	}
 	if isOption {

@@ -44,6 +44,10 @@ type replica struct {
 	members         map[string]*member // the members that are starting or running, by group
 }
 
+// defaultMaxReadSet is above a Node's default, because goleveldb's transactions are meant for bulk
+// imports. It holds about 87,000 keys of 32 bytes.
+const defaultMaxReadSet = 4 << 20
+
 // newReplica validates the arguments of Replicate, and returns the configuration. It does not open
 // the listener.
 func newReplica(addr string, o skiff.Options, local []string) (*replica, error) {
@@ -54,6 +58,7 @@ func newReplica(addr string, o skiff.Options, local []string) (*replica, error) 
 	if o.Network != nil {
 		return nil, &skiff.OptionError{Field: "Network", Reason: "must be empty: Replicate opens its own"}
 	}
+	o.MaxReadSet = cmp.Or(o.MaxReadSet, defaultMaxReadSet)
 	r := &replica{
 		address: addr, options: o, logs: newLogHandler(o.Logger), lockTTL: defaultLockTTL, startContext: context.Background(),
 		lost: make(chan struct{}), members: map[string]*member{},
