@@ -168,8 +168,10 @@ var (
 	// rolled back. The node has stopped itself and has kept the writes. The error also matches
 	// [ErrFailed], and the node stops again after each restart.
 	//
-	// To discard the writes, move the data directory away and restart the node. To keep them, and
-	// lose all later writes of the cluster, stop all nodes and run [Recover] on this directory.
+	// First find out which side the majority is on: a leader with a corrupt entry makes the healthy
+	// nodes stop. To discard the writes, move the data directory away and restart the node. To keep
+	// them, and lose all later writes of the cluster, stop all nodes and run [Recover] on this
+	// directory.
 	ErrDiverged = errs.ErrDiverged
 
 	// ErrRolledBack means that a node's data directory was rolled back, for example to a VM
@@ -304,8 +306,9 @@ func (e *OptionError) Unwrap() error { return ErrRejected }
 type divergedError struct{ index uint64 }
 
 func (e *divergedError) Error() string {
-	return fmt.Sprintf("%v, at log index %d or before: a majority continued without them, for example after a data directory was rolled back; "+
-		"to discard them, move this node's data directory away and restart it; "+
+	return fmt.Sprintf("%v, at log index %d or before: the leader's history differs, for example after a data directory was rolled back; "+
+		"first find out which side the majority is on ('skiff peers'): if most voters have stopped like this one, keep their directories; "+
+		"to discard the writes, move this node's data directory away and restart it; "+
 		"to keep them and lose all later writes, stop all nodes and run 'skiff recover' on this directory",
 		ErrDiverged, e.index)
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/statemachine"
+	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
@@ -206,7 +207,26 @@ func (n *Node) permitRaftRequest(request any) error {
 		return err
 	}
 	if r, ok := request.(*raft.AppendEntriesRequest); ok {
+		if err := n.verifyEntries(r); err != nil { // first, since the other checks can stop the node
+			return err
+		}
 		return errors.Join(n.checkSnapshotConflict(r), n.member.RollbackDetector.StopIfReplaced(ownIdentity, r.Entries))
+	}
+	return nil
+}
+
+// verifyEntries returns an error if a command was corrupted on its way. The leader then resends it.
+func (n *Node) verifyEntries(r *raft.AppendEntriesRequest) error {
+	for _, entry := range r.Entries {
+		if entry.Type != raft.LogCommand || command.Intact(entry.Extensions, entry.Data) {
+			continue
+		}
+		err := fmt.Errorf("log entry %d from %s has a wrong checksum: check the network and that machine's memory, and use TLS",
+			entry.Index, address.Short(string(r.ID)))
+		if n.logLimiter.First("corrupt entry", time.Minute) {
+			n.warn(err, "refused a corrupt message")
+		}
+		return err
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package offline
 
 import (
+	"bytes"
 	"errors"
 	"reflect"
 	"strings"
@@ -105,10 +106,15 @@ func TestReverseMovesRestoreClusterID(t *testing.T) {
 }
 
 // A relocation keeps the stamps of entries: nodes that apply them again must get the same state.
+// Their checksums must still match, or followers would refuse them.
 func TestMovedEntriesKeepTheirStamps(t *testing.T) {
-	for _, data := range [][]byte{command.EncodeAdmit("a", make([]byte, 16)), command.EncodeInit(make([]byte, 16)), command.EncodeResolve(1, command.Proof{}, 1)} {
-		moved, err := Moves{"a": "b"}.rewriteEntry(raft.Log{Index: 1, Term: 1, Data: data, Extensions: []byte("stamp")})
-		if err != nil || string(moved.Extensions) != "stamp" {
+	for _, data := range [][]byte{
+		command.EncodeAdmit("a", make([]byte, 16)), command.EncodeInit(make([]byte, 16)),
+		command.EncodeLocation("a", command.Location{Zone: "z"}), command.EncodeResolve(1, command.Proof{}, 1),
+	} {
+		stamp := command.AppendChecksum(command.EncodeStamp(command.Stamp{Time: 1}), data)
+		moved, err := Moves{"a": "b"}.rewriteEntry(raft.Log{Index: 1, Term: 1, Data: data, Extensions: stamp})
+		if err != nil || !bytes.Equal(moved.Extensions, stamp) || !command.Intact(stamp, moved.Data) {
 			t.Errorf("%x became %+v, %v", data, moved, err)
 		}
 	}

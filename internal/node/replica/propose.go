@@ -112,7 +112,7 @@ func (r *Replica) proposeFor(ctx context.Context, caller access.Caller, cmd []by
 	if isUrgent(ctx) {
 		propose = r.raft.ProposeUrgent
 	}
-	response, err := propose(ctx, raft.Log{Data: cmd, Extensions: stamp})
+	response, err := propose(ctx, raft.Log{Data: cmd, Extensions: command.AppendChecksum(stamp, cmd)})
 	if notProposed := new(consensus.NotProposedError); errors.As(err, &notProposed) {
 		return command.Result{}, errs.WithCause(errs.ErrNotApplied, notProposed.Err)
 	}

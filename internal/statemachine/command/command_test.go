@@ -78,6 +78,7 @@ func TestGoldenCommands(t *testing.T) {
 		{Name: "result without a session", Bytes: command.EncodeResult(command.Result{Status: command.StatusNoSession, Index: 10})},
 		{Name: "session", Bytes: sampleSession().Encode()},
 		{Name: "stamp of a member", Bytes: command.EncodeStamp(command.Stamp{Time: 1800000000000000})},
+		{Name: "stamp with a checksum", Bytes: command.AppendChecksum(command.EncodeStamp(command.Stamp{Time: 1}), []byte("command"))},
 		{Name: "stamp of a client", Bytes: command.EncodeStamp(command.Stamp{Time: 1, Caller: "client:a"})},
 	})
 }

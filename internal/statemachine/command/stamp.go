@@ -3,6 +3,7 @@ package command
 import (
 	"encoding/binary"
 	"fmt"
+	"hash/crc32"
 )
 
 // Stamp is the metadata that the leader attaches to a command: its caller, and the time at which it
@@ -24,10 +25,10 @@ const MaxCaller = 255
 const stampTimeLen = 8 // bytes
 
 // EncodeStamp encodes a stamp: the time, the length of the caller's name in one byte, and the name.
-// A later version may append more data, which earlier versions ignore. No decision may depend on
-// such data without a new feature level.
+// [AppendChecksum] adds a trailer. A later version may append more data, which earlier versions
+// ignore. No decision may depend on such data without a new feature level.
 func EncodeStamp(s Stamp) []byte {
-	b := binary.BigEndian.AppendUint64(make([]byte, 0, stampTimeLen+1+len(s.Caller)), uint64(s.Time))
+	b := binary.BigEndian.AppendUint64(make([]byte, 0, stampTimeLen+1+len(s.Caller)+trailerLen), uint64(s.Time))
 	return append(append(b, byte(len(s.Caller))), s.Caller...)
 }
 
@@ -42,4 +43,42 @@ func DecodeStamp(b []byte) (Stamp, error) {
 	callerLen := b[stampTimeLen]
 	caller := b[stampTimeLen+1:][:callerLen]
 	return Stamp{Time: int64(binary.BigEndian.Uint64(b)), Caller: string(caller)}, nil
+}
+
+// trailerLen is the size of a stamp's trailer: a reserved zero byte and a CRC-32C. It is not a power
+// of two. Otherwise one flipped bit in the length of the name could make the trailer a part of the
+// name, and the stamp would pass as one without a checksum.
+const trailerLen = 1 + crc32.Size
+
+// AppendChecksum appends the checksum of an encoded stamp and its command to that stamp. A follower's
+// log computes its own checksum, which cannot reveal corruption on the network.
+func AppendChecksum(stamp, cmd []byte) []byte {
+	stamp = append(stamp, 0)
+	return binary.BigEndian.AppendUint32(stamp, checksum(stamp, cmd))
+}
+
+// Intact reports whether a stamp and its command are as a leader wrote them. The stamps of 0.11.0
+// and earlier have no checksum, and pass if their length is right.
+func Intact(stamp, cmd []byte) bool {
+	if len(stamp) <= stampTimeLen {
+		return len(stamp) == 0
+	}
+	nameEnd := stampTimeLen + 1 + int(stamp[stampTimeLen])
+	if len(stamp) < nameEnd+trailerLen {
+		return len(stamp) == nameEnd
+	}
+	covered := nameEnd + trailerLen - crc32.Size
+	return binary.BigEndian.Uint32(stamp[covered:]) == checksum(stamp[:covered], cmd)
+}
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// checksum leaves out the commands that a relocation rewrites. It keeps their stamps, also in
+// versions that know no checksum, so followers would refuse those entries forever.
+func checksum(stamp, cmd []byte) uint32 {
+	sum := crc32.Checksum(stamp, castagnoli)
+	if IsInit(cmd) || IsAdmit(cmd) || IsLocation(cmd) {
+		return sum
+	}
+	return crc32.Update(sum, castagnoli, cmd)
 }

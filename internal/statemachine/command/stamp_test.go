@@ -31,11 +31,41 @@ func TestGoldenStamps(t *testing.T) {
 	mustEqual(t, none, command.Stamp{}, err)
 }
 
+func TestChecksumRevealsEachFlippedBit(t *testing.T) {
+	cmd := command.EncodeResolve(1, command.Proof{}, 2)
+	for length := range 40 {
+		plain := command.EncodeStamp(command.Stamp{Time: 1, Caller: strings.Repeat("a", length)})
+		stamp := command.AppendChecksum(plain, cmd)
+		for _, valid := range [][]byte{nil, plain, stamp, append(stamp, "of a later version"...)} {
+			if !command.Intact(valid, cmd) {
+				t.Errorf("the stamp %x is refused", valid)
+			}
+		}
+		for end := 1; end < len(stamp); end++ {
+			if end != len(plain) && command.Intact(stamp[:end], cmd) {
+				t.Errorf("the truncated stamp %x passes", stamp[:end])
+			}
+		}
+		for _, part := range [][]byte{stamp, cmd} {
+			for bit := range 8 * len(part) {
+				part[bit/8] ^= 1 << (bit % 8)
+				if command.Intact(stamp, cmd) {
+					t.Errorf("bit %d of %x is flipped, and passes", bit, part)
+				}
+				part[bit/8] ^= 1 << (bit % 8)
+			}
+		}
+	}
+}
+
 func FuzzDecodeStamp(f *testing.F) {
 	addSeeds(f, command.EncodeStamp(command.Stamp{Time: 1_700_000_000_000_000, Caller: "client:a"}))
 	f.Add(command.EncodeStamp(command.Stamp{Caller: strings.Repeat("a", command.MaxCaller)}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		s, err := command.DecodeStamp(b)
+		if command.Intact(b, nil) && err != nil {
+			t.Errorf("an intact stamp does not decode: %v", err)
+		}
 		if err != nil {
 			mustBeMalformed(t, err)
 			return
