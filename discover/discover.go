@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/textfile"
@@ -25,7 +26,7 @@ func (f Func) Discover(ctx context.Context) ([]string, error) { return f(ctx) }
 //     MemberName, unless the members' certificates contain these host names. A registry such as
 //     Consul generates host names that the certificates do not contain.
 //   - file:PATH: the addresses in a text file, separated by newlines, commas or spaces. Lines that
-//     start with # are comments.
+//     start with # are comments. A relative PATH is resolved at the first lookup.
 //   - mdns:NAME: the nodes in the local network that [Announce] the name. It needs TLS with
 //     MemberName.
 //
@@ -38,7 +39,7 @@ func From(source string) (skiff.Discoverer, error) {
 	}
 	kind, rest, _ := strings.Cut(source, ":")
 	if kind == "file" {
-		return file(rest), nil
+		return &file{path: rest}, nil
 	}
 	name, group, hasGroup := strings.Cut(rest, "/")
 	if hasGroup {
@@ -60,11 +61,15 @@ func From(source string) (skiff.Discoverer, error) {
 	return multicast{name, group}, nil
 }
 
-// file is the path of a text file that lists addresses.
-type file string
+// file is a text file that lists addresses.
+type file struct {
+	resolve sync.Once // makes path absolute
+	path    string
+}
 
 // Discover implements skiff.Discoverer.
-func (f file) Discover(context.Context) ([]string, error) {
-	content, err := textfile.Read(string(f))
+func (f *file) Discover(context.Context) ([]string, error) {
+	f.resolve.Do(func() { f.path = textfile.Absolute(f.path) })
+	content, err := textfile.Read(f.path)
 	return address.Split(string(content)), err
 }

@@ -36,6 +36,18 @@ func TestFrom(t *testing.T) {
 }
 
 // The file source accepts the formats in which editors save text.
+func TestFileAfterChdir(t *testing.T) {
+	t.Chdir(t.TempDir())
+	require.NoError(t, os.WriteFile("nodes", []byte("10.0.0.1:9490"), 0o600))
+	source, err := discover.From("file:nodes")
+	require.NoError(t, err)
+	for range 2 {
+		_, err := source.Discover(t.Context())
+		require.NoError(t, err)
+		t.Chdir(t.TempDir())
+	}
+}
+
 func TestFile(t *testing.T) {
 	addresses := []string{"10.0.0.1:9490", "db-2.example:9490"}
 	in16 := func(s string) string {

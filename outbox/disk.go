@@ -50,6 +50,7 @@ func (s *spool) open() error {
 		return errors.Join(err, files.Close())
 	}
 	s.db, s.dbFiles = db, files
+	datadir.KeepOwner(s.dir) // the process may drop root before it reopens the database
 	return nil
 }
 

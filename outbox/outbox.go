@@ -99,7 +99,14 @@ type Outbox struct {
 // Open returns [skiff.ErrInUse] if the outbox is already open, and [skiff.ErrMismatch] if the
 // directory contains other data.
 func Open(dir string, connect func(context.Context) (*skiff.DB, error), o Options) (*Outbox, error) {
-	return open(dir, func() (storage.Files, error) { return dirFiles(dir) }, connect, o)
+	path, err := filepath.Abs(dir) // it is opened again after a disk error, perhaps after a Chdir
+	if err != nil {
+		return nil, fmt.Errorf("open outbox: %w", err)
+	}
+	if dir != "" { // "" is the working directory, whose other files must keep their owners
+		dir = path
+	}
+	return open(dir, func() (storage.Files, error) { return dirFiles(path) }, connect, o)
 }
 
 // dirFiles opens the files in a directory. It refuses a directory that is in use or belongs to a

@@ -3,9 +3,13 @@ package textfile
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
 )
 
 // ByteOrderMark is the prefix that Windows programs write at the start of a UTF-8 text file.
@@ -36,6 +40,27 @@ var ErrBareCR = errors.New(`a carriage return (CR) alone does not end a line: co
 func HasBareCR(line []byte) bool {
 	line = bytes.TrimRight(line, "\r")
 	return bytes.Count(line, []byte("\r")) > bytes.Count(line, []byte("\r\n"))
+}
+
+// Absolute returns a name for the same file that a later Chdir does not affect. Unlike filepath.Abs,
+// it keeps "", and the meaning of ".." after a symbolic link. It returns name if the working
+// directory cannot be reached from the root.
+func Absolute(name string) string {
+	if name == "" || filepath.IsAbs(name) {
+		return name
+	}
+	if runtime.GOOS == "windows" { // it resolves ".." lexically, and has a working directory per drive
+		path, _ := filepath.Abs(name)
+		return cmp.Or(path, name)
+	}
+	dir, err := os.Getwd()
+	if err == nil {
+		dir, err = filepath.EvalSymlinks(dir)
+	}
+	if err != nil {
+		return name
+	}
+	return strings.TrimSuffix(dir, "/") + "/" + name
 }
 
 // Read reads a small file, without its byte-order mark.

@@ -10,50 +10,27 @@ import (
 	"os"
 	"slices"
 	"time"
+
+	"github.com/skiffdb/skiff/internal/base/textfile"
 )
 
 // credentials is an immutable snapshot of the certificate, key and CA files.
 type credentials struct {
 	certificates []tls.Certificate // at most one
 	authorities  *x509.CertPool
-	versions     [3]fileVersion // in the order of Config.files
-	expiry       time.Time      // see Layer.Expiry
+	expiry       time.Time // see Layer.Expiry
 }
 
-// fileVersion identifies one version of a file, by inode, size and modification time.
-type fileVersion struct{ os.FileInfo }
-
-// is reports whether v and other are the same version of a file. Two zero values are the same.
-func (v fileVersion) is(other fileVersion) bool {
-	if v.FileInfo == nil || other.FileInfo == nil {
-		return v == other
+// absolute returns c with paths that a later Chdir does not affect.
+func (c Config) absolute() Config {
+	for _, name := range []*string{&c.CertFile, &c.KeyFile, &c.CAFile} {
+		*name = textfile.Absolute(*name)
 	}
-	return os.SameFile(v, other) && v.Size() == other.Size() && v.ModTime().Equal(other.ModTime())
-}
-
-func (c Config) files() [3]string { return [3]string{c.CertFile, c.KeyFile, c.CAFile} }
-
-// versions returns the current version of each file. It is zero for a file that is not configured.
-func (c Config) versions() (v [3]fileVersion, err error) {
-	for i, name := range c.files() {
-		if name == "" {
-			continue
-		}
-		info, err := os.Stat(name)
-		if err != nil {
-			return v, err
-		}
-		v[i] = fileVersion{info}
-	}
-	return v, nil
+	return c
 }
 
 // load reads and parses the certificate, key and CA files.
 func (c Config) load() (*credentials, error) {
-	versions, err := c.versions() // before reading, so that a later change is noticed
-	if err != nil {
-		return nil, err
-	}
 	var certificates []tls.Certificate
 	if c.CertFile != "" {
 		certificate, err := loadPair(c.CertFile, c.KeyFile)
@@ -66,7 +43,7 @@ func (c Config) load() (*credentials, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", c.CAFile, err)
 	}
-	creds := &credentials{certificates: certificates, authorities: authorities, versions: versions}
+	creds := &credentials{certificates: certificates, authorities: authorities}
 	if len(certificates) > 0 {
 		creds.expiry = chainExpiry(certificates[0], authorities)
 	}
@@ -134,10 +111,10 @@ func loadAuthorities(name string) (*x509.CertPool, error) {
 
 var errNoAuthority = errors.New("no certificate in PEM format")
 
-// checkEvery is the minimum time between two checks for changed files.
+// checkEvery is the minimum time between two reloads of the files.
 const checkEvery = time.Second
 
-// current returns the latest usable credentials, reloading the files if they have changed. While
+// current returns the latest usable credentials, reloading the files every checkEvery. While
 // the files are being replaced, a certificate may not match its key; current then returns the
 // previous credentials. Only one caller checks the files. Other callers do not wait for it, because
 // the disk may be hung.
@@ -152,7 +129,7 @@ func (l *Layer) current() *credentials {
 	l.checking = true
 	l.mu.Unlock()
 
-	creds, err := l.reload(previous, memberAddr)
+	creds, err := l.reload(memberAddr)
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -165,16 +142,9 @@ func (l *Layer) current() *credentials {
 	return l.creds
 }
 
-// reload loads the files if they have changed, and otherwise returns previous. It fails if the new
-// certificate is not valid for memberAddr, this process's address; see checkMember.
-func (l *Layer) reload(previous *credentials, memberAddr string) (*credentials, error) {
-	versions, err := l.config.versions()
-	if err != nil {
-		return nil, err
-	}
-	if slices.EqualFunc(versions[:], previous.versions[:], fileVersion.is) {
-		return previous, nil
-	}
+// reload loads the files again. It fails if the new certificate is not valid for memberAddr, this
+// process's address; see checkMember.
+func (l *Layer) reload(memberAddr string) (*credentials, error) {
 	creds, err := l.config.load()
 	if err != nil {
 		return nil, err

@@ -50,7 +50,7 @@ func New(c Config) (*Layer, error) {
 		creds, err := c.load()
 		switch {
 		case err == nil:
-			return &Layer{config: c, creds: creds, checked: time.Now()}, nil
+			return &Layer{config: c.absolute(), creds: creds, checked: time.Now()}, nil
 		case try == maxRetries:
 			return nil, fmt.Errorf("TLS: %w", err)
 		}

@@ -84,7 +84,7 @@ func TestByteOrderMark(t *testing.T) {
 	p, err := newAuthority(t, dir).Member([]string{"db-1.example"}, time.Hour)
 	require.NoError(t, err)
 	c := write(t, dir, p)
-	for _, name := range c.files() {
+	for _, name := range []string{c.CertFile, c.KeyFile, c.CAFile} {
 		content, err := os.ReadFile(name)
 		if err == nil {
 			err = os.WriteFile(name, append([]byte("\ufeff"), content...), 0o600)
@@ -110,8 +110,10 @@ func TestReload(t *testing.T) {
 		return p
 	}
 	c := write(t, dir, load("a.example"))
-	l, err := New(c)
+	t.Chdir(dir)
+	l, err := New(Config{CertFile: filepath.Base(c.CertFile), KeyFile: filepath.Base(c.KeyFile), CAFile: filepath.Base(c.CAFile)})
 	require.NoError(t, err)
+	t.Chdir(t.TempDir()) // relative paths keep their meaning
 	next, wrong := load("a.example"), load("longer.example")
 	names := map[string]string{} // by certificate
 	for name, p := range map[string]Pair{"the next": next, "another host's": wrong} {
@@ -140,8 +142,6 @@ func TestReload(t *testing.T) {
 	} {
 		if step.content != nil {
 			require.NoError(t, os.WriteFile(step.file, step.content, 0o600))
-			later := time.Now().Add(time.Duration(len(step.name)) * time.Second)
-			require.NoError(t, os.Chtimes(step.file, later, later))
 		}
 		if got := current(); got != step.want {
 			t.Errorf("%s: the certificate is that of %s, want %s", step.name, got, step.want)
