@@ -31,6 +31,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine"
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 	"github.com/skiffdb/skiff/internal/storage"
+	"github.com/skiffdb/skiff/internal/storage/datadir"
 	"github.com/skiffdb/skiff/internal/storage/disk"
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
@@ -243,8 +244,8 @@ func (n *Node) parts() testhook.Parts {
 	}
 }
 
-// disk returns the node's storage: a disk that a test has injected through the context of Start, or
-// otherwise the storage that the options select.
+// disk returns the node's storage: a disk that a test or "skiff serve" has injected through the
+// context of Start, or otherwise the storage that the options select.
 func (n *Node) disk(ctx context.Context) disk.Disk {
 	injected := disk.From(ctx)
 	switch {
@@ -291,6 +292,9 @@ func (n *Node) openState(ctx context.Context) (err error) {
 	}
 	if err := n.openMembership(); err != nil {
 		return err
+	}
+	if dir, isDirectory := n.volume.(disk.Dir); isDirectory {
+		datadir.KeepOwner(dir.Path()) // a program that runs as root may drop its privileges after Start
 	}
 	return n.volume.SyncDirEntries()
 }

@@ -10,7 +10,6 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/latency"
 	"github.com/skiffdb/skiff/internal/node/database"
-	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
@@ -203,7 +202,7 @@ func (n *Node) Stats() Stats {
 	space := n.diskSpace.report()
 	s.DiskFree, s.DiskReserve = space.Free, space.Reserve
 	if !n.options.InMemory {
-		s.DiskSize = datadir.Capacity(n.options.Dir)
+		s.DiskSize = datadir.Capacity(n.stateRoot.Path(""))
 	}
 	s.TLS = n.options.TLS.mode()
 	s.CertificateExpiry = n.security.Expiry()
@@ -211,12 +210,10 @@ func (n *Node) Stats() Stats {
 	s.Clients.Connections, s.Clients.Refused = n.network.Clients()
 	s.Clients.Memory = n.clients.MemoryHeld()
 	s.SnapshotTransfers = n.snapshotTransfers()
-	_ = n.fsm.Read(func(st *storage.Store) error { // on an error the fields stay zero
-		m, err := st.Marker()
-		s.SnapshotIndex, s.SnapshotTerm = m.Index, m.Term
-		s.StateSize = st.Size()
-		return err
-	})
+	store := n.fsm.Store()
+	snapshot := store.Marked()
+	s.SnapshotIndex, s.SnapshotTerm = snapshot.Index, snapshot.Term
+	s.StateSize = store.Size()
 	return s
 }
 

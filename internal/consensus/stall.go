@@ -1,13 +1,14 @@
 package consensus
 
 import (
+	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
 
-	"sync"
-
+	"github.com/skiffdb/skiff/internal/base/descriptors"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
@@ -18,6 +19,8 @@ import (
 // and wait forever (hashicorp/raft issues 503 and 614). So while a write to the log or the state
 // store takes longer than maxStall, the member sends nothing as a leader and does not campaign. The
 // other members then elect a new leader.
+
+var errNoDescriptor = errors.New("the process has no file descriptor left; close connections, or raise its limit")
 
 // maxStall returns how long a write may take before the member counts as stalled. The limit is
 // twice the longest write so far, clamped to between 4 and 32 heartbeat timeouts. A disk that is
@@ -61,6 +64,9 @@ func (r *Raft) watchStalls() {
 	for range syncutil.Every(r.ctx, r.config.HeartbeatTimeout) {
 		err := r.stalled()
 		if err != nil && !warned {
+			if descriptors.Awaited() {
+				err = fmt.Errorf("%w: %w", err, errNoDescriptor)
+			}
 			r.config.Node.Warn(err, "disk writes are stalled; this node will not lead until they complete")
 		}
 		warned = err != nil
@@ -91,6 +97,9 @@ func (r *Raft) Hung() error {
 	stateWrite, _ := r.applyWatch.Times()
 	if max(logWrite, stateWrite) < hungAfter {
 		return nil
+	}
+	if descriptors.Awaited() {
+		return fmt.Errorf("%s: %w", HungText, errNoDescriptor)
 	}
 	return fmt.Errorf("%s: a write has not returned after %v", HungText, hungAfter)
 }

@@ -211,5 +211,9 @@ func (s *Store) WriteMarked(b *Batch, m Marker) error {
 		return err
 	}
 	defer s.mu.RUnlock()
-	return s.write(b, &opt.WriteOptions{Sync: true})
+	err := s.write(b, &opt.WriteOptions{Sync: true})
+	if err == nil {
+		s.marked.Store(&m.Position)
+	}
+	return err
 }

@@ -86,8 +86,15 @@ func (r dirRoot) List() ([]string, error) {
 	return states, nil
 }
 
-func (r dirRoot) Open(name string) (Files, error) { return openDirFiles(r.Path(name)) }
-func (r dirRoot) Remove(name string) error        { return os.RemoveAll(r.Path(name)) }
+func (r dirRoot) Open(name string) (Files, error) {
+	defer datadir.InheritOwner(r.Path(name)) // the process may drop root while it uses the store
+	return openDirFiles(r.Path(name))
+}
+
+// Remove waits if no file descriptor is free, or the store would take space until the next start.
+func (r dirRoot) Remove(name string) error {
+	return descriptors.AwaitDone(func() error { return os.RemoveAll(r.Path(name)) })
+}
 
 func (r dirRoot) Current() (string, error) {
 	name, err := os.ReadFile(r.Path(CurrentFile))
@@ -131,7 +138,11 @@ func (f dirFiles) Create(fd storage.FileDesc) (storage.Writer, error) {
 // osWriter is a file of the operating system.
 type osWriter struct{ storage.Writer }
 
-func (w osWriter) Sync() error { return fsync.File(w.Writer) }
+// Sync waits if no file descriptor is free: after it has synced a manifest, goleveldb opens the
+// directory. Only that step can lack a descriptor, so a failed fsync is never repeated.
+func (w osWriter) Sync() error {
+	return descriptors.AwaitDone(func() error { return fsync.File(w.Writer) })
+}
 
 // Open implements storage.Storage. It waits if no file descriptor is free.
 func (f dirFiles) Open(fd storage.FileDesc) (storage.Reader, error) {
@@ -144,6 +155,7 @@ func (f dirFiles) SetMeta(fd storage.FileDesc) error {
 	if err := descriptors.AwaitDone(func() error { return f.Storage.SetMeta(fd) }); err != nil {
 		return err
 	}
+	datadir.InheritOwner(filepath.Join(f.path, CurrentFile+".bak")) // the next call overwrites it, perhaps without root
 	return f.SyncDirEntries()
 }
 

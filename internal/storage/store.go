@@ -50,6 +50,8 @@ type Store struct {
 	tableSize  int64                            // target size of a table, in bytes
 	blockCache *growingCache                    // nil if the block cache has a fixed size
 
+	marked atomic.Pointer[Position] // see Marked
+
 	writing  chan struct{} // a lock that is held during each write, see rewrite
 	onDamage *damageHook
 	failure  *failure

@@ -2,6 +2,7 @@ package storage
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -98,7 +99,17 @@ func (s *Store) Configuration() (Configuration, error) {
 
 // Marker returns the latest Raft snapshot, or zero if no snapshot was taken. A snapshot is only a
 // record of the log position up to which the store is durable.
-func (s *Store) Marker() (Marker, error) { return getSystem[Marker](s.getSystem, keyMarker) }
+func (s *Store) Marker() (Marker, error) {
+	m, err := getSystem[Marker](s.getSystem, keyMarker)
+	if err == nil {
+		s.marked.CompareAndSwap(nil, &m.Position)
+	}
+	return m, err
+}
+
+// Marked returns the position of the latest marker without using the disk. It is zero until a marker
+// has been read or written.
+func (s *Store) Marked() Position { return *cmp.Or(s.marked.Load(), &Position{}) }
 
 // Level returns the feature level, zero if no entry has raised it.
 func (s *Store) Level() (Level, error) { return getSystem[Level](s.getSystem, keyLevel) }

@@ -6,6 +6,7 @@ package descriptors
 import (
 	"errors"
 	"math"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -73,6 +74,12 @@ const (
 	lastWait     = 500 * time.Millisecond
 )
 
+// waiting counts the calls of Await whose first attempt has failed. It is global, like the limit.
+var waiting atomic.Int32
+
+// Awaited reports whether any goroutine of this process is waiting for a descriptor.
+func Awaited() bool { return waiting.Load() > 0 }
+
 // Await calls open, and retries for up to 30 seconds while it fails for lack of file descriptors.
 func Await[T any](open func() (T, error)) (T, error) {
 	wait := firstWait
@@ -80,6 +87,10 @@ func Await[T any](open func() (T, error)) (T, error) {
 		opened, err := open()
 		if !Exhausted(err) || time.Since(begun) >= awaitTimeout {
 			return opened, err
+		}
+		if wait == firstWait {
+			waiting.Add(1)
+			defer waiting.Add(-1)
 		}
 		time.Sleep(wait)
 	}

@@ -241,6 +241,7 @@ func (d *Dir) write(id Identity) error {
 	if err != nil {
 		return fmt.Errorf("encode identity: %w", err)
 	}
+	defer InheritOwner(d.Path(identityName)) // checkPresent must read it after the process has dropped root
 	return WriteFileAtomic(d.Path(identityName), data)
 }
 

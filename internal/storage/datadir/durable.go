@@ -67,7 +67,7 @@ func MakeDir(path string) error {
 		return err
 	}
 	if err := os.Mkdir(path, 0o700); err == nil {
-		inheritOwner(path)
+		InheritOwner(path)
 	} else if exists, statErr := isDir(path); !exists { // otherwise another process created it first
 		return cmp.Or(statErr, err)
 	}

@@ -10,4 +10,5 @@ func KeepOwner(string) {}
 // GiveTo does nothing.
 func GiveTo(string, fs.FileInfo) {}
 
-func inheritOwner(string) {}
+// InheritOwner does nothing.
+func InheritOwner(string) {}

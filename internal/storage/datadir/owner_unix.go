@@ -61,9 +61,9 @@ func owner(file fs.FileInfo) *syscall.Stat_t {
 	return &syscall.Stat_t{}
 }
 
-// inheritOwner changes the owner of a new directory to the owner of its parent, if this process
-// runs as root.
-func inheritOwner(path string) {
+// InheritOwner changes the owner of a new file or directory to the owner of its parent, if this
+// process runs as root.
+func InheritOwner(path string) {
 	if parent, err := os.Stat(filepath.Dir(path)); err == nil {
 		GiveTo(path, parent)
 	}

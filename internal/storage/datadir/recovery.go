@@ -41,7 +41,23 @@ func (r *Recovery) Last() uint64 { return cmp.Or(r.LastIndex, r.Index-1) }
 
 // OpenExisting locks any node's data directory, even if a recovery or a relocation was interrupted.
 // It returns the same errors as [ReadIdentity], or an [*InUseError].
-func OpenExisting(path string) (*Dir, error) {
+func OpenExisting(path string) (*Dir, error) { return openExisting(path, "being recovered") }
+
+// Reopen is like [Open], but creates nothing. It returns [ErrNone] if there is no data directory.
+func Reopen(path, address, logStore string) (*Dir, error) {
+	d, err := openExisting(path, address)
+	if err != nil {
+		return nil, err
+	}
+	if err := d.identity.Check(d.path, address, logStore); err != nil {
+		_ = d.lock.Close() // err is the more useful error
+		return nil, err
+	}
+	return d, nil
+}
+
+// openExisting implements OpenExisting. holder describes this process in the lock file.
+func openExisting(path, holder string) (*Dir, error) {
 	path, err := filepath.Abs(path)
 	if err != nil {
 		return nil, fmt.Errorf("data directory: %w", err)
@@ -49,7 +65,7 @@ func OpenExisting(path string) (*Dir, error) {
 	if _, err := ReadIdentity(path); err != nil {
 		return nil, err // before LOCK is created
 	}
-	lock, err := lockDir(path, "being recovered")
+	lock, err := lockDir(path, holder)
 	if err != nil {
 		return nil, err
 	}
