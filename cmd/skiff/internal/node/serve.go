@@ -321,15 +321,13 @@ func (s *nodeServer) runNode(ctx context.Context) (started bool, err error) {
 			err = fmt.Errorf("%w: %w", errRepairable, err)
 		}
 	}()
-	s.used.laterStarts++
-	switch err := node.Start(ctx); {
+	switch err := s.startNode(ctx, node); {
 	case err != nil && ctx.Err() != nil:
 		return false, nil // stopped by a signal before the start was complete
 	case err != nil:
 		return false, err
 	}
 	makeCurrent()
-	s.rememberDir()
 	s.hasOtherMembers = len(node.Stats().Peers) > 1
 	if o.AwaitJoin {
 		fmt.Fprintf(e.Stderr, "waiting %s\n", node.Address())
@@ -392,7 +390,7 @@ func (s *nodeServer) superviseNode(ctx context.Context, node *skiff.Node) error 
 	catchingUp.Wait()
 	if err == nil {
 		s.confirmMember(node)
-		s.rememberDir() // a new cluster has its ID now
+		s.used.remember() // a new cluster has its ID now
 		fmt.Fprintf(e.Stderr, "ready %s\n", node.Address())
 		s.notifyReady()
 		err = s.awaitStop(ctx, node)

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -9,6 +10,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
+	"github.com/skiffdb/skiff/internal/storage/disk"
 )
 
 // This file has what "skiff serve" decides from the content of --dir.
@@ -83,8 +85,9 @@ func (s *nodeServer) mayRejoin() bool {
 // directory. Otherwise they would serve whatever is on the mount point of a volume that was
 // unmounted for fsck: a new, empty database, or an older copy of the data.
 type usedDir struct {
-	opened bool
-	// identity is from the latest successful start. It is zero if it could not be read.
+	volume disk.Volume // of the latest node; nil until one has opened the directory
+	opened bool        // a node has started successfully
+	// identity is from the latest successful start.
 	identity datadir.Identity
 	// laterStarts counts the calls of Node.Start since then. One that fails may or may not have
 	// recorded itself in the directory.
@@ -95,24 +98,62 @@ type usedDir struct {
 // has the same cluster ID, but other starts.
 func (u *usedDir) matches(id datadir.Identity) bool {
 	used := u.identity
-	switch {
-	case used.StartNonce == "":
-		return true
-	case used.ClusterID != "" && id.ClusterID != used.ClusterID:
+	if used.ClusterID != "" && id.ClusterID != used.ClusterID {
 		return false
 	}
 	return id.StartNonce == used.StartNonce || used.Start < id.Start && id.Start <= used.Start+u.laterStarts
 }
 
-// rememberDir records the data directory of the running node.
-func (s *nodeServer) rememberDir() {
-	id, err := s.storedIdentity()
-	switch {
-	case err == nil && s.used.matches(id):
-		*s.used = usedDir{opened: true, identity: id}
-	case !errors.Is(err, datadir.ErrNone):
-		s.used.opened = true
+// remember records the data directory of the running node. It does not read the directory, which
+// may be gone already.
+func (u *usedDir) remember() {
+	if u.volume != nil {
+		u.opened, u.identity, u.laterStarts = true, u.volume.Identity(), 0
 	}
+}
+
+// guardedDir is a data directory that opens only if it is the used one. The directory can vanish
+// after checkDir, and a check after Node.Start would come too late: the node serves by then.
+type guardedDir struct {
+	disk.Directory
+	used *usedDir
+}
+
+// Open implements disk.Disk.
+func (g guardedDir) Open(address, logStore string) (_ disk.Volume, err error) {
+	if g.used.opened {
+		g.used.volume, err = g.reopen(address, logStore)
+	} else {
+		g.used.volume, err = g.Directory.Open(address, logStore)
+	}
+	return g.used.volume, err
+}
+
+func (g guardedDir) reopen(address, logStore string) (disk.Volume, error) {
+	gone := fmt.Errorf("%w: %s", datadir.ErrGone, g.Directory)
+	dir, err := datadir.Reopen(string(g.Directory), address, logStore)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, gone
+	case err != nil:
+		return nil, err
+	case !g.used.matches(dir.Identity()) || dir.CheckPresent() != nil:
+		return nil, errors.Join(gone, dir.Close())
+	}
+	g.used.laterStarts++
+	return disk.Dir{Dir: dir}, nil
+}
+
+// startNode starts a node. After the first start, it accepts only the same data directory.
+func (s *nodeServer) startNode(ctx context.Context, node *skiff.Node) error {
+	if !s.options.InMemory {
+		ctx = disk.With(ctx, guardedDir{disk.Directory(s.options.Dir), s.used})
+	}
+	if err := node.Start(ctx); err != nil {
+		return err
+	}
+	s.used.remember()
+	return nil
 }
 
 // errUnreadableDir means that the file system cannot tell whether the used directory is there.
