@@ -43,6 +43,7 @@ type Port struct {
 	mu              sync.Mutex
 	nodes           map[string]*Endpoint  // by group name; nil while the node is starting
 	awaitingPreface map[net.Conn]struct{} // connections whose preface has not arrived
+	startingUntil   time.Time             // see startupPeriod
 }
 
 // PortConfig configures a Port. Address, Listener and Timeout are required.
@@ -70,6 +71,10 @@ type PortConfig struct {
 // requests that they forward for their clients.
 const nodeMemory = 256 << 20
 
+// startupPeriod is how long a shared Port tells the dialers of unknown groups to retry. It opens
+// before its nodes are created, and each of them registers its group before it touches the disk.
+const startupPeriod = time.Second
+
 // NewPort returns a Port. It accepts no connections until Serve is called.
 func NewPort(c PortConfig) *Port {
 	if c.Warn == nil {
@@ -87,6 +92,7 @@ func NewPort(c PortConfig) *Port {
 	}
 	p := &Port{
 		config:          c,
+		startingUntil:   time.Now().Add(startupPeriod),
 		memory:          budget.NewMemory(nodeMemory, c.LargestRequest),
 		clients:         newClientLimit(c.MaxClients, perNode),
 		handshakes:      make(chan struct{}, descriptors.Plan().Arriving),
@@ -150,6 +156,7 @@ func (p *Port) Remove(group string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.nodes, group)
+	p.startingUntil = time.Time{} // this group is not starting
 }
 
 // acquireEndpoint returns the Endpoint of a group. It returns nil if the group is unknown, or if
@@ -162,7 +169,8 @@ func (p *Port) acquireEndpoint(group string) (e *Endpoint, starting bool) {
 	if e != nil {
 		e.wg.Add(1)
 	}
-	return e, known && e == nil
+	mayRegister := p.config.Shared && group != "" && time.Now().Before(p.startingUntil)
+	return e, e == nil && (known || mayRegister)
 }
 
 // acceptLoop accepts connections until the Port stops. It waits for a handshake slot before each

@@ -157,6 +157,7 @@ func TestMissingGroup(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		m := newMachines(t, 1, nil)
 		m.startAll("customers")
+		time.Sleep(time.Second) // until then, further groups may be starting
 		for _, missing := range []string{"10.0.0.1:9163/orders", "10.0.0.1:9163"} {
 			begun := time.Now()
 			_, err := m.dial(skiff.DialOptions{}, missing)
@@ -413,4 +414,20 @@ func TestOptionsOfNetworks(t *testing.T) {
 	clustertest.WantOptionError(t, err, "Listen[0]")
 	_, err = skiff.Dial(t.Context(), []string{"10.0.0.1:9163/a", "10.0.0.2:9163"}, skiff.DialOptions{})
 	clustertest.WantOptionError(t, err, "addresses[1]")
+}
+
+// A server opens its port before it starts its groups.
+func TestDialWaitsForStartingServer(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		m := newMachines(t, 1, nil)
+		dialed := make(chan error)
+		go func() {
+			_, err := m.dial(skiff.DialOptions{}, "10.0.0.1:9163/orders")
+			dialed <- err
+		}()
+		time.Sleep(100 * time.Millisecond)
+		m.startAll("orders")
+		require.NoError(t, <-dialed)
+	})
 }
