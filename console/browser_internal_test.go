@@ -81,11 +81,11 @@ func (w unsized) WriteHeader(status int) {
 // key until each node has it, since an election can interrupt the write.
 const watch = `{
 const say = text => fetch("said", { method: "POST", body: text }), keys = () => [...document.querySelectorAll(".keys")].map(e => e.textContent);
-document.getElementById("value").value = "<i>green</i>";
-setInterval(() => keys().every(k => k) || document.querySelector("#play button").click(), 2000);
+const input = document.getElementById("value"), write = () => { input.value = "<i>green</i>"; document.querySelector("#play button").click(); };
+setInterval(() => keys().every(k => k) || write(), 2000);
 new MutationObserver(() => say(document.title)).observe(document.querySelector("title"), { childList: true });
 const dashes = () => [...document.querySelectorAll("#still > path")].map(e => e.getAttribute("stroke-dasharray"));
-new MutationObserver(() => say(keys().join(", ") + "; dashes: " + dashes())).observe(document.getElementById("zones"), { childList: true, subtree: true });
+new MutationObserver(() => say(keys().join(", ") + "; next: " + input.value + "; dashes: " + dashes())).observe(document.getElementById("zones"), { childList: true, subtree: true });
 }`
 
 // openPage opens a page with a script in a browser, for the rest of the test. says waits until the
@@ -143,7 +143,7 @@ func TestPageInBrowser(t *testing.T) {
 		page.ServeHTTP(w, r)
 	}), watch)
 	says("Skiff: Healthy: 3 of 3 voters are up")
-	says("colour = <i>green</i>, colour = <i>green</i>, colour = <i>green</i>; dashes: none,none,none")
+	says("colour = <i>green</i>, colour = <i>green</i>, colour = <i>green</i>; next: <i>green</i> 2; dashes: none,none,none")
 	leader := p.c.WaitLeader()
 	before := asked.Load()
 	require.NoError(t, p.Stop(leader))

@@ -97,7 +97,7 @@ func (s *situation) diagnoseNoLeader() diagnosis {
 			connectionAdvice("this node", hiddenLeader), noCommand}
 	case s.spareVoters() < 0: // fewer voters are reachable than a quorum
 		return s.diagnoseNoQuorum(lost)
-	case takesLong && len(s.cuts) > 0: // a demo cluster with partitioned links
+	case s.cutsPreventQuorum():
 		return diagnosis{signBad, "No quorum: no node can reach a majority.",
 			"Writes are blocked; committed data is safe. Reconnect a link.", noCommand}
 	case takesLong:

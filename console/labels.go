@@ -86,6 +86,8 @@ func (s *situation) hint() string {
 	switch {
 	case s.spareVoters() < 0: // fewer voters are reachable than a quorum
 		return "Without a quorum, no write can commit. Start a node."
+	case s.cutsPreventQuorum():
+		return "Without a quorum, no write can commit. Reconnect a link."
 	case leader == nil:
 		return "Nodes that can reach a majority elect a new leader."
 	case len(s.cuts) > 0:
@@ -116,7 +118,7 @@ func (s *situation) raftMetrics() [][2]string {
 	return [][2]string{
 		{"Term", formatCount(term)},
 		{"Commit index", formatCount(commit)},
-		{"Quorum", fmt.Sprintf("%d of %d", s.majority(), len(s.voters()))},
+		{"Quorum needs", fmt.Sprintf("%d of %d", s.majority(), len(s.voters()))},
 		{"Failures tolerated", formatCount(max(s.tolerance(), 0))},
 	}
 }

@@ -96,7 +96,7 @@ func TestRatesOfTheCluster(t *testing.T) {
 func TestRaftMetrics(t *testing.T) {
 	s := three().kill(1, 0).with(func(s *situation) { s.members[2].Lag = 12 })
 	v := newView(s, nil, newHistory(), nil)
-	want := [][2]string{{"Term", "7"}, {"Commit index", "48,211,904"}, {"Quorum", "2 of 3"}, {"Failures tolerated", "0"}}
+	want := [][2]string{{"Term", "7"}, {"Commit index", "48,211,904"}, {"Quorum needs", "2 of 3"}, {"Failures tolerated", "0"}}
 	if !slices.Equal(v.Figures, want) || v.Members[2].State != "in sync, lag 12" {
 		t.Errorf("figures %q, state %q", v.Figures, v.Members[2].State)
 	}

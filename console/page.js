@@ -288,7 +288,12 @@ async function change(what) { // only in a playground
   failure = [await answer.text(), performance.now() + 5000];
   set($("hint"), failure[0]);
 }
-$("play").onsubmit = e => { e.preventDefault(); change({ do: "write", key: $("key").value, value: $("value").value }); };
+$("play").onsubmit = e => {
+  e.preventDefault();
+  const value = $("value").value, [, text, count = 1] = value.match(/^(.*?)(?: (\d{1,9}))?$/s);
+  change({ do: "write", key: $("key").value, value });
+  $("value").value = `${text} ${+count + 1}`; // with the same value again, a partitioned node would look current
+};
 $("curves").onpointermove = e => point((1 - (e.clientX - $("curves").getBoundingClientRect().x) / $("curves").clientWidth) * 600);
 $("curves").onpointerleave = $("curves").onblur = () => point(null);
 $("curves").onkeydown = e => { const by = { ArrowLeft: 3, ArrowRight: -3, PageUp: 60, PageDown: -60 }[e.key]; if (by) { e.preventDefault(); point((cursor ?? 0) + by); } };

@@ -127,6 +127,24 @@ func TestPlayground(t *testing.T) {
 	})
 }
 
+// A playground knows its partitions, so it does not announce an election that cannot succeed.
+func TestPartitionsWithoutQuorum(t *testing.T) {
+	for _, test := range []struct {
+		s    *situation
+		cuts [][2]int
+		want string
+	}{
+		{three().elect(-1), [][2]int{{0, 1}, {0, 2}}, "Electing"},
+		{three().elect(-1), [][2]int{{0, 1}, {0, 2}, {1, 2}}, "No quorum"},
+		{three().elect(-1).kill(0, 1), [][2]int{{0, 2}}, "No quorum"},
+	} {
+		test.s.playground, test.s.cuts = true, test.cuts
+		if got := test.s.diagnose().Head; !strings.HasPrefix(got, test.want) {
+			t.Errorf("with the partitions %v: got %q, want %q", test.cuts, got, test.want)
+		}
+	}
+}
+
 // Keys that look the same after clipping count separately. Otherwise the page would read all keys
 // of a node each second.
 func TestShowsKeysThatLookTheSame(t *testing.T) {

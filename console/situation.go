@@ -102,6 +102,15 @@ func (s *situation) isCut(a, b *member) bool {
 	return slices.Contains(s.cuts, pair)
 }
 
+// cutsPreventQuorum reports whether a playground's partitions leave no voter connected to a majority.
+func (s *situation) cutsPreventQuorum() bool {
+	running := s.filter(func(m *member) bool { return m.Voter && m.isRunning() })
+	return len(s.cuts) > 0 && !slices.ContainsFunc(running, func(candidate *member) bool {
+		reached := slices.DeleteFunc(slices.Clone(running), func(m *member) bool { return s.isCut(candidate, m) })
+		return len(reached) >= s.majority()
+	})
+}
+
 // spareVoters returns how many voters are reachable beyond a quorum. It is negative without a quorum.
 func (s *situation) spareVoters() int { return len(s.voters()) - len(s.lostVoters()) - s.majority() }
 

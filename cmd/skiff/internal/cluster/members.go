@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -11,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
+	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
 // membershipTimeout is long enough for a new member to receive the data.
@@ -44,10 +46,24 @@ has enough voters, the node becomes a standby.`,
 			options = append(options, skiff.AsNonvoter)
 		}
 		return requestAbout(cmd.Context(), c, args[0], func(ctx context.Context, cluster skiff.Cluster) error {
-			return retryUntilStarted(ctx, func() error { return cluster.Join(ctx, args[0], options...) })
+			err := retryUntilStarted(ctx, func() error { return cluster.Join(ctx, args[0], options...) })
+			if err == nil && *nonvoter {
+				warnIfVoter(ctx, e, cluster, args[0])
+			}
+			return err
 		})
 	}
 	return cmd
+}
+
+// warnIfVoter warns if "join --nonvoter" has left a node a voter.
+func warnIfVoter(ctx context.Context, e *cli.Env, cluster skiff.Cluster, node string) {
+	canonical, _ := address.Canonical(node) // Join has accepted it
+	peers, _ := cluster.Peers(ctx)          // an error only costs the warning
+	if slices.ContainsFunc(peers, func(p skiff.MemberStatus) bool { return p.Address == canonical && p.Voter }) {
+		fmt.Fprintf(e.Stderr, "warning: %s stays a voter, since 'skiff join' cannot demote one; "+
+			"run 'skiff leave' and join it again, or 'skiff weaken' to keep it from leading\n", node)
+	}
 }
 
 // startTimeout is how long "join" retries an unreachable node, which may still be starting.

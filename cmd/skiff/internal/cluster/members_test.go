@@ -33,6 +33,9 @@ func TestMembership(t *testing.T) {
 		t.Errorf("peers:\n%s", got)
 	}
 	c.OK(t, "join", third)
+	if r := c.Run(t, "join", third, "--nonvoter"); r.Code != 0 || !strings.Contains(r.Stderr, "stays a voter") {
+		t.Errorf("a voter with --nonvoter: got %+v, want a warning", r)
+	}
 	c.OK(t, "join", second) // waits until the node is a voter
 	if got := voters(); strings.Contains(got, "nonvoter") || strings.Count(got, "voter") != 3 {
 		t.Errorf("peers:\n%s", got)

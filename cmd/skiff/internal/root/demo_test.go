@@ -25,10 +25,10 @@ skiff batch 'put a 1' 'put b 2' 'del k'
 expect 'a\t1\nb\t2' on follower scan
 
 # What is acknowledged survives the leader.
-kill leader
+stop leader
 expect 1 on leader get a
 on follower put c 3
-restart
+start
 expect 3 on 1 get c
 expect 3 on 2 get c
 expect 3 on 3 get c

@@ -148,7 +148,7 @@ func (s *shell) newPrefixCmd(
 
 func (s *shell) newKillCmd() *cobra.Command {
 	return &cobra.Command{
-		Use: "kill NODE", Short: "Crash a node; if it was the current node, select another",
+		Use: "kill NODE", Aliases: []string{"stop"}, Short: "Crash a node; if it was the current node, select another",
 		Args: cobra.ExactArgs(1), ValidArgsFunction: s.completeNode,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			n, err := s.find(cmd.Context(), args[0])
@@ -183,7 +183,7 @@ func (s *shell) failOverIfKilled() {
 
 func (s *shell) newRestartCmd() *cobra.Command {
 	return &cobra.Command{
-		Use: "restart [NODE]", Short: "Restart a killed node, or all killed nodes",
+		Use: "restart [NODE]", Aliases: []string{"start"}, Short: "Restart a killed node, or all killed nodes",
 		Args: cobra.MaximumNArgs(1), ValidArgsFunction: s.completeNode,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			nodes := s.cluster.nodes
