@@ -134,8 +134,13 @@ func (tr *Transaction) Has(key []byte, ro *opt.ReadOptions) (bool, error) {
 // own. The range that it visits is added to the read set. The caller must release it. As in
 // goleveldb, it stays valid after Commit or Discard.
 func (tr *Transaction) NewIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Iterator {
+	return tr.wrapIterator(tr.txn.NewIterator(tr.space.Range(slice), ro))
+}
+
+// wrapIterator adapts an iterator of tr.txn to the transaction's key space.
+func (tr *Transaction) wrapIterator(internal iterator.Iterator) *dbIterator {
 	guarded := !tr.managed // Update and View release their iterators, so those cannot leak
-	it := tr.db.newIterator(tr.space, tr.txn.NewIterator(tr.space.Range(slice), ro), guarded)
+	it := tr.db.newIterator(tr.space, internal, guarded)
 	it.iteratorErrors = &tr.iteratorErrors
 	return it
 }
@@ -247,6 +252,12 @@ func (tx *Tx) Has(key []byte) (bool, error) { return tx.tr.Has(key, nil) }
 // is released when the callback returns.
 func (tx *Tx) NewIterator(slice *util.Range) iterator.Iterator { return tx.tr.NewIterator(slice, nil) }
 
+// NewKeyIterator is like [Tx.NewIterator], but returns keys only; see [DB.NewKeyIterator]. The read
+// set is the same, so a change to the value of a visited key is a conflict too.
+func (tx *Tx) NewKeyIterator(slice *util.Range) iterator.Iterator {
+	return tx.tr.wrapIterator(tx.tr.txn.NewKeyIterator(tx.tr.space.Range(slice))).withoutValues()
+}
+
 // Put sets the value of key. In a [DB.View] the error is leveldb.ErrReadOnly.
 func (tx *Tx) Put(key, value []byte) error {
 	if tx.readOnly {
@@ -287,9 +298,13 @@ func (tx *Tx) Delete(key []byte) error {
 // starvation, do the slow work before Update, or make all writers of these keys take a lock.
 //
 // Transactions that conflict on the same key, or on the first key of the same range, queue up and
-// retry in arrival order. Each takes one read and one commit, so a hot key allows a few hundred
+// retry one at a time. Each takes one read and one commit, so a hot key allows a few hundred
 // transactions per second on a fast network. For a busier counter, use one key per process and sum
 // the keys when reading, or write events with [DB.Append] and let one process count them.
+//
+// The queue does not guarantee fairness; docs/guarantees.md lists the exceptions. A transaction that
+// only reads the key queues after its second conflict. A call that is still queued when a tenth of
+// its time is left makes one attempt out of turn.
 //
 // A client can have 1,024 open snapshots, iterators and transactions. At that limit, Update waits
 // for a free slot. It fails if no slot is freed for [DialOptions.RequestTimeout].
@@ -326,6 +341,7 @@ type txnRunner struct {
 	fn       func(*Tx) error
 
 	retries       int               // number of attempts that needed a retry
+	lastTxn       *txn.Transaction  // the last attempt
 	lastErr       error             // why the last attempt failed: ErrConflict or ErrViewLost
 	retryLock     txn.RetryLock     // the position in the per-key queue of conflicting transactions
 	selfConflicts txn.SelfConflicts // counts conflicts with writes that fn itself made through the DB
@@ -361,9 +377,14 @@ func (db *DB) runTransaction(ctx context.Context, r txnRunner) error {
 // that key's retry lock, so that conflicting transactions take turns. Otherwise it backs off. It
 // returns false if the context is done during the backoff.
 func (r *txnRunner) waitForRetry() bool {
+	if r.retryLock.SkipOnce(r.lastTxn, r.lastErr) {
+		return r.db.ctx.Err() == nil
+	}
 	failedDespiteLock := r.retryLock.Held()
 	backoffStep := r.retries
-	if r.retryLock.Acquire(r.db.ctx, r.lastErr) { // lastErr names the conflicting key
+	ctx, cancel := r.queueContext()
+	defer cancel()
+	if r.retryLock.Acquire(ctx, r.lastErr) { // lastErr names the conflicting key
 		if !failedDespiteLock {
 			return true // waiting for the lock replaces the backoff
 		}
@@ -374,6 +395,17 @@ func (r *txnRunner) waitForRetry() bool {
 	return conflictBackoff.Pause(r.db.ctx, backoffStep, nil) == nil
 }
 
+// queueContext bounds the wait for the retry lock. A turn that comes at the deadline is wasted, so
+// a call leaves the queue once, in time for an attempt without the lock. For a client, the node
+// does that; see protocol.WithDeadline.
+func (r *txnRunner) queueContext() (context.Context, context.CancelFunc) {
+	deadline, hasDeadline := r.db.ctx.Deadline()
+	if _, embedded := r.db.backend.(*local); !embedded || !hasDeadline || r.retryLock.Failed() {
+		return r.db.ctx, func() {}
+	}
+	return context.WithTimeout(r.db.ctx, time.Until(deadline)*9/10)
+}
+
 // attempt runs fn in one transaction, and commits it unless it is read-only. retry reports whether
 // the transaction must be retried; err is then the reason.
 func (r *txnRunner) attempt() (retry bool, err error) {
@@ -381,6 +413,7 @@ func (r *txnRunner) attempt() (retry bool, err error) {
 	if err != nil {
 		return false, r.explainContextError(err)
 	}
+	r.lastTxn = tx.tr.txn
 	defer tx.tr.txn.Close() // also releases iterators that fn has left open
 	directWrites, fnErr := r.callFn(tx)
 	if err := tx.tr.txn.ViewLostError(); err != nil {
@@ -403,7 +436,7 @@ func (r *txnRunner) attempt() (retry bool, err error) {
 // commit commits one attempt, and asks for a retry after a conflict. directWrites holds the keys
 // that were written through the DB, outside the transaction, while fn ran.
 func (r *txnRunner) commit(tx *Tx, directWrites *txn.WriteRecorder) (retry bool, err error) {
-	// If other transactions queue for a key that this one has read, join their queue first. A commit
+	// If other transactions queue for a key that this one changes, join their queue first. A commit
 	// out of turn would make the transaction at the head of the queue fail.
 	if err := r.retryLock.CheckHotKeys(tx.tr.txn); err != nil {
 		return true, err

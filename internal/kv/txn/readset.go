@@ -68,6 +68,9 @@ func (span interval) join(other interval) interval {
 	return interval{lo: min(span.lo, other.lo), hi: max(span.hi, other.hi)}
 }
 
+// reaches reports whether key lies in the interval, or is the key at which its scan has stopped.
+func (span interval) reaches(key string) bool { return span.lo <= key && key <= span.hi }
+
 // cost returns the size of the interval in the read set. Each bound counts like a key.
 func (span interval) cost() int { return len(span.lo) + len(span.hi) + 2*session.ReadOverhead }
 
@@ -105,12 +108,6 @@ func (span interval) split(keys []string) (before, inside, after []string) {
 	from, _ := slices.BinarySearch(keys, span.lo)
 	to, _ := slices.BinarySearch(keys, span.hi)
 	return keys[:from], keys[from:to], keys[to:]
-}
-
-// hasKeyOrIntervalStart reports whether key was read, or is the start of a scanned interval.
-func (s *readSet) hasKeyOrIntervalStart(key string) bool {
-	_, read := s.versions[key]
-	return read || slices.ContainsFunc(s.intervals, func(span interval) bool { return span.lo == key })
 }
 
 // has reports whether key was read, or lies in a scanned interval.

@@ -28,6 +28,7 @@ type RetryLock struct {
 	id            uint64 // 0 if the lock is not held
 	expires       time.Time
 	acquireFailed bool // the last attempt to take the lock failed
+	skipped       bool // SkipOnce has returned true
 }
 
 // NewRetryLock returns a RetryLock that is not held. All transactions of a database share hotKeys.
@@ -35,6 +36,9 @@ func NewRetryLock(q Queue, hotKeys *HotKeys) RetryLock { return RetryLock{queue:
 
 // Held reports whether the lock was taken and not released. It may have expired at the leader.
 func (l *RetryLock) Held() bool { return l.id != 0 }
+
+// Failed reports whether the last attempt to take the lock has failed.
+func (l *RetryLock) Failed() bool { return l.acquireFailed }
 
 // Acquire blocks until it holds the lock for the key of the conflict in reason, the error of a
 // failed attempt. If a lock is already held and has not expired, Acquire keeps that lock. It
@@ -71,7 +75,35 @@ func (l *RetryLock) Release() {
 	}
 }
 
-// CheckHotKeys returns an ErrConflict if tx has writes and has read a hot key (see [HotKeys])
+// SkipOnce reports whether tx, whose commit has failed with reason, should retry without the lock.
+// Transactions that only read a key do not conflict with each other, so they queue for it only
+// after their second conflict.
+func (l *RetryLock) SkipOnce(tx *Transaction, reason error) bool {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	var conflict *session.Conflict
+	if l.Held() || l.skipped || !errors.As(reason, &conflict) || tx.changes(conflict.Key) {
+		return false
+	}
+	l.skipped = true
+	return true
+}
+
+// changes reports whether t has both read and written key, or a scanned interval that starts at
+// key. The caller holds mu.
+func (t *Transaction) changes(key string) (changed bool) {
+	if _, read := t.reads.versions[key]; read {
+		_, changed, _ = t.writes.Get([]byte(key))
+	}
+	for _, span := range t.reads.intervals {
+		if span.lo == key {
+			t.writes.Each(func(k, _ []byte, _ bool) { changed = changed || span.reaches(string(k)) })
+		}
+	}
+	return changed
+}
+
+// CheckHotKeys returns an ErrConflict if tx has read and written a hot key (see [HotKeys])
 // without holding the lock. The caller must then queue for the lock instead of committing, because
 // its commit would make the lock's holder fail. If the last attempt to acquire the lock failed,
 // CheckHotKeys returns nil, so that the transaction can commit without it.
@@ -81,10 +113,7 @@ func (l *RetryLock) CheckHotKeys(tx *Transaction) error {
 	}
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
-	if tx.writes.Empty() {
-		return nil
-	}
-	return l.hotKeys.checkReadSet(&tx.reads)
+	return l.hotKeys.check(tx)
 }
 
 // HotKeys is the set of keys on which a database's transactions recently had to queue. The zero
@@ -115,19 +144,19 @@ func (h *HotKeys) add(key string) {
 	h.expiries[key] = time.Now().Add(hotKeyTTL)
 }
 
-// checkReadSet returns an ErrConflict if the read set contains a hot key or an interval that starts
-// at a hot key. It also removes the expired keys that it comes across.
-func (h *HotKeys) checkReadSet(reads *readSet) error {
+// check returns an ErrConflict if tx changes a hot key. It also removes the expired keys that it
+// comes across. The caller holds tx.mu.
+func (h *HotKeys) check(tx *Transaction) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for key, until := range h.expiries {
 		if time.Now().After(until) {
 			delete(h.expiries, key)
-		} else if reads.hasKeyOrIntervalStart(key) {
+		} else if tx.changes(key) {
 			return errs.WithCause(errs.ErrConflict, &session.Conflict{Key: key, Reason: errHotKey})
 		}
 	}
 	return nil
 }
 
-var errHotKey = errors.New("the transaction read a hot key, and must queue for it")
+var errHotKey = errors.New("the transaction changes a hot key, and must queue for it")

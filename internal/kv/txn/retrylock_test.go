@@ -34,7 +34,7 @@ func conflictOn(key string) error {
 	return errs.WithCause(errs.ErrConflict, &session.Conflict{Key: key, Reason: errors.New("changed")})
 }
 
-// After one transaction had to queue on a key, transactions that have read that key must take the
+// After one transaction had to queue on a key, transactions that change that key must take the
 // lock before they commit. Other transactions need not.
 func TestHotKeyRequiresRetryLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -62,7 +62,7 @@ func TestHotKeyRequiresRetryLock(t *testing.T) {
 			}
 			return lock
 		}
-		none, write := NewRetryLock(&fakeQueue{}, &hotKeys), putOp("written", "")
+		none, write := NewRetryLock(&fakeQueue{}, &hotKeys), putOp("key", "")
 		if take(alone); needed(none, "key", write) {
 			t.Error("the lock is required on an uncontended key")
 		}
@@ -76,6 +76,7 @@ func TestHotKeyRequiresRetryLock(t *testing.T) {
 		}{
 			{"a write after reading the key", none, "key", []command.Op{write}, true},
 			{"a write after reading another key", none, "other", []command.Op{write}, false},
+			{"a write of another key", none, "key", []command.Op{putOp("other", "")}, false},
 			{"no write", none, "key", nil, false},
 			{"the lock is held", held, "key", []command.Op{write}, false},
 			{"the lock was refused", take(0), "key", []command.Op{write}, false},

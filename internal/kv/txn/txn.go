@@ -22,6 +22,9 @@ var ErrReadSetTooLarge = errors.New("read set too large")
 type View interface {
 	Get(ctx context.Context, key []byte, ro *opt.ReadOptions) (value []byte, version uint64, err error)
 	Iterator(ctx func() context.Context, slice *util.Range, ro *opt.ReadOptions) VersionedIterator
+	// Keys is like Iterator, for a caller that needs no values. The iterator may return values
+	// anyway.
+	Keys(ctx func() context.Context, slice *util.Range, ro *opt.ReadOptions) VersionedIterator
 	// Version returns the index of the last log entry in the view.
 	Version() (uint64, error)
 	Release()
@@ -129,12 +132,22 @@ func (t *Transaction) recordRead(failure error, record func(*readSet)) error {
 // see later writes of the transaction. The caller must release it. It stays valid after Commit and
 // Discard, but not after Close.
 func (t *Transaction) NewIterator(r *util.Range, ro *opt.ReadOptions) iterator.Iterator {
+	return t.iterate(r, func() VersionedIterator { return t.view.Iterator(t.db.Context, r, ro) })
+}
+
+// NewKeyIterator is like NewIterator, but its values are unspecified.
+func (t *Transaction) NewKeyIterator(r *util.Range) iterator.Iterator {
+	return t.iterate(r, func() VersionedIterator { return t.view.Keys(t.db.Context, r, nil) })
+}
+
+// iterate implements both. open returns an iterator over the range r of t.view.
+func (t *Transaction) iterate(r *util.Range, open func() VersionedIterator) iterator.Iterator {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.isDone() {
 		return iterator.NewEmptyIterator(t.iteratorDoneError())
 	}
-	it := newTxIterator(t, t.view.Iterator(t.db.Context, r, ro), r)
+	it := newTxIterator(t, open(), r)
 	t.iterators[it] = struct{}{}
 	return t.writes.NewIterator(it, r) // merges the buffered writes over the snapshot
 }

@@ -21,9 +21,6 @@ import (
 type View interface {
 	txn.View
 	Node() string // address of the node that holds the view
-	// Keys is like Iterator, for a caller that needs no values. The iterator may return values
-	// anyway.
-	Keys(ctx func() context.Context, slice *util.Range, ro *opt.ReadOptions) txn.VersionedIterator
 	Has(ctx context.Context, key []byte, ro *opt.ReadOptions) (bool, error)
 	// Hash hashes the first key-value pairs of a range, see [rangehash.Of].
 	Hash(ctx context.Context, keys util.Range, trim int, size int64) (rangehash.Hash, error)

@@ -432,3 +432,27 @@ func TestWriteWhileIterating(t *testing.T) {
 		})
 	}
 }
+
+// A key iterator sees the transaction's own writes, and its range is part of the read set.
+func TestTxKeyIterator(t *testing.T) {
+	testmode.NoRetry(t)
+	clustertest.EveryKindOfHandle(t, func(t *testing.T, _ *clustertest.Cluster, db *skiff.DB) {
+		clustertest.MustPut(t, db, "a", "value")
+		clustertest.MustPut(t, db, "b", "value")
+		var attempts []string
+		require.NoError(t, db.Update(t.Context(), func(tx *skiff.Tx) error {
+			require.NoError(t, errors.Join(tx.Delete([]byte("b")), tx.Put([]byte("d"), []byte("value"))))
+			seen, it := "", tx.NewKeyIterator(nil)
+			for it.Next() {
+				seen += string(it.Key()) + string(it.Value())
+			}
+			if attempts = append(attempts, seen); len(attempts) == 1 {
+				clustertest.MustPut(t, db, "c", "phantom")
+			}
+			return it.Error()
+		}))
+		if want := []string{"ad", "acd"}; !slices.Equal(attempts, want) {
+			t.Errorf("the attempts saw %q, want %q", attempts, want)
+		}
+	})
+}
