@@ -14,8 +14,8 @@ import (
 )
 
 // firstPageBytes is the size of an iterator's first page, and of the first page after First, Last
-// or Seek. The size doubles with each page up to protocol.MaxScanBytes, so that both a single key
-// and a full scan are cheap.
+// or a distant Seek. The size doubles with each page up to protocol.MaxScanBytes, so that both a
+// single key and a full scan are cheap.
 const firstPageBytes = 16 << 10
 
 // The directions of a scan, as values for the parameter "backward" of the iterator's methods.
@@ -235,11 +235,14 @@ func (it *iterator) Seek(key []byte) bool {
 	if !it.usable() {
 		return false
 	}
-	it.pageBytes = firstPageBytes
 	i, found := slices.BinarySearchFunc(it.page, key, func(p protocol.Pair, key []byte) int { return bytes.Compare(p.Key, key) })
 	betweenPairs := i > 0 && i < len(it.page)
 	if found || betweenPairs { // the page has no gaps, so it contains the pair to seek
 		return it.moveTo(i)
+	}
+	// A skip scan seeks forward after it has used most of its page. Its pages keep growing.
+	if skipScan := i > 0 && it.pos > len(it.page)/2; !skipScan {
+		it.pageBytes = firstPageBytes
 	}
 	r := it.slice
 	if bytes.Compare(key, r.Start) > 0 {

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/iterator"
+	"github.com/syndtr/goleveldb/leveldb/util"
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/skiffdb/skiff"
@@ -104,6 +106,37 @@ func TestScanEndsWithItsLastPair(t *testing.T) {
 				}
 				it.Release()
 			}
+		}
+	})
+}
+
+// Listing folders by seeking past each one takes no more requests than reading every key.
+func TestSkipScan(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clustertest.New(t, 1, clustertest.InMemory)
+		db, batch := clustertest.Dial(c), new(leveldb.Batch)
+		for i := range 600 {
+			batch.Put(fmt.Appendf(nil, "%03d/%d", i/3, i%3), make([]byte, 2000))
+		}
+		require.NoError(t, db.Write(batch, nil))
+		const roundTrip = 10 * time.Millisecond
+		c.Net.SetLinks(memnet.Link{Delay: roundTrip / 2})
+		roundTrips := func(want int, step func(iterator.Iterator) bool) int {
+			begun, n := time.Now(), 0
+			it := db.NewKeyIterator(nil, nil)
+			defer it.Release()
+			for ok := it.First(); ok; ok = step(it) {
+				n++
+			}
+			if n != want || it.Error() != nil {
+				t.Fatalf("got %d keys and %v, want %d", n, it.Error(), want)
+			}
+			return int(time.Since(begun) / roundTrip)
+		}
+		all := roundTrips(600, iterator.Iterator.Next)
+		if got := roundTrips(200, func(it iterator.Iterator) bool { return it.Seek(util.BytesPrefix(it.Key()[:4]).Limit) }); got > all {
+			t.Errorf("got %d round trips, want at most the %d of a full scan", got, all)
 		}
 	})
 }
