@@ -18,7 +18,7 @@ type keyOrGroup struct {
 
 func (l *link) keyOrGroupOf(key []byte) keyOrGroup {
 	if l.options.Group != nil {
-		if prefix := l.options.Group(key); prefix != nil {
+		if prefix := l.options.Group(bytes.Clone(key)); prefix != nil {
 			return keyOrGroup{name: string(prefix), isGroup: true}
 		}
 	}

@@ -7,6 +7,7 @@
 package link
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -214,6 +215,7 @@ func (l *link) reportStatus(ctx context.Context) {
 	status := Status{Conflicts: max(l.local.conflictCount.Load(), l.remote.conflictCount.Load()), Clocks: clockOffset}
 	if sample, total := l.refusals.sample(1); total > 0 {
 		status.Refused, status.Refusal = int64(total), &sample[0]
+		status.Refusal.Key = bytes.Clone(status.Refusal.Key) // the list needs its key for retries
 	}
 	progress := []*Progress{&status.A, &status.B}
 	for i, cluster := range l.clusters() {

@@ -243,6 +243,11 @@ func (r *partnerRunner) run(ctx context.Context, p Partner) error {
 	remote, err := sources.Connect(ctx, p.Nodes, func(ctx context.Context, nodes []string) (*skiff.DB, error) {
 		resolved := p
 		resolved.Nodes = nodes
+		// Copy the rest, because the job runner restarts the link if p changes.
+		resolved.Prefix = bytes.Clone(p.Prefix)
+		if p.TLS != nil {
+			resolved.TLS = new(*p.TLS)
+		}
 		remote, err := r.dial(ctx, resolved)
 		if err != nil {
 			return nil, err

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -239,5 +240,34 @@ func TestPartnerWithPermissions(t *testing.T) {
 		for range 3 {
 			<-ended
 		}
+	})
+}
+
+// The dial function may modify its argument. The next attempt gets the stored partner again.
+func TestDialOwnsItsPartner(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		c := skifftest.New(t, 1)
+		stored := link.Partner{Name: "paris", Nodes: []string{c.Address(0)}, Prefix: []byte("a/"), TLS: &skiff.TLS{CAFile: "ca.pem"}}
+		require.NoError(t, link.SetPartner(ctx, c.DB(0), stored))
+		attempts := 0
+		_ = link.ServePartners(ctx, c.Node(0), func(ctx context.Context, p link.Partner) (*skiff.DB, error) {
+			if !reflect.DeepEqual(p, stored) {
+				t.Errorf("got %+v, want %+v", p, stored)
+			}
+			if attempts++; attempts == 2 {
+				cancel()
+				return nil, ctx.Err()
+			}
+			clear(p.Prefix)
+			p.TLS.CAFile = "certs/ca.pem"
+			<-ctx.Done()
+			if !errors.Is(ctx.Err(), context.DeadlineExceeded) {
+				t.Errorf("got %v, want a timeout: the link must not restart", ctx.Err())
+			}
+			return nil, ctx.Err()
+		}, nil)
 	})
 }

@@ -73,7 +73,12 @@ func TestRefusedKeyIsRetried(t *testing.T) {
 			t.Errorf("got %+v, want one local refusal, of conf/1", status)
 		}
 		for _, dbs := range [][]*skiff.DB{{a, b}, {b, a}} { // each has its own list
-			if err := link.Sync(t.Context(), dbs[0], dbs[1], link.Options{}); !errors.Is(err, link.ErrRefused) || !strings.Contains(err.Error(), "conf/1") {
+			o := link.Options{OnProgress: func(s link.Status) {
+				if s.Refusal != nil {
+					clear(s.Refusal.Key) // the callback owns the status
+				}
+			}}
+			if err := link.Sync(t.Context(), dbs[0], dbs[1], o); !errors.Is(err, link.ErrRefused) || !strings.Contains(err.Error(), `such as "conf/1"`) {
 				t.Error("Sync: want ErrRefused for conf/1, got", err)
 			}
 		}

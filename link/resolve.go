@@ -1,6 +1,7 @@
 package link
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"time"
@@ -58,6 +59,10 @@ const resolverTimeout = 10 * time.Second
 func (l *link) resolve(ctx context.Context, c Conflict) (Version, error) {
 	ctx, cancel := context.WithTimeout(ctx, resolverTimeout)
 	defer cancel()
+	// The resolver may modify its argument, even after the timeout. The link still needs the
+	// original values, to decide which clusters must store the result.
+	arg := c
+	arg.Key, arg.A.Value, arg.B.Value = bytes.Clone(c.Key), bytes.Clone(c.A.Value), bytes.Clone(c.B.Value)
 	var v Version
 	done := make(chan error, 1)
 	go func() {
@@ -67,7 +72,7 @@ func (l *link) resolve(ctx context.Context, c Conflict) (Version, error) {
 			}
 		}()
 		var err error
-		v, err = l.options.Resolve(ctx, c)
+		v, err = l.options.Resolve(ctx, arg)
 		done <- err
 	}()
 	select {

@@ -222,6 +222,7 @@ func KeepBoth(_ context.Context, c Conflict) (Version, error) {
 }
 
 // Values returns the siblings that [KeepBoth] has kept, or the value itself. Write one to decide.
+// The results are subslices of value, not copies.
 func Values(value []byte) (all [][]byte) {
 	rest, marked := bytes.CutPrefix(value, []byte(siblingsMarker))
 	if !marked {

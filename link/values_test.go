@@ -117,6 +117,41 @@ func TestResolverReturnsDeletionWithValue(t *testing.T) {
 	})
 }
 
+// A resolver merges two bitmaps into one of its arguments. Both clusters get the result.
+func TestResolverMergesInPlace(t *testing.T) {
+	testmode.NoRetry(t)
+	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
+		for _, key := range []string{"into A", "into B"} {
+			put(t, dbs[0], key, "1000")
+			put(t, dbs[1], key, "0001")
+		}
+		syncAll(t, ctx, dbs, link.Options{Resolve: func(_ context.Context, c link.Conflict) (link.Version, error) {
+			into, from := c.A, c.B
+			if string(c.Key) == "into B" {
+				into, from = from, into
+			}
+			for i := range into.Value {
+				into.Value[i] |= from.Value[i]
+			}
+			into.Merged = true
+			return into, nil
+		}})
+		wantContent(t, dbs, map[string]string{"into A": "1001", "into B": "1001"})
+	})
+}
+
+func TestGroupOwnsItsKey(t *testing.T) {
+	testmode.NoRetry(t)
+	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
+		put(t, dbs[0], "k", "v")
+		syncAll(t, ctx, dbs, link.Options{Group: func(key []byte) []byte {
+			clear(key)
+			return nil
+		}})
+		wantContent(t, dbs, map[string]string{"k": "v"})
+	})
+}
+
 // KeepBoth does not mistake a user's JSON for siblings.
 func TestKeepBothOfUsersJSON(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
