@@ -49,7 +49,7 @@ func (m *keyMapping) targetKey(key []byte) []byte {
 	}
 	rest := key[len(m.prefix):]
 	if m.mapKey != nil {
-		rest = m.mapKey(rest)
+		rest = m.mapKey(bytes.Clone(rest))
 		if rest == nil {
 			return nil
 		}
@@ -74,7 +74,8 @@ func (m *keyMapping) toOperation(key, value []byte, deleted bool) (op operation,
 	op.value = value
 	op.deletes = deleted
 	if !deleted && m.mapValue != nil {
-		op.value = m.mapValue(key[len(m.prefix):], value)
+		// The function may work in place, and a change is mapped again after ErrNoSpace.
+		op.value = m.mapValue(bytes.Clone(key[len(m.prefix):]), bytes.Clone(value))
 		op.deletes = op.value == nil
 	}
 	return op, true
@@ -136,3 +137,12 @@ func (op operation) add(b *leveldb.Batch) {
 
 // sourceRange returns the range of Prefix, including the excluded keys.
 func (m *keyMapping) sourceRange() *util.Range { return util.BytesPrefix(m.prefix) }
+
+// clonePrefixes returns a deep copy.
+func clonePrefixes(prefixes [][]byte) [][]byte {
+	cloned := slices.Clone(prefixes)
+	for i, p := range cloned {
+		cloned[i] = slices.Clone(p)
+	}
+	return cloned
+}

@@ -320,6 +320,22 @@ func TestMapAndExclude(t *testing.T) {
 	})
 }
 
+func TestOnProgressOwnsItsStatus(t *testing.T) {
+	testmode.NoRetry(t)
+	run(t, 1, func(p *pair) {
+		p.put(p.source, "a/1", "1", "a/tmp", "2")
+		require.NoError(p.t, p.once(mirror.Options{
+			Prefix: []byte("a/"), Into: []byte("copy/"), Exclude: [][]byte{[]byte("a/tmp")},
+			OnProgress: func(s mirror.Status) {
+				for _, b := range append(s.Exclude, s.Prefix, s.Into) {
+					clear(b)
+				}
+			},
+		}))
+		p.wantTarget(map[string]string{"copy/1": "1"})
+	})
+}
+
 // Keys that are excluded later are deleted from the copy.
 func TestExcludeLater(t *testing.T) {
 	run(t, 1, func(p *pair) {

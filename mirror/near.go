@@ -44,7 +44,7 @@ const Patience = 2 * time.Second
 // DB returns a database that reads from the copy of a running mirror, and writes to its source.
 // into is [Options.Into]. The mirror must not use MapKey or MapValue.
 func DB(copy, source *skiff.DB, into []byte) *Near {
-	return &Near{copy: copy, source: source, into: into, ctx: context.Background(), shared: new(nearState)}
+	return &Near{copy: copy, source: source, into: bytes.Clone(into), ctx: context.Background(), shared: new(nearState)}
 }
 
 // WithContext returns a handle whose calls are canceled when ctx is done.
@@ -90,7 +90,7 @@ func (n *Near) NewIterator(slice *util.Range, ro *opt.ReadOptions) (it iterator.
 	err := n.read(*slice, func(s *skiff.Snapshot, r util.Range, prefixLen int) error {
 		it = s.NewIterator(&r, ro)
 		if prefixLen >= 0 { // s is a snapshot of the copy; translate its keys back to source keys
-			it = &prefixIterator{Iterator: it, from: n.into, to: slice.Start[:prefixLen:prefixLen]}
+			it = &prefixIterator{Iterator: it, from: n.into, to: bytes.Clone(slice.Start[:prefixLen])}
 		}
 		return nil
 	})

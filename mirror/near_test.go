@@ -65,7 +65,11 @@ func TestNearSeek(t *testing.T) {
 		p.put(p.source, "b/1", "", "b/3", "")
 		require.NoError(t, p.once(mirror.Options{Prefix: []byte("b/"), Into: []byte("copy/")}))
 		p.put(p.source, "b/2", "") // only a read at the source would find it
-		it := mirror.DB(p.target, p.source, []byte("copy/")).NewIterator(util.BytesPrefix([]byte("b/")), nil)
+		into, keys := []byte("copy/"), util.BytesPrefix([]byte("b/"))
+		db := mirror.DB(p.target, p.source, into)
+		clear(into) // the caller may reuse its arguments
+		it := db.NewIterator(keys, nil)
+		clear(keys.Start)
 		defer it.Release()
 		for seek, want := range map[string]string{"a": "b/1", "b/1": "b/1", "b/2": "b/3", "b/4": "", "c": ""} {
 			if found := it.Seek([]byte(seek)); found != (want != "") || string(it.Key()) != want {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/syncutil"
@@ -16,7 +17,9 @@ func (m *replicator) updateStatus(change func(*Status)) {
 	change(&m.progress)
 	m.progress.Latest = max(m.progress.Latest, m.progress.Version)
 	if m.options.OnProgress != nil {
-		m.options.OnProgress(m.progress)
+		s := m.progress
+		s.Prefix, s.Into, s.Exclude = slices.Clone(s.Prefix), slices.Clone(s.Into), clonePrefixes(s.Exclude)
+		m.options.OnProgress(s)
 	}
 }
 

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -189,6 +190,11 @@ func (s *storedRunner) run(ctx context.Context, m Stored) error {
 	dial := func(ctx context.Context, nodes []string) (*skiff.DB, error) {
 		resolved := m
 		resolved.Nodes = nodes
+		// Copy the rest, because the job runner restarts the mirror if m changes.
+		resolved.Prefix, resolved.Into, resolved.Exclude = bytes.Clone(m.Prefix), bytes.Clone(m.Into), clonePrefixes(m.Exclude)
+		if m.TLS != nil {
+			resolved.TLS = new(*m.TLS)
+		}
 		source, err := s.dial(ctx, resolved)
 		if err != nil {
 			return nil, err

@@ -208,3 +208,24 @@ func TestSourceWithAccessControl(t *testing.T) {
 		}
 	})
 }
+
+// The dial function may modify its argument. That does not count as a change of the stored mirror.
+func TestDialOwnsItsMirror(t *testing.T) {
+	run(t, 1, func(p *pair) {
+		ctx, cancel := context.WithCancel(p.ctx)
+		defer cancel()
+		p.add(mirror.Stored{Prefix: []byte("a/"), Exclude: [][]byte{[]byte("a/b")}, TLS: &skiff.TLS{CAFile: "ca.pem"}})
+		_ = mirror.ServeStored(ctx, p.to.Node(0), func(ctx context.Context, m mirror.Stored) (*skiff.DB, error) {
+			defer cancel()
+			clear(m.Prefix)
+			clear(m.Into)
+			clear(m.Exclude[0])
+			m.TLS.CAFile = "certs/ca.pem"
+			<-ctx.Done()
+			if !errors.Is(ctx.Err(), context.DeadlineExceeded) {
+				p.t.Errorf("got %v, want a timeout: the mirror must not restart", ctx.Err())
+			}
+			return nil, ctx.Err()
+		}, nil)
+	})
+}
