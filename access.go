@@ -92,10 +92,20 @@ func (c Cluster) Roles(ctx context.Context) ([]Role, error) {
 	}
 	roles := make([]Role, len(table.Roles))
 	for i, r := range table.Roles {
-		rights := Rights{Read: r.Read, Write: r.Write, Create: r.Create, Administer: r.Administer}
+		// On a node, table is the state machine's own.
+		rights := Rights{Read: clonePrefixes(r.Read), Write: clonePrefixes(r.Write), Create: clonePrefixes(r.Create), Administer: r.Administer}
 		roles[i] = Role{Name: r.Name, Rights: rights, Tokens: len(r.Tokens)}
 	}
 	return roles, nil
+}
+
+// clonePrefixes returns a deep copy.
+func clonePrefixes(prefixes [][]byte) [][]byte {
+	cloned := slices.Clone(prefixes)
+	for i, p := range cloned {
+		cloned[i] = slices.Clone(p)
+	}
+	return cloned
 }
 
 // rightsChanges returns one change with the operation op for each permission in r.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -328,7 +329,7 @@ func (p *MemberStatus) setLocation(stored command.Location) {
 	if p.Stats != nil {
 		p.Region = p.Stats.Region
 		p.Zone = p.Stats.Zone
-		p.Tags = p.Stats.Tags
+		p.Tags = maps.Clone(p.Stats.Tags)
 	}
 }
 

@@ -1,6 +1,8 @@
 package skiff
 
 import (
+	"slices"
+
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
@@ -75,7 +77,7 @@ func (s *Snapshot) Extension(name string) *Snapshot {
 //
 // The batch may be nil. It must not be modified until WriteIf returns.
 func (db *DB) Also(batch *leveldb.Batch, conditions ...Condition) Condition {
-	return Condition{spaceWrite: &spaceWrite{space: db.space, batch: batch, conditions: conditions}}
+	return Condition{spaceWrite: &spaceWrite{space: db.space, batch: batch, conditions: slices.Clone(conditions)}}
 }
 
 // spaceWrite holds the arguments of [DB.Also]: the part of a write that is in one key space.

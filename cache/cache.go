@@ -118,8 +118,9 @@ const progressInterval = time.Second
 // follow updates the cache until the watch fails or is canceled. After a gap in the history, a new
 // snapshot replaces all values.
 func (c *Cache) follow(ctx context.Context, db *skiff.DB, keys *util.Range) error {
-	if keys == nil {
-		keys = &util.Range{}
+	var start []byte // a copy, because the caller may reuse its range once Open has returned
+	if keys != nil {
+		start = bytes.Clone(keys.Start)
 	}
 	var snapshot map[string]string // the snapshot received so far; nil outside a snapshot
 	freshAsOf := time.Now()        // a snapshot includes all writes before this time
@@ -127,7 +128,7 @@ func (c *Cache) follow(ctx context.Context, db *skiff.DB, keys *util.Range) erro
 		if err != nil {
 			return err
 		}
-		if commit.Covers != nil && bytes.Equal(commit.Covers.Start, keys.Start) { // a snapshot starts or restarts
+		if commit.Covers != nil && bytes.Equal(commit.Covers.Start, start) { // a snapshot starts or restarts
 			snapshot = map[string]string{}
 		}
 		if commit.Copy { // part of a snapshot that is still incomplete

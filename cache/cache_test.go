@@ -110,8 +110,10 @@ func TestCacheAfterGap(t *testing.T) {
 			o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs = 20, 100*time.Millisecond, 10
 		}))
 		require.NoError(t, cluster.DB(0).Put([]byte("old"), nil, nil))
-		c, err := cache.Open(ctx, cluster.DB(0), nil)
+		keys := &util.Range{Start: []byte("a")}
+		c, err := cache.Open(ctx, cluster.DB(0), keys)
 		require.NoError(t, err)
+		clear(keys.Start) // the caller may reuse its range
 		defer c.Close()
 		cluster.Partition([]int{0}, []int{1, 2})
 		db := cluster.DB(1).WithContext(ctx)

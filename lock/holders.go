@@ -62,7 +62,7 @@ func (w *holderWatcher) follow(ctx context.Context, yield func([]Holder, error) 
 			continue // only the waiters have changed
 		}
 		w.yielded = true
-		w.last = holders
+		w.last = slices.Clone(holders) // the caller may sort or filter its slice
 		if !yield(holders, nil) {
 			return nil
 		}

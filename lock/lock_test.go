@@ -102,6 +102,7 @@ func TestPlaces(t *testing.T) {
 				for _, h := range holders {
 					names += string(h.Value)
 				}
+				clear(holders) // the caller owns them
 				seen <- names
 			}
 		})

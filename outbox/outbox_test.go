@@ -149,7 +149,9 @@ func TestEventsArriveInOrder(t *testing.T) {
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		p := newPlace(t, c)
 		p.offline.Store(true)
-		b := p.open(Options{Prefix: []byte("till/")})
+		prefix := []byte("till/")
+		b := p.open(Options{Prefix: prefix})
+		clear(prefix) // the caller may reuse it
 		begun := time.Now()
 		keys := put(t, b, "a", "b", "c")
 		if s := b.Status(); s.Pending != 3 || s.Bytes != 3 || s.Oldest.Before(begun) {

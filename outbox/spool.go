@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -89,6 +90,7 @@ func numberedKey(prefix string, n uint64) []byte {
 // openSpool opens or creates the on-disk event queue in dir, and loads its state. It starts a new
 // [part]: the events of this Open get their own name and delivery position.
 func openSpool(dir string, openFiles func() (storage.Files, error), o Options) (*spool, error) {
+	o.Prefix = bytes.Clone(o.Prefix)
 	s := &spool{
 		dir:          dir,
 		openFiles:    openFiles,

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/skiffdb/skiff"
@@ -428,3 +429,15 @@ type benchRecorder struct {
 }
 
 func (r *benchRecorder) Cleanup(fn func()) { r.cleanup = append(r.cleanup, fn) }
+
+func TestWithZonesCopiesItsZones(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		zones := []string{"a"}
+		c := skifftest.New(t, 1, skifftest.WithZones(zones...))
+		zones[0] = "b"
+		if got := c.InZone("a"); len(got) != 1 {
+			t.Errorf("zone a has the nodes %v, want [0]", got)
+		}
+	})
+}

@@ -11,6 +11,7 @@ import (
 // zone a in region eu, and "a" is a zone without a region. See [skiff.Placement] and
 // [Cluster.InZone].
 func WithZones(zones ...string) Option {
+	zones = slices.Clone(zones)
 	return WithOptions(func(i int, o *skiff.Options) {
 		region, zone, found := strings.Cut(zones[i%len(zones)], "/")
 		if !found {

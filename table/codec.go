@@ -8,14 +8,15 @@ import (
 )
 
 // Codec converts keys or values to bytes and back. It must be safe for concurrent use. The table
-// does not modify the result of Encode, and Decode may keep its argument.
+// does not modify the result of Encode, and Decode may keep its argument. Encode must not modify
+// its argument, which belongs to the table's caller.
 type Codec[T any] interface {
 	Encode(T) ([]byte, error)
 	Decode([]byte) (T, error)
 }
 
 // Raw is a codec for keys or values that stores bytes as they are. A table of raw bytes is a
-// sublevel: it only adds and strips its prefix.
+// sublevel: it only adds and strips its prefix. Its methods return their argument, not a copy.
 type Raw struct{}
 
 // Encode implements [Codec].
@@ -65,7 +66,8 @@ func (t *Table[K, V]) decodeKey(k []byte) (zero K, _ error) {
 func (t *Table[K, V]) decodeValue(k, v []byte) (zero V, _ error) {
 	value, err := t.values.Decode(v)
 	if err != nil {
-		return zero, &DecodeError{Key: k, Err: fmt.Errorf("value: %w", err)}
+		// A decoded key, or the queued updates of the row, may share k.
+		return zero, &DecodeError{Key: bytes.Clone(k), Err: fmt.Errorf("value: %w", err)}
 	}
 	return value, nil
 }

@@ -403,3 +403,16 @@ func TestUsesOnlyThePublicAPI(t *testing.T) {
 		}
 	}
 }
+
+// A raw row key shares no memory with the key in the row's error.
+func TestDecodeErrorOwnsItsKey(t *testing.T) {
+	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
+		require.NoError(t, c.DB(0).Put([]byte("t/k"), []byte("not a number"), nil))
+		var last error
+		for row, err := range table.New[[]byte, int](c.DB(0), "t/").WithKeys(table.Raw{}).Scan(t.Context(), table.Range[[]byte]{}) {
+			clear(row.Key)
+			last = err
+		}
+		wantDecodeError(t, last, "t/k")
+	})
+}

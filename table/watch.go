@@ -141,7 +141,7 @@ func (t *Table[K, V]) decodeChange(raw skiff.Change) (c Change[K, V], err error)
 		if previous, decodeErr := t.values.Decode(raw.Previous); decodeErr == nil {
 			c.Previous = &previous
 		} else if err == nil {
-			err = &DecodeError{Key: raw.Key, Err: fmt.Errorf("previous value: %w", decodeErr)}
+			err = &DecodeError{Key: bytes.Clone(raw.Key), Err: fmt.Errorf("previous value: %w", decodeErr)}
 		}
 	}
 	return c, err

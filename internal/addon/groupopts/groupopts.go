@@ -5,6 +5,7 @@ package groupopts
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -24,6 +25,7 @@ func Check(addr string, o skiff.Options) (string, skiff.Options, error) {
 	if err == nil && o.MovedFrom != "" {
 		o.MovedFrom, err = canonical(o.MovedFrom)
 	}
+	o.Listen, o.Tags = slices.Clone(o.Listen), maps.Clone(o.Tags)
 	for _, list := range []*[]string{&o.Peers, &o.Join} {
 		*list = slices.Clone(*list)
 		for i := 0; i < len(*list) && err == nil; i++ {

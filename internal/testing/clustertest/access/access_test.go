@@ -247,6 +247,13 @@ func TestPrepareRoles(t *testing.T) {
 			}
 		}
 		require.NoError(t, cluster.Grant(ctx, "root", skiff.Rights{Administer: true}))
+		roles, err := cluster.Roles(ctx)
+		require.NoError(t, err)
+		for _, role := range roles { // the caller owns them, so this changes no permission
+			for _, prefix := range role.Write {
+				clear(prefix)
+			}
+		}
 		for _, db := range []*skiff.DB{app, withToken} {
 			require.NoError(t, db.Put([]byte("a/1"), nil, nil))
 		}

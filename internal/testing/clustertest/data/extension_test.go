@@ -424,3 +424,15 @@ func TestHashRange(t *testing.T) {
 		}
 	})
 }
+
+func TestAlsoCopiesItsConditions(t *testing.T) {
+	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
+		k := []byte("k")
+		conditions := []skiff.Condition{skiff.IfPresent(k)}
+		fenced := db.While(db.Also(nil, conditions...))
+		conditions[0] = skiff.IfAbsent(k)
+		if err := fenced.Put(k, nil, nil); !errors.Is(err, skiff.ErrConditionEnded) {
+			t.Errorf("got %v, want ErrConditionEnded", err)
+		}
+	})
+}

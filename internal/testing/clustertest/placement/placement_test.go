@@ -200,6 +200,9 @@ func TestStandbysAndReplicas(t *testing.T) {
 		require.NoError(t, err)
 		var got []string
 		for _, p := range peers {
+			if p.Stats != nil {
+				clear(p.Stats.Tags) // p.Tags is a separate map
+			}
 			got = append(got, fmt.Sprintf("%s %s voter=%v standby=%v %s", p.Address, p.Zone, p.Voter, p.Standby, p.Tags["url"]))
 		}
 		slices.Sort(got)
