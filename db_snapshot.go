@@ -110,6 +110,8 @@ func (s *Snapshot) GetVersioned(ctx context.Context, key []byte) (value []byte, 
 // ScanVersioned iterates over the keys in slice, or over all keys if slice is nil, in ascending
 // order. Each [Change] holds a key, its value and its version. The caller owns the slices. The
 // iteration stops after an error.
+//
+// ScanVersioned does not copy the range. Each loop over the result reads it when the loop starts.
 func (s *Snapshot) ScanVersioned(ctx context.Context, slice *util.Range) iter.Seq2[Change, error] {
 	return func(yield func(Change, error) bool) {
 		if err := s.checkOpen(); err != nil {

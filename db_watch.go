@@ -144,7 +144,7 @@ func After(c Cursor) WatchOption { return func(o *watchOptions) { o.cursor = c }
 func WithState() WatchOption { return func(o *watchOptions) { o.snapshot = true } }
 
 // AndRange adds another key range to a watch. Each commit contains the changes in all ranges. A
-// watch can have up to 64 ranges.
+// watch can have up to 64 ranges. Like [DB.Watch], AndRange does not copy the range.
 func AndRange(keys *util.Range) WatchOption {
 	return func(o *watchOptions) { o.ranges = append(o.ranges, keys) }
 }
@@ -202,6 +202,8 @@ func ProgressEvery(d time.Duration) WatchOption { return func(o *watchOptions) {
 //
 // The history is the Raft log. A slow watch never blocks writes; it catches up from the log. The
 // read consistency of db has no effect.
+//
+// Watch does not copy the range. Each loop over the result reads it when the loop starts.
 func (db *DB) Watch(ctx context.Context, keys *util.Range, options ...WatchOption) iter.Seq2[Commit, error] {
 	o := watchOptions{ranges: []*util.Range{keys}, progress: defaultProgress}
 	for _, option := range options {

@@ -46,6 +46,18 @@
 // [ErrUnknownOutcome] or, only with [DB.WithCommit], [ErrNotEverywhere]. goleveldb's errors, such
 // as leveldb.ErrClosed, match none of these, and mean that the write was not applied.
 //
+// # Ownership of slices
+//
+// These rules apply to slices, maps, ranges and batches in all of Skiff's packages, also as struct
+// fields. Exceptions are documented at their names.
+//
+//   - Skiff does not modify an argument. The caller may reuse it once the call has returned, even
+//     after a timeout.
+//   - The caller owns results, including watch events and the fields of errors.
+//   - A callback owns its arguments. Skiff does not modify a callback's result, but may keep it, so
+//     the callback must not reuse that memory.
+//   - As in goleveldb, an iterator's Key and Value are read-only, and valid until its next move.
+//
 // # Other packages
 //
 //   - [github.com/skiffdb/skiff/table] stores Go values under typed keys, with atomic updates.

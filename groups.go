@@ -50,7 +50,7 @@ type Network struct {
 // [Options]. MaxClients and ClientMemory apply to all nodes together.
 type NetworkOptions struct {
 	Listen       []string
-	TLS          *TLS
+	TLS          *TLS // the Network keeps the pointer; do not modify the struct
 	Transport    Transport
 	Logger       *slog.Logger // for records that belong to no node, such as a refused connection
 	MaxClients   int

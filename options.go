@@ -144,7 +144,8 @@ type Options struct {
 	Listen []string
 
 	// TLS enables mutual TLS on all connections. Without it, any process that can reach the node
-	// can read, write and remove members.
+	// can read, write and remove members. The node keeps the pointer, so do not modify the struct
+	// after Start.
 	TLS *TLS
 
 	// Administrator is the role that gets the admin permission if the cluster has no admin yet.
@@ -312,6 +313,8 @@ type Storage struct {
 	// values above. Its OpenFilesCacheCapacity defaults to between 16 and 500, depending on the
 	// process's open file limit. The node does not start if all nodes of the Network together may
 	// need too many open files.
+	//
+	// The node may keep the pointer, so do not modify the struct after Start.
 	StateOptions *opt.Options
 
 	// BlockCache fixes the capacity of the state store's block cache, in bytes. It overrides
