@@ -10,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
+	"github.com/skiffdb/skiff/internal/kv/reopen"
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
@@ -125,15 +126,11 @@ func (db *DB) writeOverhead() int {
 func (db *DB) nextDeleteBatch(keys keySelection, size int) (batch *leveldb.Batch, next []byte, err error) {
 	for {
 		batch, next, err = db.readDeleteBatch(keys, size)
-		if !isNodeLost(err) {
+		if !reopen.MayHelp(err) {
 			return batch, next, err
 		}
 	}
 }
-
-// isNodeLost reports whether a read view was lost together with its node, so that the caller can
-// open a new view on another node. It returns false if the client has too many open views.
-func isNodeLost(err error) bool { return errors.Is(err, ErrViewLost) && !errors.Is(err, ErrRejected) }
 
 // readDeleteBatch is one attempt of nextDeleteBatch: it scans the range, and adds deletions to a
 // batch until size bytes are used up. next is the first key that did not fit, or nil.

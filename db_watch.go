@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/backlog"
 	"github.com/skiffdb/skiff/internal/kv/feed"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
+	"github.com/skiffdb/skiff/internal/kv/reopen"
 	"github.com/skiffdb/skiff/internal/kv/txn"
 	"github.com/skiffdb/skiff/internal/node/database"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
@@ -381,7 +382,7 @@ func (w *watchLoop) runWithState(ctx context.Context) error {
 func (w *watchLoop) deliverInitialSnapshot(ctx context.Context) (*changeBuffer, error) {
 	for restarted := false; ; restarted = true {
 		buffer, err := w.deliverView(ctx, restarted)
-		if !isNodeLost(err) {
+		if !reopen.MayHelp(err) {
 			return buffer, err
 		}
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/kv/feed"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
+	"github.com/skiffdb/skiff/internal/kv/reopen"
 	"github.com/skiffdb/skiff/internal/node/database"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
@@ -180,7 +181,7 @@ func (r *resync) deliverFromNewView(ctx context.Context) (result *changeBuffer, 
 	defer buffer.stopUnlessReturned(&result)
 	r.buffer = buffer
 	// Losing the serving node is no failure: the next view continues at r.nextKey.
-	if err := r.deliverChunks(ctx, v); err != nil && !isNodeLost(err) {
+	if err := r.deliverChunks(ctx, v); err != nil && !reopen.MayHelp(err) {
 		return nil, err
 	}
 	return buffer, nil

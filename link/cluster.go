@@ -15,6 +15,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/reopen"
 )
 
 // extension is the name of the key space for link metadata. docs/internals/links.md lists its keys.
@@ -143,13 +144,8 @@ func (c *clusterHandle) scanMetadata(ctx context.Context, prefix string, from []
 			err = do(slices.Clone(it.Key()[len(prefix):]), slices.Clone(it.Value()))
 		}
 		err = cmp.Or(err, it.Error())
-		if it.Release(); !isViewLost(err) {
+		if it.Release(); !reopen.MayHelp(err) {
 			return err
 		}
 	}
-}
-
-// isViewLost reports whether a snapshot or iterator has lost its node, so that a new one can work.
-func isViewLost(err error) bool {
-	return errors.Is(err, skiff.ErrViewLost) && !errors.Is(err, skiff.ErrRejected) // ErrRejected: too many snapshots are open
 }

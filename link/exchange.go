@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/reopen"
 )
 
 // maxAttempts is how often merging a key may lose its compare-and-swap to users. A hot counter can
@@ -58,7 +59,7 @@ func (e *exchange) run(ctx context.Context) (bothMerged bool, err error) {
 func (e *exchange) readState(ctx context.Context, cluster *linkedCluster) (storedState, error) {
 	if shared := e.snapshots[cluster]; shared != nil {
 		delete(e.snapshots, cluster)
-		if stored, err := cluster.readKeyOrGroup(ctx, shared, e.key, e.options.Prefix); !isViewLost(err) {
+		if stored, err := cluster.readKeyOrGroup(ctx, shared, e.key, e.options.Prefix); !reopen.MayHelp(err) {
 			return stored, err
 		}
 	}
@@ -68,7 +69,7 @@ func (e *exchange) readState(ctx context.Context, cluster *linkedCluster) (store
 			return storedState{}, err
 		}
 		stored, err := cluster.readKeyOrGroup(ctx, snapshot, e.key, e.options.Prefix)
-		if snapshot.Release(); !isViewLost(err) {
+		if snapshot.Release(); !reopen.MayHelp(err) {
 			return stored, err
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/reopen"
 )
 
 // Plan describes what a first link between two clusters would do.
@@ -34,7 +35,7 @@ func Compare(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, error) 
 
 func computePlan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, error) {
 	for {
-		if p, err := tryComputePlan(ctx, a, b, prefix); !isViewLost(err) {
+		if p, err := tryComputePlan(ctx, a, b, prefix); !reopen.MayHelp(err) {
 			return p, err
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/reopen"
 )
 
 // storedState is a key or group as read from one cluster, with what a compare-and-swap needs.
@@ -145,13 +146,13 @@ func writeGroup(db *skiff.DB, group keyOrGroup, old, next []byte, meta *leveldb.
 	}
 	defer tr.Discard()
 	current, err := encodePairs(tr.NewIterator(util.BytesPrefix([]byte(group.name)), nil))
-	if isViewLost(err) || err == nil && !bytes.Equal(current, old) {
+	if reopen.MayHelp(err) || err == nil && !bytes.Equal(current, old) {
 		return skiff.ErrConflict
 	}
 	if err := errors.Join(err, tr.Write(data, nil), tr.Extension(extension).Write(meta, nil)); err != nil {
 		return err
 	}
-	if err = tr.Commit(); errors.Is(err, skiff.ErrConditionEnded) || isViewLost(err) {
+	if err = tr.Commit(); errors.Is(err, skiff.ErrConditionEnded) || reopen.MayHelp(err) {
 		return skiff.ErrConflict
 	}
 	return err

@@ -15,6 +15,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/kv/reopen"
 )
 
 // Near reads from a mirror's copy and writes to its source, with the methods of *leveldb.DB. All
@@ -60,10 +61,11 @@ func (n *Near) WithContext(ctx context.Context) *Near {
 
 // Get returns the value of key, or leveldb.ErrNotFound.
 func (n *Near) Get(key []byte, ro *opt.ReadOptions) (value []byte, err error) {
-	err = n.read(singleKeyRange(key), func(s *skiff.Snapshot, r util.Range, _ int) error {
+	get := func(s *skiff.Snapshot, r util.Range, _ int) error {
 		value, err = s.Get(r.Start, ro) // r.Start is key, with the copy's prefix if s is the copy
 		return err
-	})
+	}
+	err = reopen.Do(func() error { return n.read(singleKeyRange(key), get) })
 	return value, err
 }
 

@@ -12,8 +12,8 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
+	"github.com/skiffdb/skiff/internal/kv/reopen"
 )
 
 // DifferenceError means that a mirror would destroy more keys than [Options.MaxDeleted] allows, or
@@ -53,17 +53,10 @@ const maxExamples = 5
 func (m *replicator) repair(ctx context.Context) error {
 	for {
 		err := m.retryWhileFull(ctx, func() error { return m.compareAndCopy(ctx) })
-		if !isViewLost(err) {
+		if !reopen.MayHelp(err) {
 			return err
 		}
 	}
-}
-
-// isViewLost reports whether a read view was lost because its node failed or its replica is
-// damaged, so that a retry on another node can succeed. ErrViewLost together with ErrRejected means
-// instead that the client has too many open views.
-func isViewLost(err error) bool {
-	return errors.Is(err, skiff.ErrViewLost) && !errors.Is(err, skiff.ErrRejected)
 }
 
 // compareAndCopy is one attempt of repair. It claims the target range, copies the differences from

@@ -14,6 +14,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/backlog"
+	"github.com/skiffdb/skiff/internal/kv/reopen"
 	"github.com/skiffdb/skiff/link"
 )
 
@@ -53,7 +54,7 @@ func start(ctx context.Context, source *skiff.DB, target Target, o Options) (*re
 	preparing, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	m, err := prepare(preparing, source, target, o)
-	for isViewLost(err) && preparing.Err() == nil {
+	for reopen.MayHelp(err) && preparing.Err() == nil {
 		m, err = prepare(preparing, source, target, o)
 	}
 	if err != nil {

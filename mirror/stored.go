@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/addon/jobs"
 	"github.com/skiffdb/skiff/internal/addon/sources"
+	"github.com/skiffdb/skiff/internal/kv/reopen"
 )
 
 // Stored is the configuration of a mirror that is stored in its target cluster. The target's leader
@@ -130,6 +131,10 @@ func Remove(ctx context.Context, db *skiff.DB, name string) error {
 
 // List returns the stored mirrors of a target, sorted by name. Use [Statuses] for their state.
 func List(ctx context.Context, db *skiff.DB) (all []Stored, err error) {
+	return reopen.Value(func() ([]Stored, error) { return listStored(ctx, db) })
+}
+
+func listStored(ctx context.Context, db *skiff.DB) (all []Stored, err error) {
 	it := db.Extension(controlExtension).WithContext(ctx).NewIterator(util.BytesPrefix(storedKey("")), nil)
 	defer it.Release()
 	for it.Next() {

@@ -12,6 +12,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/reopen"
 )
 
 // Target is where a mirror writes: a [Cluster] or a [LevelDB].
@@ -116,7 +117,7 @@ func recordFrom(into, value []byte, err error) (record, error) {
 }
 
 func (c cluster) loadAll(ctx context.Context) ([]record, error) {
-	return allRecords(c.records().WithContext(ctx).NewIterator(nil, nil))
+	return reopen.Value(func() ([]record, error) { return allRecords(c.records().WithContext(ctx).NewIterator(nil, nil)) })
 }
 
 func allRecords(it iterator.Iterator) (records []record, err error) {

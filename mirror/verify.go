@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/reopen"
 )
 
 // Report is the result of [Verify].
@@ -23,7 +24,7 @@ type Report struct {
 // o. It writes nothing, and can run while the mirror does. It returns [ErrRestored] if the copy was
 // not made from this source.
 func Verify(ctx context.Context, source *skiff.DB, target Target, o Options) (*Report, error) {
-	r, err := verify(ctx, source, target, o)
+	r, err := reopen.Value(func() (*Report, error) { return verify(ctx, source, target, o) })
 	return r, wrap("verify", err)
 }
 

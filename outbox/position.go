@@ -13,6 +13,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/reopen"
 )
 
 // positionExtension holds the positions of all outboxes, keyed by event prefix and part name.
@@ -148,6 +149,10 @@ func List(ctx context.Context, db *skiff.DB, prefixes ...[]byte) (all []Info, er
 	if len(prefixes) == 0 {
 		prefixes = [][]byte{nil}
 	}
+	return reopen.Value(func() ([]Info, error) { return listUnder(ctx, db, prefixes) })
+}
+
+func listUnder(ctx context.Context, db *skiff.DB, prefixes [][]byte) (all []Info, err error) {
 	for _, prefix := range prefixes {
 		it := db.Extension(positionExtension).WithContext(ctx).NewIterator(util.BytesPrefix(prefix), nil)
 		for it.Next() {

@@ -20,6 +20,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/reopen"
 	"github.com/skiffdb/skiff/internal/kv/tablehook"
 )
 
@@ -157,17 +158,19 @@ func (t *Table[K, V]) DeleteRange(ctx context.Context, r Range[K]) (deleted int6
 // one snapshot and decodes nothing, so it is faster than a scan, but its time still grows with the
 // number of rows.
 func (t *Table[K, V]) Count(ctx context.Context, r Range[K]) (int64, error) {
-	return countRows(t.walk(ctx, r, nil, func(keys *util.Range) iterator.Iterator {
+	walk := t.walk(ctx, r, nil, func(keys *util.Range) iterator.Iterator {
 		return t.db.WithContext(ctx).NewKeyIterator(keys, nil)
-	}))
+	})
+	return reopen.Value(func() (int64, error) { return countRows(walk) })
 }
 
 // Scan returns the rows in a range, in key order. Each loop over the result reads one snapshot,
 // taken when the loop begins, so the loop may write to the table.
 //
 // After a [*DecodeError] the loop can continue with the next row; Row.Key is set if only the value
-// is invalid. Any other error is the last item. On a client, a loop that stalls for
-// [skiff.Timing.ViewTimeout] can fail with [skiff.ErrViewLost].
+// is invalid. Any other error is the last item. On a client, a loop can fail with
+// [skiff.ErrViewLost] if its node stops after the first row, or if it stalls for
+// [skiff.Timing.ViewTimeout]. A scan in [skiff.DB.View] starts over instead; see [Table.WithTx].
 func (t *Table[K, V]) Scan(ctx context.Context, r Range[K]) iter.Seq2[Row[K, V], error] {
 	return t.scan(ctx, r, nil)
 }
@@ -180,9 +183,30 @@ func (t *Table[K, V]) ScanAfter(ctx context.Context, key K, r Range[K]) iter.Seq
 }
 
 func (t *Table[K, V]) scan(ctx context.Context, r Range[K], after *K) iter.Seq2[Row[K, V], error] {
-	return t.rows(t.walk(ctx, r, after, func(keys *util.Range) iterator.Iterator {
+	return t.rows(restartUntilFirstRow(t.walk(ctx, r, after, func(keys *util.Range) iterator.Iterator {
 		return t.db.WithContext(ctx).NewIterator(keys, nil)
-	}))
+	})))
+}
+
+// restartUntilFirstRow starts a walk again if it loses its view before it has yielded a row.
+func restartUntilFirstRow(walk iter.Seq2[rawRow, error]) iter.Seq2[rawRow, error] {
+	return func(yield func(rawRow, error) bool) {
+		err := reopen.Do(func() error {
+			started := false
+			for row, err := range walk {
+				if err != nil && !started {
+					return err
+				}
+				if started = true; !yield(row, err) {
+					break
+				}
+			}
+			return nil
+		})
+		if err != nil {
+			yield(nil, err)
+		}
+	}
 }
 
 // Update atomically replaces the value of key with the result of fn, and returns that result. If

@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff/internal/addon/records"
 	"github.com/skiffdb/skiff/internal/base/duration"
 	"github.com/skiffdb/skiff/internal/client"
+	"github.com/skiffdb/skiff/internal/kv/reopen"
 )
 
 // readHandle returns the database handle with the read consistency that the request asks for.
@@ -133,10 +134,16 @@ func (q *request) list(w http.ResponseWriter) error {
 		return err
 	}
 	defer release()
+	// An error after the first byte aborts the handler, so only a list that has sent nothing repeats.
+	return reopen.Do(func() error { return q.sendList(w, db, *keys, limit) })
+}
+
+// sendList sends a list from one snapshot.
+func (q *request) sendList(w http.ResponseWriter, db *skiff.DB, keys util.Range, limit int) error {
 	// The snapshot uses the request's context, so opening it would wait for a leader without a
 	// timeout. Wait for a leader first, with a read that has one.
 	ctx, cancel := q.readContext()
-	_, err = db.WithContext(ctx).Has([]byte(q.query.Get("prefix")), nil)
+	_, err := db.WithContext(ctx).Has([]byte(q.query.Get("prefix")), nil)
 	cancel()
 	if err != nil {
 		return err
@@ -146,7 +153,7 @@ func (q *request) list(w http.ResponseWriter) error {
 		return err
 	}
 	defer snapshot.Release()
-	l := &listing{request: q, snapshot: snapshot, keys: keys, left: limit, out: newStream(w, "application/jsonl"), keptAliveAt: time.Now()}
+	l := &listing{request: q, snapshot: snapshot, keys: &keys, left: limit, out: newStream(w, "application/jsonl"), keptAliveAt: time.Now()}
 	defer l.out.close()
 	if err := l.send(); err != nil {
 		return l.out.fail(err)

@@ -69,6 +69,13 @@ func WriteOutput(e *Env, name string, write func(io.Writer) error) error {
 	return f.Commit()
 }
 
+// IsReplaced reports whether WriteOutput replaces the named output atomically, so that a failed call
+// can be repeated.
+func IsReplaced(name string) bool {
+	old, err := os.Stat(name)
+	return name != "-" && (err != nil || old.Mode().IsRegular() && !isStdout(old))
+}
+
 // CreateOutput opens path for writing. For a regular file, it opens a temporary file that Commit
 // renames to path. The caller must call Commit or Discard. A new file is readable only by its
 // owner.

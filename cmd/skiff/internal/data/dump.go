@@ -8,9 +8,11 @@ import (
 	"io"
 
 	"github.com/spf13/cobra"
+	"github.com/syndtr/goleveldb/leveldb/iterator"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/kv/reopen"
 )
 
 func NewDumpCmd(e *cli.Env) *cobra.Command {
@@ -71,7 +73,7 @@ func dump(ctx context.Context, db *skiff.DB, w io.Writer, format string, compres
 		defer func() { err = errors.Join(err, z.Close()) }()
 		w = z
 	}
-	it := db.NewIterator(nil, nil)
+	it := reopen.Iterator(func() iterator.Iterator { return db.NewIterator(nil, nil) }, iterator.Iterator.First)
 	defer it.Release()
 	version, cluster, err := latestVersion(ctx, db) // read after the iterator was opened, so no record has a later version
 	if err != nil {
@@ -82,7 +84,7 @@ func dump(ctx context.Context, db *skiff.DB, w io.Writer, format string, compres
 		return 0, err
 	}
 	// Ascending order, no limit, keys with values.
-	if err := writeRecords(ctx, out.RecordWriter, it, newScanDirection(false), 0, false); err != nil {
+	if err := writeRecords(ctx, out.RecordWriter, it, iterator.Iterator.Next, 0, false); err != nil {
 		return out.Written, err
 	}
 	return out.Written, out.Close()

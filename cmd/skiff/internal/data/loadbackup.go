@@ -87,12 +87,14 @@ func (t *backupText) convertRecord(key, value []byte) error {
 // ownedPrefixes returns the key prefixes that only their owner may write, such as the replica of a
 // mirror; see [skiff.DB.Owners]. It returns nil if the caller lacks the permission to list them.
 func ownedPrefixes(ctx context.Context, db *skiff.DB) (prefixes [][]byte, err error) {
-	it := db.Owners().WithContext(ctx).NewIterator(nil, nil)
-	defer it.Release()
-	for it.Next() {
-		prefixes = append(prefixes, bytes.Clone(it.Key()))
-	}
-	if err := it.Error(); !errors.Is(err, skiff.ErrDenied) {
+	err = db.Owners().View(ctx, func(tx *skiff.Tx) error {
+		prefixes = nil
+		for it := tx.NewIterator(nil); it.Next(); {
+			prefixes = append(prefixes, bytes.Clone(it.Key()))
+		}
+		return nil // View returns the iterator's error
+	})
+	if !errors.Is(err, skiff.ErrDenied) {
 		return prefixes, err
 	}
 	return nil, nil

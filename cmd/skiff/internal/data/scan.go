@@ -11,6 +11,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/internal/addon/records"
+	"github.com/skiffdb/skiff/internal/kv/reopen"
 )
 
 func NewScanCmd(e *cli.Env) *cobra.Command {
@@ -62,12 +63,11 @@ the range, but no values.`,
 			if o.keysOnly || o.count {
 				iterate = db.NewKeyIterator
 			}
-			it := iterate(slice, nil)
-			defer it.Release()
+			open := func() iterator.Iterator { return iterate(slice, nil) }
 			if o.count {
-				return o.printCount(cmd.Context(), e.Stdout, format, it)
+				return reopen.Do(func() error { return o.printCount(cmd.Context(), e.Stdout, format, open) })
 			}
-			return o.printRecords(cmd.Context(), e.Stdout, format, it)
+			return o.printRecords(cmd.Context(), e.Stdout, format, open)
 		})
 	}
 	return cmd
@@ -97,12 +97,18 @@ func (o scanOptions) outputFormat(cmd *cobra.Command) (string, error) {
 	return "raw", nil
 }
 
-func (o scanOptions) printRecords(ctx context.Context, w io.Writer, format string, it iterator.Iterator) error {
+func (o scanOptions) printRecords(ctx context.Context, w io.Writer, format string, open func() iterator.Iterator) error {
+	first, next := iterator.Iterator.First, iterator.Iterator.Next
+	if o.reverse {
+		first, next = iterator.Iterator.Last, iterator.Iterator.Prev
+	}
+	it := reopen.Iterator(open, first)
+	defer it.Release()
 	out := cli.NewRecordWriter(w, format)
 	if o.null {
 		out.End = 0
 	}
-	if err := writeRecords(ctx, out, it, newScanDirection(o.reverse), o.limit, o.keysOnly); err != nil {
+	if err := writeRecords(ctx, out, it, next, o.limit, o.keysOnly); err != nil {
 		return err
 	}
 	return out.Close()
@@ -110,7 +116,9 @@ func (o scanOptions) printRecords(ctx context.Context, w io.Writer, format strin
 
 // printCount prints the number of keys. It prints nothing if the scan fails, since a partial count
 // looks like a result.
-func (o scanOptions) printCount(ctx context.Context, w io.Writer, format string, it iterator.Iterator) error {
+func (o scanOptions) printCount(ctx context.Context, w io.Writer, format string, open func() iterator.Iterator) error {
+	it := open()
+	defer it.Release()
 	var count int64
 	for (o.limit == 0 || count < int64(o.limit)) && it.Next() {
 		if err := ctx.Err(); err != nil {
@@ -128,20 +136,9 @@ func (o scanOptions) printCount(ctx context.Context, w io.Writer, format string,
 	return err
 }
 
-// scanDirection holds the functions that move an iterator to the first record of a scan, and to the
-// next record.
-type scanDirection struct{ first, next func(iterator.Iterator) bool }
-
-func newScanDirection(reverse bool) scanDirection {
-	if reverse {
-		return scanDirection{iterator.Iterator.Last, iterator.Iterator.Prev}
-	}
-	return scanDirection{iterator.Iterator.First, iterator.Iterator.Next}
-}
-
-// writeRecords writes at most limit records from an iterator. A limit of 0 means all.
-func writeRecords(ctx context.Context, out *cli.RecordWriter, it iterator.Iterator, s scanDirection, limit int, keysOnly bool) error {
-	for ok := s.first(it); ok; ok = s.next(it) {
+// writeRecords writes at most limit records, from an iterator's position on. A limit of 0 means all.
+func writeRecords(ctx context.Context, out *cli.RecordWriter, it iterator.Iterator, next func(iterator.Iterator) bool, limit int, keysOnly bool) error {
+	for ok := it.Valid(); ok; ok = next(it) {
 		if err := ctx.Err(); err != nil {
 			return err
 		}

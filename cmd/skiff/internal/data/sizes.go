@@ -11,6 +11,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/internal/addon/records"
+	"github.com/skiffdb/skiff/internal/kv/reopen"
 )
 
 // sizeTableRows is the number of prefixes in the table. JSON output lists all measured prefixes.
@@ -63,7 +64,7 @@ to a table file. Deleted data counts until it is compacted, see "skiff compact".
 		}
 		var usage diskUsage
 		err = c.Session(cmd.Context(), func(db *skiff.DB) (err error) {
-			usage, err = query.run(cmd.Context(), db)
+			usage, err = reopen.Value(func() (diskUsage, error) { return query.run(cmd.Context(), db) })
 			return err
 		})
 		if err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/backup"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/kv/reopen"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
@@ -69,33 +70,41 @@ modified.`,
 	return cmd
 }
 
-// writeBackup writes a backup to the named file, or to standard output for "-". If a node's state
-// turns out to be corrupt, it starts over at another node. That is impossible on standard output,
-// where part of the backup is already written.
+// writeBackup writes a backup to the named file, or to standard output for "-". If a node stops, or
+// its state turns out to be corrupt, it starts over at another node. That is impossible on standard
+// output or a pipe, where part of the backup is already written.
 func writeBackup(ctx context.Context, e *cli.Env, db *skiff.DB, name string, perSecond int64) (r skiff.BackupReport, err error) {
-	// The snapshot is only a probe for a leader: Backup itself has no timeout.
-	s, err := db.GetSnapshot() // fails within --timeout if there is no leader
-	if err != nil {
-		return r, err
-	}
-	s.Release()
-	for retry := true; retry; {
+	attempt := func() error {
+		if err != nil {
+			fmt.Fprintf(e.Stderr, "warning: %v; restarting the backup at another node\n", err)
+		}
+		if err = awaitLeader(db); err != nil {
+			return err
+		}
 		err = cli.WriteOutput(e, name, func(w io.Writer) (err error) {
 			r, err = db.Cluster().Backup(ctx, rateLimited(ctx, w, perSecond))
 			return err
 		})
-		// ErrCorrupt together with ErrViewLost means that the node's state is corrupt, and that a
-		// new attempt would use another node. The loop is finite: the client reports this pair at
-		// most once per node.
-		retry = name != "-" && errors.Is(err, skiff.ErrCorrupt) && errors.Is(err, skiff.ErrViewLost)
-		if retry {
-			fmt.Fprintf(e.Stderr, "warning: %v; restarting the backup at another node\n", err)
-		}
+		return err
+	}
+	if cli.IsReplaced(name) {
+		err = reopen.Do(attempt)
+	} else {
+		err = attempt()
 	}
 	if errors.Is(err, skiff.ErrViewLost) {
 		err = fmt.Errorf("%w; the backup was not made: run the command again", err)
 	}
 	return r, err
+}
+
+// awaitLeader fails within --timeout if there is no leader. Backup itself has no timeout.
+func awaitLeader(db *skiff.DB) error {
+	s, err := db.GetSnapshot()
+	if err == nil {
+		s.Release()
+	}
+	return err
 }
 
 // verifyBackup checks a backup file offline, and prints its report.
