@@ -34,10 +34,11 @@ type config struct {
 	largeSorted bool
 }
 
-// The headline results are these workloads at these numbers of callers.
+// The headline results are these workloads at these numbers of callers, and one transaction case.
 var (
-	headlineWorkloads = []string{"get, leader", "put, leader"}
-	headlineCallers   = []int{1, 16, 64}
+	headlineWorkloads   = []string{"get, leader", "put, leader"}
+	headlineCallers     = []int{1, 16, 64}
+	headlineTransaction = benchCase{"transfer, uniform", 64}
 )
 
 // presets lists the flags that change the defaults of other flags. An earlier preset wins.
@@ -48,7 +49,7 @@ var presets = []struct {
 	{"baseline", map[string]string{"parts": "throughput", "systems": "skiff,control,skiff-dial,baseline,baseline-dial"}},
 	{"quick", map[string]string{
 		"parts": "throughput", "systems": "skiff,control,skiff-dial,etcd,nats,dragonboat,raft", "rounds": "25",
-		"workloads": "^(get|put), leader$", "callers": "1,16,64",
+		"workloads": "^(get|put), leader$|^transfer, uniform$", "callers": "1,16,64",
 	}},
 }
 

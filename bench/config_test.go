@@ -41,6 +41,7 @@ func TestQuickMeasuresTheHeadline(t *testing.T) {
 			want = append(want, benchCase{w, n})
 		}
 	}
+	want = append(want, benchCase{headlineTransaction.Workload, 1}, headlineTransaction)
 	if got := c.cases(); !slices.Equal(got, want) || len(c.parts) != 1 {
 		t.Errorf("cases %v in %d parts, want %v", got, len(c.parts), want)
 	}
@@ -49,7 +50,7 @@ func TestQuickMeasuresTheHeadline(t *testing.T) {
 func TestFlagsOverridePresets(t *testing.T) {
 	c, err := parse(strings.Fields("-quick -baseline HEAD -rounds 7"))
 	hasBaseline := slices.ContainsFunc(c.systems, func(s system) bool { return s.baseline })
-	if err != nil || c.schedule.Rounds != 7 || !hasBaseline || len(c.cases()) != 6 {
+	if err != nil || c.schedule.Rounds != 7 || !hasBaseline || len(c.cases()) != 8 {
 		t.Errorf("%+v, %v", c, err)
 	}
 }

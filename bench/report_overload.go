@@ -5,7 +5,6 @@ import (
 	"image/color"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"gonum.org/v1/plot"
 	"gonum.org/v1/plot/plotter"
@@ -30,11 +29,6 @@ func (p phaseResult) fellBehind() bool { return float64(p.Offered) < minOffered*
 // share formats a rate as a multiple of the capacity.
 func (o overloadResult) share(perSecond float64) string {
 	return fmt.Sprintf("%.2f", perSecond/o.Capacity.PutsPerSecond)
-}
-
-// heaviest returns the phase with the highest load.
-func (o overloadResult) heaviest() phaseResult {
-	return o.Phases[slices.Index(loadFactors, slices.Max(loadFactors))]
 }
 
 // overloadSizes returns the value sizes that were measured.
@@ -88,28 +82,6 @@ func renderOverloadPhases(all []overloadResult) string {
 		}
 	}
 	return paragraphs(t.String(), note)
-}
-
-// renderOverloadHeadline is the README's line, with a sentence for each value size.
-func renderOverloadHeadline(r results) string {
-	if len(r.Overload) == 0 {
-		return ""
-	}
-	line := fmt.Sprintf("Goodput at %v times each system's capacity, with a deadline of %v s, as a share of that capacity.",
-		slices.Max(loadFactors), putDeadline.Seconds())
-	for _, size := range distinct(r.Overload, func(o overloadResult) int { return o.ValueBytes }) {
-		var shares []string
-		for _, o := range r.Overload {
-			if o.ValueBytes == size {
-				shares = append(shares, fmt.Sprintf("%s %.0f%%", titleOf(o.System), 100*o.heaviest().goodput()/o.Capacity.PutsPerSecond))
-			}
-		}
-		line += fmt.Sprintf(" Values of %s: %s.", kibibytes(size), strings.Join(shares, ", "))
-	}
-	if slices.ContainsFunc(r.Overload, func(o overloadResult) bool { return o.heaviest().fellBehind() }) {
-		line += " In some runs, the load generator fell behind."
-	}
-	return line + "\n"
 }
 
 func overloadPlot(valueBytes int) string { return fileName("overload " + kibibytes(valueBytes)) }

@@ -133,7 +133,7 @@ func withLegend(table string, marked ...string) string {
 func renderHeadline(r throughputResult) string {
 	callers := []int{slices.Min(headlineCallers), slices.Max(headlineCallers)}
 	headline := func(c caseResult) bool {
-		return slices.Contains(headlineWorkloads, c.Workload) && slices.Contains(callers, c.Callers)
+		return slices.Contains(headlineWorkloads, c.Workload) && slices.Contains(callers, c.Callers) || c.benchCase == headlineTransaction
 	}
 	embedded, dial := rate("skiff"), rate("skiff-dial")
 	embedded.title, dial.title = "embedded", "over TCP"
@@ -216,6 +216,10 @@ func againstEtcd() []column {
 
 func renderLocks(r throughputResult) string {
 	return withLegend(r.byCase(about(locking), againstEtcd()...))
+}
+
+func renderTransactions(r throughputResult) string {
+	return withLegend(r.byCase(about(transacting), againstEtcd()...))
 }
 
 func renderWatches(r throughputResult) string {

@@ -99,6 +99,9 @@ func (r *runner) prepare() error {
 		if r.setup.leaderIndex == leader {
 			return nil
 		}
+		if err := r.setup.verify(); err != nil {
+			return err
+		}
 		r.result.LeaderChanges++
 		r.release()
 	}
@@ -146,12 +149,13 @@ func (r *runner) slice() error {
 func (r *runner) end() (measurement, error) {
 	m := r.result
 	m.Latency, m.PeakRSSBytes = r.latency.latencies(), ownPeak()
+	err := r.setup.verify()
 	r.release()
 	r.drain()
 	if m.Ops == 0 {
 		return m, fmt.Errorf("no operation succeeded: %s", m.LastError)
 	}
-	return m, nil
+	return m, err
 }
 
 func (m *measurement) add(b burst) {

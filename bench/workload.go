@@ -44,6 +44,7 @@ const (
 	extreme
 	watching
 	locking
+	transacting
 )
 
 var usualCallers = []int{1, 16, 64, 256}
@@ -62,6 +63,11 @@ var workloads = []workload{
 
 	{name: "lock", topic: locking, callers: []int{1, 64}, prepare: contendForLock, writes: true, slow: true},
 
+	transactionWorkload(headlineTransaction.Workload, transferBetween(uniformAccount)),
+	transactionWorkload("transfer, Zipf", transferBetween(zipfAccounts())),
+	transactionWorkload("increment, one hot key", incrementHotKey),
+	transactionWorkload("increment, shared setting", incrementWithSetting),
+
 	{name: "delivery to 1 watcher, leader", topic: watching, callers: []int{1}, prepare: deliver(theLeader, 1), writes: true},
 	{name: "delivery to 1 watcher, follower", topic: watching, callers: []int{1}, prepare: deliver(aFollower, 1), writes: true},
 	{name: "delivery to 100 watchers, leader", topic: watching, callers: []int{1}, prepare: deliver(theLeader, 100), writes: true},
@@ -75,6 +81,10 @@ var workloads = []workload{
 	{name: "put of 1 MiB, leader", topic: extreme, callers: []int{1, 16}, prepare: at(theLeader, putLarge), writes: true, slow: true},
 	{name: "put, all members", topic: extreme, callers: []int{10_000}, prepare: at(allMembers, putOne), writes: true, slow: true},
 	{name: "get, all members", topic: extreme, callers: []int{10_000}, prepare: at(allMembers, getOne), linearizable: true, slow: true},
+}
+
+func transactionWorkload(name string, do func(*ledger, *worker) error) workload {
+	return workload{name: name, topic: transacting, callers: []int{1, 64}, prepare: onLedger(do), writes: true, slow: true}
 }
 
 func workloadNamed(name string) (workload, error) {
@@ -96,11 +106,13 @@ type setup struct {
 	leaderIndex int      // index in cluster.members
 	callers     int
 
-	bytesPerWatcher float64 // set by the workloads that measure it
+	bytesPerWatcher float64      // set by the workloads that measure it
+	verify          func() error // checks the data after the last call; a workload may replace it
 }
 
 func newSetup(ctx context.Context, c *cluster, leader, callers int) *setup {
 	s := &setup{members: append([]client{c.members[leader]}, without(c.members, leader)...), leaderIndex: leader, callers: callers}
+	s.verify = func() error { return nil }
 	s.ctx, s.cancel = context.WithCancel(ctx)
 	return s
 }
