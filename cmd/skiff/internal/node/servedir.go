@@ -146,7 +146,7 @@ func (g guardedDir) reopen(address, logStore string) (disk.Volume, error) {
 
 // startNode starts a node. After the first start, it accepts only the same data directory.
 func (s *nodeServer) startNode(ctx context.Context, node *skiff.Node) error {
-	if !s.options.InMemory {
+	if simulated := disk.From(ctx) != nil; !simulated && !s.options.InMemory {
 		ctx = disk.With(ctx, guardedDir{disk.Directory(s.options.Dir), s.used})
 	}
 	if err := node.Start(ctx); err != nil {
