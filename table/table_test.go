@@ -393,12 +393,12 @@ func TestTTL(t *testing.T) {
 	})
 }
 
-// Package tablehook lists the exceptions.
+// Package tablehook lists the exceptions. Package reopen needs only public errors.
 func TestUsesOnlyThePublicAPI(t *testing.T) {
 	pkg, err := build.ImportDir(".", 0)
 	require.NoError(t, err)
 	for _, path := range pkg.Imports {
-		if strings.Contains(path, "/internal/") && !strings.HasSuffix(path, "/internal/kv/tablehook") {
+		if strings.Contains(path, "/internal/") && !strings.HasSuffix(path, "/internal/kv/tablehook") && !strings.HasSuffix(path, "/internal/kv/reopen") {
 			t.Errorf("package table must not import %s", path)
 		}
 	}

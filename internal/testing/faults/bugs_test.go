@@ -48,11 +48,11 @@ var coreBugs = []bug{
 		name: "the leader acknowledges what is not committed",
 		edits: []edit{{
 			file: "internal/node/replica/propose.go",
-			old: `	response, err := propose(ctx, raft.Log{Data: cmd, Extensions: stamp})
+			old: `	response, err := propose(ctx, raft.Log{Data: cmd, Extensions: command.AppendChecksum(stamp, cmd)})
 `,
 			new: `	var response any
 	committed := make(chan struct{})
-	r.peerProgress.wg.Go(func() { response, err = propose(ctx, raft.Log{Data: cmd, Extensions: stamp}); close(committed) })
+	r.peerProgress.wg.Go(func() { response, err = propose(ctx, raft.Log{Data: cmd, Extensions: command.AppendChecksum(stamp, cmd)}); close(committed) })
 	hasty, cancel := context.WithTimeout(context.Background(), r.config.HeartbeatTimeout/5)
 	defer cancel()
 	c, _ := command.Decode(cmd)
@@ -115,8 +115,8 @@ var coreBugs = []bug{
 		name: "the log is truncated past the state that is synced",
 		edits: []edit{{
 			file: "internal/storage/batch.go",
-			old:  "return s.write(b, &opt.WriteOptions{Sync: true})",
-			new:  "return s.write(b, &opt.WriteOptions{Sync: false})",
+			old:  "err := s.write(b, &opt.WriteOptions{Sync: true})",
+			new:  "err := s.write(b, &opt.WriteOptions{Sync: false})",
 		}},
 		says: `data is damaged|` + lostWrite,
 		only: "kill",
