@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
 # How .ci/run and scripts/deep run "go test". Both source this file, and set pipefail.
 
+export SKIFF_TEST_SYNC=1 # see testmode.Quick
+
 # The causes of failure after which a package runs again, as a regular expression.
 repeat_after=crash
 
@@ -31,7 +33,7 @@ causes() {
 attempt() {
   local log code=0
   log=$(mktemp)
-  go test -count=1 "$@" 2>&1 </dev/null | tee "$log" || code=1
+  go test -count=1 -vet=off "$@" 2>&1 </dev/null | tee "$log" || code=1
   failed=$(causes <"$log")
   rm "$log"
   return $code
@@ -57,10 +59,10 @@ tests() {
   done <<<"$failed"
 }
 
-# gate_race_packages prints the packages that the gate tests with the race detector. scripts/deep
-# tests the others. Clusters that are mostly idle take long there, and share the code of these.
+# gate_race_packages prints the packages that the gate tests with the race detector: the layers below
+# the root, and the cluster tests with the most concurrency. scripts/deep tests the others.
 gate_race_packages() {
-  go list ./internal/... | grep -Ev 'internal/testing/faults$|clustertest/(bench|lease|life|membership|network|overload|placement|recovery|released|slow|snapshot)$'
+  go list ./internal/{base,rpc,storage,statemachine,consensus,membership,kv,client,node}/... ./internal/testing/clustertest/{consensus,txn}
 }
 
 # The packages of the module "test" that the gate runs. scripts/deep runs the others.

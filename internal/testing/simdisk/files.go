@@ -301,6 +301,9 @@ func (w *writer) Write(b []byte) (n int, err error) {
 		if fault != nil {
 			n = w.disk.random.IntN(len(b) + 1)
 		}
+		if data := w.file.Data; cap(data)-len(data) < n { // append's smaller steps would copy a journal five times
+			w.file.Data = slices.Grow(data, len(data)+n)
+		}
 		w.file.Data = append(w.file.Data, b[:n]...)
 		return fault
 	})

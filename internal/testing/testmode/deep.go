@@ -24,9 +24,9 @@ func OnlyDeep(t testing.TB) {
 }
 
 // Quick makes a package's tests cheaper, unless SKIFF_TEST_DEEP is set: temporary files are kept in
-// memory, and property tests try fewer cases. A plain "go test", without [Full] and without
-// benchmarks, also skips the syncs of real files. Quick parses the flags, which override its
-// defaults, so call it in TestMain after setting other defaults.
+// memory, and property tests try fewer cases. It also skips the syncs of real files, unless
+// SKIFF_TEST_SYNC is set or benchmarks run. Quick parses the flags, which override its defaults, so
+// call it in TestMain after setting other defaults.
 func Quick() {
 	if !deep {
 		if checks := flag.Lookup("rapid.checks"); checks != nil {
@@ -35,7 +35,7 @@ func Quick() {
 		tempInMemory()
 	}
 	flag.Parse()
-	if !Full() && flag.Lookup("test.bench").Value.String() == "" {
+	if os.Getenv("SKIFF_TEST_SYNC") == "" && flag.Lookup("test.bench").Value.String() == "" {
 		fsync.SkipInTests()
 	}
 }
