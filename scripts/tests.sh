@@ -33,7 +33,7 @@ causes() {
 attempt() {
   local log code=0
   log=$(mktemp)
-  go test -count=1 -vet=off "$@" 2>&1 </dev/null | tee "$log" || code=1
+  go test -count=1 "$@" 2>&1 </dev/null | tee "$log" || code=1
   failed=$(causes <"$log")
   rm "$log"
   return $code
