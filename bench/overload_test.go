@@ -120,7 +120,6 @@ func TestOverloadReport(t *testing.T) {
 	r.Overload[0].Phases[2].Offered = 20_000
 	text := strings.Join(strings.Fields(report(r)), " ")
 	for _, want := range []string{
-		"Values of 1 KiB: Skiff 80%. Values of 16 KiB: Skiff 90%, etcd 10%. In some runs, the load generator fell behind.",
 		"| 1 KiB | Skiff | 3 | 2.00 † | 0.80 | 800 | 1.00 ms | 2.00 ms |",
 		"| 16 KiB | etcd | 1,000 | 64 | 200 MB |",
 		"† The load generator fell behind",

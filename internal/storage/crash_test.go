@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"slices"
@@ -374,7 +375,8 @@ func (d *disk) eachCrash(r *rand.Rand, n int, fn func(moment int, name string, l
 		if moment > 5 && r.IntN(len(changes)) >= n {
 			continue
 		}
-		for name, l := range losses {
+		for _, name := range slices.Sorted(maps.Keys(losses)) {
+			l := losses[name]
 			if !fn(moment, name, now.crash(r, l)) {
 				return
 			}
@@ -464,7 +466,7 @@ func TestPlainGoleveldbLosesWritesInTheMiddle(t *testing.T) {
 			var hole error
 			d.eachCrash(rand.New(rand.NewPCG(1, 2)), 300, func(_ int, _ string, left image) bool {
 				_, hole = h.check(t, left, test.reopen)
-				return hole == nil
+				return !errors.Is(hole, errHole) // a torn MANIFEST fails in another way
 			})
 			if !errors.Is(hole, errHole) {
 				t.Errorf("got %v, want a hole; is crashSafeStorage still needed?", hole)
