@@ -10,6 +10,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/iterator"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/rangehash"
 	"github.com/skiffdb/skiff/internal/node/database"
@@ -112,7 +113,7 @@ func (n *Node) viewAt(ctx context.Context, index uint64) (*storage.Snapshot, err
 			if view != nil { // nil: the state machine has passed the index
 				return view, nil
 			}
-		case <-time.After(n.options.RPCTimeout):
+		case <-time.After(sched.Extend(n.options.RPCTimeout)):
 		case <-ctx.Done():
 			return nil, contextError(ctx)
 		}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/kv/backup"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/membership"
@@ -247,7 +248,7 @@ func (n *Node) askStatus(ctx context.Context, m Member) statusAnswer {
 		a.status = n.status()
 		return a
 	}
-	ctx, cancel := context.WithTimeout(ctx, n.options.RPCTimeout)
+	ctx, cancel := sched.WithTimeout(ctx, n.options.RPCTimeout)
 	defer cancel()
 	start := time.Now()
 	reply, err := n.peers.Call(ctx, m.Address, protocol.MethodStatus, nil)

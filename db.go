@@ -176,7 +176,7 @@ func wrapError(ctx context.Context, op, node string, err error) error {
 	if innerError(err) != nil {
 		err = errs.Foreign(err) // the context's cause is the error of another operation
 	}
-	return &Error{Op: op, Node: node, Err: errs.MatchContext(ctx, err), Token: Token(session.TokenOf(err))}
+	return &Error{Op: op, Node: node, Err: errs.ExplainTimeout(errs.MatchContext(ctx, err), errs.ThisProcess), Token: Token(session.TokenOf(err))}
 }
 
 // innerError returns the first *Error in an error tree, or nil. Unlike errors.As, it skips causes

@@ -519,6 +519,6 @@ func (r *txnRunner) giveUpError() error {
 		e.Kind = ErrNotApplied
 		e.Err = withCause(ErrViewLost, cause)
 	}
-	e.Err = errs.MatchContext(r.db.ctx, e.Err)
+	e.Err = errs.ExplainTimeout(errs.MatchContext(r.db.ctx, e.Err), errs.ThisProcess)
 	return e
 }

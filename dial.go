@@ -98,7 +98,7 @@ func Dial(ctx context.Context, addresses []string, o DialOptions) (*DB, error) {
 	})
 	if err := c.Connect(ctx); err != nil {
 		c.Close()
-		return nil, &Error{Op: "dial", Err: errs.MatchContext(ctx, err)}
+		return nil, &Error{Op: "dial", Err: errs.ExplainTimeout(errs.MatchContext(ctx, err), errs.ThisProcess)}
 	}
 	warn := func(err error, msg string, args ...any) { opts.Logger.Warn(msg, append(args, "err", err)...) }
 	return newDB(&remote{c}, newSharedState(warn, c.Go), opts), nil

@@ -380,7 +380,7 @@ func (n *Node) DB() *DB {
 
 // wrap returns an [*Error] for the operation op on this node. kind is a sentinel error, or nil.
 func (n *Node) wrap(op string, kind, err error) error {
-	return &Error{Op: op, Node: n.address, Kind: kind, Err: err}
+	return &Error{Op: op, Node: n.address, Kind: kind, Err: errs.ExplainTimeout(err, errs.ThisProcess)}
 }
 
 // wrapIfError is like wrap, but returns nil if err is nil. It also makes the error match the public

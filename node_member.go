@@ -11,6 +11,7 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
@@ -189,7 +190,7 @@ func (n *Node) refuseSecondCluster(ctx context.Context) error {
 // backoff.
 func (n *Node) helloNow(ctx context.Context, peer string) (membership.Hello, error) {
 	n.network.RetryNow(peer)
-	ctx, cancel := context.WithTimeout(ctx, n.options.RPCTimeout)
+	ctx, cancel := sched.WithTimeout(ctx, n.options.RPCTimeout)
 	defer cancel()
 	h, err := requestHello(ctx, n.peers, peer, "" /* from */)
 	if errors.Is(err, wire.ErrConnLost) { // the connection may have been to a previous process

@@ -41,11 +41,11 @@ func (n *Node) newRaft() *consensus.Raft {
 }
 
 // startRaft creates the components that need the open log and state store, and starts Raft.
-func (n *Node) startRaft(context.Context) error {
+func (n *Node) startRaft(ctx context.Context) error {
 	n.clusterClock = clock.New(n.wallClock)
 	n.replica = n.newReplica()
 	n.database.Parts = database.Parts{State: n.fsm.Machine, Log: n.log, Peers: n.peers, Replica: n.replica}
-	n.admin = n.newAdmin()
+	n.admin = n.newAdmin(admin.ActiveFrom(ctx))
 	err := n.raft.Start(consensus.Stores{
 		Network: raftNetwork{
 			network: n.network, onProgress: n.raft.Progressed,
@@ -64,7 +64,7 @@ func (n *Node) startRaft(context.Context) error {
 func (n *Node) maxHeartbeatDelay() time.Duration { return n.options.LeaderLease / 8 }
 
 // newAdmin creates the component that executes membership and leadership changes.
-func (n *Node) newAdmin() *admin.Leader {
+func (n *Node) newAdmin(active func() bool) *admin.Leader {
 	o := n.options
 	return admin.New(admin.Config{
 		Address: n.address, Region: o.Region, Zone: o.Zone,
@@ -73,7 +73,7 @@ func (n *Node) newAdmin() *admin.Leader {
 		Life:  n.life, Raft: n.raft, Replica: n.replica, Peers: n.peers, State: n.fsm, Logger: n.logger,
 		ClusterID: n.knownClusterID, Progress: n.member.RollbackDetector.ProgressOf,
 		Warn: n.warn, Hello: n.helloNow, CheckLevel: n.refuseOutdated,
-		Policy: n.placementPolicy, OnPlacement: n.reportPlacement, Vetoes: n.vetoesHandover,
+		Policy: n.placementPolicy, OnPlacement: n.reportPlacement, Vetoes: n.vetoesHandover, Active: active,
 		PendingVoters: n.pendingVoters, UpdatePendingVoters: n.updatePendingVoters,
 	})
 }

@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
@@ -188,11 +190,11 @@ func (n *Node) watchReady() {
 		err := n.readiness.check(n.life.Context)
 		if _, incomplete := errors.AsType[*incompleteError](err); incomplete {
 			// The cluster has quorum, but this node still has to catch up or to be promoted.
-			retry = time.After(n.options.HeartbeatTimeout / 10)
-			n.compareWithLeader(n.life.Context) // a diverged node may never catch up
+			retry = time.After(n.options.HeartbeatTimeout / 10) // no grace: a poll
+			n.compareWithLeader(n.life.Context)                 // a diverged node may never catch up
 		} else if err != nil || !n.compareWithLeader(n.life.Context) {
 			// The node is not ready, or has not yet confirmed that its history matches the leader's.
-			retry = time.After(min(backoff, n.options.HeartbeatTimeout))
+			retry = time.After(min(backoff, n.options.HeartbeatTimeout)) // no grace: a backoff
 			backoff = min(2*backoff, n.options.HeartbeatTimeout)
 		}
 	}
@@ -267,7 +269,7 @@ func (n *Node) checkReadyVoters(ctx context.Context) error {
 
 // askReachedVoters asks the leader, which is another node, how many voters it reaches.
 func (n *Node) askReachedVoters(ctx context.Context, leader string) (int, error) {
-	ctx, cancel := context.WithTimeout(ctx, n.options.RPCTimeout)
+	ctx, cancel := sched.WithTimeout(ctx, n.options.RPCTimeout)
 	defer cancel()
 	reply, err := n.peers.Call(ctx, leader, protocol.MethodLiveVoters, nil)
 	if err != nil {
@@ -302,7 +304,7 @@ func (n *Node) waitingFor() error {
 			}
 		}
 	}
-	return n.member.Bootstrapper.WaitingFor(n.options.ReadyVoters, n.network.Failure)
+	return errs.WithCPUHint(n.member.Bootstrapper.WaitingFor(n.options.ReadyVoters, n.network.Failure), errs.ThisProcess)
 }
 
 // catchUpProgress describes the catch-up progress and the estimated remaining time. It returns ""
@@ -355,6 +357,7 @@ func (e *etaEstimator) remaining(done, total int64) string {
 func (n *Node) warnWhileWaiting() {
 	var reminder membership.WaitLogLimiter
 	for range syncutil.Every(n.life.Context, 2*n.options.ElectionTimeout) {
+		n.warnIfBusy()
 		if n.readiness.isReady() || !n.life.IsRunning() {
 			if hasWarned := reminder.Stop(); hasWarned && n.readiness.isReady() {
 				n.logger.Info("ready", "leader", n.leader())
@@ -362,6 +365,13 @@ func (n *Node) warnWhileWaiting() {
 		} else if err := n.waitingFor(); reminder.Due(err.Error()) {
 			n.warn(err, "not ready")
 		}
+	}
+}
+
+// warnIfBusy names the cause of what otherwise looks like a slow disk or network.
+func (n *Node) warnIfBusy() {
+	if d := sched.Shortage(); d > 0 && n.logLimiter.First("out of CPU", 10*time.Minute) {
+		n.logger.Warn("this process "+sched.OutOfCPU+", which delays each step of a request; "+sched.Advice, "delay", d.Round(time.Millisecond))
 	}
 }
 

@@ -120,7 +120,7 @@ func (n *Node) snapshotBeforeStop(ctx context.Context) {
 	if ctx.Err() != nil || n.options.InMemory {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, n.options.RPCTimeout)
+	ctx, cancel := context.WithTimeout(ctx, n.options.RPCTimeout) // no grace: the snapshot is optional
 	defer cancel()
 	if err := n.raft.Snapshot(ctx); err != nil {
 		n.logger.Debug("no snapshot taken", "err", err)

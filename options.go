@@ -189,7 +189,7 @@ type Timing struct {
 	// heartbeats at intervals of about a third of LeaderLease. The default of 500 ms tolerates
 	// scheduling delays of 100 ms. It suffices for round trips of up to 150 ms; above that, use
 	// four times the longest round trip. Also increase it under CPU throttling; see
-	// docs/operations.md.
+	// docs/operations.md. While goroutines wait long for a CPU, the node adds up to 5 s.
 	//
 	// It can be changed in a rolling restart. A node that restarts with a shorter timeout does not
 	// vote until its previous timeout has passed.
@@ -201,7 +201,7 @@ type Timing struct {
 
 	// LeaderLease is how long [LeaseReads] assume that there is no other leader after a majority
 	// has acknowledged a heartbeat. It is at most HeartbeatTimeout, after which a leader without a
-	// majority steps down. Default: four fifths of HeartbeatTimeout.
+	// majority normally steps down. Default: four fifths of HeartbeatTimeout.
 	LeaderLease time.Duration
 
 	// RPCTimeout is the timeout of a request between nodes, including the dial. It also limits how

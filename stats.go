@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skiffdb/skiff/internal/base/latency"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/node/database"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
@@ -77,6 +78,11 @@ type Stats struct {
 	// LeaseOverdue is how long ago the oldest lease expired whose keys are not yet deleted, in
 	// nanoseconds in JSON. Only the leader knows it, and a new leader counts from its election.
 	LeaseOverdue time.Duration `json:"lease_overdue"`
+
+	// SchedulerDelay is how long the goroutines of the node's process wait for a CPU, up to 2 s. Each
+	// request waits that long several times. It is 0 unless the process is out of CPU, which means that
+	// the wait repeatedly exceeds 40 ms. It is also 0 from members before version 0.12.
+	SchedulerDelay time.Duration `json:"scheduler_delay"`
 
 	Region string            `json:"region,omitempty"` // [Options.Region]
 	Zone   string            `json:"zone,omitempty"`   // [Options.Zone]
@@ -198,6 +204,7 @@ func (n *Node) Stats() Stats {
 	s.Writes.AbandonedUnsent, s.Writes.AbandonedSent = n.replica.GaveUp()
 	s.Writes.Overloaded = n.replica.Overloaded()
 	s.LeaseOverdue = n.replica.LeaseOverdue()
+	s.SchedulerDelay = sched.Shortage()
 	s.LogSize = n.log.Size()
 	space := n.diskSpace.report()
 	s.DiskFree, s.DiskReserve = space.Free, space.Reserve

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/base/sched"
 )
 
 // The icons of diagnoses and events. The page draws each with a distinct shape.
@@ -39,7 +40,7 @@ const noCommand = ""
 func (s *situation) diagnose() diagnosis {
 	for _, rule := range []func() diagnosis{
 		s.diagnoseOwnNode, s.diagnoseSplitBrain, s.diagnoseNoLeader, s.diagnoseReadOnly, s.diagnoseDownMembers,
-		s.diagnosePartition, s.diagnoseOverload, s.diagnoseDamage, s.diagnoseLowDisk,
+		s.diagnoseCPU, s.diagnosePartition, s.diagnoseOverload, s.diagnoseDamage, s.diagnoseLowDisk,
 		s.diagnoseWarnings, s.diagnoseCatchUp, s.diagnoseNotReady,
 	} {
 		if d := rule(); d.Head != "" {
@@ -108,6 +109,17 @@ func (s *situation) diagnoseNoLeader() diagnosis {
 		d.Head = fmt.Sprintf("Electing a leader: %s unreachable.", namesWithVerb(lost))
 	}
 	return d
+}
+
+// diagnoseCPU applies if any member's process is out of CPU. It precedes the rules that would take the
+// symptoms for a partition or an overload.
+func (s *situation) diagnoseCPU() diagnosis {
+	busy := s.filter(func(m *member) bool { return m.isRunning() && m.Stats.SchedulerDelay > 0 })
+	if len(busy) == 0 {
+		return diagnosis{}
+	}
+	return diagnosis{signWarn, fmt.Sprintf("Slow: %s out of CPU.", namesWithVerb(busy)),
+		"Each request waits behind the other goroutines of the process. " + sentence(sched.Advice), noCommand}
 }
 
 // diagnoseOverload applies if callers give up in the queues of any member.

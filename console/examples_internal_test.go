@@ -141,6 +141,12 @@ var examples = []struct {
 	{"election", func() *situation {
 		return three().elect(-1).kill(0, 1).with(func(s *situation) { s.leaderlessSince = noon })
 	}, diagnosis{signWait, "Electing a leader: db-2 is unreachable.", "No action is needed. Writes wait for about a second.", ""}},
+	{"out of CPU", func() *situation {
+		return three().with(func(s *situation) {
+			s.members[2].Stats.SchedulerDelay, s.members[2].partitioned, s.members[0].Stats.Writes.Overloaded = time.Second, true, true
+		})
+	}, diagnosis{signWarn, "Slow: db-3 is out of CPU.", "Each request waits behind the other goroutines of the process. " +
+		"Limit the program's CPU-bound goroutines to fewer than GOMAXPROCS, or add cores.", ""}},
 	{"transfer", func() *situation {
 		return three().with(func(s *situation) { s.members[2].transferProgress, s.members[2].Lag = 0.4, 50000 })
 	}, diagnosis{signWait, "Catching up: db-3 is receiving a snapshot.", waitForIt, "skiff wait db-3.example:9490"}},

@@ -81,6 +81,7 @@ func (m *member) activate(held *lock.Lock) *activeMember {
 	m.DB = m.WithContext(a.ctx)
 	// Fence the writes: they apply only while the lock is held.
 	m.DB = m.While(held.Condition())
+	m.active.Store(true)
 	m.log().Info("this machine has the database open")
 	context.AfterFunc(held.Context(), func() { a.end(errLockEnded) })
 	m.tasks.Go(func() { m.keepLeadership(held.Context()) })

@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff/internal/addon/groupopts"
 	"github.com/skiffdb/skiff/internal/addon/importleveldb"
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/node/admin"
 	"github.com/skiffdb/skiff/lock"
 )
 
@@ -26,6 +27,7 @@ type member struct {
 	watcher     *nodeWatcher
 	tasks       sync.WaitGroup // goroutines that use the node; stopNode waits for them
 	onlyVoter   atomic.Bool    // see trackVoters
+	active      atomic.Bool    // this machine has taken the lock
 
 	started chan struct{} // closed when start has returned
 	backend backend       // the result of start; nil after an error
@@ -109,7 +111,7 @@ func (m *member) startNode(ctx context.Context, failover bool) (err error) {
 		return err
 	}
 	m.watcher = newNodeWatcher(m.node)
-	starting, cancel := context.WithCancel(m.replica.startContext)
+	starting, cancel := context.WithCancel(admin.WithActive(m.replica.startContext, m.active.Load))
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)() // a repair makes Start slow
 	if err := m.node.Start(starting); err != nil {

@@ -45,6 +45,7 @@
 //	skiff_views{holder}                        open snapshots, iterators and transactions: holder="process" or "client"
 //	skiff_view_oldest_seconds{holder}          age of the oldest one
 //	skiff_watches                              open watches, including clients' watches
+//	skiff_scheduler_delay_seconds              how long goroutines wait for a CPU; 0 unless the process is out of CPU
 //	skiff_lease_overdue_seconds                time since the oldest lease expired whose keys are not yet deleted; 0 on followers
 //	skiff_connections                          open connections
 //	skiff_client_connections                   open connections from clients
@@ -110,7 +111,7 @@ type descriptions struct {
 	logDropped, otherClusterPeers                            *prometheus.Desc
 	writeHistogram, readHistogram, syncHistogram             *prometheus.Desc
 	reachedVoters, peerInfo, certificateExpiry               *prometheus.Desc
-	watches, views, oldestView, leaseOverdue                 *prometheus.Desc
+	watches, views, oldestView, leaseOverdue, schedulerDelay *prometheus.Desc
 	connections, transferred, transferSize                   *prometheus.Desc
 	clients, clientsRefused, clientsDenied                   *prometheus.Desc
 	clientMemory                                             *prometheus.Desc
@@ -160,6 +161,7 @@ func newDescriptions(node string) *descriptions {
 	d.logDropped = describe("log_records_dropped_total", "Log records dropped because the logger was too slow.")
 	d.views = describe("views", "Open snapshots, iterators and transactions.", "holder")
 	d.oldestView = describe("view_oldest_seconds", "Age of the oldest open view.", "holder")
+	d.schedulerDelay = describe("scheduler_delay_seconds", "How long goroutines wait for a CPU; 0 unless the process is out of CPU.")
 	d.leaseOverdue = describe("lease_overdue_seconds", "Time since the oldest lease expired whose keys are not yet deleted.")
 	d.watches = describe("watches", "Open watches, including watches by clients.")
 	d.connections = describe("connections", "Open connections to or from nodes and clients.")
@@ -306,6 +308,7 @@ func (c *collector) collectData(ch chan<- prometheus.Metric, s skiff.Stats) {
 		sendGauge(ch, c.views, float64(views.Open), holder)
 		sendGauge(ch, c.oldestView, views.Oldest.Seconds(), holder)
 	}
+	sendGauge(ch, c.schedulerDelay, s.SchedulerDelay.Seconds())
 	sendGauge(ch, c.leaseOverdue, s.LeaseOverdue.Seconds())
 	sendGauge(ch, c.watches, float64(s.Watches))
 	sendGauge(ch, c.connections, float64(s.Connections))

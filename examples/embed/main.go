@@ -31,12 +31,18 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/net/netutil"
+
 	"github.com/skiffdb/skiff"
 )
 
 const (
 	defaultTimeout = 5 * time.Second  // of a request; long enough for an election
 	stopTimeout    = 10 * time.Second // for the leadership transfer and the last fsync
+
+	// maxConnections leaves file descriptors for the node. Keep it well below the process's limit.
+	// Idle connections count too, so keep it above the sum of the load balancers' pools.
+	maxConnections = 4096
 )
 
 func main() {
@@ -113,7 +119,7 @@ func run(ctx context.Context, l net.Listener, address string, o skiff.Options) e
 	defer cancel()
 	served := make(chan error, 1)
 	go func() {
-		served <- server.Serve(l)
+		served <- server.Serve(netutil.LimitListener(l, maxConnections))
 		cancel()
 	}()
 	err = runNode(ctx, node, started)

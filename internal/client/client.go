@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/session"
@@ -108,6 +109,7 @@ func New(config Config) *Client {
 	}
 	c.slots.free = semaphore.NewWeighted(protocol.MaxViews)
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
+	context.AfterFunc(c.ctx, sched.Watch(func() {}))
 	c.peers = rpc.NewClientPool(rpc.ClientConfig{
 		Transport: config.Transport, Security: config.Security, Timeout: config.Timeout, Idle: config.Idle,
 		ClusterID: func() wire.ClusterID { return c.cluster.get() }, KnowsOtherNode: c.hasOtherNodes, Cause: errs.ContextError,
@@ -189,7 +191,7 @@ func (c *Client) As(role string) *Client {
 // session table. If the request fails, the session expires later.
 func (c *Client) endSession(w *session.Writer) {
 	if endCommand := w.EndSession(); endCommand != nil {
-		ctx, cancel := context.WithTimeout(context.Background(), min(c.timeout, time.Second))
+		ctx, cancel := sched.WithTimeout(context.Background(), min(c.timeout, time.Second))
 		defer cancel()
 		_, _ = c.send(ctx, endCommand)
 	}
@@ -215,7 +217,7 @@ func (c *Client) Go(fn func(context.Context)) { c.goUnlessClosed(func() { fn(c.c
 // returns false if the client is closed.
 func (c *Client) goWithTimeout(fn func(context.Context)) bool {
 	return c.goUnlessClosed(func() {
-		ctx, cancel := context.WithTimeout(c.ctx, c.timeout)
+		ctx, cancel := sched.WithTimeout(c.ctx, c.timeout)
 		defer cancel()
 		fn(ctx)
 	})

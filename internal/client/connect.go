@@ -11,6 +11,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/rpc"
 )
@@ -74,7 +75,7 @@ func (c *Client) discover(ctx context.Context) ([]string, error) {
 	if c.config.Discover == nil {
 		return nil, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	ctx, cancel := sched.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	all, err := c.config.Discover(ctx)
 	if len(all) == 0 {
@@ -145,7 +146,7 @@ func (c *Client) probe(ctx context.Context, node string) (protocol.ClusterView, 
 // askCluster requests a node's view of its cluster, without failover, and records the round-trip
 // time.
 func (c *Client) askCluster(ctx context.Context, node string) (v protocol.ClusterView, err error) {
-	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	ctx, cancel := sched.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	begun := time.Now()
 	reply, err := c.peers.Call(ctx, node, protocol.MethodCluster, protocol.WithDeadline(ctx, nil))

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/rpc"
 )
 
@@ -103,7 +104,7 @@ func (c *Client) dialWait() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.nodes) > 1 {
-		return max(rpc.Stagger, 3*time.Duration(c.roundTrip.Load()))
+		return sched.Extend(max(rpc.Stagger, 3*time.Duration(c.roundTrip.Load())))
 	}
-	return 2 * c.timeout // longer than any dial
+	return sched.Extend(2 * c.timeout) // longer than any dial
 }

@@ -2,13 +2,13 @@ package client
 
 import (
 	"errors"
-	"runtime"
 	"slices"
 	"sync"
 
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/rpc"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
@@ -96,7 +96,7 @@ func (p *sharedPoll) startRequest() {
 
 // runRequest sends one long poll on behalf of many watches, and passes the results to them.
 func (p *sharedPoll) runRequest() {
-	runtime.Gosched() // let the other watches that the same reply has woken join this request
+	sched.Yield() // let the other watches that the same reply has woken join this request
 	reply, decoded, err := p.roundTrip(p.takeUnsent())
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -14,6 +14,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff/internal/base/latency"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 )
@@ -125,7 +126,7 @@ func (c *Client) isMuchFaster(ctx context.Context, consistency byte, other, curr
 // timeRead returns how long a read of nothing takes at a node, without the time to connect. It
 // returns latency.Never if the read fails.
 func (c *Client) timeRead(ctx context.Context, consistency byte, node string) time.Duration {
-	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	ctx, cancel := sched.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	conn, err := c.connTo(ctx, node, c.timeout)
 	if err != nil {

@@ -34,6 +34,8 @@ type Ack struct {
 
 	took time.Duration // from Sent until the reply
 	mean time.Duration // a moving average of took, over about meanOver of the peer's requests
+
+	lateAt time.Time // when the peer last replied late to a heartbeat; see needsLateFollower
 }
 
 // meanOver is large enough that a single pause of a few heartbeats hardly moves Ack.mean.
@@ -87,11 +89,12 @@ func (a *Acks) record(peer raft.ServerID, ack Ack) {
 	latest := a.latest[peer]
 	ack.took = time.Since(ack.Sent)
 	mean := latest.mean + (ack.took-latest.mean)/meanOver
+	lateAt := cmp.Or(ack.lateAt, latest.lateAt)
 	if ack.Number > latest.Number {
 		ack.Stickiness = a.stickiness[peer]
 		latest = ack
 	}
-	latest.mean = mean
+	latest.mean, latest.lateAt = mean, lateAt
 	a.latest[peer] = latest
 	if a.next != nil {
 		close(a.next)

@@ -46,6 +46,9 @@ func (t *Transport) appendEntries(id raft.ServerID, to raft.ServerAddress, args 
 	if err != nil || !resp.Success {
 		return err
 	}
+	if heartbeat && time.Since(request.Sent) > t.config.HeartbeatTimeout/2 {
+		request.lateAt = time.Now()
+	}
 	t.Acks.record(id, request)
 	if !heartbeat {
 		t.Match.record(id, args)

@@ -153,11 +153,12 @@ func (r *Raft) setElectionTimeout(timeout time.Duration) {
 	r.reloadMu.Lock()
 	defer r.reloadMu.Unlock()
 	instance := r.raft.Load()
-	if instance == nil || instance.ReloadableConfig().ElectionTimeout == timeout {
+	if instance == nil || r.electionTimeout == timeout {
 		return
 	}
+	r.electionTimeout = timeout
 	c := instance.ReloadableConfig()
-	c.ElectionTimeout = timeout
+	c.ElectionTimeout = max(timeout, c.HeartbeatTimeout) // HeartbeatTimeout includes the grace
 	if err := reloadAndWake(instance, c); err != nil {
 		r.config.Node.Warn(err, "the election timeout was not changed")
 	}
@@ -166,6 +167,9 @@ func (r *Raft) setElectionTimeout(timeout time.Duration) {
 // reloadAndWake applies a configuration, and makes a follower or candidate check its timers. raft
 // does that only when HeartbeatTimeout decreases (api.go, ReloadConfig), so it is first increased.
 func reloadAndWake(instance *raft.Raft, c raft.ReloadableConfig) error {
+	// ReloadConfig rejects a LeaderLeaseTimeout above HeartbeatTimeout; see setGrace.
+	before := editConfig(instance, func(c *raft.Config) { c.LeaderLeaseTimeout = c.HeartbeatTimeout })
+	defer editConfig(instance, func(c *raft.Config) { c.LeaderLeaseTimeout = before.LeaderLeaseTimeout })
 	longer := c
 	longer.HeartbeatTimeout++
 	longer.ElectionTimeout = max(c.ElectionTimeout, longer.HeartbeatTimeout)

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/skiffdb/skiff/internal/base/sched"
 )
 
 // completeness checks Leader Completeness (Raft paper, section 5.4.3): a leader has all committed
@@ -105,7 +107,7 @@ func (c *completeness) askCandidate(ctx context.Context, spawn func(func()) bool
 
 // query asks another member whether it has this member's last applied entry, and records the reply.
 func (c *completeness) query(ctx context.Context, member string, term uint64) error {
-	ctx, cancel := context.WithTimeout(ctx, c.queryTimeout)
+	ctx, cancel := sched.WithTimeout(ctx, c.queryTimeout)
 	defer cancel()
 	err := c.mayFollow(ctx, member, term)
 	c.mu.Lock()

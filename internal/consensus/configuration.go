@@ -116,7 +116,7 @@ func (r *Raft) commitChange(c Change) error {
 	}
 	changed := make(chan error, 1)
 	go func() { changed <- r.wait(future) }()
-	overdue := time.NewTimer(r.config.HeartbeatTimeout)
+	overdue := time.NewTimer(r.config.HeartbeatTimeout) // no grace: nothing fails
 	defer overdue.Stop()
 	select {
 	case err := <-changed:

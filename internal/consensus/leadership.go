@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/sched"
 )
 
 var (
@@ -148,7 +149,7 @@ func (r *Raft) AwaitReady(ctx context.Context) {
 	if !preparing() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, r.config.HeartbeatTimeout)
+	ctx, cancel := sched.WithTimeout(ctx, r.config.HeartbeatTimeout)
 	defer cancel()
 	for epoch := r.Epoch(); preparing() && ctx.Err() == nil; epoch = r.Epoch() {
 		select {

@@ -50,7 +50,7 @@ func (m member) MayWait(peer raft.ServerID, term uint64) bool {
 }
 
 // MayLead returns an error if this member has failed, is not admitted to the cluster, has given up
-// this term because it cannot replicate, or has a hung disk. Its heartbeats would prevent the
+// this term by stepping aside, or has a hung disk. Its heartbeats would prevent the
 // election of another leader, and raft sends heartbeats even if it cannot read its log. Without
 // heartbeats, raft steps down after its lease timeout, and the waiting callers get a reply.
 //

@@ -10,6 +10,8 @@ import (
 
 	"github.com/hashicorp/go-msgpack/v2/codec"
 	"github.com/hashicorp/raft"
+
+	"github.com/skiffdb/skiff/internal/base/sched"
 )
 
 const (
@@ -73,7 +75,7 @@ func (c *probeConn) send(header raft.RPCHeader, heartbeat Ack) error {
 // extendDeadline gives the pending reply more time.
 func (c *probeConn) extendDeadline(timeout time.Duration) error {
 	c.renewDeadlinesAt = time.Time{} // the next send restores the short deadline
-	return c.SetReadDeadline(time.Now().Add(timeout))
+	return c.SetReadDeadline(time.Now().Add(sched.Extend(timeout)))
 }
 
 // receive waits for the reply, and returns the Ack of the heartbeat if the follower accepted it. It

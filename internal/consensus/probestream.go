@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-msgpack/v2/codec"
+
+	"github.com/skiffdb/skiff/internal/base/sched"
 )
 
 // maxProbes limits the heartbeats in flight on a probeStream.
@@ -91,7 +93,7 @@ func (s *probeStream) send(ctx context.Context) error {
 func (s *probeStream) receive() error {
 	decoder := codec.NewDecoder(bufio.NewReader(s.conn), msgpack)
 	for heartbeat := range s.sent {
-		if err := s.conn.SetReadDeadline(time.Now().Add(s.t.config.Timeout)); err != nil {
+		if err := s.conn.SetReadDeadline(time.Now().Add(sched.Extend(s.t.config.Timeout))); err != nil {
 			return err
 		}
 		accepted, errorText, err := decodeAnswer(decoder)

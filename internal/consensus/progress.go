@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
@@ -25,7 +26,7 @@ const (
 	stepAsideInterval = time.Minute
 )
 
-var errSteppedAside = errors.New("this leader has stepped aside, because it cannot replicate to a majority")
+var errSteppedAside = errors.New("this leader has stepped aside for a new election")
 
 // ackedPieces counts how often each peer has acknowledged pieces of large messages (see package
 // flowcontrol). It shows progress on a slow link, where the match index can stay unchanged for much
@@ -91,10 +92,16 @@ func (r *Raft) watchProgress() {
 	}
 }
 
+// StepAside makes this member send nothing more as the leader of term, so that the others elect a
+// new one. Unlike a transfer, it waits for no reply. It reports whether this member led that term.
+func (r *Raft) StepAside(term uint64) bool {
+	return r.leadsIn(term) && r.steppedAsideIn.Swap(term) != term
+}
+
 // progressTimeout is noProgressTimeout, or more if this leader's own disk is slow. The followers'
 // disks may be as slow, and another leader would do no better.
 func (r *Raft) progressTimeout() time.Duration {
-	return max(noProgressTimeout, min(writeMargin*r.writeLatency(), maxElectionTimeout))
+	return sched.Extend(max(noProgressTimeout, min(writeMargin*r.writeLatency(), maxElectionTimeout)))
 }
 
 // stuckVoters returns the voters that lack the oldest uncommitted entry and have made no progress

@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
@@ -21,7 +22,7 @@ func (r *Raft) Reached(servers []raft.Server) (int, error) {
 	}
 	servers = slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool { return r.hung.has(s.ID) })
 	reached, _ := r.Transport.Acks.Count(raft.ServerID(r.config.Self), servers, func(a Ack) bool {
-		return a.Term == term && time.Since(a.Sent) < r.config.HeartbeatTimeout
+		return a.Term == term && time.Since(a.Sent) < sched.Extend(r.config.HeartbeatTimeout)
 	})
 	return reached, nil
 }
@@ -31,7 +32,7 @@ func (r *Raft) Reached(servers []raft.Server) (int, error) {
 func (r *Raft) Unresponsive(ctx context.Context, servers []raft.Server, enough int) ([]string, error) {
 	acks := &r.Transport.Acks
 	lastSent := acks.Latest()
-	deadline := time.Now().Add(r.config.HeartbeatTimeout)
+	deadline := time.Now().Add(sched.Extend(r.config.HeartbeatTimeout))
 	for {
 		if _, err := r.ReadIndex(ctx); err != nil { // sends heartbeats
 			return nil, err

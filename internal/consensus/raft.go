@@ -30,6 +30,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/limiter"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
@@ -135,7 +136,8 @@ type Raft struct {
 	changeLock    chan struct{}               // mutex, held during a configuration change
 	reads         *syncutil.Coalescer[uint64] // batches leadership confirmations for ReadIndex
 
-	reloadMu sync.Mutex // held during raft's ReloadConfig
+	reloadMu        sync.Mutex    // held while raft's configuration is changed
+	electionTimeout time.Duration // without grace; guarded by reloadMu
 
 	pieces         ackedPieces   // progress of large messages to each follower
 	hung           hungPeers     // followers that report a hung disk
@@ -180,6 +182,7 @@ func New(ctx context.Context, c Config) *Raft {
 		RaftLogger: NewLogger(c.Logger), Logger: c.Logger,
 	})
 	r.Transport.elections = electionTimer{configured: max(c.ElectionTimeout, c.HeartbeatTimeout), member: r}
+	r.electionTimeout = r.Transport.elections.configured
 	r.reads = syncutil.NewCoalescer(ctx, &r.wg, c.Cause, r.readIndex).Overlapping()
 	r.epoch, r.endEpoch = context.WithCancel(context.Background())
 	r.memberChanges.Store(1) // 0 would match the empty cache of isSingleNodeLeader
@@ -206,6 +209,7 @@ func (r *Raft) Start(s Stores) error {
 	r.shutdown = sync.OnceValue(instance.Shutdown)
 	r.raft.Store(instance)
 	r.observe(instance)
+	context.AfterFunc(r.ctx, sched.Watch(r.updateGrace))
 	r.wg.Go(r.watchLeader)
 	r.wg.Go(r.compactLog)
 	r.wg.Go(r.watchStalls)

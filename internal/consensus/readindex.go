@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/sched"
 )
 
 // ReadIndex returns the index that a member must have applied before it serves a linearizable read.
@@ -203,7 +204,7 @@ func (r *Raft) confirmLeadership(ctx context.Context, term uint64) error {
 	lastSent := t.Acks.Latest()
 	epoch := r.Epoch() // canceled when the leader may have changed
 	t.Probe(r.OtherVoters(), term)
-	timeout := time.NewTimer(r.config.Timeout)
+	timeout := time.NewTimer(sched.Extend(r.config.Timeout))
 	defer timeout.Stop()
 	for {
 		changed := t.Acks.Changed() // before checking the answers

@@ -1,11 +1,12 @@
 package consensus
 
 import (
-	"context"
 	"errors"
 	"sync"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/skiffdb/skiff/internal/base/sched"
 )
 
 // deposeGuard keeps a member that has just started from deposing a leader of an earlier term too
@@ -57,7 +58,7 @@ func (t *Transport) mayDepose(request any) error {
 // askForProof asks a leader of an earlier term to prove that a majority follows it, and stores the
 // result for mayDepose. A leader that does not reply may be deposed.
 func (t *Transport) askForProof(leader string, term uint64) {
-	ctx, cancel := context.WithTimeout(t.ctx, t.config.Timeout)
+	ctx, cancel := sched.WithTimeout(t.ctx, t.config.Timeout)
 	defer cancel()
 	err := t.member.MayFollow(ctx, leader, term)
 	if errors.Is(err, ErrUnanswered) {

@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skiffdb/skiff/internal/base/descriptors"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
@@ -28,7 +29,7 @@ var errNoDescriptor = errors.New("the process has no file descriptor left; close
 // if all disks are slow. The upper bound is for disks on which one write took minutes.
 func maxStall(heartbeatTimeout, longest time.Duration) time.Duration {
 	minLimit := 4 * heartbeatTimeout
-	return min(max(minLimit, 2*longest), 8*minLimit)
+	return sched.Extend(min(max(minLimit, 2*longest), 8*minLimit))
 }
 
 // stalled returns an error while a write to the log or the state has taken longer than maxStall.
@@ -62,6 +63,7 @@ func (s timedState) ApplyBatch(logs []*raft.Log) []any {
 func (r *Raft) watchStalls() {
 	var warned bool
 	for range syncutil.Every(r.ctx, r.config.HeartbeatTimeout) {
+		r.updateGrace() // for late followers; it shares this ticker
 		err := r.stalled()
 		if err != nil && !warned {
 			if descriptors.Awaited() {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
@@ -48,7 +49,7 @@ func (m *Bootstrapper) seekAdmission(ctx context.Context, answers []Hello) error
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
+	ctx, cancel := sched.WithTimeout(ctx, m.config.RPCTimeout)
 	defer cancel()
 	self := Process{Address: m.config.Address, Identity: m.Identity(), Cluster: cluster}
 	entry, err := m.config.Network.Admit(ctx, leader, self)

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
@@ -44,7 +45,7 @@ func (m *Bootstrapper) askPeers(ctx context.Context) (answers []Hello, refused e
 
 // requestHello asks a peer for its self-description, and waits at most RPCTimeout.
 func (m *Bootstrapper) requestHello(ctx context.Context, peer string) (Hello, error) {
-	ctx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
+	ctx, cancel := sched.WithTimeout(ctx, m.config.RPCTimeout)
 	defer cancel()
 	return m.config.Network.Hello(ctx, peer)
 }

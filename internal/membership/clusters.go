@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
@@ -108,7 +109,7 @@ func (m *Bootstrapper) holdsCluster() bool { return m.Admitted() && m.movedFrom(
 // refuseSecondCluster runs the checks, within one RPCTimeout in total. It returns an error for the
 // first check that finds a second cluster.
 func (m *Bootstrapper) refuseSecondCluster(ctx context.Context, checks []splitBrainCheck) error {
-	ctx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
+	ctx, cancel := sched.WithTimeout(ctx, m.config.RPCTimeout)
 	defer cancel()
 	for _, check := range checks {
 		if others := m.peersInOtherCluster(ctx, check); len(others) > 0 {

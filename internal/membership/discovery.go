@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
@@ -78,7 +79,7 @@ func (m *Bootstrapper) discover(ctx context.Context) []string {
 // introductions calls introduce for the addresses from Config.Discover. With an error, the result
 // may be incomplete.
 func (m *Bootstrapper) introductions(ctx context.Context) (map[string]Introduction, error) {
-	discoverCtx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
+	discoverCtx, cancel := sched.WithTimeout(ctx, m.config.RPCTimeout)
 	addrs, err := m.config.Discover(discoverCtx)
 	cancel()
 	if len(addrs) == 0 {
@@ -99,7 +100,7 @@ func (m *Bootstrapper) introduce(ctx context.Context, addrs []string) map[string
 	queries.SetLimit(maxIntroductions)
 	for _, addr := range addrs {
 		queries.Go(func() error {
-			ctx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
+			ctx, cancel := sched.WithTimeout(ctx, m.config.RPCTimeout)
 			defer cancel()
 			intro, err := m.config.Network.Introduce(ctx, addr)
 			if err != nil {

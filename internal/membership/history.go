@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/consensus"
 )
 
@@ -145,7 +146,7 @@ func (m *RollbackDetector) contradicts(ctx context.Context, peer string) bool {
 	if err != nil || applied.Index == 0 {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
+	ctx, cancel := sched.WithTimeout(ctx, m.config.RPCTimeout)
 	defer cancel()
 	reply, err := m.config.Network.Compare(ctx, peer, applied)
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
@@ -90,7 +91,7 @@ func (m *Bootstrapper) refuseClaimed(ctx context.Context) error {
 // isClaimedBy reports whether peer, a node of another cluster, has a leader and lists this node as
 // a member.
 func (m *Bootstrapper) isClaimedBy(ctx context.Context, peer string) bool {
-	ctx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
+	ctx, cancel := sched.WithTimeout(ctx, m.config.RPCTimeout)
 	defer cancel()
 	h, err := m.config.Network.HelloAnyCluster(ctx, peer)
 	return err == nil && h.Leader != "" && h.lists(m.config.Address)

@@ -8,6 +8,7 @@ import (
 	"fmt"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
@@ -110,7 +111,7 @@ func (m *Member) requestStatus(ctx context.Context, answers []Hello, me wire.Ide
 	if peer == "" {
 		return Status{}, errs.ErrNoLeader
 	}
-	ctx, cancel := context.WithTimeout(ctx, m.config.RPCTimeout)
+	ctx, cancel := sched.WithTimeout(ctx, m.config.RPCTimeout)
 	defer cancel()
 	return m.config.Network.Status(ctx, peer, Process{Address: m.config.Address, Identity: me})
 }

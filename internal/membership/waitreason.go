@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/rpc"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
@@ -21,6 +22,7 @@ type waitState struct {
 	Self         Hello
 	Admitted     bool
 	RolledBack   bool     // the data directory was rolled back
+	OutOfCPU     bool     // this process receives its messages late
 	Join         []string // the nodes that receive this node's join request, if any
 	Discovers    bool     // discovery is configured
 	DiscoveryErr error    // the latest discovery error, if any
@@ -177,7 +179,7 @@ func (s waitState) describeNodes(prefix string, nodes []string, noun string) err
 // unheardLeader returns a peer that claims to lead a cluster that includes this node, although this
 // node knows no leader. It returns "" if there is no such peer.
 func (s waitState) unheardLeader() string {
-	if !s.Recent || s.Self.Leader != "" || s.RolledBack {
+	if !s.Recent || s.Self.Leader != "" || s.RolledBack || s.OutOfCPU {
 		return ""
 	}
 	for _, h := range s.Answers {
@@ -290,6 +292,7 @@ func (m *Bootstrapper) WaitingFor(readyVoters int, failure func(peer string) err
 		Self:         m.Hello(),
 		Admitted:     m.Admitted(),
 		RolledBack:   m.RolledBack(),
+		OutOfCPU:     sched.Delay() > 0,
 		ReadyVoters:  readyVoters,
 		Join:         slices.Concat(m.config.Join, discovered.nodes),
 		Discovers:    m.config.Discover != nil,

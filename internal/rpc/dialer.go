@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/rpc/secure"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
@@ -80,7 +81,7 @@ func (d *dialer) dial(ctx context.Context, to string, kind wire.Kind) (net.Conn,
 
 // open connects, performs the handshake, and also returns the peer's identity.
 func (d *dialer) open(ctx context.Context, to string, kind wire.Kind) (net.Conn, HandshakeID, error) {
-	ctx, cancel := context.WithTimeout(ctx, d.timeout)
+	ctx, cancel := sched.WithTimeout(ctx, d.timeout)
 	defer cancel()
 	c, err := d.connectSecurely(ctx, to, kind)
 	if err != nil {
@@ -147,7 +148,7 @@ func (d *dialer) connect(ctx context.Context, to string) (net.Conn, error) {
 	select {
 	case r := <-dialled:
 		return r.conn, r.err
-	case <-time.After(d.timeout / 4):
+	case <-time.After(sched.Extend(d.timeout / 4)):
 		go func() {
 			if r := <-dialled; r.err == nil {
 				_ = r.conn.Close() // too late

@@ -3,6 +3,8 @@ package rpc
 import (
 	"context"
 	"time"
+
+	"github.com/skiffdb/skiff/internal/base/sched"
 )
 
 // A client can fail over to another node, so it does not wait long for a node that is frozen or
@@ -59,7 +61,7 @@ func (d *idleDetector) keepWaiting() bool {
 	case d.pingedAt.IsZero() && now.Sub(d.heardAt) >= d.pingDelay(pending):
 		d.pingedAt = now
 		d.pool.wg.Go(d.ping)
-	case !d.pingedAt.IsZero() && now.Sub(d.pingedAt) >= d.pool.pingTimeout():
+	case !d.pingedAt.IsZero() && now.Sub(d.pingedAt) >= sched.Extend(d.pool.pingTimeout()):
 		d.pool.abandoned.Add(1)
 		return false
 	}
@@ -78,7 +80,7 @@ func (d *idleDetector) pingDelay(pending bool) time.Duration {
 }
 
 func (d *idleDetector) ping() {
-	ctx, cancel := context.WithTimeout(context.Background(), d.pool.dialer.timeout)
+	ctx, cancel := sched.WithTimeout(context.Background(), d.pool.dialer.timeout)
 	defer cancel()
 	_ = d.conn.Ping(ctx) // keepWaiting sees the reply as received bytes
 }

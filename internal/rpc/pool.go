@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/rpc/secure"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
@@ -255,13 +256,14 @@ var ErrUnresponsive = errors.New("the node is unresponsive: it may be frozen, ov
 // reply may be queued behind a large value. ping also returns true if this process was itself
 // delayed.
 func (p *Pool) ping(to string, conn *Conn) bool {
-	ctx, cancel := context.WithTimeout(context.Background(), p.dialer.timeout)
+	limit := sched.Extend(p.dialer.timeout)
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	sent := time.Now()
 	receivedBefore := conn.Received()
 	if err := conn.Ping(ctx); err != nil && !Answered(err) {
 		// If this process was itself delayed, the reply may have arrived without being read yet.
-		selfDelayed := time.Since(sent) > p.dialer.timeout*5/4
+		selfDelayed := time.Since(sent) > limit*5/4
 		return conn.Err() == nil && (selfDelayed || conn.Received() > receivedBefore)
 	}
 	p.dialer.peers.pinged(to, time.Since(sent))

@@ -16,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/budget"
 	"github.com/skiffdb/skiff/internal/base/descriptors"
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/rpc/secure"
@@ -243,7 +244,7 @@ func (p *Port) readPreface(c net.Conn, secured *secure.Accepted) (preface wire.P
 	if p.backlogged() {
 		timeout /= 8 // other connections are waiting, and a healthy dialer sends its preface immediately
 	}
-	if err := errors.Join(p.ctx.Err(), c.SetDeadline(time.Now().Add(timeout))); err != nil {
+	if err := errors.Join(p.ctx.Err(), c.SetDeadline(time.Now().Add(sched.Extend(timeout)))); err != nil {
 		return preface, nil, err
 	}
 	if secured != nil {

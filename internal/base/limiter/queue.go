@@ -1,6 +1,10 @@
 package limiter
 
-import "time"
+import (
+	"time"
+
+	"github.com/skiffdb/skiff/internal/base/sched"
+)
 
 const (
 	// minExcess is the excess of arrivals that indicates an overload, see demand.excess. A few
@@ -257,6 +261,9 @@ func (q *Queue[T]) Load() Load {
 	switch {
 	case q.window.limit == 0:
 		return Normal
+	case sched.Shortage() > 0 && q.demand.gaveUp() < minBound:
+		// The process is out of CPU, and these few callers cannot be the cause.
+		return Limited
 	case q.demand.gaveUp() >= minExcess && now.Sub(q.succeededAt) <= q.window.target()+periodLength:
 		return Overloaded
 	}

@@ -2,9 +2,10 @@ package syncutil
 
 import (
 	"context"
-	"runtime"
 	"sync"
 	"time"
+
+	"github.com/skiffdb/skiff/internal/base/sched"
 )
 
 // Runs of an overlapping Coalescer overlap once even the fastest take longRun. A caller then waits
@@ -129,7 +130,7 @@ func (s *Coalescer[T]) Release() {
 func (s *Coalescer[T]) work() {
 	var took time.Duration
 	for {
-		runtime.Gosched() // let the callers that have just got a result join the next run
+		sched.Yield() // let the callers that have just got a result join the next run
 		c, start := s.take(took)
 		if c == nil {
 			return

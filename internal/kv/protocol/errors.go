@@ -68,7 +68,7 @@ func EncodeError(err error) error {
 	if err == nil {
 		return nil
 	}
-	remote := &wire.RemoteError{Message: err.Error()}
+	remote := &wire.RemoteError{Message: errs.ExplainTimeout(err, "the node's process").Error()}
 	for code, sentinel := range remoteErrors {
 		if sentinel != nil && errors.Is(err, sentinel) {
 			remote.Detail = append(remote.Detail, byte(code))

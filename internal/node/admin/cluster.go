@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/membership"
@@ -144,7 +145,7 @@ func (l liveCluster) Notify(ctx context.Context, peer string) error {
 // removal by itself.
 func (l liveCluster) NotifyRemoved(peer string) {
 	l.config.Life.Tasks.Go(func() {
-		ctx, cancel := context.WithTimeout(l.config.Life.Context, l.config.RPCTimeout)
+		ctx, cancel := sched.WithTimeout(l.config.Life.Context, l.config.RPCTimeout)
 		defer cancel()
 		if err := l.Notify(ctx, peer); err != nil {
 			l.config.Logger.Debug("a removed node was not notified", "peer", peer, "err", err)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/membership"
@@ -42,7 +43,7 @@ func (l *Leader) Connections(ctx context.Context, addresses, known []string) ([]
 			return nil, fmt.Errorf("%w: %s does not know %s", errs.ErrNotMember, l.config.Address, a)
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, l.config.RPCTimeout)
+	ctx, cancel := sched.WithTimeout(ctx, l.config.RPCTimeout)
 	defer cancel()
 	return collectConcurrently(addresses, func(to string) []string {
 		_, err := l.config.Peers.Call(ctx, to, protocol.MethodPing, nil)
@@ -80,7 +81,7 @@ type connections struct {
 // askConnections asks each voter to which of the addresses it can connect. It omits voters that do
 // not respond, and older versions that do not support the request.
 func (l *Leader) askConnections(ctx context.Context, voters, addresses []string) []connections {
-	ctx, cancel := context.WithTimeout(ctx, 2*l.config.RPCTimeout) // each voter may itself wait for RPCTimeout
+	ctx, cancel := sched.WithTimeout(ctx, 2*l.config.RPCTimeout) // each voter may itself wait for RPCTimeout
 	defer cancel()
 	return collectConcurrently(voters, func(voter string) []connections {
 		others := slices.DeleteFunc(slices.Clone(addresses), func(a string) bool { return a == voter })

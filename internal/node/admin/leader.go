@@ -27,8 +27,8 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// Config holds the dependencies of a Leader, which its node provides. All fields except Region and
-// Zone are required.
+// Config holds the dependencies of a Leader, which its node provides. All fields except Region, Zone
+// and Active are required.
 type Config struct {
 	Address      string
 	Region, Zone string // where the node runs
@@ -52,6 +52,7 @@ type Config struct {
 	OnPlacement func(placement.Change)                   // called after the placement policy has made a change
 	Policy      func() (p placement.Policy, set bool)    // returns the placement policy, if one is set
 	Vetoes      func() bool                              // see Pace.Veto
+	Active      func() bool                              // see WithActive
 
 	// Hello requests a node's identity and status. It dials immediately, even if earlier
 	// connections to the node have failed.
@@ -81,7 +82,8 @@ type Leader struct {
 	config Config
 	warned logutil.RepeatFilter // rate-limits warnings about unreachable members
 
-	named atomic.Pointer[naming] // the latest transfer that has named this node, or nil
+	named         atomic.Pointer[naming]    // the latest transfer that has named this node, or nil
+	cpuHandoverAt atomic.Pointer[time.Time] // the latest handover for lack of CPU, or nil
 }
 
 // New returns a node's Leader. Every node has one, whatever its Raft state.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/latency"
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
@@ -49,13 +50,14 @@ type Pace struct {
 func (l *Leader) ServePace(ctx context.Context, r PaceRequest) Pace {
 	members := slices.DeleteFunc(consensus.Addresses(l.Servers()), func(a string) bool { return !slices.Contains(r.To, a) })
 	p := l.measure(ctx, members, min(max(r.Samples, 1), paceSamples)).pace(followerQuantile)
+	p.Disk = max(p.Disk, sched.Delay()) // a busy process can be lucky in a single sample
 	p.Veto = l.config.Vetoes()
 	return p
 }
 
 // askPace has another voter take n samples.
 func (l *Leader) askPace(ctx context.Context, voter string, to []string, n int) (p Pace, err error) {
-	ctx, cancel := context.WithTimeout(ctx, l.measureTimeout(n)+l.config.RPCTimeout)
+	ctx, cancel := sched.WithTimeout(ctx, l.measureTimeout(n)+l.config.RPCTimeout)
 	defer cancel()
 	payload, err := msgpack.Marshal(PaceRequest{To: to, Samples: n})
 	if err != nil {

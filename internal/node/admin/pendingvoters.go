@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/rpc/address"
@@ -179,7 +180,7 @@ func (l *Leader) promoteToReplace(ctx context.Context, leaving string) {
 // be responsive and still fail to catch up, so the whole call has a timeout. Otherwise it could
 // block 'skiff leave'. The leader retries later.
 func (l *Leader) retryAdd(ctx context.Context, pending []string, onStartup bool) {
-	ctx, cancel := context.WithTimeout(ctx, 2*l.config.RPCTimeout)
+	ctx, cancel := sched.WithTimeout(ctx, 2*l.config.RPCTimeout)
 	defer cancel()
 	var adding sync.WaitGroup
 	for _, address := range pending {

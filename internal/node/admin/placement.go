@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/membership/placement"
@@ -52,7 +53,7 @@ func (p *placer) Observe(ctx context.Context) (observations []placement.Observat
 		address := string(s.ID)
 		isSelf := address == l.config.Address
 		sinceContact, known := contacts[address]
-		responds := isSelf || known && sinceContact < 2*l.config.HeartbeatTimeout
+		responds := isSelf || known && sinceContact < sched.Extend(2*l.config.HeartbeatTimeout)
 		if responds {
 			responsive = append(responsive, address)
 		}
@@ -68,7 +69,7 @@ func (p *placer) Observe(ctx context.Context) (observations []placement.Observat
 			Answers: responds && keepsUp,
 		})
 	}
-	ctx, cancel := context.WithTimeout(ctx, l.config.RPCTimeout)
+	ctx, cancel := sched.WithTimeout(ctx, l.config.RPCTimeout)
 	defer cancel()
 	if err := p.locations.Update(ctx, l, responsive); err != nil {
 		l.config.Logger.Debug("the location of a member is not known yet", "err", err)
@@ -97,7 +98,7 @@ func (p *placer) committedEarlier(now time.Time) (index uint64) {
 // Apply makes a change that the controller has chosen, with a timeout, and logs the result.
 func (p *placer) Apply(ctx context.Context, c placement.Change) error {
 	l := p.leader
-	ctx, cancel := context.WithTimeout(ctx, 2*l.config.RPCTimeout)
+	ctx, cancel := sched.WithTimeout(ctx, 2*l.config.RPCTimeout)
 	defer cancel()
 	err := p.place(ctx, c)
 	switch {
@@ -150,6 +151,7 @@ func (l *Leader) Run(ctx context.Context, c *placement.Controller, damaged Reaso
 	loops.Go(func() { c.Run(ctx, &placer{leader: l}, placementInterval) })
 	loops.Go(func() { l.watchPendingVoters(ctx) })
 	loops.Go(func() { l.watchReasons(ctx, damaged) })
+	loops.Go(func() { l.watchCPU(ctx) })
 	loops.Wait()
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/latency"
 	"github.com/skiffdb/skiff/internal/base/limiter"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/membership"
@@ -55,11 +56,11 @@ func (w *paceWatch) handover(ctx context.Context) *Handover {
 	if !w.search.Due(estimate) {
 		return nil
 	}
-	if !latency.MuchFaster(l.findRival(ctx, 1).commit, estimate) {
+	if !latency.MuchFaster(l.findRival(ctx, quickSurvey).commit, estimate) {
 		return nil
 	}
 	stopWriting := l.keepDisksWriting(ctx)
-	r := l.findRival(ctx, paceSamples)
+	r := l.findRival(ctx, fullSurvey)
 	stopWriting()
 	stillSlow := l.config.Raft.CommitEstimate() >= latency.Factor*r.commit
 	if !latency.MuchFaster(r.commit, r.leaderCommit) || !stillSlow {
@@ -73,11 +74,30 @@ func (w *paceWatch) handover(ctx context.Context) *Handover {
 		}
 		return nil
 	}
-	return &Handover{Why: r.explain(), Transfer: func(ctx context.Context) error {
+	return l.handoverTo(r)
+}
+
+// handoverTo returns the handover to a faster voter. It returns nil if the cause is a lack of CPU, and
+// no such handover is allowed now.
+func (l *Leader) handoverTo(r rival) *Handover {
+	// A sample of the disk only reads a variable, so it times out only if its goroutine gets no CPU.
+	outOfCPU := sched.Shortage() > 0 || r.leaderDisk >= latency.Never
+	why := r.explain()
+	if outOfCPU {
+		if !l.mayHandOverForCPU() {
+			return nil
+		}
+		why = errOutOfCPU
+	}
+	return &Handover{Why: why, Transfer: func(ctx context.Context) error {
 		// Catching up, the request to campaign and the election may each take that long.
-		ctx, cancel := context.WithTimeout(ctx, 3*l.config.Raft.TransferTimeout()+l.config.RPCTimeout)
+		ctx, cancel := sched.WithTimeout(ctx, 3*l.config.Raft.TransferTimeout()+l.config.RPCTimeout)
 		defer cancel()
-		return l.applyTransfer(ctx, membership.Change{Op: membership.OpTransfer, Address: r.address})
+		err := l.applyTransfer(ctx, membership.Change{Op: membership.OpTransfer, Address: r.address})
+		if outOfCPU && !l.config.Raft.IsLeader() {
+			l.recordCPUHandover()
+		}
+		return err
 	}}
 }
 
@@ -103,17 +123,33 @@ type rival struct {
 
 func (r rival) explain() error {
 	round := func(d time.Duration) time.Duration { return d.Round(100 * time.Microsecond) }
+	if r.leaderCommit >= latency.Never {
+		return fmt.Errorf("this leader's requests time out, and a commit would take %v with %s: check this node's network",
+			round(r.commit), address.Short(r.address))
+	}
 	return fmt.Errorf("a commit takes %v with this leader, whose disk takes %v, and would take %v with %s: check this node's disk and network",
 		round(r.leaderCommit), round(r.leaderDisk), round(r.commit), address.Short(r.address))
 }
 
-// findRival has the voters take n samples, and returns the fastest that the placement policy allows.
-func (l *Leader) findRival(ctx context.Context, n int) rival {
+// surveyKind says how thoroughly the voters are measured.
+type surveyKind struct {
+	samples int
+	// drains allows the leader to pause its writes, to measure its links without their queues.
+	drains bool
+}
+
+var (
+	quickSurvey = surveyKind{samples: 1} // only decides whether a full one is worth its cost
+	fullSurvey  = surveyKind{samples: paceSamples, drains: true}
+)
+
+// findRival surveys the voters, and returns the fastest that the placement policy allows.
+func (l *Leader) findRival(ctx context.Context, kind surveyKind) rival {
 	self := l.config.Address
-	paces := l.survey(ctx, n)
+	paces := l.survey(ctx, kind)
 	voters := len(consensus.Voters(l.Servers()))
 	best := rival{commit: latency.Never}
-	if len(paces) < 3 || voters < len(paces) { // each of two members needs the other; or one was removed
+	if len(paces) < 3 || voters < len(paces) { // two voters need each other; or a voter was removed meanwhile
 		return best
 	}
 	best.leaderCommit, best.leaderDisk = commitTime(self, paces, voters), paces[self].Disk
@@ -125,35 +161,49 @@ func (l *Leader) findRival(ctx context.Context, n int) rival {
 	return best
 }
 
-// survey returns the paces of the voters that are reachable and in sync, by address. It returns nil
-// if a voter vetoes a handover, or does not say whether it would, like a version before 0.11.0.
-func (l *Leader) survey(ctx context.Context, n int) map[string]Pace {
-	self, r := l.config.Address, l.config.Raft
+// possibleSuccessors returns the other voters that are reachable. It returns nil if they are too few
+// to commit without this leader, or if this leader vetoes a handover.
+func (l *Leader) possibleSuccessors() []string {
+	r := l.config.Raft
 	others := slices.DeleteFunc(r.OtherVoters(), func(s raft.Server) bool { return r.Transport.Unreachable(s.ID) })
 	if len(others) < 2 || l.config.Vetoes() {
 		return nil
 	}
-	voters := append(consensus.Addresses(others), self)
-	begun, written, committed, load := time.Now(), r.WrittenBytes(), r.CommitIndex(), r.Load()
+	return consensus.Addresses(others)
+}
+
+// survey returns the paces of the voters that are reachable and in sync, by address. It returns nil
+// if a voter vetoes a handover, or does not say whether it would, like a version before 0.11.0.
+func (l *Leader) survey(ctx context.Context, kind surveyKind) map[string]Pace {
+	self, r := l.config.Address, l.config.Raft
+	others := l.possibleSuccessors()
+	if others == nil {
+		return nil
+	}
+	voters := append(others, self)
+	begun := time.Now()
+	writtenBefore, committedBefore, loadBefore := r.WrittenBytes(), r.CommitIndex(), r.Load()
 
 	var own measurement
 	var measuring sync.WaitGroup
-	measuring.Go(func() { own = l.measure(ctx, voters, n) })
-	paces, complete := l.askPaces(ctx, voters, n)
+	measuring.Go(func() { own = l.measure(ctx, voters, kind.samples) })
+	paces, complete := l.askPaces(ctx, voters, kind.samples)
 	measuring.Wait()
 	if !complete {
 		return nil
 	}
 	maps.DeleteFunc(paces, func(voter string, _ Pace) bool {
-		return r.Transport.Match.Index(raft.ServerID(voter), r.CurrentTerm()) < committed
+		return r.Transport.Match.Index(raft.ServerID(voter), r.CurrentTerm()) < committedBefore // not in sync
 	})
+	paces[self] = own.pace(leaderQuantile)
 
 	// A queue of the leader's own entries would move with the leadership, so it must not count.
-	paces[self] = own.pace(leaderQuantile)
-	switch busy := float64(r.WrittenBytes()-written) > busyRate*time.Since(begun).Seconds(); {
-	case max(load, r.Load()) != limiter.Normal:
+	saturated := max(loadBefore, r.Load()) != limiter.Normal
+	mayFillLinks := float64(r.WrittenBytes()-writtenBefore) > busyRate*time.Since(begun).Seconds()
+	switch {
+	case saturated: // the links would not drain in time
 		ignoreLinks(paces)
-	case busy && n == paceSamples:
+	case mayFillLinks && kind.drains:
 		l.discountQueues(ctx, paces, voters)
 	}
 	return paces

@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/membership"
 )
@@ -30,7 +31,7 @@ func (l *Leader) TransferIfLeader(ctx context.Context) {
 func (l *Leader) applyTransfer(ctx context.Context, c membership.Change) error {
 	err := l.TransferTo(ctx, c.Address, c.From)
 	if err == nil && c.Address != "" && c.Address != l.config.Address {
-		ctx, cancel := context.WithTimeout(ctx, l.config.RPCTimeout)
+		ctx, cancel := sched.WithTimeout(ctx, l.config.RPCTimeout)
 		defer cancel()
 		_ = l.send(ctx, c.Address, c) // the transfer has succeeded, whatever happens to this request
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/kv/feed"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/rpc"
@@ -135,7 +136,7 @@ func (h history) others() []string {
 
 // fetchFrom sends a history request to one member, see Database.History.
 func (h history) fetchFrom(ctx context.Context, member string, request protocol.HistoryRequest) (r protocol.HistoryReply, err error) {
-	ctx, cancel := context.WithTimeout(ctx, h.config.RPCTimeout)
+	ctx, cancel := sched.WithTimeout(ctx, h.config.RPCTimeout)
 	defer cancel()
 	encoded, err := msgpack.Marshal(&request)
 	if err != nil {
@@ -213,7 +214,7 @@ func (h history) verify(ctx context.Context, position feed.Position) error {
 		return err
 	}
 	if clusterHash == 0 { // this node's log no longer has that write, so ask the other members
-		ctx, cancel := context.WithTimeout(ctx, h.config.RPCTimeout/4) // an unresponsive member must not delay every watch
+		ctx, cancel := sched.WithTimeout(ctx, h.config.RPCTimeout/4) // an unresponsive member must not delay every watch
 		defer cancel()
 		var remoteHash atomic.Uint64
 		rpc.First(ctx, h.others(), func(ctx context.Context, _ int, member string) bool {

@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/rpc"
@@ -100,7 +101,7 @@ func (d *Database) HasToken(ctx context.Context, hash access.Token) error {
 	if d.State.Rights().HasToken(hash) {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, d.config.RPCTimeout/2)
+	ctx, cancel := sched.WithTimeout(ctx, d.config.RPCTimeout/2)
 	defer cancel()
 	if err := d.Await(ctx, protocol.LinearizableReads); err != nil {
 		return err

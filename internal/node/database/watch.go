@@ -10,6 +10,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/kv/feed"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/node/replica"
@@ -244,7 +245,7 @@ func (w *watch) noteNotified() { w.lastNotified = time.Since(w.created) }
 // scheduleNotification waits for a read index, and sets notifyIndex. A watch that has returned all
 // changes up to notifyIndex has seen every write that was acknowledged before the call.
 func (w *watch) scheduleNotification(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, max(w.requestedInterval, w.config.RPCTimeout))
+	ctx, cancel := sched.WithTimeout(ctx, max(w.requestedInterval, w.config.RPCTimeout))
 	defer cancel()
 	// The time that the request has waited for changes must not shorten its wait for a leader.
 	if err := w.Await(replica.ResetClientWait(ctx), protocol.LinearizableReads); err != nil {

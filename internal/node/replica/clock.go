@@ -42,7 +42,7 @@ func (r *Replica) MeasureClocks() {
 
 // askClock returns a voter's wall clock, in microseconds since 1970.
 func (r *Replica) askClock(voter string) (int64, error) {
-	ctx, cancel := context.WithTimeout(r.ctx, r.config.RPCTimeout)
+	ctx, cancel := context.WithTimeout(r.ctx, r.config.RPCTimeout) // no grace: a late reading is imprecise
 	defer cancel()
 	return protocol.DecodeTime(r.peers.Call(ctx, voter, protocol.MethodClock, nil))
 }

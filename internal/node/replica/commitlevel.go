@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/kv/commitlevel"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
@@ -111,7 +112,7 @@ func (r *Replica) canReach(ctx context.Context, peer string) error {
 	if peer == r.config.Address {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, r.config.RPCTimeout)
+	ctx, cancel := sched.WithTimeout(ctx, r.config.RPCTimeout)
 	defer cancel()
 	_, err := r.peers.Conn(ctx, peer)
 	return err

@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/session"
@@ -119,7 +120,7 @@ func (r *Replica) tryReadIndex(ctx context.Context, mode ReadMode, beforeWait fu
 
 // fetchReadIndex gets a read index from the leader, which may be this node, within RPCTimeout.
 func (r *Replica) fetchReadIndex(ctx context.Context, mode ReadMode) (index uint64, err error) {
-	ctx, cancel := context.WithTimeout(ctx, r.config.RPCTimeout)
+	ctx, cancel := sched.WithTimeout(ctx, r.config.RPCTimeout)
 	defer cancel()
 	err = r.AtLeader(ctx, func(ctx context.Context) (err error) {
 		index, err = r.readIndexFunc(mode)(ctx)

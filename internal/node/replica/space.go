@@ -7,6 +7,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/node/diskspace"
@@ -51,7 +52,7 @@ func (r *Replica) askSpace(voter string) (report diskspace.Report, err error) {
 	if r.raft.Transport.Unreachable(raft.ServerID(voter)) { // do not dial a voter that is down; raft already does
 		return report, errs.ErrUnreachable
 	}
-	ctx, cancel := context.WithTimeout(r.ctx, r.config.RPCTimeout)
+	ctx, cancel := sched.WithTimeout(r.ctx, r.config.RPCTimeout)
 	defer cancel()
 	reply, err := r.peers.Call(ctx, voter, protocol.MethodSpace, nil)
 	switch {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/session"
@@ -44,7 +45,7 @@ func (r *Replica) AwaitApplied(ctx context.Context, index uint64) error {
 // nextLeaderCheck returns when a lagging node should next check that it still has a leader to send
 // the missing entries.
 func (r *Replica) nextLeaderCheck(client *clientRequest) time.Time {
-	next := time.Now().Add(r.config.HeartbeatTimeout + r.config.ElectionTimeout)
+	next := time.Now().Add(sched.Extend(r.config.HeartbeatTimeout + r.config.ElectionTimeout))
 	if failover := r.failoverDeadline(client); failover.Before(next) {
 		return failover
 	}

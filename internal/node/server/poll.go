@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"fmt"
-	"runtime"
 	"slices"
 	"sync"
 
@@ -11,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 )
@@ -168,7 +168,7 @@ func (s *sharedPoll) collect(ctx context.Context) (protocol.PollReply, error) {
 	}
 	for {
 		if results, workers := s.count(); results > 0 || workers == 0 {
-			runtime.Gosched() // let the other workers that the same commit has woken finish
+			sched.Yield() // let the other workers that the same commit has woken finish
 			return s.drain(), nil
 		}
 		select {

@@ -59,7 +59,7 @@ func (s *registry[V]) add(ctx context.Context, id uint64, value V) error {
 	case s.closed || len(s.byID) >= s.limit:
 		return errFull
 	}
-	e := &entry[V]{value: value, expiry: time.Now().Add(s.timeout)}
+	e := &entry[V]{value: value, expiry: time.Now().Add(s.timeout)} // no grace: it takes minutes
 	e.idleTimer = time.AfterFunc(s.timeout, func() { s.expire(e) })
 	s.byID[id] = e
 	return nil
@@ -141,7 +141,7 @@ func (s *registry[V]) endRead(e *entry[V]) {
 	defer s.mu.Unlock()
 	e.readers--
 	if e.readers == 0 && !e.released {
-		e.expiry = time.Now().Add(s.timeout)
+		e.expiry = time.Now().Add(s.timeout) // no grace: as above
 		e.idleTimer.Reset(s.timeout)
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/skiffdb/skiff/internal/base/sched"
 )
 
 const (
@@ -186,7 +188,7 @@ func (s *sender) read() error {
 	}
 	timeout := s.timeout + time.Duration(min(processing, 2*maxMessage))*time.Second/minDiskRate
 	s.mu.Unlock()
-	err := s.Conn.SetReadDeadline(time.Now().Add(timeout))
+	err := s.Conn.SetReadDeadline(time.Now().Add(sched.Extend(timeout)))
 	n := 0
 	if err == nil {
 		n, err = s.Conn.Read(s.buffer[:])

@@ -9,12 +9,12 @@ import (
 	"io"
 	"net"
 	"os"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/sched"
 )
 
 const (
@@ -588,7 +588,7 @@ func (c *Conn) errorFrame(id uint64, err error) frame {
 func (c *Conn) writeLoop() {
 	// Yield so that runnable senders can share this Write. That makes BenchmarkCall with 64 callers
 	// three times as fast.
-	runtime.Gosched()
+	sched.Yield()
 	for {
 		chunk := c.queue.next()
 		if chunk == nil {

@@ -71,7 +71,7 @@ func printPeerNotes(w io.Writer, peers []skiff.MemberStatus) {
 				fmt.Fprintf(w, "%s: %s\n", p.Address, problem)
 			}
 		}
-		for _, line := range diskProblems(p.Stats) {
+		for _, line := range nodeProblems(p.Stats) {
 			fmt.Fprintln(w, line)
 		}
 	}

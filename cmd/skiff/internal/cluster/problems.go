@@ -7,6 +7,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
@@ -30,8 +31,13 @@ func splitBrain(peers []skiff.MemberStatus) string {
 		"Stop the nodes of one cluster; see \"Split brain\" in docs/operations.md.", strings.Join(slices.Compact(others), ", "))
 }
 
-// diskProblems returns a line for each disk problem of a node: damaged, full or hung. s may be nil.
-func diskProblems(s *skiff.Stats) (lines []string) {
+// nodeProblems returns a line for each problem of a node: a lack of CPU, or a damaged, full or hung
+// disk. s may be nil.
+func nodeProblems(s *skiff.Stats) (lines []string) {
+	if s != nil && s.SchedulerDelay > 0 {
+		lines = append(lines, fmt.Sprintf("%s: its process %s, and each step of a request waits %s: %s",
+			s.Address, sched.OutOfCPU, cli.TimeCell(s.SchedulerDelay), sched.Advice))
+	}
 	if s != nil && s.Damage != "" {
 		remedy := "a restart repairs it from another member"
 		if len(s.Peers) == 1 {

@@ -15,7 +15,7 @@ func TestRemedyForDamagedState(t *testing.T) {
 		3: "a: its state is damaged, and a restart repairs it from another member: bad block",
 	} {
 		s := &skiff.Stats{Address: "a", Damage: "bad block", Peers: make([]skiff.Member, members)}
-		if got := diskProblems(s); !slices.Equal(got, []string{want}) {
+		if got := nodeProblems(s); !slices.Equal(got, []string{want}) {
 			t.Errorf("%d members: got %q, want %q", members, got, want)
 		}
 	}

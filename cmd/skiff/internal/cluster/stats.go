@@ -87,7 +87,7 @@ func printStats(e *cli.Env, format string, answers []cli.Answer[skiff.Stats]) er
 	}
 	err := t.Flush()
 	for _, r := range rows {
-		for _, line := range diskProblems(&r.Stats) {
+		for _, line := range nodeProblems(&r.Stats) {
 			fmt.Fprintln(e.Stderr, line)
 		}
 	}

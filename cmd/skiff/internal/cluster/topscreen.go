@@ -139,7 +139,7 @@ func (s *screen) showProblems(text io.Writer, rows []TopRow) {
 		text = s.e.Stderr
 	}
 	for _, r := range rows {
-		for _, line := range diskProblems(r.Stats) {
+		for _, line := range nodeProblems(r.Stats) {
 			fmt.Fprintf(text, "%.*s\n", min(s.maxWidth(), maxLine), line)
 		}
 	}

@@ -1,0 +1,80 @@
+package consensus
+
+import (
+	"reflect"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/skiffdb/skiff/internal/base/sched"
+)
+
+// A process that is out of CPU receives its messages late; see package sched. So it extends raft's
+// timeouts as a follower, a candidate and a leader. A leader also waits longer for followers that
+// are busy. Safety depends on none of these timeouts: the lease and stickiness keep their
+// durations, and reads count replies; see [Acks].
+
+// These are multiples of HeartbeatTimeout.
+const (
+	// lateReplyTimeouts is how long a leader waits for busy followers. By default that is RPCTimeout,
+	// after which their heartbeats fail anyway.
+	lateReplyTimeouts = 4
+	// lateMemoryTimeouts is how long a late reply marks a follower as busy. It outlasts an election
+	// with the longest grace period.
+	lateMemoryTimeouts = 20
+)
+
+// updateGrace adapts raft's timeouts. It does not block.
+func (r *Raft) updateGrace() {
+	r.reloadMu.Lock()
+	defer r.reloadMu.Unlock()
+	r.setGrace(sched.Extend(0))
+}
+
+// setGrace extends raft's timeouts by grace. The caller holds reloadMu.
+func (r *Raft) setGrace(grace time.Duration) {
+	instance := r.raft.Load()
+	timeout := r.config.HeartbeatTimeout + grace
+	stepDownAfter := timeout
+	if r.needsLateFollower() {
+		stepDownAfter = max(timeout, lateReplyTimeouts*r.config.HeartbeatTimeout)
+	}
+	before := editConfig(instance, func(c *raft.Config) {
+		c.HeartbeatTimeout, c.LeaderLeaseTimeout = timeout, stepDownAfter
+		c.ElectionTimeout = max(r.electionTimeout, timeout)
+	})
+	// Shorten the running timers only at the end. A candidate's timer that restarted after each
+	// change would never fire.
+	if grace == 0 && before.HeartbeatTimeout > timeout && instance.State() != raft.Leader {
+		_ = reloadAndWake(instance, instance.ReloadableConfig()) // the values are valid
+	}
+}
+
+// needsLateFollower reports whether a majority has recently replied to this member, but only
+// together with a follower whose reply to a heartbeat was late. The result outlasts an election,
+// which the only idle member would win again and again.
+func (r *Raft) needsLateFollower() bool {
+	isRecent := func(t time.Time) bool { return time.Since(t) < lateMemoryTimeouts*r.config.HeartbeatTimeout }
+	return !r.majority(func(a Ack) bool { return isRecent(a.Sent) && !isRecent(a.lateAt) }) &&
+		r.majority(func(a Ack) bool { return isRecent(a.Sent) })
+}
+
+// editConfig replaces raft's unexported configuration, as ReloadConfig does, and returns the
+// previous one. ReloadConfig cannot set LeaderLeaseTimeout, though raft reads it anew for each
+// check (raft.go, checkLeaderLease). With a version of raft that stores its configuration
+// differently, editConfig does nothing, and raft keeps its configured timeouts. The caller holds
+// reloadMu.
+func editConfig(instance *raft.Raft, edit func(*raft.Config)) (before raft.Config) {
+	field := reflect.ValueOf(instance).Elem().FieldByName("conf")
+	if !field.IsValid() || field.Type() != reflect.TypeFor[atomic.Value]() {
+		return before
+	}
+	stored := (*atomic.Value)(field.Addr().UnsafePointer())
+	if c, ok := stored.Load().(raft.Config); ok {
+		before = c
+		edit(&c)
+		stored.Store(c)
+	}
+	return before
+}

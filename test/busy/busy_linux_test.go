@@ -1,0 +1,107 @@
+// Package busy tests the promise of docs/embedding.md: with up to 25 CPU-bound goroutines per core, a
+// cluster is slow, but keeps a leader, its readiness and its locks, and says why it is slow.
+package busy_test
+
+import (
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
+	"github.com/skiffdb/skiff/test/process"
+	"github.com/skiffdb/skiff/test/released"
+)
+
+// workers is 25 for each of a host's four cores.
+const workers = 100
+
+func build(t *testing.T) string {
+	testmode.OnlyDeep(t)
+	program := filepath.Join(t.TempDir(), "host")
+	require.NoError(t, process.Build(".", "./host", program))
+	return program
+}
+
+var wrongDiagnosis = regexp.MustCompile(`overloaded:|can the others connect|whose disk takes|disk writes are stalled|disk hangs`)
+
+// wantServed checks the latest phase.
+func (c *cluster) wantServed() {
+	for _, h := range c.hosts {
+		if h.Failed > 0 || h.Unready > 0 || !h.Locked {
+			c.t.Errorf("%c: want no failed call, no loss of readiness, and the lock", h.role)
+		}
+		if wrong := wrongDiagnosis.FindString(c.logOf(h)); wrong != "" {
+			c.t.Errorf("%c: the log says %q", h.role, wrong)
+		}
+	}
+}
+
+func TestBusyHosts(t *testing.T) {
+	program := build(t)
+	for _, test := range []struct {
+		name             string
+		voters           int
+		busy, flags      string
+		workers, seconds int
+		elections        [2]uint64 // the least and the most
+	}{
+		{"all members", 3, "Lf", "", workers, 20, [2]uint64{0, 1}},
+		{"five voters", 5, "Lf", "", workers, 20, [2]uint64{0, 1}},
+		{"the followers", 3, "f", "", workers, 20, [2]uint64{0, 1}},
+		{"the leader", 3, "L", "", workers, 15, [2]uint64{1, 2}},
+		{"the leader of five", 5, "L", "", workers, 15, [2]uint64{1, 2}},
+		{"a client", 3, "c", "", 3 * workers, 20, [2]uint64{0, 0}},
+		{"real work on one core", 3, "Lf", "-compute -cores 1", 16, 20, [2]uint64{0, 1}},
+		{"a job on the leader", 3, "Lf", "-if-leading", workers, 60, [2]uint64{1, 3}},
+		{"an active drop-in", 3, "L", "-drop-in", workers, 30, [2]uint64{0, 0}},
+		{"200 groups", 3, "Lf", "-groups 200", workers, 20, [2]uint64{0, 200}},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			c := start(t, slices.Repeat([]string{program}, test.voters), test.busy == "c", strings.Fields(test.flags)...)
+			if got := c.phase(test.busy, test.workers, test.seconds); got < test.elections[0] || got > test.elections[1] {
+				t.Errorf("got %d elections, want %d to %d", got, test.elections[0], test.elections[1])
+			}
+			c.wantServed()
+			if test.busy != "c" && !slices.ContainsFunc(c.hosts, func(h *host) bool { return strings.Contains(c.logOf(h), "out of CPU") }) {
+				t.Error("no log names the cause")
+			}
+		})
+	}
+}
+
+// With the semaphore of docs/embedding.md, the process is not out of CPU.
+func TestLimitedWork(t *testing.T) {
+	c := start(t, slices.Repeat([]string{build(t)}, 3), false, "-limit", "3")
+	c.phase("Lf", workers, 5)
+	c.wantServed()
+	if log := c.logOf(c.hosts[0]); strings.Contains(log, "out of CPU") {
+		t.Error("the process is out of CPU")
+	}
+}
+
+func TestFailoverWhileBusy(t *testing.T) {
+	c := start(t, slices.Repeat([]string{build(t)}, 3), false)
+	c.phase("Lf", workers, 5)
+	c.hosts = slices.DeleteFunc(c.hosts, func(h *host) bool { return h.Leads && h.cmd.Process.Kill() == nil })
+	c.phase("Lf", workers, 15)
+	c.phase("Lf", workers, 5)
+	for _, h := range c.hosts {
+		if h.Failed > 0 {
+			t.Errorf("%d calls failed after the failover", h.Failed)
+		}
+	}
+}
+
+// During an upgrade, busy members work with an idle one of the last version without a grace period.
+func TestBesideReleasedMember(t *testing.T) {
+	program, older := build(t), filepath.Join(t.TempDir(), "host")
+	i := slices.IndexFunc(released.States, func(s released.State) bool { return s.Name == "0.11.0" })
+	require.NoError(t, process.BuildWithin(released.Sources(t, released.States[i]), "host", older))
+	c := start(t, []string{program, program, older}, false)
+	c.hosts[2].role = 'o'
+	c.phase("Lf", workers, 20)
+	c.wantServed()
+}
