@@ -138,7 +138,7 @@ func (m *model) leaderActions(s *state, term uint8) {
 		}
 	}
 	m.stepDown(*s, t.owner)
-	if t.oldConfig { // raft's main goroutine does nothing else until it has switched
+	if t.switchPending { // raft's main goroutine does nothing else until it has switched
 		m.switchConfig(*s, term)
 		return
 	}
@@ -168,7 +168,7 @@ func mayCommit(s *state, term, index uint8) bool {
 			replicas |= setOf(nodeID(n))
 		}
 	}
-	pendingChange := t.oldConfig && index == t.length
+	pendingChange := t.switchPending && index == t.length
 	return t.log[index-1].term() == term && replicas.isMajorityOf(s.votersOf(t.owner)) && !pendingChange
 }
 
@@ -203,7 +203,7 @@ func (m *model) stepDown(s state, leader nodeID) {
 // already begun.
 func (m *model) switchConfig(s state, term uint8) {
 	t := &s.terms[term]
-	t.oldConfig = false
+	t.switchPending = false
 	m.emit(&s, "%v switches to the voters %v", t.owner, s.votersOf(t.owner))
 }
 
@@ -259,7 +259,7 @@ func (m *model) toggleVoter(s state, term uint8, n nodeID) {
 	if voters := s.votersOf(t.owner) ^ setOf(n); s.changes < m.changes && voters != 0 {
 		s.changes++
 		s.appendEntry(newEntry(term, voters))
-		t.oldConfig = true
+		t.switchPending = true
 		m.emit(&s, "%v appends the voters %v at index %d", t.owner, voters, t.length)
 	}
 }
@@ -285,7 +285,7 @@ func (m *model) faultActions(s *state) {
 // leadership and its reads, which stepDown covers.
 func (m *model) restartReader(s state) {
 	s.becomeFollower(s.reader)
-	s.latestLeader = 0
+	s.leaderTerm = 0
 	m.emit(&s, "%v restarts", s.reader)
 }
 
@@ -301,8 +301,8 @@ func (m *model) lowerReaderTerm(s state) {
 // replaceReader starts a process with an empty disk at the reader's address.
 func (m *model) replaceReader(s state) {
 	s.becomeFollower(s.reader)
-	s.replacement = replacement{happened: true, oldTerm: s.nodes[s.reader].term, oldLatestLeader: s.latestLeader}
-	s.nodes[s.reader], s.latestLeader = nodeState{length: 1}, 0
+	s.replacement = replacement{happened: true, oldTerm: s.nodes[s.reader].term, oldLeaderTerm: s.leaderTerm}
+	s.nodes[s.reader], s.leaderTerm = nodeState{length: 1}, 0
 	m.emit(&s, "a new process replaces %v, and the old one keeps running", s.reader)
 }
 

@@ -48,9 +48,9 @@ func (c config) initialStates() (states []state) {
 		s.nodes[n] = nodeState{term: 1, lastTerm: 1, length: 2}
 	}
 	for _, reader := range c.readers() {
-		s.reader, s.latestLeader = reader, 1
+		s.reader, s.leaderTerm = reader, 1
 		if s.isLeader(reader) {
-			s.latestLeader = 0
+			s.leaderTerm = 0
 		}
 		states = append(states, s)
 	}

@@ -98,25 +98,25 @@ func (m *model) advanceRead(s state) {
 }
 
 // voucherTerms returns raft's term and that of the latest leader, in the process that vouches.
-func (s *state) voucherTerms() (raftTerm, latestLeader uint8) {
+func (s *state) voucherTerms() (raftTerm, leaderTerm uint8) {
 	if s.read.byOldProcess {
-		return s.replacement.oldTerm, s.replacement.oldLatestLeader
+		return s.replacement.oldTerm, s.replacement.oldLeaderTerm
 	}
-	return s.nodes[s.reader].term, s.latestLeader
+	return s.nodes[s.reader].term, s.leaderTerm
 }
 
 // loadLatestLeader is the first check of Transport.Follows: the node that is asked is the latest
 // leader. The follower vouches for that leader's term.
 func (m *model) loadLatestLeader(s *state) {
 	r := &s.read
-	raftTerm, latestLeader := s.voucherTerms()
+	raftTerm, leaderTerm := s.voucherTerms()
 	switch {
 	case m.has(noLatestLeaderCheck, noLeaderOrTermMatch):
 		r.term = raftTerm
 	case m.has(noFollowerChecks): // any term of that leader that the follower may have seen
 		r.term = min(raftTerm, s.nodes[r.leader].term)
-	case s.terms[latestLeader].owner == r.leader:
-		r.term = latestLeader
+	case s.terms[leaderTerm].owner == r.leader:
+		r.term = leaderTerm
 	}
 	if r.term != 0 {
 		m.emit(s, "read: %v takes %v for the leader of term %d", s.reader, r.leader, r.term)

@@ -86,8 +86,11 @@ type termState struct {
 	votes      nodeSet
 	byTransfer bool // the vote requests have the LeadershipTransfer flag
 
-	match     [maxNodes]uint8 // 0 unless it can advance commit
-	oldConfig bool            // raft has appended a membership change, and not yet switched to it
+	match [maxNodes]uint8 // 0 unless it can advance commit
+	// switchPending means that the last log entry is a membership change, but the leader still uses the
+	// voters before it. raft first appends and dispatches the entry, and then switches its
+	// configuration (raft.go, appendConfigurationEntry). Reads and replication can run in between.
+	switchPending bool
 
 	lease          nodeSet // followers whose replies still count for the lease
 	timeoutNowSent bool    // Raft.transferTerm is this term, and any voter may get the request
@@ -111,7 +114,7 @@ type replacement struct {
 	happened   bool
 	admittedIn uint8 // the term in which the new process was admitted, or 0
 
-	oldTerm, oldLatestLeader uint8 // the old process' values of term and latestLeader
+	oldTerm, oldLeaderTerm uint8 // the old process' values of term and leaderTerm
 }
 
 // state is the state of the cluster and of the read.
@@ -120,9 +123,9 @@ type state struct {
 	nodes [maxNodes]nodeState
 	read  read
 
-	reader       nodeID // the follower that vouches
-	latestLeader uint8  // the term that Transport.LatestLeader returns on the reader
-	replacement  replacement
+	reader      nodeID // the follower that vouches
+	leaderTerm  uint8  // the term of the latest leader that the reader has heard; see Transport.LatestLeader
+	replacement replacement
 
 	committed   uint8 // the highest index that any leader has committed
 	committedIn uint8 // that leader's term
@@ -152,7 +155,7 @@ func (s *state) isReady(n nodeID) bool { return s.isLeader(n) && s.termOf(n).com
 // votersOf returns the voters in Raft.Servers, which is the latest configuration in a node's log.
 func (s *state) votersOf(n nodeID) nodeSet {
 	log := s.logOf(n)
-	if s.isLeader(n) && s.termOf(n).oldConfig {
+	if s.isLeader(n) && s.termOf(n).switchPending {
 		log = log[:len(log)-1]
 	}
 	return log[len(log)-1].voters()
@@ -202,7 +205,7 @@ func (s *state) becomeFollower(n nodeID) {
 	case t.status == campaigning:
 		*t = termState{status: lost}
 	case t.status == leading:
-		t.status, t.match, t.oldConfig = deposed, [maxNodes]uint8{}, false
+		t.status, t.match, t.switchPending = deposed, [maxNodes]uint8{}, false
 	}
 }
 
@@ -218,7 +221,7 @@ func (s *state) raiseTerm(n nodeID, term uint8) {
 func (s *state) recordLeader(n nodeID, term uint8) {
 	s.raiseTerm(n, term)
 	if n == s.reader {
-		s.latestLeader = max(s.latestLeader, term)
+		s.leaderTerm = max(s.leaderTerm, term)
 	}
 }
 
