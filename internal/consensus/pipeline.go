@@ -24,6 +24,7 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddres
 		recordMatch: func(r *raft.AppendEntriesRequest) { t.Match.record(id, r) },
 		latestAck:   func() Ack { return t.Acks.latestOf(id) },
 	}, keepalive)
+	p.window.maxEntries = t.config.MaxAppendEntries
 	t.wg.Go(p.relay)
 	return p, nil
 }
@@ -120,11 +121,11 @@ func (p *leaderPipeline) send(args *raft.AppendEntriesRequest) error {
 	if p.latest.isRedundant(args) {
 		return nil
 	}
-	p.window.sent(len(args.Entries) > 0)
+	p.window.sent(len(args.Entries))
 	_, err := p.AppendPipeline.AppendEntries(args, new(raft.AppendEntriesResponse))
 	// Wait after the send, so that the entries that arrive meanwhile share the next request.
-	if err == nil && len(args.Entries) > 0 {
-		time.Sleep(p.window.gap()) // short, so it need not end with the pipeline
+	if err == nil {
+		time.Sleep(p.window.gapAfter(len(args.Entries))) // short, so it need not end with the pipeline
 	}
 	for err == nil && p.window.isFull() {
 		if _, open := <-p.replied; !open {
@@ -156,7 +157,7 @@ func (p *leaderPipeline) relay() {
 		}
 		failed := !answer.Response().Success || answer.Response().Term > answer.Request().Term
 		if !failed {
-			p.window.answered(len(answer.Request().Entries) > 0, time.Since(answer.Start()))
+			p.window.answered(len(answer.Request().Entries), time.Since(answer.Start()))
 			syncutil.Signal(p.replied)
 			p.recordMatch(answer.Request())
 			if p.awaitEntries(answer.Request()) != nil {

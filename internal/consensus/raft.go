@@ -177,7 +177,7 @@ func New(ctx context.Context, c Config) *Raft {
 		proposals: limiter.New(maxProposals, c.Timeout), changeLock: make(chan struct{}, 1),
 	}
 	r.Transport = newTransport(TransportConfig{
-		Self: c.Self, Member: member{r},
+		Self: c.Self, Member: member{r}, MaxAppendEntries: c.MaxAppendEntries,
 		Timeout: c.Timeout, HeartbeatTimeout: c.HeartbeatTimeout, LeaderLease: c.LeaderLease,
 		RaftLogger: NewLogger(c.Logger), Logger: c.Logger,
 	})
@@ -193,6 +193,7 @@ func New(ctx context.Context, c Config) *Raft {
 // error wraps the cause.
 func (r *Raft) Start(s Stores) error {
 	r.stores = s
+	r.proposals.SetSyncTime(r.writeLatency)
 	r.Transport.open(s.Network, s.Log)
 	var instance *raft.Raft
 	err := s.Log.StartRaft(func(entries raft.LogStore, stable raft.StableStore) (err error) {

@@ -88,6 +88,8 @@ type TransportConfig struct {
 	Self   string // the member's address, which is its server ID too
 	Member Member
 
+	MaxAppendEntries int // the entries in a full request
+
 	Timeout          time.Duration // for the reply to one Raft RPC
 	HeartbeatTimeout time.Duration // how long after a leader's request this member votes for no other candidate
 	LeaderLease      time.Duration // how long a leader relies on a reply; shorter than HeartbeatTimeout
@@ -150,7 +152,7 @@ func NewTransport(c TransportConfig, n Network, l EntryLog) *Transport {
 func (t *Transport) open(n Network, l EntryLog) {
 	t.network, t.log = n, l
 	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: stream{t}, MaxPool: maxPool, MaxRPCsInFlight: maxWindow, Timeout: t.config.Timeout, Logger: t.config.RaftLogger,
+		Stream: stream{t}, MaxPool: maxPool, MaxRPCsInFlight: maxInFlight, Timeout: t.config.Timeout, Logger: t.config.RaftLogger,
 	})
 	// TimeoutScale affects only snapshots, for which raft's transport sends a token of a few bytes.
 	// With a scale of 1, the follower gets Timeout per byte of the token to install the state.
