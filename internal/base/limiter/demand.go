@@ -20,7 +20,7 @@ type period struct {
 	sentBytes, gaveUpBytes int64
 	succeeded              int           // requests
 	gaveUp                 int           // requests whose callers stopped waiting
-	patience               time.Duration // the longest wait of those callers
+	timeout                time.Duration // the longest wait of those callers
 }
 
 // advance starts a new period if the current one is over.
@@ -45,7 +45,7 @@ func (d *demand) add(requests int) {
 func (d *demand) addGaveUp(bytes int, waited time.Duration) {
 	d.current.gaveUpBytes += int64(bytes)
 	d.current.gaveUp++
-	d.current.patience = max(d.current.patience, waited)
+	d.current.timeout = max(d.current.timeout, waited)
 }
 
 func (d *demand) gaveUp() int { return d.current.gaveUp + d.previous.gaveUp }
@@ -55,12 +55,12 @@ func (d *demand) gaveUp() int { return d.current.gaveUp + d.previous.gaveUp }
 // wait for their result, however long that takes.
 func (d *demand) excess() int { return max(d.current.peak-d.previous.peak, 0) + d.gaveUp() }
 
-// patience returns how long callers wait before they give up. It returns 0 unless at least one
+// timeout returns how long callers wait before they give up. It returns 0 unless at least one
 // byte is given up for every eight that were sent, or are still in flight. Below that, ignoring their
-// patience wastes at most an eighth of the capacity, and is fairer.
-func (d *demand) patience(inFlight int) time.Duration {
+// timeout wastes at most an eighth of the capacity, and is fairer.
+func (d *demand) timeout(inFlight int) time.Duration {
 	if 8*(d.current.gaveUpBytes+d.previous.gaveUpBytes) < max(d.current.sentBytes+d.previous.sentBytes, int64(inFlight)) {
 		return 0
 	}
-	return max(d.current.patience, d.previous.patience)
+	return max(d.current.timeout, d.previous.timeout)
 }

@@ -43,6 +43,9 @@ func New(max int, timeout time.Duration) *Limiter {
 	return &Limiter{slots: max, free: max, timeout: timeout, queue: Queue[waiter]{Sole: true}}
 }
 
+// SetSyncTime sets [Queue.SyncTime]. It must precede the first operation.
+func (l *Limiter) SetSyncTime(f func() time.Duration) { l.queue.SyncTime = f }
+
 // Begin blocks until an operation of the given size may start. Unless it returns an error, the
 // caller must call End with the ticket. The error is ErrStuck, the context's error, or ErrInterrupted
 // once interrupt, which may be nil, is closed.

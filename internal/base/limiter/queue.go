@@ -45,10 +45,9 @@ type Queue[T any] struct {
 
 	window      window
 	demand      demand
-	syncTime    time.Duration // from SyncTime, which is too slow to call for each request
-	now         time.Time     // of the latest event, so that Next and Room agree, and need not read the clock
-	neededAt    time.Time     // when the limit started, or last held back an excess
-	succeededAt time.Time     // when a batch last succeeded under a limit
+	now         time.Time // of the latest event, so that Next and Room agree, and need not read the clock
+	neededAt    time.Time // when the limit started, or last held back an excess
+	succeededAt time.Time // when a batch last succeeded under a limit
 }
 
 // Request is an element of a [Queue].
@@ -116,24 +115,24 @@ func (q *Queue[T]) Remove(r *Request[T]) {
 // patient, and returns the oldest request that can still finish in time, or else the newest. A
 // request that has waited half as long again has a more patient caller, and comes first.
 func (q *Queue[T]) Next() *Request[T] {
-	patience := q.demand.patience(q.window.inFlight)
-	if q.oldest == nil || patience == 0 || q.Unlimited {
+	timeout := q.demand.timeout(q.window.inFlight)
+	if q.oldest == nil || timeout == 0 || q.Unlimited {
 		return q.oldest
 	}
 	age := func(r *Request[T]) time.Duration { return q.now.Sub(r.QueuedAt) }
-	if age(q.oldest) > patience*3/2 {
+	if age(q.oldest) > timeout*3/2 {
 		return q.oldest
 	}
 	// A write passes two windows, at its writer and at the leader, and each may overshoot its target
-	// twofold. A quarter of the patience is the margin for callers whose patience varies.
-	maxAge := patience*3/4 - 4*q.window.target()
+	// twofold. A quarter of the timeout is the margin for callers whose timeout varies.
+	maxAge := timeout*3/4 - 4*q.window.target()
 	for q.unskipped != nil && age(q.unskipped) > maxAge {
 		q.unskipped = q.unskipped.newer
 	}
 	switch {
 	case q.unskipped != nil:
 		return q.unskipped
-	case !q.Sole && q.window.inFlight > 0 && age(q.newest) > max(patience-q.window.target(), patience/4):
+	case !q.Sole && q.window.inFlight > 0 && age(q.newest) > max(timeout-q.window.target(), timeout/4):
 		return nil // it would hardly finish, but the next queue would take it for a new request
 	}
 	return q.newest
@@ -159,7 +158,7 @@ func (q *Queue[T]) Send(requests, bytes int) Ticket {
 // Done records the end of a batch. ok is false if the batch has failed or was abandoned.
 func (q *Queue[T]) Done(t Ticket, ok bool) {
 	if q.SyncTime != nil {
-		q.syncTime = q.SyncTime()
+		q.window.syncTime = q.SyncTime()
 	}
 	now := time.Now()
 	q.review(now)
@@ -170,13 +169,16 @@ func (q *Queue[T]) Done(t Ticket, ok bool) {
 	}
 	q.window.done(t, took, ok)
 	switch {
-	case q.window.needsLimit(took, ok) && !q.Unlimited && (q.Sole || q.demand.excess() >= minExcess):
+	case q.window.needsLimit(t, took, ok) && !q.Unlimited && (q.Sole || q.demand.excess() >= minExcess):
 		q.window.start(t, took)
 		q.neededAt = now
 	case q.window.limit > 0 && ok:
 		q.succeededAt = now
 	}
 }
+
+// ReceiverChanged records that batches now go to another receiver, which may be farther away.
+func (q *Queue[T]) ReceiverChanged() { q.window.fastest = 0 }
 
 // GaveUp records that the caller of a request has stopped waiting, in the queue or in flight. waited
 // is how long it was willing to wait.
@@ -200,18 +202,21 @@ type Bound struct {
 // Bound returns the current bound, or nil. There is one while many callers give up and others succeed.
 // In a lasting outage there is none, since its callers may succeed as soon as it ends.
 //
-// It admits as many requests as finish within the callers' patience. So it does not keep refusing a
+// It admits as many requests as finish within the callers' timeout. So it does not keep refusing a
 // fixed number of callers that would all succeed in their order. Refusals must not count as callers that
 // give up, or a bound would sustain itself. It therefore lapses now and then under overload, until
 // callers give up again.
 func (q *Queue[T]) Bound() *Bound {
 	d := &q.demand
-	succeeded, patience := d.previous.succeeded+d.current.succeeded, d.patience(q.window.inFlight)
-	if q.Unlimited || succeeded == 0 || patience == 0 {
+	succeeded, timeout := d.previous.succeeded+d.current.succeeded, d.timeout(q.window.inFlight)
+	if q.Unlimited || succeeded == 0 || timeout == 0 {
 		return nil
 	}
-	inTime := scale(succeeded, patience, periodLength+q.now.Sub(d.began))
-	return &Bound{Requests: max(inTime, minBound), Timeout: patience * 3 / 2 /* as in Next */, Expires: q.now.Add(periodLength)}
+	if q.oldest == nil || q.now.Sub(q.oldest.QueuedAt) < timeout/4 { // the backlog is gone, as after a stall
+		return nil
+	}
+	inTime := scale(succeeded, timeout, periodLength+q.now.Sub(d.began))
+	return &Bound{Requests: max(inTime, minBound), Timeout: timeout * 3 / 2 /* as in Next */, Expires: q.now.Add(periodLength)}
 }
 
 // review lifts a limit that is no longer needed.
@@ -234,15 +239,16 @@ func (q *Queue[T]) review(now time.Time) {
 // ceiling returns an upper bound for the target latency, or 0.
 //
 // A sender's round trip includes the queue of the other senders. So senders can drive each other's
-// targets up, until most of their callers give up. From then on, a third of the callers' patience is
+// targets up, until most of their callers give up. From then on, a third of the callers' timeout is
 // the target, which is the same for all senders. It is higher only if the path needs that: a round
-// trip, two syncs in progress, and a margin by which the window can grow.
+// trip, two syncs in progress, and a margin by which the window can grow. A batch above 64 KiB needs a
+// further round trip, because it asks before it is sent, and a limit itself makes batches that large.
 func (q *Queue[T]) ceiling() time.Duration {
-	patience := q.demand.patience(q.window.inFlight)
-	if q.SyncTime == nil || patience <= q.window.roundTrip { // no target would help such callers
+	timeout := q.demand.timeout(q.window.inFlight)
+	if q.Sole || q.SyncTime == nil || timeout <= q.window.roundTrip { // no target would help such callers
 		return 0
 	}
-	return max(patience/3, q.window.roundTrip+2*q.syncTime+patience/10)
+	return max(timeout/3, q.window.roundTrip+q.window.fastest+2*q.window.syncTime+timeout/10)
 }
 
 // Load says whether a queue keeps up with its requests. Higher is worse.

@@ -358,6 +358,7 @@ func TestBound(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			q := new(Queue[int])
 			q.Load() // starts a period
+			q.Push(&Request[int]{QueuedAt: time.Now().Add(-time.Second)})
 			c.events(q)
 			want := Bound{Requests: c.requests, Timeout: 1500 * ms, Expires: time.Now().Add(periodLength)}
 			if got := q.Bound(); (got != nil) != (c.requests > 0) || got != nil && *got != want {

@@ -1,6 +1,7 @@
 package limiter
 
 import (
+	"cmp"
 	"math"
 	"time"
 )
@@ -20,11 +21,14 @@ const (
 // bottleneck busy, with only a short queue in front of it. Like BBR, it compares the latency of each
 // batch with that of a batch that was sent alone.
 type window struct {
-	inFlight  int           // bytes
-	limit     int           // bytes; 0 means unlimited
-	roundTrip time.Duration // the latency without a queue of this sender; 0 if unknown
-	measuring bool          // one request at a time, until one of them has shown the round trip
-	ceiling   time.Duration // an upper bound for the target, or 0; see Queue.ceiling
+	inFlight    int           // bytes
+	limit       int           // bytes; 0 means unlimited
+	roundTrip   time.Duration // the latency without a queue of this sender; 0 if unknown
+	fastest     time.Duration // the lowest latency with this receiver, which no other sender can drive up
+	syncTime    time.Duration // from Queue.SyncTime; shows a slower disk before roundTrip does
+	measuring   bool          // one request at a time, until one of them has shown the round trip
+	startTarget time.Duration // the target for which start chose the limit
+	ceiling     time.Duration // an upper bound for the target, or 0; see Queue.ceiling
 	// abandonedAt is when the latest failed batch was sent. The receiver may still work on that batch,
 	// and delay the next. It is zero once a later batch has succeeded.
 	abandonedAt time.Time
@@ -38,10 +42,14 @@ type Ticket struct {
 	sentAt          time.Time
 }
 
+// canQueue reports whether the batch and those ahead of it have enough bytes to make a queue. Callers
+// may cancel often, so a failure counts only then.
+func (t Ticket) canQueue() bool { return t.bytes > 0 && t.ahead+t.bytes >= minWindow }
+
 // target returns the latency above which a batch is late. Without any overload, a batch may take up
 // to three round trips, because each of two disks finishes its previous sync first.
 func (w *window) target() time.Duration {
-	target := queueDelay + 3*w.roundTrip
+	target := queueDelay + 3*max(w.roundTrip, w.syncTime)
 	if w.ceiling > 0 {
 		return min(target, w.ceiling)
 	}
@@ -49,14 +57,15 @@ func (w *window) target() time.Duration {
 }
 
 // needsLimit reports whether a batch was late enough to start a limit.
-func (w *window) needsLimit(took time.Duration, ok bool) bool {
-	return w.limit == 0 && (took > w.target()+tolerance || !ok && took > w.target())
+// A failed batch would have taken longer still, so it gets no tolerance.
+func (w *window) needsLimit(t Ticket, took time.Duration, ok bool) bool {
+	return w.limit == 0 && (took > w.target()+tolerance || !ok && t.canQueue() && took > w.target())
 }
 
 // start sets the limit after a late batch. The round trip may have become longer, so it is measured
 // first.
 func (w *window) start(t Ticket, took time.Duration) {
-	w.limit, w.measuring = max(w.fits(t, took), minWindow), true
+	w.limit, w.startTarget, w.measuring = max(w.fits(t, took), minWindow), w.target(), true
 }
 
 // lift removes the limit.
@@ -91,13 +100,7 @@ func (w *window) send(requests, bytes int) Ticket {
 // lower bound of its latency.
 func (w *window) done(t Ticket, took time.Duration, ok bool) {
 	w.inFlight -= t.bytes
-	switch {
-	case t.sentAt.Before(w.abandonedAt):
-	case ok:
-		w.abandonedAt = time.Time{}
-	case t.bytes > 0 && t.ahead+t.bytes >= minWindow: // fewer make no queue, and callers may cancel often
-		w.abandonedAt = t.sentAt
-	}
+	w.trackAbandoned(t, ok)
 	if ok {
 		w.measure(took, t.alone && w.inFlight == 0)
 	}
@@ -117,15 +120,27 @@ func (w *window) done(t Ticket, took time.Duration, ok bool) {
 	}
 }
 
+// trackAbandoned updates abandonedAt at the end of a batch.
+func (w *window) trackAbandoned(t Ticket, ok bool) {
+	if t.sentAt.Before(w.abandonedAt) {
+		return // this batch was ahead of the abandoned one, so its end says nothing about that one
+	}
+	if ok {
+		w.abandonedAt = time.Time{}
+	} else if t.canQueue() {
+		w.abandonedAt = t.sentAt
+	}
+}
+
 // measure updates the round trip with the latency of a successful batch. Only a batch that was alone
 // in flight can show that it has become longer.
 func (w *window) measure(took time.Duration, alone bool) {
-	before := w.target()
+	w.fastest = min(cmp.Or(w.fastest, took), took)
 	if alone || took < w.roundTrip || w.roundTrip == 0 {
 		w.roundTrip = took
 	}
 	if alone && w.measuring { // the same rate needs more bytes in flight on a longer path
-		w.limit, w.measuring = max(scale(w.limit, w.target(), before), minWindow), false
+		w.limit, w.measuring = max(scale(w.limit, w.target(), w.startTarget), minWindow), false
 	}
 }
 

@@ -15,16 +15,19 @@ const (
 func TestWindowNeedsLimit(t *testing.T) {
 	w := window{roundTrip: 10 * ms} // the target is 130 ms
 	for _, c := range []struct {
+		bytes    int
 		took     time.Duration
 		ok, want bool
 	}{
-		{530 * ms, true, false},
-		{531 * ms, true, true},
-		{130 * ms, false, false},
-		{131 * ms, false, true},
+		{1, 530 * ms, true, false},
+		{1, 531 * ms, true, true},
+		{minWindow, 130 * ms, false, false},
+		{minWindow, 131 * ms, false, true},
+		{minWindow - 1, 131 * ms, false, false},
+		{minWindow - 1, 531 * ms, false, true},
 	} {
-		if got := w.needsLimit(c.took, c.ok); got != c.want {
-			t.Errorf("needsLimit(%v, %v) = %v, want %v", c.took, c.ok, got, c.want)
+		if got := w.needsLimit(Ticket{bytes: c.bytes}, c.took, c.ok); got != c.want {
+			t.Errorf("needsLimit(%d bytes, %v, %v) = %v, want %v", c.bytes, c.took, c.ok, got, c.want)
 		}
 	}
 }

@@ -188,7 +188,7 @@ func TestBoundSparesPatientAndLaterCallers(t *testing.T) {
 		w := newSteadyWriter(t, 5000)
 		var calls sync.WaitGroup
 		w.offer(&calls, 15_000, 2*time.Second)
-		calls.Wait()
+		defer calls.Wait()
 		full := func(timeout time.Duration) (admitted bool) {
 			w.admission.callers.Add(100_000)
 			defer w.admission.callers.Add(-100_000)

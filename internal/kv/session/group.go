@@ -32,13 +32,15 @@ type group struct {
 	answered    bool          // the state machine has returned the results
 	released    bool          // Writer.releaseGroup has retired the sequence numbers
 	lastErr     error         // most informative error of the attempts so far
+
+	leaderChanged <-chan struct{} // as of the latest attempt; only the group's goroutine uses it
 }
 
 // send sends a group (a batch of writes in one Raft command), and retries until the group has a
 // result, no caller is waiting, the retries are used up, or an error makes retrying pointless.
 func (w *Writer) send(g *group) {
 	for retries := 0; ; retries++ {
-		leaderChanged := w.config.LeaderChanged()
+		g.leaderChanged = w.config.LeaderChanged()
 		err := w.attempt(g)
 		if err == nil {
 			return
@@ -51,7 +53,7 @@ func (w *Writer) send(g *group) {
 			w.failGroup(g, err)
 			return
 		}
-		if stopReason := w.config.Retry.Pause(g.ctx, retries, leaderChanged); stopReason != nil {
+		if stopReason := w.config.Retry.Pause(g.ctx, retries, g.leaderChanged); stopReason != nil {
 			w.failGroup(g, GaveUp(stopReason, lastErr))
 			return
 		}
@@ -171,6 +173,10 @@ func (w *Writer) deliverResults(g *group, res command.Result) error {
 	defer w.mu.Unlock()
 	if !covers(res.Outcomes, g.span) {
 		return fmt.Errorf("%w: it does not cover the command's %d writes", errBadResult, len(g.writes))
+	}
+	if g.leaderChanged != w.leaderChanged { // each leader has its own channel
+		w.leaderChanged = g.leaderChanged
+		w.waiting.ReceiverChanged()
 	}
 	// Before the callers can write again, or they would count twice and look like a growing backlog.
 	w.waiting.Done(g.ticket, true)

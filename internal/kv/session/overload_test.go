@@ -68,6 +68,17 @@ func (p *writerTest) fillGroups() (first *attempt) {
 	return first
 }
 
+func TestRegistrationOutlastsItsCaller(t *testing.T) {
+	inBubble(t, 0, func(p *writerTest) {
+		hurried := p.write("hurried")
+		p.write("patient")
+		hurried.leaves()
+		hurried.gets(0, errs.ErrNotApplied, errCallerLeft)
+		p.opens(7)
+		p.nextWrite(7, 1, 1, "patient").ok(11)
+	})
+}
+
 func TestWriteIsNotSentAfterItsDeadline(t *testing.T) {
 	inBubble(t, 0, func(p *writerTest) {
 		first := p.fillGroups()
@@ -83,7 +94,7 @@ func TestWriteIsNotSentAfterItsDeadline(t *testing.T) {
 
 // Callers that notice their deadlines late must not look patient, or the writer would stop skipping
 // the writes that are about to expire.
-func TestPatienceEndsAtTheDeadline(t *testing.T) {
+func TestTimeoutEndsAtTheDeadline(t *testing.T) {
 	inBubble(t, 0, func(p *writerTest) {
 		first := p.fillGroups()
 		gone := p.writeWithLateTimer("gone, with more than an eighth of the bytes", time.Second)

@@ -82,6 +82,7 @@ type Writer struct {
 	groupsInFlight int                          // number of groups, including a group that is forming
 	writesInFlight int                          // number of writes in those groups
 	expectedWrites int                          // likely size of the next group, see awaitCallers
+	leaderChanged  <-chan struct{}              // of the group that last succeeded
 	sequencer      sequencer
 }
 
@@ -375,7 +376,7 @@ func (w *Writer) openSession(ctx context.Context) (uint64, error) {
 	var secret command.Proof
 	_, _ = rand.Read(secret[:]) // never fails
 	// If the reply is lost, the writer never uses that session, and it eventually expires.
-	res, err := w.config.Send(ctx, command.EncodeRegister(secret))
+	res, err := w.register(ctx, secret)
 	switch {
 	case err != nil:
 		return 0, err
@@ -390,6 +391,18 @@ func (w *Writer) openSession(ctx context.Context) (uint64, error) {
 	w.sequencer.wakeWaiters()
 	w.sequencer = sequencer{session: res.Index, secret: secret} // a session's ID is its log index
 	return res.Index, nil
+}
+
+// registerOutlasts is how long a registration continues after its group's callers have given up.
+const registerOutlasts = time.Second
+
+// register asks the cluster for a session. All groups wait for that, so one impatient caller must not
+// cancel it: the next group would start over, and each attempt would leave an unused session behind.
+func (w *Writer) register(groupCtx context.Context, secret command.Proof) (command.Result, error) {
+	ctx, cancel := context.WithCancel(w.ctx)
+	defer cancel()
+	defer context.AfterFunc(groupCtx, func() { time.AfterFunc(registerOutlasts, cancel) })()
+	return w.config.Send(ctx, command.EncodeRegister(secret))
 }
 
 // dropSession discards a session that the state machine no longer has. The next write opens a new

@@ -209,6 +209,8 @@ func TestCancelBeforeSend(t *testing.T) {
 			register := p.next()
 			a.leaves()
 			a.gets(0, errs.ErrNotApplied, errCallerLeft)
+			time.Sleep(registerOutlasts)
+			synctest.Wait()
 			if register.ctx.Err() == nil {
 				t.Error("the session is still being opened, although no caller waits")
 			}

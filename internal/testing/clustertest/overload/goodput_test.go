@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -112,14 +111,14 @@ func TestGoodputByBottleneck(t *testing.T) {
 	})
 }
 
-func TestGoodputByPatience(t *testing.T) {
+func TestGoodputByTimeout(t *testing.T) {
 	// These callers have no deadline that Skiff could see.
 	canceling := invariant.with(func(r *ramp) { r.timeout = time.Minute })
 	run(t, []scenario{
 		{"default timeout", narrow, false, func(c *cluster) {
-			value := make([]byte, valueSize)
+			value, random := make([]byte, valueSize), seeded(1)
 			c.offer(canceling.with(func(r *ramp) { r.phase = time.Minute }), func(context.Context) error {
-				return c.DB(rand.N(3)).Put([]byte("k"), value, nil)
+				return c.DB(random(3)).Put([]byte("k"), value, nil)
 			})
 		}},
 		{"deadline of 300 ms", narrow, false, func(c *cluster) {
@@ -165,7 +164,7 @@ func TestOtherQueuesRecover(t *testing.T) {
 			recovers(c, func(ctx context.Context) error {
 				return c.atLeader().Update(ctx, func(tx *skiff.Tx) error {
 					_, err := tx.Has([]byte("hot"))
-					return cmp.Or(err, tx.Put([]byte("hot"), fmt.Append(nil, rand.Uint64())))
+					return cmp.Or(err, tx.Put([]byte("hot"), nil))
 				})
 			})
 		}},

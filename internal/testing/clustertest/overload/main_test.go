@@ -4,9 +4,8 @@ package overload_test
 
 import (
 	"context"
-	"crypto/rand"
 	"fmt"
-	mathrand "math/rand/v2"
+	"math/rand/v2"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -120,21 +119,35 @@ func (c *cluster) beside(rate float64, d, timeout time.Duration, op load.Op) {
 	c.running.Go(func() { load.Open(rate, d, timeout, op) })
 }
 
+// seeded returns a source of numbers in [0, n) that is the same in each run. It is safe for concurrent
+// use.
+func seeded(seed uint64) func(n int) int {
+	var mu sync.Mutex
+	r := rand.New(rand.NewPCG(seed, 0))
+	return func(n int) int {
+		mu.Lock()
+		defer mu.Unlock()
+		return r.IntN(n)
+	}
+}
+
 // put returns an Op that writes an incompressible value through one of dbs.
 func put(size int, dbs ...*skiff.DB) load.Op {
 	value := make([]byte, size)
-	_, _ = rand.Read(value)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(value)
+	random := seeded(uint64(size))
 	return func(ctx context.Context) error {
-		return dbs[mathrand.N(len(dbs))].WithContext(ctx).Put(fmt.Append(nil, "k", mathrand.N(200)), value, nil)
+		return dbs[random(len(dbs))].WithContext(ctx).Put(fmt.Append(nil, "k", random(200)), value, nil)
 	}
 }
 
 // canceled returns an Op that has no deadline, and is canceled after a random time in a range.
 func canceled(earliest, latest time.Duration, op load.Op) load.Op {
+	random := seeded(uint64(latest))
 	return func(context.Context) error {
 		ctx, cancel := context.WithCancel(context.Background())
 		defer cancel()
-		defer time.AfterFunc(earliest+mathrand.N(latest-earliest+1), cancel).Stop()
+		defer time.AfterFunc(earliest+(latest-earliest)*time.Duration(random(1001))/1000, cancel).Stop()
 		return op(ctx)
 	}
 }

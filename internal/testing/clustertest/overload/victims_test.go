@@ -64,9 +64,14 @@ func TestSlowerClusterIsNotThrottled(t *testing.T) {
 			c.slowDisks(300 * ms) // a put takes two to four syncs
 			calls := load.Open(300, 2*measured, time.Second, op)
 			c.t.Log(calls)
-			if len(calls.Succeeded()) < len(calls)/4 {
-				c.t.Errorf("got %v, want at least a quarter to succeed", calls)
+			if len(calls.Succeeded()) < len(calls)*9/10 {
+				c.t.Errorf("got %v, want at least 90%% to succeed", calls)
 			}
+		}},
+		{"the leader's disk", near, true, func(c *cluster) {
+			op := put(2000, c.atLeader())
+			time.AfterFunc(time.Second, func() { c.SlowDisk(c.leader, 300*ms) }) // a put takes at most three syncs
+			c.wantHealthy(load.Open(500, 5*time.Second, time.Second, op), time.Second)
 		}},
 		{"after a lost quorum", distant, true, func(c *cluster) {
 			op := put(2000, c.atLeader())
@@ -79,6 +84,57 @@ func TestSlowerClusterIsNotThrottled(t *testing.T) {
 			c.wantHealthy(load.Closed(1, 0, defaultTimeout, op), defaultTimeout)
 			time.Sleep(2 * time.Second)
 			c.wantHealthy(load.Open(50, measured/2, time.Second, op), 600*ms)
+		}},
+	})
+}
+
+// No limit sustains itself. Package disturbance draws such cases at random.
+func TestLoadIsServedAfterStall(t *testing.T) {
+	run(t, []scenario{
+		// Under a limit, batches exceed 64 KiB, and need another round trip.
+		{"at a distant follower", skifftest.Link{Delay: 35 * ms}, false, func(c *cluster) {
+			c.slowDisks(20 * ms)
+			time.AfterFunc(2*time.Second, func() { c.slowDisks(time.Second) })
+			time.AfterFunc(2500*ms, func() { c.slowDisks(20 * ms) })
+			recovered := time.Now().Add(8 * time.Second)
+			c.wantHealthy(load.Open(800, 11*time.Second, 500*ms, put(4000, c.atFollower())).Since(recovered), 500*ms)
+		}},
+		// The short latency that it had as the leader no longer applies.
+		{"at a former leader", near, true, func(c *cluster) {
+			op := put(4000, c.atLeader())
+			load.Open(10, time.Second, time.Second, op)
+			c.Transfer((c.leader + 1) % 3)
+			c.linkMembers(skifftest.Link{Delay: 35 * ms})
+			c.slowDisks(10 * ms)
+			time.Sleep(2 * time.Second)
+			time.AfterFunc(time.Second, func() { c.slowDisks(700 * ms) })
+			time.AfterFunc(1500*ms, func() { c.slowDisks(10 * ms) })
+			recovered := time.Now().Add(7 * time.Second)
+			c.wantHealthy(load.Open(800, 9*time.Second, 500*ms, op).Since(recovered), 500*ms)
+		}},
+		// The rate during the stall is not the capacity.
+		{"a repeated burst", near, true, func(c *cluster) {
+			burst := func(n int) load.Calls { return load.Closed(n, 0, time.Second, put(50, c.atLeader())) }
+			burst(1)
+			time.Sleep(3 * time.Second)
+			c.slowDisks(1100 * ms)
+			burst(20_000)
+			c.slowDisks(0)
+			time.Sleep(200 * ms)
+			c.wantHealthy(burst(1), time.Second)
+			c.wantHealthy(burst(20_000), time.Second)
+		}},
+	})
+}
+
+// Each client's put is a log entry. Seven requests of 64 entries per round trip would not carry them.
+func TestManyClientsBetweenRegions(t *testing.T) {
+	run(t, []scenario{
+		{"400 clients", skifftest.Link{Delay: 75 * ms}, false, func(c *cluster) {
+			op := put(50, c.dial(400)...)
+			c.slowDisks(ms / 2)
+			time.Sleep(time.Second)
+			c.wantHealthy(load.Open(4000, 5*time.Second, time.Second, op), time.Second)
 		}},
 	})
 }
