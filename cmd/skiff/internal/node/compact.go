@@ -16,7 +16,8 @@ func NewCompactCmd(e *cli.Env) *cobra.Command {
 		Short: "Reclaim the disk space of deleted data on all members",
 		Long: `Compact each member in turn, to reclaim the disk space of deleted and
 overwritten values. Compaction rewrites all data, and takes minutes for many
-gigabytes. Members keep serving requests.`,
+gigabytes. Members keep serving requests, but on a slow disk a writer can fall
+minutes behind. Run it in quiet hours.`,
 		Example: `  skiff compact`,
 		Args:    cobra.NoArgs,
 	}
