@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skiffdb/skiff/internal/base/sliceutil"
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
@@ -93,19 +94,13 @@ func (c Cluster) Roles(ctx context.Context) ([]Role, error) {
 	roles := make([]Role, len(table.Roles))
 	for i, r := range table.Roles {
 		// On a node, table is the state machine's own.
-		rights := Rights{Read: clonePrefixes(r.Read), Write: clonePrefixes(r.Write), Create: clonePrefixes(r.Create), Administer: r.Administer}
+		rights := Rights{
+			Read: sliceutil.DeepClone(r.Read), Write: sliceutil.DeepClone(r.Write), Create: sliceutil.DeepClone(r.Create),
+			Administer: r.Administer,
+		}
 		roles[i] = Role{Name: r.Name, Rights: rights, Tokens: len(r.Tokens)}
 	}
 	return roles, nil
-}
-
-// clonePrefixes returns a deep copy.
-func clonePrefixes(prefixes [][]byte) [][]byte {
-	cloned := slices.Clone(prefixes)
-	for i, p := range cloned {
-		cloned[i] = slices.Clone(p)
-	}
-	return cloned
 }
 
 // rightsChanges returns one change with the operation op for each permission in r.

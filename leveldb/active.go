@@ -150,7 +150,7 @@ func (a *activeMember) Close() error {
 }
 
 // drainAndCancel cancels a.ctx once no write is in flight, or after drainTimeout. The semaphore is
-// FIFO, so it admits no write meanwhile.
+// FIFO, so it admits no new write during the wait.
 func (a *activeMember) drainAndCancel() {
 	cancel := func() { a.end(errClosedByProgram) }
 	defer time.AfterFunc(drainTimeout, cancel).Stop()

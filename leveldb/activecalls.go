@@ -50,7 +50,7 @@ func (a *activeMember) loseUnlessExpected(err error) {
 	}
 }
 
-// refuses is ended for a call that has just begun. It does not block once Close has returned.
+// refuses reports whether a new call must fail. It blocks like ended, unless Close has returned.
 func (a *activeMember) refuses() bool { return a.closed.Load() || a.ended() }
 
 // ended reports whether the database is closed or lost. If so, it first blocks until the program

@@ -137,12 +137,3 @@ func (op operation) add(b *leveldb.Batch) {
 
 // sourceRange returns the range of Prefix, including the excluded keys.
 func (m *keyMapping) sourceRange() *util.Range { return util.BytesPrefix(m.prefix) }
-
-// clonePrefixes returns a deep copy.
-func clonePrefixes(prefixes [][]byte) [][]byte {
-	cloned := slices.Clone(prefixes)
-	for i, p := range cloned {
-		cloned[i] = slices.Clone(p)
-	}
-	return cloned
-}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skiffdb/skiff/internal/base/sliceutil"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
@@ -18,7 +19,7 @@ func (m *replicator) updateStatus(change func(*Status)) {
 	m.progress.Latest = max(m.progress.Latest, m.progress.Version)
 	if m.options.OnProgress != nil {
 		s := m.progress
-		s.Prefix, s.Into, s.Exclude = slices.Clone(s.Prefix), slices.Clone(s.Into), clonePrefixes(s.Exclude)
+		s.Prefix, s.Into, s.Exclude = slices.Clone(s.Prefix), slices.Clone(s.Into), sliceutil.DeepClone(s.Exclude)
 		m.options.OnProgress(s)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/addon/jobs"
 	"github.com/skiffdb/skiff/internal/addon/sources"
+	"github.com/skiffdb/skiff/internal/base/sliceutil"
 	"github.com/skiffdb/skiff/internal/kv/reopen"
 )
 
@@ -196,7 +197,7 @@ func (s *storedRunner) run(ctx context.Context, m Stored) error {
 		resolved := m
 		resolved.Nodes = nodes
 		// Copy the rest, because the job runner restarts the mirror if m changes.
-		resolved.Prefix, resolved.Into, resolved.Exclude = bytes.Clone(m.Prefix), bytes.Clone(m.Into), clonePrefixes(m.Exclude)
+		resolved.Prefix, resolved.Into, resolved.Exclude = bytes.Clone(m.Prefix), bytes.Clone(m.Into), sliceutil.DeepClone(m.Exclude)
 		if m.TLS != nil {
 			resolved.TLS = new(*m.TLS)
 		}

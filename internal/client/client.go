@@ -58,6 +58,8 @@ type Config struct {
 // prefix, see package keyspace. It returns the errors of goleveldb and of packages errs, session
 // and protocol. It is safe for concurrent use.
 type Client struct {
+	stopSampling func() // see sched.Watch
+
 	config           Config
 	ctx              context.Context
 	cancel           context.CancelCauseFunc
@@ -109,7 +111,7 @@ func New(config Config) *Client {
 	}
 	c.slots.free = semaphore.NewWeighted(protocol.MaxViews)
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
-	context.AfterFunc(c.ctx, sched.Watch(func() {}))
+	c.stopSampling = sched.Watch(func() {})
 	c.peers = rpc.NewClientPool(rpc.ClientConfig{
 		Transport: config.Transport, Security: config.Security, Timeout: config.Timeout, Idle: config.Idle,
 		ClusterID: func() wire.ClusterID { return c.cluster.get() }, KnowsOtherNode: c.hasOtherNodes, Cause: errs.ContextError,
@@ -152,6 +154,7 @@ func (c *Client) Close() {
 		c.endSession(w)
 	}
 	c.peers.Close()
+	c.stopSampling()
 }
 
 // As returns a client whose permissions are the intersection of c's and a role's. The new client
@@ -177,6 +180,7 @@ func (c *Client) As(role string) *Client {
 	child.cluster = c.cluster
 	if c.ctx.Err() != nil {
 		child.cancel(leveldb.ErrClosed)
+		child.stopSampling()
 		return child
 	}
 	child.wg.Go(child.followMembers) // keeps the child's member list up to date

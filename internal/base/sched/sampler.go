@@ -30,7 +30,7 @@ type sampler struct {
 
 var process = sampler{watchers: map[*func()]bool{}}
 
-// BusyFor returns for how long each sample has been long. Unlike Delay, it ends with a burst.
+// BusyFor returns the time since the last short sample. It resets right after a burst, while Delay decays.
 func BusyFor() time.Duration {
 	process.mu.Lock()
 	defer process.mu.Unlock()

@@ -39,8 +39,8 @@ func Value[T any](read func() (T, error)) (value T, err error) {
 	return value, err
 }
 
-// Iterator opens an iterator, and makes its first move, such as iterator.Iterator.First. It opens
-// another one if that move loses its view. The caller must release the result.
+// Iterator opens an iterator, and makes its first move, such as iterator.Iterator.First. It retries
+// with a new iterator if that move loses its view. The caller must release the result.
 func Iterator(open func() iterator.Iterator, move func(iterator.Iterator) bool) (it iterator.Iterator) {
 	_ = Do(func() error { // the iterator keeps its error
 		if it != nil {

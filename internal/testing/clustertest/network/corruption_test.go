@@ -40,7 +40,7 @@ func (c flippingConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// Without TLS, a bit flips on the way to a follower. Whoever leads later, all nodes have the right value.
+// Without TLS, a bit flips on the way to a follower. Under any later leader, all nodes have the right value.
 func TestFollowerRefusesCorruptEntry(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
