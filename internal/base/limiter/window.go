@@ -21,14 +21,13 @@ const (
 // bottleneck busy, with only a short queue in front of it. Like BBR, it compares the latency of each
 // batch with that of a batch that was sent alone.
 type window struct {
-	inFlight    int           // bytes
-	limit       int           // bytes; 0 means unlimited
-	roundTrip   time.Duration // the latency without a queue of this sender; 0 if unknown
-	fastest     time.Duration // the lowest latency with this receiver, which no other sender can drive up
-	syncTime    time.Duration // from Queue.SyncTime; shows a slower disk before roundTrip does
-	measuring   bool          // one request at a time, until one of them has shown the round trip
-	startTarget time.Duration // the target for which start chose the limit
-	ceiling     time.Duration // an upper bound for the target, or 0; see Queue.ceiling
+	inFlight  int           // bytes
+	limit     int           // bytes; 0 means unlimited
+	roundTrip time.Duration // the latency without a queue of this sender; 0 if unknown
+	fastest   time.Duration // the lowest latency with this receiver, which no other sender can drive up
+	syncTime  time.Duration // from Queue.SyncTime; shows a slower disk before roundTrip does
+	measuring bool          // one request at a time, until one of them has shown the round trip
+	ceiling   time.Duration // an upper bound for the target, or 0; see Queue.ceiling
 	// abandonedAt is when the latest failed batch was sent. The receiver may still work on that batch,
 	// and delay the next. It is zero once a later batch has succeeded.
 	abandonedAt time.Time
@@ -48,8 +47,10 @@ func (t Ticket) canQueue() bool { return t.bytes > 0 && t.ahead+t.bytes >= minWi
 
 // target returns the latency above which a batch is late. Without any overload, a batch may take up
 // to three round trips, because each of two disks finishes its previous sync first.
-func (w *window) target() time.Duration {
-	target := queueDelay + 3*max(w.roundTrip, w.syncTime)
+func (w *window) target() time.Duration { return w.targetAt(max(w.roundTrip, w.syncTime)) }
+
+func (w *window) targetAt(roundTrip time.Duration) time.Duration {
+	target := queueDelay + 3*roundTrip
 	if w.ceiling > 0 {
 		return min(target, w.ceiling)
 	}
@@ -65,7 +66,7 @@ func (w *window) needsLimit(t Ticket, took time.Duration, ok bool) bool {
 // start sets the limit after a late batch. The round trip may have become longer, so it is measured
 // first.
 func (w *window) start(t Ticket, took time.Duration) {
-	w.limit, w.startTarget, w.measuring = max(w.fits(t, took), minWindow), w.target(), true
+	w.limit, w.measuring = max(w.fits(t, took), minWindow), true
 }
 
 // lift removes the limit.
@@ -135,12 +136,13 @@ func (w *window) trackAbandoned(t Ticket, ok bool) {
 // measure updates the round trip with the latency of a successful batch. Only a batch that was alone
 // in flight can show that it has become longer.
 func (w *window) measure(took time.Duration, alone bool) {
+	before := w.targetAt(w.roundTrip) // without syncTime, which already shows the slower path
 	w.fastest = min(cmp.Or(w.fastest, took), took)
 	if alone || took < w.roundTrip || w.roundTrip == 0 {
 		w.roundTrip = took
 	}
 	if alone && w.measuring { // the same rate needs more bytes in flight on a longer path
-		w.limit, w.measuring = max(scale(w.limit, w.target(), w.startTarget), minWindow), false
+		w.limit, w.measuring = max(scale(w.limit, w.target(), before), minWindow), false
 	}
 }
 
