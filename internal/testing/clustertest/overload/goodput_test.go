@@ -76,9 +76,9 @@ func TestGoodputByCaller(t *testing.T) {
 		{"leader", narrow, true, func(c *cluster) { c.offer(invariant, put(valueSize, c.atLeader())) }},
 		{"follower", narrow, false, func(c *cluster) { c.offer(invariant, put(valueSize, c.atFollower())) }},
 		{"all members", narrow, true, func(c *cluster) { c.offer(invariant, put(valueSize, c.atAll()...)) }},
-		{"one client", narrow, true, func(c *cluster) { c.offer(invariant, put(valueSize, c.Client())) }},
+		{"one client", narrow, false, func(c *cluster) { c.offer(invariant, put(valueSize, c.Client())) }},
 		{"20 clients", narrow, false, func(c *cluster) { c.offer(invariant, put(valueSize, c.dial(20)...)) }},
-		{"200 clients", narrow, true, func(c *cluster) { c.offer(invariant, put(valueSize, c.dial(200)...)) }},
+		{"200 clients", narrow, false, func(c *cluster) { c.offer(invariant, put(valueSize, c.dial(200)...)) }},
 	})
 }
 
@@ -124,7 +124,7 @@ func TestGoodputByTimeout(t *testing.T) {
 		{"deadline of 300 ms", narrow, false, func(c *cluster) {
 			c.offer(invariant.with(func(r *ramp) { r.timeout = 300 * ms }), put(valueSize, c.atAll()...))
 		}},
-		{"canceled at random", narrow, true, func(c *cluster) {
+		{"canceled at random", narrow, false, func(c *cluster) {
 			c.offer(canceling, canceled(200*ms, 2*time.Second, put(valueSize, c.atLeader())))
 		}},
 		{"three tries without a backoff", narrow, false, func(c *cluster) {
@@ -160,7 +160,7 @@ func TestOtherQueuesRecover(t *testing.T) {
 	}
 	apart := skifftest.Link{Delay: 10 * ms}
 	run(t, []scenario{
-		{"hot key", apart, true, func(c *cluster) {
+		{"hot key", apart, false, func(c *cluster) {
 			recovers(c, func(ctx context.Context) error {
 				return c.atLeader().Update(ctx, func(tx *skiff.Tx) error {
 					_, err := tx.Has([]byte("hot"))
@@ -177,7 +177,7 @@ func TestOtherQueuesRecover(t *testing.T) {
 				return held.Close(c.t.Context())
 			})
 		}},
-		{"reads over a narrow link", near, true, func(c *cluster) {
+		{"reads over a narrow link", near, false, func(c *cluster) {
 			db := c.Client()
 			clustertest.MustPut(c.t, db, "k", string(make([]byte, valueSize)))
 			for _, i := range c.Members() {

@@ -57,16 +57,15 @@ func TestSlowerClusterIsNotThrottled(t *testing.T) {
 	}
 	run(t, []scenario{
 		{"disks", near, true, after(func(c *cluster) { c.slowDisks(100 * ms) }, 2*time.Second)},
-		{"links", near, true, after(func(c *cluster) { c.linkMembers(skifftest.Link{Delay: 100 * ms}) }, 4*time.Second)},
+		{"links", near, false, after(func(c *cluster) { c.linkMembers(skifftest.Link{Delay: 100 * ms}) }, 4*time.Second)},
 		{"disks, until some callers give up", near, true, func(c *cluster) {
 			op := put(2000, c.atLeader())
 			load.Open(300, time.Second, time.Second, op)
-			c.slowDisks(300 * ms) // a put takes two to four syncs
-			calls := load.Open(300, 2*measured, time.Second, op)
-			c.t.Log(calls)
-			if len(calls.Succeeded()) < len(calls)*9/10 {
-				c.t.Errorf("got %v, want at least 90%% to succeed", calls)
-			}
+			// A put takes two to four syncs. At first it also waits for the requests that were in flight.
+			c.slowDisks(300 * ms)
+			const timeout = 1250 * ms
+			adapted := time.Now().Add(12 * time.Second)
+			c.wantHealthy(load.Open(300, 2*measured, timeout, op).Since(adapted), timeout)
 		}},
 		{"the leader's disk", near, true, func(c *cluster) {
 			op := put(2000, c.atLeader())
@@ -148,7 +147,7 @@ func TestClosedLoadGetsNoTimeouts(t *testing.T) {
 	}
 	run(t, []scenario{
 		{"one loader", narrow, false, func(c *cluster) { loader(c, put(valueSize, c.atLeader()), 4*time.Second) }},
-		{"200 clients", narrow, true, func(c *cluster) { loader(c, put(valueSize, c.dial(200)...), 7*time.Second) }},
+		{"200 clients", narrow, false, func(c *cluster) { loader(c, put(valueSize, c.dial(200)...), 7*time.Second) }},
 		{"one large loader beside small ones", narrow, false, func(c *cluster) {
 			large := c.dial(1)
 			for _, db := range c.dial(50) {
