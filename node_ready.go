@@ -79,7 +79,7 @@ func (r *readiness) report(reason error) {
 	} else if r.changingSince.IsZero() {
 		r.changingSince = time.Now()
 	}
-	withinGrace := !r.changingSince.IsZero() && time.Since(r.changingSince) < r.grace && r.ctx.Err() == nil
+	withinGrace := !r.changingSince.IsZero() && time.Since(r.changingSince) < sched.Extend(r.grace) && r.ctx.Err() == nil
 	if ready == r.ready || withinGrace {
 		return
 	}

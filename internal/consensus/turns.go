@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/skiffdb/skiff/internal/base/sched"
 )
 
 // raft checks a follower's timeout only at random intervals of one to two HeartbeatTimeouts
@@ -71,7 +73,7 @@ func (b *tieBreaker) granted(heardLeader time.Time) {
 func (b *tieBreaker) yields() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return time.Since(b.yieldedAt) < b.timeout
+	return time.Since(b.yieldedAt) < sched.Extend(b.timeout)
 }
 
 // yieldIfGranted wraps the pre-vote request of a candidate with an earlier turn, so that the

@@ -27,10 +27,11 @@ func build(t *testing.T) string {
 
 var wrongDiagnosis = regexp.MustCompile(`overloaded:|can the others connect|whose disk takes|disk writes are stalled|disk hangs`)
 
-// wantServed checks the latest phase.
-func (c *cluster) wantServed() {
+// wantServed checks the latest phase. As after a crash, a member may be unready for a moment in the
+// election that follows a handover.
+func (c *cluster) wantServed(handovers int) {
 	for _, h := range c.hosts {
-		if h.Failed > 0 || h.Unready > 0 || !h.Locked {
+		if h.Failed > 0 || int(h.Unready) > handovers || !h.Locked {
 			c.t.Errorf("%c: want no failed call, no loss of readiness, and the lock", h.role)
 		}
 		if wrong := wrongDiagnosis.FindString(c.logOf(h)); wrong != "" {
@@ -64,7 +65,11 @@ func TestBusyHosts(t *testing.T) {
 			if got := c.phase(test.busy, test.workers, test.seconds); got < test.elections[0] || got > test.elections[1] {
 				t.Errorf("got %d elections, want %d to %d", got, test.elections[0], test.elections[1])
 			}
-			c.wantServed()
+			handovers := 0
+			for _, h := range c.hosts {
+				handovers += min(strings.Count(c.logOf(h), "gave up the leadership"), 1)
+			}
+			c.wantServed(handovers)
 			if test.busy != "c" && !slices.ContainsFunc(c.hosts, func(h *host) bool { return strings.Contains(c.logOf(h), "out of CPU") }) {
 				t.Error("no log names the cause")
 			}
@@ -76,7 +81,7 @@ func TestBusyHosts(t *testing.T) {
 func TestLimitedWork(t *testing.T) {
 	c := start(t, slices.Repeat([]string{build(t)}, 3), false, "-limit", "3")
 	c.phase("Lf", workers, 5)
-	c.wantServed()
+	c.wantServed(0)
 	if log := c.logOf(c.hosts[0]); strings.Contains(log, "out of CPU") {
 		t.Error("the process is out of CPU")
 	}
@@ -103,5 +108,5 @@ func TestBesideReleasedMember(t *testing.T) {
 	c := start(t, []string{program, program, older}, false)
 	c.hosts[2].role = 'o'
 	c.phase("Lf", workers, 20)
-	c.wantServed()
+	c.wantServed(0)
 }

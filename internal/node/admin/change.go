@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/membership"
@@ -189,7 +190,7 @@ func (l *Leader) CatchUp(ctx context.Context, address string) error {
 		if err == nil {
 			err = l.AwaitReplicated(ctx, address)
 		}
-		if err == nil && time.Since(start) < l.config.ElectionTimeout {
+		if err == nil && time.Since(start) < sched.Extend(l.config.ElectionTimeout) {
 			err = l.awaitCanVote(ctx, address)
 			if err == nil {
 				return nil
