@@ -65,6 +65,12 @@ gate_race_packages() {
   go list ./internal/{base,rpc,storage,statemachine,consensus,membership,kv,client,node}/... ./internal/testing/clustertest/{consensus,txn}
 }
 
+# These tests of the core take five to twenty seconds each with the race detector. The gate runs them
+# without it, and scripts/deep with it.
+slow_with_race='^Test(ChunksEnd|CrashDuringManifestRotation|FrequentReadsTriggerLevel0Merge|ReclaimingKeepsUpWithAWriter'
+slow_with_race+='|GarbageIsReclaimed|DrainedQueueBecomesFast|SessionResultsAreBounded|ClosedLoopRecoversFromStall|HotKeyAboveCapacity'
+slow_with_race+='|RoundTrips|FailoverTime|FaultDuringLargeWrites|GracefulStopBetweenRegionsCostsOneElection|AllDisksAreSlow)$'
+
 # The packages of the module "test" that the gate runs. scripts/deep runs the others.
 # shellcheck disable=SC2034 # the callers use it
 gate_test_packages=(./leveldb ./consumer ./raftboltdb ./released ./keepdata ./monitoring ./loopdisk ./lossfs ./netlab ./process ./proxy ./sandbox)

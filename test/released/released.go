@@ -47,7 +47,7 @@ func Sources(t testing.TB, s State) string {
 	dir := t.TempDir()
 	archive := filepath.Join(dir, "sources.zip")
 	// Git archives only what is below the working directory.
-	git(t, "-C", git(t, "rev-parse", "--show-toplevel"), "archive", "--output", archive, s.Commit)
+	git(t, "-C", git(t, "rev-parse", "--show-toplevel"), "archive", "-0" /* uncompressed */, "--output", archive, s.Commit)
 	files, err := zip.OpenReader(archive)
 	if err != nil {
 		t.Fatalf("read the archive of %s: %v", s.Commit, err)

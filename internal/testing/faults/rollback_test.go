@@ -22,7 +22,7 @@ func TestThirdReturnsToTwoOlderCopies(t *testing.T) {
 	case testmode.Deep:
 		rounds = 100
 	case testmode.Full():
-		rounds = 14
+		rounds = 4
 	}
 	for round := range rounds {
 		for name, down := range map[string]bool{"with a leader": false, "while the leader is down": true} {

@@ -26,7 +26,7 @@ func TestOthersKeepWorkingUnderOverload(t *testing.T) {
 			c.overload(2*measured, time.Second, c.atLeader())
 			c.wantHealthy(load.Open(5, measured, 5*time.Second, put(100, c.atLeader())), 4*time.Second)
 		}},
-		{"locks beside the leader's callers", narrow, false, func(c *cluster) { c.checkLeases(c.atLeader()) }},
+		{"locks beside the leader's callers", narrow, true, func(c *cluster) { c.checkLeases(c.atLeader()) }},
 		{"locks beside clients", narrow, false, func(c *cluster) { c.checkLeases(c.dial(200)...) }},
 		{"a client that stops reading", narrow, true, func(c *cluster) {
 			stuck := put(valueSize, c.Client())
