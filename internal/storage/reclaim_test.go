@@ -186,6 +186,8 @@ func TestReclaimWaitsForOlderSnapshots(t *testing.T) {
 		keys := s.fill("k", 0, 8<<10)
 		older, err := s.Snapshot()
 		require.NoError(s.t, err)
+		// A round that started amid the deletions would plan only for some, and the next would wait for newer.
+		s.scheduleReclaim()
 		s.setAll(keys, nil)
 		s.idle(2*time.Minute, false)
 		s.wantNoIO(func() { s.idle(5*time.Minute, false) })
