@@ -364,7 +364,7 @@ var coreBugs = []bug{
 		name: "a change of the leader takes nodes out of service",
 		edits: []edit{{
 			file: "node_ready.go",
-			old:  "time.Since(r.changingSince) < r.grace",
+			old:  "time.Since(r.changingSince) < sched.Extend(r.grace)",
 			new:  "time.Since(r.changingSince) < 0",
 		}},
 		says: `was not ready`, of: "internal/testing/clustertest/life", test: "TestReadyWhileLeaderChangesHands", alone: true,
