@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/statemachine"
+	"github.com/skiffdb/skiff/internal/statemachine/access"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
@@ -67,6 +69,9 @@ func (c *cluster) write(w command.Write) (uint64, error) {
 	seq := c.index
 	r := c.apply(command.EncodeWrites(1, command.Proof{1}, seq, seq, nil, [][]byte{command.EncodeWrite(w)}))
 	if rejected := r.Outcomes[0].Rejected; len(rejected) > 0 {
+		if _, readOnly := rejected[0].ReadOnlyOp(); readOnly {
+			return 0, errs.ErrReadOnly
+		}
 		return 0, errs.WithCause(errs.ErrConflict, fmt.Errorf("condition %d", rejected[0].Condition))
 	}
 	return r.Index, nil
@@ -90,6 +95,13 @@ func (c *cluster) put(name string, id uint64) error {
 	return err
 }
 
+// set writes an internal key without a lease.
+func (c *cluster) set(key, value []byte) {
+	c.t.Helper()
+	_, err := c.write(command.Write{Ops: []command.Op{{Key: key, Value: value}}})
+	require.NoError(c.t, err)
+}
+
 // leader is a node that believes it is the leader until depose is called. wait blocks until its
 // Keeper has stopped.
 type leader struct {
@@ -104,6 +116,8 @@ type leader struct {
 	maxOps int
 	// congested makes background writes wait until they are canceled.
 	congested bool
+	// repliesLost makes writes take effect, but report an unknown outcome.
+	repliesLost atomic.Bool
 	// late holds the writes that were abandoned, and may still arrive.
 	late []command.Write
 }
@@ -142,7 +156,14 @@ func (c *cluster) lead() *leader {
 				l.late = append(l.late, w)
 				return 0, errs.WithCause(errs.ErrUnknownOutcome, ctx.Err())
 			}
-			return c.write(w)
+			version, err := c.write(w)
+			if l.repliesLost.Load() {
+				return 0, errs.ErrUnknownOutcome
+			}
+			return version, err
+		},
+		WriteFor: func(ctx context.Context, _ access.Caller, w command.Write) (uint64, error) {
+			return l.config.Write(ctx, w, Queued)
 		},
 	})
 	ctx, cancel := context.WithCancel(c.t.Context())
@@ -163,6 +184,13 @@ func (l *leader) do(t *testing.T, q Request) Lease {
 	r, err := l.Do(t.Context(), q)
 	require.NoError(t, err)
 	return r.Lease
+}
+
+func (l *leader) wantError(t *testing.T, q Request, want error) {
+	t.Helper()
+	if _, err := l.Do(t.Context(), q); !errors.Is(err, want) {
+		t.Errorf("request %+v: got %v, want %v", q, err, want)
+	}
 }
 
 // A leader without leases makes no lease writes. It detects a lease that an earlier leader's
@@ -497,4 +525,45 @@ func TestExpiryWithCongestedBackground(t *testing.T) {
 			t.Error("the key of an overdue lease is present, want it deleted")
 		}
 	})
+}
+
+// A leader's takeover of the leases is delayed. It must not fence off the next leader.
+func TestLateTakeoverHasNoEffect(t *testing.T) {
+	bubble(t, func(t *testing.T, c *cluster) {
+		old := c.lead()
+		old.beforeWrites(old.depose)
+		c.set(keyspace.Lease(1), record{time.Hour, time.Hour}.encode())
+		old.wait()
+		next := c.lead()
+		defer next.stop()
+		if _, err := c.write(old.late[0]); !errors.Is(err, errs.ErrConflict) {
+			t.Errorf("got %v, want ErrConflict", err)
+		}
+	})
+}
+
+// A damaged record is not mistaken for an expired lease, or for a missing one.
+func TestDamagedRecord(t *testing.T) {
+	testmode.NoRetry(t)
+	for _, test := range []struct {
+		name       string
+		key, value []byte
+	}{
+		{"truncated", keyspace.Lease(1), []byte{100}},
+		{"TTL too long", keyspace.Lease(1), record{2 * MaxTTL, 0}.encode()},
+		{"key too long", append(keyspace.Lease(1), 0), record{time.Hour, 0}.encode()},
+	} {
+		bubble(t, func(t *testing.T, c *cluster) {
+			c.set(keyspace.Lease(1), record{time.Hour, time.Hour}.encode())
+			require.NoError(t, c.put("k", 1))
+			c.set(test.key, test.value)
+			leader := c.lead()
+			defer leader.stop()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			if _, err := leader.Do(ctx, Request{Op: Renew, ID: 1}); errors.Is(err, errs.ErrLeaseEnded) || !c.has("k") {
+				t.Errorf("%s: the lease or its key is gone: %v", test.name, err)
+			}
+		})
+	}
 }
