@@ -1,6 +1,7 @@
 package statemachine
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -9,6 +10,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/simdisk"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -76,4 +78,27 @@ func describe(t *testing.T, s *storage.Store) string {
 		return nil
 	}))
 	return text
+}
+
+// The first entry of a term and a membership change are durable once they are applied.
+func TestTermsAndMembershipAreSynced(t *testing.T) {
+	testmode.NoRetry(t)
+	newTerm := registerEntry(2)
+	newTerm.Term++
+	for name, e := range map[string]Entry{"a new term": newTerm, "a membership change": membershipEntry(2, "a*")} {
+		disk := simdisk.New(1)
+		volume, err := disk.Open("a", "")
+		require.NoError(t, err)
+		root, err := volume.State()
+		require.NoError(t, err)
+		store, err := storage.Open(root, "state", nil)
+		require.NoError(t, err)
+		m := newMachine(t, store)
+		m.results(t, registerEntry(1))
+		disk.Fail(simdisk.Sync, errors.New("sync failed"))
+		if _, err := m.Apply([]Entry{e}); err == nil {
+			t.Errorf("%s was applied without a sync", name)
+		}
+		_ = store.Close() // the disk has failed
+	}
 }

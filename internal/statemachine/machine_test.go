@@ -656,3 +656,14 @@ func TestReadsDuringRestore(t *testing.T) {
 		t.Errorf("of a closed state: %v", err)
 	}
 }
+
+// A node can refuse the snapshot of another cluster, and then keeps its own state.
+func TestReplaceChecksClusterID(t *testing.T) {
+	m, other := freshMachine(t), freshMachine(t)
+	other.results(t, entry(1, command.EncodeInit(make([]byte, 16))))
+	refused := errors.New("another cluster")
+	m.config.OnClusterID = func([]byte) error { return refused }
+	if err := m.Replace(other.Store()); !errors.Is(err, refused) || m.Store() == other.Store() {
+		t.Errorf("got %v, want a refusal and the old store", err)
+	}
+}

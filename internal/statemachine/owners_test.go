@@ -35,3 +35,29 @@ func TestOwnersAreBounded(t *testing.T) {
 		t.Errorf("%d prefixes are left", len(o.prefixes))
 	}
 }
+
+// Only a condition on the value of the ownership record proves ownership. The release of other
+// prefixes does not affect that.
+func TestProofOfOwnership(t *testing.T) {
+	record := func(prefix string) []byte { return keyspace.Owners.Name([]byte(prefix)) }
+	o := &owners{map[string]bool{}, map[int]int{}}
+	o.apply(command.Op{Key: record("a/")})
+	o.apply(command.Op{Key: record("b/")})
+	for range 2 {
+		o.apply(command.Op{Kind: command.OpDelete, Key: record("b/")})
+	}
+	put := []command.Op{{Key: keyspace.Users.Name([]byte("a/1"))}}
+	for _, test := range []struct {
+		name      string
+		condition command.Condition
+		rejected  bool
+	}{
+		{"the record's value", command.Condition{Kind: command.CondValue, Key: record("a/")}, false},
+		{"the record's existence", command.Condition{Kind: command.CondPresent, Key: record("a/")}, true},
+		{"a similar user key", command.Condition{Kind: command.CondValue, Key: keyspace.Users.Name(record("a/")[1:])}, true},
+	} {
+		if _, got := o.firstRejected(put, []command.Condition{test.condition}); got != test.rejected {
+			t.Errorf("%s: rejected is %t, want %t", test.name, got, test.rejected)
+		}
+	}
+}

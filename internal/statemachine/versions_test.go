@@ -110,3 +110,25 @@ func TestAppendAfterCondition(t *testing.T) {
 		t.Errorf("its version is another one: %s", got)
 	}
 }
+
+// A write also updates a key in the older generation. Otherwise a stale condition would hold.
+func TestWriteUpdatesOlderGeneration(t *testing.T) {
+	v := newVersionCache(versionCost + 1) // one key per generation
+	v.add([]byte("a"), keyInfo{version: 1})
+	v.add([]byte("b"), keyInfo{version: 2})
+	v.wrote([]byte("a"), keyInfo{version: 3})
+	if got, known := v.get([]byte("a")); known && got.version != 3 {
+		t.Errorf("got version %d, want 3", got.version)
+	}
+}
+
+// An unreadable key is not mistaken for an absent key, which a put-if-absent would overwrite.
+func TestConditionOnUnreadableKey(t *testing.T) {
+	m := freshMachine(t)
+	b := m.newBatch()
+	require.NoError(t, m.Store().Close())
+	w := command.Write{Conditions: []command.Condition{versionIs("k", 0)}, Ops: []command.Op{putOp("k", "v")}}
+	if rejection, err := b.applyWrite(w, 1, 1); err == nil {
+		t.Errorf("got rejection %v, want the error of the read", rejection)
+	}
+}

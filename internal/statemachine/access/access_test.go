@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"testing"
 
 	"github.com/syndtr/goleveldb/leveldb/util"
@@ -41,6 +42,7 @@ func TestCheck(t *testing.T) {
 		}
 		return Range(r, *keyspace.Users.Range(&util.Range{Start: []byte(from), Limit: limit}))
 	}
+	attached := func(k string) []byte { return keyspace.Attachment(7, keyspace.Users.Name([]byte(k))) }
 	app := Client("app")
 	outbox := keyspace.Extension("user/outbox")
 	for _, test := range []struct {
@@ -86,6 +88,10 @@ func TestCheck(t *testing.T) {
 		{"to say that it is used", app, Key(Write, keyspace.LeaseUsed(7)), true},
 		{"to make a lease", app, Key(Write, keyspace.Lease(7)), false},
 		{"all leases", app, Range(Read, *keyspace.AllLeases(0)), false},
+		{"a range that begins with a lease", app, Range(Read, util.Range{Start: keyspace.Lease(7), Limit: keyspace.Lease(9)}), false},
+		{"a range that includes its last lease", app, Range(Read, util.Range{Start: keyspace.Lease(7), Limit: append(keyspace.Lease(9), 0)}), false},
+		{"a range that begins with an attachment", app, Range(Read, util.Range{Start: attached("a/1"), Limit: attached("z")}), false},
+		{"attachments with a common prefix", app, Range(Read, util.Range{Start: attached("a/"), Limit: attached("a/z")}), false},
 		{"a range over two extensions", Client("reader"), Range(Read, util.Range{Start: outbox.Name(nil), Limit: []byte{3}}), false},
 		{"anything", app, Any, true},
 		{"an unknown role", Client("other"), Any, false},
@@ -100,6 +106,8 @@ func TestCheck(t *testing.T) {
 		{"to create where it may read", app, key(Create, "a/1"), false},
 		{"a token", ClientWithToken(token), key(Read, "a/1"), true},
 		{"another token", ClientWithToken(HashToken("other")), Any, false},
+		{"a truncated token hash", Client(tokenPrefix + "00"), Any, false},
+		{"a token hash with a suffix", ClientWithToken(token) + "x", Any, false},
 		{"two roles", app.As("reader"), key(Read, "a/1"), true},
 		{"more than one of two roles may do", Client("reader").As("app"), key(Read, "b"), false},
 		{"a role that does not exist", app.As("other"), Any, false},
@@ -138,6 +146,7 @@ func TestNeeds(t *testing.T) {
 		{"a put of a version", []command.Op{put(user("a"))}, []command.Condition{{Kind: command.CondVersion, Key: user("a"), Version: 7}}, `[write key "a" read key "a"]`},
 		{"a put of a value", []command.Op{put(user("a"))}, []command.Condition{{Kind: command.CondValue, Key: user("a")}}, `[write key "a" read key "a"]`},
 		{"a range", nil, []command.Condition{{Kind: command.CondRange, Key: user("a"), Limit: user("z")}}, `[read all keys from "a" on]`},
+		{"a put if absent that also compares the value", []command.Op{put(user("a"))}, []command.Condition{{Kind: command.CondValue, Key: user("a")}, absent(user("a"))}, `[create key "a" read key "a" create key "a"]`},
 		{"one of two puts", []command.Op{put(user("a")), put(user("b"))}, []command.Condition{absent(user("b"))}, `[write key "a" create key "b" create key "b"]`},
 		{"a deletion if absent", []command.Op{remove}, []command.Condition{absent(user("a"))}, `[write key "a" read key "a"]`},
 		{"a put and a deletion", []command.Op{put(user("a")), remove}, []command.Condition{absent(user("a"))}, `[create key "a" write key "a" create key "a"]`},
@@ -146,6 +155,28 @@ func TestNeeds(t *testing.T) {
 	} {
 		if got := fmt.Sprint(Needs(test.ops, test.conditions)); got != test.want {
 			t.Errorf("%s needs to %s, want %s", test.name, got, test.want)
+		}
+	}
+}
+
+// Only an admin may write a lease's usage marker, unless the value is empty and the write requires
+// that lease to exist.
+func TestUsageMarkerNeedsAdmin(t *testing.T) {
+	lookalike := keyspace.Users.Name(keyspace.Lease(7)[1:])
+	for _, test := range []struct {
+		name, value string
+		condition   command.Condition
+		want        Right
+	}{
+		{"the lease exists", "", command.Condition{Kind: command.CondPresent, Key: keyspace.Lease(7)}, Write},
+		{"a value", "v", command.Condition{Kind: command.CondPresent, Key: keyspace.Lease(7)}, Administer},
+		{"the lease is absent", "", command.Condition{Kind: command.CondVersion, Key: keyspace.Lease(7)}, Administer},
+		{"another lease exists", "", command.Condition{Kind: command.CondPresent, Key: keyspace.Lease(8)}, Administer},
+		{"a user key exists", "", command.Condition{Kind: command.CondPresent, Key: lookalike}, Administer},
+	} {
+		needs := Needs([]command.Op{{Key: keyspace.LeaseUsed(7), Value: []byte(test.value)}}, []command.Condition{test.condition})
+		if got := needs[0].Right; got != test.want {
+			t.Errorf("%s: got %v, want %v", test.name, got, test.want)
 		}
 	}
 }
@@ -193,6 +224,8 @@ func TestApply(t *testing.T) {
 		{"another administrator first", []Change{grant("app", Administer, ""), {Op: Remove, Role: "root"}}, nil},
 		{"a token without a role", []Change{{Op: AddToken, Role: "other"}}, ErrInvalid},
 		{"no name", []Change{grant("", Read, "")}, ErrInvalid},
+		{"a long name", []Change{grant(strings.Repeat("x", maxName+1), Read, "")}, ErrInvalid},
+		{"a name that is not UTF-8", []Change{grant("\xff", Read, "")}, ErrInvalid},
 		{"the name of a token", []Change{grant("token:00", Read, "")}, ErrInvalid},
 		{"two names", []Change{grant("a\x00b", Read, "")}, ErrInvalid},
 		{"an unknown right", []Change{grant("app", 9, "")}, ErrInvalid},
@@ -205,6 +238,29 @@ func TestApply(t *testing.T) {
 		}
 		if !bytes.Equal(rights.Encode(), before) {
 			t.Errorf("%s has changed the table before", test.name)
+		}
+	}
+}
+
+// Grants and revocations are idempotent, and leave the previous table unchanged.
+func TestGrantAndRevoke(t *testing.T) {
+	for _, test := range []struct {
+		op           Op
+		prefix, want string
+	}{
+		{Grant, "a", "[a b c d]"},
+		{Grant, "b", "[b c d]"},
+		{Revoke, "a", "[b c d]"},
+		{Revoke, "b", "[c d]"},
+	} {
+		old := table(t, grant("app", Read, "b"), grant("app", Read, "c"), grant("app", Read, "d"))
+		next, err := old.Apply([]Change{{Op: test.op, Role: "app", Right: Read, Prefix: []byte(test.prefix)}})
+		require.NoError(t, err)
+		if got := fmt.Sprintf("%s", next.role("app").Read); got != test.want {
+			t.Errorf("change %d of %q: got %s, want %s", test.op, test.prefix, got, test.want)
+		}
+		if got := fmt.Sprintf("%s", old.role("app").Read); got != "[b c d]" {
+			t.Errorf("change %d of %q modified the previous table: %s", test.op, test.prefix, got)
 		}
 	}
 }
