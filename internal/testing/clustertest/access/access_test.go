@@ -15,6 +15,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/statemachine/access"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
@@ -87,6 +88,20 @@ func TestPermissions(t *testing.T) {
 					defer s.Release()
 					_, err = s.Get([]byte("c/1"), nil)
 					return err
+				}, false},
+				{"has in a snapshot", func() error {
+					s, err := db.GetSnapshot()
+					require.NoError(t, err)
+					defer s.Release()
+					_, err = s.Has([]byte("c/1"), nil)
+					return err
+				}, false},
+				{"append with a lease elsewhere", func() error { _, _, err := db.AppendLeased(ctx, time.Minute, []byte("c/"), nil); return err }, false},
+				{"the list of leases", func() error {
+					for _, err := range db.Leases().All(ctx) {
+						return err
+					}
+					return nil
 				}, false},
 				{"sizes", func() error { _, err := db.SizeOf([]util.Range{*util.BytesPrefix([]byte("a/"))}); return err }, true},
 				{"sizes of all", func() error { _, err := db.SizeOf([]util.Range{{}}); return err }, false},
@@ -163,6 +178,10 @@ func TestAccessTokens(t *testing.T) {
 		require.NoError(t, db.Put([]byte("k"), []byte("v"), nil))
 		if _, err := dial(token + "x"); !errors.Is(err, skiff.ErrPeerRefused) || strings.Contains(err.Error(), token) {
 			t.Errorf("another token: %v", err)
+		}
+		named := c.As(a, access.RoleOfToken(access.HashToken(token)))
+		if _, err := named.Get([]byte("k"), nil); !errors.Is(err, skiff.ErrDenied) {
+			t.Errorf("a certificate named after the token's hash: got %v, want ErrDenied", err)
 		}
 		if _, err := dial(""); err == nil {
 			t.Error("Dial succeeded with neither a certificate nor a token")

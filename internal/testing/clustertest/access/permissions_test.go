@@ -3,8 +3,10 @@ package access_test
 import (
 	"context"
 	"errors"
+	"iter"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
@@ -97,6 +99,14 @@ func TestRevokedAdministratorAtLaggingNode(t *testing.T) {
 		require.NoError(t, again.Stats(&leveldb.DBStats{}))
 		_, err = again.GetProperty("leveldb.stats")
 		require.NoError(t, err)
+		// A partitioned node cannot rule out a revocation.
+		c.Isolate(follower)
+		short, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		if _, err := again.WithContext(short).GetProperty("leveldb.stats"); err == nil {
+			t.Error("a partitioned node served an admin request")
+		}
+		c.Net.Heal()
 	})
 }
 
@@ -200,5 +210,33 @@ func TestKeyQueueNeedsPermission(t *testing.T) {
 		id, err := app.LockKey(clustertest.Context(t), []byte("\x01a/counter"))
 		require.NoError(t, err)
 		app.UnlockKey(clustertest.Context(t), id)
+	})
+}
+
+// A watch loses its permission while a progress notification is scheduled. It returns neither that
+// notification nor a later change.
+func TestRevocationBeforeProgressNotification(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c, _ := clustertest.NewWithRoles(t, 1, nil)
+		ctx, db := clustertest.Context(t), c.Node(0).DB()
+		for _, laterKey := range []string{"a/secret", "unwatched"} {
+			require.NoError(t, db.Cluster().Grant(ctx, "app", skiff.Rights{Read: clustertest.Prefixes("a/")}))
+			next, stop := iter.Pull2(db.As("app").Watch(ctx, util.BytesPrefix([]byte("a/")), skiff.ProgressEvery(time.Second)))
+			t.Cleanup(stop)
+			_, err, _ := next()
+			require.NoError(t, err)
+			clustertest.MustPut(t, db, "a/1", "v")
+			clustertest.MustPut(t, db, "unwatched", "v")
+			time.Sleep(time.Second)
+			_, err, _ = next() // schedules the notification, and returns a/1
+			require.NoError(t, err)
+			require.NoError(t, db.Cluster().RemoveRole(ctx, "app"))
+			clustertest.MustPut(t, db, laterKey, "v")
+			synctest.Wait()
+			if commit, err, _ := next(); !errors.Is(err, skiff.ErrDenied) {
+				t.Errorf("after a write of %s: got %+v, %v, want ErrDenied", laterKey, commit, err)
+			}
+		}
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/util"
 
@@ -128,5 +129,34 @@ func TestTokenAtEarlierVersion(t *testing.T) {
 		caller, err := db.AsToken(t.Context(), "invented")
 		require.NoError(t, err)
 		require.NoError(t, caller.Put([]byte("k"), nil, nil))
+	})
+}
+
+// An admin's requests are checked too. The admin permission does not include writing user keys.
+func TestRefusedAdminRequests(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c, a := clustertest.NewWithRoles(t, 1, nil)
+		ctx, root := clustertest.Context(t), c.RawClient(a, "root")
+		if _, _, err := c.As(a, "root").AppendLeased(ctx, time.Minute, []byte("k"), nil); !errors.Is(err, skiff.ErrDenied) {
+			t.Errorf("a grant with a user key: got %v, want ErrDenied", err)
+		}
+		grant := func(id uint64, name []byte) []byte {
+			return clustertest.Marshal(lease.Request{Op: lease.Grant, TTL: time.Minute, ID: id, Name: name})
+		}
+		for _, test := range []struct {
+			name    string
+			method  byte
+			payload []byte
+		}{
+			{"a grant with a reserved key", protocol.MethodLease, grant(1, []byte("\xff"))},
+			{"a grant with an invalid ID", protocol.MethodLease, grant(1<<60, clustertest.Name("k"))},
+			{"permissions as a command", protocol.MethodSubmit, command.EncodeAccess(access.EncodeChanges(nil))},
+			{"previous values as a command", protocol.MethodSubmit, command.EncodePrevious(nil)},
+		} {
+			if _, err := root.Call(ctx, test.method, test.payload); err == nil || !strings.Contains(err.Error(), protocol.ErrMalformed.Error()) {
+				t.Errorf("%s: got %v, want ErrMalformed", test.name, err)
+			}
+		}
 	})
 }
