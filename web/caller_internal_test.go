@@ -43,3 +43,29 @@ func TestCaller(t *testing.T) {
 		}
 	}
 }
+
+// Requests share a read only if they have the same permissions.
+func TestCallersDoNotShareReads(t *testing.T) {
+	targetOf := func(o Options, role, token string) target {
+		r := httptest.NewRequest(http.MethodGet, "/kv/k", nil)
+		r.TLS = &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{{Subject: pkix.Name{CommonName: role}}}}}
+		r.Header.Set("Authorization", "Bearer "+token)
+		return (&request{Request: r, s: &service{options: o}, db: new(skiff.DB)}).target()
+	}
+	logins := Options{DB: func(*http.Request) (*skiff.DB, error) { return nil, nil }}
+	for _, test := range []struct {
+		name        string
+		options     Options
+		role, token string
+		shared      bool
+	}{
+		{"the same credentials", Options{}, "mail", "1", true},
+		{"another role", Options{}, "other", "1", false},
+		{"another token", Options{}, "mail", "2", false},
+		{"another handle from Options.DB", logins, "mail", "1", false},
+	} {
+		if got := targetOf(test.options, "mail", "1") == targetOf(test.options, test.role, test.token); got != test.shared {
+			t.Errorf("%s: shared is %t, want %t", test.name, got, test.shared)
+		}
+	}
+}

@@ -3,6 +3,7 @@ package web_test
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -94,10 +95,12 @@ func TestInventedTokens(t *testing.T) {
 		plain, anybody := (*tls.ConnectionState)(nil), &tls.ConnectionState{}
 		check(key, anybody, "", 401)
 		check(key, anybody, "Basic YTpi", 401)
+		check(key, anybody, "Basic "+token, 401)
 		check(key, anybody, "Bearer", 401)
 		check(key, anybody, "Bearer invented", 401)
 		check(key, anybody, "Bearer "+token, 200)
 		check(key, certificate, "Bearer invented", 200)
+		check(key, certificate, "", 403) // the certificate names no role
 		check(key, plain, "Bearer invented", 200)
 
 		for i := range 3 {
@@ -196,4 +199,28 @@ func withoutAccessControl(t *testing.T) (c *clustertest.Cluster, a *clustertest.
 	require.NoError(t, err)
 	clustertest.MustPut(t, c.Node(0).DB(), "k", "v")
 	return c, a, token
+}
+
+// A request is refused if Options.DB does not admit its caller, or if Options.Origins is invalid.
+func TestRefusedByOptions(t *testing.T) {
+	node, err := skiff.New("127.0.0.1:9490", skiff.Options{InMemory: true}) // not started
+	require.NoError(t, err)
+	login := func(db *skiff.DB, err error) web.Options {
+		return web.Options{DB: func(*http.Request) (*skiff.DB, error) { return db, err }}
+	}
+	for _, test := range []struct {
+		name    string
+		options web.Options
+		want    int
+	}{
+		{"no handle", login(nil, nil), 403},
+		{"a handle and an error", login(node.DB(), errors.New("wrong password")), 403},
+		{"an invalid origin", web.Options{Origins: []string{"app.example"}}, 500},
+	} {
+		answer := httptest.NewRecorder()
+		web.Handler(node.DB(), test.options).ServeHTTP(answer, httptest.NewRequest(http.MethodGet, "http://localhost/kv/k", nil))
+		if answer.Code != test.want {
+			t.Errorf("%s: got %d %s, want %d", test.name, answer.Code, answer.Body, test.want)
+		}
+	}
 }
