@@ -79,3 +79,19 @@ func TestRemoveWaitersWhileHolderLeaves(t *testing.T) {
 		}
 	})
 }
+
+// The queue of a lock with a longer name has the same key prefix. Its entries are neither holders
+// nor waiters of this lock.
+func TestQueueWithLongerName(t *testing.T) {
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := skifftest.New(t, 1)
+		c.WaitReady()
+		db := c.DB(0)
+		enqueue(t, db, "job\x00", "b1") // sorts before the entries of "job"
+		held, err := Try(t.Context(), db, "job", Options{Value: []byte("a")})
+		require.NoError(t, err)
+		defer func() { require.NoError(t, held.Close(t.Context())) }()
+		require.NoError(t, RemoveWaiters(t.Context(), db, "job", []byte("a")))
+		wantQueue(t, db, "job", "a1")
+	})
+}
