@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -177,6 +178,20 @@ func TestRestoredClusterIsIsolated(t *testing.T) {
 		}
 		wantKeys(t, partner, "later")
 		wantKeys(t, db, "lost", "tried")
+	})
+}
+
+// A restore that cannot pause the mirrors leaves no data directory that a node could start from.
+func TestRestoreFailsUnlessIsolated(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		db := skifftest.New(t, 1).DB(0)
+		require.NoError(t, db.Extension("mirrors").Put([]byte("mirror/damaged"), []byte("{"), nil))
+		file, _ := take(t, db)
+		dir := filepath.Join(t.TempDir(), "restored")
+		_, err := backup.Restore(t.Context(), bytes.NewReader(file), restoredAddress, dir)
+		if _, statErr := os.Stat(dir); err == nil || statErr == nil {
+			t.Errorf("got %v from Restore and %v from Stat, want two errors", err, statErr)
+		}
 	})
 }
 

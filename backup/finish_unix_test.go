@@ -30,3 +30,28 @@ func TestFinishSyncsTheRename(t *testing.T) { // not parallel: the limit affects
 		require.NoError(t, err)
 	})
 }
+
+// If a file appears in the target during a restore, the restore fails, and the file stays.
+func TestFinishWithOccupiedTarget(t *testing.T) {
+	s := &staging{path: t.TempDir(), target: t.TempDir()}
+	require.NoError(t, os.Mkdir(s.dataDir(), 0o700))
+	file := filepath.Join(s.target, "important")
+	require.NoError(t, os.WriteFile(file, nil, 0o600))
+	if err := s.finish(); !errors.Is(err, fs.ErrExist) {
+		t.Errorf("got %v, want ErrExist", err)
+	}
+	_, err := os.Stat(file)
+	require.NoError(t, err)
+}
+
+// The lock on a file that was replaced does not exclude other restores.
+func TestReplacedLockFile(t *testing.T) {
+	s, err := openStaging(filepath.Join(t.TempDir(), "target"))
+	require.NoError(t, err)
+	defer func() { require.NoError(t, s.close()) }()
+	require.NoError(t, os.Remove(s.lock.Path()))
+	require.NoError(t, os.WriteFile(s.lock.Path(), nil, 0o600))
+	if s.lockFileStillInPlace() {
+		t.Error("the new file counts as the locked file")
+	}
+}

@@ -117,3 +117,41 @@ func FuzzRead(f *testing.F) {
 		}
 	})
 }
+
+// failingWriter fails one call of Write, after a number of successful calls.
+type failingWriter struct{ after int }
+
+func (w *failingWriter) Write(b []byte) (int, error) {
+	if w.after--; w.after == -1 {
+		return 0, io.ErrShortWrite
+	}
+	return len(b), nil
+}
+
+// Write never reports success for a backup that is incomplete, or whose format it does not know.
+func TestFailedWrite(t *testing.T) {
+	const manifest = magic + `{"format":1}}`
+	lost := errors.New("connection lost")
+	for _, test := range []struct {
+		name, manifest string
+		file           io.Writer
+		fetchErr, want error
+	}{
+		{"no failure", manifest, io.Discard, nil, nil},
+		{"a damaged manifest", magic + `{"format":1,"index":"x"}}`, io.Discard, nil, errs.ErrCorrupt},
+		{"a later format", magic + `{"format":2}}`, io.Discard, nil, errs.ErrOutdated},
+		{"the second piece is lost", manifest, io.Discard, lost, lost},
+		{"the manifest is not written", manifest, &failingWriter{after: 0}, nil, io.ErrShortWrite},
+		{"the state is not written", manifest, &failingWriter{after: 1}, nil, io.ErrShortWrite},
+	} {
+		_, err := Write(t.Context(), test.file, func(_ context.Context, after []byte) (Piece, error) {
+			if len(after) > 0 {
+				return Piece{}, test.fetchErr
+			}
+			return Piece{Manifest: []byte(test.manifest), Part: storage.Part{Last: []byte("k")}}, nil
+		})
+		if !errors.Is(err, test.want) {
+			t.Errorf("%s: got %v, want %v", test.name, err, test.want)
+		}
+	}
+}
