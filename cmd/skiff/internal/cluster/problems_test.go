@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/skiffdb/skiff"
 )
@@ -32,5 +33,16 @@ func TestSplitBrainWarning(t *testing.T) {
 	const want = "warning: split brain: another cluster answers at b:9490, c:9490, and "
 	if got := splitBrain([]skiff.MemberStatus{reports(c), {}, reports(b, c)}); !strings.HasPrefix(got, want) {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestOutOfCPUIsAProblem(t *testing.T) {
+	if got := nodeProblems(&skiff.Stats{Address: "a"}); len(got) != 0 {
+		t.Errorf("an idle node: got %q, want no problem", got)
+	}
+	const want = "a: its process is out of CPU, and each step of a request waits 300"
+	got := nodeProblems(&skiff.Stats{Address: "a", SchedulerDelay: 300 * time.Millisecond})
+	if len(got) != 1 || !strings.HasPrefix(got[0], want) {
+		t.Errorf("a busy node: got %q, want %q", got, want)
 	}
 }
