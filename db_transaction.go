@@ -436,7 +436,7 @@ func (r *txnRunner) attempt() (retry bool, err error) {
 // commit commits one attempt, and asks for a retry after a conflict. directWrites holds the keys
 // that were written through the DB, outside the transaction, while fn ran.
 func (r *txnRunner) commit(tx *Tx, directWrites *txn.WriteRecorder) (retry bool, err error) {
-	// If other transactions queue for a key that this one changes, join their queue first. A commit
+	// If other transactions queue for a key that this one competes for, join their queue first. A commit
 	// out of turn would make the transaction at the head of the queue fail.
 	if err := r.retryLock.CheckHotKeys(tx.tr.txn); err != nil {
 		return true, err

@@ -27,8 +27,8 @@ type RetryLock struct {
 	hotKeys       *HotKeys
 	id            uint64 // 0 if the lock is not held
 	expires       time.Time
-	acquireFailed bool // the last attempt to take the lock failed
-	skipped       bool // SkipOnce has returned true
+	acquireFailed bool   // the last attempt to take the lock failed
+	readConflict  string // the key of the last conflict on a key that was only read
 }
 
 // NewRetryLock returns a RetryLock that is not held. All transactions of a database share hotKeys.
@@ -78,15 +78,22 @@ func (l *RetryLock) Release() {
 // SkipOnce reports whether tx, whose commit has failed with reason, should retry without the lock.
 // Transactions that only read a key do not conflict with each other, so they queue for it only
 // after their second conflict.
+//
+// Conflicts on two such keys suggest that the transactions write what the others read. Then they do
+// conflict with each other, so SkipOnce briefly makes all readers of both keys queue.
 func (l *RetryLock) SkipOnce(tx *Transaction, reason error) bool {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 	var conflict *session.Conflict
-	if l.Held() || l.skipped || !errors.As(reason, &conflict) || tx.changes(conflict.Key) {
+	if !errors.As(reason, &conflict) || errors.Is(conflict.Reason, errHotKey) || tx.changes(conflict.Key) {
 		return false
 	}
-	l.skipped = true
-	return true
+	previous := l.readConflict
+	l.readConflict = conflict.Key
+	if previous != "" && previous != conflict.Key {
+		l.hotKeys.queueReaders(previous, conflict.Key)
+	}
+	return previous == "" && !l.Held()
 }
 
 // changes reports whether t has both read and written key, or a scanned interval that starts at
@@ -103,7 +110,7 @@ func (t *Transaction) changes(key string) (changed bool) {
 	return changed
 }
 
-// CheckHotKeys returns an ErrConflict if tx has read and written a hot key (see [HotKeys])
+// CheckHotKeys returns an ErrConflict if tx competes for a hot key (see [HotKeys])
 // without holding the lock. The caller must then queue for the lock instead of committing, because
 // its commit would make the lock's holder fail. If the last attempt to acquire the lock failed,
 // CheckHotKeys returns nil, so that the transaction can commit without it.
@@ -113,50 +120,75 @@ func (l *RetryLock) CheckHotKeys(tx *Transaction) error {
 	}
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
+	if tx.writes.Empty() {
+		return nil
+	}
 	return l.hotKeys.check(tx)
 }
 
 // HotKeys is the set of keys on which a database's transactions recently had to queue. The zero
 // value is empty. It is safe for concurrent use.
 type HotKeys struct {
-	mu       sync.Mutex
-	expiries map[string]time.Time
+	mu      sync.Mutex
+	hot     expiringKeys
+	readers expiringKeys // while one of these is hot, transactions that only read it queue too
 }
 
 const (
 	// hotKeyTTL is how long a key stays hot after a transaction had to queue on it.
-	hotKeyTTL  = 5 * time.Second
+	hotKeyTTL = 5 * time.Second
+	// readersTTL is how long the readers of a key queue. Only conflicts renew it. If waiting did, the
+	// queue would sustain itself.
+	readersTTL = 500 * time.Millisecond
 	maxHotKeys = 64
 )
 
-// add marks a key as hot. If the set is full, it evicts an arbitrary key.
+// add marks a key as hot.
 func (h *HotKeys) add(key string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.expiries == nil {
-		h.expiries = map[string]time.Time{}
-	}
-	for other := range h.expiries {
-		if len(h.expiries) >= maxHotKeys {
-			delete(h.expiries, other)
-		}
-	}
-	h.expiries[key] = time.Now().Add(hotKeyTTL)
+	h.hot.add(key, hotKeyTTL)
 }
 
-// check returns an ErrConflict if tx changes a hot key. It also removes the expired keys that it
-// comes across. The caller holds tx.mu.
+func (h *HotKeys) queueReaders(keys ...string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, key := range keys {
+		h.readers.add(key, readersTTL)
+	}
+}
+
+// check returns an ErrConflict if tx changes a hot key, or has read one whose readers queue. It also
+// removes the expired keys that it comes across. The caller holds tx.mu.
 func (h *HotKeys) check(tx *Transaction) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for key, until := range h.expiries {
-		if time.Now().After(until) {
-			delete(h.expiries, key)
-		} else if tx.changes(key) {
+	for key := range h.hot {
+		if !h.hot.has(key) {
+			delete(h.hot, key)
+		} else if tx.changes(key) || h.readers.has(key) && tx.reads.has(key) {
 			return errs.WithCause(errs.ErrConflict, &session.Conflict{Key: key, Reason: errHotKey})
 		}
 	}
 	return nil
 }
 
-var errHotKey = errors.New("the transaction changes a hot key, and must queue for it")
+var errHotKey = errors.New("the transaction read a hot key, and must queue for it")
+
+// expiringKeys maps at most maxHotKeys keys to their expiry.
+type expiringKeys map[string]time.Time
+
+func (e *expiringKeys) has(key string) bool { return time.Now().Before((*e)[key]) }
+
+// add adds or renews a key. If the set is full, it evicts an arbitrary key.
+func (e *expiringKeys) add(key string, ttl time.Duration) {
+	if *e == nil {
+		*e = expiringKeys{}
+	}
+	for other := range *e {
+		if len(*e) >= maxHotKeys {
+			delete(*e, other)
+		}
+	}
+	(*e)[key] = time.Now().Add(ttl)
+}

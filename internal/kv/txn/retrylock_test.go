@@ -85,6 +85,17 @@ func TestHotKeyRequiresRetryLock(t *testing.T) {
 				t.Errorf("%s: the lock is required: %v", test.name, got)
 			}
 		}
+		reader, tr := none, s.begin(t)
+		defer tr.Discard()
+		for i, key := range []string{"key", "key", "second"} {
+			skips := reader.SkipOnce(tr.Transaction, conflictOn(string(named(key))))
+			if queues := needed(none, "key", putOp("other", "")); skips != (i == 0) || queues != (key == "second") {
+				t.Errorf("a reader's conflict %d, on %s: it skips the queue: %t; all readers queue: %t", i, key, skips, queues)
+			}
+		}
+		if time.Sleep(readersTTL); needed(none, "key", putOp("other", "")) {
+			t.Error("readers queue for good")
+		}
 		time.Sleep(hotKeyTTL + 1)
 		if needed(none, "key", write) {
 			t.Error("the hot key never expires")
@@ -119,7 +130,7 @@ func TestHotKeysAreBounded(t *testing.T) {
 	for i := range 3 * maxHotKeys {
 		c.add(fmt.Sprint(i))
 	}
-	if len(c.expiries) != maxHotKeys {
-		t.Errorf("%d hot keys are stored, want %d", len(c.expiries), maxHotKeys)
+	if len(c.hot) != maxHotKeys {
+		t.Errorf("%d hot keys are stored, want %d", len(c.hot), maxHotKeys)
 	}
 }

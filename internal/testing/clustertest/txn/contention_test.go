@@ -71,21 +71,32 @@ func sum(counts []int64) (total int64) {
 	return total
 }
 
-// Each transaction reads a shared setting, and writes its own row. One change of the setting must not
-// make them queue for good.
+// Each transaction reads two shared settings, and writes its own row. Changes of the settings must
+// not make them queue for good.
 func TestReadersOfSettingRecover(t *testing.T) {
 	withLatency(t, func(t *testing.T, _ *skifftest.Cluster, dbs []*skiff.DB) {
 		during := loop(t, 12, func(caller int) error {
 			return dbs[caller%3].Update(t.Context(), func(tx *skiff.Tx) error {
-				_, err := tx.Has([]byte("setting"))
-				return errors.Join(err, tx.Put(fmt.Append(nil, "row", caller), nil))
+				_, errA := tx.Has([]byte("a"))
+				_, errB := tx.Has([]byte("b"))
+				return errors.Join(errA, errB, tx.Put(fmt.Append(nil, "row", caller), nil))
 			})
 		})
 		before := sum(during(time.Second / 2))
-		clustertest.MustPut(t, dbs[0], "setting", "new")
-		time.Sleep(time.Second / 4)
-		if after := sum(during(time.Second / 2)); after < before*9/10 {
-			t.Errorf("%d commits before the change and %d after it, want 90%%", before, after)
+		for _, test := range []struct {
+			changes  []string
+			recovery time.Duration
+		}{
+			{[]string{"a"}, time.Second / 4},
+			{[]string{"a", "a", "b", "b", "a", "a"}, time.Second},
+		} {
+			for _, setting := range test.changes {
+				clustertest.MustPut(t, dbs[0], setting, "new")
+			}
+			time.Sleep(test.recovery)
+			if after := sum(during(time.Second / 2)); after < before*9/10 {
+				t.Errorf("%d commits before the changes of %v and %d after them, want 90%%", before, test.changes, after)
+			}
 		}
 	})
 }
