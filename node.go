@@ -74,8 +74,9 @@ type Node struct {
 	clusterID           membership.ClusterID
 	weakness            membership.Weakness // keeps the node from leading; see Weaken
 	placementController placement.Controller
-	reporter            *stateReporter // emits StateChanged and NewLeader
-	readiness           *readiness     // emits Ready and NotReady
+	reportedPolicy      atomic.Pointer[placement.Policy] // see policyForStats
+	reporter            *stateReporter                   // emits StateChanged and NewLeader
+	readiness           *readiness                       // emits Ready and NotReady
 	events              events
 	placementChanges    atomic.Uint64        // number of changes made by the placement policy
 	logLimiter          logutil.RepeatFilter // rate-limits repeated log messages

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/syndtr/goleveldb/leveldb"
 
+	"github.com/skiffdb/skiff/internal/base/descriptors"
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/membership/placement"
 	"github.com/skiffdb/skiff/internal/node/admin"
@@ -215,19 +216,40 @@ func (n *Node) placementPlan() *PlacementPlan {
 	if !n.raft.IsLeader() {
 		return nil
 	}
-	policy, set := n.placementPolicy()
-	if !set {
+	policy := n.policyForStats()
+	if policy == nil {
 		return nil
 	}
 	isVoter := map[string]bool{}
 	for _, m := range n.memberList() {
 		isVoter[m.Address] = m.Voter
 	}
-	p := n.placementController.Plan(policy, isVoter)
+	p := n.placementController.Plan(*policy, isVoter)
 	return &PlacementPlan{
 		Change: string(p.Kind), Address: p.Address, Reason: p.Reason,
 		Degraded: p.Degraded, Waiting: p.Waiting, Lost: p.Lost,
 	}
+}
+
+// policyForStats returns the placement policy, or nil if none is set. Reading it may open a table
+// file. If that has to wait for a descriptor, policyForStats returns its previous result instead.
+func (n *Node) policyForStats() *placement.Policy {
+	result := make(chan *placement.Policy, 1)
+	reading := !descriptors.Awaited() && n.life.Tasks.Go(func() {
+		defer close(result)
+		if policy, set := n.placementPolicy(); set {
+			result <- &policy
+		}
+	})
+	for ; reading; reading = !descriptors.Awaited() {
+		select {
+		case policy := <-result:
+			n.reportedPolicy.Store(policy)
+			return policy
+		case <-time.After(time.Millisecond):
+		}
+	}
+	return n.reportedPolicy.Load()
 }
 
 // reportPlacement counts a change made by the placement policy, and emits Placed.

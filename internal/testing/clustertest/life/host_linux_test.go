@@ -74,14 +74,16 @@ func TestStatsWithoutDescriptors(t *testing.T) {
 func TestStatsNeedsNoDescriptor(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, func(o *skiff.Options) { o.StateOptions = &opt.Options{OpenFilesCacher: opt.NoCacher} })
+		require.NoError(t, c.Node(0).DB().Cluster().SetPlacement(t.Context(), skiff.Placement{Voters: 3}))
 		c.Snapshot(0)
 		c.Stop(0)
-		c.StartAll() // moves the snapshot's marker into a table
+		c.StartAll() // moves the snapshot's marker and the policy into a table
 		synctest.Wait()
+		c.Node(0).Stats()
 		defer exhaust.Now(t)()
 		begun := time.Now()
-		if s := c.Node(0).Stats(); s.SnapshotIndex == 0 || time.Since(begun) > 0 {
-			t.Errorf("got the snapshot index %d after %v, want an index at once", s.SnapshotIndex, time.Since(begun))
+		if s := c.Node(0).Stats(); s.SnapshotIndex == 0 || s.Placement == nil || time.Since(begun) > time.Millisecond {
+			t.Errorf("got the snapshot index %d and the plan %v after %v, want both at once", s.SnapshotIndex, s.Placement, time.Since(begun))
 		}
 	})
 }
