@@ -11,6 +11,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/reopen"
 )
 
 // writeAbsent atomically writes those records of b whose keys do not exist, and returns the number
@@ -22,7 +23,7 @@ func writeAbsent(ctx context.Context, db *skiff.DB, b *leveldb.Batch) (existed i
 			return 0, err
 		}
 		keyCount := len(values)
-		if err := values.removeExisting(db); err != nil {
+		if err := reopen.Do(func() error { return values.removeExisting(db) }); err != nil {
 			return 0, err
 		}
 		if len(values) == 0 {
@@ -48,8 +49,11 @@ func (v batchValues) Put(key, value []byte) { v[string(key)] = value }
 func (v batchValues) Delete([]byte)         {}
 
 // removeExisting removes from v the keys that exist in db. It walks one iterator along the sorted
-// keys, instead of making a request per key. v must not be empty.
+// keys, instead of making a request per key.
 func (v batchValues) removeExisting(db *skiff.DB) error {
+	if len(v) == 0 {
+		return nil
+	}
 	keys := slices.Sorted(maps.Keys(v))
 	it := db.NewKeyIterator(&util.Range{Start: []byte(keys[0])}, nil)
 	defer it.Release()

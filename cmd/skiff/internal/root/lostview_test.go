@@ -43,6 +43,9 @@ func TestReadersStartOverAfterLostView(t *testing.T) {
 	rows := table.New[string, int](db, "rows/")
 	require.NoError(t, rows.Put(t.Context(), "k", 7))
 
+	dump := filepath.Join(t.TempDir(), "dump")
+	clitest.Write(t, dump, clitest.On(addresses...).OK(t, "dump"))
+
 	command := func(args ...string) func() string {
 		return func() string {
 			r := clitest.On(addresses...).Run(t, args...)
@@ -53,16 +56,17 @@ func TestReadersStartOverAfterLostView(t *testing.T) {
 		read func() string
 		want string // a regular expression
 	}{
-		"scan":            {command("scan"), "^0 rows/k\t7\n$"},
-		"scan --reverse":  {command("scan", "--reverse"), "^0 rows/k\t7\n$"},
-		"scan --count":    {command("scan", "--count"), "^0 1\n$"},
-		"dump":            {command("dump"), "(?s)^0 .*rows/k"},
-		"sizes":           {command("sizes"), "^0 "},
-		"backup":          {command("backup", filepath.Join(t.TempDir(), "backup")), "^0 "},
-		"mirror.List":     {func() string { return fmt.Sprint(mirror.List(t.Context(), db)) }, "<nil>$"},
-		"mirror.Statuses": {func() string { return fmt.Sprint(mirror.Statuses(t.Context(), mirror.Cluster(db))) }, "<nil>$"},
-		"outbox.List":     {func() string { return fmt.Sprint(outbox.List(t.Context(), db)) }, "<nil>$"},
-		"Table.Count":     {func() string { return fmt.Sprint(rows.Count(t.Context(), table.Range[string]{})) }, "^1 <nil>$"},
+		"scan":             {command("scan"), "^0 rows/k\t7\n$"},
+		"scan --reverse":   {command("scan", "--reverse"), "^0 rows/k\t7\n$"},
+		"scan --count":     {command("scan", "--count"), "^0 1\n$"},
+		"dump":             {command("dump"), "(?s)^0 .*rows/k"},
+		"load --if-absent": {command("load", "--if-absent", dump), "^0 "},
+		"sizes":            {command("sizes"), "^0 "},
+		"backup":           {command("backup", filepath.Join(t.TempDir(), "backup")), "^0 "},
+		"mirror.List":      {func() string { return fmt.Sprint(mirror.List(t.Context(), db)) }, "<nil>$"},
+		"mirror.Statuses":  {func() string { return fmt.Sprint(mirror.Statuses(t.Context(), mirror.Cluster(db))) }, "<nil>$"},
+		"outbox.List":      {func() string { return fmt.Sprint(outbox.List(t.Context(), db)) }, "<nil>$"},
+		"Table.Count":      {func() string { return fmt.Sprint(rows.Count(t.Context(), table.Range[string]{})) }, "^1 <nil>$"},
 		"Table.Scan": {func() (all string) {
 			for row, err := range rows.Scan(t.Context(), table.Range[string]{}) {
 				all += fmt.Sprint(row.Value, err)
