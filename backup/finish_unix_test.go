@@ -44,6 +44,16 @@ func TestFinishWithOccupiedTarget(t *testing.T) {
 	require.NoError(t, err)
 }
 
+// Data that cannot be marked for the check at its first start does not become the target.
+func TestPublishWithoutIdentity(t *testing.T) {
+	s := &staging{path: t.TempDir(), target: filepath.Join(t.TempDir(), "target")}
+	require.NoError(t, os.Mkdir(s.dataDir(), 0o700))
+	err := s.publish()
+	if _, statErr := os.Stat(s.target); err == nil || statErr == nil {
+		t.Errorf("got %v from publish and %v from Stat, want two errors", err, statErr)
+	}
+}
+
 // The lock on a file that was replaced does not exclude other restores.
 func TestReplacedLockFile(t *testing.T) {
 	s, err := openStaging(filepath.Join(t.TempDir(), "target"))
@@ -51,7 +61,7 @@ func TestReplacedLockFile(t *testing.T) {
 	defer func() { require.NoError(t, s.close()) }()
 	require.NoError(t, os.Remove(s.lock.Path()))
 	require.NoError(t, os.WriteFile(s.lock.Path(), nil, 0o600))
-	if s.lockFileStillInPlace() {
+	if s.tryLock() == nil {
 		t.Error("the new file counts as the locked file")
 	}
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/backup"
 	"github.com/skiffdb/skiff/internal/node/offline"
 	"github.com/skiffdb/skiff/internal/rpc/address"
-	"github.com/skiffdb/skiff/internal/storage/datadir"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/mirror"
 )
@@ -71,11 +70,7 @@ func restore(ctx context.Context, r io.Reader, addr, dir string) (report Restore
 	if err := report.detach(ctx, stage.dataDir()); err != nil {
 		return report, fmt.Errorf("start the restored node: %w", err)
 	}
-	// Make the node check at its first start that no other cluster has a member at its address.
-	if err := datadir.SetUntried(stage.dataDir()); err != nil {
-		return report, err
-	}
-	return report, stage.finish()
+	return report, stage.publish()
 }
 
 // detach disconnects the restored data from the original cluster's replication. It pauses links

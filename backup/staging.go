@@ -47,11 +47,7 @@ func openStaging(dir string) (*staging, error) {
 		return nil, s.explainUnusableTarget(err)
 	}
 	s.lock = flock.New(filepath.Join(s.path, "LOCK"))
-	locked, err := s.lock.TryLock()
-	if err == nil && (!locked || !s.lockFileStillInPlace()) {
-		err = &datadir.InUseError{Dir: s.path, Holder: "another restore"}
-	}
-	if err != nil {
+	if err := s.tryLock(); err != nil {
 		return nil, errors.Join(err, s.lock.Close())
 	}
 	if err := s.prepare(); err != nil {
@@ -91,6 +87,15 @@ func (s *staging) explainUnusableTarget(err error) error {
 	return fmt.Errorf("%w; name a new directory, such as %s", err, suggestion)
 }
 
+// tryLock locks the staging directory, or fails if another restore uses it.
+func (s *staging) tryLock() error {
+	locked, err := s.lock.TryLock()
+	if err == nil && (!locked || !s.lockFileStillInPlace()) {
+		return &datadir.InUseError{Dir: s.path, Holder: "another restore"}
+	}
+	return err
+}
+
 // lockFileStillInPlace reports whether the locked file is still at its path. Another restore may
 // have just finished and removed it.
 func (s *staging) lockFileStillInPlace() bool {
@@ -104,6 +109,15 @@ func (s *staging) lockFileStillInPlace() bool {
 
 // dataDir returns the path of the data directory that becomes the target.
 func (s *staging) dataDir() string { return filepath.Join(s.path, "data") }
+
+// publish makes the restored data the target. It first marks the data, so that the node checks at its
+// first start that no other cluster has a member at its address.
+func (s *staging) publish() error {
+	if err := datadir.SetUntried(s.dataDir()); err != nil {
+		return err
+	}
+	return s.finish()
+}
 
 // finish renames the complete data directory to the target, and syncs the parent directory.
 func (s *staging) finish() error {
