@@ -142,6 +142,9 @@ func TestPartitionsWithoutQuorum(t *testing.T) {
 		if got := test.s.diagnose().Head; !strings.HasPrefix(got, test.want) {
 			t.Errorf("with the partitions %v: got %q, want %q", test.cuts, got, test.want)
 		}
+		if got := test.s.tolerance(); test.want == "No quorum" && got > 0 {
+			t.Errorf("with the partitions %v: tolerates %d failures without a quorum", test.cuts, got)
+		}
 	}
 }
 

@@ -117,6 +117,9 @@ func (s *situation) spareVoters() int { return len(s.voters()) - len(s.lostVoter
 // tolerance returns how many more voters can fail without a loss of the quorum. Unlike spareVoters,
 // it counts only voters that take part in commits.
 func (s *situation) tolerance() int {
+	if s.cutsPreventQuorum() {
+		return -1
+	}
 	up := len(s.filter(func(m *member) bool { return m.Voter && !m.down() && !m.partitioned && m.Role != skiff.StateWaiting }))
 	// The leader's own count also covers a hung disk. It dips with each late heartbeat, so it is
 	// used only if some member is not ready.

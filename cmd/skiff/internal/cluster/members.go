@@ -62,7 +62,7 @@ func warnIfVoter(ctx context.Context, e *cli.Env, cluster skiff.Cluster, node st
 	peers, _ := cluster.Peers(ctx)          // an error only costs the warning
 	if slices.ContainsFunc(peers, func(p skiff.MemberStatus) bool { return p.Address == canonical && p.Voter }) {
 		fmt.Fprintf(e.Stderr, "warning: %s stays a voter, since 'skiff join' cannot demote one; "+
-			"run 'skiff leave' and join it again, or 'skiff weaken' to keep it from leading\n", node)
+			"run 'skiff leave', restart it with --await-join and join it again, or run 'skiff weaken' to keep it from leading\n", node)
 	}
 }
 

@@ -215,7 +215,7 @@ func (s *shell) restart(ctx context.Context, nodes []*demoNode) error {
 
 func (s *shell) newPartitionCmd() *cobra.Command {
 	return &cobra.Command{
-		Use: "partition NODE", Short: "Isolate a node; if it was the current node, select another",
+		Use: "partition NODE", Aliases: []string{"disconnect"}, Short: "Isolate a node; if it was the current node, select another",
 		Args: cobra.ExactArgs(1), ValidArgsFunction: s.completeNode,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			n, err := s.find(cmd.Context(), args[0])
@@ -234,7 +234,7 @@ func (s *shell) newPartitionCmd() *cobra.Command {
 
 func (s *shell) newHealCmd() *cobra.Command {
 	return &cobra.Command{
-		Use: "heal", Short: "Heal all network partitions", Args: cobra.NoArgs,
+		Use: "heal", Aliases: []string{"reconnect"}, Short: "Heal all network partitions", Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			s.cluster.network.heal()
 			fmt.Fprintln(s.inner.Stdout, "healed all partitions")
