@@ -73,7 +73,7 @@ func (n *Node) newAdmin(active func() bool) *admin.Leader {
 		Life:  n.life, Raft: n.raft, Replica: n.replica, Peers: n.peers, State: n.fsm, Logger: n.logger,
 		ClusterID: n.knownClusterID, Progress: n.member.RollbackDetector.ProgressOf,
 		Warn: n.warn, Hello: n.helloNow, CheckLevel: n.refuseOutdated,
-		Policy: n.placementPolicy, OnPlacement: n.reportPlacement, Vetoes: n.vetoesHandover, Active: active,
+		Policy: n.placementPolicy, OnPlacement: n.reportPlacement, Vetoes: n.vetoesHandover, Active: active, Flooded: n.replica.Flooded,
 		PendingVoters: n.pendingVoters, UpdatePendingVoters: n.updatePendingVoters,
 	})
 }

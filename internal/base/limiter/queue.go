@@ -13,8 +13,8 @@ const (
 	// limitLasts is how long a limit outlasts the excess. Random arrivals just above the capacity
 	// can go a whole period without one.
 	limitLasts = 2 * periodLength
-	// minBound is the lowest Bound. That many callers fill the largest batches, and cost little.
-	minBound = 4096
+	// MinBound is the lowest Bound. That many callers fill the largest batches, and cost little.
+	MinBound = 4096
 )
 
 // Queue holds requests until they may be sent, and prevents congestion collapse.
@@ -216,7 +216,7 @@ func (q *Queue[T]) Bound() *Bound {
 		return nil
 	}
 	inTime := scale(succeeded, timeout, periodLength+q.now.Sub(d.began))
-	return &Bound{Requests: max(inTime, minBound), Timeout: timeout * 3 / 2 /* as in Next */, Expires: q.now.Add(periodLength)}
+	return &Bound{Requests: max(inTime, MinBound), Timeout: timeout * 3 / 2 /* as in Next */, Expires: q.now.Add(periodLength)}
 }
 
 // review lifts a limit that is no longer needed.
@@ -267,7 +267,7 @@ func (q *Queue[T]) Load() Load {
 	switch {
 	case q.window.limit == 0:
 		return Normal
-	case sched.Shortage() > 0 && q.demand.gaveUp() < minBound:
+	case sched.Shortage() > 0 && q.demand.gaveUp() < MinBound:
 		// The process is out of CPU, and these few callers cannot be the cause.
 		return Limited
 	case q.demand.gaveUp() >= minExcess && now.Sub(q.succeededAt) <= q.window.target()+periodLength:

@@ -346,7 +346,7 @@ func TestBound(t *testing.T) {
 		{"nobody gives up", func(q *Queue[int]) { succeed(q, 30_000) }, 0},
 		{"an outage", func(q *Queue[int]) { q.GaveUp(time.Second, 1) }, 0},
 		{"an overload", func(q *Queue[int]) { succeed(q, 30_000); q.GaveUp(time.Second, 1) }, 30_000},
-		{"of a slow receiver", func(q *Queue[int]) { succeed(q, 100); q.GaveUp(time.Second, 1) }, minBound},
+		{"of a slow receiver", func(q *Queue[int]) { succeed(q, 100); q.GaveUp(time.Second, 1) }, MinBound},
 		{"background requests", func(q *Queue[int]) { q.Unlimited = true; succeed(q, 100); q.GaveUp(time.Second, 1) }, 0},
 		{"after it", func(q *Queue[int]) {
 			succeed(q, 100)

@@ -31,12 +31,16 @@ const (
 	refusalBurst    = 100 * time.Millisecond // the arrivals during a pause of the process
 )
 
+// floodLasts bridges the moments of an overload in which few callers wait, because many have just returned.
+const floodLasts = 5 * time.Second
+
 // admission enforces the queue's [limiter.Bound] on a writer's callers. It takes no lock, because the
 // goroutines that send would have to queue for it behind all the excess callers.
 type admission struct {
 	callers     atomic.Int64                  // that were admitted, and have not returned
 	bound       atomic.Pointer[limiter.Bound] // nil if there is none
 	nextRefusal atomic.Int64                  // when the next is due at the highest rate, since created
+	floodEnds   atomic.Int64                  // since created; see Writer.Flooded
 	created     time.Time
 	interval    time.Duration // between refusals at the highest rate
 }
@@ -49,6 +53,9 @@ func (a *admission) init() {
 // is zero if the caller has none.
 func (a *admission) enter(now, deadline time.Time) bool {
 	callers, b := a.callers.Add(1), a.bound.Load()
+	if callers > limiter.MinBound {
+		a.floodEnds.Store(int64(now.Sub(a.created) + floodLasts))
+	}
 	switch {
 	case b == nil, callers <= int64(b.Requests), now.After(b.Expires):
 	case deadline.IsZero(), deadline.Sub(now) > b.Timeout:
@@ -60,6 +67,8 @@ func (a *admission) enter(now, deadline time.Time) bool {
 }
 
 func (a *admission) exit() { a.callers.Add(-1) }
+
+func (a *admission) flooded() bool { return int64(time.Since(a.created)) < a.floodEnds.Load() }
 
 // mayRefuse applies the rate limit, by the generic cell rate algorithm.
 func (a *admission) mayRefuse(at time.Time) bool {

@@ -146,6 +146,26 @@ func TestOverloadRefusesExcessCallers(t *testing.T) {
 	})
 }
 
+func TestFloodBrieflyOutlastsItsCallers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var a admission
+		a.init()
+		for callers := range limiter.MinBound + 1 {
+			if a.flooded() {
+				t.Fatalf("%d callers count as a flood", callers)
+			}
+			a.enter(time.Now(), time.Time{})
+		}
+		a.callers.Store(0)
+		if time.Sleep(floodLasts - 1); !a.flooded() {
+			t.Error("the flood has ended early")
+		}
+		if time.Sleep(time.Nanosecond); a.flooded() {
+			t.Error("the flood does not end")
+		}
+	})
+}
+
 // The callers need half of their timeout. Their refusals must neither sustain the bound, nor let them
 // spin, which would stop the bubble's clock.
 func TestClosedLoopRecoversFromStall(t *testing.T) {

@@ -445,6 +445,10 @@ func (w *Writer) Load() limiter.Load {
 	return w.waiting.Load()
 }
 
+// Flooded reports whether so many callers have recently waited that they alone can exhaust the
+// process's CPU.
+func (w *Writer) Flooded() bool { return w.admission.flooded() }
+
 // EndSession detaches the writer from its session, and returns the command that closes the session.
 // It does nothing and returns nil if there is no session, if writes may still be resent, or if a
 // caller holds a retry token for a write in the session.

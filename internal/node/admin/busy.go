@@ -48,6 +48,9 @@ func (l *Leader) mayHandOverForCPU() bool {
 	if l.config.Active != nil && l.config.Active() {
 		return false
 	}
+	if l.config.Flooded() { // those callers would stay here, and an election would only fail more of them
+		return false
+	}
 	last := l.cpuHandoverAt.Load()
 	return last == nil || time.Since(*last) >= cpuHandoverInterval
 }
@@ -87,7 +90,7 @@ func (l *Leader) stepAsideIfBusy(ctx context.Context) {
 		return
 	}
 	// This ignores bursts. It comes after the survey, so that the wait for the replies counts.
-	if sched.BusyFor() > 2*timeout && r.StepAside(term) {
+	if sched.BusyFor() > 2*timeout && l.mayHandOverForCPU() && r.StepAside(term) {
 		l.recordCPUHandover()
 		l.config.Warn(errOutOfCPU, "gave up the leadership")
 	}

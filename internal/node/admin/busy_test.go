@@ -8,8 +8,11 @@ import (
 
 func TestCPUHandoversAreRationed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		active := false
-		l := New(Config{Active: ActiveFrom(WithActive(t.Context(), func() bool { return active }))})
+		active, flooded := false, false
+		l := New(Config{
+			Active:  ActiveFrom(WithActive(t.Context(), func() bool { return active })),
+			Flooded: func() bool { return flooded },
+		})
 		for _, step := range []struct {
 			name string
 			do   func()
@@ -19,6 +22,8 @@ func TestCPUHandoversAreRationed(t *testing.T) {
 			{"after a handover", l.recordCPUHandover, false},
 			{"nine minutes later", func() { time.Sleep(9 * time.Minute) }, false},
 			{"ten minutes later", func() { time.Sleep(time.Minute) }, true},
+			{"overloaded by its own writes", func() { flooded = true }, false},
+			{"after that overload", func() { flooded = false }, true},
 			{"on the active machine", func() { active = true }, false},
 		} {
 			if step.do(); l.mayHandOverForCPU() != step.want {

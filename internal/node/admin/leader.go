@@ -53,6 +53,7 @@ type Config struct {
 	Policy      func() (p placement.Policy, set bool)    // returns the placement policy, if one is set
 	Vetoes      func() bool                              // see Pace.Veto
 	Active      func() bool                              // see WithActive
+	Flooded     func() bool                              // see replica.Replica.Flooded
 
 	// Hello requests a node's identity and status. It dials immediately, even if earlier
 	// connections to the node have failed.

@@ -27,6 +27,9 @@ type overload struct {
 // the cluster commits them.
 func (r *Replica) Overloaded() bool { return r.overload.active.Load() }
 
+// Flooded reports whether the writes of this process overload it; see [session.Writer.Flooded].
+func (r *Replica) Flooded() bool { return r.writers.own.Flooded() }
+
 // GaveUp returns the number of writes whose callers stopped waiting, before and after the write was
 // sent.
 func (r *Replica) GaveUp() (unsent, sent uint64) {

@@ -25,7 +25,7 @@ const (
 	putRoundTrips, getRoundTrips, updateRoundTrips = 2, 3, 6
 )
 
-// disturbance is a passing trouble. run returns when it may end, and then links and disks are restored.
+// disturbance is a transient fault. run returns when it may end, and then links and disks are restored.
 type disturbance struct {
 	name string
 	run  func(c *cluster)
