@@ -5,6 +5,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
+
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // logProgram prints everything that an import could change in the program's logging.
@@ -31,6 +33,7 @@ func main() {
 func TestImportLeavesLoggingAlone(t *testing.T) {
 	t.Parallel()
 	buildsPrograms(t)
+	testmode.OnlyDeep(t)
 	without := loggingWith(t, "")
 	for _, path := range []string{"skiff", "skiff/skiffprom", "skiff/skifftest"} {
 		if with := loggingWith(t, path); with != without {

@@ -58,7 +58,9 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"net/http"
 	"os"
+	"runtime"
 	"testing"
 	"time"
 
@@ -138,14 +140,14 @@ func fragment(i int, block string) string {
 	return fmt.Sprintf("\nfunc block%d(ctx context.Context, node *skiff.Node, db *skiff.DB) error {\n%s\n%s\n}\n", i, block, end)
 }
 
-// buildsPrograms skips a test that builds programs, except in deep mode. It also skips it under the
+// buildsPrograms skips a test that builds programs, except in full mode. It also skips it under the
 // race detector, because the programs are built without it.
 func buildsPrograms(t *testing.T) {
 	t.Helper()
 	if testmode.Race {
 		t.Skip("without the race detector it is the same test")
 	}
-	testmode.OnlyDeep(t)
+	testmode.OnlyFull(t)
 }
 
 // goCommand runs the go command on a program as if it were a package of this module.
@@ -191,6 +193,7 @@ await() {
 // special: the demo runs separately with scripted input, and go test is already running.
 func TestReadmeShell(t *testing.T) {
 	buildsPrograms(t)
+	testmode.OnlyDeep(t)
 	if _, err := exec.LookPath("bash"); err != nil {
 		t.Skip("the README's shell blocks need bash, which is not here")
 	}
