@@ -36,6 +36,9 @@ func TestTopContinuesAfterErrors(t *testing.T) {
 			if strings.HasPrefix(lines.Text(), "skiff: cannot reach ") { // the summary before the error
 				continue
 			}
+			if strings.Contains(lines.Text(), "its process is out of CPU") { // a warning on a busy machine
+				continue
+			}
 			select {
 			case failed <- lines.Text():
 			default:

@@ -58,7 +58,6 @@ func TestServeHTTP(t *testing.T) {
 			"/debug/pprof/cmdline": {map[bool]int{true: 200, false: 404}[pprof], ""},
 			"/debug/pprof/heap":    {map[bool]int{true: 200, false: 404}[pprof], ""},
 			"/":                    {200, "<title>Skiff</title>"},
-			"/state":               {200, "is the only voter"},
 			"/nothing":             {404, ""},
 			"/nothing/":            {404, ""},
 		} {
@@ -66,6 +65,7 @@ func TestServeHTTP(t *testing.T) {
 				t.Errorf("pprof %v: %s: %d %.200s", pprof, path, status, body)
 			}
 		}
+		awaitPage(t, "http://"+address+"/state", "is the only voter") // a busy machine first reports its lack of CPU
 		s.Stop()
 		if code := s.AwaitCode(t); code != 0 {
 			t.Errorf("exit code %d", code)
