@@ -35,7 +35,7 @@ type Ack struct {
 	took time.Duration // from Sent until the reply
 	mean time.Duration // a moving average of took, over about meanOver of the peer's requests
 
-	lateAt time.Time // when the peer last replied late to a heartbeat; see needsLateFollower
+	lateAt time.Time // when the peer last replied late for lack of CPU; see needsLateFollower
 }
 
 // meanOver is large enough that a single pause of a few heartbeats hardly moves Ack.mean.

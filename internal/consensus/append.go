@@ -46,7 +46,7 @@ func (t *Transport) appendEntries(id raft.ServerID, to raft.ServerAddress, args 
 	if err != nil || !resp.Success {
 		return err
 	}
-	if heartbeat && time.Since(request.Sent) > t.config.HeartbeatTimeout/2 {
+	if heartbeat && t.lateForCPU(request, resp) {
 		request.lateAt = time.Now()
 	}
 	t.Acks.record(id, request)

@@ -52,12 +52,39 @@ func (r *Raft) setGrace(grace time.Duration) {
 }
 
 // needsLateFollower reports whether a majority has recently replied to this member, but only
-// together with a follower whose reply to a heartbeat was late. The result outlasts an election,
-// which the only idle member would win again and again.
+// together with a follower that was late for lack of CPU. The result outlasts an election, which the
+// only idle member would win again and again.
 func (r *Raft) needsLateFollower() bool {
 	isRecent := func(t time.Time) bool { return time.Since(t) < lateMemoryTimeouts*r.config.HeartbeatTimeout }
 	return !r.majority(func(a Ack) bool { return isRecent(a.Sent) && !isRecent(a.lateAt) }) &&
 		r.majority(func(a Ack) bool { return isRecent(a.Sent) })
+}
+
+// Packet loss makes replies late too, but a leader that loses packets should step down as early as
+// ever. So a follower marks its replies to heartbeats while it waits for CPUs. The mark is
+// NoRetryBackoff, which raft sets and reads only in a rejection (replication.go, replicateTo).
+
+// handleAndMark calls raft's handler for a heartbeat, and marks the reply if this process is busy.
+func (t *Transport) handleAndMark(heartbeat raft.RPC, handle func(raft.RPC)) {
+	if t.cpuDelay() == 0 {
+		handle(heartbeat)
+		return
+	}
+	replies := make(chan raft.RPCResponse, 1)
+	handle(raft.RPC{Command: heartbeat.Command, RespChan: replies})
+	select {
+	case reply := <-replies:
+		if r, ok := reply.Response.(*raft.AppendEntriesResponse); ok && r.Success {
+			r.NoRetryBackoff = true
+		}
+		heartbeat.RespChan <- reply
+	default: // raft does not reply after its shutdown
+	}
+}
+
+// lateForCPU reports whether a follower has accepted a heartbeat late, and has marked its reply.
+func (t *Transport) lateForCPU(heartbeat Ack, reply *raft.AppendEntriesResponse) bool {
+	return reply.NoRetryBackoff && time.Since(heartbeat.Sent) > t.config.HeartbeatTimeout/2
 }
 
 // editConfig replaces raft's unexported configuration, as ReloadConfig does, and returns the

@@ -114,24 +114,33 @@ func startAloneOn(t *testing.T, log *raftlog.Log) (*Raft, *testNode) {
 // startMember starts the member "a" of a cluster with these voters. It reaches none of the others.
 func startMember(t *testing.T, log Log, voters ...string) (*Raft, *testNode) {
 	t.Helper()
-	ctx, cancel := context.WithCancel(t.Context())
 	node, network := new(testNode), noNetwork{make(chan struct{})}
-	r := New(ctx, Config{
-		Self: "a", Node: node, Timeout: 10 * time.Second, HeartbeatTimeout: time.Second, ElectionTimeout: time.Second,
-		LeaderLease: time.Second / 2, RetryWait: time.Second, MaxAppendEntries: 64,
+	r := newMember(t, "a", node, time.Second)
+	runMember(t, r, network, log, voters)
+	t.Cleanup(func() { close(network.closed) })
+	return r, node
+}
+
+// newMember returns a member whose election and heartbeat timeouts are timeout.
+func newMember(t *testing.T, self string, node Node, timeout time.Duration) *Raft {
+	return New(t.Context(), Config{
+		Self: self, Node: node, Timeout: 10 * time.Second, HeartbeatTimeout: timeout, ElectionTimeout: timeout,
+		LeaderLease: timeout / 2, RetryWait: time.Second, MaxAppendEntries: 64,
 		SnapshotInterval: time.Hour, SnapshotThreshold: 1 << 20, Logger: slog.New(slog.DiscardHandler),
 	})
+}
+
+// runMember starts and bootstraps r. It is shut down at the end of the test.
+func runMember(t *testing.T, r *Raft, network Network, log Log, voters []string) {
+	t.Helper()
 	require.NoError(t, r.Start(Stores{
 		Network: network, Log: log, State: new(lastEntry), Snapshots: raft.NewInmemSnapshotStore(),
 	}))
 	t.Cleanup(func() {
-		cancel()
 		require.NoError(t, r.Shutdown())
-		close(network.closed)
 		require.NoError(t, r.Transport.Close())
 	})
-	require.NoError(t, r.Bootstrap(ctx, voters))
-	return r, node
+	require.NoError(t, r.Bootstrap(t.Context(), voters))
 }
 
 func TestSingleMember(t *testing.T) {

@@ -88,7 +88,7 @@ func (t *Transport) SetHeartbeatHandler(handle func(raft.RPC)) {
 		default:
 			t.heartbeatLock.lock()
 			defer t.heartbeatLock.unlock() // handle may end the goroutine, see raftlog's guardedStable
-			handle(rpc)
+			t.handleAndMark(rpc, handle)
 		}
 	}
 	t.handleHeartbeat.Store(&checked)

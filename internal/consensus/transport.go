@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
@@ -132,6 +133,7 @@ type Transport struct {
 
 	handleHeartbeat atomic.Pointer[func(raft.RPC)] // nil until raft has set it
 	heartbeatLock   heartbeatLock                  // held while raft handles a heartbeat
+	cpuDelay        func() time.Duration           // sched.Delay, which tests replace
 
 	// transferTerm is the latest term whose leader asked this member to take over leadership.
 	transferTerm atomic.Uint64
@@ -165,7 +167,7 @@ func (t *Transport) open(n Network, l EntryLog) {
 func newTransport(c TransportConfig) *Transport {
 	t := &Transport{
 		config: c, member: c.Member, rpcs: make(chan raft.RPC), catchUps: map[raft.ServerID]Hold{},
-		heartbeatLock: make(heartbeatLock, 1),
+		heartbeatLock: make(heartbeatLock, 1), cpuDelay: sched.Delay,
 
 		intervals:  newIdleIntervals(c.HeartbeatTimeout, c.LeaderLease),
 		stickiness: stickiness{timeout: c.HeartbeatTimeout},
