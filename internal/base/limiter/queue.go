@@ -169,7 +169,7 @@ func (q *Queue[T]) Done(t Ticket, ok bool) {
 	}
 	q.window.done(t, took, ok)
 	switch {
-	case q.window.needsLimit(t, took, ok) && !q.Unlimited && (q.Sole || q.demand.excess() >= minExcess):
+	case q.window.needsLimit(t, took, sched.Extend(0), ok) && !q.Unlimited && (q.Sole || q.demand.excess() >= minExcess):
 		q.window.start(t, took)
 		q.neededAt = now
 	case q.window.limit > 0 && ok:

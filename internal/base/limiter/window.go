@@ -15,6 +15,8 @@ const (
 	tolerance = 400 * time.Millisecond
 	// minWindow is the lowest limit in bytes. It takes queueDelay on a link of 1.3 Mbit/s.
 	minWindow = 16 << 10
+	// heavyLoad is the bytes in flight from which the requests themselves may exhaust the CPU.
+	heavyLoad = 1 << 20
 )
 
 // window limits the bytes in flight to as many as finish within a target latency. That keeps the
@@ -59,8 +61,14 @@ func (w *window) targetAt(roundTrip time.Duration) time.Duration {
 
 // needsLimit reports whether a batch was late enough to start a limit.
 // A failed batch would have taken longer still, so it gets no tolerance.
-func (w *window) needsLimit(t Ticket, took time.Duration, ok bool) bool {
-	return w.limit == 0 && (took > w.target()+tolerance || !ok && t.canQueue() && took > w.target())
+//
+// grace is the time that the batch may have waited for CPUs. Under a light load that wait is not a
+// queue, and a limit would only add its measurement: two more round trips, of seconds each.
+func (w *window) needsLimit(t Ticket, took, grace time.Duration, ok bool) bool {
+	if t.ahead+t.bytes >= heavyLoad {
+		grace = 0
+	}
+	return w.limit == 0 && (took > w.target()+tolerance+grace || !ok && t.canQueue() && took > w.target())
 }
 
 // start sets the limit after a late batch. The round trip may have become longer, so it is measured

@@ -26,8 +26,28 @@ func TestWindowNeedsLimit(t *testing.T) {
 		{minWindow - 1, 131 * ms, false, false},
 		{minWindow - 1, 531 * ms, false, true},
 	} {
-		if got := w.needsLimit(Ticket{bytes: c.bytes}, c.took, c.ok); got != c.want {
+		if got := w.needsLimit(Ticket{bytes: c.bytes}, c.took, 0, c.ok); got != c.want {
 			t.Errorf("needsLimit(%d bytes, %v, %v) = %v, want %v", c.bytes, c.took, c.ok, got, c.want)
+		}
+	}
+}
+
+// A busy host program makes light writes late without a queue. Heavy writes may be the cause themselves.
+func TestWindowDiscountsWaitForCPU(t *testing.T) {
+	const grace = 2 * time.Second
+	w := window{roundTrip: 10 * ms}
+	for _, c := range []struct {
+		name  string
+		ahead int
+		took  time.Duration
+		want  bool
+	}{
+		{"light, within the grace", 100 * kib, grace, false},
+		{"light, beyond the grace", 100 * kib, grace + time.Second, true},
+		{"heavy", mib, time.Second, true},
+	} {
+		if got := w.needsLimit(Ticket{bytes: kib, ahead: c.ahead}, c.took, grace, true); got != c.want {
+			t.Errorf("%s: got %v, want %v", c.name, got, c.want)
 		}
 	}
 }
