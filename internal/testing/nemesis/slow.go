@@ -16,7 +16,8 @@ func SlowMemberFaults() []Fault {
 			return s.degradeNode(i, Link{Delay: s.between(s.Unit/10, s.Unit/4)})
 		}),
 		slowMemberFault("a member keeps losing packets", OnNetwork, func(s *Scene, i int) func() {
-			return s.degradeNode(i, Link{Drop: 0.02 + 0.06*s.Rand.Float64()})
+			// With more loss, the backoff of TCP alone can exceed the time that clients may wait.
+			return s.degradeNode(i, Link{Drop: 0.02 + 0.03*s.Rand.Float64()})
 		}),
 	}
 }
