@@ -27,7 +27,7 @@ func build(t *testing.T) string {
 
 var wrongDiagnosis = regexp.MustCompile(`overloaded:|can the others connect|whose disk takes|disk writes are stalled|disk hangs`)
 
-// wantServed checks the latest phase. As after a crash, a member may be unready for a moment in each
+// wantServed checks the latest phase. As after a crash, a member may be briefly unready in each
 // of the expected elections.
 func (c *cluster) wantServed(expectedElections int) {
 	for _, h := range c.hosts {

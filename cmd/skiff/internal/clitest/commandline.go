@@ -53,6 +53,17 @@ func (c *CLI) Run(t testing.TB, args ...string) Result {
 	return Result{stdout.String(), WithoutWaitNotices(stderr.String()), code}
 }
 
+// RunConnected is Run for a command that is meant to time out at a running node. On a busy machine
+// the dial alone can take that timeout, so it repeats the command until it has connected.
+func (c *CLI) RunConnected(t testing.TB, args ...string) Result {
+	t.Helper()
+	for ctx := Bounded(t); ; {
+		if r := c.Run(t, args...); !strings.Contains(r.Stderr, "skiff: dial: unreachable") || ctx.Err() != nil {
+			return r
+		}
+	}
+}
+
 var waitNotice = regexp.MustCompile(`(?m)^skiff: waiting for .*\n`)
 
 // WithoutWaitNotices removes the notices that a command waits for its nodes or its input. On a busy

@@ -8,7 +8,6 @@ import (
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
-	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
@@ -187,12 +186,7 @@ func TestDelPrefixWithoutLeader(t *testing.T) {
 	require.NoError(t, err)
 	s := clitest.StartServe(t, nodes[0], "--in-memory", "--peer", nodes[1])
 	s.AwaitLine(t, "time=") // discards the rest of the log
-	var r clitest.Result
-	clustertest.Until(t, "a connection within the timeout", func() bool {
-		r = clitest.On(nodes[0]).Run(t, "del", "--prefix", "a", "--timeout", "300ms")
-		return !strings.Contains(r.Stderr, "cannot reach")
-	})
-	if r.Code == 0 || r.Stdout != "0\n" {
+	if r := clitest.On(nodes[0]).RunConnected(t, "del", "--prefix", "a", "--timeout", "300ms"); r.Code == 0 || r.Stdout != "0\n" {
 		t.Errorf("got %+v, want a failure, and the count 0 in stdout", r)
 	}
 	s.Stop()

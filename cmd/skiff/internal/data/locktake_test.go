@@ -19,13 +19,13 @@ func TestLockWithoutQuorum(t *testing.T) {
 	addresses := clustertest.FreeAddresses(t, 2)
 	clitest.StartNode(t, addresses[0], skiff.Options{InMemory: true, Peers: addresses}) // waits for its missing peer
 	c := clitest.On(addresses[0])
-	c.Getenv["SKIFF_TIMEOUT"] = "1s" // includes the dial, even on a busy machine
+	c.Getenv["SKIFF_TIMEOUT"] = "1s"
 	for _, args := range [][]string{
 		{"lock", "job", "--wait", "1s", "--", "true"},
 		{"lock", "job", "--try", "--", "true"},
 		{"lock", "job", "--holders"},
 	} {
-		if r := c.Run(t, args...); r.Code != 5 {
+		if r := c.RunConnected(t, args...); r.Code != 5 {
 			t.Errorf("%q: exit code %d, %s", args, r.Code, r.Stderr)
 		}
 	}
