@@ -194,6 +194,8 @@ func (bareMember) Voter() raft.ServerID                            { return "" }
 func (bareMember) Permit(any) error                                { return nil }
 func (bareMember) MayCampaign() error                              { return nil }
 func (bareMember) MayLead(uint64) error                            { return nil }
+func (bareMember) Stays() bool                                     { return false }
+func (bareMember) WaitForBusyLeader()                              {}
 func (bareMember) MayWait(raft.ServerID, uint64) bool              { return false }
 func (bareMember) MayFollow(context.Context, string, uint64) error { return nil }
 

@@ -126,6 +126,8 @@ func (r raftNode) MayLead() error {
 	return nil
 }
 
+func (r raftNode) Stays() bool { return !r.n.admin.MayHandOverForCPU() }
+
 // MayFollow returns an error unless the leader has the last entry that this node has applied. A
 // leader of an earlier term than this node's must also prove that a majority follows it.
 func (r raftNode) MayFollow(ctx context.Context, leader string, term uint64) error {

@@ -16,6 +16,7 @@ const maxAppendBytes = 1 << 20
 func (t *Transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	if isHeartbeat(args) {
 		t.awaitHeartbeatDue(id)
+		args = t.markIfBusy(args)
 	}
 	return t.appendEntries(id, to, args, resp)
 }

@@ -11,15 +11,16 @@ import (
 )
 
 // A process that is out of CPU receives its messages late; see package sched. So it extends raft's
-// timeouts as a follower, a candidate and a leader. A leader also waits longer for followers that
-// are busy. Safety depends on none of these timeouts: the lease and stickiness keep their
-// durations, and reads count replies; see [Acks].
+// timeouts as a follower, a candidate and a leader. An idle member also waits longer for a busy
+// one: a leader for its followers, and a follower for a leader that stays (see [Node.Stays]). Safety
+// depends on none of these timeouts: the lease and stickiness keep their durations, and reads count
+// replies; see [Acks].
 
 // These are multiples of HeartbeatTimeout.
 const (
-	// lateReplyTimeouts is how long a leader waits for busy followers. By default that is RPCTimeout,
-	// after which their heartbeats fail anyway.
-	lateReplyTimeouts = 4
+	// busyPeerTimeouts is how long a member waits for a busy peer. By default that is RPCTimeout,
+	// after which a heartbeat fails anyway.
+	busyPeerTimeouts = 4
 	// lateMemoryTimeouts is how long a late reply marks a follower as busy. It outlasts an election
 	// with the longest grace period.
 	lateMemoryTimeouts = 20
@@ -35,10 +36,13 @@ func (r *Raft) updateGrace() {
 // setGrace extends raft's timeouts by grace. The caller holds reloadMu.
 func (r *Raft) setGrace(grace time.Duration) {
 	instance := r.raft.Load()
-	timeout := r.config.HeartbeatTimeout + grace
+	timeout, forBusyPeer := r.config.HeartbeatTimeout+grace, busyPeerTimeouts*r.config.HeartbeatTimeout
+	if time.Since(r.leaderBusyAt) < forBusyPeer {
+		timeout = max(timeout, forBusyPeer)
+	}
 	stepDownAfter := timeout
 	if r.needsLateFollower() {
-		stepDownAfter = max(timeout, lateReplyTimeouts*r.config.HeartbeatTimeout)
+		stepDownAfter = max(timeout, forBusyPeer)
 	}
 	before := editConfig(instance, func(c *raft.Config) {
 		c.HeartbeatTimeout, c.LeaderLeaseTimeout = timeout, stepDownAfter
@@ -58,6 +62,37 @@ func (r *Raft) needsLateFollower() bool {
 	isRecent := func(t time.Time) bool { return time.Since(t) < lateMemoryTimeouts*r.config.HeartbeatTimeout }
 	return !r.majority(func(a Ack) bool { return isRecent(a.Sent) && !isRecent(a.lateAt) }) &&
 		r.majority(func(a Ack) bool { return isRecent(a.Sent) })
+}
+
+// raft sends a heartbeat only after it has read the previous reply, so a busy leader is often silent
+// for longer than HeartbeatTimeout. Its followers would take that for a crash, unless it marks its
+// heartbeats. The mark replaces the field Leader, which raft reads only in a request without Addr
+// (raft.go, appendEntries).
+const busyLeaderMark = "busy"
+
+// markIfBusy returns heartbeat, or a marked copy if this leader is busy and stays.
+func (t *Transport) markIfBusy(heartbeat *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
+	if t.cpuDelay() == 0 || !t.member.Stays() {
+		return heartbeat
+	}
+	marked := *heartbeat
+	marked.Leader = []byte(busyLeaderMark) //nolint:staticcheck // deprecated, and therefore free
+	return &marked
+}
+
+// isMarkedBusy reports whether a heartbeat is a result of markIfBusy.
+func isMarkedBusy(heartbeat *raft.AppendEntriesRequest) bool {
+	return string(heartbeat.Leader) == busyLeaderMark //nolint:staticcheck // see markIfBusy
+}
+
+// WaitForBusyLeader implements [Member].
+func (m member) WaitForBusyLeader() {
+	m.r.reloadMu.Lock()
+	defer m.r.reloadMu.Unlock()
+	m.r.leaderBusyAt = time.Now()
+	if m.r.raft.Load() != nil {
+		m.r.setGrace(sched.Extend(0))
+	}
 }
 
 // Packet loss makes replies late too, but a leader that loses packets should step down as early as

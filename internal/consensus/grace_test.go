@@ -3,6 +3,7 @@ package consensus
 import (
 	"context"
 	"net"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -52,6 +53,19 @@ func (n memNetwork) Dial(ctx context.Context, to string) (net.Conn, error) {
 func (memNetwork) DialSnapshot(context.Context, string) (net.Conn, error) { return nil, net.ErrClosed }
 func (n memNetwork) Disconnect()                                          { _ = n.Close() }
 
+// voters are the members of the clusters in this file.
+var voters = []string{"a", "b", "c"}
+
+// runOn starts one of voters on a network.
+func runOn(t *testing.T, network *memnet.Network, r *Raft) {
+	name := r.config.Self
+	host := network.Host(name)
+	listener, err := host.Listen(t.Context(), multiaddr.StringCast("/dns/"+name+"/tcp/1"))
+	require.NoError(t, err)
+	runMember(t, r, memNetwork{listener, host}, inMemoryLog(t, raft.NewInmemStore()), voters)
+	t.Cleanup(func() { network.Down(name) })
+}
+
 // lateFollowers is a leader with a HeartbeatTimeout of a second, and two followers that never campaign.
 type lateFollowers struct {
 	leader   *Raft
@@ -61,19 +75,14 @@ type lateFollowers struct {
 
 func startLateFollowers(t *testing.T) *lateFollowers {
 	c := &lateFollowers{network: memnet.New()}
-	voters := []string{"a", "b", "c"}
 	for _, name := range voters {
-		host := c.network.Host(name)
-		listener, err := host.Listen(t.Context(), multiaddr.StringCast("/dns/"+name+"/tcp/1"))
-		require.NoError(t, err)
 		r := newMember(t, name, new(testNode), time.Hour)
 		r.Transport.cpuDelay = func() time.Duration { return time.Duration(c.cpuDelay.Load()) }
 		if name == "a" {
 			r = newMember(t, name, new(testNode), time.Second)
 			c.leader = r
 		}
-		runMember(t, r, memNetwork{listener, host}, inMemoryLog(t, raft.NewInmemStore()), voters)
-		t.Cleanup(func() { c.network.Down(name) })
+		runOn(t, c.network, r)
 	}
 	for !c.leader.IsLeader() {
 		time.Sleep(time.Second)
@@ -116,6 +125,57 @@ func TestLeaderWaitsOnlyForBusyFollowers(t *testing.T) {
 				c.delayReplies(pause, 2*pause)
 				if stays := c.leader.leadsIn(term); stays != test.stays {
 					t.Errorf("the leader has stayed: got %v, want %v", stays, test.stays)
+				}
+			})
+		})
+	}
+}
+
+// awaitLeader returns the index of the first member that leads, and the time until it did.
+func awaitLeader(members []*Raft) (index int, took time.Duration) {
+	for begun := time.Now(); ; time.Sleep(10 * time.Millisecond) {
+		if i := slices.IndexFunc(members, (*Raft).IsLeader); i >= 0 {
+			return i, time.Since(begun)
+		}
+	}
+}
+
+// Idle followers wait longer for a silent leader only if it was busy, and wants to stay.
+func TestFollowersWaitOnlyForBusyLeader(t *testing.T) {
+	const timeout = time.Second
+	for _, test := range []struct {
+		name               string
+		stays              bool
+		cpuDelay, recovery time.Duration
+		timeouts           time.Duration // until the next leader, less the age of the last heartbeat
+	}{
+		{name: "busy, and stays", stays: true, cpuDelay: timeout, timeouts: busyPeerTimeouts},
+		{name: "busy, and may hand over", cpuDelay: timeout, timeouts: 1},
+		{name: "idle", stays: true, timeouts: 1},
+		{name: "busy a while ago", stays: true, cpuDelay: timeout, recovery: 6 * timeout, timeouts: 1},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				network := memnet.New()
+				var members []*Raft
+				var cpuDelay atomic.Int64
+				for _, name := range voters {
+					r := newMember(t, name, &testNode{stays: test.stays}, timeout)
+					r.Transport.cpuDelay = func() time.Duration { return time.Duration(cpuDelay.Load()) }
+					runOn(t, network, r)
+					members = append(members, r)
+				}
+				awaitLeader(members)
+				cpuDelay.Store(int64(test.cpuDelay))
+				time.Sleep(10 * timeout)
+				cpuDelay.Store(0)
+				time.Sleep(test.recovery)
+
+				leader, _ := awaitLeader(members)
+				network.Down(voters[leader])
+				_, took := awaitLeader(slices.Delete(members, leader, leader+1))
+				if want := test.timeouts * timeout; took < want-timeout/2 || took > want+3*timeout/2 {
+					t.Errorf("the failover took %v, want about %v", took, want)
 				}
 			})
 		})

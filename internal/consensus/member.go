@@ -13,6 +13,7 @@ type member struct{ r *Raft }
 
 func (m member) Term() uint64             { return m.r.CurrentTerm() }
 func (m member) Permit(request any) error { return m.r.config.Node.Permit(request) }
+func (m member) Stays() bool              { return m.r.config.Node.Stays() }
 
 // MayCampaign returns an error if the node forbids campaigning, or its disk is stalled.
 func (m member) MayCampaign() error { return errors.Join(m.r.config.Node.MayCampaign(), m.r.stalled()) }

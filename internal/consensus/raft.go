@@ -68,6 +68,9 @@ type Node interface {
 	// while it must not send any RPC as a leader.
 	MayCampaign() error
 	MayLead() error
+	// Stays reports whether this member wants to keep the leadership while it is out of CPU. Its
+	// followers then wait longer for it, also if it has crashed.
+	Stays() bool
 	// MayFollow asks the leader of a term, or a candidate, whether it has the last entry that this
 	// member has applied. It returns an error if the entry is missing, and ErrUnanswered if there
 	// is no reply. A leader of an earlier term than this member's must also prove that a majority
@@ -138,6 +141,7 @@ type Raft struct {
 
 	reloadMu        sync.Mutex    // held while raft's configuration is changed
 	electionTimeout time.Duration // without grace; guarded by reloadMu
+	leaderBusyAt    time.Time     // when the leader last marked a heartbeat; guarded by reloadMu
 
 	pieces         ackedPieces   // progress of large messages to each follower
 	hung           hungPeers     // followers that report a hung disk

@@ -21,6 +21,7 @@ import (
 type testNode struct {
 	led       atomic.Int32
 	suspended atomic.Bool
+	stays     bool
 }
 
 func (n *testNode) MayLead() error {
@@ -31,6 +32,7 @@ func (n *testNode) MayLead() error {
 }
 
 func (*testNode) Permit(any) error                                { return nil }
+func (n *testNode) Stays() bool                                   { return n.stays }
 func (*testNode) InCluster() bool                                 { return true }
 func (*testNode) MayCampaign() error                              { return nil }
 func (*testNode) MayFollow(context.Context, string, uint64) error { return nil }

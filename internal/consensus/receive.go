@@ -86,6 +86,9 @@ func (t *Transport) SetHeartbeatHandler(handle func(raft.RPC)) {
 		case ok && r.Term > t.member.Term():
 			t.toRaft(rpc)
 		default:
+			if ok && r.Term == t.member.Term() && isMarkedBusy(r) {
+				t.member.WaitForBusyLeader()
+			}
 			t.heartbeatLock.lock()
 			defer t.heartbeatLock.unlock() // handle may end the goroutine, see raftlog's guardedStable
 			t.handleAndMark(rpc, handle)

@@ -82,6 +82,8 @@ func (follower) Voter() raft.ServerID                            { return "" }
 func (follower) Permit(any) error                                { return nil }
 func (follower) MayCampaign() error                              { return nil }
 func (follower) MayLead(uint64) error                            { return nil }
+func (follower) Stays() bool                                     { return false }
+func (follower) WaitForBusyLeader()                              {}
 func (follower) MayWait(raft.ServerID, uint64) bool              { return false }
 func (follower) MayFollow(context.Context, string, uint64) error { return nil }
 

@@ -82,6 +82,10 @@ type Member interface {
 	MayWait(peer raft.ServerID, term uint64) bool
 	// MayFollow is [Node.MayFollow].
 	MayFollow(ctx context.Context, leader string, term uint64) error
+	// Stays is [Node.Stays].
+	Stays() bool
+	// WaitForBusyLeader extends this follower's timeout, for as long as the calls continue.
+	WaitForBusyLeader()
 }
 
 // TransportConfig configures a [Transport].

@@ -70,7 +70,11 @@ func TestBusyHosts(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := start(t, slices.Repeat([]string{program}, test.voters), test.busy == "c", strings.Fields(test.flags)...)
-			got := c.phase(test.busy, test.workers, test.seconds)
+			var got uint64
+			if test.flags == "-drop-in" { // followers may take the start of a sudden load for a crash
+				got = c.phase(test.busy, test.workers/3, 2)
+			}
+			got += c.phase(test.busy, test.workers, test.seconds)
 			if got < test.elections[0] || got > test.elections[1] {
 				t.Errorf("got %d elections, want %d to %d", got, test.elections[0], test.elections[1])
 			}

@@ -43,8 +43,8 @@ func ActiveFrom(ctx context.Context) func() bool {
 	return active
 }
 
-// mayHandOverForCPU reports whether a handover for lack of CPU is allowed now.
-func (l *Leader) mayHandOverForCPU() bool {
+// MayHandOverForCPU reports whether a handover for lack of CPU is allowed now.
+func (l *Leader) MayHandOverForCPU() bool {
 	if l.config.Active != nil && l.config.Active() {
 		return false
 	}
@@ -82,7 +82,7 @@ func (l *Leader) stepAsideIfBusy(ctx context.Context) {
 	if l.mustStay() { // a named leader goes only if it would step down without its grace period
 		tolerated = timeout
 	}
-	if !r.IsLeader() || delay <= tolerated || !l.mayHandOverForCPU() {
+	if !r.IsLeader() || delay <= tolerated || !l.MayHandOverForCPU() {
 		return
 	}
 	if !l.othersBeat(ctx, delay) {
@@ -90,7 +90,7 @@ func (l *Leader) stepAsideIfBusy(ctx context.Context) {
 		return
 	}
 	// This ignores bursts. It comes after the survey, so that the wait for the replies counts.
-	if sched.BusyFor() > 2*timeout && l.mayHandOverForCPU() && r.StepAside(term) {
+	if sched.BusyFor() > 2*timeout && l.MayHandOverForCPU() && r.StepAside(term) {
 		l.recordCPUHandover()
 		l.config.Warn(errOutOfCPU, "gave up the leadership")
 	}

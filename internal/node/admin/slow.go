@@ -84,7 +84,7 @@ func (l *Leader) handoverTo(r rival) *Handover {
 	outOfCPU := sched.Shortage() > 0 || r.leaderDisk >= latency.Never
 	why := r.explain()
 	if outOfCPU {
-		if !l.mayHandOverForCPU() {
+		if !l.MayHandOverForCPU() {
 			return nil
 		}
 		why = errOutOfCPU
