@@ -2,6 +2,7 @@ package faults
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/skiffdb/skiff/internal/testing/nemesis"
@@ -11,6 +12,8 @@ import (
 type availability struct {
 	mu    sync.Mutex
 	waits map[*clientWait]bool // one entry per running client
+
+	attemptsCount atomic.Bool // see nemesis.Fault.Lossy
 }
 
 // clientWait tracks how long one client goes without a response.
@@ -48,8 +51,16 @@ func (s *availability) served(w *clientWait) {
 	w.since = time.Now()
 }
 
-// reset restarts all measurements.
-func (s *availability) reset() {
+// attempted records that a client's transaction has begun an attempt.
+func (s *availability) attempted(w *clientWait) {
+	if s.attemptsCount.Load() {
+		s.served(w)
+	}
+}
+
+// reset restarts all measurements. attemptsCount makes each attempt count as a response.
+func (s *availability) reset(attemptsCount bool) {
+	s.attemptsCount.Store(attemptsCount)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for w := range s.waits {

@@ -72,9 +72,9 @@ func (b *bank) transfer(cl *client) {
 	case 0:
 		err = tr.inTransaction(db.WithContext(ctx))
 	case 1:
-		err = db.Update(ctx, func(tx *skiff.Tx) error { return tr.level(tx) })
+		err = cl.update(ctx, db, tr.level)
 	default:
-		err = db.Update(ctx, func(tx *skiff.Tx) error { return tr.move(tx) })
+		err = cl.update(ctx, db, tr.move)
 	}
 	o := notApplied
 	switch {

@@ -26,6 +26,16 @@ type client struct {
 	// after each step with a response. A long operation, such as a watch, calls it whenever it
 	// receives data.
 	served func()
+	// attempted records the start of an attempt of a contended transaction.
+	attempted func()
+}
+
+// update is db.Update for a contended transaction.
+func (cl *client) update(ctx context.Context, db *skiff.DB, attempt func(keyTx) error) error {
+	return db.Update(ctx, func(tx *skiff.Tx) error {
+		cl.attempted()
+		return attempt(tx)
+	})
 }
 
 // roams reports whether the client may use all nodes.

@@ -131,6 +131,7 @@ func (c *counters) increment(cl *client, kind int) {
 		if !c.answered(err) {
 			return
 		}
+		cl.attempted()
 		version, err = counterKinds[kind].increment(ctx, db, c.counter(kind), n, version)
 		c.record(kind, n+1, version, c.wrote(err))
 		if !errors.Is(err, skiff.ErrConflict) {
@@ -156,6 +157,7 @@ func (c *counters) incrementInGroup(cl *client, kind int) {
 			defer cancel()
 			step := 0 // result of the function's last run, the only run that can be applied
 			n, err := counters.Update(ctx, tableCounter, func(n int, _ bool) (int, error) {
+				cl.attempted()
 				if declines {
 					return n + 1, errDeclined
 				}

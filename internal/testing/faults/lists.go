@@ -83,7 +83,7 @@ func (l *lists) step(cl *client) {
 	case !a.writes():
 		a.end(reading, db.View(ctx, func(tx *skiff.Tx) error { return a.run(tx) }))
 	default:
-		a.end(transacting, db.Update(ctx, func(tx *skiff.Tx) error { return a.run(tx) }))
+		a.end(transacting, cl.update(ctx, db, a.run))
 	}
 }
 

@@ -103,6 +103,7 @@ func (l *Load) run(o LoadOptions) {
 				waits := l.availability.enter(fmt.Sprintf("client %d of %s", id, p.scope.name), cl.roams() && !cl.pinned)
 				defer l.availability.leave(waits)
 				cl.served = func() { l.availability.served(waits) }
+				cl.attempted = func() { l.availability.attempted(waits) }
 				for l.working.Err() == nil && l.takeStep(p.scope) {
 					before := l.responses(p.scope)
 					step()

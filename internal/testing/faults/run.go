@@ -131,7 +131,7 @@ func (r *run) step(ctx context.Context, load *Load, s nemesis.Step) {
 		return
 	}
 	s.Hold = max(s.Hold, 1+int(limit/r.options.Unit))
-	load.availability.reset()
+	load.availability.reset(s.Lossy())
 	r.nemesis.Do(ctx, s)
 	longest, who := load.availability.worst(s.Spares())
 	r.wait = max(r.wait, longest)

@@ -41,6 +41,10 @@ type Fault struct {
 	// short interruption.
 	Spares Clients
 
+	// Lossy means that any round trip may wait for retransmissions. A contended transaction then takes
+	// seconds although it is served, so each of its attempts counts as a response.
+	Lossy bool
+
 	// Alone means that the fault is never combined with other faults. In combination, more nodes
 	// could be lost than the cluster tolerates.
 	Alone bool

@@ -81,6 +81,11 @@ func (s *Step) membersFirst() {
 	}
 }
 
+// Lossy reports whether one of the step's faults is [Fault.Lossy].
+func (s Step) Lossy() bool {
+	return slices.ContainsFunc(s.Faults, func(f Fault) bool { return f.Lossy })
+}
+
 // Spares returns the clients that the cluster must serve during the whole step. Two faults that
 // each affect a node can leave the cluster without quorum.
 func (s Step) Spares() Clients {

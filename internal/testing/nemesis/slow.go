@@ -15,11 +15,17 @@ func SlowMemberFaults() []Fault {
 			// The round trip stays below the unit, so that heartbeats do not time out.
 			return s.degradeNode(i, Link{Delay: s.between(s.Unit/10, s.Unit/4)})
 		}),
-		slowMemberFault("a member keeps losing packets", OnNetwork, func(s *Scene, i int) func() {
-			// With more loss, the backoff of TCP alone can exceed the time that clients may wait.
-			return s.degradeNode(i, Link{Drop: 0.02 + 0.03*s.Rand.Float64()})
-		}),
+		lossyMemberFault(),
 	}
+}
+
+func lossyMemberFault() Fault {
+	f := slowMemberFault("a member keeps losing packets", OnNetwork, func(s *Scene, i int) func() {
+		// With more loss, the backoff of TCP alone can exceed the time that clients may wait.
+		return s.degradeNode(i, Link{Drop: 0.02 + 0.03*s.Rand.Float64()})
+	})
+	f.Lossy = true
+	return f
 }
 
 // slowMemberFault returns a fault that calls slow for one member, and then waits for slowFor.
