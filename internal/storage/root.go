@@ -124,6 +124,9 @@ func openDirFiles(path string) (Files, error) {
 // are written back to the disk as they grow, so that their final sync is short. Tables are also
 // buffered.
 func (f dirFiles) Create(fd storage.FileDesc) (storage.Writer, error) {
+	if fd.Type == storage.TypeManifest {
+		return createManifest(filepath.Join(f.path, fd.String()))
+	}
 	w, err := descriptors.Await(func() (storage.Writer, error) { return f.Storage.Create(fd) })
 	if err != nil {
 		return nil, err
@@ -138,10 +141,28 @@ func (f dirFiles) Create(fd storage.FileDesc) (storage.Writer, error) {
 // osWriter is a file of the operating system.
 type osWriter struct{ storage.Writer }
 
-// Sync waits if no file descriptor is free: after it has synced a manifest, goleveldb opens the
-// directory. Only that step can lack a descriptor, so a failed fsync is never repeated.
-func (w osWriter) Sync() error {
-	return descriptors.AwaitDone(func() error { return fsync.File(w.Writer) })
+func (w osWriter) Sync() error { return fsync.File(w.Writer) }
+
+// manifestFile replaces goleveldb's own. That one logs a failed sync of the directory without holding
+// the log's lock, which is a data race (file_storage.go, fileWrap.Sync).
+type manifestFile struct{ *os.File }
+
+func createManifest(path string) (storage.Writer, error) {
+	const mode = 0o644 // as goleveldb's other files; the data directory restricts access
+	file, err := descriptors.Await(func() (*os.File, error) { return os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, mode) })
+	if err != nil {
+		return nil, err
+	}
+	return manifestFile{file}, nil
+}
+
+// Sync also syncs the directory, because the manifest may name new tables. It waits if no file
+// descriptor is free.
+func (m manifestFile) Sync() error {
+	if err := fsync.File(m.File); err != nil {
+		return err
+	}
+	return datadir.SyncDir(filepath.Dir(m.Name()))
 }
 
 // Open implements storage.Storage. It waits if no file descriptor is free.
