@@ -51,7 +51,7 @@ func (s *availability) served(w *clientWait) {
 	w.since = time.Now()
 }
 
-// attempted records that a client's transaction has begun an attempt.
+// attempted records that a client's transaction has started an attempt.
 func (s *availability) attempted(w *clientWait) {
 	if s.attemptsCount.Load() {
 		s.served(w)
