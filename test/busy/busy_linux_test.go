@@ -83,7 +83,7 @@ func TestBusyHosts(t *testing.T) {
 				expected = int(got)
 			}
 			c.wantServed(expected)
-			if test.busy != "c" && !slices.ContainsFunc(c.hosts, func(h *host) bool { return strings.Contains(c.logOf(h), "out of CPU") }) {
+			if test.busy != "c" && !slices.ContainsFunc(c.hosts, c.namesCause) {
 				t.Error("no log names the cause")
 			}
 		})

@@ -36,7 +36,8 @@ type host struct {
 	in      io.Writer
 	out     *json.Decoder
 	log     string
-	report  // of the latest phase
+	warned  bool // of a lack of CPU while it started; it does not repeat that for ten minutes
+	report       // of the latest phase
 }
 
 type cluster struct {
@@ -62,6 +63,7 @@ func start(t *testing.T, programs []string, client bool, flags ...string) *clust
 		if h.Leads {
 			h.role = 'L'
 		}
+		h.warned = c.namesCause(h)
 		require.NoError(t, os.Truncate(h.log, 0))
 	}
 	return c
@@ -92,6 +94,11 @@ func (c *cluster) logOf(h *host) string {
 	text, err := os.ReadFile(h.log)
 	require.NoError(c.t, err)
 	return string(text)
+}
+
+// namesCause reports whether a host has logged its lack of CPU.
+func (c *cluster) namesCause(h *host) bool {
+	return h.warned || strings.Contains(c.logOf(h), "out of CPU")
 }
 
 func (c *cluster) readReports() {
