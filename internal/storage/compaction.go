@@ -17,6 +17,9 @@ import (
 // If the range has all user keys, CompactRange then also reclaims the garbage in the last level and
 // in the other key spaces.
 func (s *Store) CompactRange(r util.Range) error {
+	if err := s.makeSpace(); err != nil {
+		return s.checkDamage(err)
+	}
 	users := keyspace.Users.Range(nil)
 	allUsers := bytes.Compare(r.Start, users.Start) <= 0 && (r.Limit == nil || bytes.Compare(r.Limit, users.Limit) >= 0)
 	if err := s.compactInParts(r, maxCompaction); err != nil || !allUsers {
@@ -49,6 +52,9 @@ func (s *Store) compactInParts(r util.Range, maxBytes int64) error {
 // goleveldb repeats a manual compaction until one pass finishes without a flush. [Store.Throttle]
 // slows writes down until that happens.
 func (s *Store) compactKeys(r util.Range) error {
+	if err := s.checkSpace(); err != nil {
+		return err
+	}
 	s.manual.running.Add(1)
 	defer s.manual.written.Store(0)
 	defer s.manual.running.Add(-1)
@@ -77,9 +83,6 @@ func (m *manualCompactions) addWritten(bytes int) int {
 func (s *Store) compact(r util.Range) error {
 	s.compacting.RLock()
 	defer s.compacting.RUnlock()
-	if err := s.checkSpace(); err != nil {
-		return err
-	}
 	err := s.db.CompactRange(r)
 	if err == leveldb.ErrClosed && !s.Closed() {
 		// The store is open, but goleveldb has stopped compacting because of corruption. A second

@@ -32,11 +32,12 @@ const (
 
 // sample is an entry of a table that stands for the bytes around it.
 type sample struct {
-	key     string
-	table   Table
-	bytes   int64 // how much of the table it stands for
-	garbage bool
-	writes  uint64 // the result of sampleCache.watch for the key, before garbage was determined
+	key       string
+	table     Table
+	bytes     int64 // how much of the table it stands for
+	garbage   bool
+	tombstone bool
+	writes    uint64 // the result of sampleCache.watch for the key, before garbage was determined
 }
 
 // survey is the samples of a store's tables, ordered by key.
@@ -112,7 +113,7 @@ func (s *Store) sampleBlock(r io.ReaderAt, h blockHandle) (entry sample, err err
 		return entry, err
 	}
 	entry.key = key[:len(key)-keyTrailer]
-	if isTombstone := key[len(entry.key)] == 0; isTombstone {
+	if entry.tombstone = key[len(entry.key)] == 0; entry.tombstone {
 		entry.garbage = true
 		return entry, nil
 	}

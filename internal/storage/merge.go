@@ -55,13 +55,13 @@ func (s *Store) maybeMergeLevel0() {
 	deeperLevels := int64(max(len(stats.LevelSizes)-2, 0))
 	cost := upperLevelBytes + deeperLevels*(levelRatio+1)*tableSize
 	budget := readsPerFlush * float64(stats.LevelTablesCounts[0]) * bytesPerRead
-	if budget < float64(cost) {
+	if budget < float64(cost) || s.checkSpace() != nil {
 		return
 	}
 	_ = s.mergeLevel0() // OnFailure reports an error
 }
 
-// mergeLevel0 compacts level 0 into level 1, in one pass.
+// mergeLevel0 compacts level 0 into level 1, in one pass. The caller has checked the free space.
 //
 // goleveldb repeats a manual compaction until no table in level 0 overlaps its range. So the range
 // is just keyFirst, which sorts before all other keys, and which only the next flushed table
@@ -74,10 +74,7 @@ func (s *Store) mergeLevel0() error {
 	if err := s.rlockIfOpen(); err != nil {
 		return err
 	}
-	err := s.checkSpace() // even this small write could fail, and stop the node
-	if err == nil {
-		err = s.write(&b, nil)
-	}
+	err := s.write(&b, nil)
 	s.mu.RUnlock()
 	if err != nil {
 		return err

@@ -198,8 +198,14 @@ func (s *Store) planQuiet() ([]reclaimPart, error) {
 // planEager plans a round on a full disk. Deleted values may still be in the journal, so it
 // flushes that first. It fails if there is no space for that.
 func (s *Store) planEager() ([]reclaimPart, error) {
+	if err := s.makeSpace(); err != nil {
+		return nil, err
+	}
 	policy, deletions := s.eagerPolicy(), s.deletions.count.Load()
 	if deletions != s.reclaimer.flushedAt && s.Unflushed() >= policy.minGain {
+		if err := s.checkSpace(); err != nil {
+			return nil, err
+		}
 		if err := s.mergeLevel0(); err != nil {
 			return nil, err
 		}
@@ -260,6 +266,9 @@ func (s *Store) reclaimPolitely(parts []reclaimPart) error {
 // rewrites one key of each table.
 func (s *Store) reclaim(part reclaimPart) error {
 	for _, key := range part.garbageKeys {
+		if err := s.checkSpace(); err != nil {
+			return err
+		}
 		if err := s.rewrite([]byte(key)); err != nil {
 			return err
 		}
@@ -274,9 +283,6 @@ func (s *Store) rewrite(key []byte) error {
 		return err
 	}
 	defer s.mu.RUnlock()
-	if err := s.checkSpace(); err != nil {
-		return err
-	}
 	s.writing <- struct{}{}
 	defer func() { <-s.writing }()
 	var b Batch
