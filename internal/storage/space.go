@@ -69,7 +69,7 @@ func (s *Store) makeSpace() error {
 	unflushed := s.Unflushed() // before the survey, so that a flush in between is not missed
 	v, err := s.survey(0)
 	complete := err == nil && len(v) > 0 // the scrub reports a table that is unreadable
-	// The merge keeps what an open snapshot can read. A later one cannot read the obsolete values.
+	// An open snapshot may pin the obsolete values. One that is opened after the survey cannot.
 	if !complete || len(openViews[*Snapshot](s)) > 0 {
 		return nil
 	}
@@ -77,8 +77,9 @@ func (s *Store) makeSpace() error {
 	if free, _ := s.free(); dropped <= 0 || s.largestStep(upperLevels-dropped, allLevels-dropped)+unflushed > free {
 		return nil
 	}
-	// Level 0 then spans all keys, so the merge includes each table of level 1.
-	if err := s.rewrite([]byte(v[len(v)-1].key)); err != nil {
+	// Extend level 0 past the last sample, so that the merge includes each table of level 1. The
+	// sample's own key could have a large value, and there is no space for another copy.
+	if err := s.rewrite([]byte(v[len(v)-1].key + "\x00")); err != nil {
 		return err
 	}
 	return s.mergeLevel0()

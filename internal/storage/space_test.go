@@ -73,3 +73,21 @@ func TestCompactionLargerThanTheFreeSpace(t *testing.T) {
 		}
 	}
 }
+
+// The estimate counts a live value once, so only the merge may copy it.
+func TestMakeSpaceCopiesALargeValueOnce(t *testing.T) {
+	withSmallStore(t, func(s *smallStore) {
+		s.set("deleted", s.noise(4*smallTable))
+		s.set("live", s.noise(2*smallTable))
+		require.NoError(t, s.CompactRange(util.Range{}))
+		s.set("deleted", nil)
+		const free = 4 * smallTable
+		s.free = func() (int64, bool) { return free, true }
+		before := s.diskWrites()
+		require.NoError(t, s.makeSpace())
+		if written := s.diskWrites() - before; written > free {
+			t.Errorf("the store wrote %d bytes, with %d free", written, free)
+		}
+		s.wantAtMost(s.live() + smallTable/8)
+	})
+}

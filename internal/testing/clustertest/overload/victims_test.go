@@ -97,8 +97,8 @@ func TestLoadIsServedAfterStall(t *testing.T) {
 			time.AfterFunc(2500*ms, func() { c.slowDisks(20 * ms) })
 			recovered := time.Now().Add(8 * time.Second)
 			calls := load.Open(800, 11*time.Second, 500*ms, put(4000, c.atFollower())).Since(recovered)
-			// Even without a stall or a limit, this load comes close to its deadline for a moment. A
-			// limit that stays fails half of the calls.
+			// Even without a stall or a limit, the latency of this load peaks near its deadline. A
+			// persistent limit fails half of the calls.
 			if c.t.Log(calls); len(calls) == 0 || len(calls.Failed()) > len(calls)/20 {
 				c.t.Errorf("got %v; want at most 5%% to fail", calls)
 			}
