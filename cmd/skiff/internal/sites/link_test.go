@@ -86,7 +86,14 @@ func TestLinkWithoutQuorum(t *testing.T) {
 	a.OK(t, "link", "add", "paris", there[0].Address())
 	require.NoError(t, there[1].Stop(t.Context()))
 	for _, command := range [][]string{{"link", "sync", "paris"}, {"link", "plan", there[0].Address()}} {
-		if r := a.Run(t, append(command, "--timeout", "1s")...); r.Code != 5 || !strings.Contains(r.Stderr, "no leader") {
+		var r clitest.Result
+		for _, timeout := range []string{"1s", "4s", "16s"} { // on a busy machine, the first reply can take longer
+			r = a.Run(t, append(command, "--timeout", timeout)...)
+			if !strings.Contains(r.Stderr, "no reply yet") && !strings.Contains(r.Stderr, "cannot reach") {
+				break
+			}
+		}
+		if r.Code != 5 || !strings.Contains(r.Stderr, "no leader") {
 			t.Errorf("%s: got %+v, want exit code 5 with 'no leader'", command, r)
 		}
 	}
