@@ -69,8 +69,9 @@ func (o *outboxDir) addEventFlags() {
 
 const (
 	// openTimeout is how long a command waits for the holder, the one process that has the outbox
-	// open, to close it. The timeout restarts whenever another process opens the outbox.
-	openTimeout = 3 * time.Second
+	// open, to close it. The timeout restarts whenever another process opens the outbox. It covers
+	// a flush's time slice, and the syncs of opening and closing the outbox on a slow disk.
+	openTimeout = flushTimeSlice + 3*time.Second
 	// openRetryInterval is the polling interval for opening the outbox. There is no way to wait for
 	// a file lock with a timeout.
 	openRetryInterval = 20 * time.Millisecond

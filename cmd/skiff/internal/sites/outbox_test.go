@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/skiffdb/skiff"
@@ -22,6 +23,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
+	"github.com/skiffdb/skiff/outbox"
 )
 
 // Events are stored without a connection, and delivered by the next command that can connect.
@@ -96,7 +98,7 @@ func TestConcurrentOutboxPuts(t *testing.T) {
 	c := clitest.On(silentNode(t))
 	begun := time.Now()
 	var all sync.WaitGroup
-	for i := range 40 { // takes longer than a command waits for a single holder
+	for i := range 40 {
 		all.Go(func() {
 			if r := c.Run(t, "outbox", "put", "--dir", dir, strconv.Itoa(i)); r.Code != 0 {
 				t.Errorf("put %d: got %+v, want exit code 0", i, r)
@@ -110,6 +112,26 @@ func TestConcurrentOutboxPuts(t *testing.T) {
 	if got := c.OK(t, "outbox", "status", "--dir", dir, "-o", "json"); !strings.HasPrefix(got, `{"pending":40,`) {
 		t.Errorf("the status is %s", got)
 	}
+}
+
+// A flush keeps the outbox for 2 s, and a slow disk adds the syncs of opening and closing it.
+func TestOutboxPutWaitsForSlowHolder(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		defer time.Sleep(2 * time.Second) // a goroutine of goleveldb outlives Close by a second
+		dir := filepath.Join(t.TempDir(), "outbox")
+		holder, err := outbox.Open(dir, func(context.Context) (*skiff.DB, error) { return nil, skiff.ErrUnreachable }, outbox.Options{})
+		require.NoError(t, err)
+		var closing sync.WaitGroup
+		defer closing.Wait()
+		closing.Go(func() {
+			time.Sleep(4 * time.Second)
+			if err := holder.Close(); err != nil {
+				t.Error(err)
+			}
+		})
+		(&clitest.CLI{}).OK(t, "outbox", "put", "--dir", dir, "event")
+	})
 }
 
 // A flush yields the outbox to other commands, and still fails after --timeout without a
