@@ -3,6 +3,7 @@ package aging_test
 import (
 	"io/fs"
 	"maps"
+	"math"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -36,7 +37,7 @@ const (
 	tableSlack = (2*8 + 8 + 4) * tableSize
 	// ioSlack is the constant in the bounds on I/O. It covers the system keys of rows without payload.
 	ioSlack = 2 << 20
-	// measurements is how often a round is measured. Its result is the highest of each.
+	// measurements is how often a round is measured.
 	measurements = 4
 )
 
@@ -139,16 +140,21 @@ func newCluster(t *testing.T, nodes int, logStore skiff.LogStore) *cluster {
 	return &cluster{Cluster: c, t: t, db: c.Node(0).DB(), random: rand.NewChaCha8([32]byte{}), logStore: logStore, heapSlack: 1 << 20}
 }
 
+// runRound returns the highest of each measurement, but the fewest goroutines. Periodic jobs, such as
+// a link's cleanup of tombstones, start dozens for a moment. A leak raises the lowest count too.
 func (c *cluster) runRound(step func(i int), first, steps int) usage {
-	peak := usage{}
+	round, goroutines := usage{}, int64(math.MaxInt64)
 	for i := range steps {
 		step(first + i)
 		time.Sleep(time.Second)
 		if (i+1)%(steps/measurements) == 0 {
-			peak.raiseTo(c.measure())
+			now := c.measure()
+			round.raiseTo(now)
+			goroutines = min(goroutines, now["goroutines"])
 		}
 	}
-	return peak
+	round["goroutines"] = goroutines
+	return round
 }
 
 func (c *cluster) measure() usage {
