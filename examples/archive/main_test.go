@@ -153,6 +153,8 @@ type writers struct {
 func (m *machines) write(commits []string, names ...string) *writers {
 	ctx, stop := context.WithCancel(context.Background())
 	w := &writers{machines: m, stop: stop, written: map[string]string{}, counts: map[string]int{}}
+	w.mu.Lock() // the first writers count while the others are added
+	defer w.mu.Unlock()
 	for _, name := range names {
 		for _, commit := range commits {
 			w.counts[name+" "+commit] = 0
