@@ -49,6 +49,12 @@ func (t *Transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, arg
 	}
 	token, err := t.SendSnapshot(string(to), snapshot)
 	if err != nil {
+		// A follower in a later term refuses the state. raft ignores the term in replies to heartbeats
+		// (replication.go, heartbeat), so only this reply can make it step down.
+		if term := t.termOf(id, to, args); term > args.Term {
+			resp.Term = term
+			return nil
+		}
 		return fmt.Errorf("send snapshot to %s: %w", to, err)
 	}
 	if err := t.member.MayLead(args.Term); errors.Is(err, ErrDeposed) {
@@ -63,6 +69,16 @@ func (t *Transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, arg
 		t.startCatchUp(id, snapshot.TakeHold())
 	}
 	return nil
+}
+
+// termOf returns a follower's term, or 0 if it does not reply. It asks with a heartbeat of the
+// request's sender, so that the follower's [deposeGuard] applies.
+func (t *Transport) termOf(id raft.ServerID, to raft.ServerAddress, request *raft.InstallSnapshotRequest) uint64 {
+	var reply raft.AppendEntriesResponse
+	if t.appendEntries(id, to, &raft.AppendEntriesRequest{RPCHeader: request.RPCHeader, Term: request.Term}, &reply) != nil {
+		return 0
+	}
+	return reply.Term
 }
 
 // SendSnapshot sends a state to a member, and returns the token by which the member identifies that

@@ -57,33 +57,62 @@ func TestReturningFollowerGetsSnapshotAtOnce(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.StartWithFixedLeader(t, func(_ int, s *clustertest.Start) { s.TrailingLogs, s.TrailingBytes = 1, 1 })
 		leader := c.Nodes[0]
-		for outage := range 3 {
-			c.Net.Partition(c.Addrs, c.Addrs[:2])
-			value := make([]byte, 400<<10)
-			rand.Read(value)
-			require.NoError(t, leader.DB().Put([]byte("large"), value, nil))
-			for i := range 20 {
-				c.Put(0, fmt.Sprint(outage, i))
-				require.NoError(t, leader.Snapshot(c.Ctx))
-			}
-			c.Net.OnWrite(func(from, to string, n int) {
-				if from == c.Addrs[0] && to == c.Addrs[2] && n == snapshot.MinRate {
-					c.Net.Cut(from, to)
-					c.Net.Cut(to, from)
-				}
-			})
-			c.Net.Heal()
-			time.Sleep(70 * time.Second)
-			if behind := c.Nodes[2].Machine.Applied(); behind >= leader.Machine.Applied() {
-				t.Fatal("the follower received the snapshot despite the partition")
-			}
+		for range 3 {
+			interruptSnapshotTransfer(c)
 			if _, held := leader.Log.Held(); held {
 				t.Error("the leader holds log entries for an unreachable follower")
 			}
-			c.Net.OnWrite(nil)
 			c.Net.Heal()
 			wantSoon(c, 2, leader.Machine.Applied())
 		}
+	})
+}
+
+// interruptSnapshotTransfer makes node 2 need a snapshot, and partitions it from the leader during
+// the transfer. It returns after the transfer has timed out.
+func interruptSnapshotTransfer(c *clustertest.Inspected) {
+	t, leader := c.T, c.Nodes[0]
+	t.Helper()
+	c.Net.Partition(c.Addrs, c.Addrs[:2])
+	value := make([]byte, 400<<10)
+	rand.Read(value)
+	require.NoError(t, leader.DB().Put([]byte("large"), value, nil))
+	for i := range 20 {
+		c.Put(0, fmt.Sprint(i))
+		require.NoError(t, leader.Snapshot(c.Ctx))
+	}
+	c.Net.OnWrite(func(from, to string, n int) {
+		if from == c.Addrs[0] && to == c.Addrs[2] && n == snapshot.MinRate {
+			c.Net.Cut(from, to)
+			c.Net.Cut(to, from)
+		}
+	})
+	c.Net.Heal()
+	time.Sleep(70 * time.Second)
+	if behind := c.Nodes[2].Machine.Applied(); behind >= leader.Machine.Applied() {
+		t.Fatal("the follower received the snapshot despite the partition")
+	}
+	c.Net.OnWrite(nil)
+}
+
+// A failed election can leave a follower in a later term. It then refuses the leader's snapshot. The
+// leader must step down, although it has no entries left that the follower could reject.
+func TestReturningFollowerInLaterTermGetsSnapshot(t *testing.T) {
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clustertest.StartWithFixedLeader(t, func(_ int, s *clustertest.Start) { s.TrailingLogs, s.TrailingBytes = 1, 1 })
+		leader, follower := c.Nodes[0], c.Nodes[2]
+		interruptSnapshotTransfer(c)
+		c.Net.Partition(c.Addrs, c.Addrs[:2])
+		later, reply := leader.Raft.CurrentTerm()+1, make(chan raft.RPCResponse, 1)
+		candidate := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(c.Addrs[1]), Addr: []byte(c.Addrs[1])}
+		follower.Raft.Transport.Receive(raft.RPC{Command: &raft.RequestVoteRequest{RPCHeader: candidate, Term: later}, RespChan: reply})
+		require.NoError(t, (<-reply).Error)
+		if got := follower.Raft.CurrentTerm(); got != later {
+			t.Fatalf("the follower is in term %d, want %d", got, later)
+		}
+		c.Net.Heal()
+		time.Sleep(time.Second) // for the election
+		wantSoon(c, 2, leader.Machine.Applied())
 	})
 }
 
