@@ -11,7 +11,7 @@ shift
 cd "$(dirname "$0")/.."
 
 cp LICENSE NOTICE "$target"
-cp "$(go env GOROOT)/LICENSE" "$target/LICENSE.go"
+cp "$(go env GOROOT)/LICENSE" "$target/LICENSE-go"
 go list -deps -f '{{with .Module}}{{if not .Main}}{{.Path}} {{.Dir}}{{end}}{{end}}' "${@:-./cmd/skiff}" | sort -u |
   while read -r module dir; do
     # Code that a module has copied from elsewhere has its own license in a subdirectory.
