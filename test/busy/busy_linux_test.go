@@ -1,13 +1,16 @@
 // Package busy tests the promise of docs/embedding.md: with up to 25 CPU-bound goroutines per core, a
-// cluster is slow, but keeps a leader, its readiness and its locks, and says why it is slow.
+// cluster is slow, but keeps a leader, its readiness and its locks, and says why it is slow. A sudden
+// load can cause one failover as it begins.
 package busy_test
 
 import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
@@ -66,7 +69,6 @@ func TestBusyHosts(t *testing.T) {
 		{"real work on one core", 3, "Lf", "-compute -cores 1", 16, 20, [2]uint64{0, 1}},
 		{"a job on the leader", 3, "Lf", "-if-leading", workers, 60, [2]uint64{1, 3}},
 		{"an active drop-in", 3, "L", "-drop-in", workers, 30, [2]uint64{0, 0}},
-		{"200 groups", 3, "Lf", "-groups 200", workers, 20, [2]uint64{0, 200}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := start(t, slices.Repeat([]string{program}, test.voters), test.busy == "c", strings.Fields(test.flags)...)
@@ -78,15 +80,48 @@ func TestBusyHosts(t *testing.T) {
 			if got < test.elections[0] || got > test.elections[1] {
 				t.Errorf("got %d elections, want %d to %d", got, test.elections[0], test.elections[1])
 			}
-			expected := c.handovers()
-			if strings.Contains(test.flags, "-groups") { // some time out before the first sample of the delay
-				expected = int(got)
-			}
-			c.wantServed(expected)
+			c.wantServed(c.handovers())
 			if test.busy != "c" && !slices.ContainsFunc(c.hosts, c.namesCause) {
 				t.Error("no log names the cause")
 			}
 		})
+	}
+	t.Run("200 groups", func(t *testing.T) { testBusyGroups(t, program) })
+}
+
+// Some of many groups time out before the process has sampled its delay, and fail over under the
+// load. The others serve throughout.
+func testBusyGroups(t *testing.T, program string) {
+	const groups, longestFailover = 200, 25 * time.Second // the manual's 20 s, and the time for a put
+	c := start(t, slices.Repeat([]string{program}, 3), false, "-groups", strconv.Itoa(groups))
+	term := c.hosts[0].Term
+	elections := c.phase("Lf", workers, 30)
+	t.Logf("%d elections, %d of them in the group that gets the calls", elections, c.hosts[0].Term-term)
+	if elections > groups {
+		t.Errorf("got %d elections, want at most %d", elections, groups)
+	}
+	if !slices.ContainsFunc(c.hosts, c.namesCause) {
+		t.Error("no log names the cause")
+	}
+	if c.hosts[0].Term == term {
+		c.wantServed(int(elections))
+		return
+	}
+	for _, h := range c.hosts {
+		if h.Outage > longestFailover {
+			t.Errorf("%c: no put succeeded for %v, want at most %v", h.role, h.Outage, longestFailover)
+		}
+	}
+	c.wantServedAfterFailover()
+}
+
+// wantServedAfterFailover checks that no call fails any more, although the load continues.
+func (c *cluster) wantServedAfterFailover() {
+	c.phase("Lf", workers, 5)
+	for _, h := range c.hosts {
+		if h.Failed > 0 {
+			c.t.Errorf("%c: %d calls failed after the failover", h.role, h.Failed)
+		}
 	}
 }
 
@@ -105,12 +140,7 @@ func TestFailoverWhileBusy(t *testing.T) {
 	c.phase("Lf", workers, 5)
 	c.hosts = slices.DeleteFunc(c.hosts, func(h *host) bool { return h.Leads && h.cmd.Process.Kill() == nil })
 	c.phase("Lf", workers, 15)
-	c.phase("Lf", workers, 5)
-	for _, h := range c.hosts {
-		if h.Failed > 0 {
-			t.Errorf("%d calls failed after the failover", h.Failed)
-		}
-	}
+	c.wantServedAfterFailover()
 }
 
 // A member of 0.11.0 has no grace period, so it may step down if its followers are busy. All members

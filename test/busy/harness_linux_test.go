@@ -24,7 +24,7 @@ type report struct {
 	Median, Outage time.Duration
 	LastError      string
 	Leads, Locked  bool
-	Terms          uint64
+	Term, Terms    uint64
 	Unready        int64
 }
 

@@ -171,6 +171,7 @@ type report struct {
 	Median, Outage time.Duration // of the puts; the longest time without a successful one
 	LastError      string
 	Leads, Locked  bool
+	Term           uint64 // of the group that gets the calls
 	Terms          uint64 // the sum over all groups
 	Unready        int64
 }
@@ -202,8 +203,10 @@ func (h *host) measure(d time.Duration) (r report) {
 	if slices.Sort(puts); len(puts) > 0 {
 		r.Median = puts[len(puts)/2]
 	}
-	for _, n := range h.nodes {
-		r.Terms += n.Term()
+	for i, n := range h.nodes {
+		if r.Terms += n.Term(); i == 0 {
+			r.Term = r.Terms
+		}
 	}
 	r.Leads, r.Locked, r.Unready = h.leads(), h.held.Context().Err() == nil, h.unready.Swap(0)
 	return r
