@@ -61,7 +61,8 @@ func (c *mixedCluster) tryStart(i, supports int) error {
 	c.T.Helper()
 	c.supports[i] = supports
 	n := c.NewNode(i)
-	ctx := clustertest.Context(c.T)
+	ctx, cancel := context.WithTimeout(c.T.Context(), 15*time.Second) // a refused node keeps trying
+	defer cancel()
 	err := n.Start(ctx)
 	if err == nil {
 		err = errors.Join(n.WaitReady(ctx), n.ReadConsensus(ctx))
@@ -220,8 +221,10 @@ func TestClientCommandAboveFeatureLevel(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := newMixed(t, 2, 1, 1)
-		client := clustertest.Dial(c.Cluster) // this client assumes that appends need no higher level
-		_, err := client.Append(clustertest.Context(t), []byte("list/"), []byte("v"))
+		client := clustertest.Dial(c.Cluster)                          // this client assumes that appends need no higher level
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second) // it retries, since the level may rise
+		defer cancel()
+		_, err := client.Append(ctx, []byte("list/"), []byte("v"))
 		if !errors.Is(err, skiff.ErrNotApplied) || !strings.Contains(err.Error(), "needs feature level 2") {
 			t.Errorf("append: %v", err)
 		}

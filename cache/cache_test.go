@@ -15,15 +15,14 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cache"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
 func bubble(t *testing.T, test func(t *testing.T, ctx context.Context, c *skifftest.Cluster)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
-		defer cancel()
-		test(t, ctx, skifftest.New(t, 3))
+		test(t, testmode.Context(t), skifftest.New(t, 3))
 	})
 }
 
@@ -104,8 +103,7 @@ func TestCacheWithoutLeader(t *testing.T) {
 func TestCacheAfterGap(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
-		defer cancel()
+		ctx := testmode.Context(t)
 		cluster := skifftest.New(t, 3, skifftest.WithOptions(func(_ int, o *skiff.Options) {
 			o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs = 20, 100*time.Millisecond, 10
 		}))

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/test/process"
 )
 
@@ -75,7 +76,7 @@ func (c *client) handleOutput(line []byte) {
 // current phase, for failure messages.
 func (c *client) await(during string, ready func() bool) {
 	c.t.Helper()
-	for ctx := bounded(c.t); ; {
+	for ctx := testmode.Context(c.t); ; {
 		c.mu.Lock()
 		is, wrote, notified := ready(), c.wrote, c.notified
 		c.mu.Unlock()
@@ -124,7 +125,7 @@ func (c *client) end() {
 	c.t.Helper()
 	select {
 	case <-c.process.Done():
-	case <-bounded(c.t).Done():
+	case <-testmode.Context(c.t).Done():
 		c.t.Fatalf("the watch of the client of %s does not return the last write", c.name)
 	}
 	if err := c.process.Err(); err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/test/cluster"
 )
 
@@ -48,7 +49,7 @@ func TestDamagedReplicasRepairThemselves(t *testing.T) {
 		select {
 		case <-sending[0]:
 		case <-sending[1]:
-		case <-bounded(t).Done():
+		case <-testmode.Context(t).Done():
 			t.Fatal("node 2 fetches no state")
 		}
 		c.Kill(2)

@@ -29,6 +29,7 @@ import (
 	"github.com/skiffdb/skiff/discover"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/test/netlab"
 )
 
@@ -321,7 +322,7 @@ func TestKubernetesPods(t *testing.T) {
 	}
 	p.recoversFromOneVolume()
 
-	db, err := skiff.Dial(bounded(t), nil, skiff.DialOptions{TLS: p.tls(), Discover: discover.Func(func(context.Context) (all []string, err error) {
+	db, err := skiff.Dial(testmode.Context(t), nil, skiff.DialOptions{TLS: p.tls(), Discover: discover.Func(func(context.Context) (all []string, err error) {
 		for _, ip := range p.lookup("skiff") {
 			all = append(all, ip+":9490")
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // ledger runs clients that write one key after the other, and records the acknowledged keys. It is
@@ -70,7 +71,7 @@ func (l *ledger) len() int {
 // await waits for n more acknowledged writes.
 func (l *ledger) await(t testing.TB, n int) {
 	t.Helper()
-	ctx := bounded(t)
+	ctx := testmode.Context(t)
 	for target := l.len() + n; ; {
 		l.mu.Lock()
 		have, grown := len(l.acknowledged), l.grown
@@ -92,7 +93,7 @@ func (l *ledger) missing(t testing.TB, db *skiff.DB) (missing []string) {
 	if db == nil {
 		t.Fatal("the node does not run any more")
 	}
-	snapshot, err := db.WithContext(bounded(t)).GetSnapshot()
+	snapshot, err := db.WithContext(testmode.Context(t)).GetSnapshot()
 	require.NoError(t, err)
 	defer snapshot.Release()
 	there := map[string]string{}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // loopDisk is ext4 in a file. Changing that file damages the medium behind the page cache.
@@ -52,7 +53,7 @@ func TestChecksReadTheMedium(t *testing.T) {
 		"scrub": func(t *testing.T, n *skiff.Node, _ string) bool {
 			tick := time.NewTicker(100 * time.Millisecond)
 			defer tick.Stop()
-			for ctx := bounded(t); n.Stats().Damage == "" && ctx.Err() == nil; {
+			for ctx := testmode.Context(t); n.Stats().Damage == "" && ctx.Err() == nil; {
 				<-tick.C
 			}
 			return n.Stats().Damage != ""

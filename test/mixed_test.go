@@ -99,7 +99,7 @@ func (m *mixed) notify(during string) {
 // lead makes a node the leader.
 func (m *mixed) lead(i int) {
 	m.t.Helper()
-	for ctx := bounded(m.t); m.Leader() != i; {
+	for ctx := testmode.Context(m.t); m.Leader() != i; {
 		if ctx.Err() != nil {
 			m.t.Fatalf("node %d does not become the leader", i)
 		}
@@ -178,10 +178,10 @@ func (m *mixed) upgradeAndDowngrade() {
 // ignore.
 func (m *mixed) wantRefused() {
 	m.t.Helper()
-	db := m.Client().WithContext(bounded(m.t))
+	db := m.Client().WithContext(testmode.Context(m.t))
 	for what, err := range map[string]error{
 		"a write that has to reach a region": db.WithCommit(skiff.CommitRegions(1)).Put([]byte("region"), nil, nil),
-		"the right to create":                db.Cluster().Grant(bounded(m.t), "till", skiff.Rights{Create: [][]byte{nil}}),
+		"the right to create":                db.Cluster().Grant(testmode.Context(m.t), "till", skiff.Rights{Create: [][]byte{nil}}),
 	} {
 		level, ok := errors.AsType[*skiff.LevelError](err)
 		if !ok || !errors.Is(err, skiff.ErrUnsupported) || len(level.Behind) != 1 || level.Behind[0].Address != m.Address(2) {
@@ -196,7 +196,7 @@ func (m *mixed) wantRefused() {
 func (m *mixed) writeInBackground() {
 	m.t.Helper()
 	for name, db := range map[string]*skiff.DB{"client": m.Client(), "follower": m.DB(0)} {
-		db = db.WithContext(bounded(m.t))
+		db = db.WithContext(testmode.Context(m.t))
 		for i := range 20 {
 			key, value := []byte("background "+name), fmt.Append(nil, i) // with "/" it would be a key of m.clients
 			if err := db.InBackground().Put(key, value, nil); err != nil {
@@ -212,7 +212,7 @@ func (m *mixed) writeInBackground() {
 // cursor returns a cursor from a node.
 func (m *mixed) cursor(i int) string {
 	m.t.Helper()
-	for commit, err := range m.DB(i).Watch(bounded(m.t), nil) {
+	for commit, err := range m.DB(i).Watch(testmode.Context(m.t), nil) {
 		if err != nil {
 			m.t.Fatalf("watch at node %d: %v", i, err)
 		}
@@ -227,7 +227,7 @@ func (m *mixed) upgradeLast() {
 	before := m.stats(0).FeatureLevel
 	m.SwapBinary(2, currentVersion)
 	for _, i := range m.Members() {
-		for ctx := bounded(m.t); ; m.work("while the feature level rises") {
+		for ctx := testmode.Context(m.t); ; m.work("while the feature level rises") {
 			stats := m.stats(i)
 			if stats.FeatureLevel == stats.SupportedLevel {
 				m.t.Logf("node %d was at feature level %d, and is at level %d", i, before, stats.FeatureLevel)
@@ -248,7 +248,7 @@ func (m *mixed) upgradeLast() {
 
 func (m *mixed) stats(i int) skiff.Stats {
 	m.t.Helper()
-	stats, err := m.DB(i).NodeStats(bounded(m.t))
+	stats, err := m.DB(i).NodeStats(testmode.Context(m.t))
 	if err != nil {
 		m.t.Fatalf("stats of node %d: %v", i, err)
 	}

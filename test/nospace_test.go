@@ -102,7 +102,7 @@ func TestRefusalsOnDisksWithoutAFreeByte(t *testing.T) {
 		require.NoError(t, disk.Fill())
 	}
 	for range 30 {
-		db, err := skiff.Dial(bounded(t), []string{c.Address(0)}, skiff.DialOptions{})
+		db, err := skiff.Dial(testmode.Context(t), []string{c.Address(0)}, skiff.DialOptions{})
 		require.NoError(t, err)
 		if err := db.Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrNoSpace) || !errors.Is(err, skiff.ErrNotApplied) {
 			t.Errorf("got %v, want ErrNoSpace with ErrNotApplied", err)
@@ -183,7 +183,7 @@ func TestDeletionsLargerThanTheFreeSpace(t *testing.T) {
 				}
 			}
 			begun := time.Now()
-			if deleted, err := db.DeleteRange(bounded(t), util.BytesPrefix([]byte("p/"))); err != nil || deleted != int64(keys) {
+			if deleted, err := db.DeleteRange(testmode.Context(t), util.BytesPrefix([]byte("p/"))); err != nil || deleted != int64(keys) {
 				t.Fatalf("%d of %d keys were deleted: %v", deleted, keys, err)
 			}
 			t.Logf("%d keys were deleted in %v", keys, time.Since(begun))
@@ -259,7 +259,7 @@ func fillAndEmptySharedDisk(t *testing.T, groups int) {
 	writers.Wait()
 	for i, n := range nodes {
 		writers.Go(func() {
-			if _, err := n.DB().DeleteRange(bounded(t), nil); err != nil || n.Err() != nil {
+			if _, err := n.DB().DeleteRange(testmode.Context(t), nil); err != nil || n.Err() != nil {
 				t.Errorf("group %d: %v, %v", i, err, n.Err())
 			}
 		})

@@ -13,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/table"
 	"github.com/skiffdb/skiff/test/process"
 	"github.com/skiffdb/skiff/test/released"
@@ -80,7 +81,7 @@ func startReleasedNode(t *testing.T) (context.Context, *skiff.DB) {
 		}
 		<-node.Done()
 	})
-	ctx := bounded(t)
+	ctx := testmode.Context(t)
 	db, err := skiff.Dial(ctx, []string{address}, skiff.DialOptions{RequestTimeout: time.Minute})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = db.Close() })

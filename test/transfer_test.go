@@ -9,6 +9,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/test/cluster"
 )
 
@@ -77,7 +78,7 @@ func writeMegabytes(t *testing.T, db *skiff.DB, megabytes int) {
 // wantSameState compares the content of all nodes. No writes may be running.
 func wantSameState(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
-	ctx := bounded(t)
+	ctx := testmode.Context(t)
 	sums := map[int]skiff.Checksum{}
 	for latest := uint64(0); len(sums) < len(c.Members()); {
 		for _, i := range c.Members() {

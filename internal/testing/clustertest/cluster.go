@@ -2,7 +2,6 @@ package clustertest
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -118,13 +117,9 @@ func Seed(t *testing.T) uint64 {
 	return seed
 }
 
-// Context returns a context for operations that should finish quickly. It expires after five
-// minutes.
-func Context(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeoutCause(context.Background(), 5*time.Minute, errors.New("test took too long"))
-	t.Cleanup(cancel)
-	return ctx
-}
+// Context returns a context for operations that should finish quickly. The test fails if one of them
+// runs into its timeout; see [testmode.Context].
+func Context(t testing.TB) context.Context { return testmode.Context(t) }
 
 // Bubble runs a test in a synctest bubble. Its time advances only while all goroutines are blocked,
 // so a busy machine causes no timeouts.

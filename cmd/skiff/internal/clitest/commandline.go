@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/root"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // Result is the output and the exit code of a command line.
@@ -38,7 +39,8 @@ func On(nodes ...string) *CLI {
 	return &CLI{Getenv: map[string]string{"SKIFF_NODES": strings.Join(nodes, ","), "SKIFF_TIMEOUT": Timeout.String()}}
 }
 
-// Run runs a command line in this process, and returns when it has finished.
+// Run runs a command line in this process, and returns when it has finished. The test fails if the
+// command runs into the Timeout that [On] sets.
 func (c *CLI) Run(t testing.TB, args ...string) Result {
 	t.Helper()
 	var stdout, stderr bytes.Buffer
@@ -46,7 +48,11 @@ func (c *CLI) Run(t testing.TB, args ...string) Result {
 		Stdin: strings.NewReader(c.stdin), Stdout: &stdout, Stderr: &stderr,
 		Getenv: func(name string) string { return c.Getenv[name] }, Open: cli.Dial,
 	}
+	begun := time.Now()
 	code := root.Run(t.Context(), e, args)
+	if time.Since(begun) >= Timeout && c.Getenv["SKIFF_TIMEOUT"] == Timeout.String() {
+		t.Errorf("skiff %q hung for %v; if it is meant to time out, give it a short --timeout", args, Timeout)
+	}
 	if c.KeepWaitNotices {
 		return Result{stdout.String(), stderr.String(), code}
 	}
@@ -168,13 +174,13 @@ func Single(t testing.TB) *CLI {
 }
 
 // Timeout bounds operations that are normally quick. It is long enough for any machine load, so
-// only a hung test reaches it.
-const Timeout = 5 * time.Minute
+// only a hung test reaches it, and then fails.
+const Timeout = testmode.HungTimeout
 
 // Bounded returns a context that is done after Timeout, or when the test ends.
 func Bounded(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
-	t.Cleanup(cancel)
+	ctx, cancel := context.WithCancel(testmode.Context(t))
+	context.AfterFunc(t.Context(), cancel)
 	return ctx
 }
 

@@ -54,8 +54,12 @@ func SignalAndWait(t *testing.T, cmd *exec.Cmd, signals ...os.Signal) error {
 			t.Error(err)
 		}
 	}
-	defer time.AfterFunc(Timeout, func() { _ = cmd.Process.Kill() }).Stop()
-	return cmd.Wait()
+	kill := time.AfterFunc(Timeout, func() { _ = cmd.Process.Kill() })
+	err := cmd.Wait()
+	if !kill.Stop() {
+		t.Errorf("the process did not exit within %v", Timeout)
+	}
+	return err
 }
 
 // BrokenPipes returns the write ends of two pipes: a full pipe that blocks every write, and a pipe

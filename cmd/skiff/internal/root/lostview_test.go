@@ -52,6 +52,12 @@ func TestReadersStartOverAfterLostView(t *testing.T) {
 			return fmt.Sprint(r.Code, " ", r.Stdout)
 		}
 	}
+	load := func() string {
+		if losses.Load() == math.MaxInt64 { // load retries until its timeout
+			return command("load", "--if-absent", dump, "--timeout=200ms")()
+		}
+		return command("load", "--if-absent", dump)()
+	}
 	for name, test := range map[string]struct {
 		read func() string
 		want string // a regular expression
@@ -60,7 +66,7 @@ func TestReadersStartOverAfterLostView(t *testing.T) {
 		"scan --reverse":   {command("scan", "--reverse"), "^0 rows/k\t7\n$"},
 		"scan --count":     {command("scan", "--count"), "^0 1\n$"},
 		"dump":             {command("dump"), "(?s)^0 .*rows/k"},
-		"load --if-absent": {command("load", "--if-absent", dump), "^0 "},
+		"load --if-absent": {load, "^0 "},
 		"sizes":            {command("sizes"), "^0 "},
 		"backup":           {command("backup", filepath.Join(t.TempDir(), "backup")), "^0 "},
 		"mirror.List":      {func() string { return fmt.Sprint(mirror.List(t.Context(), db)) }, "<nil>$"},
