@@ -15,6 +15,7 @@ import (
 // A node cannot know whether its directory is the last copy of the data. Messages, help texts and
 // docs must therefore advise moving a directory away, never deleting it.
 func TestNoAdviceToDeleteADirectory(t *testing.T) {
+	enterRepository(t)
 	advice := regexp.MustCompile(`(?i)\b(delete|empty|wipe|erase) (the|its|their|this)( node's)?( data)? director(y|ies)`)
 	skipped := []string{".git", "testdata", "test", "bench", "CHANGELOG.md"}
 	err := filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {

@@ -7,6 +7,7 @@ import (
 	"go/doc/comment"
 	"go/parser"
 	"go/token"
+	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -16,11 +17,13 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // docs/internals/architecture.md lists each source file of the root package and each package of the
 // command. Each path that it names exists.
 func TestArchitectureIsComplete(t *testing.T) {
+	enterRepository(t)
 	page, err := os.ReadFile("docs/internals/architecture.md")
 	require.NoError(t, err)
 	named := map[string]bool{}
@@ -52,6 +55,7 @@ func TestArchitectureIsComplete(t *testing.T) {
 // Each function in the walkthrough tables of docs/internals/architecture.md is declared in the file
 // that its row names.
 func TestArchitectureNamesFunctions(t *testing.T) {
+	enterRepository(t)
 	page, err := os.ReadFile("docs/internals/architecture.md")
 	require.NoError(t, err)
 	rows := regexp.MustCompile("(?m)^\\| `(\\w+)\\.(\\w+)` \\| `([a-z_/]+\\.go)` \\|").FindAllStringSubmatch(string(page), -1)
@@ -72,6 +76,8 @@ func TestArchitectureNamesFunctions(t *testing.T) {
 
 // doc.go names each exported type and each public package.
 func TestPackageCommentIsComplete(t *testing.T) {
+	testmode.OnlyFull(t)
+	enterRepository(t)
 	comment, err := os.ReadFile("doc.go")
 	require.NoError(t, err)
 	var names []string
@@ -100,7 +106,8 @@ func TestPackageCommentIsComplete(t *testing.T) {
 // Each link to a name in a doc comment, such as [DB.Put], has a target. go doc shows a dead link
 // as plain text, and reports nothing.
 func TestDocLinks(t *testing.T) {
-	t.Parallel()
+	testmode.OnlyFull(t)
+	enterRepository(t)
 	packages := map[string]*doc.Package{}
 	comments := map[string][]string{}
 	for _, path := range goList(t, "./...") {
@@ -168,4 +175,35 @@ func declares(pkg *doc.Package, typeName, name string) (found bool) {
 		})
 	}
 	return found
+}
+
+// The tests that the pages name exist, and so do the flags and variables of their commands.
+func TestPagesNameExistingTests(t *testing.T) {
+	enterRepository(t)
+	definition := regexp.MustCompile(`func (Test\w+)\(|flag\.\w+\("(\w+\.\w+)"|Getenv\("(SKIFF_TEST_\w+)"`)
+	defined := map[string]bool{
+		"rapid.checks": true, // a flag of a library
+		"TestOrders":   true, // the reader's test in docs/testing.md
+		"TestUpstream": true, // a prefix for -run
+	}
+	require.NoError(t, filepath.WalkDir(".", func(path string, _ fs.DirEntry, err error) error {
+		if err != nil || filepath.Ext(path) != ".go" {
+			return err
+		}
+		source, err := os.ReadFile(path)
+		for _, m := range definition.FindAllSubmatch(source, -1) {
+			defined[string(slices.Concat(m[1:]...))] = true
+		}
+		return err
+	}))
+	use := regexp.MustCompile("\\b(Test[A-Z]\\w+)[`$' /]|[ `]-([a-z]{2,}\\.[a-z]+)\\b|\\b(SKIFF_TEST_\\w+)")
+	for _, page := range append(pages(t), "CONTRIBUTING.md") {
+		text, err := os.ReadFile(page)
+		require.NoError(t, err)
+		for _, m := range use.FindAllSubmatch(text, -1) {
+			if name := string(slices.Concat(m[1:]...)); !defined[name] {
+				t.Errorf("%s names %s, which does not exist", page, name)
+			}
+		}
+	}
 }

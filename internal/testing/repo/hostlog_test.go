@@ -31,7 +31,7 @@ func main() {
 // TestImportLeavesLoggingAlone compares a program that imports the public packages with one that
 // does not.
 func TestImportLeavesLoggingAlone(t *testing.T) {
-	t.Parallel()
+	enterRepository(t)
 	buildsPrograms(t)
 	testmode.OnlyDeep(t)
 	without := loggingWith(t, "")

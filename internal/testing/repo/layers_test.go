@@ -10,12 +10,14 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 const module = "github.com/skiffdb/skiff"
 
 // Each package imports only the layers that internal/README.md allows. Tests may import anything.
 func TestLayers(t *testing.T) {
+	enterRepository(t)
 	allowed := allowedImports(t)
 	for _, line := range goList(t, "-f", "{{.ImportPath}} {{join .Imports \" \"}}", "./...") {
 		paths := strings.Fields(line)
@@ -33,6 +35,7 @@ func TestLayers(t *testing.T) {
 
 // internal/README.md lists the packages of each folder, and no others.
 func TestLayersListTheirPackages(t *testing.T) {
+	enterRepository(t)
 	var listed []string
 	for _, row := range layerRows(t, 2) {
 		for _, name := range quotedNames(row[1]) {
@@ -53,6 +56,8 @@ func TestLayersListTheirPackages(t *testing.T) {
 
 // Only package testmode turns syncs off, and no package that users can import or build links it.
 func TestOnlyTestsSkipSyncs(t *testing.T) {
+	testmode.OnlyFull(t)
+	enterRepository(t)
 	const testmode = "internal/testing/testmode"
 	for _, line := range goList(t, "-f", "{{.ImportPath}} {{join .Deps \" \"}}", "./...") {
 		paths := strings.Fields(line)
@@ -75,6 +80,7 @@ func TestOnlyTestsSkipSyncs(t *testing.T) {
 // Every program that imports package skiff links these modules. Add a module only for a good
 // reason.
 func TestLinkedModules(t *testing.T) {
+	enterRepository(t)
 	want := strings.Fields(`
 		github.com/KimMachineGun/automemlimit github.com/pbnjay/memory
 		github.com/hashicorp/raft-boltdb/v2 github.com/boltdb/bolt

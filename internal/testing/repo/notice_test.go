@@ -12,7 +12,7 @@ import (
 
 // NOTICE lists each module that the library, the skiff command and skiffprom link.
 func TestNoticeNamesEachModule(t *testing.T) {
-	t.Parallel()
+	enterRepository(t)
 	notice, err := os.ReadFile("NOTICE")
 	require.NoError(t, err)
 	words := strings.Fields(string(notice))

@@ -93,7 +93,7 @@ func use(...any) {}
 `
 
 func TestReadmeGo(t *testing.T) {
-	t.Parallel()
+	enterRepository(t)
 	buildsPrograms(t)
 	var blocks []string
 	for _, page := range pages(t) {
@@ -192,6 +192,7 @@ await() {
 // TestReadmeShell runs the shell blocks of README.md and docs. The README's first two blocks are
 // special: the demo runs separately with scripted input, and go test is already running.
 func TestReadmeShell(t *testing.T) {
+	enterRepository(t)
 	buildsPrograms(t)
 	testmode.OnlyDeep(t)
 	if _, err := exec.LookPath("bash"); err != nil {
@@ -392,7 +393,7 @@ skiff put user/1 Ada --node 127.0.0.1:9490
 
 // TestLinks checks that each Markdown link to another page or a heading has a target.
 func TestLinks(t *testing.T) {
-	t.Parallel()
+	enterRepository(t)
 	anchors := func(page string) string {
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
@@ -430,6 +431,7 @@ func TestLinks(t *testing.T) {
 
 // The two index pages link each page of the manual, and each example.
 func TestIndexesAreComplete(t *testing.T) {
+	enterRepository(t)
 	examples, err := filepath.Glob("examples/*")
 	require.NoError(t, err)
 	for index, paths := range map[string][]string{"docs/README.md": pages(t), "examples/README.md": examples} {

@@ -24,6 +24,7 @@ cat $output && ! grep -q FAIL $output
 // The gate and scripts/deep repeat a package after the race detector's crash. Only the gate retries
 // failed tests, and only those that may be flaky.
 func TestScriptsRetry(t *testing.T) {
+	enterRepository(t)
 	const (
 		gate, deep = "crash|tests", "crash" // their values of repeat_after
 

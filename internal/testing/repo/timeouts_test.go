@@ -13,6 +13,7 @@ import (
 // A timer that waits for a peer must allow for a busy process, with sched.Extend or sched.WithTimeout.
 // A line that must not do so gives its reason after "no grace:".
 func TestTimeoutsHaveGrace(t *testing.T) {
+	enterRepository(t)
 	timer := regexp.MustCompile(`(context\.WithTimeout\w*|time\.(After|NewTimer)|time\.Now\(\)\.Add)\(.*\b(RPCTimeout|HeartbeatTimeout|[tT]imeout)\b`)
 	for _, path := range goList(t, ".", "./internal/client/...", "./internal/consensus/...", "./internal/membership/...", "./internal/node/...", "./internal/rpc/...") {
 		files, err := filepath.Glob(filepath.Join(".", strings.TrimPrefix(path, module), "*.go"))
