@@ -295,7 +295,6 @@ func TestViewLost(t *testing.T) {
 // TestDialOfAnotherService dials other services. Dial soon returns an error with the reason.
 func TestDialOfAnotherService(t *testing.T) {
 	t.Parallel()
-	network := memnet.New()
 	for i, foreign := range []struct {
 		name   string
 		answer func(net.Conn)
@@ -312,16 +311,18 @@ func TestDialOfAnotherService(t *testing.T) {
 		{"a handshake and then silence", shakeHandsAndWait, skiff.ErrUnreachable},
 	} {
 		t.Run(foreign.name, func(t *testing.T) {
-			address := fmt.Sprintf("/ip4/10.0.1.%d/tcp/80", i)
-			if foreign.answer != nil {
-				serveForeign(t, network, address, foreign.answer)
-			}
-			_, err := skiff.Dial(clustertest.Context(t), []string{address}, skiff.DialOptions{
-				Transport: network.Host("client"), RPCTimeout: 50 * time.Millisecond, RequestTimeout: 50 * time.Millisecond,
+			synctest.Test(t, func(t *testing.T) {
+				network, address := memnet.New(), fmt.Sprintf("/ip4/10.0.1.%d/tcp/80", i)
+				if foreign.answer != nil {
+					serveForeign(t, network, address, foreign.answer)
+				}
+				_, err := skiff.Dial(clustertest.Context(t), []string{address}, skiff.DialOptions{
+					Transport: network.Host("client"), RPCTimeout: 50 * time.Millisecond, RequestTimeout: 50 * time.Millisecond,
+				})
+				if !errors.Is(err, foreign.want) || !strings.Contains(err.Error(), address) {
+					t.Errorf("got %v, want %v", err, foreign.want)
+				}
 			})
-			if !errors.Is(err, foreign.want) || !strings.Contains(err.Error(), address) {
-				t.Errorf("got %v, want %v", err, foreign.want)
-			}
 		})
 	}
 }
