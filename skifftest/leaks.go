@@ -24,6 +24,11 @@ func (l leakDetector) run(fn func()) {
 // waitForExit returns an error with the stacks of the labeled goroutines that have not exited
 // within timeout.
 func (l leakDetector) waitForExit(timeout time.Duration) error {
+	if inBubble() {
+		// Each check formats the stacks of the whole process. So first wait for goleveldb's pool
+		// goroutine, which costs nothing on the fake clock.
+		time.Sleep(time.Second + time.Millisecond)
+	}
 	for begun, wait := time.Now(), time.Millisecond; ; wait *= 2 {
 		stacks := l.remainingStacks()
 		if len(stacks) == 0 {
