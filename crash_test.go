@@ -292,14 +292,11 @@ func crashRand(t *testing.T) *rand.Rand {
 	return rand.New(rand.NewPCG(seed, 2))
 }
 
-// newCrashEffort selects a sample of crash points, which takes seconds. The sample is larger in
-// deep mode. With SKIFF_TEST_LONG it selects all points, which takes minutes.
+// newCrashEffort selects a sample of crash points, which takes seconds. In deep mode it selects all
+// points, which takes minutes.
 func newCrashEffort() crashEffort {
-	switch {
-	case os.Getenv("SKIFF_TEST_LONG") != "":
+	if testmode.Deep {
 		return crashEffort{part: 1, others: math.MaxInt, again: 50}
-	case testmode.Deep:
-		return crashEffort{part: 0.3, others: 30, again: 60}
 	}
 	return crashEffort{part: 0.05, others: 10, again: 60}
 }
