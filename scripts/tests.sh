@@ -9,6 +9,9 @@ repeat_after=crash
 # The packages that passed only when they ran again.
 repeated=()
 
+# A line for each package that has passed: its seconds, its name, and "-race" if that was set.
+passed=
+
 # causes reads the output of "go test", and prints one line for each failed package:
 #
 #   PACKAGE crash       the race detector crashed in a synctest bubble (golang/go#78156), and no test failed
@@ -29,15 +32,20 @@ causes() {
     /^(ok|FAIL)[ \t]/ { final = crash = failed = 0; tests = "" }'
 }
 
-# attempt runs "go test" once. It sets $failed to the output of causes.
+# attempt runs "go test" once. It sets $failed to the output of causes, and extends $passed.
 attempt() {
-  local log code=0
+  local log code=0 race=
   log=$(mktemp)
   go test -count=1 "$@" 2>&1 </dev/null | tee "$log" || code=1
   failed=$(causes <"$log")
+  [[ " $* " != *" -race "* ]] || race=-race
+  passed+=$(awk -v race="$race" '/^ok[ \t].*[0-9]s$/ { print $3 + 0, $2, race }' "$log")$'\n'
   rm "$log"
   return $code
 }
+
+# slowest prints the $1 packages that have taken longest.
+slowest() { sort -rn <<<"$passed" | awk -v n="$1" 'NF && NR <= n { printf "%5.0f s  %s %s\n", $1, $2, $3 }'; }
 
 # may_repeat succeeds if all failures of the last attempt have a cause in $repeat_after.
 may_repeat() { ! grep -vE "^[^ ]+ ($repeat_after)( |\$)" <<<"$failed"; }
