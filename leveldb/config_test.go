@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // These tests change the process-wide configuration, so they do not run in parallel.
@@ -135,6 +136,7 @@ func TestLimitErrorsNameVariables(t *testing.T) {
 
 // An import that looks each key up before it writes it exceeds a Node's default MaxReadSet.
 func TestDefaultReadSetHoldsAnImport(t *testing.T) {
+	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		db := newMachinesOn(t, memnet.New(), 1).openOne(0, nil)
 		defer db.Close()

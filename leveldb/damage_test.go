@@ -118,6 +118,7 @@ func TestCounterSurvivesDamage(t *testing.T) {
 
 // A read of repairable damage never fails while the program runs, whichever way it reads.
 func TestReadOfDamageWaitsForLoss(t *testing.T) {
+	testmode.OnlyFull(t)
 	key := []byte(coldKey)
 	seek := func(r Reader) {
 		it := r.NewIterator(nil, nil)

@@ -18,6 +18,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // onNewMachines runs a test in a bubble, with machines configured as by ReplicateOne. No machine
@@ -247,6 +248,7 @@ func onWaitingMachines(t *testing.T, test func(t *testing.T, m *machines, active
 
 // The lock of WaitActive outlives its context, and stays until Close, even with a read-only handle.
 func TestWaitActiveKeepsLock(t *testing.T) {
+	testmode.OnlyFull(t)
 	onWaitingMachines(t, func(t *testing.T, m *machines, active int, cancel [3]context.CancelFunc, results <-chan error) {
 		cancel[active]()
 		require.NoError(t, m.member(active).Put([]byte("k"), nil, nil))

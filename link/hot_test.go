@@ -70,6 +70,7 @@ const million = 1_000_000
 
 // Two clusters add to one counter without a pause, and each receives the other's additions.
 func TestHotCounterInBothClusters(t *testing.T) {
+	testmode.OnlyFull(t)
 	for delay, interval := range map[time.Duration]time.Duration{wanDelay: time.Second / 10, 150 * time.Millisecond: time.Second / 2} {
 		t.Run(delay.String(), func(t *testing.T) {
 			t.Parallel()
@@ -212,6 +213,7 @@ func TestLagOfHotUnits(t *testing.T) {
 
 // A key that is rewritten without a pause is replicated meanwhile, in order and without conflicts.
 func TestHotKeyIsReplicated(t *testing.T) {
+	testmode.OnlyFull(t)
 	for _, isNew := range []bool{true, false} {
 		t.Run(fmt.Sprint("new=", isNew), func(t *testing.T) {
 			t.Parallel()

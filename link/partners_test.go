@@ -169,6 +169,7 @@ func TestOfflinePartner(t *testing.T) {
 // If an unknown cluster answers at a partner's address, nothing replicates until the partner is
 // added again.
 func TestStranger(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())

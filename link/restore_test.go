@@ -44,6 +44,7 @@ func TestRestoredAfterOneRun(t *testing.T) {
 
 // A link that runs in another process detects a rollback.
 func TestRestoredWhileRunning(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)

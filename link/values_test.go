@@ -171,6 +171,7 @@ func TestKeepBothOfUsersJSON(t *testing.T) {
 
 // A group gets the time of its last write, even if that is in a later batch than its first.
 func TestGroupGetsTimeOfLastWrite(t *testing.T) {
+	testmode.OnlyFull(t)
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		o := link.Options{Group: func(key []byte) []byte {
 			if key[0] == 'g' {

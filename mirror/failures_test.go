@@ -50,6 +50,7 @@ func (p *pair) state() mirror.Status {
 
 // The status shows when a mirror stopped, or why it is stalled.
 func TestStatusOfStoppedMirror(t *testing.T) {
+	testmode.OnlyFull(t)
 	run(t, 1, func(p *pair) {
 		p.put(p.source, "a", "1")
 		require.NoError(p.t, p.once(mirror.Options{}))

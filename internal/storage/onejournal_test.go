@@ -13,6 +13,7 @@ import (
 // After any crash, the store can be opened read-only, however many journals there are, and however
 // many of them were already flushed to tables.
 func TestReadOnlyOpenAfterCrash(t *testing.T) {
+	testmode.OnlyFull(t)
 	testmode.NoRetry(t)
 	for name, h := range histories() {
 		t.Run(name, func(t *testing.T) {

@@ -161,6 +161,7 @@ func TestReclaimingKeepsUpWithAWriter(t *testing.T) {
 // A survey of values of 8 MiB reads each of them twice: in its table, and as the key's current
 // value. The store must not repeat that, and must still notice when such a value becomes garbage.
 func TestLargeValuesAreNotReadRepeatedly(t *testing.T) {
+	testmode.OnlyFull(t)
 	const scale, size, count = 128, 8 << 20, 48
 	for name, wait := range map[string]func(scaledStore){
 		"routine":   func(s scaledStore) { s.idle(time.Minute, false) },
@@ -206,6 +207,7 @@ func TestLargeValuesAreNotReadRepeatedly(t *testing.T) {
 // An iterator reads the deleted values before its first key. They are too few for the sweep, and
 // too small a part of the store to matter for its size.
 func TestDrainedQueueBecomesFast(t *testing.T) {
+	testmode.OnlyFull(t)
 	const scale, size = 256, 512 << 10
 	for _, test := range []struct {
 		name           string

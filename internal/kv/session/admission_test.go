@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/limiter"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // steadyWriter is a writer whose leader commits a fixed number of writes per second, in order.
@@ -117,6 +118,7 @@ func (w *steadyWriter) offer(calls *sync.WaitGroup, perSecond int, d time.Durati
 // The first groups are large, and are abandoned. The leader still works on them while the writer measures
 // its round trip. If that counted, the window would hold more than the callers wait for.
 func TestOverloadAfterAbandonedGroups(t *testing.T) {
+	testmode.OnlyFull(t)
 	for capacity, valueBytes := range map[int]int{200: 1000, 1000: 500} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newSteadyWriter(t, time.Duration(capacity))
@@ -132,6 +134,7 @@ func TestOverloadAfterAbandonedGroups(t *testing.T) {
 }
 
 func TestOverloadRefusesExcessCallers(t *testing.T) {
+	testmode.OnlyFull(t)
 	synctest.Test(t, func(t *testing.T) {
 		const capacity = 5000
 		w := newSteadyWriter(t, capacity)
@@ -169,6 +172,7 @@ func TestFloodBrieflyOutlastsItsCallers(t *testing.T) {
 // The callers need half of their timeout. Their refusals must neither sustain the bound, nor let them
 // spin, which would stop the bubble's clock.
 func TestClosedLoopRecoversFromStall(t *testing.T) {
+	testmode.OnlyFull(t)
 	for _, backoff := range []time.Duration{0, 500 * time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {
 			const callers, capacity, timeout = 6000, 3000, 4 * time.Second

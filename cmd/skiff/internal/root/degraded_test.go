@@ -18,6 +18,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/lock"
 	"github.com/skiffdb/skiff/mirror"
@@ -240,8 +241,11 @@ func (s *site) setFree(bytes int64, machines ...int) {
 func TestFeaturesInDegradedModes(t *testing.T) {
 	t.Parallel()
 	documented := documentedOutcomes(t)
-	for _, mode := range degradedModes {
+	for i, mode := range degradedModes {
 		t.Run(mode.name, func(t *testing.T) {
+			if i > 0 {
+				testmode.OnlyFull(t)
+			}
 			t.Parallel()
 			clustertest.Bubble(t, func(t *testing.T) {
 				s := newSite(t)
@@ -279,6 +283,7 @@ func TestFeaturesInDegradedModes(t *testing.T) {
 // "del --prefix" outlasts its request timeout when the disks fill up after its first batches, and
 // the nodes need time to reclaim the space.
 func TestDelPrefixWaitsForSpace(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		const fullFor = 45 * time.Second

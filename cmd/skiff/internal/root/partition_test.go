@@ -8,11 +8,13 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/rpc/address"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
 // Commands ask whether a node is running only if they cannot reach it either.
 func TestNodeThatOnlyTheLeaderCannotReach(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, test := range []struct {
 		command string

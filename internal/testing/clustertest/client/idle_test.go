@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // An idle client closes its connection, and reconnects when it is used again. An open read view
@@ -78,6 +79,7 @@ func TestIdleClientHasNoConnection(t *testing.T) {
 
 // A node closes a connection that sends nothing or an incomplete request, and releases its memory.
 func TestStalledClientsAreDisconnected(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	frame := func(typ byte, rest ...byte) []byte { // a frame with request ID 1
 		return slices.Concat(binary.BigEndian.AppendUint32(nil, uint32(9+len(rest))), []byte{typ, 0, 0, 0, 0, 0, 0, 0, 1}, rest)

@@ -22,6 +22,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // lateLog delays each write by a fixed time, regardless of its number of entries.
@@ -38,6 +39,7 @@ func (l lateLog) StoreLogs(logs []*raft.Log) error {
 // TestThousandsOfClientsOnSlowDisks uses slow disks, so that requests queue for longer than
 // RPCTimeout and an election. No client may get ErrNoLeader.
 func TestThousandsOfClientsOnSlowDisks(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		const clients = 5000

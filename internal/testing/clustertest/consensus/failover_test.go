@@ -22,6 +22,7 @@ var productionTiming = skifftest.WithOptions(func(_ int, o *skiff.Options) { o.T
 // A put at a follower succeeds soon after HeartbeatTimeout, 500 ms, has passed since the leader was
 // killed. Between distant members, split votes would add seconds.
 func TestFailoverTime(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	const ms = time.Millisecond
 	for i, test := range []struct {

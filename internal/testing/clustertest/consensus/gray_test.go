@@ -124,6 +124,7 @@ func TestLeaderThatSteppedAsideWaitsForSuccessor(t *testing.T) {
 // A leader with a small MTU stays if the other nodes could not elect a successor. It can still
 // serve stale reads and status reports.
 func TestLeaderWithSmallMTUStaysIfOthersHaveNoQuorum(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)

@@ -55,6 +55,7 @@ func TestLargeWritesDoNotWaitForTimer(t *testing.T) {
 // A fault strikes when the followers have only some parts of a split request. All members end up
 // with the same data, which includes each acknowledged write.
 func TestFaultDuringLargeWrites(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	testmode.NoRetry(t)
 	for name, fault := range map[string]func(c *skifftest.Cluster, leader, follower int) (undo func()){

@@ -185,6 +185,7 @@ func TestPutsBetweenRegionsWithFastSyncs(t *testing.T) {
 // Writes arrive twice as fast as a link of 5 Mbit/s carries them. They must queue at the leader, and
 // not on the link, where heartbeats would wait behind them.
 func TestOverloadedLinkCausesNoElection(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const bandwidth, rate, seconds = 5_000_000 / 8, 300, 4

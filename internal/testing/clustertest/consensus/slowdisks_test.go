@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // slowDisk delays the writes of raft's stores: one fsync for the log, and two for each write of
@@ -107,6 +108,7 @@ func (c *slowCluster) keepWriting(node int) (stop func()) {
 // When each fsync takes seconds, the cluster still elects a stable leader. Writes are slow, but
 // reads are not.
 func TestAllDisksAreSlow(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, test := range []struct {
 		slow, nodes int

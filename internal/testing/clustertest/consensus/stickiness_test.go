@@ -10,11 +10,13 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // After the leader is lost, the first candidate usually wins, even though the other nodes' election
 // timeouts have not expired yet. It loses only if another node has received a later heartbeat.
 func TestFirstCandidateIsElected(t *testing.T) {
+	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.StartWithFixedLeader(t, nil)
 		c.EndHeartbeats()

@@ -19,6 +19,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 func cancelled() context.Context {
@@ -30,6 +31,7 @@ func cancelled() context.Context {
 // TestBatchIsAtomicOnEveryNode runs writers that set ten keys to the same value in one batch. No
 // reader may see different values.
 func TestBatchIsAtomicOnEveryNode(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	const batches = 30
 	c := clustertest.New(t, 3, clustertest.InMemory)

@@ -6,11 +6,13 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // A leader that is paused for less than HeartbeatTimeout, like a CPU-starved process, stays the
 // leader.
 func TestShortPauseCausesNoElection(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) { o.InMemory, o.HeartbeatTimeout = true, 500*time.Millisecond })

@@ -383,6 +383,7 @@ func testReplacement(t *testing.T, leads bool) {
 // must not credit it with the entries that the removed member had acknowledged. The node would
 // conclude that it was rolled back.
 func TestReusedAddressInheritsNoProgress(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, successor := range []string{"wiped node", "moved member"} {
 		t.Run(successor, func(t *testing.T) {

@@ -138,6 +138,7 @@ func TestDiscoveredNodesBootstrap(t *testing.T) {
 // against adding a spare machine. If one is added anyway, the three bootstrap a new cluster. The
 // error on the node with the data explains how to restore the cluster from its data.
 func TestSpareMachineBootstrapsNewCluster(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Prepare(t, 4, nil)
@@ -470,7 +471,7 @@ func TestHangingDiscoverer(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.New(t, 1, nil)
+		c := clustertest.New(t, 1, func(o *skiff.Options) { o.HeartbeatTimeout = 5 * time.Second }) // for a cheap hour
 		var mu sync.Mutex
 		calls, release := 0, make(chan struct{})
 		c.Reserve(func(o *skiff.Options) {
@@ -547,6 +548,7 @@ func TestMoveAfterBootstrapAgreement(t *testing.T) {
 // An initial member is lost after the bootstrap agreement, and a new machine replaces it. The only
 // fix is to wipe the data directories, and all nodes report that.
 func TestAdviceAfterBootstrapAgreement(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := withAgreed(t, map[int][]int{1: {0, 1, 2}, 2: {0, 1, 2}})

@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // A cluster grows from one node to five during writes. Each node is added through another member,
@@ -440,6 +441,7 @@ func TestLeaveOnStopRefused(t *testing.T) {
 // A node with LeaveOnStop that gets no reply still stops within a bounded time. It may or may not
 // have been removed; either way it is a member again after a restart.
 func TestLeaveOnStopOfIsolatedNode(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) { o.RequestTimeout = time.Second })

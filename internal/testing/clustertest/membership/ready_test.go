@@ -93,6 +93,7 @@ func TestNodeCatchesUp(t *testing.T) {
 
 // A restarted node becomes ready even while the cluster is under load.
 func TestNodeIsReadyUnderLoad(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
@@ -111,6 +112,7 @@ func TestNodeIsReadyUnderLoad(t *testing.T) {
 // A joining node is ready once it is a voter. Without a quorum, WaitReady returns ErrNoLeader when
 // its context expires.
 func TestJoiningNodeIsReadyWithItsVote(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)

@@ -188,6 +188,7 @@ func TestNearZeroEveryWriteIsRefused(t *testing.T) {
 // Another program fills the disks of an idle cluster. Any log entry would then stop the nodes, even
 // one that opens or closes a session. Refusals arrive before short timeouts.
 func TestRefusalsOnFullDisksStopNoNode(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
@@ -235,6 +236,9 @@ func TestDeleteRangeWaitsForSpace(t *testing.T) {
 		"timeout":            {fullFor: 2 * time.Minute, timeout: 30 * time.Second, want: []error{skiff.ErrNoSpace, context.DeadlineExceeded}},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if test.want != nil {
+				testmode.OnlyFull(t)
+			}
 			synctest.Test(t, func(t *testing.T) {
 				const keys = 200 // of 10 kB, which takes 16 batches
 				c := skifftest.New(t, 3, skifftest.WithOptions(func(_ int, o *skiff.Options) {
@@ -283,6 +287,7 @@ func TestDeleteRangeWaitsForSpace(t *testing.T) {
 // Below its disk reserve a node truncates its Raft log, but keeps the entries that a reachable
 // member lacks.
 func TestFullDiskTruncatesTheLog(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)

@@ -163,6 +163,7 @@ func TestDamagedSingleNodeAdvisesRestore(t *testing.T) {
 // A damaged node emits Repairable only when the cluster has a quorum without it. Two damaged nodes
 // do not count on each other, so they restart in sequence.
 func TestTwoDamagedReplicasRestartInSequence(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := newCorruptibleCluster(t, 3, nil)

@@ -10,11 +10,13 @@ import (
 	"github.com/skiffdb/skiff/backup"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // Two of three voters are lost, the third becomes a new cluster, and the two return. Both sides
 // serve, and report each other until one has joined the other.
 func TestReturningMajorityIsReported(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, remake := range map[string]func(c *clustertest.Cluster, file []byte){
 		"recover": func(c *clustertest.Cluster, _ []byte) { c.Recover(0) },

@@ -18,6 +18,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // onBadSectors returns a cluster on simulated disks, in which the key "k" is in an SSTable and is
@@ -84,6 +85,7 @@ func TestBadSectorIsRepaired(t *testing.T) {
 // Shared storage is temporarily offline, so no replica is a healthy source. The damage records must
 // clear by themselves, but only once the disks work again.
 func TestTransientReadErrorsOnAllNodes(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, value := onBadSectors(t)
