@@ -22,7 +22,7 @@ func (s *Store) CompactRange(r util.Range) error {
 	}
 	users := keyspace.Users.Range(nil)
 	allUsers := bytes.Compare(r.Start, users.Start) <= 0 && (r.Limit == nil || bytes.Compare(r.Limit, users.Limit) >= 0)
-	if err := s.compactInParts(r, maxCompaction); err != nil || !allUsers {
+	if err := s.compactInParts(r, s.partSize()); err != nil || !allUsers {
 		return err
 	}
 	parts, _ := s.planReclaim(s.eagerPolicy()) // the scrub reports a table that is unreadable
@@ -89,11 +89,21 @@ func (s *Store) compact(r util.Range) error {
 		// call returns the corruption error.
 		err = s.db.CompactRange(r)
 	}
+	s.recordOverrun(err)
 	return err
 }
 
 // maxCompaction is the approximate number of bytes that are compacted at a time.
 const maxCompaction = 32 << 20
+
+// partSize returns maxCompaction, or less on a nearly full disk: if the tables are smaller than the
+// default, so is the space that checkSpace requires.
+func (s *Store) partSize() int64 {
+	if free, known := s.free(); known {
+		return min(maxCompaction, max(4*s.tableSize, free/4))
+	}
+	return maxCompaction
+}
 
 // endOfPart splits a range for compaction. It returns the limit of the first part, and whether more
 // parts follow. It aims at a part of between maxBytes/2 and maxBytes.

@@ -190,16 +190,17 @@ func (s *Store) rangesToSweep() (ranges []util.Range) {
 	budgetPerKey := int64(stride) * bytesPerDeletion
 	slices.Sort(keys)
 	var dense []string
-	lastRangeSize := int64(maxCompaction) // in bytes; a full range makes the next group start a new one
+	partSize := s.partSize()
+	lastRangeSize := partSize // in bytes; a full range makes the next group start a new one
 	for group := range slices.Chunk(keys, deletionGroup) {
 		r := util.Range{Start: []byte(group[0]), Limit: append([]byte(group[len(group)-1]), 0)}
 		sizes, err := s.db.SizeOf([]util.Range{r})
 		if err != nil || sizes.Sum() > budgetPerKey*int64(len(group)) {
-			lastRangeSize = maxCompaction // too few tombstones: skip this group, and end the range
+			lastRangeSize = partSize // too few tombstones: skip this group, and end the range
 			continue
 		}
 		dense = append(dense, group...)
-		if lastRangeSize < maxCompaction {
+		if lastRangeSize < partSize {
 			ranges[len(ranges)-1].Limit = r.Limit
 			lastRangeSize += sizes.Sum()
 		} else {

@@ -7,9 +7,11 @@ import (
 	"io"
 	"math/rand/v2"
 	"slices"
+	"sort"
 	"strings"
 	"sync/atomic"
 
+	"github.com/golang/snappy"
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/storage"
@@ -112,15 +114,18 @@ func (s *Store) sampleBlock(r io.ReaderAt, h blockHandle) (entry sample, err err
 	if err != nil {
 		return entry, err
 	}
-	entry.key = key[:len(key)-keyTrailer]
-	if entry.tombstone = key[len(entry.key)] == 0; entry.tombstone {
+	entry.key = string(key[:len(key)-keyTrailer])
+	if entry.tombstone = isTombstone(key); entry.tombstone {
 		entry.garbage = true
 		return entry, nil
 	}
 	entry.writes = s.samples.watch(entry.key) // before the lookup, so that no write is missed
-	entry.garbage, err = s.isObsolete(entry.key, value)
+	entry.garbage, err = s.isObsolete([]byte(entry.key), value, &opt.ReadOptions{DontFillCache: true})
 	return entry, err
 }
+
+// isTombstone reports whether a table's key, with its trailer, marks a deletion.
+func isTombstone(key []byte) bool { return key[len(key)-keyTrailer] == 0 }
 
 // countingReader adds the bytes that it reads to a counter.
 type countingReader struct {
@@ -135,35 +140,50 @@ func (c countingReader) ReadAt(b []byte, at int64) (int, error) {
 	return n, err
 }
 
-// randomEntry returns an entry of a data block, with a probability in proportion to its size. The
+// randomEntry returns an entry of a data block, with a probability in proportion to its size on the
+// disk. By their uncompressed size, values that compress well would stand for their neighbors. The
 // key includes its trailer.
-func randomEntry(r io.ReaderAt, h blockHandle) (key string, value []byte, err error) {
+func randomEntry(r io.ReaderAt, h blockHandle) (key, value []byte, err error) {
 	block, err := readBlock(r, h, maxBlockSize)
 	if err != nil {
-		return "", nil, err
+		return nil, nil, err
 	}
-	var total int64
+	var keys []string
+	var values [][]byte
 	err = eachEntry(block, func(k string, v []byte) error {
-		size := int64(1 + len(k) + len(v))
-		if total += size; rand.N(total) < size { // reservoir sampling
-			key, value = k, v
-		}
+		keys, values = append(keys, k), append(values, v)
 		return nil
 	})
-	if err == nil && len(key) < keyTrailer {
-		err = errors.New("block has no valid key")
+	if err != nil || len(keys) == 0 {
+		return nil, nil, cmp.Or(err, errNoKey)
 	}
-	return key, value, err
+	// Find the entry that has a random stored byte. Only the last entry can be larger than a block,
+	// and the search never compresses that one.
+	at, compressed := rand.N(int(h.length)), len(block) != int(h.length)
+	i := sort.Search(len(keys)-1, func(i int) bool {
+		start := cap(block) - cap(values[i]) // the values are slices of the block
+		upToEntry := block[:start+len(values[i])]
+		if compressed {
+			upToEntry = snappy.Encode(nil, upToEntry)
+		}
+		return len(upToEntry) > at
+	})
+	if len(keys[i]) < keyTrailer {
+		return nil, nil, errNoKey
+	}
+	return []byte(keys[i]), values[i], nil
 }
+
+var errNoKey = errors.New("block has no valid key")
 
 // isObsolete reports whether a key has been deleted or overwritten since it had a stored value.
 // Equal user values differ by their version.
-func (s *Store) isObsolete(key string, stored []byte) (bool, error) {
+func (s *Store) isObsolete(key, stored []byte, ro *opt.ReadOptions) (bool, error) {
 	if err := s.rlockIfOpen(); err != nil {
 		return false, err
 	}
 	defer s.mu.RUnlock()
-	current, err := s.db.Get([]byte(key), &opt.ReadOptions{DontFillCache: true})
+	current, err := s.db.Get(key, ro)
 	if err == leveldb.ErrNotFound {
 		return true, nil
 	}

@@ -37,9 +37,13 @@ type smallStore struct {
 }
 
 func withSmallStore(t *testing.T, test func(*smallStore)) {
+	withSmallStoreOn(t, newMemoryFiles(), test)
+}
+
+func withSmallStoreOn(t *testing.T, files Files, test func(*smallStore)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &smallStore{t: t, random: rand.NewChaCha8([32]byte{}), want: map[string][]byte{}}
-		s.open(newMemoryFiles())
+		s.open(files)
 		defer time.Sleep(time.Minute) // one goleveldb goroutine briefly outlives Close
 		defer func() { s.Close() }()
 		test(s)

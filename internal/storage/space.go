@@ -1,9 +1,13 @@
 package storage
 
 import (
+	"errors"
 	"fmt"
+	"slices"
+	"syscall"
 
 	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
@@ -27,14 +31,56 @@ func (s *Store) CompactionSpace() int64 {
 	if s.Stats(&stats) != nil {
 		return 0
 	}
-	return s.largestStep(stats.LevelSizes[:min(firstDeepLevel, len(stats.LevelSizes))].Sum(), stats.LevelSizes.Sum())
+	upperLevels := stats.LevelSizes[:min(firstDeepLevel, len(stats.LevelSizes))].Sum()
+	// Values can compress worse beside new neighbors. The first step needs a margin for that, because
+	// it flushes the memtable, after which goleveldb may insist on the merge at each start.
+	return s.largestStep(upperLevels+upperLevels/4, stats.LevelSizes.Sum())
 }
 
-// largestStep is [Store.CompactionSpace] for given sizes of levels 0 and 1, and of all levels.
-func (s *Store) largestStep(upperLevels, allLevels int64) int64 {
+// largestStep is [Store.CompactionSpace] for a given output of the first step, and size of all levels.
+func (s *Store) largestStep(firstStep, allLevels int64) int64 {
 	// One table, the about levelRatio tables that it overlaps, and two more as a margin.
 	laterStep := min(allLevels, (levelRatio+3)*s.tableSize)
-	return max(upperLevels, laterStep)
+	return max(firstStep, laterStep)
+}
+
+// A step can exceed [Store.CompactionSpace]: it may begin and end with a sparse table that overlaps
+// levelRatio others. If that fills the disk, the node stops. It must not run into the same
+// compaction after each restart. So the store leaves a marker, and asks for more space until a
+// compaction has succeeded.
+
+// overrunMarker is an empty file, which needs no free block. goleveldb ignores it.
+var overrunMarker = storage.FileDesc{Type: storage.TypeTemp}
+
+// overrunFactor covers a part of four tables with levelRatio+2 more at each end: 28 tables, where
+// largestStep expects 13.
+const overrunFactor = 3
+
+// withCaution returns the free space that a compaction requires, given an estimate.
+func (s *Store) withCaution(bytes int64) int64 {
+	if s.overrun.Load() {
+		return overrunFactor * bytes
+	}
+	return bytes
+}
+
+// loadOverrun looks for the marker of an earlier run.
+func (s *Store) loadOverrun() {
+	fds, _ := s.files.List(storage.TypeTemp) // goleveldb has just listed the files
+	s.overrun.Store(slices.Contains(fds, overrunMarker))
+}
+
+// recordOverrun creates or removes the marker, by the result of a manual compaction. It ignores
+// errors: a missing marker costs one more stop, and a leftover one goes after the next start.
+func (s *Store) recordOverrun(result error) {
+	switch {
+	case result == nil && s.overrun.Swap(false):
+		_ = s.files.Remove(overrunMarker)
+	case result != nil && errors.Is(s.failure.get(), syscall.ENOSPC) && !s.overrun.Swap(true):
+		if file, err := s.files.Create(overrunMarker); err == nil {
+			_ = file.Close()
+		}
+	}
 }
 
 // nearlyFull reports whether the free space is less than twice what a compaction needs.
@@ -50,7 +96,7 @@ func (s *Store) checkSpace() error {
 	if !known {
 		return nil
 	}
-	if need := s.CompactionSpace() + s.Unflushed(); need > free && !s.Closed() {
+	if need := s.withCaution(s.CompactionSpace()) + s.Unflushed(); need > free && !s.Closed() {
 		return fmt.Errorf("%w: one step of the compaction needs up to %d MiB in %s, which has %d MiB free; "+
 			"retry when background compactions have finished, close open snapshots and iterators, lower --trailing-bytes, "+
 			"or free other space on that disk", errs.ErrNoSpace, need>>20+1, s.path, free>>20)
@@ -62,24 +108,34 @@ func (s *Store) checkSpace() error {
 //
 // checkSpace assumes that a compaction writes as much as it reads. So it would refuse for good the
 // compaction that frees the space, after a lagging node has applied many deletions at once.
+//
+// Invariant: the merge starts only if its measured output fits, never on an estimate alone.
 func (s *Store) makeSpace() error {
 	if s.checkSpace() == nil {
 		return nil
 	}
 	unflushed := s.Unflushed() // before the survey, so that a flush in between is not missed
 	v, err := s.survey(0)
-	complete := err == nil && len(v) > 0 // the scrub reports a table that is unreadable
-	// An open snapshot may pin the obsolete values. One that is opened after the survey cannot.
-	if !complete || len(openViews[*Snapshot](s)) > 0 {
-		return nil
-	}
 	upperLevels, allLevels, dropped := v.mergeSizes()
-	if free, _ := s.free(); dropped <= 0 || s.largestStep(upperLevels-dropped, allLevels-dropped)+unflushed > free {
+	fits := func(output int64) bool {
+		free, _ := s.free()
+		need := s.withCaution(s.largestStep(output, allLevels-upperLevels+output)) + unflushed
+		// An open snapshot may pin the obsolete values. One that is opened after the dry run cannot.
+		return need <= free && len(openViews[*Snapshot](s)) == 0
+	}
+	// The cached samples spare a node that stays full a dry run in each round. The scrub reports a
+	// table that is unreadable.
+	if err != nil || dropped <= 0 || !fits(upperLevels-dropped) {
 		return nil
 	}
-	// Extend level 0 past the last sample, so that the merge includes each table of level 1. The
-	// sample's own key could have a large value, and there is no space for another copy.
-	if err := s.rewrite([]byte(v[len(v)-1].key + "\x00")); err != nil {
+	free, _ := s.free()
+	output, lastKey, err := s.dryRunMerge(free)
+	if margin := output / 8; err != nil || !fits(output+margin) { // for the writes during the merge
+		return nil //nolint:nilerr // checkSpace gives the reason
+	}
+	// Extend level 0 past the last key, so that the merge includes each table of level 1. That key
+	// itself could have a large value, and there is no space for another copy.
+	if err := s.rewrite(append(lastKey, 0)); err != nil {
 		return err
 	}
 	return s.mergeLevel0()

@@ -2,6 +2,7 @@ package storage
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -90,4 +91,29 @@ func TestMakeSpaceCopiesALargeValueOnce(t *testing.T) {
 		}
 		s.wantAtMost(s.live() + smallTable/8)
 	})
+}
+
+// Deleted values that compress well are most of the entries' bytes, but little of the disk.
+func TestMakeSpaceCountsStoredBytes(t *testing.T) {
+	withSmallStore(t, func(s *smallStore) {
+		var deleted []string
+		for i := range 24 {
+			deleted = append(deleted, fmt.Sprintf("%02d/log", i))
+			s.set(fmt.Sprintf("%02d/image", i), s.noise(2<<10))
+			s.set(deleted[i], make([]byte, 12<<10))
+		}
+		require.NoError(t, s.CompactRange(util.Range{}))
+		s.setAll(deleted, nil)
+		free := s.live() * 4 / 5
+		s.free = func() (int64, bool) { return free, true }
+		s.wantNoWrite(func() { require.NoError(t, s.makeSpace()) })
+	})
+}
+
+func (s *smallStore) wantNoWrite(during func()) {
+	before := s.diskWrites()
+	during()
+	if written := s.diskWrites() - before; written > 0 {
+		s.t.Errorf("the store wrote %d bytes, want none", written)
+	}
 }

@@ -47,8 +47,11 @@ type Store struct {
 
 	free       func() (bytes int64, known bool) // free space on the store's disk
 	unflushed  *atomic.Int64                    // bytes in the current journal
+	options    *opt.Options                     // those of db; nil in a read-only store
 	tableSize  int64                            // target size of a table, in bytes
 	blockCache *growingCache                    // nil if the block cache has a fixed size
+
+	overrun atomic.Bool // the file overrunMarker exists
 
 	marked atomic.Pointer[Position] // see Marked
 
@@ -113,7 +116,7 @@ func openFiles(files Files, dir string, o *opt.Options) (*Store, error) {
 		return nil, asDamageError(dir, stor.failure.withCause(err))
 	}
 	s := wrapDB(db, files)
-	s.blockCache = cache
+	s.options, s.blockCache = o, cache
 	blockCaches.resize(cache, s.Size())
 	s.path = dir
 	s.truncated = stor.truncated
@@ -123,6 +126,7 @@ func openFiles(files Files, dir string, o *opt.Options) (*Store, error) {
 	s.failure = &stor.failure
 	s.onDamage = &stor.onDamage
 	s.unflushed = &stor.unflushed
+	s.loadOverrun()
 	s.scheduleReclaim()
 	return s, nil
 }

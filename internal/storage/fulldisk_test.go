@@ -1,0 +1,231 @@
+package storage
+
+import (
+	"bytes"
+	"errors"
+	"flag"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/syndtr/goleveldb/leveldb/storage"
+	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
+)
+
+var fullDiskSeeds = flag.Uint64("fulldisk.seeds", 0, "how many seeds TestMakingSpaceOnFullDisk tries")
+
+// smallDisk has files in memory, and fails the writes that exceed its capacity.
+type smallDisk struct {
+	Files
+	mu             sync.Mutex
+	sizes          map[storage.FileDesc]int64
+	used, capacity int64
+}
+
+func newSmallDisk() *smallDisk {
+	return &smallDisk{Files: newMemoryFiles(), sizes: map[storage.FileDesc]int64{}, capacity: math.MaxInt64}
+}
+
+func (d *smallDisk) free() (int64, bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.capacity - d.used, true
+}
+
+func (d *smallDisk) setFree(free int64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.capacity = d.used + free
+}
+
+// Close keeps the files for a restart.
+func (d *smallDisk) Close() error { return nil }
+
+func (d *smallDisk) Create(fd storage.FileDesc) (storage.Writer, error) {
+	w, err := d.Files.Create(fd)
+	if fd.Type == storage.TypeManifest { // beside real tables, its size does not matter
+		return w, err
+	}
+	return smallDiskWriter{w, d, fd}, err
+}
+
+func (d *smallDisk) Remove(fd storage.FileDesc) error {
+	d.mu.Lock()
+	d.used -= d.sizes[fd]
+	delete(d.sizes, fd)
+	d.mu.Unlock()
+	return d.Files.Remove(fd)
+}
+
+type smallDiskWriter struct {
+	storage.Writer
+	disk *smallDisk
+	fd   storage.FileDesc
+}
+
+func (w smallDiskWriter) Write(b []byte) (int, error) {
+	w.disk.mu.Lock()
+	defer w.disk.mu.Unlock()
+	if w.disk.used+int64(len(b)) > w.disk.capacity {
+		return 0, syscall.ENOSPC
+	}
+	w.disk.used += int64(len(b))
+	w.disk.sizes[w.fd] += int64(len(b))
+	return w.Writer.Write(b)
+}
+
+// column is a kind of value. Each record has one value of each column.
+type column struct {
+	size           int
+	content        string
+	deletedPercent int
+}
+
+func (c column) value(s *smallStore, record []byte) []byte {
+	switch c.content {
+	case "noise":
+		return s.noise(c.size)
+	case "text":
+		return bytes.Repeat(s.noise(c.size/4+1), 4)[:c.size]
+	case "copy": // compresses only beside the other copies of its record
+		return record[:c.size]
+	}
+	return make([]byte, c.size)
+}
+
+func oneOf[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choices))] }
+
+// fillAndDelete writes random records, and then deletes some of their values.
+func (s *smallStore) fillAndDelete(r *rand.Rand) {
+	columns := make([]column, 1+r.IntN(4))
+	for i := range columns {
+		columns[i] = column{oneOf(r, 20, 200, 800, 2<<10, smallTable), oneOf(r, "noise", "text", "copy", "zeros"), oneOf(r, 0, 0, 50, 100, 100)}
+	}
+	size, order := oneOf[int64](r, 3, 6, 20)*smallTable, oneOf(r, "ascending", "descending", "random")
+	s.t.Logf("%d bytes of %+v, in %s order", size, columns, order)
+	var deleted []string
+	for n := 0; s.Size() < size && n < 500; n++ {
+		id, record := map[string]int{"ascending": n, "descending": 999_999 - n, "random": r.IntN(1e6)}[order], s.noise(smallTable)
+		for i, c := range columns {
+			key := fmt.Sprintf("%06d/%d", id, i)
+			s.set(key, c.value(s, record))
+			if r.IntN(100) < c.deletedPercent {
+				deleted = append(deleted, key)
+			}
+		}
+		synctest.Wait()
+	}
+	if r.IntN(2) == 0 {
+		require.NoError(s.t, s.CompactRange(util.Range{}))
+	}
+	s.setAll(deleted, nil)
+	synctest.Wait()
+}
+
+// makeSpaceAsNodeDoes lets the store free space by itself or on request. It reports whether a write
+// has failed.
+func (s *smallStore) makeSpaceAsNodeDoes(onRequest bool) (failed bool) {
+	var err error
+	if onRequest {
+		err = s.CompactRange(util.Range{})
+	} else {
+		s.idle(time.Minute, true)
+	}
+	synctest.Wait()
+	failed = s.failure.get() != nil
+	if err != nil && !failed && !errors.Is(err, errs.ErrNoSpace) {
+		s.t.Error(err)
+	}
+	return failed
+}
+
+// Whatever the data and the free space are, the merge of makeSpace fits. Any other compaction that
+// fills the disk is not repeated after a restart. With enough space, the garbage goes.
+func TestMakingSpaceOnFullDisk(t *testing.T) {
+	testmode.NoRetry(t)
+	seeds := uint64(10)
+	switch {
+	case *fullDiskSeeds > 0:
+		seeds = *fullDiskSeeds
+	case testmode.Deep:
+		seeds = 1000
+	case testmode.Full() && !testmode.Race:
+		seeds = 80
+	}
+	for seed := range seeds {
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			disk := newSmallDisk()
+			withSmallStoreOn(t, disk, func(s *smallStore) { s.growFreeSpace(disk, rand.New(rand.NewPCG(seed, 0))) })
+		})
+	}
+}
+
+// growFreeSpace raises the free space in small steps, so that each compaction starts with little to
+// spare.
+func (s *smallStore) growFreeSpace(disk *smallDisk, r *rand.Rand) {
+	s.fillAndDelete(r)
+	s.free = disk.free
+	for free, size := int64(1<<10), s.DiskUsage(); free < 2*size; free += 1 + r.Int64N(size/16+1) {
+		disk.setFree(free)
+		if err := s.makeSpace(); err != nil {
+			s.t.Fatalf("makeSpace with %d bytes free beside %d: %v", free, size, err)
+		}
+		synctest.Wait()
+		if onRequest := r.IntN(2) == 0; s.makeSpaceAsNodeDoes(onRequest) {
+			s.t.Logf("a compaction did not fit into %d bytes", free)
+			if s.restartOn(disk); s.failure.get() != nil {
+				s.t.Log("goleveldb's own compaction does not fit either, and the store cannot refuse that")
+				disk.setFree(1 << 30)
+				s.restartOn(disk)
+			} else if s.makeSpaceAsNodeDoes(onRequest) {
+				s.t.Fatalf("the disk is full again after a restart: %v", s.failure.get())
+			}
+		}
+	}
+	disk.setFree(1 << 30)
+	require.NoError(s.t, s.CompactRange(util.Range{}))
+	s.wantAtMost(2*s.live() + smallTable)
+}
+
+func (s *smallStore) restartOn(disk *smallDisk) {
+	_ = s.Close() // returns the write error
+	s.open(disk)
+	s.free = disk.free
+	synctest.Wait()
+}
+
+// A compaction fills the disk, because less is free than the disk reports. After the restart the
+// store refuses it, until there is much more space.
+func TestCompactionThatFilledTheDiskIsNotRepeated(t *testing.T) {
+	disk := newSmallDisk()
+	withSmallStoreOn(t, disk, func(s *smallStore) {
+		keys := s.fill("k", 0, 2<<10)
+		require.NoError(t, s.CompactRange(util.Range{}))
+		s.setAll(slices.DeleteFunc(keys, func(key string) bool { return key[len(key)-1]%2 == 0 }), nil)
+		synctest.Wait()
+		disk.setFree(smallTable)
+		reported := 2 * s.CompactionSpace()
+		for start, wantFailure := range []bool{true, false, false} {
+			s.free = func() (int64, bool) { return reported, true }
+			if failed := s.makeSpaceAsNodeDoes(false); failed != wantFailure {
+				t.Fatalf("start %d: got the failure %v, want one: %t", start, s.failure.get(), wantFailure)
+			}
+			s.restartOn(disk)
+		}
+		disk.setFree(1 << 30)
+		require.NoError(t, s.CompactRange(util.Range{}))
+		if s.restartOn(disk); s.overrun.Load() {
+			t.Error("the marker has outlived a successful compaction")
+		}
+	})
+}
