@@ -5,6 +5,7 @@ linters:
     - bodyclose
     - copyloopvar
     - errorlint
+    - forbidigo
     - misspell
     - nilerr
     - unconvert
@@ -15,6 +16,10 @@ linters:
       # goleveldb's errors are compared with == by its users, and so by its own
       # conventions; errors.Is is used wherever wrapping is possible.
       comparison: false
+    forbidigo:
+      forbid:
+        - pattern: ^filepath\.Abs$
+          msg: it resolves ".." against $PWD as text; use datadir.Abs or textfile.Absolute
     errcheck:
       exclude-functions:
         - fmt.Fprintf

@@ -23,7 +23,7 @@ type staging struct {
 // openStaging checks that the target is missing or a replaceable empty directory, and creates and
 // locks the staging directory. It removes the leftovers of an interrupted restore.
 func openStaging(dir string) (*staging, error) {
-	target, err := filepath.Abs(dir)
+	target, err := datadir.Abs(dir)
 	if err != nil {
 		return nil, err
 	}

@@ -14,7 +14,7 @@ import (
 // the path of the binary. Both sides of the comparison thus run the same workloads with the same Go
 // version. The working directory must be bench/.
 func buildBaseline(ctx context.Context, commit, dir string) (string, error) {
-	dir, err := filepath.Abs(dir)
+	dir, err := filepath.Abs(dir) //nolint:forbidigo // no data directory
 	if err != nil {
 		return "", err
 	}

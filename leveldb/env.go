@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/bytesize"
 	"github.com/skiffdb/skiff/internal/base/duration"
 	"github.com/skiffdb/skiff/internal/rpc/address"
+	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
 // ReplicateFromEnv is a shorthand for [ConfigFromEnv] and [Configure]. Without SKIFF_ADDRESS it
@@ -102,7 +103,7 @@ func warnOfShellSyntax(name string, paths ...string) {
 	for _, path := range paths {
 		hasComment := strings.Contains(path, " #") || strings.Contains(path, "\t#")
 		if path != strings.Trim(path, "\"' \t\r\n") || strings.HasPrefix(path, "~") || strings.HasPrefix(path, "$") || hasComment {
-			absolute, _ := filepath.Abs(path) // empty after an error, which the path's user reports
+			absolute, _ := datadir.Abs(path) // empty after an error, which the path's user reports
 			slog.Warn(fmt.Sprintf("%s is used literally, with its quotes, spaces, #, ~ or $, so it means %q: "+
 				"if that is wrong, move any data from there, and correct the variable", name, absolute))
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
+	"github.com/skiffdb/skiff/internal/storage/datadir"
 	"github.com/skiffdb/skiff/internal/storage/goleveldb"
 )
 
@@ -81,8 +82,8 @@ func RecoverFile(path string, o *opt.Options) (db *DB, err error) {
 	if r == nil || r.staysLocal(path) {
 		return openLocal(path, o, goleveldb.RecoverFile)
 	}
-	if isDir(path) && !isMarker(path) {
-		damaged, err := goleveldb.RecoverFile(path, o)
+	if dir := datadir.Locate(path); isDir(dir) && !isMarker(dir) {
+		damaged, err := goleveldb.RecoverFile(dir, o)
 		if err == nil {
 			err = damaged.Close()
 		}

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -19,6 +20,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/logutil"
 	"github.com/skiffdb/skiff/internal/rpc/address"
+	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
 // replica is the configuration and the listener that this machine's members of all groups share.
@@ -68,11 +70,13 @@ func newReplica(addr string, o skiff.Options, local []string) (*replica, error) 
 		if path == "" {
 			continue
 		}
-		path, err := filepath.Abs(path)
+		// Keep both meanings of "..". datadir.Abs chooses by what exists, so it could place a
+		// directory and a path below it in different trees.
+		actual, lexical, err := datadir.Meanings(path)
 		if err != nil {
 			return nil, err
 		}
-		r.local = append(r.local, path)
+		r.local = append(r.local, slices.Compact([]string{actual, lexical})...)
 	}
 	if o.Dir != "" {
 		if err := groupopts.CheckDir(o.Dir); err != nil {
@@ -112,12 +116,12 @@ func (r *replica) flushLog() { r.logs.Flush(flushTimeout) }
 
 // staysLocal reports whether a path is excluded from replication.
 func (r *replica) staysLocal(path string) bool {
-	path, err := filepath.Abs(path)
+	actual, lexical, err := datadir.Meanings(path)
 	if err != nil {
 		return false // openFile returns the error
 	}
 	for _, l := range r.local {
-		if within(l, path) {
+		if within(l, actual) || within(l, lexical) {
 			return true
 		}
 	}
@@ -130,9 +134,17 @@ func within(dir, path string) bool {
 	return err == nil && filepath.IsLocal(rest)
 }
 
+// locate returns the absolute path of a replicated database.
+func (r *replica) locate(path string) (string, error) {
+	if warning := datadir.Misplaced(path); warning != nil {
+		r.logger.Warn("the database is not where its path points", "err", warning)
+	}
+	return datadir.Abs(path)
+}
+
 // openFile opens the replicated database for a path.
 func (r *replica) openFile(path string, o *opt.Options) (*DB, error) {
-	path, err := filepath.Abs(path)
+	path, err := r.locate(path)
 	if err != nil {
 		return nil, err
 	}
@@ -178,7 +190,7 @@ func (r *replica) claim(m *member, mode openMode) error {
 
 // waitActive implements [WaitActive] for a replicated path.
 func (r *replica) waitActive(ctx context.Context, path string) error {
-	path, err := filepath.Abs(path)
+	path, err := r.locate(path)
 	if err != nil {
 		return err
 	}
@@ -240,7 +252,7 @@ func (r *replica) checkPath(path string) error {
 	if err := address.CheckGroup(filepath.Base(path)); err != nil {
 		return fmt.Errorf("the last part of a replicated path names its group: %w; rename it, or let it stay local", err)
 	}
-	if dir, err := filepath.Abs(r.options.Dir); err != nil || r.options.Dir != "" && (within(dir, path) || within(path, dir)) {
+	if dir, err := datadir.Abs(r.options.Dir); err != nil || r.options.Dir != "" && (within(dir, path) || within(path, dir)) {
 		return fmt.Errorf("%s is the cluster's data directory, and neither path may be within the other", r.options.Dir)
 	}
 	return nil

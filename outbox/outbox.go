@@ -37,6 +37,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/backlog"
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/storage"
+	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
 // Options configures an [Outbox]. The zero value of each field means its default.
@@ -99,9 +100,12 @@ type Outbox struct {
 // Open returns [skiff.ErrInUse] if the outbox is already open, and [skiff.ErrMismatch] if the
 // directory contains other data.
 func Open(dir string, connect func(context.Context) (*skiff.DB, error), o Options) (*Outbox, error) {
-	path, err := filepath.Abs(dir) // it is opened again after a disk error, perhaps after a Chdir
+	path, err := datadir.Abs(dir) // it is opened again after a disk error, perhaps after a Chdir
 	if err != nil {
 		return nil, fmt.Errorf("open outbox: %w", err)
+	}
+	if warning := datadir.Misplaced(dir); warning != nil && o.Logger != nil {
+		o.Logger.Warn("the outbox is not where its path points", "err", warning)
 	}
 	if dir != "" { // "" is the working directory, whose other files must keep their owners
 		dir = path

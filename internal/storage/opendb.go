@@ -1,8 +1,6 @@
 package storage
 
 import (
-	"path/filepath"
-
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 
@@ -12,7 +10,7 @@ import (
 // DirFiles opens and locks the directory of a goleveldb database. If the directory is missing,
 // DirFiles creates it durably.
 func DirFiles(path string) (Files, error) {
-	path, err := filepath.Abs(path)
+	path, err := datadir.Abs(path)
 	if err == nil {
 		err = datadir.MakeDir(path)
 	}

@@ -31,7 +31,7 @@ var others = []string{
 
 // The program is built with modules from the proxy, and from its vendor directory.
 func TestProgram(t *testing.T) {
-	checkout, err := filepath.Abs("../..")
+	checkout, err := filepath.Abs("../..") //nolint:forbidigo // go test sets $PWD to the package's directory
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -76,7 +76,7 @@ func init() {
 	if err := os.WriteFile(filepath.Join(dir, "replicate_test.go"), []byte(replicate), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	checkout, err := filepath.Abs("../..")
+	checkout, err := filepath.Abs("../..") //nolint:forbidigo // go test sets $PWD to the package's directory
 	if err != nil {
 		t.Fatal(err)
 	}

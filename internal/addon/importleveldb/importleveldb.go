@@ -5,10 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
 // ErrNotPlain means that a directory is not an application's own goleveldb with the default
@@ -64,7 +64,7 @@ type Progress struct {
 //   - [ErrNotPlain]: the directory contains something else, such as the data of a node.
 //   - fs.ErrNotExist: the directory does not exist.
 func Load(ctx context.Context, db *skiff.DB, dir string, o Options) (Progress, error) {
-	path, err := filepath.Abs(dir)
+	path, err := datadir.Abs(dir)
 	if err != nil {
 		return Progress{}, err
 	}

@@ -50,7 +50,7 @@ func Absolute(name string) string {
 		return name
 	}
 	if runtime.GOOS == "windows" { // it resolves ".." lexically, and has a working directory per drive
-		path, _ := filepath.Abs(name)
+		path, _ := filepath.Abs(name) //nolint:forbidigo // see above
 		return cmp.Or(path, name)
 	}
 	dir, err := os.Getwd()

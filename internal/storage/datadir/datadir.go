@@ -52,7 +52,7 @@ type Dir struct {
 // The error is an [*InUseError], [*MismatchError], [*CorruptError], [ErrForeign], [ErrRecovering],
 // [ErrRelocating] or a file system error.
 func Open(path, address, logStore string) (*Dir, error) {
-	path, err := filepath.Abs(path)
+	path, err := Abs(path)
 	if err != nil {
 		return nil, fmt.Errorf("data directory: %w", err)
 	}
@@ -135,7 +135,7 @@ func (d *Dir) CheckPresent() error {
 // CheckRaftPresent returns an [ErrGone] if a data directory has no raft/. Each directory has that
 // once its node has started. A failed stat proves nothing.
 func CheckRaftPresent(dir string) error {
-	path := filepath.Join(dir, raftName)
+	path := filepath.Join(Locate(dir), raftName)
 	if exists, err := isDir(path); !exists && err == nil {
 		return goneError(path)
 	}
@@ -159,7 +159,7 @@ func goneError(path string) error {
 // Move changes the node address that a directory belongs to. It does nothing if the directory
 // already has the new address. It returns the same errors as Open, or fs.ErrNotExist.
 func Move(path, from, to string) error {
-	path, err := filepath.Abs(path)
+	path, err := Abs(path)
 	if err != nil {
 		return fmt.Errorf("data directory: %w", err)
 	}

@@ -15,7 +15,7 @@ import (
 // It modifies no file. Several processes may hold a directory at the same time. The error is an
 // [*InUseError], [ErrForeign] or a file system error.
 func Hold(path string) (release func() error, err error) {
-	path, err = filepath.Abs(path)
+	path, err = Abs(path)
 	if err != nil {
 		return nil, fmt.Errorf("data directory: %w", err)
 	}
@@ -39,6 +39,7 @@ func Hold(path string) (release func() error, err error) {
 // The error is [ErrNone], a [*MismatchError] for an unknown format, a [*CorruptError] or a file
 // system error.
 func ReadIdentity(path string) (Identity, error) {
+	path = Locate(path)
 	file := filepath.Join(path, identityName)
 	data, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"strings"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
@@ -58,7 +57,7 @@ func Reopen(path, address, logStore string) (*Dir, error) {
 
 // openExisting implements OpenExisting. holder describes this process in the lock file.
 func openExisting(path, holder string) (*Dir, error) {
-	path, err := filepath.Abs(path)
+	path, err := Abs(path)
 	if err != nil {
 		return nil, fmt.Errorf("data directory: %w", err)
 	}

@@ -358,7 +358,7 @@ func describeLoad(ctx context.Context, db *skiff.DB, name string, in io.Reader, 
 		if info.Mode().IsRegular() {
 			state.Size = info.Size()
 		}
-		if state.Input, err = filepath.Abs(name); err != nil {
+		if state.Input, err = filepath.Abs(name); err != nil { //nolint:forbidigo // never opened, and resume files have this form
 			return state, err
 		}
 	}

@@ -31,11 +31,12 @@ func (o *loadOptions) checkLevelDB(cmd *cobra.Command) error {
 // loadLevelDB imports a goleveldb directory. It reports the progress of an earlier, interrupted
 // import, and prints a summary at the end.
 func loadLevelDB(ctx context.Context, e *cli.Env, db *skiff.DB, o *loadOptions) error {
+	dir := cli.LocateDir(e, o.levelDB)
 	bar := cli.NewProgress(e.Stderr, -1)
 	defer bar.Done()
 	begun := time.Now()
 	var initial *importleveldb.Progress // the first report: what an earlier import has loaded
-	p, err := importleveldb.Load(ctx, db.InBackground(), o.levelDB, importleveldb.Options{
+	p, err := importleveldb.Load(ctx, db.InBackground(), dir, importleveldb.Options{
 		Name: o.name, Timeout: o.timeout,
 		Progress: func(p importleveldb.Progress) {
 			if initial == nil {

@@ -47,7 +47,7 @@ the directory, which may be the last copy, and restore a backup.`,
 		if err != nil {
 			return err
 		}
-		report, err := skiff.Check(cmd.Context(), args[0])
+		report, err := skiff.Check(cmd.Context(), cli.LocateDir(e, args[0]))
 		switch {
 		case errors.Is(err, fs.ErrNotExist), errors.Is(err, skiff.ErrMismatch):
 			return cli.Usagef("%w", err)

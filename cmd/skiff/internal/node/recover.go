@@ -49,13 +49,14 @@ before; other nodes can join it.`,
 		if !*asSingle {
 			return cli.Usagef("recover needs --as-single: it makes a cluster of one node")
 		}
+		dir := cli.LocateDir(e, args[0])
 		if !*yes {
-			fmt.Fprintf(e.Stderr, "This makes a new cluster with %s as its only member. It cannot be undone.\n\n%s\n\n", args[0], recoverWarning)
+			fmt.Fprintf(e.Stderr, "This makes a new cluster with %s as its only member. It cannot be undone.\n\n%s\n\n", dir, recoverWarning)
 			if err := cli.Confirm(cmd.Context(), e); err != nil {
 				return err
 			}
 		}
-		report, err := skiff.Recover(cmd.Context(), args[0])
+		report, err := skiff.Recover(cmd.Context(), dir)
 		switch {
 		case errors.Is(err, skiff.ErrMismatch):
 			return cli.Usagef("%w", err)

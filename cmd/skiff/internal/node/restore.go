@@ -48,7 +48,7 @@ To restore lost keys into a running cluster, use 'skiff load --if-absent'.`,
 			return err
 		}
 		defer func() { _ = in.Close() }() // nothing was written
-		report, err := backup.Restore(cmd.Context(), in, args[1], *dir)
+		report, err := backup.Restore(cmd.Context(), in, args[1], cli.LocateDir(e, *dir))
 		if err != nil {
 			return err
 		}

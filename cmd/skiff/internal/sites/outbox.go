@@ -46,6 +46,7 @@ Programs in any language POST events to 'skiff outbox serve'. Scripts use
 // for the cluster that receives its events. Only one process, the holder, can have the outbox open.
 type outboxDir struct {
 	*cli.Client
+	env          *cli.Env
 	dir          string
 	prefix       *string // --prefix of a command that accepts events; nil for other commands
 	options      outbox.Options
@@ -55,7 +56,7 @@ type outboxDir struct {
 
 // addOutboxDir adds --dir and the client flags to cmd.
 func addOutboxDir(e *cli.Env, cmd *cobra.Command) *outboxDir {
-	o := &outboxDir{Client: cli.NewClient(e, cmd, cli.RequestTimeout), flags: cmd.Flags()}
+	o := &outboxDir{Client: cli.NewClient(e, cmd, cli.RequestTimeout), env: e, flags: cmd.Flags()}
 	o.flags.StringVar(&o.dir, "dir", "", "outbox `directory`")
 	return o
 }
@@ -106,6 +107,7 @@ func (o *outboxDir) Open(ctx context.Context, create bool, connect func(context.
 	if o.dir == "" {
 		return nil, cli.Usagef("--dir is missing: it names the directory of the outbox")
 	}
+	o.dir = cli.LocateDir(o.env, o.dir)
 	if _, err := os.Stat(filepath.Join(o.dir, "CURRENT")); !create && errors.Is(err, os.ErrNotExist) {
 		return nil, cli.Usagef("there is no outbox in %s", o.dir)
 	}
