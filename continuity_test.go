@@ -100,6 +100,14 @@ func agreed(index uint64) *raft.Log {
 	default:
 		l.Data = writeEntry(index, 2, index, 0, ops(putOp(fmt.Sprintf("%02d", index), "agreed"))).Data
 	}
+	return stamped(l)
+}
+
+// stamped gives a command the stamp without which a follower refuses it.
+func stamped(l *raft.Log) *raft.Log {
+	if l.Type == raft.LogCommand {
+		l.Extensions = command.EncodeStamp(command.Stamp{})
+	}
 	return l
 }
 
@@ -107,7 +115,7 @@ func agreed(index uint64) *raft.Log {
 func stale(index uint64) *raft.Log {
 	l := writeEntry(index, 2, index, 0, ops(putOp(fmt.Sprintf("%02d", index), "stale")))
 	l.Term = 4
-	return l
+	return stamped(l)
 }
 
 func history(of func(uint64) *raft.Log, first, last uint64) []*raft.Log {

@@ -362,7 +362,7 @@ func agreedAt(index uint64) *raft.Log {
 	default:
 		l.Data = crashWrite(2, index, "agreed ", 300)
 	}
-	return l
+	return stamped(l)
 }
 
 // staleAt returns an uncommitted entry from a leader of an intermediate term.
@@ -371,7 +371,7 @@ func staleAt(index uint64) *raft.Log {
 	if index > 100 {
 		l.Term = 6
 	}
-	return l
+	return stamped(l)
 }
 
 // crashLeader is a leader that the test simulates.
@@ -594,7 +594,7 @@ func (n *crashNode) lead(t *testing.T) {
 }
 
 func (l *leaderRun) propose(data []byte) raft.ApplyFuture {
-	return l.raft.ApplyLog(raft.Log{Data: data}, 5*time.Minute)
+	return l.raft.ApplyLog(*stamped(&raft.Log{Data: data}), 5*time.Minute)
 }
 
 // write starts n concurrent writes, calls during, and then waits for the writes.

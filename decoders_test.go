@@ -34,6 +34,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // allocated returns the number of bytes that fn allocates. No other goroutine may run.
@@ -301,4 +302,36 @@ func writeAndClose(c net.Conn, b []byte) {
 	_, _ = c.Write(b) // the other side may close it first
 	_ = c.Close()
 	wg.Wait()
+}
+
+// Whichever bit of a request flips, a follower stores the leader's command and stamp, or nothing.
+// Terms and the commit index have no checksum.
+func TestFlippedBitsInRaftRequest(t *testing.T) {
+	testmode.NoRetry(t)
+	want := writeEntry(7, 2, 7, 0, ops(putOp("account", "balance=1000")))
+	want.Term, want.Extensions = 2, command.AppendChecksum(command.EncodeStamp(command.Stamp{Time: 1, Caller: "client:app"}), want.Data)
+	var message []byte
+	sent := &raft.AppendEntriesRequest{Term: 2, PrevLogEntry: 6, PrevLogTerm: 2, LeaderCommitIndex: 6, Entries: []*raft.Log{want}}
+	require.NoError(t, codec.NewEncoderBytes(&message, &codec.MsgpackHandle{}).Encode(sent))
+	accepted := 0
+	for bit := range 8 * len(message) {
+		flipped := bytes.Clone(message)
+		flipped[bit/8] ^= 1 << (bit % 8)
+		var r raft.AppendEntriesRequest
+		if codec.NewDecoderBytes(flipped, &codec.MsgpackHandle{}).Decode(&r) != nil || consensus.CheckRequest(&r) != nil {
+			continue
+		}
+		for _, got := range r.Entries {
+			if !isIntact(got) {
+				continue
+			}
+			accepted++
+			if got.Index != want.Index || got.Type != want.Type || !bytes.Equal(got.Data, want.Data) || !bytes.Equal(got.Extensions, want.Extensions) {
+				t.Errorf("bit %d of byte %d, after %q: got the entry %+v", bit%8, bit/8, message[max(0, bit/8-12):bit/8], got)
+			}
+		}
+	}
+	if accepted == 0 {
+		t.Error("no request was accepted, so nothing was tested")
+	}
 }

@@ -219,7 +219,7 @@ func (n *Node) permitRaftRequest(request any) error {
 // verifyEntries returns an error if a command was corrupted on its way. The leader then resends it.
 func (n *Node) verifyEntries(r *raft.AppendEntriesRequest) error {
 	for _, entry := range r.Entries {
-		if entry.Type != raft.LogCommand || command.Intact(entry.Extensions, entry.Data) {
+		if isIntact(entry) {
 			continue
 		}
 		err := fmt.Errorf("log entry %d from %s has a wrong checksum: check the network and that machine's memory, and use TLS",
@@ -230,6 +230,13 @@ func (n *Node) verifyEntries(r *raft.AppendEntriesRequest) error {
 		return err
 	}
 	return nil
+}
+
+// isIntact reports whether an entry's type, command and stamp are as the leader wrote them. The
+// checksum covers neither the type nor a lost stamp. But commands, and only they, have stamps.
+func isIntact(entry *raft.Log) bool {
+	isCommand, hasStamp := entry.Type == raft.LogCommand, len(entry.Extensions) > 0
+	return isCommand == hasStamp && command.Intact(entry.Extensions, entry.Data)
 }
 
 // knownClusterID returns the cluster ID, or zero while it is unknown.

@@ -108,7 +108,7 @@ func TestReplacedProcessStops(t *testing.T) {
 			answer := make(chan raft.RPCResponse, 1)
 			old.Raft.Transport.Receive(raft.RPC{RespChan: answer, Command: &raft.AppendEntriesRequest{
 				RPCHeader: c.Header(0), Term: term, PrevLogEntry: last + 1, PrevLogTerm: term, // an entry that the node lacks
-				Entries: []*raft.Log{{Index: last + 2, Term: term, Data: command.EncodeAdmit(address, []byte("another process."))}},
+				Entries: []*raft.Log{{Index: last + 2, Term: term, Extensions: command.EncodeStamp(command.Stamp{}), Data: command.EncodeAdmit(address, []byte("another process."))}},
 			}})
 			return (<-answer).Error
 		}

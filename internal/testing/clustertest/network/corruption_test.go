@@ -14,10 +14,16 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
+// flip is a replacement that changes one bit.
+type flip struct {
+	from, to string
+	done     atomic.Bool
+}
+
 // flipper flips one bit in the first message that has a certain value, like a faulty network card.
 type flipper struct {
 	skiff.Transport
-	flipped *atomic.Bool
+	*flip
 }
 
 func (f flipper) Dial(ctx context.Context, to multiaddr.Multiaddr) (net.Conn, error) {
@@ -25,17 +31,17 @@ func (f flipper) Dial(ctx context.Context, to multiaddr.Multiaddr) (net.Conn, er
 	if err != nil {
 		return nil, err
 	}
-	return flippingConn{conn, f.flipped}, nil
+	return flippingConn{conn, f.flip}, nil
 }
 
 type flippingConn struct {
 	net.Conn
-	flipped *atomic.Bool
+	*flip
 }
 
 func (c flippingConn) Write(b []byte) (int, error) {
-	if bytes.Contains(b, []byte("balance=1000")) && !c.flipped.Swap(true) {
-		b = bytes.Replace(b, []byte("balance=1000"), []byte("balance=9000"), 1)
+	if bytes.Contains(b, []byte("balance=1000")) && bytes.Contains(b, []byte(c.from)) && !c.done.Swap(true) {
+		b = bytes.Replace(b, []byte(c.from), []byte(c.to), 1)
 	}
 	return c.Conn.Write(b)
 }
@@ -43,10 +49,20 @@ func (c flippingConn) Write(b []byte) (int, error) {
 // Without TLS, a bit flips on the way to a follower. Under any later leader, all nodes have the right value.
 func TestFollowerRefusesCorruptEntry(t *testing.T) {
 	t.Parallel()
+	for name, flip := range map[string]*flip{
+		"the command":                {from: "balance=1000", to: "balance=9000"},
+		"the type becomes a no-op":   {from: "\xa4Type\x00", to: "\xa4Type\x01"},
+		"the type becomes a barrier": {from: "\xa4Type\x00", to: "\xa4Type\x04"},
+		"the name of the stamp":      {from: "\xaaExtensions", to: "\xaaDxtensions"},
+	} {
+		t.Run(name, func(t *testing.T) { testFlip(t, flip) })
+	}
+}
+
+func testFlip(t *testing.T, flip *flip) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		var flipped atomic.Bool
 		c := clustertest.Prepare(t, 3, clustertest.InMemory)
-		c.ChangeNode = func(_ int, o *skiff.Options) { o.Transport = flipper{o.Transport, &flipped} }
+		c.ChangeNode = func(_ int, o *skiff.Options) { o.Transport = flipper{o.Transport, flip} }
 		c.StartAll()
 		clustertest.MustPut(t, c.Node(c.WaitLeader()).DB(), "account", "balance=1000")
 		for _, n := range c.Nodes {
@@ -54,7 +70,7 @@ func TestFollowerRefusesCorruptEntry(t *testing.T) {
 			require.NoError(t, n.TransferLeadership(t.Context(), n.Address()))
 		}
 		c.WantSameState()
-		if !flipped.Load() {
+		if !flip.done.Load() {
 			t.Error("no bit was flipped")
 		}
 	})
