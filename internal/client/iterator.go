@@ -235,6 +235,9 @@ func (it *iterator) Seek(key []byte) bool {
 	if !it.usable() {
 		return false
 	}
+	if it.slice.Limit != nil && bytes.Compare(key, it.slice.Limit) >= 0 {
+		return it.moveOutside(afterLast) // a request would start outside the range, where a role may not read
+	}
 	i, found := slices.BinarySearchFunc(it.page, key, func(p protocol.Pair, key []byte) int { return bytes.Compare(p.Key, key) })
 	betweenPairs := i > 0 && i < len(it.page)
 	if found || betweenPairs { // the page has no gaps, so it contains the pair to seek

@@ -225,7 +225,7 @@ func (h *Handle) DBStats(ctx context.Context) (stats leveldb.DBStats, err error)
 // SizeOf estimates the sizes of ranges on the node's disk, in bytes.
 func (h *Handle) SizeOf(ctx context.Context, ranges []util.Range) (sizes leveldb.Sizes, err error) {
 	for _, r := range ranges {
-		if err := h.May(ctx, access.Range(access.Read, r)); err != nil {
+		if err := h.May(ctx, access.Reading(r)); err != nil {
 			return nil, err
 		}
 	}

@@ -107,7 +107,7 @@ func (v *view) Iterator(_ func() context.Context, slice *util.Range, ro *opt.Rea
 		slice = new(util.Range) // all keys
 	}
 	if v.handle.caller != "" {
-		if err := v.mayRead(access.Range(access.Read, *slice)); err != nil {
+		if err := v.mayRead(access.Reading(*slice)); err != nil {
 			return deniedIterator{iterator.NewEmptyIterator(err)}
 		}
 	}

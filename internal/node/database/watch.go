@@ -89,7 +89,7 @@ func (w *watch) checkPrevious(c feed.Commit) error {
 // apply, even to old changes.
 func (w *watch) mayRead(ctx context.Context) error {
 	for _, r := range w.ranges {
-		if err := w.May(ctx, access.Range(access.Read, r)); err != nil {
+		if err := w.May(ctx, access.Reading(r)); err != nil {
 			return err
 		}
 	}

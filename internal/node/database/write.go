@@ -115,8 +115,11 @@ func (h *Handle) UnlockKey(ctx context.Context, id uint64) {
 // so listing the IDs requires the admin permission.
 func (h *Handle) Lease(ctx context.Context, q lease.Request) (lease.Reply, error) {
 	need := access.Any
-	if q.Op == lease.List {
+	switch {
+	case q.Op == lease.List:
 		need = access.Administration
+	case keyspace.Extension(keyspace.LockExtension).Has(q.Name):
+		need = access.Key(access.Write, q.Name) // the append would be denied too, but without naming the role
 	}
 	if err := cmp.Or(h.May(ctx, need), h.checkGrantKey(q)); err != nil {
 		return lease.Reply{}, err

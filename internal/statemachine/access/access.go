@@ -4,6 +4,7 @@ package access
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"crypto/subtle"
 	"encoding/hex"
@@ -128,7 +129,7 @@ func (c Caller) String() string {
 	for i, r := range roles {
 		switch {
 		case r == "":
-			roles[i] = "a client without a name"
+			roles[i] = "a client without TLS or without a common name in its certificate"
 		case strings.HasPrefix(r, tokenPrefix):
 			roles[i] = "a client with an access token"
 		default:
@@ -160,6 +161,16 @@ func Key(r Right, key []byte) Need {
 // Range returns the Need for a permission on a range of internal keys.
 func Range(r Right, keys util.Range) Need { return Need{Right: r, Keys: keys} }
 
+// Reading returns the Need of a request that reads a range of internal keys. An empty range, such as
+// the page after the last one, reveals nothing, wherever it lies. Log entries use [Range], because all
+// versions must decide alike.
+func Reading(keys util.Range) Need {
+	if keys.Limit != nil && bytes.Compare(keys.Start, keys.Limit) >= 0 {
+		return Any
+	}
+	return Range(Read, keys)
+}
+
 // String describes the operation, to complete the message "... may not".
 func (n Need) String() string {
 	switch {
@@ -167,6 +178,8 @@ func (n Need) String() string {
 		return "do anything"
 	case n.Right == Administer:
 		return "administer the cluster"
+	case n.lockName() != nil:
+		return fmt.Sprintf("use lock %.100q", n.lockName())
 	case n.isKey():
 		if key, ok := keyspace.Attached(n.Keys.Start); ok {
 			return fmt.Sprintf("%v key %s, which a lease or a TTL would delete", n.Right, keyspace.Describe(key))
@@ -176,13 +189,34 @@ func (n Need) String() string {
 	return fmt.Sprintf("%v all keys from %s on", n.Right, keyspace.Describe(n.Keys.Start))
 }
 
+// lockName returns the name of the lock whose queue n is about, or nil. The keys of a queue begin
+// with the name and a zero byte.
+func (n Need) lockName() []byte {
+	locks := keyspace.Extension(keyspace.LockExtension)
+	if !locks.Has(n.Keys.Start) {
+		return nil
+	}
+	key := locks.Key(n.Keys.Start)
+	if end := bytes.LastIndexByte(key, 0); end > 0 {
+		return key[:end]
+	}
+	return nil
+}
+
 // DeniedError means that a caller lacks a permission.
 type DeniedError struct {
 	Caller Caller
 	Need   Need
+	Role   string // the caller's role that lacks it; empty if that is unknown
 }
 
-func (e *DeniedError) Error() string { return fmt.Sprintf("%v may not %v", e.Caller, e.Need) }
+func (e *DeniedError) Error() string {
+	text := fmt.Sprintf("%v may not %v", e.Caller, e.Need)
+	if name := e.Need.lockName(); name != nil {
+		text += fmt.Sprintf("; allow it with: skiff access grant %s --write %.100q", cmp.Or(e.Role, "ROLE"), name)
+	}
+	return text
+}
 
 // Check returns a [*DeniedError] if the caller lacks the permission n. It allows everything while
 // access control is off, see [Table.On].
@@ -194,7 +228,11 @@ func (t *Table) Check(c Caller, n Need) error {
 		role := t.role(name)
 		allowed := role != nil && role.allows(n)
 		if !allowed && t.On() {
-			return &DeniedError{Caller: c, Need: n}
+			denied := &DeniedError{Caller: c, Need: n}
+			if role != nil {
+				denied.Role = role.Name
+			}
+			return denied
 		}
 	}
 	return nil

@@ -55,7 +55,7 @@ func (v batchValues) removeExisting(db *skiff.DB) error {
 		return nil
 	}
 	keys := slices.Sorted(maps.Keys(v))
-	it := db.NewKeyIterator(&util.Range{Start: []byte(keys[0])}, nil)
+	it := db.NewKeyIterator(&util.Range{Start: []byte(keys[0]), Limit: []byte(keys[len(keys)-1] + "\x00")}, nil)
 	defer it.Release()
 	it.First()
 	for _, key := range keys {
@@ -72,5 +72,15 @@ func (v batchValues) removeExisting(db *skiff.DB) error {
 			delete(v, key)
 		}
 	}
-	return it.Error()
+	if !errors.Is(it.Error(), skiff.ErrDenied) {
+		return it.Error()
+	}
+	for _, key := range keys { // the keys may span several prefixes of the caller's role
+		if exists, err := db.Has([]byte(key), nil); err != nil {
+			return err
+		} else if exists {
+			delete(v, key)
+		}
+	}
+	return nil
 }
