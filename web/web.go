@@ -303,6 +303,9 @@ func (q *request) route() (_ map[string]action, err error) {
 		if len(values) > 1 {
 			return nil, badRequest(fmt.Errorf("%q is given twice", parameter))
 		}
+		if len(route.query) == 0 {
+			return nil, badRequest(fmt.Errorf("there is no %q here: this path takes no parameters", parameter))
+		}
 		if !slices.Contains(route.query, parameter) {
 			return nil, badRequest(fmt.Errorf("there is no %q here, only: %s", parameter, strings.Join(route.query, ", ")))
 		}

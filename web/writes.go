@@ -16,6 +16,9 @@ import (
 // transact atomically applies the operations in the body, which is in JSON Lines format. The
 // operations can include conditions. A leading byte order mark is ignored.
 func (q *request) transact(w http.ResponseWriter) error {
+	if len(q.Header.Values("If-Match"))+len(q.Header.Values("If-None-Match")) > 0 {
+		return badRequest(errors.New(`If-Match and If-None-Match name no key here: add an "if" line to the body`))
+	}
 	body, release, err := q.body(w)
 	if err != nil {
 		return err
