@@ -9,6 +9,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
+	"github.com/skiffdb/skiff/internal/rpc"
 )
 
 // askPeers concurrently sends a hello request to all nodes that may know this node's cluster. It
@@ -18,6 +19,7 @@ import (
 func (m *Bootstrapper) askPeers(ctx context.Context) (answers []Hello, refused error) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
+	var silent []string
 	seeds := m.seeds(ctx)
 	for _, peer := range m.peersToAsk(seeds) {
 		wg.Go(func() {
@@ -29,12 +31,17 @@ func (m *Bootstrapper) askPeers(ctx context.Context) (answers []Hello, refused e
 				answers = append(answers, h)
 			case errors.Is(err, errs.ErrPeerRefused):
 				refused = err
+			case errors.Is(err, rpc.ErrNoHandshake):
+				silent = append(silent, peer)
 			default:
 				m.config.Logger.Debug("hello request failed", "peer", peer, "err", err)
 			}
 		})
 	}
 	wg.Wait()
+	m.mu.Lock()
+	m.silent = silent
+	m.mu.Unlock()
 	if m.config.Cluster.Known().IsZero() {
 		if err := checkOneCluster(seeds, answers); err != nil {
 			return nil, err

@@ -109,6 +109,7 @@ type Bootstrapper struct {
 	joinErr       error           // the leader's latest error for the join request
 	answers       []Hello         // the peers' latest replies; never modified in place
 	answeredAt    time.Time       // when those replies arrived
+	silent        []string        // the peers whose ports accepted the latest request's connection, but no handshake
 	notifiers     []string        // nodes that have called Notice
 	nextNotice    chan struct{}   // closed by the next Notice
 	claimWarnedAt time.Time       // when recordClaim last warned that another cluster lists this node

@@ -28,9 +28,10 @@ type waitState struct {
 	DiscoveryErr error    // the latest discovery error, if any
 	ReadyVoters  int      // how many voters the leader must reach; 0 means a majority
 
-	Problem error   // why the node cannot become a member, if known
-	Answers []Hello // the peers' latest replies
-	Recent  bool    // Answers is at most a few election timeouts old
+	Problem error    // why the node cannot become a member, if known
+	Answers []Hello  // the peers' latest replies
+	Silent  []string // the peers that accepted a connection, but did not answer its handshake
+	Recent  bool     // Answers is at most a few election timeouts old
 	// Failure returns why the node has no connection to a peer. It returns nil if the node is
 	// connected or has not tried to connect.
 	Failure func(peer string) error
@@ -196,6 +197,9 @@ func (s waitState) obstacle(peer string) string {
 	if peer == s.Self.Address {
 		return ""
 	}
+	if !s.Admitted && slices.Contains(s.Silent, peer) {
+		return "accepts the connection, but does not answer as a Skiff node (is it an HTTP port?)"
+	}
 	if err := s.Failure(peer); err != nil {
 		return describeDialError(err)
 	}
@@ -283,7 +287,7 @@ func (m *Bootstrapper) Problem() error {
 // peer.
 func (m *Bootstrapper) WaitingFor(readyVoters int, failure func(peer string) error) error {
 	m.mu.Lock()
-	answers := m.answers
+	answers, silent := m.answers, m.silent
 	discovered := m.discovered
 	joinErr := m.joinErr
 	recent := time.Since(m.answeredAt) < 4*m.config.ElectionTimeout+m.config.RPCTimeout
@@ -299,6 +303,7 @@ func (m *Bootstrapper) WaitingFor(readyVoters int, failure func(peer string) err
 		DiscoveryErr: discovered.err,
 		Problem:      cmp.Or(m.Problem(), joinErr),
 		Answers:      answers,
+		Silent:       silent,
 		Recent:       recent,
 		Failure:      failure,
 	})

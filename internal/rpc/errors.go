@@ -17,6 +17,11 @@ var (
 	// ErrPeerRefused.
 	ErrOtherCluster = errors.New("cluster mismatch")
 
+	// ErrNoHandshake means that a connection was established, but the handshake got no reply. The
+	// port belongs to another service, or the node is frozen. It is wrapped together with
+	// ErrUnreachable.
+	ErrNoHandshake = errors.New("the port accepted the connection, but did not answer as a Skiff node")
+
 	// ErrToken means that an access token is unknown or revoked. It is wrapped together with
 	// ErrPeerRefused.
 	ErrToken = errors.New("access token is not valid")

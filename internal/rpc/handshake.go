@@ -154,7 +154,11 @@ func (d *dialer) sendPreface(ctx context.Context, c net.Conn, to string, kind wi
 	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
 	defer func() {
 		// If stop returns false, the abort has started and the connection is unusable.
-		if !stop() && !errors.Is(err, errs.ErrPeerRefused) {
+		switch {
+		case stop() || errors.Is(err, errs.ErrPeerRefused):
+		case ctx.Err() == context.DeadlineExceeded:
+			err = fmt.Errorf("%w: %s: %w: %w", errs.ErrUnreachable, to, ErrNoHandshake, d.cause(ctx))
+		default:
 			err = fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, d.cause(ctx))
 		}
 	}()

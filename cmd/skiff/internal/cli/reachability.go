@@ -94,16 +94,20 @@ var unreachableNode = regexp.MustCompile(`unreachable: (/[^\n;]+?): ([^\n;]+)`)
 // returns "" if err names no node.
 func unreachable(err error) string {
 	var down []nodeProblem
+	advice := "Check the address, and that the node is running."
 	for _, match := range unreachableNode.FindAllStringSubmatch(withoutQuoted(err.Error()), -1) {
-		node := address.Short(match[1]) // match[2] is the cause
+		node, cause := address.Short(match[1]), causeOf(match[2])
+		if strings.Contains(match[2], rpc.ErrNoHandshake.Error()) {
+			cause, advice = rpc.ErrNoHandshake.Error(), "Check that the address is not that of --http, and that the node is not frozen."
+		}
 		if !slices.ContainsFunc(down, func(p nodeProblem) bool { return p.node == node }) {
-			down = append(down, nodeProblem{node, causeOf(match[2])})
+			down = append(down, nodeProblem{node, cause})
 		}
 	}
 	if len(down) == 0 {
 		return ""
 	}
-	return "cannot reach " + listProblems(down) + ". Check the address, and that the node is running."
+	return "cannot reach " + listProblems(down) + ". " + advice
 }
 
 const anotherCluster = "another cluster"
