@@ -77,7 +77,14 @@ func loadPair(certFile, keyFile string) (tls.Certificate, error) {
 	if err != nil {
 		return tls.Certificate{}, err
 	}
-	return tls.X509KeyPair(cert, key)
+	pair, err := tls.X509KeyPair(cert, key)
+	switch {
+	case err != nil && bytes.Contains(key, []byte("ENCRYPTED")):
+		err = errors.New(`the key has a passphrase: remove it with "openssl pkey -in KEY -out NEW"`)
+	case len(key) == 0:
+		err = errors.New("the key file is empty; if it is a pipe, use a file, since it is read repeatedly")
+	}
+	return pair, err
 }
 
 // loadAuthorities loads the CA certificates in a file. It fails if any certificate is damaged,

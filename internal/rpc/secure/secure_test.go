@@ -241,3 +241,19 @@ func TestSubjectIsNotTheIssuer(t *testing.T) {
 		}
 	}
 }
+
+func TestUnusableKeyFile(t *testing.T) {
+	dir := t.TempDir()
+	p, err := newAuthority(t, dir).Member([]string{"db-1.example"}, time.Hour)
+	require.NoError(t, err)
+	c := write(t, dir, p)
+	for want, key := range map[string][]byte{
+		"passphrase": pem.EncodeToMemory(&pem.Block{Type: "ENCRYPTED PRIVATE KEY", Bytes: []byte("opaque")}),
+		"is empty":   nil,
+	} {
+		require.NoError(t, os.WriteFile(c.KeyFile, key, 0o600))
+		if _, err := New(c); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want an error with %q", err, want)
+		}
+	}
+}

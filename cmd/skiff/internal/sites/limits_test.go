@@ -56,3 +56,16 @@ func TestMirrorToLowerLimits(t *testing.T) {
 		t.Errorf("got exit code %d and %.500q, want 1 and SKIFF_MAX_KEY_SIZE", r.Code, r.Stderr)
 	}
 }
+
+// A first copy that cannot finish, as on a full disk, can be promoted to delete its keys.
+func TestPromoteIncompleteMirror(t *testing.T) {
+	t.Parallel()
+	source, target := clitest.StartWithLimits(t, raisedLimits), clitest.StartWithLimits(t, skiff.Limits{})
+	clitest.On(source).OK(t, "put", largeKey, "v")
+	clitest.On().Run(t, "mirror", "--from", source, "--to", target, "--once")
+	promote := []string{"mirror", "promote", "--to", target, "--yes"}
+	if r := clitest.On().Run(t, promote...); r.Code != 1 || !strings.Contains(r.Stderr, "--force") {
+		t.Errorf("got %+v, want exit code 1 and --force", r)
+	}
+	clitest.On().OK(t, append(promote, "--force")...)
+}

@@ -488,7 +488,10 @@ replicated keys. Stop the mirror first, or it starts a new copy.`,
 			}
 			ctx, cancel := context.WithTimeout(cmd.Context(), endpoints.to.Timeout)
 			defer cancel()
-			if err := mirror.Promote(ctx, target, s.Into, *force); err != nil {
+			switch err := mirror.Promote(ctx, target, s.Into, *force); {
+			case errors.Is(err, mirror.ErrIncomplete):
+				return fmt.Errorf("%w; --force promotes the keys that it has, for example to delete them", err)
+			case err != nil:
 				return err
 			}
 			warnTTLKeysRemain(e, "the source")
