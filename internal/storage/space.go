@@ -125,7 +125,7 @@ func (s *Store) makeSpace() error {
 	}
 	// The cached samples spare a node that stays full a dry run in each round. The scrub reports a
 	// table that is unreadable.
-	if err != nil || dropped <= 0 || !fits(upperLevels-dropped) {
+	if complete := err == nil; !complete || dropped <= 0 || !fits(upperLevels-dropped) {
 		return nil
 	}
 	free, _ := s.free()
