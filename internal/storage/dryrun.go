@@ -38,6 +38,9 @@ func (s *Store) dryRunMerge(limit int64) (size int64, lastKey []byte, err error)
 			return 0, nil, err
 		}
 		defer func() { _ = file.Close() }() // nothing was written
+		if err := checkFooter(file, fd); err != nil {
+			return 0, nil, err
+		}
 		reader, err := table.NewReader(countingReader{file, &s.samples.bytesRead}, t.Size, fd, nil, nil, &o)
 		if err != nil {
 			return 0, nil, err

@@ -383,7 +383,7 @@ func (w *Writer) openSession(ctx context.Context) (uint64, error) {
 	case res.Status == command.StatusTooManySessions:
 		return 0, errs.ErrTooManyWriters
 	case res.Status == command.StatusDenied:
-		return 0, errs.WithCause(errs.ErrDenied, errors.New("the caller has no role with any right"))
+		return 0, errs.WithCause(errs.ErrDenied, errors.New("the caller has no role with any right; a client without TLS has no role"))
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()

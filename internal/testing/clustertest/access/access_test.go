@@ -321,8 +321,11 @@ func TestMembersNeedTLSWithAccessControl(t *testing.T) {
 		plain, err := c.DialWith(nil)
 		require.NoError(t, err)
 		defer plain.Close()
-		if _, err := plain.Get([]byte("k"), nil); !errors.Is(err, skiff.ErrDenied) {
-			t.Errorf("a client without TLS: got %v, want ErrDenied", err)
+		_, readErr := plain.Get([]byte("k"), nil)
+		for _, err := range []error{readErr, plain.Put([]byte("k"), nil, nil)} {
+			if !errors.Is(err, skiff.ErrDenied) || !strings.Contains(err.Error(), "without TLS") {
+				t.Errorf("a client without TLS: got %v, want ErrDenied with the cause", err)
+			}
 		}
 	})
 }
