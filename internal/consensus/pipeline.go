@@ -23,6 +23,7 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddres
 		awaitStored: t.log.AwaitStored,
 		recordMatch: func(r *raft.AppendEntriesRequest) { t.Match.record(id, r) },
 		latestAck:   func() Ack { return t.Acks.latestOf(id) },
+		getLog:      t.log.GetLog,
 	}, keepalive)
 	p.window.maxEntries = t.config.MaxAppendEntries
 	t.wg.Go(p.relay)
@@ -55,6 +56,7 @@ type leaderChecks struct {
 	awaitStored func(ended <-chan struct{}, index uint64) error // waits for this member's own disk
 	recordMatch func(*raft.AppendEntriesRequest)                // advances the peer's match index
 	latestAck   func() Ack                                      // returns the peer's latest heartbeat
+	getLog      func(index uint64, entry *raft.Log) error       // reads this member's log
 }
 
 func newLeaderPipeline(inner raft.AppendPipeline, checks leaderChecks, keepalive func() time.Duration) *leaderPipeline {
@@ -104,13 +106,45 @@ const maxPipelinedBytes = 32 * maxAppendBytes
 // trimmed entries only with the next write, or after CommitTimeout. It returns no future: raft uses
 // only the error (replication.go, pipelineSend), and reads the replies from Consumer.
 func (p *leaderPipeline) AppendEntries(args *raft.AppendEntriesRequest, _ *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	trimEntries(args, maxPipelinedBytes)
-	for _, part := range splitRequest(args) {
-		if err := p.send(part); err != nil {
-			return nil, err
+	for sent := 0; ; {
+		trimEntries(args, maxPipelinedBytes)
+		parts := splitRequest(args)
+		for _, part := range parts {
+			if err := p.send(part); err != nil {
+				return nil, err
+			}
+		}
+		// raft regains control in between, so that it sends a newer commit index.
+		if sent += len(args.Entries); sent > maxProposals || len(parts) > 1 || !p.advance(args) {
+			return nil, nil
 		}
 	}
-	return nil, nil
+}
+
+// advance replaces the entries of a full request with those that follow, and reports whether there
+// are any. raft takes one request's worth per write or CommitTimeout, so the end of a burst would
+// wait for many timeouts. raft continues after the last entry of args (replication.go, pipelineSend).
+//
+// A deposed leader may read its successor's entries here. send checks the term afterwards, so they
+// are never sent.
+func (p *leaderPipeline) advance(args *raft.AppendEntriesRequest) bool {
+	n := len(args.Entries)
+	if n == 0 || n != p.window.maxEntries {
+		return false
+	}
+	last := args.Entries[n-1]
+	var next []*raft.Log
+	for index := last.Index + 1; len(next) < n; index++ {
+		entry := new(raft.Log)
+		if p.getLog(index, entry) != nil { // the end of the log; raft reports any other error itself
+			break
+		}
+		next = append(next, entry)
+	}
+	if len(next) > 0 {
+		args.PrevLogEntry, args.PrevLogTerm, args.Entries = last.Index, last.Term, next
+	}
+	return len(next) > 0
 }
 
 // send sends a request, unless this member may no longer lead or the request is redundant.
