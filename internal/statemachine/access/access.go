@@ -6,11 +6,11 @@ import (
 	"bytes"
 	"cmp"
 	"crypto/sha256"
-	"crypto/subtle"
 	"encoding/hex"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/syndtr/goleveldb/leveldb/util"
 
@@ -67,7 +67,26 @@ func HashToken(token string) Token { return sha256.Sum256([]byte(token)) }
 // Table is a cluster's list of roles, sorted by name. It is immutable: [Table.Apply] returns a new
 // table. Access control is off until some role is an admin, so that the roles can be prepared
 // first.
-type Table struct{ Roles []Role }
+type Table struct {
+	Roles []Role
+
+	indexOnce sync.Once
+	byToken   map[Token]*Role // see withToken
+}
+
+// withToken returns the first role that has an access token, or nil. The time of the lookup reveals
+// nothing, because a map hashes its keys with a secret seed.
+func (t *Table) withToken(hash Token) *Role {
+	t.indexOnce.Do(func() {
+		t.byToken = map[Token]*Role{}
+		for i := range slices.Backward(t.Roles) {
+			for _, token := range t.Roles[i].Tokens {
+				t.byToken[token] = &t.Roles[i]
+			}
+		}
+	})
+	return t.byToken[hash]
+}
 
 // On reports whether access control is enabled, which is the case once a role is an admin.
 func (t *Table) On() bool {
@@ -75,9 +94,7 @@ func (t *Table) On() bool {
 }
 
 // HasToken reports whether any role has the access token with this hash.
-func (t *Table) HasToken(hash Token) bool {
-	return slices.ContainsFunc(t.Roles, func(r Role) bool { return r.hasToken(hash) })
-}
+func (t *Table) HasToken(hash Token) bool { return t.withToken(hash) != nil }
 
 // Caller identifies on whose behalf an operation runs, as authenticated by the node that serves the
 // request. The empty Caller is a cluster member's own process, which may do everything. Any other
@@ -262,18 +279,7 @@ func (t *Table) roleOfToken(hash string) *Role {
 	if err != nil || len(b) != len(Token{}) {
 		return nil
 	}
-	for i := range t.Roles {
-		if t.Roles[i].hasToken(Token(b)) {
-			return &t.Roles[i]
-		}
-	}
-	return nil
-}
-
-// hasToken reports whether the role has an access token. It compares in constant time, so that
-// response times do not reveal part of a hash.
-func (r *Role) hasToken(hash Token) bool {
-	return slices.ContainsFunc(r.Tokens, func(t Token) bool { return subtle.ConstantTimeCompare(t[:], hash[:]) == 1 })
+	return t.withToken(Token(b))
 }
 
 // allows reports whether the role grants the permission n. A range of user keys must lie within a

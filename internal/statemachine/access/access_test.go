@@ -306,3 +306,22 @@ func BenchmarkCheck(b *testing.B) {
 		}
 	}
 }
+
+// The cost must not depend on the number of roles.
+func BenchmarkCheckOfToken(b *testing.B) {
+	for _, roles := range []int{1, 1500} {
+		b.Run(fmt.Sprint(roles, " roles"), func(b *testing.B) {
+			rights := &Table{Roles: []Role{{Name: "admin", Administer: true}}}
+			for i := range roles {
+				name := fmt.Sprintf("tenant%04d", i)
+				rights.Roles = append(rights.Roles, Role{Name: name, Tokens: []Token{HashToken(name)}, Read: [][]byte{{}}})
+			}
+			need, caller := Key(Read, keyspace.Users.Name(nil)), ClientWithToken(rights.Roles[roles].Tokens[0])
+			for b.Loop() {
+				if err := rights.Check(caller, need); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
+	}
+}

@@ -60,7 +60,7 @@ func CheckName(name string) error {
 
 // Apply returns a new table with the changes applied, either all of them or none.
 func (t *Table) Apply(changes []Change) (*Table, error) {
-	next := &Table{slices.Clone(t.Roles)}
+	next := &Table{Roles: slices.Clone(t.Roles)}
 	for _, c := range changes {
 		if err := CheckName(c.Role); err != nil {
 			return nil, err
