@@ -39,7 +39,8 @@ type Network struct {
 	security   *secure.Layer         // nil without TLS
 	listenAddr net.Addr              // the listener's address
 	port       *rpc.Port
-	memory     *server.Shared // the ClientMemory budget that all nodes share
+	memory     *server.Shared       // the ClientMemory budget that all nodes share
+	logLimiter logutil.RepeatFilter // for messages about the process
 
 	mu     sync.Mutex
 	closed bool

@@ -370,7 +370,11 @@ func (n *Node) warnWhileWaiting() {
 
 // warnIfBusy names the cause of what otherwise looks like a slow disk or network.
 func (n *Node) warnIfBusy() {
-	if d := sched.Shortage(); d > 0 && n.logLimiter.First("out of CPU", 10*time.Minute) {
+	limiter := &n.logLimiter
+	if n.options.Network != nil { // once for all groups
+		limiter = &n.options.Network.logLimiter
+	}
+	if d := sched.Shortage(); d > 0 && limiter.First("out of CPU", 10*time.Minute) {
 		n.logger.Warn("this process "+sched.OutOfCPU+", which delays each step of a request; "+sched.Advice, "delay", d.Round(time.Millisecond))
 	}
 }

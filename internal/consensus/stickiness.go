@@ -162,7 +162,7 @@ func (t *Transport) considerVote(rpc raft.RPC, leader raft.ServerAddress) (_ raf
 			rpc.Respond(&raft.RequestPreVoteResponse{Term: t.member.Term()}, nil)
 			return rpc, false
 		}
-		if string(r.Addr) < t.config.Self {
+		if hasEarlierTurn(string(r.Addr), t.config.Self) {
 			rpc = t.yieldIfGranted(rpc)
 		}
 		followsLeader := leader != "" && leader != self

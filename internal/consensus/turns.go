@@ -1,6 +1,8 @@
 package consensus
 
 import (
+	"crypto/sha256"
+	"strings"
 	"sync"
 	"time"
 
@@ -11,7 +13,7 @@ import (
 
 // raft checks a follower's timeout only at random intervals of one to two HeartbeatTimeouts
 // (raft.go, runFollower). The randomness avoids most split votes, but delays each failover. So the
-// voters campaign when the timeout expires, and take turns in the order of their addresses.
+// voters campaign when the timeout expires, and take turns in a fixed order; see turnKey.
 //
 // Two candidates split the vote if they start within half a round trip of each other, which between
 // regions is longer than a turn. But each then receives the other's pre-vote request before the
@@ -43,11 +45,25 @@ func (r *Raft) turnAfter(leader string) (silence time.Duration, isVoter bool) {
 	silence = timeout + timeout/50 // the leader's last request may have reached other voters later
 	for _, voter := range Addresses(Voters(r.Servers())) {
 		isVoter = isVoter || voter == r.config.Self
-		if voter < r.config.Self && voter != leader {
+		if hasEarlierTurn(voter, r.config.Self) && voter != leader {
 			silence += timeout / 8
 		}
 	}
 	return silence, isVoter
+}
+
+// hasEarlierTurn reports whether the voter at address a campaigns before the one at b.
+func hasEarlierTurn(a, b string) bool { return turnKey(a) < turnKey(b) }
+
+// turnKey returns the key by which voters are ordered: the address, as in all released versions. An
+// address with a group is hashed, so that the order differs from group to group. Otherwise one
+// machine would take over all groups of a failed one.
+func turnKey(address string) string {
+	if !strings.Contains(address, "/http-path/") { // the multiaddr component that names a group
+		return address
+	}
+	hash := sha256.Sum256([]byte(address))
+	return string(hash[:])
 }
 
 // tieBreaker makes a member discard the pre-votes that it receives, for timeout after it has granted
