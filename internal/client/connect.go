@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
 	"github.com/skiffdb/skiff/internal/base/sched"
+	"github.com/skiffdb/skiff/internal/base/sliceutil"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/rpc"
 )
@@ -66,11 +67,12 @@ func (c *Client) findNode(ctx context.Context) (addrs []string, found int, answe
 	}
 }
 
-// maxDiscovered limits the number of discovered addresses. It exceeds the size of any cluster.
+// maxDiscovered limits how many of the discovered addresses a client tries.
 const maxDiscovered = 256
 
-// discover returns the addresses from Config.Discover that are not in Config.Nodes. Its error is
-// ErrUnreachable, because a later lookup may succeed.
+// discover returns the addresses from Config.Discover that are not in Config.Nodes. Their order is
+// random, so that clients spread over the nodes. The error is ErrUnreachable, because a later
+// lookup may succeed.
 func (c *Client) discover(ctx context.Context) ([]string, error) {
 	if c.config.Discover == nil {
 		return nil, nil
@@ -84,7 +86,7 @@ func (c *Client) discover(ctx context.Context) ([]string, error) {
 	}
 	slices.Sort(all)
 	all = slices.DeleteFunc(slices.Compact(all), func(a string) bool { return slices.Contains(c.seeds, a) })
-	return all[:min(len(all), maxDiscovered)], nil
+	return sliceutil.Sample(all, maxDiscovered), nil
 }
 
 // rediscover looks up addresses with Config.Discover, and makes the first node that answers the

@@ -8,6 +8,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/sched"
+	"github.com/skiffdb/skiff/internal/base/sliceutil"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/rpc"
 )
@@ -58,18 +59,18 @@ func (m *Bootstrapper) requestHello(ctx context.Context, peer string) (Hello, er
 }
 
 // seeds returns the nodes to ask first for this node's cluster: the initial members, Config.Peers
-// and Config.Join. Until the node is admitted, it adds the discovered nodes.
+// and Config.Join. Until the node is admitted and knows the members, it adds the discovered nodes.
 func (m *Bootstrapper) seeds(ctx context.Context) []string {
 	var found []string
-	if !m.Admitted() {
+	if !m.isAdmittedAndConfigured() {
 		found = m.discover(ctx)
 	}
 	return slices.Concat(m.initialMembers(), m.config.Peers, m.config.Join, found)
 }
 
 // peersToAsk returns the nodes that askPeers asks. A node that may still bootstrap a cluster asks
-// only the seeds. Any other node also asks the members of its Raft configuration, and the nodes
-// that have reported a change of its membership; see Notice.
+// only the seeds. Any other node also asks its contacts, and the nodes that have reported a change
+// of its membership; see Notice.
 func (m *Bootstrapper) peersToAsk(seeds []string) []string {
 	mayBootstrap := !m.Admitted() && !m.joining.Load() && !m.RolledBack()
 	if mayBootstrap {
@@ -78,7 +79,23 @@ func (m *Bootstrapper) peersToAsk(seeds []string) []string {
 	m.mu.Lock()
 	notifiers := slices.Clone(m.notifiers)
 	m.mu.Unlock()
-	return peersToAsk(m.config.Address, seeds, append(notifiers, addresses(m.config.Raft.Servers())...))
+	return peersToAsk(m.config.Address, seeds, append(notifiers, m.contacts()...))
+}
+
+// maxOtherNonvoters is how many nonvoters a nonvoter asks. They matter only if all voters that it
+// knows have been replaced.
+const maxOtherNonvoters = 4
+
+// contacts returns the members that this node asks about its cluster. A voter asks all. A nonvoter
+// asks the voters and a few others, or the connections would grow with the square of the members.
+func (m *Bootstrapper) contacts() []string {
+	servers := m.config.Raft.Servers()
+	all, voters := addresses(servers), voters(servers)
+	if slices.Contains(voters, m.config.Address) {
+		return all
+	}
+	others := slices.DeleteFunc(all, func(a string) bool { return a == m.config.Address || slices.Contains(voters, a) })
+	return append(voters, sliceutil.Sample(others, maxOtherNonvoters)...)
 }
 
 // peersToAsk returns the nodes that may know the cluster of the node at self: the seed nodes, and

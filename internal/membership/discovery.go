@@ -11,6 +11,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/sched"
+	"github.com/skiffdb/skiff/internal/base/sliceutil"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
@@ -32,9 +33,11 @@ type discoveryResult struct {
 const (
 	// discoverInterval is how long discover caches its result.
 	discoverInterval = time.Second
-	// maxDiscovered is the maximum number of addresses that Config.Discover may return. It exceeds
-	// the size of any cluster.
+	// maxDiscovered is how many of the discovered addresses a node contacts to find its cluster.
 	maxDiscovered = 256
+	// maxWatched is how many of them a member contacts in each search for foreign nodes. All members
+	// search, so together they cover a large cluster too.
+	maxWatched = 8
 	// maxIntroductions limits how many addresses are queried concurrently.
 	maxIntroductions = 32
 )
@@ -54,7 +57,7 @@ func (m *Bootstrapper) discover(ctx context.Context) []string {
 		return last.nodes
 	}
 	result := discoveryResult{startedAt: time.Now()}
-	introductions, err := m.introductions(ctx)
+	introductions, err := m.introductions(ctx, maxDiscovered)
 	for addr, intro := range introductions {
 		nodes := intro.Members
 		if intro.Address != "" {
@@ -76,19 +79,21 @@ func (m *Bootstrapper) discover(ctx context.Context) []string {
 	return result.nodes
 }
 
-// introductions calls introduce for the addresses from Config.Discover. With an error, the result
-// may be incomplete.
-func (m *Bootstrapper) introductions(ctx context.Context) (map[string]Introduction, error) {
+// introductions calls introduce for the addresses from Config.Discover, or for a random sample if
+// there are more than limit. With an error, the result may be incomplete.
+func (m *Bootstrapper) introductions(ctx context.Context, limit int) (map[string]Introduction, error) {
 	discoverCtx, cancel := sched.WithTimeout(ctx, m.config.RPCTimeout)
 	addrs, err := m.config.Discover(discoverCtx)
 	cancel()
 	if len(addrs) == 0 {
 		return nil, err
 	}
-	if len(addrs) > maxDiscovered {
-		return nil, fmt.Errorf("discovery returned %d addresses; the limit is %d", len(addrs), maxDiscovered)
+	// Bootstrap must see every address, or it could miss an existing cluster.
+	if len(addrs) > maxDiscovered && m.discoversInitialMembers() && !m.Admitted() {
+		return nil, fmt.Errorf("discovery returned %d addresses, and the limit for a node with Expect (--expect) is %d; "+
+			"to join an existing cluster, remove Expect", len(addrs), maxDiscovered)
 	}
-	return m.introduce(ctx, addrs), err
+	return m.introduce(ctx, sliceutil.Sample(addrs, limit)), err
 }
 
 // introduce asks the node at each address to identify itself, and returns the replies by address.
@@ -123,7 +128,7 @@ func (m *Bootstrapper) warnOfForeignNodes(ctx context.Context) {
 	if m.config.Discover == nil {
 		return
 	}
-	introductions, err := m.introductions(ctx)
+	introductions, err := m.introductions(ctx, maxWatched)
 	if err != nil {
 		m.config.Logger.Debug("some addresses were not discovered", "err", err)
 	}

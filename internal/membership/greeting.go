@@ -97,7 +97,7 @@ func (m *RollbackDetector) IncarnationChanged(peer string, incarnation wire.Inca
 	return recorded.Start.Number > 0 && recorded.Incarnation != incarnation
 }
 
-// collectPeerStarts asks the members for which no start (the number and nonce of a process) is
+// collectPeerStarts asks the voters for which no start (the number and nonce of a process) is
 // recorded yet; see recordPeerStart. A handshake normally reports the start, unless the member was
 // not admitted yet, or the cluster had no ID.
 //
@@ -107,7 +107,7 @@ func (m *RollbackDetector) collectPeerStarts(ctx context.Context) {
 	if m.config.Cluster.Known().IsZero() {
 		return
 	}
-	for _, peer := range addresses(m.config.Raft.Servers()) {
+	for _, peer := range voters(m.config.Raft.Servers()) {
 		if peer == m.config.Address || m.peers.of(peer).Start.Number > 0 {
 			continue
 		}

@@ -56,7 +56,7 @@ func (m *Bootstrapper) findOtherClusterPeers(ctx context.Context) (found []strin
 	if own.IsZero() {
 		return nil
 	}
-	peers := peersToAsk(m.config.Address, m.config.Peers, addresses(m.config.Raft.Servers()))
+	peers := peersToAsk(m.config.Address, m.config.Peers, m.contacts())
 	for peer, intro := range m.introduce(ctx, peers) {
 		if !intro.Cluster.IsZero() && intro.Cluster != own {
 			found = append(found, peer)
