@@ -53,9 +53,13 @@ func joinChange(address string, options []JoinOption) membership.Change {
 // address can be that of this node or of the leader. It returns when the removal is committed. The
 // removed node stops itself with [ErrNodeRemoved]; call [Node.Stop] to release its resources.
 //
-// The error is [ErrNotMember] if address is not a member, and [ErrQuorum] if it is the only voter,
-// or if the remaining live voters would have no quorum. [ForceLeave] removes the member in the
-// latter case.
+// Under a [Placement] policy, a live voter first passes its vote to a standby that is in sync. If no
+// standby is ready within twice the ElectionTimeout, the voter leaves without a successor, and the
+// leader emits a [Warning]. [ForceLeave] promotes no standby.
+//
+// The error is [ErrNotMember] if address is not a member. It is [ErrQuorum] if no standby takes the
+// vote, and the member is the only voter or the remaining live voters would have no quorum.
+// ForceLeave removes the member in the latter case.
 func (n *Node) Leave(ctx context.Context, address string, options ...LeaveOption) error {
 	return n.leave(ctx, leaveChange(address, options))
 }

@@ -372,6 +372,7 @@ func (n *Node) startBackground() {
 	n.life.Tasks.Go(func() { n.admin.Run(n.life.Context, &n.placementController, n.damage.handover) })
 	n.life.Tasks.Go(n.watchCertificates)
 	n.life.Tasks.Go(n.grantInitialAdmin)
+	n.life.Tasks.Go(n.storeInitialPlacement)
 }
 
 // DB returns a new handle to the replicated database, served by this node. Closing the handle

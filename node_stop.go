@@ -5,8 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
+	"github.com/hashicorp/raft"
+
+	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/node/lifecycle"
 )
@@ -77,6 +81,7 @@ func (n *Node) prepareToStop(ctx context.Context) {
 			return
 		}
 	}
+	n.warnOfDeadVote()
 	n.admin.TransferIfLeader(ctx)
 	n.saveMembershipState(ctx)
 	n.snapshotBeforeStop(ctx)
@@ -109,10 +114,35 @@ func (n *Node) leaveOnStop(ctx context.Context) bool {
 		return n.changeMembership(ctx, "leave", membership.Change{Op: membership.OpLeave, Address: n.address})
 	}
 	err := n.member.LeaveOnStop(ctx, removeSelf, ErrQuorum) // ErrQuorum means that the removal was refused
-	if err != nil {
+	switch {
+	case err == nil:
+	case !slices.Equal(consensus.Addresses(consensus.Voters(n.servers())), []string{n.address}):
 		n.warn(err, "stopping without leaving the cluster")
+	case n.options.InMemory:
+		n.warn(fmt.Errorf("%w; this is the last voter, and it has no directory, so the cluster cannot restart: "+
+			"stop all other nodes, and bootstrap a new cluster", err), "stopping without leaving the cluster")
+	default:
+		n.warn(fmt.Errorf("%w; this is the last voter, so the cluster can restart only from %s: keep that directory",
+			err, n.options.Dir), "stopping without leaving the cluster")
 	}
 	return err == nil
+}
+
+// warnOfDeadVote warns if this node takes a vote with it that LeaveOnStop would have passed to a
+// standby. A voter with a directory is expected to return.
+func (n *Node) warnOfDeadVote() {
+	if !n.options.InMemory || n.options.LeaveOnStop {
+		return
+	}
+	servers := n.servers()
+	self, member := consensus.Find(servers, n.address)
+	hasStandby := slices.ContainsFunc(servers, func(s raft.Server) bool {
+		return s.Suffrage != raft.Voter && n.fsm.Location(string(s.ID)).Standby
+	})
+	if member && self.Suffrage == raft.Voter && hasStandby && n.policyForStats() != nil {
+		n.warn(errors.New("if another voter stops before the placement policy has replaced this one, the cluster may be lost; "+
+			"set LeaveOnStop (--leave-on-stop)"), "an in-memory voter stops without passing its vote to a standby")
+	}
 }
 
 // snapshotBeforeStop takes a snapshot, so that the next start does not have to replay the log.

@@ -86,8 +86,8 @@ type Options struct {
 	Join []string
 
 	// Discover finds members of the cluster to join, in addition to the addresses in Join. The node
-	// polls it until the node is a member. Afterwards it polls once a minute, and warns if it finds
-	// a different cluster.
+	// polls it until the node is a member. Afterwards it checks a few of the addresses once a minute,
+	// and warns if it finds a different cluster.
 	Discover Discoverer
 
 	// Expect is the number of nodes, including this node, that must each respond once before they
@@ -114,6 +114,11 @@ type Options struct {
 	// most 64 bytes, without slashes, commas or white space.
 	Region, Zone string
 
+	// Placement is the cluster's initial placement policy. This node stores it when it leads, unless
+	// a policy was ever set or cleared. So set it on all nodes that can vote. Later changes need
+	// [Cluster.SetPlacement]. Default: none.
+	Placement Placement
+
 	// Tags are metadata about the node for other programs, such as the URL of its web UI.
 	// [Node.Peers] returns them. All names and values together are limited to 4 KiB.
 	Tags map[string]string
@@ -122,7 +127,8 @@ type Options struct {
 	// [Node.Leave]), fails, or takes longer than Stop's context allows, the node stays a member and
 	// emits a [Warning]. After a restart, the node asks the members in Join or Peers to add it
 	// again. A node that has emitted [Repairable] does not leave while the damage lasts, so that
-	// the restart can repair it.
+	// the restart can repair it. Under a [Placement] policy, set it on every node that an
+	// orchestrator may stop for good, because only a voter that leaves passes on its vote.
 	LeaveOnStop bool
 
 	// MovedFrom is the node's previous address. Set it when the node starts at a new address with
@@ -411,6 +417,7 @@ func (o Options) withDefaults(addr string) Options {
 		o.StateOptions = storage.WithBlockCache(o.StateOptions, o.BlockCache)
 	}
 	o.Tags = maps.Clone(o.Tags)
+	o.Placement.Prefer = slices.Clone(o.Placement.Prefer)
 	if o.Transport == nil {
 		o.Transport = sockets.Transport{}
 	}
@@ -431,7 +438,7 @@ func setDefault[T comparable](field *T, value T) {
 // in.
 func (o *Options) validate() error {
 	for _, check := range []func() error{
-		o.validateStorage, o.validateAddresses, o.validateTimes, o.validateSizes, o.TLS.validate,
+		o.validateStorage, o.validateAddresses, o.validateTimes, o.validateSizes, o.TLS.validate, o.Placement.validate,
 	} {
 		if err := check(); err != nil {
 			return err

@@ -13,6 +13,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff/internal/base/descriptors"
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/membership/placement"
 	"github.com/skiffdb/skiff/internal/node/admin"
@@ -35,6 +36,10 @@ const (
 // replace a lost voter, it demotes that voter first. It never demotes a voter if the remaining live
 // voters would lose quorum. If there is no standby, a lost voter keeps its vote, so that it counts
 // again when it comes back.
+//
+// A live voter that leaves the cluster ([Node.Leave], [Options.LeaveOnStop]) first passes its vote
+// to a standby. Voters that then miss all heartbeats for HeartbeatTimeout are replaced too, without
+// a wait for ReplaceAfter.
 type Placement struct {
 	// Voters is the target number of voters, at least three. With fewer members, the leader chooses
 	// the number that tolerates the most failures, such as three voters for four members in three
@@ -86,36 +91,85 @@ type PlacementPlan struct {
 	Lost []string `json:"lost,omitempty"`
 }
 
-// The policy is stored under an extension key, which only admins can write.
+// The policy is stored under extension keys, which only admins can write.
 const (
 	placementExtension = keyspace.PlacementExtension
 	placementKey       = "policy"
+	// placementSetKey marks that the policy was ever set or cleared, so that Options.Placement does
+	// not restore a cleared policy. Versions up to 0.12 do not write it.
+	placementSetKey = "set"
 )
 
 // SetPlacement sets the cluster's placement policy. The zero Placement removes the policy, and
 // leaves the current voters unchanged. A policy that no set of members could satisfy is refused
 // with an [*OptionError]. A policy that the current members cannot satisfy is enforced as far as
-// possible; see [Cluster.PlacementPlan].
+// possible; see [Cluster.PlacementPlan]. After either, [Options.Placement] has no effect.
 func (c Cluster) SetPlacement(ctx context.Context, p Placement) error {
-	db := c.db.Extension(placementExtension)
-	batch := new(leveldb.Batch)
-	isZero := p.Voters == 0 && p.Survive == "" && len(p.Prefer) == 0 && p.ReplaceAfter == 0 && p.RemoveAfter == 0
-	if isZero {
-		batch.Delete([]byte(placementKey))
-	} else {
-		setDefault(&p.Survive, SurviveNode)
-		setDefault(&p.ReplaceAfter, 10*time.Second)
-		if err := placement.Policy(p).Check(); err != nil {
-			return &OptionError{"Placement", err.Error()}
-		}
-		encoded, err := json.Marshal(p)
-		if err != nil {
-			return c.db.wrap(ctx, "set placement", err)
-		}
-		batch.Put([]byte(placementKey), encoded)
+	batch, err := p.batch()
+	if err == nil {
+		_, err = c.db.Extension(placementExtension).WriteIf(ctx, batch)
 	}
-	_, err := db.WriteIf(ctx, batch)
 	return err
+}
+
+func (p Placement) isZero() bool {
+	return p.Voters == 0 && p.Survive == "" && len(p.Prefer) == 0 && p.ReplaceAfter == 0 && p.RemoveAfter == 0
+}
+
+// batch returns the write that stores p with its defaults, or an *OptionError.
+func (p Placement) batch() (*leveldb.Batch, error) {
+	batch := new(leveldb.Batch)
+	batch.Put([]byte(placementSetKey), nil)
+	if p.isZero() {
+		batch.Delete([]byte(placementKey))
+		return batch, nil
+	}
+	setDefault(&p.Survive, SurviveNode)
+	setDefault(&p.ReplaceAfter, 10*time.Second)
+	if err := placement.Policy(p).Check(); err != nil {
+		return nil, &OptionError{"Placement", err.Error()}
+	}
+	encoded, err := json.Marshal(p)
+	batch.Put([]byte(placementKey), encoded)
+	return batch, err
+}
+
+func (p Placement) validate() error {
+	_, err := p.batch()
+	return err
+}
+
+// storeInitialPlacement stores Options.Placement as soon as this node leads, so that joining nodes
+// become standbys. It returns once the policy was set or cleared, or when the node stops.
+func (n *Node) storeInitialPlacement() {
+	batch, err := n.options.Placement.batch()
+	if err != nil || n.options.Placement.isZero() { // New has refused an invalid policy
+		return
+	}
+	exists := func(key string) bool {
+		_, _, err := n.fsm.Get(keyspace.Extension(placementExtension).Name([]byte(key)), nil)
+		return err == nil
+	}
+	ctx, db := n.life.Context, n.DB().Extension(placementExtension)
+	for ctx.Err() == nil && !exists(placementKey) && !exists(placementSetKey) {
+		leaderChanged := n.replica.LeaderChanged()
+		if n.raft.IsLeader() {
+			bounded, cancel := sched.WithTimeout(ctx, n.options.RequestTimeout)
+			_, err := db.WriteIf(bounded, batch, IfAbsent([]byte(placementKey)), IfAbsent([]byte(placementSetKey)))
+			cancel()
+			if err == nil || errors.Is(err, ErrConflict) {
+				return
+			}
+			if ctx.Err() == nil && n.logLimiter.First("initial placement", time.Minute) {
+				n.warn(err, "cannot store the placement policy yet; retrying")
+			}
+		}
+		select {
+		case <-leaderChanged:
+		case <-time.After(2 * n.options.ElectionTimeout):
+		case <-ctx.Done():
+		}
+	}
 }
 
 // Placement returns the cluster's placement policy, or the zero value if no policy is set.

@@ -27,6 +27,8 @@ type Hello struct {
 	Established bool
 	// Waiting means that the node will not bootstrap, and is waiting for a cluster to admit it.
 	Waiting bool
+	// Leaving means that the node has asked to be removed. Versions up to 0.12 do not report it.
+	Leaving bool `msgpack:",omitempty"`
 	// MovedFrom is the node's old address, if the cluster still lists the node under that address.
 	MovedFrom string
 	// Leader is the leader's address, "" if unknown.

@@ -208,6 +208,7 @@ func (m *Member) Hello() Hello {
 		Established: m.Established(),
 		Leader:      m.config.Raft.Leader(),
 		Waiting:     m.Waiting(),
+		Leaving:     m.Leaving(),
 		MovedFrom:   m.movedFrom(),
 		Start:       m.admittedStart(),
 		Level:       m.config.Level,
@@ -248,9 +249,10 @@ func (m *Member) IsMember() bool {
 }
 
 // isRemovable reports whether the node has been a member under its current address. Only then can
-// its absence from the member list mean that it was removed.
+// its absence from the member list mean that it was removed. A leader admits only members, so the
+// node need not have received the log.
 func (m *Member) isRemovable() bool {
-	return m.Admitted() && len(m.config.Raft.Servers()) > 0 && m.movedFrom() == ""
+	return m.Admitted() && (len(m.config.Raft.Servers()) > 0 || m.Identity().Index > 0) && m.movedFrom() == ""
 }
 
 // movedFrom returns the old address under which the cluster still lists this node, or "" if the

@@ -89,6 +89,14 @@ type Change struct {
 	Reason  string
 }
 
+// Standby returns the standby that gets a vote by this change or by the next one, or "".
+func (c Change) Standby() string {
+	if c.Kind == Promote {
+		return c.Address
+	}
+	return c.By
+}
+
 // Decision is the next change, and how well the policy is currently met.
 type Decision struct {
 	Change

@@ -74,6 +74,8 @@ func (l *Leader) add(ctx context.Context, c membership.Change) error {
 		return err
 	}
 	switch hasPolicy, wantsVoter := l.AskPolicy(c.Address, location); {
+	case hasPolicy && !location.Standby: // the policy was set while the node caught up
+		return l.add(ctx, c)
 	case hasPolicy && !wantsVoter:
 		return nil
 	case !hasPolicy && c.OnStartup:
@@ -214,56 +216,6 @@ func (l *Leader) awaitCanVote(ctx context.Context, address string) error {
 		return err
 	}
 	return l.AwaitReplicated(ctx, address)
-}
-
-// remove removes a member. If the member is this leader, remove transfers leadership instead, and
-// the caller retries at the new leader.
-func (l *Leader) remove(ctx context.Context, c membership.Change) error {
-	_, member := consensus.Find(l.Servers(), c.Address)
-	switch {
-	case !member && c.Again: // an earlier attempt has removed it; wait until that is committed
-		return l.Barrier(ctx)
-	case !member:
-		return fmt.Errorf("%w: %s", errs.ErrNotMember, c.Address)
-	case c.Address == l.config.Address:
-		return l.handOver(ctx)
-	}
-	// If the remaining voters would have no quorum, first make the promotions that were deferred.
-	l.promoteToReplace(ctx, c.Address)
-	err := l.Reconfigure(ctx, func(servers []raft.Server) (consensus.Change, error) {
-		s, member := consensus.Find(servers, c.Address)
-		if !member {
-			return consensus.Change{}, nil
-		}
-		if s.Suffrage == raft.Voter {
-			if err := l.checkQuorumWithout(ctx, servers, c); err != nil {
-				return consensus.Change{}, err
-			}
-		}
-		return consensus.Change{Kind: consensus.RemoveServer, Server: c.Address}, nil
-	})
-	if err == nil {
-		l.NotifyRemoved(c.Address)
-	}
-	return err
-}
-
-// checkQuorumWithout returns ErrQuorum unless a quorum of the voters other than c.Address is
-// responsive. With c.Force, it only requires that another voter exists.
-func (l *Leader) checkQuorumWithout(ctx context.Context, servers []raft.Server, c membership.Change) error {
-	remaining := votersWithout(servers, c.Address)
-	if len(remaining) == 0 {
-		return fmt.Errorf("%w: %s is the only voter", errs.ErrQuorum, c.Address)
-	}
-	if c.Force {
-		return nil
-	}
-	quorum := len(remaining)/2 + 1
-	unresponsive, err := l.Unresponsive(ctx, remaining, quorum)
-	if err == nil && votesMissing(len(remaining), len(remaining)-len(unresponsive)) > 0 {
-		err = fmt.Errorf("%w: without %s there are %d voters, and too few of them are responsive", errs.ErrQuorum, c.Address, len(remaining))
-	}
-	return err
 }
 
 // move changes a member's address from c.From to c.Address, at the request of the node at the new

@@ -123,9 +123,14 @@ func (l liveCluster) AskPolicy(address string, at command.Location) (hasPolicy, 
 	if !hasPolicy {
 		return false, false
 	}
-	members := []placement.Member{{Address: address, Region: at.Region, Zone: at.Zone, Standby: true, Healthy: true}}
+	self := placement.Member{Address: address, Region: at.Region, Zone: at.Zone, Standby: true, Healthy: true}
+	return true, p.Wants(append(l.placementMembers(address), self), address)
+}
+
+// placementMembers describes all members but one to the placement policy, as healthy.
+func (l *Leader) placementMembers(except string) (members []placement.Member) {
 	for _, s := range l.Servers() {
-		if other := string(s.ID); other != address {
+		if other := string(s.ID); other != except {
 			location := l.config.State.Location(other)
 			members = append(members, placement.Member{
 				Address: other, Region: location.Region, Zone: location.Zone,
@@ -133,7 +138,7 @@ func (l liveCluster) AskPolicy(address string, at command.Location) (hasPolicy, 
 			})
 		}
 	}
-	return true, p.Wants(members, address)
+	return members
 }
 
 // Notify tells peer that its membership has changed, and that it should ask this node about it.

@@ -108,10 +108,15 @@ func (p *placer) Apply(ctx context.Context, c placement.Change) error {
 		l.config.Logger.Warn("a change by the placement policy has failed",
 			"change", c.Kind, "member", c.Address, "because", c.Reason, "err", err)
 	default:
-		l.config.Logger.Info("the placement policy made a change", "change", c.Kind, "member", c.Address, "because", c.Reason)
-		l.config.OnPlacement(c)
+		l.reportPlacement(c)
 	}
 	return err
+}
+
+// reportPlacement logs and announces a change that the policy has made.
+func (l *Leader) reportPlacement(c placement.Change) {
+	l.config.Logger.Info("the placement policy made a change", "change", c.Kind, "member", c.Address, "because", c.Reason)
+	l.config.OnPlacement(c)
 }
 
 // place makes a change that the placement policy has chosen. A promotion or demotion fails if the

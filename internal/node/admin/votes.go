@@ -44,9 +44,7 @@ func (l *Leader) Demote(ctx context.Context, address string, expected []raft.Ser
 	if s, member := consensus.Find(l.Servers(), address); !member || s.Suffrage != raft.Voter {
 		return nil // a read replica must not become a standby
 	}
-	location := l.config.State.Location(address)
-	location.Standby = true
-	if err := l.recordLocation(ctx, address, location); err != nil {
+	if err := l.recordStandby(ctx, address); err != nil {
 		return err
 	}
 	return l.Reconfigure(ctx, func(servers []raft.Server) (consensus.Change, error) {
@@ -56,6 +54,13 @@ func (l *Leader) Demote(ctx context.Context, address string, expected []raft.Ser
 		err := l.checkQuorumWithout(ctx, servers, membership.Change{Address: address})
 		return consensus.Change{Kind: consensus.DemoteVoter, Server: address}, err
 	})
+}
+
+// recordStandby lets the placement policy promote a member.
+func (l *Leader) recordStandby(ctx context.Context, address string) error {
+	location := l.config.State.Location(address)
+	location.Standby = true
+	return l.recordLocation(ctx, address, location)
 }
 
 // handOver transfers the leadership before this node is demoted or removed. The next leader makes

@@ -1,0 +1,223 @@
+package placement_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/skifftest"
+)
+
+// firstStandby is the number of the first node that withStandbys adds.
+const firstStandby = 3
+
+// withStandbys is a cluster of the voters leader, x and y. Its policy is too patient to replace a
+// voter by itself, so each change of the voters comes from a removal.
+type withStandbys struct {
+	*skifftest.Cluster
+	t            *testing.T
+	leader, x, y int
+	events       *skiff.Subscription // the leader's
+}
+
+func testLeave(t *testing.T, standbys int, test func(t *testing.T, c withStandbys)) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := skifftest.New(t, 3)
+		setPlacement(t, c, skiff.Placement{Voters: 3, ReplaceAfter: time.Hour})
+		for range standbys {
+			c.Add()
+		}
+		leader := c.WaitLeader()
+		events := c.Node(leader).Subscribe(64, skiff.KindPlaced, skiff.KindWarning)
+		defer events.Close()
+		test(t, withStandbys{c, t, leader, (leader + 1) % 3, (leader + 2) % 3, events})
+	})
+}
+
+// leave removes a member. No removal may wait for a slow or lost node.
+func (c withStandbys) leave(i int, options ...skiff.LeaveOption) error {
+	ctx, cancel := context.WithTimeout(c.t.Context(), 5*time.Second)
+	defer cancel()
+	return c.Node(c.leader).Leave(ctx, c.Address(i), options...)
+}
+
+// votes returns the numbers of the voters in the leader's latest configuration.
+func (c withStandbys) votes() []int {
+	members := c.Node(c.leader).Stats().Peers
+	return slices.DeleteFunc(c.Members(), func(i int) bool {
+		return !slices.ContainsFunc(members, func(m skiff.Member) bool { return m.Voter && m.Address == c.Address(i) })
+	})
+}
+
+// wantVoters checks the voters, and that they commit a write.
+func (c withStandbys) wantVoters(want ...int) {
+	c.t.Helper()
+	if slices.Sort(want); !slices.Equal(c.votes(), want) {
+		c.t.Errorf("the voters are %v, want %v", c.votes(), want)
+	}
+	require.NoError(c.t, c.DB(c.leader).Put([]byte("k"), nil, nil))
+}
+
+func (c withStandbys) wantPlaced(change string, i int) {
+	c.t.Helper()
+	if e := clustertest.NextOf[skiff.Placed](c.t, c.events); e.Change != change || e.Peer != c.Address(i) {
+		c.t.Errorf("got %+v, want %s of node %d", e, change, i)
+	}
+}
+
+func awaitWarning(t *testing.T, events *skiff.Subscription, text string) {
+	t.Helper()
+	for !strings.Contains(clustertest.NextOf[skiff.Warning](t, events).Err.Error(), text) {
+		continue
+	}
+}
+
+func TestLeavingVotersPassOnTheirVotes(t *testing.T) {
+	testLeave(t, 3, func(t *testing.T, c withStandbys) {
+		require.NoError(t, c.leave(c.x))
+		c.wantPlaced("promote", firstStandby)
+		require.NoError(t, c.leave(c.y))
+		require.NoError(t, c.leave(c.leader))
+		c.leader = c.WaitLeader()
+		c.wantVoters(3, 4, 5)
+	})
+}
+
+func TestLeaveReplacesLostVoterFirst(t *testing.T) {
+	testLeave(t, 3, func(t *testing.T, c withStandbys) {
+		c.SlowDisk(firstStandby, 20*time.Second)
+		defer c.HealDisk(firstStandby)
+		c.Kill(c.y)
+		require.NoError(t, c.leave(c.x))
+		c.wantPlaced("demote", c.y)
+		c.wantPlaced("promote", 4)
+		c.wantVoters(c.leader, 4, 5)
+	})
+}
+
+// The latest heartbeat to y has failed when x leaves, but y is back a moment later.
+func TestLeaveDemotesNoVoterForOneHeartbeat(t *testing.T) {
+	testLeave(t, 2, func(t *testing.T, c withStandbys) {
+		c.Shield(c.y) // resets the leader's connections
+		time.Sleep(30 * time.Millisecond)
+		time.AfterFunc(10*time.Millisecond, c.Heal)
+		require.NoError(t, c.leave(c.x))
+		c.wantPlaced("promote", firstStandby)
+		c.wantVoters(c.leader, c.y, firstStandby)
+	})
+}
+
+// Of two voters, the follower's disk hangs. Nothing commits, except for its removal.
+func TestVoterWithHungDiskCanLeave(t *testing.T) {
+	for name, options := range map[string][]skiff.LeaveOption{"plain": nil, "forced": {skiff.ForceLeave}} {
+		t.Run(name, func(t *testing.T) {
+			testLeave(t, 1, func(t *testing.T, c withStandbys) {
+				c.Kill(c.y)
+				c.Remove(c.y)
+				c.SlowDisk(c.x, time.Minute)
+				defer c.HealDisk(c.x)
+				require.NoError(t, c.leave(c.x, options...))
+				c.wantVoters(c.leader)
+			})
+		})
+	}
+}
+
+// The quorum never depends on a standby while a lost voter still counts.
+func TestSuccessorDiesAtItsPromotion(t *testing.T) {
+	testLeave(t, 1, func(t *testing.T, c withStandbys) {
+		c.SetLinks(skifftest.Link{Delay: 5 * time.Millisecond})
+		c.Kill(c.y)
+		left := make(chan error)
+		go func() { left <- c.leave(c.x) }()
+		for ctx := clustertest.Context(t); !slices.Contains(c.votes(), firstStandby) && ctx.Err() == nil; {
+			time.Sleep(time.Millisecond)
+		}
+		c.Kill(firstStandby)
+		if err := <-left; !errors.Is(err, skiff.ErrQuorum) {
+			t.Errorf("got %v, want ErrQuorum", err)
+		}
+		c.wantVoters(c.leader, c.x, firstStandby)
+	})
+}
+
+func TestLeaveWithSlowStandbysWarns(t *testing.T) {
+	testLeave(t, 2, func(t *testing.T, c withStandbys) {
+		for _, i := range []int{3, 4} {
+			c.SlowDisk(i, 1200*time.Millisecond)
+			defer c.HealDisk(i)
+		}
+		require.NoError(t, c.leave(c.x))
+		awaitWarning(t, c.events, "without a successor: the number of voters is now 2")
+		require.NoError(t, c.leave(c.y))
+		awaitWarning(t, c.events, "without a successor: the number of voters is now 1")
+		c.wantVoters(c.leader)
+	})
+}
+
+func TestLeaveIsRefusedWithLostVoterAndHungStandby(t *testing.T) {
+	testLeave(t, 1, func(t *testing.T, c withStandbys) {
+		c.Kill(c.y)
+		c.SlowDisk(firstStandby, time.Minute)
+		defer c.HealDisk(firstStandby)
+		if err := c.leave(c.x); !errors.Is(err, skiff.ErrQuorum) {
+			t.Errorf("got %v, want ErrQuorum", err)
+		}
+		c.wantVoters(0, 1, 2)
+	})
+}
+
+func TestInitialPlacementIsStoredOnce(t *testing.T) {
+	for name, later := range map[string]skiff.Placement{"changed": {Voters: 5}, "cleared": {}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			clustertest.Bubble(t, func(t *testing.T) {
+				c := skifftest.New(t, 3, skifftest.WithOptions(func(_ int, o *skiff.Options) { o.Placement.Voters = 3 }))
+				if added := c.Add(); slices.Contains(voters(t, c), added) {
+					t.Error("the fourth member votes")
+				}
+				setPlacement(t, c, later)
+				wantPolicyAfterRestart(t, c, later.Voters)
+			})
+		})
+	}
+}
+
+// A node that has not applied the operator's change yet must not overwrite it when it leads.
+func TestInitialPlacementYieldsToClearedPolicy(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		var initial skiff.Placement
+		c := skifftest.New(t, 3, skifftest.WithOptions(func(_ int, o *skiff.Options) { o.Placement = initial }))
+		setPlacement(t, c, skiff.Placement{})
+		initial.Voters = 3
+		wantPolicyAfterRestart(t, c, 0)
+	})
+}
+
+// wantPolicyAfterRestart crashes all nodes, which then replay their logs.
+func wantPolicyAfterRestart(t *testing.T, c *skifftest.Cluster, wantVoters int) {
+	t.Helper()
+	for _, step := range []func(int){c.Kill, c.Restart} {
+		for _, i := range c.Members() {
+			step(i)
+		}
+	}
+	c.WaitReady()
+	time.Sleep(time.Second) // nothing may happen
+	if got, err := c.Client().Cluster().Placement(t.Context()); err != nil || got.Voters != wantVoters {
+		t.Errorf("the policy is %+v, %v; want %d voters", got, err, wantVoters)
+	}
+}
+
+func TestInvalidInitialPlacement(t *testing.T) {
+	_, err := skiff.New("127.0.0.1:9490", skiff.Options{InMemory: true, Placement: skiff.Placement{Survive: skiff.SurviveZone}})
+	clustertest.WantOptionError(t, err, "Placement")
+}
