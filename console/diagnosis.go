@@ -185,10 +185,15 @@ func (s *situation) diagnoseDownMembers() diagnosis {
 	if s.playground {
 		return d // a demo cluster needs no further advice
 	}
-	for _, m := range lost {
-		if m.Connected && m.Error != "" { // it responds, but has stopped itself
-			d.Todo += fmt.Sprintf(" %s reports: %s.", m.shortName(), m.Error)
-		}
+	// These respond, but have stopped themselves.
+	failed := slices.DeleteFunc(slices.Clone(lost), func(m *member) bool { return !m.Connected || m.Error == "" })
+	for _, m := range failed[:min(len(failed), maxNames)] {
+		d.Todo += fmt.Sprintf(" %s reports: %s.", m.shortName(), m.Error)
+	}
+	if kind == "members" && len(lost) > maxNames {
+		d.Todo += " If they were replaced by other replicas, let the leader remove such members:"
+		d.Command = "skiff placement set --remove-after 10m"
+		return d
 	}
 	if i := slices.IndexFunc(lost, func(m *member) bool { return s.downFor(m) >= replaceAfter }); i >= 0 {
 		d.Todo += fmt.Sprintf(" If %s is permanently lost, start a new node with --await-join. "+

@@ -117,6 +117,24 @@ var examples = []struct {
 		signWarn, "1 of 4 members down: d unreachable since 14:03.",
 		"Writes continue, with b as the leader. " + survivesOne + " Restart d. If d" + replaceIt, "skiff join NEW_ADDRESS --nonvoter && skiff leave d:9490",
 	}},
+	{"many replicas down", func() *situation {
+		var names []string
+		for i := range 103 {
+			names = append(names, fmt.Sprintf("web-%d.example", i))
+		}
+		s := example(names...)
+		for i := 3; i < len(names); i++ {
+			s.members[i].Voter = false
+			if i > 5 {
+				s.kill(3, i)
+			}
+		}
+		return s
+	}, diagnosis{
+		signWarn, "97 of 103 members down: web-6, web-7, web-8 and 94 others unreachable since 14:10.",
+		"Writes continue, with web-1 as the leader. " + survivesOne + " Restart web-6, web-7, web-8 and 94 others. " +
+			"If they were replaced by other replicas, let the leader remove such members:", "skiff placement set --remove-after 10m",
+	}},
 	{"no quorum", func() *situation {
 		return three().elect(-1).kill(8, 0, 2).with(func(s *situation) { s.self.Ready, s.leaderlessSince = false, at(8) })
 	}, diagnosis{

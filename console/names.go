@@ -1,6 +1,7 @@
 package console
 
 import (
+	"fmt"
 	"net"
 	"regexp"
 	"slices"
@@ -111,10 +112,17 @@ func clip(text string, keep int) string {
 	return text
 }
 
-// joinNames joins names as in "a, b and c". The conjunction precedes the last name.
+// maxNames is the length of the longest list that a sentence spells out.
+const maxNames = 5
+
+// joinNames joins names as in "a, b and c". The conjunction precedes the last name. A long list is
+// shortened to "a, b, c and 97 others".
 func joinNames(names []string, conjunction string) string {
 	if len(names) < 2 {
 		return strings.Join(names, "")
+	}
+	if len(names) > maxNames {
+		names = append(names[:3:3], fmt.Sprintf("%d others", len(names)-3))
 	}
 	return strings.Join(names[:len(names)-1], ", ") + " " + conjunction + " " + names[len(names)-1]
 }

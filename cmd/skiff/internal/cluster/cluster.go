@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -23,7 +24,8 @@ that node can reach. An unreachable member is listed, and is not an error.
 CONTACT is the time since the last contact between the leader and the member. LAG and LAG BYTES are
 the number and size of the log entries that the member is behind the leader. LATENCY is the member's
 response time. TLS is "required", "optional" or "none". "-" means unknown. A narrow terminal omits
-the less important columns. A standby is a nonvoter that the placement policy may promote.
+the less important columns. A standby is a nonvoter that the placement policy may promote. With more
+than ten members, the table has the reachable nonvoters first, then the unreachable, then the voters.
 
 Before the table, standard error warns of split brain: a member, or an address in a member's --peer,
 answers for another cluster.
@@ -52,6 +54,9 @@ damaged or full disks, and what to do about a joined node that is still waiting 
 		if line := splitBrain(peers); line != "" && format == "table" {
 			fmt.Fprintln(e.Stderr, line)
 		}
+		if format == "table" && len(peers) > manyMembers {
+			slices.SortStableFunc(peers, func(a, b skiff.MemberStatus) int { return displayRank(a) - displayRank(b) })
+		}
 		header, cells := fitColumns(peerColumns, peers, terminalWidth(e.Stdout))
 		if err := cli.PrintRows(e.Stdout, format, peers, header, cells); err != nil || format != "table" {
 			return err
@@ -62,9 +67,32 @@ damaged or full disks, and what to do about a joined node that is still waiting 
 	return cmd
 }
 
+// manyMembers is the number of members above which "skiff peers" sorts and summarizes them.
+const manyMembers = 10
+
+// displayRank orders the rows of a long table. The voters come last, where the terminal still shows
+// them.
+func displayRank(p skiff.MemberStatus) int {
+	switch {
+	case p.Voter:
+		return 2
+	case !p.Connected:
+		return 1
+	}
+	return 0
+}
+
 // printPeerNotes prints the members' errors and disk problems, and the cluster's fault tolerance.
+// Among many members, one line counts the unreachable nonvoters.
 func printPeerNotes(w io.Writer, peers []skiff.MemberStatus) {
+	nonvoters, unreachable := 0, 0
 	for _, p := range peers {
+		if !p.Voter && len(peers) > manyMembers {
+			if nonvoters++; !p.Connected {
+				unreachable++
+				continue
+			}
+		}
 		// VotePending says why a member that has joined is not a voter yet.
 		for _, problem := range []string{p.Error, p.VotePending} {
 			if problem != "" {
@@ -74,6 +102,10 @@ func printPeerNotes(w io.Writer, peers []skiff.MemberStatus) {
 		for _, line := range nodeProblems(p.Stats) {
 			fmt.Fprintln(w, line)
 		}
+	}
+	if unreachable > 0 {
+		fmt.Fprintf(w, "warning: %d of %d nonvoters are unreachable; -o json has the errors, "+
+			"and 'skiff placement set --remove-after 10m' removes such members\n", unreachable, nonvoters)
 	}
 	if line := faultTolerance(peers); line != "" {
 		fmt.Fprintln(w, line)

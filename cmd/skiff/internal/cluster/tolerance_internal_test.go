@@ -63,3 +63,17 @@ func TestDiskProblemsAreShown(t *testing.T) {
 		}
 	}
 }
+
+func TestNotesCountManyUnreachableNonvoters(t *testing.T) {
+	t.Parallel()
+	peers := []skiff.MemberStatus{{Address: "voter", Voter: true, Error: "refused"}, {Address: "failed", Connected: true, Error: "disk error"}}
+	for range 100 {
+		peers = append(peers, skiff.MemberStatus{Address: "replica", Error: "refused"})
+	}
+	var notes strings.Builder
+	printPeerNotes(&notes, peers)
+	const want = "voter: refused\nfailed: disk error\nwarning: 100 of 101 nonvoters are unreachable;"
+	if got := notes.String(); !strings.HasPrefix(got, want) || strings.Count(got, "\n") != 4 {
+		t.Errorf("got\n%s\nwant four lines that begin with\n%s", got, want)
+	}
+}
