@@ -5,20 +5,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/daemon"
 	"github.com/skiffdb/skiff/discover"
-	"github.com/skiffdb/skiff/internal/addon/sources"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
@@ -26,11 +23,7 @@ import (
 // stopTimeout bounds a node's graceful shutdown, including its leadership transfer.
 const stopTimeout = 10 * time.Second
 
-func NewServeCmd(e *cli.Env) *cobra.Command {
-	cmd := &cobra.Command{
-		Use:   "serve ADDRESS",
-		Short: "Run a node",
-		Long: `Run a node at ADDRESS, a HOST:PORT or multiaddr that the other nodes can reach. On SIGINT, SIGTERM
+const serveHelp = `Run a node at ADDRESS, a HOST:PORT or multiaddr that the other nodes can reach. On SIGINT, SIGTERM
 or SIGHUP the node transfers its leadership and stops. A second SIGINT or SIGTERM exits at once,
 which is also safe. The command also exits when the node is removed from its cluster.
 
@@ -44,6 +37,9 @@ Adding a node: start it with --join and the address of a member. Or start it wit
 for its "waiting" line, and run "skiff join". A removed node is added again in the same way. With
 both --peer and --join, the nodes in --peer bootstrap and the others join, so all can share one
 command line. If a node's ADDRESS changes, give the previous one once as --moved-from.
+
+Placement: the --placement flags are the cluster's initial policy, see "skiff placement". Give them
+to all nodes that can vote. They have no effect once a policy was set or cleared.
 
 Failures: if a full or broken disk stops the node, the command prints a "failed" line and restarts
 the node until the disk works. If memory is short, it retries for a minute. If the node has diverged
@@ -63,7 +59,13 @@ Security: an ADDRESS that is not on the loopback interface needs TLS (see "skiff
 --insecure.
 
 The log goes to standard error. So does a "ready" line, once the cluster has a leader with a quorum.
-Until then, warnings name the nodes that this node is waiting for.`,
+Until then, warnings name the nodes that this node is waiting for.`
+
+func NewServeCmd(e *cli.Env) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "serve ADDRESS",
+		Short: "Run a node",
+		Long:  serveHelp,
 		Example: `  skiff serve 127.0.0.1:9490 --dir data/n0
   skiff serve a.example:9490 --listen [::]:9490 --dir /var/lib/skiff \
     --peer a.example:9490,b.example:9490,c.example:9490 \
@@ -79,113 +81,34 @@ Until then, warnings name the nodes that this node is waiting for.`,
 			return nil
 		},
 	}
-	var o skiff.Options
-	var groups []string
-	var events bool
-	logStore := cli.Choice{Words: []string{string(skiff.LogStoreBolt), string(skiff.LogStoreWAL)}}
-	logLevel := cli.Choice{Value: "info", Words: []string{"debug", "info", "warn", "error"}}
-	flags := cmd.Flags()
-	flags.StringVar(&o.Dir, "dir", "", "data `directory`")
-	flags.BoolVar(&o.InMemory, "in-memory", false, "store nothing on disk; after a restart the node copies the data from the others")
-	cli.AddList(flags, &o.Peers, "peer", "", "`addresses` of all initial members, for bootstrap; the same list on each node")
-	cli.AddList(flags, &o.Join, "join", "",
-		"member `addresses` of the cluster to join, or a discovery source: dns:HOST:PORT, srv:NAME, file:PATH, mdns:NAME")
-	flags.IntVar(&o.Expect, "expect", 0, "bootstrap a cluster only when this `number` of nodes has answered, this one included")
-	cli.AddList(flags, &groups, "group", "", "`names` of groups that share ADDRESS, each with a subdirectory in --dir")
-	flags.BoolVar(&o.AwaitJoin, "await-join", false, "wait to be added by 'skiff join'")
-	flags.BoolVar(&o.Nonvoter, "nonvoter", false, "with --join: become a read replica, which does not vote")
-	flags.StringVar(&o.Region, "region", "", "`name` of the node's region, see 'skiff placement'")
-	flags.StringVar(&o.Zone, "zone", "", "`name` of the node's zone within its region")
-	flags.StringToStringVar(&o.Tags, "tag", nil, "node label as `name=value`, shown by 'skiff peers -o json'")
-	flags.BoolVar(&o.LeaveOnStop, "leave-on-stop", false, "leave the cluster before stopping; --join adds the node again")
-	flags.StringVar(&o.MovedFrom, "moved-from", "", "previous `address` of the node")
-	flags.IntVar(&o.ReadyVoters, "ready-voters", 0, "voters that must be alive before the node is ready (default a majority)")
-	flags.DurationVar(&o.ViewTimeout, "view-timeout", 0, "idle time after which a client's snapshot or iterator is closed (default 5m)")
-	flags.DurationVar(&o.SlowRequest, "slow-request", 0,
-		"log reads and writes slower than this, a few per minute at most (default 1s; negative: never)")
-	flags.DurationVar(&o.InactivityTimeout, "inactivity-timeout", 0, "idle time after which a connection is closed (default 30s)")
-	cli.AddList(flags, &o.Listen, "listen", "", "`addresses` to listen on (default ADDRESS)")
-	flags.Var(&logStore, "log-store", "Raft log store for a new data directory (default wal)")
-	flags.Var(&logLevel, "log-level", "log level")
-	flags.BoolVar(&events, "events", false, "print events to standard output, as JSON lines")
-	flags.DurationVar(&o.HeartbeatTimeout, "heartbeat-timeout", 0,
-		"time without a heartbeat from the leader before an election (default 500ms)")
-	flags.DurationVar(&o.ElectionTimeout, "election-timeout", 0, "how long a candidate waits for votes (default --heartbeat-timeout)")
-	flags.DurationVar(&o.RPCTimeout, "rpc-timeout", 0, "timeout of requests between nodes (default 2s)")
-	flags.Uint64Var(&o.SnapshotThreshold, "snapshot-threshold", 0, "log entries before the log is truncated (default 8192)")
-	flags.Int64Var(&o.SnapshotBytes, "snapshot-bytes", 0, "log growth in bytes before the log is truncated (default 64 MiB)")
-	flags.Uint64Var(&o.TrailingLogs, "trailing-logs", 0, "log entries kept after truncation (default 10240)")
-	flags.Int64Var(&o.TrailingBytes, "trailing-bytes", 0, "size limit of those entries in bytes (default 64 MiB)")
-	flags.DurationVar(&o.TrailingTime, "trailing-time", 0, "also keep log entries younger than this, up to --trailing-bytes")
-	flags.DurationVar(&o.ScrubInterval, "scrub-interval", 0,
-		"how often each table is read in the background to find corruption (default 168h; negative: never)")
-	flags.Int64Var(&o.DiskReserve, "disk-reserve", 0,
-		"free bytes below which this node counts as full; negative: none (default: by the size of the data, up to 320 MiB)")
-	flags.IntVar(&o.BlockCache, "block-cache", 0,
-		"size of the block cache in bytes, per group (default: 1/64 of the data, up to 256 MiB per process)")
-	flags.Int64Var(&o.TransferRate, "transfer-rate", 0, "rate limit of snapshot transfers in bytes per second (default 64 MiB)")
-	flags.Int64Var(&o.ClientMemory, "client-memory", 0,
-		"memory budget for client requests in bytes; plan for three times as much (default 256 MiB)")
-	flags.StringVar(&o.Administrator, "administrator", "", "`role` that grants the first permissions (RBAC), see \"skiff access\"")
-	var tls skiff.TLS
-	cli.AddTLSFlags(flags, &tls)
-	insecure := flags.Bool("insecure", false, "allow a non-loopback address without TLS")
-	httpOptions, api := daemon.AddHTTPFlags(flags), daemon.AddAPIFlags(flags)
-	addDeprecatedFlags(e, flags, &o)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		var level slog.Level
-		if err := level.UnmarshalText([]byte(logLevel.Value)); err != nil {
-			return err
-		}
-		tlsOptions, err := cli.TLSOptions(&tls, false)
-		if err != nil {
-			return err
-		}
-		o.TLS = tlsOptions
-		address := args[0]
-		mdnsNames := announcedNames(o.Join)
-		if o.Join, o.Discover, err = sources.Split(o.Join); err != nil {
-			return cli.Usagef("%w", err)
-		}
-		if flags.Changed("group") {
-			if address, err = checkGroups(address, groups, &o); err != nil {
-				return err
-			}
-		}
-		if err := checkExposure(address, o, *insecure); err != nil {
-			return err
-		}
-		if err := httpOptions.CheckExposure(o.TLS != nil || *insecure); err != nil {
-			return err
-		}
-		if err := httpOptions.CheckHosts(); err != nil {
-			return err
-		}
-		if err := api.Check(&o, len(groups) > 0, *insecure); err != nil {
-			return err
-		}
-		o.LogStore = skiff.LogStore(logStore.Value)
-		o.Logger = slog.New(slog.NewTextHandler(e.Stderr, &slog.HandlerOptions{Level: level}))
-		if len(o.Peers)+len(o.Join) == 0 && o.Discover == nil && !o.AwaitJoin {
-			warnEmptyPeerFlags(e, flags)
-		}
-		if events {
-			e.Stdout = e.NewLog(e.Stdout, `{"Event":"Missing","Events":%d}`+"\n")
-		}
-		var announcing sync.WaitGroup
-		defer announcing.Wait()
-		ctx, cancel := context.WithCancel(cmd.Context())
-		defer cancel()
-		for _, name := range mdnsNames {
-			announcing.Go(func() { announce(ctx, e, name, address) })
-		}
-		s := nodeServer{e: e, address: address, options: o, tls: o.TLS, events: events, used: new(usedDir)}
-		if len(groups) > 0 {
-			return daemon.RetryDuringBoot(ctx, e, o.TLS, address, func() error { return serveGroups(ctx, s, groups, httpOptions) })
-		}
-		return daemon.RetryDuringBoot(ctx, e, o.TLS, address, func() error { return serveNode(ctx, s, httpOptions, api) })
-	}
+	f := addServeFlags(e, cmd.Flags())
+	cmd.RunE = func(cmd *cobra.Command, args []string) error { return runServe(cmd.Context(), e, f, args[0]) }
 	return cmd
+}
+
+// runServe runs the node, or the nodes of all groups, until ctx is done.
+func runServe(ctx context.Context, e *cli.Env, f *serveFlags, address string) error {
+	o, address, err := f.nodeOptions(e, address)
+	if err != nil {
+		return err
+	}
+	if f.events {
+		e.Stdout = e.NewLog(e.Stdout, `{"Event":"Missing","Events":%d}`+"\n")
+	}
+	var announcing sync.WaitGroup
+	defer announcing.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	for _, name := range announcedNames(f.options.Join) {
+		announcing.Go(func() { announce(ctx, e, name, address) })
+	}
+	s := nodeServer{e: e, address: address, options: o, tls: o.TLS, events: f.events, used: new(usedDir)}
+	return daemon.RetryDuringBoot(ctx, e, o.TLS, address, func() error {
+		if len(f.groups) > 0 {
+			return serveGroups(ctx, s, f.groups, f.http)
+		}
+		return serveNode(ctx, s, f.http, f.api)
+	})
 }
 
 // serveNode runs one node, and restarts it after failures that may clear, such as a full disk. The
@@ -227,28 +150,6 @@ func announce(ctx context.Context, e *cli.Env, name, address string) {
 			fmt.Fprintf(e.Stderr, "warning: %v; others find this node by its address only\n", err)
 		}
 		syncutil.Sleep(ctx, time.Minute)
-	}
-}
-
-// addDeprecatedFlags adds the old names of renamed flags, which scripts may still use. They are
-// hidden from the help, and each use prints the new name.
-func addDeprecatedFlags(e *cli.Env, flags *pflag.FlagSet, o *skiff.Options) {
-	flags.SetOutput(e.Stderr) // cobra would print deprecation notices to standard output
-	flags.BoolVar(&o.AwaitJoin, "standby", false, "")
-	flags.IntVar(&o.ReadyVoters, "min-consensus", 0, "")
-	flags.Int64Var(&o.TransferRate, "install-rate", 0, "")
-	for former, name := range map[string]string{"standby": "await-join", "min-consensus": "ready-voters", "install-rate": "transfer-rate"} {
-		_ = flags.MarkDeprecated(former, "use --"+name) // the flag exists
-	}
-}
-
-// warnEmptyPeerFlags warns if --peer or --join was given, for example with an empty shell variable.
-// The caller has checked that both lists are empty.
-func warnEmptyPeerFlags(e *cli.Env, flags *pflag.FlagSet) {
-	for _, name := range []string{"peer", "join"} {
-		if flags.Changed(name) {
-			fmt.Fprintf(e.Stderr, "warning: --%s is empty: a node without data bootstraps a single-node cluster\n", name)
-		}
 	}
 }
 
@@ -443,23 +344,4 @@ func (s *nodeServer) awaitStop(ctx context.Context, node *skiff.Node) error {
 			}
 		}
 	}
-}
-
-// checkExposure returns an error if other machines can reach a node that has no TLS, unless
-// insecure is set.
-func checkExposure(addr string, o skiff.Options, insecure bool) error {
-	if o.TLS != nil || insecure {
-		return nil
-	}
-	listen := o.Listen
-	if len(listen) == 0 {
-		listen = []string{addr}
-	}
-	for _, a := range listen {
-		if m, err := address.Parse(a); err == nil && !address.IsLocal(m.String()) {
-			return cli.Usagef("%s has no authentication, so any client could read, write and remove members: "+
-				"use --tls-ca, --tls-cert and --tls-key (\"skiff cert\" makes the files), or --insecure on a private network", a)
-		}
-	}
-	return nil
 }
