@@ -2,6 +2,7 @@ package test
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"net"
@@ -18,6 +19,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/discover"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/test/cluster"
 	"github.com/skiffdb/skiff/test/netlab"
@@ -79,6 +81,16 @@ func (h *hosts) lookup(name string) []string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.names[strings.TrimSuffix(name, ".")]
+}
+
+// service discovers the nodes behind a name, for clients in the test's own process.
+func (h *hosts) service(name string) skiff.Discoverer {
+	return discover.Func(func(context.Context) (all []string, err error) {
+		for _, ip := range h.lookup(name) {
+			all = append(all, ip+":9490")
+		}
+		return all, nil
+	})
 }
 
 // serveDNS serves the hosts' DNS queries, and returns the path of a resolv.conf for them.

@@ -2,7 +2,6 @@ package test
 
 import (
 	"bytes"
-	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -26,7 +25,6 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/discover"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
@@ -322,12 +320,7 @@ func TestKubernetesPods(t *testing.T) {
 	}
 	p.recoversFromOneVolume()
 
-	db, err := skiff.Dial(testmode.Context(t), nil, skiff.DialOptions{TLS: p.tls(), Discover: discover.Func(func(context.Context) (all []string, err error) {
-		for _, ip := range p.lookup("skiff") {
-			all = append(all, ip+":9490")
-		}
-		return all, nil
-	})})
+	db, err := skiff.Dial(testmode.Context(t), nil, skiff.DialOptions{TLS: p.tls(), Discover: p.service("skiff")})
 	require.NoError(t, err)
 	defer func() { _ = db.Close() }()
 	l := newLedger()

@@ -12,6 +12,8 @@
 //
 //	embed -http 127.0.0.1:8080 -raft 127.0.0.1:9490 -dir n0 -peers 127.0.0.1:9490,127.0.0.1:9491,127.0.0.1:9492
 //
+// docs/scaling.md has the flags for a service with many replicas.
+//
 // Run it under a supervisor. It exits with 1 when its node has failed or needs a repair, and the
 // next start does the repair.
 package main
@@ -20,14 +22,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
 	"os"
 	"os/signal"
-	"strings"
 	"syscall"
 	"time"
 
@@ -59,42 +59,6 @@ func main() {
 		fmt.Fprintln(os.Stderr, "embed:", err)
 		os.Exit(1)
 	}
-}
-
-func parseFlags() (httpAddress, raftAddress string, o skiff.Options) {
-	var tls skiff.TLS
-	flag.StringVar(&httpAddress, "http", "127.0.0.1:8080", "`address` of the HTTP service")
-	flag.StringVar(&raftAddress, "raft", "127.0.0.1:9490", "`address` of this node, as the other nodes reach it")
-	flag.StringVar(&o.Dir, "dir", "data", "data `directory`")
-	peers := flag.String("peers", "", "`addresses` of the initial members, separated by commas; the same list on each node")
-	join := flag.String("join", "", "`addresses` of members, for a node that joins an existing cluster")
-	listen := flag.String("listen", "", "`addresses` that the node binds, such as :9490 (default -raft)")
-	flag.DurationVar(&o.RequestTimeout, "timeout", defaultTimeout, "deadline of each request")
-	flag.StringVar(&tls.CAFile, "tls-ca", "", "CA certificate `file`, for mTLS between the nodes")
-	flag.StringVar(&tls.CertFile, "tls-cert", "", "certificate `file` of this node")
-	flag.StringVar(&tls.KeyFile, "tls-key", "", "private key `file` of this node")
-	flag.StringVar(&tls.MemberName, "tls-member-name", "", "`name` in the certificate, if all nodes share one")
-	flag.Parse()
-
-	o.Logger = slog.Default()
-	o.Peers, o.Join, o.Listen = split(*peers), split(*join), split(*listen)
-	// Bootstrap needs every initial member once. Otherwise two nodes that have lost their disks
-	// could start a second, empty cluster.
-	o.Expect = len(o.Peers)
-	_, err := skiff.New(raftAddress, o) // only validates the options
-	if invalid, ok := errors.AsType[*skiff.OptionError](err); ok && invalid.Field == "Expect" {
-		o.Expect++ // -peers lists only the other members
-	}
-	if tls != (skiff.TLS{}) {
-		o.TLS = &tls
-	} else {
-		slog.Warn("TLS is off: anyone who can reach the node can read, write and remove members", "raft", raftAddress)
-	}
-	return httpAddress, raftAddress, o
-}
-
-func split(list string) []string {
-	return strings.Fields(strings.ReplaceAll(list, ",", " "))
 }
 
 // run serves HTTP on l until ctx is done, or until the node needs a restart. It closes l.

@@ -1,0 +1,122 @@
+# A service that embeds Skiff: examples/embed, as read replicas of the cluster in kubernetes.yaml.
+# docs/scaling.md explains it.
+#
+# Before you apply it:
+# - Apply kubernetes.yaml, with its secret.
+# - Build an image of your program, and replace the one below.
+# - The example's HTTP port has no authentication, and /kv exposes all keys. Add your own, or remove
+#   that route.
+apiVersion: v1
+kind: Service
+metadata:
+  name: web
+spec:
+  selector:
+    app: web
+  ports:
+    - name: http
+      port: 8080
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: web
+spec:
+  maxUnavailable: 25%
+  selector:
+    matchLabels:
+      app: web
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: web
+spec:
+  replicas: 12
+  strategy:
+    rollingUpdate:
+      maxSurge: 25%
+      maxUnavailable: 25%
+  selector:
+    matchLabels:
+      app: web
+  template:
+    metadata:
+      labels:
+        app: web
+    spec:
+      terminationGracePeriodSeconds: 30
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app: web
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      containers:
+        - name: web
+          image: registry.example/embed:1
+          command: [embed]
+          args:
+            - -http=:8080
+            - -raft=$(POD_IP):9490 # with IPv6: [$(POD_IP)]:9490
+            - -in-memory
+            - -nonvoter
+            - -leave-on-stop
+            - -join=skiff-0.skiff:9490,skiff-1.skiff:9490,skiff-2.skiff:9490
+            - -tls-ca=/tls/ca.crt
+            - -tls-cert=/tls/tls.crt
+            - -tls-key=/tls/tls.key
+            - -tls-member-name=skiff
+          env:
+            - name: POD_IP
+              valueFrom:
+                fieldRef:
+                  fieldPath: status.podIP
+            - name: GOMEMLIMIT
+              valueFrom:
+                resourceFieldRef:
+                  resource: limits.memory
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          resources:
+            requests:
+              cpu: 250m
+              memory: 1Gi # holds all data and the log
+            limits:
+              memory: 1Gi
+          ports:
+            - name: http
+              containerPort: 8080
+            - name: skiff # the voters connect to this port
+              containerPort: 9490
+          readinessProbe:
+            httpGet:
+              port: 8080
+              path: /readyz
+            periodSeconds: 2
+          livenessProbe:
+            httpGet:
+              port: 8080
+              path: /healthz
+            failureThreshold: 30
+          lifecycle:
+            preStop: # lets the service stop sending requests before SIGTERM; needs Kubernetes 1.30
+              sleep:
+                seconds: 5
+          volumeMounts:
+            - name: tls
+              mountPath: /tls
+      volumes:
+        - name: tls
+          secret:
+            secretName: skiff-tls
