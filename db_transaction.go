@@ -325,6 +325,20 @@ func (db *DB) Update(ctx context.Context, fn func(tx *Tx) error) error {
 	return db.runTransaction(ctx, txnRunner{op: "update", fn: fn})
 }
 
+// UpdateVersioned is [DB.Update], and also returns the new version of the written keys, for example
+// for an ETag or for Wait of package cache. No other write to these keys has the same version. The
+// version is 0 if fn wrote nothing, and after any error but [ErrNotEverywhere].
+func (db *DB) UpdateVersioned(ctx context.Context, fn func(tx *Tx) error) (version uint64, err error) {
+	err = db.Update(ctx, func(tx *Tx) error {
+		tx.tr.commitOptions.version = &version
+		return fn(tx)
+	})
+	if err != nil && !errors.Is(err, ErrNotEverywhere) {
+		return 0, err
+	}
+	return version, err
+}
+
 // View runs fn in a read-only transaction on one snapshot of the database. If a client loses its
 // node, View calls fn again, until ctx is done. An error from fn is returned unchanged. If an
 // iterator failed and fn returns nil without having called its Error method, View returns the

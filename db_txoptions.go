@@ -76,6 +76,8 @@ type commitOptions struct {
 	whileConditions []Condition
 	hasCondition    map[*spaceWrite]bool
 	commitGoal      *commitGoal // which replicas the commit waits for; nil means a quorum
+
+	version *uint64 // if not nil, receives the commit's version; only for the committing goroutine
 }
 
 // write adds operations to a transaction, and records the options of the writing handle. A write
@@ -195,7 +197,12 @@ type committer struct {
 func (c committer) Propose(ctx context.Context, w command.Write) error {
 	db := c.options.handleForCommit(c.db)
 	leased := c.options.groupByLease(w.Ops, c.db.lease)
-	_, err := db.proposeAttached(ctx, commitOp, session.NewWrite(w), leased)
+	write := session.NewWrite(w)
+	write.Versioned = c.options.version != nil
+	receipt, err := db.proposeAttached(ctx, commitOp, write, leased)
+	if write.Versioned && (err == nil || errors.Is(err, ErrNotEverywhere)) {
+		*c.options.version = receipt.Version
+	}
 	return err
 }
 

@@ -135,7 +135,7 @@ func (g *group) attempt(tx *skiff.Tx) error {
 	case g.ctx.Err() != nil:
 		return updateError(skiff.ErrNotApplied, contextCause(g.ctx))
 	case changed:
-		return writeRow(tx, g.key, value)
+		return g.writeRow(tx, g.key, value)
 	case grown: // no commit will validate the read, which is older than the newest members
 		return errStaleRead
 	}

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
+	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
 
@@ -26,7 +28,7 @@ const (
 // written; the error's text includes it. After [skiff.ErrUnknownOutcome], the next batch may have
 // been written too. PutAll checks ctx at each row, but cannot interrupt an iterator that blocks.
 func (t *Table[K, V]) PutAll(ctx context.Context, rows iter.Seq2[K, V]) (written int64, err error) {
-	w := batchWriter{db: t.db.WithContext(ctx)}
+	w := batchWriter{ctx: ctx, db: t.db}
 	for key, value := range rows {
 		if ctx.Err() != nil {
 			w.pending = nil
@@ -35,7 +37,7 @@ func (t *Table[K, V]) PutAll(ctx context.Context, rows iter.Seq2[K, V]) (written
 		}
 		var k, v []byte
 		if k, v, err = t.encodeRow(key, value); err == nil {
-			err = w.add(k, v)
+			err = w.add(k, v, t.deadlineOf(value))
 		}
 		if err != nil {
 			break
@@ -51,17 +53,24 @@ func (t *Table[K, V]) PutAll(ctx context.Context, rows iter.Seq2[K, V]) (written
 	return w.written, nil
 }
 
+// encodedRow is a row that waits for its batch.
+type encodedRow struct {
+	key, value []byte
+	deadline   time.Time // zero if the row has none
+}
+
 // batchWriter collects encoded rows, and writes them in batches.
 type batchWriter struct {
+	ctx     context.Context
 	db      *skiff.DB
-	pending []Row[[]byte, []byte]
+	pending []encodedRow
 	size    int // of pending, in bytes
 	written int64
 }
 
-func (w *batchWriter) add(k, v []byte) error {
+func (w *batchWriter) add(k, v []byte, deadline time.Time) error {
 	// Raw returns the caller's own slice, which an iterator may reuse for the next row.
-	w.pending = append(w.pending, Row[[]byte, []byte]{Key: k, Value: bytes.Clone(v)})
+	w.pending = append(w.pending, encodedRow{k, bytes.Clone(v), deadline})
 	w.size += len(k) + len(v)
 	if len(w.pending) < batchRows && w.size < batchBytes {
 		return nil
@@ -81,12 +90,8 @@ func (w *batchWriter) flush() error {
 // write writes rows as one batch. If the batch is too large, it writes each half in the same way.
 // That adapts to the limits of the handle and of the node, and isolates a row that is too large by
 // itself.
-func (w *batchWriter) write(rows []Row[[]byte, []byte]) error {
-	var batch leveldb.Batch
-	for _, row := range rows {
-		batch.Put(row.Key, row.Value)
-	}
-	err := w.db.Write(&batch, nil)
+func (w *batchWriter) write(rows []encodedRow) error {
+	err := w.commit(rows)
 	if isCommitted(err) {
 		w.written += int64(len(rows))
 	}
@@ -97,4 +102,23 @@ func (w *batchWriter) write(rows []Row[[]byte, []byte]) error {
 		return err
 	}
 	return w.write(rows[len(rows)/2:])
+}
+
+// commit writes rows atomically. Only a transaction can give each row its own TTL.
+func (w *batchWriter) commit(rows []encodedRow) error {
+	if !slices.ContainsFunc(rows, func(r encodedRow) bool { return !r.deadline.IsZero() }) {
+		var batch leveldb.Batch
+		for _, row := range rows {
+			batch.Put(row.key, row.value)
+		}
+		return w.db.WithContext(w.ctx).Write(&batch, nil)
+	}
+	return w.db.Update(w.ctx, func(tx *skiff.Tx) error {
+		for _, row := range rows {
+			if err := putRow(tx, w.db, row.key, row.value, row.deadline); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
 }

@@ -15,6 +15,7 @@ import (
 	"context"
 	"iter"
 	"reflect"
+	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/iterator"
 	"github.com/syndtr/goleveldb/leveldb/util"
@@ -41,6 +42,7 @@ type Table[K, V any] struct {
 	keys    Codec[K]
 	values  Codec[V]
 	updates *updater
+	expires func(V) time.Time // nil unless set by WithExpiry
 
 	keyEmbedsTime bool // see timekey.go
 }
@@ -118,7 +120,7 @@ func (t *Table[K, V]) Put(ctx context.Context, key K, value V) error {
 	if err != nil {
 		return err
 	}
-	return t.db.WithContext(ctx).Put(k, v, nil)
+	return until(t.db, t.deadlineOf(value)).WithContext(ctx).Put(k, v, nil)
 }
 
 // Insert sets the value of a new key. If the key exists, the error is [skiff.ErrConflict].
@@ -127,7 +129,7 @@ func (t *Table[K, V]) Insert(ctx context.Context, key K, value V) error {
 	if err != nil {
 		return err
 	}
-	_, err = t.db.PutIfAbsent(ctx, k, v)
+	_, err = until(t.db, t.deadlineOf(value)).PutIfAbsent(ctx, k, v)
 	return err
 }
 
@@ -213,7 +215,7 @@ func restartUntilFirstRow(walk iter.Seq2[rawRow, error]) iter.Seq2[rawRow, error
 // the key does not exist, fn gets the zero value and found is false. If fn returns an error, the
 // call writes nothing and returns that error unchanged. Other errors are the same as for
 // [skiff.DB.Update]. Like any write, Update removes the key's TTL unless the table's handle has
-// one.
+// one, or the table has [Table.WithExpiry].
 //
 // fn can return [Remove] to delete the row, or [Keep] to write nothing.
 //
@@ -256,7 +258,7 @@ func (t *Table[K, V]) Update(ctx context.Context, key K, fn func(value V, found 
 			return rowState{}, err
 		}
 		v, err := t.encodeValue(k, result)
-		return rowState{value: string(v), found: true}, err
+		return rowState{value: string(v), found: true, deadline: t.deadlineOf(result)}, err
 	})
 	if err == Keep {
 		return t.decodeStored(k, lastInput) // again, since fn may have modified its argument

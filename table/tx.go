@@ -29,11 +29,15 @@ func (t *Table[K, V]) WithTx(tx *skiff.Tx) Tx[K, V] {
 
 // In returns the table within a transaction of [skiff.DB.Update] or [skiff.DB.View]. The context
 // and the options, such as a TTL, come from the transaction's handle, not from the table's. If the
-// options differ, In logs a warning, once per node or client.
+// options differ, In logs a warning, once per node or client. For a table with [Table.WithExpiry],
+// In is the same as WithTx.
 //
 // Deprecated: Use [Table.WithTx], which keeps the table's options. With In, a row can lose its TTL
 // or get another table's TTL.
 func (t *Table[K, V]) In(tx *skiff.Tx) Tx[K, V] {
+	if t.expires != nil {
+		return t.WithTx(tx)
+	}
 	hooks.WarnIgnoredOptions(tx, t.db, t.prefix)
 	return Tx[K, V]{table: t, tx: tx}
 }
@@ -61,7 +65,7 @@ func (t Tx[K, V]) Put(key K, value V) error {
 	if err = cmp.Or(t.err, err); err != nil {
 		return err
 	}
-	return t.tx.Put(k, v)
+	return putRow(t.tx, t.table.db, k, v, t.table.deadlineOf(value))
 }
 
 // Insert sets the value of a new key. If the key exists, the error is [skiff.ErrConflict].
@@ -77,7 +81,7 @@ func (t Tx[K, V]) Insert(key K, value V) error {
 	case exists:
 		return &skiff.Error{Op: "insert", Kind: skiff.ErrConflict, Err: fmt.Errorf("key %.200q exists", k)}
 	}
-	return t.tx.Put(k, v)
+	return putRow(t.tx, t.table.db, k, v, t.table.deadlineOf(value))
 }
 
 // Delete removes key. Deleting a key that does not exist is not an error.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/skiffdb/skiff"
 )
@@ -19,8 +20,9 @@ import (
 // rowState is the encoded value of a key, or its absence. The value is a string, so that no
 // function can modify another's.
 type rowState struct {
-	value string
-	found bool
+	value    string
+	found    bool
+	deadline time.Time // of a function's result, or zero; see Table.WithExpiry
 }
 
 // modifier decodes a value, calls the user's function and encodes its result.
@@ -176,24 +178,24 @@ func (u *updater) updateAlone(ctx context.Context, key []byte, modify modifier, 
 		}
 		run := lastRun
 		lastRun = nil
-		if run == nil || run.input != current {
+		if run == nil || run.input.value != current.value || run.input.found != current.found {
 			run = modify.run(current)
 		}
 		modifyErr = run.err
 		if modifyErr != nil {
 			return modifyErr
 		}
-		return writeRow(tx, key, run.output)
+		return u.writeRow(tx, key, run.output)
 	})
 	return modifyErr == nil && isCommitted(err), err
 }
 
 // writeRow stores s under key, or deletes the key if s is absent.
-func writeRow(tx *skiff.Tx, key []byte, s rowState) error {
+func (u *updater) writeRow(tx *skiff.Tx, key []byte, s rowState) error {
 	if !s.found {
 		return tx.Delete(key)
 	}
-	return tx.Put(key, []byte(s.value))
+	return putRow(tx, u.db, key, []byte(s.value), s.deadline)
 }
 
 // readRow returns the state of key. A missing key is not an error.

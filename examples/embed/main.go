@@ -1,7 +1,7 @@
 // Command embed is an HTTP service on an embedded Skiff node, written to be copied into production
 // code. docs/embedding.md explains it.
 //
-//	GET, PUT, DELETE /accounts/ID  a row of a typed table, as JSON
+//	GET, PUT, DELETE /accounts/ID  a row of a typed table, as JSON, with ETag and If-Match
 //	GET, POST /counters/NAME       reads or increments a counter
 //	GET /healthz, /readyz          liveness and readiness
 //	GET /metrics                   for Prometheus

@@ -21,22 +21,25 @@ func statusOf(err error) int {
 		return http.StatusInternalServerError
 	case errors.Is(err, skiff.ErrNotFound):
 		return http.StatusNotFound
+	case errors.Is(err, errChanged):
+		return http.StatusPreconditionFailed
 	case errors.Is(err, skiff.ErrConflict):
 		return http.StatusConflict
 	case errors.Is(err, skiff.ErrTooLarge), bodyTooLarge:
 		return http.StatusRequestEntityTooLarge
 	case errors.Is(err, skiff.ErrNoSpace):
 		return http.StatusInsufficientStorage
-	case errors.Is(err, skiff.ErrRejected), errors.Is(err, errBadBody):
+	case errors.Is(err, skiff.ErrRejected), errors.Is(err, errBadBody), errors.Is(err, errBadETag):
 		return http.StatusBadRequest
 	}
 	// No quorum, a timeout, or a replica that is stopped or damaged. Another node may succeed.
 	return http.StatusServiceUnavailable
 }
 
-// errorBody is an error response, in the same format as package web uses.
+// errorBody is an error response, like that of package web.
 type errorBody struct {
 	Error string      `json:"error"`
+	Kind  string      `json:"kind,omitempty"`  // "not_found" tells a missing row from a wrong path
 	Token skiff.Token `json:"token,omitempty"` // after a 504, for GET /outcome/TOKEN
 }
 
@@ -45,7 +48,10 @@ func writeError(w http.ResponseWriter, err error) {
 	if e, ok := errors.AsType[*skiff.Error](err); ok {
 		body.Token = e.Token
 	}
-	if status == http.StatusServiceUnavailable {
+	switch status {
+	case http.StatusNotFound:
+		body.Kind = "not_found"
+	case http.StatusServiceUnavailable:
 		w.Header().Set("Retry-After", "1")
 	}
 	writeJSON(w, status, body)

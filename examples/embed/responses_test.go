@@ -74,3 +74,25 @@ func TestUnknownOutcome(t *testing.T) {
 		}
 	})
 }
+
+func TestETags(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		routes := tableRoutes(skifftest.New(t, 1).DB(0))
+		do := func(method string, want int, ifMatch ...string) (etag string) {
+			t.Helper()
+			r, w := httptest.NewRequestWithContext(t.Context(), method, "/accounts/1", strings.NewReader("{}")), httptest.NewRecorder()
+			r.Header["If-Match"] = ifMatch
+			if routes.ServeHTTP(w, r); w.Code != want {
+				t.Errorf("%s with If-Match %q: %d %s, want %d", method, ifMatch, w.Code, w.Body, want)
+			}
+			return w.Header().Get("ETag")
+		}
+		first := do("PUT", 204)
+		second := do("PUT", 204, first)
+		do("PUT", 412, first)
+		do("PUT", 400, "")
+		if read := do("GET", 200); read != second || second == first {
+			t.Errorf("the ETags are %s and %s, and a read has %s", first, second, read)
+		}
+	})
+}

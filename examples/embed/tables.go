@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strconv"
+	"strings"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/table"
@@ -26,14 +28,17 @@ func tableRoutes(db *skiff.DB) http.Handler {
 
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /accounts/{id}", func(w http.ResponseWriter, r *http.Request) {
-		account, err := accounts.Get(r.Context(), r.PathValue("id"))
+		account, version, err := accounts.GetVersioned(r.Context(), r.PathValue("id"))
+		setETag(w, version, err)
 		writeValue(w, account, err)
 	})
 	mux.HandleFunc("PUT /accounts/{id}", func(w http.ResponseWriter, r *http.Request) {
 		account, err := readAccount(w, r)
+		var version uint64
 		if err == nil {
-			err = accounts.Put(r.Context(), r.PathValue("id"), account)
+			version, err = putAccount(r, db, accounts, account)
 		}
+		setETag(w, version, err)
 		writeResult(w, err)
 	})
 	mux.HandleFunc("DELETE /accounts/{id}", func(w http.ResponseWriter, r *http.Request) {
@@ -53,7 +58,35 @@ func tableRoutes(db *skiff.DB) http.Handler {
 	return mux
 }
 
-var errBadBody = errors.New("invalid request body")
+// putAccount stores an account, and returns its new version. With If-Match, it replaces only the
+// version that the client has read.
+func putAccount(r *http.Request, db *skiff.DB, accounts *table.Table[string, Account], account Account) (uint64, error) {
+	id, tags := r.PathValue("id"), r.Header.Values("If-Match")
+	if len(tags) == 0 {
+		return db.UpdateVersioned(r.Context(), func(tx *skiff.Tx) error { return accounts.WithTx(tx).Put(id, account) })
+	}
+	version, err := strconv.ParseUint(strings.Trim(tags[0], `"`), 10, 64)
+	if err != nil || version == 0 || len(tags) > 1 {
+		return 0, errBadETag
+	}
+	version, err = accounts.CompareAndSwap(r.Context(), id, version, account)
+	if errors.Is(err, skiff.ErrConflict) {
+		return 0, errChanged
+	}
+	return version, err
+}
+
+func setETag(w http.ResponseWriter, version uint64, err error) {
+	if err == nil {
+		w.Header().Set("ETag", fmt.Sprintf(`"%d"`, version))
+	}
+}
+
+var (
+	errBadBody = errors.New("invalid request body")
+	errBadETag = errors.New("If-Match must be one ETag of this service")
+	errChanged = errors.New("the account has changed; read it again")
+)
 
 func readAccount(w http.ResponseWriter, r *http.Request) (account Account, err error) {
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))

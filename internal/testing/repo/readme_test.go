@@ -30,6 +30,7 @@ func blocksOf(t *testing.T, page, language string) []string {
 		case language:
 			blocks = append(blocks, string(m[2]))
 		case "go", "sh", "text":
+		case "yaml": // see TestRelabelingOfManual in test/monitoring
 		default:
 			t.Errorf("%s has a block in %q, which no test compiles or runs", page, m[1])
 		}
@@ -66,6 +67,7 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/util"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/skiffdb/skiff"
 	replicated "github.com/skiffdb/skiff/leveldb"

@@ -1,0 +1,53 @@
+package table
+
+import (
+	"time"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/lease"
+)
+
+// WithExpiry returns a copy of the table whose rows carry their own deadline. Each write gives the
+// row the TTL that remains until expires(value), so [Table.Update] keeps or moves the row's expiry.
+//
+// The zero time means the TTL of the table's handle, if any. So does a deadline more than 100 years
+// away. After a deadline that has passed, the row is deleted in about a second.
+//
+// The deadline is compared with the writer's clock. Deletion can be late, see [skiff.DB.WithTTL], so
+// a reader should check the deadline too. expires may be called concurrently; nil turns it off.
+func (t *Table[K, V]) WithExpiry(expires func(V) time.Time) *Table[K, V] {
+	table := *t
+	table.expires = expires
+	return &table
+}
+
+// deadlineOf returns when a row with this value expires, or the zero time.
+func (t *Table[K, V]) deadlineOf(value V) time.Time {
+	if t.expires == nil {
+		return time.Time{}
+	}
+	return t.expires(value)
+}
+
+// until returns the handle that writes a row with a deadline. It returns db itself if the row has
+// none.
+func until(db *skiff.DB, deadline time.Time) *skiff.DB {
+	if deadline.IsZero() {
+		return db
+	}
+	ttl := time.Until(deadline)
+	if ttl > lease.MaxTTL {
+		return db
+	}
+	return db.WithTTL(max(ttl, time.Second))
+}
+
+// putRow writes an encoded row in a transaction. db is the table's handle, whose options tx has.
+func putRow(tx *skiff.Tx, db *skiff.DB, key, value []byte, deadline time.Time) (err error) {
+	if expiring := until(db, deadline); expiring != db {
+		if tx, err = tx.WithDB(expiring); err != nil {
+			return err
+		}
+	}
+	return tx.Put(key, value)
+}
