@@ -1,6 +1,7 @@
 package web
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"net/http"
@@ -21,6 +22,7 @@ func badRequest(err error) error { return &statusError{http.StatusBadRequest, er
 // errorResponse is the JSON body of an error response.
 type errorResponse struct {
 	Error string      `json:"error"`
+	Kind  string      `json:"kind"`
 	Token skiff.Token `json:"token,omitempty"` // identifies a write with an unknown outcome
 }
 
@@ -52,9 +54,41 @@ func statusOf(err error) int {
 	return http.StatusServiceUnavailable
 }
 
+// errUnknownPath has the same status as a missing key, but another kind.
+var errUnknownPath = errors.New("unknown path")
+
+// kindByStatus names the kinds of errors, as docs/http.md lists them. Where the command has the same
+// kind of error, it has the same name.
+var kindByStatus = map[int]string{
+	http.StatusBadRequest:            "bad_request",
+	http.StatusUnauthorized:          "unauthenticated",
+	http.StatusForbidden:             "denied",
+	http.StatusNotFound:              "not_found",
+	http.StatusMethodNotAllowed:      "wrong_method",
+	http.StatusRequestTimeout:        "slow_body",
+	http.StatusConflict:              "rejected",
+	http.StatusGone:                  "outcome_expired",
+	http.StatusPreconditionFailed:    "conflict",
+	http.StatusRequestEntityTooLarge: "too_large",
+	http.StatusUnsupportedMediaType:  "wrong_encoding",
+	http.StatusServiceUnavailable:    "unavailable",
+	http.StatusGatewayTimeout:        "unknown_outcome",
+	http.StatusInsufficientStorage:   "no_space",
+}
+
+func kindOf(err error) string {
+	switch {
+	case errors.Is(err, errUnknownPath):
+		return "unknown_path"
+	case errors.Is(err, skiff.ErrNotEverywhere):
+		return "not_everywhere"
+	}
+	return cmp.Or(kindByStatus[statusOf(err)], "error")
+}
+
 // writeError sends an error response.
 func writeError(w http.ResponseWriter, err error) {
-	response := errorResponse{Error: err.Error()}
+	response := errorResponse{Error: err.Error(), Kind: kindOf(err)}
 	status := statusOf(err)
 	if e, ok := errors.AsType[*skiff.Error](err); ok {
 		response.Token = e.Token

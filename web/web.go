@@ -297,7 +297,7 @@ func (q *request) route() (_ map[string]action, err error) {
 	route, ok := endpoints[name]
 	if !ok {
 		return nil, &statusError{http.StatusNotFound,
-			fmt.Errorf("unknown path; the endpoints are /%s", strings.Join(slices.Sorted(maps.Keys(endpoints)), ", /"))}
+			fmt.Errorf("%w; the endpoints are /%s", errUnknownPath, strings.Join(slices.Sorted(maps.Keys(endpoints)), ", /"))}
 	}
 	for parameter, values := range q.query {
 		if len(values) > 1 {

@@ -57,7 +57,7 @@ func TestThreeServices(t *testing.T) {
 	}
 	expect(t, http.MethodGet, strings.TrimSuffix(urls[1], "/")+"?prefix=users/1", "", http.StatusOK, `{"key":"users/1","value":"value of users/1"}`+"\n")
 	expect(t, http.MethodDelete, urls[2]+"users/1", "", http.StatusNoContent, "")
-	expect(t, http.MethodGet, urls[0]+"users/1", "", http.StatusNotFound, `{"error":"there is no such key"}`+"\n")
+	expect(t, http.MethodGet, urls[0]+"users/1", "", http.StatusNotFound, `{"error":"there is no such key","kind":"not_found"}`+"\n")
 	data, id := follow(t, watch(1), begin, 2)
 	more, _ := follow(t, watch(2), id, 2)
 	if want := "users/0 users/1 users/2 -users/1 "; data+more != want {
