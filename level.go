@@ -149,7 +149,7 @@ func (n *Node) raiseLevel(ctx context.Context, members []Member, minAnswers int)
 // levelRaised logs a new feature level, and emits LevelRaised. The state machine calls it, so it
 // must not block.
 func (n *Node) levelRaised(level uint64) {
-	n.logger.Info("feature level raised", "level", level, "brings", n.options.levels[level-1].Brings)
+	n.logger.Info("feature level raised", "to", level, "brings", n.options.levels[level-1].Brings)
 	n.emit(LevelRaised{Level: level})
 }
 

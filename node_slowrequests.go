@@ -1,6 +1,7 @@
 package skiff
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"math"
@@ -65,7 +66,7 @@ type slowRequestReporter struct {
 
 // report logs a slow request and emits SlowRequest. Within slowRequestInterval of the previous
 // report, it only counts the request.
-func (s *slowRequestReporter) report(r database.SlowRequest) {
+func (s *slowRequestReporter) report(ctx context.Context, r database.SlowRequest) {
 	if !s.limiter.First("slow request", slowRequestInterval) {
 		s.suppressed.Add(1)
 		return
@@ -83,7 +84,7 @@ func (s *slowRequestReporter) report(r database.SlowRequest) {
 		times.Error = r.Err.Error()
 		log = log.With("err", r.Err)
 	}
-	log.Warn("slow request")
+	log.WarnContext(ctx, "slow request") // a tracing handler takes the trace ID from ctx
 	redacted := times
 	redacted.Error = "" // the error can contain a key, and every role may read Stats
 	s.last.Store(&slowRequest{RequestTimes: redacted, ended: time.Now()})

@@ -236,7 +236,8 @@ type Timing struct {
 	ViewTimeout time.Duration
 
 	// SlowRequest is the latency threshold above which the node reports a read or write, with a
-	// warning in the log and a [SlowRequest] event. There are at most a few reports per minute.
+	// warning in the log and a [SlowRequest] event. There are at most a few reports per minute. The
+	// log record has the context of an in-process caller, so a handler can add its trace ID.
 	// Low-priority writes ([DB.InBackground]), which mirrors also use, are not reported. Default 1
 	// s; a negative value disables the reports.
 	SlowRequest time.Duration
@@ -623,7 +624,7 @@ func (o *Options) validateSizes() error {
 		}
 		reason := fmt.Sprintf("%d is not between 1 and %d", s.value, s.max)
 		if fitsBatch := s.field == "MaxValueSize" || s.field == "MaxKeySize"; fitsBatch && s.value > s.max {
-			reason += fmt.Sprintf("; raise the batch limit (MaxBatchSize) too, to at most %d", maxBatchSizeLimit)
+			reason += fmt.Sprintf("; raise MaxBatchSize too, to at most %d", maxBatchSizeLimit)
 		}
 		return &OptionError{s.field, reason}
 	}

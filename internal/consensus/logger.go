@@ -119,7 +119,12 @@ func slogLevel(level hclog.Level) slog.Level {
 func raftAttrs(args []any) []slog.Attr {
 	attrs := make([]slog.Attr, 0, (len(args)+1)/2)
 	for len(args) > 1 {
-		attrs = append(attrs, slog.Attr{Key: fmt.Sprint(args[0]), Value: raftValue(args[1])})
+		key := fmt.Sprint(args[0])
+		switch key {
+		case "node", slog.TimeKey, slog.LevelKey, slog.MessageKey, slog.SourceKey: // each record has these
+			key = "raft_" + key
+		}
+		attrs = append(attrs, slog.Attr{Key: key, Value: raftValue(args[1])})
 		args = args[2:]
 	}
 	if len(args) == 1 {

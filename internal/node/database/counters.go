@@ -1,6 +1,7 @@
 package database
 
 import (
+	"context"
 	"errors"
 	"sync/atomic"
 	"time"
@@ -25,7 +26,7 @@ type Counters struct {
 	created               time.Time // base for the method now
 
 	slowAfter time.Duration
-	slow      func(SlowRequest) // called for each request that has taken slowAfter or more
+	slow      func(context.Context, SlowRequest) // called for each request that has taken slowAfter or more
 }
 
 // SlowRequest describes a read or write that took at least Config.SlowAfter.
@@ -37,7 +38,7 @@ type SlowRequest struct {
 }
 
 // newCounters returns counters that call slow for each request that has taken slowAfter or more.
-func newCounters(slowAfter time.Duration, slow func(SlowRequest)) *Counters {
+func newCounters(slowAfter time.Duration, slow func(context.Context, SlowRequest)) *Counters {
 	return &Counters{WriteTimes: latency.New(), ReadTimes: latency.New(), created: time.Now(), slowAfter: slowAfter, slow: slow}
 }
 
@@ -112,27 +113,27 @@ func (c *Counters) writesFailed(writes int, err error) {
 }
 
 // Read counts one read.
-func (c *Counters) Read(begun time.Time, consistency byte, err error) {
+func (c *Counters) Read(ctx context.Context, begun time.Time, consistency byte, err error) {
 	if consistency > protocol.MaxConsistency {
 		consistency = protocol.LinearizableReads // unknown levels are served as linearizable
 	}
 	if err != nil && err != leveldb.ErrNotFound {
 		c.Reads[consistency].Failed.Add(1)
 		if took := time.Since(begun); took >= c.slowAfter {
-			c.slow(SlowRequest{Took: took, Err: err})
+			c.slow(ctx, SlowRequest{Took: took, Err: err})
 		}
 		return
 	}
 	c.Reads[consistency].OK.Add(1)
 	if took := c.ReadTimes.Since(begun, 1); took >= c.slowAfter {
-		c.slow(SlowRequest{Took: took})
+		c.slow(ctx, SlowRequest{Took: took})
 	}
 }
 
 // reportIfSlowWrite reports a write that took at least slowAfter, unless it is exempt. Background
 // writes are exempt, because they are throttled on purpose.
-func (c *Counters) reportIfSlowWrite(begun time.Time, exempt bool, index uint64, err error) {
+func (c *Counters) reportIfSlowWrite(ctx context.Context, begun time.Time, exempt bool, index uint64, err error) {
 	if took := time.Since(begun); took >= c.slowAfter && !exempt {
-		c.slow(SlowRequest{Write: true, Took: took, Index: index, Err: err})
+		c.slow(ctx, SlowRequest{Write: true, Took: took, Index: index, Err: err})
 	}
 }

@@ -1,6 +1,7 @@
 package database
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math"
@@ -50,8 +51,8 @@ func TestCountingAllocatesNothing(t *testing.T) {
 	if n := testing.AllocsPerRun(1000, func() {
 		c.countWrite(begun, nil)
 		c.countWrite(begun, err)
-		c.Read(begun, protocol.LinearizableReads, nil)
-		c.Read(begun, 9, err)
+		c.Read(context.Background(), begun, protocol.LinearizableReads, nil)
+		c.Read(context.Background(), begun, 9, err)
 		c.countCommand(begun, 10, command.Result{}, nil)
 	}); n != 0 {
 		t.Errorf("%v allocations", n)
@@ -65,7 +66,7 @@ func BenchmarkCounting(b *testing.B) {
 		b.ReportAllocs()
 		b.RunParallel(func(pb *testing.PB) {
 			for pb.Next() {
-				c.Read(time.Now(), protocol.StaleReads, nil)
+				c.Read(context.Background(), time.Now(), protocol.StaleReads, nil)
 			}
 		})
 	})

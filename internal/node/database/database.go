@@ -48,9 +48,9 @@ type Config struct {
 	CheckAccessControl func(context.Context) error
 	Denied             func(access.Caller, error) // logs a denied request
 
-	// Slow is called for each request that has taken SlowAfter or more.
+	// Slow is called, with its caller's context, for each request that has taken SlowAfter or more.
 	SlowAfter time.Duration
-	Slow      func(SlowRequest)
+	Slow      func(context.Context, SlowRequest)
 
 	// Answer serves the client requests that concern the node itself, not its data.
 	Answer func(ctx context.Context, caller *Handle, method byte, payload []byte) ([]byte, error)

@@ -118,7 +118,7 @@ func (h *Handle) Get(ctx context.Context, consistency byte, key []byte, ro *opt.
 	} else {
 		value, version = nil, 0 // discard the result of a speculative read
 	}
-	h.Counters.Read(begun, consistency, err)
+	h.Counters.Read(ctx, begun, consistency, err)
 	return value, version, err
 }
 
@@ -152,8 +152,8 @@ func (h *Handle) GetApplied(key []byte) ([]byte, uint64, error) {
 }
 
 // CountRead records a read's result and latency in the metrics.
-func (h *Handle) CountRead(begun time.Time, consistency byte, err error) {
-	h.Counters.Read(begun, consistency, err)
+func (h *Handle) CountRead(ctx context.Context, begun time.Time, consistency byte, err error) {
+	h.Counters.Read(ctx, begun, consistency, err)
 }
 
 // Has reports whether a key exists.
@@ -163,7 +163,7 @@ func (h *Handle) Has(ctx context.Context, consistency byte, key []byte, ro *opt.
 		has, err = s.Has(key, ro)
 		return err
 	})
-	h.Counters.Read(begun, consistency, err)
+	h.Counters.Read(ctx, begun, consistency, err)
 	return has, err
 }
 

@@ -38,7 +38,7 @@ func (h *Handle) View(ctx context.Context, consistency byte) (View, error) {
 		snap, err = s.Snapshot()
 		return err
 	})
-	h.Counters.Read(begun, consistency, err)
+	h.Counters.Read(ctx, begun, consistency, err)
 	if err != nil {
 		return nil, err
 	}

@@ -22,7 +22,7 @@ func (h *Handle) Write(ctx context.Context, w *session.Write) (r session.Receipt
 	begun := time.Now()
 	defer func() {
 		h.Counters.countWrite(begun, err)
-		h.Counters.reportIfSlowWrite(begun, w.Background, r.Version, err)
+		h.Counters.reportIfSlowWrite(ctx, begun, w.Background, r.Version, err)
 	}()
 	if err := h.config.Life.Begin(); err != nil {
 		if w.Token != nil {
@@ -60,7 +60,7 @@ func (h *Handle) Submit(ctx context.Context, cmd []byte, writes int) (command.Re
 	}
 	h.Counters.countCommand(begun, writes, res, err)
 	exemptFromSlowLog := writes == 0 || command.IsInBackground(cmd)
-	h.Counters.reportIfSlowWrite(begun, exemptFromSlowLog, res.Index, err)
+	h.Counters.reportIfSlowWrite(ctx, begun, exemptFromSlowLog, res.Index, err)
 	return res, err
 }
 

@@ -54,7 +54,7 @@ type Database interface {
 	// from that state. CountRead records a read's latency and outcome in the metrics.
 	Await(ctx context.Context, consistency byte) error
 	GetApplied(key []byte) (value []byte, version uint64, err error)
-	CountRead(begun time.Time, consistency byte, err error)
+	CountRead(ctx context.Context, begun time.Time, consistency byte, err error)
 
 	View(ctx context.Context, consistency byte) (database.View, error)
 	Watch(request protocol.WatchRequest) database.Watch

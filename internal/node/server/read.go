@@ -21,7 +21,7 @@ func (c *conn) get(ctx context.Context, payload []byte) (reply []byte, err error
 	if err = c.db.Await(ctx, consistency); err == nil {
 		reply, err = c.quota.read(ctx, func() ([]byte, error) { return c.readValue(key) })
 	}
-	c.db.CountRead(begun, consistency, err)
+	c.db.CountRead(ctx, begun, consistency, err)
 	return reply, err
 }
 
@@ -86,7 +86,7 @@ func (c *conn) getWithConsistency(ctx context.Context, consistency byte, gets []
 		if overBudget || errors.Is(err, leveldb.ErrClosed) || ctx.Err() != nil {
 			continue
 		}
-		c.db.CountRead(begun, consistency, err)
+		c.db.CountRead(ctx, begun, consistency, err)
 		if err == nil {
 			c.beginRequest() // conn.sent ends it
 		}

@@ -33,7 +33,7 @@ func (leaderless) GetApplied(key []byte) ([]byte, uint64, error) {
 	return []byte("v"), 1, nil
 }
 
-func (l leaderless) CountRead(time.Time, byte, error) { *l.counted++ }
+func (l leaderless) CountRead(context.Context, time.Time, byte, error) { *l.counted++ }
 
 // The gets of a batch do not delay each other. Stale reads are answered without a leader. The other
 // reads are passed to the single-request handler before their deadline.
