@@ -21,6 +21,7 @@ type Env struct {
 	Getenv         func(string) string
 	Open           Opener
 	logs           []*logutil.AsyncWriter // see NewLog
+	logsJSON       bool                   // see AddLogFormat
 }
 
 // Opener connects to the database at the given nodes. The caller must call release.
@@ -83,7 +84,11 @@ func (e *Env) ChildStdin() io.Reader {
 // which may drop lines, and whose pipe would stay open as long as any background process that the
 // child leaves behind.
 func (e *Env) ChildStderr() io.Writer {
-	if f := fileOf(e.Stderr); f != nil {
+	stream := e.Stderr
+	if log, ok := stream.(*logutil.AsyncWriter); ok && e.logsJSON {
+		stream = log.Unwrap().(jsonLog).to
+	}
+	if f := fileOf(stream); f != nil {
 		return f
 	}
 	return e.Stderr

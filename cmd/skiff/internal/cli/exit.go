@@ -139,7 +139,7 @@ func Report(w io.Writer, err error, asJSON bool) {
 func Messages(err error) []string {
 	lines := errorLines(err)
 	if names := exceededLimits(err); len(names) > 0 {
-		lines[0] += "; the nodes' program must raise " + strings.Join(names, " and ")
+		lines[0] += "; on the nodes, raise " + strings.Join(names, " and ")
 	}
 	if token := tokenOf(err); token != "" && !errors.Is(err, skiff.ErrSessionExpired) && !errors.Is(err, skiff.ErrNotEverywhere) {
 		lines = append(lines, fmt.Sprintf("'skiff resolve %s' prints its result", token))
@@ -156,17 +156,17 @@ func errorLines(err error) []string {
 	return lines
 }
 
-// exceededLimits returns the settings of the size limits that an ErrTooLarge names. No flag sets
-// them, so useFlagNames omits them.
+// exceededLimits returns the settings of the size limits that an ErrTooLarge names. useFlagNames
+// omits them, because they are not flags of the failing command.
 func exceededLimits(err error) (names []string) {
 	if !errors.Is(err, skiff.ErrTooLarge) {
 		return nil
 	}
 	for _, limit := range []struct{ option, setting string }{
-		{"(MaxKeySize)", "MaxKeySize (SKIFF_MAX_KEY_SIZE in the drop-in)"},
-		{"(MaxValueSize)", "MaxValueSize (SKIFF_MAX_VALUE_SIZE in the drop-in)"},
-		{"(MaxBatchSize)", "MaxBatchSize (SKIFF_MAX_BATCH_SIZE in the drop-in)"},
-		{"(MaxReadSet)", "MaxReadSet"},
+		{"(MaxKeySize)", "--max-key-size (MaxKeySize in Go, SKIFF_MAX_KEY_SIZE in the drop-in)"},
+		{"(MaxValueSize)", "--max-value-size (MaxValueSize in Go, SKIFF_MAX_VALUE_SIZE in the drop-in)"},
+		{"(MaxBatchSize)", "--max-batch-size (MaxBatchSize in Go, SKIFF_MAX_BATCH_SIZE in the drop-in)"},
+		{"(MaxReadSet)", "--max-read-set (MaxReadSet in Go, SKIFF_MAX_READ_SET in the drop-in)"},
 	} {
 		if strings.Contains(withoutQuoted(err.Error()), limit.option) {
 			names = append(names, limit.setting)

@@ -25,7 +25,7 @@ func FlagOf(option string) string {
 // that useFlagNames can skip it.
 var apiName = regexp.MustCompile(`"(?:[^"\\]|\\.)*"` +
 	`|\d [KMGT]iB` + // a unit, which the patterns below would take for an option
-	`| \(Max[A-Z]\w+\)` + // a cluster limit that no flag sets
+	`| \(Max[A-Z]\w+\)` + // a limit of the nodes; see exceededLimits
 	`|\b[A-Z][\w.]+ \(--[a-z][^()]*\)` + // an option with its flag
 	`|[ (](?:Options\.)?(?:AwaitJoin|Join|MaxBytes|MaxEvent|MovedFrom|Peers|ReadyVoters)\b(?:[:,] --[a-z-]+| \(--[a-z][^()]*\))?` +
 	`|Options\.Accept, |AsNonvoter|Cluster\.KeepPrevious|WithResync`)

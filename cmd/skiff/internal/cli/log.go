@@ -2,6 +2,7 @@ package cli
 
 import (
 	"io"
+	"log/slog"
 	"os"
 	"time"
 
@@ -23,13 +24,41 @@ func UseAsyncLog(e *Env, cmd *cobra.Command) {
 	}
 }
 
+// AddLogFormat adds the flag --log-format to a command that keeps running. Call it after
+// [UseAsyncLog], so that the report of dropped lines has that format too.
+func AddLogFormat(e *Env, cmd *cobra.Command) {
+	format := Choice{Value: "text", Words: []string{"text", "json"}}
+	cmd.Flags().Var(&format, "log-format", "format of the log on standard error")
+	runE := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if e.logsJSON = format.Value == "json"; e.logsJSON {
+			e.Stderr = jsonLog{surviveClosedPipe(e.Stderr)}
+		}
+		return runE(cmd, args)
+	}
+}
+
+// NewLogger returns a logger that writes to standard error, in the format of --log-format.
+func (e *Env) NewLogger(level slog.Level) *slog.Logger {
+	options := &slog.HandlerOptions{Level: level}
+	if e.logsJSON {
+		return slog.New(slog.NewJSONHandler(e.Stderr, options))
+	}
+	return slog.New(slog.NewTextHandler(e.Stderr, options))
+}
+
+// surviveClosedPipe returns a writer to w whose failure does not raise SIGPIPE.
+func surviveClosedPipe(w io.Writer) io.Writer {
+	if f, ok := w.(*os.File); ok {
+		return withoutSIGPIPE(f)
+	}
+	return w
+}
+
 // NewLog returns an asynchronous log that writes to w. droppedFormat is the format of the line that
 // reports dropped lines; see [logutil.NewAsyncWriter].
 func (e *Env) NewLog(w io.Writer, droppedFormat string) io.Writer {
-	if f, ok := w.(*os.File); ok {
-		w = withoutSIGPIPE(f)
-	}
-	l := logutil.NewAsyncWriter(w, droppedFormat)
+	l := logutil.NewAsyncWriter(surviveClosedPipe(w), droppedFormat)
 	e.logs = append(e.logs, l)
 	return l
 }

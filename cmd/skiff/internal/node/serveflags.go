@@ -103,6 +103,10 @@ func addStorageFlags(flags *pflag.FlagSet, o *skiff.Storage) {
 }
 
 func addLimitFlags(flags *pflag.FlagSet, o *skiff.Limits) {
+	flags.IntVar(&o.MaxKeySize, "max-key-size", 0, "size limit of a key in bytes (default 64 KiB)")
+	flags.IntVar(&o.MaxValueSize, "max-value-size", 0, "size limit of a value in bytes, at most --max-batch-size (default 8 MiB)")
+	flags.IntVar(&o.MaxBatchSize, "max-batch-size", 0, "size limit of a batch or a transaction in bytes, at most 32 MiB (default 16 MiB)")
+	flags.IntVar(&o.MaxReadSet, "max-read-set", 0, "size limit of a transaction's read set in bytes, at most 32 MiB (default 1 MiB)")
 	flags.Int64Var(&o.ClientMemory, "client-memory", 0,
 		"memory budget for client requests in bytes; plan for three times as much (default 256 MiB)")
 }
@@ -134,7 +138,7 @@ func (f *serveFlags) nodeOptions(e *cli.Env, addr string) (o skiff.Options, _ st
 	if err := level.UnmarshalText([]byte(f.logLevel.Value)); err != nil {
 		return o, "", err
 	}
-	o.Logger = slog.New(slog.NewTextHandler(e.Stderr, &slog.HandlerOptions{Level: level}))
+	o.Logger = e.NewLogger(level)
 	if len(o.Peers)+len(o.Join) == 0 && o.Discover == nil && !o.AwaitJoin {
 		warnEmptyPeerFlags(e, f.set)
 	}

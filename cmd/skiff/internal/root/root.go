@@ -117,6 +117,9 @@ func newRootCmd(e *cli.Env) *cobra.Command {
 			cli.UseAsyncLog(e, cmd)
 		}
 	}
+	for _, cmd := range []*cobra.Command{serve, mirror, watch, lock} {
+		cli.AddLogFormat(e, cmd)
+	}
 	addHelp(root)
 	suggestCommands(root)
 	return root

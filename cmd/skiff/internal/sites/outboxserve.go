@@ -77,7 +77,7 @@ Other addresses need one of these:
 		if err != nil {
 			return err
 		}
-		o.options.Logger = slog.New(slog.NewTextHandler(e.Stderr, nil))
+		o.options.Logger = e.NewLogger(slog.LevelInfo)
 		s.box, err = o.Open(cmd.Context(), true, func(ctx context.Context) (*skiff.DB, error) { return o.connect(ctx, skiff.DialOptions{}) })
 		if err != nil {
 			return err
@@ -92,6 +92,7 @@ Other addresses need one of these:
 		return errors.Join(err, s.box.Close())
 	}
 	cli.UseAsyncLog(e, cmd)
+	cli.AddLogFormat(e, cmd)
 	return cmd
 }
 
