@@ -55,10 +55,10 @@ type Source interface {
 	Fetch(ctx context.Context, index uint64, ranges []util.Range) (commits []Commit, next uint64, err error)
 }
 
-// maxNearLag is the lag, in entries, below which a watcher joins the near catch-up queue instead of
-// the far one. With two queues, a watcher that was disconnected briefly does not wait for a scan of
-// old history, which may take minutes.
-const maxNearLag = 100_000
+// The lags, in entries, below which a watcher joins the recent and the near catch-up queue. So a
+// watcher that was disconnected briefly does not wait for a scan of old history, which may take
+// minutes. And one that starts after its own write, like a lock's waiter, waits for neither.
+const maxRecentLag, maxNearLag = 500, 100_000
 
 // maxDetachedReads limits concurrent log reads by detached watchers, so that they do not starve the
 // other watchers.
@@ -74,9 +74,9 @@ type Feed struct {
 	openWatchers atomic.Int64  // number of open watchers
 	firstWatcher chan struct{} // see FirstWatcher
 
-	mu        sync.Mutex
-	live      *logScanner  // follows the applied index; nil if no watcher needs it
-	near, far catchUpQueue // for lagging watchers, see maxNearLag
+	mu                sync.Mutex
+	live              *logScanner  // follows the applied index; nil if no watcher needs it
+	recent, near, far catchUpQueue // for lagging watchers, see maxNearLag
 }
 
 // catchUpQueue holds the two log scanners that serve lagging watchers. A watcher that needs entries
@@ -115,6 +115,8 @@ func (f *Feed) attach(w *Watcher) {
 		f.live = &logScanner{delivered: applied}
 		f.live.add(w)
 		f.startScanner(f.live)
+	case applied-w.nextIndex < maxRecentLag:
+		f.catchUp(&f.recent, w)
 	case applied-w.nextIndex < maxNearLag:
 		f.catchUp(&f.near, w)
 	default:

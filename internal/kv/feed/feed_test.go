@@ -380,6 +380,36 @@ func TestWatchersResumeTogether(t *testing.T) {
 	}
 }
 
+// A lock's waiter starts its watch a few entries in the past. It must not wait for a watcher that
+// replays a long history.
+func TestRecentWatcherDoesNotWaitForAReplay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		m := newMemory()
+		m.takes = time.Millisecond
+		for range 5000 {
+			m.apply("other")
+		}
+		m.apply("lock")
+		f, stop := newFeed(ctx, m)
+		var replaying sync.WaitGroup
+		replaying.Go(func() {
+			w := f.Watch([]util.Range{prefix("rare")}, 0)
+			defer w.Close()
+			_, _ = w.Next(ctx, time.Hour, 0)
+		})
+		synctest.Wait()
+		w, begun := f.Watch([]util.Range{prefix("lock")}, m.Applied()-3), time.Now()
+		if _, err := w.Next(ctx, time.Hour, 0); err != nil || time.Since(begun) > 10*m.takes {
+			t.Errorf("three entries took %v: %v", time.Since(begun), err)
+		}
+		w.Close()
+		cancel()
+		replaying.Wait()
+		stop()
+	})
+}
+
 func newFeed(ctx context.Context, m *memory) (f *Feed, stop func()) {
 	var wg syncutil.Group
 	return New(ctx, &wg, m), wg.Wait
