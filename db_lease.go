@@ -129,9 +129,8 @@ func checkTTL(ttl time.Duration) error {
 }
 
 // grantLease validates the TTL, and asks the leader for a new lease. The request may also append a
-// key; see [DB.AppendLeased]. If ctx comes from [lease.WithFirstCheck], grantLease reports through
-// it whether that key is the first with its prefix. Package lock uses that to acquire a free lock
-// without reading its queue.
+// key; see [DB.AppendLeased]. If ctx comes from [lease.WithPosition], grantLease reports through
+// it where that key is among the keys with its prefix. So package lock need not read its queue.
 func (db *DB) grantLease(ctx context.Context, req lease.Request) (lease.Lease, error) {
 	if err := checkTTL(req.TTL); err != nil {
 		return lease.Lease{}, err
@@ -142,12 +141,15 @@ func (db *DB) grantLease(ctx context.Context, req lease.Request) (lease.Lease, e
 	if err := db.requireLevel(ctx, command.LevelLeases); err != nil {
 		return lease.Lease{}, db.wrap(ctx, "begin lease", err)
 	}
-	isFirst := lease.FirstCheckOf(ctx) // the caller's result variable, or nil
+	position := lease.PositionOf(ctx) // the caller's result variable, or nil
 	req.Op = lease.Grant
-	req.CheckFirst = isFirst != nil
+	req.CheckFirst = position != nil
 	reply, err := requestLease.send(ctx, db.backend, req)
-	if isFirst != nil {
-		*isFirst = reply.First
+	if position != nil {
+		position.First = reply.First
+		if db.space.Has(reply.Head) && db.space.Has(reply.Ahead) {
+			position.Head, position.Ahead = db.space.Key(reply.Head), db.space.Key(reply.Ahead)
+		}
 	}
 	return reply.Lease, db.wrap(ctx, "begin lease", err)
 }

@@ -127,6 +127,7 @@ type WatchOption func(*watchOptions)
 type watchOptions struct {
 	ranges   []*util.Range
 	cursor   Cursor        // resume after this commit; see After
+	version  uint64        // without a cursor, start after this version; see AfterVersion
 	snapshot bool          // start with a snapshot; see WithState
 	resync   bool          // fill gaps in the history with a snapshot; see WithResync
 	progress time.Duration // idle time before a progress notification
@@ -135,6 +136,11 @@ type watchOptions struct {
 
 // After resumes a watch after the commit with cursor c. An empty cursor has no effect.
 func After(c Cursor) WatchOption { return func(o *watchOptions) { o.cursor = c } }
+
+// AfterVersion starts a watch after a version that a write or a read has returned. Unlike a
+// [Cursor], a version does not identify its cluster or its history, so do not store it for later. It
+// has no effect if it is 0, or together with [After], [WithState] or [WithResync].
+func AfterVersion(version uint64) WatchOption { return func(o *watchOptions) { o.version = version } }
 
 // WithState starts a watch with an initial snapshot: a consistent copy of all watched keys, in
 // chunks; see [Commit.Copy]. It has no effect if [After] sets a non-empty cursor.
@@ -264,9 +270,9 @@ func (w *watchLoop) run(ctx context.Context) (err error) {
 	if w.options.cursor == "" && w.options.snapshot {
 		return w.runWithState(ctx)
 	}
-	var after feed.Position
-	fromNow := w.options.cursor == ""
-	if !fromNow {
+	after := feed.Position{Index: w.options.version}
+	fromNow := w.options.cursor == "" && w.options.version == 0
+	if w.options.cursor != "" {
 		if after, err = w.options.cursor.position(cluster); err != nil {
 			return err
 		}

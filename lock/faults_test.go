@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -19,8 +20,9 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// Under crashes and partitions, a lock never has two valid holders, fencing tokens increase, and
-// writes with an old token fail. Every lease expires, and none expires early.
+// Under crashes and partitions, a lock or a semaphore never has too many valid holders. A lock's
+// fencing tokens increase, and writes with an old token fail.
+// Every lease expires, and none expires early.
 func TestLocksUnderFaults(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -31,8 +33,12 @@ func TestLocksUnderFaults(t *testing.T) {
 		working, end := context.WithTimeout(t.Context(), duration)
 		defer end()
 		var running sync.WaitGroup
-		room := &room{t: t}
-		for i := range 6 {
+		room, hall := &room{t: t, name: "room", permits: 1}, &room{t: t, name: "hall", permits: 2}
+		for i := range 11 {
+			room := room
+			if i >= 6 {
+				room = hall
+			}
 			rnd := rand.New(rand.NewPCG(seed, uint64(i)))
 			running.Go(func() {
 				for working.Err() == nil {
@@ -85,8 +91,10 @@ func (c *counter) add() {
 // room is the critical section that the lock protects.
 type room struct {
 	t                     *testing.T
+	name                  string
+	permits               int
 	mu                    sync.Mutex
-	inside                *lock.Lock // the latest holder
+	inside                []*lock.Lock // the holders, and those that have lost the lock
 	token                 uint64
 	visits, lost, refused int
 }
@@ -107,7 +115,10 @@ func (r *room) visit(ctx context.Context, c *skifftest.Cluster, rnd *rand.Rand) 
 		defer own.Close()
 		db = own
 	}
-	l, err := lock.Take(ctx, db, "room", lock.Options{TTL: time.Duration(1+rnd.IntN(4)) * time.Second})
+	// Some waiters give up, which their successors must not take for a release.
+	waiting, giveUp := context.WithTimeout(ctx, time.Duration(1+rnd.IntN(20))*time.Second)
+	defer giveUp()
+	l, err := lock.Take(waiting, db, r.name, lock.Options{TTL: time.Duration(1+rnd.IntN(4)) * time.Second, Places: r.permits})
 	if err != nil {
 		time.Sleep(100 * time.Millisecond)
 		return
@@ -135,21 +146,20 @@ func (r *room) visit(ctx context.Context, c *skifftest.Cluster, rnd *rand.Rand) 
 func (r *room) leave(l *lock.Lock) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.inside == l {
-		r.inside = nil
-	}
+	r.inside = slices.DeleteFunc(r.inside, func(other *lock.Lock) bool { return other == l })
 }
 
 func (r *room) enter(l *lock.Lock) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.inside != nil && r.inside.Context().Err() == nil {
-		r.t.Errorf("two have the lock, with tokens %d and %d", r.inside.Token(), l.Token())
+	r.inside = slices.DeleteFunc(r.inside, func(other *lock.Lock) bool { return other.Context().Err() != nil })
+	if len(r.inside) >= r.permits {
+		r.t.Errorf("two have the lock, or one permit of %s, with tokens %d and %d", r.name, r.inside[0].Token(), l.Token())
 	}
-	if l.Token() <= r.token {
+	if r.permits == 1 && l.Token() <= r.token {
 		r.t.Errorf("token %d comes after %d", l.Token(), r.token)
 	}
-	r.inside, r.token = l, l.Token()
+	r.inside, r.token = append(r.inside, l), l.Token()
 	r.visits++
 }
 
@@ -163,7 +173,7 @@ func (r *room) write(ctx context.Context, db *skiff.DB, l *lock.Lock) {
 	_, err := db.WriteIf(ctx, batch, l.Condition())
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err == nil && latest > l.Token() {
+	if err == nil && r.permits == 1 && latest > l.Token() {
 		r.t.Errorf("a write with token %d came through after token %d", l.Token(), latest)
 	}
 	if errors.Is(err, skiff.ErrConflict) {

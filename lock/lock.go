@@ -59,6 +59,10 @@ type Lock struct {
 	queue *skiff.DB // not bound to the lease
 	key   []byte    // this caller's entry in the queue
 	token uint64    // fencing token: the version of key
+
+	// While the caller waits:
+	head []byte // no entry precedes this key; before it, the queue has only tombstones
+	seen uint64 // the caller knows the queue as of this version or a later one; 0 if it cannot tell
 }
 
 // Take blocks until it acquires the lock. Callers acquire it in the order of their calls. Take
@@ -119,9 +123,8 @@ func acquireOnce(ctx context.Context, db *skiff.DB, name string, o Options, wait
 		}
 	}
 	entry := entry{permits: o.Places, value: o.Value}
-	// AppendLeased sets *isFirst if the leader confirms that the new key is first in the queue.
-	checkCtx, isFirst := lease.WithFirstCheck(ctx)
-	lease, key, err := queueOf(db).AppendLeased(checkCtx, o.TTL, prefixOf(name), entry.encode())
+	appendCtx, position := lease.WithPosition(ctx)
+	lease, key, err := queueOf(db).AppendLeased(appendCtx, o.TTL, prefixOf(name), entry.encode())
 	if err != nil {
 		return nil, err
 	}
@@ -140,14 +143,14 @@ func acquireOnce(ctx context.Context, db *skiff.DB, name string, o Options, wait
 	l.lease = lease
 	l.key = key
 	l.token = command.VersionOf(key)
-	if *isFirst && lease.Context().Err() == nil { // later keys sort after this one, so it stays first
+	if position.First && lease.Context().Err() == nil { // later keys sort after this one, so it stays first
 		return l, nil
 	}
 	// Stop waiting if the lease expires, because that deletes the entry.
 	waitCtx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(lease.Context(), func() { cancel(context.Cause(lease.Context())) })()
-	if err := l.awaitTurn(waitCtx, prefixOf(name), o.Places, wait); err != nil {
+	if err := l.awaitTurn(waitCtx, prefixOf(name), o.Places, *position, wait); err != nil {
 		return nil, err
 	}
 	return l, nil

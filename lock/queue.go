@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/iterator"
@@ -16,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
+	"github.com/skiffdb/skiff/internal/kv/lease"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
@@ -56,9 +58,16 @@ func decodeEntry(b []byte) (entry, error) {
 }
 
 // awaitTurn waits until the caller holds the lock. If wait is false, it returns ErrTaken instead of
-// waiting. blockerKey is the queue entry ahead that keeps the caller out, or nil; see Lock.blocker.
-func (l *Lock) awaitTurn(ctx context.Context, prefix []byte, permits int, wait bool) error {
-	blockerKey, err := l.blockerOptimistic(ctx, prefix, permits)
+// waiting. p is the caller's position at its append, if the leader has reported it.
+func (l *Lock) awaitTurn(ctx context.Context, prefix []byte, permits int, p lease.Position, wait bool) (err error) {
+	l.head, l.seen = prefix, l.token
+	if p.Head != nil {
+		l.head = p.Head
+	}
+	blockerKey := p.Ahead
+	if blockerKey == nil || permits > 1 {
+		blockerKey, err = l.blockerOptimistic(ctx, prefix, permits)
+	}
 	for err == nil && blockerKey != nil {
 		if !wait {
 			return ErrTaken
@@ -95,12 +104,16 @@ func (l *Lock) blocker(ctx context.Context, prefix []byte, permits int) (blocker
 // blockerIn returns the queue entry that blocks the caller, or nil if the caller holds the lock;
 // see Lock.blocker. It reads through queue, whose consistency level applies.
 func (l *Lock) blockerIn(ctx context.Context, queue *skiff.DB, prefix []byte, permits int) (blockerKey []byte, err error) {
-	throughOwnKey := &util.Range{Start: prefix, Limit: append(bytes.Clone(l.key), 0)}
-	err = iterateWithRetry(ctx, queue, throughOwnKey, func(it iterator.Iterator) error {
+	err = iterateWithRetry(ctx, queue, l.throughOwnKey(l.head), func(it iterator.Iterator) error {
 		blockerKey, err = l.findBlocker(it, prefix, permits)
 		return err
 	})
 	return blockerKey, err
+}
+
+// throughOwnKey returns the range from start up to and including the caller's key.
+func (l *Lock) throughOwnKey(start []byte) *util.Range {
+	return &util.Range{Start: start, Limit: append(bytes.Clone(l.key), 0)}
 }
 
 // findBlocker walks backwards from the caller's key, which must be the iterator's last key, until
@@ -111,6 +124,9 @@ func (l *Lock) findBlocker(it iterator.Iterator, prefix []byte, permits int) (bl
 	// First skips several times as fast as Prev.
 	if it.First() && bytes.Equal(it.Key(), l.key) {
 		return nil, nil
+	}
+	if belongsTo(it.Key(), prefix) {
+		l.head = bytes.Clone(it.Key())
 	}
 	if !it.Last() || !bytes.Equal(it.Key(), l.key) {
 		return nil, cmp.Or(it.Error(), skiff.ErrLeaseEnded)
@@ -153,23 +169,33 @@ func iterateWithRetry(ctx context.Context, queue *skiff.DB, keys *util.Range, fn
 // awaitChange waits until blockerKey is no longer the queue entry that blocks the caller. It
 // returns the new blocker, or nil if the caller holds the lock. It watches only the keys from
 // blockerKey up to the caller's key, so a release wakes only as many waiters as there are permits.
+//
+// If the blocker was the first entry, too few entries remain to keep the caller out. The caller then
+// acquires the lock without a read.
 func (l *Lock) awaitChange(ctx context.Context, prefix []byte, permits int, blockerKey []byte) ([]byte, error) {
-	rechecked := false
-	for commit, err := range l.queue.Watch(ctx, &util.Range{Start: blockerKey, Limit: l.key}) {
+	for commit, err := range l.queue.Watch(ctx, l.throughOwnKey(blockerKey), skiff.AfterVersion(l.seen)) {
 		if errors.Is(err, skiff.ErrCompacted) { // the node was offline for too long
+			l.seen = 0
 			return l.blocker(ctx, prefix, permits)
 		}
 		if err != nil {
 			return nil, err
 		}
+		deletes := func(key []byte) bool {
+			return slices.ContainsFunc(commit.Changes, func(c skiff.Change) bool { return c.Deleted && bytes.Equal(c.Key, key) })
+		}
 		next := blockerKey
 		switch {
-		case !rechecked: // the watch does not return earlier changes
-			rechecked = true
+		case l.seen == 0: // the watch does not return earlier changes
 			next, err = l.blocker(ctx, prefix, permits)
+		case deletes(l.key):
+			return nil, skiff.ErrLeaseEnded
+		case deletes(blockerKey) && (bytes.Equal(blockerKey, l.head) || deletes(lease.HandoverKey(blockerKey))):
+			return nil, nil
 		case len(commit.Changes) > 0:
 			next, err = l.blockerOptimistic(ctx, prefix, permits)
 		}
+		l.seen = commit.Version
 		if err != nil || !bytes.Equal(next, blockerKey) {
 			return next, err
 		}

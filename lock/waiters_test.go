@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/syndtr/goleveldb/leveldb/util"
+
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
@@ -93,5 +95,47 @@ func TestQueueWithLongerName(t *testing.T) {
 		defer func() { require.NoError(t, held.Close(t.Context())) }()
 		require.NoError(t, RemoveWaiters(t.Context(), db, "job", []byte("a")))
 		wantQueue(t, db, "job", "a1")
+	})
+}
+
+// One log entry deletes the entries of the holder and of the next waiter, which must queue again.
+func TestWaiterIsRemovedWithTheHolder(t *testing.T) {
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := skifftest.New(t, 1)
+		c.WaitReady()
+		db := c.DB(0)
+		enqueue(t, db, "job", "a1")
+		go func() {
+			time.Sleep(time.Second)
+			if _, err := queueOf(db).DeleteRange(t.Context(), util.BytesPrefix(prefixOf("job"))); err != nil {
+				t.Error(err)
+			}
+		}()
+		held, err := Take(t.Context(), db, "job", Options{Value: []byte("b")})
+		require.NoError(t, err)
+		wantQueue(t, db, "job", "b1")
+		require.NoError(t, held.Close(t.Context()))
+	})
+}
+
+// A handover key leaves a tombstone, which callers with a role must pass. So a release deletes one
+// only if a caller waits.
+func TestNoHandoverWithoutAWaiter(t *testing.T) {
+	clustertest.Bubble(t, func(t *testing.T) {
+		db := skifftest.New(t, 1, skifftest.WithTLS()).DB(0)
+		require.NoError(t, db.Cluster().Grant(t.Context(), "admin", skiff.Rights{Administer: true}))
+		require.NoError(t, db.Cluster().Grant(t.Context(), "app", skiff.Rights{Read: clustertest.Prefixes("job"), Write: clustertest.Prefixes("job")}))
+		held, err := Take(t.Context(), db.As("app"), "job", Options{})
+		require.NoError(t, err)
+		for commit, err := range queueOf(db).Watch(t.Context(), nil) {
+			require.NoError(t, err)
+			if len(commit.Changes) > 1 {
+				t.Errorf("the release has deleted %d keys, want 1", len(commit.Changes))
+			}
+			if len(commit.Changes) > 0 {
+				break
+			}
+			require.NoError(t, held.Close(t.Context()))
+		}
 	})
 }

@@ -125,7 +125,10 @@ func (k *Keeper) Do(ctx context.Context, req Request) (r Reply, err error) {
 	case Grant:
 		if len(req.Name) > 0 { // the prefix of a key to append with the lease
 			r.Lease, err = t.grantWithKey(ctx, req)
-			r.First = err == nil && req.CheckFirst && k.isFirst(req.Name, r.Lease.Key)
+			if err == nil && req.CheckFirst {
+				p := t.positionAtGrant(r.Lease.Key)
+				r.First, r.Head, r.Ahead = p.First, p.Head, p.Ahead
+			}
 		} else {
 			r.Lease, err = t.grant(ctx, req.TTL)
 		}

@@ -65,14 +65,16 @@ type Request struct {
 	// ID, and append nothing.
 	Name, Value []byte        `msgpack:",omitempty"`
 	Caller      access.Caller `msgpack:",omitempty"`
-	CheckFirst  bool          `msgpack:",omitempty"` // requests Reply.First
+	CheckFirst  bool          `msgpack:",omitempty"` // requests the key's [Position]
 }
 
 // Reply holds the lease that the request referred to, or the result of List.
 type Reply struct {
 	Lease  Lease
 	Leases []Lease
-	First  bool `msgpack:",omitempty"` // see [WithFirstCheck]
+
+	First       bool   `msgpack:",omitempty"` // see [Position]
+	Head, Ahead []byte `msgpack:",omitempty"` // internal keys
 }
 
 // Lease is the status of a lease.

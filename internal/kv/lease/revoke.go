@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"slices"
@@ -36,8 +37,12 @@ const (
 func (t *term) revoke(ctx context.Context, l *lease, priority Priority) error {
 	w, keys, complete, err := t.buildDeletions(l.id, nil, maxDeleteKeys)
 	if err == nil && complete {
-		// Also delete the lease's record, under either of its two keys, and its usage marker.
-		w.Ops = append(w.Ops, deletion(keyspace.Lease(l.id)), deletion(keyspace.LeaseUsed(l.id)), deletion(revokingKey(l.id)))
+		t.markHandover(&w)
+		// Also delete the lease's usage marker, and its record under either of its two keys.
+		w.Ops = append(w.Ops, deletion(keyspace.LeaseUsed(l.id)), deletion(keyspace.Lease(l.id)))
+		if !requiresRecord(w, l.id) { // otherwise this deletion would only leave a tombstone
+			w.Ops = append(w.Ops, deletion(revokingKey(l.id)))
+		}
 		err = t.writeDeletions(ctx, l, w, priority)
 	}
 	tooManyKeys := err == nil && !complete
@@ -52,6 +57,13 @@ func (t *term) revoke(ctx context.Context, l *lease, priority Priority) error {
 		t.removeLease(l)
 	}
 	return err
+}
+
+// requiresRecord reports whether a write from buildDeletions applies only if the lease has its
+// usual record. The lease then has none under revokingKey.
+func requiresRecord(w command.Write, id uint64) bool {
+	record := keyspace.Lease(id)
+	return slices.ContainsFunc(w.Conditions, func(c command.Condition) bool { return c.Version != 0 && bytes.Equal(c.Key, record) })
 }
 
 // fewerKeys returns the number of keys for the next batch, after a batch has failed for lack of

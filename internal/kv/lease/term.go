@@ -32,6 +32,7 @@ type term struct {
 	mu      sync.Mutex
 	leases  map[uint64]*lease
 	expired map[uint64]time.Time // deadlines of the leases whose expiry has begun
+	heads   map[string]head      // a recent first key of the queues of locks, by prefix
 	queue   queue                // the leases that are not locked
 	workers int                  // number of goroutines in running, at most maxWorkers
 	wake    chan struct{}        // signals that the head of the queue may have changed
@@ -99,6 +100,7 @@ const (
 func newTerm(ctx context.Context, c Config, keeperVersion uint64) *term {
 	t := &term{Config: c, keeperVersion: keeperVersion, leases: map[uint64]*lease{}, wake: make(chan struct{}, 1)}
 	t.expired = map[uint64]time.Time{}
+	t.heads = map[string]head{}
 	t.overdueOps = semaphore.NewWeighted(maxOverdueOps)
 	t.ctx, t.cancel = context.WithCancelCause(ctx)
 	return t

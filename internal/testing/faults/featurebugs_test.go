@@ -318,6 +318,24 @@ var featureBugs = []bug{
 		says: earlyEnd, of: "lock", test: "TestLocksUnderFaults",
 	},
 	{
+		name: "the leader takes a waiter for the head of its queue",
+		edits: []edit{{
+			file: "internal/kv/lease/position.go",
+			old:  "t.setHead(head{key: p.Head})",
+			new:  "t.setHead(head{key: p.Ahead})",
+		}},
+		says: earlyEnd, of: "lock", test: "TestLocksUnderFaults",
+	},
+	{
+		name: "a waiter that gives up hands the lock over",
+		edits: []edit{{
+			file: "internal/kv/lease/position.go",
+			old:  "if t.hasSuccessor(key) && t.position(key).First {\n\t\tt.setHead(head{key: key})\n",
+			new:  "if t.hasSuccessor(key) {\n",
+		}},
+		says: earlyEnd, of: "lock", test: "TestLocksUnderFaults",
+	},
+	{
 		name: "a leader that was deposed confirms a renewal",
 		edits: []edit{{
 			file: "internal/kv/lease/requests.go",
