@@ -329,6 +329,7 @@ type Storage struct {
 	// store's size. All growing caches of a process together take at most 256 MiB, and at most an
 	// eighth of GOMEMLIMIT, of the container's memory limit or of the physical memory. A cache is
 	// smaller than its initial capacity only if those together exceed an eighth of GOMEMLIMIT.
+	// Within those limits, a node with a growing cache also caches up to 32 MiB of values for Get.
 	BlockCache int
 
 	// SnapshotThreshold, SnapshotInterval and SnapshotBytes control Raft snapshots. A snapshot

@@ -66,8 +66,12 @@ func (r *runner) begin(c benchCase, slice time.Duration) (err error) {
 	case r.workload.slow:
 		r.length *= 2
 	}
+	keys, err := r.provideKeys()
+	if err != nil {
+		return err
+	}
 	for i := range c.Callers {
-		r.workers = append(r.workers, newWorker(i, r.keys, c.String()))
+		r.workers = append(r.workers, newWorker(i, keys, c.String()))
 	}
 	if err = r.prepare(); err == nil {
 		err = repeatFor(r.length/2, r.op, r.workers).lastError
@@ -86,6 +90,24 @@ func (r *runner) begin(c benchCase, slice time.Duration) (err error) {
 	resetOwnPeak()
 	r.lastUsage = ownUsage()
 	return nil
+}
+
+// provideKeys returns the number of keys that the workload uses, and writes them if necessary.
+func (r *runner) provideKeys() (keys int, err error) {
+	if !r.workload.tenfold {
+		return r.keys, nil
+	}
+	keys = 10 * r.keys
+	if r.cluster.hasTenfold {
+		return keys, nil
+	}
+	leader, err := r.cluster.awaitLeader()
+	if err == nil {
+		err = fill(r.cluster.members[leader], keys)
+	}
+	r.cluster.hasTenfold = err == nil
+	drain(r.cluster.flushInterval)
+	return keys, err
 }
 
 // prepare sets the workload up for the current leader. It does nothing if the leader has not

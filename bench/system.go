@@ -50,7 +50,8 @@ func named(names ...string) func(workload) bool {
 
 func (s system) runs(c benchCase) bool {
 	w, err := workloadNamed(c.Workload)
-	return err == nil && (s.only == nil || s.only(w))
+	overTCP := slices.Contains([]string{"skiff-dial", "baseline-dial", "etcd", "nats"}, s.name)
+	return err == nil && (s.only == nil || s.only(w)) && (!w.tenfold || !overTCP)
 }
 
 func systemNamed(name string) (system, error) {
@@ -71,6 +72,7 @@ type cluster struct {
 	roundTrip time.Duration
 	// flushInterval is the period of the system's background flush timer, or 0.
 	flushInterval time.Duration
+	hasTenfold    bool // see workload.tenfold
 	closers
 }
 

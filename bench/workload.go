@@ -31,6 +31,9 @@ type workload struct {
 	// slow means that one call can take as long as a slice. Slices are then twice as long, and have
 	// no warm-up.
 	slow bool
+	// tenfold means that it reads ten times the usual keys, which fit into no cache of Skiff. Only the
+	// embedded systems run it.
+	tenfold bool
 }
 
 // operation is one call. It is safe for concurrent use with different workers.
@@ -50,7 +53,8 @@ const (
 var usualCallers = []int{1, 16, 64, 256}
 
 // workloads run in this order. Reads come first, while all systems still have the same write
-// history. The last workload measures reads right after heavy writes.
+// history. "get, all members" measures reads right after heavy writes. The workloads with more
+// data come last, because it stays.
 var workloads = []workload{
 	{name: "stale get", callers: usualCallers, prepare: at(aFollower, getStale)},
 	{name: "get, leader", callers: usualCallers, prepare: at(theLeader, getOne), linearizable: true},
@@ -81,6 +85,9 @@ var workloads = []workload{
 	{name: "put of 1 MiB, leader", topic: extreme, callers: []int{1, 16}, prepare: at(theLeader, putLarge), writes: true, slow: true},
 	{name: "put, all members", topic: extreme, callers: []int{10_000}, prepare: at(allMembers, putOne), writes: true, slow: true},
 	{name: "get, all members", topic: extreme, callers: []int{10_000}, prepare: at(allMembers, getOne), linearizable: true, slow: true},
+
+	{name: "stale get, ten times the data", callers: []int{1, 64}, prepare: at(aFollower, getStale), tenfold: true},
+	{name: "get, leader, ten times the data", callers: []int{1, 64}, prepare: at(theLeader, getOne), linearizable: true, tenfold: true},
 }
 
 func transactionWorkload(name string, do func(*ledger, *worker) error) workload {

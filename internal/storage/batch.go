@@ -189,7 +189,9 @@ func (s *Store) write(b *Batch, wo *opt.WriteOptions) error {
 
 // writeLocked is write for a caller that also holds s.writing.
 func (s *Store) writeLocked(b *Batch, wo *opt.WriteOptions) error {
+	s.values.beginWrite(&b.b)
 	err := s.failure.write(func() error { return s.checkDamage(s.db.Write(&b.b, wo)) })
+	s.values.endWrite()
 	if err == nil {
 		s.samples.recordWrites(&b.b)
 	}

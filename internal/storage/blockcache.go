@@ -43,7 +43,8 @@ func WithBlockCache(o *opt.Options, capacity int) *opt.Options {
 // of the store's tables, so that their indexes and filters fit.
 type growingCache struct {
 	cache.Cacher
-	initial int64 // capacity for a small state, in bytes, unless GOMEMLIMIT is low
+	initial int64       // capacity for a small state, in bytes, unless GOMEMLIMIT is low
+	values  *valueCache // gets up to the same capacity, if the block caches leave that much
 }
 
 // newGrowingCache makes o use a new growing cache, if o asks for one. Otherwise it returns nil.
@@ -51,7 +52,7 @@ func newGrowingCache(o *opt.Options) *growingCache {
 	if o.BlockCacher != growingCacher {
 		return nil
 	}
-	c := &growingCache{cache.NewLRU(o.GetBlockCacheCapacity()), int64(o.GetBlockCacheCapacity())}
+	c := &growingCache{cache.NewLRU(o.GetBlockCacheCapacity()), int64(o.GetBlockCacheCapacity()), new(valueCache)}
 	o.BlockCacher = opt.PassthroughCacher(c.Cacher)
 	return c
 }
@@ -108,7 +109,7 @@ func (b *cacheBudget) remove(c *growingCache) {
 }
 
 // divide gives each cache the same fraction of its initial capacity, usually all of it, and the
-// same fraction of the growth that it wants. The caller holds mu.
+// same fraction of the growth that it wants. The value caches share the rest. The caller holds mu.
 func (b *cacheBudget) divide() {
 	var initial, wanted int64
 	for c, growth := range b.growth {
@@ -116,11 +117,13 @@ func (b *cacheBudget) divide() {
 		wanted += growth
 	}
 	initialFraction, grantedFraction := min(float64(b.initialLimit())/float64(max(initial, 1)), 1), 0.0
-	if wanted > 0 { // small states never read the cgroup's files
-		available := max(b.limit()-initial, 0)
+	available := max(b.limit()-initial, 0)
+	if wanted > 0 {
 		grantedFraction = min(float64(available)/float64(wanted), 1)
 	}
+	valueFraction := min(float64(max(available-wanted, 0))/float64(max(initial, 1)), 1)
 	for c, growth := range b.growth {
 		c.SetCapacity(int(initialFraction*float64(c.initial) + grantedFraction*float64(growth)))
+		c.values.setCapacity(int64(valueFraction * float64(c.initial)))
 	}
 }

@@ -26,6 +26,7 @@ type setting struct {
 	Uncompressed bool
 	Unfiltered   bool
 	Uncached     bool
+	Values       int // capacity of the value cache in bytes, unless Uncached
 
 	Medium medium
 	Split  bool        // write each edit in a separate batch
@@ -70,6 +71,7 @@ var anySetting = rapid.Custom(func(t *rapid.T) setting {
 		Uncompressed: rapid.Bool().Draw(t, "uncompressed"),
 		Unfiltered:   rapid.Bool().Draw(t, "unfiltered"),
 		Uncached:     rapid.Bool().Draw(t, "uncached"),
+		Values:       rapid.SampledFrom([]int{1 << 20, 4 << 10, 0}).Draw(t, "value cache"),
 		Medium:       anyMedium.Draw(t, "medium"),
 		Split:        rapid.Bool().Draw(t, "split"),
 		Before:       rapid.SampledFrom([]disturbance{nothing, compaction, reopening, installing}).Draw(t, "before"),
@@ -84,6 +86,9 @@ func (s setting) options() *opt.Options {
 	}
 	if !s.Unfiltered {
 		o.Filter = filter.NewBloomFilter(10)
+	}
+	if s.Values > 0 {
+		o.BlockCacher, o.BlockCacheCapacity = growingCacher, s.Values
 	}
 	if s.Uncached {
 		o.BlockCacher, o.OpenFilesCacheCapacity = opt.NoCacher, -1
@@ -204,7 +209,7 @@ func (w *subject) write(index uint64, edits []edit, marked bool) error {
 		return err
 	}
 	if !marked {
-		return w.live.Write(&b)
+		return errors.Join(w.live.Write(&b), w.checkValueCache())
 	}
 	c, err := w.live.Configuration()
 	for _, e := range edits {
@@ -213,6 +218,28 @@ func (w *subject) write(index uint64, edits []edit, marked bool) error {
 		}
 	}
 	return errors.Join(err, w.live.WriteMarked(&b, Marker{Position{index, term}, index, c}))
+}
+
+// checkValueCache verifies that each cached value is goleveldb's current value. It then reads all
+// keys, so that the next write finds them in the cache.
+func (w *subject) checkValueCache() error {
+	for i := range w.live.values.shards {
+		shard := &w.live.values.shards[i]
+		for _, offset := range shard.offsets {
+			key, cached := shard.entryAt(offset)
+			if stored, err := w.live.db.Get(key, nil); err != nil || !bytes.Equal(stored, cached) {
+				return errors.Join(fmt.Errorf("the cache has an old value of %q", key), err)
+			}
+		}
+	}
+	it := w.live.NewIterator(nil, nil)
+	defer it.Release()
+	for w.Values > 0 && it.Next() {
+		if _, _, err := w.live.Get(it.Key(), nil); err != nil {
+			return err
+		}
+	}
+	return it.Error()
 }
 
 func (w *subject) mark(index uint64) error {

@@ -28,7 +28,7 @@ func TestMetamorphic(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		tr := &trial{players: []*player{
 			{name: "the model", world: newModel()},
-			{name: "a store", world: newSubject(t, dir, setting{WriteBuffer: ample})},
+			{name: "a store", world: newSubject(t, dir, setting{WriteBuffer: ample, Values: 1 << 20})},
 		}}
 		for range rapid.IntRange(1, 2).Draw(t, "further stores") {
 			s := anySetting.Draw(t, "setting")

@@ -50,6 +50,7 @@ type Store struct {
 	options    *opt.Options                     // those of db; nil in a read-only store
 	tableSize  int64                            // target size of a table, in bytes
 	blockCache *growingCache                    // nil if the block cache has a fixed size
+	values     *valueCache                      // has no capacity if blockCache is nil
 
 	overrun atomic.Bool // the file overrunMarker exists
 
@@ -117,6 +118,9 @@ func openFiles(files Files, dir string, o *opt.Options) (*Store, error) {
 	}
 	s := wrapDB(db, files)
 	s.options, s.blockCache = o, cache
+	if cache != nil {
+		s.values = cache.values
+	}
 	blockCaches.resize(cache, s.Size())
 	s.path = dir
 	s.truncated = stor.truncated
@@ -145,6 +149,7 @@ func wrapDB(db *leveldb.DB, files storage.Storage) *Store {
 	s := &Store{db: db, files: files, failure: new(failure), onDamage: new(damageHook), remove: func() error { return nil }, views: map[view]struct{}{}}
 	s.free = func() (int64, bool) { return 0, false } // the free space is unknown
 	s.unflushed = new(atomic.Int64)
+	s.values = new(valueCache)
 	s.writing = make(chan struct{}, 1)
 	s.tableSize = tableSize
 	s.ctx, s.cancel = context.WithCancel(context.Background())
@@ -287,6 +292,7 @@ func (s *Store) Close() error {
 	s.compacting.Unlock()
 	s.background.Wait()
 	blockCaches.remove(s.blockCache)
+	s.values.setCapacity(0) // so that gets fail from now on
 	return errors.Join(err, s.files.Close())
 }
 
@@ -370,8 +376,16 @@ func (s *Store) Get(key []byte, ro *opt.ReadOptions) ([]byte, uint64, error) {
 	if keyspace.IsSystem(key) {
 		return nil, 0, leveldb.ErrNotFound
 	}
-	s.countRead()
-	return s.splitGet(s.db.Get(key, ro))
+	s.countRead() // a hit counts too, because iterators rely on the merges that gets trigger
+	if value, version, cached := s.values.get(key); cached {
+		return value, version, nil
+	}
+	writes := s.values.writes.Load()
+	stored, err := s.db.Get(key, ro)
+	if err == nil && !ro.GetDontFillCache() {
+		s.values.add(key, stored, writes)
+	}
+	return s.splitGet(stored, err)
 }
 
 // Version returns the version and the size of a value, or leveldb.ErrNotFound. Unlike Get, it does

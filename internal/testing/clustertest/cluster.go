@@ -17,6 +17,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/opt"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/disk"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
@@ -67,7 +68,8 @@ func Prepare(t testing.TB, n int, change func(*skiff.Options)) *Cluster {
 		change(&c.Options)
 	}
 	if c.Options.StateOptions == nil {
-		c.Options.StateOptions = &opt.Options{WriteBuffer: 1 << 20} // allocated when a node starts
+		// A node allocates the write buffer when it starts. The default cacher enables the value cache.
+		c.Options.StateOptions = &opt.Options{WriteBuffer: 1 << 20, BlockCacher: storage.Defaults().BlockCacher}
 	}
 	for i := range n {
 		c.Addrs = append(c.Addrs, fmt.Sprintf("/ip4/10.0.0.%d/tcp/9490", i+1))

@@ -127,4 +127,13 @@ var readBugs = []bug{
 		}},
 		says: `is confirmed: true`, of: "internal/consensus", test: "TestOverlappingProbes", alone: true,
 	},
+	{
+		name: "a put leaves the old value in the cache",
+		edits: []edit{{
+			file: "internal/storage/valuecache.go",
+			old:  "func (c *valueCache) Put(key, _ []byte) { c.Delete(key) }",
+			new:  "func (c *valueCache) Put(_, _ []byte) {}",
+		}},
+		says: `views: .* want|counter is at|` + lostWrite,
+	},
 }

@@ -8,16 +8,25 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/opt"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/testing/nemesis"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
 // TinyTables makes every second node flush, compact and rotate its manifest all the time. Pass it to
 // [skifftest.WithOptions].
+//
+// All nodes get small caches. Eight default ones would use up the process's budget, which turns the
+// value cache off.
 func TinyTables(i int, o *skiff.Options) {
+	o.StateOptions = storage.Defaults()
 	if i%2 == 1 {
-		o.StateOptions = &opt.Options{WriteBuffer: 64 << 10, CompactionTableSize: 64 << 10, CompactionTotalSize: 16 << 10, MaxManifestFileSize: 1}
+		o.StateOptions = &opt.Options{
+			WriteBuffer: 64 << 10, CompactionTableSize: 64 << 10, CompactionTotalSize: 16 << 10, MaxManifestFileSize: 1,
+			BlockCacher: o.StateOptions.BlockCacher,
+		}
 	}
+	o.StateOptions.BlockCacheCapacity = 1 << 20
 }
 
 // Delayed is a cluster whose network links keep a delay through all faults. Call Heal to apply it.
