@@ -136,7 +136,8 @@ func (w *world) awaitRedundancy(zoneFails bool, d time.Duration) bool {
 	ok := w.run(10*time.Minute, func() bool {
 		spare := voting.available() > w.policy.Voters+voting.unavailable(voting.replicas) && voting.replicas > w.policy.Voters
 		broken := len(voting.where(func(p *pod) bool { return p.lost && p.deleted.IsZero() })) > 0
-		return w.isolated == nil && (voting.settled() || spare && !zoneFails && !broken)
+		replaced := time.Since(w.recoveredAt) > 25*time.Second // a new standby must run for ReplaceAfter first
+		return w.isolated == nil && (voting.settled() && replaced || spare && !zoneFails && !broken)
 	})
 	w.failedAt, w.recoveredAt = time.Now(), time.Now().Add(d)
 	return ok
@@ -152,7 +153,7 @@ func (w *world) rollAny(s *workload, pick int) {
 	case pick%2 == 0:
 		s.surge, s.unavailable = quarterUp, quarterDown
 	default:
-		s.surge, s.unavailable = fixed(1), fixed(1)
+		s.surge, s.unavailable = fixed(1), func(n int) int { return min(1, quarterDown(n)) } // 0 of three pods
 	}
 	w.roll(s)
 }
