@@ -213,10 +213,12 @@ type bareLog struct{ *raftlog.Log }
 func (bareLog) AwaitStored(<-chan struct{}, uint64) error { return nil }
 
 func newBareTransport(n raftNetwork, log *raftlog.Log) *consensus.Transport {
-	return consensus.NewTransport(consensus.TransportConfig{
+	t := consensus.NewTransport(consensus.TransportConfig{
 		Self: n.network.Address(), Member: bareMember{}, Timeout: n.timeout,
 		RaftLogger: hclog.NewNullLogger(), Logger: slog.New(slog.DiscardHandler),
-	}, n, bareLog{log})
+	})
+	t.Open(n, bareLog{log})
+	return t
 }
 
 // follower is a node with a real raft instance. The test simulates all its peers.

@@ -72,23 +72,20 @@ func (m *member) startOnce(ctx context.Context, mode openMode) error {
 	if err := m.startNode(ctx, failover); err != nil {
 		return err
 	}
+	// Each failure cancels watcher.usable, so its cause is the first one, and not a later symptom.
 	watcher := m.watcher
-	// watcher.usable outlives this call, so ctx may cancel it only until detach.
-	detach := context.AfterFunc(ctx, func() { watcher.cancel(ctx.Err()) })
+	giveUp := func() { watcher.cancel(ctx.Err()) }
+	detach := context.AfterFunc(ctx, giveUp) // watcher.usable outlives this call
 	held, err := m.awaitDatabase(watcher.usable, mode)
 	if failover && errors.Is(err, skiff.ErrCorrupt) && m.needsRepair(watcher.usable) {
 		err = errRepairable // the damage has hit the migration's or the lock's own keys
 	}
-	detach()
-	// A canceled wait returns only a symptom, so the cause of the cancellation replaces its result.
-	// That includes a success, since the database would be unusable from the start.
-	switch {
-	case ctx.Err() != nil: // the caller has given up
-		err = ctx.Err()
-	case watcher.usable.Err() != nil: // the node has stopped, or needs a repair
-		err = context.Cause(watcher.usable)
+	if !detach() {
+		giveUp()
+	} else if err != nil {
+		watcher.cancel(err)
 	}
-	if err != nil {
+	if err := context.Cause(watcher.usable); err != nil {
 		if held != nil {
 			_ = releaseLock(held) // otherwise the next start revokes it
 		}

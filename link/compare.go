@@ -46,9 +46,12 @@ func (c *linkedCluster) currentPosition(ctx context.Context, prefix []byte) (ski
 	return skiff.Commit{}, errs.ContextCause(ctx)
 }
 
-// compareKeys merges each key that either cluster has, range by range: first the remote cluster's
-// keys, then the other local keys. A key is not skipped just because the remote cluster has it by
-// then: that may be a new write.
+// compareKeys merges each key that either cluster has. It works range by range, so that mergedKeys
+// stays small. In each range it merges the remote cluster's keys, and then the local keys that were
+// not among them.
+//
+// mergedKeys decides which local keys to skip. Asking the remote cluster would be wrong: a key that
+// was written there after the first pass has not been merged.
 func (l *link) compareKeys(ctx context.Context) error {
 	remaining := *util.BytesPrefix(l.options.Prefix)
 	for {
@@ -69,8 +72,9 @@ const (
 	maxRangeEndSize = 64 << 10 // bytes of the end key: a watch's range cannot take the longest keys
 )
 
-// compareRange merges a cluster's keys in a range, except mergedKeys, and returns how far it got.
-// Only the remote cluster adds to mergedKeys, and stops after partsPerRange chunks to bound it.
+// compareRange merges a cluster's keys in a range, except mergedKeys, and returns the limit up to
+// which it got. For the remote cluster, it adds the keys to mergedKeys, and stops after
+// partsPerRange chunks. For the local cluster, it covers the whole range.
 func (l *link) compareRange(
 	ctx context.Context, cluster *linkedCluster, keys util.Range, mergedKeys map[keyOrGroup]bool,
 ) (limit []byte, err error) {

@@ -196,7 +196,8 @@ func (s *storedRunner) run(ctx context.Context, m Stored) error {
 	dial := func(ctx context.Context, nodes []string) (*skiff.DB, error) {
 		resolved := m
 		resolved.Nodes = nodes
-		// Copy the rest, because the job runner restarts the mirror if m changes.
+		// The program's dial function may modify its argument. m shares its slices with the job
+		// runner's copy, which would then differ from the stored mirror, and cause a restart.
 		resolved.Prefix, resolved.Into, resolved.Exclude = bytes.Clone(m.Prefix), bytes.Clone(m.Into), sliceutil.DeepClone(m.Exclude)
 		if m.TLS != nil {
 			resolved.TLS = new(*m.TLS)

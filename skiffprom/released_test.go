@@ -79,7 +79,7 @@ func labelNames(c prometheus.Collector) (names []string) {
 type transfer struct{ *collector }
 
 func (c transfer) Collect(ch chan<- prometheus.Metric) {
-	c.collectTransfers(ch, []skiff.SnapshotTransfer{{Peer: "a", Total: 1}, {Peer: "a", Total: 1, Receiving: true}})
+	transfersOf(c.collector, []skiff.SnapshotTransfer{{Peer: "a", Total: 1}, {Peer: "a", Total: 1, Receiving: true}}).Collect(ch)
 }
 
 // described finds the name and the labels in the text of a description.

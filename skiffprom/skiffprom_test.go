@@ -134,13 +134,24 @@ func TestMetricsMatchStats(t *testing.T) {
 	}
 }
 
-// resources collects the disk and certificate metrics of given stats.
-type resources struct {
+// fromStats collects the metrics whose names begin with one of the prefixes, from given stats.
+type fromStats struct {
 	*collector
-	stats skiff.Stats
+	stats    skiff.Stats
+	prefixes []string
 }
 
-func (r resources) Collect(ch chan<- prometheus.Metric) { r.collectResources(ch, r.stats) }
+func (f fromStats) Collect(ch chan<- prometheus.Metric) {
+	for i, m := range f.metrics {
+		if slices.ContainsFunc(f.prefixes, func(p string) bool { return strings.HasPrefix(m.name, p) }) {
+			m.collect(sink{ch, f.descs[i]}, &scrape{Stats: f.stats})
+		}
+	}
+}
+
+func transfersOf(c *collector, transfers []skiff.SnapshotTransfer) prometheus.Collector {
+	return fromStats{c, skiff.Stats{SnapshotTransfers: transfers}, []string{"snapshot_transfer_"}}
+}
 
 // A gauge is absent where its value is unknown, and a full disk is not unknown.
 func TestDiskAndCertificate(t *testing.T) {
@@ -163,7 +174,7 @@ func TestDiskAndCertificate(t *testing.T) {
 		},
 	} {
 		got := map[string]float64{}
-		for metric, m := range gather(t, resources{New(node).(*collector), test.stats}) {
+		for metric, m := range gather(t, fromStats{New(node).(*collector), test.stats, []string{"disk_", "certificate_"}}) {
 			got[metric] = value(m)
 		}
 		if !maps.Equal(got, test.want) {
@@ -192,16 +203,16 @@ func TestSnapshotTransfers(t *testing.T) {
 	node := startNode(t)
 	c := New(node).(*collector)
 	ch := make(chan prometheus.Metric, 10)
-	c.collectTransfers(ch, []skiff.SnapshotTransfer{
+	transfersOf(c, []skiff.SnapshotTransfer{
 		{Peer: "a", Bytes: 5, Total: 10}, {Peer: "a", Bytes: 1, Total: 12}, {Peer: "a", Receiving: true, Bytes: 7, Total: 10},
-	})
+	}).Collect(ch)
 	close(ch)
 	got := map[string]float64{}
 	for m := range ch {
 		var out dto.Metric
 		require.NoError(t, m.Write(&out))
 		name := "of"
-		if m.Desc() == c.transferSize {
+		if strings.Contains(m.Desc().String(), "_size_bytes") {
 			name = "size"
 		}
 		for _, l := range out.Label {

@@ -48,7 +48,7 @@ func TestVoteAfterWeakening(t *testing.T) {
 	})
 	for _, vote := range []string{"vote", "pre-vote"} {
 		asked := 0
-		candidate := newTransport(TransportConfig{Self: "self", Member: weakening{asked: &asked}, HeartbeatTimeout: time.Second})
+		candidate := NewTransport(TransportConfig{Self: "self", Member: weakening{asked: &asked}, HeartbeatTimeout: time.Second})
 		candidate.NetworkTransport = tcpTransport(t)
 		ask := func() error {
 			if vote == "vote" {

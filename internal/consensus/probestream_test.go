@@ -40,7 +40,8 @@ func leaderOnPipes(t *testing.T) (*Transport, <-chan net.Conn) {
 	tr := NewTransport(TransportConfig{
 		Self: "a", Member: steadyLeader{}, Timeout: time.Minute,
 		RaftLogger: hclog.NewNullLogger(), Logger: slog.New(slog.DiscardHandler),
-	}, network, nil)
+	})
+	tr.Open(network, nil)
 	t.Cleanup(func() {
 		require.NoError(t, tr.Close())
 		close(network.closed)

@@ -180,7 +180,7 @@ func New(ctx context.Context, c Config) *Raft {
 		config: c, ctx: ctx, muted: make(chan struct{}),
 		proposals: limiter.New(maxProposals, c.Timeout), changeLock: make(chan struct{}, 1),
 	}
-	r.Transport = newTransport(TransportConfig{
+	r.Transport = NewTransport(TransportConfig{
 		Self: c.Self, Member: member{r}, MaxAppendEntries: c.MaxAppendEntries,
 		Timeout: c.Timeout, HeartbeatTimeout: c.HeartbeatTimeout, LeaderLease: c.LeaderLease,
 		RaftLogger: NewLogger(c.Logger), Logger: c.Logger,
@@ -198,7 +198,7 @@ func New(ctx context.Context, c Config) *Raft {
 func (r *Raft) Start(s Stores) error {
 	r.stores = s
 	r.proposals.SetSyncTime(r.writeLatency)
-	r.Transport.open(s.Network, s.Log)
+	r.Transport.Open(s.Network, s.Log)
 	var instance *raft.Raft
 	err := s.Log.StartRaft(func(entries raft.LogStore, stable raft.StableStore) (err error) {
 		stable = timedStableStore{StableStore: stable, timer: &r.Transport.elections}

@@ -89,7 +89,7 @@ func (follower) MayFollow(context.Context, string, uint64) error { return nil }
 
 // newFollower returns the transport of a follower without connections.
 func newFollower(t *testing.T) *Transport {
-	tr := newTransport(TransportConfig{Self: "self", Member: follower{}, HeartbeatTimeout: time.Second})
+	tr := NewTransport(TransportConfig{Self: "self", Member: follower{}, HeartbeatTimeout: time.Second})
 	tr.NetworkTransport = raft.NewNetworkTransport(deadStream{make(chan struct{})}, 1, time.Second, io.Discard)
 	t.Cleanup(func() {
 		require.NoError(t, tr.NetworkTransport.Close())

@@ -147,15 +147,8 @@ type Transport struct {
 	wg     syncutil.Group
 }
 
-// NewTransport returns a transport that is ready for use. The caller must call [Transport.Close].
-func NewTransport(c TransportConfig, n Network, l EntryLog) *Transport {
-	t := newTransport(c)
-	t.open(n, l)
-	return t
-}
-
-// open starts sending and receiving.
-func (t *Transport) open(n Network, l EntryLog) {
+// Open starts sending and receiving. The caller must call [Transport.Close].
+func (t *Transport) Open(n Network, l EntryLog) {
 	t.network, t.log = n, l
 	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: stream{t}, MaxPool: maxPool, MaxRPCsInFlight: maxInFlight, Timeout: t.config.Timeout, Logger: t.config.RaftLogger,
@@ -166,9 +159,9 @@ func (t *Transport) open(n Network, l EntryLog) {
 	t.wg.Go(t.receive)
 }
 
-// newTransport returns a transport that is not open yet. [Acks.SetPeerStickiness] can already be
+// NewTransport returns a transport that is not open yet. [Acks.SetPeerStickiness] can already be
 // called.
-func newTransport(c TransportConfig) *Transport {
+func NewTransport(c TransportConfig) *Transport {
 	t := &Transport{
 		config: c, member: c.Member, rpcs: make(chan raft.RPC), catchUps: map[raft.ServerID]Hold{},
 		heartbeatLock: make(heartbeatLock, 1), cpuDelay: sched.Delay,

@@ -38,7 +38,7 @@ func TestFollowerStopsVouching(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				m := &followerState{term: 3}
-				tr := newTransport(TransportConfig{Member: m, HeartbeatTimeout: time.Second})
+				tr := NewTransport(TransportConfig{Member: m, HeartbeatTimeout: time.Second})
 				require.NoError(t, tr.stickiness.recordLeader("leader", 3))
 				before := tr.Follows("leader")
 				change(tr, m)

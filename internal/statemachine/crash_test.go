@@ -21,7 +21,7 @@ func TestCrashLeavesConsistentState(t *testing.T) {
 	testmode.OnlyFull(t)
 	testmode.NoRetry(t)
 	path := filepath.Join(t.TempDir(), "state")
-	store, err := storage.OpenDir(path, nil)
+	store, err := openStore(path)
 	require.NoError(t, err)
 	m := newMachine(t, store)
 	moments := map[uint64]string{0: describe(t, store)}
@@ -48,7 +48,7 @@ func TestCrashLeavesConsistentState(t *testing.T) {
 		left := filepath.Join(t.TempDir(), "state")
 		require.NoError(t, os.CopyFS(left, os.DirFS(path)))
 		require.NoError(t, os.WriteFile(filepath.Join(left, filepath.Base(journals[0])), journal[:size], 0o600))
-		store, err := storage.OpenDir(left, nil)
+		store, err := openStore(left)
 		require.NoError(t, err)
 		applied, err := store.Applied()
 		require.NoError(t, err)
@@ -101,4 +101,12 @@ func TestTermsAndMembershipAreSynced(t *testing.T) {
 		}
 		_ = store.Close() // the disk has failed
 	}
+}
+
+func openStore(path string) (*storage.Store, error) {
+	root, err := storage.NewDirRoot(filepath.Dir(path))
+	if err != nil {
+		return nil, err
+	}
+	return storage.Open(root, filepath.Base(path), nil)
 }

@@ -83,12 +83,12 @@ func (t *timeTable) replace(now int64, rows []storage.VersionTime) {
 	t.now, t.rows = now, bySlot
 }
 
-// last returns the row with the highest version among the rows that match.
-func (t *timeTable) last(matches func(storage.VersionTime) bool) (last storage.VersionTime) {
+// lastUpTo returns the row with the highest version that is at most version.
+func (t *timeTable) lastUpTo(version uint64) (last storage.VersionTime) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, row := range t.rows {
-		if row.Version > last.Version && matches(row) {
+		if row.Version > last.Version && row.Version <= version {
 			last = row
 		}
 	}
@@ -105,11 +105,5 @@ func (m *Machine) Time() int64 {
 // TimeOf returns approximately when an applied version was written, or 0 if that is unknown. The
 // result is too early by at most one second plus 1/30 of the version's age.
 func (m *Machine) TimeOf(version uint64) int64 {
-	return m.times.last(func(row storage.VersionTime) bool { return row.Version <= version }).Time
-}
-
-// VersionAt approximates the last version that was written at or before a time. The result may be
-// an earlier version, by at most one second plus 1/30 of that version's age.
-func (m *Machine) VersionAt(time int64) uint64 {
-	return m.times.last(func(row storage.VersionTime) bool { return row.Time <= time }).Version
+	return m.times.lastUpTo(version).Time
 }

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"math"
 	"math/rand/v2"
-	"slices"
 	"testing"
 
 	"github.com/skiffdb/skiff/internal/statemachine/command"
@@ -85,11 +84,5 @@ func TestTimesOfVersions(t *testing.T) {
 			version = uint64(len(times)-1) - version%200
 		}
 		check(fmt.Sprintf("version %d", version), m.TimeOf(version), times[version])
-		at := begin + r.Int64N(now-begin)
-		next, _ := slices.BinarySearch(times, at+1)
-		check(fmt.Sprintf("the last version at %d", at), times[m.VersionAt(at)], times[next-1])
-	}
-	if version := m.VersionAt(begin - 1); version != 0 {
-		t.Errorf("before the first entry there was version %d", version)
 	}
 }

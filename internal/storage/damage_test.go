@@ -167,7 +167,7 @@ func aState(t testing.TB) (dir string, content map[string]string) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), "state")
 	content = map[string]string{}
-	s, err := OpenDir(dir, &opt.Options{WriteBuffer: 16 << 10, BlockSize: 512})
+	s, err := openDir(dir, &opt.Options{WriteBuffer: 16 << 10, BlockSize: 512})
 	require.NoError(t, err)
 	for i := uint64(1); i <= 400; i++ {
 		var b Batch
@@ -326,7 +326,7 @@ func TestCorruptCurrentOrManifest(t *testing.T) {
 	manifest := filepath.Join(dir, strings.TrimSpace(string(name)))
 	wantRefused := func(file string) {
 		t.Helper()
-		for _, open := range []func(string, *opt.Options) (*Store, error){OpenReadOnly, OpenDir} {
+		for _, open := range []func(string, *opt.Options) (*Store, error){OpenReadOnly, openDir} {
 			s, err := open(dir, nil)
 			if err == nil {
 				err = s.Close()

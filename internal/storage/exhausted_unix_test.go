@@ -16,7 +16,7 @@ import (
 // If the process is out of file descriptors, a store that needs a new file waits. That does not
 // count as a disk failure.
 func TestOutOfDescriptors(t *testing.T) { // not parallel: the limit affects the whole process
-	s, err := OpenDir(t.TempDir(), &opt.Options{WriteBuffer: 64 << 10})
+	s, err := openDir(t.TempDir(), &opt.Options{WriteBuffer: 64 << 10})
 	require.NoError(t, err)
 	defer s.Close()
 	s.OnFailure(func(err error) { t.Errorf("the state has failed: %v", err) })

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"path/filepath"
 	"reflect"
 	"testing"
 
@@ -103,7 +104,12 @@ func TestOptionsThatTheStateDependsOn(t *testing.T) {
 func TestStateIsLocked(t *testing.T) {
 	dir := t.TempDir()
 	newStore(t, dir)
-	if _, err := OpenDir(dir, nil); err == nil || errors.Is(err, ErrCorrupt) {
+	if _, err := openDir(dir, nil); err == nil || errors.Is(err, ErrCorrupt) {
 		t.Errorf("a second Open: %v", err)
 	}
+}
+
+// openDir opens the store in the directory path, and creates it if necessary.
+func openDir(path string, o *opt.Options) (*Store, error) {
+	return Open(dirRoot(filepath.Dir(path)), filepath.Base(path), o)
 }

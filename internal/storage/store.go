@@ -15,7 +15,6 @@ import (
 	"fmt"
 	"math"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -100,11 +99,6 @@ func Open(root Root, name string, o *opt.Options) (*Store, error) {
 
 // OpenMemory returns an empty in-memory store.
 func OpenMemory(o *opt.Options) (*Store, error) { return Open(NewMemoryRoot(), "", o) }
-
-// OpenDir opens the store in the directory path, and creates it if necessary.
-func OpenDir(path string, o *opt.Options) (*Store, error) {
-	return Open(dirRoot(filepath.Dir(path)), filepath.Base(path), o)
-}
 
 // openFiles opens a store on files, with crashSafeStorage in between. dir is the directory of the
 // files, for errors.

@@ -28,7 +28,7 @@ type tb interface {
 // newStore opens a state, on disk or in memory.
 func newStore(t *testing.T, path string) *Store {
 	t.Helper()
-	open := OpenDir
+	open := openDir
 	if path == "" {
 		open = func(_ string, o *opt.Options) (*Store, error) { return OpenMemory(o) }
 	}

@@ -55,9 +55,11 @@ func (d *demand) gaveUp() int { return d.current.gaveUp + d.previous.gaveUp }
 // wait for their result, however long that takes.
 func (d *demand) excess() int { return max(d.current.peak-d.previous.peak, 0) + d.gaveUp() }
 
-// timeout returns how long callers wait before they give up. It returns 0 unless at least one
-// byte is given up for every eight that were sent, or are still in flight. Below that, ignoring their
-// timeout wastes at most an eighth of the capacity, and is fairer.
+// timeout estimates the callers' timeout: the longest wait of those that have recently given up. The
+// queue uses it to skip requests that would finish too late, which breaks the FIFO order.
+//
+// So timeout returns 0 while few callers give up: less than one byte for every eight that were sent,
+// or are in flight. Serving their requests in vain then costs at most an eighth of the capacity.
 func (d *demand) timeout(inFlight int) time.Duration {
 	if 8*(d.current.gaveUpBytes+d.previous.gaveUpBytes) < max(d.current.sentBytes+d.previous.sentBytes, int64(inFlight)) {
 		return 0

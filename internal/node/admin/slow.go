@@ -175,37 +175,67 @@ func (l *Leader) possibleSuccessors() []string {
 // survey returns the paces of the voters that are reachable and in sync, by address. It returns nil
 // if a voter vetoes a handover, or does not say whether it would, like a version before 0.11.0.
 func (l *Leader) survey(ctx context.Context, kind surveyKind) map[string]Pace {
-	self, r := l.config.Address, l.config.Raft
 	others := l.possibleSuccessors()
 	if others == nil {
 		return nil
 	}
-	voters := append(others, self)
-	begun := time.Now()
-	writtenBefore, committedBefore, loadBefore := r.WrittenBytes(), r.CommitIndex(), r.Load()
+	voters := append(others, l.config.Address)
+	loadSinceStart := l.watchOwnLoad()
+	paces := l.measureVoters(ctx, voters, kind.samples)
+	if paces == nil {
+		return nil
+	}
+	// A queue of the leader's own entries would move with the leadership, so it must not count.
+	switch load := loadSinceStart(); {
+	case load == saturated:
+		ignoreLinks(paces)
+	case load == busy && kind.drains:
+		l.discountQueues(ctx, paces, voters)
+	}
+	return paces
+}
 
+// ownLoad says how much the leader's own entries may delay its links.
+type ownLoad int
+
+const (
+	light     ownLoad = iota // not at all
+	busy                     // they may fill a link, which drains in a short pause
+	saturated                // writes are throttled, and the links would not drain in time
+)
+
+// watchOwnLoad returns a function that classifies the load since this call.
+func (l *Leader) watchOwnLoad() func() ownLoad {
+	r := l.config.Raft
+	begun, written, throttled := time.Now(), r.WrittenBytes(), r.Load() != limiter.Normal
+	return func() ownLoad {
+		switch {
+		case throttled || r.Load() != limiter.Normal:
+			return saturated
+		case float64(r.WrittenBytes()-written) > busyRate*time.Since(begun).Seconds():
+			return busy
+		}
+		return light
+	}
+}
+
+// measureVoters has all voters, including this leader, take samples at the same time. It returns the
+// paces of those that are in sync, or nil if one vetoes or fails.
+func (l *Leader) measureVoters(ctx context.Context, voters []string, samples int) map[string]Pace {
+	r := l.config.Raft
+	committed := r.CommitIndex()
 	var own measurement
 	var measuring sync.WaitGroup
-	measuring.Go(func() { own = l.measure(ctx, voters, kind.samples) })
-	paces, complete := l.askPaces(ctx, voters, kind.samples)
+	measuring.Go(func() { own = l.measure(ctx, voters, samples) })
+	paces, complete := l.askPaces(ctx, voters, samples)
 	measuring.Wait()
 	if !complete {
 		return nil
 	}
 	maps.DeleteFunc(paces, func(voter string, _ Pace) bool {
-		return r.Transport.Match.Index(raft.ServerID(voter), r.CurrentTerm()) < committedBefore // not in sync
+		return r.Transport.Match.Index(raft.ServerID(voter), r.CurrentTerm()) < committed
 	})
-	paces[self] = own.pace(leaderQuantile)
-
-	// A queue of the leader's own entries would move with the leadership, so it must not count.
-	saturated := max(loadBefore, r.Load()) != limiter.Normal
-	mayFillLinks := float64(r.WrittenBytes()-writtenBefore) > busyRate*time.Since(begun).Seconds()
-	switch {
-	case saturated: // the links would not drain in time
-		ignoreLinks(paces)
-	case mayFillLinks && kind.drains:
-		l.discountQueues(ctx, paces, voters)
-	}
+	paces[l.config.Address] = own.pace(leaderQuantile)
 	return paces
 }
 

@@ -32,9 +32,8 @@ const (
 
 // Dir is an open data directory. All methods may be called concurrently.
 type Dir struct {
-	path  string // absolute
-	fresh bool   // this Open has created skiff.json
-	lock  *flock.Flock
+	path string // absolute
+	lock *flock.Flock
 
 	mu       sync.Mutex // guards the fields below and writes of skiff.json
 	identity Identity
@@ -178,10 +177,6 @@ func Move(path, from, to string) error {
 	return d.change("address", func(next *Identity) error { return next.Move(path, from, to) })
 }
 
-// Fresh reports whether this Open created the identity. If a node is killed before it writes
-// anything else, its next start is not fresh, although it has no Raft state.
-func (d *Dir) Fresh() bool { return d.fresh }
-
 // Path joins elem to the directory's absolute path.
 func (d *Dir) Path(elem ...string) string {
 	return filepath.Join(append([]string{d.path}, elem...)...)
@@ -231,7 +226,6 @@ func (d *Dir) create(address, logStore string) error {
 		return err
 	}
 	d.identity = id
-	d.fresh = true
 	return nil
 }
 

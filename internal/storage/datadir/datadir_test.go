@@ -74,8 +74,8 @@ func TestIdentitySurvivesReopen(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "missing", "parents", "node")
 	d := mustOpen(t, path, addressA)
 	first := d.Identity()
-	if !d.Fresh() || first.Format != format || first.Address != addressA || first.LogStore != "bolt" || first.ClusterID != "" {
-		t.Fatalf("fresh %v, identity %+v", d.Fresh(), first)
+	if first.Format != format || first.Address != addressA || first.LogStore != "bolt" || first.ClusterID != "" {
+		t.Fatalf("identity %+v", first)
 	}
 	require.NoError(t, d.SetClusterID("00c0ffee"))
 	if got, want := d.Path("raft", "stable.db"), filepath.Join(path, "raft", "stable.db"); got != want {
@@ -87,8 +87,8 @@ func TestIdentitySurvivesReopen(t *testing.T) {
 	d = mustOpen(t, path, addressA)
 	want := first
 	want.ClusterID = "00c0ffee"
-	if d.Fresh() || d.Identity() != want {
-		t.Errorf("reopened: fresh %v, identity %+v, want %+v", d.Fresh(), d.Identity(), want)
+	if d.Identity() != want {
+		t.Errorf("reopened: identity %+v, want %+v", d.Identity(), want)
 	}
 	if other := mustOpen(t, t.TempDir(), addressA); other.Identity().Incarnation == first.Incarnation {
 		t.Error("two directories have the same incarnation")
@@ -143,9 +143,10 @@ func TestLockOfKilledProcess(t *testing.T) {
 	wantInUse(t, path, fmt.Sprintf("pid %d, %s", holder.Process.Pid, addressB))
 	require.NoError(t, holder.Process.Kill())
 	holder.Wait() // the lock is released when the process exits
-	if mustOpen(t, path, addressB).Fresh() {
-		t.Error("the killed process's identity is gone")
+	if _, err := os.Stat(filepath.Join(path, "skiff.json")); err != nil {
+		t.Errorf("the killed process's identity is gone: %v", err)
 	}
+	mustOpen(t, path, addressB)
 }
 
 func wantInUse(t *testing.T, path, holder string) {
@@ -261,8 +262,8 @@ func TestRootOfAVolume(t *testing.T) {
 	for _, name := range []string{"lost+found/x", ".snapshot/hourly.0/file", ".Trash-1000/files/old", ".DS_Store", ".keep", ".gitkeep"} {
 		writeFile(t, filepath.Join(path, name), "")
 	}
-	if d := mustOpen(t, path, addressA); !d.Fresh() {
-		t.Error("it is not fresh")
+	if id := mustOpen(t, path, addressA).Identity(); id.Address != addressA {
+		t.Errorf("the new identity is %+v", id)
 	}
 }
 
@@ -289,8 +290,8 @@ func TestCrashLeftovers(t *testing.T) {
 	writeFile(t, temp, `{"identity":{"form`)
 	writeFile(t, filepath.Join(path, lockName), "pid 1, "+addressB)
 	d := mustOpen(t, path, addressA)
-	if err := d.SetClusterID("ab"); err != nil || !d.Fresh() {
-		t.Fatalf("after a crash in the first start: fresh %v, %v", d.Fresh(), err)
+	if err := d.SetClusterID("ab"); err != nil || d.Identity().Address != addressA {
+		t.Fatalf("after a crash in the first start: %+v, %v", d.Identity(), err)
 	}
 	mustClose(t, d)
 

@@ -186,26 +186,26 @@ const entryOverhead = 64
 // number of bytes. It excludes the newest entries, up to keep bytes, and returns 0 if none are left.
 func (l *Log) OldestEntries(bytes, keep int64) (upTo uint64) {
 	first, errFirst := l.retained.FirstIndex()
-	end, errEnd := l.retained.LastIndex()
-	if errFirst != nil || errEnd != nil {
+	last, errLast := l.retained.LastIndex()
+	if errFirst != nil || errLast != nil {
 		return 0
 	}
-	size := func(index uint64) int64 {
-		entry, _ := l.retained.infoAt(index) // the entry was just removed, or raft will report the error
-		return int64(entry.size) + entryOverhead
+	// At least one entry stays: the newest one that does not fit into keep.
+	protected := last
+	for ; protected > first && keep > l.retained.diskSize(protected); protected-- {
+		keep -= l.retained.diskSize(protected)
 	}
-	// Move end back past the newest entries, then count the oldest entries until enough is freed.
-	for ; end > first && keep > size(end); end-- {
-		keep -= size(end)
+	for index := first; index < protected && bytes > 0; index++ {
+		bytes -= l.retained.diskSize(index)
+		upTo = index
 	}
-	firstKept := first
-	for ; firstKept < end && bytes > 0; firstKept++ {
-		bytes -= size(firstKept)
-	}
-	if firstKept == first {
-		return 0
-	}
-	return firstKept - 1
+	return upTo
+}
+
+// diskSize returns the approximate size of an entry on disk, in bytes.
+func (l *retainedLog) diskSize(index uint64) int64 {
+	entry, _ := l.infoAt(index) // the entry was just removed, or raft will report the error
+	return int64(entry.size) + entryOverhead
 }
 
 // Shed calls snapshot while the retention policy is overridden, because disk space is low. The

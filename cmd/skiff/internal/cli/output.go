@@ -16,6 +16,23 @@ import (
 	"github.com/skiffdb/skiff/internal/addon/records"
 )
 
+// Formats lists the output formats of a command, with the default first.
+type Formats []string
+
+// TableOrJSON has the formats of most commands.
+var TableOrJSON = Formats{"table", "json", "jsonl"}
+
+// Run returns a RunE that calls run with the chosen format; see [OutputFormat].
+func (f Formats) Run(run func(cmd *cobra.Command, args []string, format string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		format, err := OutputFormat(cmd, f...)
+		if err != nil {
+			return err
+		}
+		return run(cmd, args, format)
+	}
+}
+
 // OutputFormat returns the output format of cmd. supported lists the formats of cmd, with the
 // default first. An unsupported format is an error if it comes from --output. It is ignored if it
 // comes from SKIFF_OUTPUT or the config file, which apply to all commands.

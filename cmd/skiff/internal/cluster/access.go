@@ -238,11 +238,7 @@ func newAccessListCmd(e *cli.Env) *cobra.Command {
 		Example: "  skiff access list",
 	}
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		format, err := cli.OutputFormat(cmd, "table", "json", "jsonl")
-		if err != nil {
-			return err
-		}
+	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		roles, err := listRoles(cmd.Context(), c)
 		if err != nil {
 			return err
@@ -258,7 +254,7 @@ func newAccessListCmd(e *cli.Env) *cobra.Command {
 			return fmt.Sprintf("%s\t%s\t%s\t%t\t%d\t%s",
 				r.Role, quotePrefixes(r.Read), quotePrefixes(r.Write), r.Administer, r.Tokens, quotePrefixes(r.Create))
 		})
-	}
+	})
 	return cmd
 }
 

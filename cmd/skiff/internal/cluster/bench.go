@@ -49,11 +49,7 @@ Choose a prefix that nothing else uses.`,
 	flags.IntVar(&o.workload.scan, "scan", 100, "records per scan")
 	flags.StringVar(&o.workload.prefix, "prefix", "skiff-bench/", "key prefix")
 	c := cli.NewReader(e, cmd)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		format, err := cli.OutputFormat(cmd, "table", "json", "jsonl")
-		if err != nil {
-			return err
-		}
+	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		if err := o.validate(); err != nil {
 			return err
 		}
@@ -67,7 +63,7 @@ Choose a prefix that nothing else uses.`,
 		rows, err := bench(cmd.Context(), c, targets, &o)
 		o.progress.Done()
 		return errors.Join(printBench(e, format, rows), err)
-	}
+	})
 	return cmd
 }
 

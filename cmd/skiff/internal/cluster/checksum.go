@@ -39,11 +39,7 @@ node is unreachable.`,
 		Args: cobra.NoArgs,
 	}
 	c := cli.NewClient(e, cmd, 30*time.Second)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		format, err := cli.OutputFormat(cmd, "table", "json", "jsonl")
-		if err != nil {
-			return err
-		}
+	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		stats, err := c.MemberStats(cmd.Context())
 		if err != nil {
 			return err
@@ -53,7 +49,7 @@ node is unreachable.`,
 			return err
 		}
 		return verdict
-	}
+	})
 	return cmd
 }
 

@@ -38,13 +38,9 @@ damaged or full disks, and what to do about a joined node that is still waiting 
 		Args: cobra.NoArgs,
 	}
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		format, err := cli.OutputFormat(cmd, "table", "json", "jsonl")
-		if err != nil {
-			return err
-		}
+	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		var peers []skiff.MemberStatus
-		err = c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) (err error) {
+		err := c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) (err error) {
 			peers, err = db.Cluster().Peers(ctx)
 			return err
 		})
@@ -63,7 +59,7 @@ damaged or full disks, and what to do about a joined node that is still waiting 
 		}
 		printPeerNotes(e.Stderr, peers)
 		return nil
-	}
+	})
 	return cmd
 }
 
@@ -180,11 +176,7 @@ func NewLeaderCmd(e *cli.Env) *cobra.Command {
 		Args: cobra.NoArgs,
 	}
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		format, err := cli.OutputFormat(cmd, "table", "raw", "json", "jsonl")
-		if err != nil {
-			return err
-		}
+	cmd.RunE = cli.Formats{"table", "raw", "json", "jsonl"}.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		stats, err := leaderStats(cmd.Context(), c)
 		if err != nil {
 			return err
@@ -197,7 +189,7 @@ func NewLeaderCmd(e *cli.Env) *cobra.Command {
 		}
 		_, err = fmt.Fprintln(e.Stdout, stats.Leader)
 		return err
-	}
+	})
 	return cmd
 }
 

@@ -95,11 +95,7 @@ func newPlacementShowCmd(e *cli.Env) *cobra.Command {
 		Example: `  skiff placement show -o json`,
 	}
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		format, err := cli.OutputFormat(cmd, "table", "json", "jsonl")
-		if err != nil {
-			return err
-		}
+	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		return c.Cluster(cmd.Context(), func(ctx context.Context, cluster skiff.Cluster) error {
 			p, err := cluster.Placement(ctx)
 			switch {
@@ -114,7 +110,7 @@ func newPlacementShowCmd(e *cli.Env) *cobra.Command {
 			}
 			return nil
 		})
-	}
+	})
 	return cmd
 }
 
@@ -143,11 +139,7 @@ are listed on standard error.`,
 		Args:    cobra.NoArgs,
 	}
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		format, err := cli.OutputFormat(cmd, "table", "json", "jsonl")
-		if err != nil {
-			return err
-		}
+	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		return c.Cluster(cmd.Context(), func(ctx context.Context, cluster skiff.Cluster) error {
 			plan, err := cluster.PlacementPlan(ctx)
 			switch {
@@ -162,7 +154,7 @@ are listed on standard error.`,
 			}
 			return nil
 		})
-	}
+	})
 	return cmd
 }
 

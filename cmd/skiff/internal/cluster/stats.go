@@ -28,11 +28,7 @@ each keeps data on disk that was overwritten after it was opened.`,
 		Args: cobra.NoArgs,
 	}
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		format, err := cli.OutputFormat(cmd, "table", "json", "jsonl")
-		if err != nil {
-			return err
-		}
+	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		if err := c.Check(); err != nil {
 			return err
 		}
@@ -50,7 +46,7 @@ each keeps data on disk that was overwritten after it was opened.`,
 			return err
 		}
 		return cli.Failures(answers)
-	}
+	})
 	return cmd
 }
 

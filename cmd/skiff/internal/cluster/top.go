@@ -38,10 +38,8 @@ prints successive tables, separated by an empty line, and does not read keys.`,
 	cmd.Flags().DurationVar(&o.interval, "interval", time.Second, "refresh interval")
 	cmd.Flags().IntVar(&o.count, "count", 0, "exit after this `number` of updates (default: never)")
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
-		if o.format, err = cli.OutputFormat(cmd, "table", "json", "jsonl"); err != nil {
-			return err
-		}
+	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
+		o.format = format
 		switch {
 		case o.interval <= 0:
 			return cli.Usagef("--interval %v is not positive", o.interval)
@@ -49,7 +47,7 @@ prints successive tables, separated by an empty line, and does not read keys.`,
 			return cli.Usagef("--count %d is negative", o.count)
 		}
 		return c.Session(cmd.Context(), func(db *skiff.DB) error { return top(cmd.Context(), c, e, db, o) })
-	}
+	})
 	return cmd
 }
 

@@ -26,11 +26,7 @@ reads standard input, byte for byte.`,
 	file := cmd.Flags().String("file", "", "read the value from `file`")
 	keys := cli.NewKeyParser(cmd)
 	c := cli.NewWriter(e, cmd)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		format, err := cli.OutputFormat(cmd, "raw", "table", "hex", "json", "jsonl")
-		if err != nil {
-			return err
-		}
+	cmd.RunE = cli.Formats{"raw", "table", "hex", "json", "jsonl"}.Run(func(cmd *cobra.Command, args []string, format string) error {
 		prefix, err := keys.Parse(args[0])
 		if err != nil {
 			return err
@@ -56,6 +52,6 @@ reads standard input, byte for byte.`,
 			}
 			return out.Close()
 		})
-	}
+	})
 	return cmd
 }

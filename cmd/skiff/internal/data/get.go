@@ -39,11 +39,7 @@ less precise for older versions.`,
 	versions := cmd.Flags().Bool("versions", false, "also print the version of the key")
 	keys := cli.NewKeyParser(cmd)
 	c := cli.NewReader(e, cmd)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		format, err := cli.OutputFormat(cmd, "raw", "hex", "json", "jsonl")
-		if err != nil {
-			return err
-		}
+	cmd.RunE = cli.Formats{"raw", "hex", "json", "jsonl"}.Run(func(cmd *cobra.Command, args []string, format string) error {
 		key, err := keys.Parse(args[0])
 		if err != nil {
 			return err
@@ -69,7 +65,7 @@ less precise for older versions.`,
 			}
 			return withKey(key, err)
 		})
-	}
+	})
 	return cmd
 }
 
@@ -123,11 +119,7 @@ func NewHasCmd(e *cli.Env) *cobra.Command {
 	}
 	keys := cli.NewKeyParser(cmd)
 	c := cli.NewReader(e, cmd)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		format, err := cli.OutputFormat(cmd, "table", "raw", "json", "jsonl")
-		if err != nil {
-			return err
-		}
+	cmd.RunE = cli.Formats{"table", "raw", "json", "jsonl"}.Run(func(cmd *cobra.Command, args []string, format string) error {
 		key, err := keys.Parse(args[0])
 		if err != nil {
 			return err
@@ -139,7 +131,7 @@ func NewHasCmd(e *cli.Env) *cobra.Command {
 			}
 			return printFound(e.Stdout, format, key, found)
 		})
-	}
+	})
 	return cmd
 }
 

@@ -45,13 +45,9 @@ Nodes of version 0.7.0 or earlier do not report that.
 		Args: cobra.NoArgs,
 	}
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		format, err := cli.OutputFormat(cmd, "table", "json", "jsonl")
-		if err != nil {
-			return err
-		}
+	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		leases := []skiff.LeaseStatus{}
-		err = c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
+		err := c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
 			for l, err := range db.Leases().All(ctx) {
 				if err != nil {
 					return err
@@ -69,7 +65,7 @@ Nodes of version 0.7.0 or earlier do not report that.
 			}
 			return fmt.Sprintf("%d\t%v\t%v\t%s", l.ID, l.TTL, l.Left.Round(time.Second), l.Key)
 		})
-	}
+	})
 	return cmd
 }
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
@@ -40,11 +41,7 @@ type loadOptions struct {
 	skippedOwned int                      // keys of a backup that were skipped for such a prefix
 }
 
-func NewLoadCmd(e *cli.Env) *cobra.Command {
-	cmd := &cobra.Command{
-		Use:   "load FILE | load --leveldb DIR",
-		Short: "Import keys from a file or a goleveldb directory",
-		Long: `Import records from a file, one per line, plain or gzipped. "-" is standard
+const loadHelp = `Import records from a file, one per line, plain or gzipped. "-" is standard
 input.
 
   jsonl   {"key": "k", "value": "v"}, or key_b64 and value_b64 in base64; a value
@@ -89,7 +86,13 @@ state file. Run the same command again to continue after an error or kill -9.
 --leveldb imports a plain goleveldb directory, which is opened read-only. Stop
 the program that uses it first. The cluster stores the progress, so the same
 command continues without --resume; it starts over if the directory has changed.
-With access control enabled, this requires the admin permission.`,
+With access control enabled, this requires the admin permission.`
+
+func NewLoadCmd(e *cli.Env) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "load FILE | load --leveldb DIR",
+		Short: "Import keys from a file or a goleveldb directory",
+		Long:  loadHelp,
 		Example: `  skiff load users.jsonl
   skiff load users.tsv.gz --resume users.state
   skiff load cluster.skiff --if-absent
@@ -98,27 +101,13 @@ With access control enabled, this requires the admin permission.`,
   jq -c '.[] | {key: "user/\(.id)", value: tojson}' users.json | skiff load -
   skiff dump --node OLD | skiff load - --node NEW --new-versions`,
 	}
-	o := &loadOptions{format: cli.Choice{Value: "jsonl", Words: []string{"jsonl", "tsv", "csv"}}}
+	o := addLoadFlags(cmd.Flags())
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if o.levelDB != "" {
 			return cobra.NoArgs(cmd, args)
 		}
 		return cobra.ExactArgs(1)(cmd, args)
 	}
-	cmd.Flags().Var(&o.format, "format", "line format")
-	cmd.Flags().IntVar(&o.batchRecords, "batch", 500, "at most `n` records per batch")
-	cmd.Flags().IntVar(&o.batchBytes, "batch-bytes", 1<<20, "at most `n` bytes per batch, unless it has a single record")
-	cmd.Flags().IntVar(&o.parallel, "parallel", 4, "at most `n` concurrent batches")
-	cmd.Flags().IntVar(&o.maxLine, "max-line", 64<<20, "at most `n` bytes per line; the default grows with raised size limits")
-	cmd.Flags().BoolVar(&o.newVersions, "new-versions", false,
-		"load a dump even if versions will be reused; safe if no client depends on old versions or appended keys")
-	cmd.Flags().BoolVar(&o.ifAbsent, "if-absent", false, "write only keys that do not exist")
-	cmd.Flags().StringVar(&o.resumePath, "resume", "", "record progress in this state `file`, and resume from it")
-	cmd.Flags().DurationVar(&o.ttl, "ttl", 0,
-		"expire all loaded keys after this `time` (at least 1s, up to 10% late), unless they are overwritten")
-	cmd.Flags().StringVar(&o.levelDB, "leveldb", "", "import the plain goleveldb in this `directory`")
-	cmd.Flags().StringVar(&o.name, "name", "",
-		"`name` of the import in the cluster, if two machines import the same path concurrently (default: the directory's path)")
 	c := cli.NewClient(e, cmd, 30*time.Second)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		o.timeout, o.formatGiven = c.Timeout, cmd.Flag("format").Changed
@@ -139,6 +128,25 @@ With access control enabled, this requires the admin permission.`,
 		})
 	}
 	return cmd
+}
+
+func addLoadFlags(flags *pflag.FlagSet) *loadOptions {
+	o := &loadOptions{format: cli.Choice{Value: "jsonl", Words: []string{"jsonl", "tsv", "csv"}}}
+	flags.Var(&o.format, "format", "line format")
+	flags.IntVar(&o.batchRecords, "batch", 500, "at most `n` records per batch")
+	flags.IntVar(&o.batchBytes, "batch-bytes", 1<<20, "at most `n` bytes per batch, unless it has a single record")
+	flags.IntVar(&o.parallel, "parallel", 4, "at most `n` concurrent batches")
+	flags.IntVar(&o.maxLine, "max-line", 64<<20, "at most `n` bytes per line; the default grows with raised size limits")
+	flags.BoolVar(&o.newVersions, "new-versions", false,
+		"load a dump even if versions will be reused; safe if no client depends on old versions or appended keys")
+	flags.BoolVar(&o.ifAbsent, "if-absent", false, "write only keys that do not exist")
+	flags.StringVar(&o.resumePath, "resume", "", "record progress in this state `file`, and resume from it")
+	flags.DurationVar(&o.ttl, "ttl", 0,
+		"expire all loaded keys after this `time` (at least 1s, up to 10% late), unless they are overwritten")
+	flags.StringVar(&o.levelDB, "leveldb", "", "import the plain goleveldb in this `directory`")
+	flags.StringVar(&o.name, "name", "",
+		"`name` of the import in the cluster, if two machines import the same path concurrently (default: the directory's path)")
+	return o
 }
 
 // longestDumpLine returns an upper bound for the lines of the cluster's own dump, in bytes. It

@@ -22,11 +22,7 @@ import (
 // defaultLockTTL is how long a lock stays held after its holder dies, unless --ttl is given.
 const defaultLockTTL = 15 * time.Second
 
-func NewLockCmd(e *cli.Env) *cobra.Command {
-	cmd := &cobra.Command{
-		Use:   "lock NAME -- COMMAND [ARGUMENT...] | lock NAME --holders",
-		Short: "Run a command under a distributed lock",
-		Long: `Acquire the lock NAME, run the command, release the lock, and exit with the command's exit code.
+const lockHelp = `Acquire the lock NAME, run the command, release the lock, and exit with the command's exit code.
 Waiters get the lock in FIFO order. SKIFF_LOCK_TOKEN holds the fencing token, which increases with
 each holder.
 
@@ -51,44 +47,30 @@ process is killed, Linux kills the command too, but not its children. On other s
 continues without the lock.
 
 --holders prints one line per holder. For a holder without --value, the line is empty, or
-"(no value)" on a terminal.`,
+"(no value)" on a terminal.`
+
+func NewLockCmd(e *cli.Env) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "lock NAME -- COMMAND [ARGUMENT...] | lock NAME --holders",
+		Short: "Run a command under a distributed lock",
+		Long:  lockHelp,
 		Example: `  skiff lock nightly --once 12h -- echo 'one machine does this each night'
   skiff lock uploads --places 3 --value "$HOSTNAME" -- sh -c 'echo "token $SKIFF_LOCK_TOKEN"'
   skiff lock nightly --try -- echo 'nobody else was running it'
   skiff lock nightly --holders`,
-		Args: func(cmd *cobra.Command, args []string) error {
-			listHolders, _ := cmd.Flags().GetBool("holders")
-			switch {
-			case len(args) > 0 && args[0] == "":
-				return cli.Usagef("the name of a lock is not empty")
-			case listHolders && len(args) != 1:
-				return cli.Usagef("--holders runs no command: name one lock")
-			case !listHolders && (cmd.ArgsLenAtDash() != 1 || len(args) < 2):
-				return cli.Usagef("name one lock, and the command after --")
-			}
-			return nil
-		},
+		Args: checkLockArgs,
 	}
-	flags := cmd.Flags()
-	var o lock.Options
-	flags.DurationVar(&o.TTL, "ttl", defaultLockTTL, "how long the lock stays held after this process dies")
-	flags.IntVar(&o.Places, "places", 1, "`number` of semaphore permits; use the same on every machine")
-	holders := flags.Bool("holders", false, "print the --value of each holder, and run nothing")
-	value := flags.String("value", "", "`text` that --holders prints for this holder")
-	wait := flags.Duration("wait", 0, "how long to wait for the lock, 0 for no limit")
-	try := flags.Bool("try", false, "do not wait: exit with 4 if the lock is held")
-	once := flags.Duration("once", 0, "skip the command if one has succeeded under this lock within this `time`")
-	cmd.MarkFlagsMutuallyExclusive("try", "wait")
+	f := addLockFlags(cmd)
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if o.Places < 1 || *wait < 0 {
+		if f.options.Places < 1 || f.wait < 0 {
 			return cli.Usagef("--places has to be positive, and --wait must not be negative")
 		}
-		if err := checkOnce(cmd, *once, o.Places); err != nil {
+		if err := checkOnce(cmd, f.once, f.options.Places); err != nil {
 			return err
 		}
-		o.TTL, o.Value = cmp.Or(o.TTL, defaultLockTTL), []byte(*value)
-		if *holders {
+		f.options.TTL, f.options.Value, f.timeout = cmp.Or(f.options.TTL, defaultLockTTL), []byte(f.value), c.Timeout
+		if f.holders {
 			return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error { return printHolders(ctx, e, db, args[0]) })
 		}
 		if _, err := exec.LookPath(args[1]); err != nil { // fail now, not after a long wait for the lock
@@ -96,33 +78,69 @@ continues without the lock.
 		}
 		ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGQUIT) // by default, SIGQUIT would exit without releasing the lock
 		defer stop()
-		return c.Session(ctx, func(db *skiff.DB) error {
-			record := newOnceRecord(db, args[0])
-			held, err := locker{options: o, wait: *wait, try: *try, timeout: c.Timeout}.acquire(ctx, db, args[0])
-			if err != nil {
-				return fmt.Errorf("lock %q: %w", args[0], err)
-			}
-			// The lock's context is canceled a tenth of the TTL before the lock can expire. A grace
-			// period of half that time leaves the other half for SIGKILL.
-			run := func() error { return runLocked(ctx, e, held, o.TTL/20, args[1:]) }
-			if *once > 0 {
-				err = record.runOnce(ctx, e, held, *once, c.Timeout, run)
-			} else {
-				err = run()
-			}
-			releaseTimeout := c.Timeout
-			if held.Context().Err() != nil { // the lock is lost, and the cluster may be unreachable
-				releaseTimeout = time.Second
-			}
-			releaseCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
-			defer cancel()
-			if closeErr := held.Close(releaseCtx); closeErr != nil && err == nil {
-				err = fmt.Errorf("the lock stays held for up to %v: %w", o.TTL, closeErr)
-			}
-			return err
-		})
+		return c.Session(ctx, func(db *skiff.DB) error { return f.run(ctx, e, db, args[0], args[1:]) })
 	}
 	return cmd
+}
+
+func checkLockArgs(cmd *cobra.Command, args []string) error {
+	listHolders, _ := cmd.Flags().GetBool("holders")
+	switch {
+	case len(args) > 0 && args[0] == "":
+		return cli.Usagef("the name of a lock is not empty")
+	case listHolders && len(args) != 1:
+		return cli.Usagef("--holders runs no command: name one lock")
+	case !listHolders && (cmd.ArgsLenAtDash() != 1 || len(args) < 2):
+		return cli.Usagef("name one lock, and the command after --")
+	}
+	return nil
+}
+
+type lockFlags struct {
+	locker
+	holders bool
+	value   string
+	once    time.Duration
+}
+
+func addLockFlags(cmd *cobra.Command) *lockFlags {
+	f, flags := new(lockFlags), cmd.Flags()
+	flags.DurationVar(&f.options.TTL, "ttl", defaultLockTTL, "how long the lock stays held after this process dies")
+	flags.IntVar(&f.options.Places, "places", 1, "`number` of semaphore permits; use the same on every machine")
+	flags.BoolVar(&f.holders, "holders", false, "print the --value of each holder, and run nothing")
+	flags.StringVar(&f.value, "value", "", "`text` that --holders prints for this holder")
+	flags.DurationVar(&f.wait, "wait", 0, "how long to wait for the lock, 0 for no limit")
+	flags.BoolVar(&f.try, "try", false, "do not wait: exit with 4 if the lock is held")
+	flags.DurationVar(&f.once, "once", 0, "skip the command if one has succeeded under this lock within this `time`")
+	cmd.MarkFlagsMutuallyExclusive("try", "wait")
+	return f
+}
+
+// run acquires the lock, runs the command, and releases the lock.
+func (f *lockFlags) run(ctx context.Context, e *cli.Env, db *skiff.DB, name string, command []string) error {
+	record := newOnceRecord(db, name)
+	held, err := f.acquire(ctx, db, name)
+	if err != nil {
+		return fmt.Errorf("lock %q: %w", name, err)
+	}
+	// The lock's context is canceled a tenth of the TTL before the lock can expire. A grace period
+	// of half that time leaves the other half for SIGKILL.
+	run := func() error { return runLocked(ctx, e, held, f.options.TTL/20, command) }
+	if f.once > 0 {
+		err = record.runOnce(ctx, e, held, f.once, f.timeout, run)
+	} else {
+		err = run()
+	}
+	releaseTimeout := f.timeout
+	if held.Context().Err() != nil { // the lock is lost, and the cluster may be unreachable
+		releaseTimeout = time.Second
+	}
+	releaseCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
+	defer cancel()
+	if closeErr := held.Close(releaseCtx); closeErr != nil && err == nil {
+		err = fmt.Errorf("the lock stays held for up to %v: %w", f.options.TTL, closeErr)
+	}
+	return err
 }
 
 // errLockLost means that the command may have run briefly without holding the lock.

@@ -32,16 +32,12 @@ the write.`,
 		Args: cobra.ExactArgs(1),
 	}
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		format, err := cli.OutputFormat(cmd, "table", "raw", "json", "jsonl")
-		if err != nil {
-			return err
-		}
+	cmd.RunE = cli.Formats{"table", "raw", "json", "jsonl"}.Run(func(cmd *cobra.Command, args []string, format string) error {
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
 			version, err := db.Resolve(ctx, skiff.Token(args[0]))
 			return printResolved(e.Stdout, format, version, err)
 		})
-	}
+	})
 	return cmd
 }
 

@@ -41,11 +41,7 @@ to a table file. Deleted data counts until it is compacted, see "skiff compact".
 	separator := cmd.Flags().String("separator", "/",
 		"`text` that ends a prefix, such as : for keys like user:1; hexadecimal with --hex-keys")
 	c := cli.NewReader(e, cmd)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		format, err := cli.OutputFormat(cmd, "table", "json", "jsonl")
-		if err != nil {
-			return err
-		}
+	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, args []string, format string) (err error) {
 		query := sizeQuery{separator: []byte(*separator), top: maxPrefixes}
 		if format == "table" {
 			query.top = sizeTableRows
@@ -74,7 +70,7 @@ to a table file. Deleted data counts until it is compacted, see "skiff compact".
 			return cli.PrintRows(e.Stdout, format, usage.rows, "", nil)
 		}
 		return printSizeTable(e, usage, query.separator)
-	}
+	})
 	return cmd
 }
 

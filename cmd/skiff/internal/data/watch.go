@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"iter"
 	"os"
 	"os/exec"
 	"runtime"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
@@ -19,11 +21,7 @@ import (
 	"github.com/skiffdb/skiff/internal/addon/records"
 )
 
-func NewWatchCmd(e *cli.Env) *cobra.Command {
-	cmd := &cobra.Command{
-		Use:   "watch [PREFIX]...",
-		Short: "Stream changes to keys",
-		Long: `Stream changes to the keys with these prefixes, or to all keys, until
+const watchHelp = `Stream changes to the keys with these prefixes, or to all keys, until
 interrupted. Each change is delivered exactly once, also when nodes fail.
 
 A commit is the set of changes in one log entry. -o jsonl prints one per line:
@@ -48,73 +46,95 @@ Each part has all keys in the range from "start" up to, but excluding, "limit":
   {"version":9,"cursor":"…","copy":true,"covers":{"start":"a","limit":"b"},"changes":[{"key":"a","value":"1","version":7}]}
 
 If a line has "covers", COMMAND must delete its own keys in that range before it
-applies the changes. COMMAND also runs for empty parts.`,
+applies the changes. COMMAND also runs for empty parts.`
+
+func NewWatchCmd(e *cli.Env) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "watch [PREFIX]...",
+		Short: "Stream changes to keys",
+		Long:  watchHelp,
 		Example: `  skiff watch order/ --limit 1
   skiff watch order/ price/ --with-state -o jsonl
   skiff watch order/ --after "$(cat cursor)" --exec 'cat >>orders.jsonl; echo "$SKIFF_CURSOR" >new; mv new cursor'
   skiff watch flags/ --resync --after "$(cat cursor)" --exec './apply && echo "$SKIFF_CURSOR" >new && mv new cursor'`,
 	}
-	flags := cmd.Flags()
-	after := flags.String("after", "", "resume after this `cursor`")
-	withState := flags.Bool("with-state", false, "start with an initial snapshot of the keys; ignored with a cursor")
-	resync := flags.Bool("resync", false, "send a snapshot when changes are no longer available; needs --exec or -o jsonl")
-	command := flags.String("exec", "", "run `command` for each commit")
-	previous := flags.Bool("previous", false, "include previous values, see 'skiff keep-previous'")
-	limit := flags.Int("limit", 0, "exit after `n` commits with changes (0: never)")
+	f := addWatchFlags(cmd.Flags())
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		format, err := cli.OutputFormat(cmd, "table", "jsonl")
-		if err != nil {
-			return err
+	cmd.RunE = cli.Formats{"table", "jsonl"}.Run(func(cmd *cobra.Command, prefixes []string, format string) error {
+		if f.resync && f.command == "" && format != "jsonl" {
+			return cli.Usagef("--resync needs --exec or -o jsonl: a table cannot say which keys are gone")
 		}
-		p := commitPrinter{e: e, jsonl: format == "jsonl", command: *command, gracePeriod: commandGracePeriod}
-		options := []skiff.WatchOption{skiff.After(skiff.Cursor(*after))}
-		if *withState {
-			options = append(options, skiff.WithState())
-		}
-		if *resync {
-			if *command == "" && format != "jsonl" {
-				return cli.Usagef("--resync needs --exec or -o jsonl: a table cannot say which keys are gone")
-			}
-			options = append(options, skiff.WithResync())
-		}
-		if *previous {
-			options = append(options, skiff.WithPrevious())
-		}
-		if len(args) == 0 {
-			args = []string{""}
-		}
-		for _, prefix := range args[1:] {
-			options = append(options, skiff.AndRange(util.BytesPrefix([]byte(prefix))))
-		}
-		if cmd.Flag("after").Changed && *after == "" && !*resync {
+		if cmd.Flag("after").Changed && f.after == "" && !f.resync {
 			fmt.Fprintln(e.Stderr, "the cursor is empty: only changes from now on")
 		}
+		p := commitPrinter{e: e, jsonl: format == "jsonl", command: f.command, gracePeriod: commandGracePeriod}
 		return c.Session(cmd.Context(), func(db *skiff.DB) error {
-			left := *limit // a limit of 0 goes negative, and so never stops the watch
-			for commit, err := range db.Watch(cmd.Context(), util.BytesPrefix([]byte(args[0])), options...) {
-				if err == nil {
-					if err := p.print(cmd.Context(), commit); err != nil {
-						return err
-					}
-				}
-				if cmd.Context().Err() != nil { // interrupted
-					return nil
-				}
-				if err != nil {
-					return err
-				}
-				if len(commit.Changes) > 0 && !commit.Copy { // snapshots do not count for --limit
-					left--
-					if left == 0 {
-						return nil
-					}
-				}
-			}
-			return nil
+			return p.printAll(cmd.Context(), f.watch(cmd.Context(), db, prefixes), f.limit)
 		})
-	}
+	})
 	return cmd
+}
+
+type watchFlags struct {
+	after, command              string
+	withState, resync, previous bool
+	limit                       int
+}
+
+func addWatchFlags(flags *pflag.FlagSet) *watchFlags {
+	f := new(watchFlags)
+	flags.StringVar(&f.after, "after", "", "resume after this `cursor`")
+	flags.BoolVar(&f.withState, "with-state", false, "start with an initial snapshot of the keys; ignored with a cursor")
+	flags.BoolVar(&f.resync, "resync", false, "send a snapshot when changes are no longer available; needs --exec or -o jsonl")
+	flags.StringVar(&f.command, "exec", "", "run `command` for each commit")
+	flags.BoolVar(&f.previous, "previous", false, "include previous values, see 'skiff keep-previous'")
+	flags.IntVar(&f.limit, "limit", 0, "exit after `n` commits with changes (0: never)")
+	return f
+}
+
+// watch returns the commits to keys with these prefixes, or to all keys if there are none.
+func (f *watchFlags) watch(ctx context.Context, db *skiff.DB, prefixes []string) iter.Seq2[skiff.Commit, error] {
+	options := []skiff.WatchOption{skiff.After(skiff.Cursor(f.after))}
+	if f.withState {
+		options = append(options, skiff.WithState())
+	}
+	if f.resync {
+		options = append(options, skiff.WithResync())
+	}
+	if f.previous {
+		options = append(options, skiff.WithPrevious())
+	}
+	if len(prefixes) == 0 {
+		prefixes = []string{""}
+	}
+	for _, prefix := range prefixes[1:] {
+		options = append(options, skiff.AndRange(util.BytesPrefix([]byte(prefix))))
+	}
+	return db.Watch(ctx, util.BytesPrefix([]byte(prefixes[0])), options...)
+}
+
+// printAll prints commits until ctx is done, or until limit commits had changes. Snapshots do not
+// count, and 0 means no limit.
+func (p commitPrinter) printAll(ctx context.Context, commits iter.Seq2[skiff.Commit, error], limit int) error {
+	printed := 0
+	for commit, err := range commits {
+		if err == nil {
+			if err := p.print(ctx, commit); err != nil {
+				return err
+			}
+		}
+		switch {
+		case ctx.Err() != nil: // an interrupt is no error
+			return nil //nolint:nilerr
+		case err != nil:
+			return err
+		case len(commit.Changes) > 0 && !commit.Copy:
+			if printed++; printed == limit {
+				return nil
+			}
+		}
+	}
+	return nil
 }
 
 // commandGracePeriod is how long the --exec command may keep running after an interrupt.

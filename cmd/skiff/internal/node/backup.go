@@ -45,11 +45,8 @@ modified.`,
 	verify := cmd.Flags().Bool("verify", false, "verify FILE instead of writing a backup")
 	perSecond := cmd.Flags().Int64("rate", backupRate, "rate limit in `bytes` per second (0: no limit)")
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		format, err := cli.OutputFormat(cmd, "table", "json", "jsonl")
+	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, args []string, format string) error {
 		switch {
-		case err != nil:
-			return err
 		case *perSecond < 0:
 			return cli.Usagef("--rate %d is negative", *perSecond)
 		case *verify:
@@ -66,7 +63,7 @@ modified.`,
 			}
 			return cli.PrintJSON(e.Stdout, report)
 		})
-	}
+	})
 	return cmd
 }
 

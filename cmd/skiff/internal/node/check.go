@@ -42,11 +42,7 @@ the directory, which may be the last copy, and restore a backup.`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: completeDir,
 	}
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		format, err := cli.OutputFormat(cmd, "table", "json", "jsonl")
-		if err != nil {
-			return err
-		}
+	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, args []string, format string) error {
 		report, err := skiff.Check(cmd.Context(), cli.LocateDir(e, args[0]))
 		switch {
 		case errors.Is(err, fs.ErrNotExist), errors.Is(err, skiff.ErrMismatch):
@@ -61,7 +57,7 @@ the directory, which may be the last copy, and restore a backup.`,
 			return cli.AlreadyReported(errDamaged)
 		}
 		return nil
-	}
+	})
 	return cmd
 }
 

@@ -41,11 +41,7 @@ before; other nodes can join it.`,
 	}
 	asSingle := cmd.Flags().Bool("as-single", false, "make this node the only member")
 	yes := cmd.Flags().Bool("yes", false, "do not ask for confirmation")
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		format, err := cli.OutputFormat(cmd, "table", "json", "jsonl")
-		if err != nil {
-			return err
-		}
+	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, args []string, format string) error {
 		if !*asSingle {
 			return cli.Usagef("recover needs --as-single: it makes a cluster of one node")
 		}
@@ -68,7 +64,7 @@ before; other nodes can join it.`,
 			return cli.PrintJSON(e.Stdout, report)
 		}
 		return printRecoverTable(e.Stdout, report)
-	}
+	})
 	return cmd
 }
 

@@ -32,11 +32,7 @@ OLD and NEW. If it is interrupted, run it again before you start the node.`,
 		Args:              cobra.MinimumNArgs(2),
 		ValidArgsFunction: completeDir,
 	}
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		format, err := cli.OutputFormat(cmd, "table", "json", "jsonl")
-		if err != nil {
-			return err
-		}
+	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, args []string, format string) error {
 		moves := map[string]string{}
 		for _, arg := range args[1:] {
 			from, to, ok := strings.Cut(arg, "=")
@@ -59,6 +55,6 @@ OLD and NEW. If it is interrupted, run it again before you start the node.`,
 		fmt.Fprintf(t, "DIRECTORY\t%s\nADDRESS\t%s\nMEMBERS\t%s\nCLUSTER\t%s\n",
 			report.Dir, report.Address, strings.Join(report.Members, " "), report.ClusterID)
 		return t.Flush()
-	}
+	})
 	return cmd
 }

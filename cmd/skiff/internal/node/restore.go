@@ -35,11 +35,7 @@ To restore lost keys into a running cluster, use 'skiff load --if-absent'.`,
 		Args:    cobra.ExactArgs(2),
 	}
 	dir := cmd.Flags().String("dir", "", "data `directory` to create")
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		format, err := cli.OutputFormat(cmd, "table", "json", "jsonl")
-		if err != nil {
-			return err
-		}
+	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, args []string, format string) error {
 		if *dir == "" {
 			return cli.Usagef("name the data directory to create with --dir")
 		}
@@ -57,7 +53,7 @@ To restore lost keys into a running cluster, use 'skiff load --if-absent'.`,
 			return nil
 		}
 		return cli.PrintJSON(e.Stdout, report)
-	}
+	})
 	return cmd
 }
 

@@ -16,13 +16,9 @@ import (
 func (s *shell) newNodesCmd() *cobra.Command {
 	return &cobra.Command{
 		Use: "nodes", Short: "List the nodes of the demo", Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			format, err := cli.OutputFormat(cmd, "table", "json", "jsonl")
-			if err != nil {
-				return err
-			}
+		RunE: cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 			return s.printNodes(format)
-		},
+		}),
 	}
 }
 

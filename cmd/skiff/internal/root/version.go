@@ -30,11 +30,7 @@ GOFLAGS"). To set it in those cases:
   ` + buildWithCommit,
 		Example: `  skiff version -o json`,
 		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			format, err := cli.OutputFormat(cmd, "table", "json", "jsonl")
-			if err != nil {
-				return err
-			}
+		RunE: cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 			platform := runtime.GOOS + "/" + runtime.GOARCH
 			commit := buildCommit()
 			if format != "table" {
@@ -48,9 +44,9 @@ GOFLAGS"). To set it in those cases:
 			if commit == "" {
 				fmt.Fprintf(e.Stderr, "this build does not have its commit; to name it: %s\n", buildWithCommit)
 			}
-			_, err = fmt.Fprintf(e.Stdout, "skiff %s %s %s commit %s\n", skiff.Version, runtime.Version(), platform, cmp.Or(commit, "unknown"))
+			_, err := fmt.Fprintf(e.Stdout, "skiff %s %s %s commit %s\n", skiff.Version, runtime.Version(), platform, cmp.Or(commit, "unknown"))
 			return err
-		},
+		}),
 	}
 }
 

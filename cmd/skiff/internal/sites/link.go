@@ -156,11 +156,7 @@ A link that another cluster added is listed on that cluster.`,
 		Args:    cobra.NoArgs,
 	}
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		format, err := cli.OutputFormat(cmd, "table", "json", "jsonl")
-		if err != nil {
-			return err
-		}
+	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
 			partners, err := link.Partners(ctx, db)
 			if err != nil {
@@ -176,7 +172,7 @@ A link that another cluster added is listed on that cluster.`,
 					r.Conflicts, strings.Join(r.Nodes, ","), r.State)
 			})
 		})
-	}
+	})
 	return cmd
 }
 
@@ -429,11 +425,7 @@ restore a value, write it again.`,
 	}
 	follow := cmd.Flags().Bool("follow", false, "keep printing new conflicts until interrupted")
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		format, err := cli.OutputFormat(cmd, "table", "jsonl")
-		if err != nil {
-			return err
-		}
+	cmd.RunE = cli.Formats{"table", "jsonl"}.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		return c.Session(cmd.Context(), func(db *skiff.DB) error {
 			for lost, err := range link.Conflicts(cmd.Context(), db, *follow) {
 				if errors.Is(err, context.Canceled) {
@@ -448,7 +440,7 @@ restore a value, write it again.`,
 			}
 			return nil
 		})
-	}
+	})
 	return cmd
 }
 
@@ -464,11 +456,7 @@ missing. Refused keys are retried every minute; all other keys keep replicating.
 		Args:    cobra.NoArgs,
 	}
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		format, err := cli.OutputFormat(cmd, "table", "json", "jsonl")
-		if err != nil {
-			return err
-		}
+	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
 			refusals, err := link.Refusals(ctx, db)
 			if err != nil {
@@ -490,7 +478,7 @@ missing. Refused keys are retried every minute; all other keys keep replicating.
 				return fmt.Sprintf("%s\t%q\t%s\t%s\t%s", r.Partner, r.Key, r.Refused, r.Since.Format(time.DateTime), r.Reason)
 			})
 		})
-	}
+	})
 	return cmd
 }
 

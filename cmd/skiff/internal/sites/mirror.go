@@ -368,11 +368,7 @@ to show.`,
 	}
 	endpoints := addTargetFlags(e, cmd)
 	endpoints.addNodeFlag(cmd.Flags())
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		format, err := cli.OutputFormat(cmd, "table", "json", "jsonl")
-		if err != nil {
-			return err
-		}
+	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		return endpoints.withTarget(cmd.Context(), false, func(target mirror.Target) error {
 			statuses, err := endpoints.statuses(cmd.Context(), target)
 			if err != nil {
@@ -388,7 +384,7 @@ to show.`,
 					r.State, cmp.Or(r.Name, "-"), cmp.Or(r.Reason, "-"))
 			})
 		})
-	}
+	})
 	return cmd
 }
 
@@ -514,11 +510,7 @@ changed in the source and are not replicated yet; they are not compared.`,
 	endpoints := addTargetFlags(e, cmd)
 	endpoints.addNodeFlag(cmd.Flags())
 	endpoints.addSourceFlags(cmd.Flags())
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		format, err := cli.OutputFormat(cmd, "table", "json")
-		if err != nil {
-			return err
-		}
+	cmd.RunE = cli.Formats{"table", "json"}.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		return endpoints.withSourceAndTarget(cmd.Context(), false, func(source *skiff.DB, target mirror.Target) error {
 			s, err := endpoints.selectMirror(cmd.Context(), target)
 			if err != nil {
@@ -530,7 +522,7 @@ changed in the source and are not replicated yet; they are not compared.`,
 			}
 			return PrintMirrorReport(e, format, r)
 		})
-	}
+	})
 	return cmd
 }
 

@@ -171,11 +171,7 @@ next put, 'skiff outbox flush' or 'skiff outbox serve' delivers the rest.`,
 	o := addOutboxDir(e, cmd)
 	o.addEventFlags()
 	lines := cmd.Flags().Bool("lines", false, "store each line of standard input as an event")
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		format, err := cli.OutputFormat(cmd, "raw", "table", "hex", "json", "jsonl")
-		if err != nil {
-			return err
-		}
+	cmd.RunE = cli.Formats{"raw", "table", "hex", "json", "jsonl"}.Run(func(cmd *cobra.Command, args []string, format string) error {
 		if *lines == (len(args) == 1) { // both or neither
 			return cli.Usagef("give the event as an argument, as - for standard input, or events with --lines")
 		}
@@ -213,7 +209,7 @@ next put, 'skiff outbox flush' or 'skiff outbox serve' delivers the rest.`,
 			}
 		}
 		return errors.Join(err, box.Close())
-	}
+	})
 	return cmd
 }
 
@@ -435,11 +431,7 @@ connection.`,
 	}
 	o := addOutboxDir(e, cmd)
 	prefix := cmd.Flags().String("prefix", "", "list only outboxes whose prefix starts with this `prefix`")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		format, err := cli.OutputFormat(cmd, "table", "json", "jsonl")
-		if err != nil {
-			return err
-		}
+	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		if o.dir != "" {
 			return o.printState(cmd.Context(), e, format)
 		}
@@ -457,7 +449,7 @@ connection.`,
 					r.Prefix, r.Name, r.Pending, r.Until.Local().Format(time.DateTime), r.Reported.Local().Format(time.DateTime))
 			})
 		})
-	}
+	})
 	return cmd
 }
 
