@@ -53,9 +53,11 @@ func joinChange(address string, options []JoinOption) membership.Change {
 // address can be that of this node or of the leader. It returns when the removal is committed. The
 // removed node stops itself with [ErrNodeRemoved]; call [Node.Stop] to release its resources.
 //
-// Under a [Placement] policy, a live voter first passes its vote to a standby that is in sync. If no
-// standby is ready within twice the ElectionTimeout, the voter leaves without a successor, and the
-// leader emits a [Warning]. [ForceLeave] promotes no standby.
+// Under a [Placement] policy, a live voter first passes its vote to a standby that is in sync, and
+// standbys replace the voters that are not. Leave waits for them for twice the ElectionTimeout, and
+// at most 2 s at a time. Otherwise the voter leaves without a successor, and the leader emits a
+// [Warning]. If the standby fails between these steps, a single voter can remain. [ForceLeave]
+// promotes no standby.
 //
 // The error is [ErrNotMember] if address is not a member. It is [ErrQuorum] if no standby takes the
 // vote, and the member is the only voter or the remaining live voters would have no quorum.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -24,6 +25,13 @@ import (
 //     without a successor.
 //   - No standby is promoted while a voter is lost, because the quorum would then depend on the
 //     standby. The lost voter is demoted first.
+//
+// A member is in sync if it stores a barrier, a new log entry, in time. Heartbeats would not do: a
+// member with a hung disk acknowledges them.
+
+// maxSyncWait bounds each wait of a removal, whatever the timeouts are. A stopping node has about
+// ten seconds to leave.
+const maxSyncWait = 2 * time.Second
 
 // errRemovesLeader aborts a configuration change that the next leader has to make.
 var errRemovesLeader = errors.New("the leader cannot remove itself")
@@ -31,7 +39,7 @@ var errRemovesLeader = errors.New("the leader cannot remove itself")
 // A removalStep is one configuration change of a removal.
 type removalStep struct {
 	first    placement.Change // must precede the removal; the zero value means the removal itself
-	notReady []string         // standbys that the policy needed, but that were not in sync
+	obstacle string           // why no standby takes the vote, although the policy wants one
 }
 
 // remove removes a member. If the member is this leader, remove transfers leadership instead, and
@@ -64,7 +72,7 @@ func (l *Leader) remove(ctx context.Context, c membership.Change) error {
 		case err != nil:
 			return err
 		case step.first.Kind == placement.None:
-			l.warnOfLostVote(c.Address, step.notReady)
+			l.warnOfLostVote(c.Address, step.obstacle)
 			l.NotifyRemoved(c.Address)
 			return nil
 		}
@@ -87,27 +95,84 @@ func isStandby(m placement.Member) bool { return m.Standby && !m.Voter }
 // would do without that voter.
 func (l *Leader) planRemoval(ctx context.Context, servers []raft.Server, leaving string) removalStep {
 	policy, hasPolicy := l.config.Policy()
-	voters := consensus.Voters(servers)
-	lost, err := l.Unresponsive(ctx, voters, len(voters)) // none of the heartbeats of a whole timeout
-	if err != nil || !hasPolicy || slices.Contains(lost, leaving) {
+	if !hasPolicy || l.isDown(leaving) {
 		return removalStep{}
 	}
 	members := l.placementMembers(leaving)
+	giveUp := func(obstacle string) removalStep {
+		if placement.Next(policy, members).Standby() == "" {
+			return removalStep{}
+		}
+		return removalStep{obstacle: obstacle}
+	}
+	commitCtx, cancel := sched.WithTimeout(ctx, min(l.config.RPCTimeout, maxSyncWait))
+	defer cancel()
+	if l.Barrier(commitCtx) != nil { // if nothing commits, only the removal can help
+		return giveUp("commits are slow")
+	}
+	barrier := l.config.Raft.CommitIndex()
+	lost := l.lostVoters(ctx, servers, barrier)
+	if slices.Contains(lost, leaving) {
+		return giveUp("the voter was slow or unreachable")
+	}
 	for i, m := range members {
 		members[i].Healthy = !slices.Contains(lost, m.Address)
 	}
 	if placement.Next(policy, members).Standby() == "" {
 		return removalStep{}
 	}
-	successor, notReady := l.chooseSuccessor(ctx, policy, members)
+	successor, notReady := l.chooseSuccessor(ctx, policy, members, barrier)
 	switch {
 	case successor == "":
-		return removalStep{notReady: notReady}
+		return removalStep{obstacle: describeNotReady(notReady)}
 	case len(lost) > 0:
-		reason := fmt.Sprintf("it is unreachable while %s leaves, and %s takes its place", leaving, successor)
+		reason := fmt.Sprintf("it is slow or unreachable while %s leaves, and %s takes its place", leaving, successor)
 		return removalStep{first: placement.Change{Kind: placement.Demote, Address: lost[0], By: successor, Reason: reason}}
 	}
 	return removalStep{first: placement.Change{Kind: placement.Promote, Address: successor, Reason: leaving + " leaves"}}
+}
+
+// isDown reports whether a member has been unreachable for a whole heartbeat timeout.
+func (l *Leader) isDown(address string) bool {
+	transport := l.config.Raft.Transport
+	return transport.Unreachable(raft.ServerID(address)) &&
+		transport.Acks.Contacts()[address] > sched.Extend(l.config.HeartbeatTimeout)
+}
+
+// withSyncTimeout limits the wait for members to store a barrier. That takes a few round trips, and
+// an election timeout is at least four.
+func (l *Leader) withSyncTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	return sched.WithTimeout(ctx, min(2*l.config.ElectionTimeout, maxSyncWait))
+}
+
+// lostVoters returns the voters that do not store the log up to barrier in time.
+func (l *Leader) lostVoters(ctx context.Context, servers []raft.Server, barrier uint64) (lost []string) {
+	ctx, cancel := l.withSyncTimeout(ctx)
+	defer cancel()
+	for _, s := range consensus.Voters(servers) {
+		address := string(s.ID)
+		if address != l.config.Address && (l.isDown(address) || l.awaitStored(ctx, address, barrier) != nil) {
+			lost = append(lost, address)
+		}
+	}
+	return lost
+}
+
+// awaitStored returns nil once a member has stored the log up to index. If it has already, ctx may
+// be done.
+func (l *Leader) awaitStored(ctx context.Context, address string, index uint64) error {
+	for match := &l.config.Raft.Transport.Match; ; {
+		changed := match.Changed()
+		term, err := l.Term()
+		if err != nil || match.Index(raft.ServerID(address), term) >= index {
+			return err
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
 }
 
 // errStandbyLeaves is the result of checkStandby for a standby that has asked to be removed.
@@ -116,17 +181,12 @@ var errStandbyLeaves = errors.New("the standby is leaving too")
 // chooseSuccessor returns the policy's choice among the standbys that can vote now, or "". It checks
 // all standbys at once, and returns as soon as the best remaining one has passed. notReady lists
 // those that have failed the check, unless they are leaving. chooseSuccessor modifies members.
-func (l *Leader) chooseSuccessor(ctx context.Context, policy placement.Policy, members []placement.Member) (successor string, notReady []string) {
-	// The barrier is an entry that a standby must store. If nothing commits, only the removal can help.
-	commitCtx, cancelCommit := sched.WithTimeout(ctx, l.config.RPCTimeout)
-	defer cancelCommit()
-	if l.Barrier(commitCtx) != nil {
-		return "", nil
-	}
-	barrier := l.config.Raft.CommitIndex()
+func (l *Leader) chooseSuccessor(
+	ctx context.Context, policy placement.Policy, members []placement.Member, barrier uint64,
+) (successor string, notReady []string) {
 	var checks sync.WaitGroup
 	defer checks.Wait()
-	ctx, cancel := sched.WithTimeout(ctx, 2*l.config.ElectionTimeout) // at least eight round trips
+	ctx, cancel := l.withSyncTimeout(ctx)
 	defer cancel()
 	results := map[string]chan error{}
 	for _, m := range members {
@@ -151,8 +211,8 @@ func (l *Leader) chooseSuccessor(ctx context.Context, policy placement.Policy, m
 	}
 }
 
-// checkStandby returns nil if a standby is in sync, is not leaving, and has stored the log up to
-// barrier. In an idle cluster, only that new entry reveals a hung disk.
+// checkStandby returns nil if a standby is not leaving, and has stored and applied the log up to
+// barrier.
 func (l *Leader) checkStandby(ctx context.Context, address string, barrier uint64) error {
 	if l.config.Raft.Transport.Unreachable(raft.ServerID(address)) { // do not wait for the timeout
 		return errs.ErrUnreachable
@@ -165,21 +225,10 @@ func (l *Leader) checkStandby(ctx context.Context, address string, barrier uint6
 	case h.Waiting: // a new process at this address, which is not admitted yet
 		return errs.ErrNotMember
 	}
-	for match := &l.config.Raft.Transport.Match; ; {
-		changed := match.Changed()
-		term, err := l.Term()
-		if err != nil {
-			return err
-		}
-		if match.Index(raft.ServerID(address), term) >= barrier {
-			return l.AwaitReplicated(ctx, address) // its admission too, see awaitCanVote
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
+	if err := l.awaitStored(ctx, address, barrier); err != nil {
+		return err
 	}
+	return l.AwaitReplicated(ctx, address) // its admission too, see awaitCanVote
 }
 
 // prepareStep returns the configuration change for first, or for the removal c if first is zero.
@@ -200,19 +249,26 @@ func (l *Leader) prepareStep(ctx context.Context, servers []raft.Server, c membe
 	return removal, nil
 }
 
-// warnOfLostVote warns if a voter has left without a successor, because standbys were not ready.
-func (l *Leader) warnOfLostVote(left string, notReady []string) {
-	if len(notReady) == 0 {
-		return
+// describeNotReady names the first few standbys that have failed the check. It returns "" for none.
+func describeNotReady(standbys []string) string {
+	if len(standbys) == 0 {
+		return ""
 	}
 	const maxNamed = 3
-	names := strings.Join(notReady[:min(len(notReady), maxNamed)], ", ")
-	if len(notReady) > maxNamed {
-		names += fmt.Sprintf(" and %d more", len(notReady)-maxNamed)
+	names := strings.Join(standbys[:min(len(standbys), maxNamed)], ", ")
+	if len(standbys) > maxNamed {
+		names += fmt.Sprintf(" and %d more", len(standbys)-maxNamed)
 	}
-	l.config.Warn(fmt.Errorf("the number of voters is now %d, and these standbys are slow or unreachable: %s; "+
-		"stop no other voter until 'skiff placement plan' prints nothing", len(consensus.Voters(l.Servers())), names),
-		"a voter has left without a successor", "member", left)
+	return "these standbys are slow or unreachable: " + names
+}
+
+// warnOfLostVote warns if an obstacle has kept a voter from passing its vote on.
+func (l *Leader) warnOfLostVote(left, obstacle string) {
+	if obstacle == "" {
+		return
+	}
+	l.config.Warn(fmt.Errorf("the number of voters is now %d, because %s; stop no other voter until 'skiff placement plan' prints nothing",
+		len(consensus.Voters(l.Servers())), obstacle), "a voter has left without a successor", "member", left)
 }
 
 // checkQuorumWithout returns ErrQuorum unless a quorum of the voters other than c.Address is

@@ -26,10 +26,10 @@ type withStandbys struct {
 	events       *skiff.Subscription // the leader's
 }
 
-func testLeave(t *testing.T, standbys int, test func(t *testing.T, c withStandbys)) {
+func testLeave(t *testing.T, standbys int, test func(t *testing.T, c withStandbys), options ...skifftest.Option) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := skifftest.New(t, 3)
+		c := skifftest.New(t, 3, options...)
 		setPlacement(t, c, skiff.Placement{Voters: 3, ReplaceAfter: time.Hour})
 		for range standbys {
 			c.Add()
@@ -160,6 +160,51 @@ func TestLeaveWithSlowStandbysWarns(t *testing.T) {
 		awaitWarning(t, c.events, "without a successor: the number of voters is now 1")
 		c.wantVoters(c.leader)
 	})
+}
+
+// A voter with a hung disk acknowledges heartbeats, but the quorum cannot count on it.
+func TestNoPromotionBesideHungVoter(t *testing.T) {
+	t.Run("it leaves", func(t *testing.T) {
+		testLeave(t, 1, func(t *testing.T, c withStandbys) {
+			c.SlowDisk(c.x, time.Minute)
+			defer c.HealDisk(c.x)
+			require.NoError(t, c.leave(c.x))
+			awaitWarning(t, c.events, "because the voter was slow")
+			c.wantVoters(c.leader, c.y)
+		})
+	})
+	t.Run("another leaves", func(t *testing.T) {
+		testLeave(t, 2, func(t *testing.T, c withStandbys) {
+			c.SlowDisk(c.y, time.Minute)
+			defer c.HealDisk(c.y)
+			require.NoError(t, c.leave(c.x))
+			c.wantPlaced("demote", c.y)
+			c.wantVoters(c.leader, 3, 4)
+		})
+	})
+}
+
+func TestLeaveDuringStalledCommitsWarns(t *testing.T) {
+	testLeave(t, 3, func(t *testing.T, c withStandbys) {
+		for _, i := range []int{c.x, c.y} {
+			c.SlowDisk(i, 2200*time.Millisecond)
+			time.AfterFunc(time.Second, func() { c.HealDisk(i) })
+		}
+		require.NoError(t, c.leave(c.x))
+		awaitWarning(t, c.events, "because commits are slow")
+	})
+}
+
+func TestLeaveIsQuickWithLongTimeouts(t *testing.T) {
+	patient := skifftest.WithOptions(func(_ int, o *skiff.Options) { o.HeartbeatTimeout = 10 * time.Second })
+	testLeave(t, 2, func(t *testing.T, c withStandbys) {
+		c.SlowDisk(firstStandby, time.Minute)
+		defer c.HealDisk(firstStandby)
+		require.NoError(t, c.leave(c.x))
+		c.Kill(c.y)
+		require.NoError(t, c.leave(c.y))
+		c.wantVoters(c.leader, 4)
+	}, patient)
 }
 
 func TestLeaveIsRefusedWithLostVoterAndHungStandby(t *testing.T) {
