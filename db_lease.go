@@ -1,6 +1,7 @@
 package skiff
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"iter"
@@ -231,9 +232,7 @@ func (l *Lease) Close(ctx context.Context) error {
 // leaseProvider supplies the lease to which a handle's writes are attached: one fixed lease
 // ([Lease.DB]), or a lease from a pool that matches a TTL ([DB.WithTTL]).
 type leaseProvider interface {
-	// current returns the lease for a write that starts now.
-	current(ctx context.Context) (id uint64, err error)
-	// replace discards a lease that no longer exists, so that current returns a different lease. It
+	// replace discards a lease that no longer exists, so that the next write gets another one. It
 	// returns [ErrLeaseEnded] if the provider cannot switch leases.
 	replace(ctx context.Context, expired uint64) error
 }
@@ -241,8 +240,7 @@ type leaseProvider interface {
 // fixedLease is a leaseProvider that always returns the same lease ID.
 type fixedLease uint64
 
-func (l fixedLease) current(context.Context) (uint64, error) { return uint64(l), nil }
-func (fixedLease) replace(context.Context, uint64) error     { return ErrLeaseEnded }
+func (fixedLease) replace(context.Context, uint64) error { return ErrLeaseEnded }
 
 // leasedOps is the subset of a write's operations whose keys get their lease from one provider.
 type leasedOps struct {
@@ -283,22 +281,31 @@ func (db *DB) proposeAttached(ctx context.Context, op string, w *session.Write, 
 	}
 }
 
-// currentLeases asks each element's provider for the lease ID to use now. It returns the IDs with
-// their operations, in the order of leased.
+// currentLeases returns the lease IDs for a write that starts now, with their operations, in the
+// order of leased. All providers belong to one node or client, and so share a pool.
 func currentLeases(ctx context.Context, leased []leasedOps) ([]attachment, error) {
 	attachments := make([]attachment, len(leased))
+	var requests []leaseRequest
+	var db *DB
 	for i, l := range leased {
-		id, err := l.provider.current(ctx)
-		if err != nil {
-			// The write was not sent, so it may be retried, unless the error is permanent.
-			if !errors.Is(err, ErrRejected) && !protocol.IsLevelDB(err) {
-				err = withCause(ErrNotApplied, err)
-			}
-			return nil, err
+		attachments[i].ops = l.ops
+		switch provider := l.provider.(type) {
+		case fixedLease:
+			attachments[i].lease = uint64(provider)
+		case ttlLease:
+			db = provider.db
+			requests = append(requests, leaseRequest{ttl: provider.ttl, id: &attachments[i].lease})
 		}
-		attachments[i] = attachment{lease: id, ops: l.ops}
 	}
-	return attachments, nil
+	if db == nil {
+		return attachments, nil
+	}
+	err := db.handle.ttlLeases.assign(ctx, db, requests)
+	// The write was not sent, so it may be retried, unless the error is permanent.
+	if err != nil && !errors.Is(err, ErrRejected) && !protocol.IsLevelDB(err) {
+		err = withCause(ErrNotApplied, err)
+	}
+	return attachments, err
 }
 
 // withAttachments returns a copy of w that also attaches keys to leases, on the condition that all
@@ -458,10 +465,6 @@ type ttlLease struct {
 	ttl time.Duration
 }
 
-func (l ttlLease) current(ctx context.Context) (uint64, error) {
-	return l.db.handle.ttlLeases.leaseFor(ctx, l.db, l.ttl)
-}
-
 func (l ttlLease) replace(ctx context.Context, expired uint64) error {
 	return l.db.handle.ttlLeases.forget(ctx, expired)
 }
@@ -475,56 +478,83 @@ type ttlLeasePool struct {
 
 // pooledLease is a lease in the pool, with its earliest possible expiry time.
 type pooledLease struct {
-	id     uint64
+	id     uint64 // 0 until it is granted
 	expiry time.Time
 }
 
 // maxPooledLeases bounds the size of the pool. A few hundred leases cover all TTLs up to a century.
 const maxPooledLeases = 1 << 10
 
-// leaseFor returns the ID of a lease that expires between ttl and 1.1*ttl from now. If the pool has
-// no such lease, it grants a new lease for 1.05*ttl.
+// fits reports whether the lease expires between ttl and 1.1*ttl after now.
+func (l pooledLease) fits(now time.Time, ttl time.Duration) bool {
+	earliest := now.Add(ttl)
+	// Round(0) selects the wall clock. The monotonic clock stops while the machine is suspended.
+	tooEarly := l.expiry.Before(earliest) || l.expiry.Round(0).Before(earliest.Round(0))
+	return !tooEarly && !l.expiry.After(earliest.Add(ttl/10))
+}
+
+// leaseRequest asks for a lease that fits ttl. The pool stores its ID in id.
+type leaseRequest struct {
+	ttl time.Duration
+	id  *uint64
+}
+
+// assign gives each request a lease that fits. If the pool has none, it grants a new lease for
+// 1.05*ttl.
 //
 // For example, a write with a TTL of 100 s grants a lease for 105 s, which writes with the same TTL
 // reuse for the next 5 s. Writes that all expire at midnight also need only a few leases, although
 // each write has a shorter TTL than the previous write.
-func (p *ttlLeasePool) leaseFor(ctx context.Context, db *DB, ttl time.Duration) (uint64, error) {
-	if err := checkTTL(ttl); err != nil {
-		return 0, err
+func (p *ttlLeasePool) assign(ctx context.Context, db *DB, requests []leaseRequest) error {
+	for _, r := range requests {
+		if err := checkTTL(r.ttl); err != nil {
+			return err
+		}
 	}
 	unlock, err := p.lock(ctx)
 	if err != nil {
-		return 0, err
+		return err
 	}
 	defer unlock()
 	now := time.Now()
-	earliest := now.Add(ttl)
-	latest := now.Add(ttl + ttl/10)
-	p.leases = slices.DeleteFunc(p.leases, func(l pooledLease) bool { return l.expiry.Before(now) })
-	fits := func(l pooledLease) bool {
-		// Round(0) selects the wall clock. The monotonic clock stops while the machine is suspended.
-		tooEarly := l.expiry.Before(earliest) || l.expiry.Round(0).Before(earliest.Round(0))
-		return !tooEarly && !l.expiry.After(latest)
-	}
-	if i := slices.IndexFunc(p.leases, fits); i >= 0 {
-		return p.leases[i].id, nil
-	}
-	// The pool is shared by all roles, and any writer may grant leases. So grant without db's role.
-	unrestricted := *db
-	unrestricted.backend = db.owner
-	unrestricted.hasRole = false
-	unrestricted.ctx = nil
-	unrestricted.lease = nil
-	leaseTTL := min(ttl+ttl/20, lease.MaxTTL)
-	granted, err := unrestricted.grantLease(ctx, lease.Request{TTL: leaseTTL})
-	if err != nil {
-		return 0, err
-	}
+	p.leases = slices.DeleteFunc(p.leases, func(l pooledLease) bool { return l.id == 0 || l.expiry.Before(now) })
 	if len(p.leases) >= maxPooledLeases {
 		p.leases = nil
 	}
-	p.leases = append(p.leases, pooledLease{id: granted.ID, expiry: now.Add(leaseTTL)})
-	return granted.ID, nil
+	granted, chosen := len(p.leases), make([]int, len(requests))
+	for i, r := range requests {
+		chosen[i] = slices.IndexFunc(p.leases, func(l pooledLease) bool { return l.fits(now, r.ttl) })
+		if chosen[i] < 0 {
+			chosen[i] = len(p.leases)
+			p.leases = append(p.leases, pooledLease{expiry: now.Add(min(r.ttl+r.ttl/20, lease.MaxTTL))})
+		}
+	}
+	if missing := p.leases[granted:]; len(missing) > 0 {
+		err = grantPooled(ctx, *db, now, missing)
+	}
+	for i, r := range requests {
+		*r.id = p.leases[chosen[i]].id
+	}
+	return err
+}
+
+// grantPooled grants leases, and sets their IDs. The grants run concurrently: in sequence, the short
+// leases of a write could expire before its long ones exist.
+func grantPooled(ctx context.Context, db DB, now time.Time, leases []pooledLease) error {
+	// The pool is shared by all roles, and any writer may grant leases. So grant without db's role.
+	db.backend, db.hasRole, db.ctx, db.lease = db.owner, false, nil, nil
+	var grants sync.WaitGroup
+	results := make([]error, len(leases))
+	for i, l := range leases {
+		grants.Go(func() {
+			var granted lease.Lease
+			if granted, results[i] = db.grantLease(ctx, lease.Request{TTL: l.expiry.Sub(now)}); results[i] == nil {
+				leases[i].id = granted.ID
+			}
+		})
+	}
+	grants.Wait()
+	return cmp.Or(results...)
 }
 
 // forget removes a lease that was revoked or has expired, so that writes use a different lease.

@@ -4,14 +4,17 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/lease"
 )
+
+// maxTTL is the longest TTL that [skiff.DB.WithTTL] accepts.
+const maxTTL = 100 * 365 * 24 * time.Hour
 
 // WithExpiry returns a copy of the table whose rows carry their own deadline. Each write gives the
 // row the TTL that remains until expires(value), so [Table.Update] keeps or moves the row's expiry.
 //
-// The zero time means the TTL of the table's handle, if any. So does a deadline more than 100 years
-// away. After a deadline that has passed, the row is deleted in about a second.
+// A deadline replaces the TTL or the lease of the table's handle, so the row can outlive that lease.
+// The zero time keeps them, and so does a deadline more than 100 years away. After a deadline that
+// has passed, the row is deleted in about a second.
 //
 // The deadline is compared with the writer's clock. Deletion can be late, see [skiff.DB.WithTTL], so
 // a reader should check the deadline too. expires may be called concurrently; nil turns it off.
@@ -36,7 +39,7 @@ func until(db *skiff.DB, deadline time.Time) *skiff.DB {
 		return db
 	}
 	ttl := time.Until(deadline)
-	if ttl > lease.MaxTTL {
+	if ttl > maxTTL {
 		return db
 	}
 	return db.WithTTL(max(ttl, time.Second))

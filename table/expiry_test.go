@@ -105,6 +105,22 @@ func TestRowsWithDifferentDeadlinesShareLeases(t *testing.T) {
 	})
 }
 
+// The batch needs about 60 leases. They must not take a round trip each.
+func TestPutAllGrantsItsLeasesTogether(t *testing.T) {
+	inCluster(t, 3, func(t *testing.T, c *skifftest.Cluster) {
+		rows, start := newExpiring(c.DB((c.WaitLeader()+1)%3)), time.Now()
+		c.SetLinks(skifftest.Link{Delay: 10 * time.Millisecond})
+		ctx, cancel := context.WithTimeout(t.Context(), 600*time.Millisecond) // on the fake clock: 30 round trips
+		defer cancel()
+		_, err := rows.PutAll(ctx, func(yield func(int, expiringRow) bool) {
+			for i := 0; i < 1000 && yield(i, expiringRow{start.Add(time.Duration(i) * 60 * time.Millisecond)}); i++ {
+				continue
+			}
+		})
+		require.NoError(t, err)
+	})
+}
+
 func TestPutAllWithExpiryKeepsOrderAndCount(t *testing.T) {
 	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
 		deadline := time.Now().Add(time.Hour)
