@@ -80,7 +80,7 @@ func TestInvalidServeFlags(t *testing.T) {
 	t.Parallel()
 	for flags, want := range map[string]string{
 		"--placement-survive zone": "add --placement-voters",
-		"--placement-voters 2":     "2 voters cannot survive",
+		"--placement-voters 2":     "--placement flags are invalid: 2 voters cannot survive",
 		"--max-value-size 20MiB":   "raise --max-batch-size too",
 		"--max-batch-size 1GiB":    "--max-batch-size",
 		"--log-format yaml":        "want one of text, json",

@@ -115,6 +115,8 @@ func optionErrorText(cmd *cobra.Command, invalid *skiff.OptionError) string {
 	switch {
 	case name == "" && (strings.ToLower(field) == field || field == "Discover"): // a positional argument, not a flag; the reason names it
 		return invalid.Reason
+	case field == "Placement" && cmd.Flags().Lookup("placement-voters") != nil: // one option, several flags
+		return "the --placement flags are invalid: " + invalid.Reason
 	case name == "":
 		return invalid.Error()
 	}
