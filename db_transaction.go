@@ -302,9 +302,9 @@ func (tx *Tx) Delete(key []byte) error {
 // transactions per second on a fast network. For a busier counter, use one key per process and sum
 // the keys when reading, or write events with [DB.Append] and let one process count them.
 //
-// The queue does not guarantee fairness; docs/guarantees.md lists the exceptions. A transaction that
-// only reads the key queues after its second conflict. A call that is still queued when a tenth of
-// its time is left makes one attempt out of turn.
+// The queue does not guarantee fairness; docs/internals/failures.md lists the exceptions. A
+// transaction that only reads the key queues after its second conflict. A call that is still queued
+// when a tenth of its time is left makes one attempt out of turn.
 //
 // A client can have 1,024 open snapshots, iterators and transactions. At that limit, Update waits
 // for a free slot. It fails if no slot is freed for [DialOptions.RequestTimeout].

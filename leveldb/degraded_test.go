@@ -14,10 +14,10 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// In each degraded mode, the active machine behaves as its row in docs/guarantees.md says.
+// In each degraded mode, the active machine behaves as its row in docs/internals/failures.md says.
 func TestDegradedModes(t *testing.T) {
 	testmode.OnlyFull(t)
-	page, err := os.ReadFile("../docs/guarantees.md")
+	page, err := os.ReadFile("../docs/internals/failures.md")
 	require.NoError(t, err)
 	for mode, begin := range map[string]func(*trio, activeProcess){
 		"read-only": func(c *trio, _ activeProcess) {

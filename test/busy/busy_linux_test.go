@@ -1,6 +1,6 @@
-// Package busy tests the promise of docs/embedding.md: with up to 25 CPU-bound goroutines per core, a
-// cluster is slow, but keeps a leader, its readiness and its locks, and says why it is slow. A sudden
-// load can cause one failover as it begins.
+// Package busy tests the promise of docs/internals/failures.md: with up to 25 CPU-bound goroutines
+// per core, a cluster is slow, but keeps a leader, its readiness and its locks, and says why it is
+// slow. A sudden load can cause one failover as it begins.
 package busy_test
 
 import (

@@ -26,7 +26,7 @@ import (
 	"github.com/skiffdb/skiff/table"
 )
 
-// feature is an item of the lists under "Degraded modes" in docs/guarantees.md. db is a client that
+// feature is an item of the lists under "Degraded modes" in docs/internals/failures.md. db is a client that
 // connected to the affected member before the degraded mode started.
 type feature struct {
 	name string
@@ -236,7 +236,7 @@ func (s *site) setFree(bytes int64, machines ...int) {
 	time.Sleep(time.Second)
 }
 
-// In each degraded mode, each feature behaves as docs/guarantees.md says. The status commands name
+// In each degraded mode, each feature behaves as docs/internals/failures.md says. The status commands name
 // the cause, and after the remedy every feature works at the first attempt.
 func TestFeaturesInDegradedModes(t *testing.T) {
 	t.Parallel()
@@ -326,7 +326,7 @@ func (s *site) outcome(f feature, db *skiff.DB) string {
 
 // documentedOutcomes returns what the manual promises, by feature and mode.
 func documentedOutcomes(t *testing.T) map[string]map[string]string {
-	page, err := os.ReadFile("../../../../docs/guarantees.md")
+	page, err := os.ReadFile("../../../../docs/internals/failures.md")
 	require.NoError(t, err)
 	const otherModes = "all features below work with one damaged replica or one hung disk. Without a quorum, all fail with `ErrNoLeader`."
 	if !strings.Contains(strings.ReplaceAll(string(page), "\n", " "), otherModes) {

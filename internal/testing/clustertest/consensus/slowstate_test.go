@@ -54,7 +54,7 @@ func startWithSlowState(t *testing.T, bytesPerSecond int) (leader, follower *clu
 	return leader, follower
 }
 
-// The invariant of docs/guarantees.md#overload also holds if the state machine is the bottleneck.
+// The invariant of docs/internals/failures.md#overload also holds if the state machine is the bottleneck.
 func TestOverloadOfASlowStateMachine(t *testing.T) {
 	testmode.OnlyFull(t)
 	const capacity, valueSize, phase = 150, 2000, 10 * time.Second

@@ -29,7 +29,7 @@ type ramp struct {
 	goodput  float64       // the least successful calls under overload, as a share of the capacity
 }
 
-// invariant is the promise of docs/guarantees.md.
+// invariant is the promise of docs/internals/failures.md.
 var invariant = ramp{capacity: capacity, goodput: 0.7}
 
 func (r ramp) with(change func(*ramp)) ramp { change(&r); return r }

@@ -120,7 +120,7 @@ func TestHotKeyAboveCapacity(t *testing.T) {
 	})
 }
 
-// No caller starves with the remedies of docs/guarantees.md.
+// No caller starves with the remedies of docs/internals/failures.md.
 func TestRemediesForStarvation(t *testing.T) {
 	testmode.OnlyDeep(t)
 	increment := func(n int, _ bool) (int, error) { return n + 1, nil }
