@@ -70,7 +70,8 @@ func (c *config) flags(l *lists) *flag.FlagSet {
 	f.StringVar(&c.out, "out", "", "`directory` for results; each part replaces its own file there")
 	f.StringVar(&c.dir, "dir", "", "`directory` on the disk to measure (default: the temporary directory)")
 	f.StringVar(&l.parts, "parts", "",
-		"comma-separated `names`: throughput, distance, links, sizes, failover, overload, idle, growth, large (default: all but the last two)")
+		"comma-separated `names`: throughput, distance, links, sizes, failover, overload, idle, embedding, growth, large "+
+			"(default: all but the last two)")
 	f.Bool("quick", false, "measure only the headline figures, in under five minutes")
 	f.StringVar(&c.baseline, "baseline", "", "compare this checkout with the library of an older `commit`")
 	f.StringVar(&l.systems, "systems", "", "comma-separated `names` of systems (default: all)")

@@ -30,6 +30,7 @@ var parts = []part{
 	{name: "failover", measure: measureFailovers},
 	{name: "overload", measure: measureOverload},
 	{name: "idle", measure: measureIdle},
+	{name: "embedding", measure: measureEmbedding},
 	{name: "growth", measure: measureGrowth, long: true},
 	{name: "large", measure: measureLarge, long: true},
 }

@@ -32,6 +32,7 @@ var sections = []section{
 	{"failover", "Failover", renderFailovers},
 	{"overload", "Overload", renderOverload},
 	{"idle", "Idle members", renderIdle},
+	{"embedding", "The cost of embedding", renderEmbedding},
 	{"growth", "Growth", renderGrowth},
 	{"large", "A large cluster", renderLarge},
 	{"sizing", "Resources of one member", renderSizing},
@@ -168,6 +169,14 @@ func renderIdle(r results) string {
 	for _, i := range r.Idle {
 		add(i.System, "the load", i.AfterFill)
 		add(i.System, "a restart", i.FreshlyStarted)
+	}
+	return t.String()
+}
+
+func renderEmbedding(r results) string {
+	t := newTable("a minimal program with", "binary", "modules", "idle memory")
+	for _, e := range r.Embedding {
+		t.add(titleOf(e.System), size(e.BinaryBytes), count(e.Modules), size(e.RSSBytes))
 	}
 	return t.String()
 }

@@ -25,6 +25,7 @@ type results struct {
 	Failovers  []failovers       `json:"failovers,omitempty"`
 	Overload   []overloadResult  `json:"overload,omitempty"`
 	Idle       []idleResult      `json:"idle,omitempty"`
+	Embedding  []embeddingResult `json:"embedding,omitempty"`
 	Growth     []growthResult    `json:"growth,omitempty"`
 	Large      []largeResult     `json:"large,omitempty"`
 }
@@ -52,6 +53,7 @@ func (r *results) merge(o results) {
 	r.Failovers = append(r.Failovers, o.Failovers...)
 	r.Overload = append(r.Overload, o.Overload...)
 	r.Idle = append(r.Idle, o.Idle...)
+	r.Embedding = append(r.Embedding, o.Embedding...)
 	r.Growth = append(r.Growth, o.Growth...)
 	r.Large = append(r.Large, o.Large...)
 }
