@@ -96,7 +96,7 @@ func (c *conn) Close() error {
 		return c.Conn.Close()
 	}
 	if !c.abandoned.Swap(true) {
-		_ = c.Conn.SetDeadline(time.Unix(1, 0))
+		_ = c.SetDeadline(time.Unix(1, 0))
 		time.AfterFunc(time.Minute, func() { _ = c.Conn.Close() })
 	}
 	return nil
