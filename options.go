@@ -625,7 +625,7 @@ func (o *Options) validateSizes() error {
 		}
 		reason := fmt.Sprintf("%d is not between 1 and %d", s.value, s.max)
 		if fitsBatch := s.field == "MaxValueSize" || s.field == "MaxKeySize"; fitsBatch && s.value > s.max {
-			reason += fmt.Sprintf("; raise MaxBatchSize too, to at most %d", maxBatchSizeLimit)
+			return &OptionError{s.field, fmt.Sprintf("%s; raise MaxBatchSize too, to at most %d", reason, maxBatchSizeLimit)}
 		}
 		return &OptionError{s.field, reason}
 	}

@@ -59,7 +59,7 @@ func TestUnknownOutcome(t *testing.T) {
 		}
 
 		c.Partition([]int{leader}, []int{(leader + 1) % 3, (leader + 2) % 3})
-		w := do("PUT", "/accounts/2")
+		w := do("DELETE", "/accounts/1") // a PUT is a transaction, which fails before its commit
 		var body errorBody
 		if err := json.Unmarshal(w.Body.Bytes(), &body); err != nil || w.Code != http.StatusGatewayTimeout || body.Token == "" {
 			t.Fatal(w.Code, w.Body, err)
@@ -69,7 +69,7 @@ func TestUnknownOutcome(t *testing.T) {
 		if w := do("GET", "/outcome/"+string(body.Token)); !strings.Contains(w.Body.String(), `"applied":false`) {
 			t.Error(w.Code, w.Body)
 		}
-		if w := do("GET", "/accounts/2"); w.Code != http.StatusNotFound {
+		if w := do("GET", "/accounts/1"); w.Code != http.StatusOK {
 			t.Error(w.Code, w.Body)
 		}
 	})

@@ -91,7 +91,7 @@ func (m *Bootstrapper) introductions(ctx context.Context, limit int) (map[string
 	// Bootstrap must see every address, or it could miss an existing cluster.
 	if len(addrs) > maxDiscovered && m.discoversInitialMembers() && !m.Admitted() {
 		return nil, fmt.Errorf("discovery returned %d addresses, and the limit for a node with Expect (--expect) is %d; "+
-			"to join an existing cluster, remove Expect", len(addrs), maxDiscovered)
+			"to join an existing cluster, remove that option", len(addrs), maxDiscovered)
 	}
 	return m.introduce(ctx, sliceutil.Sample(addrs, limit)), err
 }
