@@ -48,12 +48,15 @@ func (l *link) logConflict(ctx context.Context, key keyOrGroup, lost []state, ke
 	return errors.Join(errA, errB)
 }
 
-// logConflict logs the losers in one cluster. Resolving the same conflict again adds no entry.
+// logConflict logs the losers in one cluster. Resolving the same conflict again adds no entry,
+// unless it has another estimate of the winner's time, which orders the log.
 func (c *linkedCluster) logConflict(ctx context.Context, key keyOrGroup, lost []state, kept state) error {
 	for _, loser := range lost {
 		entry := Lost{Key: []byte(key.name), Group: key.isGroup, Lost: versionOf(loser), Kept: versionOf(kept), Size: len(loser.value)}
 		entry.Lost.Value, entry.Kept.Value = nil, nil
-		withoutTime, err := json.Marshal(&entry) // At is unset, so a repeat gets the same id
+		identity := entry
+		identity.Lost.Time = time.Time{} // an estimate, in which the two directions of a link can differ
+		withoutTime, err := json.Marshal(&identity)
 		if err != nil {
 			return err
 		}
