@@ -20,16 +20,16 @@ const maxTTL = 100 * 365 * 24 * time.Hour
 // a reader should check the deadline too. expires may be called concurrently; nil turns it off.
 func (t *Table[K, V]) WithExpiry(expires func(V) time.Time) *Table[K, V] {
 	table := *t
-	table.expires = expires
+	table.expires = &expires
 	return &table
 }
 
 // deadlineOf returns when a row with this value expires, or the zero time.
 func (t *Table[K, V]) deadlineOf(value V) time.Time {
-	if t.expires == nil {
+	if t.expires == nil || *t.expires == nil {
 		return time.Time{}
 	}
-	return t.expires(value)
+	return (*t.expires)(value)
 }
 
 // until returns the handle that writes a row with a deadline. It returns db itself if the row has

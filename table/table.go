@@ -42,7 +42,7 @@ type Table[K, V any] struct {
 	keys    Codec[K]
 	values  Codec[V]
 	updates *updater
-	expires func(V) time.Time // nil unless set by WithExpiry
+	expires *func(V) time.Time // see WithExpiry; a pointer, so that Table stays comparable
 
 	keyEmbedsTime bool // see timekey.go
 }
