@@ -139,6 +139,9 @@ func (w *world) awaitRedundancy(zoneFails bool, d time.Duration) bool {
 		replaced := time.Since(w.recoveredAt) > 25*time.Second // a new standby must run for ReplaceAfter first
 		return w.isolated == nil && (voting.settled() && replaced || spare && !zoneFails && !broken)
 	})
+	if zoneFails && w.policy.Voters > 3 { // after a rollout, two of four voters can be in one zone
+		w.run(20*time.Second, nil)
+	}
 	w.failedAt, w.recoveredAt = time.Now(), time.Now().Add(d)
 	return ok
 }
