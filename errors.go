@@ -176,7 +176,7 @@ var (
 
 	// ErrRolledBack means that a node's data directory was rolled back, for example to a VM
 	// snapshot: other members have seen this node with a longer log. The node neither votes nor
-	// acknowledges writes until a majority of the other members has readmitted it, which happens
+	// acknowledges writes until a majority of the other voters has readmitted it, which happens
 	// automatically. If too many members were rolled back, no majority can readmit them, and the
 	// message describes the repair.
 	ErrRolledBack = errs.ErrRolledBack
