@@ -73,7 +73,7 @@ func serveSubject(o hostOptions, c *cluster) error {
 	}
 	defer stop()
 	fmt.Println("ready")
-	r := &runner{cluster: c, keys: o.Keys}
+	r := &runner{cluster: c, dir: o.Dir, keys: o.Keys}
 	defer r.release()
 	in, out := bufio.NewScanner(os.Stdin), json.NewEncoder(os.Stdout)
 	for in.Scan() && in.Text() != "stop" {

@@ -4,7 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"io/fs"
 	"math"
+	"os"
+	"path/filepath"
 	"runtime"
 	"sync"
 	"time"
@@ -42,6 +46,7 @@ func (m measurement) sustained() float64 { return float64(m.Ops) / (m.Seconds + 
 // runner implements subject inside a system's process. It is not safe for concurrent use.
 type runner struct {
 	cluster *cluster
+	dir     string // has the cluster's files
 	keys    int
 
 	// The current case.
@@ -56,7 +61,7 @@ type runner struct {
 }
 
 func (r *runner) begin(c benchCase, slice time.Duration) (err error) {
-	*r = runner{cluster: r.cluster, keys: r.keys, length: slice}
+	*r = runner{cluster: r.cluster, dir: r.dir, keys: r.keys, length: slice}
 	if r.workload, err = workloadNamed(c.Workload); err != nil {
 		return err
 	}
@@ -110,6 +115,19 @@ func (r *runner) provideKeys() (keys int, err error) {
 	return keys, err
 }
 
+// fillPageCache reads all files below dir. Some machines evict idle pages although memory is free,
+// so the system that has waited longest would otherwise be the only one to read from the disk.
+// It ignores errors, because compactions remove files concurrently.
+func fillPageCache(dir string) {
+	_ = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, _ error) error {
+		if f, err := os.Open(path); err == nil {
+			_, _ = io.Copy(io.Discard, f)
+			_ = f.Close()
+		}
+		return nil
+	})
+}
+
 // prepare sets the workload up for the current leader. It does nothing if the leader has not
 // changed since the last call.
 func (r *runner) prepare() error {
@@ -153,6 +171,10 @@ func (r *runner) slice() error {
 	m, before := &r.result, ownUsage()
 	m.WaitSeconds += before.at.Sub(r.lastUsage.at).Seconds()
 	m.WaitCPUSeconds += (before.cpu - r.lastUsage.cpu).Seconds()
+	if r.workload.tenfold {
+		fillPageCache(r.dir)
+		before = ownUsage()
+	}
 	if !r.workload.slow { // wakes the threads and refills the CPU's caches
 		m.add(repeatFor(r.length/8, r.op, r.workers))
 	}
