@@ -7,9 +7,11 @@ import (
 	"io"
 	"io/fs"
 	"math"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"sync"
 	"time"
 )
@@ -146,8 +148,32 @@ func (r *runner) prepare() error {
 		r.release()
 	}
 	r.setup = newSetup(context.Background(), r.cluster, leader, len(r.workers))
+	if err := r.warmCaches(); err != nil {
+		return err
+	}
 	r.op, err = r.workload.prepare(r.setup)
 	return err
+}
+
+// warmCaches reads all keys at the members that the workload names, once per member. Random gets
+// need about three times as many reads as there are keys to reach 95% of them. That is more than
+// one caller does in a whole case, which would therefore measure how fast a cache fills.
+func (r *runner) warmCaches() error {
+	if r.workload.warm == nil {
+		return nil
+	}
+	const readers = 64
+	for _, m := range r.workload.warm(r.setup) {
+		if slices.Contains(r.cluster.warmed, m) {
+			continue
+		}
+		err := inParallel(readers, r.keys, func(_ *rand.ChaCha8, i int) error { return m.get(appendKey(nil, i), stale) })
+		if err != nil {
+			return fmt.Errorf("warm the caches: %w", err)
+		}
+		r.cluster.warmed = append(r.cluster.warmed, m)
+	}
+	return nil
 }
 
 func (r *runner) release() {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -106,5 +107,51 @@ func TestRunnerFollowsTheLeader(t *testing.T) {
 	m, endErr := r.end()
 	if err != nil || endErr != nil || len(m.Rates) != 2 || m.Errors != 0 || m.LeaderChanges != 1 {
 		t.Errorf("%+v, %v, %v", m, err, endErr)
+	}
+}
+
+// countingMember counts its stale gets, which only the warm-up of a linearizable case uses.
+type countingMember struct {
+	fakeMember
+	staleGets atomic.Int64
+}
+
+func (m *countingMember) get(_ []byte, f freshness) error {
+	if f == stale {
+		m.staleGets.Add(1)
+	}
+	return nil
+}
+
+func TestRunnerWarmsEachMemberOnce(t *testing.T) {
+	const keys = 1000
+	leader, c := 0, &cluster{}
+	var members [3]countingMember
+	for id := range members {
+		members[id].fakeMember = fakeMember{id: id, leader: &leader}
+		c.members = append(c.members, &members[id])
+	}
+	r := &runner{cluster: c, keys: keys}
+	for _, step := range []struct {
+		workload string
+		leader   int
+		want     [3]int64
+	}{
+		{"put, leader", 0, [3]int64{}},
+		{"get, leader", 0, [3]int64{keys, 0, 0}},
+		{"get, leader", 0, [3]int64{keys, 0, 0}},
+		{"get, follower", 0, [3]int64{keys, 0, keys}},
+		{"get, leader", 1, [3]int64{keys, keys, keys}},
+	} {
+		leader = step.leader
+		if err := r.begin(benchCase{step.workload, 1}, ms); err != nil {
+			t.Fatal(err)
+		}
+		r.release()
+		for id, want := range step.want {
+			if got := members[id].staleGets.Load(); got != want {
+				t.Errorf("%s with leader %d: member %d read %d keys, want %d", step.workload, leader, id, got, want)
+			}
+		}
 	}
 }

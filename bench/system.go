@@ -72,7 +72,8 @@ type cluster struct {
 	roundTrip time.Duration
 	// flushInterval is the period of the system's background flush timer, or 0.
 	flushInterval time.Duration
-	hasTenfold    bool // see workload.tenfold
+	hasTenfold    bool     // see workload.tenfold
+	warmed        []client // see runner.warmCaches
 	closers
 }
 

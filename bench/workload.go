@@ -24,6 +24,7 @@ type workload struct {
 	topic   topic
 	callers []int // each number is one case
 	prepare func(*setup) (operation, error)
+	warm    target // the members whose caches are filled first, or nil
 
 	writes       bool
 	linearizable bool // it has reads that must be linearizable
@@ -56,9 +57,9 @@ var usualCallers = []int{1, 16, 64, 256}
 // history. "get, all members" measures reads right after heavy writes. The workloads with more
 // data come last, because it stays.
 var workloads = []workload{
-	{name: "stale get", callers: usualCallers, prepare: at(aFollower, getStale)},
-	{name: "get, leader", callers: usualCallers, prepare: at(theLeader, getOne), linearizable: true},
-	{name: "get, follower", callers: usualCallers, prepare: at(aFollower, getOne), linearizable: true},
+	{name: "stale get", callers: usualCallers, prepare: at(aFollower, getStale), warm: aFollower},
+	{name: "get, leader", callers: usualCallers, prepare: at(theLeader, getOne), warm: theLeader, linearizable: true},
+	{name: "get, follower", callers: usualCallers, prepare: at(aFollower, getOne), warm: aFollower, linearizable: true},
 	{name: "scan of 10,000, follower", callers: []int{1, 16, 64}, prepare: at(aFollower, scan10k), linearizable: true, slow: true},
 	{name: "gets with 5% puts, leader", callers: usualCallers, prepare: at(theLeader, mixed), linearizable: true, writes: true},
 	{name: "gets with 5% puts, all members", callers: []int{16, 64, 256}, prepare: at(allMembers, mixed), linearizable: true, writes: true},
