@@ -4,12 +4,16 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/opt"
+	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
@@ -106,4 +110,44 @@ func TestClosedStoreServesNoCachedValue(t *testing.T) {
 	if _, _, err := s.Get([]byte("key"), nil); !errors.Is(err, leveldb.ErrClosed) {
 		t.Errorf("got %v, want ErrClosed", err)
 	}
+}
+
+// BenchmarkValueCache reports the time of a key's first and second get, as multiples of a get
+// without the cache. All blocks are cached, so a miss has its highest relative cost.
+func BenchmarkValueCache(b *testing.B) {
+	const keys = 50_000
+	key := func(i int) []byte { return fmt.Appendf(nil, "key-%012d", i) }
+	order := rand.New(rand.NewPCG(1, 1)).Perm(keys)
+	readAll := func(s *Store) float64 {
+		begun := time.Now()
+		for _, i := range order {
+			if _, _, err := s.Get(key(i), nil); err != nil {
+				b.Fatal(err)
+			}
+		}
+		return time.Since(begun).Seconds()
+	}
+	open := func(o *opt.Options) *Store {
+		s, err := OpenMemory(o)
+		require.NoError(b, err)
+		b.Cleanup(func() { require.NoError(b, s.Close()) })
+		for i := range keys {
+			write(b, s, func(batch *Batch) { batch.Put(key(i), make([]byte, 256), 1) })
+		}
+		require.NoError(b, s.db.CompactRange(util.Range{}))
+		readAll(s)
+		return s
+	}
+	capacity := Defaults().GetBlockCacheCapacity()
+	with, without := open(nil), open(WithBlockCache(nil, capacity))
+	var uncached, miss, hit float64
+	for b.Loop() {
+		with.values.setCapacity(0) // empties it
+		with.values.setCapacity(int64(capacity))
+		uncached += readAll(without)
+		miss += readAll(with)
+		hit += readAll(with)
+	}
+	b.ReportMetric(miss/uncached, "miss/uncached")
+	b.ReportMetric(hit/uncached, "hit/uncached")
 }
