@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -22,6 +21,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/disk"
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
@@ -330,7 +330,7 @@ func crashWrite(session, number uint64, mark string, size int) []byte {
 	if number%45 == 0 {
 		size = 6 << 10
 	}
-	value := strings.Repeat(mark, size/len(mark))
+	value := mark + string(payload.Any(number, size-len(mark)))
 	key := func(kind string, number uint64) string { return fmt.Sprintf("%s/%06d", kind, number) }
 	return writeEntry(0, session, number, max(number, 4)-4, ops(
 		putOp(key("own", number), value),

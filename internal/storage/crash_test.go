@@ -14,6 +14,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
@@ -258,16 +259,20 @@ const hotKeys = 7
 // and a key that the next entry deletes. Some entries have a value that exceeds the write buffer.
 func (h history) entry(t tb, i uint64) *Batch {
 	var b Batch
-	value := bytes.Repeat([]byte{byte(i)}, h.value)
-	if i%60 == 0 {
-		value = bytes.Repeat([]byte{byte(i)}, h.large)
-	}
+	value := h.valueOf(i)
 	b.Put(fmt.Appendf(nil, "own/%06d", i), value, i)
 	b.Put(fmt.Appendf(nil, "hot/%d", i%hotKeys), value[:10], i)
 	b.Put(fmt.Appendf(nil, "gone/%06d", i), nil, i)
 	b.Delete(fmt.Appendf(nil, "gone/%06d", i-1))
 	require.NoError(t, b.SetApplied(Position{Index: i, Term: 1}))
 	return &b
+}
+
+func (h history) valueOf(i uint64) []byte {
+	if i%60 == 0 {
+		return payload.Any(i, h.large)
+	}
+	return payload.Any(i, h.value)
 }
 
 // content returns the content of the state after the entries up to i.
@@ -347,7 +352,7 @@ func (h history) check(t *testing.T, left image, over layer) (Position, error) {
 		if i >= len(want) || got != want[i] {
 			return applied, fmt.Errorf("%w: applied up to %d, and pair %d is %s", errHole, applied.Index, i, got)
 		}
-		if i >= len(want)-int(applied.Index) && len(bytes.Trim(it.Value(), string([]byte{byte(it.Version())}))) > 0 {
+		if i >= len(want)-int(applied.Index) && !bytes.Equal(it.Value(), h.valueOf(it.Version())) {
 			return applied, fmt.Errorf("%w: the value of %s is damaged", errHole, got)
 		}
 		want[i] = ""

@@ -12,6 +12,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 )
 
 // Each writer makes one write at a time, and numbers them from 1. The content of a write follows
@@ -62,13 +63,7 @@ func changesOf(writer int, number uint64) (changes []change) {
 	return changes
 }
 
-func (c change) value() []byte {
-	var seed [32]byte
-	binary.LittleEndian.PutUint64(seed[:], c.seed)
-	value := make([]byte, c.size)
-	rand.NewChaCha8(seed).Read(value)
-	return value
-}
+func (c change) value() []byte { return payload.Any(c.seed, c.size) }
 
 func countKey(writer int) []byte { return fmt.Append(nil, "count/", writer) }
 

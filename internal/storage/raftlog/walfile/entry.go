@@ -1,6 +1,7 @@
 package walfile
 
 import (
+	"bytes"
 	"encoding/binary"
 	"io"
 
@@ -27,6 +28,19 @@ func AppendEntry(buf []byte, entry *raft.Log) ([]byte, error) {
 
 // DecodeEntry is the inverse of AppendEntry. The entry does not alias data.
 func DecodeEntry(data []byte, entry *raft.Log) error {
+	err := decodeInPlace(data, entry)
+	entry.Data, entry.Extensions = bytes.Clone(entry.Data), bytes.Clone(entry.Extensions)
+	return err
+}
+
+// entryIndex returns the index of the entry that data begins with, or 0 if it has none.
+func entryIndex(data []byte) uint64 {
+	index, _ := binary.Uvarint(data)
+	return index
+}
+
+// decodeInPlace is DecodeEntry in constant time. The entry aliases data.
+func decodeInPlace(data []byte, entry *raft.Log) error {
 	d := decoder{data: data}
 	entry.Index = d.number()
 	entry.Term = d.number()
@@ -64,7 +78,7 @@ func (d *decoder) bytes() []byte {
 	if n == 0 || d.truncated {
 		return nil
 	}
-	b := append([]byte(nil), d.data[:n]...)
+	b := d.data[:n]
 	d.data = d.data[n:]
 	return b
 }

@@ -13,9 +13,9 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft-wal/metadb"
-	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
 
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
@@ -110,7 +110,7 @@ func (r *failureRun) append() {
 	for i := range 1 + r.disk.rand.Uint64N(6) {
 		r.number++
 		numbers = append(numbers, r.number)
-		data := binary.BigEndian.AppendUint64(bytes.Repeat([]byte{1}, size), r.number)
+		data := binary.BigEndian.AppendUint64(payload.Any(r.disk.rand.Uint64(), size), r.number)
 		logs = append(logs, &raft.Log{Index: first + i, Term: 1, Data: data})
 	}
 	err := r.log.StoreLogs(logs)
@@ -188,7 +188,7 @@ func (r *failureRun) open() {
 			r.disk.failIn = 1 + r.disk.rand.IntN(4)
 		}
 		r.disk.Meta = &Meta{}
-		log, err := OpenLog(r.disk.dir, r.disk, filer{segment.NewFiler(r.disk.dir, r.disk)}, 4<<10)
+		log, err := OpenLog(r.disk.dir, r.disk, newFiler(r.disk.dir, r.disk), 4<<10)
 		if err != nil && !r.disk.failed {
 			r.t.Fatal(err)
 		}

@@ -15,11 +15,18 @@ func NewFiler(dir string, readOnly bool) types.SegmentFiler {
 	if readOnly {
 		vfs = readOnlyFS{vfs}
 	}
-	return filer{segment.NewFiler(dir, vfs)}
+	return newFiler(dir, vfs)
 }
 
-// filer is raft-wal's segment filer, except that it can open a sealed segment that has no index.
-type filer struct{ *segment.Filer }
+// filer is raft-wal's segment filer, with two differences. It verifies a segment that it scans, and
+// it can open a sealed segment that has no index.
+type filer struct {
+	*segment.Filer
+	dir string
+	vfs types.VFS
+}
+
+func newFiler(dir string, vfs types.VFS) filer { return filer{segment.NewFiler(dir, vfs), dir, vfs} }
 
 // Open implements types.SegmentFiler. A sealed segment lacks its index if the log's tail was
 // truncated within it, or after a crash, see [Log.completeTail]. raft-wal's filer can open such a

@@ -132,9 +132,8 @@ func (l *Log) openSegment(info types.SegmentInfo) error {
 }
 
 // completeTail ensures that the tail can be appended to. After a crash, the tail can be full
-// without being sealed in the metadata. Its index may be incomplete, so completeTail seals it
-// without an index, and [filer.Open] later scans the segment from its start. A full tail without
-// any entries is replaced by a new segment instead.
+// without being sealed in the metadata. completeTail seals it without an index, and [filer.Open]
+// later scans the segment from its start.
 //
 // This is deferred until the first append, because [Meta.RewriteTail] must make the tail's content
 // durable before the metadata marks the segment as sealed.
@@ -142,10 +141,6 @@ func (l *Log) completeTail() error {
 	full, _, err := l.tail.Sealed()
 	if err != nil || !full {
 		return err
-	}
-	if l.tail.LastIndex() == 0 {
-		last := len(l.segments) - 1
-		return l.addSegment(l.segments[:last], l.segments[last].BaseIndex)
 	}
 	return l.seal(0 /* no index */)
 }

@@ -4,7 +4,7 @@
 // [Log] replaces raft-wal's top-level package. That package links coreos/etcd, which redirects the
 // output of the standard log package in every program that imports it.
 //
-// [Meta] and [VerifyTail] detect corruption that raft-wal misses. raft-wal treats the first invalid
+// [Meta] and [NewFiler] detect corruption that raft-wal misses. raft-wal treats the first invalid
 // data in a tail as the end of the log, and deletes segments that the metadata does not list, or
 // lists wrongly. So a flipped bit could silently lose the whole log.
 package walfile
@@ -54,9 +54,7 @@ var (
 	keyClosed = []byte("closed") // the last index at a clean close; CommitState deletes it
 )
 
-// Meta is a types.MetaStore that uses the file of metadb.BoltMetaDB, and adds checksums. Before
-// raft-wal reads anything, Meta verifies the metadata, and the segments without an index, which
-// must be scanned to find their end.
+// Meta is a types.MetaStore that uses the file of metadb.BoltMetaDB, and adds checksums.
 type Meta struct {
 	// ReadOnly prevents all changes on disk.
 	ReadOnly bool
@@ -66,8 +64,8 @@ type Meta struct {
 	lastAtClose uint64 // the stored value of keyClosed; 0 if there is none
 }
 
-// Load implements types.MetaStore. It opens and verifies the metadata, verifies the segments
-// without an index, and returns the segment list.
+// Load implements types.MetaStore. It opens and verifies the metadata, and returns the segment
+// list.
 func (m *Meta) Load(dir string) (state types.PersistentState, err error) {
 	file := filepath.Join(dir, metadb.FileName)
 	if err := m.open(dir, file); err != nil {
@@ -96,14 +94,8 @@ func (m *Meta) Load(dir string) (state types.PersistentState, err error) {
 	if state, m.lastAtClose, err = decodeState(data, sum, closed); err != nil {
 		return state, &DamageError{file, err}
 	}
-	for _, s := range state.Segments {
-		m.tail = filepath.Join(dir, segment.FileName(s)) // ends up as the last segment
-		if s.IndexStart != 0 {
-			continue // the segment has an index, so it is not scanned
-		}
-		if err := VerifyTail(m.tail); err != nil {
-			return state, err
-		}
+	if n := len(state.Segments); n > 0 {
+		m.tail = filepath.Join(dir, segment.FileName(state.Segments[n-1]))
 	}
 	if m.ReadOnly || m.lastAtClose != 0 { // after a clean close, the segment list is durable
 		return state, nil

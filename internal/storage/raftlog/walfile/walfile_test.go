@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -150,7 +149,7 @@ func TestReadOnlyChangesNothing(t *testing.T) {
 }
 
 // After any flipped byte, the log is rejected, or contains all its entries, or returns an error
-// that names the entry. If the log was not closed cleanly, the last two batches may be lost.
+// that names the entry. If the log was not closed cleanly, the last batch may be lost.
 func TestFlippedByteLosesNoEntry(t *testing.T) {
 	testmode.NoRetry(t)
 	step := 53
@@ -189,7 +188,7 @@ func TestFlippedByteLosesNoEntry(t *testing.T) {
 				}
 				continue
 			}
-			if _, last := entries(t, o); last < 100 && (closed || last < 96) {
+			if _, last := entries(t, o); last < 100 && (closed || last < 98) {
 				t.Fatalf("byte %d of %d: the log ends at %d, without an error", at, used, last)
 			}
 			o.crash(t)
@@ -352,13 +351,11 @@ func FuzzVerifyTail(f *testing.F) {
 		f.Add(flipped)
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		end, err := validPrefixLen(bytes.NewReader(data))
+		end, entries, err := validPrefix(bytes.NewReader(data))
 		if err != nil || end < 0 || end > int64(len(data)) {
 			t.Fatalf("whole up to %d of %d, %v", end, len(data), err)
 		}
-		if _, err := containsBatch(io.NewSectionReader(bytes.NewReader(data), end, 1<<40)); err != nil {
-			t.Fatal(err)
-		}
+		hasLaterBatch(data[end:], 1+entries)
 	})
 }
 
