@@ -24,8 +24,9 @@ import (
 	"github.com/skiffdb/skiff/mirror"
 )
 
-// options disables manifest rotation, during which goleveldb can lose committed keys.
-var options = &opt.Options{MaxManifestFileSize: math.MaxInt64}
+// options disables manifest rotation, during which goleveldb can lose committed keys. It
+// also disables the buffer pool, with which a truncated table can read as "not found".
+var options = &opt.Options{MaxManifestFileSize: math.MaxInt64, DisableBufferPool: true}
 
 func main() {
 	places := flag.Int("places", 3, "number of places")

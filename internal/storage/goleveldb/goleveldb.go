@@ -1,4 +1,4 @@
-// Package goleveldb opens goleveldb databases with options that avoid two upstream bugs, see
+// Package goleveldb opens goleveldb databases with workarounds for three upstream bugs, see
 // docs/internals/upstream.md. Skiff itself opens every goleveldb database through this package.
 //
 // The functions have the same signatures as goleveldb's. They do not modify the caller's options,
@@ -15,25 +15,40 @@ import (
 
 // Open opens or creates a database in a storage.
 func Open(stor storage.Storage, o *opt.Options) (*leveldb.DB, error) {
-	return leveldb.Open(stor, withWorkarounds(o))
+	return leveldb.Open(withCheckedReads(stor), withWorkarounds(o))
 }
 
 // OpenFile opens or creates a database in a directory.
 func OpenFile(path string, o *opt.Options) (*leveldb.DB, error) {
-	return leveldb.OpenFile(path, withWorkarounds(o))
+	return openDir(path, o.GetReadOnly(), o, Open)
 }
 
 // Recover rebuilds the manifest of a database in a storage, and opens it.
 func Recover(stor storage.Storage, o *opt.Options) (*leveldb.DB, error) {
-	return leveldb.Recover(stor, withWorkarounds(o))
+	return leveldb.Recover(withCheckedReads(stor), withWorkarounds(o))
 }
 
 // RecoverFile rebuilds the manifest of a database in a directory, and opens it.
 func RecoverFile(path string, o *opt.Options) (*leveldb.DB, error) {
-	return leveldb.RecoverFile(path, withWorkarounds(o))
+	return openDir(path, false /* readOnly */, o, Recover)
 }
 
-// withWorkarounds returns a copy of the options that avoids both bugs.
+// openDir opens a database that closes its directory's storage with itself.
+func openDir(
+	path string, readOnly bool, o *opt.Options, open func(storage.Storage, *opt.Options) (*leveldb.DB, error),
+) (*leveldb.DB, error) {
+	stor, err := storage.OpenFile(path, readOnly)
+	if err != nil {
+		return nil, err
+	}
+	db, err := open(closeOnUnlock{stor}, o)
+	if err != nil {
+		_ = stor.Close() // fails if Unlock has closed it
+	}
+	return db, err
+}
+
+// withWorkarounds returns a copy of the options that avoids two of the bugs.
 func withWorkarounds(user *opt.Options) *opt.Options {
 	var o opt.Options
 	if user != nil {

@@ -66,7 +66,7 @@ func TestNoOtherCodeOpensGoleveldb(t *testing.T) {
 	})
 	require.NoError(t, err)
 	own, err := os.ReadFile("goleveldb.go")
-	if found := openers(t, own); err != nil || len(found) != 4 {
+	if found := openers(t, own); err != nil || !slices.Equal(found, []string{"Open", "Recover"}) {
 		t.Errorf("the check finds %q in this package: %v", found, err)
 	}
 }
