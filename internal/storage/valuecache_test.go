@@ -2,6 +2,7 @@ package storage
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -57,11 +58,92 @@ func TestValueCacheKeepsItsCapacity(t *testing.T) {
 		}
 		size := 0
 		for i := range c.shards {
-			size += cap(c.shards[i].entries)
+			size += c.shards[i].memory()
 		}
 		if size > capacity {
 			t.Errorf("the cache takes %d bytes of %d", size, capacity)
 		}
+	}
+}
+
+// The size of the values changes. The cache always uses most of its capacity, and no more heap.
+func TestValueCacheHeap(t *testing.T) {
+	const capacity = 4 << 20
+	heap := func() int {
+		var stats runtime.MemStats
+		runtime.GC()
+		runtime.GC() // empties sync.Pools
+		runtime.ReadMemStats(&stats)
+		return int(stats.HeapAlloc)
+	}
+	c, key := new(valueCache), make([]byte, 4)
+	c.setCapacity(capacity)
+	before := heap()
+	for _, valueSize := range []int{0, 1 << 10, 16, 256, 64} {
+		stored := EncodeValue(make([]byte, valueSize), 1)
+		fitting := capacity / (valueHeader + len(key) + len(stored) + valueIndexCost)
+		for range 5 * fitting {
+			binary.BigEndian.PutUint32(key, binary.BigEndian.Uint32(key)+1)
+			c.add(key, stored, 0)
+		}
+		used, cached := heap()-before, 0
+		for i := range c.shards {
+			cached += len(c.shards[i].offsets)
+		}
+		const rounding = valueShards * 8 << 10 // Go allocates a large slice in whole pages
+		if used > capacity+rounding || cached < fitting*9/10 {
+			t.Errorf("values of %d bytes: %d take %d bytes, want about %d in %d", valueSize, cached, used, fitting, capacity)
+		}
+	}
+}
+
+func TestValueCacheKeepsHotKeysAndNeverReturnsOldValues(t *testing.T) {
+	var c valueCache
+	c.setCapacity(1 << 18)
+	var versions [5000]uint64
+	read := func(i int) bool {
+		key := fmt.Appendf(nil, "k%d", i)
+		want := bytes.Repeat(key, (i+int(versions[i]))%50)
+		got, version, cached := c.get(key)
+		if !cached {
+			c.add(key, EncodeValue(want, versions[i]), 0)
+		} else if !bytes.Equal(got, want) || version != versions[i] {
+			t.Fatalf("%s is %q in version %d, want version %d", key, got, version, versions[i])
+		}
+		return cached
+	}
+	r := rand.New(rand.NewPCG(1, 1))
+	read(0)
+	for range 100_000 {
+		if !read(0) {
+			t.Fatal("the hot key was evicted")
+		}
+		if i := 1 + r.IntN(len(versions)-1); r.IntN(4) == 0 {
+			versions[i]++
+			c.Delete(fmt.Appendf(nil, "k%d", i))
+		} else {
+			read(i)
+		}
+	}
+}
+
+func TestRewrittenKeysNeitherGrowTheValueCacheNorEvictOthers(t *testing.T) {
+	const keys, valueSize = 500, 1 << 10
+	var c valueCache
+	c.setCapacity(32 << 20)
+	stored := EncodeValue(make([]byte, valueSize), 1)
+	c.add([]byte("idle"), stored, 0)
+	for i := range 100 * keys {
+		key := fmt.Appendf(nil, "k%d", i%keys)
+		c.Delete(key)
+		c.add(key, stored, 0)
+	}
+	size := 0
+	for i := range c.shards {
+		size += c.shards[i].memory()
+	}
+	if _, _, cached := c.get([]byte("idle")); !cached || size > 5*keys*valueSize {
+		t.Errorf("the cache takes %d bytes; the idle key is cached: %v", size, cached)
 	}
 }
 
