@@ -150,7 +150,8 @@ func (s *smallStore) makeSpaceAsNodeDoes(onRequest bool) (failed bool) {
 }
 
 // Whatever the data and the free space are, the merge of makeSpace fits. Any other compaction that
-// fills the disk is not repeated after a restart. With enough space, the garbage goes.
+// fills the disk is not repeated after a restart. With enough space, the garbage goes. A neighbor
+// that once filled the disk changes none of that.
 func TestMakingSpaceOnFullDisk(t *testing.T) {
 	testmode.NoRetry(t)
 	seeds := uint64(10)
@@ -173,6 +174,9 @@ func TestMakingSpaceOnFullDisk(t *testing.T) {
 // growFreeSpace raises the free space in small steps, so that each compaction starts with little to
 // spare.
 func (s *smallStore) growFreeSpace(disk *smallDisk, r *rand.Rand) {
+	if r.IntN(2) == 0 {
+		s.surviveNeighbor(disk)
+	}
 	s.fillAndDelete(r)
 	s.free = disk.free
 	for free, size := int64(1<<10), s.DiskUsage(); free < 2*size; free += 1 + r.Int64N(size/16+1) {
@@ -195,6 +199,22 @@ func (s *smallStore) growFreeSpace(disk *smallDisk, r *rand.Rand) {
 	disk.setFree(1 << 30)
 	require.NoError(s.t, s.CompactRange(util.Range{}))
 	s.wantAtMost(2*s.live() + smallTable)
+}
+
+// surviveNeighbor lets another program fill the disk during a compaction, and then free it. The
+// store must then ask for no more space than before.
+func (s *smallStore) surviveNeighbor(disk *smallDisk) {
+	s.set("key", s.noise(100))
+	s.free = func() (int64, bool) { disk.setFree(0); return 1 << 30, true }
+	if failed := s.makeSpaceAsNodeDoes(true); !failed {
+		s.t.Fatal("the compaction has succeeded on a full disk")
+	}
+	disk.setFree(1 << 30)
+	s.restartOn(disk)
+	s.idle(time.Minute, false)
+	disk.setFree(s.CompactionSpace() + s.Unflushed())
+	require.NoError(s.t, s.checkSpace())
+	disk.setFree(1 << 30)
 }
 
 func (s *smallStore) restartOn(disk *smallDisk) {
@@ -226,6 +246,27 @@ func TestCompactionThatFilledTheDiskIsNotRepeated(t *testing.T) {
 		require.NoError(t, s.CompactRange(util.Range{}))
 		if s.restartOn(disk); s.overrun.Load() {
 			t.Error("the marker has outlived a successful compaction")
+		}
+	})
+}
+
+// Another program may have filled the disk. The marker must not outlive that.
+func TestMarkerGoesWhenTheDiskHasHadSpace(t *testing.T) {
+	disk := newSmallDisk()
+	withSmallStoreOn(t, disk, func(s *smallStore) {
+		s.fill("k", 0, 2<<10)
+		require.NoError(t, s.CompactRange(util.Range{}))
+		marker, err := s.files.Create(overrunMarker)
+		require.NoError(t, err)
+		require.NoError(t, marker.Close())
+		s.restartOn(disk)
+		for _, factor := range []int64{overrunFactor - 1, overrunFactor + 1} {
+			disk.setFree(factor * s.CompactionSpace())
+			s.Reclaim(false)
+			synctest.Wait()
+			if s.restartOn(disk); s.overrun.Load() != (factor < overrunFactor) {
+				t.Errorf("with %d times the space, the marker exists: %v", factor, s.overrun.Load())
+			}
 		}
 	})
 }

@@ -92,6 +92,7 @@ func (last lastRound) isDue(written, diskWrites int64) bool {
 // nearly all of them without pauses, until the next call.
 func (s *Store) Reclaim(lowSpace bool) {
 	s.reclaimer.lowSpace.Store(lowSpace || s.nearlyFull())
+	s.expireOverrun()
 	if s.rlockIfOpen() == nil {
 		defer s.mu.RUnlock()
 		s.startReclaim()

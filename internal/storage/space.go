@@ -47,7 +47,7 @@ func (s *Store) largestStep(firstStep, allLevels int64) int64 {
 // A step can exceed [Store.CompactionSpace]: it may begin and end with a sparse table that overlaps
 // levelRatio others. If that fills the disk, the node stops. It must not run into the same
 // compaction after each restart. So the store leaves a marker, and asks for more space until a
-// compaction has succeeded.
+// compaction has succeeded, or the disk has had that much.
 
 // overrunMarker is an empty file, which needs no free block. goleveldb ignores it.
 var overrunMarker = storage.FileDesc{Type: storage.TypeTemp}
@@ -83,6 +83,15 @@ func (s *Store) recordOverrun(result error) {
 	}
 }
 
+// expireOverrun removes the marker once the disk has the space that it asks for. That is more than
+// the reserve. So if the marker stayed until the disk is full again, deletions would free nothing.
+func (s *Store) expireOverrun() {
+	if s.overrun.Load() && s.failure.get() == nil && s.checkSpace() == nil && s.rlockIfOpen() == nil {
+		defer s.mu.RUnlock()
+		s.recordOverrun(nil)
+	}
+}
+
 // nearlyFull reports whether the free space is less than twice what a compaction needs.
 func (s *Store) nearlyFull() bool {
 	free, known := s.free()
@@ -97,9 +106,14 @@ func (s *Store) checkSpace() error {
 		return nil
 	}
 	if need := s.withCaution(s.CompactionSpace()) + s.Unflushed(); need > free && !s.Closed() {
+		caution := ""
+		if s.overrun.Load() {
+			caution = fmt.Sprintf("; that need is tripled, because the disk once filled up during a compaction: "+
+				"if another program did that, remove %v there, and restart the node", overrunMarker)
+		}
 		return fmt.Errorf("%w: one step of the compaction needs up to %d MiB in %s, which has %d MiB free; "+
 			"retry when background compactions have finished, close open snapshots and iterators, lower --trailing-bytes, "+
-			"or free other space on that disk", errs.ErrNoSpace, need>>20+1, s.path, free>>20)
+			"or free other space on that disk%s", errs.ErrNoSpace, need>>20+1, s.path, free>>20, caution)
 	}
 	return nil
 }
@@ -110,6 +124,10 @@ func (s *Store) checkSpace() error {
 // compaction that frees the space, after a lagging node has applied many deletions at once.
 //
 // Invariant: the merge starts only if its measured output fits, never on an estimate alone.
+//
+// For example, levels 0 and 1 have all 80 MiB of a store, and 50 MiB are free. checkSpace asks for
+// 100. The samples show 64 MiB of garbage, so at least 44 are dropped, and at most 36 are written.
+// That fits, so a dry run follows. It measures 16 MiB, and the merge needs 18 with its margin.
 func (s *Store) makeSpace() error {
 	if s.checkSpace() == nil {
 		return nil
