@@ -35,7 +35,7 @@ func (n *Node) openMembership() (err error) {
 		Address: n.address, Peers: o.Peers, Join: o.Join,
 		Discover: addressFinder(o.Discover, group), Expect: o.Expect,
 		AwaitJoin: o.AwaitJoin, Nonvoter: o.Nonvoter, LeaveOnStop: o.LeaveOnStop,
-		Region: o.Region, Zone: o.Zone,
+		Region: o.Region, Zone: o.Zone, InMemory: o.InMemory,
 		Level: o.levels.Latest().Number, Version: Version,
 		HeartbeatTimeout: o.HeartbeatTimeout, ElectionTimeout: o.ElectionTimeout, RPCTimeout: o.RPCTimeout,
 		Pause:   session.RetryPolicy{Wait: o.RetryWait}.Pause,

@@ -67,7 +67,7 @@ func (n *Node) maxHeartbeatDelay() time.Duration { return n.options.LeaderLease 
 func (n *Node) newAdmin(active func() bool) *admin.Leader {
 	o := n.options
 	return admin.New(admin.Config{
-		Address: n.address, Region: o.Region, Zone: o.Zone,
+		Address: n.address, Region: o.Region, Zone: o.Zone, InMemory: o.InMemory,
 		HeartbeatTimeout: o.HeartbeatTimeout, ElectionTimeout: o.ElectionTimeout, RPCTimeout: o.RPCTimeout,
 		Pause: session.RetryPolicy{Wait: o.RetryWait}.Pause,
 		Life:  n.life, Raft: n.raft, Replica: n.replica, Peers: n.peers, State: n.fsm, Logger: n.logger,

@@ -29,6 +29,8 @@ type Hello struct {
 	Waiting bool
 	// Leaving means that the node has asked to be removed. Versions up to 0.12 do not report it.
 	Leaving bool `msgpack:",omitempty"`
+	// OnDisk and InMemory say whether the node has a data directory. Versions up to 0.13 set neither.
+	OnDisk, InMemory bool `msgpack:",omitempty"`
 	// MovedFrom is the node's old address, if the cluster still lists the node under that address.
 	MovedFrom string
 	// Leader is the leader's address, "" if unknown.

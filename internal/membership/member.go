@@ -35,6 +35,7 @@ type Config struct {
 	AwaitJoin   bool // wait until a member adds this node to a cluster
 	Nonvoter    bool // join as a nonvoter
 	LeaveOnStop bool // leave the cluster when the node stops
+	InMemory    bool // the node has no data directory
 
 	Region, Zone string // the node's location
 
@@ -209,6 +210,8 @@ func (m *Member) Hello() Hello {
 		Leader:      m.config.Raft.Leader(),
 		Waiting:     m.Waiting(),
 		Leaving:     m.Leaving(),
+		OnDisk:      !m.config.InMemory,
+		InMemory:    m.config.InMemory,
 		MovedFrom:   m.movedFrom(),
 		Start:       m.admittedStart(),
 		Level:       m.config.Level,

@@ -261,13 +261,16 @@ func (p Policy) pick(members []Member, n, perRegion, perZone int) (picked []Memb
 		}
 		// Prefer the leader and the current voters, to avoid needless changes. After that, prefer
 		// another zone in the same region, then another region (which is far away), and last the
-		// same zone.
+		// same zone. Among equal regions, prefer the first member's, so that a majority is near
+		// the leader.
+		first := picked[:min(len(picked), 1)]
 		next := slices.MinFunc(eligible, func(a, b Member) int {
 			return cmp.Or(
 				-compareBool(a.Leader, b.Leader),
 				-compareBool(a.Voter, b.Voter),
 				cmp.Compare(countInDomain(picked, Zone, a), countInDomain(picked, Zone, b)),
 				-cmp.Compare(countInDomain(picked, Region, a), countInDomain(picked, Region, b)),
+				-cmp.Compare(countInDomain(first, Region, a), countInDomain(first, Region, b)),
 				cmp.Compare(a.Address, b.Address),
 			)
 		})

@@ -36,6 +36,9 @@ func (l *Leader) Change(ctx context.Context, c membership.Change) error {
 	return fmt.Errorf("no membership change of kind %d", c.Op)
 }
 
+var errStandbyInMemory = errors.New("the placement policy may give a vote to this in-memory member, and a crash then loses that vote; " +
+	"start it with Nonvoter (--nonvoter), or give it a directory")
+
 // add adds a node as a nonvoter, and promotes it when it has caught up. If a placement policy does
 // not need its vote, the node stays a standby: a nonvoter that the policy may promote later.
 // Without a policy, a node that joins on startup may become a pending voter, see promoteOrDefer.
@@ -56,6 +59,9 @@ func (l *Leader) add(ctx context.Context, c membership.Change) error {
 	if !isMember {
 		var err error
 		if hello, err = l.checkJoiner(ctx, c.Address); err != nil {
+			if _, added := consensus.Find(l.Servers(), c.Address); added { // by a concurrent join
+				return l.add(ctx, c)
+			}
 			return err
 		}
 		location.Region, location.Zone = hello.Region, hello.Zone
@@ -68,6 +74,9 @@ func (l *Leader) add(ctx context.Context, c membership.Change) error {
 	if !isMember {
 		if err := l.addNonvoter(ctx, hello); err != nil {
 			return err
+		}
+		if location.Standby && hello.InMemory && !l.config.InMemory {
+			l.config.Warn(errStandbyInMemory, "an in-memory standby has joined voters with disks", "member", c.Address)
 		}
 	}
 	if err := l.CatchUp(ctx, c.Address); err != nil || c.Nonvoter {

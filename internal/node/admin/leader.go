@@ -32,6 +32,7 @@ import (
 type Config struct {
 	Address      string
 	Region, Zone string // where the node runs
+	InMemory     bool   // this node has no data directory
 
 	HeartbeatTimeout, ElectionTimeout, RPCTimeout time.Duration
 

@@ -121,7 +121,7 @@ func (l *Leader) planRemoval(ctx context.Context, servers []raft.Server, leaving
 	if placement.Next(policy, members).Standby() == "" {
 		return removalStep{}
 	}
-	successor, notReady := l.chooseSuccessor(ctx, policy, members, barrier)
+	successor, notReady := l.chooseSuccessor(ctx, policy, members, leaving, barrier)
 	switch {
 	case successor == "":
 		return removalStep{obstacle: describeNotReady(notReady)}
@@ -175,25 +175,29 @@ func (l *Leader) awaitStored(ctx context.Context, address string, index uint64) 
 	}
 }
 
-// errStandbyLeaves is the result of checkStandby for a standby that has asked to be removed.
-var errStandbyLeaves = errors.New("the standby is leaving too")
+// errIneligible is the result of checkStandby for a standby that has asked to be removed, or that
+// has no disk although the leaving voter has one. Neither is worth a warning.
+var errIneligible = errors.New("the standby must not take this vote")
 
 // chooseSuccessor returns the policy's choice among the standbys that can vote now, or "". It checks
 // all standbys at once, and returns as soon as the best remaining one has passed. notReady lists
-// those that have failed the check, unless they are leaving. chooseSuccessor modifies members.
+// those that have failed the check, unless they are ineligible. chooseSuccessor modifies members.
 func (l *Leader) chooseSuccessor(
-	ctx context.Context, policy placement.Policy, members []placement.Member, barrier uint64,
+	ctx context.Context, policy placement.Policy, members []placement.Member, leaving string, barrier uint64,
 ) (successor string, notReady []string) {
 	var checks sync.WaitGroup
 	defer checks.Wait()
 	ctx, cancel := l.withSyncTimeout(ctx)
 	defer cancel()
+	onDisk, answered := false, make(chan struct{})
+	checks.Go(func() { onDisk = l.isVoteOnDisk(ctx, leaving); close(answered) })
+	needsDisk := func() bool { <-answered; return onDisk }
 	results := map[string]chan error{}
 	for _, m := range members {
 		if isStandby(m) {
 			result := make(chan error, 1)
 			results[m.Address] = result
-			checks.Go(func() { result <- l.checkStandby(ctx, m.Address, barrier) })
+			checks.Go(func() { result <- l.checkStandby(ctx, m.Address, barrier, needsDisk) })
 		}
 	}
 	for {
@@ -204,24 +208,34 @@ func (l *Leader) chooseSuccessor(
 		switch err := <-results[best]; {
 		case err == nil:
 			return best, nil
-		case !errors.Is(err, errStandbyLeaves):
+		case !errors.Is(err, errIneligible):
 			notReady = append(notReady, best)
 		}
 		members[slices.IndexFunc(members, func(m placement.Member) bool { return m.Address == best })].Healthy = false
 	}
 }
 
-// checkStandby returns nil if a standby is not leaving, and has stored and applied the log up to
+// isVoteOnDisk reports whether both this leader and a voter are known to have a data directory.
+// Under an in-memory leader, the cluster depends on such members anyway.
+func (l *Leader) isVoteOnDisk(ctx context.Context, voter string) bool {
+	if l.config.InMemory || voter == l.config.Address {
+		return !l.config.InMemory
+	}
+	h, err := l.Hello(ctx, voter)
+	return err == nil && h.OnDisk
+}
+
+// checkStandby returns nil if a standby is eligible, and has stored and applied the log up to
 // barrier.
-func (l *Leader) checkStandby(ctx context.Context, address string, barrier uint64) error {
+func (l *Leader) checkStandby(ctx context.Context, address string, barrier uint64, needsDisk func() bool) error {
 	if l.config.Raft.Transport.Unreachable(raft.ServerID(address)) { // do not wait for the timeout
 		return errs.ErrUnreachable
 	}
 	switch h, err := l.Hello(ctx, address); {
 	case err != nil:
 		return err
-	case h.Leaving:
-		return errStandbyLeaves
+	case h.Leaving, h.InMemory && needsDisk(): // a restart must not move the votes off the disks
+		return errIneligible
 	case h.Waiting: // a new process at this address, which is not admitted yet
 		return errs.ErrNotMember
 	}

@@ -31,12 +31,20 @@ func (w *world) describe() string {
 	return "all running pods are ready"
 }
 
-// voters returns the pods that vote, according to the leader.
-func (w *world) voters() (voters []*pod, members []skiff.Member) {
+// leader returns the node that leads, or nil.
+func (w *world) leader() *skiff.Node {
 	for _, node := range w.live() {
 		if node.State() == skiff.StateLeader {
-			members = node.Stats().Peers
+			return node
 		}
+	}
+	return nil
+}
+
+// voters returns the pods that vote, according to the leader.
+func (w *world) voters() (voters []*pod, members []skiff.Member) {
+	if leader := w.leader(); leader != nil {
+		members = leader.Stats().Peers
 	}
 	w.locked(func() {
 		for _, m := range members {
@@ -59,11 +67,11 @@ func (w *world) misfit() string {
 	for p := range w.live() {
 		want = append(want, p.address)
 		if !p.set.options().Nonvoter {
-			zones[p.zone()] = true
+			zones[p.set.region+p.zone()] = true
 		}
 	}
 	for _, p := range voters {
-		votingZones[p.zone()] = true
+		votingZones[p.set.region+p.zone()] = true
 	}
 	slices.Sort(got)
 	slices.Sort(want)
@@ -72,7 +80,7 @@ func (w *world) misfit() string {
 		return fmt.Sprintf("the members are %v, and the pods are %v", got, want)
 	case len(voters) != min(w.policy.Voters, len(want)):
 		return fmt.Sprintf("%d of %d members vote", len(voters), len(want))
-	case len(votingZones) < len(zones):
+	case len(votingZones) < min(len(zones), len(voters)):
 		return fmt.Sprintf("the voters are in %d of %d zones", len(votingZones), len(zones))
 	}
 	return ""

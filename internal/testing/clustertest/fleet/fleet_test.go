@@ -170,12 +170,7 @@ func TestPodThatIsRemovedAtItsAdmissionJoinsAgain(t *testing.T) {
 	forSeeds(t, func(w *world) {
 		s := w.addReplicas(1)
 		w.verify()
-		var leader *skiff.Node
-		for _, node := range w.live() {
-			if node.State() == skiff.StateLeader {
-				leader = node
-			}
-		}
+		leader := w.leader()
 		admissions := leader.Subscribe(16, skiff.KindReadmitted)
 		defer admissions.Close()
 		lost := s.pods[0]

@@ -11,6 +11,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/memnet"
 )
 
 type transport struct {
@@ -122,4 +123,15 @@ func (s headlessService) Discover(context.Context) (all []string, _ error) {
 	})
 	slices.Sort(all)
 	return slices.Compact(all), nil
+}
+
+// linkRegions puts a round trip of 80 ms between a pod and those of other regions.
+func (w *world) linkRegions(p *pod) {
+	distant := memnet.Link{Delay: 40 * time.Millisecond}
+	for _, other := range w.byAddress {
+		if other.set.region != p.set.region {
+			w.net.SetLink(p.address, other.address, distant)
+			w.net.SetLink(other.address, p.address, distant)
+		}
+	}
 }

@@ -72,6 +72,7 @@ func (w *world) create(s *workload, ordinal int) {
 	w.logf("create %s in zone %s", p.address, p.zone())
 	s.pods, w.byAddress[p.address] = append(s.pods, p), p
 	w.cutFromIsolated(p)
+	w.linkRegions(p)
 	wait := between(w.rnd, 500*time.Millisecond, 4*time.Second)
 	w.running.Go(func() { w.kubelet(p, wait) })
 }

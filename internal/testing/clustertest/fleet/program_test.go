@@ -51,7 +51,7 @@ func (w *world) kubelet(p *pod, wait time.Duration) {
 // startNode starts the node of a pod's container.
 func (w *world) startNode(p *pod, process *container) (*skiff.Node, error) {
 	ctx, o := context.Background(), p.set.options()
-	o.Zone, o.InMemory, o.Placement, o.TLS = p.zone(), p.volume == nil, w.policy, w.tls
+	o.Region, o.Zone, o.InMemory, o.Placement, o.TLS = p.set.region, p.zone(), p.volume == nil, w.policy, w.tls
 	if p.volume != nil {
 		ctx, o.Dir = disk.With(ctx, p.volume), "volume"
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
 // Each case stops one voter, and looks at its warnings.
@@ -48,4 +49,20 @@ func TestWarningsOfStoppingVoter(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestWarningOfInMemoryStandby(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.addStatefulSet(3)
+		w.verify()
+		warnings := w.leader().Subscribe(16, skiff.KindWarning)
+		defer warnings.Close()
+		if w.addStandbys(&workload{name: "disk", stateful: true}); len(warnings.C) > 0 {
+			t.Errorf("got %v for standbys with disks", <-warnings.C)
+		}
+		w.addStandbys(&workload{name: "memory"})
+		if got := clustertest.NextOf[skiff.Warning](t, warnings).Err; !strings.Contains(got.Error(), "Nonvoter") {
+			t.Errorf("got the warning %q, want one that advises Nonvoter", got)
+		}
+	})
 }

@@ -28,7 +28,7 @@ const (
 // workload is a Deployment or a StatefulSet (podManagementPolicy: Parallel), with a headless service that
 // publishes unready pods too. Its disruption budget equals its maxUnavailable.
 type workload struct {
-	name               string
+	name, region       string
 	stateful           bool
 	replicas, revision int
 	surge, unavailable func(replicas int) int
