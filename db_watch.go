@@ -137,9 +137,13 @@ type watchOptions struct {
 // After resumes a watch after the commit with cursor c. An empty cursor has no effect.
 func After(c Cursor) WatchOption { return func(o *watchOptions) { o.cursor = c } }
 
-// AfterVersion starts a watch after a version that a write or a read has returned. Unlike a
+// AfterVersion starts a watch after the version that a recent write has returned. Unlike a
 // [Cursor], a version does not identify its cluster or its history, so do not store it for later. It
 // has no effect if it is 0, or together with [After], [WithState] or [WithResync].
+//
+// To get a key and then watch it, use [WithState] instead. A get returns the version of the key's
+// last write. For an old key, the watch would fail with [ErrCompacted]. For a missing key that
+// version is 0, so the watch could miss its creation.
 func AfterVersion(version uint64) WatchOption { return func(o *watchOptions) { o.version = version } }
 
 // WithState starts a watch with an initial snapshot: a consistent copy of all watched keys, in
@@ -164,7 +168,9 @@ func WithPrevious() WatchOption { return func(o *watchOptions) { o.previous = tr
 // KeepPrevious makes the cluster retain previous values from now on for keys with the given
 // prefixes; see [WithPrevious]. Each call replaces the earlier prefixes, and a call without
 // prefixes disables retention. Every write to these keys must then read the old value first. The
-// most recent 64 MiB of previous values are retained.
+// most recent 64 MiB of previous values are retained. A call that changes the prefixes discards all
+// of them, also those of prefixes that stay. Repeating the current prefixes, in any order, has no
+// effect, unless the leader runs version 0.13.0 or earlier.
 func (c Cluster) KeepPrevious(ctx context.Context, prefixes ...[]byte) error {
 	if err := c.db.checkOpen(); err != nil {
 		return err

@@ -181,6 +181,12 @@ func (m *Machine) KeepsPrevious(prefix []byte) bool {
 	return retainsPrefix(m.prevConfig.Load(), prefix)
 }
 
+// KeepsPreviousOnlyOf reports whether previous values are retained for exactly these prefixes.
+func (m *Machine) KeepsPreviousOnlyOf(prefixes [][]byte) bool {
+	sorted := func(p [][]byte) [][]byte { return slices.SortedFunc(slices.Values(p), bytes.Compare) }
+	return slices.EqualFunc(sorted(m.prevConfig.Load().Prefixes), sorted(prefixes), bytes.Equal)
+}
+
 // PreviousSince returns the log index after which previous values are available.
 func (m *Machine) PreviousSince() uint64 { return m.prevConfig.Load().Since }
 

@@ -92,6 +92,9 @@ func (h history) Fetch(ctx context.Context, index uint64, ranges []util.Range) (
 	var mu sync.Mutex
 	var found protocol.HistoryReply
 	compacted := &feed.CompactedError{Wanted: index}
+	if own, err := h.History(ctx, protocol.HistoryRequest{From: index, Ranges: ranges}); err == nil && own.Oldest > index {
+		compacted.Oldest = own.Oldest
+	}
 	var lastErr error
 	compactedReplies := 0
 	anyBehind := false

@@ -163,10 +163,9 @@ func (w *watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error)
 		if w.notifyIndex > 0 { // a notification is scheduled, so do not wait for new changes
 			timeout = 0
 		}
-		c, err = w.changes.Next(ctx, timeout, w.notifyIndex)
+		c, err = w.nextChange(ctx, timeout)
 		switch {
 		case errors.Is(err, errs.ErrUnreachable) && w.contextError(ctx) == nil: // only other members have the next change
-			w.sleepOneInterval(ctx)
 			return w.staleNotification(ctx)
 		case err != nil:
 			return c, false, cmp.Or(w.contextError(ctx), err)
@@ -275,9 +274,32 @@ func (w *watch) contextError(ctx context.Context) error {
 	return nil
 }
 
-// sleepOneInterval waits for the progress interval, or until ctx is done or the node stops.
-func (w *watch) sleepOneInterval(ctx context.Context) {
-	timer := time.NewTimer(w.requestedInterval)
+// The backoff between attempts to fetch a change from the other members.
+const (
+	minFetchPause = 50 * time.Millisecond
+	maxFetchPause = time.Second
+)
+
+// nextChange waits up to timeout for the next change. If only other members have it, and none can
+// send it now, nextChange retries for one progress interval, and then returns ErrUnreachable.
+func (w *watch) nextChange(ctx context.Context, timeout time.Duration) (feed.Commit, error) {
+	c, err := w.changes.Next(ctx, timeout, w.notifyIndex)
+	if !errors.Is(err, errs.ErrUnreachable) {
+		return c, err
+	}
+	deadline := time.Now().Add(w.requestedInterval)
+	for pause := minFetchPause; errors.Is(err, errs.ErrUnreachable); pause = min(2*pause, maxFetchPause) {
+		if w.sleep(ctx, min(pause, time.Until(deadline))); w.contextError(ctx) != nil || time.Until(deadline) <= 0 {
+			break
+		}
+		c, err = w.changes.Next(ctx, 0 /* timeout */, w.notifyIndex)
+	}
+	return c, err
+}
+
+// sleep waits for d, or until ctx is done or the node stops.
+func (w *watch) sleep(ctx context.Context, d time.Duration) {
+	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
 	case <-timer.C:

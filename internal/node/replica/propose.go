@@ -86,7 +86,26 @@ func (r *Replica) apply(ctx context.Context, caller access.Caller, cmd []byte) (
 	if _, err := r.raft.Term(); err != nil { // fails unless this node is the leader
 		return command.Result{}, errs.WithCause(errs.ErrNotApplied, err)
 	}
+	if r.repeatsPrevious(caller, cmd) {
+		if err := r.AwaitReadable(ctx, ByHeartbeats); err != nil {
+			return command.Result{}, errs.WithCause(errs.ErrNotApplied, err)
+		}
+		if r.repeatsPrevious(caller, cmd) { // now by a linearizable read
+			return command.Result{Index: r.state.Applied()}, nil
+		}
+	}
 	return r.proposeFor(ctx, caller, cmd)
+}
+
+// repeatsPrevious reports whether cmd is an admin's KeepPrevious with the current prefixes. Its
+// entry would only discard the values kept so far. Programs repeat that call at each start, when
+// their own node lags, so the leader decides.
+func (r *Replica) repeatsPrevious(caller access.Caller, cmd []byte) bool {
+	if !command.IsPrevious(cmd) {
+		return false
+	}
+	c, err := command.Decode(cmd)
+	return err == nil && r.state.KeepsPreviousOnlyOf(c.Prefixes) && r.state.Rights().Check(caller, access.Administration) == nil
 }
 
 // Propose appends one of this node's own commands to the Raft log, and waits for the result. It

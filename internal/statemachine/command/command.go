@@ -287,6 +287,11 @@ func IsLocation(entry []byte) bool {
 	return len(entry) > 1 && entry[0] == Version && entry[1] == byte(KindLocation)
 }
 
+// IsPrevious reports whether a log entry sets the prefixes whose previous values are retained.
+func IsPrevious(entry []byte) bool {
+	return len(entry) > 1 && entry[0] == Version && entry[1] == byte(KindPrevious)
+}
+
 // IsAdmit reports whether an entry was made by EncodeAdmit, without decoding it.
 func IsAdmit(entry []byte) bool {
 	return len(entry) > 1 && entry[0] == Version && entry[1] == byte(KindAdmit)

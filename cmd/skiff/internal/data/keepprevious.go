@@ -2,10 +2,12 @@ package data
 
 import (
 	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
-	"github.com/spf13/cobra"
 )
 
 func NewKeepPreviousCmd(e *cli.Env) *cobra.Command {
@@ -13,8 +15,8 @@ func NewKeepPreviousCmd(e *cli.Env) *cobra.Command {
 		Use:   "keep-previous [PREFIX]...",
 		Short: "Choose the keys whose previous values watches can return",
 		Long: `From now on, keep the previous values of keys with these prefixes, for
-'skiff watch --previous'. The list replaces the earlier one. Without a PREFIX,
-no previous values are kept.`,
+'skiff watch --previous'. A different list replaces the earlier one, and discards
+all values kept so far. Without a PREFIX, no previous values are kept.`,
 		Example: `  skiff keep-previous order/ price/`,
 	}
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
@@ -24,7 +26,11 @@ no previous values are kept.`,
 			prefixes[i] = []byte(a)
 		}
 		return c.Cluster(cmd.Context(), func(ctx context.Context, cluster skiff.Cluster) error {
-			return cluster.KeepPrevious(ctx, prefixes...)
+			err := cluster.KeepPrevious(ctx, prefixes...)
+			if err == nil && len(prefixes) == 0 {
+				fmt.Fprintln(e.Stderr, "warning: no PREFIX is named, so the cluster keeps no previous values now")
+			}
+			return err
 		})
 	}
 	return cmd

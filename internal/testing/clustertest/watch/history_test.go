@@ -1,12 +1,17 @@
 package watch_test
 
 import (
+	"context"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/util"
 
+	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
+	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
@@ -52,4 +57,40 @@ func askHistory(t *testing.T, n *clustertest.Node, r protocol.HistoryRequest) (r
 		err = msgpackutil.Unmarshal(encoded, &reply)
 	}
 	return reply, err
+}
+
+// Only the other members have a change, and they are down for a moment. Locks wait by such watches.
+func TestWatchContinuesSoonAfterTheHistoryIsReachable(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		var down atomic.Bool
+		c := clustertest.StartWithFixedLeader(t, func(_ int, s *clustertest.Start) {
+			clustertest.ManualSnapshots(&s.Options)
+			s.Context = clustertest.WithNodeHandler(s.Context, func(serve wire.Handler) wire.Handler {
+				return func(ctx context.Context, method byte, payload []byte) ([]byte, error) {
+					if method == protocol.MethodHistory && down.Load() {
+						return nil, skiff.ErrNotRunning
+					}
+					return serve(ctx, method, payload)
+				}
+			})
+		})
+		n := c.Nodes[1]
+		before := n.Machine.Applied()
+		clustertest.MustPut(t, n.DB(), "a/1", "v")
+		for range 2 { // more than TrailingLogs
+			clustertest.MustPut(t, n.DB(), "last", "v")
+		}
+		clustertest.WantValue(t, n.DB(), "last", "v")
+		require.NoError(t, n.Log.LogStore.DeleteRange(1, n.Machine.Applied()-1))
+
+		const outage = 300 * time.Millisecond
+		begun := time.Now()
+		down.Store(true)
+		time.AfterFunc(outage, func() { down.Store(false) })
+		_, err := firstChange(t, n.DB(), skiff.AfterVersion(before))
+		if took := time.Since(begun); err != nil || took < outage || took > 3*outage {
+			t.Errorf("got %v after %v, want the change soon after %v", err, took, outage)
+		}
+	})
 }
