@@ -78,7 +78,8 @@ func (s *slowRequestReporter) report(ctx context.Context, r database.SlowRequest
 		times.Request = "write"
 	}
 	others := s.suppressed.Swap(0)
-	log := s.logger.With("request", times.Request, "total", times.Total, "leader", times.Leader, "queue", times.Queue,
+	// In JSON, "leader" must be a string, because it is an address in other records.
+	log := s.logger.With("request", times.Request, "total", times.Total, "leader", times.Leader.String(), "queue", times.Queue,
 		"commit", times.Commit, "apply", times.Apply, "others", others)
 	if r.Err != nil {
 		times.Error = r.Err.Error()

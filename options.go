@@ -166,6 +166,10 @@ type Options struct {
 	// goroutine, so it cannot block the node. Up to 1024 records are queued; further records are
 	// dropped and counted in [Stats.LogDropped]. Only the handler's Enabled method is called
 	// synchronously. Default: no logging.
+	//
+	// The record of a slow request has the caller's context, which the handler reads after the call
+	// has returned. So a pooled context, as in Gin or fasthttp, can give another request's trace ID.
+	// Pass a context that is not reused, such as that of the http.Request.
 	Logger *slog.Logger
 
 	// RequestTimeout is the timeout of [DB] methods that take no context, unless [DB.WithContext]

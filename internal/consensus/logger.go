@@ -119,12 +119,14 @@ func slogLevel(level hclog.Level) slog.Level {
 func raftAttrs(args []any) []slog.Attr {
 	attrs := make([]slog.Attr, 0, (len(args)+1)/2)
 	for len(args) > 1 {
-		key := fmt.Sprint(args[0])
+		key, value := fmt.Sprint(args[0]), raftValue(args[1])
 		switch key {
 		case "node", slog.TimeKey, slog.LevelKey, slog.MessageKey, slog.SourceKey: // each record has these
 			key = "raft_" + key
+		case "from", "peer": // an address in some records, and an index or a struct in others
+			value = slog.StringValue(fmt.Sprintf("%+v", value.Any()))
 		}
-		attrs = append(attrs, slog.Attr{Key: key, Value: raftValue(args[1])})
+		attrs = append(attrs, slog.Attr{Key: key, Value: value})
 		args = args[2:]
 	}
 	if len(args) == 1 {

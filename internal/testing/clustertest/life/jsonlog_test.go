@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"log/slog"
+	"reflect"
 	"strings"
 	"sync"
 	"testing"
@@ -66,6 +67,32 @@ func TestKeysOfLogRecordsAreUnique(t *testing.T) {
 				t.Fatalf("the key %q is invalid or repeated: %s", key, line)
 			}
 			seen[key] = true
+		}
+	}
+}
+
+// A log index such as Elasticsearch refuses a record in which a key has another type than before.
+func TestKeysOfLogRecordsKeepTheirType(t *testing.T) {
+	t.Parallel()
+	types := map[string]reflect.Type{}
+	for _, line := range logOf(t, func(t *testing.T, c *skifftest.Cluster) {
+		leader := c.WaitLeader()
+		clustertest.MustPut(t, c.DB(leader), "k", "v")
+		c.Partition([]int{leader}, []int{(leader + 1) % 3, (leader + 2) % 3})
+		time.AfterFunc(3*time.Second, c.Heal)
+		clustertest.MustPut(t, c.DB(leader), "k", "its first entry is replaced")
+		c.Remove(c.Add())
+	}) {
+		var record map[string]any
+		require.NoError(t, json.Unmarshal([]byte(line), &record))
+		for key, value := range record {
+			if value == nil {
+				continue
+			}
+			if before, seen := types[key]; seen && before != reflect.TypeOf(value) {
+				t.Errorf("the key %q was a %v before: %s", key, before, line)
+			}
+			types[key] = reflect.TypeOf(value)
 		}
 	}
 }
