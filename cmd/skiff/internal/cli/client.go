@@ -227,10 +227,16 @@ func (c *Client) CompleteOptions(o skiff.DialOptions) (skiff.DialOptions, error)
 	o.Token = token
 	o.RequestTimeout = cmp.Or(o.RequestTimeout, c.Timeout)
 	if !c.defaultLimits {
-		const highest = 32 << 20 // see skiff.Limits
-		o.MaxKeySize, o.MaxValueSize, o.MaxBatchSize, o.MaxReadSet = highest, highest, highest, highest
+		o = WithHighestLimits(o)
 	}
 	return o, err
+}
+
+// WithHighestLimits returns o with the highest size limits, so that only the node's limits apply.
+func WithHighestLimits(o skiff.DialOptions) skiff.DialOptions {
+	const highest = 32 << 20 // see skiff.Limits
+	o.MaxKeySize, o.MaxValueSize, o.MaxBatchSize, o.MaxReadSet = highest, highest, highest, highest
+	return o
 }
 
 // ReportWaiting prints a "waiting for" notice after one second, unless stop is called first.

@@ -1,6 +1,8 @@
 package cli
 
 import (
+	"strings"
+
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
@@ -14,7 +16,7 @@ func AcceptDays(cmd *cobra.Command) {
 		if _, wrapped := f.Value.(withDays); wrapped || f.Value.Type() != "duration" {
 			return
 		}
-		f.Value = withDays{f.Value}
+		f.Value = withDays{f.Value, strings.HasSuffix(f.Name, "remove-after")}
 		if f.DefValue == "0s" {
 			f.DefValue = "0" // keeps it out of the help: pflag omits "0s" only for its own type
 		}
@@ -27,9 +29,15 @@ func AcceptDays(cmd *cobra.Command) {
 }
 
 // withDays wraps the value of a duration flag so that it accepts days.
-type withDays struct{ pflag.Value }
+type withDays struct {
+	pflag.Value
+	zeroIsNever bool // "never" is accepted for 0
+}
 
 func (v withDays) Set(text string) error {
+	if text == "never" && v.zeroIsNever {
+		text = "0"
+	}
 	d, err := duration.Parse(text)
 	if err != nil {
 		return err

@@ -21,7 +21,8 @@ type Env struct {
 	Getenv         func(string) string
 	Open           Opener
 	logs           []*logutil.AsyncWriter // see NewLog
-	logsJSON       bool                   // see AddLogFormat
+	logsJSON       bool                   // see StartLog
+	flagWarnings   []string               // see warnOfFlag
 }
 
 // Opener connects to the database at the given nodes. The caller must call release.

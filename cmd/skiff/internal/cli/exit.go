@@ -7,6 +7,7 @@ import (
 	"io"
 	"strings"
 
+	"github.com/spf13/cobra"
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff"
@@ -38,6 +39,8 @@ func OutcomeOf(err error) Outcome {
 		return Outcome{8, "unknown_outcome"}
 	case errors.Is(err, skiff.ErrNotEverywhere): // applied, but short of the --commit level
 		return Outcome{10, "not_everywhere"}
+	case errors.As(err, new(*noAnswerError)):
+		return Outcome{5, "no_leader"}
 	case errors.Is(err, leveldb.ErrNotFound), errors.Is(err, skiff.ErrNotMember), errors.Is(err, ErrNoSuchPermission),
 		errors.Is(err, link.ErrNoPartner), errors.Is(err, mirror.ErrNoMirror), errors.Is(err, skiff.ErrLeaseEnded):
 		return Outcome{3, "not_found"}
@@ -72,6 +75,25 @@ func (e *usageError) Unwrap() error { return e.err }
 // Usagef formats an error in the command line or the configuration. Its exit code is 2.
 func Usagef(format string, args ...any) error {
 	return &usageError{fmt.Errorf(format, args...)}
+}
+
+// noAnswerError is an ErrNotMember that must not have the exit code 3, see [NotFoundMeansAbsent].
+type noAnswerError struct{ error }
+
+func (e *noAnswerError) Unwrap() error { return e.error }
+
+// NotFoundMeansAbsent marks a command whose exit code 3 is an answer about data, such as that a key
+// is absent. A node that is still joining cannot know that, so the command then exits with 5.
+func NotFoundMeansAbsent(cmd *cobra.Command) *cobra.Command {
+	runE := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		err := runE(cmd, args)
+		if errors.Is(err, skiff.ErrNotMember) {
+			return &noAnswerError{err}
+		}
+		return err
+	}
+	return cmd
 }
 
 // commandError carries the exit code of the child process of "skiff lock". The child has printed

@@ -31,13 +31,24 @@ func (l jsonLog) Write(p []byte) (int, error) {
 	return len(p), err
 }
 
-// levelOf returns the level of a printed line, by its first word.
+// lineLevels maps the start of a printed line to its level. The first match counts.
+var lineLevels = []struct {
+	prefix string
+	level  slog.Level
+}{
+	{"skiff: waiting for ", slog.LevelInfo},
+	{"skiff: the command is not run: ", slog.LevelInfo}, // lock --once
+	{"skiff: ", slog.LevelError},
+	{"failed ", slog.LevelError},
+	{"warning: ", slog.LevelWarn},
+}
+
+// levelOf returns the level of a printed line.
 func levelOf(line string) slog.Level {
-	switch word, _, _ := strings.Cut(line, " "); word {
-	case "skiff:", "failed":
-		return slog.LevelError
-	case "warning:":
-		return slog.LevelWarn
+	for _, l := range lineLevels {
+		if strings.HasPrefix(line, l.prefix) {
+			return l.level
+		}
 	}
 	return slog.LevelInfo
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"fmt"
 	"io"
 	"log/slog"
 	"os"
@@ -24,18 +25,26 @@ func UseAsyncLog(e *Env, cmd *cobra.Command) {
 	}
 }
 
-// AddLogFormat adds the flag --log-format to a command that keeps running. Call it after
-// [UseAsyncLog], so that the report of dropped lines has that format too.
-func AddLogFormat(e *Env, cmd *cobra.Command) {
-	format := Choice{Value: "text", Words: []string{"text", "json"}}
-	cmd.Flags().Var(&format, "log-format", "format of the log on standard error")
-	runE := cmd.RunE
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if e.logsJSON = format.Value == "json"; e.logsJSON {
-			e.Stderr = jsonLog{surviveClosedPipe(e.Stderr)}
-		}
-		return runE(cmd, args)
+// AddLogFormat adds the flag --log-format to a command that keeps running.
+func AddLogFormat(cmd *cobra.Command) {
+	cmd.Flags().Var(&Choice{Value: "text", Words: []string{"text", "json"}}, "log-format", "format of the log on standard error")
+}
+
+// StartLog applies --log-format after the flags are parsed, and then prints the warnings about them.
+// A second call has no effect.
+func (e *Env) StartLog(cmd *cobra.Command) {
+	if f := cmd.Flag("log-format"); f != nil && f.Value.String() == "json" && !e.logsJSON {
+		e.logsJSON, e.Stderr = true, jsonLog{surviveClosedPipe(e.Stderr)}
 	}
+	for _, warning := range e.flagWarnings {
+		fmt.Fprintln(e.Stderr, "warning:", warning)
+	}
+	e.flagWarnings = nil
+}
+
+// warnOfFlag keeps a warning for [Env.StartLog], because --log-format may follow the flag.
+func (e *Env) warnOfFlag(format string, args ...any) {
+	e.flagWarnings = append(e.flagWarnings, fmt.Sprintf(format, args...))
 }
 
 // NewLogger returns a logger that writes to standard error, in the format of --log-format.

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"fmt"
 	"strconv"
 
 	"github.com/spf13/cobra"
@@ -49,7 +48,7 @@ func (v withUnits) Set(text string) error {
 			return err
 		}
 	} else if bytes > 0 && bytes < sizeFlags[v.name] {
-		fmt.Fprintf(v.e.Stderr, "warning: --%s %s means %d bytes; add a unit, as in %[3]dMiB or %[3]dB\n", v.name, text, bytes)
+		v.e.warnOfFlag("--%s %s means %d bytes; add a unit, as in %[3]dMiB or %[3]dB", v.name, text, bytes)
 	}
 	if v.Type() == "int" && int64(int(bytes)) != bytes { // pflag would truncate it to 32 bits
 		return bytesize.ErrRange

@@ -44,10 +44,14 @@ func receivingSnapshot(t *testing.T) (c *skifftest.Cluster, empty, follower int)
 
 // runIn runs a command line on the simulated network of a cluster.
 func runIn(t *testing.T, c *skifftest.Cluster, pin bool, line string) clitest.Result {
+	return runOn(t, c.Transport("cli"), pin, line)
+}
+
+func runOn(t *testing.T, transport skiff.Transport, pin bool, line string) clitest.Result {
 	var stdout, stderr strings.Builder
 	e := &cli.Env{Stdout: &stdout, Stderr: &stderr, Getenv: func(string) string { return "" }}
 	e.Open = func(ctx context.Context, nodes []string, o skiff.DialOptions) (*skiff.DB, func(), error) {
-		o.Transport, o.Pin = c.Transport("cli"), o.Pin || pin
+		o.Transport, o.Pin = transport, o.Pin || pin
 		return cli.Dial(ctx, nodes, o)
 	}
 	code := root.Run(t.Context(), e, strings.Fields(line))

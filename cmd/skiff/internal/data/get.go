@@ -66,7 +66,7 @@ less precise for older versions.`,
 			return withKey(key, err)
 		})
 	})
-	return cmd
+	return cli.NotFoundMeansAbsent(cmd)
 }
 
 // timeOf returns when the write with the given version was made, or the zero time if that is
@@ -132,7 +132,7 @@ func NewHasCmd(e *cli.Env) *cobra.Command {
 			return printFound(e.Stdout, format, key, found)
 		})
 	})
-	return cmd
+	return cli.NotFoundMeansAbsent(cmd)
 }
 
 // printFound prints the result of "has". For a missing key, it returns an error that only sets the

@@ -100,5 +100,5 @@ held the lock or role that the keys represent.
 			return nil
 		})
 	}
-	return cmd
+	return cli.NotFoundMeansAbsent(cmd)
 }

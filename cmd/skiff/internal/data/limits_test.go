@@ -1,6 +1,7 @@
 package data_test
 
 import (
+	"fmt"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -47,6 +48,28 @@ func TestRefusalNamesSettings(t *testing.T) {
 	for _, want := range []string{"the limit is 2000", "the limit is 3000", "--max-value-size", "SKIFF_MAX_VALUE_SIZE", "SKIFF_MAX_BATCH_SIZE", "was not applied"} {
 		if r.Code != 1 || !strings.Contains(r.Stderr, want) || strings.Contains(r.Stderr, "MaxKeySize") {
 			t.Errorf("got exit code %d and %q, want 1 and %q, without MaxKeySize", r.Code, r.Stderr, want)
+		}
+	}
+}
+
+func TestClusterWithLowLimitsLoadsItsOwnBackup(t *testing.T) {
+	t.Parallel()
+	c := clitest.On(clitest.StartWithLimits(t, skiff.Limits{MaxKeySize: 1000, MaxValueSize: 2000, MaxBatchSize: 8000, MaxReadSet: 2000}))
+	var records strings.Builder
+	for i := range 300 {
+		fmt.Fprintf(&records, "k%d\t\n", i)
+	}
+	for i := range 20 {
+		fmt.Fprintf(&records, "key%0500d\t\nkv%d\t%01500d\n", i, i, i)
+	}
+	c.With(records.String()).OK(t, "load", "-", "--format", "tsv")
+	backup, want := filepath.Join(t.TempDir(), "backup"), c.OK(t, "scan")
+	c.OK(t, "backup", backup)
+	for _, flags := range [][]string{nil, {"--if-absent"}, {"--if-absent", "--ttl", "1h"}} {
+		c.OK(t, "del", "--prefix", "k")
+		c.OK(t, append([]string{"load", backup}, flags...)...)
+		if got := c.OK(t, "scan"); got != want {
+			t.Errorf("%q: the cluster has %d bytes, want %d", flags, len(got), len(want))
 		}
 	}
 }

@@ -118,9 +118,7 @@ func NewLoadCmd(e *cli.Env) *cobra.Command {
 			if o.levelDB != "" {
 				return loadLevelDB(cmd.Context(), e, db, o)
 			}
-			if !cmd.Flags().Changed("max-line") {
-				o.maxLine = max(o.maxLine, longestDumpLine(cmd.Context(), db, c.Timeout))
-			}
+			o.fitLimits(cmd.Context(), db, cmd.Flags())
 			if cmd.Flags().Changed("ttl") {
 				db = db.WithTTL(o.ttl)
 			}
@@ -149,17 +147,32 @@ func addLoadFlags(flags *pflag.FlagSet) *loadOptions {
 	return o
 }
 
-// longestDumpLine returns an upper bound for the lines of the cluster's own dump, in bytes. It
-// returns 0 if the node does not report its limits; the load then reports any lasting error.
-func longestDumpLine(ctx context.Context, db *skiff.DB, timeout time.Duration) int {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+// fitLimits adapts the defaults to the cluster's size limits, so that it can load its own dump. They
+// stay if the node does not report its limits; the load then reports any lasting error.
+func (o *loadOptions) fitLimits(ctx context.Context, db *skiff.DB, flags *pflag.FlagSet) {
+	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
 	limits, err := db.Cluster().Limits(ctx)
 	if err != nil {
-		return 0
+		return
 	}
-	const escapedByte, otherFields = len(`\u0000`), 1 << 10
-	return escapedByte*min(limits.MaxKeySize+limits.MaxValueSize, limits.MaxBatchSize) + otherFields
+	if !flags.Changed("max-line") {
+		const escapedByte, otherFields = len(`\u0000`), 1 << 10
+		o.maxLine = max(o.maxLine, escapedByte*min(limits.MaxKeySize+limits.MaxValueSize, limits.MaxBatchSize)+otherFields)
+	}
+	// A key counts up to three times: for its put, its TTL, and the condition of --if-absent. That
+	// leaves a quarter of a batch for the overhead per record. The conditions are also a read set.
+	const recordOverhead = 128
+	budget := limits.MaxBatchSize / 4
+	if o.ifAbsent {
+		budget = min(budget, limits.MaxReadSet/2)
+	}
+	if !flags.Changed("batch-bytes") {
+		o.batchBytes = min(o.batchBytes, budget)
+	}
+	if !flags.Changed("batch") {
+		o.batchRecords = min(o.batchRecords, max(budget/recordOverhead, 1))
+	}
 }
 
 func (o *loadOptions) validate() error {

@@ -38,7 +38,7 @@ the write.`,
 			return printResolved(e.Stdout, format, version, err)
 		})
 	})
-	return cmd
+	return cli.NotFoundMeansAbsent(cmd)
 }
 
 // Resolution is the outcome of a write, as "skiff resolve" prints it.

@@ -12,11 +12,13 @@ import (
 )
 
 // remoteDialer returns a function that connects to another cluster, the partner of a link or the
-// source of a mirror. The function uses remoteTLS, or nodeTLS if remoteTLS is nil. If the other
+// source of a mirror. The function uses remoteTLS, or base.TLS if remoteTLS is nil. If the other
 // cluster then refuses the node's own certificate, the error suggests the given flag.
-func remoteDialer(e *cli.Env, nodeTLS *skiff.TLS, flag string) func(ctx context.Context, nodes []string, remoteTLS *skiff.TLS) (*skiff.DB, error) {
+func remoteDialer(e *cli.Env, base skiff.DialOptions, flag string) func(ctx context.Context, nodes []string, remoteTLS *skiff.TLS) (*skiff.DB, error) {
 	return func(ctx context.Context, nodes []string, remoteTLS *skiff.TLS) (*skiff.DB, error) {
-		db, _, err := e.Open(ctx, nodes, skiff.DialOptions{TLS: cmp.Or(remoteTLS, nodeTLS)})
+		o := base
+		o.TLS = cmp.Or(remoteTLS, base.TLS)
+		db, _, err := e.Open(ctx, nodes, o)
 		if remoteTLS == nil {
 			err = cli.WithOtherCertificate(err, flag)
 		}
@@ -26,7 +28,7 @@ func remoteDialer(e *cli.Env, nodeTLS *skiff.TLS, flag string) func(ctx context.
 
 // serveLinks runs the links (active-active replication) of a node's cluster until ctx is done.
 func serveLinks(ctx context.Context, e *cli.Env, node *skiff.Node, nodeTLS *skiff.TLS, logger *slog.Logger) error {
-	dial := remoteDialer(e, nodeTLS, "--partner-cert")
+	dial := remoteDialer(e, cli.WithHighestLimits(skiff.DialOptions{TLS: nodeTLS}), "--partner-cert")
 	return link.ServePartners(ctx, node, func(ctx context.Context, p link.Partner) (*skiff.DB, error) {
 		return dial(ctx, p.Nodes, p.TLS)
 	}, logger)
@@ -35,7 +37,7 @@ func serveLinks(ctx context.Context, e *cli.Env, node *skiff.Node, nodeTLS *skif
 // serveMirrors runs the mirrors (asynchronous replicas of other clusters) that are stored in a
 // node's cluster, until ctx is done.
 func serveMirrors(ctx context.Context, e *cli.Env, node *skiff.Node, nodeTLS *skiff.TLS, logger *slog.Logger) error {
-	dial := remoteDialer(e, nodeTLS, "--from-cert")
+	dial := remoteDialer(e, skiff.DialOptions{TLS: nodeTLS}, "--from-cert")
 	return mirror.ServeStored(ctx, node, func(ctx context.Context, m mirror.Stored) (*skiff.DB, error) {
 		return dial(ctx, m.Nodes, m.TLS)
 	}, logger)

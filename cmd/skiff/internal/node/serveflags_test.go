@@ -91,3 +91,31 @@ func TestInvalidServeFlags(t *testing.T) {
 		}
 	}
 }
+
+func TestLevelsOfPrintedLinesInJSON(t *testing.T) {
+	t.Parallel()
+	down := clustertest.FreeAddresses(t, 1)[0]
+	for line, want := range map[string]string{
+		"serve " + down + " --block-cache 64 --log-format json": `"WARN","msg":"warning: --block-cache`,
+		"serve --log-format json --unknown":                     `"ERROR","msg":"skiff: unknown flag`,
+		"watch --timeout 3s --log-format json --node " + down:   `"INFO","msg":"skiff: waiting for`,
+	} {
+		if r := (&clitest.CLI{KeepWaitNotices: true}).Run(t, strings.Fields(line)...); !strings.Contains(r.Stderr, want) {
+			t.Errorf("%s: got %s, want %s", line, r.Stderr, want)
+		}
+	}
+}
+
+func TestRemoveAfterNever(t *testing.T) {
+	t.Parallel()
+	address := clustertest.FreeAddresses(t, 1)[0]
+	s := clitest.StartServe(t, address, "--in-memory", "--placement-voters", "3", "--placement-remove-after", "never")
+	defer s.Stop()
+	s.AwaitReady(t, address)
+	for _, value := range []string{"1h", "never"} {
+		clitest.On(address).OK(t, "placement", "set", "--remove-after", value)
+		if got := clitest.On(address).OK(t, "placement", "show"); strings.Contains(got, "remove after") == (value == "never") {
+			t.Errorf("with %s, the policy is\n%s", value, got)
+		}
+	}
+}

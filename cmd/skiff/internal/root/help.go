@@ -65,7 +65,7 @@ const exitCodesHelp = `Exit codes:
   4  conflict: a condition failed, or another write came first; nothing was
      applied
   5  no leader or no quorum; the cluster is unhealthy, or the command would make
-     it so
+     it so; for get, has, resolve and lease revoke: the node is still joining
   6  no node is reachable
   7  refused: the node's cluster, protocol version, address or certificate is
      not the expected one

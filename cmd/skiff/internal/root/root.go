@@ -60,6 +60,7 @@ func execute(ctx context.Context, e *cli.Env, root *cobra.Command, args []string
 	var invalid *skiff.OptionError
 	switch {
 	case err != nil && !ranCommand:
+		e.StartLog(cmd)
 		err = cli.Usagef("%w", explainUsage(cmd, err))
 	case errors.As(err, &invalid): // name the flag instead of the library's option
 		err = cli.Usagef("%w", errors.New(strings.Replace(err.Error(), invalid.Error(), optionErrorText(cmd, invalid), 1)))
@@ -118,7 +119,7 @@ func newRootCmd(e *cli.Env) *cobra.Command {
 		}
 	}
 	for _, cmd := range []*cobra.Command{serve, mirror, watch, lock} {
-		cli.AddLogFormat(e, cmd)
+		cli.AddLogFormat(cmd)
 	}
 	addHelp(root)
 	suggestCommands(root)
@@ -134,6 +135,7 @@ func newBaseCmd(e *cli.Env) *cobra.Command {
 	flags.VarP(&cli.Choice{Words: []string{"table", "json", "jsonl", "raw", "hex"}},
 		"output", "o", "output format (the default depends on the command)")
 	base.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
+		e.StartLog(cmd)
 		if err := cli.CheckTilde(e, cmd); err != nil {
 			return err
 		}

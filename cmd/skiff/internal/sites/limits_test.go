@@ -1,12 +1,14 @@
 package sites_test
 
 import (
+	"fmt"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
 // largeKey exceeds the default limit, but not raisedLimits.
@@ -68,4 +70,17 @@ func TestPromoteIncompleteMirror(t *testing.T) {
 		t.Errorf("got %+v, want exit code 1 and --force", r)
 	}
 	clitest.On().OK(t, append(promote, "--force")...)
+}
+
+func TestLinkOfServeCarriesLargePairsBothWays(t *testing.T) {
+	t.Parallel()
+	here, there := clustertest.FreeAddresses(t, 1)[0], clitest.StartWithLimits(t, raisedLimits)
+	s := clitest.StartServe(t, here, "--in-memory", "--max-key-size", fmt.Sprint(raisedLimits.MaxKeySize))
+	defer s.Stop()
+	s.AwaitReady(t, here)
+	clitest.On(here).OK(t, "link", "add", "partner", there, "--accept")
+	for from, to := range map[string]string{here: there, there: here} {
+		clitest.On(from).OK(t, "put", largeKey+from, "v")
+		clustertest.Until(t, "the pair arrives", func() bool { return clitest.On(to).Run(t, "has", largeKey+from).Code == 0 })
+	}
 }

@@ -92,7 +92,7 @@ Other addresses need one of these:
 		return errors.Join(err, s.box.Close())
 	}
 	cli.UseAsyncLog(e, cmd)
-	cli.AddLogFormat(e, cmd)
+	cli.AddLogFormat(cmd)
 	return cmd
 }
 
