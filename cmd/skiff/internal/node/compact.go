@@ -66,7 +66,9 @@ func compactWhileAlive(ctx context.Context, db *skiff.DB, timeout time.Duration)
 		cancelProbe()
 		if timedOut {
 			cancel()
-			<-compacted
+			if <-compacted == nil {
+				return nil
+			}
 			return fmt.Errorf("%w for %v during a compaction: %w", skiff.ErrUnreachable, timeout, err)
 		}
 	}
