@@ -83,9 +83,8 @@ type sharedState struct {
 // a goroutine that the node or client cancels, and waits for, when it shuts down.
 func newSharedState(warn func(error, string, ...any), background func(func(context.Context))) *sharedState {
 	return &sharedState{
-		warn:      warn,
-		ttlLeases: ttlLeasePool{sem: make(chan struct{}, 1)},
-		leaks:     leakTracker{warn: warn, background: background},
+		warn:  warn,
+		leaks: leakTracker{warn: warn, background: background},
 	}
 }
 

@@ -9,10 +9,13 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/kv/lease"
+	"github.com/skiffdb/skiff/internal/kv/lockhook"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
@@ -60,21 +63,32 @@ func (db *DB) NewLease(ctx context.Context, ttl time.Duration) (*Lease, error) {
 	if err != nil {
 		return nil, err
 	}
-	return db.startKeepAlive(granted.ID, ttl, sent), nil
+	return db.startKeepAlive(granted.Lease.ID, ttl, sent), nil
 }
 
 // AppendLeased combines [DB.NewLease] and [DB.Append]: it appends a key that is attached to a new
 // lease. This takes one write, or two if access control is enabled and the caller is not an admin.
 func (db *DB) AppendLeased(ctx context.Context, ttl time.Duration, prefix, value []byte) (l *Lease, key []byte, err error) {
+	l, key, _, err = db.appendLeased(ctx, ttl, prefix, value, false /* wantsPosition */)
+	return l, key, err
+}
+
+func init() { lockhook.Register((*DB).appendLeased) }
+
+// appendLeased is [DB.AppendLeased]. With wantsPosition, the leader also looks up where the new key
+// is among the keys with its prefix, so that package lock need not read its queue.
+func (db *DB) appendLeased(
+	ctx context.Context, ttl time.Duration, prefix, value []byte, wantsPosition bool,
+) (l *Lease, key []byte, position lease.Position, err error) {
 	ops := []command.Op{{Kind: command.OpAppend, Key: db.space.Name(prefix), Value: value}}
 	sent := time.Now()
 	id := lease.NewID(ops[0].Key, value) // chosen here, so that the lease can be revoked without a reply
-	req := lease.Request{TTL: ttl, ID: id}
+	req := lease.Request{TTL: ttl, ID: id, CheckFirst: wantsPosition}
 	// The grant can append the key in the same write, but cannot carry conditions or a commit
 	// level.
 	if db.whileConditions == nil && db.commitGoal == nil {
 		if err := db.limits.Check(command.Write{Ops: ops}); err != nil {
-			return nil, nil, db.tooLargeError("append", err)
+			return nil, nil, position, db.tooLargeError("append", err)
 		}
 		req.Name = ops[0].Key
 		req.Value = value
@@ -85,19 +99,28 @@ func (db *DB) AppendLeased(ctx context.Context, ttl time.Duration, prefix, value
 		if mayHaveAppended {
 			_ = db.startKeepAlive(id, ttl, sent).Close(ctx) // revokes the lease, which deletes the key
 		}
-		return nil, nil, err
+		return nil, nil, position, err
 	}
-	l = db.startKeepAlive(granted.ID, ttl, sent)
-	if len(granted.Key) > 0 { // the grant has appended the key
+	l = db.startKeepAlive(granted.Lease.ID, ttl, sent)
+	if len(granted.Lease.Key) > 0 { // the grant has appended the key
 		db.handle.directWrites.Record(false /* isCommit */, ops)
-		return l, slices.Clone(db.space.Key(granted.Key)), nil
+		return l, slices.Clone(db.space.Key(granted.Lease.Key)), db.positionIn(granted), nil
 	}
 	// The grant has only created the lease, so append in a second write.
 	if key, err = l.DB().Append(ctx, prefix, value); err != nil {
 		_ = l.Close(ctx)
-		return nil, nil, err
+		return nil, nil, position, err
 	}
-	return l, key, nil
+	return l, key, position, nil
+}
+
+// positionIn returns the position that a grant reports, with keys of db's key space.
+func (db *DB) positionIn(grant lease.Reply) lease.Position {
+	position := lease.Position{First: grant.First}
+	if db.space.Has(grant.Head) && db.space.Has(grant.Ahead) {
+		position.Head, position.Ahead = db.space.Key(grant.Head), db.space.Key(grant.Ahead)
+	}
+	return position
 }
 
 // startKeepAlive returns a Lease for a granted ID, and starts renewing it. sent is when the grant
@@ -130,29 +153,20 @@ func checkTTL(ttl time.Duration) error {
 }
 
 // grantLease validates the TTL, and asks the leader for a new lease. The request may also append a
-// key; see [DB.AppendLeased]. If ctx comes from [lease.WithPosition], grantLease reports through
-// it where that key is among the keys with its prefix. So package lock need not read its queue.
-func (db *DB) grantLease(ctx context.Context, req lease.Request) (lease.Lease, error) {
+// key; see [DB.AppendLeased].
+func (db *DB) grantLease(ctx context.Context, req lease.Request) (lease.Reply, error) {
 	if err := checkTTL(req.TTL); err != nil {
-		return lease.Lease{}, err
+		return lease.Reply{}, err
 	}
 	if err := db.checkWritable(); err != nil {
-		return lease.Lease{}, err
+		return lease.Reply{}, err
 	}
 	if err := db.requireLevel(ctx, command.LevelLeases); err != nil {
-		return lease.Lease{}, db.wrap(ctx, "begin lease", err)
+		return lease.Reply{}, db.wrap(ctx, "begin lease", err)
 	}
-	position := lease.PositionOf(ctx) // the caller's result variable, or nil
 	req.Op = lease.Grant
-	req.CheckFirst = position != nil
 	reply, err := requestLease.send(ctx, db.backend, req)
-	if position != nil {
-		position.First = reply.First
-		if db.space.Has(reply.Head) && db.space.Has(reply.Ahead) {
-			position.Head, position.Ahead = db.space.Key(reply.Head), db.space.Key(reply.Ahead)
-		}
-	}
-	return reply.Lease, db.wrap(ctx, "begin lease", err)
+	return reply, db.wrap(ctx, "begin lease", err)
 }
 
 // validUntil returns how long the holder may rely on the lease after a successful grant or renewal
@@ -234,13 +248,13 @@ func (l *Lease) Close(ctx context.Context) error {
 type leaseProvider interface {
 	// replace discards a lease that no longer exists, so that the next write gets another one. It
 	// returns [ErrLeaseEnded] if the provider cannot switch leases.
-	replace(ctx context.Context, expired uint64) error
+	replace(expired uint64) error
 }
 
 // fixedLease is a leaseProvider that always returns the same lease ID.
 type fixedLease uint64
 
-func (fixedLease) replace(context.Context, uint64) error { return ErrLeaseEnded }
+func (fixedLease) replace(uint64) error { return ErrLeaseEnded }
 
 // leasedOps is the subset of a write's operations whose keys get their lease from one provider.
 type leasedOps struct {
@@ -275,7 +289,7 @@ func (db *DB) proposeAttached(ctx context.Context, op string, w *session.Write, 
 		if expired < 0 {
 			return r, err
 		}
-		if err := leased[expired].provider.replace(ctx, attachments[expired].lease); err != nil {
+		if err := leased[expired].provider.replace(attachments[expired].lease); err != nil {
 			return r, &Error{Op: op, Node: db.backend.Node(), Err: err}
 		}
 	}
@@ -365,7 +379,7 @@ func (l Leases) DB(id uint64) *DB {
 // Grant creates a lease. Unlike [DB.NewLease], it does not renew the lease in the background.
 func (l Leases) Grant(ctx context.Context, ttl time.Duration) (LeaseStatus, error) {
 	granted, err := l.db.grantLease(ctx, lease.Request{TTL: ttl})
-	return leaseStatusOf(granted), err
+	return leaseStatusOf(granted.Lease), err
 }
 
 // Renew restarts the TTL of a lease. The error is [ErrLeaseEnded] if the lease has expired or was
@@ -465,32 +479,38 @@ type ttlLease struct {
 	ttl time.Duration
 }
 
-func (l ttlLease) replace(ctx context.Context, expired uint64) error {
-	return l.db.handle.ttlLeases.forget(ctx, expired)
+func (l ttlLease) replace(expired uint64) error {
+	l.db.handle.ttlLeases.forget(expired)
+	return nil
 }
 
 // ttlLeasePool caches the leases of one node or client, so that writes with similar expiry times
 // share a lease.
 type ttlLeasePool struct {
-	sem    chan struct{} // guards leases; a channel, so that waiting can be canceled
-	leases []pooledLease
+	mu     sync.Mutex
+	leases []*pooledLease
 }
 
 // pooledLease is a lease in the pool, with its earliest possible expiry time.
 type pooledLease struct {
-	id     uint64 // 0 until it is granted
-	expiry time.Time
+	ttl     time.Duration
+	expiry  time.Time
+	done    chan struct{} // closed when the grant has set the fields below
+	granted time.Time
+	id      uint64
+	err     error
 }
 
 // maxPooledLeases bounds the size of the pool. A few hundred leases cover all TTLs up to a century.
 const maxPooledLeases = 1 << 10
 
 // fits reports whether the lease expires between ttl and 1.1*ttl after now.
-func (l pooledLease) fits(now time.Time, ttl time.Duration) bool {
+func (l *pooledLease) fits(now time.Time, ttl time.Duration) bool {
 	earliest := now.Add(ttl)
 	// Round(0) selects the wall clock. The monotonic clock stops while the machine is suspended.
 	tooEarly := l.expiry.Before(earliest) || l.expiry.Round(0).Before(earliest.Round(0))
-	return !tooEarly && !l.expiry.After(earliest.Add(ttl/10))
+	latest := cmp.Or(l.granted, now).Add(l.ttl) // a slow grant postpones the expiry
+	return !tooEarly && !latest.After(earliest.Add(ttl/10))
 }
 
 // leaseRequest asks for a lease that fits ttl. The pool stores its ID in id.
@@ -511,69 +531,75 @@ func (p *ttlLeasePool) assign(ctx context.Context, db *DB, requests []leaseReque
 			return err
 		}
 	}
-	unlock, err := p.lock(ctx)
-	if err != nil {
-		return err
-	}
-	defer unlock()
-	now := time.Now()
-	p.leases = slices.DeleteFunc(p.leases, func(l pooledLease) bool { return l.id == 0 || l.expiry.Before(now) })
-	if len(p.leases) >= maxPooledLeases {
-		p.leases = nil
-	}
-	granted, chosen := len(p.leases), make([]int, len(requests))
-	for i, r := range requests {
-		chosen[i] = slices.IndexFunc(p.leases, func(l pooledLease) bool { return l.fits(now, r.ttl) })
-		if chosen[i] < 0 {
-			chosen[i] = len(p.leases)
-			p.leases = append(p.leases, pooledLease{expiry: now.Add(min(r.ttl+r.ttl/20, lease.MaxTTL))})
-		}
-	}
-	if missing := p.leases[granted:]; len(missing) > 0 {
-		err = grantPooled(ctx, *db, now, missing)
-	}
-	for i, r := range requests {
-		*r.id = p.leases[chosen[i]].id
-	}
-	return err
-}
-
-// grantPooled grants leases, and sets their IDs. The grants run concurrently: in sequence, the short
-// leases of a write could expire before its long ones exist.
-func grantPooled(ctx context.Context, db DB, now time.Time, leases []pooledLease) error {
-	// The pool is shared by all roles, and any writer may grant leases. So grant without db's role.
-	db.backend, db.hasRole, db.ctx, db.lease = db.owner, false, nil, nil
-	var grants sync.WaitGroup
-	results := make([]error, len(leases))
-	for i, l := range leases {
-		grants.Go(func() {
-			var granted lease.Lease
-			if granted, results[i] = db.grantLease(ctx, lease.Request{TTL: l.expiry.Sub(now)}); results[i] == nil {
-				leases[i].id = granted.ID
+	for len(requests) > 0 {
+		chosen, missing := p.choose(requests)
+		if len(missing) > 0 {
+			if err := p.grantAll(ctx, *db, missing); err != nil {
+				return err
 			}
-		})
+		}
+		var failed []leaseRequest // their grant was another writer's, which may just have given up
+		for i, l := range chosen {
+			select {
+			case <-l.done:
+			case <-ctx.Done():
+				return contextError(ctx)
+			}
+			if *requests[i].id = l.id; l.err != nil {
+				failed = append(failed, requests[i])
+			}
+		}
+		requests = failed
 	}
-	grants.Wait()
-	return cmp.Or(results...)
-}
-
-// forget removes a lease that was revoked or has expired, so that writes use a different lease.
-func (p *ttlLeasePool) forget(ctx context.Context, id uint64) error {
-	unlock, err := p.lock(ctx)
-	if err != nil {
-		return err
-	}
-	defer unlock()
-	p.leases = slices.DeleteFunc(p.leases, func(l pooledLease) bool { return l.id == id })
 	return nil
 }
 
-// lock acquires the pool's lock, or fails when ctx is done. The caller must call unlock.
-func (p *ttlLeasePool) lock(ctx context.Context) (unlock func(), err error) {
-	select {
-	case p.sem <- struct{}{}:
-		return func() { <-p.sem }, nil
-	case <-ctx.Done():
-		return nil, withCause(ErrNotApplied, contextError(ctx))
+// choose returns a lease for each request. The caller must grant those in missing.
+func (p *ttlLeasePool) choose(requests []leaseRequest) (chosen, missing []*pooledLease) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	now := time.Now()
+	p.leases = slices.DeleteFunc(p.leases, func(l *pooledLease) bool { return l.err != nil || l.expiry.Before(now) })
+	if len(p.leases) >= maxPooledLeases {
+		p.leases = nil
 	}
+	for _, r := range requests {
+		i := slices.IndexFunc(p.leases, func(l *pooledLease) bool { return l.fits(now, r.ttl) })
+		if i < 0 {
+			ttl := min(r.ttl+r.ttl/20, lease.MaxTTL)
+			l := &pooledLease{ttl: ttl, expiry: now.Add(ttl), done: make(chan struct{})}
+			i, p.leases, missing = len(p.leases), append(p.leases, l), append(missing, l)
+		}
+		chosen = append(chosen, p.leases[i])
+	}
+	return chosen, missing
+}
+
+// grantAll asks the leader for leases. The grants run concurrently: in sequence, the short leases of
+// a write could expire before its long ones exist.
+//
+// It holds no lock meanwhile. A lease for a second fits for only 50 ms, so writers that waited in
+// turn for slower grants would each need their own.
+func (p *ttlLeasePool) grantAll(ctx context.Context, db DB, leases []*pooledLease) error {
+	// The pool is shared by all roles, and any writer may grant leases. So grant without db's role.
+	db.backend, db.hasRole, db.ctx, db.lease = db.owner, false, nil, nil
+	var grants errgroup.Group
+	for _, l := range leases {
+		grants.Go(func() error {
+			reply, err := db.grantLease(ctx, lease.Request{TTL: l.ttl})
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			l.granted, l.id, l.err = time.Now(), reply.Lease.ID, err
+			close(l.done)
+			return err
+		})
+	}
+	return grants.Wait()
+}
+
+// forget removes a lease that was revoked or has expired, so that writes use a different lease.
+func (p *ttlLeasePool) forget(id uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.leases = slices.DeleteFunc(p.leases, func(l *pooledLease) bool { return l.id == id })
 }

@@ -31,7 +31,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/lease"
+	"github.com/skiffdb/skiff/internal/kv/lockhook"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
@@ -123,8 +123,8 @@ func acquireOnce(ctx context.Context, db *skiff.DB, name string, o Options, wait
 		}
 	}
 	entry := entry{permits: o.Places, value: o.Value}
-	appendCtx, position := lease.WithPosition(ctx)
-	lease, key, err := queueOf(db).AppendLeased(appendCtx, o.TTL, prefixOf(name), entry.encode())
+	appendLeased := lockhook.Get[*skiff.DB, *skiff.Lease]()
+	lease, key, position, err := appendLeased(queueOf(db), ctx, o.TTL, prefixOf(name), entry.encode(), true /* wantsPosition */)
 	if err != nil {
 		return nil, err
 	}
@@ -150,7 +150,7 @@ func acquireOnce(ctx context.Context, db *skiff.DB, name string, o Options, wait
 	waitCtx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(lease.Context(), func() { cancel(context.Cause(lease.Context())) })()
-	if err := l.awaitTurn(waitCtx, prefixOf(name), o.Places, *position, wait); err != nil {
+	if err := l.awaitTurn(waitCtx, prefixOf(name), o.Places, position, wait); err != nil {
 		return nil, err
 	}
 	return l, nil

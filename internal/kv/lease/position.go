@@ -2,7 +2,6 @@ package lease
 
 import (
 	"bytes"
-	"context"
 	"slices"
 
 	"github.com/syndtr/goleveldb/leveldb/util"
@@ -25,21 +24,6 @@ import (
 type Position struct {
 	First       bool
 	Head, Ahead []byte // unless First is set: the first key of the queue, and the preceding key
-}
-
-// positionKey is the context key of the result variable of [WithPosition].
-type positionKey struct{}
-
-// WithPosition returns a context for one call of DB.AppendLeased, which sets *p.
-func WithPosition(ctx context.Context) (_ context.Context, p *Position) {
-	p = new(Position)
-	return context.WithValue(ctx, positionKey{}, p), p
-}
-
-// PositionOf returns the result variable of [WithPosition], or nil if ctx has none.
-func PositionOf(ctx context.Context) *Position {
-	p, _ := ctx.Value(positionKey{}).(*Position)
-	return p
 }
 
 // HandoverKey returns a key that never exists, and directly follows a key of a lock's queue. The

@@ -25,6 +25,8 @@ const (
 	maxInFlight = 4  // maximum number of groups in flight, until maxLinger has passed
 	maxGroups   = 32 // the maximum even then
 	maxLinger   = 5 * time.Millisecond
+
+	maxSmallBackground = 2 // groups in flight from which a small group of background writes waits
 )
 
 // lingerFor returns how long a small group waits, given the round trip of a group. Distant members'
@@ -190,6 +192,13 @@ func (w *Writer) enqueue(p *pendingWrite) error {
 func (w *Writer) maybeStartGroup() {
 	if w.waiting.Len() == 0 || w.forming || w.groupsInFlight == w.groups || w.waiting.Room() == 0 {
 		return
+	}
+	// The leader pauses after each background group, however small. Many small ones would queue there,
+	// where they cannot merge any more.
+	if oldest := w.waiting.Oldest().Value; oldest.Background && w.groupsInFlight >= maxSmallBackground {
+		if estimatedBytes := int64(w.waiting.Len()) * int64(len(oldest.encoded)); estimatedBytes < maxGroupBytes/4 {
+			return
+		}
 	}
 	// A write that did not fit into the previous group has waited longer than since its start.
 	now := time.Now()
