@@ -207,6 +207,19 @@ func (db *DB) Get(key []byte, ro *opt.ReadOptions) (value []byte, err error) {
 	return value, db.wrap(ctx, "get", err)
 }
 
+// GetMany returns the values of keys from one snapshot, in the order of the keys. An absent key gives
+// nil; an empty value does not. The caller owns the values.
+//
+// It is [Transaction.GetMany] in a [DB.View], so a client needs one more round trip for the snapshot,
+// and starts over if it loses its node.
+func (db *DB) GetMany(ctx context.Context, keys ...[]byte) (values [][]byte, err error) {
+	err = db.runTransaction(ctx, txnRunner{op: "get many", readOnly: true, fn: func(tx *Tx) (err error) {
+		values, err = tx.GetMany(keys...)
+		return err
+	}})
+	return values, err
+}
+
 // Has reports whether key exists.
 func (db *DB) Has(key []byte, ro *opt.ReadOptions) (ret bool, err error) {
 	if err := db.checkOpen(); err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/client"
+	"github.com/skiffdb/skiff/internal/kv/commitlevel"
 	"github.com/skiffdb/skiff/internal/kv/feed"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/session"
@@ -40,6 +41,8 @@ type backend interface {
 	Write(ctx context.Context, w *session.Write) (session.Receipt, error)
 	// Resolve returns the result of a write whose outcome was unknown; see [DB.Resolve].
 	Resolve(ctx context.Context, token session.Token) (session.Receipt, error)
+	// Reached asks whether a write has reached its commit level; see [DB.WithCommit].
+	Reached(ctx context.Context, r commitlevel.Request) (commitlevel.Reply, error)
 	// LockKey waits until the caller is first in the leader's queue for a key, in which conflicting
 	// transactions take turns to retry. UnlockKey leaves the queue.
 	LockKey(ctx context.Context, key []byte) (id uint64, err error)
@@ -88,8 +91,6 @@ func newRequest[Q, R any](method byte, handler func(*local, context.Context, Q) 
 // The typed RPCs of a [DB]. Each pairs a method number with the handler for the local backend.
 // NoRequest and NoReply adapt handlers that have no argument, or no result except an error.
 var (
-	// requestReached asks whether a write has reached its commit level; see [DB.WithCommit].
-	requestReached      = newRequest(protocol.MethodReached, (*local).Reached)
 	requestLease        = newRequest(protocol.MethodLease, (*local).Lease)
 	requestLimits       = newRequest(protocol.MethodLimits, protocol.NoRequest((*local).Limits))
 	requestKeepPrevious = newRequest(protocol.MethodKeepPrevious, protocol.NoReply((*local).KeepPrevious))

@@ -70,7 +70,7 @@ func (db *DB) WithCommit(c CommitLevel, members ...string) *DB {
 	if c == CommitQuorum && len(members) == 0 {
 		return &derived
 	}
-	goal := &commitGoal{querySlots: make(chan struct{}, maxCommitQueries), Goal: commitlevel.Goal{All: c == CommitAll}}
+	goal := &commitGoal{Goal: commitlevel.Goal{All: c == CommitAll}}
 	if c > 0 { // from CommitZones or CommitRegions
 		goal.Zones = int(c) & zoneMask
 		goal.Regions = int(c) >> regionShift
@@ -115,13 +115,7 @@ func (e *CommitError) Error() string {
 type commitGoal struct {
 	commitlevel.Goal
 	invalid error // if set, the arguments were invalid, and each write fails with this error
-	// querySlots is a semaphore that limits concurrent replication queries. Each query is a long
-	// poll, and a client's connection initially allows only 64 requests in flight.
-	querySlots chan struct{}
 }
-
-// maxCommitQueries is the capacity of commitGoal.querySlots.
-const maxCommitQueries = 16
 
 // writeWithCommit applies a write, and waits until the replicas that [DB.WithCommit] requires have
 // applied it too.
@@ -211,13 +205,7 @@ func (db *DB) awaitCommitLevel(ctx context.Context, version uint64, needed []str
 // query asks the node which required members have not applied a version. The node waits up to the
 // duration wait for them. With version 0, query asks which required members are unreachable.
 func (g *commitGoal) query(ctx context.Context, b backend, version uint64, wait time.Duration) (commitlevel.Reply, error) {
-	select {
-	case g.querySlots <- struct{}{}:
-		defer func() { <-g.querySlots }()
-	case <-ctx.Done():
-		return commitlevel.Reply{}, contextError(ctx)
-	}
-	return requestReached.send(ctx, b, commitlevel.Request{Goal: g.Goal, Version: version, Wait: wait})
+	return b.Reached(ctx, commitlevel.Request{Goal: g.Goal, Version: version, Wait: wait})
 }
 
 // stillMissing returns the members that both the earlier and the latest reply report as missing. If

@@ -119,6 +119,22 @@ func (tr *Transaction) Get(key []byte, ro *opt.ReadOptions) ([]byte, error) {
 	return value, tr.db.wrap(tr.db.ctx, "get in transaction", err)
 }
 
+// GetMany returns the values of keys as the transaction sees them, in the order of the keys. An
+// absent key gives nil; an empty value does not. Each key joins the read set, as with Get. If one key
+// cannot be read, GetMany returns only that error. The caller owns the values.
+//
+// A client needs one round trip for each 4,096 keys, 60 KiB of keys or 1 MiB of values. With nodes
+// before version 0.14.0, it sends concurrent gets instead.
+func (tr *Transaction) GetMany(keys ...[]byte) ([][]byte, error) {
+	defer runtime.KeepAlive(tr)
+	names := make([][]byte, len(keys))
+	for i, key := range keys {
+		names[i] = tr.space.Name(key)
+	}
+	values, err := tr.txn.GetMany(names)
+	return values, tr.db.wrap(tr.db.ctx, "get many", err)
+}
+
 // Has reports whether key exists in the transaction.
 func (tr *Transaction) Has(key []byte, ro *opt.ReadOptions) (bool, error) {
 	defer runtime.KeepAlive(tr)
@@ -135,6 +151,11 @@ func (tr *Transaction) Has(key []byte, ro *opt.ReadOptions) (bool, error) {
 // goleveldb, it stays valid after Commit or Discard.
 func (tr *Transaction) NewIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Iterator {
 	return tr.wrapIterator(tr.txn.NewIterator(tr.space.Range(slice), ro))
+}
+
+// NewKeyIterator is like [Transaction.NewIterator], but returns keys only; see [Tx.NewKeyIterator].
+func (tr *Transaction) NewKeyIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Iterator {
+	return tr.wrapIterator(tr.txn.NewKeyIterator(tr.space.Range(slice), ro)).withoutValues()
 }
 
 // wrapIterator adapts an iterator of tr.txn to the transaction's key space.
@@ -243,6 +264,9 @@ type Tx struct {
 // Get returns the value of key, or leveldb.ErrNotFound. The caller owns the value.
 func (tx *Tx) Get(key []byte) ([]byte, error) { return tx.tr.Get(key, nil) }
 
+// GetMany returns the values of several keys; see [Transaction.GetMany].
+func (tx *Tx) GetMany(keys ...[]byte) ([][]byte, error) { return tx.tr.GetMany(keys...) }
+
 // Has reports whether key exists.
 func (tx *Tx) Has(key []byte) (bool, error) { return tx.tr.Has(key, nil) }
 
@@ -255,7 +279,7 @@ func (tx *Tx) NewIterator(slice *util.Range) iterator.Iterator { return tx.tr.Ne
 // NewKeyIterator is like [Tx.NewIterator], but returns keys only; see [DB.NewKeyIterator]. The read
 // set is the same, so a change to the value of a visited key is a conflict too.
 func (tx *Tx) NewKeyIterator(slice *util.Range) iterator.Iterator {
-	return tx.tr.wrapIterator(tx.tr.txn.NewKeyIterator(tx.tr.space.Range(slice))).withoutValues()
+	return tx.tr.NewKeyIterator(slice, nil)
 }
 
 // Put sets the value of key. In a [DB.View] the error is leveldb.ErrReadOnly.
@@ -303,8 +327,9 @@ func (tx *Tx) Delete(key []byte) error {
 // the keys when reading, or write events with [DB.Append] and let one process count them.
 //
 // The queue does not guarantee fairness; docs/internals/failures.md lists the exceptions. A
-// transaction that only reads the key queues after its second conflict. A call that is still queued
-// when a tenth of its time is left makes one attempt out of turn.
+// transaction that only reads the key queues after its second conflict. So do all transactions
+// while their retries only read it, as with a timestamp that is renewed when it is old. A call that
+// is still queued when a tenth of its time is left makes one attempt out of turn.
 //
 // A client can have 1,024 open snapshots, iterators and transactions. At that limit, Update waits
 // for a free slot. It fails if no slot is freed for [DialOptions.RequestTimeout].

@@ -259,8 +259,10 @@ type Limits struct {
 	MaxKeySize, MaxValueSize, MaxBatchSize int
 
 	// MaxReadSet is the maximum size in bytes of the read set of a transaction that writes. Each
-	// key read, and each bound of a range scanned, counts as its length plus 16. A commit with a
-	// larger read set fails with [ErrTooLarge]. The conditions of a write are counted in the same
+	// key read, and each bound of a range scanned, counts as its length plus 16. The keys that a
+	// scan has moved past do not count. A commit with a larger read set fails with [ErrTooLarge].
+	//
+	// The conditions of a write are counted in the same
 	// way. Read sets and conditions also count towards MaxBatchSize. Every node validates them when
 	// it applies the write, which delays other writes. Default 1 MiB, at most 32 MiB.
 	MaxReadSet int

@@ -105,6 +105,13 @@ func (t *Table[K, V]) Get(ctx context.Context, key K) (V, error) {
 	return t.get(key, func(k []byte) ([]byte, error) { return t.db.WithContext(ctx).Get(k, nil) })
 }
 
+// GetMany returns the rows that exist, in the order of the keys, from one snapshot. A client needs
+// two round trips for a thousand small rows; see [skiff.DB.GetMany]. If a row cannot be decoded,
+// GetMany returns only its [*DecodeError].
+func (t *Table[K, V]) GetMany(ctx context.Context, keys ...K) ([]Row[K, V], error) {
+	return t.getMany(keys, func(k ...[]byte) ([][]byte, error) { return t.db.GetMany(ctx, k...) })
+}
+
 // Has reports whether key exists. It does not fetch the value.
 func (t *Table[K, V]) Has(ctx context.Context, key K) (bool, error) {
 	k, err := t.Key(key)
@@ -275,6 +282,31 @@ func (t *Table[K, V]) decodeStored(k []byte, s rowState) (zero V, _ error) {
 		return zero, nil
 	}
 	return t.decodeValue(k, []byte(s.value))
+}
+
+// getMany encodes keys, fetches their values with read, and decodes those that exist.
+func (t *Table[K, V]) getMany(keys []K, read func(...[]byte) ([][]byte, error)) (rows []Row[K, V], err error) {
+	encoded := make([][]byte, len(keys))
+	for i, key := range keys {
+		if encoded[i], err = t.Key(key); err != nil {
+			return nil, err
+		}
+	}
+	values, err := read(encoded...)
+	if err != nil {
+		return nil, err
+	}
+	for i, v := range values {
+		if v == nil {
+			continue
+		}
+		value, err := t.decodeValue(encoded[i], v)
+		if err != nil {
+			return nil, err
+		}
+		rows = append(rows, Row[K, V]{keys[i], value})
+	}
+	return rows, nil
 }
 
 // get encodes key, fetches its value with read, and decodes the value.

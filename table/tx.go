@@ -50,6 +50,14 @@ func (t Tx[K, V]) Get(key K) (zero V, _ error) {
 	return t.table.get(key, t.tx.Get)
 }
 
+// GetMany is [Table.GetMany] within the transaction. The absent keys are in its read set too.
+func (t Tx[K, V]) GetMany(keys ...K) ([]Row[K, V], error) {
+	if t.err != nil {
+		return nil, t.err
+	}
+	return t.table.getMany(keys, t.tx.GetMany)
+}
+
 // Has reports whether key exists. It does not decode the value.
 func (t Tx[K, V]) Has(key K) (bool, error) {
 	k, err := t.table.Key(key)

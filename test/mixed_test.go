@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os/exec"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -135,6 +136,17 @@ func (m *mixed) readBusily(leader int) {
 	}
 }
 
+// getMany makes a request that nodes up to 0.13.0 do not know.
+func (m *mixed) getMany() {
+	m.t.Helper()
+	db, full, empty := m.DB(0), []byte("many/full"), []byte("many/empty")
+	require.NoError(m.t, errors.Join(db.Put(full, full, nil), db.Put(empty, nil, nil)))
+	got, err := db.GetMany(testmode.Context(m.t), full, empty, []byte("many/absent"))
+	if want := [][]byte{full, {}, nil}; !reflect.DeepEqual(got, want) {
+		m.t.Errorf("got %#v, %v, want %#v", got, err, want)
+	}
+}
+
 const currentVersion = "" // selects the current version's binary
 
 // upgradeAndDowngrade upgrades nodes 0 and 1, and temporarily downgrades node 0. Node 2 keeps the
@@ -143,6 +155,7 @@ func (m *mixed) upgradeAndDowngrade() {
 	m.t.Helper()
 	m.work("with nodes of %s", m.release)
 	m.notify("with nodes of " + m.release)
+	m.getMany()
 	m.lead(2)
 	m.wipe(0, currentVersion)
 	m.work("with a node of today that follows nodes of %s", m.release)

@@ -50,8 +50,8 @@ func TestManyTabs(t *testing.T) {
 			for {
 				answer, _ := visit(t.Context(), handler, address, "/watch")
 				if body, ended := answer(); ended {
-					if !strings.Contains(body, "retry: 2000") {
-						t.Errorf("a watch ends with %q, want text with 'retry: 2000'", body)
+					if !strings.Contains(body, "retry: ") {
+						t.Errorf("a watch ends with %q, want text with 'retry: '", body)
 					}
 					return n
 				}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net/http"
 	"slices"
 	"strings"
@@ -63,7 +64,9 @@ func (q *request) askToReconnect(w http.ResponseWriter, err error) error {
 		return err
 	}
 	w.Header().Set("Content-Type", "text/event-stream")
-	fmt.Fprint(w, q.endComment(fmt.Sprintf(": %s\nretry: 2000", strings.ReplaceAll(err.Error(), "\n", " ")))) // the client may have disconnected
+	retry := time.Second + rand.N(2*time.Second) // with jitter, so that the refused clients do not return together
+	hint := fmt.Sprintf(": %s\nretry: %d", strings.ReplaceAll(err.Error(), "\n", " "), retry.Milliseconds())
+	fmt.Fprint(w, q.endComment(hint)) // the client may have disconnected
 	return nil
 }
 

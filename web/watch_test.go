@@ -82,7 +82,7 @@ func TestCommentsOfWatches(t *testing.T) {
 			if !regexp.MustCompile("^:" + end).MatchString(waiting) {
 				t.Errorf("%q, without a leader: got %q, want a comment line", accept, waiting)
 			}
-			if !regexp.MustCompile("^: too many .*\nretry: 2000" + end).MatchString(refused) {
+			if !regexp.MustCompile("^: too many .*\nretry: [12][0-9]{3}" + end).MatchString(refused) {
 				t.Errorf("%q, at the watch limit: got %q, want a refusal with a retry interval", accept, refused)
 			}
 		}

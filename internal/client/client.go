@@ -65,19 +65,20 @@ type Client struct {
 	cancel           context.CancelCauseFunc
 	peers            *rpc.Pool
 	retry            session.RetryPolicy
-	writer           *session.Writer    // for writes that are neither large nor background
-	largeWriter      *session.Writer    // for large writes, which the leader queues
-	backgroundWriter *session.Writer    // for background (low-priority) writes
-	lockCalls        protocol.LockCalls // limits the concurrent LockKey requests
-	timeout          time.Duration      // see Config.Timeout
-	pinned           bool               // see Config.Pinned
-	seeds            []string           // Config.Nodes
-	refresh          chan struct{}      // signalled to make followMembers refresh the member list
-	wg               sync.WaitGroup     // background goroutines; add to it only under mu
-	cluster          *clusterIdentity   // shared with the clients that As returns
-	openWatches      atomic.Int64       // watches share long polls if there are several
-	slots            viewSlots          // queues transactions beyond the node's limit of open views
-	pace             readPace           // finds a faster node for reads
+	writer           *session.Writer          // for writes that are neither large nor background
+	largeWriter      *session.Writer          // for large writes, which the leader queues
+	backgroundWriter *session.Writer          // for background (low-priority) writes
+	lockCalls        protocol.LockCalls       // limits the concurrent LockKey requests
+	commitQueries    *syncutil.KeyedSemaphore // limits the concurrent Reached requests
+	timeout          time.Duration            // see Config.Timeout
+	pinned           bool                     // see Config.Pinned
+	seeds            []string                 // Config.Nodes
+	refresh          chan struct{}            // signalled to make followMembers refresh the member list
+	wg               sync.WaitGroup           // background goroutines; add to it only under mu
+	cluster          *clusterIdentity         // shared with the clients that As returns
+	openWatches      atomic.Int64             // watches share long polls if there are several
+	slots            viewSlots                // queues transactions beyond the node's limit of open views
+	pace             readPace                 // finds a faster node for reads
 
 	mu             sync.Mutex
 	nodes          []string                // known addresses; the first is the current node
@@ -117,7 +118,8 @@ func New(config Config) *Client {
 		ClusterID: func() wire.ClusterID { return c.cluster.get() }, KnowsOtherNode: c.hasOtherNodes, Cause: errs.ContextError,
 		Token: config.Token, As: config.As,
 	})
-	c.lockCalls = make(protocol.LockCalls, protocol.MaxLockCalls)
+	c.commitQueries = syncutil.NewKeyedSemaphore(maxCommitQueries, commitReserve, commitReservePerGoal)
+	c.lockCalls = protocol.NewLockCalls(protocol.MaxLockCalls)
 	// Ordinary, large and low-priority writes each have a writer with its own session.
 	c.writer = c.newWriter(c.send)
 	c.largeWriter = c.newWriter(c.send)

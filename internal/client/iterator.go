@@ -191,11 +191,11 @@ func (it *iterator) scan(ctx context.Context, r util.Range, backward bool, size 
 	if err != nil {
 		return scanResult{err: err}
 	}
-	pairs, err := protocol.DecodeScan(reply)
+	page, err := protocol.DecodeScan(reply)
 	if err != nil {
 		return scanResult{err: err}
 	}
-	for _, p := range pairs { // callers strip a prefix from each key, so it must be within the range
+	for _, p := range page.Pairs { // callers strip a prefix from each key, so it must be within the range
 		if bytes.Compare(p.Key, r.Start) < 0 || r.Limit != nil && bytes.Compare(p.Key, r.Limit) >= 0 {
 			return scanResult{err: fmt.Errorf("%w: a reply has key %.100q, which is outside of the range", protocol.ErrMalformed, p.Key)}
 		}
@@ -203,7 +203,7 @@ func (it *iterator) scan(ctx context.Context, r util.Range, backward bool, size 
 	}
 	// A full page means that more pairs may follow. With keysOnly, the client cannot tell whether
 	// the page was full, because the node also counts the omitted values.
-	return scanResult{pairs: pairs, more: size <= 0 || it.keysOnly}
+	return scanResult{pairs: page.Pairs, more: !page.End && (size <= 0 || it.keysOnly)}
 }
 
 // First moves to the first pair of the range. It fetches a page unless the current page has it.

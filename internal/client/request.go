@@ -80,6 +80,9 @@ func (c *Client) callNode(ctx context.Context, node string, method byte, payload
 			return nil, err
 		}
 		c.setLastUsed(node)
+		if method == protocol.MethodLockKey || method == protocol.MethodReached {
+			conn.GrowWindow() // these mostly wait, and would fill the window of the slow start
+		}
 		reply, closed, err := c.peers.CallOn(ctx, conn, node, method, protocol.WithDeadline(ctx, payload))
 		if !closed || redialled {
 			return reply, err

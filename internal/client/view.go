@@ -9,9 +9,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/util"
 	"github.com/vmihailenco/msgpack/v5"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
@@ -155,6 +157,47 @@ func (v *View) withID(tail []byte) []byte {
 // Get returns the value and the version of a key.
 func (v *View) Get(ctx context.Context, key []byte, _ *opt.ReadOptions) ([]byte, uint64, error) {
 	return protocol.DecodeVersioned(v.call(ctx, protocol.MethodViewGet, v.withID(key)))
+}
+
+// GetMany reads keys with one request for each page of values.
+func (v *View) GetMany(ctx context.Context, keys [][]byte) ([]txn.Versioned, error) {
+	found := make([]txn.Versioned, 0, len(keys))
+	for len(found) < len(keys) {
+		reply, err := v.call(ctx, protocol.MethodViewGetMany, v.withID(protocol.EncodeKeys(keys[len(found):])))
+		if protocol.IsUnknown(err, protocol.MethodViewGetMany) {
+			return v.getConcurrently(ctx, keys)
+		} else if err != nil {
+			return nil, err
+		}
+		page, err := protocol.DecodeScan(reply)
+		pairs := page.Pairs
+		if err != nil || len(pairs) == 0 || len(pairs) > len(keys)-len(found) {
+			return nil, protocol.ErrMalformed
+		}
+		for _, p := range pairs { // a value that the caller keeps must not keep the page alive
+			found = append(found, txn.Versioned{Value: append([]byte{}, p.Value...), Version: p.Version})
+		}
+	}
+	return found, nil
+}
+
+// getConcurrently is GetMany for nodes before version 0.14.0.
+func (v *View) getConcurrently(ctx context.Context, keys [][]byte) ([]txn.Versioned, error) {
+	const maxGets = rpc.MaxRequests / 8
+	found := make([]txn.Versioned, len(keys))
+	gets, failed := errgroup.WithContext(context.Background()) // each get reports the end of ctx
+	gets.SetLimit(maxGets)
+	for i := 0; i < len(keys) && failed.Err() == nil; i++ {
+		gets.Go(func() error {
+			value, version, err := v.Get(ctx, keys[i], nil)
+			if err == leveldb.ErrNotFound {
+				return nil
+			}
+			found[i] = txn.Versioned{Value: value, Version: version}
+			return err
+		})
+	}
+	return found, gets.Wait()
 }
 
 // Has reports whether a key exists.

@@ -52,10 +52,22 @@ func (w *Watch) Begin(ctx context.Context, after feed.Position, atLatest bool) (
 	w.request.Now = atLatest
 	w.request.Begin = true
 	reply, err := w.callWithFailover(ctx)
+	for try := 0; try < maxCloseWaits && w.client.countsClosedWatches(err) && w.client.retry.Pause(ctx, try, nil) == nil; try++ {
+		reply, err = w.callWithFailover(ctx)
+	}
 	// Later requests continue from w.position.
 	w.request.Now = false
 	w.request.Begin = false
 	return w.advance(reply.Position()), err
+}
+
+// maxCloseWaits limits the retries of a watch that waits for closed watches to free their slots.
+const maxCloseWaits = 8
+
+// countsClosedWatches reports whether a node has refused a watch although this client is within the
+// limit. Watches close in the background, so a new one can overtake the close of its predecessor.
+func (c *Client) countsClosedWatches(err error) bool {
+	return err != nil && c.openWatches.Load() <= protocol.MaxWatches && err.Error() == protocol.TooManyWatches(errs.ErrRejected).Error()
 }
 
 // advance records that the client has all changes up to p.Index, and returns the watch's position.

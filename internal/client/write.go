@@ -7,7 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
+	"github.com/skiffdb/skiff/internal/kv/commitlevel"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/rpc"
@@ -123,7 +125,7 @@ func (c *Client) handleWriteFailure(target string, err error) error {
 // ID. Transactions that conflict on a key use the lock to retry one at a time, see package
 // keyqueue.
 func (c *Client) LockKey(ctx context.Context, key []byte) (uint64, error) {
-	return c.lockCalls.Take(ctx, func() (uint64, error) {
+	return c.lockCalls.Take(ctx, key, func() (uint64, error) {
 		return protocol.DecodeLockID(c.callNode(ctx, c.Node(), protocol.MethodLockKey, key))
 	})
 }
@@ -131,4 +133,19 @@ func (c *Client) LockKey(ctx context.Context, key []byte) (uint64, error) {
 // UnlockKey releases a retry lock. It ignores errors, because the lock also expires.
 func (c *Client) UnlockKey(ctx context.Context, id uint64) {
 	_, _ = c.callNode(ctx, c.Node(), protocol.MethodUnlockKey, protocol.EncodeLockID(id))
+}
+
+// The limits of a client's concurrent queries for commit levels. The reserve keeps the queries that
+// wait for one slow member from delaying those with other goals.
+//
+// These 320 requests, 320 for retry locks and 256 for watches leave about 100 of rpc.MaxRequests to
+// all others.
+const maxCommitQueries, commitReserve, commitReservePerGoal = 256, 64, 16
+
+// Reached asks whether a write has reached a commit level. The node waits up to r.Wait for that.
+func (c *Client) Reached(ctx context.Context, r commitlevel.Request) (reply commitlevel.Reply, err error) {
+	if !c.commitQueries.Do(ctx, fmt.Sprint(r.Goal), func() { err = c.Ask(ctx, protocol.MethodReached, r, &reply) }) {
+		err = errs.ContextError(ctx)
+	}
+	return reply, err
 }

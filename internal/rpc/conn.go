@@ -48,7 +48,7 @@ func NewConn(c net.Conn, window int, cause func(context.Context) error) *Conn {
 		Conn: wire.NewConn(c, wire.Config{}), cause: cause, slots: make(chan struct{}, MaxRequests),
 		closedSlots: MaxRequests - window, idleSince: time.Now(),
 	}
-	for range conn.closedSlots { // placeholders that keep the window small; growWindow removes them
+	for range conn.closedSlots { // placeholders that keep the window small; GrowWindow removes them
 		conn.slots <- struct{}{}
 	}
 	return conn
@@ -67,7 +67,7 @@ func (c *Conn) Call(ctx context.Context, method byte, payload []byte) ([]byte, e
 	defer func() { <-c.slots }()
 	reply, err := c.Conn.Call(ctx, method, payload)
 	if err == nil || Answered(err) {
-		c.growWindow()
+		c.GrowWindow()
 	}
 	canceled := ctx.Err() != nil && errors.Is(err, ctx.Err())
 	if !canceled {
@@ -128,16 +128,16 @@ func (c *Conn) acquireSlot(ctx context.Context) error {
 		case c.slots <- struct{}{}:
 			return nil
 		case <-overdue.C:
-			c.growWindow()
+			c.GrowWindow()
 		case <-ctx.Done():
 			return c.cause(ctx)
 		}
 	}
 }
 
-// growWindow allows one more request in flight, up to MaxRequests. A slot that slow start has not
-// opened yet is a placeholder in the semaphore c.slots, so growWindow removes one placeholder.
-func (c *Conn) growWindow() {
+// GrowWindow allows one more request in flight, up to MaxRequests. A slot that slow start has not
+// opened yet is a placeholder in the semaphore c.slots, so GrowWindow removes one placeholder.
+func (c *Conn) GrowWindow() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closedSlots > 0 {

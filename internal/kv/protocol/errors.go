@@ -117,3 +117,12 @@ func IsLevelDB(err error) bool {
 	}
 	return false
 }
+
+// MaxWatches is the maximum number of watches per connection.
+const MaxWatches = 256
+
+// TooManyWatches returns the error for a watch beyond MaxWatches, which matches kind. Clients compare
+// its text.
+func TooManyWatches(kind error) error {
+	return fmt.Errorf("%w: a client can have %d watches on one connection", kind, MaxWatches)
+}

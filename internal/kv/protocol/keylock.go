@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
 // Transactions that conflict on the same key, or on the first key of the same range, retry one at a
@@ -14,9 +15,16 @@ import (
 
 // LockCalls is a semaphore for a node's or client's MethodLockKey requests, so that they cannot
 // block its other requests. Further requests wait in FIFO order.
-type LockCalls chan struct{}
+type LockCalls struct{ slots *syncutil.KeyedSemaphore }
 
-// Limits of concurrent MethodLockKey requests.
+// NewLockCalls returns a semaphore with n slots, and a reserve. The waiters for one hot key can fill
+// the n slots, and free only one per commit.
+func NewLockCalls(n int) LockCalls {
+	const reserve, reservePerKey = 64, 4
+	return LockCalls{syncutil.NewKeyedSemaphore(n, reserve, reservePerKey)}
+}
+
+// Limits of concurrent MethodLockKey requests, without the reserve.
 const (
 	MaxLockCalls        = 256              // sent by one node or client
 	MaxLockCallsPerConn = MaxLockCalls / 8 // served for one client connection
@@ -24,14 +32,11 @@ const (
 
 // Take acquires a slot of the semaphore, calls wait, and releases the slot. wait blocks until the
 // advisory key lock is granted, and returns the ID of that lock.
-func (c LockCalls) Take(ctx context.Context, wait func() (id uint64, err error)) (id uint64, err error) {
-	select {
-	case c <- struct{}{}:
-		defer func() { <-c }()
-	case <-ctx.Done():
+func (c LockCalls) Take(ctx context.Context, key []byte, wait func() (id uint64, err error)) (id uint64, err error) {
+	if !c.slots.Do(ctx, string(key), func() { id, err = wait() }) {
 		return 0, errs.ContextError(ctx)
 	}
-	return wait()
+	return id, err
 }
 
 // EncodeLockID encodes the ID that MethodLockKey returns.

@@ -34,7 +34,12 @@ type ScanRequest struct {
 
 // ScanReply holds the pairs in iteration order. [ScanWriter] encodes it, and [DecodeScan] decodes
 // it.
-type ScanReply struct{ Pairs []Pair }
+type ScanReply struct {
+	Pairs []Pair
+	// End means that the range has no further pairs. Nodes set it since version 0.14.0, and only for
+	// KeysOnly. Otherwise the client can tell by the page's size.
+	End bool `msgpack:",omitempty"`
+}
 
 // Pair is a key with its value and version.
 type Pair struct {

@@ -72,4 +72,5 @@ const (
 	MethodBackup       byte = 53 // view id, stored key → backup.Piece after it
 	MethodCheckToken   byte = 59 // hash of an access token, from version 0.7.0 on
 	MethodPoll         byte = 65 // PollRequest → PollReply, a long poll for many watches; see WatchReply.Shared
+	MethodViewGetMany  byte = 68 // view id, keys as in EncodeKeys → ScanReply for the first of them; since version 0.14.0
 )

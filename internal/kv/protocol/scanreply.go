@@ -19,6 +19,9 @@ import (
 // length follows in four bytes.
 var scanReplyHeader = []byte{msgpcode.FixedMapLow | 1, msgpcode.FixedStrLow | 5, 'P', 'a', 'i', 'r', 's', msgpcode.Array32}
 
+// scanReplyEnd is the field End with the value true. It follows the pairs.
+var scanReplyEnd = []byte{msgpcode.FixedStrLow | 3, 'E', 'n', 'd', msgpcode.True}
+
 // ScanWriter encodes a ScanReply.
 type ScanWriter struct {
 	encoded []byte
@@ -59,6 +62,12 @@ func (w *ScanWriter) Add(key, value []byte, version uint64) {
 	w.encoded = binary.BigEndian.AppendUint64(append(w.encoded, msgpcode.Uint64), version)
 }
 
+// End sets [ScanReply.End]. No pairs can be added afterwards.
+func (w *ScanWriter) End() {
+	w.encoded[0] = msgpcode.FixedMapLow | 2
+	w.encoded = append(w.encoded, scanReplyEnd...)
+}
+
 // Pairs returns how many pairs were added.
 func (w *ScanWriter) Pairs() int { return int(w.pairs) }
 
@@ -96,21 +105,26 @@ func appendBytes(buf, b []byte) []byte {
 	return append(buf, b...)
 }
 
-// DecodeScan returns the pairs of a ScanReply. Their keys and values may alias b.
-func DecodeScan(b []byte) ([]Pair, error) {
-	if pairs, ok := cutPairs(b); ok {
-		return pairs, nil
+// DecodeScan decodes a ScanReply. Its keys and values may alias b.
+func DecodeScan(b []byte) (ScanReply, error) {
+	fields, known := bytes.CutPrefix(b, scanReplyHeader[:1])
+	end := len(b) > 0 && b[0] == msgpcode.FixedMapLow|2
+	if end {
+		fields, known = bytes.CutSuffix(b[1:], scanReplyEnd)
+	}
+	if pairs, ok := cutPairs(fields); known && ok {
+		return ScanReply{Pairs: pairs, End: end}, nil
 	}
 	var reply ScanReply // encoded by another version, or malformed
 	err := msgpackutil.Unmarshal(b, &reply)
-	return reply.Pairs, err
+	return reply, err
 }
 
-// cutPairs is the fast path for decoding a ScanReply. It accepts only the msgpack that [ScanWriter]
+// cutPairs is the fast path for the field Pairs. It accepts only the msgpack that [ScanWriter]
 // produces: a fixed header, the number of pairs in 4 bytes, and an array of key, value and version
 // per pair. It returns false for any other encoding.
 func cutPairs(b []byte) ([]Pair, bool) {
-	rest, ok := bytes.CutPrefix(b, scanReplyHeader)
+	rest, ok := bytes.CutPrefix(b, scanReplyHeader[1:])
 	if !ok || len(rest) < 4 {
 		return nil, false
 	}

@@ -36,13 +36,13 @@ func TestScanReplyIsMsgpack(t *testing.T) {
 			t.Errorf("msgpack reads %d of %d pairs, error %v", len(old.Pairs), len(pairs), err)
 		}
 		for name, reply := range map[string]any{
-			"this version's":    ScanReply{pairs},
+			"this version's":    ScanReply{Pairs: pairs},
 			"a later version's": map[string]any{"New": []int{1, 2}, "Pairs": pairs},
 		} {
 			b, err := msgpack.Marshal(reply)
 			require.NoError(t, err)
-			if got, err := DecodeScan(b); err != nil || !reflect.DeepEqual(got, pairs) {
-				t.Errorf("%d of %d pairs of %s reply are read, error %v", len(got), len(pairs), name, err)
+			if got, err := DecodeScan(b); err != nil || !reflect.DeepEqual(got.Pairs, pairs) {
+				t.Errorf("%d of %d pairs of %s reply are read, error %v", len(got.Pairs), len(pairs), name, err)
 			}
 		}
 	}
@@ -61,6 +61,10 @@ func TestScanReplyFits(t *testing.T) {
 
 // DecodeScan accepts and rejects the same inputs as msgpack, with the same results.
 func FuzzDecodeScan(f *testing.F) {
+	last := NewScanWriter(0)
+	last.Add([]byte("k"), nil, 1)
+	last.End()
+	f.Add(last.Bytes())
 	f.Add(written(nil))
 	f.Add(written(samplePairs[:2]))
 	f.Add(written(samplePairs[3:]))
@@ -73,7 +77,7 @@ func FuzzDecodeScan(f *testing.F) {
 		if (err == nil) != (refused == nil) {
 			t.Fatalf("%x: error %v, want %v", b, err, refused)
 		}
-		if err == nil && !bytes.Equal(written(got), written(want.Pairs)) {
+		if err == nil && (got.End != want.End || !bytes.Equal(written(got.Pairs), written(want.Pairs))) {
 			t.Errorf("%x: %v, want %v", b, got, want.Pairs)
 		}
 	})

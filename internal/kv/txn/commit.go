@@ -90,7 +90,7 @@ func (t *Transaction) revalidateRanges(ctx context.Context) ([]command.Condition
 	}
 	defer v.Release()
 	same, err := t.reads.unchangedIn(func(r *util.Range) VersionedIterator {
-		return v.Iterator(func() context.Context { return ctx }, r, nil)
+		return v.Keys(func() context.Context { return ctx }, r, nil)
 	})
 	if err != nil {
 		return nil, errs.WithCause(errs.ErrNotApplied, err)

@@ -9,7 +9,7 @@
 // Invariants:
 //   - The read set contains each key that was read from the view, with its version. Keys that were
 //     found absent have version 0. Reading a key that the transaction itself has written does not
-//     count.
+//     count. For the keys that an iterator has moved past, it keeps only their number.
 //   - The read set contains each interval that an iterator has moved across. A move covers the keys
 //     between its old and its new position, or up to the bound of the iterator's range if there is
 //     no further key. So a key that another transaction inserts there (a phantom) is a conflict. An

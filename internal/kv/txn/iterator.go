@@ -10,6 +10,9 @@ import (
 // txIterator iterates over a transaction's view. Each move adds the interval between the old and
 // the new position to the read set. An iterator that never moved has read nothing.
 //
+// The caller must not call Next after the last key, or Prev before the first; the overlay's iterator
+// never does. That would record an interval without counting its keys, and could hide a deletion.
+//
 // It is not safe for concurrent use, except for releaseBase.
 type txIterator struct {
 	util.BasicReleaser

@@ -95,6 +95,10 @@ func (v soloView) Iterator(_ func() context.Context, r *util.Range, ro *opt.Read
 	return v.NewIterator(r, ro)
 }
 
+func (v soloView) GetMany(ctx context.Context, keys [][]byte) ([]Versioned, error) {
+	return GetEach(ctx, v, keys)
+}
+
 func (v soloView) Keys(ctx func() context.Context, r *util.Range, ro *opt.ReadOptions) VersionedIterator {
 	return v.Iterator(ctx, r, ro)
 }

@@ -12,11 +12,13 @@ import (
 )
 
 // readSet records a transaction's reads from its view: keys with their versions, and scanned
-// intervals. Every key that exists in an interval is also recorded in versions.
+// intervals. Every key that exists in an interval is either in versions, or counted in passed.
 type readSet struct {
 	limit, size int // in bytes; beyond the limit, nothing is recorded
 	versions    map[string]uint64
 	intervals   []interval // ascending; they neither overlap nor touch
+	passed      int        // keys that a scan has moved past; their interval stands for them
+	newest      uint64     // the greatest version read
 }
 
 // interval is the half-open key range [lo, hi).
@@ -30,7 +32,7 @@ func (s *readSet) tooLarge() bool { return s.size > s.limit }
 
 // addKey records a key and its version, 0 meaning that it does not exist.
 func (s *readSet) addKey(key string, version uint64) {
-	if _, known := s.versions[key]; known || s.tooLarge() {
+	if s.tooLarge() || s.has(key) {
 		return
 	}
 	s.grow(len(key) + session.ReadOverhead)
@@ -41,13 +43,19 @@ func (s *readSet) addKey(key string, version uint64) {
 		s.versions = map[string]uint64{}
 	}
 	s.versions[key] = version
+	s.newest = max(s.newest, version)
 }
 
 // addInterval records that span was scanned, and merges it with adjacent intervals. The caller
-// records the keys in span separately, before or after this call.
+// has recorded the keys in span before. One move of an iterator covers at most one, at span.lo.
 func (s *readSet) addInterval(span interval) {
 	if s.tooLarge() || span.lo >= span.hi {
 		return
+	}
+	if s.versions[span.lo] != 0 {
+		delete(s.versions, span.lo)
+		s.size -= len(span.lo) + session.ReadOverhead
+		s.passed++
 	}
 	// s.intervals[i:j] overlap or touch span.
 	i := sort.Search(len(s.intervals), func(i int) bool { return s.intervals[i].hi >= span.lo })
@@ -94,7 +102,7 @@ func (s *readSet) conditions(version uint64) []command.Condition {
 		}
 	}
 	for _, span := range s.intervals {
-		before, _, after := span.split(keys)
+		before, after := span.split(keys)
 		addKeyConditions(before)
 		cs = append(cs, command.Condition{Kind: command.CondRange, Key: []byte(span.lo), Limit: []byte(span.hi), Version: version})
 		keys = after
@@ -103,45 +111,45 @@ func (s *readSet) conditions(version uint64) []command.Condition {
 	return cs
 }
 
-// split divides sorted keys into the keys before, inside and after the interval.
-func (span interval) split(keys []string) (before, inside, after []string) {
+// split divides sorted keys into the keys before and after the interval.
+func (span interval) split(keys []string) (before, after []string) {
 	from, _ := slices.BinarySearch(keys, span.lo)
 	to, _ := slices.BinarySearch(keys, span.hi)
-	return keys[:from], keys[from:to], keys[to:]
+	return keys[:from], keys[to:]
 }
 
 // has reports whether key was read, or lies in a scanned interval.
 func (s *readSet) has(key string) bool {
 	_, read := s.versions[key]
-	return read || slices.ContainsFunc(s.intervals, func(span interval) bool { return span.lo <= key && key < span.hi })
+	return read || s.scanned(key)
 }
 
-// unchangedIn reports whether another snapshot has the same keys and versions in all scanned
-// intervals. iterate opens an iterator over a range of that snapshot.
+// scanned reports whether key lies in a scanned interval.
+func (s *readSet) scanned(key string) bool {
+	i := sort.Search(len(s.intervals), func(i int) bool { return s.intervals[i].hi > key })
+	return i < len(s.intervals) && s.intervals[i].lo <= key
+}
+
+// unchangedIn reports whether a later snapshot has the same keys and versions in all scanned
+// intervals. iterate opens an iterator over a range of that snapshot. A key that was written since
+// has a greater version than any that was read. If there is none, a deletion lowers the count.
 func (s *readSet) unchangedIn(iterate func(*util.Range) VersionedIterator) (bool, error) {
-	keys := slices.Sorted(maps.Keys(s.versions))
+	missing := s.passed
+	for key, version := range s.versions {
+		if version != 0 && s.scanned(key) {
+			missing++
+		}
+	}
 	for _, span := range s.intervals {
-		_, inside, after := span.split(keys)
-		keys = after
-		// Keys with version 0 were read as absent, so the iterator must not return them.
-		inside = slices.DeleteFunc(slices.Clone(inside), func(key string) bool { return s.versions[key] == 0 })
-		r := &util.Range{Start: []byte(span.lo), Limit: []byte(span.hi)}
-		if same, err := s.matchesIterator(inside, iterate(r)); !same || err != nil {
+		it := iterate(&util.Range{Start: []byte(span.lo), Limit: []byte(span.hi)})
+		for it.Next() && it.Version() <= s.newest {
+			missing--
+		}
+		written, err := it.Valid(), it.Error()
+		it.Release()
+		if written || err != nil {
 			return false, err
 		}
 	}
-	return true, nil
-}
-
-// matchesIterator reports whether an iterator returns exactly these keys, with the recorded
-// versions. It releases the iterator.
-func (s *readSet) matchesIterator(keys []string, it VersionedIterator) (bool, error) {
-	defer it.Release()
-	for it.Next() {
-		if len(keys) == 0 || keys[0] != string(it.Key()) || s.versions[keys[0]] != it.Version() {
-			return false, nil
-		}
-		keys = keys[1:]
-	}
-	return len(keys) == 0, it.Error()
+	return missing == 0, nil
 }

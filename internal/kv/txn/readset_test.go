@@ -13,6 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/skiffdb/skiff/internal/kv/session"
+	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
@@ -87,6 +88,14 @@ func TestConflictIffReadSetChanged(t *testing.T) {
 		changed := s.change(rt)
 		if s.holds(rt, tr) == seen[changed] {
 			rt.Fatalf("%q changed, seen were %v: conflict %v", changed, seen, !seen[changed])
+		}
+		// Reading the ranges again gives the same answer.
+		conditions, err := tr.revalidateRanges(t.Context())
+		if err == nil {
+			err = s.Propose(t.Context(), command.Write{Conditions: conditions})
+		}
+		if (err == nil) == seen[changed] {
+			rt.Fatalf("%q changed, seen were %v: after revalidation, got %v", changed, seen, err)
 		}
 	})
 }

@@ -29,6 +29,7 @@ type RetryLock struct {
 	expires       time.Time
 	acquireFailed bool   // the last attempt to take the lock failed
 	readConflict  string // the key of the last conflict on a key that was only read
+	writeConflict string // the key of the last conflict on a key that was changed
 }
 
 // NewRetryLock returns a RetryLock that is not held. All transactions of a database share hotKeys.
@@ -77,7 +78,7 @@ func (l *RetryLock) Release() {
 
 // SkipOnce reports whether tx, whose commit has failed with reason, should retry without the lock.
 // Transactions that only read a key do not conflict with each other, so they queue for it only
-// after their second conflict.
+// after their second conflict. So do those whose retry will probably only read it.
 //
 // Conflicts on two such keys suggest that the transactions write what the others read. Then they do
 // conflict with each other, so SkipOnce briefly makes all readers of both keys queue.
@@ -85,7 +86,14 @@ func (l *RetryLock) SkipOnce(tx *Transaction, reason error) bool {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 	var conflict *session.Conflict
-	if !errors.As(reason, &conflict) || errors.Is(conflict.Reason, errHotKey) || tx.changes(conflict.Key) {
+	if !errors.As(reason, &conflict) {
+		return false
+	}
+	changed := tx.changes(conflict.Key)
+	if changed {
+		l.writeConflict = conflict.Key
+	}
+	if errors.Is(conflict.Reason, errHotKey) || changed && !l.hotKeys.isSettling(conflict.Key) {
 		return false
 	}
 	previous := l.readConflict
@@ -99,7 +107,7 @@ func (l *RetryLock) SkipOnce(tx *Transaction, reason error) bool {
 // changes reports whether t has both read and written key, or a scanned interval that starts at
 // key. The caller holds mu.
 func (t *Transaction) changes(key string) (changed bool) {
-	if _, read := t.reads.versions[key]; read {
+	if t.reads.has(key) {
 		_, changed, _ = t.writes.Get([]byte(key))
 	}
 	for _, span := range t.reads.intervals {
@@ -115,15 +123,25 @@ func (t *Transaction) changes(key string) (changed bool) {
 // its commit would make the lock's holder fail. If the last attempt to acquire the lock failed,
 // CheckHotKeys returns nil, so that the transaction can commit without it.
 func (l *RetryLock) CheckHotKeys(tx *Transaction) error {
-	if l.Held() || l.acquireFailed {
-		return nil
-	}
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
-	if tx.writes.Empty() {
+	l.observeRetry(tx)
+	if l.Held() || l.acquireFailed || tx.writes.Empty() {
 		return nil
 	}
 	return l.hotKeys.check(tx)
+}
+
+// observeRetry records whether a retry still changes the key of its conflict. The caller holds tx.mu.
+//
+// A change after a wait in the queue proves nothing, because a timestamp can grow old meanwhile. If
+// that sent the other transactions into the queue too, the queue would sustain itself.
+func (l *RetryLock) observeRetry(tx *Transaction) {
+	if keyExists := tx.reads.versions[l.writeConflict] != 0; keyExists {
+		if changed := tx.changes(l.writeConflict); !changed || !l.Held() {
+			l.hotKeys.setSettling(l.writeConflict, !changed)
+		}
+	}
 }
 
 // HotKeys is the set of keys on which a database's transactions recently had to queue. The zero
@@ -132,6 +150,10 @@ type HotKeys struct {
 	mu      sync.Mutex
 	hot     expiringKeys
 	readers expiringKeys // while one of these is hot, transactions that only read it queue too
+
+	// settling holds the keys that a transaction changed, but only read when it retried, such as a
+	// timestamp that is renewed when it is old. One write settles all conflicts on such a key.
+	settling expiringKeys
 }
 
 const (
@@ -141,6 +163,8 @@ const (
 	// queue would sustain itself.
 	readersTTL = 500 * time.Millisecond
 	maxHotKeys = 64
+	// settlingTTL can be long, because the first immediate retry that changes the key ends it.
+	settlingTTL = 10 * time.Minute
 )
 
 // add marks a key as hot.
@@ -148,6 +172,20 @@ func (h *HotKeys) add(key string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.hot.add(key, hotKeyTTL)
+}
+
+func (h *HotKeys) isSettling(key string) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.settling.has(key)
+}
+
+func (h *HotKeys) setSettling(key string, settling bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if delete(h.settling, key); settling {
+		h.settling.add(key, settlingTTL)
+	}
 }
 
 func (h *HotKeys) queueReaders(keys ...string) {
@@ -166,7 +204,7 @@ func (h *HotKeys) check(tx *Transaction) error {
 	for key := range h.hot {
 		if !h.hot.has(key) {
 			delete(h.hot, key)
-		} else if tx.changes(key) || h.readers.has(key) && tx.reads.has(key) {
+		} else if tx.changes(key) && !h.settling.has(key) || h.readers.has(key) && tx.reads.has(key) {
 			return errs.WithCause(errs.ErrConflict, &session.Conflict{Key: key, Reason: errHotKey})
 		}
 	}

@@ -1,6 +1,7 @@
 package txn
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -21,6 +22,8 @@ var ErrReadSetTooLarge = errors.New("read set too large")
 // View is a read-only snapshot of the state at one Raft log index.
 type View interface {
 	Get(ctx context.Context, key []byte, ro *opt.ReadOptions) (value []byte, version uint64, err error)
+	// GetMany returns one result for each key.
+	GetMany(ctx context.Context, keys [][]byte) ([]Versioned, error)
 	Iterator(ctx func() context.Context, slice *util.Range, ro *opt.ReadOptions) VersionedIterator
 	// Keys is like Iterator, for a caller that needs no values. The iterator may return values
 	// anyway.
@@ -28,6 +31,26 @@ type View interface {
 	// Version returns the index of the last log entry in the view.
 	Version() (uint64, error)
 	Release()
+}
+
+// Versioned is a value and the log index that wrote it. Version 0 means that the key is absent.
+type Versioned struct {
+	Value   []byte
+	Version uint64
+}
+
+// GetEach implements View.GetMany with one Get for each key.
+func GetEach(ctx context.Context, v View, keys [][]byte) (found []Versioned, err error) {
+	found = make([]Versioned, len(keys))
+	for i, key := range keys {
+		if ctx.Err() != nil {
+			return nil, errs.ContextError(ctx)
+		}
+		if found[i].Value, found[i].Version, err = v.Get(ctx, key, nil); err != nil && err != leveldb.ErrNotFound {
+			return nil, err
+		}
+	}
+	return found, nil
 }
 
 // VersionedIterator also returns the log index that wrote the current value.
@@ -93,6 +116,36 @@ func (t *Transaction) Get(key []byte, ro *opt.ReadOptions) ([]byte, error) {
 	return value, err
 }
 
+// GetMany is like Get for several keys. The value of an absent key is nil.
+func (t *Transaction) GetMany(keys [][]byte) ([][]byte, error) {
+	values := make([][]byte, len(keys))
+	var unwritten [][]byte
+	var positions []int // of the unwritten keys in keys
+	for i, key := range keys {
+		switch value, written, err := t.ownWrite(key); {
+		case written:
+			values[i] = value
+		case err != nil:
+			return nil, err
+		default:
+			unwritten, positions = append(unwritten, key), append(positions, i)
+		}
+	}
+	found, failure := t.view.GetMany(t.db.Context(), unwritten)
+	err := t.recordRead(failure, func(r *readSet) {
+		for i, f := range found {
+			r.addKey(string(unwritten[i]), f.Version)
+			if f.Version != 0 {
+				values[positions[i]] = f.Value
+			}
+		}
+	})
+	if err = cmp.Or(err, failure); err != nil {
+		return nil, err
+	}
+	return values, nil
+}
+
 // ownWrite returns the transaction's buffered write of key. written is false if the transaction has
 // not written the key.
 func (t *Transaction) ownWrite(key []byte) (value []byte, written bool, err error) {
@@ -136,8 +189,8 @@ func (t *Transaction) NewIterator(r *util.Range, ro *opt.ReadOptions) iterator.I
 }
 
 // NewKeyIterator is like NewIterator, but its values are unspecified.
-func (t *Transaction) NewKeyIterator(r *util.Range) iterator.Iterator {
-	return t.iterate(r, func() VersionedIterator { return t.view.Keys(t.db.Context, r, nil) })
+func (t *Transaction) NewKeyIterator(r *util.Range, ro *opt.ReadOptions) iterator.Iterator {
+	return t.iterate(r, func() VersionedIterator { return t.view.Keys(t.db.Context, r, ro) })
 }
 
 // iterate implements both. open returns an iterator over the range r of t.view.

@@ -88,6 +88,11 @@ func (v *view) Get(_ context.Context, key []byte, ro *opt.ReadOptions) ([]byte, 
 	return value, version, ReadError(err)
 }
 
+// GetMany is Get for several keys.
+func (v *view) GetMany(ctx context.Context, keys [][]byte) ([]txn.Versioned, error) {
+	return txn.GetEach(ctx, v, keys)
+}
+
 // Has reports whether a key exists. Permissions are checked for all but the empty caller, which is
 // the embedding program.
 func (v *view) Has(_ context.Context, key []byte, ro *opt.ReadOptions) (bool, error) {

@@ -92,7 +92,7 @@ func New(ctx context.Context, wg *syncutil.Group, c Config) *Replica {
 	r.writers = r.newWriters()
 	r.lanes = newLanes(c.RPCTimeout, c.ClientMemory)
 	r.spaceGuard = r.newSpaceGuard(wg)
-	r.lockCalls = make(protocol.LockCalls, protocol.MaxLockCalls)
+	r.lockCalls = protocol.NewLockCalls(protocol.MaxLockCalls)
 	r.peerProgress.wg = wg
 	r.leases = r.newKeeper()
 	return r

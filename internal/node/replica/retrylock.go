@@ -18,7 +18,7 @@ func (r *Replica) LockKey(ctx context.Context, key []byte) (id uint64, err error
 		return err
 	}, func(ctx context.Context, leader string) (err error) {
 		// lockCalls limits the number of these requests, which can block for long.
-		id, err = r.lockCalls.Take(ctx, func() (uint64, error) {
+		id, err = r.lockCalls.Take(ctx, key, func() (uint64, error) {
 			return protocol.DecodeLockID(r.peers.Call(ctx, leader, protocol.MethodLockKey, key))
 		})
 		return err

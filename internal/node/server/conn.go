@@ -74,7 +74,7 @@ func (c *conn) sent(method byte, reply []byte) {
 	switch method {
 	case protocol.MethodPing:
 		return
-	case protocol.MethodGet, protocol.MethodViewGet, protocol.MethodScan,
+	case protocol.MethodGet, protocol.MethodViewGet, protocol.MethodViewGetMany, protocol.MethodScan,
 		protocol.MethodWatch, protocol.MethodPoll, protocol.MethodHash, protocol.MethodBackup:
 		c.quota.sent(len(reply)) // only these methods charge their replies to the quota
 	}
@@ -145,6 +145,8 @@ var requests = protocol.Table[*conn]{
 	protocol.MethodBackup:    withMemory((*quota).scan, (*conn).backup),
 	protocol.MethodHash:      withMemory((*quota).scan, protocol.Typed((*conn).hash)), // limits concurrent hashes
 
+	protocol.MethodViewGetMany: withMemory((*quota).scan, (*conn).getManyInView),
+
 	protocol.MethodWatch:      (*conn).watch,
 	protocol.MethodPoll:       (*conn).poll,
 	protocol.MethodCloseWatch: (*conn).closeWatch,
@@ -165,7 +167,7 @@ func withMemory(
 
 // lockKey serves MethodLockKey. It replies when the client holds the key's advisory retry lock.
 func (c *conn) lockKey(ctx context.Context, key []byte) ([]byte, error) {
-	id, err := c.lockCalls.Take(ctx, func() (uint64, error) { return c.db.LockKey(ctx, key) })
+	id, err := c.lockCalls.Take(ctx, key, func() (uint64, error) { return c.db.LockKey(ctx, key) })
 	return protocol.EncodeLockID(id), err
 }
 

@@ -5,6 +5,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/budget"
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/kv/protocol"
 )
 
 // memory limits the memory that client requests use on a node. Requests and replies have separate
@@ -36,7 +37,7 @@ const requestOverhead = 1 << 20
 // the charge.
 const (
 	watchUnitBytes = 4 << 10
-	maxWatchUnits  = 4 * maxWatches // per connection
+	maxWatchUnits  = 4 * protocol.MaxWatches // per connection
 )
 
 // newMemory returns a budget of the given number of bytes. The largest batch and the largest reply

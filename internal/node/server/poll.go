@@ -56,7 +56,7 @@ func (c *conn) poll(ctx context.Context, payload []byte) ([]byte, error) {
 	if err := msgpackutil.Unmarshal(payload, &r); err != nil {
 		return nil, fmt.Errorf("%w: %w", protocol.ErrMalformed, err)
 	}
-	if len(r.IDs) > maxWatches || len(r.IDs) != len(r.After) {
+	if len(r.IDs) > protocol.MaxWatches || len(r.IDs) != len(r.After) {
 		return nil, protocol.ErrMalformed
 	}
 	var reply protocol.PollReply
@@ -86,7 +86,7 @@ func (c *conn) poll(ctx context.Context, payload []byte) ([]byte, error) {
 // whether the worker will produce it. The watch counts as being read until the result is ready, so
 // that it cannot expire meanwhile.
 func (c *conn) resume(id, after uint64) bool {
-	if results, _ := c.sharedPoll.count(); results >= maxWatches {
+	if results, _ := c.sharedPoll.count(); results >= protocol.MaxWatches {
 		return false // the client resumes watches without collecting their results
 	}
 	e, err := c.watches.beginRead(id)

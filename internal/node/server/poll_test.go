@@ -93,9 +93,9 @@ func TestPollIsolatesWatches(t *testing.T) {
 // Replies stay within the budget for small messages, and each resumption yields one result.
 func TestPollRepliesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		poll := openWatches(t, scripted{gather: func(_ context.Context, id uint64) []feed.Commit { return commitOf(id, 3800) }}, maxWatches)
+		poll := openWatches(t, scripted{gather: func(_ context.Context, id uint64) []feed.Commit { return commitOf(id, 3800) }}, protocol.MaxWatches)
 		var all, got []uint64
-		for id := range uint64(maxWatches) {
+		for id := range uint64(protocol.MaxWatches) {
 			all = append(all, id)
 		}
 		for ids := all; len(got) < len(all); ids = nil {

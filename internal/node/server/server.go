@@ -61,9 +61,9 @@ func (s *Server) Accept(info rpc.ClientInfo) (wire.Config, rpc.Session) {
 		Server: s, secured: info.Secured, caller: caller, db: s.node.Database(caller),
 		quota:      quota,
 		views:      newRegistry(protocol.MaxViews, s.node.ViewTimeout, database.View.Release),
-		watches:    newRegistry(maxWatches, s.node.ViewTimeout, func(w *remoteWatch) { w.Close(); quota.watches.Release(w.units) }),
+		watches:    newRegistry(protocol.MaxWatches, s.node.ViewTimeout, func(w *remoteWatch) { w.Close(); quota.watches.Release(w.units) }),
 		sharedPoll: newSharedPoll(),
-		lockCalls:  make(protocol.LockCalls, protocol.MaxLockCallsPerConn),
+		lockCalls:  protocol.NewLockCalls(protocol.MaxLockCallsPerConn),
 		lastUsed:   time.Now(),
 	}
 	return wire.Config{

@@ -159,11 +159,11 @@ func TestErrorsAtTheLimits(t *testing.T) {
 		if err := openView(protocol.MaxViews); !errors.Is(err, errs.ErrRejected) || !errors.Is(err, errs.ErrViewLost) {
 			t.Errorf("a view: got %v, want ErrRejected and ErrViewLost", err)
 		}
-		for id := range uint64(maxWatches) {
+		for id := range uint64(protocol.MaxWatches) {
 			require.NoError(t, openWatch(id, true))
 		}
 		for begin, want := range map[bool]error{true: errs.ErrRejected, false: errs.ErrNotRunning} {
-			if err := openWatch(maxWatches, begin); !errors.Is(err, want) || errors.Is(err, errs.ErrViewLost) {
+			if err := openWatch(protocol.MaxWatches, begin); !errors.Is(err, want) || errors.Is(err, errs.ErrViewLost) {
 				t.Errorf("a watch with Begin = %t: got %v, want only %v", begin, err, want)
 			}
 		}
@@ -256,7 +256,7 @@ func TestWatchQuota(t *testing.T) {
 		return err
 	}
 	id, err := uint64(0), error(nil)
-	for ; err == nil && id < maxWatches; id++ {
+	for ; err == nil && id < protocol.MaxWatches; id++ {
 		err = begin(id, true)
 	}
 	if id != 4 || !errors.Is(err, errs.ErrRejected) {

@@ -89,6 +89,32 @@ func (c *conn) getInView(ctx context.Context, payload []byte) (reply []byte, err
 	return reply, err
 }
 
+// getManyInView serves MethodViewGetMany. Like a scan's page, the reply ends with the value that
+// reaches the size limit. Its pairs have no keys. An absent key has version 0.
+func (c *conn) getManyInView(ctx context.Context, payload []byte) ([]byte, error) {
+	id, encoded, err := cutID(payload)
+	if err != nil {
+		return nil, err
+	}
+	keys, err := protocol.DecodeKeys(encoded)
+	if err != nil {
+		return nil, err
+	}
+	reply := protocol.NewScanWriter(0)
+	err = c.inView(id, func(v database.View) error {
+		for i, size := 0, 0; i < len(keys) && size < protocol.MaxScanBytes && ctx.Err() == nil; i++ {
+			value, version, err := v.Get(ctx, keys[i], nil)
+			if err != nil && err != leveldb.ErrNotFound {
+				return err
+			}
+			reply.Add(nil, value, version)
+			size += protocol.ScanSize(nil, value)
+		}
+		return context.Cause(ctx)
+	})
+	return reply.Bytes(), err
+}
+
 // hasInView serves MethodViewHas: it checks for a key in a snapshot that the client has opened.
 func (c *conn) hasInView(ctx context.Context, payload []byte) (reply []byte, err error) {
 	id, key, err := cutID(payload)
@@ -159,6 +185,9 @@ func scan(ctx context.Context, v database.View, r protocol.ScanRequest) ([]byte,
 			value = nil
 		}
 		reply.Add(it.Key(), value, it.Version())
+	}
+	if r.KeysOnly && !it.Valid() {
+		reply.End()
 	}
 	return reply.Bytes(), errors.Join(it.Error(), context.Cause(ctx))
 }

@@ -17,9 +17,6 @@ import (
 	"github.com/skiffdb/skiff/internal/node/database"
 )
 
-// maxWatches is the maximum number of watches per connection.
-const maxWatches = 256
-
 // abandonedAfter is the time without a request after which a watch may be evicted for a new watch.
 // A client that fails over and returns closes its old watches late, or never.
 const abandonedAfter = time.Second
@@ -118,7 +115,7 @@ func (c *conn) openWatch(ctx context.Context, r protocol.WatchRequest) ([]byte, 
 		w.Close()
 		c.quota.watches.Release(w.units)
 		if errors.Is(err, errFull) {
-			err = fmt.Errorf("%w: a client can have %d watches on one connection", kind, maxWatches)
+			err = protocol.TooManyWatches(kind)
 		}
 		return nil, err
 	}

@@ -48,6 +48,7 @@ func TestEveryRequestNeedsPermission(t *testing.T) {
 			protocol.MethodHas:          append([]byte{byte(skiff.StaleReads)}, key...),
 			protocol.MethodOpenView:     append(number, byte(skiff.StaleReads)),
 			protocol.MethodViewGet:      nil, // needs a view
+			protocol.MethodViewGetMany:  nil,
 			protocol.MethodViewHas:      nil,
 			protocol.MethodScan:         nil,
 			protocol.MethodProperty:     []byte("leveldb.stats"),

@@ -3,6 +3,7 @@ package client_test
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -54,7 +55,7 @@ func TestScanReplyOutsideOfRange(t *testing.T) {
 }
 
 // In both directions, a client can tell from a scan's last chunk that the scan is complete, without
-// another request. That reply has the same format in all versions.
+// another request.
 func TestScanEndsWithItsLastPair(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -66,7 +67,7 @@ func TestScanEndsWithItsLastPair(t *testing.T) {
 				reply, err := serve(ctx, method, payload)
 				if method == protocol.MethodScan {
 					requests.Add(1)
-					if pairs, err := protocol.DecodeScan(reply); err == nil && len(pairs) == 0 {
+					if page, err := protocol.DecodeScan(reply); err == nil && len(page.Pairs) == 0 {
 						empty.Add(1)
 					}
 				}
@@ -83,12 +84,16 @@ func TestScanEndsWithItsLastPair(t *testing.T) {
 				batch.Put(fmt.Appendf(nil, "%05d", i), make([]byte, 100))
 			}
 			require.NoError(t, db.Write(&batch, nil))
-			for name, backward := range map[string]bool{"forward": false, "backward": true} {
+			for _, name := range []string{"forward", "backward", "keys forward", "keys backward"} {
 				requests.Store(0)
 				empty.Store(0)
-				it := db.NewIterator(nil, nil)
+				open := db.NewIterator
+				if strings.HasPrefix(name, "keys") {
+					open = db.NewKeyIterator
+				}
+				it := open(nil, nil)
 				start, step := it.First, it.Next
-				if backward {
+				if strings.HasSuffix(name, "backward") {
 					start, step = it.Last, it.Prev
 				}
 				found := 0

@@ -26,10 +26,10 @@ var readSets = []struct {
 	{"at the limit, of keys", readKeys("a/0", "a/1", "a/2", "a/3", "absent 8"), true},
 	{"above the limit, of keys", readKeys("a/0", "a/1", "a/2", "a/3", "absent  9"), false},
 	{"one key, many times", readKeys(strings.Split(strings.Repeat("a/0 ", 100), " ")...), true},
-	{"at the limit, of a range", readRange("a/", "a/2000000"), true}, // the range has 3 keys
-	{"above the limit, of a range", readRange("a/", "a/20000000"), false},
+	{"at the limit, of a range", readRange("a/", "a/2"+strings.Repeat("0", 63)), true}, // only its bounds count
+	{"above the limit, of a range", readRange("a/", "a/2"+strings.Repeat("0", 64)), false},
 	{"one range, many times", clustertest.InOrder(readRange("a/0", "a/3"), readRange("a/0", "a/3"), readRange("a/1", "a/2")), true},
-	{"all", readRange("", "z"), false},
+	{"all", readRange("", "z"), true},
 }
 
 func readKeys(keys ...string) func(*skiff.Tx) error {
