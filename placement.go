@@ -116,6 +116,12 @@ func (p Placement) isZero() bool {
 	return p.Voters == 0 && p.Survive == "" && len(p.Prefer) == 0 && p.ReplaceAfter == 0 && p.RemoveAfter == 0
 }
 
+func (p Placement) withDefaults() Placement {
+	setDefault(&p.Survive, SurviveNode)
+	setDefault(&p.ReplaceAfter, 10*time.Second)
+	return p
+}
+
 // batch returns the write that stores p with its defaults, or an *OptionError.
 func (p Placement) batch() (*leveldb.Batch, error) {
 	batch := new(leveldb.Batch)
@@ -124,8 +130,7 @@ func (p Placement) batch() (*leveldb.Batch, error) {
 		batch.Delete([]byte(placementKey))
 		return batch, nil
 	}
-	setDefault(&p.Survive, SurviveNode)
-	setDefault(&p.ReplaceAfter, 10*time.Second)
+	p = p.withDefaults()
 	if err := placement.Policy(p).Check(); err != nil {
 		return nil, &OptionError{"Placement", err.Error()}
 	}
@@ -151,6 +156,7 @@ func (n *Node) storeInitialPlacement() {
 		return err == nil
 	}
 	ctx, db := n.life.Context, n.DB().Extension(placementExtension)
+	defer n.warnIfPlacementIgnored(ctx)
 	for ctx.Err() == nil && !exists(placementKey) && !exists(placementSetKey) {
 		leaderChanged := n.replica.LeaderChanged()
 		if n.raft.IsLeader() {
@@ -170,6 +176,25 @@ func (n *Node) storeInitialPlacement() {
 		case <-ctx.Done():
 		}
 	}
+}
+
+// warnIfPlacementIgnored warns if the cluster's policy differs from Options.Placement.
+func (n *Node) warnIfPlacementIgnored(ctx context.Context) {
+	if n.WaitReady(ctx) != nil {
+		return
+	}
+	wanted := n.options.Placement.withDefaults().flags()
+	if stored, err := n.DB().Cluster().Placement(ctx); err == nil && stored.flags() != wanted {
+		n.logger.Warn("ignoring this node's placement policy, which is only for a cluster that never had one",
+			"to_apply_it", "skiff placement set "+wanted)
+	}
+}
+
+// flags returns the arguments with which "skiff placement set" stores p.
+func (p Placement) flags() string {
+	prefer := strings.ReplaceAll(strings.Join(p.Prefer, ","), "'", `'\''`)
+	return fmt.Sprintf("--voters %d --survive %s --prefer '%s' --replace-after %v --remove-after %v",
+		p.Voters, p.Survive, prefer, p.ReplaceAfter, p.RemoveAfter)
 }
 
 // Placement returns the cluster's placement policy, or the zero value if no policy is set.

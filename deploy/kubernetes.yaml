@@ -85,6 +85,7 @@ spec:
             - --expect=3
             - --join=dns:skiff:9490
             - --http=0.0.0.0:9491
+            - --trailing-time=2h
           env:
             - name: POD
               valueFrom:

@@ -385,7 +385,12 @@ skiff put user/1 Ada --node 127.0.0.1:9490
 		script := `skiff serve 127.0.0.1:9490 --dir old 2>>log &
 await 1 ready
 skiff put user/1 Ada --node 127.0.0.1:9490
-` + backup[0] + "skiff del user/1 --node 127.0.0.1:9490\n" + strings.Join(backup[1:4], "") + "skiff get user/1 --node 127.0.0.1:9490\n"
+` + backup[0] + `export SKIFF_NODES=127.0.0.1:9490
+skiff del user/1
+` + backup[1] + backup[2] + `skiff put user/1 wrong
+mistake=$(skiff undo cluster.skiff | awk 'END { print $1 }')
+` + backup[3] + "echo yes | {\n" + backup[4] + "}\n" + backup[5] + "skiff get user/1\n"
+		script = strings.NewReplacer("5120", "$mistake", "5127", "$mistake").Replace(script)
 		script = strings.NewReplacer("restored &\n", "restored 2>>log &\nawait 1 ready\n", "10.0.0.1:9490", "127.0.0.1:9490").Replace(script)
 		if out := runReadme(t, dir, script); !strings.HasSuffix(strings.TrimSpace(string(out)), "\nAda") {
 			t.Errorf("%s", out)

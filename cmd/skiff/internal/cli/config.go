@@ -55,6 +55,7 @@ func ApplySettings(cmd *cobra.Command, getenv func(string) string) error {
 	if err != nil && !isMetaCommand(cmd) {
 		return err
 	}
+	var overriding []string
 	for _, s := range []struct{ flag, variable, inFile string }{
 		{"node", "SKIFF_NODES", strings.Join(file.Nodes, ",")},
 		{"timeout", "SKIFF_TIMEOUT", file.Timeout},
@@ -73,6 +74,8 @@ func ApplySettings(cmd *cobra.Command, getenv func(string) string) error {
 		value, source := getenv(s.variable), s.variable
 		if value == "" {
 			value, source = s.inFile, "config "+path
+		} else if isInFile := s.inFile != "" && s.inFile != "false"; isInFile && value != s.inFile {
+			overriding = append(overriding, s.variable+"="+value)
 		}
 		if value == "" {
 			continue
@@ -80,6 +83,9 @@ func ApplySettings(cmd *cobra.Command, getenv func(string) string) error {
 		if err := f.Value.Set(value); err != nil {
 			return Usagef("%s: %s %q: %w", source, s.flag, value, err)
 		}
+	}
+	if len(overriding) > 0 && cmd.Flag("config").Changed {
+		warnOfSetting(cmd.ErrOrStderr(), cmd, "the environment overrides %s: %s", path, strings.Join(overriding, " "))
 	}
 	return nil
 }

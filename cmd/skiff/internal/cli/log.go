@@ -35,6 +35,7 @@ func AddLogFormat(cmd *cobra.Command) {
 func (e *Env) StartLog(cmd *cobra.Command) {
 	if f := cmd.Flag("log-format"); f != nil && f.Value.String() == "json" && !e.logsJSON {
 		e.logsJSON, e.Stderr = true, jsonLog{surviveClosedPipe(e.Stderr)}
+		cmd.SetErr(e.Stderr)
 	}
 	for _, warning := range e.flagWarnings {
 		fmt.Fprintln(e.Stderr, "warning:", warning)

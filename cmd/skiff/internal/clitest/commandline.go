@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"io"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -231,4 +232,16 @@ func CanceledContext() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	return ctx
+}
+
+// RunOn runs a command line on a simulated network. It uses the Transport and Pin of network.
+func RunOn(ctx context.Context, network skiff.DialOptions, stdin io.Reader, args ...string) Result {
+	var stdout, stderr strings.Builder
+	e := &cli.Env{Stdin: stdin, Stdout: &stdout, Stderr: &stderr, Getenv: func(string) string { return "" }}
+	e.Open = func(ctx context.Context, nodes []string, o skiff.DialOptions) (*skiff.DB, func(), error) {
+		o.Transport, o.Pin = network.Transport, o.Pin || network.Pin
+		return cli.Dial(ctx, nodes, o)
+	}
+	code := root.Run(ctx, e, args)
+	return Result{stdout.String(), stderr.String(), code}
 }

@@ -1,7 +1,6 @@
 package cluster_test
 
 import (
-	"context"
 	"crypto/rand"
 	"errors"
 	"path/filepath"
@@ -10,9 +9,7 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
-	"github.com/skiffdb/skiff/cmd/skiff/internal/root"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
@@ -44,18 +41,7 @@ func receivingSnapshot(t *testing.T) (c *skifftest.Cluster, empty, follower int)
 
 // runIn runs a command line on the simulated network of a cluster.
 func runIn(t *testing.T, c *skifftest.Cluster, pin bool, line string) clitest.Result {
-	return runOn(t, c.Transport("cli"), pin, line)
-}
-
-func runOn(t *testing.T, transport skiff.Transport, pin bool, line string) clitest.Result {
-	var stdout, stderr strings.Builder
-	e := &cli.Env{Stdout: &stdout, Stderr: &stderr, Getenv: func(string) string { return "" }}
-	e.Open = func(ctx context.Context, nodes []string, o skiff.DialOptions) (*skiff.DB, func(), error) {
-		o.Transport, o.Pin = transport, o.Pin || pin
-		return cli.Dial(ctx, nodes, o)
-	}
-	code := root.Run(t.Context(), e, strings.Fields(line))
-	return clitest.Result{Stdout: stdout.String(), Stderr: stderr.String(), Code: code}
+	return clitest.RunOn(t.Context(), skiff.DialOptions{Transport: c.Transport("cli"), Pin: pin}, nil, strings.Fields(line)...)
 }
 
 func TestCommandsDuringFirstSnapshot(t *testing.T) {

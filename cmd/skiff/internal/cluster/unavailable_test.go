@@ -2,7 +2,6 @@ package cluster_test
 
 import (
 	"context"
-	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -45,7 +44,8 @@ func TestCompactWaitsOnlyForALiveNode(t *testing.T) {
 		n, network := clustertest.StartSingleNode(t, ctx, nil)
 		time.AfterFunc(lifetime, func() { _ = n.Stop(clitest.CanceledContext()) })
 		begun := time.Now()
-		r := runOn(t, network.Host("cli"), false, fmt.Sprintf("compact --timeout %v --node %s", timeout, n.Address()))
+		r := clitest.RunOn(t.Context(), skiff.DialOptions{Transport: network.Host("cli")}, nil,
+			"compact", "--timeout", timeout.String(), "--node", n.Address())
 		if took := time.Since(begun); r.Code != 6 || took < lifetime || took > lifetime+2*timeout {
 			t.Errorf("got %+v after %v, want exit code 6 after about %v", r, took, lifetime+timeout)
 		}

@@ -2,10 +2,13 @@ package data
 
 import (
 	"bytes"
+	"encoding/binary"
 	"encoding/hex"
 	"encoding/json"
+	"hash/crc32"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -49,6 +52,25 @@ func FuzzStates(f *testing.F) {
 		key, err := (&cli.KeyParser{Hex: true}).Parse(string(data))
 		if err == nil && !strings.EqualFold(hex.EncodeToString(key), string(data)) {
 			t.Errorf("%q: got %x, want an error or a value that encodes to the input", data, key)
+		}
+	})
+}
+
+// A plan is refused unless its checksum matches, and its values are within the file.
+func FuzzDecodeUndoPlan(f *testing.F) {
+	var file bytes.Buffer
+	w, k := newPlanWriter(&file), &undoKey{Key: "k", Action: undoRestore}
+	w.setValue(k, []byte("value"), true)
+	require.NoError(f, w.finish(&undoPlan{Keys: []*undoKey{k}}))
+	f.Add(file.Bytes()[:file.Len()-planFooterSize], k.Size)
+	f.Fuzz(func(t *testing.T, content []byte, valuesSize int64) {
+		for damage := range uint32(2) {
+			footer := planFooter{ValuesSize: valuesSize, Checksum: crc32.ChecksumIEEE(content) + damage}
+			file, _ := binary.Append(bytes.Clone(content), binary.BigEndian, footer)
+			p, err := decodeUndoPlan(bytes.NewReader(file), int64(len(file)))
+			if err == nil && (damage > 0 || slices.ContainsFunc(p.Keys, func(k *undoKey) bool { return k.Size > int64(len(file)) })) {
+				t.Errorf("%x was accepted", file)
+			}
 		}
 	})
 }

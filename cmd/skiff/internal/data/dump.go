@@ -6,12 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
+	"path/filepath"
 
 	"github.com/spf13/cobra"
 	"github.com/syndtr/goleveldb/leveldb/iterator"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/kv/backup"
 	"github.com/skiffdb/skiff/internal/kv/reopen"
 )
 
@@ -21,7 +24,8 @@ func NewDumpCmd(e *cli.Env) *cobra.Command {
 		Short: "Export all keys and values as text",
 		Long: `Export all keys and values from one snapshot, in key order. 'skiff load' imports
 them byte for byte. Without FILE, the dump goes to standard output. FILE is
-created or replaced only when the dump is complete.
+created or replaced only when the dump is complete. If FILE is a backup, that is
+kept under another name.
 
 The first line has the highest version in the dump. The last line has the record
 count and a checksum, which 'skiff load' verifies.
@@ -49,6 +53,9 @@ so loaded keys never expire; 'skiff backup' keeps TTLs.`,
 			records := 0
 			err := cli.WriteOutput(e, name, func(w io.Writer) (err error) {
 				records, err = dump(ctx, db, w, format.Value, *compress)
+				if err == nil && isBackup(name) {
+					err = keepBackup(e, name)
+				}
 				return err
 			})
 			if err == nil {
@@ -59,6 +66,40 @@ so loaded keys never expire; 'skiff backup' keeps TTLs.`,
 		})
 	}
 	return cmd
+}
+
+// isBackup reports whether a name is that of a regular file with a backup.
+func isBackup(name string) bool {
+	if !cli.IsReplaced(name) {
+		return false
+	}
+	f, err := os.Open(name)
+	if err != nil {
+		return false
+	}
+	defer func() { _ = f.Close() }() // nothing was written
+	start := make([]byte, backup.MagicLen)
+	if plain, err := cli.Gunzip(f); err == nil {
+		_, _ = io.ReadFull(plain, start) // a shorter file is no backup
+	}
+	return backup.Is(start)
+}
+
+// keepBackup moves a backup to an unused name beside it. Its user probably wanted to look inside.
+func keepBackup(e *cli.Env, name string) error {
+	path, err := filepath.EvalSymlinks(name) // a dump replaces a link's target
+	if err != nil {
+		return err
+	}
+	kept, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".kept-*")
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(kept.Close(), os.Rename(path, kept.Name())); err != nil {
+		return err
+	}
+	fmt.Fprintf(e.Stderr, "warning: dump writes %s, which was a backup; that backup is now %s, and 'skiff restore' reads it\n", name, kept.Name())
+	return nil
 }
 
 // dump writes all records to w, and returns their number.

@@ -56,9 +56,10 @@ format, unless the content is JSON. FILE can also be a backup from
 trailing carriage return is removed.
 
 Existing keys: those in the file are overwritten, even if their values are
-newer. Others are kept. --if-absent writes only missing keys, for example to
-undo an accidental delete. If a key occurs twice in the file, the last value
-wins; with --if-absent, any of them may win.
+newer. Others are kept. --if-absent writes only missing keys, including those
+that were deleted on purpose, or have expired. To revert a mistake, use
+'skiff undo'. If a key occurs twice in the file, the last value wins; with
+--if-absent, any of them may win.
 
 Restoring a dump: for an exact copy, load it into an empty cluster. A dump has
 no permissions, and a cluster without roles gives every client full access.
@@ -150,9 +151,7 @@ func addLoadFlags(flags *pflag.FlagSet) *loadOptions {
 // fitLimits adapts the defaults to the cluster's size limits, so that it can load its own dump. They
 // stay if the node does not report its limits; the load then reports any lasting error.
 func (o *loadOptions) fitLimits(ctx context.Context, db *skiff.DB, flags *pflag.FlagSet) {
-	ctx, cancel := context.WithTimeout(ctx, o.timeout)
-	defer cancel()
-	limits, err := db.Cluster().Limits(ctx)
+	limits, err := clusterLimits(ctx, db, o.timeout)
 	if err != nil {
 		return
 	}
@@ -160,18 +159,12 @@ func (o *loadOptions) fitLimits(ctx context.Context, db *skiff.DB, flags *pflag.
 		const escapedByte, otherFields = len(`\u0000`), 1 << 10
 		o.maxLine = max(o.maxLine, escapedByte*min(limits.MaxKeySize+limits.MaxValueSize, limits.MaxBatchSize)+otherFields)
 	}
-	// A key counts up to three times: for its put, its TTL, and the condition of --if-absent. That
-	// leaves a quarter of a batch for the overhead per record. The conditions are also a read set.
-	const recordOverhead = 128
-	budget := limits.MaxBatchSize / 4
-	if o.ifAbsent {
-		budget = min(budget, limits.MaxReadSet/2)
-	}
+	records, bytes := batchBounds(limits, o.ifAbsent)
 	if !flags.Changed("batch-bytes") {
-		o.batchBytes = min(o.batchBytes, budget)
+		o.batchBytes = min(o.batchBytes, bytes)
 	}
 	if !flags.Changed("batch") {
-		o.batchRecords = min(o.batchRecords, max(budget/recordOverhead, 1))
+		o.batchRecords = min(o.batchRecords, records)
 	}
 }
 

@@ -1,10 +1,13 @@
 package data
 
 import (
+	"context"
 	"fmt"
+	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
 
+	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/internal/addon/records"
 )
@@ -57,4 +60,24 @@ func (b *loadBatch) withLineNumbers(err error) error {
 		return cli.AtLine(b.input, b.first, err)
 	}
 	return fmt.Errorf("%s: lines %d to %d: %w", b.input, b.first, b.last, err)
+}
+
+func clusterLimits(ctx context.Context, db *skiff.DB, timeout time.Duration) (skiff.Limits, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return db.Cluster().Limits(ctx)
+}
+
+// batchBounds returns how many records, with how many bytes, certainly fit into one write.
+// conditional means that each key has a condition, which also counts as a read.
+//
+// A key counts up to three times: for its put, its TTL and its condition. That leaves a quarter of a
+// batch for the overhead per record.
+func batchBounds(limits skiff.Limits, conditional bool) (records, bytes int) {
+	const recordOverhead = 128
+	bytes = limits.MaxBatchSize / 4
+	if conditional {
+		bytes = min(bytes, limits.MaxReadSet/2)
+	}
+	return max(bytes/recordOverhead, 1), bytes
 }

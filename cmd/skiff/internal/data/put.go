@@ -8,10 +8,12 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/iterator"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/kv/reopen"
 )
 
 func NewPutCmd(e *cli.Env) *cobra.Command {
@@ -90,13 +92,18 @@ the batches. After an interruption, run the command again to delete the rest.
 		return nil
 	}
 	ifPresent := cmd.Flags().Bool("if-present", false, "delete only if all the keys exist")
+	dryRun := cmd.Flags().Bool("dry-run", false, "print the keys with the --prefix, and delete nothing")
 	keys := cli.NewKeyParser(cmd)
 	c := cli.NewWriter(e, cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if *prefix != "" && *ifPresent {
+		switch {
+		case *prefix != "" && *ifPresent:
 			return cli.Usagef("--if-present is for keys, not for a --prefix")
-		}
-		if *prefix != "" {
+		case *prefix == "" && *dryRun:
+			return cli.Usagef("--dry-run is for a --prefix, not for keys")
+		case *dryRun:
+			return listPrefix(cmd, e, c, keys, *prefix)
+		case *prefix != "":
 			return deletePrefix(cmd.Context(), e, c, keys, *prefix)
 		}
 		batch := new(leveldb.Batch)
@@ -120,6 +127,31 @@ the batches. After an interruption, run the command again to delete the rest.
 		})
 	}
 	return cmd
+}
+
+// listPrefix prints the keys that deletePrefix would delete.
+func listPrefix(cmd *cobra.Command, e *cli.Env, c *cli.Client, keys *cli.KeyParser, prefix string) error {
+	keyPrefix, err := keys.Parse(prefix)
+	if err != nil {
+		return err
+	}
+	format, err := cli.OutputFormat(cmd, "table", "json", "jsonl", "raw", "hex")
+	if err != nil {
+		return err
+	}
+	return c.Session(cmd.Context(), func(db *skiff.DB) error {
+		it := reopen.Iterator(func() iterator.Iterator { return db.NewKeyIterator(util.BytesPrefix(keyPrefix), nil) }, iterator.Iterator.First)
+		defer it.Release()
+		out := cli.NewRecordWriter(e.Stdout, format)
+		if err := writeRecords(cmd.Context(), out, it, iterator.Iterator.Next, 0 /* limit */, true /* keysOnly */); err != nil {
+			return err
+		}
+		if err := out.Close(); err != nil || cli.WantsJSON(cmd) {
+			return err
+		}
+		fmt.Fprintf(e.Stderr, "would delete %d keys\n", out.Written)
+		return nil
+	})
 }
 
 // reclaimWait is how long deletePrefix waits on full disks for the nodes to compact the keys that

@@ -30,7 +30,7 @@ A truncated or modified backup is refused. The directory must be missing or
 empty, and stays so until the restore is complete. If the command is
 interrupted, run it again.
 
-To restore lost keys into a running cluster, use 'skiff load --if-absent'.`,
+To revert a mistake in a running cluster, use 'skiff undo'.`,
 		Example: `  skiff restore cluster.skiff 10.0.0.1:9490 --dir data/restored`,
 		Args:    cobra.ExactArgs(2),
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
@@ -117,5 +118,30 @@ func TestRemoveAfterNever(t *testing.T) {
 		if got := clitest.On(address).OK(t, "placement", "show"); strings.Contains(got, "remove after") == (value == "never") {
 			t.Errorf("with %s, the policy is\n%s", value, got)
 		}
+	}
+}
+
+func TestChangedPlacementFlagsAreReported(t *testing.T) {
+	t.Parallel()
+	address, dir := clustertest.FreeAddresses(t, 1)[0], t.TempDir()
+	s := clitest.StartServe(t, address, "--dir", dir)
+	s.AwaitReady(t, address)
+	clitest.On(address).OK(t, "placement", "set", "--voters", "3", "--prefer", "eu")
+	s.Stop()
+	s.AwaitCode(t)
+
+	s = clitest.StartServe(t, address, "--dir", dir, "--placement-voters", "5")
+	defer s.AwaitCode(t)
+	defer s.Stop()
+	command, found := "", false
+	for !found && s.Log.Scan() {
+		_, command, found = strings.Cut(s.Log.Text(), `to_apply_it="skiff `)
+	}
+	s.Mute()
+	args, err := cli.SplitWords(strings.TrimSuffix(command, `"`))
+	require.NoError(t, err)
+	clitest.On(address).OK(t, args...)
+	if got, want := clitest.On(address).OK(t, "placement", "show"), "voters        5\nsurvive       node\nreplace after 10s\n"; got != want {
+		t.Errorf("after %s, the policy is\n%s\nwant\n%s", command, got, want)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
@@ -182,7 +183,7 @@ func offeredFields(t *testing.T) (lines []string) {
 
 // silent lists the commands that print no JSON.
 var silent = strings.Fields(`
-	put del compact batch load flush keep-previous join leave transfer weaken wait set clear grant revoke remove check token
+	put compact batch load flush keep-previous join leave transfer weaken wait set clear grant revoke remove check token
 	ca node client demo lock add plan pause resume sync renew promote use on expect fails kill restart shell quit
 	partition heal`)
 
@@ -197,6 +198,12 @@ func printed(t *testing.T) map[string][]any {
 	c := clitest.Single(t)
 	c.OK(t, "put", "k", "v")
 	output := func(args ...string) any { return json.RawMessage(c.OK(t, append(args, "-o", "json")...)) }
+
+	saved := filepath.Join(t.TempDir(), "backup")
+	c.OK(t, "backup", saved)
+	c.OK(t, "put", "mistake", "v")
+	var commits []struct{ Version uint64 }
+	clitest.Unmarshal(t, c.OK(t, "undo", saved, "-o", "json"), &commits)
 
 	binary := []byte{0xff}
 	shown := []any{
@@ -226,6 +233,8 @@ func printed(t *testing.T) map[string][]any {
 		"skiff cas":            {output("cas", "k", "v", "w")},
 		"skiff check":          {filled(skiff.CheckReport{})},
 		"skiff checksum":       {filled(cluster.ChecksumRow{})},
+		"skiff del":            {output("del", "--prefix", "k", "--dry-run")},
+		"skiff undo":           {output("undo", saved), output("undo", saved, "--dry-run", "--from", fmt.Sprint(commits[0].Version))},
 		"skiff dump":           append(shown, json.RawMessage(dump[0]), json.RawMessage(dump[len(dump)-1])),
 		"skiff get":            shown,
 		"skiff has":            {output("has", "k")},

@@ -45,7 +45,10 @@ func Run(ctx context.Context, e *cli.Env, args []string) int {
 // execute runs the command in args. Errors before the command itself runs are usage errors.
 func execute(ctx context.Context, e *cli.Env, root *cobra.Command, args []string) (*cobra.Command, error) {
 	ranCommand := false
-	trackRunE(root, &ranCommand)
+	beforeRunE(root, func(cmd *cobra.Command) {
+		ranCommand = true
+		cli.WarnOfRepeatedFlags(e, cmd, args)
+	})
 	root.SetIn(e.Stdin)
 	root.SetOut(e.Stdout)
 	root.SetErr(e.Stderr)
@@ -68,15 +71,14 @@ func execute(ctx context.Context, e *cli.Env, root *cobra.Command, args []string
 	return cmd, err
 }
 
-// trackRunE wraps the RunE of cmd and all its subcommands, so that it sets *ranCommand. execute
-// uses this to tell parsing errors from the errors of a command.
-func trackRunE(cmd *cobra.Command, ranCommand *bool) {
+// beforeRunE makes cmd and all its subcommands call before, once their arguments are parsed.
+func beforeRunE(cmd *cobra.Command, before func(*cobra.Command)) {
 	for _, c := range cmd.Commands() {
-		trackRunE(c, ranCommand)
+		beforeRunE(c, before)
 	}
 	if runE := cmd.RunE; runE != nil {
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
-			*ranCommand = true
+			before(cmd)
 			return runE(cmd, args)
 		}
 	}
@@ -103,7 +105,9 @@ func newRootCmd(e *cli.Env) *cobra.Command {
 	outbox.GroupID = "Data:"
 	lock := data.NewLockCmd(e)
 	lock.GroupID = "Data:"
-	root.AddCommand(top, watch, mirror, link, outbox, lock)
+	undo := data.NewUndoCmd(e)
+	undo.GroupID = "Data:"
+	root.AddCommand(top, watch, mirror, link, outbox, lock, undo)
 
 	demo, serve := newDemoCmd(e), node.NewServeCmd(e)
 	disableOnWindows(runtime.GOOS, demo, serve)

@@ -1,0 +1,38 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// WarnOfRepeatedFlags warns for each single-valued flag that args repeat with another value. Users
+// expect both to count. "skiff serve" is exempt, because its systemd unit overrides flags that way.
+func WarnOfRepeatedFlags(e *Env, cmd *cobra.Command, args []string) {
+	if cmd.Name() == "serve" && cmd.Parent() == cmd.Root() {
+		return
+	}
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError) // parsing cmd's own set again would change its arguments
+	flags.SetOutput(io.Discard)
+	flags.AddFlagSet(cmd.Flags())
+	values := map[string]string{}
+	_ = flags.ParseAll(args, func(f *pflag.Flag, value string) error { // Cobra has accepted args
+		isList := strings.HasSuffix(f.Value.Type(), "Slice") || strings.HasSuffix(f.Value.Type(), "Array") ||
+			strings.HasPrefix(f.Value.Type(), "stringTo")
+		if earlier, repeated := values[f.Name]; repeated && earlier != value && !isList {
+			warnOfSetting(e.Stderr, cmd, "--%s %q is ignored: only the last --%[1]s counts", f.Name, earlier)
+		}
+		values[f.Name] = value
+		return nil
+	})
+}
+
+// warnOfSetting prints a warning, unless a script expects only JSON on standard error.
+func warnOfSetting(stderr io.Writer, cmd *cobra.Command, format string, args ...any) {
+	if !WantsJSON(cmd) || IsTerminal(stderr) {
+		fmt.Fprintf(stderr, "warning: %s\n", fmt.Sprintf(format, args...))
+	}
+}

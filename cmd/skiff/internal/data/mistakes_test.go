@@ -1,0 +1,62 @@
+package data_test
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
+)
+
+func TestDelDryRun(t *testing.T) {
+	t.Parallel()
+	c := clitest.Single(t)
+	c.OK(t, "txn", "put a/1 v", "put a/2 v", "put b v")
+	if r := c.Run(t, "del", "--prefix", "a/", "--dry-run"); r.Stdout != "a/1\na/2\n" || r.Stderr != "would delete 2 keys\n" {
+		t.Errorf("got %+v, want two keys", r)
+	}
+	if r := c.Run(t, "del", "b", "--dry-run"); r.Code != 2 {
+		t.Errorf("with a key: got %+v, want exit code 2", r)
+	}
+	if got := c.OK(t, "scan", "--count"); got != "3\n" {
+		t.Errorf("%s keys are left, want 3", got)
+	}
+}
+
+func TestDumpKeepsABackup(t *testing.T) {
+	t.Parallel()
+	c, file := clitest.Single(t), filepath.Join(t.TempDir(), "cluster.skiff")
+	for range 2 {
+		c.OK(t, "backup", file)
+		if r := c.Run(t, "dump", file); r.Code != 0 || !strings.Contains(r.Stderr, "is now "+file+".kept-") {
+			t.Errorf("got %+v, want a warning", r)
+		}
+	}
+	c.OK(t, "dump", file) // replaces a dump
+	kept, _ := filepath.Glob(file + ".*")
+	if len(kept) != 2 {
+		t.Fatalf("got %q, want both backups", kept)
+	}
+	c.OK(t, "backup", "--verify", kept[0])
+}
+
+func TestWarningsOfIgnoredSettings(t *testing.T) {
+	t.Parallel()
+	c, config := clitest.Single(t), filepath.Join(t.TempDir(), "staging.json")
+	clitest.Write(t, config, `{"nodes": ["127.0.0.1:1"]}`)
+	for line, want := range map[string]string{
+		"scan --prefix a/ --prefix=b/":            `warning: --prefix "a/" is ignored`,
+		"-o hex scan -o raw":                      `warning: --output "hex" is ignored`,
+		"scan --config CONFIG":                    "warning: the environment overrides " + config + ": SKIFF_NODES=",
+		"scan --prefix a/ --prefix a/":            "",
+		"scan --prefix a/ --prefix b/ -o json":    "",
+		"put --commit all --commit NODE k v":      "",
+		"put -- --ttl=1h --ttl=2h":                "",
+		"serve NODE --expect 3 --expect 5 --dir=": "",
+	} {
+		r := c.Run(t, strings.Fields(strings.NewReplacer("CONFIG", config, "NODE", c.Getenv["SKIFF_NODES"]).Replace(line))...)
+		if want == "" && strings.Contains(r.Stderr, "warning") || want != "" && (r.Code != 0 || !strings.Contains(r.Stderr, want)) {
+			t.Errorf("%s: got %+v, want the warning %q", line, r, want)
+		}
+	}
+}

@@ -1,0 +1,110 @@
+package data
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"os"
+	"time"
+
+	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/kv/backup"
+)
+
+// withBackup opens the backup, and calls read if it belongs to this cluster. It adds to an error
+// what still works.
+func (u *undo) withBackup(read func(*backup.Reader) error) error {
+	file, err := os.Open(u.backupPath)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = file.Close() }() // nothing was written
+	var base *backup.Reader
+	plain, err := cli.Gunzip(file)
+	if err == nil {
+		base, err = backup.NewReader(plain)
+	}
+	if err == nil && base.Manifest.ClusterID != u.Cluster {
+		err = fmt.Errorf("%w: it is a backup of another cluster, %s", errWrongBackup, base.Manifest.ClusterID)
+	}
+	if err == nil {
+		err = read(base)
+	}
+	const advice = "nothing was written. Try another backup from before the mistake. " +
+		`Without the history, an intact backup still has the values of its time: see "Copy lost keys back" in docs/backup.md`
+	switch {
+	case errors.Is(err, skiff.ErrCompacted):
+		return fmt.Errorf("the history no longer reaches back to %s, version %d\n%s", u.backupPath, base.Manifest.Index, advice)
+	case base == nil, errors.Is(err, errWrongBackup), errors.Is(err, skiff.ErrCorrupt), errors.Is(err, skiff.ErrCursor):
+		return fmt.Errorf("%s: %w\n%s", u.backupPath, err, advice)
+	}
+	return err
+}
+
+var errWrongBackup = errors.New("wrong backup")
+
+// history reads the commits under the prefixes of an undo, in order.
+type history struct {
+	next    func() (skiff.Commit, error, bool)
+	cancel  func() // interrupts next
+	close   func()
+	timeout time.Duration
+	version uint64 // all commits up to it have been read
+}
+
+// openHistory returns the history after a version. The caller must close it.
+func (u *undo) openHistory(ctx context.Context, after uint64) *history {
+	var keys *util.Range
+	options := []skiff.WatchOption{skiff.After(skiff.Cursor(fmt.Sprintf("%s:%d", u.Cluster, after))), skiff.ProgressEvery(0)}
+	for i, prefix := range u.Prefixes {
+		if r := util.BytesPrefix([]byte(prefix)); i == 0 {
+			keys = r
+		} else {
+			options = append(options, skiff.AndRange(r))
+		}
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	next, stop := iter.Pull2(u.db.Watch(ctx, keys, options...))
+	return &history{
+		next: next, timeout: u.timeout, version: after, close: func() { stop(); cancel(nil) },
+		cancel: func() { cancel(fmt.Errorf("%w: no node has sent the history for %v", skiff.ErrUnreachable, u.timeout)) },
+	}
+}
+
+// readTo calls fn for each further commit up to a version, and possibly for one more. After an
+// error, it reads nothing any more.
+func (h *history) readTo(version uint64, fn func(skiff.Commit) error) error {
+	stalled := time.AfterFunc(h.timeout, h.cancel) // a watch would wait for a leader without limit
+	defer stalled.Stop()
+	for h.version < version {
+		commit, err, open := h.next()
+		if err != nil || !open {
+			return err
+		}
+		if commit.Version > h.version {
+			stalled.Stop() // fn may wait for a pager
+			if err := fn(commit); err != nil {
+				return err
+			}
+			h.version = commit.Version
+			stalled.Reset(h.timeout)
+		}
+	}
+	return nil
+}
+
+// eachCommit calls fn for each commit with changes, after one version and up to another.
+func (u *undo) eachCommit(ctx context.Context, after, last uint64, fn func(skiff.Commit) error) error {
+	h := u.openHistory(ctx, after)
+	defer h.close()
+	return h.readTo(last, func(c skiff.Commit) error {
+		if c.Version > last || len(c.Changes) == 0 {
+			return nil
+		}
+		return fn(c)
+	})
+}

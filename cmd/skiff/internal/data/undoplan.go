@@ -1,0 +1,215 @@
+package data
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/kv/backup"
+	"github.com/skiffdb/skiff/internal/storage"
+	"github.com/skiffdb/skiff/internal/storage/keyspace"
+)
+
+// undoAction says what happens to a key. undoHelp explains each.
+type undoAction string
+
+const (
+	undoRestore undoAction = "restore"
+	undoDelete  undoAction = "delete"
+	undoDone    undoAction = "done"
+	undoNewer   undoAction = "newer"
+	undoLeased  undoAction = "leased"
+	undoOwned   undoAction = "owned"
+)
+
+// undoPlan lists the keys that the mistake has changed. Their earlier values are in the plan's file.
+type undoPlan struct {
+	Scope   undoScope
+	Version uint64     // the actions reflect all writes up to this version
+	Keys    []*undoKey // sorted
+}
+
+type undoKey struct {
+	Key     string
+	Action  undoAction
+	Version uint64 // as the mistake left the key; 0 if it is absent
+
+	// The earlier value:
+	Digest       valueDigest
+	Offset, Size int64
+
+	compared bool // a newer key was compared with Digest
+}
+
+func (k *undoKey) needsWrite() bool { return k.Action == undoRestore || k.Action == undoDelete }
+
+// valueDigest stands for a value in comparisons. It is zero for an absent key.
+type valueDigest [sha256.Size]byte
+
+func digestOf(value []byte, exists bool) valueDigest {
+	if !exists {
+		return valueDigest{}
+	}
+	return sha256.Sum256(value)
+}
+
+// startPlan makes a plan, has it confirmed, and saves it. now is the cluster's latest version.
+func (u *undo) startPlan(ctx context.Context, now uint64) (p *undoPlan, err error) {
+	if u.To > now {
+		return nil, cli.Usagef("version %d does not exist yet; the latest is %d", u.To, now)
+	}
+	write := func(w io.Writer) error {
+		bar := cli.NewProgress(u.e.Stderr, -1)
+		planner := &undoPlanner{undo: u, file: newPlanWriter(w), bar: bar, keys: map[string]*plannedKey{}}
+		err := u.withBackup(func(base *backup.Reader) (err error) { p, err = planner.plan(ctx, base, now); return err })
+		if bar.Done(); err == nil {
+			err = planner.file.finish(p)
+		}
+		if err != nil {
+			return err
+		}
+		return u.review(ctx, p)
+	}
+	if u.dryRun {
+		err = write(io.Discard)
+		return p, err
+	}
+	file, err := cli.CreateOutput(u.planPath)
+	if err != nil {
+		return nil, fmt.Errorf("cannot save the plan: %w; name another file with --plan", err)
+	}
+	if err := write(file); err != nil {
+		file.Discard()
+		return nil, err
+	}
+	return p, file.Commit()
+}
+
+// undoPlanner finds the keys first, and their earlier values afterwards. So it keeps nothing of
+// other keys.
+type undoPlanner struct {
+	*undo
+	file *planWriter
+	bar  *cli.Progress
+	keys map[string]*plannedKey
+}
+
+type plannedKey struct {
+	undoKey
+	wrong         valueDigest // as the mistake left the key
+	inHistory     bool        // the key was written between the backup and the mistake
+	backupVersion uint64
+	leased, newer bool
+}
+
+func (p *undoPlanner) plan(ctx context.Context, base *backup.Reader, now uint64) (*undoPlan, error) {
+	if base.Manifest.Index >= p.From {
+		return nil, fmt.Errorf("%w: it has version %d, so it is not older than --from %d", errWrongBackup, base.Manifest.Index, p.From)
+	}
+	ownersCtx, cancel := context.WithTimeout(ctx, p.timeout)
+	defer cancel()
+	owned, err := ownedPrefixes(ownersCtx, p.db)
+	// The history comes before the backup, because the nodes may truncate it at any time.
+	if err == nil {
+		err = p.eachCommit(ctx, p.From-1, now, p.addChangedKeys)
+	}
+	if err == nil {
+		err = p.eachCommit(ctx, base.Manifest.Index, p.From-1, p.addEarlierValues)
+	}
+	if err == nil {
+		err = p.readBackup(ctx, base)
+	}
+	if err != nil {
+		return nil, err
+	}
+	plan := &undoPlan{Scope: p.undoScope, Version: now}
+	for _, key := range slices.Sorted(maps.Keys(p.keys)) {
+		k := p.keys[key]
+		k.Action = p.actionFor(k, owned)
+		plan.Keys = append(plan.Keys, &k.undoKey)
+	}
+	return plan, nil
+}
+
+// addChangedKeys handles a commit of the mistake, or a later one.
+func (p *undoPlanner) addChangedKeys(commit skiff.Commit) error {
+	for _, c := range commit.Changes {
+		if key := string(c.Key); commit.Version <= p.To {
+			p.keys[key] = &plannedKey{undoKey: undoKey{Key: key}, wrong: digestOf(c.Value, !c.Deleted)}
+			if !c.Deleted {
+				p.keys[key].Version = c.Version
+			}
+		} else if k := p.keys[key]; k != nil {
+			k.newer = true
+		}
+	}
+	return nil
+}
+
+// addEarlierValues handles a commit between the backup and the mistake.
+func (p *undoPlanner) addEarlierValues(commit skiff.Commit) error {
+	for _, c := range commit.Changes {
+		if k := p.keys[string(c.Key)]; k != nil {
+			k.inHistory = true
+			p.file.setValue(&k.undoKey, c.Value, !c.Deleted)
+		}
+	}
+	return nil
+}
+
+// readBackup adds the leases and the remaining values. It verifies the whole backup.
+func (p *undoPlanner) readBackup(ctx context.Context, base *backup.Reader) error {
+	for ctx.Err() == nil {
+		if err := base.Next(p.addBackupRecord); errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+	}
+	return context.Cause(ctx)
+}
+
+func (p *undoPlanner) addBackupRecord(name, stored []byte) error {
+	_, _ = p.bar.Write(stored)
+	attached, isAttachment := keyspace.Attached(name)
+	if isAttachment {
+		name = attached
+	}
+	if !keyspace.Users.Has(name) {
+		return nil
+	}
+	value, version := storage.DecodeValue(stored)
+	switch k := p.keys[string(keyspace.Users.Key(name))]; {
+	case k == nil:
+	case isAttachment: // it follows the user keys, and is obsolete if its key was overwritten
+		k.leased = k.leased || version == k.backupVersion
+	default:
+		if k.backupVersion = version; !k.inHistory {
+			p.file.setValue(&k.undoKey, value, true)
+		}
+	}
+	return nil
+}
+
+func (p *undoPlanner) actionFor(k *plannedKey, owned [][]byte) undoAction {
+	switch {
+	case k.newer:
+		return undoNewer
+	case k.wrong == k.Digest:
+		return undoDone
+	case slices.ContainsFunc(owned, func(prefix []byte) bool { return strings.HasPrefix(k.Key, string(prefix)) }):
+		return undoOwned
+	case k.Digest == valueDigest{}:
+		return undoDelete
+	case k.leased && !p.Revive:
+		return undoLeased
+	}
+	return undoRestore
+}

@@ -1,0 +1,149 @@
+package data
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/addon/records"
+	"github.com/skiffdb/skiff/internal/base/duration"
+	"github.com/skiffdb/skiff/internal/kv/backup"
+)
+
+// commitFilter narrows the list of commits.
+type commitFilter struct {
+	since, until timeFlag
+	minKeys      int
+}
+
+func (f commitFilter) matches(c skiff.Commit) bool {
+	listed := c.Time.Truncate(time.Second) // so that --until includes the time that the list shows
+	return len(c.Changes) >= f.minKeys && !c.Time.Before(f.since.at) && (f.until.at.IsZero() || !listed.After(f.until.at))
+}
+
+// timeFlag is a flag with a time in RFC 3339, or an age.
+type timeFlag struct{ at time.Time }
+
+func (*timeFlag) String() string { return "" }
+func (*timeFlag) Type() string   { return "time" }
+
+func (f *timeFlag) Set(text string) error {
+	if age, err := duration.Parse(text); err == nil {
+		f.at = time.Now().Add(-age.Abs())
+	} else if f.at, err = time.Parse(time.RFC3339, text); err != nil {
+		return fmt.Errorf("want an age such as 15m, or a time such as %s", time.Now().Format(time.RFC3339))
+	}
+	return nil
+}
+
+// list prints the commits since the backup.
+func (u *undo) list(ctx context.Context) error {
+	now, err := u.latest(ctx)
+	if err != nil {
+		return err
+	}
+	const columns = "%-*v  %-25v  %7v  %7v  %v"
+	width := max(len("VERSION"), len(fmt.Sprint(now)))
+	out := newRowStream(u.e.Stdout, u.format, fmt.Sprintf(columns, width, "VERSION", "TIME", "PUTS", "DELETES", "FIRST KEY"))
+	printCommit := func(c skiff.Commit) error {
+		if !u.filter.matches(c) {
+			return nil
+		}
+		puts, deletes, key := 0, 0, c.Changes[0].Key
+		for _, change := range c.Changes {
+			if change.Deleted {
+				deletes++
+			} else {
+				puts++
+			}
+		}
+		return out.print(fmt.Sprintf(columns, width, c.Version, c.Time.Format(time.RFC3339), puts, deletes, fmt.Sprintf("%.100q", key)),
+			fmt.Sprintf(`"version":%d,"time":%q,"puts":%d,"deletes":%d`, c.Version, c.Time.UTC().Format(time.RFC3339Nano), puts, deletes), key)
+	}
+	if err := u.withBackup(func(b *backup.Reader) error { return u.eachCommit(ctx, b.Manifest.Index, now, printCommit) }); err != nil {
+		return errors.Join(err, out.Flush())
+	}
+	if out.rows == 0 && u.format == "table" {
+		fmt.Fprintln(u.e.Stderr, "no matching commit since the backup; if the mistake is older, use an older backup")
+	}
+	return out.close()
+}
+
+// printKeys prints the action for each key. After an undo, a table has only the keys that stay.
+func (u *undo) printKeys(p *undoPlan) error {
+	out := newRowStream(u.e.Stdout, u.format, "ACTION   KEY")
+	for _, k := range p.Keys {
+		if reverted := k.needsWrite() || k.Action == undoDone; reverted && !u.dryRun && u.format == "table" {
+			continue
+		}
+		if err := out.print(fmt.Sprintf("%-7s  %q", k.Action, k.Key), fmt.Sprintf(`"action":%q`, k.Action), []byte(k.Key)); err != nil {
+			return err
+		}
+	}
+	return out.close()
+}
+
+// summary counts the keys by action.
+func (p *undoPlan) summary() string {
+	counts := map[undoAction]int{}
+	for _, k := range p.Keys {
+		counts[k.Action]++
+	}
+	lines := []string{fmt.Sprintf("%d keys", len(p.Keys))}
+	add := func(action undoAction, meaning string) {
+		if counts[action] > 0 {
+			lines = append(lines, fmt.Sprintf("%9d  %-7s  %s", counts[action], action, meaning))
+		}
+	}
+	add(undoRestore, "back to their earlier values")
+	add(undoDelete, "did not exist before")
+	add(undoDone, "had their earlier values already")
+	add(undoNewer, "stay: they were written later")
+	add(undoLeased, "stay: they have a lease in the backup; see --revive")
+	add(undoOwned, "stay: only their owner may write them")
+	return strings.Join(lines, "\n")
+}
+
+// rowStream prints a table, a JSON array or JSON lines. Unlike cli.PrintRows, it keeps no rows.
+type rowStream struct {
+	*bufio.Writer
+	format, header string
+	rows           int
+}
+
+func newRowStream(w io.Writer, format, header string) *rowStream {
+	return &rowStream{Writer: bufio.NewWriter(w), format: format, header: header}
+}
+
+// print prints a row: the line of a table, or the JSON fields with the key.
+func (s *rowStream) print(line, fields string, key []byte) error {
+	if s.format != "table" {
+		line = string(records.AppendField([]byte("{"+fields+","), "key", key)) + "}"
+	}
+	switch s.rows++; {
+	case s.format == "json" && s.rows == 1:
+		line = "[\n" + line
+	case s.format == "json":
+		line = ",\n" + line
+	case s.format == "table" && s.rows == 1:
+		line = s.header + "\n" + line + "\n"
+	default:
+		line += "\n"
+	}
+	_, err := s.WriteString(line)
+	return err
+}
+
+func (s *rowStream) close() error {
+	if s.format == "json" && s.rows == 0 {
+		fmt.Fprint(s, "[]\n")
+	} else if s.format == "json" {
+		fmt.Fprint(s, "\n]\n")
+	}
+	return s.Flush()
+}
