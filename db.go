@@ -598,7 +598,8 @@ const (
 	// StaleReads read the local state of the node that serves the handle. They contact no other
 	// node, and work without a leader. The state is a prefix of the committed log: batches are
 	// atomic, no write is undone, and the state never moves backwards while the node runs. After a
-	// crash or a repair, the node can serve an older state until it has caught up.
+	// crash or a repair, the node can serve an older state until it has caught up. On a node that
+	// has just joined, they wait for its first copy of the data.
 	//
 	// A follower usually applies a write 10 ms after the leader; in large clusters the delay is 3
 	// ms per member. A partitioned node can be arbitrarily far behind.

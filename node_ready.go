@@ -310,15 +310,18 @@ func (n *Node) waitingFor() error {
 // catchUpProgress describes the catch-up progress and the estimated remaining time. It returns ""
 // if the node is not known to be behind.
 func (n *Node) catchUpProgress() string {
-	behind := n.replica.Behind()
-	if behind == nil {
-		return ""
-	}
 	for _, t := range n.snapshotTransfers() {
 		if t.Receiving {
 			total := max(t.Total, t.Bytes)
 			return fmt.Sprintf("it has received %d of about %d MiB%s", t.Bytes>>20, total>>20, n.readiness.eta.remaining(t.Bytes, total))
 		}
+	}
+	behind := n.replica.Behind()
+	if behind == nil && n.member.Copying() { // a node asks for its target only once its join is complete
+		behind = &replica.Behind{Applied: n.fsm.Applied(), Last: n.member.Identity().Index}
+	}
+	if behind == nil {
+		return ""
 	}
 	// First is the applied index when the catch-up began, and Last is its target.
 	done := behind.Applied - behind.First

@@ -66,6 +66,8 @@ func (m *Bootstrapper) seekAdmission(ctx context.Context, answers []Hello) error
 		m.config.Node.Fail(err)
 		return err
 	}
+	former, _ := m.config.State.Admitted(m.config.Address)
+	m.formerAdmission.Store(former.Index)
 	m.admission.grant(entry)
 	m.config.Node.Changed()
 	m.config.Logger.Info("admitted", "leader", leader, "term", entry.Term, "index", entry.Index)

@@ -72,7 +72,8 @@ type State interface {
 	Members() statemachine.Members
 	Admitted(address string) (statemachine.Admission, bool)
 	Location(address string) command.Location
-	Level() uint64 // the cluster's feature level
+	Level() uint64   // the cluster's feature level
+	Applied() uint64 // the index of the last applied entry
 	Store() *storage.Store
 }
 
@@ -161,6 +162,11 @@ type Member struct {
 	established atomic.Bool // the cluster is known to have had a leader; never reset
 	leaving     atomic.Bool // the node has asked to be removed
 	stopping    atomic.Bool // LeaveOnStop was called
+	copied      atomic.Bool // see Copying; never reset
+
+	// formerAdmission is the log index of the admission that the state already had when this process
+	// was admitted. A node that has left and joins again has one, with the same incarnation.
+	formerAdmission atomic.Uint64
 
 	applied      chan struct{} // signaled when the applied membership changes
 	clusterIDSet chan struct{} // signaled when the cluster ID is set
@@ -241,6 +247,28 @@ func (m *Member) Admitted() bool { return m.admission.isGranted() }
 
 // Waiting reports whether the node waits to be added to a cluster.
 func (m *Member) Waiting() bool { return m.Bootstrapper.joining.Load() && !m.Admitted() }
+
+// Copying reports whether the node is admitted, but has not applied its admission yet. Until then
+// its state is empty, or arbitrarily old. The state is synced at that entry, so a node that has
+// applied it is not copying after a restart either.
+func (m *Member) Copying() bool {
+	if m.copied.Load() || !m.Admitted() {
+		return false
+	}
+	me := m.Identity()
+	target := me.Index // 0 for an initial member
+	// me.Index was the end of the leader's log, and may never be applied. Prefer the entry itself.
+	for _, address := range []string{m.config.Address, m.movedFrom()} {
+		if a, _ := m.config.State.Admitted(address); a.Incarnation == me.Incarnation && a.Index > m.formerAdmission.Load() {
+			target = min(target, a.Index)
+		}
+	}
+	if m.config.State.Applied() < target {
+		return true
+	}
+	m.copied.Store(true)
+	return false
+}
 
 // RolledBack reports whether the data directory was rolled back, and the node has not been
 // readmitted yet.

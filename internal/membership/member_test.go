@@ -156,6 +156,9 @@ func (w *world) SetClusterID(id string) error {
 func (w *world) Members() statemachine.Members {
 	return locked(w, func() statemachine.Members { return w.members })
 }
+
+func (w *world) Applied() uint64 { return 0 }
+
 func (w *world) Admitted(address string) (_ statemachine.Admission, known bool) {
 	return statemachine.Admission{Index: w.readmits[address]}, w.readmits[address] > 0
 }

@@ -86,15 +86,23 @@ func waitingFor(s waitState) error {
 	}
 	err := s.describeNodes("waiting for", self.Voters, "voters")
 	if other := s.inOtherCluster(self.Voters); other != "" {
-		err = fmt.Errorf("%w; %s is in another cluster; if that was recovered or restored, this is an old node: "+
-			"stop it, move its directory away and start it with Join (--join %s), which loses what is here only; "+
-			"to make this data the cluster again, and lose what is there only, %s",
-			err, other, other, recoverAsSingleHint(address.Short(self.Address)))
+		err = fmt.Errorf("%w; %s is in another cluster; if that was recovered or restored, %s", err, other, s.oldNodeHint(other))
 	}
 	if self.MovedFrom != "" {
 		err = fmt.Errorf("%w; if most members have moved at once, stop all nodes and run 'skiff relocate' on each data directory", err)
 	}
 	return err
+}
+
+// oldNodeHint says what to do with a node whose voter other now belongs to another cluster.
+func (s waitState) oldNodeHint(other string) string {
+	self := address.Short(s.Self.Address)
+	if !slices.Contains(s.Self.Voters, s.Self.Address) {
+		return "replace this replica by one without data; to save its newer writes first, " +
+			"run 'skiff dump FILE --consistency stale --node " + self + "'"
+	}
+	return "this is an old node: stop it, move its directory away and start it with Join (--join " + other + "), " +
+		"which loses what is here only; to make this data the cluster again, and lose what is there only, " + recoverAsSingleHint(self)
 }
 
 // forInitialMembers returns the error for a node that is still discovering its initial members. The

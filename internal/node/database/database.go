@@ -43,6 +43,9 @@ type Config struct {
 	// MayServeStale returns an error while the node is waiting to join a cluster. Such a node may
 	// still have data from before it was removed.
 	MayServeStale func() error
+	// Copying reports whether the node has joined, and still lacks its first copy of the data. Stale
+	// reads are linearizable meanwhile.
+	Copying func() bool
 	// CheckAccessControl returns an error unless access control may be turned on: all members must
 	// require TLS.
 	CheckAccessControl func(context.Context) error
@@ -98,7 +101,9 @@ func (d *Database) Await(ctx context.Context, consistency byte) error {
 	}
 	defer d.config.Life.Done()
 	if consistency == protocol.StaleReads {
-		return d.config.MayServeStale()
+		if err := d.config.MayServeStale(); err != nil || !d.config.Copying() {
+			return err
+		}
 	}
 	mode := replica.ByHeartbeats
 	if consistency == protocol.LeaseReads {

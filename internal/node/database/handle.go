@@ -46,6 +46,20 @@ func (h *Handle) read(ctx context.Context, consistency byte, need access.Need, f
 	return h.translateError(h.State.ReadAs(h.caller, need, fn))
 }
 
+// withStore calls fn with the state store, however old it is, for statistics and maintenance. It
+// checks no permission.
+func (h *Handle) withStore(fn func(*storage.Store) error) error {
+	if err := h.config.Life.Begin(); err != nil {
+		return err
+	}
+	err := h.config.MayServeStale()
+	h.config.Life.Done() // a long compaction must not delay Stop
+	if err != nil {
+		return err
+	}
+	return ReadError(h.State.ReadAs("", access.Any, fn))
+}
+
 // unrestricted returns a handle with all permissions, for operations that are authorized
 // separately.
 func (h *Handle) unrestricted() *Handle { return &Handle{Database: h.Database} }
@@ -206,7 +220,7 @@ func (h *Handle) Property(ctx context.Context, name string) (value string, err e
 	if err := h.MayAdminister(ctx); err != nil {
 		return "", err
 	}
-	err = h.unrestricted().read(ctx, protocol.StaleReads, access.Any, func(s *storage.Store) (err error) {
+	err = h.withStore(func(s *storage.Store) (err error) {
 		value, err = s.GetProperty(name)
 		return err
 	})
@@ -218,7 +232,7 @@ func (h *Handle) DBStats(ctx context.Context) (stats leveldb.DBStats, err error)
 	if err := h.May(ctx, access.Any); err != nil {
 		return stats, err
 	}
-	err = h.unrestricted().read(ctx, protocol.StaleReads, access.Any, func(s *storage.Store) error { return s.Stats(&stats) })
+	err = h.withStore(func(s *storage.Store) error { return s.Stats(&stats) })
 	return stats, err
 }
 
@@ -232,7 +246,7 @@ func (h *Handle) SizeOf(ctx context.Context, ranges []util.Range) (sizes leveldb
 	if err := h.May(ctx, access.Any); err != nil {
 		return nil, err
 	}
-	err = h.unrestricted().read(ctx, protocol.StaleReads, access.Any, func(s *storage.Store) (err error) {
+	err = h.withStore(func(s *storage.Store) (err error) {
 		sizes, err = s.SizeOf(ranges)
 		return err
 	})
@@ -244,5 +258,5 @@ func (h *Handle) CompactRange(ctx context.Context, r util.Range) error {
 	if err := h.MayAdminister(ctx); err != nil {
 		return err
 	}
-	return h.unrestricted().read(ctx, protocol.StaleReads, access.Any, func(s *storage.Store) error { return s.CompactRange(r) })
+	return h.withStore(func(s *storage.Store) error { return s.CompactRange(r) })
 }

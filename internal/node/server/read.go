@@ -99,7 +99,8 @@ func (c *conn) getWithConsistency(ctx context.Context, consistency byte, gets []
 // shutdown.
 func (c *conn) awaitReadable(ctx context.Context, consistency byte) error {
 	if consistency == protocol.StaleReads {
-		return c.db.Await(ctx, consistency)
+		// ctx has no deadline. If the node still lacks its first copy of the data, conn.get waits.
+		return c.db.Await(noWait, consistency)
 	}
 	const longPoll = false
 	ctx, end, err := c.node.Begin(ctx, longPoll)
@@ -109,3 +110,10 @@ func (c *conn) awaitReadable(ctx context.Context, consistency byte) error {
 	defer end()
 	return c.db.Await(ctx, consistency)
 }
+
+// noWait is a context that is already done.
+var noWait = func() context.Context {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	return ctx
+}()
