@@ -59,6 +59,9 @@ type Options struct {
 	// restart, the other members readmit it like a node that has lost its disk, and send it the
 	// state. If a majority is stopped at the same time, all data is lost. In that case, stop all
 	// nodes before you start a new cluster.
+	//
+	// The heap holds about 1.9 times the data plus 150 MiB, before compactions and garbage. Unless the
+	// data is small, give a read replica a temporary Dir instead.
 	InMemory bool
 
 	// Peers lists the addresses of the initial members, which bootstrap the cluster. All initial

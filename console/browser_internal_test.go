@@ -205,6 +205,29 @@ func TestChartsAndFrozenNodeInBrowser(t *testing.T) {
 	says("Skiff: Healthy")
 }
 
+// watchNames lays the members out in many widths, and reports those in which a name takes two lines.
+const watchNames = `const loading = setInterval(() => {
+  if (!v) return;
+  clearInterval(loading);
+  const broken = [];
+  for (let width = 360; width < 2400; width += 20) {
+    $("picture").parentElement.style.cssText = "max-width: none; width: " + width + "px";
+    build();
+    if ([...document.querySelectorAll(".name b")].some(b => b.offsetHeight > 2 * parseFloat(getComputedStyle(b).fontSize))) broken.push(width);
+  }
+  fetch("said", { method: "POST", body: parts.length + " names, broken at [" + broken + "]" });
+}, 100);`
+
+func TestAddressesStayOnOneLineInBrowser(t *testing.T) {
+	testmode.OnlyFull(t)
+	s := withPods(5)
+	v := newView(s, nil, exampleHistory(s), nil)
+	mux := http.NewServeMux()
+	mux.HandleFunc("/state", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, v) })
+	mux.Handle("/", pageHandler(nil))
+	openPage(t, mux, watchNames)("8 names, broken at []")
+}
+
 // picture takes a screenshot of a page after a delay.
 func picture(t *testing.T, server *httptest.Server, width, height int, scheme string, after time.Duration, file string) {
 	t.Helper()

@@ -59,6 +59,8 @@ func (s *situation) diagnoseOwnNode() diagnosis {
 		return diagnosis{signWarn, "This node was removed from the cluster.", s.stopReason, noCommand}
 	case s.self.State == skiff.StateStopped:
 		return diagnosis{signWait, "This node is not running.", "It is starting or stopping.", noCommand}
+	case len(s.voters()) == 0 && len(s.self.SnapshotTransfers) > 0:
+		return diagnosis{signWait, "This node is receiving its first copy of the data.", sentence(s.self.WaitingFor), noCommand}
 	case len(s.voters()) == 0:
 		return diagnosis{signWait, "This node has not joined a cluster yet.", sentence(s.self.WaitingFor), noCommand}
 	}
@@ -182,6 +184,13 @@ func (s *situation) diagnoseDownMembers() diagnosis {
 		Head: fmt.Sprintf("%d of %d %s down: %s unreachable%s.", len(lost), total, kind, names, s.sinceSuffix(lastUnreachableSince(lost))),
 		Todo: fmt.Sprintf("Writes continue, with %s as the leader. %s Restart %s.", s.leader().shortName(), s.toleranceText(), names),
 	}
+	mayBeGone := kind == "members" && !slices.ContainsFunc(lost, func(m *member) bool { return m.Connected })
+	if mayBeGone { // an orchestrator replaces a pod instead of restarting it
+		advice, command := s.removalAdvice()
+		d.Todo = fmt.Sprintf("Writes continue, with %s as the leader. %s %s", s.leader().shortName(), s.toleranceText(), advice)
+		d.Command = command
+		return d
+	}
 	if s.playground {
 		return d // a demo cluster needs no further advice
 	}
@@ -189,11 +198,6 @@ func (s *situation) diagnoseDownMembers() diagnosis {
 	failed := slices.DeleteFunc(slices.Clone(lost), func(m *member) bool { return !m.Connected || m.Error == "" })
 	for _, m := range failed[:min(len(failed), maxNames)] {
 		d.Todo += fmt.Sprintf(" %s reports: %s.", m.shortName(), m.Error)
-	}
-	if kind == "members" && len(lost) > maxNames {
-		d.Todo += " If they were replaced by other replicas, let the leader remove such members:"
-		d.Command = "skiff placement set --remove-after 10m"
-		return d
 	}
 	if i := slices.IndexFunc(lost, func(m *member) bool { return s.downFor(m) >= replaceAfter }); i >= 0 {
 		d.Todo += fmt.Sprintf(" If %s is permanently lost, start a new node with --await-join. "+
@@ -203,6 +207,16 @@ func (s *situation) diagnoseDownMembers() diagnosis {
 		d.Todo += fmt.Sprintf(" If %s is running, check that the others can connect to %s.", lost[i].shortName(), hostPort(lost[i].Address))
 	}
 	return d
+}
+
+// removalAdvice is for unreachable nonvoters. A new policy has three voters, unless it is told more.
+func (s *situation) removalAdvice() (advice, command string) {
+	command = "skiff placement set --remove-after 2m"
+	if voters := len(s.voters()); voters > 3 && s.leader().Stats.Placement == nil {
+		command += fmt.Sprint(" --voters ", voters)
+	}
+	return "If such a replica still exists, check its process and its network. " +
+		"One that was replaced needs no restart; the leader removes it if this is set:", command
 }
 
 // replaceCommand returns the command line that replaces a lost member with a new node.

@@ -115,7 +115,7 @@ var examples = []struct {
 		return example("a", "b", "c", "d").kill(10, 3).with(func(s *situation) { s.members[3].Voter = false })
 	}, diagnosis{
 		signWarn, "1 of 4 members down: d unreachable since 14:03.",
-		"Writes continue, with b as the leader. " + survivesOne + " Restart d. If d" + replaceIt, "skiff join NEW_ADDRESS --nonvoter && skiff leave d:9490",
+		"Writes continue, with b as the leader. " + survivesOne + replacedReplica, "skiff placement set --remove-after 2m",
 	}},
 	{"many replicas down", func() *situation {
 		var names []string
@@ -132,8 +132,11 @@ var examples = []struct {
 		return s
 	}, diagnosis{
 		signWarn, "97 of 103 members down: web-6, web-7, web-8 and 94 others unreachable since 14:10.",
-		"Writes continue, with web-1 as the leader. " + survivesOne + " Restart web-6, web-7, web-8 and 94 others. " +
-			"If they were replaced by other replicas, let the leader remove such members:", "skiff placement set --remove-after 10m",
+		"Writes continue, with web-1 as the leader. " + survivesOne + replacedReplica, "skiff placement set --remove-after 2m",
+	}},
+	{"twelve pods", func() *situation { return withPods(12).kill(3, 14) }, diagnosis{
+		signWarn, "1 of 15 members down: 127.0.2.21 unreachable since 14:10.",
+		"Writes continue, with skiff-1.skiff as the leader. " + survivesOne + replacedReplica, "skiff placement set --remove-after 2m",
 	}},
 	{"no quorum", func() *situation {
 		return three().elect(-1).kill(8, 0, 2).with(func(s *situation) { s.self.Ready, s.leaderlessSince = false, at(8) })
@@ -285,4 +288,20 @@ func exampleHistory(s *situation) *history {
 	h.addNote(at(1), signOK, last, "is reachable again")
 	h.addNote(at(0.95), signCopy, last, "installed a snapshot")
 	return h
+}
+
+const replacedReplica = " If such a replica still exists, check its process and its network. " +
+	"One that was replaced needs no restart; the leader removes it if this is set:"
+
+// withPods returns three voters, and n read replicas whose addresses differ in their last digits.
+func withPods(n int) *situation {
+	hosts := []string{"skiff-0.skiff", "skiff-1.skiff", "skiff-2.skiff"}
+	for i := range n {
+		hosts = append(hosts, fmt.Sprint("127.0.2.", 10+i))
+	}
+	s := example(hosts...)
+	for i := range n {
+		s.members[3+i].Voter = false
+	}
+	return s
 }

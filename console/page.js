@@ -252,7 +252,9 @@ function drawDisk(d) { // the whole bar is the disk; log, state and other files 
 }
 function build() { // called when the members or the window change
   const width = $("picture").parentElement.clientWidth, n = v.Members.length, each = width / n, longest = Math.max(...v.Members.map(m => m.Name[1].length));
-  column = each < Math.max(100, 6 * longest); R = column ? 15 : each < 150 ? 24 : 32;
+  // A name must not break inside a word: 10.0.2.11 would read as 10.0.2.1. A bold digit takes up to 13 px, and the padding 12.
+  const longestWord = Math.max(...v.Members.flatMap(m => m.Name[1].split(/-(?=\D)/)).map(word => word.length));
+  column = each < Math.max(100, 6 * longest, 13 * longestWord + 12); R = column ? 15 : each < 150 ? 24 : 32;
   $("zones").style.maxWidth = column ? "400px" : n * 320 + "px";
   $("picture").className = (column ? "column" : "") + (longest > 20 || !column && each < 200 ? " small" : "");
   $("picture").style.paddingTop = column ? "" : n < 2 ? "0" : rise(n - 1) * .75 + 12 + "px";

@@ -80,15 +80,17 @@ groups:
         annotations:
           summary: The leader {{ $labels.node }} reaches only {{ $value }} voters
           runbook_url: https://github.com/skiffdb/skiff/blob/main/docs/operations.md#a-voter-is-unreachable
+      # Nodes are scraped at different times, so the rule compares with an index from before all of those.
+      # It also covers a node that cannot join, which has applied nothing.
       - alert: SkiffNodeBehind
         expr: |
-          max by (job, group) (skiff_log_commit_index)
-            - on (job, group) group_right () skiff_applied_index > 10000
+          max by (job, group) (skiff_applied_index offset 2m)
+            - on (job, group) group_right () skiff_applied_index > 0
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: The node {{ $labels.node }} is {{ $value }} log entries behind
+          summary: The node {{ $labels.node }} is more than two minutes behind
           runbook_url: https://github.com/skiffdb/skiff/blob/main/docs/operations.md#a-node-is-behind
       # A snapshot transfer needs space for a second copy of the state.
       - alert: SkiffDiskSpaceLow

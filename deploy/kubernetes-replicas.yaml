@@ -17,12 +17,25 @@ spec:
     - name: http
       port: 8080
 ---
+apiVersion: v1
+kind: Service
+metadata:
+  name: web-pods # lists all pods for prometheus.yaml
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector:
+    app: web
+  ports:
+    - name: http
+      port: 8080
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: web
 spec:
-  maxUnavailable: 25%
+  maxUnavailable: 1 # a percentage would be rounded up, and exceed that of the rollout
   selector:
     matchLabels:
       app: web
@@ -66,7 +79,7 @@ spec:
           args:
             - -http=:8080
             - -raft=$(POD_IP):9490 # with IPv6: [$(POD_IP)]:9490
-            - -in-memory
+            - -dir=/data/$(POD_IP) # a directory belongs to one address, and a reboot can change that
             - -nonvoter
             - -leave-on-stop
             - -join=skiff-0.skiff:9490,skiff-1.skiff:9490,skiff-2.skiff:9490
@@ -91,7 +104,7 @@ spec:
           resources:
             requests:
               cpu: 250m
-              memory: 1Gi # holds all data and the log
+              memory: 1Gi
             limits:
               memory: 1Gi
           ports:
@@ -114,9 +127,13 @@ spec:
               sleep:
                 seconds: 5
           volumeMounts:
+            - name: data
+              mountPath: /data
             - name: tls
               mountPath: /tls
       volumes:
+        - name: data
+          emptyDir: {}
         - name: tls
           secret:
             secretName: skiff-tls

@@ -5,8 +5,8 @@
 #
 # It replaces the pods that do not run the current template, one at a time. It deletes a pod only
 # while every other member of the Skiff cluster is reachable and in sync, including members that
-# have no pod. It reports what it is waiting for, and has no timeout. It is safe to interrupt and
-# to rerun.
+# have no pod. It ignores read replicas outside the StatefulSet. It reports what it is waiting for,
+# and has no timeout. It is safe to interrupt and to rerun.
 set -eu
 
 set_format='{.spec.replicas} {.metadata.generation} {.status.observedGeneration} {.status.updateRevision}'
@@ -63,7 +63,8 @@ check_members() {
     reason="the member list from $via: $(echo "$peers" | head -n 1)"
     return
   fi
-  members=$(echo "$peers" | awk '/^\// && $3 ~ /^(voter|nonvoter|standby)$/ && $1 !~ /:$/ { print $1 }')
+  # Read replicas outside the StatefulSet do not matter for the quorum.
+  members=$(echo "$peers" | awk '/^\// && $1 !~ /:$/ && ($3 ~ /^(voter|standby)$/ || $3 == "nonvoter" && $1 ~ /\/skiff-[0-9]+\.skiff\//) { print $1 }')
   voters=$(echo "$peers" | awk '/^\// && $3 == "voter" && $1 !~ /:$/ { n++ } END { print n + 0 }')
   [ "$voters" -gt 0 ] || reason="the member list from $via, which has no voter"
   for member in $members; do

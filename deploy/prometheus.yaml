@@ -16,3 +16,11 @@ scrape_configs:
       cert_file: /etc/prometheus/skiff/prometheus.pem
       key_file: /etc/prometheus/skiff/prometheus-key.pem
       server_name: skiff # as SKIFF_TLS_MEMBER_NAME
+  # The pods of kubernetes-replicas.yaml. They need another scheme and port, but the same label job.
+  - job_name: skiff-replicas
+    scrape_interval: 15s
+    dns_sd_configs:
+      - names: [_http._tcp.web-pods.default.svc.cluster.local]
+    relabel_configs:
+      - target_label: job
+        replacement: skiff

@@ -140,7 +140,7 @@ func TestUpgradeScript(t *testing.T) {
 
 // fakeSkiff emulates "skiff peers" and "skiff wait". TestKubernetesPods uses the real commands.
 func fakeSkiff(voters int, pods []podStatus, behind string, args []string) (string, error) {
-	table := "ADDRESS ROLE SUFFRAGE\n"
+	table := "ADDRESS ROLE SUFFRAGE\n/ip4/10.2.0.7/tcp/9490 unreachable nonvoter\n" // a dead read replica never matters
 	for i := range voters {
 		name := fmt.Sprint("skiff-", i)
 		address := "/dns/" + name + ".skiff/tcp/9490"

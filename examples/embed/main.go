@@ -87,6 +87,11 @@ func run(ctx context.Context, l net.Listener, address string, o skiff.Options) e
 		cancel()
 	}()
 	err = runNode(ctx, node, started)
+	// The leader also removes a replica that was only paused. After a restart, that joins again.
+	if isReplica := o.Nonvoter || o.LeaveOnStop; errors.Is(err, skiff.ErrNodeRemoved) && !isReplica {
+		slog.Info("exiting: the node was removed from its cluster")
+		err = nil
+	}
 
 	// HTTP stops before the node, because the requests in flight need the node.
 	draining, cancelDrain := context.WithTimeout(context.Background(), timeout+time.Second)
@@ -102,8 +107,8 @@ func run(ctx context.Context, l net.Listener, address string, o skiff.Options) e
 	return errors.Join(err, node.Stop(stopping))
 }
 
-// runNode starts the node, closes started, and waits for a reason to exit. It returns an error if
-// the supervisor should restart the process.
+// runNode starts the node, closes started, and waits for a reason to exit. It returns that reason,
+// or nil if ctx is done.
 //
 // It does not wait for a quorum: /readyz reports that, and the node logs which peers it is waiting
 // for.
@@ -126,10 +131,6 @@ func runNode(ctx context.Context, node *skiff.Node, started chan<- struct{}) err
 			return fmt.Errorf("exiting, so that a restart repairs the replica: %s", node.Stats().Damage)
 		}
 	case <-node.Done():
-	}
-	if errors.Is(node.Err(), skiff.ErrNodeRemoved) {
-		slog.Info("exiting: the node was removed from its cluster")
-		return nil
 	}
 	return node.Err()
 }

@@ -79,6 +79,17 @@ var troubles = map[string]scenario{
 		nodes: 3, lasts: 13 * time.Minute, prepare: writeWithoutThird,
 		alerts: []string{"SkiffNodeBehind warning " + third, "SkiffVoterAway warning " + first},
 	},
+	"a busy cluster is scraped at different times": {nodes: 3, lasts: 13 * time.Minute, entryRate: 5000},
+	"a rollout of pods":                            {nodes: 3, readReplica: true, lasts: 16 * time.Minute, each: rollPod},
+	"a pod crashes, and is replaced":               {nodes: 3, readReplica: true, lasts: 13 * time.Minute, prepare: replaceCrashedPod, each: put},
+	"a pod cannot join": {
+		nodes: 3, lasts: 13 * time.Minute, prepare: func(c *clustertest.Cluster) { addPod(c, "/ip4/10.0.0.99/tcp/9490") },
+		alerts: []string{"SkiffNodeBehind warning " + fourth},
+	},
+	"a ready pod applies nothing": {
+		nodes: 3, readReplica: true, lasts: 13 * time.Minute, prepare: dropEntriesToPod, each: wantReadyPod,
+		alerts: []string{"SkiffNodeBehind warning " + fourth},
+	},
 	"a lost voter has become a cluster of its own": {
 		nodes: 3, lasts: 2 * time.Minute, prepare: splitOffThird,
 		alerts: []string{"SkiffSplitBrain critical"},
@@ -222,7 +233,7 @@ func selectors(t *testing.T, text string) (all []*parser.VectorSelector) {
 func TestDashboard(t *testing.T) {
 	t.Parallel()
 	scraped := 0
-	s := scenario{nodes: 3, lasts: 7 * time.Minute, certificates: day, each: func(c *clustertest.Cluster) {
+	s := scenario{nodes: 3, lasts: 7 * time.Minute, certificates: day, entryRate: 5000, each: func(c *clustertest.Cluster) {
 		if scraped++; scraped == 24 { // after six minutes
 			require.NoError(c.T, c.Node(0).TransferLeadership(clustertest.Context(c.T), third))
 		}
@@ -238,6 +249,9 @@ func TestDashboard(t *testing.T) {
 					}
 				}
 			}
+		}
+		if lag := s.query(t, engine, "max("+queries["Log entries behind"][0]+")", end); len(lag) != 1 || lag[0].F != 0 {
+			t.Errorf("%v: the lag is %v, want 0", c, lag)
 		}
 		want := 0.0
 		if slices.Contains(troubled, c) {

@@ -32,3 +32,22 @@ func TestRelabelingOfManual(t *testing.T) {
 		}
 	}
 }
+
+// The rules and the dashboard know a cluster by its job, so the pods need that of the voters.
+func TestPodsAreScrapedInTheJobOfTheVoters(t *testing.T) {
+	file, err := os.ReadFile("../../deploy/prometheus.yaml")
+	require.NoError(t, err)
+	var config struct {
+		Jobs []struct {
+			Name  string            `yaml:"job_name"`
+			Rules []*relabel.Config `yaml:"relabel_configs"`
+		} `yaml:"scrape_configs"`
+	}
+	require.NoError(t, yaml.Unmarshal(file, &config))
+	voters, pods := config.Jobs[0], config.Jobs[1]
+	require.NoError(t, pods.Rules[0].Validate(model.UTF8Validation))
+	builder := labels.NewBuilder(labels.FromStrings("job", pods.Name))
+	if relabel.ProcessBuilder(builder, pods.Rules...); builder.Get("job") != voters.Name {
+		t.Errorf("the pods have the job %q, want %q", builder.Get("job"), voters.Name)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -41,6 +42,7 @@ type scenario struct {
 	// These override the nodes' metrics, where producing the real values would be too expensive.
 	gauges           gauges
 	writes, failures float64 // per five minutes
+	entryRate        float64 // log entries per second; the third node is scraped 14 s before the others
 
 	without model.LabelValue // the name of a metric that the nodes do not export
 
@@ -94,8 +96,7 @@ func (tr scenario) start(t *testing.T) *clustertest.Cluster {
 	}
 	c.StartAll()
 	if tr.readReplica {
-		c.Disks = append(c.Disks, simdisk.New(9))
-		i := c.Add(func(o *skiff.Options) { o.Join, o.Nonvoter = []string{first}, true })
+		i := addPod(c, first)
 		require.NoError(t, c.Node(i).WaitReady(clustertest.Context(t)))
 		c.WantMembers([]int{0, 1, 2}, []int{i})
 	}
@@ -115,6 +116,10 @@ func (tr scenario) metrics(t *testing.T, c *clustertest.Cluster, elapsed time.Du
 		switch value, replaced := tr.gauges[name]; {
 		case replaced:
 			one.Value = value
+		case name == "skiff_applied_index", name == "skiff_log_commit_index":
+			if one.Value += model.SampleValue(tr.entryRate * elapsed.Seconds()); one.Metric["node"] != third {
+				one.Value += model.SampleValue(tr.entryRate * 14)
+			}
 		case name == diskFree:
 			one.Value = 100 << 30 // simulated disks have no size
 		case name == "skiff_writes_total" && one.Metric["outcome"] == "ok":
@@ -155,12 +160,42 @@ func failDisk(c *clustertest.Cluster) {
 	})
 }
 
-// writeWithoutThird partitions the third node, and then makes just over 10,000 writes, so that the
-// node lags.
+// writeWithoutThird partitions the third node, which then misses one write.
 func writeWithoutThird(c *clustertest.Cluster) {
 	c.Isolate(2)
-	for range 10_050 {
-		clustertest.MustPut(c.T, c.Node(0).DB(), "k", "v")
+	put(c)
+}
+
+// addPod starts a read replica that joins through the given address.
+func addPod(c *clustertest.Cluster, join string) int {
+	c.Disks = append(c.Disks, simdisk.New(9))
+	return c.Add(func(o *skiff.Options) { o.Join, o.Nonvoter, o.LeaveOnStop = []string{join}, true, true })
+}
+
+// rollPod replaces the latest pod gracefully, ten times in all. The cluster is idle afterwards.
+func rollPod(c *clustertest.Cluster) {
+	if len(c.Nodes) < 14 {
+		put(c)
+		c.Stop(addPod(c, first) - 1)
+	}
+}
+
+// replaceCrashedPod uses the policy of docs/scaling.md.
+func replaceCrashedPod(c *clustertest.Cluster) {
+	require.NoError(c.T, c.Node(0).DB().Cluster().SetPlacement(clustertest.Context(c.T), skiff.Placement{Voters: 3, RemoveAfter: 2 * time.Minute}))
+	c.StopAbruptly(3)
+	addPod(c, first)
+}
+
+// dropEntriesToPod lets only small packets, such as heartbeats, reach the pod.
+func dropEntriesToPod(c *clustertest.Cluster) {
+	c.Net.SetMTU(fourth, 1000)
+	clustertest.MustPut(c.T, c.Node(0).DB(), "k", strings.Repeat("v", 5000))
+}
+
+func wantReadyPod(c *clustertest.Cluster) {
+	if s := c.Node(3).Stats(); !s.Ready {
+		c.T.Fatalf("the pod is not ready: %s", s.WaitingFor)
 	}
 }
 

@@ -101,7 +101,7 @@ func printPeerNotes(w io.Writer, peers []skiff.MemberStatus) {
 	}
 	if unreachable > 0 {
 		fmt.Fprintf(w, "warning: %d of %d nonvoters are unreachable; -o json has the errors, "+
-			"and 'skiff placement set --remove-after 10m' removes such members\n", unreachable, nonvoters)
+			"and 'skiff placement set --remove-after 2m' removes such members\n", unreachable, nonvoters)
 	}
 	if line := faultTolerance(peers); line != "" {
 		fmt.Fprintln(w, line)

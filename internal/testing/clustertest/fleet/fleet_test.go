@@ -2,6 +2,7 @@ package fleet_test
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -24,10 +25,10 @@ func TestRandomStatefulSet(t *testing.T) {
 	testmode.OnlyFull(t)
 	forSeeds(t, func(w *world) {
 		w.policy.Voters = 3 + 2*w.script.IntN(2)
-		s := w.addStatefulSet(w.size(w.policy.Voters))
+		s := w.addStatefulSet(w.size(w.policy.Voters + 1))
 		w.step("%d voters, %d pods", w.policy.Voters, s.replicas)
 		if w.settle() {
-			w.shake(s, w.policy.Voters, true)
+			w.shake(s, w.policy.Voters+1, true)
 		}
 	})
 }
@@ -139,6 +140,29 @@ func TestLostVoterIsReplacedDuringARollout(t *testing.T) {
 		w.run(5*time.Second, nil)
 		w.loseVoter()
 	})
+}
+
+// A rollout stops the last pod although the first one is lost. That needs a fourth pod.
+func TestRolloutBesideALostPod(t *testing.T) {
+	testmode.OnlyFull(t)
+	for pods, wantOutage := range map[int]bool{3: true, 4: false} {
+		t.Run(fmt.Sprint(pods), func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				s := w.addStatefulSet(pods)
+				w.verify()
+				w.locked(func() { w.lose(s.pods[0], 90*time.Second) })
+				w.run(5*time.Second, nil)
+				w.locked(func() { w.lag = 5 * time.Second }) // so that the probes see an outage
+				w.roll(s)
+				if outage := w.run(time.Minute, func() bool { return s.available() == 0 }); outage != wantOutage {
+					t.Errorf("all pods were unready: %t, want %t", outage, wantOutage)
+				}
+				if w.verify(); wantOutage {
+					w.locked(func() { delete(w.failures, "call") })
+				}
+			})
+		})
+	}
 }
 
 // Pods join while the first ones set the policy. Each must be able to take over a vote.

@@ -52,7 +52,7 @@ func TestRandomRestartsKeepTheVotesOnDisks(t *testing.T) {
 		disks := w.addStatefulSet(3)
 		w.verify()
 		w.addStandbys(&workload{name: "memory"})
-		disks.unavailable = fixed(1 + w.script.IntN(3))
+		disks.unavailable, disks.ungated = fixed(1+w.script.IntN(3)), false
 		w.rollKeepingVotes(disks, 3)
 	})
 }

@@ -126,10 +126,20 @@ func (w *world) reconcileStatefulSet(s *workload) {
 	pods := s.where((*pod).active)
 	slices.SortFunc(pods, func(a, b *pod) int { return b.ordinal - a.ordinal })
 	for _, p := range pods {
-		if p.ordinal >= s.replicas || p.revision != s.revision && s.available() > s.replicas-s.unavailable(s.replicas) {
+		if p.ordinal >= s.replicas || p.revision != s.revision && s.mayUpdate(p) {
 			w.terminate(p)
 		}
 	}
+}
+
+// mayUpdate reports whether a StatefulSet's rollout may delete a pod now. Without the feature gate,
+// the controller only waits until the pods with higher ordinals are updated and ready.
+func (s *workload) mayUpdate(p *pod) bool {
+	if !s.ungated {
+		return s.available() > s.replicas-s.unavailable(s.replicas)
+	}
+	updated := s.where(func(q *pod) bool { return q.ordinal > p.ordinal && q.active() && q.ready && q.revision == s.revision })
+	return len(updated) == s.replicas-1-p.ordinal
 }
 
 // reconcileDeployment does not count terminating pods, as Kubernetes does not.

@@ -25,7 +25,7 @@ func (w *world) addReplicas(n int) *workload {
 }
 
 func (w *world) addStatefulSet(n int) *workload {
-	s := &workload{name: "web", stateful: true, replicas: n, unavailable: fixed(1)}
+	s := &workload{name: "web", stateful: true, ungated: true, replicas: n, unavailable: fixed(1)}
 	s.options = func() skiff.Options {
 		initial := w.policy.Voters
 		return skiff.Options{Peers: podNames("web", initial), Expect: initial, Discover: headlessService{w, []*workload{s}}, LeaveOnStop: true}
@@ -152,7 +152,7 @@ func (w *world) rollAny(s *workload, pick int) {
 	case s != voting && pick%4 == 0:
 		s = voting
 	case s.stateful:
-		s.unavailable = []func(int) int{fixed(1), quarterUp}[pick%2]
+		s.unavailable, s.ungated = []func(int) int{fixed(1), quarterUp}[pick%2], pick%2 == 0
 	case pick%2 == 0:
 		s.surge, s.unavailable = quarterUp, quarterDown
 	default:

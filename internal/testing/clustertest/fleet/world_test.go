@@ -26,10 +26,11 @@ const (
 )
 
 // workload is a Deployment or a StatefulSet (podManagementPolicy: Parallel), with a headless service that
-// publishes unready pods too. Its disruption budget equals its maxUnavailable.
+// publishes unready pods too. Its disruption budget equals its maxUnavailable, but is at least 1.
 type workload struct {
 	name, region       string
 	stateful           bool
+	ungated            bool // a RollingUpdate without the feature gate MaxUnavailableStatefulSet
 	replicas, revision int
 	surge, unavailable func(replicas int) int
 	options            func() skiff.Options
