@@ -6,50 +6,73 @@ import (
 )
 
 // KeyedSemaphore limits concurrent calls that may wait for long. The calls for one busy key can take
-// all shared slots, so a key's first few calls may also use a reserve. Waiters are served in FIFO
-// order. It is safe for concurrent use.
+// all shared slots, so each key may also use a few slots of a reserve. It is safe for concurrent use.
 type KeyedSemaphore struct {
 	shared, reserve chan struct{}
 	reservePerKey   int
 
-	mu    sync.Mutex
-	calls map[string]int // by key: those that hold a slot, or wait for one
+	mu   sync.Mutex
+	keys map[string]*keyQuota
+}
+
+// keyQuota exists while a key has calls.
+type keyQuota struct {
+	calls   int           // those that hold a slot, or wait for one
+	permits chan struct{} // one for each call that may use the reserve
 }
 
 // NewKeyedSemaphore returns a semaphore with shared+reserve slots.
 func NewKeyedSemaphore(shared, reserve, reservePerKey int) *KeyedSemaphore {
 	return &KeyedSemaphore{
 		shared: make(chan struct{}, shared), reserve: make(chan struct{}, reserve),
-		reservePerKey: reservePerKey, calls: map[string]int{},
+		reservePerKey: reservePerKey, keys: map[string]*keyQuota{},
 	}
 }
 
 // Do calls fn while it holds a slot. It returns false if ctx is done before a slot is free.
 func (s *KeyedSemaphore) Do(ctx context.Context, key string, fn func()) bool {
-	reserve := s.reserve
-	if s.count(key, 1) > s.reservePerKey {
-		reserve = nil
+	permits := s.addCalls(key, 1).permits
+	defer s.addCalls(key, -1)
+	held := acquireEither(ctx, s.shared, permits)
+	if held == permits {
+		defer func() { <-permits }()
+		held = acquireEither(ctx, s.reserve, s.shared)
 	}
-	defer s.count(key, -1)
-	select {
-	case s.shared <- struct{}{}:
-		defer func() { <-s.shared }()
-	case reserve <- struct{}{}:
-		defer func() { <-reserve }()
-	case <-ctx.Done():
+	if held == nil {
 		return false
 	}
+	defer func() { <-held }()
 	fn()
 	return true
 }
 
-// count adds delta to the number of calls for a key, and returns the sum.
-func (s *KeyedSemaphore) count(key string, delta int) int {
+// acquireEither takes a slot of one semaphore, and returns that semaphore; nil if ctx is done.
+func acquireEither(ctx context.Context, preferred, other chan struct{}) chan struct{} {
+	select {
+	case preferred <- struct{}{}:
+		return preferred
+	default:
+	}
+	select {
+	case preferred <- struct{}{}:
+		return preferred
+	case other <- struct{}{}:
+		return other
+	case <-ctx.Done():
+		return nil
+	}
+}
+
+func (s *KeyedSemaphore) addCalls(key string, delta int) *keyQuota {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	n := s.calls[key] + delta
-	if s.calls[key] = n; n == 0 {
-		delete(s.calls, key)
+	q := s.keys[key]
+	if q == nil {
+		q = &keyQuota{permits: make(chan struct{}, s.reservePerKey)}
+		s.keys[key] = q
 	}
-	return n
+	if q.calls += delta; q.calls == 0 {
+		delete(s.keys, key)
+	}
+	return q
 }

@@ -109,7 +109,7 @@ func TestWaitingRequestsLeaveRoomForOthers(t *testing.T) {
 			waiting.Go(func() { _ = db.Update(ctx, func(tx *skiff.Tx) error { return counter(tx, 0) }) })
 		}
 		time.Sleep(3 * time.Second)
-		wantNoFailure(t, 20, 20*oneWay, func(ctx context.Context, n int64) error {
+		wantNoFailure(t, 20, time.Second, func(ctx context.Context, n int64) error {
 			return db.WithCommit(skiff.CommitQuorum, leader).WithContext(ctx).Put(keyOf("other", n), nil, nil)
 		})
 	})
