@@ -66,8 +66,6 @@ func (m *Bootstrapper) seekAdmission(ctx context.Context, answers []Hello) error
 		m.config.Node.Fail(err)
 		return err
 	}
-	former, _ := m.config.State.Admitted(m.config.Address)
-	m.formerAdmission.Store(former.Index)
 	m.admission.grant(entry)
 	m.config.Node.Changed()
 	m.config.Logger.Info("admitted", "leader", leader, "term", entry.Term, "index", entry.Index)
@@ -80,8 +78,9 @@ func (m *Bootstrapper) recordAdmission(cluster wire.ClusterID, entry storage.Pos
 	if err := m.SetClusterID(cluster[:]); err != nil {
 		return err
 	}
+	former, _ := m.config.State.Admitted(m.config.Address)
 	return m.config.Directory.Update(func(i *datadir.Identity) {
-		i.AdmittedTerm, i.AdmittedIndex = entry.Term, entry.Index
+		i.AdmittedTerm, i.AdmittedIndex, i.FormerAdmission = entry.Term, entry.Index, former.Index
 		i.Gone = ""          // the node is a member again, if it had left or was removed
 		i.RolledBack = false // a rolled-back node is now readmitted
 	})

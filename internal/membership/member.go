@@ -164,10 +164,6 @@ type Member struct {
 	stopping    atomic.Bool // LeaveOnStop was called
 	copied      atomic.Bool // see Copying; never reset
 
-	// formerAdmission is the log index of the admission that the state already had when this process
-	// was admitted. A node that has left and joins again has one, with the same incarnation.
-	formerAdmission atomic.Uint64
-
 	applied      chan struct{} // signaled when the applied membership changes
 	clusterIDSet chan struct{} // signaled when the cluster ID is set
 }
@@ -255,11 +251,11 @@ func (m *Member) Copying() bool {
 	if m.copied.Load() || !m.Admitted() {
 		return false
 	}
-	me := m.Identity()
+	me, former := m.Identity(), m.config.Directory.Identity().FormerAdmission
 	target := me.Index // 0 for an initial member
 	// me.Index was the end of the leader's log, and may never be applied. Prefer the entry itself.
 	for _, address := range []string{m.config.Address, m.movedFrom()} {
-		if a, _ := m.config.State.Admitted(address); a.Incarnation == me.Incarnation && a.Index > m.formerAdmission.Load() {
+		if a, _ := m.config.State.Admitted(address); a.Incarnation == me.Incarnation && a.Index > former {
 			target = min(target, a.Index)
 		}
 	}

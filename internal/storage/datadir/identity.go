@@ -59,6 +59,9 @@ type Identity struct {
 	// if the node is an initial member. A completed move counts as an admission.
 	AdmittedTerm  uint64 `json:"admitted_term,omitempty"`
 	AdmittedIndex uint64 `json:"admitted_index,omitempty"`
+	// FormerAdmission is the log index of the admission that the state already had then. A node that
+	// has left and joins again has one, with the same incarnation.
+	FormerAdmission uint64 `json:"former_admission,omitempty"`
 
 	// Founders lists the initial members of the cluster that the node has agreed to bootstrap,
 	// including the node itself, separated by newlines. The node never bootstraps a different

@@ -81,6 +81,7 @@ func TestStaleReadsWaitForTheFirstCopy(t *testing.T) {
 		"from a snapshot":         {node: readReplica, snapshot: true},
 		"with an old directory":   {node: readReplica, keepsDirectory: true},
 		"with a crash":            {node: readReplica, crashes: true},
+		"with both":               {node: readReplica, keepsDirectory: true, crashes: true},
 		"a voter with a new disk": {node: 2},
 	} {
 		t.Run(name, func(t *testing.T) {
