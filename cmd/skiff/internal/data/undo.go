@@ -23,7 +23,7 @@ it; see 'skiff serve --trailing-time'.
 Without --from, list the commits since BACKUP. With it, each key that the
 versions --from to --to changed gets its earlier value again, or is deleted.
 That includes other writers' changes in those versions. --dry-run and JSON
-print the action for each key. Otherwise only the last three are printed:
+print the action for each key. Otherwise only the keys that stay are printed:
 
   restore   gets its earlier value, without a TTL
   delete    did not exist before
@@ -153,11 +153,15 @@ func (u *undo) revert(ctx context.Context) error {
 	}
 	if !u.dryRun {
 		if err := u.apply(ctx, p); err != nil {
-			return fmt.Errorf("%w\nthe undo is incomplete; the same command resumes it from %s", err, u.planPath)
+			return fmt.Errorf("%w\nthe undo is incomplete; whatever became of that write, the same command resumes it from %s", err, u.planPath)
 		}
 		if err := os.Remove(u.planPath); err != nil {
 			return err
 		}
+	}
+	if len(p.Keys) == 0 {
+		u.notef("there is nothing to undo; check --from, --to and --prefix against 'skiff undo BACKUP'\n")
+	} else if !u.dryRun {
 		u.notef("the undo is complete: %s\n", p.summary())
 	}
 	return u.printKeys(p)

@@ -124,7 +124,7 @@ func TestUndo(t *testing.T) {
 		if list := s.want(0, "", "undo", prefixes); !regexp.MustCompile(fmt.Sprint(mistake, ` +\S+ +3 +3  "a/empty"`)).MatchString(list) {
 			t.Errorf("the list lacks the mistake:\n%s", list)
 		}
-		want := `ACTION KEY restore "a/empty" newer "a/later" delete "a/new" done "a/same" leased "a/session" restore "b/\xff"`
+		want := `ACTION KEY restore "a/empty" newer "a/later" delete "a/new" restore "a/same" leased "a/session" restore "b/\xff"`
 		if got := s.want(0, "no TTL", "undo", prefixes+"--from %d --dry-run", mistake); strings.Join(strings.Fields(got), " ") != want {
 			t.Errorf("got\n%swant %s", got, want)
 		}
@@ -139,6 +139,22 @@ func TestUndo(t *testing.T) {
 		s.want(0, "4  done", "undo", "--from %d --yes --revive", mistake)
 		s.wantPairs("a/empty=", "a/later=3", "a/same=1", "a/session=1", "b/\xff=2", "c=1")
 		s.wantNoPlan()
+	})
+}
+
+func TestUndoRemovesAMistakenTTL(t *testing.T) {
+	withUndoSite(t, func(s *undoSite) {
+		s.write("k=1")
+		s.want(0, "", "backup", "")
+		clustertest.MustPut(s.t, s.db.WithTTL(time.Minute), "k", "1")
+		mistake := s.write("other=x")
+		s.want(0, "nothing to undo", "undo", "--yes --prefix typo --from %d", mistake)
+		s.wantNoPlan()
+		_, version, err := s.db.GetVersioned(s.t.Context(), []byte("k"))
+		require.NoError(s.t, err)
+		s.want(0, "complete", "undo", "--yes --from %d --to %d", version, mistake)
+		time.Sleep(2 * time.Minute)
+		s.wantPairs("k=1")
 	})
 }
 

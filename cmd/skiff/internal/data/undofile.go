@@ -71,9 +71,12 @@ func loadUndoPlan(path string, scope undoScope) (*undoPlan, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s is damaged, or not the plan of an undo: %w; to start over, name another file with --plan", path, err)
 	}
+	if p.Scope.Cluster != scope.Cluster {
+		return nil, cli.Usagef("%s has an unfinished undo for another cluster, %s; check --node", path, p.Scope.Cluster)
+	}
 	if s := p.Scope; !reflect.DeepEqual(s, scope) {
-		return nil, cli.Usagef("%s has an unfinished undo with --from %d --to %d --revive=%t and the prefixes %q, for cluster %s; "+
-			"repeat that command, remove the file, or name another with --plan", path, s.From, s.To, s.Revive, s.Prefixes, s.Cluster)
+		return nil, cli.Usagef("%s has an unfinished undo with --from %d --to %d --revive=%t and the prefixes %q; "+
+			"repeat that command, remove the file, or name another with --plan", path, s.From, s.To, s.Revive, s.Prefixes)
 	}
 	return p, nil
 }

@@ -34,7 +34,7 @@ func (u *undo) withBackup(read func(*backup.Reader) error) error {
 	if err == nil {
 		err = read(base)
 	}
-	const advice = "nothing was written. Try another backup from before the mistake. " +
+	const advice = "nothing was written. Try the newest backup from before the mistake. " +
 		`Without the history, an intact backup still has the values of its time: see "Copy lost keys back" in docs/backup.md`
 	switch {
 	case errors.Is(err, skiff.ErrCompacted):

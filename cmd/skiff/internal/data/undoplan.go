@@ -199,10 +199,12 @@ func (p *undoPlanner) addBackupRecord(name, stored []byte) error {
 }
 
 func (p *undoPlanner) actionFor(k *plannedKey, owned [][]byte) undoAction {
+	// A put of the same value may have added a TTL, which the history does not show.
+	wasPermanent := k.backupVersion != 0 && !k.leased && k.Version != 0
 	switch {
 	case k.newer:
 		return undoNewer
-	case k.wrong == k.Digest:
+	case k.wrong == k.Digest && !wasPermanent:
 		return undoDone
 	case slices.ContainsFunc(owned, func(prefix []byte) bool { return strings.HasPrefix(k.Key, string(prefix)) }):
 		return undoOwned
