@@ -243,6 +243,9 @@ func (it *iterator) Seek(key []byte) bool {
 	if found || betweenPairs { // the page has no gaps, so it contains the pair to seek
 		return it.moveTo(i)
 	}
+	if i > 0 && it.hasLast {
+		return it.moveOutside(afterLast)
+	}
 	// A skip scan seeks forward after it has used most of its page. Its pages keep growing.
 	if skipScan := i > 0 && it.pos > len(it.page)/2; !skipScan {
 		it.pageBytes = firstPageBytes

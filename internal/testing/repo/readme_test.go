@@ -67,7 +67,6 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/util"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/skiffdb/skiff"
 	replicated "github.com/skiffdb/skiff/leveldb"

@@ -33,10 +33,12 @@ func TestSizeSyntax(t *testing.T) {
 		var stderr strings.Builder
 		cmd := new(cobra.Command)
 		got := cmd.Flags().Int64("block-cache", invalid, "")
-		cli.AcceptUnits(&cli.Env{Stderr: &stderr}, cmd)
+		env := &cli.Env{Stderr: &stderr}
+		cli.AcceptUnits(env, cmd)
 		if err := cmd.Flags().Set("block-cache", text); *got != want || (err != nil) != (want == invalid) {
 			t.Errorf("%q: got %d and %v, want %d", text, *got, err, want)
 		}
+		env.StartLog(cmd)
 		if warned := stderr.Len() > 0; warned != (text == "256") {
 			t.Errorf("%q: got the warning %q, want one only for a small plain number", text, &stderr)
 		}
