@@ -139,9 +139,9 @@ func (m *mixed) readBusily(leader int) {
 // getMany makes a request that nodes up to 0.13.0 do not know.
 func (m *mixed) getMany() {
 	m.t.Helper()
-	db, full, empty := m.DB(0), []byte("many/full"), []byte("many/empty")
+	db, full, empty := m.DB(0), []byte("many full"), []byte("many empty")
 	require.NoError(m.t, errors.Join(db.Put(full, full, nil), db.Put(empty, nil, nil)))
-	got, err := db.GetMany(testmode.Context(m.t), full, empty, []byte("many/absent"))
+	got, err := db.GetMany(testmode.Context(m.t), full, empty, []byte("many absent"))
 	if want := [][]byte{full, {}, nil}; !reflect.DeepEqual(got, want) {
 		m.t.Errorf("got %#v, %v, want %#v", got, err, want)
 	}
