@@ -41,7 +41,9 @@ func getFromTruncatedTable(t *testing.T, open opener) error {
 	tables, err := filepath.Glob(filepath.Join(dir, "*.ldb"))
 	require.NoError(t, err)
 	for _, table := range tables {
-		require.NoError(t, os.Truncate(table, 0))
+		if err := os.Truncate(table, 0); !os.IsNotExist(err) { // the compaction's input is removed in the background
+			require.NoError(t, err)
+		}
 	}
 	_, err = db.Get([]byte("2"), nil)
 	return err
