@@ -58,7 +58,9 @@ func TestRepeatedKeepPreviousKeepsTheValues(t *testing.T) {
 					t.Errorf("got %+v, %v, want the previous value", change, err)
 				}
 				require.NoError(t, c.DB(service).Cluster().KeepPrevious(ctx, []byte("a/")))
-				if _, err := firstChange(t, db, skiff.AfterVersion(version), skiff.WithPrevious()); !errors.Is(err, skiff.ErrCompacted) {
+				other := (service + 1) % 3 // the leader may still cache the commit for the first watch
+				c.Settle(other)
+				if _, err := firstChange(t, c.DB(other), skiff.AfterVersion(version), skiff.WithPrevious()); !errors.Is(err, skiff.ErrCompacted) {
 					t.Errorf("after a change of the prefixes: got %v, want ErrCompacted", err)
 				}
 			})
