@@ -334,7 +334,7 @@ type Storage struct {
 	StateOptions *opt.Options
 
 	// BlockCache fixes the capacity of the state store's block cache, in bytes. It overrides
-	// StateOptions. If BlockCache is 0 and StateOptions is nil, the cache grows to 1/64 of the state
+	// StateOptions. If BlockCache is 0 and StateOptions is nil, the cache grows with the state
 	// store's size. All growing caches of a process together take at most 256 MiB, and at most an
 	// eighth of GOMEMLIMIT, of the container's memory limit or of the physical memory. A cache is
 	// smaller than its initial capacity only if those together exceed an eighth of GOMEMLIMIT.

@@ -10,8 +10,8 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/opt"
 )
 
-// A get needs the index and the bloom filter of a table. They take about 1% of the tables, and
-// share the block cache with the data. If they do not fit, each get reads about 70 kB of them again.
+// A get needs the index and the bloom filter of a table. They take 1% of the tables, or 5% if rows
+// are small, and share the block cache with the data. If they do not fit, each get reads them again.
 // So the default cache grows with the state.
 const (
 	// statePerCache is the ratio of table bytes to cache bytes. It leaves a third of the cache to data
@@ -45,6 +45,7 @@ type growingCache struct {
 	cache.Cacher
 	initial int64       // capacity for a small state, in bytes, unless GOMEMLIMIT is low
 	values  *valueCache // gets up to the same capacity, if the block caches leave that much
+	extra   int64       // bytes that large indexes and filters want beyond the growth; guarded by cacheBudget.mu
 }
 
 // newGrowingCache makes o use a new growing cache, if o asks for one. Otherwise it returns nil.
@@ -52,7 +53,7 @@ func newGrowingCache(o *opt.Options) *growingCache {
 	if o.BlockCacher != growingCacher {
 		return nil
 	}
-	c := &growingCache{cache.NewLRU(o.GetBlockCacheCapacity()), int64(o.GetBlockCacheCapacity()), new(valueCache)}
+	c := &growingCache{cache.NewLRU(o.GetBlockCacheCapacity()), int64(o.GetBlockCacheCapacity()), new(valueCache), 0}
 	o.BlockCacher = opt.PassthroughCacher(c.Cacher)
 	return c
 }
@@ -89,14 +90,16 @@ var machineMemory = sync.OnceValue(func() int64 {
 	return int64(min(limit, math.MaxInt64))
 })
 
-// resize adapts c to a state with tables of the given size in bytes. It ignores a nil cache.
-func (b *cacheBudget) resize(c *growingCache, tableBytes int64) {
+// resize adapts c to the size of a state's tables, and of their indexes and filters. It ignores a
+// nil cache.
+func (b *cacheBudget) resize(c *growingCache, tableBytes, indexBytes int64) {
 	if c == nil {
 		return
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.growth[c] = max(tableBytes/statePerCache-c.initial, 0)
+	c.extra = max(indexBytes*3/2-c.initial-b.growth[c], 0) // a third is for data blocks
 	b.divide()
 }
 
@@ -109,12 +112,14 @@ func (b *cacheBudget) remove(c *growingCache) {
 }
 
 // divide gives each cache the same fraction of its initial capacity, usually all of it, and the
-// same fraction of the growth that it wants. The value caches share the rest. The caller holds mu.
+// same fraction of the growth that it wants. The value caches come next, and the extras last:
+// hot keys gain nothing from those. The caller holds mu.
 func (b *cacheBudget) divide() {
-	var initial, wanted int64
+	var initial, wanted, extra int64
 	for c, growth := range b.growth {
 		initial += c.initial
 		wanted += growth
+		extra += c.extra
 	}
 	initialFraction, grantedFraction := min(float64(b.initialLimit())/float64(max(initial, 1)), 1), 0.0
 	available := max(b.limit()-initial, 0)
@@ -122,8 +127,9 @@ func (b *cacheBudget) divide() {
 		grantedFraction = min(float64(available)/float64(wanted), 1)
 	}
 	valueFraction := min(float64(max(available-wanted, 0))/float64(max(initial, 1)), 1)
+	extraFraction := min(float64(max(available-wanted-initial, 0))/float64(max(extra, 1)), 1)
 	for c, growth := range b.growth {
-		c.SetCapacity(int(initialFraction*float64(c.initial) + grantedFraction*float64(growth)))
+		c.SetCapacity(int(initialFraction*float64(c.initial) + grantedFraction*float64(growth) + extraFraction*float64(c.extra)))
 		c.values.setCapacity(int64(valueFraction * float64(c.initial)))
 	}
 }

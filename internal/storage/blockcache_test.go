@@ -36,7 +36,7 @@ func TestCacheBudget(t *testing.T) {
 			var caches []*growingCache
 			for _, size := range test.states {
 				c := newGrowingCache(&opt.Options{BlockCacher: growingCacher, BlockCacheCapacity: test.initial << 20})
-				b.resize(c, size<<20)
+				b.resize(c, size<<20, 0)
 				caches = append(caches, c)
 			}
 			var got []int64
@@ -53,6 +53,18 @@ func TestCacheBudget(t *testing.T) {
 				t.Errorf("the only remaining cache has %d bytes, want the whole limit", got)
 			}
 		})
+	}
+}
+
+func TestLargeFiltersLeaveTheValueCache(t *testing.T) {
+	for limit, want := range map[int64]int{64: 32, 96: 64, 256: 90} { // MiB
+		bytes := func() int64 { return limit << 20 }
+		b := cacheBudget{limit: bytes, initialLimit: bytes, growth: map[*growingCache]int64{}}
+		c := newGrowingCache(Defaults())
+		b.resize(c, 1200<<20, 60<<20)
+		if blocks, values := (c.Capacity()+1)>>20, c.values.shardLimit.Load()*valueShards>>20; blocks != want || values != 32 {
+			t.Errorf("of %d MiB, blocks have %d and values %d, want %d and 32", limit, blocks, values, want)
+		}
 	}
 }
 
@@ -95,6 +107,33 @@ func TestDefaultCacheGrowsWithTheState(t *testing.T) {
 	defer blockCaches.mu.Unlock()
 	if _, counted := blockCaches.growth[s.blockCache]; counted {
 		t.Error("the cache of a closed store still counts")
+	}
+}
+
+func TestDefaultCacheHoldsTheFiltersOfSmallRows(t *testing.T) {
+	const rows = 50_000
+	o := Defaults()
+	o.BlockCacheCapacity = 1 << 10
+	s, err := OpenMemory(o)
+	require.NoError(t, err)
+	defer s.Close()
+	write(t, s, func(b *Batch) {
+		for i := range rows {
+			b.Put(fmt.Appendf(nil, "k%08d", i), nil, 1)
+		}
+	})
+	require.NoError(t, s.CompactRange(util.Range{}))
+	for range readsPerCheck {
+		_, err := s.Has([]byte("k00000001"), nil)
+		require.NoError(t, err)
+	}
+	s.background.Wait()
+	if got, filters := s.blockCache.Capacity(), rows*10/8; got < filters {
+		t.Errorf("the cache has %d bytes for filters of %d", got, filters)
+	}
+	require.NoError(t, s.Close())
+	if n := s.indexBytes.Load(); n != 0 {
+		t.Errorf("closed tables count with %d bytes", n)
 	}
 }
 

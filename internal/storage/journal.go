@@ -41,6 +41,8 @@ type crashSafeStorage struct {
 	journals  journals
 	unflushed atomic.Int64 // bytes in the current journal
 
+	indexBytes atomic.Int64 // of the open tables' indexes and filters
+
 	// These fields track goleveldb's recovery, which reads the journals in order.
 	nextSeq         uint64 // the next record's expected sequence number; 0 if unknown
 	seqFromManifest bool   // nextSeq comes from the manifest, not from a journal record
@@ -58,7 +60,9 @@ func (s *crashSafeStorage) Open(fd storage.FileDesc) (storage.Reader, error) {
 	}
 	switch fd.Type {
 	case storage.TypeTable:
-		r = tableReader{r, s, fd}
+		index := indexSize(r)
+		s.indexBytes.Add(index)
+		r = tableReader{r, s, fd, index}
 		if err := checkFooter(r, fd); err != nil {
 			return nil, errors.Join(err, r.Close())
 		}

@@ -33,7 +33,7 @@ func (s *Store) countRead() {
 	if s.readStats.reads.Add(1)%readsPerCheck == 0 && s.readStats.busy.CompareAndSwap(false, true) {
 		s.background.Go(func() {
 			defer s.readStats.busy.Store(false)
-			blockCaches.resize(s.blockCache, s.Size())
+			blockCaches.resize(s.blockCache, s.Size(), s.indexBytes.Load())
 			s.maybeMergeLevel0()
 		})
 	}

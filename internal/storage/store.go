@@ -46,6 +46,7 @@ type Store struct {
 
 	free       func() (bytes int64, known bool) // free space on the store's disk
 	unflushed  *atomic.Int64                    // bytes in the current journal
+	indexBytes *atomic.Int64                    // of the open tables' indexes and filters
 	options    *opt.Options                     // those of db; nil in a read-only store
 	tableSize  int64                            // target size of a table, in bytes
 	blockCache *growingCache                    // nil if the block cache has a fixed size
@@ -115,7 +116,7 @@ func openFiles(files Files, dir string, o *opt.Options) (*Store, error) {
 	if cache != nil {
 		s.values = cache.values
 	}
-	blockCaches.resize(cache, s.Size())
+	blockCaches.resize(cache, s.Size(), 0)
 	s.path = dir
 	s.truncated = stor.truncated
 	s.throttle = newWriteThrottle(o)
@@ -124,6 +125,7 @@ func openFiles(files Files, dir string, o *opt.Options) (*Store, error) {
 	s.failure = &stor.failure
 	s.onDamage = &stor.onDamage
 	s.unflushed = &stor.unflushed
+	s.indexBytes = &stor.indexBytes
 	s.loadOverrun()
 	s.scheduleReclaim()
 	return s, nil
@@ -142,7 +144,7 @@ func openDB(stor storage.Storage, o *opt.Options) (*leveldb.DB, error) {
 func wrapDB(db *leveldb.DB, files storage.Storage) *Store {
 	s := &Store{db: db, files: files, failure: new(failure), onDamage: new(damageHook), remove: func() error { return nil }, views: map[view]struct{}{}}
 	s.free = func() (int64, bool) { return 0, false } // the free space is unknown
-	s.unflushed = new(atomic.Int64)
+	s.unflushed, s.indexBytes = new(atomic.Int64), new(atomic.Int64)
 	s.values = new(valueCache)
 	s.writing = make(chan struct{}, 1)
 	s.tableSize = tableSize

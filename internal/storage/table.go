@@ -80,6 +80,30 @@ func checkFooter(r storage.Reader, fd storage.FileDesc) error {
 	return err
 }
 
+// indexSize estimates how many bytes a table's index and filter take in the block cache. It returns
+// 0 for a damaged table, which its readers will report.
+func indexSize(r storage.Reader) int64 {
+	size, _ := r.Seek(0, io.SeekEnd) // readFooter refuses a size of 0
+	metaindex, index, err := readFooter(r, size)
+	if err != nil {
+		return 0
+	}
+	var start [binary.MaxVarintLen32]byte // the decoded length, or 0 if the block is not compressed
+	_, _ = r.ReadAt(start[:], int64(index.offset))
+	decoded, _ := binary.Uvarint(start[:])
+	total := max(index.length, decoded)
+	content, _ := readBlock(r, metaindex, maxMetaindexSize)
+	err = eachEntry(content, func(_ string, value []byte) error {
+		filter, _, err := cutHandle(value, size)
+		total += filter.length
+		return err
+	})
+	if err != nil {
+		return 0
+	}
+	return int64(total)
+}
+
 // verifyFilters verifies the filter blocks of a table, which its metaindex block lists under keys
 // that start with "filter.". goleveldb ignores corrupt filters.
 func verifyFilters(r io.ReaderAt, fd storage.FileDesc, size int64) error {

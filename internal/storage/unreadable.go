@@ -50,6 +50,14 @@ type tableReader struct {
 	storage.Reader
 	stor *crashSafeStorage
 	fd   storage.FileDesc
+
+	indexBytes int64 // its part of stor.indexBytes
+}
+
+// Close implements io.Closer.
+func (r tableReader) Close() error {
+	r.stor.indexBytes.Add(-r.indexBytes)
+	return r.Reader.Close()
 }
 
 // ReadAt implements io.ReaderAt. goleveldb reads tables only through this method.

@@ -98,7 +98,7 @@ func addStorageFlags(flags *pflag.FlagSet, o *skiff.Storage) {
 	flags.Int64Var(&o.DiskReserve, "disk-reserve", 0,
 		"free bytes below which this node counts as full; negative: none (default: by the size of the data, up to 320 MiB)")
 	flags.IntVar(&o.BlockCache, "block-cache", 0,
-		"size of the block cache in bytes, per group (default: 1/64 of the data, up to 256 MiB per process)")
+		"size of the block cache in bytes, per group (default: grows with the data, up to 256 MiB per process)")
 	flags.Int64Var(&o.TransferRate, "transfer-rate", 0, "rate limit of snapshot transfers in bytes per second (default 64 MiB)")
 }
 
