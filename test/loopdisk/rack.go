@@ -33,6 +33,7 @@ type Rack struct {
 
 	mu           sync.Mutex // also guards the disks, so no I/O completes during a cut
 	random       *rand.Rand
+	flushes      int    // of all disks so far
 	flushesLeft  int    // until the cut; 0 if none is planned
 	halt         func() // see CutAtFlush
 	ignoresFlush bool
@@ -130,9 +131,17 @@ func (r *Rack) IgnoreFlushes() {
 	r.ignoresFlush = true
 }
 
+// Flushes returns how often the disks have been asked to flush their caches.
+func (r *Rack) Flushes() int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.flushes
+}
+
 func (r *Rack) flush(f *file) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.flushes++
 	if r.flushesLeft == 1 {
 		r.cut()
 		r.halt()

@@ -21,5 +21,9 @@ func TestMain(m *testing.M) {
 		runWorkload(os.Args[2])
 		return
 	}
+	if len(os.Args) == 3 && os.Args[1] == putsCommand {
+		runPuts(os.Args[2])
+		return
+	}
 	os.Exit(sandbox.Run(m.Run))
 }

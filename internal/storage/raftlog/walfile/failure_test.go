@@ -38,6 +38,8 @@ func TestFailures(t *testing.T) {
 	}
 }
 
+const failureSegmentSize = 4 << 10
+
 // content is the content of a log: the first index, and a number for each entry.
 type content struct {
 	first   uint64
@@ -188,7 +190,7 @@ func (r *failureRun) open() {
 			r.disk.failIn = 1 + r.disk.rand.IntN(4)
 		}
 		r.disk.Meta = &Meta{}
-		log, err := OpenLog(r.disk.dir, r.disk, newFiler(r.disk.dir, r.disk), 4<<10)
+		log, err := OpenLog(r.disk.dir, r.disk, newFiler(r.disk.dir, r.disk), failureSegmentSize)
 		if err != nil && !r.disk.failed {
 			r.t.Fatal(err)
 		}
@@ -326,7 +328,7 @@ func (d *disk) Create(dir, name string, size uint64) (types.WritableFile, error)
 	if fails {
 		return nil, errors.Join(errDisk, f.Close())
 	}
-	return diskFile{f, d, name}, nil
+	return d.wrap(f, name), nil
 }
 
 // OpenWriter implements types.VFS.
@@ -335,7 +337,7 @@ func (d *disk) OpenWriter(dir, name string) (types.WritableFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	return diskFile{f, d, name}, nil
+	return d.wrap(f, name), nil
 }
 
 // Delete implements types.VFS.
@@ -349,6 +351,19 @@ func (d *disk) Delete(dir, name string) error {
 	}
 	delete(d.files, name)
 	return d.osFiles.Delete(dir, name)
+}
+
+// wrap injects the disk's faults into a file. Half of the files write zeros ahead, on any file
+// system, and the faults hit those writes too.
+func (d *disk) wrap(f types.WritableFile, name string) types.WritableFile {
+	if zeroing, ok := f.(*zeroingFile); ok {
+		f = zeroing.WritableFile
+	}
+	f = diskFile{f, d, name}
+	if d.rand.IntN(2) == 0 {
+		return &zeroingFile{WritableFile: f, size: failureSegmentSize}
+	}
+	return f
 }
 
 type diskFile struct {

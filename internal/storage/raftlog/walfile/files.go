@@ -41,7 +41,7 @@ func (osFiles) Create(dir, name string, size uint64) (types.WritableFile, error)
 	if err := preallocate(f, int64(size)); err != nil {
 		return nil, errors.Join(fmt.Errorf("allocate %s: %w", f.Name(), err), f.Close())
 	}
-	return &createdFile{File: f, dir: dir}, nil
+	return newWriter(f, dir), nil
 }
 
 // Delete implements types.VFS.
@@ -68,22 +68,35 @@ func (osFiles) OpenWriter(dir, name string) (types.WritableFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &createdFile{File: f, dir: dir}, nil
+	return newWriter(f, dir), nil
 }
 
 func openFile(path string, flag int) (*os.File, error) {
 	return descriptors.Await(func() (*os.File, error) { return os.OpenFile(path, flag, 0o644) })
 }
 
+// newWriter wraps a segment in a directory for appending.
+func newWriter(f *os.File, dir string) types.WritableFile {
+	info, err := f.Stat()
+	if err != nil || !overwritesInPlace(f) {
+		return &createdFile{File: f, dir: dir}
+	}
+	return &zeroingFile{WritableFile: &createdFile{File: f, dir: dir, syncDataOnly: true}, size: info.Size()}
+}
+
 // createdFile is a file whose first successful Sync also syncs its directory.
 type createdFile struct {
 	*os.File
-	dir       string
-	dirSynced atomic.Bool
+	dir          string
+	dirSynced    atomic.Bool
+	syncDataOnly bool // later syncs skip the timestamps, which would need a commit of the journal
 }
 
 // Sync implements types.WritableFile.
 func (f *createdFile) Sync() error {
+	if f.syncDataOnly && f.dirSynced.Load() {
+		return fsync.File(dataOnly{f.File})
+	}
 	if err := fsync.File(f.File); err != nil || f.dirSynced.Load() {
 		return err
 	}
