@@ -56,9 +56,9 @@ func (l *link) compareKeys(ctx context.Context) error {
 	remaining := *util.BytesPrefix(l.options.Prefix)
 	for {
 		mergedKeys := map[keyOrGroup]bool{}
-		limit, err := l.compareRange(ctx, &l.remote, remaining, mergedKeys)
+		limit, err := l.compareRemote(ctx, remaining, mergedKeys)
 		if err == nil {
-			_, err = l.compareRange(ctx, &l.local, util.Range{Start: remaining.Start, Limit: limit}, mergedKeys)
+			err = l.compareLocal(ctx, util.Range{Start: remaining.Start, Limit: limit}, mergedKeys)
 		}
 		if err != nil || bytes.Equal(limit, remaining.Limit) {
 			return err
@@ -72,24 +72,17 @@ const (
 	maxRangeEndSize = 64 << 10 // bytes of the end key: a watch's range cannot take the longest keys
 )
 
-// compareRange merges a cluster's keys in a range, except mergedKeys, and returns the limit up to
-// which it got. For the remote cluster, it adds the keys to mergedKeys, and stops after
-// partsPerRange chunks. For the local cluster, it covers the whole range.
-func (l *link) compareRange(
-	ctx context.Context, cluster *linkedCluster, keys util.Range, mergedKeys map[keyOrGroup]bool,
-) (limit []byte, err error) {
+// compareRemote merges the remote cluster's keys in a range, and adds them to mergedKeys. It stops
+// after partsPerRange parts, and returns the limit up to which it got.
+func (l *link) compareRemote(ctx context.Context, keys util.Range, mergedKeys map[keyOrGroup]bool) (limit []byte, err error) {
 	parts := 0
-	for part, err := range cluster.db.Watch(ctx, &keys, skiff.WithState()) {
+	for part, err := range l.remote.db.Watch(ctx, &keys, skiff.WithState()) {
 		if err != nil || !part.Copy { // the initial snapshot is complete
 			return keys.Limit, err
 		}
-		changes := l.latestChanges([]skiff.Commit{part}, true /* lowPriority */)
-		maps.DeleteFunc(changes, func(key keyOrGroup, _ *keyChange) bool { return mergedKeys[key] })
-		if err := l.mergeBatch(ctx, cluster, changes); err != nil {
+		changes := l.unmergedChanges(part, mergedKeys)
+		if err := l.mergeBatch(ctx, &l.remote, changes); err != nil {
 			return nil, err
-		}
-		if cluster == &l.local {
-			continue
 		}
 		for key := range changes {
 			mergedKeys[key] = true
@@ -104,4 +97,24 @@ func (l *link) compareRange(
 		}
 	}
 	return nil, errs.ContextCause(ctx)
+}
+
+// compareLocal merges all of the local cluster's keys in a range, except mergedKeys.
+func (l *link) compareLocal(ctx context.Context, keys util.Range, mergedKeys map[keyOrGroup]bool) error {
+	for part, err := range l.local.db.Watch(ctx, &keys, skiff.WithState()) {
+		if err != nil || !part.Copy { // the initial snapshot is complete
+			return err
+		}
+		if err := l.mergeBatch(ctx, &l.local, l.unmergedChanges(part, mergedKeys)); err != nil {
+			return err
+		}
+	}
+	return errs.ContextCause(ctx)
+}
+
+// unmergedChanges returns the keys in a part of a snapshot, except mergedKeys.
+func (l *link) unmergedChanges(part skiff.Commit, mergedKeys map[keyOrGroup]bool) map[keyOrGroup]*keyChange {
+	changes := l.latestChanges([]skiff.Commit{part}, true /* lowPriority */)
+	maps.DeleteFunc(changes, func(key keyOrGroup, _ *keyChange) bool { return mergedKeys[key] })
+	return changes
 }
