@@ -141,8 +141,11 @@ func (c countingReader) ReadAt(b []byte, at int64) (int, error) {
 }
 
 // randomEntry returns an entry of a data block, with a probability in proportion to its size on the
-// disk. By their uncompressed size, values that compress well would stand for their neighbors. The
-// key includes its trailer.
+// disk. The key includes its trailer.
+//
+// A sample stands for bytes on the disk, so the uncompressed size would be the wrong weight. A value
+// of zeros would then be picked far more often than its space warrants. If it were obsolete, the
+// space of its live neighbors would count as garbage.
 func randomEntry(r io.ReaderAt, h blockHandle) (key, value []byte, err error) {
 	block, err := readBlock(r, h, maxBlockSize)
 	if err != nil {

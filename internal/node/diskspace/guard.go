@@ -51,7 +51,7 @@ type Guard struct {
 	loggedBytes int64 // total bytes of all admitted commands
 	voters      map[string]*voter
 	pollDone    chan struct{} // closed when a poll finishes
-	// Fast path: commands are admitted without checking the voters until logged reaches
+	// Fast path: commands are admitted without checking the voters until loggedBytes reaches
 	// fastPathLimit, or until the time fastPathUntil. A limit of 0 disables the fast path.
 	fastPathLimit int64
 	fastPathUntil time.Time
@@ -160,6 +160,11 @@ func awaitPolls(ctx context.Context, check func() <-chan struct{}) {
 // refreshAfterIdle polls the voters whose reports are outdated: another program may have filled
 // their disks. It returns a channel if the caller should wait for a poll. One current report that
 // shows space is enough. That is normally the leader's own, so a write gains no round trip.
+//
+// For example, a write arrives after a minute without any, so all three reports are older than
+// maxReportAge. Three polls start, and the write waits. If the first reply shows space, the write
+// goes on. If it shows a full disk, the write waits for the next reply, but only until the polls are
+// maxWait old.
 func (g *Guard) refreshAfterIdle() (pollDone <-chan struct{}) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -32,6 +32,9 @@ type remoteWatch struct {
 	startWorker sync.Once
 	resumed     chan uint64 // receives the index after which the client wants the next changes
 
+	// For example, the client has all changes up to index 10, and the next change is at 50. Then
+	// sentUpTo is 10, and quietUpTo can be 49. A request for the changes after any index from 10 to
+	// 49 continues the watch. Any other index rewinds it.
 	mu           sync.Mutex // one request at a time
 	sentUpTo     uint64     // all changes up to this index were sent to the client
 	quietUpTo    uint64     // if above sentUpTo, the watch has no changes between the two
