@@ -6,10 +6,14 @@
 # Debian packages need root. conda-forge packages need micromamba, and are installed in the user's
 # cache directory. It is not an error if a tool cannot be installed: the checks that need the tool
 # are skipped with a message.
+#
+# With --user as the first argument, it only names the missing Debian packages.
 set -euo pipefail
 
 prefix=${XDG_CACHE_HOME:-$HOME/.cache}/skiff-tools
 PATH=$prefix/bin:$PATH
+user_only=
+[ "${1-}" != --user ] || { user_only=1; shift; }
 [ $# -gt 0 ] || set -- nft ip
 
 debian=() conda=()
@@ -23,7 +27,7 @@ for tool; do
     mkfs.btrfs) debian+=(btrfs-progs) ;;
     mksquashfs) debian+=(squashfs-tools) ;;
     mkfs.erofs) debian+=(erofs-utils) ;;
-    shellcheck | buildah | openssl) debian+=("$tool") ;;
+    shellcheck | buildah | openssl | chromium) debian+=("$tool") ;;
     actionlint) conda+=(actionlint=1.7.12) ;;
     etcd) conda+=(etcd) ;;
     kube-apiserver | kubectl) conda+=(kubernetes-server=1.34 kubernetes-client=1.34) ;;
@@ -31,9 +35,13 @@ for tool; do
   esac
 done
 
-if [ ${#debian[@]} -gt 0 ] && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
-  { apt-get update && apt-get install -y --no-install-recommends "${debian[@]}"; } >/dev/null 2>&1 ||
-    echo "cannot install ${debian[*]}" >&2
+if [ ${#debian[@]} -gt 0 ]; then
+  if [ -z "$user_only" ] && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
+    { apt-get update && apt-get install -y --no-install-recommends "${debian[@]}"; } >/dev/null 2>&1 ||
+      echo "cannot install ${debian[*]}" >&2
+  else
+    echo "missing system packages; on Debian: apt-get install ${debian[*]}" >&2
+  fi
 fi
 if [ ${#conda[@]} -gt 0 ] && command -v micromamba >/dev/null; then
   action=create

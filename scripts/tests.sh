@@ -82,3 +82,7 @@ slow_with_race+='|RoundTrips|FailoverTime|FaultDuringLargeWrites|GracefulStopBet
 # The packages of the module "test" that the gate runs. scripts/deep runs the others.
 # shellcheck disable=SC2034 # the callers use it
 gate_test_packages=(./leveldb ./consumer ./raftboltdb ./released ./keepdata ./monitoring ./loopdisk ./lossfs ./netlab ./process ./proxy ./sandbox)
+
+# The tests that need Chromium or Chrome.
+# shellcheck disable=SC2034 # the callers use it
+browser_tests='InBrowser$'

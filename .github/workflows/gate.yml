@@ -16,7 +16,7 @@ jobs:
         with:
           go-version: "1.26" # the latest patch release; go.mod would select exactly 1.26.0
           check-latest: true
-      - run: sudo env "PATH=$PATH" "HOME=$HOME" .ci/run # network namespaces and mounts need root
+      - run: sudo env CI=true "PATH=$PATH" "HOME=$HOME" .ci/run # network namespaces and mounts need root
   readme: # README's two commands, as a user runs them
     strategy:
       fail-fast: false
