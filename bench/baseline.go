@@ -23,8 +23,8 @@ func buildBaseline(ctx context.Context, commit, dir string) (string, error) {
 	if err := os.MkdirAll(tree, 0o700); err != nil {
 		return "", err
 	}
-	// Internal packages move between commits. The build tag "baseline" excludes all uses of them
-	// except freeport, which is copied from this checkout.
+	// Internal packages move between commits. The benchmark uses only freeport, which is copied
+	// from this checkout.
 	const freeport = "internal/rpc/freeport"
 	for _, command := range [][]string{
 		{"git", "-C", "..", "archive", "-o", archive, "--end-of-options", commit},
@@ -33,7 +33,7 @@ func buildBaseline(ctx context.Context, commit, dir string) (string, error) {
 		{"cp", "-R", "../" + freeport + "/.", filepath.Join(tree, freeport)},
 		{"cp", "go.mod", "go.sum", dir},
 		{"go", "mod", "edit", "-replace", "github.com/skiffdb/skiff=" + tree, modfile},
-		{"go", "build", "-mod=mod", "-modfile", modfile, "-tags", "baseline", "-o", program, "."},
+		{"go", "build", "-mod=mod", "-modfile", modfile, "-o", program, "."},
 	} {
 		if out, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput(); err != nil {
 			return "", fmt.Errorf("%s: %w", strings.Join(command, " "), errors.Join(err, errors.New(string(out))))

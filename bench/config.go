@@ -70,8 +70,8 @@ func (c *config) flags(l *lists) *flag.FlagSet {
 	f.StringVar(&c.out, "out", "", "`directory` for results; each part replaces its own file there")
 	f.StringVar(&c.dir, "dir", "", "`directory` on the disk to measure (default: the temporary directory)")
 	f.StringVar(&l.parts, "parts", "",
-		"comma-separated `names`: throughput, distance, links, sizes, failover, overload, idle, embedding, growth, large "+
-			"(default: all but the last two)")
+		"comma-separated `names`: throughput, distance, links, sizes, failover, overload, idle, embedding, journaled, growth, large "+
+			"(default: all but the last three)")
 	f.Bool("quick", false, "measure only the headline figures, in under five minutes")
 	f.StringVar(&c.baseline, "baseline", "", "compare this checkout with the library of an older `commit`")
 	f.StringVar(&l.systems, "systems", "", "comma-separated `names` of systems (default: all)")
@@ -141,7 +141,7 @@ func applyPresets(f *flag.FlagSet) (err error) {
 
 func (c *config) selectParts(list string) error {
 	if list == "" {
-		c.parts = slices.DeleteFunc(slices.Clone(parts), func(p part) bool { return p.long })
+		c.parts = slices.DeleteFunc(slices.Clone(parts), func(p part) bool { return p.optional })
 		return nil
 	}
 	for name := range strings.SplitSeq(list, ",") {

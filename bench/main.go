@@ -18,8 +18,8 @@ type part struct {
 	name string
 	// measure runs the part with its data under dir. It sets the part's field of r, with partial
 	// results after an error.
-	measure func(ctx context.Context, c config, dir string, r *results) error
-	long    bool // runs only if -parts names it
+	measure  func(ctx context.Context, c config, dir string, r *results) error
+	optional bool // runs only if -parts names it
 }
 
 var parts = []part{
@@ -31,8 +31,9 @@ var parts = []part{
 	{name: "overload", measure: measureOverload},
 	{name: "idle", measure: measureIdle},
 	{name: "embedding", measure: measureEmbedding},
-	{name: "growth", measure: measureGrowth, long: true},
-	{name: "large", measure: measureLarge, long: true},
+	{name: "journaled", measure: measureJournaled, optional: true},
+	{name: "growth", measure: measureGrowth, optional: true},
+	{name: "large", measure: measureLarge, optional: true},
 }
 
 func main() {
@@ -113,6 +114,7 @@ func measurePart(ctx context.Context, c config, p part) (r results, err error) {
 	begun, ticks := time.Now(), readTicks()
 	dir, err := os.MkdirTemp(c.dir, "bench-")
 	if err == nil {
+		info.FileSystem = describeFileSystem(dir)
 		err = errors.Join(p.measure(ctx, c, dir, &r), os.RemoveAll(dir))
 	}
 	info.Seconds, info.Stolen = time.Since(begun).Seconds(), readTicks().stolenSince(ticks)

@@ -1,5 +1,3 @@
-//go:build !baseline
-
 package main
 
 import (
@@ -8,24 +6,25 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"path/filepath"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+	wal "github.com/hashicorp/raft-wal"
 	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/filter"
+	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/util"
-
-	"github.com/skiffdb/skiff/internal/storage"
-	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
 // openRaft starts "raft by hand": hashicorp/raft with its default configuration on goleveldb, with
 // one entry per write and empty snapshots. It calls VerifyLeader before each read, which is not
 // linearizable (docs/internals/upstream.md). Followers serve only stale reads.
 //
-// It uses Skiff's goleveldb options, and Skiff's underlying log store without checksums. A ratio to
-// this system therefore compares the replication layers, not the tuning.
+// It shares no code with Skiff, and has what a careful user would take: raft-wal as it is, and
+// goleveldb with a bloom filter and as much cache as Skiff.
 func openRaft(dir string, c *cluster) error {
 	var first *raft.Raft
 	var servers []raft.Server
@@ -40,6 +39,9 @@ func openRaft(dir string, c *cluster) error {
 	return first.BootstrapCluster(raft.Configuration{Servers: servers}).Error()
 }
 
+// raftCacheSize is the sum of Skiff's block cache and value cache, in bytes.
+const raftCacheSize = 64 << 20
+
 type raftMember struct {
 	raft    *raft.Raft
 	address raft.ServerAddress
@@ -47,21 +49,24 @@ type raftMember struct {
 }
 
 func openRaftMember(dir string, c *cluster) (*raftMember, error) {
-	stores, err := raftlog.OpenDir(dir, raftlog.WAL)
+	logger, logDir := hclog.NewNullLogger(), filepath.Join(dir, "log")
+	if err := os.MkdirAll(logDir, 0o700); err != nil {
+		return nil, err
+	}
+	log, err := wal.Open(logDir, wal.WithLogger(logger))
 	if err != nil {
 		return nil, err
 	}
-	c.add(stores.Close)
-	db, err := leveldb.OpenFile(filepath.Join(dir, "state"), storage.Defaults())
+	c.add(log.Close)
+	db, err := leveldb.OpenFile(filepath.Join(dir, "state"), &opt.Options{Filter: filter.NewBloomFilter(10), BlockCacheCapacity: raftCacheSize})
 	if err != nil {
 		return nil, err
 	}
 	c.add(db.Close)
-	cached, err := raft.NewLogCache(512, stores.Log)
+	cached, err := raft.NewLogCache(512, log)
 	if err != nil {
 		return nil, err
 	}
-	logger := hclog.NewNullLogger()
 	transport, err := raft.NewTCPTransportWithLogger("127.0.0.1:0", nil, 3, 10*time.Second, logger)
 	if err != nil {
 		return nil, err
@@ -69,7 +74,7 @@ func openRaftMember(dir string, c *cluster) (*raftMember, error) {
 	c.add(transport.Close)
 	config := raft.DefaultConfig()
 	config.LocalID, config.Logger = raft.ServerID(transport.LocalAddr()), logger
-	r, err := raft.NewRaft(config, (*raftState)(db), cached, stores.Stable, raft.NewDiscardSnapshotStore(), transport)
+	r, err := raft.NewRaft(config, (*raftState)(db), cached, log, raft.NewDiscardSnapshotStore(), transport)
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -22,6 +23,7 @@ var sections = []section{
 	{"baseline", "Compared with an older commit", ofThroughput(renderBaseline)},
 	{"embedded", "In the process", ofThroughput(renderEmbedded)},
 	{"tcp", "Over TCP", ofThroughput(renderTCP)},
+	{"journaled", "Puts on ext4 with a journal", renderJournaled},
 	{"sustained", "Writes with their background work", ofThroughput(renderSustained)},
 	{"transactions", "Transactions", ofThroughput(renderTransactions)},
 	{"watches", "Watches", ofThroughput(renderWatches)},
@@ -75,10 +77,10 @@ func writeReport(dir string) error {
 }
 
 func renderRuns(r results) string {
-	t := newTable("part", "date", "commit", "machine", "minutes", "steal time", "failure")
+	t := newTable("part", "date", "commit", "machine", "file system", "minutes", "steal time", "failure")
 	for _, run := range r.Runs {
-		t.add(run.Part, run.When.Format("2006-01-02"), run.Commit, run.Machine, fmt.Sprintf("%.1f", run.Seconds/60),
-			percent(run.Stolen), strings.Join(strings.Fields(run.Failure), " "))
+		t.add(run.Part, run.When.Format("2006-01-02"), run.Commit, run.Machine, cmp.Or(run.FileSystem, "not recorded"),
+			fmt.Sprintf("%.1f", run.Seconds/60), percent(run.Stolen), strings.Join(strings.Fields(run.Failure), " "))
 	}
 	if p := r.Pauses; p != nil {
 		return paragraphs(t.String(), fmt.Sprintf("Before the run, the machine paused busy threads %d times for more than 1 ms in %s: p99.9 %s, longest %s.",

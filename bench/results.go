@@ -19,6 +19,7 @@ type results struct {
 	Runs       []runInfo         `json:"runs"`
 	Pauses     *pauses           `json:"pauses,omitempty"`
 	Throughput *throughputResult `json:"throughput,omitempty"`
+	Journaled  *throughputResult `json:"journaled,omitempty"`
 	Distance   []distanceResult  `json:"distance,omitempty"`
 	Links      []linkResult      `json:"links,omitempty"`
 	Sizes      []sizeResult      `json:"sizes,omitempty"`
@@ -32,11 +33,12 @@ type results struct {
 
 // runInfo records where, when and how a part was measured.
 type runInfo struct {
-	Part    string    `json:"part"`
-	When    time.Time `json:"when"`
-	Commit  string    `json:"commit"`
-	Machine string    `json:"machine"`
-	Seconds float64   `json:"seconds"`
+	Part       string    `json:"part"`
+	When       time.Time `json:"when"`
+	Commit     string    `json:"commit"`
+	Machine    string    `json:"machine"`
+	FileSystem string    `json:"file_system,omitempty"`
+	Seconds    float64   `json:"seconds"`
 	// Stolen is the steal time: the fraction of the CPU time that a virtual machine wanted, but its
 	// host gave to other guests.
 	Stolen  float64 `json:"stolen"`
@@ -47,6 +49,7 @@ type runInfo struct {
 func (r *results) merge(o results) {
 	r.Runs = append(r.Runs, o.Runs...)
 	r.Pauses, r.Throughput = cmp.Or(o.Pauses, r.Pauses), cmp.Or(o.Throughput, r.Throughput)
+	r.Journaled = cmp.Or(o.Journaled, r.Journaled)
 	r.Distance = append(r.Distance, o.Distance...)
 	r.Links = append(r.Links, o.Links...)
 	r.Sizes = append(r.Sizes, o.Sizes...)

@@ -148,6 +148,7 @@ func (r *runner) prepare() error {
 		r.release()
 	}
 	r.setup = newSetup(context.Background(), r.cluster, leader, len(r.workers))
+	r.setup.keys = r.workers[0].keys
 	if err := r.warmCaches(); err != nil {
 		return err
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -133,21 +132,6 @@ func transferBetween(pick func(*rand.Rand) int) func(*ledger, *worker) error {
 }
 
 func uniformAccount(r *rand.Rand) int { return r.IntN(accounts) }
-
-// zipfAccounts has YCSB's exponent of 0.99; rand.Zipf needs one above 1. Like YCSB, it scatters the
-// popular accounts over the key space.
-func zipfAccounts() func(*rand.Rand) int {
-	cumulative, total := make([]float64, accounts), 0.0
-	for rank := range cumulative {
-		total += math.Pow(float64(rank+1), -0.99)
-		cumulative[rank] = total
-	}
-	byRank := rand.New(rand.NewPCG(1, 1)).Perm(accounts)
-	return func(r *rand.Rand) int {
-		rank, _ := slices.BinarySearch(cumulative, r.Float64()*total)
-		return byRank[rank]
-	}
-}
 
 func incrementHotKey(l *ledger, _ *worker) error {
 	return l.update(1, func(tx transaction) error { return deposit(tx, 0, 1) })

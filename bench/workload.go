@@ -69,7 +69,7 @@ var workloads = []workload{
 	{name: "lock", topic: locking, callers: []int{1, 64}, prepare: contendForLock, writes: true, slow: true},
 
 	transactionWorkload(headlineTransaction.Workload, transferBetween(uniformAccount)),
-	transactionWorkload("transfer, Zipf", transferBetween(zipfAccounts())),
+	transactionWorkload("transfer, Zipf", transferBetween(zipf(accounts))),
 	transactionWorkload("increment, one hot key", incrementHotKey),
 	transactionWorkload("increment, shared setting", incrementWithSetting),
 
@@ -89,6 +89,8 @@ var workloads = []workload{
 
 	{name: "stale get, ten times the data", callers: []int{1, 64}, prepare: at(aFollower, getStale), tenfold: true},
 	{name: "get, leader, ten times the data", callers: []int{1, 64}, prepare: at(theLeader, getOne), linearizable: true, tenfold: true},
+	{name: "stale get, Zipf, ten times the data", callers: []int{1, 64}, prepare: getPopular(aFollower, stale), tenfold: true},
+	{name: "get, leader, Zipf, ten times the data", callers: []int{1, 64}, prepare: getPopular(theLeader, linearizable), linearizable: true, tenfold: true},
 }
 
 func transactionWorkload(name string, do func(*ledger, *worker) error) workload {
@@ -113,6 +115,7 @@ type setup struct {
 	members     []client // the leader first
 	leaderIndex int      // index in cluster.members
 	callers     int
+	keys        int // number of stored keys; set by the runner
 
 	bytesPerWatcher float64      // set by the workloads that measure it
 	verify          func() error // checks the data after the last call; a workload may replace it
@@ -189,6 +192,17 @@ func putLarge(c client, w *worker) error {
 func getOne(c client, w *worker) error { return c.get(w.anyKey(), linearizable) }
 
 func getStale(c client, w *worker) error { return c.get(w.anyKey(), stale) }
+
+// getPopular prepares gets of keys that follow Zipf's law.
+func getPopular(t target, f freshness) func(*setup) (operation, error) {
+	return func(s *setup) (operation, error) {
+		pick := zipf(s.keys)
+		return at(t, func(c client, w *worker) error {
+			w.key = appendKey(w.key[:0], pick(w.rand))
+			return c.get(w.key, f)
+		})(s)
+	}
+}
 
 func mixed(c client, w *worker) error {
 	if w.rand.IntN(100) < 5 {
