@@ -295,7 +295,7 @@ func crashRand(t *testing.T) *rand.Rand {
 // newCrashEffort selects a sample of crash points, which takes seconds. In deep mode it selects all
 // points, which takes minutes.
 func newCrashEffort() crashEffort {
-	if testmode.Deep {
+	if testmode.Deep() {
 		return crashEffort{part: 1, others: math.MaxInt, again: 50}
 	}
 	return crashEffort{part: 0.05, others: 10, again: 60}

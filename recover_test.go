@@ -188,7 +188,7 @@ func TestInterruptedRecovery(t *testing.T) {
 				now, counts := from.clone(), map[string]int{}
 				// Tests the first and the last moment, and some in between.
 				enough := 10
-				if testmode.Deep {
+				if testmode.Deep() {
 					enough = 50
 				}
 				often := max(1, len(r.disk.changes)/enough)
@@ -219,7 +219,7 @@ func TestInterruptedRecovery(t *testing.T) {
 					}
 				}
 				t.Logf("%d entries were not applied, %d changes, %v", r.plan.Unapplied, len(r.disk.changes), counts)
-				if testmode.Deep && (counts["old"] == 0 || counts["begun"] == 0 || counts["done"] == 0) {
+				if testmode.Deep() && (counts["old"] == 0 || counts["begun"] == 0 || counts["done"] == 0) {
 					t.Error("the sample did not cover all three situations")
 				}
 			})

@@ -53,7 +53,7 @@ func TestKilledDuringMigration(t *testing.T) {
 	t.Logf("seed %d", seed)
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	kills := 5
-	if testmode.Deep {
+	if testmode.Deep() {
 		kills = 30
 	}
 	for opened := false; !opened; kills-- {

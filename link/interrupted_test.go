@@ -34,7 +34,7 @@ func shortened(d time.Duration) time.Duration {
 	switch {
 	case testmode.Race:
 		return d / 10
-	case !testmode.Deep:
+	case !testmode.Deep():
 		return d / 3
 	}
 	return d

@@ -41,7 +41,7 @@ func TestRandomHistories(t *testing.T) {
 	testmode.NoRetry(t)
 	n := *seedCount
 	if n == 0 {
-		if n = 6; testmode.Deep {
+		if n = 6; testmode.Deep() {
 			n = 40
 		}
 	}

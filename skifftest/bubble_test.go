@@ -17,7 +17,7 @@ import (
 func TestClusterInBubble(t *testing.T) {
 	t.Parallel()
 	shaken := 20 * time.Second
-	if testmode.Deep {
+	if testmode.Deep() {
 		shaken = time.Minute
 	}
 	synctest.Test(t, func(t *testing.T) {

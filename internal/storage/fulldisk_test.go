@@ -158,7 +158,7 @@ func TestMakingSpaceOnFullDisk(t *testing.T) {
 	switch {
 	case *fullDiskSeeds > 0:
 		seeds = *fullDiskSeeds
-	case testmode.Deep:
+	case testmode.Deep():
 		seeds = 1000
 	case testmode.Full() && !testmode.Race:
 		seeds = 80

@@ -53,7 +53,7 @@ func TestProgram(t *testing.T) {
 	run("go", "mod", "edit", "-require=github.com/skiffdb/skiff@v0.0.0", "-replace=github.com/skiffdb/skiff="+checkout)
 	get := append([]string{"get"}, limited...)
 	for _, library := range others {
-		if testmode.Deep {
+		if testmode.Deep() {
 			path, _, _ := strings.Cut(library, "@")
 			library = path + "@upgrade"
 		}

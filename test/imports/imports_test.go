@@ -113,7 +113,7 @@ func (p *published) run(t *testing.T, binary, test string, cluster bool) (r resu
 		cmd.Args = append(cmd.Args, "-test.run=^"+test+"$")
 	}
 	skipped := slices.Collect(maps.Keys(p.unstable))
-	if !testmode.Deep {
+	if !testmode.Deep() {
 		skipped = append(skipped, p.slowTests...)
 		cmd.Args = append(cmd.Args, "-test.short")
 	}

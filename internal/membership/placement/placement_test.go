@@ -132,7 +132,7 @@ func TestAllPlacements(t *testing.T) {
 	testmode.OnlyFull(t)
 	r := rand.New(rand.NewPCG(1, 1))
 	cases, most := 0, 6
-	if testmode.Deep {
+	if testmode.Deep() {
 		most = 9
 	}
 	for _, p := range []Policy{

@@ -142,7 +142,7 @@ func TestOtherConnectionsDoNotWait(t *testing.T) {
 		{Delay: 50 * time.Millisecond, Bandwidth: 8 << 20},
 		{Delay: time.Millisecond, Bandwidth: 30 << 20},
 	}
-	if !testmode.Deep {
+	if !testmode.Deep() {
 		links = links[:1]
 	}
 	for _, link := range links {

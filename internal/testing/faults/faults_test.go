@@ -107,7 +107,7 @@ func TestSingleFaults(t *testing.T) {
 	for i, f := range all {
 		t.Run(f.Name, func(t *testing.T) {
 			t.Parallel()
-			if !testmode.Deep && *only == "" && i != turn {
+			if !testmode.Deep() && *only == "" && i != turn {
 				t.Skip("another run has it, and scripts/deep")
 			}
 			synctest.Test(t, func(t *testing.T) {

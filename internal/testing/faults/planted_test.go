@@ -55,7 +55,7 @@ func TestPlantedBugsMatchSource(t *testing.T) {
 		edits = append(edits, b.edits...)
 	}
 	overlay := plant(t, edits)
-	if testmode.Deep {
+	if testmode.Deep() {
 		build(t, "", overlay)
 		build(t, "outbox", overlay)
 		build(t, "link", overlay)

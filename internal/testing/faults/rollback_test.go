@@ -19,7 +19,7 @@ func TestThirdReturnsToTwoOlderCopies(t *testing.T) {
 	t.Parallel()
 	rounds := 2
 	switch {
-	case testmode.Deep:
+	case testmode.Deep():
 		rounds = 100
 	case testmode.Full():
 		rounds = 4

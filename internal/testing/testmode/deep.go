@@ -8,17 +8,19 @@ import (
 	"github.com/skiffdb/skiff/internal/base/fsync"
 )
 
-var deep = os.Getenv("SKIFF_TEST_DEEP") != ""
+// deep must read the variable at each call. The go command reuses a cached result unless a variable
+// has changed that was read during m.Run, so it misses reads in an initializer or in TestMain.
+func deep() bool { return os.Getenv("SKIFF_TEST_DEEP") != "" }
 
 // Deep is true if SKIFF_TEST_DEEP is set, as scripts/deep does, and the race detector is off. Tests
 // with many cases then run as many as time allows. Otherwise they run a sample, so that go test
 // takes a few minutes.
-var Deep = deep && !Race
+func Deep() bool { return deep() && !Race }
 
 // OnlyDeep skips a test that takes seconds of CPU time, unless SKIFF_TEST_DEEP is set.
 func OnlyDeep(t testing.TB) {
 	t.Helper()
-	if !deep {
+	if !deep() {
 		t.Skip("takes long, and runs with SKIFF_TEST_DEEP=1")
 	}
 }
@@ -28,7 +30,7 @@ func OnlyDeep(t testing.TB) {
 // SKIFF_TEST_SYNC is set or benchmarks run. Quick parses the flags, which override its defaults, so
 // call it in TestMain after setting other defaults.
 func Quick() {
-	if !deep {
+	if !deep() {
 		if checks := flag.Lookup("rapid.checks"); checks != nil {
 			_ = checks.Value.Set("20")
 		}

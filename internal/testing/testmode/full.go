@@ -11,7 +11,7 @@ import (
 // command that names a slow test never passes without running it.
 func Full() bool {
 	run := flag.Lookup("test.run")
-	return deep || Race || os.Getenv("SKIFF_TEST_FULL") != "" || run != nil && run.Value.String() != ""
+	return deep() || Race || os.Getenv("SKIFF_TEST_FULL") != "" || run != nil && run.Value.String() != ""
 }
 
 // OnlyFull skips the test unless [Full] is true. Use it for tests that take half a second or more.

@@ -263,7 +263,7 @@ func (m undoModel) writeRandom(s *undoSite, r *rand.Rand, n int, mayDelete bool)
 // between and during the attempts, and the leader crashes.
 func TestUndoAgainstAModel(t *testing.T) {
 	seeds := uint64(6)
-	if testmode.Deep {
+	if testmode.Deep() {
 		seeds = 200
 	}
 	for seed := range seeds {

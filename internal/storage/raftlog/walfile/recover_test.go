@@ -95,7 +95,7 @@ func forEachKindOfValue(t *testing.T, test func(f *tailFile, r *rand.Rand, value
 		return append(make([]byte, r.IntN(frameHeader)), readFile(f.t, f.path())[:size]...)
 	}}
 	seeds := uint64(20)
-	if testmode.Deep {
+	if testmode.Deep() {
 		seeds = 200
 	}
 	for _, kind := range append(payload.Kinds(), ownCopy) {

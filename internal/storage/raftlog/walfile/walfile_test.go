@@ -153,7 +153,7 @@ func TestReadOnlyChangesNothing(t *testing.T) {
 func TestFlippedByteLosesNoEntry(t *testing.T) {
 	testmode.NoRetry(t)
 	step := 53
-	if testmode.Deep {
+	if testmode.Deep() {
 		step = 11
 	}
 	for _, closed := range []bool{true, false} {

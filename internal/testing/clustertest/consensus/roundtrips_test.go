@@ -58,7 +58,7 @@ func TestRoundTrips(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyFull(t)
 	rates := []int{2000}
-	if testmode.Deep {
+	if testmode.Deep() {
 		rates = []int{20, 200, 2000}
 	}
 	for _, voters := range []int{3, 5} {

@@ -299,7 +299,7 @@ func TestExpectUnderPartitions(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	rounds := 1
-	if testmode.Deep {
+	if testmode.Deep() {
 		rounds = 30
 	}
 	seed := clustertest.Seed(t)

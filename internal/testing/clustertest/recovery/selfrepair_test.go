@@ -454,7 +454,7 @@ func TestCrashAtEachStepOfARepair(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	step := 7
-	if testmode.Deep {
+	if testmode.Deep() {
 		step = 1
 	}
 	clustertest.Bubble(t, func(t *testing.T) {

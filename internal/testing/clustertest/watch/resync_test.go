@@ -126,7 +126,7 @@ func TestResyncUnderFaults(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	cases := 1
-	if testmode.Deep {
+	if testmode.Deep() {
 		cases = 20
 	}
 	seed := clustertest.Seed(t)
