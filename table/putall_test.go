@@ -33,58 +33,64 @@ func wantWritten(t *testing.T, written int64, err error, want int64, kind error)
 }
 
 func TestPutAllWritesBatches(t *testing.T) {
+	const rows = 2*table.BatchRows + table.BatchRows/2
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, files := t.Context(), table.New[int, []byte](db, "file/").WithValues(table.Raw{})
 		written, err := files.PutAll(ctx, func(yield func(int, []byte) bool) {
 			var reused []byte
-			for i := range 2500 {
+			for i := range rows {
 				if reused = fmt.Append(reused[:0], i); !yield(i, reused) {
 					return
 				}
 			}
 		})
 		require.NoError(t, err)
-		equal(t, "written", written, 2500)
+		equal(t, "written", written, rows)
+		scanned := 0
 		for row, err := range files.Scan(ctx, table.Range[int]{}) {
 			require.NoError(t, err)
 			equal(t, "value", string(row.Value), fmt.Sprint(row.Key))
+			scanned++
 		}
-		wantCount(t, files, 2500)
+		equal(t, "scanned", scanned, rows)
+		wantCount(t, files, rows)
 		versionOf := func(i int) uint64 {
 			key, _ := files.Key(i)
 			_, version, err := db.GetVersioned(ctx, key)
 			require.NoError(t, err)
 			return version
 		}
-		if versionOf(0) != versionOf(999) || versionOf(999) >= versionOf(1000) {
-			t.Error("the first batch does not have 1,000 rows")
+		if versionOf(0) != versionOf(table.BatchRows-1) || versionOf(table.BatchRows-1) >= versionOf(table.BatchRows) {
+			t.Errorf("the first batch does not have %d rows", table.BatchRows)
 		}
 		require.NoError(t, errorOf(files.PutAll(ctx, slices.All([][]byte{}))))
 	})
 }
 
 func TestPutAllStopsAtARowThatDoesNotEncode(t *testing.T) {
+	const badRow = table.BatchRows + table.BatchRows/2 // in the middle of the second batch
 	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
-		numbers, values := table.New[int, float64](c.DB(0), "n/"), make([]float64, 1500)
-		values[1200] = math.NaN()
+		numbers, values := table.New[int, float64](c.DB(0), "n/"), make([]float64, 2*table.BatchRows)
+		values[badRow] = math.NaN()
 		written, err := numbers.PutAll(t.Context(), slices.All(values))
-		wantWritten(t, written, err, 1200, skiff.ErrRejected)
-		wantCount(t, numbers, 1200)
+		wantWritten(t, written, err, badRow, skiff.ErrRejected)
+		wantCount(t, numbers, badRow)
 	})
 }
 
 // The client does not know the node's lower limits, and a TTL makes each key count twice.
 func TestPutAllAdaptsToLimits(t *testing.T) {
 	t.Parallel()
+	const rows, badRow, maxValueSize = 500, 400, 1000
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 1, skifftest.WithOptions(func(_ int, o *skiff.Options) {
-			o.MaxKeySize, o.MaxValueSize, o.MaxBatchSize, o.MaxReadSet = 100, 1000, 8000, 1000
+			o.MaxKeySize, o.MaxValueSize, o.MaxBatchSize, o.MaxReadSet = 100, maxValueSize, 8000, 1000
 		}))
-		texts, values := table.New[int, string](c.Client().WithTTL(time.Minute), "text/"), make([]string, 500)
-		values[400] = strings.Repeat("x", 1000)
+		texts, values := table.New[int, string](c.Client().WithTTL(time.Minute), "text/"), make([]string, rows)
+		values[badRow] = strings.Repeat("x", maxValueSize) // too large with the quotes of JSON
 		written, err := texts.PutAll(t.Context(), slices.All(values))
-		wantWritten(t, written, err, 400, skiff.ErrTooLarge)
-		wantCount(t, texts, 400)
+		wantWritten(t, written, err, badRow, skiff.ErrTooLarge)
+		wantCount(t, texts, badRow)
 	})
 }
 
@@ -103,12 +109,12 @@ func TestPutAllDuringAnOutage(t *testing.T) {
 				numbers := table.New[int, int](c.DB(c.WaitLeader()), "n/")
 				written, err := numbers.PutAll(ctx, func(yield func(int, int) bool) {
 					for i := 0; yield(i, i); i++ {
-						if i == 1000 {
+						if i == table.BatchRows { // the first batch is committed, and the second is not
 							test.fault(c)
 						}
 					}
 				})
-				wantWritten(t, written, err, 1000, test.want)
+				wantWritten(t, written, err, table.BatchRows, test.want)
 			})
 		})
 	}

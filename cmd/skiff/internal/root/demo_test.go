@@ -17,7 +17,15 @@ func TestDemoScript(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("TMPDIR", dir)
 	script := filepath.Join(t.TempDir(), "script")
-	clitest.Write(t, script, `
+	exitCodes := strings.NewReplacer( // see "skiff help exit-codes"
+		"$ERROR", "1",
+		"$USAGE", "2",
+		"$NOT_FOUND", "3",
+		"$CONFLICT", "4",
+		"$NO_LEADER", "5",
+		"$UNREACHABLE", "6",
+	)
+	clitest.Write(t, script, exitCodes.Replace(`
 # Any node takes a write, any node answers a read.
 on 1 put k 'v 1'
 expect 'v 1' on 2 get k
@@ -34,37 +42,37 @@ expect 3 on 2 get c
 expect 3 on 3 get c
 
 # Failures are checked, too.
-fails 3 get nosuch
-fails 2 get
-fails 1 expect 2 get a
+fails $NOT_FOUND get nosuch
+fails $USAGE get
+fails $ERROR expect 2 get a
 use 2
 expect 'killed node 2' kill 2
-fails 1 kill 2
+fails $ERROR kill 2
 expect 1 get a
-fails 6 on 2 get a
+fails $UNREACHABLE on 2 get a
 use follower
 expect 1 get a
 kill leader
-fails 5 get a --timeout 300ms
+fails $NO_LEADER get a --timeout 300ms
 expect 1 get a --consistency stale
 restart
 expect 1 get a
 
 # A write that depends on what is there.
 on follower cas a 1 2
-fails 4 cas a 1 3
-fails 4 on follower put a 3 --if-absent
+fails $CONFLICT cas a 1 3
+fails $CONFLICT on follower put a 3 --if-absent
 expect 2 on 3 get a
 on follower txn 'if a value 2' 'if lock absent' 'put a 1'
 expect 1 on 1 get a
 append event/ x
-fails 2 on 1 cas a 1
+fails $USAGE on 1 cas a 1
 checksum
 put d 'with "quotes"'   # printed by:
 get d
 quit
 frobnicate
-`)
+`))
 	r := (&clitest.CLI{}).Run(t, "demo", "--script", script)
 	if r.Code != 0 || r.Stderr != "" || !strings.HasSuffix(r.Stdout, "with \"quotes\"\n") {
 		t.Errorf("got %+v, want exit code 0, no stderr, and the quoted value at the end of stdout", r)
