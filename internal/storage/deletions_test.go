@@ -19,7 +19,9 @@ import (
 // alone would not.
 func TestDeletedKeysAreCompactedAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, err := OpenMemory(&opt.Options{WriteBuffer: 64 << 10, CompactionL0Trigger: 1000, WriteL0SlowdownTrigger: 1000, WriteL0PauseTrigger: 1000})
+		// The memtable must never fill up. goleveldb can delay the flush of a full memtable until the
+		// next one is full, and a manual compaction misses the tombstones in it.
+		s, err := OpenMemory(&opt.Options{WriteBuffer: 8 << 20})
 		require.NoError(t, err)
 		defer time.Sleep(time.Minute) // one goleveldb goroutine briefly outlives Close
 		defer s.Close()
@@ -42,32 +44,21 @@ func TestDeletedKeysAreCompactedAway(t *testing.T) {
 		each("a/%06d", put)
 		each("k/%06d", put)
 		each("z/%06d", put)
+		require.NoError(t, s.CompactRange(util.Range{}))
 		live := size("k/")
 		view, err := s.Snapshot()
 		require.NoError(t, err)
 		each("a/%06d", remove)
 		each("z/%06d", remove)
 		time.Sleep(time.Minute)
-		if size("a/") == 0 {
+		if size("a/") == 0 || size("z/") == 0 {
 			t.Error("keys that an open snapshot can read were compacted away")
 		}
 		view.Release()
 		time.Sleep(time.Minute)
-		gone := func() bool { return size("a/") < 1<<10 && size("z/") < 1<<10 }
-		for range 3 {
-			// goleveldb may have moved tombstones into its last level while the snapshot was open.
-			// They stay there until nearby keys are written and deleted again.
-			if gone() {
-				break
-			}
-			each("a/%06d", put)
-			each("z/%06d", put)
-			each("a/%06d", remove)
-			each("z/%06d", remove)
-			time.Sleep(time.Minute)
-		}
-		if !gone() {
-			t.Errorf("the deleted ranges take %d and %d bytes", size("a/"), size("z/"))
+		if a, z := size("a/"), size("z/"); a != 0 || z != 0 {
+			tables, _ := s.db.GetProperty("leveldb.sstables")
+			t.Errorf("the deleted ranges take %d and %d bytes, want 0; tables:\n%s", a, z, tables)
 		}
 		if now := size("k/"); now < live/2 {
 			t.Errorf("the live range takes %d bytes, of %d", now, live)
