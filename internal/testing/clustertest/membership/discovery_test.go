@@ -303,12 +303,21 @@ func TestExpectUnderPartitions(t *testing.T) {
 		rounds = 30
 	}
 	seed := clustertest.Seed(t)
-	for round := range rounds {
-		clustertest.Bubble(t, func(t *testing.T) { bootstrapWhilePartitioned(t, rand.New(rand.NewPCG(seed, uint64(round)))) })
+	// About 3 in 10 rounds have no acknowledged write. They can fail, but do not count.
+	const maxEmptyInARow = 30
+	for round, empty := uint64(0), 0; rounds > 0 && !t.Failed(); round++ {
+		verified := 0
+		clustertest.Bubble(t, func(t *testing.T) { verified = bootstrapWhilePartitioned(t, rand.New(rand.NewPCG(seed, round))) })
+		if verified > 0 {
+			rounds, empty = rounds-1, 0
+		} else if empty++; empty == maxEmptyInARow {
+			t.Fatalf("no write was acknowledged in %d consecutive rounds", empty)
+		}
 	}
 }
 
-func bootstrapWhilePartitioned(t *testing.T, rnd *rand.Rand) {
+// bootstrapWhilePartitioned returns the number of acknowledged writes that it has verified.
+func bootstrapWhilePartitioned(t *testing.T, rnd *rand.Rand) int {
 	c := clustertest.Prepare(t, 5, clustertest.InMemory)
 	c.ChangeNode = func(i int, o *skiff.Options) {
 		own := rand.New(rand.NewPCG(rnd.Uint64(), uint64(i)))
@@ -374,6 +383,8 @@ func bootstrapWhilePartitioned(t *testing.T, rnd *rand.Rand) {
 			t.Errorf("%s is lost: %q, %v", key, value, err)
 		}
 	}
+	t.Logf("%d acknowledged writes", len(written))
+	return len(written)
 }
 
 // source is a Discoverer whose result a test can change.
