@@ -7,7 +7,6 @@ import (
 	"net/http/httptest"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/spf13/pflag"
 
@@ -29,7 +28,13 @@ func TestHTTPConnectionsAreBounded(t *testing.T) {
 				<-release
 			}
 		}))
-		server.Config.ConnState = conns.onStateChange
+		idle := make(chan struct{}, clients)
+		server.Config.ConnState = func(c net.Conn, state http.ConnState) {
+			conns.onStateChange(c, state)
+			if state == http.StateIdle {
+				idle <- struct{}{}
+			}
+		}
 		if secured {
 			server.StartTLS()
 		} else {
@@ -46,16 +51,8 @@ func TestHTTPConnectionsAreBounded(t *testing.T) {
 			}
 			_, err = io.Copy(io.Discard, answer.Body)
 			_ = answer.Body.Close()
-			return err
-		}
-		// persist retries, for two reasons. A connection that has not sent a request yet can be
-		// evicted by a newer connection. And the server needs some time to notice that a client has
-		// closed a connection.
-		persist := func(c *http.Client, path string) error {
-			err := get(c, path)
-			for tries := 0; err != nil && tries < 1000; tries++ {
-				time.Sleep(5 * time.Millisecond)
-				err = get(c, path)
+			if err == nil {
+				<-idle // the server marks a connection idle only after it has sent the response
 			}
 			return err
 		}
@@ -72,7 +69,7 @@ func TestHTTPConnectionsAreBounded(t *testing.T) {
 		}
 		for range 3 {
 			for i, c := range all {
-				if err := persist(c, "/"); err != nil {
+				if err := get(c, "/"); err != nil {
 					t.Errorf("client %d, TLS %v: %v", i, secured, err)
 				}
 				conns.mu.Lock()
@@ -83,10 +80,11 @@ func TestHTTPConnectionsAreBounded(t *testing.T) {
 			}
 		}
 
-		// Requests that are being served are not interrupted.
+		// Requests that are being served are not interrupted. They use new connections, because
+		// net/http repeats a GET that fails on a reused one.
 		ended := make(chan error, most)
 		for i := range most {
-			go func() { ended <- persist(all[i], "/long") }()
+			go func() { ended <- get(client(), "/long") }()
 			select {
 			case <-holds:
 			case err := <-ended:
@@ -102,7 +100,7 @@ func TestHTTPConnectionsAreBounded(t *testing.T) {
 				t.Errorf("a request under way: %v", err)
 			}
 		}
-		if err := persist(client(), "/"); err != nil {
+		if err := get(client(), "/"); err != nil {
 			t.Errorf("when they have ended: %v", err)
 		}
 		server.Close()
