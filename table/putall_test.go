@@ -86,11 +86,12 @@ func TestPutAllAdaptsToLimits(t *testing.T) {
 		c := skifftest.New(t, 1, skifftest.WithOptions(func(_ int, o *skiff.Options) {
 			o.MaxKeySize, o.MaxValueSize, o.MaxBatchSize, o.MaxReadSet = 100, maxValueSize, 8000, 1000
 		}))
-		texts, values := table.New[int, string](c.Client().WithTTL(time.Minute), "text/"), make([]string, rows)
-		values[badRow] = strings.Repeat("x", maxValueSize) // too large with the quotes of JSON
-		written, err := texts.PutAll(t.Context(), slices.All(values))
+		files := table.New[int, []byte](c.Client().WithTTL(time.Minute), "file/").WithValues(table.Raw{})
+		values := make([][]byte, rows)
+		values[badRow] = make([]byte, maxValueSize+1)
+		written, err := files.PutAll(t.Context(), slices.All(values))
 		wantWritten(t, written, err, badRow, skiff.ErrTooLarge)
-		wantCount(t, texts, badRow)
+		wantCount(t, files, badRow)
 	})
 }
 

@@ -185,7 +185,8 @@ func TestDeleteRange(t *testing.T) {
 				equal(t, name+": left", keysOf(t, numbers.Scan(ctx, table.Range[int]{})), step.left)
 			}
 		}
-		equal(t, "neighbours", keysOf(t, table.New[string, []byte](db, "").WithValues(table.Raw{}).Scan(ctx, table.Range[string]{})), []string{"n.", "n0"})
+		raw := table.New[[]byte, []byte](db, "").WithKeys(table.Raw{}).WithValues(table.Raw{})
+		equal(t, "neighbours", keysOf(t, raw.Scan(ctx, table.Range[[]byte]{})), [][]byte{[]byte("n."), []byte("n0")})
 	})
 }
 
@@ -341,11 +342,11 @@ func TestWhatDoesNotEncodeIsRejected(t *testing.T) {
 			}
 		}
 
-		values := table.New[string, float64](db, "v/")
-		wantError(t, values.Put(ctx, "k", math.NaN()), skiff.ErrRejected)
-		_, err := values.Update(ctx, "k", func(float64, bool) (float64, error) { return math.NaN(), nil })
+		values := table.New[int, float64](db, "v/")
+		wantError(t, values.Put(ctx, 1, math.NaN()), skiff.ErrRejected)
+		_, err := values.Update(ctx, 1, func(float64, bool) (float64, error) { return math.NaN(), nil })
 		wantError(t, err, skiff.ErrRejected)
-		equal(t, "written", keysOf(t, table.New[string, any](db, "").Scan(ctx, table.Range[string]{})), nil)
+		equal(t, "written", keysOf(t, table.New[string, int](db, "").Scan(ctx, table.Range[string]{})), nil)
 	})
 }
 
@@ -407,9 +408,9 @@ func TestUsesOnlyThePublicAPI(t *testing.T) {
 // A raw row key shares no memory with the key in the row's error.
 func TestDecodeErrorOwnsItsKey(t *testing.T) {
 	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
-		require.NoError(t, c.DB(0).Put([]byte("t/k"), []byte("not a number"), nil))
+		require.NoError(t, c.DB(0).Put([]byte("t/k"), []byte("not JSON"), nil))
 		var last error
-		for row, err := range table.New[[]byte, int](c.DB(0), "t/").WithKeys(table.Raw{}).Scan(t.Context(), table.Range[[]byte]{}) {
+		for row, err := range table.New[[]byte, []byte](c.DB(0), "t/").WithKeys(table.Raw{}).Scan(t.Context(), table.Range[[]byte]{}) {
 			clear(row.Key)
 			last = err
 		}

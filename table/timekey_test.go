@@ -75,7 +75,7 @@ func TestEmbeddedTimeWarnsOncePerTable(t *testing.T) {
 		require.NoError(t, err)
 		for range 2 {
 			require.NoError(t, table.New[embeddedTime, int](db, "written/").WithKeys(&table.Ordered[embeddedTime]{}).Put(ctx, key, 1))
-			wantCount(t, table.New[table.Pair[int, embeddedTime], int](db, "counted/"), 0)
+			wantCount(t, table.New[table.Pair[string, embeddedTime], int](db, "counted/"), 0)
 			require.NoError(t, table.New[embeddedTime, int](db, "codec/").WithKeys(table.JSON[embeddedTime]{}).Put(ctx, key, 1))
 			require.NoError(t, table.New[Day, int](db, "named/").Put(ctx, Day(someTime), 1))
 			require.NoError(t, table.New[time.Time, int](db, "plain/").Put(ctx, someTime, 1))

@@ -202,7 +202,7 @@ func TestErrorOfALateCallIsLinearizable(t *testing.T) {
 // Even with a codec that copies nothing, no function sees what a failed one did to its argument.
 func TestEachRunGetsAFreshValue(t *testing.T) {
 	onHotKey(t, 1, func(t *testing.T, h hotKey) {
-		blobs := table.New[string, []byte](h.Client(), "b/").WithValues(table.Raw{})
+		blobs := table.New[int, []byte](h.Client(), "b/").WithValues(table.Raw{})
 		var calls sync.WaitGroup
 		var results [3][]byte
 		for i, fn := range []func([]byte, bool) ([]byte, error){
@@ -210,7 +210,7 @@ func TestEachRunGetsAFreshValue(t *testing.T) {
 			func(b []byte, _ bool) ([]byte, error) { b[0] = 99; return b, errDeclined },
 			func(b []byte, _ bool) ([]byte, error) { b[0]++; return b, nil },
 		} {
-			calls.Go(func() { results[i], _ = blobs.Update(t.Context(), "k", fn) })
+			calls.Go(func() { results[i], _ = blobs.Update(t.Context(), 7, fn) })
 			synctest.Wait()
 		}
 		calls.Wait()
@@ -522,20 +522,20 @@ func TestRemoveRetriesAfterAConflict(t *testing.T) {
 
 func TestKeepWritesNothing(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
-		ctx, lists := t.Context(), table.New[string, []int](db, "list/")
-		require.NoError(t, lists.WithDB(db.WithTTL(time.Second)).Put(ctx, "k", []int{1}))
-		got, err := lists.Update(ctx, "k", func(list []int, _ bool) ([]int, error) {
+		ctx, lists := t.Context(), table.New[int, []int](db, "list/")
+		require.NoError(t, lists.WithDB(db.WithTTL(time.Second)).Put(ctx, 7, []int{1}))
+		got, err := lists.Update(ctx, 7, func(list []int, _ bool) ([]int, error) {
 			list[0] = 2
 			return list, table.Keep
 		})
 		require.NoError(t, err)
 		equal(t, "result", got, []int{1})
 
-		_, err = lists.Update(ctx, "k", func([]int, bool) ([]int, error) { return nil, errors.Join(table.Remove, errDeclined) })
+		_, err = lists.Update(ctx, 7, func([]int, bool) ([]int, error) { return nil, errors.Join(table.Remove, errDeclined) })
 		wantError(t, err, errDeclined)
-		wantValue(t, lists, "k", []int{1})
+		wantValue(t, lists, 7, []int{1})
 		time.Sleep(5 * time.Second)
-		wantError(t, errorOf(lists.Get(ctx, "k")), skiff.ErrNotFound) // it has kept its TTL
+		wantError(t, errorOf(lists.Get(ctx, 7)), skiff.ErrNotFound) // it has kept its TTL
 	})
 }
 

@@ -136,12 +136,12 @@ func TestWatchWithResync(t *testing.T) {
 
 func TestWatchWithPrevious(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
-		ctx, blobs := t.Context(), table.New[string, []byte](db, "b/").WithValues(table.Raw{})
+		ctx, blobs := t.Context(), table.New[int, []byte](db, "b/").WithValues(table.Raw{})
 		require.NoError(t, db.Cluster().KeepPrevious(ctx, []byte("b/")))
 		w := watch(t, blobs, skiff.WithPrevious())
 		w.want("progress")
-		require.NoError(t, errors.Join(blobs.Put(ctx, "k", nil), blobs.Put(ctx, "k", []byte{1}), blobs.Delete(ctx, "k")))
-		w.want("put k=[]", "put k=[1] was []", "delete k was [1]")
+		require.NoError(t, errors.Join(blobs.Put(ctx, 7, nil), blobs.Put(ctx, 7, []byte{1}), blobs.Delete(ctx, 7)))
+		w.want("put 7=[]", "put 7=[1] was []", "delete 7 was [1]")
 	})
 }
 
