@@ -173,7 +173,12 @@ func TestRaftAppliesEntries(t *testing.T) {
 		}
 	}
 	bad := &raft.Log{Index: 4, Term: 1, Type: raft.LogConfiguration, Data: []byte("bad")}
-	for _, r := range m.ApplyBatch([]*raft.Log{writeEntry(3, 1, 1, 0), bad}) {
+	batch := []*raft.Log{writeEntry(3, 1, 1, 0), bad}
+	responses := m.ApplyBatch(batch)
+	if len(responses) != len(batch) {
+		t.Errorf("got %d responses for %d entries", len(responses), len(batch))
+	}
+	for _, r := range responses {
 		if _, failed := r.(error); !failed {
 			t.Errorf("after an entry that cannot be applied: %v", r)
 		}

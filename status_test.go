@@ -73,7 +73,11 @@ func TestLagBehindLatestLeader(t *testing.T) {
 			[]lag{{-1, -1, time.Minute}, {-1, -1, time.Minute}, unknown},
 		},
 	} {
-		for i, p := range describePeers(test.answers, log) {
+		peers := describePeers(test.answers, log)
+		if len(peers) != len(test.want) {
+			t.Fatalf("%s: got %d peers, want %d", name, len(peers), len(test.want))
+		}
+		for i, p := range peers {
 			if got := (lag{p.Lag, p.LagBytes, p.LastContact}); got != test.want[i] {
 				t.Errorf("%s: peer %d is behind by %v, want %v", name, i, got, test.want[i])
 			}

@@ -124,6 +124,9 @@ func TestMetricsMatchStats(t *testing.T) {
 		}
 	}
 	writes := got["skiff_write_duration_seconds"].GetSummary()
+	if len(writes.Quantile) == 0 {
+		t.Error("the summary of writes has no quantiles")
+	}
 	for _, q := range writes.Quantile {
 		if seconds := q.GetValue(); !(seconds > 0 && seconds < 60) {
 			t.Errorf("quantile %v of writes: %v", q.GetQuantile(), seconds)

@@ -132,7 +132,11 @@ func TestAnOrderGetsOneSeat(t *testing.T) {
 				}
 			}
 		}
-		for i, order := range events(t, store{dbs[0]}, "sales", nil) {
+		sales := events(t, store{dbs[0]}, "sales", nil)
+		if len(sales) != orders {
+			t.Errorf("got %d sales, want one for each of %d orders", len(sales), orders)
+		}
+		for i, order := range sales {
 			if order != fmt.Sprint(i) {
 				t.Errorf("seat %d is sold to %s", i, order)
 			}

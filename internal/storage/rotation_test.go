@@ -26,6 +26,9 @@ func TestCrashDuringManifestRotation(t *testing.T) {
 			rotating := func(d *disk) storage.Storage { return &crashSafeStorage{Files: d, manifestLimit: limit} }
 			d := newDisk(t, image{files: map[storage.FileDesc]*file{}})
 			marks := h.run(t, d, rotating, entries)
+			if len(marks) == 0 {
+				t.Fatal("the history marked no entry")
+			}
 			current := map[storage.FileDesc]bool{}
 			d.eachCrash(rand.New(rand.NewPCG(1, 2)), len(d.changes), func(moment int, loss string, left image) bool {
 				if !left.meta.Zero() {

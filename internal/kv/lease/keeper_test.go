@@ -341,6 +341,9 @@ func TestGivenUpEnd(t *testing.T) {
 			}
 			leader.beforeWrites(func() {})
 			leader.do(t, Request{Op: Renew, ID: l.ID})
+			if len(leader.late) == 0 {
+				t.Fatal("the revocation left no write in flight")
+			}
 			for _, w := range leader.late {
 				if _, err := c.write(w); !errors.Is(err, errs.ErrConflict) {
 					t.Errorf("the late end of a lease with %d keys: %v", keys, err)

@@ -37,6 +37,9 @@ func TestDeadContainersDoNotTakeTheQuorum(t *testing.T) {
 		}
 		peers, err := c.Node(1).Peers(t.Context())
 		require.NoError(t, err)
+		if len(peers) != len(c.Addrs) {
+			t.Errorf("got %d peers, want %d", len(peers), len(c.Addrs))
+		}
 		for _, p := range peers {
 			if waits := p.Address == c.Addrs[last]; strings.Contains(p.VotePending, remove) != waits {
 				t.Errorf("%s: %q", p.Address, p.VotePending)
