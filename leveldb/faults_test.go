@@ -41,6 +41,9 @@ func countUnderFaults(t *testing.T, reads skiff.Consistency) {
 			c.round(i)
 		}
 		c.end()
+		if c.acknowledged == 0 {
+			t.Error("no increment was acknowledged")
+		}
 		t.Logf("%d increments were acknowledged, and %d have an unknown result; %d processes have counted", c.acknowledged, c.unknown, c.processes)
 	})
 }

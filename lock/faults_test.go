@@ -73,6 +73,9 @@ func TestLocksUnderFaults(t *testing.T) {
 				t.Errorf("key %q is left of a lease", it.Key())
 			}
 		}
+		if room.visits+hall.visits == 0 {
+			t.Error("neither the lock nor the semaphore was ever acquired")
+		}
 		t.Logf("%d had the lock, %d of them lost it, %d writes with an old token were refused; %d leases", room.visits, room.lost, room.refused, leases.n)
 	})
 }

@@ -208,6 +208,9 @@ func (c *churn) writeAndRead(ctx context.Context, random *rand.Rand) {
 		}
 		cancel()
 	}
+	if acknowledged == nil {
+		c.t.Error("no write was acknowledged")
+	}
 }
 
 // checkReports checks the invariant of package membership. A handshake can happen at any time, so

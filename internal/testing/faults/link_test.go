@@ -53,6 +53,9 @@ func TestLinksUnderFaults(t *testing.T) {
 		shakeAll(t, duration, l.clusters...)
 		cancel()
 		all.Wait()
+		if l.writes == [3]int{} {
+			t.Error("no write was acknowledged during the faults")
+		}
 		require.NoError(t, owner.Delete([]byte("own-mirrored-"), nil))
 		l.sync(t.Context())
 		l.createConflicts(t.Context())
@@ -68,7 +71,7 @@ type linkTest struct {
 	own      []map[string]string // by cluster: keys that only it writes; "?" after an unknown outcome
 	mu       sync.Mutex
 	shared   map[string][]write // writes to the keys that all clusters write, by key
-	writes   [3]int
+	writes   [3]int             // acknowledged writes, by cluster
 
 	conflicts []string // keys with a conflict that was made on purpose
 	runs      [3]int
@@ -119,6 +122,9 @@ func (l *linkTest) reinstallPartner(ctx context.Context, fresh *skiff.DB) {
 // checkConflicts checks that link.Conflicts lists each key of the conflicts that createConflicts
 // made, regardless of earlier conflicts.
 func (l *linkTest) checkConflicts(ctx context.Context) {
+	if len(l.conflicts) == 0 {
+		l.t.Error("no conflict was created")
+	}
 	listed := map[string]bool{}
 	for _, c := range l.clusters {
 		for lost, err := range link.Conflicts(ctx, c.Client(), false) {
@@ -198,7 +204,8 @@ func (l *linkTest) writeOne(ctx context.Context, r *rand.Rand, i int, key, value
 	w := write{value: value, begun: time.Now()}
 	_, err := l.clusters[i].Client().WriteIf(ctx, b, conditions...)
 	w.none = errors.Is(err, skiff.ErrConflict)
-	if w.end, w.known = time.Now(), err == nil || w.none; w.known {
+	w.end, w.known = time.Now(), err == nil || w.none
+	if err == nil {
 		l.writes[i]++
 	}
 	return w

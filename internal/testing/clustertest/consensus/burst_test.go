@@ -3,6 +3,7 @@ package consensus_test
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -76,6 +77,9 @@ func TestLeaderIsDeposedDuringManySmallWrites(t *testing.T) {
 		errs := wait()
 		c.WaitReady()
 		c.WantSame()
+		if !slices.Contains(errs, nil) {
+			t.Fatalf("no write was acknowledged; the first failed with: %v", errs[0])
+		}
 		for i, putErr := range errs {
 			if has, err := c.DB(leader).Has(fmt.Append(nil, i), nil); putErr == nil && !has {
 				t.Errorf("write %d was acknowledged, and is missing: %v", i, err)

@@ -26,7 +26,7 @@ func slowCluster(t *testing.T) *skifftest.Cluster {
 }
 
 // keepWriting starts goroutines that write in a loop until stop is called. stop returns the number
-// of successful writes.
+// of successful writes, and fails the test if there were none.
 func keepWriting(t *testing.T, db *skiff.DB, writers int) (stop func() int64) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var all sync.WaitGroup
@@ -43,7 +43,15 @@ func keepWriting(t *testing.T, db *skiff.DB, writers int) (stop func() int64) {
 			}
 		})
 	}
-	return func() int64 { cancel(); all.Wait(); return writes.Load() }
+	return func() int64 {
+		t.Helper()
+		cancel()
+		all.Wait()
+		if writes.Load() == 0 {
+			t.Error("no write succeeded")
+		}
+		return writes.Load()
+	}
 }
 
 // Background writes get a tenth of the time while normal writes are running, and full throughput
@@ -98,10 +106,13 @@ func TestNormalWritesOvertakeBackgroundWrites(t *testing.T) {
 			much.Put(fmt.Append(nil, "much", i), make([]byte, 7<<20))
 		}
 		var importing sync.WaitGroup
+		var imported atomic.Int64
 		for range 4 {
 			importing.Go(func() {
 				for ctx.Err() == nil {
-					_ = db.InBackground().WithContext(ctx).Write(&much, nil)
+					if db.InBackground().WithContext(ctx).Write(&much, nil) == nil {
+						imported.Add(1)
+					}
 				}
 			})
 		}
@@ -115,6 +126,9 @@ func TestNormalWritesOvertakeBackgroundWrites(t *testing.T) {
 		}
 		cancel()
 		importing.Wait()
+		if imported.Load() == 0 {
+			t.Error("no background write succeeded")
+		}
 		_ = others()
 	})
 }
@@ -139,13 +153,16 @@ func TestBackgroundWritesWithSmallClientMemory(t *testing.T) {
 			return db
 		}
 		var importing sync.WaitGroup
+		var imported atomic.Int64
 		for i := range 5 {
 			db := dial(fmt.Sprint("importer", i))
 			defer func() { require.NoError(t, db.Close()) }()
 			for range 4 {
 				importing.Go(func() {
 					for ctx.Err() == nil {
-						_ = db.InBackground().WithContext(ctx).Put([]byte("much"), make([]byte, 1<<20), nil)
+						if db.InBackground().WithContext(ctx).Put([]byte("much"), make([]byte, 1<<20), nil) == nil {
+							imported.Add(1)
+						}
 					}
 				})
 			}
@@ -163,6 +180,9 @@ func TestBackgroundWritesWithSmallClientMemory(t *testing.T) {
 		}
 		cancel()
 		importing.Wait()
+		if imported.Load() == 0 {
+			t.Error("no background write succeeded")
+		}
 		_ = others()
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -65,13 +66,16 @@ func TestNewVoterCanVoteAtOnce(t *testing.T) {
 			c.SetLinks(skifftest.Link{Delay: 5 * time.Millisecond}) // so that many entries are in flight
 			c.WaitReady()
 			ctx, cancel := context.WithCancel(t.Context())
+			var written atomic.Int64
 			var writing sync.WaitGroup
 			defer writing.Wait()
 			defer cancel()
 			for w := range 32 {
 				writing.Go(func() {
 					for n := 0; ctx.Err() == nil; n++ {
-						_ = c.Client().WithContext(ctx).Put(fmt.Append(nil, w), nil, nil) // there may be no leader
+						if c.Client().WithContext(ctx).Put(fmt.Append(nil, w), nil, nil) == nil { // there may be no leader
+							written.Add(1)
+						}
 						time.Sleep(time.Duration(n%7) * time.Millisecond)
 					}
 				})
@@ -87,6 +91,9 @@ func TestNewVoterCanVoteAtOnce(t *testing.T) {
 			c.Heal()
 			c.Restart(lost)
 			c.Settle(lost)
+			if written.Load() == 0 {
+				t.Error("no write succeeded")
+			}
 		})
 	}
 }
