@@ -2,6 +2,7 @@ package storage
 
 import (
 	"fmt"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -212,4 +213,30 @@ func TestDeletionScanDoesNotBlockWrites(t *testing.T) {
 	if len(s.deletions.keys) != 1 {
 		t.Errorf("%d deletions are left, want the one that came meanwhile", len(s.deletions.keys))
 	}
+}
+
+// goleveldb can lose its request to flush a full memtable; see crashSafeStorage.Create. With one
+// processor, it does so after each burst. The workaround depends on the scheduler, so it may miss some.
+func TestFullMemtablesAreFlushed(t *testing.T) {
+	const rounds, size = 100, 4 << 10
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	synctest.Test(t, func(t *testing.T) {
+		s, err := OpenMemory(&opt.Options{WriteBuffer: size})
+		require.NoError(t, err)
+		defer time.Sleep(time.Minute) // one goleveldb goroutine briefly outlives Close
+		defer s.Close()
+		late := 0
+		for i := range rounds {
+			for range 2 { // the second write waits for the flush that the first has started
+				write(t, s, func(b *Batch) { b.Put(fmt.Append(nil, i), make([]byte, size*3/4), 1) })
+			}
+			synctest.Wait()
+			journals, err := s.files.List(storage.TypeJournal) // a flush removes its memtable's journal
+			require.NoError(t, err)
+			late += len(journals) - 1
+		}
+		if late > rounds/4 {
+			t.Errorf("%d of %d rounds left a full memtable unflushed", late, rounds)
+		}
+	})
 }

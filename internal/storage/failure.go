@@ -120,7 +120,9 @@ func (s *crashSafeStorage) Create(fd storage.FileDesc) (storage.Writer, error) {
 		// Yield to the flush goroutine. goleveldb has just woken it, and is about to signal it
 		// again with a non-blocking send (rotateMem). If the goroutine is not waiting on its
 		// channel by then, the full memtable stays in memory until the next memtable is full, and
-		// compactions miss it.
+		// compactions miss it. Yield twice: for fairness, one in 61 rounds of the scheduler prefers
+		// the global queue, and so returns to this goroutine at once.
+		runtime.Gosched()
 		runtime.Gosched()
 	}
 	return created, nil
