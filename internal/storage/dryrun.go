@@ -21,10 +21,23 @@ import (
 // errTooLarge ends a dry run early.
 var errTooLarge = errors.New("the merge's output exceeds its limit")
 
+// dryRun is the result of [Store.dryRunMerge].
+type dryRun struct {
+	size          int64  // of the output, in bytes
+	largestSaving int64  // the most bytes that compression saved on one value
+	lastKey       []byte // of the input
+}
+
+// margin returns how many more bytes the real merge may write. An eighth is for the writes during the
+// merge. The real merge also adds the memtable and drops tombstones, so some values get other
+// neighbors, and may no longer compress. That averages out over many values, but not over a few large
+// ones, so the margin includes the largest saving.
+func (d dryRun) margin() int64 { return d.size/8 + d.largestSaving }
+
 // dryRunMerge merges the tables of levels 0 and 1 as goleveldb would without snapshots, and discards
-// the output. It returns the output's size in bytes, and the last key of the input. It keeps all
-// tombstones, which the deeper levels may need. It fails as soon as the output exceeds limit bytes.
-func (s *Store) dryRunMerge(limit int64) (size int64, lastKey []byte, err error) {
+// the output. It keeps all tombstones, which the deeper levels may need. It fails as soon as the
+// output exceeds limit bytes.
+func (s *Store) dryRunMerge(limit int64) (result dryRun, err error) {
 	o := *s.options
 	o.Comparer = tableOrder{comparer.DefaultComparer}
 	var inputs []iterator.Iterator
@@ -35,15 +48,15 @@ func (s *Store) dryRunMerge(limit int64) (size int64, lastKey []byte, err error)
 		fd := storage.FileDesc{Type: storage.TypeTable, Num: t.Number}
 		file, err := s.files.Open(fd)
 		if err != nil {
-			return 0, nil, err
+			return dryRun{}, err
 		}
 		defer func() { _ = file.Close() }() // nothing was written
 		if err := checkFooter(file, fd); err != nil {
-			return 0, nil, err
+			return dryRun{}, err
 		}
 		reader, err := table.NewReader(countingReader{file, &s.samples.bytesRead}, t.Size, fd, nil, nil, &o)
 		if err != nil {
-			return 0, nil, err
+			return dryRun{}, err
 		}
 		inputs = append(inputs, reader.NewIterator(nil, nil))
 	}
@@ -52,19 +65,25 @@ func (s *Store) dryRunMerge(limit int64) (size int64, lastKey []byte, err error)
 	output := table.NewWriter(io.Discard, &o, nil, 0)
 	for entries.Next() {
 		key := entries.Key()[:len(entries.Key())-keyTrailer]
-		if bytes.Equal(key, lastKey) {
+		if bytes.Equal(key, result.lastKey) {
 			continue // an older entry of the same key
 		}
-		lastKey = append(lastKey[:0], key...)
+		result.lastKey = append(result.lastKey[:0], key...)
+		entriesBefore, bytesBefore := output.EntriesLen(), output.BytesLen()
 		if err := s.appendUnlessObsolete(output, entries.Key(), entries.Value()); err != nil {
-			return 0, nil, err
+			return dryRun{}, err
+		}
+		if output.EntriesLen() > entriesBefore {
+			written := output.BytesLen() - bytesBefore // a large value ends its block, so it is written at once
+			result.largestSaving = max(result.largestSaving, int64(len(entries.Value())-written))
 		}
 		if int64(output.BytesLen()) > limit {
-			return 0, nil, errTooLarge
+			return dryRun{}, errTooLarge
 		}
 	}
 	err = cmp.Or(entries.Error(), output.Close())
-	return int64(output.BytesLen()), lastKey, err
+	result.size = int64(output.BytesLen())
+	return result, err
 }
 
 // appendUnlessObsolete appends the newest entry that the tables have of a key, unless the memtable

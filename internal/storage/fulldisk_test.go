@@ -171,6 +171,14 @@ func TestMakingSpaceOnFullDisk(t *testing.T) {
 	}
 }
 
+// With this seed, a small value in the memtable keeps its large neighbor from compressing. The merge
+// then writes a quarter more than its dry run.
+func TestMergeFitsIfALargeValueCompressesWorse(t *testing.T) {
+	const seed = 264
+	disk := newSmallDisk()
+	withSmallStoreOn(t, disk, func(s *smallStore) { s.growFreeSpace(disk, rand.New(rand.NewPCG(seed, 0))) })
+}
+
 // growFreeSpace raises the free space in small steps, so that each compaction starts with little to
 // spare.
 func (s *smallStore) growFreeSpace(disk *smallDisk, r *rand.Rand) {

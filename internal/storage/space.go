@@ -127,7 +127,7 @@ func (s *Store) checkSpace() error {
 //
 // For example, levels 0 and 1 have all 80 MiB of a store, and 50 MiB are free. checkSpace asks for
 // 100. The samples show 64 MiB of garbage, so at least 44 are dropped, and at most 36 are written.
-// That fits, so a dry run follows. It measures 16 MiB, and the merge needs 18 with its margin.
+// That fits, so a dry run follows. It measures 16 MiB, and the merge needs about 18 with its margin.
 func (s *Store) makeSpace() error {
 	if s.checkSpace() == nil {
 		return nil
@@ -147,13 +147,13 @@ func (s *Store) makeSpace() error {
 		return nil
 	}
 	free, _ := s.free()
-	output, lastKey, err := s.dryRunMerge(free)
-	if margin := output / 8; err != nil || !fits(output+margin) { // for the writes during the merge
+	merge, err := s.dryRunMerge(free)
+	if err != nil || !fits(merge.size+merge.margin()) {
 		return nil //nolint:nilerr // checkSpace gives the reason
 	}
 	// Extend level 0 past the last key, so that the merge includes each table of level 1. That key
 	// itself could have a large value, and there is no space for another copy.
-	if err := s.rewrite(append(lastKey, 0)); err != nil {
+	if err := s.rewrite(append(merge.lastKey, 0)); err != nil {
 		return err
 	}
 	return s.mergeLevel0()
