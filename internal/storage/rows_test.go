@@ -11,7 +11,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
-// rowShape is a kind of value, with enough rows to exceed the default caches several times.
+// rowShape is a kind of value, and a number of rows.
 type rowShape struct {
 	name  string
 	rows  int
@@ -21,6 +21,7 @@ type rowShape struct {
 var rowShapes = []rowShape{
 	{"small", 4_000_000, func(r *rand.Rand) []byte { return fmt.Appendf(nil, "%016x", r.Uint64()) }},
 	{"JSON", 1_000_000, jsonRow},
+	{"few JSON", 80_000, jsonRow}, // the only shape that fits into the block cache
 }
 
 func jsonRow(r *rand.Rand) []byte {
@@ -33,7 +34,7 @@ func jsonRow(r *rand.Rand) []byte {
 
 func rowKey(i int) []byte { return fmt.Appendf(nil, "key-%012d", i) }
 
-// BenchmarkRows measures uniform gets beyond the caches. It also reports the disk space per row, and
+// BenchmarkRows measures gets of uniformly chosen rows. It also reports the disk space per row, and
 // the share of it that indexes and filters take in the block cache.
 func BenchmarkRows(b *testing.B) {
 	variants := []struct {
