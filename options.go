@@ -320,6 +320,10 @@ type Storage struct {
 	//	WriteL0PauseTrigger     48 tables
 	//	DisableBufferPool       true
 	//
+	// Set DisableBufferPool in your own options too. A pooled buffer can be as large as a table, and
+	// the block cache is charged for all of it, so the cache can shrink to a few blocks. Keep the
+	// pool only if most gets miss the cache anyway: it makes those allocate less.
+	//
 	// From WriteL0SlowdownTrigger tables on, a leader applies backpressure that grows with each
 	// table, to avoid a write stall. Followers start halfway between that value and
 	// WriteL0PauseTrigger.

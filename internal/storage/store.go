@@ -230,8 +230,8 @@ func Defaults() *opt.Options {
 		CompactionTotalSize:    level1Size / levelRatio, CompactionTotalSizeMultiplier: levelRatio,
 		CompactionTableSize: tableSize,
 		CompactionL0Trigger: l0CompactionTrigger, WriteL0SlowdownTrigger: l0SlowdownTrigger, WriteL0PauseTrigger: l0StopTrigger,
-		// Pooled buffers are up to twice as large as the blocks in them, and the block cache is
-		// charged for the whole buffer.
+		// A block's pooled buffer can be as large as a table, and the block cache is charged for the
+		// whole buffer.
 		DisableBufferPool: true,
 	}
 }
