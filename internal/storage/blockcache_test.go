@@ -1,12 +1,15 @@
 package storage
 
 import (
+	"bytes"
+	"encoding/binary"
 	"fmt"
 	"runtime/debug"
 	"slices"
 	"testing"
 
 	"github.com/syndtr/goleveldb/leveldb/opt"
+	"github.com/syndtr/goleveldb/leveldb/table"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff/internal/testing/require"
@@ -58,8 +61,8 @@ func TestCacheBudget(t *testing.T) {
 
 func TestLargeFiltersLeaveTheValueCache(t *testing.T) {
 	for limit, want := range map[int64]int{64: 32, 96: 64, 256: 90} { // MiB
-		bytes := func() int64 { return limit << 20 }
-		b := cacheBudget{limit: bytes, initialLimit: bytes, growth: map[*growingCache]int64{}}
+		inBytes := func() int64 { return limit << 20 }
+		b := cacheBudget{limit: inBytes, initialLimit: inBytes, growth: map[*growingCache]int64{}}
 		c := newGrowingCache(Defaults())
 		b.resize(c, 1200<<20, 60<<20)
 		if blocks, values := (c.Capacity()+1)>>20, c.values.shardLimit.Load()*valueShards>>20; blocks != want || values != 32 {
@@ -134,6 +137,21 @@ func TestDefaultCacheHoldsTheFiltersOfSmallRows(t *testing.T) {
 	require.NoError(t, s.Close())
 	if n := s.indexBytes.Load(); n != 0 {
 		t.Errorf("closed tables count with %d bytes", n)
+	}
+}
+
+func TestDamagedIndexDoesNotInflateTheCache(t *testing.T) {
+	var file bytes.Buffer
+	w := table.NewWriter(&file, Defaults(), nil, 0)
+	require.NoError(t, w.Append([]byte("key"), []byte("value")))
+	require.NoError(t, w.Close())
+	r := memoryReader{bytes.NewReader(file.Bytes())}
+	_, index, err := readFooter(r, r.Size())
+	require.NoError(t, err)
+
+	binary.PutUvarint(file.Bytes()[index.offset:], 1<<30) // the block's decoded length
+	if got := indexSize(r); got > 1<<10 {
+		t.Errorf("the index of one key counts as %d bytes", got)
 	}
 }
 

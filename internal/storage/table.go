@@ -80,9 +80,11 @@ func checkFooter(r storage.Reader, fd storage.FileDesc) error {
 	return err
 }
 
-// indexSize estimates how many bytes a table's index and filter take in the block cache. It returns
-// 0 for a damaged table, which its readers will report.
+// indexSize estimates how many bytes a table's index and filter take in the block cache. It does not
+// verify them: the table's readers will report any damage.
 func indexSize(r storage.Reader) int64 {
+	const maxSnappyRatio = 22 // 3 bytes encode a copy of at most 64
+
 	size, _ := r.Seek(0, io.SeekEnd) // readFooter refuses a size of 0
 	metaindex, index, err := readFooter(r, size)
 	if err != nil {
@@ -91,7 +93,7 @@ func indexSize(r storage.Reader) int64 {
 	var start [binary.MaxVarintLen32]byte // the decoded length, or 0 if the block is not compressed
 	_, _ = r.ReadAt(start[:], int64(index.offset))
 	decoded, _ := binary.Uvarint(start[:])
-	total := max(index.length, decoded)
+	total := min(max(index.length, decoded), maxSnappyRatio*index.length)
 	content, _ := readBlock(r, metaindex, maxMetaindexSize)
 	err = eachEntry(content, func(_ string, value []byte) error {
 		filter, _, err := cutHandle(value, size)

@@ -163,8 +163,8 @@ func awaitPolls(ctx context.Context, check func() <-chan struct{}) {
 //
 // For example, a write arrives after a minute without any, so all three reports are older than
 // maxReportAge. Three polls start, and the write waits. If the first reply shows space, the write
-// goes on. If it shows a full disk, the write waits for the next reply, but only until the polls are
-// maxWait old.
+// proceeds. If it shows a full disk, the write waits for the next reply, but only until the polls
+// are maxWait old.
 func (g *Guard) refreshAfterIdle() (pollDone <-chan struct{}) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
