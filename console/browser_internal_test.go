@@ -220,12 +220,12 @@ const watchNames = `const loading = setInterval(() => {
 
 func TestAddressesStayOnOneLineInBrowser(t *testing.T) {
 	testmode.OnlyFull(t)
-	s := withPods(5)
+	s := withPods(12)
 	v := newView(s, nil, exampleHistory(s), nil)
 	mux := http.NewServeMux()
 	mux.HandleFunc("/state", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, v) })
 	mux.Handle("/", pageHandler(nil))
-	openPage(t, mux, watchNames)("8 names, broken at []")
+	openPage(t, mux, watchNames)("15 names, broken at []")
 }
 
 // picture takes a screenshot of a page after a delay.

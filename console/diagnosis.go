@@ -59,12 +59,21 @@ func (s *situation) diagnoseOwnNode() diagnosis {
 		return diagnosis{signWarn, "This node was removed from the cluster.", s.stopReason, noCommand}
 	case s.self.State == skiff.StateStopped:
 		return diagnosis{signWait, "This node is not running.", "It is starting or stopping.", noCommand}
-	case len(s.voters()) == 0 && len(s.self.SnapshotTransfers) > 0:
+	case s.receivesFirstCopy():
 		return diagnosis{signWait, "This node is receiving its first copy of the data.", sentence(s.self.WaitingFor), noCommand}
+	case strings.Contains(s.self.WaitingFor, "replace this replica"): // it cannot write, so this is no split brain
+		return diagnosis{signBad, "This replica's voters now belong to another cluster.", sentence(s.self.WaitingFor), noCommand}
 	case len(s.voters()) == 0:
 		return diagnosis{signWait, "This node has not joined a cluster yet.", sentence(s.self.WaitingFor), noCommand}
 	}
 	return diagnosis{}
+}
+
+// receivesFirstCopy reports whether the page's node is catching up, and has not reached its own
+// admission yet. Until then, it knows no members, or only those of the past.
+func (s *situation) receivesFirstCopy() bool {
+	catchingUp := len(s.self.SnapshotTransfers) > 0 || strings.HasPrefix(s.self.WaitingFor, "catching up")
+	return catchingUp && s.first(func(m *member) bool { return m.Self }) == nil
 }
 
 // diagnoseSplitBrain applies if any member has found nodes of another cluster.

@@ -5,6 +5,9 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -12,6 +15,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/console"
 	"github.com/skiffdb/skiff/internal/rpc"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
@@ -68,6 +72,16 @@ func startBehindSlowLinks(t *testing.T, c *skifftest.Cluster, i int) {
 	time.Sleep(3 * time.Second)
 }
 
+// wantInWebUI fails the test unless the advice on a node's page contains want.
+func wantInWebUI(t *testing.T, node *skiff.Node, want string) {
+	t.Helper()
+	page := httptest.NewRecorder()
+	console.Handler(node).ServeHTTP(page, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost/state", nil))
+	if advice := regexp.MustCompile(`"Todo":"[^"]*"`).FindString(page.Body.String()); !strings.Contains(advice, want) {
+		t.Errorf("the web UI has %s, want %q", advice, want)
+	}
+}
+
 // An admitted node serves no state from before its admission, and reports its progress. With its
 // copy, it needs no quorum.
 func TestStaleReadsWaitForTheFirstCopy(t *testing.T) {
@@ -102,6 +116,7 @@ func TestStaleReadsWaitForTheFirstCopy(t *testing.T) {
 				if reason := c.Node(i).Stats().WaitingFor; !strings.Contains(reason, "catching up") {
 					t.Errorf("the node reports %q, want its progress", reason)
 				}
+				wantInWebUI(t, c.Node(i), "Catching up with the leader")
 				clustertest.Until(t, "a stale read succeeds", func() bool {
 					value, err := staleAda(c.DB(i), time.Second)
 					if errors.Is(err, skiff.ErrNotFound) || err == nil && value != "banned" {
@@ -178,6 +193,7 @@ func TestReadReplicaOfAReplacedClusterAsksToBeReplaced(t *testing.T) {
 		c.Recover(0)
 		c.Start(0)
 		clustertest.Until(t, "the advice", func() bool { return strings.Contains(c.Node(i).Stats().WaitingFor, "replace this replica") })
+		wantInWebUI(t, c.Node(i), "replace this replica")
 		if value, err := staleAda(clustertest.DialFrom(t, c, c.Addrs[i]), time.Second); value != "banned" {
 			t.Errorf("a client's stale read: got %q, %v", value, err)
 		}
