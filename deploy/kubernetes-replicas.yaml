@@ -49,7 +49,7 @@ spec:
   strategy:
     rollingUpdate:
       maxSurge: 25%
-      maxUnavailable: 25%
+      maxUnavailable: 25% # rounded down, so use 1 with fewer than four replicas
   selector:
     matchLabels:
       app: web

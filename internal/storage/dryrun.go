@@ -30,8 +30,8 @@ type dryRun struct {
 
 // margin returns how many more bytes the real merge may write. An eighth is for the writes during the
 // merge. The real merge also adds the memtable and drops tombstones, so some values get other
-// neighbors, and may no longer compress. That averages out over many values, but not over a few large
-// ones, so the margin includes the largest saving.
+// neighbors, and may no longer compress. The largest saving covers one such value. The margin is not a
+// bound: it can be too small if the memtable has a new neighbor for most values. See overrunMarker.
 func (d dryRun) margin() int64 { return d.size/8 + d.largestSaving }
 
 // dryRunMerge merges the tables of levels 0 and 1 as goleveldb would without snapshots, and discards
