@@ -312,7 +312,7 @@ type Storage struct {
 	//	WriteBuffer             8 MiB
 	//	BlockCacheCapacity      32 MiB at first, see BlockCache
 	//	OpenFilesCacheCapacity  4,096 tables, within the open file limit
-	//	BlockSize               8 KiB
+	//	BlockSize               16 KiB
 	//	CompactionTableSize     8 MiB
 	//	CompactionTotalSize     6.4 MiB (64 MiB for level 1)
 	//	CompactionL0Trigger     8 tables

@@ -42,7 +42,7 @@ func BenchmarkRows(b *testing.B) {
 		change func(*opt.Options)
 	}{
 		{"default", func(*opt.Options) {}},
-		{"blocks of 16 KiB", func(o *opt.Options) { o.BlockSize = 16 << 10 }},
+		{"blocks of 8 KiB", func(o *opt.Options) { o.BlockSize = 8 << 10 }},
 		{"own options", func(o *opt.Options) { *o = opt.Options{Filter: o.Filter, BlockCacheCapacity: blockCacheSize} }},
 		{"own options without pool", func(o *opt.Options) {
 			*o = opt.Options{Filter: o.Filter, BlockCacheCapacity: blockCacheSize, DisableBufferPool: true}

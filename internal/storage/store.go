@@ -189,10 +189,10 @@ const (
 	// blockCacheSize is four times goleveldb's default: decoding a block costs more than
 	// finding a key in it.
 	blockCacheSize = 32 << 20
-	// blockSize is the size of a table block, twice goleveldb's default. Scans want large blocks:
-	// moving to the next one costs as much as iterating over about twenty keys. Uncached gets want
-	// small ones, since each reads and decompresses a whole block.
-	blockSize = 8 << 10
+	// blockSize is the size of a table block, four times goleveldb's default. Large blocks compress
+	// better, and speed up scans: moving to the next one costs as much as iterating over about twenty
+	// keys. In return, an uncached get reads and decompresses more.
+	blockSize = 16 << 10
 	// level1Size is the maximum size of level 1. Each compaction of level 0 rewrites most of level
 	// 1, and blocks all other compactions. That is true even for ascending keys, because each table
 	// in level 0 also contains system keys, which sort before user keys. goleveldb's default is 100

@@ -29,7 +29,7 @@ largest first. The command bisects the key space by size, so it is fast with any
 finds a large prefix wherever it sorts. It measures at most 1,000 prefixes, and says so if it may
 have missed one that belongs in the table.
 
-Sizes are rounded to whole blocks, 8 KiB by default. Recent writes count as 0 until they are flushed
+Sizes are rounded to whole blocks, 16 KiB by default. Recent writes count as 0 until they are flushed
 to a table file. Deleted data counts until it is compacted, see "skiff compact".`,
 		Example: `  skiff sizes
   skiff sizes user/
