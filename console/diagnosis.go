@@ -9,6 +9,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/sched"
+	"github.com/skiffdb/skiff/internal/membership"
 )
 
 // The icons of diagnoses and events. The page draws each with a distinct shape.
@@ -61,7 +62,7 @@ func (s *situation) diagnoseOwnNode() diagnosis {
 		return diagnosis{signWait, "This node is not running.", "It is starting or stopping.", noCommand}
 	case s.receivesFirstCopy():
 		return diagnosis{signWait, "This node is receiving its first copy of the data.", sentence(s.self.WaitingFor), noCommand}
-	case strings.Contains(s.self.WaitingFor, "replace this replica"): // it cannot write, so this is no split brain
+	case strings.Contains(s.self.WaitingFor, membership.ReplaceReplicaText): // it cannot write, so this is no split brain
 		return diagnosis{signBad, "This replica's voters now belong to another cluster.", sentence(s.self.WaitingFor), noCommand}
 	case len(s.voters()) == 0:
 		return diagnosis{signWait, "This node has not joined a cluster yet.", sentence(s.self.WaitingFor), noCommand}

@@ -94,11 +94,15 @@ func waitingFor(s waitState) error {
 	return err
 }
 
+// ReplaceReplicaText is in the wait reason of a read replica whose voters now belong to another
+// cluster. The CLI and the web UI search for it.
+const ReplaceReplicaText = "replace this replica"
+
 // oldNodeHint says what to do with a node whose voter other now belongs to another cluster.
 func (s waitState) oldNodeHint(other string) string {
 	self := address.Short(s.Self.Address)
 	if !slices.Contains(s.Self.Voters, s.Self.Address) {
-		return "replace this replica by one without data; to save its newer writes first, " +
+		return ReplaceReplicaText + " by one without data; to save its newer writes first, " +
 			"run 'skiff dump FILE --consistency stale --node " + self + "'"
 	}
 	return "this is an old node: stop it, move its directory away and start it with Join (--join " + other + "), " +

@@ -9,6 +9,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/consensus"
+	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
@@ -16,7 +17,7 @@ import (
 func splitBrain(peers []skiff.MemberStatus) string {
 	var others []string
 	for _, p := range peers {
-		if p.Stats == nil {
+		if p.Stats == nil || orphanedReplica(p.Stats) {
 			continue
 		}
 		for _, other := range p.Stats.OtherClusterPeers {
@@ -31,8 +32,14 @@ func splitBrain(peers []skiff.MemberStatus) string {
 		"Stop the nodes of one cluster; see \"Split brain\" in docs/operations.md.", strings.Join(slices.Compact(others), ", "))
 }
 
-// nodeProblems returns a line for each problem of a node: a lack of CPU, or a damaged, full or hung
-// disk. s may be nil.
+// orphanedReplica reports whether s is from a read replica whose voters were recovered or restored.
+// It cannot accept writes, so it is no side of a split brain.
+func orphanedReplica(s *skiff.Stats) bool {
+	return strings.Contains(s.WaitingFor, membership.ReplaceReplicaText)
+}
+
+// nodeProblems returns a line for each problem of a node: a lack of CPU, a damaged, full or hung
+// disk, or voters that now belong to another cluster. s may be nil.
 func nodeProblems(s *skiff.Stats) (lines []string) {
 	if s != nil && s.SchedulerDelay > 0 {
 		lines = append(lines, fmt.Sprintf("%s: its process %s, and each step of a request waits %s: %s",
@@ -50,7 +57,7 @@ func nodeProblems(s *skiff.Stats) (lines []string) {
 			s.Address, cli.SizeCell(s.DiskFree), cli.SizeCell(s.DiskReserve)))
 	}
 	// WaitingFor says why the node is not ready. A hung disk is recognized by its text.
-	if s != nil && strings.HasPrefix(s.WaitingFor, consensus.HungText) {
+	if s != nil && (strings.HasPrefix(s.WaitingFor, consensus.HungText) || orphanedReplica(s)) {
 		lines = append(lines, fmt.Sprintf("%s: %s", s.Address, s.WaitingFor))
 	}
 	return lines
