@@ -36,7 +36,7 @@ func (t *Transport) appendEntries(id raft.ServerID, to raft.ServerAddress, args 
 			return err
 		}
 	}
-	request := t.Acks.begin(args.Term)
+	request, follower := t.Acks.begin(args.Term), t.Match.recipient(id)
 	err := t.sendEntries(id, to, args, resp)
 	if err == nil && !resp.Success && !heartbeat {
 		t.skipAhead(id, to, args, resp) // may turn the rejection into a success
@@ -52,7 +52,7 @@ func (t *Transport) appendEntries(id raft.ServerID, to raft.ServerAddress, args 
 	}
 	t.Acks.record(id, request)
 	if !heartbeat {
-		t.Match.record(id, args)
+		t.Match.record(follower, args)
 	}
 	if n := len(args.Entries); n > 0 {
 		t.continueCatchUp(id) // after a snapshot, keeps the follower's next entries from compaction

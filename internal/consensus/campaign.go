@@ -24,10 +24,11 @@ func (t *Transport) RequestVote(id raft.ServerID, to raft.ServerAddress, args *r
 			RPCHeader: args.RPCHeader, Term: args.Term, LastLogIndex: args.LastLogIndex, LastLogTerm: args.LastLogTerm,
 		})
 	}
+	voter := t.Match.recipient(id)
 	err := t.requestVote(id, to, args, resp)
 	t.elections.voteEnded(election, err == nil, err == nil && resp.Granted)
 	if err == nil {
-		t.Match.voted(id, resp.Term)
+		t.Match.voted(voter, resp.Term)
 	}
 	return errors.Join(err, t.member.MayCampaign()) // discard the vote if this member may no longer campaign
 }

@@ -11,22 +11,42 @@ import (
 type MatchIndex struct {
 	mu      sync.Mutex
 	peers   map[raft.ServerID]Match
-	unsure  map[raft.ServerID]bool // peers that have not replied since Recheck
-	changed chan struct{}          // closed when a match index changes; nil if no caller is waiting
+	unsure  map[raft.ServerID]bool   // peers that have not replied since Recheck
+	epochs  map[raft.ServerID]uint64 // the number of calls to Forget
+	changed chan struct{}            // closed when a match index changes; nil if no caller is waiting
 }
 
 // Match means that a peer has the log of the leader of Term up to Index.
 type Match struct{ Term, Index uint64 }
 
-// record stores that a peer has accepted a request.
-func (m *MatchIndex) record(peer raft.ServerID, r *raft.AppendEntriesRequest) {
+// recipient is a peer between two admissions. It ties a reply to the process that got the request,
+// however late the reply is recorded.
+type recipient struct {
+	peer  raft.ServerID
+	epoch uint64
+}
+
+// recipient returns the current recipient at a peer's address. Call it before a request is sent.
+func (m *MatchIndex) recipient(peer raft.ServerID) recipient {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	return recipient{peer, m.epochs[peer]}
+}
+
+// record stores that a peer has accepted a request. It stores nothing and returns false if the peer
+// has been admitted again since: the new process may lack the entries.
+func (m *MatchIndex) record(from recipient, r *raft.AppendEntriesRequest) (current bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	peer := from.peer
+	if from.epoch != m.epochs[peer] {
+		return false
+	}
 	next := Match{Term: r.Term, Index: r.PrevLogEntry + uint64(len(r.Entries))}
 	before := m.peers[peer]
 	advances := next.Term > before.Term || next.Term == before.Term && next.Index > before.Index
 	if !advances && !m.unsure[peer] {
-		return
+		return true
 	}
 	delete(m.unsure, peer)
 	if m.peers == nil {
@@ -37,11 +57,12 @@ func (m *MatchIndex) record(peer raft.ServerID, r *raft.AppendEntriesRequest) {
 		close(m.changed)
 		m.changed = nil
 	}
+	return true
 }
 
 // voted records that a peer has replied to a vote request, and so has the given term on its disk.
-func (m *MatchIndex) voted(peer raft.ServerID, term uint64) {
-	m.record(peer, &raft.AppendEntriesRequest{Term: term}) // match index 0 in that term
+func (m *MatchIndex) voted(from recipient, term uint64) {
+	m.record(from, &raft.AppendEntriesRequest{Term: term}) // match index 0 in that term
 }
 
 // Latest returns the latest term in which a peer replied to this member as a leader or a candidate,
@@ -82,11 +103,16 @@ func (m *MatchIndex) Recheck(peer raft.ServerID) {
 	m.unsure[peer] = true
 }
 
-// Forget deletes the match index of a peer that is admitted, and so may have lost its disk.
+// Forget deletes the match index of a peer that is admitted, and so may have lost its disk. Replies
+// to earlier requests are ignored from now on.
 func (m *MatchIndex) Forget(peer raft.ServerID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.peers, peer)
+	if m.epochs == nil {
+		m.epochs = map[raft.ServerID]uint64{}
+	}
+	m.epochs[peer]++
 }
 
 // Changed returns a channel that is closed when any match index changes.

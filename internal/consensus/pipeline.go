@@ -13,6 +13,7 @@ import (
 // has caught up.
 func (t *Transport) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddress) (raft.AppendPipeline, error) {
 	t.endCatchUp(id) // releases the log entries that were kept for it after a snapshot
+	follower := t.Match.recipient(id)
 	inner, err := t.NetworkTransport.AppendEntriesPipeline(id, to)
 	if err != nil {
 		return nil, err
@@ -21,7 +22,7 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddres
 	p := newLeaderPipeline(inner, leaderChecks{
 		mayLead:     t.member.MayLead,
 		awaitStored: t.log.AwaitStored,
-		recordMatch: func(r *raft.AppendEntriesRequest) { t.Match.record(id, r) },
+		recordMatch: func(r *raft.AppendEntriesRequest) bool { return t.Match.record(follower, r) },
 		latestAck:   func() Ack { return t.Acks.latestOf(id) },
 		getLog:      t.log.GetLog,
 	}, keepalive)
@@ -54,7 +55,7 @@ type leaderPipeline struct {
 type leaderChecks struct {
 	mayLead     func(term uint64) error                         // fails if this member must not send as the leader
 	awaitStored func(ended <-chan struct{}, index uint64) error // waits for this member's own disk
-	recordMatch func(*raft.AppendEntriesRequest)                // advances the peer's match index
+	recordMatch func(*raft.AppendEntriesRequest) bool           // see MatchIndex.record
 	latestAck   func() Ack                                      // returns the peer's latest heartbeat
 	getLog      func(index uint64, entry *raft.Log) error       // reads this member's log
 }
@@ -179,7 +180,8 @@ func (p *leaderPipeline) Close() error {
 }
 
 // relay forwards replies to raft until the pipeline is closed or a request fails. A request without
-// a reply counts as failed.
+// a reply counts as failed. So does any request once the peer has been admitted again, and raft then
+// opens a new pipeline.
 func (p *leaderPipeline) relay() {
 	defer close(p.replied)
 	for {
@@ -190,10 +192,12 @@ func (p *leaderPipeline) relay() {
 			return
 		}
 		failed := !answer.Response().Success || answer.Response().Term > answer.Request().Term
+		if !failed && !p.recordMatch(answer.Request()) {
+			failed, answer.Response().Success = true, false
+		}
 		if !failed {
 			p.window.answered(len(answer.Request().Entries), time.Since(answer.Start()))
 			syncutil.Signal(p.replied)
-			p.recordMatch(answer.Request())
 			if p.awaitEntries(answer.Request()) != nil {
 				break // raft must not count this reply toward a commit
 			}

@@ -113,7 +113,8 @@ func TestReplyWaitsForDisk(t *testing.T) {
 					response: &raft.AppendEntriesResponse{Term: 1, Success: true},
 				}
 				disk := make(chan error)
-				p := newLeaderPipeline(inner, leaderChecks{recordMatch: func(*raft.AppendEntriesRequest) {}, awaitStored: func(ended <-chan struct{}, index uint64) error {
+				recorded := func(*raft.AppendEntriesRequest) bool { return true }
+				p := newLeaderPipeline(inner, leaderChecks{recordMatch: recorded, awaitStored: func(ended <-chan struct{}, index uint64) error {
 					if index != 8 {
 						t.Errorf("it waits for entry %d", index)
 					}

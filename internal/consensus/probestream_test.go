@@ -16,9 +16,8 @@ import (
 )
 
 // steadyLeader is a Member that leads every term.
-type steadyLeader struct{ Member }
+type steadyLeader struct{ follower }
 
-func (steadyLeader) MayLead(uint64) error               { return nil }
 func (steadyLeader) MayWait(raft.ServerID, uint64) bool { return true }
 
 // pipeNetwork hands the test the far end of each connection, and discards what is sent to it.
@@ -41,7 +40,7 @@ func leaderOnPipes(t *testing.T) (*Transport, <-chan net.Conn) {
 		Self: "a", Member: steadyLeader{}, Timeout: time.Minute,
 		RaftLogger: hclog.NewNullLogger(), Logger: slog.New(slog.DiscardHandler),
 	})
-	tr.Open(network, nil)
+	tr.Open(network, inMemoryLog(t, raft.NewInmemStore()))
 	t.Cleanup(func() {
 		require.NoError(t, tr.Close())
 		close(network.closed)
