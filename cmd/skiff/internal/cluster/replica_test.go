@@ -3,6 +3,7 @@ package cluster_test
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
@@ -19,6 +20,7 @@ func TestReplicaOfARecoveredClusterIsToBeReplaced(t *testing.T) {
 		c.Stop(0)
 		c.Recover(0)
 		c.Start(0)
+		time.Sleep(time.Minute) // the interval of the check for other clusters
 		clustertest.Until(t, "the replica finds the other cluster", func() bool {
 			s := c.Node(replica).Stats()
 			return len(s.OtherClusterPeers) > 0 && strings.Contains(s.WaitingFor, "another cluster")

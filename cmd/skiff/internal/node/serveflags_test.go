@@ -42,6 +42,9 @@ func TestLogFormatJSON(t *testing.T) {
 func TestSizeFlags(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyFull(t)
+	if testmode.Race {
+		t.Skip("with -race, a write of 17 MiB can outlast the HTTP API's timeout")
+	}
 	address := clustertest.FreeAddresses(t, 1)[0]
 	s := clitest.StartServe(t, address, "--in-memory", "--api", "127.0.0.1:0",
 		"--max-key-size", "10", "--max-value-size", "17MiB", "--max-batch-size", "18MiB", "--max-read-set", "2MiB")
