@@ -5,6 +5,9 @@ go 1.26.0
 // The HTTP API accepts any access token while no role has admin permission; see SECURITY.md.
 retract [v0.2.0, v0.6.0]
 
+// A power cut can lose acknowledged writes on ext4 without a journal; see CHANGELOG.md.
+retract v0.14.0
+
 require (
 	github.com/KimMachineGun/automemlimit v1.0.2
 	github.com/anishathalye/porcupine v1.3.1

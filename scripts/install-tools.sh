@@ -27,7 +27,8 @@ for tool; do
     mkfs.btrfs) debian+=(btrfs-progs) ;;
     mksquashfs) debian+=(squashfs-tools) ;;
     mkfs.erofs) debian+=(erofs-utils) ;;
-    shellcheck | buildah | openssl | chromium) debian+=("$tool") ;;
+    qemu-system-x86_64) debian+=(qemu-system-x86) ;;
+    shellcheck | buildah | openssl | chromium | cpio) debian+=("$tool") ;;
     actionlint) conda+=(actionlint=1.7.12) ;;
     etcd) conda+=(etcd) ;;
     kube-apiserver | kubectl) conda+=(kubernetes-server=1.34 kubernetes-client=1.34) ;;

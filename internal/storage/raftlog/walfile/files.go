@@ -78,7 +78,7 @@ func openFile(path string, flag int) (*os.File, error) {
 // newWriter wraps a segment in a directory for appending.
 func newWriter(f *os.File, dir string) types.WritableFile {
 	info, err := f.Stat()
-	if err != nil || !overwritesInPlace(f) {
+	if err != nil || !suitsDataSync(f) {
 		return &createdFile{File: f, dir: dir}
 	}
 	return &zeroingFile{WritableFile: &createdFile{File: f, dir: dir, syncDataOnly: true}, size: info.Size()}

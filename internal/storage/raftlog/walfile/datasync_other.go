@@ -4,6 +4,6 @@ package walfile
 
 import "os"
 
-func overwritesInPlace(*os.File) bool { return false }
+func suitsDataSync(*os.File) bool { return false }
 
 type dataOnly struct{ *os.File }
