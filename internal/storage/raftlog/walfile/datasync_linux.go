@@ -30,14 +30,15 @@ type volume struct {
 	device uint64 // the number of its block device
 }
 
-// suitsDataSync reports whether fdatasync is both durable and faster than fsync on v.
+// suitsDataSync reports whether fdatasync is faster than fsync on v, and no less durable.
 func (v volume) suitsDataSync(sysfs fs.FS) bool {
 	switch v.magic {
 	case unix.XFS_SUPER_MAGIC:
 		return true
 	case unix.EXT4_SUPER_MAGIC:
 		// Without a journal, the fdatasync of Linux 6.1 neither flushes the device, nor records that
-		// a preallocated block was written. See docs/internals/upstream.md.
+		// a preallocated block was written. An external journal counts too: both calls skip flushes
+		// there, but fsync skips far more. See docs/internals/upstream.md.
 		return v.hasExt4Journal(sysfs)
 	default:
 		// With copy-on-write, zeros would save nothing, and would use up the preallocated blocks.

@@ -9,7 +9,7 @@ import (
 )
 
 // test/oldkernel checks the same choice under a kernel on which it matters.
-func TestDataSyncOnlyWhereItIsDurable(t *testing.T) {
+func TestDataSyncNeedsAJournal(t *testing.T) {
 	link := &fstest.MapFile{Mode: fs.ModeSymlink, Data: []byte("../../devices/virtual/block/dm-300")}
 	journalTask := func(device, task string) fstest.MapFS {
 		return fstest.MapFS{"dev/block/254:300": link, "fs/ext4/" + device + "/journal_task": {Data: []byte(task)}}
