@@ -16,6 +16,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/faults"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/mirror"
 	"github.com/skiffdb/skiff/skifftest"
@@ -104,28 +105,31 @@ func transact(number int, do func(key, value string)) {
 	do(countKey, fmt.Sprint(number))
 }
 
+// nextTransaction makes the changes of the transaction that follows the stored count.
+func nextTransaction(tx *skiff.Tx) error {
+	value, err := tx.Get([]byte(countKey))
+	if err != nil && !errors.Is(err, leveldb.ErrNotFound) {
+		return err
+	}
+	n, _ := strconv.Atoi(string(value))
+	transact(n+1, func(key, value string) {
+		if value == "" {
+			err = errors.Join(err, tx.Delete([]byte(key)))
+		} else {
+			err = errors.Join(err, tx.Put([]byte(key), []byte(value)))
+		}
+	})
+	if errors.Is(err, leveldb.ErrNotFound) {
+		return nil
+	}
+	return err
+}
+
 // write runs transactions until ctx is canceled.
 func (m *mirrorTest) write(ctx context.Context) {
 	for ctx.Err() == nil {
 		limited, cancel := context.WithTimeout(ctx, 5*time.Second)
-		_ = m.source.Update(limited, func(tx *skiff.Tx) error { // the count reveals an unknown outcome
-			value, err := tx.Get([]byte(countKey))
-			if err != nil && !errors.Is(err, leveldb.ErrNotFound) {
-				return err
-			}
-			n, _ := strconv.Atoi(string(value))
-			transact(n+1, func(key, value string) {
-				if value == "" {
-					err = errors.Join(err, tx.Delete([]byte(key)))
-				} else {
-					err = errors.Join(err, tx.Put([]byte(key), []byte(value)))
-				}
-			})
-			if errors.Is(err, leveldb.ErrNotFound) {
-				return nil
-			}
-			return err
-		})
+		_ = m.source.Update(limited, nextTransaction) // the count reveals an unknown outcome
 		cancel()
 		time.Sleep(5 * time.Millisecond)
 	}
@@ -262,6 +266,9 @@ func (m *mirrorTest) copied(ctx context.Context) (pairs map[string]string, copyi
 func (m *mirrorTest) check(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
+	// A canceled transaction could still commit after the mirror's last run. Once this one has changed
+	// the count, it can only conflict.
+	require.NoError(m.t, m.source.Update(ctx, nextTransaction))
 	o := mirror.Options{Into: []byte(mirrorInto), Once: true}
 	err := mirror.Run(ctx, m.source, mirror.Cluster(m.target), o)
 	if _, ok := errors.AsType[*mirror.DifferenceError](err); ok {
@@ -283,7 +290,7 @@ func (m *mirrorTest) check(ctx context.Context) {
 		m.t.Errorf("nobody runs the mirror, and its status is %+v, %v", all, err)
 	}
 	value, err := m.source.WithContext(ctx).Get([]byte(countKey), nil)
-	if m.written, _ = strconv.Atoi(string(value)); err != nil || m.written == 0 || m.seen == 0 {
+	if m.written, _ = strconv.Atoi(string(value)); err != nil || m.written <= 1 || m.seen == 0 {
 		m.t.Errorf("%d transactions, %d comparisons, %v", m.written, m.seen, err)
 	}
 }
