@@ -136,7 +136,9 @@ func (c Cluster) changeRights(ctx context.Context, op string, changes []access.C
 
 // As returns a handle that acts as the given role, for code that serves requests on behalf of
 // others. The new handle has only the permissions that both db and the role have. An unknown role
-// has no permissions. Close and SetReadOnly on the handle require the admin permission, because
+// has no permissions. But until access control is on ([Cluster.Grant]), As restricts nothing.
+//
+// Close and SetReadOnly on the handle require the admin permission, because
 // they affect all handles that share its connection.
 //
 // Each role uses its own writer session in the cluster. On a client ([Dial]), each role also uses

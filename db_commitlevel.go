@@ -64,6 +64,9 @@ const (
 // If the write is applied but its context is done before it reaches the level, the error is
 // [ErrNotEverywhere]; do not repeat the write. A [*CommitError] lists the missing members. Invalid
 // arguments make every write fail with [ErrRejected] and an [*OptionError].
+//
+// [DB.Resolve], the end of a lease, and a transaction that writes nothing do not wait for the level.
+// An empty [DB.WriteIf] waits for all earlier writes.
 func (db *DB) WithCommit(c CommitLevel, members ...string) *DB {
 	derived := *db
 	derived.commitGoal = nil

@@ -259,7 +259,8 @@ func WithToken(token Token) Condition { return Condition{hasToken: true, token: 
 
 // Resolve returns the outcome of a write that failed with [ErrUnknownOutcome]:
 //   - nil: the write was applied, at the returned version.
-//   - [ErrConflict]: a condition did not hold, or the transaction had a conflict.
+//   - [ErrConflict]: a condition did not hold, the transaction had a conflict, or the write's
+//     lease, also that of [DB.WithTTL], had ended.
 //   - [ErrNotApplied]: the write was not applied and never will be, even if it is still in flight.
 //   - [ErrUnknownOutcome]: the outcome is still unknown. Either ctx is done, or the result has
 //     expired, in which case the error also matches [ErrSessionExpired].

@@ -75,6 +75,10 @@ func (s *Snapshot) Extension(name string) *Snapshot {
 //
 //	db.WriteIf(ctx, users, db.Extension("mirror").Also(own, skiff.IfVersion(cursor, version)))
 //
+// Also takes only the key space from db. The TTL or lease, the [DB.While] conditions, the role and
+// the commit level of the handle that calls WriteIf apply to both batches. To give each batch its
+// own, use [Tx.WithDB].
+//
 // The batch may be nil. It must not be modified until WriteIf returns.
 func (db *DB) Also(batch *leveldb.Batch, conditions ...Condition) Condition {
 	return Condition{spaceWrite: &spaceWrite{space: db.space, batch: batch, conditions: slices.Clone(conditions)}}

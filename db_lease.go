@@ -399,7 +399,7 @@ func (l Leases) Status(ctx context.Context, id uint64) (LeaseStatus, error) {
 // or was revoked.
 //
 // Keys written with [DB.WithTTL] share leases, so Revoke can delete other writers' keys. To remove
-// one key, use [DB.Delete].
+// one key, use [DB.Delete]. Neither [DB.While] nor [DB.SetReadOnly] prevents a revocation.
 func (l Leases) Revoke(ctx context.Context, id uint64) error {
 	_, err := l.send(ctx, "end lease", lease.Request{Op: lease.Revoke, ID: id})
 	return err

@@ -72,6 +72,8 @@ type Lock struct {
 // If ctx expires, the error does not say whether the lock was held or the cluster had no quorum.
 // [Try] distinguishes the two.
 //
+// A lock has its own lease, and can outlive the TTL or lease of db.
+//
 // Take may be called concurrently. On one connection of [skiff.Dial], 256 calls can wait; further
 // calls fail with [skiff.ErrRejected].
 func Take(ctx context.Context, db *skiff.DB, name string, o Options) (*Lock, error) {

@@ -97,6 +97,10 @@ type Outbox struct {
 // connect is retried in the background until it returns a handle. The outbox closes that handle. On
 // a cluster member, connect can return [skiff.Node.DB].
 //
+// The handle's TTL applies to the events, and also to the outbox's position. After a longer outage,
+// [List] omits the outbox, and its last batch can arrive again. A batch that is applied counts as
+// delivered, even if it misses the handle's commit level.
+//
 // Open returns [skiff.ErrInUse] if the outbox is already open, and [skiff.ErrMismatch] if the
 // directory contains other data.
 func Open(dir string, connect func(context.Context) (*skiff.DB, error), o Options) (*Outbox, error) {

@@ -224,7 +224,8 @@ func restartUntilFirstRow(walk iter.Seq2[rawRow, error]) iter.Seq2[rawRow, error
 // [skiff.DB.Update]. Like any write, Update removes the key's TTL unless the table's handle has
 // one, or the table has [Table.WithExpiry].
 //
-// fn can return [Remove] to delete the row, or [Keep] to write nothing.
+// fn can return [Remove] to delete the row, or [Keep] to write nothing. With [skiff.StaleReads],
+// only a write checks that fn saw the current row: Keep and fn's errors can rest on an old one.
 //
 // fn runs on the caller's goroutine, each time on a freshly decoded value. It may run several
 // times, so it must have no side effects. If it calls Delete for its own key and returns nil, both
