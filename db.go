@@ -210,9 +210,10 @@ func (db *DB) Get(key []byte, ro *opt.ReadOptions) (value []byte, err error) {
 // GetMany returns the values of keys from one snapshot, in the order of the keys. An absent key gives
 // nil; an empty value does not. The caller owns the values.
 //
-// It is [Transaction.GetMany] in a [DB.View], so a client needs one more round trip for the snapshot,
-// and starts over if it loses its node.
+// It is [Transaction.GetMany] in a [DB.View], so a client starts over if it loses its node. The
+// snapshot costs no round trip of its own.
 func (db *DB) GetMany(ctx context.Context, keys ...[]byte) (values [][]byte, err error) {
+	db = db.withFirstRead(protocol.FirstRead{Method: protocol.MethodViewGetMany, Keys: keys})
 	err = db.runTransaction(ctx, txnRunner{op: "get many", readOnly: true, fn: func(tx *Tx) (err error) {
 		values, err = tx.GetMany(keys...)
 		return err
@@ -367,6 +368,19 @@ func (db *DB) openView() (database.View, error) {
 	}
 	ctx := db.callContext()
 	return openView(ctx, db.backend, db.consistency)
+}
+
+// withFirstRead returns a handle for one caller, which makes that read as soon as it has opened a
+// view. A client then sends both in one request. No code of the application may run between them.
+func (db *DB) withFirstRead(first protocol.FirstRead) *DB {
+	r, isClient := db.backend.(*remote)
+	if !isClient {
+		return db
+	}
+	first.Space = db.space
+	derived := *db
+	derived.backend = &remote{Client: r.Client, first: new(first)}
+	return &derived
 }
 
 // GetSnapshot returns a snapshot of the database. The caller must release it.

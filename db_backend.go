@@ -170,14 +170,17 @@ func (l *local) as(role string) backend { return &local{Handle: l.As(role), n: l
 func (l *local) close() error { return nil } // the node keeps running
 
 // remote implements backend for a client ([Dial]), which sends each operation to a node.
-type remote struct{ *client.Client }
+type remote struct {
+	*client.Client
+	first *protocol.FirstRead // see DB.withFirstRead
+}
 
 func (r *remote) View(ctx context.Context, consistency byte) (database.View, error) {
-	return r.Client.View(ctx, consistency)
+	return r.Client.View(ctx, consistency, r.first)
 }
 
 func (r *remote) AwaitView(ctx context.Context, consistency byte) (database.View, error) {
-	return r.Client.AwaitView(ctx, consistency)
+	return r.Client.AwaitView(ctx, consistency, r.first)
 }
 
 func (r *remote) watch(q protocol.WatchRequest) watch { return r.Watch(q) }
@@ -203,7 +206,7 @@ func (r *remote) call(ctx context.Context, method byte, arg, reply any, _ func(*
 	return r.Ask(ctx, method, arg, reply)
 }
 
-func (r *remote) as(role string) backend { return &remote{r.As(role)} }
+func (r *remote) as(role string) backend { return &remote{Client: r.As(role)} }
 
 func (r *remote) close() error {
 	r.Close()

@@ -4,6 +4,9 @@ import (
 	"context"
 	"sync"
 
+	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/tablehook"
 )
 
@@ -11,9 +14,25 @@ func init() {
 	tablehook.Register(tablehook.Hooks[*DB, *Tx]{
 		Context:            func(tx *Tx) context.Context { return tx.tr.db.ctx },
 		DeleteMatching:     (*DB).deleteMatching,
+		BeforeGet:          (*DB).beforeGet,
+		BeforeScan:         (*DB).beforeScan,
 		WarnOnce:           (*DB).warnOfTable,
 		WarnIgnoredOptions: (*Tx).warnIgnoredOptions,
 	})
+}
+
+func (db *DB) beforeGet(key []byte) *DB {
+	return db.withFirstRead(protocol.FirstRead{Method: protocol.MethodViewGet, Keys: [][]byte{key}})
+}
+
+// beforeScan asks for a page that can hold a thousand small rows if the caller counts, or has set a
+// limit of about that size.
+func (db *DB) beforeScan(keys *util.Range, rows int, backward, keysOnly bool) *DB {
+	page := protocol.ScanRequest{Range: *keys, MaxPairs: rows, Backward: backward, KeysOnly: keysOnly, MaxBytes: 512 << 10}
+	if !keysOnly && (rows == 0 || rows > 2000) {
+		page.MaxBytes = 16 << 10 // the loop may stop early
+	}
+	return db.withFirstRead(protocol.FirstRead{Method: protocol.MethodScan, Scan: page})
 }
 
 // warnOfTable logs a warning, unless this node or client has already warned of that table.

@@ -127,11 +127,7 @@ func (tr *Transaction) Get(key []byte, ro *opt.ReadOptions) ([]byte, error) {
 // before version 0.14.0, it sends concurrent gets instead.
 func (tr *Transaction) GetMany(keys ...[]byte) ([][]byte, error) {
 	defer runtime.KeepAlive(tr)
-	names := make([][]byte, len(keys))
-	for i, key := range keys {
-		names[i] = tr.space.Name(key)
-	}
-	values, err := tr.txn.GetMany(names)
+	values, err := tr.txn.GetMany(tr.space.Names(keys))
 	return values, tr.db.wrap(tr.db.ctx, "get many", err)
 }
 

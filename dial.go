@@ -101,7 +101,7 @@ func Dial(ctx context.Context, addresses []string, o DialOptions) (*DB, error) {
 		return nil, &Error{Op: "dial", Err: errs.ExplainTimeout(errs.MatchContext(ctx, err), errs.ThisProcess)}
 	}
 	warn := func(err error, msg string, args ...any) { opts.Logger.Warn(msg, append(args, "err", err)...) }
-	return newDB(&remote{c}, newSharedState(warn, c.Go), opts), nil
+	return newDB(&remote{Client: c}, newSharedState(warn, c.Go), opts), nil
 }
 
 // toOptions converts the options to a node's Options, fills in the defaults, and validates them. It

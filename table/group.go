@@ -79,10 +79,11 @@ func (u *updater) startGroup(key []byte, queue *list.List) {
 // run is the group's goroutine: it runs the transaction, and delivers the result. After
 // errStaleRead it runs the transaction again on a new snapshot, without admitting more calls.
 func (g *group) run() {
-	err := g.db.Update(g.ctx, g.attempt)
+	db := hooks.BeforeGet(g.db, g.key)
+	err := db.Update(g.ctx, g.attempt)
 	if err == errStaleRead {
 		g.sealed = true
-		err = g.db.Update(g.ctx, g.attempt)
+		err = db.Update(g.ctx, g.attempt)
 	}
 	g.finish(err)
 }

@@ -30,6 +30,7 @@ type Range[K any] struct {
 	// Reverse returns the rows in descending order.
 	Reverse bool
 	// Limit is the maximum number of rows, including those that do not decode. 0 means no limit.
+	// For a limit of up to 2,000, a client fetches all rows with one round trip, or 512 KiB of them.
 	Limit int
 }
 

@@ -106,7 +106,7 @@ func (t *Table[K, V]) Get(ctx context.Context, key K) (V, error) {
 }
 
 // GetMany returns the rows that exist, in the order of the keys, from one snapshot. A client needs
-// two round trips for a thousand small rows; see [skiff.DB.GetMany]. If a row cannot be decoded,
+// one round trip for a thousand small rows; see [skiff.DB.GetMany]. If a row cannot be decoded,
 // GetMany returns only its [*DecodeError].
 func (t *Table[K, V]) GetMany(ctx context.Context, keys ...K) ([]Row[K, V], error) {
 	return t.getMany(keys, func(k ...[]byte) ([][]byte, error) { return t.db.GetMany(ctx, k...) })
@@ -168,7 +168,8 @@ func (t *Table[K, V]) DeleteRange(ctx context.Context, r Range[K]) (deleted int6
 // number of rows.
 func (t *Table[K, V]) Count(ctx context.Context, r Range[K]) (int64, error) {
 	walk := t.walk(ctx, r, nil, func(keys *util.Range) iterator.Iterator {
-		return t.db.WithContext(ctx).NewKeyIterator(keys, nil)
+		db := hooks.BeforeScan(t.db, keys, r.Limit, r.Reverse, true /* keysOnly */)
+		return db.WithContext(ctx).NewKeyIterator(keys, nil)
 	})
 	return reopen.Value(func() (int64, error) { return countRows(walk) })
 }
@@ -193,7 +194,8 @@ func (t *Table[K, V]) ScanAfter(ctx context.Context, key K, r Range[K]) iter.Seq
 
 func (t *Table[K, V]) scan(ctx context.Context, r Range[K], after *K) iter.Seq2[Row[K, V], error] {
 	return t.rows(restartUntilFirstRow(t.walk(ctx, r, after, func(keys *util.Range) iterator.Iterator {
-		return t.db.WithContext(ctx).NewIterator(keys, nil)
+		db := hooks.BeforeScan(t.db, keys, r.Limit, r.Reverse, false /* keysOnly */)
+		return db.WithContext(ctx).NewIterator(keys, nil)
 	})))
 }
 

@@ -181,8 +181,12 @@ func (it *iterator) moveOutside(to iteratorPosition) bool {
 // scan requests a page of about size bytes. It reads only immutable fields, so it may run
 // concurrently with other methods.
 func (it *iterator) scan(ctx context.Context, r util.Range, backward bool, size int) scanResult {
+	maxPairs := 0
+	if a := it.view.answered.Load(); a != nil { // ask for the page that has come with the view
+		size, maxPairs = a.Scan.MaxBytes, a.Scan.MaxPairs
+	}
 	payload, err := msgpack.Marshal(&protocol.ScanRequest{
-		View: it.view.id, Range: r, Backward: backward, MaxBytes: size, KeysOnly: it.keysOnly,
+		View: it.view.id, Range: r, Backward: backward, MaxBytes: size, KeysOnly: it.keysOnly, MaxPairs: maxPairs,
 	})
 	if err != nil {
 		return scanResult{err: err}
@@ -203,7 +207,7 @@ func (it *iterator) scan(ctx context.Context, r util.Range, backward bool, size 
 	}
 	// A full page means that more pairs may follow. With keysOnly, the client cannot tell whether
 	// the page was full, because the node also counts the omitted values.
-	return scanResult{pairs: page.Pairs, more: !page.End && (size <= 0 || it.keysOnly)}
+	return scanResult{pairs: page.Pairs, more: !page.End && (size <= 0 || len(page.Pairs) == maxPairs || it.keysOnly)}
 }
 
 // First moves to the first pair of the range. It fetches a page unless the current page has it.

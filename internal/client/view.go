@@ -1,6 +1,7 @@
 package client
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -38,8 +39,16 @@ type View struct {
 	refs      atomic.Int64 // reference count: iterators, and the snapshot or transaction
 	holdsSlot bool         // whether the view holds one of client.slots
 
+	answered atomic.Pointer[answeredRead] // the first read, until the next call; may be nil
+
 	renewTimer *time.Timer // sets renewDue after RenewView
 	renewDue   atomic.Bool // the next call of renewIfDue sends a request
+}
+
+// answeredRead is a read that the node has served when it opened the view.
+type answeredRead struct {
+	protocol.FirstRead
+	request, reply []byte // reply is that of MethodOpenView
 }
 
 // RenewView is the interval of keep-alive requests for a view while an iterator reads buffered
@@ -59,8 +68,8 @@ func (v *View) renewIfDue() {
 }
 
 // View opens a read view at the current node. Once the connection to that node is closed, reads in
-// the view fail with errs.ErrViewLost.
-func (c *Client) View(ctx context.Context, consistency byte) (*View, error) {
+// the view fail with errs.ErrViewLost. first may be nil.
+func (c *Client) View(ctx context.Context, consistency byte, first *protocol.FirstRead) (*View, error) {
 	var v *View
 	discard := func() { // a view at a node from which the client has moved
 		if v != nil {
@@ -69,7 +78,8 @@ func (c *Client) View(ctx context.Context, consistency byte) (*View, error) {
 	}
 	err := c.readWithFailover(ctx, consistency, func(ctx context.Context, node string) (err error) {
 		discard()
-		v, err = c.openView(ctx, node, consistency)
+		v, err = c.openView(ctx, node, consistency, first)
+		first = nil // its large reply may be what breaks the connection, and these retries have no end
 		return err
 	})
 	if err != nil {
@@ -79,8 +89,8 @@ func (c *Client) View(ctx context.Context, consistency byte) (*View, error) {
 	return v, nil
 }
 
-// openView makes one attempt to open a view at a node. The reply is the view's log index.
-func (c *Client) openView(ctx context.Context, node string, consistency byte) (*View, error) {
+// openView makes one attempt to open a view at a node. The reply ends with the view's log index.
+func (c *Client) openView(ctx context.Context, node string, consistency byte, first *protocol.FirstRead) (*View, error) {
 	conn, err := c.useConn(ctx, node)
 	if err != nil {
 		return nil, err
@@ -88,9 +98,9 @@ func (c *Client) openView(ctx context.Context, node string, consistency byte) (*
 	v := &View{client: c, node: node, conn: conn, id: c.lastID.Add(1), opened: time.Now()}
 	v.renewTimer = time.AfterFunc(RenewView, func() { v.renewDue.Store(true) }) // a keep-alive is due
 	v.refs.Store(1)
-	reply, err := conn.Call(ctx, protocol.MethodOpenView, protocol.WithDeadline(ctx, v.withID([]byte{consistency})))
+	reply, err := v.open(ctx, consistency, first)
 	switch {
-	case err == nil && len(reply) != 8:
+	case err == nil && len(reply) < 8:
 		v.Release()
 		return nil, protocol.ErrMalformed
 	case err != nil:
@@ -102,8 +112,24 @@ func (c *Client) openView(ctx context.Context, node string, consistency byte) (*
 		}
 		return nil, protocol.TooSlow(ctx, err) // marks a node's timeout as a reason to fail over
 	}
-	v.index = binary.BigEndian.Uint64(reply)
+	v.index = binary.BigEndian.Uint64(reply[len(reply)-8:])
 	return v, nil
+}
+
+// open sends MethodOpenView, together with the first read unless the node is too old for that.
+func (v *View) open(ctx context.Context, consistency byte, first *protocol.FirstRead) ([]byte, error) {
+	plain := protocol.WithDeadline(ctx, v.withID([]byte{consistency}))
+	if first != nil && v.client.oldNode.Load() != v.conn {
+		request := first.Request(v.id)
+		reply, err := v.conn.Call(ctx, protocol.MethodOpenView, slices.Concat(plain, []byte{first.Method}, request))
+		if err == nil || err.Error() != protocol.ErrMalformed.Error() {
+			v.answered.Store(&answeredRead{*first, request, reply})
+			return reply, err
+		}
+		v.client.oldNode.Store(v.conn)
+		return v.open(ctx, consistency, nil) // with a new deadline
+	}
+	return v.conn.Call(ctx, protocol.MethodOpenView, plain)
 }
 
 // useConn returns the connection to a node. The connection is not closed as idle until the caller
@@ -128,8 +154,12 @@ func (v *View) Version() (uint64, error) { return v.index, nil }
 // call sends a request over the view's connection. It cannot fail over, because the view exists
 // only at that node. If the node has stopped or the connection is lost, the error is
 // errs.ErrViewLost.
-func (v *View) call(ctx context.Context, method byte, payload []byte) ([]byte, error) {
-	reply, err := v.conn.Call(ctx, method, protocol.WithDeadline(ctx, payload))
+func (v *View) call(ctx context.Context, method byte, payload []byte) (reply []byte, err error) {
+	if a := v.answered.Swap(nil); a != nil && a.Method == method && bytes.Equal(a.request, payload) {
+		reply, err = protocol.FirstResult(a.reply)
+	} else {
+		reply, err = v.conn.Call(ctx, method, protocol.WithDeadline(ctx, payload))
+	}
 	var remote *wire.RemoteError
 	switch {
 	case err == nil:

@@ -27,7 +27,7 @@ var errNoSlot = fmt.Errorf("waiting for one of this client's %d open snapshots, 
 // AwaitView is like View, but waits if the client has too many open views. It waits as long as
 // views keep closing. If no view closes for Config.WaitTimeout, it returns the node's refusal,
 // because the views' owners may be waiting for this caller.
-func (c *Client) AwaitView(ctx context.Context, consistency byte) (*View, error) {
+func (c *Client) AwaitView(ctx context.Context, consistency byte, first *protocol.FirstRead) (*View, error) {
 	begun := time.Now()
 	timeLeft := func() time.Duration {
 		if closed := c.slots.lastClosed.Load(); closed != nil && closed.After(begun) {
@@ -37,7 +37,7 @@ func (c *Client) AwaitView(ctx context.Context, consistency byte) (*View, error)
 	}
 	gotSlot := c.slots.free.TryAcquire(1) || c.slots.acquire(ctx, timeLeft)
 	// Try even without a slot, so that the caller gets either a view or the node's own refusal.
-	v, err := c.openViewWithRetry(ctx, consistency, timeLeft)
+	v, err := c.openViewWithRetry(ctx, consistency, first, timeLeft)
 	switch {
 	case err == nil:
 		v.holdsSlot = gotSlot
@@ -69,10 +69,10 @@ func (s *viewSlots) acquire(ctx context.Context, timeLeft func() time.Duration) 
 
 // openViewWithRetry opens a view. While the node refuses it because too many views are open, it
 // retries until no time is left.
-func (c *Client) openViewWithRetry(ctx context.Context, consistency byte, timeLeft func() time.Duration) (*View, error) {
+func (c *Client) openViewWithRetry(ctx context.Context, consistency byte, first *protocol.FirstRead, timeLeft func() time.Duration) (*View, error) {
 	retry := session.RetryPolicy{Wait: c.config.RetryWait, Polling: true}
 	for try := 0; ; try++ {
-		v, err := c.View(ctx, consistency)
+		v, err := c.View(ctx, consistency, first)
 		tooManyViews := errors.Is(err, errs.ErrViewLost) && errors.Is(err, errs.ErrRejected)
 		if !tooManyViews || timeLeft() <= 0 {
 			return v, err

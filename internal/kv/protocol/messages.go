@@ -30,6 +30,8 @@ type ScanRequest struct {
 	// KeysOnly omits the values. They still count towards MaxBytes, which bounds how much the node
 	// reads. Older nodes ignore it.
 	KeysOnly bool
+	// MaxPairs also ends the page, unless it is 0. Nodes know it since version 0.14.0.
+	MaxPairs int `msgpack:",omitempty"`
 }
 
 // ScanReply holds the pairs in iteration order. [ScanWriter] encodes it, and [DecodeScan] decodes
@@ -65,8 +67,8 @@ const MaxHashBytes = 8 << 20
 const MaxScanBytes = 1 << 20
 
 // ScanSize returns how many bytes a pair counts towards a page. Nodes of all versions stop before
-// the end of the range only when the page has reached the requested size. A smaller page therefore
-// tells the client that there are no more pairs.
+// the end of the range only when the page has reached the requested size, or MaxPairs. A smaller page
+// therefore tells the client that there are no more pairs.
 func ScanSize(key, value []byte) int { return len(key) + len(value) + 16 }
 
 // HistoryRequest asks another member for the changes in some ranges of internal keys, from the log

@@ -45,7 +45,7 @@ const (
 	MethodSubmit    byte = 20 // command → leader and result
 	MethodGet       byte = 21 // consistency, key → version, value
 	MethodHas       byte = 22 // consistency, key → 0 or 1
-	MethodOpenView  byte = 23 // view id, chosen by the client, consistency → index of the last log entry in the view
+	MethodOpenView  byte = 23 // view id, chosen by the client, consistency → index of the last log entry in the view; see also FirstRead
 	MethodCloseView byte = 24 // view id
 	MethodViewGet   byte = 25 // view id, key → version, value
 	MethodViewHas   byte = 26 // view id, key → 0 or 1

@@ -16,6 +16,10 @@ type Hooks[DB, Tx any] struct {
 	// DeleteMatching is DB.DeleteRange for the keys that match accepts; nil accepts all. match may
 	// see a key several times, and must not keep it.
 	DeleteMatching func(db DB, ctx context.Context, keys *util.Range, match func(key []byte) bool) (int64, error)
+	// BeforeGet and BeforeScan return a handle that opens its views together with that read, which
+	// saves a client a round trip. rows is the scan's limit, or 0.
+	BeforeGet  func(db DB, key []byte) DB
+	BeforeScan func(db DB, keys *util.Range, rows int, backward, keysOnly bool) DB
 	// WarnOnce logs a warning, once per table on each node or client. db may be nil.
 	WarnOnce func(db DB, table, msg string, err error)
 	// WarnIgnoredOptions logs a warning if tx does not apply an option of db, such as a TTL.

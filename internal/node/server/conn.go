@@ -77,6 +77,9 @@ func (c *conn) sent(method byte, reply []byte) {
 	case protocol.MethodGet, protocol.MethodViewGet, protocol.MethodViewGetMany, protocol.MethodScan,
 		protocol.MethodWatch, protocol.MethodPoll, protocol.MethodHash, protocol.MethodBackup:
 		c.quota.sent(len(reply)) // only these methods charge their replies to the quota
+	case protocol.MethodOpenView:
+		first, _ := protocol.FirstResult(reply) // an error was not charged
+		c.quota.sent(len(first))
 	}
 	if method == protocol.MethodScan {
 		protocol.ReuseScan(reply) // returns the buffer to a pool
@@ -109,6 +112,9 @@ func (c *conn) serve(ctx context.Context, method byte, payload []byte) (reply []
 	}
 	defer end()
 	reply, err = c.dispatch(ctx, method, payload)
+	if method == protocol.MethodOpenView && err == nil {
+		reply = c.readFirst(ctx, payload, reply)
+	}
 	return reply, protocol.EncodeError(err)
 }
 

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/syndtr/goleveldb/leveldb"
 
@@ -15,6 +16,9 @@ import (
 	"github.com/skiffdb/skiff/internal/node/database"
 )
 
+// firstReads are the methods that may follow MethodOpenView in one request.
+var firstReads = []byte{protocol.MethodViewGet, protocol.MethodViewGetMany, protocol.MethodScan}
+
 // openView opens a view, a read-only snapshot of the state, under an ID that the client has chosen.
 // It returns the view's version, which is its log index.
 func (c *conn) openView(ctx context.Context, payload []byte) ([]byte, error) {
@@ -22,8 +26,8 @@ func (c *conn) openView(ctx context.Context, payload []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	consistency, rest, err := protocol.CutConsistency(rest)
-	if err != nil || len(rest) > 0 {
+	consistency, first, err := protocol.CutConsistency(rest)
+	if err != nil || len(first) > 0 && !slices.Contains(firstReads, first[0]) {
 		return nil, protocol.ErrMalformed
 	}
 	v, err := c.db.View(ctx, consistency)
@@ -48,6 +52,17 @@ func (c *conn) openView(ctx context.Context, payload []byte) ([]byte, error) {
 	}
 	v.Release()
 	return nil, err
+}
+
+// readFirst serves the [protocol.FirstRead], if any, in a request that openView has answered with
+// version. It returns the complete reply.
+func (c *conn) readFirst(ctx context.Context, payload, version []byte) []byte {
+	first := payload[8+1:] // after the ID and the consistency
+	if len(first) == 0 {
+		return version
+	}
+	reply, err := c.dispatch(ctx, first[0], first[1:])
+	return protocol.WithFirstResult(version, reply, err)
 }
 
 // cutID splits a request into the leading view ID and the rest.
@@ -176,7 +191,7 @@ func scan(ctx context.Context, v database.View, r protocol.ScanRequest) ([]byte,
 	bytesLeft := max(min(r.MaxBytes, protocol.MaxScanBytes), 0)
 	reply := protocol.NewScanWriter(bytesLeft)
 	for ok := start(); ok && ctx.Err() == nil; ok = step() {
-		if reply.Pairs() > 0 && bytesLeft <= 0 {
+		if reply.Pairs() > 0 && (bytesLeft <= 0 || reply.Pairs() == r.MaxPairs) {
 			break
 		}
 		value := it.Value()

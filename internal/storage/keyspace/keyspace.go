@@ -84,6 +84,15 @@ func (s Space) Name(key []byte) []byte {
 	return s.AppendName(make([]byte, 0, len(s)+len(key)), key)
 }
 
+// Names is Name for several keys.
+func (s Space) Names(keys [][]byte) [][]byte {
+	names := make([][]byte, len(keys))
+	for i, key := range keys {
+		names[i] = s.Name(key)
+	}
+	return names
+}
+
 // AppendName appends the internal key for key to buf.
 func (s Space) AppendName(buf, key []byte) []byte { return append(append(buf, s...), key...) }
 

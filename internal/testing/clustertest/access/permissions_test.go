@@ -62,7 +62,7 @@ func TestRangeAcrossKeySpaces(t *testing.T) {
 		require.NoError(t, c.Node(0).DB().Put([]byte("order/1"), []byte("a user's"), nil))
 		require.NoError(t, c.Node(0).DB().Extension("x").Put([]byte("cursor"), []byte("an extension's"), nil))
 		for role, r := range map[string]*util.Range{"reader": {Start: []byte("\x01")}, "root": {}} {
-			v, err := c.RawClient(a, role).View(clustertest.Context(t), 0)
+			v, err := c.RawClient(a, role).View(clustertest.Context(t), 0, nil)
 			require.NoError(t, err)
 			it := v.Iterator(func() context.Context { return clustertest.Context(t) }, r, nil)
 			if it.Next() || !errors.Is(it.Error(), skiff.ErrDenied) {

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"runtime"
 	"sync"
@@ -60,6 +61,11 @@ func TestUnreadRepliesAreBounded(t *testing.T) { // not in parallel: it measures
 		},
 		"iterator": func(key []byte) (byte, []byte) {
 			return protocol.MethodScan, clustertest.Marshal(protocol.ScanRequest{View: view, Range: util.Range{Start: key}, MaxBytes: 1})
+		},
+		"first read": func(key []byte) (byte, []byte) {
+			id := rand.Uint64()
+			open := append(binary.BigEndian.AppendUint64(nil, id), byte(skiff.StaleReads), protocol.MethodViewGet)
+			return protocol.MethodOpenView, append(binary.BigEndian.AppendUint64(open, id), key...)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
