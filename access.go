@@ -7,7 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skiffdb/skiff/internal/base/dedup"
 	"github.com/skiffdb/skiff/internal/base/sliceutil"
+	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
@@ -130,8 +132,12 @@ func (c Cluster) changeRights(ctx context.Context, op string, changes []access.C
 			return c.db.wrap(ctx, op, err)
 		}
 	}
-	_, err := requestChangeRights.send(ctx, c.db.backend, changes)
+	_, err := requestChangeRights.send(ctx, c.db.backend, newRightsCall(changes))
 	return c.db.wrap(ctx, op, err)
+}
+
+func newRightsCall(changes []access.Change) protocol.Call[access.Change] {
+	return protocol.Call[access.Change]{ID: dedup.NewID(access.EncodeChanges(changes)), Items: changes}
 }
 
 // As returns a handle that acts as the given role, for code that serves requests on behalf of
@@ -211,7 +217,7 @@ func (n *Node) grantInitialAdmin() {
 	for !n.fsm.Rights().On() { // until access control is on
 		if _, err := n.raft.Term(); err == nil { // this node leads, and is ready to serve
 			// The empty caller is the node's own process, which has full access.
-			err := n.database.As("", nil).ChangeRights(n.life.Context, grant)
+			err := n.database.As("", nil).ChangeRights(n.life.Context, newRightsCall(grant))
 			if err != nil && !warned && n.life.Context.Err() == nil {
 				warned = true
 				n.warn(err, "cannot grant the admin permission yet; retrying")

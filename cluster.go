@@ -125,7 +125,7 @@ func (c Cluster) requestChange(ctx context.Context, op string, ch membership.Cha
 		}
 		ch.Address = canonical
 	}
-	return c.db.wrap(ctx, op, c.db.backend.admin(ctx, ch))
+	return c.db.wrap(ctx, op, c.db.backend.admin(ctx, ch.WithCall()))
 }
 
 // MemberStatus is the health of one member, as seen from the node that was asked. Durations are in

@@ -15,6 +15,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff/internal/base/backlog"
+	"github.com/skiffdb/skiff/internal/base/dedup"
 	"github.com/skiffdb/skiff/internal/kv/feed"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/reopen"
@@ -179,7 +180,8 @@ func (c Cluster) KeepPrevious(ctx context.Context, prefixes ...[]byte) error {
 	for i, p := range prefixes {
 		prefixed[i] = c.db.space.Name(p)
 	}
-	_, err := requestKeepPrevious.send(ctx, c.db.backend, prefixed)
+	call := protocol.Call[[]byte]{ID: dedup.NewID(prefixed...), Items: prefixed}
+	_, err := requestKeepPrevious.send(ctx, c.db.backend, call)
 	return c.db.wrap(ctx, "keep previous values", err)
 }
 

@@ -61,6 +61,7 @@ func messages() []any {
 		&protocol.ScanReply{Pairs: []protocol.Pair{{Key: []byte("k"), Value: []byte("v"), Version: 300}, {}}},
 		&[]util.Range{{Limit: []byte("b")}, {}}, &util.Range{Start: []byte("a")}, &leveldb.Sizes{1, 2},
 		&leveldb.DBStats{LevelSizes: leveldb.Sizes{1}}, &stats, &[]MemberStatus{{Address: "a", Stats: &stats}}, &Checksum{Address: "a", Sum: [32]byte{1}},
+		&protocol.Call[[]byte]{ID: 7, Items: [][]byte{{1}}}, &protocol.Proposal{Call: 7, Caller: "app", Command: []byte{1}},
 	}
 }
 
@@ -183,7 +184,7 @@ func FuzzServe(f *testing.F) {
 				return
 			}
 		}
-		if method == protocol.MethodWeaken {
+		if method == protocol.MethodWeaken || method == protocol.MethodWeakenOnce {
 			return
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)

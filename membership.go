@@ -146,7 +146,7 @@ func (n *Node) changeMembership(ctx context.Context, op string, c membership.Cha
 		return n.wrap(op, ErrNotMember,
 			fmt.Errorf("%w here: this node is still waiting to be added to a cluster; call the method on a member", ErrNoLeader))
 	}
-	if err := n.admin.Do(ctx, c); err != nil {
+	if err := n.admin.Do(ctx, c.WithCall()); err != nil {
 		return n.wrap(op, nil, err)
 	}
 	return nil
@@ -160,9 +160,9 @@ func (n *Node) administer(ctx context.Context, c membership.Change) error {
 	case membership.OpLeave:
 		return n.leave(ctx, c)
 	case membership.OpTransfer:
-		return n.TransferLeadership(ctx, c.Address)
+		return n.changeMembership(ctx, "transfer leadership", c)
 	case membership.OpWeaken:
-		return n.weakenMember(ctx, c.Address, c.For)
+		return n.weakenMember(ctx, c)
 	case membership.OpWaitFor:
 		return n.WaitFor(ctx, c.Address)
 	}

@@ -170,28 +170,51 @@ func (n *Node) watchWeakness(oldLeader string, until time.Time, period <-chan st
 	}
 }
 
-// weakenMember keeps the node at addr, which may be this node, from leading for the duration d; see
+// weakenMember executes an OpWeaken at the member that it names, which may be this node; see
 // [Node.Weaken].
-func (n *Node) weakenMember(ctx context.Context, addr string, d time.Duration) (err error) {
+func (n *Node) weakenMember(ctx context.Context, c membership.Change) (err error) {
 	defer matchContext(ctx, &err)
-	peer, err := address.Canonical(addr)
+	peer, err := address.Canonical(c.Address)
 	if err != nil {
 		return &OptionError{"address", err.Error()}
 	}
 	if peer == n.address {
-		return n.Weaken(ctx, d)
+		return n.wrapIfError(ctx, "weaken", n.weakenOnce(ctx, c))
 	}
 	ctx, done, err := n.life.Enter(ctx)
 	if err != nil {
 		return n.wrap("weaken "+peer, nil, err)
 	}
 	defer done()
-	ms := uint64((max(d, 0) + time.Millisecond - 1).Milliseconds()) // rounds up, because 0 cancels
-	err = n.replica.Notify(ctx, peer, protocol.MethodWeaken, binary.BigEndian.AppendUint64(nil, ms))
+	err = n.sendWeaken(ctx, peer, c)
 	return n.wrapIfError(context.Background(), "weaken "+peer, err) // the deferred matchContext handles ctx
 }
 
-// serveWeaken keeps this node from leading, at another node's request; see [Node.Weaken]. The
+// sendWeaken sends an OpWeaken to another node. A node before 0.15.0 gets it without its call ID.
+func (n *Node) sendWeaken(ctx context.Context, peer string, c membership.Change) error {
+	payload, err := c.Encode()
+	if err != nil {
+		return err
+	}
+	err = n.replica.Notify(ctx, peer, protocol.MethodWeakenOnce, payload)
+	if !protocol.IsUnknown(err, protocol.MethodWeakenOnce) {
+		return err
+	}
+	ms := uint64((max(c.For, 0) + time.Millisecond - 1).Milliseconds()) // rounds up, because 0 cancels
+	return n.replica.Notify(ctx, peer, protocol.MethodWeaken, binary.BigEndian.AppendUint64(nil, ms))
+}
+
+// weakenOnce weakens this node, unless another copy of the call has done so.
+func (n *Node) weakenOnce(ctx context.Context, c membership.Change) error {
+	ctx, done, err := n.life.Enter(ctx)
+	if err != nil {
+		return err
+	}
+	defer done()
+	return n.admin.Once(ctx, c.Call, func() error { return n.weaken(ctx, c.For) })
+}
+
+// serveWeaken keeps this node from leading, at the request of a node before 0.15.0. The
 // payload is the duration in milliseconds, which is capped so that it cannot overflow a
 // time.Duration.
 func (n *Node) serveWeaken(ctx context.Context, payload []byte) ([]byte, error) {

@@ -22,7 +22,7 @@ func (n *Node) serveNode(ctx context.Context, method byte, payload []byte) ([]by
 	isLongPoll := method == protocol.MethodCommitted
 	ctx, done, err := n.life.BeginRequest(ctx, isLongPoll)
 	if err != nil {
-		if method == protocol.MethodPropose || method == protocol.MethodProposeFor {
+		if method == protocol.MethodPropose || method == protocol.MethodProposeFor || method == protocol.MethodProposeOnce {
 			err = withCause(ErrNotApplied, err) // tells the sender that it may retry the write
 		}
 		return nil, protocol.EncodeError(err)
@@ -54,6 +54,7 @@ var nodeRequests = protocol.Table[*Node]{
 	protocol.MethodChange:     protocol.Typed(protocol.NoReply((*Node).serveChange)),
 	protocol.MethodHung:       (*Node).serveHung,
 	protocol.MethodWeaken:     (*Node).serveWeaken,
+	protocol.MethodWeakenOnce: protocol.Typed(protocol.NoReply((*Node).weakenOnce)),
 	protocol.MethodCampaign:   (*Node).serveCampaign,
 
 	protocol.MethodConnections: protocol.Typed((*Node).serveConnections),

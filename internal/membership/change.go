@@ -1,9 +1,12 @@
 package membership
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/skiffdb/skiff/internal/base/dedup"
 )
 
 // Change is a request to change the membership or the leader.
@@ -19,6 +22,16 @@ type Change struct {
 	// OnStartup marks an OpJoin that the joining node sent itself; see Config.Join. Older versions
 	// never set it.
 	OnStartup bool
+	// Call is the same in all attempts, so that a late copy does not undo a later change.
+	Call dedup.ID
+}
+
+// WithCall returns the change with a new call ID, unless it has one.
+func (c Change) WithCall() Change {
+	if c.Call == 0 {
+		c.Call = dedup.NewID(fmt.Append(nil, c))
+	}
+	return c
 }
 
 // ChangeOp is the kind of a Change. The numbers are part of the protocol.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/skiffdb/skiff/internal/base/dedup"
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/statemachine"
@@ -16,7 +17,8 @@ type JoinRequest struct {
 	Address  string
 	From     string // the member's previous address, if it has moved
 	Nonvoter bool
-	Again    bool // a retry: an earlier request may have taken effect
+	Again    bool     // a retry: an earlier request may have taken effect
+	Call     dedup.ID // see Change.Call
 }
 
 // startupJoinRequest returns the request that a starting node must send, and whether it must send
@@ -58,6 +60,7 @@ func (m *Bootstrapper) requestJoin(ctx context.Context) {
 		}
 	}
 	var logLimiter WaitLogLimiter
+	request.Call = dedup.NewID([]byte(request.Address))
 	for try := 0; ; try++ {
 		err := m.sendJoinRequest(ctx, request)
 		if err != nil && (m.leaving.Load() || ctx.Err() != nil) {
@@ -74,6 +77,7 @@ func (m *Bootstrapper) requestJoin(ctx context.Context) {
 			if logLimiter.Due(err.Error()) {
 				m.config.Node.Warn(err, "not added to the cluster")
 			}
+			request.Call = dedup.NewID([]byte(request.Address)) // the leader would repeat its refusal
 		}
 		request.Again = true // this attempt may have taken effect
 		if m.pause(ctx, try) != nil {

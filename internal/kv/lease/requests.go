@@ -3,13 +3,11 @@ package lease
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
-	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"time"
 
+	"github.com/skiffdb/skiff/internal/base/dedup"
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage"
@@ -54,6 +52,9 @@ func (t *term) addLease(id uint64, ttl time.Duration) (*lease, error) {
 	defer t.mu.Unlock()
 	if t.leases[id] != nil {
 		return nil, errExists
+	}
+	if _, ended := t.ended.Result(dedup.ID(id)); ended {
+		return nil, errs.ErrLeaseEnded
 	}
 	if len(t.leases) >= limit {
 		return nil, errs.WithCause(errs.ErrTooManyLeases, fmt.Errorf("the cluster has reached its limit of %d leases for a TTL of %v", limit, ttl))
@@ -131,19 +132,11 @@ func (t *term) translateConflict(err error) error {
 }
 
 // NewID returns an unguessable lease ID, because any caller that knows the ID may use the lease.
-// The ID has 53 bits, so that it fits a JavaScript number.
-//
-// Requests with the same ID get the same lease, and clones of a process that were resumed from one
-// memory snapshot may draw the same random numbers. So the ID also depends on the time, and on the
-// data that is written with the lease.
+// The ID has 53 bits, so that it fits a JavaScript number. For a grant that writes a key, it is also
+// the ID of the call, and written is that key and its value; see [dedup.NewID].
 func NewID(written ...[]byte) uint64 {
 	for {
-		h := sha256.New()
-		fmt.Fprintln(h, rand.Text(), time.Now().UnixNano())
-		for _, b := range written {
-			h.Write(b)
-		}
-		if id := binary.BigEndian.Uint64(h.Sum(nil)) >> (64 - idBits); id != 0 {
+		if id := uint64(dedup.NewID(written...)) >> (64 - idBits); id != 0 {
 			return id
 		}
 	}
@@ -204,7 +197,8 @@ func (t *term) timeToLive(ctx context.Context, id uint64) (Lease, error) {
 
 // revokeNow serves a Revoke request.
 func (t *term) revokeNow(ctx context.Context, id uint64) error {
-	l, err := t.awaitLease(ctx, id) // locks t.mu on success
+	t.ended.Finish(dedup.ID(id), struct{}{}) // the request may have overtaken the grant
+	l, err := t.awaitLease(ctx, id)          // locks t.mu on success
 	if err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skiffdb/skiff/internal/base/dedup"
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage"
@@ -54,6 +55,7 @@ func (t *term) revoke(ctx context.Context, l *lease, priority Priority) error {
 		err = t.revokeInBatches(ctx, l, fewerKeys(keys))
 	}
 	if err == nil {
+		t.ended.Finish(dedup.ID(l.id), struct{}{})
 		t.removeLease(l)
 	}
 	return err

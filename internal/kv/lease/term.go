@@ -9,6 +9,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 	"golang.org/x/sync/semaphore"
 
+	"github.com/skiffdb/skiff/internal/base/dedup"
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/logutil"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
@@ -25,9 +26,10 @@ type term struct {
 	cancel        context.CancelCauseFunc
 	keeperVersion uint64 // version of the keeper record that this term wrote
 
-	running    sync.WaitGroup       // goroutines that process due leases
-	overdueOps *semaphore.Weighted  // operations of Overdue writes in flight
-	warned     logutil.RepeatFilter // on a full disk, each lease fails once a second
+	running    sync.WaitGroup        // goroutines that process due leases
+	overdueOps *semaphore.Weighted   // operations of Overdue writes in flight
+	warned     logutil.RepeatFilter  // on a full disk, each lease fails once a second
+	ended      dedup.Table[struct{}] // by lease ID: a late copy of its grant must not revive a lease
 
 	mu      sync.Mutex
 	leases  map[uint64]*lease

@@ -4,6 +4,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/skiffdb/skiff/internal/base/dedup"
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/logutil"
 	"github.com/skiffdb/skiff/internal/consensus"
@@ -83,6 +85,7 @@ type Leader struct {
 	cluster
 	config Config
 	warned logutil.RepeatFilter // rate-limits warnings about unreachable members
+	calls  dedup.Table[outcome] // the changes that this node has made or refused
 
 	named         atomic.Pointer[naming]    // the latest transfer that has named this node, or nil
 	cpuHandoverAt atomic.Pointer[time.Time] // the latest handover for lack of CPU, or nil
@@ -200,7 +203,7 @@ func markRetryable(err error) error {
 // RequestJoin asks a leader to add this node to its cluster, or to change this node's address if
 // p.From is set. The error is errs.ErrNoLeader if that node is unreachable or no longer the leader.
 func (l *Leader) RequestJoin(ctx context.Context, leader string, p membership.JoinRequest) error {
-	c := membership.Change{Op: membership.OpJoin, Address: p.Address, Nonvoter: p.Nonvoter, Again: p.Again, OnStartup: true}
+	c := membership.Change{Op: membership.OpJoin, Address: p.Address, Nonvoter: p.Nonvoter, Again: p.Again, OnStartup: true, Call: p.Call}
 	if p.From != "" {
 		c.Op, c.From = membership.OpMove, p.From
 	}
@@ -225,6 +228,32 @@ func (l *Leader) Apply(ctx context.Context, c membership.Change) error {
 			return fmt.Errorf("%w: address %q", protocol.ErrMalformed, a)
 		}
 	}
+	err := l.Once(ctx, c.Call, func() error { return l.applyWhileLeading(ctx, c) })
+	if c.Op == membership.OpLeave && c.Again && errors.Is(err, errs.ErrNotMember) {
+		return l.Barrier(ctx) // the first copy was late, and an interrupted retry had removed the member
+	}
+	return err
+}
+
+// outcome is the final result of a change: nil, or the reason for its refusal.
+type outcome struct{ err error }
+
+// Once makes a change, unless this node has finished another copy of the call. It also remembers a
+// refusal, because the caller takes that to mean that the change will not happen. The next copy
+// resumes a change that was interrupted.
+func (l *Leader) Once(ctx context.Context, call dedup.ID, change func() error) error {
+	final, err := l.calls.Do(ctx, call, func() (outcome, error) {
+		err := change()
+		if err != nil && (ctx.Err() != nil || protocol.RetryElsewhere(err)) {
+			return outcome{}, err
+		}
+		return outcome{err: err}, nil
+	})
+	return cmp.Or(err, final.err)
+}
+
+// applyWhileLeading makes a valid change. Only a transfer outlasts this node's leadership.
+func (l *Leader) applyWhileLeading(ctx context.Context, c membership.Change) error {
 	if c.Op == membership.OpTransfer {
 		return l.applyTransfer(ctx, c)
 	}

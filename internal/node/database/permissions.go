@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/skiffdb/skiff/internal/base/dedup"
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
@@ -24,7 +25,7 @@ func (h *Handle) Rights(ctx context.Context) (*access.Table, error) {
 }
 
 // ChangeRights changes the permissions of roles.
-func (h *Handle) ChangeRights(ctx context.Context, changes []access.Change) error {
+func (h *Handle) ChangeRights(ctx context.Context, call protocol.Call[access.Change]) error {
 	ctx, done, err := h.config.Life.Enter(ctx)
 	if err != nil {
 		return err
@@ -35,24 +36,27 @@ func (h *Handle) ChangeRights(ctx context.Context, changes []access.Change) erro
 			return err
 		}
 	}
-	status, err := h.sendIdempotent(ctx, command.EncodeAccess(access.EncodeChanges(changes)))
+	status, err := h.sendOnce(ctx, call.ID, command.EncodeAccess(access.EncodeChanges(call.Items)))
 	if err != nil {
 		return err
 	}
-	return h.rightsError(status, changes)
+	return h.rightsError(status, call.Items)
 }
 
-// sendIdempotent applies an idempotent command. It retries without a session, so the command may be
-// applied more than once.
-func (h *Handle) sendIdempotent(ctx context.Context, cmd []byte) (command.Status, error) {
+// sendOnce applies a command that has no session, and retries until a leader has replied. The
+// command must be idempotent, because a new leader does not know the call, and applies it again.
+func (h *Handle) sendOnce(ctx context.Context, call dedup.ID, cmd []byte) (command.Status, error) {
+	if call == 0 { // an older client's call gets an ID for this node's retries
+		call = dedup.NewID(cmd)
+	}
 	for try := 0; ; try++ {
 		changed := h.Replica.LeaderChanged()
-		r, err := h.Replica.Send(ctx, h.caller, cmd)
+		status, err := h.Replica.SendOnce(ctx, call, h.caller, cmd)
 		if err == nil {
-			return r.Status, nil
+			return status, nil
 		}
 		if stop := h.Replica.PauseForLeader(ctx, try, changed); stop != nil {
-			return r.Status, session.GaveUp(stop, err)
+			return status, session.GaveUp(stop, err)
 		}
 	}
 }

@@ -161,7 +161,8 @@ func (h *Handle) checkGrantKey(q lease.Request) error {
 
 // KeepPrevious sets the key prefixes for which the state keeps previous values, so that watches can
 // return the value before each change.
-func (h *Handle) KeepPrevious(ctx context.Context, prefixes [][]byte) error {
+func (h *Handle) KeepPrevious(ctx context.Context, call protocol.Call[[]byte]) error {
+	prefixes := call.Items
 	if len(prefixes) > command.MaxPrefixes {
 		return errs.WithCause(errs.ErrRejected, fmt.Errorf("%d prefixes, the limit is %d", len(prefixes), command.MaxPrefixes))
 	}
@@ -170,7 +171,7 @@ func (h *Handle) KeepPrevious(ctx context.Context, prefixes [][]byte) error {
 		return err
 	}
 	defer done()
-	status, err := h.sendIdempotent(ctx, command.EncodePrevious(prefixes))
+	status, err := h.sendOnce(ctx, call.ID, command.EncodePrevious(prefixes))
 	if err == nil && status == command.StatusDenied {
 		err = errs.WithCause(errs.ErrDenied, errors.New("it requires the admin permission"))
 	}

@@ -23,8 +23,8 @@ import (
 // [command.Stamp]). After [errs.ErrNotApplied], the command is not in the Raft log. After any other
 // error, it may be.
 func (r *Replica) Send(ctx context.Context, caller access.Caller, cmd []byte) (res command.Result, err error) {
-	if len(caller) > command.MaxCaller {
-		return command.Result{}, errs.WithCause(errs.ErrNotApplied, fmt.Errorf("the caller's name has %d bytes", len(caller)))
+	if err := checkCaller(caller); err != nil {
+		return command.Result{}, err
 	}
 	err = r.AtLeader(ctx, func(ctx context.Context) (err error) {
 		res, err = r.apply(ctx, caller, cmd)
@@ -37,6 +37,14 @@ func (r *Replica) Send(ctx context.Context, caller access.Caller, cmd []byte) (r
 		err = errs.WithCause(errs.ErrNotApplied, err)
 	}
 	return res, err
+}
+
+// checkCaller returns an error if a caller's name does not fit into the stamp of a log entry.
+func checkCaller(caller access.Caller) error {
+	if len(caller) > command.MaxCaller {
+		return errs.WithCause(errs.ErrNotApplied, fmt.Errorf("the caller's name has %d bytes", len(caller)))
+	}
+	return nil
 }
 
 // SendForClient is Send for a remote client; ctx must be the context of the client's request. It
@@ -73,12 +81,17 @@ func (r *Replica) forward(ctx context.Context, leader string, caller access.Call
 	}
 	reply, err := r.peers.Call(ctx, leader, method, cmd)
 	if err != nil {
-		if rpc.Answered(err) {
-			return command.Result{}, protocol.RemoteStopped(errs.ErrNoLeader, leader, protocol.DecodeError(err))
-		}
-		return command.Result{}, protocol.SendError(err)
+		return command.Result{}, forwardError(leader, err)
 	}
 	return command.DecodeResult(reply)
+}
+
+// forwardError translates the error of a request that has carried a command to the leader.
+func forwardError(leader string, err error) error {
+	if rpc.Answered(err) {
+		return protocol.RemoteStopped(errs.ErrNoLeader, leader, protocol.DecodeError(err))
+	}
+	return protocol.SendError(err)
 }
 
 // apply applies a caller's command on this node, the leader, and returns its result.

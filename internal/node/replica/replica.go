@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/clock"
+	"github.com/skiffdb/skiff/internal/base/dedup"
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/consensus"
@@ -71,6 +72,7 @@ type Replica struct {
 	readMisses   missRate                    // how often the state is behind the read index
 	voucher      voucher                     // confirms the leader's term in requests for a read index
 	writers      writers                     // sessions for the writes that start on this node
+	proposals    dedup.Table[command.Status] // the commands without a session that this node has applied as the leader
 	lanes        lanes                       // throttles background commands and large commands
 	spaceGuard   *diskspace.Guard            // refuses commands when the disks are full
 	retryLocks   keyqueue.Queues             // used while this node is the leader

@@ -12,6 +12,7 @@ import (
 var Requests = protocol.Table[*Replica]{
 	protocol.MethodPropose:     (*Replica).servePropose,
 	protocol.MethodProposeFor:  (*Replica).serveProposeFor,
+	protocol.MethodProposeOnce: protocol.Typed((*Replica).serveProposeOnce),
 	protocol.MethodReadIndex:   (*Replica).serveReadIndex,
 	protocol.MethodVouchedRead: (*Replica).serveVouchedRead,
 	protocol.MethodCommitted:   (*Replica).serveCommitted,

@@ -1,0 +1,48 @@
+package protocol
+
+import (
+	"errors"
+	"io"
+
+	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/skiffdb/skiff/internal/base/dedup"
+)
+
+const (
+	MethodProposeOnce byte = 69 // Proposal → command.Status; leader; since version 0.15.0
+	MethodWeakenOnce  byte = 70 // membership.Change that weakens the receiver; since version 0.15.0
+)
+
+// Proposal is a command without a session, which a member forwards to the leader.
+type Proposal struct {
+	Call    dedup.ID
+	Caller  string
+	Command []byte
+}
+
+// Call adds an ID to a request that is a list, and so cannot get a new field. The ID follows the
+// list as a second msgpack value, which versions before 0.15.0 neither send nor read.
+type Call[Item any] struct {
+	ID    dedup.ID
+	Items []Item
+}
+
+// EncodeMsgpack implements [msgpack.CustomEncoder].
+func (c Call[Item]) EncodeMsgpack(e *msgpack.Encoder) error {
+	if c.Items == nil {
+		c.Items = []Item{} // for nil, msgpack would not call DecodeMsgpack
+	}
+	return e.EncodeMulti(c.Items, c.ID)
+}
+
+// DecodeMsgpack implements [msgpack.CustomDecoder].
+func (c *Call[Item]) DecodeMsgpack(d *msgpack.Decoder) error {
+	if err := d.Decode(&c.Items); err != nil {
+		return err
+	}
+	if _, err := d.PeekCode(); errors.Is(err, io.EOF) {
+		return nil
+	}
+	return d.Decode(&c.ID)
+}

@@ -1,0 +1,34 @@
+package protocol
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/skiffdb/skiff/internal/base/msgpackutil"
+	"github.com/skiffdb/skiff/internal/testing/require"
+)
+
+func recode[To, From any](t *testing.T, from From) (to To) {
+	t.Helper()
+	encoded, err := msgpack.Marshal(from)
+	require.NoError(t, err)
+	require.NoError(t, msgpackutil.Unmarshal(encoded, &to))
+	return to
+}
+
+func TestCallIsCompatibleWithAPlainList(t *testing.T) {
+	for _, items := range [][]string{nil, {}, {"a", ""}} {
+		call := Call[string]{ID: 1 << 63, Items: items}
+		if got := recode[Call[string]](t, call); got.ID != call.ID || !slices.Equal(got.Items, items) {
+			t.Errorf("got %#v, want %#v", got, call)
+		}
+		if got := recode[[]string](t, call); !slices.Equal(got, items) {
+			t.Errorf("an older node gets %q, want %q", got, items)
+		}
+		if got := recode[Call[string]](t, items); got.ID != 0 || !slices.Equal(got.Items, items) {
+			t.Errorf("from an older client: got %#v, want %q without an ID", got, items)
+		}
+	}
+}
