@@ -49,7 +49,8 @@ type Role struct {
 // always has at least one admin.
 //
 // Permissions are part of the replicated state. A change applies to all writes after its log index,
-// and to all reads of the state from that index on.
+// and to all reads of the state from that index on. A revocation also applies to open snapshots and
+// transactions, once their node has applied it.
 func (c Cluster) Grant(ctx context.Context, role string, r Rights) error {
 	return c.changeRights(ctx, "grant", rightsChanges(access.Grant, role, r))
 }

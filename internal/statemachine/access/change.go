@@ -61,11 +61,17 @@ func CheckName(name string) error {
 // Apply returns a new table with the changes applied, either all of them or none.
 func (t *Table) Apply(changes []Change) (*Table, error) {
 	next := &Table{Roles: slices.Clone(t.Roles)}
-	for _, c := range changes {
+	for len(changes) > 0 {
+		c := changes[0]
 		if err := CheckName(c.Role); err != nil {
 			return nil, err
 		}
-		if err := next.apply(c); err != nil {
+		var prefixes [][]byte // applying them one by one would take quadratic time
+		for len(changes) > 0 && changes[0].sameButForPrefix(c) {
+			prefixes = append(prefixes, bytes.Clone(changes[0].Prefix))
+			changes = changes[1:]
+		}
+		if err := next.apply(c, prefixes); err != nil {
 			return nil, err
 		}
 	}
@@ -78,8 +84,13 @@ func (t *Table) Apply(changes []Change) (*Table, error) {
 	return next, nil
 }
 
-// apply applies one change in place. t must be the private copy that Apply has made.
-func (t *Table) apply(c Change) error {
+func (c Change) sameButForPrefix(other Change) bool {
+	return c.Op == other.Op && c.Role == other.Role && c.Right == other.Right && c.Token == other.Token
+}
+
+// apply applies a change in place, for each of the prefixes. t must be the private copy that Apply
+// has made.
+func (t *Table) apply(c Change, prefixes [][]byte) error {
 	i, found := t.find(c.Role)
 	switch {
 	case c.Op == Remove && found:
@@ -95,7 +106,7 @@ func (t *Table) apply(c Change) error {
 	r := &t.Roles[i]
 	switch c.Op {
 	case Grant, Revoke:
-		return r.set(c.Right, c.Prefix, c.Op == Grant)
+		return r.set(c.Right, prefixes, c.Op == Grant)
 	case AddToken:
 		if !slices.Contains(r.Tokens, c.Token) {
 			r.Tokens = append(slices.Clip(r.Tokens), c.Token)
@@ -110,7 +121,7 @@ func (t *Table) apply(c Change) error {
 
 // set grants or revokes a permission. It copies slices instead of modifying them, because the
 // previous table shares them.
-func (r *Role) set(right Right, prefix []byte, allowed bool) error {
+func (r *Role) set(right Right, changed [][]byte, allowed bool) error {
 	var prefixes *[][]byte
 	switch right {
 	case Administer:
@@ -125,13 +136,17 @@ func (r *Role) set(right Right, prefix []byte, allowed bool) error {
 	default:
 		return fmt.Errorf("%w: %v", ErrInvalid, right)
 	}
-	i, found := slices.BinarySearchFunc(*prefixes, prefix, bytes.Compare)
-	switch {
-	case allowed && !found:
-		*prefixes = slices.Insert(slices.Clone(*prefixes), i, bytes.Clone(prefix))
-	case !allowed && found:
-		*prefixes = slices.Delete(slices.Clone(*prefixes), i, i+1)
+	if allowed {
+		merged := slices.Concat(*prefixes, changed)
+		slices.SortStableFunc(merged, bytes.Compare) // nil equals the empty prefix, but is encoded differently
+		*prefixes = slices.CompactFunc(merged, bytes.Equal)
+		return nil
 	}
+	slices.SortFunc(changed, bytes.Compare)
+	*prefixes = slices.DeleteFunc(slices.Clone(*prefixes), func(prefix []byte) bool {
+		_, revoked := slices.BinarySearchFunc(changed, prefix, bytes.Compare)
+		return revoked
+	})
 	return nil
 }
 
