@@ -1,6 +1,13 @@
 package table
 
-import "context"
+import (
+	"context"
+	"errors"
+
+	"github.com/syndtr/goleveldb/leveldb"
+
+	"github.com/skiffdb/skiff"
+)
 
 // GetVersioned returns the value of key and its version, see [skiff.DB.GetVersioned]. With a
 // [*DecodeError] it still returns the version, so that [Table.CompareAndSwap] can replace the row.
@@ -21,4 +28,32 @@ func (t *Table[K, V]) CompareAndSwap(ctx context.Context, key K, version uint64,
 		return 0, err
 	}
 	return until(t.db, t.deadlineOf(value)).CompareAndSwap(ctx, k, version, v)
+}
+
+// CompareAndDelete removes key if it has the given version. If the version differs, the error is
+// [skiff.ErrConflict].
+func (t *Table[K, V]) CompareAndDelete(ctx context.Context, key K, version uint64) error {
+	return t.deleteIf(ctx, key, func(k []byte) skiff.Condition { return skiff.IfVersion(k, version) })
+}
+
+// DeleteExisting removes key, or returns [skiff.ErrNotFound]. Of several concurrent calls only one
+// succeeds. It also succeeds for a row that has outlived its deadline ([Table.WithExpiry]). To redeem
+// a code that expires, read it with [Table.GetVersioned], check it, and call [Table.CompareAndDelete].
+func (t *Table[K, V]) DeleteExisting(ctx context.Context, key K) error {
+	err := t.deleteIf(ctx, key, skiff.IfPresent)
+	if errors.Is(err, skiff.ErrConflict) {
+		return skiff.ErrNotFound
+	}
+	return err
+}
+
+func (t *Table[K, V]) deleteIf(ctx context.Context, key K, condition func([]byte) skiff.Condition) error {
+	k, err := t.Key(key)
+	if err != nil {
+		return err
+	}
+	batch := new(leveldb.Batch)
+	batch.Delete(k)
+	_, err = t.db.WriteIf(ctx, batch, condition(k))
+	return err
 }

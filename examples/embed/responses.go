@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"net/http"
@@ -23,12 +24,15 @@ func statusOf(err error) int {
 		return http.StatusNotFound
 	case errors.Is(err, errChanged):
 		return http.StatusPreconditionFailed
+	case errors.Is(err, skiff.ErrNoSpace):
+		return http.StatusInsufficientStorage
+	// An Update that gives up between two attempts also matches ErrConflict, but may be repeated.
+	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
+		return http.StatusServiceUnavailable
 	case errors.Is(err, skiff.ErrConflict):
 		return http.StatusConflict
 	case errors.Is(err, skiff.ErrTooLarge), bodyTooLarge:
 		return http.StatusRequestEntityTooLarge
-	case errors.Is(err, skiff.ErrNoSpace):
-		return http.StatusInsufficientStorage
 	case errors.Is(err, skiff.ErrRejected), errors.Is(err, errBadBody), errors.Is(err, errBadETag):
 		return http.StatusBadRequest
 	}

@@ -30,6 +30,9 @@ func TestStatusOf(t *testing.T) {
 		{&table.DecodeError{Err: errors.New("not JSON")}, 500},
 		{failed(skiff.ErrNotApplied, skiff.ErrNoLeader), 503},
 		{failed(skiff.ErrNoLeader, context.DeadlineExceeded), 503},
+		{failed(skiff.ErrConflict, context.DeadlineExceeded), 503},
+		{failed(skiff.ErrConflict, context.Canceled), 503},
+		{failed(skiff.ErrNoSpace, context.DeadlineExceeded), 507},
 		{failed(skiff.ErrCorrupt, nil), 503},
 		{failed(skiff.ErrUnknownOutcome, skiff.ErrNoLeader), 504},
 		{failed(skiff.ErrUnknownOutcome, skiff.ErrNoSpace), 504},
@@ -94,5 +97,10 @@ func TestETags(t *testing.T) {
 		if read := do("GET", 200); read != second || second == first {
 			t.Errorf("the ETags are %s and %s, and a read has %s", first, second, read)
 		}
+		do("DELETE", 412, first)
+		do("DELETE", 400, "")
+		do("GET", 200)
+		do("DELETE", 204, second)
+		do("GET", 404)
 	})
 }

@@ -42,7 +42,7 @@ func tableRoutes(db *skiff.DB) http.Handler {
 		writeResult(w, err)
 	})
 	mux.HandleFunc("DELETE /accounts/{id}", func(w http.ResponseWriter, r *http.Request) {
-		writeResult(w, accounts.Delete(r.Context(), r.PathValue("id")))
+		writeResult(w, deleteAccount(r, accounts))
 	})
 	mux.HandleFunc("GET /counters/{name}", func(w http.ResponseWriter, r *http.Request) {
 		count, err := counters.Get(r.Context(), r.PathValue("name"))
@@ -65,15 +65,39 @@ func putAccount(r *http.Request, db *skiff.DB, accounts *table.Table[string, Acc
 	if len(tags) == 0 {
 		return db.UpdateVersioned(r.Context(), func(tx *skiff.Tx) error { return accounts.WithTx(tx).Put(id, account) })
 	}
-	version, err := strconv.ParseUint(strings.Trim(tags[0], `"`), 10, 64)
-	if err != nil || version == 0 || len(tags) > 1 {
-		return 0, errBadETag
+	version, err := parseETag(tags)
+	if err != nil {
+		return 0, err
 	}
 	version, err = accounts.CompareAndSwap(r.Context(), id, version, account)
 	if errors.Is(err, skiff.ErrConflict) {
 		return 0, errChanged
 	}
 	return version, err
+}
+
+// deleteAccount deletes an account. With If-Match, it deletes only the version that the client has read.
+func deleteAccount(r *http.Request, accounts *table.Table[string, Account]) error {
+	id, tags := r.PathValue("id"), r.Header.Values("If-Match")
+	if len(tags) == 0 {
+		return accounts.Delete(r.Context(), id)
+	}
+	version, err := parseETag(tags)
+	if err == nil {
+		err = accounts.CompareAndDelete(r.Context(), id, version)
+	}
+	if errors.Is(err, skiff.ErrConflict) {
+		return errChanged
+	}
+	return err
+}
+
+func parseETag(tags []string) (version uint64, err error) {
+	version, err = strconv.ParseUint(strings.Trim(tags[0], `"`), 10, 64)
+	if err != nil || version == 0 || len(tags) > 1 {
+		return 0, errBadETag
+	}
+	return version, nil
 }
 
 func setETag(w http.ResponseWriter, version uint64, err error) {
