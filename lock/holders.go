@@ -21,7 +21,8 @@ type Holder struct {
 
 // Holders yields the holders of a lock in the order in which they acquired it, first the current
 // list and then a new list after each change. In an election, the only holder is the leader. The
-// sequence stops after yielding an error, which includes ctx's error when ctx is done.
+// sequence stops after yielding an error, which includes ctx's error when ctx is done. Each list
+// is from a linearizable read, whatever the read consistency of db.
 func Holders(ctx context.Context, db *skiff.DB, name string) iter.Seq2[[]Holder, error] {
 	return func(yield func([]Holder, error) bool) {
 		watcher := holderWatcher{queue: queueOf(db), prefix: prefixOf(name)}

@@ -74,8 +74,9 @@ type Lock struct {
 //
 // A lock has its own lease, and can outlive the TTL or lease of db.
 //
-// Take may be called concurrently. On one connection of [skiff.Dial], 256 calls can wait; further
-// calls fail with [skiff.ErrRejected].
+// Take may be called concurrently. Each waiting call uses a watch. One connection of [skiff.Dial]
+// has 256 watches, including the program's own. Further calls keep their place in the queue, and
+// poll every second or two.
 func Take(ctx context.Context, db *skiff.DB, name string, o Options) (*Lock, error) {
 	return acquire(ctx, db, name, o, true /* wait */)
 }
@@ -111,8 +112,7 @@ func acquire(ctx context.Context, db *skiff.DB, name string, o Options, wait boo
 // acquireOnce appends an entry with a new lease to the lock's queue, and waits until that entry is
 // a holder. If wait is false, it returns ErrTaken instead of waiting.
 func acquireOnce(ctx context.Context, db *skiff.DB, name string, o Options, wait bool) (_ *Lock, err error) {
-	// Stale reads may lack the key that is written below.
-	l := &Lock{queue: queueOf(db).WithConsistency(skiff.LinearizableReads)}
+	l := &Lock{queue: queueOf(db)}
 	if !wait {
 		// A Try that cannot succeed must not enter the queue, or its entry would make the next Try
 		// fail too.

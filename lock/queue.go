@@ -27,8 +27,11 @@ import (
 // suffixLen is the length of the suffix that [skiff.DB.Append] adds to a key.
 const suffixLen = 20
 
-// queueOf returns a handle for the key space that holds the queues of all locks.
-func queueOf(db *skiff.DB) *skiff.DB { return db.Extension(keyspace.LockExtension) }
+// queueOf returns a handle for the key space that holds the queues of all locks. A stale read
+// could lack the caller's own key, or the change that a watch has just reported.
+func queueOf(db *skiff.DB) *skiff.DB {
+	return db.Extension(keyspace.LockExtension).WithConsistency(skiff.LinearizableReads)
+}
 
 // prefixOf returns the prefix of the keys in a lock's queue.
 func prefixOf(name string) []byte { return append([]byte(name), 0) }
@@ -178,6 +181,9 @@ func (l *Lock) awaitChange(ctx context.Context, prefix []byte, permits int, bloc
 			l.seen = 0
 			return l.blocker(ctx, prefix, permits)
 		}
+		if errors.Is(err, skiff.ErrRejected) && !errors.Is(err, skiff.ErrDenied) { // too many watches
+			return l.poll(ctx, prefix, permits)
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -201,4 +207,14 @@ func (l *Lock) awaitChange(ctx context.Context, prefix []byte, permits int, bloc
 		}
 	}
 	return nil, ctx.Err()
+}
+
+// poll returns the caller's blocker after a second or two, for a caller that cannot get a watch. The
+// jitter spreads the reads of callers that were refused together.
+func (l *Lock) poll(ctx context.Context, prefix []byte, permits int) (blockerKey []byte, err error) {
+	if !syncutil.Sleep(ctx, time.Second+rand.N(time.Second)) {
+		return nil, errs.ContextCause(ctx)
+	}
+	l.seen = 0
+	return l.blocker(ctx, prefix, permits)
 }

@@ -20,7 +20,7 @@ import (
 // if it reaches the head. A restarted process with a unique value, such as its address, can call
 // RemoveWaiters before [Take] to avoid that. A removed waiter that is alive queues again.
 func RemoveWaiters(ctx context.Context, db *skiff.DB, name string, value []byte) error {
-	queue := queueOf(db).WithConsistency(skiff.LinearizableReads)
+	queue := queueOf(db)
 	entries, err := readQueue(ctx, queue, prefixOf(name))
 	if err != nil {
 		return err
