@@ -13,6 +13,7 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb"
 
+	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/kv/lease"
 	"github.com/skiffdb/skiff/internal/kv/lockhook"
@@ -109,6 +110,9 @@ func (db *DB) appendLeased(
 	// The grant has only created the lease, so append in a second write.
 	if key, err = l.DB().Append(ctx, prefix, value); err != nil {
 		_ = l.Close(ctx)
+		if errors.Is(err, ErrUnknownOutcome) || errors.Is(err, ErrNotEverywhere) { // the key goes with the lease
+			err = &Error{Op: "append", Node: db.backend.Node(), Err: errs.Foreign(err)}
+		}
 		return nil, nil, position, err
 	}
 	return l, key, position, nil
@@ -127,9 +131,7 @@ func (db *DB) positionIn(grant lease.Reply) lease.Position {
 // request was sent. The lease's context is canceled shortly before the TTL has passed since then,
 // unless a renewal succeeds.
 func (db *DB) startKeepAlive(id uint64, ttl time.Duration, sent time.Time) *Lease {
-	withoutLease := *db
-	withoutLease.lease = nil
-	l := &Lease{db: &withoutLease, id: id, ttl: ttl}
+	l := &Lease{db: db.WithoutTTL(), id: id, ttl: ttl}
 	l.ctx, l.cancel = context.WithCancelCause(context.Background())
 	timeLeft := time.Until(l.validUntil(sent))
 	l.expiry = time.AfterFunc(timeLeft, func() { l.cancel(ErrLeaseEnded) })
@@ -276,6 +278,9 @@ func (db *DB) proposeAttached(ctx context.Context, op string, w *session.Write, 
 	}
 	for {
 		attachments, err := currentLeases(ctx, leased)
+		if w.Token != nil && errors.Is(err, ErrNotApplied) { // an earlier attempt may have been applied
+			err = session.UnknownOutcome(*w.Token, err)
+		}
 		if err != nil {
 			return session.Receipt{}, db.wrap(ctx, op, err)
 		}
@@ -472,6 +477,15 @@ func (db *DB) WithTTL(ttl time.Duration) *DB {
 	return &derived
 }
 
+// WithoutTTL returns a handle whose writes do not expire. It drops the TTL of [DB.WithTTL] or the
+// lease of [Lease.DB], and keeps all other options. Its writes also succeed after that lease has
+// ended. Use it in code that stores permanent data through a caller's handle.
+func (db *DB) WithoutTTL() *DB {
+	derived := *db
+	derived.lease = nil
+	return &derived
+}
+
 // ttlLease is the leaseProvider of [DB.WithTTL]. For each write, it takes a lease that expires
 // about ttl from now out of the ttlLeasePool.
 type ttlLease struct {
@@ -545,7 +559,8 @@ func (p *ttlLeasePool) assign(ctx context.Context, db *DB, requests []leaseReque
 			case <-ctx.Done():
 				return contextError(ctx)
 			}
-			if *requests[i].id = l.id; l.err != nil {
+			*requests[i].id = l.id
+			if l.err != nil {
 				failed = append(failed, requests[i])
 			}
 		}

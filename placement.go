@@ -107,7 +107,7 @@ const (
 func (c Cluster) SetPlacement(ctx context.Context, p Placement) error {
 	batch, err := p.batch()
 	if err == nil {
-		_, err = c.db.Extension(placementExtension).WriteIf(ctx, batch)
+		_, err = c.db.WithoutTTL().Extension(placementExtension).WriteIf(ctx, batch)
 	}
 	return err
 }

@@ -51,6 +51,7 @@ func newSiteID() string { return rand.Text()[:16] } // 80 random bits
 
 // newClusterHandle returns a handle without the site id. openCluster also loads or creates the id.
 func newClusterHandle(db *skiff.DB) *clusterHandle {
+	db = db.WithoutTTL() // a copy that expires would be deleted in all clusters
 	return &clusterHandle{db: db, meta: db.Extension(extension)}
 }
 

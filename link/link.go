@@ -107,6 +107,7 @@ func ignore(err, expected error) error {
 }
 
 // Run replicates between two clusters until ctx is done. It waits while a cluster is unreachable.
+// The handles' TTL or lease, read consistency and commit level have no effect.
 func Run(ctx context.Context, a, b *skiff.DB, o Options) error {
 	return wrap("run", withLink(ctx, a, b, o, (*link).run))
 }

@@ -73,7 +73,7 @@ func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 			return wrap("set partner", err)
 		}
 	}
-	cluster := newClusterHandle(db)
+	cluster := newClusterHandle(db.WithConsistency(skiff.LinearizableReads)) // the reads decide the write
 	err := scanJSON(ctx, cluster, string(partnerKey("")), func(_ []byte, other Partner) error {
 		overlaps := bytes.HasPrefix(other.Prefix, p.Prefix) || bytes.HasPrefix(p.Prefix, other.Prefix)
 		if other.Name != p.Name && overlaps && !bytes.Equal(other.Prefix, p.Prefix) {
@@ -109,7 +109,7 @@ func (c *clusterHandle) setPartner(ctx context.Context, p Partner) error {
 
 // RemovePartner removes a partner. Both clusters keep their data.
 func RemovePartner(ctx context.Context, db *skiff.DB, name string) error {
-	cluster := newClusterHandle(db)
+	cluster := newClusterHandle(db.WithConsistency(skiff.LinearizableReads)) // the reads decide the write
 	p, _, err := cluster.loadPartner(ctx, name)
 	batch := new(leveldb.Batch)
 	batch.Delete(partnerKey(name))

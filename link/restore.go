@@ -141,7 +141,7 @@ var metadataPrefixes = []string{progressPrefix, restoreCheckPrefix, knowledgePre
 // writes. Other clusters' links with it stop with [ErrStranger], and write nothing until the
 // partner is added again. Then the later change of each key wins, even if it is a deletion.
 func Detach(ctx context.Context, db *skiff.DB) (paused []string, err error) {
-	partners, err := Partners(ctx, db)
+	partners, err := Partners(ctx, db.WithConsistency(skiff.LinearizableReads))
 	if err != nil {
 		return nil, err
 	}
@@ -155,7 +155,7 @@ func Detach(ctx context.Context, db *skiff.DB) (paused []string, err error) {
 		}
 		paused = append(paused, p.Name)
 	}
-	meta := db.Extension(extension)
+	meta := db.WithoutTTL().Extension(extension)
 	for _, prefix := range metadataPrefixes {
 		if _, err := meta.DeleteRange(ctx, util.BytesPrefix([]byte(prefix))); err != nil {
 			return paused, wrap("detach", err)

@@ -45,6 +45,7 @@ const Patience = 2 * time.Second
 // DB returns a database that reads from the copy of a running mirror, and writes to its source.
 // into is [Options.Into]. The mirror must not use MapKey or MapValue.
 func DB(copy, source *skiff.DB, into []byte) *Near {
+	source = source.WithConsistency(skiff.LinearizableReads) // a stale read could miss the last write
 	return &Near{copy: copy, source: source, into: bytes.Clone(into), ctx: context.Background(), shared: new(nearState)}
 }
 
@@ -121,17 +122,17 @@ func (n *Near) Write(b *leveldb.Batch, _ *opt.WriteOptions) error {
 	ctx, cancel := context.WithTimeout(n.ctx, writeTimeout)
 	defer cancel()
 	version, err := n.source.WriteIf(ctx, b)
-	if err != nil {
+	if err != nil && !errors.Is(err, skiff.ErrNotEverywhere) {
 		return err
 	}
 	if mapping := n.shared.mapping.Load(); mapping != nil && !mapping.mirrorsAnyKey(b) {
-		return nil // later reads need not wait for this write
+		return err // later reads need not wait for this write
 	}
 	// Raise lastWritten to version, unless a concurrent write has raised it further.
 	for {
 		last := n.shared.lastWritten.Load()
 		if version <= last || n.shared.lastWritten.CompareAndSwap(last, version) {
-			return nil
+			return err
 		}
 	}
 }

@@ -97,7 +97,7 @@ func add(ctx context.Context, db *skiff.DB, s Stored) error {
 	if _, err := newKeyMapping(s.options()); err != nil {
 		return err
 	}
-	all, err := List(ctx, db)
+	all, err := List(ctx, db.WithConsistency(skiff.LinearizableReads)) // a stale list could lack an overlap
 	if err != nil {
 		return err
 	}
@@ -114,7 +114,7 @@ func add(ctx context.Context, db *skiff.DB, s Stored) error {
 	b := new(leveldb.Batch)
 	b.Put(storedKey(s.Name), encoded)
 	b.Delete(failureKey(s.Name))
-	_, err = db.Extension(controlExtension).WriteIf(ctx, b)
+	_, err = db.WithoutTTL().Extension(controlExtension).WriteIf(ctx, b)
 	return err
 }
 
@@ -123,7 +123,7 @@ func Remove(ctx context.Context, db *skiff.DB, name string) error {
 	b := new(leveldb.Batch)
 	b.Delete(storedKey(name))
 	b.Delete(failureKey(name))
-	_, err := db.Extension(controlExtension).WriteIf(ctx, b, skiff.IfPresent(storedKey(name)))
+	_, err := db.WithoutTTL().Extension(controlExtension).WriteIf(ctx, b, skiff.IfPresent(storedKey(name)))
 	if errors.Is(err, skiff.ErrConflict) {
 		err = fmt.Errorf("%w: %s", ErrNoMirror, name)
 	}

@@ -68,9 +68,10 @@ type view interface {
 	Release()
 }
 
-// Cluster returns a cluster as the target of a mirror. db needs admin permission.
+// Cluster returns a cluster as the target of a mirror. db needs admin permission. Its TTL or lease,
+// read consistency and commit level have no effect.
 func Cluster(db *skiff.DB) Target {
-	return cluster{db.WithConsistency(skiff.LinearizableReads).WithCommit(skiff.CommitQuorum)}
+	return cluster{db.WithoutTTL().WithConsistency(skiff.LinearizableReads).WithCommit(skiff.CommitQuorum)}
 }
 
 // cluster is the Target for a Skiff cluster. It write-protects a mirror's range by registering the

@@ -72,7 +72,8 @@ func (b *Outbox) connectAndDeliver(ctx context.Context, onSuccess func()) (err e
 	if err != nil {
 		return fmt.Errorf("connect: %w", err)
 	}
-	defer func() { _ = db.Close() }() // keep the original error
+	defer func() { _ = db.Close() }()                // keep the original error
+	db = db.WithConsistency(skiff.LinearizableReads) // a stale position looks like a clone's
 	if err := checkLeader(ctx, db); err != nil {
 		return err
 	}

@@ -21,8 +21,10 @@ import (
 // readHandle returns the database handle with the read consistency that the request asks for.
 func (q *request) readHandle() (*skiff.DB, error) {
 	switch q.query.Get("read") {
-	case "", "linearizable":
+	case "":
 		return q.db, nil
+	case "linearizable":
+		return q.db.WithConsistency(skiff.LinearizableReads), nil
 	case "stale":
 		return q.db.WithConsistency(skiff.StaleReads), nil
 	}

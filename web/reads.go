@@ -31,8 +31,8 @@ type readCoalescer struct {
 
 // target identifies the requests that can share a read: same key, consistency and permissions.
 type target struct {
-	key   string
-	stale bool // stale reads must not wait behind reads that need a leader
+	key  string
+	read string // the parameter; stale reads must not wait behind reads that need a leader
 
 	db                  *skiff.DB // the result of Options.DB, if that is set
 	authorization, role string    // the credentials, if Options.DB is not set
@@ -130,7 +130,7 @@ var (
 
 // target returns what the request must have in common with others to share a read.
 func (q *request) target() target {
-	t := target{key: q.pathParam, stale: q.query.Get("read") == "stale"}
+	t := target{key: q.pathParam, read: q.query.Get("read")}
 	if q.s.options.DB != nil {
 		t.db = q.db
 		return t
