@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/iterator"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
@@ -30,14 +31,24 @@ const reclaimWait = time.Minute
 // to truncate their logs and to finish running compactions.
 const truncationWait = 5 * time.Second
 
-// DeleteRange deletes the keys in a range; nil means all keys. It returns the number of deleted
-// keys, even with an error. Repeat the call to delete the rest.
+// deleteAttempts bounds the transactions of DeleteRange, which would starve on a busy range.
+const deleteAttempts = 3
+
+// DeleteRange deletes the keys in a range; nil means all keys. That includes every key whose write
+// was acknowledged before the call, whatever the handle's read consistency. It returns the number
+// of deleted keys, even with an error. Repeat the call to delete the rest, also after
+// [ErrNotEverywhere].
 //
-// The deletion is atomic if it fits into one batch (see [Limits]) and the disks have space for that
-// batch. Otherwise DeleteRange writes several low-priority batches ([DB.InBackground]) in key
-// order, and keys that are written concurrently may or may not be deleted. Nodes reclaim the disk
-// space when they compact; see [DB.CompactRange]. If the disks fill up between two batches,
-// DeleteRange waits up to a minute for such a compaction, and then returns [ErrNoSpace].
+// DeleteRange is not always atomic. If the keys fit into 1 MiB (see [Limits]), it tries a
+// transaction, up to three times. It falls back to plain batches if the range is larger or keeps
+// changing, if the disks are full, or once a fifth of the time until ctx's deadline has passed. Keys
+// that are written concurrently may then remain, and concurrent calls can count the same key. If you
+// cannot allow that, delete the keys in [DB.Update].
+//
+// Readers see all deletions at once if they fit into one batch, and the disks have space for it.
+// Otherwise DeleteRange writes several low-priority batches ([DB.InBackground]) in key order. Nodes
+// reclaim the disk space when they compact; see [DB.CompactRange]. If the disks fill up between two
+// batches, DeleteRange waits up to a minute for such a compaction, and then returns [ErrNoSpace].
 func (db *DB) DeleteRange(ctx context.Context, keys *util.Range) (deleted int64, err error) {
 	return db.deleteMatching(ctx, keys, nil)
 }
@@ -48,9 +59,17 @@ type keySelection struct {
 	match func(key []byte) bool
 }
 
+// deleteBatch deletes the first keys of a selection.
+type deleteBatch struct {
+	*leveldb.Batch
+	size int    // in bytes, as [Limits] counts them
+	next []byte // the first key that did not fit, or nil if all keys did
+}
+
 // deleteMatching is DeleteRange for the keys that match accepts.
 func (db *DB) deleteMatching(ctx context.Context, keys *util.Range, match func([]byte) bool) (deleted int64, err error) {
-	db = db.WithContext(ctx)
+	begun := time.Now()
+	db = db.WithContext(ctx).WithConsistency(LinearizableReads)
 	remaining := keySelection{match: match}
 	if keys != nil {
 		remaining.Range = *keys
@@ -60,29 +79,86 @@ func (db *DB) deleteMatching(ctx context.Context, keys *util.Range, match func([
 		return 0, err
 	}
 	if _, hasTTL := db.lease.(ttlLease); hasTTL {
-		db.lease = nil // deletions need no TTL
+		db = db.WithoutTTL() // deletions need no TTL
 	}
 	maxSize := min(db.limits.Batch, limits.MaxBatchSize) - db.writeOverhead()
-	return db.deleteInBatches(ctx, remaining, maxSize)
+	deleted, err = db.deleteWithFallback(remaining, maxSize, begun)
+	if err == nil && deleted == 0 && db.commitGoal != nil {
+		_, err = db.WithoutTTL().WriteIf(ctx, nil) // some members may still have keys that were deleted earlier
+	}
+	return deleted, err
 }
 
-// deleteInBatches deletes a range in batches of at most maxSize bytes. ctx is the handle's context.
-func (db *DB) deleteInBatches(ctx context.Context, remaining keySelection, maxSize int) (deleted int64, err error) {
-	batch, next, err := db.nextDeleteBatch(remaining, maxSize)
-	if next != nil { // the range needs several batches, so use small, low-priority batches
+// deleteWithFallback tries transactions, and then plain batches. begun is the start of the call.
+func (db *DB) deleteWithFallback(keys keySelection, maxSize int, begun time.Time) (deleted int64, err error) {
+	for attempt := 1; ; attempt++ {
+		batch, err := db.deleteInTransaction(keys, maxSize, begun)
+		switch {
+		case err == nil, errors.Is(err, ErrNotEverywhere):
+			return int64(batch.Len()), err
+		case errors.Is(err, ErrUnknownOutcome), db.ctx.Err() != nil && errors.Is(err, db.ctx.Err()):
+			return 0, err
+		}
+		retryable := errors.Is(err, ErrConflict) || reopen.MayHelp(err)
+		if !retryable || attempt == deleteAttempts || !hasTimeToRetry(db.ctx, begun) {
+			return db.deleteInBatches(keys, maxSize, batch) // any lasting error recurs there
+		}
+	}
+}
+
+// hasTimeToRetry reports whether a call has used at most a fifth of its time. The rest then suffices
+// for a commit that conflicts and a plain batch, even if each takes twice as long as all before.
+func hasTimeToRetry(ctx context.Context, begun time.Time) bool {
+	deadline, hasDeadline := ctx.Deadline()
+	return !hasDeadline || time.Since(begun) <= deadline.Sub(begun)/5
+}
+
+var errNoTransaction = errors.New("too many keys or too little time for a transaction")
+
+// deleteInTransaction deletes a small range, unless it changes meanwhile. If its scan has succeeded,
+// it returns the batch even with an error, so that the fallback need not scan again.
+func (db *DB) deleteInTransaction(keys keySelection, maxSize int, begun time.Time) (*deleteBatch, error) {
+	tr, err := db.OpenTransaction()
+	if err != nil {
+		return nil, err
+	}
+	defer tr.Discard()
+	batch, err := db.readDeleteBatch(tr.NewKeyIterator(&keys.Range, nil), keys, maxSize)
+	switch {
+	case err != nil:
+		return nil, err
+	case batch.Len() == 0:
+		return batch, nil
+	case batch.next != nil || batch.size > deleteBatchSize || !hasTimeToRetry(db.ctx, begun):
+		return batch, errNoTransaction
+	}
+	if err := tr.Write(batch.Batch, nil); err != nil {
+		return batch, err
+	}
+	return batch, tr.Commit()
+}
+
+// deleteInBatches deletes a range in batches of at most maxSize bytes. batch is the first of them,
+// or nil if it has yet to be read.
+func (db *DB) deleteInBatches(remaining keySelection, maxSize int, batch *deleteBatch) (deleted int64, err error) {
+	if batch == nil {
+		batch, err = db.nextDeleteBatch(remaining, maxSize)
+	}
+	if err == nil && batch.next != nil { // the range needs several batches, so use small, low-priority batches
 		db = db.InBackground()
 		maxSize = min(deleteBatchSize, maxSize)
-		batch, next, err = db.nextDeleteBatch(remaining, maxSize)
+		batch, err = db.nextDeleteBatch(remaining, maxSize)
 	}
 	waitUntil := time.Now().Add(truncationWait)
 	refused := false // a batch has been refused for lack of space since the last one was applied
-	for ; err == nil && batch.Len() > 0; batch, next, err = db.nextDeleteBatch(remaining, maxSize) {
-		if err = db.Write(batch, nil); err == nil {
+	for ; err == nil && batch.Len() > 0; batch, err = db.nextDeleteBatch(remaining, maxSize) {
+		err = db.Write(batch.Batch, nil)
+		if err == nil || errors.Is(err, ErrNotEverywhere) {
 			deleted += int64(batch.Len())
-			if next == nil {
-				return deleted, nil
+			if batch.next == nil || err != nil {
+				return deleted, err
 			}
-			remaining.Start, waitUntil, refused = next, time.Now().Add(reclaimWait), false
+			remaining.Start, waitUntil, refused = batch.next, time.Now().Add(reclaimWait), false
 			continue
 		}
 		if !errors.Is(err, ErrNoSpace) || !errors.Is(err, ErrNotApplied) {
@@ -96,8 +172,8 @@ func (db *DB) deleteInBatches(ctx context.Context, remaining keySelection, maxSi
 		if !time.Now().Before(waitUntil) {
 			break
 		}
-		if !syncutil.Sleep(ctx, time.Second) {
-			return deleted, errs.WithCause(err, errs.ContextError(ctx))
+		if !syncutil.Sleep(db.ctx, time.Second) {
+			return deleted, errs.WithCause(err, errs.ContextError(db.ctx))
 		}
 	}
 	if refused && errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, ErrNoSpace) {
@@ -121,39 +197,39 @@ func (db *DB) writeOverhead() int {
 }
 
 // nextDeleteBatch returns a batch that deletes the first keys of a range: as many as fit into size
-// bytes, but at least one. next is the first key that did not fit, or nil if all keys did. If a
-// client loses its node, the keys are read again from another node.
-func (db *DB) nextDeleteBatch(keys keySelection, size int) (batch *leveldb.Batch, next []byte, err error) {
+// bytes, but at least one. If a client loses its node, the keys are read again from another node.
+func (db *DB) nextDeleteBatch(keys keySelection, size int) (*deleteBatch, error) {
 	for {
-		batch, next, err = db.readDeleteBatch(keys, size)
+		batch, err := db.readDeleteBatch(db.NewKeyIterator(&keys.Range, nil), keys, size)
 		if !reopen.MayHelp(err) {
-			return batch, next, err
+			return batch, err
 		}
 	}
 }
 
-// readDeleteBatch is one attempt of nextDeleteBatch: it scans the range, and adds deletions to a
-// batch until size bytes are used up. next is the first key that did not fit, or nil.
-func (db *DB) readDeleteBatch(keys keySelection, size int) (batch *leveldb.Batch, next []byte, err error) {
+// readDeleteBatch adds deletions of an iterator's keys to a batch, until size bytes are used up. It
+// releases the iterator.
+func (db *DB) readDeleteBatch(it iterator.Iterator, keys keySelection, size int) (*deleteBatch, error) {
+	defer it.Release()
 	perKey := 16 + len(db.space.Name(nil)) // the batch overhead per key (see Limits), and the key space prefix
 	if db.lease != nil {
 		size /= 2 // a leased write also deletes each key's lease attachment record
 	}
-	it := db.NewKeyIterator(&keys.Range, nil)
-	defer it.Release()
-	batch = new(leveldb.Batch)
+	batch := &deleteBatch{Batch: new(leveldb.Batch)}
 	for it.Next() {
-		if db.ctx != nil && db.ctx.Err() != nil { // a node's own iterator does not check it
-			return nil, nil, db.wrap(db.ctx, "delete range", withCause(ErrNotApplied, contextError(db.ctx)))
+		if db.ctx.Err() != nil { // a node's own iterator does not check it
+			return nil, db.wrap(db.ctx, "delete range", withCause(ErrNotApplied, contextError(db.ctx)))
 		}
 		if keys.match != nil && !keys.match(it.Key()) {
 			continue
 		}
-		size -= len(it.Key()) + perKey
-		if size < 0 && batch.Len() > 0 {
-			return batch, append([]byte{}, it.Key()...), nil
+		cost := len(it.Key()) + perKey
+		if batch.size+cost > size && batch.Len() > 0 {
+			batch.next = append([]byte{}, it.Key()...)
+			return batch, nil
 		}
 		batch.Delete(it.Key())
+		batch.size += cost
 	}
-	return batch, nil, it.Error()
+	return batch, it.Error()
 }

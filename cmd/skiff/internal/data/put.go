@@ -73,9 +73,9 @@ func NewDelCmd(e *cli.Env) *cobra.Command {
 		Long: `Delete one or more keys atomically. A missing key is not an error. With
 --if-present it is: nothing is deleted, and the exit code is 4.
 
---prefix deletes all keys with that prefix, and prints their number. If they do
-not fit into one batch, the delete is not atomic: other writes can come between
-the batches. After an interruption, run the command again to delete the rest.
+--prefix deletes all keys with that prefix, and prints their number. It is not
+always atomic: keys that are written meanwhile can remain, and a large range is
+deleted in several batches. After an interruption, run the command again.
 'skiff compact' reclaims the disk space.`,
 		Example: `  skiff del user/1
   skiff del user/1 user/2

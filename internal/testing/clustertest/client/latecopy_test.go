@@ -152,6 +152,7 @@ func (s adminScene) abandonTake() error {
 // node. The first copy arrives after the later calls have returned.
 func TestLateCopyUndoesNothing(t *testing.T) {
 	t.Parallel()
+	testmode.OnlyFull(t)
 	const delay = 6 * time.Second
 	for name, calls := range map[string][]func(adminScene) error{
 		"Grant":              {adminScene.grant, adminScene.revoke},

@@ -2,8 +2,11 @@ package data_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -13,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/skifftest"
 )
 
 func cursorOf(t *testing.T, db *skiff.DB) skiff.Cursor {
@@ -37,7 +41,7 @@ func changedTogether(t *testing.T, db *skiff.DB, after skiff.Cursor) int {
 	return 0
 }
 
-// DeleteRange deletes a range atomically if it fits into one batch, and otherwise in several
+// DeleteRange deletes a range at once if it fits into one batch, and otherwise in several
 // batches. It deletes no other keys. Clients behave the same way.
 func TestDeleteRange(t *testing.T) {
 	t.Parallel()
@@ -172,6 +176,127 @@ func TestDeleteRangeThroughHandles(t *testing.T) {
 			if n, err := handle.DeleteRange(t.Context(), nil); err != nil || n != keys {
 				t.Errorf("%s: %d keys are deleted: %v", name, n, err)
 			}
+		}
+	})
+}
+
+// distantCluster returns three nodes and a client, each a round trip of 20 ms from the others.
+func distantCluster(t *testing.T) (c *skifftest.Cluster, leader, follower int) {
+	t.Helper()
+	c = skifftest.New(t, 3)
+	c.SetLinks(skifftest.Link{Delay: 10 * time.Millisecond})
+	clustertest.MustPut(t, c.Client(), "opens the session", "")
+	leader = c.WaitLeader()
+	return c, leader, (leader + 1) % 3
+}
+
+func deleteWithin(t *testing.T, timeout time.Duration, db *skiff.DB, prefix string) (int64, error) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
+	defer cancel()
+	return db.DeleteRange(ctx, util.BytesPrefix([]byte(prefix)))
+}
+
+func TestDeleteRangeOnAStaleHandleSeesAcknowledgedKeys(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c, leader, follower := distantCluster(t)
+		clustertest.MustPut(t, c.DB(leader), "session/ada", "")
+		_, err := deleteWithin(t, time.Minute, c.DB(follower).WithConsistency(skiff.StaleReads), "session/")
+		require.NoError(t, err)
+		clustertest.WantAbsent(t, c.DB(leader), "session/ada")
+	})
+}
+
+// One caller adds a line to an order if its head exists, while another deletes the order.
+func TestDeleteRangeLeavesNoOrphan(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c, leader, _ := distantCluster(t)
+		var line leveldb.Batch
+		line.Put([]byte("order/line"), nil)
+		for delay := time.Duration(0); delay < 150*time.Millisecond; delay += 7 * time.Millisecond {
+			clustertest.MustPut(t, c.DB(leader), "order/head", "")
+			var adding sync.WaitGroup
+			adding.Go(func() {
+				time.Sleep(delay)
+				_, err := c.DB(leader).WriteIf(t.Context(), &line, skiff.IfPresent([]byte("order/head")))
+				if err != nil && !errors.Is(err, skiff.ErrConflict) {
+					t.Error(err)
+				}
+			})
+			_, err := deleteWithin(t, time.Minute, c.Client(), "order/")
+			adding.Wait()
+			require.NoError(t, err)
+			clustertest.WantAbsent(t, c.DB(leader), "order/line")
+		}
+	})
+}
+
+func TestConcurrentDeleteRangesCountAKeyOnce(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c, _, _ := distantCluster(t)
+		clustertest.MustPut(t, c.Client(), "code/7", "")
+		var callers sync.WaitGroup
+		var total atomic.Int64
+		for _, i := range c.Members() {
+			callers.Go(func() {
+				deleted, err := deleteWithin(t, time.Minute, c.DB(i), "code/")
+				if err != nil {
+					t.Error(err)
+				}
+				total.Add(deleted)
+			})
+		}
+		callers.Wait()
+		if total.Load() != 1 {
+			t.Errorf("one key was counted %d times", total.Load())
+		}
+	})
+}
+
+func TestRepeatedDeleteRangeWaitsForTheCommitLevel(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c, leader, follower := distantCluster(t)
+		everywhere := c.DB(leader).WithCommit(skiff.CommitAll)
+		for _, timeout := range []time.Duration{300 * time.Millisecond, 90 * time.Millisecond} { // a transaction, a plain batch
+			clustertest.MustPut(t, everywhere, "session/ada", "")
+			c.Cut(leader, follower)
+			for _, want := range []int64{1, 0} {
+				if got, err := deleteWithin(t, timeout, everywhere, "session/"); got != want || !errors.Is(err, skiff.ErrNotEverywhere) {
+					t.Errorf("within %v: got %d, %v, want %d and ErrNotEverywhere", timeout, got, err, want)
+				}
+			}
+			c.Heal()
+			_, err := deleteWithin(t, time.Minute, everywhere, "session/")
+			require.NoError(t, err)
+			clustertest.WantAbsent(t, c.DB(follower).WithConsistency(skiff.StaleReads), "session/ada")
+		}
+	})
+}
+
+// Every transaction conflicts. A scan and a plain batch take up to eight round trips, or 160 ms.
+func TestDeleteRangeOfABusyRangeKeepsItsDeadline(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c, leader, _ := distantCluster(t)
+		busy, stop := context.WithCancel(t.Context())
+		var writer sync.WaitGroup
+		defer writer.Wait()
+		defer stop()
+		writer.Go(func() {
+			for busy.Err() == nil {
+				_ = c.DB(leader).WithContext(busy).Put([]byte("job/busy"), nil, nil) // fails only at the end
+			}
+		})
+		for timeout := 190 * time.Millisecond; timeout < 5*time.Second; timeout += timeout / 4 {
+			clustertest.MustPut(t, c.DB(leader), "job/old", "")
+			if _, err := deleteWithin(t, timeout, c.Client(), "job/"); err != nil {
+				t.Fatalf("within %v: %v", timeout, err)
+			}
+			clustertest.WantAbsent(t, c.DB(leader), "job/old")
 		}
 	})
 }
