@@ -35,14 +35,15 @@ const truncationWait = 5 * time.Second
 const deleteAttempts = 3
 
 // DeleteRange deletes the keys in a range; nil means all keys. That includes every key whose write
-// was acknowledged before the call, whatever the handle's read consistency. It returns the number
+// was acknowledged before the call, even on a handle with [StaleReads]. It returns the number
 // of deleted keys, even with an error. Repeat the call to delete the rest, also after
 // [ErrNotEverywhere].
 //
 // DeleteRange is not always atomic. If the keys fit into 1 MiB (see [Limits]), it tries a
 // transaction, up to three times. It falls back to plain batches if the range is larger or keeps
-// changing, if the disks are full, or once a fifth of the time until ctx's deadline has passed. Keys
-// that are written concurrently may then remain, and concurrent calls can count the same key. If you
+// changing, or if the disks are full. It also falls back if a conflict could cost it ctx's deadline:
+// with less than 500 ms left, after a fifth of its time, and on a [DB.InBackground] handle. Keys that
+// are written concurrently may then remain, and concurrent calls can count the same key. If you
 // cannot allow that, delete the keys in [DB.Update].
 //
 // Readers see all deletions at once if they fit into one batch, and the disks have space for it.
@@ -69,7 +70,10 @@ type deleteBatch struct {
 // deleteMatching is DeleteRange for the keys that match accepts.
 func (db *DB) deleteMatching(ctx context.Context, keys *util.Range, match func([]byte) bool) (deleted int64, err error) {
 	begun := time.Now()
-	db = db.WithContext(ctx).WithConsistency(LinearizableReads)
+	db = db.WithContext(ctx)
+	if db.consistency == StaleReads {
+		db = db.WithConsistency(LinearizableReads)
+	}
 	remaining := keySelection{match: match}
 	if keys != nil {
 		remaining.Range = *keys
@@ -100,17 +104,23 @@ func (db *DB) deleteWithFallback(keys keySelection, maxSize int, begun time.Time
 			return 0, err
 		}
 		retryable := errors.Is(err, ErrConflict) || reopen.MayHelp(err)
-		if !retryable || attempt == deleteAttempts || !hasTimeToRetry(db.ctx, begun) {
+		if !retryable || attempt == deleteAttempts || !db.hasTimeForConflict(begun) {
 			return db.deleteInBatches(keys, maxSize, batch) // any lasting error recurs there
 		}
 	}
 }
 
-// hasTimeToRetry reports whether a call has used at most a fifth of its time. The rest then suffices
-// for a commit that conflicts and a plain batch, even if each takes twice as long as all before.
-func hasTimeToRetry(ctx context.Context, begun time.Time) bool {
-	deadline, hasDeadline := ctx.Deadline()
-	return !hasDeadline || time.Since(begun) <= deadline.Sub(begun)/5
+// hasTimeForConflict reports whether a call can afford a commit that conflicts, before its plain
+// batch. Four fifths of its time suffice if each takes twice as long as all steps before. A commit
+// can be far slower than a scan, so minTimeLeft also allows for two of 250 ms. A background write
+// waits for much longer after the one before.
+func (db *DB) hasTimeForConflict(begun time.Time) bool {
+	const minTimeLeft = 500 * time.Millisecond
+	deadline, hasDeadline := db.ctx.Deadline()
+	if !hasDeadline {
+		return true
+	}
+	return !db.background && time.Until(deadline) >= max(minTimeLeft, 4*time.Since(begun))
 }
 
 var errNoTransaction = errors.New("too many keys or too little time for a transaction")
@@ -129,7 +139,7 @@ func (db *DB) deleteInTransaction(keys keySelection, maxSize int, begun time.Tim
 		return nil, err
 	case batch.Len() == 0:
 		return batch, nil
-	case batch.next != nil || batch.size > deleteBatchSize || !hasTimeToRetry(db.ctx, begun):
+	case batch.next != nil || batch.size > deleteBatchSize || !db.hasTimeForConflict(begun):
 		return batch, errNoTransaction
 	}
 	if err := tr.Write(batch.Batch, nil); err != nil {

@@ -119,7 +119,7 @@ func (t Tx[K, V]) Count(r Range[K]) (int64, error) {
 }
 
 // DeleteRange removes the rows in a range, and returns their number. It refuses r.Limit with
-// [skiff.ErrRejected]. Unlike [Table.DeleteRange] it is always atomic, so the deletions must fit into
+// [skiff.ErrRejected]. Unlike [Table.DeleteRange] it is atomic, so the deletions must fit into
 // [skiff.Limits.MaxBatchSize]. A transaction with [skiff.StaleReads] that finds no row, and writes
 // nothing else, can miss recent rows.
 func (t Tx[K, V]) DeleteRange(r Range[K]) (deleted int64, err error) {

@@ -261,7 +261,7 @@ func TestRepeatedDeleteRangeWaitsForTheCommitLevel(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, leader, follower := distantCluster(t)
 		everywhere := c.DB(leader).WithCommit(skiff.CommitAll)
-		for _, timeout := range []time.Duration{300 * time.Millisecond, 90 * time.Millisecond} { // a transaction, a plain batch
+		for _, timeout := range []time.Duration{time.Second, 200 * time.Millisecond} { // a transaction, a plain batch
 			clustertest.MustPut(t, everywhere, "session/ada", "")
 			c.Cut(leader, follower)
 			for _, want := range []int64{1, 0} {
@@ -277,11 +277,36 @@ func TestRepeatedDeleteRangeWaitsForTheCommitLevel(t *testing.T) {
 	})
 }
 
-// Every transaction conflicts. A scan and a plain batch take up to eight round trips, or 160 ms.
+// Every transaction conflicts. Each first timeout suffices for a plain batch, but not for a conflict too.
 func TestDeleteRangeOfABusyRangeKeepsItsDeadline(t *testing.T) {
 	t.Parallel()
+	t.Run("distant client", func(t *testing.T) {
+		deleteBusyRange(t, time.Second, func(c *skifftest.Cluster, _ int) *skiff.DB {
+			for _, i := range c.Members() {
+				c.SetLink(skifftest.Client, i, skifftest.Link{Delay: 180 * time.Millisecond})
+			}
+			return c.Client()
+		})
+	})
+	slowDisks := func(c *skifftest.Cluster, leader int) *skiff.DB {
+		for _, i := range c.Members() {
+			c.SlowDisk(i, 30*time.Millisecond)
+		}
+		return c.DB(leader)
+	}
+	t.Run("slow disks", func(t *testing.T) { deleteBusyRange(t, 110*time.Millisecond, slowDisks) })
+	t.Run("background", func(t *testing.T) {
+		deleteBusyRange(t, 600*time.Millisecond, func(c *skifftest.Cluster, leader int) *skiff.DB { return slowDisks(c, leader).InBackground() })
+	})
+}
+
+// deleteBusyRange deletes a range that keeps changing, with growing timeouts.
+func deleteBusyRange(t *testing.T, firstTimeout time.Duration, prepare func(c *skifftest.Cluster, leader int) *skiff.DB) {
+	t.Helper()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, leader, _ := distantCluster(t)
+		db := prepare(c, leader)
+		clustertest.MustPut(t, db, "opens the session", "")
 		busy, stop := context.WithCancel(t.Context())
 		var writer sync.WaitGroup
 		defer writer.Wait()
@@ -291,9 +316,10 @@ func TestDeleteRangeOfABusyRangeKeepsItsDeadline(t *testing.T) {
 				_ = c.DB(leader).WithContext(busy).Put([]byte("job/busy"), nil, nil) // fails only at the end
 			}
 		})
-		for timeout := 190 * time.Millisecond; timeout < 5*time.Second; timeout += timeout / 4 {
+		for timeout := firstTimeout; timeout <= 8*firstTimeout; timeout *= 2 {
+			time.Sleep(2 * time.Second) // outlasts the pause after a background write
 			clustertest.MustPut(t, c.DB(leader), "job/old", "")
-			if _, err := deleteWithin(t, timeout, c.Client(), "job/"); err != nil {
+			if _, err := deleteWithin(t, timeout, db, "job/"); err != nil {
 				t.Fatalf("within %v: %v", timeout, err)
 			}
 			clustertest.WantAbsent(t, c.DB(leader), "job/old")
