@@ -84,7 +84,8 @@ func (c *linkedCluster) logConflict(ctx context.Context, key keyOrGroup, lost []
 // the latest ten of their key are evicted first.
 func Conflicts(ctx context.Context, db *skiff.DB, follow bool) iter.Seq2[Lost, error] {
 	return func(yield func(Lost, error) bool) {
-		meta, keys := db.Extension(extension), util.BytesPrefix([]byte(conflictPrefix))
+		meta := db.Extension(extension).WithConsistency(skiff.LinearizableReads) // reads must not lag behind the watch
+		keys := util.BytesPrefix([]byte(conflictPrefix))
 		for commit, err := range meta.Watch(ctx, keys, skiff.WithState()) {
 			if err != nil {
 				yield(Lost{}, wrap("list conflicts", err))
