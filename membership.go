@@ -89,8 +89,10 @@ func (n *Node) leave(ctx context.Context, c membership.Change) error {
 	if isSelf && errors.Is(n.life.Failure(), ErrNodeRemoved) {
 		return nil // the node learned of its removal before the reply arrived
 	}
+	// A call that came with an ID may be a copy of the one that removed this node's predecessor.
+	hasRejoined := isSelf && err == nil && c.Call != 0 && n.member.ConfirmMembership(ctx)
 	switch {
-	case isSelf && err == nil:
+	case isSelf && err == nil && !hasRejoined:
 		n.member.Expel(ErrNodeRemoved) // stops this node
 	case isSelf:
 		n.member.SetLeaving(false)

@@ -104,6 +104,17 @@ func (m *Member) expelIfDue(me wire.Identity, s Status) {
 	}
 }
 
+// ConfirmMembership reports whether the leader confirms that this process is a member. It is false
+// if no leader replies.
+func (m *Member) ConfirmMembership(ctx context.Context) bool {
+	leader := m.config.Raft.Leader()
+	if leader == m.config.Address {
+		return true // a leader hands over before it is removed
+	}
+	s, err := m.requestStatus(ctx, []Hello{{Leader: leader}}, m.Identity())
+	return err == nil && s.Member && !s.Replaced
+}
+
 // requestStatus requests this process's status from a node that statusSource picks from the
 // replies.
 func (m *Member) requestStatus(ctx context.Context, answers []Hello, me wire.Identity) (Status, error) {

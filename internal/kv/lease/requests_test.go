@@ -124,3 +124,18 @@ func TestRevokeWithLostReply(t *testing.T) {
 		leader.wantError(t, Request{Op: TimeToLive, ID: l.ID}, errs.ErrLeaseEnded)
 	})
 }
+
+func TestLateGrantDoesNotReviveALease(t *testing.T) {
+	bubble(t, func(t *testing.T, c *cluster) {
+		leader := c.lead()
+		defer leader.stop()
+		grant := Request{Op: Grant, ID: 1, TTL: time.Second, Name: keyspace.Users.Name([]byte("queue/"))}
+		leader.do(t, grant)
+		time.Sleep(2 * grant.TTL)
+		leader.wantError(t, grant, errs.ErrLeaseEnded)
+
+		grant.ID = 2 // its revocation overtakes it
+		leader.wantError(t, Request{Op: Revoke, ID: grant.ID}, errs.ErrLeaseEnded)
+		leader.wantError(t, grant, errs.ErrLeaseEnded)
+	})
+}

@@ -217,8 +217,8 @@ func (l *Leader) RequestJoin(ctx context.Context, leader string, p membership.Jo
 // Apply validates a membership change or leadership transfer, and makes it on this node, which must
 // be the leader.
 func (l *Leader) Apply(ctx context.Context, c membership.Change) error {
-	if c.Op == membership.OpTransfer && c.Address == l.config.Address && l.config.Raft.IsLeader() {
-		l.stay() // even if this leader is not ready yet
+	if c.Op == membership.OpTransfer && l.config.Raft.IsLeader() {
+		l.noteTransfer(c) // even if this leader is not ready yet
 	}
 	if _, err := l.Term(); err != nil {
 		return err

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,16 +27,29 @@ func (l *Leader) TransferIfLeader(ctx context.Context) {
 	}
 }
 
-// applyTransfer makes the transfer c. If c names the new leader, it then repeats the request there,
-// so that the new leader knows that it must stay; see stay.
+// applyTransfer makes the transfer c. It then repeats the request at the new leader; see
+// noteTransfer.
 func (l *Leader) applyTransfer(ctx context.Context, c membership.Change) error {
 	err := l.TransferTo(ctx, c.Address, c.From)
-	if err == nil && c.Address != "" && c.Address != l.config.Address {
+	successor := cmp.Or(c.Address, l.config.Raft.Leader())
+	if err == nil && successor != "" && successor != l.config.Address {
 		ctx, cancel := sched.WithTimeout(ctx, l.config.RPCTimeout)
 		defer cancel()
-		_ = l.send(ctx, c.Address, c) // the transfer has succeeded, whatever happens to this request
+		_ = l.send(ctx, successor, c) // the transfer has succeeded, whatever happens to this request
 	}
 	return err
+}
+
+// noteTransfer records that this node, the leader, is the result of the transfer c, if it is. A named
+// leader must stay, and no leader may pass the leadership on for a late copy of c.
+func (l *Leader) noteTransfer(c membership.Change) {
+	isNamed := c.Address == l.config.Address
+	if isNamed {
+		l.stay()
+	}
+	if isNamed || c.Address == "" && c.From != l.config.Address {
+		l.calls.Finish(c.Call, outcome{})
+	}
 }
 
 // TransferTo transfers leadership from this node to the voter target, or to any voter if target is

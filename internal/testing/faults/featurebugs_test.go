@@ -302,7 +302,7 @@ var featureBugs = []bug{
 	{
 		name: "copies of a process choose the same lease for their locks",
 		edits: []edit{{
-			file: "internal/kv/lease/requests.go",
+			file: "internal/base/dedup/dedup.go",
 			old:  "rand.Text(), time.Now().UnixNano())",
 			new:  "rand.Text())",
 		}},
@@ -388,6 +388,33 @@ var featureBugs = []bug{
 			new:  "version != 0",
 		}},
 		says: `keys are left, want the one`, of: "internal/kv/lease", test: "TestManyKeys", alone: true,
+	},
+	{
+		name: "a late copy of a call runs again",
+		edits: []edit{{
+			file: "internal/base/dedup/dedup.go",
+			old:  "\tt.newer[id] = result\n",
+			new:  "\tt.newer[0] = result\n",
+		}},
+		says: `after the calls: `, of: "internal/testing/clustertest/client", test: "TestLateCopyUndoesNothing", alone: true,
+	},
+	{
+		name: "a call is forgotten with its connection",
+		edits: []edit{{
+			file: "internal/node/replica/once.go",
+			old:  "context.WithoutCancel(ctx)",
+			new:  "ctx",
+		}},
+		says: `got the roles`, of: "internal/testing/clustertest/client", test: "TestRetryAfterClosedConnectionUndoesNothing", alone: true,
+	},
+	{
+		name: "a refused change is forgotten",
+		edits: []edit{{
+			file: "internal/node/admin/leader.go",
+			old:  "return outcome{err: err}, nil",
+			new:  "return outcome{}, err",
+		}},
+		says: `leads, want node`, of: "internal/testing/clustertest/client", test: "TestLateCopyOfARefusedChangeIsRefused", alone: true,
 	},
 	{
 		name: "the old manifest is removed before the new one is current",

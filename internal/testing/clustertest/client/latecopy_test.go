@@ -138,14 +138,10 @@ func (s adminScene) takeAndClose() error {
 	return held.Close(s.ctx)
 }
 
-// abandonTake gives up before the client fails over, so that its revocation overtakes its only grant.
-func (s adminScene) abandonTake() error {
-	ctx, cancel := context.WithTimeout(s.ctx, 1500*time.Millisecond)
-	defer cancel()
-	if _, err := lock.Take(ctx, s.db, "job", lock.Options{TTL: time.Hour}); !errors.Is(err, context.DeadlineExceeded) {
-		return errors.Join(errors.New("want a timeout"), err)
-	}
-	return nil
+func (s adminScene) transferToAny() error {
+	err := s.db.Cluster().TransferLeadership(s.ctx, "")
+	s.WaitLeader()
+	return err
 }
 
 // The client's packets to its node are delayed, so it sends its first call again through another
@@ -167,7 +163,7 @@ func TestLateCopyUndoesNothing(t *testing.T) {
 		"Weaken":             {adminScene.weaken, adminScene.cancelWeaken},
 		"TransferLeadership": {adminScene.transfer, adminScene.transferBack},
 		"Take":               {adminScene.takeAndClose},
-		"Take, abandoned":    {adminScene.abandonTake},
+		"Transfer to any":    {adminScene.transferToAny},
 	} {
 		t.Run(name, func(t *testing.T) {
 			eachAdminScene(t, func(s adminScene) {
@@ -243,5 +239,21 @@ func TestLateCopyOfARefusedChangeIsRefused(t *testing.T) {
 		if got := s.Leader(); got != s.leader {
 			s.t.Errorf("node %d leads, want node %d", got, s.leader)
 		}
+	})
+}
+
+// The reply to a Leave is lost. Its member joins again, and then receives the retry.
+func TestRetriedLeaveDoesNotStopTheRejoinedMember(t *testing.T) {
+	t.Parallel()
+	eachAdminScene(t, func(s adminScene) {
+		s.other = (s.leader + 2) % 4 // the client's second node
+		s.Cut(s.serving, skifftest.Client)
+		left := make(chan error, 1)
+		go func() { left <- s.leave() }()
+		<-s.Node(s.other).Done()
+		require.NoError(s.t, s.replaceDisk())
+		require.NoError(s.t, s.Node(s.leader).Join(s.ctx, s.Address(s.other)))
+		require.NoError(s.t, <-left)
+		require.NoError(s.t, s.Node(s.other).Err())
 	})
 }

@@ -1,0 +1,38 @@
+package test
+
+import (
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
+)
+
+// callWithIDs makes the calls that carry an ID since 0.15.0, through each node. Released nodes must
+// ignore the ID, or get the request in its old form. follower is a node of the released version.
+func (m *mixed) callWithIDs(follower int) {
+	m.t.Helper()
+	ctx := testmode.Context(m.t)
+	for _, i := range m.Members() {
+		admin := m.DB(i).Cluster()
+		prefix := []byte{'p', byte(i)}
+		require.NoError(m.t, admin.KeepPrevious(ctx, prefix))
+		for _, err := range m.DB(i).Watch(ctx, util.BytesPrefix(prefix), skiff.WithPrevious()) {
+			require.NoError(m.t, err)
+			break
+		}
+		require.NoError(m.t, admin.KeepPrevious(ctx))
+
+		// A node checks for TLS only after it has decoded the request.
+		if err := admin.RemoveRole(ctx, "app"); !errors.Is(err, skiff.ErrRejected) || !strings.Contains(err.Error(), "TLS") {
+			m.t.Errorf("RemoveRole through node %d: got %v, want a refusal for lack of TLS", i, err)
+		}
+		require.NoError(m.t, admin.Join(ctx, m.Address(follower)))
+		require.NoError(m.t, admin.Weaken(ctx, m.Address(follower), time.Minute))
+		require.NoError(m.t, admin.Weaken(ctx, m.Address(follower), 0))
+	}
+}
