@@ -234,12 +234,15 @@ func CanceledContext() context.Context {
 	return ctx
 }
 
-// RunOn runs a command line on a simulated network. It uses the Transport and Pin of network.
+// RunOn runs a command line on a simulated network. It uses the Transport, TLS and Pin of network.
 func RunOn(ctx context.Context, network skiff.DialOptions, stdin io.Reader, args ...string) Result {
 	var stdout, stderr strings.Builder
 	e := &cli.Env{Stdin: stdin, Stdout: &stdout, Stderr: &stderr, Getenv: func(string) string { return "" }}
 	e.Open = func(ctx context.Context, nodes []string, o skiff.DialOptions) (*skiff.DB, func(), error) {
 		o.Transport, o.Pin = network.Transport, o.Pin || network.Pin
+		if network.TLS != nil {
+			o.TLS = network.TLS
+		}
 		return cli.Dial(ctx, nodes, o)
 	}
 	code := root.Run(ctx, e, args)

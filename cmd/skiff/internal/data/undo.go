@@ -32,6 +32,13 @@ print the action for each key. Otherwise only the keys that stay are printed:
   leased    stays, because it has a TTL or a lease in BACKUP; see --revive
   owned     stays, because only its owner, such as a mirror, may write it
 
+A key that stays can split a transaction, such as a row and its index. A link
+carries the undo to its partner. The command warns of both, except with JSON
+output and --yes or --dry-run. See "Undo a mistake" in docs/backup.md.
+
+--since and --until take an age such as 15m, a local time such as 14:05 or
+'2027-01-01 14:05', or a time that the list or 'skiff backup --verify' prints.
+
 The undo is not atomic. Before the first write, it saves its plan with all
 values in a private file. After an interruption, the same command resumes from
 that file. It is removed at the end.`
@@ -68,7 +75,7 @@ func NewUndoCmd(e *cli.Env) *cobra.Command {
 	}
 	u, flags := &undo{e: e}, cmd.Flags()
 	flags.StringArrayVar(&u.Prefixes, "prefix", nil, "only keys with this `prefix`; may be repeated")
-	flags.Var(&u.filter.since, "since", "list only commits from this time on: an age such as 15m, or as in the list")
+	flags.Var(&u.filter.since, "since", "list only commits from this time on: an age such as 15m, or a time such as 14:05")
 	flags.Var(&u.filter.until, "until", "list only commits up to this time")
 	flags.IntVar(&u.filter.minKeys, "min-keys", 1, "list only commits with at least `n` changes")
 	flags.Uint64Var(&u.From, "from", 0, "first `version` to revert")
@@ -84,10 +91,11 @@ func NewUndoCmd(e *cli.Env) *cobra.Command {
 			return err
 		}
 		return c.Session(cmd.Context(), func(db *skiff.DB) error {
-			if u.db = db; u.From == 0 {
-				return u.list(cmd.Context())
+			u.db = db
+			if u.From == 0 {
+				return printable(u.list(cmd.Context()))
 			}
-			return u.revert(cmd.Context())
+			return printable(u.revert(cmd.Context()))
 		})
 	})
 	return cmd
@@ -145,8 +153,7 @@ func (u *undo) revert(ctx context.Context) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		p, err = u.startPlan(ctx, now)
 	} else if err == nil {
-		u.notef("resuming the plan in %s\n", u.planPath)
-		err = u.review(ctx, p)
+		err = u.resumePlan(ctx, p)
 	}
 	if err != nil {
 		return err
@@ -155,7 +162,8 @@ func (u *undo) revert(ctx context.Context) error {
 		if err := u.apply(ctx, p); err != nil {
 			return fmt.Errorf("%w\nthe undo is incomplete; whatever became of that write, the same command resumes it from %s", err, u.planPath)
 		}
-		if err := os.Remove(u.planPath); err != nil {
+		// A concurrent run of the same undo may have removed the file.
+		if err := os.Remove(u.planPath); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
@@ -163,25 +171,38 @@ func (u *undo) revert(ctx context.Context) error {
 		u.notef("there is nothing to undo; check --from, --to and --prefix against 'skiff undo BACKUP'\n")
 	} else if !u.dryRun {
 		u.notef("the undo is complete: %s\n", p.summary())
+		u.warnOfNewerKeys(p) // there may be more than before the question
 	}
 	return u.printKeys(p)
 }
 
-// review brings a plan up to date, describes it, and asks for confirmation.
-func (u *undo) review(ctx context.Context, p *undoPlan) error {
-	later := u.openHistory(ctx, p.Version)
-	defer later.close()
-	if err := u.catchUp(ctx, p, later); err != nil {
+// resumePlan checks a saved plan, and has it confirmed.
+func (u *undo) resumePlan(ctx context.Context, p *undoPlan) error {
+	err := u.checkRollback(ctx, p.Backup)
+	if errors.Is(err, errWrongBackup) {
+		return fmt.Errorf("the plan in %s: %w\nnothing was written. Remove that file, and use another backup", u.planPath, err)
+	}
+	if err != nil {
 		return err
 	}
-	if err := u.compareNewer(ctx, p.Keys); err != nil {
+	u.notef("resuming the plan in %s\n", u.planPath)
+	return u.review(ctx, p)
+}
+
+// review brings a plan up to date, describes it, and asks for confirmation.
+func (u *undo) review(ctx context.Context, p *undoPlan) error {
+	if err := u.refresh(ctx, p); err != nil {
 		return err
 	}
 	u.notef("versions %d to %d changed %s\n", u.From, u.To, p.summary())
+	u.noteBackupTime(p.Backup)
 	if !slices.ContainsFunc(p.Keys, (*undoKey).needsWrite) {
 		return nil
 	}
 	u.notef("Restored keys have no TTL, even if they got one after the backup: the history does not show TTLs.\n")
+	u.warnOfNewerKeys(p)
+	u.warnOfOmittedKeys(p)
+	u.warnOfLinks(ctx)
 	if u.dryRun || u.yes {
 		return nil
 	}
@@ -191,6 +212,6 @@ func (u *undo) review(ctx context.Context, p *undoPlan) error {
 // notef prints to standard error, unless a script expects only JSON there.
 func (u *undo) notef(format string, args ...any) {
 	if asks := !u.yes && !u.dryRun; asks || u.format == "table" {
-		fmt.Fprintf(u.e.Stderr, format, args...)
+		fmt.Fprint(u.e.Stderr, escapeControls(fmt.Sprintf(format, args...)))
 	}
 }

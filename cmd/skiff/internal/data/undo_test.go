@@ -50,7 +50,7 @@ func withUndoSite(t *testing.T, test func(s *undoSite)) {
 
 func (s *undoSite) run(ctx context.Context, stdin io.Reader, command, flags string) clitest.Result {
 	args := []string{command, s.backup, "--node", s.Address(0) + "," + s.Address(1) + "," + s.Address(2)}
-	return clitest.RunOn(ctx, skiff.DialOptions{Transport: s.Transport("cli")}, stdin, append(args, strings.Fields(flags)...)...)
+	return clitest.RunOn(ctx, skiff.DialOptions{Transport: s.Transport("cli"), TLS: s.TLS("cli")}, stdin, append(args, strings.Fields(flags)...)...)
 }
 
 // want runs a command on the backup file, and checks its exit code and a part of its standard error.

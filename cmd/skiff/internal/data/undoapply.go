@@ -21,6 +21,9 @@ import (
 // apply makes the writes of a saved plan, in batches.
 func (u *undo) apply(ctx context.Context, p *undoPlan) (err error) {
 	file, err := os.OpenFile(u.planPath, os.O_RDWR, 0)
+	if errors.Is(err, os.ErrNotExist) {
+		return u.checkFinished(ctx, p)
+	}
 	if err != nil {
 		return err
 	}
@@ -47,6 +50,28 @@ func (u *undo) apply(ctx context.Context, p *undoPlan) (err error) {
 			return err
 		}
 		bar.Show(int64(len(p.Keys)-len(rest)), int64(len(p.Keys)))
+	}
+	return u.compareNewer(ctx, p.Keys)
+}
+
+// checkFinished fails if a plan whose file is gone still needs a write. It needs none if a
+// concurrent run of the same undo has removed the file.
+func (u *undo) checkFinished(ctx context.Context, p *undoPlan) error {
+	if err := u.refresh(ctx, p); err != nil {
+		return err
+	}
+	if slices.ContainsFunc(p.Keys, (*undoKey).needsWrite) {
+		return errors.New("the plan's file was removed")
+	}
+	return nil
+}
+
+// refresh updates the actions of a plan for the writes since p.Version.
+func (u *undo) refresh(ctx context.Context, p *undoPlan) error {
+	h := u.openHistory(ctx, p.Version)
+	defer h.close()
+	if err := u.catchUp(ctx, p, h); err != nil {
+		return err
 	}
 	return u.compareNewer(ctx, p.Keys)
 }

@@ -74,9 +74,9 @@ func loadUndoPlan(path string, scope undoScope) (*undoPlan, error) {
 	if p.Scope.Cluster != scope.Cluster {
 		return nil, cli.Usagef("%s has an unfinished undo for another cluster, %s; check --node", path, p.Scope.Cluster)
 	}
-	if s := p.Scope; !reflect.DeepEqual(s, scope) {
-		return nil, cli.Usagef("%s has an unfinished undo with --from %d --to %d --revive=%t and the prefixes %q; "+
-			"repeat that command, remove the file, or name another with --plan", path, s.From, s.To, s.Revive, s.Prefixes)
+	if !reflect.DeepEqual(p.Scope, scope) {
+		return nil, cli.Usagef("%s has an unfinished undo with %s; "+
+			"repeat that command, remove the file, or name another with --plan", path, p.Scope.flags())
 	}
 	return p, nil
 }

@@ -15,9 +15,9 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/backup"
 )
 
-// withBackup opens the backup, and calls read if it belongs to this cluster. It adds to an error
-// what still works.
-func (u *undo) withBackup(read func(*backup.Reader) error) error {
+// withBackup opens the backup, and calls read if it belongs to this cluster's history. It adds to
+// an error what still works.
+func (u *undo) withBackup(ctx context.Context, read func(*backup.Reader) error) error {
 	file, err := os.Open(u.backupPath)
 	if err != nil {
 		return err
@@ -30,6 +30,9 @@ func (u *undo) withBackup(read func(*backup.Reader) error) error {
 	}
 	if err == nil && base.Manifest.ClusterID != u.Cluster {
 		err = fmt.Errorf("%w: it is a backup of another cluster, %s", errWrongBackup, base.Manifest.ClusterID)
+	}
+	if err == nil {
+		err = u.checkRollback(ctx, base.Manifest)
 	}
 	if err == nil {
 		err = read(base)
@@ -46,6 +49,47 @@ func (u *undo) withBackup(read func(*backup.Reader) error) error {
 }
 
 var errWrongBackup = errors.New("wrong backup")
+
+// checkRollback fails if a backup is from a history that a rollback of the cluster's disks has
+// abandoned. m.Time is the highest timestamp up to the backup's version. If the cluster has a
+// higher one up to there, it has issued those versions a second time.
+func (u *undo) checkRollback(ctx context.Context, m backup.Manifest) error {
+	if m.Time == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, u.timeout)
+	defer cancel()
+	written, err := u.db.TimeOf(ctx, m.Index)
+	if errors.Is(err, skiff.ErrNotFound) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	// TimeOf is too early by up to a thirtieth of the age: two minutes for a backup of an hour ago.
+	// Commits have exact times, but may have left the history.
+	if limit := time.UnixMicro(m.Time); written.After(limit) || u.lastCommitTime(ctx, m.Index).After(limit) {
+		return fmt.Errorf("%w: the cluster's disks were rolled back to before this backup, so its version %d has other data", errWrongBackup, m.Index)
+	}
+	return nil
+}
+
+// lastCommitTime returns the time of the last commit up to a version. It is zero if the caller can
+// read none there. That is no error, since an undo needs only the history after its backup.
+func (u *undo) lastCommitTime(ctx context.Context, version uint64) (last time.Time) {
+	const lookBack = 64 // log entries; those of elections, sessions and leases change no key
+	after := version - min(version, lookBack)
+	record := func(c skiff.Commit) error {
+		last = c.Time
+		return nil
+	}
+	allKeys := *u
+	allKeys.Prefixes = nil
+	if err := allKeys.eachCommit(ctx, after, version, record); errors.Is(err, skiff.ErrDenied) {
+		_ = u.eachCommit(ctx, after, version, record)
+	}
+	return last
+}
 
 // history reads the commits under the prefixes of an undo, in order.
 type history struct {

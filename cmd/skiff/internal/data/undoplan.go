@@ -32,8 +32,14 @@ const (
 // undoPlan lists the keys that the mistake has changed. Their earlier values are in the plan's file.
 type undoPlan struct {
 	Scope   undoScope
-	Version uint64     // the actions reflect all writes up to this version
-	Keys    []*undoKey // sorted
+	Backup  backup.Manifest // zero in a plan from before version 0.15
+	Version uint64          // the actions reflect all writes up to this version
+	Keys    []*undoKey      // sorted
+}
+
+// has reports whether any key has one of the actions.
+func (p *undoPlan) has(actions ...undoAction) bool {
+	return slices.ContainsFunc(p.Keys, func(k *undoKey) bool { return slices.Contains(actions, k.Action) })
 }
 
 type undoKey struct {
@@ -68,7 +74,7 @@ func (u *undo) startPlan(ctx context.Context, now uint64) (p *undoPlan, err erro
 	write := func(w io.Writer) error {
 		bar := cli.NewProgress(u.e.Stderr, -1)
 		planner := &undoPlanner{undo: u, file: newPlanWriter(w), bar: bar, keys: map[string]*plannedKey{}}
-		err := u.withBackup(func(base *backup.Reader) (err error) { p, err = planner.plan(ctx, base, now); return err })
+		err := u.withBackup(ctx, func(base *backup.Reader) (err error) { p, err = planner.plan(ctx, base, now); return err })
 		if bar.Done(); err == nil {
 			err = planner.file.finish(p)
 		}
@@ -129,7 +135,7 @@ func (p *undoPlanner) plan(ctx context.Context, base *backup.Reader, now uint64)
 	if err != nil {
 		return nil, err
 	}
-	plan := &undoPlan{Scope: p.undoScope, Version: now}
+	plan := &undoPlan{Scope: p.undoScope, Backup: base.Manifest, Version: now}
 	for _, key := range slices.Sorted(maps.Keys(p.keys)) {
 		k := p.keys[key]
 		k.Action = p.actionFor(k, owned)

@@ -11,7 +11,6 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/addon/records"
-	"github.com/skiffdb/skiff/internal/base/duration"
 	"github.com/skiffdb/skiff/internal/kv/backup"
 )
 
@@ -24,21 +23,6 @@ type commitFilter struct {
 func (f commitFilter) matches(c skiff.Commit) bool {
 	listed := c.Time.Truncate(time.Second) // so that --until includes the time that the list shows
 	return len(c.Changes) >= f.minKeys && !c.Time.Before(f.since.at) && (f.until.at.IsZero() || !listed.After(f.until.at))
-}
-
-// timeFlag is a flag with a time in RFC 3339, or an age.
-type timeFlag struct{ at time.Time }
-
-func (*timeFlag) String() string { return "" }
-func (*timeFlag) Type() string   { return "time" }
-
-func (f *timeFlag) Set(text string) error {
-	if age, err := duration.Parse(text); err == nil {
-		f.at = time.Now().Add(-age.Abs())
-	} else if f.at, err = time.Parse(time.RFC3339, text); err != nil {
-		return fmt.Errorf("want an age such as 15m, or a time such as %s", time.Now().Format(time.RFC3339))
-	}
-	return nil
 }
 
 // list prints the commits since the backup.
@@ -65,13 +49,36 @@ func (u *undo) list(ctx context.Context) error {
 		return out.print(fmt.Sprintf(columns, width, c.Version, c.Time.Format(time.RFC3339), puts, deletes, fmt.Sprintf("%.100q", key)),
 			fmt.Sprintf(`"version":%d,"time":%q,"puts":%d,"deletes":%d`, c.Version, c.Time.UTC().Format(time.RFC3339Nano), puts, deletes), key)
 	}
-	if err := u.withBackup(func(b *backup.Reader) error { return u.eachCommit(ctx, b.Manifest.Index, now, printCommit) }); err != nil {
+	var made time.Time
+	err = u.withBackup(ctx, func(b *backup.Reader) error {
+		made = time.UnixMicro(b.Manifest.Made)
+		return u.eachCommit(ctx, b.Manifest.Index, now, printCommit)
+	})
+	if err != nil {
 		return errors.Join(err, out.Flush())
 	}
-	if out.rows == 0 && u.format == "table" {
-		fmt.Fprintln(u.e.Stderr, "no matching commit since the backup; if the mistake is older, use an older backup")
+	if err := out.close(); err != nil {
+		return err
 	}
-	return out.close()
+	if u.format == "table" {
+		u.explainList(out.rows, made)
+	}
+	return nil
+}
+
+// explainList says why the list may lack the mistake.
+func (u *undo) explainList(rows int, backupTime time.Time) {
+	since, until := u.filter.since.at, u.filter.until.at
+	switch {
+	case rows > 0:
+	case !until.IsZero() && until.Before(since): // at 14:07, --until 14:10 means yesterday
+		u.notef("no matching commit: --until %s is before --since %s\n", until.Format(time.RFC3339), since.Format(time.RFC3339))
+	default:
+		u.notef("no matching commit since the backup; if the mistake is older, use an older backup\n")
+	}
+	if since.Before(backupTime) {
+		u.notef("The list begins only at the backup, %s. %s\n", backupTime.Format(time.RFC3339), olderBackupAdvice)
+	}
 }
 
 // printKeys prints the action for each key. After an undo, a table has only the keys that stay.
@@ -125,6 +132,7 @@ func (s *rowStream) print(line, fields string, key []byte) error {
 	if s.format != "table" {
 		line = string(records.AppendField([]byte("{"+fields+","), "key", key)) + "}"
 	}
+	line = escapeControls(line)
 	switch s.rows++; {
 	case s.format == "json" && s.rows == 1:
 		line = "[\n" + line

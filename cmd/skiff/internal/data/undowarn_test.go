@@ -1,0 +1,215 @@
+package data_test
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/link"
+	"github.com/skiffdb/skiff/skifftest"
+)
+
+// wantWarning checks that an undo prints a text before it asks, and also with --yes.
+func (s *undoSite) wantWarning(text, flags string, args ...any) {
+	s.t.Helper()
+	s.want(1, text, "undo", flags, args...)
+	r := s.run(s.t.Context(), nil, "undo", fmt.Sprintf(flags+" --dry-run -o json", args...))
+	if r.Code != 0 || r.Stderr != "" {
+		s.t.Errorf("with JSON: got %+v, want no text on standard error", r)
+	}
+	s.want(0, text, "undo", flags+" --yes", args...)
+}
+
+// leavePlan interrupts an undo after it has saved its plan, and before its first write.
+func (s *undoSite) leavePlan(flags string) {
+	s.t.Helper()
+	ctx, interrupt := context.WithCancel(s.t.Context())
+	defer interrupt()
+	partition := func() {
+		s.Partition([]int{0}, []int{1}, []int{2})
+		time.AfterFunc(time.Second, interrupt)
+	}
+	if r := s.run(ctx, slowAnswer(partition), "undo", flags); !strings.Contains(r.Stderr, "the same command resumes") {
+		s.t.Fatalf("got %+v, want an interrupted undo", r)
+	}
+	s.Heal()
+	s.WaitReady()
+}
+
+// whileStopped kills each node and calls fn for it, and then restarts all.
+func (s *undoSite) whileStopped(fn func(node int)) {
+	for i := range 3 {
+		s.Kill(i)
+		fn(i)
+	}
+	for i := range 3 {
+		require.NoError(s.t, s.RestartWith(i, func(o *skiff.Options) { o.Join = nil }))
+	}
+	s.WaitReady()
+	s.db = s.Client()
+}
+
+func TestUndoRefusesAnAbandonedHistory(t *testing.T) {
+	withUndoSite(t, func(s *undoSite) {
+		s.write("k=old")
+		s.whileStopped(s.CopyDisk)
+		for range 10 {
+			s.write("k=abandoned")
+		}
+		s.want(0, "", "backup", "")
+		interrupted := fmt.Sprintf("--plan %s-plan --from %d", s.backup, s.write("k"))
+		s.leavePlan(interrupted)
+		s.whileStopped(s.PutBackDisk)
+		for range 20 {
+			s.write("filler")
+		}
+		mistake := s.write("k")
+		s.truncateLogs() // only TimeOf can tell
+		s.want(1, "rolled back", "undo", "--prefix k")
+		s.want(1, "rolled back", "undo", "--prefix k --yes --from %d", mistake)
+		s.want(1, "rolled back", "undo", "--yes %s", interrupted)
+		s.wantPairs()
+	})
+}
+
+// The backup's last write is moved back within its second, where TimeOf has no further sample.
+func TestUndoDetectsARollbackThatTimeOfMisses(t *testing.T) {
+	withUndoSite(t, func(s *undoSite) {
+		time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(5100 * time.Millisecond)))
+		s.write("filler")
+		time.Sleep(200 * time.Millisecond)
+		abandoned := fmt.Sprintf(`"time":%d`, time.Now().UnixMicro())
+		time.Sleep(200 * time.Millisecond)
+		s.write("filler")
+		s.want(0, "", "backup", "")
+		s.want(0, "", "undo", "--prefix k")
+		content, err := os.ReadFile(s.backup)
+		require.NoError(s.t, err)
+		clitest.Write(s.t, s.backup, regexp.MustCompile(`"time":\d+`).ReplaceAllString(string(content), abandoned))
+		s.want(1, "rolled back", "undo", "--prefix k")
+	})
+}
+
+func TestUndoNamesTheBackupTime(t *testing.T) {
+	withUndoSite(t, func(s *undoSite) {
+		s.write("a=x")
+		time.Sleep(time.Minute)
+		s.want(0, "", "backup", "")
+		made := time.Now().Format("2006-01-02T15:04:")
+		time.Sleep(time.Minute)
+		flags := fmt.Sprint("--from ", s.write("b=x"))
+		s.want(0, "begins only at the backup, "+made, "undo", "--since 15m")
+		s.want(0, "is before --since", "undo", "--since 1s --until 1m")
+		for _, quiet := range []string{"--since 30s", "--since 15m -o json"} {
+			if r := s.run(s.t.Context(), nil, "undo", quiet); r.Stderr != "" {
+				s.t.Errorf("%s: got %q, want no note", quiet, r.Stderr)
+			}
+		}
+		s.want(1, "made at "+made, "undo", "%s", flags)
+		s.leavePlan(flags)
+		s.wantWarning("made at "+made, "%s", flags)
+	})
+}
+
+func TestUndoWarnsOfSplitTransactions(t *testing.T) {
+	withUndoSite(t, func(s *undoSite) {
+		s.write("row=ada", "by/ada=")
+		s.want(0, "", "backup", "")
+		mistake := s.write("row=bob", "by/ada", "by/bob=")
+		s.want(1, "add their --prefix", "undo", "--prefix row --from %d", mistake)
+		s.write("row=bob,crank")
+		s.wantWarning("split a transaction", "--from %d", mistake)
+
+		s.want(0, "complete", "undo", "--yes --from %d --to %d", mistake, s.write("filler")) // as advised
+		s.wantPairs("by/ada=", "row=ada")
+
+		flags := fmt.Sprint("--from ", s.write("row", "by/ada"))
+		r := s.run(s.t.Context(), slowAnswer(func() { s.write("row=eve") }), "undo", flags)
+		before, after, _ := strings.Cut(r.Stderr, "to continue")
+		if strings.Contains(before, "warning") || !strings.Contains(after, "split a transaction") {
+			s.t.Errorf("got %q, want a warning only after the question", r.Stderr)
+		}
+
+		clustertest.MustPut(s.t, s.db.WithTTL(time.Hour), "session", "1")
+		s.want(0, "", "backup", "")
+		s.wantWarning("leased keys stay", "--from %d", s.write("row", "session"))
+	})
+}
+
+func TestUndoWarnsOfALink(t *testing.T) {
+	withUndoSite(t, func(s *undoSite) {
+		require.NoError(s.t, link.Sync(s.t.Context(), skifftest.New(s.t, 1).DB(0), s.db, link.Options{}))
+		s.want(0, "", "backup", "")
+		s.wantWarning("has or had a link", "--from %d", s.write("k=x"))
+	})
+}
+
+func TestUndoWarnsANonAdminOfLinks(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := skifftest.New(t, 3, skifftest.WithTLS())
+		s := &undoSite{Cluster: c, t: t, db: c.DB(0), backup: t.TempDir() + "/cluster.skiff"}
+		s.want(0, "", "backup", "")
+		own := [][]byte{[]byte("k")}
+		require.NoError(t, s.db.Cluster().Grant(t.Context(), "cli", skiff.Rights{Read: own, Write: own}))
+		require.NoError(t, s.db.Cluster().Grant(t.Context(), "root", skiff.Rights{Administer: true}))
+		s.wantWarning("ask an admin whether this cluster has a link", "--prefix k --from %d", s.write("k=x"))
+		s.wantPairs()
+	})
+}
+
+func TestSameUndoTwiceAtOnce(t *testing.T) {
+	withUndoSite(t, func(s *undoSite) {
+		s.write("k=1")
+		s.want(0, "", "backup", "")
+		s.SetLinks(skifftest.Link{Delay: 10 * time.Millisecond})
+		results := make(chan clitest.Result, 4)
+		flags := fmt.Sprint("--from ", s.write("k"))
+		run := func() { results <- s.run(s.t.Context(), nil, "undo", flags+" --yes") }
+		s.leavePlan(flags)
+		go run()
+		go run()
+		all := []clitest.Result{<-results, <-results}
+
+		flags = fmt.Sprint("--from ", s.write("k"))
+		s.leavePlan(flags)
+		all = append(all, s.run(s.t.Context(), slowAnswer(run), "undo", flags), <-results)
+		for i, r := range all {
+			if r.Code != 0 {
+				s.t.Errorf("run %d: got %+v, want success", i, r)
+			}
+		}
+		s.wantPairs("k=1")
+		s.wantNoPlan()
+	})
+}
+
+func TestUndoPrintsStoredTextSafely(t *testing.T) {
+	withUndoSite(t, func(s *undoSite) {
+		s.want(0, "", "backup", "")
+		mistake := s.write("$(a)'\x1b\u009b=x", "user/1=x")
+		for _, format := range []string{"table", "json"} {
+			if got := s.want(0, "", "undo", "-o %s", format); !strings.Contains(got, `1b\u009b`) {
+				s.t.Errorf("got %q, want an escaped key", got)
+			}
+		}
+		for prefix, want := range map[string]string{"$(a)'": "--hex-keys --prefix=2428612927", "user/": "--prefix=user/"} {
+			s.leavePlan(fmt.Sprintf("--prefix %s --from %d", prefix, mistake))
+			s.want(2, want+";", "undo", "--from %d", mistake)
+			s.want(0, "resuming", "undo", "--yes --from %d %s", mistake, want)
+		}
+		content, err := os.ReadFile(s.backup)
+		require.NoError(s.t, err)
+		clitest.Write(s.t, s.backup, strings.Replace(string(content), `"cluster_id":"`, `"cluster_id":"\u001b[2J`, 1))
+		s.want(1, `another cluster, \u001b[2J`, "undo", "")
+	})
+}
