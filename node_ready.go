@@ -326,7 +326,7 @@ func (n *Node) catchUpProgress() string {
 	// First is the applied index when the catch-up began, and Last is its target.
 	done := behind.Applied - behind.First
 	total := behind.Last - behind.First
-	return fmt.Sprintf("it has applied %d of %d log entries%s", done, total, n.readiness.eta.remaining(int64(done), int64(total)))
+	return "it " + behind.Progress() + n.readiness.eta.remaining(int64(done), int64(total))
 }
 
 // etaEstimator estimates the remaining time of a task from its average rate so far. The zero value

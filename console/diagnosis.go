@@ -244,7 +244,8 @@ func (s *situation) diagnosePartition() diagnosis {
 	leader := s.leader().shortName()
 	if m := s.first(func(m *member) bool { return m.partitioned && m.Self }); m != nil {
 		return diagnosis{signWarn, fmt.Sprintf("%s is the leader, but nothing arrives here: can the others connect to %s?", leader, hostPort(m.Address)),
-			"Outgoing connections work. Check this node's firewall, port mapping and listen address. " + s.toleranceText(), noCommand}
+			"Outgoing connections work. If this node's IP address is new, wait for DNS. " +
+				"Otherwise check its firewall, port mapping and listen address. " + s.toleranceText(), noCommand}
 	}
 	if m := s.first(func(m *member) bool { return m.partitioned }); m != nil {
 		d := diagnosis{signWarn, fmt.Sprintf("Partition: %s is running, but the leader, %s, cannot reach it.", m.shortName(), leader),

@@ -198,7 +198,8 @@ var examples = []struct {
 		return three().with(func(s *situation) { s.members[0].partitioned = true })
 	}, diagnosis{
 		signWarn, "db-2 is the leader, but nothing arrives here: can the others connect to db-1.example:9490?",
-		"Outgoing connections work. Check this node's firewall, port mapping and listen address. " + survivesNone, "",
+		"Outgoing connections work. If this node's IP address is new, wait for DNS. " +
+			"Otherwise check its firewall, port mapping and listen address. " + survivesNone, "",
 	}},
 	{"no connection to the leader", func() *situation {
 		return three().kill(1, 1).with(func(s *situation) { s.self.Leader = s.members[1].Address; s.findPartitions() })

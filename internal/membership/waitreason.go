@@ -177,8 +177,8 @@ func (s waitState) describeNodes(prefix string, nodes []string, noun string) err
 		}
 	}
 	if leader := s.unheardLeader(); leader != "" {
-		return fmt.Errorf("%s is the leader, but nothing arrives here: can the others connect to %s?",
-			address.Short(leader), address.Short(s.Self.Address))
+		return fmt.Errorf("%s is the leader, but nothing arrives here: can the others connect to %s?%s",
+			address.Short(leader), address.Short(s.Self.Address), staleDNSHint(s.Self.Address))
 	}
 	switch {
 	case len(missing) == 0 && s.Recent:
@@ -187,6 +187,15 @@ func (s waitState) describeNodes(prefix string, nodes []string, noun string) err
 		return fmt.Errorf("%s %d %s: there is no leader yet", prefix, len(nodes), noun)
 	}
 	return fmt.Errorf("%s %d of %d %s: %s", prefix, len(missing), len(nodes), noun, strings.Join(missing, ", "))
+}
+
+// staleDNSHint returns an error suffix for a node that the others cannot reach, or "" if they do not
+// find it through DNS.
+func staleDNSHint(self string) string {
+	if !strings.HasPrefix(self, "/dns") {
+		return ""
+	}
+	return " If its IP address is new, as in a replaced pod, wait until their DNS caches expire; otherwise open its port"
 }
 
 // unheardLeader returns a peer that claims to lead a cluster that includes this node, although this

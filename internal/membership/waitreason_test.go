@@ -183,3 +183,20 @@ func TestOneCluster(t *testing.T) {
 		}
 	}
 }
+
+func TestUnreachableNodeWithAHostNameSuspectsDNS(t *testing.T) {
+	const leader = "/dns/skiff-0.skiff/tcp/9490"
+	for self, want := range map[string]bool{"/dns/skiff-1.skiff/tcp/9490": true, "/ip4/10.0.0.2/tcp/9490": false} {
+		members := []string{leader, self}
+		got := waitingFor(waitState{
+			Self:     Hello{Address: self, Voters: members},
+			Answers:  []Hello{{Address: leader, Leader: leader, Members: members}},
+			Admitted: true,
+			Recent:   true,
+			Failure:  func(string) error { return nil },
+		}).Error()
+		if !strings.Contains(got, "nothing arrives here") || strings.Contains(got, "DNS") != want {
+			t.Errorf("got %q, want a hint about DNS: %t", got, want)
+		}
+	}
+}

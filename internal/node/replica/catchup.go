@@ -17,7 +17,19 @@ type Behind struct {
 }
 
 func (b *Behind) Error() string {
-	return fmt.Sprintf("has applied %d of %d log entries of the leader, %s", b.Applied-b.First, b.Last-b.First, address.Short(b.Leader))
+	return fmt.Sprintf("%s of the leader, %s", b.Progress(), address.Short(b.Leader))
+}
+
+// Progress says how far the node is, as in "has applied 3 of 10 log entries". A node that started
+// empty does not know the total, because a restored cluster's log begins at an index above 10^15.
+func (b *Behind) Progress() string {
+	switch {
+	case b.Applied == 0:
+		return "has not yet applied any log entries"
+	case b.First == 0:
+		return fmt.Sprintf("has yet to apply %d log entries", b.Last-min(b.Applied, b.Last))
+	}
+	return fmt.Sprintf("has applied %d of %d log entries", b.Applied-b.First, b.Last-b.First)
 }
 
 // catchUp caches the log index that this node must apply to be caught up with its leader. The zero

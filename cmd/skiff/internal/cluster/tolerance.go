@@ -56,8 +56,8 @@ func availableVoters(peers []skiff.MemberStatus) (up, all int) {
 		}
 		all++
 		// Stats is nil if the member did not respond. A waiting member has yet to join or be
-		// readmitted.
-		if p.Stats != nil && p.Role != skiff.StateWaiting {
+		// readmitted. So has an initial member with an empty log, although its role is follower.
+		if p.Stats != nil && p.Role != skiff.StateWaiting && p.Stats.LastIndex > 0 {
 			up++
 		}
 	}

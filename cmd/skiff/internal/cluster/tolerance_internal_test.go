@@ -13,13 +13,13 @@ func TestFaultTolerance(t *testing.T) {
 	t.Parallel()
 	type peers = []skiff.MemberStatus
 	leader := func(term uint64, reached int) skiff.MemberStatus {
-		return skiff.MemberStatus{Voter: true, Role: skiff.StateLeader, Stats: &skiff.Stats{Term: term, ReachedVoters: reached}}
+		return skiff.MemberStatus{Voter: true, Role: skiff.StateLeader, Stats: &skiff.Stats{LastIndex: 1, Term: term, ReachedVoters: reached}}
 	}
-	up := skiff.MemberStatus{Voter: true, Role: skiff.StateFollower, Stats: &skiff.Stats{}}
-	wiped := skiff.MemberStatus{Voter: true, Role: skiff.StateWaiting, Stats: &skiff.Stats{}}
+	up := skiff.MemberStatus{Voter: true, Role: skiff.StateFollower, Stats: &skiff.Stats{LastIndex: 1}}
+	rolledBack := skiff.MemberStatus{Voter: true, Role: skiff.StateWaiting, Stats: &skiff.Stats{LastIndex: 1}}
 	replica := skiff.MemberStatus{Role: skiff.StateFollower, Stats: &skiff.Stats{}}
 	down := skiff.MemberStatus{Voter: true}
-	full := skiff.MemberStatus{Voter: true, Role: skiff.StateFollower, Stats: &skiff.Stats{DiskFree: 1, DiskReserve: 2}}
+	full := skiff.MemberStatus{Voter: true, Role: skiff.StateFollower, Stats: &skiff.Stats{LastIndex: 1, DiskFree: 1, DiskReserve: 2}}
 	const none = "warning: the cluster cannot survive another failure "
 	for _, test := range []struct {
 		name  string
@@ -38,7 +38,7 @@ func TestFaultTolerance(t *testing.T) {
 		{"no leader", peers{up, up, up}, "warning: no leader (voters available: 3 of 3); if that lasts, the logs of the nodes say why"},
 		{"one full disk", peers{leader(1, 3), up, full}, "warning: the cluster cannot survive another failure (voters available: 3 of 3, 1 with a full disk)"},
 		{"one full, one down", peers{leader(1, 2), down, full}, "warning: the cluster is read-only, because too many disks are full (voters available: 2 of 3)"},
-		{"no quorum", peers{up, wiped, down, replica}, "warning: no quorum (voters available: 1 of 3, 2 needed)"},
+		{"no quorum", peers{up, rolledBack, down, replica}, "warning: no quorum (voters available: 1 of 3, 2 needed)"},
 	} {
 		if got := faultTolerance(test.peers); got != test.want {
 			t.Errorf("%s: got %q, want %q", test.name, got, test.want)
