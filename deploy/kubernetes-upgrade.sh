@@ -59,8 +59,9 @@ END
 # check_members asks the cluster itself, and sets voters. The Ready condition is not enough: it
 # lags by up to three probes, and a member keeps its vote when its pod is gone.
 check_members() {
-  if ! peers=$(kubectl "$@" exec "$via" -- skiff peers -o table 2>&1); then
-    reason="the member list from $via: $(echo "$peers" | head -n 1)"
+  # kubectl can deliver standard error in the middle of a row, which would hide that member.
+  if ! peers=$(kubectl "$@" exec "$via" -- skiff peers -o table 2>/dev/null); then
+    reason="the member list from $via: $(kubectl "$@" exec "$via" -- skiff peers -o table 2>&1 | head -n 1)"
     return
   fi
   # Read replicas outside the StatefulSet do not matter for the quorum.

@@ -60,8 +60,15 @@ func (k *kubernetes) answer(t *testing.T, call string) (output string, ok bool) 
 
 // upgrade runs the script, and returns its output and whether it has succeeded. Its kubectl and
 // sleep send their arguments to the test on descriptor 3, and read their results from descriptor 4.
+// At STDERR in a result, they write to standard error: "kubectl exec" interleaves the two streams.
 func (k *kubernetes) upgrade(t *testing.T) (output string, ok bool) {
-	const relay = "#!/bin/sh\nprintf '%s\\n' \"${0##*/} $*\" >&3\nread -r code out <&4\nprintf %b \"$out\"\nexit \"$code\"\n"
+	const relay = `#!/bin/sh
+printf '%s\n' "${0##*/} $*" >&3
+read -r code out <&4
+printf %b "${out%%STDERR*}"
+case $out in *STDERR*) echo warning >&2; printf %b "${out#*STDERR}" ;; esac
+exit "$code"
+`
 	bin := t.TempDir()
 	for _, name := range []string{"kubectl", "sleep"} {
 		require.NoError(t, os.WriteFile(filepath.Join(bin, name), []byte(relay), 0o755))
@@ -150,7 +157,8 @@ func fakeSkiff(voters int, pods []podStatus, behind string, args []string) (stri
 		}
 	}
 	if args[0] == "peers" {
-		return table, nil
+		const row = "skiff-1.skiff/tcp/9490 follower voter"
+		return strings.Replace(table, row, row+"STDERR", 1), nil
 	}
 	return "skiff: timeout\n", errors.New("exit status 6")
 }
