@@ -97,7 +97,7 @@ spec:
                   resource: limits.memory
             # The node reads these, and so does "kubectl exec skiff-0 -- skiff peers".
             - name: SKIFF_NODES
-              value: $(POD).skiff:9490
+              value: 127.0.0.1:9490 # DNS may be down, or still have the pod's former address
             - name: SKIFF_TLS_CA
               value: /tls/ca.crt
             - name: SKIFF_TLS_CERT

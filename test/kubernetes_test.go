@@ -344,6 +344,11 @@ func TestKubernetesPods(t *testing.T) {
 	if out, err := p.exec(0, "peers"); err != nil || strings.Count(out, " voter ") != 4 {
 		t.Errorf("%v\n%s", err, out)
 	}
+	p.name("skiff-0.skiff")
+	if out, err := p.exec(0, "peers"); err != nil {
+		t.Errorf("a command in a pod without a DNS record: %v\n%s", err, out)
+	}
+	p.publish(0)
 	metrics := p.scrape(3)
 	for _, name := range []string{"skiff_ready", "skiff_disk_free_bytes", "skiff_certificate_expiry_timestamp_seconds"} {
 		if !regexp.MustCompile(`(?m)^` + name + `\{.*\} [1-9]`).MatchString(metrics) {
