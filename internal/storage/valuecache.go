@@ -31,6 +31,7 @@ const (
 //
 // Invariant: a cached value is goleveldb's current value. The writer removes a batch's keys before
 // the batch becomes visible, and a reader adds nothing that it has read during or before a write.
+// A snapshot shares the cache until the next write begins; see [Snapshot.isCurrent].
 type valueCache struct {
 	writes     atomic.Uint64 // twice the number of finished writes, plus one during a write
 	shardLimit atomic.Int64  // in bytes

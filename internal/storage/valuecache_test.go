@@ -147,7 +147,8 @@ func TestRewrittenKeysNeitherGrowTheValueCacheNorEvictOthers(t *testing.T) {
 	}
 }
 
-// Each batch writes all keys, so the versions that one reader sees must never fall.
+// Each batch writes all keys, so the versions that one reader sees must never fall. A snapshot
+// has one version of all keys.
 func TestGetsSeeWholeBatchesInOrder(t *testing.T) {
 	s := newStore(t, "")
 	var written atomic.Uint64
@@ -171,6 +172,13 @@ func TestGetsSeeWholeBatchesInOrder(t *testing.T) {
 			}
 		})
 	}
+	for range 2 {
+		readers.Go(func() {
+			for !stop.Load() && !t.Failed() {
+				wantOneBatch(t, s, written.Load())
+			}
+		})
+	}
 	for version := range uint64(2000) {
 		var b Batch
 		for i := range 8 {
@@ -179,6 +187,109 @@ func TestGetsSeeWholeBatchesInOrder(t *testing.T) {
 		require.NoError(t, s.Write(&b))
 		written.Store(version)
 		runtime.Gosched()
+	}
+}
+
+// wantOneBatch checks that a new snapshot's gets agree with its iterator, which uses no cache.
+func wantOneBatch(t *testing.T, s *Store, minVersion uint64) {
+	v, err := s.Snapshot()
+	if err != nil {
+		t.Error(err)
+		return
+	}
+	defer v.Release()
+	it := v.NewIterator(nil, nil)
+	defer it.Release()
+	it.First()
+	for i := range 8 {
+		if _, version, _ := v.Get([]byte{'k', byte(i)}, nil); version != it.Version() || version < minVersion {
+			t.Errorf("a snapshot read version %d, want %d, and at least %d", version, it.Version(), minVersion)
+		}
+		if i%4 == 3 {
+			runtime.Gosched()
+		}
+	}
+}
+
+// In a random sequence of writes and reads, each snapshot keeps its content, and caches nothing old.
+func TestSnapshotsShareTheValueCache(t *testing.T) {
+	type reader struct {
+		get      func([]byte, *opt.ReadOptions) ([]byte, uint64, error)
+		versions [4]uint64 // by key; 0 means absent
+	}
+	s := newStore(t, "")
+	readers := make([]reader, 3)
+	store, snapshots := &readers[0], readers[1:]
+	store.get = s.Get
+	reopen := func(i int) { snapshots[i] = reader{get: snapshotUntilCleanup(t, s).Get, versions: store.versions} }
+	reopen(0)
+	reopen(1)
+	r := rand.New(rand.NewPCG(1, 1))
+	for step := uint64(1); step < 10_000; step++ {
+		k := r.IntN(len(store.versions))
+		key := []byte{'k', byte(k)}
+		switch r.IntN(16) {
+		case 0:
+			write(t, s, func(b *Batch) { b.Put(key, nil, step) })
+			store.versions[k] = step
+		case 1:
+			write(t, s, func(b *Batch) { b.Delete(key) })
+			store.versions[k] = 0
+		case 2, 3:
+			reopen(r.IntN(len(snapshots)))
+		default:
+			i := r.IntN(len(readers))
+			if _, got, err := readers[i].get(key, nil); got != readers[i].versions[k] {
+				t.Fatalf("step %d: reader %d got version %d, %v, want %d", step, i, got, err, readers[i].versions[k])
+			}
+		}
+	}
+}
+
+func snapshotUntilCleanup(t *testing.T, s *Store) *Snapshot {
+	v, err := s.Snapshot()
+	require.NoError(t, err)
+	t.Cleanup(v.Release)
+	return v
+}
+
+// While a snapshot waits for the shard's lock, the key is written, and cached by another reader.
+func TestSnapshotIgnoresValueCachedDuringItsGet(t *testing.T) {
+	s, key := newStore(t, ""), []byte("key")
+	shard, hash := s.values.shardOf(key)
+	for range 100 { // the get may start too late to wait
+		write(t, s, func(b *Batch) { b.Put(key, nil, 1) })
+		_, _, err := s.Get(key, nil)
+		require.NoError(t, err)
+		v := snapshotUntilCleanup(t, s)
+		got := make(chan uint64)
+		shard.mu.Lock()
+		go func() {
+			_, version, _ := v.Get(key, nil)
+			got <- version
+		}()
+		runtime.Gosched()
+		s.values.writes.Add(2)
+		if offset, cached := shard.offsets[hash]; cached {
+			_, stored := shard.entryAt(offset)
+			copy(stored, EncodeValue(nil, 2))
+		}
+		shard.mu.Unlock()
+		if version := <-got; version != 1 {
+			t.Fatalf("the snapshot read version %d, want 1", version)
+		}
+	}
+}
+
+func TestReleasedSnapshotServesNoCachedValue(t *testing.T) {
+	s, key := newStore(t, ""), []byte("key")
+	write(t, s, func(b *Batch) { b.Put(key, nil, 1) })
+	v := snapshotUntilCleanup(t, s)
+	_, _, err := v.Get(key, nil)
+	require.NoError(t, err)
+	v.Release()
+	if _, _, err := v.Get(key, nil); !errors.Is(err, leveldb.ErrSnapshotReleased) {
+		t.Errorf("got %v, want ErrSnapshotReleased", err)
 	}
 }
 

@@ -19,6 +19,8 @@ type Snapshot struct {
 	snap      *leveldb.Snapshot
 	abandoned bool   // the store has closed, and has released snap
 	deletions uint64 // the store's count of deletions when the snapshot was opened
+	writes    uint64 // valueCache.writes from before the snapshot was opened
+	released  bool   // Release has been called
 }
 
 // Snapshot opens a read view of the store's current content.
@@ -28,11 +30,12 @@ func (s *Store) Snapshot() (*Snapshot, error) {
 	}
 	defer s.mu.RUnlock()
 	deletions := s.deletions.count.Load()
+	writes := s.values.writes.Load() // first, so that isCurrent notices a write during GetSnapshot
 	snap, err := s.db.GetSnapshot()
 	if err != nil {
 		return nil, err
 	}
-	v := &Snapshot{store: s, snap: snap, deletions: deletions}
+	v := &Snapshot{store: s, snap: snap, deletions: deletions, writes: writes}
 	if !s.trackUnlessRetired(v) { // the store has been replaced, and may close at any time
 		snap.Release()
 		return nil, leveldb.ErrClosed
@@ -61,7 +64,24 @@ func (v *Snapshot) Get(key []byte, ro *opt.ReadOptions) ([]byte, uint64, error) 
 		return nil, 0, leveldb.ErrNotFound
 	}
 	v.store.countRead()
-	return v.store.splitGet(v.snap.Get(key, ro))
+	if v.isCurrent() {
+		// Check again after the lookup: meanwhile, another reader may have cached a newer value.
+		if value, version, cached := v.store.values.get(key); cached && v.isCurrent() {
+			return value, version, nil
+		}
+	}
+	stored, err := v.snap.Get(key, ro)
+	if err == nil && !ro.GetDontFillCache() && v.isCurrent() {
+		v.store.values.add(key, stored, v.writes)
+	}
+	return v.store.splitGet(stored, err)
+}
+
+// isCurrent reports whether the snapshot still has the store's current content, and so may use the
+// value cache. That ends when the next write begins. The caller holds v.mu.
+func (v *Snapshot) isCurrent() bool {
+	openedDuringWrite := v.writes%2 == 1
+	return !v.released && !openedDuringWrite && v.store.values.writes.Load() == v.writes
 }
 
 // Has reports whether key exists.
@@ -104,6 +124,7 @@ func (v *Snapshot) newIterator(stored *util.Range, ro *opt.ReadOptions) *Iterato
 // leveldb.ErrSnapshotReleased.
 func (v *Snapshot) Release() {
 	v.mu.Lock()
+	v.released = true
 	if !v.abandoned {
 		v.snap.Release()
 	}

@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
@@ -23,7 +24,7 @@ import (
 )
 
 // putEntries writes n keys, each with itself as its value, and returns them.
-func putEntries(t *testing.T, db *skiff.DB, n int) (keys [][]byte) {
+func putEntries(t testing.TB, db *skiff.DB, n int) (keys [][]byte) {
 	batch := new(leveldb.Batch)
 	for i := range n {
 		keys = append(keys, fmt.Appendf(nil, "dir/entry-%07d", i))
@@ -70,12 +71,15 @@ func TestGetMany(t *testing.T) {
 
 func TestRoundTripsOfGetMany(t *testing.T) {
 	t.Parallel()
-	const roundTrip, snapshot, refusal, roundsOfGets = 2 * time.Millisecond, 1, 1, 9
-	for isReleased, want := range map[bool]time.Duration{false: snapshot + 1, true: snapshot + refusal + roundsOfGets} {
+	const roundTrip, snapshot, refusals, roundsOfGets = 2 * time.Millisecond, 1, 2, 9
+	for isOld, want := range map[bool]time.Duration{false: 1, true: snapshot + refusals + roundsOfGets} {
 		clustertest.Bubble(t, func(t *testing.T) {
 			n, network := clustertest.StartSingleNode(t, clustertest.WithClientHandler(t.Context(), func(serve wire.Handler) wire.Handler {
 				return func(ctx context.Context, method byte, payload []byte) ([]byte, error) {
-					if isReleased && method == protocol.MethodViewGetMany {
+					if isOld && clustertest.HasFirstRead(method, payload) {
+						return nil, protocol.EncodeError(protocol.ErrMalformed)
+					}
+					if isOld && method == protocol.MethodViewGetMany {
 						return nil, protocol.EncodeError(protocol.Unknown(method))
 					}
 					return serve(ctx, method, payload)
@@ -88,11 +92,41 @@ func TestRoundTripsOfGetMany(t *testing.T) {
 			network.SetLinks(memnet.Link{Delay: roundTrip / 2})
 			begun := time.Now()
 			got, err := db.GetMany(t.Context(), keys...)
-			if wantValues(t, got, keys, err); time.Since(begun) > want*roundTrip {
-				t.Errorf("released node: %t; got %d round trips, want %d", isReleased, time.Since(begun)/roundTrip, want)
+			wantValues(t, got, keys, err)
+			if time.Since(begun) > want*roundTrip {
+				t.Errorf("node of 0.13.0: %t; got %d round trips, want %d", isOld, time.Since(begun)/roundTrip, want)
 			}
 		})
 	}
+}
+
+func getTogether(t testing.TB, db *skiff.DB, keys [][]byte) {
+	if _, err := db.GetMany(t.Context(), keys...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func getEach(t testing.TB, db *skiff.DB, keys [][]byte) {
+	for _, key := range keys {
+		if _, err := db.Get(key, nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// Allocations stand for the CPU time, which is noisy.
+func TestEmbeddedGetManyUsesTheValueCache(t *testing.T) { // not in parallel: it counts allocations
+	clustertest.Bubble(t, func(t *testing.T) {
+		db := skifftest.New(t, 1).DB(0).WithConsistency(skiff.StaleReads)
+		keys := putEntries(t, db, 2000)
+		require.NoError(t, db.CompactRange(util.Range{}))
+		synctest.Wait() // for the node's own writes
+		many := testing.AllocsPerRun(3, func() { getTogether(t, db, keys) })
+		each := testing.AllocsPerRun(3, func() { getEach(t, db, keys) })
+		if many > 3*each {
+			t.Errorf("GetMany allocates %.0f times, want at most three times the %.0f of gets", many, each)
+		}
+	})
 }
 
 func TestGetManyNeedsPermissionForEachKey(t *testing.T) {
