@@ -6,6 +6,7 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb/util"
 
+	"github.com/skiffdb/skiff/internal/client"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/tablehook"
 )
@@ -25,14 +26,8 @@ func (db *DB) beforeGet(key []byte) *DB {
 	return db.withFirstRead(protocol.FirstRead{Method: protocol.MethodViewGet, Keys: [][]byte{key}})
 }
 
-// beforeScan asks for a page that can hold a thousand small rows if the caller counts, or has set a
-// limit of about that size.
 func (db *DB) beforeScan(keys *util.Range, rows int, backward, keysOnly bool) *DB {
-	page := protocol.ScanRequest{Range: *keys, MaxPairs: rows, Backward: backward, KeysOnly: keysOnly, MaxBytes: 512 << 10}
-	if !keysOnly && (rows == 0 || rows > 2000) {
-		page.MaxBytes = 16 << 10 // the loop may stop early
-	}
-	return db.withFirstRead(protocol.FirstRead{Method: protocol.MethodScan, Scan: page})
+	return db.withFirstRead(client.FirstScan(*keys, rows, backward, keysOnly))
 }
 
 // warnOfTable logs a warning, unless this node or client has already warned of that table.

@@ -30,7 +30,9 @@ type Range[K any] struct {
 	// Reverse returns the rows in descending order.
 	Reverse bool
 	// Limit is the maximum number of rows, including those that do not decode. 0 means no limit.
-	// For a limit of up to 2,000, a client fetches all rows with one round trip, or 512 KiB of them.
+	//
+	// With a limit of up to 2,000, a client's [Table.Scan] fetches that many rows in its first round
+	// trip, or about 512 KiB if they are larger. A loop that breaks early has still fetched them all.
 	Limit int
 }
 

@@ -150,8 +150,11 @@ func (t *Table[K, V]) Delete(ctx context.Context, key K) error {
 }
 
 // DeleteRange removes the rows in a range, and returns their number, also with an error. It refuses
-// r.Limit with [skiff.ErrRejected]. It is atomic only if the deletions fit into one batch, see
-// [skiff.DB.DeleteRange]. For keys that embed a time, see [Ordered].
+// r.Limit with [skiff.ErrRejected]. For keys that embed a time, see [Ordered].
+//
+// Rows that are written concurrently may or may not be deleted, and concurrent calls can count the
+// same row. A large range is deleted in several batches; see [skiff.DB.DeleteRange]. A caller that
+// cannot allow that deletes the rows in [skiff.DB.Update], with [Table.WithTx].
 func (t *Table[K, V]) DeleteRange(ctx context.Context, r Range[K]) (deleted int64, err error) {
 	if err := r.refuseLimit(); err != nil {
 		return 0, err
@@ -180,7 +183,8 @@ func (t *Table[K, V]) Count(ctx context.Context, r Range[K]) (int64, error) {
 // After a [*DecodeError] the loop can continue with the next row; Row.Key is set if only the value
 // is invalid. Any other error is the last item. On a client, a loop can fail with
 // [skiff.ErrViewLost] if its node stops after the first row, or if it stalls for
-// [skiff.Timing.ViewTimeout]. A scan in [skiff.DB.View] starts over instead; see [Table.WithTx].
+// [skiff.Timing.ViewTimeout]. [Table.ScanAfter] can resume it on a new snapshot. A scan in
+// [skiff.DB.View] starts over instead; see [Table.WithTx].
 func (t *Table[K, V]) Scan(ctx context.Context, r Range[K]) iter.Seq2[Row[K, V], error] {
 	return t.scan(ctx, r, nil)
 }
@@ -208,7 +212,8 @@ func restartUntilFirstRow(walk iter.Seq2[rawRow, error]) iter.Seq2[rawRow, error
 				if err != nil && !started {
 					return err
 				}
-				if started = true; !yield(row, err) {
+				started = true
+				if !yield(row, err) {
 					break
 				}
 			}

@@ -171,7 +171,7 @@ func (c *call) finish(err error) {
 // last run in the group, the first attempt uses that result: a slow function need not run twice.
 func (u *updater) updateAlone(ctx context.Context, key []byte, modify modifier, lastRun *reply) (applied bool, err error) {
 	var modifyErr error
-	err = u.db.Update(ctx, func(tx *skiff.Tx) error {
+	err = hooks.BeforeGet(u.db, key).Update(ctx, func(tx *skiff.Tx) error {
 		current, err := readRow(tx, key)
 		if err != nil {
 			return err

@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
+	"github.com/skiffdb/skiff/table"
 	"github.com/skiffdb/skiff/test/cluster"
 	"github.com/skiffdb/skiff/test/process"
 	"github.com/skiffdb/skiff/test/released"
@@ -147,6 +148,33 @@ func (m *mixed) getMany() {
 	}
 }
 
+// useTable makes the calls at node 0 that open a view together with its first read. Nodes up to
+// 0.14.0 refuse such a request.
+func (m *mixed) useTable(name string) {
+	m.t.Helper()
+	ctx := testmode.Context(m.t)
+	rows := table.New[string, int](m.DB(0), name)
+	for _, key := range []string{"a", "b", "b", "c"} {
+		_, err := rows.Update(ctx, key, func(n int, _ bool) (int, error) { return n + 1, nil })
+		require.NoError(m.t, err)
+	}
+	want := []table.Row[string, int]{{Key: "c", Value: 1}, {Key: "b", Value: 2}}
+	var scanned []table.Row[string, int]
+	for row, err := range rows.Scan(ctx, table.Range[string]{Reverse: true, Limit: 2}) {
+		require.NoError(m.t, err)
+		scanned = append(scanned, row)
+	}
+	if !reflect.DeepEqual(scanned, want) {
+		m.t.Errorf("Scan of %q: got %v, want %v", name, scanned, want)
+	}
+	if got, err := rows.GetMany(ctx, "c", "absent", "b"); !reflect.DeepEqual(got, want) {
+		m.t.Errorf("GetMany of %q: got %v, %v, want %v", name, got, err, want)
+	}
+	if got, err := rows.Count(ctx, table.Range[string]{}); got != 3 {
+		m.t.Errorf("Count of %q: got %d, %v, want 3", name, got, err)
+	}
+}
+
 const currentVersion = "" // selects the current version's binary
 
 // upgradeAndDowngrade upgrades nodes 0 and 1, and temporarily downgrades node 0. Node 2 keeps the
@@ -156,12 +184,14 @@ func (m *mixed) upgradeAndDowngrade() {
 	m.work("with nodes of %s", m.release)
 	m.notify("with nodes of " + m.release)
 	m.getMany()
+	m.useTable("released ")
 	m.lead(2)
 	m.wipe(0, currentVersion)
 	m.work("with a node of today that follows nodes of %s", m.release)
 	m.lead(0)
 	m.work("with a leader of today and followers of %s", m.release)
 	m.readBusily(0)
+	m.useTable("upgraded ")
 	m.SwapBinary(1, currentVersion)
 	m.wipe(2, m.old)
 	m.lead(2)
@@ -170,6 +200,7 @@ func (m *mixed) upgradeAndDowngrade() {
 	m.SwapBinary(0, m.old)
 	m.lead(0)
 	m.work("with a node that went back to %s and leads", m.release)
+	m.useTable("downgraded ")
 	m.SwapBinary(0, currentVersion)
 
 	level := m.stats(2).SupportedLevel

@@ -18,6 +18,23 @@ import (
 // single key and a full scan are cheap.
 const firstPageBytes = 16 << 10
 
+// A scan with a limit of up to maxPageLimit pairs is taken for one page of a listing, which the
+// caller reads to its end. listingBytes holds that many pairs of 256 bytes.
+const (
+	maxPageLimit = 2000
+	listingBytes = 512 << 10
+)
+
+// FirstScan returns the first read of a scan that stops after limit pairs; 0 means no limit. It asks
+// for a large page if the caller is unlikely to stop early: it counts keys, or has a small limit.
+func FirstScan(keys util.Range, limit int, backward, keysOnly bool) protocol.FirstRead {
+	page := protocol.ScanRequest{Range: keys, Backward: backward, KeysOnly: keysOnly, MaxPairs: limit, MaxBytes: firstPageBytes}
+	if keysOnly || 0 < limit && limit <= maxPageLimit {
+		page.MaxBytes = listingBytes
+	}
+	return protocol.FirstRead{Method: protocol.MethodScan, Scan: page}
+}
+
 // The directions of a scan, as values for the parameter "backward" of the iterator's methods.
 const scanForward, scanBackward = false, true
 
@@ -178,12 +195,14 @@ func (it *iterator) moveOutside(to iteratorPosition) bool {
 	return false
 }
 
-// scan requests a page of about size bytes. It reads only immutable fields, so it may run
-// concurrently with other methods.
+// scan requests a page of about size bytes. It reads only immutable and atomic fields, so it may
+// run concurrently with other methods.
 func (it *iterator) scan(ctx context.Context, r util.Range, backward bool, size int) scanResult {
 	maxPairs := 0
-	if a := it.view.answered.Load(); a != nil { // ask for the page that has come with the view
-		size, maxPairs = a.Scan.MaxBytes, a.Scan.MaxPairs
+	if first := it.view.answered.Load(); first != nil && first.Method == protocol.MethodScan {
+		// Ask for the page that has come with the view.
+		size = first.Scan.MaxBytes
+		maxPairs = first.Scan.MaxPairs
 	}
 	payload, err := msgpack.Marshal(&protocol.ScanRequest{
 		View: it.view.id, Range: r, Backward: backward, MaxBytes: size, KeysOnly: it.keysOnly, MaxPairs: maxPairs,
@@ -207,7 +226,8 @@ func (it *iterator) scan(ctx context.Context, r util.Range, backward bool, size 
 	}
 	// A full page means that more pairs may follow. With keysOnly, the client cannot tell whether
 	// the page was full, because the node also counts the omitted values.
-	return scanResult{pairs: page.Pairs, more: !page.End && (size <= 0 || len(page.Pairs) == maxPairs || it.keysOnly)}
+	full := size <= 0 || maxPairs > 0 && len(page.Pairs) == maxPairs
+	return scanResult{pairs: page.Pairs, more: !page.End && (full || it.keysOnly)}
 }
 
 // First moves to the first pair of the range. It fetches a page unless the current page has it.

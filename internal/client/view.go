@@ -47,8 +47,9 @@ type View struct {
 
 // answeredRead is a read that the node has served when it opened the view.
 type answeredRead struct {
-	protocol.FirstRead
-	request, reply []byte // reply is that of MethodOpenView
+	*protocol.FirstRead
+	request   []byte
+	openReply []byte // the reply to MethodOpenView, which contains the read's result
 }
 
 // RenewView is the interval of keep-alive requests for a view while an iterator reads buffered
@@ -63,12 +64,13 @@ func (v *View) renewIfDue() {
 	}
 	v.renewTimer.Reset(RenewView)
 	v.client.goWithTimeout(func(ctx context.Context) {
-		_, _ = v.conn.Call(ctx, protocol.MethodViewHas, protocol.WithDeadline(ctx, v.withID(nil))) // any read renews the view
+		_, _ = v.send(ctx, protocol.MethodViewHas, v.withID(nil)) // any read renews the view
 	})
 }
 
 // View opens a read view at the current node. Once the connection to that node is closed, reads in
-// the view fail with errs.ErrViewLost. first may be nil.
+// the view fail with errs.ErrViewLost. If first is not nil, the same request also makes that read,
+// and the view keeps the result for its next call.
 func (c *Client) View(ctx context.Context, consistency byte, first *protocol.FirstRead) (*View, error) {
 	var v *View
 	discard := func() { // a view at a node from which the client has moved
@@ -79,7 +81,9 @@ func (c *Client) View(ctx context.Context, consistency byte, first *protocol.Fir
 	err := c.readWithFailover(ctx, consistency, func(ctx context.Context, node string) (err error) {
 		discard()
 		v, err = c.openView(ctx, node, consistency, first)
-		first = nil // its large reply may be what breaks the connection, and these retries have no end
+		// A large reply may be what breaks the connection. These retries last until ctx is done, so
+		// they leave the read to the caller, which then gets ErrViewLost.
+		first = nil
 		return err
 	})
 	if err != nil {
@@ -89,7 +93,7 @@ func (c *Client) View(ctx context.Context, consistency byte, first *protocol.Fir
 	return v, nil
 }
 
-// openView makes one attempt to open a view at a node. The reply ends with the view's log index.
+// openView makes one attempt to open a view at a node. The reply starts with the view's log index.
 func (c *Client) openView(ctx context.Context, node string, consistency byte, first *protocol.FirstRead) (*View, error) {
 	conn, err := c.useConn(ctx, node)
 	if err != nil {
@@ -112,24 +116,42 @@ func (c *Client) openView(ctx context.Context, node string, consistency byte, fi
 		}
 		return nil, protocol.TooSlow(ctx, err) // marks a node's timeout as a reason to fail over
 	}
-	v.index = binary.BigEndian.Uint64(reply[len(reply)-8:])
+	v.index = binary.BigEndian.Uint64(reply)
 	return v, nil
 }
 
 // open sends MethodOpenView, together with the first read unless the node is too old for that.
 func (v *View) open(ctx context.Context, consistency byte, first *protocol.FirstRead) ([]byte, error) {
-	plain := protocol.WithDeadline(ctx, v.withID([]byte{consistency}))
-	if first != nil && v.client.oldNode.Load() != v.conn {
-		request := first.Request(v.id)
-		reply, err := v.conn.Call(ctx, protocol.MethodOpenView, slices.Concat(plain, []byte{first.Method}, request))
-		if err == nil || err.Error() != protocol.ErrMalformed.Error() {
-			v.answered.Store(&answeredRead{*first, request, reply})
-			return reply, err
-		}
-		v.client.oldNode.Store(v.conn)
-		return v.open(ctx, consistency, nil) // with a new deadline
+	plain := v.withID([]byte{consistency})
+	if first == nil || v.client.oldNode.Load() == v.conn {
+		return v.send(ctx, protocol.MethodOpenView, plain)
 	}
-	return v.conn.Call(ctx, protocol.MethodOpenView, plain)
+	request := first.Request(v.id)
+	reply, err := v.send(ctx, protocol.MethodOpenView, slices.Concat(plain, []byte{first.Method}, request))
+	if protocol.RefusesFirstRead(err) {
+		v.client.oldNode.Store(v.conn)
+		return v.send(ctx, protocol.MethodOpenView, plain)
+	}
+	if err != nil {
+		return nil, err
+	}
+	v.answered.Store(&answeredRead{FirstRead: first, request: request, openReply: reply})
+	return reply, nil
+}
+
+// send sends a request over the view's connection, and returns its undecoded result.
+func (v *View) send(ctx context.Context, method byte, payload []byte) ([]byte, error) {
+	return v.conn.Call(ctx, method, protocol.WithDeadline(ctx, payload))
+}
+
+// sendUnlessAnswered is like send, but uses the first read's result if the request is identical. So
+// a wrong guess of the first read cannot change a result.
+func (v *View) sendUnlessAnswered(ctx context.Context, method byte, payload []byte) ([]byte, error) {
+	first := v.answered.Swap(nil)
+	if first != nil && first.Method == method && bytes.Equal(first.request, payload) {
+		return protocol.FirstResult(first.openReply)
+	}
+	return v.send(ctx, method, payload)
 }
 
 // useConn returns the connection to a node. The connection is not closed as idle until the caller
@@ -154,12 +176,8 @@ func (v *View) Version() (uint64, error) { return v.index, nil }
 // call sends a request over the view's connection. It cannot fail over, because the view exists
 // only at that node. If the node has stopped or the connection is lost, the error is
 // errs.ErrViewLost.
-func (v *View) call(ctx context.Context, method byte, payload []byte) (reply []byte, err error) {
-	if a := v.answered.Swap(nil); a != nil && a.Method == method && bytes.Equal(a.request, payload) {
-		reply, err = protocol.FirstResult(a.reply)
-	} else {
-		reply, err = v.conn.Call(ctx, method, protocol.WithDeadline(ctx, payload))
-	}
+func (v *View) call(ctx context.Context, method byte, payload []byte) ([]byte, error) {
+	reply, err := v.sendUnlessAnswered(ctx, method, payload)
 	var remote *wire.RemoteError
 	switch {
 	case err == nil:
@@ -289,7 +307,7 @@ func (v *View) Release() {
 	started := v.client.goWithTimeout(func(ctx context.Context) {
 		defer v.client.slots.noteClosed(v) // lets a transaction proceed that waits to open a view
 		defer v.conn.Release()
-		_, _ = v.conn.Call(ctx, protocol.MethodCloseView, protocol.WithDeadline(ctx, v.withID(nil)))
+		_, _ = v.send(ctx, protocol.MethodCloseView, v.withID(nil))
 	})
 	if !started {
 		v.client.slots.noteClosed(v) // wakes the next waiter, which finds the client closed

@@ -2,6 +2,7 @@ package protocol
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"github.com/vmihailenco/msgpack/v5"
 
@@ -10,47 +11,79 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// FirstRead is a read that its caller makes as soon as a view is open. Its method and request then
-// follow those of MethodOpenView, which saves a round trip. Nodes before version 0.14.0 refuse that
-// with ErrMalformed.
+// FirstRead is a read that travels with MethodOpenView, which saves a round trip. It extends both
+// messages:
+//
+//	request: view ID, consistency | the read's method, its request
+//	reply:   log index            | readSucceeded and the read's reply, or readFailed and its error
+//
+// The view is open even if the read has failed. Nodes before version 0.15.0 refuse the longer
+// request, and open no view; see [RefusesFirstRead].
 type FirstRead struct {
 	Method byte           // MethodViewGet, MethodViewGetMany or MethodScan
 	Space  keyspace.Space // the prefix that Keys and Scan.Range lack
-	Keys   [][]byte
-	Scan   ScanRequest
+	Keys   [][]byte       // one for MethodViewGet, any number for MethodViewGetMany
+	Scan   ScanRequest    // for MethodScan
 }
 
-// Request returns the read's request, as the caller will make it.
+const (
+	readSucceeded byte = 0
+	readFailed    byte = 1
+
+	indexSize = 8 // of the log index, in bytes
+)
+
+// Request returns the request that the read would have if it were sent by itself.
 func (r FirstRead) Request(view uint64) []byte {
-	if r.Method == MethodScan {
-		r.Scan.View, r.Scan.Range = view, *r.Space.Range(&r.Scan.Range)
-		request, _ := msgpack.Marshal(&r.Scan) // cannot fail for this type
-		return request
-	}
 	id := binary.BigEndian.AppendUint64(nil, view)
-	if r.Method == MethodViewGet {
+	switch r.Method {
+	case MethodViewGet:
 		return r.Space.AppendName(id, r.Keys[0])
+	case MethodViewGetMany:
+		keys := r.Keys[:min(len(r.Keys), maxKeys)]
+		return append(id, EncodeKeys(r.Space.Names(keys))...)
 	}
-	return append(id, EncodeKeys(r.Space.Names(r.Keys[:min(len(r.Keys), maxKeys)]))...)
+	r.Scan.View = view
+	r.Scan.Range = *r.Space.Range(&r.Scan.Range)
+	request, _ := msgpack.Marshal(&r.Scan) // cannot fail for this type
+	return request
 }
 
-// WithFirstResult encodes the reply to a MethodOpenView with a first read: the read's reply or error,
-// a byte that is 1 for an error, and the view's index.
+// RefusesFirstRead reports whether err is the reply of a node that is too old for a [FirstRead].
+// ErrMalformed has no error code, but all versions send the same text.
+func RefusesFirstRead(err error) bool {
+	return err != nil && err.Error() == ErrMalformed.Error()
+}
+
+// WithFirstResult encodes the reply to a MethodOpenView with a first read. It copies reply.
 func WithFirstResult(index, reply []byte, err error) []byte {
 	if err != nil {
-		reply, _ = msgpack.Marshal(EncodeError(err)) // cannot fail for this type
+		failure, _ := msgpack.Marshal(EncodeError(err)) // cannot fail for this type
+		return slices.Concat(index, []byte{readFailed}, failure)
 	}
-	return append(append(reply, EncodeBool(err != nil)...), index...)
+	return slices.Concat(index, []byte{readSucceeded}, reply)
 }
 
-// FirstResult returns the read's result in a reply of [WithFirstResult], as if the read had been sent
-// by itself.
-func FirstResult(b []byte) ([]byte, error) {
-	end, failure := len(b)-1-8, new(wire.RemoteError)
-	switch {
-	case end >= 0 && b[end] == 0:
-		return b[:end:end], nil
-	case end < 0 || msgpackutil.Unmarshal(b[:end], failure) != nil:
+// FirstReply returns the first read's reply within the reply to MethodOpenView. ok is false if
+// there was no such read, or if it has failed.
+func FirstReply(openReply []byte) (reply []byte, ok bool) {
+	if len(openReply) <= indexSize || openReply[indexSize] != readSucceeded {
+		return nil, false
+	}
+	return openReply[indexSize+1:], true
+}
+
+// FirstResult is the inverse of [WithFirstResult]. It returns what the read would have returned if
+// it had been sent by itself.
+func FirstResult(openReply []byte) ([]byte, error) {
+	if reply, ok := FirstReply(openReply); ok {
+		return reply, nil
+	}
+	if len(openReply) <= indexSize || openReply[indexSize] != readFailed {
+		return nil, ErrMalformed
+	}
+	failure := new(wire.RemoteError)
+	if err := msgpackutil.Unmarshal(openReply[indexSize+1:], failure); err != nil {
 		return nil, ErrMalformed
 	}
 	return nil, failure

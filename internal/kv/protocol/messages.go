@@ -30,7 +30,7 @@ type ScanRequest struct {
 	// KeysOnly omits the values. They still count towards MaxBytes, which bounds how much the node
 	// reads. Older nodes ignore it.
 	KeysOnly bool
-	// MaxPairs also ends the page, unless it is 0. Nodes know it since version 0.14.0.
+	// MaxPairs also ends the page, unless it is 0. Nodes before version 0.15.0 ignore it.
 	MaxPairs int `msgpack:",omitempty"`
 }
 

@@ -78,8 +78,9 @@ func (c *conn) sent(method byte, reply []byte) {
 		protocol.MethodWatch, protocol.MethodPoll, protocol.MethodHash, protocol.MethodBackup:
 		c.quota.sent(len(reply)) // only these methods charge their replies to the quota
 	case protocol.MethodOpenView:
-		first, _ := protocol.FirstResult(reply) // an error was not charged
-		c.quota.sent(len(first))
+		if charged, ok := protocol.FirstReply(reply); ok {
+			c.quota.sent(len(charged))
+		}
 	}
 	if method == protocol.MethodScan {
 		protocol.ReuseScan(reply) // returns the buffer to a pool

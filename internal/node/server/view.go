@@ -16,7 +16,8 @@ import (
 	"github.com/skiffdb/skiff/internal/node/database"
 )
 
-// firstReads are the methods that may follow MethodOpenView in one request.
+// firstReads are the methods that may follow MethodOpenView in one request. Each charges its
+// reply to the quota, which conn.sent relies on.
 var firstReads = []byte{protocol.MethodViewGet, protocol.MethodViewGetMany, protocol.MethodScan}
 
 // openView opens a view, a read-only snapshot of the state, under an ID that the client has chosen.
@@ -55,13 +56,18 @@ func (c *conn) openView(ctx context.Context, payload []byte) ([]byte, error) {
 }
 
 // readFirst serves the [protocol.FirstRead], if any, in a request that openView has answered with
-// version. It returns the complete reply.
+// version. It returns the complete reply. The read takes the path of a separate request, so the same
+// permissions and memory budget apply.
 func (c *conn) readFirst(ctx context.Context, payload, version []byte) []byte {
 	first := payload[8+1:] // after the ID and the consistency
 	if len(first) == 0 {
 		return version
 	}
-	reply, err := c.dispatch(ctx, first[0], first[1:])
+	method, request := first[0], first[1:]
+	reply, err := c.dispatch(ctx, method, request)
+	if method == protocol.MethodScan {
+		defer protocol.ReuseScan(reply)
+	}
 	return protocol.WithFirstResult(version, reply, err)
 }
 
@@ -191,7 +197,7 @@ func scan(ctx context.Context, v database.View, r protocol.ScanRequest) ([]byte,
 	bytesLeft := max(min(r.MaxBytes, protocol.MaxScanBytes), 0)
 	reply := protocol.NewScanWriter(bytesLeft)
 	for ok := start(); ok && ctx.Err() == nil; ok = step() {
-		if reply.Pairs() > 0 && (bytesLeft <= 0 || reply.Pairs() == r.MaxPairs) {
+		if reply.Pairs() > 0 && bytesLeft <= 0 {
 			break
 		}
 		value := it.Value()
@@ -200,6 +206,9 @@ func scan(ctx context.Context, v database.View, r protocol.ScanRequest) ([]byte,
 			value = nil
 		}
 		reply.Add(it.Key(), value, it.Version())
+		if reply.Pairs() == r.MaxPairs {
+			break // before the next step, which may have to pass many deleted keys
+		}
 	}
 	if r.KeysOnly && !it.Valid() {
 		reply.End()

@@ -32,7 +32,12 @@ func TestReadersStartOverAfterLostView(t *testing.T) {
 			if (method == protocol.MethodScan || method == protocol.MethodBackup) && losses.Add(-1) >= 0 {
 				return nil, protocol.EncodeError(skiff.ErrNotRunning)
 			}
-			return serve(ctx, method, payload)
+			reply, err := serve(ctx, method, payload)
+			if err == nil && clustertest.HasFirstRead(method, payload) && losses.Add(-1) >= 0 {
+				index := reply[:8]
+				return protocol.WithFirstResult(index, nil, skiff.ErrNotRunning), nil
+			}
+			return reply, err
 		}
 	})
 	addresses := clustertest.FreeAddresses(t, 1)

@@ -2,103 +2,222 @@ package client_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
+	"github.com/skiffdb/skiff/internal/storage/keyspace"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
-	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/table"
 )
 
-// A table's first read travels with the request that opens its view. A node before version 0.14.0
-// refuses that, and is asked only once.
-func TestFirstRead(t *testing.T) {
-	t.Parallel()
-	for _, old := range []bool{false, true} {
-		clustertest.Bubble(t, func(t *testing.T) {
-			const plainOpen, roundTrip = 4 + 8 + 1, 10 * time.Millisecond
-			var refused atomic.Int64
-			ctx := clustertest.WithClientHandler(t.Context(), func(serve wire.Handler) wire.Handler {
-				return func(ctx context.Context, method byte, payload []byte) ([]byte, error) {
-					if old && method == protocol.MethodOpenView && len(payload) > plainOpen {
-						refused.Add(1)
-						return nil, protocol.EncodeError(protocol.ErrMalformed)
-					}
-					return serve(ctx, method, payload)
-				}
-			})
-			n, network := clustertest.StartSingleNode(t, ctx, nil)
-			db, err := skiff.Dial(ctx, []string{n.Address()}, skiff.DialOptions{Transport: network.Host("client")})
-			require.NoError(t, err)
-			defer db.Close()
-			rows := table.New[int, string](db.Extension("test"), "row/")
-			var keys []int // of more than one page
-			for key := range 40 {
-				require.NoError(t, rows.Put(ctx, key, strings.Repeat("v", 20<<10)))
-				keys = append(keys, key)
+// meteredTable is a client's table on a single node, which counts the client's reads.
+type meteredTable struct {
+	*table.Table[int, string]
+	keys []int
+
+	isOld                      atomic.Bool // the node refuses first reads, as before version 0.15.0
+	refusals, reads, readBytes atomic.Int64
+}
+
+// withMeteredTable runs a test on a table of count rows. Afterwards the node must hold nothing for
+// the client.
+func withMeteredTable(t *testing.T, count, valueSize int, test func(*testing.T, *meteredTable)) {
+	clustertest.Bubble(t, func(t *testing.T) {
+		m := new(meteredTable)
+		n, network := clustertest.StartSingleNode(t, clustertest.WithClientHandler(t.Context(), m.meter), nil)
+		client, err := skiff.Dial(t.Context(), []string{n.Address()}, skiff.DialOptions{Transport: network.Host("client")})
+		require.NoError(t, err)
+		defer client.Close()
+		db := client.Extension("test") // a first read must use the handle's key space
+		m.Table = table.New[int, string](db, "row/")
+		for key := range count {
+			m.keys = append(m.keys, key)
+		}
+		require.NoError(t, db.Update(t.Context(), func(tx *skiff.Tx) error {
+			for _, key := range m.keys {
+				require.NoError(t, m.WithTx(tx).Put(key, strings.Repeat("v", valueSize)))
 			}
-			require.NoError(t, db.Put([]byte("k"), nil, nil)) // opens the session for small writes
-			network.SetLinks(memnet.Link{Delay: roundTrip / 2})
-			check := func(what string, trips int, call func() bool) {
-				t.Helper()
-				begun := time.Now()
-				if !call() {
-					t.Errorf("%s: wrong result", what)
-				}
-				if took := int(time.Since(begun) / roundTrip); !old && trips > 0 && took != trips {
-					t.Errorf("%s: %d round trips, want %d", what, took, trips)
-				}
-			}
-			for limit, trips := range map[int]int{0: 0, 1: 1, 20: 1, 30: 0, 40: 0, 50: 0} {
-				for _, reverse := range []bool{false, true} {
-					r, want := table.Range[int]{Limit: limit, Reverse: reverse}, slices.Clone(keys)
-					if reverse {
-						slices.Reverse(want)
-					}
-					if limit > 0 {
-						want = want[:min(limit, len(want))]
-					}
-					check(fmt.Sprint("Scan ", r), trips, func() bool {
-						var got []int
-						for row, err := range rows.Scan(ctx, r) {
-							require.NoError(t, err)
-							got = append(got, row.Key)
-						}
-						return slices.Equal(got, want)
-					})
-					check(fmt.Sprint("Count ", r), trips, func() bool {
-						n, err := rows.Count(ctx, r)
-						return err == nil && int(n) == len(want)
-					})
-				}
-			}
-			check("GetMany", 1, func() bool {
-				got, err := rows.GetMany(ctx, 3, 99, 1)
-				return err == nil && len(got) == 2 && got[1].Key == 1
-			})
-			for key, want := range map[int]string{1: "true", 99: "false"} {
-				check("Update", 2, func() bool {
-					got, err := rows.Update(ctx, key, func(_ string, found bool) (string, error) { return fmt.Sprint(found), nil })
-					return err == nil && got == want
-				})
-			}
-			time.Sleep(roundTrip)
-			synctest.Wait()
-			if held, open := n.Clients.MemoryHeld(), n.Stats().Views.Clients.Open; held != 0 || open != 0 {
-				t.Errorf("the node holds %d bytes and %d views, want none", held, open)
-			}
-			if old && refused.Load() != 1 {
-				t.Errorf("the node has refused %d requests, want 1", refused.Load())
-			}
-		})
+			return nil
+		}))
+		m.reads.Store(0)
+		test(t, m)
+		synctest.Wait()
+		if held, open := n.Clients.MemoryHeld(), n.Stats().Views.Clients.Open; held != 0 || open != 0 {
+			t.Errorf("the node holds %d bytes and %d views, want none", held, open)
+		}
+	})
+}
+
+func (m *meteredTable) meter(serve wire.Handler) wire.Handler {
+	return func(ctx context.Context, method byte, payload []byte) ([]byte, error) {
+		if m.isOld.Load() && clustertest.HasFirstRead(method, payload) {
+			m.refusals.Add(1)
+			return nil, protocol.EncodeError(protocol.ErrMalformed)
+		}
+		reply, err := serve(ctx, method, payload)
+		switch method {
+		case protocol.MethodOpenView, protocol.MethodViewGet, protocol.MethodViewGetMany, protocol.MethodScan:
+			m.reads.Add(1)
+			m.readBytes.Add(int64(len(reply)))
+		}
+		return reply, err
 	}
+}
+
+// wantOneRead checks the requests since its last call.
+func (m *meteredTable) wantOneRead(t *testing.T, what string, maxBytes int) {
+	t.Helper()
+	reads := m.reads.Swap(0)
+	size := m.readBytes.Swap(0)
+	if reads != 1 || size > int64(maxBytes) {
+		t.Errorf("%s: got %d requests for %d bytes, want 1 for at most %d", what, reads, size, maxBytes)
+	}
+}
+
+// wantScan checks that a scan returns what r selects from keys by its direction and its limit. It
+// returns the number of those rows.
+func wantScan(t *testing.T, scan iter.Seq2[table.Row[int, string], error], r table.Range[int], keys []int) int {
+	t.Helper()
+	want := slices.Clone(keys)
+	if r.Reverse {
+		slices.Reverse(want)
+	}
+	if r.Limit > 0 {
+		want = want[:min(r.Limit, len(want))]
+	}
+	var got []int
+	for row, err := range scan {
+		require.NoError(t, err)
+		got = append(got, row.Key)
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("%+v: got the keys %v, want %v", r, got, want)
+	}
+	return len(want)
+}
+
+func (m *meteredTable) wantCount(t *testing.T, r table.Range[int], want int) {
+	t.Helper()
+	if got, err := m.Count(t.Context(), r); err != nil || got != int64(want) {
+		t.Errorf("%+v: got the count %d, %v, want %d", r, got, err, want)
+	}
+}
+
+func TestFirstReadFetchesOnlyWhatIsAskedFor(t *testing.T) {
+	t.Parallel()
+	const valueSize, rowSize = 200, 250
+	withMeteredTable(t, 2100, valueSize, func(t *testing.T, m *meteredTable) {
+		ctx := t.Context()
+		for _, r := range []table.Range[int]{{To: new(0)}, {To: new(10)}, {Limit: 1}, {Limit: 100}, {Limit: 2000}} {
+			keys := m.keys
+			if r.To != nil {
+				keys = keys[:*r.To]
+			}
+			for reverse, beforeFirst := range map[bool]int{false: -1, true: len(keys)} {
+				r.Reverse = reverse
+				rows := wantScan(t, m.Scan(ctx, r), r, keys)
+				maxBytes := (rows + 1) * rowSize
+				m.wantOneRead(t, fmt.Sprintf("Scan %+v", r), maxBytes)
+				wantScan(t, m.ScanAfter(ctx, beforeFirst, r), r, keys)
+				m.wantOneRead(t, fmt.Sprintf("ScanAfter %+v", r), maxBytes)
+				m.wantCount(t, r, rows)
+				m.wantOneRead(t, fmt.Sprintf("Count %+v", r), maxBytes-rows*valueSize)
+			}
+		}
+		for _, limit := range []int{0, 2001} {
+			for range m.Scan(ctx, table.Range[int]{Limit: limit}) {
+				break
+			}
+			m.wantOneRead(t, fmt.Sprint("a loop that breaks, with the limit ", limit), 17<<10)
+		}
+		if rows, err := m.GetMany(ctx, m.keys[:1000]...); err != nil || len(rows) != 1000 {
+			t.Errorf("GetMany: got %d rows, %v, want 1000", len(rows), err)
+		}
+		m.wantOneRead(t, "GetMany", 1000*rowSize)
+		for key, want := range map[int]string{7: "true", -7: "false"} {
+			got, err := m.Update(ctx, key, func(_ string, found bool) (string, error) { return fmt.Sprint(found), nil })
+			if err != nil || got != want {
+				t.Errorf("Update of %d: found is %s, %v, want %s", key, got, err, want)
+			}
+			m.wantOneRead(t, "Update", rowSize)
+		}
+	})
+}
+
+// The rows need several pages. An old node gives the same results, and is asked for a first read
+// only once.
+func TestScansContinueAfterFirstRead(t *testing.T) {
+	t.Parallel()
+	const rows, valueSize, firstPage = 40, 20 << 10, 26 // rows in 512 KiB
+	withMeteredTable(t, rows, valueSize, func(t *testing.T, m *meteredTable) {
+		for _, isOld := range []bool{false, true} {
+			m.isOld.Store(isOld)
+			for _, limit := range []int{0, 1, firstPage, firstPage + 1, rows, rows + 1} {
+				for _, reverse := range []bool{false, true} {
+					r := table.Range[int]{Limit: limit, Reverse: reverse}
+					m.wantCount(t, r, wantScan(t, m.Scan(t.Context(), r), r, m.keys))
+				}
+			}
+		}
+		if got := m.refusals.Load(); got != 1 {
+			t.Errorf("the node has refused %d requests, want 1", got)
+		}
+	})
+}
+
+func TestFirstReadNeedsPermission(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c, authority := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{"reader": {Read: clustertest.Prefixes("open/")}})
+		ctx, db := t.Context(), c.As(authority, "reader")
+		for prefix, want := range map[string]error{"open/": nil, "secret/": skiff.ErrDenied} {
+			clustertest.MustPut(t, c.Node(0).DB(), prefix+"k", "1")
+			rows := table.New[string, int](db, prefix)
+			got := map[string]error{"Scan": errors.New("no row")}
+			for _, err := range rows.Scan(ctx, table.Range[string]{}) {
+				got["Scan"] = err
+			}
+			_, got["Count"] = rows.Count(ctx, table.Range[string]{})
+			_, got["GetMany"] = rows.GetMany(ctx, "k")
+			_, got["Update"] = rows.Update(ctx, "k", func(int, bool) (int, error) { return 0, table.Keep })
+			for call, err := range got {
+				if !errors.Is(err, want) {
+					t.Errorf("%s of %s: got %v, want %v", call, prefix, err, want)
+				}
+			}
+		}
+		synctest.Wait()
+		if open := c.Node(0).Stats().Views.Clients.Open; open != 0 {
+			t.Errorf("%d views are open, want none", open)
+		}
+	})
+}
+
+func TestWrongFirstReadChangesNoResult(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c, authority := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{"reader": {Read: clustertest.Prefixes("open/")}})
+		clustertest.MustPut(t, c.Node(0).DB(), "open/wanted", "right")
+		clustertest.MustPut(t, c.Node(0).DB(), "open/other", "wrong")
+		client := c.RawClient(authority, "reader")
+		for _, guess := range []string{"open/other", "open/absent", "denied"} {
+			first := &protocol.FirstRead{Method: protocol.MethodViewGet, Space: keyspace.Users, Keys: [][]byte{[]byte(guess)}}
+			v, err := client.View(t.Context(), protocol.LinearizableReads, first)
+			require.NoError(t, err)
+			if got, _, err := v.Get(t.Context(), clustertest.Name("open/wanted"), nil); string(got) != "right" {
+				t.Errorf("after the guess %s: got %q, %v, want \"right\"", guess, got, err)
+			}
+			v.Release()
+		}
+	})
 }

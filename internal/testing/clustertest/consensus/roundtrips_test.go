@@ -13,8 +13,10 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/load"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
+	"github.com/skiffdb/skiff/table"
 )
 
 const roundTrip = 20 * time.Millisecond
@@ -25,12 +27,51 @@ var tripLimits = []struct {
 	do   func(db *skiff.DB, key []byte) error
 
 	leader, followerOf3, followerOf5, replica float64
+
+	client float64 // between a client and its node
 }{
-	{"get", getKey, 1.15, 1.15, 2.2, 2.2},
-	{"lease get", with(skiff.LeaseReads, getKey), 0.05, 1.15, 1.15, 1.15},
-	{"put", putKey, 1.22, 2.25, 2.25, 2.25},
-	{"update", updateKey, 2.35, 3.35, 4.4, 4.4},
-	{"stale update", with(skiff.StaleReads, updateKey), 1.22, 2.25, 2.25, 2.25},
+	{name: "get", do: getKey, leader: 1.15, followerOf3: 1.15, followerOf5: 2.2, replica: 2.2, client: 1},
+	{name: "lease get", do: with(skiff.LeaseReads, getKey), leader: 0.05, followerOf3: 1.15, followerOf5: 1.15, replica: 1.15, client: 1},
+	{name: "stale get", do: with(skiff.StaleReads, getKey), client: 1},
+	{name: "get many", do: getKeys, leader: 1.15, followerOf3: 1.15, followerOf5: 2.2, replica: 2.2, client: 1},
+	{name: "table scan", do: scanRows, leader: 1.15, followerOf3: 1.15, followerOf5: 2.2, replica: 2.2, client: 1},
+	{name: "iterator", do: iterate, leader: 1.15, followerOf3: 1.15, followerOf5: 2.2, replica: 2.2, client: 2},
+	{name: "put", do: putKey, leader: 1.22, followerOf3: 2.25, followerOf5: 2.25, replica: 2.25, client: 1},
+	{name: "table update", do: updateRow, leader: 2.35, followerOf3: 3.35, followerOf5: 4.4, replica: 4.4, client: 2},
+	{name: "update", do: updateKey, leader: 2.35, followerOf3: 3.35, followerOf5: 4.4, replica: 4.4, client: 3},
+	{name: "stale update", do: with(skiff.StaleReads, updateKey), leader: 1.22, followerOf3: 2.25, followerOf5: 2.25, replica: 2.25, client: 3},
+}
+
+func getKeys(db *skiff.DB, key []byte) error {
+	_, err := db.GetMany(context.Background(), []byte("k"), key)
+	return err
+}
+
+func rawRows(db *skiff.DB) *table.Table[string, []byte] {
+	return table.New[string, []byte](db, "k").WithValues(table.Raw{})
+}
+
+func scanRows(db *skiff.DB, _ []byte) error {
+	for _, err := range rawRows(db).Scan(context.Background(), table.Range[string]{Limit: 10}) {
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func updateRow(db *skiff.DB, key []byte) error {
+	_, err := rawRows(db).Update(context.Background(), string(key), func(old []byte, _ bool) ([]byte, error) {
+		return append(old, '!'), nil
+	})
+	return err
+}
+
+func iterate(db *skiff.DB, _ []byte) error {
+	it := db.NewIterator(nil, nil)
+	defer it.Release()
+	it.First()
+	return it.Error()
 }
 
 func getKey(db *skiff.DB, _ []byte) error {
@@ -88,6 +129,23 @@ func TestRoundTrips(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The cluster has one node, so only the client's link has a delay.
+func TestRoundTripsOfClient(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := skifftest.New(t, 1, productionTiming)
+		clustertest.MustPut(t, c.Client(), "k", "v") // opens the session
+		c.SetLinks(skifftest.Link{Delay: roundTrip / 2})
+		for _, op := range tripLimits {
+			begun := time.Now()
+			require.NoError(t, op.do(c.Client(), []byte("key")))
+			if got := float64(time.Since(begun) / roundTrip); got != op.client {
+				t.Errorf("%s: %v round trips, want %v", op.name, got, op.client)
+			}
+		}
+	})
 }
 
 // meanTrips returns the mean latency of an operation in round trips, after a warm-up.
