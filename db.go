@@ -212,6 +212,11 @@ func (db *DB) Get(key []byte, ro *opt.ReadOptions) (value []byte, err error) {
 //
 // It is [Transaction.GetMany] in a [DB.View], so a client starts over if it loses its node. The
 // snapshot costs no round trip of its own.
+//
+// A snapshot uses the node's cache of values only until the node applies its next write. So on a
+// node with frequent writes, GetMany can take several times the CPU time of a [DB.Get] for each key.
+// An embedding program should prefer Get if it needs no common snapshot, and its gets need no round
+// trip, as with [StaleReads].
 func (db *DB) GetMany(ctx context.Context, keys ...[]byte) (values [][]byte, err error) {
 	db = db.withFirstRead(protocol.FirstRead{Method: protocol.MethodViewGetMany, Keys: keys})
 	err = db.runTransaction(ctx, txnRunner{op: "get many", readOnly: true, fn: func(tx *Tx) (err error) {
