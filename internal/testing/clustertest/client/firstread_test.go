@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
@@ -150,6 +151,20 @@ func TestFirstReadFetchesOnlyWhatIsAskedFor(t *testing.T) {
 				t.Errorf("Update of %d: found is %s, %v, want %s", key, got, err, want)
 			}
 			m.wantOneRead(t, "Update", rowSize)
+		}
+	})
+}
+
+// A slow function leaves its group, and continues in a transaction of its own.
+func TestFirstReadOfSlowUpdate(t *testing.T) {
+	t.Parallel()
+	withMeteredTable(t, 1, 1, func(t *testing.T, m *meteredTable) {
+		_, err := m.Update(t.Context(), 0, func(string, bool) (string, error) {
+			time.Sleep(time.Second)
+			return "slow", nil
+		})
+		if reads := m.reads.Load(); err != nil || reads != 2 {
+			t.Errorf("got %d requests, %v, want one for each of two transactions", reads, err)
 		}
 	})
 }

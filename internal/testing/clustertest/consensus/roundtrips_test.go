@@ -29,15 +29,16 @@ var tripLimits = []struct {
 	leader, followerOf3, followerOf5, replica float64
 
 	client float64 // between a client and its node
+	deep   bool    // only deep runs count it between members, where it sends nothing that other rows do not
 }{
 	{name: "get", do: getKey, leader: 1.15, followerOf3: 1.15, followerOf5: 2.2, replica: 2.2, client: 1},
 	{name: "lease get", do: with(skiff.LeaseReads, getKey), leader: 0.05, followerOf3: 1.15, followerOf5: 1.15, replica: 1.15, client: 1},
-	{name: "stale get", do: with(skiff.StaleReads, getKey), client: 1},
-	{name: "get many", do: getKeys, leader: 1.15, followerOf3: 1.15, followerOf5: 2.2, replica: 2.2, client: 1},
-	{name: "table scan", do: scanRows, leader: 1.15, followerOf3: 1.15, followerOf5: 2.2, replica: 2.2, client: 1},
-	{name: "iterator", do: iterate, leader: 1.15, followerOf3: 1.15, followerOf5: 2.2, replica: 2.2, client: 2},
+	{name: "stale get", do: with(skiff.StaleReads, getKey), client: 1, deep: true},
+	{name: "get many", do: getKeys, leader: 1.15, followerOf3: 1.15, followerOf5: 2.2, replica: 2.2, client: 1, deep: true},
+	{name: "table scan", do: scanRows, leader: 1.15, followerOf3: 1.15, followerOf5: 2.2, replica: 2.2, client: 1, deep: true},
+	{name: "iterator", do: iterate, leader: 1.15, followerOf3: 1.15, followerOf5: 2.2, replica: 2.2, client: 2, deep: true},
 	{name: "put", do: putKey, leader: 1.22, followerOf3: 2.25, followerOf5: 2.25, replica: 2.25, client: 1},
-	{name: "table update", do: updateRow, leader: 2.35, followerOf3: 3.35, followerOf5: 4.4, replica: 4.4, client: 2},
+	{name: "table update", do: updateRow, leader: 2.35, followerOf3: 3.35, followerOf5: 4.4, replica: 4.4, client: 2, deep: true},
 	{name: "update", do: updateKey, leader: 2.35, followerOf3: 3.35, followerOf5: 4.4, replica: 4.4, client: 3},
 	{name: "stale update", do: with(skiff.StaleReads, updateKey), leader: 1.22, followerOf3: 2.25, followerOf5: 2.25, replica: 2.25, client: 3},
 }
@@ -108,6 +109,9 @@ func TestRoundTrips(t *testing.T) {
 			replica, leader := c.Add(), c.WaitLeader()
 			c.SetLinks(skifftest.Link{Delay: roundTrip / 2})
 			for _, op := range tripLimits {
+				if op.deep && !testmode.Deep() {
+					continue
+				}
 				check := func(role string, node int, limit float64) {
 					clustertest.MustPut(t, c.DB(node), "k", "v") // opens the session
 					for _, rate := range rates {
