@@ -117,8 +117,28 @@ func (m *Machine) GetAs(c access.Caller, key []byte, ro *opt.ReadOptions) (value
 	return value, version, nil
 }
 
-// RightsIn returns the table of roles and permissions in a read view.
-func (m *Machine) RightsIn(s *storage.Snapshot) (*access.Table, error) { return loadPermissions(s) }
+// Snapshot opens a read view, and returns the table of roles and permissions in it. It shares the
+// machine's table unless that is changing, because decoding up to 1 MiB costs more than most reads.
+func (m *Machine) Snapshot() (snap *storage.Snapshot, rights *access.Table, err error) {
+	before := m.permissions.inUse.Load()
+	err = m.Read(func(s *storage.Store) (err error) {
+		snap, err = s.Snapshot()
+		return err
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+	unchanged := before.next == nil && before == m.permissions.inUse.Load()
+	if unchanged {
+		return snap, before.table, nil
+	}
+	rights, err = loadPermissions(snap)
+	if err != nil {
+		snap.Release()
+		return nil, nil, err
+	}
+	return snap, rights, nil
+}
 
 // changePermissions applies encoded changes to the access control table, if the caller is allowed
 // to make them.

@@ -60,10 +60,6 @@ func (h *Handle) withStore(fn func(*storage.Store) error) error {
 	return ReadError(h.State.ReadAs("", access.Any, fn))
 }
 
-// unrestricted returns a handle with all permissions, for operations that are authorized
-// separately.
-func (h *Handle) unrestricted() *Handle { return &Handle{Database: h.Database} }
-
 // translateError is like ReadError, but also counts and logs a permission error, and wraps it in
 // errs.ErrDenied.
 func (h *Handle) translateError(err error) error {

@@ -32,28 +32,29 @@ type View interface {
 // View opens a view of the state.
 func (h *Handle) View(ctx context.Context, consistency byte) (View, error) {
 	begun := h.Counters.now()
-	var snap *storage.Snapshot
-	// The caller's permissions are checked below, against the table in the snapshot.
-	err := h.unrestricted().read(ctx, consistency, access.Any, func(s *storage.Store) (err error) {
-		snap, err = s.Snapshot()
-		return err
-	})
+	v, err := h.snapshot(ctx, consistency)
 	h.Counters.Read(ctx, begun, consistency, err)
 	if err != nil {
 		return nil, err
 	}
-	v := &view{handle: h, snap: snap}
-	if h.caller != "" { // the empty caller, the embedding program, has all permissions
-		if v.rights, err = h.State.RightsIn(snap); err == nil {
-			err = v.rights.Check(h.caller, access.Any)
-		}
-		if err != nil {
-			snap.Release()
-			return nil, h.translateError(err)
-		}
+	if err := v.mayRead(access.Any); err != nil {
+		v.snap.Release()
+		return nil, err
 	}
 	v.open = h.views.Open()
 	return v, nil
+}
+
+// snapshot waits until the state is recent enough, and takes a snapshot. It checks no permission.
+func (h *Handle) snapshot(ctx context.Context, consistency byte) (*view, error) {
+	if err := h.Await(ctx, consistency); err != nil {
+		return nil, err
+	}
+	snap, rights, err := h.State.Snapshot()
+	if err != nil {
+		return nil, ReadError(err)
+	}
+	return &view{handle: h, snap: snap, rights: rights}, nil
 }
 
 // view implements View. goleveldb's iterators stay valid after their snapshot is released, so the
@@ -66,12 +67,18 @@ type view struct {
 }
 
 // mayRead returns an error unless the caller had the required permission at the time of the
-// snapshot. The empty caller is the embedding program, which has all permissions.
+// snapshot, and still has it in this node's state. The empty caller is the embedding program, which
+// has all permissions.
 func (v *view) mayRead(need access.Need) error {
 	if v.handle.caller == "" {
 		return nil
 	}
-	return v.handle.translateError(v.rights.Check(v.handle.caller, need))
+	err := v.rights.Check(v.handle.caller, need)
+	current := v.handle.State.Rights()
+	if err == nil && current != v.rights {
+		err = current.Check(v.handle.caller, need)
+	}
+	return v.handle.translateError(err)
 }
 
 func (v *view) Node() string { return v.handle.Node() }
