@@ -62,7 +62,8 @@ type Role struct {
 type Token [sha256.Size]byte
 
 // HashToken returns the hash of an access token. A token is random, so the hash needs no salt.
-func HashToken(token string) Token { return sha256.Sum256([]byte(token)) }
+// It ignores surrounding spaces, such as the newline of a token's file.
+func HashToken(token string) Token { return sha256.Sum256([]byte(strings.TrimSpace(token))) }
 
 // Table is a cluster's list of roles, sorted by name. It is immutable: [Table.Apply] returns a new
 // table. Access control is off until some role is an admin, so that the roles can be prepared

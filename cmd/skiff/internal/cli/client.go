@@ -257,7 +257,7 @@ func (c *Client) ReportWaiting(nodes string) (stop func()) {
 // itself, because other users can see the arguments of a process.
 func (c *Client) accessToken() (string, error) {
 	if c.TokenFile == "" {
-		return c.getenv("SKIFF_TOKEN"), nil
+		return strings.TrimSpace(c.getenv("SKIFF_TOKEN")), nil // nodes up to 0.14.0 do not trim it
 	}
 	return ReadToken("--token-file", c.TokenFile)
 }
