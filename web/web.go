@@ -25,7 +25,6 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/statemachine/access"
 )
 
 // Options configures a [Handler]. The zero value of each field means the default.
@@ -137,7 +136,7 @@ func (s *service) defaultDB(r *http.Request) (*skiff.DB, error) {
 	case r.TLS != nil && !hasCert:
 		return s.withToken(r.Context(), token, hasToken)
 	case hasToken:
-		return s.db.As(access.RoleOfToken(access.HashToken(token))), nil
+		return s.withAnyToken(r, token)
 	case r.TLS == nil:
 		return s.db, nil
 	case role != "":
@@ -165,7 +164,7 @@ func (s *service) withToken(ctx context.Context, token string, hasToken bool) (*
 	ctx, cancel := context.WithTimeout(ctx, s.options.Timeout)
 	defer cancel()
 	db, err := s.db.AsToken(ctx, token)
-	if errors.Is(err, skiff.ErrDenied) && !errors.Is(err, skiff.ErrPeerRefused) { // ErrPeerRefused is about this program's own credentials
+	if isUnknownToken(err) {
 		return nil, &statusError{http.StatusUnauthorized, err}
 	}
 	return db, err
