@@ -70,7 +70,7 @@ func (q *request) conditions() (all []skiff.Condition, err error) {
 		case match[0] == "*":
 			all = append(all, skiff.IfPresent(key))
 		case err != nil:
-			return nil, &statusError{http.StatusPreconditionFailed, fmt.Errorf("no version of a key has the ETag %s", match[0])}
+			return nil, &statusError{http.StatusPreconditionFailed, fmt.Errorf("no version of a key has the ETag %.100s", match[0])}
 		default:
 			all = append(all, skiff.IfVersion(key, version))
 		}

@@ -22,7 +22,7 @@ type lease struct {
 func leaseID(text string) (uint64, error) {
 	id, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
-		return 0, badRequest(fmt.Errorf("%q is not a lease ID", text))
+		return 0, badRequest(fmt.Errorf("%.100q is not a lease ID", text))
 	}
 	return id, nil
 }

@@ -45,8 +45,8 @@ func (p *originPolicy) admit(w http.ResponseWriter, r *http.Request) error {
 	}
 	if !p.isSafeHost(r) {
 		return &statusError{http.StatusForbidden,
-			fmt.Errorf("without TLS, host %q is refused to prevent DNS rebinding: "+
-				"use an IP address, or list the origin http://%s in Options.Origins (--api-origin)", r.Host, r.Host)}
+			fmt.Errorf("without TLS, host %.100q is refused to prevent DNS rebinding: "+
+				"use an IP address, or list the origin http://%.100s in Options.Origins (--api-origin)", r.Host, r.Host)}
 	}
 	httputil.AllowOrigin(w, r, p.origins)
 	if err := p.csrf.Check(r); err != nil {

@@ -300,13 +300,13 @@ func (q *request) route() (_ map[string]action, err error) {
 	}
 	for parameter, values := range q.query {
 		if len(values) > 1 {
-			return nil, badRequest(fmt.Errorf("%q is given twice", parameter))
+			return nil, badRequest(fmt.Errorf("%.100q is given twice", parameter))
 		}
 		if len(route.query) == 0 {
-			return nil, badRequest(fmt.Errorf("there is no %q here: this path takes no parameters", parameter))
+			return nil, badRequest(fmt.Errorf("there is no %.100q here: this path takes no parameters", parameter))
 		}
 		if !slices.Contains(route.query, parameter) {
-			return nil, badRequest(fmt.Errorf("there is no %q here, only: %s", parameter, strings.Join(route.query, ", ")))
+			return nil, badRequest(fmt.Errorf("there is no %.100q here, only: %s", parameter, strings.Join(route.query, ", ")))
 		}
 	}
 	return route.actions, nil

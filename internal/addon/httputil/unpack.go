@@ -20,7 +20,7 @@ func Gzipped(h http.Header) (gzipped bool, err error) {
 		case !gzipped && (coding == "gzip" || coding == "x-gzip"):
 			gzipped = true
 		default:
-			return false, fmt.Errorf("a body can be compressed with gzip, not with %q", all)
+			return false, fmt.Errorf("a body can be compressed with gzip, not with %.100q", all)
 		}
 	}
 	return gzipped, nil

@@ -151,11 +151,11 @@ func (f Fields) decodeNext(d *json.Decoder) error {
 		return errors.New("not a JSON object")
 	}
 	if _, twice := f[name]; twice {
-		return fmt.Errorf("%q listed twice", name)
+		return fmt.Errorf("%.100q listed twice", name)
 	}
 	var raw json.RawMessage
 	if err := d.Decode(&raw); err != nil {
-		return fmt.Errorf("%q: %w", name, invalidJSON(err))
+		return fmt.Errorf("%.100q: %w", name, invalidJSON(err))
 	}
 	f[name] = raw
 	return nil
@@ -291,7 +291,7 @@ func (f Fields) Number(name string) (uint64, error) {
 // Empty returns an error if a field remains. Call it after extracting all known fields.
 func (f Fields) Empty() error {
 	for name := range f {
-		return fmt.Errorf("unknown field %q", name)
+		return fmt.Errorf("unknown field %.100q", name)
 	}
 	return nil
 }

@@ -47,7 +47,7 @@ func (t *Transaction) DecodeJSON(line []byte) error {
 		t.Batch.Delete(key)
 		return fields.Empty()
 	}
-	return fmt.Errorf(`"op" is %q, not "put" or "del"`, op)
+	return fmt.Errorf(`"op" is %.100q, not "put" or "del"`, op)
 }
 
 // decodeJSONCondition adds a condition such as {"if":"version","key":"k","version":7} to t.
@@ -82,7 +82,7 @@ func (t *Transaction) decodeJSONCondition(fields Fields) error {
 		}
 		c = skiff.IfVersion(key, version)
 	default:
-		return fmt.Errorf(`"if" is %q, not "absent", "present", "value" or "version"`, kind)
+		return fmt.Errorf(`"if" is %.100q, not "absent", "present", "value" or "version"`, kind)
 	}
 	t.Conditions = append(t.Conditions, c)
 	return fields.Empty()

@@ -18,7 +18,7 @@ func Parse(text string) (time.Duration, error) {
 	}
 	d, err := time.ParseDuration(days.ReplaceAllStringFunc(text, inHours))
 	if err != nil {
-		return 0, fmt.Errorf("invalid duration %q; use the units d, h, m, s and ms, as in 7d or 1h30m, up to 292 years", text)
+		return 0, fmt.Errorf("invalid duration %.100q; use the units d, h, m, s and ms, as in 7d or 1h30m, up to 292 years", text)
 	}
 	return d, nil
 }

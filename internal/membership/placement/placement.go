@@ -39,7 +39,7 @@ type Policy struct {
 func (p Policy) Check() error {
 	switch {
 	case p.Survive != Node && p.Survive != Zone && p.Survive != Region:
-		return fmt.Errorf("it cannot survive the loss of a %q, but of a node, a zone or a region", p.Survive)
+		return fmt.Errorf("it cannot survive the loss of a %.100q, but of a node, a zone or a region", p.Survive)
 	case p.Voters < 3:
 		return fmt.Errorf("%d voters cannot survive the loss of a %s: that needs three", p.Voters, p.Survive)
 	case p.ReplaceAfter < 0:
@@ -49,7 +49,7 @@ func (p Policy) Check() error {
 	}
 	for i, region := range p.Prefer {
 		if region == "" || slices.Contains(p.Prefer[:i], region) {
-			return fmt.Errorf("the preferred regions %q have an empty or repeated name", p.Prefer)
+			return fmt.Errorf("the preferred regions %.200s have an empty or repeated name", fmt.Sprintf("%.100q", p.Prefer))
 		}
 	}
 	return nil

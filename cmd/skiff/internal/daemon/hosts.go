@@ -20,7 +20,7 @@ func (o *HTTPOptions) CheckHosts() error {
 	}
 	for _, host := range o.hosts {
 		if !hostName.MatchString(host) {
-			return cli.Usagef("--http-host: %q is not a host name such as skiff.example; IP addresses are always allowed", host)
+			return cli.Usagef("--http-host: %.100q is not a host name such as skiff.example; IP addresses are always allowed", host)
 		}
 	}
 	return nil
@@ -39,7 +39,7 @@ func (o *HTTPOptions) requireTrustedHost(h http.Handler) http.Handler {
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !httputil.TrustedHost(r, allowed) {
-			http.Error(w, fmt.Sprintf("host %q is refused to prevent DNS rebinding: "+
+			http.Error(w, fmt.Sprintf("host %.100q is refused to prevent DNS rebinding: "+
 				"use an IP address or localhost, or allow the name with --http-host",
 				httputil.HostName(r.Host)), http.StatusForbidden)
 			return
