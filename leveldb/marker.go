@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/skiffdb/skiff/internal/base/shell"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
@@ -42,7 +43,7 @@ const maxMarkerSize = 64 << 10
 // the last line.
 func (mark marker) text() []byte {
 	line, _ := json.Marshal(mark) // cannot fail: only strings
-	text := "The database at this path is in a Skiff cluster, as group " + mark.Group + ". To read it: skiff scan --node " + mark.Address + "\n"
+	text := "The database at this path is in a Skiff cluster, as group " + mark.Group + ". To read it: skiff scan --node " + shell.Quote(mark.Address) + "\n"
 	if mark.Before != "" {
 		text += "Its files from before that are in " + mark.Before + ". The program does not use them.\n"
 	}

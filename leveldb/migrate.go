@@ -15,6 +15,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/addon/importleveldb"
+	"github.com/skiffdb/skiff/internal/base/shell"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
@@ -481,7 +482,7 @@ func (m *member) checkLocalData(localDB importleveldb.Inspection, o *origin) err
 		from = "has the data of " + o.Path + " on " + address.Short(o.Machine)
 	}
 	return fmt.Errorf("the cluster %s, but %s on this machine has different data, which would be ignored: move it away. "+
-		"To overwrite the cluster's keys with it: skiff load --leveldb DIR --node %s", from, m.path, address.Short(m.node.Address()))
+		"To overwrite the cluster's keys with it: skiff load --leveldb DIR --node %s", from, m.path, shell.Quote(address.Short(m.node.Address())))
 }
 
 // conflictError returns the error for stepConflict, which lists all locations that have data.

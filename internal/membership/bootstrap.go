@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/shell"
 	"github.com/skiffdb/skiff/internal/storage"
 )
 
@@ -52,7 +53,7 @@ func DecideBootstrap(self Hello, answers []Hello) (Step, error) {
 				"to become a member of that, start this node with Join (--join %s) instead of Peers; "+
 				"if that cluster has no data, and was bootstrapped by mistake, "+
 				"move the data directories of all nodes away, and give them the same Peers",
-				errs.ErrNotMember, peer.Address, strings.Join(peer.Members, ", "), peer.Address)
+				errs.ErrNotMember, peer.Address, strings.Join(peer.Members, ", "), shell.Quote(peer.Address))
 		case !slices.Equal(peer.Initial, self.Initial):
 			return Wait, fmt.Errorf("%w: %s lists %s; %s lists %s; give all nodes the same list, and start them again", errs.ErrPeersDisagree,
 				self.Address, strings.Join(self.Initial, ", "), peer.Address, strings.Join(peer.Initial, ", "))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/sched"
+	"github.com/skiffdb/skiff/internal/base/shell"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
@@ -77,7 +78,7 @@ func splitBrainChecks(c Config, members []string) (checks []splitBrainCheck) {
 		describe: func(peers string) string {
 			return "and " + peers + ", which it lists in Peers, have since bootstrapped another cluster that includes this node. " +
 				"To keep the data here, stop the others, start this node, " +
-				"move the directories of the others away, and start them with Join: --join " + c.Address + ". " +
+				"move the directories of the others away, and start them with Join: --join " + shell.Quote(c.Address) + ". " +
 				"To keep the other cluster, move this directory away, and start this node again"
 		},
 	})
@@ -226,7 +227,8 @@ func (m *Bootstrapper) claimError(peer string, other wire.ClusterID) error {
 		"If this cluster was recovered or restored, stop the old node, %s, move its directory away and start it with Join (--join %s). "+
 		"To keep the data there, and lose what is here only, move this node's directory away and start it with Join (--join %s). "+
 		"To keep both clusters, remove this node there (skiff leave %s --node %s)",
-		errs.ErrPeersDisagree, peer, otherName, m.config.Cluster.Known(), peer, self, peer, self, peer)
+		errs.ErrPeersDisagree, peer, otherName, m.config.Cluster.Known(), peer,
+		shell.Quote(self), shell.Quote(peer), shell.Quote(self), shell.Quote(peer))
 	if m.config.Raft.Leader() == "" && m.RollbackDetector.hasOtherVoters() {
 		err = fmt.Errorf("%w. If this node's cluster has lost its quorum for good, %s", err, recoverAsSingleHint(self))
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/sched"
+	"github.com/skiffdb/skiff/internal/base/shell"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
@@ -76,8 +77,8 @@ func (m *Bootstrapper) refuseClaimed(ctx context.Context) error {
 			return fmt.Errorf("%w: the data here was just restored or recovered, "+
 				"and %s, which has a leader, lists this address as a member of its cluster, which is still running. "+
 				"To use the data here, remove the address there (skiff leave %s --node %s), or move the data to another one: "+
-				"stop this node, run 'skiff relocate DIR %s=OTHER', and start it at OTHER",
-				errs.ErrPeersDisagree, peer, m.config.Address, peer, m.config.Address)
+				"stop this node, change its address (skiff relocate DIR %s=OTHER), and start it at OTHER",
+				errs.ErrPeersDisagree, peer, shell.Quote(m.config.Address), shell.Quote(peer), shell.Quote(m.config.Address))
 		}
 		if time.Since(m.claimWaitStart) >= m.claimWait() {
 			return nil
@@ -125,7 +126,7 @@ func (m *Bootstrapper) onlyMemberCheck(peers []string) splitBrainCheck {
 			return "whose only member it is, and each of " + peers + ", which it lists in Peers or has discovered, is in another cluster, " +
 				"as after 'skiff recover' on several directories, or was when it last answered. " +
 				"Keep one of them; 'skiff check' shows which has the most recent log. " +
-				"To keep the data here, stop the others, move their directories away, and start them with Join: --join " + self + ". " +
+				"To keep the data here, stop the others, move their directories away, and start them with Join: --join " + shell.Quote(self) + ". " +
 				"To keep another node's data, move this directory away, and start this node with Join. " +
 				"If the others are permanently lost, or separate clusters on purpose, start this node without Peers (--peer) and discovery"
 		},

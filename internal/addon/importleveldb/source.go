@@ -17,6 +17,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/base/shell"
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/mirror"
 )
@@ -119,7 +120,7 @@ func (s *source) checkPlain(ctx context.Context) error {
 		return s.explain(err)
 	}
 	if len(mirrors) > 0 {
-		return fmt.Errorf("%w: it is the target of a mirror; promote it first with 'skiff mirror promote --to-dir %s'", ErrNotPlain, s.dir)
+		return fmt.Errorf("%w: it is the target of a mirror; promote it first with: skiff mirror promote --to-dir %s", ErrNotPlain, shell.Quote(s.dir))
 	}
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skiffdb/skiff/internal/base/sched"
+	"github.com/skiffdb/skiff/internal/base/shell"
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/rpc/address"
@@ -92,7 +93,7 @@ func VotePending(unresponsive []string) error {
 		short[i] = address.Short(s)
 	}
 	return fmt.Errorf("it waits for its vote, because voters do not answer: %s; remove those that will not come back, as in: skiff leave %s",
-		strings.Join(short, ", "), short[0])
+		strings.Join(short, ", "), shell.Quote(short[0]))
 }
 
 // PendingVoterAddresses returns the sorted addresses of the nonvoters whose promotion is deferred.

@@ -8,6 +8,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -230,11 +231,20 @@ type DeniedError struct {
 
 func (e *DeniedError) Error() string {
 	text := fmt.Sprintf("%v may not %v", e.Caller, e.Need)
-	if name := e.Need.lockName(); name != nil {
-		text += fmt.Sprintf("; allow it with: skiff access grant %s --write %.100q", cmp.Or(e.Role, "ROLE"), name)
+	lock := e.Need.lockName()
+	role := cmp.Or(e.Role, "ROLE")
+	switch {
+	case lock == nil:
+		return text
+	case plainName.Match(lock) && plainName.MatchString(role):
+		return fmt.Sprintf("%s; allow it with: skiff access grant %s --write %q", text, role, lock)
 	}
-	return text
+	return text + "; that needs the write permission for the lock's name"
 }
+
+// plainName matches the names that may appear in a suggested command. Any client chooses the name of
+// a lock. Quoting it would not be enough, because a log escapes quotes and backslashes again.
+var plainName = regexp.MustCompile(`^[\w/][\w./:@+-]{0,99}$`)
 
 // Check returns a [*DeniedError] if the caller lacks the permission n. It allows everything while
 // access control is off, see [Table.On].

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/skiffdb/skiff/internal/base/shell"
 	"github.com/skiffdb/skiff/internal/base/textfile"
 )
 
@@ -161,9 +162,4 @@ func (s *splitter) unquote(line string) (word string, size int, err error) {
 }
 
 // ShellWord quotes s for a shell, if necessary.
-func ShellWord(s string) string {
-	if s != "" && !strings.ContainsAny(s, shellSpecial) {
-		return s
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
-}
+func ShellWord(s string) string { return shell.Quote(s) }

@@ -194,7 +194,7 @@ func load(ctx context.Context, e *cli.Env, db *skiff.DB, name string, o *loadOpt
 	defer func() { _ = in.Close() }()
 	if f, ok := in.(*os.File); ok {
 		if info, err := f.Stat(); err == nil && info.IsDir() {
-			return fmt.Errorf("%s is a directory: if it is a plain goleveldb, load it with --leveldb %s", name, name)
+			return fmt.Errorf("%s is a directory: if it is a plain goleveldb, load it with --leveldb %s", name, cli.ShellWord(name))
 		}
 	}
 	if err := o.chooseFormat(in, name); err != nil {
@@ -422,5 +422,5 @@ func resumeAdvice(name string, r *resumeFile) string {
 	if r.path == "" {
 		return loaded + "; loading it again from the start does no harm"
 	}
-	return fmt.Sprintf("%s; the same command with --resume %s continues from there, unless the size of the file changes", loaded, r.path)
+	return fmt.Sprintf("%s; the same command with --resume %s continues from there, unless the size of the file changes", loaded, cli.ShellWord(r.path))
 }

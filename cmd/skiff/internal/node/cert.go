@@ -108,7 +108,7 @@ func (f *certFiles) loadCA() (*secure.Authority, error) {
 	certFile, keyFile := f.paths("ca")
 	cert, err := secure.ReadPEM(certFile)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%w; create a CA first, with \"skiff cert ca --dir %s\"", err, f.dir)
+		return nil, fmt.Errorf("%w; create a CA first, with: skiff cert ca --dir %s", err, cli.ShellWord(f.dir))
 	}
 	key, keyErr := secure.ReadPEM(keyFile)
 	if err := errors.Join(err, keyErr); err != nil {

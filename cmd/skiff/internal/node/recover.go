@@ -95,7 +95,7 @@ func afterRecovery(r skiff.RecoverReport) string {
 	return fmt.Sprintf("Now start the node as before. Move the data directories of %s away, and start them with --join %s. "+
 		"Keep these directories until you have checked the data: they may have writes that this one lacks. "+
 		"Do not recover them too: each would become a separate cluster, and they would refuse writes to prevent split brain.",
-		strings.Join(others, ", "), r.Address)
+		strings.Join(others, ", "), cli.ShellWord(r.Address))
 }
 
 func printRecoverTable(w io.Writer, r skiff.RecoverReport) error {

@@ -76,5 +76,5 @@ the network, and watch a write replicate. The commands of skiff work here, too:
 'help' lists the commands, TAB completes, 'quit' or Ctrl-D exits.
 Other programs can use this cluster: export SKIFF_NODES=%s
 
-`, url, strings.Join(s.cluster.addresses(), ","))
+`, url, cli.ShellWord(strings.Join(s.cluster.addresses(), ",")))
 }
