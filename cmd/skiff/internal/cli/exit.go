@@ -147,12 +147,12 @@ func Report(w io.Writer, err error, asJSON bool) {
 	}
 	detail := strings.Join(Messages(err), "\n")
 	if summary := headline(err); summary != "" && summary != detail+"." {
-		fmt.Fprintf(w, "skiff: %s\n", summary)
+		fmt.Fprintf(w, "skiff: %s\n", ForTerminal(w, summary))
 		if IsTerminal(w) && summarySuffices(err) {
 			return
 		}
 	}
-	fmt.Fprintf(w, "skiff: %s\n", detail)
+	fmt.Fprintf(w, "skiff: %s\n", ForTerminal(w, detail))
 }
 
 // Messages returns the lines of an error, without the prefix "skiff:", and with flags in place of

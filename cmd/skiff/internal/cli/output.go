@@ -80,7 +80,7 @@ func PrintRows[T any](w io.Writer, format string, rows []T, header string, cells
 
 // controlChars matches characters that would break a table row, such as a newline in a name. U+FFFD
 // also matches invalid UTF-8, including 0xff, which is tabwriter.Escape.
-var controlChars = regexp.MustCompile(`[\x00-\x08\x0a-\x1f\x7f\x{fffd}]`)
+var controlChars = regexp.MustCompile(`[\x00-\x08\x0a-\x1f\x7f-\x9f\x{fffd}]`)
 
 // RecordWriter writes records one by one in an output format.
 type RecordWriter struct {

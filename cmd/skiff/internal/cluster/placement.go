@@ -117,7 +117,7 @@ func newPlacementShowCmd(e *cli.Env) *cobra.Command {
 func printPlacement(w io.Writer, p skiff.Placement) {
 	fmt.Fprintf(w, "voters        %d\nsurvive       %s\nreplace after %v\n", p.Voters, p.Survive, p.ReplaceAfter)
 	if len(p.Prefer) > 0 {
-		fmt.Fprintf(w, "prefer        %s\n", strings.Join(p.Prefer, ", "))
+		fmt.Fprintf(w, "prefer        %s\n", cli.ForTerminal(w, strings.Join(p.Prefer, ", ")))
 	}
 	if p.RemoveAfter > 0 {
 		fmt.Fprintf(w, "remove after  %v\n", p.RemoveAfter)
@@ -162,13 +162,13 @@ are listed on standard error.`,
 // why the policy is not satisfied ("degraded"). It prints nothing if all is well.
 func printPlan(w io.Writer, p skiff.PlacementPlan) {
 	if p.Change != "" {
-		fmt.Fprintf(w, "%s %s: %s\n", p.Change, p.Address, p.Reason)
+		fmt.Fprintf(w, "%s %s: %s\n", p.Change, p.Address, cli.ForTerminal(w, p.Reason))
 	}
 	for _, what := range p.Waiting {
-		fmt.Fprintf(w, "waiting: %s\n", what)
+		fmt.Fprintf(w, "waiting: %s\n", cli.ForTerminal(w, what))
 	}
 	if p.Degraded != "" {
-		fmt.Fprintf(w, "degraded: %s\n", p.Degraded)
+		fmt.Fprintf(w, "degraded: %s\n", cli.ForTerminal(w, p.Degraded))
 	}
 }
 

@@ -21,8 +21,9 @@ func NewGetCmd(e *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "get KEY",
 		Short: "Print the value of a key",
-		Long: `Print the value of a key, byte for byte. On a terminal, a newline follows. The
-exit code is 3 if the key does not exist.
+		Long: `Print the value of a key, byte for byte. On a terminal, control characters are
+escaped and a newline follows, unless you pass -o raw. The exit code is 3 if the
+key does not exist.
 
 --versions prints the key's version and a tab before the value; in JSON it is
 "version". Every write increases the version, and 'skiff cas' and 'skiff txn'
@@ -59,8 +60,8 @@ less precise for older versions.`,
 				}
 			}
 			formatRequested := cmd.Flag("output").Value.String() == format
-			newline := cli.IsTerminal(e.Stdout) && !formatRequested // "-o raw" adds nothing
-			if printErr := printValue(e.Stdout, format, r, newline); printErr != nil {
+			readable := cli.IsTerminal(e.Stdout) && !formatRequested // "-o raw" changes nothing
+			if printErr := printValue(e.Stdout, format, r, readable); printErr != nil {
 				return printErr
 			}
 			return withKey(key, err)
@@ -87,8 +88,8 @@ func withKey(key []byte, err error) error {
 	return err
 }
 
-// printValue prints the result of "get". newline adds a newline after a raw value.
-func printValue(w io.Writer, format string, r records.Record, newline bool) error {
+// printValue prints the result of "get". readable escapes a raw value, and adds a newline.
+func printValue(w io.Writer, format string, r records.Record, readable bool) error {
 	var out []byte
 	if r.Versioned {
 		out = append(strconv.AppendUint(out, r.Version, 10), '\t')
@@ -100,8 +101,8 @@ func printValue(w io.Writer, format string, r records.Record, newline bool) erro
 		out = append(records.AppendJSON(nil, r), '\n')
 	default:
 		out = append(out, r.Value...)
-		if newline {
-			out = append(out, '\n')
+		if readable {
+			out = []byte(cli.ForTerminal(w, string(out)) + "\n")
 		}
 	}
 	_, err := w.Write(out)

@@ -225,7 +225,7 @@ func printHolders(ctx context.Context, e *cli.Env, db *skiff.DB, name string) er
 				fmt.Fprintln(e.Stdout, "(no value)")
 				continue
 			}
-			fmt.Fprintf(e.Stdout, "%s\n", h.Value)
+			fmt.Fprintln(e.Stdout, cli.ForTerminal(e.Stdout, string(h.Value)))
 		}
 		break // the later results would report changes
 	}

@@ -325,7 +325,7 @@ owns and values that are too large. The link would skip those.`,
 					fmt.Fprintf(e.Stdout, "  %q\n", k)
 				}
 				for _, r := range p.Refusals {
-					fmt.Fprintf(e.Stdout, "refused %s: %q\n  %s\n", sideOf(r), r.Key, r.Reason)
+					fmt.Fprintf(e.Stdout, "refused %s: %q\n  %s\n", sideOf(r), r.Key, cli.ForTerminal(e.Stdout, r.Reason))
 				}
 				return nil
 			})

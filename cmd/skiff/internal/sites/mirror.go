@@ -334,7 +334,7 @@ func (r *mirrorCommand) runOnce(ctx context.Context) error {
 					lastError = ""
 					message = "it continues"
 				}
-				fmt.Fprintf(r.e.Stderr, "%s %s\n", time.Now().Format(time.DateTime), message)
+				fmt.Fprintf(r.e.Stderr, "%s %s\n", time.Now().Format(time.DateTime), cli.ForTerminal(r.e.Stderr, message))
 			}
 			if s.Copying {
 				bar.Show(s.Bytes, s.Expected)
