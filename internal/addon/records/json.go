@@ -116,6 +116,9 @@ func DecodeJSON(line []byte) (Record, error) {
 // remove it.
 type Fields map[string]json.RawMessage
 
+// maxFields bounds the memory for one object. A valid one has only a few fields.
+const maxFields = 1000
+
 // DecodeFields decodes a JSON object.
 func DecodeFields(line []byte) (Fields, error) {
 	if !utf8.Valid(line) {
@@ -127,6 +130,9 @@ func DecodeFields(line []byte) (Fields, error) {
 	}
 	fields := Fields{}
 	for d.More() {
+		if len(fields) == maxFields {
+			return nil, fmt.Errorf("the object has more than %d fields", maxFields)
+		}
 		if err := fields.decodeNext(d); err != nil {
 			return nil, err
 		}

@@ -14,6 +14,28 @@ type Transaction struct {
 	Conditional bool // conditions are allowed; otherwise they cause ErrUnconditional
 	Conditions  []skiff.Condition
 	Batch       leveldb.Batch
+	Size        int // a lower bound for the bytes that count towards MaxBatchSize
+}
+
+// itemOverhead is the least that MaxBatchSize counts for an item, besides its key and value.
+const itemOverhead = 16
+
+// Put adds a put.
+func (t *Transaction) Put(key, value []byte) {
+	t.Batch.Put(key, value)
+	t.Size += len(key) + len(value) + itemOverhead
+}
+
+// Delete adds a deletion.
+func (t *Transaction) Delete(key []byte) {
+	t.Batch.Delete(key)
+	t.Size += len(key) + itemOverhead
+}
+
+// AddCondition adds a condition whose key and value have size bytes.
+func (t *Transaction) AddCondition(c skiff.Condition, size int) {
+	t.Conditions = append(t.Conditions, c)
+	t.Size += size + itemOverhead
 }
 
 // ErrUnconditional means that the input has a condition, although Transaction.Conditional is false.
@@ -37,14 +59,14 @@ func (t *Transaction) DecodeJSON(line []byte) error {
 		if err != nil {
 			return err
 		}
-		t.Batch.Put(r.Key, r.Value)
+		t.Put(r.Key, r.Value)
 		return nil
 	case op == "del":
 		key, err := fields.Take("key")
 		if err != nil {
 			return err
 		}
-		t.Batch.Delete(key)
+		t.Delete(key)
 		return fields.Empty()
 	}
 	return fmt.Errorf(`"op" is %.100q, not "put" or "del"`, op)
@@ -64,6 +86,7 @@ func (t *Transaction) decodeJSONCondition(fields Fields) error {
 		return err
 	}
 	var c skiff.Condition
+	size := len(key)
 	switch kind {
 	case "absent":
 		c = skiff.IfAbsent(key)
@@ -75,6 +98,7 @@ func (t *Transaction) decodeJSONCondition(fields Fields) error {
 			return err
 		}
 		c = skiff.IfValue(key, value)
+		size += len(value)
 	case "version":
 		version, err := fields.Number("version")
 		if err != nil {
@@ -84,6 +108,6 @@ func (t *Transaction) decodeJSONCondition(fields Fields) error {
 	default:
 		return fmt.Errorf(`"if" is %.100q, not "absent", "present", "value" or "version"`, kind)
 	}
-	t.Conditions = append(t.Conditions, c)
+	t.AddCondition(c, size)
 	return fields.Empty()
 }

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -65,9 +66,27 @@ func Absolute(name string) string {
 
 // Read reads a small file, without its byte-order mark.
 func Read(name string) ([]byte, error) {
-	content, err := os.ReadFile(name)
+	content, err := ReadRaw(name)
 	if err == nil && IsUTF16(content) {
 		return nil, fmt.Errorf("%s: %w", name, ErrUTF16)
 	}
 	return bytes.TrimPrefix(content, []byte(ByteOrderMark)), err
+}
+
+// maxSize is far above any configuration, token or certificate. It keeps a wrong file name from
+// exhausting the memory.
+const maxSize = 32 << 20
+
+// ReadRaw is like os.ReadFile, but refuses a file that is too large.
+func ReadRaw(name string) ([]byte, error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = f.Close() }() // nothing was written
+	content, err := io.ReadAll(io.LimitReader(f, maxSize+1))
+	if len(content) > maxSize {
+		return nil, fmt.Errorf("%s exceeds the limit of %d MiB: check the file name", name, maxSize>>20)
+	}
+	return content, err
 }

@@ -7,7 +7,6 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"time"
 
@@ -33,7 +32,7 @@ func (c Config) absolute() Config {
 func (c Config) load() (*credentials, error) {
 	var certificates []tls.Certificate
 	if c.CertFile != "" {
-		certificate, err := loadPair(c.CertFile, c.KeyFile)
+		certificate, err := LoadPair(c.CertFile, c.KeyFile)
 		if err != nil {
 			return nil, fmt.Errorf("certificate %s with key %s: %w", c.CertFile, c.KeyFile, err)
 		}
@@ -53,7 +52,7 @@ func (c Config) load() (*credentials, error) {
 // ReadPEM reads a file in PEM format. It removes a byte-order mark, which would hide the first
 // block. RFC 7468 allows CR as a line end, but encoding/pem does not.
 func ReadPEM(name string) ([]byte, error) {
-	content, err := os.ReadFile(name)
+	content, err := textfile.ReadRaw(name)
 	if err != nil {
 		return nil, err
 	}
@@ -67,8 +66,8 @@ func ReadPEM(name string) ([]byte, error) {
 	return bytes.TrimPrefix(content, []byte("\ufeff")), nil
 }
 
-// loadPair is tls.LoadX509KeyPair, but reads the files with [ReadPEM].
-func loadPair(certFile, keyFile string) (tls.Certificate, error) {
+// LoadPair is tls.LoadX509KeyPair, but reads the files with [ReadPEM].
+func LoadPair(certFile, keyFile string) (tls.Certificate, error) {
 	cert, err := ReadPEM(certFile)
 	if err != nil {
 		return tls.Certificate{}, err

@@ -232,10 +232,15 @@ func (c *Client) CompleteOptions(o skiff.DialOptions) (skiff.DialOptions, error)
 	return o, err
 }
 
+// highestLimit is the most that a size limit can be; see [skiff.Limits].
+const highestLimit = 32 << 20
+
 // WithHighestLimits returns o with the highest size limits, so that only the node's limits apply.
 func WithHighestLimits(o skiff.DialOptions) skiff.DialOptions {
-	const highest = 32 << 20 // see skiff.Limits
-	o.MaxKeySize, o.MaxValueSize, o.MaxBatchSize, o.MaxReadSet = highest, highest, highest, highest
+	o.MaxKeySize = highestLimit
+	o.MaxValueSize = highestLimit
+	o.MaxBatchSize = highestLimit
+	o.MaxReadSet = highestLimit
 	return o
 }
 

@@ -10,6 +10,7 @@ import (
 	"io"
 	"os"
 
+	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/textfile"
 )
 
@@ -170,5 +171,21 @@ func ReadValue(ctx context.Context, e *Env, args []string, file string, fromFile
 		return nil, err
 	}
 	defer func() { _ = in.Close() }()
-	return io.ReadAll(in)
+	value, err := io.ReadAll(io.LimitReader(in, highestLimit+1))
+	if err != nil {
+		return nil, err
+	}
+	return value, CheckWriteSize(InputName(file), len(value))
+}
+
+// CheckWriteSize returns an error if no cluster accepts a write of size bytes, so that a command can
+// stop reading its input. what names the input.
+func CheckWriteSize(what string, size int) error {
+	if size <= highestLimit {
+		return nil
+	}
+	return &skiff.Error{
+		Op: "write", Kind: skiff.ErrTooLarge,
+		Err: fmt.Errorf("%s exceeds %d MiB, the highest limit that a cluster can have", what, highestLimit>>20),
+	}
 }

@@ -15,6 +15,10 @@ import (
 // blanks separate words.
 const blanks = " \t\r\n"
 
+// maxWords bounds the memory for one line, in which a word of one letter takes 16 bytes. No valid
+// line has that many.
+const maxWords = 1 << 20
+
 // shellSpecial are the characters that need quotes or a backslash in a shell.
 const shellSpecial = " \t\n'\"\\`$&;|<>()[]{}*?!#~"
 
@@ -75,6 +79,8 @@ func (s *splitter) split(line string) ([]string, error) {
 			return nil, textfile.ErrBareCR // lines that end in a bare CR would be read as one line
 		case line[0] == '#':
 			return words, nil
+		case len(words) == maxWords:
+			return nil, fmt.Errorf("the line has more than %d words", maxWords)
 		}
 		word, size, err := s.firstWord(line)
 		if err != nil && s.badJSON != nil {

@@ -98,6 +98,9 @@ func (t *transaction) decode(in *cli.Lines, warnings io.Writer) error {
 		if err := t.decodeLine(bytes.TrimSpace(line)); err != nil {
 			return in.Fail(err)
 		}
+		if err := cli.CheckWriteSize("the batch", t.Size); err != nil {
+			return in.Fail(err)
+		}
 		in.Warn(warnings, cli.LineWarning(string(line)))
 	}
 }
@@ -117,9 +120,9 @@ func (t *transaction) decodeLine(line []byte) error {
 	case len(words) == 0:
 		return nil
 	case words[0] == "put" && len(words) == 3:
-		t.Batch.Put([]byte(words[1]), []byte(words[2]))
+		t.Put([]byte(words[1]), []byte(words[2]))
 	case words[0] == "del" && len(words) == 2:
-		t.Batch.Delete([]byte(words[1]))
+		t.Delete([]byte(words[1]))
 	case words[0] == "if":
 		err = t.decodeCondition(words[1:])
 	default:

@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -27,32 +26,40 @@ type csvTable struct {
 // the one that yields the columns "key" and "value".
 func newCSVTable(header []byte) (*csvTable, error) {
 	for _, delimiter := range []byte(",;\t") {
-		t := &csvTable{delimiter: delimiter}
-		names, err := t.split(header)
-		if err != nil {
-			continue
+		t := &csvTable{delimiter: delimiter, key: -1, value: -1}
+		err := t.parseHeader(header)
+		if !errors.Is(err, errNoHeader) {
+			return t, err
 		}
-		spaceAfterDelimiter := len(names) > 1 && strings.HasPrefix(names[1], " ")
-		for i, name := range names {
-			names[i] = strings.ToLower(strings.TrimSpace(name))
-		}
-		t.columns = len(names)
-		t.key = slices.Index(names, "key")
-		t.value = slices.Index(names, "value")
-		if t.key < 0 || t.value < 0 {
-			continue
-		}
-		if spaceAfterDelimiter { // the rows probably have that space too, and it would become part of the data
-			return nil, fmt.Errorf("%q has a space after the delimiter: remove it, there and in the rows", header)
-		}
-		for i, name := range names {
-			if name != "" && i != t.key && i != t.value {
-				return nil, fmt.Errorf("column %d is %q: a record has a key and a value only, once", i+1, name)
-			}
-		}
-		return t, nil
 	}
 	return nil, fmt.Errorf(`%.100q is not a header: the first line has to be key,value`, header)
+}
+
+// errNoHeader means that a delimiter does not yield the columns "key" and "value".
+var errNoHeader = errors.New("not a header")
+
+// parseHeader finds the columns of t.
+func (t *csvTable) parseHeader(header []byte) (err error) {
+	var mistake error // the first one; it counts only if the delimiter is right
+	t.columns, err = t.eachCell(header, func(column int, cell []byte) {
+		if column == 1 && bytes.HasPrefix(cell, []byte(" ")) {
+			// The rows probably have that space too, and it would become part of the data.
+			mistake = fmt.Errorf("%.100q has a space after the delimiter: remove it, there and in the rows", header)
+		}
+		name := strings.ToLower(strings.TrimSpace(string(cell)))
+		switch {
+		case name == "key" && t.key < 0:
+			t.key = column
+		case name == "value" && t.value < 0:
+			t.value = column
+		case name != "" && mistake == nil:
+			mistake = fmt.Errorf("column %d is %.100q: a record has a key and a value only, once", column+1, name)
+		}
+	})
+	if err != nil || t.key < 0 || t.value < 0 {
+		return errNoHeader
+	}
+	return mistake
 }
 
 // decode returns the record in a row. It returns errNoRecord if all cells are empty, as in the
@@ -61,41 +68,47 @@ func (t *csvTable) decode(row []byte) (records.Record, error) {
 	if !utf8.Valid(row) {
 		return records.Record{}, errors.New(`not valid UTF-8: save the file as "CSV UTF-8"`)
 	}
-	cells, err := t.split(row)
+	var r records.Record
+	var strayCell error
+	cells, err := t.eachCell(row, func(column int, cell []byte) {
+		switch {
+		case column == t.key:
+			r.Key = append([]byte{}, cell...)
+		case column == t.value:
+			r.Value = append([]byte{}, cell...)
+		case len(cell) > 0 && strayCell == nil:
+			strayCell = fmt.Errorf("%.100q is in column %d, which has no name", cell, column+1)
+		}
+	})
 	switch {
 	case err != nil:
 		return records.Record{}, err
-	case !slices.ContainsFunc(cells, func(c string) bool { return c != "" }):
+	case len(r.Key) == 0 && len(r.Value) == 0 && strayCell == nil:
 		return records.Record{}, errNoRecord
-	case len(cells) != t.columns:
-		return records.Record{}, fmt.Errorf("%d cells, and the header has %d", len(cells), t.columns)
-	case cells[t.key] == "":
+	case cells != t.columns:
+		return records.Record{}, fmt.Errorf("%d cells, and the header has %d", cells, t.columns)
+	case len(r.Key) == 0:
 		return records.Record{}, errors.New("no key")
 	}
-	for i, c := range cells {
-		if c != "" && i != t.key && i != t.value {
-			return records.Record{}, fmt.Errorf("%.100q is in column %d, which has no name", c, i+1)
-		}
-	}
-	return records.Record{Key: []byte(cells[t.key]), Value: []byte(cells[t.value])}, nil
+	return r, strayCell
 }
 
-// split returns the cells of a row without their quotes.
-func (t *csvTable) split(row []byte) ([]string, error) {
-	var cells []string
-	for {
+// eachCell visits the cells of a row, without their quotes, and returns their number. It keeps no
+// list, which would take 16 bytes for each delimiter. A cell may alias row.
+func (t *csvTable) eachCell(row []byte, visit func(column int, cell []byte)) (int, error) {
+	for column := 0; ; column++ {
 		cell, rest, more := bytes.Cut(row, []byte{t.delimiter})
 		if bytes.HasPrefix(row, []byte{'"'}) {
 			var err error
 			if cell, rest, more, err = t.cutQuotedCell(row[1:]); err != nil {
-				return nil, err
+				return 0, err
 			}
 		} else if bytes.IndexByte(cell, '"') >= 0 {
-			return nil, fmt.Errorf("%.100q has a quote, but does not begin with one", cell)
+			return 0, fmt.Errorf("%.100q has a quote, but does not begin with one", cell)
 		}
-		cells = append(cells, string(cell))
+		visit(column, cell)
 		if !more {
-			return cells, nil
+			return column + 1, nil
 		}
 		row = rest
 	}

@@ -6,10 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"time"
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/base/textfile"
 )
 
 // saveInterval is the minimum time between two saves of the state file while a load advances.
@@ -39,7 +39,7 @@ func openResumeFile(path string, want resumeState) (*resumeFile, error) {
 	if path == "" {
 		return r, nil
 	}
-	data, err := os.ReadFile(path)
+	data, err := textfile.ReadRaw(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return r, r.save()
 	}

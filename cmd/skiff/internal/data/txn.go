@@ -81,6 +81,7 @@ func (t *transaction) decodeCondition(words []string) error {
 		kind = words[1]
 	}
 	var c skiff.Condition
+	valueSize := 0
 	switch {
 	case kind == "absent" && len(words) == 2:
 		c = skiff.IfAbsent([]byte(words[0]))
@@ -88,15 +89,16 @@ func (t *transaction) decodeCondition(words []string) error {
 		c = skiff.IfPresent([]byte(words[0]))
 	case kind == "value" && len(words) == 3:
 		c = skiff.IfValue([]byte(words[0]), []byte(words[2]))
+		valueSize = len(words[2])
 	case kind == "version" && len(words) == 3:
 		version, err := strconv.ParseUint(words[2], 10, 64)
 		if err != nil {
-			return fmt.Errorf("version %q is not a whole number", words[2])
+			return fmt.Errorf("version %.100q is not a whole number", words[2])
 		}
 		c = skiff.IfVersion([]byte(words[0]), version)
 	default:
 		return errors.New("want 'if KEY absent', 'if KEY present', 'if KEY value VALUE' or 'if KEY version VERSION'")
 	}
-	t.Conditions = append(t.Conditions, c)
+	t.AddCondition(c, len(words[0])+valueSize)
 	return nil
 }

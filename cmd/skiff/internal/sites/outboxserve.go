@@ -3,7 +3,6 @@ package sites
 import (
 	"context"
 	"crypto/subtle"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -19,6 +18,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/daemon"
 	"github.com/skiffdb/skiff/internal/addon/records"
 	"github.com/skiffdb/skiff/internal/base/descriptors"
+	"github.com/skiffdb/skiff/internal/rpc/secure"
 	"github.com/skiffdb/skiff/outbox"
 )
 
@@ -117,7 +117,7 @@ func (s *outboxServer) serverTLS(c *cli.Client, h *daemon.HTTPOptions) (*skiff.T
 		return nil, err // local programs need no certificates
 	}
 	if o.TLS != nil && o.TLS.CertFile != "" {
-		pair, err := tls.LoadX509KeyPair(o.TLS.CertFile, o.TLS.KeyFile)
+		pair, err := secure.LoadPair(o.TLS.CertFile, o.TLS.KeyFile)
 		// Use the certificate only if it names a host. A client certificate names none, so HTTP
 		// clients could not verify it as a server certificate.
 		if err != nil || len(pair.Leaf.DNSNames)+len(pair.Leaf.IPAddresses) > 0 {
