@@ -24,6 +24,8 @@ type Config struct {
 	TLSKey        string `json:"tls_key"`
 	TLSMemberName string `json:"tls_member_name"`
 	TLSAllowPlain bool   `json:"tls_allow_plain"`
+
+	hasIgnoredText bool // text follows the object; released versions accept that
 }
 
 // ReadConfig parses the config file at path. An empty path yields an empty Config.
@@ -41,6 +43,7 @@ func ReadConfig(path string) (Config, error) {
 	if err := d.Decode(&c); err != nil {
 		return c, Usagef("config %s: %s", path, explainConfig(string(data), err))
 	}
+	c.hasIgnoredText = len(bytes.TrimSpace(data[d.InputOffset():])) > 0
 	return c, nil
 }
 
@@ -83,6 +86,9 @@ func ApplySettings(cmd *cobra.Command, getenv func(string) string) error {
 		if err := f.Value.Set(value); err != nil {
 			return Usagef("%s: %s %q: %w", source, s.flag, value, err)
 		}
+	}
+	if file.hasIgnoredText && !isMetaCommand(cmd) {
+		warnOfSetting(cmd.ErrOrStderr(), cmd, "config %s: the text after the first JSON object is ignored; put all settings into one object", path)
 	}
 	if len(overriding) > 0 && cmd.Flag("config").Changed {
 		warnOfSetting(cmd.ErrOrStderr(), cmd, "the environment overrides %s: %s", path, strings.Join(overriding, " "))
