@@ -1,9 +1,11 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 
+	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 
 	"github.com/skiffdb/skiff/internal/kv/protocol"
@@ -14,11 +16,19 @@ import (
 
 // Get returns the value and the version of a key.
 func (c *Client) Get(ctx context.Context, consistency byte, key []byte, _ *opt.ReadOptions) ([]byte, uint64, error) {
+	if len(key) > longKey {
+		_, err := c.Has(ctx, consistency, key, nil)
+		return nil, 0, cmp.Or(err, leveldb.ErrNotFound)
+	}
 	return protocol.DecodeVersioned(c.read(ctx, protocol.MethodGet, append([]byte{consistency}, key...)))
 }
 
 // Has reports whether a key exists.
 func (c *Client) Has(ctx context.Context, consistency byte, key []byte, _ *opt.ReadOptions) (bool, error) {
+	if len(key) > longKey {
+		_, err := c.Has(ctx, consistency, key[:permissionBytes], nil)
+		return false, err
+	}
 	return protocol.DecodeBool(c.read(ctx, protocol.MethodHas, append([]byte{consistency}, key...)))
 }
 

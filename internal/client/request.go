@@ -74,6 +74,9 @@ func (c *Client) Change(ctx context.Context, ch membership.Change) error {
 // callNode sends a request to one node, without failover. It redials once if the connection was
 // closed before the request was sent.
 func (c *Client) callNode(ctx context.Context, node string, method byte, payload []byte) ([]byte, error) {
+	if err := checkRequestSize(payload); err != nil {
+		return nil, err
+	}
 	for redialled := false; ; redialled = true {
 		conn, err := c.connTo(ctx, node, c.dialWait())
 		if err != nil {
@@ -108,7 +111,7 @@ func (c *Client) withFailover(ctx context.Context, attempt func(ctx context.Cont
 			return leveldb.ErrClosed
 		case rpc.Answered(err) && !protocol.RetryElsewhere(err): // every node would return this error
 			return protocol.DecodeError(err)
-		case session.IsPermanent(err):
+		case session.IsPermanent(err), errors.Is(err, errs.ErrTooLarge):
 			return err
 		case ctx.Err() != nil && !rpc.Answered(err):
 			syncutil.Signal(c.refresh) // check whether the node is alive

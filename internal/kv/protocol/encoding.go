@@ -167,3 +167,8 @@ func DecodeTime(reply []byte, err error) (int64, error) {
 	}
 	return int64(binary.BigEndian.Uint64(reply)), nil
 }
+
+// MaxMessage is the size of the largest request or reply between a client and a node. The largest is
+// a watch commit, with the values of one batch of 32 MiB plus up to 16 MiB of previous values. The
+// batch of a prefix's owner may exceed its limit by an eighth.
+const MaxMessage = (32<<20)*9/8 + 20<<20
