@@ -184,8 +184,6 @@ func CheckWriteSize(what string, size int) error {
 	if size <= highestLimit {
 		return nil
 	}
-	return &skiff.Error{
-		Op: "write", Kind: skiff.ErrTooLarge,
-		Err: fmt.Errorf("%s exceeds %d MiB, the highest limit that a cluster can have", what, highestLimit>>20),
-	}
+	cause := fmt.Errorf("%s exceeds %d MiB, the highest limit that a cluster can have", what, highestLimit>>20)
+	return &notAppliedError{&skiff.Error{Op: "write", Kind: skiff.ErrTooLarge, Err: cause}}
 }

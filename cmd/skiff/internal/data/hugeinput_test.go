@@ -33,6 +33,9 @@ func TestHugeFilesAreRefused(t *testing.T) {
 			t.Errorf("%q: got exit code %d and %.200q, want an error that names the limit", args, r.Code, r.Stderr)
 		}
 	}
+	if got := c.Run(t, "put", "k", "--file", huge).Stderr; !strings.Contains(got, "The write was not applied.") {
+		t.Errorf("got %s, want the outcome, as when a node refuses the value", got)
+	}
 }
 
 func TestHugeTransactionIsRefusedWhileItIsRead(t *testing.T) {
