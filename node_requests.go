@@ -165,10 +165,8 @@ func (n *Node) newServer() *server.Server {
 	})
 }
 
-// maxClientMessage is the size of the largest request or reply. The largest is a watch commit, with
-// the values of one batch plus up to 16 MiB of previous values. A batch may exceed its limit by an
-// eighth; see [DB.Owners].
-const maxClientMessage = maxBatchSizeLimit*9/8 + 20<<20
+// maxClientMessage is the size of the largest request or reply.
+const maxClientMessage = protocol.MaxMessage
 
 // clientRequests maps node-level client methods to their handlers. Package database handles the
 // data methods.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/sched"
+	"github.com/skiffdb/skiff/internal/base/shell"
 	"github.com/skiffdb/skiff/internal/membership"
 )
 
@@ -235,7 +236,7 @@ func replaceCommand(m *member) string {
 	if !m.Voter && !m.Standby {
 		join += " --nonvoter"
 	}
-	return join + " && skiff leave " + hostPort(m.Address)
+	return join + " && skiff leave " + shell.Quote(hostPort(m.Address))
 }
 
 // diagnosePartition applies to a running member that the leader or this node cannot reach. Partitions
@@ -319,7 +320,7 @@ func (s *situation) diagnoseCatchUp() diagnosis {
 	}
 	if !s.playground {
 		d.Todo = "No action is needed. Before you stop another node, wait for this one:"
-		d.Command = "skiff wait " + hostPort(m.Address)
+		d.Command = "skiff wait " + shell.Quote(hostPort(m.Address))
 	}
 	return d
 }

@@ -14,7 +14,9 @@ import (
 func TestErrorDoesNotRepeatTheRequest(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		handler := web.Handler(clustertest.New(t, 1, nil).Node(0).DB(), web.Options{})
+		db := clustertest.New(t, 1, nil).Node(0).DB()
+		clustertest.MustPut(t, db, "k", "v")
+		handler := web.Handler(db, web.Options{})
 		expand := strings.NewReplacer("LONG", strings.Repeat("x", 100<<10)).Replace
 		for _, test := range []struct{ request, header, body string }{
 			{request: "POST /txn", body: `{"op":"LONG"}`},
@@ -38,6 +40,7 @@ func TestErrorDoesNotRepeatTheRequest(t *testing.T) {
 			{request: "PUT /kv/k?ttl=LONG"},
 			{request: "PUT /kv/k?lease=LONG"},
 			{request: "PUT /kv/k", header: "Content-Encoding"},
+			{request: "GET /kv/k", header: "If-Match"},
 			{request: "PUT /kv/k", header: "If-Match"},
 			{request: "PUT /kv/k", header: "If-None-Match"},
 			{request: "PUT /kv/k", header: "Origin"},

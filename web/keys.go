@@ -48,7 +48,7 @@ func (q *request) get(w http.ResponseWriter) error {
 	version := result.changes[0].Version
 	w.Header().Set("ETag", etag(version))
 	if !q.ifMatchHolds(version) {
-		return &statusError{http.StatusPreconditionFailed, fmt.Errorf("the key's ETag does not match %s", q.Header.Get("If-Match"))}
+		return &statusError{http.StatusPreconditionFailed, fmt.Errorf("the key's ETag does not match %.100s", q.Header.Get("If-Match"))}
 	}
 	if q.notModified(version) {
 		w.WriteHeader(http.StatusNotModified)

@@ -198,6 +198,11 @@ func (it *iterator) moveOutside(to iteratorPosition) bool {
 // scan requests a page of about size bytes. It reads only immutable and atomic fields, so it may
 // run concurrently with other methods.
 func (it *iterator) scan(ctx context.Context, r util.Range, backward bool, size int) scanResult {
+	if hasLongPrefix(r) {
+		_, err := it.view.Has(ctx, r.Start, nil)
+		return scanResult{err: err}
+	}
+	r = util.Range{Start: shorten(r.Start), Limit: shorten(r.Limit)}
 	maxPairs := 0
 	if first := it.view.answered.Load(); first != nil && first.Method == protocol.MethodScan {
 		// Ask for the page that has come with the view.

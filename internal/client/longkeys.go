@@ -1,7 +1,10 @@
 package client
 
 import (
+	"bytes"
 	"fmt"
+
+	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
@@ -16,6 +19,16 @@ const (
 	// permissionBytes is how much of a key decides the permission: all roles fit into 1 MiB.
 	permissionBytes = 1 << 20
 )
+
+func isLong(key []byte) bool { return len(key) > longKey }
+
+// shorten cuts the bound of a range. The result compares to every stored key as the bound does.
+func shorten(bound []byte) []byte { return bound[:min(len(bound), longKey)] }
+
+// hasLongPrefix reports whether all keys in r begin with a prefix that is longer than any stored key.
+func hasLongPrefix(r util.Range) bool {
+	return isLong(r.Start) && bytes.HasPrefix(r.Limit, shorten(r.Start))
+}
 
 // checkRequestSize refuses a request for which a node would close the connection. That would look
 // like a failure of the node, and cause retries.

@@ -16,7 +16,7 @@ import (
 
 // Get returns the value and the version of a key.
 func (c *Client) Get(ctx context.Context, consistency byte, key []byte, _ *opt.ReadOptions) ([]byte, uint64, error) {
-	if len(key) > longKey {
+	if isLong(key) {
 		_, err := c.Has(ctx, consistency, key, nil)
 		return nil, 0, cmp.Or(err, leveldb.ErrNotFound)
 	}
@@ -25,7 +25,7 @@ func (c *Client) Get(ctx context.Context, consistency byte, key []byte, _ *opt.R
 
 // Has reports whether a key exists.
 func (c *Client) Has(ctx context.Context, consistency byte, key []byte, _ *opt.ReadOptions) (bool, error) {
-	if len(key) > longKey {
+	if isLong(key) {
 		_, err := c.Has(ctx, consistency, key[:permissionBytes], nil)
 		return false, err
 	}

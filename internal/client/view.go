@@ -2,6 +2,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -127,6 +128,9 @@ func (v *View) open(ctx context.Context, consistency byte, first *protocol.First
 		return v.send(ctx, protocol.MethodOpenView, plain)
 	}
 	request := first.Request(v.id)
+	if len(request) > longKey { // the read itself deals with that
+		return v.send(ctx, protocol.MethodOpenView, plain)
+	}
 	reply, err := v.send(ctx, protocol.MethodOpenView, slices.Concat(plain, []byte{first.Method}, request))
 	if protocol.RefusesFirstRead(err) {
 		v.client.oldNode.Store(v.conn)
@@ -177,6 +181,9 @@ func (v *View) Version() (uint64, error) { return v.index, nil }
 // only at that node. If the node has stopped or the connection is lost, the error is
 // errs.ErrViewLost.
 func (v *View) call(ctx context.Context, method byte, payload []byte) ([]byte, error) {
+	if err := checkRequestSize(payload); err != nil {
+		return nil, err
+	}
 	reply, err := v.sendUnlessAnswered(ctx, method, payload)
 	var remote *wire.RemoteError
 	switch {
@@ -204,11 +211,18 @@ func (v *View) withID(tail []byte) []byte {
 
 // Get returns the value and the version of a key.
 func (v *View) Get(ctx context.Context, key []byte, _ *opt.ReadOptions) ([]byte, uint64, error) {
+	if isLong(key) {
+		_, err := v.Has(ctx, key, nil)
+		return nil, 0, cmp.Or(err, leveldb.ErrNotFound)
+	}
 	return protocol.DecodeVersioned(v.call(ctx, protocol.MethodViewGet, v.withID(key)))
 }
 
 // GetMany reads keys with one request for each page of values.
 func (v *View) GetMany(ctx context.Context, keys [][]byte) ([]txn.Versioned, error) {
+	if slices.ContainsFunc(keys, isLong) {
+		return v.getConcurrently(ctx, keys)
+	}
 	found := make([]txn.Versioned, 0, len(keys))
 	for len(found) < len(keys) {
 		reply, err := v.call(ctx, protocol.MethodViewGetMany, v.withID(protocol.EncodeKeys(keys[len(found):])))
@@ -229,7 +243,7 @@ func (v *View) GetMany(ctx context.Context, keys [][]byte) ([]txn.Versioned, err
 	return found, nil
 }
 
-// getConcurrently is GetMany for nodes before version 0.14.0.
+// getConcurrently is GetMany for long keys, and for nodes before version 0.14.0.
 func (v *View) getConcurrently(ctx context.Context, keys [][]byte) ([]txn.Versioned, error) {
 	const maxGets = rpc.MaxRequests / 8
 	found := make([]txn.Versioned, len(keys))
@@ -250,6 +264,10 @@ func (v *View) getConcurrently(ctx context.Context, keys [][]byte) ([]txn.Versio
 
 // Has reports whether a key exists.
 func (v *View) Has(ctx context.Context, key []byte, _ *opt.ReadOptions) (bool, error) {
+	if isLong(key) {
+		_, err := v.Has(ctx, key[:permissionBytes], nil)
+		return false, err
+	}
 	return protocol.DecodeBool(v.call(ctx, protocol.MethodViewHas, v.withID(key)))
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/sched"
+	"github.com/skiffdb/skiff/internal/base/shell"
 	"github.com/skiffdb/skiff/internal/rpc"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
@@ -58,7 +59,7 @@ func waitingFor(s waitState) error {
 	case self.Waiting && len(s.Join) == 0 && s.Discovers:
 		return errors.New("waiting to be added by a member, and no node answers at the discovered addresses")
 	case self.Waiting && len(s.Join) == 0:
-		return fmt.Errorf("waiting until a member adds this node (skiff join %s)", address.Short(self.Address))
+		return fmt.Errorf("waiting until a member adds this node (skiff join %s)", shell.Quote(address.Short(self.Address)))
 	case self.Waiting && self.Expect > 0:
 		return fmt.Errorf("%w; if the cluster that this node has found is gone, restart the node",
 			s.describeNodes("waiting to be added by", s.Join, "members"))
@@ -103,9 +104,9 @@ func (s waitState) oldNodeHint(other string) string {
 	self := address.Short(s.Self.Address)
 	if !slices.Contains(s.Self.Voters, s.Self.Address) {
 		return ReplaceReplicaText + " by one without data; to save its newer writes first, " +
-			"run 'skiff dump FILE --consistency stale --node " + self + "'"
+			"dump them (skiff dump FILE --consistency stale --node " + shell.Quote(self) + ")"
 	}
-	return "this is an old node: stop it, move its directory away and start it with Join (--join " + other + "), " +
+	return "this is an old node: stop it, move its directory away and start it with Join (--join " + shell.Quote(other) + "), " +
 		"which loses what is here only; to make this data the cluster again, and lose what is there only, " + recoverAsSingleHint(self)
 }
 
@@ -164,7 +165,7 @@ func (s waitState) discoveryHint() string {
 // address.
 func recoverAsSingleHint(address string) string {
 	return "stop all nodes, run 'skiff recover DIR --as-single' on this node's directory, start it, " +
-		"move the others' directories away, and let them join it (--join " + address + ")"
+		"move the others' directories away, and let them join it (--join " + shell.Quote(address) + ")"
 }
 
 // describeNodes returns an error that lists which of nodes are unreachable or cannot help. prefix

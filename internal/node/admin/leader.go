@@ -225,7 +225,7 @@ func (l *Leader) Apply(ctx context.Context, c membership.Change) error {
 	}
 	for _, a := range []string{c.Address, c.From} {
 		if canonical, err := address.Canonical(a); a != "" && (err != nil || canonical != a) {
-			return fmt.Errorf("%w: address %q", protocol.ErrMalformed, a)
+			return fmt.Errorf("%w: address %.400q", protocol.ErrMalformed, a)
 		}
 	}
 	err := l.Once(ctx, c.Call, func() error { return l.applyWhileLeading(ctx, c) })

@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"testing"
@@ -16,8 +17,20 @@ import (
 
 // longKeyReads are the reads whose result on a client must be that on a node.
 var longKeyReads = map[string]func(db *skiff.DB, key []byte) (result any, err error){
-	"Get": func(db *skiff.DB, key []byte) (any, error) { return db.Get(key, nil) },
-	"Has": func(db *skiff.DB, key []byte) (any, error) { return db.Has(key, nil) },
+	"Get":     func(db *skiff.DB, key []byte) (any, error) { return db.Get(key, nil) },
+	"Has":     func(db *skiff.DB, key []byte) (any, error) { return db.Has(key, nil) },
+	"GetMany": func(db *skiff.DB, key []byte) (any, error) { return db.GetMany(context.Background(), []byte("k"), key) },
+	"Seek": func(db *skiff.DB, key []byte) (any, error) {
+		it := db.NewIterator(nil, nil)
+		defer it.Release()
+		it.Seek(key)
+		return string(it.Key()), it.Error()
+	},
+	"prefix scan": func(db *skiff.DB, key []byte) (any, error) {
+		it := db.NewIterator(util.BytesPrefix(key), nil)
+		defer it.Release()
+		return it.Next(), it.Error()
+	},
 }
 
 // describeRead leaves out the parts of an error that differ between a node and a client.
@@ -31,7 +44,7 @@ func describeRead(result any, err error) string {
 }
 
 func TestReadOfKeyThatFitsIntoNoRequest(t *testing.T) {
-	testmode.OnlyFull(t)
+	testmode.OnlyDeep(t) // it copies the key dozens of times
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, ca := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes("")}})
 		node := c.Node(0).DB()

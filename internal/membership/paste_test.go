@@ -1,0 +1,21 @@
+package membership
+
+import (
+	"testing"
+
+	"github.com/skiffdb/skiff/internal/testing/shelltest"
+)
+
+// The address of a Unix socket can contain any printable character.
+func TestHintsAreSafeToPaste(t *testing.T) {
+	for _, name := range shelltest.HostileNames {
+		path := "/run/" + name
+		addr := "/unix" + path
+		var s waitState
+		s.Self.Address = addr
+		shelltest.WantWords(t, s.oldNodeHint(addr), `--node (.*)\)`, path)
+		s.Self.Voters = []string{addr}
+		shelltest.WantWords(t, s.oldNodeHint(addr), `Join \(--join (.*)\), which`, addr)
+		shelltest.WantWords(t, s.oldNodeHint(addr), `join it \(--join (.*)\)`, path)
+	}
+}
