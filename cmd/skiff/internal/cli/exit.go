@@ -173,7 +173,7 @@ func Messages(err error) []string {
 func errorLines(err error) []string {
 	lines := strings.Split(err.Error(), "\n")
 	for i, line := range lines {
-		lines[i] = useFlagNames(strings.ReplaceAll(strings.TrimPrefix(line, "skiff: "), ": skiff: ", ": "))
+		lines[i] = useFlagNames(strings.TrimPrefix(line, "skiff: "))
 	}
 	return lines
 }

@@ -21,9 +21,11 @@ func FlagOf(option string) string {
 	return "--" + strings.ToLower(regexp.MustCompile(`([a-z])([A-Z])`).ReplaceAllString(option, "$1-$2"))
 }
 
-// apiName matches the Go API names in the library's error messages. It also matches quoted text, so
-// that useFlagNames can skip it.
+// apiName matches the Go API names in the library's error messages. It also matches quoted text and
+// paths, so that useFlagNames can skip them: a suggested command must keep its arguments.
 var apiName = regexp.MustCompile(`"(?:[^"\\]|\\.)*"` +
+	`| '[^']*'(?:\\''[^']*')*|/[\w./-]*` + // a quoted shell word, or a path
+	`|: skiff:\B` + // the prefix of a wrapped error
 	`|\d [KMGT]iB` + // a unit, which the patterns below would take for an option
 	`| \(Max[A-Z]\w+\)` + // a limit of the nodes; see exceededLimits
 	`|\b[A-Z][\w.]+ \(--[a-z][^()]*\)` + // an option with its flag
@@ -39,6 +41,10 @@ func useFlagNames(line string) string {
 		switch {
 		case match[0] == '"', strings.HasSuffix(match, "iB"): // quoted text or a unit, not a name
 			return match
+		case match[0] == '/', strings.HasPrefix(match, " '"):
+			return match
+		case match == ": skiff:":
+			return ":"
 		case strings.HasPrefix(match, " (Max"), match == "Options.Accept, ": // omitted
 			return ""
 		case match == "AsNonvoter":

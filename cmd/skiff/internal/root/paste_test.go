@@ -18,7 +18,7 @@ func TestPrintedCommandsAreSafeToPaste(t *testing.T) {
 	backup := filepath.Join(t.TempDir(), "cluster.skiff")
 	c.OK(t, "backup", backup)
 	name := strings.Join(shelltest.HostileNames, " ")
-	dir := filepath.Join(t.TempDir(), name)
+	dir := filepath.Join(t.TempDir(), name+" Peers: skiff: AsNonvoter") // errors translate such words
 	require.NoError(t, os.Mkdir(dir, 0o700))
 	address := "/unix/run/" + name // only stored in the directory
 	for _, test := range []struct {
