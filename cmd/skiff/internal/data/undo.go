@@ -178,9 +178,9 @@ func (u *undo) revert(ctx context.Context) error {
 
 // resumePlan checks a saved plan, and has it confirmed.
 func (u *undo) resumePlan(ctx context.Context, p *undoPlan) error {
-	err := u.checkRollback(ctx, p.Backup)
+	err := u.checkPlanRollback(ctx, p)
 	if errors.Is(err, errWrongBackup) {
-		return fmt.Errorf("the plan in %s: %w\nnothing was written. Remove that file, and use another backup", u.planPath, err)
+		return fmt.Errorf("the plan in %s: %w\nnothing was written. Remove that file, and find the mistake again", u.planPath, err)
 	}
 	if err != nil {
 		return err

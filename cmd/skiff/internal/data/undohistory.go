@@ -1,6 +1,7 @@
 package data
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -54,6 +55,9 @@ var errWrongBackup = errors.New("wrong backup")
 // abandoned. m.Time is the highest timestamp up to the backup's version. If the cluster has a
 // higher one up to there, it has issued those versions a second time.
 func (u *undo) checkRollback(ctx context.Context, m backup.Manifest) error {
+	if err := u.checkReached(ctx, m.Index); err != nil {
+		return err
+	}
 	if m.Time == 0 {
 		return nil
 	}
@@ -70,6 +74,35 @@ func (u *undo) checkRollback(ctx context.Context, m backup.Manifest) error {
 	// Commits have exact times, but may have left the history.
 	if limit := time.UnixMicro(m.Time); written.After(limit) || u.lastCommitTime(ctx, m.Index).After(limit) {
 		return fmt.Errorf("%w: the cluster's disks were rolled back to before this backup, so its version %d has other data", errWrongBackup, m.Index)
+	}
+	return nil
+}
+
+// checkReached fails if the cluster is behind a version that it once had.
+func (u *undo) checkReached(ctx context.Context, version uint64) error {
+	current := *u
+	current.db = u.db.WithConsistency(skiff.LinearizableReads)
+	now, err := current.latest(ctx)
+	if err == nil && now < version {
+		return fmt.Errorf("%w: the cluster's disks were rolled back from version %d or later, and it is now at %d", errWrongBackup, version, now)
+	}
+	return err
+}
+
+// checkPlanRollback fails if a saved plan is from an abandoned history. Its values come from the
+// backup and from the commits up to the mistake, so the mistake's last commit must still be the
+// same. If that has left the history, only the backup is checked.
+func (u *undo) checkPlanRollback(ctx context.Context, p *undoPlan) error {
+	if err := cmp.Or(u.checkRollback(ctx, p.Backup), u.checkReached(ctx, p.Version)); err != nil || p.Mistake.Version == 0 {
+		return err
+	}
+	same := false
+	err := u.eachCommit(ctx, p.Mistake.Version-1, p.Mistake.Version, func(c skiff.Commit) error {
+		same = c.Time.Equal(p.Mistake.Time)
+		return nil
+	})
+	if err == nil && !same {
+		return fmt.Errorf("%w: the cluster's disks were rolled back, so its version %d has other data", errWrongBackup, p.Mistake.Version)
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
@@ -33,8 +34,15 @@ const (
 type undoPlan struct {
 	Scope   undoScope
 	Backup  backup.Manifest // zero in a plan from before version 0.15
+	Mistake commitID        // its last commit; zero like Backup
 	Version uint64          // the actions reflect all writes up to this version
 	Keys    []*undoKey      // sorted
+}
+
+// commitID tells a commit from one that got the same version after a rollback.
+type commitID struct {
+	Version uint64
+	Time    time.Time
 }
 
 // has reports whether any key has one of the actions.
@@ -102,9 +110,10 @@ func (u *undo) startPlan(ctx context.Context, now uint64) (p *undoPlan, err erro
 // other keys.
 type undoPlanner struct {
 	*undo
-	file *planWriter
-	bar  *cli.Progress
-	keys map[string]*plannedKey
+	file    *planWriter
+	bar     *cli.Progress
+	keys    map[string]*plannedKey
+	mistake commitID // see undoPlan.Mistake
 }
 
 type plannedKey struct {
@@ -135,7 +144,7 @@ func (p *undoPlanner) plan(ctx context.Context, base *backup.Reader, now uint64)
 	if err != nil {
 		return nil, err
 	}
-	plan := &undoPlan{Scope: p.undoScope, Backup: base.Manifest, Version: now}
+	plan := &undoPlan{Scope: p.undoScope, Backup: base.Manifest, Mistake: p.mistake, Version: now}
 	for _, key := range slices.Sorted(maps.Keys(p.keys)) {
 		k := p.keys[key]
 		k.Action = p.actionFor(k, owned)
@@ -147,7 +156,9 @@ func (p *undoPlanner) plan(ctx context.Context, base *backup.Reader, now uint64)
 // addChangedKeys handles a commit of the mistake, or a later one.
 func (p *undoPlanner) addChangedKeys(commit skiff.Commit) error {
 	for _, c := range commit.Changes {
-		if key := string(c.Key); commit.Version <= p.To {
+		key := string(c.Key)
+		if commit.Version <= p.To {
+			p.mistake = commitID{Version: commit.Version, Time: commit.Time}
 			p.keys[key] = &plannedKey{undoKey: undoKey{Key: key}, wrong: digestOf(c.Value, !c.Deleted)}
 			if !c.Deleted {
 				p.keys[key].Version = c.Version

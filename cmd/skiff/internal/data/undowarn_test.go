@@ -69,6 +69,7 @@ func TestUndoRefusesAnAbandonedHistory(t *testing.T) {
 		interrupted := fmt.Sprintf("--plan %s-plan --from %d", s.backup, s.write("k"))
 		s.leavePlan(interrupted)
 		s.whileStopped(s.PutBackDisk)
+		s.want(1, "rolled back", "undo", "--prefix k") // the backup is ahead of the cluster
 		for range 20 {
 			s.write("filler")
 		}
@@ -76,6 +77,23 @@ func TestUndoRefusesAnAbandonedHistory(t *testing.T) {
 		s.truncateLogs() // only TimeOf can tell
 		s.want(1, "rolled back", "undo", "--prefix k")
 		s.want(1, "rolled back", "undo", "--prefix k --yes --from %d", mistake)
+		s.want(1, "rolled back", "undo", "--yes %s", interrupted)
+		s.wantPairs()
+	})
+}
+
+func TestUndoRefusesAnAbandonedPlanOfAValidBackup(t *testing.T) {
+	withUndoSite(t, func(s *undoSite) {
+		s.write("filler")
+		s.want(0, "", "backup", "")
+		s.whileStopped(s.CopyDisk)
+		s.write("k=abandoned")
+		interrupted := fmt.Sprint("--from ", s.write("k"))
+		s.leavePlan(interrupted)
+		s.whileStopped(s.PutBackDisk)
+		for range 20 {
+			s.write("filler")
+		}
 		s.want(1, "rolled back", "undo", "--yes %s", interrupted)
 		s.wantPairs()
 	})
