@@ -179,7 +179,7 @@ func (w *watchStream) sendUntilFull() (size int, err error) {
 // the copy that all watches share. The preamble is sent before the commit.
 func (w *watchStream) send(ctx context.Context, commit *skiff.Commit, preamble []byte) (fits bool, err error) {
 	// Check the credentials again now and then, because an access token can be revoked.
-	if w.s.options.DB == nil && time.Since(w.tokenCheckedAt) > tokenRecheckInterval {
+	if w.s.options.DB == nil && needsValidToken(w.Request) && time.Since(w.tokenCheckedAt) > tokenRecheckInterval {
 		w.tokenCheckedAt = time.Now()
 		if _, err := w.s.defaultDB(w.Request); err != nil {
 			return false, err

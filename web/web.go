@@ -7,7 +7,8 @@
 // docs/http.md is the API reference; examples/http has a Python client and a page. The guarantees
 // match [skiff.DB]: reads and writes are linearizable on any node, and a write with an unknown
 // outcome returns a token with which the client can look up the result. After an access token is
-// revoked, its watches can continue for up to 30 s.
+// revoked, its watches can continue for up to 30 s. A request without the parameter read has the
+// read consistency of the handler's DB.
 //
 // If-Match accepts an ETag that a proxy has made weak or has extended, as in "5-gzip".
 package web
@@ -131,9 +132,9 @@ func (s *service) database(r *http.Request) (*skiff.DB, error) {
 // token gets the handler's own DB.
 func (s *service) defaultDB(r *http.Request) (*skiff.DB, error) {
 	token, hasToken := bearerToken(r)
-	role, hasCert := roleOf(r)
+	role, _ := roleOf(r)
 	switch {
-	case r.TLS != nil && !hasCert:
+	case needsValidToken(r):
 		return s.withToken(r.Context(), token, hasToken)
 	case hasToken:
 		return s.withAnyToken(r, token)
@@ -144,6 +145,13 @@ func (s *service) defaultDB(r *http.Request) (*skiff.DB, error) {
 	}
 	return nil, &statusError{http.StatusForbidden,
 		errors.New("this needs a client certificate whose common name is a role, or an access token")}
+}
+
+// needsValidToken reports whether a request has TLS but no certificate. Only a token admits it then,
+// even while access control is off.
+func needsValidToken(r *http.Request) bool {
+	_, hasCert := roleOf(r)
+	return r.TLS != nil && !hasCert
 }
 
 // roleOf returns the role in the certificate of a request's client, if it has one.
