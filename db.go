@@ -98,7 +98,8 @@ func newDB(b backend, s *sharedState, o Options) *DB {
 
 // WithContext returns a handle whose calls use ctx instead of timing out after
 // [Options.RequestTimeout]. Methods that take their own context ignore ctx. Iterators, snapshots
-// and transactions opened through the handle use ctx for all their calls.
+// and transactions opened through the handle use ctx for all their calls. The exception is a node's
+// own iterator, which does not use ctx once it is open.
 func (db *DB) WithContext(ctx context.Context) *DB {
 	derived := *db
 	derived.ctx = ctx

@@ -93,6 +93,7 @@ func TestMessagesStayCompatible(t *testing.T) {
 		"protocol.WatchReply":     new(protocol.WatchReply),
 		"protocol.PollRequest":    new(protocol.PollRequest),
 		"protocol.PollReply":      new(protocol.PollReply),
+		"protocol.Proposal":       new(protocol.Proposal),
 		"lease.Request":           new(lease.Request),
 		"lease.Reply":             new(lease.Reply),
 		"protocol.HashRequest":    new(protocol.HashRequest),

@@ -9,11 +9,6 @@ import (
 	"github.com/skiffdb/skiff/internal/base/dedup"
 )
 
-const (
-	MethodProposeOnce byte = 69 // Proposal → command.Status; leader; since version 0.15.0
-	MethodWeakenOnce  byte = 70 // membership.Change that weakens the receiver; since version 0.15.0
-)
-
 // Proposal is a command without a session, which a member forwards to the leader.
 type Proposal struct {
 	Call    dedup.ID

@@ -40,6 +40,8 @@ const (
 	MethodHung        byte = 64 // address of the sender, whose disk is hung; leader; since version 0.8.0
 	MethodVouchedRead byte = 66 // applied index, term, identity, address → as MethodReadIndex; leader; since version 0.10.0
 	MethodPace        byte = 67 // admin.PaceRequest → admin.Pace; since version 0.11.0
+	MethodProposeOnce byte = 69 // Proposal → command.Status; leader; since version 0.15.0
+	MethodWeakenOnce  byte = 70 // membership.Change that weakens the receiver; since version 0.15.0
 
 	// From clients. Each request starts with its timeout, see WithDeadline.
 	MethodSubmit    byte = 20 // command → leader and result
@@ -62,10 +64,10 @@ const (
 	MethodTimeOf    byte = 42 // consistency, version → time of the write, in microseconds since 1970
 	MethodRights    byte = 43 // → access.Table
 
-	MethodChangeRights byte = 44 // []access.Change
+	MethodChangeRights byte = 44 // Call of access.Change
 	MethodWatch        byte = 46 // WatchRequest → WatchReply, a long poll for one watch
 	MethodCloseWatch   byte = 47 // watch id
-	MethodKeepPrevious byte = 48 // prefixes of internal keys whose previous values the cluster must retain
+	MethodKeepPrevious byte = 48 // Call of the prefixes of internal keys whose previous values the cluster must retain
 	MethodHash         byte = 50 // HashRequest → rangehash.Hash
 	MethodLimits       byte = 51 // → session.Limits
 	MethodReached      byte = 52 // commitlevel.Request → commitlevel.Reply

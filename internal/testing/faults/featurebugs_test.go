@@ -417,6 +417,15 @@ var featureBugs = []bug{
 		says: `leads, want node`, of: "internal/testing/clustertest/client", test: "TestLateCopyOfARefusedChangeIsRefused", alone: true,
 	},
 	{
+		name: "an old snapshot reads the value cache",
+		edits: []edit{{
+			file: "internal/storage/view.go",
+			old:  "v.store.values.writes.Load() == v.writes",
+			new:  "true",
+		}},
+		says: `reader \d got version`, of: "internal/storage", test: "TestSnapshotsShareTheValueCache", alone: true,
+	},
+	{
 		name: "the old manifest is removed before the new one is current",
 		edits: []edit{{
 			file: "internal/storage/manifest.go",
