@@ -124,6 +124,28 @@ var audits = []struct {
 	{"iterator", func(b *bank, _ context.Context, db *skiff.DB, complete bool) (books, error) {
 		return b.scan(plainReader{db}, complete)
 	}},
+	{"get many", func(b *bank, ctx context.Context, db *skiff.DB, complete bool) (books, error) {
+		if complete { // only a scan finds the receipts
+			return b.scan(plainReader{db}, complete)
+		}
+		return b.getMany(ctx, db)
+	}},
+}
+
+// getMany reads all accounts with one call of GetMany.
+func (b *bank) getMany(ctx context.Context, db *skiff.DB) (read books, err error) {
+	keys := make([][]byte, bankAccounts)
+	for i := range keys {
+		keys[i] = b.account(i)
+	}
+	values, err := db.GetMany(ctx, keys...)
+	for i, value := range values {
+		if value != nil {
+			read.balances[i] = atoi(string(value))
+			read.keys++
+		}
+	}
+	return read, err
 }
 
 // scan reads all accounts with one iterator, and also all receipts if complete is set.

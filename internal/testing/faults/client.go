@@ -100,6 +100,8 @@ type keyReader interface {
 // keyTx is a *skiff.Tx, or a *skiff.Transaction wrapped in plainTx.
 type keyTx interface {
 	keyReader
+	GetMany(keys ...[]byte) ([][]byte, error)
+	NewKeyIterator(slice *util.Range) iterator.Iterator
 	Put(key, value []byte) error
 	Delete(key []byte) error
 }
@@ -121,8 +123,13 @@ type plainTx struct {
 	tr *skiff.Transaction
 }
 
-func (tx plainTx) Put(key, value []byte) error { return tx.tr.Put(key, value, nil) }
-func (tx plainTx) Delete(key []byte) error     { return tx.tr.Delete(key, nil) }
+func (tx plainTx) NewKeyIterator(slice *util.Range) iterator.Iterator {
+	return tx.tr.NewKeyIterator(slice, nil)
+}
+
+func (tx plainTx) GetMany(keys ...[]byte) ([][]byte, error) { return tx.tr.GetMany(keys...) }
+func (tx plainTx) Put(key, value []byte) error              { return tx.tr.Put(key, value, nil) }
+func (tx plainTx) Delete(key []byte) error                  { return tx.tr.Delete(key, nil) }
 
 // rest pauses after a step. Most pauses are short, so that clients conflict with each other.
 func (cl *client) rest(longest time.Duration) {

@@ -76,10 +76,12 @@ func (cl *httpClient) step(ctx context.Context) {
 	switch p := cl.rnd.IntN(100); {
 	case p < 45:
 		cl.read(ctx, key, path)
-	case p < 65:
+	case p < 55:
+		cl.transact(ctx, key)
+	case p < 70:
 		value := cl.next()
 		cl.write(registerInput{key: key, value: value}, func() error { return cl.send(ctx, http.MethodPut, path, value, "") })
-	case p < 75:
+	case p < 80:
 		cl.write(registerInput{key: key}, func() error { return cl.send(ctx, http.MethodDelete, path, "", "") })
 	default:
 		seen, value, condition := cl.seen[key], cl.next(), "*"
@@ -111,9 +113,57 @@ func (cl *httpClient) read(ctx context.Context, key int, path string) {
 	cl.r.checkVersion(value, version)
 }
 
-// send sends a write. If the outcome is unknown, it tries to resolve it through /outcome.
+// transact swaps a key and puts its neighbor, with POST /txn. Both values must get one version.
+func (cl *httpClient) transact(ctx context.Context, key int) {
+	swap := registerInput{action: swapRegister, key: key, expect: cl.seen[key].value, value: cl.next()}
+	put := registerInput{key: key ^ 1, value: cl.next()} // also in use, since registersInUse is even
+	body := strings.Join([]string{cl.conditionLine(key), cl.putLine(swap), cl.putLine(put)}, "\n")
+	delete(cl.seen, key) // the same condition would not hold again
+	call := cl.r.now()
+	version, err := cl.commit(ctx, http.MethodPost, "/txn", body, "")
+	o := cl.r.wrote(err)
+	for _, in := range []registerInput{swap, put} {
+		cl.recordWrite(in, call, o, err)
+		if o == applied {
+			cl.r.checkVersion(in.value, version)
+		}
+	}
+}
+
+// conditionLine returns the condition that a key is unchanged since the client last observed it.
+func (cl *httpClient) conditionLine(key int) string {
+	seen, name := cl.seen[key], cl.r.register(key)
+	switch {
+	case seen.version == 0:
+		return fmt.Sprintf(`{"if": "absent", "key": %q}`, name)
+	case cl.rnd.IntN(2) == 0:
+		return fmt.Sprintf(`{"if": "value", "key": %q, "value": %q}`, name, seen.value)
+	}
+	return fmt.Sprintf(`{"if": "version", "key": %q, "version": %d}`, name, seen.version)
+}
+
+func (cl *httpClient) putLine(in registerInput) string {
+	return fmt.Sprintf(`{"op": "put", "key": %q, "value": %q}`, cl.r.register(in.key), in.value)
+}
+
+// send puts or deletes one key, and checks the version of the value.
 func (cl *httpClient) send(ctx context.Context, method, path, value, condition string) error {
-	status, body, version := cl.request(ctx, cl.db(), method, path, value, condition)
+	version, err := cl.commit(ctx, method, path, value, condition)
+	if err == nil && value != "" {
+		cl.r.checkVersion(value, version)
+	}
+	return err
+}
+
+// commit sends a write, and returns its version. If the outcome is unknown, it tries to resolve it
+// through /outcome.
+func (cl *httpClient) commit(ctx context.Context, method, path, content, condition string) (uint64, error) {
+	status, body, version := cl.request(ctx, cl.db(), method, path, content, condition)
+	if status == http.StatusOK { // only from /txn
+		var result struct{ Version uint64 }
+		err := json.Unmarshal([]byte(body), &result)
+		return result.Version, err
+	}
 	if status == http.StatusGatewayTimeout {
 		var unknown struct{ Token string }
 		_ = json.Unmarshal([]byte(body), &unknown) // without a token, the next request fails
@@ -135,12 +185,9 @@ func (cl *httpClient) send(ctx context.Context, method, path, value, condition s
 		}
 	}
 	if status == http.StatusNoContent {
-		if value != "" {
-			cl.r.checkVersion(value, version)
-		}
-		return nil
+		return version, nil
 	}
-	return cl.failure(status, body)
+	return 0, cl.failure(status, body)
 }
 
 // failure maps an HTTP status to the error that a Go client would have received.

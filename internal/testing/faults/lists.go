@@ -108,14 +108,12 @@ func (a *listAttempt) run(tx keyTx) (err error) {
 	a.done, a.call = nil, a.again
 	defer func() { a.again, a.err = a.l.now(), err }()
 	for _, op := range a.plan {
-		numbers, err := a.l.readList(tx, op.list)
-		if err != nil {
-			return err
-		}
 		if op.number == 0 {
-			op.read = numbers
-		} else if err := a.l.append(tx, op.list, append(numbers, op.number)); err != nil {
-			a.l.failf("append: %v", err)
+			op.read, err = a.l.readList(tx, op.list)
+		} else {
+			err = a.l.append(tx, op)
+		}
+		if err != nil {
 			return err
 		}
 		a.done = append(a.done, op)
@@ -198,7 +196,7 @@ func (l *lists) readList(tx keyTx, list int) (numbers []int, err error) {
 		}
 		return numbers, it.Error()
 	}
-	value, err := tx.Get(l.list(list))
+	value, err := l.get(tx, list)
 	if err == leveldb.ErrNotFound {
 		return nil, nil
 	}
@@ -208,13 +206,54 @@ func (l *lists) readList(tx keyTx, list int) (numbers []int, err error) {
 	return numbers, err
 }
 
-// append stores a list to which one number was added at the end.
-func (l *lists) append(tx keyTx, list int, numbers []int) error {
-	last := len(numbers) - 1
-	if !inOneKey(list) {
-		return tx.Put(fmt.Appendf(l.list(list), "%06d", last), []byte(strconv.Itoa(numbers[last])))
+// get reads a list that has a single key. Every second list is read by GetMany.
+func (l *lists) get(tx keyTx, list int) ([]byte, error) {
+	if list%2 == 0 {
+		return tx.Get(l.list(list))
 	}
-	return tx.Put(l.list(list), []byte(strings.Trim(fmt.Sprint(numbers), "[]")))
+	values, err := tx.GetMany(l.list(list))
+	if err != nil {
+		return nil, err
+	}
+	return values[0], nil
+}
+
+// countKeys returns the length of a list that has a key for each number. Every second list is counted
+// by a key iterator.
+func (l *lists) countKeys(tx keyTx, list int) (length int, err error) {
+	newIterator := tx.NewKeyIterator
+	if list%2 == 0 {
+		newIterator = tx.NewIterator
+	}
+	it := newIterator(util.BytesPrefix(l.list(list)))
+	defer it.Release()
+	for it.Next() {
+		length++
+	}
+	return length, it.Error()
+}
+
+// append adds a number at the end of a list.
+func (l *lists) append(tx keyTx, op listOp) error {
+	key, value, err := l.pairToAppend(tx, op)
+	if err != nil {
+		return err
+	}
+	err = tx.Put(key, []byte(value))
+	if err != nil {
+		l.failf("append: %v", err)
+	}
+	return err
+}
+
+// pairToAppend reads a list, and returns the key and the value that add op's number to it.
+func (l *lists) pairToAppend(tx keyTx, op listOp) (key []byte, value string, err error) {
+	if inOneKey(op.list) {
+		numbers, err := l.readList(tx, op.list)
+		return l.list(op.list), strings.Trim(fmt.Sprint(append(numbers, op.number)), "[]"), err
+	}
+	length, err := l.countKeys(tx, op.list)
+	return fmt.Appendf(l.list(op.list), "%06d", length), strconv.Itoa(op.number), err
 }
 
 // atoi parses a number. It returns -1, which no workload writes, if s is not a number.

@@ -15,6 +15,7 @@ const (
 	writeRegister registerAction = iota
 	readRegister
 	swapRegister // write if the key has the expected value
+	hasRegister  // read whether the key exists
 )
 
 // registerInput and registerOutput describe an operation on one key. The value "" stands for an
@@ -29,6 +30,7 @@ type registerInput struct {
 
 type registerOutput struct {
 	value   string // value returned by a read
+	present bool   // result of hasRegister
 	swapped bool
 	unknown bool // the outcome of the swap is unknown
 }
@@ -49,6 +51,8 @@ var registerModel = porcupine.Model{
 		switch {
 		case in.action == readRegister:
 			return out.value == value, value
+		case in.action == hasRegister:
+			return out.present == (value != ""), value
 		case in.action == writeRegister:
 			return true, in.value
 		case !out.unknown && out.swapped != (in.expect == value):
@@ -63,6 +67,8 @@ var registerModel = porcupine.Model{
 		switch in.action {
 		case readRegister:
 			return fmt.Sprintf("get %d → %q", in.key, out.value)
+		case hasRegister:
+			return fmt.Sprintf("has %d → %t", in.key, out.present)
 		case writeRegister:
 			return fmt.Sprintf("put %d %q", in.key, in.value)
 		}

@@ -14,8 +14,8 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// Registers is a workload whose clients put, get, delete and compare-and-swap a few keys. The
-// history of each key must be linearizable.
+// Registers is a workload whose clients read, put, delete and compare-and-swap a few keys, directly
+// and as the rows of a table. The history of each key must be linearizable.
 var Registers = Workload{"registers", func(s *scope) work {
 	return &registers{scope: s, versions: map[string]uint64{}}
 }}
@@ -97,20 +97,44 @@ func (cl *registerClient) step() {
 	defer cancel()
 	db := cl.db().WithContext(ctx)
 	switch p := cl.rnd.IntN(100); {
-	case p < 25:
+	case p < 15:
 		cl.get(cl.maybeLease(db), key)
-	case p < 45:
+	case p < 32:
 		cl.getVersioned(ctx, cl.maybeLease(db), key)
-	case p < 65:
-		value := cl.next()
-		cl.write(registerInput{key: key, value: value}, func() error {
-			return db.Put(cl.r.register(key), []byte(value), nil)
-		})
-	case p < 75:
-		cl.write(registerInput{key: key}, func() error { return db.Delete(cl.r.register(key), nil) })
+	case p < 40:
+		cl.readValue(ctx, cl.maybeLease(db), key)
+	case p < 50:
+		cl.readPresence(ctx, cl.maybeLease(db), key)
+	case p < 68:
+		cl.put(ctx, db, key)
+	case p < 78:
+		cl.delete(ctx, db, key)
 	default:
 		cl.swap(ctx, db, key)
 	}
+}
+
+// usesTable decides at random whether a write goes through a table.
+func (cl *registerClient) usesTable() bool { return cl.rnd.IntN(4) == 0 }
+
+func (cl *registerClient) put(ctx context.Context, db *skiff.DB, key int) {
+	name, value := cl.r.register(key), cl.next()
+	cl.write(registerInput{key: key, value: value}, func() error {
+		if cl.usesTable() {
+			return rawTable(db).Put(ctx, name, []byte(value))
+		}
+		return db.Put(name, []byte(value), nil)
+	})
+}
+
+func (cl *registerClient) delete(ctx context.Context, db *skiff.DB, key int) {
+	name := cl.r.register(key)
+	cl.write(registerInput{key: key}, func() error {
+		if cl.usesTable() {
+			return rawTable(db).Delete(ctx, name)
+		}
+		return db.Delete(name, nil)
+	})
 }
 
 // next returns a value that was never written.
@@ -154,6 +178,8 @@ func (cl *registerClient) swap(ctx context.Context, db *skiff.DB, key int) {
 	var version uint64
 	swapped := cl.write(registerInput{action: swapRegister, key: key, expect: seen.value, value: value}, func() (err error) {
 		switch {
+		case cl.usesTable():
+			version, err = rawTable(db).CompareAndSwap(ctx, name, seen.version, []byte(value))
 		case seen.version == 0 && cl.rnd.IntN(2) == 0:
 			version, err = db.PutIfAbsent(ctx, name, []byte(value))
 		case seen.version != 0 && cl.rnd.IntN(2) == 0:
@@ -173,12 +199,19 @@ func (cl *registerClient) swap(ctx context.Context, db *skiff.DB, key int) {
 	}
 }
 
-// write records a write, and reports whether it was applied. A write that was certainly not applied
-// is omitted, except for a conflict, which shows that the condition did not hold.
+// write makes and records a write, and reports whether it was applied.
 func (cl *registerClient) write(in registerInput, do func() error) bool {
-	op := porcupine.Operation{ClientId: cl.as, Input: in, Call: cl.r.now()}
+	call := cl.r.now()
 	err := do()
 	o := cl.r.wrote(err)
+	cl.recordWrite(in, call, o, err)
+	return o == applied
+}
+
+// recordWrite records the result of a write. A write that was certainly not applied is omitted,
+// except for a swap with a conflict, which shows that the condition did not hold.
+func (cl *registerClient) recordWrite(in registerInput, call int64, o outcome, err error) {
+	op := porcupine.Operation{ClientId: cl.as, Input: in, Call: call}
 	switch {
 	case o == applied:
 		op.Return, op.Output = cl.r.now(), registerOutput{swapped: true}
@@ -187,11 +220,10 @@ func (cl *registerClient) write(in registerInput, do func() error) bool {
 		op.Output = registerOutput{unknown: true}
 		cl.r.record(op)
 		cl.as += anotherClient
-	case errors.Is(err, skiff.ErrConflict):
+	case in.action == swapRegister && errors.Is(err, skiff.ErrConflict):
 		op.Return, op.Output = cl.r.now(), registerOutput{}
 		cl.r.record(op)
 	}
-	return o == applied
 }
 
 // check reads each key once more through each member, and then checks that the history is
@@ -212,11 +244,11 @@ func (r *registers) check(ctx context.Context) {
 	if result == porcupine.Ok {
 		return
 	}
-	r.failf("not linearizable (%s), see %s", result, r.visualize(info))
+	r.failf("not linearizable (%s), see %s", result, visualize(info))
 }
 
 // visualize writes a history to an HTML file, and returns its path.
-func (r *registers) visualize(info porcupine.LinearizationInfo) string {
+func visualize(info porcupine.LinearizationInfo) string {
 	// Not in t.TempDir, which is deleted when the test ends.
 	f, err := os.CreateTemp("", "skiff-history-*.html")
 	if err != nil {
