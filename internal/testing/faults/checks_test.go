@@ -32,6 +32,41 @@ func wantFound(t *testing.T, want string, found ...string) {
 	}
 }
 
+func TestPermissionsAreChecked(t *testing.T) {
+	grant := permissionOp{granted: true, call: 3, end: 4, term: 1}
+	revoke := permissionOp{call: 5, end: 6, term: 1}
+	both := []permissionOp{grant, revoke}
+	read := func(granted bool, term uint64) permissionOp {
+		return permissionOp{granted: granted, call: 7, end: 8, term: term}
+	}
+	for _, test := range []struct {
+		name    string
+		changes []permissionOp
+		read    permissionOp
+		want    porcupine.CheckResult
+	}{
+		{name: "revoked", changes: both, read: read(false, 1), want: porcupine.Ok},
+		{name: "back after an election", changes: both, read: read(true, 2), want: porcupine.Ok},
+		{
+			name: "back after a possible election", changes: []permissionOp{{granted: true, call: 3, end: 4, term: noStableTerm}, revoke},
+			read: read(true, noStableTerm), want: porcupine.Ok,
+		},
+		{
+			name: "a failed grant is applied late", changes: []permissionOp{{granted: true, call: 3, term: 1}, revoke},
+			read: read(true, 1), want: porcupine.Ok,
+		},
+		{name: "back under the same leader", changes: both, read: read(true, 1), want: porcupine.Illegal},
+		{name: "lost in an election", changes: []permissionOp{grant}, read: read(false, 2), want: porcupine.Illegal},
+		{name: "a read of the future", changes: both, read: permissionOp{granted: true, call: 1, end: 2}, want: porcupine.Illegal},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			if got, _ := checkPermissions(test.changes, []permissionOp{test.read}, 100); got != test.want {
+				t.Errorf("it is %s, want %s", got, test.want)
+			}
+		})
+	}
+}
+
 func TestRegistersAreChecked(t *testing.T) {
 	const never = 0
 	op := func(call, end int64, in registerInput, out registerOutput) porcupine.Operation {
@@ -42,6 +77,9 @@ func TestRegistersAreChecked(t *testing.T) {
 	}
 	get := func(call, end int64, value string) porcupine.Operation {
 		return op(call, end, registerInput{action: readRegister}, registerOutput{value: value})
+	}
+	has := func(call, end int64, present bool) porcupine.Operation {
+		return op(call, end, registerInput{action: hasRegister}, registerOutput{present: present})
 	}
 	swap := func(call, end int64, expect, value string, swapped bool) porcupine.Operation {
 		return op(call, end, registerInput{action: swapRegister, expect: expect, value: value}, registerOutput{swapped: swapped, unknown: end == never})
@@ -60,7 +98,10 @@ func TestRegistersAreChecked(t *testing.T) {
 		{"unknown, and not applied", porcupine.Ok, []porcupine.Operation{put(1, never, "a"), get(2, 3, ""), get(4, 5, "")}},
 		{"unknown, and swapped", porcupine.Ok, []porcupine.Operation{swap(1, never, "", "a", false), get(2, 3, "a")}},
 		{"unknown, and not swapped", porcupine.Ok, []porcupine.Operation{put(1, 2, "x"), swap(3, never, "", "a", false), get(4, 5, "x")}},
+		{"absent, then present", porcupine.Ok, []porcupine.Operation{has(1, 2, false), put(3, 4, "a"), has(5, 6, true), get(7, 8, "a")}},
 
+		{"absent after a put", porcupine.Illegal, []porcupine.Operation{put(1, 2, "a"), has(3, 4, false)}},
+		{"present after a deletion", porcupine.Illegal, []porcupine.Operation{put(1, 2, "a"), put(3, 4, ""), has(5, 6, true)}},
 		{"a stale read", porcupine.Illegal, []porcupine.Operation{put(1, 2, "a"), put(3, 4, "b"), get(5, 6, "a")}},
 		{"a read of the future", porcupine.Illegal, []porcupine.Operation{get(1, 2, "a"), put(3, 4, "a")}},
 		{"a read that goes back", porcupine.Illegal, []porcupine.Operation{put(1, 10, "a"), get(2, 3, "a"), get(4, 5, "")}},

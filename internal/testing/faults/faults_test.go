@@ -1,6 +1,7 @@
 package faults_test
 
 import (
+	"context"
 	"flag"
 	"log/slog"
 	"math/rand/v2"
@@ -31,6 +32,7 @@ type cluster struct {
 var _ interface {
 	nemesis.Copier
 	nemesis.Degrader
+	nemesis.Delayer
 	nemesis.Disks
 	nemesis.Firewaller
 	nemesis.LeaderMover
@@ -77,6 +79,21 @@ func shakeAll(t *testing.T, d time.Duration, clusters ...*skifftest.Cluster) {
 		}
 		shaken.Wait()
 	}
+}
+
+// DelayLink implements nemesis.Delayer.
+func (c cluster) DelayLink(from, to int, d time.Duration) {
+	c.SetLink(from, to, skifftest.Link{Delay: c.Delay + d})
+}
+
+// ClientNode implements nemesis.Delayer.
+func (c cluster) ClientNode() int {
+	ctx, cancel := context.WithTimeout(c.t.Context(), time.Second)
+	defer cancel()
+	stats, _ := c.Client().NodeStats(ctx) // another fault may keep it from answering
+	members := c.Members()
+	at := slices.IndexFunc(members, func(i int) bool { return c.Address(i) == stats.Address })
+	return members[max(at, 0)]
 }
 
 // RestartBootstrapping implements nemesis.Misconfigurer.
@@ -183,7 +200,21 @@ func TestAllFaultsWithTLS(t *testing.T) {
 		defer close(end)
 		faults.Run(t, c, faults.RunOptions{
 			Seed: seed, Duration: faults.Duration(2 * time.Second), Faults: chosen(), Rest: rest,
-			Workloads: append(faults.All(), faults.Intruders),
+			Workloads: append(faults.All(), faults.Intruders, faults.Permissions),
+		})
+	})
+}
+
+// The late copy of a retried Grant or Revoke undoes no later call. Among all faults, an election
+// would usually excuse such a copy.
+func TestPermissionsUnderOneWayDelays(t *testing.T) {
+	t.Parallel()
+	testmode.OnlyFull(t)
+	synctest.Test(t, func(t *testing.T) {
+		seed := faults.Seed()
+		faults.Run(t, newBubbleCluster(t, seed, skifftest.WithTLS()), faults.RunOptions{
+			Seed: seed, Duration: faults.Duration(12 * time.Second), Round: 3 * time.Second, Faults: nemesis.DelayFaults(),
+			Workloads: []faults.Workload{faults.Permissions}, Clients: 9,
 		})
 	})
 }

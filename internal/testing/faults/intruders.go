@@ -32,13 +32,21 @@ const secrets = 10
 
 func (s *intruders) secret(n int) []byte { return s.key(fmt.Sprintf("secret/%d", n)) }
 
-func (s *intruders) begin(ctx context.Context) error {
-	cluster := handle(s.nodes, 0).Cluster()
+// enableAccessControl turns access control on, with all permissions for the other workloads.
+func enableAccessControl(ctx context.Context, cluster skiff.Cluster) error {
 	all := [][]byte{nil}
 	for _, role := range []string{clientRole, greedyRole} {
 		if err := cluster.Grant(ctx, role, skiff.Rights{Read: all, Write: all, Administer: true}); err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+func (s *intruders) begin(ctx context.Context) error {
+	cluster := handle(s.nodes, 0).Cluster()
+	if err := enableAccessControl(ctx, cluster); err != nil {
+		return err
 	}
 	own := [][]byte{s.key("own/")}
 	if err := cluster.Grant(ctx, intruderRole, skiff.Rights{Read: own, Write: own}); err != nil {

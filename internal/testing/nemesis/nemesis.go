@@ -70,6 +70,15 @@ type Slower interface {
 	DegradeNode(i int, l Link)
 }
 
+// Delayer is a [System] that can delay one direction of a link.
+type Delayer interface {
+	// DelayLink delays the packets that are sent until Heal. Either end may be [Client].
+	DelayLink(from, to int, d time.Duration)
+
+	// ClientNode returns the node that [Client] uses, or any member if that is unknown.
+	ClientNode() int
+}
+
 // Firewaller is a [System] that can put nodes behind firewalls.
 type Firewaller interface {
 	// Shield blocks incoming connections to a node, until Heal. The node can still dial other

@@ -52,7 +52,9 @@ func (p *fakeSystem) Cut(from, to int) { p.begins("%d does not reach %d", from, 
 func (p *fakeSystem) Degrade(Link)     { p.begins("the network is bad") }
 func (p *fakeSystem) Shield(i int)     { p.begins("nobody reaches %d", i) }
 
-func (p *fakeSystem) DegradeNode(_ int, l Link) { p.Degrade(l) }
+func (p *fakeSystem) DegradeNode(_ int, l Link)           { p.Degrade(l) }
+func (p *fakeSystem) DelayLink(_, _ int, d time.Duration) { p.Degrade(Link{Delay: d}) }
+func (p *fakeSystem) ClientNode() int                     { return p.members[0] }
 
 func (p *fakeSystem) Heal() {
 	maps.DeleteFunc(p.active, func(what string, _ bool) bool {
@@ -205,6 +207,22 @@ func TestSlowMemberStaysSlow(t *testing.T) {
 			n.Do(t.Context(), step)
 			if took := time.Since(begun); took < slowFor || !step.Long() {
 				t.Errorf("%s: took %v, long: %t; want a long step of at least %v", step, took, step.Long(), slowFor)
+			}
+		})
+	}
+}
+
+// A step with a one-way delay waits for the packets in flight, even if it is canceled.
+func TestDelayedPacketsArriveWithinTheStep(t *testing.T) {
+	for _, f := range DelayFaults() {
+		synctest.Test(t, func(t *testing.T) {
+			n := Nemesis{System: newPatient(t, 3), Unit: time.Millisecond, Log: t.Logf, Wrong: t.Errorf}
+			ctx, cancel := context.WithCancel(t.Context())
+			cancel()
+			begun := time.Now()
+			n.Do(ctx, Step{Faults: []Fault{f}, Hold: 1, seeds: []uint64{1}})
+			if took := time.Since(begun); took < minOneWayDelay {
+				t.Errorf("%s: took %v, want at least %v", f.Name, took, minOneWayDelay)
 			}
 		})
 	}
