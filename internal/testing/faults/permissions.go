@@ -19,12 +19,12 @@ import (
 // The workload needs a cluster with TLS, so it is not in [All].
 var Permissions = Workload{"permissions", func(s *scope) work { return &permissions{scope: s} }}
 
-const (
-	granteeRole = "grantee"
-	// maxPermissionChanges is the number of changes after which a permission is only read. A
-	// permission has just two values, so further changes would hide the effect of a late copy.
-	maxPermissionChanges = 3
-)
+const granteeRole = "grantee"
+
+// permissionLives are the sequences of changes, true for a Grant, after which a permission is only
+// read. They are short, because further changes would hide the effect of a late copy. Most end with
+// a Revoke, which exposes a copy of the first call.
+var permissionLives = [][]bool{{true}, {true, false}, {true, false}, {true, false}, {true, false, true}}
 
 // permissions holds the history of all clients. Permission n lets granteeRole read one prefix.
 type permissions struct {
@@ -58,9 +58,11 @@ func (p *permissions) client(cl *client) (step func()) {
 	return func() {
 		time.Sleep(time.Duration(cl.rnd.Int64N(int64(permissionRest))))
 		permission := p.newPermission()
-		for i := range 1 + cl.rnd.IntN(maxPermissionChanges) {
-			p.change(cl, permissionOp{client: cl.id, permission: permission, granted: i%2 == 0})
-			p.read(cl, permission)
+		for _, granted := range permissionLives[cl.rnd.IntN(len(permissionLives))] {
+			p.change(cl, permissionOp{client: cl.id, permission: permission, granted: granted})
+			if cl.rnd.IntN(2) == 0 {
+				p.read(cl, permission)
+			}
 		}
 		p.read(cl, cl.rnd.IntN(permission+1))
 	}

@@ -1,0 +1,111 @@
+package faults_test
+
+const matrixPackage = "internal/testing/clustertest/matrix"
+
+// callBugs each break one kind of call, while plain gets, puts and transactions keep working.
+var callBugs = []bug{
+	{
+		name: "Has is a stale read",
+		edits: []edit{{
+			file: "db.go",
+			old:  "db.backend.Has(ctx, byte(db.consistency),",
+			new:  "db.backend.Has(ctx, byte(StaleReads),",
+		}},
+		says: `registers: not linearizable`, only: "is alone",
+	},
+	{
+		name: "a key iterator is a stale read",
+		edits: []edit{prepend("db.go", "func (db *DB) NewKeyIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Iterator {",
+			"db = db.WithConsistency(StaleReads)")},
+		says: `registers: not linearizable`, only: "is alone",
+	},
+	{
+		name: "GetMany reads from two snapshots",
+		edits: []edit{prepend("db.go", "func (db *DB) GetMany(ctx context.Context, keys ...[]byte) (values [][]byte, err error) {", `
+	if len(keys) > 4 {
+		if values, err = db.GetMany(ctx, keys[:4]...); err != nil {
+			return nil, err
+		}
+		rest, err := db.GetMany(ctx, keys[4:]...)
+		return append(values, rest...), err
+	}`)},
+		says: `bank: get many`,
+	},
+	{
+		name: "GetMany adds nothing to the read set",
+		edits: []edit{{
+			file: "internal/kv/txn/txn.go",
+			old:  "r.addKey(string(unwritten[i]), f.Version)",
+			new:  "",
+		}},
+		says: `lists: `,
+	},
+	{
+		name: "a key iterator adds nothing to the read set",
+		edits: []edit{{
+			file: "internal/kv/txn/txn.go",
+			old:  "t.iterate(r, func() VersionedIterator { return t.view.Keys(t.db.Context, r, ro) })",
+			new:  "t.writes.NewIterator(t.view.Keys(t.db.Context, r, ro), r)",
+		}},
+		says: `lists: `,
+	},
+	{
+		name: "a table's scan is a stale read",
+		edits: []edit{prepend("table/table.go", "Scan(ctx context.Context, r Range[K]) iter.Seq2[Row[K, V], error] {",
+			"t = t.WithDB(t.db.WithConsistency(skiff.StaleReads))")},
+		says: `registers: not linearizable`, only: "is alone",
+	},
+	{
+		name: "a table swaps whatever the version is",
+		edits: []edit{{
+			file: "table/versions.go",
+			old:  "return until(t.db, t.deadlineOf(value)).CompareAndSwap(",
+			new:  "_, version, _ = t.db.GetVersioned(ctx, k)\nreturn t.db.CompareAndSwap(",
+		}},
+		says: `registers: not linearizable`,
+	},
+	{
+		name: "an HTTP transaction ignores its conditions",
+		edits: []edit{{
+			file: "web/writes.go",
+			old:  "&t.Batch, t.Conditions...)",
+			new:  "&t.Batch)",
+		}},
+		says: `http: not linearizable`,
+	},
+	{
+		name: "the late copy of a grant is applied",
+		edits: []edit{{
+			file: "internal/base/dedup/dedup.go",
+			old:  "if id == 0 {",
+			new:  "if true {",
+		}},
+		says: `permissions: not linearizable`, test: "TestPermissionsUnderOneWayDelays",
+	},
+	{
+		name: "the list of roles is a stale read",
+		edits: []edit{{
+			file: "internal/node/database/permissions.go",
+			old:  "h.Await(ctx, protocol.LinearizableReads)",
+			new:  "h.Await(ctx, protocol.StaleReads)",
+		}},
+		says: `permissions: not linearizable`, test: "TestPermissionsUnderOneWayDelays",
+	},
+	{
+		name: "a table's count ignores StaleReads",
+		edits: []edit{prepend("table/table.go", "Count(ctx context.Context, r Range[K]) (int64, error) {",
+			"t = t.WithDB(t.db.WithConsistency(skiff.LinearizableReads))")},
+		says: `Table.Count returned`, of: matrixPackage, test: "TestReads", alone: true,
+	},
+	{
+		name: "a batch ignores the TTL of its handle",
+		edits: []edit{prepend("db.go", "func (db *DB) Write(batch *leveldb.Batch, wo *opt.WriteOptions) error {",
+			"db = new(*db)\ndb.lease = nil")},
+		says: `Write: .* is left after the TTL`, of: matrixPackage, test: "TestWrites/WithTTL", alone: true,
+	},
+}
+
+// prepend returns an edit that adds code at the start of a function.
+func prepend(file, signature, code string) edit {
+	return edit{file: file, old: signature, new: signature + "\n" + code}
+}
