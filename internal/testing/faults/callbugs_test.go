@@ -11,13 +11,13 @@ var callBugs = []bug{
 			old:  "db.backend.Has(ctx, byte(db.consistency),",
 			new:  "db.backend.Has(ctx, byte(StaleReads),",
 		}},
-		says: `registers: not linearizable`, only: "is alone",
+		says: `registers: not linearizable`,
 	},
 	{
 		name: "a key iterator is a stale read",
 		edits: []edit{prepend("db.go", "func (db *DB) NewKeyIterator(slice *util.Range, ro *opt.ReadOptions) iterator.Iterator {",
 			"db = db.WithConsistency(StaleReads)")},
-		says: `registers: not linearizable`, only: "is alone",
+		says: `registers: not linearizable`,
 	},
 	{
 		name: "GetMany reads from two snapshots",
@@ -53,7 +53,7 @@ var callBugs = []bug{
 		name: "a table's scan is a stale read",
 		edits: []edit{prepend("table/table.go", "Scan(ctx context.Context, r Range[K]) iter.Seq2[Row[K, V], error] {",
 			"t = t.WithDB(t.db.WithConsistency(skiff.StaleReads))")},
-		says: `registers: not linearizable`, only: "is alone",
+		says: `registers: not linearizable`,
 	},
 	{
 		name: "a table swaps whatever the version is",
@@ -100,7 +100,7 @@ var callBugs = []bug{
 	{
 		name: "a batch ignores the TTL of its handle",
 		edits: []edit{prepend("db.go", "func (db *DB) Write(batch *leveldb.Batch, wo *opt.WriteOptions) error {",
-			"db = new(*db)\ndb.lease = nil")},
+			"db = db.WithoutTTL()")},
 		says: `Write: .* is left after the TTL`, of: matrixPackage, test: "TestWrites/WithTTL", alone: true,
 	},
 }

@@ -2,6 +2,7 @@ package faults
 
 import (
 	"context"
+	"time"
 
 	"github.com/anishathalye/porcupine"
 	"github.com/syndtr/goleveldb/leveldb/util"
@@ -70,6 +71,18 @@ var presenceReads = []func(ctx context.Context, db *skiff.DB, key []byte) (bool,
 		rows, err := rawTable(db).Count(ctx, rowRange(key))
 		return rows > 0, err
 	},
+}
+
+// readElsewhere reads a key on a random node, which may not yet have applied the client's last write.
+// Its timeout is short, so that a partitioned node does not hold up the clients of the others.
+func (cl *registerClient) readElsewhere(key int) {
+	ctx, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
+	defer cancel()
+	if cl.rnd.IntN(3) == 0 {
+		cl.readValue(ctx, cl.anyDB(), key)
+	} else {
+		cl.readPresence(ctx, cl.anyDB(), key)
+	}
 }
 
 // readValue records one of valueReads.

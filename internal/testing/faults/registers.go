@@ -112,6 +112,9 @@ func (cl *registerClient) step() {
 	default:
 		cl.swap(ctx, db, key)
 	}
+	if cl.rnd.IntN(3) == 0 {
+		cl.readElsewhere(key)
+	}
 }
 
 // usesTable decides at random whether a write goes through a table.

@@ -42,6 +42,7 @@ var handles = []handle{
 	{name: "As stranger", derive: with((*skiff.DB).As, "stranger"), refusesWrites: true, refusesReads: true},
 	{name: "CommitAll", derive: func(_ *testing.T, db *skiff.DB) *skiff.DB { return db.WithCommit(skiff.CommitAll) }, everywhere: true},
 	{name: "WithTTL", derive: with((*skiff.DB).WithTTL, ttl), expires: true},
+	{name: "WithoutTTL", derive: func(_ *testing.T, db *skiff.DB) *skiff.DB { return db.WithTTL(ttl).WithoutTTL() }, dropsTTL: true},
 	{name: "lease", derive: withLease, expires: true},
 	{name: "unknown lease", derive: func(_ *testing.T, db *skiff.DB) *skiff.DB { return db.Leases().DB(1) }, refusesWrites: true},
 	{name: "SetReadOnly", derive: readOnly, refusesWrites: true},

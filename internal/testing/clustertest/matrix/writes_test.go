@@ -52,6 +52,8 @@ var writes = []write{
 	{name: "Table.Insert", do: func(c call) error { return c.table().Insert(c.ctx, "new", 2) }},
 	{name: "Table.CompareAndSwap", do: func(c call) error { return errOf(c.table().CompareAndSwap(c.ctx, "k", c.version, 2)) }},
 	{name: "Table.Delete", do: func(c call) error { return c.table().Delete(c.ctx, "k") }},
+	{name: "Table.CompareAndDelete", do: func(c call) error { return c.table().CompareAndDelete(c.ctx, "k", c.version) }},
+	{name: "Table.DeleteExisting", do: func(c call) error { return c.table().DeleteExisting(c.ctx, "k") }},
 	{name: "Table.DeleteRange", do: func(c call) error { return errOf(c.table().DeleteRange(c.ctx, allRows)) }},
 	{name: "Table.Update", do: func(c call) error { return errOf(c.table().Update(c.ctx, "k", increment)) }},
 	{name: "Table.Update with Keep", do: func(c call) error { return errOf(c.table().Update(c.ctx, "k", removeIfFound)) }, exempt: staleHandles},
