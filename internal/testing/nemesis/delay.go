@@ -3,10 +3,11 @@ package nemesis
 import "time"
 
 // The bounds of a one-way delay. The lower one exceeds the default RPCTimeout of 2 s by enough time
-// for the sender to repeat its request elsewhere, and to make further calls.
+// for the sender to repeat its request elsewhere, and to make further calls. The upper one is below
+// the 4 s after which the nodes of the fault suite close a silent connection, and lose the request.
 const (
-	minOneWayDelay = 3 * time.Second
-	maxOneWayDelay = 5 * time.Second
+	minOneWayDelay = 2500 * time.Millisecond
+	maxOneWayDelay = 3500 * time.Millisecond
 )
 
 // DelayFaults returns the faults that delay one direction of a link by more than RPCTimeout. Unlike
