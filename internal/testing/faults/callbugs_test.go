@@ -29,7 +29,7 @@ var callBugs = []bug{
 		rest, err := db.GetMany(ctx, keys[4:]...)
 		return append(values, rest...), err
 	}`)},
-		says: `bank: get many`, test: "TestAllFaultsAtADistance",
+		says: `bank: get many`, test: "TestAllFaultsAtADistance", only: "packets are late",
 	},
 	{
 		name: "GetMany adds nothing to the read set",
@@ -38,7 +38,7 @@ var callBugs = []bug{
 			old:  "r.addKey(string(unwritten[i]), f.Version)",
 			new:  "",
 		}},
-		says: `lists: `, test: "TestAllFaultsAtADistance",
+		says: `lists: `, test: "TestAllFaultsAtADistance", only: "packets are late",
 	},
 	{
 		name: "a key iterator adds nothing to the read set",
@@ -47,7 +47,7 @@ var callBugs = []bug{
 			old:  "t.iterate(r, func() VersionedIterator { return t.view.Keys(t.db.Context, r, ro) })",
 			new:  "t.writes.NewIterator(t.view.Keys(t.db.Context, r, ro), r)",
 		}},
-		says: `lists: `, test: "TestAllFaultsAtADistance",
+		says: `lists: `, test: "TestAllFaultsAtADistance", only: "packets are late",
 	},
 	{
 		name: "a table's scan is a stale read",
