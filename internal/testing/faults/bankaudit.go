@@ -101,6 +101,13 @@ var audits = []struct {
 	name string
 	look func(b *bank, ctx context.Context, db *skiff.DB, complete bool) (books, error)
 }{
+	// It is first because it is the fastest: on a slow network, an audit runs out of time.
+	{"get many", func(b *bank, ctx context.Context, db *skiff.DB, complete bool) (books, error) {
+		if complete { // only a scan finds the receipts
+			return b.scan(plainReader{db}, complete)
+		}
+		return b.getMany(ctx, db)
+	}},
 	{"view", func(b *bank, ctx context.Context, db *skiff.DB, complete bool) (read books, err error) {
 		err = db.View(ctx, func(tx *skiff.Tx) error { read, err = b.compare(tx, complete); return err })
 		return read, err
@@ -123,12 +130,6 @@ var audits = []struct {
 	}},
 	{"iterator", func(b *bank, _ context.Context, db *skiff.DB, complete bool) (books, error) {
 		return b.scan(plainReader{db}, complete)
-	}},
-	{"get many", func(b *bank, ctx context.Context, db *skiff.DB, complete bool) (books, error) {
-		if complete { // only a scan finds the receipts
-			return b.scan(plainReader{db}, complete)
-		}
-		return b.getMany(ctx, db)
 	}},
 }
 
