@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"slices"
 	"sync"
 	"syscall"
 	"testing"
@@ -283,7 +282,13 @@ func TestSingleNodeLifecycle(t *testing.T) {
 		}},
 		{"it sends a join request", Config{Join: threeAddrs[1:2]}, func(w *world) {
 			w.hellos[addrB] = follower()
-		}, func(_ *Member, w *world) bool { return slices.Equal(w.joinRequests, []JoinRequest{{Address: addrA}}) }},
+		}, func(_ *Member, w *world) bool {
+			if len(w.joinRequests) != 1 {
+				return false
+			}
+			sent := w.joinRequests[0]
+			return sent.Call != 0 && sent == JoinRequest{Address: addrA, Call: sent.Call}
+		}},
 		{"it stops when it was removed", founders, func(w *world) {
 			w.hasLog(3)
 			w.hellos[addrB], w.status = follower(), Status{Index: 20}

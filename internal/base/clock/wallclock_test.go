@@ -30,7 +30,7 @@ var readsWallClock = map[string]string{
 	"internal/addon/records/json.go":         "prints times for users",
 	"internal/addon/records/record.go":       "the same",
 	"internal/kv/session/sequencer.go":       "one of several sources of a random number",
-	"internal/kv/lease/requests.go":          "the same",
+	"internal/base/dedup/dedup.go":           "the same",
 	"internal/addon/importleveldb/source.go": "times of files, which are only compared for equality",
 }
 
