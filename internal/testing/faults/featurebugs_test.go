@@ -304,7 +304,7 @@ var featureBugs = []bug{
 		edits: []edit{{
 			file: "internal/base/dedup/dedup.go",
 			old:  "rand.Text(), time.Now().UnixNano())",
-			new:  "rand.Text())",
+			new:  "rand.Text(), time.Time{})",
 		}},
 		says: `the second copy gets <nil>`, of: "lock", test: "TestCopiesOfAProcess", alone: true,
 	},
