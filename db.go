@@ -606,7 +606,9 @@ const (
 
 	// LeaseReads skip that round trip and rely on the leader lease. After a majority has
 	// acknowledged a heartbeat, the leader assumes for [Timing.LeaderLease] that no other leader
-	// was elected. (The lease is shorter if a follower has a shorter HeartbeatTimeout.)
+	// was elected. (The lease is shorter if a follower has a shorter HeartbeatTimeout.) The first
+	// lease read after each election costs the round trip. From then on, the cluster needs a
+	// HeartbeatTimeout to replace that leader if its process dies.
 	//
 	// Lease reads are linearizable as long as clocks run at the same rate. A read can be stale if,
 	// within one HeartbeatTimeout, the leader's clock falls behind by more than

@@ -34,7 +34,9 @@ type DialOptions struct {
 	// starting or unresponsive.
 	RequestTimeout time.Duration
 
-	RetryWait  time.Duration // doubles only up to 4 times this value, because clients do not see elections
+	// RetryWait doubles only up to 4 times this value, because clients do not see elections. Without a
+	// RetryCount, the first retry does not wait.
+	RetryWait  time.Duration
 	RetryCount int
 
 	// InactivityTimeout is the time after which an idle connection is closed. It is reopened on

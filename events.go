@@ -92,7 +92,7 @@ type (
 	}
 
 	// Leading reports that this node is the leader and has applied everything that earlier leaders
-	// acknowledged.
+	// acknowledged. An earlier leader may not have noticed yet; use package lock to exclude others.
 	Leading struct{ EventInfo }
 
 	// NewLeader reports a different leader than before, which may be this node. If there is no
