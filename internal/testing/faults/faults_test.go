@@ -37,6 +37,7 @@ var _ interface {
 	nemesis.Firewaller
 	nemesis.LeaderMover
 	nemesis.Misconfigurer
+	nemesis.Rejecter
 	nemesis.Resizer
 	nemesis.Slower
 	nemesis.Wiper

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/storage"
+	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/nemesis"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -50,6 +51,12 @@ func (c Delayed) DegradeNode(i int, l nemesis.Link) {
 			c.SetLink(peer, i, skifftest.Link(l))
 		}
 	}
+}
+
+// Reject implements [nemesis.Rejecter].
+func (c Delayed) Reject(a, b int) {
+	host := func(i int) *memnet.Host { return c.Transport(c.Address(i)).(*memnet.Host) }
+	host(a).Network().Reject(host(a).Name(), host(b).Name())
 }
 
 // Heal implements [nemesis.System].

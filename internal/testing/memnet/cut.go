@@ -77,7 +77,7 @@ func (n *Network) Heal() {
 	n.healExcept(nil)
 	n.link = Link{}
 	for _, p := range n.paths {
-		p.link = nil
+		p.link, p.dialErr = nil, nil
 		p.relink()
 	}
 }

@@ -102,6 +102,9 @@ func (n *Network) establish(from, address string) (*conn, error) {
 	case l == nil:
 		return nil, syscall.ECONNREFUSED
 	}
+	if err := n.path(from, l.host.name).dialErr; err != nil {
+		return nil, err
+	}
 	c, far := n.connect(near, l.host)
 	far.accepted = true
 	l.backlog = append(l.backlog, far)

@@ -34,6 +34,12 @@ func (n *Network) host(name string) *host {
 // Host returns the network as seen from the named host. The result implements skiff.Transport.
 func (n *Network) Host(name string) *Host { return &Host{n, name} }
 
+// Network returns the host's network.
+func (h *Host) Network() *Network { return h.network }
+
+// Name returns the host's name in its network.
+func (h *Host) Name() string { return h.name }
+
 // Listen implements skiff.Transport.
 func (h *Host) Listen(_ context.Context, address multiaddr.Multiaddr) (net.Listener, error) {
 	l, err := h.network.listen(h.name, address.String())

@@ -68,6 +68,7 @@ type path struct {
 	network *Network
 	link    *Link // nil: use Network.link
 	cut     bool
+	dialErr error      // see Network.FailDials
 	random  *rand.Rand // per path, so that traffic on other paths has no influence
 	busy    time.Time  // when the bandwidth is free again
 

@@ -86,6 +86,12 @@ type Firewaller interface {
 	Shield(i int)
 }
 
+// Rejecter is a [System] in which a live node can look like a dead process.
+type Rejecter interface {
+	// Reject resets the connections between two nodes, and refuses new ones until Heal.
+	Reject(a, b int)
+}
+
 // Wiper is a [System] whose nodes can lose their disks.
 type Wiper interface {
 	// Wipe empties the disk of a node that is down.

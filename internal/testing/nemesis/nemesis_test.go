@@ -50,6 +50,7 @@ func (p *fakeSystem) Pause(i int)      { p.begins("%d stands still", i) }
 func (p *fakeSystem) Resume(i int)     { p.ends("%d stands still", i) }
 func (p *fakeSystem) Cut(from, to int) { p.begins("%d does not reach %d", from, to) }
 func (p *fakeSystem) Degrade(Link)     { p.begins("the network is bad") }
+func (p *fakeSystem) Reject(a, b int)  { p.begins("%d does not reach %d", a, b) }
 func (p *fakeSystem) Shield(i int)     { p.begins("nobody reaches %d", i) }
 
 func (p *fakeSystem) DegradeNode(_ int, l Link)           { p.Degrade(l) }

@@ -29,6 +29,8 @@ func NetworkFaults() []Fault {
 			s.System.(Firewaller).Shield(s.leader())
 			return s.Heal
 		}},
+		rejection("the leader is rejected by all", (*Scene).others),
+		rejection("the leader is rejected by a follower", func(s *Scene) []int { return []int{s.other()} }),
 		degraded("packets are lost", func(s *Scene) Link { return Link{Drop: 0.02 + 0.2*s.Rand.Float64()} }),
 		degraded("packets are late", func(s *Scene) Link {
 			return Link{Delay: s.upTo(s.Unit / 4), Jitter: s.upTo(s.Unit / 2)}
@@ -48,6 +50,19 @@ func networkFault(name string, begin func(*Scene)) Fault {
 		begin(s)
 		return s.Heal
 	}}
+}
+
+// rejection returns a fault in which some followers take a live leader for a dead process. Clients
+// still reach it, so it may serve them beside its successor.
+func rejection(name string, followers func(*Scene) []int) Fault {
+	f := networkFault(name, func(s *Scene) {
+		leader := s.leader()
+		for _, i := range followers(s) {
+			s.System.(Rejecter).Reject(leader, i)
+		}
+	})
+	f.Possible = implements[Rejecter]
+	return f
 }
 
 func degraded(name string, link func(*Scene) Link) Fault {
