@@ -101,7 +101,7 @@ type Client struct {
 func New(config Config) *Client {
 	c := &Client{
 		config:         config,
-		retry:          session.RetryPolicy{Wait: config.RetryWait, Count: config.RetryCount, Polling: true},
+		retry:          session.RetryPolicy{Wait: config.RetryWait, Count: config.RetryCount, Polling: true, Eager: config.RetryCount == 0},
 		timeout:        config.Timeout,
 		pinned:         config.Pinned,
 		seeds:          config.Nodes,

@@ -21,6 +21,8 @@ type RetryPolicy struct {
 	// Polling limits the backoff to 4*Wait. It is for callers that are not notified of a new
 	// leader.
 	Polling bool
+	// Eager skips the first backoff. It is for callers whose retry goes to another node.
+	Eager bool
 }
 
 // ErrRetriesUsedUp is the reason to give up after RetryPolicy.Count retries.
@@ -38,6 +40,9 @@ func (p RetryPolicy) Pause(ctx context.Context, retry int, wake <-chan struct{})
 		maxDoublings = 2
 	}
 	backoff := p.Wait << min(retry, maxDoublings)
+	if p.Eager && retry == 0 {
+		backoff = 0
+	}
 	timer := time.NewTimer(backoff/2 + rand.N(backoff/2+1))
 	defer timer.Stop()
 	select {

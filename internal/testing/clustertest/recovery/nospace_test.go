@@ -130,7 +130,10 @@ func TestRefusedRetryHasAnUnknownOutcome(t *testing.T) {
 			c.SetDiskFree(i, 900<<10)
 		}
 		time.Sleep(time.Second)
-		require.NoError(t, c.DB(0).Delete([]byte("none"), nil))
+		// The leader may admit writes until the followers' disk reports have arrived.
+		clustertest.Until(t, "writes are refused", func() bool {
+			return errors.Is(c.DB(0).Put([]byte("probe"), nil, nil), skiff.ErrNoSpace)
+		})
 		c.Heal()
 
 		e, _ := errors.AsType[*skiff.Error](<-result)
