@@ -99,7 +99,8 @@ type Transport interface {
 
 	// Dial opens a connection. It must resolve DNS names on every call, because a node may come
 	// back with a different IP address. ctx applies to the call only, not to the connection's
-	// lifetime.
+	// lifetime. If nothing listens at the address, the error should match syscall.ECONNREFUSED.
+	// Followers then replace a crashed leader without waiting for [Timing.HeartbeatTimeout].
 	Dial(ctx context.Context, address multiaddr.Multiaddr) (net.Conn, error)
 }
 
@@ -242,5 +243,7 @@ func (n *Node) emitConnection(e rpc.Event) {
 		n.emit(PeerFailed{Peer: e.Peer, Err: e.Err})
 	case rpc.Pinged:
 		n.emit(RPCLatency{Peer: e.Peer, Duration: e.Took})
+	case rpc.HungUp: // not public
+		n.raft.HungUp(e.Peer)
 	}
 }

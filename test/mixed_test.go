@@ -110,6 +110,16 @@ func (m *mixed) lead(i int) {
 	}
 }
 
+// crash makes a node the leader, and kills it. It restarts the node after the failover.
+func (m *mixed) crash(i int) {
+	m.t.Helper()
+	m.lead(i)
+	m.Kill(i)
+	m.work("after the leader's crash")
+	m.Restart(i)
+	m.Settle(i)
+}
+
 // wipe restarts a node with an empty disk and the given binary. The node gets all data from the
 // leader.
 func (m *mixed) wipe(i int, command string) {
@@ -195,6 +205,7 @@ func (m *mixed) upgradeAndDowngrade() {
 	m.callWithIDs(1)
 	m.useTable("upgraded ")
 	m.SwapBinary(1, currentVersion)
+	m.crash(0) // node 1 polls the released node
 	m.wipe(2, m.old)
 	m.lead(2)
 	m.work("with a leader of %s and followers of today", m.release)

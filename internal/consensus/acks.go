@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -21,6 +22,8 @@ type Acks struct {
 	latest     map[raft.ServerID]Ack
 	stickiness map[raft.ServerID]time.Duration // per peer; see SetPeerStickiness
 	next       chan struct{}                   // closed at the next reply; nil if no caller is waiting
+
+	leaseTerm atomic.Uint64 // the term of the latest lease read; its requests are binding
 }
 
 // Ack is a request that a peer has accepted.
@@ -31,6 +34,8 @@ type Ack struct {
 	// Stickiness is how long after Sent the peer refuses to vote for other candidates; 0 if
 	// unknown.
 	Stickiness time.Duration
+
+	binding bool // without it, the peer may vote earlier; see binding.go
 
 	took time.Duration // from Sent until the reply
 	mean time.Duration // a moving average of took, over about meanOver of the peer's requests
@@ -59,7 +64,14 @@ func (a *Acks) begin(term uint64) Ack {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.lastNumber++
-	return Ack{Term: term, Number: a.lastNumber, Sent: time.Now()}
+	return Ack{Term: term, Number: a.lastNumber, Sent: time.Now(), binding: a.leaseTerm.Load() == term}
+}
+
+// wantLease makes the remaining requests of a term binding.
+func (a *Acks) wantLease(term uint64) {
+	if a.leaseTerm.Load() != term { // concurrent reads only load
+		a.leaseTerm.Store(term)
+	}
 }
 
 // Latest returns the sequence number of the latest request.

@@ -37,6 +37,9 @@ func (t *Transport) appendEntries(id raft.ServerID, to raft.ServerAddress, args 
 		}
 	}
 	request, follower := t.Acks.begin(args.Term), t.Match.recipient(id)
+	if !isMarkedBusy(args) { // a busy leader wants its followers to wait, so that mark binds
+		args.Leader = request.mark() //nolint:staticcheck // see markIfBusy
+	}
 	err := t.sendEntries(id, to, args, resp)
 	if err == nil && !resp.Success && !heartbeat {
 		t.skipAhead(id, to, args, resp) // may turn the rejection into a success

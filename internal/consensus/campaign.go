@@ -69,16 +69,20 @@ const wakeDelay = 10 * time.Millisecond
 // disks are slow; see election.go.
 func (t *Transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
 	election := t.elections.electionOfPreVote(args)
-	if err := errors.Join(t.member.Permit(args), t.member.MayCampaign(), t.elections.mayPreVote()); err != nil {
+	if err := t.mayRequestPreVotes(args); err != nil {
 		return err
 	}
 	t.openSpareConnection(id, to, *args)
 	err := errors.Join(t.requestPreVote(id, to, args, resp), t.member.MayCampaign())
-	resp.Granted = resp.Granted && !t.ties.yields()
+	resp.Granted = resp.Granted && !t.yields()
 	if err == nil && resp.Granted && t.elections.preVoteGranted(election) {
 		time.Sleep(wakeDelay)
 	}
 	return err
+}
+
+func (t *Transport) mayRequestPreVotes(r *raft.RequestPreVoteRequest) error {
+	return errors.Join(t.member.Permit(r), t.member.MayCampaign(), t.elections.mayPreVote())
 }
 
 // requestPreVote sends a pre-vote request. It changes no term or vote, so a retry is safe.

@@ -1,6 +1,7 @@
 package consensus
 
 import (
+	"bytes"
 	"sync"
 	"sync/atomic"
 
@@ -82,6 +83,14 @@ func (t *Transport) hasEntry(index, term uint64) bool {
 	return t.log.GetLog(index, &entry) == nil && entry.Term == term
 }
 
+// injectedMark replaces the field Leader of an injected request, like busyLeaderMark. Such a request
+// is no sign that the leader lives: a slow disk can delay it until after the leader's crash.
+var injectedMark = []byte("injected")
+
+func isInjected(r *raft.AppendEntriesRequest) bool {
+	return bytes.Equal(r.Leader, injectedMark) //nolint:staticcheck // see markIfBusy
+}
+
 // injectCommit passes c to raft as an empty AppendEntries, and does not wait for raft's reply. If
 // the log does not have the entry yet, it saves c for Stored to repeat.
 func (t *Transport) injectCommit(c Committed) {
@@ -103,6 +112,7 @@ func (t *Transport) injectCommit(c Committed) {
 	t.Receive(raft.RPC{RespChan: answer, Command: &raft.AppendEntriesRequest{
 		RPCHeader:    raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(c.Leader), Addr: address},
 		Term:         c.Term,
+		Leader:       injectedMark,
 		PrevLogEntry: c.Index, PrevLogTerm: c.EntryTerm,
 		LeaderCommitIndex: c.Index,
 	}})

@@ -1,7 +1,6 @@
 package consensus
 
 import (
-	"reflect"
 	"sync/atomic"
 	"time"
 
@@ -128,11 +127,10 @@ func (t *Transport) lateForCPU(heartbeat Ack, reply *raft.AppendEntriesResponse)
 // differently, editConfig does nothing, and raft keeps its configured timeouts. The caller holds
 // reloadMu.
 func editConfig(instance *raft.Raft, edit func(*raft.Config)) (before raft.Config) {
-	field := reflect.ValueOf(instance).Elem().FieldByName("conf")
-	if !field.IsValid() || field.Type() != reflect.TypeFor[atomic.Value]() {
+	stored := privateField[atomic.Value](instance, "conf")
+	if stored == nil {
 		return before
 	}
-	stored := (*atomic.Value)(field.Addr().UnsafePointer())
 	if c, ok := stored.Load().(raft.Config); ok {
 		before = c
 		edit(&c)

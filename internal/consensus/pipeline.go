@@ -156,6 +156,7 @@ func (p *leaderPipeline) send(args *raft.AppendEntriesRequest) error {
 	if p.latest.isRedundant(args) {
 		return nil
 	}
+	args.Leader = notBindingMark //nolint:staticcheck // no lease counts a pipeline's replies
 	p.window.sent(len(args.Entries))
 	_, err := p.AppendPipeline.AppendEntries(args, new(raft.AppendEntriesResponse))
 	// Wait after the send, so that the entries that arrive meanwhile share the next request.

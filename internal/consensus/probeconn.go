@@ -52,8 +52,8 @@ type probeConn struct {
 
 // send writes a heartbeat for heartbeat.Term, and remembers it as the request in flight.
 func (c *probeConn) send(header raft.RPCHeader, heartbeat Ack) error {
-	if c.request == nil || c.sent.Term != heartbeat.Term {
-		request, err := encodeHeartbeat(header, heartbeat.Term)
+	if c.request == nil || c.sent.Term != heartbeat.Term || c.sent.binding != heartbeat.binding {
+		request, err := encodeHeartbeat(header, heartbeat)
 		if err != nil {
 			return err
 		}
@@ -117,9 +117,9 @@ func checkAnswer(b []byte) error {
 }
 
 // encodeHeartbeat returns a heartbeat in the encoding of raft's transport.
-func encodeHeartbeat(header raft.RPCHeader, term uint64) ([]byte, error) {
+func encodeHeartbeat(header raft.RPCHeader, heartbeat Ack) ([]byte, error) {
 	request := bytes.NewBuffer([]byte{rpcAppendEntries})
-	err := codec.NewEncoder(request, msgpack).Encode(&raft.AppendEntriesRequest{RPCHeader: header, Term: term})
+	err := codec.NewEncoder(request, msgpack).Encode(&raft.AppendEntriesRequest{RPCHeader: header, Term: heartbeat.Term, Leader: heartbeat.mark()})
 	return request.Bytes(), err
 }
 

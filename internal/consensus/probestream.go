@@ -56,14 +56,14 @@ func (s *probeStream) maySend() bool { return s.t.member.MayLead(s.to.term) == n
 
 // send writes the heartbeats, and keep-alives while the follower is a member.
 func (s *probeStream) send(ctx context.Context) error {
-	request, err := encodeHeartbeat(s.t.header(), s.to.term)
-	if err != nil {
-		return err
-	}
 	keepalive := time.NewTicker(max(s.t.config.Timeout/2, 1)) // idle connections last for at least Timeout
 	defer keepalive.Stop()
 	for s.maySend() {
 		heartbeat := s.t.Acks.begin(s.to.term)
+		request, err := encodeHeartbeat(s.t.header(), heartbeat)
+		if err != nil {
+			return err
+		}
 		if err := s.conn.SetWriteDeadline(heartbeat.Sent.Add(s.t.config.Timeout)); err != nil {
 			return err
 		}

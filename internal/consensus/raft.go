@@ -9,7 +9,8 @@
 //   - Only replies to requests that were sent after a read started can confirm leadership; see
 //     [Acks].
 //   - A member that has replied to a leader votes for no other candidate until HeartbeatTimeout has
-//     passed, except in a leadership transfer. Leader leases rely on that; see stickiness.go.
+//     passed, except in a leadership transfer. Leader leases rely on that; see stickiness.go. If the
+//     leader has no lease, and its process dies, the member does not wait; see crash.go.
 //   - A leader that was deposed, or whose disk is hung, sends nothing.
 //   - A member does not follow a leader that lacks entries that the member has applied; see
 //     completeness.go.
@@ -137,6 +138,7 @@ type Raft struct {
 	leaderStalled atomic.Bool                 // this leader is stalled, and other voters exist
 	proposals     *limiter.Limiter            // limits the proposals in flight
 	changeLock    chan struct{}               // mutex, held during a configuration change
+	leaderHungUp  chan struct{}               // signaled by HungUp
 	reads         *syncutil.Coalescer[uint64] // batches leadership confirmations for ReadIndex
 
 	reloadMu        sync.Mutex    // held while raft's configuration is changed
@@ -177,7 +179,7 @@ func New(ctx context.Context, c Config) *Raft {
 		c.Cause = context.Cause
 	}
 	r := &Raft{
-		config: c, ctx: ctx, muted: make(chan struct{}),
+		config: c, ctx: ctx, muted: make(chan struct{}), leaderHungUp: make(chan struct{}, 1),
 		proposals: limiter.New(maxProposals, c.Timeout), changeLock: make(chan struct{}, 1),
 	}
 	r.Transport = NewTransport(TransportConfig{
@@ -220,6 +222,7 @@ func (r *Raft) Start(s Stores) error {
 	r.wg.Go(func() { defer stopGrace(); r.watchStalls() })
 	r.wg.Go(r.watchProgress)
 	r.wg.Go(r.campaignOnTime)
+	r.wg.Go(r.watchCrashes)
 	r.wg.Go(r.drainFormerMembers)
 	return nil
 }
@@ -232,9 +235,9 @@ func (r *Raft) raftConfig() *raft.Config {
 	c.Logger = NewLogger(o.Logger)
 	c.HeartbeatTimeout = o.HeartbeatTimeout
 	c.ElectionTimeout = max(o.ElectionTimeout, c.HeartbeatTimeout)
-	// No other leader can be elected within HeartbeatTimeout. Reads do not rely on
-	// LeaderLeaseTimeout, because they count replies. With a shorter value, a leader that is
-	// briefly starved of CPU would cause an election.
+	// Followers wait this long for a silent leader. Reads do not rely on LeaderLeaseTimeout, because
+	// they count replies. With a shorter value, a leader that is briefly starved of CPU would cause an
+	// election.
 	c.LeaderLeaseTimeout = o.HeartbeatTimeout
 	// After the last write, a follower may wait this long to learn that the write is committed,
 	// unless a read needs the commit index sooner; see Transport.Commit. The leader also gets

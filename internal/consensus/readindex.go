@@ -121,12 +121,23 @@ func (r *Raft) readIndex(ctx context.Context) (uint64, error) {
 	return index, nil
 }
 
-// LeaseIndex is like ReadIndex, but skips the heartbeat round while the leader lease is valid.
+// LeaseIndex is like ReadIndex, but skips the heartbeat round while the leader lease is valid. There
+// is no lease before the first call in a term; see binding.go.
 func (r *Raft) LeaseIndex(ctx context.Context) (uint64, error) {
+	r.Transport.Acks.wantLease(r.CurrentTerm())
 	if index, leased, err := r.leaseIndex(); leased || err != nil {
 		return index, err
 	}
 	return r.ReadIndex(ctx)
+}
+
+// UnconfirmedIndex is ReadIndex without a proof of leadership. The entry is committed, but a later
+// leader may have committed more.
+func (r *Raft) UnconfirmedIndex(context.Context) (uint64, error) {
+	if _, err := r.Term(); err != nil {
+		return 0, err
+	}
+	return r.lastCommittedWrite()
 }
 
 // IndexFor returns a read index for a follower whose applied index is applied. read is ReadIndex or
@@ -150,8 +161,8 @@ func (r *Raft) IndexFor(ctx context.Context, applied uint64, read func(context.C
 }
 
 // leaseIndex returns the read index without a heartbeat round. The index may be used only if leased
-// is true: a majority has accepted a request within the lease duration, and no voter may campaign
-// at this leader's request; see awaitElection.
+// is true: a majority has accepted a binding request within the lease duration, and no voter may
+// campaign at this leader's request; see awaitElection.
 func (r *Raft) leaseIndex() (index uint64, leased bool, err error) {
 	term, err := r.Term()
 	if err != nil {
@@ -160,7 +171,9 @@ func (r *Raft) leaseIndex() (index uint64, leased bool, err error) {
 	if index, err = r.lastCommittedWrite(); err != nil {
 		return 0, false, err
 	}
-	leased = r.majority(func(a Ack) bool { return a.Term == term && time.Since(a.Sent) < r.leaseDuration(a.Stickiness) })
+	leased = r.majority(func(a Ack) bool {
+		return a.binding && a.Term == term && time.Since(a.Sent) < r.leaseDuration(a.Stickiness)
+	})
 	// Checked last: a transfer may have just started, and a deposed leader may have counted the
 	// majority in its successor's configuration.
 	return index, leased && r.transferTerm.Load() != term && r.leadsIn(term), nil

@@ -34,9 +34,11 @@ func (t *Transport) Receive(rpc raft.RPC) { t.afterSenderCheck(rpc, t.handle) }
 // handle passes an inbound request to raft, unless the request is refused, or asks for a vote too
 // soon after a leader's request (leader stickiness).
 func (t *Transport) handle(rpc raft.RPC) {
+	isPoll := t.completePoll(rpc.Command)
 	if t.refuseOrAdjust(rpc) {
 		return
 	}
+	rpc = t.yieldIfGranted(rpc, isPoll)
 	t.bypassVoterCheck(rpc.Command)
 	rpc, allowed := t.considerVote(rpc, t.member.Leader())
 	if !allowed {

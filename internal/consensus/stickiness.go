@@ -11,17 +11,17 @@ import (
 
 // stickiness implements leader stickiness (Ongaro's thesis, section 4.2.3). A member may vote
 // against its leader only after it has received no request from a leader for timeout, which is
-// HeartbeatTimeout.
+// HeartbeatTimeout. It may vote earlier if the leader seems to have crashed; see crash.go.
 //
 // raft itself waits for a random time of one to three times HeartbeatTimeout. An election then
 // succeeds only after a majority has waited that long. With the fixed timeout, the first election
 // succeeds.
 //
-// Leases rely on two guarantees. For timeout after a leader's request, a member neither votes for
-// another candidate nor campaigns, unless the leader has requested a transfer. And a member that
-// votes against a leader promises not to follow that leader again. raft alone does not guarantee
-// this: it replies to heartbeats while its main goroutine decides to campaign, and from then on it
-// has no leader and grants votes.
+// Leases rely on two guarantees. For timeout after a binding request (see binding.go), a member
+// neither votes for another candidate nor campaigns, unless the leader has requested a transfer.
+// And a member that votes against a leader promises not to follow that leader again. raft alone
+// does not guarantee this: it replies to heartbeats while its main goroutine decides to campaign,
+// and from then on it has no leader and grants votes.
 //
 // It is safe for concurrent use.
 type stickiness struct {
@@ -29,6 +29,8 @@ type stickiness struct {
 
 	mu           sync.Mutex
 	receivedAt   time.Time // when the latest request from a leader arrived; zero if never
+	boundAt      time.Time // when the latest binding one did
+	gone         bool      // the leader is taken for gone; each request resets it
 	leader       string    // the address of the leader of the latest term
 	term         uint64    // that term
 	promisedTerm uint64    // leader requests of earlier terms are refused
@@ -37,13 +39,16 @@ type stickiness struct {
 
 // recordLeader records a request from a leader. It must be called before raft sees the request. It
 // returns an error while this member is voting in a later term; raft must then not see the request.
-func (s *stickiness) recordLeader(from string, term uint64) error {
+func (s *stickiness) recordLeader(from string, term uint64, binding bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if term < s.promisedTerm {
 		return fmt.Errorf("this member is voting in term %d, and the request is from term %d", s.promisedTerm, term)
 	}
-	s.receivedAt = time.Now()
+	s.receivedAt, s.gone = time.Now(), false
+	if binding {
+		s.boundAt = s.receivedAt
+	}
 	if term >= s.term { // a delayed request must not restore an earlier leader
 		s.leader, s.term = from, term
 	}
@@ -57,8 +62,15 @@ func (s *stickiness) lastRequest() time.Time {
 	return s.receivedAt
 }
 
-// expired reports whether no leader has sent a request for the timeout. The member may then
-// campaign, and vote for any candidate.
+// leaderGone takes the leader for gone, unless a request has arrived after the time heard.
+func (s *stickiness) leaderGone(heard time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.gone = s.gone || s.receivedAt.Equal(heard)
+}
+
+// expired reports whether no leader has sent a request for the timeout. If the leader is gone, only
+// binding requests count. The member may then campaign, and vote for any candidate.
 func (s *stickiness) expired() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -66,7 +78,9 @@ func (s *stickiness) expired() bool {
 }
 
 // expiredLocked is expired for callers that hold the lock.
-func (s *stickiness) expiredLocked() bool { return time.Since(s.receivedAt) >= s.timeout }
+func (s *stickiness) expiredLocked() bool {
+	return time.Since(s.receivedAt) >= s.timeout || s.gone && time.Since(s.boundAt) >= s.timeout
+}
 
 // allows reports whether the member may vote for a candidate. It may always vote for its leader.
 func (s *stickiness) allows(candidate string) bool {
@@ -107,9 +121,12 @@ func (s *stickiness) releasePromise() {
 func (t *Transport) recordRequest(request any) error {
 	switch r := request.(type) {
 	case *raft.AppendEntriesRequest:
-		return t.recordLeader(r.RPCHeader, r.Term)
+		if isInjected(r) {
+			return nil
+		}
+		return t.recordLeader(r.RPCHeader, r.Term, isBinding(r))
 	case *raft.InstallSnapshotRequest:
-		return t.recordLeader(r.RPCHeader, r.Term)
+		return t.recordLeader(r.RPCHeader, r.Term, true /* binding */)
 	}
 	return nil
 }
@@ -130,11 +147,11 @@ func (t *Transport) LatestLeader() (leader string, term uint64) {
 }
 
 // recordLeader records a leader's request in stickiness, unless it is from an earlier term.
-func (t *Transport) recordLeader(h raft.RPCHeader, term uint64) error {
+func (t *Transport) recordLeader(h raft.RPCHeader, term uint64, binding bool) error {
 	if term < t.member.Term() {
 		return nil
 	}
-	return t.stickiness.recordLeader(string(h.Addr), term)
+	return t.stickiness.recordLeader(string(h.Addr), term, binding)
 }
 
 // errSticky is the error that raft gets if it asks for votes too early.
@@ -161,9 +178,6 @@ func (t *Transport) considerVote(rpc raft.RPC, leader raft.ServerAddress) (_ raf
 		if !t.stickiness.allows(string(r.Addr)) || t.elections.mayPreVote() != nil {
 			rpc.Respond(&raft.RequestPreVoteResponse{Term: t.member.Term()}, nil)
 			return rpc, false
-		}
-		if hasEarlierTurn(string(r.Addr), t.config.Self) {
-			rpc = t.yieldIfGranted(rpc)
 		}
 		followsLeader := leader != "" && leader != self
 		if followsLeader && t.stickiness.expired() {

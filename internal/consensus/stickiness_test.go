@@ -30,7 +30,7 @@ func TestStickiness(t *testing.T) {
 			}
 			return may
 		}
-		leader := func(term uint64) error { return l.recordLeader("leader", term) }
+		leader := func(term uint64) error { return l.recordLeader("leader", term, true) }
 		if !l.expired() || !leaves(2) {
 			t.Error("it waits for a leader from which it has received nothing")
 		}
@@ -155,7 +155,7 @@ func TestStickinessDoesNotDependOnRaft(t *testing.T) {
 		check("after a HeartbeatTimeout", false)
 		require.NoError(t, tr.recordRequest(&raft.AppendEntriesRequest{RPCHeader: headerFrom("old"), Term: 1}))
 		check("after a request of a replaced leader", false)
-		require.NoError(t, tr.stickiness.recordLeader("old", 1)) // it arrived before the new leader's first request
+		require.NoError(t, tr.stickiness.recordLeader("old", 1, true)) // it arrived before the new leader's first request
 		if leader, term := tr.LatestLeader(); leader != "leader" || term != 2 {
 			t.Errorf("the latest leader is %s, of term %d", leader, term)
 		}

@@ -22,12 +22,20 @@ import (
 // Safety depends on neither: raft's own timer could fire at the same moment, and to yield is like
 // losing a reply. That timer remains as the fallback.
 
+// The length of a turn, as a fraction of HeartbeatTimeout: by default 62 ms after a timeout, and 10 ms
+// after a crash, which all voters notice at about the same time.
+const (
+	turnsPerTimeout      = 8
+	crashTurnsPerTimeout = 50
+)
+
 // campaignOnTime starts an election when the leader is silent, and this voter's turn has come.
 func (r *Raft) campaignOnTime() {
 	for wait := r.config.HeartbeatTimeout; r.pause(r.ctx, wait) == nil; {
 		wait = r.config.HeartbeatTimeout
 		leader, _ := r.Transport.LatestLeader()
-		turn, isVoter := r.turnAfter(leader)
+		earlier, isVoter := r.votersBefore(leader)
+		turn := r.silenceBeforeTurn(earlier)
 		silence := min(time.Since(r.LastContact()), time.Since(r.Transport.HeardLeader()))
 		switch {
 		case !isVoter || leader == "" || r.Leader() != leader: // there is no leader to replace
@@ -39,17 +47,23 @@ func (r *Raft) campaignOnTime() {
 	}
 }
 
-// turnAfter returns how long leader must be silent before this member campaigns.
-func (r *Raft) turnAfter(leader string) (silence time.Duration, isVoter bool) {
+// silenceBeforeTurn returns how long the leader must be silent before a voter campaigns that has
+// earlier voters before it.
+func (r *Raft) silenceBeforeTurn(earlier int) time.Duration {
 	timeout := r.config.HeartbeatTimeout
-	silence = timeout + timeout/50 // the leader's last request may have reached other voters later
+	margin := timeout / 50 // the leader's last request may have reached other voters later
+	return timeout + margin + time.Duration(earlier)*timeout/turnsPerTimeout
+}
+
+// votersBefore returns how many voters other than leader have an earlier turn than this member.
+func (r *Raft) votersBefore(leader string) (earlier int, isVoter bool) {
 	for _, voter := range Addresses(Voters(r.Servers())) {
 		isVoter = isVoter || voter == r.config.Self
 		if hasEarlierTurn(voter, r.config.Self) && voter != leader {
-			silence += timeout / 8
+			earlier++
 		}
 	}
-	return silence, isVoter
+	return earlier, isVoter
 }
 
 // hasEarlierTurn reports whether the voter at address a campaigns before the one at b.
@@ -74,30 +88,46 @@ type tieBreaker struct {
 
 	mu        sync.Mutex
 	yieldedAt time.Time
+	usedAt    time.Time // the latest yield that was not to a poll
 }
 
 // granted records a pre-vote for a candidate with an earlier turn. heardLeader is when the latest
 // request of a leader arrived.
-func (b *tieBreaker) granted(heardLeader time.Time) {
+//
+// An attempt to replace a crashed leader early must leave the one yield to the usual failover. So
+// neither a pre-vote before the timeout uses it up, nor a poll, which between regions arrives later.
+func (b *tieBreaker) granted(heardLeader time.Time, isPoll bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.yieldedAt.Before(heardLeader) {
-		b.yieldedAt = time.Now()
+	if heardLeader.IsZero() || !b.usedAt.Before(heardLeader.Add(b.timeout)) {
+		return
+	}
+	b.yieldedAt = time.Now()
+	if !isPoll {
+		b.usedAt = b.yieldedAt
 	}
 }
 
-func (b *tieBreaker) yields() bool {
+// yields reports whether the member must discard pre-votes. A leader's request ends that, because
+// the next crash may come within the timeout.
+func (b *tieBreaker) yields(heardLeader time.Time) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return time.Since(b.yieldedAt) < sched.Extend(b.timeout)
+	return !heardLeader.After(b.yieldedAt) && time.Since(b.yieldedAt) < sched.Extend(b.timeout)
 }
 
+func (t *Transport) yields() bool { return t.ties.yields(t.HeardLeader()) }
+
 // yieldIfGranted wraps the pre-vote request of a candidate with an earlier turn, so that the
-// tieBreaker learns raft's reply.
-func (t *Transport) yieldIfGranted(rpc raft.RPC) raft.RPC {
+// tieBreaker learns raft's reply. It returns other requests unchanged.
+func (t *Transport) yieldIfGranted(rpc raft.RPC, isPoll bool) raft.RPC {
+	request, ok := rpc.Command.(*raft.RequestPreVoteRequest)
+	if !ok || !hasEarlierTurn(string(request.Addr), t.config.Self) {
+		return rpc
+	}
 	return t.onReply(rpc, func(reply raft.RPCResponse) {
 		if r, ok := reply.Response.(*raft.RequestPreVoteResponse); ok && r.Granted {
-			t.ties.granted(t.HeardLeader())
+			t.ties.granted(t.HeardLeader(), isPoll)
 		}
 	})
 }

@@ -32,14 +32,14 @@ func TestFollowerStopsVouching(t *testing.T) {
 		},
 		"another leader": func(tr *Transport, m *followerState) {
 			m.term++
-			_ = tr.stickiness.recordLeader("another", m.term)
+			_ = tr.stickiness.recordLeader("another", m.term, true)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				m := &followerState{term: 3}
 				tr := NewTransport(TransportConfig{Member: m, HeartbeatTimeout: time.Second})
-				require.NoError(t, tr.stickiness.recordLeader("leader", 3))
+				require.NoError(t, tr.stickiness.recordLeader("leader", 3, true))
 				before := tr.Follows("leader")
 				change(tr, m)
 				if after := tr.Follows("leader"); before != 3 || after != 0 {

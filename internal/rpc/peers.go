@@ -26,6 +26,7 @@ const (
 	Reconnecting                  // this node redials after a failure
 	Failed                        // a dial failed
 	Pinged                        // a ping got a reply
+	HungUp                        // the last Raft connection that the peer had opened was closed
 )
 
 // peerTable tracks the connectivity to each peer: the number of open connections, of all kinds and

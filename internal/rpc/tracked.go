@@ -21,11 +21,12 @@ type peerInfo struct {
 	address string
 	id      HandshakeID
 	kind    wire.Kind
+	inbound bool
 }
 
 // dialerOf describes the node that has opened an inbound connection, from its handshake message.
 func dialerOf(p wire.Preface) peerInfo {
-	return peerInfo{address: p.From, id: HandshakeID{ClusterID: p.ClusterID, Identity: p.Identity}, kind: p.Kind}
+	return peerInfo{address: p.From, id: HandshakeID{ClusterID: p.ClusterID, Identity: p.Identity}, kind: p.Kind, inbound: true}
 }
 
 // isStalePeer reports whether p is a Raft, snapshot or repair connection with a process that is no
@@ -78,10 +79,26 @@ func (t *trackedConn) Close() error {
 		if t.peer.address != "" {
 			e.peers.closed(t.peer.address)
 		}
+		if t.peer.isInboundRaft() && !e.hasRaftConnFrom(t.peer.address) {
+			e.config.Observe(Event{Kind: HungUp, Peer: t.peer.address})
+		}
 	}
 	e.mu.Unlock()
 	e.port.clients.remove(t)
 	return t.Conn.Close()
+}
+
+func (p peerInfo) isInboundRaft() bool { return p.inbound && p.kind == wire.KindRaft }
+
+// hasRaftConnFrom reports whether a Raft connection from an address is open. It ignores the peer's ID,
+// which changes when a new cluster gets its own. The caller holds mu.
+func (e *Endpoint) hasRaftConnFrom(address string) bool {
+	for t := range e.conns {
+		if t.peer.isInboundRaft() && t.peer.address == address {
+			return true
+		}
+	}
+	return false
 }
 
 // hangUp closes only the underlying connection. The owner then gets an error and calls Close.

@@ -103,7 +103,8 @@ func (r *Replica) awaitCommit(ctx context.Context, leader string) error {
 }
 
 // serveCommitted serves MethodCommitted at the leader. It replies once the requested index is
-// committed and applied.
+// committed and applied. It must not use the lease, which would bind the followers, and delay
+// failovers.
 func (r *Replica) serveCommitted(ctx context.Context, payload []byte) ([]byte, error) {
 	if len(payload) != 8 {
 		return nil, protocol.ErrMalformed
@@ -113,7 +114,7 @@ func (r *Replica) serveCommitted(ctx context.Context, payload []byte) ([]byte, e
 		return nil, err
 	}
 	followerApplied := index - 1 // the follower asks for the entry after its applied index
-	c, err := r.raft.IndexFor(ctx, followerApplied, r.raft.LeaseIndex)
+	c, err := r.raft.IndexFor(ctx, followerApplied, r.raft.UnconfirmedIndex)
 	if err != nil {
 		return nil, err
 	}

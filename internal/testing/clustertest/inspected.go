@@ -218,6 +218,7 @@ func (c *Inspected) Header(from int) raft.RPCHeader {
 
 // StartWithFixedLeader starts three nodes and makes node 0 the leader. A goroutine sends extra
 // heartbeats from node 0 every 20 ms, so node 0 may have much longer timeouts than its followers.
+// Node 0 has served a lease read, so it has a lease, and its followers wait for their timeout.
 func StartWithFixedLeader(t testing.TB, change func(i int, s *Start)) *Inspected {
 	t.Helper()
 	c := Inspect(t, 3, change)
@@ -236,6 +237,7 @@ func StartWithFixedLeader(t testing.TB, change func(i int, s *Start)) *Inspected
 	}
 	require.NoError(t, c.Nodes[0].WaitReady(c.Ctx))
 	c.Put(0, "before")
+	WantValue(t, c.Nodes[0].DB().WithConsistency(skiff.LeaseReads), "k", "before")
 	return c
 }
 

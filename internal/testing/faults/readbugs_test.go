@@ -57,6 +57,33 @@ var readBugs = []bug{
 		says: `deposed during the call has its lease`, of: "internal/consensus", test: "TestLeaseReadChecksTermLast", alone: true,
 	},
 	{
+		name: "a lease counts a request that is not binding",
+		edits: []edit{{
+			file: "internal/consensus/readindex.go",
+			old:  "return a.binding && ",
+			new:  "return ",
+		}},
+		says: `stale lease read`, of: "internal/testing/clustertest/consensus", test: "TestRejectedLeaderServesNoStaleLeaseRead", alone: true,
+	},
+	{
+		name: "a request that is not binding ends an earlier promise",
+		edits: []edit{{
+			file: "internal/consensus/stickiness.go",
+			old:  "\tif binding {",
+			new:  "\ts.boundAt = time.Time{}\n\tif binding {",
+		}},
+		says: `not linearizable`, only: "rejected by all",
+	},
+	{
+		name: "a probe connection never becomes binding",
+		edits: []edit{{
+			file: "internal/consensus/probeconn.go",
+			old:  " || c.sent.binding != heartbeat.binding",
+			new:  "",
+		}},
+		says: `stale lease read`, of: "internal/testing/clustertest/consensus", test: "TestRejectedLeaderServesNoStaleLeaseRead", alone: true,
+	},
+	{
 		name: "a vouch needs no majority",
 		edits: []edit{{
 			file: "internal/consensus/vouch.go",

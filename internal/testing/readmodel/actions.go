@@ -105,6 +105,9 @@ func (m *model) followerActions(s *state, term uint8) {
 		if m.leases && t.status == leading || !m.leases && n == s.reader {
 			m.acceptHeartbeat(*s, n, term)
 		}
+		if m.leases {
+			m.acceptNotBinding(*s, n, term)
+		}
 	}
 }
 
@@ -128,6 +131,23 @@ func (m *model) acceptHeartbeat(s state, n nodeID, term uint8) {
 		s.terms[term].lease |= setOf(n)
 	}
 	m.emit(&s, "%v accepts a heartbeat from %v in term %d", n, s.terms[term].owner, term)
+}
+
+// acceptNotBinding is acceptHeartbeat for a request with the notBindingMark. The follower may take
+// its leader for gone at any time, so the request starts no stickiness. A follower that is still
+// bound may from now on vote for the sender (stickiness.allows).
+func (m *model) acceptNotBinding(s state, n nodeID, term uint8) {
+	s.recordLeader(n, term)
+	switch {
+	case m.has(markEndsPromise):
+		s.nodes[n].stickyTerm = 0
+	case s.nodes[n].stickyTerm != 0:
+		s.nodes[n].stickyTerm = term
+	}
+	if m.has(markedReplyCounts) {
+		s.terms[term].lease |= setOf(n)
+	}
+	m.emit(&s, "%v accepts a request that is not binding from %v in term %d", n, s.terms[term].owner, term)
 }
 
 func (m *model) leaderActions(s *state, term uint8) {

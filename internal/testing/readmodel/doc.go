@@ -1,7 +1,7 @@
 // Package readmodel is a bounded model of the read protocol: ReadIndex, vouched reads and lease
 // reads. Its tests check it by breadth-first search of all reachable states, as TLC does for TLA+.
-// The model shares no code with Skiff. If you change internal/consensus/readindex.go, vouch.go or
-// stickiness.go, change the model too.
+// The model shares no code with Skiff. If you change internal/consensus/readindex.go, vouch.go,
+// binding.go or stickiness.go, change the model too.
 //
 // # Invariants
 //

@@ -43,4 +43,6 @@ const (
 	restartedNodeVotes  mutation = "a restarted node votes at once"
 	stickyNodeCampaigns mutation = "a sticky node campaigns"
 	noLastLeaseCheck    mutation = "leaseIndex does not check the term at the end"
+	markedReplyCounts   mutation = "the lease counts a request that is not binding"
+	markEndsPromise     mutation = "a request that is not binding ends an earlier promise"
 )

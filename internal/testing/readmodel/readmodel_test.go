@@ -74,6 +74,8 @@ func TestMutationsHaveCounterexamples(t *testing.T) {
 		{restartedNodeVotes, leaseThreeTerms, small, staleRead},
 		{stickyNodeCampaigns, leaseThreeTerms, small, staleRead},
 		{noLastLeaseCheck, leaseTwoChanges, small, staleRead},
+		{markedReplyCounts, leaseTwoTerms, tiny, staleRead},
+		{markEndsPromise, leaseTwoTerms, tiny, staleRead},
 	} {
 		t.Run(string(c.mutation), func(t *testing.T) { wantResult(t, c.config, c.mutation, c.size, c.want) })
 	}

@@ -19,8 +19,8 @@ import (
 // productionTiming replaces skifftest's short timeouts by the defaults.
 var productionTiming = skifftest.WithOptions(func(_ int, o *skiff.Options) { o.Timing = skiff.Timing{} })
 
-// A put at a follower succeeds soon after HeartbeatTimeout, 500 ms, has passed since the leader was
-// killed. Between distant members, split votes would add seconds.
+// A put at a follower succeeds soon after HeartbeatTimeout, 500 ms, has passed since the leader's
+// machine died. Between distant members, split votes would add seconds.
 func TestFailoverTime(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -43,11 +43,14 @@ func TestFailoverTime(t *testing.T) {
 			}
 			synctest.Test(t, func(t *testing.T) {
 				c := skifftest.New(t, test.voters, productionTiming)
-				c.SetLinks(skifftest.Link{Delay: test.roundTrip / 2, Jitter: test.roundTrip / 20})
+				link := skifftest.Link{Delay: test.roundTrip / 2, Jitter: test.roundTrip / 20}
+				c.SetLinks(link)
 				random := rand.New(rand.NewPCG(c.Seed(), 0))
 				took := make([]time.Duration, samples)
 				for i := range took {
-					took[i] = timeFailover(t, c, random)
+					took[i] = timeFailover(t, c, random, func(leader int) { cutOff(c, leader) })
+					c.Heal()
+					c.SetLinks(link)
 				}
 				slices.Sort(took)
 				median, p90 := took[len(took)/2], took[len(took)*9/10]
@@ -60,9 +63,38 @@ func TestFailoverTime(t *testing.T) {
 	}
 }
 
+// cutOff cuts a node's links, so that the others do not see its connections close.
+func cutOff(c *skifftest.Cluster, node int) {
+	c.Partition(slices.DeleteFunc(c.Members(), func(i int) bool { return i == node }))
+}
+
+// Between regions, the attempt to replace a crashed leader early overlaps with the usual failover. It
+// must not split the vote.
+func TestCrashBetweenRegionsCostsOneElection(t *testing.T) {
+	testmode.OnlyFull(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const roundTrip, crashes = 150 * time.Millisecond, 20
+		c := skifftest.New(t, 3, productionTiming, skifftest.WithTLS())
+		c.SetLinks(skifftest.Link{Delay: roundTrip / 2, Jitter: roundTrip / 20})
+		random := rand.New(rand.NewPCG(c.Seed(), 0))
+		firstTerm := c.Node(c.WaitLeader()).Term()
+		took := make([]time.Duration, crashes)
+		for i := range took {
+			took[i] = timeFailover(t, c, random, func(int) {})
+		}
+		slices.Sort(took)
+		elections, median := c.Node(c.WaitLeader()).Term()-firstTerm, took[crashes/2]
+		t.Logf("%d elections, median %v", elections, median)
+		if elections > crashes+3 || median > 2500*time.Millisecond {
+			t.Errorf("want at most %d elections, and a median of 2.5s", crashes+3)
+		}
+	})
+}
+
 // timeFailover kills the leader with puts in flight, and returns how long a put at a follower then
 // takes. It restarts the killed node.
-func timeFailover(t *testing.T, c *skifftest.Cluster, random *rand.Rand) (took time.Duration) {
+func timeFailover(t *testing.T, c *skifftest.Cluster, random *rand.Rand, beforeKill func(leader int)) (took time.Duration) {
 	upTo := func(d time.Duration) time.Duration { return time.Duration(random.Int64N(int64(d))) }
 	c.WaitReady()
 	time.Sleep(3 * time.Second)
@@ -77,6 +109,7 @@ func timeFailover(t *testing.T, c *skifftest.Cluster, random *rand.Rand) (took t
 		writing.Go(func() { _ = db.Put([]byte("load"), nil, nil) })
 		time.Sleep(upTo(4 * time.Millisecond))
 	}
+	beforeKill(leader)
 	killed := time.Now()
 	writing.Go(func() { // concurrently, because Kill waits for the node's goroutines
 		if err := follower.Put([]byte("k"), nil, nil); err != nil {
