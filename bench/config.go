@@ -82,7 +82,7 @@ func (c *config) flags(l *lists) *flag.FlagSet {
 	f.Uint64Var(&c.schedule.Seed, "seed", 1, "seed of the order in which the systems take turns")
 	f.IntVar(&c.keys, "keys", 100_000, "keys in the part throughput")
 	f.StringVar(&l.sizes, "sizes", "10000,1000000", "comma-separated `numbers` of keys in the part sizes")
-	f.IntVar(&c.failovers, "failovers", 9, "leaders that each system loses in the part failover")
+	f.IntVar(&c.failovers, "failovers", 9, "leaders that each system loses to each of SIGKILL and SIGSTOP in the part failover")
 	f.StringVar(&l.values, "values", "1,16", "comma-separated value sizes in `KiB` in the part overload")
 	f.IntVar(&c.growth, "growth", 10_000_000, "keys in the part growth")
 	f.IntVar(&c.large, "large", 50_000_000, "keys in the part large")

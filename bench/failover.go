@@ -2,20 +2,18 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"path/filepath"
 	"sync"
+	"syscall"
 	"time"
 )
 
-// failoverResult measures the loss of one leader, by kill -9, under load. All timeouts are the
-// defaults of each system.
+// failoverResult measures the loss of one leader under load. The members' timeouts are the defaults
+// of each system.
 type failoverResult struct {
-	// Seconds is the time from the kill until the first acknowledgement of a write that started
-	// after the kill. These probe writes start at fixed intervals, without waiting for earlier
-	// probes: a client that waits for a lost request would measure its own timeout, not the
-	// cluster.
+	// Seconds is the time from the signal until the first acknowledgement, under a new leader, of a
+	// write that started after the signal. See firstAck.
 	Seconds float64 `json:"seconds"`
 	// LoadGapSeconds is the longest time in which no load client got an acknowledgement.
 	// LongestWriteSeconds is the longest time that a load client waited for a write, including
@@ -26,17 +24,34 @@ type failoverResult struct {
 
 const (
 	failoverClients = 16
-	// failoverLead is the duration of the load before the kill.
+	// failoverLead is the duration of the load before the signal.
 	failoverLead = time.Second
-	// probeInterval is the interval between probe writes after the kill, and thus the resolution of
-	// the result.
+	// probeInterval is the interval between probe writes after the signal, and thus the resolution
+	// of the result.
 	probeInterval = 10 * time.Millisecond
 )
 
-// failovers are the results of one system.
+// failovers are the results of one system, for one kind of failure.
 type failovers struct {
-	System string           `json:"system"`
+	System string `json:"system"`
+	// Frozen says that the leaders got SIGSTOP instead of SIGKILL. That stands for a dead machine,
+	// which closes no connection.
+	Frozen bool             `json:"frozen,omitempty"`
 	Each   []failoverResult `json:"each"`
+}
+
+func (f failovers) signal() syscall.Signal {
+	if f.Frozen {
+		return syscall.SIGSTOP
+	}
+	return syscall.SIGKILL
+}
+
+func (f failovers) failure() string {
+	if f.Frozen {
+		return "frozen"
+	}
+	return "killed"
 }
 
 // times returns the Seconds and the LoadGapSeconds of each failover.
@@ -47,28 +62,29 @@ func (f failovers) times() (first, gaps []float64) {
 	return first, gaps
 }
 
-// measureFailovers repeatedly kills the leader of a three-member cluster, alternating between the
-// systems. After each kill, the member is restarted, and all members catch up.
+// measureFailovers repeatedly kills or freezes the leader of a three-member cluster. The systems
+// and the kinds of failure take turns.
 func measureFailovers(ctx context.Context, c config, dir string, r *results) error {
-	var groups []*group
+	groups := map[string]*group{}
 	for _, system := range c.asProcesses() {
 		g, err := openGroup(system, filepath.Join(dir, system), 3, func(*memberOptions) {})
 		if err != nil {
 			return err
 		}
 		defer g.close()
-		groups, r.Failovers = append(groups, g), append(r.Failovers, failovers{System: system})
+		groups[system] = g
+		r.Failovers = append(r.Failovers, failovers{System: system}, failovers{System: system, Frozen: true})
 	}
-	for n, round := range (schedule{Seed: c.schedule.Seed, Rounds: c.failovers}).turns("failover", len(groups)) {
+	for n, round := range (schedule{Seed: c.schedule.Seed, Rounds: c.failovers}).turns("failover", len(r.Failovers)) {
 		progress("failover %d of %d", n+1, c.failovers)
 		for _, i := range round {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
 			f := &r.Failovers[i]
-			one, err := measureFailoverOnce(groups[i])
+			one, err := measureFailoverOnce(ctx, groups[f.System], f.signal())
 			if err != nil {
-				return fmt.Errorf("%s: failover %d: %w", f.System, n+1, err)
+				return fmt.Errorf("%s, leader %s: failover %d: %w", f.System, f.failure(), n+1, err)
 			}
 			f.Each = append(f.Each, one)
 		}
@@ -76,15 +92,9 @@ func measureFailovers(ctx context.Context, c config, dir string, r *results) err
 	return nil
 }
 
-func measureFailoverOnce(g *group) (r failoverResult, err error) {
-	leader, err := g.leader()
-	if err != nil {
-		return r, err
-	}
-	err = g.withClient(func(probe groupClient) error {
-		r, err = killLeaderUnderLoad(g, g.members[leader], probe)
-		return err
-	})
+// measureFailoverOnce also restarts the former leader, and waits until all members have caught up.
+func measureFailoverOnce(ctx context.Context, g *group, signal syscall.Signal) (failoverResult, error) {
+	r, leader, err := failLeaderUnderLoad(ctx, g, signal)
 	if err != nil {
 		return r, err
 	}
@@ -97,52 +107,116 @@ func measureFailoverOnce(g *group) (r failoverResult, err error) {
 	return r, g.withClient(g.sync)
 }
 
-func killLeaderUnderLoad(g *group, leader *process, probe groupClient) (r failoverResult, err error) {
+// failLeaderUnderLoad sends a signal to the leader, and measures the failover. It returns the index
+// of that member, whose process has exited by then.
+func failLeaderUnderLoad(ctx context.Context, g *group, signal syscall.Signal) (r failoverResult, leader int, err error) {
+	probes, err := dialProbes(g)
+	defer closeProbes(probes)
+	if err != nil {
+		return r, 0, err
+	}
 	l, err := startLoad(g, failoverClients)
 	if err != nil {
-		return r, err
+		return r, 0, err
 	}
+	defer l.stop()
 	time.Sleep(failoverLead)
-	leader.kill()
-	killed := time.Now()
-	acked, err := firstAck(probe)
-	if err == nil {
-		err = l.awaitEach(killed)
+	leader, err = g.leader()
+	if err != nil {
+		return r, 0, err
 	}
+	defer g.members[leader].kill() // waits for the exit, which no write may wait for
+	survivors := without(g.members, leader)
+
+	l.resetTimes()
+	signaled := time.Now()
+	if err := g.members[leader].command.Process.Signal(signal); err != nil {
+		return r, 0, err
+	}
+	acked, err := firstAck(ctx, without(probes, leader), func() (bool, error) { return anyLeads(survivors) })
+	if err != nil {
+		return r, 0, err
+	}
+	err = l.awaitEach(acked)
 	gap, longest := l.stop()
 	return failoverResult{
-		Seconds:        acked.Sub(killed).Seconds(),
+		Seconds:        acked.Sub(signaled).Seconds(),
 		LoadGapSeconds: gap.Seconds(), LongestWriteSeconds: longest.Seconds(),
-	}, err
+	}, leader, err
 }
 
-// firstAck starts a write every probeInterval, without waiting for earlier writes, and returns the
-// time of the first acknowledgement. All writes have finished when it returns.
-func firstAck(c groupClient) (time.Time, error) {
-	ctx, cancel := memberContext()
+// dialProbes returns a client for each member. Each has written once, because clients open their
+// connections and sessions on demand. The caller must close them, also after an error.
+func dialProbes(g *group) (probes []groupClient, err error) {
+	for i := range g.members {
+		c, err := g.dialOnly(i)
+		if err != nil {
+			return probes, err
+		}
+		probes = append(probes, c)
+		if _, err := g.mark(c); err != nil {
+			return probes, err
+		}
+	}
+	return probes, nil
+}
+
+func closeProbes(probes []groupClient) {
+	for _, c := range probes {
+		_ = c.close() // only its writes matter
+	}
+}
+
+func anyLeads(members []*process) (bool, error) {
+	for _, m := range members {
+		if leads, err := m.leads(); leads || err != nil {
+			return leads, err
+		}
+	}
+	return false, nil
+}
+
+// firstAck starts a write through each probe every probeInterval, and returns the time of the first
+// acknowledgement under a new leader. A signal takes effect some time after it is sent, so the old
+// leader can still acknowledge a write.
+//
+// No write waits for an earlier one, and the caller passes no probe of the old leader. Otherwise
+// the result would be a client's timeout. All writes have finished when firstAck returns.
+func firstAck(ctx context.Context, probes []groupClient, hasNewLeader func() (bool, error)) (time.Time, error) {
+	var writes sync.WaitGroup
+	defer writes.Wait()
+	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
 	defer cancel()
-	var begun sync.WaitGroup
-	defer begun.Wait()
-	acked := make(chan time.Time, 1)
+	acked := make(chan time.Time)
+	startWrites := func() {
+		for _, c := range probes {
+			writes.Go(func() { writeProbe(ctx, c, acked) })
+		}
+	}
 	tick := time.NewTicker(probeInterval)
 	defer tick.Stop()
+	startWrites()
 	for {
-		begun.Go(func() {
-			if c.put(ctx, []byte("probe"), []byte("x")) != nil {
-				return
-			}
-			select {
-			case acked <- time.Now():
-			default: // another write was first
-			}
-		})
 		select {
 		case at := <-acked:
-			cancel()
-			return at, nil
+			if replaced, err := hasNewLeader(); replaced || err != nil {
+				return at, err
+			}
 		case <-ctx.Done():
-			return time.Time{}, errors.New("no write is acknowledged any more")
+			return time.Time{}, fmt.Errorf("wait for a write under a new leader: %w", ctx.Err())
 		case <-tick.C:
+			startWrites()
 		}
+	}
+}
+
+// writeProbe writes once, and sends the time of the acknowledgement, if there is one.
+func writeProbe(ctx context.Context, c groupClient, acked chan<- time.Time) {
+	if c.put(ctx, []byte("probe"), []byte("x")) != nil {
+		return
+	}
+	select {
+	case acked <- time.Now():
+	case <-ctx.Done():
 	}
 }

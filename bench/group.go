@@ -7,6 +7,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
 )
 
@@ -127,7 +128,7 @@ func (g *group) mark(c groupClient) (string, error) {
 	defer cancel()
 	g.marks++
 	key := fmt.Sprintf("mark-%011d", g.marks)
-	return key, c.putUntil(ctx, []byte(key), []byte("x"))
+	return key, c.putUntil(ctx, putTimeout, []byte(key), []byte("x"))
 }
 
 // sync writes a key, and waits until every member has applied it, and thus all earlier writes.
@@ -145,11 +146,19 @@ func (g *group) dial() (groupClient, error) {
 	if o.system == "etcd" {
 		return dialEtcdGroup(o.ports[o.nodes:])
 	}
-	return dialSkiffGroup(skiffAddresses(o.ports[:o.nodes]))
+	return dialSkiffGroup(skiffAddresses(o.ports[:o.nodes]), skiff.DialOptions{})
 }
 
-// groupClient is a client outside the members' processes that knows all members. It is safe for
-// concurrent use.
+// dialOnly connects a client that sends all requests through one member.
+func (g *group) dialOnly(i int) (groupClient, error) {
+	o := g.options[i]
+	if o.system == "etcd" {
+		return dialEtcdGroup([]int{o.ports[o.nodes+i]})
+	}
+	return dialSkiffGroup(skiffAddresses([]int{o.ports[i]}), skiff.DialOptions{Pin: true})
+}
+
+// groupClient is a client outside the members' processes. It is safe for concurrent use.
 type groupClient struct {
 	put   putFunc
 	batch func(keys, values [][]byte) error
@@ -157,9 +166,9 @@ type groupClient struct {
 }
 
 // putUntil retries a write until it is acknowledged or ctx is done.
-func (c groupClient) putUntil(ctx context.Context, key, value []byte) error {
+func (c groupClient) putUntil(ctx context.Context, attemptTimeout time.Duration, key, value []byte) error {
 	for {
-		attempt, cancel := context.WithTimeout(ctx, putTimeout)
+		attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
 		err := c.put(attempt, key, value)
 		cancel()
 		if err == nil || ctx.Err() != nil {

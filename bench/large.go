@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/skiffdb/skiff"
@@ -285,18 +286,12 @@ func (l *largeRun) restartFollower(_ context.Context, m *largeResult) error {
 	return err
 }
 
-func (l *largeRun) killLeader(_ context.Context, m *largeResult) error {
-	leader, err := l.leader()
+func (l *largeRun) killLeader(ctx context.Context, m *largeResult) error {
+	failover, leader, err := failLeaderUnderLoad(ctx, l.group, syscall.SIGKILL)
 	if err != nil {
 		return err
 	}
-	err = l.withClient(func(probe groupClient) (err error) {
-		m.Failover, err = killLeaderUnderLoad(l.group, l.members[leader], probe)
-		return err
-	})
-	if err != nil {
-		return err
-	}
+	m.Failover = failover
 	m.Recovery, err = l.observeStart(leader)
 	return err
 }

@@ -7,6 +7,11 @@ import (
 	"time"
 )
 
+// loadAttemptTimeout is the time after which a client of the load repeats a write, in all systems.
+// etcd takes 7 s to fail a write that it has forwarded to a dead leader. With a long timeout, the
+// gap in the load would measure that wait. This one is a tenth of etcd's election timeout.
+const loadAttemptTimeout = 100 * time.Millisecond
+
 // load is a set of clients that write keys in a closed loop, each over its own connection. They
 // retry failed writes.
 type load struct {
@@ -45,7 +50,7 @@ func (l *load) run(ctx context.Context, c groupClient, i int) {
 	value := make([]byte, fillValue)
 	for n := 0; ; n++ {
 		begun := time.Now()
-		if c.putUntil(ctx, fillKey(n*len(l.begun)+i), value) != nil {
+		if c.putUntil(ctx, loadAttemptTimeout, fillKey(n*len(l.begun)+i), value) != nil {
 			break
 		}
 		l.count(i, begun)
@@ -64,6 +69,13 @@ func (l *load) count(i int, begun time.Time) {
 	l.longest = max(l.longest, now.Sub(begun))
 	l.latest, l.begun[i] = now, begun
 	l.changed.Broadcast()
+}
+
+// resetTimes forgets the gaps and the slow writes so far, such as those while the clients connected.
+func (l *load) resetTimes() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.gap, l.longest = 0, 0
 }
 
 // awaitEach waits until each client has an acknowledgement for a write that started after the given

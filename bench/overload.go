@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/skiffdb/skiff"
 )
 
 var overloadSystems = []string{"skiff", "skiff-dial", "etcd"}
@@ -170,7 +172,7 @@ func runCallers(args []string) error {
 // open until the process exits.
 func dialMember(o memberOptions) (putFunc, error) {
 	if o.system != "etcd" {
-		c, err := dialSkiffGroup(skiffAddresses(o.ports[o.index : o.index+1]))
+		c, err := dialSkiffGroup(skiffAddresses(o.ports[o.index:o.index+1]), skiff.DialOptions{})
 		return c.put, err
 	}
 	c := new(etcdClient)

@@ -36,14 +36,7 @@ type bar struct {
 // system.
 func plotWorkloads(dir string, cases []caseResult) error {
 	for _, w := range workloads {
-		var bars []bar
-		for _, c := range cases {
-			for _, m := range c.Systems {
-				if c.Workload == w.name && w.topic == basic && colours[m.System] != nil {
-					bars = append(bars, bar{m.System, c.Callers, median(m.Rates)})
-				}
-			}
-		}
+		bars := barsOf(w, cases)
 		if len(bars) == 0 {
 			continue
 		}
@@ -52,6 +45,29 @@ func plotWorkloads(dir string, cases []caseResult) error {
 		}
 	}
 	return nil
+}
+
+// barsOf returns the bars of a workload's plot, or none if the workload has no plot.
+func barsOf(w workload, cases []caseResult) (bars []bar) {
+	for _, c := range cases {
+		for _, m := range c.Systems {
+			if c.Workload == w.name && w.topic == basic && colours[m.System] != nil {
+				bars = append(bars, bar{system: m.System, callers: c.Callers, rate: median(m.Rates)})
+			}
+		}
+	}
+	return bars
+}
+
+// renderPlots links the files that plotWorkloads writes.
+func renderPlots(r throughputResult) string {
+	var links []string
+	for _, w := range workloads {
+		if len(barsOf(w, r.Cases)) > 0 {
+			links = append(links, fmt.Sprintf("![%s](%s)", w.name, fileName(w.name)))
+		}
+	}
+	return paragraphs(links...)
 }
 
 var notInNames = regexp.MustCompile(`[^a-z0-9]+`)

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 )
 
 // section is a part of the report. A page quotes it by its name, see publish.go.
@@ -38,6 +39,7 @@ var sections = []section{
 	{"growth", "Growth", renderGrowth},
 	{"large", "A large cluster", renderLarge},
 	{"sizing", "Resources of one member", renderSizing},
+	{"plots", "Plots", ofThroughput(renderPlots)},
 	{"details", "Latency, CPU time and memory of each case", ofThroughput(renderDetails)},
 }
 
@@ -99,18 +101,18 @@ func titleOf(system string) string {
 // renderLatency has the README's figures from the parts distance and failover.
 func renderLatency(r results) string {
 	t := newTable("system", fmt.Sprintf("get at a follower, members %d ms apart, mean", betweenZones.Milliseconds()),
-		"failover after kill -9, median")
+		"failover after kill -9, median", "failover from a frozen leader, median")
 	for _, d := range r.Distance {
 		if d.Workload != "get, follower" || d.RoundTripMicros != micros(betweenZones) {
 			continue
 		}
-		failover := ""
+		medians := map[syscall.Signal]string{}
 		for _, f := range r.Failovers {
 			if first, _ := f.times(); f.System == d.System && len(first) > 0 {
-				failover = seconds(median(first))
+				medians[f.signal()] = seconds(median(first))
 			}
 		}
-		t.add(titleOf(d.System), fromMicros(d.MeanMicros), failover)
+		t.add(titleOf(d.System), fromMicros(d.MeanMicros), medians[syscall.SIGKILL], medians[syscall.SIGSTOP])
 	}
 	return t.String()
 }
@@ -147,11 +149,11 @@ func renderSizes(r results) string {
 }
 
 func renderFailovers(r results) string {
-	t := newTable("system", "leaders killed", "next write, median", "longest", "gap in the load, median", "longest")
+	t := newTable("system", "leader", "failovers", "next write, median", "longest", "gap in the load, median", "longest")
 	for _, f := range r.Failovers {
 		first, gaps := f.times()
 		if len(f.Each) > 0 {
-			t.add(titleOf(f.System), count(len(f.Each)),
+			t.add(titleOf(f.System), f.failure(), count(len(f.Each)),
 				seconds(median(first)), seconds(slices.Max(first)), seconds(median(gaps)), seconds(slices.Max(gaps)))
 		}
 	}

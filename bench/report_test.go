@@ -1,6 +1,7 @@
 package main
 
 import (
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -56,7 +57,7 @@ func TestReport(t *testing.T) {
 		"`VerifyLeader`, which is not linearizable",
 		"control from 1, median case | 20.0% |",
 		"exclude 1 | 2 of 2 |",
-		"Skiff is faster in 1 of 2 cases and slower in 1. In 0 the interval includes 1.",
+		"Skiff is faster in 1 and slower in 1 of 2 cases.",
 		"0.80 (0.80–0.80) **slower**",
 		"Intervals entirely below 1: 2.",
 	} {
@@ -66,6 +67,20 @@ func TestReport(t *testing.T) {
 	}
 	if strings.Contains(text, "## Watches") || strings.Contains(text, "bbolt") {
 		t.Error("the report has a section or column that was not measured")
+	}
+}
+
+func TestReportLinksEachPlot(t *testing.T) {
+	plots, _ := filepath.Glob("results/*.svg")
+	if len(plots) == 0 {
+		t.Fatal("results has no plots")
+	}
+	pages := readFile(t, "results/report.md") + readFile(t, "../docs/sizing.md")
+	for _, path := range plots {
+		name := filepath.Base(path)
+		if !strings.Contains(pages, "("+name+")") && !strings.Contains(pages, "/"+name+")") {
+			t.Errorf("no page links %s", path)
+		}
 	}
 }
 

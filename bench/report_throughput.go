@@ -190,8 +190,30 @@ func (r throughputResult) tally(ours string) string {
 	if cases == 0 {
 		return ""
 	}
-	return fmt.Sprintf("Against the fastest peer with the same guarantee, Skiff is faster in %d of %d cases and slower in %d. In %d the interval includes 1.",
-		faster, cases, slower, cases-faster-slower)
+	return describeTally(cases, faster, slower)
+}
+
+// describeTally leaves out each count of zero.
+func describeTally(cases, faster, slower int) string {
+	var verdicts []string
+	add := func(verdict string, n int) {
+		if n > 0 {
+			verdicts = append(verdicts, fmt.Sprintf("%s in %d", verdict, n))
+		}
+	}
+	add("faster", faster)
+	add("slower", slower)
+	add("on par (the interval includes 1)", cases-faster-slower)
+	return fmt.Sprintf("Against the fastest peer with the same guarantee, Skiff is %s of %d cases.", joinWithAnd(verdicts), cases)
+}
+
+// joinWithAnd returns "a, b and c".
+func joinWithAnd(items []string) string {
+	last := len(items) - 1
+	if last < 1 {
+		return strings.Join(items, "")
+	}
+	return strings.Join(items[:last], ", ") + " and " + items[last]
 }
 
 func renderSustained(r throughputResult) string {

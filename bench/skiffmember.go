@@ -80,10 +80,10 @@ func (m skiffMember) compact() error {
 
 func (m skiffMember) stop() error { return m.node.Stop(context.Background()) }
 
-func dialSkiffGroup(addrs []string) (groupClient, error) {
+func dialSkiffGroup(addrs []string, o skiff.DialOptions) (groupClient, error) {
 	ctx, cancel := memberContext()
 	defer cancel()
-	db, err := skiff.Dial(ctx, addrs, skiff.DialOptions{})
+	db, err := skiff.Dial(ctx, addrs, o)
 	if err != nil {
 		return groupClient{}, err
 	}
