@@ -18,11 +18,13 @@ type rowShape struct {
 	value func(*rand.Rand) []byte
 }
 
-var rowShapes = []rowShape{
-	{"small", 4_000_000, func(r *rand.Rand) []byte { return fmt.Appendf(nil, "%016x", r.Uint64()) }},
-	{"JSON", 1_000_000, jsonRow},
-	{"few JSON", 80_000, jsonRow}, // the only shape that fits into the block cache
-}
+var (
+	smallRows   = rowShape{name: "small", rows: 4_000_000, value: smallRow}
+	jsonRows    = rowShape{name: "JSON", rows: 1_000_000, value: jsonRow}
+	fewJSONRows = rowShape{name: "few JSON", rows: 80_000, value: jsonRow} // only these fit into the block cache
+)
+
+func smallRow(r *rand.Rand) []byte { return fmt.Appendf(nil, "%016x", r.Uint64()) }
 
 func jsonRow(r *rand.Rand) []byte {
 	pick := func(words ...string) string { return words[r.IntN(len(words))] }
@@ -48,7 +50,7 @@ func BenchmarkRows(b *testing.B) {
 			*o = opt.Options{Filter: o.Filter, BlockCacheCapacity: blockCacheSize, DisableBufferPool: true}
 		}},
 	}
-	for _, shape := range rowShapes {
+	for _, shape := range []rowShape{smallRows, jsonRows, fewJSONRows} {
 		for _, variant := range variants {
 			b.Run(shape.name+"/"+variant.name, func(b *testing.B) {
 				o := Defaults()
