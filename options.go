@@ -52,7 +52,8 @@ const (
 type Options struct {
 	// Dir is the data directory. It is created if it is missing, and locked while the node runs.
 	// After the first start, it is bound to one address, one cluster and one log store.
-	// On Windows, Start refuses it with an error that matches [errors.ErrUnsupported].
+	// On Windows and in WebAssembly, Start refuses it with an error that matches
+	// [errors.ErrUnsupported].
 	Dir string
 
 	// InMemory keeps the log and the state in memory only, so the node loses them at Stop. After a

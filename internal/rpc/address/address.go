@@ -10,7 +10,6 @@ import (
 	"path"
 	"strconv"
 	"strings"
-	"syscall"
 	"unicode"
 	"unicode/utf8"
 
@@ -23,12 +22,8 @@ const validForms = "valid forms are HOST:PORT, such as 127.0.0.1:9490, [::1]:949
 	"and the multiaddrs /ip4|ip6|dns|dns4|dns6/HOST/tcp/PORT and /unix/PATH, such as /ip4/127.0.0.1/tcp/9490; " +
 	"the name of a group follows the port, as in 127.0.0.1:9490/customers or /ip4/127.0.0.1/tcp/9490/http-path/customers"
 
-// Length limits. A socket path must fit into the kernel's buffer with its final NUL byte, and a DNS
-// name has at most 253 characters.
-const (
-	maxUnixPath = len(syscall.RawSockaddrUnix{}.Path) - 1
-	maxDNSName  = 253
-)
+// maxDNSName is the maximum length of a DNS name.
+const maxDNSName = 253
 
 // Parse parses an address to listen on or to dial, and returns it in canonical form. It allows port
 // 0 and unspecified hosts such as 0.0.0.0. An empty host, as in ":9490", means "::".

@@ -51,6 +51,9 @@ type Dir struct {
 // The error is an [*InUseError], [*MismatchError], [*CorruptError], [ErrForeign], [ErrRecovering],
 // [ErrRelocating] or a file system error.
 func Open(path, address, logStore string) (*Dir, error) {
+	if runtime.GOARCH == "wasm" { // first, since a browser does not even have a working directory
+		return nil, errWasm
+	}
 	path, err := Abs(path)
 	if err != nil {
 		return nil, fmt.Errorf("data directory: %w", err)

@@ -18,6 +18,9 @@ var (
 // ErrGone means that a data directory that was in use is no longer at its path.
 var ErrGone = errors.New("the data directory is gone")
 
+// errWasm refuses a data directory in WebAssembly, which has neither file locks nor bbolt.
+var errWasm error = &kindError{"data directories are not supported in WebAssembly; set InMemory", errors.ErrUnsupported}
+
 // errWindows refuses a data directory on Windows. It cannot sync a directory, so a node could lose
 // files with acknowledged writes.
 var errWindows error = &kindError{

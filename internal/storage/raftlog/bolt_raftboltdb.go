@@ -1,4 +1,4 @@
-//go:build !(riscv64 || loong64 || mips || mipsle || mips64 || mips64le)
+//go:build !(riscv64 || loong64 || mips || mipsle || mips64 || mips64le || wasm)
 
 package raftlog
 
