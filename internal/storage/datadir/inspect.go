@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strconv"
 
 	"github.com/gofrs/flock"
@@ -16,9 +15,6 @@ import (
 // It modifies no file. Several processes may hold a directory at the same time. The error is an
 // [*InUseError], [ErrForeign] or a file system error.
 func Hold(path string) (release func() error, err error) {
-	if runtime.GOARCH == "wasm" {
-		return nil, errWasm
-	}
 	path, err = Abs(path)
 	if err != nil {
 		return nil, fmt.Errorf("data directory: %w", err)
