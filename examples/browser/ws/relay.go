@@ -3,6 +3,7 @@ package ws
 import (
 	"io"
 	"net"
+	"sync"
 	"time"
 )
 
@@ -12,8 +13,10 @@ const writeTimeout = time.Minute
 
 // relay copies between a and b until one of them is closed, and then closes the other.
 func relay(a, b net.Conn) {
-	go forward(a, b)
+	var back sync.WaitGroup
+	back.Go(func() { forward(a, b) })
 	forward(b, a)
+	back.Wait()
 }
 
 // forward copies in one direction. It reports a failure by closing to, so that Skiff reconnects.
