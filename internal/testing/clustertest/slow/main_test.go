@@ -146,6 +146,9 @@ func TestOneSlowMember(t *testing.T) {
 				run(t, 3, name != "packet loss", func(c *cluster) {
 					embedded, client := c.DB(c.follower(n+1)), c.dial(c.follower(n), skiff.DialOptions{})
 					fault(c, c.follower(n))
+					if role == "leader" && name == "packet loss" {
+						c.writeUntilHandover(embedded)
+					}
 					fast := time.Now().Add(10 * time.Second)
 					for name, op := range map[string]load.Op{
 						"put": put(embedded, 100), "get": get(embedded), "client's put": put(client, 100), "client's get": get(client),
@@ -163,6 +166,17 @@ func TestOneSlowMember(t *testing.T) {
 					c.wantElections(uint64(1 - n))
 				})
 			})
+		}
+	}
+}
+
+// writeUntilHandover allows for several attempts, a minute apart: packet loss can make a transfer time
+// out.
+func (c *cluster) writeUntilHandover(db *skiff.DB) {
+	for began := time.Now(); c.Node(c.leader).State() == skiff.StateLeader; {
+		calls := load.Open(40, 5*time.Second, defaultTimeout, put(db, 100))
+		if len(calls.Failed()) > 0 || time.Since(began) > 10*time.Minute {
+			c.t.Fatalf("after %v: got %v; want no failure, and a handover", time.Since(began), calls)
 		}
 	}
 }
