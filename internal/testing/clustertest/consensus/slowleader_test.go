@@ -45,6 +45,7 @@ func TestReadYourWritesOnSlowLeader(t *testing.T) {
 		db := func(i int) *skiff.DB { return c.Nodes[i].DB().WithContext(c.Ctx) }
 		key := []byte("k")
 		require.NoError(t, db(leader).Put(key, []byte("before"), nil))
+		clustertest.WantValue(t, db(leader).WithConsistency(skiff.LeaseReads), "k", "before") // acquires the lease
 		armed.Store(true)
 		wg.Go(func() { _, _ = c.Nodes[leader].Replica.Propose(c.Ctx, command.EncodeRegister(command.Proof{})) })
 		c.Wait("the leader is slow", pausing)

@@ -97,6 +97,7 @@ func TestVouchServesOnlyItsOwnReads(t *testing.T) {
 		c := clustertest.StartWithManualElections(t, 3, func(_ int, s *clustertest.Start) { s.LeaderLease = time.Second })
 		leader := c.Nodes[0]
 		c.Put(0, "v")
+		clustertest.WantValue(t, leader.DB().WithConsistency(skiff.LeaseReads), "k", "v") // acquires the lease
 		c.Net.Cut(c.Addrs[0], c.Addrs[1])
 		c.Net.Cut(c.Addrs[0], c.Addrs[2])
 		defer c.Net.Heal()

@@ -330,11 +330,13 @@ func TestLeaseReadsAfterFailedTransfer(t *testing.T) {
 	} {
 		t.Run(s.name, func(t *testing.T) {
 			run(t, 3, true, func(c *cluster) {
+				leaseRead := get(c.DB(c.leader).WithConsistency(skiff.LeaseReads))
+				require.NoError(c.t, leaseRead(c.t.Context())) // the first one acquires the lease
 				for _, transfer := range s.transfers {
 					transfer(c)
 				}
 				begun := time.Now()
-				require.NoError(c.t, get(c.DB(c.leader).WithConsistency(skiff.LeaseReads))(c.t.Context()))
+				require.NoError(c.t, leaseRead(c.t.Context()))
 				if took := time.Since(begun); took < 2*near.Delay != s.leased {
 					c.t.Errorf("a lease read took %v; want the use of the lease: %v", took, s.leased)
 				}
