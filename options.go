@@ -205,8 +205,8 @@ type Timing struct {
 	// four times the longest round trip. Also increase it under CPU throttling; see
 	// docs/operations.md. While goroutines wait long for a CPU, the node adds up to 5 s.
 	//
-	// Followers do not wait if the leader's connections are closed and new ones are refused, as
-	// when its process has died, unless it has served [LeaseReads].
+	// Followers usually do not wait if the leader's process has died, unless it has served
+	// [LeaseReads]; see "Failover" in docs/guarantees.md.
 	//
 	// It can be changed in a rolling restart. A node that restarts with a shorter timeout does not
 	// vote until its previous timeout has passed.

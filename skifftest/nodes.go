@@ -100,6 +100,9 @@ func (c *Cluster) Stop(i int) {
 // Kill stops a node at once, like a crash of its machine: any part of its unsynced data may be
 // lost. Running operations on its DB fail as they do when a node stops. It does nothing to a node
 // that is down.
+//
+// The other nodes see its connections close, so they usually replace a killed leader at once. To
+// make them wait for their timeout, first cut its links with [Cluster.Partition].
 func (c *Cluster) Kill(i int) {
 	c.t.Helper()
 	c.mustMember(i)

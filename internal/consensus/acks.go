@@ -69,8 +69,8 @@ func (a *Acks) begin(term uint64) Ack {
 
 // wantLease makes the remaining requests of a term binding.
 func (a *Acks) wantLease(term uint64) {
-	if a.leaseTerm.Load() != term { // concurrent reads only load
-		a.leaseTerm.Store(term)
+	for current := a.leaseTerm.Load(); current < term; current = a.leaseTerm.Load() {
+		a.leaseTerm.CompareAndSwap(current, term)
 	}
 }
 

@@ -54,7 +54,7 @@ func (r *Raft) replaceIfGone() {
 	heard := t.HeardLeader()
 	leader, _ := t.LatestLeader()
 	earlier, isVoter := r.votersBefore(leader)
-	if !isVoter || r.Leader() != leader || !r.portIsClosed(ctx, leader) {
+	if !isVoter || r.Leader() != leader || !t.portIsClosed(ctx, leader) {
 		return
 	}
 	t.stickiness.leaderGone(heard)
@@ -62,9 +62,8 @@ func (r *Raft) replaceIfGone() {
 	if !syncutil.Sleep(ctx, turn) || !r.wouldWin(ctx, leader) {
 		return
 	}
-	// A proxy in front of all members may have restarted. If it has carried the poll, it also
-	// carries this second dial.
-	if !r.portIsClosed(ctx, leader) || !r.isGone(leader) || t.yields() {
+	// Dial again: the poll may have outlasted the restart of a proxy.
+	if !t.portIsClosed(ctx, leader) || !r.isGone(leader) || t.yields() {
 		return
 	}
 	r.config.Logger.Info("the leader has closed its connections, and refuses new ones", "leader", leader)
@@ -81,8 +80,8 @@ func (r *Raft) isGone(leader string) bool {
 // proxy. A timeout, an unknown name, a bad certificate or a lack of descriptors is no sign of a crash.
 var closedPortErrors = []error{syscall.ECONNREFUSED, syscall.ECONNRESET, syscall.EPIPE, io.EOF}
 
-func (r *Raft) portIsClosed(ctx context.Context, peer string) bool {
-	conn, err := r.Transport.network.Dial(ctx, peer)
+func (t *Transport) portIsClosed(ctx context.Context, peer string) bool {
+	conn, err := t.network.Dial(ctx, peer)
 	if err == nil {
 		_ = conn.Close() // nothing was sent
 	}

@@ -69,12 +69,15 @@ func (t *Transport) poll(voter raft.Server, request raft.RequestPreVoteRequest) 
 	return err == nil && reply.Granted, err
 }
 
-// completePoll turns an inbound poll into a pre-vote request for this member's next term.
-func (t *Transport) completePoll(request any) (isPoll bool) {
-	r, ok := request.(*raft.RequestPreVoteRequest)
-	if !ok || r.Term != pollTerm {
-		return false
+// answerPoll handles a poll as a pre-vote request for this member's next term. It first checks that
+// the leader's port is still closed: a live leader takes a while to reconnect, so proxies that
+// restart one after the other could add up to a majority.
+func (t *Transport) answerPoll(rpc raft.RPC, request *raft.RequestPreVoteRequest) {
+	leader, _ := t.LatestLeader()
+	if leader == "" || !t.stickiness.expired() || !t.portIsClosed(t.ctx, leader) {
+		rpc.Respond(&raft.RequestPreVoteResponse{Term: t.member.Term()}, nil)
+		return
 	}
-	r.Term = t.member.Term() + 1
-	return true
+	request.Term = t.member.Term() + 1
+	t.handle(t.yieldIfGranted(rpc, true /* isPoll */))
 }

@@ -141,9 +141,9 @@ func (r *Raft) UnconfirmedIndex(context.Context) (uint64, error) {
 }
 
 // IndexFor returns a read index for a follower whose applied index is applied. read is ReadIndex or
-// LeaseIndex. If the follower is behind the read index, the result includes the leader's term and
-// the entry's term. With these, [Transport.Commit] can tell the follower's raft that the entry is
-// committed. Otherwise the terms are 0.
+// LeaseIndex, or UnconfirmedIndex if no read depends on it. If the follower is behind the index,
+// the result includes the leader's term and the entry's term. With these, [Transport.Commit] can
+// tell the follower's raft that the entry is committed. Otherwise the terms are 0.
 func (r *Raft) IndexFor(ctx context.Context, applied uint64, read func(context.Context) (uint64, error)) (Committed, error) {
 	r.AwaitReady(ctx)
 	term := r.CurrentTerm() // before leadership is confirmed

@@ -29,16 +29,20 @@ func (t *Transport) receive() {
 }
 
 // Receive handles a request as if it had come from the network.
-func (t *Transport) Receive(rpc raft.RPC) { t.afterSenderCheck(rpc, t.handle) }
+func (t *Transport) Receive(rpc raft.RPC) {
+	if r, ok := rpc.Command.(*raft.RequestPreVoteRequest); ok && r.Term == pollTerm {
+		t.wg.Go(func() { t.answerPoll(rpc, r) })
+		return
+	}
+	t.afterSenderCheck(t.yieldIfGranted(rpc, false /* isPoll */), t.handle)
+}
 
 // handle passes an inbound request to raft, unless the request is refused, or asks for a vote too
 // soon after a leader's request (leader stickiness).
 func (t *Transport) handle(rpc raft.RPC) {
-	isPoll := t.completePoll(rpc.Command)
 	if t.refuseOrAdjust(rpc) {
 		return
 	}
-	rpc = t.yieldIfGranted(rpc, isPoll)
 	t.bypassVoterCheck(rpc.Command)
 	rpc, allowed := t.considerVote(rpc, t.member.Leader())
 	if !allowed {

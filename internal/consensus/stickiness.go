@@ -157,9 +157,9 @@ func (t *Transport) recordLeader(h raft.RPCHeader, term uint64, binding bool) er
 // errSticky is the error that raft gets if it asks for votes too early.
 var errSticky = errors.New("received a heartbeat of the leader recently")
 
-// mayRequestVotes returns an error if this member has received a leader's request within
-// HeartbeatTimeout (leader stickiness), except in a leadership transfer. At this point raft has
-// already moved to its new term, and rejects all further requests from the leader.
+// mayRequestVotes returns an error until this member's stickiness has expired, except in a
+// leadership transfer. At this point raft has already moved to its new term, and rejects all
+// further requests from the leader.
 func (t *Transport) mayRequestVotes(r *raft.RequestVoteRequest) error {
 	if r.LeadershipTransfer || t.stickiness.expired() {
 		return nil
@@ -167,10 +167,10 @@ func (t *Transport) mayRequestVotes(r *raft.RequestVoteRequest) error {
 	return errSticky
 }
 
-// considerVote enforces leader stickiness: it rejects vote and pre-vote requests that come within
-// HeartbeatTimeout of a leader's request, except those of that leader and votes in a leadership
-// transfer. After that time, it rewrites the requests so that raft considers them even if raft
-// still follows a leader. leader is the leader that raft knows.
+// considerVote enforces leader stickiness: until that has expired, it rejects vote and pre-vote
+// requests, except those of the leader and votes in a leadership transfer. Afterwards it rewrites
+// the requests so that raft considers them even if raft still follows a leader. leader is the
+// leader that raft knows.
 func (t *Transport) considerVote(rpc raft.RPC, leader raft.ServerAddress) (_ raft.RPC, allowed bool) {
 	self := raft.ServerAddress(t.config.Self)
 	switch r := rpc.Command.(type) {

@@ -21,7 +21,7 @@ type RetryPolicy struct {
 	// Polling limits the backoff to 4*Wait. It is for callers that are not notified of a new
 	// leader.
 	Polling bool
-	// Eager skips the first backoff. It is for callers whose retry goes to another node.
+	// Eager skips the first backoff. It is for callers whose retry usually goes to another node.
 	Eager bool
 }
 

@@ -179,6 +179,14 @@ func TestDisturbancesAreNoCrash(t *testing.T) {
 			c.eachLink(c.net.Reset)
 		}
 	}
+	rejectInTurn := func(c *lan) {
+		c.eachFollower(func(follower, leader string) {
+			c.net.Reject(follower, leader)
+			time.Sleep(20 * ms)
+			c.heal()
+			time.Sleep(10 * ms)
+		})
+	}
 	rejectAll := func(c *lan) { c.eachLink(c.net.Reject) }
 	for name, test := range map[string]struct {
 		lasts time.Duration
@@ -191,12 +199,17 @@ func TestDisturbancesAreNoCrash(t *testing.T) {
 		"a bad certificate":              {lasts: time.Second, begin: resetAndFailDials(x509.UnknownAuthorityError{})},
 		"the proxy of all restarts":      {lasts: 100 * ms, begin: rejectAll},
 		"the proxy of all restarts fast": {lasts: 5 * ms, begin: rejectAll},
-		"the leader's proxy restarts": {lasts: 200 * ms, begin: func(c *lan) {
+		"the leader's inbound proxy restarts": {lasts: 200 * ms, begin: func(c *lan) {
 			c.eachFollower(func(follower, leader string) { c.net.FailDials(follower, leader, syscall.ECONNREFUSED) })
 			c.eachFollower(c.net.Reset)
 		}},
 		"one follower is rejected": {lasts: 100 * ms, begin: func(c *lan) {
 			c.net.Reject(c.Address(c.followers[0]), c.Address(c.leader))
+		}},
+		"the followers are rejected in turn": {begin: rejectInTurn},
+		"the followers are rejected in reverse": {begin: func(c *lan) {
+			slices.Reverse(c.followers)
+			rejectInTurn(c)
 		}},
 		"the leader is too busy to accept": {begin: func(c *lan) {
 			c.net.Freeze(c.Address(c.leader))
