@@ -15,15 +15,15 @@ import (
 
 	"github.com/coder/websocket"
 	"github.com/coder/websocket/wsjson"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/examples/browser/internal/democert"
 )
 
 // The test follows the steps in README.md.
 func TestNotesInBrowser(t *testing.T) {
-	if os.Getenv("SKIFF_TEST_DEEP") == "" {
-		t.Skip("it builds the page and starts a browser; set SKIFF_TEST_DEEP=1")
-	}
 	devTools := startBrowser(t)
-	address, stop := startExample(t)
+	address, stop := startExample(t, run)
 	writer := openTab(t, devTools, address)
 	reader := openTab(t, devTools, address)
 	writer.await("status", "Connected")
@@ -57,14 +57,55 @@ func TestNotesInBrowser(t *testing.T) {
 	reader.await("result", "Value: second")
 }
 
+// The tab has to compare its copy with the cluster, and finds more deletions than a mirror accepts
+// by default.
+func TestCatchUpWithoutHistoryInBrowser(t *testing.T) {
+	devTools := startBrowser(t)
+	ctx := t.Context()
+	dir := t.TempDir()
+	page, err := buildPage(ctx, dir)
+	check(t, err)
+	tls, err := democert.Create(dir)
+	check(t, err)
+	nodeAddress, err := freeAddress()
+	check(t, err)
+	node, err := skiff.New(nodeAddress, skiff.Options{InMemory: true, TLS: tls, Storage: skiff.Storage{TrailingLogs: 1}})
+	check(t, err)
+	check(t, node.Start(ctx))
+	defer node.Stop(context.Background())
+	db := node.DB()
+	token, err := newVisitorToken(ctx, db.Cluster())
+	check(t, err)
+	address, _ := startExample(t, func(ctx context.Context, out io.Writer) error {
+		return serve(ctx, site{page: page, node: nodeAddress, caFile: tls.CAFile}, token, out)
+	})
+
+	check(t, db.Put([]byte("notes/old"), []byte("text"), nil))
+	reader := openTab(t, devTools, address)
+	reader.await("notes", "old: text")
+	reader.click("offline")
+	reader.await("status", "Disconnected")
+	check(t, db.Delete([]byte("notes/old"), nil))
+	for range 10 { // more than TrailingLogs
+		check(t, db.Put([]byte("notes/new"), []byte("text"), nil))
+	}
+	check(t, node.Snapshot(ctx))
+	reader.click("offline")
+	reader.await("status", "Connected")
+	reader.await("notes", "new: text")
+	if notes := reader.evaluate("notes", "textContent"); notes != "new: text" {
+		t.Errorf("the copy has %q, want only the new note", notes)
+	}
+}
+
 // startExample runs the command, and returns the address that it prints.
-func startExample(t *testing.T) (address string, stop func()) {
+func startExample(t *testing.T, command func(context.Context, io.Writer) error) (address string, stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	printed, out := io.Pipe()
-	go func() { out.CloseWithError(run(ctx, out)) }()
+	go func() { out.CloseWithError(command(ctx, out)) }()
 	stop = func() {
 		cancel()
-		io.Copy(io.Discard, printed) // waits for run
+		io.Copy(io.Discard, printed) // waits for the command
 	}
 	t.Cleanup(stop)
 	_, err := fmt.Fscanln(printed, &address)
@@ -83,7 +124,11 @@ func findBrowser(t *testing.T) string {
 }
 
 // startBrowser starts a headless browser, and returns the HOST:PORT of its DevTools protocol.
+// Outside the deep checks, it skips the test.
 func startBrowser(t *testing.T) string {
+	if os.Getenv("SKIFF_TEST_DEEP") == "" {
+		t.Skip("it builds the page and starts a browser; set SKIFF_TEST_DEEP=1")
+	}
 	cmd := exec.CommandContext(t.Context(), findBrowser(t), "--headless", "--disable-gpu", "--disable-quic", "--no-first-run",
 		"--disable-background-networking", "--disable-component-update", "--disable-sync",
 		"--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", // it can reach only loopback

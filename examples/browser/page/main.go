@@ -58,6 +58,9 @@ func run(ctx context.Context, app js.Value) error {
 	})
 	return mirror.Run(ctx, cluster, mirror.LevelDB(local), mirror.Options{
 		Prefix: []byte(prefix),
+		// A tab that was offline for longer than the cluster's history compares both sides. By
+		// default, the mirror would stop if that deleted more than a tenth of the copy.
+		OnDifference: mirror.Replace,
 		OnProgress: func(s mirror.Status) {
 			if s.Version > 0 && !s.Copying {
 				app.Call("onProgress", s.Version, s.Trouble == nil)
