@@ -294,55 +294,6 @@ func (c *opCollector) prefixKey(key []byte) []byte {
 	return c.keyBuffer[begin:len(c.keyBuffer):len(c.keyBuffer)]
 }
 
-// write proposes a write under the handle's context, and discards its version.
-func (db *DB) write(op string, w command.Write) error {
-	ctx := db.callContext()
-	_, err := db.propose(ctx, op, session.NewWrite(w))
-	return err
-}
-
-// propose submits a write with the handle's options, and waits for its result. op names the
-// operation in errors. The write takes three steps: proposeAttached adds the handle's lease,
-// proposeWhile adds its [DB.While] conditions, and submit sends it.
-func (db *DB) propose(ctx context.Context, op string, w *session.Write) (session.Receipt, error) {
-	var leased []leasedOps
-	if db.lease != nil {
-		leased = []leasedOps{{provider: db.lease, ops: w.Ops}}
-	}
-	return db.proposeAttached(ctx, op, w, leased)
-}
-
-// submit checks a complete write against the limits, sends it, and waits for its result.
-func (db *DB) submit(ctx context.Context, op string, w *session.Write) (session.Receipt, error) {
-	if err := db.checkWritable(); err != nil {
-		return session.Receipt{}, err
-	}
-	if err := db.limits.Check(w.Write); err != nil {
-		return session.Receipt{}, db.tooLargeError(op, err)
-	}
-	// The write may use a feature that older members cannot apply. Every cluster has feature level 1.
-	if level := db.levels.LowestFor(command.KindWrite, w.Write); level > 1 {
-		if err := db.requireLevel(ctx, level); err != nil {
-			return session.Receipt{}, db.wrap(ctx, op, err)
-		}
-	}
-	w.Background = db.background
-	write := db.backend.Write
-	if db.commitGoal != nil {
-		write = db.writeWithCommit // also waits for the replicas that WithCommit requires
-	}
-	receipt, err := write(ctx, w)
-	if err == nil {
-		isCommit := op == commitOp
-		db.handle.directWrites.Record(isCommit, w.Ops) // lets Update detect conflicts with itself
-	}
-	return receipt, db.wrap(ctx, op, err)
-}
-
-func (db *DB) tooLargeError(op string, err error) error {
-	return &Error{Op: op, Node: db.backend.Node(), Kind: ErrTooLarge, Err: err}
-}
-
 // NewIterator returns an iterator over the keys in slice, or over all keys if slice is nil. The
 // iterator reads a consistent snapshot of the database. The caller must release it. If the snapshot
 // cannot be opened, the iterator is empty and its Error method returns the reason.

@@ -3,7 +3,6 @@ package skiff
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -118,42 +117,6 @@ func (e *CommitError) Error() string {
 type commitGoal struct {
 	commitlevel.Goal
 	invalid error // if set, the arguments were invalid, and each write fails with this error
-}
-
-// writeWithCommit applies a write, and waits until the replicas that [DB.WithCommit] requires have
-// applied it too.
-func (db *DB) writeWithCommit(ctx context.Context, w *session.Write) (session.Receipt, error) {
-	if err := db.commitGoal.invalid; err != nil {
-		return session.Receipt{}, withCause(ErrRejected, err)
-	}
-	needed, err := db.checkReachable(ctx)
-	switch {
-	case err != nil && w.Token != nil: // a retry (WithToken): an earlier attempt may have been applied
-		return session.Receipt{}, session.UnknownOutcome(*w.Token, err)
-	case errors.Is(err, ErrUnsupported):
-		return session.Receipt{}, err
-	case err != nil:
-		return session.Receipt{}, errorBeforeWrite(err)
-	}
-	w.Keep = true // the cluster retains the result, so that Resolve works after ErrNotEverywhere
-	receipt, err := db.backend.Write(ctx, w)
-	if err != nil {
-		return receipt, err
-	}
-	if db.onApplied != nil {
-		db.onApplied()
-	}
-	if err := db.awaitCommitLevel(ctx, receipt.Version, needed); err != nil {
-		// The error carries a token for Resolve: the caller's own, or that of the retained result.
-		if w.Token != nil {
-			return receipt, session.NotEverywhere(*w.Token, err)
-		}
-		return receipt, session.NotEverywhere(receipt.Kept.Token, err)
-	}
-	if receipt.Kept != nil {
-		receipt.Kept.Forget() // the level was reached, so the caller will not call Resolve
-	}
-	return receipt, nil
 }
 
 // checkReachable returns the members that must apply a write. It fails if the commit level cannot

@@ -99,35 +99,36 @@ func (db *DB) While(c Condition) *DB {
 	return &derived
 }
 
-// proposeWhile proposes a write with the handle's [DB.While] conditions added.
-func (db *DB) proposeWhile(ctx context.Context, op string, w *session.Write) (session.Receipt, error) {
-	if db.whileConditions == nil {
-		return db.submit(ctx, op, w)
-	}
+// fencingConditions returns the handle's [DB.While] conditions, with their key space prefixes.
+func (db *DB) fencingConditions() ([]command.Condition, error) {
 	var fencing conditionalWrite
-	err := fencing.add(db.space, db.whileConditions)
-	if err == nil && (fencing.token != nil || len(fencing.Ops) > 0) {
-		err = withCause(ErrRejected, errors.New("the condition of While must not have a token or a batch"))
+	if err := fencing.add(db.space, db.whileConditions); err != nil {
+		return nil, err
 	}
-	if err != nil {
-		return session.Receipt{}, db.wrap(ctx, op, err)
+	if fencing.token != nil || len(fencing.Ops) > 0 {
+		return nil, withCause(ErrRejected, errors.New("the condition of While must not have a token or a batch"))
 	}
-	fencing.Conditions = distinctConditions(fencing.Conditions)
-	// The state machine reports the first condition that fails. The While conditions go first, so
-	// that a transaction conflict cannot mask their failure.
-	write := session.NewWrite(command.Write{Conditions: slices.Concat(fencing.Conditions, w.Conditions), Ops: w.Ops})
+	return distinctConditions(fencing.Conditions), nil
+}
+
+// withFencing returns a copy of w whose conditions begin with fencing. The state machine reports
+// the first condition that fails, so a transaction conflict cannot mask a failure of these.
+func withFencing(w *session.Write, fencing []command.Condition) *session.Write {
+	write := session.NewWrite(command.Write{Conditions: slices.Concat(fencing, w.Conditions), Ops: w.Ops})
 	write.Versioned = w.Versioned
 	write.Keep = w.Keep
 	write.Token = w.Token
 	write.Background = w.Background
-	r, err := db.submit(ctx, op, write)
-	// conflict.Condition is the index of the condition that failed.
-	conflict := new(session.Conflict)
-	isConflict := errors.Is(err, ErrConflict) && errors.As(err, &conflict)
-	if isConflict && conflict.Condition < len(fencing.Conditions) { // a While condition has failed
-		err = &Error{Op: op, Node: db.backend.Node(), Kind: ErrConditionEnded, Err: conflict}
+	return write
+}
+
+// conflictIn returns the failed condition that a write's error reports, or nil.
+func conflictIn(err error) *session.Conflict {
+	if !errors.Is(err, ErrConflict) {
+		return nil
 	}
-	return r, err
+	conflict, _ := errors.AsType[*session.Conflict](err)
+	return conflict
 }
 
 // distinctConditions removes duplicate conditions in place. The handles in one transaction often

@@ -270,36 +270,6 @@ type attachment struct {
 	ops   []command.Op
 }
 
-// proposeAttached proposes a write, and attaches the keys in leased to their leases. If a lease has
-// expired and its provider can replace it, the write is retried. It ignores db.lease.
-func (db *DB) proposeAttached(ctx context.Context, op string, w *session.Write, leased []leasedOps) (session.Receipt, error) {
-	if len(leased) == 0 {
-		return db.proposeWhile(ctx, op, w)
-	}
-	for {
-		attachments, err := currentLeases(ctx, leased)
-		if w.Token != nil && errors.Is(err, ErrNotApplied) { // an earlier attempt may have been applied
-			err = session.UnknownOutcome(*w.Token, err)
-		}
-		if err != nil {
-			return session.Receipt{}, db.wrap(ctx, op, err)
-		}
-		r, err := db.proposeWhile(ctx, op, withAttachments(w, attachments))
-		conflict := new(session.Conflict)
-		if !errors.Is(err, ErrConflict) || !errors.As(err, &conflict) {
-			return r, err
-		}
-		// A conflict on a lease's own record means that the lease no longer exists.
-		expired := slices.IndexFunc(attachments, func(a attachment) bool { return conflict.Key == string(keyspace.Lease(a.lease)) })
-		if expired < 0 {
-			return r, err
-		}
-		if err := leased[expired].provider.replace(attachments[expired].lease); err != nil {
-			return r, &Error{Op: op, Node: db.backend.Node(), Err: err}
-		}
-	}
-}
-
 // currentLeases returns the lease IDs for a write that starts now, with their operations, in the
 // order of leased. All providers belong to one node or client, and so share a pool.
 func currentLeases(ctx context.Context, leased []leasedOps) ([]attachment, error) {
@@ -354,6 +324,18 @@ func withAttachments(w *session.Write, attachments []attachment) *session.Write 
 	write.Token = w.Token
 	write.Background = w.Background
 	return write
+}
+
+// endedLease returns the index of the attachment whose lease no longer exists, if that is why a
+// write has failed with err. Otherwise it returns -1.
+func endedLease(err error, attachments []attachment) int {
+	conflict := conflictIn(err)
+	if conflict == nil {
+		return -1
+	}
+	return slices.IndexFunc(attachments, func(a attachment) bool {
+		return conflict.Key == string(keyspace.Lease(a.lease))
+	})
 }
 
 // Leases manages leases by ID, from any process. It is safe for concurrent use.

@@ -1,0 +1,146 @@
+package skiff
+
+import (
+	"context"
+	"errors"
+
+	"github.com/skiffdb/skiff/internal/kv/session"
+	"github.com/skiffdb/skiff/internal/statemachine/command"
+)
+
+// This file has the steps of a write, in the order in which they run. Each step calls the next:
+//
+//  1. write chooses the context. Put, Delete and Write start here.
+//  2. propose selects the handle's lease. Conditional writes and Append start here.
+//  3. proposeAttached attaches the keys to their leases. A transaction's commit starts here,
+//     because its keys can have different leases.
+//  4. proposeWhile adds the conditions of DB.While.
+//  5. submit checks the limits, and passes the write to the node or the client.
+//  6. writeWithCommit runs only after DB.WithCommit, and waits for further replicas.
+//
+// In all steps, op names the operation in errors.
+
+// write proposes a write under the handle's context, and discards its version.
+func (db *DB) write(op string, w command.Write) error {
+	ctx := db.callContext()
+	_, err := db.propose(ctx, op, session.NewWrite(w))
+	return err
+}
+
+// propose submits a write with the handle's options, and waits for its result.
+func (db *DB) propose(ctx context.Context, op string, w *session.Write) (session.Receipt, error) {
+	var leased []leasedOps
+	if db.lease != nil {
+		leased = []leasedOps{{provider: db.lease, ops: w.Ops}}
+	}
+	return db.proposeAttached(ctx, op, w, leased)
+}
+
+// proposeAttached proposes a write, and attaches the keys in leased to their leases. If a lease has
+// expired and its provider can replace it, the write is retried. It ignores db.lease.
+func (db *DB) proposeAttached(ctx context.Context, op string, w *session.Write, leased []leasedOps) (session.Receipt, error) {
+	if len(leased) == 0 {
+		return db.proposeWhile(ctx, op, w)
+	}
+	for {
+		attachments, err := currentLeases(ctx, leased)
+		if w.Token != nil && errors.Is(err, ErrNotApplied) { // an earlier attempt may have been applied
+			err = session.UnknownOutcome(*w.Token, err)
+		}
+		if err != nil {
+			return session.Receipt{}, db.wrap(ctx, op, err)
+		}
+		receipt, err := db.proposeWhile(ctx, op, withAttachments(w, attachments))
+		ended := endedLease(err, attachments)
+		if ended < 0 {
+			return receipt, err
+		}
+		if err := leased[ended].provider.replace(attachments[ended].lease); err != nil {
+			return receipt, &Error{Op: op, Node: db.backend.Node(), Err: err}
+		}
+	}
+}
+
+// proposeWhile proposes a write with the handle's [DB.While] conditions added.
+func (db *DB) proposeWhile(ctx context.Context, op string, w *session.Write) (session.Receipt, error) {
+	if db.whileConditions == nil {
+		return db.submit(ctx, op, w)
+	}
+	fencing, err := db.fencingConditions()
+	if err != nil {
+		return session.Receipt{}, db.wrap(ctx, op, err)
+	}
+	receipt, err := db.submit(ctx, op, withFencing(w, fencing))
+	// conflict.Condition is the index of the condition that failed, and those of While come first.
+	if conflict := conflictIn(err); conflict != nil && conflict.Condition < len(fencing) {
+		err = &Error{Op: op, Node: db.backend.Node(), Kind: ErrConditionEnded, Err: conflict}
+	}
+	return receipt, err
+}
+
+// submit checks a complete write against the limits, sends it, and waits for its result.
+func (db *DB) submit(ctx context.Context, op string, w *session.Write) (session.Receipt, error) {
+	if err := db.checkWritable(); err != nil {
+		return session.Receipt{}, err
+	}
+	if err := db.limits.Check(w.Write); err != nil {
+		return session.Receipt{}, db.tooLargeError(op, err)
+	}
+	// The write may use a feature that older members cannot apply. Every cluster has feature level 1.
+	if level := db.levels.LowestFor(command.KindWrite, w.Write); level > 1 {
+		if err := db.requireLevel(ctx, level); err != nil {
+			return session.Receipt{}, db.wrap(ctx, op, err)
+		}
+	}
+	w.Background = db.background
+	write := db.backend.Write
+	if db.commitGoal != nil {
+		write = db.writeWithCommit // also waits for the replicas that WithCommit requires
+	}
+	receipt, err := write(ctx, w)
+	if err == nil {
+		isCommit := op == commitOp
+		db.handle.directWrites.Record(isCommit, w.Ops) // lets Update detect conflicts with itself
+	}
+	return receipt, db.wrap(ctx, op, err)
+}
+
+// writeWithCommit applies a write, and waits until the replicas that [DB.WithCommit] requires have
+// applied it too.
+func (db *DB) writeWithCommit(ctx context.Context, w *session.Write) (session.Receipt, error) {
+	if err := db.commitGoal.invalid; err != nil {
+		return session.Receipt{}, withCause(ErrRejected, err)
+	}
+	needed, err := db.checkReachable(ctx)
+	switch {
+	case err != nil && w.Token != nil: // a retry (WithToken): an earlier attempt may have been applied
+		return session.Receipt{}, session.UnknownOutcome(*w.Token, err)
+	case errors.Is(err, ErrUnsupported):
+		return session.Receipt{}, err
+	case err != nil:
+		return session.Receipt{}, errorBeforeWrite(err)
+	}
+	w.Keep = true // the cluster retains the result, so that Resolve works after ErrNotEverywhere
+	receipt, err := db.backend.Write(ctx, w)
+	if err != nil {
+		return receipt, err
+	}
+	if db.onApplied != nil {
+		db.onApplied()
+	}
+	if err := db.awaitCommitLevel(ctx, receipt.Version, needed); err != nil {
+		// The error carries a token for Resolve: the caller's own, or that of the retained result.
+		if w.Token != nil {
+			return receipt, session.NotEverywhere(*w.Token, err)
+		}
+		return receipt, session.NotEverywhere(receipt.Kept.Token, err)
+	}
+	if receipt.Kept != nil {
+		receipt.Kept.Forget() // the level was reached, so the caller will not call Resolve
+	}
+	return receipt, nil
+}
+
+func (db *DB) tooLargeError(op string, err error) error {
+	return &Error{Op: op, Node: db.backend.Node(), Kind: ErrTooLarge, Err: err}
+}
