@@ -284,6 +284,33 @@ func (l *link) loadState(ctx context.Context) error {
 	if err := l.loadRefusals(ctx); err != nil {
 		return err
 	}
+	if err := l.loadProgress(ctx); err != nil {
+		return err
+	}
+	l.accepted = l.local.progress.Linked || l.remote.progress.Linked // one of them may have a new id
+	// This follows loadProgress, so that checkedVersion is newer than the loaded knowledge.
+	if err := l.checkRestore(ctx); err != nil {
+		return err
+	}
+	for _, cluster := range l.clusters() {
+		if cluster.hasLostWrites() {
+			return handleRollback(ctx, cluster.clusterHandle)
+		}
+	}
+	if l.local.progress.Linked && l.remote.progress.Linked {
+		return nil
+	}
+	if !l.accepted {
+		if err := l.checkFirstRun(ctx); err != nil {
+			return err
+		}
+	}
+	return l.markLinked(ctx)
+}
+
+// loadProgress reads each cluster's progress and knowledge, and sets where its feed resumes. The
+// refusals must be loaded.
+func (l *link) loadProgress(ctx context.Context) error {
 	for _, cluster := range l.clusters() {
 		if _, err := readJSON(ctx, cluster.meta, peerKey(progressPrefix, cluster.peer.id, l.options.Prefix), &cluster.progress); err != nil {
 			return err
@@ -291,42 +318,54 @@ func (l *link) loadState(ctx context.Context) error {
 		if err := cluster.loadKnowledge(ctx, l.options.Prefix); err != nil {
 			return err
 		}
-		cluster.processed = cluster.progress.position // resume the feed at the stored cursor
-		if cluster.progress.Ahead != nil && cluster.progress.By == l.local.id && l.refusals.count() > 0 {
-			cluster.processed = *cluster.progress.Ahead // l.refusals has the changes that this skips
-		}
+		cluster.processed = l.resumePosition(cluster)
 		cluster.lookahead = newLookahead(cluster.processed)
 		cluster.waiting = map[keyOrGroup]*waitingKey{}
 	}
-	l.accepted = l.local.progress.Linked || l.remote.progress.Linked // one of them may have a new id
-	if err := l.checkRestore(ctx); err != nil {                      // after loadKnowledge, so checkedVersion is newer
-		return err
+	return nil
+}
+
+// resumePosition returns the stored position at which a cluster's feed resumes.
+func (l *link) resumePosition(cluster *linkedCluster) position {
+	if cluster.progress.Ahead != nil && cluster.progress.By == l.local.id && l.refusals.count() > 0 {
+		return *cluster.progress.Ahead // l.refusals has the changes that this skips
 	}
-	for _, cluster := range l.clusters() {
-		for _, received := range cluster.peer.knowledge {
-			if received[cluster.id] > cluster.checkedVersion.Load() {
-				return handleRollback(ctx, cluster.clusterHandle) // other clusters have writes that it has lost
-			}
+	return cluster.progress.position
+}
+
+// hasLostWrites reports whether the peer has received writes of c that c no longer has.
+func (c *linkedCluster) hasLostWrites() bool {
+	for _, received := range c.peer.knowledge {
+		if received[c.id] > c.checkedVersion.Load() {
+			return true
 		}
 	}
-	if l.local.progress.Linked && l.remote.progress.Linked {
-		return nil
-	}
-	// First run: unless one cluster is already linked, check both site ids and compare the values.
+	return false
+}
+
+// checkFirstRun checks that two unlinked clusters have the expected site ids. Without
+// [Options.Accept], it also checks that no key has different values in them.
+func (l *link) checkFirstRun(ctx context.Context) error {
 	for i, cluster := range l.clusters() {
-		if lastID := l.options.lastSiteIDs[i]; !l.accepted && lastID != "" && !cluster.hasOrHadSiteID(lastID) {
+		if lastID := l.options.lastSiteIDs[i]; lastID != "" && !cluster.hasOrHadSiteID(lastID) {
 			return fmt.Errorf("%w: its site id is %s, expected %s", ErrStranger, cluster.id, lastID)
 		}
 	}
-	if !l.accepted && !l.options.Accept {
-		p, err := computePlan(ctx, l.local.db, l.remote.db, l.options.Prefix)
-		if err == nil && p.Different > 0 {
-			err = &PlanError{Plan: *p}
-		}
-		if err != nil {
-			return err
-		}
+	if l.options.Accept {
+		return nil
 	}
+	p, err := computePlan(ctx, l.local.db, l.remote.db, l.options.Prefix)
+	if err != nil {
+		return err
+	}
+	if p.Different > 0 {
+		return &PlanError{Plan: *p}
+	}
+	return nil
+}
+
+// markLinked records in both clusters that they are linked.
+func (l *link) markLinked(ctx context.Context) error {
 	for _, cluster := range l.clusters() {
 		cluster.progress.Linked = true
 		if _, err := cluster.putJSON(ctx, peerKey(progressPrefix, cluster.peer.id, l.options.Prefix), &cluster.progress); err != nil {

@@ -215,19 +215,10 @@ func (g *Guard) tryAdmit(size int64, minFree threshold) (pollDone <-chan struct{
 		return nil, nil
 	}
 	g.syncVoters(g.config.Voters())
-	// Renew the fast path. pollIfDue shortens it to the next poll of any voter.
-	g.fastPathLimit = math.MaxInt64
-	g.fastPathUntil = now.Add(pollInterval)
-	for address, v := range g.voters {
-		g.pollIfDue(address, v, now, size, minFree)
-		// An unreachable voter may have recovered, so its poll is worth a short wait.
-		replyExpected := !v.unreachable || now.Sub(v.polledAt) < maxWait
-		if v.polling && replyExpected {
-			pollDone = g.pollDone
-		}
-	}
+	pollDone = g.pollVoters(now, size, minFree)
 	if g.fullVoters(size, reserve) == nil {
 		clear(g.spent) // space is not short, so the budgets for control records start over
+		g.fastPathLimit, g.fastPathUntil = g.nextPoll(now, minFree)
 	} else {
 		g.fastPathLimit = 0 // space is short, so check every command
 	}
@@ -236,6 +227,34 @@ func (g *Guard) tryAdmit(size int64, minFree threshold) (pollDone <-chan struct{
 		g.loggedBytes += size
 	}
 	return pollDone, full
+}
+
+// pollVoters starts the polls that are due. It returns g.pollDone if a reply is worth waiting for,
+// and nil otherwise. The caller holds mu.
+func (g *Guard) pollVoters(now time.Time, size int64, minFree threshold) (pollDone <-chan struct{}) {
+	for address, v := range g.voters {
+		g.pollIfDue(address, v, now, size, minFree)
+		// An unreachable voter may have recovered, so its poll is worth a short wait.
+		replyExpected := !v.unreachable || now.Sub(v.polledAt) < maxWait
+		if v.polling && replyExpected {
+			pollDone = g.pollDone
+		}
+	}
+	return pollDone
+}
+
+// nextPoll returns the total of logged bytes, and the time, at which the next poll of any voter is
+// due. The caller holds mu.
+func (g *Guard) nextPoll(now time.Time, minFree threshold) (loggedBytes int64, due time.Time) {
+	loggedBytes = math.MaxInt64
+	due = now.Add(pollInterval)
+	for _, v := range g.voters {
+		loggedBytes = min(loggedBytes, v.loggedAtPoll+v.bytesPerPoll(minFree))
+		if next := v.polledAt.Add(pollInterval); !v.polling && next.Before(due) {
+			due = next
+		}
+	}
+	return loggedBytes, due
 }
 
 // fullVoters describes the voters that would fall below a threshold if size more bytes were logged.
@@ -290,12 +309,10 @@ func (v *voter) bytesPerPoll(minFree threshold) int64 {
 }
 
 // pollIfDue polls a voter in the background if its report is old, or too many bytes were logged
-// since the last poll. It lowers g.fastPathLimit and g.fastPathUntil to the point at which the next
-// poll is due. The caller holds mu.
+// since the last poll. The caller holds mu.
 func (g *Guard) pollIfDue(address string, v *voter, now time.Time, size int64, minFree threshold) {
-	bytesPerPoll := v.bytesPerPoll(minFree)
 	loggedSincePoll := g.loggedBytes - v.loggedAtPoll
-	reportIsOld := now.Sub(v.polledAt) >= pollInterval || loggedSincePoll >= bytesPerPoll
+	reportIsOld := now.Sub(v.polledAt) >= pollInterval || loggedSincePoll >= v.bytesPerPoll(minFree)
 	// Also poll if the report showed enough space, and only the estimate since then says otherwise.
 	reportedSpace := !v.unreachable && v.report.Free > minFree(v.report)
 	fullByEstimate := loggedSincePoll > 0 && reportedSpace && v.belowThreshold(g.loggedBytes+size, minFree)
@@ -303,10 +320,6 @@ func (g *Guard) pollIfDue(address string, v *voter, now time.Time, size int64, m
 		v.polledAt = now
 		v.loggedAtPoll = g.loggedBytes
 		v.polling = g.config.Tasks.Go(func() { g.poll(address, v) })
-	}
-	g.fastPathLimit = min(g.fastPathLimit, v.loggedAtPoll+bytesPerPoll)
-	if next := v.polledAt.Add(pollInterval); !v.polling && next.Before(g.fastPathUntil) {
-		g.fastPathUntil = next
 	}
 }
 

@@ -228,9 +228,15 @@ func (d *disks) write(t *testing.T, op command.Op) error {
 }
 
 func TestControlRecordsHaveABudget(t *testing.T) {
-	for free, renewed := range map[int64]bool{90 * mib: true, 40 * mib: false} {
+	for _, test := range []struct {
+		free    int64
+		renewed bool
+	}{
+		{free: 90 * mib, renewed: true},
+		{free: 40 * mib, renewed: false},
+	} {
 		synctest.Test(t, func(t *testing.T) {
-			d := newDisks(t, &Report{Free: free, Reserve: 100 * mib, Floor: mib})
+			d := newDisks(t, &Report{Free: test.free, Reserve: 100 * mib, Floor: mib})
 			_ = d.put(t, 1) // the first poll
 			if bytes := d.flood(t, "user/lock"); bytes < controlBudget*9/10 || bytes > controlBudget {
 				t.Errorf("%d bytes were admitted", bytes)
@@ -238,8 +244,10 @@ func TestControlRecordsHaveABudget(t *testing.T) {
 			if err := errors.Join(d.write(t, put("user/lock", "exists", 100)), d.write(t, put("mirrors", "new", 100))); err != nil {
 				t.Errorf("an overwrite, and another prefix: %v", err)
 			}
-			if time.Sleep(time.Minute); d.flood(t, "user/lock") > 0 != renewed {
-				t.Errorf("with %d MiB free, the budget is renewed: %v", free/mib, !renewed)
+			time.Sleep(time.Minute)
+			renewed := d.flood(t, "user/lock") > 0
+			if renewed != test.renewed {
+				t.Errorf("with %d MiB free, the budget is renewed: %v, want %v", test.free/mib, renewed, test.renewed)
 			}
 		})
 	}

@@ -62,8 +62,8 @@ func (r *relocation) run(ctx context.Context) (done datadir.Relocation, err erro
 		if err := upgradeFor(ctx, r.dir, slog.New(slog.DiscardHandler), precheck); err != nil {
 			return done, err
 		}
-		fallthrough
-	case !interrupted.Written: // the log and the store have not both been rewritten yet
+	}
+	if interrupted == nil || !interrupted.Written { // the log and the store have not both been rewritten yet
 		if err := r.write(ctx); err != nil {
 			return done, err
 		}

@@ -70,38 +70,91 @@ func TestDialToNowhere(t *testing.T) {
 
 // Dial reacts to changes while it waits, and during the round trip.
 func TestDialInProgress(t *testing.T) {
+	type pendingDial struct {
+		network  *memnet.Network
+		listener net.Listener
+		cancel   context.CancelFunc
+	}
+	cut := func(n *memnet.Network) { n.Cut("a", "b") }
+	freeze := func(n *memnet.Network) { n.Freeze("a") }
+	delay := func(n *memnet.Network) { n.SetLinks(memnet.Link{Delay: time.Second}) }
 	for _, test := range []struct {
 		name   string
-		before func(n *memnet.Network)
-		then   func(n *memnet.Network, l net.Listener, cancel func())
+		before func(*memnet.Network)
+		during func(pendingDial)
 		want   error
 	}{
-		{"healed", func(n *memnet.Network) { n.Cut("a", "b") },
-			func(n *memnet.Network, _ net.Listener, _ func()) { n.Heal() }, nil},
-		{"in one group now", func(n *memnet.Network) { n.Cut("a", "b") },
-			func(n *memnet.Network, _ net.Listener, _ func()) {
-				n.Partition([]string{"a", "b", "c"}, []string{"a", "b"})
-			}, nil},
-		{"healed, and b is down", func(n *memnet.Network) { n.Cut("a", "b") },
-			func(n *memnet.Network, _ net.Listener, _ func()) { n.Down("b"); n.Heal() }, syscall.ECONNREFUSED},
-		{"given up", func(n *memnet.Network) { n.Cut("a", "b") },
-			func(_ *memnet.Network, _ net.Listener, cancel func()) { cancel() }, context.Canceled},
-		{"a goes on", func(n *memnet.Network) { n.Freeze("a") },
-			func(n *memnet.Network, _ net.Listener, _ func()) { n.Thaw("a") }, nil},
-		{"a crashes", func(n *memnet.Network) { n.Freeze("a") },
-			func(n *memnet.Network, _ net.Listener, _ func()) { n.Down("a") }, syscall.ENETDOWN},
-		{"on the way: arrives", func(n *memnet.Network) { n.SetLinks(memnet.Link{Delay: time.Second}) },
-			func(*memnet.Network, net.Listener, func()) {}, nil},
-		{"on the way: given up", func(n *memnet.Network) { n.SetLinks(memnet.Link{Delay: time.Second}) },
-			func(_ *memnet.Network, _ net.Listener, cancel func()) { cancel() }, context.Canceled},
-		{"on the way: cut off", func(n *memnet.Network) { n.SetLinks(memnet.Link{Delay: time.Second}) },
-			func(n *memnet.Network, _ net.Listener, _ func()) { n.Cut("a", "b") }, context.DeadlineExceeded},
-		{"on the way: b stops to listen", func(n *memnet.Network) { n.SetLinks(memnet.Link{Delay: time.Second}) },
-			func(_ *memnet.Network, l net.Listener, _ func()) { l.Close() }, syscall.ECONNREFUSED},
-		{"on the way: a stands still", func(n *memnet.Network) { n.SetLinks(memnet.Link{Delay: time.Second}) },
-			func(n *memnet.Network, _ net.Listener, _ func()) { n.Freeze("a") }, context.DeadlineExceeded},
-		{"on the way: a crashes", func(n *memnet.Network) { n.SetLinks(memnet.Link{Delay: time.Second}) },
-			func(n *memnet.Network, _ net.Listener, _ func()) { n.Down("a") }, syscall.ENETDOWN},
+		{
+			name:   "healed",
+			before: cut,
+			during: func(d pendingDial) { d.network.Heal() },
+		},
+		{
+			name:   "in one group now",
+			before: cut,
+			during: func(d pendingDial) { d.network.Partition([]string{"a", "b", "c"}, []string{"a", "b"}) },
+		},
+		{
+			name:   "healed, and b is down",
+			before: cut,
+			during: func(d pendingDial) {
+				d.network.Down("b")
+				d.network.Heal()
+			},
+			want: syscall.ECONNREFUSED,
+		},
+		{
+			name:   "given up",
+			before: cut,
+			during: func(d pendingDial) { d.cancel() },
+			want:   context.Canceled,
+		},
+		{
+			name:   "a goes on",
+			before: freeze,
+			during: func(d pendingDial) { d.network.Thaw("a") },
+		},
+		{
+			name:   "a crashes",
+			before: freeze,
+			during: func(d pendingDial) { d.network.Down("a") },
+			want:   syscall.ENETDOWN,
+		},
+		{
+			name:   "on the way: arrives",
+			before: delay,
+			during: func(pendingDial) {},
+		},
+		{
+			name:   "on the way: given up",
+			before: delay,
+			during: func(d pendingDial) { d.cancel() },
+			want:   context.Canceled,
+		},
+		{
+			name:   "on the way: cut off",
+			before: delay,
+			during: func(d pendingDial) { d.network.Cut("a", "b") },
+			want:   context.DeadlineExceeded,
+		},
+		{
+			name:   "on the way: b stops to listen",
+			before: delay,
+			during: func(d pendingDial) { d.listener.Close() },
+			want:   syscall.ECONNREFUSED,
+		},
+		{
+			name:   "on the way: a stands still",
+			before: delay,
+			during: func(d pendingDial) { d.network.Freeze("a") },
+			want:   context.DeadlineExceeded,
+		},
+		{
+			name:   "on the way: a crashes",
+			before: delay,
+			during: func(d pendingDial) { d.network.Down("a") },
+			want:   syscall.ENETDOWN,
+		},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -113,7 +166,7 @@ func TestDialInProgress(t *testing.T) {
 				dialing := beginDial(ctx, n)
 				synctest.Wait()
 				waits(t, "Dial", dialing)
-				test.then(n, l, cancel)
+				test.during(pendingDial{network: n, listener: l, cancel: cancel})
 				if err := <-dialing; !errors.Is(err, test.want) {
 					t.Errorf("%v, want %v", err, test.want)
 				}

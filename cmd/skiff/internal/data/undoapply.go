@@ -28,9 +28,9 @@ func (u *undo) apply(ctx context.Context, p *undoPlan) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, file.Close()) }()
-	later := u.openHistory(ctx, p.Version)
-	defer later.close()
-	if err := u.catchUp(ctx, p, later); err != nil { // the confirmation may have taken long
+	newCommits := u.openHistory(ctx, p.Version)
+	defer newCommits.close()
+	if err := u.catchUp(ctx, p, newCommits); err != nil { // the confirmation may have taken long
 		return err
 	}
 	maxKeys, maxBytes := 1000, 1<<20
@@ -43,9 +43,11 @@ func (u *undo) apply(ctx context.Context, p *undoPlan) (err error) {
 	for rest := p.Keys; len(rest) > 0; {
 		n := batchLen(rest[:min(len(rest), maxKeys)], maxBytes)
 		version, err := u.revertBatch(ctx, file, rest[:n])
-		if rest = rest[n:]; err == nil {
-			err = errors.Join(recordHandled(file, len(p.Keys)-len(rest)), markNewerUpTo(later, version, rest))
+		if err != nil {
+			return err
 		}
+		rest = rest[n:]
+		err = errors.Join(recordHandled(file, len(p.Keys)-len(rest)), markNewerUpTo(newCommits, version, rest))
 		if err != nil {
 			return err
 		}
@@ -139,12 +141,12 @@ func (k *undoKey) markNewer() {
 	}
 }
 
-// catchUp marks the keys that were written since p.Version, where the history later begins.
-func (u *undo) catchUp(ctx context.Context, p *undoPlan, later *history) (err error) {
+// catchUp marks the keys that were written since p.Version, where newCommits begins.
+func (u *undo) catchUp(ctx context.Context, p *undoPlan, newCommits *history) (err error) {
 	if p.Version, err = u.latest(ctx); err != nil {
 		return err
 	}
-	return markNewerUpTo(later, p.Version, p.Keys)
+	return markNewerUpTo(newCommits, p.Version, p.Keys)
 }
 
 // markNewerUpTo reads a history up to a version, and marks those of the sorted keys that it changes.

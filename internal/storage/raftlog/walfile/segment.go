@@ -50,9 +50,9 @@ func rewrite(file string) (err error) {
 	return errors.Join(fsync.File(f), datadir.SyncDir(filepath.Dir(file)))
 }
 
-// parseFrameHeader returns the kind of the frame that b begins with, and its argument: the length
-// of the payload or, in a commit frame, the CRC. The kind is 0 if b is too short.
-func parseFrameHeader(b []byte) (kind, argument uint32) {
+// parseFrameHeader returns the kind of the frame that b begins with, and the length of its payload
+// or, in a commit frame, the CRC. The kind is 0 if b is too short.
+func parseFrameHeader(b []byte) (kind, lengthOrCRC uint32) {
 	if len(b) < frameHeader {
 		return 0, 0
 	}
@@ -81,14 +81,17 @@ func validPrefix(f io.ReaderAt) (end int64, entries uint64, err error) {
 		if head, err = r.Peek(frameHeader + binary.MaxVarintLen64); err != nil && !errors.Is(err, io.EOF) {
 			break
 		}
-		switch kind, argument := parseFrameHeader(head); {
-		case kind == frameEntry && entryIndex(head[frameHeader:]) == next:
+		kind, lengthOrCRC := parseFrameHeader(head)
+		isNextEntry := kind == frameEntry && entryIndex(head[frameHeader:]) == next
+		if isNextEntry {
 			next++
-			fallthrough
-		case kind == frameIndex:
-			_, err = io.CopyN(sum, r, frameSize(argument))
-			offset += frameSize(argument)
-		case kind == frameCommit && argument == sum.Sum32():
+		}
+		switch {
+		case isNextEntry || kind == frameIndex:
+			size := frameSize(lengthOrCRC)
+			_, err = io.CopyN(sum, r, size)
+			offset += size
+		case kind == frameCommit && lengthOrCRC == sum.Sum32():
 			_, err = r.Discard(frameHeader)
 			offset += frameHeader
 			end, entries = offset, next-base
