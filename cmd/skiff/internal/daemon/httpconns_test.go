@@ -176,14 +176,27 @@ func TestPagesCanReadRefusals(t *testing.T) {
 		}
 		return w.Header()
 	}
-	handler = api.NewServer(&cli.Env{Stderr: io.Discard}, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { // while this request runs
-		for _, request := range [][2]string{{"OPTIONS", "/kv/k"}, {"PUT", "/kv/k"}, {"OPTIONS", "/watch"}} {
+	admitted := 0
+	// The checks run inside the first request, while that holds the only slot.
+	handler = api.NewServer(&cli.Env{Stderr: io.Discard}, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		admitted++
+		if admitted > 1 {
+			return
+		}
+		for _, request := range []struct{ method, path string }{
+			{method: "OPTIONS", path: "/kv/k"},
+			{method: "PUT", path: "/kv/k"},
+			{method: "OPTIONS", path: "/watch"},
+		} {
 			for origin, want := range map[string]string{"https://app.example": "https://app.example", "https://evil.example": ""} {
-				if got := refused(request[0], request[1], origin).Get("Access-Control-Allow-Origin"); got != want {
+				if got := refused(request.method, request.path, origin).Get("Access-Control-Allow-Origin"); got != want {
 					t.Errorf("%s of %s: allowed is %q", request, origin, got)
 				}
 			}
 		}
 	})).Handler
 	handler.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/kv/k", nil))
+	if admitted != 1 {
+		t.Errorf("the handler ran for %d requests, want only the first", admitted)
+	}
 }
