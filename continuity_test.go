@@ -6,10 +6,8 @@ import (
 	"fmt"
 	"log/slog"
 	stdnet "net"
-	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -54,24 +52,6 @@ func logOver(store raft.LogStore, c raftlog.Config) *raftlog.Log {
 	if err != nil {
 		panic(err)
 	}
-	return log
-}
-
-// openLogIn opens a Raft log of the given kind in dir. The kind "" is in memory, and ignores dir.
-func openLogIn(t *testing.T, dir string, kind LogStore) *raftlog.Log {
-	t.Helper()
-	log, err := raftlog.Open(func() (*raftlog.Stores, error) {
-		if kind == "" {
-			return raftlog.MemoryStores(), nil
-		}
-		s, err := raftlog.OpenDir(dir, raftlog.Kind(kind))
-		if err == nil {
-			s.Close = sync.OnceValue(s.Close)
-		}
-		return s, err
-	}, raftlog.Config{Retention: keepOne, Failed: func(err error) { t.Errorf("failure: %v", err) }})
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, log.Close()) })
 	return log
 }
 
@@ -221,15 +201,13 @@ func newBareTransport(n raftNetwork, log *raftlog.Log) *consensus.Transport {
 	return t
 }
 
-// follower is a node with a real raft instance. The test simulates all its peers.
+// follower is a node that can restart on a real disk, or in memory.
 type follower struct {
-	*endpoint
-	net  *memnet.Network
-	dir  string
-	kind LogStore
-	m    *machine
-	log  *raftlog.Log
-	raft *raft.Raft
+	*crashNode
+	net    *memnet.Network
+	dir    string
+	kind   LogStore
+	volume disk.Volume
 }
 
 func newFollower(t *testing.T, net *memnet.Network, kind LogStore) *follower {
@@ -240,37 +218,29 @@ func newFollower(t *testing.T, net *memnet.Network, kind LogStore) *follower {
 	return f
 }
 
-// open performs the same steps as Node.Start.
 func (f *follower) open(t *testing.T) {
 	t.Helper()
-	root := ""
+	var d disk.Disk = disk.Memory{}
 	if f.kind != "" {
-		root = filepath.Join(f.dir, "state")
+		d = disk.Directory(f.dir)
 	}
-	store, err := storage.OpenCurrent(rootAt(t, root), nil)
+	var err error
+	f.volume, err = d.Open(realNode, string(f.kind))
 	require.NoError(t, err)
-	f.log = openLogIn(t, filepath.Join(f.dir, "raft"), f.kind)
-	f.m = newMachineOver(t, store, rootAt(t, root), f.log)
-	require.NoError(t, disk.CheckContinuity(store, f.log))
-	f.endpoint = newEndpoint(t, f.net, realNode, f.m)
-
-	f.raft, err = newRaft(quietConfig(), f.m.fsm, f.log, f.m.snapshots, f.transport)
+	root, err := f.volume.State()
 	require.NoError(t, err)
+	f.crashNode, err = openCrashNode(f.volume, root, nil)
+	require.NoError(t, err)
+	f.start(t, f.net, quietConfig())
 }
 
 func (f *follower) close(t *testing.T) {
 	t.Helper()
-	require.NoError(t, f.raft.Shutdown().Error())
-	f.endpoint.close(t)
-	require.NoError(t, f.m.snapshots.transfers.Close())
-	require.NoError(t, f.m.Store().Close())
-	require.NoError(t, f.log.Close())
-	if len(f.m.failures) > 0 {
-		t.Errorf("the machine failed: %v", f.m.failures)
-	}
+	f.crashNode.close(t)
+	require.NoError(t, f.volume.Close())
 }
 
-func (f *follower) restart(t *testing.T, s *scriptedLeader) {
+func (f *follower) restart(t *testing.T, s *crashLeader) {
 	t.Helper()
 	f.close(t)
 	s.transport.CloseStreams() // its connections are to the old process
@@ -295,18 +265,12 @@ func quietConfig() *raft.Config {
 	return c
 }
 
-// scriptedLeader is a leader that the test simulates.
-type scriptedLeader struct {
-	*endpoint
-	m *machine
-}
-
-// newScripted returns a leader that has applied the agreed entries up to last.
-func newScripted(t *testing.T, net *memnet.Network, last uint64) *scriptedLeader {
+// newScripted returns a leader of term 6 that has applied the agreed entries up to last.
+func newScripted(t *testing.T, net *memnet.Network, last uint64) *crashLeader {
 	t.Helper()
 	m := freshMachine(t)
 	m.results(t, history(agreed, 1, last)...)
-	s := &scriptedLeader{newEndpoint(t, net, scriptedNode, m), m}
+	s := newCrashLeader(t, net, m, 6)
 	t.Cleanup(func() { s.close(t) })
 	return s
 }
@@ -317,7 +281,7 @@ func header() raft.RPCHeader {
 
 // append sends consecutive entries as the leader of a term, and reports whether the follower
 // accepted them.
-func (s *scriptedLeader) append(t *testing.T, term uint64, prev storage.Position, commit uint64, entries ...*raft.Log) bool {
+func (s *crashLeader) append(t *testing.T, term uint64, prev storage.Position, commit uint64, entries ...*raft.Log) bool {
 	t.Helper()
 	var resp raft.AppendEntriesResponse
 	require.NoError(t, s.transport.AppendEntries(realNode, realNode, &raft.AppendEntriesRequest{
@@ -327,7 +291,7 @@ func (s *scriptedLeader) append(t *testing.T, term uint64, prev storage.Position
 }
 
 // appendAgreed sends the agreed entries from first to last, all committed.
-func (s *scriptedLeader) appendAgreed(t *testing.T, first, last uint64) bool {
+func (s *crashLeader) appendAgreed(t *testing.T, first, last uint64) bool {
 	t.Helper()
 	var prev storage.Position
 	if first > 1 {
@@ -336,40 +300,23 @@ func (s *scriptedLeader) appendAgreed(t *testing.T, first, last uint64) bool {
 	return s.append(t, 6, prev, last, history(agreed, first, last)...)
 }
 
-// sendState sends a snapshot, as the leader of term 6.
-func (s *scriptedLeader) sendState(t *testing.T) {
-	t.Helper()
-	meta, src, err := s.m.snapshots.Open("latest")
-	require.NoError(t, err)
-	defer src.Close()
-	var resp raft.InstallSnapshotResponse
-	require.NoError(t, s.transport.InstallSnapshot(realNode, realNode, &raft.InstallSnapshotRequest{
-		RPCHeader: header(), SnapshotVersion: meta.Version, Term: 6,
-		LastLogIndex: meta.Index, LastLogTerm: meta.Term,
-		Configuration: raft.EncodeConfiguration(meta.Configuration), ConfigurationIndex: meta.ConfigurationIndex,
-	}, &resp, src))
-	if !resp.Success {
-		t.Fatal("the snapshot transfer was refused")
-	}
-}
-
 // After a snapshot transfer, the follower accepts the entries after the snapshot, whatever was in
 // its log. Otherwise the leader would send snapshots in a loop (hashicorp/raft issue 697).
 func TestAppendAfterSnapshotTransfer(t *testing.T) {
 	testmode.OnlyDeep(t)
-	feed := func(commit uint64, logs ...[]*raft.Log) func(*testing.T, *scriptedLeader, *follower) {
-		return func(t *testing.T, s *scriptedLeader, f *follower) {
+	feed := func(commit uint64, logs ...[]*raft.Log) func(*testing.T, *crashLeader, *follower) {
+		return func(t *testing.T, s *crashLeader, f *follower) {
 			t.Helper()
 			var prev storage.Position
 			all := slices.Concat(logs...)
 			if !s.append(t, 5, prev, commit, all...) {
 				t.Fatal("the first entries are refused")
 			}
-			require.NoError(t, f.m.waitApplied(t.Context(), commit))
+			require.NoError(t, f.fsm.waitApplied(t.Context(), commit))
 		}
 	}
-	thenCompact := func(before func(*testing.T, *scriptedLeader, *follower)) func(*testing.T, *scriptedLeader, *follower) {
-		return func(t *testing.T, s *scriptedLeader, f *follower) {
+	thenCompact := func(before func(*testing.T, *crashLeader, *follower)) func(*testing.T, *crashLeader, *follower) {
+		return func(t *testing.T, s *crashLeader, f *follower) {
 			t.Helper()
 			before(t, s, f)
 			require.NoError(t, f.raft.Snapshot().Error())
@@ -380,10 +327,10 @@ func TestAppendAfterSnapshotTransfer(t *testing.T) {
 	}
 	for _, test := range []struct {
 		name    string
-		prepare func(*testing.T, *scriptedLeader, *follower)
+		prepare func(*testing.T, *crashLeader, *follower)
 		at      uint64 // index of the leader's state
 	}{
-		{"an empty log", func(*testing.T, *scriptedLeader, *follower) {}, 10},
+		{"an empty log", func(*testing.T, *crashLeader, *follower) {}, 10},
 		{"a log that ends before", feed(5, history(agreed, 1, 5)), 10},
 		{"a stale log that ends before", feed(5, history(agreed, 1, 5), history(stale, 6, 8)), 10},
 		{"a log that ends there", feed(10, history(agreed, 1, 10)), 10},
@@ -414,11 +361,11 @@ func TestAppendAfterSnapshotTransfer(t *testing.T) {
 						if !s.appendAgreed(t, test.at+1, test.at+5) {
 							t.Fatal("the entries after the snapshot transfer are refused")
 						}
-						require.NoError(t, f.m.waitApplied(ctx, test.at+5))
+						require.NoError(t, f.fsm.waitApplied(ctx, test.at+5))
 						if !s.appendAgreed(t, test.at+6, test.at+6) {
 							t.Fatal("the next entry is refused")
 						}
-						require.NoError(t, f.m.waitApplied(ctx, test.at+6))
+						require.NoError(t, f.fsm.waitApplied(ctx, test.at+6))
 						f.check(t, test.at+6)
 						if restarts {
 							f.restart(t, s)
@@ -427,7 +374,7 @@ func TestAppendAfterSnapshotTransfer(t *testing.T) {
 						if !s.appendAgreed(t, test.at+7, test.at+7) {
 							t.Fatal("the last entry is refused")
 						}
-						require.NoError(t, f.m.waitApplied(ctx, test.at+7))
+						require.NoError(t, f.fsm.waitApplied(ctx, test.at+7))
 						f.check(t, test.at+7)
 					})
 				})
@@ -443,7 +390,7 @@ func (f *follower) check(t *testing.T, last uint64) {
 	for i := uint64(3); i <= last; i++ {
 		want = append(want, fmt.Sprintf("%02d=agreed@%d", i, i))
 	}
-	if got := contents(t, f.m.Store()); !slices.Equal(got, want) {
+	if got := contents(t, f.fsm.Store()); !slices.Equal(got, want) {
 		t.Errorf("the state is %q, want %q", got, want)
 	}
 	for _, s := range logtest.Spans(t, f.log) {
@@ -562,10 +509,10 @@ func TestFollowerCommitsOnlyMatchingEntries(t *testing.T) {
 				if !s.appendAgreed(t, test.want+1, last) {
 					t.Fatal("the right entries are refused")
 				}
-				require.NoError(t, f.m.waitApplied(t.Context(), last))
+				require.NoError(t, f.fsm.waitApplied(t.Context(), last))
 				right := freshMachine(t)
 				right.results(t, history(agreed, 1, last)...)
-				if got, want := contents(t, f.m.Store()), contents(t, right.Store()); !slices.Equal(got, want) {
+				if got, want := contents(t, f.fsm.Store()), contents(t, right.Store()); !slices.Equal(got, want) {
 					t.Errorf("the state is %q, want %q", got, want)
 				}
 			})

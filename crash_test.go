@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"math"
 	"math/rand/v2"
 	"os"
@@ -94,29 +93,21 @@ type crashCase struct {
 	life   *recording
 	moment int
 	loss   simdisk.Loss
-	left   *diskImage
+	left   simdisk.Copy
 	r      *rand.Rand
 }
 
 func (c *crashCase) String() string {
-	changes := c.life.disk.changes
-	what := "nothing"
-	if c.moment > 0 {
-		what = changes[c.moment-1].what
-	}
-	return fmt.Sprintf("in a crash after %d of %d changes, the last one: %s; %s", c.moment, len(changes), what, c.loss.Name)
+	images := c.life.disk.images
+	return fmt.Sprintf("in a crash after %d of %d changes, the last one: %s; %s", c.moment, len(images)-1, images[c.moment].change, c.loss.Name)
 }
 
 // crashes calls fn for a crash at each of the chosen moments, with each kind of loss, until fn
 // returns false.
 func (l *recording) crashes(r *rand.Rand, chosen []bool, fn func(*crashCase) bool) {
-	now := l.disk.start.clone()
 	for moment, yes := range chosen {
-		if moment > 0 {
-			l.disk.changes[moment-1].do(now)
-		}
 		for _, loss := range simdisk.Losses {
-			if yes && !fn(&crashCase{l, moment, loss, now.crash(r, loss), r}) {
+			if yes && !fn(&crashCase{life: l, moment: moment, loss: loss, left: l.disk.images[moment].Crash(r, loss), r: r}) {
 				return
 			}
 		}
@@ -126,10 +117,10 @@ func (l *recording) crashes(r *rand.Rand, chosen []bool, fn func(*crashCase) boo
 // choose selects the crash points to test. It selects the fraction part of the points next to a
 // critical change, and about n points at random.
 func (l *recording) choose(r *rand.Rand, part float64, n int) []bool {
-	changes := l.disk.changes
-	chosen := make([]bool, len(changes)+1)
+	images := l.disk.images
+	chosen := make([]bool, len(images))
 	for i := range chosen {
-		critical := i > 0 && changes[i-1].critical || i < len(changes) && changes[i].critical
+		critical := images[i].critical || i+1 < len(images) && images[i+1].critical
 		chosen[i] = critical && r.Float64() < part || r.IntN(len(chosen)) < n
 	}
 	return chosen
@@ -148,7 +139,7 @@ func (c *coverage) String() string {
 }
 
 // found records the situation that a restart encountered.
-func (c *coverage) found(t *testing.T, left *diskImage, n *crashNode, p promise) {
+func (c *coverage) found(t *testing.T, left simdisk.Copy, states int, n *crashNode, p promise) {
 	t.Helper()
 	last, err := n.log.LastIndex()
 	require.NoError(t, err)
@@ -159,10 +150,10 @@ func (c *coverage) found(t *testing.T, left *diskImage, n *crashNode, p promise)
 	if applied < p.upto {
 		c.behind++
 	}
-	if len(left.dirs) > 1 {
+	if states > 1 {
 		c.others++
 	}
-	if last != left.lastIndex() {
+	if _, before := logBounds(left); last != before {
 		c.settled++
 	}
 }
@@ -180,13 +171,15 @@ func (c *crashCase) restart(t *testing.T, cover *coverage, on continuation) *rec
 		}
 	}()
 	p := c.life.promised(c.moment)
-	disk := newCrashDisk(c.left)
-	n, err := openCrashNode(disk, disk, c.life.options)
+	disk := newCrashDisk(t, c.left)
+	states, err := disk.root.List()
+	require.NoError(t, err)
+	n, err := openCrashNode(disk, disk.root, c.life.options)
 	if err != nil {
 		t.Fatalf("the node does not start: %v", err)
 	}
 	n.check(t, c.life, p)
-	cover.found(t, c.left, n, p)
+	cover.found(t, c.left, len(states), n, p)
 
 	next := &recording{disk: disk, options: c.life.options, agreed: c.life.agreed, stale: c.life.stale}
 	if next.stale == nil {
@@ -350,26 +343,10 @@ func (l *recording) crashAnywhere(t *testing.T, on continuation) {
 		}
 		return !t.Failed()
 	})
-	t.Logf("%d changes, %s", len(l.disk.changes), cover)
+	t.Logf("%d changes, %s", l.disk.moment(), cover)
 	if cover.behind == 0 {
 		t.Error("no state had lost anything, so nothing was tested")
 	}
-}
-
-// imageAt returns the disk image after the given number of changes.
-func (l *recording) imageAt(moment int) *diskImage {
-	i := l.disk.start.clone()
-	for _, c := range l.disk.changes[:moment] {
-		c.do(i)
-	}
-	return i
-}
-
-// withStatesOf returns a disk image with the log of i and the state stores of other.
-func (i *diskImage) withStatesOf(other *diskImage) *diskImage {
-	c := other.clone()
-	c.log, c.stable = slices.Clip(i.log), maps.Clone(i.stable)
-	return c
 }
 
 // The state store may be older than the log, because it was restored from a backup or the disk has
@@ -382,26 +359,27 @@ func TestStateBehindLog(t *testing.T) {
 		r := crashRand(t)
 		repaired, refused := 0, 0
 		for range 60 {
-			now := 1 + r.IntN(len(l.disk.changes))
-			old := l.imageAt(now-r.IntN(min(now, 300))).crash(r, simdisk.Losses[0])
-			left := l.imageAt(now).crash(r, simdisk.Losses[0]).withStatesOf(old)
+			now := 1 + r.IntN(l.disk.moment())
+			old := l.disk.images[now-r.IntN(min(now, 300))].Crash(r, simdisk.Losses[0])
+			left := l.disk.images[now].WithStatesOf(old)
 			marker, applied := l.stateOn(t, old)
-			first := left.firstIndex()
+			first, _ := logBounds(left)
 			if first <= marker+1 {
 				repaired++
-				(&crashCase{l, now, simdisk.Losses[0], left, r}).restart(t, &coverage{}, continueAsLeader)
+				crash := &crashCase{life: l, moment: now, loss: simdisk.Losses[0], left: left, r: r}
+				crash.restart(t, &coverage{}, continueAsLeader)
 				continue
 			}
 			refused++
-			disk := newCrashDisk(left)
-			_, err := openCrashNode(disk, disk, l.options)
+			disk := newCrashDisk(t, left)
+			_, err := openCrashNode(disk, disk.root, l.options)
 			what := fmt.Sprintf("the snapshot is at log index %d, and the log begins after that, at %d", marker, first)
 			if applied > marker && applied < first {
 				what = fmt.Sprintf("the state is at log index %d of term %d, and the log does not have that entry", applied, l.agreed(applied).Term)
 			}
 			wantCorrupt(t, err, what)
-			if !slices.Equal(disk.image.log, left.log) {
-				t.Errorf("the failed start changed the log: first index %d, was %d", disk.image.firstIndex(), first)
+			if !slices.Equal(disk.now().Log(), left.Log()) {
+				t.Errorf("the failed start changed the log, which began at %d", first)
 			}
 		}
 		t.Logf("repaired %d, refused %d", repaired, refused)
@@ -413,9 +391,9 @@ func TestStateBehindLog(t *testing.T) {
 
 // stateOn returns the snapshot marker's index and the applied index of an image's current state
 // store.
-func (l *recording) stateOn(t *testing.T, i *diskImage) (marker, applied uint64) {
+func (l *recording) stateOn(t *testing.T, i simdisk.Copy) (marker, applied uint64) {
 	t.Helper()
-	s, err := storage.OpenCurrent(newCrashDisk(i), l.options)
+	s, err := storage.OpenCurrent(newCrashDisk(t, i).root, l.options)
 	require.NoError(t, err)
 	defer s.Close()
 	m, err := s.Marker()
@@ -431,41 +409,43 @@ func TestFollowerWithStateBehindLogStartsOver(t *testing.T) {
 	t.Parallel()
 	l := recordFollower(t, onDisk, manyJournals())
 	leader := leaderAt(t, 160)
-	r := crashRand(t)
-	end := l.imageAt(len(l.disk.changes)).crash(r, simdisk.Losses[0])
+	end := l.disk.now()
 	for name, test := range map[string]struct {
-		spoil func(*testing.T) *diskImage
+		spoil func(*testing.T) simdisk.Copy
 		what  string
 	}{
-		"the state before the last snapshot transfer": {func(*testing.T) *diskImage {
+		"the state before the last snapshot transfer": {func(*testing.T) simdisk.Copy {
 			before := slices.IndexFunc(l.promises, func(p promise) bool { return p.stale == 101 })
-			return end.withStatesOf(l.imageAt(l.promises[before].moment))
+			return end.WithStatesOf(l.disk.images[l.promises[before].moment].Copy)
 		}, "the state is at log index 100 of term 5, and the log does not have that entry"},
-		"no state": {func(*testing.T) *diskImage {
-			return end.withStatesOf(newDiskImage())
+		"no state": {func(*testing.T) simdisk.Copy {
+			return end.WithStatesOf(l.disk.images[0].Copy)
 		}, "the snapshot is at log index 0, and the log begins after that, at 134"},
-		"a state that is behind its marker": {func(t *testing.T) *diskImage {
-			disk := newCrashDisk(end)
-			s, err := storage.OpenCurrent(disk, l.options)
+		"a state that is behind its marker": {func(t *testing.T) simdisk.Copy {
+			disk := newCrashDisk(t, end)
+			s, err := storage.OpenCurrent(disk.root, l.options)
 			require.NoError(t, err)
 			var b storage.Batch
 			require.NoError(t, b.SetApplied(storage.Position{Index: 132, Term: 7}))
 			require.NoError(t, errors.Join(s.Write(&b), s.Close()))
-			return disk.image
+			return disk.now()
 		}, "the state is at log index 132, behind its own snapshot marker at 133"},
-		"a state that is ahead of the log": {func(*testing.T) *diskImage {
-			i := end.clone()
-			i.log = i.log[:2]
-			return i
+		"a state that is ahead of the log": {func(t *testing.T) simdisk.Copy {
+			disk := newCrashDisk(t, end)
+			stores, err := disk.Raft()
+			require.NoError(t, err)
+			first, last := logBounds(end)
+			require.NoError(t, stores.Log.DeleteRange(first+2, last))
+			return disk.now()
 		}, "the state is at log index 140 of term 7, and the log does not have that entry"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			disk := newCrashDisk(test.spoil(t).crash(r, simdisk.Losses[0]))
-			_, err := openCrashNode(disk, disk, l.options)
+			disk := newCrashDisk(t, test.spoil(t))
+			_, err := openCrashNode(disk, disk.root, l.options)
 			wantCorrupt(t, err, test.what)
 
-			disk = newCrashDisk(newDiskImage())
-			n, err := openCrashNode(disk, disk, l.options)
+			disk = newCrashDisk(t, emptyDisk(t))
+			n, err := openCrashNode(disk, disk.root, l.options)
 			require.NoError(t, err)
 			net := memnet.New()
 			n.start(t, net, crashConfig())
@@ -492,20 +472,14 @@ func TestCrashTestsWithNodeInMemory(t *testing.T) {
 	})
 }
 
-// The simulated disks behave like a real directory.
+// The simulated disk behaves like a real directory.
 func TestDiskInMemoryMatchesDirectory(t *testing.T) {
 	t.Parallel()
 	onDir, err := storage.NewDirRoot(t.TempDir())
 	require.NoError(t, err)
 	want := useRoot(t, onDir)
-	volume, err := simdisk.New(1).Open(realNode, string(LogStoreBolt))
-	require.NoError(t, err)
-	simulated, err := volume.State()
-	require.NoError(t, err)
-	for name, root := range map[string]storage.Root{"crashDisk": newCrashDisk(newDiskImage()), "simdisk": simulated} {
-		if got := useRoot(t, root); !slices.Equal(got, want) {
-			t.Errorf("%s: %s, as in a directory", name, difference(got, want))
-		}
+	if got := useRoot(t, newCrashDisk(t, emptyDisk(t)).root); !slices.Equal(got, want) {
+		t.Errorf("%s, as in a directory", difference(got, want))
 	}
 }
 

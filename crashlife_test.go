@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 	"sync"
 	"testing"
@@ -23,7 +24,90 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/simdisk"
 )
+
+// crashDisk is an open simulated disk that keeps a copy of its content after each change, so that
+// tests can later simulate a crash at any point.
+type crashDisk struct {
+	disk.Volume
+	root storage.Root
+
+	mu     sync.Mutex
+	images []diskImage          // images[i] is the content after i changes
+	stored map[uint64]*raft.Log // the latest entry at each index, even if it was deleted
+}
+
+// diskImage is the content of a disk after a change.
+type diskImage struct {
+	simdisk.Copy
+	change   string
+	critical bool // the change affects what the next start finds, so crashes around it matter most
+}
+
+// emptyDisk returns the content of a new node's disk, which has only its identity.
+func emptyDisk(t *testing.T) simdisk.Copy {
+	t.Helper()
+	sim := simdisk.New(1)
+	v, err := sim.Open(realNode, string(LogStoreBolt))
+	require.NoError(t, err)
+	require.NoError(t, v.Close())
+	return sim.Copy()
+}
+
+// newCrashDisk returns a disk with the given content.
+func newCrashDisk(t *testing.T, from simdisk.Copy) *crashDisk {
+	t.Helper()
+	sim := simdisk.New(1)
+	sim.PutBack(from)
+	v, err := sim.OpenStopped()
+	require.NoError(t, err)
+	d := &crashDisk{Volume: v, stored: map[uint64]*raft.Log{}}
+	d.root, err = v.State()
+	require.NoError(t, err)
+	d.images = []diskImage{{Copy: sim.Copy(), change: "nothing"}}
+	sim.Record(d.record)
+	return d
+}
+
+func (d *crashDisk) record(o simdisk.Op, file string, after simdisk.Copy) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	changesStates := file == "state" || path.Dir(file) == "state" && o&simdisk.Write != 0
+	shortensLog := len(after.Log()) < len(d.images[len(d.images)-1].Log())
+	d.images = append(d.images, diskImage{
+		Copy:     after,
+		change:   o.String() + " " + file,
+		critical: changesStates || shortensLog,
+	})
+	if file == "raft/log" {
+		for _, entry := range after.Log() {
+			d.stored[entry.Index] = entry
+		}
+	}
+}
+
+// moment returns the number of changes so far.
+func (d *crashDisk) moment() int {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return len(d.images) - 1
+}
+
+// now returns the current content.
+func (d *crashDisk) now() simdisk.Copy {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.images[len(d.images)-1].Copy
+}
+
+// logBounds returns the first and the last index in the log of a disk, or zeros.
+func logBounds(c simdisk.Copy) (first, last uint64) {
+	if log := c.Log(); len(log) > 0 {
+		return log[0].Index, log[len(log)-1].Index
+	}
+	return 0, 0
+}
 
 // promise describes the log entries that a node has acknowledged at a point in a recording. They
 // must survive any later crash.
@@ -208,10 +292,9 @@ func difference(got, want []string) string {
 	return ""
 }
 
-// crashNode is a node on a crashDisk.
+// crashNode is a state machine, a log and a plain raft. The test simulates all its peers.
 type crashNode struct {
 	*endpoint
-	disk      *crashDisk
 	root      storage.Root
 	fsm       *fsm
 	log       *raftlog.Log
@@ -229,8 +312,8 @@ func (n *crashNode) fail(err error) {
 }
 
 // openCrashNode performs the same steps as Node.openState, with the state stores in root.
-func openCrashNode(d *crashDisk, root storage.Root, o *opt.Options) (*crashNode, error) {
-	n := &crashNode{disk: d, root: root}
+func openCrashNode(v disk.Volume, root storage.Root, o *opt.Options) (*crashNode, error) {
+	n := &crashNode{root: root}
 	store, err := storage.OpenCurrent(root, o)
 	if err != nil {
 		return nil, stateError(err)
@@ -239,7 +322,7 @@ func openCrashNode(d *crashDisk, root storage.Root, o *opt.Options) (*crashNode,
 	if err != nil {
 		return nil, errors.Join(stateError(err), store.Close())
 	}
-	n.log, err = raftlog.Open(d.stores, raftlog.Config{Retention: keepOne, Failed: n.fail})
+	n.log, err = raftlog.Open(v.Raft, raftlog.Config{Retention: keepOne, Failed: n.fail})
 	if err != nil {
 		return nil, errors.Join(err, store.Close())
 	}
@@ -257,8 +340,7 @@ func openCrashNode(d *crashDisk, root storage.Root, o *opt.Options) (*crashNode,
 			return nil, errors.Join(err, store.Close())
 		}
 	}
-	d.syncStates()
-	return n, nil
+	return n, v.SyncDirEntries()
 }
 
 // start performs the same steps as Node.startRaft.
@@ -280,6 +362,7 @@ func (n *crashNode) close(t *testing.T) {
 	}
 	require.NoError(t, n.snapshots.transfers.Close())
 	require.NoError(t, n.fsm.Store().Close())
+	require.NoError(t, n.log.Close())
 	if len(n.failures) > 0 {
 		t.Errorf("the node failed: %v", n.failures)
 	}
@@ -540,7 +623,7 @@ func (f *followerRun) awaitRemovals(t *testing.T) {
 func recordFollower(t *testing.T, root func(*crashDisk) storage.Root, o *opt.Options) *recording {
 	t.Helper()
 	net := memnet.New()
-	l := &recording{disk: newCrashDisk(newDiskImage()), options: o, agreed: agreedAt, stale: staleAt}
+	l := &recording{disk: newCrashDisk(t, emptyDisk(t)), options: o, agreed: agreedAt, stale: staleAt}
 	n, err := openCrashNode(l.disk, root(l.disk), o)
 	require.NoError(t, err)
 	n.start(t, net, crashConfig())
@@ -627,7 +710,7 @@ func (l *leaderRun) begin(t *testing.T) {
 // recordLeader records a leader that applies entries and takes snapshots concurrently.
 func recordLeader(t *testing.T, root func(*crashDisk) storage.Root, o *opt.Options) *recording {
 	t.Helper()
-	l := newLeaderRecording(newCrashDisk(newDiskImage()), o, func(uint64) *raft.Log { return nil })
+	l := newLeaderRecording(newCrashDisk(t, emptyDisk(t)), o, func(uint64) *raft.Log { return nil })
 	n, err := openCrashNode(l.disk, root(l.disk), o)
 	require.NoError(t, err)
 	n.start(t, memnet.New(), crashConfig())
@@ -651,7 +734,7 @@ func recordLeader(t *testing.T, root func(*crashDisk) storage.Root, o *opt.Optio
 }
 
 // onDisk puts a node's state stores on the crashDisk itself.
-func onDisk(d *crashDisk) storage.Root { return d }
+func onDisk(d *crashDisk) storage.Root { return d.root }
 
 // newLeaderRecording returns a recording whose committed entries are the entries written to the
 // disk's log. before supplies the entries of earlier runs.

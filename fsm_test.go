@@ -64,19 +64,13 @@ type machine struct {
 // newMachine returns a machine for a state, with an empty log in memory.
 func newMachine(t tester, store *storage.Store) *machine {
 	t.Helper()
-	return newMachineOver(t, store, storage.NewMemoryRoot(), memoryLog())
-}
-
-// newMachineOver returns a machine for the current state in root.
-func newMachineOver(t tester, store *storage.Store, root storage.Root, log *raftlog.Log) *machine {
-	t.Helper()
-	m := &machine{log: log}
+	m := &machine{log: memoryLog()}
 	sm, err := newStateMachine(store, statemachine.Config{
 		OnClusterID: func(id []byte) error { m.clusters = append(m.clusters, string(id)); return m.onCluster },
 		OnFailure:   func(err error) { m.failures = append(m.failures, err) },
 	})
 	require.NoError(t, err)
-	m.fsm = newTestFSM(sm, root, log, nil)
+	m.fsm = newTestFSM(sm, storage.NewMemoryRoot(), m.log, nil)
 	return m
 }
 

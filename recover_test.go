@@ -3,7 +3,6 @@ package skiff
 import (
 	"bytes"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -29,45 +28,6 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// A crashDisk stores skiff.json in its stable store, so it is synced at each change, like the term
-// and the vote.
-const diskIdentity = "skiff.json"
-
-func (d *crashDisk) identity(t *testing.T) datadir.Identity {
-	t.Helper()
-	id := datadir.Identity{Address: realNode}
-	if data, err := (diskStable{d}).Get([]byte(diskIdentity)); err == nil {
-		require.NoError(t, json.Unmarshal(data, &id))
-	}
-	return id
-}
-
-func (d *crashDisk) setIdentity(t *testing.T, id datadir.Identity) error {
-	t.Helper()
-	data, err := json.Marshal(id)
-	require.NoError(t, err)
-	return diskStable{d}.Set([]byte(diskIdentity), data)
-}
-
-// crashVolume implements disk.Volume with a crashDisk.
-type crashVolume struct {
-	*crashDisk
-	t *testing.T
-}
-
-func (v crashVolume) Identity() datadir.Identity     { return v.identity(v.t) }
-func (v crashVolume) State() (storage.Root, error)   { return v.crashDisk, nil }
-func (v crashVolume) Raft() (*raftlog.Stores, error) { return v.stores() }
-func (v crashVolume) SyncDirEntries() error          { return nil }
-func (v crashVolume) SetClusterID(string) error      { return errors.ErrUnsupported }
-func (v crashVolume) Close() error                   { return nil }
-
-func (v crashVolume) Update(change func(*datadir.Identity)) error {
-	id := v.Identity()
-	change(&id)
-	return v.setIdentity(v.t, id)
-}
-
 // openRecovery prepares the recovery of a volume.
 func openRecovery(t *testing.T, v disk.Volume, o *opt.Options) *offline.Recovery {
 	t.Helper()
@@ -92,10 +52,10 @@ type recoveredDisk struct {
 	plan       datadir.Recovery
 }
 
-func (l *recording) recover(t *testing.T, from *diskImage) *recoveredDisk {
+func (l *recording) recover(t *testing.T, from simdisk.Copy) *recoveredDisk {
 	t.Helper()
-	r := &recoveredDisk{recording: l, disk: newCrashDisk(from)}
-	recovery := openRecovery(t, crashVolume{r.disk, t}, l.options)
+	r := &recoveredDisk{recording: l, disk: newCrashDisk(t, from)}
+	recovery := openRecovery(t, r.disk, l.options)
 	r.plan = recovery.Plan
 	runRecovery(t, recovery, len(recovery.Steps()))
 	return r
@@ -113,12 +73,12 @@ func (r *recoveredDisk) expected(t *testing.T) []string {
 
 // after checks a disk after a crash, and completes the recovery if it was in progress. what names
 // the situation that it found. resumed is the disk if a recovery was resumed.
-func (r *recoveredDisk) after(t *testing.T, left *diskImage) (what string, resumed *crashDisk) {
+func (r *recoveredDisk) after(t *testing.T, left simdisk.Copy) (what string, resumed *crashDisk) {
 	t.Helper()
-	disk := newCrashDisk(left)
-	switch id := disk.identity(t); {
+	disk := newCrashDisk(t, left)
+	switch id := disk.Identity(); {
 	case id.Recovery != nil:
-		again := openRecovery(t, crashVolume{disk, t}, r.options)
+		again := openRecovery(t, disk, r.options)
 		if !reflect.DeepEqual(again.Plan, r.plan) {
 			t.Errorf("the plan was %+v, and is %+v", r.plan, again.Plan)
 		}
@@ -129,7 +89,7 @@ func (r *recoveredDisk) after(t *testing.T, left *diskImage) (what string, resum
 		r.checkNew(t, disk)
 		return "done", nil
 	default:
-		n, err := openCrashNode(disk, disk, r.options)
+		n, err := openCrashNode(disk, disk.root, r.options)
 		require.NoError(t, err)
 		n.check(t, r.recording, r.latest())
 		if applied := n.fsm.Applied(); applied > r.plan.Applied {
@@ -143,24 +103,28 @@ func (r *recoveredDisk) after(t *testing.T, left *diskImage) (what string, resum
 // checkNew starts the new cluster with a copy of the disk.
 func (r *recoveredDisk) checkNew(t *testing.T, on *crashDisk) {
 	t.Helper()
-	disk := newCrashDisk(on.image.crash(rand.New(rand.NewPCG(1, 2)), simdisk.Losses[1]))
-	if id := disk.identity(t); id != (datadir.Identity{Address: realNode, ClusterID: r.plan.ClusterID, RecoveredFrom: r.plan.OldClusterID, Untried: true}) {
+	disk := newCrashDisk(t, on.now().Crash(rand.New(rand.NewPCG(1, 2)), simdisk.Losses[1]))
+	want := r.recording.disk.Identity()
+	want.ClusterID = r.plan.ClusterID
+	want.RecoveredFrom = r.plan.OldClusterID
+	want.Untried = true
+	if id := disk.Identity(); id != want {
 		t.Errorf("the identity is %+v", id)
 	}
-	n, err := openCrashNode(disk, disk, r.options)
+	n, err := openCrashNode(disk, disk.root, r.options)
 	require.NoError(t, err)
 	defer n.close(t)
 	if got, want := listState(t, n.fsm.Store()), r.expected(t); !slices.Equal(got, want) {
 		t.Errorf("the state is not the result of all entries: %s", difference(got, want))
 	}
-	if len(disk.image.log) > 0 {
-		t.Errorf("the log has entries from %d to %d", disk.image.firstIndex(), disk.image.lastIndex())
+	if first, last := logBounds(disk.now()); last > 0 {
+		t.Errorf("the log has entries from %d to %d", first, last)
 	}
 	n.start(t, memnet.New(), crashConfig())
 	n.lead(t)
 	write := n.raft.ApplyLog(raft.Log{Data: command.EncodeRegister(command.Proof{})}, 0)
 	require.NoError(t, write.Error())
-	if write.Index() <= r.plan.Index || disk.image.firstIndex() <= r.plan.Index || n.raft.CurrentTerm() <= r.plan.Term {
+	if first, _ := logBounds(disk.now()); write.Index() <= r.plan.Index || first <= r.plan.Index || n.raft.CurrentTerm() <= r.plan.Term {
 		t.Errorf("a write is at %d of term %d, and the new cluster begins at %d of term %d", write.Index(), n.raft.CurrentTerm(), r.plan.Index, r.plan.Term)
 	}
 }
@@ -180,45 +144,34 @@ func TestInterruptedRecovery(t *testing.T) {
 				t.Parallel()
 				l := live(t)
 				rnd := crashRand(t)
-				from := l.imageAt(l.latest().moment).crash(rnd, before) // the node was killed
+				from := l.disk.images[l.latest().moment].Crash(rnd, before) // the node was killed
 				r := l.recover(t, from)
 				if r.plan.Unapplied == 0 && (name == "a follower" || before.Name != simdisk.Losses[0].Name) {
 					t.Error("nothing in the log was unapplied, so little is tested")
 				}
-				now, counts := from.clone(), map[string]int{}
+				counts := map[string]int{}
 				// Tests the first and the last moment, and some in between.
 				enough := 10
 				if testmode.Deep() {
 					enough = 50
 				}
-				often := max(1, len(r.disk.changes)/enough)
-				for moment := range len(r.disk.changes) + 1 {
-					if moment > 0 {
-						r.disk.changes[moment-1].do(now)
-					}
-					if moment > 0 && moment < len(r.disk.changes) && rnd.IntN(often) > 0 {
+				often := max(1, r.disk.moment()/enough)
+				for moment, now := range r.disk.images {
+					if moment > 0 && moment < r.disk.moment() && rnd.IntN(often) > 0 {
 						continue
 					}
 					for _, loss := range simdisk.Losses {
-						what, resumed := r.after(t, now.crash(rnd, loss))
+						what, resumed := r.after(t, now.Crash(rnd, loss))
 						counts[what]++
 						if resumed != nil { // it may be interrupted again
-							again := resumed.start.clone()
-							for _, c := range resumed.changes[:rnd.IntN(len(resumed.changes)+1)] {
-								c.do(again)
-							}
-							r.after(t, again.crash(rnd, loss))
+							r.after(t, resumed.images[rnd.IntN(len(resumed.images))].Crash(rnd, loss))
 						}
 						if t.Failed() {
-							last := "nothing"
-							if moment > 0 {
-								last = r.disk.changes[moment-1].what
-							}
-							t.Fatalf("after a crash at %d of %d, the last change: %s; %s", moment, len(r.disk.changes), last, loss.Name)
+							t.Fatalf("after a crash at %d of %d, the last change: %s; %s", moment, r.disk.moment(), now.change, loss.Name)
 						}
 					}
 				}
-				t.Logf("%d entries were not applied, %d changes, %v", r.plan.Unapplied, len(r.disk.changes), counts)
+				t.Logf("%d entries were not applied, %d changes, %v", r.plan.Unapplied, r.disk.moment(), counts)
 				if testmode.Deep() && (counts["old"] == 0 || counts["begun"] == 0 || counts["done"] == 0) {
 					t.Error("the sample did not cover all three situations")
 				}
@@ -303,7 +256,10 @@ func TestRecoverDirectoryOfNonmember(t *testing.T) {
 			d, err := datadir.Open(dir, realNode, string(LogStoreBolt))
 			require.NoError(t, err)
 			require.NoError(t, d.Close())
-			log := openLogIn(t, filepath.Join(dir, "raft"), LogStoreBolt)
+			log, err := raftlog.Open(func() (*raftlog.Stores, error) {
+				return raftlog.OpenDir(filepath.Join(dir, "raft"), raftlog.Kind(LogStoreBolt))
+			}, raftlog.Config{})
+			require.NoError(t, err)
 			require.NoError(t, log.SetTerm(1))
 			require.NoError(t, log.StoreLogs(test.entries))
 			require.NoError(t, log.Close())

@@ -39,17 +39,6 @@ func names(t *testing.T, dir string) []string {
 	return list
 }
 
-// rootAt returns the root in a directory, or one in memory if path is empty.
-func rootAt(t *testing.T, path string) storage.Root {
-	t.Helper()
-	if path == "" {
-		return storage.NewMemoryRoot()
-	}
-	root, err := storage.NewDirRoot(path)
-	require.NoError(t, err)
-	return root
-}
-
 // machineAt returns a machine that has applied the agreed entries up to last.
 func machineAt(t *testing.T, last uint64) *machine {
 	t.Helper()
@@ -98,18 +87,17 @@ func TestCrashAfterSnapshotRestore(t *testing.T) {
 					if !s.append(t, 5, storage.Position{}, 5, logs...) {
 						t.Fatal("the log is refused")
 					}
-					require.NoError(t, f.m.waitApplied(t.Context(), 5))
-					root := rootAt(t, filepath.Join(f.dir, "state"))
-					crashing := newTestFSM(f.m.Machine, interruptedRoot{root}, f.log, nil)
+					require.NoError(t, f.fsm.waitApplied(t.Context(), 5))
+					crashing := newTestFSM(f.fsm.Machine, interruptedRoot{f.root}, f.log, nil)
 					if err := crashing.Restore(io.NopCloser(sendTo(t, s.m.fsm, crashing))); err == nil {
 						t.Fatal("Restore succeeded despite the simulated crash")
 					}
-					current, err := root.Current()
+					current, err := f.root.Current()
 					require.NoError(t, err)
 					f.restart(t, s)
 
-					if f.m.Applied() != 10 {
-						t.Fatalf("applied %d", f.m.Applied())
+					if f.fsm.Applied() != 10 {
+						t.Fatalf("applied %d", f.fsm.Applied())
 					}
 					if got := names(t, filepath.Join(f.dir, "state")); !slices.Equal(got, []string{storage.CurrentFile, current}) {
 						t.Errorf("the state directory contains %q", got)
@@ -117,7 +105,7 @@ func TestCrashAfterSnapshotRestore(t *testing.T) {
 					if !s.appendAgreed(t, 11, 16) {
 						t.Fatal("the entries after the state are refused")
 					}
-					require.NoError(t, f.m.waitApplied(t.Context(), 16))
+					require.NoError(t, f.fsm.waitApplied(t.Context(), 16))
 					f.check(t, 16)
 				})
 			})

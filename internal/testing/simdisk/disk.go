@@ -30,6 +30,8 @@ type Disk struct {
 	holder  *volume // the open volume, or nil
 	faults  faults
 
+	onChange func(o Op, path string, after Copy) // set by Record
+
 	onlyLogWaits bool
 }
 
@@ -103,6 +105,18 @@ func (d *Disk) Open(address, logStore string) (disk.Volume, error) {
 		})
 	}
 	if err != nil {
+		return nil, errors.Join(err, v.Close())
+	}
+	return v, nil
+}
+
+// OpenStopped opens the disk like [disk.OpenStopped], so also during a recovery.
+func (d *Disk) OpenStopped() (disk.Volume, error) {
+	v, err := d.acquire("")
+	if err != nil {
+		return nil, err
+	}
+	if _, err := v.load(); err != nil {
 		return nil, errors.Join(err, v.Close())
 	}
 	return v, nil

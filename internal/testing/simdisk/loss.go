@@ -28,9 +28,18 @@ func NewDirectory[K, I comparable](names map[K]I) *Directory[K, I] {
 	return &Directory[K, I]{Now: names, synced: maps.Clone(names)}
 }
 
-// Clone returns an independent copy.
-func (d *Directory[K, I]) Clone() *Directory[K, I] {
-	return &Directory[K, I]{Now: maps.Clone(d.Now), synced: maps.Clone(d.synced), pending: slices.Clone(d.pending)}
+// clone returns an independent copy, whose inodes are the results of cloneInode.
+func (d *Directory[K, I]) clone(cloneInode func(I) I) *Directory[K, I] {
+	c := &Directory[K, I]{Now: maps.Clone(d.Now), synced: maps.Clone(d.synced), pending: slices.Clone(d.pending)}
+	for _, names := range []map[K]I{c.Now, c.synced} {
+		for name, inode := range names {
+			names[name] = cloneInode(inode)
+		}
+	}
+	for i := range c.pending {
+		c.pending[i].inode = cloneInode(c.pending[i].inode)
+	}
+	return c
 }
 
 func (c nameChange[K, I]) apply(names map[K]I) {

@@ -35,8 +35,13 @@ func (v *volume) do(o Op, elem string, fn func(c *content, fault error) error) e
 	if err := v.enter(o, elem); err != nil {
 		return named(err)
 	}
-	defer v.disk.mu.Unlock()
-	return fn(v.disk.content, named(v.disk.faults.of(o)))
+	d := v.disk
+	defer d.mu.Unlock()
+	err := fn(d.content, named(d.faults.of(o)))
+	if d.onChange != nil && o != Read {
+		d.onChange(o, elem, Copy{d.content.clone()})
+	}
+	return err
 }
 
 // doAtomic is like do, for operations that have no effect when they fail.
