@@ -110,7 +110,7 @@ func TestMessagesStayCompatible(t *testing.T) {
 		}
 		encodings = append(encodings, golden.Encoding{Name: label, Bytes: encoded})
 	}
-	golden.CompareFunc(t, "testdata/messages.golden", encodings, func(old, current []byte) error {
+	golden.CompareFunc(t, "internal/testing/clustertest/released/testdata/messages.golden", encodings, func(old, current []byte) error {
 		var before, now any
 		if err := msgpack.Unmarshal(old, &before); err != nil {
 			return err

@@ -25,7 +25,7 @@ check_workflows() {
 # The scripts in testdata are skipped: they only record how the data of releases was generated.
 check_shell() {
   needs shellcheck git
-  git grep -lzE '^#!.*[/ ](ba)?sh$' -- ':!*.go' ':!*.md' ':!testdata' | xargs -0 shellcheck --external-sources
+  git grep -lzE '^#!.*[/ ](ba)?sh$' -- ':!*.go' ':!*.md' ':!internal/testing/clustertest/released/testdata' | xargs -0 shellcheck --external-sources
 }
 
 check_units() {

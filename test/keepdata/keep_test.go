@@ -16,7 +16,10 @@ import (
 	"github.com/skiffdb/skiff/test/released"
 )
 
-var state = flag.String("keep", "", "write the data of a released `state`, such as 0.1.0, to testdata/released, for all later ones")
+// keptData has a folder for each released state. The path is relative to the repository.
+const keptData = "internal/testing/clustertest/released/testdata/released"
+
+var state = flag.String("keep", "", "write the data of a released `state`, such as 0.1.0, to "+keptData+", for all later ones")
 
 // TestKeep generates the data with the current sources, or with the released version that -keep
 // names.
@@ -33,7 +36,7 @@ func TestKeep(t *testing.T) {
 	if i < 0 {
 		t.Fatalf("%s is not in released.States", *state)
 	}
-	target := filepath.Join("..", "..", "testdata", "released", *state)
+	target := filepath.Join("..", "..", keptData, *state)
 	if _, err := os.Stat(target); err == nil {
 		t.Fatalf("%s exists: what was kept is never written again", target)
 	}

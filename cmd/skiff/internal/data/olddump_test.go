@@ -16,7 +16,7 @@ import (
 // TestDumpsOfReleasedStates loads dumps that released versions of Skiff wrote.
 func TestDumpsOfReleasedStates(t *testing.T) {
 	t.Parallel()
-	dumps, err := filepath.Glob("../../../../testdata/released/*/*.jsonl.gz")
+	dumps, err := filepath.Glob("../../../../internal/testing/clustertest/released/testdata/released/*/*.jsonl.gz")
 	if err != nil || len(dumps) == 0 {
 		t.Fatalf("no dumps: %v", err)
 	}

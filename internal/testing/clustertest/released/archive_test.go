@@ -17,14 +17,13 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
-	"github.com/skiffdb/skiff/internal/testing/golden"
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // oldDataArchive contains the data directories of a three-node cluster, written by version 0.1.0.
 // Never regenerate it: if the test fails, a node no longer works with its users' data. See
 // data_test.go for the data of later releases.
-var oldDataArchive = golden.Path("testdata/cluster-0.1.0.tar.gz")
+const oldDataArchive = "testdata/cluster-0.1.0.tar.gz"
 
 // oldDataOptions sets the options that keep the archives small.
 func oldDataOptions(o *skiff.Options) {

@@ -10,7 +10,6 @@ import (
 
 	"github.com/skiffdb/skiff/backup"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
-	"github.com/skiffdb/skiff/internal/testing/golden"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
@@ -18,9 +17,9 @@ import (
 var keepBackup = flag.String("keep-backup", "", "make a backup for all later versions, as testdata/backups/`name`.skiff")
 
 // All stored backups were made from the data of release 0.1.0.
-var (
-	backups    = golden.Path("testdata/backups")
-	backedUpOf = golden.Path("testdata/released/0.1.0")
+const (
+	backups    = "testdata/backups"
+	backedUpOf = "testdata/released/0.1.0"
 )
 
 // Each version restores the backups made by all earlier versions. Never regenerate them: if this

@@ -23,7 +23,6 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
-	"github.com/skiffdb/skiff/internal/testing/golden"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/link"
@@ -35,7 +34,7 @@ import (
 // must keep working with this version. Never regenerate them: if this test fails, change the code.
 func TestDataOfReleases(t *testing.T) {
 	t.Parallel()
-	states, err := filepath.Glob(golden.Path("testdata/released/*/facts.json"))
+	states, err := filepath.Glob("testdata/released/*/facts.json")
 	if err != nil || len(states) == 0 {
 		t.Fatalf("no data: %v", err)
 	}

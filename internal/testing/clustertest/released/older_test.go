@@ -13,7 +13,6 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
-	"github.com/skiffdb/skiff/internal/testing/golden"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
@@ -21,7 +20,7 @@ import (
 
 // olderData contains data written by commit 12eff52; keep.sh in that directory describes the
 // archives. The data directories have an older format, which a node upgrades when it starts.
-var olderData = golden.Path("testdata/released/12eff52")
+const olderData = "testdata/released/12eff52"
 
 func olderDir(dir string, node int) string { return filepath.Join(dir, fmt.Sprint(node)) }
 

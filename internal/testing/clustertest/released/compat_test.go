@@ -1,4 +1,4 @@
-package skiff_test
+package released_test
 
 import (
 	"context"
