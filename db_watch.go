@@ -460,7 +460,8 @@ func (w *watchLoop) bufferChanges(ctx context.Context, changes watch, after feed
 	go func() {
 		defer close(buffer.done)
 		defer changes.Close()
-		if err := buffer.run(ctx, w, changes); ctx.Err() == nil {
+		err := buffer.run(ctx, w, changes)
+		if ctx.Err() == nil {
 			buffer.err = err
 		}
 	}()

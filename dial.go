@@ -130,7 +130,8 @@ func (o DialOptions) toOptions(addresses []string) (Options, []string, error) {
 		if err != nil {
 			return opts, nil, &OptionError{fmt.Sprintf("addresses[%d]", i), err.Error()}
 		}
-		if _, group := address.SplitGroup(c); len(canonical) > 0 {
+		_, group := address.SplitGroup(c)
+		if len(canonical) > 0 {
 			if _, firstGroup := address.SplitGroup(canonical[0]); group != firstGroup {
 				return opts, nil, &OptionError{fmt.Sprintf("addresses[%d]", i),
 					fmt.Sprintf("%s is not in the same group as %s; each group is a separate database", a, canonical[0])}

@@ -100,7 +100,8 @@ func (c *mixedCluster) wantBehind(db *skiff.DB, want ...int) {
 		}
 		behind = append(behind, i)
 	}
-	if slices.Sort(behind); !slices.Equal(behind, want) {
+	slices.Sort(behind)
+	if !slices.Equal(behind, want) {
 		c.T.Errorf("LevelError lists the nodes %v, want %v: %v", behind, want, err)
 	}
 }

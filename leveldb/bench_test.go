@@ -54,7 +54,8 @@ func openOnThree(b *testing.B, reads skiff.Consistency) *DB {
 			}
 		})
 	}
-	if opening.Wait(); b.Failed() {
+	opening.Wait()
+	if b.Failed() {
 		b.FailNow()
 	}
 	b.Cleanup(func() { _ = active.Close() }) // runs first, while there is a quorum

@@ -166,7 +166,8 @@ func TestConfigFromEnv(t *testing.T) {
 		c.Options.Transport = memnet.New().Host("/ip4/10.0.0.1/tcp/9163")
 		nodes := map[*skiff.Node]bool{}
 		c.OnNode = func(database string, node *skiff.Node) {
-			if nodes[node] = true; database != "db" {
+			nodes[node] = true
+			if database != "db" {
 				t.Errorf("OnNode got the name %q, want db", database)
 			}
 		}

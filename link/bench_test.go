@@ -62,7 +62,8 @@ func BenchmarkReplicate(b *testing.B) {
 	defer cancel()
 	require.NoError(b, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 	running.Go(func() {
-		if err := link.Run(ctx, dbs[0], dbs[1], link.Options{}); ctx.Err() == nil {
+		err := link.Run(ctx, dbs[0], dbs[1], link.Options{})
+		if ctx.Err() == nil {
 			b.Error(err)
 		}
 	})

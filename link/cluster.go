@@ -145,7 +145,8 @@ func (c *clusterHandle) scanMetadata(ctx context.Context, prefix string, from []
 			err = do(slices.Clone(it.Key()[len(prefix):]), slices.Clone(it.Value()))
 		}
 		err = cmp.Or(err, it.Error())
-		if it.Release(); !reopen.MayHelp(err) {
+		it.Release()
+		if !reopen.MayHelp(err) {
 			return err
 		}
 	}

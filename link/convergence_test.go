@@ -46,7 +46,8 @@ func TestConvergenceAcrossGaps(t *testing.T) {
 					run, stop := context.WithTimeout(t.Context(), time.Duration(r.IntN(6000))*time.Millisecond)
 					var running sync.WaitGroup
 					running.Go(func() {
-						if err := link.Run(run, dbs[0], dbs[1], o); run.Err() == nil {
+						err := link.Run(run, dbs[0], dbs[1], o)
+						if run.Err() == nil {
 							t.Error(err)
 						}
 					})

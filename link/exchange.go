@@ -69,7 +69,8 @@ func (e *exchange) readState(ctx context.Context, cluster *linkedCluster) (store
 			return storedState{}, err
 		}
 		stored, err := cluster.readKeyOrGroup(ctx, snapshot, e.key, e.options.Prefix)
-		if snapshot.Release(); !reopen.MayHelp(err) {
+		snapshot.Release()
+		if !reopen.MayHelp(err) {
 			return stored, err
 		}
 	}

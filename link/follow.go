@@ -100,7 +100,8 @@ func (l *link) mergeQueued(ctx context.Context, source *linkedCluster, queue *ba
 			takeCtx, cancel = context.WithTimeout(ctx, retryInterval) // retry even without new commits
 		}
 		commits, _ := queue.Take(takeCtx, maxBatch) // it fails only if the context is done
-		if cancel(); ctx.Err() != nil {
+		cancel()
+		if ctx.Err() != nil {
 			return errs.ContextCause(ctx)
 		}
 		processed := source.processedPosition()

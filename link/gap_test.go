@@ -38,7 +38,8 @@ func runFor(t *testing.T, d time.Duration, a, b *skiff.DB, o link.Options) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	defer cancel()
-	if err := link.Run(ctx, a, b, o); ctx.Err() == nil {
+	err := link.Run(ctx, a, b, o)
+	if ctx.Err() == nil {
 		t.Fatal(err)
 	}
 }

@@ -36,7 +36,8 @@ func keepWriting(t *testing.T, interval time.Duration, write func(n int)) (stop 
 	write(1)
 	writer.Go(func() {
 		for n := 2; ; n++ {
-			if time.Sleep(interval); stopped.Load() {
+			time.Sleep(interval)
+			if stopped.Load() {
 				return
 			}
 			write(n)
@@ -203,7 +204,8 @@ func TestLagOfHotUnits(t *testing.T) {
 					}
 				}
 				runFor(t, 20*time.Second, a, b, w.options)
-				if t.Log("the worst lag is", worst); worst == 0 || worst >= 5*time.Second {
+				t.Log("the worst lag is", worst)
+				if worst == 0 || worst >= 5*time.Second {
 					t.Error("want a worst lag between 0 and 5s")
 				}
 			})

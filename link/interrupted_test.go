@@ -347,7 +347,8 @@ func TestBothDirections(t *testing.T) {
 				r := rand.New(rand.NewPCG(a.Seed(), uint64(i)))
 				for run.Err() == nil {
 					once, stop := context.WithTimeout(run, time.Duration(r.IntN(3000))*time.Millisecond)
-					if err := link.Run(once, dbs[i], dbs[1-i], link.Options{Accept: true}); once.Err() == nil {
+					err := link.Run(once, dbs[i], dbs[1-i], link.Options{Accept: true})
+					if once.Err() == nil {
 						t.Errorf("link %d stopped: %s", i, brief(err))
 					}
 					stop()
@@ -472,7 +473,8 @@ func TestRingKeepsNewKeys(t *testing.T) {
 				r := rand.New(rand.NewPCG(first.Seed(), uint64(i)))
 				for run.Err() == nil {
 					once, stop := context.WithTimeout(run, time.Duration(r.IntN(20000))*time.Millisecond)
-					if err := link.Run(once, dbs[i%3], dbs[(i+1+i/3)%3], link.Options{Accept: true}); once.Err() == nil {
+					err := link.Run(once, dbs[i%3], dbs[(i+1+i/3)%3], link.Options{Accept: true})
+					if once.Err() == nil {
 						t.Errorf("link %d stopped: %s", i, brief(err))
 					}
 					stop()

@@ -228,7 +228,8 @@ func TestConflictLog(t *testing.T) {
 			n := 0
 			for lost, err := range link.Conflicts(ctx, db, false) {
 				require.NoError(t, err)
-				if n++; string(lost.Lost.Value) != "first" || lost.Kept.Deleted || lost.Kept.Time.Sub(lost.Lost.Time) < 500*time.Millisecond {
+				n++
+				if string(lost.Lost.Value) != "first" || lost.Kept.Deleted || lost.Kept.Time.Sub(lost.Lost.Time) < 500*time.Millisecond {
 					t.Errorf("cluster %d: got conflict %+v, want the value first to lose against a later put", i, lost)
 				}
 				if i == 1 {

@@ -118,7 +118,8 @@ func (l *link) extendLookahead(ctx context.Context, cluster *linkedCluster, upTo
 	defer ahead.extending.Release(1)
 	if from := ahead.endPosition(); from.Version < upTo { // it may have grown during the wait
 		for commit, err := range cluster.db.Watch(ctx, util.BytesPrefix(l.options.Prefix), skiff.After(from.Cursor), skiff.ProgressEvery(0)) {
-			if l.addToLookahead(cluster, commit); err != nil || ahead.endPosition().Version >= upTo {
+			l.addToLookahead(cluster, commit)
+			if err != nil || ahead.endPosition().Version >= upTo {
 				return err
 			}
 		}

@@ -41,7 +41,8 @@ func TestRandomHistories(t *testing.T) {
 	testmode.NoRetry(t)
 	n := *seedCount
 	if n == 0 {
-		if n = 6; testmode.Deep() {
+		n = 6
+		if testmode.Deep() {
 			n = 40
 		}
 	}
@@ -207,7 +208,8 @@ func (w *world) writeBurst(r *rand.Rand, i, rival int, unit string) {
 	w.write(r, i, unit, false)
 	w.write(r, rival, unit, false)
 	for range 20 + r.IntN(80) {
-		if time.Sleep(40 * time.Millisecond); !rewrite {
+		time.Sleep(40 * time.Millisecond)
+		if !rewrite {
 			w.write(r, i, unit, false)
 		} else if value, version, err := db.GetVersioned(w.t.Context(), []byte(unit)); err == nil {
 			op := w.history.begin(i, unit, false)
@@ -250,7 +252,8 @@ func (w *world) write(r *rand.Rand, i int, unit string, remove bool) {
 		err = link.AddTo(ctx, db, []byte(unit), value)
 	case isGroup(unit):
 		batch.Put([]byte(unit+"a"), []byte(value))
-		if batch.Delete([]byte(unit + "b")); r.IntN(2) == 0 {
+		batch.Delete([]byte(unit + "b"))
+		if r.IntN(2) == 0 {
 			batch.Put([]byte(unit+"b"), []byte(value))
 		}
 	default:

@@ -87,7 +87,8 @@ func TestRemovedTombstoneIsNotStoredAgain(t *testing.T) {
 				put(t, a, "k", "v")
 				syncAll(t, ctx, dbs, o)
 				require.NoError(t, a.Delete([]byte("k"), nil))
-				if syncPairs(t, o, a, b, a, c); keep == time.Hour {
+				syncPairs(t, o, a, b, a, c)
+				if keep == time.Hour {
 					syncPairs(t, o, a, b, a, c, a, c, a, b)
 				}
 				time.Sleep(2 * time.Second)

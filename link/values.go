@@ -78,7 +78,8 @@ func addToCounter(value []byte, siteID string, n int64) (next []byte, sum int64,
 	if err != nil {
 		return nil, 0, err
 	}
-	if entry := c.entryNameOf(siteID); n >= 0 {
+	entry := c.entryNameOf(siteID)
+	if n >= 0 {
 		c.Added[entry] += n
 	} else {
 		c.Taken[entry] -= n

@@ -309,7 +309,8 @@ func TestRowsThatDoNotDecode(t *testing.T) {
 		require.NoError(t, errs[2])
 
 		_, err := numbers.Get(ctx, 1)
-		if wantDecodeError(t, err, badValue); !strings.Contains(err.Error(), badValue) {
+		wantDecodeError(t, err, badValue)
+		if !strings.Contains(err.Error(), badValue) {
 			t.Errorf("%q does not name the key", err)
 		}
 		_, err = numbers.Update(ctx, 1, increment)
@@ -337,7 +338,8 @@ func TestWhatDoesNotEncodeIsRejected(t *testing.T) {
 		}))
 		equal(t, "errors", len(errs), 12)
 		for _, err := range errs {
-			if wantError(t, err, skiff.ErrRejected); !strings.Contains(err.Error(), "WithKeys") {
+			wantError(t, err, skiff.ErrRejected)
+			if !strings.Contains(err.Error(), "WithKeys") {
 				t.Errorf("%q does not say what to do", err)
 			}
 		}

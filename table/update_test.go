@@ -66,7 +66,8 @@ func (h hotKey) addWithin(ctx context.Context, text string, hook func(run int) e
 		defer func() { c.panicked = recover() }()
 		c.value, c.err = h.table.Update(ctx, "k", func(old string, found bool) (_ string, err error) {
 			equal(h.t, "found", found, old != "")
-			if c.saw = append(c.saw, old); hook != nil {
+			c.saw = append(c.saw, old)
+			if hook != nil {
 				err = hook(len(c.saw))
 			}
 			return old + text, err
@@ -159,7 +160,8 @@ func TestFunctionThatFailsPanicsOrExitsIsLeftOut(t *testing.T) {
 		exits := h.add("-", func(int) error { runtime.Goexit(); return nil })
 		h.add("b", nil).want("ab", "a")
 		a.want("a", "")
-		if fails.wantError(errDeclined); fails.err != errDeclined {
+		fails.wantError(errDeclined)
+		if fails.err != errDeclined {
 			t.Errorf("the error was wrapped: %v", fails.err)
 		}
 		<-panics.done
@@ -331,7 +333,8 @@ func TestLastCallerGetsTheTokenAndItsOwnDeadline(t *testing.T) {
 		ctx, cancel := context.WithTimeoutCause(t.Context(), 20*time.Millisecond, errDeclined)
 		defer cancel()
 		a := h.addWithin(ctx, "a", nil)
-		if a.wantError(skiff.ErrUnknownOutcome, context.DeadlineExceeded, errDeclined); errors.Is(a.err, context.Canceled) {
+		a.wantError(skiff.ErrUnknownOutcome, context.DeadlineExceeded, errDeclined)
+		if errors.Is(a.err, context.Canceled) {
 			t.Errorf("%v is also a cancellation", a.err)
 		}
 		_, err := h.Client().Resolve(t.Context(), a.token())

@@ -43,8 +43,9 @@ func TestSystemdSystemCallFilter(t *testing.T) {
 	cmd := underFilter(t, calls, newMachines(t, 3, 3)[0].command("skiff.service", settings(t, "skiff.service", "ExecStart")[0], "PATH="+os.Getenv("PATH")))
 	require.NoError(t, cmd.Start())
 	defer time.AfterFunc(time.Minute, func() { _ = cmd.Process.Kill() }).Stop()
-	if err := cmd.Wait(); cmd.ProcessState.Sys().(syscall.WaitStatus).Signal() != syscall.SIGSYS {
-		t.Errorf("without fsync: %v", err)
+	waitErr := cmd.Wait()
+	if cmd.ProcessState.Sys().(syscall.WaitStatus).Signal() != syscall.SIGSYS {
+		t.Errorf("without fsync: %v", waitErr)
 	}
 }
 

@@ -137,7 +137,8 @@ func TestHandlerThatIsRefused(t *testing.T) {
 		r := httptest.NewRequestWithContext(ctx, http.MethodGet, "https://localhost/kv/k", nil)
 		r.Header.Set("Authorization", "Bearer "+token)
 		answer := httptest.NewRecorder()
-		if web.Handler(db, web.Options{}).ServeHTTP(answer, r); answer.Code != http.StatusForbidden {
+		web.Handler(db, web.Options{}).ServeHTTP(answer, r)
+		if answer.Code != http.StatusForbidden {
 			t.Errorf("got %d %s, want status 403", answer.Code, answer.Body)
 		}
 	})
@@ -150,7 +151,8 @@ func TestTokenBeforeStart(t *testing.T) {
 	r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "https://localhost/kv", nil)
 	r.Header.Set("Authorization", "Bearer invented")
 	answer := httptest.NewRecorder()
-	if web.Handler(node.DB(), web.Options{}).ServeHTTP(answer, r); answer.Code != http.StatusServiceUnavailable {
+	web.Handler(node.DB(), web.Options{}).ServeHTTP(answer, r)
+	if answer.Code != http.StatusServiceUnavailable {
 		t.Errorf("got %d %s, want status 503", answer.Code, answer.Body)
 	}
 }

@@ -121,7 +121,8 @@ func (l *slowLink) SetWriteDeadline(t time.Time) error {
 }
 
 func (l *slowLink) Write(part []byte) (int, error) {
-	if time.Sleep(time.Duration(len(part)) * time.Second / 3000); time.Now().After(l.deadline) {
+	time.Sleep(time.Duration(len(part)) * time.Second / 3000)
+	if time.Now().After(l.deadline) {
 		return 0, os.ErrDeadlineExceeded
 	}
 	return l.ResponseRecorder.Write(part)
@@ -141,7 +142,8 @@ func TestSlowLink(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 				link := &slowLink{ResponseRecorder: httptest.NewRecorder()}
 				web.Handler(db, web.Options{}).ServeHTTP(link, httptest.NewRequestWithContext(ctx, "GET", "http://localhost"+path, nil))
-				if cancel(); !strings.Contains(link.Body.String(), value) || !strings.Contains(link.Body.String(), last) {
+				cancel()
+				if !strings.Contains(link.Body.String(), value) || !strings.Contains(link.Body.String(), last) {
 					t.Errorf("%s of a %s: %d bytes have arrived", path, kind, link.Body.Len())
 				}
 			}

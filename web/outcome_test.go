@@ -56,7 +56,8 @@ func TestOutcomes(t *testing.T) {
 			applied := false
 			if token != "" {
 				status, _, body := ask(t, db, "GET", "/outcome/"+token)
-				if applied = strings.Contains(body, `"applied":true`); status != 200 {
+				applied = strings.Contains(body, `"applied":true`)
+				if status != 200 {
 					t.Errorf("the result of %s: got %d, %s, want status 200", key, status, body)
 				}
 			}

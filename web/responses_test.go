@@ -116,7 +116,8 @@ func TestManyLoadOneValue(t *testing.T) {
 		}
 		goOn()
 		for _, p := range phones {
-			if <-p.ended; p.taken != picture || p.Header().Get("ETag") == "" {
+			<-p.ended
+			if p.taken != picture || p.Header().Get("ETag") == "" {
 				t.Fatalf("a slow client got %d bytes and headers %v, want the whole value and an ETag", p.taken, p.Header())
 			}
 		}
@@ -338,7 +339,8 @@ func TestSharedValues(t *testing.T) {
 				r := httptest.NewRequestWithContext(t.Context(), "GET", "https://localhost/kv/mail/1", nil)
 				r.TLS = &tls.ConnectionState{ServerName: test.name, VerifiedChains: [][]*x509.Certificate{{{Subject: pkix.Name{CommonName: test.name}}}}}
 				answer := httptest.NewRecorder()
-				if test.handler.ServeHTTP(answer, r); answer.Code != test.status || !strings.HasPrefix(answer.Body.String(), test.want) {
+				test.handler.ServeHTTP(answer, r)
+				if answer.Code != test.status || !strings.HasPrefix(answer.Body.String(), test.want) {
 					t.Errorf("%q gets %d, %.100s", test.name, answer.Code, answer.Body)
 				}
 			})

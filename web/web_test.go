@@ -43,7 +43,8 @@ func call(t *testing.T, method, url, body string, headers ...string) (*http.Resp
 	r, err := http.NewRequestWithContext(t.Context(), method, url, strings.NewReader(body))
 	require.NoError(t, err)
 	for i := 0; i < len(headers); i += 2 {
-		if r.Header.Set(headers[i], headers[i+1]); headers[i] == "Host" {
+		r.Header.Set(headers[i], headers[i+1])
+		if headers[i] == "Host" {
 			r.Host = headers[i+1]
 		}
 	}
@@ -357,7 +358,8 @@ func TestServerWithWriteTimeout(t *testing.T) {
 			require.NoError(t, err)
 			answer, err := client.Do(r)
 			require.NoError(t, err)
-			if _ = answer.Body.Close(); answer.StatusCode != http.StatusNoContent || answer.ProtoMajor != version {
+			_ = answer.Body.Close()
+			if answer.StatusCode != http.StatusNoContent || answer.ProtoMajor != version {
 				t.Errorf("HTTP/%d: got %s %s, want the same protocol and status 204", version, answer.Proto, answer.Status)
 			}
 		})
@@ -408,7 +410,8 @@ func TestBodies(t *testing.T) {
 			for range 10 { // more than the budget holds
 				r := httptest.NewRequestWithContext(t.Context(), "PUT", "http://localhost/kv/a", test.body())
 				answer := httptest.NewRecorder()
-				if handler.ServeHTTP(answer, r); answer.Code != test.status {
+				handler.ServeHTTP(answer, r)
+				if answer.Code != test.status {
 					t.Fatalf("%d %s, want %d", answer.Code, answer.Body, test.status)
 				}
 			}

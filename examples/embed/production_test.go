@@ -229,7 +229,8 @@ func newProcesses(t *testing.T) (all []*process) {
 			if p.exited != nil {
 				<-p.exited // t.Context has killed it
 			}
-			if log, _ := os.ReadFile(p.log.Name()); t.Failed() {
+			if t.Failed() {
+				log, _ := os.ReadFile(p.log.Name())
 				t.Logf("process %d:\n%s", i, log)
 			}
 			p.log.Close()

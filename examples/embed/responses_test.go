@@ -85,7 +85,8 @@ func TestETags(t *testing.T) {
 			t.Helper()
 			r, w := httptest.NewRequestWithContext(t.Context(), method, "/accounts/1", strings.NewReader("{}")), httptest.NewRecorder()
 			r.Header["If-Match"] = ifMatch
-			if routes.ServeHTTP(w, r); w.Code != want {
+			routes.ServeHTTP(w, r)
+			if w.Code != want {
 				t.Errorf("%s with If-Match %q: %d %s, want %d", method, ifMatch, w.Code, w.Body, want)
 			}
 			return w.Header().Get("ETag")

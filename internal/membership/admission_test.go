@@ -71,7 +71,8 @@ func TestLogReachesAdmission(t *testing.T) {
 	} {
 		get := func(i uint64, entry *raft.Log) error {
 			term, ok := test.terms[i]
-			if entry.Term = term; !ok {
+			entry.Term = term
+			if !ok {
 				return raft.ErrLogNotFound
 			}
 			return nil

@@ -205,7 +205,8 @@ func (m *Bootstrapper) decideStep(answers []Hello) (next Step, err error) {
 	}
 	// Ignore nodes that are neither initial members nor in an established cluster. Their member
 	// lists would otherwise count as a conflict.
-	if initial := m.initialMembers(); !m.joining.Load() {
+	initial := m.initialMembers()
+	if !m.joining.Load() {
 		onlyWaitsToJoin := func(peer Hello) bool { return !peer.Established && !slices.Contains(initial, peer.Address) }
 		answers = slices.DeleteFunc(slices.Clone(answers), onlyWaitsToJoin)
 	}

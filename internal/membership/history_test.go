@@ -89,7 +89,8 @@ func TestDivergedNode(t *testing.T) {
 		if g := m.RollbackDetector.Greeting(addrB); m.Admitted() || g.Recalled.Start.Number > 0 || g.Start.Number > 0 {
 			t.Errorf("it is admitted: %v, and greets with %+v", m.Admitted(), g)
 		}
-		if m.Run(t.Context()); !w.Failed() {
+		m.Run(t.Context())
+		if !w.Failed() {
 			t.Error("the node has not stopped")
 		}
 	})

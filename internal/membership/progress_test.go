@@ -54,7 +54,8 @@ func TestPeerProgress(t *testing.T) {
 	}
 	const gone = "/ip4/10.0.0.2/tcp/9490"
 	m.recordStart(gone, first, wire.Start{Number: 1})
-	if m.retain([]string{a}); m.of(gone) != (wire.Progress{}) || m.of(a) != want {
+	m.retain([]string{a})
+	if m.of(gone) != (wire.Progress{}) || m.of(a) != want {
 		t.Error("it keeps others than members")
 	}
 	m.recordStart(a, second, wire.Start{Number: 1})

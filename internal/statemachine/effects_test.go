@@ -63,8 +63,10 @@ func TestClearSkippedWrites(t *testing.T) {
 			}
 			for _, w := range c.Writes {
 				for _, op := range w.Ops {
-					if state[string(op.Key)] = fmt.Sprintf("%s@%d", op.Value, e.Index); op.Kind == command.OpDelete {
+					if op.Kind == command.OpDelete {
 						delete(state, string(op.Key))
+					} else {
+						state[string(op.Key)] = fmt.Sprintf("%s@%d", op.Value, e.Index)
 					}
 				}
 			}

@@ -138,7 +138,8 @@ func (m *Machine) Admitted(address string) (Admission, bool) {
 
 // membershipChanged passes the changes since the last call to OnMembership.
 func (m *Machine) membershipChanged() {
-	if changes := m.membership.takeChanges(); m.config.OnMembership != nil {
+	changes := m.membership.takeChanges()
+	if m.config.OnMembership != nil {
 		m.config.OnMembership(changes)
 	}
 }

@@ -51,8 +51,10 @@ func TestPreviousValues(t *testing.T) {
 					if old := state[string(op.Key)]; old.Version > 0 && string(op.Key) != "\x01b" {
 						want[index][change] = old
 					}
-					if state[string(op.Key)] = (Previous{index, op.Value}); op.Kind == command.OpDelete {
+					if op.Kind == command.OpDelete {
 						delete(state, string(op.Key))
+					} else {
+						state[string(op.Key)] = Previous{index, op.Value}
 					}
 					change++
 				}

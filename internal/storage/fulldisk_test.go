@@ -195,7 +195,8 @@ func (s *smallStore) growFreeSpace(disk *smallDisk, r *rand.Rand) {
 		synctest.Wait()
 		if onRequest := r.IntN(2) == 0; s.makeSpaceAsNodeDoes(onRequest) {
 			s.t.Logf("a compaction did not fit into %d bytes", free)
-			if s.restartOn(disk); s.failure.get() != nil {
+			s.restartOn(disk)
+			if s.failure.get() != nil {
 				s.t.Log("goleveldb's own compaction does not fit either, and the store cannot refuse that")
 				disk.setFree(1 << 30)
 				s.restartOn(disk)
@@ -252,7 +253,8 @@ func TestCompactionThatFilledTheDiskIsNotRepeated(t *testing.T) {
 		}
 		disk.setFree(1 << 30)
 		require.NoError(t, s.CompactRange(util.Range{}))
-		if s.restartOn(disk); s.overrun.Load() {
+		s.restartOn(disk)
+		if s.overrun.Load() {
 			t.Error("the marker has outlived a successful compaction")
 		}
 	})
@@ -272,7 +274,8 @@ func TestMarkerGoesWhenTheDiskHasHadSpace(t *testing.T) {
 			disk.setFree(factor * s.CompactionSpace())
 			s.Reclaim(false)
 			synctest.Wait()
-			if s.restartOn(disk); s.overrun.Load() != (factor < overrunFactor) {
+			s.restartOn(disk)
+			if s.overrun.Load() != (factor < overrunFactor) {
 				t.Errorf("with %d times the space, the marker exists: %v", factor, s.overrun.Load())
 			}
 		}

@@ -308,7 +308,8 @@ func TestReclaimDoesNotFillTheDisk(t *testing.T) {
 			withSmallStore(t, func(s *smallStore) {
 				s.free = func() (int64, bool) { return free, true }
 				s.setAll(s.fill("k", 0, 4<<10)[:200], nil)
-				if s.set("unflushed", s.noise(smallTable/4)); free > 0 {
+				s.set("unflushed", s.noise(smallTable/4))
+				if free > 0 {
 					defer s.NewIterator(nil, nil).Release()
 				}
 				synctest.Wait()

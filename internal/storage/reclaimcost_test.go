@@ -250,7 +250,8 @@ func TestDrainedQueueBecomesFast(t *testing.T) {
 				got := s.reads(func() {
 					it := s.NewIterator(util.BytesPrefix([]byte("queue/")), nil)
 					defer it.Release()
-					if it.First(); string(it.Key()) != string(numbered("queue/", jobs)) {
+					it.First()
+					if string(it.Key()) != string(numbered("queue/", jobs)) {
 						t.Errorf("got the first key %q (%v), want job %d", it.Key(), it.Error(), jobs)
 					}
 				})

@@ -51,9 +51,11 @@ func (s *Store) Tables() (tables []Table) {
 // for each table that is corrupt or unreadable.
 func (s *Store) VerifyTables(ctx context.Context, report func(error)) error {
 	for _, t := range s.Tables() {
-		if err := s.verifyLive(ctx, t, rate.Inf); ctx.Err() != nil {
+		err := s.verifyLive(ctx, t, rate.Inf)
+		if ctx.Err() != nil {
 			return context.Cause(ctx)
-		} else if err != nil {
+		}
+		if err != nil {
 			report(err)
 		}
 	}

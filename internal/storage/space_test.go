@@ -64,7 +64,8 @@ func TestCompactionLargerThanTheFreeSpace(t *testing.T) {
 					capacity, before := s.DiskUsage()*(100+test.freePercent)/100, s.diskWrites()
 					s.free = func() (int64, bool) { return capacity - s.DiskUsage(), true }
 					compact(s)
-					if written := s.diskWrites() - before; test.fits {
+					written := s.diskWrites() - before
+					if test.fits {
 						s.wantAtMost(s.live() + smallTable/8)
 					} else if written > 0 {
 						t.Errorf("the store wrote %d bytes, want none", written)

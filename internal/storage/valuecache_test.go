@@ -118,7 +118,8 @@ func TestValueCacheKeepsHotKeysAndNeverReturnsOldValues(t *testing.T) {
 		if !read(0) {
 			t.Fatal("the hot key was evicted")
 		}
-		if i := 1 + r.IntN(len(versions)-1); r.IntN(4) == 0 {
+		i := 1 + r.IntN(len(versions)-1)
+		if r.IntN(4) == 0 {
 			versions[i]++
 			c.Delete(fmt.Appendf(nil, "k%d", i))
 		} else {

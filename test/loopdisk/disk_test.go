@@ -22,7 +22,8 @@ func TestCutLosesOnlyUnflushedSectors(t *testing.T) {
 		d.write(bytes.Repeat([]byte("o"), size), offset)
 		d.flush()
 		d.write(bytes.Repeat([]byte("n"), size), offset)
-		if d.read(got, offset); bytes.Count(got, []byte("n")) != size {
+		d.read(got, offset)
+		if bytes.Count(got, []byte("n")) != size {
 			t.Fatal("a read does not return the cached content")
 		}
 		newDisk(d.afterCut(test.loss, rand.New(rand.NewPCG(1, 1)))).read(got, offset)

@@ -117,7 +117,8 @@ func TestContentAfterCrash(t *testing.T) {
 				for _, l := range losses {
 					d := newDisk(seed)
 					s := &script{t: t, d: d}
-					if test.do(s); s.loss != "" && s.loss != l.name {
+					test.do(s)
+					if s.loss != "" && s.loss != l.name {
 						continue
 					}
 					d.crash(l)

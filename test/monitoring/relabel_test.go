@@ -47,7 +47,8 @@ func TestPodsAreScrapedInTheJobOfTheVoters(t *testing.T) {
 	voters, pods := config.Jobs[0], config.Jobs[1]
 	require.NoError(t, pods.Rules[0].Validate(model.UTF8Validation))
 	builder := labels.NewBuilder(labels.FromStrings("job", pods.Name))
-	if relabel.ProcessBuilder(builder, pods.Rules...); builder.Get("job") != voters.Name {
+	relabel.ProcessBuilder(builder, pods.Rules...)
+	if builder.Get("job") != voters.Name {
 		t.Errorf("the pods have the job %q, want %q", builder.Get("job"), voters.Name)
 	}
 }

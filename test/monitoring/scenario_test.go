@@ -117,7 +117,8 @@ func (tr scenario) metrics(t *testing.T, c *clustertest.Cluster, elapsed time.Du
 		case replaced:
 			one.Value = value
 		case name == "skiff_applied_index", name == "skiff_log_commit_index":
-			if one.Value += model.SampleValue(tr.entryRate * elapsed.Seconds()); one.Metric["node"] != third {
+			one.Value += model.SampleValue(tr.entryRate * elapsed.Seconds())
+			if one.Metric["node"] != third {
 				one.Value += model.SampleValue(tr.entryRate * 14)
 			}
 		case name == diskFree:

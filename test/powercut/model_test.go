@@ -94,8 +94,10 @@ func countBatches(db *skiff.DB, writer int) (count uint64, err error) {
 	want := map[string]change{}
 	for number := range count {
 		for _, c := range changesOf(writer, number+1) {
-			if want[c.key] = c; c.size < 0 {
+			if c.size < 0 {
 				delete(want, c.key)
+			} else {
+				want[c.key] = c
 			}
 		}
 	}

@@ -45,7 +45,8 @@ func newSite(t *testing.T, system loopdisk.FileSystem, machines int) *site {
 	s.log, err = os.Create(filepath.Join(t.TempDir(), "log"))
 	require.NoError(t, err)
 	t.Cleanup(func() {
-		if text, _ := os.ReadFile(s.log.Name()); t.Failed() {
+		text, _ := os.ReadFile(s.log.Name())
+		if t.Failed() {
 			t.Logf("the end of the log:\n%s", text[max(0, len(text)-8<<10):])
 		}
 		s.log.Close()

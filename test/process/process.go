@@ -36,7 +36,8 @@ func Start(command []string, line func([]byte), log *os.File) (*Process, error) 
 		defer runtime.UnlockOSThread()
 		defer close(p.done)
 		err := cmd.Start()
-		if started <- err; err == nil {
+		started <- err
+		if err == nil {
 			p.err = cmd.Wait()
 		}
 	}()

@@ -62,7 +62,8 @@ func TestStartOnAThreadThatExits(t *testing.T) {
 		if p == nil {
 			return
 		}
-		if <-p.Done(); p.Err() != nil {
+		<-p.Done()
+		if p.Err() != nil {
 			t.Fatalf("ended with %v", p.Err())
 		}
 	}

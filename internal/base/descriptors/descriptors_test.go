@@ -32,7 +32,8 @@ func TestAwait(t *testing.T) {
 		exhausted := &fs.PathError{Op: "open", Path: "x", Err: syscall.EMFILE}
 		begun, tries := time.Now(), 0
 		err := AwaitDone(func() error {
-			if tries++; time.Since(begun) < awaitTimeout/2 {
+			tries++
+			if time.Since(begun) < awaitTimeout/2 {
 				return exhausted
 			}
 			return fs.ErrExist

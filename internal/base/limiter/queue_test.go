@@ -208,7 +208,8 @@ func TestQueueInvariants(t *testing.T) {
 	for seed := range uint64(100) {
 		synctest.Test(t, func(t *testing.T) {
 			m := &model{random: rand.New(rand.NewPCG(seed, 0))}
-			if m.q.Sole = seed%2 == 0; seed%3 == 0 {
+			m.q.Sole = seed%2 == 0
+			if seed%3 == 0 {
 				m.q.SyncTime = func() time.Duration { return 5 * ms }
 			}
 			for i := 0; i < 500 || len(m.queued)+len(m.inFlight) > 0; i++ {

@@ -106,7 +106,8 @@ func TestWindowMeasuresTheRoundTrip(t *testing.T) {
 		{"faster", 5 * ms, 5 * ms, false},
 	} {
 		w := window{roundTrip: 10 * ms}
-		if w.measure(c.took, c.alone); w.roundTrip != c.want {
+		w.measure(c.took, c.alone)
+		if w.roundTrip != c.want {
 			t.Errorf("%s: got %v, want %v", c.name, w.roundTrip, c.want)
 		}
 	}

@@ -58,7 +58,8 @@ func Watch(changed func()) (stop func()) {
 func (s *sampler) remove(watcher *func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if delete(s.watchers, watcher); len(s.watchers) > 0 {
+	delete(s.watchers, watcher)
+	if len(s.watchers) > 0 {
 		return
 	}
 	for _, t := range s.timers {
@@ -72,7 +73,8 @@ func (s *sampler) remove(watcher *func()) {
 // The caller holds mu.
 func (s *sampler) schedule() {
 	for i := range s.timers {
-		if after := interval + time.Duration(i)*interval/4; s.timers[i] == nil {
+		after := interval + time.Duration(i)*interval/4
+		if s.timers[i] == nil {
 			s.timers[i] = time.AfterFunc(after, s.sample)
 		} else {
 			s.timers[i].Reset(after)

@@ -37,7 +37,8 @@ func TestGraceFollowsSamples(t *testing.T) {
 		{"one lucky sample", 1, calm, maxGrace, true},
 		{"after the load", 30, calm, 0, false},
 	} {
-		if record(step.samples, step.took); Extend(0) != step.grace || Shortage() > 0 != step.shortage {
+		record(step.samples, step.took)
+		if Extend(0) != step.grace || Shortage() > 0 != step.shortage {
 			t.Errorf("%s: got the grace %v and the shortage %v, want %v and %t", step.name, Extend(0), Shortage(), step.grace, step.shortage)
 		}
 	}

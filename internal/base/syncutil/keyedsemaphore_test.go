@@ -19,18 +19,21 @@ func TestBusyKeyDoesNotBlockABurstOnAnother(t *testing.T) {
 		for range 100 {
 			busy.Go(func() { s.Do(ctx, "busy", func() { running.Add(1); <-ctx.Done() }) })
 		}
-		if synctest.Wait(); running.Load() != shared+reservePerKey {
+		synctest.Wait()
+		if running.Load() != shared+reservePerKey {
 			t.Errorf("got %d concurrent calls, want %d", running.Load(), shared+reservePerKey)
 		}
 		begun := time.Now()
 		for range 5 * reservePerKey {
 			burst.Go(func() { s.Do(ctx, "other", func() { time.Sleep(time.Second) }) })
 		}
-		if burst.Wait(); time.Since(begun) != 5*time.Second {
+		burst.Wait()
+		if time.Since(begun) != 5*time.Second {
 			t.Errorf("the burst took %v, want five rounds of a second", time.Since(begun))
 		}
 		cancel()
-		if busy.Wait(); len(s.keys)+len(s.shared)+len(s.reserve) > 0 {
+		busy.Wait()
+		if len(s.keys)+len(s.shared)+len(s.reserve) > 0 {
 			t.Errorf("%d keys and %d slots remain", len(s.keys), len(s.shared)+len(s.reserve))
 		}
 	})

@@ -8,7 +8,8 @@ import (
 //go:noinline
 func descend(depth int) byte {
 	var frame [256]byte
-	if frame[depth%len(frame)] = 1; depth == 0 {
+	frame[depth%len(frame)] = 1
+	if depth == 0 {
 		return 0
 	}
 	return descend(depth-1) + frame[0]

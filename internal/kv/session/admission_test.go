@@ -160,10 +160,12 @@ func TestFloodBrieflyOutlastsItsCallers(t *testing.T) {
 			a.enter(time.Now(), time.Time{})
 		}
 		a.callers.Store(0)
-		if time.Sleep(floodLasts - 1); !a.flooded() {
+		time.Sleep(floodLasts - 1)
+		if !a.flooded() {
 			t.Error("the flood has ended early")
 		}
-		if time.Sleep(time.Nanosecond); a.flooded() {
+		time.Sleep(time.Nanosecond)
+		if a.flooded() {
 			t.Error("the flood does not end")
 		}
 	})

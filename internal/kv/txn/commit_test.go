@@ -106,7 +106,8 @@ func TestNoCommitAfterFailedRead(t *testing.T) {
 			if err := tr.Commit(); err != errs.ErrTransactionDone {
 				t.Errorf("a second Commit returned %v, want errs.ErrTransactionDone", err)
 			}
-			if tr.Close(); view.released != 1 {
+			tr.Close()
+			if view.released != 1 {
 				t.Errorf("the view was released %d times, want 1", view.released)
 			}
 		})

@@ -183,7 +183,8 @@ func (h *HotKeys) isSettling(key string) bool {
 func (h *HotKeys) setSettling(key string, settling bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if delete(h.settling, key); settling {
+	delete(h.settling, key)
+	if settling {
 		h.settling.add(key, settlingTTL)
 	}
 }

@@ -63,7 +63,8 @@ func TestHotKeyRequiresRetryLock(t *testing.T) {
 			return lock
 		}
 		none, write := NewRetryLock(&fakeQueue{}, &hotKeys), putOp("key", "")
-		if take(alone); needed(none, "key", write) {
+		take(alone)
+		if needed(none, "key", write) {
 			t.Error("the lock is required on an uncontended key")
 		}
 		held := take(crowded)
@@ -93,7 +94,8 @@ func TestHotKeyRequiresRetryLock(t *testing.T) {
 				t.Errorf("a reader's conflict %d, on %s: it skips the queue: %t; all readers queue: %t", i, key, skips, queues)
 			}
 		}
-		if time.Sleep(readersTTL); needed(none, "key", putOp("other", "")) {
+		time.Sleep(readersTTL)
+		if needed(none, "key", putOp("other", "")) {
 			t.Error("readers queue for good")
 		}
 		time.Sleep(hotKeyTTL + 1)

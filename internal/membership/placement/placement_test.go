@@ -229,7 +229,8 @@ func TestNext(t *testing.T) {
 			test.members[i].Address = fmt.Sprint(i)
 		}
 		got := Next(test.policy, test.members).Change
-		if got.Reason, got.By = "", ""; got != test.want {
+		got.Reason, got.By = "", ""
+		if got != test.want {
 			t.Errorf("%s: %+v, want %+v", test.name, got, test.want)
 		}
 	}

@@ -26,7 +26,8 @@ func TestCPUHandoversAreRationed(t *testing.T) {
 			{"after that overload", func() { flooded = false }, true},
 			{"on the active machine", func() { active = true }, false},
 		} {
-			if step.do(); l.MayHandOverForCPU() != step.want {
+			step.do()
+			if l.MayHandOverForCPU() != step.want {
 				t.Errorf("%s: got %t, want %t", step.name, !step.want, step.want)
 			}
 		}

@@ -79,8 +79,8 @@ func (w *watch) checkPrevious(c feed.Commit) error {
 				fmt.Errorf("no previous values are kept for %s; see Cluster.KeepPrevious", keyspace.Describe(prefix)))
 		}
 	}
-	if since := w.State.PreviousSince(); len(c.Changes) > 0 && !c.Previous {
-		return &feed.CompactedError{Wanted: c.Index, Oldest: since + 1}
+	if len(c.Changes) > 0 && !c.Previous {
+		return &feed.CompactedError{Wanted: c.Index, Oldest: w.State.PreviousSince() + 1}
 	}
 	return nil
 }
@@ -289,7 +289,8 @@ func (w *watch) nextChange(ctx context.Context, timeout time.Duration) (feed.Com
 	}
 	deadline := time.Now().Add(w.requestedInterval)
 	for pause := minFetchPause; errors.Is(err, errs.ErrUnreachable); pause = min(2*pause, maxFetchPause) {
-		if w.sleep(ctx, min(pause, time.Until(deadline))); w.contextError(ctx) != nil || time.Until(deadline) <= 0 {
+		w.sleep(ctx, min(pause, time.Until(deadline)))
+		if w.contextError(ctx) != nil || time.Until(deadline) <= 0 {
 			break
 		}
 		c, err = w.changes.Next(ctx, 0 /* timeout */, w.notifyIndex)

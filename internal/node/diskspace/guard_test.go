@@ -43,7 +43,8 @@ func newDisks(t *testing.T, reports ...*Report) *disks {
 	d.Guard = NewGuard(Config{Tasks: tasks, Voters: func() []string { return voters }, Ask: func(voter string) (Report, error) {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		if d.asked++; d.reports[voter] == down {
+		d.asked++
+		if d.reports[voter] == down {
 			return Report{}, errs.ErrUnreachable
 		}
 		return *d.reports[voter], nil

@@ -84,7 +84,8 @@ func TestPollIsolatesWatches(t *testing.T) {
 				shared = append(shared, r.IDs...)
 			}
 		}
-		if slices.Sort(separate); !slices.Equal(shared, []uint64{small}) || !slices.Equal(separate, []uint64{panics, large, unknown}) {
+		slices.Sort(separate)
+		if !slices.Equal(shared, []uint64{small}) || !slices.Equal(separate, []uint64{panics, large, unknown}) {
 			t.Errorf("results for %v, and separate requests for %v", shared, separate)
 		}
 	})
@@ -108,7 +109,8 @@ func TestPollRepliesAreBounded(t *testing.T) {
 			}
 			synctest.Wait()
 		}
-		if slices.Sort(got); !slices.Equal(got, all) {
+		slices.Sort(got)
+		if !slices.Equal(got, all) {
 			t.Errorf("results for %v", got)
 		}
 	})

@@ -83,7 +83,8 @@ func openers(t *testing.T, source []byte) (names []string) {
 	var local string
 	for _, spec := range file.Imports {
 		if spec.Path.Value == `"github.com/syndtr/goleveldb/leveldb"` {
-			if local = "leveldb"; spec.Name != nil {
+			local = "leveldb"
+			if spec.Name != nil {
 				local = spec.Name.Name
 			}
 		}

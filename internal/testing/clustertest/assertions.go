@@ -53,7 +53,8 @@ func (c *Cluster) WantSameState() {
 		case sum.Index > first.Index:
 			// Either this is the first node, or an abandoned write was applied late. Start over
 			// with this checksum.
-			if first = sum; i > 0 {
+			first = sum
+			if i > 0 {
 				i = -1
 			}
 		case sum.Sum != first.Sum:

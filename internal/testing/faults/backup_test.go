@@ -138,8 +138,10 @@ func (b *backups) at(version uint64) map[string]string {
 			break
 		}
 		for _, c := range commit.Changes {
-			if pairs[string(c.Key)] = fmt.Sprintf("%s@%d", c.Value, commit.Version); c.Deleted {
+			if c.Deleted {
 				delete(pairs, string(c.Key))
+			} else {
+				pairs[string(c.Key)] = fmt.Sprintf("%s@%d", c.Value, commit.Version)
 			}
 		}
 	}

@@ -298,8 +298,10 @@ func (w *eventReader) see(e sentEvent) {
 		return
 	}
 	for _, c := range e.data.Changes {
-		if w.page[c.Key] = c.Value; c.Deleted {
+		if c.Deleted {
 			delete(w.page, c.Key)
+		} else {
+			w.page[c.Key] = c.Value
 		}
 	}
 	if e.data.Copy {

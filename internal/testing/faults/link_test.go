@@ -170,7 +170,8 @@ func (l *linkTest) write(ctx context.Context, i int) {
 				key = fmt.Sprint("own-mirrored-", i, "-", r.IntN(50))
 			}
 			w := l.writeOne(ctx, r, i, key, value)
-			if l.own[i][key] = w.value; !w.known {
+			l.own[i][key] = w.value
+			if !w.known {
 				l.own[i][key] = "?"
 			}
 		}

@@ -222,8 +222,10 @@ func (m *mirrorTest) watch(ctx context.Context) {
 		for count < n {
 			count++
 			transact(count, func(key, value string) {
-				if want[key] = value; value == "" {
+				if value == "" {
 					delete(want, key)
+				} else {
+					want[key] = value
 				}
 			})
 		}

@@ -72,7 +72,8 @@ func (f *watcher) count(ctx context.Context) {
 	var written int64
 	err := f.db().Update(ctx, func(tx *skiff.Tx) error {
 		value, err := tx.Get(f.w.key(fmt.Sprint("a-", i)))
-		if failedRead = nil; err != nil && !errors.Is(err, leveldb.ErrNotFound) {
+		failedRead = nil
+		if err != nil && !errors.Is(err, leveldb.ErrNotFound) {
 			failedRead = err
 			return err
 		}

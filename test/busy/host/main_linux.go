@@ -200,11 +200,13 @@ func (h *host) measure(d time.Duration) (r report) {
 		running.Go(func() { call(false, func() error { _, err := h.db.Has(nil, nil); return err }) })
 	}
 	running.Wait()
-	if slices.Sort(puts); len(puts) > 0 {
+	slices.Sort(puts)
+	if len(puts) > 0 {
 		r.Median = puts[len(puts)/2]
 	}
 	for i, n := range h.nodes {
-		if r.Terms += n.Term(); i == 0 {
+		r.Terms += n.Term()
+		if i == 0 {
 			r.Term = r.Terms
 		}
 	}

@@ -84,7 +84,8 @@ func printPeerNotes(w io.Writer, peers []skiff.MemberStatus) {
 	nonvoters, unreachable := 0, 0
 	for _, p := range peers {
 		if !p.Voter && len(peers) > manyMembers {
-			if nonvoters++; !p.Connected {
+			nonvoters++
+			if !p.Connected {
 				unreachable++
 				continue
 			}

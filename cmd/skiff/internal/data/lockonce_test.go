@@ -39,7 +39,8 @@ func (c onceCaller) run(t *testing.T, db *skiff.DB, within time.Duration, runs *
 	}
 	err = record.runOnce(t.Context(), &cli.Env{Stderr: io.Discard}, held, within, time.Minute, func() error {
 		runs.Add(1)
-		if time.Sleep(c.job); c.fails {
+		time.Sleep(c.job)
+		if c.fails {
 			return errJob
 		}
 		return nil
@@ -75,7 +76,8 @@ func TestOnceAfterWaiting(t *testing.T) {
 				for _, caller := range test.callers {
 					callers.Go(func() { caller.run(t, c.Client(), test.within, &runs) })
 				}
-				if callers.Wait(); runs.Load() != test.runs {
+				callers.Wait()
+				if runs.Load() != test.runs {
 					t.Errorf("the job ran %d times, want %d", runs.Load(), test.runs)
 				}
 			})

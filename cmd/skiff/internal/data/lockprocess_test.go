@@ -46,8 +46,9 @@ func signalToLock(t *testing.T, signal os.Signal) {
 			t.Error(err)
 		}
 	}()
-	if err := clitest.SignalAndWait(t, lock, signal); lock.ProcessState.ExitCode() != 6 {
-		t.Errorf("it ends with %v", err)
+	waitErr := clitest.SignalAndWait(t, lock, signal)
+	if lock.ProcessState.ExitCode() != 6 {
+		t.Errorf("it ends with %v", waitErr)
 	}
 	if line, err := lines.ReadString('\n'); line != "cleaned\n" {
 		t.Errorf("%q, %v", line, err)

@@ -53,7 +53,8 @@ func TestLostLockOfCommandByAnotherUser(t *testing.T) {
 		}
 	}
 	kill()
-	if err := clitest.SignalAndWait(t, lock); lock.ProcessState.ExitCode() != 128+int(syscall.SIGKILL) {
-		t.Errorf("it ends with %v", err)
+	waitErr := clitest.SignalAndWait(t, lock)
+	if lock.ProcessState.ExitCode() != 128+int(syscall.SIGKILL) {
+		t.Errorf("it ends with %v", waitErr)
 	}
 }

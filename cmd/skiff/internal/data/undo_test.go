@@ -117,7 +117,8 @@ func TestUndo(t *testing.T) {
 		const prefixes = "--prefix a/ --prefix b/ --prefix a/s "
 		for filter, want := range map[string]int{"": 3, "--since 30s": 2, "--until 30s": 1, "--min-keys 2": 1, "--since 2100-01-01T00:00:00Z": 0} {
 			var commits []struct{ Puts, Deletes int }
-			if clitest.Unmarshal(t, s.want(0, "", "undo", prefixes+"-o json %s", filter), &commits); len(commits) != want {
+			clitest.Unmarshal(t, s.want(0, "", "undo", prefixes+"-o json %s", filter), &commits)
+			if len(commits) != want {
 				t.Errorf("%s: got %v, want %d commits", filter, commits, want)
 			}
 		}
@@ -251,7 +252,8 @@ func (m undoModel) writeRandom(s *undoSite, r *rand.Rand, n int, mayDelete bool)
 	changes := make([]string, n)
 	for i := range changes {
 		key := fmt.Sprintf("%c/%02d", 'a'+r.IntN(3), r.IntN(60))
-		if changes[i] = key; !mayDelete || r.IntN(2) == 0 {
+		changes[i] = key
+		if !mayDelete || r.IntN(2) == 0 {
 			changes[i] += "=" + strings.Repeat("v", r.IntN(20))
 		}
 		m[key] = changes[i]
@@ -298,7 +300,8 @@ func (s *undoSite) attemptUndo(r *rand.Rand, model undoModel, flags string, atte
 	var others sync.WaitGroup
 	defer others.Wait()
 	defer interrupt()
-	if crashAt, leader := time.Duration(r.Int64N(int64(limit))), s.WaitLeader(); attempt%2 == 0 {
+	crashAt, leader := time.Duration(r.Int64N(int64(limit))), s.WaitLeader()
+	if attempt%2 == 0 {
 		others.Go(func() { time.Sleep(crashAt); s.Kill(leader); time.Sleep(time.Second); s.Restart(leader) })
 	}
 	others.Go(func() {

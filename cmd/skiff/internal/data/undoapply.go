@@ -171,7 +171,8 @@ func markNewerUpTo(h *history, version uint64, keys []*undoKey) error {
 func (u *undo) compareNewer(ctx context.Context, keys []*undoKey) error {
 	isUnknown := func(k *undoKey) bool { return k.Action == undoNewer && !k.compared }
 	return u.readKeys(ctx, keys, isUnknown, func(k *undoKey, value []byte, version uint64) {
-		if k.compared = true; digestOf(value, version != 0) == k.Digest {
+		k.compared = true
+		if digestOf(value, version != 0) == k.Digest {
 			k.Action = undoDone
 		}
 	})

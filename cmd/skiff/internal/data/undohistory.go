@@ -138,7 +138,8 @@ func (u *undo) openHistory(ctx context.Context, after uint64) *history {
 	var keys *util.Range
 	options := []skiff.WatchOption{skiff.After(skiff.Cursor(fmt.Sprintf("%s:%d", u.Cluster, after))), skiff.ProgressEvery(0)}
 	for i, prefix := range u.Prefixes {
-		if r := util.BytesPrefix([]byte(prefix)); i == 0 {
+		r := util.BytesPrefix([]byte(prefix))
+		if i == 0 {
 			keys = r
 		} else {
 			options = append(options, skiff.AndRange(r))

@@ -83,7 +83,8 @@ func (u *undo) startPlan(ctx context.Context, now uint64) (p *undoPlan, err erro
 		bar := cli.NewProgress(u.e.Stderr, -1)
 		planner := &undoPlanner{undo: u, file: newPlanWriter(w), bar: bar, keys: map[string]*plannedKey{}}
 		err := u.withBackup(ctx, func(base *backup.Reader) (err error) { p, err = planner.plan(ctx, base, now); return err })
-		if bar.Done(); err == nil {
+		bar.Done()
+		if err == nil {
 			err = planner.file.finish(p)
 		}
 		if err != nil {
@@ -208,7 +209,8 @@ func (p *undoPlanner) addBackupRecord(name, stored []byte) error {
 	case isAttachment: // it follows the user keys, and is obsolete if its key was overwritten
 		k.leased = k.leased || version == k.backupVersion
 	default:
-		if k.backupVersion = version; !k.inHistory {
+		k.backupVersion = version
+		if !k.inHistory {
 			p.file.setValue(&k.undoKey, value, true)
 		}
 	}

@@ -40,7 +40,8 @@ func TestServeAPI(t *testing.T) {
 		r.Host = "balancer.example"
 		answer, err := http.DefaultClient.Do(r)
 		require.NoError(t, err)
-		if require.NoError(t, answer.Body.Close()); answer.StatusCode != want {
+		require.NoError(t, answer.Body.Close())
+		if answer.StatusCode != want {
 			t.Errorf("a load balancer gets %s for %s, want %d", answer.Status, path, want)
 		}
 	}
@@ -48,7 +49,8 @@ func TestServeAPI(t *testing.T) {
 	require.NoError(t, err)
 	answer, err := http.DefaultClient.Do(r)
 	require.NoError(t, err)
-	if require.NoError(t, answer.Body.Close()); answer.StatusCode != http.StatusNoContent || clitest.On(address).OK(t, "get", "a//b") != "v" {
+	require.NoError(t, answer.Body.Close())
+	if answer.StatusCode != http.StatusNoContent || clitest.On(address).OK(t, "get", "a//b") != "v" {
 		t.Errorf("a key with two slashes: %s", answer.Status)
 	}
 	for _, args := range [][]string{

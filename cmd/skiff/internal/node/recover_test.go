@@ -68,7 +68,8 @@ func TestRecover(t *testing.T) {
 
 	var report skiff.RecoverReport
 	r := c.Run(t, "recover", dir, "--as-single", "--yes", "-o", "json")
-	if clitest.Unmarshal(t, r.Stdout, &report); r.Code != 0 || !strings.Contains(r.Stderr, "Move the data directories") || !strings.Contains(r.Stderr, "--join "+address) {
+	clitest.Unmarshal(t, r.Stdout, &report)
+	if r.Code != 0 || !strings.Contains(r.Stderr, "Move the data directories") || !strings.Contains(r.Stderr, "--join "+address) {
 		t.Errorf("it does not tell what to do with the other members: %+v", r)
 	}
 	if report.Address != address || report.OldClusterID != before.ClusterID || len(report.OldMembers) != 3 || report.LastIndex != before.LogLast && report.LastIndex != before.SnapshotIndex {
@@ -120,7 +121,8 @@ func TestRepairByRootKeepsOwner(t *testing.T) {
 				return err
 			}
 			info, err := e.Info()
-			if files++; err == nil && !strings.Contains(fmt.Sprintf("%+v", info.Sys()), "Uid:12345") {
+			files++
+			if err == nil && !strings.Contains(fmt.Sprintf("%+v", info.Sys()), "Uid:12345") {
 				t.Errorf("%s belongs to another user", path)
 			}
 			return err

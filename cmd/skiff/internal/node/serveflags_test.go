@@ -58,7 +58,8 @@ func TestSizeFlags(t *testing.T) {
 	require.NoError(t, err)
 	answer, err := http.DefaultClient.Do(r)
 	require.NoError(t, err)
-	if require.NoError(t, answer.Body.Close()); answer.StatusCode != http.StatusNoContent {
+	require.NoError(t, answer.Body.Close())
+	if answer.StatusCode != http.StatusNoContent {
 		t.Errorf("a value of 17 MiB: %s", answer.Status)
 	}
 	if r := clitest.On(address).Run(t, "put", "eleven-long", "v"); r.Code != 1 || !strings.Contains(r.Stderr, "--max-key-size") {

@@ -77,7 +77,8 @@ func (a *tenant) useCommands() {
 		"lock app/job --holders", "del app/n --if-present", "del --prefix app/c/",
 	} {
 		result := a.run("", strings.Fields(line)...)
-		if a.note(line, result); strings.HasPrefix(result, "2 ") {
+		a.note(line, result)
+		if strings.HasPrefix(result, "2 ") {
 			a.t.Errorf("%s: %s", line, result) // a usage error
 		}
 	}

@@ -328,7 +328,8 @@ func (r *mirrorCommand) runOnce(ctx context.Context) error {
 			// Print only the transitions between stalled and running.
 			stalled := s.Trouble != nil
 			wasStalled := lastError != ""
-			if message := fmt.Sprint(s.Trouble); stalled != wasStalled {
+			message := fmt.Sprint(s.Trouble)
+			if stalled != wasStalled {
 				lastError = message
 				if !stalled {
 					lastError = ""

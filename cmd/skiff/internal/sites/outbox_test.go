@@ -150,7 +150,8 @@ func TestOutboxFlushYields(t *testing.T) {
 		(&clitest.CLI{}).OK(t, "outbox", "put", "--dir", dir, "event")
 		select {
 		case code := <-flush.Code:
-			if ended = true; code != 6 {
+			ended = true
+			if code != 6 {
 				t.Errorf("flush ends with code %d, want 6", code)
 			}
 		case <-time.After(500 * time.Millisecond): // pause between two competing commands

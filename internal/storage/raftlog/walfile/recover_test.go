@@ -127,7 +127,8 @@ func TestRepeatedTearsLoseOnlyTheTornBatches(t *testing.T) {
 					clear(torn[at:min(at+sector-at%sector, len(torn))])
 				}
 			}
-			if f.write(torn); bytes.Equal(torn, whole) {
+			f.write(torn)
+			if bytes.Equal(torn, whole) {
 				last += 2
 			}
 			f.wantLast(last)
@@ -147,7 +148,8 @@ func TestCorruptionBeforeTheLastBatchIsRefused(t *testing.T) {
 			f.append(value(), value(), value())
 		}
 		content, _ := f.split()
-		if at := r.IntN(len(before) - frameHeader); r.IntN(2) == 0 {
+		at := r.IntN(len(before) - frameHeader)
+		if r.IntN(2) == 0 {
 			content[at] ^= 1 << r.IntN(8)
 		} else {
 			clear(content[at:len(before)])

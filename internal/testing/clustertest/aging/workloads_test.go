@@ -181,7 +181,8 @@ func (c *cluster) replicate(run func(ctx context.Context, remote *skiff.DB) erro
 	var running sync.WaitGroup
 	c.t.Cleanup(running.Wait)
 	running.Go(func() {
-		if err := run(c.t.Context(), c.remote.db); c.t.Context().Err() == nil {
+		err := run(c.t.Context(), c.remote.db)
+		if c.t.Context().Err() == nil {
 			c.t.Errorf("the replication stopped early: %v", err)
 		}
 	})
@@ -239,7 +240,8 @@ func overHTTP(c *cluster) func(int) {
 		send := func(method, path string, body []byte) {
 			request, response := httptest.NewRequest(method, "http://localhost"+path, bytes.NewReader(body)), httptest.NewRecorder()
 			request.RemoteAddr = fmt.Sprintf("10.1.%d.%d:1", i/256, i%256)
-			if handler.ServeHTTP(response, request); response.Code >= http.StatusMultipleChoices {
+			handler.ServeHTTP(response, request)
+			if response.Code >= http.StatusMultipleChoices {
 				c.t.Fatalf("%s %s: got %d %s, want success", method, path, response.Code, response.Body)
 			}
 		}

@@ -60,7 +60,8 @@ func BenchmarkClaim(b *testing.B) {
 func putJobs(b *testing.B, db *skiff.DB, from, to int, do func(*leveldb.Batch, []byte)) {
 	batch := new(leveldb.Batch)
 	for i := from; i < to; i++ {
-		if do(batch, fmt.Appendf(nil, "job/%09d", i)); batch.Len() < 100 {
+		do(batch, fmt.Appendf(nil, "job/%09d", i))
+		if batch.Len() < 100 {
 			continue
 		}
 		if err := db.Write(batch, nil); err != nil {

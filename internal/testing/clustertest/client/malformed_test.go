@@ -161,7 +161,8 @@ func TestMalformedCommands(t *testing.T) {
 		r := rand.New(rand.NewPCG(5, 6))
 		conn := a.Client(0, wire.KindClient)
 		submit := func(cmd []byte) {
-			if _, err := a.Call(conn, protocol.MethodSubmit, cmd); conn.Err() != nil {
+			_, err := a.Call(conn, protocol.MethodSubmit, cmd)
+			if conn.Err() != nil {
 				t.Fatalf("command %.40q: %v", cmd, err)
 			}
 		}

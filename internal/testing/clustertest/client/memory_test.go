@@ -147,7 +147,8 @@ func TestGroupsShareClientMemory(t *testing.T) {
 			n := clustertest.StartNode(t, ctx, network.Address(fmt.Sprint("g", i)), skiff.Options{Network: network, InMemory: true})
 			require.NoError(t, n.WaitReady(ctx))
 			require.NoError(t, n.DB().Put([]byte("large"), make([]byte, valueSize), nil))
-			if nodes = append(nodes, n); i == 0 {
+			nodes = append(nodes, n)
+			if i == 0 {
 				continue // group 0 has no greedy clients
 			}
 			for range 3 {

@@ -216,7 +216,8 @@ func TestClientIteratorPrefetch(t *testing.T) {
 		walk(it.Next, 1, 200)
 		walk(it.Prev, -1, 100)
 		walk(it.Next, 1, 200)
-		if at = 10; !it.Seek([]byte("010")) {
+		at = 10
+		if !it.Seek([]byte("010")) {
 			t.Fatal(it.Error())
 		}
 		walk(it.Next, 1, 100)

@@ -127,7 +127,8 @@ func TestUpdateKeepsUpWithAPlainLoop(t *testing.T) {
 				update := countCommits(t, shapes, func(body shape, pick int) error {
 					return db.Update(t.Context(), func(tx *skiff.Tx) error { return body(tx, pick) })
 				})
-				if t.Logf("%d commits by Update, %d by a plain loop", update, plain); plain == 0 || 2*update < plain {
+				t.Logf("%d commits by Update, %d by a plain loop", update, plain)
+				if plain == 0 || 2*update < plain {
 					t.Error("want at least half as many")
 				}
 			})

@@ -177,7 +177,8 @@ func (h *handles) slowest(t *testing.T, op operation, prefix string, n int) time
 			prepared.Done()
 			prepared.Wait()
 			time.Sleep(10*oneWay + time.Duration(i)*spacing) // earlier traffic has ended by then
-			if start := time.Now(); errs[i] == nil {
+			start := time.Now()
+			if errs[i] == nil {
 				errs[i] = op.call(c)
 				took[i] = time.Since(start)
 			}

@@ -126,7 +126,8 @@ func TestWaitingRequestsDoNotFillTheSlowStart(t *testing.T) {
 		}
 		synctest.Wait()
 		begun := time.Now()
-		if clustertest.WantAbsent(t, db, "k"); time.Since(begun) > 0 {
+		clustertest.WantAbsent(t, db, "k")
+		if time.Since(begun) > 0 {
 			t.Errorf("a get has waited for %v", time.Since(begun))
 		}
 	})

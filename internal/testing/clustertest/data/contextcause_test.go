@@ -191,7 +191,8 @@ func TestErrorsMatchTheirContext(t *testing.T) {
 					errExpired := call(expired)
 					stop()
 					canceled, cancel := context.WithCancelCause(t.Context())
-					if time.AfterFunc(after, func() { cancel(cause) }); after == 0 {
+					time.AfterFunc(after, func() { cancel(cause) })
+					if after == 0 {
 						cancel(cause)
 					}
 					for want, err := range map[error]error{context.DeadlineExceeded: errExpired, context.Canceled: call(canceled)} {

@@ -53,7 +53,8 @@ func TestUncheckedIteratorError(t *testing.T) {
 					it := tx.NewIterator(nil)
 					defer it.Release()
 					for it.Next() {
-						if cancel(); checks == "too early" {
+						cancel()
+						if checks == "too early" {
 							_ = it.Error()
 						}
 					}

@@ -172,7 +172,8 @@ func (m *model) write(t *rapid.T) {
 		m.batch.Reset()
 	}
 	for range rapid.IntRange(0, 5).Draw(t, "ops") {
-		if key := modelKey.Draw(t, "key"); rapid.IntRange(0, 2).Draw(t, "delete") == 0 {
+		key := modelKey.Draw(t, "key")
+		if rapid.IntRange(0, 2).Draw(t, "delete") == 0 {
 			m.batch.Delete(key)
 		} else {
 			m.batch.Put(key, modelValue.Draw(t, "value"))

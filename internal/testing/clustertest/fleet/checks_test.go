@@ -88,7 +88,8 @@ func (w *world) misfit() string {
 
 // verify waits until nothing changes any more, and checks the members and the data.
 func (w *world) verify() {
-	if w.run(2*time.Minute, func() bool { return w.isolated == nil }); !w.settle() {
+	w.run(2*time.Minute, func() bool { return w.isolated == nil })
+	if !w.settle() {
 		return
 	}
 	for end := time.Now().Add(3 * time.Minute); w.misfit() != "" && time.Now().Before(end) && !w.down(); {

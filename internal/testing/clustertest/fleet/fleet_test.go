@@ -157,7 +157,8 @@ func TestRolloutBesideALostPod(t *testing.T) {
 				if outage := w.run(time.Minute, func() bool { return s.available() == 0 }); outage != wantOutage {
 					t.Errorf("all pods were unready: %t, want %t", outage, wantOutage)
 				}
-				if w.verify(); wantOutage {
+				w.verify()
+				if wantOutage {
 					w.locked(func() { delete(w.failures, "call") })
 				}
 			})

@@ -57,7 +57,8 @@ func TestWarningOfInMemoryStandby(t *testing.T) {
 		w.verify()
 		warnings := w.leader().Subscribe(16, skiff.KindWarning)
 		defer warnings.Close()
-		if w.addStandbys(&workload{name: "disk", stateful: true}); len(warnings.C) > 0 {
+		w.addStandbys(&workload{name: "disk", stateful: true})
+		if len(warnings.C) > 0 {
 			t.Errorf("got %v for standbys with disks", <-warnings.C)
 		}
 		w.addStandbys(&workload{name: "memory"})

@@ -54,7 +54,8 @@ func testAllocations(t *testing.T) {
 				t.Fatalf("%s: %v", test.what, err)
 			}
 		})
-		if t.Logf("%s: %v", test.what, got); got > test.limit {
+		t.Logf("%s: %v", test.what, got)
+		if got > test.limit {
 			t.Errorf("%s: %v allocations, want %v at most", test.what, got, test.limit)
 		}
 	}

@@ -91,7 +91,8 @@ func TestOneConfigurationForAll(t *testing.T) {
 		c.Stop(1)
 		same := c.ChangeNode
 		c.ChangeNode = func(i int, o *skiff.Options) {
-			if same(i, o); i == 1 {
+			same(i, o)
+			if i == 1 {
 				o.Dir += "-new"
 			}
 		}
@@ -123,7 +124,8 @@ func TestDiscoveredNodesBootstrap(t *testing.T) {
 		c.StopAbruptly(1)
 		same := c.ChangeNode
 		c.ChangeNode = func(i int, o *skiff.Options) {
-			if same(i, o); i == 1 {
+			same(i, o)
+			if i == 1 {
 				o.Dir += "-new"
 			}
 		}
@@ -210,7 +212,8 @@ func TestDiscoverLeadsToAnotherCluster(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Prepare(t, 2, nil)
 		c.ChangeNode = func(i int, o *skiff.Options) {
-			if o.Peers = nil; i == 1 {
+			o.Peers = nil
+			if i == 1 {
 				o.Peers = c.Addrs[1:]
 				o.Discover = discover.Func(func(context.Context) ([]string, error) { return c.Addrs, nil })
 			}
@@ -538,7 +541,8 @@ func TestMoveAfterBootstrapAgreement(t *testing.T) {
 		c := withAgreed(t, map[int][]int{0: list, 1: list, 2: list})
 		same := c.ChangeNode
 		c.ChangeNode = func(i int, o *skiff.Options) {
-			if same(i, o); i == 3 {
+			same(i, o)
+			if i == 3 {
 				o.Dir, o.MovedFrom = c.DirOf(0), c.Addrs[0]
 			}
 		}

@@ -102,14 +102,17 @@ func TestStaleReadsWaitForTheFirstCopy(t *testing.T) {
 			t.Parallel()
 			clustertest.Bubble(t, func(t *testing.T) {
 				c, i := withReadReplica(t), test.node
-				if c.Stop(i); !test.keepsDirectory {
+				c.Stop(i)
+				if !test.keepsDirectory {
 					c.Wipe(i)
 				}
-				if banAda(t, c.DB(0)); test.snapshot {
+				banAda(t, c.DB(0))
+				if test.snapshot {
 					require.NoError(t, c.Node(c.WaitLeader()).Snapshot(t.Context()))
 				}
 				startBehindSlowLinks(t, c, i)
-				if time.Sleep(6 * time.Second); test.crashes {
+				time.Sleep(6 * time.Second)
+				if test.crashes {
 					c.Kill(i)
 					startBehindSlowLinks(t, c, i)
 				}
@@ -147,7 +150,8 @@ func TestStaleReadsNeedNoQuorumAtANewAddress(t *testing.T) {
 			for _, n := range c.Running() {
 				c.StopAbruptly(n)
 			}
-			if moves := c.MoveTo(append(c.AddrsOf(0, 1, 2), "/ip4/10.0.1.4/tcp/9490")); relocate {
+			moves := c.MoveTo(append(c.AddrsOf(0, 1, 2), "/ip4/10.0.1.4/tcp/9490"))
+			if relocate {
 				c.Relocate(moves, i)
 			} else {
 				c.ChangeNode = func(_ int, o *skiff.Options) { o.MovedFrom = "/ip4/10.0.0.4/tcp/9490" }

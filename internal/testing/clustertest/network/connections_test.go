@@ -105,7 +105,8 @@ func TestConnectionEvents(t *testing.T) {
 						t.Errorf("attempt %d has Try = %d, after %d failures", tries, e.Try, failed)
 					}
 				case skiff.PeerFailed:
-					if failed++; !errors.Is(e.Err, skiff.ErrUnreachable) {
+					failed++
+					if !errors.Is(e.Err, skiff.ErrUnreachable) {
 						t.Errorf("PeerFailed has %v, want ErrUnreachable", e.Err)
 					}
 				case skiff.Disconnected:
@@ -140,7 +141,8 @@ func TestLatencyEvent(t *testing.T) {
 		told := false
 		for e := range s.C {
 			if e := e.(skiff.RPCLatency); e.Peer == c.Addrs[0] {
-				if told = true; e.Duration != delay || e.Node != c.Addrs[1] {
+				told = true
+				if e.Duration != delay || e.Node != c.Addrs[1] {
 					t.Errorf("got %+v, want node 1 and the simulated delay", e)
 				}
 			}

@@ -99,7 +99,8 @@ func TestLoadIsServedAfterStall(t *testing.T) {
 			calls := load.Open(800, 11*time.Second, 500*ms, put(4000, c.atFollower())).Since(recovered)
 			// Even without a stall or a limit, the latency of this load peaks near its deadline. A
 			// persistent limit fails half of the calls.
-			if c.t.Log(calls); len(calls) == 0 || len(calls.Failed()) > len(calls)/20 {
+			c.t.Log(calls)
+			if len(calls) == 0 || len(calls.Failed()) > len(calls)/20 {
 				c.t.Errorf("got %v; want at most 5%% to fail", calls)
 			}
 		}},

@@ -59,7 +59,8 @@ func (c withStandbys) votes() []int {
 // wantVoters checks the voters, and that they commit a write.
 func (c withStandbys) wantVoters(want ...int) {
 	c.t.Helper()
-	if slices.Sort(want); !slices.Equal(c.votes(), want) {
+	slices.Sort(want)
+	if !slices.Equal(c.votes(), want) {
 		c.t.Errorf("the voters are %v, want %v", c.votes(), want)
 	}
 	require.NoError(c.t, c.DB(c.leader).Put([]byte("k"), nil, nil))

@@ -74,7 +74,8 @@ func TestRecover(t *testing.T) {
 
 				// The new cluster can be restarted, and writes a log of its own.
 				c.StopAbruptly(0)
-				if c.Check(0); t.Failed() {
+				c.Check(0)
+				if t.Failed() {
 					return
 				}
 				c.Start(0)

@@ -177,7 +177,8 @@ func TestTwoDamagedReplicasRestartInSequence(t *testing.T) {
 		}
 		c.Start(2)
 		clustertest.NextOf[skiff.Repairable](t, first)
-		if time.Sleep(10 * time.Second); len(second.C) > 0 {
+		time.Sleep(10 * time.Second)
+		if len(second.C) > 0 {
 			t.Fatal("both would restart at once")
 		}
 		if e := c.restart(0); e == nil || e.Source != c.Addrs[2] {
@@ -322,10 +323,12 @@ func TestDamagedNodeDoesNotWaitForeverForAnother(t *testing.T) {
 		events := c.Node(1).Subscribe(10, skiff.KindRepairable)
 		c.corruptAndDetect(t, 0)
 		c.corruptAndDetect(t, 1)
-		if time.Sleep(time.Minute); len(events.C) > 0 {
+		time.Sleep(time.Minute)
+		if len(events.C) > 0 {
 			t.Error("both nodes would restart together")
 		}
-		if time.Sleep(90 * time.Second); len(events.C) == 0 {
+		time.Sleep(90 * time.Second)
+		if len(events.C) == 0 {
 			t.Error("the second node still waits")
 		}
 	})

@@ -162,7 +162,8 @@ func TestChecksumErrorDoesNotClear(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := newCorruptibleCluster(t, 1, nil)
 		c.corruptAndDetect(t, 0)()
-		if time.Sleep(time.Minute); c.Node(0).Stats().Damage == "" {
+		time.Sleep(time.Minute)
+		if c.Node(0).Stats().Damage == "" {
 			t.Error("the damage record was cleared")
 		}
 	})

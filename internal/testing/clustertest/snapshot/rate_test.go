@@ -29,7 +29,8 @@ func TestWritesDuringTransferOnSlowLink(t *testing.T) {
 				for range 20 {
 					for _, node := range []int{l.Leader, l.Away} {
 						start := time.Now()
-						if l.Put(node, "key"); time.Since(start) > 200*time.Millisecond {
+						l.Put(node, "key")
+						if time.Since(start) > 200*time.Millisecond {
 							t.Errorf("a write at node %d took %v, and a round trip takes 10ms", node, time.Since(start))
 						}
 					}

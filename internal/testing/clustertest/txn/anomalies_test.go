@@ -27,7 +27,8 @@ var anomalies = []struct {
 		"write skew", []string{"doctor/0", "doctor/1"},
 		func(tx *skiff.Tx, i int, looked func()) error {
 			other, err := tx.Has(fmt.Appendf(nil, "doctor/%d", 1-i))
-			if looked(); err != nil || !other {
+			looked()
+			if err != nil || !other {
 				return err
 			}
 			return tx.Delete(fmt.Appendf(nil, "doctor/%d", i))
@@ -38,7 +39,8 @@ var anomalies = []struct {
 		"phantom insert", nil,
 		func(tx *skiff.Tx, i int, looked func()) error {
 			n, err := countKeys(tx, "booking/")
-			if looked(); err != nil || n > 0 {
+			looked()
+			if err != nil || n > 0 {
 				return err
 			}
 			return tx.Put(fmt.Appendf(nil, "booking/%d", i), nil)
@@ -49,7 +51,8 @@ var anomalies = []struct {
 		"phantom delete", []string{"guard/0", "guard/1", "guard/2"},
 		func(tx *skiff.Tx, i int, looked func()) error {
 			n, err := countKeys(tx, "guard/")
-			if looked(); err != nil || n < 3 {
+			looked()
+			if err != nil || n < 3 {
 				return err
 			}
 			return tx.Delete(fmt.Appendf(nil, "guard/%d", i))

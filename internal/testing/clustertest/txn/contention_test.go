@@ -174,7 +174,8 @@ func TestRemediesForStarvation(t *testing.T) {
 				counts := loop(t, test.callers, func(i int) error {
 					return test.call(t.Context(), dbs[i%len(dbs)], tables[i%len(dbs)], i)
 				})(3 * time.Second)
-				if t.Log(counts); slices.Min(counts) < test.least {
+				t.Log(counts)
+				if slices.Min(counts) < test.least {
 					t.Errorf("want at least %d successes of each caller", test.least)
 				}
 			})

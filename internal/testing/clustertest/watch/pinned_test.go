@@ -30,7 +30,8 @@ func TestPinnedWatchesSurviveLostQuorum(t *testing.T) {
 			watches.Go(func() {
 				var last error
 				for commit, err := range db.Watch(ctx, nil) {
-					if last = err; len(commit.Changes) > 0 {
+					last = err
+					if len(commit.Changes) > 0 {
 						return
 					}
 				}

@@ -41,15 +41,18 @@ func (r *localCopy) apply(t *testing.T, c skiff.Commit) {
 	if c.Version < r.version || c.Covers == nil && len(c.Changes) > 0 && c.Version <= r.changed {
 		t.Errorf("version %d comes after %d, and after changes at %d", c.Version, r.version, r.changed)
 	}
-	if r.version = c.Version; c.Covers == nil && len(c.Changes) > 0 {
+	r.version = c.Version
+	if c.Covers == nil && len(c.Changes) > 0 {
 		r.changed = c.Version
 	}
 	if c.Covers != nil {
 		maps.DeleteFunc(r.values, func(key, _ string) bool { return has(c.Covers, key) })
 	}
 	for _, ch := range c.Changes {
-		if r.values[string(ch.Key)] = string(ch.Value); ch.Deleted {
+		if ch.Deleted {
 			delete(r.values, string(ch.Key))
+		} else {
+			r.values[string(ch.Key)] = string(ch.Value)
 		}
 	}
 	r.cursor = c.Cursor
@@ -90,7 +93,8 @@ func (h *history) run(ctx context.Context, stop <-chan struct{}) (err error) {
 		for range []int{1, 1, 1, 1, 1, 1, 1, 30}[h.IntN(8)] {
 			err = errors.Join(err, h.write(ctx, func(b *leveldb.Batch) {
 				key := fmt.Appendf(nil, "%c/%04d", 'a'+h.IntN(26), h.IntN(10))
-				if b.Put(key, fmt.Append(nil, len(h.writes))); h.IntN(3) == 0 {
+				b.Put(key, fmt.Append(nil, len(h.writes)))
+				if h.IntN(3) == 0 {
 					b.Delete(key)
 				}
 			}))

@@ -45,11 +45,13 @@ func record(t *testing.T, db *skiff.DB, prefix string, block <-chan struct{}) *r
 		defer close(done)
 		for commit, err := range db.Watch(ctx, util.BytesPrefix([]byte(prefix)), skiff.ProgressEvery(time.Hour)) {
 			r.mu.Lock()
-			if r.err = err; len(commit.Changes) > 0 {
+			r.err = err
+			if len(commit.Changes) > 0 {
 				r.versions, r.arrived = append(r.versions, commit.Version), time.Now()
 			}
 			r.mu.Unlock()
-			if begin(); block != nil && len(commit.Changes) > 0 {
+			begin()
+			if block != nil && len(commit.Changes) > 0 {
 				<-block
 			}
 		}

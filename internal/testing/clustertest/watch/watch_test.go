@@ -282,8 +282,10 @@ func TestWatchWithState(t *testing.T) {
 			for commit, err := range db.Watch(clustertest.Context(t), util.BytesPrefix([]byte("k/")), skiff.WithState()) {
 				require.NoError(t, err)
 				for _, ch := range commit.Changes {
-					if state[string(ch.Key)] = string(ch.Value); ch.Deleted {
+					if ch.Deleted {
 						delete(state, string(ch.Key))
+					} else {
+						state[string(ch.Key)] = string(ch.Value)
 					}
 				}
 				if commit.Copy != (commit.Cursor == "") {
@@ -392,7 +394,8 @@ func TestTooSlowInitialSnapshotConsumer(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Hour)
 				defer cancel()
 				for commit, err := range client.Watch(ctx, util.BytesPrefix([]byte("k/")), c.option) {
-					if end = err; err == nil && commit.Copy && len(commit.Changes) > 1 && string(commit.Changes[0].Key) == "k/0000" {
+					end = err
+					if err == nil && commit.Copy && len(commit.Changes) > 1 && string(commit.Changes[0].Key) == "k/0000" {
 						if copies++; copies > c.copies {
 							break
 						}
@@ -494,7 +497,8 @@ func TestWatchWithPrevious(t *testing.T) {
 		require.NoError(t, client.Put([]byte("a/1"), []byte("before"), nil))
 		failure := func(db *skiff.DB, keys *util.Range, options ...skiff.WatchOption) (failure error) {
 			for _, err := range db.Watch(clustertest.Context(t), keys, append(options, skiff.WithPrevious())...) {
-				if failure = err; err != nil {
+				failure = err
+				if err != nil {
 					break
 				}
 			}
