@@ -8,6 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/skiffdb/skiff/internal/base/shell"
 )
 
 // CheckTilde returns an error if a path flag starts with ~/. Shells do not expand the tilde in
@@ -29,7 +31,7 @@ func CheckTilde(e *Env, cmd *cobra.Command) (err error) {
 		}
 		full := filepath.Join(home, rest)
 		if _, statErr := os.Lstat(path); statErr != nil {
-			err = Usagef("--%s=%s: the shell does not replace ~ there; use --%s=%s", f.Name, path, f.Name, ShellWord(full))
+			err = Usagef("--%s=%s: the shell does not replace ~ there; use --%s=%s", f.Name, path, f.Name, shell.Quote(full))
 			return
 		}
 		fmt.Fprintf(e.Stderr, "warning: --%s=%s is below the current directory, and not %s\n", f.Name, path, full)

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/skiffdb/skiff/internal/base/shell"
 	"github.com/skiffdb/skiff/internal/base/textfile"
 )
 
@@ -166,6 +165,3 @@ func (s *splitter) unquote(line string) (word string, size int, err error) {
 	}
 	return b.String(), len(line), nil
 }
-
-// ShellWord quotes s for a shell, if necessary.
-func ShellWord(s string) string { return shell.Quote(s) }

@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/internal/addon/records"
+	"github.com/skiffdb/skiff/internal/base/shell"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
@@ -194,7 +195,7 @@ func load(ctx context.Context, e *cli.Env, db *skiff.DB, name string, o *loadOpt
 	defer func() { _ = in.Close() }()
 	if f, ok := in.(*os.File); ok {
 		if info, err := f.Stat(); err == nil && info.IsDir() {
-			return fmt.Errorf("%s is a directory: if it is a plain goleveldb, load it with --leveldb %s", name, cli.ShellWord(name))
+			return fmt.Errorf("%s is a directory: if it is a plain goleveldb, load it with --leveldb %s", name, shell.Quote(name))
 		}
 	}
 	if err := o.chooseFormat(in, name); err != nil {
@@ -422,5 +423,5 @@ func resumeAdvice(name string, r *resumeFile) string {
 	if r.path == "" {
 		return loaded + "; loading it again from the start does no harm"
 	}
-	return fmt.Sprintf("%s; the same command with --resume %s continues from there, unless the size of the file changes", loaded, cli.ShellWord(r.path))
+	return fmt.Sprintf("%s; the same command with --resume %s continues from there, unless the size of the file changes", loaded, shell.Quote(r.path))
 }

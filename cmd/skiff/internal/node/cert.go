@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/base/shell"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/rpc/secure"
 )
@@ -108,7 +109,7 @@ func (f *certFiles) loadCA() (*secure.Authority, error) {
 	certFile, keyFile := f.paths("ca")
 	cert, err := secure.ReadPEM(certFile)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%w; create a CA first, with: skiff cert ca --dir %s", err, cli.ShellWord(f.dir))
+		return nil, fmt.Errorf("%w; create a CA first, with: skiff cert ca --dir %s", err, shell.Quote(f.dir))
 	}
 	key, keyErr := secure.ReadPEM(keyFile)
 	if err := errors.Join(err, keyErr); err != nil {

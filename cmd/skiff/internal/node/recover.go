@@ -12,6 +12,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/base/shell"
 )
 
 func NewRecoverCmd(e *cli.Env) *cobra.Command {
@@ -95,7 +96,7 @@ func afterRecovery(r skiff.RecoverReport) string {
 	return fmt.Sprintf("Now start the node as before. Move the data directories of %s away, and start them with --join %s. "+
 		"Keep these directories until you have checked the data: they may have writes that this one lacks. "+
 		"Do not recover them too: each would become a separate cluster, and they would refuse writes to prevent split brain.",
-		strings.Join(others, ", "), cli.ShellWord(r.Address))
+		strings.Join(others, ", "), shell.Quote(r.Address))
 }
 
 func printRecoverTable(w io.Writer, r skiff.RecoverReport) error {

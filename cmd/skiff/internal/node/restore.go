@@ -8,6 +8,7 @@ import (
 
 	"github.com/skiffdb/skiff/backup"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/base/shell"
 )
 
 func NewRestoreCmd(e *cli.Env) *cobra.Command {
@@ -63,7 +64,7 @@ func afterRestore(address string, r backup.RestoreReport) string {
 nodes had:
 
   skiff serve %s --dir %s
-  skiff serve OTHER --dir DIR --join %s`, r.Version, cli.ShellWord(address), cli.ShellWord(r.Dir), cli.ShellWord(address))
+  skiff serve OTHER --dir DIR --join %s`, r.Version, shell.Quote(address), shell.Quote(r.Dir), shell.Quote(address))
 	for kind, names := range map[string][]string{"links": r.Links, "mirrors": r.Mirrors} {
 		if len(names) > 0 {
 			text += fmt.Sprintf("\n\nThese %s are paused until 'skiff %s resume': %s",

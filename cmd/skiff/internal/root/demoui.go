@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/console"
+	shellsyntax "github.com/skiffdb/skiff/internal/base/shell"
 )
 
 // demoPlayground implements console.Playground, through which the web UI controls the demo.
@@ -76,5 +77,5 @@ the network, and watch a write replicate. The commands of skiff work here, too:
 'help' lists the commands, TAB completes, 'quit' or Ctrl-D exits.
 Other programs can use this cluster: export SKIFF_NODES=%s
 
-`, url, cli.ShellWord(strings.Join(s.cluster.addresses(), ",")))
+`, url, shellsyntax.Quote(strings.Join(s.cluster.addresses(), ",")))
 }

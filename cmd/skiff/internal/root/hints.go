@@ -11,6 +11,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	shellsyntax "github.com/skiffdb/skiff/internal/base/shell"
 )
 
 // commandSynonyms maps each command to names that users may type instead, mostly because other
@@ -62,9 +63,9 @@ func explainUsage(cmd *cobra.Command, err error) error {
 	case isValue:
 		line := cmd.CommandPath()
 		for _, word := range cmd.Flags().Args() {
-			line += " " + cli.ShellWord(word)
+			line += " " + shellsyntax.Quote(word)
 		}
-		return fmt.Errorf("%w; arguments that begin with - come after --, as in: %s -- %s", err, line, cli.ShellWord(dashArg[1]))
+		return fmt.Errorf("%w; arguments that begin with - come after --, as in: %s -- %s", err, line, shellsyntax.Quote(dashArg[1]))
 	case argCount != nil && cmd.HasParent():
 		return fmt.Errorf("got %s arguments, want: %s %s", argCount[1], cmd.Parent().CommandPath(), cmd.Use)
 	case strings.Contains(text, "missing unit in duration"):
