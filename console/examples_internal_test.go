@@ -22,7 +22,8 @@ func example(names ...string) *situation {
 	s := &situation{now: noon, leaderSince: at(11), tenure: 11 * time.Minute, self: skiff.Stats{State: skiff.StateFollower, Ready: true, Version: skiff.Version}}
 	for i, name := range names {
 		stats := skiff.Stats{
-			Term: 7, CommitIndex: 48211904, LogSize: 1 << 30, StateSize: 5 << 30, DiskFree: int64(38+3*i) << 30, DiskSize: 100 << 30,
+			Term: 7, CommitIndex: 48211904, LastIndex: 48211904,
+			LogSize: 1 << 30, StateSize: 5 << 30, DiskFree: int64(38+3*i) << 30, DiskSize: 100 << 30,
 			Version: skiff.Version, State: skiff.StateFollower, Ready: true, Uptime: time.Hour,
 		}
 		s.members = append(s.members, member{transferProgress: 1, minLatency: 800 * time.Microsecond, MemberStatus: skiff.MemberStatus{

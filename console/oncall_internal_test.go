@@ -93,6 +93,27 @@ func TestRatesOfTheCluster(t *testing.T) {
 	})
 }
 
+// An initial member that has lost its disk reports the role follower, but cannot vote.
+func TestEmptiedVotersAddNoTolerance(t *testing.T) {
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clustertest.New(t, 3, nil)
+		c.Put(c.WaitLeader(), "k")
+		c.WantSameState()
+		for i := 1; i < 3; i++ {
+			c.StopAbruptly(i)
+			c.Wipe(i)
+		}
+		c.WantNoLeader()
+		c.Start(1)
+		c.Start(2)
+		c.WantNoLeader()
+		v := fetch(t, Handler(c.Node(0)))
+		if want := [2]string{"Failures tolerated", "0"}; !slices.Contains(v.Figures, want) {
+			t.Errorf("got the figures %q, want %q among them", v.Figures, want)
+		}
+	})
+}
+
 func TestRaftMetrics(t *testing.T) {
 	s := three().kill(1, 0).with(func(s *situation) { s.members[2].Lag = 12 })
 	v := newView(s, nil, newHistory(), nil)

@@ -120,7 +120,7 @@ func (s *situation) tolerance() int {
 	if s.cutsPreventQuorum() {
 		return -1
 	}
-	up := len(s.filter(func(m *member) bool { return m.Voter && !m.down() && !m.partitioned && m.Role != skiff.StateWaiting }))
+	up := len(s.filter(func(m *member) bool { return m.Voter && !m.down() && !m.partitioned && !m.awaitsAdmission() }))
 	// The leader's own count also covers a hung disk. It dips with each late heartbeat, so it is
 	// used only if some member is not ready.
 	if leader := s.leader(); leader != nil && leader.Stats.ReachedVoters > 0 && len(s.filter((*member).unready)) > 0 {
@@ -139,6 +139,12 @@ func (s *situation) downFor(m *member) time.Duration {
 		return s.tenure
 	}
 	return min(m.LastContact, s.tenure)
+}
+
+// awaitsAdmission reports whether a member has yet to join or be readmitted. That includes an
+// initial member with an empty log, although its role is follower.
+func (m *member) awaitsAdmission() bool {
+	return m.Role == skiff.StateWaiting || m.isRunning() && m.Stats.LastIndex == 0
 }
 
 func (m *member) unready() bool { return m.isRunning() && !m.Stats.Ready }
