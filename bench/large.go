@@ -157,7 +157,8 @@ func (l *largeRun) load(ctx context.Context, target int, m *largeResult) (err er
 			}
 			n, begun := min(chunk, target-l.keys), time.Now()
 			retries, err := l.loadChunk(ctx, n, &latency)
-			if m.LoadRetries += retries; err != nil {
+			m.LoadRetries += retries
+			if err != nil {
 				return fmt.Errorf("load: %w", err)
 			}
 			l.keys, l.budget = l.keys+n, l.budget-time.Since(begun)

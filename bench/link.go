@@ -67,7 +67,8 @@ func measureLinks(ctx context.Context, c config, dir string, r *results) (err er
 	defer cancel()
 	var failed atomic.Pointer[error]
 	running.Go(func() {
-		if err := link.Run(ctx, l.dbs[0], l.dbs[1], link.Options{Accept: true}); ctx.Err() == nil {
+		err := link.Run(ctx, l.dbs[0], l.dbs[1], link.Options{Accept: true})
+		if ctx.Err() == nil {
 			failed.Store(&err)
 		}
 	})

@@ -132,7 +132,8 @@ func execLoad(put putFunc, argument string) (string, error) {
 	}
 	defer stop()
 	var result any
-	if call := randomPut(put, q.ValueBytes); q.Ramp != nil {
+	call := randomPut(put, q.ValueBytes)
+	if q.Ramp != nil {
 		result = q.Ramp.offer(call)
 	} else if result, err = measureCapacity(call, q.Period); err != nil {
 		return "", err

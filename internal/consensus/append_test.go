@@ -19,7 +19,8 @@ func TestRequestSizeIsLimited(t *testing.T) {
 		for range test.entries {
 			r.Entries = append(r.Entries, &raft.Log{Data: make([]byte, test.size)})
 		}
-		if trimEntries(r, maxAppendBytes); len(r.Entries) != test.want {
+		trimEntries(r, maxAppendBytes)
+		if len(r.Entries) != test.want {
 			t.Errorf("%d entries of %d bytes: %d are sent, want %d", test.entries, test.size, len(r.Entries), test.want)
 		}
 	}

@@ -65,7 +65,8 @@ func FuzzHeartbeatConn(f *testing.F) {
 	f.Fuzz(func(t *testing.T, input []byte) {
 		transport, handled := &Transport{ctx: t.Context()}, 0
 		handle := func(rpc raft.RPC) {
-			if handled++; !isHeartbeat(rpc.Command.(*raft.AppendEntriesRequest)) {
+			handled++
+			if !isHeartbeat(rpc.Command.(*raft.AppendEntriesRequest)) {
 				t.Errorf("%+v is no heartbeat", rpc.Command)
 			}
 			rpc.Respond(&raft.AppendEntriesResponse{Success: true}, nil)

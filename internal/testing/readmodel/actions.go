@@ -248,7 +248,8 @@ func (m *model) failTransfer(s state, term uint8) {
 }
 
 func (m *model) appendWrite(s state, term uint8) {
-	if t := &s.terms[term]; s.writes < m.writes {
+	t := &s.terms[term]
+	if s.writes < m.writes {
 		s.writes++
 		s.appendEntry(newEntry(term, s.votersOf(t.owner)))
 		m.emit(&s, "%v appends a write at index %d", t.owner, t.length)
