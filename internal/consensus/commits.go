@@ -112,7 +112,7 @@ func (t *Transport) injectCommit(c Committed) {
 	t.Receive(raft.RPC{RespChan: answer, Command: &raft.AppendEntriesRequest{
 		RPCHeader:    raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(c.Leader), Addr: address},
 		Term:         c.Term,
-		Leader:       injectedMark,
+		Leader:       injectedMark, //nolint:staticcheck // see markIfBusy
 		PrevLogEntry: c.Index, PrevLogTerm: c.EntryTerm,
 		LeaderCommitIndex: c.Index,
 	}})

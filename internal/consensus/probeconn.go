@@ -119,7 +119,9 @@ func checkAnswer(b []byte) error {
 // encodeHeartbeat returns a heartbeat in the encoding of raft's transport.
 func encodeHeartbeat(header raft.RPCHeader, heartbeat Ack) ([]byte, error) {
 	request := bytes.NewBuffer([]byte{rpcAppendEntries})
-	err := codec.NewEncoder(request, msgpack).Encode(&raft.AppendEntriesRequest{RPCHeader: header, Term: heartbeat.Term, Leader: heartbeat.mark()})
+	args := &raft.AppendEntriesRequest{RPCHeader: header, Term: heartbeat.Term}
+	args.Leader = heartbeat.mark() //nolint:staticcheck // see markIfBusy
+	err := codec.NewEncoder(request, msgpack).Encode(args)
 	return request.Bytes(), err
 }
 

@@ -1,3 +1,4 @@
+//nolint:staticcheck // uses the deprecated names on purpose
 package released_test
 
 import (
