@@ -41,9 +41,10 @@ func TestErrorsNameFlags(t *testing.T) {
 
 // notInCommands lists texts that contain Go API names, but that no command prints as an error.
 var notInCommands = []string{
-	"see Options.TLS",     // a warning
-	"web.Options.Origins", // serve checks --api-origin itself
-	"or set Discover",     // commands check for missing nodes themselves
+	"see Options.TLS",           // a warning
+	"web.Options.Origins",       // serve checks --api-origin itself
+	"or set Discover",           // commands check for missing nodes themselves
+	"WebAssembly; set InMemory", // the command does not run there
 }
 
 // TestNoErrorNamesGoOptions checks all string literals in the source of the command and its
