@@ -26,7 +26,8 @@ func TestAllFaultsWithoutLeaseReads(t *testing.T) {
 	})
 }
 
-// All workloads tolerate followers that take a live leader for a dead process.
+// All workloads tolerate followers that take a live leader for a dead process. The test sets no MaxWait,
+// which would make each fault last for seconds.
 func TestRejectedLeaders(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyFull(t)
@@ -36,7 +37,7 @@ func TestRejectedLeaders(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				seed := faults.Seed()
 				faults.Run(t, newBubbleCluster(t, seed), faults.RunOptions{
-					Seed: seed, Duration: faults.Duration(time.Second), Faults: rejections, Rest: rest, Leases: leases, MaxWait: maxWait,
+					Seed: seed, Duration: faults.Duration(2 * time.Second), Faults: rejections, Rest: rest, Leases: leases,
 				})
 			})
 		})

@@ -72,7 +72,7 @@ var readBugs = []bug{
 			old:  "\tif binding {",
 			new:  "\ts.boundAt = time.Time{}\n\tif binding {",
 		}},
-		says: `not linearizable`, only: "rejected by all",
+		says: `not linearizable`, test: "TestRejectedLeaders/lease_reads_true",
 	},
 	{
 		name: "a probe connection never becomes binding",

@@ -56,6 +56,7 @@ func networkFault(name string, begin func(*Scene)) Fault {
 // still reach it, so it may serve them beside its successor.
 func rejection(name string, followers func(*Scene) []int) Fault {
 	f := networkFault(name, func(s *Scene) {
+		s.Wait(1) // a follower that has just recovered from the previous fault would wait for its timeout
 		leader := s.leader()
 		for _, i := range followers(s) {
 			s.System.(Rejecter).Reject(leader, i)
