@@ -43,6 +43,7 @@ func DecideBootstrap(self Hello, answers []Hello) (Step, error) {
 	sameList, agreed := 1, 1
 	listed := false // an established cluster lists this node
 	anyBootstrapped := false
+	clusterExists := self.Established
 	for _, peer := range answers {
 		switch {
 		case peer.Established && peer.lists(self.Address):
@@ -54,6 +55,8 @@ func DecideBootstrap(self Hello, answers []Hello) (Step, error) {
 				"if that cluster has no data, and was bootstrapped by mistake, "+
 				"move the data directories of all nodes away, and give them the same Peers",
 				errs.ErrNotMember, peer.Address, strings.Join(peer.Members, ", "), shell.Quote(peer.Address))
+		case peer.Established && len(peer.Members) == 0 && !slices.Contains(self.Initial, peer.Address):
+			clusterExists = true // the peer is joining or starting, so its list means nothing
 		case !slices.Equal(peer.Initial, self.Initial):
 			return Wait, fmt.Errorf("%w: %s lists %s; %s lists %s; give all nodes the same list, and start them again", errs.ErrPeersDisagree,
 				self.Address, strings.Join(self.Initial, ", "), peer.Address, strings.Join(peer.Initial, ", "))
@@ -71,7 +74,7 @@ func DecideBootstrap(self Hello, answers []Hello) (Step, error) {
 	switch {
 	case listed:
 		return AskAdmission, nil
-	case self.Established || self.Waiting:
+	case clusterExists || self.Waiting:
 		return Wait, nil
 	case self.Expect == 0 && sameList > total/2: // without Expect, a majority is enough
 		return Bootstrap, nil

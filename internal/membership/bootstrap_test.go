@@ -23,6 +23,7 @@ func TestDecideBootstrap(t *testing.T) {
 	founder := func(addr string, members ...string) Hello {
 		return Hello{Address: addr, Initial: members, Members: members}
 	}
+	joiner := Hello{Address: "d", Initial: []string{"d"}, Established: true, Waiting: true}
 	for _, test := range []struct {
 		name    string
 		initial []string // of node a, which decides
@@ -55,6 +56,10 @@ func TestDecideBootstrap(t *testing.T) {
 		{"one is, of five that else would form one", five, []Hello{member("b", five...), fresh("c", five), fresh("d", five)}, AskAdmission, nil},
 		{"it has grown since", three, []Hello{member("b", five...)}, AskAdmission, nil},
 		{"it has other initial members", three, []Hello{{Address: "b", Initial: five, Members: three, Established: true}}, AskAdmission, nil},
+
+		{"another node joins this node's cluster", three, []Hello{member("b", three...), joiner}, AskAdmission, nil},
+		{"another node joins a cluster without this node", three, []Hello{member("b", "b"), joiner}, Wait, errs.ErrNotMember},
+		{"only a joining node knows of a cluster", three, []Hello{fresh("b", three), joiner}, Wait, nil},
 
 		{"a peer has bootstrapped, no leader yet", three, []Hello{founder("b", three...)}, Bootstrap, nil},
 		{"both peers have bootstrapped", three, []Hello{founder("b", three...), founder("c", three...)}, Bootstrap, nil},
