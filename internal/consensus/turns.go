@@ -47,8 +47,8 @@ func (r *Raft) campaignOnTime() {
 	}
 }
 
-// silenceBeforeTurn returns how long the leader must be silent before a voter campaigns that has
-// earlier voters before it.
+// silenceBeforeTurn returns how long the leader must be silent before a voter campaigns. earlier is
+// the number of voters whose turns come first.
 func (r *Raft) silenceBeforeTurn(earlier int) time.Duration {
 	timeout := r.config.HeartbeatTimeout
 	margin := timeout / 50 // the leader's last request may have reached other voters later
