@@ -1,6 +1,7 @@
 package faults
 
 import (
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,15 +21,16 @@ type availability struct {
 type clientWait struct {
 	name    string
 	roams   bool
+	watches bool
 	since   time.Time     // time of the last response
 	longest time.Duration // longest wait since the last reset
 }
 
 // enter adds a client.
-func (s *availability) enter(name string, roams bool) *clientWait {
+func (s *availability) enter(name string, cl *client) *clientWait {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	w := &clientWait{name: name, roams: roams, since: time.Now()}
+	w := &clientWait{name: name, roams: cl.roams() && !cl.pinned, watches: cl.watches, since: time.Now()}
 	if s.waits == nil {
 		s.waits = map[*clientWait]bool{}
 	}
@@ -68,15 +70,34 @@ func (s *availability) reset(attemptsCount bool) {
 	}
 }
 
-// worst returns the longest wait among the selected clients, including ongoing waits, and that
-// client's name.
-func (s *availability) worst(of nemesis.Clients) (longest time.Duration, who string) {
+// historyGrace returns how much longer than other clients a watcher may wait during a fault that
+// spares these clients. If it spares only roaming clients, a member may be unresponsive. A node
+// waits up to RPCTimeout for that member's history before it reports ErrCompacted.
+func historyGrace(spared nemesis.Clients) time.Duration {
+	if spared == nemesis.RoamingClients {
+		return 2 * time.Second // the default RPCTimeout
+	}
+	return 0
+}
+
+// check returns the longest wait among the spared clients, including ongoing waits. The error names
+// one of them that has waited too long.
+func (s *availability) check(spared nemesis.Clients, limit time.Duration) (longest time.Duration, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for w := range s.waits {
-		if d := max(w.longest, time.Since(w.since)); d > longest && (w.roams || of == nemesis.AllClients) {
-			longest, who = d, w.name
+		if !w.roams && spared != nemesis.AllClients {
+			continue
 		}
+		allowed := limit
+		if w.watches {
+			allowed += historyGrace(spared)
+		}
+		waited := max(w.longest, time.Since(w.since))
+		if waited > allowed {
+			err = fmt.Errorf("%s had no answer for %v", w.name, waited)
+		}
+		longest = max(longest, waited)
 	}
-	return longest, who
+	return longest, err
 }

@@ -19,8 +19,9 @@ type client struct {
 	home  int // preferred member; every third client uses all nodes instead
 	rnd   *rand.Rand
 
-	leases bool // may use lease reads
-	pinned bool // is pinned to one node for some operations
+	leases  bool // may use lease reads
+	pinned  bool // is pinned to one node for some operations
+	watches bool // may wait for compacted history, see historyGrace
 
 	// served records that the client got a response, for the availability check. Load calls it
 	// after each step with a response. A long operation, such as a watch, calls it whenever it

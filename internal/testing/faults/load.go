@@ -100,7 +100,7 @@ func (l *Load) run(o LoadOptions) {
 			cl := &client{nodes: l.nodes, id: id, home: id, leases: o.Leases, rnd: rand.New(rand.NewPCG(o.Seed, uint64(i<<32|id)))}
 			step := p.work.client(cl)
 			l.clients.Go(func() {
-				waits := l.availability.enter(fmt.Sprintf("client %d of %s", id, p.scope.name), cl.roams() && !cl.pinned)
+				waits := l.availability.enter(fmt.Sprintf("client %d of %s", id, p.scope.name), cl)
 				defer l.availability.leave(waits)
 				cl.served = func() { l.availability.served(waits) }
 				cl.attempted = func() { l.availability.attempted(waits) }

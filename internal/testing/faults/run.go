@@ -25,7 +25,8 @@ type RunOptions struct {
 	Leases    bool          // see LoadOptions
 
 	// MaxWait is the longest time that a client may go without a response during a fault that
-	// spares it (see nemesis.Fault.Spares). 0 means no limit, for busy machines.
+	// spares it (see nemesis.Fault.Spares). Watchers also get historyGrace. 0 means no limit, for
+	// busy machines.
 	MaxWait time.Duration
 
 	// MaxHeap is the maximum size of the heap after a round, in bytes. 0: unlimited.
@@ -130,13 +131,14 @@ func (r *run) step(ctx context.Context, load *Load, s nemesis.Step) {
 		r.nemesis.Do(ctx, s)
 		return
 	}
-	s.Hold = max(s.Hold, 1+int(limit/r.options.Unit))
+	longestAllowed := limit + historyGrace(s.Spares())
+	s.Hold = max(s.Hold, 1+int(longestAllowed/r.options.Unit))
 	load.availability.reset(s.Lossy())
 	r.nemesis.Do(ctx, s)
-	longest, who := load.availability.worst(s.Spares())
+	longest, err := load.availability.check(s.Spares(), limit)
 	r.wait = max(r.wait, longest)
-	if longest > limit {
-		load.failf("%s: %s had no answer for %v", s, who, longest)
+	if err != nil {
+		load.failf("%s: %v", s, err)
 	}
 }
 

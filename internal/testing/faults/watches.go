@@ -49,6 +49,7 @@ type watcher struct {
 func (w *watches) begin(context.Context) error { return nil }
 
 func (w *watches) client(cl *client) (step func()) {
+	cl.watches = true
 	f := &watcher{client: cl, w: w, numbers: map[string]int{}}
 	w.watchers = append(w.watchers, f)
 	return func() {
