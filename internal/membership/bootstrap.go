@@ -213,7 +213,11 @@ func (m *Bootstrapper) decideStep(answers []Hello) (next Step, err error) {
 		onlyWaitsToJoin := func(peer Hello) bool { return !peer.Established && !slices.Contains(initial, peer.Address) }
 		answers = slices.DeleteFunc(slices.Clone(answers), onlyWaitsToJoin)
 	}
-	next, err = DecideBootstrap(m.Hello(), answers)
+	// A joining node has no initial members to compare. That also holds between its admission,
+	// which clears Hello.Waiting, and the arrival of its Raft configuration.
+	self := m.Hello()
+	self.Waiting = m.joining.Load()
+	next, err = DecideBootstrap(self, answers)
 	if errors.Is(err, errs.ErrNotMember) && m.config.joins() { // the node was removed, and has since lost its data
 		if slices.ContainsFunc(answers, func(peer Hello) bool { return peer.Established && peer.Leader != "" }) {
 			m.switchToJoining()

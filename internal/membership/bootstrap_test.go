@@ -23,7 +23,7 @@ func TestDecideBootstrap(t *testing.T) {
 	founder := func(addr string, members ...string) Hello {
 		return Hello{Address: addr, Initial: members, Members: members}
 	}
-	joiner := Hello{Address: "d", Initial: []string{"d"}, Established: true, Waiting: true}
+	joiner := Hello{Address: "d", Initial: []string{"d"}, Established: true}
 	for _, test := range []struct {
 		name    string
 		initial []string // of node a, which decides

@@ -8,6 +8,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
@@ -94,5 +95,32 @@ func TestWaitingForSilentVoters(t *testing.T) {
 		if !strings.HasPrefix(reason, "waiting for 2 of 3 voters: ") {
 			t.Errorf("got %q, want the two silent voters", reason)
 		}
+	})
+}
+
+// A joining node is admitted before it receives the log. In between, it must neither bootstrap, nor
+// compare its initial members with those of the nodes that it asks.
+func TestAdmittedNodeWaitsForTheLog(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clustertest.New(t, 1, nil)
+		empty := c.Add(clustertest.Standby)
+		joining := c.Reserve(func(o *skiff.Options) { o.Join = c.AddrsOf(0, empty) })
+		c.Net.SetLinks(memnet.Link{Delay: 20 * time.Millisecond})
+		node := c.Start(joining)
+		clustertest.Until(t, "the node is admitted", func() bool { return node.State() != skiff.StateWaiting })
+		c.Isolate(0)
+
+		ready := make(chan error, 1)
+		go func() { ready <- node.WaitReady(t.Context()) }()
+		select {
+		case err := <-ready:
+			t.Fatalf("WaitReady has returned without a leader: %v", err)
+		case <-time.After(20 * time.Second):
+		}
+		c.Net.Heal()
+		require.NoError(t, <-ready)
+		c.Stop(empty)
+		c.WantMembers([]int{0, joining}, nil)
 	})
 }
