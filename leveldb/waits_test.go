@@ -372,12 +372,16 @@ func TestCounterSurvivesStall(t *testing.T) {
 				}
 				onTrio(t, prepare, func(t *testing.T, c *trio, p activeProcess) {
 					require.NoError(t, p.Put([]byte("n"), []byte("1000"), nil))
+					disk := c.disks[p.machine]
 					if s.disk {
-						c.disks[p.machine].Freeze()
+						disk.Freeze()
 					} else {
 						c.split()
 					}
-					time.AfterFunc(s.duration, func() { c.disks[p.machine].Thaw(); c.network.Heal() })
+					time.AfterFunc(s.duration, func() {
+						disk.Thaw()
+						c.network.Heal()
+					})
 					for end := time.Now().Add(s.duration + 10*time.Second); time.Now().Before(end); time.Sleep(700 * time.Millisecond) {
 						incrementCarelessly(p.DB)
 					}
