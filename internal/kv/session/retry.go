@@ -47,12 +47,13 @@ func (p RetryPolicy) Pause(ctx context.Context, retry int, wake <-chan struct{})
 	defer timer.Stop()
 	select {
 	case <-timer.C:
-		return nil
 	case <-wake:
-		return nil
 	case <-ctx.Done():
+	}
+	if ctx.Err() != nil { // takes precedence if several cases were ready
 		return errs.ContextError(ctx)
 	}
+	return nil
 }
 
 // GaveUp returns the error of an operation that is not retried any more. It combines the reason for

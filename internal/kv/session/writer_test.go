@@ -530,3 +530,19 @@ func TestSessionsAreAllRefused(t *testing.T) {
 		p.noAttempt()
 	})
 }
+
+// A retry with a canceled context fails at once, and a client would blame a healthy node for that.
+func TestNoRetryAfterCancellation(t *testing.T) {
+	ctx, cancel := context.WithCancelCause(t.Context())
+	cancel(errCallerLeft)
+	woken := make(chan struct{})
+	close(woken)
+	for range 100 { // select chooses randomly among the cases that are ready
+		if err := (RetryPolicy{Eager: true}).Pause(ctx, 0, nil); !errors.Is(err, errCallerLeft) {
+			t.Fatalf("without a backoff: got %v, want %v", err, errCallerLeft)
+		}
+		if err := (RetryPolicy{Wait: time.Hour}).Pause(ctx, 0, woken); !errors.Is(err, errCallerLeft) {
+			t.Fatalf("when woken: got %v, want %v", err, errCallerLeft)
+		}
+	}
+}
