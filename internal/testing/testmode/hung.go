@@ -15,8 +15,12 @@ const HungTimeout = 5 * time.Minute
 //
 // The test fails if an operation runs into that timeout, even if the test expects an error. A test
 // that has finished using the context may outlive it, as many do on a fake clock.
-func Context(t testing.TB) context.Context {
-	timeout, cancel := context.WithTimeout(context.Background(), HungTimeout)
+func Context(t testing.TB) context.Context { return WithHungTimeout(context.Background(), t) }
+
+// WithHungTimeout is like [Context], but the context is also canceled with parent. Deriving it from
+// Context would not do: a derived context counts as in use until it is canceled.
+func WithHungTimeout(parent context.Context, t testing.TB) context.Context {
+	timeout, cancel := context.WithTimeout(parent, HungTimeout)
 	ctx := &hungContext{Context: timeout}
 	t.Cleanup(func() {
 		cancel()

@@ -179,11 +179,7 @@ func Single(t testing.TB) *CLI {
 const Timeout = testmode.HungTimeout
 
 // Bounded returns a context that is done after Timeout, or when the test ends.
-func Bounded(t testing.TB) context.Context {
-	ctx, cancel := context.WithCancel(testmode.Context(t))
-	context.AfterFunc(t.Context(), cancel)
-	return ctx
-}
+func Bounded(t testing.TB) context.Context { return testmode.WithHungTimeout(t.Context(), t) }
 
 func AddressesOf(nodes []*skiff.Node) []string {
 	addresses := make([]string, len(nodes))
