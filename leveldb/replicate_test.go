@@ -2,9 +2,11 @@ package leveldb
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -168,6 +170,30 @@ func TestDataIsMigrated(t *testing.T) {
 	_ = before.Close()
 	if got := keysOf(t, m.mustOpen("accounts")[1]); got != "a b c" {
 		t.Errorf("after a restart, the keys are %s", got)
+	}
+}
+
+// The migration copies what C++ LevelDB reads. Plain goleveldb would skip writes of this directory.
+func TestDataOfCPPIsMigrated(t *testing.T) {
+	t.Parallel()
+	testmode.NoRetry(t)
+	const source = "../internal/addon/importleveldb/testdata/cpp/killed-in-flush"
+	text, err := os.ReadFile(source + "/want.json")
+	require.NoError(t, err)
+	var want map[string]string
+	require.NoError(t, json.Unmarshal(text, &want))
+	m := newMachines(t, 1)
+	require.NoError(t, os.CopyFS(m.path(0, "accounts"), os.DirFS(source+"/db")))
+
+	got := map[string]string{}
+	it := m.mustOpen("accounts")[0].NewIterator(nil, nil)
+	defer it.Release()
+	for it.Next() {
+		got[string(it.Key())] = string(it.Value())
+	}
+	require.NoError(t, it.Error())
+	if !maps.Equal(got, want) {
+		t.Errorf("the cluster has %.20q, want %q", got, want)
 	}
 }
 
