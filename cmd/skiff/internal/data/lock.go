@@ -3,12 +3,9 @@ package data
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"os"
 	"os/exec"
 	"os/signal"
-	"runtime"
 	"syscall"
 	"time"
 
@@ -38,13 +35,16 @@ The lock is lost if the cluster is unreachable for most of --ttl. The command th
 soon SIGKILL, before another machine can acquire the lock.
 
 SIGTERM, SIGINT, SIGQUIT or SIGHUP to this process sends SIGTERM to the command; a second SIGINT
-kills it. Signals go to the command's whole process group, unless standard input is a terminal,
-where Ctrl-C does that already. A command that runs as another user cannot be signalled: run skiff
-under sudo, not sudo under skiff.
+kills it. Signals go to the command's whole process group. After SIGTERM, the lock stays held until
+that group has exited, for up to a minute longer than the command. A command that exits without
+such a signal releases the lock at once, even if its background processes still run.
 
-The lock is released when the command exits, even if its background processes still run. If this
-process is killed, Linux kills the command too, but not its children. On other systems the command
-continues without the lock.
+If standard input is a terminal, only the command itself is signalled and waited for. The programs
+that a script has started can then run beside the next holder; add </dev/null to prevent that.
+A command that runs as another user cannot be signalled: run skiff under sudo, not sudo under skiff.
+
+If this process is killed, Linux kills the command too, but not its children. On other systems the
+command continues without the lock.
 
 --holders prints one line per holder. For a holder without --value, the line is empty, or
 "(no value)" on a terminal.`
@@ -141,73 +141,6 @@ func (f *lockFlags) run(ctx context.Context, e *cli.Env, db *skiff.DB, name stri
 		err = fmt.Errorf("the lock stays held for up to %v: %w", f.options.TTL, closeErr)
 	}
 	return err
-}
-
-// errLockLost means that the command may have run briefly without holding the lock.
-var errLockLost = errors.New("the lock was lost before the command exited")
-
-// runLocked runs a command, and waits for it to exit. If the lock is lost, the command gets
-// SIGTERM, and SIGKILL after grace.
-//
-// A shutdown signal to this process is passed on as SIGTERM, and a second SIGINT as SIGKILL. If the
-// command shares the terminal's process group, only SIGTERM is passed on, because the terminal
-// sends the other signals to the command itself.
-func runLocked(ctx context.Context, e *cli.Env, held *lock.Lock, grace time.Duration, args []string) error {
-	cmd := exec.Command(args[0], args[1:]...) //nolint:noctx // it is ended below
-	cmd.Stdin = e.ChildStdin()
-	cmd.Stdout = e.Stdout
-	cmd.Stderr = e.ChildStderr()
-	cmd.Env = append(cmd.Environ(), fmt.Sprintf("SKIFF_LOCK_TOKEN=%d", held.Token()))
-	ownGroup := setProcessGroup(e, cmd)
-	signals := make(chan os.Signal, 10)
-	signal.Notify(signals, append(cli.ShutdownSignals(), syscall.SIGQUIT)...)
-	defer signal.Stop(signals)
-	if ctx.Err() != nil {
-		return context.Cause(ctx)
-	}
-	runtime.LockOSThread() // Pdeathsig fires when the starting thread exits
-	defer runtime.UnlockOSThread()
-	if err := cmd.Start(); err != nil {
-		return cli.Usagef("%w", err)
-	}
-	exited := make(chan error, 1)
-	go func() { exited <- cmd.Wait() }()
-	lost := held.Context().Done()
-	var killTimer <-chan time.Time // starts when the lock is lost
-	interrupted := false           // a SIGINT has arrived
-	sendSignal := func(s syscall.Signal) {
-		if err := signalGroup(cmd, s); err != nil { // for example, a command run with sudo
-			fmt.Fprintf(e.Stderr, "skiff: the command could not be killed, and is still running: %v\n", err)
-		}
-	}
-	for {
-		select {
-		case err := <-exited:
-			if code := exitCode(cmd.ProcessState); code != 0 {
-				return cli.ExitWith(code)
-			}
-			if lost == nil { // set to nil below when the lock is lost
-				return errLockLost
-			}
-			return err
-		case s := <-signals:
-			switch {
-			case !ownGroup && s != syscall.SIGTERM: // the terminal signals the command too, which may choose to continue
-			case interrupted && s == os.Interrupt:
-				sendSignal(syscall.SIGKILL)
-			default:
-				sendSignal(syscall.SIGTERM)
-			}
-			interrupted = interrupted || s == os.Interrupt
-		case <-lost:
-			lost = nil // handle the loss only once
-			killTimer = time.After(grace)
-			fmt.Fprintln(e.Stderr, "skiff: the lock is lost; terminating the command")
-			sendSignal(syscall.SIGTERM)
-		case <-killTimer:
-			sendSignal(syscall.SIGKILL)
-		}
-	}
 }
 
 // printHolders prints the --value of each current holder of a lock. lock.Holders yields the current

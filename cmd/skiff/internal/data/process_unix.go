@@ -37,9 +37,9 @@ func signalGroup(cmd *exec.Cmd, signal syscall.Signal) error {
 }
 
 // groupExists reports whether cmd has its own process group, and a process of that group still
-// exists.
+// runs.
 func groupExists(cmd *exec.Cmd) bool {
-	return cmd.SysProcAttr.Setpgid && syscall.Kill(-cmd.Process.Pid, 0) == nil
+	return cmd.SysProcAttr.Setpgid && syscall.Kill(-cmd.Process.Pid, 0) == nil && !onlyZombies(cmd.Process.Pid)
 }
 
 // exitCode returns the exit code of a process. As in shells, death by a signal is 128 plus the

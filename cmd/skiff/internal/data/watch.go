@@ -224,7 +224,7 @@ func (p *commitPrinter) awaitExit(ctx context.Context, cmd *exec.Cmd) (err error
 		select {
 		case err = <-exited:
 			running = false
-		case <-time.After(50 * time.Millisecond): // poll: the exit of other group members is not signaled
+		case <-time.After(groupPollInterval):
 		case <-killTimer:
 			if err := signalGroup(cmd, syscall.SIGKILL); err != nil { // for example, a command run with sudo
 				return fmt.Errorf("the command could not be killed, and is still running: %w", err)
