@@ -151,5 +151,8 @@ func stanzas(in io.Reader, fn func(name string, stanza []byte) error) error {
 		}
 		stanza = append(append(stanza, line...), '\n')
 	}
-	return errors.Join(lines.Err(), flush())
+	if err := lines.Err(); err != nil {
+		return err // the last stanza is incomplete
+	}
+	return flush()
 }

@@ -56,10 +56,12 @@ func Gunzip(r io.Reader) (io.Reader, error) {
 
 // Lines reads text line by line, and tracks the line number. It holds one line of at most max bytes
 // in memory. It drops a carriage return before the newline. It also drops a byte-order mark at the
-// start of any line, because concatenated files contain several.
+// start of any line, because concatenated files contain several. The last line needs no newline,
+// unless a read error follows it.
 type Lines struct {
 	Name       string // name of the input in messages
 	Number     int64  // line on which the current item starts; a CSV row can span several lines
+	Terminated bool   // a newline follows the current item
 	lineBreaks int64  // line breaks inside the current item
 	max        int
 	warned     int // warnings so far, see Warn
@@ -80,7 +82,10 @@ func NewLines(name string, r io.Reader, max int) *Lines {
 func (l *Lines) Split(f bufio.SplitFunc) {
 	l.scanner.Split(func(data []byte, atEOF bool) (int, []byte, error) {
 		l.current = data // for the hint in Next, if the item turns out to be too long
-		return f(data, atEOF)
+		// The scanner also sets atEOF after a read error, when data ends with half a line.
+		advance, item, err := f(data, atEOF && l.scanner.Err() == nil)
+		l.Terminated = advance > 0 && data[advance-1] == '\n'
+		return advance, item, err
 	})
 }
 

@@ -116,7 +116,16 @@ func (w *RecordWriter) Write(r records.Record) error {
 		w.buf = append(w.buf, w.End)
 	}
 	w.Written++
-	_, err := w.w.Write(w.buf)
+	return WriteWhole(w.w, w.buf)
+}
+
+// WriteWhole writes a record to w, which then passes on either all of it or none. So if a command
+// fails before its last Flush, the output ends with a whole record. Half a key is another key.
+func WriteWhole(w *bufio.Writer, record []byte) error {
+	if len(record) > w.Available() {
+		_ = w.Flush() // Write repeats the error
+	}
+	_, err := w.Write(record) // an empty buffer passes a longer record on in one piece
 	return err
 }
 

@@ -30,6 +30,16 @@ func WarnOfRepeatedFlags(e *Env, cmd *cobra.Command, args []string) {
 	})
 }
 
+// WarnOfIgnoredFlags warns for each of the named flags that is on the command line. beside says what
+// makes them ineffective, such as "--verify". Released versions accept them, so they are no error.
+func WarnOfIgnoredFlags(e *Env, cmd *cobra.Command, beside string, names ...string) {
+	for _, name := range names {
+		if cmd.Flags().Changed(name) {
+			warnOfSetting(e.Stderr, cmd, "--%s is ignored with %s", name, beside)
+		}
+	}
+}
+
 // warnOfSetting prints a warning, unless a script expects only JSON on standard error.
 func warnOfSetting(stderr io.Writer, cmd *cobra.Command, format string, args ...any) {
 	if !WantsJSON(cmd) || IsTerminal(stderr) {

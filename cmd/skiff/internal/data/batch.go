@@ -35,6 +35,9 @@ line in a file or on standard input:
 Outside quotes, a backslash escapes the next character and is dropped: write
 'C:\temp' in quotes. Invalid JSON is read as shell words, with a warning.
 
+Arguments come before the lines of --file. With arguments, standard input is
+read only with --file -.
+
 For conditional writes, use 'skiff txn'.`,
 		Example: `  skiff batch 'put from 90' 'put to 110' 'del lock'
   skiff batch --file operations.txt
@@ -46,7 +49,7 @@ For conditional writes, use 'skiff txn'.`,
 		if err := c.Check(); err != nil {
 			return err
 		}
-		t, err := readTransaction(cmd.Context(), e, args, *file, false)
+		t, err := readTransaction(cmd, e, args, *file, false)
 		if err != nil {
 			return err
 		}
@@ -65,18 +68,21 @@ func newTransaction(conditional bool) *transaction {
 	return &transaction{records.Transaction{Conditional: conditional}}
 }
 
-// readTransaction parses args or, if args is empty, the lines of a file. An error in an argument is
-// a usage error. If conditional is set, "if" lines are allowed: "txn" accepts them, "batch" does
-// not.
-func readTransaction(ctx context.Context, e *cli.Env, args []string, file string, conditional bool) (*transaction, error) {
+// readTransaction parses args, and then the lines of --file. Without either, it reads standard
+// input. An error in an argument is a usage error. If conditional is set, "if" lines are allowed:
+// "txn" accepts them, "batch" does not.
+func readTransaction(cmd *cobra.Command, e *cli.Env, args []string, file string, conditional bool) (*transaction, error) {
 	t := newTransaction(conditional)
 	if len(args) > 0 {
 		if err := t.decode(cli.NewLines("arguments", strings.NewReader(strings.Join(args, "\n")), maxBatchLine), e.Stderr); err != nil {
 			return nil, cli.Usagef("%w", err)
 		}
-		return t, nil
+		if !cmd.Flags().Changed("file") || file == "" {
+			cli.WarnOfIgnoredFlags(e, cmd, "an empty name", "file")
+			return t, nil
+		}
 	}
-	in, err := cli.OpenInput(ctx, e, file)
+	in, err := cli.OpenInput(cmd.Context(), e, file)
 	if err != nil {
 		return nil, err
 	}

@@ -93,6 +93,8 @@ func (d *dumpLines) Next() ([]byte, error) {
 		return nil, d.Fail(errors.New("unexpected data after the end of the dump"))
 	case isHeaderOrTrailer(line, trailerPrefix):
 		return nil, d.readTrailer(line)
+	case !d.Terminated:
+		return nil, d.Fail(errors.New("the dump is truncated within this line"))
 	}
 	d.addToChecksum(line)
 	d.records++

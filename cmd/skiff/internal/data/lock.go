@@ -71,6 +71,7 @@ func NewLockCmd(e *cli.Env) *cobra.Command {
 		}
 		f.options.TTL, f.options.Value, f.timeout = cmp.Or(f.options.TTL, defaultLockTTL), []byte(f.value), c.Timeout
 		if f.holders {
+			cli.WarnOfIgnoredFlags(e, cmd, "--holders", "ttl", "places", "value", "wait", "try", "once")
 			return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error { return printHolders(ctx, e, db, args[0]) })
 		}
 		if _, err := exec.LookPath(args[1]); err != nil { // fail now, not after a long wait for the lock

@@ -53,7 +53,7 @@ conditions, and start over on exit code 4.`,
 		if err := c.Check(); err != nil {
 			return err
 		}
-		t, err := readTransaction(cmd.Context(), e, args, *file, true)
+		t, err := readTransaction(cmd, e, args, *file, true)
 		if err != nil {
 			return err
 		}

@@ -93,6 +93,7 @@ func NewUndoCmd(e *cli.Env) *cobra.Command {
 		return c.Session(cmd.Context(), func(db *skiff.DB) error {
 			u.db = db
 			if u.From == 0 {
+				cli.WarnOfIgnoredFlags(e, cmd, "a listing; revert with --from", "plan")
 				return printable(u.list(cmd.Context()))
 			}
 			return printable(u.revert(cmd.Context()))

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/internal/addon/records"
 	"github.com/skiffdb/skiff/internal/kv/backup"
 )
@@ -143,8 +144,7 @@ func (s *rowStream) print(line, fields string, key []byte) error {
 	default:
 		line += "\n"
 	}
-	_, err := s.WriteString(line)
-	return err
+	return cli.WriteWhole(s.Writer, []byte(line))
 }
 
 func (s *rowStream) close() error {

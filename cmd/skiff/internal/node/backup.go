@@ -50,6 +50,7 @@ modified.`,
 		case *perSecond < 0:
 			return cli.Usagef("--rate %d is negative", *perSecond)
 		case *verify:
+			cli.WarnOfIgnoredFlags(e, cmd, "--verify", "rate")
 			return verifyBackup(cmd.Context(), e, args[0], format)
 		}
 		return c.Session(cmd.Context(), func(db *skiff.DB) error {

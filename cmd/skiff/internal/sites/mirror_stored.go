@@ -24,6 +24,7 @@ func onTarget(e *cli.Env, cmd *cobra.Command, do func(ctx context.Context, db *s
 	cli.AddList(cmd.Flags(), &to, "to", "", "alias for --node")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if cmd.Flags().Changed("to") {
+			cli.WarnOfIgnoredFlags(e, cmd, "--to", "node")
 			c.Nodes = to
 		}
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error { return do(ctx, db, args) })

@@ -305,7 +305,7 @@ type lineStorer struct {
 	in      io.Reader
 	events  [][]byte // lines that are parsed, but not stored yet
 	numbers []int64  // line numbers of events
-	err     error    // nothing is stored after an error, since the last line may be incomplete
+	err     error    // the first error; nothing is stored after it
 }
 
 func (r *lineStorer) Read(b []byte) (int, error) {
@@ -433,6 +433,7 @@ connection.`,
 	prefix := cmd.Flags().String("prefix", "", "list only outboxes whose prefix starts with this `prefix`")
 	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		if o.dir != "" {
+			cli.WarnOfIgnoredFlags(e, cmd, "--dir", "prefix")
 			return o.printState(cmd.Context(), e, format)
 		}
 		return o.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {

@@ -1,0 +1,63 @@
+package data_test
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
+)
+
+func TestFileCountsBesideArguments(t *testing.T) {
+	t.Parallel()
+	file := filepath.Join(t.TempDir(), "operations")
+	clitest.Write(t, file, "put k file\n")
+	for name, test := range map[string]struct {
+		args []string
+		code int
+		want string // the value of k, which was "old"
+	}{
+		"the condition holds":     {args: []string{"txn", "if k value old", "--file", file}, want: "file"},
+		"the condition fails":     {args: []string{"txn", "if k absent", "--file", file}, code: 4, want: "old"},
+		"the file comes last":     {args: []string{"batch", "put k argument", "--file", file}, want: "file"},
+		"the file is missing":     {args: []string{"batch", "put k argument", "--file", file + ".missing"}, code: 1, want: "old"},
+		"standard input is named": {args: []string{"batch", "put k argument", "--file", "-"}, want: "input"},
+		"no file is named":        {args: []string{"batch", "put k argument"}, want: "argument"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := clitest.Single(t)
+			c.OK(t, "put", "k", "old")
+			r := c.With("put k input\n").Run(t, test.args...)
+			if got := c.OK(t, "get", "k"); r.Code != test.code || got != test.want {
+				t.Errorf("got %+v and the value %q, want exit code %d and %q", r, got, test.code, test.want)
+			}
+		})
+	}
+}
+
+func TestIgnoredFlagsGetAWarning(t *testing.T) {
+	t.Parallel()
+	c := clitest.Single(t)
+	node := c.Getenv["SKIFF_NODES"]
+	backup := filepath.Join(t.TempDir(), "backup")
+	outbox := filepath.Join(t.TempDir(), "outbox")
+	c.OK(t, "backup", backup)
+	c.OK(t, "outbox", "put", "--dir", outbox, "--prefix", "events/", "event")
+	for _, test := range []struct {
+		args, ignored []string
+	}{
+		{args: []string{"batch", "put k v"}, ignored: []string{"--file", ""}},
+		{args: []string{"lock", "job", "--holders"}, ignored: []string{"--wait", "1s"}},
+		{args: []string{"backup", "--verify", backup}, ignored: []string{"--rate", "1"}},
+		{args: []string{"undo", backup}, ignored: []string{"--plan", "plan"}},
+		{args: []string{"outbox", "status", "--dir", outbox}, ignored: []string{"--prefix", "other/"}},
+		{args: []string{"mirror", "pause", "unknown", "--to", node}, ignored: []string{"--node", node}},
+	} {
+		warning := "warning: " + test.ignored[0] + " is ignored with "
+		without := c.Run(t, test.args...)
+		with := c.Run(t, append(test.args, test.ignored...)...)
+		if strings.Contains(without.Stderr, warning) || !strings.Contains(with.Stderr, warning) || with.Code != without.Code {
+			t.Errorf("%q: got %+v, and with %q %+v; want only a warning more", test.args, without, test.ignored, with)
+		}
+	}
+}
