@@ -383,3 +383,18 @@ func FuzzMsgpackValue(f *testing.F) {
 		}
 	})
 }
+
+// The manual names these two differences from what users expect.
+func TestMsgpackMatchesCaseAndIgnoresMsgpackTags(t *testing.T) {
+	type before struct {
+		Name   string `json:"Username"`
+		Secret string `msgpack:"-"`
+	}
+	type after struct{ UserName, Secret string }
+	encoded, err := table.Msgpack[before]{}.Encode(before{Name: "ada", Secret: "stored"})
+	require.NoError(t, err)
+	got, err := table.Msgpack[after]{}.Decode(encoded)
+	if want := (after{UserName: "", Secret: "stored"}); got != want || err != nil {
+		t.Errorf("got %+v and %v, want %+v", got, err, want)
+	}
+}

@@ -29,7 +29,8 @@ import (
 //   - A pointer to a zero time, or to a nil slice or map, reads back as nil.
 //   - A struct or a map in an interface reads back as a map[any]any.
 //   - A number in an interface reads back as an int64, a uint64 or a float64.
-//   - A field that T does not have is ignored, so [Table.Update] erases it.
+//   - A field that T does not have is ignored, so [Table.Update] erases it. Unlike in JSON, names
+//     that differ in case do not match.
 type Msgpack[T any] struct{}
 
 // msgpackHandle configures the encoding, so its settings are part of the stored format. This
