@@ -435,6 +435,10 @@ func (l Leases) All(ctx context.Context) iter.Seq2[LeaseStatus, error] {
 				return
 			}
 			for _, entry := range page.Leases {
+				if ctx.Err() != nil {
+					yield(LeaseStatus{}, l.db.wrap(ctx, "list leases", contextError(ctx)))
+					return
+				}
 				lastID = entry.ID
 				if !yield(leaseStatusOf(entry), nil) {
 					return

@@ -109,7 +109,7 @@ func (s *Snapshot) GetVersioned(ctx context.Context, key []byte) (value []byte, 
 
 // ScanVersioned iterates over the keys in slice, or over all keys if slice is nil, in ascending
 // order. Each [Change] holds a key, its value and its version. The caller owns the slices. The
-// iteration stops after an error.
+// iteration stops after an error, which includes that ctx is done.
 //
 // ScanVersioned does not copy the range. Each loop over the result reads it when the loop starts.
 func (s *Snapshot) ScanVersioned(ctx context.Context, slice *util.Range) iter.Seq2[Change, error] {
@@ -122,6 +122,10 @@ func (s *Snapshot) ScanVersioned(ctx context.Context, slice *util.Range) iter.Se
 		it := s.view.Iterator(func() context.Context { return ctx }, s.db.space.Range(slice), nil)
 		defer it.Release()
 		for it.Next() {
+			if ctx.Err() != nil { // only a client's iterator checks it, and only between pages
+				yield(Change{}, s.db.wrap(ctx, "iterate", contextError(ctx)))
+				return
+			}
 			key := bytes.Clone(s.db.space.Key(it.Key()))
 			value := append([]byte{}, it.Value()...)
 			if !yield(Change{Key: key, Value: value, Version: it.Version()}, nil) {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/backlog"
 	"github.com/skiffdb/skiff/internal/base/dedup"
+	"github.com/skiffdb/skiff/internal/base/duration"
 	"github.com/skiffdb/skiff/internal/kv/feed"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/reopen"
@@ -157,6 +158,8 @@ func WithState() WatchOption { return func(o *watchOptions) { o.snapshot = true 
 
 // AndRange adds another key range to a watch. Each commit contains the changes in all ranges. A
 // watch can have up to 64 ranges. Like [DB.Watch], AndRange does not copy the range.
+//
+// If ranges overlap, the snapshot of [WithState] has their common keys once for each range.
 func AndRange(keys *util.Range) WatchOption {
 	return func(o *watchOptions) { o.ranges = append(o.ranges, keys) }
 }
@@ -213,7 +216,8 @@ func ProgressEvery(d time.Duration) WatchOption { return func(o *watchOptions) {
 // Without [After], the watch starts when the loop does. Unless [WithState] or [WithResync] is set,
 // the first commit is a progress notification with the starting version. The watch fails when ctx
 // is done, the node stops, the caller loses its read permission, or the history was truncated
-// ([ErrCompacted]). A client that loses its node resumes on another node without an error.
+// ([ErrCompacted]). Once ctx is done, it delivers no further commit, even if some are buffered. A
+// client that loses its node resumes on another node without an error.
 //
 // The history is the Raft log. A slow watch never blocks writes; it catches up from the log. The
 // read consistency of db has no effect.
@@ -224,9 +228,9 @@ func (db *DB) Watch(ctx context.Context, keys *util.Range, options ...WatchOptio
 	for _, option := range options {
 		option(&o)
 	}
-	o.progress = max(o.progress, minProgress)
+	o.progress = min(max(o.progress, minProgress), duration.Never)
 	return func(yield func(Commit, error) bool) {
-		w := &watchLoop{db: db, options: o, yield: yield}
+		w := &watchLoop{db: db, callerCtx: ctx, options: o, yield: yield}
 		for _, r := range o.ranges {
 			w.ranges = append(w.ranges, *db.space.Range(r))
 		}
@@ -251,6 +255,7 @@ var errLoopExited = errors.New("loop left")
 // watchLoop is the state of one range loop over [DB.Watch].
 type watchLoop struct {
 	db           *DB
+	callerCtx    context.Context
 	options      watchOptions
 	ranges       []util.Range // with the key space prefix
 	yield        func(Commit, error) bool
@@ -327,9 +332,10 @@ func (w *watchLoop) follow(ctx context.Context, changes watch) error {
 	}
 }
 
-// deliver yields a commit to the caller's loop.
+// deliver yields a commit to the caller's loop. Buffered commits must not outlast the caller's
+// context, which may be that of a lock.
 func (w *watchLoop) deliver(c Commit) error {
-	if err := w.db.checkOpen(); err != nil {
+	if err := cmp.Or(w.db.checkOpen(), w.callerCtx.Err()); err != nil {
 		return err
 	}
 	if !w.yield(c, nil) {

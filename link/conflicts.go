@@ -92,6 +92,10 @@ func Conflicts(ctx context.Context, db *skiff.DB, follow bool) iter.Seq2[Lost, e
 				return
 			}
 			for _, ch := range commit.Changes {
+				if ctx.Err() != nil {
+					yield(Lost{}, wrap("list conflicts", ctx.Err()))
+					return
+				}
 				if ch.Deleted {
 					continue
 				}

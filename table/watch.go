@@ -64,7 +64,7 @@ type Change[K, V any] struct {
 //
 // After a [*DecodeError] the loop can continue, and the change has all fields that did decode. A
 // key that [skiff.AndRange] adds outside the table gives such an error. Any other error is the last
-// item.
+// item. Once ctx is done, only the rest of the current commit is delivered; a snapshot stops at once.
 func (t *Table[K, V]) Watch(ctx context.Context, options ...skiff.WatchOption) iter.Seq2[Change[K, V], error] {
 	commits := t.db.Watch(ctx, util.BytesPrefix([]byte(t.prefix)), options...)
 	return func(yield func(Change[K, V], error) bool) {
@@ -80,7 +80,7 @@ func (t *Table[K, V]) Watch(ctx context.Context, options ...skiff.WatchOption) i
 					return
 				}
 			}
-			if !t.yieldCommit(commit, previousCursor, yield) {
+			if !t.yieldCommit(ctx, commit, previousCursor, yield) {
 				return
 			}
 			previousCursor = commit.Cursor
@@ -102,12 +102,18 @@ func (t *Table[K, V]) beginsSnapshot(c skiff.Commit) bool {
 
 // yieldCommit yields each change of a commit, or a Progress if the commit is a progress
 // notification. previousCursor is the cursor that precedes the commit. It returns false if the
-// caller has stopped the loop.
-func (t *Table[K, V]) yieldCommit(commit skiff.Commit, previousCursor skiff.Cursor, yield func(Change[K, V], error) bool) bool {
+// caller has stopped the loop, or if ctx is done during a snapshot. Other commits are never split.
+func (t *Table[K, V]) yieldCommit(
+	ctx context.Context, commit skiff.Commit, previousCursor skiff.Cursor, yield func(Change[K, V], error) bool,
+) bool {
 	if len(commit.Changes) == 0 && !commit.Copy {
 		return yield(Change[K, V]{Kind: Progress, Version: commit.Version, Cursor: commit.Cursor, Stale: commit.Stale}, nil)
 	}
 	for i, raw := range commit.Changes {
+		if commit.Copy && ctx.Err() != nil {
+			yield(Change[K, V]{Cursor: previousCursor}, &skiff.Error{Op: "watch", Err: contextCause(ctx)})
+			return false
+		}
 		c, err := t.decodeChange(raw)
 		c.Time = commit.Time
 		c.Copy = commit.Copy

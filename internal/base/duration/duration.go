@@ -1,4 +1,4 @@
-// Package duration parses the durations that users type, in flags, settings and URLs.
+// Package duration parses and bounds the durations that users give in options, flags and URLs.
 package duration
 
 import (
@@ -8,6 +8,10 @@ import (
 	"strconv"
 	"time"
 )
+
+// Never is the longest timeout or interval that Skiff computes with. Programs write math.MaxInt64
+// for "never", which overflows in the first sum. Never can be multiplied by 29.
+const Never = 10 * 365 * 24 * time.Hour
 
 var days = regexp.MustCompile(`[0-9.]+d`)
 
