@@ -438,7 +438,7 @@ func (r *txnRunner) queueContext() (context.Context, context.CancelFunc) {
 	if _, embedded := r.db.backend.(*local); !embedded || !hasDeadline || r.retryLock.Failed() {
 		return r.db.ctx, func() {}
 	}
-	return context.WithTimeout(r.db.ctx, time.Until(deadline)*9/10)
+	return context.WithTimeout(r.db.ctx, time.Until(deadline)/10*9)
 }
 
 // attempt runs fn in one transaction, and commits it unless it is read-only. retry reports whether

@@ -15,7 +15,6 @@ import (
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
-	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/node/replica"
 	"github.com/skiffdb/skiff/internal/rpc"
@@ -38,7 +37,7 @@ func (n *Node) openMembership() (err error) {
 		Region: o.Region, Zone: o.Zone, InMemory: o.InMemory,
 		Level: o.levels.Latest().Number, Version: Version,
 		HeartbeatTimeout: o.HeartbeatTimeout, ElectionTimeout: o.ElectionTimeout, RPCTimeout: o.RPCTimeout,
-		Pause:   session.RetryPolicy{Wait: o.RetryWait}.Pause,
+		Pause:   o.ownRetries().Pause,
 		Cluster: &n.clusterID, Directory: n.volume, Log: n.log, Fence: n.fence, State: n.fsm,
 		Raft: memberRaft{n.raft, n}, Network: memberNetwork{n}, Node: &memberNode{n: n}, Logger: n.logger,
 	})
@@ -122,7 +121,7 @@ func (m memberNetwork) Status(ctx context.Context, peer string, process membersh
 // Compare asks a peer whether its log has the entry e. It retries while the peer reports that it is
 // not running, which it does during its startup.
 func (m memberNetwork) Compare(ctx context.Context, peer string, e membership.Entry) (c membership.Comparison, err error) {
-	backoff := session.RetryPolicy{Wait: m.n.options.RetryWait}
+	backoff := m.n.options.ownRetries()
 	for try := 0; ; try++ {
 		err = m.call(ctx, peer, protocol.MethodCompare, e, &c)
 		if !errors.Is(err, ErrNotRunning) || backoff.Pause(ctx, try, nil) != nil {

@@ -15,7 +15,6 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
-	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/node/admin"
 	"github.com/skiffdb/skiff/internal/node/database"
 	"github.com/skiffdb/skiff/internal/node/snapshot"
@@ -33,7 +32,7 @@ func (n *Node) newRaft() *consensus.Raft {
 	return consensus.New(n.life.Context, consensus.Config{
 		Self: n.address, Node: raftNode{n},
 		Timeout: o.RPCTimeout, HeartbeatTimeout: o.HeartbeatTimeout, ElectionTimeout: o.ElectionTimeout,
-		LeaderLease: o.LeaderLease, RetryWait: o.RetryWait,
+		LeaderLease: o.LeaderLease, RetryWait: o.ownRetries().Wait,
 		MaxAppendEntries: o.MaxAppendEntries,
 		SnapshotInterval: o.SnapshotInterval, SnapshotThreshold: o.SnapshotThreshold,
 		Logger: n.logger, Cause: contextError,
@@ -69,7 +68,7 @@ func (n *Node) newAdmin(active func() bool) *admin.Leader {
 	return admin.New(admin.Config{
 		Address: n.address, Region: o.Region, Zone: o.Zone, InMemory: o.InMemory,
 		HeartbeatTimeout: o.HeartbeatTimeout, ElectionTimeout: o.ElectionTimeout, RPCTimeout: o.RPCTimeout,
-		Pause: session.RetryPolicy{Wait: o.RetryWait}.Pause,
+		Pause: o.ownRetries().Pause,
 		Life:  n.life, Raft: n.raft, Replica: n.replica, Peers: n.peers, State: n.fsm, Logger: n.logger,
 		ClusterID: n.knownClusterID, Progress: n.member.RollbackDetector.ProgressOf,
 		Warn: n.warn, Hello: n.helloNow, CheckLevel: n.refuseOutdated,

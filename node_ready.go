@@ -13,7 +13,6 @@ import (
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
-	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/node/lifecycle"
 	"github.com/skiffdb/skiff/internal/node/replica"
@@ -144,7 +143,7 @@ func (n *Node) WaitReady(ctx context.Context) (err error) {
 		if ctx.Err() == nil {
 			incomplete, _ = errors.AsType[*incompleteError](err)
 		}
-		if stop := (session.RetryPolicy{Wait: n.options.RetryWait}).Pause(ctx, try, leaderChanged); stop != nil {
+		if stop := n.options.ownRetries().Pause(ctx, try, leaderChanged); stop != nil {
 			if incomplete != nil && n.life.Context.Err() == nil {
 				n.warn(n.waitingFor(), "WaitReady timed out, and the node is still catching up")
 				return nil

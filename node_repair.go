@@ -55,7 +55,7 @@ func (r *repairer) loadOrRepair(ctx context.Context) error {
 	canStartUnrepaired := loadErr == nil
 	if deadline, ok := ctx.Deadline(); ok && canStartUnrepaired { // keep a quarter of the time for that
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)*3/4)
+		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/4*3)
 		defer cancel()
 	}
 	n.logger.Warn("the state is damaged; looking for a member that has a copy", "damage", damage.err)

@@ -1,22 +1,19 @@
 package skiff
 
 import (
-	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/opt"
 
 	"github.com/skiffdb/skiff/internal/base/descriptors"
-	"github.com/skiffdb/skiff/internal/client"
+	"github.com/skiffdb/skiff/internal/base/duration"
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/node/snapshot"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/rpc/sockets"
-	"github.com/skiffdb/skiff/internal/statemachine/access"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
@@ -31,16 +28,6 @@ const (
 	LogStoreWAL LogStore = "wal"
 	// LogStoreBolt stores the log in a bbolt database (raft-boltdb/v2).
 	LogStoreBolt LogStore = "bolt"
-)
-
-// Bounds for option values. The maximums are fixed, because every node must accept the largest
-// message that any other node can send.
-const (
-	maxBatchSizeLimit = 32 << 20
-	maxReadSetLimit   = 32 << 20
-	minClientMemory   = 16 << 20
-	minTimeout        = 10 * time.Millisecond
-	minViewTimeout    = 3 * client.RenewView // three keep-alive intervals of a client's read view
 )
 
 // Options configures a [Node]. Dir (or InMemory) is required. A cluster of more than one node also
@@ -195,7 +182,7 @@ type Options struct {
 	levels command.Levels // lets tests simulate other versions of Skiff
 }
 
-// Timing groups the timeouts in [Options].
+// Timing groups the timeouts in [Options]. A value above ten years counts as ten years.
 type Timing struct {
 	// HeartbeatTimeout is how long a follower waits without a heartbeat from the leader before it
 	// starts an election. The voters take turns, an eighth of this value apart, so a failover takes
@@ -408,6 +395,7 @@ func (o Options) withDefaults(addr string) Options {
 	if o.levels == nil {
 		o.levels = command.SupportedLevels
 	}
+	o.capDurations() // first, because some defaults are derived from others
 	setDefault(&o.HeartbeatTimeout, 500*time.Millisecond)
 	setDefault(&o.ElectionTimeout, o.HeartbeatTimeout)
 	setDefault(&o.LeaderLease, o.HeartbeatTimeout*4/5)
@@ -446,221 +434,30 @@ func (o Options) withDefaults(addr string) Options {
 	return o
 }
 
+// capDurations limits the durations that are added or multiplied, so that they cannot overflow.
+func (o *Options) capDurations() {
+	if o.HeartbeatTimeout > maxHeartbeatTimeout {
+		return // validateTimes refuses it
+	}
+	for _, d := range []*time.Duration{
+		&o.RequestTimeout, &o.HeartbeatTimeout, &o.ElectionTimeout, &o.LeaderLease, &o.RPCTimeout, &o.RetryWait,
+		&o.InactivityTimeout, &o.ViewTimeout, &o.SnapshotInterval,
+	} {
+		*d = min(*d, duration.Never)
+	}
+}
+
+// ownRetries returns the policy for the retries of a node's own work, such as the bootstrap. That
+// work must go on even if RetryWait or RetryCount is set so that requests are never retried.
+func (o *Options) ownRetries() session.RetryPolicy {
+	return session.RetryPolicy{Wait: min(o.RetryWait, time.Second)}
+}
+
 func setDefault[T comparable](field *T, value T) {
 	var zero T
 	if *field == zero {
 		*field = value
 	}
-}
-
-// validate checks the options and canonicalizes their addresses. Defaults must already be filled
-// in.
-func (o *Options) validate() error {
-	for _, check := range []func() error{
-		o.validateStorage, o.validateAddresses, o.validateTimes, o.validateSizes, o.TLS.validate, o.Placement.validate,
-	} {
-		if err := check(); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (o *Options) validateStorage() error {
-	switch {
-	case o.Dir == "" && !o.InMemory:
-		return &OptionError{"Dir", "is empty; name a data directory, or set InMemory"}
-	case o.Dir != "" && o.InMemory:
-		return &OptionError{"InMemory", "cannot be combined with Dir; set only one of them"}
-	case o.BlockCache < 0:
-		return &OptionError{"BlockCache", "is negative; set a size in bytes, or 0 for the default"}
-	case o.LogStore != "" && o.LogStore != LogStoreBolt && o.LogStore != LogStoreWAL:
-		return &OptionError{"LogStore", fmt.Sprintf("%q is not one of %q, %q", o.LogStore, LogStoreBolt, LogStoreWAL)}
-	}
-	s := o.StateOptions
-	switch {
-	case s == nil:
-		return nil
-	case s.Comparer != nil:
-		return &OptionError{"StateOptions.Comparer", "must be nil; keys are ordered by their bytes"}
-	case s.ErrorIfExist:
-		return &OptionError{"StateOptions.ErrorIfExist", "must be false"}
-	case s.ErrorIfMissing:
-		return &OptionError{"StateOptions.ErrorIfMissing", "must be false"}
-	case s.ReadOnly:
-		return &OptionError{"StateOptions.ReadOnly", "must be false"}
-	case s.NoSync:
-		return &OptionError{"StateOptions.NoSync", "must be false; tables have to be on disk before the log is truncated"}
-	}
-	return nil
-}
-
-// validateAddresses canonicalizes Listen, Peers, Join and MovedFrom. It also checks the other
-// options that concern membership: discovery, Nonvoter, Administrator and the node's location.
-func (o *Options) validateAddresses() error {
-	for _, list := range []struct {
-		field string
-		all   *[]string
-		parse func(string) (string, error)
-	}{
-		{"Listen", &o.Listen, canonicalListen}, {"Peers", &o.Peers, address.Canonical}, {"Join", &o.Join, address.Canonical},
-	} {
-		if err := canonicalList(list.field, list.all, list.parse); err != nil {
-			return err
-		}
-	}
-	if len(o.Peers) > 0 && o.AwaitJoin {
-		return &OptionError{"Peers", "bootstraps a new cluster, and cannot be combined with AwaitJoin; set only one of them"}
-	}
-	if err := o.validateDiscovery(); err != nil {
-		return err
-	}
-	if o.Nonvoter && len(o.Join) == 0 && o.Discover == nil {
-		return &OptionError{"Nonvoter", "needs Join; for a node with AwaitJoin, add it with AsNonvoter instead"}
-	}
-	if o.Administrator != "" && access.CheckName(o.Administrator) != nil {
-		return &OptionError{"Administrator", fmt.Sprintf("%q cannot be the name of a role", o.Administrator)}
-	}
-	if err := o.validateLocation(); err != nil || o.MovedFrom == "" {
-		return err
-	}
-	c, err := address.Canonical(o.MovedFrom)
-	if err != nil {
-		return &OptionError{"MovedFrom", err.Error()}
-	}
-	o.MovedFrom = c
-	return nil
-}
-
-// maxTagBytes is the maximum total size of the tags in bytes. Every status reply of the node includes
-// them.
-const maxTagBytes = 4 << 10
-
-// validateLocation checks Region, Zone and Tags.
-func (o *Options) validateLocation() error {
-	for _, name := range []string{o.Region, o.Zone} {
-		if len(name) > 64 || strings.ContainsAny(name, "/, \t\n") {
-			return &OptionError{"Region or Zone", fmt.Sprintf("%.100q is longer than 64 bytes, or has a slash, comma or space", name)}
-		}
-	}
-	size := 0
-	for name, value := range o.Tags {
-		size += len(name) + len(value)
-		if name == "" {
-			return &OptionError{"Tags", "must not have an empty name"}
-		}
-	}
-	if size > maxTagBytes {
-		return &OptionError{"Tags", fmt.Sprintf("have %d bytes; the limit is %d", size, maxTagBytes)}
-	}
-	return nil
-}
-
-// canonicalList canonicalizes a list of addresses, and drops empty items. A duplicate is an error,
-// because another address is probably missing. A list with only empty items is also an error: a
-// node that is meant to have peers must not bootstrap a single-node cluster.
-func canonicalList(field string, list *[]string, parse func(string) (string, error)) error {
-	all := make([]string, 0, len(*list))
-	for i, a := range *list {
-		if a == "" {
-			continue
-		}
-		c, err := parse(a)
-		switch {
-		case err != nil:
-			return &OptionError{fmt.Sprintf("%s[%d]", field, i), err.Error()}
-		case slices.Contains(all, c):
-			return &OptionError{fmt.Sprintf("%s[%d]", field, i), "is listed twice: " + c}
-		}
-		all = append(all, c)
-	}
-	if len(all) == 0 && len(*list) > 0 {
-		return &OptionError{field, "has only empty items; name an address, or leave the list out"}
-	}
-	*list = all
-	return nil
-}
-
-// canonicalListen canonicalizes a listen address. Unlike address.Canonical, it accepts addresses
-// that cannot be dialed, such as wildcards.
-func canonicalListen(a string) (string, error) {
-	m, err := address.Parse(a)
-	if err != nil {
-		return "", err
-	}
-	if _, group := address.SplitGroup(m.String()); group != "" {
-		return "", fmt.Errorf("%q includes a group, but all groups share the listener; remove the group name", a)
-	}
-	return m.String(), nil
-}
-
-func (o *Options) validateTimes() error {
-	for _, t := range []struct {
-		field string
-		value time.Duration
-	}{
-		{"HeartbeatTimeout", o.HeartbeatTimeout}, {"ElectionTimeout", o.ElectionTimeout},
-		{"LeaderLease", o.LeaderLease}, {"RPCTimeout", o.RPCTimeout},
-		{"RequestTimeout", o.RequestTimeout}, {"SnapshotInterval", o.SnapshotInterval},
-		{"InactivityTimeout", o.InactivityTimeout},
-	} {
-		if t.value < minTimeout {
-			return &OptionError{t.field, fmt.Sprintf("%v is below %v", t.value, minTimeout)}
-		}
-	}
-	switch {
-	case o.ViewTimeout < minViewTimeout:
-		return &OptionError{"ViewTimeout", fmt.Sprintf("%v is below %v", o.ViewTimeout, minViewTimeout)}
-	case o.ElectionTimeout < o.HeartbeatTimeout:
-		return &OptionError{"ElectionTimeout", fmt.Sprintf("%v is below HeartbeatTimeout, %v", o.ElectionTimeout, o.HeartbeatTimeout)}
-	case o.LeaderLease > o.HeartbeatTimeout:
-		return &OptionError{"LeaderLease", fmt.Sprintf("%v is above HeartbeatTimeout, %v", o.LeaderLease, o.HeartbeatTimeout)}
-	case o.RetryWait < time.Millisecond:
-		return &OptionError{"RetryWait", fmt.Sprintf("%v is below 1ms", o.RetryWait)}
-	case o.ScrubInterval > 0 && o.ScrubInterval < time.Second:
-		return &OptionError{"ScrubInterval", fmt.Sprintf("%v is below 1s", o.ScrubInterval)}
-	case o.RetryCount < 0:
-		return &OptionError{"RetryCount", fmt.Sprintf("%d is negative", o.RetryCount)}
-	}
-	return nil
-}
-
-func (o *Options) validateSizes() error {
-	for _, s := range []struct {
-		field      string
-		value, max int
-	}{
-		{"MaxAppendEntries", o.MaxAppendEntries, 1024},
-		{"MaxBatchSize", o.MaxBatchSize, maxBatchSizeLimit},
-		{"MaxValueSize", o.MaxValueSize, o.MaxBatchSize},
-		{"MaxKeySize", o.MaxKeySize, o.MaxBatchSize},
-		{"MaxReadSet", o.MaxReadSet, maxReadSetLimit},
-		{"TransferChunkSize", o.TransferChunkSize, 16 << 20},
-	} {
-		if s.value >= 1 && s.value <= s.max {
-			continue
-		}
-		reason := fmt.Sprintf("%d is not between 1 and %d", s.value, s.max)
-		if fitsBatch := s.field == "MaxValueSize" || s.field == "MaxKeySize"; fitsBatch && s.value > s.max {
-			return &OptionError{s.field, fmt.Sprintf("%s; raise MaxBatchSize too, to at most %d", reason, maxBatchSizeLimit)}
-		}
-		return &OptionError{s.field, reason}
-	}
-	switch {
-	case o.ReadyVoters < 0:
-		return &OptionError{"ReadyVoters", fmt.Sprintf("%d is negative", o.ReadyVoters)}
-	case o.MaxClients < 1:
-		return &OptionError{"MaxClients", fmt.Sprintf("%d is not positive", o.MaxClients)}
-	case o.ClientMemory < minClientMemory:
-		return &OptionError{"ClientMemory", fmt.Sprintf("%d is below %d", o.ClientMemory, minClientMemory)}
-	case o.SnapshotBytes < 1:
-		return &OptionError{"SnapshotBytes", fmt.Sprintf("%d is not positive", o.SnapshotBytes)}
-	case o.TransferRate < snapshot.MinRate:
-		return &OptionError{"TransferRate", fmt.Sprintf("%d is below %d", o.TransferRate, snapshot.MinRate)}
-	case o.TrailingBytes < 1:
-		return &OptionError{"TrailingBytes", fmt.Sprintf("%d is not positive", o.TrailingBytes)}
-	}
-	return nil
 }
 
 // retention returns how much of the Raft log is kept after a snapshot, and after how much growth

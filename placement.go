@@ -13,6 +13,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff/internal/base/descriptors"
+	"github.com/skiffdb/skiff/internal/base/duration"
 	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/membership/placement"
@@ -285,7 +286,7 @@ func (n *Node) placementPolicy() (p placement.Policy, set bool) {
 		}
 		return p, false
 	}
-	policy.ReplaceAfter = max(policy.ReplaceAfter, 4*n.options.HeartbeatTimeout)
+	policy.ReplaceAfter = min(max(policy.ReplaceAfter, 4*n.options.HeartbeatTimeout), duration.Never)
 	return placement.Policy(policy), true
 }
 

@@ -28,6 +28,7 @@ package lock
 import (
 	"context"
 	"errors"
+	"math"
 	"time"
 
 	"github.com/skiffdb/skiff"
@@ -96,6 +97,7 @@ func acquire(ctx context.Context, db *skiff.DB, name string, o Options, wait boo
 	if o.Places == 0 {
 		o.Places = 1
 	}
+	o.Places = min(o.Places, math.MaxInt32) // decodeEntry refuses more
 	if name == "" || o.Places < 0 {
 		return nil, errors.New("lock: the name must not be empty, and the number of places must not be negative")
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/base/duration"
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
@@ -172,7 +173,7 @@ func (m *replicator) checkTakeover(ctx context.Context, r *record) error {
 		return nil
 	}
 	// A periodic mirror (Options.Every) reserves its range between its runs.
-	freeAt := beat.At.Add(2 * r.Every) // At is from another machine's clock
+	freeAt := beat.At.Add(2 * min(r.Every, duration.Never)) // At is from another machine's clock
 	reserved := r.Every > 0 && time.Now().Before(freeAt)
 	if otherSource && reserved {
 		return fmt.Errorf("%w: a mirror of another cluster, %s, writes to %q every %v; "+

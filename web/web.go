@@ -19,6 +19,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"net/http"
 	"net/url"
 	"slices"
@@ -26,6 +27,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/base/duration"
 )
 
 // Options configures a [Handler]. The zero value of each field means the default.
@@ -96,8 +98,8 @@ type Options struct {
 // that stop reading hold their requests, and an upload that has to wait for memory gets 503 after a
 // second if it stalls other uploads on its connection.
 func Handler(db *skiff.DB, o Options) http.Handler {
-	o.Timeout = cmp.Or(o.Timeout, 10*time.Second)
-	o.Memory = cmp.Or(o.Memory, 64<<20)
+	o.Timeout = min(cmp.Or(o.Timeout, 10*time.Second), duration.Never)
+	o.Memory = min(cmp.Or(o.Memory, 64<<20), math.MaxInt64/4) // responses get four times as much
 	o.MaxStreams = cmp.Or(o.MaxStreams, 1024)
 	s := &service{
 		db:        db,

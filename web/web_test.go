@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"io"
+	"math"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -452,4 +453,16 @@ func TestHalfSentBodies(t *testing.T) {
 			synctest.Wait()
 		}
 	})
+}
+
+// A sum with math.MaxInt64 would put the write deadline into the past.
+func TestOptionsAtTheirMaximum(t *testing.T) {
+	t.Parallel()
+	c := clustertest.New(t, 1, clustertest.InMemory)
+	url := serve(t, c.Node(0).DB(), web.Options{Timeout: math.MaxInt64, Memory: math.MaxInt64, MaxStreams: math.MaxInt})
+	value := strings.Repeat("v", 1<<20)
+	call(t, http.MethodPut, url+"/kv/k", value)
+	if response, body := call(t, http.MethodGet, url+"/kv/k", ""); body != value {
+		t.Errorf("got %s with %.100q, want the value", response.Status, body)
+	}
 }

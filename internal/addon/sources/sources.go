@@ -58,7 +58,7 @@ type multiSource []skiff.Discoverer
 func (m *multiSource) Discover(ctx context.Context) ([]string, error) {
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)*9/10)
+		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/10*9)
 		defer cancel()
 	}
 	found := make([][]string, len(*m))

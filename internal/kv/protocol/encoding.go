@@ -26,7 +26,7 @@ const timeoutLen = 4
 func WithDeadline(ctx context.Context, payload []byte) []byte {
 	var ms uint32
 	if deadline, ok := ctx.Deadline(); ok {
-		left := time.Until(deadline) * 9 / 10
+		left := time.Until(deadline) / 10 * 9 // multiplying first overflows from 32 years on
 		ms = uint32(min(max(left.Milliseconds(), 1), math.MaxUint32))
 	}
 	return append(binary.BigEndian.AppendUint32(make([]byte, 0, timeoutLen+len(payload)), ms), payload...)

@@ -84,7 +84,10 @@ func (p *placer) Observe(ctx context.Context) (observations []placement.Observat
 func (p *placer) committedEarlier(now time.Time) (index uint64) {
 	policy, _ := p.leader.config.Policy()
 	delay := policy.ReplaceAfter / 2
-	p.commits = append(p.commits, commitAt{time: now, index: p.leader.config.Raft.CommitIndex()})
+	const maxSamples = 64 // per delay, which may be years
+	if n := len(p.commits); n == 0 || now.Sub(p.commits[n-1].time) >= delay/maxSamples {
+		p.commits = append(p.commits, commitAt{time: now, index: p.leader.config.Raft.CommitIndex()})
+	}
 	// Of the samples that are old enough, keep only the newest.
 	for len(p.commits) > 1 && now.Sub(p.commits[1].time) >= delay {
 		p.commits = p.commits[1:]
