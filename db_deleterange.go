@@ -5,8 +5,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/syndtr/goleveldb/leveldb"
-	"github.com/syndtr/goleveldb/leveldb/iterator"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
@@ -31,7 +29,7 @@ const reclaimWait = time.Minute
 // to truncate their logs and to finish running compactions.
 const truncationWait = 5 * time.Second
 
-// deleteAttempts bounds the transactions of DeleteRange, which would starve on a busy range.
+// deleteAttempts bounds the conditional writes of DeleteRange, which would starve on a busy range.
 const deleteAttempts = 3
 
 // DeleteRange deletes the keys in a range; nil means all keys. That includes every key whose write
@@ -39,12 +37,13 @@ const deleteAttempts = 3
 // of deleted keys, even with an error. Repeat the call to delete the rest, also after
 // [ErrNotEverywhere].
 //
-// DeleteRange is not always atomic. If the keys fit into 1 MiB (see [Limits]), it tries a
-// transaction, up to three times. It falls back to plain batches if the range is larger or keeps
-// changing, or if the disks are full. It also falls back if a conflict could cost it ctx's deadline:
-// with less than 500 ms left, after a fifth of its time, and on a [DB.InBackground] handle. Keys that
-// are written concurrently may then remain, and concurrent calls can count the same key. If you
-// cannot allow that, delete the keys in [DB.Update].
+// DeleteRange is not always atomic. If the keys fit into 1 MiB (see [Limits]), it deletes them on the
+// condition that the range has not changed since its scan, and tries that up to three times. It falls
+// back to plain batches if the range is larger or keeps changing, beside batches of over 16,384 keys,
+// or if the disks are full. It also falls back if a conflict could cost it ctx's deadline: with less
+// than 500 ms left, after a fifth of its time, and on a [DB.InBackground] handle. Keys that are
+// written concurrently may then remain, and concurrent calls can count the same key. If you cannot
+// allow that, delete the keys in [DB.Update].
 //
 // Readers see all deletions at once if they fit into one batch, and the disks have space for it.
 // Otherwise DeleteRange writes several low-priority batches ([DB.InBackground]) in key order. Nodes
@@ -62,9 +61,10 @@ type keySelection struct {
 
 // deleteBatch deletes the first keys of a selection.
 type deleteBatch struct {
-	*leveldb.Batch
-	size int    // in bytes, as [Limits] counts them
-	next []byte // the first key that did not fit, or nil if all keys did
+	ops       []command.Op
+	size      int               // in bytes, as [Limits] counts them
+	next      []byte            // the first key that did not fit, or nil if all keys did
+	unchanged command.Condition // no key in the range was written after the scan
 }
 
 // deleteMatching is DeleteRange for the keys that match accepts.
@@ -86,34 +86,21 @@ func (db *DB) deleteMatching(ctx context.Context, keys *util.Range, match func([
 		db = db.WithoutTTL() // deletions need no TTL
 	}
 	maxSize := min(db.limits.Batch, limits.MaxBatchSize) - db.writeOverhead()
-	deleted, err = db.deleteWithFallback(remaining, maxSize, begun)
-	if err == nil && deleted == 0 && db.commitGoal != nil {
+	d := &rangeDeletion{db: db, remaining: remaining, maxSize: maxSize, begun: begun, waitUntil: time.Now().Add(truncationWait)}
+	err = d.run()
+	if d.refused && errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, ErrNoSpace) {
+		err = errs.WithCause(err, ErrNoSpace) // the reason for the timeout
+	}
+	if err == nil && d.deleted == 0 && db.commitGoal != nil {
 		_, err = db.WithoutTTL().WriteIf(ctx, nil) // some members may still have keys that were deleted earlier
 	}
-	return deleted, err
+	return d.deleted, err
 }
 
-// deleteWithFallback tries transactions, and then plain batches. begun is the start of the call.
-func (db *DB) deleteWithFallback(keys keySelection, maxSize int, begun time.Time) (deleted int64, err error) {
-	for attempt := 1; ; attempt++ {
-		batch, err := db.deleteInTransaction(keys, maxSize, begun)
-		switch {
-		case err == nil, errors.Is(err, ErrNotEverywhere):
-			return int64(batch.Len()), err
-		case errors.Is(err, ErrUnknownOutcome), db.ctx.Err() != nil && errors.Is(err, db.ctx.Err()):
-			return 0, err
-		}
-		retryable := errors.Is(err, ErrConflict) || reopen.MayHelp(err)
-		if !retryable || attempt == deleteAttempts || !db.hasTimeForConflict(begun) {
-			return db.deleteInBatches(keys, maxSize, batch) // any lasting error recurs there
-		}
-	}
-}
-
-// hasTimeForConflict reports whether a call can afford a commit that conflicts, before its plain
-// batch. Four fifths of its time suffice if each takes twice as long as all steps before. A commit
-// can be far slower than a scan, so minTimeLeft also allows for two of 250 ms. A background write
-// waits for much longer after the one before.
+// hasTimeForConflict reports whether a call can afford a commit that conflicts, another scan, and a
+// plain batch. Four fifths of its time suffice if each takes about as long as all steps before. A
+// commit can be far slower than a scan, so minTimeLeft also allows for two of 250 ms. A background
+// write waits for much longer after the one before.
 func (db *DB) hasTimeForConflict(begun time.Time) bool {
 	const minTimeLeft = 500 * time.Millisecond
 	deadline, hasDeadline := db.ctx.Deadline()
@@ -123,73 +110,86 @@ func (db *DB) hasTimeForConflict(begun time.Time) bool {
 	return !db.background && time.Until(deadline) >= max(minTimeLeft, 4*time.Since(begun))
 }
 
-var errNoTransaction = errors.New("too many keys or too little time for a transaction")
+// rangeDeletion is the state of one call of DeleteRange.
+type rangeDeletion struct {
+	db        *DB
+	remaining keySelection
+	maxSize   int       // of a batch, in bytes
+	begun     time.Time // the start of the call
 
-// deleteInTransaction deletes a small range, unless it changes meanwhile. If its scan has succeeded,
-// it returns the batch even with an error, so that the fallback need not scan again.
-func (db *DB) deleteInTransaction(keys keySelection, maxSize int, begun time.Time) (*deleteBatch, error) {
-	tr, err := db.OpenTransaction()
-	if err != nil {
-		return nil, err
-	}
-	defer tr.Discard()
-	batch, err := db.readDeleteBatch(tr.NewKeyIterator(&keys.Range, nil), keys, maxSize)
-	switch {
-	case err != nil:
-		return nil, err
-	case batch.Len() == 0:
-		return batch, nil
-	case batch.next != nil || batch.size > deleteBatchSize || !db.hasTimeForConflict(begun):
-		return batch, errNoTransaction
-	}
-	if err := tr.Write(batch.Batch, nil); err != nil {
-		return batch, err
-	}
-	return batch, tr.Commit()
+	deleted   int64
+	conflicts int
+	refused   bool      // a batch has been refused for lack of space since the last one was applied
+	waitUntil time.Time // the end of the wait for space
 }
 
-// deleteInBatches deletes a range in batches of at most maxSize bytes. batch is the first of them,
-// or nil if it has yet to be read.
-func (db *DB) deleteInBatches(remaining keySelection, maxSize int, batch *deleteBatch) (deleted int64, err error) {
-	if batch == nil {
-		batch, err = db.nextDeleteBatch(remaining, maxSize)
-	}
-	if err == nil && batch.next != nil { // the range needs several batches, so use small, low-priority batches
-		db = db.InBackground()
-		maxSize = min(deleteBatchSize, maxSize)
-		batch, err = db.nextDeleteBatch(remaining, maxSize)
-	}
-	waitUntil := time.Now().Add(truncationWait)
-	refused := false // a batch has been refused for lack of space since the last one was applied
-	for ; err == nil && batch.Len() > 0; batch, err = db.nextDeleteBatch(remaining, maxSize) {
-		err = db.Write(batch.Batch, nil)
-		if err == nil || errors.Is(err, ErrNotEverywhere) {
-			deleted += int64(batch.Len())
-			if batch.next == nil || err != nil {
-				return deleted, err
-			}
-			remaining.Start, waitUntil, refused = batch.next, time.Now().Add(reclaimWait), false
+// run scans the range and deletes what it has found, batch by batch.
+func (d *rangeDeletion) run() error {
+	for {
+		batch, err := d.db.nextDeleteBatch(d.remaining, d.maxSize)
+		if err != nil || len(batch.ops) == 0 {
+			return err
+		}
+		if batch.next != nil && (!d.db.background || d.maxSize > deleteBatchSize) {
+			d.shrinkBatches(deleteBatchSize)
 			continue
 		}
-		if !errors.Is(err, ErrNoSpace) || !errors.Is(err, ErrNotApplied) {
-			break
-		}
-		refused = true
-		if min(len(batch.Dump()), maxSize) > fullDiskDeleteBatchSize { // retry in smaller batches
-			db, maxSize = db.InBackground(), fullDiskDeleteBatchSize
-			continue
-		}
-		if !time.Now().Before(waitUntil) {
-			break
-		}
-		if !syncutil.Sleep(db.ctx, time.Second) {
-			return deleted, errs.WithCause(err, errs.ContextError(db.ctx))
+		if again, err := d.write(batch); !again {
+			return err
 		}
 	}
-	if refused && errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, ErrNoSpace) {
-		err = errs.WithCause(err, ErrNoSpace) // the reason for the timeout
+}
+
+// shrinkBatches switches to low-priority batches of at most size bytes.
+func (d *rangeDeletion) shrinkBatches(size int) {
+	d.db = d.db.InBackground()
+	d.maxSize = min(d.maxSize, size)
+}
+
+// write submits a batch. again means that the remaining range must be scanned once more.
+func (d *rangeDeletion) write(batch *deleteBatch) (again bool, err error) {
+	w := command.Write{Ops: batch.ops}
+	conditional := d.canBeAtomic(batch)
+	if conditional {
+		w.Conditions = []command.Condition{batch.unchanged}
 	}
-	return deleted, err
+	err = d.db.write("write", w)
+	switch {
+	case err == nil, errors.Is(err, ErrNotEverywhere):
+		d.deleted += int64(len(batch.ops))
+		d.remaining.Start = batch.next
+		d.refused = false
+		d.waitUntil = time.Now().Add(reclaimWait)
+		return err == nil && batch.next != nil, err
+	case conditional && (errors.Is(err, ErrConflict) || errors.Is(err, ErrTooLarge)): // the condition has a size too
+		d.conflicts++
+		return true, nil
+	case errors.Is(err, ErrNoSpace) && errors.Is(err, ErrNotApplied):
+		return d.awaitSpace(batch, err)
+	}
+	return false, err
+}
+
+// canBeAtomic reports whether a batch has all keys of a small range, and may require that the range
+// has not changed since the scan.
+func (d *rangeDeletion) canBeAtomic(batch *deleteBatch) bool {
+	isSmallRange := d.deleted == 0 && batch.next == nil && batch.size <= deleteBatchSize
+	return isSmallRange && !d.refused && d.conflicts < deleteAttempts && d.db.hasTimeForConflict(d.begun)
+}
+
+// awaitSpace handles the refusal of a batch on full disks. It first tries smaller batches, and then
+// waits for the nodes to free space. Its results are those of write.
+func (d *rangeDeletion) awaitSpace(batch *deleteBatch, refusal error) (again bool, err error) {
+	d.refused = true
+	switch {
+	case min(batch.size, d.maxSize) > fullDiskDeleteBatchSize:
+		d.shrinkBatches(fullDiskDeleteBatchSize)
+	case !time.Now().Before(d.waitUntil):
+		return false, refusal
+	case !syncutil.Sleep(d.db.ctx, time.Second):
+		return false, errs.WithCause(refusal, errs.ContextError(d.db.ctx))
+	}
+	return true, nil
 }
 
 // writeOverhead returns how many bytes the handle's [DB.While] conditions and its lease add to each
@@ -210,22 +210,32 @@ func (db *DB) writeOverhead() int {
 // bytes, but at least one. If a client loses its node, the keys are read again from another node.
 func (db *DB) nextDeleteBatch(keys keySelection, size int) (*deleteBatch, error) {
 	for {
-		batch, err := db.readDeleteBatch(db.NewKeyIterator(&keys.Range, nil), keys, size)
+		batch, err := db.readDeleteBatch(keys, size)
 		if !reopen.MayHelp(err) {
 			return batch, err
 		}
 	}
 }
 
-// readDeleteBatch adds deletions of an iterator's keys to a batch, until size bytes are used up. It
-// releases the iterator.
-func (db *DB) readDeleteBatch(it iterator.Iterator, keys keySelection, size int) (*deleteBatch, error) {
+// readDeleteBatch is one attempt of nextDeleteBatch.
+func (db *DB) readDeleteBatch(keys keySelection, size int) (*deleteBatch, error) {
+	v, err := db.beforeScan(&keys.Range, 0 /* rows */, false /* backward */, true /* keysOnly */).openView()
+	if err != nil {
+		return nil, db.wrap(db.ctx, "iterate", err)
+	}
+	defer v.Release()
+	version, err := v.Version()
+	if err != nil {
+		return nil, db.wrap(db.ctx, "iterate", err)
+	}
+	bounds := db.space.Range(&keys.Range)
+	it := db.newIterator(db.space, v.Keys(db.callContext, bounds, nil), false /* guarded */)
 	defer it.Release()
 	perKey := 16 + len(db.space.Name(nil)) // the batch overhead per key (see Limits), and the key space prefix
 	if db.lease != nil {
 		size /= 2 // a leased write also deletes each key's lease attachment record
 	}
-	batch := &deleteBatch{Batch: new(leveldb.Batch)}
+	batch := &deleteBatch{unchanged: command.Condition{Kind: command.CondRange, Key: bounds.Start, Limit: bounds.Limit, Version: version}}
 	for it.Next() {
 		if db.ctx.Err() != nil { // a node's own iterator does not check it
 			return nil, db.wrap(db.ctx, "delete range", withCause(ErrNotApplied, contextError(db.ctx)))
@@ -234,11 +244,11 @@ func (db *DB) readDeleteBatch(it iterator.Iterator, keys keySelection, size int)
 			continue
 		}
 		cost := len(it.Key()) + perKey
-		if batch.size+cost > size && batch.Len() > 0 {
+		if batch.size+cost > size && len(batch.ops) > 0 {
 			batch.next = append([]byte{}, it.Key()...)
 			return batch, nil
 		}
-		batch.Delete(it.Key())
+		batch.ops = append(batch.ops, command.Op{Kind: command.OpDelete, Key: db.space.Name(it.Key())})
 		batch.size += cost
 	}
 	return batch, it.Error()

@@ -14,8 +14,10 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/statemachine/conflict"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -324,5 +326,57 @@ func deleteBusyRange(t *testing.T, firstTimeout time.Duration, prepare func(c *s
 			}
 			clustertest.WantAbsent(t, c.DB(leader), "job/old")
 		}
+	})
+}
+
+// Each large batch empties the record of recent writes, so no condition on a range can be checked.
+func TestDeleteRangeBesideABulkLoadKeepsItsDeadline(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := skifftest.New(t, 1)
+		clustertest.MustPut(t, c.Client(), "job/old", "")
+		c.SetLinks(skifftest.Link{Delay: 35 * time.Millisecond})
+		var bulk leveldb.Batch
+		for i := range conflict.MaxKeys + 1 {
+			bulk.Put(fmt.Appendf(nil, "other/%06d", i), nil)
+		}
+		busy, stop := context.WithCancel(t.Context())
+		var loader sync.WaitGroup
+		defer loader.Wait()
+		defer stop()
+		loader.Go(func() {
+			for c.DB(0).WithContext(busy).Write(&bulk, nil) == nil {
+				time.Sleep(60 * time.Millisecond)
+			}
+		})
+		_, err := deleteWithin(t, 1500*time.Millisecond, c.Client(), "job/")
+		require.NoError(t, err)
+	})
+}
+
+// Each deletion is such a large batch, so the calls must not keep making each other scan again.
+func TestLargeDeleteRangesOfOtherPrefixesKeepTheirDeadlines(t *testing.T) {
+	testmode.OnlyFull(t)
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		const callers, keys = 8, conflict.MaxKeys + 1
+		c := skifftest.New(t, 1)
+		for caller := range callers {
+			var fill leveldb.Batch
+			for i := range keys {
+				fill.Put(fmt.Appendf(nil, "%d/%06d", caller, i), nil)
+			}
+			require.NoError(t, c.Client().Write(&fill, nil))
+		}
+		c.SetLinks(skifftest.Link{Delay: 10 * time.Millisecond})
+		var deleting sync.WaitGroup
+		for caller := range callers {
+			deleting.Go(func() {
+				if deleted, err := deleteWithin(t, time.Second, c.Client(), fmt.Sprint(caller, "/")); deleted != keys || err != nil {
+					t.Errorf("caller %d: got %d keys and %v, want %d keys", caller, deleted, err, keys)
+				}
+			})
+		}
+		deleting.Wait()
 	})
 }
