@@ -204,6 +204,7 @@ func (m *mixed) upgradeAndDowngrade() {
 	m.readBusily(0)
 	m.callWithIDs(1)
 	m.useTable("upgraded ")
+	m.commitRangeTransactions()
 	m.SwapBinary(1, currentVersion)
 	m.crash(0) // node 1 polls the released node
 	m.wipe(2, m.old)

@@ -1,8 +1,12 @@
 // Package conflict detects whether any key in a range was written after a given version.
 //
 // Optimistic transactions need that check when they commit. As in FoundationDB's resolver, the
-// answer comes from a record of recent writes. A query's cost is logarithmic in the number of
-// recorded writes, regardless of how many keys or tombstones the range contains.
+// answer comes from a record of recent writes. A query's cost does not depend on how many keys or
+// tombstones the range contains.
+//
+// Most writes are never queried, because no transaction that scans is open while they are applied.
+// So a write is only appended to a list, and a query reads the end of that list. If that is too
+// long, the query moves it into a search tree, so that later queries take logarithmic time.
 //
 // The record is part of the replicated state, and every answer depends only on the log: the record
 // reaches back equally far on all nodes, even after a restart or a snapshot transfer.
@@ -11,6 +15,8 @@ package conflict
 import (
 	"encoding/binary"
 	"fmt"
+	"slices"
+	"sort"
 
 	"github.com/skiffdb/skiff/internal/storage"
 )
@@ -27,11 +33,16 @@ const (
 // MaxIdleEntries is the number of log entries without a query after which recording stops.
 const MaxIdleEntries = 1 << 20
 
+// maxScanned is the most writes that consecutive queries compare one by one, such as those of one
+// transaction. That takes about as long as one read of the store. It affects no answer.
+const maxScanned = 512
+
 // Record tracks the keys that recent log entries have written. Recording starts with the first
 // query, and stops after MaxIdleEntries entries without a query. While it is off, writes have no
 // overhead. It is not safe for concurrent use.
 type Record struct {
-	maxKeys int // MaxKeys, except in tests
+	maxKeys    int // MaxKeys, except in tests
+	maxScanned int // likewise
 	header
 	older, newer generation
 
@@ -52,7 +63,18 @@ type header struct {
 type generation struct {
 	entries     []entry // ascending
 	keys, bytes int
-	latest      *node // search tree of the keys, with their latest versions
+	lastKeys    map[string]struct{} // the keys of the last entry
+	scanned     int                 // how many writes the queries have compared since the last write
+
+	// Each write is in one of these. Which one differs between nodes, and affects no answer.
+	list []write // ascending by index
+	tree *node
+}
+
+// write is one key of the log entry at index.
+type write struct {
+	key   string
+	index uint64
 }
 
 // entry lists the distinct keys that one log entry has written, and their total size.
@@ -65,7 +87,7 @@ type entry struct {
 // Load reads the record of recently written keys from a state store. The store holds a header, and
 // the keys of each log entry after the horizon, the index up to which writes are forgotten.
 func Load(s *storage.Store) (*Record, error) {
-	r := &Record{maxKeys: MaxKeys}
+	r := &Record{maxKeys: MaxKeys, maxScanned: maxScanned}
 	data, err := s.RecentHead()
 	if err != nil || data == nil {
 		return r, err
@@ -185,16 +207,44 @@ func (g *generation) add(key string, index uint64) *entry {
 	last := len(g.entries) - 1
 	if last < 0 || g.entries[last].index != index {
 		g.entries = append(g.entries, entry{index: index})
+		g.forgetLastKeys()
 		last++
 	}
 	e := &g.entries[last]
-	if oldVersion := put(&g.latest, key, index); oldVersion != index { // the entry's first write of key
+	g.scanned = 0
+	g.lastKeys[key] = struct{}{}
+	if len(g.lastKeys) > len(e.keys) { // the entry's first write of key
+		g.list = append(g.list, write{key: key, index: index})
 		e.keys = append(e.keys, key)
 		e.bytes += len(key)
 		g.keys++
 		g.bytes += len(key)
 	}
 	return e
+}
+
+// forgetLastKeys empties lastKeys. It replaces a large map, because clear takes as long as the map
+// has ever been large.
+func (g *generation) forgetLastKeys() {
+	const maxReused = 1 << 10
+	if g.lastKeys == nil || len(g.lastKeys) > maxReused {
+		g.lastKeys = map[string]struct{}{}
+	}
+	clear(g.lastKeys)
+}
+
+// writtenSince reports whether any key in [lo, hi) was written after version.
+func (g *generation) writtenSince(version uint64, lo, hi string, maxScanned int) bool {
+	first := sort.Search(len(g.list), func(i int) bool { return g.list[i].index > version })
+	g.scanned += len(g.list) - first
+	if g.scanned > maxScanned {
+		for _, w := range g.list[first:] {
+			put(&g.tree, w.key, w.index)
+		}
+		g.list = g.list[:first]
+	}
+	inRange := func(w write) bool { return lo <= w.key && w.key < hi }
+	return slices.ContainsFunc(g.list[first:], inRange) || g.tree.newestIn(&lo, &hi) > version
 }
 
 // Answer is the result of a query.
@@ -218,8 +268,7 @@ func (r *Record) Since(version uint64, start, limit []byte, index uint64) Answer
 		return TooOld
 	}
 	lo, hi := string(start), string(limit)
-	lastWritten := max(r.newer.latest.newestIn(&lo, &hi), r.older.latest.newestIn(&lo, &hi))
-	if lastWritten > version {
+	if r.newer.writtenSince(version, lo, hi, r.maxScanned) || r.older.writtenSince(version, lo, hi, r.maxScanned) {
 		return Changed
 	}
 	return Unchanged

@@ -18,11 +18,6 @@ type model struct {
 	older, newer   []write // without duplicates
 }
 
-type write struct {
-	key   string
-	index uint64
-}
-
 func (m *model) write(key string, index uint64, maxKeys int) {
 	if m.asked != 0 && index-m.asked > MaxIdleEntries {
 		*m = model{}
@@ -70,6 +65,7 @@ func TestRecordModel(t *testing.T) {
 			r, err := Load(store)
 			require.NoError(t, err)
 			r.maxKeys = bound
+			r.maxScanned = rapid.IntRange(0, 4).Draw(t, "maxScanned")
 			return r
 		}
 		r, m := load(), &model{}
@@ -126,7 +122,11 @@ func TestRecordIsBounded(t *testing.T) {
 	if n := r.older.keys + r.newer.keys; n < MaxKeys || n > 2*MaxKeys+20 {
 		t.Errorf("%d keys", n)
 	}
-	if depth := r.older.latest.depth(); depth > 64 {
+	r.Since(r.horizon, nil, nil, MaxKeys)
+	if n := len(r.older.list) + len(r.newer.list); n > 0 {
+		t.Errorf("the next query compares %d writes again", n)
+	}
+	if depth := r.older.tree.depth(); depth > 64 {
 		t.Errorf("the tree is %d nodes deep", depth)
 	}
 	r.Write(make([]byte, MaxBytes+1), 1<<20)
@@ -169,5 +169,48 @@ func BenchmarkWrite(b *testing.B) {
 	}
 	for i := 0; b.Loop(); i++ {
 		r.Write(keys[i%len(keys)], uint64(i/10+2))
+	}
+}
+
+// A transaction can have thousands of ranges, and the state machine waits for all its queries.
+func TestManyRangesDoNotCompareEachWrite(t *testing.T) {
+	r := &Record{maxKeys: MaxKeys, maxScanned: maxScanned}
+	r.Since(0, nil, nil, 1)
+	for i := range uint64(maxScanned / 2) {
+		r.Write([]byte("k"), 2+i)
+	}
+	for range 3 {
+		r.Since(1, []byte("a"), []byte("b"), maxScanned)
+	}
+	if n := len(r.newer.list); n > 0 {
+		t.Errorf("the next query compares %d writes again", n)
+	}
+}
+
+// Each iteration applies 100 writes, and then a transaction with that many ranges.
+func BenchmarkQueries(b *testing.B) {
+	type record interface {
+		Write(key []byte, index uint64)
+		Since(version uint64, start, limit []byte, index uint64) Answer
+	}
+	for _, ranges := range []int{1, 5000} {
+		for name, r := range map[string]record{
+			"current":  &Record{maxKeys: MaxKeys, maxScanned: maxScanned},
+			"released": &releasedRecord{maxKeys: MaxKeys},
+		} {
+			b.Run(fmt.Sprintf("%d ranges/%s", ranges, name), func(b *testing.B) {
+				var key []byte
+				for index := uint64(1); b.Loop(); index += 101 {
+					for i := range uint64(100) {
+						key = fmt.Appendf(key[:0], "%06d/written", (index+i)*7919%100_000)
+						r.Write(key, index+i)
+					}
+					for i := range ranges {
+						key = fmt.Appendf(key[:0], "%06d/read", i*19)
+						r.Since(index-1, key[:len(key)-1], key, index+100)
+					}
+				}
+			})
+		}
 	}
 }

@@ -26,35 +26,32 @@ func (n *node) update() {
 	}
 }
 
-// put sets the version of a key in the treap at *root, and returns its previous version, or 0 if
-// the key is new. It rotates a child with a higher random priority above its parent, which keeps
-// the tree balanced.
-func put(root **node, key string, version uint64) (oldVersion uint64) {
+// put adds a key to the treap at *root, or raises its version. It rotates a child with a higher
+// random priority above its parent, which keeps the tree balanced.
+func put(root **node, key string, version uint64) {
 	n := *root
 	if n == nil {
 		*root = &node{key: key, version: version, newest: version, priority: rand.Uint32()}
-		return 0
+		return
 	}
 	switch c := strings.Compare(key, n.key); {
 	case c < 0:
-		oldVersion = put(&n.left, key, version)
+		put(&n.left, key, version)
 		if child := n.left; child.priority > n.priority {
 			n.left, child.right = child.right, n // rotate right
 			*root = child
 		}
 	case c > 0:
-		oldVersion = put(&n.right, key, version)
+		put(&n.right, key, version)
 		if child := n.right; child.priority > n.priority {
 			n.right, child.left = child.left, n // rotate left
 			*root = child
 		}
 	default:
-		oldVersion = n.version
-		n.version = version
+		n.version = max(n.version, version)
 	}
 	n.update()
 	(*root).update() // after a rotation, this is n's new parent
-	return oldVersion
 }
 
 // newestIn returns the highest version of the keys in [lo, hi). A nil bound means unbounded.
