@@ -63,7 +63,10 @@ func (r *Raft) replaceIfGone() {
 		return
 	}
 	// Dial again: the poll may have outlasted the restart of a proxy.
-	if !t.portIsClosed(ctx, leader) || !r.isGone(leader) || t.yields() {
+	if !t.portIsClosed(ctx, leader) || !r.isGone(leader) {
+		return
+	}
+	if t.yields() || t.ties.hasRival(heard) {
 		return
 	}
 	r.config.Logger.Info("the leader has closed its connections, and refuses new ones", "leader", leader)

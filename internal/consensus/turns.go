@@ -2,6 +2,7 @@ package consensus
 
 import (
 	"crypto/sha256"
+	"maps"
 	"strings"
 	"sync"
 	"time"
@@ -89,6 +90,36 @@ type tieBreaker struct {
 	mu        sync.Mutex
 	yieldedAt time.Time
 	usedAt    time.Time // the latest yield that was not to a poll
+
+	// These concern candidates with an earlier turn; see hasRival.
+	polls   map[string]time.Time // the latest of each candidate, if it is recent
+	rivalAt time.Time            // the latest pre-vote request that followed a poll
+}
+
+// requested records a poll or a pre-vote request of a candidate with an earlier turn, whatever the
+// reply. A pre-vote request alone means nothing: a voter that is cut off from its leader keeps sending
+// them, and cannot win.
+func (b *tieBreaker) requested(candidate string, isPoll bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.polls == nil {
+		b.polls = map[string]time.Time{}
+	}
+	maps.DeleteFunc(b.polls, func(_ string, at time.Time) bool { return time.Since(at) >= b.timeout })
+	if isPoll {
+		b.polls[candidate] = time.Now()
+	} else if _, hasPolled := b.polls[candidate]; hasPolled {
+		b.rivalAt = time.Now()
+	}
+}
+
+// hasRival reports whether a candidate with an earlier turn has won a poll since heardLeader. With five
+// voters, it does not need a member that refuses it for a shorter log. That member's turn comes while
+// the candidate still syncs its own vote, so an early campaign would split the vote.
+func (b *tieBreaker) hasRival(heardLeader time.Time) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.rivalAt.After(heardLeader)
 }
 
 // granted records a pre-vote for a candidate with an earlier turn. heardLeader is when the latest
@@ -119,12 +150,13 @@ func (b *tieBreaker) yields(heardLeader time.Time) bool {
 func (t *Transport) yields() bool { return t.ties.yields(t.HeardLeader()) }
 
 // yieldIfGranted wraps the pre-vote request of a candidate with an earlier turn, so that the
-// tieBreaker learns raft's reply. It returns other requests unchanged.
+// tieBreaker learns of it and of raft's reply. It returns other requests unchanged.
 func (t *Transport) yieldIfGranted(rpc raft.RPC, isPoll bool) raft.RPC {
 	request, ok := rpc.Command.(*raft.RequestPreVoteRequest)
 	if !ok || !hasEarlierTurn(string(request.Addr), t.config.Self) {
 		return rpc
 	}
+	t.ties.requested(string(request.Addr), isPoll)
 	return t.onReply(rpc, func(reply raft.RPCResponse) {
 		if r, ok := reply.Response.(*raft.RequestPreVoteResponse); ok && r.Granted {
 			t.ties.granted(t.HeardLeader(), isPoll)

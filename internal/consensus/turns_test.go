@@ -47,3 +47,26 @@ func TestEarlyAttemptDoesNotUseUpTheYield(t *testing.T) {
 		})
 	}
 }
+
+// A refused candidate may be unable to win, so it can prevent only an early campaign.
+func TestOnlyTheWinnerOfAPollIsARival(t *testing.T) {
+	for _, s := range []struct {
+		name, poller string
+		pause        time.Duration
+		isRival      bool
+	}{
+		{name: "its own poll", poller: "a", pause: time.Millisecond, isRival: true},
+		{name: "another voter's poll", poller: "b", pause: time.Millisecond},
+		{name: "an old poll", poller: "a", pause: time.Second},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ties, heard := tieBreaker{timeout: time.Second}, time.Now()
+			ties.requested(s.poller, true /* isPoll */)
+			time.Sleep(s.pause)
+			ties.requested("a", false /* isPoll */)
+			if got, yields := ties.hasRival(heard), ties.yields(heard); got != s.isRival || yields {
+				t.Errorf("after %s: hasRival is %v and yields is %v, want %v and false", s.name, got, yields, s.isRival)
+			}
+		})
+	}
+}
