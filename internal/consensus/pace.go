@@ -45,3 +45,6 @@ func (r *Raft) WhileDrained(ctx context.Context, fn func()) {
 
 // WrittenBytes returns the size of all entries that this process has written to the log.
 func (r *Raft) WrittenBytes() int64 { return r.stores.Log.WrittenBytes() }
+
+// PendingBytes returns the size of this leader's proposals in flight.
+func (r *Raft) PendingBytes() int64 { return int64(r.proposals.InFlight()) }

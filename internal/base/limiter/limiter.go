@@ -164,6 +164,13 @@ func (l *Limiter) Load() Load {
 	return l.queue.Load()
 }
 
+// InFlight returns the total size of the running operations, in bytes.
+func (l *Limiter) InFlight() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.queue.window.inFlight
+}
+
 // RoundTrip returns the duration of an operation that waits for no other, or 0 if it is unknown.
 func (l *Limiter) RoundTrip() time.Duration {
 	l.mu.Lock()

@@ -93,12 +93,27 @@ func (l *Leader) handoverTo(r rival) *Handover {
 		// Catching up, the request to campaign and the election may each take that long.
 		ctx, cancel := sched.WithTimeout(ctx, 3*l.config.Raft.TransferTimeout()+l.config.RPCTimeout)
 		defer cancel()
-		err := l.applyTransfer(ctx, membership.Change{Op: membership.OpTransfer, Address: r.address})
+		err := l.transferWithRetries(ctx, r.address)
 		if outOfCPU && !l.config.Raft.IsLeader() {
 			l.recordCPUHandover()
 		}
 		return err
 	}}
+}
+
+// transferWithRetries transfers the leadership to a voter. A packet that is lost twice takes 600 ms,
+// which is longer than a step of a transfer may take by default. Writes wait for each attempt, so none
+// starts after RPCTimeout.
+func (l *Leader) transferWithRetries(ctx context.Context, to string) (err error) {
+	const attempts = 3
+	begun := time.Now()
+	for range attempts {
+		err = l.applyTransfer(ctx, membership.Change{Op: membership.OpTransfer, Address: to})
+		if err == nil || !l.config.Raft.IsLeader() || time.Since(begun) > l.config.RPCTimeout {
+			break
+		}
+	}
+	return err
 }
 
 // keepDisksWriting commits empty entries until stop is called. An idle cluster would otherwise be
@@ -208,14 +223,16 @@ const (
 func (l *Leader) watchOwnLoad() func() ownLoad {
 	r := l.config.Raft
 	begun, written, throttled := time.Now(), r.WrittenBytes(), r.Load() != limiter.Normal
+	pending := r.PendingBytes() // one large entry can fill a link for the whole time
 	return func() ownLoad {
+		traffic := pending + r.WrittenBytes() - written
 		switch {
+		case float64(traffic) <= busyRate*time.Since(begun).Seconds():
+			return light // even if writes are throttled, which packet loss alone can cause
 		case throttled || r.Load() != limiter.Normal:
 			return saturated
-		case float64(r.WrittenBytes()-written) > busyRate*time.Since(begun).Seconds():
-			return busy
 		}
-		return light
+		return busy
 	}
 }
 

@@ -146,9 +146,6 @@ func TestOneSlowMember(t *testing.T) {
 				run(t, 3, name != "packet loss", func(c *cluster) {
 					embedded, client := c.DB(c.follower(n+1)), c.dial(c.follower(n), skiff.DialOptions{})
 					fault(c, c.follower(n))
-					if role == "leader" && name == "packet loss" {
-						c.writeUntilHandover(embedded)
-					}
 					fast := time.Now().Add(10 * time.Second)
 					for name, op := range map[string]load.Op{
 						"put": put(embedded, 100), "get": get(embedded), "client's put": put(client, 100), "client's get": get(client),
@@ -170,13 +167,21 @@ func TestOneSlowMember(t *testing.T) {
 	}
 }
 
-// writeUntilHandover allows for several attempts, a minute apart: packet loss can make a transfer time
-// out.
-func (c *cluster) writeUntilHandover(db *skiff.DB) {
-	for began := time.Now(); c.Node(c.leader).State() == skiff.StateLeader; {
-		calls := load.Open(40, 5*time.Second, defaultTimeout, put(db, 100))
-		if len(calls.Failed()) > 0 || time.Since(began) > 10*time.Minute {
-			c.t.Fatalf("after %v: got %v; want no failure, and a handover", time.Since(began), calls)
-		}
+// Packet loss starts the write limiter. That must not pass for overload, under which links are ignored.
+func TestLossyLeaderHandsOverWithoutBackoff(t *testing.T) {
+	t.Parallel()
+	for attempt := range 8 { // the losses are random
+		t.Run(fmt.Sprint(attempt), func(t *testing.T) {
+			run(t, 3, false /* quick */, func(c *cluster) {
+				const backoff = time.Minute // after a failed handover
+				c.isolateBy(c.leader, skifftest.Link{Delay: ms, Drop: 0.07})
+				for began := time.Now(); c.Node(c.leader).State() == skiff.StateLeader; {
+					calls := load.Open(40, 5*time.Second, defaultTimeout, put(c.DB(c.follower(1)), 100))
+					if len(calls.Failed()) > 0 || time.Since(began) > backoff {
+						c.t.Fatalf("after %v: got %v; want no failure, and a handover", time.Since(began), calls)
+					}
+				}
+			})
+		})
 	}
 }
