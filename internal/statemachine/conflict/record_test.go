@@ -3,6 +3,7 @@ package conflict
 import (
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"testing"
 
@@ -212,5 +213,31 @@ func BenchmarkQueries(b *testing.B) {
 				}
 			})
 		}
+	}
+}
+
+// BenchmarkMemory reports the heap of a full record, before and after a query has moved it into trees.
+func BenchmarkMemory(b *testing.B) {
+	heap := func() float64 {
+		runtime.GC()
+		var stats runtime.MemStats
+		runtime.ReadMemStats(&stats)
+		return float64(stats.HeapAlloc) / 1e6
+	}
+	for _, keySize := range []int{16, 256} {
+		b.Run(fmt.Sprint("keys of ", keySize), func(b *testing.B) {
+			for b.Loop() {
+				before := heap()
+				r := &Record{maxKeys: MaxKeys, maxScanned: maxScanned}
+				r.Since(0, nil, nil, 1)
+				for i := range uint64(2 * MaxKeys) {
+					r.Write(fmt.Appendf(nil, "%0*d", keySize, i), 2+i)
+				}
+				b.ReportMetric(heap()-before, "MB-listed")
+				r.Since(r.horizon, nil, nil, 2+2*MaxKeys)
+				b.ReportMetric(heap()-before, "MB-queried")
+				runtime.KeepAlive(r)
+			}
+		})
 	}
 }
