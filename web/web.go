@@ -74,7 +74,8 @@ type Options struct {
 	// a time per 8 MiB of Memory. A response waits for memory, and gets 503 after Timeout.
 	Memory int64
 
-	// MaxStreams limits the number of concurrent lists and watches. Default 1,024.
+	// MaxStreams limits the number of concurrent lists and watches. Default 1,024. On a client
+	// ([skiff.Dial]), each role also has at most 256 watches. Further ones get 409.
 	//
 	// At the limit, MaxStreams/8 extra slots (at least 1, at most 64) remain for lists, and as many
 	// for callers without any stream. Further lists get 503. Further watches are closed at once,

@@ -146,8 +146,7 @@ func (p *sharedPoll) roundTrip(r protocol.PollRequest) (reply protocol.PollReply
 	if err != nil {
 		return reply, nil, err
 	}
-	ctx := p.client.ctx
-	data, _, err := p.client.peers.CallOn(ctx, p.conn, p.node, protocol.MethodPoll, protocol.WithDeadline(ctx, payload))
+	data, _, err := p.client.callOn(p.client.ctx, p.conn, p.node, protocol.MethodPoll, payload)
 	if err != nil {
 		return reply, nil, err
 	}

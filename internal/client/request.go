@@ -83,14 +83,20 @@ func (c *Client) callNode(ctx context.Context, node string, method byte, payload
 			return nil, err
 		}
 		c.setLastUsed(node)
-		if method == protocol.MethodLockKey || method == protocol.MethodReached {
-			conn.GrowWindow() // these mostly wait, and would fill the window of the slow start
-		}
-		reply, closed, err := c.peers.CallOn(ctx, conn, node, method, protocol.WithDeadline(ctx, payload))
+		reply, closed, err := c.callOn(ctx, conn, node, method, payload)
 		if !closed || redialled {
 			return reply, err
 		}
 	}
+}
+
+// callOn sends a request on a connection to node. closed means that the connection was closed before
+// the request was sent.
+func (c *Client) callOn(ctx context.Context, conn *rpc.Conn, node string, method byte, payload []byte) (reply []byte, closed bool, err error) {
+	if protocol.Waits(method) {
+		conn.GrowWindow()
+	}
+	return c.peers.CallOn(ctx, conn, node, method, protocol.WithDeadline(ctx, payload))
 }
 
 // withFailover calls attempt with one node after another. It returns on success, after an error

@@ -5,13 +5,16 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/latency"
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
 	"github.com/skiffdb/skiff/internal/kv/feed"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
+	"github.com/skiffdb/skiff/internal/rpc"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
@@ -174,7 +177,7 @@ func (w *Watch) callWithFailover(ctx context.Context) (reply protocol.WatchReply
 		if err != nil {
 			return err
 		}
-		data, err := w.client.callNode(ctx, node, protocol.MethodWatch, payload)
+		data, err := w.longPoll(ctx, payload)
 		if err != nil {
 			return protocol.TooSlow(ctx, err) // marks a node's timeout as a reason to fail over
 		}
@@ -186,6 +189,23 @@ func (w *Watch) callWithFailover(ctx context.Context) (reply protocol.WatchReply
 	})
 	return reply, err
 }
+
+// longPoll sends a MethodWatch request. A node gives up shortly before the caller's deadline, even if
+// there is just no change. That must not make the whole client fail over, so the request is repeated
+// if the node can still serve a linearizable read.
+func (w *Watch) longPoll(ctx context.Context, payload []byte) ([]byte, error) {
+	data, err := w.client.callNode(ctx, w.node, protocol.MethodWatch, payload)
+	timedOut := rpc.Answered(err) && errors.Is(protocol.DecodeError(err), context.DeadlineExceeded)
+	if !timedOut || w.request.Begin || w.client.timeRead(ctx, protocol.LinearizableReads, w.node) == latency.Never {
+		return data, err
+	}
+	return w.client.callNode(hiddenDeadline{ctx}, w.node, protocol.MethodWatch, payload)
+}
+
+// hiddenDeadline is a context whose deadline is not sent to the node. It still expires.
+type hiddenDeadline struct{ context.Context }
+
+func (hiddenDeadline) Deadline() (time.Time, bool) { return time.Time{}, false }
 
 // closeAtNode asks the node, in the background, to close its side of the watch.
 func (w *Watch) closeAtNode() {

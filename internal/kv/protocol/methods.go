@@ -76,3 +76,18 @@ const (
 	MethodPoll         byte = 65 // PollRequest → PollReply, a long poll for many watches; see WatchReply.Shared
 	MethodViewGetMany  byte = 68 // view id, keys as in EncodeKeys → ScanReply for the first of them; since version 0.14.0
 )
+
+// Waits reports whether a client's request can wait for an event, or for long work in the background,
+// without loading its node. Its reply then says nothing about the node's speed, so it must not use up
+// the window of a connection's slow start.
+func Waits(method byte) bool {
+	switch method {
+	case MethodWatch, MethodPoll, // for changes
+		MethodLockKey,                 // for the key's other transactions
+		MethodReached,                 // for other members to store a write
+		MethodAdmin,                   // for a member to catch up
+		MethodChecksum, MethodCompact: // for a pass over the state
+		return true
+	}
+	return false
+}

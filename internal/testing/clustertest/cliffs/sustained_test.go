@@ -117,17 +117,63 @@ func TestWaitingRequestsLeaveRoomForOthers(t *testing.T) {
 
 func TestWaitingRequestsDoNotFillTheSlowStart(t *testing.T) {
 	t.Parallel()
+	for name, test := range map[string]struct {
+		method byte
+		call   func(ctx context.Context, db *skiff.DB)
+	}{
+		"commit level": {method: protocol.MethodReached, call: func(ctx context.Context, db *skiff.DB) {
+			_ = db.WithCommit(skiff.CommitAll).WithContext(ctx).Put([]byte("other"), nil, nil)
+		}},
+		"WaitFor": {method: protocol.MethodAdmin, call: func(ctx context.Context, db *skiff.DB) {
+			_ = db.Cluster().WaitFor(ctx, "10.0.0.1:9490")
+		}},
+		"Checksum":     {method: protocol.MethodChecksum, call: func(ctx context.Context, db *skiff.DB) { _, _ = db.Checksum(ctx) }},
+		"CompactRange": {method: protocol.MethodCompact, call: func(_ context.Context, db *skiff.DB) { _ = db.CompactRange(util.Range{}) }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			clustertest.Bubble(t, func(t *testing.T) {
+				db := dialWithDelay(t, test.method, time.Second)
+				var waiting sync.WaitGroup
+				defer waiting.Wait()
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				for range 200 { // the slow start begins with 64
+					waiting.Go(func() { test.call(ctx, db) })
+				}
+				synctest.Wait()
+				begun := time.Now()
+				clustertest.WantAbsent(t, db, "k")
+				if time.Since(begun) > 0 {
+					t.Errorf("a get has waited for %v", time.Since(begun))
+				}
+			})
+		})
+	}
+}
+
+// After a failover, each watch waits in a request of its own, on a new connection.
+func TestResumedWatchesDoNotFillTheSlowStart(t *testing.T) {
+	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		db := dialWithDelay(t, protocol.MethodReached, time.Second)
-		var waiting sync.WaitGroup
-		defer waiting.Wait()
-		for i := range 200 {
-			waiting.Go(func() { _ = db.WithCommit(skiff.CommitAll).Put(keyOf(i), nil, nil) })
+		c := skifftest.New(t, 3)
+		follower := (c.WaitLeader() + 1) % 3
+		db, err := skiff.Dial(t.Context(), []string{c.Address(follower)}, skiff.DialOptions{Transport: c.Transport("app")})
+		require.NoError(t, err)
+		var watching sync.WaitGroup
+		defer watching.Wait()
+		defer db.Close()
+		for range protocol.MaxWatches {
+			watching.Go(func() {
+				for range db.Watch(t.Context(), nil) {
+				}
+			})
 		}
-		synctest.Wait()
+		time.Sleep(time.Second)
+		c.Stop(follower)
+		time.Sleep(time.Second)
 		begun := time.Now()
 		clustertest.WantAbsent(t, db, "k")
-		if time.Since(begun) > 0 {
+		if time.Since(begun) > 100*time.Millisecond {
 			t.Errorf("a get has waited for %v", time.Since(begun))
 		}
 	})
