@@ -147,7 +147,7 @@ func New(addr string, o Options) (*Node, error) {
 func (n *Node) newDatabase() *database.Database {
 	return database.New(database.Config{
 		Address: n.address, Life: n.life, Limits: n.options.limits(), RPCTimeout: n.options.RPCTimeout, TLS: n.options.TLS != nil,
-		ClusterID: n.knownClusterID, Members: n.members, Copying: func() bool { return n.member.Copying() },
+		ClusterID: n.knownClusterID, Members: n.members, Copying: n.lacksFirstCopy,
 		MayServeStale: n.mayServeStale, CheckAccessControl: n.requireTLS, Denied: n.logDenied,
 		SlowAfter: n.options.slowAfter(), Slow: n.slowRequests.report,
 		// Answer serves the client requests that concern the node rather than the data, such as

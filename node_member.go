@@ -292,3 +292,11 @@ func (n *Node) mayServeStale() error {
 	}
 	return nil
 }
+
+// lacksFirstCopy reports whether stale reads must wait for the cluster's data. That includes a node
+// that has lost its disk, once a peer has told it that the cluster has had a leader.
+func (n *Node) lacksFirstCopy() bool {
+	// Each stale read comes here, and Admitted takes a lock. So Applied is tested first.
+	wiped := n.fsm.Applied() == 0 && n.member.Established() && !n.member.Admitted()
+	return wiped || n.member.Copying()
+}
