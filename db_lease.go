@@ -271,8 +271,9 @@ type attachment struct {
 }
 
 // currentLeases returns the lease IDs for a write that starts now, with their operations, in the
-// order of leased. All providers belong to one node or client, and so share a pool.
-func currentLeases(ctx context.Context, leased []leasedOps) ([]attachment, error) {
+// order of leased. All providers belong to one node or client, and so share a pool. TTLs below
+// shortestTTL are raised to it.
+func currentLeases(ctx context.Context, leased []leasedOps, shortestTTL time.Duration) ([]attachment, error) {
 	attachments := make([]attachment, len(leased))
 	var requests []leaseRequest
 	var db *DB
@@ -283,7 +284,7 @@ func currentLeases(ctx context.Context, leased []leasedOps) ([]attachment, error
 			attachments[i].lease = uint64(provider)
 		case ttlLease:
 			db = provider.db
-			requests = append(requests, leaseRequest{ttl: provider.ttl, id: &attachments[i].lease})
+			requests = append(requests, leaseRequest{ttl: max(provider.ttl, shortestTTL), id: &attachments[i].lease})
 		}
 	}
 	if db == nil {
@@ -450,7 +451,7 @@ func (l Leases) All(ctx context.Context) iter.Seq2[LeaseStatus, error] {
 
 // WithTTL returns a handle whose writes expire: the cluster deletes each written key ttl after the
 // write. ttl must be at least one second. A key can outlive its TTL by a tenth, and by more after
-// an election; see [Lease].
+// an election, or if the write itself takes longer than ttl; see [Lease].
 //
 // Each write through the handle restarts the TTL of its keys. Any write without a TTL, also in
 // [DB.Update], removes the key's TTL.

@@ -3,6 +3,7 @@ package skiff
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
@@ -42,8 +43,10 @@ func (db *DB) proposeAttached(ctx context.Context, op string, w *session.Write, 
 	if len(leased) == 0 {
 		return db.proposeWhile(ctx, op, w)
 	}
+	var shortestTTL, lastAttempt time.Duration
 	for {
-		attachments, err := currentLeases(ctx, leased)
+		started := time.Now()
+		attachments, err := currentLeases(ctx, leased, shortestTTL)
 		if w.Token != nil && errors.Is(err, ErrNotApplied) { // an earlier attempt may have been applied
 			err = session.UnknownOutcome(*w.Token, err)
 		}
@@ -58,6 +61,12 @@ func (db *DB) proposeAttached(ctx context.Context, op string, w *session.Write, 
 		if err := leased[ended].provider.replace(attachments[ended].lease); err != nil {
 			return receipt, &Error{Op: op, Node: db.backend.Node(), Err: err}
 		}
+		// A write that takes longer than its TTL, such as a large batch on a slow link, would outlast
+		// every new lease too. One slow attempt may be an outage, so it takes two to raise the TTL.
+		// An attempt that outlasts the raised TTL raises it further, so the loop ends.
+		attempt := time.Since(started)
+		shortestTTL = 2 * min(attempt, lastAttempt)
+		lastAttempt = attempt
 	}
 }
 

@@ -17,10 +17,12 @@ const maxTTL = 100 * 365 * 24 * time.Hour
 // has passed, the row is deleted in about a second.
 //
 // The deadline is compared with the writer's clock. Deletion can be late, see [skiff.DB.WithTTL], so
-// a reader should check the deadline too. expires may be called concurrently; nil turns it off.
+// a reader should check the deadline too, as [Table.WithStrictExpiry] does. expires may be called
+// concurrently; nil turns it off.
 func (t *Table[K, V]) WithExpiry(expires func(V) time.Time) *Table[K, V] {
 	table := *t
 	table.expires = &expires
+	table.hidesExpired = false
 	return &table
 }
 

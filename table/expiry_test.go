@@ -121,6 +121,21 @@ func TestPutAllGrantsItsLeasesTogether(t *testing.T) {
 	})
 }
 
+// An expired row gets a TTL of one second, and its batch takes three.
+func TestPutAllIsSlowerThanATTL(t *testing.T) {
+	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
+		c.SetLinks(skifftest.Link{Bandwidth: 200 << 10})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		files := table.New[int, []byte](c.Client(), "file/").WithValues(table.Raw{}).WithExpiry(func(v []byte) time.Time {
+			return time.Now().Add(time.Duration(len(v)) * time.Second)
+		})
+		require.NoError(t, errorOf(files.PutAll(ctx, maps.All(map[int][]byte{1: {}, 2: make([]byte, 600<<10)}))))
+		time.Sleep(10 * time.Second)
+		wantCount(t, files, 1)
+	})
+}
+
 func TestPutAllWithExpiryKeepsOrderAndCount(t *testing.T) {
 	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
 		deadline := time.Now().Add(time.Hour)

@@ -51,8 +51,8 @@ type rawRow interface {
 	Value() []byte
 }
 
-// walk visits the stored rows in a range without decoding them. If after is not nil, it visits only
-// the rows that follow that key. open creates the iterator. An error is the last item.
+// walk visits the encoded rows in a range, except those that the table hides. If after is not nil, it
+// visits only the rows that follow that key. open creates the iterator. An error is the last item.
 func (t *Table[K, V]) walk(ctx context.Context, r Range[K], after *K, open func(*util.Range) iterator.Iterator) iter.Seq2[rawRow, error] {
 	keys, err := t.encodeRange(r, after)
 	return func(yield func(rawRow, error) bool) {
@@ -67,7 +67,7 @@ func (t *Table[K, V]) walk(ctx context.Context, r Range[K], after *K, open func(
 			move, laterMove = it.Last, it.Prev
 		}
 		current := rawRow(it)
-		for n := 0; r.Limit == 0 || n < r.Limit; n++ {
+		for n := 0; r.Limit == 0 || n < r.Limit; {
 			if !move() {
 				break
 			}
@@ -76,6 +76,10 @@ func (t *Table[K, V]) walk(ctx context.Context, r Range[K], after *K, open func(
 				yield(nil, &skiff.Error{Op: "scan", Kind: skiff.ErrNotApplied, Err: contextCause(ctx)})
 				return
 			}
+			if t.hidesExpired && t.hidesEncoded(it.Key(), it.Value()) {
+				continue // without counting it: callers take a short page for the last one
+			}
+			n++
 			if !yield(current, nil) {
 				return
 			}

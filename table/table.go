@@ -13,6 +13,7 @@ package table
 
 import (
 	"context"
+	"errors"
 	"iter"
 	"reflect"
 	"time"
@@ -44,6 +45,7 @@ type Table[K, V any] struct {
 	updates *updater
 	expires *func(V) time.Time // see WithExpiry; a pointer, so that Table stays comparable
 
+	hidesExpired  bool // see WithStrictExpiry
 	keyEmbedsTime bool // see timekey.go
 }
 
@@ -112,8 +114,11 @@ func (t *Table[K, V]) GetMany(ctx context.Context, keys ...K) ([]Row[K, V], erro
 	return t.getMany(keys, func(k ...[]byte) ([][]byte, error) { return t.db.GetMany(ctx, k...) })
 }
 
-// Has reports whether key exists. It does not fetch the value.
+// Has reports whether key exists. It fetches the value only with [Table.WithStrictExpiry].
 func (t *Table[K, V]) Has(ctx context.Context, key K) (bool, error) {
+	if t.hidesExpired {
+		return existence(t.Get(ctx, key))
+	}
 	k, err := t.Key(key)
 	if err != nil {
 		return false, err
@@ -136,7 +141,11 @@ func (t *Table[K, V]) Insert(ctx context.Context, key K, value V) error {
 	if err != nil {
 		return err
 	}
-	_, err = until(t.db, t.deadlineOf(value)).PutIfAbsent(ctx, k, v)
+	deadline := t.deadlineOf(value)
+	_, err = until(t.db, deadline).PutIfAbsent(ctx, k, v)
+	if t.hidesExpired && errors.Is(err, skiff.ErrConflict) {
+		_, err = t.replaceExpired(ctx, k, v, deadline, err)
+	}
 	return err
 }
 
@@ -168,11 +177,15 @@ func (t *Table[K, V]) DeleteRange(ctx context.Context, r Range[K]) (deleted int6
 
 // Count returns the number of rows in a range, at most r.Limit if that is set. It reads the keys of
 // one snapshot and decodes nothing, so it is faster than a scan, but its time still grows with the
-// number of rows.
+// number of rows. With [Table.WithStrictExpiry], it decodes the values too.
 func (t *Table[K, V]) Count(ctx context.Context, r Range[K]) (int64, error) {
 	walk := t.walk(ctx, r, nil, func(keys *util.Range) iterator.Iterator {
-		db := hooks.BeforeScan(t.db, keys, r.Limit, r.Reverse, true /* keysOnly */)
-		return db.WithContext(ctx).NewKeyIterator(keys, nil)
+		keysOnly := !t.hidesExpired
+		db := hooks.BeforeScan(t.db, keys, r.Limit, r.Reverse, keysOnly).WithContext(ctx)
+		if keysOnly {
+			return db.NewKeyIterator(keys, nil)
+		}
+		return db.NewIterator(keys, nil)
 	})
 	return reopen.Value(func() (int64, error) { return countRows(walk) })
 }
@@ -182,7 +195,7 @@ func (t *Table[K, V]) Count(ctx context.Context, r Range[K]) (int64, error) {
 //
 // After a [*DecodeError] the loop can continue with the next row; Row.Key is set if only the value
 // is invalid. Any other error is the last item. On a client, a loop can fail with
-// [skiff.ErrViewLost] if its node stops after the first row, or if it stalls for
+// [skiff.ErrViewLost] if it loses its node after the first row, or if it stalls for
 // [skiff.Timing.ViewTimeout]. [Table.ScanAfter] can resume it on a new snapshot. A scan in
 // [skiff.DB.View] starts over instead; see [Table.WithTx].
 func (t *Table[K, V]) Scan(ctx context.Context, r Range[K]) iter.Seq2[Row[K, V], error] {
@@ -264,7 +277,11 @@ func (t *Table[K, V]) Update(ctx context.Context, key K, fn func(value V, found 
 		if err != nil {
 			return rowState{}, err
 		}
-		result, err = fn(value, old.found)
+		if old.found && t.hides(value) {
+			value = zero
+			lastInput = rowState{}
+		}
+		result, err = fn(value, lastInput.found)
 		switch {
 		case err == Remove:
 			result = zero
@@ -312,7 +329,9 @@ func (t *Table[K, V]) getMany(keys []K, read func(...[]byte) ([][]byte, error)) 
 		if err != nil {
 			return nil, err
 		}
-		rows = append(rows, Row[K, V]{keys[i], value})
+		if !t.hides(value) {
+			rows = append(rows, Row[K, V]{keys[i], value})
+		}
 	}
 	return rows, nil
 }
@@ -327,5 +346,9 @@ func (t *Table[K, V]) get(key K, read func(k []byte) ([]byte, error)) (zero V, _
 	if err != nil {
 		return zero, err
 	}
-	return t.decodeValue(k, v)
+	value, err := t.decodeValue(k, v)
+	if err == nil && t.hides(value) {
+		return zero, skiff.ErrNotFound
+	}
+	return value, err
 }

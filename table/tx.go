@@ -58,8 +58,11 @@ func (t Tx[K, V]) GetMany(keys ...K) ([]Row[K, V], error) {
 	return t.table.getMany(keys, t.tx.GetMany)
 }
 
-// Has reports whether key exists. It does not decode the value.
+// Has reports whether key exists. It decodes the value only with [Table.WithStrictExpiry].
 func (t Tx[K, V]) Has(key K) (bool, error) {
+	if t.table.hidesExpired {
+		return existence(t.Get(key))
+	}
 	k, err := t.table.Key(key)
 	if err = cmp.Or(t.err, err); err != nil {
 		return false, err
@@ -83,7 +86,11 @@ func (t Tx[K, V]) Insert(key K, value V) error {
 	if err = cmp.Or(t.err, err); err != nil {
 		return err
 	}
-	switch exists, err := t.tx.Has(k); {
+	exists, err := t.tx.Has(k)
+	if exists && t.table.hidesExpired {
+		exists, err = t.Has(key)
+	}
+	switch {
 	case err != nil:
 		return err
 	case exists:
@@ -112,8 +119,8 @@ func (t Tx[K, V]) ScanAfter(key K, r Range[K]) iter.Seq2[Row[K, V], error] {
 	return t.table.rows(t.walk(r, &key))
 }
 
-// Count returns the number of rows in a range, at most r.Limit if that is set. It decodes nothing,
-// but unlike in [Table.Count], a client receives the values.
+// Count returns the number of rows in a range, at most r.Limit if that is set. Unlike in
+// [Table.Count], a client always receives the values.
 func (t Tx[K, V]) Count(r Range[K]) (int64, error) {
 	return countRows(t.walk(r, nil))
 }
@@ -126,6 +133,7 @@ func (t Tx[K, V]) DeleteRange(r Range[K]) (deleted int64, err error) {
 	if err := r.refuseLimit(); err != nil {
 		return 0, err
 	}
+	t.table = t.table.showingExpired() // delete those too, as Table.DeleteRange does
 	inBounds := t.table.boundsFilter(r)
 	for it, err := range t.walk(r, nil) {
 		if err != nil {

@@ -16,6 +16,9 @@ func (t *Table[K, V]) GetVersioned(ctx context.Context, key K) (value V, version
 		v, version, err = t.db.GetVersioned(ctx, k)
 		return v, err
 	})
+	if err == skiff.ErrNotFound {
+		version = 0 // also for a hidden row
+	}
 	return value, version, err
 }
 
@@ -27,7 +30,12 @@ func (t *Table[K, V]) CompareAndSwap(ctx context.Context, key K, version uint64,
 	if err != nil {
 		return 0, err
 	}
-	return until(t.db, t.deadlineOf(value)).CompareAndSwap(ctx, k, version, v)
+	deadline := t.deadlineOf(value)
+	newVersion, err = until(t.db, deadline).CompareAndSwap(ctx, k, version, v)
+	if version == 0 && t.hidesExpired && errors.Is(err, skiff.ErrConflict) {
+		return t.replaceExpired(ctx, k, v, deadline, err)
+	}
+	return newVersion, err
 }
 
 // CompareAndDelete removes key if it has the given version. If the version differs, the error is
@@ -38,8 +46,11 @@ func (t *Table[K, V]) CompareAndDelete(ctx context.Context, key K, version uint6
 
 // DeleteExisting removes key, or returns [skiff.ErrNotFound]. Of several concurrent calls only one
 // succeeds. It also succeeds for a row that has outlived its deadline ([Table.WithExpiry]). To redeem
-// a code that expires, read it with [Table.GetVersioned], check it, and call [Table.CompareAndDelete].
+// a code that expires, use [Table.WithStrictExpiry].
 func (t *Table[K, V]) DeleteExisting(ctx context.Context, key K) error {
+	if t.hidesExpired {
+		return t.deleteUnexpired(ctx, key)
+	}
 	err := t.deleteIf(ctx, key, skiff.IfPresent)
 	if errors.Is(err, skiff.ErrConflict) {
 		return skiff.ErrNotFound

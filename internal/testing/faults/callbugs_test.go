@@ -59,8 +59,8 @@ var callBugs = []bug{
 		name: "a table swaps whatever the version is",
 		edits: []edit{{
 			file: "table/versions.go",
-			old:  "return until(t.db, t.deadlineOf(value)).CompareAndSwap(",
-			new:  "_, version, _ = t.db.GetVersioned(ctx, k)\nreturn t.db.CompareAndSwap(",
+			old:  "newVersion, err = until(t.db, deadline).CompareAndSwap(",
+			new:  "_, version, _ = t.db.GetVersioned(ctx, k)\nnewVersion, err = t.db.CompareAndSwap(",
 		}},
 		says: `registers: not linearizable`,
 	},

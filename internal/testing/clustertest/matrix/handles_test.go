@@ -171,6 +171,16 @@ type call struct {
 
 func (c call) table() *table.Table[string, int] { return table.New[string, int](c.db, c.name) }
 
+// expiring returns a table with strict expiry. Rows with one value have expired; others have no deadline.
+func (c call) expiring(expired int) *table.Table[string, int] {
+	return c.table().WithStrictExpiry(func(value int) (deadline time.Time) {
+		if value == expired {
+			return time.Unix(1, 0)
+		}
+		return deadline
+	})
+}
+
 // bound returns the handle for goleveldb's methods, which take no context.
 func (c call) bound() *skiff.DB { return c.db.WithContext(c.ctx) }
 

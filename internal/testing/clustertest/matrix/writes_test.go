@@ -54,6 +54,8 @@ var writes = []write{
 	{name: "Table.Delete", do: func(c call) error { return c.table().Delete(c.ctx, "k") }},
 	{name: "Table.CompareAndDelete", do: func(c call) error { return c.table().CompareAndDelete(c.ctx, "k", c.version) }},
 	{name: "Table.DeleteExisting", do: func(c call) error { return c.table().DeleteExisting(c.ctx, "k") }},
+	{name: "Table.DeleteExisting of a strict table", do: func(c call) error { return c.expiring(2).DeleteExisting(c.ctx, "k") }},
+	{name: "Table.Insert over an expired row", do: func(c call) error { return c.expiring(1).Insert(c.ctx, "k", 2) }},
 	{name: "Table.DeleteRange", do: func(c call) error { return errOf(c.table().DeleteRange(c.ctx, allRows)) }},
 	{name: "Table.Update", do: func(c call) error { return errOf(c.table().Update(c.ctx, "k", increment)) }},
 	{name: "Table.Update with Keep", do: func(c call) error { return errOf(c.table().Update(c.ctx, "k", removeIfFound)) }, exempt: staleHandles},

@@ -1,0 +1,102 @@
+package table
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/skiffdb/skiff"
+)
+
+// WithStrictExpiry is like [Table.WithExpiry], and also treats a row as absent once its deadline has
+// passed, even if the cluster has not deleted it yet. Use it for sessions, one-time codes and rate
+// limits. Gets, scans and counts leave such a row out, [Table.Update] and [Table.DeleteExisting] do
+// not find it, and [Table.Insert] replaces it. The same holds in transactions.
+//
+// The caller's clock decides, at the time of the read. A machine whose clock is ahead sees rows
+// expire early, so use package lock for mutual exclusion. A row that was read before its deadline can
+// still be written after it, in that transaction or by its version.
+//
+// Until the cluster deletes the row, [Table.Watch] reports it, [Table.DeleteRange] counts it, and
+// readers without this option see it.
+//
+// Has, Count, DeleteExisting and a conflicting Insert read the values, so they are slower and need the
+// read permission. A row that does not decode is never absent. This call replaces an earlier
+// WithExpiry, and the reverse.
+func (t *Table[K, V]) WithStrictExpiry(expires func(V) time.Time) *Table[K, V] {
+	table := t.WithExpiry(expires)
+	table.hidesExpired = expires != nil
+	return table
+}
+
+// showingExpired returns a copy of the table that hides no rows.
+func (t *Table[K, V]) showingExpired() *Table[K, V] {
+	table := *t
+	table.hidesExpired = false
+	return &table
+}
+
+// hides reports whether a row with this value counts as absent.
+func (t *Table[K, V]) hides(value V) bool {
+	if !t.hidesExpired {
+		return false
+	}
+	deadline := t.deadlineOf(value)
+	return !deadline.IsZero() && time.Now().After(deadline)
+}
+
+// hidesEncoded is hides for a stored value.
+func (t *Table[K, V]) hidesEncoded(k, v []byte) bool {
+	value, err := t.decodeValue(k, bytes.Clone(v)) // a codec may keep its argument
+	return err == nil && t.hides(value)
+}
+
+// existence turns the result of a Get into that of a Has. A row that does not decode exists.
+func existence[V any](_ V, err error) (bool, error) {
+	switch {
+	case err == nil, errors.As(err, new(*DecodeError)):
+		return true, nil
+	case err == skiff.ErrNotFound:
+		return false, nil
+	}
+	return false, err
+}
+
+// replaceExpired repeats an insert that has failed with a conflict, in case the row has expired.
+func (t *Table[K, V]) replaceExpired(ctx context.Context, k, v []byte, deadline time.Time, conflict error) (uint64, error) {
+	return t.checkAndWrite(ctx, k, func(tx *skiff.Tx, exists bool) error {
+		if exists {
+			return conflict
+		}
+		return putRow(tx, t.db, k, v, deadline)
+	})
+}
+
+// deleteUnexpired is DeleteExisting for a table that hides expired rows.
+func (t *Table[K, V]) deleteUnexpired(ctx context.Context, key K) error {
+	k, err := t.Key(key)
+	if err != nil {
+		return err
+	}
+	_, err = t.checkAndWrite(ctx, k, func(tx *skiff.Tx, exists bool) error {
+		if !exists {
+			return skiff.ErrNotFound
+		}
+		return tx.Delete(k)
+	})
+	return err
+}
+
+// checkAndWrite runs write in a transaction, and tells it whether an unexpired row exists. The read
+// is linearizable, since no commit validates it if write returns an error.
+func (t *Table[K, V]) checkAndWrite(ctx context.Context, k []byte, write func(tx *skiff.Tx, exists bool) error) (version uint64, err error) {
+	db := hooks.BeforeGet(t.db.WithConsistency(skiff.LinearizableReads), k)
+	return db.UpdateVersioned(ctx, func(tx *skiff.Tx) error {
+		row, err := readRow(tx, k)
+		if err != nil {
+			return err
+		}
+		return write(tx, row.found && !t.hidesEncoded(k, []byte(row.value)))
+	})
+}
