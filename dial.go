@@ -66,8 +66,9 @@ type DialOptions struct {
 // behind. A write is still applied at most once. If its reads take 10 ms or more, and another node
 // answers three times faster, the client moves there; such a move never makes a stale read older.
 //
-// Snapshots, iterators and transactions are bound to one node. If that node is lost or stops, they
-// fail with [ErrViewLost] and must be reopened; [DB.Update] and [DB.View] do that automatically.
+// Snapshots, iterators and transactions are bound to one node. If that node is lost, they fail with
+// [ErrViewLost] and must be reopened; [DB.Update] and [DB.View] do that automatically. A node that
+// stops gracefully waits for the recent ones; see [Node.Stop].
 // They also fail after they have been idle for the node's [Timing.ViewTimeout], 5 minutes by
 // default. An iterator fetches up to 1 MiB of pairs at a time, and prefetches during long scans.
 //

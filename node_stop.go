@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/node/lifecycle"
@@ -17,10 +18,16 @@ import (
 
 // Stop shuts the node down gracefully. As long as ctx allows, a leader transfers its leadership,
 // the state is synced to speed up the next start, and in-flight operations can finish. If ctx is
-// already done, Stop skips these steps and closes everything. Afterwards the node's handles return
+// already done, Stop skips these steps and [Options.LeaveOnStop], like a crash. So do not pass the
+// context whose cancellation has begun the shutdown. Afterwards the node's handles return
 // [ErrNotRunning]. Unlike after [Node.Leave], the node stays a member, and a new Node can be
 // started with its data directory. Stop may be called more than once; each call returns when the
 // node has stopped.
+//
+// Before those steps, Stop lets clients ([Dial]) finish their iterators, snapshots and transactions,
+// until each is three seconds old. Clients open new ones at other nodes meanwhile, if they can. Stop
+// waits at most three seconds for that: less if ctx has under eight seconds left, and not at all
+// under four.
 //
 // If a disk or the [Transport] hangs, Stop returns [ErrStopping] once ctx is done and at least five
 // seconds have passed. The error names the hung component. The shutdown continues in the
@@ -52,6 +59,7 @@ const minStopWait = 5 * time.Second
 // stop performs the shutdown for Stop. It returns only when everything is closed, regardless of
 // ctx.
 func (n *Node) stop(ctx context.Context) {
+	n.warnOfSkippedLeave(ctx)
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-time.Until(deadline)/4)) // reserves a quarter of the time for close
@@ -66,6 +74,14 @@ func (n *Node) stop(ctx context.Context) {
 	n.life.Close(err)
 }
 
+// warnOfSkippedLeave warns if a member with LeaveOnStop is stopped with a context that is done, as by
+// "defer node.Stop(ctx)". Its vote then stays in the cluster.
+func (n *Node) warnOfSkippedLeave(ctx context.Context) {
+	if n.options.LeaveOnStop && ctx.Err() != nil && n.Err() == nil && n.member.Admitted() {
+		n.warn(errors.New("the context of Stop is already done; pass a new one"), "stopping without leaving the cluster")
+	}
+}
+
 // prepareToStop performs the shutdown steps that need a running node: leaving the cluster, or else
 // transferring leadership, saving membership progress and taking a snapshot.
 func (n *Node) prepareToStop(ctx context.Context) {
@@ -74,7 +90,10 @@ func (n *Node) prepareToStop(ctx context.Context) {
 		return // the node has already failed
 	}
 	defer done()
-	if n.options.LeaveOnStop && ctx.Err() == nil && n.member.Admitted() {
+	leaves := n.options.LeaveOnStop && ctx.Err() == nil // if ctx ends later, leaveOnStop warns
+	// This comes first, because a node that has left serves nothing.
+	n.drainClientViews(ctx)
+	if leaves && n.member.Admitted() {
 		if n.damage.emittedRepairable.Load() { // the node is probably restarting for a repair
 			n.warn(errors.New("only a member can repair its state"), "stopping without leaving the cluster")
 		} else if left := n.leaveOnStop(ctx); left {
@@ -85,6 +104,28 @@ func (n *Node) prepareToStop(ctx context.Context) {
 	n.admin.TransferIfLeader(ctx)
 	n.saveMembershipState(ctx)
 	n.snapshotBeforeStop(ctx)
+}
+
+// viewGrace is the age up to which a client's view delays Stop. An older view is probably a long
+// export or a leak, which would not finish in time anyway.
+const viewGrace = 3 * time.Second
+
+// handoverReserve is the time that views leave to the later steps of Stop, which protect the quorum.
+// A leader needs about ten round trips to leave.
+const handoverReserve = 3 * time.Second
+
+// drainClientViews sends new views to other nodes, and waits for the recent ones.
+func (n *Node) drainClientViews(ctx context.Context) {
+	n.clients.RedirectViews()
+	limit := viewGrace
+	if deadline, ok := ctx.Deadline(); ok {
+		limit = min(limit, time.Until(deadline)-handoverReserve)
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit) // no grace: the wait is optional
+	defer cancel()
+	for ctx.Err() == nil && n.database.ClientViews.HasYoungerThan(viewGrace) {
+		syncutil.Sleep(ctx, 10*time.Millisecond)
+	}
 }
 
 // saveMembershipState stores what the next start needs: the other members' log positions, to detect

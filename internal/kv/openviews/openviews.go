@@ -63,3 +63,11 @@ func (s *Set) Stats() (open int, oldest time.Duration) {
 	}
 	return s.open.Len(), oldest
 }
+
+// HasYoungerThan reports whether an open view was opened less than age ago.
+func (s *Set) HasYoungerThan(age time.Duration) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	last := s.open.Back()
+	return last != nil && time.Since(last.Value.(*View).opened) < age
+}

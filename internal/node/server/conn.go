@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"runtime/debug"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
@@ -28,6 +29,7 @@ type conn struct {
 	sharedPoll *sharedPoll        // serves many watches with a few long polls
 	sessions   session.ConnQuota  // limits the sessions that this connection opens
 	lockCalls  protocol.LockCalls // limits its concurrent LockKey requests
+	redirected atomic.Bool        // see Server.RedirectViews
 
 	mu       sync.Mutex
 	busy     int       // requests whose reply is not queued yet, except pings

@@ -21,6 +21,7 @@
 package server
 
 import (
+	"sync/atomic"
 	"time"
 
 	"github.com/skiffdb/skiff/internal/kv/protocol"
@@ -34,6 +35,7 @@ type Server struct {
 	node        Node
 	memory      *memory
 	credentials credentialChecks
+	draining    atomic.Bool // see RedirectViews
 }
 
 // New returns a server without connections.
@@ -48,6 +50,10 @@ func New(n Node) *Server {
 
 // MemoryHeld returns how many bytes the requests of clients and their replies use.
 func (s *Server) MemoryHeld() int64 { return s.memory.held() }
+
+// RedirectViews refuses the next new view of each connection, which makes its client fail over. A
+// client that asks again probably has no other node, so it is served. Open views keep working.
+func (s *Server) RedirectViews() { s.draining.Store(true) }
 
 // maxRequests is the maximum number of concurrent requests per connection.
 const maxRequests = 1024

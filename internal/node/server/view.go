@@ -35,6 +35,11 @@ func (c *conn) openView(ctx context.Context, payload []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	// The view is counted before this check, so a Stop that begins later waits for it.
+	if c.draining.Load() && !c.redirected.Swap(true) {
+		v.Release()
+		return nil, errs.ErrNotRunning
+	}
 	version, err := v.Version()
 	if err == nil {
 		err = c.views.add(ctx, id, v)

@@ -1,0 +1,118 @@
+package client_test
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/skifftest"
+)
+
+func TestStopWaitsForRecentViews(t *testing.T) {
+	for name, test := range map[string]struct{ age, releaseAfter, wantWait time.Duration }{
+		"released":  {releaseAfter: time.Second, wantWait: time.Second},
+		"kept open": {wantWait: 3 * time.Second},
+		"old":       {age: time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := skifftest.New(t, 1)
+				snapshot, err := c.Client().GetSnapshot()
+				require.NoError(t, err)
+				defer snapshot.Release()
+				time.Sleep(test.age)
+				if test.releaseAfter > 0 {
+					time.AfterFunc(test.releaseAfter, func() {
+						defer snapshot.Release()
+						if _, err := snapshot.Has(nil, nil); err != nil {
+							t.Error(err)
+						}
+					})
+				}
+				begun := time.Now()
+				c.Stop(0)
+				if took := time.Since(begun); took.Round(time.Second) != test.wantWait {
+					t.Errorf("Stop took %v, want %v", took, test.wantWait)
+				}
+			})
+		})
+	}
+}
+
+func TestStoppingNodeServesClientsWithoutAnotherNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := skifftest.New(t, 1)
+		snapshot, err := c.Client().GetSnapshot()
+		require.NoError(t, err)
+		defer snapshot.Release()
+		var stopping sync.WaitGroup
+		defer stopping.Wait()
+		stopping.Go(func() { c.Stop(0) })
+		time.Sleep(time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		require.NoError(t, c.Client().Update(ctx, func(tx *skiff.Tx) error { return tx.Put([]byte("k"), nil) }))
+	})
+}
+
+func TestViewsDoNotDelayAStopWithAShortDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := skifftest.New(t, 1)
+		snapshot, err := c.Client().GetSnapshot()
+		require.NoError(t, err)
+		defer snapshot.Release()
+		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
+		defer cancel()
+		begun := time.Now()
+		require.NoError(t, c.Node(0).Stop(ctx))
+		if took := time.Since(begun); took > 100*time.Millisecond {
+			t.Errorf("Stop took %v, want no wait", took)
+		}
+	})
+}
+
+// Four callers keep scanning, each time for 200 ms, while each node restarts twice.
+func TestRollingRestartFailsNoScan(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := skifftest.New(t, 3)
+		c.SetLinks(skifftest.Link{Delay: time.Millisecond})
+		const rows = 20
+		for i := range rows { // several pages
+			require.NoError(t, c.Client().Put([]byte{byte(i)}, make([]byte, 32<<10), nil))
+		}
+		scanning, stop := context.WithCancel(t.Context())
+		var callers sync.WaitGroup
+		defer callers.Wait()
+		defer stop()
+		for range 4 {
+			callers.Go(func() {
+				for scanning.Err() == nil {
+					if seen, err := scanSlowly(c.Client(), 10*time.Millisecond); seen != rows || err != nil {
+						t.Errorf("a scan got %d rows and %v, want %d rows", seen, err, rows)
+					}
+				}
+			})
+			time.Sleep(50 * time.Millisecond)
+		}
+		for stops := range 6 {
+			c.Stop(stops % 3)
+			c.Restart(stops % 3)
+			c.WaitReady()
+		}
+	})
+}
+
+func scanSlowly(db *skiff.DB, perRow time.Duration) (rows int, err error) {
+	it := db.NewIterator(nil, nil)
+	defer it.Release()
+	for it.Next() {
+		rows++
+		time.Sleep(perRow)
+	}
+	return rows, it.Error()
+}
