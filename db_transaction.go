@@ -325,7 +325,8 @@ func (tx *Tx) Delete(key []byte) error {
 // The queue does not guarantee fairness; docs/internals/failures.md lists the exceptions. A
 // transaction that only reads the key queues after its second conflict. So do all transactions
 // while their retries only read it, as with a timestamp that is renewed when it is old. A call that
-// is still queued when a tenth of its time is left makes one attempt out of turn.
+// is still queued when a tenth of its time is left makes one attempt out of turn. So give ctx a
+// deadline that comes before the caller cancels it. Otherwise an overloaded key commits nothing.
 //
 // A client can have 1,024 open snapshots, iterators and transactions. At that limit, Update waits
 // for a free slot. It fails if no slot is freed for [DialOptions.RequestTimeout].

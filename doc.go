@@ -8,8 +8,8 @@
 //		Expect: 3, // a bootstrap needs all three, so two wiped nodes cannot start a second cluster
 //		Logger: slog.Default(),
 //	})
-//	err = node.Start(ctx)     // loads the data and starts listening
-//	defer node.Stop(ctx)
+//	err = node.Start(ctx) // loads the data and starts listening
+//	defer node.Stop(context.Background()) // not ctx: once that is done, Stop is like a crash
 //	err = node.WaitReady(ctx) // the cluster has quorum
 //	db := node.DB()
 //	err = db.Put([]byte("k"), []byte("v"), nil)

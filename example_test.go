@@ -675,7 +675,7 @@ func ExampleNewNetwork() {
 		if err := node.Start(ctx); err != nil {
 			log.Fatal(err)
 		}
-		defer node.Stop(ctx)
+		defer node.Stop(context.Background())
 	}
 
 	customers, err := skiff.Dial(ctx, []string{network.Address("customers")}, skiff.DialOptions{})
@@ -749,7 +749,7 @@ func ExampleTLS() {
 	if err := node.Start(ctx); err != nil {
 		log.Fatal(err)
 	}
-	defer node.Stop(ctx)
+	defer node.Stop(context.Background())
 
 	db, err := skiff.Dial(ctx, []string{"db-1.example:9490"}, skiff.DialOptions{
 		TLS: &skiff.TLS{CAFile: "ca.pem", CertFile: "app.pem", KeyFile: "app-key.pem"},

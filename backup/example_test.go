@@ -45,7 +45,7 @@ func Example() {
 		log.Fatal(err)
 	}
 	restored := run(ctx, filepath.Join(dir, "new"))
-	defer restored.Stop(ctx)
+	defer restored.Stop(context.Background())
 	value, err := restored.DB().Get([]byte("user/1"), nil)
 	fmt.Printf("restored: %s %v\n", value, err)
 	// Output:

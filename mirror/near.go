@@ -44,6 +44,9 @@ const Patience = 2 * time.Second
 
 // DB returns a database that reads from the copy of a running mirror, and writes to its source.
 // into is [Options.Into]. The mirror must not use MapKey or MapValue.
+//
+// Reads that fall back to the source are linearizable, even if source has [skiff.StaleReads]. So they
+// need the source's leader.
 func DB(copy, source *skiff.DB, into []byte) *Near {
 	source = source.WithConsistency(skiff.LinearizableReads) // a stale read could miss the last write
 	return &Near{copy: copy, source: source, into: bytes.Clone(into), ctx: context.Background(), shared: new(nearState)}

@@ -208,7 +208,7 @@ func onThreeNodes(ctx context.Context, do func(dbs []*skiff.DB) error) error {
 		if err := node.Start(ctx); err != nil {
 			return err
 		}
-		defer func() { _ = node.Stop(ctx) }() // in memory, so there is nothing to lose
+		defer func() { _ = node.Stop(context.WithoutCancel(ctx)) }() // in memory, so there is nothing to lose
 		dbs = append(dbs, node.DB())
 	}
 	return do(dbs)

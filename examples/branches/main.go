@@ -52,7 +52,7 @@ func run(ctx context.Context, out io.Writer, sales int) (err error) {
 		if err := node.Start(ctx); err != nil {
 			return err
 		}
-		defer func() { _ = node.Stop(ctx) }() // in memory, so there is nothing to lose
+		defer func() { _ = node.Stop(context.WithoutCancel(ctx)) }() // in memory, so there is nothing to lose
 		clusters[name] = node.DB()
 	}
 

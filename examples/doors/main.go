@@ -77,7 +77,7 @@ func run(ctx context.Context, out io.Writer, n int) (err error) {
 	doors, err := start(ctx, dir, n)
 	defer func() {
 		for _, d := range doors {
-			_ = d.Stop(ctx) // in memory, so there is nothing to lose
+			_ = d.Stop(context.WithoutCancel(ctx)) // in memory, so there is nothing to lose
 		}
 	}()
 	if err != nil {

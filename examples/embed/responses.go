@@ -29,6 +29,9 @@ func statusOf(err error) int {
 	// An Update that gives up between two attempts also matches ErrConflict, but may be repeated.
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 		return http.StatusServiceUnavailable
+	// These can match ErrRejected, but a later attempt can succeed.
+	case errors.Is(err, skiff.ErrViewLost), errors.Is(err, skiff.ErrTooManyLeases), errors.Is(err, skiff.ErrUnsupported):
+		return http.StatusServiceUnavailable
 	case errors.Is(err, skiff.ErrConflict):
 		return http.StatusConflict
 	case errors.Is(err, skiff.ErrTooLarge), bodyTooLarge:

@@ -34,6 +34,8 @@ func TestStatusOf(t *testing.T) {
 		{failed(skiff.ErrConflict, context.Canceled), 503},
 		{failed(skiff.ErrNoSpace, context.DeadlineExceeded), 507},
 		{failed(skiff.ErrCorrupt, nil), 503},
+		{failed(skiff.ErrRejected, skiff.ErrViewLost), 503},
+		{failed(skiff.ErrTooManyLeases, nil), 503},
 		{failed(skiff.ErrUnknownOutcome, skiff.ErrNoLeader), 504},
 		{failed(skiff.ErrUnknownOutcome, skiff.ErrNoSpace), 504},
 		{failed(skiff.ErrNotApplied, skiff.ErrNoSpace), 507},

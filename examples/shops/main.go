@@ -50,7 +50,7 @@ func run(ctx context.Context, out io.Writer, stock int64) (err error) {
 		if err := node.Start(ctx); err != nil {
 			return err
 		}
-		defer func() { _ = node.Stop(ctx) }() // in memory, so there is nothing to lose
+		defer func() { _ = node.Stop(context.WithoutCancel(ctx)) }() // in memory, so there is nothing to lose
 		shops = append(shops, node.DB())
 	}
 	if _, err := link.Add(ctx, shops[0], pieces, stock); err != nil {

@@ -120,6 +120,28 @@ func TestHotKeyAboveCapacity(t *testing.T) {
 	})
 }
 
+// The callers wait for three quarters of their timeout. A queue that served its newest waiters after a
+// timeout would keep causing further ones.
+func TestHotKeyRecoversFromAStall(t *testing.T) {
+	withLatency(t, func(t *testing.T, c *skifftest.Cluster, dbs []*skiff.DB) {
+		setSyncs := func(d time.Duration) {
+			for _, i := range c.Members() {
+				c.SlowDisk(i, d)
+			}
+		}
+		time.AfterFunc(2*time.Second, func() { setSyncs(100 * time.Millisecond) })
+		time.AfterFunc(2500*time.Millisecond, func() { setSyncs(time.Millisecond) })
+		recovered := time.Now().Add(6 * time.Second)
+		var next atomic.Int64
+		calls := load.Closed(95, 8*time.Second, time.Second, func(ctx context.Context) error {
+			return dbs[next.Add(1)%3].Update(ctx, count)
+		})
+		if late := calls.Since(recovered); len(late.Failed()) > 0 {
+			t.Errorf("got %v, want no failure", late)
+		}
+	})
+}
+
 // No caller starves with the remedies of docs/internals/failures.md.
 func TestRemediesForStarvation(t *testing.T) {
 	testmode.OnlyDeep(t)
