@@ -24,6 +24,7 @@ type part struct {
 
 var parts = []part{
 	{name: "throughput", measure: measureThroughput},
+	{name: "ordered", measure: measureOrdered},
 	{name: "distance", measure: measureDistance},
 	{name: "links", measure: measureLinks},
 	{name: "sizes", measure: measureSizes},

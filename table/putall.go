@@ -24,6 +24,10 @@ const (
 // PutAll sets the values of many keys, in batches and in the order of rows. It is not atomic. To let
 // other writers go first during a large import, use a handle of [skiff.DB.InBackground].
 //
+// Rows wait in memory until their batch has 1,000 rows or 1 MiB, or until rows ends. They are not
+// written if ctx is done first. For a slow or endless stream, use package bulk; see
+// [Table.WithWriter].
+//
 // It stops at the first error. written is the number of rows, counted from the first, that were
 // written; the error's text includes it. After [skiff.ErrUnknownOutcome], the next batch may have
 // been written too. PutAll checks ctx at each row, but cannot interrupt an iterator that blocks.

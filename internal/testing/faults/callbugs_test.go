@@ -65,6 +65,19 @@ var callBugs = []bug{
 		says: `registers: not linearizable`,
 	},
 	{
+		name: "bulk has two batches in flight",
+		edits: []edit{{
+			file: "bulk/queue.go",
+			old:  "if err := q.commitInParts(ctx, writes); err != nil {",
+			new: `var first sync.WaitGroup
+		first.Go(func() { _ = q.commitInParts(ctx, writes) })
+		_ = q.commitInParts(ctx, q.take())
+		first.Wait()
+		if q.err != nil {`,
+		}},
+		says: `imports: (out of order|no prefix|wrong prefix)`,
+	},
+	{
 		name: "an HTTP transaction ignores its conditions",
 		edits: []edit{{
 			file: "web/writes.go",

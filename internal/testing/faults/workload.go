@@ -32,7 +32,7 @@ type work interface {
 
 // All returns all workloads.
 func All() []Workload {
-	return []Workload{Registers, Lists, Bank, Sets, Counters, Tokens, StaleReads, Views, Watches, HTTP}
+	return []Workload{Registers, Lists, Bank, Sets, Counters, Tokens, Imports, StaleReads, Views, Watches, HTTP}
 }
 
 // scope is the part of a Load that belongs to one workload, with its own range of keys. It is safe

@@ -71,6 +71,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/bulk"
 	replicated "github.com/skiffdb/skiff/leveldb"
 	"github.com/skiffdb/skiff/lock"
 	"github.com/skiffdb/skiff/skifftest"

@@ -13,6 +13,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/bulk"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
@@ -60,6 +61,13 @@ var writes = []write{
 	{name: "Table.Update", do: func(c call) error { return errOf(c.table().Update(c.ctx, "k", increment)) }},
 	{name: "Table.Update with Keep", do: func(c call) error { return errOf(c.table().Update(c.ctx, "k", removeIfFound)) }, exempt: staleHandles},
 	{name: "table.Tx.DeleteRange", do: deleteRowsInTx, exempt: staleHandles},
+	{name: "bulk.Run", do: func(c call) error {
+		return bulk.Run(c.ctx, c.db, func(_ context.Context, w *bulk.Writer) error { return w.Write(c.batch()) })
+	}},
+	{name: "table.Writer.Put", do: func(c call) error {
+		other := c.db.WithoutTTL() // the row must get the TTL of the table's handle
+		return bulk.Run(c.ctx, other, func(_ context.Context, w *bulk.Writer) error { return c.table().WithWriter(w).Put("k", 2) })
+	}},
 	{name: "lock.Try", do: tryLock, exempt: leaseHandles, undoes: true},
 	{name: "link.AddTo", do: func(c call) error { return link.AddTo(c.ctx, c.db, c.key("set"), "element") }},
 }

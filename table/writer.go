@@ -1,0 +1,38 @@
+package table
+
+import "github.com/skiffdb/skiff/bulk"
+
+// Writer is a table within a [bulk.Run], see [Table.WithWriter]. It is safe for concurrent use.
+type Writer[K, V any] struct {
+	table  *Table[K, V]
+	writer *bulk.Writer
+}
+
+// WithWriter returns the table within a [bulk.Run], whose writes are queued. Writes to several tables
+// stay in order, but a failure can separate a row from its index entry. The table keeps its own
+// options, as with [Table.WithTx], so its rows do not get the TTL of the run's handle.
+//
+// A key or value that does not encode fails at once. It does not count as a write, and does not stop
+// w, so check each error: Run does not report it.
+func (t *Table[K, V]) WithWriter(w *bulk.Writer) Writer[K, V] {
+	return Writer[K, V]{table: t, writer: w}
+}
+
+// Put queues a write that sets the value of key.
+func (w Writer[K, V]) Put(key K, value V) error {
+	k, v, err := w.table.encodeRow(key, value)
+	if err != nil {
+		return err
+	}
+	db := until(w.table.db, w.table.deadlineOf(value))
+	return w.writer.WithDB(db).Put(k, v)
+}
+
+// Delete queues a write that removes key.
+func (w Writer[K, V]) Delete(key K) error {
+	k, err := w.table.Key(key)
+	if err != nil {
+		return err
+	}
+	return w.writer.WithDB(w.table.db).Delete(k)
+}
