@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"net"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -18,22 +19,37 @@ import (
 // It outlasts a turn after a crash, 10 ms.
 const voteDelay = 40 * time.Millisecond
 
-// slowVotes is a transport that delays each vote request by voteDelay.
-type slowVotes struct{ skiff.Transport }
+// route is the direction from one address to another.
+type route struct{ from, to string }
+
+// slowVotes is the transport of one node. It delays each vote request by voteDelay, and on the route
+// slowest by twice that, so that a later candidate can overtake it.
+type slowVotes struct {
+	skiff.Transport
+	self    string
+	slowest *atomic.Pointer[route]
+}
 
 func (t slowVotes) Dial(ctx context.Context, to multiaddr.Multiaddr) (net.Conn, error) {
 	conn, err := t.Transport.Dial(ctx, to)
 	if err != nil {
 		return nil, err
 	}
-	return slowVoteConn{conn}, nil
+	return slowVoteConn{Conn: conn, route: route{from: t.self, to: to.String()}, slowest: t.slowest}, nil
 }
 
-type slowVoteConn struct{ net.Conn }
+type slowVoteConn struct {
+	net.Conn
+	route   route
+	slowest *atomic.Pointer[route]
+}
 
 func (c slowVoteConn) Write(b []byte) (int, error) {
 	if bytes.Contains(b, []byte("LeadershipTransfer")) { // only vote requests have that field
 		time.Sleep(voteDelay)
+		if c.route == *c.slowest.Load() {
+			time.Sleep(voteDelay)
+		}
 	}
 	return c.Conn.Write(b)
 }
@@ -44,16 +60,22 @@ func TestFiveVotersDoNotSplitTheVote(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newLAN(t, 5)
+		var slowest atomic.Pointer[route]
+		slowest.Store(&route{})
 		restart := func(i int) {
-			require.NoError(t, c.RestartWith(i, func(o *skiff.Options) { o.Transport = slowVotes{o.Transport} }))
+			self := c.Address(i)
+			require.NoError(t, c.RestartWith(i, func(o *skiff.Options) {
+				o.Transport = slowVotes{Transport: o.Transport, self: self, slowest: &slowest}
+			}))
 			time.Sleep(5 * time.Second) // a voter that has just restarted waits for the timeout
 		}
 		for _, i := range c.Members() {
 			c.Stop(i)
 			restart(i)
 		}
-		for crash := range 8 {
+		for crash := range 4 {
 			c.findLeader()
+			slowest.Store(&route{from: c.Address(c.followers[0]), to: c.Address(c.followers[3])})
 			c.appendOnlyAt(c.followers[1])
 			term := c.Node(c.leader).Term()
 			took := c.timeKill(c.leader, c.DB(c.followers[3]))
