@@ -33,7 +33,7 @@ func buildBaseline(ctx context.Context, commit, dir string) (string, error) {
 		{"cp", "-R", "../" + freeport + "/.", filepath.Join(tree, freeport)},
 		{"cp", "go.mod", "go.sum", dir},
 		{"go", "mod", "edit", "-replace", "github.com/skiffdb/skiff=" + tree, modfile},
-		{"go", "build", "-mod=mod", "-modfile", modfile, "-o", program, "."},
+		{"go", "build", "-tags=baseline", "-mod=mod", "-modfile", modfile, "-o", program, "."},
 	} {
 		if out, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput(); err != nil {
 			return "", fmt.Errorf("%s: %w", strings.Join(command, " "), errors.Join(err, errors.New(string(out))))

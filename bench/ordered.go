@@ -12,9 +12,6 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
-
-	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/bulk"
 )
 
 const (
@@ -51,10 +48,6 @@ var orderedWriters = []orderedWriter{
 }
 
 func writeInBulk(c client, rows *rowSource) error { return runBulk(c.(skiffClient).db, rows) }
-
-func runBulk(db *skiff.DB, rows *rowSource) error {
-	return bulk.Run(context.Background(), db, func(_ context.Context, w *bulk.Writer) error { return rows.each(w.Put) })
-}
 
 // publishAsync keeps as many messages unacknowledged as NATS's client does by default.
 func publishAsync(c client, rows *rowSource) error {

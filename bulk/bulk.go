@@ -20,9 +20,12 @@
 // role ([skiff.Rights.Create]) is not enough.
 //
 // There is nothing to tune. An idle Writer starts a commit at once, and the writes that arrive during
-// that commit form the next batch. When that batch is full, further writes block. Below about
-// 1 Mbit/s, a full batch can make other calls time out and locks expire; a [Writer.Flush] after every
-// few kilobytes keeps the batches small.
+// that commit form the next batch. When that batch is full, at about 700 small rows or 256 KiB,
+// further writes block. So between distant members, a loop writes that much per commit.
+//
+// A loop at full speed slows other callers' writes, unless it uses [skiff.DB.InBackground]. On a link
+// below about 512 kbit/s, a full batch can make the client's other calls time out, and its locks
+// expire. A [Writer.Flush] after every few kilobytes keeps the batches small.
 package bulk
 
 import (

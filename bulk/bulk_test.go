@@ -181,7 +181,7 @@ func TestFullDisksTakeDeletions(t *testing.T) {
 }
 
 func TestOutageBlocksTheLoop(t *testing.T) {
-	const valueSize, maxQueued = 10 << 10, 3 << 20
+	const valueSize, maxQueued = 10 << 10, 1 << 20
 	inCluster(t, func(t *testing.T, c *skifftest.Cluster) {
 		// A lock's context has this cause. It implies ErrRejected, but is no refusal of the batch.
 		ctx, cancel := context.WithTimeoutCause(t.Context(), 15*time.Second, skiff.ErrLeaseEnded)

@@ -14,10 +14,9 @@ import (
 const (
 	// opOverhead is the number of bytes that take the leader as long as one operation does.
 	opOverhead = 256
-	// fullBatch is the size at which a batch takes no further write: about 2,800 rows of 120 bytes.
-	// Larger batches delay other writers. Smaller ones are slow between distant members, where this
-	// size gives 56,000 such rows per second at a round trip of 50 ms.
-	fullBatch = 1 << 20
+	// fullBatch is the size at which a batch takes no further write: about 700 rows of 120 bytes. Four
+	// times as much is a quarter faster on a LAN, but delays other writers four times as long.
+	fullBatch = 256 << 10
 )
 
 // queue holds the writes that wait for the next batch. Only one batch is in flight, since a session

@@ -1,0 +1,7 @@
+//go:build baseline
+
+package main
+
+import "github.com/skiffdb/skiff"
+
+func runBulk(*skiff.DB, *rowSource) error { return errUnsupported }
