@@ -13,6 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
+	"github.com/skiffdb/skiff/internal/kv/lease"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/kv/txn"
@@ -72,8 +73,8 @@ type handle struct {
 // sharedState is the state shared by all DBs of one node, or of one client.
 type sharedState struct {
 	warn      func(err error, msg string, args ...any)
-	ttlLeases ttlLeasePool // the leases that writes with a TTL share; see WithTTL
-	leaks     leakTracker  // releases leaked iterators, snapshots and transactions
+	ttlLeases lease.Pool  // the leases that writes with a TTL share; see WithTTL
+	leaks     leakTracker // releases leaked iterators, snapshots and transactions
 
 	warnedOfTableIn atomic.Bool // the warning about the deprecated Table.In was logged
 	warnedTables    tableSet    // see warnOfTable

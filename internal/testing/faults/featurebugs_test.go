@@ -289,7 +289,7 @@ var featureBugs = []bug{
 	{
 		name: "locks that are taken at the same moment share a token",
 		edits: []edit{{
-			file: "db_lease.go",
+			file: "db_ttl.go",
 			old:  "	write.Versioned = true // an",
 			new:  "	write.Versioned = false // an",
 		}, {

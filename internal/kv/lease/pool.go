@@ -1,0 +1,134 @@
+package lease
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/skiffdb/skiff/internal/base/errs"
+)
+
+// Pool caches the leases of one node or client, so that writes with similar expiry times
+// share a lease. The zero value is an empty pool. It is safe for concurrent use.
+type Pool struct {
+	mu     sync.Mutex
+	leases []*pooledLease
+}
+
+// pooledLease is a lease in the pool, with its earliest possible expiry time.
+type pooledLease struct {
+	ttl     time.Duration
+	expiry  time.Time
+	done    chan struct{} // closed when the grant has set the fields below
+	granted time.Time
+	id      uint64
+	err     error
+}
+
+// maxPooledLeases bounds the size of the pool. A few hundred leases cover all TTLs up to a century.
+const maxPooledLeases = 1 << 10
+
+// fits reports whether the lease expires between ttl and 1.1*ttl after now.
+func (l *pooledLease) fits(now time.Time, ttl time.Duration) bool {
+	earliest := now.Add(ttl)
+	// Round(0) selects the wall clock. The monotonic clock stops while the machine is suspended.
+	tooEarly := l.expiry.Before(earliest) || l.expiry.Round(0).Before(earliest.Round(0))
+	latest := cmp.Or(l.granted, now).Add(l.ttl) // a slow grant postpones the expiry
+	return !tooEarly && !latest.After(earliest.Add(ttl/10))
+}
+
+// PoolRequest asks for a lease that fits TTL. The pool stores its ID in ID.
+type PoolRequest struct {
+	TTL time.Duration
+	ID  *uint64
+}
+
+// GrantFunc asks the leader for a lease.
+type GrantFunc func(ctx context.Context, ttl time.Duration) (id uint64, err error)
+
+// Assign gives each request a lease that fits. If the pool has none, it grants a new lease for
+// 1.05*ttl.
+//
+// For example, a write with a TTL of 100 s grants a lease for 105 s, which writes with the same TTL
+// reuse for the next 5 s. Writes that all expire at midnight also need only a few leases, although
+// each write has a shorter TTL than the previous write.
+func (p *Pool) Assign(ctx context.Context, requests []PoolRequest, grant GrantFunc) error {
+	for len(requests) > 0 {
+		chosen, missing := p.choose(requests)
+		if len(missing) > 0 {
+			if err := p.grantAll(ctx, missing, grant); err != nil {
+				return err
+			}
+		}
+		var failed []PoolRequest // their grant was another writer's, which may just have given up
+		for i, l := range chosen {
+			select {
+			case <-l.done:
+			case <-ctx.Done():
+				return errs.ContextError(ctx)
+			}
+			*requests[i].ID = l.id
+			if l.err != nil {
+				failed = append(failed, requests[i])
+			}
+		}
+		requests = failed
+	}
+	return nil
+}
+
+// choose returns a lease for each request. The caller must grant those in missing.
+func (p *Pool) choose(requests []PoolRequest) (chosen, missing []*pooledLease) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	now := time.Now()
+	p.leases = slices.DeleteFunc(p.leases, func(l *pooledLease) bool { return l.err != nil || l.expiry.Before(now) })
+	if len(p.leases) >= maxPooledLeases {
+		p.leases = nil
+	}
+	for _, r := range requests {
+		i := slices.IndexFunc(p.leases, func(l *pooledLease) bool { return l.fits(now, r.TTL) })
+		if i < 0 {
+			ttl := min(r.TTL+r.TTL/20, MaxTTL)
+			l := &pooledLease{ttl: ttl, expiry: now.Add(ttl), done: make(chan struct{})}
+			i = len(p.leases)
+			p.leases = append(p.leases, l)
+			missing = append(missing, l)
+		}
+		chosen = append(chosen, p.leases[i])
+	}
+	return chosen, missing
+}
+
+// grantAll asks the leader for leases. The grants run concurrently: in sequence, the short leases of
+// a write could expire before its long ones exist.
+//
+// It holds no lock meanwhile. A lease for a second fits for only 50 ms, so writers that waited in
+// turn for slower grants would each need their own.
+func (p *Pool) grantAll(ctx context.Context, leases []*pooledLease, grant GrantFunc) error {
+	var grants errgroup.Group
+	for _, l := range leases {
+		grants.Go(func() error {
+			id, err := grant(ctx, l.ttl)
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			l.granted = time.Now()
+			l.id = id
+			l.err = err
+			close(l.done)
+			return err
+		})
+	}
+	return grants.Wait()
+}
+
+// Forget removes a lease that was revoked or has expired, so that writes use a different lease.
+func (p *Pool) Forget(id uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.leases = slices.DeleteFunc(p.leases, func(l *pooledLease) bool { return l.id == id })
+}
