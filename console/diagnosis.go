@@ -182,7 +182,7 @@ func (s *situation) diagnoseDownMembers() diagnosis {
 	total := len(s.voters())
 	kind := "voters"
 	if len(lost) == 0 {
-		lost = s.filter((*member).down)
+		lost = s.filter(func(m *member) bool { return m.down() && !m.removed })
 		total = len(s.members)
 		kind = "members"
 	}
@@ -346,13 +346,17 @@ func (s *situation) diagnoseNotReady() diagnosis {
 func (s *situation) diagnoseHealthy() diagnosis {
 	total := len(s.voters())
 	leader := s.leader()
+	join := "skiff join NEW_ADDRESS"
+	if m := s.first(func(m *member) bool { return s.playground && !m.Voter }); m != nil {
+		join = fmt.Sprint("skiff join ", s.indexOf(m)+1) // the demo numbers its nodes
+	}
 	switch total {
 	case 1:
 		return diagnosis{signWarn, "No fault tolerance: " + leader.shortName() + " is the only voter.",
-			"It is healthy, but no node can take over. To survive a failure, add two voters:", "skiff join NEW_ADDRESS"}
+			"It is healthy, but no node can take over. To survive a failure, add two voters:", join}
 	case 2:
 		return diagnosis{signWarn, "No fault tolerance: a quorum needs both voters.",
-			"Both are healthy, but writes stop if either fails. Add a third voter:", "skiff join NEW_ADDRESS"}
+			"Both are healthy, but writes stop if either fails. Add a third voter:", join}
 	}
 	leads := leader.shortName() + " is the leader"
 	if since := s.sinceSuffix(s.leaderSince); since != "" {
@@ -431,12 +435,14 @@ func sentence(text string) string {
 // formatSize formats a number of bytes with a binary unit, such as "1.5 GiB". It rounds down to
 // tenths.
 func formatSize(bytes int64) string {
-	for _, unit := range []string{"TiB", "GiB", "MiB", "KiB"} {
-		exponent := strings.Index("KMGT", unit[:1]) + 1
-		unitSize := int64(1) << (10 * exponent)
-		if bytes >= unitSize {
-			tenths := bytes * 10 / unitSize
-			return strconv.FormatFloat(float64(tenths)/10, 'g', 4, 64) + " " + unit
+	for _, unit := range []struct {
+		name string
+		size int64
+	}{{name: "TiB", size: 1 << 40}, {name: "GiB", size: 1 << 30}, {name: "MiB", size: 1 << 20}, {name: "KiB", size: 1 << 10}} {
+		if bytes >= unit.size {
+			tenths := bytes * 10 / unit.size // 15 for 1.59 GiB
+			const digits = 4                 // enough for 1023
+			return strconv.FormatFloat(float64(tenths)/10, 'g', digits, 64) + " " + unit.name
 		}
 	}
 	return "0 KiB"

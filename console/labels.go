@@ -15,6 +15,8 @@ import (
 func (s *situation) roleAndState(m *member) (role, state string) {
 	leader := s.leader()
 	switch {
+	case m.removed:
+		return "removed", "not a member"
 	case m.cutOffFromHere:
 		return "running", "unreachable from here"
 	case m.Role == skiff.StateFailed:
@@ -32,6 +34,8 @@ func (s *situation) roleAndState(m *member) (role, state string) {
 		role = "standby"
 	case !m.Voter:
 		role = "read replica"
+	case m.Role == skiff.StateWeakened:
+		role = "weakened"
 	}
 	switch {
 	case m.isReceivingSnapshot():
@@ -90,6 +94,8 @@ func (s *situation) hint() string {
 		return "Without a quorum, no write can commit. Reconnect a link."
 	case leader == nil:
 		return "Nodes that can reach a majority elect a new leader."
+	case len(down) > 0 && down[0].removed:
+		return "Start " + down[0].shortName() + ": it joins the cluster again."
 	case len(s.cuts) > 0:
 		return "Write a key: only nodes that are connected to the leader receive it."
 	case len(down) > 0 && !slices.Equal(down[0].keys.newest, leader.keys.newest): // it has missed a write

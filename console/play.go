@@ -110,7 +110,6 @@ func isRunningState(s skiff.State) bool {
 // in this process.
 func pollPlayground(ctx context.Context, p Playground) situation {
 	s := situation{now: time.Now(), playground: true, cuts: p.Cuts()}
-	nonvoters := map[string]bool{}
 	for i, n := range p.Nodes() {
 		m := member{name: [3]string{"", fmt.Sprintf("node %d", i+1), ""}} // prefix, short name, suffix
 		m.Address = n.Address()
@@ -121,21 +120,31 @@ func pollPlayground(ctx context.Context, p Playground) situation {
 			m.Version = stats.Version
 			m.Connected = true
 			m.keys = newestKeys(ctx, n)
-			for _, peer := range stats.Peers {
-				nonvoters[peer.Address] = !peer.Voter
-			}
 		}
 		s.members = append(s.members, m)
 	}
 	leader := s.leader()
+	peers := s.latestPeers()
 	for i := range s.members {
 		m := &s.members[i]
-		m.Voter = !nonvoters[m.Address]
+		at := slices.IndexFunc(peers, func(p skiff.Member) bool { return p.Address == m.Address })
+		m.removed = at < 0 && len(peers) > 0
+		m.Voter = !m.removed && (at < 0 || peers[at].Voter)
 		if m.isRunning() && leader != nil {
 			m.Lag = int64(max(leader.Stats.LastIndex, m.Stats.LastIndex) - m.Stats.LastIndex)
 		}
 	}
 	return s
+}
+
+// latestPeers returns the membership according to the running node that has committed the most. It is
+// empty if no node runs.
+func (s *situation) latestPeers() []skiff.Member {
+	running := s.filter((*member).isRunning)
+	if len(running) == 0 {
+		return nil
+	}
+	return slices.MaxFunc(running, func(a, b *member) int { return cmp.Compare(a.Stats.CommitIndex, b.Stats.CommitIndex) }).Stats.Peers
 }
 
 // A playground reads at most keysRead keys of a node per poll, and shows keysShown of them.

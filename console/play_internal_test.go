@@ -127,6 +127,32 @@ func TestPlayground(t *testing.T) {
 	})
 }
 
+func TestPlaygroundShowsWeakenedAndRemovedNodes(t *testing.T) {
+	clustertest.Bubble(t, func(t *testing.T) {
+		p := newPlayground(t)
+		h := local(Play(p))
+		weakenAndRemove(t, p)
+		await(t, h, signWarn, "No fault tolerance: a quorum needs both voters")
+		var roles []string
+		for _, m := range fetch(t, h).Members {
+			roles = append(roles, m.Role)
+		}
+		if want := []string{"weakened", "leader", "removed"}; !slices.Equal(roles, want) {
+			t.Errorf("the roles are %q, want %q", roles, want)
+		}
+	})
+}
+
+// weakenAndRemove makes node 2 the leader, removes node 3, and weakens node 1.
+func weakenAndRemove(t *testing.T, p *playground) {
+	t.Helper()
+	ctx := clustertest.Context(t)
+	require.NoError(t, p.nodes[0].TransferLeadership(ctx, p.c.Addrs[1]))
+	require.NoError(t, p.nodes[1].Leave(ctx, p.c.Addrs[2]))
+	<-p.nodes[2].Done()
+	require.NoError(t, p.nodes[0].Weaken(ctx, time.Hour))
+}
+
 // A playground knows its partitions, so it does not announce an election that cannot succeed.
 func TestPartitionsWithoutQuorum(t *testing.T) {
 	for _, test := range []struct {

@@ -35,6 +35,7 @@ type member struct {
 	partitioned      bool          // it is running, but the leader cannot reach it
 	cutOffFromHere   bool          // the page's node cannot reach it, but it is the leader or responds to the leader
 	transferProgress float64       // progress of its snapshot transfer, from 0 to 0.99, or noTransfer
+	removed          bool          // it is a playground's node that is not a member of the cluster
 	keys             keyList       // set only in a playground
 }
 

@@ -118,6 +118,39 @@ fails 2 partition 4
 	}
 }
 
+// Membership commands take the demo's node names, and a node that has left can come back.
+func TestDemoMembership(t *testing.T) {
+	testmode.OnlyFull(t)
+	t.Parallel()
+	dir := t.TempDir()
+	r := (&clitest.CLI{}).With(`
+leave 1
+put k v
+join 1
+expect v on 1 get k
+
+kill 2
+leave 2
+join 2
+transfer 2
+weaken 2
+fails 7 transfer 2
+fails 2 weaken 4
+put other w --commit=2,follower
+expect w get other --node 2 --consistency stale
+
+kill 3
+leave 3
+`).Run(t, "demo", "--dir", dir)
+	if r.Code != 0 {
+		t.Fatalf("got %+v, want exit code 0", r)
+	}
+	r = (&clitest.CLI{}).With("expect v on 3 get k\n").Run(t, "demo", "--dir", dir)
+	if r.Code != 0 {
+		t.Errorf("the start after a node has left: got %+v, want exit code 0", r)
+	}
+}
+
 func TestDemoScriptFailures(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -35,11 +36,22 @@ type demoNode struct {
 
 	lifecycleMu sync.Mutex                 // held while the node stops or starts
 	current     atomic.Pointer[skiff.Node] // replaced on each start
-	killed      atomic.Bool
+
+	joinsAsNonvoter atomic.Bool // applies at the next start, if the node has left
 }
 
 // Node returns the node of the latest start, which may have been killed.
 func (n *demoNode) Node() *skiff.Node { return n.current.Load() }
+
+// isDown reports whether the node was killed, or has stopped itself, as it does after "leave".
+func (n *demoNode) isDown() bool {
+	select {
+	case <-n.Node().Done():
+		return true
+	default:
+		return false
+	}
+}
 
 // StartDemoCluster starts the nodes, and waits until they are ready. It reuses any data in dir.
 func StartDemoCluster(ctx context.Context, dir string, tls *skiff.TLS) (_ *DemoCluster, err error) {
@@ -57,6 +69,7 @@ func StartDemoCluster(ctx context.Context, dir string, tls *skiff.TLS) (_ *DemoC
 		n := &demoNode{number: i + 1, address: address, options: skiff.Options{
 			Dir:       filepath.Join(dir, fmt.Sprintf("node%d", i+1)),
 			Peers:     addresses,
+			Join:      addresses, // a node that has left rejoins at its next start
 			TLS:       tls,
 			Transport: demoTransport{demoNetwork: c.network, node: i},
 		}}
@@ -65,8 +78,10 @@ func StartDemoCluster(ctx context.Context, dir string, tls *skiff.TLS) (_ *DemoC
 		}
 		c.nodes = append(c.nodes, n)
 	}
-	if err := c.waitReady(ctx); err != nil {
-		return nil, err
+	for _, n := range c.nodes {
+		if err := n.waitReady(ctx); err != nil {
+			return nil, err
+		}
 	}
 	return c, nil
 }
@@ -74,14 +89,53 @@ func StartDemoCluster(ctx context.Context, dir string, tls *skiff.TLS) (_ *DemoC
 // waitReady waits until each running node is ready.
 func (c *DemoCluster) waitReady(ctx context.Context) error {
 	for _, n := range c.nodes {
-		if n.killed.Load() {
+		if n.isDown() {
 			continue
 		}
-		if err := n.Node().WaitReady(ctx); err != nil {
+		if err := n.waitReady(ctx); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// waitReady waits until the node is ready. A node that was removed while it was down needs a second
+// start, because the first only learns of the removal.
+func (n *demoNode) waitReady(ctx context.Context) error {
+	for {
+		err := n.Node().WaitReady(ctx)
+		if !errors.Is(err, skiff.ErrNodeRemoved) || ctx.Err() != nil {
+			return err
+		}
+		if err := n.kill(); err != nil {
+			return err
+		}
+		if err := n.restart(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+// start starts a node if it is down. If the node has left the cluster, start also waits until it has
+// joined again, as a nonvoter if that is set.
+func (c *DemoCluster) start(ctx context.Context, n *demoNode, nonvoter bool) error {
+	n.joinsAsNonvoter.Store(nonvoter)
+	hasLeft := c.hasLeft(n)
+	if err := n.restart(ctx); err != nil || !hasLeft || !c.connected(n) {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
+	defer cancel()
+	return n.waitReady(ctx)
+}
+
+// hasLeft reports whether the cluster has a leader, and n is not among its members.
+func (c *DemoCluster) hasLeft(n *demoNode) bool {
+	return slices.ContainsFunc(c.nodes, func(other *demoNode) bool {
+		stats := other.Node().Stats()
+		isMember := slices.ContainsFunc(stats.Peers, func(p skiff.Member) bool { return p.Address == n.address })
+		return stats.Ready && other != n && !isMember
+	})
 }
 
 // demoAddresses returns the node addresses stored in dir. On the first call for dir, it picks free
@@ -114,7 +168,9 @@ func demoAddresses(dir string) ([]string, error) {
 
 // start creates and starts a new skiff.Node, and makes it the current one.
 func (n *demoNode) start(ctx context.Context) error {
-	node, err := skiff.New(n.address, n.options)
+	options := n.options
+	options.Nonvoter = n.joinsAsNonvoter.Load()
+	node, err := skiff.New(n.address, options)
 	if err != nil {
 		return err
 	}
@@ -122,7 +178,6 @@ func (n *demoNode) start(ctx context.Context) error {
 		return err
 	}
 	n.current.Store(node)
-	n.killed.Store(false)
 	return nil
 }
 
@@ -130,16 +185,18 @@ func (n *demoNode) start(ctx context.Context) error {
 func (n *demoNode) kill() error {
 	n.lifecycleMu.Lock()
 	defer n.lifecycleMu.Unlock()
-	n.killed.Store(true)
 	return n.Node().Stop(canceledContext())
 }
 
-// restart starts the node if it was killed.
+// restart starts the node if it is down.
 func (n *demoNode) restart(ctx context.Context) error {
 	n.lifecycleMu.Lock()
 	defer n.lifecycleMu.Unlock()
-	if !n.killed.Load() {
+	if !n.isDown() {
 		return nil
+	}
+	if err := n.Node().Stop(ctx); err != nil { // a node that has stopped itself still locks its directory
+		return err
 	}
 	return n.start(ctx)
 }
@@ -148,7 +205,7 @@ func (n *demoNode) restart(ctx context.Context) error {
 func (c *DemoCluster) heal(ctx context.Context) error {
 	c.network.heal()
 	for _, n := range c.nodes {
-		if err := n.restart(ctx); err != nil {
+		if err := c.start(ctx, n, false /* nonvoter */); err != nil {
 			return err
 		}
 	}
@@ -171,7 +228,7 @@ func (c *DemoCluster) leader(ctx context.Context) (*demoNode, error) {
 	errs := make([]error, len(c.nodes))
 	var asking sync.WaitGroup
 	for i, n := range c.nodes {
-		if n.killed.Load() {
+		if n.isDown() {
 			continue
 		}
 		asking.Go(func() {
@@ -193,7 +250,7 @@ func (c *DemoCluster) leader(ctx context.Context) (*demoNode, error) {
 
 // connected reports whether a node is running, and not partitioned from all others.
 func (c *DemoCluster) connected(n *demoNode) bool {
-	return !n.killed.Load() && !c.network.isolated(n.number-1)
+	return !n.isDown() && !c.network.isolated(n.number-1)
 }
 
 // nodeAt returns the node at an address, or nil.

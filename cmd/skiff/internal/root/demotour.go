@@ -15,6 +15,9 @@ var tour = []struct{ comment, command string }{
 	{"The acknowledged write has survived.", "get greeting"},
 	{"Two of three nodes are a quorum, so writes continue.", "put farewell goodbye"},
 	{"The crashed node restarts and catches up.", "restart"},
+	{"Before maintenance, let the leader hand over, and keep it from leading.", "weaken leader"},
+	{"Remove a member. The other two continue.", "leave 3"},
+	{"It joins again, and catches up.", "join 3"},
 	{"All three replicas have the same checksum.", "checksum"},
 }
 

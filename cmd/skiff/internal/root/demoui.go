@@ -20,18 +20,21 @@ import (
 // demoPlayground implements console.Playground, through which the web UI controls the demo.
 type demoPlayground struct {
 	*demoNetwork
-	nodes []*demoNode
+	cluster *DemoCluster
 }
 
 func (p demoPlayground) Nodes() (nodes []*skiff.Node) {
-	for _, n := range p.nodes {
+	for _, n := range p.cluster.nodes {
 		nodes = append(nodes, n.Node())
 	}
 	return nodes
 }
 
-func (p demoPlayground) Stop(i int) error                       { return p.nodes[i].kill() }
-func (p demoPlayground) Start(ctx context.Context, i int) error { return p.nodes[i].restart(ctx) }
+func (p demoPlayground) Stop(i int) error { return p.cluster.nodes[i].kill() }
+
+func (p demoPlayground) Start(ctx context.Context, i int) error {
+	return p.cluster.start(ctx, p.cluster.nodes[i], false /* nonvoter */)
+}
 
 // ServeDemo serves the web UI of a demo until the caller calls stop. It listens on loopback, unless
 // SKIFF_DEMO_HTTP sets another host:port, which is necessary in a container.
@@ -45,7 +48,7 @@ func ServeDemo(e *cli.Env, c *DemoCluster) (url string, stop func() error, err e
 		address = "127.0.0.1:" + port // browsers refuse a wildcard address
 	}
 	server := &http.Server{
-		Handler:           console.Play(demoPlayground{c.network, c.nodes}),
+		Handler:           console.Play(demoPlayground{demoNetwork: c.network, cluster: c}),
 		ReadHeaderTimeout: 5 * time.Second,
 		ErrorLog:          log.New(e.Stderr, "http: ", log.LstdFlags),
 	}
@@ -73,6 +76,8 @@ the network, and watch a write replicate. The commands of skiff work here, too:
   restart                 the killed node restarts and catches up
   partition 3             node 3 loses its quorum, and the other two continue
   heal                    node 3 reconnects and catches up
+  weaken leader           the leader hands over, and stays a follower for a while
+  leave 3                 node 3 leaves the cluster; 'join 3' adds it again
 
 'help' lists the commands, TAB completes, 'quit' or Ctrl-D exits.
 Other programs can use this cluster: export SKIFF_NODES=%s

@@ -55,12 +55,12 @@ func (s *shell) open(ctx context.Context, nodes []string, o skiff.DialOptions) (
 		if n == nil {
 			return cli.Dial(ctx, nodes, o)
 		}
-		if !n.killed.Load() {
+		if !n.isDown() {
 			db := n.Node().DB()
 			return db, func() { _ = db.Close() }, nil
 		}
 	}
-	return nil, nil, fmt.Errorf("%w: %s is killed; use another node, or restart it", skiff.ErrUnreachable, strings.Join(nodes, ", "))
+	return nil, nil, fmt.Errorf("%w: %s is down; use another node, or restart it", skiff.ErrUnreachable, strings.Join(nodes, ", "))
 }
 
 // run executes a line of the demo. Commands write to the buffer s.out, which run prints afterwards,
@@ -89,8 +89,12 @@ func (s *shell) run(ctx context.Context, line string) error {
 // execute runs one command, with its output in s.out. For a command that skiff has but the demo
 // lacks, it returns an error that says so.
 func (s *shell) execute(ctx context.Context, words []string) error {
+	words, err := s.withAddresses(ctx, words)
+	if err != nil {
+		return err
+	}
 	root := s.newRootCmd()
-	_, err := execute(ctx, s.inner, root, words)
+	_, err = execute(ctx, s.inner, root, words)
 	if _, _, demoErr := root.Find(words); demoErr != nil {
 		if fullCmd, _, fullErr := newRootCmd(s.inner).Find(words); fullErr == nil {
 			return cli.Usagef("'%s' is not in the demo: run it in another shell", fullCmd.CommandPath())
@@ -108,6 +112,7 @@ func (s *shell) newRootCmd() *cobra.Command {
 	addGroup(root, "Demo:",
 		s.newNodesCmd(), s.newUseCmd(), s.newOnCmd(), s.newKillCmd(), s.newRestartCmd(),
 		s.newPartitionCmd(), s.newHealCmd(), s.newExpectCmd(), s.newFailsCmd(), newQuitCmd())
+	s.acceptNodeNames(root)
 	suggestCommands(root)
 	return root
 }

@@ -151,8 +151,8 @@ func (s *shell) newKillCmd() *cobra.Command {
 			switch {
 			case err != nil:
 				return err
-			case n.killed.Load():
-				return fmt.Errorf("node %d is killed already", n.number)
+			case n.isDown():
+				return fmt.Errorf("node %d is down already", n.number)
 			}
 			if err := n.kill(); err != nil {
 				return err
@@ -166,11 +166,11 @@ func (s *shell) newKillCmd() *cobra.Command {
 
 // failOverIfKilled selects a running node, if there is one, when the current node has been killed.
 func (s *shell) failOverIfKilled() {
-	if !s.current.killed.Load() {
+	if !s.current.isDown() {
 		return
 	}
 	for _, n := range s.cluster.nodes {
-		if !n.killed.Load() {
+		if !n.isDown() {
 			s.current = n
 			return
 		}
@@ -179,7 +179,7 @@ func (s *shell) failOverIfKilled() {
 
 func (s *shell) newRestartCmd() *cobra.Command {
 	return &cobra.Command{
-		Use: "restart [NODE]", Aliases: []string{"start"}, Short: "Restart a killed node, or all killed nodes",
+		Use: "restart [NODE]", Aliases: []string{"start"}, Short: "Restart a node that is down, or all; one that has left joins again",
 		Args: cobra.MaximumNArgs(1), ValidArgsFunction: s.completeNode,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			nodes := s.cluster.nodes
@@ -198,10 +198,10 @@ func (s *shell) newRestartCmd() *cobra.Command {
 // restart restarts those of the nodes that are killed, and prints a line for each.
 func (s *shell) restart(ctx context.Context, nodes []*demoNode) error {
 	for _, n := range nodes {
-		if !n.killed.Load() {
+		if !n.isDown() {
 			continue
 		}
-		if err := n.restart(ctx); err != nil {
+		if err := s.cluster.start(ctx, n, false /* nonvoter */); err != nil {
 			return err
 		}
 		fmt.Fprintf(s.inner.Stdout, "restarted node %d\n", n.number)
